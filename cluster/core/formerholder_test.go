@@ -1,0 +1,81 @@
+package core
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/ring"
+)
+
+// A node that leaves keeps the buckets that it has handed over. If the receiver dies before any other node has a replica, the next
+// holder starts from these buckets, and no partition counts as lost. That holds whichever message is the last one that the receiver
+// sends or gets.
+func TestFormerHolderKeepsWholeBuckets(t *testing.T) {
+	for name, before := range map[string]func(*lab){
+		"the leaver decides": func(*lab) {},
+		"the leaver has stopped deciding": func(l *lab) {
+			l.cut([]ring.Member{"a"}, []ring.Member{"b", "c", "d", "e"})
+			l.advance(2 * time.Second)
+		},
+		"the receiver knows a higher term": func(l *lab) {
+			for p := range simPartitions {
+				if q := &l.cores["a"].parts[p]; q.state == holding {
+					l.cores["b"].recordTerm(p, q.term+1)
+				}
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for messages := range 30 {
+				l := newLab(t, "a", "b", "c", "d", "e")
+				for p := range simPartitions {
+					l.takeTokens(p, "k", 10)
+				}
+				l.settle()
+				before(l)
+				l.leaveAndLose("a", "b", messages)
+				if lost := l.lostPartitions("k"); len(lost) > 0 {
+					t.Fatalf("b dies after %d messages: %v", messages, lost)
+				}
+			}
+		})
+	}
+}
+
+// leaveAndLose makes leaver leave. The node dies ends after it has sent or got the given number of messages, beats not counted.
+// Its replicas do not arrive before that.
+func (l *lab) leaveAndLose(leaver, dies ring.Member, messages int) {
+	l.drop = func(from, to ring.Member, m *Message) bool {
+		if from != dies && to != dies {
+			return false
+		}
+		if m.Kind != Beat {
+			messages--
+		}
+		return messages < 0 || from == dies && m.Kind == Replicate
+	}
+	ids := keysOf(l.cores)
+	ids[slices.Index(ids, leaver)] = "-" + leaver
+	l.setMembers(ids...)
+	l.advance(400 * time.Millisecond)
+	delete(l.cores, dies)
+	l.setMembers(slices.DeleteFunc(ids, func(id ring.Member) bool { return id == dies })...)
+	l.advance(6 * time.Second)
+}
+
+// lostPartitions describes the partitions that are marked as cold, or in which key has a token.
+func (l *lab) lostPartitions(key string) (lost []string) {
+	for p := range simPartitions {
+		if l.takeTokens(p, key, 1) {
+			lost = append(lost, fmt.Sprintf("partition %d has forgotten a debt", p))
+		}
+		for id, c := range l.cores {
+			if _, cold := c.Store.Cold(p); cold && c.parts[p].state == holding {
+				lost = append(lost, fmt.Sprintf("partition %d is cold at %s", p, id))
+			}
+		}
+	}
+	return lost
+}
