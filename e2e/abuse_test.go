@@ -18,7 +18,8 @@ import (
 	"github.com/noriahq/noria/transport/peer"
 )
 
-// abused is the limit of the abused key. The requests exceed it by the factor abuse. abusers is the number of callers at each node.
+// abused is the limit of the abused key. The constant abuse is the ratio of requests to that limit, and abusers is the
+// number of callers at each node.
 const (
 	abused  = 50 // tokens a second, and tokens of burst
 	abuse   = 100
@@ -26,8 +27,8 @@ const (
 )
 
 // One key gets a hundred times as many requests as its limit allows, from two services with embedded nodes that do not
-// hold it. This costs the holder little more than the allowed requests alone, because neither node asks it more often than the
-// limit allows requests. With -soak the test also measures and judges how much longer callers of the holder's other keys wait in
+// hold it. The holder has little more work than for the allowed requests alone, because neither node asks it at more than
+// the limit's rate. With -soak the test also measures and judges how much longer callers of the holder's other keys wait in
 // the meantime. Run it alone on the machine:
 //
 //	go test ./e2e -run TestAbuse -v -soak
@@ -156,7 +157,7 @@ func (a *abuser) heldBy(prefix string, name ring.Member) string {
 	return ""
 }
 
-// run sends checks for the given time, and abuse times as many as the limit allows.
+// run sends checks for the given duration, at the limit's rate multiplied by the constant abuse.
 func (a *abuser) run(long time.Duration) {
 	every := time.Second * time.Duration(abusers*len(a.nodes)) / (abused * abuse)
 	a.asked.Store(0)
@@ -194,8 +195,8 @@ type visitor struct {
 	keys   []string
 }
 
-// p99 returns the 99th percentile of the visitor's waiting times, in microseconds, while f runs. long is the approximate
-// duration of f.
+// p99 returns the 99th percentile of the visitor's waiting times, in microseconds, while f runs. The argument long is the
+// approximate duration of f.
 func (v *visitor) p99(t *testing.T, long time.Duration, f func()) float64 {
 	t.Helper()
 	const callers = 4
@@ -221,9 +222,9 @@ func (v *visitor) p99(t *testing.T, long time.Duration, f func()) float64 {
 	return float64(sorted[len(sorted)*99/100]) / float64(time.Microsecond)
 }
 
-// paced calls f at random times for the given duration, on average once every interval. A large number of independent callers
-// has the same effect. With equal intervals, a caller would stay in step with the refill of a limit. If a call takes longer
-// than the interval, the calls that are late by then follow at once.
+// paced calls f at random times for the given duration, on average once every interval. This simulates many independent
+// callers. With equal intervals, a caller would stay in step with the refill of a limit. If a call takes longer than the
+// interval, the overdue calls follow at once.
 func paced(ctx context.Context, every, long time.Duration, f func(context.Context)) {
 	began := time.Now()
 	for due := time.Duration(0); due < long && ctx.Err() == nil; due += time.Duration(rand.ExpFloat64() * float64(every)) {

@@ -12,8 +12,8 @@ import (
 	"github.com/noriahq/noria/e2e/harness"
 )
 
-// hosts are two machines as Vagrant sets them up. The interface with the default route has the same address on both,
-// and another interface connects them. Each resolves its own name to 127.0.1.1, as Debian does.
+// hosts is a pair of machines, configured the way Vagrant does it. The interface with the default route has the same
+// address on both, and another interface connects them. Each resolves its own name to 127.0.1.1, as Debian does.
 type hosts struct {
 	t      *testing.T
 	spaces [2]string
@@ -70,7 +70,7 @@ func (h *hosts) ip(line string, args ...any) {
 	}
 }
 
-// waitHealth waits until noria health on a machine ends with the status and prints all of want.
+// waitHealth waits until noria health on a machine exits with the given status and prints every string in want.
 func (h *hosts) waitHealth(machine, status int, want ...string) {
 	h.t.Helper()
 	for ctx := bounded(h.t); ; time.Sleep(100 * time.Millisecond) {
@@ -89,9 +89,9 @@ func (h *hosts) waitHealth(machine, status int, want ...string) {
 	}
 }
 
-// Hosts that share the address of their default interface form one fleet if --advertise-peer distinguishes them, even
-// by names that each host resolves to itself. Without a distinction, both are not ready, and name the other node, the
-// address and the flags.
+// Hosts that share the address of their default interface form one fleet if --advertise-peer gives them different addresses.
+// Host names work too, even if each host resolves its own name to loopback. Without different addresses, neither node is
+// ready, and each reports the other node, the address and the flags to set.
 func TestSharedAddress(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t)

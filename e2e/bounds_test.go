@@ -89,7 +89,7 @@ func metric(t *testing.T, node *harness.Node, name string) (sum float64) {
 	return sum
 }
 
-// waitGoroutines waits until node has about as many goroutines as before.
+// waitGoroutines waits until node is back to about its earlier number of goroutines.
 func waitGoroutines(t *testing.T, node *harness.Node, before float64) {
 	t.Helper()
 	now := 0.0

@@ -32,8 +32,8 @@ func TestChaosSteady(t *testing.T) {
 	}
 }
 
-// Nodes join, leave, are killed and are restarted, one after the other. No key exceeds its limit by more than a kill
-// may cost, and every request is answered. The test does not judge how long the effects of faults last, because the
+// Nodes join, leave, are killed and are restarted, one after the other. No key exceeds its limit by more than is allowed
+// after a kill, and every request is answered. The test does not judge how long the effects of faults last, because the
 // machines that run it are slow.
 func TestChaosFaults(t *testing.T) {
 	t.Parallel()

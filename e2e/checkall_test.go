@@ -40,8 +40,8 @@ func TestCheckAllDeniedChargesNothing(t *testing.T) {
 	}
 }
 
-// denyAll checks all of keys together. They are quotas of 5, of which one is spent. It reports a complaint if that
-// changes the tokens of any key.
+// denyAll checks all the keys in one request. Each has a quota of 5, and one of them is spent. It adds a complaint if the
+// request changes the tokens of any key.
 func denyAll(t *testing.T, wrong *complaints, c harness.Client, keys []string, spent int) {
 	t.Helper()
 	const limit = "quota 5"
@@ -83,8 +83,8 @@ func TestCheckAllAtOnce(t *testing.T) {
 	}
 }
 
-// spendAll checks all of keys together, 400 times at once. It reports a complaint unless exactly the quota of the
-// scarce key is admitted, and charged to each key.
+// spendAll sends 400 concurrent requests, each for all the keys. It adds a complaint unless exactly the quota of the scarce
+// key is admitted, and charged to each key.
 func spendAll(t *testing.T, wrong *complaints, clients []harness.Client, keys []string, quotas []int64, scarce int) {
 	t.Helper()
 	const asked = 400
@@ -129,8 +129,8 @@ func TestCheckAllInOppositeOrders(t *testing.T) {
 	})
 }
 
-// contend checks both of keys together, quotas of 40, 300 times at once. It reports a complaint unless both have lost
-// exactly what was admitted.
+// contend sends 300 concurrent requests, each for both keys, which have quotas of 40. It adds a complaint unless both keys
+// are charged exactly for the admitted requests.
 func contend(t *testing.T, wrong *complaints, clients []harness.Client, keys []string) {
 	t.Helper()
 	const limit, quota = "quota 40", 40

@@ -118,8 +118,8 @@ func (s *ticketSale) buy(ctx context.Context, buyer int) bool {
 	}
 }
 
-// open lets all buyers buy, crowd at a time, and returns those with a ticket. It calls kill when half of the tickets
-// are sold.
+// open runs the sale and returns the buyers that got a ticket. The constant crowd is the number of concurrent buyers. The
+// callback kill runs when half of the tickets are sold.
 func (s *ticketSale) open(ctx context.Context, kill func()) (owners []int) {
 	var mu sync.Mutex
 	var all sync.WaitGroup

@@ -32,8 +32,8 @@ type chatModel struct {
 	sent atomic.Int64
 }
 
-// newModel starts a chatModel. Each event has a token, an answer has at most max_tokens of them, and the usage at its
-// end is correct. The prompt counts as one token.
+// newModel starts a chatModel. Each event carries one token. An answer has at most max_tokens events, and ends with the
+// correct usage. The prompt counts as one token.
 func newModel(t *testing.T) *chatModel {
 	m := &chatModel{}
 	m.Server = httptest.NewServer(http.HandlerFunc(m.answer))

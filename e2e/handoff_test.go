@@ -42,7 +42,7 @@ func TestNothingIsForgotten(t *testing.T) {
 	d.judge(t, fleet, "kill -9, long after")
 }
 
-// drained has keys whose tokens were all taken.
+// drained is a set of keys whose tokens were all taken.
 type drained struct {
 	keys []string
 	from time.Time

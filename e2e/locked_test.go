@@ -23,7 +23,7 @@ import (
 	"github.com/noriahq/noria/transport/peer"
 )
 
-// A locked is a fleet with TLS and tokens on all ports, configured by config init --tls.
+// locked is a fleet with TLS and tokens on all ports, configured by config init --tls.
 type locked struct {
 	t     *testing.T
 	dir   string
@@ -105,7 +105,7 @@ func (f *locked) get(method, url, token, body string) (code int, text string, er
 	return res.StatusCode, string(b), err
 }
 
-// eventually waits until done returns "".
+// eventually polls the given function until it returns "".
 func (f *locked) eventually(what string, done func() string) {
 	f.t.Helper()
 	ctx := bounded(f.t)

@@ -15,7 +15,7 @@ import (
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
-// While a node is frozen, the first caller of its keys on another node waits for PeerWait. The next ones are answered
+// While a node is frozen, the first check of one of its keys at another node takes PeerWait. Later checks are answered
 // at once, by the on_lost rule, and none hangs. Keys of other nodes are not affected. When the node resumes, all is as
 // before.
 func TestFrozenNode(t *testing.T) {
@@ -198,7 +198,7 @@ func (g *gap) ask(ctx context.Context, t *testing.T, c harness.Client, victim st
 	}
 }
 
-// judge compares the answers with the rule. lost is the earliest time at which a node may have noticed the loss.
+// judge compares the answers with the rule. The argument lost is the earliest time at which a node may have noticed the loss.
 func (g *gap) judge(t *testing.T, lost time.Duration) {
 	t.Helper()
 	allowed := len(g.admitted)

@@ -34,7 +34,7 @@ func bounded(t testing.TB) context.Context {
 // cost returns a cost for a Check.
 func cost(n int64) *int64 { return &n }
 
-// atOnce calls f with 0 to n-1 in parallel, and waits for all calls.
+// atOnce calls f(0) to f(n-1) in parallel, and waits for all calls.
 func atOnce(n int, f func(i int)) {
 	var calls sync.WaitGroup
 	start := make(chan struct{})

@@ -126,7 +126,8 @@ func members(t *testing.T, n *harness.Node, args ...string) (out string, status 
 }
 
 // Two of three hosts are gone, and a new one has come. No node decides until the operator runs the command that the log
-// names. After that, both living nodes admit new callers. If two nodes are called b, the one that was frozen ends.
+// names. After that, both living nodes admit new callers. If a frozen node resumes after a new node has taken its name, the
+// old node exits.
 func TestReplacedHosts(t *testing.T) {
 	t.Parallel()
 	f := newHomeFleet(t)

@@ -17,9 +17,9 @@ import (
 	"github.com/noriahq/noria/e2e/harness"
 )
 
-// A node gets more requests than it can handle, and is set to refuse after very short waits. It refuses checks with the
-// status for overload and no other. In the meantime it answers settlements and health checks, and its memory is
-// bounded. Afterwards it answers all checks.
+// A node gets more requests than it can handle, and is set to refuse after very short waits. Every check that it refuses
+// gets the status for overload. In the meantime it answers settlements and health checks, and its memory is bounded.
+// Afterwards it answers all checks.
 func TestOverload(t *testing.T) {
 	node := harness.Serve(t, "a", nil, []string{"GOMAXPROCS=1"}, "--shed-after", "5ms")
 	node.WaitReady()
@@ -81,7 +81,7 @@ func vital(ctx context.Context, node *harness.Node) error {
 	return nil
 }
 
-// Beyond saturation a node has nearly its best throughput. The test first measures how many checks are decided if
+// An overloaded node keeps nearly its peak throughput. The test first measures how many checks are decided if
 // callers wait for each answer. Then it offers three times as many, and nearly as many as before must be decided within
 // a second. For comparison it also logs the result without shedding. Run it alone on the machine:
 //
@@ -136,9 +136,9 @@ func TestGoodput(t *testing.T) {
 	}
 }
 
-// goodput measures the loads peak and over in turns. over has three times the rate that peak has reached. goodput returns the
-// ratio of their throughputs, by the wall clock or by the node's processor time, whichever is higher: if another process uses
-// the node's processor, that is not the node's fault.
+// goodput alternates between the peak load and an overload at three times the rate that the peak load reached. It returns
+// the ratio of their throughputs, by the wall clock or by the node's processor time, whichever is higher. If another process
+// uses the node's processor, that is not the node's fault.
 func goodput(t *testing.T, node *harness.Node, ask asker, peak, over flood.Load, turns int) float64 {
 	t.Helper()
 	ask(t.Context(), peak) // warm up
@@ -159,7 +159,8 @@ func goodput(t *testing.T, node *harness.Node, ask asker, peak, over flood.Load,
 // An asker sends a load to a node.
 type asker func(context.Context, flood.Load) flood.Tally
 
-// overHTTP returns an asker with HTTP connections for most, the load with the most connections. Smaller loads use some of them.
+// overHTTP returns an asker with enough HTTP connections for the given load, which must be the largest. Smaller loads use
+// some of them.
 func overHTTP(t *testing.T, node *harness.Node, most flood.Load) asker {
 	t.Helper()
 	most.Addr = node.Addr.API

@@ -159,7 +159,7 @@ func furtherOf(command, dir string) []string {
 	return nil
 }
 
-// A demoFleet is a running noria fleet. Its ports have the same offsets from base as the default ones from 8080. The
+// A demoFleet is a running noria fleet. Its ports are the default ones, shifted so that 8080 becomes the field base. The
 // ports of gossip and of peers are in between.
 type demoFleet struct {
 	*harness.Process
@@ -289,7 +289,7 @@ func (f *demoFleet) typeLines(t *testing.T, dir string) {
 	}
 }
 
-// The planted lie: the test detects a page whose text differs from the output.
+// The test of the pages detects a planted error: a page that differs from the real output.
 func TestPlayerNoticesLies(t *testing.T) {
 	f := &demoFleet{ports: map[int]int{8083: 2003}}
 	dir := t.TempDir()

@@ -39,7 +39,7 @@ func TestSecureFleet(t *testing.T) {
 	t.Run("secrets", func(t *testing.T) { f.hides(t, secrets) })
 }
 
-// checks tests which clients get an answer.
+// checks is a subtest: it verifies which clients get an answer.
 func (f *locked) checks(t *testing.T) {
 	n := f.nodes["b"]
 	app, admin := f.token("api.tokens"), f.token("admin.tokens")
@@ -82,7 +82,7 @@ func (f *locked) checks(t *testing.T) {
 	}
 }
 
-// peers tests which processes may talk to the nodes.
+// peers is a subtest: it verifies which processes may talk to the nodes.
 func (f *locked) peers(t *testing.T) {
 	foreign := filepath.Join(t.TempDir(), "foreign")
 	f.noria("config", "init", "--tls", "--dir", foreign, "a")
@@ -231,7 +231,7 @@ func shownCertificate(addr string) ([]byte, error) {
 	return c.ConnectionState().PeerCertificates[0].Raw, nil
 }
 
-// secrets returns the texts that must not appear in any output, by their description.
+// secrets returns the texts that must not appear in any output. The map's keys describe them.
 func (f *locked) secrets() map[string]string {
 	all := map[string]string{}
 	found, err := os.ReadDir(f.dir)

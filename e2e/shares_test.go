@@ -16,8 +16,8 @@ import (
 	"github.com/noriahq/noria/e2e/harness"
 )
 
-// A door requests a token from a node by one protocol. It reports whether the request was admitted and, if the protocol
-// has it, the time to wait before the next one.
+// A door is a function that requests a token from a node over one protocol. It reports whether the request was admitted and,
+// if the protocol has it, the time to wait before the next one.
 type door func(key string) (allowed bool, retry time.Duration, err error)
 
 // In a fleet of two, one host is gone. Callers that wait as long as they are told are admitted, and together get the

@@ -59,7 +59,7 @@ func TestThousandStreams(t *testing.T) {
 	}
 }
 
-// Clients that stop reading their answers occupy all calls that are allowed, so others are refused. Then the gateway
+// Clients that stop reading their answers use up --max-calls, so other clients are refused. Then the gateway
 // disconnects them, and the gateway and the API answer again.
 func TestStoppedReaders(t *testing.T) {
 	t.Parallel()
@@ -91,8 +91,7 @@ func TestStoppedReaders(t *testing.T) {
 	_ = conn.Close()
 }
 
-// A stream continues after its gateway stood still for longer than the timeouts for a silent upstream and a client that
-// does not read.
+// A stream continues after its gateway was frozen, even for longer than the timeouts for a silent upstream and a stalled client.
 func TestFrozenGateway(t *testing.T) {
 	t.Parallel()
 	talk := &talk{events: 30, every: 100 * time.Millisecond}
@@ -171,7 +170,7 @@ func (t *talk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
-	_ = sleep(r.Context(), rand.N(t.every)) // so that the streams are not synchronous
+	_ = sleep(r.Context(), rand.N(t.every)) // so that the streams are not in step
 	w.Header().Set("Content-Type", "text/event-stream")
 	for i := range t.events {
 		size := 40
@@ -196,8 +195,8 @@ func (t *talk) ask(ctx context.Context, addr string, slow bool) (net.Conn, *http
 		model = "many-words"
 		dialer.Control = func(_, _ string, c syscall.RawConn) (err error) {
 			_ = c.Control(func(fd uintptr) {
-				// Segments have the usual size of a network, so that the gateway's send buffer is small too. With the size of
-				// loopback it would have megabytes.
+				// Use the segment size of a real network, so that the gateway's send buffer is small too. With loopback's
+				// segment size, that buffer would hold megabytes.
 				if err = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1400); err == nil {
 					err = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 8<<10)
 				}

@@ -94,7 +94,7 @@ func (f *savingFleet) left(keys []string, limit string) (least, most int64) {
 
 // A fleet that is stopped as a whole and started again has exactly as many tokens left of a monthly quota as before. If
 // it is killed as a whole, it may give out again the tokens that were admitted since the last save. A corrupted file is
-// reported, and costs as much as one more save interval.
+// reported, and loses the admissions of one more save interval.
 func TestFleetStartsAgain(t *testing.T) {
 	t.Parallel()
 	const limit = "quota 100 per month"

@@ -123,7 +123,7 @@ func (d *demand) judge(t *testing.T, wrong *complaints) {
 	}
 }
 
-// A limit with a queue lets requests wait for their turn. Counted by their turns, they keep the limit.
+// A limit with a queue lets requests wait for their turn. The limit holds if each request is counted at the time of its turn.
 func TestQueue(t *testing.T) {
 	t.Parallel()
 	fleet := harness.Start(t, 3, patient())

@@ -23,7 +23,7 @@ import (
 // BenchmarkCheckBesideStreams measures the 99th percentile of the latency of checks at the API, with and without a
 // thousand streams through the gateway, half of them to slow readers. Each stream has an event every half second.
 //
-// The model and the clients would usually have machines of their own, so here they are a process with the lowest priority. To
+// The model and the clients would usually have machines of their own, so here they run in a process with the lowest priority. To
 // measure their cost, the benchmark also sends checks while the same streams bypass the gateway. If these checks are slow
 // already, or if far fewer than 2,000 events a second pass the gateway, the machine is too small or too busy for a result.
 //
@@ -137,7 +137,7 @@ func (l *streamLoad) streamFrom(b *testing.B, addr string) (events int64) {
 	}
 }
 
-// TestStreamLoad is the process of a streamLoad, and no test.
+// TestStreamLoad is not a test: it is the main function of a streamLoad process.
 func TestStreamLoad(t *testing.T) {
 	if os.Getenv(loadEnv) == "" {
 		t.Skip("BenchmarkCheckBesideStreams runs it")

@@ -78,7 +78,7 @@ func waitReplicas(t *testing.T, fleet *harness.Fleet) {
 	}
 }
 
-// spent has keys whose tokens were all taken.
+// spent is a set of keys whose tokens were all taken.
 type spent struct {
 	like harness.Check
 	keys []string
@@ -87,7 +87,7 @@ type spent struct {
 // turns is a counter that gives each request and each group of keys a number of its own.
 var turns atomic.Int64
 
-// spend takes all 3 tokens of n keys. like has the limit and its options.
+// spend takes all 3 tokens of n keys. The given check supplies the limit and its options.
 func spend(t *testing.T, fleet *harness.Fleet, n int, like harness.Check) *spent {
 	t.Helper()
 	s, all, turn := &spent{like: like}, int64(3), turns.Add(1)
@@ -124,8 +124,8 @@ func (s *spent) ask(t *testing.T, c harness.Client, key string) harness.Answer {
 	return askHolder(t, c, check)
 }
 
-// askHolder returns the answer of the key's holder to check. On a slow machine the holder or its heir may be late. Then askHolder
-// repeats the request with the same ID, so that it is charged once.
+// askHolder sends a check and returns the answer of the key's holder. On a slow machine the holder or its heir may be late.
+// Then askHolder repeats the request with the same ID, so that it is charged once.
 func askHolder(t *testing.T, c harness.Client, check harness.Check) harness.Answer {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Hang)

@@ -14,8 +14,8 @@ import (
 const protocol4 = "d740d751e50f4dc430f0d8150e0d3d82a5bc4f2f"
 
 // A fleet of older binaries is replaced node by node under load. It answers all checks and forgets no bucket. The older
-// binary is that of the previous commit, or one that speaks only protocol 4. The test uses the second one with -soak,
-// or if the checkout does not have the previous commit, because building it takes minutes.
+// binary is that of the previous commit, or one that speaks only protocol 4. The protocol 4 binary takes minutes to build,
+// so the test uses it only with -soak, or if the checkout lacks the previous commit.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

@@ -31,14 +31,14 @@ func (v Violation) String() string {
 	return fmt.Sprintf("%s:%d: %s", v.Pos.Filename, v.Pos.Line, v.Why)
 }
 
-// A room is a folder with its subfolders, except for those that are rooms of their own.
+// A room has the import rules for a folder. They also apply to its subfolders, except for those that have their own room.
 type room struct {
 	dir   string
 	own   []string // folders of this module that it may import, with their subfolders
-	never []string // imports that are forbidden, with their subfolders, even if own allows them
+	never []string // imports that are forbidden, with their subfolders, even if the field own allows them
 }
 
-// rooms returns the rooms. A room inside another one comes before it.
+// rooms returns the rooms. A nested room comes before the room that contains it.
 func rooms() []room {
 	const (
 		grpc       = "google.golang.org/grpc"
@@ -48,8 +48,8 @@ func rooms() []room {
 		cel        = "github.com/google/cel-go"
 		policy     = Module + "/bucket/policy" // would bring yaml and cel into programs that embed a node
 		envoy      = "github.com/envoyproxy"
-		prometheus = "github.com/prometheus" // package metrics has the numbers for it
-		otel       = "go.opentelemetry.io"   // package traces has the spans for it
+		prometheus = "github.com/prometheus" // package metrics provides the values for Prometheus
+		otel       = "go.opentelemetry.io"   // package traces provides the spans for OpenTelemetry
 	)
 	return []room{
 		{dir: "bucket/policy", own: []string{"bucket"}, never: []string{prometheus, otel, grpc, protobuf, memberlist, envoy, "net/http"}},
@@ -72,8 +72,8 @@ func rooms() []room {
 }
 
 // Check returns all violations in the tree, in order of files and lines. It ignores tests, because a test may import
-// packages from both sides of an arrow. It also ignores folders named testdata, folders whose names start with a dot,
-// and nested modules. It returns an error if a file cannot be read or parsed.
+// packages of any layer. It also ignores folders named testdata, folders whose names start with a dot, and nested modules.
+// It returns an error if a file cannot be read or parsed.
 func Check(tree fs.FS) ([]Violation, error) {
 	var all []Violation
 	err := fs.WalkDir(tree, ".", func(name string, d fs.DirEntry, err error) error {
@@ -139,7 +139,7 @@ func checkFile(tree fs.FS, name string) ([]Violation, error) {
 	return all, nil
 }
 
-// judgeImport returns the reason why a file in dir must not import imported, or "" if it may.
+// judgeImport returns the reason why a file in dir must not import the given package, or "" if the import is allowed.
 func judgeImport(dir, imported string) string {
 	if readsFlags(imported) && !mayReadProcess(dir) {
 		return "import of " + imported + ": only cmd reads flags"

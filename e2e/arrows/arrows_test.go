@@ -22,7 +22,7 @@ func TestArrows(t *testing.T) {
 	}
 }
 
-// TestArrows checks the repository and not an empty folder.
+// The folder of every room exists, so TestArrows does not pass merely because it checks an empty folder.
 func TestTreeIsThere(t *testing.T) {
 	for _, r := range rooms() {
 		if _, err := os.Stat("../../" + r.dir); err != nil {
@@ -31,7 +31,7 @@ func TestTreeIsThere(t *testing.T) {
 	}
 }
 
-// All tests use clustertest/bubble for bubbles, which prevents a crash of the race detector.
+// All tests start synctest bubbles through clustertest/bubble, which prevents a crash of the race detector.
 func TestBubbles(t *testing.T) {
 	root := os.DirFS("../..")
 	plain := "synctest" + ".Test("
@@ -140,7 +140,7 @@ func TestNestedModule(t *testing.T) {
 // importing returns a file that imports path.
 func importing(path string) string { return fmt.Sprintf("package p\nimport _ %q\n", path) }
 
-// reading returns a file that imports the spec and uses the name.
+// reading returns the source of a file with the given import spec and a reference to the given identifier.
 func reading(spec, name string) string {
 	if spec == "os" {
 		spec = `"os"`

@@ -8,8 +8,8 @@ import (
 
 // The longest times for which clients may notice a fault.
 const (
-	refusedWait = 200 * time.Millisecond // the address of the killed holder refuses connections
-	gossipWait  = 3 * time.Second        // only gossip can show that a node is gone; for several nodes it may take up to Plan.Detection
+	refusedWait = 200 * time.Millisecond // if the address of the killed holder refuses connections
+	gossipWait  = 3 * time.Second        // if only gossip can show that a node is gone; for several nodes, Plan.Detection applies
 	overrun     = 100 * time.Millisecond // allowance for a client that notices its deadline late
 )
 
@@ -104,9 +104,9 @@ func (j *judge) deadlinePromise() Promise {
 	}
 }
 
-// unnoticedPromise returns the promise that clients do not notice joins, leaves and rolling restarts. It ignores those
-// that overlap with another fault, and answers from times when the host of this virtual machine withheld processors,
-// because these may be the cause.
+// unnoticedPromise returns the promise that clients do not notice joins, leaves and rolling restarts. It ignores any of
+// these that overlaps with another fault. It also ignores answers from times when the host of this virtual machine withheld
+// processors. In both cases a bad answer may have another cause.
 func (j *judge) unnoticedPromise(faults []FaultReport) (p Promise, ok bool) {
 	p = Promise{Number: 2, Name: "nobody notices", Bound: "0 failed, 0 degraded", Kept: true}
 	failed, degraded, withheld := 0, 0, 0
@@ -149,8 +149,8 @@ func (j *judge) isOverlapped(i int) bool {
 	return false
 }
 
-// recoveryPromises returns the promises about the time after f until answers were no longer degraded, or until the
-// nodes agreed.
+// recoveryPromises returns the promises about recovery from f: how soon degraded answers ended after a kill, or how soon the
+// nodes agreed after a cut was healed.
 func (j *judge) recoveryPromises(f Fault, r FaultReport) []Promise {
 	after := fmt.Sprintf("%s %s at %s", f.Kind, f.Node, brief(f.Began))
 	if isKill(f.Kind) {
@@ -175,7 +175,7 @@ func (j *judge) recoveryPromises(f Fault, r FaultReport) []Promise {
 	return []Promise{p}
 }
 
-// hasCompany reports whether another fault began at nearly the same time as f, as in a step with further kills.
+// hasCompany reports whether a kill from Step.Kills began within doubleLoss of f.
 func (j *judge) hasCompany(f Fault) bool {
 	return slices.ContainsFunc(j.Faults, func(o Fault) bool { return o.Beside && (f.Began-o.Began).Abs() < doubleLoss })
 }

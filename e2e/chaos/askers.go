@@ -17,7 +17,7 @@ import (
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
-// A caller is a client's connection to one node. A node that is started again under the same name is another one.
+// A caller is a client's connection to one node. A node that is restarted under the same name counts as a new node.
 type caller struct {
 	client int
 	node   *node

@@ -9,15 +9,15 @@ import (
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
-// momentAt converts a time of the run to a time of a history.
+// momentAt converts a time since the start of the run to an oracle.Moment.
 func (h *History) momentAt(t time.Duration) oracle.Moment { return oracle.At(h.Began.Add(t)) }
 
-// outcomeOf converts o to an outcome of a history.
+// outcomeOf converts o to an oracle.Outcome.
 func outcomeOf(o Outcome) oracle.Outcome {
 	return [...]oracle.Outcome{Failed: oracle.Unanswered, Allowed: oracle.Admitted, Denied: oracle.Denied}[o]
 }
 
-// callOf converts r to a call of a history. Its times are relative, as in Record.
+// callOf converts r to an oracle.Call. Its times are relative, as in Record.
 func (h *History) callOf(r *Record) oracle.Call {
 	l := h.limitOf(int(r.Key))
 	return oracle.Call{
@@ -26,7 +26,7 @@ func (h *History) callOf(r *Record) oracle.Call {
 	}
 }
 
-// callsOf returns the calls of a history for all tries of j, each with the index of its key in h.Shared. Their times
+// callsOf returns an oracle.Call for each try and key of j, together with the key's index in h.Shared. Their times
 // are relative, as in Record.
 func (h *History) callsOf(j *Joint) iter.Seq2[int, oracle.Call] {
 	return func(yield func(int, oracle.Call) bool) {
@@ -41,8 +41,8 @@ func (h *History) callsOf(j *Joint) iter.Seq2[int, oracle.Call] {
 	}
 }
 
-// WriteHistory writes all checks of h, one call a line, in the format of oracle.ReadHistory. Judge uses nothing else to
-// judge the limits, unless a fault allows additional tokens.
+// WriteHistory writes all checks of h, one call a line, in the format of oracle.ReadHistory. These calls are all that Judge
+// needs to judge the limits, unless a fault allows additional tokens.
 func WriteHistory(w io.Writer, h *History) error {
 	out := bufio.NewWriter(w)
 	var line []byte

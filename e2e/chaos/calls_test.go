@@ -90,7 +90,7 @@ func TestChargedOrLost(t *testing.T) {
 	}
 }
 
-// Parse rejects steps with further kills, and with clients that hang up, if they cannot be carried out.
+// Parse rejects hang-up steps and steps with the field kills if they cannot be carried out.
 func TestParseCompany(t *testing.T) {
 	for plan, want := range map[string]string{
 		"{at: 1s, do: leave, node: b, kills: [c], after: 50ms}":                    "",

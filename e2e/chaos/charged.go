@@ -57,8 +57,8 @@ func (h *History) isUnknown(j Joint) bool {
 	return !slices.ContainsFunc(j.Keys, func(k int32) bool { return h.Shared[k].spent })
 }
 
-// worstCharge returns the key whose charge differs most from the expected one, and the difference in tokens. A positive
-// difference was charged without an admission. A negative one was admitted and not charged.
+// worstCharge returns the key whose charge differs most from the expected one, and the difference in tokens. The difference
+// is positive if tokens were charged without an admission, and negative if they were admitted but not charged.
 func (h *History) worstCharge() (key int, differs int64) {
 	var series []*oracle.Series // created when needed
 	for i, c := range h.charges() {
@@ -67,7 +67,7 @@ func (h *History) worstCharge() (key int, differs int64) {
 		}
 		over := max(0, c.taken-c.admitted-c.unknown)
 		if h.Shared[i].Limit.ColdStart == "empty" && slices.ContainsFunc(h.Faults, func(f Fault) bool { return !isGraceful(f.Kind) }) {
-			over = 0 // the bucket may have been lost, and begun again without tokens
+			over = 0 // the bucket may have been lost and recreated empty
 		}
 		if missing := c.admitted - c.taken; missing > 0 {
 			if series == nil {

@@ -130,7 +130,7 @@ func (c *chart) bar(class string, from, to time.Duration, low, top float64) {
 	}
 }
 
-// roundStep returns the smallest number that is not below least and is 1, 2 or 5 times a power of ten.
+// roundStep returns its argument rounded up to 1, 2 or 5 times a power of ten.
 func roundStep(least float64) float64 {
 	if least <= 0 {
 		return 1

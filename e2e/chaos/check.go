@@ -23,8 +23,8 @@ const (
 	MaxRequests = 10_000_000 // requests of all clients; each takes some 50 bytes of memory
 	MaxSteps    = 1000
 
-	maxHangUp = time.Minute      // largest value of For in a step hang-up
-	maxAfter  = 10 * time.Second // largest value of After in a step with further kills
+	maxHangUp = time.Minute      // maximum of Step.For in a hang-up step
+	maxAfter  = 10 * time.Second // maximum of Step.After
 )
 
 // A flaw is an invalid field of a plan, with the reason.
@@ -33,8 +33,8 @@ type flaw struct {
 	err   error
 }
 
-// Check returns an error with all flaws of p, or nil if p can be carried out. cuts reports whether the network between
-// nodes can be cut, delayed and made to lose packets.
+// Check returns an error with all flaws of p, or nil if p can be carried out. The argument cuts must be true if the network
+// between nodes supports cuts, delay and packet loss.
 func (p Plan) Check(cuts bool) error {
 	var all []error
 	for _, f := range p.flaws(cuts) {
@@ -142,7 +142,7 @@ func (p Plan) checkSizes(add func(field, format string, args ...any)) {
 	}
 }
 
-// flaws returns the errors of l's fields, by field. run is the duration of the run.
+// flaws returns the errors of l's fields, by field. The argument is the duration of the run.
 func (l Limit) flaws(run time.Duration) map[string]error {
 	wrong := map[string]error{}
 	for field, f := range map[string]struct {
@@ -215,7 +215,7 @@ func (s Step) flaw(p Plan, cuts bool) (field string, err error) {
 	return s.checkOptions(p, cutting)
 }
 
-// checkOptions does the work of flaw for the fields that only some kinds of steps have.
+// checkOptions validates the fields that only some kinds of steps have.
 func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
 	lasts := s.Do == Pause || s.Do == Flap || s.Do == HangUp
 	switch {
@@ -246,7 +246,7 @@ func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
 	return s.checkKills()
 }
 
-// checkKills does the work of flaw for Kills and After.
+// checkKills validates s.Kills and s.After.
 func (s Step) checkKills() (field string, err error) {
 	switch {
 	case len(s.Kills) == 0 && s.After != 0:

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// startCut cuts node, and the nodes on its side, off from the others, and records a fault of the given kind.
+// startCut disconnects the given node and the nodes on its side from all others. It records a fault of the given kind.
 func (r *runner) startCut(ctx context.Context, kind, node string, s Step) error {
 	side, others := r.cutSides(node, s)
 	fault := r.beginFault(kind, node)
@@ -29,7 +29,7 @@ func (r *runner) startCut(ctx context.Context, kind, node string, s Step) error 
 	return err
 }
 
-// countHolders returns how many of nodes hold keys. After a cut, the side with more such nodes continues.
+// countHolders returns how many of the given nodes hold keys. After a cut, the side with more such nodes continues.
 func (r *runner) countHolders(nodes []string) (count int) {
 	for _, n := range nodes {
 		if !r.plan.isGateway(n) {
@@ -49,9 +49,9 @@ func (r *runner) cutSides(node string, s Step) (side, others []string) {
 	return side, slices.DeleteFunc(slices.Clone(others), func(n string) bool { return slices.Contains(side, n) })
 }
 
-// sever blocks traffic from side to others, and also the other direction unless oneWay is set.
+// sever blocks traffic from the first group of nodes to the second. Unless oneWay is set, it blocks the reverse direction too.
 func (r *runner) sever(ctx context.Context, side, others []string, oneWay bool) error {
-	c := r.fleet.(Cutter) // Plan.Check has made sure of it
+	c := r.fleet.(Cutter) // Plan.Check rejects cuts unless the fleet is a Cutter
 	for _, n := range side {
 		for _, o := range others {
 			if err := c.Cut(ctx, n, o); err != nil {
@@ -70,7 +70,7 @@ func (r *runner) sever(ctx context.Context, side, others []string, oneWay bool) 
 
 // healCuts removes all cuts.
 func (r *runner) healCuts(ctx context.Context) error {
-	err := r.fleet.(Cutter).Heal(ctx) // Plan.Check has made sure of it
+	err := r.fleet.(Cutter).Heal(ctx) // Plan.Check rejects cuts unless the fleet is a Cutter
 	for _, fault := range r.cuts {
 		r.updateFault(fault, func(f *Fault) { f.Over = r.now() })
 	}

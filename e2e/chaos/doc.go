@@ -5,12 +5,12 @@
 //
 // A Plan has the size of the fleet, the limits of the keys, the rate of requests, and the faults with their times:
 // nodes join, leave, are killed, restarted, frozen and cut off. Run carries it out on a Fleet and records each request,
-// with the times of the call and of the answer. Judge then returns a Verdict. For each kind of fault it has the window
-// that comes nearest to breaking its limit, with the additional tokens that the faults in this window allow (rules.go
-// has the table), and it has the answers around each fault.
+// with the times of the call and of the answer. Judge then returns a Verdict. For each kind of fault, the verdict shows the
+// time window that comes nearest to breaking its limit. Faults in a window allow additional tokens (rules.go has the table).
+// The verdict also summarizes the answers around each fault.
 //
-// A complaint about a limit is never wrong. A request counts for a window only if its call and its answer were both
-// inside, and it counts as admitted only if a client saw that.
+// Judge reports no false violations of a limit. A request counts for a window only if its call and its answer were both
+// inside the window, and it counts as admitted only if a client saw it admitted.
 //
 // # Fleets
 //

@@ -10,7 +10,7 @@ type FaultReport struct {
 	Kind     string   `json:"kind"`
 	Node     string   `json:"node,omitempty"`
 	At       float64  `json:"at_s"`
-	Took     float64  `json:"took_s"`           // time until the cause was over: the node resumed, the cut healed, or the node ready again
+	Took     float64  `json:"took_s"`           // time until the node resumed or was ready again, or the cut healed
 	Agreed   *float64 `json:"agreed_s"`         // time from the fault's beginning until all nodes agreed again; nil if they did not
 	Degraded int      `json:"degraded"`         // number of degraded answers between the beginnings of this fault and of the next one
 	First    *float64 `json:"degraded_first_s"` // time from the fault's beginning to the first degraded answer

@@ -26,7 +26,7 @@ type bugs struct {
 	hang         bool // some checks are never answered
 	leaveKill    bool // a kill while another node leaves resets all buckets
 	twoDeaths    bool // two kills at once reset all buckets, whatever their cold_start
-	oldReplica   bool // a kill when a frozen node resumes restores the buckets from the time when it was frozen
+	oldReplica   bool // a kill just as a frozen node resumes rolls the buckets back to the time of the freeze
 	chargeDenied bool // for several limits, those that did not deny are sometimes charged
 	chargeTwice  bool // for several limits, the first is charged for each request with the same ID
 	passTogether bool // for several limits, none ever denies

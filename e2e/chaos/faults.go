@@ -26,7 +26,7 @@ func (r *runner) breakFleet(ctx context.Context) {
 	}
 }
 
-// runStep carries out s. A step with a duration continues in a goroutine of lasting.
+// runStep carries out s. A step with a duration continues in a goroutine, which the given WaitGroup tracks.
 func (r *runner) runStep(ctx context.Context, s Step, lasting *sync.WaitGroup) error {
 	r.act.Lock()
 	defer r.act.Unlock()
@@ -156,7 +156,8 @@ func (r *runner) drainNode(ctx context.Context, node string) {
 	}
 }
 
-// endNode ends a node, and records a fault of the given kind. how is Kill or Leave. endNode calls began when the fault begins.
+// endNode ends a node, and records a fault of the given kind. The argument how is Kill or Leave. The callback began runs
+// when the fault begins.
 func (r *runner) endNode(ctx context.Context, kind, how, node string, began func()) (fault int, err error) {
 	var hit []bool
 	var why string
@@ -218,7 +219,7 @@ func (r *runner) rollingRestart(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// pauseNode freezes a node for a time. It calls began when the fault begins.
+// pauseNode freezes a node for a time. The callback began runs when the fault begins.
 func (r *runner) pauseNode(ctx context.Context, node string, long time.Duration, lasting *sync.WaitGroup, began func()) error {
 	if _, ok := r.frozen[node]; ok {
 		return fmt.Errorf("%s is frozen already", node)

@@ -41,7 +41,7 @@ func (h *History) answersChart() template.HTML {
 	return c.html()
 }
 
-// kindIndex returns the kind of answer that r is: allowed, denied, degraded or failed.
+// kindIndex classifies r as allowed (0), denied (1), degraded (2) or failed (3).
 func kindIndex(r Record) int {
 	switch {
 	case r.Outcome == Failed:
@@ -73,7 +73,7 @@ func (h *History) latencyChart() template.HTML {
 	return c.html()
 }
 
-// keyChart shows the tokens of p's key that were taken and not refilled yet, and their allowed number.
+// keyChart plots how many tokens of p's key were taken and not yet refilled, and the allowed maximum.
 func (j *judge) keyChart(p Promise) template.HTML {
 	limit := j.limitOf(p.key)
 	taken := takenOf(limit.parsed, j.admitted[p.key], j.Took)
@@ -124,7 +124,7 @@ func takenOf(l bucket.Limit, admissions []oracle.Admission, end time.Duration) [
 	return points
 }
 
-// upper returns a round value slightly above the value most.
+// upper returns a round value slightly above its argument.
 func upper(most float64) float64 {
 	step := roundStep(most * 1.05 / 4)
 	return math.Ceil(most*1.05/step) * step

@@ -7,7 +7,7 @@ import (
 
 // A Fleet is the system under test. Its nodes have names; a node that ended may be started again under its name. Many
 // goroutines call Check at the same time. The other methods are called one at a time, while checks continue. The
-// exception is Kill: for plans whose steps have kills, it is also called while another node leaves, is killed or is
+// exception is Kill: if a plan uses Step.Kills, Kill is also called while another node leaves, is killed or is
 // resumed. All methods block until they are done, and return when ctx ends at the latest.
 type Fleet interface {
 	// Start starts a node, which joins the running ones, and returns once it is ready.
@@ -43,8 +43,8 @@ type Cutter interface {
 // An AllChecker is a Fleet with checks of several limits at once. For other fleets, steps in which clients hang up are
 // skipped. Many goroutines call both methods at the same time.
 type AllChecker interface {
-	// CheckAll sends checks to a node, of which all or none are admitted. After an error it is not known whether the checks
-	// were admitted.
+	// CheckAll sends several checks to a node, which admits all of them or none. After an error it is not known whether the
+	// checks were admitted.
 	CheckAll(ctx context.Context, node string, checks []Check) (Answer, error)
 
 	// Level returns the number of tokens that the key of c has left, according to its holder. It takes none.
@@ -54,15 +54,15 @@ type AllChecker interface {
 // A Locator is a Fleet that can find the holder of a key. For other fleets, the judge assumes that each killed node was
 // the holder of every key, and so detects fewer broken promises.
 type Locator interface {
-	// Holders returns the holder of each check's key, or "" if it is not known. It asks any node except avoid. The
-	// checks take no tokens.
+	// Holders returns the holder of each check's key, or "" if it is not known. It may ask any node except the one named by
+	// the argument avoid. The checks take no tokens.
 	Holders(ctx context.Context, checks []Check, avoid string) ([]string, error)
 }
 
 // A Settler is a Fleet that can determine whether the nodes agree on the members, and every partition has one holder.
-// For other fleets, the time until they do is not judged.
+// For other fleets, the time to reach that state is not judged.
 type Settler interface {
-	// Settled returns nil if the nodes agree, or else an error with the reason. It does not ask the nodes in frozen.
+	// Settled returns nil if the nodes agree, or else an error with the reason. It does not ask the given frozen nodes.
 	Settled(ctx context.Context, frozen []string) error
 }
 

@@ -91,7 +91,7 @@ func (f *fleet) Settled(ctx context.Context, frozen []string) error {
 // adminClient returns an HTTP client for admin ports.
 func (f *fleet) adminClient() *http.Client { return &http.Client{Transport: f.transport(2)} }
 
-// getJSON decodes the JSON at path of a node's admin port, and stores the result at to.
+// getJSON requests the given path from a node's admin port, and decodes the JSON response into its last argument.
 func getJSON(ctx context.Context, client *http.Client, n *node, path string, to any) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.log.addresses().Admin+path, http.NoBody)
 	if err != nil {

@@ -37,7 +37,7 @@ type Tally struct {
 
 // A Promise is one line of the verdict.
 type Promise struct {
-	Number int    `json:"promise"` // number in the design, 0 for none
+	Number int    `json:"promise"` // number in the documented list of promises; 0 if it has none
 	Name   string `json:"name"`
 	Bound  string `json:"bound"`
 	Seen   string `json:"seen"`
@@ -45,7 +45,7 @@ type Promise struct {
 	Window string `json:"window,omitempty"`
 	Kept   bool   `json:"kept"`
 
-	key    int           // index; set for promises about limits
+	key    int           // index of the key; set for promises about limits
 	worst  oracle.Window // set for promises about limits
 	judged bool          // there were requests to judge
 }

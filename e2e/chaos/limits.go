@@ -12,7 +12,7 @@ import (
 // A judge evaluates a history.
 type judge struct {
 	*History
-	admitted [][]oracle.Admission // admissions by key, without those by on_lost: allow
+	admitted [][]oracle.Admission // admissions by key, except for degraded ones under on_lost: allow
 	slack    [][]oracle.Slack     // by key
 }
 
@@ -71,7 +71,7 @@ func (j *judge) limitPromises() []Promise {
 	return lines
 }
 
-// places returns the places of windows that overlap with faults of the given promise, and with no others.
+// places returns where to search for windows that overlap only with faults that test the promise with the given number.
 func (j *judge) places(number int) []place {
 	gaps := j.gaps(func(f Fault) bool { return promiseOf(f.Kind) != number })
 	var places []place

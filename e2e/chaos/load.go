@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Each client has several workers. Only perNode of them may wait for one node, so that a node that does not answer does
-// not stop the client. A request that cannot start within giveUp of its scheduled time is skipped.
+// Each client has several workers. At most perNode of them may wait for the same node, so an unresponsive node cannot block
+// the client. A request that cannot start within giveUp of its scheduled time is skipped.
 const (
 	workers = 24
 	perNode = 8
@@ -97,8 +97,8 @@ func (l *load) work(ctx context.Context, client int, number uint64) []Record {
 	}
 }
 
-// pickKey returns a random key. Each hot key is picked as often as its limit says. Half of the other requests are for a few frequent
-// keys.
+// pickKey returns a random key. Each hot key is picked with the probability Limit.Hot. Half of the other requests are for a
+// few frequent keys.
 func (l *load) pickKey(r *rand.Rand, few *rand.Zipf) int {
 	at := r.Float64()
 	for key, limit := range l.hot {
@@ -132,7 +132,7 @@ func sleep(ctx context.Context, timer *time.Timer, d time.Duration) bool {
 	}
 }
 
-// send sends a check to a node and returns its record. called is the time at which the client began to call.
+// send sends a check to a node and returns its record. The argument called is the start time of the request.
 func (l *load) send(run context.Context, called time.Duration, client int, node string, key int, cost int64) Record {
 	ctx, cancel := context.WithTimeout(run, l.plan.Timeout)
 	defer cancel()

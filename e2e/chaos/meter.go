@@ -68,13 +68,13 @@ type Span struct{ From, To time.Duration }
 
 const (
 	stolenTick  = 100 * time.Millisecond
-	stolenShare = 4 // a span is recorded if at least 1/stolenShare of its processor time was withheld, because nodes can feel that
+	stolenShare = 4 // a span is recorded if at least 1/stolenShare of its processor time was withheld, which is enough to slow nodes
 )
 
 // procStat is the file with Linux's processor statistics.
 const procStat = "/proc/stat"
 
-// A processors has the statistics of this machine's processors since it started, in ticks of 10 ms.
+// processors is a snapshot of the statistics of this machine's processors since it started, in ticks of 10 ms.
 type processors struct {
 	count  int    // number of processors
 	stolen uint64 // time that the host of this virtual machine gave to others

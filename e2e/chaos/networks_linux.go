@@ -41,8 +41,8 @@ type Networks struct {
 const netPrefix = "noria-chaos-"
 
 // NewNetworks creates the namespace of the bridge. Before that it removes namespaces of earlier runs that crashed.
-// Close removes the namespaces of the bridge and of all nodes. delay and loss, in percent, apply to every packet that a
-// node sends.
+// Close removes the namespaces of the bridge and of all nodes. The given delay and loss apply to every packet that a node
+// sends; the loss is in percent.
 func NewNetworks(ctx context.Context, delay time.Duration, loss float64) (n *Networks, err error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("networks of their own need root: run as root, or leave cuts, delay and loss out")
@@ -116,7 +116,8 @@ func (n *Networks) inside(node string) []string {
 	return []string{"ip", "netns", "exec", n.prefix + node}
 }
 
-// shape makes a device delay and lose packets that it sends. If try is set, it only checks whether this is possible.
+// shape makes a device delay and lose packets that it sends. If the argument try is true, it only checks whether this is
+// possible.
 func (n *Networks) shape(ctx context.Context, space, device string, try bool) error {
 	if n.delay == 0 && n.loss == 0 {
 		return nil

@@ -13,9 +13,9 @@ type Plan struct {
 	// Nodes is the number of nodes at the start, 1 to 20. Their names are a, b, c and so on.
 	Nodes int `yaml:"nodes" json:"nodes"`
 
-	// Gateways is the number of gateways, which start after the nodes and have the names that follow. They hold no
-	// keys, but clients send requests to them too. A node that joins under the name of a gateway is a gateway. 0 to 19,
-	// and at most 20 together with Nodes.
+	// Gateways is the number of gateways, which start after the nodes and get the next letters as names. They hold no
+	// keys, but clients send requests to them too. A node that joins under the name of a gateway is a gateway. The range is
+	// 0 to 19, and Nodes plus Gateways is at most 20.
 	Gateways int `yaml:"gateways,omitempty" json:"gateways,omitempty"`
 
 	// Clients is the number of clients, 1 to 64. Each has its own connections. They use gRPC and HTTP in turn.
@@ -96,8 +96,8 @@ type Step struct {
 	// HolderOf may be used instead of Node. It names a key, whose holder is the affected node.
 	HolderOf string `yaml:"holder-of,omitempty" json:"holder_of,omitempty"`
 
-	// Kills are further nodes that are killed at the same time: names, or "any". They are killed when After has passed
-	// since the leave, kill or pause began. If After is the For of a pause, they die when the frozen node resumes.
+	// Kills lists further nodes to kill, each by name or as "any". They are killed together, once the delay After has passed
+	// since the leave, kill or pause began. If a pause has After equal to For, they die when the frozen node resumes.
 	Kills []string      `yaml:"kills,omitempty" json:"kills,omitempty"`
 	After time.Duration `yaml:"after,omitempty" json:"after_ns,omitempty"`
 
@@ -110,10 +110,10 @@ type Step struct {
 	// How is the way in which a restart ends the node: kill, the default, or leave.
 	How string `yaml:"how,omitempty" json:"how,omitempty"`
 
-	// With are further nodes on Node's side of a cut or a flap. Default: none.
+	// With lists further nodes on Node's side of a cut or a flap. Default: none.
 	With []string `yaml:"with,omitempty" json:"with,omitempty"`
 
-	// To are the nodes on the other side of a cut or a flap. Default: all others.
+	// To lists the nodes on the other side of a cut or a flap. Default: all others.
 	To []string `yaml:"to,omitempty" json:"to,omitempty"`
 
 	// OneWay cuts only the traffic from Node to To.

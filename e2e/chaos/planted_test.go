@@ -96,7 +96,7 @@ func TestOldReplicaIsFound(t *testing.T) {
 	}
 }
 
-// A kill may cost as many tokens as the limit's durability allows, and only for keys of the killed node.
+// A kill may lead to as many extra admissions as the limit's durability allows, and only for keys of the killed node.
 func TestKillByDurability(t *testing.T) {
 	step := []Step{{At: 30 * second, Do: Kill, Node: "b"}}
 	for durability, wantKept := range map[string]bool{"none": true, "async": false, "": false, "sync": false} {
@@ -110,7 +110,7 @@ func TestKillByDurability(t *testing.T) {
 	p := busy(step...)
 	p.Limits = []Limit{{Limit: "quota 20", Durability: "none"}}
 	h, _ := runFake(t, p, bugs{forgetOnKill: true})
-	h.Faults[0].Hit = make([]bool, p.Keys) // b held no keys, so its kill may cost nothing
+	h.Faults[0].Hit = make([]bool, p.Keys) // b held no keys, so its kill allows no extra admissions
 	if v := Judge(h); v.Kept {
 		t.Error("buckets forgotten by the kill of a node that held none of them are kept")
 	}
@@ -120,7 +120,7 @@ func TestKillByDurability(t *testing.T) {
 	}
 }
 
-// If a node admits requests without the holder, they are not counted with on_lost: allow, but they are with other rules.
+// Requests that a node admits without the holder count against the limit, unless on_lost is allow.
 func TestAllowIsNotCounted(t *testing.T) {
 	for onLost, wantKept := range map[string]bool{"allow": true, "share": false} {
 		p := busy()
@@ -136,8 +136,8 @@ func TestAllowIsNotCounted(t *testing.T) {
 	}
 }
 
-// If holders are slow without a fault, the admissions may exceed the limit by the refill of the shares in that time, if
-// on_lost is share. They may not exceed it by another burst.
+// Holders may be slow without a fault. With on_lost share, admissions may then exceed the limit by what the shares gain in
+// that time. They may not exceed it by another burst.
 func TestSlowHolders(t *testing.T) {
 	for _, c := range []struct {
 		name     string

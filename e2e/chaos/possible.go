@@ -146,7 +146,7 @@ func (c *planState) freeName() string {
 	}
 }
 
-// checkNames returns an error if a node that s names is not up, or may not be.
+// checkNames returns an error unless every node that s names is certain to be up.
 func (c *planState) checkNames(s Step, who string) (field string, err error) {
 	for _, n := range slices.Concat([]string{s.Node}, s.With, s.To, s.Kills) {
 		field := either(n == s.Node, "node", either(slices.Contains(s.With, n), "with", either(slices.Contains(s.To, n), "to", "kills")))
@@ -166,7 +166,7 @@ func (c *planState) checkNames(s Step, who string) (field string, err error) {
 	return "", nil
 }
 
-// checkSettles returns an error if the nodes cannot agree during s, which waits until they do.
+// checkSettles returns an error if a pause or a cut would block s, a step that waits for all nodes to agree.
 func (c *planState) checkSettles(s Step) error {
 	for n, until := range c.paused {
 		if until > s.At {

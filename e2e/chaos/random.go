@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Timing of random faults. In most cases the effects of one are over before the next begins, and the last one is early
+// Timing of random faults. In most cases the effects of one fault are over before the next begins, and the last one is early
 // enough for its effects to show.
 const (
 	firstFault = 3 * time.Second
@@ -13,7 +13,7 @@ const (
 	mostGap    = 9 * time.Second
 	lastCalm   = 6 * time.Second
 
-	// randomNodes is the number of nodes up to which random plans add nodes, unless the plan starts with more. A
+	// randomNodes is the largest fleet size in a random plan, unless the plan starts with more nodes. A
 	// personal machine can run that many.
 	randomNodes = 5
 
@@ -27,8 +27,8 @@ const (
 	hangUpFor   = 20 * time.Second
 )
 
-// Random returns p with random steps. The same plan and seed give the same steps. cuts allows steps that cut the
-// network.
+// Random returns p with random steps. The same plan and seed give the same steps. If the argument cuts is true, steps may
+// cut the network.
 func Random(p Plan, cuts bool) Plan {
 	r := rand.New(rand.NewPCG(p.Seed, 0x6368616f73)) //nolint:gosec // a plan is no secret
 	up, most := p.Nodes, max(randomNodes, p.Nodes)
@@ -89,8 +89,8 @@ func randomCrash(r *rand.Rand) Step {
 	}
 }
 
-// randomStep returns a random step that is possible with up nodes, and updates up. most is the largest number of nodes that the
-// fleet may get. A step leaves at least three nodes, or all of them if there are fewer.
+// randomStep returns a random step that is possible with *up running nodes, and updates *up. The argument most is the
+// maximum size of the fleet. At least three nodes remain after a step, or all of them if there are fewer.
 func randomStep(r *rand.Rand, up *int, most int, cuts bool) Step {
 	deeds := []string{Pause}
 	if *up > 1 {
@@ -126,7 +126,7 @@ func randomStep(r *rand.Rand, up *int, most int, cuts bool) Step {
 	return s
 }
 
-// tenths returns a random duration from least to most, in tenths of seconds, because people read the plans.
+// tenths returns a random duration in [least, most]. It uses whole tenths of a second to keep plans readable.
 func tenths(r *rand.Rand, least, most time.Duration) time.Duration {
 	const unit = 100 * time.Millisecond
 	return least + time.Duration(r.Int64N(int64((most-least)/unit)+1))*unit

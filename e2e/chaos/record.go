@@ -56,15 +56,15 @@ func sourceOf(a Answer) Source {
 
 // A Fault is a fault as it was carried out. Times are relative, as in Record.
 type Fault struct {
-	Kind  string        // the value of Step.Do; for a restart followed by how the node ended: "restart (kill)"
+	Kind  string        // the value of Step.Do; a restart adds how the node ended, as in "restart (kill)"
 	Node  string        // name of the node; "" for none or several
 	Began time.Duration // before anything was done
 	Down  time.Duration // when the node was gone, frozen, cut off or, after a join, ready
-	Over  time.Duration // when the cause was over: the node resumed, the cut healed, or the node ready again; at most the end of the run
+	Over  time.Duration // when the node resumed or was ready again, or the cut healed; at most the end of the run
 	Calm  time.Duration // when the nodes agreed again; 0 if they did not before the end
 	Late  time.Duration // largest delay of this machine's timers around the fault
 	Side  []string      // nodes that were cut off from the larger side, or frozen; nil if there are none or they are not known
-	Hit   []bool        // by key: the node was its holder; nil if it is not known
+	Hit   []bool        // for each key, whether the node was its holder; nil if that is not known
 	Note  string        // further details
 
 	// Beside marks a kill that came while another fault was being carried out.
@@ -96,9 +96,8 @@ type History struct {
 	Joints []Joint
 	Shared []SharedKey
 
-	// Withheld are the times when the host withheld a quarter or more of the processor time. Degraded answers from
-	// these times are not held against the fleet where no degraded answer is allowed, because a node cannot answer
-	// without processors.
+	// Withheld lists the spans in which the host withheld a quarter or more of the processor time. Promises that forbid
+	// degraded answers ignore those from these spans, because a node cannot answer without processors.
 	Withheld []Span
 }
 

@@ -32,7 +32,7 @@ import (
 //
 //   - A window that overlaps with no fault needs no additional tokens: at its beginning the bucket has at most its burst,
 //     however much was forgotten before.
-//   - With async, a kill may lose the admissions since the last replica. Their time, delta, is 20 ms plus the delay of the
+//   - With async, a kill may lose the admissions not yet replicated. The replication lag, delta, is 20 ms plus the delay of the
 //     network. The judge counts all admissions that may have been decided in delta before the process was gone: r * delta,
 //     and the burst spent in delta. If this machine's timers were late, the replica was late by as much.
 //   - Only one node, the heir, has a replica. If the holder is lost and then the heir, before there was time for a new
@@ -75,7 +75,7 @@ func promiseOf(kind string) int {
 	}
 }
 
-// spanOf returns the span of f: f counts for all windows that overlap with it.
+// spanOf returns the time span of f. The fault applies to every window that overlaps with this span.
 func spanOf(f Fault) oracle.Span {
 	switch promiseOf(f.Kind) {
 	case 3:
@@ -90,7 +90,7 @@ func spanOf(f Fault) oracle.Span {
 	}
 }
 
-// slacks returns the additional tokens that the faults allow for a key with the limit and these admissions. If key is
+// slacks returns the additional tokens that the faults allow for a key, given its limit and its admissions. If key is
 // negative, its holder is not known.
 func (h *History) slacks(limit Limit, key int, admissions []oracle.Admission) []oracle.Slack {
 	var all []oracle.Slack
@@ -129,7 +129,7 @@ func (h *History) isBereft(i int) bool {
 	})
 }
 
-// lostBy returns the additional tokens that the kill f of the holder allows.
+// lostBy returns the additional tokens that are allowed because f killed the holder.
 func (h *History) lostBy(f Fault, l Limit, admissions []oracle.Admission) int64 {
 	switch l.Durability {
 	case "sync":
@@ -147,7 +147,7 @@ func (h *History) lostBy(f Fault, l Limit, admissions []oracle.Admission) int64 
 	return min(l.parsed.Burst, recent)
 }
 
-// splitBy returns the additional tokens that the cut or pause f allows.
+// splitBy returns the additional tokens that are allowed because of f, which is a cut or a pause.
 func (h *History) splitBy(f Fault, l Limit, key int, admissions []oracle.Admission) int64 {
 	all := l.parsed.Burst + gained(l.parsed, h.Plan.Detection)
 	if long := f.Over - f.Began; f.Kind == Slow || f.Kind == Pause && long <= quickPause {

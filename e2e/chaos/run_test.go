@@ -42,7 +42,7 @@ func TestRunRefuses(t *testing.T) {
 	}
 }
 
-// A lame fleet cannot start nodes.
+// lame is a fake fleet that cannot start nodes.
 type lame struct{ *fake }
 
 func (lame) Start(context.Context, string) error { return errors.New("no legs") }
@@ -116,7 +116,7 @@ func TestFaultsAreNoted(t *testing.T) {
 	}
 }
 
-// A seeing fleet also reports changes of the members: one for each kill, and one without a cause.
+// seeing is a fake fleet that also reports membership changes: one for each kill, and one without a cause.
 type seeing struct {
 	*fake
 	odd time.Time
@@ -136,8 +136,7 @@ func (s seeing) Changes() int {
 	return changes
 }
 
-// A change of the members without a cause is recorded as a fault. A change because of a kill is not recorded as a
-// fault, however soon the nodes agree.
+// An unexplained membership change is recorded as a fault. A change caused by a kill is not, however soon the nodes agree.
 func TestMissed(t *testing.T) {
 	p := busy(Step{At: 20 * second, Do: Kill, Node: "b"})
 	bubble.Test(t, func(t *testing.T) {

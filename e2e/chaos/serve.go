@@ -121,7 +121,7 @@ func (f *fleet) seeds() []string {
 	return seeds
 }
 
-// alive returns the nodes that are ready, not frozen and not ended, except avoid, sorted by name.
+// alive returns the nodes that are running, ready and not frozen, sorted by name. It leaves out the node with the given name.
 func (f *fleet) alive(avoid string) []*node {
 	f.mu.Lock()
 	defer f.mu.Unlock()

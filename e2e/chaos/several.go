@@ -20,7 +20,7 @@ type Joint struct {
 	Tries []Try   // in order
 }
 
-// A Try is one request of a Joint. Times count as in Record.
+// A Try is one request of a Joint. Times are relative, as in Record.
 type Try struct {
 	Called   time.Duration
 	Returned time.Duration // when the answer came or the client hung up
@@ -36,10 +36,10 @@ type SharedKey struct {
 	spent bool  // the client got all tokens, so every check that needs this key is denied
 }
 
-// Keys of a round, in which clients check several limits. Tight keys have so few tokens that a pair of them is exceeded
-// if a check is charged once and admitted twice. Wide keys never run out: at the end, the number of tokens taken from
-// them must equal the number of admissions. That holds only if each check is charged once, and checks that need a spent
-// key are not charged.
+// Numbers and quotas of the keys in one round of checks of several limits. Tight keys have few tokens, so a check that is
+// admitted twice but charged once makes them exceed their quota. Wide keys never run out: at the end, the number of tokens
+// taken from them must equal the number of admissions. That holds only if each check is charged once, and checks that need a
+// spent key are not charged.
 const (
 	tightKeys, tightQuota = 12, 100
 	wideKeys, wideQuota   = 12, 1_000_000
@@ -51,7 +51,7 @@ const (
 	levelWait   = 6 * time.Second // tokens that are returned late are back by then
 )
 
-// several runs the checks of several limits in a run.
+// several is the part of a run that sends checks of several limits at once.
 type several struct {
 	*runner
 	fleet AllChecker
@@ -181,7 +181,8 @@ func (s *several) sendJoint(ctx context.Context, pick *rand.Rand, client int, id
 	return j
 }
 
-// try sends checks to a random node, and hangs up after wait. decided reports whether all holders answered.
+// try sends checks to a random node, and hangs up after the given duration. The result decided reports whether all holders
+// answered.
 func (s *several) try(ctx context.Context, pick *rand.Rand, checks []Check, wait time.Duration) (t Try, decided bool) {
 	t.Called = s.now()
 	node := s.seats.anyNode(pick)

@@ -19,7 +19,7 @@ func (r *runner) resolveNode(ctx context.Context, s Step) (string, error) {
 			return "", errors.New("this fleet does not know the holder of a key")
 		}
 		var key int
-		_, _ = fmt.Sscanf(s.HolderOf, "k%d", &key) // Plan.Check has made sure of it
+		_, _ = fmt.Sscanf(s.HolderOf, "k%d", &key) // Plan.Check has validated the key's name
 		holders, err := l.Holders(ctx, []Check{r.load.freeCheck(key)}, "")
 		if err != nil {
 			return "", fmt.Errorf("holder of %s: %w", s.HolderOf, err)
@@ -63,7 +63,7 @@ func (r *runner) heldKeys(ctx context.Context, node string) (hit []bool, why str
 	return hit, ""
 }
 
-// planKills chooses the further nodes that s kills, besides its main effect on node. It returns a function that
+// planKills chooses the nodes for s.Kills; the argument node is the step's main target. It returns a function that
 // kills them after s.After. r.act must be held.
 func (r *runner) planKills(ctx context.Context, s Step, node string, lasting *sync.WaitGroup) (begin func(), err error) {
 	if len(s.Kills) == 0 {
@@ -101,7 +101,7 @@ func (r *runner) pickVictims(s Step, node string) ([]string, error) {
 			}
 			i := r.pick.IntN(len(free))
 			n = free[i]
-			free = slices.Delete(free, i, i+1) // it sets the last element to "", so free[i] was copied before
+			free = slices.Delete(free, i, i+1) // Delete overwrites free[i], which is why it is copied first
 		} else if n == node || !slices.Contains(r.up, n) {
 			return nil, fmt.Errorf("%s cannot be killed beside %s", n, node)
 		}

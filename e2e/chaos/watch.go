@@ -38,8 +38,8 @@ func (r *runner) watchFleet(ctx context.Context) {
 // afterglow is the time after the nodes agree again in which late effects of the fault may still show.
 const afterglow = 2 * time.Second
 
-// isUnsettled reports whether a fault is under way, or the nodes did not agree yet after one. When they agree, it
-// records that.
+// isUnsettled reports whether a fault is under way, or the nodes have not yet agreed after a fault. If it finds that they
+// agree, it records the time.
 func (r *runner) isUnsettled(ctx context.Context, s Settler) bool {
 	r.mu.Lock()
 	open := false
@@ -68,8 +68,8 @@ func (r *runner) isUnsettled(ctx context.Context, s Settler) bool {
 	return true // it was unsettled until this moment, and a new fault may have begun
 }
 
-// recordMissed records that the member set changed without a fault: a node did not answer the others for as long as
-// they take to notice.
+// recordMissed records that the member set changed without a fault: a node was unresponsive for so long that the others
+// declared it dead.
 func (r *runner) recordMissed() {
 	fault := r.beginFault(Missed, "")
 	r.updateFault(fault, func(f *Fault) {
@@ -104,7 +104,7 @@ func (r *runner) reportProgress(ctx context.Context, tell func(Progress)) {
 	}
 }
 
-// slowGap is the shortest time without degraded answers that separates two Slow faults.
+// slowGap is the pause between degraded answers after which they count as a new Slow fault.
 const slowGap = time.Second
 
 // withSlow returns h with additional faults of the kind Slow: times in which answers were degraded without a fault. The

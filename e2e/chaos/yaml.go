@@ -23,7 +23,7 @@ const (
 )
 
 // Parse parses and checks a plan in YAML: a mapping with the fields of Plan. Missing fields have the values of New.
-// Errors name the line. cuts is as in Check.
+// Errors name the line. The argument cuts has the same meaning as in Plan.Check.
 func Parse(b []byte, cuts bool) (Plan, error) {
 	b = textfile.UTF8(b)
 	if err := checkSize(b); err != nil {

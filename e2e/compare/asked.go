@@ -42,8 +42,8 @@ func startBare(ctx context.Context) (*bareProcess, error) {
 	return b, nil
 }
 
-// ways returns three ways: the empty unary service of process pid, its bare stream with one message for each check, and
-// its bare stream with one message for all checks that are waiting.
+// ways returns three ways to call the bare services of process pid: unary calls, a stream with one message for each check,
+// and a stream with one message for all waiting checks.
 func (a bareAddrs) ways(ctx context.Context, keys []string, pid int) ([]way, error) {
 	conn, err := grpc.NewClient(a.Unary, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -65,7 +65,8 @@ func (a bareAddrs) ways(ctx context.Context, keys []string, pid int) ([]way, err
 	}, nil
 }
 
-// streamAsk opens a stream, which ends with ctx, and returns an ask that uses it. Only one caller may use it at a time.
+// streamAsk opens a stream, which ends with ctx, and returns an ask function that sends on it. Only one caller may use the
+// function at a time.
 func streamAsk(ctx context.Context, addr string) (ask, error) {
 	s, message, err := openStream(ctx, addr)
 	if err != nil {
@@ -102,7 +103,8 @@ func openStream(ctx context.Context, addr string) (s grpc.ClientStream, message 
 	return s, message, nil
 }
 
-// holderAsk returns an ask that calls noria.v1's Check with the limit plenty. An answer without the holder is an error.
+// holderAsk returns an ask function that calls noria.v1's Check with the limit plenty(). Any answer that is not from the
+// holder is an error.
 func holderAsk(of noriapb.NoriaClient) ask {
 	text := plenty().bucket().String()
 	return func(ctx context.Context, key string) (bool, error) {

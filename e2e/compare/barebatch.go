@@ -40,7 +40,7 @@ func batchAsk(ctx context.Context, addr string) (asker, error) {
 	}, nil
 }
 
-// ask sends one check, and waits until the channel answered receives its answer.
+// ask sends one check, and waits for its answer on the given channel.
 func (b *batcher) ask(answered chan struct{}) (bool, error) {
 	b.mu.Lock()
 	b.queued = append(b.queued, answered)
@@ -86,8 +86,8 @@ func (b *batcher) run() {
 	}
 }
 
-// gather lets callers with an answer run, and returns the callers that wait for the next batch. It reuses the memory of
-// last, the previous batch.
+// gather yields to the callers that just got an answer, and then returns those that wait for the next batch. Its argument is
+// the previous batch, whose memory it reuses.
 func (b *batcher) gather(last []chan struct{}) (batch []chan struct{}) {
 	for i, n := 0, 0; i < 4 && n < max(len(last), 1); i++ { // as often as transport/peer
 		runtime.Gosched()

@@ -21,7 +21,7 @@ func moduleDir(ctx context.Context, path string) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// goBuild runs go build in dir, and writes the binary of pkg to the file binary.
+// goBuild runs go build in dir, and writes the binary of pkg to the given path.
 func goBuild(ctx context.Context, dir, binary, pkg string) error {
 	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, pkg)
 	build.Dir = dir

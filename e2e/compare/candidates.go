@@ -21,7 +21,7 @@ const (
 type candidate struct {
 	name string
 
-	// one is set if it limits only one key.
+	// one is true if the candidate can limit only a single key.
 	one bool
 
 	// open returns a limiter that enforces l. The limiter ends with ctx at the latest.

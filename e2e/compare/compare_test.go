@@ -57,7 +57,7 @@ func casesOf(c candidate) int {
 	return 3 + 3 + 2
 }
 
-// checkVerdicts checks that exactly the targets within the process were measured.
+// checkVerdicts checks that all in-process targets were measured, and no others.
 func checkVerdicts(t *testing.T, rs *results) {
 	t.Helper()
 	if len(rs.Targets) == 0 {
@@ -134,7 +134,7 @@ func TestWrongArguments(t *testing.T) {
 	}
 }
 
-// Measures one check with one goroutine, as the tool does, for go test -bench.
+// BenchmarkCheck measures one check with one goroutine, in the same way as the tool.
 func BenchmarkCheck(b *testing.B) {
 	for _, n := range []int{1, 10_000} {
 		ks := newKeySet(n, 0)

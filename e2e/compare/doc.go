@@ -10,11 +10,11 @@
 // same round. The median of a target's ratios decides whether it is met.
 //
 // There are four kinds of measurements: checks within the process, whole services over loopback, the costs of nodes
-// without requests, and the growth of costs with the numbers of keys and nodes. A service consists of real processes, which are started for their part of
-// each round and then ended. The tool starts itself again for the services that it contains. For the others it builds
-// noria, and the daemon of Gubernator, whose module is in the folder gubernator. All services are called by the same
-// code. Only the callers of Node.Check run in the processes of the nodes, as they do in a gateway or in a service that
-// embeds Noria.
+// without requests, and the growth of costs with the numbers of keys and nodes. A service consists of real processes, which
+// run only during that service's part of each round. For built-in services, the tool runs its own binary as a child process.
+// For the others it builds noria, and the daemon of Gubernator, whose module is in the folder gubernator. All services are
+// called by the same code. Only the callers of Node.Check run in the processes of the nodes, as they do in a gateway or in a
+// service that embeds Noria.
 //
 // The tool measures idle nodes and growth first. Growth with keys takes at most a quarter of the time. With the largest number of
 // keys, a process is filled like a node of a fleet, including replicas, to measure the pauses caused by garbage

@@ -10,13 +10,13 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// An envoyProcess runs the service that is shaped like Envoy's ratelimit.
+// An envoyProcess runs the imitation of Envoy's ratelimit service.
 type envoyProcess struct {
 	*process
 	conn *grpc.ClientConn
 }
 
-// startEnvoy starts this program as that service, with a Redis.
+// startEnvoy starts this program as the imitation of Envoy's ratelimit, backed by the Redis at redisAddr.
 func startEnvoy(ctx context.Context, redisAddr string) (*envoyProcess, error) {
 	p, addr, err := startSelf(ctx, envoyCommand, redisAddr)
 	if err != nil {

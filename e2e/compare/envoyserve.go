@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// The service that is shaped like Envoy's ratelimit speaks the protocol of envoyproxy/ratelimit. For one descriptor it
+// The service in this file imitates envoyproxy/ratelimit and speaks its protocol. For one descriptor it
 // does the same as that program with default settings: it finds the limit, makes a key of the domain, the descriptor
 // and the start of the window, and sends INCRBY and EXPIRE to Redis in one pipeline. It is not that program: it has no
 // statistics, configuration files or local cache, and uses another Redis library.
@@ -57,7 +57,7 @@ type envoyLike struct {
 	limits map[string]windowed // by descriptor key
 }
 
-// A windowed is a limit in the form in which such a service is configured.
+// windowed is a fixed-window limit, as envoyproxy/ratelimit configures it.
 type windowed struct {
 	requests uint32
 	unit     rls.RateLimitResponse_RateLimit_Unit

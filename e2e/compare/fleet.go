@@ -73,7 +73,8 @@ func (f fleet) waitAgreed(ctx context.Context) error {
 // errGiveUp makes until stop.
 var errGiveUp = errors.New("given up")
 
-// retry calls try until it returns nil or an error that wraps errGiveUp, or until patience has passed.
+// retry calls the given function until it returns nil or an error that wraps errGiveUp. The constant patience limits the
+// total time.
 func retry(ctx context.Context, try func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -131,14 +132,15 @@ func (f fleet) tellAll(ctx context.Context, o order) ([]report, error) {
 	return reports, errors.Join(errs...)
 }
 
-// prime has every key of spread checked once.
+// prime checks every key of the workload "spread" once.
 func (f fleet) prime(ctx context.Context, keys int) error {
 	_, err := tellNode(ctx, f[0], order{Do: "prime", Job: job{Load: spread, Keys: keys}})
 	return err
 }
 
-// load has the nodes do j together. All callers make the same number of checks, and the load lasts until the last caller has
-// finished. A load balancer has the same effect: it sends the same number of requests to each node, however fast the node is.
+// load runs the job j on all nodes together. All callers make the same number of checks, and the load lasts until the last
+// caller has finished. A load balancer has the same effect: it sends the same number of requests to each node, however fast
+// the node is.
 func (f fleet) load(ctx context.Context, j job) (loaded, error) {
 	began := time.Now()
 	if _, err := f.tellAll(ctx, order{Do: "warm", Job: j}); err != nil {
@@ -155,7 +157,7 @@ func (f fleet) load(ctx context.Context, j job) (loaded, error) {
 	}
 }
 
-// run has each caller of j make the number of checks that j sets.
+// run makes each caller of j send j.Each checks.
 func (f fleet) run(ctx context.Context, j job) (loaded, error) {
 	before, err := processorTime(f.pids())
 	if err != nil {
@@ -184,7 +186,7 @@ func (f fleet) run(ctx context.Context, j job) (loaded, error) {
 	return out, nil
 }
 
-// loaded returns the result of a load in r.
+// loaded extracts the result of a load from r.
 func (r report) loaded() (loaded, error) {
 	latency, err := hdrhistogram.Decode(r.Latency)
 	l := loaded{asked: r.Asked, failed: r.Failed, admitted: r.Admitted, latency: latency}

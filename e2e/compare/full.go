@@ -18,8 +18,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A full has the measurements of a full process. Its node holds the given number of keys and the replicas of as many other keys,
-// so its memory is like that of a node in a fleet.
+// full is a record of the measurements of a full process: one whose node holds many keys, and replicas of as many other keys.
+// So its memory is like that of a node in a fleet.
 type full struct {
 	Keys  int     `json:"keys"`
 	Bytes float64 `json:"bytes_per_key"` // bytes for a key at its holder and at its replica together, without the text of the key
@@ -38,7 +38,7 @@ type full struct {
 type fullGC struct {
 	Load  string `json:"load"`
 	Cost  gcCost `json:"cost"`
-	Stood *stood `json:"stood,omitempty"` // measured in separate turns, with a lookout
+	Stood *stood `json:"stood,omitempty"` // measured in separate turns, while a lookout process runs
 }
 
 // Loads of a full process.
@@ -116,7 +116,7 @@ func serveFull(ctx context.Context, args []string, stdout io.Writer) error {
 	return json.NewEncoder(stdout).Encode(f)
 }
 
-// fillUp measures this process as a full one.
+// fillUp fills this process with n keys and n replicas, and measures it.
 func fillUp(ctx context.Context, n, cycles int) (*full, error) {
 	var err error
 	f := &full{Keys: n}
@@ -150,7 +150,8 @@ func fillUp(ctx context.Context, n, cycles int) (*full, error) {
 // calmRest is the pause of a calm caller after each step, which takes some tens of microseconds.
 const calmRest = 50 * time.Microsecond
 
-// collect measures the costs of garbage collections under loads. They are in the same order as their names below.
+// collect measures the costs of garbage collections under each load. The loads must be in the order askedFlat, hashFlat,
+// askedCalm.
 func (f *full) collect(ctx context.Context, cycles int, loads ...gcLoad) error {
 	watches := make([]gcWatch, len(loads))
 	for i, name := range []string{askedFlat, hashFlat, askedCalm} {

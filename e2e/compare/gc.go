@@ -35,7 +35,7 @@ type gcLoad struct {
 	rest       time.Duration // pause of each goroutine after every step; the collecting goroutine pauses collectRest times as long
 }
 
-// collect runs garbage collections while l is running. cycles is their largest number.
+// collect runs garbage collections while l is running. The argument is the maximum number of collections.
 func (l gcLoad) collect(cycles int) (gcCost, error) {
 	w := gcWatch{load: l}
 	if err := w.turn(cycles, collectTime); err != nil {
@@ -52,7 +52,7 @@ type gcWatch struct {
 	perSecond samples // checks a second in each turn
 }
 
-// turn runs garbage collections: the number in cycles, or fewer if they take longer than the duration most.
+// turn runs the given number of garbage collections, but stops early when the given duration has passed.
 func (w *gcWatch) turn(cycles int, most time.Duration) error {
 	before, err := pauses()
 	if err != nil {
@@ -80,7 +80,7 @@ func (w *gcWatch) turn(cycles int, most time.Duration) error {
 	return nil
 }
 
-// collectRest is the pause after each collection, relative to the rest of the callers.
+// collectRest is the pause after each collection, as a multiple of gcLoad.rest.
 const collectRest = 50
 
 // cost returns the costs of all turns so far.
@@ -133,8 +133,8 @@ func pauses() (*metrics.Float64Histogram, error) {
 	return &metrics.Float64Histogram{Counts: append([]uint64(nil), h.Counts...), Buckets: h.Buckets}, nil
 }
 
-// quantile returns the number of values that are in after but not in before, and their quantile q, as the upper bound
-// of its bucket.
+// quantile returns how many values were added between two snapshots of a histogram, and the quantile q of these values. The
+// quantile is rounded up to the bound of its bucket.
 func quantile(before, after *metrics.Float64Histogram, q float64) (n uint64, value float64) {
 	for i := range after.Counts {
 		n += after.Counts[i] - before.Counts[i]

@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A grownKeys has the costs of a check by a limiter with the given number of keys.
+// grownKeys has the cost of a check for one limiter and one number of keys.
 type grownKeys struct {
 	Who   string  `json:"who"`
 	Keys  int     `json:"keys"`
@@ -37,7 +37,7 @@ const growTimes = 3
 // gcCycles is the largest number of garbage collections that are measured.
 const gcCycles = 50
 
-// othersKeys is the largest number of keys for other limiters than Noria. Ten times as many would take a quarter of an
+// othersKeys is the largest number of keys for limiters other than Noria. Ten times as many would take a quarter of an
 // hour, mostly for garbage collections.
 const othersKeys = 1_000_000
 
@@ -58,9 +58,9 @@ func (r *run) growKeys(ctx context.Context) error {
 	return nil
 }
 
-// nextTime estimates how long a measurement with next keys will take, after one with fewer keys took the given time. The time is
-// proportional to the number of keys, except that all small numbers take equally long. It drops to a fifth when the number
-// exceeds othersKeys, because only Noria is measured from there on.
+// nextTime estimates the duration of the next measurement from the duration of the previous one, and their numbers of keys.
+// The time is proportional to the number of keys, except that all small numbers take equally long. It drops to a fifth when
+// the number exceeds othersKeys, because only Noria is measured from there on.
 func nextTime(took time.Duration, keys, next int) time.Duration {
 	const few = 100_000
 	if keys < few {
@@ -167,7 +167,7 @@ func weighReplica(n int) (replicaCost, error) {
 	return c, nil
 }
 
-// A replicated is the store of a holder and that of its heir.
+// replicated is a pair of stores: a holder's and its heir's.
 type replicated struct{ holder, heir *bucket.Store }
 
 // newReplicated returns stores with room for n keys.

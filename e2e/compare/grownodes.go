@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A grownNodes has the results of a fleet with the given number of nodes.
+// grownNodes has the results for one fleet size.
 type grownNodes struct {
 	Way   string `json:"way"` // nodeWay or apiWay
 	Nodes int    `json:"nodes"`
@@ -45,7 +45,7 @@ func (r *run) growNodes(ctx context.Context) error {
 	return err
 }
 
-// growFleet measures fleets of growing size. grow adds a node, and returns the way to send checks to the fleet.
+// growFleet measures fleets of growing size. The function grow adds a node, and returns the way to send checks to the fleet.
 func (r *run) growFleet(ctx context.Context, name string, grow func(context.Context) (way, error)) error {
 	for n := 1; n <= slices.Max(r.options.growNodes); n++ {
 		w, err := grow(ctx)

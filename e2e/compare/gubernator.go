@@ -15,7 +15,7 @@ import (
 // gubernatorVersion is the version in the module gubernator.
 const gubernatorVersion = "v2.4.0"
 
-// A gubernators is a set of Gubernator daemons, each in its own process, with a connection to each. They have a static
+// gubernators is a set of Gubernator daemons, each in its own process, with a connection to each. They have a static
 // list of peers and default settings.
 type gubernators struct {
 	nodes []*process
@@ -140,7 +140,7 @@ func (g *gubernators) end() {
 	endAll(g.nodes)
 }
 
-// kept is a codec for encoded messages that keeps received ones.
+// kept is a codec like raw, except that it keeps the bytes of received messages.
 type kept struct{ raw }
 
 // Unmarshal implements encoding.CodecV2.

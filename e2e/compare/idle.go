@@ -15,7 +15,7 @@ import (
 // idleNodes is the name by which -only selects the measurement of nodes without requests.
 const idleNodes = "Noria, idle nodes"
 
-// An idle has the costs of the nodes of a fleet that gets no requests. There is one value for each node.
+// idle is a record of the costs of the nodes of a fleet that gets no requests. There is one value for each node.
 type idle struct {
 	Nodes int     `json:"nodes"`
 	CPU   samples `json:"cpu_percent"` // of one processor

@@ -21,7 +21,7 @@ const nodeCommand = "node"
 
 // An order is a command to such a process.
 type order struct {
-	Do  string `json:"do"` // status; prime; or warm, run and tell, the steps of a load
+	Do  string `json:"do"` // "status", "prime", or a step of a load: "warm", "run", "tell"
 	Job job    `json:"job"`
 }
 
@@ -127,12 +127,12 @@ func (in *insider) tell() (report, error) {
 	return r, err
 }
 
-// ask is an asker. An answer without the holder is an error.
+// ask is an asker. Any answer that is not from the holder is an error.
 func (in *insider) ask(_ int, l limit) ask {
 	return insideAsk(in.node, l)
 }
 
-// insideAsk returns an ask that calls n.Check.
+// insideAsk returns an ask function that calls n.Check.
 func insideAsk(n node, l limit) ask {
 	of := l.bucket()
 	return func(ctx context.Context, key string) (bool, error) {
@@ -146,7 +146,7 @@ func insideAsk(n node, l limit) ask {
 
 var errDegraded = errors.New("answered without the holder")
 
-// keys returns the keys of j. For the workload local these are only the keys that this node holds.
+// keys returns the keys of j. For the workload "local" these are only the keys that this node holds.
 func (in *insider) keys(ctx context.Context, j job) ([]string, error) {
 	all := j.keys()
 	if j.Load != heldHere {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A later run has measured some services again. The other services keep their earlier results.
+// later is the record of a later run that measured some services again. The other services keep their earlier results.
 type later struct {
 	Date         time.Time `json:"date"`
 	Only         string    `json:"only"` // text that the names of the measured services contain
@@ -30,7 +30,7 @@ func readResults(path string) (*results, error) {
 	return rs, nil
 }
 
-// replace replaces the results in rs of all services that run has measured. only is the option that selected these services.
+// replace overwrites results in rs with those of a later run. The last argument is that run's value of the flag -only.
 func (rs *results) replace(run *results, only string) {
 	rs.Later = slices.DeleteFunc(rs.Later, func(l later) bool { return l.Only == only })
 	rs.Later = append(rs.Later, later{run.Machine.Date, only, run.Rounds, run.Redis, run.Throttlecrab})
@@ -40,8 +40,8 @@ func (rs *results) replace(run *results, only string) {
 	rs.Skipped = replaceEach(rs.Skipped, run.Skipped, func(a, b string) bool { return a == b })
 }
 
-// replaceEach returns old with the elements of fresh. Each of them replaces the element for which same returns true, or is
-// appended if there is none.
+// replaceEach merges the second slice into the first and returns the result. Each new element replaces the old one that the
+// function same matches it with, or is appended if there is no match.
 func replaceEach[T any](old, fresh []T, same func(a, b T) bool) []T {
 	for _, f := range fresh {
 		if i := slices.IndexFunc(old, func(o T) bool { return same(o, f) }); i >= 0 {

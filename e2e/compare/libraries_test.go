@@ -24,7 +24,7 @@ import (
 
 // The benchmarks in this file measure what hand-written encodings gain over libraries for the same job.
 
-// A replay is a connection whose client sends the same pipeline some times, and reads all answers at once. A replay
+// A replay is a connection whose client sends the same pipeline repeatedly, and reads all answers at once. A replay
 // is also the listener that accepts this connection.
 type replay struct {
 	net.Conn
@@ -69,8 +69,8 @@ func (admitter) Check(_ context.Context, r bucket.Request) (bucket.Decision, err
 }
 
 // BenchmarkRESP measures a CL.THROTTLE in pipelines of 16 without the network and the decision: at the port of package
-// transport/redis, and at one that is made with tidwall/redcon. The latter only reads the numbers and answers. The
-// former also checks them, and asks a Limiter.
+// transport/redis, and at one that is made with tidwall/redcon. The redcon server only parses the numbers and replies.
+// Package transport/redis also validates them, and asks a Limiter.
 func BenchmarkRESP(b *testing.B) {
 	const pipeline = 16
 	var command strings.Builder
@@ -110,8 +110,8 @@ func answerThrottle(c redcon.Conn, command redcon.Command) {
 }
 
 // BenchmarkReplicaMessage encodes and decodes a message with 1,000 changed buckets for their replicas: in the format of package
-// cluster/core, and with generated protobuf code. A protobuf message for replicas does not exist, so the latter encodes
-// asks with the same keys, limits and partitions. They have fewer numbers.
+// cluster/core, and with generated protobuf code. A protobuf message for replicas does not exist, so the protobuf case
+// encodes a peerpb.Ask with the same keys, limits and partitions. It has fewer numeric fields.
 func BenchmarkReplicaMessage(b *testing.B) {
 	const changes = 1000
 	l := bucket.Limit{Tokens: 100, Per: time.Second, Burst: 1_000_000}

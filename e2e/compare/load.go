@@ -13,11 +13,11 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// An ask sends one check of key and reports whether it was allowed. It returns an error if the check was not decided as
+// An ask function sends one check of key and reports whether it was allowed. It returns an error if the check was not decided as
 // expected.
 type ask func(ctx context.Context, key string) (allowed bool, err error)
 
-// An asker returns the function with which the caller with the given number checks keys with limit l.
+// An asker returns the ask function for one caller, identified by its number, and the limit l.
 type asker func(caller int, l limit) ask
 
 // loaded is the result of a load.
@@ -31,13 +31,13 @@ type loaded struct {
 	whole         time.Duration           // duration of the load with its warmup
 }
 
-// load runs the job j with a and keys: first for a warmup, and then for the duration that is measured. others are the IDs of
-// the other processes whose processor time counts.
+// load runs the job j on the given keys: first for a warmup, and then for the duration that is measured. The last argument
+// has the IDs of other processes whose processor time counts.
 func load(ctx context.Context, j job, a asker, keys []string, others []int) (loaded, error) {
 	return newCallers(j, a, keys).load(ctx, j, others)
 }
 
-// load does the work of the function load with existing callers.
+// load is like the function load, but uses existing callers.
 func (cs callers) load(ctx context.Context, j job, others []int) (loaded, error) {
 	began := time.Now()
 	cs.ask(ctx, j.warmup(), endless)
@@ -90,7 +90,7 @@ var errDenied = errors.New("denied, although there is plenty")
 // callers run in parallel.
 type callers []*caller
 
-// newCallers returns the callers of j. They use a to check keys.
+// newCallers returns the callers of j. They use the given asker to check keys.
 func newCallers(j job, a asker, keys []string) callers {
 	all := make(callers, j.Callers)
 	for i := range all {
@@ -106,8 +106,8 @@ func newCallers(j job, a asker, keys []string) callers {
 // endless is a number of checks that no caller reaches, so that callers end after a given time.
 const endless = math.MaxInt64
 
-// ask runs all callers for the duration d, but ends a caller earlier when it has made its largest number of checks, most. ask
-// waits for all answers and returns the time that this took.
+// ask runs all callers for the duration d. A caller stops early once it has made the given number of checks. The method
+// waits for all answers and returns the elapsed time.
 func (cs callers) ask(ctx context.Context, d time.Duration, most int64) time.Duration {
 	began := time.Now()
 	var running sync.WaitGroup
@@ -150,7 +150,7 @@ func (l *loaded) add(o loaded) {
 // for the same slow keys and so continue in step.
 type caller struct {
 	next                    ask
-	pipe                    *pipe // nil, or used instead of next; then the latency is that of a whole pipeline of checks
+	pipe                    *pipe // if not nil, replaces the field next, and latency is measured for whole pipelines
 	keys                    []string
 	chance                  *rand.Rand
 	denies                  bool // a denial is a correct answer
@@ -168,7 +168,7 @@ func newHistogram() *hdrhistogram.Histogram {
 // If they did, the runtime would look for incoming network data only every 10 ms.
 const restEvery = 16
 
-// ask makes checks for the duration d. most is the maximum number of checks.
+// ask makes checks for the duration d, up to the given number of checks.
 func (c *caller) ask(ctx context.Context, d time.Duration, most int64) {
 	began := time.Now()
 	last := c.asked + min(most, endless-c.asked)

@@ -20,7 +20,7 @@ type localCase struct {
 	Limit      string `json:"limit"` // plenty or spent
 }
 
-// A local has the results of a localCase.
+// local is a record of the results of a localCase.
 type local struct {
 	localCase
 	NS     samples `json:"ns"`              // time from one check to the next, over all goroutines

@@ -82,7 +82,7 @@ func (l *lookout) stop() ([]span, error) {
 	return mergeSpans(late), nil
 }
 
-// mergeSpans returns the union of the spans in late, in order.
+// mergeSpans returns the union of the given spans, in order.
 func mergeSpans(late []span) (all []span) {
 	slices.SortFunc(late, func(a, b span) int { return int(a.From - b.From) })
 	for _, s := range late {
@@ -95,7 +95,7 @@ func mergeSpans(late []span) (all []span) {
 	return all
 }
 
-// within returns the part of s, in nanoseconds, that the spans in late cover. late must be a result of mergeSpans.
+// within returns how many nanoseconds of s the given spans cover. They must be a result of mergeSpans.
 func (s span) within(late []span) (sum int64) {
 	first, _ := slices.BinarySearchFunc(late, s.From, func(l span, from int64) int { return int(l.To - from) })
 	for _, l := range late[first:] {

@@ -70,7 +70,7 @@ type options struct {
 	local  bool          // only within the process
 	scale  bool          // also measure growth with keys and nodes
 	only   string        // if not empty, measure only services whose names contain it
-	keep   bool          // with only: keep the earlier results of the other services
+	keep   bool          // with -only: keep the earlier results of the other services
 
 	keys       []int         // numbers of keys within the process
 	benchTime  time.Duration // duration of one benchmark within the process
@@ -106,7 +106,7 @@ func readOptions(args []string, stderr io.Writer) (options, error) {
 	return o.sized(), nil
 }
 
-// sized returns o with the numbers and durations that depend on quick.
+// sized returns o with the numbers and durations that depend on the flag -quick.
 func (o options) sized() options {
 	if o.quick {
 		o.rounds, o.keys, o.benchTime = 1, []int{1, fewKeys, 50_000}, 2*time.Millisecond

@@ -16,8 +16,8 @@ import (
 // partitions is the default number of partitions of a Store.
 const partitions = 16384
 
-// openStore returns a Store alone. Each check includes the necessary work of a caller: it finds the key's partition and
-// reads the clock.
+// openStore returns a bare Store, without a node. Each check includes the necessary work of a caller: it finds the key's
+// partition and reads the clock.
 func openStore(_ context.Context, l limit) (limiter, error) {
 	base := time.Now()
 	return openClocked(l, base, func() bucket.Instant { return bucket.Instant(time.Since(base)) })

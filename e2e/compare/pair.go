@@ -74,7 +74,7 @@ func (p *pair) waitAgreed(ctx context.Context, client noriapb.NoriaClient) error
 	})
 }
 
-// held checks up to four times n keys, and returns up to n of them that the other node holds.
+// held returns up to n keys that the other node holds. It tries at most 4*n keys.
 func (p *pair) held(ctx context.Context, n int) []string {
 	var (
 		mu    sync.Mutex
@@ -103,7 +103,7 @@ func (p *pair) held(ctx context.Context, n int) []string {
 	return held[:min(n, len(held))]
 }
 
-// check returns an ask through the node in this process that makes the other node decide.
+// check returns an ask function that calls the node in this process. Its limit allows no leases, so the other node must decide.
 func (p *pair) check() ask {
 	l := unlent().bucket()
 	return func(ctx context.Context, key string) (bool, error) {

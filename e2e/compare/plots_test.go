@@ -114,8 +114,7 @@ func TestAmount(t *testing.T) {
 	}
 }
 
-// The estimated time is proportional to the number of keys, except for small numbers, and beyond the number from which
-// other limiters are left out.
+// The estimated time is proportional to the number of keys, except for small numbers and at the step beyond othersKeys.
 func TestNextTime(t *testing.T) {
 	for _, c := range []struct {
 		keys, next int

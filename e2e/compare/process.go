@@ -89,7 +89,7 @@ func (p *process) pushLine(line string) {
 // pid returns the process ID.
 func (p *process) pid() int { return p.cmd.Process.Pid }
 
-// find waits for the first line that contains part, and returns it.
+// find waits for the first line that contains the given text, and returns it.
 func (p *process) find(ctx context.Context, part string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

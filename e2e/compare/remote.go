@@ -20,7 +20,7 @@ type remoteCase struct {
 	Callers int    `json:"callers"`
 }
 
-// A remote has the results of a remoteCase.
+// remote is a record of the results of a remoteCase.
 type remote struct {
 	remoteCase
 	PerSecond samples `json:"per_second"`
@@ -31,7 +31,7 @@ type remote struct {
 	Failed    int64   `json:"failed,omitempty"`  // checks that were not decided as expected
 	Failure   string  `json:"failure,omitempty"` // the first error
 
-	// These fields are set only for the workload called over: the number of admitted checks, the number that the limit allows
+	// These fields are set only for the workload "over": the number of admitted checks, the number that the limit allows
 	// in the same time, and their ratio.
 	Admitted int64   `json:"admitted,omitempty"`
 	Permits  float64 `json:"permits,omitempty"`
@@ -45,8 +45,8 @@ type way struct {
 	load func(context.Context, job) (loaded, error)
 }
 
-// wayFrom returns a way in which callers in this process send the checks. others are the processes whose processor time
-// counts too. keys replace the keys of the workloads spread and apart.
+// wayFrom returns a way in which callers in this process send the checks. The last arguments are the IDs of other processes
+// whose processor time counts. The workloads "spread" and "apart" use the given keys.
 func wayFrom(name string, js []job, a asker, keys []string, others ...int) way {
 	return way{name: name, jobs: js, load: func(ctx context.Context, j job) (loaded, error) {
 		of := keys

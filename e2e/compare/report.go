@@ -10,7 +10,8 @@ import (
 	"strings"
 )
 
-// write writes rs to path, which must end in .md, as JSON to a file next to it, and the pictures to the folder plots.
+// write writes rs as Markdown to path, which must end in .md. It also writes a JSON file next to it, and the pictures to the
+// folder plots.
 func (rs *results) write(path string) error {
 	text, err := json.MarshalIndent(rs, "", "  ")
 	if err != nil {
@@ -100,7 +101,8 @@ func (rs *results) writeMachine(p *page) {
 	}
 }
 
-// writeProgram adds the version of a program, and those that later runs have used, unless they are empty.
+// writeProgram adds a row for a program's version, and one for each different version that a later run used. It skips empty
+// versions.
 func (rs *results) writeProgram(p *page, name string, of func(later) string, version string) {
 	if version != "" {
 		p.row(name, version)

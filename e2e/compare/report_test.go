@@ -128,7 +128,7 @@ func golden(t *testing.T, name string, got []byte) {
 	}
 }
 
-// A target is met at its bound and on the right side of it, but not if it was not measured.
+// A target is met if the result equals its bound or is better. A target without a result is not met.
 func TestJudge(t *testing.T) {
 	for _, c := range []struct {
 		name string

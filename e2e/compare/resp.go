@@ -20,10 +20,10 @@ type respServer struct {
 	allowed string   // first line of the answer's array if the check is allowed
 }
 
-// keyWord is key(0), as long as all other keys.
+// keyWord equals key(0), and has the same length as every other key.
 const keyWord = "tenant:0000/user:0000000"
 
-// load does j with keys. See the function load.
+// load runs the job j on the given keys. See the function load.
 func (s *respServer) load(ctx context.Context, j job, keys []string, others []int) (loaded, error) {
 	all := newCallers(j, func(int, limit) ask { return nil }, keys) // they have pipes instead
 	for i, c := range all {
@@ -37,7 +37,7 @@ func (s *respServer) load(ctx context.Context, j job, keys []string, others []in
 	return all.load(ctx, j, others)
 }
 
-// prime has every key checked once. It begins again if a check fails, because the nodes of a new fleet may not be
+// prime checks every key once. It begins again if a check fails, because the nodes of a new fleet may not be
 // connected yet.
 func (s *respServer) prime(ctx context.Context, keys []string) error {
 	return retry(ctx, func() error {
@@ -68,7 +68,7 @@ type pipe struct {
 	in            *bufio.Reader
 	out           []byte
 	keys          []string // to ask about next
-	before, after string   // what surrounds a key in a command
+	before, after string   // text of a command before and after its key
 	allowed       string
 }
 
@@ -95,7 +95,7 @@ func (p *pipe) Close() error {
 	return p.Conn.Close()
 }
 
-// ask lets c choose p.keys, sends one command for each of them, and counts the answers.
+// ask fills p.keys with keys that c picks, sends one command for each of them, and counts the answers.
 func (p *pipe) ask(c *caller) {
 	for i := range p.keys {
 		p.keys[i] = c.pickKey()

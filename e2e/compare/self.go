@@ -29,7 +29,7 @@ func runHidden(ctx context.Context, args []string, stdin io.Reader, stdout io.Wr
 	return nil, false
 }
 
-// A serving is the line in which a hidden command prints its address.
+// serving is the line in which a hidden command prints its address.
 type serving struct {
 	Serving string `json:"serving"`
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
-// A served is a set of nodes that run as noria serve, each in its own process, with a connection to each.
+// served is a set of nodes that run as noria serve, each in its own process, with a connection to each.
 type served struct {
 	binary string
 	nodes  []*process
@@ -110,7 +110,7 @@ func (s *served) ask(caller int, l limit) ask {
 	return checkAsk(noriapb.NewNoriaClient(s.conns[caller%len(s.conns)]), l)
 }
 
-// checkAsk returns an ask that calls noria.v1's Check.
+// checkAsk returns an ask function that calls noria.v1's Check.
 func checkAsk(of noriapb.NoriaClient, l limit) ask {
 	text := l.bucket().String()
 	return func(ctx context.Context, key string) (bool, error) {

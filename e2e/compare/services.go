@@ -214,7 +214,7 @@ func (g *gubernators) ways(n int, keys []string) []way {
 	return ways
 }
 
-// addBare adds gRPC by itself.
+// addBare adds the bare services, which measure the cost of gRPC alone.
 func (rs *remotes) addBare() {
 	rs.add(func(ctx context.Context) ([]way, func(), error) {
 		b, err := startBare(ctx)

@@ -82,7 +82,7 @@ func checkServices(t *testing.T, out string, want []string, jobs int) {
 	}
 }
 
-// Askers that use Redis keep their limits. With the limit plenty no request is denied. With the limit scarce they admit no more
+// Askers that use Redis keep their limits. With the limit plenty(), no request is denied. With scarce(), they admit no more
 // than a bucket, or two fixed windows, would allow.
 func TestRedisAskers(t *testing.T) {
 	path, err := exec.LookPath("redis-server")

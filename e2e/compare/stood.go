@@ -13,9 +13,9 @@ import (
 	exptrace "golang.org/x/exp/trace"
 )
 
-// A stood has the pauses for garbage collections, in microseconds, as the runtime reports them. It also has their remaining
-// parts without the times when a lookout found that some processor was not available. A thread on such a processor stops
-// late, whatever the process does.
+// stood is a record of garbage collection pauses, in microseconds, as the runtime reports them. The Left fields have the
+// same pauses minus the time in which a lookout found some processor unavailable. A thread on such a processor stops late,
+// whatever the process does.
 type stood struct {
 	Pauses   int     `json:"pauses"`
 	P999     float64 `json:"p999_us"`
@@ -81,7 +81,7 @@ func quantileOf(sorted []int64, q float64) int64 {
 	return sorted[min(int(q*float64(len(sorted))), len(sorted)-1)]
 }
 
-// countLonger returns the number of elements of sorted that exceed the value most.
+// countLonger returns how many of the sorted values exceed the given duration.
 func countLonger(sorted []int64, most time.Duration) int {
 	at, _ := slices.BinarySearch(sorted, int64(most)+1)
 	return len(sorted) - at

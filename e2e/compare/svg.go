@@ -89,11 +89,10 @@ type axis struct {
 	log       bool
 }
 
-// decades is the ratio of the largest to the smallest value from which an axis is logarithmic.
+// decades is the threshold for a logarithmic axis, as the ratio of the largest value to the smallest.
 const decades = 12
 
-// manyDecades is the ratio from which a logarithmic axis goes from one power of ten to another, with marks only at
-// powers of ten.
+// manyDecades is a second threshold for that ratio. Above it, the ends and the ticks of an axis are all powers of ten.
 const manyDecades = 500
 
 // newAxis returns an axis for values. It begins at 0 or, if it is logarithmic, at a round value.
@@ -140,7 +139,7 @@ func roundAbove(v float64) float64 {
 	return 10 * ten
 }
 
-// tickStep returns a round step that divides high into four or five parts.
+// tickStep returns a round step that divides the range [0, high] into four or five parts.
 func tickStep(high float64) float64 { return roundAbove(high / 5) }
 
 // at returns the position of v in pixels.

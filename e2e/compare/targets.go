@@ -128,7 +128,7 @@ func (rs *results) publicShare(callers int) target {
 	}
 }
 
-// faster returns the target that Store.Take is at least times as fast as the candidate who.
+// faster returns the target that Store.Take is faster than the named candidate by at least the given factor.
 func (rs *results) faster(who string, keys int, times float64) target {
 	return target{
 		what: fmt.Sprintf("Store.Take, %s: speed of %s", countedKeys(keys), who), bound: times, unit: "×",

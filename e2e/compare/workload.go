@@ -10,12 +10,12 @@ import (
 
 // Workloads.
 const (
-	spread   = "spread" // random keys of many, with a limit far above demand
-	heldHere = "local"  // the keys of spread that the called node holds; only with callers in the nodes' processes
-	apart    = "apart"  // the keys of spread, with a limit for which Noria gives no leases
+	spread   = "spread" // keys picked at random from a large set, with a limit far above demand
+	heldHere = "local"  // the keys of "spread" that the called node holds; only with callers in the nodes' processes
+	apart    = "apart"  // the keys of "spread", with a limit for which Noria gives no leases
 	hot      = "hot"    // one key, with a limit far above demand
 	hotAlone = "unlent" // one key, with a limit for which Noria gives no leases
-	piped    = "piped"  // the keys of spread, in pipelines; only over Redis' protocol
+	piped    = "piped"  // the keys of "spread", in pipelines; only over Redis' protocol
 	over     = "over"   // one key that gets many more checks than its limit allows
 )
 
@@ -25,10 +25,10 @@ type job struct {
 	Callers int           `json:"callers"`
 	First   int           `json:"first"`  // number of the first of these callers, if other processes run the rest
 	Of      int           `json:"of"`     // number of callers in all processes
-	Keys    int           `json:"keys"`   // number of keys of spread
+	Keys    int           `json:"keys"`   // number of keys in the workload "spread"
 	Number  int           `json:"number"` // number of the load in the run; workloads with one key use another key for each load
 	For     time.Duration `json:"for"`
-	Each    int64         `json:"each"` // number of checks of each caller, instead of For, if callers run in the nodes' processes
+	Each    int64         `json:"each"` // number of checks per caller; replaces the field For if callers run in the nodes' processes
 }
 
 // limit returns the limit of j.
@@ -71,7 +71,7 @@ func (j job) warmup() time.Duration {
 	return j.For / 10
 }
 
-// spreadSeed determines the order of the keys of spread, which is the same for all services.
+// spreadSeed determines the order of the keys in the workload "spread". The order is the same for all services.
 const spreadSeed = 7
 
 // share returns the part of j for the i-th of n processes, which together do all of it.
@@ -103,8 +103,8 @@ func (j job) sized(o options, n int) job {
 	return j
 }
 
-// A limit is a limit that every candidate can enforce: burst tokens at once, and one more every interval. A candidate that has
-// only fixed windows allows burst requests an hour, or burst requests a second if that equals the rate.
+// A limit is a rule that every candidate can enforce: a burst, and one more token at a fixed interval. A candidate that has
+// only fixed windows allows the burst once an hour, or once a second if that equals the rate.
 type limit struct {
 	name  string
 	every time.Duration

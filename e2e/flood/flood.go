@@ -29,7 +29,7 @@ type Load struct {
 type Tally struct {
 	Offered int64 // requests that were due
 	Good    int64 // decided in time
-	Shed    int64 // refused because of overload, in time
+	Shed    int64 // refused in time, because of overload
 	Late    int64 // not answered in time
 	Unsent  int64 // skipped, because no connection or stream was free
 	Broken  int64 // other answers, and broken connections
@@ -86,7 +86,7 @@ func (c *counts) addError(err error) {
 	c.broken.Add(1)
 }
 
-// tally returns the counts as a Tally, after a run of length took.
+// tally returns the counts as a Tally, for a run of the given duration.
 func (c *counts) tally(took time.Duration) Tally {
 	t := Tally{
 		Offered: c.offered.Load(), Good: c.good.Load(), Shed: c.shed.Load(), Late: c.late.Load(),

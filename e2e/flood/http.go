@@ -40,8 +40,8 @@ type client struct {
 	next int // index of its next request
 }
 
-// Open opens l.Conns connections to l.Addr. All connections use the same set of requests, with l.Items checks each, so
-// a few connections ask for as many keys as all of them.
+// Open opens l.Conns connections to l.Addr. All connections use the same set of requests, with l.Items checks each, so the
+// number of distinct keys does not depend on how many connections are in use.
 func Open(ctx context.Context, l Load) (*Crowd, error) {
 	c := &Crowd{addr: l.Addr, requests: make([][]byte, min(l.Conns, 1000))}
 	for i := range c.requests {

@@ -11,7 +11,7 @@ import (
 
 // Options configure the nodes of a fleet. The zero value is ready for use.
 type Options struct {
-	Gateways int // number of further nodes that hold no keys, with the names that follow
+	Gateways int // number of additional nodes that hold no keys; they get the next letters as names
 
 	Args []string // further flags of noria serve
 	Env  []string // further environment variables, NAME=value
@@ -24,7 +24,7 @@ type Options struct {
 type Fleet struct {
 	t       testing.TB
 	options Options
-	holders int     // number of nodes at the start that hold keys, the first ones by name
+	holders int     // number of initial nodes that hold keys; they come first in the alphabet
 	nodes   []*Node // in the order in which they were started, including ended ones
 }
 
@@ -115,8 +115,8 @@ func (f *Fleet) Join(name string) *Node {
 	return n
 }
 
-// Restart ends n, gracefully or, if kill is true, as kill -9 would, and starts it again at once with the same name on
-// new ports. It returns the new node when it is ready and all nodes agree.
+// Restart ends n and starts it again at once, with the same name and new ports. It ends n with SIGKILL if kill is true, and
+// otherwise gracefully. It returns the new node when it is ready and all nodes agree.
 func (f *Fleet) Restart(n *Node, kill bool) *Node {
 	f.t.Helper()
 	if kill {

@@ -62,8 +62,8 @@ func FreeAddr(t testing.TB) string {
 	return ""
 }
 
-// Serve starts noria serve with the given name on free ports. The node joins the gossip addresses seeds; args are
-// further flags. Serve returns at once: the node is not ready yet, and its addresses are not known.
+// Serve starts noria serve with the given name on free ports. The node joins through the given seeds, which are gossip
+// addresses; args are further flags. Serve returns at once: the node is not ready yet, and its addresses are not known.
 func Serve(t testing.TB, name string, seeds, env []string, args ...string) *Node {
 	t.Helper()
 	return serve(t, Build(t), name, seeds, env, args...)

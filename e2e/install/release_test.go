@@ -18,8 +18,8 @@ printf '#!/bin/bash\necho "noria %s"\n' "${version#*=}" >"$2"
 chmod +x "$2"
 `
 
-// The README in the archive of a release begins with the binary, and its pages link to the commit. The script prints
-// release notes and the commands to set the tag. "make release-check" tests the binaries.
+// The README in the archive of a release begins with a command that runs the binary. The archive's pages link to the
+// released commit. The script prints release notes and the commands to set the tag. "make release-check" tests the binaries.
 func TestReleaseArchive(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("archives are made with GNU tar")

@@ -77,8 +77,8 @@ func (c *caddy) ask(t *testing.T, tenant string) reply {
 	return c.do(t, "GET", c.url, "", "X-Tenant", tenant)
 }
 
-// decide sends requests of tenant until one gets a decision, and returns the response. left is the number of tokens that must
-// remain if the request is allowed. Fewer may remain if requests without a decision took some.
+// decide sends requests of tenant until one gets a decision, and returns the response. The argument left is the number of
+// tokens that must remain if the request is allowed. Fewer may remain if requests without a decision took some.
 func (c *caddy) decide(t *testing.T, tenant string, left int) reply {
 	t.Helper()
 	for undecided := 0; ; undecided++ {
@@ -106,7 +106,7 @@ func (c *caddy) load(t *testing.T, config string) reply {
 	}
 }
 
-// spend sends requests of tenant to all Caddys at once, until each Caddy denies them and the function during has returned. It
+// spend sends requests of tenant to all Caddys at once, until each Caddy denies them and the given callback has returned. It
 // checks that the number of allowed requests equals the limit.
 //
 // A request gets no decision if a node is too slow, or if a reload closes Caddy's listener with connections that were not

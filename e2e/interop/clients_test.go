@@ -14,8 +14,8 @@ import (
 	"github.com/noriahq/noria/e2e/harness"
 )
 
-// clientRules charge each client's tokens to a quota of its own. A client may call a model in mode paced once a second, and
-// a model in mode denied never.
+// clientRules charge each client's tokens to a quota of its own. In mode "paced" a client may make one call a second. In
+// mode "denied" all its calls are denied.
 const clientRules = `
 identities:
   keys: {file: %[1]q}

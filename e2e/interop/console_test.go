@@ -66,7 +66,7 @@ func openBrowser(t *testing.T) *browser {
 	return b
 }
 
-// do makes the browser run command, and stores the decoded answer at to, unless to is nil.
+// do makes the browser run a command, and decodes the answer into the last argument unless that is nil.
 func (b *browser) do(command map[string]any, to any) {
 	b.t.Helper()
 	line, err := json.Marshal(command)
@@ -141,7 +141,7 @@ func (s *sight) held() (sum float64, well []string) {
 	return sum, well
 }
 
-// has reports whether the page shows an event of that kind whose text contains words.
+// has reports whether the page shows an event of the given kind whose text contains the given words.
 func (s *sight) has(kind, words string) bool {
 	for _, e := range s.Events {
 		if e.Kind == kind && strings.Contains(e.Text, words) {
@@ -151,7 +151,7 @@ func (s *sight) has(kind, words string) bool {
 	return false
 }
 
-// until waits until ok returns true for the state of the page, and returns that state.
+// until polls the state of the page until the function ok accepts it, and returns that state.
 func (b *browser) until(what string, ok func(s *sight) bool) *sight {
 	b.t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {

@@ -136,8 +136,9 @@ func TestEnvoyGateway(t *testing.T) {
 	e.want(t, "by limits that were pushed later", "http", "carol", 200, 200, 200, 200, 429)
 }
 
-// testLateCosts checks a limit of 3 tokens for requests that cost nothing before their answer and 2 tokens after it, like
-// limits on the tokens of language models. Envoy reports the costs in the background, so some more requests may be allowed.
+// testLateCosts checks a limit of 3 tokens that is charged after the response, like a limit on the tokens of a language
+// model. A request costs nothing up front and 2 tokens afterwards. Envoy reports the costs in the background, so some more
+// requests may be allowed.
 func testLateCosts(t *testing.T, e *envoy) {
 	t.Helper()
 	passed := 0

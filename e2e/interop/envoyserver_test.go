@@ -133,7 +133,7 @@ func findEnvoy(t *testing.T) string {
 	return filepath.Join(folder, "envoy", "_bin", "envoy")
 }
 
-// startEnvoy starts e in front of an app. It returns when Envoy has found all nodes, which are the fleet's addresses.
+// startEnvoy starts e in front of an app. It returns when Envoy has found the nodes at all the given addresses.
 func startEnvoy(t *testing.T, e *envoy, nodes ...string) *envoy {
 	t.Helper()
 	path := findEnvoy(t)
@@ -243,7 +243,7 @@ func (e *envoy) ask(ctx context.Context, listener, header, value string) (reply,
 }
 
 // want checks the status of a user's requests, one after the other. A node that does not hear from a key's holder in time
-// can deny a request below its limit. That takes no token, so want sends the request again.
+// can deny a request although the limit is not reached. Such a denial takes no token, so the request is sent again.
 func (e *envoy) want(t *testing.T, when, listener, user string, statuses ...int) (last reply) {
 	t.Helper()
 	deadline := time.Now().Add(hang)

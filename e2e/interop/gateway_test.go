@@ -40,8 +40,8 @@ routes:
     limits: [user, tokens]
 `
 
-// startGateway starts three nodes in front of a demo upstream, and returns the base URL of one of them. users are the valid
-// keys.
+// startGateway starts three nodes in front of a demo upstream, and returns the base URL of one of them. The given users are
+// the valid API keys.
 func startGateway(t *testing.T, users ...string) (url string) {
 	t.Helper()
 	upstream := httptest.NewServer(demo.New(demo.Config{}))
@@ -49,8 +49,8 @@ func startGateway(t *testing.T, users ...string) (url string) {
 	return "http://" + startNode(t, rules, upstream.URL, users...).Addr.HTTP
 }
 
-// startNode starts three nodes and returns one of them. In the policy rules, %[1]q stands for the file of keys, and %[2]s
-// for the upstream. The keys are users. The tier of each is the part before its dot.
+// startNode starts three nodes and returns one of them. The argument rules is the policy, in which %[1]q stands for the file
+// of keys, and %[2]s for the upstream. Each user's name is also its API key, and the part before the dot is its tier.
 func startNode(t *testing.T, rules, upstream string, users ...string) *harness.Node {
 	t.Helper()
 	dir := t.TempDir()

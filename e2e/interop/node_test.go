@@ -63,8 +63,9 @@ func findNode(t *testing.T) node {
 // installing is held while packages are installed, since several tests may need the same ones.
 var installing sync.Mutex
 
-// install returns a folder in .tools with the packages that lists name by version. lists are files in this folder. The first
-// test that needs the packages installs them with fill. An incomplete installation is repeated.
+// install returns a folder in .tools with installed packages. The argument lists names the files in e2e/interop that pin
+// their versions. The first test that needs the packages installs them by calling the function fill. An incomplete
+// installation is repeated.
 func install(t *testing.T, name string, lists []string, fill func(folder string)) string {
 	t.Helper()
 	root, err := harness.Root()

@@ -14,7 +14,7 @@ import (
 // A provider is a mock of a model provider with the APIs of OpenAI, Anthropic, Gemini and Ollama. It adds up the tokens that
 // each client has to be charged.
 //
-// A client calls the model CLIENT or CLIENT.MODE. In mode busy, the first call is refused with status 429. In mode endless,
+// A client calls the model CLIENT or CLIENT.MODE. In mode "busy", the first call is refused with status 429. In mode "endless",
 // a stream stops after its first piece of text and stays open until the client closes it.
 type provider struct {
 	url string
@@ -73,8 +73,8 @@ type turn struct {
 	gone    <-chan struct{} // closed when the client has closed the stream
 	endless bool
 
-	// in and out are the tokens that the answer reports. They are different for each call. Otherwise a call that is charged
-	// twice could hide one that is not charged.
+	// in and out are the input and output tokens that the answer reports. They are different for each call.
+	// Otherwise a call that is charged twice could hide one that is not charged.
 	in, out int64
 }
 
@@ -155,7 +155,7 @@ func (t *turn) whole(status int, answer object) {
 	_ = json.NewEncoder(t.w).Encode(answer) // an error means that the client has gone
 }
 
-// streams reports whether the client wants a stream, or byDefault if the request does not say.
+// streams reports whether the client wants a stream. It returns byDefault if the request has no such field.
 func (t *turn) streams(byDefault bool) bool {
 	if t.Stream == nil {
 		return byDefault

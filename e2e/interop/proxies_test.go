@@ -120,7 +120,7 @@ func (s *shop) send(server, method, path, body string, lines ...string) reply {
 	return reply{res.StatusCode, res.Header, string(b)}
 }
 
-// denied checks that r is a denial by the limit, with all that the end client needs.
+// denied checks that r is a denial by the limit, with the headers and the body that the end client needs.
 func (s *shop) denied(what string, r reply, limit string) {
 	s.t.Helper()
 	after, err := strconv.Atoi(r.header.Get("Retry-After"))

@@ -97,13 +97,13 @@ func curl(t *testing.T, program string, n *harness.Node, descriptor string) verd
 	return v
 }
 
-// user returns the descriptor of a user. more has further fields, and may be empty.
+// user returns the descriptor of a user. The second argument has further JSON fields, and may be empty.
 func user(name, more string) string {
 	return `{"entries":[{"key":"user","value":"` + name + `"}]` + more + `}`
 }
 
-// grpcurl sends the calls of Envoy. They are allowed, denied with the headers for the end client, refunded, denied after the
-// death of a node, and decided by a changed file.
+// grpcurl sends the calls that Envoy would. The test covers allowed calls, denials with headers for the end client, refunds,
+// denials after a node has died, and a changed configuration file.
 func TestRLSByGrpcurl(t *testing.T) {
 	t.Parallel()
 	program := tool(t, "grpcurl", "E2E_GRPCURL")
@@ -203,8 +203,8 @@ func hits(t *testing.T, n *harness.Node, result string) int {
 	return 0
 }
 
-// ghz sends thousands of Envoy's calls while a node dies. Each call is answered. The number of allowed calls is the limit,
-// and in addition those that the dead node allowed in its last moment. Tokens that the dead node had lent count as used, even if
+// ghz sends thousands of Envoy's calls while a node dies. Each call is answered. The number of allowed calls may exceed the
+// limit only by those that the node allowed just before it died. Tokens that the dead node had lent count as used, even if
 // nobody had used them.
 func TestRLSByGhz(t *testing.T) {
 	t.Parallel()

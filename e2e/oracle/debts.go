@@ -2,7 +2,7 @@ package oracle
 
 import "math"
 
-// none is less than any possible debt, with a margin for additions.
+// none is a sentinel that is less than any possible debt, with a margin for additions.
 const none = math.MinInt64 / 2
 
 // debts is a list of numbers with two operations, which take logarithmic time: adding an amount to all numbers from an

@@ -51,7 +51,7 @@ type Report struct {
 	Nearest    *Finding  `json:"nearest"`    // the window that exceeds its limit most, or comes nearest to it; nil if no call was admitted
 }
 
-// A Finding is the worst window of a key. It begins with the beginning of a call, and ends with the end of one.
+// A Finding is the worst window of a key. The window runs from the start of some call to the end of some call.
 type Finding struct {
 	Key      string `json:"key"`
 	Limit    string `json:"limit"`
@@ -60,7 +60,7 @@ type Finding struct {
 	Calls    int    `json:"calls"`    // admitted calls that are entirely inside the window
 	Admitted int64  `json:"admitted"` // tokens of these calls
 	Allowed  int64  `json:"allowed"`  // tokens that the limit allows
-	Over     int64  `json:"over"`     // Admitted less Allowed; 0 or less if the limit was kept
+	Over     int64  `json:"over"`     // Admitted minus Allowed; 0 or less if the limit was kept
 	Lines    []int  `json:"lines"`    // line numbers of the first MaxLines of these calls
 }
 
@@ -173,8 +173,7 @@ func (r *Report) add(f *Finding) {
 	}
 }
 
-// compare returns a positive number if f exceeds its limit more than o does. For equal excess, the first key in
-// alphabetical order is larger.
+// compare returns a positive number if f exceeds its limit more than o does. In a tie, the key that sorts first counts as larger.
 func (f *Finding) compare(o *Finding) int {
 	return cmp.Or(cmp.Compare(f.Over, o.Over), cmp.Compare(o.Key, f.Key), cmp.Compare(o.Limit, f.Limit))
 }

@@ -26,7 +26,7 @@ func judge(t *testing.T, history string) Report {
 	return r
 }
 
-// call returns a line of a history: an admitted call for one token, with more as further fields.
+// call returns a line of a history: an admitted call for one token. The last argument has further JSON fields.
 func call(limit string, began, ended any, more string) string {
 	quoted := func(at any) string {
 		if s, ok := at.(string); ok {

@@ -46,7 +46,7 @@ var errMoment = errors.New(`want a text such as "2026-01-31T08:00:00.123456789Z"
 // maxSeconds is the largest distance of a time from the Unix epoch: some 292 years, the range of int64 in nanoseconds.
 const maxSeconds = 9_223_372_036
 
-// parseMoment parses a time in JSON. Fractions of a nanosecond are rounded up if up is set, and otherwise down.
+// parseMoment parses a time in JSON. Fractions of a nanosecond are rounded up if the last argument is true, and otherwise down.
 func parseMoment(raw []byte, up bool) (Moment, error) {
 	text := string(raw)
 	if inner, ok := strings.CutPrefix(text, `"`); ok {

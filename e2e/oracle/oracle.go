@@ -5,7 +5,7 @@
 // It is part of the product: the commands noria judge and noria chaos use it, so it must not depend on test code.
 //
 // Clients cannot observe the moment of a decision, but only the times of the request and of the answer. If both are
-// inside a window, the decision certainly was too. So a complaint is never wrong, but requests that are only partly
+// inside a window, the decision certainly was too. So the oracle reports no false violations, but requests that are only partly
 // inside a window may hide a broken limit.
 package oracle
 
@@ -67,11 +67,11 @@ type Slack struct {
 // A Span is a span of time, including both ends.
 type Span struct{ From, To time.Duration }
 
-// WorstOf is Worst with additional tokens: a window may exceed the limit by the slacks whose spans it overlaps with. If
-// touching is not nil, WorstOf considers only windows that overlap with it; ok is false if there is none.
+// WorstOf is Worst with additional tokens: a window may exceed the limit by the slacks whose spans it overlaps with. If the
+// argument touching is not nil, WorstOf considers only windows that overlap with that span; ok is false if there is none.
 //
-// Without slacks and touching, WorstOf is Worst. Otherwise two products must be below 2^62: l's tokens times the
-// nanoseconds from the first call to the last answer, and the sum of all costs times l's period.
+// If there are no slacks and the span is nil, WorstOf equals Worst. Otherwise two products must be below 2^62: l's tokens
+// times the nanoseconds from the first call to the last answer, and the sum of all costs times l's period.
 func WorstOf(l bucket.Limit, admissions []Admission, slacks []Slack, touching *Span) (worst Window, ok bool) {
 	if len(admissions) == 0 {
 		return Window{}, false
@@ -87,7 +87,7 @@ func WorstOf(l bucket.Limit, admissions []Admission, slacks []Slack, touching *S
 	ends := endsOf(admissions)
 
 	// The loop goes through the starts of windows, from the last to the first. For each end, debts has the tokens
-	// admitted from the start to this end, less the refill up to it and the slacks.
+	// admitted from the start to this end, minus the refill up to this end, and minus the slacks.
 	per := period(l)
 	debts := newDebts(len(ends), func(end int) int64 { return -l.Tokens * int64(ends[end]) })
 	earliest, _ := slices.BinarySearch(ends, touching.From)
@@ -138,7 +138,7 @@ func slackOf(slacks []Slack, w Window) int64 {
 	return sum
 }
 
-// Cost returns the sum of the costs of all admissions with a call not before from and an answer not after to.
+// Cost returns the total cost of the admissions whose call and answer are both in the interval [from, to].
 func Cost(admissions []Admission, from, to time.Duration) int64 {
 	var sum int64
 	for _, a := range admissions {
@@ -152,12 +152,12 @@ func Cost(admissions []Admission, from, to time.Duration) int64 {
 // period returns the refill period of l in nanoseconds, or 1 if l has no refill.
 func period(l bucket.Limit) int64 { return max(1, int64(l.Per)) }
 
-// Supply returns the number of tokens, rounded down, that a bucket of l offers up to the time until if it is full at 0: its
-// burst and its refill, but no refill while it is full. Supply shows whether a limiter wastes tokens: when it denies a
-// request for n tokens, it should have admitted more than the supply less n.
+// Supply returns the number of tokens, rounded down, that a bucket of l offers in the interval [0, until]. The bucket starts
+// full. The supply is its burst plus its refill, and it gains no refill while it is full. Supply shows whether a limiter
+// wastes tokens: when it denies a request for n tokens, it should have admitted more than the supply minus n.
 //
-// The tokens of admissions count as taken when the answer came, so the bucket counts as full for as long as possible. l
-// is as in Window.Over.
+// An admission's tokens count as taken at the time of its answer, so the bucket stays full for as long as possible. The
+// requirements on l are those of Window.Over.
 func Supply(l bucket.Limit, admissions []Admission, until time.Duration) int64 {
 	per := period(l)
 	full := l.Burst * per

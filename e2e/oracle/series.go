@@ -22,14 +22,13 @@ type Series struct {
 // NewSeries returns a series without calls. limit must be valid.
 func NewSeries(limit bucket.Limit) *Series { return &Series{limit: limit} }
 
-// unseen is the end of a call that no client saw admitted.
+// unseen stands for the end time of a call that no client saw admitted.
 const unseen = time.Duration(1<<63 - 1)
 
 // Add adds c, which is on the given line of the history. It reports whether the series keeps it. The series keeps
 // admitted calls, and unanswered ones with an ID, because these may have been charged.
 //
-// Calls with the same ID count as one. It began with the first of them, and ended with the first answer that admitted
-// it.
+// Calls with the same ID count as one call, which lasts from the first request to the first answer that admitted it.
 func (s *Series) Add(line int32, c *Call) (kept bool) {
 	lost := c.Outcome == Unanswered && c.ID != ""
 	if c.Exempt || c.Cost == 0 || c.Outcome != Admitted && !lost {
@@ -132,7 +131,7 @@ func (s *Series) mostHeld() Window {
 	return worst
 }
 
-// worstWindows does the work of Worst for limits that are refilled completely at the beginning of each of their
+// worstWindows is like Worst, for limits that are refilled completely at the beginning of each of their
 // windows. It uses the length of these windows as the unit of time. In this unit, the limit is a steady one that gains its burst
 // in each step, and a call may have been decided in any window that it overlaps with.
 func worstWindows(l bucket.Limit, admissions []Admission, skew time.Duration) (w Window, allowed int64, err error) {
@@ -170,7 +169,7 @@ func stepsOf(l bucket.Limit, admissions []Admission, skew time.Duration) ([]Admi
 	return steps, nil
 }
 
-// windowNumbers returns a function that maps times from first to last to the numbers of l's windows.
+// windowNumbers returns a function that maps a time in [first, last] to the number of l's window at that time.
 func windowNumbers(l bucket.Limit, first, last time.Duration) (func(time.Duration) time.Duration, error) {
 	if l.Window == bucket.Fixed {
 		return func(at time.Duration) time.Duration {

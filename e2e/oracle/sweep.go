@@ -13,7 +13,7 @@ import (
 // returns the shortest. Without admissions it returns the zero Window. l must be valid, and a steady limit or a quota
 // without refill. Worst sorts the admissions and then goes over them once.
 //
-// The excess of a window [s, e] is the cost of the calls inside, less r*(e-s). The sweep goes through the ends e in
+// The excess of a window [s, e] is the cost of the calls inside, minus r*(e-s). The sweep goes through the ends e in
 // order. For each start s it keeps a sum: the cost of the calls that began at s or later, plus r*s. The start with the
 // largest sum has the worst window that ends at e. A call adds its cost to all starts up to its own beginning, so an
 // earlier start gains whatever a later one does. So a start can never win again once an earlier start has a larger sum, and is
@@ -44,9 +44,9 @@ func Worst(l bucket.Limit, admissions []Admission) Window {
 type starts struct {
 	limit bucket.Limit
 	at    []time.Duration // the beginnings of all calls, sorted and without duplicates
-	ahead []wide          // by start: its sum less that of the previous kept start; not negative
+	ahead []wide          // by start: its sum minus that of the previous kept start; not negative
 	next  []int32         // by start: the next kept start
-	kept  []int32         // by start: itself if it is kept, or else an earlier start that leads to the last kept one before it
+	kept  []int32         // by start: itself if it is kept, or else an earlier start; the chain ends at the previous kept start
 	last  int32           // the last kept start; -1 if there is none
 	sum   wide            // sum of the last kept start
 	count int             // number of starts that were opened
@@ -67,7 +67,7 @@ func (s *starts) refill(until time.Duration) wide {
 	return times(s.limit.Tokens, int64(until-s.at[0]))
 }
 
-// open adds the starts up to the time now. No call that began after now has ended yet.
+// open adds the starts up to the given time. No call that began later has ended yet.
 func (s *starts) open(now time.Duration) {
 	for ; s.count < len(s.at) && s.at[s.count] <= now; s.count++ {
 		i := int32(s.count)

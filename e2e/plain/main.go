@@ -84,8 +84,8 @@ func (s sentence) unclear() bool {
 	return bareWho.MatchString(s.text) || bareWhat.MatchString(s.text)
 }
 
-// draw returns n random sentences of the comments in all, in the same order. The same seed draws the same sentences. draw leaves
-// out notes of less than five words, such as "guarded by mu".
+// draw picks n of the given sentences at random, from Go comments only, and keeps their order. The same seed draws the same
+// sentences. draw leaves out notes of less than five words, such as "guarded by mu".
 func draw(all []sentence, n int, seed uint64) []sentence {
 	var from []sentence
 	for _, s := range all {

@@ -29,7 +29,7 @@ type App struct {
 	// name.
 	Name string `json:"name,omitempty"`
 
-	// Join has the places of other nodes: HOST:PORT, dns://NAME:PORT, srv://NAME or file://PATH. This Caddy may be among
+	// Join lists where to find other nodes: HOST:PORT, dns://NAME:PORT, srv://NAME or file://PATH. This Caddy may be among
 	// them. Default: none, for the first node of a fleet.
 	Join []string `json:"join,omitempty"`
 
@@ -41,8 +41,8 @@ type App struct {
 	Peer string `json:"peer,omitempty"`
 
 	// Secret encrypts the traffic between nodes, and excludes nodes with another secret. It needs 32 bytes or more that
-	// nobody can guess, such as the output of "openssl rand -base64 32". Default: none. Then anybody who reaches the ports
-	// can join and read the traffic.
+	// nobody can guess, such as the output of "openssl rand -base64 32". Default: none. Without a secret, anybody who
+	// reaches the ports can join and read the traffic.
 	Secret string `json:"secret,omitempty"`
 
 	rules map[string]rule

@@ -50,8 +50,8 @@ func (a *App) UnmarshalCaddyfile(d *caddyfile.Dispenser) error {
 		map[string]*[]string{"join": &a.Join})
 }
 
-// readBlock reads a directive and its block. Each line has an option and its value. texts has the options with one value,
-// and lists those that may have several.
+// readBlock reads a directive and its block. Each line has an option and its value. The first map has the options with one
+// value, and the second those that may have several.
 func readBlock(d *caddyfile.Dispenser, texts map[string]*string, lists map[string]*[]string) error {
 	d.Next() // the directive itself
 	if d.NextArg() {

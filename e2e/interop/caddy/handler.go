@@ -98,7 +98,7 @@ func (h *Handler) Validate() error {
 // wrong adds the name of the limit to err.
 func (h *Handler) wrong(err error) error { return fmt.Errorf("limit %q: %w", h.Name, err) }
 
-// parseOnLost returns the rule with the name text.
+// parseOnLost returns the rule with the given name.
 func parseOnLost(text string) (bucket.OnLost, error) {
 	switch text {
 	case "", "share":

@@ -19,7 +19,7 @@ import (
 	"github.com/noriahq/noria/transport/peer"
 )
 
-// nodes has the node of this process, with the key theNode, while a configuration needs it.
+// nodes stores this process's node under the key theNode, for as long as a configuration needs it.
 var nodes = caddy.NewUsagePool() //nolint:gochecknoglobals // what outlives Caddy's configurations has no other place
 
 const theNode = "node"
@@ -40,7 +40,7 @@ var errNobody = errors.New("it has not joined others yet")
 
 // A node is the node of this process. Caddy loads one configuration at a time, so adopt and Destruct never run concurrently.
 type node struct {
-	settings App                         // all fields but Join, which do not change
+	settings App                         // the fields that cannot change, which are all except Join
 	join     atomic.Pointer[[]string]    // Join of the newest configuration
 	fleet    atomic.Pointer[noria.Fleet] // decides alone until another node answers; never nil
 	log      *slog.Logger
@@ -68,8 +68,8 @@ func startNode(a *App) (*node, error) {
 	return n, nil
 }
 
-// start makes one attempt to start the node. The error wraps errNobody if the node is not ready after wait. The end of ctx
-// does not stop a node that is ready.
+// start makes one attempt to start the node. The error wraps errNobody if the node is not ready within the given duration.
+// The end of ctx does not stop a node that is ready.
 func (n *node) start(ctx context.Context, wait time.Duration) (*noria.Fleet, error) {
 	c := noria.Config{
 		Name: n.settings.Name, Join: *n.join.Load(), Listen: n.settings.Gossip, StartWait: 2 * wait, Logger: n.log,
@@ -148,7 +148,7 @@ func (n *node) adopt(a *App) error {
 	return nil
 }
 
-// joinOthers makes a running node join the nodes at the places in join.
+// joinOthers makes a running node join other nodes. The last argument has the format of App.Join.
 func (n *node) joinOthers(running *cluster.Node, join []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), firstWait)
 	defer cancel()
