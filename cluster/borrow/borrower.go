@@ -35,8 +35,8 @@ type Borrower struct {
 	hotKeys  demand // finds keys for leases
 	warmKeys demand // finds keys for long leases
 	renewals chan renewal
-	plan     atomic.Pointer[bucket.Plan] // the plan of the newest lease, which the next one can use if it has the same limit
-	past     atomic.Uint64               // the number of checks that ended leases had allowed
+	plan     atomic.Pointer[bucket.Plan] // the plan of the newest lease; the next lease reuses it if its limit is the same
+	past     atomic.Uint64               // the number of checks allowed by leases that have ended
 	count    atomic.Int64                // the number of leases
 
 	mu     sync.Mutex
@@ -58,11 +58,11 @@ type Lease struct {
 	hash      uint64
 	partition ring.Partition
 	request   bucket.Request // only its Key, Limit and Durability are used
-	plan      *bucket.Plan   // the plan of request's Limit
+	plan      *bucket.Plan   // the plan of request.Limit
 
 	holder     atomic.Pointer[ring.Member] // the member that lent the tokens; nil before the first loan
 	level      atomic.Int64                // tokens that the holder's bucket had at the last renewal
-	renewBelow atomic.Int64                // if the lease has fewer tokens, this node asks for more
+	renewBelow atomic.Int64                // this node asks for more tokens when the lease has fewer than this
 	notBefore  atomic.Int64                // before this Instant the holder is not asked again
 
 	// Each check writes the next fields, so they have cache lines of their own.
@@ -74,7 +74,7 @@ type Lease struct {
 
 	busy     atomic.Bool // set by the goroutine that renews or returns the lease; only that goroutine may use the fields of sizing
 	at       int         // the index of the lease in Borrower.leases; guarded by Borrower.mu
-	returned bool        // the lease was given back; guarded by busy, as is sizing
+	returned bool        // the lease was given back; this field and sizing are guarded by busy
 	sizing
 }
 
@@ -127,8 +127,8 @@ func (s *leaseSet) idlest(now bucket.Instant) (idlest *Lease) {
 	return idlest
 }
 
-// Spend takes the tokens of r from l, the lease of its key, and reports whether it could. If so, it writes the decision to *d,
-// which must be zero. To put the tokens back, the caller passes round to Return.
+// Spend takes the cost of r from l, the lease of r's key, and reports whether it succeeded. If so, it writes the decision to *d,
+// which must be zero. To put the tokens back, the caller passes the returned round to Return.
 func (b *Borrower) Spend(now bucket.Instant, l *Lease, r *bucket.Request, d *bucket.Decision) (round core.Round, ok bool) {
 	if r.Cost <= 0 || r.ID != "" || !l.plan.Is(&r.Limit) || r.Durability != l.request.Durability {
 		return 0, false
@@ -150,7 +150,8 @@ func (b *Borrower) Spend(now bucket.Instant, l *Lease, r *bucket.Request, d *buc
 	return round, true
 }
 
-// Return puts back cost tokens that Spend took from l in that round. It returns false if the holder already counts them as spent.
+// Return puts back tokens that Spend took from l. The argument round is the one that Spend returned. Return reports false if the
+// holder already counts them as spent.
 func (l *Lease) Return(cost int64, round core.Round) bool {
 	if !l.tokens.Return(cost, round) {
 		return false
@@ -173,8 +174,8 @@ func (l *Lease) Holder() ring.Member {
 	return ""
 }
 
-// Record records d, the decision of the holder of p on r, whose key has the hash h. If the holder allows many checks of the key,
-// Record asks it for a lease.
+// Record counts the check r. d is the holder's decision on it, and h and p are the hash and the partition of its key. If the
+// holder allows many checks of the key, Record asks the holder for a lease.
 func (b *Borrower) Record(now bucket.Instant, h uint64, p ring.Partition, r *bucket.Request, d *bucket.Decision) {
 	if !d.Allowed || d.Degraded || r.Cost <= 0 || r.ID != "" || r.Durability == bucket.Sync || !r.Limit.Lendable() {
 		return
@@ -272,8 +273,8 @@ func (b *Borrower) Tokens(now bucket.Instant) (keys int, tokens int64) {
 	return keys, tokens
 }
 
-// hotPlaces and warmPlaces are the sizes of the two demand tables. If two warm keys share a place, neither may get a lease. So
-// there are twice as many places as leases. With 13,000 warm keys, one in ten still shares its place.
+// hotPlaces and warmPlaces are the sizes of the two demand tables. If two warm keys share a place, it is possible that neither
+// gets a lease. So there are twice as many places as leases. With 13,000 warm keys, one in ten still shares its place.
 const (
 	hotPlaces  = 1 << 12
 	warmPlaces = 2 * leaseSets * LeaseWays
@@ -283,7 +284,7 @@ const (
 // only the one with more checks keeps its count (Misra and Gries, Finding repeated elements, 1982).
 type demand struct {
 	span   time.Duration
-	places []atomic.Uint64 // each has 32 bits of the hash, 20 bits of the number of the span, and 12 bits of the count
+	places []atomic.Uint64 // each packs 32 bits of the hash, a 20-bit span number and a 12-bit count
 }
 
 // maxDemand is the highest count.
@@ -293,7 +294,8 @@ func newDemand(span time.Duration, places int) demand {
 	return demand{span: span, places: make([]atomic.Uint64, places)}
 }
 
-// add counts a check at now of the key with the hash h. It returns the number of the key's checks in this span, or a lower one.
+// add counts a check of the key with the hash h, at the time now. It returns the number of the key's checks in the current span,
+// which may be too low.
 func (t *demand) add(now bucket.Instant, h uint64) int64 {
 	at := &t.places[h>>20%uint64(len(t.places))]
 	key, span := h&^(1<<32-1), uint64(now)/uint64(t.span)&(1<<20-1)<<12

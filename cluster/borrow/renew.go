@@ -21,7 +21,7 @@ type Holders interface {
 	// Holds reports whether this node itself holds p.
 	Holds(p ring.Partition) bool
 
-	// NextSerial returns a number that is larger than all that it has returned before.
+	// NextSerial returns a number that is larger than any earlier result.
 	NextSerial() uint64
 
 	// Lend sends r to the holder of r.Partition, and blocks until the holder answers or ctx ends. It returns ErrHeldHere if this
@@ -36,7 +36,7 @@ var ErrHeldHere = errors.New("this node holds the key")
 type Renewal struct {
 	Partition ring.Partition
 	Request   bucket.Request // its Cost is the number of tokens that the node wants to have in all; 0 ends the lease
-	Serial    uint64         // a later renewal of the same key has a larger one
+	Serial    uint64         // increases with each renewal of the same key
 	Rest      int64          // tokens that the node still has of the lease
 	Back      int64          // tokens that the node gives back
 	Lease     time.Duration  // how long the node wants to have the tokens
@@ -48,7 +48,7 @@ type Loan struct {
 	Level  int64         // tokens that are left in the bucket
 	Held   int64         // tokens that the holder counts as lent to the node
 	Next   int64         // tokens that the holder has set aside for the node's next renewal
-	Lease  time.Duration // how long the node may spend the tokens, from the moment of its ask; 0 means core.LeaseFor
+	Lease  time.Duration // how long the node may spend the tokens, counted from its request; 0 means core.LeaseFor
 }
 
 const (
@@ -56,7 +56,7 @@ const (
 	// it again.
 	maxRenewals = 1 << 12
 
-	// renewalsAtOnce is how many renewals are under way at a time.
+	// renewalsAtOnce is the maximum number of concurrent renewals.
 	renewalsAtOnce = 64
 
 	// shortPause is the pause before a node asks again if the holder has lent less than it wanted.
@@ -66,8 +66,8 @@ const (
 	asidePause = 5 * time.Millisecond
 )
 
-// A renewal is a lease that has to be renewed or, if end is true, returned. The goroutine that queues it has set the lease's
-// busy.
+// A renewal is a lease that has to be renewed or, if end is true, returned. The goroutine that queues it has set the lease's busy
+// flag.
 type renewal struct {
 	lease *Lease
 	end   bool
@@ -156,7 +156,7 @@ func (l *Lease) onLoan(sent, now bucket.Instant, r Renewal, loan Loan) {
 	l.asked, l.had = sent, l.tokens.Left()
 	want := r.Request.Cost
 	if l.lasts > core.LeaseFor {
-		want = min(want, loan.Held) // if the bucket has fewer tokens than before, that is no reason to ask more often
+		want = min(want, loan.Held) // a bucket with fewer tokens than before is no reason to ask more often
 	}
 	l.renewBelow.Store(max(want/2, 1))
 	notBefore := int64(now)
@@ -174,12 +174,12 @@ func (l *Lease) onLoan(sent, now bucket.Instant, r Renewal, loan Loan) {
 	l.notBefore.Store(notBefore)
 }
 
-// renewRound is the number of calls in which RenewDue checks all leases once. It is called every 20 ms, so it checks each lease
-// within a tenth of a second.
+// renewRound is the number of calls that RenewDue needs to check every lease once. RenewDue is called every 20 ms, so it checks
+// each lease within a tenth of a second.
 const renewRound = 5
 
-// RenewDue queues the renewal of leases that end soon, or their return if this node itself holds the key by now. Each call checks
-// some of the leases, and does not block.
+// RenewDue queues the renewal of leases that end soon. If this node has become the holder of a leased key, RenewDue queues the
+// return of that lease. Each call checks some of the leases, and does not block.
 func (b *Borrower) RenewDue() {
 	if b.count.Load() == 0 {
 		return

@@ -8,34 +8,34 @@ import (
 )
 
 const (
-	// A key with hotChecks in a hotTime, which is 80 checks a second, is hot and gets a lease.
+	// A key is hot if it gets hotChecks checks within hotTime, which is 80 checks a second. A hot key gets a lease.
 	hotChecks = 8
 	hotTime   = 100 * time.Millisecond
 
-	// A lease has as many tokens as the key's checks take in hotAhead. This node asks for more when half of them are spent.
+	// A lease has enough tokens for the key's checks during hotAhead. This node asks for more when half of them are spent.
 	hotAhead = 200 * time.Millisecond
 
-	// A key with warmChecks in a warmTime is warm if its bucket has far more tokens than its checks take. It gets a long lease
-	// with the tokens for warmAhead. Such a lease takes so small a part of the bucket that it may stay unused for some seconds.
+	// A key is warm if it gets warmChecks checks within warmTime, and its bucket has far more tokens than these checks take. A
+	// warm key gets a long lease, with enough tokens to last for warmAhead. Such a lease takes so small a part of the bucket that
+	// it may stay unused for some seconds.
 	warmChecks = 3
 	warmTime   = 2 * time.Second
 	warmAhead  = core.LongFor / 2
 
-	// LongPart bounds a long lease: it has at most a LongPart-th of the bucket's tokens. minLong is the smallest number of tokens
-	// in a long lease.
+	// LongPart bounds a long lease: it has at most 1/LongPart of the bucket's tokens. minLong is the smallest number of tokens in
+	// a long lease.
 	LongPart = 64
 	minLong  = 16
 
-	// maxFirst bounds the first lease of a key: it has the tokens for at most that many checks. Each renewal at most doubles the
-	// lease.
+	// maxFirst is the largest number of checks that the first lease of a key covers. Each renewal at most doubles the lease.
 	maxFirst = 256
 )
 
 // sizing has the data from which a lease computes the size of its next renewal.
 type sizing struct {
-	lasts   time.Duration  // how long the lease is wanted, or less if the holder allows less
+	lasts   time.Duration  // the requested duration of the lease, or the holder's maximum if that is less
 	asked   bucket.Instant // when the last ask that the holder answered was sent
-	tries   uint64         // the sum of spends and missed at the last renewal; 1 at first
+	tries   uint64         // Lease.spends plus Lease.missed at the last renewal; 1 at first
 	had     int64          // the tokens of the lease after the last loan
 	ahead   float64        // the estimated number of tokens that checks take in hotAhead
 	retries time.Duration  // the last pause before the holder was asked for tokens that it had set aside
@@ -49,9 +49,9 @@ func firstSize(now bucket.Instant, count, cost int64) sizing {
 // nextSize returns how many tokens to ask for, and for how long. It estimates this from the tokens that were spent since the last
 // renewal.
 //
-// If the tokens for warmAhead are only a small part of the bucket, they become a long lease. Other leases have the tokens for
-// hotAhead, but at most twice as many as the last time, and at least half as many. tokens is 0 if no check has used the lease
-// since the last renewal.
+// If the tokens needed during warmAhead are only a small part of the bucket, nextSize asks for a long lease. Otherwise it asks for
+// the tokens needed during hotAhead, limited to between half and twice the previous amount. The result tokens is 0 if no check has
+// used the lease since the last renewal.
 func (l *Lease) nextSize(now bucket.Instant) (tokens int64, lasts time.Duration) {
 	tries := l.spends.Load() + l.missed.Load()
 	if tries == l.tries {

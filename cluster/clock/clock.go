@@ -1,10 +1,10 @@
-// Package clock reads the time in a third of the time that the system's clock takes.
+// Package clock provides a clock that is three times as fast to read as the system's clock.
 //
 // Reading the time takes 36 ns with package time, and 12 ns with a Clock (BenchmarkNow). Each check that is decided in memory
 // reads the time once. With the build tag purego, and on processors other than amd64, a Clock always uses package time.
 //
-// A Clock reads the system's clock some two thousand times a second. In between, it adds the time that has passed by the
-// processor's cycle counter, scaled slightly down. So it is never ahead of the system's clock, and does not step back when it
+// A Clock reads the system's clock some two thousand times a second. In between, it measures the elapsed time with the processor's
+// cycle counter, and scales the result down slightly. So it is never ahead of the system's clock, and does not step back when it
 // reads that clock again.
 //
 // A reading is slightly behind the system's clock, mostly by less than half a microsecond. For the caller, that is the same as an
@@ -29,17 +29,16 @@ type anchor struct {
 	ticks uint64 // reading of the counter
 	at    int64  // reading of the system's clock, in ns
 	pace  uint64 // ns per tick, in units of 2^-32, reduced by slack; 0 if it is not known
-	good  uint64 // ticks for which the anchor may be extrapolated; 0 until a reading of the system's clock has confirmed its pace
+	good  uint64 // how many ticks the anchor is valid for; 0 until a reading of the system's clock has confirmed its pace
 	trial int64  // the time over which the pace is measured, in ns; 0 if there is no usable counter
 }
 
 const (
-	// stretch is how long an anchor is used, in ns. A larger value would save nothing: reading the system's clock takes only 1 in
-	// 5,000 of that time.
+	// stretch is how long an anchor is used, in ns. A larger value would save nothing: reading the system's clock takes only
+	// 1/5,000 of that time.
 	stretch = 500_000
 
-	// slack makes the measured pace smaller by 1 in 2^10. That is more than 1 in 2,000, by which a system may slow its clock to
-	// correct it.
+	// slack reduces the measured pace by 1/2^10. That covers the 1/2,000 by which a system may slow its clock to correct it.
 	slack = 10
 
 	// atOnce is the largest number of ticks that reading both clocks may take: half a microsecond, or less. If the
@@ -47,9 +46,9 @@ const (
 	// use the counter either.
 	atOnce = 1024
 
-	// The pace is measured over firstTrial. Each time it proves wrong, the duration doubles, up to lastTrial. So if the
-	// counters of the processors differ, the Clock mostly reads the system's clock. After a move to another machine it soon uses
-	// the counter again.
+	// The pace is first measured for the duration firstTrial. Each time the pace proves wrong, that duration doubles, up to
+	// lastTrial. So if the counters of the processors differ, the Clock mostly reads the system's clock. After a move to another
+	// machine it soon uses the counter again.
 	firstTrial = int64(10 * time.Millisecond)
 	lastTrial  = int64(time.Hour)
 )
@@ -60,7 +59,8 @@ func New(base time.Time) *Clock {
 	return newClock(func() time.Duration { return time.Since(base) }, ticks, steady())
 }
 
-// newClock returns a clock that reads system, and uses ticks in between if steady is true.
+// newClock returns a clock that reads the system's clock with the function system. If steady is true, it extrapolates between
+// these readings with the function ticks.
 func newClock(system func() time.Duration, ticks func() uint64, steady bool) *Clock {
 	c := &Clock{system: system, ticks: ticks}
 	a := &anchor{}
@@ -90,7 +90,7 @@ func (c *Clock) Now() time.Duration {
 	return c.readSystem(a)
 }
 
-// extrapolate returns the ns that ticks take at a's pace. It is exact enough for a few stretches.
+// extrapolate converts ticks to nanoseconds at a's pace. The result is accurate enough for durations of a few times stretch.
 func (a *anchor) extrapolate(ticks uint64) int64 { return int64(ticks * a.pace >> 32) }
 
 // readSystem returns a reading of the system's clock. If a has expired, c gets a new anchor.
@@ -133,7 +133,8 @@ func (a *anchor) next(ticks uint64, now int64) *anchor {
 	return next
 }
 
-// paceOf returns the pace of a counter that counted ticks in ns, or 0 if that is impossible.
+// paceOf returns the pace of a counter that advanced by the given ticks in the given nanoseconds. It returns 0 if that pace is
+// impossible.
 func paceOf(ticks uint64, ns int64) uint64 {
 	hi, lo := uint64(ns)>>32, uint64(ns)<<32
 	if hi >= ticks {

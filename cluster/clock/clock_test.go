@@ -45,7 +45,7 @@ func (m *machine) change(hertz uint64) {
 	m.ahead[0] += int64(was) - int64(m.ticks())
 }
 
-// A judged has the largest errors of a clock's readings, in ns.
+// A judged value records the largest errors of a clock's readings, in ns.
 type judged struct {
 	ahead, behind, back int64
 	asked               float64 // the share of readings that used the system's clock
@@ -216,7 +216,7 @@ func TestBubble(t *testing.T) {
 	})
 }
 
-// BenchmarkNow compares a reading with one of the system's clock.
+// BenchmarkNow compares the cost of reading a Clock with that of reading the system's clock.
 func BenchmarkNow(b *testing.B) {
 	base := time.Now()
 	c := New(base)

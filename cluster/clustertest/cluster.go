@@ -27,9 +27,9 @@ type Setup struct {
 	// Transport returns the transport of a node on host of n. Default: Wires.
 	Transport func(n *Net, host string) cluster.Transport
 
-	// Config, if not nil, changes the configuration of a node before the node is created. The ring has 1,024 partitions
-	// unless Config sets another number. 0 means the default of real fleets. With so many partitions, tests would spend most of
-	// their time on the ring, because each node computes it and visits each partition.
+	// Config, if not nil, changes the configuration of a node before the node is created. The ring has 1,024 partitions unless
+	// Config sets another number. Setting it to 0 selects the default of real fleets. With that much larger number, tests would
+	// spend most of their time on the ring, because each node computes it and visits each partition.
 	Config func(*cluster.Config)
 }
 
@@ -41,7 +41,7 @@ type running struct {
 	done chan error
 }
 
-// partitions is the number of partitions. With so many, each of 30 nodes gets some partitions.
+// partitions is the number of partitions. It is large enough that each of 30 nodes gets some.
 const partitions = 1024
 
 // Start starts a cluster of nodes with these names, and returns it once they have settled. The nodes stop when the test ends.
@@ -119,8 +119,8 @@ func (c *Cluster) Names() []string {
 	return names
 }
 
-// Settle waits until all living nodes have the same ring of exactly the living nodes, and hold the partitions that they
-// should. It fails the test after a minute.
+// Settle waits until all living nodes have the same ring, the ring has exactly these nodes, and each node holds its assigned
+// partitions. It fails the test after a minute.
 func (c *Cluster) Settle() {
 	c.t.Helper()
 	for range 6000 {

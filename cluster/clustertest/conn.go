@@ -156,8 +156,8 @@ func (p *pipe) arrival() time.Time {
 	return at
 }
 
-// wake wakes all waiting readers and writers. It takes the lock, so that no reader or writer misses the signal between its look
-// at the pipe and its wait.
+// wake wakes all waiting readers and writers. It takes the lock, so that no reader or writer misses the signal after it has
+// checked the pipe and before it waits.
 func (p *pipe) wake() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

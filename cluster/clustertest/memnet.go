@@ -23,9 +23,8 @@ const (
 	dialMost    = 127 * time.Second // a Dial without a deadline gives up after this time, as on Linux
 )
 
-// A Net is a network in memory. Its hosts have an IP address each and exchange packets and connections, and it
-// simulates failures of hosts and links. It works outside of a testing/synctest bubble, and inside if it was created
-// there.
+// A Net is an in-memory network that simulates failures of hosts and links. Each host has an IP address, and can send packets and
+// open connections. A Net can be used in a testing/synctest bubble if it was created there, and also without a bubble.
 //
 // Arguments that name a host may also be "host:port". All methods are safe for concurrent use, and only Dial blocks.
 type Net struct {
@@ -82,7 +81,7 @@ func (n *Net) Cut(a, b []string) {
 	n.CutOneWay(b, a)
 }
 
-// CutOneWay blocks all traffic from the hosts in from to those in to. The other direction is not affected.
+// CutOneWay blocks all traffic from the hosts in the first list to those in the second. The other direction is not affected.
 func (n *Net) CutOneWay(from, to []string) {
 	n.update(func() {
 		for _, f := range from {
@@ -131,7 +130,8 @@ func (n *Net) Kill(at string) {
 	}
 }
 
-// markDead returns the sockets and connections of a host or an address. It marks a host as dead.
+// markDead returns the sockets and connections of a host or of a single address. If it is given a whole host, it also marks that
+// host as dead.
 func (n *Net) markDead(at string) (sockets []*socket, conns []*conn) {
 	whole := hostOf(at) == at
 	match := func(a *net.TCPAddr) bool { return a.String() == at || whole && a.IP.String() == at }
@@ -289,8 +289,8 @@ func (n *Net) waitRoundTrip(ctx context.Context) error {
 	}
 }
 
-// connect makes a connection. If there would be no answer, it returns a channel. The channel is closed when the caller should try
-// again.
+// connect makes a connection. If the dial would get no answer, connect instead returns a channel that is closed when the caller
+// should try again.
 func (n *Net) connect(from string, to *net.TCPAddr) (*conn, <-chan struct{}, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -169,8 +169,8 @@ func (e *wirePeer) exchange(a *cluster.Ask) {
 	a.Done(e.await(a, answer, lost))
 }
 
-// await waits for the answer to a and copies it to a, or returns an error. If the host does not respond, it waits for a.Wait. If
-// the host is only slow, it waits for a.Most.
+// await waits for the answer to the ask a and stores it in that ask, or returns an error. If the host does not respond, it waits
+// for a.Wait. If the host is only slow, it waits for a.Most.
 func (e *wirePeer) await(a *cluster.Ask, answer <-chan *cluster.Ask, lost <-chan error) error {
 	last := time.Now().Add(a.Most)
 	late := time.NewTimer(a.Wait)
@@ -199,7 +199,7 @@ func (e *wirePeer) await(a *cluster.Ask, answer <-chan *cluster.Ask, lost <-chan
 	}
 }
 
-// checkBody returns an error if a has a body that its operation does not allow, or if it lacks one.
+// checkBody returns an error if the ask has a body that its operation does not allow, or lacks a body that it requires.
 func checkBody(a *cluster.Ask) error {
 	n, tells := len(a.Body), a.Op.Tells()
 	if n > cluster.MaxBody || (n > 0) != tells || tells && len(a.Checks) > 0 {
@@ -264,9 +264,9 @@ func (n *Net) travel(from, to string) bool {
 	return !dead && !n.isBlocked(from, to)
 }
 
-// An askCopy is an ask as its receiver gets it. It shares no memory with the sender's ask. After the answer its memory
-// is overwritten, like the buffer of a connection by the next message. So tests detect a handler that breaks its contract and
-// keeps parts of an ask: the race detector reports it, or the handler sees a key that does not exist.
+// An askCopy is an ask as its receiver gets it. It shares no memory with the sender's ask. After the answer its memory is
+// overwritten, just as the next message would overwrite a connection's buffer. So tests detect a handler that breaks its contract
+// and keeps parts of an ask: the race detector reports it, or the handler sees a key that does not exist.
 type askCopy struct {
 	asks   []cluster.Ask // exactly one
 	memory [][]byte      // backs the strings and the body of the ask

@@ -15,8 +15,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An echo is a handler that answers a tell with the same bytes, after a delay. Against its contract, it keeps the bytes and keys
-// of asks.
+// An echo is a handler that answers an OpTell with the same bytes, after a delay. It breaks the contract of a Handler by keeping
+// the bytes and keys of asks.
 type echo struct {
 	told  [][]byte
 	keys  []string
@@ -36,7 +36,8 @@ func (e *echo) Answer(_ ring.Member, asks []cluster.Ask) {
 	}
 }
 
-// startEcho returns a peer b with an echo as its handler, the network, and both hosts.
+// startEcho starts the nodes a and b with an echo as their handler. It returns the network, both hosts, a's connection to b, and
+// the echo.
 func startEcho(t *testing.T) (n *Net, a, b string, p cluster.Peer, e *echo) {
 	t.Helper()
 	n, e = NewNet(1), &echo{}

@@ -44,8 +44,8 @@ func (f Fleet) Changed() float64 {
 // Heirs returns the number of nodes that keep replicas of one holder.
 func (f Fleet) Heirs() float64 { return drawn(float64(f.Holders-1), f.PartitionsOf()) }
 
-// drawn returns how many distinct elements of a set are drawn on average. of is the size of the set, and draws the number of
-// draws, with replacement.
+// drawn returns the expected number of distinct elements after random draws with replacement. The first argument is the size of
+// the set, and the second the number of draws.
 func drawn(of, draws float64) float64 {
 	if of < 1 {
 		return 0
@@ -93,20 +93,21 @@ type Change struct {
 	Bytes     float64 // bytes of the buckets in MovedKeys and of their replicas
 	Wire      float64 // bytes of claims and their answers
 	Within    float64 // seconds until a joining holder has its partitions
-	Whole     float64 // seconds until the joining holder has sent complete replicas of them, which it does alone
+	Whole     float64 // seconds until the joining holder, on its own, has sent complete replicas of its partitions
 }
 
 // pace returns the bytes a second that a holder sends for moves that are not urgent.
 func (f Fleet) pace() int { return cmp.Or(f.Pace, 4<<20) }
 
-// claimedShare bounds a claim for partitions that a holder already has. Such a claim covers at most one in claimedShare of all
+// claimedShare bounds a claim for partitions that a holder already has. Such a claim covers at most 1/claimedShare of all
 // partitions.
 const claimedShare = 16
 
 // claimsForAll returns how many claims a holder needs for all partitions that it already has, if there are n holders.
 func claimsForAll(n float64) float64 { return max(1, claimedShare/n+0.5) }
 
-// Join returns the cost when one more holder joins. It claims its partitions from all others, and they send it claims for theirs.
+// Join returns the cost when one more holder joins. The new holder claims its partitions from all other holders. They also send it
+// claims for the partitions that they already hold.
 func (f Fleet) Join() Change {
 	n := float64(f.Holders + 1)
 	c := f.change((n-1)+(n-1)*claimsForAll(n), n, n)
@@ -117,14 +118,15 @@ func (f Fleet) Join() Change {
 	return c
 }
 
-// Leave returns the cost when one holder leaves. The others claim its partitions, and also send it claims for theirs.
+// Leave returns the cost when one holder leaves. The other holders claim its partitions. They also send it claims for the
+// partitions that they already hold.
 func (f Fleet) Leave() Change {
 	n := float64(f.Holders)
 	return f.change((n-1)*(n-1)+(n-1)*claimsForAll(n), n, n*(n-1))
 }
 
-// change returns the cost when one of n holders joins or leaves. claims is the number of claims. On average a claim covers one in
-// sparse of all partitions.
+// change returns the cost when one of n holders joins or leaves. The argument claims is the number of claims. On average a claim
+// covers the fraction 1/sparse of all partitions.
 func (f Fleet) change(claims, n, sparse float64) Change {
 	p := float64(f.Partitions)
 	c := Change{Claims: claims, Moved: p / n, Filled: 2 * p / n, MovedKeys: f.Keys / n}

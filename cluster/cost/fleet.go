@@ -30,11 +30,11 @@ const Ring = 16_384
 // Nodes returns the number of nodes.
 func (f Fleet) Nodes() int { return f.Holders + f.Gateways }
 
-// Ways returns the number of connections from a node to a holder. Every node connects to every other holder.
+// Ways returns the number of node-to-holder links in the fleet. Every node connects to every other holder.
 func (f Fleet) Ways() int { return f.Holders * (f.Nodes() - 1) }
 
-// Each is the number of streams for each of Ways. One stream is for checks, the other for messages between cores, and each has a
-// TCP connection of its own.
+// Each is the number of streams on each link that Ways counts. One stream is for checks, the other for messages between cores, and
+// each has a TCP connection of its own.
 const Each = 2
 
 // Streams returns the number of streams in the fleet.
@@ -61,7 +61,8 @@ func (f Fleet) PartitionsOf() float64 { return float64(f.Partitions) / float64(f
 // Tolerance is the largest accepted relative error of the estimates.
 const Tolerance = 0.2
 
-// Near returns an error that names the figure unless got, a measurement, is within Tolerance of want, the estimate.
+// Near compares the measurement got with the estimate want. If they differ by more than Tolerance, it returns an error that names
+// the figure.
 func Near(what string, got, want float64) error {
 	if math.IsNaN(got) || math.IsNaN(want) || math.Abs(got-want) > Tolerance*math.Abs(got) {
 		return fmt.Errorf("%s: counted %.6g, the model says %.6g: more than %.0f %% off", what, got, want, 100*Tolerance)

@@ -16,7 +16,7 @@ const (
 const (
 	pingBytes  = 57 // a probe, without its two names
 	ackBytes   = 17 // the answer to a probe
-	nodeBytes  = 95 // a node in a full state, without its two names: field names, addresses, versions and metadata
+	nodeBytes  = 95 // a node's entry in a full state (field names, addresses, versions, metadata), without its two names
 	aliveBytes = 88 // news of a joining node, without its two names
 )
 
@@ -29,13 +29,13 @@ func (f Fleet) Packets() float64 {
 	return 2 * perSecond(ProbeInterval)
 }
 
-// PacketBytes returns the bytes a second of Packets.
+// PacketBytes returns the bytes per second of the packets that Packets counts.
 func (f Fleet) PacketBytes() float64 {
 	return f.Packets() / 2 * (pingBytes + ackBytes + 2*float64(f.NameLen))
 }
 
-// Exchanges returns how often a second a node begins to exchange its full state with another one. In fleets of more than 32 nodes
-// that is rarer.
+// Exchanges returns how many times a second a node begins to exchange its full state with another one. In fleets of more than 32
+// nodes that is rarer.
 func (f Fleet) Exchanges() float64 {
 	n, every := float64(f.Nodes()), PushPull
 	if n > 32 {

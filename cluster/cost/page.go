@@ -31,8 +31,8 @@ func (t *table) String() string {
 // addRow appends a row.
 func (t *table) addRow(cells ...string) { t.rows = append(t.rows, cells) }
 
-// pageFleet returns a fleet with the load that the page assumes: 1,000 checks a second at each node, each of another
-// key if there are enough keys.
+// pageFleet returns a fleet with the load that the page assumes: 1,000 checks a second at each node, each for a different key if
+// there are enough keys.
 func pageFleet(holders, gateways int, keys float64) Fleet {
 	n := float64(holders + gateways)
 	return Fleet{

@@ -20,14 +20,14 @@ const (
 // BeatBytes returns the bytes a second that a holder sends and receives for beats: its own and those of other nodes.
 func (f Fleet) BeatBytes() float64 { return (f.Beats() + f.Heard()) * (TellBytes + AnsweredBytes) }
 
-// CheckBytes returns the bytes that one forwarded check takes on the wire, in both directions, if a message carries
-// batch checks.
+// CheckBytes returns the bytes that one forwarded check takes on the wire, in both directions. The argument batch is the number of
+// checks in one message.
 func (f Fleet) CheckBytes(batch float64) float64 {
 	return AskBytes + float64(f.KeyLen) + DecisionBytes + 2*FrameBytes/batch
 }
 
-// WrapBytes is the number of bytes that the transport adds to a core's message and its answer, both together. They are frames and
-// the transport's own fields.
+// WrapBytes is the number of bytes that the transport adds to a core's message and its answer, both together. These bytes are the
+// framing and the transport's own fields.
 const WrapBytes = 44
 
 // Sizes in memory, in bytes. Tests compare them with measurements of a store, a node and streams.

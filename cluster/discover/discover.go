@@ -103,7 +103,7 @@ func (f *Finder) readSource(ctx context.Context, s Source) ([]string, error) {
 	}
 }
 
-// appendNew appends to a the addresses of b that a does not contain yet, until a has Most.
+// appendNew appends the addresses in b to the slice a, skipping duplicates. It stops when the slice has Most addresses.
 func appendNew(a, b []string) []string {
 	for _, addr := range b {
 		if len(a) < Most && !slices.Contains(a, addr) {

@@ -12,8 +12,8 @@ import (
 // mostText is the largest size in bytes of a file of addresses: 1,000 lines with the longest names.
 const mostText = 300 << 10
 
-// readAddrs returns the addresses that the lines of a file name. If one line is invalid, it returns only an error,
-// because the file may not be what its author intended.
+// readAddrs returns the addresses that are listed in a file. If one line is invalid, it returns only an error, because the file
+// may not be what its author intended.
 func (f *Finder) readAddrs(ctx context.Context, path string) ([]string, error) {
 	sources, err := parseFile(path)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// A Source is a place at which Find gets addresses of nodes. The zero value has none. Parse returns a Source for a text.
+// A Source is a place at which Find gets addresses of nodes. The zero value yields no addresses. Parse creates a Source from text.
 type Source struct {
 	kind kind
 	name string // a host, a service or a path

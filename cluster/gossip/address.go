@@ -15,8 +15,8 @@ var errNoAddress = errors.New("set Advertise (--advertise-gossip, or --advertise
 // resolveWait limits how long a starting node looks up the host name of its own peer address.
 const resolveWait = 3 * time.Second
 
-// advertiseAddr returns the IP:port that this node advertises. "" means the bound address. If the node listens on all addresses,
-// it means a private address of the machine.
+// advertiseAddr returns the IP:port that this node advertises. The result "" stands for the bound address or, if the node listens
+// on all addresses, for a private address of the machine.
 //
 // A node that listens on all addresses of a machine with several networks uses the host of PeerAddr. The interface with
 // the default route is a bad choice, because it may have the same address on every machine. NAT interfaces of virtual machines
@@ -96,8 +96,8 @@ func isLocalIP(ip netip.Addr) bool {
 	return false
 }
 
-// routeTo returns the source IP that this machine uses for packets to the first of addrs (host:port) to which it has a route. It
-// sends no packet: connecting a UDP socket only binds it to a local address.
+// routeTo finds the first address in addrs (host:port) to which this machine has a route, and returns the source IP of that route.
+// It sends no packet: connecting a UDP socket only binds it to a local address.
 func routeTo(addrs []string) netip.Addr {
 	ctx, cancel := context.WithTimeout(context.Background(), resolveWait)
 	defer cancel()

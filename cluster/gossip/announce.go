@@ -31,10 +31,11 @@ func (g *Gossip) announceChanges(ctx context.Context, list *memberlist.Memberlis
 	}
 }
 
-// broadcast calls news, which makes memberlist gossip a change of this node. The timeout of news is the given number of gossip
-// intervals. If memberlist does not deliver the change in that time, broadcast sends it to some members over streams. This
-// happens when several nodes have changes at once, for example when all are stopped. The reason is that memberlist 0.7.0 restarts
-// its message numbers whenever its queue is empty. So it may confuse two messages with the same length and number, and drop one.
+// broadcast calls the function news, which makes memberlist gossip a change of this node. That call times out after the given
+// number of gossip intervals. If memberlist does not deliver the change in that time, broadcast sends it to some members over
+// streams. This happens when several nodes have changes at once, for example when all are stopped. The reason is that memberlist
+// 0.7.0 restarts its message numbers whenever its queue is empty. So it may confuse two messages with the same length and number,
+// and drop one.
 func (g *Gossip) broadcast(ctx context.Context, news func(timeout time.Duration) error, intervals int) error {
 	err := news(time.Duration(intervals) * g.config.GossipInterval)
 	if err == nil || g.pushDirectly(ctx) {
@@ -70,8 +71,8 @@ const (
 )
 
 // Leave announces to the others that this node leaves, and ends Run. It takes 3 to 25 gossip intervals, fewer after SetDraining.
-// If it returns an error, the others may not know that this node has left. The error is ErrClosed if Run had ended already. If
-// ctx ends first, Leave returns its error and the leaving continues. Without a Run, Leave is the same as Close.
+// If it returns an error, the others may not know that this node has left. The error is ErrClosed if Run had ended already. If ctx
+// ends first, Leave returns its error and the leaving continues. If Run was never called, Leave is the same as Close.
 func (g *Gossip) Leave(ctx context.Context) error {
 	g.mu.Lock()
 	running, first := g.running, !g.leaving

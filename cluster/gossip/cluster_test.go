@@ -43,8 +43,8 @@ func TestAgree(t *testing.T) {
 	}
 }
 
-// If a node has announced that it drains, all sets lack it within 0.6 s after it leaves. Otherwise that takes up to 1.2 s. It is
-// not missing afterwards.
+// If a node has announced that it drains, it disappears from all member sets within 0.6 s after it leaves. Without that
+// announcement, this takes up to 1.2 s. The node is not listed as missing afterwards.
 func TestLeave(t *testing.T) {
 	for _, count := range []int{3, 10} {
 		for most, drain := range map[time.Duration]bool{600 * time.Millisecond: true, 1200 * time.Millisecond: false} {

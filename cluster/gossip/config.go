@@ -23,20 +23,20 @@ const settleMost = 500 * time.Millisecond
 
 // Config configures a node's gossip. ID and PeerAddr have no default.
 //
-// With the default timings, 3 to 10 nodes notice a death after 1.4 to 2.5 s, and one time in a hundred after up to 3.1
-// s. They report no death if a node stands still or is cut off for a second, or if a quarter of all packets is lost. Other values
-// of ProbeInterval, ProbeTimeout and SuspicionMult were measured too. 300 ms, 120 ms and 4 are equally quick. But if one of three
-// nodes is cut off for a second, it then declares another one dead one time in four. With 500 ms, 200 ms and 3, a death is
-// noticed after 2.1 to 4.1 s.
+// With the default timings, a cluster of 3 to 10 nodes notices a death after 1.4 to 2.5 s. In 1% of cases it takes up to 3.1 s.
+// The nodes report no death if a node stalls or is cut off for a second, or if a quarter of all packets is lost. Two other
+// settings of ProbeInterval, ProbeTimeout and SuspicionMult were measured. With 300 ms, 120 ms and 4, a death is noticed equally
+// quickly. But if one of three nodes is cut off for a second, that node declares another one dead in a quarter of the cases. With
+// 500 ms, 200 ms and 3, a death is noticed after 2.1 to 4.1 s.
 type Config struct {
 	// ID is the node's name: 1 to 128 bytes, printable.
 	ID ring.Member
 
-	// Boot distinguishes the runs of a node; the newest run must have the largest. Default: the clock in nanoseconds.
-	// If the clock was set back between two runs, others believe the old run until they notice its death.
+	// Boot distinguishes the runs of a node; the newest run must have the largest value. Default: the clock in nanoseconds. If the
+	// clock was set back between two runs, others believe the old run until they notice its death.
 	Boot uint64
 
-	// Bind is the IP:port to listen on, with UDP and TCP. Port 0 picks a free one; no IP means all. Default:
+	// Bind is the IP:port to listen on, with UDP and TCP. Port 0 picks a free one; an empty IP means all interfaces. Default:
 	// 127.0.0.1:7946. It is ignored if Transport is set.
 	Bind string
 
@@ -66,9 +66,9 @@ type Config struct {
 	Label      string
 	RingParams string
 
-	// Protocol is the oldest protocol that the node accepts. Newest is the newest that it speaks; 0 means Protocol.
-	// Nodes without a common protocol refuse each other. A node of a version without Newest accepts only nodes with its
-	// own Protocol.
+	// Protocol is the oldest protocol version that the node accepts. Newest is the newest version that it speaks; 0 means the same
+	// as Protocol. Nodes without a common protocol refuse each other. A node from a release that predates Newest accepts only
+	// nodes with its own Protocol.
 	Protocol, Newest uint32
 
 	// Transport carries packets and streams. If it has a method DialContext, like net.Dialer, joining uses that.
@@ -122,8 +122,8 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// addressGrowth is the number of bytes by which the addresses in meta may grow when an IPv6 address replaces :: in
-// both.
+// addressGrowth is the number of bytes by which the two addresses in meta may grow when their host :: is replaced by a real IPv6
+// address.
 const addressGrowth = 2 * 40
 
 // validate returns c with defaults filled in, or an error that names the first invalid field.
@@ -250,19 +250,19 @@ func (c Config) clientAddr() string {
 //
 // Compression is off: packets fit without it, and compressing them would cost more than everything else.
 //
-// RetransmitMult is 8. With memberlist's default of 4, and five nodes, one change in a hundred did not reach all nodes before the
-// next PushPull. With 8, all of 7,000 changes reached all nodes in that time.
+// RetransmitMult is 8. In a cluster of five nodes with memberlist's default of 4, one change in a hundred did not reach all nodes
+// before the next PushPull. With 8, all of 7,000 changes reached all nodes in that time.
 //
-// News goes to five nodes every 50 ms, because a node that was silent for a second has less than half a second to tell
-// all others that it is alive. With three nodes every 100 ms, and ten nodes in all, one of 80 such pauses led to a false death.
-// With these values none of 2,000 pauses led to one. Without news nothing is sent.
+// News goes to five nodes every 50 ms, because a node that was silent for a second has less than half a second to tell all others
+// that it is alive. In a cluster of ten nodes that sent news to three nodes every 100 ms, 1 of 80 such pauses got a living node
+// declared dead. With the chosen values, none of 2,000 pauses did. Without news nothing is sent.
 //
 // AwarenessMaxMultiplier is 2. With memberlist's default of 8, a node that got few answers for a minute probes the others eight
-// times less often. So it would notice a death right after that minute some seconds late.
+// times less often. It would then be some seconds late in noticing a death right after that minute.
 //
-// GossipToTheDeadTime is 3 s instead of 30 s. For that long, memberlist expects that dead nodes confirm a suspicion too. With 30
-// s, the third death in a row was noticed after 3.8 to 4.5 s, and the fourth after 7.6 to 8.1 s. With 3 s these deaths are
-// noticed as quickly as the first.
+// GossipToTheDeadTime is 3 s instead of 30 s. For that long after a death, memberlist still counts the dead node among those that
+// should confirm a suspicion. With 30 s, the third death in a row was noticed after 3.8 to 4.5 s, and the fourth after 7.6 to
+// 8.1 s. With 3 s these deaths are noticed as quickly as the first.
 //
 // memberlist's own label is not used, because it makes memberlist drop packets of other clusters silently. Then an operator could
 // not find out the reason.

@@ -29,7 +29,7 @@ func (d delegate) GetBroadcasts(int, int) [][]byte { return nil }
 func (d delegate) LocalState(bool) []byte          { return nil }
 func (d delegate) MergeRemoteState([]byte, bool)   {}
 
-// NotifyAlive returns an error if n may not be a member. memberlist calls it for each message that n is alive.
+// NotifyAlive returns an error if n may not be a member. memberlist calls it for each message that reports n as alive.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	m, err := d.member(n)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Messages about nodes of another cluster are ignored, even if those nodes do not ask to join. Dead nodes and nodes
-// that left prevent nobody from joining.
+// Messages about nodes of another cluster are ignored, even if those nodes do not ask to join. Dead nodes and nodes that left do
+// not prevent other nodes from joining.
 func TestNews(t *testing.T) {
 	g, err := New(Config{
 		ID: "a", PeerAddr: "10.0.0.1:7947", Label: "test", Logger: slog.New(slog.DiscardHandler),

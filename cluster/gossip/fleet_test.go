@@ -121,7 +121,7 @@ func (n *node) all() [][]gossip.Member {
 	return slices.Clone(n.sets)
 }
 
-// many starts count nodes n00, n01, ... which all join through the first.
+// many starts the given number of nodes, named n00, n01 and so on. They all join through the first.
 func (f *fleet) many(count int, options ...func(*gossip.Config)) []*node {
 	f.Helper()
 	nodes := make([]*node, count)
@@ -146,7 +146,7 @@ func (f *fleet) join(n *node, seeds ...*node) {
 	}
 }
 
-// agree waits until the last reported set of each of nodes is want, and returns how long it took.
+// agree waits until each of the given nodes has reported want as its latest member set, and returns how long it took.
 func (f *fleet) agree(nodes []*node, want ...*node) time.Duration {
 	f.Helper()
 	ids := make([]string, len(want))
@@ -163,7 +163,7 @@ func (f *fleet) agree(nodes []*node, want ...*node) time.Duration {
 	})
 }
 
-// wait calls is() until it returns true. wait returns how long that took.
+// wait polls the given condition until it is true, and returns how long that took.
 func (f *fleet) wait(what string, is func() bool) time.Duration {
 	f.Helper()
 	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {

@@ -128,9 +128,9 @@ func (g *Gossip) Addr() string {
 	return g.wire.addr()
 }
 
-// Run takes part in the gossip until ctx ends, Close is called or Leave has finished, and then returns nil. Others see
-// the first two as a crash. Run may be called only once. Some goroutines of memberlist may wait for answers for up to ten seconds
-// after Run has returned.
+// Run takes part in the gossip until ctx ends, Close is called or Leave has finished, and then returns nil. To other nodes, the
+// end of ctx and a call of Close look like a crash. Run may be called only once. Some goroutines of memberlist may wait for
+// answers for up to ten seconds after Run has returned.
 func (g *Gossip) Run(ctx context.Context) error {
 	w, err := g.beginRun()
 	if err != nil {
@@ -186,8 +186,8 @@ func (g *Gossip) beginRun() (*wire, error) {
 	return w, nil
 }
 
-// waitForEnd waits until ctx ends, Close is called or Leave is called. It carries out the leaving and returns its
-// error.
+// waitForEnd waits until ctx ends, Close is called or Leave is called. After a call of Leave, it leaves the cluster and returns
+// any error. In the other cases it returns ErrClosed.
 func (g *Gossip) waitForEnd(ctx context.Context, list *memberlist.Memberlist) error {
 	for {
 		select {
@@ -225,7 +225,7 @@ func (g *Gossip) SetAllHeld() {
 	}
 }
 
-// queueUpdate has Run send this node's changed metadata.
+// queueUpdate makes Run send this node's changed metadata.
 func (g *Gossip) queueUpdate() {
 	select {
 	case g.metaChanged <- struct{}{}:

@@ -21,7 +21,7 @@ type introduction struct {
 	Name    string `json:"name"`            // memberlist's name of the node: ID and boot
 	Gossip  string `json:"gossip"`          // the address that the node advertises
 	Members int    `json:"members"`         // size of its cluster, including itself
-	Knows   bool   `json:"knows,omitempty"` // only in an answer: the answering node has had this run of the asker as a member
+	Knows   bool   `json:"knows,omitempty"` // in an answer: this run of the asker is or was a member of the sender's cluster
 }
 
 const (
@@ -29,7 +29,8 @@ const (
 	introduceMost = 4 << 10 // largest size of one introduction, in bytes
 )
 
-// Encryption binds a question and an answer to different texts, so that an attacker cannot send a question back as its answer.
+// Questions and answers are encrypted with different associated data, so that an attacker cannot send a question back as its
+// answer.
 const (
 	boundAsk    = "noria introduction"
 	boundAnswer = "noria introduction answered"
@@ -162,7 +163,7 @@ func newAEAD(key []byte) (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// decryptAny decrypts b with the one of keys that fits.
+// decryptAny decrypts b with whichever of the keys fits.
 func decryptAny(keys [][]byte, b []byte, bound string) ([]byte, error) {
 	for _, key := range keys {
 		box, err := newAEAD(key)

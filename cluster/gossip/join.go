@@ -23,9 +23,9 @@ const (
 // host:port, of some of its nodes. It returns the number of seeds through which it joined; the node is then a member,
 // and View contains all others. Join waits until Run has started.
 //
-// The error is nil if one seed succeeded, or if all seeds are this node itself. Otherwise it wraps ErrNoSeed and the
-// reason for each seed: ErrMismatch, syscall.ECONNREFUSED, a net.Error whose Timeout is true, and so on. It is
-// ErrClosed if Run has ended, and ctx's error if ctx has.
+// The error is nil if one seed succeeded, or if all seeds are this node itself. Otherwise it wraps ErrNoSeed and the reason for
+// each seed: ErrMismatch, syscall.ECONNREFUSED, a net.Error whose Timeout is true, and so on. It is ErrClosed if Run has ended,
+// and ctx's error if ctx has ended.
 //
 // After Join, the Conflicts of View show whether another node has the same ID.
 func (g *Gossip) Join(ctx context.Context, seeds []string) (n int, err error) {
@@ -186,8 +186,8 @@ func (g *Gossip) joinAddr(ctx context.Context, addr string) error {
 	return errSelf // the address is another address of this node itself
 }
 
-// explainJoin returns the reason of a failed attempt in plain words. lost is the error of the network, or nil, and err the error
-// of memberlist.
+// explainJoin returns the reason of a failed attempt in plain words. The argument lost is the network's error, or nil. err is
+// memberlist's error.
 func (g *Gossip) explainJoin(addr string, lost, err error) error {
 	var many interface{ WrappedErrors() []error } // it has one element
 	text := err.Error()
@@ -219,7 +219,7 @@ func (g *Gossip) explainNetwork(err error) error {
 		return fmt.Errorf("no answer within %v: %w", g.config.StreamTimeout, err)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE): // it depends on the timing which of these occurs
 		return fmt.Errorf("hung up without an answer; is it a gossip address? %w", err)
-	case errors.Is(err, context.Canceled), errors.Is(err, net.ErrClosed): // the caller's ctx has not ended, so Run has
+	case errors.Is(err, context.Canceled), errors.Is(err, net.ErrClosed): // the caller's ctx has not ended, so Run must have ended
 		return ErrClosed
 	}
 	return err

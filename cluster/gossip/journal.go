@@ -100,7 +100,8 @@ func (j *journal) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// A warningRule selects log lines of memberlist that contain part, and logs them as warnings under message.
+// A warningRule selects the log lines of memberlist that contain the string part. They are logged as warnings with the rule's
+// message.
 type warningRule struct{ part, message string }
 
 // warningRules returns the rules, the most specific first.
@@ -149,8 +150,8 @@ func (g *Gossip) Health() Health {
 	return h
 }
 
-// countEvent counts the event that a log line of memberlist reports, and reports whether there is one. memberlist has no other
-// way to count its events.
+// countEvent counts the event in a log line of memberlist, and reports whether the line had one. memberlist offers no other way to
+// count its events.
 func (t *troubles) countEvent(text string) bool {
 	switch {
 	case strings.HasPrefix(text, "Suspect "):

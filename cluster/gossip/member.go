@@ -18,7 +18,7 @@ type Member struct {
 	// ID is the node's name, the same in all its runs.
 	ID ring.Member
 
-	// Boot distinguishes the runs of a node. The newest has the largest.
+	// Boot distinguishes the runs of a node. The newest run has the largest value.
 	Boot uint64
 
 	// Peer is the host:port at which other nodes reach it with checks.

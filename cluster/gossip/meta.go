@@ -18,8 +18,8 @@ import (
 type meta struct {
 	draining bool
 	gateway  bool
-	protocol uint32 // the oldest that the node accepts
-	newest   uint32 // the newest that the node speaks, or 0 if that is protocol
+	protocol uint32 // the oldest protocol version that the node accepts
+	newest   uint32 // the newest version that the node speaks; 0 means the same as the field protocol
 	label    string
 	ring     string
 	peer     string
@@ -152,8 +152,8 @@ func parseMeta(b []byte) (meta, error) {
 	return m, nil
 }
 
-// checkFits returns an error if a node with metadata o, at address at, may not be in one cluster with a node with
-// metadata m.
+// checkFits returns an error if nodes with the metadata m and o may not be in one cluster. The argument at is the address of o's
+// node.
 func (m meta) checkFits(o meta, at string) error {
 	differ := func(what, here, there string) error {
 		return fmt.Errorf("%w: %s %q here, %q at %s", ErrMismatch, what, here, there, at)

@@ -37,7 +37,7 @@ type pacer struct {
 	noProbe bool        // probes have the interval aloneInterval; guarded by mu
 	tickers tickers     // guarded by mu
 	timer   *time.Timer // calls changePace; nil before start and after stop; guarded by mu
-	until   time.Time   // when the news has been sent often enough; guarded by mu
+	until   time.Time   // the time by which the news will have been sent often enough; guarded by mu
 }
 
 // tickers make memberlist probe and gossip.
@@ -49,7 +49,7 @@ type pace int
 const (
 	busy     pace = iota // Config.GossipInterval
 	resting              // restInterval or aloneInterval
-	starting             // firstWait, for one or two times
+	starting             // firstWait, for one or two ticks
 )
 
 // start begins to slow t down whenever possible, until stop is called. If t has no tickers, it does nothing.

@@ -41,7 +41,7 @@ func (s *seeds) all() []string {
 	return all
 }
 
-// recordFound stores the result of Find. It reports whether err differs from the last one.
+// recordFound stores the result of Find. It reports whether err differs from the previous error.
 func (s *seeds) recordFound(found []string, err error) (news bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 // its methods neither block nor call out.
 type roster struct {
 	self    string        // name of this node
-	changed chan struct{} // has an element if something changed since it was last received from
+	changed chan struct{} // has an element if something has changed since the last receive
 
 	mu    sync.Mutex
 	alive map[string]Member       // by name; guarded by mu

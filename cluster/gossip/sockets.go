@@ -129,7 +129,7 @@ func (s *sockets) WriteTo(b []byte, addr string) (time.Time, error) {
 	return s.WriteToAddress(b, memberlist.Address{Addr: addr})
 }
 
-// WriteToAddress sends the packet b and returns the time after that.
+// WriteToAddress sends the packet b and returns the time at which it was sent.
 func (s *sockets) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
 	at, err := netip.ParseAddrPort(to.Addr)
 	if err != nil {

@@ -23,7 +23,7 @@ type Twin struct {
 const (
 	twinsMost = 64               // largest number of remembered twins
 	twinFor   = 30 * time.Second // a twin that was not reported for this time is forgotten
-	twinSure  = 10 * time.Second // if this node has taken over the address of a dead one, the others notice that death within this time
+	twinSure  = 10 * time.Second // the time within which others notice the death of a node whose address this node has taken over
 )
 
 // twins records the twins that this node has heard of. A node that is reported at this node's address may be dead: it may have
@@ -42,7 +42,7 @@ type sighting struct {
 
 func newTwins(warn func(Twin)) *twins { return &twins{seen: map[Twin]*sighting{}, warn: warn} }
 
-// record records a report of t at now, and returns whether t is confirmed. If alive is true, t is confirmed at once.
+// record records a report of t at now, and returns whether t is confirmed. If the argument alive is true, t is confirmed at once.
 func (s *twins) record(t Twin, alive bool, now time.Time) (sure bool) {
 	sure, news := s.update(t, alive, now)
 	if news {
@@ -135,13 +135,13 @@ func errTwin(id ring.Member, addr string) error {
 	return fmt.Errorf("node %s tells others the address of this node, %s: %s", id, addr, TwinAdvice)
 }
 
-// warnOfTwin logs that t is confirmed. It is called only once while t is reported.
+// warnOfTwin logs that t is confirmed. It is not called again for t until t has been forgotten.
 func (g *Gossip) warnOfTwin(t Twin) {
 	g.journal.enqueue(slog.LevelWarn, "another node tells others the address of this node, so that neither can be reached: "+TwinAdvice,
 		slog.String("peer", string(t.ID)), slog.String("address", t.Address))
 }
 
-// checkJoinPeers returns an error if a node through which this one is joining has this one's address. It asks these nodes
+// checkJoinPeers returns an error if this node is joining through a node that advertises the same address. It asks these nodes
 // themselves, because a node that others report at this address may be dead.
 func (g *Gossip) checkJoinPeers(ctx context.Context, w *wire, members []Member) error {
 	own := w.addr()

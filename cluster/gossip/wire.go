@@ -15,8 +15,8 @@ import (
 )
 
 // A wire is memberlist's transport. It wraps Config.Transport, or UDP and TCP, and adds the advertised address. When this node
-// joins others, the wire dials itself, with a context, and keeps the errors. memberlist's own dialing has no context and turns
-// errors into text.
+// joins others, the wire does the dialing, with a context, and records the errors. memberlist's own dialing has no context and
+// turns errors into text.
 type wire struct {
 	memberlist.NodeAwareTransport
 	ip      net.IP // advertised

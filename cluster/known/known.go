@@ -144,9 +144,9 @@ func splitLast(addr string) (host, port string, ok bool) {
 	return addr[:at], addr[at+1:], true
 }
 
-// Save replaces the file's content by the first Most of members. It creates the folder if there was none at Load. If
-// the folder has vanished since, Save returns an error, because its disk may have been removed. After a crash the file
-// has either the old content or the new one.
+// Save replaces the file's content with the given members, but stores no more than Most of them. It creates the folder if that did
+// not exist when Load was called. If the folder has vanished since, Save returns an error, because its disk may have been removed.
+// After a crash the file has either the old content or the new one.
 func (f *File) Save(members []Member) error {
 	c := content{Format: format, Node: f.node, Label: f.label, Members: members[:min(len(members), Most)]}
 	var b bytes.Buffer

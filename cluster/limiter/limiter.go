@@ -126,8 +126,8 @@ func isExcess(r *bucket.Request) bool {
 	return r.Cost > r.Limit.Burst && r.Limit.Window != bucket.DenyAll
 }
 
-// Allow takes one token of key, or refuses. It blocks as its Cluster's Check does. If ctx has ended, it takes nothing
-// and returns ctx's error; all methods that take tokens do the same.
+// Allow takes one token of key, or refuses. It blocks for as long as Cluster.Check does. If ctx has ended, it takes nothing and
+// returns ctx's error; all methods that take tokens do the same.
 //
 // The Decision has the number of tokens left and, for a refusal, the time to wait before trying again. If the limit has
 // a queue, an allowed caller must wait for Decision.Delay before it proceeds; Wait does that for its caller.
@@ -160,8 +160,8 @@ func (l *Limiter) AllowOnce(ctx context.Context, key, id string, n int64) (bucke
 //
 // If ctx ends before the tokens can be available, or if they never will be, Wait returns an error at once that wraps
 // cluster.ErrTooLate. It has then taken no tokens. But if the limit has a queue, the caller's turn in the queue is used up. If n
-// is more than the limit can ever hold, the error also wraps bucket.ErrCost. Other errors are ErrCrowded, ctx's, and those of the
-// Cluster's Check. If a caller gives up, the next one in line gets its turn.
+// is more than the limit can ever hold, the error also wraps bucket.ErrCost. Wait may also return ErrCrowded, the error of ctx, or
+// an error of Cluster.Check. If a caller gives up, the next one in line gets its turn.
 func (l *Limiter) Wait(ctx context.Context, key string, n int64) (bucket.Decision, error) {
 	r := l.request(key, n)
 	if isExcess(&r) {

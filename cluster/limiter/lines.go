@@ -40,14 +40,15 @@ type waiter struct {
 	err      error // set before turn is closed
 }
 
-// NewLines returns Lines with room for most waiters, at least 1.
+// NewLines returns Lines with room for the given number of waiters, but for at least 1.
 func NewLines(most int) *Lines {
 	return &Lines{most: max(most, 1), byKey: map[string]*line{}}
 }
 
-// Wait calls ask until its Decision is Allowed, and then waits for the Decision's Delay. If others are waiting for key,
-// the caller first waits until they are done, so the callers for one key are served one after the other. From cost and l, Wait
-// estimates how long the others in the line must wait at least. They may be zero if they are unknown.
+// Wait calls the function ask until it returns a Decision that is Allowed, and then waits for the Decision's Delay. If others are
+// waiting for key, the caller first waits until they are done, so the callers for one key are served one after the other. Wait
+// uses cost and the limit l to estimate the minimum waiting time of the others in the line. Both arguments may be zero if they are
+// unknown.
 //
 // If ctx ends before the tokens can be available, or if they never will be, Wait returns an error that wraps
 // cluster.ErrTooLate, as soon as this is known. The error wraps ErrCrowded if there is no room left; other errors come
@@ -110,8 +111,8 @@ func (ls *Lines) enqueue(ctx context.Context, key string, cost int64, l bucket.L
 	return w, first, nil
 }
 
-// waitTurn waits until w is the first in its line, and then calls ask until its Decision is Allowed. If heard is true, d is a
-// refusal that ask has just returned.
+// waitTurn waits until w is the first in its line, and then calls the function ask until it returns a Decision that is Allowed. If
+// the argument heard is true, d is a refusal that ask has just returned.
 func (ls *Lines) waitTurn(ctx context.Context, w *waiter, d bucket.Decision, heard bool, ask func(context.Context) (bucket.Decision, error)) (bucket.Decision, error) {
 	defer ls.dequeue(w)
 	select {
@@ -146,8 +147,8 @@ func (ls *Lines) waitTurn(ctx context.Context, w *waiter, d bucket.Decision, hea
 	}
 }
 
-// setWait records that w, the first waiter in its line, must wait at least the time wait. If that is too long for w's deadline,
-// it returns an error. If it is too long for other waiters in the line, it ends their waiting.
+// setWait records that w, the first waiter in its line, must wait for at least the given duration. If that is too long for w's
+// deadline, it returns an error. If it is too long for other waiters in the line, it ends their waiting.
 func (ls *Lines) setWait(w *waiter, wait time.Duration) error {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -181,8 +182,8 @@ func (at *line) costAhead(i int) (cost int64) {
 	return cost
 }
 
-// checkDeadline returns an error if w cannot be served before its deadline. To serve w, the tokens of the first waiter and cost
-// more tokens must be available.
+// checkDeadline returns an error if w cannot be served before its deadline. The argument cost is the number of tokens that must be
+// available for w, in addition to those of the first waiter.
 func (at *line) checkDeadline(cost int64, w *waiter) error {
 	if w.end.IsZero() || at.ready.IsZero() {
 		return nil

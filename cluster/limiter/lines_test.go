@@ -38,7 +38,7 @@ func (c *counter) take(cost int64) func(context.Context) (bucket.Decision, error
 	}
 }
 
-// A served is a caller that got its tokens.
+// A served value records a caller that got its tokens.
 type served struct {
 	came int
 	cost int64

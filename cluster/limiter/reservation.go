@@ -40,17 +40,17 @@ func (l *Limiter) ReserveOnce(ctx context.Context, key, id string, n int64) (*Re
 	return &Reservation{Decision: d, limiter: l, key: r.Key, id: r.ID}, nil
 }
 
-// Cancel returns all reserved tokens. After an error the caller should call it again. It may always be called again. After a
-// refusal it does nothing. It is Settle with a cost of 0.
+// Cancel gives all reserved tokens back. It is the same as Settle with a cost of 0. It is safe to repeat, and the caller should
+// repeat it after an error. If the reservation was refused, Cancel does nothing.
 func (r *Reservation) Cancel(ctx context.Context) error {
 	_, err := r.Settle(ctx, 0)
 	return err
 }
 
-// Settle reports that the call cost that many tokens. If the cost is less than was reserved, the rest is returned. If it is more,
-// the difference is taken, even if the bucket does not have that many tokens. Only the first call counts; later calls return the
-// same answer. The error wraps ErrGone if the reservation does not exist any more. After an error of the Cluster's Settle, Settle
-// may be called again.
+// Settle reports the actual cost of the call, in tokens. If the cost is less than was reserved, the rest is returned. If it is
+// more, the difference is taken, even if the bucket does not have that many tokens. Only the first call counts; later calls return
+// the same answer. The error wraps ErrGone if the reservation does not exist any more. If Cluster.Settle returned an error, the
+// caller may try again.
 func (r *Reservation) Settle(ctx context.Context, cost int64) (bucket.Settled, error) {
 	return r.settle(ctx, bucket.Settlement{Key: r.key, ID: r.id, Cost: cost})
 }

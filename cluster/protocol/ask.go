@@ -20,16 +20,16 @@ type Op uint8
 const (
 	OpTake    Op = iota // decide on all checks: take all of the costs or none
 	OpRefund            // give back the costs that an earlier OpTake with the same Hold took
-	OpReset             // forget the buckets: they are full again
+	OpReset             // forget the buckets, so that they are full again
 	OpTell              // read Body, a message of one node's core to another's; there are no checks
 	OpCharge            // take the costs even if the tokens are not there: the holder did not admit them, or they have already happened
 	OpForget            // drop the cached denials of the keys, which were given tokens; each node does that, not only the holder
 	OpLend              // lend tokens of the first check's key, so that the asker has Cost in all; take Back. A second check names a borrower outside the fleet
 	OpSettle            // settle the reservations with the checks' keys and ids: charge their Cost, or extend them by their Reserve
-	OpReport            // answer the question in Body with a report; there are no checks. Older nodes call it invalid
-	OpGive              // give the Cost of the only check back to its bucket, until that is full. Older nodes call it invalid
-	OpDrain             // take the Cost of the only check, or all tokens if there are fewer. Older nodes call it invalid
-	OpCollect           // the asker is the new holder of the checks' Partitions: send it the charges that no holder has yet. Older nodes call it invalid
+	OpReport            // answer the question in Body with a report; there are no checks. Older nodes reject it
+	OpGive              // add the Cost of the only check to its bucket, up to a full bucket. Older nodes reject it
+	OpDrain             // take the Cost of the only check, or all tokens if there are fewer. Older nodes reject it
+	OpCollect           // send undelivered charges to the asker, the new holder of the checks' Partitions. Older nodes reject it
 )
 
 // Tells reports whether asks with o have a Body and no checks. Such asks are messages about partitions, or questions for reports.
@@ -74,32 +74,32 @@ type Ask struct {
 	// Epoch is the epoch of the asker's ring.
 	Epoch uint64
 
-	// Holder is the member that, as the asker believes, holds the partitions. "" stands for the peer that it asks.
+	// Holder is the member that the asker believes to hold the partitions. "" stands for the peer that is asked.
 	Holder ring.Member
 
 	// Hop is the number of nodes that were asked before this one.
 	Hop uint8
 
-	// Wait is how long the asker waits for a peer that sends nothing, from the call of Peer.Ask or from the last sign of life. It
-	// is positive. On the peer's side it is the longest time that the asker still waits.
+	// Wait is how long the asker waits for a peer that sends nothing, counted from the call of Peer.Ask or from the peer's last
+	// sign of life. It is positive. On the peer's side it is the longest time that the asker still waits.
 	Wait time.Duration
 
-	// Most is how long the asker waits, from the call of Peer.Ask, for a peer that is slow but still sends something. 0, or less
-	// than Wait, means Wait.
+	// Most is how long the asker waits for a peer that is slow but still sends something, counted from the call of Peer.Ask. If it
+	// is 0 or less than Wait, Wait is used instead.
 	Most time.Duration
 
 	// Hold, if not 0, identifies the tokens that an OpTake takes. An OpRefund with the same Hold from the same node gives them
 	// back. The holder remembers a Hold for some seconds. No two takes of one node have the same Hold.
 	Hold uint64
 
-	// Rest and Back belong to OpLend. Rest is the number of tokens that the asker still has of its lease, and Back the number
-	// that it gives back. With OpLend, Hold grows from one ask of a node to the next.
+	// Rest and Back belong to OpLend. Rest is the number of tokens that the asker still has of its lease, and Back the number that
+	// it gives back. With OpLend, a node increases Hold with each ask.
 	Rest, Back int64
 
-	// Lease belongs to OpLend. It is how long the asker wants to spend the tokens, from the moment of the ask. 0 means 500ms.
+	// Lease belongs to OpLend. It is the requested duration of the lease, counted from the moment of the ask. 0 means 500ms.
 	Lease time.Duration
 
-	// Checks has 1 to MaxChecks entries, and none with an Op that Tells. An OpRefund has the checks of its OpTake.
+	// Checks has 1 to MaxChecks entries, or none if Op.Tells returns true. An OpRefund has the checks of its OpTake.
 	Checks []Check
 
 	// Body is the message of an OpTell or the question of an OpReport, and has 1 to MaxBody bytes. With other operations it is
@@ -144,7 +144,7 @@ const MaxBody = 256 << 10
 
 // An Answer is the answer of a peer to an Ask.
 type Answer struct {
-	// Status is the kind of the Answer. Only with Decided do the Ask's Checks have their decisions.
+	// Status is the kind of the Answer. The Ask's Checks have their decisions only if Status is Decided.
 	Status AnswerStatus
 
 	// Holder is the peer itself if Status is Decided. With NotHolder it is the member that the peer believes to be the holder, or
@@ -166,8 +166,8 @@ type Answer struct {
 	// tokens.
 	Denying bool
 
-	// Lease answers an OpLend. It is how long the asker may spend the tokens Held, from the moment of its ask. Older nodes leave
-	// it 0, which means 500ms.
+	// Lease answers an OpLend. It is how long the asker may spend the tokens in Held, counted from the moment of its ask. Older
+	// nodes leave it 0, which means 500ms.
 	Lease time.Duration
 
 	// Reason and Flaw belong to the Status Invalid. Reason describes the error for people. Flaw is the number of the error, or 0
@@ -175,8 +175,8 @@ type Answer struct {
 	Reason string
 	Flaw   Flaw
 
-	// Body answers the Body of an Op that Tells. It has at most MaxBody bytes, is empty with other operations, and belongs to the
-	// asker.
+	// Body is the answer to Ask.Body, for operations whose method Tells returns true. It has at most MaxBody bytes, is empty with
+	// other operations, and belongs to the asker.
 	Body []byte
 }
 
@@ -213,8 +213,8 @@ type Flaw uint8
 // FlawOther is the Flaw of every error that has no number of its own.
 const FlawOther Flaw = 1
 
-// flaws returns the errors of the flaws after FlawOther, in the order of their numbers. New errors must be added at the end,
-// because other versions know the numbers.
+// flaws returns the errors that have a Flaw number of their own, in the order of these numbers. New errors must be added at the
+// end, because other versions know the numbers.
 func flaws() []error {
 	return []error{
 		bucket.ErrLimit, bucket.ErrKey, bucket.ErrCost, bucket.ErrID, bucket.ErrReserve, bucket.ErrConflict, bucket.ErrFull,
@@ -231,7 +231,7 @@ func FlawOf(err error) Flaw {
 	return FlawOther
 }
 
-// An invalidError is the reason why another node called an ask invalid.
+// An invalidError is the reason why another node rejected an ask as invalid.
 type invalidError struct {
 	cause error // the error with the number in Flaw, or nil
 	text  string

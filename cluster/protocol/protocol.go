@@ -16,7 +16,7 @@ import (
 
 // Errors with which a Transport finishes an Ask that the peer did not answer. The limit's OnLost rule then answers the request.
 var (
-	ErrPeerLost     = errors.New("peer cannot be reached")       // the stream broke, or was refused: then it also wraps syscall.ECONNREFUSED
+	ErrPeerLost     = errors.New("peer cannot be reached")       // the stream broke, or was refused (then with syscall.ECONNREFUSED)
 	ErrPeerSilent   = errors.New("peer did not answer in time")  // Wait or Most has passed, or earlier asks have no answers yet
 	ErrPeerBusy     = errors.New("queue to the peer is full")    // nothing was sent
 	ErrPeerRefused  = errors.New("peer refuses to speak to us")  // it has other ring parameters, another label or another protocol
@@ -88,8 +88,8 @@ const (
 	RefusedByBoth                  // neither node trusts the other, and either may be at fault
 )
 
-// A RefusalReporter is a Transport that reports which members refuse this node, or are refused by it. transport/peer's does. With
-// a Transport that is no RefusalReporter, a node becomes ready even if all members refuse it.
+// A RefusalReporter is a Transport that reports which members refuse this node, or are refused by it. transport/peer implements
+// it. With a Transport that lacks this interface, a node becomes ready even if all members refuse it.
 type RefusalReporter interface {
 	Refusals() []Refusal
 }

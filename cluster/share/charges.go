@@ -7,8 +7,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Charge is a cost that the holder of a key still has to take from its bucket. Either a share admitted the requests, or the
-// cost has already happened.
+// A Charge is a cost that the holder of a key still has to take from its bucket. It comes either from requests that a share
+// admitted, or from a cost that has already been incurred.
 type Charge struct {
 	Partition ring.Partition
 	Request   bucket.Request
@@ -18,12 +18,12 @@ type Charge struct {
 }
 
 // An idCharge is a request that is charged on its own, with its ID. It is one of two things: a reservation that a share admitted,
-// which can then be settled at the holder, or a cost that has already happened. If the holder was only slow and has charged the
-// request before, it recognizes the ID and does not charge it again.
+// which can then be settled at the holder, or a cost that has already been incurred. If the holder was only slow and has charged
+// the request before, it recognizes the ID and does not charge it again.
 //
 // If the Cost of req is 0, the cost is part of the key's sum, and the holder gets only the ID: see ids.go.
 type idCharge struct {
-	share   *share // the share that admitted the request; nil for a cost that has already happened
+	share   *share // the share that admitted the request; nil for a cost that was already incurred
 	part    ring.Partition
 	req     bucket.Request // with copies of its strings
 	made    bucket.Instant
@@ -40,7 +40,7 @@ type chargeID struct{ key, id string }
 // part of a key's sum.
 const maxSingle = 50_000
 
-// AddCost records a charge for req, a cost that has already happened, for the next holder. It also takes the cost from this
+// AddCost records a charge for req, a cost that has already been incurred, for the next holder. It also takes the cost from this
 // node's share, which then admits less until there is a holder. It returns false if there are too many such costs.
 func (s *Shares) AddCost(now, lost bucket.Instant, members int, p ring.Partition, req *bucket.Request) bool {
 	s.mu.Lock()
@@ -86,7 +86,7 @@ func (s *Shares) addCharge(c *idCharge) {
 	s.addDue(c.part, 1)
 }
 
-// addDue adds count to the number of p's charges that no holder has yet. The caller holds mu.
+// addDue adds the given count to the number of undelivered charges of partition p. The caller holds mu.
 func (s *Shares) addDue(p ring.Partition, count int) {
 	if s.due[p] += count; s.due[p] == 0 {
 		delete(s.due, p)
@@ -126,9 +126,9 @@ func (s *Shares) cancelCharge(req *bucket.Request) bool {
 	return !c.isOnlyID()
 }
 
-// TakeCharges removes and returns up to limit charges of partitions for which isReachable returns true. The caller passes each of
-// them to Delivered once the holder has it, and otherwise to PutBack. isReachable is called with a lock held, and must not call
-// s.
+// TakeCharges removes and returns charges of the partitions for which isReachable returns true. The argument limit is their
+// maximum number. The caller passes each of them to Delivered once the holder has it, and otherwise to PutBack. isReachable is
+// called with a lock held, and must not call s.
 func (s *Shares) TakeCharges(limit int, isReachable func(ring.Partition) bool) (charges []Charge) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -212,8 +212,8 @@ func (s *Shares) drop(c *idCharge) {
 }
 
 // Settle records settlements of reservations that this node's shares admitted, as long as the holder has not been charged for
-// them. It returns one answer for each settlement. The answer is not Known if there is no such reservation here. If there are
-// none at all, Settle may return nil.
+// them. It returns one answer for each settlement. In an answer, Known is false if this node has no such reservation. If it has
+// none of the reservations, Settle may return nil.
 func (s *Shares) Settle(all []bucket.Settlement) (answers []bucket.Settled) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -242,8 +242,7 @@ func (s *Shares) Settle(all []bucket.Settlement) (answers []bucket.Settled) {
 	return answers
 }
 
-// Pending returns how many charges of the given partitions no holder has yet. Without arguments it counts those of all
-// partitions.
+// Pending returns the number of undelivered charges of the given partitions. Without arguments it counts those of all partitions.
 func (s *Shares) Pending(partitions ...ring.Partition) (count int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// After a cost that has already happened, a share admits less while the holder is lost. The next holder is charged the whole
-// cost.
+// After it is charged a cost that has already been incurred, a share admits less while the holder is lost. The next holder is
+// charged the whole cost.
 func TestShareCharge(t *testing.T) {
 	for _, text := range []string{"10/s burst 20", "window 20 per 1s"} {
 		s, l := newShares(), limitOf(t, text)
@@ -44,8 +44,8 @@ func TestShareCharge(t *testing.T) {
 	}
 }
 
-// If a share owes 20 tokens for costs that have already happened, it still owes 20 after members join or leave. How long it takes
-// to pay them back depends on its new part of the rate. It never owes more than it can ever hold.
+// If a share owes 20 tokens for costs that have already been incurred, it still owes 20 after members join or leave. How long it
+// takes to pay them back depends on its new part of the rate. It never owes more than it can ever hold.
 func TestShareOwesWhileMembersChange(t *testing.T) {
 	const now = 5 * second
 	for _, c := range []struct {

@@ -33,7 +33,7 @@ func (s *Shares) recordID(now bucket.Instant, p ring.Partition, req *bucket.Requ
 	s.sentIDs++
 }
 
-// recall reports whether req is a repetition: a share has admitted it before, or its cost has already happened. It is then
+// recall reports whether req is a repetition: a share has admitted it before, or its cost has already been incurred. It is then
 // allowed, and takes nothing. The caller holds mu.
 func (s *Shares) recall(req *bucket.Request) bool {
 	if req.ID == "" || req.Cost == 0 {

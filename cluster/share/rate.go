@@ -15,9 +15,10 @@ import (
 // The share of a rate is empty at the moment of the loss. From then on it fills until a bucket that was empty at the loss would
 // be full. So all shares together never hold more than such a bucket.
 //
-// RetryAfter promises a denied caller when the share will have its tokens. The share keeps that promise even if the holder was
-// back in between, for a moment or only for other callers, and is lost again. At such a new loss the share keeps the promised
-// tokens and loses all others. Once another holder has taken over, the promise ends, because that holder gives out all tokens.
+// The RetryAfter of a denial is a promise that the share will have the caller's tokens by that time. The share keeps that promise
+// even if the holder comes back in between, briefly or only for other callers, and is then lost again. At such a new loss the
+// share keeps the promised tokens and loses all others. Once another holder has taken over, the promise ends, because that holder
+// gives out all tokens.
 type share struct {
 	limit    bucket.Limit   // the limit of the last request
 	empty    bucket.Instant // the last time at which the share had no tokens; it has gained tokens at its rate since
@@ -27,22 +28,22 @@ type share struct {
 	part     ring.Partition
 	members  int32 // the number of members that share the limit
 
-	promised      time.Duration  // the largest promise to a denied caller, as the time in which the rate adds the promised tokens
+	promised      time.Duration  // the largest promise to a denied caller, expressed as the time to refill its tokens
 	promisedAt    bucket.Instant // when the last promise was made
 	promisedUntil bucket.Instant
 
 	window *window // nil for a rate
 }
 
-// promiseGrace is how long after its time a promise is kept for a caller that is late. HTTP's Retry-After is in whole seconds. A
-// later caller gets no tokens for an earlier loss, because the holder has admitted them since.
+// promiseGrace is how long a promise is kept after it is due. It allows for late callers, because HTTP's Retry-After is in whole
+// seconds. A caller that comes even later gets no tokens from an earlier loss, because the holder has given them out since.
 const promiseGrace = 2 * time.Second
 
-// IsRate reports whether l is a rate, which is refilled all the time. Quotas and windows are no rates.
+// IsRate reports whether l is a rate, which is refilled continuously. Quotas and windows are not rates.
 func IsRate(l *bucket.Limit) bool { return l.Tokens > 0 && l.Window == bucket.None }
 
 // resize changes the number of members that share the rate l. sh keeps the tokens that it holds. If it owes tokens for costs that
-// have already happened, it still owes them, but no more than it can ever hold.
+// have already been incurred, it still owes them, but no more than it can ever hold.
 func (sh *share) resize(now bucket.Instant, members int, l *bucket.Limit) {
 	if held := now.Sub(sh.empty); held >= 0 {
 		sh.empty = now - bucket.Instant(scale(held, members, int(sh.members)))
@@ -53,8 +54,8 @@ func (sh *share) resize(now bucket.Instant, members int, l *bucket.Limit) {
 	sh.members = int32(members)
 }
 
-// take takes cost tokens at now. sh is this node's share of the rate l, which is divided by members. The holder has been lost
-// since the Instant lost.
+// take takes the given cost from sh at the time now. sh is this node's share of the rate l, which is divided among the given
+// number of members. The argument lost is the time at which the holder was lost.
 func (sh *share) take(now, lost bucket.Instant, members int, l *bucket.Limit, cost int64) bucket.Decision {
 	full := l.Refill(l.Burst)
 	floor := max(lost, now-bucket.Instant(full))
@@ -94,7 +95,7 @@ func (sh *share) overdraw(now bucket.Instant, members int, l *bucket.Limit, cost
 	sh.empty = min(sh.empty+bucket.Instant(min(l.Refill(cost*int64(members)), full)), now+bucket.Instant(full))
 }
 
-// timeUntil returns the time from now until from + d, or bucket.Never if a Duration cannot hold it.
+// timeUntil returns the duration (from + d) - now, or bucket.Never if that overflows a Duration.
 func timeUntil(now, from bucket.Instant, d time.Duration) time.Duration {
 	if ahead := from.Sub(now); ahead <= 0 || d < bucket.Never-ahead {
 		return d + ahead
@@ -102,8 +103,8 @@ func timeUntil(now, from bucket.Instant, d time.Duration) time.Duration {
 	return bucket.Never
 }
 
-// promise records that a caller was told to come back after the time after. By then the share will hold the tokens of the time
-// need.
+// promise records a promise to a denied caller. The argument after is the caller's RetryAfter. The argument need is the promised
+// number of tokens, expressed as the time to refill them.
 func (sh *share) promise(now bucket.Instant, need, after time.Duration) {
 	if now >= sh.promisedUntil {
 		sh.promised = 0
@@ -113,11 +114,11 @@ func (sh *share) promise(now bucket.Instant, need, after time.Duration) {
 	sh.promisedUntil = max(sh.promisedUntil, now+bucket.Instant(min(after, bucket.Never-time.Duration(now)-promiseGrace)+promiseGrace))
 }
 
-// endPromise makes sh keep no tokens for denied callers at the next loss.
+// endPromise cancels the promise to denied callers, so that sh keeps no tokens for them at the next loss.
 func (sh *share) endPromise() { sh.promised, sh.promisedUntil = 0, 0 }
 
-// isFresh reports whether sh can be dropped, because a new share would hold the same tokens. The holder has been lost since the
-// Instant lost.
+// isFresh reports whether sh can be dropped, because a new share would hold the same tokens. The argument lost is the time at
+// which the holder was lost.
 func (sh *share) isFresh(now, lost bucket.Instant) bool {
 	if sh.owed+sh.reserved > 0 || now < sh.promisedUntil {
 		return false
@@ -141,7 +142,7 @@ func tokensIn(t time.Duration, l *bucket.Limit) int64 {
 	return int64(min(tokens, math.MaxInt64))
 }
 
-// scale returns t * by / of, and at most bucket.Never / 2.
+// scale returns t*by/of, capped at bucket.Never/2.
 func scale(t time.Duration, by, of int) time.Duration {
 	hi, lo := bits.Mul64(uint64(t), uint64(by))
 	if hi >= uint64(of) {

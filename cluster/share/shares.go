@@ -24,8 +24,8 @@ type Shares struct {
 	owing     map[string]*share                 // the shares in byKey that owe something; guarded by mu
 	byID      map[chargeID]*idCharge            // requests that are charged on their own, and requests of which only the ID is sent; guarded by mu
 	sentIDs   int                               // the number of requests in byID of which only the ID is sent; guarded by mu
-	due       map[ring.Partition]int            // the number of charges that no holder has yet; guarded by mu
-	takenOver map[ring.Partition]bucket.Instant // when a holder has last taken the partition over, if there were shares; guarded by mu
+	due       map[ring.Partition]int            // the number of charges that are not delivered yet; guarded by mu
+	takenOver map[ring.Partition]bucket.Instant // the time of the last takeover, if there were shares then; guarded by mu
 	maxKeys   int
 }
 
@@ -91,8 +91,8 @@ func (s *Shares) TakenOver(now bucket.Instant, partitions []ring.Partition) {
 	}
 }
 
-// Take decides on req, whose limit is a rate, by this node's share of its bucket. members is the number of nodes that share the
-// rate. The holder of the partition p has been lost since the Instant lost.
+// Take decides on req, whose limit is a rate, using this node's share of the bucket. The argument members is the number of nodes
+// that share the rate, and lost is the time at which the holder of partition p was lost.
 func (s *Shares) Take(now, lost bucket.Instant, members int, p ring.Partition, req *bucket.Request) bucket.Decision {
 	if req.Cost > req.Limit.Burst {
 		return bucket.Decision{}
@@ -104,7 +104,7 @@ func (s *Shares) Take(now, lost bucket.Instant, members int, p ring.Partition, r
 		return bucket.Decision{Allowed: req.Cost == 0}
 	}
 	if sh.limit != req.Limit {
-		sh.endPromise() // it would be good for another number of tokens
+		sh.endPromise() // under the new limit it would stand for a different number of tokens
 	}
 	sh.limit, sh.used = req.Limit, now
 	if s.recall(req) {
@@ -140,8 +140,8 @@ func (s *Shares) Refund(req *bucket.Request) {
 	s.reduceDebt(req.Key, sh, req.Cost)
 }
 
-// Sweep drops shares that need not be kept, because new ones would hold the same tokens. lost returns the Instant since which the
-// holder of a partition has been lost. It is called with a lock held, and must not call s.
+// Sweep drops shares that need not be kept, because new ones would hold the same tokens. The function lost returns the time at
+// which the holder of a partition was lost. That function is called with a lock held, and must not call s.
 func (s *Shares) Sweep(now bucket.Instant, lost func(ring.Partition) bucket.Instant) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

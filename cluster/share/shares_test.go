@@ -122,8 +122,8 @@ func TestShareForgetsPromises(t *testing.T) {
 	}
 }
 
-// If the holder is lost again, a promise is good for the tokens of its request. That stays so when
-// members join or leave. A promise ends when the limit changes.
+// If the holder is lost again, a promise still covers the tokens of its request. That stays so when members join or leave. A
+// promise ends when the limit changes.
 func TestPromiseIsForItsTokens(t *testing.T) {
 	for _, c := range []struct {
 		limit         string
@@ -146,8 +146,8 @@ func TestPromiseIsForItsTokens(t *testing.T) {
 	}
 }
 
-// A promise ends when another holder takes over. Without TakenOver, the promised tokens would come on top of those that this holder
-// gives out before it is lost too.
+// A promise ends when another holder takes over. Without TakenOver, if the new holder were lost too, the share would admit the
+// promised tokens in addition to those that the new holder gave out.
 func TestPromiseEndsAtTakeover(t *testing.T) {
 	for _, text := range []string{"20/s burst 30", "window 30 per 10s"} {
 		for _, isTold := range []bool{true, false} {
@@ -189,8 +189,8 @@ type admission struct {
 	cost int64
 }
 
-// worstOf compares the admissions with a bucket of l that was empty at lost. It returns the largest number of tokens by which
-// they exceeded the bucket.
+// worstOf compares the admissions with a bucket of l that was empty at the time of the loss. It returns the largest number of
+// tokens by which they exceeded the bucket.
 func worstOf(l bucket.Limit, lost bucket.Instant, all []admission) float64 {
 	rate := float64(l.Tokens) / float64(l.Per)
 	worst := math.Inf(-1)

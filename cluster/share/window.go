@@ -14,20 +14,20 @@ const MaxRetry = time.Minute
 // A window is one node's share of a quota or of a window limit. In each window that begins after the loss, it has an N-th of the
 // tokens, rounded down.
 //
-// In the window of the loss, and for a quota that is never refilled, it has an N-th of the tokens that were left. That is
-// possible only if this node knows how many were left, and if no member beyond the cut decides. Otherwise it has no tokens,
-// because the holder may still give out all that are left.
+// In the window during which the holder was lost, it has an N-th of the tokens that were left. The same holds for a quota that is
+// never refilled. That is possible only if this node knows how many were left, and if no member on the other side of the network
+// split still decides. Otherwise it has no tokens, because the holder may still give out all that are left.
 type window struct {
 	bucket.Bucket
 	plan   *bucket.Plan
 	tokens int64 // the tokens of the share in one window
 	known  bool  // the share has admitted something, or knows how many tokens were left at the loss
 
-	before, after bucket.Bucket // the states around the last request that took tokens, for Refund
+	before, after bucket.Bucket // the states before and after the last request that took tokens, for Refund
 }
 
-// newWindow returns the share of the limit l. It has no tokens in the window that contains the Instant spent. It returns nil if
-// the share is less than one token.
+// newWindow returns the share of the limit l. The argument spent is a time in the window in which the share has no tokens.
+// newWindow returns nil if the share is less than one token.
 func newWindow(spent bucket.Instant, epoch time.Time, members int, l bucket.Limit) *window {
 	tokens := l.Burst / int64(members)
 	if l.Burst = tokens; tokens == 0 {
@@ -42,7 +42,8 @@ func newWindow(spent bucket.Instant, epoch time.Time, members int, l bucket.Limi
 	return w
 }
 
-// TakeWindow is Take for a quota or a window. left is how many of its tokens were left at the loss, or 0 if that is not known.
+// TakeWindow is like Take, for a quota or a window. The argument left is how many of its tokens were left at the loss, or 0 if
+// that is not known.
 func (s *Shares) TakeWindow(now, lost bucket.Instant, members int, left int64, p ring.Partition, req *bucket.Request) bucket.Decision {
 	denied := bucket.Decision{Allowed: req.Cost == 0}
 	if req.Limit.Window == bucket.Concurrency || req.ColdStart == bucket.Empty {
@@ -92,7 +93,8 @@ func (s *Shares) TakeWindow(now, lost bucket.Instant, members int, left int64, p
 	return d
 }
 
-// KnowsWindow reports whether key has a share that does not need the number of tokens that were left at the loss.
+// KnowsWindow reports whether key has a share that is already initialized. TakeWindow then does not need to know how many tokens
+// were left at the loss.
 func (s *Shares) KnowsWindow(key string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -29,9 +29,9 @@ type Writer struct {
 	hasNext bool    // next is valid
 }
 
-// Write writes a new snapshot. It calls save, which adds the parts to w. Write itself sets the node and the label of the head.
-// The new snapshot replaces the previous one, which remains if Write fails. Write blocks until the data is on the disk. Only one
-// Write may run at a time.
+// Write writes a new snapshot. It calls the function save, which adds the parts to w. Write itself sets the node and the label in
+// h. The new snapshot replaces the previous one, which remains if Write fails. Write blocks until the data is on the disk. Only
+// one Write may run at a time.
 func (d *Dir) Write(h Head, save func(w *Writer) error) (Info, error) {
 	d.mu.Lock()
 	from := d.current
@@ -129,7 +129,7 @@ func (w *Writer) writeFrame(body []byte) {
 	w.info.Bytes += int64(len(head) + len(body))
 }
 
-// Add saves message, of package core, as a part of a partition. saved is the time of that state.
+// Add saves a message of package core as one part of a partition's state. The argument saved is the time of that state.
 func (w *Writer) Add(partition int, saved time.Time, message []byte) error {
 	if partition < w.last && w.err == nil {
 		w.err = fmt.Errorf("partition %d after %d", partition, w.last)

@@ -91,10 +91,10 @@ type Watches struct {
 }
 
 const (
-	// maxWatches is how many keys can be watched at once. A further key replaces the one whose last question is the oldest.
+	// maxWatches is how many keys can be watched at once. A further key replaces the one that was least recently passed to Watch.
 	maxWatches = 32
 
-	// watchTime is how long a key is watched after the last question about it.
+	// watchTime is how long a key is watched after the last call of Watch for it.
 	watchTime = 15 * time.Second
 
 	// maxSights is how many decisions on a key are kept.
@@ -121,7 +121,7 @@ type decided struct {
 
 // A Sight is one decision on a watched key, recorded by the node that the caller asked.
 type Sight struct {
-	Seq       uint64        `json:"seq"`    // the number of the decision, from 1 for the first since the key is watched at this node
+	Seq       uint64        `json:"seq"`    // the number of the decision; 1 for the first after this node began to watch the key
 	Ago       time.Duration `json:"ago_ns"` // the time between the decision and the report
 	Allowed   bool          `json:"allowed"`
 	Cost      int64         `json:"cost"`
@@ -161,8 +161,8 @@ func (w *watch) add(now bucket.Instant, r *bucket.Request, d *bucket.Decision) {
 	w.sights[(w.last-1)%maxSights] = s
 }
 
-// Watch returns the kept decisions on key that have larger numbers than seq, the oldest first. It also keeps key watched for 15
-// more seconds.
+// Watch returns the kept decisions on key whose Seq is greater than seq, the oldest first. It also keeps key watched for 15 more
+// seconds.
 func (t *Watches) Watch(now bucket.Instant, key string, seq uint64) []Sight {
 	w := t.renew(now, key)
 	w.mu.Lock()
@@ -200,7 +200,7 @@ func (t *Watches) renew(now bucket.Instant, key string) *watch {
 	}
 	found.until.Store(int64(now) + int64(watchTime))
 	if len(kept) >= maxWatches {
-		kept = kept[1:] // the list is in the order of the last questions, the oldest first
+		kept = kept[1:] // the list is ordered by the last call of Watch, the oldest first
 	}
 	kept = append(kept, found)
 	t.list.Store(&kept)

@@ -63,7 +63,7 @@ const (
 	EventPromoted   EventKind = "promoted"    // Node took over Partitions of a lost holder, with their replicas
 	EventCold       EventKind = "cold"        // Node took over Partitions of a lost holder, without replicas
 	EventFounded    EventKind = "founded"     // Node holds Partitions that never had a holder before
-	EventGivenUp    EventKind = "given_up"    // Member holds Partitions at a higher term than Node, whose buckets are merged into Member's
+	EventGivenUp    EventKind = "given_up"    // Member holds Partitions at a higher term, so Node's buckets are merged into Member's
 	EventFenced     EventKind = "fenced"      // Node stopped deciding on Partitions, because no more than half of the members hear it
 
 	EventSilenced EventKind = "silenced" // Node stopped deciding, because not enough members hear it
@@ -109,7 +109,7 @@ const (
 	quietTime    = 150 * time.Millisecond
 	maxQuietWait = time.Second
 
-	// maxFirstMembers is the largest number of events for the members of the first view.
+	// maxFirstMembers limits the number of EventJoined events for the members that a node finds when it starts.
 	maxFirstMembers = 100
 
 	// maxKnown is how many members a node remembers, to distinguish new members from members that come back.
@@ -132,7 +132,7 @@ type Events struct {
 	isSilenced bool                     // this node does not decide; guarded by mu
 }
 
-// NewEvents returns Events without an event for the node self.
+// NewEvents returns an empty list of events for the node with the given ID.
 func NewEvents(self ring.Member) *Events {
 	return &Events{self: self, more: make(chan struct{}), known: map[ring.Member]struct{}{}}
 }
@@ -156,7 +156,7 @@ func (e *Events) addLocked(ev Event) {
 	e.more = make(chan struct{})
 }
 
-// AddMoves records moves of partitions: their number by way and member. Flush later turns them into events.
+// AddMoves records how many partitions moved, for each kind of move and each other member. Flush later turns them into events.
 func (e *Events) AddMoves(moves map[core.Move]int) {
 	if len(moves) == 0 {
 		return
@@ -173,8 +173,8 @@ func (e *Events) AddMoves(moves map[core.Move]int) {
 	e.lastMove = now
 }
 
-// Flush adds events for recorded moves, unless more of them are likely to follow. It also adds an event if this node has begun or
-// stopped to decide. It returns true when no moves are left. Until then the caller has to call it often.
+// Flush adds events for recorded moves, unless more of them are likely to follow. It also adds an event if this node has started
+// or stopped deciding. It returns true when no moves are left. Until then the caller has to call it often.
 func (e *Events) Flush(decides bool) (isDone bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -202,8 +202,8 @@ func (e *Events) Flush(decides bool) (isDone bool) {
 	return true
 }
 
-// AddMembers adds events for the differences between the previous members, old, and the present ones. Both are in order of their
-// ids. old is nil at the first call.
+// AddMembers adds events for the differences between the previous and the present members. Both lists are sorted by ID. The list
+// old is nil at the first call.
 func (e *Events) AddMembers(old, members []gossip.Member) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -246,7 +246,7 @@ func (e *Events) AddMembers(old, members []gossip.Member) {
 	}
 }
 
-// findMember returns the member id, or nil if members, which are in order of their ids, do not have it.
+// findMember returns the member with the given ID, or nil if there is none. The list must be sorted by ID.
 func findMember(members []gossip.Member, id ring.Member) *gossip.Member {
 	i, ok := slices.BinarySearchFunc(members, id, func(m gossip.Member, id ring.Member) int { return cmp.Compare(m.ID, id) })
 	if !ok {
@@ -276,8 +276,8 @@ func (e *Events) All() []Event {
 	return all
 }
 
-// After returns up to limit events with a larger Seq than seq. lost is the number of such events that were dropped already. more
-// is closed when there is another event.
+// After returns the events whose Seq is greater than seq. The argument limit is their maximum number. The result lost is the
+// number of such events that were dropped already. The channel more is closed when there is another event.
 func (e *Events) After(seq uint64, limit int) (next []Event, lost int, more <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -303,7 +303,8 @@ func (e *Events) Latest(limit int) []Event {
 	return next
 }
 
-// Follow returns a follower. It begins back events before the next one, or with the oldest kept event if there are fewer.
+// Follow returns a follower. The argument back is the number of past events that it reads first. If fewer are kept, it begins with
+// the oldest.
 func (e *Events) Follow(back int) *Follower {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -14,8 +14,8 @@ import (
 type HotKey struct {
 	Key string `json:"key"`
 
-	// Rate is the approximate number of checks of the key a second that this node has decided lately. If the node holds the key,
-	// the sketch of bucket.Store counts them. If leases or cached denials answer them, a sample of 1 in 64 is counted.
+	// Rate is the approximate number of checks per second that this node has recently decided for the key. If the node holds the
+	// key, the sketch of bucket.Store counts them. If leases or cached denials answer them, a sample of 1 in 64 is counted.
 	Rate float64 `json:"rate"`
 
 	// Leased is the part of Rate that leases allowed, and Denied the part that cached denials denied.
@@ -46,9 +46,9 @@ const (
 	sources
 )
 
-// HotKeys finds the keys with the most checks. It has three sketches of bounded size: for the decisions of this node as the
-// holder, of leases, and of cached denials. The last two use counters that exist anyway, so they cost only one check in 64 some
-// time. The methods are safe for concurrent use.
+// HotKeys finds the keys with the most checks. It has three sketches of bounded size: one for this node's decisions as the holder,
+// one for leases, and one for cached denials. The last two sample by counters that exist anyway, so only one check in 64 pays for
+// them. The methods are safe for concurrent use.
 //
 // If a key replaces another one in a sketch, it may start with the other key's count. But the growth of a count is exact, so
 // rates are computed from the growth.
@@ -79,7 +79,8 @@ func (t *HotKeys) AddLeased(key string) { t.leased.Add(key, SampleEvery) }
 // AddDenied counts SampleEvery checks of key that cached denials denied.
 func (t *HotKeys) AddDenied(key string) { t.denied.Add(key, SampleEvery) }
 
-// Update computes the rates from the growth of the counts, once a second. held is the store of the keys that this node holds.
+// Update computes the rates from the growth of the counts, once a second. The argument held is the store of the keys that this
+// node holds.
 func (t *HotKeys) Update(now bucket.Instant, held *bucket.Store) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -38,7 +38,7 @@ func addAccess(s section, a *access) {
 	s.path("token-file", "token_file", "`FILE` whose first token is sent; each line has a name and a token", &a.tokens)
 }
 
-// files returns a copy of a that also has the paths of the files in a's folder.
+// files returns a copy of a in which unset paths default to the files in the folder of --secure.
 func (a access) files() access {
 	if a.secure == "" {
 		return a
@@ -144,7 +144,7 @@ func (a access) web(base *http.Transport) (*http.Client, string, error) {
 	return &http.Client{Transport: &showing{base, token}}, scheme, nil
 }
 
-// showing sends a token with every request.
+// A showing transport sends a token with every request.
 type showing struct {
 	http.RoundTripper
 	token string

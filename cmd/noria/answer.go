@@ -25,7 +25,7 @@ type answer struct {
 	Checks []answer `json:"checks,omitempty"` // one for each check, if there were several
 }
 
-// answerJSON converts a, the answer to checks, to the answer of the HTTP API.
+// answerJSON converts the gRPC response a to the answer of the HTTP API. The argument checks has the requests that were answered.
 func answerJSON(checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) answer {
 	all := make([]answer, len(a.GetChecks()))
 	main := 0
@@ -73,7 +73,7 @@ func millis(d time.Duration) int64 {
 	return int64((d + time.Millisecond - 1) / time.Millisecond)
 }
 
-// answerText returns a function that prints a, the answer to checks, for people.
+// answerText returns a function that prints the response to the given checks in human-readable form.
 func answerText(c paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) func(io.Writer) {
 	return func(w io.Writer) {
 		verdict := c.green("allowed")
@@ -114,7 +114,7 @@ func facts(c *noriapb.CheckResponse) []string {
 		row("  source", sourceOf(c)))
 }
 
-// yes returns yes or no.
+// yes formats b as "yes" or "no".
 func yes(b bool) string {
 	if b {
 		return "yes"

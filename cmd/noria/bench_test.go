@@ -14,8 +14,8 @@ import (
 
 // Each kind of caller counts all requests that it sends, and no limit is exceeded.
 //
-// The keys of a worker are fixed, but its number of requests is not. Of 800 requests for 10 keys, each key gets at
-// least 20, except with a probability of 10^-12.
+// The keys of a worker are fixed, but its number of requests is not. With 800 requests for 10 keys, the probability that a key
+// gets fewer than 20 is 10^-12.
 func TestBench(t *testing.T) {
 	_, ready := serveNode(t)
 	for name, c := range map[string]struct {

@@ -19,8 +19,8 @@ import (
 
 // A caller asks one target. Its methods are called by many goroutines at once.
 type caller interface {
-	// ask takes tokens of all keys or of none. number identifies the calling worker, which waits for one answer at a
-	// time.
+	// ask takes tokens from all of the keys or from none. The argument number identifies the calling worker, which waits for one
+	// answer at a time.
 	ask(ctx context.Context, number int, keys []string) outcome
 
 	// close ends the requests in progress.

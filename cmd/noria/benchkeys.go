@@ -16,7 +16,7 @@ type keySpace struct {
 // zipfS is the exponent of the Zipf distribution: the frequency of the key of rank k is proportional to (1+k)^-zipfS.
 const zipfS = 1.1
 
-// hotOf defines the share of the hot key: out of hotOf requests, all but one are for it.
+// hotOf sets the share of the hot key: only one request in hotOf is for another key.
 const hotOf = 10
 
 // A keyPicker picks the keys of one caller.

@@ -43,8 +43,8 @@ func (l *load) close() {
 	}
 }
 
-// work is the loop of one worker. It starts no request after the end of the context until. When ctx ends, its request in progress ends
-// too.
+// work is the loop of one worker. It starts no new request once its second context, until, has ended. When ctx ends, the request
+// in progress is canceled too.
 func (l *load) work(ctx, until context.Context, began time.Time, number int) {
 	var (
 		picker = l.bench.keys.picker(number)
@@ -73,9 +73,9 @@ func (l *load) work(ctx, until context.Context, began time.Time, number int) {
 	}
 }
 
-// turn returns the time at which the request of ticket should start. In an open loop, that is its time in the
-// schedule, and turn waits for it. In a closed loop, it is the current time. turn returns false if that time is after
-// the end of the bench.
+// turn returns the time at which the request with the given ticket number should start. In an open loop, that is its time in the
+// schedule, and turn waits for it. In a closed loop, it is the current time. turn returns false if that time is after the end of
+// the bench.
 func (l *load) turn(until context.Context, timer *time.Timer, began time.Time, ticket int64) (start time.Time, ok bool) {
 	if l.bench.rate == 0 {
 		return time.Now(), true
@@ -86,7 +86,7 @@ func (l *load) turn(until context.Context, timer *time.Timer, began time.Time, t
 	}
 	wait := time.Until(start)
 	if wait <= 0 {
-		return start, true // late, and the latency includes the delay
+		return start, true // the request is late, and its latency will include the delay
 	}
 	timer.Reset(wait)
 	select {
@@ -97,7 +97,7 @@ func (l *load) turn(until context.Context, timer *time.Timer, began time.Time, t
 	}
 }
 
-// schedule returns how long after the beginning of the run a ticket of an open loop starts.
+// schedule returns the start time of a request in an open loop, relative to the beginning of the run.
 func schedule(ticket int64, rate int) time.Duration {
 	whole, part := ticket/int64(rate), ticket%int64(rate)
 	return time.Duration(whole)*time.Second + time.Duration(part)*time.Second/time.Duration(rate)
@@ -118,7 +118,7 @@ func pause(until context.Context, timer *time.Timer) bool {
 	}
 }
 
-// ask sends the request of ticket. The targets take turns.
+// ask sends the request with the given ticket number. The targets take turns.
 func (l *load) ask(ctx context.Context, ticket, number int, keys []string) outcome {
 	ctx, cancel := context.WithTimeout(ctx, l.bench.timeout)
 	defer cancel()

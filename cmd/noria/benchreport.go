@@ -154,7 +154,7 @@ func (r report) errorsText(w io.Writer) {
 	}
 }
 
-// micros returns us, in microseconds, for people.
+// micros formats a number of microseconds for people.
 func micros(us float64) string { return lasting(time.Duration(us * 1e3)) }
 
 // plural returns n and word, with an s unless n is 1.

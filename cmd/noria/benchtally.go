@@ -8,7 +8,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// The histograms of latencies have three significant digits, and count longer latencies as longest.
+// The histograms of latencies have three significant digits. They cap each latency at the constant longest.
 const (
 	longest = int64(time.Hour)
 	digits  = 3

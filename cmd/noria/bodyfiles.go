@@ -8,9 +8,9 @@ import (
 // diskTemp is the directory for temporary files that are too large for memory.
 const diskTemp = "/var/tmp"
 
-// placeBodies returns the directory for large bodies, and how many bytes of them may be there. Less than 0 means
-// none, as in gateway.Config. given is the value of --max-body-files, or 0 if the flag is not set. If bodies cannot
-// be in files, placeBodies logs the reason.
+// placeBodies returns the directory for large bodies, and how many bytes of them may be there. A negative number means that no
+// bodies may be there, as in gateway.Config. The argument given is the value of --max-body-files, or 0 if the flag is not set. If
+// bodies cannot be in files, placeBodies logs the reason.
 func placeBodies(given int64, log *slog.Logger) (dir string, most int64) {
 	if given < 0 {
 		return "", given
@@ -52,9 +52,9 @@ func tryDir(dir string) error {
 	return os.Remove(f.Name())
 }
 
-// usualBodyFiles returns how many bytes of bodies may be in dir if --max-body-files is not set: a quarter of the free
-// space. These files have no names, so nobody could see what fills a disk. It returns 0 if dir is in memory or may be
-// small: containers often have a /tmp that must not fill up.
+// usualBodyFiles returns how many bytes of bodies may be in dir if --max-body-files is not set: a quarter of the free space. The
+// files are unlinked, so if they filled the disk, nobody could see the cause. The result is 0 if dir is in memory or may be small:
+// containers often have a /tmp that must not fill up.
 func usualBodyFiles(dir string) int64 {
 	if dir == "/tmp" && os.Getenv("TMPDIR") == "" {
 		return 0

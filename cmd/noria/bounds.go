@@ -29,8 +29,8 @@ type bounds struct {
 	streams            int
 	calls              int
 	bodyMemory         int64
-	bodyFiles          int64 // 0 lets placeBodies choose, less than 0 is none
-	limitKeys          int   // 0 is the limit for the keys of all limits
+	bodyFiles          int64 // 0 lets placeBodies choose; a negative value allows no files
+	limitKeys          int   // 0 means the value of --max-keys
 	shedAfter          time.Duration
 	connAge, connGrace time.Duration // 0 is no limit
 }
@@ -63,7 +63,7 @@ func zeroOr(parse func(string) (time.Duration, error)) func(string) (time.Durati
 	}
 }
 
-// zeroForNone parses a number of bytes. It returns -1 for 0, because 0 means that the flag is not set.
+// zeroForNone parses a number of bytes. It returns -1 for the text "0", because a stored 0 means that the flag is not set.
 func zeroForNone(s string) (int64, error) {
 	n, err := strict.Whole[int64](0, math.MaxInt64)(s)
 	if err == nil && n == 0 {

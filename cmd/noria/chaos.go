@@ -75,7 +75,7 @@ start. In every case, all nodes are stopped and all namespaces are removed.`,
 		},
 	}
 	c.addFlags(section{flags: cmd.Flags(), name: "chaos"})
-	_ = cmd.MarkFlagFilename("plan", "yaml", "yml") // fails only without the flag
+	_ = cmd.MarkFlagFilename("plan", "yaml", "yml") // fails only if the flag does not exist
 	addOutput(section{flags: cmd.Flags(), name: "client"}, &c.out)
 	return cmd
 }
@@ -202,7 +202,7 @@ func (c *chaosRun) run(ctx context.Context, p *process, plan chaos.Plan) error {
 	return nil
 }
 
-// chaosFiles are the open files that a run is written to, each nil for none.
+// chaosFiles are the open files that a run is written to. A file that was not requested is nil.
 type chaosFiles struct{ report, history *os.File }
 
 // open creates the files that flags name. It is called before the run, so that a bad path does not waste the run.

@@ -109,7 +109,7 @@ func number(n int) string {
 	return strconv.Itoa(n)
 }
 
-// dash returns s, or a dash for nothing.
+// dash returns s, or a dash if s is empty.
 func dash(s string) string {
 	if s == "" {
 		return "-"

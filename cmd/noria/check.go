@@ -51,7 +51,8 @@ With --all, which may be repeated and used with or without KEY and LIMIT, tokens
 	return cmd
 }
 
-// repeated is a flag that may be given several times. Unlike list it leaves commas alone: keys may have them.
+// A repeated value is a flag that may be given several times. Unlike the type list, it does not split at commas, because keys may
+// contain them.
 type repeated struct{ to *[]string }
 
 // String implements pflag.Value.
@@ -69,7 +70,7 @@ func (r *repeated) Set(s string) error {
 	return nil
 }
 
-// args returns an error unless args are a key and a limit, or --all is set and there are no args.
+// args validates the command's arguments. They must be a key and a limit, but may be absent if --all is set.
 func (c *checking) args(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 && cmd.Flags().Changed("all") {
 		return nil
@@ -77,7 +78,7 @@ func (c *checking) args(cmd *cobra.Command, args []string) error {
 	return exactly("KEY", "LIMIT")(cmd, args)
 }
 
-// checks returns what to ask for.
+// checks returns the requests to send.
 func (c *checking) checks(args []string) ([]*noriapb.CheckRequest, error) {
 	pairs := make([][2]string, 0, 1+len(c.all))
 	if len(args) == 2 {

@@ -17,9 +17,9 @@ import (
 
 // A client has the settings by which a command connects to a node.
 type client struct {
-	node    string // value of --node; complete replaces it by the gRPC address if the command needs that
-	given   bool   // node is what the user typed, so it may be the address of the admin port
-	admin   string // address; complete finds it if the flag is not set
+	node    string // value of --node; completeNode replaces it by the gRPC address if the command needs that
+	given   bool   // the user typed the value of node, so it may be the address of the admin port
+	admin   string // address of the admin port; completeAdmin finds it if the flag is not set
 	timeout time.Duration
 	access  access
 	out     output
@@ -77,7 +77,7 @@ func (c *client) askAt(ctx context.Context, addr string, f func(context.Context,
 	return nil
 }
 
-// dial returns a connection to the node at addr. The first call opens it.
+// dial returns a connection to the node at addr. The connection is opened by its first RPC.
 func dial(addr string, a access) (*grpc.ClientConn, error) {
 	options, err := a.dialOptions()
 	if err != nil {
@@ -106,7 +106,7 @@ func (c *client) page(ctx context.Context, path string) (*http.Client, *http.Req
 	return web, r, nil
 }
 
-// get decodes the JSON at path of c's admin address, and stores the result at to.
+// get requests path from c's admin address, and decodes the JSON answer into the last argument.
 func (c *client) get(ctx context.Context, path string, to any) error {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// A notOneOf is the error of a text that is none of the allowed words.
+// A notOneOf is the error for a text that is not one of the allowed words.
 type notOneOf struct {
 	error
 	words []string
@@ -17,7 +17,7 @@ type notOneOf struct {
 
 func (e *notOneOf) Unwrap() error { return e.error }
 
-// A tried value can parse a text without being set to it.
+// tried is the interface of flag values that can validate a text without storing it.
 type tried interface{ try(text string) error }
 
 // wordsOf returns the allowed words of f, or nil if f accepts other texts.

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// completed returns the completions that a shell offers for the last of words, and the directive after them.
+// completed returns the completions that a shell offers for the last of the given words, and the directive after them.
 func completed(t *testing.T, words ...string) (offers []string, directive string) {
 	t.Helper()
 	status, out, _ := once(t, nil, append([]string{"__complete"}, words...)...)

@@ -120,8 +120,8 @@ func (c checked) text(w io.Writer) {
 	}
 }
 
-// isConfigDir reports whether the folder dir has configuration files of nodes, and not the rules of --rls-config. It
-// returns true for an empty folder, which is then refused with the same error as by serve.
+// isConfigDir reports whether the folder dir has configuration files of nodes, and not the rules of --rls-config. It returns true
+// for an empty folder, so that the folder gets the same error as from noria serve.
 func isConfigDir(dir string) bool {
 	c, err := readConfig(dir)
 	if err != nil {

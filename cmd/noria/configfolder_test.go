@@ -11,8 +11,8 @@ import (
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
-// plantFiles writes files below a folder of the test, and returns the folder. If a text begins with "-> ", the file
-// is a link to the rest.
+// plantFiles writes files below a folder of the test, and returns the folder. If a text begins with "-> ", the file is a symbolic
+// link to the path that follows.
 func plantFiles(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -114,7 +114,7 @@ func TestCheckNamedFiles(t *testing.T) {
 	}
 }
 
-// If only the working folder has a file, it is used, with a warning that names the right place.
+// If a file exists only in the working folder, it is used, with a warning that names the right place.
 func TestFilesElsewhere(t *testing.T) {
 	rules := "domain: d\ndescriptors: [{key: a, rate_limit: {unit: second, requests_per_unit: 1}}]\n"
 	keys := "keys: [{sha256: " + identity.HashKey("secret") + ", id: ann}]\n"

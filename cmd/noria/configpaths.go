@@ -12,7 +12,7 @@ import (
 // flagJoin is the flag of settings.join, whose values may name files.
 const flagJoin = "join"
 
-// appendDoubt appends the field and its doubt to the list all, unless doubt is "".
+// appendDoubt appends a warning about a field to a list, and returns the list. It appends nothing if the warning is "".
 func appendDoubt(all []string, field, doubt string) []string {
 	if doubt == "" {
 		return all
@@ -23,8 +23,8 @@ func appendDoubt(all []string, field, doubt string) []string {
 // wasElsewhere annotates flags whose paths, in a configuration file, may also be relative to the working folder.
 const wasElsewhere = "noria_was_elsewhere"
 
-// beside returns the file that the configuration file means by path. A relative path starts at the folder of the
-// configuration file. If only the working folder has the file, and used is set, beside returns that one, and a doubt
+// beside resolves a path that appears in a configuration file. A relative path starts at the folder of that file. If the argument
+// used is true and the path exists only relative to the working folder, beside falls back to that. It then also returns a warning
 // that names the right place.
 func beside(file, path string, used bool) (found, doubt string) {
 	found = from(filepath.Dir(file), path)
@@ -34,7 +34,7 @@ func beside(file, path string, used bool) (found, doubt string) {
 	return path, misplacedFile(path, found)
 }
 
-// elsewhere returns a doubt for each file of i that only the working folder has.
+// elsewhere returns a warning for each file of i that exists only in the working folder.
 func elsewhere(i policy.Identities) (doubts []string) {
 	try := func(field, dir, file string) {
 		if found := from(dir, file); file != "" && dir != "" && found != file && !exists(found) && exists(file) {
@@ -50,8 +50,8 @@ func elsewhere(i policy.Identities) (doubts []string) {
 	return doubts
 }
 
-// misplacedFile returns the doubt about a field whose file is in the working folder at path, and should be at want. The text
-// follows the name of the field.
+// misplacedFile returns the warning about a file that was found in the working folder. The argument want is the path at which the
+// file should be. The caller puts the name of the field before the text.
 func misplacedFile(path, want string) string {
 	return fmt.Sprintf(" is %s in the folder in which noria was started, want it beside the file that names it: %s", strict.Shown(path), strict.Shown(want))
 }

@@ -14,8 +14,8 @@ func (s *server) newConsole() (*console.Console, error) {
 	return console.New(console.Config{Node: s.node, Admin: s.isAdmin, Logger: s.log.With("node", s.settings.name)})
 }
 
-// isAdmin reports whether the caller may see keys and take their tokens. A caller with an admin's token may. If
-// neither --admin-token-file nor --admin-needs-token is set, any caller on this machine may too.
+// isAdmin reports whether the caller may see keys and take their tokens. Any caller with an admin's token is allowed. If neither
+// --admin-token-file nor --admin-needs-token is set, so is any caller on this machine.
 func (s *server) isAdmin(r *http.Request) bool {
 	if g := &s.settings.guards; g.admin.tokens != "" || g.needsAdmin {
 		return bearer.Admin(r)

@@ -65,7 +65,7 @@ func (s *show) lines(first, last string) []string {
 	}
 }
 
-// call returns a curl command that asks the gateway at addr for a chat completion. more is added to the request's
+// call returns a curl command that asks the gateway at addr for a chat completion. The argument more is added to the request's
 // body.
 func call(curl, addr, more string) string {
 	return curl + " http://" + addr + "/v1/chat/completions -H 'X-User: ann' -d '" + `{"model":"demo","messages":[{"role":"user","content":"Hi"}]` + more + "}'"

@@ -69,7 +69,7 @@ func httpDoor(s *http.Server) door {
 func closeWhile(parting *atomic.Bool, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if parting.Load() {
-			w.Header().Set("Connection", "close") // over HTTP/2, net/http sends a GOAWAY in its place
+			w.Header().Set("Connection", "close") // over HTTP/2, net/http sends a GOAWAY instead of this header
 		}
 		h.ServeHTTP(w, r)
 	})
@@ -82,8 +82,8 @@ const partingWait = 250 * time.Millisecond
 // freshWait is how long a graceful stop waits for the first request on a connection.
 const freshWait = 250 * time.Millisecond
 
-// fresh has the connections of a server that have not sent a request yet, such as those that clients open in advance.
-// Shutdown alone would wait five seconds for each.
+// fresh is the set of the connections of a server that have not sent a request yet, such as those that clients open in advance.
+// Without it, http.Server.Shutdown would wait five seconds for each.
 type fresh struct {
 	mu    sync.Mutex
 	conns map[net.Conn]bool // guarded by mu
@@ -110,7 +110,7 @@ func (f *fresh) countOpen() int {
 	return f.open
 }
 
-// note is called for each change of a connection's state: it is a server's ConnState.
+// note is called for each change of a connection's state: it is the server's ConnState callback.
 func (f *fresh) note(c net.Conn, state http.ConnState) {
 	if w := waitingOf(c); w != nil {
 		w.note(c, state)

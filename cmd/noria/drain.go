@@ -14,7 +14,7 @@ import (
 type drain struct {
 	timeout time.Duration
 	delay   time.Duration
-	old     time.Duration // the timeout, if the old name of its flag is used; otherwise unsaid
+	old     time.Duration // the timeout, if it was set by the flag's old name; otherwise the constant unsaid
 }
 
 const (
@@ -46,10 +46,10 @@ func (d *drain) check() error {
 	return nil
 }
 
-// leave stops the node in order. It reports the node as not ready, and takes requests for a while longer. Then it
-// answers the requests in progress while it hands over partitions, and saves the rest. This takes at most
-// settings.drain, or less if ctx ends. The only error is one of saving, because other nodes have the partitions that
-// were handed over and replicas of the rest.
+// leave stops the node gracefully. It reports the node as not ready, and takes requests for a while longer. Then it answers the
+// requests in progress while it hands over partitions, and saves the rest. This takes at most settings.drain, or less if ctx ends.
+// It returns an error only if saving fails, because other nodes have the partitions that were handed over and replicas of the
+// rest.
 func (s *server) leave(ctx context.Context) (unsaved error) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, s.settings.drain.within())
@@ -70,7 +70,7 @@ func (s *server) leave(ctx context.Context) (unsaved error) {
 		}
 	}
 	<-handed
-	if ctx.Err() == nil || s.state != nil { // without time left, the node must still save
+	if ctx.Err() == nil || s.state != nil { // the node must save even if no time is left
 		switch err := s.node.Leave(ctx); {
 		case errors.Is(err, cluster.ErrNotSaved):
 			unsaved = &exit{status: statusFailed, err: fmt.Errorf("node %s: %w", s.settings.name, err)}
@@ -98,13 +98,13 @@ const (
 	// cutBefore is the time between Gateway.Cut and the closing of connections.
 	cutBefore = 20 * time.Millisecond
 
-	// farewell is the part of the time to stop that is reserved for settling, saving and telling other nodes after
-	// all calls have ended.
+	// farewell is the time at the end of a stop that is reserved for settling, saving and notifying other nodes, after all calls
+	// have ended.
 	farewell = 4 * time.Second
 )
 
-// answerOut stops accepting requests and waits for those in progress. It ends early enough to leave the time farewell for the
-// rest of the stop, or a third of the whole time if that is less.
+// answerOut stops accepting requests and waits for those in progress. It returns early enough to leave time for the rest of the
+// stop: the constant farewell, or a third of the whole time if that is less.
 func (s *server) answerOut(ctx context.Context) {
 	left := s.settings.drain.within()
 	if end, ok := ctx.Deadline(); ok {

@@ -203,11 +203,11 @@ func (v *envoyVariables) failf(format string, args ...any) {
 	v.wrong = append(v.wrong, usagef(format, args...))
 }
 
-// text returns the variable, or byDefault.
+// text returns the value of the named variable, or byDefault if it is not set.
 func (v *envoyVariables) text(name, byDefault string) string { return cmp.Or(v.env[name], byDefault) }
 
-// needed returns the value of the variable called name. If it is not set, needed records an error. The error also names the variable
-// that requires it, whose name is in because.
+// needed returns the value of the variable called name. If it is not set, needed records an error. The last argument is the name
+// of the variable that requires this one, for the error message.
 func (v *envoyVariables) needed(name, because string) string {
 	if v.env[name] == "" {
 		v.failf("%s is true and %s is missing", because, name)
@@ -224,7 +224,7 @@ func (v *envoyVariables) yes(name string) bool {
 	return on
 }
 
-// address returns HOST:PORT, from the variables host and port.
+// address returns HOST:PORT from the two environment variables with the given names.
 func (v *envoyVariables) address(host, port, byDefault string) string {
 	number := v.text(port, byDefault)
 	if _, err := strconv.ParseUint(number, 10, 16); err != nil {
@@ -234,7 +234,7 @@ func (v *envoyVariables) address(host, port, byDefault string) string {
 	return net.JoinHostPort(v.text(host, "0.0.0.0"), number)
 }
 
-// duration returns the variable, 0 if it is not set.
+// duration parses the named variable as a duration. It returns 0 if the variable is not set.
 func (v *envoyVariables) duration(name string) time.Duration {
 	d, err := time.ParseDuration(v.text(name, "0"))
 	if err != nil || d < 0 {
@@ -243,7 +243,7 @@ func (v *envoyVariables) duration(name string) time.Duration {
 	return max(0, d)
 }
 
-// size returns the variable, 0 if it is not set.
+// size parses the named variable as a size. It returns 0 if the variable is not set.
 func (v *envoyVariables) size(name string) int {
 	n, err := strconv.ParseUint(v.text(name, "0"), 10, 31)
 	if err != nil {

@@ -78,7 +78,7 @@ type follower struct {
 // knownMost is how many events a follower remembers to avoid repeating them. A new stream begins with fewer events.
 const knownMost = 10_000
 
-// known has the events that were printed already.
+// known is the set of events that were printed already.
 type known map[eventID]bool
 
 // isNew reports whether e was not printed yet, and remembers it.

@@ -21,7 +21,7 @@ type contents struct {
 	text     configText     // the text of all files that were read
 }
 
-// fromFile is fromText for the file at path, whose contents are b, or for all files of the folder at path.
+// fromFile is like fromText, for the file or folder at path. If path is a file, b has its contents.
 func fromFile(flags *pflag.FlagSet, path string, b []byte, env map[string]string) (contents, error) {
 	c, err := textOf(path, b)
 	if err != nil {
@@ -74,8 +74,8 @@ func fromText(flags *pflag.FlagSet, c configText, env map[string]string) (conten
 	return in, nil
 }
 
-// variables returns the environment variables of serve's settings. The variables of other commands cannot be mistaken
-// for those of policies.
+// variables returns the environment variables of serve's settings. It leaves out those of other commands, because they cannot be
+// mistaken for the variables of a policy.
 func variables() []string {
 	var names []string
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -87,7 +87,7 @@ func variables() []string {
 // maxWrong is the maximum number of errors about a file's settings in one message.
 const maxWrong = 20
 
-// try checks the settings by setting flags that nothing uses.
+// try checks the settings by applying them to a throwaway set of flags.
 func try(files strict.Files, all []setting) error {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	addSettings(flags, new(settings))

@@ -20,7 +20,7 @@ const (
 
 	isSecret = "noria_secret" // set if errors must not show its value
 
-	inPlaceOf = "noria_in_place_of" // the flag that this one replaces; this one's variable counts only if the command line does not set that flag
+	inPlaceOf = "noria_in_place_of" // a flag that this one replaces; setting it on the command line disables this one's variable
 )
 
 // A section is a group of flags whose environment variables are NORIA_<SECTION>_<NAME>. In a configuration file it is a
@@ -31,8 +31,8 @@ type section struct {
 	file  bool // whether configuration files have it
 }
 
-// add defines the flag --flag with the value v. name is its name inside the section. In usage, backquotes mark the
-// placeholder for the value.
+// add defines the flag --flag with the value v. The argument name is its name inside the section. In the usage text, backquotes
+// mark the placeholder for the value.
 func (s section) add(flag, name, usage string, v pflag.Value) *pflag.Flag {
 	f := s.flags.VarPF(v, flag, "", "")
 	env := "NORIA_" + strings.ToUpper(s.name+"_"+name)
@@ -93,7 +93,7 @@ func shownValue(f *pflag.Flag, text string) string {
 	return strconv.Quote(strict.Shown(text))
 }
 
-// want returns the flag's own message from err, without the prefix of pflag.
+// want returns the message of the flag's parser in err, without the prefix that pflag adds.
 func want(err error) error {
 	var invalid *pflag.InvalidValueError
 	if errors.As(err, &invalid) {
@@ -102,7 +102,7 @@ func want(err error) error {
 	return err
 }
 
-// flagError returns err, an error about the command line, with the nearest flag that exists.
+// flagError turns err, an error about the command line, into a usage error. For an unknown flag it suggests the most similar one.
 func flagError(cmd *cobra.Command, err error) error {
 	var (
 		unknown *pflag.NotExistError

@@ -147,7 +147,7 @@ func (f *fleet) prepare(p *process) (err error) {
 	return err
 }
 
-// startNodes starts a node for each element of all, and runs it in g. Each further node joins the first one. If ctx ends,
+// startNodes starts a node for each of the given settings, and runs it in g. Each further node joins the first one. If ctx ends,
 // startNodes returns only the nodes that it has started.
 func startNodes(ctx context.Context, g *errgroup.Group, all []settings, log *slog.Logger) ([]*server, error) {
 	var nodes []*server

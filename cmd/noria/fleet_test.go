@@ -265,8 +265,8 @@ func TestFleetPortsTaken(t *testing.T) {
 	}
 }
 
-// If another fleet uses the ports, the error says so. It suggests flags for other ports, or a call of make if make started the
-// fleet.
+// If another fleet uses the ports, the error says so. It suggests flags for other ports, or a make command if the fleet was
+// started by make.
 func TestFleetTwice(t *testing.T) {
 	base := occupy(t, &fleet{nodes: 2})
 	for _, c := range []struct {

@@ -36,8 +36,8 @@ func (f *fleet) lock(s *settings) error {
 	return nil
 }
 
-// secured returns the options with which curl sends a token and accepts the fleet's CA, or "" without --secure. tokens is the name
-// of the file with the token.
+// secured returns the options with which curl sends a token and accepts the fleet's CA, or "" without --secure. The argument
+// tokens is the name of the file with the token.
 func (f *fleet) secured(tokens string) string {
 	if f.secure == "" {
 		return ""

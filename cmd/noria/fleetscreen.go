@@ -28,8 +28,8 @@ func (t taken) String() string {
 	return "ports " + strings.Join(texts[:len(t)-1], ", ") + " and " + texts[len(t)-1] + " are in use"
 }
 
-// refuseTaken returns an error if ports of f are in use. The error shows how to choose other ports: by flags, or with make if
-// target is not "". target is the target of make that started f.
+// refuseTaken returns an error if ports of f are in use. The argument target is the make target that started f, or "". The error
+// shows how to choose other ports: with make if there is a target, and otherwise with flags.
 func (f *fleet) refuseTaken(target string) error {
 	free := 9080 // most likely
 	if f.base != 0 && f.base < 60000 {
@@ -53,8 +53,8 @@ func (f *fleet) refuseTaken(target string) error {
 	}
 }
 
-// takenPorts returns the ports of f that are in use, in order. nodes is the number of f's nodes whose ports are all in use, which
-// means that another fleet uses them.
+// takenPorts returns the ports of f that are in use, in order. It also returns the number of f's nodes whose ports are all in use,
+// which is a sign that another fleet is running.
 func (f *fleet) takenPorts() (t taken, nodes int) {
 	isTaken := func(name, addr string) bool {
 		if err := probe(name, addr, name == "gossip"); !errors.Is(err, errTaken) {
@@ -205,7 +205,7 @@ func (f *fleet) lines(program string, nodes []fleetNode) []string {
 // proxies reports whether the nodes are gateways too.
 func (f *fleet) proxies() bool { return f.demo || f.front.upstream != nil || proxies(f.policy) }
 
-// check returns a command that sends a check to the API at url. curl is the beginning of the command.
+// check returns a command that sends a check to the API at url. The argument curl is the beginning of the command.
 func check(curl, url string) string {
 	return curl + ` ` + url + `/v1/check -H 'Content-Type: application/json' -d '{"key":"user:42","limit":"5/m"}'`
 }

@@ -18,14 +18,14 @@ const (
 	// silence is the longest time without data on a stream. It is longer than two heartbeats.
 	silence = 25 * time.Second
 
-	// lineMost is how long a line of a stream may be: a state with a hundred members and fifty long keys.
+	// lineMost is the maximum length of a line of a stream. It is enough for a state with a hundred members and fifty long keys.
 	lineMost = 4 << 20
 )
 
 // errSilent ends a stream that has sent nothing for too long.
 var errSilent = errors.New("it is silent")
 
-// A said is one event of a stream. event is its name, and decides which other field is set.
+// A said value is one event of a stream. The field event has its name, which determines the other field that is set.
 type said struct {
 	event string
 	state console.State
@@ -33,8 +33,8 @@ type said struct {
 	lost  int
 }
 
-// follow reads the stream at path of c's admin address until it ends, and calls take for each event. It returns ctx's
-// error if ctx ends first, the error of take if that fails, and otherwise the reason why the stream ended.
+// follow reads the stream at path of c's admin address until it ends, and calls the function take for each event. If ctx ends
+// first or that function fails, follow returns their error. Otherwise it returns the reason why the stream ended.
 func (c *client) follow(ctx context.Context, path string, take func(said) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -112,8 +112,8 @@ func again(err error) bool {
 	return errors.As(err, &e) && e.status == statusUnreachable
 }
 
-// keep calls follow again whenever the stream ends, until ctx ends, take fails, or another try cannot help. It calls
-// down with the reason and the time until the next try. It returns nil if ctx ends.
+// keep calls c.follow again whenever the stream ends. It stops when ctx ends, when the function take fails, or when a retry cannot
+// help. Before each retry it calls the function down with the error and the delay. It returns nil if ctx ends.
 func (c *client) keep(ctx context.Context, path string, take func(said) error, down func(err error, wait time.Duration) error) error {
 	const least, most = 500 * time.Millisecond, 5 * time.Second
 	wait := least
@@ -140,8 +140,8 @@ func (c *client) keep(ctx context.Context, path string, take func(said) error, d
 	}
 }
 
-// keepTelling is keep for commands that print lines. It reports on p's stderr when the connection is lost, and when
-// it is back. If the first try fails, it returns the error.
+// keepTelling wraps c.keep for commands that print lines. It reports on p's stderr when the connection is lost, and when it is
+// back. If the first try fails, it returns the error.
 func (c *client) keepTelling(ctx context.Context, p *process, path string, take func(said) error) error {
 	var reached, lost bool
 	return c.keep(ctx, path, func(s said) error {

@@ -101,8 +101,7 @@ func hashOf(p *policy.Policy) uint64 {
 	return p.Hash
 }
 
-// goBy publishes the hash of p, the policy that the node uses from this time on, and logs the doubts about it. p may
-// be nil.
+// goBy publishes the hash of p, the node's new policy, and logs warnings about probable mistakes in it. p may be nil.
 func (s *server) goBy(p *policy.Policy) {
 	s.inForce.usePolicy(hashOf(p))
 	if p == nil {

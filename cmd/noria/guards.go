@@ -31,7 +31,7 @@ type portFiles struct {
 	cert, key, clientCA, tokens string
 }
 
-// addGuards defines the flags of g in the sections that in() returns by name.
+// addGuards defines the flags of g. Its first argument returns the section with a given name.
 func addGuards(in func(name string) section, g *guards) {
 	in("node").toggle("insecure", "insecure", "let other machines reach ports that have neither TLS nor tokens nor encrypted gossip", &g.insecure)
 
@@ -121,7 +121,7 @@ func lockGossip() lock {
 	}
 }
 
-// exposed returns an error if other machines could use ports of a node without authentication. open has the addresses
+// exposed returns an error if other machines could use ports of a node without authentication. The argument open has the addresses
 // that they can reach.
 func (g guards) exposed(open ports) error {
 	var lines []string

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxKey   = 512 // bytes of an API key
-	shortKey = 16  // bytes: a shorter key can be guessed from its hash
+	maxKey   = 512 // maximum length of an API key, in bytes
+	shortKey = 16  // in bytes; a shorter key can be guessed from its hash
 )
 
 // hashing has the settings of the command config hash-key.

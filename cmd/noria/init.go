@@ -27,7 +27,7 @@ const (
 	lifeNode = 365 * 24 * time.Hour
 )
 
-// An initial has the settings of config init.
+// An initial value has the settings of config init.
 type initial struct {
 	tls   bool
 	nodes int
@@ -57,7 +57,7 @@ type initialData struct {
 	Next []string `json:"next"` // the next commands to type
 }
 
-// A seat is one node of config init.
+// A seat is one of the nodes for which config init makes files.
 type seat struct {
 	name, host string // host is "" on this machine
 	at         int    // its index, which determines its ports if it is on this machine
@@ -97,7 +97,7 @@ renew" makes new certificates before the old ones expire, and so does --renew.`,
 	return cmd
 }
 
-// run makes the files of the nodes named.
+// run makes the files of the named nodes.
 func (i *initial) run(p *process, names []string) error {
 	if !i.tls && (i.renew || len(names) > 0) {
 		return usagef("nodes are named, and certificates renewed, with --tls")

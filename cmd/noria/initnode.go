@@ -83,7 +83,7 @@ admin:
 	return b.Bytes()
 }
 
-// address returns the address of a port of s, in quotes. host is used if s is not on this machine.
+// address returns the address of a port of s, in quotes. The argument host is used only if s is not on this machine.
 func (s seat) address(host string, port int) string {
 	if s.host == "" {
 		host, port = "127.0.0.1", port+10*s.at
@@ -123,7 +123,7 @@ func (s seat) writePorts(b *bytes.Buffer) {
 	}
 }
 
-// next adds the commands to type next.
+// next records the commands that the user should type next.
 func (i *initial) next(program string, seats []seat) {
 	first := seats[0]
 	file := func(name string) string { return filepath.Join(i.dir, name) }

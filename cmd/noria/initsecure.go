@@ -135,7 +135,7 @@ func (i *initial) has(name string) bool {
 	return err == nil
 }
 
-// write writes a file of the folder. The file is complete or unchanged.
+// write creates or replaces a file in the folder atomically.
 func (i *initial) write(name string, mode fs.FileMode, b []byte) error {
 	d, err := i.draft(name, mode, b)
 	if err != nil {
@@ -204,7 +204,7 @@ func (i *initial) certify(a *certs.Authority, s seat) error {
 	return errors.Join(i.write(s.name+".key", 0o600, key), i.write(s.name+".crt", 0o644, cert))
 }
 
-// issue returns a new certificate for the node, which is valid for names, and its private key.
+// issue returns a new certificate for the node, and its private key. The certificate is valid for the given names.
 func (i *initial) issue(a *certs.Authority, node string, names []string) (cert, key []byte, err error) {
 	now := time.Now()
 	cert, key, err = a.Issue(now, time.Duration(i.days)*24*time.Hour, names...)

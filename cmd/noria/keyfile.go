@@ -14,8 +14,8 @@ import (
 	"github.com/noriahq/noria/transport/watch"
 )
 
-// A keyFile keeps the keys of a node's gossip and their file the same. If a command changes the keys, the file is
-// rewritten. If the file changes, the keys in use change too.
+// A keyFile keeps a node's gossip keys in sync with their file. If a command changes the keys, the file is rewritten. If the file
+// changes, the keys in use change too.
 type keyFile struct {
 	path string
 	ring *gossip.Keyring

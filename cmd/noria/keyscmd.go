@@ -68,7 +68,8 @@ func newKeysGenerate(p *process) *cobra.Command {
 	return cmd
 }
 
-// newKeysDo returns the command that does action. argument is the name of its argument, or "" if it has none.
+// newKeysDo returns the subcommand for the given action. The last parameter is the name of the subcommand's argument, or "" if it
+// has none.
 func newKeysDo(p *process, action, short, argument string) *cobra.Command {
 	var (
 		c    client
@@ -115,8 +116,8 @@ func newKeysDo(p *process, action, short, argument string) *cobra.Command {
 	return cmd
 }
 
-// unshown does the work of the function exactly for commands whose arguments may be keys by mistake. Its error does not show
-// the arguments.
+// unshown returns a check of the number of arguments, like exactly(). Its error does not show surplus arguments, because a user
+// may have passed a key by mistake.
 func unshown(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) > len(names) {
@@ -143,7 +144,7 @@ func (p *process) firstKey(path string) (string, error) {
 	return base64.StdEncoding.EncodeToString(all[0]), nil
 }
 
-// keysWait is the least timeout for a change at all members, which takes longer than other requests.
+// keysWait is the minimum timeout for changing the keys on every member, which takes longer than other requests.
 const keysWait = 2 * time.Minute
 
 // keys sends q to c's node, which applies it to all members.

@@ -20,7 +20,7 @@ func listen(name, addr string) (net.Listener, error) {
 	return socket.Listener(l), nil
 }
 
-// probe returns an error if addr cannot be opened. If packets is set, it tries UDP too. It is for addresses that
+// probe returns an error if addr cannot be opened. If the argument packets is true, it tries UDP too. It is for addresses that
 // other packages open later, whose errors do not name the flag.
 func probe(name, addr string, packets bool) error {
 	l, err := net.Listen("tcp", addr)

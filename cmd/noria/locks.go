@@ -128,7 +128,7 @@ func (k *locks) keyring() *gossip.Keyring {
 	return k.keys.ring
 }
 
-// apiGuard returns the guard for callers of the API. closed is false if everybody may call it.
+// apiGuard returns the guard for callers of the API. The result closed is false if everybody may call the API.
 func (k *locks) apiGuard() (g bearer.Guard, closed bool) {
 	g = bearer.Guard{
 		Tokens: k.apiTokens, Admin: k.adminTokens, Certificates: k.apiClients != nil,

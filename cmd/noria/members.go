@@ -109,8 +109,8 @@ A member that answers is never forgotten. If no node can verify that a member is
 	return cmd
 }
 
-// forgetMembers makes the fleet forget the members with these names. Unless sure is true, it asks for confirmation if no
-// node can verify that they are dead.
+// forgetMembers makes the fleet forget the members with these names. If no node can verify that they are dead, it asks for
+// confirmation. The argument sure skips that question.
 func (p *process) forgetMembers(ctx context.Context, c *client, names []string, sure bool) error {
 	q := forgetRequest{Sure: sure}
 	for _, name := range names {

@@ -21,7 +21,7 @@ const (
 // A membersAnswer is the answer to GET /members.
 type membersAnswer struct {
 	Node     ring.Member        `json:"node"`
-	Deciding bool               `json:"deciding"` // false while too many members are missing, and at a gateway
+	Deciding bool               `json:"deciding"` // false while too many members are missing, and always at a gateway
 	Members  []cluster.Presence `json:"members"`
 }
 

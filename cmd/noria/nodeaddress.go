@@ -33,7 +33,7 @@ type completer interface {
 	complete(ctx context.Context) error
 }
 
-// A nodeValue is the value of --node. It completes the address that the command asks.
+// A nodeValue is the value of --node. It fills in the address to which the command connects.
 type nodeValue struct {
 	*value[string]
 	finish func(context.Context) error
@@ -41,7 +41,7 @@ type nodeValue struct {
 
 func (n nodeValue) complete(ctx context.Context) error { return n.finish(ctx) }
 
-// addNodeFlag defines --node. The flag calls finish after all flags are set.
+// addNodeFlag defines --node. The flag calls the function finish after all flags are set.
 func (c *client) addNodeFlag(s section, byDefault string, finish func(context.Context) error) {
 	s.add("node", "node", "`NODE` to ask: HOST:PORT of its gRPC or its admin port, or its name in the folder of --secure "+
 		"(default: the node of that folder that is on this machine, or else "+byDefault+")", nodeValue{of(&c.node, "node", "", text), finish})
@@ -119,8 +119,8 @@ func (c *client) grpcOf(ctx context.Context, addr string) (string, error) {
 	return "", nil
 }
 
-// seenFrom returns the address at which the caller can reach a port of a node. own is the address on which the port
-// listens, addr is another port of the node that the caller has reached, and kind is the port's name in errors.
+// seenFrom returns the address at which the caller can reach a port of a node. The argument own is the address on which that port
+// listens. addr is another port of the node, which the caller has reached. The argument kind names the port in errors.
 func seenFrom(addr, own, kind string) (string, error) {
 	host, port, err := net.SplitHostPort(own)
 	if err != nil {
@@ -199,7 +199,7 @@ func homesIn(dir string) (homes []home) {
 	return homes
 }
 
-// homeOf returns the addresses of the node called name. all are the settings in its configuration file.
+// homeOf returns the addresses of the node called name. The second argument has the settings in its configuration file.
 func homeOf(name string, all []setting) home {
 	var s settings
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)

@@ -41,15 +41,16 @@ func (n notifier) tell(state string) {
 	}
 }
 
-// reloading reports that the service is reading its files again, until READY=1 is sent. With Type=notify-reload,
-// systemd waits for both.
+// reloading tells systemd that the service is reading its files again. The reload lasts until READY=1 is sent. With
+// Type=notify-reload, systemd waits for both messages.
 func (n notifier) reloading() {
 	if n.socket != "" {
 		n.tell("RELOADING=1\nMONOTONIC_USEC=" + strconv.FormatInt(monotonic().Microseconds(), 10))
 	}
 }
 
-// watch resets the watchdog twice in each interval, as long as alive returns, until ctx ends.
+// watch resets the watchdog twice in each interval, until ctx ends. Before each reset it calls the function alive, so if that call
+// hangs, the watchdog expires.
 func (n notifier) watch(ctx context.Context, alive func()) error {
 	if n.socket == "" || n.every == 0 {
 		return nil

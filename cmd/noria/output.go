@@ -23,7 +23,7 @@ func addOutput(s section, o *output) {
 	s.add("output", "output", "`FORMAT` of the output: text or json", of(&o.format, "format", "text", choice("text", "json")))
 }
 
-// print writes data as JSON, or calls text, which prints it for people.
+// print writes data as JSON, or calls the function text to print it for people.
 func (o output) print(w io.Writer, data any, text func(io.Writer)) error {
 	if o.format != "json" {
 		text(w)
@@ -52,7 +52,7 @@ func row(cells ...any) string {
 	return strings.Join(texts, "\t")
 }
 
-// A paint colours words if it is true.
+// A paint colours words in the output. If its value is false, it leaves them plain.
 type paint bool
 
 // paint returns the paint for w. It colours words on a terminal, unless NO_COLOR or TERM=dumb is set.

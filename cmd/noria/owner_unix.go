@@ -12,9 +12,8 @@ import (
 	"syscall"
 )
 
-// keepOwner gives f the owner and the group of old, the file that f will replace. mode is the future mode of f. If
-// the user is not allowed to change the owner, keepOwner returns an error only if other users could read old because
-// of its owner or group.
+// keepOwner gives f the owner and the group of the old file that f will replace. The argument mode is the future mode of f. If the
+// user may not change the owner, keepOwner returns an error only if another user could then lose read access.
 func keepOwner(f *os.File, old fs.FileInfo, mode fs.FileMode) error {
 	info, err := f.Stat()
 	if err != nil {
@@ -32,8 +31,8 @@ func keepOwner(f *os.File, old fs.FileInfo, mode fs.FileMode) error {
 	return err
 }
 
-// lostOwner returns an error if a change of a file's owner and group could stop a user from reading it. It compares the old state
-// of the file, was, with the new state, is. Both states have the same mode.
+// lostOwner returns an error if a change of a file's owner and group could stop a user from reading it. The first argument is the
+// file's old state, and the second its new state. Both have the same mode.
 func lostOwner(was, is *syscall.Stat_t, mode fs.FileMode) error {
 	switch {
 	case mode&0o004 != 0, was.Uid == is.Uid && mode&0o040 == 0:

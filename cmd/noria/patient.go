@@ -12,11 +12,11 @@ import (
 	"time"
 )
 
-// patient is a listener for an http.Server. Its connections may wait as long for their first request as for later ones.
+// A patient is a listener for an http.Server. Its connections may wait as long for their first request as for later ones.
 //
-// Clients such as Go's open connections in advance and keep them for a minute or two. The server would close a
-// connection on which nothing arrives within ReadHeaderTimeout. If the client sends a POST at that moment, it cannot
-// know whether the POST was served, and fails.
+// Some clients, such as that of net/http, open connections in advance and keep them for a minute or two. The server would close a
+// connection on which nothing arrives within ReadHeaderTimeout. If the client sends a POST at that moment, it cannot know whether
+// the POST was served, and fails.
 type patient struct {
 	net.Listener
 	idle time.Duration
@@ -36,9 +36,9 @@ func (p patient) Accept() (net.Conn, error) {
 	return w, nil
 }
 
-// waiting is a connection that may be silent for idle before its first request. The deadline for the header starts
-// with its first byte. If the rest does not arrive in time, the client gets the status 408, where net/http would
-// close the connection without an answer.
+// A waiting connection may be silent before its first request, for the duration in its field idle. The deadline for the header
+// starts with its first byte. If the rest does not arrive in time, the client gets the status 408, where net/http would close the
+// connection without an answer.
 type waiting struct {
 	net.Conn
 	idle   time.Duration
@@ -47,7 +47,7 @@ type waiting struct {
 	stage  atomic.Int32  // atomic because the server's and the handlers' goroutines set deadlines
 }
 
-// The stages of a connection. The server sets a deadline at the start of each stage except answering, in which
+// The stages of a connection. The server sets a deadline at the start of each stage except the stage answering. In that stage,
 // handlers may set any number of deadlines.
 const (
 	handshake int32 = iota // of TLS
@@ -147,8 +147,8 @@ func (w *waiting) CloseWrite() error {
 	return http.ErrNotSupported
 }
 
-// waitingOf returns the connection of a patient that is c, or that carries the TLS connection c. It returns nil for
-// other connections.
+// waitingOf returns c as a waiting connection, after unwrapping TLS if necessary. It returns nil if c does not come from a patient
+// listener.
 func waitingOf(c net.Conn) *waiting {
 	if secure, ok := c.(*tls.Conn); ok {
 		c = secure.NetConn()

@@ -82,8 +82,8 @@ func TestOpenedInAdvance(t *testing.T) {
 	}
 }
 
-// A request whose header or body is incomplete gets the status 408, once. If no further request begins, the
-// connection is closed without an answer, because the client would take that for the answer to its next request.
+// A request whose header or body is incomplete gets the status 408, once. If no further request begins, the connection is closed
+// without an answer, because the client would mistake a 408 for the answer to its next request.
 func TestHalfRequests(t *testing.T) {
 	cert, key, _ := selfSigned(t)
 	pair, err := tls.LoadX509KeyPair(cert, key)

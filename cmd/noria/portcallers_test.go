@@ -115,7 +115,7 @@ func newLockFiles(t *testing.T) *lockFiles {
 	return f
 }
 
-// A way is a way to run nodes: a combination of settings.
+// A way is one combination of settings with which nodes can run.
 type way struct {
 	name      string
 	args      []string
@@ -211,7 +211,7 @@ func (n *openedNode) tlsOf(c portCaller) *tls.Config {
 	return config
 }
 
-// answersHTTP is answers for HTTP routes.
+// answersHTTP implements n.answers for HTTP routes.
 func (n *openedNode) answersHTTP(t *testing.T, at string, r portRoute, c portCaller) bool {
 	t.Helper()
 	client := n.clients[c.shows]
@@ -251,7 +251,7 @@ func hungUp(err error) bool {
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// answersCommand is answers for the Redis protocol.
+// answersCommand implements n.answers for the Redis protocol.
 func (n *openedNode) answersCommand(t *testing.T, at string, r portRoute, c portCaller) bool {
 	t.Helper()
 	conn, err := net.DialTimeout("tcp", at, patience)
@@ -278,7 +278,7 @@ func (n *openedNode) answersCommand(t *testing.T, at string, r portRoute, c port
 	return !strings.HasPrefix(answers.Text(), "-NOAUTH ")
 }
 
-// answersCall is answers for gRPC methods.
+// answersCall implements n.answers for gRPC methods.
 func (n *openedNode) answersCall(t *testing.T, at string, r portRoute, c portCaller) bool {
 	t.Helper()
 	conn := n.conns[r.port+c.shows]
@@ -335,7 +335,7 @@ func firstAnswer(ctx context.Context, conn *grpc.ClientConn, r portRoute) error 
 	return s.RecvMsg(&emptypb.Empty{})
 }
 
-// answersPing is answers for gossip. It sends a ping of memberlist, encrypted if c has the key of gossip.
+// answersPing implements n.answers for gossip. It sends a ping of memberlist, encrypted if c has the key of gossip.
 func (n *openedNode) answersPing(t *testing.T, at string, c portCaller) bool {
 	t.Helper()
 	conn, err := (&net.Dialer{}).DialContext(t.Context(), "udp", at)

@@ -33,11 +33,11 @@ type port struct {
 	usage  string
 	number int // the default; 0 if the port is closed by default
 	offset int // distance from the node's first port in noria fleet
-	wanted int // number in noria fleet, if the port is closed by default and a flag opens it
+	wanted int // port number in noria fleet, if the port is closed by default and a flag opens it
 	lock   lock
 
-	// open returns the door of the port, without a serve function if the node has nothing to serve there. open is nil for ports
-	// that cluster.Node opens.
+	// open returns the door of the port. The door has no serve function if the node has nothing to serve there. This field is nil
+	// for ports that cluster.Node opens.
 	open func(s *server, l *limiter, c api.Config) (door, error)
 
 	// hasTLS reports whether clients have to speak TLS.

@@ -23,8 +23,8 @@ import (
 	"github.com/noriahq/noria/transport/rls"
 )
 
-// The table of security.md has a row for every route and method of a node. In each way to run a node, the callers
-// that the row names are served, and no others. A new route fails this test until it has a row.
+// The table of security.md has a row for every route and method of a node. With each combination of settings, a node serves
+// exactly the callers that the row names. A new route fails this test until it has a row.
 func TestPortTable(t *testing.T) {
 	t.Parallel()
 	rows := portRows(t)
@@ -160,7 +160,7 @@ func (n *openedNode) routes(t *testing.T) []portRoute {
 	return all
 }
 
-// grpcRoute returns the method of service at a port. The table leaves out the package of the service.
+// grpcRoute returns the route of a gRPC method at a port. The table leaves out the package of the service.
 func grpcRoute(port, service, method string, stream bool) portRoute {
 	short := service[strings.LastIndexByte(service, '.')+1:]
 	return portRoute{port: port, name: short + "/" + method, target: "/" + service + "/" + method, stream: stream}

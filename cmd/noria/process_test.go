@@ -45,7 +45,7 @@ func once(t *testing.T, env []string, args ...string) (status int, stdout, stder
 	return status, out.String(), errs.String()
 }
 
-// A running is a running command.
+// running is the handle of a command that has been started.
 type running struct {
 	t        *testing.T
 	out, err *lines
@@ -60,7 +60,7 @@ func start(t *testing.T, env []string, args ...string) *running {
 	return launch(t, &process{env: environ(env)}, args...)
 }
 
-// launch is start for a command that uses p.
+// launch is like start, but runs the command in the process p.
 func launch(t *testing.T, p *process, args ...string) *running {
 	t.Helper()
 	r := &running{t: t, out: newLines(), err: newLines(), signals: make(chan os.Signal, 2), ended: make(chan struct{})}
@@ -101,7 +101,7 @@ func (r *running) wait() int {
 	return r.status
 }
 
-// line blocks until l, the output or the log of the command, has a line that contains text, and returns it.
+// line blocks until l has a line that contains the given text, and returns that line. l is the command's output or its log.
 func (r *running) line(l *lines, text string) string {
 	r.t.Helper()
 	for deadline := time.After(patience); ; {

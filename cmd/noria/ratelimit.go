@@ -58,8 +58,8 @@ headless service. They then use no TLS between each other unless NORIA_PEER_* an
 	return cmd
 }
 
-// runRatelimit runs ratelimit with the settings s, which it completes from the variables of Envoy's service. ignored is
-// the number of arguments.
+// runRatelimit runs the command ratelimit with the settings s, which it completes from the variables of Envoy's service. The
+// parameter ignored is the number of command-line arguments, which only cause a warning.
 func (p *process) runRatelimit(cmd *cobra.Command, s *settings, ignored int) error {
 	p.surviveReaders()
 	v := &envoyVariables{env: p.env}

@@ -209,7 +209,8 @@ func TestRatelimitName(t *testing.T) {
 	}
 }
 
-// The error names all invalid variables at once, and those that would admit other requests than Envoy's service does.
+// The error names all invalid variables at once. It also names those with which Envoy's service would admit different requests
+// than a node.
 func TestRatelimitBadVariables(t *testing.T) {
 	for _, c := range []struct {
 		env  []string

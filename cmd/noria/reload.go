@@ -43,7 +43,7 @@ func (r *reloader) run(ctx context.Context, s *server) error {
 	return files.Run(ctx, r.told)
 }
 
-// warn logs the doubts about c.
+// warn logs the warnings about c.
 func (c contents) warn(log *slog.Logger) {
 	for _, doubt := range c.doubts {
 		log.Warn("a file is not where the configuration says", "what", doubt)
@@ -86,8 +86,8 @@ func (r *reloader) use(s *server, c configText) error {
 	return nil
 }
 
-// onHangup reads the files in s.files again at each SIGHUP, until ctx ends. These have policies, rules, tokens, keys
-// and certificates. It logs their names.
+// onHangup reads the files in s.files again at each SIGHUP, until ctx ends. These files contain policies, rules, tokens, keys and
+// certificates. It logs their names.
 func (s *server) onHangup(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -111,7 +111,7 @@ func (s *server) onHangup(ctx context.Context) error {
 	}
 }
 
-// reread reads all files again. For each refused file, its owner logs the reason.
+// reread reads all files again. If a file is refused, the component that uses it logs the reason.
 func (s *server) reread(ctx context.Context) {
 	var files, changed, refused []string
 	for _, o := range s.files.Read(ctx) {

@@ -12,7 +12,7 @@ import (
 	memory "github.com/noriahq/noria/cluster/known"
 )
 
-// remembered decides where a node saves the list of members, which it reads after a restart.
+// remembered has the settings that decide where a node saves the list of members, which it reads after a restart.
 type remembered struct {
 	dir  string // "" for the default, "off" for nowhere
 	home string // the default folder, "" for none
@@ -74,7 +74,8 @@ const (
 	membersOld  = 30 * 24 * time.Hour
 )
 
-// pruneMembers removes old files from dir, and the oldest ones if there are too many. It never removes the file keep.
+// pruneMembers removes old files from dir, and the oldest ones if there are too many. It never removes the file named by the
+// argument keep.
 func pruneMembers(dir, keep string) {
 	files, _ := filepath.Glob(filepath.Join(escapeGlob(dir), membersPrefix+"*"))
 	newest := map[string]time.Time{}

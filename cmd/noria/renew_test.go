@@ -16,7 +16,7 @@ import (
 	"github.com/noriahq/noria/transport/certs"
 )
 
-// A secured is a folder that was made by config init --tls.
+// A secured value is a folder that was made by config init --tls.
 type secured struct {
 	t   *testing.T
 	dir string
@@ -138,8 +138,8 @@ func TestInitRenew(t *testing.T) {
 	}
 }
 
-// If one of several files cannot be replaced, the ones after it stay. So the old key of a CA stays while the new CA
-// is missing.
+// If one of several files cannot be replaced, the files after it are left unchanged. So a CA's old key is kept if the new CA could
+// not be written.
 func TestPublishStops(t *testing.T) {
 	s := newSecured(t, "a")
 	folder, err := os.OpenRoot(s.dir)

@@ -63,8 +63,8 @@ type rules struct {
 	stale     atomic.Bool   // whether the last change was refused
 }
 
-// files returns the files of f. It calls use with the rules in them and their hash. A folder without rules is an
-// error, because it is probably the wrong one.
+// files returns the files of f. The function use is called with the rules in these files and their hash. A folder without rules is
+// an error, because it is probably the wrong one.
 func (f *rulesFolder) files(use func(r *descriptors.Rules, hash uint64)) *watch.Files {
 	return watch.NewTree(strict.MaxText, func(paths []string, contents [][]byte) error {
 		files := make([]descriptors.File, len(paths))
@@ -89,7 +89,7 @@ func (f *rulesFolder) isPlain(path string) bool {
 	return filepath.Dir(path) == filepath.Clean(f.dir) && slices.Contains([]string{".yaml", ".yml"}, filepath.Ext(path)) && !strings.HasPrefix(filepath.Base(path), ".")
 }
 
-// hinted returns err, with advice if the file may not be one of rules.
+// hinted returns err, with advice if the file may not be a rules file.
 func hinted(err error) error {
 	var wrong *descriptors.Error
 	if errors.Is(err, descriptors.ErrForeign) || errors.Is(err, watch.ErrMany) || errors.As(err, &wrong) && !slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(wrong.File)) {
@@ -107,8 +107,8 @@ func (f *rulesFolder) read() (*descriptors.Rules, error) {
 	return read, nil
 }
 
-// openRules returns the rate limit service for the rules in f. It calls noted with their hash, at first and after
-// each change.
+// openRules returns the rate limit service for the rules in f. It calls the function noted with the hash of the rules, at the
+// start and after each change.
 func openRules(f rulesFolder, l rls.Limiter, noted func(hash uint64), log *slog.Logger) (*rules, error) {
 	service, err := rls.New(rls.Config{Limiter: l, Headers: f.headers, Costs: f.costs, Logger: log})
 	if err != nil {

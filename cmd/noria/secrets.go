@@ -88,8 +88,8 @@ func readRegular(path string) []byte {
 	return b
 }
 
-// closing returns a shell command that stops other users of the machine from reading files, or "" if they cannot. If
-// isNode is set and the process could then no longer read a file, the command gives the file to the group of the
+// closing returns a shell command that stops other users of the machine from reading the given files, or "" if they already cannot
+// read them. If isNode is set and this process would lose access to a file, the command also assigns that file to the group of the
 // process.
 func closing(files []string, isNode bool) string {
 	var open, foreign []string
@@ -140,9 +140,8 @@ func shellWord(path string) string {
 // errMisplaced is returned if a value that should be the path of a file may be a secret.
 var errMisplaced = errors.New("names no file, and is not shown, because it may be the secret itself: want the path of a file")
 
-// misplacedFlags returns an error for each flag that should name the file of a secret and may have the secret itself.
-// dir is the folder of the configuration file. Call it before the files are opened, because errors of that show the
-// paths.
+// misplacedFlags returns an error for each flag that should name the file of a secret and may have the secret itself. dir is the
+// folder of the configuration file. Call it before the files are opened, because the errors from opening them show the paths.
 func misplacedFlags(flags *pflag.FlagSet, dir string) error {
 	var wrong []error
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -159,8 +158,8 @@ func misplacedFlags(flags *pflag.FlagSet, dir string) error {
 	return errors.Join(wrong...)
 }
 
-// misplaced returns the errors of misplacedFlags for flags, which have the values of c, and similar errors for the policy in c. path
-// is the path of the configuration file.
+// misplaced is like misplacedFlags, but also checks the policy in c. The flags must have the values of c. The argument path is the
+// path of the configuration file.
 func (c contents) misplaced(flags *pflag.FlagSet, path string) error {
 	dir := configDir(path)
 	wrong := []error{misplacedFlags(flags, dir)}
@@ -192,8 +191,9 @@ func misplacedKeys(i policy.Identities, path string) error {
 	return errors.Join(wrong...)
 }
 
-// mayBeSecret reports whether path may be a secret instead of the path of its file: a long text that does not look
-// like a path, and that leads through no existing folder but dir or the working folder.
+// mayBeSecret reports whether the argument path may be a secret that a user gave in place of its file's path. That is the case for
+// a long text that does not look like a path. It must also not lead through an existing folder, other than dir or the working
+// folder.
 func mayBeSecret(path, dir string) bool {
 	const shortest = 16 // bytes of a token; keys have more
 	here, err := os.Getwd()

@@ -20,7 +20,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 )
 
-// slips returns invalid values of s, by the mistake that they contain.
+// slips returns invalid values of s, keyed by the name of their mistake.
 func (s secret) slips() map[string]string {
 	with := func(text string) string { return strings.ReplaceAll(s.good, s.mark, text) }
 	wide := func(text string) string {
@@ -144,8 +144,8 @@ func TestHashKeyBeginsKeyFile(t *testing.T) {
 	}
 }
 
-// misplaced returns commands that read text where the path of s should be: in the variable, and in the field of the
-// configuration file. It returns none if s is no setting of serve.
+// misplaced returns commands that get the given text instead of the path of s's file: one in the variable, and one in the
+// configuration file. It returns none if s is not a setting of serve.
 func (w *secretWorld) misplaced(s secret, text string) []secretRun {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	addSettings(flags, new(settings))
@@ -172,7 +172,7 @@ func (r secretRun) run(t *testing.T) string {
 	return out.String()
 }
 
-// mustHide fails the test if out shows s. out is the output of r for the mistake slip.
+// mustHide fails the test if out, the output of r, shows the secret s. The argument slip names the mistake that was made.
 func (s secret) mustHide(t *testing.T, slip string, r secretRun, out string) {
 	t.Helper()
 	if form := s.shownIn(out); form != "" {

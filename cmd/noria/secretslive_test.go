@@ -44,7 +44,7 @@ func (n *liveNode) path(name string) string {
 	return filepath.Join(n.dir, strings.NewReplacer("-", "", ".", "").Replace(name))
 }
 
-// policy returns the node's configuration file, with the values in set instead of the default ones.
+// policy returns the node's configuration file, in which the given values replace the defaults.
 func (n *liveNode) policy(set map[string]string) string {
 	field := func(name, byDef string) string {
 		if text, ok := set[name]; ok {
@@ -287,7 +287,7 @@ func TestSecretsUnderWay(t *testing.T) {
 	n.search("in the log", n.running.err.String()+n.running.out.String(), secrets)
 }
 
-// search fails the test if text contains the mark of one of secrets. The source of text is in where.
+// search fails the test if text contains the mark of one of the secrets. The first argument names the source of the text.
 func (n *liveNode) search(where, text string, secrets []secret) {
 	n.t.Helper()
 	for _, s := range secrets {

@@ -17,14 +17,14 @@ import (
 
 // A secret is a flag, variable or field from which a node or a command reads a secret. The secret may also be in a file that the
 // flag, variable or field names. TestSecretsAreKnown fails for a new secret. To add it, append an entry to secretWorld.secrets:
-// its name, a good value with marked in it, and the commands that read it.
+// its name, a valid value that contains the constant marked, and the commands that read it.
 type secret struct {
 	name string // the flag, the variable, or the field of the configuration file
-	good string // its value, or the text of the file that it names; contains mark
-	mark string // the part of good that no output may have
+	good string // its value, or the text of the file that it names; contains the mark
+	mark string // the part of the valid value that must not appear in any output
 
-	inFile  bool // whether good is the text of a file, which may have any bytes
-	refused bool // whether nodes refuse good too
+	inFile  bool // whether the field good is the text of a file, which may have any bytes
+	refused bool // whether nodes refuse even the value in the field good
 
 	// runs returns commands that read text in place of the good value, and that end without a signal.
 	runs func(text string) []secretRun
@@ -74,7 +74,7 @@ func (w *secretWorld) file(text string) string {
 	return path
 }
 
-// secretFile writes text to a new file, and returns its path. If w is bare, it returns text itself.
+// secretFile writes text to a new file, and returns its path. If w.bare is set, it returns the text itself instead.
 func (w *secretWorld) secretFile(text string) string {
 	w.t.Helper()
 	if w.bare {
@@ -107,7 +107,7 @@ func (w *secretWorld) config(text string, env ...string) []secretRun {
 	return []secretRun{{env: env, args: []string{"config", "check", path}}, w.serve(env, "--config", path)}
 }
 
-// inFile returns a secret that is in the file of a flag of serve. more has further flags for the command.
+// inFile returns a secret that is in the file of a flag of serve. The argument more has further flags for the command.
 func (w *secretWorld) inFile(flag, good string, more ...string) secret {
 	return secret{name: "--" + flag, good: good, mark: marked, inFile: true, runs: func(text string) []secretRun {
 		return []secretRun{w.serve(nil, append([]string{"--" + flag, w.secretFile(text)}, more...)...)}
@@ -125,8 +125,8 @@ func (w *secretWorld) privateKey(name string, runs func(text string) []secretRun
 	return secret{name: name, good: string(b), mark: line[len(line)-20:], inFile: true, runs: runs}
 }
 
-// inPolicy returns a secret that is in a policy. text is the policy, with %s in place of the secret. variable
-// overrides the field, or is "".
+// inPolicy returns a secret that is in a policy. The argument text is the policy, with %s in place of the secret. The argument
+// variable names the environment variable that overrides the field, or is "".
 func (w *secretWorld) inPolicy(field, variable, text, good string, refused bool) secret {
 	return secret{name: field, good: good, mark: marked, refused: refused, runs: func(slip string) []secretRun {
 		runs := w.config(fmt.Sprintf(text, slip))
@@ -137,7 +137,7 @@ func (w *secretWorld) inPolicy(field, variable, text, good string, refused bool)
 	}}
 }
 
-// besidePolicy returns a secret that is in a file. text is the policy, with %s in place of the file's path.
+// besidePolicy returns a secret that is in a file. The argument text is the policy, with %s in place of the file's path.
 func (w *secretWorld) besidePolicy(field, text, good string, refused bool) secret {
 	return secret{name: field, good: good, mark: marked, inFile: true, refused: refused, runs: func(slip string) []secretRun { return w.config(fmt.Sprintf(text, strconv.Quote(w.secretFile(slip)))) }}
 }

@@ -109,8 +109,8 @@ func (s *server) closeState() {
 	}
 }
 
-// newNode returns the node that s describes, and its transport to other nodes. guard adds TLS and encryption to both
-// configurations. It may be nil.
+// newNode returns the node that s describes, and its transport to other nodes. The function guard, which may be nil, adds TLS and
+// encryption to the configurations of both.
 func newNode(s settings, guard func(*peer.Config, *cluster.Config), log *slog.Logger) (*cluster.Node, *peer.Transport, error) {
 	seeds, find := s.seeds()
 	own, config := peer.Config{Listen: s.listen[portPeer], Advertise: s.advertise.peer, Logger: log.With("node", s.name)}, cluster.Config{

@@ -12,8 +12,8 @@ import (
 	"github.com/noriahq/noria/cluster"
 )
 
-// settings are all settings of a node. Each one is a flag, an environment variable and a field of the configuration
-// file. If several are set, the first in this order counts.
+// settings are all settings of a node. Each one is a flag, an environment variable and a field of the configuration file. A flag
+// overrides a variable, and a variable overrides a field.
 type settings struct {
 	name     string
 	role     cluster.Role
@@ -92,7 +92,7 @@ func addSettings(flags *pflag.FlagSet, s *settings) {
 func addConfig(cmd *cobra.Command, to *string) {
 	s := section{flags: cmd.Flags(), name: "config"}
 	s.add("config", "file", "YAML `FILE` with settings and a policy, or a folder of such files; \"noria config fields\" lists them", of(to, "file", "", text))
-	_ = cmd.MarkFlagFilename("config", "yaml", "yml") // fails only without the flag
+	_ = cmd.MarkFlagFilename("config", "yaml", "yml") // fails only if the flag does not exist
 }
 
 // hostName returns the host's name, or a replacement if it has none.

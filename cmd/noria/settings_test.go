@@ -17,7 +17,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy/strict"
 )
 
-// told returns the settings that serve would use for args, env and a file with text.
+// told returns the settings that serve would use for args, env and a configuration file with the given text.
 func told(t *testing.T, text string, env []string, args ...string) (settings, error) {
 	t.Helper()
 	var s settings

@@ -77,7 +77,7 @@ func (s *server) openStandIn(l *limiter) error {
 	return err
 }
 
-// openPlain opens addr for d, without TLS, and returns its actual address. variable is the environment variable that
+// openPlain opens addr for d, without TLS, and returns its actual address. The first argument names the environment variable that
 // sets addr.
 func (s *server) openPlain(variable, name, addr string, d door) (open string, err error) {
 	l, err := net.Listen("tcp", addr)

@@ -50,7 +50,7 @@ func fleetText(st *console.State) func(io.Writer) {
 	}
 }
 
-// orDash returns s, or a dash for nothing.
+// orDash returns s, or a dash if s is empty.
 func orDash(s string) string {
 	if s == "" {
 		return "-"

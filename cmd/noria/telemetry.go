@@ -11,7 +11,7 @@ import (
 	"github.com/noriahq/noria/transport/traces"
 )
 
-// telemetry has the inputs of OpenTelemetry: environment variables, and the writer of the exporter console.
+// telemetry has the inputs of OpenTelemetry: environment variables, and the writer for the "console" exporter.
 type telemetry struct {
 	env    map[string]string // nil for none
 	stderr io.Writer         // nil with none

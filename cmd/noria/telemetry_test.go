@@ -114,7 +114,7 @@ func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// find returns the first span for which fits returns true.
+// find returns the first span for which the given function returns true.
 func (c *collector) find(fits func(s received) bool) (received, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -141,7 +141,7 @@ func (c *collector) tell() {
 	}
 }
 
-// until blocks until is() returns true, and calls it again whenever new data have arrived.
+// until blocks until the given condition is true. It checks the condition again whenever new data arrive.
 func (c *collector) until(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for deadline := time.After(patience); !is(); {

@@ -160,7 +160,7 @@ type screen struct {
 	down  *outage        // nil while there is a connection
 	sums  []float64      // decisions per second, the newest last
 	told  []console.Told // the newest last
-	known known          // these events and earlier ones
+	known known          // the events in the field told, and earlier ones
 	zone  *time.Location // time zone in which times are shown
 	now   func() time.Time
 }

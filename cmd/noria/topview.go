@@ -62,7 +62,7 @@ func (s *screen) title() string {
 	return s.bar(name, right)
 }
 
-// bar returns a line that begins with the text left and ends with the text right.
+// bar returns a line with one text at its left end and another at its right end.
 func (s *screen) bar(left, right string) string {
 	left = ansi.Truncate(left, max(s.width-ansi.StringWidth(right)-1, 10), "…")
 	space := max(s.width-ansi.StringWidth(left)-ansi.StringWidth(right), 1)
@@ -99,7 +99,7 @@ func summary(st *console.State) string {
 	return fmt.Sprintf("%d members, all well", here)
 }
 
-// body returns all lines except the title. room is their maximum number.
+// body returns all lines except the title. The argument room is their maximum number.
 func (s *screen) body(room int) []string {
 	st := s.state
 	if !st.Ready {
@@ -295,7 +295,7 @@ func pad(s string, width int) string {
 	return s + strings.Repeat(" ", max(0, width-ansi.StringWidth(s)))
 }
 
-// meter draws share, from 0 to 1, as a bar of the given width.
+// meter draws a fraction from 0 to 1 as a bar of the given width.
 func meter(share float64, width int) string {
 	eighths := int(math.Round(min(max(share, 0), 1) * float64(width) * 8))
 	full, part := eighths/8, eighths%8

@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 )
 
-// A value is the value of a flag, of any type. The errors of parse describe valid values: "want a whole number".
+// A value is the value of a flag, of any type. The errors of its parse function describe valid values: "want a whole number".
 type value[T any] struct {
 	to    *T
 	parse func(string) (T, error)
@@ -41,7 +41,8 @@ func (v *value[T]) try(text string) error {
 	return err
 }
 
-// of returns a value that parses its text with parse, and stores the result at to. If byDefault is not empty, it is stored first.
+// of returns a flag value that converts its text with the function parse, and stores the result in *to. If byDefault is not empty,
+// it is stored first.
 func of[T any](to *T, kind, byDefault string, parse func(string) (T, error)) *value[T] {
 	v := &value[T]{to: to, parse: parse, kind: kind, text: byDefault}
 	if byDefault != "" {
@@ -56,7 +57,7 @@ func of[T any](to *T, kind, byDefault string, parse func(string) (T, error)) *va
 type list struct {
 	to    *[]string
 	parse func(string) (string, error)
-	set   bool // whether Set appends to the list; at first it replaces the default
+	set   bool // whether Set appends to the list; its first call replaces the default instead
 	kind  string
 }
 
@@ -84,7 +85,7 @@ func (l *list) Set(s string) error {
 	return nil
 }
 
-// listOf returns a list that stores strings in to, after parse has checked them. byDefault is its value until it is
+// listOf returns a list that checks strings with the function parse, and stores them in *to. byDefault is its value until it is
 // set.
 func listOf(to *[]string, byDefault, kind string, parse func(string) (string, error)) *list {
 	*to = strings.Split(byDefault, ",")
@@ -94,10 +95,10 @@ func listOf(to *[]string, byDefault, kind string, parse func(string) (string, er
 // text accepts any string that is not empty.
 func text(s string) (string, error) { return strict.Text(s) }
 
-// whole returns a parser for whole numbers from least to most.
+// whole returns a parser for whole numbers in the given range.
 func whole(least, most int) func(string) (int, error) { return strict.Whole(least, most) }
 
-// duration returns a parser for durations from least to most.
+// duration returns a parser for durations in the given range.
 func duration(least, most time.Duration) func(string) (time.Duration, error) {
 	return strict.Duration(least, most)
 }
@@ -111,7 +112,7 @@ func yesNo(s string) (bool, error) {
 	return yes, nil
 }
 
-// choice returns a parser that accepts only the known words. Its errors are notOneOf.
+// choice returns a parser that accepts only the known words. Its errors have the type notOneOf.
 func choice(known ...string) func(string) (string, error) {
 	read := strict.Choice(known...)
 	return func(s string) (string, error) {
@@ -129,8 +130,8 @@ func role(s string) (cluster.Role, error) {
 	return cluster.Role(word), err
 }
 
-// address parses a host and port to listen on. Without a host, it is 127.0.0.1. To be reachable from other machines,
-// a user must write 0.0.0.0 or [::].
+// address parses a host and port to listen on. The host defaults to 127.0.0.1. To be reachable from other machines, a user must
+// write 0.0.0.0 or [::].
 func address(s string) (string, error) {
 	host, port, err := hostPort(s)
 	if err != nil {

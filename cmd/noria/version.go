@@ -24,8 +24,8 @@ var (
 	stampDate    string // date of the commit, in the format time.RFC3339
 )
 
-// archived is a template that git archive fills in, also for GitHub's archives of sources: the commit's hash and
-// date, and the output of "git describe --tags". Go's own archives of modules keep the line as it is.
+// archived is a template that git archive fills in with the commit's hash and date, and the output of "git describe --tags". That
+// also happens in GitHub's source archives. Go's own archives of modules keep the line as it is.
 const archived = "$Format:%H %cI %(describe:tags=true,match=v[0-9]*.[0-9]*.[0-9]*)$"
 
 // unknownVersion is the version of a binary whose commit is unknown.
@@ -92,7 +92,8 @@ func versionOf(info *debug.BuildInfo, ok bool) version {
 	return v
 }
 
-// fromArchive returns v with the commit of text, the constant archived, if git archive has filled it in.
+// fromArchive returns v with the commit that git archive has written into text, the value of the constant archived. If the
+// template was not filled in, it returns v unchanged.
 func (v version) fromArchive(text string) version {
 	if strings.HasPrefix(text, "$") {
 		return v
@@ -123,8 +124,8 @@ func (v version) stamped(described, commit, date string) version {
 // pseudoTime is the format of the time in a version that Go generates for a commit without a tag.
 const pseudoTime = "20060102150405"
 
-// moduleVersion returns the version that Go gives to a commit. date is the commit's date, and described is the output
-// of "git describe --tags" for it. If described is a version, it is returned as it is.
+// moduleVersion returns the version that Go gives to a commit. The argument described is the output of "git describe --tags" for
+// that commit. If that output is already a version, it is returned as it is.
 func moduleVersion(described, commit, date string) string {
 	tag := described
 	if m := regexp.MustCompile(`^(v.+)-\d+-g[0-9a-f]+$`).FindStringSubmatch(described); m != nil {

@@ -19,15 +19,15 @@ type setting struct {
 	column int
 }
 
-// A parsed is a configuration whose YAML has been parsed. Line numbers are those of the files.
+// A parsed value is a configuration whose YAML has been parsed. Line numbers are those of the files.
 type parsed struct {
 	files    strict.Files
 	settings []setting
 	rules    *strict.Node // the sections of a policy, nil if there are none
 }
 
-// parseConfig parses the YAML in c: a mapping of sections, each a mapping of fields to values or lists, and the
-// sections of a policy. The error joins everything that is wrong. p.files is set even if there is an error.
+// parseConfig parses the YAML in c. At the top are sections of settings and sections of a policy. A section of settings maps
+// fields to values or lists. The error joins everything that is wrong. p.files is set even if there is an error.
 func parseConfig(c configText) (p parsed, err error) {
 	var root *strict.Node
 	if len(c.texts) == 1 {
@@ -58,8 +58,8 @@ func parseConfig(c configText) (p parsed, err error) {
 	return p, errors.Join(wrong...)
 }
 
-// mapping returns the fields of n. The name of n for errors is in what. n may be empty, because all its fields may be commented
-// out.
+// mapping returns the fields of n. The second argument is the name of n in errors. n may be empty, because all its fields may be
+// commented out.
 func mapping(n *strict.Node, what string) ([]strict.Field, error) {
 	if n.Kind != strict.Mapping && n.Kind != strict.Empty {
 		return nil, n.Errorf("%s is %s, want a mapping such as\n  listen:\n    api: 127.0.0.1:8083", what, n.Is())
@@ -106,7 +106,7 @@ func isSetting(field string) bool {
 	return fileFlags(flags)[field] != nil
 }
 
-// valuesOf returns the values of field, which are in f.
+// valuesOf returns the values in f. The argument field is the name of f in errors.
 func valuesOf(field string, f strict.Field) ([]string, error) {
 	nodes := []*strict.Node{f.Value}
 	switch f.Value.Kind {

@@ -16,8 +16,8 @@ import (
 	"strings"
 )
 
-// An edit replaces old by text in a file. The file must contain old exactly once. In text, OLD stands for old, and BUG for a
-// condition that is true if the bug is active.
+// An edit replaces the string old with the string text in a file. The file must contain old exactly once. In the replacement, OLD
+// stands for the replaced string, and BUG for a condition that is true if the bug is active.
 type edit struct{ file, old, text string }
 
 // setup returns the edits that give each Core a field for its bug.
@@ -138,9 +138,9 @@ const (
 // Names returns the names of all bugs, in order.
 func Names() []string { return slices.Sorted(maps.Keys(bugs())) }
 
-// Overlay writes the edited files of package cluster/core, whose source is in the directory core, to the directory dir. It
-// returns the path of the file for go build -overlay. If an edit does not apply, because the source has changed, the error names
-// it.
+// Overlay writes the edited files of package cluster/core to the directory dir. The argument core is the directory of that
+// package's source. It returns the path of the file for go build -overlay. If an edit does not apply, because the source has
+// changed, the error names it.
 func Overlay(core, dir string) (string, error) {
 	sources := map[string]string{}
 	for _, e := range setup() {
@@ -175,7 +175,7 @@ func Overlay(core, dir string) (string, error) {
 	return file, os.WriteFile(file, overlay, 0o600)
 }
 
-// apply edits a file of the directory core in sources, for the bug with that name.
+// apply applies e, an edit of the named bug, to its file in the map sources. The argument core is the file's directory.
 func (e edit) apply(core string, sources map[string]string, bug string) error {
 	source, ok := sources[e.file]
 	if !ok {

@@ -177,7 +177,7 @@ func TestComposeMonitoring(t *testing.T) {
 	}
 }
 
-// strict decodes a YAML file, and stores the result at to. It returns an error for unknown fields.
+// strict decodes a YAML file into the last argument. It returns an error for unknown fields.
 func strict(t *testing.T, path string, to any) {
 	t.Helper()
 	b, err := os.ReadFile(path)

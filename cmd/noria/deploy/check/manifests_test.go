@@ -19,7 +19,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// A manifests has the objects of one deployment.
+// A manifests value has the objects of one deployment.
 type manifests struct {
 	stateful *appsv1.StatefulSet
 	services []*corev1.Service
@@ -107,7 +107,7 @@ func (m *manifests) add(meta metav1.TypeMeta, doc []byte) error {
 	return fmt.Errorf("%s %s is a kind that nobody checks", meta.APIVersion, meta.Kind)
 }
 
-// into decodes doc and appends it to all.
+// into decodes doc and appends the result to the given list.
 func into[T any](doc []byte, all *[]*T) error {
 	one := new(T)
 	*all = append(*all, one)
