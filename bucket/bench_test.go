@@ -202,7 +202,8 @@ func BenchmarkTakeAll(b *testing.B) {
 	}
 }
 
-// BenchmarkMemory measures the memory for a million keys without their own bytes, at first and after a sweep.
+// BenchmarkMemory measures the memory for a million keys, before and after a sweep. The bytes of the keys themselves
+// are not counted.
 func BenchmarkMemory(b *testing.B) {
 	const keys = 1_000_000
 	q := askFor(keys, 16384, Limit{Tokens: 1, Per: time.Hour, Burst: 10})
@@ -233,9 +234,9 @@ func BenchmarkSweep(b *testing.B) {
 	}
 }
 
-// BenchmarkGrow measures the longest time for which one shard is locked while keys are added, up to the largest
-// number that a shard should have. With the default MaxKeys, that is 10,000. It is never more than shardKeys. The
-// time includes pauses of the machine, so the lowest result of several runs counts.
+// BenchmarkGrow measures the longest time for which one shard is locked while keys are added. It fills the shard to the
+// largest number of keys that a shard should have. With the default MaxKeys, that is 10,000. It is never more than
+// shardKeys. The time includes pauses of the machine, so the lowest result of several runs counts.
 func BenchmarkGrow(b *testing.B) {
 	q := askFor(shardKeys, 1, Limit{Tokens: 1, Per: time.Hour, Burst: 10})
 	least := time.Hour

@@ -6,16 +6,16 @@ import (
 	"sync"
 )
 
-// A Change is a bucket that changed, for the replica of its partition.
+// A Change is the state of a bucket that changed, to be sent to the replica of its partition.
 type Change struct {
 	Partition int
 	State
 
-	// Replaces means that the bucket may owe less than its replica, because since its last Change it got a refund,
-	// was reset or replaced, or came under another limit. The replica applies the Change with Replace if no later
-	// Change of the bucket can have arrived before it. Otherwise it uses Follow, as for all other Changes, and may
-	// then owe too much, but never too little. There is a Change for a full bucket only if Replaces is set, or if
-	// there are IDs or Reserved.
+	// Replaces means that the bucket may owe less than its replica. It is set if, since its last Change, the bucket got
+	// a refund, was reset or replaced, or got a different limit. The replica applies the Change with Replace if it is
+	// sure that no newer Change of the bucket has arrived first. Otherwise it uses Follow, as for all other Changes,
+	// and may then owe too much, but never too little. A full bucket produces a Change only if Replaces is set, or if
+	// IDs or Reserved is not empty.
 	Replaces bool
 
 	// IDs are the request IDs for which the key was charged or got a refund since its last Change: the last 64 at most.
@@ -24,19 +24,20 @@ type Change struct {
 	// Reserved has the present state of those reservations of the key that changed, 64 at most.
 	Reserved []Reserved
 
-	// Asides is only for Store.Arrived. It is 0 if replicas know all tokens that are set aside.
+	// Asides is used only by Store.Arrived. It is 0 if all tokens that are set aside for leases have been replicated.
 	Asides uint64
 }
 
-// The maximum numbers of reservations in a Change that Changes returns, and in one that Store.Change returns. A
-// request waits for the Change that Store.Change returns.
+// reservedMost is the maximum number of reservations in a Change from Store.Changes. copyMost is the maximum in a
+// Change from Store.Change, for which a request waits.
 const (
 	reservedMost = 64
 	copyMost     = 192
 )
 
-// places has the places in a shard's log of the records that are marked as changed, in the order in which they were
-// marked. A record is in the list once. All other entries are dead records, so the list is never longer than the log.
+// places lists the log positions of a shard's records that are marked as changed, in the order in which they were
+// marked. Each record is in the list at most once. All other entries are dead records, so the list is never longer than
+// the log.
 type places []uint32
 
 // A turn is the shard at which the next call of Changes starts.
@@ -45,8 +46,8 @@ type turn struct {
 	shard int // guarded by mu
 }
 
-// Track sets whether s records changes for Changes. The default is false. Changes does not return buckets that
-// changed before that, unless TouchAll marks them.
+// Track sets whether s records changes for Changes. The default is false. Changes does not return buckets that changed
+// before tracking began, unless TouchAll marks them.
 func (s *Store) Track(on bool) {
 	s.turn.mu.Lock()
 	defer s.turn.mu.Unlock()
@@ -68,14 +69,14 @@ func (s *Store) Track(on bool) {
 	s.ids.clearAllChanges()
 }
 
-// Changes appends changed buckets to the slice to, in their current state, and clears their marks. The argument most
-// is the maximum number of appended buckets. A bucket that changed a thousand times since the last call is one
-// Change. Changes starts after the partitions where the last call stopped, and returns the oldest changes first, so
-// no bucket waits forever. If it appends fewer than most, it has appended everything that changed before the call.
+// Changes appends the current state of changed buckets to the given slice, and clears their marks. The argument most
+// limits how many buckets it appends. A bucket that changed a thousand times since the last call is one Change. Changes
+// starts after the partitions where the last call stopped, and returns the oldest changes first, so no bucket waits
+// forever. If it appends fewer buckets than that limit, it has appended everything that changed before the call.
 //
 // It returns every change in a held partition, except for tokens that requests with the Durability Ephemeral take or
-// give back. Refill is not a change. The eviction of a bucket is not a change either, because its replica does no
-// harm.
+// give back. Refill is not a change. The eviction of a bucket is not a change either, because a leftover replica does
+// no harm.
 func (s *Store) Changes(now Instant, most int, to []Change) []Change {
 	t := &s.turn
 	t.mu.Lock()
@@ -116,8 +117,8 @@ func (s *Store) shardChanges(now Instant, i, most int, to []Change) []Change {
 	return to
 }
 
-// appendChange appends the Change of r, in shard i, and clears its marks. The caller of this and of all other
-// unexported methods below has locked the shard.
+// appendChange appends the Change of r, in shard i, and clears its marks. This method and all unexported methods below
+// require that the caller has locked the shard.
 func (s *Store) appendChange(now Instant, i int, r *record, to []Change) []Change {
 	replaces := r.bits&lowered != 0
 	r.clearMarks()
@@ -141,9 +142,9 @@ func (s *Store) appendChange(now Instant, i int, r *record, to []Change) []Chang
 	return to
 }
 
-// appendReservationChanges removes changed reservations from the queue of shard i, but no more than most. It adds
-// them to the Changes of their keys. The shard's Changes begin at the index first of the slice to. If a key has none,
-// appendReservationChanges adds one.
+// appendReservationChanges removes changed reservations from the queue of shard i, and adds them to the Changes of
+// their keys. The argument most limits their number. The shard's Changes are to[first:]. If a key has no Change there,
+// one is appended.
 func (s *Store) appendReservationChanges(now Instant, i, most int, to []Change, first int) []Change {
 	all := s.reservations[i]
 	at := make(map[*keyReservations]int)
@@ -180,12 +181,12 @@ func (s *Store) changeOf(now Instant, i int, res *reservation) Change {
 }
 
 // Change returns the bucket of key in partition part, for a request that waits until a replica has it. ok is false if
-// there is nothing to send. lowers means that tokens were returned to the bucket, so the replica must replace its
-// state. The partition may be frozen.
+// there is nothing to send. The argument lowers means that tokens were returned to the bucket, so the replica must
+// replace its state. The partition may be frozen.
 //
 // The Change has the key's reservations that changed since the last call of Changes, but only the last 192. Changes
 // returns them again. The Change also has the changes to request IDs and to the holds on charges since then, and the
-// state of id if that is not "". Of these, Changes returns only the IDs whose charge got a refund.
+// state of id if that is not "". The next call of Changes repeats only those IDs whose charge got a refund.
 func (s *Store) Change(now Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
 	c.Partition = part
 	if !s.hasPartition(part) {

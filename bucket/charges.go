@@ -15,13 +15,13 @@ import (
 // holders must return their tokens. Meanwhile the client may disconnect, and send the check again with the same
 // request IDs, to another node or to several. The rules for this are:
 //
-//   - Each attempt has a hold of its own on each of its charges. An attempt whose answer comes from memory holds the
+//   - Each attempt has a hold of its own on each of its charges. An attempt that gets a remembered answer holds the
 //     charge of the attempt that was answered first.
 //   - A charge gets a refund when the last attempt that holds it gives it up.
-//   - A request that gets its answer from memory and belongs to no attempt makes the charge final.
+//   - A request that gets a remembered answer and belongs to no attempt makes the charge final.
 //   - An attempt has succeeded if it does not give up its holds within HoldFor. Its charges then stay. So success
 //     needs no message, and if a node dies in the middle of a check, nothing is refunded.
-//   - Charges move with their partition, and replicas of Sync charges know their holds: see holds.go.
+//   - Charges move with their partition, and the holds on Sync charges are replicated: see holds.go.
 
 // HoldFor is the minimum time for which an attempt can give up its holds.
 const HoldFor = 10 * time.Second
@@ -40,7 +40,7 @@ type charge struct {
 	siblings     *keyCharges // nil as long as the key needs none
 	until        Instant     // when the last attempt that holds the charge counts as successful
 	number       uint64      // of the shard's charges
-	name         uint64      // identifies it among the key's charges, in all stores; 0 if no other store knows it and it has no ID
+	name         uint64      // its name among the key's charges, in all stores; 0 if it has no ID and no other store has it
 	final        bool        // a refund is no longer possible, or has been given
 	refunded     bool
 	silent       bool // it is not replicated
@@ -57,14 +57,14 @@ type charge struct {
 	at          Instant // when it was made
 	round       uint64  // of the request's reservation, 0 for none
 	givenBack   int64   // units that the refund returned
-	copySlack   int64   // the most units that a refund could return before a merge; 0 once it is known which copies have the charge
+	copySlack   int64   // the maximum refund before a merge, in units; 0 once it is known which copies have the charge
 	attempts    []Attempt
 	attemptRoom [1]Attempt // for attempts
 	gaveUp      []Attempt  // the last attempts that gave up this charge, or an earlier one with the same name
 }
 
-// gaveUpMost is how many attempts that gave up a charge are remembered. Messages can arrive out of order within
-// milliseconds, and a client does not disconnect so often in that time.
+// gaveUpMost is how many attempts that gave up a charge are remembered. Messages are reordered by a few milliseconds at
+// most, and a client does not disconnect that many times in so short a time.
 const gaveUpMost = 16
 
 // recordGivenUp records that an attempt gave c up.
@@ -78,8 +78,8 @@ func (c *charge) recordGivenUp(by Attempt) {
 	c.gaveUp = append(c.gaveUp, by)
 }
 
-// keyCharges has the store's data about the charges of one key, besides the charges themselves. Only two kinds of
-// keys need it: those that have a charge with a name, and those whose bucket's debt was lowered after a charge.
+// keyCharges is the bookkeeping for the charges of one key. Only two kinds of keys need it: a key that has a named
+// charge, and a key whose debt was lowered after a charge.
 type keyCharges struct {
 	key       shardKey           // a copy that shares no memory with requests
 	loweredAt uint64             // how many charges the shard had seen when the bucket's debt was last lowered
@@ -100,16 +100,16 @@ type shardCharges struct {
 	merging map[uint32]*merging      // partitions of which a copy is being imported, by their number
 }
 
-// credits count the tokens by which a bucket's debt was lowered except by refill, rounded up, since its keyCharges
-// were created. The counts wrap.
+// credits count the tokens by which a bucket's debt was lowered since its keyCharges were created. The counts are
+// rounded up and do not include refill. The counts wrap.
 type credits struct {
 	given     uint64 // by refunds
 	forgotten uint64 // by resets, evictions, and changes of the limit
-	toCopies  uint64 // the part of given from refunds of charges that only one of two merged copies had
+	toCopies  uint64 // by refunds of charges that only one of two merged copies had; also counted in credits.given
 }
 
-// since returns by how many units c has grown beyond then, an earlier value of it. Only units that count under p are
-// included (see Bucket.Refund).
+// since returns by how many units c has grown from the given earlier value. Only units that count under p
+// are included (see Bucket.Refund).
 func (c credits) since(then credits, p *limit.Plan) int64 {
 	tokens := min(c.forgotten-then.forgotten, limit.MaxDebt)
 	if p.Refills() {
@@ -134,8 +134,8 @@ func chargeName(id string) uint64 {
 	return max(h.Sum64(), 1)
 }
 
-// Except for expireCharges, the caller of each method of Store below has locked shard i, or the shard of partition
-// part or of the charge.
+// Each method of Store below, except expireCharges, requires that the caller has locked the shard. That is shard i, or
+// the shard of partition part or of the charge.
 
 // findCharges returns the keyCharges of key in partition part, nil if it has none.
 func (s *Store) findCharges(part int, key string) *keyCharges {
@@ -215,8 +215,8 @@ func (s *Store) recordLowered(i int, r *record, units int64) {
 // charges then get smaller refunds.
 func (s *Store) recordForgotten(i int, r *record) { s.recordLowered(i, r, r.bucket.Debt()) }
 
-// recordReplaced records that the state at the holder replaces the state of r's bucket, in shard i, and lowers its
-// debt by tokens. The holder may not know the charges that were made here.
+// recordReplaced records that r's bucket, in shard i, is replaced by the holder's state, which lowers its debt by the
+// given number of tokens. The holder may not know the charges that were made here.
 func (s *Store) recordReplaced(i int, r *record, tokens uint64) {
 	if k := s.openCredits(i, r); k != nil {
 		k.here.forgotten += s.plans.at(r.plan()).TokensUp(r.bucket.Debt())
@@ -375,13 +375,13 @@ func (s *Store) expireCharges(now Instant) {
 // the processor's caches when they are dropped. Therefore the queue has copies of all fields that are needed to drop
 // them.
 type chargeQueue struct {
-	charges []queuedCharge // valid from the index head on; the charge at head is not a gap
+	charges []queuedCharge // valid from the index head on; the entry at head is never a gap
 	head    int
 	added   uint64 // number of charges that were ever added
 }
 
-// A queuedCharge is a charge with a copy of its field until. The copy is 0 if the charge has keyCharges, because then
-// the charge itself must be read to drop it.
+// A queuedCharge is a charge with a copy of charge.until. The copy is 0 if the charge has keyCharges, because then the
+// charge itself must be read to drop it.
 type queuedCharge struct {
 	charge *charge
 	until  Instant
@@ -445,7 +445,7 @@ func (q *chargeQueue) drop(c *charge) {
 	}
 }
 
-// dropAt removes the charge at the index at.
+// dropAt removes the charge at the given index.
 func (q *chargeQueue) dropAt(at int) {
 	q.charges[at] = queuedCharge{}
 	for q.head < len(q.charges) && q.charges[q.head].charge == nil {

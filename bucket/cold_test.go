@@ -6,7 +6,7 @@ import (
 )
 
 // In a cold partition, a key without a bucket starts with the level of a bucket that was empty when the partition was
-// lost. In other partitions, and with another ColdStart, it starts full.
+// lost. In other partitions, and with a different ColdStart, it starts full.
 func TestColdStart(t *testing.T) {
 	hour := Instant(time.Hour)
 	rate := Limit{Tokens: 1, Per: time.Second, Burst: 10}

@@ -19,8 +19,8 @@ type cacheLine struct {
 	_     [56]byte
 }
 
-// BenchmarkSecondCore measures how many times as much work two goroutines do in the same time as one. They choose one
-// of 10,000 keys at random for each check. Each metric is for another kind of work:
+// BenchmarkSecondCore measures the throughput of two goroutines relative to that of one. They choose one of 10,000 keys
+// at random for each check. Each metric is for another kind of work:
 //
 //   - store-x: checks by one Store
 //   - disjoint-x: checks by a Store for each goroutine, so they write to no common memory

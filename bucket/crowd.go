@@ -13,7 +13,7 @@ import (
 // crowds are buckets that several keys share. A new key gets no bucket of its own if its limit has
 // StoreConfig.LimitKeys keys already.
 //
-// Shared buckets belong to no partition. Each node has shared buckets of its own, and loses them when it ends.
+// Shared buckets belong to no partition. Each node has shared buckets of its own, and loses them when it exits.
 type crowds struct {
 	mu      sync.Mutex
 	buckets map[family]*limit.Bucket // at most maxCrowds; each holds a reference to its plan; guarded by mu
@@ -24,8 +24,8 @@ type crowds struct {
 // maxCrowds is the maximum number of shared buckets. More are needed only if callers make up names of limits.
 const maxCrowds = maxPlans
 
-// isCrowded reports whether the key of item i, which has no bucket, must share one. It counts the items before i that
-// will get a bucket, but not concurrent calls.
+// isCrowded reports whether the key of item i, which has no bucket, must share one. It counts the earlier items of the
+// group that will get a bucket, but not the keys of concurrent calls.
 func (g *group) isCrowded(i int) bool {
 	most := g.s.limitKeys
 	if most == 0 || g.checked == 0 {
@@ -51,8 +51,8 @@ func (g *group) isCrowded(i int) bool {
 // family returns the family of item i's key.
 func (g *group) family(i int) family { return g.s.familyOf(g.items[i].plan, g.items[i].Request.Key) }
 
-// shareBucket returns the index of the work on the bucket that item i shares with other keys. It adds that work if
-// there is none.
+// shareBucket returns the index in g.work of the bucket that item i shares with other keys. It adds the entry if there
+// is none.
 func (g *group) shareBucket(i int) (int, error) {
 	item := &g.items[i]
 	if item.Request.Reserve > 0 {
@@ -117,7 +117,7 @@ func (s *Store) sweepCrowds(now Instant) {
 }
 
 // A family is the set of keys of one limit: they have the same plan, and begin with the same name. Limits with equal
-// numbers have the same plan, so only the names distinguish their keys.
+// rates and bursts have the same plan, so only the names distinguish their keys.
 type family struct {
 	plan uint16
 	cell [familyRows]uint16 // cells of this family in families
@@ -171,8 +171,8 @@ const (
 	gubernatorKeys = "gubernator/"
 )
 
-// gubernatorNames is how many groups the names of Gubernator's clients are hashed into, because clients could make up
-// any number of names.
+// gubernatorNames is the number of groups into which the limit names from Gubernator clients are hashed. Without
+// groups, clients could make up any number of names.
 const gubernatorNames = 256
 
 // hashName returns a hash of the name of key's limit. Keys that are built by transport/middleware.Key and
@@ -198,7 +198,8 @@ func (s *Store) hashName(key string) uint64 {
 	return maphash.String(s.seed, name)
 }
 
-// hashGroup returns the group of a name from a Gubernator client: its FNV-1a hash, reduced to gubernatorNames. It is the same at each start.
+// hashGroup returns the group of a name from a Gubernator client: its FNV-1a hash, reduced to gubernatorNames. The
+// result is the same in every process.
 func hashGroup(name string) uint32 {
 	h := uint32(2166136261)
 	for i := range len(name) {
@@ -223,8 +224,8 @@ func (s *Store) hashDescriptor(parts string) (h uint64) {
 	return h
 }
 
-// cutPart returns the first part of key, the part's mark, and the rest of key. A part consists of its length, a mark,
-// and that many bytes, or of # and a hash. The mark is 0 if key does not begin with a part.
+// cutPart returns the first part of key, the part's mark, and the rest of key. A part is either a length, a mark and
+// that many bytes, or # and a hash. The mark is 0 if key does not begin with a part.
 func cutPart(key string) (part string, mark byte, rest string) {
 	const hash = 43 // bytes of a SHA-256 in base64
 	if len(key) > hash && key[0] == '#' {

@@ -152,7 +152,7 @@ func TestCrowdAtOnce(t *testing.T) {
 	}
 }
 
-// Keys that clients make up for one limit do not affect the callers of another limit with the same numbers.
+// Keys that clients make up for one limit do not affect the callers of another limit with the same rate and burst.
 func TestFamiliesOfEqualLimits(t *testing.T) {
 	long := "#" + strings.Repeat("h", 43)
 	for _, c := range []struct {
@@ -196,7 +196,8 @@ func TestFamiliesOfEqualLimits(t *testing.T) {
 	}
 }
 
-// If there is no room for a new key, a key of the family with the most keys is evicted, even among limits with equal numbers.
+// If there is no room for a new key, a key of the family with the most keys is evicted, even among limits with equal
+// rates and bursts.
 func TestFamilyEvictsItself(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 4, MaxKeys: 500})
 	customer := &Request{Key: "8:customer3:ann", Limit: perHour(100), Cost: 1}

@@ -12,7 +12,7 @@ const (
 	evictShards = 16 // shards that have one
 )
 
-// makeRoom counts n more keys. If there is no room for all of them, it counts none and returns false.
+// makeRoom adds n to the count of keys. If there is no room for all of them, it changes nothing and returns false.
 func (s *Store) makeRoom(n int64) bool { return addUpTo(&s.keys, n, s.maxKeys) }
 
 func (s *Store) errNoRoom() error {
@@ -54,8 +54,8 @@ type candidate struct {
 	missing float64 // the part of its burst that is missing
 }
 
-// goesBefore reports whether another bucket should be evicted before c. That is so if its limit has more keys, or if
-// its limit has as many keys and the bucket is fuller.
+// goesBefore reports whether the bucket that the arguments describe should be evicted before c. That is the case if its
+// limit has more keys, or if its limit has as many keys and the bucket is fuller.
 func (c *candidate) goesBefore(keys int64, missing float64) bool {
 	return keys > c.keys || keys == c.keys && missing < c.missing
 }
@@ -81,10 +81,9 @@ func (s *Store) findVictim(now Instant) (best *candidate, dropped bool) {
 	return best, false
 }
 
-// offerVictims examines up to evictKeys buckets of shard i. If one is full, it drops all full ones. Otherwise it
-// finds the bucket of the shard that should be evicted first, and stores it in best if it should be evicted before
-// the present best. It returns how many buckets it examined and how many it dropped. turn determines where in the
-// index it starts.
+// offerVictims examines up to evictKeys buckets of shard i. If one is full, it drops all full ones. Otherwise it picks
+// the best victim among them, and stores it in *best if it should be evicted before the current *best. It returns how
+// many buckets it examined and how many it dropped. The argument turn determines where in the index it starts.
 func (s *Store) offerVictims(now Instant, i int, turn uint64, best **candidate) (seen, dropped int) {
 	sh := &s.shards[i]
 	sh.mu.Lock()
@@ -121,10 +120,10 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, best **candidate) 
 	return seen, 0
 }
 
-// Sweep examines the n partitions after those of the last Sweep. It drops their full buckets, and releases their
-// memory if that frees an eighth or more. It returns how many buckets it dropped. Partitions that share a lock are
-// swept together, when the last of them is due. Sweep never changes a decision. It keeps memory small, and delays the
-// checks on one lock at a time for some microseconds.
+// Sweep examines the n partitions after those of the last Sweep. It drops their full buckets, and releases their memory
+// if that frees an eighth or more. It returns how many buckets it dropped. Partitions that share a lock are swept
+// together, when the last of them is due. Sweep never changes a decision. It keeps memory small. It locks one shard at
+// a time, which delays the checks on that shard for a few microseconds.
 func (s *Store) Sweep(now Instant, n int) (dropped int) {
 	for range min(n, s.parts) {
 		part := int((s.sweepAt.Add(1) - 1) % uint64(s.parts))
@@ -169,9 +168,9 @@ func (s *Store) canDrop(now Instant, i int, r *record) bool {
 	return s.isFull(now, i, r) && r.bits&lowered == 0 && !s.isCold(now, i, r) && s.waiverOf(i, r).Units == 0
 }
 
-// compact rebuilds shard i without the records for which mayDrop returns true, and returns their number. The caller
-// has locked the shard. From the time now on, a key without a record is full, but an older reading of the clock does
-// not show it as full.
+// compact rebuilds shard i without the records for which mayDrop returns true, and returns their number. The caller has
+// locked the shard. A key without a record counts as full, but a dropped bucket may not have been full before now. So
+// compact records that time in s.seen, and later calls use no earlier time.
 func (s *Store) compact(now Instant, i int, mayDrop func(now Instant, i int, r *record) bool) (dropped int) {
 	s.shards[i].rebuild(0, func(r *record) bool {
 		if !mayDrop(now, i, r) {

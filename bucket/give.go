@@ -13,10 +13,10 @@ import (
 // settled. Give returns the number of tokens that came back, rounded up, and the level afterwards.
 //
 // The Cost may be more than Burst. With an ID, Give returns tokens only once: a second call with the same ID and Key
-// gets the first answer. The ID may be that of a Take. While requests wait for their turn (see Limit.Queue), no
-// tokens come back, because these requests have been promised that turn. As with Take, the key is under r's limit
-// from then on. Slots of a Concurrency limit are freed by a Settlement, so Give returns an error that wraps ErrLimit
-// for them. Its other errors are those of Take.
+// gets the first answer. The ID may be that of a Take. No tokens come back while requests wait in the queue (see
+// Limit.Queue), because their turns have already been promised. As with Take, the key is under r's limit from then on.
+// Slots of a Concurrency limit are freed by a Settlement, so Give returns an error that wraps ErrLimit for them. Its
+// other errors are those of Take.
 func (s *Store) Give(now Instant, part int, r *Request) (given int64, d Decision, err error) {
 	err = s.adjust(now, part, r, func(number uint16) (done bool, err error) {
 		given, done, err = s.tryGive(now, part, number, r, &d)
@@ -25,8 +25,8 @@ func (s *Store) Give(now Instant, part int, r *Request) (given int64, d Decision
 	return given, d, err
 }
 
-// adjust calls try with the number of r's plan until done is true. Before each further call, it makes room for a new
-// key.
+// adjust calls the function try, with the number of r's plan, until that reports done. Before each further call, it
+// makes room for a new key.
 func (s *Store) adjust(now Instant, part int, r *Request, try func(number uint16) (done bool, err error)) error {
 	if !s.hasPartition(part) {
 		return ErrMoved
@@ -112,9 +112,9 @@ func GiveID(id string) string {
 }
 
 // Drain takes r's Cost, or as much of it as the bucket has. The Decision is allowed if the bucket had all of it.
-// Otherwise, RetryAfter is the time until it would have had all of it. The Cost may be more than Burst. Drain returns
-// how many tokens it took, and the errors of Give. With an ID it takes only once: a second call with the same ID and
-// Key gets the first answer, as with Take.
+// Otherwise, RetryAfter is the time until the bucket would have had enough tokens. The Cost may be more than Burst.
+// Drain returns how many tokens it took, and the errors of Give. With an ID it takes only once: a second call with the
+// same ID and Key gets the first answer, as with Take.
 func (s *Store) Drain(now Instant, part int, r *Request) (taken int64, d Decision, err error) {
 	err = s.adjust(now, part, r, func(number uint16) (done bool, err error) {
 		taken, done, err = s.tryDrain(now, part, number, r, &d)
@@ -211,9 +211,9 @@ func (s *Store) tryCharge(now Instant, part int, number uint16, r *Request) (don
 	return true, nil
 }
 
-// Overdraw takes r's Cost even if the bucket has fewer tokens, for a cost that has already occurred. The bucket
-// admits nothing until refill has paid its debt. Overdraw lets an empty bucket owe at most r.Overdraft more tokens,
-// and drops the rest of the Cost.
+// Overdraw takes r's Cost even if the bucket has fewer tokens, for a cost that has already occurred. The bucket admits
+// nothing until refill has paid its debt. Overdraw stops at a debt of r.Overdraft tokens beyond an empty bucket, and
+// drops the rest of the Cost.
 //
 // The Cost may be more than Burst. With an ID, Overdraw takes only once: it does nothing if the same ID and Key were
 // used before, also by a Take. With an ID and no Cost, it only remembers the ID: a Take with that ID is then allowed and
@@ -245,8 +245,8 @@ func (s *Store) tryOverdraw(now Instant, part int, number uint16, r *Request) (d
 	return true, nil
 }
 
-// chargeRecord applies charge to the bucket of r's key in partition part, under the plan with that number. It returns false if there is no room for a
-// new key. The caller has locked the shard.
+// chargeRecord applies the function charge to the bucket of r's key in partition part, under the plan with that number.
+// It returns false if there is no room for a new key. The caller has locked the shard.
 func (s *Store) chargeRecord(now Instant, part int, number uint16, r *Request, charge func(b *limit.Bucket, p *limit.Plan)) bool {
 	rec := s.findOrAddRecord(now, part, s.tagFor(part, r.Key), number, r)
 	if rec == nil {
@@ -274,8 +274,8 @@ func (s *Store) rememberCharge(now Instant, part int, r *Request) {
 	}
 }
 
-// confirmCharge makes the charge for r's ID final, so that no attempt can give it up. Either another node has
-// admitted r, or its cost has already occurred. The caller has locked the shard.
+// confirmCharge makes the charge for r's ID final, so that no attempt can give it up. It is called when another node
+// has admitted r, or when r's cost has already occurred. The caller has locked the shard.
 func (s *Store) confirmCharge(part int, r *Request) {
 	charges := s.findCharges(part, r.Key)
 	if charges == nil {

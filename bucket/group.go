@@ -6,7 +6,7 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// work is the bucket of one key in a group. It is a copy, which is written back if all items are allowed.
+// A work is the working copy of one key's bucket in a group. It is written back if all items are allowed.
 type work struct {
 	item   int          // the first item with the key
 	record *record      // nil if the key has no record; valid until another key gets one
@@ -82,7 +82,7 @@ func (g *group) loadBuckets() error {
 	return nil
 }
 
-// findWork returns the index of the work on item i's key. If there is none, it returns the number of works.
+// findWork returns the index in g.work of item i's key, or len(g.work) if the key has no entry.
 func (g *group) findWork(i int) int {
 	item := &g.items[i]
 	for w := range g.work {
@@ -184,8 +184,8 @@ func (g *group) recallDecision(i int) bool {
 	return ok
 }
 
-// showLevels makes the decisions on the allowed items show the levels of their buckets. Nothing is taken, because
-// another item was denied.
+// showLevels sets the decisions on the allowed items to the levels that their buckets had before the check. Nothing is
+// taken, because another item was denied.
 func (g *group) showLevels() {
 	for i := range g.items {
 		item := &g.items[i]
@@ -202,7 +202,7 @@ func (g *group) showLevels() {
 	}
 }
 
-// keepConverted writes the buckets back although an item was denied, because they are under the items' limits from
+// keepConverted writes the buckets back even though an item was denied, because the items' limits apply to them from
 // now on. If there is room, it also keeps the buckets of keys that begin empty, so that a Reset can fill them.
 func (g *group) keepConverted() {
 	for i := range g.work {

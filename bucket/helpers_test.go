@@ -52,7 +52,7 @@ const (
 	year = 365 * day
 )
 
-// checkMany runs rapid.Check several times. The argument times is their number.
+// checkMany runs rapid.Check the given number of times.
 func checkMany(t *testing.T, times int, prop func(*rapid.T)) {
 	t.Helper()
 	for range times {

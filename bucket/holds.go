@@ -12,17 +12,17 @@ import (
 )
 
 // Between stores, each hold is a Reserved whose ID identifies the charge and the attempt. A node of an older version
-// takes it for a reservation that is never settled, so its charge stays. The fields mean:
+// treats it as a reservation that is never settled, so its charge stays. The fields mean:
 //
 //   - Least: the most that a refund can return. If Undone is set, the amount that the refund returned.
 //   - Settled: the charge is final.
 //   - Undone without Least: the attempt gave up its hold.
 //
-// For a Sync charge, the message with the charge also has its holds, and the message with a refund has the end of the
-// last hold.
+// For a Sync charge, the message that replicates the charge also carries its holds. The message that replicates a
+// refund also carries the end of the last hold.
 
-// holdPrefix begins the ID of a Reserved that is a hold. Its Round is holdRound, which is higher than any round of a
-// reservation. If the charge was for a reservation, the round of the reservation is added.
+// holdPrefix begins the ID of a Reserved that is a hold. The Round of a hold is holdRound, which is higher than any
+// round of a reservation. If the charge was for a reservation, the round of the reservation is added.
 const (
 	holdPrefix = "\x00="
 	holdRound  = 1 << 62
@@ -49,9 +49,9 @@ func readHoldID(id string) (name uint64, by Attempt, ok bool) {
 	return binary.BigEndian.Uint64(b), by, true
 }
 
-// A holdChange is a change to a hold that no replica has confirmed. Every message about the bucket includes it until
-// a replica confirms one of these messages. Any of these messages may be the last before a replica becomes the
-// holder, which must then know the attempts that can still give up their charges.
+// A holdChange is a change to a hold that no replica has confirmed. Every message about the bucket includes it until a
+// replica confirms one of these messages. The reason is that any message may be the last before a replica becomes the
+// holder. The new holder must know which attempts can still give up their charges.
 type holdChange struct {
 	charge  *charge
 	attempt Attempt
@@ -74,7 +74,7 @@ func (s *Store) nameCharge(c *charge) {
 	c.isReplicated = true
 }
 
-// queueHold queues a change for replicas: an attempt has a hold on c, or no longer has it. It queues nothing if no
+// queueHold queues a change for replicas: an attempt has a hold on c, or has given it up. It queues nothing if no
 // replica can know c.
 func (s *Store) queueHold(c *charge, by Attempt) {
 	if !c.isReplicated || c.silent || !s.tracks.Load() || s.shardOf(c.part).isFrozen(s.numberOf(c.part)) {
@@ -113,8 +113,8 @@ func (s *Store) confirmHold(part int, r *Reserved) {
 	}
 }
 
-// RetellHolds marks the buckets that have changes to holds which no replica of partition part has confirmed, so that
-// Changes returns them again.
+// RetellHolds marks the buckets of partition part that have unconfirmed changes to holds, so that Changes returns them
+// again.
 func (s *Store) RetellHolds(part int) {
 	if !s.hasPartition(part) {
 		return
@@ -155,8 +155,8 @@ func (s *Store) clearHoldChanges(part int) {
 	}
 }
 
-// pendingHolds returns the unconfirmed changes to holds on charges of r, in shard i. most is their maximum number. If
-// there are more, it returns the newest ones.
+// pendingHolds returns the unconfirmed changes to holds on charges of r, in shard i. The argument most limits their
+// number. If there are more, it returns the newest ones.
 func (s *Store) pendingHolds(now Instant, i, most int, r *record) (holds []Reserved) {
 	all := s.charges[i]
 	if all == nil {
@@ -212,9 +212,9 @@ func (s *Store) exportHold(now Instant, c *charge, by Attempt) Reserved {
 	return r
 }
 
-// undecidedFor limits the charges that move with their partition: they are at most this much older than the
-// partition's last charge. Most attempts are decided in a millisecond, and all of them within half a second. Attempts
-// with older charges have succeeded.
+// undecidedFor limits which charges move with their partition: a charge moves only if it is at most this much older
+// than the partition's last charge. Most attempts are decided in a millisecond, and all of them within half a second.
+// Attempts with older charges have succeeded.
 const undecidedFor = 2 * time.Second
 
 // exportHolds returns the holds on charges of partition part that attempts may still give up.
@@ -312,8 +312,8 @@ func (s *Store) importNewCharge(now Instant, part int, number uint16, name uint6
 	s.importReceipt(now, c, r)
 }
 
-// importReceipt sets the receipt of c. r is a hold on c. If the bucket owes more than r says, it is a copy without
-// the charge, and there will be no refund.
+// importReceipt sets the receipt of c from r, a hold on c. If the bucket owes more than r.Debt, it comes from a copy
+// without the charge, and there will be no refund.
 func (s *Store) importReceipt(now Instant, c *charge, r *Reserved) {
 	c.credits, c.receipt = c.siblings.there, limit.Receipt{}
 	i, rec := c.part>>s.width, s.find(c.part, r.Key)

@@ -136,7 +136,7 @@ func TestHoldsOvertake(t *testing.T) {
 		steps []step // each step causes one message
 		order []int  // order in which the messages arrive
 		again Attempt
-		want  int64 // remaining tokens after the replica has taken over, and the attempt in the field again has given up
+		want  int64 // tokens left after the replica has taken over and tt.again has given up
 	}{
 		"all gave up":              {[]step{{take: a}, {take: b}, {giveUp: a}, {giveUp: b}}, []int{0, 2, 1, 3}, a, 90},
 		"one gave up":              {[]step{{take: a}, {take: b}, {giveUp: a}}, []int{2, 0, 1}, a, 89},

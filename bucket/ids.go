@@ -21,18 +21,18 @@ type Remembered struct {
 	Gone bool
 }
 
-// CostIDShare is the number of other IDs that a Store remembers for each ID of NewCostID.
+// A Store remembers one ID of NewCostID for every CostIDShare other IDs.
 const CostIDShare = 4
 
 // costMark begins the IDs of NewCostID. Nodes of older versions do not know this mark, and treat these IDs like all
 // others.
 const costMark = "\x01"
 
-// NewCostID returns a new ID for a cost that has already occurred. The node that reports the cost sends it again
-// until a holder has answered. Repetitions arrive soon, so a Store remembers fewer of these IDs, and counts them
-// separately from all others. A repeated cost is charged only once if it arrives within IDAge, and if fewer than
-// MaxIDs / CostIDShare other costs were charged in between. With the default values, a holder that is charged for
-// 1,000 costs a second remembers the last 16 seconds.
+// NewCostID returns a new ID for a cost that has already occurred. The node that reports the cost sends it again until
+// a holder has answered. Repetitions arrive soon, so a Store remembers fewer of these IDs, and counts them separately
+// from all others. A repeated cost is charged only once if the repetition arrives within IDAge, and if fewer than
+// MaxIDs / CostIDShare other costs were charged in between. With the default values, a holder that is charged for 1,000
+// costs a second remembers the last 16 seconds.
 func NewCostID() string { return costMark + rand.Text() }
 
 func isCostID(id string) bool { return strings.HasPrefix(id, costMark) }
@@ -59,8 +59,8 @@ func (s *Store) ExportIDs(now Instant, part int) []Remembered {
 // as before. It does not change known IDs, ignores IDs older than IDAge, and frees those that are Gone. If there are
 // more than MaxIDs, the last ones stay. The partition may be frozen.
 //
-// If an ID is invalid, ImportIDs still imports the others, and returns the first error. It wraps ErrKey or ErrID for
-// an ID that breaks a rule. It is ErrMoved if there is no such partition.
+// If an ID is invalid, ImportIDs still imports the others, and returns the first error. That error wraps ErrKey or
+// ErrID for an ID that breaks a rule. The error is ErrMoved if there is no such partition.
 func (s *Store) ImportIDs(now Instant, part int, ids []Remembered) error {
 	if !s.hasPartition(part) {
 		return ErrMoved
@@ -117,9 +117,9 @@ func (m *idMemory) dropPartition(part int) {
 	m.clearPartitionLocked(part)
 }
 
-// idChanges has the request IDs that were charged or got a refund, and that Changes has not returned yet. They wait
-// for the Change of their key, because a replica must learn of a bucket's debt and of the charged ID in the same
-// message. Only keys with a bucket have entries.
+// idChanges has the request IDs that were charged or got a refund, and that Changes has not returned yet. They wait for
+// the Change of their key, because a replica must receive a bucket's debt and the charged ID in the same message. Only
+// keys with a bucket have entries.
 type idChanges struct {
 	byPart map[int]map[string][]string // by partition and key, the oldest first
 	some   atomic.Int64                // number of keys with entries; may be read without the lock
@@ -205,9 +205,9 @@ func (m *idMemory) takeChangesLocked(part int, key string) []string {
 	return ids
 }
 
-// takeChanges returns and clears the changes to key's request IDs that replicas have not seen. It adds the current
-// state of the ID in the argument also, unless that is "". If keepGone is set, takeChanges does not clear changes
-// that freed an ID: the refund is sent again, and the ID must be in the same message.
+// takeChanges returns and clears the changes to key's request IDs that replicas have not seen. If the argument named
+// "also" is not empty, the result includes the current state of that ID. If keepGone is set, takeChanges does not clear
+// changes that freed an ID: the refund is sent again, and the ID must be in the same message.
 func (m *idMemory) takeChanges(now Instant, part int, key, also string, keepGone bool) (all []Remembered) {
 	if also == "" && m.changes.some.Load() == 0 {
 		return nil

@@ -15,42 +15,43 @@ type Lending struct {
 	// To names the borrower.
 	To string
 
-	// Serial is larger than in any earlier Lending of To, so that late and repeated Lendings have no effect.
+	// Serial is larger than in any earlier Lending of the same borrower, so that late and repeated Lendings have no
+	// effect.
 	Serial uint64
 
 	// Rest is how many of its lent tokens the borrower still has. Back is how many it returns and will not spend. The
 	// borrower has spent all others. Both are 0 or more.
 	Rest, Back int64
 
-	// For is how long To wants to spend its tokens, by its own clock, starting when it sent the Lending. It is more
-	// than 0. Lend sets it to the permitted time, which is longer if an earlier Lending asked for more.
+	// For is how long the borrower wants to spend its tokens, by its own clock, starting when it sent the Lending. It
+	// is more than 0. Lend sets it to the permitted time, which is longer if an earlier Lending asked for more.
 	For time.Duration
 
-	// Part limits the lease to one Part-th of the bucket's tokens. 0 is no limit.
+	// If Part is n, the lease is limited to 1/n of the bucket's tokens. 0 is no limit.
 	Part int64
 
-	// Grace is how much longer a lease may last than its replica knows, because the lease was extended meanwhile.
-	// Default: 250ms.
+	// Grace is how long a lease may outlast the deadline at its replica, because the holder may have extended the lease
+	// meanwhile. Default: 250ms.
 	Grace time.Duration
 
-	// Lend sets Held to the number of tokens that the borrower may now spend: the Rest and new tokens. It sets Next
-	// to the number of tokens that are set aside for the borrower. The borrower gets these with its next Lending, if
-	// Lent was called by then.
+	// Lend sets Held to the number of tokens that the borrower may now spend: Rest plus the new tokens. It sets Next to
+	// the number of tokens that are set aside for the borrower. The borrower gets these with its next Lending, if
+	// Store.Lent was called by then.
 	Held, Next int64
 }
 
-// Lend lends tokens of r's bucket to a borrower. It records what the borrower has spent, lends the tokens that were
-// set aside for it, and sets new ones aside, up to one and a half times r.Cost. No borrower gets more than its
-// max-min fair share (Bertsekas and Gallager, Data Networks, 6.5.2). The holder's own callers count as one more
-// borrower, which wants all tokens. Tokens leave the bucket when they are set aside, so that a replica can know of
-// them before the borrower spends them: see Lent.
+// Lend lends tokens of r's bucket to a borrower. It records what the borrower has spent, lends the tokens that were set
+// aside for it, and sets new ones aside, up to one and a half times r.Cost. No borrower gets more than its max-min fair
+// share (Bertsekas and Gallager, Data Networks, 6.5.2). The holder's own callers count as one more borrower, which
+// wants all tokens. Tokens leave the bucket when they are set aside, so that they can be replicated before the borrower
+// spends them: see Lent.
 //
-// A Cost of 0 ends the lease. Because clocks differ, the lease lasts a little longer than ln.For on this node's
-// clock. Tokens that were not returned by then count as spent. A Lending that arrives late has no effect, and its
-// Held is -1. d is the level afterwards.
+// A Cost of 0 ends the lease. Because clocks differ, the lease lasts a little longer than ln.For on this node's clock.
+// Tokens that were not returned by then count as spent. A Lending that arrives late has no effect, and its Held is -1.
+// The returned Decision has the bucket's level afterwards.
 //
-// Lend lends nothing under limits that are not Lendable. It also never sets a small number of tokens aside, and sets
-// none aside if the bucket is nearly empty. It returns the errors of Take.
+// Lend lends nothing under limits that are not Lendable. It sets at least 16 tokens aside at a time, so it sets none
+// aside if the bucket is nearly empty. It returns the errors of Take.
 func (s *Store) Lend(now Instant, part int, r *Request, ln *Lending) (d Decision, err error) {
 	if !s.hasPartition(part) {
 		return d, ErrMoved
@@ -104,9 +105,9 @@ func (s *Store) tryLend(now Instant, part int, number uint16, r *Request, ln *Le
 	return true, nil
 }
 
-// Lent reports that a replica knows the tokens that were set aside for ln, a Lending of key in partition part, or
-// that there is no replica. The borrower gets them with its next Lending. A Change that was made later has the same
-// effect when a replica has received it.
+// Lent records that the tokens set aside for ln have been replicated, or that there is no replica. ln is a Lending of
+// key in partition part. The borrower gets the tokens with its next Lending. Calling Arrived with a Change that was
+// made after ln has the same effect.
 func (s *Store) Lent(part int, key string, ln *Lending) {
 	if !s.hasPartition(part) {
 		return
@@ -186,11 +187,11 @@ type lease struct {
 	until  Instant
 	grace  time.Duration
 
-	// Tokens are set aside first. The borrower may spend them only after a replica knows them.
+	// Tokens are set aside first. The borrower may spend them only after they have been replicated.
 	next    int64  // tokens that are set aside
 	aside   uint64 // serial of the Lending that set them aside
 	round   uint64 // a counter that rises each time a Store sets tokens aside
-	isKnown bool   // whether a replica knows the tokens that are set aside
+	isKnown bool   // whether the tokens that are set aside have been replicated
 }
 
 // all returns the number of tokens that the bucket has given to l.
@@ -217,8 +218,8 @@ func (x *extras) sortLeases() {
 	slices.SortStableFunc(x.leases, func(a, b lease) int { return cmp.Compare(a.until, b.until) })
 }
 
-// endLeases removes the leases that have ended at now. It makes b owe at least the lent tokens at each moment until
-// now.
+// endLeases removes the leases that have ended at now. It keeps the debt of b at or above the lent tokens for the whole
+// time up to now.
 func (x *extras) endLeases(now Instant, p *limit.Plan, b *limit.Bucket) {
 	for len(x.leases) > 0 && x.leases[0].until <= now {
 		b.OweAtLeast(x.leases[0].until, p, x.lent)
@@ -227,8 +228,8 @@ func (x *extras) endLeases(now Instant, p *limit.Plan, b *limit.Bucket) {
 	b.OweAtLeast(now, p, x.lent)
 }
 
-// awaitLoans lowers the RetryAfter of d, a denial of cost tokens of r, in shard i, if borrowers may return enough tokens before
-// their leases end.
+// awaitLoans lowers d.RetryAfter if borrowers may return enough tokens before their leases end. d is the denial of a
+// request for cost tokens of r, in shard i.
 func (s *Store) awaitLoans(now Instant, i int, r *record, cost int64, d *Decision) {
 	x := s.extrasOf(i, r)
 	if x == nil {
@@ -245,8 +246,8 @@ func (s *Store) awaitLoans(now Instant, i int, r *record, cost int64, d *Decisio
 	}
 }
 
-// settleLease records the tokens that the borrower has spent or returned according to ln. If end is true, it ends the
-// lease. It returns false if ln is late. b owes all lent tokens.
+// settleLease records the tokens that the borrower has spent or returned according to ln. If the argument end is true,
+// it ends the lease. It returns false if ln is late. The debt of b must include all lent tokens.
 func (x *extras) settleLease(now Instant, p *limit.Plan, b *limit.Bucket, ln *Lending, end bool) bool {
 	ln.Held, ln.Next = 0, 0
 	k := x.findLease(ln.To)
@@ -270,8 +271,8 @@ func (x *extras) settleLease(now Instant, p *limit.Plan, b *limit.Bucket, ln *Le
 	return true
 }
 
-// extendLease lends the tokens that were set aside for the borrower of ln. Then it sets new tokens aside, up to one
-// and a half times want. round is the number of the call of Lend.
+// extendLease lends the tokens that were set aside for the borrower of ln. Then it sets new tokens aside, up to one and
+// a half times the argument want. The argument round is the sequence number of the call of Lend.
 func (x *extras) extendLease(now Instant, p *limit.Plan, b *limit.Bucket, ln *Lending, want int64, round uint64) {
 	until := now + Instant(ln.For+ln.For/8)
 	k := x.findLease(ln.To)
@@ -299,9 +300,9 @@ func (x *extras) extendLease(now Instant, p *limit.Plan, b *limit.Bucket, ln *Le
 	x.sortLeases()
 }
 
-// fairShare returns how many tokens a borrower may have if it asks for want tokens. It distributes the bucket's level
-// and all loans so that no borrower gets less than another one, unless it wants less. The holder's own callers count
-// as one more borrower, which wants the whole level.
+// fairShare returns how many tokens a borrower may have if it asks for want tokens. It divides the bucket's level plus
+// all loans by max-min fairness: a borrower gets less than another only if it wants less. The holder's own callers
+// count as one more borrower, which wants the whole level.
 func (x *extras) fairShare(level, want int64) int64 {
 	left, sharers := level+x.lent, int64(1)
 	wants := make([]int64, 0, len(x.leases))
@@ -327,8 +328,8 @@ func (x *extras) fairShare(level, want int64) int64 {
 	return left / sharers
 }
 
-// importLoans records the loans in st. If exactly is true, they replace the imported loans that are known. Otherwise
-// the larger number counts.
+// importLoans records the loans in st. If the argument exactly is true, they replace the loans that were imported
+// earlier. Otherwise the larger number counts.
 func (s *Store) importLoans(now Instant, i int, r *record, st *State, exactly bool) {
 	if st.Lent <= 0 && (!exactly || r.bits&hasExtras == 0) || s.plans.at(r.plan()).HasWindows() {
 		return
@@ -349,8 +350,8 @@ func (s *Store) importLoans(now Instant, i int, r *record, st *State, exactly bo
 	s.refresh(now, i, r)
 }
 
-// exportLoans returns how many tokens of r, in shard i, are lent, and for how long another holder must expect
-// borrowers to spend them. round is the last round of tokens that were set aside and that no replica knows, or 0.
+// exportLoans returns how many tokens of r, in shard i, are lent, and for how long another holder must expect borrowers
+// to spend them. The result round is the latest round whose set-aside tokens have not been replicated, or 0.
 func (s *Store) exportLoans(now Instant, i int, r *record) (tokens int64, left time.Duration, round uint64) {
 	x := s.extrasOf(i, r)
 	if x == nil || x.lent == 0 {

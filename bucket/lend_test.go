@@ -209,7 +209,7 @@ func TestLendNeverTooMuch(t *testing.T) {
 	}
 }
 
-// lend sends a Lending that asks for want tokens, and reports that a replica knows the tokens that were set aside.
+// lend sends a Lending that asks for want tokens, and records that the tokens that were set aside have been replicated.
 // The argument to is the borrower.
 func lend(t *testing.T, s *Store, now Instant, r Request, to string, serial uint64, rest, back, want int64) (Lending, Decision) {
 	t.Helper()
@@ -395,7 +395,7 @@ func TestLendOtherLimit(t *testing.T) {
 	}
 }
 
-// A key keeps its loans even under a limit that cannot count as many tokens as are lent.
+// A key keeps its loans even under a limit whose maximum debt is less than the lent tokens.
 func TestLentOverflow(t *testing.T) {
 	s := newLentStore(t)
 	lend(t, s, 0, Request{Key: "k", Limit: mustParse(t, "1000000/s burst 1000000000")}, "a", 1, 0, 0, 400_000_000)

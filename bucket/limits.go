@@ -151,7 +151,7 @@ func (p *Plan) Limit() Limit { return (*limit.Plan)(p).Limit() }
 // Is reports whether p is the plan of l.
 func (p *Plan) Is(l *Limit) bool { return (*limit.Plan)(p).Is(l) }
 
-// Refill returns how long the limit takes to add tokens. It is ten times faster than Limit.Refill.
+// Refill returns how long the limit takes to add the given number of tokens. It is ten times faster than Limit.Refill.
 func (p *Plan) Refill(tokens int64) time.Duration { return (*limit.Plan)(p).Refill(tokens) }
 
 // SetEpoch changes the wall time of Instant 0. Call it after the wall clock was set. The debt of a bucket stays in
@@ -189,8 +189,8 @@ func (b *Bucket) Receipt(p *Plan, cost int64) Receipt {
 }
 
 // Refund returns the tokens of the Take with receipt r, except for those that refill has replaced already. It returns
-// the number of units that it gave. Use a receipt only once. since is the number of units by which b's debt was
-// lowered after the Take, except by refill: for example by other Refunds. It may be too large.
+// the number of units that it gave. Use a receipt only once. The argument since is the number of units by which b's
+// debt was lowered after the Take, for example by other Refunds. Refill does not count. An overestimate is safe.
 func (b *Bucket) Refund(now Instant, p *Plan, r Receipt, since int64) (units int64) {
 	return (*limit.Bucket)(b).Refund(now, (*limit.Plan)(p), limit.Receipt(r), since)
 }

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// outlivesHolder lends tokens for a long time. Then it cuts the holder off from its replica, while the holder
-// continues to lend for a while. Finally the replica takes over and takes all its tokens. outlivesHolder reports
-// whether more was admitted than an ideal bucket would admit.
+// outlivesHolder lends tokens for a long time. Then it cuts the holder off from its replica, while the holder continues
+// to lend for a while. Finally the replica takes over and takes all its tokens. outlivesHolder reports whether more
+// tokens were admitted than an ideal bucket would admit.
 func outlivesHolder(t *testing.T, grace time.Duration, cut, goesOn Instant) (over bool) {
 	t.Helper()
 	const lasts = 8 * time.Second
@@ -70,7 +70,7 @@ func TestLongLeaseOutlivesHolder(t *testing.T) {
 	}
 }
 
-// Tokens that are set aside are lent only after a replica has a change that was made later.
+// Tokens that are set aside are lent only after a replica has received a Change that includes them.
 func TestArrived(t *testing.T) {
 	s, now := newLentStore(t), Instant(time.Second)
 	r := Request{Key: "k", Limit: mustParse(t, "1/h burst 10000"), Cost: 40}
@@ -98,8 +98,8 @@ func TestArrived(t *testing.T) {
 	}
 }
 
-// If two copies of a bucket are merged, the holder of the other copy did not know the tokens that were set aside
-// here, and may have taken them. So no borrower gets them.
+// After two copies of a bucket are merged, no borrower gets the tokens that were set aside here. The holder of the
+// other copy did not know about them, and may have spent them.
 func TestSetAsideIsNotLentAfterMerge(t *testing.T) {
 	s, other, now := newLentStore(t), newLentStore(t), Instant(time.Second)
 	r := Request{Key: "k", Limit: mustParse(t, "1/h burst 10000"), Cost: 40}

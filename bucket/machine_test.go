@@ -26,7 +26,7 @@ func machineLimits() []Limit {
 
 const machineParts = 3
 
-// machineKeys returns keys of which some have the same tag, so that they collide in every table.
+// machineKeys returns keys, some of which have the same tag and so collide in every table.
 func machineKeys(seed maphash.Seed) []string {
 	keys := []string{"a", "b", "c", "a longer key", "ü", "\x00"}
 	first := make(map[uint32]int)

@@ -96,8 +96,8 @@ func (m *machine) checkChange(t *rapid.T, store int, c *Change) {
 	}
 }
 
-// debtBehind returns the debt of a key. lower reports whether it is lower than in the last Change, or under another
-// limit.
+// debtBehind returns the debt of a key. The second result reports whether the debt is lower than in the last Change, or
+// the limit has changed.
 func (m *machine) debtBehind(key string) (debt int64, lower bool) {
 	b, told := m.ref.buckets[key], m.lastChanges[key]
 	if b != nil {

@@ -15,8 +15,8 @@ func newMachineClaims() machineClaims {
 	return machineClaims{map[*charge]map[Attempt]bool{}, map[*charge]bool{}, map[memoKey]*charge{}, map[*charge]machineAdmission{}, map[*charge]bool{}}
 }
 
-// took records the holds of a check. notes has the admissions of the charged requests. A check without an attempt
-// makes recalled charges final.
+// took records the holds of a check. The slice notes has the admissions of the charged requests. A check without an
+// attempt makes recalled charges final.
 func (c *machineClaims) took(requests []*Request, holds []Hold, hold bool, notes []machineAdmission, charged map[memoKey]bool) {
 	if !hold {
 		for _, r := range requests {

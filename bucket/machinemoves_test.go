@@ -40,7 +40,7 @@ func (m *machine) refund(t *rapid.T) {
 	}
 }
 
-// relieveReference returns tokens to the reference's bucket, as many as the store has returned to its own.
+// relieveReference returns as many tokens to the reference's bucket as the store has returned to its own.
 func (m *machine) relieveReference(t *rapid.T, s *Store, store int, h Hold, holds []Hold) {
 	part, key := h.Of()
 	r, b := find(s, part, key), m.ref.buckets[key]

@@ -39,7 +39,7 @@ type memo struct {
 	k        memoKey
 	decision Decision
 	at       Instant
-	before   uint64 // turn of the partition's previous memo; there is none if this is less than head, or not less than the memo's own turn
+	before   uint64 // turn of the partition's previous memo; none if it is below roll.head, or not below this memo's turn
 	gone     bool
 }
 
@@ -95,8 +95,8 @@ func (m *idMemory) remember(now Instant, part int, r *Request, d *Decision) {
 	m.rememberAt(now, now, memoKey{part, r.ID, r.Key}, d)
 }
 
-// rememberAt records the decision d on k, which was made at the time at, unless m has one already. The caller of this
-// and of all methods below except forget has locked m.
+// rememberAt records the decision d on k with the time when it was made, unless m already has a decision on k. This
+// method and all methods below, except forget, require that the caller has locked m.
 func (m *idMemory) rememberAt(now, at Instant, k memoKey, d *Decision) {
 	if m.findMemo(now, k) != nil {
 		return
@@ -146,7 +146,7 @@ func (m *idMemory) remove(k memoKey) {
 	*c = memo{k: memoKey{part: k.part}, before: c.before, gone: true}
 }
 
-// memo returns the memo with the given turn, which must be from head to tail.
+// memo returns the memo with the given turn, which must be between r.head and r.tail.
 func (r *roll) memo(turn uint64) *memo { return &r.ring[turn%uint64(len(r.ring))] }
 
 // push appends c to the ring, and returns c's turn. r.most is the maximum size of the ring.
@@ -169,7 +169,7 @@ func (r *roll) push(c memo) uint64 {
 	return r.tail - 1
 }
 
-// each calls do with the memos of a partition, the newest first.
+// each calls the function do with the memos of a partition, the newest first.
 func (r *roll) each(part int, do func(c *memo)) {
 	turn, ok := r.last[part]
 	for ok && turn >= r.head {

@@ -14,7 +14,7 @@ type State struct {
 	Limit Limit
 
 	// Debt is the number of missing tokens, in the units of the limit (see package limit), which are the same on all
-	// nodes. The time that the State is on its way does not refill the bucket.
+	// nodes. The bucket does not refill while the State is in transit.
 	Debt int64
 
 	// Left is the time until the window ends, 0 for limits without windows.
@@ -24,7 +24,8 @@ type State struct {
 	// larger burst.
 	Waived int64
 
-	// Lent is how many of the missing tokens borrowers may still spend, within LentFor (see Store.Lend).
+	// Lent is how many of the missing tokens are lent. Borrowers may still spend them for the time LentFor (see
+	// Store.Lend).
 	Lent    int64
 	LentFor time.Duration
 }
@@ -148,12 +149,12 @@ func (s *Store) writeState(now Instant, i int, r *record, debt int64, st *State)
 	return asides
 }
 
-// Import merges states into partition part. They come from a copy of the partition that changed independently. If a
-// key has a bucket already, the larger debt counts, under the limit in the State.
+// Import merges states into partition part. They come from a copy of the partition that changed independently. If a key
+// already has a bucket, it gets the larger of the two debts, and the limit in the State.
 //
-// If a state is invalid, Import still imports the others, and returns the first error. It wraps ErrKey or ErrLimit
-// for a state that breaks a rule. It is ErrFull if there is no room, and ErrMoved if there is no such partition. The
-// partition may be frozen.
+// If a state is invalid, Import still imports the others, and returns the first error. That error wraps ErrKey or
+// ErrLimit for a state that breaks a rule. It is ErrFull if there is no room, and ErrMoved if there is no such
+// partition. The partition may be frozen.
 func (s *Store) Import(now Instant, part int, states []State) error {
 	if s.hasPartition(part) {
 		s.beginMerge(part)
@@ -161,15 +162,15 @@ func (s *Store) Import(now Instant, part int, states []State) error {
 	return s.importAll(now, part, states, s.mergeCopy)
 }
 
-// Follow is Import for the replica of a partition. Each state is a later state of the same bucket at the holder.
-// Reservations can still return tokens to the bucket. After Import they cannot if another copy has replaced the
-// bucket, because that copy may not include them.
+// Follow is Import for the replica of a partition. Each state is a later state of the same bucket at the holder. After
+// Follow, reservations can still return tokens to the bucket. After Import they cannot if another copy has replaced the
+// bucket, because the debt of that copy may not include them.
 func (s *Store) Follow(now Instant, part int, states []State) error {
 	return s.importAll(now, part, states, s.mergeLater)
 }
 
-// Replace is Follow, but a lower debt in a state replaces a higher one here. It is for Changes with Replaces, in the
-// order in which they were made.
+// Replace is Follow, but a lower debt in a state replaces a higher one here. It is for Changes that have Replaces set,
+// and they must be applied in the order in which they were made.
 func (s *Store) Replace(now Instant, part int, states []State) error {
 	return s.importAll(now, part, states, s.replaceState)
 }
@@ -191,7 +192,7 @@ func (s *Store) importAll(now Instant, part int, states []State, do stateImporte
 	return first
 }
 
-// importState calls do to import st. If necessary, it makes room for st first.
+// importState calls the function do to import st. If necessary, it makes room for st first.
 func (s *Store) importState(now Instant, part int, st *State, do stateImporter) error {
 	if err := CheckKey(st.Key); err != nil {
 		return err

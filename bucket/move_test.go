@@ -91,7 +91,7 @@ func TestHoldAfterMove(t *testing.T) {
 	}
 }
 
-// No import makes a Store panic or violates its invariants, and no bucket gets more tokens than before.
+// No import makes a Store panic or violate its invariants, and no bucket gets more tokens than before.
 func FuzzImport(f *testing.F) {
 	f.Add("key", int64(10), int64(time.Second), int64(20), int64(0), byte(None), "", int64(5), int64(0), int64(7))
 	f.Add("key", int64(0), int64(0), int64(20), int64(0), byte(Month), "Europe/Berlin", int64(5), int64(time.Hour), int64(7))

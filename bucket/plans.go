@@ -25,7 +25,7 @@ type plans struct {
 	free    []uint16         // numbers that can be used again; guarded by mu
 	epoch   time.Time        // guarded by mu
 
-	idle atomic.Bool // whether a plan may have no reference
+	idle atomic.Bool // whether some plan may be unreferenced
 }
 
 func (ps *plans) init(epoch time.Time) {
@@ -49,7 +49,7 @@ func (ps *plans) hold(l Limit) (uint16, error) {
 	return ps.add(plan)
 }
 
-// holdKnown does the same as hold, for limits that have a number already.
+// holdKnown does the same as plans.hold, for limits that have a number already.
 func (ps *plans) holdKnown(l Limit) (uint16, bool) {
 	ps.mu.RLock()
 	defer ps.mu.RUnlock()
@@ -60,7 +60,7 @@ func (ps *plans) holdKnown(l Limit) (uint16, bool) {
 	return i, ok
 }
 
-// add does the same as hold, for a new plan.
+// add does the same as plans.hold, for a new plan.
 func (ps *plans) add(plan *limit.Plan) (uint16, error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

@@ -88,7 +88,7 @@ func (s *Store) refresh(now Instant, i int, r *record) {
 
 // owed returns the debt of r's bucket, in shard i, at now.
 func (s *Store) owed(now Instant, i int, r *record) int64 {
-	if r.bits&hasExtras != 0 || r.roughWaiver() > 0 { // otherwise refresh does nothing, and a Sweep saves a call for each key
+	if r.bits&hasExtras != 0 || r.roughWaiver() > 0 { // else refresh does nothing; the check saves Sweep a call for each key
 		s.refresh(now, i, r)
 	}
 	return r.bucket.Owed(now, s.plans.at(r.plan()))
@@ -182,16 +182,16 @@ func (s *Store) writeBucket(part int, r *record, plan uint16, b limit.Bucket, w 
 // a rough waiver.
 const waiversMost = 1 << 18
 
-// A rough waiver needs no memory besides the record. The record has only the number of binary digits of the waived
-// units, and the largest number with as many digits counts as waived. Refill pays all of a rough waiver at once,
-// after the bucket has been full for long enough.
+// A rough waiver needs no memory besides the record. The record stores only the bit length of the waived units, and the
+// largest number of that bit length counts as waived. Refill pays all of a rough waiver at once, after the bucket has
+// been full for long enough.
 //
 // Under the lowered limit, the answers are the same as with an exact waiver. If the limit gets a larger burst again,
 // the caller keeps the tokens in its bucket, but may have to wait longer for more. A rough waiver is never less than
 // the exact one, so the claims of package limit hold.
 
-// lengthBits is the number of bits of record.length that have the length of the key, which is at most MaxKey. The
-// other bits have the rough waiver.
+// lengthBits is the number of bits of record.length that store the length of the key, which is at most MaxKey. The
+// other bits store the rough waiver.
 const lengthBits = 10
 
 // roughWaiver returns the units of r's rough waiver, or 0.
@@ -237,11 +237,11 @@ func (s *Store) payWaiver(now Instant, i int, r *record) {
 }
 
 // giveWithWaiver gives units of a reservation back to r, in shard i. It returns how many of them were still missing.
-// Since the reservation, the bucket's debt including waived units was never below most. first is how many of the
-// units were waived.
+// The argument most is a lower bound on the bucket's debt since the reservation, including waived units. The argument
+// first is how many of the units were waived.
 //
-// Without the reservation, the number of waived units would be lower by first, and the bucket's debt would be lower
-// by the other units. While the bucket would have been full, refill would have paid the waiver.
+// Without the reservation, the waiver would be lower by that many units, and the bucket's debt would be lower by the
+// remaining units. Whenever the bucket would have been full, refill would have paid the waiver instead.
 func (s *Store) giveWithWaiver(now Instant, i int, r *record, units, most, first int64) int64 {
 	units = min(units, most)
 	w, plan := s.waiverOf(i, r), s.plans.at(r.plan())

@@ -60,7 +60,7 @@ func (b *plainBucket) clone() *plainBucket {
 
 func wallAt(now Instant) time.Time { return time.Unix(0, int64(now)) }
 
-// take decides on cost. If it allows cost, it takes the tokens.
+// take decides on cost. If it allows the request, it takes the tokens.
 func (b *plainBucket) take(now Instant, cost int64) Decision {
 	if b.limit.Window != None {
 		a := b.win.Take(wallAt(now), cost)

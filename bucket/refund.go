@@ -21,10 +21,10 @@ type Hold struct {
 // Of returns the partition and the key of the charge.
 func (h *Hold) Of() (part int, key string) { return h.charge.part, h.charge.key.key }
 
-// Refund gives up holds, after their attempt has failed. A charge that no other attempt holds gets a refund of the
-// tokens that are still missing (see Bucket.Refund), and its request ID can be used again. There is no refund if the
-// bucket was reset or is under another limit, or if its partition has moved to another node: see Cancel. Giving up a
-// Hold twice has no further effect.
+// Refund gives up holds, after their attempt has failed. A charge that no other attempt holds is refunded, and its
+// request ID can be used again. The refund returns only the tokens that are still missing (see Bucket.Refund). There is
+// no refund if the bucket was reset or is under another limit, or if its partition has moved to another node: see
+// Cancel. Giving up a Hold twice has no further effect.
 func (s *Store) Refund(now Instant, holds []Hold) {
 	for i := range holds {
 		part, _ := holds[i].Of()
@@ -35,7 +35,7 @@ func (s *Store) Refund(now Instant, holds []Hold) {
 	}
 }
 
-// Cancel gives up the hold of the attempt by on the charge of r, as Refund does. It also works for a hold that was
+// Cancel gives up the given attempt's hold on the charge of r, as Refund does. It also works for a hold that was
 // imported with the partition. It returns ErrMoved if the partition is not held here.
 func (s *Store) Cancel(now Instant, part int, r *Request, by Attempt) error {
 	if !s.hasPartition(part) {
@@ -115,8 +115,8 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 	}
 }
 
-// holdCharge adds a hold of the group's attempt on the charge for item: a new charge, or the one whose answer came
-// from memory. round is the round of a new reservation.
+// holdCharge adds a hold of the group's attempt on the charge for item: a new charge, or the earlier charge if item got
+// a remembered answer. The argument round is the round of a new reservation.
 func (g *group) holdCharge(item *Item, round uint64) {
 	r, part := item.Request, item.Partition
 	if item.receipt.Units() == 0 {
@@ -151,8 +151,8 @@ func (g *group) holdCharge(item *Item, round uint64) {
 	g.holds = append(g.holds, Hold{g.by, c})
 }
 
-// joinCharge adds a hold of the group's attempt on the charge whose answer item got from memory. If there is no
-// attempt, it makes that charge final.
+// joinCharge is for an item that got a remembered answer. It adds a hold of the group's attempt on the original charge.
+// If there is no attempt, it makes that charge final.
 func (g *group) joinCharge(item *Item) {
 	r := item.Request
 	if r.ID == "" || r.Cost == 0 {
@@ -180,10 +180,10 @@ func (g *group) joinCharge(item *Item) {
 	g.holds = append(g.holds, Hold{g.by, c})
 }
 
-// When two copies of a bucket are merged after a network partition, the larger debt counts: see Store.Import. The
-// debt of one copy does not include charges that only the other copy has. Therefore a refund of such a charge can
-// lower the debt only to that of the other copy. A charge from before the network partition is in both copies, so its
-// refund is complete.
+// When two copies of a bucket are merged after a network partition, the larger debt counts: see Store.Import. The debt
+// of one copy does not include charges that only the other copy has. Therefore a refund of such a charge can lower the
+// debt no further than to the debt of the other copy. A charge from before the network partition is in both copies, so
+// it is refunded in full.
 
 // merging is the import of a copy of a partition. Its buckets are imported first, and then the holds on their
 // charges.
@@ -221,9 +221,9 @@ func (s *Store) endMerge(part int) {
 	}
 }
 
-// recordMerge records that r's bucket in partition part was merged with a copy. Before the merge, owed was the debt
-// of the bucket, and came that of the copy, both in units. Until the holds in the copy are imported, all charges here
-// count as charges of only one copy.
+// recordMerge records that r's bucket in partition part was merged with a copy. The arguments owed and came are the
+// debts of the bucket and of the copy before the merge, in units. Until the holds in the copy are imported, all charges
+// here count as charges of only one copy.
 func (s *Store) recordMerge(now Instant, part int, r *record, owed, came int64) {
 	i := part >> s.width
 	all, key := s.openShardCharges(i), s.shardKey(r)
@@ -251,8 +251,8 @@ func (c *charge) boundRefund(now Instant, r *record, slack int64) {
 	c.credits = *c.siblings.creditsOf(c)
 }
 
-// confirmInBothCopies records that the copy that was merged last also has c. least is the most units that a refund
-// there would return.
+// confirmInBothCopies records that the copy that was merged last also has c. The argument least is the maximum refund
+// in that copy, in units.
 func (s *Store) confirmInBothCopies(now Instant, c *charge, least int64) {
 	r := s.find(c.part, c.key.key)
 	if c.copySlack == 0 || r == nil || s.plans.at(r.plan()) != c.plan {

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A replica applies a holder's changes. late means that a message that was sent later has arrived earlier.
+// A replica applies a holder's changes. The argument late is true if a newer message has already arrived.
 type replica func(s *Store, c *Change, late bool) error
 
 func ourReplica(s *Store, c *Change, late bool) error {
@@ -80,7 +80,7 @@ func (tr *historyPlayer) step(step string, cost int64) error {
 		tr.holder.Freeze(0)
 		tr.holder.Hold(0)
 		tr.holder.TouchAll(0)
-		tr.late = true // the lost message had the information that the debt was lowered
+		tr.late = true // the lost message reported that the debt was lowered
 	default:
 		err = tr.message(step)
 	}

@@ -38,8 +38,8 @@ type reservation struct {
 	changed  bool // whether it is in shardReservations.changed
 	removed  bool // whether it has been removed from shardReservations
 
-	// least is the lowest debt of the bucket, in units, between this reservation and the next one of the key. At most
-	// this much can be returned: without the reservation, the bucket would have been full at times, and a full bucket
+	// least is the lowest debt of the bucket, in units, between this reservation and the next one of the key. No more
+	// than this can be returned: without the reservation, the bucket would have been full at times, and a full bucket
 	// gains no refill.
 	least int64
 
@@ -81,12 +81,12 @@ type reservationCounts struct {
 	ended  atomic.Int64
 }
 
-// importMore limits imported reservations: there may be this many times MaxReservations. If a reservation were left
-// out, its key would exceed the limit.
+// importMore is the factor by which imports may exceed MaxReservations. Imports get this extra room because dropping a
+// reservation would let its key exceed the limit.
 const importMore = 4
 
-// makeRoom counts n more living reservations. If there would then be more than most, it counts none and returns
-// false.
+// makeRoom adds n to the count of living reservations. If the count would exceed the argument most, it changes nothing
+// and returns false.
 func (c *reservationCounts) makeRoom(n, most int64) bool { return addUpTo(&c.living, n, most) }
 
 // addUpTo adds n to count. If the result would exceed the argument most, it changes nothing and returns false.
@@ -208,7 +208,7 @@ func (s *Store) putReservation(i int, key reservationKey, res *reservation) {
 	}
 }
 
-// renewReservation extends res to the time until, if that is later than its present end.
+// renewReservation extends res to the given deadline, if that is later than its present end.
 func (s *Store) renewReservation(i int, res *reservation, until Instant) {
 	if until <= res.until {
 		return
@@ -221,8 +221,8 @@ func (s *Store) renewReservation(i int, res *reservation, until Instant) {
 	s.queueReservation(i, res)
 }
 
-// endReservation ends the living reservation res: it is settled for charged tokens, or undone. The Store remembers
-// res until the time until, and sends its end to replicas.
+// endReservation ends the living reservation res, as settled or as undone. The argument charged is its final cost. The
+// Store remembers res until the given time, and sends its end to replicas.
 func (s *Store) endReservation(until Instant, i int, res *reservation, state reservationState, charged int64) {
 	s.releaseReservation(i, res)
 	res.state, res.charged, res.until = state, charged, until

@@ -40,8 +40,8 @@ func (g *group) findRenewed(item *Item) bool {
 	return true
 }
 
-// loadSlots adds the work on a key under a Concurrency limit. The debt of its bucket is the number of the key's slots
-// in use.
+// loadSlots adds an entry to g.work for a key under a Concurrency limit. The debt of its bucket is the number of the
+// key's slots in use.
 func (g *group) loadSlots(w work) {
 	item := &g.items[w.item]
 	w.record, w.slots = nil, true
@@ -124,7 +124,7 @@ func (s *Store) addReservation(now Instant, part int, number uint16, r *Request)
 	return res.round
 }
 
-// cancelReservation undoes the reservation that c has charged for, and reports whether it was living. The caller
+// cancelReservation undoes the reservation that belongs to the charge c, and reports whether it was living. The caller
 // refunds c.
 func (s *Store) cancelReservation(now Instant, c *charge) bool {
 	res := s.findReservation(now, c.part, c.key.key, c.id)

@@ -22,8 +22,8 @@ type Reserved struct {
 	// Least is the most that a settlement can still return, in the units of Limit. It is 0 under a Concurrency limit.
 	Least int64
 
-	// Debt is what the bucket owes, in the same units, as long as tokens can be returned. A copy of the bucket that
-	// owes more does not include this reservation.
+	// Debt is the bucket's debt, in the same units. It is set only while the reservation can return tokens. A copy of
+	// the bucket that owes more does not include this reservation.
 	Debt int64
 
 	// Charged is the final cost of the reservation if it is Settled. If it is living, Charged is how many of its
@@ -71,13 +71,13 @@ func (s *Store) exportReservation(now Instant, i int, res *reservation) Reserved
 	return r
 }
 
-// ImportReserved merges all into the reservations of partition part. A reservation that has ended in one of the two
-// sets has ended. If it is living in both, the later end counts. Import the buckets first: a reservation can return
-// only tokens that its bucket here owes.
+// ImportReserved merges the given reservations into those of partition part. A reservation that has ended in one of the
+// two sets stays ended. If it is living in both, the later end counts. Import the buckets first: a reservation can
+// return only tokens that its bucket here owes.
 //
-// If a reservation is invalid, ImportReserved still imports the others, and returns the first error. It wraps ErrKey,
-// ErrID, ErrLimit or ErrReserve for a reservation that breaks a rule, and ErrFull if there are several times
-// MaxReservations. It is ErrMoved if there is no such partition. The partition may be frozen.
+// If a reservation is invalid, ImportReserved still imports the others, and returns the first error. That error wraps
+// ErrKey, ErrID, ErrLimit or ErrReserve for a reservation that breaks a rule. It wraps ErrFull if the Store already has
+// several times MaxReservations. It is ErrMoved if there is no such partition. The partition may be frozen.
 func (s *Store) ImportReserved(now Instant, part int, all []Reserved) error {
 	if !s.hasPartition(part) {
 		return ErrMoved
@@ -139,9 +139,9 @@ func (s *Store) importReserved(now Instant, part int, r *Reserved) error {
 	return s.importNewReservation(now, part, r, res)
 }
 
-// uniteReservations merges res, which was made from r, into old, in partition part. Both have the same key and ID,
-// and old has at least the round of res. If Import has replaced the bucket by another copy, r limits how much of old
-// can be returned.
+// uniteReservations merges res, which was made from r, into the existing reservation old of partition part. Both have
+// the same key and ID, and old.round is at least res.round. If Import has replaced the bucket by another copy, r limits
+// how many tokens the existing reservation can return.
 func (s *Store) uniteReservations(now Instant, part int, r *Reserved, old, res *reservation) {
 	i := part >> s.width
 	switch {
@@ -177,8 +177,8 @@ func (s *Store) importNewReservation(now Instant, part int, r *Reserved, res *re
 	return nil
 }
 
-// importReturnable records how much of res, which was made from r, can be returned. If the bucket owes more than r
-// says, its debt does not include res, and nothing can be returned.
+// importReturnable records how much of res, which was made from r, can be returned. If the bucket owes more than
+// r.Debt, its debt does not include res, and nothing can be returned.
 func (s *Store) importReturnable(now Instant, part int, r *Reserved, res *reservation) {
 	i, rec := part>>s.width, s.find(part, r.Key)
 	if rec != nil && s.owed(now, i, rec) <= r.Debt {

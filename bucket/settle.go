@@ -98,18 +98,18 @@ func (s *Store) returnRest(now Instant, part int, res *reservation, st *Settleme
 
 // How many tokens of a reservation are returned.
 //
-// After a settlement for less, the bucket should be in the state that it would have if the reservation had asked for
-// less at first. Without the rest, the bucket would have owed less since then, but never less than 0: while it is
-// full, it gains no refill. So the settlement returns the rest or, if that is less, the lowest debt of the bucket
-// since the reservation. If another reservation returns tokens meanwhile, these are subtracted from the debts that
-// were recorded since it was made, as if it had asked for less too.
+// When a reservation is settled for a lower cost, the bucket should end up as if the reservation had asked for that
+// cost from the start. Without the unused tokens, the bucket would have owed less since then, but never less than 0:
+// while it is full, it gains no refill. So the settlement returns the smaller of two amounts: the unused tokens, and
+// the lowest debt of the bucket since the reservation. If another reservation returns tokens meanwhile, they are
+// subtracted from the debts that were recorded since that reservation was made, as if it had asked for less too.
 //
-// Therefore a key has a list of its living reservations, the oldest first. Each one has the lowest debt of the bucket
-// between it and the next one. This makes the result exact, and costs nothing for keys without reservations. Lent
-// tokens do not count as debt.
+// Therefore a key has a list of its living reservations, the oldest first. Each one records the lowest debt of the
+// bucket until the next reservation was made. This makes the result exact, and costs nothing for keys without
+// reservations. Lent tokens do not count as debt.
 
-// owedBesidesLeases returns the debt of b without lent units and with waived ones. It is too low by up to one tick of
-// the clock, because b may be read that much too late.
+// owedBesidesLeases returns the debt of b excluding lent units and including waived ones. The result errs on the low
+// side by up to one tick's refill, because a computed debt can be that much too high (see Plan.Lag).
 func (x *extras) owedBesidesLeases(now Instant, p *limit.Plan, b *limit.Bucket) int64 {
 	units := b.Owed(now, p) - p.Units(x.lent) - p.Lag()
 	return limit.AddDebts(max(units, 0), x.waived.Units)
@@ -122,7 +122,7 @@ func (k *keyReservations) noteOwed(units int64) {
 	}
 }
 
-// lowerFrom lowers the recorded debts by units, beginning at the index from, because tokens that were taken earlier
+// lowerFrom lowers the recorded debts of k.returnable[from:] by the given units, because tokens that were taken earlier
 // have been returned.
 func (k *keyReservations) lowerFrom(from int, units int64) {
 	for _, res := range k.returnable[from:] {
@@ -130,7 +130,7 @@ func (k *keyReservations) lowerFrom(from int, units int64) {
 	}
 }
 
-// lastBefore returns the index of the last reservation that was made before the time then, or 0 if there is none.
+// lastBefore returns the index of the last reservation that was made before the given time, or 0 if there is none.
 func (k *keyReservations) lastBefore(then Instant) int {
 	for i := range k.returnable {
 		if i+1 == len(k.returnable) || k.returnable[i+1].taken >= then {
@@ -140,7 +140,7 @@ func (k *keyReservations) lastBefore(then Instant) int {
 	return 0
 }
 
-// mostReturned returns how many units the reservation with the index from can return at most.
+// mostReturned returns how many units the reservation k.returnable[from] can return at most.
 func (k *keyReservations) mostReturned(from int) int64 {
 	least := int64(limit.MaxDebt)
 	for _, res := range k.returnable[from:] {
@@ -149,8 +149,8 @@ func (k *keyReservations) mostReturned(from int) int64 {
 	return least
 }
 
-// makeReturnable records that res has tokens of the bucket of r, in shard i, and can return some of them. least is
-// the lowest debt since res was made. If the present debt is lower, the present debt counts.
+// makeReturnable records that res has tokens of the bucket of r, in shard i, and can return some of them. The argument
+// least is the lowest debt since res was made. If the present debt is lower, the present debt counts.
 func (s *Store) makeReturnable(now Instant, i int, r *record, res *reservation, least int64) {
 	if r == nil || r.plan() != res.plan {
 		return
@@ -182,9 +182,9 @@ func (s *Store) endReturnable(i int, res *reservation) {
 	}
 }
 
-// convertReservations converts the reservations of r's bucket, in shard i, to the plan with that number. Call it
-// before the bucket itself is converted. waived is the part of the bucket's debt that the new plan waives. Under a
-// limit with a queue, reservations return no tokens.
+// convertReservations converts the reservations of r's bucket, in shard i, to the plan with that number. Call it before
+// the bucket itself is converted. The argument waived is the part of the bucket's debt that the new plan waives. Under
+// a limit with a queue, reservations return no tokens.
 func (s *Store) convertReservations(i int, r *record, plan uint16, waived int64) {
 	x := s.extrasOf(i, r)
 	if x == nil || x.reservations == nil {
@@ -223,15 +223,15 @@ func (s *Store) forbidReturns(i int, r *record) {
 	}
 }
 
-// lowerReturnable records that units were returned to r's bucket, in shard i. They had been taken at the time at.
+// lowerReturnable records that units were returned to r's bucket, in shard i. They had been taken at the given time.
 func (s *Store) lowerReturnable(i int, r *record, at Instant, units int64) {
 	if x := s.extrasOf(i, r); x != nil && x.reservations != nil {
 		x.reservations.lowerFrom(x.reservations.lastBefore(at), units)
 	}
 }
 
-// lowerAllReturnable records that r's bucket, in shard i, was replaced by one that may owe less. before is its
-// earlier debt, in units.
+// lowerAllReturnable records that r's bucket, in shard i, was replaced by one that may owe less. The argument before is
+// its earlier debt, in units.
 func (s *Store) lowerAllReturnable(now Instant, i int, r *record, before int64) {
 	if x := s.extrasOf(i, r); x != nil && x.reservations != nil {
 		owed := r.bucket.Owed(now, s.plans.at(r.plan()))
@@ -239,11 +239,12 @@ func (s *Store) lowerAllReturnable(now Instant, i int, r *record, before int64) 
 	}
 }
 
-// addedMost is how many reservations of a key are added up for one denial, while the shard is locked.
+// addedMost is the maximum number of a key's reservations that mayReturn sums up for one denial, because it runs while
+// the shard is locked.
 const addedMost = 256
 
-// mayReturn returns how many of the tokens that item lacks may be returned by the key's last reservations. item was
-// denied.
+// mayReturn returns how many of item's missing tokens may come back when the key's latest reservations are settled.
+// item was denied.
 func (g *group) mayReturn(item *Item) int64 {
 	missing := item.Request.Cost - item.Decision.Remaining
 	k := g.s.keyReservations(g.now, item.Partition, item.Request.Key)

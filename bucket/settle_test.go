@@ -11,8 +11,8 @@ import (
 )
 
 // After all reservations are settled, a bucket owes exactly as much as if each request had asked for its final cost
-// at first. This holds with and without refill, and for any other calls meanwhile. So no token is admitted twice, and
-// none is lost.
+// from the start. This holds with and without refill, and for any other calls meanwhile. So no token is admitted twice,
+// and none is lost.
 func TestSettledExactly(t *testing.T) {
 	limits := []Limit{{Tokens: 10, Per: time.Second, Burst: 50}, {Burst: 200}, {Tokens: 3, Per: 7, Burst: 90}, {Burst: 60, Per: time.Minute, Window: Fixed}}
 	rapid.Check(t, func(t *rapid.T) {
@@ -81,7 +81,7 @@ func TestSettledExactly(t *testing.T) {
 	})
 }
 
-// A reservation returns its rest even if its key has come under another limit, here and at its replica.
+// A reservation returns its unused tokens even if its key's limit has changed, both at the holder and at the replica.
 func TestSettledUnderAnotherLimit(t *testing.T) {
 	quota, more, hourly := Limit{Burst: 100}, Limit{Burst: 200}, Limit{Tokens: 1, Per: time.Hour, Burst: 90}
 	window, odd := Limit{Burst: 80, Per: time.Hour, Window: Fixed}, Limit{Tokens: 7, Per: 3 * time.Hour, Burst: 90}

@@ -9,12 +9,12 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// A shard has the buckets of some neighbouring partitions under one lock. An index finds them: an open-addressing
-// table with linear probing, whose entries point into a log of records. Neither contains pointers, so the garbage
-// collector never scans them. A decision reads the shard, one cache line of the index, and one or two cache lines of
-// the record. If the table had the records themselves, a decision would read as many cache lines, but the table would
-// be four times as large. A shard has 1/1,024 of a node's keys, so even work on all its keys takes little time, and
-// does not block checks on other shards.
+// A shard has the buckets of some neighbouring partitions under one lock. An index finds them: an open-addressing table
+// with linear probing, whose entries point into a log of records. Neither contains pointers, so the garbage collector
+// never scans them. A decision reads the shard, one cache line of the index, and one or two cache lines of the record.
+// Storing the records in the table itself would not save a cache line, and would make the table four times as large. A
+// shard has 1/1,024 of a node's keys, so even work on all its keys takes little time, and does not block checks on
+// other shards.
 //
 // It fits into one cache line.
 type shard struct {
@@ -40,7 +40,7 @@ type record struct {
 	bucket limit.Bucket
 	tag    uint32 // 0 if it is dead
 	bits   uint16 // the number of its plan in Store.plans, and marks
-	length uint16 // length of the key; the bits above lengthBits have a rough waiver
+	length uint16 // length of the key; the bits above lengthBits store a rough waiver
 }
 
 // The marks of a record.
@@ -55,7 +55,7 @@ const (
 	recordSize = int(unsafe.Sizeof(record{})) / wordSize
 )
 
-// words returns the size of a record whose key has length bytes, in words.
+// words returns the size, in words, of a record whose key has the given length in bytes.
 func words(length int) int { return recordSize + (length+wordSize-1)/wordSize }
 
 // record returns the record at a place in the log. It is valid until the log grows, or until the shard is unlocked.
@@ -133,7 +133,7 @@ func (sh *shard) remove(r *record) {
 	r.tag = 0
 }
 
-// each calls do with every record, in the order of the log. do must not add records.
+// each calls the function do with every record, in the order of the log. That function must not add records.
 func (sh *shard) each(do func(r *record)) {
 	for at := 0; at < len(sh.log); {
 		r := sh.record(uint32(at))
@@ -151,8 +151,8 @@ func (sh *shard) liveWords() int {
 	return live
 }
 
-// makeRoom makes room for size more words in the log. If a third of the log consists of dead records, it removes
-// them, and otherwise it extends the log. It reports whether records have moved.
+// makeRoom makes room for the given number of additional words in the log. If a third of the log consists of dead
+// records, it removes them, and otherwise it extends the log. It reports whether records have moved.
 func (sh *shard) makeRoom(size int) (moved bool) {
 	if len(sh.log)+size <= cap(sh.log) {
 		return false
@@ -166,8 +166,8 @@ func (sh *shard) makeRoom(size int) (moved bool) {
 	return false
 }
 
-// rebuild creates a new log with the records for which keep returns true, and with room for at least size words. It
-// also creates an index of the right size.
+// rebuild creates a new log with the records for which the function keep returns true, and with room for at least the
+// given number of words. It also creates an index of the right size.
 func (sh *shard) rebuild(size int, keep func(*record) bool) {
 	old := shard{log: sh.log}
 	sh.index, sh.log, sh.used = nil, nil, 0
@@ -200,7 +200,7 @@ func (sh *shard) recordsOf(partition uint32, width int) []*record {
 	}
 	first := startOf(partition<<(32-width), n)
 	last := startOf(partition<<(32-width)|(1<<32-1)>>width, n)
-	for i := range n { // entries that found no place before last are stored after it, up to the first free entry
+	for i := range n { // entries that overflowed the range are stored after it, up to the first free entry
 		e := sh.index[(first+i)%n]
 		switch {
 		case e.tag == 0 && first+i >= last:
@@ -213,7 +213,7 @@ func (sh *shard) recordsOf(partition uint32, width int) []*record {
 }
 
 // firstIndex is the size of a shard's first index. At most half of the entries are used, so most keys are found with
-// one look. If 7 of 8 were used, a decision would take 10% longer, and each key 5 bytes less.
+// one probe. If 7 of 8 were used, a decision would take 10% longer, and each key would need 5 bytes less.
 const firstIndex = 8
 
 // tagOf returns the tag of a key's entry. It consists of the partition's number in the shard, in width bits, and of
@@ -249,7 +249,8 @@ func (sh *shard) addEntry(tag, at uint32) {
 	}
 }
 
-// removeEntry frees the entry at hole. It moves entries after the hole back if a search would otherwise miss them.
+// removeEntry frees the entry at the index hole. It moves entries after the hole back if a search would otherwise miss
+// them.
 func (sh *shard) removeEntry(hole int) {
 	n := len(sh.index)
 	for i := hole; ; {
@@ -268,7 +269,7 @@ func (sh *shard) removeEntry(hole int) {
 	sh.index[hole] = entry{}
 }
 
-// reindex creates an index with room for keys entries, and moves all entries to it.
+// reindex creates an index with room for the given number of keys, and moves all entries to it.
 func (sh *shard) reindex(keys int) {
 	old := sh.index
 	sh.index = make([]entry, indexSize(keys))
@@ -279,8 +280,8 @@ func (sh *shard) reindex(keys int) {
 	}
 }
 
-// indexSize returns the smallest of 8, 12, 16, 24, 32, 48, ... that is at least twice keys. These sizes fit the
-// allocator's size classes.
+// indexSize returns the smallest of 8, 12, 16, 24, 32, 48, ... that is at least twice the number of keys. These sizes
+// fit the allocator's size classes.
 func indexSize(keys int) int {
 	need := 2 * keys
 	if need <= firstIndex {

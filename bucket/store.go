@@ -20,9 +20,9 @@ type StoreConfig struct {
 	// million.
 	Partitions int
 
-	// MaxKeys is the maximum number of buckets in memory. Default: 10,000,000. Each further key evicts a bucket,
-	// which Stats.Evicted counts. Of a few dozen buckets, the Store evicts the fullest one of the limit with the most
-	// keys. So no limit loses buckets while it has no more than an equal share of MaxKeys, even if clients make up
+	// MaxKeys is the maximum number of buckets in memory. Default: 10,000,000. Each further key evicts a bucket, which
+	// Stats.Evicted counts. The Store samples a few dozen buckets, and evicts the fullest one of the limit with the
+	// most keys. So a limit loses buckets only if it has more than an equal share of MaxKeys, even if clients make up
 	// keys for another limit. LimitKeys explains which limits are distinguished.
 	MaxKeys int
 
@@ -194,8 +194,8 @@ func (s *Store) lockHeld(now Instant, part int) (*shard, Instant, error) {
 	return sh, max(now, s.seen[part>>s.width]), nil
 }
 
-// retryWithRoom calls try until done is true. Before each further call, it evicts a bucket to make room for a new
-// key.
+// retryWithRoom calls the function try until that reports done. Before each further call, it evicts a bucket to make
+// room for a new key.
 func (s *Store) retryWithRoom(now Instant, try func() (done bool, err error)) error {
 	for {
 		if done, err := try(); done || err != nil {
@@ -256,7 +256,7 @@ func (s *Store) Stats() Stats {
 	}
 }
 
-// Top returns up to n of the keys with the most recent requests, the most frequent first.
+// Top returns up to n of the keys that have had the most requests recently, the most frequent first.
 func (s *Store) Top(n int) []Hot { return s.top.List(n) }
 
 // Errors of a Store that cannot decide. No tokens were taken.
@@ -303,10 +303,11 @@ func (c *coldMarks) has(part int) bool {
 	return cold
 }
 
-// SetCold sets whether the buckets of partition part were lost, at the time since or earlier. If a key in a cold
-// partition has no bucket, and is requested with the ColdStart Empty, it gets a bucket that was empty at the time
-// since. That bucket has refilled from then on, or never if it is a quota. After a limit has had time to refill, the
-// mark has no effect on it. since may be negative, which is before the start of the clock. Drop clears the mark.
+// SetCold sets whether partition part is cold, which means that its buckets were lost. The argument since is the latest
+// time at which that can have happened. If a key in a cold partition has no bucket, and is requested with the ColdStart
+// Empty, it gets a bucket that was empty at that time. That bucket has been refilling from then on, unless it is a
+// quota without refill. After a limit has had time to refill, the mark has no effect on it. The time may be negative,
+// which means before the start of the clock. Drop clears the mark.
 func (s *Store) SetCold(part int, since Instant, cold bool) {
 	if s.hasPartition(part) {
 		s.cold.set(part, since, cold)

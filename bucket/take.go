@@ -8,17 +8,17 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// Take decides on r, whose key is in partition part. If it allows r, it takes the cost. It returns an error that
-// wraps ErrKey, ErrLimit, ErrCost, ErrID or ErrReserve if a field of r breaks its rule, ErrMoved if the partition is
-// not held here, and ErrFull if there is no room for a new key. After an error, no tokens were taken. Take does not
+// Take decides on r, whose key is in partition part. If it allows r, it takes the cost. It returns an error that wraps
+// ErrKey, ErrLimit, ErrCost, ErrID or ErrReserve if a field of r breaks its rule. It returns ErrMoved if the partition
+// is not held here, and ErrFull if there is no room for a new key. After an error, no tokens were taken. Take does not
 // keep the strings of r.
 func (s *Store) Take(now Instant, part int, r *Request) (d Decision, err error) {
 	err = s.TakeInto(now, part, r, &d)
 	return d, err
 }
 
-// TakeInto is Take, but writes the decision to *d. After an error, that is the zero Decision. For a caller that
-// passes the decision on, this saves a copy, which takes some 5 ns.
+// TakeInto is Take, but writes the decision to *d. After an error, *d is the zero Decision. For a caller that passes
+// the decision on, this saves a copy, which takes some 5 ns.
 func (s *Store) TakeInto(now Instant, part int, r *Request, d *Decision) error {
 	*d = Decision{}
 	if !s.hasPartition(part) {
@@ -102,9 +102,9 @@ type Item struct {
 }
 
 // TakeAll decides on one or more items together. It takes the costs of all of them or none, atomically. If it denies
-// one, the Decisions on the others are Allowed, and show the levels of their buckets. It returns the errors of Take, and
-// ErrConflict if items have the same key and different limits. If hold is set, it returns the Holds with which Refund
-// can undo the call, for at least two minutes.
+// one, the Decisions on the others are Allowed, and show the levels of their buckets. It returns the errors of Take,
+// and ErrConflict if items have the same key and different limits. If the argument hold is true, it returns the Holds
+// with which Refund can undo the call, for at least two minutes.
 func (s *Store) TakeAll(now Instant, items []Item, hold bool) ([]Hold, error) {
 	var by Attempt
 	if hold {
@@ -114,9 +114,9 @@ func (s *Store) TakeAll(now Instant, items []Item, hold bool) ([]Hold, error) {
 }
 
 // TakeFor is TakeAll for an attempt at a check that also has items on other nodes. It returns the attempt's Holds,
-// which are valid for HoldFor: one for each charge that answers an item. If an earlier attempt with the same request
-// IDs has made a charge, that charge gets a refund only after both attempts have given it up. The zero Attempt gets
-// no Holds, and its charges are final.
+// which are valid for HoldFor: one for each item's charge, whether that is new or remembered. If an earlier attempt
+// with the same request IDs has made a charge, that charge gets a refund only after both attempts have given it up. The
+// zero Attempt gets no Holds, and its charges are final.
 func (s *Store) TakeFor(now Instant, items []Item, by Attempt) ([]Hold, error) {
 	g := s.newGroup()
 	defer g.release()
@@ -165,8 +165,8 @@ func (g *group) release() {
 // errUnchecked means that a request must be checked: it is not a plain request under the limit of its key's bucket.
 var errUnchecked = errors.New("request has to be checked")
 
-// run decides on items. Usually, all their keys have buckets under the same limits. Finding these buckets is then a
-// sufficient check, which takes a third of the time of checking each request first.
+// run decides on items. Usually, all their keys have buckets that are already under the items' limits. Finding these
+// buckets is then a sufficient check, which takes a third of the time of checking each request first.
 func (g *group) run(now Instant, items []Item) error {
 	if err := g.begin(now, items); err != nil {
 		return err

@@ -16,10 +16,11 @@ type Hot struct {
 	Takes uint64
 }
 
-// sampleEvery is the ratio of takes to counted takes. With 64, counting takes 2 ns of each take.
+// sampleEvery is the sampling interval: one take in this many is counted. With 64, counting adds 2 ns to the average
+// take.
 const sampleEvery = 64
 
-// sample returns how many takes of sh the present take stands for in a Top. Usually that is 0.
+// sample returns the weight with which a Top counts the current take of sh. Usually that is 0.
 func (sh *shard) sample() uint64 {
 	sh.takes++
 	switch {
@@ -54,8 +55,8 @@ func NewTop() *Top {
 	return &Top{indexes: make(map[string]int, topSize), hot: make([]Hot, 0, topSize)}
 }
 
-// Add counts weight takes of key. It does not keep the string. If another call is counting, Add does not wait, and
-// counts nothing.
+// Add counts takes of key. The argument weight is their number. It does not keep the string. If another call is
+// counting, Add does not wait, and counts nothing.
 func (t *Top) Add(key string, weight uint64) {
 	if !t.mu.TryLock() {
 		return

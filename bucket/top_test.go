@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Top finds the keys with the most requests, even if all other keys together have many times as many.
+// Top finds the keys with the most requests, even if all other keys together have many times more requests.
 func TestTopAmongNoise(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 64})
 	rnd := rand.New(rand.NewPCG(1, 2))

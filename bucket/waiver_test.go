@@ -48,15 +48,15 @@ func tierStories() *rapid.Generator[tierStory] {
 	})
 }
 
-// check plays s on nodes where other keys have a waiver. others is the number of these keys. It returns an error if a
-// promise is broken. It calls bug after each step.
+// check plays s on nodes where the given number of other keys have a waiver. It returns an error if a promise is
+// broken. It calls the function bug after each step.
 func (s tierStory) check(others int64, bug func(s *Store, r *record)) error {
 	store, err := storeWithWaivers(nil, 0, others)
 	if err != nil {
 		return err
 	}
 	largest := Limit{Per: time.Minute}
-	var all, since []ideal.Admission // since has the admissions under the present limit
+	var all, since []ideal.Admission // the second list has the admissions under the present limit
 	now, tier := Instant(time.Hour), 0
 	for i, st := range s {
 		now += Instant(st.Wait)
@@ -100,8 +100,8 @@ func (s tierStory) check(others int64, bug func(s *Store, r *record)) error {
 	return store.intact()
 }
 
-// storeWithWaivers returns the store of a node where other keys have a waiver. others is the number of these keys. If
-// from is not nil, the store has from's bucket.
+// storeWithWaivers returns the store of a node where the given number of other keys have a waiver. If the first
+// argument is not nil, the new store gets that store's bucket.
 func storeWithWaivers(from *Store, now Instant, others int64) (*Store, error) {
 	to, err := NewStore(StoreConfig{Partitions: 1})
 	if err != nil {
@@ -115,9 +115,9 @@ func storeWithWaivers(from *Store, now Instant, others int64) (*Store, error) {
 	return to, to.Import(now, 0, from.Export(now, 0))
 }
 
-// If callers use several limits of one key in turn, they never get more together than the highest rate and the
-// largest burst allow. Since the last change, they get no more than the present limit allows. None of them waits
-// longer than the refill of its tokens takes. The same holds on other nodes, and if there is no room for a waiver.
+// If callers use several limits of one key in turn, together they never get more than the highest rate and the largest
+// burst allow. Since the last change, they get no more than the present limit allows. None of them waits longer than
+// the refill of its tokens takes. The same holds on other nodes, and if there is no room for a waiver.
 func TestLimitsToAndFro(t *testing.T) {
 	for name, others := range map[string]int64{"room": 0, "no room": waiversMost, "room for one": waiversMost - 1} {
 		t.Run(name, func(t *testing.T) {

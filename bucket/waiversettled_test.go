@@ -57,8 +57,8 @@ func tierSpending(t *rapid.T, s *Store, limits []Limit) (all []spending, now Ins
 	return all, now
 }
 
-// After all reservations are settled, a key whose limit changed meanwhile owes as much as if each request had asked
-// for its final cost at first. The waived part is the same, or smaller if some of it counts again under a larger
+// After all reservations are settled, a key whose limit changed meanwhile owes as much as if each request had asked for
+// its final cost from the start. The waived part is the same, or smaller if some of it counts again under a larger
 // burst. If there is no room for a waiver, the key never owes less.
 func TestSettledWhileLimitsChange(t *testing.T) {
 	t.Run("room", func(t *testing.T) { settledWhileLimitsChange(t, 0) })
@@ -101,7 +101,7 @@ func settledWhileLimitsChange(t *testing.T, others int64) {
 	})
 }
 
-// isRaised reports whether any limit in all has a larger burst than the one before it.
+// isRaised reports whether any limit in the list has a larger burst than the one before it.
 func isRaised(all []spending) bool {
 	for i := 1; i < len(all); i++ {
 		if all[i].limit.Burst > all[i-1].limit.Burst {

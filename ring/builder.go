@@ -62,7 +62,7 @@ func NewBuilder(p Params) (*Builder, error) {
 // also returns an error if virtual nodes of two members have the same hash, which happens once in 10^10 cases with
 // hundreds of members; then one of the two needs another name. After an error the Builder can still be used.
 //
-// Table does not block, but computes for as long as described at Builder.
+// Table does not block, but takes the CPU time that the documentation of Builder states.
 func (b *Builder) Table(members []Member) (*Table, error) {
 	set, err := sortedSet(members)
 	if err != nil {
@@ -210,8 +210,8 @@ func (b *Builder) assign() []uint16 {
 	return slots
 }
 
-// indexCircle divides the circle into arcs, slightly more than it has points. It stores the index of the first point
-// of each arc in the slice starts. A hash shifted right by shift is the number of its arc.
+// indexCircle divides the circle into slightly more arcs than it has points. It stores the index of the first point of
+// each arc in the slice starts. A hash shifted right by shift is the number of its arc.
 func (b *Builder) indexCircle() (shift int) {
 	log := bits.Len(uint(len(b.circle)))
 	shift = 64 - log
@@ -226,15 +226,16 @@ func (b *Builder) indexCircle() (shift int) {
 	return shift
 }
 
-// Without returns the table of t's members without m. A node that calls it for itself gets the heir of each partition
-// whose target it is:
+// Without returns the table of t's members without m. A node that calls it for itself gets the heirs of its own
+// partitions:
 //
 //	w, err := b.Without(t, self)
 //	heir := w.Target(p) // where t.Target(p) is self
 //
 // t must come from a Builder with the same Params, which need not be b; otherwise Without returns an error. If m is not
-// in t, it returns t. A call takes as long as a leave, and makes the next call of Table as slow as a join; repeating
-// the last call takes no time. Colliding members are an error, as in Table, but only if t comes from another Builder.
+// in t, it returns t. A call takes as long as building a table after a leave, and makes the next call of Table as slow
+// as after a join. Repeating the last call takes no time. Colliding members are an error, as in Table, but only if t
+// comes from another Builder.
 func (b *Builder) Without(t *Table, m Member) (*Table, error) {
 	if t.params != b.params {
 		return nil, fmt.Errorf("table was built with %q, want %q as its builder has", t.params, b.params)
@@ -257,8 +258,9 @@ func (b *Builder) Without(t *Table, m Member) (*Table, error) {
 // Heir returns the member that would be the target of p without its present target, or "" if t has at most one member.
 //
 // It calls Without(t, t.Target(p)). To find the heirs of many partitions, ask for all partitions of one target before
-// those of the next, so that Without can reuse its last result. The next point on the circle is not enough to find the
-// heir: a member at its load bound is skipped, so the absence of one member changes the assignment of others.
+// those of the next, so that Without can reuse its last result. The member of the next point on the circle is not
+// always the heir. A member at its load bound is skipped, so the absence of one member changes the assignment of
+// others.
 func (b *Builder) Heir(t *Table, p Partition) (Member, error) {
 	w, err := b.Without(t, t.Target(p))
 	if err != nil {

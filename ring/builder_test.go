@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Property tests use few partitions, and a low limit between the two default numbers of virtual nodes, to be quick.
+// To be quick, property tests use few partitions, and switch the number of virtual nodes at a low number of members.
 const (
 	smallPartitions = 256
 	smallBorder     = 9
@@ -42,7 +42,7 @@ func smallBuilder(sum func([]byte) uint64) *Builder {
 	return b
 }
 
-// checkHistory has mk build a table for each set in sets, one after the other, and compares each table with the
+// checkHistory uses mk to build a table for each set in sets, one after the other, and compares each table with the
 // model's table of that set.
 func checkHistory(mk maker, sum func([]byte) uint64, sets [][]Member) (err error) {
 	defer func() {
@@ -133,8 +133,8 @@ func TestCollisionsAreRefused(t *testing.T) {
 	}
 }
 
-// naive uses package consistent as its documentation suggests. If stale is set, it never changes the number of virtual
-// nodes; otherwise it does not notice collisions.
+// naive uses package consistent as its documentation suggests. It has one of two bugs: if the field stale is set, it
+// never changes the number of virtual nodes; otherwise it ignores collisions.
 type naive struct {
 	stale  bool
 	sum    func([]byte) uint64

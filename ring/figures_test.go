@@ -8,7 +8,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// A figure bounds the quality of tables with that many members, on average over several fleets.
+// A figure has the bounds on balance and movement for tables with a given number of members, averaged over several
+// fleets.
 type figure struct {
 	members, each int
 	fullest       float64 // most partitions of one member, relative to the mean
@@ -43,8 +44,8 @@ func fleets(n int) [][]Member {
 	return sets
 }
 
-// model returns the plain model for f. It is used instead of a Builder, which other tests show to be equal, because it
-// is fast enough for many tables.
+// model returns the plain model for f. It replaces a Builder here because it is fast enough for many tables. Other
+// tests show that both give the same tables.
 func (f figure) model(load float64) model {
 	return model{defaultPartitions, f.each, load, xxhash.Sum64}
 }
@@ -67,7 +68,7 @@ func (f figure) check(m model) error {
 
 		gone := set[f.members/2]
 		after, _ := m.table(append(append([]Member{}, set[:f.members/2]...), set[f.members/2+1:]...))
-		for _, move := range Moves(before, after) { // gone leaves; in the reverse direction, it joins
+		for _, move := range Moves(before, after) { // the member gone leaves; the reverse moves would be its join
 			if move.From == gone {
 				must++
 			} else {

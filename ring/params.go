@@ -20,8 +20,8 @@ const (
 	virtualMany = 128
 )
 
-// Params are the settings on which the nodes of a cluster must agree. Nodes with other Params place keys elsewhere, so
-// nodes compare their String first. The zero value selects the defaults.
+// Params are the settings on which the nodes of a cluster must agree. Nodes with different Params place keys
+// differently, so nodes first compare the results of String. The zero value selects the defaults.
 type Params struct {
 	// Partitions is the number of parts of the key space: a power of two, 1 to 65,536. 0 means the default, 16,384.
 	// More partitions balance better over many members, but take longer to build and to move. A table needs 2 bytes for
@@ -56,8 +56,8 @@ func (p Params) Validate() error {
 	return nil
 }
 
-// String returns all parameters in p, including defaults. Two nodes assign partitions in the same way exactly if they
-// have the same String:
+// String returns all parameters in p, including defaults. Two nodes assign partitions in the same way if and only if
+// they have the same String:
 //
 //	v1 partitions=16384 vnodes=512/128 load=1.25 hash=xxhash64
 //
@@ -87,7 +87,7 @@ func (p Params) withDefaults() Params {
 	return p
 }
 
-// virtualNodes returns the number of points of each member if there are that many members.
+// virtualNodes returns the number of points that each member has in a table with the given number of members.
 func (p Params) virtualNodes(members int) int {
 	if p.VirtualNodes != 0 {
 		return p.VirtualNodes

@@ -55,8 +55,8 @@ func TestParamsValidate(t *testing.T) {
 	}
 }
 
-// By default each of up to 100 members has 512 points, and each of more members has 128. A configured number applies
-// always.
+// By default each of up to 100 members has 512 points, and each of more members has 128. A configured number always
+// applies.
 func TestVirtualNodes(t *testing.T) {
 	for _, c := range []struct{ set, members, want int }{
 		{0, 1, 512},

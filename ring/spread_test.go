@@ -25,7 +25,7 @@ func keySets() map[string][]string {
 	return sets
 }
 
-// deviations returns how far chi-square, with that many degrees of freedom, is above its mean, in standard deviations.
+// deviations returns how far chi-square, with the given degrees of freedom, is above its mean, in standard deviations.
 func deviations(chi2, freedom float64) float64 {
 	return (chi2 - freedom) / math.Sqrt(2*freedom)
 }

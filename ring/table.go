@@ -82,7 +82,7 @@ func appendWord(b []byte, s string) []byte {
 	return append(b, s...)
 }
 
-// Partition returns the partition of a key with this Hash. It is given by the low bits.
+// Partition returns the partition of a key with this Hash: the low bits of the hash.
 func (t *Table) Partition(hash uint64) Partition {
 	return Partition(hash & uint64(len(t.slots)-1))
 }
@@ -150,7 +150,7 @@ type Move struct {
 // Moves returns the partitions whose targets differ between two tables, in ascending order. A nil table counts as one
 // without members.
 //
-// If the tables have different numbers of partitions, Moves returns all partitions of the table to, with an empty
+// If the tables have different numbers of partitions, Moves returns all partitions of the second table, with an empty
 // From.
 func Moves(from, to *Table) []Move {
 	if to == nil {
@@ -162,7 +162,8 @@ func Moves(from, to *Table) []Move {
 	return allMoves(to, func(p Partition) Move { return Move{Partition: p, From: from.Target(p), To: to.Target(p)} })
 }
 
-// allMoves calls move for each partition of t, which may be nil, and returns the results whose From and To differ.
+// allMoves calls the function move for each partition of t, which may be nil, and returns the results whose From and To
+// differ.
 func allMoves(t *Table, move func(Partition) Move) []Move {
 	if t == nil {
 		return nil

@@ -8,7 +8,7 @@ import (
 // A Bucket is one key's supply of tokens. Its zero value is full. It does not keep its limit: all calls on one Bucket take the same Plan. A Bucket is
 // not safe for concurrent use.
 type Bucket struct {
-	debt int64 // debt in units at the tick at; with a window, the debt in that window
+	debt int64 // debt in units as of b.at; with windows, the debt in that window
 	at   int64 // tick; with a window, the window's name
 }
 
@@ -19,8 +19,8 @@ func (b *Bucket) Take(now Instant, p *Plan, cost int64) (d Decision) {
 	return d
 }
 
-// TakeInto is Take, but writes the decision to *d, which must be the zero Decision. This saves a copy, which costs 10
-// ns: the processor stalls when it reads 16 bytes at once that have just been written one by one.
+// TakeInto is Take, but writes the decision to *d, which must be the zero Decision. This avoids a copy that would cost
+// 10 ns: the processor stalls when it reads 16 bytes at once that have just been written one by one.
 func (b *Bucket) TakeInto(now Instant, p *Plan, cost int64, d *Decision) {
 	switch {
 	case p.plain:
@@ -96,14 +96,15 @@ func (b *Bucket) chargeUnits(now Instant, p *Plan, units int64) {
 	b.add(now, p, debt, at, units)
 }
 
-// Overdraw takes cost tokens. If the empty bucket would then owe more than overdraft tokens, it takes fewer.
+// Overdraw takes cost tokens. It takes fewer if the debt would otherwise go more than overdraft tokens beyond an empty
+// bucket.
 func (b *Bucket) Overdraw(now Instant, p *Plan, cost, overdraft int64) {
 	room := p.Tokens(max(0, p.Units(p.limit.Burst+overdraft)-b.Owed(now, p)))
 	b.Charge(now, p, min(cost, room))
 }
 
-// add adds units to debt, which b owes at the tick or in the window at. It returns the new debt, with its tick or
-// window.
+// add adds units to the given debt, which b owes as of the given tick or window. It returns the new debt, with its tick
+// or window.
 func (b *Bucket) add(now Instant, p *Plan, debt, at, units int64) (newDebt, newAt int64) {
 	if p.tick != 1 {
 		debt, at = p.roundUp(now, debt, at)
@@ -115,7 +116,7 @@ func (b *Bucket) add(now Instant, p *Plan, debt, at, units int64) (newDebt, newA
 	return debt, at
 }
 
-// roundUp raises debt, if necessary, so that refill does not pay all of it before the end of the tick of now.
+// roundUp raises debt, if necessary, so that refill does not pay all of it before the end of the current tick.
 func (p *Plan) roundUp(now Instant, debt, at int64) (newDebt, newAt int64) {
 	switch up := p.ceil(now); {
 	case up <= at:
@@ -153,7 +154,8 @@ func (b *Bucket) Shift(now Instant, p *Plan, units int64) {
 	b.debt, b.at = max(debt+units, 0), at
 }
 
-// OweAtLeast raises the debt of b at now to tokens if it is lower. The plan must have no windows.
+// OweAtLeast raises the debt of b, as of now, to the given number of tokens if it is lower. The plan must have no
+// windows.
 func (b *Bucket) OweAtLeast(now Instant, p *Plan, tokens int64) {
 	units := p.Units(tokens)
 	if debt, at := b.readTicks(now, p); debt < units {
@@ -165,8 +167,8 @@ func (b *Bucket) OweAtLeast(now Instant, p *Plan, tokens int64) {
 // bucket can be merged in any order and any number of times.
 func (b *Bucket) Merge(p *Plan, o Bucket) { *b = p.kind.merge(p, *b, o) }
 
-// MergeArrived merges a copy that Arrive returned at now. If the copy was on its way for longer than half of its
-// window, it counts in the next window. This must not lower the debt of b in the present window.
+// MergeArrived merges a copy that Arrive returned at now. A copy that was in transit for more than half a window counts
+// in the next window. MergeArrived ensures that such a copy does not lower the debt of b in the current window.
 func (b *Bucket) MergeArrived(now Instant, p *Plan, came Bucket) {
 	if !p.HasWindows() {
 		b.Merge(p, came)
@@ -177,12 +179,12 @@ func (b *Bucket) MergeArrived(now Instant, p *Plan, came Bucket) {
 	b.debt = max(b.debt, owed)
 }
 
-// EmptyAt returns the state at now of a bucket that was empty at since. It has refilled since then, or at the end of
-// its window, or never. since may be negative.
+// EmptyAt returns the state, as of now, of a bucket that was empty at the earlier time given by the argument since.
+// Depending on the limit, it has refilled steadily, at the end of its window, or not at all. since may be negative.
 func (p *Plan) EmptyAt(now, since Instant) Bucket { return p.kind.emptyAt(now, p, since) }
 
-// Left returns the time until the end of the window in which b owes, or 0 without windows. It is sent with b's debt,
-// as an argument for Arrive on another node.
+// Left returns the time until the end of the window that b's debt belongs to, or 0 without windows. It is sent with b's
+// debt, as an argument for Arrive on another node.
 func (p *Plan) Left(now Instant, b Bucket) time.Duration {
 	if !p.HasWindows() {
 		return 0
@@ -190,7 +192,7 @@ func (p *Plan) Left(now Instant, b Bucket) time.Duration {
 	return p.spanNamed(p.spanNow(now), b.at).end.Sub(now)
 }
 
-// Arrive returns a bucket with a debt that another node sent. left is the result of Left on that node.
+// Arrive returns a bucket with a debt that another node sent. The argument left is the result of Left on that node.
 func (p *Plan) Arrive(now Instant, debt int64, left time.Duration) Bucket {
 	if debt <= 0 {
 		return Bucket{}

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// checkMany runs rapid.Check several times. The argument times is their number.
+// checkMany runs rapid.Check the given number of times.
 func checkMany(t *testing.T, times int, prop func(*rapid.T)) {
 	t.Helper()
 	for range times {
@@ -17,8 +17,8 @@ func checkMany(t *testing.T, times int, prop func(*rapid.T)) {
 	}
 }
 
-// Every decision equals that of an ideal bucket: it never admits a unit too much, is at most two ticks late, and has
-// exact times and levels. This holds for every limit, for a century, and with older readings of the clock.
+// Every decision matches that of an ideal bucket. The bucket never admits a unit too many, is at most two ticks late,
+// and reports exact times and levels. This holds for every limit, for a century, and with older readings of the clock.
 func TestBucketIsIdeal(t *testing.T) {
 	checkMany(t, 50, func(t *rapid.T) {
 		if err := judge(stories().Draw(t, "story"), new(rightBucket), false); err != nil {
@@ -73,8 +73,8 @@ func TestNoDrift(t *testing.T) {
 	}
 }
 
-// tokensLate returns how many tokens fewer than the ideal bucket a bucket of p may have: none with ticks of a
-// nanosecond.
+// tokensLate returns by how many tokens a bucket of p may lag behind the ideal bucket. With ticks of a nanosecond, that
+// is 0.
 func tokensLate(p *Plan) int64 {
 	if p.tick == 1 {
 		return 0
@@ -163,8 +163,8 @@ func TestPlanRefill(t *testing.T) {
 }
 
 // overdrawnWithin returns an error if more tokens were taken in any interval than the package comment allows: the
-// burst, the refill, and the debt of the empty bucket at the end. steps have the times of requests and costs, and
-// charge is Overdraw or a planted bug.
+// burst, the refill, and the debt of the empty bucket at the end. The steps give the times and costs of requests. The
+// function charge is Overdraw or a planted bug.
 func overdrawnWithin(l Limit, steps []overdrawStep, charge func(b *Bucket, now Instant, p *Plan, cost int64)) error {
 	p, err := NewPlan(l, time.Unix(0, 0))
 	if err != nil {
@@ -195,14 +195,14 @@ func overdrawnWithin(l Limit, steps []overdrawStep, charge func(b *Bucket, now I
 	return nil
 }
 
-// An overdrawStep is a request that arrives after some time. It asks for one token, and later costs more.
+// An overdrawStep is a request that arrives after some time. It asks for one token, but its final cost is higher.
 type overdrawStep struct {
 	wait time.Duration
 	cost int64
 }
 
-// In the long run, a caller that asks for one token and later costs more gets no more than the limit: the bucket
-// admits nothing until refill has paid the debt. The test detects a bucket that forgets costs.
+// In the long run, a caller that asks for one token and is charged more afterwards gets no more than the limit: the
+// bucket admits nothing until refill has paid the debt. The test detects a bucket that forgets costs.
 func TestOverdrawBound(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := Limit{Tokens: rapid.Int64Range(1, 20).Draw(t, "tokens"), Per: time.Second, Burst: rapid.Int64Range(1, 20).Draw(t, "burst")}

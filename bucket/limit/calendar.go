@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// calendar is the kind of quotas that are refilled at once when an hour, day, week, month or year begins in a time
-// zone. An example is quota 10000 per month in Asia/Tokyo.
+// calendar is the kind of limit for quotas that are refilled in full when an hour, day, week, month or year begins in a
+// time zone. An example is quota 10000 per month in Asia/Tokyo.
 type calendar struct{ window }
 
 // calendar parses the name of a calendar window.
@@ -174,7 +174,7 @@ func (d dates) at(wall time.Time) (start, end time.Time) {
 	}
 }
 
-// first returns the first date of the window around the date and time clock. Dates are midnights in UTC.
+// first returns the first date of the window that contains the given clock time. Dates are midnights in UTC.
 func (d dates) first(clock time.Time) time.Time {
 	y, m, date := clock.Date()
 	switch d.window {
@@ -203,7 +203,7 @@ func (d dates) next(date time.Time) time.Time {
 	}
 }
 
-// reach returns the time at which the clocks first show date or a later one.
+// reach returns the time at which the clocks first show the given date or a later one.
 func (d dates) reach(date time.Time) time.Time {
 	t := date.Add(-2 * day).In(d.loc) // no zone is that far ahead of UTC
 	for {

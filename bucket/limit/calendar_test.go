@@ -94,8 +94,8 @@ func spell(start, end time.Time) string {
 	return start.Format(time.RFC3339Nano) + " " + end.Format(time.RFC3339Nano)
 }
 
-// Each instant is in exactly one window, and each window ends where the next one starts. For all instants of a
-// window, the start is an equal value.
+// Each instant is in exactly one window, and each window ends where the next one starts. All instants of a window yield
+// the same start.
 func TestWindowsPartition(t *testing.T) {
 	zones := zoneNames(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -173,7 +173,7 @@ func TestWindowsModel(t *testing.T) {
 	})
 }
 
-// The model detects the common mistake that windows begin at the midnights of time.Date.
+// The model detects a common mistake: taking midnight from time.Date as the start of a window.
 func TestWindowsModelFindsNaiveDays(t *testing.T) {
 	naive := func(loc *time.Location, wall time.Time) (start, end time.Time) {
 		y, m, d := wall.In(loc).Date()

@@ -18,7 +18,7 @@ const Never time.Duration = math.MaxInt64
 
 // A Decision is the answer to a Request. A refusal is a decision, not an error.
 type Decision struct {
-	_ [2]struct{} // takes no space, and keeps results in memory instead of registers, so copying a new Decision is 5 ns faster
+	_ [2]struct{} // takes no space, but keeps a returned Decision out of registers, so copying it is 5 ns faster
 
 	// Allowed reports whether the tokens were taken.
 	Allowed bool
@@ -58,10 +58,10 @@ func (d *Decision) MayReturn(cost int64) bool {
 	return !d.Allowed && d.Reserved > 0 && d.Remaining+d.Reserved >= cost
 }
 
-// Short returns for how long after d a request for cost tokens will be denied if no tokens are returned. d must have
-// allowed a request under l. The result may be some nanoseconds too low, but is never too high. It is 0 if there are
-// enough tokens. It is also 0 if it cannot be computed from d: with a queue, with windows, for a quota, and with
-// periods of so many years that the ticks are longer than a nanosecond.
+// Short returns how long, after d, a request for cost tokens will be denied, provided that no tokens are returned. d
+// must be the decision on an allowed request under l. The result may be some nanoseconds too low, but is never too
+// high. It is 0 if there are enough tokens. It is also 0 if it cannot be computed from d: with a queue, with windows,
+// for a quota, and with periods of so many years that the ticks are longer than a nanosecond.
 func (d *Decision) Short(l *Limit, cost int64) time.Duration {
 	if d.Remaining >= cost || l.Tokens <= 0 || l.Queue > 0 || l.Window != None || cost > l.Burst || d.ResetAfter == Never {
 		return 0
@@ -76,11 +76,11 @@ func (d *Decision) Short(l *Limit, cost int64) time.Duration {
 	return max(d.ResetAfter-full-1, 0)
 }
 
-// NextToken returns the time until a request for one token may be allowed if there are no other requests. d must be
-// the answer to a request with cost 0 under l. The result is 0 if there is a token, and Never if waiting does not
-// help. It may be one nanosecond too high, or some seconds wrong with periods of so many years that the ticks are
-// longer than a nanosecond. Under a Concurrency limit, it is the time until all slots are free, although most are
-// released earlier.
+// NextToken returns the time until a request for one token may be allowed if there are no other requests. d must be the
+// answer to a request with cost 0 under l. The result is 0 if there is a token, and Never if waiting does not help. It
+// may be one nanosecond too high, or off by a few seconds if the period is so many years long that a tick is longer
+// than a nanosecond. Under a Concurrency limit, it is the time until all slots are free, although most are released
+// earlier.
 func (d *Decision) NextToken(l *Limit) time.Duration {
 	switch {
 	case !d.Allowed:

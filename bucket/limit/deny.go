@@ -1,6 +1,6 @@
 package limit
 
-// deny is the kind of the limit that denies everything. It needs no buckets: Store answers before it looks for one.
+// deny is the kind of limit that denies everything. It needs no buckets: Store answers before it looks for one.
 type deny struct{ quota }
 
 // parse parses the rest of a limit after the word deny, which must be empty.
@@ -11,7 +11,7 @@ func (deny) parse(p *parser) Limit {
 
 func (deny) appendText(b []byte, l Limit) []byte {
 	b = append(b, "deny"...)
-	if l.Burst != 0 { // a mistake that the text shows: this kind of limit has no burst
+	if l.Burst != 0 { // show the mistake in the text: this kind of limit has no burst
 		b = appendInt(append(b, " burst "...), l.Burst)
 	}
 	return b

@@ -10,15 +10,16 @@
 // of c tokens costs exactly c*p units. Refill, cost and comparison are integer additions, and nothing is ever rounded.
 //
 // The state of a bucket is one amount, its debt: the number of missing units at some tick. Usually a tick is a
-// nanosecond. For slow limits with a large burst, it is the first of a microsecond, a millisecond and a second with
-// which the debt of an empty bucket fits into 61 bits. If none does, Validate refuses the limit.
+// nanosecond. For slow limits with a large burst, a tick is a microsecond, a millisecond or a second: the shortest of
+// these with which the debt of an empty bucket fits into 61 bits. If none does, Validate refuses the limit.
 //
 // # Why it never admits more
 //
 // Claim: a bucket with the rate r = n/p and the burst B admits A <= B + r*(t1-t0) tokens from t0 to t1, for all t0 and t1.
 //
-// Let X be the tick at which the bucket will be full, times n (GCRA's theoretical arrival time). X is the debt plus n times the tick as of which the
-// debt is kept. At a tick t the bucket owes X - n*t, or nothing if that is negative. All times below are in ticks. For an admission of c tokens at t
+// Let X be the tick at which the bucket will be full, times n (GCRA's theoretical arrival time). Equivalently, X is the
+// stored debt plus n times the tick of that debt. At a tick t the bucket owes X - n*t, or nothing if that is negative.
+// All times below are in ticks. For an admission of c tokens at t
 //
 //	(1)  X before it  <=  n*t + p*B - p*c   there was room
 //	(2)  X after it   >=  n*t + p*c         refill before t is not kept
@@ -27,32 +28,35 @@
 // B. If not, X grows from (2) at i to (1) at j by all tokens that are admitted between them, which are A - ci - cj: n*ti + p*ci + p*(A-ci-cj) <= n*tj
 // + p*B - p*cj. So p*A <= p*B + n*(tj-ti), which is the claim.
 //
-// With ticks of a nanosecond, (1) is the condition for an admission. The admission makes X the larger of X and n*t, plus p*c, which gives (2). With
-// coarser ticks t lies between two of them, floor(t) and ceil(t). The condition uses floor(t), and the admission makes X the larger
-// of X and n*ceil(t), plus p*c. So (1) and (2) hold all the more.
+// With ticks of a nanosecond, (1) is the condition for an admission. The admission makes X the larger of X and n*t,
+// plus p*c, which gives (2). With coarser ticks t lies between two of them, floor(t) and ceil(t). The condition uses
+// floor(t), and the admission makes X the larger of X and n*ceil(t), plus p*c. So (1) and (2) still hold.
 //
 // That alone would deny the last token of a full bucket until the next tick. So if the bucket was full at floor(t) already, its
 // debt is stored as of ceil(t). For the rest of the tick, no refill is subtracted from that debt. All tokens admitted in that tick
 // count as one admission: they are B at most, X was n*floor(t) or less before them, and is n*ceil(t) plus their costs after them.
 // If t0 or t1 cuts off a part of the tick, that only makes A smaller.
 //
-// The bucket never admits much less either. X is too large by n at most: a charge is late by less than a tick, and that lateness stays, but does not
-// grow, until the bucket is full again. The bucket also reads its debt as of the beginning of a tick, which is again late by less
-// than a tick. So if an ideal bucket with exact time has room for a request at t, this bucket admits the request less than two
-// ticks later. This delay does not grow with time. With ticks of a nanosecond, the bucket is exact.
+// The bucket never admits much less either. X is too large by n at most. A charge is recorded less than a tick late,
+// and this error persists, without growing, until the bucket is full again. The bucket also reads its debt as of the
+// beginning of a tick, which is again late by less than a tick. So if an ideal bucket with exact time has room for a
+// request at t, this bucket admits the request less than two ticks later. This delay does not grow with time. With
+// ticks of a nanosecond, the bucket is exact.
 //
-// An Instant before the last admission counts as the time of that admission, or as itself.
+// An Instant that is older than the last admission is either used as it is, or treated as the time of that admission.
 //
 // # Queue
 //
-// A queue of Q tokens allows a debt of (B+Q)*p. If the bucket owes more than B*p after an admission, that admission is delayed
-// until e, the first tick at which the bucket owes no more than B*p. The admission counts as of e, where (1) holds. For (2) X
-// becomes the larger of X and n*e, plus p*c: the bucket does not keep the refill between being full and e.
+// A queue of Q tokens allows a debt of (B+Q)*p. If the bucket owes more than B*p after an admission, that admission is
+// delayed until e, the first tick at which the bucket owes no more than B*p. The admission counts as of e, where (1)
+// holds. For (2), X becomes the larger of X and n*e, plus p*c: any refill between the time when the bucket is full and
+// e is lost.
 //
 // # Another limit
 //
-// A bucket that comes under another limit owes as many tokens as before. Under a rate, no more of them count than the new burst.
-// The rest would make the caller wait and protect nothing, so it is waived. Under a quota or in a window all used tokens count.
+// A bucket whose limit changes owes as many tokens as before. Under a rate, the debt counts only up to the new burst.
+// The rest would make the caller wait and protect nothing, so it is waived. Under a quota or in a window all used
+// tokens count.
 //
 // From the change on, the claim holds for the new limit, because the proof above does not depend on the debt at t0.
 //
@@ -77,39 +81,39 @@
 // the debt is waived. So a caller that alternates between two limits has late costs waived only once, and not at each
 // change.
 //
-// A reservation from before the change is settled as if it had asked for less at first. Then less would have been
-// waived, so the returned tokens lower W first, and then D. A reservation from after the change lowers only D. In
-// both cases, the claims hold for the final costs.
+// A reservation from before the change is settled as if it had reserved less from the start. Then less would have been
+// waived, so the returned tokens lower W first, and then D. A reservation from after the change lowers only D. In both
+// cases, the claims hold for the final costs.
 //
 // # Refund
 //
-// After a refund, the bucket should be in the state that it would have without the Take. Then X would be lower by the
-// units taken. But X would never have been less than n*t at any t since, nor less than n*e if a caller was promised
-// the turn e since: the bucket would have been full. So a Refund may return the units taken or, if that is less, the
-// lowest value of X - n*t since. Refund uses a lower bound of that value: X after the Take, minus all other refunds
-// since, minus n times the last t or e. So X stays at or above its value without the Take, the other admissions had
-// room without it too, and the claim holds for those that remain.
+// After a refund, the bucket should be in the state that it would have without the Take. Without the Take, X would be
+// lower by the units taken. But X would never have fallen below n*t at any later t, because the bucket would have been
+// full. Nor would it have fallen below n*e if a caller has since been promised the turn e. So a Refund may return the
+// smaller of two amounts: the units taken, and the lowest value of X - n*t since the Take. Refund uses a lower bound of
+// that value: X after the Take, minus all later refunds, minus n times the last t or e. So X stays at or above its
+// value without the Take, the other admissions would have had room anyway, and the claim holds for them.
 //
 // # Costs that are known afterwards
 //
 // Settle and Overdraw take tokens even from an empty bucket, if a request has cost more than it was charged for. That
 // only increases X, so the claim still holds for admitted requests. Let A be all tokens that are taken from t0 to t1,
-// and O the debt of the empty bucket at t1. Then A <= B + r*(t1-t0) + O, because the bucket had at most B tokens at
+// and O the debt beyond an empty bucket at t1. Then A <= B + r*(t1-t0) + O, because the bucket had at most B tokens at
 // t0, gained r*(t1-t0), and owes the rest. O is never more than the costs of requests that were admitted while there
-// was a token, and refill pays it before the next request is admitted. Overdraw drops costs beyond its own maximum,
-// and A does not count these.
+// was a token, and refill pays it before the next request is admitted. Overdraw drops costs beyond its own maximum, and
+// A does not count these.
 //
 // # Reservations
 //
 // A reservation is a Take whose final cost is known later, and is usually lower. After its settlement, the bucket
-// should be in the state that it would have if the reservation had asked for that cost at first. That is a Refund of
-// the rest, but minutes later, and other requests may have had refunds meanwhile. The lower bound above subtracts all
-// other refunds, and would often be 0. So for keys with reservations, the store records the lowest debt between each
-// reservation and the next one, minus the refunds of earlier ones. The settlement returns the rest or, if that is
-// less, the lowest of these debts since the reservation. This is exact: without the rest, the debt would be lower by
-// this amount.
+// should be in the state that it would have if the reservation had asked for that cost from the start. That is a Refund
+// of the unused tokens, but it comes minutes later, and other requests may have had refunds meanwhile. The lower bound
+// above subtracts all other refunds, and would often be 0. So for keys with reservations, the store records the lowest
+// debt between each reservation and the next one, minus the refunds of earlier ones. The settlement returns the smaller
+// of two amounts: the unused tokens, and the lowest of these debts since the reservation. This is exact: without the
+// unused tokens, the debt would be lower by this amount.
 //
-// No bucket has the slots of a Concurrency limit: their number is the sum of the living reservations. When copies of
-// reservations are merged, the result is their union, and a reservation that has ended in one copy has ended. So no
-// reservation is lost, and none lasts forever.
+// The slots of a Concurrency limit are not stored in a bucket: the number in use is the sum of the living reservations.
+// When copies of reservations are merged, the result is their union, and a reservation that has ended in either copy
+// stays ended. So no reservation is lost, and none lasts forever.
 package limit

@@ -23,7 +23,7 @@ func (l Limit) String() string {
 	return unsafe.String(unsafe.SliceData(b), len(b)) // saves a copy, as in strings.Builder
 }
 
-// appendPeriod appends d in its largest unit. It leaves out a count of 1, unless the argument one is true.
+// appendPeriod appends d in its largest unit. It leaves out a count of 1, unless the last argument is true.
 func appendPeriod(b []byte, d time.Duration, one bool) []byte {
 	n, unit := inUnits(d)
 	if n != 1 || one {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A kind is a kind of limits. Each kind is a type without fields, in a file of its own.
+// A kind implements one kind of limit. Each kind is a type without fields, in a file of its own.
 //
 // To add a kind, write its type. In this file, define a Window for it, and add it to kindOf and to parser.limit. A
 // kind that embeds steady, quota or window needs only the methods that differ. Bucket.TakeInto decides for all kinds.
@@ -20,7 +20,7 @@ type kind interface {
 type syntax interface {
 	// appendText appends the text of l to b, except for the queue and the time zone.
 	appendText(b []byte, l Limit) []byte
-	// flaw returns a description of the mistake in l, and the field that has it. wrong is "" if l is valid.
+	// flaw returns a description of the mistake in l, and the field that has it. The description is "" if l is valid.
 	flaw(l Limit) (at field, wrong string)
 	// supply is Limit.Supply.
 	supply(l Limit) (tokens int64, shortest, longest time.Duration)
@@ -36,13 +36,13 @@ type counter interface {
 	read(now Instant, p *Plan, b Bucket) (debt, at int64)
 	// merge returns a or b, whichever has the larger debt.
 	merge(p *Plan, a, b Bucket) Bucket
-	// emptyAt returns the state at now of a bucket that was empty at since.
+	// emptyAt implements Bucket.EmptyAt.
 	emptyAt(now Instant, p *Plan, since Instant) Bucket
-	// arrive returns a bucket with a debt whose window, on another node's clock, ends after left. left is 0 for kinds
-	// without windows.
+	// arrive returns a bucket with a debt from another node. The argument left is the time until the debt's window ends
+	// on that node's clock, or 0 for kinds without windows.
 	arrive(now Instant, p *Plan, debt int64, left time.Duration) Bucket
-	// slack returns the most units that a refund can return for the Take with receipt r. Bucket.Refund explains
-	// since.
+	// slack returns the most units that a refund can return for the Take with receipt r. Bucket.Refund explains the
+	// argument since.
 	slack(now Instant, p *Plan, b Bucket, r Receipt, since int64) int64
 }
 
@@ -50,9 +50,9 @@ type counter interface {
 // and quotas without refill share None.
 type Window uint8
 
-// The windows. Calendar windows begin with the hour, the day, Monday, the first of the month or of the year in the
-// limit's Zone. If clocks change at that moment, the window begins when they first show its date, so each day, week,
-// month and year begins only once. Fixed windows begin at multiples of Per since the Unix epoch.
+// The windows. Calendar windows begin at the start of the hour, day, week (Monday), month or year in the limit's Zone.
+// If clocks change at that moment, the window begins when they first show its date, so each day, week, month and year
+// begins only once. Fixed windows begin at multiples of Per since the Unix epoch.
 const (
 	None Window = iota
 	Fixed
@@ -126,11 +126,12 @@ func (w Window) String() string {
 	return "window(" + strconv.Itoa(int(w)) + ")"
 }
 
-// IsAsked reports whether nodes can decide on limits with w: w is known, and is not DenyAll.
+// IsAsked reports whether nodes can decide on limits with the Window w. That is the case if w is known and is not
+// DenyAll.
 func (w Window) IsAsked() bool { return w < kinds && w != DenyAll }
 
-// supplyFlaw finds mistakes for all kinds that are not refilled steadily. name begins the message, refill describes
-// how tokens return, and hasPer and hasZone are set if the kind has these fields.
+// supplyFlaw finds mistakes for all kinds that are not refilled steadily. The argument name begins the message, and the
+// argument refill describes how tokens return. hasPer and hasZone are set if the kind uses Per and Zone.
 func supplyFlaw(l Limit, name, refill string, hasPer, hasZone bool) (at field, wrong string) {
 	switch {
 	case l.Burst < 1 || l.Burst > MaxBurst:

@@ -23,7 +23,7 @@ import (
 // can be reserved at the same time. They are counted separately from a bucket that the same key has under another
 // kind of limit.
 type Limit struct {
-	// Tokens are added every Per, evenly: at least 1, and at most one a nanosecond. 0 for quotas and windows.
+	// Tokens are added every Per, evenly: at least 1, and at most one a nanosecond. It is 0 for quotas and windows.
 	Tokens int64
 
 	// Per is the period of Tokens, or the length of a Fixed window: at least 1ns. 0 for quotas.
@@ -32,8 +32,8 @@ type Limit struct {
 	// Burst is the size of the bucket, 1 to 1e9 tokens. A full bucket admits this many at once. 0 for DenyAll.
 	Burst int64
 
-	// Queue is how many tokens of requests can wait for their turn when the bucket is empty, 0 to 1e9. Only steady
-	// rates have a queue. Decision.Delay is the waiting time of an admitted request.
+	// Queue is the total cost of the requests that can wait for their turn when the bucket is empty, 0 to 1e9 tokens.
+	// Only steady rates have a queue. Decision.Delay is the waiting time of an admitted request.
 	Queue int64
 
 	// Window is None for steady rates and for quotas that are never refilled, and Concurrency for slots.
@@ -50,7 +50,7 @@ const (
 	MaxQueue = 1_000_000_000 // tokens of requests that wait
 )
 
-// A field is a field of a Limit. It shows where a mistake is.
+// A field identifies the field of a Limit that has a mistake.
 type field uint8
 
 const (
@@ -67,8 +67,8 @@ const (
 // the broken rule. Fields that l's kind does not use must be zero. Time zones must be in the system's time zone
 // database, which Validate may read from a file.
 //
-// A rate must also be exact in 64 bits. Rates whose period is a whole number of seconds, up to 30 years, are always
-// exact.
+// The arithmetic of a rate must also be exact in 64 bits. Rates whose period is a whole number of seconds, up to 30
+// years, are always exact.
 func (l Limit) Validate() error {
 	if _, wrong := kindOf(&l).flaw(l); wrong != "" {
 		return fmt.Errorf("%w: %s", ErrLimit, wrong)
@@ -76,8 +76,8 @@ func (l Limit) Validate() error {
 	return nil
 }
 
-// Refill returns how long l takes to add tokens, rounded up. It returns Never if a Duration cannot hold the result,
-// and 0 if tokens is 0 or if l is not refilled steadily.
+// Refill returns how long l takes to add the given number of tokens, rounded up. It returns Never if a Duration cannot
+// hold the result, and 0 if tokens is 0 or if l is not refilled steadily.
 func (l Limit) Refill(tokens int64) time.Duration {
 	if l.Tokens <= 0 || l.Window != None || tokens <= 0 {
 		return 0

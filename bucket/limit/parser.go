@@ -25,8 +25,8 @@ const maxText = 200
 // A period is a whole number and a unit: ms, s, m, h, d, us or ns. The number can be left out if it is 1. All numbers
 // are integers. White space and the case of letters do not matter. s has at most 200 bytes.
 //
-// The returned limit is valid. An error wraps ErrLimit. It has the column of the mistake in s, counted in bytes from
-// 1, the text at that place, and a suggestion. It contains at most about 100 bytes of s.
+// The returned limit is valid. An error wraps ErrLimit. Its message has the column of the mistake in s (in bytes, from
+// 1), the text at that place, and a suggestion. It contains at most about 100 bytes of s.
 //
 // ParseLimit looks up time zones in the system's time zone database, which may read a file. It caches nothing.
 func ParseLimit(s string) (Limit, error) {
@@ -103,7 +103,7 @@ func (p *parser) end(want string, choices ...string) {
 	}
 }
 
-// count parses a number of tokens, which is the value of the field at.
+// count parses a number of tokens as the value of the given field.
 func (p *parser) count(at field) int64 {
 	p.column[at] = p.start + 1
 	if p.symbol != symbolNumber {
@@ -172,7 +172,7 @@ func (p *parser) period() time.Duration {
 	return time.Duration(n) * unit
 }
 
-// noUnit fails because there is no valid unit. counted is set if there is a count.
+// noUnit fails because there is no valid unit. The argument counted is true if a count came before it.
 func (p *parser) noUnit(counted bool) {
 	word := strings.ToLower(p.word())
 	switch hint := unitHint(word); {

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// MaxDebt is the maximum debt of a bucket in units. Charges beyond it are dropped. Validate limits the debt of an
-// empty bucket with a full queue, and the refill of one tick, to half of MaxDebt, so that a sum of two such values
-// never overflows.
+// MaxDebt is the maximum debt of a bucket in units. Charges beyond it are dropped. Validate limits two values to half
+// of MaxDebt, so that their sum never overflows: the debt of an empty bucket with a full queue, and the refill of one
+// tick.
 const MaxDebt = 1 << 62
 
 // A Plan is a Limit with precomputed values for its arithmetic. The package comment explains n, p and ticks. A Plan
@@ -63,8 +63,8 @@ func NewPlan(l Limit, epoch time.Time) (*Plan, error) {
 // Limit returns the limit of p.
 func (p *Plan) Limit() Limit { return p.limit }
 
-// Is reports whether p is the plan of l. It compares each field, because == would call two functions, which takes 5
-// ns, and a comparison of two empty strings would call one, which takes 2 ns.
+// Is reports whether p is the plan of l. It compares field by field, for speed. Comparing the structs would call two
+// functions (5 ns), and comparing two empty strings would call one (2 ns).
 func (p *Plan) Is(l *Limit) bool {
 	m := &p.limit
 	return m.Tokens == l.Tokens && m.Per == l.Per && m.Burst == l.Burst && m.Queue == l.Queue && m.Window == l.Window &&
@@ -139,7 +139,7 @@ func (p *Plan) Lag() int64 {
 	return p.n
 }
 
-// Rescale converts units of the plan from to units of p, rounded up. The result is at most MaxDebt.
+// Rescale converts units of another plan to units of p, rounded up. The result is at most MaxDebt.
 func (p *Plan) Rescale(from *Plan, units int64) int64 {
 	return p.rescale(from, units, uint64(from.p)-1)
 }
@@ -177,8 +177,9 @@ func (p *Plan) ceil(now Instant) int64 {
 	return tick
 }
 
-// after returns the time from now until refill has paid units that were owed at the tick at, rounded up. It is Never
-// if refill never pays them, or if a Duration cannot hold the result. The common case is inlined, which saves 2 ns.
+// after returns the time from now until refill has paid the given units, which were owed as of the given tick. The
+// result is rounded up. It is Never if refill never pays them, or if a Duration cannot hold the result. The common case
+// is inlined, which saves 2 ns.
 func (p *Plan) after(now Instant, at, units int64) time.Duration {
 	if p.tick == 1 && at == int64(now) && units > 0 && p.n > 0 {
 		return time.Duration(p.byN.ceil(units))
@@ -186,7 +187,7 @@ func (p *Plan) after(now Instant, at, units int64) time.Duration {
 	return p.afterAny(now, at, units)
 }
 
-// afterAny does the same as after, without the shortcut for the common case.
+// afterAny does the same as Plan.after, without the shortcut for the common case.
 func (p *Plan) afterAny(now Instant, at, units int64) time.Duration {
 	if units <= 0 {
 		return 0
@@ -205,8 +206,8 @@ func (p *Plan) afterAny(now Instant, at, units int64) time.Duration {
 	return after
 }
 
-// afterTicks returns how long refill takes to pay units, plus the time early. There must be at least one unit, and
-// ticks must be nanoseconds.
+// afterTicks returns how long refill takes to pay the units, plus the argument early. There must be at least one unit,
+// and ticks must be nanoseconds.
 func (p *Plan) afterTicks(units int64, early time.Duration) time.Duration {
 	after := time.Duration(p.byN.ceil(units)) + early
 	if after < 0 {
@@ -223,7 +224,7 @@ type divisor struct {
 	shift uint8
 }
 
-// divisorOf returns the divisor for the number by, which must be at least 1.
+// divisorOf returns the divisor for the given number, which must be at least 1.
 func divisorOf(by int64) divisor {
 	shift := bits.Len64(uint64(by - 1)) // by <= 1<<shift
 	if shift == 0 {
@@ -233,11 +234,11 @@ func divisorOf(by int64) divisor {
 	return divisor{times: times + 1, shift: uint8(shift)}
 }
 
-// floor returns n / by. n must not be negative.
+// floor returns n divided by d. n must not be negative.
 func (d divisor) floor(n int64) int64 {
 	hi, _ := bits.Mul64(uint64(n)<<1, d.times)
 	return int64(hi >> (d.shift & 63))
 }
 
-// ceil returns n / by, rounded up. n must be at least 1.
+// ceil returns n divided by d, rounded up. n must be at least 1.
 func (d divisor) ceil(n int64) int64 { return d.floor(n-1) + 1 }

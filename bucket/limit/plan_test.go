@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A divisor divides by every number.
+// A divisor gives the same results as integer division, for all numbers.
 func TestDivisor(t *testing.T) {
 	check := func(t rapid.TB, n, by int64) {
 		t.Helper()

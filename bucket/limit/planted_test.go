@@ -180,7 +180,7 @@ func TestJudgeFindsBugs(t *testing.T) {
 	found("counts in floats", true, func() judgedBucket { return new(floatBucket) })
 }
 
-// A rounded period is not only wrong in special cases: it admits too much within a millisecond.
+// A rounded period is wrong even in ordinary cases: it admits too much within a millisecond.
 func TestCheckAdmittedFindsRounding(t *testing.T) {
 	l := Limit{Tokens: 9_000_000, Per: time.Second, Burst: 10}
 	p, err := NewPlan(l, time.Unix(0, 0))

@@ -1,12 +1,12 @@
 package limit
 
-// queued is the kind of rates with a queue, such as 5/s burst 5 queue 50. If the bucket is empty, a request is
-// admitted, but must wait for its turn.
+// queued is the kind of limit for rates with a queue, such as 5/s burst 5 queue 50. If the bucket is empty, a request
+// is admitted, but must wait for its turn.
 type queued struct{ steady }
 
-// wait sets the delay of a request that b has just admitted. units is the cost of the request, and over is the number
-// of units that the bucket lacked. wait ensures that b owes at least as much as if the request had arrived at its
-// turn.
+// wait sets the delay of a request that b has just admitted. The request costs the given units, and the argument over
+// is the number of units that the bucket lacked. wait ensures that b owes at least as much as if the request had
+// arrived at its turn.
 func (b *Bucket) wait(now Instant, p *Plan, units, over int64, d *Decision) {
 	d.Delay = p.after(now, b.at, over)
 	ticks := (over-1)/p.n + 1
@@ -17,8 +17,9 @@ func (queued) slack(now Instant, p *Plan, b Bucket, r Receipt, since int64) int6
 	return r.left(p, max(p.ceil(now), p.lastTake(b.at), b.lastTurn(now, p, since)), since)
 }
 
-// lastTurn returns the first tick at which no request waits for its turn. since is how many units have been returned
-// meanwhile. Without these returns, the last turn would be later, and requests may still wait for it.
+// lastTurn returns the first tick at which no request waits for its turn. The argument since is the number of units
+// that have been returned meanwhile. They are added back to the debt, because requests may still wait for turns that
+// were promised before the units were returned.
 func (b *Bucket) lastTurn(now Instant, p *Plan, since int64) int64 {
 	debt, at := b.readTicks(now, p)
 	over := min(debt+min(max(since, 0), MaxDebt-1), MaxDebt) - p.empty

@@ -2,8 +2,8 @@ package limit
 
 import "time"
 
-// quota is the kind of limits that are never refilled, such as quota 100. If "per month" or the like follows, the
-// limit is of the kind calendar.
+// quota is the kind of limit that is never refilled, such as quota 100. If "per month" or the like follows, the limit
+// is of the kind calendar.
 type quota struct{ steady }
 
 // parse parses the rest of a limit after the word quota.

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A refundStory is the requests for a bucket, some of which get a refund.
+// A refundStory is a sequence of requests for a bucket, some of which get a refund.
 type refundStory struct {
 	Limit Limit
 	Start int64
@@ -94,8 +94,8 @@ func judgeRefunds(s refundStory, refund refunder, loose bool) error {
 	return newIdeal(s.Limit).CheckAdmitted(kept)
 }
 
-// checkDebt returns an error if the bucket will be full earlier than an ideal bucket that never had the refunded
-// takes.
+// checkDebt returns an error if the bucket will be full earlier than an ideal bucket that was never charged for the
+// refunded takes.
 func (d *refundTrial) checkDebt() error {
 	m := newIdeal(d.p.limit)
 	for i, a := range d.admitted {
@@ -223,8 +223,7 @@ func TestJudgeFindsRefunds(t *testing.T) {
 	}
 }
 
-// A refund returns everything if the bucket's debt before the take was at least as high as the refill until the
-// refund.
+// A refund returns everything if the debt before the take is at least the refill between the take and the refund.
 func TestRefundIsWhole(t *testing.T) {
 	second := Instant(time.Second)
 	steady := Limit{Tokens: 10, Per: time.Second, Burst: 100}

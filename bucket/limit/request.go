@@ -27,9 +27,9 @@ const (
 
 // A Request asks for tokens of one bucket. Key identifies the bucket, and Limit is the rule.
 type Request struct {
-	// Key identifies the bucket, and so the limited caller: 1 to MaxKey bytes of UTF-8. Requests with equal keys
-	// share one bucket, even if their limits differ. If the limit differs from the bucket's last one, the bucket's
-	// debt stays, but under a rate, debt beyond the burst does not count.
+	// Key identifies the bucket, and therefore the caller that is limited: 1 to MaxKey bytes of UTF-8. Requests with
+	// equal keys share one bucket, even if their limits differ. If the limit differs from the bucket's last one, the
+	// bucket keeps its debt. Under a rate, however, debt beyond the burst does not count.
 	Key string
 
 	// Limit is the rule for the bucket.
@@ -150,8 +150,8 @@ func CheckKey(key string) error {
 	return nil
 }
 
-// CheckID returns nil if id, the ID of a reservation or of a request that was charged, is 1 to MaxID bytes of UTF-8, and an error that wraps ErrID if
-// not.
+// CheckID returns nil if id is 1 to MaxID bytes of UTF-8, and an error that wraps ErrID if not. It is for the IDs of
+// reservations and of charged requests.
 func CheckID(id string) error {
 	switch {
 	case id == "" || len(id) > MaxID:
@@ -186,12 +186,12 @@ func (r *Request) CheckGive() error {
 // time in which this many bursts are refilled.
 const MaxOverdraft = 10
 
-// Overdraft returns how many tokens r's empty bucket can owe because of Store.Overdraw.
+// Overdraft returns how far beyond empty Store.Overdraw may take r's bucket, in tokens.
 //
 // If r is Served, the result is MaxOverdraft bursts. So the bucket pays for all requests that were admitted while it
-// had a token, even if many ran at the same time. Otherwise the result is one burst, or the Cost if that is more, up
-// to MaxOverdraft bursts. So a caller that is charged for denied requests is blocked for at most one burst, even if
-// it tries again and again. The costs of sequential requests are still charged completely.
+// had a token, even if many ran at the same time. Otherwise the result is one burst, or the Cost if that is more, up to
+// MaxOverdraft bursts. So a caller that is charged for denied requests is blocked for at most the time to refill one
+// burst, even if it tries again and again. The costs of sequential requests are still charged completely.
 func (r *Request) Overdraft() int64 {
 	burst := r.Limit.Burst
 	if r.Served {

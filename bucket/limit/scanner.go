@@ -11,13 +11,13 @@ import (
 	"github.com/noriahq/noria/bucket/nearest"
 )
 
-// The maximum numbers of bytes that an error quotes from the text: from the whole text, and from the wrong part.
+// The maximum numbers of bytes that an error quotes: maxEcho of the whole text, and maxFound of the wrong part.
 const (
 	maxEcho  = 60
 	maxFound = 32
 )
 
-// A symbol is a kind of symbol in the text.
+// A symbol is the type of a lexical token.
 type symbol uint8
 
 const (
@@ -27,7 +27,7 @@ const (
 	symbolOther          // any other single character
 )
 
-// A scanner splits a text into symbols, and is at one of them. After its first error, it stays at the end.
+// A scanner splits a text into symbols, one at a time. After its first error, it stays at the end.
 type scanner struct {
 	text string
 	err  error
@@ -103,7 +103,7 @@ func (s *scanner) rest() string {
 	return word
 }
 
-// space returns the index of the first space at or after from, or the length of the text.
+// space returns the index of the first space at or after the given index, or the length of the text.
 func (s *scanner) space(from int) int {
 	if n := strings.IndexFunc(s.text[from:], unicode.IsSpace); n >= 0 {
 		return from + n
@@ -111,12 +111,12 @@ func (s *scanner) space(from int) int {
 	return len(s.text)
 }
 
-// run returns the text between from and the next space, in quotes.
+// run returns the text from the given index to the next space, in quotes.
 func (s *scanner) run(from int) string {
 	return strconv.Quote(clip(s.text[from:s.space(from)], maxFound))
 }
 
-// fail records an error about the byte with the index at, unless there is an error already. It moves the scanner to
+// fail records an error about the byte at the given index, unless there is an error already. It moves the scanner to
 // the end.
 func (s *scanner) fail(at int, format string, args ...any) {
 	if s.err == nil {
@@ -142,7 +142,7 @@ func (s *scanner) unexpected(want string, choices ...string) {
 	}
 }
 
-// clip returns s, or only its beginning if s is longer than most bytes. If s is longer, "..." is appended.
+// clip returns s, or only its beginning if s is longer than the given number of bytes. In that case it appends "...".
 func clip(s string, most int) string {
 	if len(s) <= most {
 		return s
@@ -174,7 +174,7 @@ func unitOf(word string) time.Duration {
 	return 0
 }
 
-// unitHint returns the unit for which word is another name, or "" if there is none.
+// unitHint returns the unit that word is an alternative name for, or "" if there is none.
 func unitHint(word string) string {
 	switch word {
 	case "msec", "msecs", "milli", "millis", "millisecond", "milliseconds":

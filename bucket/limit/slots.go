@@ -1,7 +1,7 @@
 package limit
 
-// slots is the kind of limits on concurrent requests, such as concurrency 20. Tokens are held by reservations. The
-// store adds up the living reservations, and treats the sum like the debt of a quota.
+// slots is the kind of limit on concurrent requests, such as concurrency 20. Tokens are held by reservations. The store
+// adds up the living reservations, and treats the sum like the debt of a quota.
 type slots struct{ quota }
 
 // parse parses the rest of a limit after the word concurrency.

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// steady is the kind of rates without a queue, such as 100/s burst 200.
+// steady is the kind of limit for rates without a queue, such as 100/s burst 200.
 type steady struct{}
 
 // parse parses a rate, and the optional burst and queue.
@@ -46,7 +46,7 @@ func (steady) windows(Limit) (windows, error) { return nil, nil }
 
 const (
 	maxRate  = 1_000_000_000 // tokens per second: one per nanosecond
-	maxUnits = 1 << 61       // maximum of the debt of an empty bucket with a full queue, and of the refill of one tick
+	maxUnits = 1 << 61       // bounds the debt of an empty bucket with a full queue, and the refill of one tick
 )
 
 func (steady) flaw(l Limit) (at field, wrong string) {
@@ -71,7 +71,7 @@ func (steady) flaw(l Limit) (at field, wrong string) {
 	return 0, ""
 }
 
-// roomFlaw returns the flaw of a rate that is not exact in 64 bits, with the nearest limit that is.
+// roomFlaw describes the mistake in a rate that is not exact in 64 bits, and suggests the nearest exact limit.
 func (l Limit) roomFlaw() (at field, wrong string) {
 	var room int64 // the most tokens that burst and queue can have together
 	for _, tick := range ticks() {
@@ -92,10 +92,10 @@ func (l Limit) roomFlaw() (at field, wrong string) {
 		l.Burst+l.Queue, room, l.Tokens, period)
 }
 
-// units returns l's rate: n units are refilled in each tick of tick nanoseconds. A token has p units, and n/p is in
-// lowest terms. The tick is the first of 1ns, 1us, 1ms and 1s with which n and the debt of an empty bucket with a
-// full queue are at most maxUnits. ok is false if there is none. For limits that do not refill steadily, n is 0, p is
-// 1, and the tick is 1ns.
+// units returns l's rate: each tick refills n units. The length of a tick is in nanoseconds. A token has p units, and
+// n/p is in lowest terms. The tick is the shortest of 1ns, 1us, 1ms and 1s with which n and the debt of an empty bucket
+// with a full queue are at most maxUnits. ok is false if there is none. For limits that do not refill steadily, n is 0,
+// p is 1, and the tick is 1ns.
 //
 // Everything else about l must be valid.
 func (l Limit) units() (n, p, tick int64, ok bool) {
@@ -159,7 +159,7 @@ func (steady) read(now Instant, p *Plan, b Bucket) (debt, at int64) { return b.r
 // readTicks implements read for kinds without windows.
 func (b *Bucket) readTicks(now Instant, p *Plan) (debt, at int64) {
 	at = p.floor(now)
-	if at <= b.at { // now is an older reading of the clock, or in the tick in which b was full
+	if at <= b.at { // now is an older clock reading, or is in the tick in which b was full
 		return b.debt, b.at
 	}
 	hi, paid := bits.Mul64(uint64(at-b.at), uint64(p.n))

@@ -122,8 +122,8 @@ func bigUnits(l Limit) (n, p, tick int64, ok bool) {
 	return 0, 0, 0, false
 }
 
-// Every rate from one token in 30 years to 1e9 per second whose period is a whole number of seconds is exact with
-// every burst and queue.
+// A rate is exact with every burst and queue if its period is a whole number of seconds. This holds from one token in
+// 30 years to 1e9 per second.
 func TestUnitsOrdinary(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		per := time.Duration(rapid.Int64Range(1, int64(30*365*day/time.Second)).Draw(t, "seconds")) * time.Second

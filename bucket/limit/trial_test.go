@@ -130,7 +130,7 @@ func (tr *trial) decision(d Decision, cost int64) error {
 	return errors.Join(err, tr.exact(d, nil, m.Owed(at), at))
 }
 
-// lateness returns by how much the ideal bucket's debt may be lower.
+// lateness returns by how much the ideal bucket's debt may be lower than that of the tested bucket.
 func (tr *trial) lateness() *big.Int {
 	if tr.p.tick == 1 {
 		return new(big.Int)
@@ -148,7 +148,7 @@ func (tr *trial) denial(at, cost int64) error {
 	return nil
 }
 
-// admission checks the admission of a request that counts from its turn on.
+// admission checks an admitted request, whose tokens count from the time of its turn.
 func (tr *trial) admission(d Decision, at, turn, cost int64) error {
 	m, l := tr.ideal, tr.p.limit
 	if owed, line := m.After(turn, cost), m.Units(l.Burst); owed.Cmp(line) > 0 {
@@ -165,8 +165,8 @@ func (tr *trial) admission(d Decision, at, turn, cost int64) error {
 	return nil
 }
 
-// exact checks the values of d for ticks of a nanosecond. asked is the debt that the denied request would have
-// caused, and owed is the present one.
+// exact checks the values of d for ticks of a nanosecond. The argument asked is the debt that the denied request would
+// have caused, and the argument owed is the current debt.
 func (tr *trial) exact(d Decision, asked, owed *big.Int, at int64) error {
 	if tr.p.tick != 1 {
 		return nil

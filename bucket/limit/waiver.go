@@ -2,16 +2,16 @@ package limit
 
 import "math/bits"
 
-// A Waiver is the part of a bucket's debt that does not count while the bucket is under its present limit. When the
-// bucket came under that limit, this was the debt beyond the burst. See "Another limit" in the package comment.
+// A Waiver is the part of a bucket's debt that does not count while the bucket is under its present limit. It is the
+// debt that exceeded the burst when the bucket got that limit. See "Another limit" in the package comment.
 //
 // Refill pays the counted debt first, and then the waived one.
 type Waiver struct {
 	Units int64 // in units of the bucket's plan
-	At    int64 // refill until this tick has been used to pay them
+	At    int64 // the refill up to this tick is already subtracted from Units
 }
 
-// NewWaiver returns a waiver of units at now. If p does not refill, it returns an empty one.
+// NewWaiver returns a waiver of the given units, as of now. If p does not refill, it returns an empty one.
 func (p *Plan) NewWaiver(now Instant, units int64) Waiver {
 	if !p.Refills() {
 		units = 0
@@ -19,11 +19,11 @@ func (p *Plan) NewWaiver(now Instant, units int64) Waiver {
 	return Waiver{min(max(units, 0), MaxDebt), p.ceil(now)}
 }
 
-// Waived returns a waiver of units. Refill until b's last change has already been used to pay them.
+// Waived returns a waiver of the given units, as of b's last change. Only later refill pays it.
 func (b *Bucket) Waived(units int64) Waiver { return Waiver{units, b.at} }
 
-// Pay returns w after refill has paid a part of it. It uses the refill until now that the full bucket b could not
-// use.
+// Pay returns w after refill has paid a part of it. Only the refill up to now that b could not use, because it was
+// full, pays w.
 func (w Waiver) Pay(now Instant, p *Plan, b Bucket) Waiver {
 	from, at := max(w.At, b.at), p.floor(now)
 	if at <= from {
@@ -49,9 +49,9 @@ func (b *Bucket) KeepOwing(p *Plan, w Waiver) {
 	}
 }
 
-// Convert converts b from the plan from to the plan to, and returns the new waiver. w is the waiver under from. The
-// sum of debt and waiver stays the same number of tokens, rounded up. A debt from a window stays for the whole new
-// window, or until refill has paid it.
+// Convert converts b from one plan to another, and returns the new waiver. w is the waiver under the old plan. The sum
+// of debt and waiver stays the same number of tokens, rounded up. A debt from a window stays for the whole new window,
+// or until refill has paid it.
 func (b *Bucket) Convert(now Instant, from, to *Plan, w Waiver) Waiver {
 	units, at := from.kind.read(now, from, *b)
 	if !from.HasWindows() {
@@ -66,8 +66,8 @@ func (b *Bucket) Convert(now Instant, from, to *Plan, w Waiver) Waiver {
 	return Waiver{waived, to.ceil(now)}
 }
 
-// Waive divides a bucket's debt after a change from the plan from to p. Before the change, debt was the part that
-// counted, and waived the part that did not. It returns the new counted part and the new waived part.
+// Waive splits a bucket's debt after its plan has changed to p. The arguments debt and waived are the parts that did
+// and did not count under the old plan. It returns the new counted part and the new waived part.
 //
 // If nothing was waived before, only promised turns in a queue count beyond the burst. Otherwise, late costs count
 // too, so that a caller with two limits cannot have each late cost waived.

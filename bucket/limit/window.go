@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// window is the kind of limits that are refilled at once when a window of fixed length ends, such as window 100 per
-// 1m. It also has the arithmetic for the other kinds with windows. A bucket has debt in one window only.
+// window is the kind of limit that is refilled at once when a window of fixed length ends, such as window 100 per 1m.
+// It also has the arithmetic for the other kinds with windows. A bucket has debt in one window only.
 type window struct{}
 
 // parse parses the rest of a limit after the word window.
@@ -56,8 +56,8 @@ func (window) windows(l Limit) (windows, error) {
 	}, nil
 }
 
-// A span is one window, from begin until end on the node's clock. Its name is its start in wall time, in ns since the
-// Unix epoch. All nodes use the same name, and setting the clock does not change it.
+// A span is one window, with its beginning and its end on the node's clock. Its name is its start in wall time, in ns
+// since the Unix epoch. All nodes use the same name, and setting the clock does not change it.
 type span struct {
 	name       int64
 	begin, end Instant
@@ -86,7 +86,7 @@ func (p *Plan) spanAt(epoch, wall int64) *span {
 	}
 }
 
-// spanNamed returns the window with that name. It must not be before s.
+// spanNamed returns the window with that name. That window must not be before s.
 func (p *Plan) spanNamed(s *span, name int64) *span {
 	if name == s.name {
 		return s

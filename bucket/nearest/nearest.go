@@ -4,13 +4,13 @@ package nearest
 import "strings"
 
 // most is the maximum length of a compared word, in bytes. The work grows with the square of the length, and a longer
-// word is hardly a typing mistake.
+// word is unlikely to be a typing mistake.
 const most = 64
 
-// To returns the word in known that is most similar to word, or "" if none is similar enough. The result differs from
-// word by at most one change or, if that is more, by the length of the longer word divided by part. If several known
-// words need equally few changes, the first one wins. If word has two or more letters, and exactly one known word
-// begins with them, that word is returned. Upper and lower case are the same. To is made for ASCII.
+// To returns the known word that is most similar to the given word, or "" if none is similar enough. A word is similar
+// enough if it differs by one change, or by at most n/part changes, where n is the length of the longer word. If
+// several known words need equally few changes, the first one wins. If none is similar enough, To also accepts a
+// prefix: two or more letters with which exactly one known word begins. To ignores case, and is meant for ASCII text.
 func To(word string, known []string, part int) string {
 	if word == "" || len(word) > most {
 		return ""

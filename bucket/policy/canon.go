@@ -42,7 +42,8 @@ func (c *canon) add(path string, lines []string) {
 	c.entries = append(c.entries, sealed{path, all})
 }
 
-// hash returns the hash of all lines, sorted and joined by line feeds. others are lines that belong to no entry.
+// hash returns the hash of all lines, sorted and joined by line feeds. The argument has additional lines that belong to
+// no entry.
 func (c *canon) hash(others []string) uint64 {
 	all := slices.Clone(c.entries)
 	for _, line := range others {

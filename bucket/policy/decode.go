@@ -27,7 +27,7 @@ type decoder struct {
 	env   map[string]string   // variables that may belong to the policy, without empty ones
 	known map[string]string   // variables in env that set a field, with the name of the field
 	names map[string]struct{} // collects the names of all possible variables; nil if they are not needed
-	lines []func() string     // return the canonical form except for canon; called after everything was read
+	lines []func() string     // render the lines of the canonical form that are not in d.canon; called after all input is read
 	canon canon               // the entries of limits and routes
 	wrong []*Error
 	quiet bool // drop errors, because they may follow from earlier ones
@@ -53,7 +53,7 @@ func startOf(n *strict.Node) place { return place{line: n.Line, column: n.Column
 // nameOf returns the place of the name of f.
 func nameOf(f strict.Field) place { return place{line: f.Line, column: f.Column} }
 
-// readFields reads the mapping n at path by the table. n may be nil, so that only variables set the fields.
+// readFields reads the mapping n at path according to the table. n may be nil, so that only variables set the fields.
 func (d *decoder) readFields(table []field, n *strict.Node, path []string) {
 	given := map[string]strict.Field{}
 	if n != nil && n.Kind != strict.Empty {
@@ -85,7 +85,8 @@ func (d *decoder) readFields(table []field, n *strict.Node, path []string) {
 const hiddenField = "%s has a field that is not shown: want NAME: VALUE, and quotes around a value with a comma"
 
 // unknownField reports the field f, which is not in the table of the mapping at path. It does not show a name that may
-// be part of a secret value, such as b in {url: a,b}. Such a name is not valid, or has no value and resembles no field.
+// be part of a secret value, such as b in {url: a,b}. A name is treated that way if it is invalid, or if it has no
+// value and resembles no field.
 func (d *decoder) unknownField(f strict.Field, table []field, path []string) {
 	near := strict.DidYouMean(f.Name, fieldNames(table), "%s")
 	switch meant := plainName(f.Name); {
@@ -98,7 +99,7 @@ func (d *decoder) unknownField(f strict.Field, table []field, path []string) {
 	case !strict.IsName(f.Name) || f.Value.Kind == strict.Empty && near == "":
 		d.addErrorf(nameOf(f), hiddenField, pathName(path))
 		return
-	case near == "" && !strict.IsWord(f.Name): // the name may be a key that was put in the wrong place
+	case near == "" && !strict.IsWord(f.Name): // the name may be an API key that was put in the wrong place
 		d.addErrorf(nameOf(f), "%s has an unknown field, which is not shown, want %s", pathName(path), strings.Join(fieldNames(table), ", "))
 		return
 	}
@@ -163,8 +164,8 @@ func (d *decoder) readField(f field, given strict.Field, path []string) {
 	}
 }
 
-// sealEntry moves the lines that belong to the entry at path to d.canon: the line with the index from, and all after
-// it. There may be many entries.
+// sealEntry moves d.lines[from:], the lines of the entry at path, to d.canon. That saves memory, because there may be
+// many entries.
 func (d *decoder) sealEntry(from int, path []string) {
 	if len(d.wrong) == 0 {
 		d.canon.add(strings.Join(path, "\x00"), renderLines(d.lines[from:]))
@@ -173,8 +174,8 @@ func (d *decoder) sealEntry(from int, path []string) {
 	d.lines = d.lines[:from]
 }
 
-// readSection reads n by the table and then calls look to check the whole section. It drops the errors of look if a field was
-// invalid, because they may follow from that.
+// readSection reads n according to the table, and then calls the function look to check the whole section. If a field
+// was invalid, it drops the errors of that check, because the invalid field may have caused them.
 func (d *decoder) readSection(table []field, n *strict.Node, path []string, look func()) {
 	before := len(d.wrong)
 	d.readFields(table, n, path)
@@ -296,7 +297,8 @@ func tooLong(v value) error {
 	return nil
 }
 
-// readEntries returns the entries of a mapping by names. It reports invalid names and leaves them out.
+// readEntries returns the entries of a mapping whose names the user chooses. It reports invalid names and leaves them
+// out.
 func (d *decoder) readEntries(f field, n *strict.Node, path []string) []strict.Field {
 	switch {
 	case n == nil:

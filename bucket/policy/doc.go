@@ -105,31 +105,30 @@
 //
 // The first valid identity of a request counts, in the order keys, jwt, header. Other credentials in the request are
 // forwarded, because they may be placeholders or meant for the upstream. If all credentials are invalid, the answer is
-// 401. A key of the gateway is removed before the request is forwarded. An unknown key in a parameter such as ?key is
-// ignored, because the upstream may have a parameter of the same name.
+// 401. An API key of the gateway is removed before the request is forwarded. An unknown key in a parameter such as ?key
+// is ignored, because the upstream may have a parameter of the same name.
 //
-// The tier and the organization in a token may be lists, such as groups. Of several tiers the one with the highest
-// limits counts. A tier to which a limit without a condition denies everything takes precedence. Of several
-// organizations the alphabetically first one counts.
+// The tier and the organization in a token may be lists, such as groups. If there are several tiers, the one with the
+// highest limits applies. A suspended tier takes precedence, however. A tier is suspended if a limit without a
+// condition denies all its requests. If there are several organizations, the first in alphabetical order applies.
 //
 // client_header is trusted only if the request comes from trusted_proxies. The proxy has to set it, and has to remove
 // any header of that name that the client sends. X-Forwarded-For and Forwarded are lists to which each proxy adds an
 // entry. All other headers have a single address. If trusted_proxies includes hosts of strangers, as 0.0.0.0/0 does,
-// these can choose their address and identity. Policy.Doubts warns about that.
+// these hosts can choose their own address and identity. Policy.Doubts warns about that.
 //
-// The relative path of a file begins at the directory of the policy, or at the working directory if there is no such
-// file. A relative path in a variable always begins at the working directory.
+// A relative path is resolved against the directory of the policy, or against the working directory if the file is not
+// found there. A relative path in an environment variable is always resolved against the working directory.
 //
 // # Equal ids
 //
 // The API key of kim and a token for kim belong to two callers, and a limit by identity.id has a bucket for each. With
 // shared_ids: true both use one bucket. The header of a trusted proxy is treated like a token. Conditions and the
-// access log have the plain ID.
+// access log see the plain ID.
 //
-// The key file determines which bucket is used. While the file has a key with the ID of a token, that token has a
-// bucket of its own. If the ID is added later, the key gets the bucket that the token had, with the tokens that were
-// taken from it, and the token gets a full bucket. If the last key with the ID is removed, the token gets the key's
-// bucket.
+// The key file determines which bucket is used. While the file has an API key with the same ID as a token, that token
+// has a bucket of its own. If such a key is added later, it takes over the token's bucket at its current level, and the
+// token gets a full bucket. If the last key with the ID is removed, the token gets the key's bucket.
 //
 // Upgrade: versions without shared_ids have one bucket for a key and a token with the same ID. After the upgrade the
 // key keeps that bucket, and the token starts with a full bucket, once. All other callers keep their buckets. If the
@@ -141,8 +140,8 @@
 // (concurrent requests, written as a number), or bytes of bodies. The amount is in limit, in the grammar of
 // bucket.ParseLimit, or in tiers, by the tier of the caller.
 //
-// deny refuses every request: of a suspended tier, for a model that a tier may not use (with when), or of callers
-// without identity:
+// The amount deny refuses every request. Use it for a suspended tier, for a model that a tier may not use (with a when
+// condition), or for callers without identity:
 //
 //	user:  {key: identity.id, tiers: {suspended: deny, anonymous: deny, default: 60/m}}
 //	large: {when: model.startsWith("large-"), tiers: {free: deny, pro: unlimited}}
@@ -150,11 +149,11 @@
 // An anonymous caller gets a 401 that lists the ways to send credentials. All others get a 403. identities.anonymous:
 // deny does the same for all routes.
 //
-// A tier that is missing in tiers gets the amount of default. Without a default it gets the strictest amount: the
-// lowest long-term rate, and among equal rates the smallest burst. So a misspelled or unexpected tier is never
-// unlimited, and default must not be unlimited either. The log has such tiers, and noria config check lists those in
-// the key file. A limit does not apply to a tier that is "unlimited". It refuses every request of a tier that is
-// "deny".
+// A tier that is missing in tiers gets the amount of the entry named default. Without a default it gets the strictest
+// amount: the lowest long-term rate, and among equal rates the smallest burst. So a misspelled or unexpected tier is
+// never unlimited, and default must not be unlimited either. The log reports such tiers, and noria config check lists
+// those that occur in the key file. A limit does not apply to a tier that is "unlimited". It refuses every request of a
+// tier that is "deny".
 //
 // A limit with shadow: true decides, counts and reports, but refuses nothing.
 //
@@ -176,13 +175,13 @@
 //	const.TEXT                TEXT
 //
 // If a request has no value for a part, the client's address takes its place, so that such a caller never shares
-// another caller's bucket. Examples are the ID of an anonymous caller, and a header that is missing, empty or there
-// twice. Only a tier, a model, a tool and mcp.method may be empty.
+// another caller's bucket. Examples are the ID of an anonymous caller, and a header that is missing, empty or repeated.
+// Only a tier, a model, a tool and mcp.method may be empty.
 //
-// A key consists of the limit's name and its parts. Each of them is preceded by its length and a sign for its kind: the
-// value (:), its hash if the value is longer than 48 bytes or not UTF-8 (#), the client's address in place of a missing
-// value (@), or nothing (-). So two different lists of values never have the same key. If a token has the ID of an API
-// key, 0! precedes the ID.
+// A key consists of the limit's name and its parts. Each of them is preceded by its length and a character that marks
+// its kind: the value (:), its hash if the value is longer than 48 bytes or not UTF-8 (#), the client's address in
+// place of a missing value (@), or nothing (-). So two different lists of values never have the same key. If a token
+// has the ID of an API key, 0! precedes the ID.
 //
 // If a limit has tiers and its key has neither identity.id nor identity.tier, the tier whose amount applies becomes the
 // last part of the key, because one bucket cannot have two limits. With identity.id in the key, the tier is not added,
@@ -190,28 +189,29 @@
 //
 // # Conditions
 //
-// when is a condition in CEL (https://cel.dev). It can use client.ip, identity.id, identity.tier, identity.org,
-// identity.anonymous, identity.attributes, header, host, method, path, route, model, mcp.tool and mcp.method. These are
-// texts, except for identity.anonymous, which is true or false, and identity.attributes and header, which map texts to
-// texts. The names of headers are in lower case. A map returns "" for a missing name, so
+// The field when is a condition in CEL (https://cel.dev). It can use client.ip, identity.id, identity.tier,
+// identity.org, identity.anonymous, identity.attributes, header, host, method, path, route, model, mcp.tool and
+// mcp.method. These are strings, with three exceptions: identity.anonymous is true or false, and identity.attributes
+// and header are maps from strings to strings. The names of headers are in lower case. A map returns "" for a missing
+// name, so
 //
 //	when: identity.attributes["beta"] == "yes" || header["x-priority"] != "batch"
 //
 // needs no check before it. A condition is compiled once, and takes at most 10,000 steps. A condition that cannot be
-// decided counts as true.
+// evaluated counts as true.
 //
 // # Routes
 //
 // The most specific route is chosen. Hosts are compared first: a name comes before *.DOMAIN, and *.DOMAIN before a
-// route for all hosts. Then the longest path wins, which includes all paths below it. Then a route that lists the
-// method comes before one for all methods. It is an error if two routes are for the same requests.
+// route for all hosts. Then the longest matching path wins. A path also matches all paths below it. Then a route that
+// lists the method comes before one for all methods. It is an error if two routes are for the same requests.
 //
-// weights are the limit's tokens for each token of a model: with output: 4 an answer of 100 tokens takes 400. A model
-// has the weights under its own name, or under the longest matching name with * at its end, or under default. Otherwise
-// they are 1.
+// The field weights sets how many of the limit's tokens each token of a model costs: with output: 4, an answer of 100
+// tokens takes 400. A model's weights are looked up under its own name, then under the longest matching name that ends
+// in *, and then under default. Otherwise they are 1.
 //
 // Weights, keys and conditions use the model in the request's path, or else in its body or form, or else in its query.
-// A call at a path that the gateway does not know costs the usage in its answer, or nothing without usage.
+// A call to a path that the gateway does not know is charged for the usage that its answer reports, if there is any.
 // unknown_paths: deny refuses such calls, and allow forwards them free of charge. A batch of requests is charged by its
 // estimate when it or its file is sent.
 //
@@ -231,8 +231,8 @@
 //	routes:
 //	  tools: {kind: mcp, path: /mcp, upstreams: [http://10.1.0.1:8000], limits: [tool, search, delete]}
 //
-// An agent that has used up its calls keeps its session. Therefore a limit applies to different requests, depending on
-// the attributes in its key or condition:
+// An agent that has used up its calls must keep its session, so limits do not apply to all requests. The attributes in
+// a limit's key or condition determine which requests it applies to:
 //
 //	mcp.tool                   calls of tools
 //	mcp.method in when         all requests for which the condition holds, such as when: mcp.method == "tools/list"
@@ -242,7 +242,7 @@
 // Everything else is free: initialize, ping, lists, subscriptions, queries about running tasks, notifications, answers
 // of the client, GET and DELETE. The calls of a batch are charged together, all or none. A batch may have 100 messages.
 //
-// A refused call gets a JSON-RPC error with the code -32010. Its message has the time to wait, and so does
+// A refused call gets a JSON-RPC error with the code -32010. Its message states the time to wait, and so does
 // retry_after_ms in its data. The HTTP status is 200, because official clients lose the error or the session at a 429.
 // Clients that do not accept event streams get a 429.
 //
@@ -265,7 +265,8 @@
 // from trusted_proxies in these headers, and in others such as Forwarded and X-Real-IP, are forwarded. Those of other
 // clients are removed.
 //
-// retries applies in these cases. A request is never sent again after the client has received a part of the answer:
+// A request is never sent again after the client has received a part of the answer. Until then, the field retries
+// applies in these cases:
 //
 //	no connection              any request, to another upstream or the same
 //	no answer                  GET and other safe methods, requests with an Idempotency-Key, calls to language models
@@ -277,9 +278,9 @@
 // the gateway prefers other upstreams for that time, up to 30 seconds. If all upstreams refuse, the client gets the
 // last answer.
 //
-// read_timeout limits each pause in a request's body. The body may take any time if at least 100 bytes arrive a second.
-// upstream_idle has to be less than the idle timeout of the upstreams, or a POST may arrive while the connection is
-// being closed, and fail. The idle timeout of uvicorn and Node.js is 5 seconds, and that of gunicorn 2.
+// read_timeout limits each pause in a request's body. The body may take any time if at least 100 bytes arrive per
+// second. upstream_idle has to be less than the idle timeout of the upstreams, or a POST may arrive while the
+// connection is being closed, and fail. The idle timeout of uvicorn and Node.js is 5 seconds, and that of gunicorn 2.
 //
 // # Environment variables
 //
@@ -293,7 +294,7 @@
 //	NORIA_IPV6_BITS=56
 //
 // The values of a list are separated by commas, and replace those in the file. An empty variable is ignored. Limits,
-// routes, tiers and models must exist in the file. A variable cannot add one, because it does not have the exact
-// spelling of the name. It is an error if a variable belongs to no field or to two fields. An invalid value in the file
-// is an error even if a variable replaces it.
+// routes, tiers and models must exist in the file. A variable cannot add one, because the variable's name does not
+// preserve the exact spelling. It is an error if a variable belongs to no field or to two fields. An invalid value in
+// the file is an error even if a variable replaces it.
 package policy

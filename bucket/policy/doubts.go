@@ -171,7 +171,7 @@ func privateNetworks() []netip.Prefix {
 	return all
 }
 
-// doubtProxies returns a warning about what strangers can do because p trusts them as proxies, or "" if it does not.
+// doubtProxies returns a warning about what strangers can do if p trusts them as proxies. Otherwise it returns "".
 func (p *Policy) doubtProxies() string {
 	if !CoversStrangers(p.TrustedProxies) {
 		return ""

@@ -141,7 +141,7 @@ func (a *draft) addLimit(ask namedLimit) {
 	ask.by.Limits = append(ask.by.Limits, l)
 }
 
-// integerForm returns the form of integers from least to most.
+// integerForm returns the form of integers in the given range.
 func integerForm(least, most int64) form {
 	return form{kind: "number", whole: true, least: least, most: most}
 }
@@ -162,8 +162,8 @@ func parseNetwork(s string) (netip.Prefix, error) {
 	return p, nil
 }
 
-// isName returns an error if s cannot be the name of a limit or a route. Answers put "degraded-" before the name of a
-// limit.
+// isName returns an error if s cannot be the name of a limit or a route. A name must not begin with "degraded-",
+// because answers use that prefix for a limit whose holder was lost.
 func isName(s string) error {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 	switch {

@@ -93,8 +93,8 @@ func (d *decoder) addNames(table []field, path []string) {
 	}
 }
 
-// reportUnknown reports variables that seem to belong to the policy but set no field. It ignores the variables in others.
-// root is the file.
+// reportUnknown reports variables that seem to belong to the policy but set no field. It ignores the variables that the
+// first argument lists. root is the file.
 func (d *decoder) reportUnknown(others []string, root *strict.Node) {
 	var known []string // all possible names, without the common prefix, which would make every two names similar
 	for _, name := range slices.Sorted(maps.Keys(d.env)) {

@@ -39,15 +39,15 @@ type field struct {
 	hashed   func(canon string) (text string, is bool)           // text in the hash, and whether the hash has the field; nil to use canon's text
 }
 
-// newerField returns f, changed so that the hash leaves it out if canon returns unset. Then nodes of versions that do not
-// know the field have the same hash, which matters while a fleet is upgraded node by node.
+// newerField returns f, changed so that the hash omits the field if its canonical text equals the argument unset. The
+// hash then equals that of older versions without the field, which matters during a rolling upgrade.
 func newerField(f field, unset string) field {
 	f.hashed = func(canon string) (string, bool) { return canon, canon != unset }
 	return f
 }
 
-// hashedAs returns f, changed so that the hash has an older text, before, in place of canon. Earlier versions used
-// the older text for the same value.
+// hashedAs returns f, changed so that the hash uses the text that earlier versions used for one value. The argument
+// canon is the value's canonical text, and the last argument is the older text.
 func hashedAs(f field, canon, before string) field {
 	f.hashed = func(set string) (string, bool) {
 		if set == canon {
@@ -69,8 +69,8 @@ type form struct {
 	pattern string
 }
 
-// scalarField returns a field with one value. The field converts the value with parse and stores it in *to.
-// scalarField itself stores the default, byDef, in *to.
+// scalarField returns a field with one value. The field converts the value with the function parse and stores it in
+// *to. scalarField itself stores the default, byDef, in *to.
 func scalarField[T any](name, usage string, f form, to *T, byDef string, parse func(string) (T, error)) field {
 	if byDef != "" {
 		if parsed, err := parse(byDef); err == nil { // a test checks every default
@@ -90,8 +90,8 @@ func scalarField[T any](name, usage string, f form, to *T, byDef string, parse f
 	}
 }
 
-// listField returns a field with a list of values. The field converts the values with parse and stores them in *to.
-// listField itself stores the default, byDef, in *to.
+// listField returns a field with a list of values. The field converts the values with the function parse and stores
+// them in *to. listField itself stores the default, byDef, in *to.
 func listField[T any](name, usage string, f form, to *[]T, byDef string, parse func(string) (T, error)) field {
 	read := func(vs []value) (all []T, wrong []error) {
 		for _, v := range vs {

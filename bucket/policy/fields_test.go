@@ -10,8 +10,8 @@ import (
 	"github.com/noriahq/noria/bucket/policy/strict"
 )
 
-// For every field, others has another value than the full file. The second text is the limit to which the field
-// belongs, if that matters.
+// others returns, for every field, a value that differs from the one in the full file. The second text is the limit to
+// which the field belongs, if that matters.
 func others() map[string][2]string {
 	return map[string][2]string{
 		"trusted_proxies": {"10.0.0.0/9"}, "client_header": {"CF-Connecting-IP"}, "ipv6_bits": {"56"},
@@ -38,8 +38,8 @@ func others() map[string][2]string {
 	}
 }
 
-// The variable that Fields names sets the field, like a change of the file. The new policy has another meaning, and
-// therefore another hash.
+// Setting the variable that Fields lists for a field changes that field, as an edit of the file would. The new policy
+// has another meaning, and therefore another hash.
 func TestEveryFieldHasAVariable(t *testing.T) {
 	full := string(testdata(t, "full.yaml"))
 	plainHash := parsed(t, full, nil).Hash

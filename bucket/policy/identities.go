@@ -23,12 +23,12 @@ type Identities struct {
 	// counts. Suspended tiers come first, and then those with the highest limits.
 	Tiers []string
 
-	// OtherTiers are the tiers whose limits apply to callers of all other tiers: default, or the strictest tier of a
-	// limit without a default. Parse sets them.
+	// OtherTiers are the fallback tiers, whose limits apply to callers of any tier that is not in Tiers. For each
+	// limit, that is the tier named default, or else its strictest tier. Parse sets them.
 	OtherTiers []string
 
-	// TierWords are the texts in conditions with identity.tier. Such a condition names a tier like a limit does. Parse
-	// sets them.
+	// TierWords are the quoted strings in conditions that use identity.tier. A tier that occurs there counts as named,
+	// like a tier in a limit. Parse sets them.
 	TierWords []string
 }
 
@@ -37,11 +37,11 @@ type Keys struct {
 	// File is the path of a YAML file with a list under keys: of {sha256: HEX, id: ..., tier: ..., org: ..., attributes: {k: v}}.
 	File string
 
-	// Dir is the directory of the policy that names File. A relative File is searched there, and then in the working
-	// directory. If Dir is "", it is searched only in the working directory.
+	// Dir is the directory of the policy that names File. A relative File is looked up there, and then in the working
+	// directory. If Dir is "", it is looked up only in the working directory.
 	Dir string
 
-	// Header is the canonical name of the header with the key, if only one header may have it. "" means any of
+	// Header is the canonical name of the header that carries the key, if only one header is accepted. "" means any of
 	// Headers.
 	Header string
 
@@ -72,8 +72,8 @@ type JWT struct {
 	Algorithms []string // accepted algorithms, from Algorithms; by default all except those that begin with HS
 
 	// IDClaim, TierClaim and OrgClaim are names of claims. A dot leads into a nested claim. Defaults: sub, tier, org.
-	// The tier and the organization may be lists, such as groups. Identities.Tiers determines which tier counts. Of
-	// several organizations the alphabetically first one counts.
+	// The tier and the organization may be lists, such as groups. Identities.Tiers determines which tier counts. If
+	// there are several organizations, the first in alphabetical order applies.
 	IDClaim, TierClaim, OrgClaim string
 
 	// Leeway is the accepted difference between clocks. Default: 30s.

@@ -58,8 +58,8 @@ func (a *draft) keyFields(to *Identities) ([]field, func(place)) {
 	}
 }
 
-// keyHeader returns f, a list of headers, with the same text in the hash as in versions with a single header: its name,
-// or "" for the default.
+// keyHeader returns the field f, which is a list of headers, changed so that its hash equals that of versions with a
+// single header. Those versions hashed the header's name, or "" for the default.
 func keyHeader(f field, k *Keys) field {
 	f.hashed = func(canon string) (string, bool) {
 		switch {

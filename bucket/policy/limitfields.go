@@ -78,7 +78,7 @@ func (l *Limit) setTier(name string, v value) error {
 	return nil
 }
 
-// Limits on the size of a key. With these no key is longer than a bucket accepts.
+// Limits on the size of a key. With these limits, no key is longer than a bucket accepts.
 const (
 	maxParts = 8
 	maxPlain = 48 // bytes of a part; a longer part is replaced by its hash
@@ -112,8 +112,8 @@ func (l *Limit) checkFields() error {
 // defaultTier is the key in tiers that stands for all other tiers.
 const defaultTier = "default"
 
-// fallbackTier returns the tier whose amount applies to tiers that are missing in l.tiers. It is default, or else the
-// strictest one.
+// fallbackTier returns the tier whose amount applies to tiers that are missing in l.tiers. That is the tier named
+// default, or else the strictest one.
 func (l *Limit) fallbackTier() string {
 	if _, ok := l.tiers[defaultTier]; ok {
 		return defaultTier
@@ -127,7 +127,7 @@ func (l *Limit) fallbackTier() string {
 	return least
 }
 
-// wordField returns a field with one of several values. The first of known is the default.
+// wordField returns a field with one of several values. The first known value is the default.
 func wordField[T comparable](name, usage string, to *T, known ...T) field {
 	words := make([]string, len(known))
 	for i, k := range known {

@@ -26,8 +26,8 @@ const (
 )
 
 // appliesTo reports whether l applies to m. amount is the amount of l for the caller. If m is nil, the message was not
-// read, and all limits apply. Otherwise the following rules apply. They keep the session of an agent that has used up
-// its calls, which would end if its ping were refused:
+// read, and all limits apply. Otherwise the following rules apply. Their purpose is that an agent that has used up its
+// calls keeps its session, which would end if its ping were refused:
 //
 //   - A limit with mcp.tool in its key or condition applies to calls of tools only.
 //   - A limit with mcp.method in its condition applies to all requests, because the condition selects them.
@@ -47,7 +47,7 @@ func (l *Limit) appliesTo(m *Message, amount bucket.Limit) bool {
 	return m.Role == Call
 }
 
-// usesAttribute reports whether l's key or condition uses the attribute called what, which comes from the body.
+// usesAttribute reports whether l's key or condition uses the given attribute, which comes from the body.
 func (l *Limit) usesAttribute(what attribute) bool {
 	for _, p := range l.parts {
 		if p.what == what {

@@ -7,9 +7,9 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Route returns the route of a request, or nil. A route for the exact host takes precedence over one for a domain, a
-// longer domain over a shorter one, and both over one for all hosts. Then the longest path counts, and then a route
-// that lists the method.
+// Route returns the route of a request, or nil. A route for the exact host takes precedence over a route for a domain,
+// and a longer domain over a shorter one. A route for all hosts comes last. After the host, the longest path wins, and
+// then a route that lists the method.
 //
 // host may have a port, which is ignored. path is the decoded path of a URL. Route cleans it before the comparison.
 func (p *Policy) Route(host, method, path string) *Route { return p.table.find(host, method, path) }
@@ -17,12 +17,11 @@ func (p *Policy) Route(host, method, path string) *Route { return p.table.find(h
 // Meet appends to m the limits that apply to a request on r with the attributes a, and the keys of their buckets. It
 // allocates nothing for limits without conditions if m is reused.
 //
-// A condition that cannot be decided counts as true. In this case Meet returns an error, and m is complete all the
-// same.
+// A condition that cannot be evaluated counts as true. In this case Meet returns an error, and m is still complete.
 func (r *Route) Meet(a *Attributes, m *Met) error { return r.collectLimits(a, m, false) }
 
-// MeetEarly is Meet for a request whose body was not read. It leaves out the limits that depend on the body, because
-// their key or condition has the model, or the tool or method of MCP.
+// MeetEarly is Meet for a request whose body was not read. It leaves out the limits that depend on the body: those
+// whose key or condition uses the model, or the tool or method of MCP.
 func (r *Route) MeetEarly(a *Attributes, m *Met) error { return r.collectLimits(a, m, true) }
 
 // collectLimits implements Meet, and MeetEarly if early is set.
@@ -49,7 +48,7 @@ func (r *Route) collectLimits(a *Attributes, m *Met, early bool) error {
 	return undecided
 }
 
-// readsBody reports whether the body determines whether l applies, or its key.
+// readsBody reports whether l's key or condition depends on the request's body.
 func (l *Limit) readsBody() bool {
 	return l.usesAttribute(partModel) || l.usesAttribute(mcpTool) || l.usesAttribute(mcpMethod)
 }
@@ -62,7 +61,7 @@ type request struct {
 	granted string // the key in Limit.tiers whose amount applies to tier
 }
 
-// tierOf returns the tier of c. It is anonymous if there is no identity.
+// tierOf returns the tier of c. For a caller without identity, it returns the argument anonymous.
 func tierOf(c *Caller, anonymous string) string {
 	if c == nil || c.Anonymous && c.Tier == "" {
 		return anonymous
@@ -137,8 +136,8 @@ func (m *Met) Limit(i int) *Limit { return m.met[i].limit }
 // Bucket returns the amount of the i-th limit for the caller's tier.
 func (m *Met) Bucket(i int) bucket.Limit { return m.met[i].bucket }
 
-// NeedsIdentity reports whether a limit denies everything to the caller's tier, or under a condition on the identity.
-// In this case credentials may help an anonymous caller.
+// NeedsIdentity reports whether a limit denies everything because of who the caller is: by its tier, or by a condition
+// on its identity. In this case credentials may help an anonymous caller.
 func (m *Met) NeedsIdentity() bool {
 	for i := range m.met {
 		l := m.met[i].limit

@@ -159,7 +159,7 @@ func TestStrictest(t *testing.T) {
 	}
 }
 
-// Conditions can use all attributes. Missing values are empty. A condition that cannot be decided counts as true.
+// Conditions can use all attributes. Missing values are empty. A condition that cannot be evaluated counts as true.
 func TestWhen(t *testing.T) {
 	a := Attributes{
 		ClientIP: netip.MustParseAddr("10.1.2.3"), Host: "A:80", Method: "POST", Path: "/v1//x", Model: "gpt-4o",

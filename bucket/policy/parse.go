@@ -11,8 +11,8 @@ import (
 func Sections() []string { return fieldNames((&draft{policy: &Policy{}}).topFields()) }
 
 // Parse reads a policy from the YAML in text. name is the name of the file in errors. Variables in env, the environment
-// of a process, take precedence over the file. others are the names of variables with the prefix NORIA_ that do not
-// belong to the policy.
+// of a process, take precedence over the file. The remaining arguments name variables with the prefix NORIA_ that do
+// not belong to the policy.
 //
 // The error joins up to 20 errors, each of which is an *Error.
 func Parse(name string, text []byte, env map[string]string, others ...string) (*Policy, error) {

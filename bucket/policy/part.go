@@ -14,7 +14,7 @@ import (
 // A part is a part of a key.
 type part struct {
 	what attribute
-	name string // canonical name of a header, name of a free attribute, or text of a constant
+	name string // canonical name of a header, name of a custom attribute, or text of a constant
 }
 
 // An attribute is the source of a key's part.
@@ -39,7 +39,7 @@ const (
 	grantedTier // the key in Limit.tiers whose amount applies to the caller
 )
 
-// attributes returns the names of the attributes that have no further name, indexed by attribute.
+// attributes returns the names of the attributes that take no argument, indexed by attribute.
 func attributes() []string {
 	return []string{
 		clientIP: "client.ip", identityID: "identity.id", identityTier: "identity.tier", identityOrg: "identity.org",
@@ -92,7 +92,8 @@ func (p part) String() string {
 	}
 }
 
-// The sign after the length of a part shows its kind, so that a value cannot be confused with a replacement.
+// The mark after the length of a part shows the part's kind, so that a value cannot be confused with a substitute for
+// it.
 const (
 	markValue   = ':' // the value itself
 	markHash    = '#' // its hash
@@ -157,7 +158,7 @@ func (p part) appendTo(dst []byte, q *request) []byte {
 }
 
 // appendHeader appends the hash of a header's value, because values are often secrets. If the header is missing, empty
-// or there twice, it appends the client's address.
+// or repeated, it appends the client's address.
 func (a *Attributes) appendHeader(dst []byte, name string) []byte {
 	if v := a.Header[name]; len(v) == 1 && v[0] != "" {
 		return appendHash(dst, v[0])

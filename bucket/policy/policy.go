@@ -41,7 +41,7 @@ type Caller struct {
 	ID         string            // "" if Anonymous is set
 	Tier       string            // if it is "" and Anonymous is set, Identities.AnonymousTier applies
 	Org        string            // "" for none
-	Attributes map[string]string // free attributes of an API key, for keys and conditions
+	Attributes map[string]string // custom attributes of an API key, for keys and conditions
 	Anonymous  bool
 
 	// Namesake is set if the identity comes from a token or a trusted proxy and an API key has the same ID. Limits by

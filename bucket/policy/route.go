@@ -64,8 +64,9 @@ type Route struct {
 	UpstreamIdle time.Duration // time for which an idle connection to an upstream is kept; default 4s
 	UpstreamTLS  UpstreamTLS
 
-	// Retries is the maximum number of times that a request is sent again. That happens only if it does no harm: to
-	// another upstream after an answer of 429, 500, 502, 503 or 529, and to any upstream after no answer. Default: 1.
+	// Retries is the maximum number of times that a request is sent again. It is sent again only if that does no harm:
+	// to another upstream after a status of 429, 500, 502, 503 or 529, and to any upstream if there was no answer.
+	// Default: 1.
 	Retries int
 
 	// Limits are the limits of the route's requests, in the order of the file.
@@ -82,7 +83,7 @@ type Route struct {
 	LLM   LLM // for the kinds OpenAI and Anthropic
 }
 
-// KeepHost as Route.UpstreamHost keeps the Host that the client has sent.
+// KeepHost is the value of Route.UpstreamHost that keeps the Host that the client has sent.
 const KeepHost = "keep"
 
 // UpstreamTLS has settings for connections to https upstreams, which replace those of the system. The files are in PEM

@@ -274,12 +274,12 @@ func parseMethod(s string) (string, error) {
 	return s, nil
 }
 
-// parseDuration returns a parser for durations from least to most.
+// parseDuration returns a parser for durations in the given range.
 func parseDuration(least, most time.Duration) func(string) (time.Duration, error) {
 	return strict.Duration(least, most)
 }
 
-// parseSize returns a parser for sizes from least to most bytes.
+// parseSize returns a parser for sizes in the given range of bytes.
 func parseSize(least, most int64) func(string) (int64, error) {
 	return func(s string) (int64, error) {
 		digits, unit := s, int64(1)

@@ -13,8 +13,9 @@ import (
 	"github.com/noriahq/noria/bucket/policy/strict"
 )
 
-// tiersOf returns the tiers that limits name. If a caller has several tiers, the first one in this order counts:
-// suspended tiers first, then by the first limit with different amounts, the higher amount first.
+// tiersOf returns the tiers that limits name. If a caller has several tiers, the first one in the result applies.
+// Suspended tiers come first. Any other two tiers are ordered by the first limit in which their amounts differ, the
+// higher amount first.
 func tiersOf(limits []*Limit) []string {
 	named := map[string]bool{}
 	for _, l := range limits {
@@ -71,7 +72,7 @@ func compareBool(a, b bool) int {
 	return 1
 }
 
-// otherTiers returns the tiers whose amounts apply to tiers that limits do not name.
+// otherTiers returns the fallback tiers, whose amounts apply to any tier that a limit does not name.
 func otherTiers(limits []*Limit) (all []string) {
 	for _, l := range limits {
 		if l.tiers != nil && !slices.Contains(all, l.fallback) {
@@ -99,8 +100,8 @@ func (i *Identities) NamesTier(tier string) bool {
 	return tier == "" || len(i.Tiers) == 0 || slices.Contains(i.Tiers, tier) || slices.Contains(i.OtherTiers, tier) || slices.Contains(i.TierWords, tier)
 }
 
-// DoubtTier returns a warning about a tier that the policy does not name, with the tier whose limits apply to its
-// callers. It returns "" for other tiers.
+// DoubtTier returns a warning if the policy does not name the tier, and "" otherwise. The warning states which tier's
+// limits its callers get.
 func (i *Identities) DoubtTier(tier string) string {
 	if i.NamesTier(tier) {
 		return ""

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// The constant never is the time until a debt is paid if no refill ever pays it.
+// The constant never is the waiting time for a debt that refill does not pay.
 const never time.Duration = math.MaxInt64
 
 // A Bucket has a steady rate, or, with Tokens 0, a quota. It counts 1/Per of a token with unlimited precision. It
@@ -46,7 +46,7 @@ func (b *Bucket) Gain(ns int64) *big.Int {
 	return new(big.Int).Mul(big.NewInt(ns), big.NewInt(b.Tokens))
 }
 
-// Owed returns the debt at a time, in units.
+// Owed returns the debt at the given time, in units.
 func (b *Bucket) Owed(at int64) *big.Int {
 	owed := new(big.Int).Sub(b.Full, b.Gain(max(at, b.Last)))
 	if owed.Sign() < 0 {
@@ -55,7 +55,7 @@ func (b *Bucket) Owed(at int64) *big.Int {
 	return owed
 }
 
-// After returns the debt at a time after a further request of cost.
+// After returns what the debt would be at the given time after one more request with this cost.
 func (b *Bucket) After(at, cost int64) *big.Int { return new(big.Int).Add(b.Owed(at), b.Units(cost)) }
 
 // Wait returns the time until a debt is paid, rounded up. It returns never if the debt is never paid, or if a
@@ -97,10 +97,10 @@ func Max(a, b *big.Int) *big.Int {
 	return a
 }
 
-// An Admission is Cost admitted tokens, and the time in ns from which they count.
+// An Admission records that Cost tokens were admitted. They count from the time At, in ns.
 type Admission struct{ At, Cost int64 }
 
-// CheckAdmitted returns an error if more tokens were admitted in any interval than b's burst and the refill in that
+// CheckAdmitted returns an error if, in any interval, the admitted tokens exceed b's burst plus the refill in that
 // interval.
 func (b *Bucket) CheckAdmitted(admissions []Admission) error {
 	sorted := slices.SortedFunc(slices.Values(admissions), func(a, b Admission) int { return int(max(-1, min(1, a.At-b.At))) })

@@ -19,7 +19,7 @@ type Answer struct {
 	RetryAfter, ResetAfter time.Duration
 }
 
-// Take decides on cost at a wall time. If it allows cost, it takes the tokens.
+// Take decides on a request for cost tokens at the given wall time. If it allows the request, it takes the tokens.
 func (w *Window) Take(wall time.Time, cost int64) Answer {
 	start, end := w.Opens(wall)
 	taken := int64(0)

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// In a list within braces, such as {join: [10.0.0.1:7946]}, the parser takes every colon for the end of a name. In YAML
+// In a list within braces, such as {join: [10.0.0.1:7946]}, the parser treats every colon as the end of a name. In YAML
 // such a colon is text unless a blank, a comma or a bracket follows it. So hideColons replaces these colons by a rune
 // that the file does not have, and restore puts them back in the parsed values.
 
@@ -42,8 +42,8 @@ func (h colonMark) restore(s string) string {
 	return strings.ReplaceAll(s, string(h), ":")
 }
 
-// textColons returns the positions of the colons that hideColons replaces. If a text of several lines has unmatched
-// brackets or quotes, it may miss some, or return others that are text too.
+// textColons returns the positions of the colons that hideColons replaces. If a multi-line string has unmatched
+// brackets or quotes, textColons may miss some colons, or return extra ones. The extra ones are also text.
 func textColons(b []byte) (at []int) {
 	var open []byte // open brackets
 	braces, last := 0, byte('\n')

@@ -23,8 +23,8 @@ func errorAt(line, column int, format string, args ...any) error {
 	return &Error{Line: line, Column: column, Err: fmt.Errorf(format, args...)}
 }
 
-// Shown returns s for use in an error: shortened, and without parts that may be secret. In a URL, also in one without a
-// scheme, these are the user, the password, and everything after the path.
+// Shown returns s for use in an error: shortened, and without parts that may be secret. In a URL, with or without a
+// scheme, the secret parts are the user, the password, and everything after the path.
 func Shown(s string) string {
 	scheme, rest, isURL := strings.Cut(s, "://")
 	if isURL {
@@ -84,7 +84,7 @@ func IsName(s string) bool {
 }
 
 // IsWord reports whether s is short and has only letters and _, like the names of fields. Errors may always show such a
-// text, because keys are longer or have digits.
+// text, because API keys are longer or have digits.
 func IsWord(s string) bool {
 	return len(s) <= 20 && !strings.ContainsFunc(s, func(r rune) bool { return r != '_' && !unicode.IsLetter(r) })
 }

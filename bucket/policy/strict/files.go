@@ -24,8 +24,8 @@ func (f Files) At(line int) (name string, number int) {
 }
 
 // ParseFiles is Parse for the files in a folder, with the given names and texts. It merges mappings and appends lists
-// at the top level and one level below. Deeper down a name must not be in two files. Positions in the Node and in
-// errors have line numbers of the returned Files.
+// at the top level and one level below. At deeper levels, a name must not occur in two files. Positions in the Node and
+// in errors have line numbers of the returned Files.
 func ParseFiles(folder string, names []string, texts [][]byte) (Files, *Node, error) {
 	all, root, above := Files{{Name: folder}}, &Node{}, 0
 	var wrong []error
@@ -37,7 +37,7 @@ func ParseFiles(folder string, names []string, texts [][]byte) (Files, *Node, er
 			part.shiftLines(above)
 			wrong = append(wrong, all.mergeField(Field{Value: root, Line: root.Line}, Field{Value: part, Line: part.Line, Column: part.Column}, nil)...)
 		}
-		above += bytes.Count(text, []byte("\n")) + bytes.Count(text, []byte("\r")) + 1 // to the parser, each of them ends a line
+		above += bytes.Count(text, []byte("\n")) + bytes.Count(text, []byte("\r")) + 1 // the parser counts both as line ends
 	}
 	if len(wrong) > maxWrong {
 		wrong = wrong[:maxWrong]
@@ -45,7 +45,7 @@ func ParseFiles(folder string, names []string, texts [][]byte) (Files, *Node, er
 	return all, root, errors.Join(wrong...)
 }
 
-// shiftedErrors returns the errors that err joins, with lines added to their line numbers.
+// shiftedErrors returns the errors that err joins, with their line numbers increased by the given amount.
 func shiftedErrors(err error, lines int) []error {
 	if err == nil {
 		return nil
@@ -63,7 +63,7 @@ func shiftedErrors(err error, lines int) []error {
 	return all
 }
 
-// shiftLines adds lines to the line numbers in n.
+// shiftLines increases the line numbers in n by the given amount.
 func (n *Node) shiftLines(lines int) {
 	if n.Line > 0 {
 		n.Line += lines
@@ -77,8 +77,7 @@ func (n *Node) shiftLines(lines int) {
 	}
 }
 
-// mergeField adds the content of the field more to the field have. Both are at path. It returns errors about
-// duplicates.
+// mergeField adds the content of the second field to the first. Both are at path. It returns errors about duplicates.
 func (f Files) mergeField(have, more Field, path []string) (wrong []error) {
 	n := have.Value
 	switch kind := more.Value.Kind; {

@@ -28,8 +28,8 @@ type Field struct {
 	Line, Column int   // position of the name
 }
 
-// Is describes n in an error about a node of the wrong kind. It does not show a text of more than 6 bytes, which may be
-// a secret in the place of a mapping.
+// Is describes n in an error about a node of the wrong kind. It does not show a text of more than 6 bytes, because it
+// may be a secret that was written where a mapping belongs.
 func (n *Node) Is() string {
 	switch n.Kind {
 	case Mapping:

@@ -53,8 +53,8 @@ func parse(b []byte, t *tree) (*Node, error) {
 	return root, errors.Join(t.wrong...)
 }
 
-// checkSize returns an error if b is too long, has a line that is too long or has too many nested brackets. It also counts
-// brackets in quotes, because no valid text needs as many.
+// checkSize returns an error if b is too long, has a line that is too long or has too many nested brackets. It also
+// counts brackets in quotes, because no valid string needs that many.
 func checkSize(b []byte) error {
 	if len(b) > MaxText {
 		return errorAt(0, 0, "%d bytes, want at most %d (16 MiB)", len(b), MaxText)
@@ -142,8 +142,8 @@ func (t *tree) convert(n ast.Node, depth int) *Node {
 	return t.weigh(made, n)
 }
 
-// convertFields converts the entries of a mapping and adds them to made. The parser refuses duplicate names, but not those
-// without a value, as in {a, a}.
+// convertFields converts the entries of a mapping and adds them to the given Node. The parser refuses duplicate names,
+// but not those without a value, as in {a, a}.
 func (t *tree) convertFields(made *Node, entries []*ast.MappingValueNode, depth int) {
 	lines, merged := make(map[string]int, len(entries)), map[string]bool{}
 	for i, e := range entries {
@@ -196,7 +196,8 @@ func (t *tree) fieldOf(e *ast.MappingValueNode) (Field, error) {
 	return Field{Name: t.colons.restore(k.Value), Line: t.above + at.Line, Column: at.Column}, nil
 }
 
-// convertScalar sets made to the value n as it is written. The caller interprets texts such as 0x10 and 1_000.
+// convertScalar sets the given Node to the value of n, exactly as written. The caller interprets texts such as 0x10 and
+// 1_000.
 func (t *tree) convertScalar(made *Node, n ast.Node) {
 	made.Kind = Scalar
 	switch n := n.(type) {
@@ -229,8 +230,8 @@ func slipOf(n *ast.StringNode) string {
 	return textfile.SlipOf(n.Value)
 }
 
-// syntaxError converts err, which the parser returned for text. If there is a typical mistake in the same line or the next
-// one, it reports that in place of the parser's message.
+// syntaxError converts err, which the parser returned for text. If there is a typical mistake in the same line or the
+// next one, it reports that mistake instead of the parser's message.
 func (t *tree) syntaxError(err error, text []byte) error {
 	var wrong yaml.Error
 	if errors.As(err, &wrong) {
@@ -265,7 +266,7 @@ func (t *tree) errorAtNode(n ast.Node, format string, args ...any) error {
 	return t.errorAtToken(n.GetToken(), fmt.Errorf(format, args...))
 }
 
-// errorAtToken returns err at the position of the token at, if that has one.
+// errorAtToken returns err at the position of the given token, if the token has one.
 func (t *tree) errorAtToken(at *token.Token, err error) error {
 	if at == nil || at.Position == nil {
 		return &Error{Err: err}

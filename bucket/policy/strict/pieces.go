@@ -9,8 +9,8 @@ import (
 )
 
 // The parser needs about 90 bytes of memory for each byte that it parses at once. So a large file is parsed in pieces,
-// of which only the Nodes stay in memory. The lines below a name, its block, are cut out. Later the entries of the
-// block are parsed in small groups, and become the value of the name.
+// of which only the Nodes stay in memory. The indented lines below a name are called its block. Large blocks are cut
+// out. Later the entries of the block are parsed in small groups, and become the value of the name.
 
 const (
 	wholeFile = 128 << 10 // bytes of a file that is parsed at once, without cutting out blocks
@@ -18,14 +18,14 @@ const (
 	maxPiece  = 1 << 20   // maximum size of a text that is parsed at once, in bytes
 )
 
-// A block is the text below a name, which is its value.
+// A block is the text below a name. It is the value of that name.
 type block struct {
 	text  []byte
 	above int // number of lines in the file before the block
 }
 
-// parsePiece parses a part of the file, which is depth levels below the root. above is the number of lines in the file
-// before text.
+// parsePiece parses a part of the file, which is depth levels below the root. The argument above is the number of lines
+// in the file before text.
 func (t *tree) parsePiece(text []byte, above, depth int) (*Node, error) {
 	var cut map[int]block
 	if len(text) > t.whole {

@@ -48,7 +48,7 @@ func TestPieces(t *testing.T) {
 	}
 }
 
-// same checks that parsing file in pieces gives the same result as parsing it whole.
+// same checks that parsing the file in pieces gives the same result as parsing it whole.
 func same(t interface{ Errorf(string, ...any) }, file string, anchors bool) {
 	whole := small(anchors)
 	whole.whole = len(file) + 10

@@ -20,8 +20,8 @@ func ParseShared(b []byte) (*Node, error) {
 // A weight is the size of a Node, including all nodes below it.
 type weight struct{ nodes, depth int }
 
-// weigh records the weight of made and returns made. If made is too large, it records an error and returns an Empty
-// node. at is the position of made.
+// weigh records the weight of the given Node and returns that Node. If it is too large, weigh records an error at the
+// position of the second argument, and returns an Empty node.
 func (t *tree) weigh(made *Node, at ast.Node) *Node {
 	if t.anchors == nil || t.weights[made].nodes > 0 {
 		return made
@@ -64,7 +64,7 @@ func (t *tree) resolveShared(n ast.Node, depth int) *Node {
 	return &Node{}
 }
 
-// mergeFields adds the fields of the merge key e to made, and records their names in merged.
+// mergeFields adds the fields of the merge key e to the given Node, and records their names in the map merged.
 func (t *tree) mergeFields(made *Node, e *ast.MappingValueNode, merged map[string]bool, depth int) {
 	from := t.convert(e.Value, depth+1)
 	all := []*Node{from}

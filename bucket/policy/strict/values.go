@@ -20,7 +20,7 @@ func Text(s string) (string, error) {
 	return s, nil
 }
 
-// Whole returns a parser for integers from least to most.
+// Whole returns a parser for integers in the given range, bounds included.
 func Whole[T int | int64](least, most T) func(string) (T, error) {
 	return func(s string) (T, error) {
 		n, err := strconv.ParseInt(strings.ReplaceAll(s, "_", ""), 10, 64)
@@ -34,7 +34,7 @@ func Whole[T int | int64](least, most T) func(string) (T, error) {
 	}
 }
 
-// Duration returns a parser for durations from least to most.
+// Duration returns a parser for durations in the given range, bounds included.
 func Duration(least, most time.Duration) func(string) (time.Duration, error) {
 	return func(s string) (time.Duration, error) {
 		d, err := time.ParseDuration(s)
@@ -88,8 +88,8 @@ func URL(s string) (*url.URL, error) {
 	return u, nil
 }
 
-// DidYouMean returns ", did you mean X?" if word is probably a misspelling of X, which is one of known, and ""
-// otherwise. quote is the format of X.
+// DidYouMean returns ", did you mean X?" if word is probably a misspelling of X, one of the known words, and ""
+// otherwise. The argument quote is the format string for X.
 func DidYouMean(word string, known []string, quote string) string {
 	near := nearest.To(word, known, 3)
 	if near == "" {

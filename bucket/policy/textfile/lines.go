@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// LineSlip describes the mistake in the line with the index at, or returns "" if it finds none. It finds the mistakes
-// that Slip finds, and others by comparing the line with its neighbors. column is the position in the line, from 1. Use
-// it only for a line at which a parser has failed, because some of the mistakes are valid YAML elsewhere.
+// LineSlip describes the mistake in lines[at], or returns "" if it finds none. It finds the mistakes that Slip finds,
+// and others by comparing the line with its neighbors. column is the position in the line, from 1. Use it only for a
+// line at which a parser has failed, because some of the mistakes are valid YAML elsewhere.
 func LineSlip(lines []string, at int) (what string, column int) {
 	line := lines[at]
 	if what, column = Slip(line); what != "" {
@@ -30,7 +30,7 @@ func LineSlip(lines []string, at int) (what string, column int) {
 }
 
 var (
-	// glued matches a name with a value directly after its colon, or with another sign in place of the colon.
+	// glued matches a name with a value directly after its colon, or with another character in place of the colon.
 	glued = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_-]*(:[^\s:/]|\s*：|\s*=)`)
 
 	// bareName matches a name alone.
@@ -55,8 +55,8 @@ func ColonSlip(text string) string {
 	return strings.TrimSpace(found[1]) + " is no colon: want NAME: VALUE"
 }
 
-// nearestLine returns the index of the nearest line with content, or -1. step is -1 to search above at, and 1 to search
-// below.
+// nearestLine returns the index of the nearest line with content, or -1. The argument step is -1 to search upwards from
+// lines[at], and 1 to search downwards.
 func nearestLine(lines []string, at, step int) int {
 	for at += step; at >= 0 && at < len(lines); at += step {
 		if text := strings.TrimSpace(lines[at]); text != "" && text[0] != '#' {
@@ -66,8 +66,8 @@ func nearestLine(lines []string, at, step int) int {
 	return -1
 }
 
-// isAskew reports whether a name with that indentation fits neither beside another name above it, nor below a name
-// without a value. above has all lines up to the last one with content.
+// isAskew reports whether a name with the given indentation is misaligned. A name must line up with an earlier name, or
+// be indented below a name without a value. The first argument has the earlier lines, up to the last one with content.
 func isAskew(above []string, indent int) bool {
 	last := above[len(above)-1]
 	if indentOf(last) < indent {

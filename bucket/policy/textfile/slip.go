@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// Slip describes the mistake at the start of a line's text, or returns "" if it finds none. It knows signs that
-// editors, word processors and web pages insert. column is the position in the line, from 1.
+// Slip describes the mistake at the start of a line's text, or returns "" if it finds none. It recognizes characters
+// that editors, word processors and web pages insert. column is the position in the line, from 1.
 func Slip(line string) (what string, column int) {
 	rest := strings.TrimLeft(line, " ")
 	column = len(line) - len(rest) + 1

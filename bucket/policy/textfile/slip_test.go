@@ -2,7 +2,7 @@ package textfile
 
 import "testing"
 
-// Slip describes signs that editors and web pages insert into YAML, and the correction.
+// Slip describes characters that editors and web pages insert into YAML, and the correction.
 func TestSlip(t *testing.T) {
 	for line, want := range map[string]string{
 		"\ta: b":          "a tab before the text: YAML wants blanks there, so type two for each tab",

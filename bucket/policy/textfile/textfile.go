@@ -9,8 +9,8 @@ import (
 )
 
 // UTF8 converts the content of a text file to UTF-8 without a byte order mark. Windows also writes UTF-16, usually with
-// such a mark. Without a mark the first character determines the byte order, because it is ASCII in all files for which
-// this function is used. Text in other encodings is returned unchanged.
+// such a mark. Without a mark, the first character determines the byte order. That works because all files that this
+// function reads begin with an ASCII character. Text in other encodings is returned unchanged.
 func UTF8(b []byte) []byte {
 	var order binary.ByteOrder
 	switch {
