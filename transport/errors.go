@@ -62,7 +62,7 @@ type Failure struct {
 	Detail string
 }
 
-// statusClosedRequest is nginx's status for a request whose client went away. Nobody reads it but logs.
+// statusClosedRequest is nginx's status for a request whose client went away. It appears only in logs.
 const statusClosedRequest = 499
 
 // retrySoon is when a caller should come back to a node that is starting, stopping or cut off.
@@ -133,7 +133,7 @@ func badInput(kind, title string) Failure {
 	return newFailure(codes.InvalidArgument, http.StatusBadRequest, kind, title)
 }
 
-// unavailable returns a Failure that passes by itself.
+// unavailable returns a temporary Failure.
 func unavailable(kind, title string) Failure {
 	f := newFailure(codes.Unavailable, http.StatusServiceUnavailable, kind, title)
 	f.RetryAfter = retrySoon

@@ -23,11 +23,11 @@ type Authority struct {
 	key  crypto.Signer
 }
 
-// clockSkew is how far in the past certificates begin, because clocks differ.
+// clockSkew is how far certificates are backdated, because clocks differ.
 const clockSkew = time.Minute
 
-// NewAuthority returns an Authority with a new key and the given name. It is valid for the duration life, which
-// begins now.
+// NewAuthority returns an Authority with a new key and the given name. Its validity starts at the time now, and the
+// argument life is its length.
 func NewAuthority(name string, now time.Time, life time.Duration) (*Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -76,9 +76,10 @@ func (a *Authority) PEM() (cert, key []byte, err error) { return encodePair(a.ce
 // Ends returns the time at which the Authority expires.
 func (a *Authority) Ends() time.Time { return a.cert.NotAfter }
 
-// Issue returns a new certificate for names, and its private key, in PEM. The certificate is valid for servers and
-// clients, for the duration life, which begins now. It does not outlive the Authority. A name with :// is a URI, an
-// address is an IP, and any other name is a DNS name. The first name is also the subject's common name.
+// Issue returns a new certificate for names, and its private key, in PEM. The certificate is for both servers and
+// clients. Its validity starts at the time now, and the argument life is its length. It does not outlive the Authority.
+// A name with :// is a URI, an address is an IP, and any other name is a DNS name. The first name is also the subject's
+// common name.
 func (a *Authority) Issue(now time.Time, life time.Duration, names ...string) (cert, key []byte, err error) {
 	if len(names) == 0 {
 		return nil, nil, errors.New("a certificate for nobody")
@@ -163,8 +164,8 @@ func Unexpired(b []byte, now time.Time) (good []byte, err error) {
 	return good, err
 }
 
-// SignedBy returns nil if one of the CAs in cas has signed the first certificate in cert, both in PEM. It ignores
-// expiry.
+// SignedBy returns nil if one of the CAs in cas has signed the first certificate in cert. Both arguments are in PEM. It
+// ignores expiry.
 func SignedBy(cert, cas []byte) error {
 	chain, err := parseCAs(cert)
 	if err != nil {

@@ -47,8 +47,8 @@ type loaded struct {
 	life Lifetime
 }
 
-// New reads the files of c. Errors wrap ErrConfig. An expired certificate is accepted and logged as an error, because
-// clients report it too.
+// New reads the files of c. Errors wrap ErrConfig. New logs an expired certificate as an error but accepts it, because
+// clients will report the expiry anyway.
 func New(c Config) (*Pair, error) {
 	if c.CertFile == "" || c.KeyFile == "" {
 		return nil, fmt.Errorf("%w: a certificate needs both its file and that of its key", ErrConfig)
@@ -76,8 +76,9 @@ func New(c Config) (*Pair, error) {
 	return p, nil
 }
 
-// Run reads the files again when they change, until ctx ends. If the new certificate does not fit its key, or has
-// expired while the old one has not, Run logs that, and the old one stays in use. It returns nil.
+// Run reads the files again when they change, until ctx ends. Run logs and rejects a new certificate that does not
+// match its key. Unless the old one has expired, it also rejects one that has expired or is not valid yet. The old one
+// then stays in use. Run returns nil.
 func (p *Pair) Run(ctx context.Context) error {
 	return p.files.Run(ctx, func(err error) {
 		if err != nil {
@@ -104,7 +105,7 @@ func (p *Pair) Ends() time.Time { return p.current.Load().life.Ends }
 // Lifetime returns the lifetime of the current certificate.
 func (p *Pair) Lifetime() Lifetime { return p.current.Load().life }
 
-// use makes cert, which is from file, and its private key the current certificate.
+// use replaces the current certificate with cert and its private key. The argument file is the path of cert.
 func (p *Pair) use(file string, cert, key []byte) error {
 	pair, err := parseKeyPair(cert, key)
 	if err != nil {
@@ -124,7 +125,7 @@ func (p *Pair) use(file string, cert, key []byte) error {
 	return nil
 }
 
-// parseKeyPair returns the certificate cert with key, and sets its Leaf.
+// parseKeyPair parses a certificate and its private key, and sets the result's Leaf.
 func parseKeyPair(cert, key []byte) (tls.Certificate, error) {
 	pair, err := tls.X509KeyPair(cert, key)
 	if err == nil && pair.Leaf == nil { // GODEBUG=x509keypairleaf=0 makes X509KeyPair leave it nil

@@ -25,10 +25,10 @@ import (
 	"github.com/noriahq/noria/transport/watch"
 )
 
-// A made is a certificate that a test has made for the server "gateway".
+// The type made holds a test certificate for the server "gateway", and its key.
 type made struct{ cert, key []byte }
 
-// newCert returns a certificate with the serial number n, valid from begins to ends.
+// newCert returns a certificate with the serial number n, valid between the two given times.
 func newCert(t *testing.T, n int64, begins, ends time.Time) made {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -140,7 +140,7 @@ func (r *rig) expect(t *testing.T, when string, n int64) {
 	}
 }
 
-// A changed certificate is in use some seconds later, and an invalid one never.
+// A changed certificate is in use within a few seconds. An invalid one is never used.
 func TestReload(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		begins, ends := time.Now().Add(-time.Hour), time.Now().Add(1000*time.Hour)

@@ -16,9 +16,8 @@ import (
 )
 
 const (
-	// askBefore is how long before the end of its certificate a client is asked to reconnect. The client then uses
-	// its next certificate, if it has one. An idle gRPC connection is asked with the server's next ping, within a
-	// minute.
+	// askBefore is how long before its certificate expires a client is asked to reconnect. The client then uses its
+	// next certificate, if it has one. An idle gRPC connection is asked with the server's next ping, within a minute.
 	askBefore = 90 * time.Second
 
 	// removedGrace is how long a connection may continue after the CA of its certificate was removed.
@@ -79,7 +78,7 @@ func (vs *connTracker) remove(conn net.Conn) {
 }
 
 // endOf returns the time at which a connection must end because its client's certificate expires. There must be at
-// least one chain. If expired certificates end no connection, the result is thousands of years away.
+// least one chain. If vs keeps connections whose certificates have expired, the result is thousands of years away.
 func (vs *connTracker) endOf(chains [][]*x509.Certificate) time.Time {
 	if vs.outlast {
 		return time.Unix(1<<40, 0)
@@ -103,8 +102,8 @@ func chainsEnd(chains [][]*x509.Certificate) (end time.Time) {
 	return end
 }
 
-// setRoots replaces the CAs. Connections that the new CAs would refuse end after removedGrace, unless their CA is
-// added again before.
+// setRoots replaces the CAs. Connections that the new CAs would refuse end after removedGrace, unless their CA is added
+// back in that time.
 func (vs *connTracker) setRoots(roots *x509.CertPool, now time.Time) {
 	vs.mu.Lock()
 	vs.roots, vs.changed = roots, now
@@ -117,7 +116,7 @@ func (vs *connTracker) setRoots(roots *x509.CertPool, now time.Time) {
 	}
 }
 
-// updateEnd computes the end of v with the current CAs.
+// updateEnd verifies v with the current CAs, and sets the time at which v must be closed.
 func (vs *connTracker) updateEnd(v *trackedConn, now time.Time) {
 	vs.mu.Lock()
 	roots := vs.roots
@@ -140,10 +139,10 @@ func (vs *connTracker) updateEnd(v *trackedConn, now time.Time) {
 	v.over.Store(now.After(v.ends))
 }
 
-// sweep closes the connections that have ended by now, and marks those that end soon. If a connection is opened
-// shortly before its end, it is marked when half of that time is over. So a client without a new certificate is not
-// asked with every answer. Each is closed in a goroutine of closing, because that takes some seconds if the client
-// does not read.
+// sweep closes the connections whose deadline has passed, and marks as leaving those whose deadline is near. A
+// connection that was opened shortly before its deadline is marked only halfway to it. Otherwise a client without a new
+// certificate would be asked to reconnect with every answer. Closing takes a few seconds if the client does not read,
+// so sweep closes each connection in a goroutine, which it adds to the given WaitGroup.
 func (vs *connTracker) sweep(now time.Time, closing *sync.WaitGroup) {
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
@@ -178,9 +177,9 @@ func (vs *connTracker) run(ctx context.Context, now func() time.Time) {
 	}
 }
 
-// Credentials returns c for a gRPC server that closes a connection within seconds after the client's certificate has
-// expired, or its CA was removed from r. Before that, Leaving of the connection is true, so that a client that has a
-// new certificate can be asked to reconnect with it. A nil r returns c.
+// Credentials wraps c, so that a gRPC server closes a connection within seconds after the client's certificate has
+// expired, or its CA was removed from r. Before that, the connection's Leaving method returns true, so that a client
+// that has a new certificate can be asked to reconnect with it. A nil r returns c.
 func (r *Roots) Credentials(c credentials.TransportCredentials) credentials.TransportCredentials {
 	if r == nil {
 		return c

@@ -275,8 +275,8 @@ func TestCARemoved(t *testing.T) {
 	})
 }
 
-// A client that had connected but sent no request when its CA was removed gets no answer later on. If it sends one at
-// once it is answered, and its connection ends within seconds.
+// A client connects, and its CA is removed before its first request. If that request comes much later, it gets no
+// answer. If it comes at once, it is answered, and the connection ends within seconds.
 func TestCARemovedBeforeFirstRequest(t *testing.T) {
 	for name, c := range map[string]struct {
 		pause    time.Duration // between the removal and the request
@@ -327,7 +327,8 @@ func (c slowConn) Close() error {
 	return c.Conn.Close()
 }
 
-// A handshaken is credentials.TransportCredentials whose handshakes always succeed with the client certificate cert.
+// The type handshaken implements credentials.TransportCredentials. Its handshakes always succeed, and report cert as
+// the client's certificate.
 type handshaken struct {
 	credentials.TransportCredentials
 	cert tls.Certificate

@@ -18,8 +18,8 @@ type Lifetime struct {
 	// CA is true for a file of CAs that verify others, and false for a certificate of a server or a node.
 	CA bool
 
-	// Begins and Ends are the validity of the certificate that expires first. A chain expires with the first of its
-	// certificates. In a file of CAs expired ones do not count while one is valid.
+	// Begins and Ends are the validity period of the certificate that expires first. A chain expires with the first of
+	// its certificates. In a file of CAs, expired CAs are ignored as long as at least one CA is valid.
 	Begins, Ends time.Time
 }
 
@@ -34,7 +34,7 @@ const (
 	Ended                // it has expired
 )
 
-// Notice is how long before the end of a certificate the log begins to mention it.
+// Notice is how long before a certificate expires the log begins to mention it.
 const Notice = 30 * 24 * time.Hour
 
 // Urgency returns how soon an operator has to renew the file at the time now.
@@ -78,7 +78,7 @@ func chainLifetime(file string, chain []*x509.Certificate) Lifetime {
 	return lifetimeOf(file, false, first)
 }
 
-// rootsLifetime returns the lifetime of a file of CAs at the time now. all must not be empty.
+// rootsLifetime returns the lifetime of a file of CAs at the time now. There must be at least one CA.
 func rootsLifetime(file string, all []*x509.Certificate, now time.Time) Lifetime {
 	next := all[0]
 	for _, c := range all[1:] {

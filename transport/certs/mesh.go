@@ -56,7 +56,7 @@ type Mesh struct {
 	changed func() // may be nil
 }
 
-// trust is one consistent version of the files.
+// The type trust holds one consistent version of the certificate, key and CA files.
 type trust struct {
 	pair  tls.Certificate
 	roots *x509.CertPool
@@ -238,9 +238,9 @@ func (m *Mesh) Server() *tls.Config {
 	}
 }
 
-// Credentials returns c, which uses Server, for a server that closes a node's connections within seconds after the CA
-// of its certificate was removed. It does not close a connection because the certificate has expired. Otherwise a
-// forgotten renewal would tear a fleet apart.
+// Credentials wraps c, which must use the configuration from Server. The server then closes a node's connections within
+// seconds after the CA of that node's certificate was removed. It does not close a connection because the certificate
+// has expired. Otherwise a forgotten renewal would tear a fleet apart.
 func (m *Mesh) Credentials(c credentials.TransportCredentials) credentials.TransportCredentials {
 	return trackingCredentials{c, &m.conns, m.config.Now}
 }
@@ -262,8 +262,8 @@ func (m *Mesh) Client() *tls.Config {
 	}
 }
 
-// Is returns an error, which wraps ErrName, unless the other end of the connection with the state s is the named
-// node. With "" it may be any node of this cluster.
+// Is returns nil if the other end of the connection with the state s is the named node, and otherwise an error that
+// wraps ErrName. If node is "", any node of this cluster is accepted.
 func (m *Mesh) Is(s tls.ConnectionState, node string) error {
 	if len(s.PeerCertificates) == 0 {
 		return fmt.Errorf("%w: there is none", ErrName)

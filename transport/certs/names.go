@@ -12,9 +12,9 @@ import (
 // DefaultNames is the default pattern for a node's name in its certificate, a URI in the form of SPIFFE.
 const DefaultNames = "spiffe://noria/{label}/node/{name}"
 
-// CheckName returns pattern, and an error if it is not a valid pattern of names. A pattern is a URI with a scheme, or
-// a DNS name. In it {label} stands for the cluster's label, {name} for the node's name, and * for any one part. Parts
-// are separated by slashes in a URI and by dots in a DNS name.
+// CheckName returns pattern unchanged, and an error if it is not a valid name pattern. A pattern is a URI with a
+// scheme, or a DNS name. In a pattern, {label} stands for the cluster's label, {name} for the node's name, and * for
+// any one part. Parts are separated by slashes in a URI and by dots in a DNS name.
 func CheckName(pattern string) (string, error) {
 	_, err := compileName(pattern, "x")
 	return pattern, err
@@ -24,7 +24,7 @@ func CheckName(pattern string) (string, error) {
 type name struct {
 	pattern string
 	uri     bool
-	match   *regexp.Regexp // the group of the expression, if it has one, matches the node's name
+	match   *regexp.Regexp // its capture group, if it has one, matches the node's name
 }
 
 // compileName compiles the pattern for the cluster with the given label.
@@ -60,8 +60,8 @@ func compileName(pattern, label string) (name, error) {
 	return n, nil
 }
 
-// matches reports whether leaf has a name that matches n and, if n contains {name}, names the node id. With "" it may
-// be any node.
+// matches reports whether leaf has a name that matches n. If n contains {name}, that part must equal id, unless id is
+// "".
 func (n name) matches(leaf *x509.Certificate, id string) bool {
 	if n.uri {
 		for _, u := range leaf.URIs {
@@ -79,7 +79,7 @@ func (n name) matches(leaf *x509.Certificate, id string) bool {
 	return false
 }
 
-// matchesText reports whether text matches n and names the node id, or any node.
+// matchesText does the same as matches for a single name.
 func (n name) matchesText(text, id string, anyone bool) bool {
 	found := n.match.FindStringSubmatch(text)
 	return found != nil && (len(found) == 1 || anyone || found[1] == id)

@@ -11,9 +11,9 @@ const (
 	lookEvery   = 10 * time.Second // between two checks of the lifetimes
 )
 
-// Remind logs the certificates that expire soon, until ctx ends. It logs a file once a day from Notice before its
-// end, and at once when it becomes more urgent. lifetimes returns the files in use, some perhaps several times, and
-// now returns the time. Remind returns nil.
+// Remind logs the certificates that expire soon, until ctx ends. Once a file expires in less than Notice, Remind logs
+// it daily, and at once when its urgency rises. The function lifetimes returns the files in use, and may list a file
+// more than once. The function now returns the current time. Remind returns nil.
 func Remind(ctx context.Context, log *slog.Logger, now func() time.Time, lifetimes func() []Lifetime) error {
 	r := reminder{}
 	ticker := time.NewTicker(lookEvery)
@@ -31,16 +31,17 @@ func Remind(ctx context.Context, log *slog.Logger, now func() time.Time, lifetim
 	}
 }
 
-// A reminder has the last reminder of each file, by path.
+// A reminder records, by path, when each file was last logged.
 type reminder map[string]reminded
 
-// reminded is the time and urgency of a reminder.
+// The type reminded holds the time and the urgency with which a file was last logged.
 type reminded struct {
 	at      time.Time
 	urgency Urgency
 }
 
-// due returns the files in all that have to be logged at the time now, each once, and records them as logged.
+// due returns those of the given files that have to be logged at the time now, without duplicates. It records them as
+// logged.
 func (r reminder) due(now time.Time, all []Lifetime) (due []Lifetime) {
 	for _, l := range all {
 		urgency, last := l.Urgency(now), r[l.File]

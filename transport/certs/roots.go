@@ -71,8 +71,8 @@ func (r *Roots) Run(ctx context.Context) error {
 // Lifetime returns the lifetime of the file.
 func (r *Roots) Lifetime() Lifetime { return rootsLifetime(r.path, r.current.Load().all, time.Now()) }
 
-// Ask makes a server with the configuration c ask clients for a certificate that one of r has signed. If required is
-// set, the server refuses clients without one. Each handshake uses the current version of the file. A nil r changes
+// Ask makes a server with the configuration c ask clients for a certificate that one of r's CAs has signed. If required
+// is set, the server refuses clients without one. Each handshake uses the current version of the file. A nil r changes
 // nothing.
 func (r *Roots) Ask(c *tls.Config, required bool) {
 	if r == nil {

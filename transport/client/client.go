@@ -7,22 +7,22 @@
 //
 // A client borrows tokens of keys with many checks, and decides on those checks in its own memory. Nodes do the same
 // for keys that they do not hold. Such a check takes about as long as one that a node decides by a lease:
-// BenchmarkLease measures both. Its Decision has the Source bucket.FromLease. Keys with some checks a second get
-// leases too, if their buckets have far more tokens.
+// BenchmarkLease measures both. Its Decision has the Source bucket.FromLease. Keys with only a few checks a second get
+// leases too, if their buckets hold far more tokens than those checks take.
 //
 // Leases never admit more than the limit, whatever happens to the client, its node or the holder. The tokens have left
-// the bucket when the client gets them. It may spend them for half a second, or 8 s if they are few, from the moment
-// at which it asked for them, by its own monotonic clock. The holder waits an eighth longer. So a client that was
-// frozen finds that its lease is over. If a client ends without Close, the holder counts all its borrowed tokens as
-// spent. On most systems, a machine's monotonic clock stands still only while the whole machine sleeps. A lease then
-// lasts longer, as in a node.
+// the bucket when the client gets them. The client may spend them for half a second, or for 8 s if the lease is small.
+// It measures that time on its own monotonic clock, from the moment it asked for the tokens. The holder waits one
+// eighth longer before it expires the lease. So a client that was frozen finds that its lease is over. If a client ends
+// without Close, the holder counts all its borrowed tokens as spent. On most systems, a machine's monotonic clock
+// stands still only while the whole machine sleeps. A lease then lasts longer, as in a node.
 //
-// The client is a borrower in its own name, and speaks the protocol of package borrow with the holder. Its node only
+// The client borrows under its own identity, and speaks the protocol of package borrow with the holder. Its node only
 // passes the messages on. That needs no memory in the node, and no rules for a lease within a lease. The leases also
 // outlive the node, because each renewal may go through another one.
 //
 // Requests with an ID, a reservation or bucket.Sync, and limits with a queue, a window or a small burst, are decided by
-// their holders. Nodes of versions that do not lend to clients decide on everything.
+// their holders. If a node's version does not lend to clients, the client sends it every check.
 package client
 
 import (
@@ -63,7 +63,7 @@ type Config struct {
 	// it cannot be reached, and then the next.
 	Targets []string
 
-	// MaxInFlight is the number of calls under way at once. Further calls wait until others are answered. Default:
+	// MaxInFlight is the maximum number of concurrent calls. Further calls wait until others are answered. Default:
 	// 1,000, which is how many a node decides on at once.
 	MaxInFlight int
 
@@ -75,8 +75,8 @@ type Config struct {
 	// does if it cannot reach the holder. Default: such checks return an error.
 	Degrade bool
 
-	// Clients is the number of clients. They share the rate of a limit among them if Degrade has to answer by
-	// bucket.Share. Default: unknown, and such requests are denied.
+	// Clients is the number of clients. When Degrade applies the rule bucket.Share, a limit's rate is divided by this
+	// number. Default: unknown, and such requests are denied.
 	Clients int
 
 	// NoLeases makes nodes decide on all checks. It is for programs that cannot call Close at their end, and for fleets
@@ -192,18 +192,19 @@ func (c *Client) Close() error {
 	return all
 }
 
-// Check takes the cost of r from its bucket, or denies r, as cluster.Node.Check does. A denial is a Decision. Check
-// blocks until a node answers, no node can be reached, or ctx ends. If a lease decides, it does not block.
+// Check takes the cost of r from its bucket, or denies r, as cluster.Node.Check does. A denial is returned as a
+// Decision, not as an error. Check blocks until a node answers, no node can be reached, or ctx ends. If a lease
+// decides, it does not block.
 //
-// If a node hangs, the client switches to another one when the ctx of the first waiting caller ends, and after 13 s
-// at the latest. A call tries one node after the other as long as it is certain that nothing was taken. If r has an
-// ID, it also tries again if that is uncertain, because the ID prevents a second charge.
+// If a node hangs, the client switches to another one as soon as the ctx of a waiting caller ends, or after 13 s at the
+// latest. A call tries one node after the other as long as it is certain that nothing was taken. If r has an ID, it
+// also tries again if that is uncertain, because the ID prevents a second charge.
 //
 // Errors wrap ErrClosed, ErrLost or ctx's error, or have a gRPC status. The status is InvalidArgument if r is not
 // valid, Unavailable if no node can be reached, and ResourceExhausted if the node is overloaded, which
-// transport.IsOverloaded reports. An overloaded node's calls are not sent to others, because those have as much to
-// do. With Config.Degrade the client does not return errors of nodes that do not answer. It returns a Decision that
-// is Degraded, and a node may have taken the cost all the same.
+// transport.IsOverloaded reports. A call that an overloaded node refuses is not retried at other nodes, because they
+// are just as busy. If Config.Degrade is set and no node answers, Check returns a Degraded Decision instead of an
+// error. A node may still have taken the cost.
 func (c *Client) Check(ctx context.Context, r bucket.Request) (d bucket.Decision, err error) {
 	if c.leases != nil && c.leases.decide(&r, &d) {
 		return d, nil
@@ -275,7 +276,7 @@ func (c *Client) withTimeout(ctx context.Context) (context.Context, context.Canc
 	return context.WithTimeout(ctx, c.timeout)
 }
 
-// ask sends the request what to one node after the other until one answers.
+// ask sends the given call to each node in turn until one answers.
 func (c *Client) ask(ctx context.Context, what *call) (*pb.StreamChecksResponse, error) {
 	if err := c.inFlight.Acquire(ctx, 1); err != nil {
 		return nil, err
@@ -300,7 +301,7 @@ func (c *Client) ask(ctx context.Context, what *call) (*pb.StreamChecksResponse,
 			return nil, err
 		}
 		c.current.CompareAndSwap(at, at+1)
-		if tried > len(c.nodes) { // try once more than there are nodes: the first node may only have ended its stream
+		if tried > len(c.nodes) { // the first node gets a second try, because it may only have ended its stream
 			return nil, err
 		}
 	}
@@ -342,7 +343,7 @@ func (c *Client) Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.S
 	return settledOf(answer, len(s))
 }
 
-// settledOf converts answer, which has to contain as many settlements as want says.
+// settledOf converts a SettleResponse. The argument want is the number of settlements that it must contain.
 func settledOf(answer *pb.SettleResponse, want int) ([]bucket.Settled, error) {
 	if len(answer.GetSettled()) != want {
 		return nil, status.Errorf(codes.Internal, "%d answers to %d settlements", len(answer.GetSettled()), want)
@@ -362,7 +363,8 @@ func (c *Client) Reset(ctx context.Context, key string) error {
 	})
 }
 
-// tryNodes calls do with one node after the other until one answers. do may be called again after it had an effect.
+// tryNodes calls the function do with each node in turn until one answers. The function must be idempotent, because it
+// may be called again after it had an effect.
 func (c *Client) tryNodes(ctx context.Context, do func(ctx context.Context, node pb.NoriaClient) error) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()

@@ -145,7 +145,7 @@ func TestNodeStops(t *testing.T) {
 				}
 			})
 		}
-		for _, addr := range []string{"a:1", "b:1", "a:1"} { // each time another node is running
+		for _, addr := range []string{"a:1", "b:1", "a:1"} { // another node is always running
 			time.Sleep(100 * time.Millisecond)
 			f.mu.Lock()
 			n := f.nodes[addr]
@@ -301,7 +301,7 @@ func TestLateAnswer(t *testing.T) {
 	})
 }
 
-// A node that does not answer costs its callers one wait. Later calls go to another node.
+// A node that does not answer delays its callers only once. Later calls go to another node.
 func TestSilentNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newFleet(t, "a:1", "b:1")

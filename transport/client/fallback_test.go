@@ -94,7 +94,7 @@ func TestAloneAllOrNothing(t *testing.T) {
 	})
 }
 
-// A node that does not answer costs a call Config.Timeout, even if its context allows more.
+// A call to a node that does not answer ends after Config.Timeout, even if its context allows more time.
 func TestTimeout(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newFleet(t, "a:1")

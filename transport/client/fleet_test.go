@@ -25,7 +25,7 @@ type fleet struct {
 	store *bucket.Store
 	start time.Time
 	nodes map[string]*node
-	age   time.Duration // of connections to nodes that are added later; 0 for no end
+	age   time.Duration // maximum age of connections to nodes that are added later; 0 for no limit
 	conns atomic.Int64  // number of connections that clients opened
 
 	mu    sync.Mutex
@@ -74,7 +74,8 @@ func (f *fleet) add(addr string) *node {
 	return n
 }
 
-// client returns a client of all nodes. It first tries the addresses in more, at which there may be no node.
+// client returns a client of all nodes. The client first tries the given extra addresses, where no node needs to
+// listen.
 func (f *fleet) client(more ...string) *client.Client {
 	f.t.Helper()
 	targets := more

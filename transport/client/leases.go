@@ -43,13 +43,13 @@ const (
 	// lendWait is how long a node may take to answer a request for a lease. A short lease would be over by then.
 	lendWait = core.LeaseFor
 
-	// lendBytes is an upper bound for a request for a lease besides its check.
+	// lendBytes is an upper bound on the encoded size of a lease request, not counting its check.
 	lendBytes = 128
 
 	// lendPause is the pause after a node has answered that it does not lend to clients.
 	lendPause = 10 * time.Second
 
-	// renewTick is how often a part of the leases is looked at, see borrow.Borrower.RenewDue.
+	// renewTick is the interval at which some of the leases are checked for renewal; see borrow.Borrower.RenewDue.
 	renewTick = 20 * time.Millisecond
 
 	// closeWait is how long Close waits until all tokens are given back.
@@ -84,7 +84,7 @@ func (l *leases) find(r *bucket.Request) *borrow.Lease {
 	return l.borrower.Find(ring.Hash(r.Key), r.Key)
 }
 
-// A leased is a request of an all-or-nothing check that a lease has allowed.
+// The type leased describes one request that a lease has allowed as part of an all-or-nothing check.
 type leased struct {
 	index int // among the requests of the check
 	lease *borrow.Lease
@@ -127,8 +127,8 @@ func (l *leases) checkAll(rs []bucket.Request, ask func(rs []bucket.Request) (bu
 	return answers, nil
 }
 
-// spendAll allows as many of rs as leases can, and sets their decisions in all. It spends nothing for a key with two
-// requests: only the holder compares their limits.
+// spendAll allows those requests in rs that leases can cover, and stores their decisions in the slice all. It skips a
+// key that has two requests, because only the holder compares their limits.
 func (l *leases) spendAll(rs []bucket.Request, all bucket.Decisions) (spent []leased) {
 	for i := range rs {
 		lease := l.find(&rs[i])
@@ -222,7 +222,7 @@ func (l *leases) Holds(ring.Partition) bool { return false }
 func (l *leases) NextSerial() uint64 { return l.serial.Add(1) }
 
 // Lend implements borrow.Holders. A node passes r on to the holder, and keeps nothing of it. So any node will do, and r
-// may be sent to a second one: the holder ignores a serial that it knows.
+// may be sent to a second one: the holder ignores a serial number that it has already seen.
 func (l *leases) Lend(ctx context.Context, r borrow.Renewal) (borrow.Loan, error) {
 	if int64(l.Now()) < l.pause.Load() {
 		return borrow.Loan{}, errNotLent

@@ -112,8 +112,8 @@ func TestLeaseFaults(t *testing.T) {
 	}
 }
 
-// overIdle returns the excess if a client and the holder spend all that they have, after the client has heard nothing for some
-// time. The bucket is refilled in a tenth of a second.
+// overIdle cuts a client off for a while, and then lets it and the holder spend all their tokens. It returns the number of
+// tokens admitted beyond the limit. The bucket is refilled in a tenth of a second.
 func overIdle(t *testing.T, bug *bug) (over int64) {
 	for _, silent := range []time.Duration{0, 450 * time.Millisecond, 600 * time.Millisecond, 800 * time.Millisecond} {
 		bubble.Test(t, func(t *testing.T) {
@@ -130,7 +130,7 @@ func overIdle(t *testing.T, bug *bug) (over int64) {
 	return over
 }
 
-// overScarce returns the excess if clients want more than there is.
+// overScarce returns the number of tokens admitted beyond the limit when clients ask for more than the bucket has.
 func overScarce(t *testing.T, bug *bug) (over int64) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newLender(t, "1/h burst 1000", "a", "b")
@@ -142,8 +142,7 @@ func overScarce(t *testing.T, bug *bug) (over int64) {
 	return over
 }
 
-// The lease of a client and the bucket never have more than a full bucket together. The test finds clients that break a rule of
-// leases.
+// A client's lease and the bucket together never hold more than the burst. The test detects clients that break a lease rule.
 func TestLeaseExact(t *testing.T) {
 	if over := max(overIdle(t, nil), overScarce(t, nil)); over > 0 {
 		t.Errorf("%d tokens beyond the limit", over)
@@ -164,7 +163,7 @@ func TestLeaseExact(t *testing.T) {
 	}
 }
 
-// A client that stands still until its lease is over spends nothing of it afterwards.
+// A client that is frozen until its lease expires does not spend the leased tokens afterwards.
 func TestLeaseOver(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newLender(t, "1/h burst 1000", "a", "b")
@@ -181,7 +180,7 @@ func TestLeaseOver(t *testing.T) {
 	})
 }
 
-// Keys with some checks a second have long leases, if their buckets have far more tokens.
+// Keys with a few checks a second get long leases, if their buckets hold far more tokens than those checks take.
 func TestLeaseWarm(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newLender(t, "1/h burst 10000", "a", "b")
@@ -217,7 +216,7 @@ func TestLeaseReset(t *testing.T) {
 	})
 }
 
-// Requests that a lease does not fit are decided by the holder, as in a node.
+// The holder decides on requests that a lease cannot serve, as it does for a node's leases.
 func TestLeaseRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newLender(t, "10000/s burst 5000", "a", "b")

@@ -142,7 +142,7 @@ func (f *lender) check(c checker) bucket.Decision {
 	return d
 }
 
-// load makes each checker in cs check the key about rate times a second, for the duration long.
+// load makes each checker in cs check the key at about the given rate per second, for the given duration.
 func (f *lender) load(long time.Duration, rate int, cs ...checker) {
 	var all sync.WaitGroup
 	for i, c := range cs {

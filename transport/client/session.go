@@ -22,12 +22,13 @@ import (
 // errUndecided means that nothing was taken: the call was never sent, or its node reports that it did not decide.
 var errUndecided = errors.New("not decided on")
 
-// errSilent means that a node sent nothing at all while a caller waited for it, for at least the time silence.
+// errSilent means that a node sent nothing while a caller waited for it. The constant silence is the minimum length of
+// that wait.
 var errSilent = errors.New("silent")
 
 const silence = 100 * time.Millisecond
 
-// Bounds of a message, which are half of those of a node. Only a single call may exceed them.
+// Limits on the size of a message, which are half of what a node accepts. Only a single call may exceed them.
 const (
 	messageChecks = 1000
 	messageBytes  = 512 << 10
@@ -279,8 +280,8 @@ func (s *session) deliver(m *pb.StreamChecksResponse) {
 	close(q.done)
 }
 
-// end ends the stream and all its calls. If rest is set, the node reports that it did not decide on calls without an
-// answer.
+// end ends the stream and all its calls. The argument rest is true if the node has confirmed that it did not decide on
+// the unanswered calls.
 func (s *session) end(err error, rest bool) {
 	s.mu.Lock()
 	queue, sent := s.queue, s.sent

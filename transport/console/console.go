@@ -1,7 +1,7 @@
 // Package console shows a fleet to its operators, on one page and as JSON.
 //
-// A Console belongs to one node and asks all others through it, so the page of any node shows the whole fleet. It
-// asks them only while somebody looks. The page is embedded and loads nothing from elsewhere. Only admins see keys.
+// A Console belongs to one node and asks all others through it, so the page of any node shows the whole fleet. It polls
+// them only while a client is watching. The page is embedded and loads nothing from elsewhere. Only admins see keys.
 package console
 
 import (
@@ -35,12 +35,12 @@ type Config struct {
 	// Admin reports whether the sender of a request may see keys and check them. Default: nobody may.
 	Admin func(*http.Request) bool
 
-	// Every is the interval at which the members are asked while somebody looks. Default: 1s. While partitions move,
-	// it is a quarter of that.
+	// Every is the interval at which the members are polled while a client is watching. Default: 1s. While partitions
+	// move, it is a quarter of that.
 	Every time.Duration
 
-	// MaxListeners is the number of clients that may look at once. Further ones are refused. Default: 64. Each costs
-	// a message of some kB a second.
+	// MaxListeners is the number of clients that may watch at once. Further ones are refused. Default: 64. Each costs a
+	// message of a few kB per second.
 	MaxListeners int
 
 	// Logger receives the console's log. Default: nothing is logged.
@@ -58,7 +58,7 @@ type Console struct {
 	once   sync.Once
 }
 
-// New returns a Console. It asks the members only once somebody looks. Close ends it.
+// New returns a Console. It does not poll the members until a client watches. Close ends it.
 func New(c Config) (*Console, error) {
 	if c.Node == nil {
 		return nil, errors.New("console: Node is nil, want a *cluster.Node")

@@ -128,7 +128,8 @@ func said[T any](t *testing.T, stream, name string) (all []T) {
 }
 
 // The reports of the members become one state. Rates are the growth of the counts per second, the rates of hot keys
-// are summed, and a partition whose holder has changed is a move. The members are asked only while somebody looks.
+// are summed, and a partition whose holder has changed is a move. The members are polled only while a client is
+// watching.
 func TestLive(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newFleet(t, two)

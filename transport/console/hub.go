@@ -27,7 +27,7 @@ const (
 	minGap      = 100 * time.Millisecond
 )
 
-// A hub asks the members while somebody looks, and serves the result to all clients.
+// A hub polls the members while a client is watching, and serves the result to all clients.
 type hub struct {
 	config Config
 	closed <-chan struct{} // closed when the console is closed
@@ -35,12 +35,12 @@ type hub struct {
 	mu        sync.Mutex
 	listeners int           // guarded by mu
 	running   bool          // guarded by mu
-	wanted    time.Time     // when a client looked last; guarded by mu
+	wanted    time.Time     // when a client last watched; guarded by mu
 	more      chan struct{} // closed when there is an update; guarded by mu
 	state     *State        // with the hot keys; nil at first; guarded by mu
-	serial    uint64        // number of state; guarded by mu
+	serial    uint64        // serial number of the field state; guarded by mu
 	events    []Told        // the last eventsKept events; guarded by mu
-	lastEvent uint64        // number of the newest of events; guarded by mu
+	lastEvent uint64        // serial number of the newest event; guarded by mu
 	samples   []Sample      // the last samplesKept samples; guarded by mu
 
 	// Only run uses the fields below.
@@ -49,7 +49,7 @@ type hub struct {
 	kinds   map[ring.Member]cluster.EventKind
 }
 
-// seen is the previous data of a member.
+// The type seen holds a member's data from the previous poll.
 type seen struct {
 	boot    uint64
 	after   uint64 // Seq of the last event
@@ -87,8 +87,8 @@ func (h *hub) leave() {
 	h.wanted = time.Now()
 }
 
-// ensureRunning starts run if it does not run. run ends when h is closed, or when nobody has looked for linger. The
-// caller holds mu.
+// ensureRunning starts the goroutine run unless it is running. The goroutine ends when h is closed, or when no client
+// has watched for the duration linger. The caller holds mu.
 func (h *hub) ensureRunning() {
 	h.wanted = time.Now()
 	if h.running {
@@ -114,7 +114,7 @@ func (h *hub) ensureRunning() {
 	}()
 }
 
-// isNeeded reports whether somebody looks, or did a moment ago. If not, it records that run ends.
+// isNeeded reports whether a client is watching, or was a moment ago. If not, it marks the goroutine run as stopped.
 func (h *hub) isNeeded() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -84,7 +84,8 @@ func (c *Console) adminsOnly(f func(http.ResponseWriter, *http.Request)) http.Ha
 	}
 }
 
-// readRequest decodes the request into the value to. If that fails it answers the request and returns false.
+// readRequest decodes the request's body into its last argument. If that fails it answers the request and returns
+// false.
 func readRequest(w http.ResponseWriter, r *http.Request, to any) bool {
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()

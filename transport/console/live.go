@@ -143,8 +143,8 @@ func (c *Console) streamUpdates(r *http.Request, s *stream, admin, only bool, ba
 	}
 }
 
-// awaitState waits for a state after the one with the number serial. It returns false if ctx ends or the console is
-// closed before.
+// awaitState waits for a state whose serial number exceeds the given one. It returns false if ctx ends or the console
+// is closed first.
 func (c *Console) awaitState(ctx context.Context, serial uint64) bool {
 	for {
 		n := c.hub.updateSince(serial, 0)
@@ -170,7 +170,7 @@ func (c *Console) visible(s *State, admin bool) *State {
 	return &shown
 }
 
-// refuseListener answers that too many clients look.
+// refuseListener answers that too many clients are watching.
 func (c *Console) refuseListener(w http.ResponseWriter) {
 	w.Header().Set("Retry-After", "10")
 	writeProblem(w, http.StatusServiceUnavailable, "as many look at this node as may: "+strconv.Itoa(c.config.MaxListeners))
@@ -212,7 +212,8 @@ type update struct {
 	more   <-chan struct{}
 }
 
-// updateSince returns the states after the number serial and the events after the number event.
+// updateSince returns the latest state if it is newer than serial, and the events whose numbers exceed the argument
+// told.
 func (h *hub) updateSince(serial, told uint64) update {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -230,7 +231,8 @@ func (h *hub) updateSince(serial, told uint64) update {
 }
 
 // serialBefore returns the number to pass to awaitState for a client that wants a single state. The state will not be
-// older than two polls. With rates set, there will have been a poll before it, because rates need two.
+// older than two polls. If the argument rates is true, the state will not be that of the first poll, because computing
+// rates takes two polls.
 func (h *hub) serialBefore(rates bool) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -243,7 +245,8 @@ func (h *hub) serialBefore(rates bool) uint64 {
 	return h.serial
 }
 
-// eventBefore returns the number of the event before the last events. back is how many events count as the last ones.
+// eventBefore returns the event number after which a client receives the most recent events. The argument back is how
+// many of them it wants.
 func (h *hub) eventBefore(back int) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()

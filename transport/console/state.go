@@ -12,7 +12,7 @@ type State struct {
 	At    time.Time   `json:"at"`
 	Node  ring.Member `json:"node"`  // the node that made the State
 	Label string      `json:"label"` // label of the cluster
-	Ready bool        `json:"ready"` // Node has joined; otherwise the rest is empty
+	Ready bool        `json:"ready"` // Node has joined; if not, the fields below are empty
 	Ring  string      `json:"ring"`
 	Epoch string      `json:"epoch"`
 
@@ -103,7 +103,7 @@ type Move struct {
 	Count int         `json:"count"`
 }
 
-// A Told is an event with a sentence that describes it.
+// Told pairs an event with a sentence that describes it.
 type Told struct {
 	cluster.Event
 	Text string `json:"text"`

@@ -66,7 +66,7 @@ func (s *Server) decide(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 		if err := s.limiter.Reset(ctx, r.Key); err != nil {
 			return nil, err
 		}
-		if m.GetAlgorithm() == pb.Algorithm_TOKEN_BUCKET { // the bucket is full at that moment, even if other requests follow
+		if m.GetAlgorithm() == pb.Algorithm_TOKEN_BUCKET { // report a full bucket, whatever later requests take
 			s.unlock(ctx, m)
 			return responseOf(m, l, &bucket.Decision{Allowed: true, Remaining: l.Burst}, now), nil
 		}
@@ -81,7 +81,7 @@ func (s *Server) decide(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 			s.lock(ctx, m, l)
 		case hits == 0 && d.Remaining == 0:
 			d.Allowed = !s.isLocked(ctx, m, l)
-		case hits < 0 && d.Remaining <= -hits: // nothing may have remained before tokens were returned
+		case hits < 0 && d.Remaining <= -hits: // the bucket may have been empty before the refund
 			s.unlock(ctx, m)
 		}
 	}
@@ -108,7 +108,7 @@ func decideTimeless(m *pb.RateLimitReq, now time.Time) *pb.RateLimitResp {
 // takes the remainder. empty reports whether it denied r because nothing remained.
 func (s *Server) applyHits(ctx context.Context, r bucket.Request, drain bool) (d bucket.Decision, empty bool, err error) {
 	if r.Cost < 0 {
-		r.Cost = -max(r.Cost, -bucket.MaxCost) // no bucket lacks more than MaxCost tokens
+		r.Cost = -max(r.Cost, -bucket.MaxCost) // a refund of MaxCost tokens fills any bucket
 		d, err = s.limiter.GiveBack(ctx, r)
 		return d, false, err
 	}
@@ -137,7 +137,7 @@ func (s *Server) check(ctx context.Context, r bucket.Request) (bucket.Decision, 
 // drainRest uses several checks instead.
 func (s *Server) drainRest(ctx context.Context, r bucket.Request, d bucket.Decision) (bucket.Decision, error) {
 	most := r
-	most.Cost = min(r.Cost, bucket.MaxCost) // no bucket has more tokens
+	most.Cost = min(r.Cost, bucket.MaxCost) // no bucket holds more than MaxCost tokens
 	all, err := s.limiter.Drain(ctx, most)
 	if !errors.Is(err, cluster.ErrOld) {
 		all.Allowed = all.Allowed && most.Cost == r.Cost
@@ -160,7 +160,8 @@ func (s *Server) drainRest(ctx context.Context, r bucket.Request, d bucket.Decis
 	return d, nil
 }
 
-// drainTries is the number of attempts to take the remaining tokens, because others take from them at the same time.
+// drainTries is the number of attempts to take the remaining tokens. One may not be enough, because other callers take
+// tokens at the same time.
 const drainTries = 5
 
 // responseOf converts d, the decision on m under the limit l at the time now.
@@ -194,8 +195,8 @@ func resetTime(l bucket.Limit, d *bucket.Decision, now time.Time) time.Time {
 // the lock ends with the window, and does not count under a higher limit. The lock has no effect on requests with
 // hits. If the lock's bucket cannot be reached, a request with 0 hits is answered as if the key were not locked.
 
-// An uncounted limiter can decide without counting that as a decision on a client's request. The Limiter of a node
-// with metrics is one.
+// The interface uncounted is for limiters that can decide without counting the decision as a client's request. The
+// Limiter of a node with metrics implements it.
 type uncounted interface {
 	CheckUncounted(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 }

@@ -48,7 +48,7 @@ func keyOf(m *pb.RateLimitReq) string {
 	return keyAs(kindToken, m)
 }
 
-// keyAs returns the key of m's bucket with the prefix kind.
+// keyAs returns the key of m's bucket, using the argument kind as its prefix.
 func keyAs(kind string, m *pb.RateLimitReq) string {
 	name := m.GetName()
 	key := kind + strconv.Itoa(len(name)) + ":" + name + m.GetUniqueKey()
@@ -59,8 +59,8 @@ func keyAs(kind string, m *pb.RateLimitReq) string {
 	return kind + "#" + base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
-// limitOf returns the limit of m, whose field limit is at least 1. A LEAKY_BUCKET over a calendar interval has the
-// length of the interval at now.
+// limitOf returns the limit of m, whose field limit is at least 1. For a LEAKY_BUCKET over a calendar interval, the
+// period is the length of the interval that contains the time now.
 func limitOf(m *pb.RateLimitReq, now time.Time) (bucket.Limit, error) {
 	gregorian := hasBehavior(m, pb.Behavior_DURATION_IS_GREGORIAN)
 	switch m.GetAlgorithm() {

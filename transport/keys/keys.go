@@ -373,8 +373,8 @@ func (r *run) listKeys(ctx context.Context) error {
 	return r.step(ctx, "list", &peerpb.KeysRequest{Action: peerpb.KeysAction_KEYS_ACTION_LIST})
 }
 
-// end ends the run at all members, even if ctx has ended. Members that it does not reach end the run after the time
-// idle.
+// end ends the run at all members, even if ctx has ended. Members that it does not reach end the run when their idle
+// timeout expires.
 func (r *run) end(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepWait)
 	defer cancel()

@@ -74,7 +74,7 @@ func (f *fleet) ask(ctx context.Context, m keys.Member, r *peerpb.KeysRequest) (
 	return a, err
 }
 
-// arrived returns the context that the receiver of a request sent with ctx has.
+// arrived converts ctx, the context of a request's sender, to the context that the receiver sees.
 func arrived(ctx context.Context) context.Context {
 	sent, _ := metadata.FromOutgoingContext(ctx)
 	return metadata.NewIncomingContext(ctx, sent)

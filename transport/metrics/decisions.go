@@ -18,7 +18,7 @@ import (
 	"github.com/noriahq/noria/transport"
 )
 
-// Decisions are counted by the limits of the policy. Each way in has at most MaxLimits of them, because a policy can
+// Decisions are counted per limit of the policy. Each entry point counts at most MaxLimits limits, because a policy can
 // be replaced any number of times. A key is never a label.
 const (
 	MaxLimits = 200
@@ -27,9 +27,9 @@ const (
 	Other = "other"  // limits beyond MaxLimits, and keys whose limit is unknown
 )
 
-// Decisions counts the decisions of one node, by their way in, and measures how long they took. A way in is a port or
-// an API. Counting costs some 200 ns a check, all of it outside of the node: the clock is read twice. It costs less for
-// checks that the node decides together, because the node measures them. It is safe for concurrent use.
+// Decisions counts the decisions of one node, by entry point, and measures how long they took. An entry point is a port
+// or an API. Counting adds about 200 ns to a check, outside the node, because it reads the clock twice. It costs less
+// for checks that the node decides together, because the node measures them. It is safe for concurrent use.
 type Decisions struct {
 	self  string // the node's ID
 	took  *prometheus.HistogramVec
@@ -96,7 +96,7 @@ type Limiter interface {
 	Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 }
 
-// A way is one way in.
+// The type way holds the counters of one entry point.
 type way struct {
 	Limiter
 	together togetherLimiter // the Limiter as a togetherLimiter, or nil if it does not implement that interface
@@ -142,14 +142,14 @@ const (
 
 func (s settlement) String() string { return [...]string{"settled", "renewed", "unknown"}[s] }
 
-// Limiter returns l with counters for the way in with the given name. limit returns the name of a key's limit, or ""
+// Limiter wraps l with counters for the named entry point. The function limit returns the name of a key's limit, or ""
 // if it is unknown. If limit is nil, all limits are counted as AdHoc. A second call with the same name returns the
 // first Limiter.
 func (d *Decisions) Limiter(name string, l Limiter, limit func(key string) string) Limiter {
 	return d.wayIn(name, l, limit)
 }
 
-// wayIn returns the way in with that name, and adds it if there is none.
+// wayIn returns the entry point with that name, and adds it if there is none.
 func (d *Decisions) wayIn(name string, l Limiter, limit func(key string) string) *way {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -311,8 +311,8 @@ func (d *Decisions) pathOf(e *bucket.Decision) path {
 	return local
 }
 
-// countDecision counts e, the decision on r. all reports whether everything in the same check was allowed. Requests
-// that take nothing are not counted.
+// countDecision counts e, the decision on r. The argument all is true if every request of the same check was allowed.
+// Requests that take nothing are not counted.
 func (w *way) countDecision(r *bucket.Request, e *bucket.Decision, all bool) {
 	if r.Cost > 0 {
 		w.tallyOfKey(r.Key).record(e, all)
@@ -367,7 +367,7 @@ func (w *way) addTally(limit string) *tally {
 	if t == nil {
 		more := maps.Clone(all)
 		t = new(tally)
-		more[strings.Clone(limit)] = t // a part of a key would keep the whole key in memory
+		more[strings.Clone(limit)] = t // a substring of a key would keep the whole key in memory
 		w.tallies.Store(&more)
 	}
 	return t

@@ -76,7 +76,7 @@ func (s scripted) Drain(ctx context.Context, r bucket.Request) (bucket.Decision,
 	return s.Check(ctx, r)
 }
 
-// together is a scripted that decides on several requests in one call.
+// The type together extends the type scripted to decide on several requests in one call.
 type together struct{ scripted }
 
 func (s together) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {

@@ -23,7 +23,7 @@ type Fleet interface {
 	OnDecision(f func(key string, limit bucket.Limit, d bucket.Decision, took time.Duration))
 }
 
-// Embedded is the way in of a service's requests to its own node.
+// Embedded names the entry point for a service's requests to its own node.
 const Embedded = "embedded"
 
 // OfFleet returns the metrics of a service's node, for a registry of the service. From then on decisions are counted
@@ -41,7 +41,7 @@ func OfFleet(f Fleet) prometheus.Collector {
 	return e
 }
 
-// An embedded has the metrics of a Fleet.
+// The type embedded holds the metrics of a Fleet.
 type embedded struct {
 	*Collector
 	fleet   Fleet

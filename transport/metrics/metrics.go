@@ -128,8 +128,8 @@ type Collector struct {
 	all []Metric
 }
 
-// New returns a Collector. now returns the node's current values. It is called once for each scrape, perhaps
-// concurrently.
+// New returns a Collector. The function now returns the node's current values. It is called once for each scrape,
+// perhaps concurrently.
 func New(now func() *Moment) *Collector { return &Collector{now: now, all: All()} }
 
 // Describe implements prometheus.Collector.
@@ -181,7 +181,7 @@ func validLabels(labels []string) []string {
 	return labels
 }
 
-// Registry returns a registry with c, with more, and with the collectors for Go and for the process.
+// Registry returns a registry with c, the given collectors, and the collectors for Go and for the process.
 func (c *Collector) Registry(more ...prometheus.Collector) *prometheus.Registry {
 	all := prometheus.NewRegistry()
 	all.MustRegister(more...)

@@ -26,7 +26,7 @@ func (d *Decisions) Totals() (all Totals) {
 				case denied:
 					all.Denied += n
 				default:
-					continue // the limit that denied is counted
+					continue // only the limit that denied counts
 				}
 				if bucket.Source(s) == bucket.FromDegraded {
 					all.Degraded += n
@@ -37,7 +37,7 @@ func (d *Decisions) Totals() (all Totals) {
 	return all
 }
 
-// each calls do for each tally, in order of the limits.
+// each calls the given function for every tally, in order of the limits.
 func (d *Decisions) each(do func(way, limit string, t *tally)) {
 	for _, w := range d.allWays() {
 		tallies := *w.tallies.Load()
@@ -47,7 +47,7 @@ func (d *Decisions) each(do func(way, limit string, t *tally)) {
 	}
 }
 
-// allWays returns the ways in.
+// allWays returns all entry points.
 func (d *Decisions) allWays() []*way {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 // plenty is a limit that is never reached here.
 var plenty = bucket.Limit{Tokens: 1_000_000_000, Per: time.Second, Burst: 1_000_000_000}
 
-// A nobody is an http.ResponseWriter that discards the answer.
+// The type nobody is an http.ResponseWriter that discards the answer.
 type nobody struct{ header http.Header }
 
 func (n *nobody) Header() http.Header         { return n.header }

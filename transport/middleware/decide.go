@@ -25,8 +25,8 @@ type verdict struct {
 	delay   time.Duration // longest delay of the limits
 }
 
-// decide asks for all enforced limits of met together. If they allow the request, it asks for each shadow limit
-// separately.
+// decide checks the given limits. It checks all enforced limits together, and if they allow the request, each shadow
+// limit separately.
 func (g *guard) decide(ctx context.Context, met []Met) (v verdict, err error) {
 	firm := met
 	if slices.ContainsFunc(met, isShadow) {
@@ -52,7 +52,7 @@ func (g *guard) decide(ctx context.Context, met []Met) (v verdict, err error) {
 
 func isShadow(m Met) bool { return m.Shadow }
 
-// countShadows asks the shadow limits of met, whose decisions do not matter.
+// countShadows checks the shadow limits among the given ones, and ignores their decisions.
 func (g *guard) countShadows(ctx context.Context, met []Met) {
 	for i := range met {
 		if !met[i].Shadow {
@@ -64,7 +64,7 @@ func (g *guard) countShadows(ctx context.Context, met []Met) {
 	}
 }
 
-// ask takes the costs of all of met or of none.
+// ask charges all of the given limits, or none.
 func (g *guard) ask(ctx context.Context, met []Met) (bucket.Decisions, error) {
 	if len(met) == 0 {
 		return nil, nil
@@ -87,12 +87,12 @@ func (g *guard) ask(ctx context.Context, met []Met) (bucket.Decisions, error) {
 	return ds, err
 }
 
-// exceedsBurst reports whether m costs more than a bucket of its limit ever has.
+// exceedsBurst reports whether m's cost exceeds the burst of its limit.
 func exceedsBurst(m Met) bool {
 	return m.Request.Cost > m.Request.Limit.Burst && m.Request.Limit.Window != bucket.DenyAll // DenyAll denies by itself
 }
 
-// denyExcess decides on a request that costs more than a bucket of one of its limits ever has. It is denied for good,
+// denyExcess decides on a request whose cost exceeds the burst of one of its limits. The request is denied permanently,
 // and nothing is taken.
 func (g *guard) denyExcess(ctx context.Context, met []Met) (bucket.Decisions, error) {
 	peeks := slices.Clone(met)

@@ -15,10 +15,10 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// GRPCLimits returns the limits of a call of method, "/package.Service/Method". All of them have to allow the call,
-// or it is refused and nothing is taken. A call without limits passes. If the error wraps ErrCaller, the call ends
-// with UNAUTHENTICATED. An error with a gRPC status keeps it. Any other error is logged, and the call ends with
-// INTERNAL. In an interceptor of a client, ctx is the caller's context.
+// GRPCLimits returns the limits of a call. The argument method has the form "/package.Service/Method". All of them have
+// to allow the call, or it is refused and nothing is taken. A call without limits passes. If the error wraps ErrCaller,
+// the call ends with UNAUTHENTICATED. If the error has a gRPC status, the call ends with that status. Any other error
+// is logged, and the call ends with INTERNAL. In an interceptor of a client, ctx is the caller's context.
 type GRPCLimits func(ctx context.Context, method string) ([]Met, error)
 
 // UnaryServer returns an interceptor that applies limits. A denied call ends with RESOURCE_EXHAUSTED and the details
@@ -87,7 +87,7 @@ func (g *guard) call(ctx context.Context, method string, limits GRPCLimits) erro
 	return nil
 }
 
-// unmetCall returns the status of a call for which the function of limits returned err.
+// unmetCall returns the status of a call for which the GRPCLimits function returned err.
 func (g *guard) unmetCall(ctx context.Context, err error) error {
 	if errors.Is(err, ErrCaller) {
 		return status.Error(codes.Unauthenticated, err.Error())
@@ -99,8 +99,8 @@ func (g *guard) unmetCall(ctx context.Context, err error) error {
 	return status.Error(codes.Internal, faultProblem().Detail)
 }
 
-// statusOf converts p to a status. The code is INTERNAL or UNAVAILABLE if p is a fault or undecided, and otherwise
-// the argument code.
+// statusOf converts p to a status. A fault gets INTERNAL, an undecided request gets UNAVAILABLE, and any other problem
+// gets the given code.
 func statusOf(p problem, code codes.Code) error {
 	switch p.Status {
 	case http.StatusInternalServerError:

@@ -65,7 +65,7 @@ func (g *guard) admit(w http.ResponseWriter, r *http.Request, limits HTTPLimits)
 	return true
 }
 
-// unmet returns the problem of a request for which the function of limits returned err.
+// unmet returns the problem of a request for which the HTTPLimits function returned err.
 func (g *guard) unmet(ctx context.Context, err error) problem {
 	if errors.Is(err, ErrCaller) {
 		return problem{Type: problemPrefix + "unauthorized", Title: "The credentials are not valid", Status: http.StatusUnauthorized, Detail: err.Error(), err: err}

@@ -63,7 +63,7 @@ func get(key string) *http.Request {
 	return r
 }
 
-// A told is the body of a refusal.
+// The type told holds the body of a refusal.
 type told struct {
 	Type         string `json:"type"`
 	Status       int    `json:"status"`
@@ -85,7 +85,8 @@ func wantRefusal(t *testing.T, w *httptest.ResponseRecorder, status int, kind st
 	return p
 }
 
-// All limits allow a request or none is charged, at any node. The answer names the limit that denied, and the wait.
+// At every node, a request is charged only if all its limits allow it. The answer names the limit that denied, and the
+// wait.
 func TestHTTP(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		perKey, all := parse(t, "2/h"), parse(t, "quota 5")
@@ -129,7 +130,7 @@ func TestHTTP(t *testing.T) {
 	})
 }
 
-// This test covers errors of the limits' function, shadow limits, and requests that cost more than the burst.
+// This test covers errors of the HTTPLimits function, shadow limits, and requests that cost more than the burst.
 func TestHTTPLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		one := parse(t, "quota 1")

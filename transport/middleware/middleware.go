@@ -19,7 +19,7 @@ import (
 // Errors of this package.
 var (
 	ErrConfig = errors.New("middleware configuration")   // the arguments of a constructor are not valid
-	ErrCaller = errors.New("unknown caller")             // returned by a function of limits if the sender of a request is not authenticated
+	ErrCaller = errors.New("unknown caller")             // from HTTPLimits or GRPCLimits: the sender is not authenticated
 	ErrQueue  = errors.New("the turn comes too late")    // a limit has a queue, and the wait is longer than Config.MaxHold
 	errAnswer = errors.New("decisions are not as asked") // the Checker has a fault
 )
@@ -31,13 +31,13 @@ type Checker interface {
 	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
 }
 
-// A singleChecker is a Checker that decides on a single request at less cost. All types that the comment of Checker
-// names are singleCheckers.
+// A singleChecker is a Checker that decides on a single request at less cost. *cluster.Node, *noria.Fleet and
+// *client.Client implement it.
 type singleChecker interface {
 	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 }
 
-// A Met is a limit that a request meets.
+// Met describes one limit that applies to a request.
 type Met struct {
 	// Name names the limit to callers. It should not contain the key, which may be private. Default: "default".
 	Name string
@@ -65,7 +65,7 @@ type Config struct {
 	Refuse func(w http.ResponseWriter, r *http.Request, why Refusal)
 
 	// MaxHold is the longest time that a server's request waits for its turn, if a limit has a queue. A request that
-	// would wait longer is refused, and its turn stays spent. Default: 30s; api.NoHold for none.
+	// would wait longer is refused, and its tokens are not returned. Default: 30s; api.NoHold for none.
 	MaxHold time.Duration
 
 	// MaxWaiting is the number of a client's requests that may wait at once. Further requests fail with
@@ -79,8 +79,8 @@ type Config struct {
 
 // A Refusal describes why a request is refused.
 type Refusal struct {
-	// Status is the matching HTTP status: 429 if a limit denied, 503 if no decision was possible, 401 if the limits'
-	// function returned an error that wraps ErrCaller, and else 500.
+	// Status is the matching HTTP status: 429 if a limit denied, 503 if no decision was possible, 401 if the HTTPLimits
+	// function returned an error that wraps ErrCaller, and 500 otherwise.
 	Status int
 
 	// Title and Detail describe the reason to a client.
@@ -93,13 +93,13 @@ type Refusal struct {
 	// RetryAfter is the time until the request may pass: 0 if that is unknown, bucket.Never if waiting does not help.
 	RetryAfter time.Duration
 
-	// Err is the error of the Checker or of the limits' function. It is nil if a limit denied. It may contain details
-	// that clients should not see.
+	// Err is the error of the Checker or of the HTTPLimits function. It is nil if a limit denied. It may contain
+	// details that clients should not see.
 	Err error
 }
 
-// withDefaults returns c with defaults in place of its zeros, or an error if c is not valid. isNil reports whether
-// the function of limits is missing.
+// withDefaults returns c with defaults in place of its zeros, or an error if c is not valid. The argument isNil is true
+// if the HTTPLimits or GRPCLimits function is nil.
 func (c Config) withDefaults(isNil bool) (Config, error) {
 	switch {
 	case c.Checker == nil:

@@ -82,7 +82,7 @@ func TestRefuse(t *testing.T) {
 	})
 }
 
-// A failing is a Checker that returns its context's error.
+// The type failing is a Checker that returns its context's error.
 type failing struct{}
 
 func (failing) CheckAll(ctx context.Context, _ []bucket.Request) (bucket.Decisions, error) {

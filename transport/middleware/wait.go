@@ -26,8 +26,8 @@ func newWaiter(c Config) *waiter {
 	return &waiter{guard: guard{Config: c}, lines: limiter.NewLines(c.MaxWaiting)}
 }
 
-// wait waits until all of met allow the request. Requests with the same limits and keys are served in the order in
-// which they came.
+// wait blocks until all the given limits allow the request. Requests with the same limits and keys are served in the
+// order in which they came.
 func (w *waiter) wait(ctx context.Context, met []Met) error {
 	if len(met) == 0 {
 		return nil
@@ -59,8 +59,8 @@ func (w *waiter) wait(ctx context.Context, met []Met) error {
 }
 
 // RoundTripper returns a transport for clients that delays requests until limits allow them, and then passes them to
-// next. If next is nil, that is http.DefaultTransport. Requests with the same limits are served in the order in which
-// they came. If a request's context ends before its turn, the request fails at once with an error that wraps
+// next. If next is nil, it uses http.DefaultTransport. Requests with the same limits are served in the order in which
+// they came. If a request's context would end before its turn, the request fails at once with an error that wraps
 // cluster.ErrTooLate. An error of RoundTripper itself wraps ErrConfig.
 func RoundTripper(c Config, next http.RoundTripper, limits HTTPLimits) (http.RoundTripper, error) {
 	c, err := c.withDefaults(limits == nil)

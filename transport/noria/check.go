@@ -18,8 +18,8 @@ type hook func(key string, limit bucket.Limit, d bucket.Decision, took time.Dura
 // its duration. It covers requests to this Fleet, its Limiters and everything else that uses it. The function is
 // called before the caller gets the answer, so its duration delays the answer. It is called concurrently. A request
 // that returns an error has no decision. If a request with several limits is denied, only the limits that denied are
-// reported. Without OnDecision, requests have no extra cost. Several functions are all called, in the order of their
-// registration.
+// reported. Without OnDecision, requests have no extra cost. If several functions are registered, all are called in the
+// order of registration.
 func (f *Fleet) OnDecision(call func(key string, limit bucket.Limit, d bucket.Decision, took time.Duration)) {
 	for {
 		old := f.hooks.Load()
@@ -36,8 +36,8 @@ func (f *Fleet) OnDecision(call func(key string, limit bucket.Limit, d bucket.De
 
 // Check takes r's cost from its bucket, or denies r, as cluster.Node.Check does. If the node has ended, or was never
 // ready, this process decides alone by r's OnLost rule. For bucket.Share it uses buckets of its own. If the node was
-// never ready, these start full. If it has ended, they were empty at that moment and are refilled by the limit, so
-// tokens that were spent before are not granted again.
+// never ready, these start full. If the node has ended, they start empty at that moment and refill at the limit's rate,
+// so tokens that were spent before are not granted again.
 func (f *Fleet) Check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	hooks := f.hooks.Load()
 	if hooks == nil || r.Cost == 0 {
@@ -132,7 +132,7 @@ func (a *fallback) init() {
 	})
 }
 
-// emptyAt makes all buckets start empty at the time that end returns. Only the first call has an effect.
+// emptyAt makes all buckets start empty at the time returned by the function end. Only the first call has an effect.
 func (a *fallback) emptyAt(end func() time.Time) {
 	a.empty.Do(func() { a.store().SetCold(0, bucket.Instant(end().Sub(a.base)), true) })
 }

@@ -64,7 +64,7 @@ func Example_middleware() {
 	// 429
 }
 
-// A tenant has two jobs at once at most, over all instances of the service.
+// A tenant runs at most two jobs at once, across all instances of the service.
 func ExampleSlots() {
 	ctx := context.Background()
 	fleet, err := noria.Start(ctx, noria.Config{Listen: "127.0.0.1:0"})

@@ -72,7 +72,7 @@ func (r *run) serve(ctx context.Context, log *slog.Logger) {
 	close(r.ended)
 }
 
-// leave hands over the node's partitions. It returns when that is done or wait has passed.
+// leave hands over the node's partitions. It returns when that is done, or after the given duration.
 func (r *run) leave(wait time.Duration) {
 	r.leaving.Do(func() {
 		select {
@@ -110,8 +110,8 @@ func (f *Fleet) linger() {
 
 // Close makes the node leave: it hands its partitions and their buckets over to the other nodes, and ends. That takes
 // a moment, and 20 s at most. A program has to call Close before it exits, even if the context of Start has ended.
-// The node then leaves by itself, but if the program does not wait for that, it exits as in a crash. A node whose
-// context has ended answers requests for another minute, or until Close.
+// When that context ends, the node begins to leave by itself, but a program that exits before it has left looks like a
+// crash to the others. A node whose context has ended answers requests for another minute, or until Close.
 //
 // Requests after Close are decided as Check describes: a key gets only the tokens that its limit adds from then on.
 //

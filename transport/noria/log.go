@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// A warningLog is a slog.Handler that passes on records of the level least and above. It also keeps the last warning,
+// A warningLog is a slog.Handler that passes on records at or above a minimum level. It also keeps the last warning,
 // which explains why a node does not get ready.
 type warningLog struct {
 	slog.Handler

@@ -74,7 +74,7 @@ type Config struct {
 // defaultWait is the default of Config.StartWait.
 const defaultWait = 30 * time.Second
 
-// errSlow is the cause if Start gives up before its context has ended.
+// errSlow is the reason that Start reports when Config.StartWait passes before its context ends.
 var errSlow = errors.New("Config.StartWait has passed")
 
 // Start starts a node and returns when it is ready. The node leaves the fleet when ctx ends or Close is called.

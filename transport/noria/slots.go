@@ -64,8 +64,8 @@ const (
 // Run calls work while it holds a slot of key, and returns work's error. If all slots are taken, it returns ErrBusy at once
 // and does not call work. Other errors are those of limiter.Limiter.Reserve.
 //
-// Run keeps the slot for as long as work takes, and gives it back also if work panics. If the slot is lost, because this
-// process stood still or reached no node for too long, the context of work ends with the cause ErrSlotLost. An error of
+// Run keeps the slot for as long as work takes, and gives it back even if work panics. If the slot is lost, because this
+// process was frozen or reached no node for too long, the context of work ends with the cause ErrSlotLost. An error of
 // work is then wrapped together with ErrSlotLost.
 //
 // If no node answers at the end, Run tries to give the slot back for up to two seconds. After that the slot is free once
@@ -91,7 +91,7 @@ func (s *Slots) Run(ctx context.Context, key string, work func(ctx context.Conte
 	return err
 }
 
-// renew keeps slot until ctx ends. It calls lose once another caller may have the slot.
+// renew keeps slot until ctx ends. It calls the function lose once another caller may have the slot.
 func (s *Slots) renew(ctx context.Context, slot *limiter.Reservation, lose context.CancelCauseFunc) {
 	tick := time.NewTicker(max(s.keep/4, time.Millisecond))
 	defer tick.Stop()

@@ -10,9 +10,9 @@ import (
 // processor more often while peers are silent.
 const tick = 2 * time.Millisecond
 
-// While asks wait, the alarm runs every stride. If it is more than slack late, this process was stalled, because the
-// machine was busy. That time does not count as silence of peers, whose answers may be unread in the sockets. One ask gets
-// at most stallMost extra, because its caller goes by real time.
+// While asks wait, the alarm runs at the interval stride. If the alarm is late by more than the duration slack, this
+// process counts as stalled by a busy machine. That time does not count as silence of peers, whose answers may be unread
+// in the sockets. Stalls extend an ask's deadline by at most stallMost, because its caller measures real time.
 const (
 	stride    = 10 * time.Millisecond
 	slack     = 2 * time.Millisecond
@@ -33,9 +33,9 @@ type alarm struct {
 	span atomic.Pointer[span] // written under mu; nil while it is being replaced
 }
 
-// span defines the clock until the alarm's next check.
+// A span maps real time to the clock without stalls. It is valid until the alarm's next check.
 type span struct {
-	stalled instant // how much real time does not count
+	stalled instant // total time of stalls, which the clock leaves out
 	most    instant // where the clock stops until the alarm has run; never if no check is scheduled
 }
 
@@ -75,8 +75,8 @@ func (a *alarm) read() moment {
 // clock returns the time since the Transport was made, without stalls.
 func (a *alarm) clock() instant { return a.read().now }
 
-// expect records that the alarm runs again at wake, and returns the present instant. If the clock has stopped, the time
-// since then never counts.
+// expect records when the alarm will run next, and returns the present instant. If the clock has stopped, the time
+// since it stopped is recorded as a stall.
 func (a *alarm) expect(wake instant) (now instant) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -129,8 +129,8 @@ func (a *alarm) run(done <-chan struct{}, links func() []*link) {
 	}
 }
 
-// expireLinks ends the overdue asks of links and returns when to check again, rounded up to a whole tick. stalled reports
-// that the clock has stopped since the last check.
+// expireLinks ends the overdue asks of links and returns when to check again, rounded up to a whole tick. The argument
+// stalled is true if the clock has stopped since the last check.
 func expireLinks(m moment, links []*link, stalled bool) instant {
 	next := never
 	for _, l := range links {

@@ -16,7 +16,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// appendAnswer appends the answer of self to a, as an item of a frame.
+// appendAnswer appends the answer to the ask a, as an item of a frame. The argument self is this node's name.
 func appendAnswer(b []byte, a *protocol.Ask, self ring.Member) []byte {
 	if err := checkAnswerBody(a); err != nil {
 		return appendInvalid(b, err.Error())
@@ -82,7 +82,7 @@ func appendDecision(b []byte, d *bucket.Decision, self ring.Member) []byte {
 	return end(b, at)
 }
 
-// decodeAnswer decodes peer's answer into a. Its error says why b is not an answer to a.
+// decodeAnswer decodes the peer's answer b into the ask a. It returns an error if b is not a valid answer to that ask.
 func decodeAnswer(b []byte, a *protocol.Ask, peer ring.Member) error {
 	a.Answer = protocol.Answer{}
 	var status uint64
@@ -180,7 +180,8 @@ func decides(op protocol.Op) bool {
 	}
 }
 
-// checkAnswerBody returns an error if the answer to a has a body that it must not have.
+// checkAnswerBody returns an error if the answer to the ask a has a body where none is allowed, or one that is too
+// long.
 func checkAnswerBody(a *protocol.Ask) error {
 	switch n := len(a.Answer.Body); {
 	case !a.Op.Tells() && n > 0:

@@ -18,7 +18,8 @@ const (
 	checkBytes = 192
 )
 
-// measure returns an upper bound on the encoded size of a in bytes, or an error if no peer would accept a.
+// measure returns an upper bound on the encoded size of the ask a, in bytes. It returns an error if no peer would
+// accept the ask.
 func measure(a *protocol.Ask) (int, error) {
 	if err := checkBody(a); err != nil {
 		return 0, fmt.Errorf("%w: %w", protocol.ErrAskInvalid, err)
@@ -40,7 +41,7 @@ func measure(a *protocol.Ask) (int, error) {
 	return size, nil
 }
 
-// appendAsk appends a as an item of a frame. wait is how long the asker still waits.
+// appendAsk appends the ask a as an item of a frame. The argument wait is how long the asker still waits.
 func appendAsk(b []byte, a *protocol.Ask, wait time.Duration) []byte {
 	b, at := begin(b, 3)
 	b = appendUint(b, 1, uint64(a.Op))
@@ -86,8 +87,8 @@ func appendLimit(b []byte, l *bucket.Limit) []byte {
 	return end(b, at)
 }
 
-// decodeAsk decodes an ask into a. It appends the ask's checks to checks, and a.Checks shares that memory. The strings and
-// the body of a are part of b. The error says why the ask cannot be answered; a must not be used then.
+// decodeAsk decodes b into the ask a. It appends the ask's checks to the given slice, and a.Checks shares that memory. The
+// ask's strings and body share the memory of b. After an error, the ask cannot be answered and must not be used.
 func decodeAsk(b []byte, a *protocol.Ask, checks []protocol.Check) ([]protocol.Check, error) {
 	*a = protocol.Ask{}
 	var op, hop uint64
@@ -156,7 +157,7 @@ func checkAsk(a *protocol.Ask, op, hop uint32, bad bool) error {
 	return checkBody(a)
 }
 
-// checkBody returns an error if a has a body that it must not have, or has both a body and checks.
+// checkBody returns an error if the ask a has a body that is not allowed, or has both a body and checks.
 func checkBody(a *protocol.Ask) error {
 	switch n := len(a.Body); {
 	case !a.Op.Tells() && n > 0:
@@ -254,7 +255,7 @@ func checkTexts(r *bucket.Request) error {
 	return nil
 }
 
-// decodeLimit decodes a limit. The node that decides checks whether its numbers are valid.
+// decodeLimit decodes a limit. It leaves the validation of the numbers to the deciding node.
 func decodeLimit(b []byte, l *bucket.Limit) error {
 	window := uint64(l.Window)
 	c := cursor{rest: b}

@@ -49,35 +49,38 @@ type Config struct {
 	// ClientCredentials secure the connections that this node opens to peers. Default: plaintext.
 	ClientCredentials credentials.TransportCredentials
 
-	// Identify returns nil if the other end of a connection, which has presented auth, may act as the node id. An empty id
-	// stands for any node of the cluster. A peer that is refused receives the error. Default: every peer may act as any
-	// node.
+	// Identify returns nil if the other end of a connection, which has presented the credentials auth, may act as the node
+	// with the given id. An empty id stands for any node of the cluster. A peer that is refused receives the error.
+	// Default: every peer may act as any node.
 	Identify func(auth credentials.AuthInfo, id ring.Member) error
 
 	// Keys runs one step of a peer's request to inspect or change the keys of this node's gossip. Its errors have a gRPC
 	// status. Default: peers receive the status UNIMPLEMENTED.
 	Keys func(context.Context, *peerpb.KeysRequest) (*peerpb.KeysResponse, error)
 
-	// MaxQueue is the most asks that wait to be sent to one peer. Beyond it an ask ends at once with protocol.ErrPeerBusy.
-	// Default: 8192. A smaller queue gives faster answers when a peer is slow, but more degraded answers in a burst.
+	// MaxQueue is the maximum number of asks that wait to be sent to one peer. Beyond it an ask ends at once with
+	// protocol.ErrPeerBusy. Default: 8192. A smaller queue gives faster answers when a peer is slow, but more degraded
+	// answers in a burst.
 	MaxQueue int
 
-	// MaxTold limits the asks with a Body that wait to be sent to one peer, in bytes. Beyond it such an ask ends at once
-	// with protocol.ErrPeerBusy, unless the queue is empty. Default: 16 MiB. The queue does not copy the bodies.
+	// MaxTold is the maximum total size, in bytes, of the asks with a Body that wait to be sent to one peer. Beyond it
+	// such an ask ends at once with protocol.ErrPeerBusy, unless the queue is empty. Default: 16 MiB. The queue does not
+	// copy the bodies.
 	MaxTold int
 
-	// MaxBatch is the most checks that one message carries, from protocol.MaxChecks to 4096. Default: 4096. Smaller messages
-	// cost more CPU under load, but an ask waits less for the others in its message.
+	// MaxBatch is the maximum number of checks that one message carries, from protocol.MaxChecks to 4096. Default: 4096.
+	// Smaller messages cost more CPU under load, but an ask waits less for the others in its message.
 	MaxBatch int
 
 	// ConnectTimeout limits the opening of a connection, including the TLS handshake. Default: 2s.
 	ConnectTimeout time.Duration
 
-	// MaxConns is the most connections that peers may have open to this node. Further ones are closed at once. Default: 512.
+	// MaxConns is the maximum number of connections that peers may have open to this node. Further ones are closed at once.
+	// Default: 512.
 	MaxConns int
 
-	// MaxStreams is the most streams that this node serves at a time, over all connections. Further ones are refused.
-	// Default: 1024.
+	// MaxStreams is the maximum number of streams that this node serves at a time, over all connections. Further ones
+	// are refused. Default: 1024.
 	MaxStreams int
 
 	// Logger receives the events of streams: opened, broken, refused. Default: none.

@@ -29,7 +29,7 @@ const (
 )
 
 // run opens a stream, uses it until it breaks, and opens the next, until ctx ends. It pauses after a failed attempt. It also
-// pauses after a stream that did not last, except after the first one.
+// pauses after a short-lived stream, but only from the second one in a row.
 func (l *link) run(ctx context.Context) {
 	var pause time.Duration
 	for ctx.Err() == nil {
@@ -105,7 +105,7 @@ func (l *link) lossLevel() slog.Level {
 	return slog.LevelWarn
 }
 
-// reachable reports whether the link is in any state but lost, so that each loss is logged once.
+// reachable reports whether the link's state is other than lost. The caller uses it to log each loss only once.
 func (l *link) reachable() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

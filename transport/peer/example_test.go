@@ -38,7 +38,7 @@ func ExampleNew() {
 	// Output: true 199 <nil>
 }
 
-// Two nodes in one process limit one HTTP handler. A client has three requests in all, whichever node answers.
+// Two nodes in one process limit one HTTP handler. A client may send three requests in total, whichever node answers.
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup

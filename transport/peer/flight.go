@@ -9,12 +9,12 @@ import (
 )
 
 // inFlight is how many batches may be unanswered. With one batch, the peer is idle while an answer is on its way. With more,
-// batches are smaller, and between processes a batch costs as much as 30 asks in it. So a near peer gets only one batch at a
-// time.
+// batches are smaller. That is expensive: between processes, the overhead of a batch equals the cost of 30 asks. So a near
+// peer gets only one batch at a time.
 const inFlight = 2
 
-// near is the round trip below which a peer counts as near. With a near peer, an ask gains little if it need not wait for
-// the previous answer, and all asks lose more by smaller batches.
+// near is the round trip below which a peer counts as near. For a near peer, a second batch in flight saves little
+// waiting, and the smaller batches cost more than that saves.
 const near = 300 * time.Microsecond
 
 // flight holds the asks of one stream that are sent, or about to be sent, and not done.
@@ -36,8 +36,8 @@ var (
 	errTwice    = errors.New("it is answered twice")
 )
 
-// drop removes from b, which is not sent yet, the asks that end at m, and returns them. heard is when the peer last
-// sent something.
+// drop removes and returns the asks of b that have expired at m. The batch must not be sent yet. The argument heard is
+// when the peer last sent something.
 func (b *batch) drop(m moment, heard instant) (dead []*protocol.Ask) {
 	kept := b.entries[:0]
 	for _, e := range b.entries {
@@ -78,7 +78,7 @@ func (f *flight) markSent(b *batch, m moment) {
 	f.next += uint64(len(b.entries))
 }
 
-// oldest returns when the oldest unanswered batch was sent, or never if there is none.
+// oldest returns the time at which the oldest unanswered batch was sent, or the constant never if there is none.
 func (f *flight) oldest() instant {
 	first := never
 	for i := range f.batches {
@@ -113,8 +113,8 @@ func (f *flight) claim(seq uint64, n int, asks []*protocol.Ask) (_ []*protocol.A
 	return asks, nil, fmt.Errorf("numbers %d to %d: %w", seq, seq+uint64(n)-1, errNotAsked)
 }
 
-// expire moves the asks that end at m to dead, and returns when the next one is due. Their batches still wait for the peer's
-// answers. heard is when the peer last sent something.
+// expire moves the asks that have expired at m to the slice dead, and returns the time at which the next ask is due. Their
+// batches still wait for the peer's answers. The argument heard is when the peer last sent something.
 func (f *flight) expire(m moment, heard instant, dead []*protocol.Ask) ([]*protocol.Ask, instant) {
 	next := never
 	for i := range f.batches {
@@ -133,7 +133,7 @@ func (f *flight) expire(m moment, heard instant, dead []*protocol.Ask) ([]*proto
 	return dead, next
 }
 
-// clear moves all asks to dead and resets f for a new stream.
+// clear moves all asks to the slice dead and resets f for a new stream.
 func (f *flight) clear(dead []*protocol.Ask) []*protocol.Ask {
 	dead, _ = f.expire(moment{now: never, wall: never}, 0, dead)
 	for i := range f.batches {
@@ -154,7 +154,7 @@ const never instant = 1<<63 - 1
 // holds the lock of that queue or batch, and then calls Done. So Done is called exactly once.
 type entry struct {
 	ask      *protocol.Ask // nil after the ask was removed
-	deadline instant       // when the ask ends, unless the peer has sent something meanwhile; at most last
+	deadline instant       // when the ask ends, unless the peer has sent something meanwhile; not after the field last
 	last     instant       // when the ask ends even if the peer sends something
 	until    instant       // when the ask ends even if this process was stalled; in real time
 	bytes    int32         // the size that measure returned
@@ -173,11 +173,11 @@ func newEntry(a *protocol.Ask, m moment, size int) entry {
 	}
 }
 
-// after returns the instant from + wait, or the last one before never if that is earlier.
+// after adds a duration to an instant. The result saturates just below the constant never.
 func after(from, wait instant) instant { return from + min(wait, never-1-from) }
 
-// ends reports whether e's ask ends at m. heard is when the peer last sent something. If that was less than the ask's Wait
-// ago, the peer is slow and not lost, and the deadline moves on.
+// ends reports whether e's ask has expired at m. The argument heard is when the peer last sent something. If that was less
+// than the ask's Wait ago, the peer is slow and not lost, and the deadline is extended.
 func (e *entry) ends(m moment, heard instant) bool {
 	if e.deadline <= m.now {
 		e.deadline = max(e.deadline, min(after(heard, e.ask.Wait), e.last))
@@ -185,7 +185,8 @@ func (e *entry) ends(m moment, heard instant) bool {
 	return e.due(m) <= m.now
 }
 
-// due returns when e must be checked next, as far as is known at m. A later stall makes it due sooner.
+// due returns the instant at which e must be checked next, given the stalls up to m. A later stall may make that
+// instant earlier.
 func (e *entry) due(m moment) instant { return min(e.deadline, e.until-m.stalled()) }
 
 // left returns how much time the ask of e has left at m.
@@ -237,8 +238,8 @@ func (q *queue) pop(dst []entry, checks, size int) []entry {
 	return dst
 }
 
-// expire moves the asks that end at m to dead, and returns when the next one is due. heard is when the peer last sent
-// something.
+// expire moves the asks that have expired at m to the slice dead, and returns the time at which the next ask is due.
+// The argument heard is when the peer last sent something.
 func (q *queue) expire(m moment, heard instant, dead []*protocol.Ask) ([]*protocol.Ask, instant) {
 	next, kept := never, 0
 	for i := range q.n {
@@ -259,7 +260,7 @@ func (q *queue) expire(m moment, heard instant, dead []*protocol.Ask) ([]*protoc
 	return dead, next
 }
 
-// clear moves all asks to dead.
+// clear moves all asks to the slice dead.
 func (q *queue) clear(dead []*protocol.Ask) []*protocol.Ask {
 	dead, _ = q.expire(moment{now: never, wall: never}, 0, dead)
 	return dead

@@ -29,10 +29,10 @@ func (s state) String() string {
 	return [...]string{"idle", "opening", "open", "lost", "closed"}[s]
 }
 
-// A peer counts as silent when an ask was not answered in time and the peer sent nothing else for long enough. That is the
-// longest of three durations: the ask's Wait, the constant silence, and slowness times the peer's recent answer time, up
-// to patience. So a peer that is slow, or that waits for a processor, does not count as gone. While a peer is silent, this
-// node sends it one ask in each interval probing, to test whether it still is.
+// A peer counts as silent when an ask was not answered in time and the peer sent nothing else for long enough. Long enough
+// is max(the ask's Wait, silence, min(slowness * the peer's recent answer time, patience)). So a peer that is slow, or
+// that waits for a processor, does not count as gone. While a peer is silent, this node sends it an occasional ask as a
+// probe. The constant probing is the interval between probes.
 const (
 	silence  = 40 * time.Millisecond
 	slowness = 3
@@ -40,9 +40,9 @@ const (
 	probing  = 100 * time.Millisecond
 )
 
-// If an answer takes longer than the peer's recent answers by more than nudging, this node sends the peer a few bytes.
-// It does so again after each interval nudging until the peer answers, because these bytes may get lost too.
-// nudgesMost limits how often.
+// If an answer is late compared with the peer's recent answers, this node sends the peer a few bytes: a nudge. It
+// repeats the nudge until the peer answers, because a nudge may get lost too. The constant nudging is both how late the
+// answer must be and the interval between nudges. nudgesMost limits their number.
 const (
 	nudging    = 8 * time.Millisecond
 	nudgesMost = 32
@@ -95,7 +95,7 @@ func newLink(t *Transport, id ring.Member, addr string, tells bool, latest *atom
 	return l
 }
 
-// ask queues a, or ends it at once with an error.
+// ask queues the given ask, or ends it at once with an error.
 func (l *link) ask(a *protocol.Ask) {
 	if err := l.queueAsk(a); err != nil {
 		l.t.count.failed.Add(1)
@@ -104,7 +104,7 @@ func (l *link) ask(a *protocol.Ask) {
 	}
 }
 
-// queueAsk puts a into the queue, or returns the error with which it ends at once.
+// queueAsk puts the ask a into the queue, or returns the error with which it ends at once.
 func (l *link) queueAsk(a *protocol.Ask) error {
 	size, err := measure(a)
 	if err != nil {
@@ -128,7 +128,7 @@ func (l *link) queueAsk(a *protocol.Ask) error {
 	return nil
 }
 
-// enqueue adds e to the queue. first reports whether the queue was empty, and sooner whether e is due before all other asks.
+// enqueue adds e to the queue. It reports whether the queue was empty, and whether e is due before all other asks.
 func (l *link) enqueue(e entry, now instant) (first, sooner bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -176,8 +176,8 @@ func (l *link) start() error {
 }
 
 // expire ends the asks that are due, unless the peer has sent something in time. It returns an instant before which no other
-// ask is due, provided that the clock does not stop. stalled reports that the clock has stopped since the last call, which
-// makes asks due sooner.
+// ask is due, provided that the clock does not stop. The argument stalled is true if the clock has stopped since the last
+// call, which makes asks due sooner.
 func (l *link) expire(m moment, stalled bool) instant {
 	again := l.nudge(m.now)
 	if due := instant(l.due.Load()); due == never || due > m.now && !stalled && l.hasAsks() {
@@ -199,8 +199,8 @@ func (l *link) expire(m moment, stalled bool) instant {
 	return min(next, again)
 }
 
-// hasAsks reports whether an ask waits. Without asks, the alarm has nothing to wait for: due then belongs to an ask
-// that was answered.
+// hasAsks reports whether an ask waits. Without asks, the alarm has nothing to wait for: l.due is then left over from
+// an ask that was answered.
 func (l *link) hasAsks() bool {
 	l.flightMu.Lock()
 	defer l.flightMu.Unlock()
@@ -210,8 +210,8 @@ func (l *link) hasAsks() bool {
 }
 
 // nudge sends the peer a few bytes if it takes longer to answer than it recently did, so that TCP detects lost packets. It
-// returns when to do so next. It goes on after the caller has stopped waiting, because the next ask would be delayed by the
-// lost packet too.
+// returns the time of the next nudge. It goes on after the caller has stopped waiting, because the next ask would be
+// delayed by the lost packet too.
 func (l *link) nudge(now instant) (next instant) {
 	l.mu.Lock()
 	late := nudging + l.pace
@@ -235,12 +235,12 @@ func (l *link) nudge(now instant) (next instant) {
 	return next
 }
 
-// markSilent marks the peer as silent if one of the dead asks shows that it is. The caller holds mu.
+// markSilent marks the peer as silent if one of the given expired asks shows that it is. The caller holds mu.
 //
-// There are two signs. Either the peer sent nothing on both links during the ask's Wait. Or it sent nothing on this link for
-// the ask's Most less its Wait, which shows that this stream is stuck even if the other link works. That time is less than
-// Most because the peer may have sent its last message shortly after the ask was made.
-// Both times have lower bounds, so that a slow peer does not count as silent.
+// There are two signs. The first is that the peer sent nothing on either link during the ask's Wait. The second is that it
+// sent nothing on this link for the ask's Most minus its Wait, which shows that this stream is stuck even if the other link
+// works. That time is less than Most because the peer may have sent its last message shortly after the ask was made. Both
+// times have lower bounds, so that a slow peer does not count as silent.
 func (l *link) markSilent(now instant, dead []*protocol.Ask) {
 	if l.silent {
 		return
@@ -265,7 +265,7 @@ func (l *link) recordHeard(now, took instant) {
 	l.mu.Unlock()
 }
 
-// lastHeard returns when the peer last sent something on either link of the pair.
+// lastHeard returns the time at which the peer last sent something on either link of the pair.
 func (l *link) lastHeard() instant { return instant(l.latest.Load()) }
 
 // onOpened records that a stream is open, and wakes its writer.

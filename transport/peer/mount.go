@@ -36,7 +36,7 @@ type Mount struct {
 	now *mounted // guarded by mu; nil while no node serves
 }
 
-// mounted is a Transport that serves on a Mount.
+// The type mounted holds the Transport that serves on a Mount.
 type mounted struct {
 	*service
 	done    chan struct{}  // closed when it ends

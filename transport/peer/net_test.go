@@ -28,7 +28,7 @@ type host struct {
 
 	mu    sync.Mutex
 	ice   chan struct{} // guarded by mu; closed by thaw, nil while not frozen
-	deaf  bool          // guarded by mu; connecting never ends
+	deaf  bool          // guarded by mu; attempts to connect hang
 	conns []net.Conn    // guarded by mu; accepted connections
 }
 
@@ -207,7 +207,7 @@ func helloOf(id ring.Member) cluster.Hello {
 	return cluster.Hello{Protocol: cluster.OldestProtocol, Label: "test", Ring: "16384/512", ID: id, Boot: 1}
 }
 
-// everyone is a handler that accepts every node and allows everything.
+// The type everyone is a handler that accepts every node and allows everything.
 type everyone struct{}
 
 func (everyone) Hello(cluster.Hello) error { return nil }
@@ -221,7 +221,7 @@ func (everyone) Answer(_ ring.Member, asks []cluster.Ask) {
 	}
 }
 
-// handler is everyone, except where its functions are set.
+// The type handler behaves like the type everyone, except for the methods whose function fields are set.
 type handler struct {
 	everyone
 	hello  func(cluster.Hello) error

@@ -90,8 +90,8 @@ func outstanding(c *clustertest.Cluster) (count int) {
 }
 
 // 100 clients reserve tokens of a quota of 1,000 through three nodes. Meanwhile a fourth node joins and the holder leaves or
-// is killed. The clients use at most 1,000 tokens, and in addition those that a killed holder admitted in its last moment.
-// In the end no reservation is open.
+// is killed. The clients use at most 1,000 tokens, plus those that a killed holder admitted just before it died. In the end
+// no reservation is open.
 func TestReservations(t *testing.T) {
 	for name, kill := range map[string]bool{"join and leave": false, "join and kill": true} {
 		t.Run(name, func(t *testing.T) {
@@ -169,8 +169,8 @@ func (a *askers) check(killed time.Time, kill bool) {
 	}
 }
 
-// The slots of a dead client are free after their time. A client that renews its slots keeps them, even if the holder is
-// killed. There are never more slots than the limit allows, once the last replica has arrived.
+// The slots of a dead client are freed when their reservations expire. A client that renews its slots keeps them, even
+// if the holder is killed. There are never more slots than the limit allows, once the last replica has arrived.
 func TestSlotsComeBack(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")

@@ -38,8 +38,8 @@ type talker interface {
 	Send(frame []byte) error
 }
 
-// talk serves the talker who, which p describes, until the stream ends. It returns the status with which the stream ends,
-// or nil if the peer has gone.
+// talk serves the given talker, which p describes, until the stream ends. It returns the status with which the stream
+// ends, or nil if the peer has gone.
 func (s *service) talk(who talker, p *peer.Peer) error {
 	count := &s.t.count
 	defer count.streams.Add(-1)
@@ -73,7 +73,8 @@ func (s *service) exchangeHello(who talker, p *peer.Peer) (protocol.Hello, error
 	return hello, who.Send(openingOf(s.me.self))
 }
 
-// callWithin returns the result of f, or errLate if f takes longer than wait. f then ends with the stream that it reads.
+// callWithin returns the result of f, or errLate if f takes longer than the given duration. In that case f keeps running
+// until the stream that it reads ends.
 func callWithin(wait time.Duration, f func() (protocol.Hello, error)) (protocol.Hello, error) {
 	type result struct {
 		hello protocol.Hello
@@ -151,7 +152,7 @@ type responder struct {
 	checks []protocol.Check
 	bad    []invalid
 	sent   int // how many asks of frame have encoded answers
-	good   int // how many of those are in asks, not in bad
+	good   int // how many of those could be decoded, and so are in the field asks
 }
 
 // invalid is an ask of a frame that could not be decoded.

@@ -14,7 +14,7 @@ import (
 type session struct {
 	l     *link
 	conn  *stream.Conn
-	leave func() bool   // cancels the rule that conn closes when the link closes
+	leave func() bool   // unregisters the callback that closes conn when the link closes
 	done  chan struct{} // closed when the reader has ended
 	slots chan struct{} // has a value for each unanswered batch, and one more if the peer is near
 	near  bool          // belongs to the reader
@@ -85,8 +85,8 @@ func reuse(message []byte) []byte {
 const turns = 4
 
 // gatherAsks lets goroutines that are about to ask run first. Without it each batch would have one ask. It expects as many
-// asks as the last answered batch had, whose callers are likely to ask again. The other processors need a moment to wake
-// them all.
+// asks as the last answered batch had, because that batch's callers are likely to ask again. The other processors need a
+// moment to wake them all.
 func (l *link) gatherAsks() {
 	last := int(l.answered.Load())
 	for i, n := 0, 0; i < turns && n < max(last, 1) || i == 0; i++ {
@@ -188,7 +188,7 @@ func (s *session) onAnswers(f *frame, asks []*protocol.Ask) ([]*protocol.Ask, er
 	}
 	switch {
 	case free && m.wall-sent.wall < near && !s.near: // in real time, because a stall does not make a peer near
-		s.near = true // this slot stays taken, so one batch at a time is left
+		s.near = true // this slot stays taken, so only one batch can be in flight
 	case free:
 		<-s.slots
 	}

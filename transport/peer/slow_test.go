@@ -18,8 +18,8 @@ const (
 )
 
 // slowFleet returns a fleet whose b takes the given time for each message of checks, and answers asks with a Body at once.
-// The function tell lets node a send such asks every few milliseconds for a while, so that it hears from b. After that,
-// tell calls the function then.
+// The returned function makes node a send such asks every few milliseconds for a while, so that it hears from b.
+// Afterwards it calls its second argument.
 func slowFleet(t *testing.T, takes time.Duration) (f *fleet, tell func(long time.Duration, then func())) {
 	t.Helper()
 	f = newFleet(t, Config{MaxBatch: cluster.MaxChecks}, handler{answer: func(_ ring.Member, asks []cluster.Ask) {

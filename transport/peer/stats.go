@@ -110,14 +110,14 @@ func (t *Transport) complain(msg, who string, err error) {
 	t.cfg.Logger.Warn(msg, "peer", who, "err", err) //nolint:sloglint // callers pass constants
 }
 
-// A Histogram counts things by their size.
+// A Histogram counts observed sizes in buckets.
 type Histogram struct {
 	Bounds []float64 // the upper bound of each bucket, ascending; the last bucket has none
 	Counts []uint64  // the count of each bucket alone; one more than Bounds
 	Sum    float64   // the sum of all sizes
 }
 
-// Count returns how many things were counted.
+// Count returns the number of observations.
 func (h Histogram) Count() (all uint64) {
 	for _, n := range h.Counts {
 		all += n
@@ -146,7 +146,7 @@ func newSizes(bounds []float64, unit float64) *sizes {
 	return &sizes{bounds: bounds, unit: unit, counts: make([]atomic.Uint64, len(bounds)+1)}
 }
 
-// add counts one thing whose size is units, which must not be negative.
+// add records one size, given in multiples of s.unit. It must not be negative.
 func (s *sizes) add(units int64) {
 	i, _ := slices.BinarySearch(s.bounds, float64(units)*s.unit)
 	s.counts[i].Add(1)

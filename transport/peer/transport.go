@@ -42,7 +42,7 @@ type Transport struct {
 	server   *grpc.Server   // guarded by mu
 }
 
-// identity is this node's hello and the handler of its answers.
+// The type identity holds this node's hello and the handler that answers asks.
 type identity struct {
 	self    protocol.Hello
 	handler protocol.Handler

@@ -19,8 +19,8 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// identify returns an error if the other end of a connection, which has presented auth, may not act as the node id. An empty
-// id stands for any node.
+// identify returns an error if the other end of a connection, which has presented the credentials auth, may not act as the
+// node with the given id. An empty id stands for any node.
 func (t *Transport) identify(auth credentials.AuthInfo, id ring.Member) error {
 	if t.cfg.Identify == nil {
 		return nil
@@ -31,7 +31,7 @@ func (t *Transport) identify(auth credentials.AuthInfo, id ring.Member) error {
 	return t.cfg.Identify(auth, id)
 }
 
-// admit returns the status with which p is refused, if it may not act as the node id.
+// admit returns the status with which p is refused, if it may not act as the node with the given id.
 func (t *Transport) admit(p *peer.Peer, id ring.Member) error {
 	if err := t.identify(p.AuthInfo, id); err != nil {
 		return status.Error(codes.PermissionDenied, err.Error())

@@ -146,8 +146,8 @@ func begin(b []byte, num protowire.Number) (_ []byte, at int) {
 	return b, len(b)
 }
 
-// end fills in the length of the message whose content starts at the index at. Nearly all messages are below 128 bytes,
-// whose length fits the byte that begin left. The content of a longer message is moved.
+// end fills in the length of the message whose content starts at b[at]. Nearly all messages are below 128 bytes, so
+// their length fits in the one byte that the function begin reserved. The content of a longer message is moved.
 func end(b []byte, at int) []byte {
 	n := len(b) - at
 	if n < 0x80 {

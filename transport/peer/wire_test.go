@@ -356,8 +356,8 @@ func FuzzAsks(f *testing.F) {
 	})
 }
 
-// compareAsks compares the asks that r decoded with those that the generated code decoded, which are in the frame in.
-// err is the error of r.
+// compareAsks compares the asks that r decoded with those in the given frame, which the generated code decoded. err is
+// the error of r.
 func compareAsks(t *testing.T, r *responder, in *peerpb.Frame, err error) {
 	if err != nil {
 		wrong := in.Hello != nil || len(in.Answers) > 0 || len(in.Asks) > 0 && in.Seq != 1 || len(in.Asks) > maxItems

@@ -24,7 +24,7 @@ type Config struct {
 	// to begin with a header. All other connections come from clients, and must not have one. Default: none.
 	From []string
 
-	// Flag is the name of the setting of From, for the log.
+	// Flag is the name of the setting that provides From. It appears in the log.
 	Flag string
 
 	// Wait is how long a connection may take for its header. Some load balancers, such as those of AWS, send it
@@ -36,8 +36,8 @@ type Config struct {
 }
 
 // Listen returns l with connections whose RemoteAddr is the address of the client. RemoteAddr and the first Read may
-// block until the header is there. A listener that counts connections by their address therefore has to be below this
-// one. An error means that Config.From is not valid.
+// block until the header is there. A listener that counts connections by their address therefore has to be wrapped by
+// this one, and must not wrap it. An error means that Config.From is not valid.
 func Listen(l net.Listener, c Config) (net.Listener, error) {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)

@@ -6,8 +6,8 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// Credentials returns c for a gRPC server that asks its clients to reconnect after changes of the members. To limit
-// the age of connections, use keepalive.ServerParameters.
+// Credentials wraps c, so that a gRPC server asks its clients to reconnect after membership changes. To limit the age
+// of connections, use keepalive.ServerParameters.
 func (a *Asker) Credentials(c credentials.TransportCredentials) credentials.TransportCredentials {
 	return askingCredentials{c, a}
 }
@@ -38,8 +38,9 @@ type leaver interface {
 	Leaving() bool
 }
 
-// goAway is the HTTP/2 frame by which a server announces that it wants to close a connection (RFC 9113, 6.8). It has no error, and
-// a last stream of 2^31-1, so the server still takes every call that the client sends before it has read the frame.
+// goAway is the HTTP/2 frame by which a server announces that it wants to close a connection (RFC 9113, 6.8). Its error code is
+// NO_ERROR and its last stream ID is 2^31-1, so the server still accepts every call that the client sends before it has read
+// the frame.
 const goAway = "\x00\x00\x08" + "\x07" + "\x00" + "\x00\x00\x00\x00" + "\x7f\xff\xff\xff" + "\x00\x00\x00\x00"
 
 // frameHeader is the length of the header of an HTTP/2 frame. Its first three bytes are the length of the payload.

@@ -69,7 +69,7 @@ func TestGRPC(t *testing.T) {
 		}
 		expire(a)
 		callers.Wait()
-		for range 2 { // the answer to the first one contains the GOAWAY at the latest
+		for range 2 { // the GOAWAY arrives no later than the answer to the first call
 			if _, err := client.Check(t.Context(), &grpc_health_v1.HealthCheckRequest{}); err != nil {
 				t.Errorf("a call failed: %v", err)
 			}

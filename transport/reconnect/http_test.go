@@ -18,10 +18,11 @@ func newHasty(age time.Duration) *Asker {
 	return a
 }
 
-// expire makes a ask all clients that are connected.
+// expire makes the Asker ask all connected clients to reconnect.
 func expire(a *Asker) { a.before.Store(int64(a.now())) }
 
-// A client of HTTP/1.1 opens a new connection after a change, and one of HTTP/2 at its age. No call fails.
+// An HTTP/1.1 client reconnects after a membership change. An HTTP/2 client reconnects when its connection reaches the
+// maximum age. No call fails.
 func TestHTTP(t *testing.T) {
 	for _, c := range []struct {
 		name    string

@@ -18,7 +18,7 @@ import (
 const (
 	settleTime = 5 * time.Second  // from a change of the members until load balancers have noticed it
 	spread     = 10 * time.Second // period over which the clients of one node are asked
-	merged     = 3                // number of further changes that prolong the wait, so that a rollout cannot prolong it for ever
+	merged     = 3                // at most this many further changes extend the wait, so a rollout cannot extend it forever
 )
 
 // An Asker decides when the clients of one node are asked to reconnect. Its methods are safe for concurrent use.
@@ -26,12 +26,12 @@ type Asker struct {
 	age     time.Duration // maximum age of HTTP connections; 0 for no limit
 	spread  time.Duration // period over which clients are asked after a change
 	start   time.Time
-	before  atomic.Int64  // the clients of connections opened before this are asked, in nanoseconds since start; 0 for none
+	before  atomic.Int64  // connections opened before this time are replaced; nanoseconds since start, 0 for none
 	changed chan struct{} // has a value if Run has not seen the last change
 }
 
-// New returns an Asker. It asks the clients of HTTP connections at an age of about age, or only after changes if age
-// is 0.
+// New returns an Asker. It asks an HTTP client to reconnect when its connection reaches about the given age. If age is
+// 0, it asks only after membership changes.
 func New(age time.Duration) *Asker {
 	return &Asker{age: age, spread: spread, start: time.Now(), changed: make(chan struct{}, 1)}
 }
@@ -44,7 +44,7 @@ func (a *Asker) Changed() {
 	}
 }
 
-// Run makes a ask clients after changes, until ctx ends. It returns nil.
+// Run makes the Asker ask clients to reconnect after membership changes, until ctx ends. It returns nil.
 func (a *Asker) Run(ctx context.Context) error {
 	for {
 		select {
@@ -76,7 +76,7 @@ func (a *Asker) awaitQuiet(ctx context.Context) {
 	}
 }
 
-// now returns the time since a was created.
+// now returns the time since the Asker was created.
 func (a *Asker) now() time.Duration { return time.Since(a.start) }
 
 // A connLife has the times of one connection, relative to the start of the Asker.

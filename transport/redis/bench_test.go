@@ -59,7 +59,8 @@ type pipeliner struct {
 }
 
 // newPipeliner connects to a server that asks l. The server runs until the benchmark ends. Each pipeline has the given
-// number of commands, which consist of name, a key and rest. An answer has the given number of lines.
+// number of commands, which consist of the given name, a key and the remaining arguments. An answer has the given
+// number of lines.
 func newPipeliner(b *testing.B, l redis.Limiter, pipeline, lines int, name string, rest ...string) *pipeliner {
 	b.Helper()
 	s := redis.New(l, redis.Config{})
@@ -134,7 +135,7 @@ func BenchmarkTogether(b *testing.B) {
 	b.ReportMetric(float64(took[1])/float64(took[0]), "x-apart")
 }
 
-// A replay is a connection whose client sends the same pipeline some times, and reads all answers at once.
+// A replay is a connection whose client sends the same pipeline several times, and reads all answers at once.
 type replay struct {
 	net.Conn
 	text  string

@@ -17,14 +17,15 @@ type command struct {
 	open   bool // clients may send it before they are authenticated
 	atOnce bool // whether it runs after MULTI too, instead of being queued
 
-	// A command about one bucket has ask, which reads it, and reply, which appends the answer. Any other command has
-	// run.
+	// A command about one bucket sets two functions: ask parses the command, and reply appends the answer. Any other
+	// command sets the function run.
 	ask   func(c *conn, q *call) error
 	reply func(w *writer, q *call)
 	run   func(c *conn, words [][]byte) error
 }
 
-// keys describes which words of a command are keys: from first to last in steps, 0 for none.
+// keys describes which words of a command are keys: the first index, the last index and the step. All are 0 if there
+// are no keys.
 type keys struct{ first, last, step int }
 
 // secondWord returns the keys of a command whose second word is the only key.

@@ -44,7 +44,7 @@ type conn struct {
 	checks []*cluster.SingleCheck  // memory of decideEach
 	isAway bool                    // several commands of the last pipeline went to other nodes
 
-	mu      sync.Mutex // guards net against stop and cut, which other goroutines call
+	mu      sync.Mutex // guards the field net against the methods stop and cut, which other goroutines call
 	stopped bool       // guarded by mu
 	ends    time.Time  // when a stopped connection ends at the latest; guarded by mu
 }
@@ -64,7 +64,7 @@ type ask struct {
 	keys   *keyText // makes the key's string; may be nil
 	method method
 	taken  int64 // number of tokens taken, for takeSome
-	excess int64 // the cost of the command, while the cost of Request is 0 because it exceeds the limit's burst
+	excess int64 // the command's cost if it exceeds the limit's burst; Request.Cost is 0 meanwhile
 }
 
 // A method is the kind of an ask.
@@ -137,7 +137,8 @@ func (c *conn) serve() {
 	}
 }
 
-// fill waits for more bytes. There is no limit for the first byte of a command, and restWait for its rest.
+// fill waits for more bytes. It waits without a deadline for the first byte of a command, and up to restWait for the
+// rest.
 func (c *conn) fill() error {
 	isRest := c.reader.begin < c.reader.end
 	if isRest {
@@ -169,8 +170,8 @@ func (c *conn) setReadDeadline(until time.Time) {
 	_ = c.net.SetReadDeadline(until) // if the connection is closed, the next read fails
 }
 
-// Times of a connection that was stopped. It ends once the client has sent nothing for partingWait, so that all of a pipeline
-// gets answers, and after partingMost at the latest.
+// Timeouts for draining a stopped connection. It ends once the client has sent nothing for partingWait, so that a whole
+// pipeline is answered. It ends after partingMost at the latest.
 const (
 	partingWait = 20 * time.Millisecond
 	partingMost = 250 * time.Millisecond
@@ -227,7 +228,7 @@ func (c *conn) prepare(q *call) bool {
 	return true
 }
 
-// decideOne asks the limiter about a, unless a has an error from reading the command.
+// decideOne passes the given ask to the limiter, unless parsing its command failed.
 func (c *conn) decideOne(a *ask) {
 	if a.Err != nil {
 		return
@@ -259,7 +260,7 @@ func (a *ask) hideExcess() {
 	}
 }
 
-// denyExcess undoes hideExcess after the decision. The request is denied for good, and nothing was taken.
+// denyExcess undoes hideExcess after the decision. The request is denied permanently, and nothing was taken.
 func (a *ask) denyExcess() {
 	if a.excess > 0 {
 		a.Request.Cost, a.excess = a.excess, 0
@@ -267,7 +268,8 @@ func (a *ask) denyExcess() {
 	}
 }
 
-// someTries is the number of attempts of takeSome, because others may take the tokens that it has found.
+// someTries is the number of attempts that takeSome makes. One may not be enough, because other callers may take the
+// tokens that it has found.
 const someTries = 5
 
 // takeSome asks how many tokens there are, and takes them.

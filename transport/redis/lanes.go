@@ -13,9 +13,9 @@ const lanes = 32
 
 // decide decides on all of qs. If each of them is a single check, the limiter gets them together.
 //
-// Otherwise each of qs is a call of the limiter. Once a command had to go to another node, the rest are sent at the same
-// time, except for those with equal keys. If several commands of the last pipeline went to other nodes, those of this
-// pipeline will probably do so too. Then all are sent at the same time.
+// Otherwise the limiter is called once for each command. Once a command had to go to another node, the rest are sent at
+// the same time, except for those with equal keys. If several commands of the last pipeline went to other nodes, those
+// of this pipeline will probably do so too. Then all are sent at the same time.
 func (c *conn) decide(qs []call) {
 	if len(qs) > 1 && c.server.together != nil && areSingle(qs) {
 		c.decideEach(qs)
@@ -112,7 +112,8 @@ func (c *conn) decideTogether(qs []call) {
 	c.isAway = away > 1
 }
 
-// decideLane asks about the calls of a lane, one after the other. at is the number of the first call, counted from 1.
+// decideLane asks about the calls of a lane, one after the other. The argument at is the number of the first call,
+// counted from 1.
 func (c *conn) decideLane(qs []call, at int) {
 	for at != 0 {
 		q := &qs[at-1]

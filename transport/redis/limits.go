@@ -74,8 +74,8 @@ func (a *ask) setRequest(key []byte, l bucket.Limit, cost int64) error {
 	return nil
 }
 
-// A keyText makes the strings of keys, several in one piece of memory. Code that keeps a key for longer than its
-// request copies it, as everywhere. A nil keyText makes each string by itself.
+// A keyText converts keys to strings, and packs several into one allocation. Code that keeps a key beyond the end of
+// its request must copy it, as everywhere else. A nil keyText allocates each string separately.
 type keyText struct{ text strings.Builder }
 
 const (
@@ -274,7 +274,7 @@ func readAcquire(c *conn, q *call) error {
 	return q.reserve(q.words[3], q.words[4:], acquireFor)
 }
 
-// reserve makes q's request a reservation with the given ID. rest has the option TTL, or nothing.
+// reserve makes q's request a reservation with the given ID. The argument rest holds the option TTL, or is empty.
 func (q *call) reserve(id []byte, rest [][]byte, ttl time.Duration) error {
 	r := &q.ask.Request
 	r.ID, r.Reserve = string(id), ttl
@@ -386,8 +386,8 @@ func (c *conn) readOneOfAll(a *ask, words [][]byte) error {
 	return refuseSlot(&a.Request)
 }
 
-// takeAll takes the costs of all asks or none. If a cost exceeds its limit's burst, that ask is denied for good, as with
-// NORIA.CHECK. The decisions on the other asks then show the levels of their buckets.
+// takeAll takes the costs of all asks or none. If a cost exceeds its limit's burst, that ask is denied permanently, as
+// with NORIA.CHECK. The decisions on the other asks then show the levels of their buckets.
 func takeAll(ctx context.Context, l Limiter, asks []ask) error {
 	isDenied := false
 	for i := range asks {

@@ -56,7 +56,7 @@ func (r *reader) buffered(words [][]byte) (_ [][]byte, ok bool, err error) {
 	}
 }
 
-// fill waits for more bytes. It moves the bytes that are there already.
+// fill waits for more bytes. It first moves the unread bytes to the start of the buffer.
 func (r *reader) fill() error {
 	rest := r.end - r.begin
 	switch {
@@ -83,7 +83,7 @@ func (r *reader) fill() error {
 	return err
 }
 
-// splitArray appends the words of the array at the start of b. used is 0 if the array is incomplete.
+// splitArray appends the words of the array at the start of b. The result used is 0 if the array is incomplete.
 func splitArray(words [][]byte, b []byte) (_ [][]byte, used int, err error) {
 	count, used, err := readLength(b, '*', "multibulk", maxWords)
 	if err != nil || used == 0 {
@@ -114,7 +114,7 @@ func splitArray(words [][]byte, b []byte) (_ [][]byte, used int, err error) {
 	return words, used, nil
 }
 
-// readDigit is readLength for "$0" to "$99". used is 0 for all other lines.
+// readDigit is readLength for "$0" to "$99". The result used is 0 for all other lines.
 func readDigit(b []byte) (n, used int) {
 	if len(b) < len("$10\r\n") || b[0] != '$' || b[1]-'0' > 9 {
 		return 0, 0
@@ -129,7 +129,8 @@ func readDigit(b []byte) (n, used int) {
 	return 0, 0
 }
 
-// readLength reads a line such as "*3", whose first byte has to be sign. used is 0 if the line is incomplete.
+// readLength reads a line such as "*3", whose first byte must equal the argument sign. The result used is 0 if the line
+// is incomplete.
 func readLength(b []byte, sign byte, kind string, most int) (n, used int, err error) {
 	if b[0] != sign {
 		return 0, 0, fmt.Errorf("%w: expected '%c', got %q", errProtocol, sign, b[:1])

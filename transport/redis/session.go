@@ -84,7 +84,7 @@ func onHello(c *conn, words [][]byte) error {
 }
 
 // readVersion reads the protocol version at the beginning of words. It reports whether the version is 3, and returns
-// the other words. If words is empty, it returns the argument three.
+// the other words. If there are no words, the version stays unchanged: it reports the value of its second argument.
 func readVersion(words [][]byte, three bool) (isThree bool, rest [][]byte, err error) {
 	if len(words) == 0 {
 		return three, nil, nil

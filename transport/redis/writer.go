@@ -31,7 +31,7 @@ func (w *writer) flush() error {
 // head appends a line with a number, such as the length of an array.
 func (w *writer) head(sign byte, n int64) { w.out = appendHead(w.out, sign, n) }
 
-// appendHead appends such a line to the slice out.
+// appendHead appends a line with a type byte and a number to the given slice.
 func appendHead(out []byte, sign byte, n int64) []byte {
 	if 0 <= n && n < 10 {
 		return append(out, sign, '0'+byte(n), '\r', '\n')

@@ -160,7 +160,7 @@ func TestQuotaHeaders(t *testing.T) {
 	})
 }
 
-// The dynamic metadata contain the request, the quotas that are over, and the metadata of the limits that are not.
+// The dynamic metadata contain the request, the exceeded quotas, and the metadata of the limits that are not exceeded.
 func TestMetadata(t *testing.T) {
 	const quotas = `
 domain: d

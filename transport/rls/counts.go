@@ -12,8 +12,9 @@ import (
 // A Count has the numbers of hits of one limit.
 type Count = figures.Hits
 
-// maxCounts is the number of limits that are counted separately, because with detailed_metric clients choose the
-// names. All others are counted together, under the name elsewhere.
+// maxCounts is the maximum number of limits that are counted separately. A bound is needed because, with
+// detailed_metric, clients choose the names. All other limits are counted together, under the name in the constant
+// elsewhere.
 const (
 	maxCounts = 10_000
 	elsewhere = "other"

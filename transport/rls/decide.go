@@ -11,7 +11,7 @@ import (
 
 // decide takes the costs of all limits, or of none if the request is denied. In the common case it asks the limiter
 // once. If some limits have a cost and others only need to have a token left, it first asks for the remaining tokens
-// of all. If a limit is over but does not deny, such as one with shadow_mode, it asks again without that limit.
+// of all. If a limit is exceeded but does not deny, such as one with shadow_mode, it asks again without that limit.
 func (q *evaluation) decide(ctx context.Context, l Limiter) error {
 	asked, mixed := q.selectItems()
 	if mixed || q.denied() {
@@ -24,7 +24,7 @@ func (q *evaluation) decide(ctx context.Context, l Limiter) error {
 }
 
 // selectItems marks the limits that can never allow their hits. It returns the indexes of the items whose buckets
-// have to be asked. mixed reports whether some of these items have a cost and others have none.
+// have to be asked. The result mixed reports whether some of these items have a cost and others have none.
 func (q *evaluation) selectItems() (asked []int, mixed bool) {
 	costs := 0
 	for i := range q.items {
@@ -47,7 +47,7 @@ func (q *evaluation) selectItems() (asked []int, mixed bool) {
 	return asked, 0 < costs && costs < len(asked)
 }
 
-// peek asks the buckets of the items with the indexes in asked for their remaining tokens, and takes nothing.
+// peek reads the remaining tokens of the items at the given indexes, and takes nothing.
 func (q *evaluation) peek(ctx context.Context, l Limiter, asked []int) error {
 	if len(asked) == 0 {
 		return nil
@@ -62,7 +62,7 @@ func (q *evaluation) peek(ctx context.Context, l Limiter, asked []int) error {
 	return nil
 }
 
-// take takes the costs of the items with the indexes in asked, unless the request is denied.
+// take takes the costs of the items at the given indexes, unless the request is denied.
 func (q *evaluation) take(ctx context.Context, l Limiter, asked []int) error {
 	for _, at := range asked {
 		if it := &q.items[at]; !it.over {
@@ -96,7 +96,7 @@ func (q *evaluation) take(ctx context.Context, l Limiter, asked []int) error {
 	return nil
 }
 
-// ask takes the costs of the items with the indexes in asked, all or none.
+// ask takes the costs of the items at the given indexes, all or none.
 func (q *evaluation) ask(ctx context.Context, l Limiter, asked []int) (bucket.Decisions, error) {
 	rs := make([]bucket.Request, len(asked))
 	for i, at := range asked {
@@ -118,8 +118,9 @@ func (q *evaluation) ask(ctx context.Context, l Limiter, asked []int) (bucket.De
 	return ds, err
 }
 
-// giveBack returns the hits of descriptors with is_negative_hits to their buckets. If the request is denied, it
-// returns no hits, because the client will send them again. Costs that have already happened are the exception.
+// giveBack returns the hits of descriptors with is_negative_hits to their buckets. If the request is denied, it refunds
+// nothing, because the client will send the hits again. If the costs were already incurred, it refunds them in any
+// case.
 func (q *evaluation) giveBack(ctx context.Context, l Limiter) (err error) {
 	gives := q.late || !q.denied()
 	for i := range q.items {
@@ -142,8 +143,8 @@ func (q *evaluation) giveBack(ctx context.Context, l Limiter) (err error) {
 	return nil
 }
 
-// record records d, the decision on the item. all reports whether every check of the same call was allowed. If not,
-// nothing was taken.
+// record records d, the decision on the item. The argument all is true if every check of the same call was allowed. If
+// not, nothing was taken.
 func (it *item) record(d bucket.Decision, all bool) {
 	was := it.over
 	it.decision, it.answered = d, d.Node != ""
@@ -163,8 +164,7 @@ func (it *item) record(d bucket.Decision, all bool) {
 // if it.isImpossible().
 func (it *item) need() int64 { return int64(max(it.hits, 1)) }
 
-// wait returns the time until the bucket has as many tokens as need returns. For a window, it is the time until the
-// window ends.
+// wait returns the time until the bucket has it.need() tokens. For a window, it is the time until the window ends.
 func (it *item) wait() time.Duration {
 	reset, full := it.decision.ResetAfter, it.bucket.Refill(it.bucket.Burst-it.need())
 	switch {
@@ -176,7 +176,7 @@ func (it *item) wait() time.Duration {
 	return it.bucket.Refill(it.need()) // the holder cannot be reached, and this node's share of the bucket fills more slowly
 }
 
-// denied reports whether the request is denied: either a hard limit is over, or all quotas are used up.
+// denied reports whether the request is denied: either a hard limit is exceeded, or all quotas are used up.
 func (q *evaluation) denied() bool {
 	for i := range q.items {
 		if q.items[i].kind == hard && q.items[i].over {
@@ -193,7 +193,7 @@ func (q *evaluation) denied() bool {
 }
 
 // quotas returns the groups of the request's quotas, and whether each is used up. A group is used up if one of its
-// limits is over. It is nil if there are none.
+// limits is exceeded. The result is nil if the request has no quotas.
 func (q *evaluation) quotas() (groups map[string]bool) {
 	for i := range q.items {
 		it := &q.items[i]

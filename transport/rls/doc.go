@@ -33,14 +33,14 @@
 //
 // Every file in DIR and below it is read, regardless of its name. Files with the same domain are merged. A changed
 // file is read again, and so are all files at SIGHUP. If a file has an error, the log has its line and column, and
-// the old rules stay in use. Package descriptors defines which limit a request meets.
+// the old rules stay in use. Package descriptors defines which limit applies to a request.
 //
-// Envoy can send the cost of a request after the answer, when only the answer shows it. Such a cost is charged in full, even if
-// the limit has less left. CostsHeader documents how a Service recognizes it.
+// Envoy can send the cost of a request after the answer, for costs that are known only from the answer. Such a cost is charged
+// in full, even if the limit has less left. CostsHeader documents how a Service recognizes it.
 //
-// Some behaviour differs from that service:
+// Some behaviour differs from Envoy's ratelimit service:
 //
-//   - A request that one limit denies is charged to no limit, unless its cost has already happened.
+//   - A request that one limit denies is charged to no limit, unless its cost was already incurred.
 //   - A bucket holds requests_per_unit tokens and refills steadily. With "algorithm: fixed_window" beside domain, a bucket
 //     counts by the clock, as in that service. After a denial, duration_until_reset is the time until a retry may succeed,
 //     and not the time until the bucket is full.

@@ -17,7 +17,7 @@ import (
 // An evaluation is a request with its limits and the results.
 type evaluation struct {
 	known  bool // the domain exists
-	late   bool // the costs have already happened
+	late   bool // the costs were already incurred
 	served bool // the costs are not those of a denied request
 	items  []item
 }
@@ -34,7 +34,7 @@ type item struct {
 	hits   uint64 // requested hits
 	back   bool   // is_negative_hits: the hits are given back
 	cost   int64  // tokens to take in the next call; 0 takes none
-	id     string // ID of a cost that has already happened, so that a slow holder does not charge it twice
+	id     string // ID of a cost that was already incurred, so that a slow holder does not charge it twice
 
 	group string // quotas of one group are used up together; "" if the limit is not a quota
 
@@ -85,7 +85,7 @@ func newEvaluation(rules *descriptors.Rules, m *ratelimitpb.RateLimitRequest) (*
 	return q, nil
 }
 
-// hitsOf returns the cost of one, which is a descriptor of m.
+// hitsOf returns the cost of the given descriptor of m.
 func hitsOf(m *ratelimitpb.RateLimitRequest, one *commonpb.RateLimitDescriptor) uint64 {
 	if own := one.GetHitsAddend(); own != nil {
 		return own.GetValue()
@@ -93,7 +93,7 @@ func hitsOf(m *ratelimitpb.RateLimitRequest, one *commonpb.RateLimitDescriptor) 
 	return uint64(max(1, m.GetHitsAddend()))
 }
 
-// findLimit sets the limit of one, which is a descriptor in the domain.
+// findLimit sets the item's limit to that of the given descriptor in the domain.
 func (it *item) findLimit(domain *descriptors.Domain, one *commonpb.RateLimitDescriptor) error {
 	entries := make([]descriptors.Entry, len(one.GetEntries()))
 	for i, e := range one.GetEntries() {
@@ -158,7 +158,7 @@ func groupOf(entries []*commonpb.RateLimitDescriptor_Entry) string {
 	return b.String()
 }
 
-// setOverride sets the limit to own, which came with the request.
+// setOverride sets the item's limit to the override that came with the request.
 func (it *item) setOverride(domain *descriptors.Domain, entries []descriptors.Entry, own *commonpb.RateLimitDescriptor_RateLimitOverride) error {
 	it.limit = descriptors.Limit{Requests: own.GetRequestsPerUnit(), Unit: unitOf(own.GetUnit())}
 	if many := own.GetUnitMultiplier(); many != nil {

@@ -30,11 +30,11 @@ import (
 //     disconnected, counts as served.
 //
 // Without the header the descriptors decide. The cost comes after the answer if each descriptor has its own hits_addend
-// and at least one is above 0. Such a cost may be that of a denied request, so it can create less debt; see
-// bucket.Request.Overdraft.
+// and at least one is above 0. Such a cost may be that of a denied request, so the debt that it can create has a lower
+// cap; see bucket.Request.Overdraft.
 const CostsHeader = "Noria-Costs"
 
-// A Charger takes costs that have already happened. *cluster.Node is one.
+// A Charger takes costs that were already incurred. *cluster.Node is one.
 type Charger interface {
 	// Charge takes r's cost from its bucket, even if the bucket has less.
 	Charge(ctx context.Context, r bucket.Request) error
@@ -94,15 +94,15 @@ func guessTiming(m *ratelimitpb.RateLimitRequest) timing {
 	return when
 }
 
-// namesHits reports whether m contains a cost. Otherwise each of its limits is charged 1 or nothing.
+// namesHits reports whether m contains a cost. If it does not, each of its limits is charged 1 or nothing.
 func namesHits(m *ratelimitpb.RateLimitRequest) bool {
 	return m.GetHitsAddend() > 0 || slices.ContainsFunc(m.GetDescriptors(), func(one *commonpb.RateLimitDescriptor) bool {
 		return one.GetHitsAddend().GetValue() > 0
 	})
 }
 
-// chargeLate charges in full the costs that decide did not take, because they have already happened. It charges all
-// limits at the same time.
+// chargeLate charges the costs that the method decide did not take. It charges them in full, because they were already
+// incurred. It charges all limits at the same time.
 func (q *evaluation) chargeLate(ctx context.Context, c Charger) error {
 	var (
 		under sync.WaitGroup
@@ -124,8 +124,8 @@ func (q *evaluation) chargeLate(ctx context.Context, c Charger) error {
 	return errors.Join(errs...)
 }
 
-// addDebt updates the decision on the item for r, whose Cost is taken even if the bucket has less. A client that then
-// waits for RetryAfter comes neither too early nor much too late.
+// addDebt updates the item's decision to include r, whose Cost is taken even if the bucket has less. A client that then
+// waits for RetryAfter retries neither too early nor much too late.
 func (it *item) addDebt(r *bucket.Request) {
 	d, burst, cost, most := &it.decision, r.Limit.Burst, r.Cost, r.Overdraft()
 	d.Remaining = max(0, d.Remaining-cost)
@@ -133,8 +133,8 @@ func (it *item) addDebt(r *bucket.Request) {
 	d.ResetAfter = it.extendWait(d.ResetAfter, cost, most+burst)
 }
 
-// extendWait returns the wait after, extended by the time in which the bucket gains cost tokens. The result is at
-// most the time in which the bucket gains as many tokens as most says, or after if that is longer.
+// extendWait extends the given wait by the time that the bucket needs to refill cost tokens. The last argument caps the
+// result, as a number of tokens to refill. A wait that is already beyond the cap is returned unchanged.
 func (it *item) extendWait(after time.Duration, cost, most int64) time.Duration {
 	latest := it.bucket.Refill(most)
 	if after >= latest {

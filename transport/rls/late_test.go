@@ -29,7 +29,7 @@ func as(t *testing.T, when string) context.Context {
 }
 
 // A cost that is known only after the answer counts against the limit. If requests cost 6 each and the limit is 10 a
-// day, a third request is denied, at any node and for every way in which gateways ask before the request.
+// day, a third request is denied. This holds at every node, and for each way in which gateways ask for permission.
 func TestLateCosts(t *testing.T) {
 	cases := map[string]struct {
 		before, after *ratelimitpb.RateLimitRequest
@@ -70,8 +70,8 @@ func TestLateCosts(t *testing.T) {
 	})
 }
 
-// A cost that has already happened is charged in full to each limit, even without room. The next requests are denied
-// until the debt is repaid.
+// A cost that was already incurred is charged in full to each limit, even if the limit has too few tokens. The next
+// requests are denied until the debt is repaid.
 func TestLateDebt(t *testing.T) {
 	inBubble(t, strings.ReplaceAll(budgets, "day", "minute"), func(t *testing.T, r *rig) {
 		r.run([]step{
@@ -92,8 +92,8 @@ func TestLateDebt(t *testing.T) {
 	})
 }
 
-// A client that is charged for denied requests too is admitted in the end if it waits as long as the last answer
-// requires.
+// Some clients are also charged for denied requests. Such a client is eventually admitted if it waits as long as the
+// last answer requires.
 func TestLateRetries(t *testing.T) {
 	inBubble(t, strings.ReplaceAll(budgets, "day", "minute"), func(t *testing.T, r *rig) {
 		q, wait := ask(own(6, of("user=1"))), time.Duration(0)
@@ -108,8 +108,8 @@ func TestLateRetries(t *testing.T) {
 }
 
 // If the client declares that costs come after the answer, the costs of concurrent requests are repaid in full, up to
-// ten bursts, and the answer has the time for that. If the timing is only guessed, the debt is at most one burst,
-// because the costs may be those of denied requests.
+// ten bursts. The wait in the answer includes the time to repay them. If the timing is only guessed, the debt is at
+// most one burst, because the costs may be those of denied requests.
 func TestLateCostsTogether(t *testing.T) {
 	for when, owed := range map[string]int{"": 10, "200": 90, "after": 90} {
 		inBubble(t, strings.ReplaceAll(budgets, "day", "minute"), func(t *testing.T, r *rig) {

@@ -16,8 +16,8 @@ import (
 // The outer hitsAddend is that of the request, and the inner one that of the descriptor, if it has one.
 // quotaModeViolations has the indexes of the descriptors whose quotas are used up; it is absent if there are none.
 // passedBackends has the backends and models that may be used, with the keys backend_name and model_name_override. It
-// is present whenever a limit has quota_mode. If it is empty, Envoy AI Gateway uses no backend. metadata merges the
-// metadata of all limits that are not over. If two have the same field, the first value counts.
+// is present whenever a limit has quota_mode. If it is empty, Envoy AI Gateway uses no backend. The field metadata
+// merges the metadata of all limits that are not exceeded. If two have the same field, the first value counts.
 func (q *evaluation) metadata(m *ratelimitpb.RateLimitRequest) *structpb.Struct {
 	list := make([]*structpb.Value, len(m.GetDescriptors()))
 	for i, one := range m.GetDescriptors() {
@@ -50,7 +50,7 @@ func descriptorValue(one *commonpb.RateLimitDescriptor) *structpb.Value {
 	return structValue(fields)
 }
 
-// addQuotas sets the fields about quotas, and the metadata of the limits that are not over.
+// addQuotas sets the fields about quotas, and the metadata of the limits that are not exceeded.
 func (q *evaluation) addQuotas(fields map[string]*structpb.Value, m *ratelimitpb.RateLimitRequest) {
 	var (
 		groups   = q.quotas()
@@ -78,7 +78,7 @@ func (q *evaluation) addQuotas(fields map[string]*structpb.Value, m *ratelimitpb
 	}
 }
 
-// refuses reports whether a limit that may deny is over.
+// refuses reports whether the limit is exceeded and is of a kind that may deny.
 func (it *item) refuses() bool { return it.over && it.kind != shadow }
 
 // backends returns the backends and models of m's descriptors that may be used, without duplicates. A model may be
@@ -99,8 +99,8 @@ func (q *evaluation) backends(m *ratelimitpb.RateLimitRequest, groups map[string
 	return all
 }
 
-// mergeMissing copies fields from the mapping from to the mapping to, if to does not have them. It does the same
-// inside of mappings that both have. It copies the mappings of from.
+// mergeMissing adds to the first map the fields of the second that the first lacks. It recurses into nested maps that
+// both have. Nested maps of the second are copied, not shared.
 func mergeMissing(to, from map[string]any) {
 	for name, v := range from {
 		inner, isMap := v.(map[string]any)
@@ -120,7 +120,7 @@ func mergeMissing(to, from map[string]any) {
 	}
 }
 
-// listValue converts all to a value.
+// listValue wraps the given values in a protobuf list value.
 func listValue(all []*structpb.Value) *structpb.Value {
 	return structpb.NewListValue(&structpb.ListValue{Values: all})
 }

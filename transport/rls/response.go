@@ -63,7 +63,7 @@ func (it *item) currentLimit() *ratelimitpb.RateLimitResponse_RateLimit {
 	return out
 }
 
-// codeOf returns the code for a limit that is over or not.
+// codeOf returns the response code for a limit, depending on whether it is exceeded.
 func codeOf(over bool) ratelimitpb.RateLimitResponse_Code {
 	if over {
 		return ratelimitpb.RateLimitResponse_OVER_LIMIT

@@ -71,7 +71,7 @@ func mustParse(t interface{ Fatalf(string, ...any) }, text string) *descriptors.
 	return r
 }
 
-// ask sends q and returns the answer in the form of short, or the error's code and text.
+// ask sends q and returns the answer as the function short formats it, or the error's code and text.
 func (r *rig) ask(q *ratelimitpb.RateLimitRequest) string {
 	r.t.Helper()
 	got, err := r.client.ShouldRateLimit(r.t.Context(), q)
@@ -115,14 +115,14 @@ func ask(all ...*commonpb.RateLimitDescriptor) *ratelimitpb.RateLimitRequest {
 	return &ratelimitpb.RateLimitRequest{Domain: "d", Descriptors: all}
 }
 
-// hits returns the request of ask, with an addend.
+// hits is like ask, but sets the request's hits_addend.
 func hits(n uint32, all ...*commonpb.RateLimitDescriptor) *ratelimitpb.RateLimitRequest {
 	q := ask(all...)
 	q.HitsAddend = n
 	return q
 }
 
-// in returns the request of ask in another domain.
+// in is like ask, but for another domain.
 func in(domain string, all ...*commonpb.RateLimitDescriptor) *ratelimitpb.RateLimitRequest {
 	q := ask(all...)
 	q.Domain = domain

@@ -41,8 +41,8 @@ type Limiter interface {
 
 // Config configures a Service. Limiter is required.
 type Config struct {
-	// Limiter decides. If it is a Charger too, costs that have already happened are charged in full. Otherwise they
-	// are charged only if the limit has room.
+	// Limiter decides. If it is a Charger too, costs that were already incurred are charged in full. Otherwise they are
+	// charged only if the limit has room.
 	Limiter Limiter
 
 	// Rules are the limits. Default: nil, and every request is OK until Use is called.

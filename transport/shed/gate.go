@@ -9,10 +9,9 @@
 //
 // Refusing a check costs nearly as much as answering it. So a node that refuses at once, and is asked again at once,
 // has little time for anything else (Cho et al., Overload Control for us-scale RPCs with Breakwater, OSDI 2020).
-// Therefore checks first wait in a queue for at most Config.Delay, which costs almost nothing. The gate admits as
-// many checks as keep the processors busy. Clients have a limited number of connections and streams, so they cannot
-// send more while they wait. So the node's other work, such as answering its peers, does not wait long for a
-// processor.
+// Therefore checks first wait in a queue for at most Config.Delay, which costs almost nothing. The gate admits enough
+// checks to keep the processors busy. Clients have a limited number of connections and streams, so they cannot send
+// more while they wait. So the node's other work, such as answering its peers, does not wait long for a processor.
 package shed
 
 import (
@@ -118,15 +117,15 @@ const usualDelay = 500 * time.Millisecond
 type Gate struct {
 	config Config
 	over   atomic.Bool  // overloaded: checks are held back, and reads refused; read by every request, rarely written
-	rests  atomic.Bool  // Run waits for the next request; rests is read and written like over
-	_      [56]byte     // keeps over in a cache line of its own: every request writes the fields below
+	rests  atomic.Bool  // Run is idle until the next request; also read by every request, and rarely written
+	_      [56]byte     // gives the flags above a cache line of their own: every request writes the fields below
 	calls  atomic.Int64 // requests under way
 	done   atomic.Int64 // requests that ended during the overload
 	held   holdQueue    // requests under way that are held back
 	shed   [entries][priorities]atomic.Uint64
 
 	stalled atomic.Uint64 // number of gRPC streams that were ended
-	wake    chan struct{} // has an element when Run has to go on
+	wake    chan struct{} // has an element when Run has to resume
 }
 
 // NewGate returns a Gate. Until Run is called it only enforces MaxCalls.
@@ -191,7 +190,7 @@ func (g *Gate) addCall(e Entry, p Priority) bool {
 // IsCrowded reports whether at least half of Config.MaxCalls requests are under way.
 func (g *Gate) IsCrowded() bool { return 2*g.calls.Load() >= int64(g.config.MaxCalls) }
 
-// Wait is Enter for a part of a request that is under way already. There is no Leave for it.
+// Wait is like Enter, but for a part of a request that was already admitted. The caller must not call Leave for it.
 func (g *Gate) Wait(ctx context.Context, e Entry, p Priority) bool {
 	return g == nil || !g.over.Load() || g.wait(ctx, e, p)
 }
@@ -220,10 +219,10 @@ func (g *Gate) holdBack(ctx context.Context) bool {
 	return g.held.wait(ctx)
 }
 
-// A check is held back for at most holds times Config.Delay, plus one tick.
+// A check is held back for at most holds * Config.Delay, plus one tick.
 const holds = 1
 
-// step returns Delay, or the default if only a lack of memory can hold checks back.
+// step returns Delay, or the default delay if Delay is Never. In that case only a lack of memory holds checks back.
 func (c *Config) step() time.Duration {
 	if c.Delay <= 0 {
 		return usualDelay

@@ -16,8 +16,8 @@ import (
 )
 
 // Options returns options with which a server refuses the calls that g does not admit, with transport.Overloaded. If
-// there are too many calls, it does so before it allocates anything for them. kind returns the Kind of a method,
-// "/package.Service/Method".
+// there are too many calls, it does so before it allocates anything for them. The function kind returns the Kind of a
+// method, whose name has the form "/package.Service/Method".
 //
 // A stream is admitted or refused once, when it begins; its handler has to call g.Wait for the messages. A stream
 // ends with ABORTED if its client has read none of its answers for Config.Stall.
@@ -51,8 +51,8 @@ func Options(g *Gate, kind func(method string) Kind) []grpc.ServerOption {
 	}
 }
 
-// isFull reports whether there is no room for another call of kind k. Between this check and the count, some more
-// calls may begin: as many as the readers of connections are ahead of their handlers.
+// isFull reports whether there is no room for another call of kind k. A call is counted only when its handler starts,
+// so calls that were read but not yet handled can pass this check beyond the maximum.
 func (g *Gate) isFull(k Kind) bool {
 	n, most := g.calls.Load(), int64(g.config.MaxCalls)
 	if n < most || k.Priority == Vital || k.Priority == Give && n < most+most/4 {

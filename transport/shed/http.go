@@ -13,7 +13,8 @@ type Kind struct {
 }
 
 // Handler returns a handler that passes the requests that g admits to h. It answers the others with 503, a problem of
-// type urn:noria:problem:overloaded, and Retry-After. kind returns the Kind of a request before its body is read.
+// type urn:noria:problem:overloaded, and Retry-After. The function kind returns the Kind of a request before its body
+// is read.
 func Handler(g *Gate, kind func(r *http.Request) Kind, h http.Handler) http.Handler {
 	if g == nil {
 		return h

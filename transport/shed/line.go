@@ -39,8 +39,7 @@ func (l *holdQueue) wait(ctx context.Context) (in bool) {
 	return false
 }
 
-// release admits the first n requests. Of the requests that arrived before these, it refuses those that have waited
-// since oldest or longer.
+// release refuses the requests that arrived at or before the time oldest, and admits the next n.
 func (l *holdQueue) release(n int, oldest time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

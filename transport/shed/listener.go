@@ -70,8 +70,8 @@ func NewListener(l net.Listener, c Conns) *Listener {
 // ConnStats has the counts of a Listener.
 type ConnStats struct {
 	Open    int    // number of open connections
-	Full    uint64 // refused because there were Conns.Max
-	Crowded uint64 // refused because their client had Conns.PerClient
+	Full    uint64 // refused because Conns.Max connections were open
+	Crowded uint64 // refused because their client had Conns.PerClient connections open
 	Stalled uint64 // closed because their client read nothing for Conns.Stall
 }
 
@@ -194,8 +194,7 @@ func (g *clientConn) CloseWrite() error {
 // NetConn returns the underlying connection.
 func (g *clientConn) NetConn() net.Conn { return g.Conn }
 
-// checksPerStall is how many times connections and streams are checked within the time after which they count as
-// stalled.
+// checksPerStall is how many times connections and streams are checked per stall timeout.
 const checksPerStall = 4
 
 // Run closes connections whose clients read nothing for Conns.Stall, until ctx ends. It returns nil. If Run is not

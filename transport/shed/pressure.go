@@ -10,14 +10,14 @@ import (
 const (
 	tick = 25 * time.Millisecond
 
-	// Nothing is held back until the waits have been too long for the duration patience. A garbage collection, or a
-	// peak of another process on the machine, is over by then.
+	// The constant patience is how long the waits must stay too high before anything is held back. A garbage
+	// collection, or a peak of another process on the machine, is over by then.
 	patience = 4 * tick
 
 	// minBatch is the minimum number of checks per processor that are admitted in a tick. While waits are short the
 	// batch grows by the factor growth, so that no processor is idle for long. Otherwise it shrinks by the factor
-	// shrinkage, but not below the best recent throughput, because waits may be long only because other processes use
-	// the processors. The best throughput decays by the factor decay in each tick.
+	// shrinkage, but not below the best recent throughput, because the long waits may be caused by other processes. The
+	// best throughput decays by the factor decay in each tick.
 	minBatch  = 64.0
 	growth    = 1.25
 	shrinkage = 0.9
@@ -27,20 +27,21 @@ const (
 	// ticks may be late.
 	maxTicks = 4.0
 
-	// memoryFull is the part of the memory in use above which checks are held back even if the waits are short.
+	// memoryFull is a fraction of the available memory. If more is in use, checks are held back even if the waits are
+	// short.
 	memoryFull = 0.9
 
-	// When no request was under way for the duration restAfter, Run begins to wait for the next one.
+	// restAfter is how long no request must be under way before Run goes idle until the next one.
 	restAfter = time.Second
 
-	// When Run has waited for the next request for the duration releaseAfter, it returns unused memory to the system.
+	// releaseAfter is how long Run is idle before it returns unused memory to the system.
 	releaseAfter = 30 * time.Second
 
-	// After that, Run returns memory again after each interval releaseEvery. Go collects the garbage of an idle
-	// process every two minutes. Run does so earlier, so that there is still only one collection.
+	// releaseEvery is the interval at which an idle Run returns memory after the first time. Go collects the garbage of
+	// an idle process every two minutes. Run does so earlier, so that there is still only one collection.
 	releaseEvery = 100 * time.Second
 
-	// The end of an overload is logged when nothing was held back for the duration quiet.
+	// The constant quiet is how long nothing must be held back before the end of an overload is logged.
 	quiet = 5 * time.Second
 )
 
@@ -72,7 +73,7 @@ func (g *Gate) Run(ctx context.Context) error {
 			if w.adjust(time.Now()); w.unused >= restAfter {
 				ticker.Reset(releaseAfter)
 				g.rests.Store(true)
-				if g.calls.Load() > 0 && g.rests.Swap(false) { // the request began before rests was set
+				if g.calls.Load() > 0 && g.rests.Swap(false) { // the request began before g.rests was set
 					w.unused = 0
 					ticker.Reset(tick)
 				}
@@ -89,8 +90,8 @@ type regulator struct {
 	batch    float64       // number of checks that are admitted in a tick
 	best     float64       // recent maximum of checks completed in a tick
 	logged   bool          // the overload was logged
-	quietFor time.Duration // time since requests were held back last
-	unused   time.Duration // time since a request was under way last, or an overload was logged
+	quietFor time.Duration // time since a request was last held back
+	unused   time.Duration // time since a request was last under way, or an overload was logged
 }
 
 // adjust evaluates the signals at the time now and admits held requests.

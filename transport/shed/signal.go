@@ -15,7 +15,7 @@ type waitMeter struct {
 	last   time.Time
 }
 
-// fading is the time after which a wait has half of its weight. The waits of single ticks differ too much: in some
+// fading is the half-life of a wait's weight. The waits are smoothed because they vary too much between ticks: in some
 // ticks all goroutines that run were just started by others, and did not wait.
 const fading = 100 * time.Millisecond
 
@@ -92,9 +92,9 @@ func (m *memoryMeter) used() float64 {
 // of a node with many keys has little to spare.
 const releaseMost = 64 << 20
 
-// releaseMemory returns to the system the memory that the process does not need. Go keeps as much as the heap may grow
-// to before the next collection. For a small heap that is most of the memory of the process. Most of the rest are pages
-// of the program that were needed only at its start.
+// releaseMemory returns to the system the memory that the process does not need. Go retains memory up to the heap size
+// at which the next collection starts. For a small heap that is most of the memory of the process. Most of the rest are
+// pages of the program that were needed only at its start.
 func releaseMemory() {
 	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 	metrics.Read(heap)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A small heap keeps nothing that it does not need.
+// A process with a small heap returns its unused memory to the system.
 func TestReleaseMemory(t *testing.T) {
 	func() {
 		garbage := make([]byte, 32<<20)
@@ -20,7 +20,7 @@ func TestReleaseMemory(t *testing.T) {
 	}
 }
 
-// No request waits for Run, which may have ended when the first one after a rest arrives.
+// No request waits for Run, because Run may have ended by the time the first request after an idle period arrives.
 func TestNobodyWaitsForRun(t *testing.T) {
 	g := NewGate(Config{})
 	for range 3 {

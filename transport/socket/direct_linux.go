@@ -34,8 +34,8 @@ type direction struct {
 // on its processor, and a garbage collection has to wait for it.
 const mostAtOnce = 64 << 10
 
-// Direct returns c, if it is TCP, as a connection whose system calls bypass Go's scheduler. c must not be used in any
-// other way afterwards.
+// Direct wraps a TCP connection, so that its system calls bypass Go's scheduler. It returns any other connection
+// unchanged. c must not be used in any other way afterwards.
 func Direct(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
@@ -53,8 +53,8 @@ func Direct(c net.Conn) net.Conn {
 	return s
 }
 
-// GiveUp makes c, if it is Direct, fail when sent data is not acknowledged for the duration after. gRPC sets this
-// itself only for connections that it recognizes as TCP.
+// GiveUp makes c fail when sent data stays unacknowledged for the given duration. It has an effect only if c comes from
+// Direct. gRPC sets this itself only for connections that it recognizes as TCP.
 func GiveUp(c net.Conn, after time.Duration) {
 	if s, ok := c.(*conn); ok {
 		_ = s.raw.Control(func(fd uintptr) { // if this fails, pings detect the loss later

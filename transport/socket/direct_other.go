@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// Direct returns c. The method of direct_linux.go was not tested on other systems.
+// Direct returns c. The technique in direct_linux.go was not tested on other systems.
 func Direct(c net.Conn) net.Conn { return c }
 
-// GiveUp does nothing. gRPC sets the same on Linux. On other systems pings detect a lost connection, but that takes longer.
+// GiveUp does nothing. gRPC, too, sets this timeout only on Linux. On other systems pings detect a lost connection, but
+// that takes longer.
 func GiveUp(net.Conn, time.Duration) {}

@@ -10,25 +10,24 @@ import (
 // value is ready for use. The caller calls Look from time to time, so writes need no timers. It is for one goroutine.
 //
 // A blocked write alone does not prove that the reader has stopped. The system continues a write only when a third of
-// its buffer is free. The buffer may have megabytes, for which a slow reader takes hours. On Linux, Stall therefore
+// its buffer is free. The buffer may hold megabytes, which take a slow reader hours to read. On Linux, Stall therefore
 // counts acknowledged bytes. On other systems only completed writes count.
 type Stall struct {
-	// Stream means that the writes belong to one of several streams of a connection. Bytes that the other end reads
-	// from other streams then count only up to the number that can have been queued before the write.
+	// Stream means that the writes belong to one of several streams of a connection. Acknowledged bytes may then belong
+	// to other streams. They count as progress only up to the amount that may have been queued before the write.
 	Stream bool
 
 	write int64 // number of the blocked write
 	acked uint64
-	first uint64 // acked at the first Look for the write, 0 if unknown
+	first uint64 // the value of acked at the first Look for this write, 0 if unknown
 	since time.Time
 }
 
 // mostAhead is an upper bound for the bytes that the system queues for a connection.
 const mostAhead = 16 << 20
 
-// Look returns for how long the other end of c has not read any data of the write with the number write. It compares
-// c with the state at the last calls of Look. Each write must have a different number. If c is nil, only completed
-// writes count.
+// Look returns how long a blocked write to c has made no progress, by comparing c with its state at earlier calls. The
+// argument write identifies the write, and must be different for each one. If c is nil, only completed writes count.
 func (s *Stall) Look(c net.Conn, write int64, now time.Time) time.Duration {
 	if write != s.write || s.since.IsZero() {
 		*s = Stall{Stream: s.Stream, write: write, since: now}

@@ -8,10 +8,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Serve calls serve, which handles the gRPC stream with the context ctx, and returns its error. It runs watch in a
-// goroutine at the same time. The context of watch ends when serve returns or the stream ends. If watch returns an
-// error, the client gets that as the status of the stream, and Serve returns it too. ctx is then canceled, and serve
-// can no longer send or receive, as if the client had gone.
+// Serve calls the function serve and returns its error. That function handles the gRPC stream whose context is ctx.
+// Meanwhile Serve runs the function watch in a goroutine. The context of watch ends when serve returns or the stream
+// ends. If watch returns an error, the client gets that as the status of the stream, and Serve returns it too. ctx is
+// then canceled, and serve can no longer send or receive, as if the client had gone.
 //
 // Serve waits for watch before it returns or passes on a panic of serve.
 func Serve(ctx context.Context, watch func(ctx context.Context) error, serve func() error) (err error) {

@@ -15,7 +15,7 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 )
 
-// exporters has the exporter of each signal by the variables of the environment; "" for none.
+// The type exporters holds the exporter that the environment variables select for each signal; "" for none.
 type exporters struct{ traces, metrics string }
 
 // The exporters besides "".
@@ -42,7 +42,8 @@ func readEnv(env map[string]string) (w exporters, err error) {
 	return w, nil
 }
 
-// exporterOf returns the exporter of a signal. other is the exporter besides OTLP that the signal supports.
+// exporterOf returns the exporter of a signal. The argument other names the exporter that the signal supports besides
+// OTLP.
 func exporterOf(env map[string]string, signal, other string) (string, error) {
 	name := "OTEL_" + signal + "_EXPORTER"
 	switch is := env[name]; is {

@@ -14,8 +14,8 @@ import (
 )
 
 // Hop returns the value for cluster.Config.Trace, or nil if no spans are sent. Each request to another node gets a
-// span "forward check" in the request's trace. The span has both nodes and the number of nodes that were asked
-// before.
+// span "forward check" in the request's trace. The span records the names of both nodes, and how many nodes were asked
+// earlier.
 func (s *Sender) Hop() func(ctx context.Context, h cluster.Hop) func(cluster.AnswerStatus, error) {
 	if !s.spansOn() {
 		return nil

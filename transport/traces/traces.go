@@ -142,7 +142,7 @@ func (s *Sender) Close(ctx context.Context) {
 // spansOn reports whether spans are sent.
 func (s *Sender) spansOn() bool { return s != nil && s.traces != nil }
 
-// HTTP returns h with a span for each request. The span's name consists of server and the method.
+// HTTP returns h with a span for each request. The span's name consists of the argument server and the HTTP method.
 func (s *Sender) HTTP(server string, h http.Handler) http.Handler {
 	if !s.spansOn() {
 		return h
@@ -171,7 +171,7 @@ func (s *Sender) GRPC() []grpc.ServerOption {
 	))}
 }
 
-// Upstream wraps the transport to, so that each request has a span. The request's headers pass the trace on to the
+// Upstream wraps the given transport, so that each request has a span. The request's headers pass the trace on to the
 // upstream.
 func (s *Sender) Upstream(to http.RoundTripper) http.RoundTripper {
 	if !s.spansOn() {

@@ -18,8 +18,8 @@ import (
 	"github.com/noriahq/noria/transport/watch"
 )
 
-// Each time that files are added, changed or removed, use is called once with all names. If the folder cannot be
-// read, nothing changes.
+// Each time that files are added, changed or removed, the callback is called once with all names. If the folder cannot
+// be read, nothing changes.
 func TestFolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "rules")

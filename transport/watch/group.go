@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// A Group can read all its Files again at once, for example at SIGHUP. Files belong to it while their Run has a
-// context from Context. The zero value is ready for use. It is safe for concurrent use.
+// A Group can read all its Files again at once, for example at SIGHUP. Files belong to it while their Run method runs
+// with a context from Group.Context. The zero value is ready for use. It is safe for concurrent use.
 type Group struct {
 	mu      sync.Mutex
 	members map[*member]struct{} // guarded by mu
@@ -29,7 +29,7 @@ type Outcome struct {
 // groupKey is the key of a Group in a context.
 type groupKey struct{}
 
-// Context returns ctx with g. Files belong to g if their Run gets this context.
+// Context returns a copy of ctx that carries g. Files belong to g if their Run gets this context.
 func (g *Group) Context(ctx context.Context) context.Context {
 	return context.WithValue(ctx, groupKey{}, g)
 }

@@ -68,7 +68,7 @@ func TestReplaced(t *testing.T) {
 	}
 }
 
-// A volume of Kubernetes changes by a single link, through which all its files are reached.
+// Kubernetes updates a volume by swapping a single symlink, through which all its files are reached.
 func TestVolume(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRig(t, "", "")
@@ -122,8 +122,8 @@ func TestByteOrderMark(t *testing.T) {
 	}
 }
 
-// Contents that use refused are tried again, because they may name a file that was missing. A new result is reported
-// once.
+// Contents that the callback refused are tried again, because they may name a file that was missing. A new result is
+// reported once.
 func TestTriedAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var (

@@ -99,7 +99,7 @@ func (f *Files) hashFile(path string, info os.FileInfo) mark {
 	return m
 }
 
-// seemsSame reports whether a file seems unchanged since a, which may be nil.
+// seemsSame reports whether a file seems unchanged between the earlier state a, which may be nil, and the state b.
 func seemsSame(a, b os.FileInfo) bool {
 	return a != nil && os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime()) && changeTime(a) == changeTime(b)
 }

@@ -15,8 +15,8 @@ import (
 var ErrMany = errors.New("too many files")
 
 // NewTree returns all files in the folder dir and below it, in the order of their paths; see List. Files may be added
-// and removed. The argument most is the maximum size of each file in bytes. use receives their paths and contents,
-// and may receive none.
+// and removed. The argument most is the maximum size of each file in bytes. The function use receives the paths and
+// contents, which may be empty lists.
 func NewTree(most int64, use func(paths []string, contents [][]byte) error, dir string, ignore ...string) *Files {
 	return NewListed(most, use, func() ([]string, error) {
 		paths, _, err := List(dir, ignore...)
@@ -24,8 +24,8 @@ func NewTree(most int64, use func(paths []string, contents [][]byte) error, dir 
 	})
 }
 
-// NewListed returns the files whose paths list returns, which may change. The argument most is the maximum size of
-// each file in bytes. use receives their paths and contents.
+// NewListed returns Files whose paths come from the function list. The paths may change between its calls. The argument
+// most is the maximum size of each file in bytes. The function use receives the paths and contents.
 func NewListed(most int64, use func(paths []string, contents [][]byte) error, list func() ([]string, error)) *Files {
 	f := &Files{most: most, list: list}
 	f.use = func(contents [][]byte) error { return use(f.last.paths, contents) }
@@ -33,10 +33,10 @@ func NewListed(most int64, use func(paths []string, contents [][]byte) error, li
 }
 
 // List returns the sorted paths of all files in the folder dir and below it, and the paths that it leaves out. It
-// leaves out files and folders whose name, or path from dir, matches one of the patterns ignore, in the syntax of
-// path.Match. It also leaves out the folders in which Kubernetes keeps the versions of a volume, whose names begin
-// with two dots. It follows links, and returns a file that has several paths once. Errors wrap ErrMany if there are
-// more than a thousand files.
+// leaves out files and folders whose name, or path from dir, matches one of the given patterns, in the syntax of
+// path.Match. It also leaves out the folders in which Kubernetes keeps the versions of a volume, whose names begin with
+// two dots. It follows links, and returns each file only once, even if it has several paths. Errors wrap ErrMany if
+// there are more than a thousand files.
 func List(dir string, ignore ...string) (files, left []string, err error) {
 	resolved, err := filepath.EvalSymlinks(dir)
 	if err != nil {
@@ -67,7 +67,7 @@ type tree struct {
 	seen        map[string]bool // real paths of the files and folders found
 }
 
-// walk lists the folder at path. resolved is its real path.
+// walk lists the folder at path. The argument resolved is its real path.
 func (t *tree) walk(path, resolved string) error {
 	entries, err := os.ReadDir(path)
 	if err != nil {
@@ -90,7 +90,7 @@ func (t *tree) walk(path, resolved string) error {
 	return nil
 }
 
-// add records the file or folder at path. resolved is its real path.
+// add records the file or folder at path. The argument resolved is its real path.
 func (t *tree) add(path, resolved string, folder bool) error {
 	if folder && strings.HasPrefix(filepath.Base(path), "..") {
 		t.left = append(t.left, path)
@@ -145,9 +145,9 @@ func (t *tree) ignored(at string) bool {
 const maxFiles = 1000
 
 // NewFolder returns the files in the folder dir whose names end with one of the suffixes, in the order of their
-// names. Files may be added and removed. The argument most is the maximum size of each file in bytes. use receives
-// their paths and contents, and may receive none. Files whose names begin with a dot are ignored, because Kubernetes
-// uses such names in its volumes.
+// names. Files may be added and removed. The argument most is the maximum size of each file in bytes. The function use
+// receives the paths and contents, which may be empty lists. Files whose names begin with a dot are ignored, because
+// Kubernetes uses such names in its volumes.
 func NewFolder(most int64, use func(paths []string, contents [][]byte) error, dir string, suffixes ...string) *Files {
 	return NewListed(most, use, func() ([]string, error) { return listFolder(dir, suffixes) })
 }

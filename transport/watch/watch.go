@@ -17,8 +17,8 @@ import (
 // the first one a program may still be writing the file.
 const Every = time.Second
 
-// retryScans is the number of scans after which use receives refused contents again. They may name a file that was
-// missing, or contain a certificate that was not valid yet.
+// retryScans is the number of scans after which refused contents are passed to the callback again. They may name a file
+// that was missing, or contain a certificate that was not valid yet.
 const retryScans = 10
 
 // Files are files that belong together, such as a certificate and its key. Read and Run must not be called at the
@@ -30,26 +30,26 @@ type Files struct {
 	always bool
 
 	last   snapshot // the last one
-	had    digest   // digest of the last contents that use received, or of the reason why there were none
+	had    digest   // digest of the last contents passed to the callback, or of the reason why there were none
 	failed string   // the last error, "" after a success
-	wait   int      // scans until refused contents are tried again, which happens at 1; 0 if none were refused
+	wait   int      // counts scans down to 1, when refused contents are tried again; 0 if none were refused
 }
 
 // New returns the files at paths. The argument most is the maximum size of each file in bytes. New does not read them
-// yet. use receives their contents in the same order, and owns them. It returns an error if they are not valid. Text
-// in UTF-16 is converted to UTF-8, and byte-order marks are removed.
+// yet. The callback, use, receives their contents in the order of the paths, and owns them. It must return an error if
+// they are not valid. Text in UTF-16 is converted to UTF-8, and byte-order marks are removed.
 func New(most int64, use func(contents [][]byte) error, paths ...string) *Files {
 	return &Files{most: most, use: use, last: snapshot{paths: paths}}
 }
 
-// Always makes f call use whenever a Group asks it to read, and not only after changes. Call it before Run. It
+// Always makes f call its callback whenever a Group asks it to read, and not only after changes. Call it before Run. It
 // returns f.
 func (f *Files) Always() *Files {
 	f.always = true
 	return f
 }
 
-// Read reads the files and passes them to use. It returns the error of use.
+// Read reads the files and passes them to the callback. It returns the callback's error.
 func (f *Files) Read() error {
 	contents, err := f.loadStable()
 	if err != nil {
@@ -58,8 +58,9 @@ func (f *Files) Read() error {
 	return f.callUse(contents)
 }
 
-// Run scans the files until ctx ends, and passes them to use whenever their contents have changed. It calls told with
-// the result of use each time, and once with the reason if files cannot be read. It returns nil.
+// Run scans the files until ctx ends, and passes them to the callback whenever their contents have changed. Each time,
+// it passes the callback's result to the function told. If files cannot be read, it passes the reason to that function
+// once. It returns nil.
 //
 // A change is found even if the time, the size and the inode of a file stay the same. If files seem unchanged and
 // have more than perLook bytes together, each scan reads a part of them.
@@ -89,8 +90,8 @@ func (f *Files) Run(ctx context.Context, told func(error)) error {
 	}
 }
 
-// useChanged passes the files to use if they did not change since the last scan. It calls told unless the result is
-// the same as before.
+// useChanged passes changed files to the callback, provided that they are still as the last scan found them. It passes
+// the result to the function told, unless that would repeat the previous error.
 func (f *Files) useChanged(told func(error)) {
 	contents, now, err := f.load()
 	if now != f.last.sum {
@@ -111,7 +112,7 @@ func (f *Files) useChanged(told func(error)) {
 	}
 }
 
-// readNow reads the files at once, and calls told with the result if there is a change or an error.
+// readNow reads the files at once, and passes the result to the function told if there is a change or an error.
 func (f *Files) readNow(told func(error)) Outcome {
 	before, failed := f.had, f.failed
 	contents, err := f.loadStable()
@@ -128,7 +129,7 @@ func (f *Files) readNow(told func(error)) Outcome {
 	return o
 }
 
-// callUse passes contents, which are those of the last scan, to use.
+// callUse passes the contents from the last scan to the callback.
 func (f *Files) callUse(contents [][]byte) error {
 	f.had, f.failed, f.wait = f.last.sum, "", 0
 	err := f.use(contents)
@@ -138,10 +139,10 @@ func (f *Files) callUse(contents [][]byte) error {
 	return err
 }
 
-// recordFailure records err as the reason why there are no contents since the last scan.
+// recordFailure records err as the reason why the files of the last scan could not be read.
 func (f *Files) recordFailure(err error) { f.had, f.failed, f.wait = f.last.sum, err.Error(), 0 }
 
-// loadStable returns the contents of the files, once they do not change while they are read.
+// loadStable returns the contents of the files. It reads them again if they change while they are being read.
 func (f *Files) loadStable() ([][]byte, error) {
 	for range 5 {
 		f.last.marks = nil // forces a scan of all contents
@@ -182,7 +183,7 @@ func (f *Files) load() (contents [][]byte, sum digest, err error) {
 // errNoFile is the error of a pipe or a device, which could block or never end.
 var errNoFile = errors.New("not a file")
 
-// readFile reads the file at path, unless it is longer than most bytes.
+// readFile reads the file at path, unless it exceeds the given size in bytes.
 func readFile(path string, most int64) ([]byte, error) {
 	file, err := openRegular(path)
 	if err != nil {
@@ -211,7 +212,7 @@ func openRegular(path string) (*os.File, error) {
 	return os.Open(path)
 }
 
-// tooLong returns the error of a file at path that is longer than most bytes.
+// tooLong returns the error for a file at path that exceeds the given size in bytes.
 func tooLong(path string, most int64) error {
 	return fmt.Errorf("%s has more than %d bytes", path, most)
 }

@@ -25,8 +25,8 @@ type rig struct {
 	written int
 
 	mu   sync.Mutex
-	used []string // guarded by mu: contents that use received, with | between them
-	told []string // guarded by mu: errors that told received, "" for success
+	used []string // guarded by mu: contents that the callback received, with | between them
+	told []string // guarded by mu: errors that Run reported, "" for success
 }
 
 // newRig returns a rig whose files contain a and b. Contents with "bad" are refused.
@@ -87,7 +87,7 @@ func (r *rig) run(t *testing.T) {
 	time.Sleep(watch.Every / 2)
 }
 
-// expect waits, and checks the calls of use and told since the last call. The bubble is idle then.
+// expect waits, and checks the contents and errors that were recorded since its last call. The bubble is idle then.
 func (r *rig) expect(t *testing.T, when string, used, told []string) {
 	t.Helper()
 	time.Sleep(3 * watch.Every)

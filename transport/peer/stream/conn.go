@@ -61,8 +61,9 @@ func newConn(conn net.Conn, r *bufio.Reader, config Config) *Conn {
 	return c
 }
 
-// alone is a setting with which a client announces that its connection carries one stream, and that it opens the stream
-// without waiting for the server's settings. HTTP/2 requires servers to ignore settings that they do not know.
+// The constant alone is an HTTP/2 setting with which a client announces that its connection carries one stream, and
+// that it opens the stream without waiting for the server's settings. HTTP/2 requires servers to ignore settings that
+// they do not know.
 const alone http2.SettingID = 0xf0a1
 
 // Open calls method of the gRPC server at the other end of conn and returns the stream, which then owns conn. authority is

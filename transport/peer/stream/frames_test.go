@@ -29,7 +29,7 @@ func startClient(w io.Writer) *http2.Framer {
 
 func call(f *http2.Framer) { writeHeaders(f, false, ":method", "POST", ":path", method) }
 
-// clientBytes returns the bytes that a client sends if say writes its frames.
+// clientBytes returns the bytes that a client sends. The function say writes the client's frames.
 func clientBytes(say func(*http2.Framer)) []byte {
 	var b bytes.Buffer
 	say(startClient(&b))

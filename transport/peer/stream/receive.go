@@ -123,7 +123,8 @@ func (c *Conn) endByData() error {
 	return status.Error(codes.Internal, "the peer ended the stream without a status")
 }
 
-// extendWindows extends the peer's windows by the n bytes of a frame and those before it, once half of them is used.
+// extendWindows records that n more bytes were received. Once the peer has used half of its windows, it extends them by
+// the bytes used.
 func (c *Conn) extendWindows(n uint32) error {
 	if c.taken += n; c.taken <= largestWindow/2 {
 		return nil

@@ -92,8 +92,8 @@ func (c *Conn) waitForRoom() error {
 	}
 }
 
-// flush writes the pending control frames, and after them a data frame with head and rest, unless both are empty. The caller
-// holds c.sending.
+// flush writes the pending control frames, and then a data frame that joins the two given slices, unless both are empty. The
+// caller holds c.sending.
 func (c *Conn) flush(head, rest []byte) error {
 	defer c.out.Reset()
 	c.pending.move(&c.out)
@@ -132,8 +132,8 @@ func (r *room) init() {
 	r.stream, r.conn, r.initial, r.frame = firstWindow, firstWindow, firstWindow, firstFrame
 }
 
-// claim reserves room for one frame of at most the size most, in bytes. It returns the size of the frame, 0 if a
-// window is full.
+// claim reserves room for one frame of up to the given number of bytes. It returns the size of the frame, 0 if a window
+// is full.
 func (r *room) claim(most int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -238,7 +238,7 @@ func (c *Conn) writePending() {
 }
 
 // turn is a lock for writes to a connection. A mutex would save 20 ns a message. But a goroutine that waits for a mutex
-// stops the clock of a testing/synctest bubble, so there a peer that reads nothing would never time out.
+// stops the clock of a testing/synctest bubble, so in such tests a peer that reads nothing would never time out.
 type turn chan struct{}
 
 // take waits for the lock and takes it.

@@ -29,7 +29,7 @@ const (
 
 func config() Config { return Config{MaxMessage: largest, Idle: idle, Wait: wait} }
 
-// pipe returns the ends of a connection. holds is the size of its buffer for each direction, in bytes.
+// pipe returns the ends of a connection. The argument holds is the size of its buffer for each direction, in bytes.
 func pipe(t testing.TB, holds int) (client, server net.Conn) {
 	t.Helper()
 	l := bufconn.Listen(holds)
@@ -46,7 +46,7 @@ func pipe(t testing.TB, holds int) (client, server net.Conn) {
 	return <-dialed, server
 }
 
-// join returns the ends of a stream on a new connection. holds means the same as for pipe.
+// join returns the ends of a stream on a new connection. The argument holds is the buffer size, as for pipe.
 func join(t testing.TB, holds int) (client, server *Conn) {
 	t.Helper()
 	c, s := pipe(t, holds)

@@ -28,7 +28,7 @@ func (w *watch) stop() {
 	}
 }
 
-// startWatch starts the checks of watch.
+// startWatch starts the periodic checks for a silent peer.
 func (c *Conn) startWatch() {
 	c.watch.mu.Lock()
 	defer c.watch.mu.Unlock()

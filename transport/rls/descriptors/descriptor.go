@@ -20,7 +20,7 @@ type draft struct {
 	share    *strict.Node
 }
 
-// readLevel reads the list of descriptors n into l. above is the path to l.
+// readLevel reads the list of descriptors n into l. The argument above is the path to l.
 func (d *decoder) readLevel(n *strict.Node, l *level, above []step) {
 	for _, item := range d.itemsOf(n, "descriptors") {
 		one := d.readDescriptor(item)
@@ -134,7 +134,7 @@ func yesNo(s string) (bool, error) {
 // anyText accepts any text.
 func anyText(s string) (string, error) { return s, nil }
 
-// newRule returns the rule of the descriptor one. path leads to it.
+// newRule returns the rule of the given descriptor. The argument path is the path to that descriptor.
 func (d *decoder) newRule(one *draft, path []step) *Rule {
 	r := &one.rule
 	r.domain, r.path = d.domain.Name, slices.Clone(path)

@@ -17,7 +17,7 @@
 //
 // A request's descriptor is a list of entries, which lead down the tree. Each entry leads to the descriptor with its
 // key and value. If there is none, it leads to the first descriptor in the file that has the entry's key and a value
-// with * that matches. If there is none either, it leads to the descriptor that has the entry's key and no value.
+// with * that matches. If that does not exist either, it leads to the descriptor that has the entry's key and no value.
 // There is no backtracking. The limit is that of the descriptor of the last entry, if it has one. Each different list
 // of entries has its own bucket, except that all values that match a * with share_threshold count as the same.
 //

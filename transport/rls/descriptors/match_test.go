@@ -17,7 +17,7 @@ type plainDescriptor struct {
 	below      []plainDescriptor
 }
 
-// yaml writes the descriptors in all as YAML, indented by in.
+// yaml returns the given descriptors as YAML, with the given indentation.
 func yaml(all []plainDescriptor, in string) string {
 	var b strings.Builder
 	for _, p := range all {

@@ -218,7 +218,7 @@ func (d *decoder) addErrors(err error) {
 	}
 }
 
-// readFields calls the reader of each field of n. The argument what is n's name in errors.
+// readFields calls the reader of each field of n. The second argument names n in errors.
 func (d *decoder) readFields(n *strict.Node, what string, readers map[string]func(*strict.Node)) {
 	if n.Kind != strict.Mapping {
 		if n.Kind != strict.Empty {

@@ -78,7 +78,7 @@ func (t *tree) config(m *configpb.RateLimitConfig) *strict.Node {
 	return n
 }
 
-// level converts a list of descriptors. above is the number of their parent.
+// level converts a list of descriptors. The argument above is the number of their parent.
 func (t *tree) level(all []*configpb.RateLimitDescriptor, above, depth int) *strict.Node {
 	list := &strict.Node{Kind: strict.List, Line: above}
 	if depth > maxDepth && len(all) > 0 {
@@ -96,7 +96,7 @@ func (t *tree) level(all []*configpb.RateLimitDescriptor, above, depth int) *str
 	return list
 }
 
-// descriptor converts d, which has the number at.
+// descriptor converts d. The argument at is d's number.
 func (t *tree) descriptor(d *configpb.RateLimitDescriptor, at, depth int) *strict.Node {
 	n := mapping(at)
 	addText(n, "key", d.GetKey())
@@ -115,7 +115,7 @@ func (t *tree) descriptor(d *configpb.RateLimitDescriptor, at, depth int) *stric
 	return n
 }
 
-// rateLimit converts p, the limit of the descriptor with the number at.
+// rateLimit converts p, the limit of the descriptor with the given number.
 func rateLimit(p *configpb.RateLimitPolicy, at int) *strict.Node {
 	n := mapping(at)
 	if p.GetUnit() != configpb.RateLimitUnit_UNKNOWN {
@@ -167,7 +167,7 @@ func quotaMode(d *configpb.RateLimitDescriptor) (on bool) {
 	return on
 }
 
-// mapping returns an empty mapping for the descriptor with the number at.
+// mapping returns an empty mapping for the descriptor with the given number.
 func mapping(at int) *strict.Node { return &strict.Node{Kind: strict.Mapping, Line: at} }
 
 // addField adds a field to n.
@@ -180,7 +180,7 @@ func addText(n *strict.Node, name, text string) {
 	addField(n, name, &strict.Node{Kind: strict.Scalar, Text: text, Line: n.Line})
 }
 
-// addYes adds a field with the value true to n, if on is set.
+// addYes adds a field with the value true to n, if the last argument is true.
 func addYes(n *strict.Node, name string, on bool) {
 	if on {
 		addText(n, name, "true")
@@ -206,7 +206,7 @@ func (t *tree) locate(err error) error {
 	return fmt.Errorf("%s: %w", strict.Clip(wrong.File), wrong.Err)
 }
 
-// path returns the path to the descriptor with the number at, including itself.
+// path returns the path to the descriptor with the given number, including that descriptor.
 func (t *tree) path(at int) string {
 	var steps []string
 	for ; at > 0 && at <= len(t.places); at = t.places[at-1].above {

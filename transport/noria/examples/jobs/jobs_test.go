@@ -101,7 +101,7 @@ func (s *site) wantFree() {
 	}
 }
 
-// all returns the error of the innermost of n jobs, each of which runs within the one before it.
+// all runs n nested jobs, and returns the error of the innermost one.
 func (s *site) all(tenant string, n int) error {
 	return s.slots[n%workers].Run(s.t.Context(), tenant, func(context.Context) error {
 		if n == 1 {

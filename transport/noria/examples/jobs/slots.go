@@ -37,8 +37,8 @@ type Slots struct {
 	// Keep is how long the slots of a worker that has crashed stay taken, at most bucket.MaxReserve. Jobs may take longer.
 	Keep time.Duration
 
-	// Pause is the average wait of a job that found no slot. Each wait is up to a half shorter or longer. With a shorter Pause,
-	// free slots are taken sooner. With a longer one, the queue has less work while many jobs wait.
+	// Pause is the average wait of a job that found no slot. Each wait varies by up to 50% in either direction. With a shorter
+	// Pause, free slots are taken sooner. With a longer one, the queue has less work while many jobs wait.
 	Pause time.Duration
 }
 
@@ -72,8 +72,8 @@ func (s *Slots) Run(ctx context.Context, tenant string, work func(context.Contex
 	return err
 }
 
-// renew keeps slot until ctx ends. It calls lose when another job may have the slot, because this worker stood still
-// or reached no node for too long.
+// renew keeps slot until ctx ends. It calls the function lose when another job may have the slot, because this worker
+// was frozen or reached no node for too long.
 func (s *Slots) renew(ctx context.Context, slot bucket.Settlement, lose context.CancelCauseFunc) {
 	slot.Renew = s.Keep
 	tick := time.NewTicker(s.Keep / 4)

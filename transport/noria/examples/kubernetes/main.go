@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// leaveWait is how long requests on kept connections are still answered after SIGTERM. Each answer closes its connection.
+	// leaveWait is how long requests on keep-alive connections are still answered after SIGTERM. Each answer closes its
+	// connection.
 	leaveWait = 250 * time.Millisecond
 
 	// drainWait is the longest that requests may take to end after that.
@@ -48,7 +49,8 @@ func config() noria.Config {
 	}
 }
 
-// run answers requests at door until ctx ends. The node leaves then too, and decides on the last requests until Close.
+// run serves requests on the given listener until ctx ends. The node then leaves, but still decides on the last
+// requests until Close.
 func run(ctx context.Context, door net.Listener, c noria.Config) error {
 	fleet, err := noria.Start(ctx, c)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 // A Middleware lets requests pass to a handler, or answers them.
 type Middleware = func(http.Handler) http.Handler
 
-// Limits returns the limits of a service: all is for most routes, and searches is for routes that search, which also have a limit
-// of their own. checker is the *noria.Fleet that the service has started.
+// Limits returns the middleware of a service. The first result is for most routes. The second is for search routes, which have
+// an additional limit. checker is the *noria.Fleet that the service has started.
 func Limits(checker middleware.Checker) (all, searches Middleware, err error) {
 	perCaller, perShop := bucket.MustParseLimit("100/s burst 200"), bucket.MustParseLimit("30/m")
 	config := middleware.Config{Checker: checker}
@@ -35,8 +35,8 @@ func Limits(checker middleware.Checker) (all, searches Middleware, err error) {
 	return all, searches, err
 }
 
-// caller returns the name of the caller that a limit is for. The key has to be verified before: a client that invents
-// keys has no limit.
+// caller returns the name of the caller that a limit is for. The key has to be verified first. Otherwise a client could
+// escape the limit by inventing keys.
 func caller(r *http.Request) (string, error) {
 	key := r.Header.Get("X-Api-Key")
 	if key == "" {
