@@ -41,7 +41,7 @@ var (
 	// errSelf is the error of askHolder for a partition that this node holds.
 	errSelf = errors.New("this node is the holder")
 
-	// errNoHolder is the error if none of the members that were asked knows the holder of a partition.
+	// errNoHolder means that none of the asked members knows the holder of a partition.
 	errNoHolder = errors.New("the holder is not known")
 
 	// errMoving wraps errNoHolder. It means that the partition is moving: one member named another one as the holder, and neither
@@ -49,19 +49,19 @@ var (
 	errMoving = fmt.Errorf("the partition moves: %w", errNoHolder)
 )
 
-// A search is the time that a request has to find its holder and get an answer. It may take several asks.
+// A search has the deadlines by which a request must find its holder and get an answer. One search may span several asks.
 type search struct {
-	silentUntil bucket.Instant // until when to wait for a holder that is silent or unknown
-	movingUntil bucket.Instant // until when to wait for a slow holder, or for a partition that moves: an answer will come soon
+	silentUntil bucket.Instant // the deadline for a holder that is silent or unknown
+	movingUntil bucket.Instant // the deadline for a slow holder or a moving partition, where an answer will come soon
 	heirAwaited bool           // awaitHeir has extended silentUntil
-	risk        chargeRisk     // riskNone unless the request charges a cost that has already happened
+	risk        chargeRisk     // for Node.Charge: whether a retry could charge the cost twice; otherwise riskNone
 }
 
 // newSearch returns a search that begins now. It lasts for Config.PeerWait, or for most of the time until ctx ends if that is
-// shorter. The rest of that time is for an answer without the holder.
+// shorter. The remaining time is kept for a degraded answer.
 func (a *asker) newSearch(ctx context.Context) search { return a.searchAt(ctx, a.now()) }
 
-// searchAt is newSearch for callers that know the time.
+// searchAt is newSearch for callers that have already read the clock.
 func (a *asker) searchAt(ctx context.Context, now bucket.Instant) search {
 	silent, moving := a.config.PeerWait, max(a.config.PeerWait, moveWait)
 	if end, ok := ctx.Deadline(); ok {
@@ -81,19 +81,19 @@ func (a *asker) awaitHeir(s *search) {
 	}
 }
 
-// extendSearch extends s.silentUntil, so that the member that is asked next has at least Config.PeerWait and at least the time
-// least. It never goes beyond s.movingUntil.
+// extendSearch moves s.silentUntil so that the next member has time to answer: the given duration or Config.PeerWait, whichever
+// is longer. The deadline never moves beyond s.movingUntil.
 func (a *asker) extendSearch(s *search, least time.Duration) {
 	s.silentUntil = max(s.silentUntil, min(s.movingUntil, a.now()+bucket.Instant(max(least, a.config.PeerWait))))
 }
 
-// pauseBriefly waits for a moment, in which the holder may become known. It returns false if the time until end is too short for
-// that.
+// pauseBriefly waits for a moment, in which the holder may become known. It returns false if the pause would pass the given
+// deadline.
 func (a *asker) pauseBriefly(ctx context.Context, end bucket.Instant) bool {
 	return a.pauseFor(ctx, end, pauseMin)
 }
 
-// pauseFor is pauseBriefly with a random pause between least and twice least.
+// pauseFor is pauseBriefly with a random pause of one to two times the given duration.
 func (a *asker) pauseFor(ctx context.Context, end bucket.Instant, least time.Duration) bool {
 	wait := least + time.Duration(rand.Int64N(int64(least)))
 	if a.now()+bucket.Instant(wait) >= end {
@@ -102,7 +102,7 @@ func (a *asker) pauseFor(ctx context.Context, end bucket.Instant, least time.Dur
 	return a.sleep(ctx, wait) == nil
 }
 
-// askHolder sends q to the holder of p. It follows redirects until a member gives another answer than NotHolder, or s ends. It
+// askHolder sends q to the holder of p. It follows redirects until a member gives an answer other than NotHolder, or s ends. It
 // returns errSelf if this node is the holder, ctx's error if ctx ends first, and otherwise an error of the Transport. If it
 // returns ctx's error, q still belongs to the transport.
 func (a *asker) askHolder(ctx context.Context, q *Ask, p ring.Partition, s *search) error {
@@ -136,8 +136,8 @@ func (a *asker) askHolder(ctx context.Context, q *Ask, p ring.Partition, s *sear
 	}
 }
 
-// isReplaced reports whether q can go to another holder of p, after err was the result of asking holder. Only a take can: even if
-// both holders take its cost, no more is admitted than the limit allows.
+// isReplaced reports whether q, which failed with err at the given holder, can be sent to a new holder of p. Only an OpTake can
+// be sent again: even if both holders take its cost, no more is admitted than the limit allows.
 func (a *asker) isReplaced(p ring.Partition, holder ring.Member, q *Ask, err error) bool {
 	if q.Op != OpTake || !errors.Is(err, ErrPeerSilent) {
 		return false
@@ -159,7 +159,7 @@ func (a *asker) followRedirects(ctx context.Context, q *Ask, p ring.Partition, m
 		switch {
 		case m == nil:
 			if v := a.view.Load(); v != nil && a.now().Sub(v.since) < heirWait {
-				a.awaitHeir(s) // the holder's process has exited, and this node has learned that before the heir
+				a.awaitHeir(s) // the holder's process has exited, and the heir may not know that yet
 			}
 			return notFound
 		case m.peer == nil:
@@ -197,7 +197,7 @@ func (a *asker) followRedirects(ctx context.Context, q *Ask, p ring.Partition, m
 }
 
 // routeToTarget makes this node assume that the ring's target holds p, and returns the target, or "" if that is this node. It is
-// for the case that two members name each other as the holder.
+// used when two members name each other as the holder.
 func (a *asker) routeToTarget(p ring.Partition) (target ring.Member) {
 	a.stepCore(func(c *core.Core, _ bucket.Instant) {
 		c.Unlearn(p)
@@ -318,7 +318,7 @@ func (a *asker) onNotHolder(m ring.Member, q *Ask) {
 	})
 }
 
-// onExit records that the process of m, which was asked q, has exited.
+// onExit records, for each partition in the ask q, that m's process has exited.
 func (a *asker) onExit(m ring.Member, q *Ask) {
 	a.stepCore(func(c *core.Core, _ bucket.Instant) {
 		for i := range q.Checks {

@@ -18,7 +18,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// scripted is a Transport whose peers give the answers of a test.
+// scripted is a Transport whose peers answer by calling a function of the test.
 type scripted struct {
 	answer func(to ring.Member, a *Ask) error
 	mu     sync.Mutex
@@ -39,7 +39,7 @@ type scriptedPeer struct {
 func (p *scriptedPeer) Back()  {}
 func (p *scriptedPeer) Close() {}
 
-// asks returns how many asks the peers have got. It is safe while several goroutines ask.
+// asks returns how many asks the peers have received. It is safe for concurrent use.
 func (s *scripted) asks() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,7 +88,7 @@ func scriptedNode(t *testing.T, answer func(to ring.Member, a *Ask) error) (*Nod
 	}
 }
 
-// bareNode returns a node that has only its connected parts, and no configuration.
+// bareNode returns a node without a configuration, whose parts are only linked to each other.
 func bareNode() *Node {
 	n := &Node{}
 	n.joiner.asker, n.membership.joiner, n.readiness.asker = &n.asker, &n.joiner, &n.asker
@@ -161,7 +161,7 @@ func claimAll(t testing.TB, n *Node) {
 	t.Fatalf("%d partitions are still here, want %d: is MoveRate too low?", held(), table.Count(self))
 }
 
-// decided answers a and allows all of its checks.
+// decided answers the ask by allowing all of its checks.
 func decided(a *Ask, by ring.Member) error {
 	a.Answer = Answer{Status: Decided, Holder: by, Term: 3}
 	for i := range a.Checks {
@@ -203,7 +203,7 @@ func TestRedirects(t *testing.T) {
 }
 
 // After a holder is lost, two members may name each other as the next holder for a while. The check then asks the ring's target,
-// which mostly holds the partition.
+// which usually holds the partition.
 func TestRedirectsInCircle(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		next := map[ring.Member]ring.Member{"c": "d", "d": "c"}

@@ -101,7 +101,7 @@ func BenchmarkAllHere(b *testing.B) {
 	})
 }
 
-// benchTour calls ask with each of keys in turn.
+// benchTour benchmarks the function ask, which it calls with each key in turn.
 func benchTour(b *testing.B, name string, keys []string, ask func(key string)) {
 	b.Run(name, func(b *testing.B) {
 		for _, key := range keys { // so that each has a bucket
@@ -118,7 +118,7 @@ func benchTour(b *testing.B, name string, keys []string, ask func(key string)) {
 	})
 }
 
-// words is a table with a word for each hash.
+// words is a hash table with one machine word of state for each hash.
 type words []word
 
 type word struct {
@@ -134,7 +134,7 @@ func newWords(keys []string) words {
 	return w
 }
 
-// at returns the word of hash, or a free one if hash has none yet.
+// at returns the entry for the given hash, or a free entry if there is none yet.
 func (w words) at(hash uint64) *word {
 	for i := hash; ; i++ {
 		at := &w[i&uint64(len(w)-1)]

@@ -14,7 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// spendEach requests one token of each of many keys, as often as times says. It returns the number of allowed requests by key.
+// spendEach makes the given number of one-token requests for each of many keys. It returns the number of allowed requests by key.
 func spendEach(t *testing.T, c *clustertest.Cluster, l bucket.Limit, keys, times int) map[string]int {
 	t.Helper()
 	allowed := map[string]int{}
@@ -55,7 +55,7 @@ func TestChangesForgetNothing(t *testing.T) {
 	}
 }
 
-// When a holder dies, the next one knows every admission that is older than some ticks. With the durability sync it knows all of
+// When a holder dies, the next one knows every admission that is older than a few ticks. With the durability sync it knows all of
 // them.
 func TestHolderDies(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -193,7 +193,7 @@ func TestCutAndHeal(t *testing.T) {
 	})
 }
 
-// If a node stands still for so long that others take over its partitions, it does not decide when it goes on, until it knows the
+// A node may be paused for so long that others take over its partitions. When it resumes, it does not decide until it knows the
 // new holders.
 func TestFrozenHolderComesBack(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

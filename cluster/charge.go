@@ -48,8 +48,9 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) error {
 	return nil
 }
 
-// isPastCost reports whether r, the request of an OpCharge, is a cost that has already happened. All other charges are for
-// requests that a share admitted: sums, which have no ID, and reservations, which have a Reserve.
+// isPastCost reports whether r, the request of an OpCharge, is a cost that has already happened (see Node.Charge). All other
+// charges are for requests that a share admitted. These are either totals, which have no ID, or reservations, which have a
+// Reserve.
 func isPastCost(r *bucket.Request) bool { return r.ID != "" && r.Reserve == 0 }
 
 // A charger sends charges to holders: for requests that were admitted without them, and for costs that have already happened.
@@ -117,8 +118,8 @@ func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
 	return nil
 }
 
-// chargeHolder charges the holder. It uses risk only for a cost that has already happened. It also returns nil if such a cost
-// must not be sent again.
+// chargeHolder charges the holder. The argument risk matters only for a cost that has already happened. If a retry could charge
+// such a cost twice, chargeHolder returns nil even without an answer.
 func (c *charger) chargeHolder(ctx context.Context, charge share.Charge, risk chargeRisk) error {
 	a := c.newAsk(OpCharge)
 	a.Checks = append(a.Checks, Check{Partition: charge.Partition, Request: charge.Request})
@@ -141,12 +142,13 @@ func (c *charger) chargeHolder(ctx context.Context, charge share.Charge, risk ch
 	return err
 }
 
-// A chargeRisk describes whether a holder that did not answer may still have charged a cost that has already happened.
+// A chargeRisk describes whether a cost from Node.Charge can safely be sent again. A holder that did not answer may have charged
+// the cost anyway.
 type chargeRisk uint8
 
 const (
-	riskNone   chargeRisk = iota // the ask is not for a cost that has already happened
-	riskUnsent                   // no holder has charged it
+	riskNone   chargeRisk = iota // the ask is not for a cost from Node.Charge
+	riskUnsent                   // no holder has charged the cost
 	riskKnown                    // a holder may have charged it, and would not charge the same ID again
 	riskTwice                    // a holder may have charged it, and would charge it a second time: it must not be sent again
 )
@@ -154,8 +156,8 @@ const (
 // errMaybeCharged is the error for a cost that must not be sent again.
 var errMaybeCharged = errors.New("a holder of an older release may have charged it")
 
-// prepareCharge chooses a's operation so that m does not charge a cost twice, and raises s.risk. If m answers, or did not get the
-// ask, the caller restores the earlier risk.
+// prepareCharge chooses the ask's operation so that m does not charge a cost twice, and raises s.risk. If m answers, or did not
+// get the ask, the caller restores the earlier risk.
 //
 // Members that do not speak protocol 6 ignore the ID of an OpCharge and charge each one. They recognize the ID of an OpDrain, but
 // an OpDrain takes only the tokens that are there. So they get an OpCharge if the cost was not sent before, and otherwise an

@@ -27,11 +27,11 @@ type checker struct {
 	rounds   sync.Pool // of *round
 }
 
-// Check decides on req. If another node holds its key, Check asks that holder. A refusal is a Decision, and no error.
+// Check decides on req. If another node holds its key, Check asks that holder. A denial is a Decision, not an error.
 //
 // It waits Config.PeerWait for a holder that is silent, and half a second for one that is slow or about to be replaced. After
 // that, req.OnLost decides. This node repeats a holder's denial until its RetryAfter has passed. It allows checks of a hot key
-// with tokens that the holder has lent. Both take some 100 ns and no message.
+// with tokens that the holder has lent. Both take about 100 ns and send no message.
 //
 // An error wraps ErrNotReady, an error of bucket.Request.Check, or ctx's error.
 func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision, err error) {
@@ -41,7 +41,7 @@ func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision
 	}
 	h := ring.Hash(req.Key)
 	p := v.table.Partition(h)
-	if n.core.Holds(p) && !mayBeGivenBack(&req) { // most checks end here; within decideAlone this code would take 4 ns more
+	if n.core.Holds(p) && !mayBeGivenBack(&req) { // most checks end here; moving this code into decideAlone would cost 4 ns
 		if err := n.takeHere(ctx, p, &req, nil, &d); err == nil {
 			n.countHere(&d)
 			n.recordWatched(h, &req, &d)
@@ -106,7 +106,7 @@ func mayBeGivenBack(r *bucket.Request) bool {
 }
 
 // takeHere decides on r in this node's own store, and writes the decision to *d. The error wraps bucket.ErrMoved if this node may
-// not decide. If s is nil, a search begins now.
+// not decide. The search s limits the wait for a replica; if it is nil, a new search begins.
 func (c *checker) takeHere(ctx context.Context, p ring.Partition, r *bucket.Request, s *search, d *bucket.Decision) error {
 	now := c.now()
 	if !c.core.Decides(now) {
@@ -123,7 +123,8 @@ func (c *checker) takeHere(ctx context.Context, p ring.Partition, r *bucket.Requ
 }
 
 // checkRemote asks the holder of p to decide on req, whose key has the hash h. It records the answer, so that the key can get a
-// lease or a cached denial. turn is the result of decideAlone. The search s began at sent.
+// lease or a cached denial. The argument turn is the denial that decideAlone returned, and sent is the start time of the search
+// s.
 func (c *checker) checkRemote(ctx context.Context, h uint64, p ring.Partition, req bucket.Request, turn *denial, sent bucket.Instant, s search) (bucket.Decision, error) {
 	d, next, err := c.askForDecision(ctx, p, req, sent, &s)
 	c.recordDemand(sent, h, p, &req, &d)
@@ -138,8 +139,8 @@ func (c *checker) checkRemote(ctx context.Context, h uint64, p ring.Partition, r
 	return d, err
 }
 
-// askForDecision asks the holder of p to decide on req, within the bounds of s, which began at sent. next is the denial to cache,
-// or nil.
+// askForDecision asks the holder of p to decide on req, within the deadlines of s. The argument sent is the start time of s. The
+// result next is the denial to cache, or nil.
 func (c *checker) askForDecision(ctx context.Context, p ring.Partition, req bucket.Request, sent bucket.Instant, s *search) (d bucket.Decision, next *denial, err error) {
 	a := c.newAsk(OpTake)
 	a.Checks = append(a.Checks, Check{Partition: p, Request: req})
@@ -175,7 +176,8 @@ func (c *checker) askForDecision(ctx context.Context, p ring.Partition, req buck
 	}
 }
 
-// readDecision copies the decision in a, which was sent at sent, to *d, and releases a. It returns the denial to cache, or nil.
+// readDecision copies the ask's decision to *d, and releases the ask. The argument sent is the time at which it was sent. It
+// returns the denial to cache, or nil.
 func (c *checker) readDecision(a *Ask, sent bucket.Instant, d *bucket.Decision) *denial {
 	check := &a.Checks[0]
 	*d = check.Decision
@@ -186,8 +188,8 @@ func (c *checker) readDecision(a *Ask, sent bucket.Instant, d *bucket.Decision) 
 	return next
 }
 
-// decideWithoutHolder decides on r, which is in p, by its OnLost rule, unless ctx has ended. Like decideSoon, it returns
-// errHolderBack if the holder answers again.
+// decideWithoutHolder decides on r, a request for partition p, by its OnLost rule, unless ctx has ended. Like decideSoon, it
+// returns errHolderBack if the holder answers again.
 func (c *checker) decideWithoutHolder(ctx context.Context, p ring.Partition, r *bucket.Request, until bucket.Instant) (bucket.Decision, error) {
 	if ctx.Err() != nil {
 		return bucket.Decision{}, ctx.Err()
@@ -202,14 +204,15 @@ func (c *checker) decideWithoutHolder(ctx context.Context, p ring.Partition, r *
 	return d, nil
 }
 
-// recordDemand records d, the decision of the holder of p on r, whose key has the hash h. A key with many checks gets a lease.
+// recordDemand records the holder's decision d on r, so that a key with many checks gets a lease. The key has the hash h and is
+// in partition p.
 func (c *checker) recordDemand(now bucket.Instant, h uint64, p ring.Partition, r *bucket.Request, d *bucket.Decision) {
 	if !c.leaving.Load() {
 		c.borrower.Record(now, h, p, r, d)
 	}
 }
 
-// recordWatched keeps d, the decision on r, if somebody watches its key, which has the hash h.
+// recordWatched records the decision d on r if r's key is being watched. h is the hash of the key.
 func (c *checker) recordWatched(h uint64, r *bucket.Request, d *bucket.Decision) {
 	if c.watches.Any() {
 		c.watches.Record(c.now(), h, r, d)
@@ -218,7 +221,7 @@ func (c *checker) recordWatched(h uint64, r *bucket.Request, d *bucket.Decision)
 
 // countHere counts d, a decision of this node as the holder.
 func (c *checker) countHere(d *bucket.Decision) {
-	if !d.Degraded { // a degraded decision had no replica in time, and the fallback has counted it
+	if !d.Degraded { // degraded here means that the replica was late; the fallback has counted that
 		c.counts.here.Add(d.Allowed)
 	}
 }
@@ -283,7 +286,7 @@ func (n *Node) Reset(ctx context.Context, key string) error {
 		a.Checks = append(a.Checks, Check{Partition: p, Request: bucket.Request{Key: key}})
 		err := n.askHolder(ctx, a, p, &s)
 		if err == nil {
-			n.holder.awaitDropped(ctx, n.holder.forgetDenials(p, key)) // the holder does so too, but does not wait
+			n.holder.awaitDropped(ctx, n.holder.forgetDenials(p, key)) // the holder also drops the denials, but does not wait
 			return nil
 		}
 		if !errors.Is(err, errSelf) {

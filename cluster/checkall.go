@@ -95,7 +95,7 @@ func (c *checker) countAll(reqs []bucket.Request, ds bucket.Decisions) {
 			c.recordWatched(ring.Hash(reqs[i].Key), &reqs[i], d)
 		}
 		if !all && d.Allowed || d.Source != bucket.FromHolder {
-			continue // the request took nothing, or its source has counted it
+			continue // the request took nothing, or a lease, cached denial or fallback has counted it
 		}
 		if d.Node == string(c.name) {
 			c.counts.here.Add(d.Allowed)
@@ -123,7 +123,7 @@ type jointCheck struct {
 // A group is the requests of a jointCheck that one member decides on.
 type group struct {
 	to    int                             // index of the member in the view
-	hold  uint64                          // the ID of the tokens that the group takes, to give them back; 0 if that is never necessary
+	hold  uint64                          // identifies the tokens that the group takes, for a refund; 0 if no refund can be needed
 	reqs  []int                           // indexes into jointCheck.reqs
 	ask   *Ask                            // nil for this node's own group
 	onEnd func(s AnswerStatus, err error) // the function that Config.Trace returned, or nil
@@ -142,7 +142,7 @@ type groupState uint8
 const (
 	stateUnknown groupState = iota // there is no answer
 	stateMoved                     // the member is not the holder: nothing was taken
-	stateDenied                    // nothing was taken, or the replica was late
+	stateDenied                    // denied: either nothing was taken, or the replica was late
 	stateTaken
 )
 
@@ -168,7 +168,7 @@ func newJointCheck(c *checker, v *view, reqs []bucket.Request) *jointCheck {
 	return j
 }
 
-// groupOf returns the group of the member with the index to.
+// groupOf returns the group of the member with the given index, and adds one if there is none.
 func (j *jointCheck) groupOf(to int) *group {
 	for i := range j.groups {
 		if j.groups[i].to == to {
@@ -179,9 +179,9 @@ func (j *jointCheck) groupOf(to int) *group {
 	return &j.groups[len(j.groups)-1]
 }
 
-// decideTogether asks all members. If one denies, it gives back the tokens that the others took. again is true if a member is not
-// the holder any more: all tokens were given back, and another attempt with a newer view may succeed. The last attempt treats
-// such a holder as lost. A slow holder has time until movingUntil.
+// decideTogether asks all members. If one denies, it gives back the tokens that the others took. The result again is true if a
+// member is not the holder any more: all tokens were given back, and another attempt with a newer view may succeed. The last
+// attempt treats such a holder as lost. The argument movingUntil is the deadline for a slow holder.
 func (j *jointCheck) decideTogether(ctx context.Context, movingUntil bucket.Instant, isLast bool) (again bool, err error) {
 	j.search = search{silentUntil: j.newSearch(ctx).silentUntil, movingUntil: movingUntil}
 	j.sendAsks(ctx)
@@ -241,7 +241,7 @@ func (j *jointCheck) sendAsks(ctx context.Context) {
 	}
 }
 
-// appendChecks appends the checks of g to to.
+// appendChecks appends the checks of g to the given slice.
 func (j *jointCheck) appendChecks(to []Check, g *group) []Check {
 	for _, i := range g.reqs {
 		to = append(to, Check{Partition: j.partition(i), Request: j.reqs[i]})
@@ -391,7 +391,8 @@ func (j *jointCheck) recordDemands() {
 	}
 }
 
-// cacheDenials caches the denials by other members, which were asked at sent. turn is the result of repeatAny.
+// cacheDenials caches the denials from other members. The argument sent is when they were asked, and turn is the denial that
+// repeatAny returned.
 func (j *jointCheck) cacheDenials(sent bucket.Instant, turn *denial) {
 	denials := &j.denials
 	for i := range j.groups {

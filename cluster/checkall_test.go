@@ -37,7 +37,8 @@ func (r *rush) request(keys []string, id string) (reqs []bucket.Request) {
 	return reqs
 }
 
-// attempt asks a random node, and hangs up after wait. It reports whether the check was allowed, and whether it was decided.
+// attempt asks a random node, and hangs up after the given time. It reports whether the check was allowed, and whether it was
+// decided.
 func (r *rush) attempt(rng *rand.Rand, reqs []bucket.Request, wait time.Duration) (allowed, decided bool) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -94,8 +95,8 @@ func (r *rush) client(number, times int, seed uint64) {
 	}
 }
 
-// rushes runs a rush while change changes the fleet. It describes the difference between the admitted and the charged tokens, or
-// returns "" if there is none.
+// rushes runs a rush while the given function changes the fleet. It describes the difference between the admitted and the charged
+// tokens, or returns "" if there is none.
 func rushes(t *testing.T, seed uint64, change func(c *clustertest.Cluster, rng *rand.Rand)) (wrong string) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {

@@ -25,10 +25,10 @@ type SingleCheck struct {
 	Took time.Duration
 }
 
-// CheckEach decides on each of checks by itself, as Check does, and sets all of its fields but Request. It asks the holders of all
-// keys at the same time, and returns once all have answered. So it suits requests that arrive together.
+// CheckEach decides on each check independently, as Check does, and sets all of its fields but Request. It asks the holders of
+// all keys at the same time, and returns once all have answered. So it suits requests that arrive together.
 //
-// Requests for one key are decided in their order. No SingleCheck may be in checks twice.
+// Requests for one key are decided in their order. The slice must not contain the same SingleCheck twice.
 func (n *Node) CheckEach(ctx context.Context, checks []*SingleCheck) {
 	r, ok := n.rounds.Get().(*round)
 	if !ok {
@@ -64,7 +64,7 @@ type askedCheck struct {
 	onEnd func(s AnswerStatus, err error) // of Config.Trace, or nil
 }
 
-// decide decides on checks, and returns those that have to wait for the next round.
+// decide decides on the given checks, and returns those that have to wait for the next round.
 func (r *round) decide(ctx context.Context, checks []*SingleCheck) (later []*SingleCheck) {
 	v := r.view.Load()
 	began := r.now()
@@ -153,8 +153,8 @@ func (r *round) prepareAsk(v *view, h uint64, c *SingleCheck) bool {
 	return true
 }
 
-// send sends all asks within a few microseconds, so that each member gets its asks in one message. The transport ends each ask by
-// the end of s, which begins at now.
+// send sends all asks within a few microseconds, so that each member gets its asks in one message. Each ask gets the deadlines of
+// the search s.
 func (r *round) send(ctx context.Context, now bucket.Instant, s *search) {
 	if len(r.asked) == 0 {
 		return
@@ -171,9 +171,9 @@ func (r *round) send(ctx context.Context, now bucket.Instant, s *search) {
 	}
 }
 
-// await waits until all checks are decided. The holders were asked at sent.
+// await waits until all checks are decided. The argument sent is when the holders were asked.
 func (r *round) await(ctx context.Context, sent bucket.Instant, s search) {
-	for i := range slices.Backward(r.asked) { // a member answers its last ask last, so this goroutine waits only once for each member
+	for i := range slices.Backward(r.asked) { // a member's last ask is answered last, so this goroutine waits only once for each member
 		k := &r.asked[i]
 		err := awaitSentAsk(ctx, k.ask)
 		if k.onEnd != nil {
@@ -206,7 +206,7 @@ func awaitSentAsk(ctx context.Context, a *Ask) error {
 	}
 }
 
-// endOf returns the arguments for the function that Config.Trace returned, which is called when a has ended. err is the result of
+// endOf returns the status and error of a finished ask, for the callback that Config.Trace returned. err is the result of
 // awaitAsk.
 func endOf(a *Ask, err error) (AnswerStatus, error) {
 	if err != nil {

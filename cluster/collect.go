@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// While a holder is lost, other nodes admit requests by their shares, and the buckets of its heir do not have these charges. So a
+// While a holder is lost, other nodes admit requests by their shares, and the heir's buckets are not charged for them. So a
 // node that takes over partitions asks all members for the charges before it decides. Until then checks wait, as they do for
 // every partition that moves.
 
@@ -34,8 +34,8 @@ func (c *charger) onTakeovers(all []core.Takeover) {
 	})
 }
 
-// collectFrom waits until m has delivered its charges for the partitions of all, but no longer than until end. It does not wait
-// for a member that does not answer.
+// collectFrom waits until m has delivered its charges for the partitions that were taken over, or until the deadline. It does not
+// wait for a member that does not answer.
 func (c *charger) collectFrom(m *member, all []core.Takeover, end bucket.Instant) {
 	for some := range slices.Chunk(all, MaxChecks) {
 		for c.askForCharges(m, some, end) > 0 && c.pauseBriefly(context.Background(), end) {
@@ -43,7 +43,7 @@ func (c *charger) collectFrom(m *member, all []core.Takeover, end bucket.Instant
 	}
 }
 
-// askForCharges makes m deliver its charges for the partitions of some. It returns how many charges m still has to deliver.
+// askForCharges makes m deliver its charges for the given takeovers. It returns how many charges m still has to deliver.
 func (c *charger) askForCharges(m *member, some []core.Takeover, end bucket.Instant) int64 {
 	if m.peer == nil {
 		return c.hurryCharges(partitionsOf(some))
@@ -70,7 +70,7 @@ func (c *charger) askForCharges(m *member, some []core.Takeover, end bucket.Inst
 	return a.Answer.Held // 0 from older nodes, which call the ask invalid
 }
 
-// onCollect answers a, the ask of a node that has taken over partitions.
+// onCollect answers the ask of a node that has taken over partitions.
 func (h *holder) onCollect(from ring.Member, a *Ask) {
 	all := make([]core.Takeover, len(a.Checks))
 	h.stepCore(func(c *core.Core, _ bucket.Instant) {
@@ -82,8 +82,8 @@ func (h *holder) onCollect(from ring.Member, a *Ask) {
 	a.Answer.Status, a.Answer.Holder, a.Answer.Held = Decided, h.name, h.hurryCharges(partitionsOf(all))
 }
 
-// hurryCharges makes this node deliver its charges for partitions at once, and returns how many there are. A member has just
-// taken over these partitions.
+// hurryCharges makes this node deliver its charges for the given partitions at once, and returns how many there are. A member has
+// just taken over these partitions.
 func (h *holder) hurryCharges(partitions []ring.Partition) int64 {
 	h.fallback.shares.TakenOver(h.now(), partitions)
 	count := h.fallback.shares.Pending(partitions...)
@@ -93,7 +93,7 @@ func (h *holder) hurryCharges(partitions []ring.Partition) int64 {
 	return int64(count)
 }
 
-// partitionsOf returns the partitions of the takeovers in all.
+// partitionsOf returns the partitions of the given takeovers.
 func partitionsOf(all []core.Takeover) []ring.Partition {
 	partitions := make([]ring.Partition, len(all))
 	for i := range all {

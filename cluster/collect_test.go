@@ -23,7 +23,7 @@ type meter struct {
 	worst float64       // the most tokens that were admitted beyond the limit
 }
 
-// admit records that cost tokens of l were admitted at now.
+// admit records an admission with the given cost under the limit l.
 func (m *meter) admit(now time.Duration, l bucket.Limit, cost int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -32,7 +32,7 @@ func (m *meter) admit(now time.Duration, l bucket.Limit, cost int64) {
 	m.worst = max(m.worst, m.debt-float64(l.Burst))
 }
 
-// An askNode makes n decide on r by one of n's methods.
+// An askNode checks r at the node n, through one of the node's methods.
 type askNode func(n *cluster.Node, r bucket.Request) (bucket.Decision, error)
 
 // askAlone asks by Check.
@@ -58,7 +58,8 @@ func askTogether(n *cluster.Node, r bucket.Request) (d bucket.Decision, err erro
 }
 
 // loseHolder starts five nodes and cuts off the holder of a few keys under l, while callers ask the others for more than the limit.
-// It returns the largest number of tokens by which the admissions of one key exceeded the limit. It calls prepare for each node.
+// It returns the largest number of tokens by which the admissions of one key exceeded the limit. It calls the function prepare
+// for each node.
 func loseHolder(t *testing.T, l bucket.Limit, check askNode, prepare func(*cluster.Node)) float64 {
 	const enough = time.Second / 2 // enough time for all keys to get new holders, and for their buckets to be emptied
 	c := clustertest.Start(t, "a", "b", "c", "d", "e")
@@ -107,8 +108,8 @@ func loseHolder(t *testing.T, l bucket.Limit, check askNode, prepare func(*clust
 	return worst
 }
 
-// The next holder of a key knows the tokens that shares admitted before it decides, so that the limit holds while a holder is lost
-// and replaced.
+// Before the next holder of a key decides, it learns how many tokens the shares admitted. So the limit holds while a holder is
+// lost and replaced.
 func TestNextHolderKnowsShares(t *testing.T) {
 	for _, c := range []struct {
 		name, limit string
@@ -143,7 +144,7 @@ func TestNextHolderTooEarly(t *testing.T) {
 	}
 }
 
-// A quota and each window admit their tokens exactly while their holder is cut off, dies or leaves, and another one follows.
+// A quota or a window admits exactly its tokens, even if its holder is cut off, dies or leaves and is replaced.
 func TestQuotasWhileHolderGoes(t *testing.T) {
 	for name, lose := range map[string]func(c *clustertest.Cluster){
 		"cut off": func(c *clustertest.Cluster) { c.Cut("a") },
@@ -161,7 +162,7 @@ func TestQuotasWhileHolderGoes(t *testing.T) {
 						callers  sync.WaitGroup
 					)
 					for _, name := range []string{"b", "c", "d", "e"} {
-						node := c.Node(name) // here, because only one goroutine may use c
+						node := c.Node(name) // outside the goroutine, because c is not safe for concurrent use
 						callers.Go(func() {
 							for began := time.Now(); time.Since(began) < 7*time.Second; time.Sleep(3 * time.Millisecond) {
 								d, err := askAlone(node, req)

@@ -52,9 +52,9 @@ type Config struct {
 	Seeds []string
 
 	// FindSeeds returns more gossip addresses, IP:port, for clusters without fixed addresses. Package discover has an
-	// implementation for DNS and files. The node calls it for each try to join, and every 10 s afterwards, to look for members
-	// that are missing. Each result replaces the one before, unless it has an error and no addresses. A node that finds no
-	// address but its own for 3 s is the first of a new cluster. Default: none, so the node uses only Seeds.
+	// implementation for DNS and files. The node calls it for each attempt to join, and every 10 s afterwards, to look for
+	// members that are missing. Each result replaces the one before, unless it has an error and no addresses. A node that finds
+	// no address but its own for 3 s is the first of a new cluster. Default: none, so the node uses only Seeds.
 	FindSeeds func(ctx context.Context) ([]string, error)
 
 	// Alone makes a node ready even if none of its Seeds answers. If two halves of a cluster start apart, each admits the full
@@ -63,11 +63,11 @@ type Config struct {
 
 	// Known, where not nil, is the file in which the node saves the members that it knows, and from which it reads them when it
 	// starts. A node without Seeds, or whose Seeds do not answer, joins these members, so that a restart does not make it the
-	// first of a new cluster. Default: none. Then only the other members can find the node again: they look for it at its last
-	// address for 10 minutes.
+	// first of a new cluster. Default: none. Without the file, such a node relies on the other members, which look for it at its
+	// last address for 10 minutes.
 	Known *known.File
 
-	// Ring is the shape of the ring. All nodes must have the same. Default: see ring.Params.
+	// Ring is the shape of the ring. It must be the same on all nodes. Default: see ring.Params.
 	Ring ring.Params
 
 	// MaxKeys is the largest number of buckets that this node keeps. Default: 10,000,000. A bucket takes some 64 bytes and its
@@ -95,15 +95,15 @@ type Config struct {
 	Fence time.Duration
 
 	// ForgetAfter is how long a node still counts as a member after it has disappeared without leaving. Until then it counts for
-	// the majority that the other nodes need to decide, and as one of the nodes that may answer while a holder is missing.
-	// Default: 10m. With a smaller value the few nodes that are left of a cluster decide again sooner. But if the network is cut
-	// for longer than that, both sides decide.
+	// the majority that the other nodes need in order to decide. It also counts as one of the nodes that may answer while a
+	// holder is missing. Default: 10m. With a smaller value the few nodes that are left of a cluster decide again sooner. But if
+	// the network is cut for longer than that, both sides decide.
 	ForgetAfter time.Duration
 
-	// MoveRate limits the bytes a second that this node sends of partitions to nodes that join, and of whole replicas. It is at
-	// least 1 MiB. Default: 4 MiB, some 36,000 buckets, each counted as 100 bytes and its key. A larger value ends a move sooner.
-	// A smaller one leaves more time for checks on a small machine. A node that leaves hands over as fast as it can, up to 16,384
-	// partitions a second.
+	// MoveRate limits, in bytes a second, how fast this node sends whole replicas and hands partitions to nodes that join. It is
+	// at least 1 MiB. Default: 4 MiB, some 36,000 buckets, each counted as 100 bytes and its key. A larger value ends a move
+	// sooner. A smaller one leaves more time for checks on a small machine. A node that leaves hands over as fast as it can, up
+	// to 16,384 partitions a second.
 	MoveRate int
 
 	// Settle is how long the membership has to stay the same before the ring follows it. Default: 75ms. With a smaller value the
@@ -113,11 +113,11 @@ type Config struct {
 	// State, where not nil, is the folder in which the node saves its buckets, and from which it loads them when it starts, so
 	// that a stop of the whole cluster resets no quota. It saves every StateEvery, and when it leaves. After a start, saved
 	// buckets are merged with the buckets that other members have, and the larger debt counts. Saved buckets refill for the time
-	// since the save, by the wall clock. If that clock was set back, they gain nothing. If it was set ahead, they gain too many
-	// tokens, but at most those for the time by which it was set ahead.
+	// since the save, by the wall clock. If that clock was set back, they gain nothing. If it was set ahead, they also gain the
+	// refill for the time that it skipped.
 	//
-	// snapshot.Open opens it, for the node's Name and Label. The caller closes it after Run. Gateways must not have it, because
-	// they hold nothing. Default: nothing is saved.
+	// Open the folder with snapshot.Open, using the node's Name and Label. The caller closes it after Run. Gateways must not have
+	// it, because they hold nothing. Default: nothing is saved.
 	//
 	// Checks do not wait for a save: partitions are copied one by one. While a million keys are saved again and again, the
 	// slowest check in a thousand takes 34 µs, and 17 µs without saving (BenchmarkCheckBesideSave, 2 cores).
@@ -194,7 +194,7 @@ func (c Config) check() error {
 // A Role is a node's part in its cluster. A restart may change it.
 //
 // Holders share the partitions, and have a connection to each other. Gateways have no partitions: they ask holders, have leases,
-// and cache denials. So a gateway costs a cluster one connection to each holder, and gets no messages but answers and gossip.
+// and cache denials. So a gateway costs a cluster one connection to each holder, and receives only answers and gossip.
 type Role string
 
 // The roles.

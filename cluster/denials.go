@@ -23,7 +23,7 @@ type denials struct {
 	hot      *telemetry.HotKeys
 	sets     []denialSet
 	repeated atomic.Uint64 // checks that cached denials have denied
-	awake    atomic.Int64  // when this node last went on after it had stood still, as an Instant
+	awake    atomic.Int64  // the Instant at which this node last resumed after a pause
 	plant    int           // a planted bug, in tests
 }
 
@@ -50,7 +50,7 @@ const (
 	maxDenial = 10 * time.Second
 )
 
-// A denial is one answer of a holder. Only the last group of fields changes.
+// A denial is a cached answer of a holder. All fields but the last group are immutable.
 type denial struct {
 	key      string
 	limit    bucket.Limit
@@ -59,7 +59,7 @@ type denial struct {
 	holder   ring.Member
 	from     *member // the holder as a member of the view
 	term     Term
-	table    *ring.Table    // the ring at that time, which has the holder as the target
+	table    *ring.Table    // the ring when the denial was cached; its target is the holder
 	made     bucket.Instant // when the holder was asked
 	until    bucket.Instant // the earliest time at which the denial may have expired, counted from made
 	sure     bucket.Instant // when the denial has surely expired, so that it is useful to ask again
@@ -100,8 +100,8 @@ func (d *denials) findKey(h uint64, key string) *denial {
 	return nil
 }
 
-// put caches e, the answer to an ask that was sent at sent, unless key may have been given tokens since. If old is not nil, e can
-// replace only old. If e is nil, put drops old.
+// put caches the denial e, unless the key may have been given tokens since the ask was sent. If the argument old is not nil, put
+// replaces only that denial. If e is nil, put drops the cached denial.
 func (d *denials) put(h uint64, key string, e, old *denial, sent bucket.Instant) {
 	s := d.setOf(h)
 	s.mu.Lock()
@@ -118,7 +118,8 @@ func (d *denials) put(h uint64, key string, e, old *denial, sent bucket.Instant)
 	}
 }
 
-// place returns the place of key's denial if there is one, else a free place, else the place of the denial that expires first.
+// place returns the entry of s to use for key. It prefers the key's own denial, then a free entry, then the denial that expires
+// first.
 func (s *denialSet) place(key string) *atomic.Pointer[denial] {
 	best := &s.ways[0]
 	for i := range s.ways {
@@ -149,8 +150,8 @@ func (d *denials) forget(now bucket.Instant, key string) {
 	}
 }
 
-// denialTime returns how long other nodes may repeat a denial of r, after the holder decided d on it. If d took the last tokens,
-// the next request is denied.
+// denialTime returns how long other nodes may repeat a denial of r, given the holder's decision d. If d allowed r and took the
+// last tokens, that is how long the next such request would be denied.
 func denialTime(r *bucket.Request, d *bucket.Decision) time.Duration {
 	wait := d.RetryAfter
 	switch {
@@ -162,8 +163,8 @@ func denialTime(r *bucket.Request, d *bucket.Decision) time.Duration {
 	return min(wait, maxDenial)
 }
 
-// newDenial returns the denial to cache for dec, the decision on r. dec came in the answer a to an ask that was sent at sent.
-// newDenial returns nil if there is nothing to cache.
+// newDenial returns the denial to cache for dec, the decision on r. It returns nil if there is nothing to cache. The last
+// argument is the holder's answer, and sent is when the holder was asked.
 func (d *denials) newDenial(sent bucket.Instant, p ring.Partition, r *bucket.Request, dec *bucket.Decision, a *Answer) *denial {
 	wait := denialTime(r, dec)
 	if wait <= 0 {
@@ -189,8 +190,9 @@ func (d *denials) newDenial(sent bucket.Instant, p ring.Partition, r *bucket.Req
 	return e
 }
 
-// isCurrent reports whether e may be repeated at now. That needs two things: as far as this node knows, the partition still has
-// the same holder; and since e was made, that holder could always have told this node that the key was given tokens.
+// isCurrent reports whether e may be repeated at now. The partition must still have the same holder, as far as this node knows.
+// And contact with that holder must have been unbroken since e was made, or this node may have missed that the key was given
+// tokens.
 func (d *denials) isCurrent(now bucket.Instant, e *denial) bool {
 	holder, term := d.core.Route(e.part)
 	v := d.view.Load()
@@ -206,11 +208,11 @@ func (d *denials) isCurrent(now bucket.Instant, e *denial) bool {
 // onPause drops all denials, because this node stood still until now.
 func (d *denials) onPause(now bucket.Instant) { d.awake.Store(int64(now)) }
 
-// repeatDenial denies r, whose key has the hash h, if a cached denial holds for it.
+// repeatDenial denies r, whose key has the hash h, if a cached denial applies to it.
 //
-// If the denial has expired, repeatDenial waits until end at most. One caller waits until the denial has surely expired, and gets
-// it as turn. That caller asks the holder again, and passes turn to onAnswer, whatever the answer is. The other callers wait for
-// that answer. If hasTurn is true, repeatDenial does not wait.
+// If the denial has expired, repeatDenial may wait, but not beyond the deadline. One caller waits until the denial has surely
+// expired, and gets the denial in the result turn. That caller asks the holder again, and passes the denial to onAnswer, whatever
+// the answer is. The other callers wait for that answer. If hasTurn is true, repeatDenial does not wait.
 func (d *denials) repeatDenial(ctx context.Context, h uint64, r *bucket.Request, end bucket.Instant, hasTurn bool) (dec bucket.Decision, isDenied bool, turn *denial) {
 	if r.Cost == 0 || r.ID != "" {
 		return dec, false, nil
@@ -264,7 +266,7 @@ func (e *denial) decisionOn(now bucket.Instant, r *bucket.Request) bucket.Decisi
 	return dec
 }
 
-// awaitRenewal waits until the holder has answered again, for the time most at the longest. It reports whether there is an
+// awaitRenewal waits until the holder has answered again, or the given time has passed. It reports whether there is an
 // answer.
 func (e *denial) awaitRenewal(ctx context.Context, most time.Duration) bool {
 	timer := time.NewTimer(most)
@@ -278,9 +280,9 @@ func (e *denial) awaitRenewal(ctx context.Context, most time.Duration) bool {
 	return false
 }
 
-// onAnswer records the answer to an ask for key that was sent at sent. next is the new denial to cache, or nil if there is none.
-// turn is the expired denial that gave the caller its turn to ask, or nil. left is the number of tokens left: it determines how
-// many of the waiting callers may ask next.
+// onAnswer records the holder's answer to an ask for key. The argument sent is when the holder was asked. The argument next is
+// the new denial to cache, or nil. The argument turn is the expired denial that gave the caller its turn to ask, or nil. The
+// number of tokens left determines how many of the waiting callers may ask next.
 func (d *denials) onAnswer(h uint64, key string, sent bucket.Instant, turn, next *denial, left int64) {
 	keep := next
 	if now := d.now(); next != nil && next.until <= now && next.limit.Refill(next.cost) < now.Sub(sent) {
@@ -300,7 +302,7 @@ func (d *denials) onAnswer(h uint64, key string, sent bucket.Instant, turn, next
 	close(turn.renewed)
 }
 
-// withTurns returns a denial that replaces e, which has expired. It lets turns callers ask the holder.
+// withTurns returns a denial that replaces e, which has expired. It lets the given number of callers ask the holder.
 func (e *denial) withTurns(turns int64) *denial {
 	f := &denial{
 		key: e.key, limit: e.limit, cost: e.cost, part: e.part, holder: e.holder, from: e.from, term: e.term, table: e.table,
@@ -311,8 +313,8 @@ func (e *denial) withTurns(turns int64) *denial {
 }
 
 // repeatAny denies reqs if a cached denial applies to one of them. The decisions on the others are then Allowed, as no holder is
-// asked. Otherwise it may return a turn, as repeatDenial does. It never takes a second turn, because callers with turns for
-// several keys could wait for each other.
+// asked. If no denial applies, the caller may get the turn to ask a holder again, as in repeatDenial. It never takes a second
+// turn, because callers with turns for several keys could wait for each other.
 func (d *denials) repeatAny(ctx context.Context, reqs []bucket.Request, end bucket.Instant) (ds bucket.Decisions, turn *denial) {
 	v := d.view.Load()
 	for i := range reqs {

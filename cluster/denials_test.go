@@ -15,7 +15,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// denies answers a and denies all of its checks.
+// denies answers the ask by denying all of its checks.
 func denies(a *Ask, by ring.Member, wait time.Duration) error {
 	a.Answer = Answer{Status: Decided, Holder: by, Term: 3}
 	for i := range a.Checks {
@@ -80,7 +80,7 @@ func TestDenialRepeated(t *testing.T) {
 	})
 }
 
-// If a denial has no end, the node still asks the holder again after a while. The table of denials never grows.
+// If a denial never expires, the node still asks the holder again after a while. The table of denials never grows.
 func TestDenialsBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return denies(a, to, bucket.Never) })
@@ -195,7 +195,7 @@ func TestDenialTurnPasses(t *testing.T) {
 	})
 }
 
-// A caller that waits for another caller's answer waits no longer than for a silent holder, so that it still gets an answer in
+// A caller waits no longer for another caller's answer than it would for a silent holder, so that it still gets an answer in
 // time.
 func TestDenialWaitEnds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

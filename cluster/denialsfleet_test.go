@@ -16,8 +16,8 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// If a key gets a hundred times as many checks as its limit allows, its holder has little more work than for the admissions. That
-// also holds if the time that messages take varies.
+// If a key gets a hundred times as many checks as its limit allows, the denials add little to its holder's work. That is also
+// true if the latency varies.
 func TestAbuseCostsTheHolderNothing(t *testing.T) {
 	for name, jitter := range map[string]time.Duration{"steady": 0, "jitter": 3 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) { bubble.Test(t, func(t *testing.T) { abuse(t, jitter) }) })
@@ -65,8 +65,8 @@ func abuse(t *testing.T, jitter time.Duration) {
 	}
 }
 
-// wrongDenial makes random checks, refunds, resets and pauses. It returns the first denial that was repeated although the tokens
-// were there, or "".
+// wrongDenial makes random checks, refunds, resets and pauses. It describes the first denial that was repeated although tokens
+// were available, or returns "".
 func wrongDenial(t *testing.T, seed uint64, bug int) (wrong string) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
@@ -100,7 +100,7 @@ func wrongDenial(t *testing.T, seed uint64, bug int) (wrong string) {
 				if err := c.Node(name).Reset(context.Background(), key); err != nil { // Reset returns once all nodes have dropped their denials
 					t.Fatal(err)
 				}
-			case 1: // the key full denies, so the tokens of key are given back
+			case 1: // the second request is denied, so the tokens of the first are given back
 				_ = check(name, bucket.Request{Key: key, Limit: l, Cost: 1 + rng.Int64N(2)}, bucket.Request{Key: full, Limit: none, Cost: 1})
 				synctest.Wait()
 			case 10:

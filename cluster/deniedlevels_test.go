@@ -9,8 +9,8 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// If one of several limits denies, the decisions on the others show the levels of their buckets, as Peek does. That holds for any
-// holders of the keys, and at each node.
+// If one of several limits denies, the decisions on the others show the levels of their buckets, as Peek does. That is true at
+// every node, whichever nodes hold the keys.
 func TestDeniedCheckAllShowsLevels(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")

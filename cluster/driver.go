@@ -29,15 +29,15 @@ type driver struct {
 
 	coreMu  sync.Mutex
 	core    *core.Core     // guarded by coreMu, except for its methods that are safe for concurrent use
-	woken   chan struct{}  // has an element when the core rests but has to tick soon
-	spawned sync.WaitGroup // counts the goroutines of spawn, which adds to it under coreMu and only until closing is set
-	closing bool           // Run is ending and waits for spawned; guarded by coreMu
+	woken   chan struct{}  // signaled when the core rests but has to tick soon
+	spawned sync.WaitGroup // counts spawn's goroutines; spawn adds to it under coreMu, unless d.closing is set
+	closing bool           // Run is ending and waits for spawn's goroutines; guarded by coreMu
 
 	suspects chan *member  // members that closed their connection, or refuse connections
 	exits    chan core.Run // runs of members whose processes have exited
 	silence  atomic.Int64  // the last Instant at which a member did not answer
 
-	chargeNow chan struct{} // has an element when charges have to be delivered now: a silent holder answers again, or a new one asks for its charges
+	chargeNow chan struct{} // signaled when a silent holder answers again, or a new one asks for its charges
 
 	onTakeovers func([]core.Takeover) // is called when this node has taken over partitions; it must not block
 	ended       atomic.Bool           // Run has returned
@@ -91,7 +91,7 @@ func (d *driver) openCore(partitions int, isSaving bool) error {
 	return err
 }
 
-// signal puts an element into to, unless it has one.
+// signal sends on the channel without blocking. It does nothing if a signal is already pending.
 func signal(to chan struct{}) {
 	select {
 	case to <- struct{}{}:
@@ -109,7 +109,7 @@ func (d *driver) spawn(f func()) bool {
 	return !d.closing
 }
 
-// awaitSpawned makes spawn start no more goroutines, and waits for those that it has started.
+// awaitSpawned stops spawn from starting goroutines, and waits for those that it has started.
 func (d *driver) awaitSpawned() {
 	d.coreMu.Lock()
 	d.closing = true
@@ -117,7 +117,7 @@ func (d *driver) awaitSpawned() {
 	d.spawned.Wait()
 }
 
-// stepCore calls do with the core, and then sends the messages that the core has for others.
+// stepCore calls the given function with the core, and then sends the messages that the core has for others.
 func (d *driver) stepCore(do func(c *core.Core, now bucket.Instant)) {
 	d.coreMu.Lock()
 	do(d.core, d.now())
@@ -135,7 +135,7 @@ func (d *driver) stepCore(do func(c *core.Core, now bucket.Instant)) {
 	}
 }
 
-// sendMessage sends a message of the core, and passes it the reply.
+// sendMessage sends a message of the core, and passes the reply back to the core.
 func (d *driver) sendMessage(o core.Out) {
 	var m *member
 	if v := d.view.Load(); v != nil {
@@ -155,7 +155,7 @@ func (d *driver) sendMessage(o core.Out) {
 	}
 }
 
-// onReply passes the core the reply to o, or nil if there is none. After Run it does nothing.
+// onReply passes r, the reply to o, to the core. r is nil if there was no reply. After Run it does nothing.
 func (d *driver) onReply(o core.Out, r *core.Reply) {
 	if d.ended.Load() {
 		return
@@ -163,7 +163,7 @@ func (d *driver) onReply(o core.Out, r *core.Reply) {
 	d.stepCore(func(c *core.Core, now bucket.Instant) { c.Done(now, o, r) })
 }
 
-// readReply returns m's reply in a, which is done, or nil if there is none. It releases a.
+// readReply returns m's reply to a finished ask, or nil if there is none. It releases the ask.
 func (d *driver) readReply(m *member, a *Ask) *core.Reply {
 	defer d.releaseAsk(a)
 	if a.Err != nil {
@@ -182,7 +182,7 @@ func (d *driver) readReply(m *member, a *Ask) *core.Reply {
 	return r
 }
 
-// onTell passes the core a message of another node's core, and answers with its reply.
+// onTell passes a message from another node to the core, and answers with the core's reply.
 func (d *driver) onTell(from ring.Member, a *Ask) {
 	msg, err := core.ReadMessage(a.Body)
 	if err != nil {
@@ -211,7 +211,7 @@ func (d *driver) onPeerError(m *member, err error) {
 	}
 }
 
-// confirmExits finds out whether the processes of suspects have exited, until ctx ends.
+// confirmExits finds out whether the processes of the members from d.suspects have exited, until ctx ends.
 func (d *driver) confirmExits(ctx context.Context) error {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -225,8 +225,8 @@ func (d *driver) confirmExits(ctx context.Context) error {
 	}
 }
 
-// confirmExit sends m's run to exits if nothing listens at its address, or if another run does. It asks a living member at most
-// every 100 ms, however often the connection breaks.
+// confirmExit reports m's run on d.exits if nothing listens at m's address, or if another run listens there. It asks a living
+// member at most every 100 ms, however often the connection breaks.
 func (d *driver) confirmExit(ctx context.Context, m *member) {
 	ctx, cancel := context.WithTimeout(ctx, greetWait)
 	defer cancel()
@@ -246,7 +246,7 @@ func (d *driver) confirmExit(ctx context.Context, m *member) {
 	}
 }
 
-// withCore returns the result of get, which it calls with the core.
+// withCore calls the given function under coreMu, and returns its result.
 func withCore[T any](d *driver, get func(c *core.Core) T) T {
 	d.coreMu.Lock()
 	defer d.coreMu.Unlock()
@@ -277,8 +277,8 @@ func (d *driver) lastKnownTokens(now bucket.Instant, p ring.Partition, req *buck
 	return max(req.Limit.Burst-state.Debt, 0) // a token of a quota or a window is one unit of debt
 }
 
-// An outage is a time in which a node has no holder for any key. At a holder it lasts while no more than half of the holders hear
-// the node, and at a gateway while it sees no more than half of them.
+// An outage is a time in which a node has no holder for any key. At a holder it lasts until more than half of the holders hear
+// the node. At a gateway it lasts until the node sees more than half of them.
 type outage struct {
 	since    atomic.Int64 // the Instant at which the outage began, plus 1; 0 if there is none
 	majority atomic.Int64 // the number of holders that count; more than half of them are needed

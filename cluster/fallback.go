@@ -18,7 +18,7 @@ type fallback struct {
 	shares   *share.Shares
 	decided  atomic.Uint64     // counts all decisions, including those for other nodes
 	outcomes telemetry.Counter // counts the same decisions by outcome
-	charges  chan struct{}     // has an element when shares may have new charges for holders
+	charges  chan struct{}     // signaled when shares may have new charges for holders
 }
 
 const (
@@ -40,9 +40,9 @@ func (f *fallback) decideNow(p ring.Partition, req *bucket.Request) bucket.Decis
 // errHolderBack is the error of decideSoon if the holder answers again, or has been replaced.
 var errHolderBack = errors.New("the holder answers again")
 
-// decideSoon is decideNow for a check that can wait for up to shareWait. A share is empty at the moment of the loss, and mostly
-// has a token some milliseconds later. If a holder answers again by then, and it is before until, decideSoon returns
-// errHolderBack, so that the caller asks that holder.
+// decideSoon is decideNow for a check that can wait for up to shareWait. A share is empty at the moment of the loss, and usually
+// has a token a few milliseconds later. If a holder answers again by then, and the given deadline has not passed, decideSoon
+// returns errHolderBack, so that the caller asks that holder.
 func (f *fallback) decideSoon(ctx context.Context, p ring.Partition, req *bucket.Request, until bucket.Instant) (bucket.Decision, error) {
 	d := f.applyRule(p, req)
 	if !d.Allowed && req.OnLost == bucket.Share && d.RetryAfter <= shareWait && hasTime(ctx, 2*d.RetryAfter) && f.sleep(ctx, d.RetryAfter) == nil {
@@ -79,13 +79,14 @@ func (f *fallback) applyRule(p ring.Partition, req *bucket.Request) bucket.Decis
 	return d
 }
 
-// retryAfterLoss returns the RetryAfter of a denial that lasts until a holder answers again. lasted is how long no holder has
-// answered. The result is the same time again, within bounds.
+// retryAfterLoss returns the RetryAfter of a denial that lasts until a holder answers again. The result is the duration of the
+// loss so far, clamped to the range from minLostRetry to share.MaxRetry.
 func retryAfterLoss(lasted time.Duration) time.Duration {
 	return min(max(lasted, minLostRetry), share.MaxRetry)
 }
 
-// takeShare decides on req by this node's share of its bucket. lost is the Instant since which the holder has not answered.
+// takeShare decides on req by this node's share of its bucket. The argument lost is the Instant since which the holder has not
+// answered.
 func (f *fallback) takeShare(now, lost bucket.Instant, p ring.Partition, req *bucket.Request) bucket.Decision {
 	members := max(f.core.Counted(), 1)
 	if share.IsRate(&req.Limit) {

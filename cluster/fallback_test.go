@@ -12,8 +12,8 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// If a node knows no holder, it admits a caller that comes back exactly after RetryAfter, and such callers get the node's part of
-// the rate. The test covers one node that is left of two, and one that is left of three.
+// If a node knows no holder, it admits a caller that comes back exactly after RetryAfter. Such callers get the node's part of the
+// rate. The test covers the last survivor of two nodes, and of three.
 func TestSharesForCallersWhoWait(t *testing.T) {
 	for members, part := range map[int]int{2: 30, 3: 20} {
 		bubble.Test(t, func(t *testing.T) {
@@ -66,8 +66,8 @@ func checkOne(t *testing.T, n *cluster.Node, r bucket.Request, all bool) bucket.
 	return ds[max(ds.DeniedBy(), 0)]
 }
 
-// If neither side of a cut has a majority, each node that knows how much was left of a quota gives out its part of that, and all
-// nodes together give out no more. If one side has a majority, nodes on the other side give out nothing.
+// If neither side of a cut has a majority, each node that knows the remainder of a quota gives out its part of it. All nodes
+// together give out no more than the remainder. If one side has a majority, nodes on the other side give out nothing.
 func TestSharesOfQuotas(t *testing.T) {
 	t.Parallel()
 	for members, want := range map[int]int{2: 60, 3: 60} {

@@ -34,7 +34,7 @@ func (d *directory) set(err error, addrs ...string) {
 	d.addrs, d.err = addrs, err
 }
 
-// finding makes clusters whose nodes find only the addresses in their directories.
+// finding returns the setup for a cluster whose nodes find only the addresses in their directories.
 func finding(of func(name string) *directory, gossip map[string]string) clustertest.Setup {
 	return clustertest.Setup{Config: func(c *cluster.Config) {
 		gossip[c.Name] = c.Gossip

@@ -10,17 +10,17 @@ import (
 )
 
 // GiveBack returns req.Cost tokens to the bucket of req.Key. It is for callers that were charged too much and have no
-// reservation. A caller with a reservation uses Settle, which knows the charge. The bucket never gets more tokens than its burst,
-// and lent tokens count as part of it. The Decision is Allowed and has the new level. Once GiveBack returns, no node repeats an
-// earlier denial, with the exceptions of Reset.
+// reservation. A caller with a reservation uses Settle, which knows the charge. The tokens in the bucket and the lent tokens
+// together never exceed the burst. The Decision is Allowed and has the new level. Once GiveBack returns, no node repeats an
+// earlier denial, with the exception that Reset describes.
 //
-// A caller of GiveBack can get as many tokens as it likes, so a program should not offer it to its clients. Of this project's
-// network APIs, only those whose users expect such an operation have it.
+// A caller of GiveBack can get as many tokens as it likes, so a program should not offer it to its clients. This project's
+// network APIs offer it only where their users expect such an operation.
 //
 // Only the holder can give tokens back, and no OnLost rule applies. If the holder cannot be reached within half a second, the
-// error wraps ErrPeerLost or another error of the Transport, and the tokens may have been given back or not. A call with an ID
-// can be repeated, and gives the tokens back only once. If the Durability is Sync and no replica is made in time, the Decision is
-// Degraded: the tokens are back, but may be lost if the holder dies soon. Other errors wrap ErrNotReady, ErrOld, an error of
+// error wraps ErrPeerLost or another error of the Transport, and the tokens may or may not have been given back. A call with an
+// ID can be repeated, and gives the tokens back only once. If the Durability is Sync and no replica is made in time, the Decision
+// is Degraded: the tokens are back, but may be lost if the holder dies soon. Other errors wrap ErrNotReady, ErrOld, an error of
 // bucket.Request.CheckGive, or ctx's error.
 func (n *Node) GiveBack(ctx context.Context, req bucket.Request) (bucket.Decision, error) {
 	return n.giveOrDrain(ctx, OpGive, &req)
@@ -33,7 +33,7 @@ func (n *Node) Drain(ctx context.Context, req bucket.Request) (bucket.Decision, 
 	return n.giveOrDrain(ctx, OpDrain, &req)
 }
 
-// giveOrDrain carries out op, OpGive or OpDrain, at the holder of r's key.
+// giveOrDrain carries out an OpGive or an OpDrain at the holder of r's key.
 func (c *checker) giveOrDrain(ctx context.Context, op Op, r *bucket.Request) (d bucket.Decision, err error) {
 	v := c.view.Load()
 	if v == nil {

@@ -155,7 +155,7 @@ func TestGiveBackWithLeases(t *testing.T) {
 	})
 }
 
-// Drain takes all tokens that are there, from each node. Concurrent calls together take no more than that.
+// Drain takes all available tokens, whichever node is asked. Concurrent calls together take no more than that.
 func TestDrain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")

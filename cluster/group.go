@@ -29,9 +29,9 @@ func (j *jointCheck) needsReplica(g *group) bool {
 	return slices.ContainsFunc(g.reqs, func(i int) bool { return j.reqs[i].Durability == bucket.Sync })
 }
 
-// takeOwn decides on g, this node's own group, in its store. It returns an error if a request is invalid. hold identifies the
-// tokens that it takes, so that they can be given back. If the decisions need replicas, takeOwn sends them and does not wait.
-// awaitAnswers then waits for g.replicated and records the decisions again.
+// takeOwn decides on g, this node's own group, in its store. It returns an error if a request is invalid. The argument hold
+// identifies the tokens that it takes, so that they can be given back. If the decisions need replicas, takeOwn sends them and
+// does not wait. awaitAnswers then waits for g.replicated and records the decisions again.
 func (j *jointCheck) takeOwn(g *group, hold uint64) error {
 	now := j.now()
 	if !j.core.Decides(now) || slices.ContainsFunc(g.reqs, func(i int) bool { return !j.core.Holds(j.partition(i)) }) {
@@ -103,9 +103,9 @@ type leasedRequest struct {
 	round core.Round
 }
 
-// spendLease takes the tokens of request i, whose key has the hash h, from a lease, and reports whether it could. Leased tokens
-// are on this node, so no holder has to hold them back for the check. It spends nothing for a key with two requests, because only
-// the holder compares their limits.
+// spendLease tries to pay for request i from a lease, and reports whether it could. h is the hash of the request's key. Leased
+// tokens are on this node, so no holder has to hold them back for the check. It spends nothing for a key with two requests,
+// because only the holder compares their limits.
 func (j *jointCheck) spendLease(i int, h uint64) bool {
 	r := &j.reqs[i]
 	l := j.borrower.Find(h, r.Key)
@@ -130,7 +130,7 @@ func (j *jointCheck) returnToLeases() {
 }
 
 // giveBack gives back the tokens that groups took, or may have taken. It waits at most Config.PeerWait for the holders to confirm
-// that. If a holder does not, j.refunds asks again later, and then asks the member that holds the partition at that time.
+// that. Without a confirmation, j.refunds retries later at the member that then holds the partition.
 func (j *jointCheck) giveBack(ctx context.Context) {
 	type sentRefund struct {
 		g   *group
@@ -215,7 +215,7 @@ func (j *jointCheck) onRefunded(g *group) {
 	}
 }
 
-// restoreLevel adjusts d, which allowed r, to the level of the bucket after r's cost was given back.
+// restoreLevel corrects the level in d, the decision that allowed r, because r's cost was given back.
 func restoreLevel(d *bucket.Decision, r *bucket.Request) {
 	d.Remaining = min(d.Remaining+r.Cost, r.Limit.Burst)
 	switch {
@@ -226,7 +226,7 @@ func restoreLevel(d *bucket.Decision, r *bucket.Request) {
 	}
 }
 
-// restoreDecisions adjusts the decisions to the levels of the buckets after all tokens were given back.
+// restoreDecisions corrects the levels in the decisions after all tokens were given back.
 func (j *jointCheck) restoreDecisions() {
 	for i := range j.groups {
 		g := &j.groups[i]

@@ -50,7 +50,7 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 	}
 }
 
-// countTakes returns how many checks in asks this node has decided, by outcome.
+// countTakes returns how many checks of the given asks this node has decided, by outcome.
 func countTakes(asks []Ask) (c telemetry.Count) {
 	for i := range asks {
 		a := &asks[i]
@@ -90,7 +90,7 @@ func (h *holder) replicateAnswers(asks []Ask) {
 	}
 }
 
-// answerAsk decides on a, an ask of another node.
+// answerAsk decides on an ask from another node.
 func (h *holder) answerAsk(now bucket.Instant, v *view, from ring.Member, a *Ask) {
 	a.Answer = Answer{Epoch: v.table.Epoch()}
 	if reason := h.checkAsk(a); reason != "" {
@@ -126,7 +126,7 @@ func (h *holder) answerAsk(now bucket.Instant, v *view, from ring.Member, a *Ask
 	}
 }
 
-// doOperation carries out the operation of a, which is for partitions that this node holds.
+// doOperation carries out the ask's operation. This node must hold the ask's partitions.
 func (h *holder) doOperation(now bucket.Instant, from ring.Member, a *Ask) error {
 	switch a.Op {
 	case OpTake:
@@ -165,7 +165,7 @@ func (h *holder) doOperation(now bucket.Instant, from ring.Member, a *Ask) error
 	}
 }
 
-// eachCheck calls do for the checks of a until it returns an error.
+// eachCheck calls the given function for each check of the ask, and stops at the first error.
 func eachCheck(a *Ask, do func(c *Check) error) error {
 	for i := range a.Checks {
 		if err := do(&a.Checks[i]); err != nil {
@@ -175,8 +175,8 @@ func eachCheck(a *Ask, do func(c *Check) error) error {
 	return nil
 }
 
-// checkAsk describes what is wrong with the number of a's checks or with their partitions. It returns "" if they are valid. The
-// store checks the requests themselves.
+// checkAsk describes what is wrong with the number of the ask's checks or with their partitions. It returns "" if they are valid.
+// The store checks the requests themselves.
 func (h *holder) checkAsk(a *Ask) string {
 	if len(a.Checks) == 0 || len(a.Checks) > MaxChecks {
 		return fmt.Sprintf("%d checks, want 1 to %d", len(a.Checks), MaxChecks)
@@ -190,7 +190,7 @@ func (h *holder) checkAsk(a *Ask) string {
 	return ""
 }
 
-// firstNotHeld returns the first of a's partitions on which this node may not decide, and whether there is one.
+// firstNotHeld returns the first of the ask's partitions on which this node may not decide, and whether there is one.
 func (h *holder) firstNotHeld(now bucket.Instant, a *Ask) (ring.Partition, bool) {
 	decides := h.core.Decides(now)
 	for i := range a.Checks {

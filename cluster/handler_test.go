@@ -11,7 +11,7 @@ import (
 	"github.com/noriahq/noria/cluster/gossip"
 )
 
-// A node accepts peers that send only one version, and refuses versions that are too old or too new with a reason.
+// A node accepts peers that send only one version. It refuses versions that are too old or too new, and gives the reason.
 func TestHelloRefused(t *testing.T) {
 	n := bareNode()
 	n.config, n.name = Config{Name: "a", Label: "noria"}, "a"

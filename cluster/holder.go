@@ -31,7 +31,7 @@ func needsReplica(op Op, r *bucket.Request, d *bucket.Decision) bool {
 // batchSize is the largest number of requests that takeAllHere decides on.
 const batchSize = 8
 
-// A localBatch is memory that takeAllHere uses again and again.
+// A localBatch is a buffer that takeAllHere reuses.
 type localBatch struct {
 	reqs  [batchSize]bucket.Request
 	items [batchSize]bucket.Item
@@ -83,8 +83,9 @@ func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
 	return ds, nil
 }
 
-// onTake takes the costs of a, and records how long the asker may cache denials. If another goroutine gives tokens back at the
-// same time, it may not see that record yet. So onTake checks h.given afterwards, and makes the nodes drop the denials itself.
+// onTake takes the costs of the ask's checks, and records how long the asker may cache denials. A goroutine that gives tokens
+// back at the same time may not see that record yet. So onTake checks h.given afterwards, and makes the nodes drop the denials
+// itself.
 func (h *holder) onTake(now bucket.Instant, id takenID, a *Ask) error {
 	given := h.given.Load()
 	if err := h.takeFor(now, id, a); err != nil {
@@ -107,7 +108,7 @@ func (h *holder) onTake(now bucket.Instant, id takenID, a *Ask) error {
 // errRefunded is the error for a take that arrives after its own refund.
 var errRefunded = errors.New("the take was given back before it came")
 
-// takeFor takes the costs of a. If a refund may follow, it records the tokens under id.
+// takeFor takes the costs of the ask's checks. If a refund may follow, it records the tokens under id.
 func (h *holder) takeFor(now bucket.Instant, id takenID, a *Ask) error {
 	if len(a.Checks) == 1 && id.hold == 0 {
 		c := &a.Checks[0]
@@ -131,7 +132,7 @@ func (h *holder) takeFor(now bucket.Instant, id takenID, a *Ask) error {
 	return nil
 }
 
-// itemsOf returns checks for the store. The items point into checks.
+// itemsOf converts checks to items for the store. The items point into the given slice.
 func itemsOf(checks []Check) []bucket.Item {
 	items := make([]bucket.Item, len(checks))
 	for i := range checks {
@@ -140,7 +141,7 @@ func itemsOf(checks []Check) []bucket.Item {
 	return items
 }
 
-// attemptOf returns the name under which a store records the tokens that the node from takes with this Ask.Hold.
+// attemptOf returns the name under which a store records taken tokens. It is made from the asking node and its Ask.Hold.
 func attemptOf(from ring.Member, hold uint64) (a bucket.Attempt) {
 	if hold != 0 {
 		a = bucket.Attempt{Asker: max(ring.Hash(string(from)), 1), Number: hold}
@@ -158,8 +159,8 @@ func (h *holder) onRefund(now bucket.Instant, id takenID, a *Ask) error {
 	return nil
 }
 
-// refundHere gives back the tokens that the attempt by has taken here: those in holds, and those that the store finds for checks.
-// It returns false if this node does not hold one of the partitions any more.
+// refundHere gives back the tokens that an attempt has taken here: those of the given holds, and those that the store has
+// recorded for the given checks. It returns false if this node does not hold one of the partitions any more.
 func (h *holder) refundHere(now bucket.Instant, by bucket.Attempt, checks []Check, holds []bucket.Hold) bool {
 	h.store.Refund(now, holds)
 	all := true
@@ -187,7 +188,7 @@ func (h *holder) onGiven(now bucket.Instant, p ring.Partition, key string) (drop
 	return nil
 }
 
-// resetHere makes the bucket of key full again, and all nodes drop its cached denials. dropped is the result of forgetDenials.
+// resetHere refills the bucket of key, and makes all nodes drop its cached denials. It returns the channel from forgetDenials.
 func (h *holder) resetHere(p ring.Partition, key string) (dropped <-chan struct{}, err error) {
 	if err := h.store.Reset(int(p), key); err != nil {
 		return nil, err
@@ -196,7 +197,7 @@ func (h *holder) resetHere(p ring.Partition, key string) (dropped <-chan struct{
 	return h.forgetDenials(p, key), nil
 }
 
-// settleHere settles s in this node's own store. dropped is the result of onGiven.
+// settleHere settles s in this node's own store. The returned channel comes from onGiven.
 func (h *holder) settleHere(now bucket.Instant, p ring.Partition, s *bucket.Settlement) (settled bucket.Settled, dropped <-chan struct{}, err error) {
 	settled, err = h.store.Settle(now, int(p), s)
 	if err == nil && settled.Charged < settled.Reserved {
@@ -213,7 +214,7 @@ func (h *holder) chargeHere(now bucket.Instant, p ring.Partition, r *bucket.Requ
 	return h.store.Charge(now, int(p), r)
 }
 
-// giveOrDrain carries out op, OpGive or OpDrain, in this node's own store. dropped is the result of onGiven.
+// giveOrDrain carries out an OpGive or an OpDrain in this node's own store. The returned channel comes from onGiven.
 func (h *holder) giveOrDrain(now bucket.Instant, op Op, p ring.Partition, r *bucket.Request) (d bucket.Decision, dropped <-chan struct{}, err error) {
 	if op == OpDrain {
 		_, d, err = h.store.Drain(now, int(p), r)
@@ -226,16 +227,16 @@ func (h *holder) giveOrDrain(now bucket.Instant, op Op, p ring.Partition, r *buc
 	return d, dropped, err
 }
 
-// forgetDenials makes all nodes drop their cached denials of key. It does not wait, and the caller may use the memory of key
-// again. The capacity of dropped is the number of members. dropped gets a value for each member that has dropped its denial or
-// cannot be reached. For a member that did not answer the last time, it gets the value at once.
+// forgetDenials makes all nodes drop their cached denials of key. It does not wait, and the caller may reuse the memory of key.
+// The capacity of the returned channel is the number of members. The channel gets a value for each member that has dropped its
+// denial or cannot be reached. For a member that did not answer the last time, it gets the value at once.
 func (h *holder) forgetDenials(p ring.Partition, key string) (dropped <-chan struct{}) {
 	h.denials.forget(h.now(), key)
 	v := h.view.Load()
 	if v == nil {
 		return nil
 	}
-	key = strings.Clone(key) // it is sent after the caller has its answer
+	key = strings.Clone(key) // the key may be sent after this call has returned
 	done := make(chan struct{}, len(v.members))
 	for _, m := range v.members {
 		if m.peer == nil {
@@ -263,7 +264,8 @@ func (h *holder) forgetDenials(p ring.Partition, key string) (dropped <-chan str
 	return done
 }
 
-// awaitDropped waits until all members have dropped their denials, for Config.PeerWait at most. all are results of forgetDenials.
+// awaitDropped waits until all members have dropped their denials, for Config.PeerWait at most. The channels come from
+// forgetDenials.
 func (h *holder) awaitDropped(ctx context.Context, all ...<-chan struct{}) {
 	end := time.NewTimer(h.config.PeerWait)
 	defer end.Stop()
@@ -280,14 +282,14 @@ func (h *holder) awaitDropped(ctx context.Context, all ...<-chan struct{}) {
 	}
 }
 
-// deniedTo records until when other nodes may cache a denial by this one. If a key is given tokens before that time, other than
-// by refill, this node makes the others drop their denials. Keys with the same hash bits share an entry, so it may do that
-// needlessly, but never omits it.
+// deniedTo records, for each key, until when other nodes may cache a denial from this node. If a key is given tokens before that
+// time, other than by refill, this node makes the others drop their denials. Keys with the same hash bits share an entry, so a
+// denial may be dropped needlessly, but none is missed.
 type deniedTo [1 << 13]atomic.Int64
 
 func (t *deniedTo) entry(key string) *atomic.Int64 { return &t[ring.Hash(key)>>40%uint64(len(t))] }
 
-// extend records that another node may cache a denial of key until the Instant until.
+// extend records that another node may cache a denial of key up to the given Instant.
 func (t *deniedTo) extend(key string, until bucket.Instant) {
 	for at := t.entry(key); ; {
 		was := at.Load()

@@ -34,8 +34,8 @@ const (
 	// maxFound is how many of the addresses from Config.FindSeeds the node tries at once.
 	maxFound = 16
 
-	// firstWait is how long a node without seeds waits for members that knew its last run, before it is the first of a new
-	// cluster. Such members try to reach it every knockTick.
+	// firstWait is how long a node without seeds waits for members that knew its last run. After that it starts a new cluster.
+	// Such members try to reach it every knockTick.
 	firstWait = 300 * time.Millisecond
 )
 
@@ -47,7 +47,7 @@ func (c Config) hasFixedAddress() bool {
 	return !strings.HasSuffix(c.Gossip, ":0") || c.GossipAdvertise != "" || c.GossipTransport != nil
 }
 
-// errNobodyElse is the error if a search finds no address but the node's own.
+// errNobodyElse means that a search found no address but the node's own.
 var errNobodyElse = errors.New("no other node is found")
 
 // seekMembers joins Config.Seeds and the addresses that Config.FindSeeds finds, and tries again until one answers.
@@ -119,7 +119,8 @@ func (j *joiner) seekOnce(ctx context.Context, g *gossip.Gossip, mayBeFirst bool
 	return nil
 }
 
-// joinSeeds joins seeds once and returns how many nodes answered. That is 0 without an error if all seeds are this node itself.
+// joinSeeds tries once to join the given seeds, and returns how many nodes answered. If all seeds are this node itself, it
+// returns 0 and no error.
 func joinSeeds(ctx context.Context, g *gossip.Gossip, seeds []string) (met int, err error) {
 	met, err = g.Join(ctx, seeds)
 	switch {
@@ -156,9 +157,9 @@ func (j *joiner) beFirst(ctx context.Context, g *gossip.Gossip) error {
 	return ctx.Err()
 }
 
-// Join joins the cluster of the nodes at seeds, which are gossip addresses. It returns when one has answered and all members that
-// can be reached use the ring with this node, or some seconds later. It blocks until Run has opened the node's ports. Errors wrap
-// ErrNoSeed if none answers, ErrMismatch, or ctx's error.
+// Join joins a cluster through the given seeds, which are gossip addresses. After a seed has answered, Join waits until all
+// reachable members use the ring that includes this node, but for a few seconds at most. It blocks until Run has opened the
+// node's ports. Errors wrap ErrNoSeed if none answers, ErrMismatch, or ctx's error.
 func (n *Node) Join(ctx context.Context, seeds ...string) error {
 	select {
 	case <-n.opened:

@@ -106,7 +106,7 @@ func TestLateHeirOfOneOfSeveral(t *testing.T) {
 	}
 }
 
-// If a late holder did not answer the settlements of several slots, they can be sent again, and then all slots are free.
+// If a holder does not answer the settlements of several slots in time, the caller can repeat them. Then all slots are free.
 func TestSettleAgainAfterLateHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")

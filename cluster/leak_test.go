@@ -55,7 +55,7 @@ func TestJoinsLeakNothing(t *testing.T) {
 	})
 }
 
-// prints are the resources of a process.
+// prints is the footprint of a process: the resources that it uses.
 type prints struct {
 	goroutines, files int
 	heap              uint64

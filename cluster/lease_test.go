@@ -15,8 +15,8 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// A hot is one key with callers at several nodes, and an ideal bucket from which the test takes the same admissions. The test
-// counts an admission when its answer arrives, so the ideal bucket may hold the tokens of that delay beyond the burst.
+// hot models one hot key with callers at several nodes. The test charges each admission to an ideal bucket too. It does so when
+// the answer arrives, so the ideal bucket holds the burst plus the refill during that delay.
 type hot struct {
 	t     *testing.T
 	nodes map[string]*cluster.Node
@@ -49,13 +49,13 @@ func newHot(t *testing.T, c *clustertest.Cluster, key, l string) *hot {
 	return h
 }
 
-// rate returns the tokens of a second.
+// rate returns the refill in tokens a second.
 func (h *hot) rate() float64 { return float64(h.limit.Tokens) / h.limit.Per.Seconds() }
 
 // most returns how many tokens the ideal bucket holds.
 func (h *hot) most() float64 { return float64(h.limit.Burst) + h.rate()*wayBack.Seconds() }
 
-// ask asks name for one token.
+// ask asks the named node for one token.
 func (h *hot) ask(name string) {
 	d, err := h.nodes[name].Check(context.Background(), bucket.Request{Key: h.key, Limit: h.limit, Cost: 1, OnLost: bucket.Deny})
 	h.mu.Lock()
@@ -75,7 +75,7 @@ func (h *hot) ask(name string) {
 	h.at, h.over = now, max(h.over, -h.level)
 }
 
-// load runs a caller at each of names for the time d. Each caller asks rate times a second or a little less.
+// load runs a caller at each of the named nodes for the time d. Each caller asks at the given rate a second, or a little slower.
 func (h *hot) load(d time.Duration, rate int, names ...string) {
 	var all sync.WaitGroup
 	for i, name := range names {
@@ -97,7 +97,7 @@ func (h *hot) sum() (allowed int) {
 	return allowed
 }
 
-// leased returns the share of answers that came from leases.
+// leased returns the fraction of answers that came from leases.
 func (h *hot) leased() float64 { return float64(h.source[bucket.FromLease]) / float64(h.asked) }
 
 // A hot key is allowed at nodes that do not hold it, and its holder is asked twice in 100 ms at most. Unused tokens come back.

@@ -54,8 +54,8 @@ func (n *Node) HandOver(ctx context.Context) error {
 // missing when its holder crashed, buckets would be lost.
 const maxKeepTime = 10 * time.Second
 
-// awaitReplicas waits until this node keeps no replica that is the only one, or until all members leave. It waits at most for
-// maxKeepTime, and at most for half of the time until ctx ends.
+// awaitReplicas waits until each replica on this node also exists elsewhere, or until all members are leaving. It waits at most
+// for maxKeepTime, and at most for half of the time until ctx ends.
 func (d *driver) awaitReplicas(ctx context.Context) error {
 	wait := maxKeepTime
 	if end, ok := ctx.Deadline(); ok {
@@ -74,7 +74,7 @@ func (d *driver) hasNothingToHandOver() bool {
 	return !d.hasOtherHolder()
 }
 
-// hasOtherHolder reports whether another member holds keys and does not leave too.
+// hasOtherHolder reports whether another member is a holder and is not leaving.
 func (d *driver) hasOtherHolder() bool {
 	v := d.view.Load()
 	return v != nil && slices.ContainsFunc(v.members, func(m *member) bool { return m.peer != nil && !m.Draining && !m.Gateway })

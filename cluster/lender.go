@@ -25,7 +25,7 @@ func (l lender) Lend(ctx context.Context, r borrow.Renewal) (borrow.Loan, error)
 	return l.askForLoan(ctx, l.newLendAsk("", &r))
 }
 
-// askForLoan sends a, a new ask, to the holder of its key.
+// askForLoan sends a new ask to the holder of its key.
 func (l lender) askForLoan(ctx context.Context, a *Ask) (borrow.Loan, error) {
 	s := l.newSearch(ctx)
 	err := l.askHolder(ctx, a, a.Checks[0].Partition, &s)
@@ -41,9 +41,9 @@ func (l lender) askForLoan(ctx context.Context, a *Ask) (borrow.Loan, error) {
 	return loanOf(a), nil
 }
 
-// newLendAsk returns the ask for r. outside is the name of a borrower outside the cluster, or "" if this node borrows. The ask
-// has that name as the key of a second check. Holders of versions without such borrowers refuse an ask with two checks. If the
-// ask had only one, they would lend the tokens to this node.
+// newLendAsk returns the ask for r. The first argument names a borrower outside the cluster, or is "" if this node borrows. The
+// name travels as the key of a second check, because older holders, which do not support such borrowers, refuse an ask with two
+// checks. With only one check, they would lend the tokens to this node.
 func (l lender) newLendAsk(outside string, r *borrow.Renewal) *Ask {
 	a := l.newAsk(OpLend)
 	a.Checks = append(a.Checks, Check{Partition: r.Partition, Request: r.Request})
@@ -54,7 +54,7 @@ func (l lender) newLendAsk(outside string, r *borrow.Renewal) *Ask {
 	return a
 }
 
-// loanOf returns the answer to a.
+// loanOf returns the loan in the ask's answer.
 func loanOf(a *Ask) borrow.Loan {
 	return borrow.Loan{
 		Holder: a.Answer.Holder, Level: a.Checks[0].Decision.Remaining, Held: a.Answer.Held, Next: a.Answer.Next, Lease: a.Answer.Lease,
@@ -64,7 +64,8 @@ func loanOf(a *Ask) borrow.Loan {
 // ErrNotLent is the error of Node.Lend if the holder of the key cannot be reached, or does not lend at the moment.
 var ErrNotLent = errors.New("the holder of the key does not lend")
 
-// The bounds of the name of a borrower outside the cluster, in bytes. The least is enough for a random name that nobody guesses.
+// The bounds on the length of an outside borrower's name, in bytes. The minimum is enough for a random name that cannot be
+// guessed.
 const (
 	minBorrower = 16
 	maxBorrower = 64
@@ -73,9 +74,9 @@ const (
 // Lend lends tokens to a borrower outside the cluster, or takes them back. An implementation of borrow.Holders outside the
 // cluster calls it. r.Partition need not be set.
 //
-// The node passes r on to the holder of the key, and keeps nothing of it. So the borrower may send each renewal to another node,
-// and its leases outlive this one. The name borrower has 16 to 64 bytes, and must differ from the names of all other borrowers,
-// past ones too.
+// The node passes r on to the holder of the key, and keeps no state. So the borrower may send each renewal to a different node,
+// and its leases outlive this node. The borrower's name has 16 to 64 bytes, and must differ from the names of all other
+// borrowers, including past ones.
 //
 // Errors wrap ErrNotLent, ErrNotReady, bucket.ErrID for a bad name, another error of bucket.Request.Check, or ctx's error. If the
 // holder has lent tokens although Lend returns an error, they count as spent.
@@ -122,7 +123,7 @@ func checkRenewal(r *borrow.Renewal) error {
 	return nil
 }
 
-// lendHere is onLend for a, a new ask for a key that this node holds. The error wraps bucket.ErrMoved if this node may not
+// lendHere calls onLend with a new ask for a key that this node holds. The error wraps bucket.ErrMoved if this node may not
 // decide.
 func (h *holder) lendHere(a *Ask) (borrow.Loan, error) {
 	defer h.releaseAsk(a)
@@ -137,7 +138,8 @@ func (h *holder) lendHere(a *Ask) (borrow.Loan, error) {
 	return loanOf(a), nil
 }
 
-// borrowerOf returns the name under which the tokens of a, an ask of the node from, are lent. It returns "" if a is not valid.
+// borrowerOf returns the name under which the ask's tokens are lent: that of the asking node, or of an outside borrower. It
+// returns "" if the ask is not valid.
 func borrowerOf(from ring.Member, a *Ask) string {
 	switch len(a.Checks) {
 	case 1:
@@ -148,8 +150,8 @@ func borrowerOf(from ring.Member, a *Ask) string {
 	return ""
 }
 
-// onLend lends the tokens for which a asks, and takes back the tokens that a returns. The borrower is the node from, or the
-// borrower outside the cluster that a names.
+// onLend lends the tokens that the ask requests, and takes back those that it returns. The borrower is the asking node, unless
+// the ask names a borrower outside the cluster.
 func (h *holder) onLend(now bucket.Instant, from ring.Member, a *Ask) error {
 	to := borrowerOf(from, a)
 	if to == "" || a.Rest < 0 || a.Back < 0 || a.Checks[0].Request.Durability == bucket.Sync {
@@ -180,8 +182,8 @@ func (h *holder) onLend(now bucket.Instant, from ring.Member, a *Ask) error {
 	return nil
 }
 
-// replicateLoan sends the heir the tokens that ln has set aside in the bucket of r. The tokens are lent only once the heir knows
-// of them, so that the next holder counts everything that a lease may spend. replicateLoan does not wait for that.
+// replicateLoan replicates r's bucket to the heir, including the tokens that ln has set aside. The tokens are lent only once the
+// heir knows of them, so that the next holder counts everything that a lease may spend. replicateLoan does not wait for the heir.
 func (h *holder) replicateLoan(p ring.Partition, r *bucket.Request, ln bucket.Lending) {
 	key := strings.Clone(r.Key)
 	if r.Durability == bucket.Ephemeral {

@@ -45,7 +45,7 @@ func TestLongLease(t *testing.T) {
 	})
 }
 
-// A bucket that is small, or has lost many of its tokens, gives no long leases, so that all nodes can use the rest.
+// A bucket that is small or low on tokens gives no long leases, so that its tokens stay available to all nodes.
 func TestLongLeaseRefused(t *testing.T) {
 	for _, l := range []string{"1/h burst 1000", "1/h burst 1500", "100/s burst 200"} {
 		bubble.Test(t, func(t *testing.T) {
@@ -95,7 +95,7 @@ func TestLongLeaseMoves(t *testing.T) {
 	}
 }
 
-// A hot key gets a lease even if long leases have taken all places of its set. The tokens of the replaced lease are given back.
+// A hot key gets a lease even if long leases fill its set in the lease table. The tokens of the replaced lease are given back.
 func TestLeaseReplacesLongLease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")

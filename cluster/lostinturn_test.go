@@ -13,7 +13,7 @@ import (
 )
 
 // The limit of a key holds while its holders are lost one after the other. The callers of each node wait as long as they are told,
-// and some want many tokens at once. If a share still kept promises from the first loss, up to 20 tokens would come on top.
+// and some want many tokens at once. If a share still kept promises from the first loss, up to 20 extra tokens would be admitted.
 func TestHoldersLostInTurn(t *testing.T) {
 	for _, text := range []string{"20/s burst 30", "1/s burst 6"} {
 		for _, between := range []time.Duration{0, 200 * time.Millisecond, time.Second} {
@@ -28,9 +28,9 @@ func TestHoldersLostInTurn(t *testing.T) {
 	}
 }
 
-// loseInTurn starts seven nodes, and takes three holders of a key under l from the network, one after the other. Each follows after
-// the time between, once the last one is replaced. It returns the largest number of tokens by which the admissions of all other
-// nodes exceeded the limit.
+// loseInTurn starts seven nodes, and disconnects three successive holders of a key with the limit l. Before each loss it waits
+// for the given time, and after each loss until the holder is replaced. It returns the largest number of tokens by which the
+// admissions of all other nodes exceeded the limit.
 func loseInTurn(t *testing.T, l bucket.Limit, between time.Duration) float64 {
 	c := clustertest.Start(t, "a", "b", "c", "d", "e", "f", "g")
 	var (

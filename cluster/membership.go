@@ -21,7 +21,7 @@ type membership struct {
 	rings     rings
 	isAllHeld bool // the core knows that each partition has had a holder; only watchMembers uses it
 
-	hasNewView chan struct{} // has an element when the view has changed, for knockWhileGone
+	hasNewView chan struct{} // wakes knockWhileGone when the view has changed
 }
 
 const (
@@ -92,14 +92,14 @@ func (e exitedRuns) has(m gossip.Member) bool {
 	return ok
 }
 
-// keep drops the runs that are not among members any more, because gossip has noticed their end.
+// keep drops the runs that are not among the given members, because gossip has noticed their end.
 func (e exitedRuns) keep(members []gossip.Member) {
 	maps.DeleteFunc(e, func(r core.Run, _ struct{}) bool {
 		return !slices.ContainsFunc(members, func(m gossip.Member) bool { return m.ID == r.ID && m.Boot == r.Boot })
 	})
 }
 
-// reportExits passes the core the runs that have exited.
+// reportExits reports the exited runs to the core.
 func (m *membership) reportExits(exited exitedRuns) {
 	if len(exited) == 0 {
 		return
@@ -124,7 +124,7 @@ func (m *membership) knockWhileGone(ctx context.Context, g *gossip.Gossip) error
 		}
 		var knocking sync.WaitGroup
 		some, stop := context.WithCancel(ctx)
-		knocking.Go(func() { _ = m.knockForGone(some, g) }) // its error only means that some has ended
+		knocking.Go(func() { _ = m.knockForGone(some, g) }) // its error only means that its context has ended
 		for ctx.Err() == nil && m.hasGone() {
 			_ = m.sleep(ctx, time.Second) // if ctx has ended, so does the loop
 		}
@@ -139,8 +139,8 @@ func (m *membership) hasGone() bool {
 }
 
 // contestName returns an error that wraps ErrNameTaken if another living node has this one's name and this node has to end.
-// Exactly one of the two goes on. If the newer run has not served yet, it ends, because its name is not free. If the newer run
-// serves, the older run ends: it did not answer when the newer one took its place.
+// Exactly one of the two keeps running. If the newer run has not served yet, it ends, because its name is not free. If the newer
+// run serves, the older run ends: it did not answer when the newer one took its place.
 func (m *membership) contestName(ctx context.Context, conflicts []gossip.Conflict) error {
 	for _, c := range conflicts {
 		switch {
@@ -160,7 +160,7 @@ func (m *membership) contestName(ctx context.Context, conflicts []gossip.Conflic
 	return nil
 }
 
-// isReplacedBy reports whether newer, a later run of this node, answers and has served.
+// isReplacedBy reports whether the given later run of this node answers and has served.
 func (m *membership) isReplacedBy(ctx context.Context, newer gossip.Member) bool {
 	ctx, cancel := context.WithTimeout(ctx, greetWait)
 	defer cancel()
@@ -174,7 +174,7 @@ func (m *membership) isReplacedBy(ctx context.Context, newer gossip.Member) bool
 	return r.Err == "" && r.Boot == newer.Boot && r.Served
 }
 
-// followMembers makes a view of members, without those whose processes have exited. This node then uses that view.
+// followMembers makes a view of the given members, without those whose processes have exited. This node then uses that view.
 func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) error {
 	began := time.Now()
 	members = slices.DeleteFunc(slices.Clone(members), func(other gossip.Member) bool {
@@ -200,9 +200,9 @@ func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) e
 	return nil
 }
 
-// hearAllHeld passes on to the core that each partition has had a holder, if one of members reports that. It ignores gateways:
-// they may still run after all holders have stopped and started again from saved buckets. It clears the reports in members, so
-// that a change of them alone does not make a new view.
+// hearAllHeld informs the core if one of the given members reports that each partition has had a holder. It ignores gateways:
+// they may still run after all holders have stopped and started again from saved buckets. It clears AllHeld in the given members,
+// so that a change of that flag alone does not make a new view.
 func (m *membership) hearAllHeld(members []gossip.Member) {
 	isHeld := false
 	for i := range members {
@@ -215,7 +215,7 @@ func (m *membership) hearAllHeld(members []gossip.Member) {
 	}
 }
 
-// newView returns the view of members. Members that stay keep the connections of old.
+// newView returns a view of the given members. Those that are also in the old view keep their connections.
 func (m *membership) newView(old *view, members []gossip.Member) (*view, error) {
 	holders := slices.DeleteFunc(slices.Clone(members), func(m gossip.Member) bool { return m.Gateway })
 	targets := slices.DeleteFunc(slices.Clone(holders), func(m gossip.Member) bool { return m.Draining })
@@ -244,8 +244,8 @@ func (m *membership) newView(old *view, members []gossip.Member) (*view, error) 
 	return v, nil
 }
 
-// connectMember returns a member for is, the description by gossip. It keeps the connection in old if that is to the same run,
-// and makes a new one otherwise.
+// connectMember returns the member for a description from gossip. It reuses the old view's connection if that leads to the same
+// run, and makes a new one otherwise.
 func (m *membership) connectMember(old *view, is gossip.Member) *member {
 	made := &member{Member: is, chargeNow: m.chargeNow}
 	if old != nil {
@@ -268,7 +268,7 @@ func (m *membership) connectMember(old *view, is gossip.Member) *member {
 	return made
 }
 
-// closeUnused closes the connections of old, which may be nil, that v does not use.
+// closeUnused closes those connections of the old view that v does not use. The old view may be nil.
 func closeUnused(old, v *view) {
 	if old == nil {
 		return
@@ -283,20 +283,20 @@ func closeUnused(old, v *view) {
 
 func (m *membership) closePeers() { closeUnused(m.view.Load(), &view{}) }
 
-// All nodes learn of a new member at the same time, and a new ring takes each of them some milliseconds. So that callers do not
-// meet several busy nodes at once, the nodes use the new ring one after the other. That matters most if they share one machine.
-// The new node is last, so that all others know it when it claims its partitions.
+// All nodes learn of a new member at the same time, and a new ring takes each of them some milliseconds. The nodes switch to the
+// new ring in turns, so that callers do not meet several busy nodes at once. That matters most if they share one machine. The new
+// node is last, so that all others know it when it claims its partitions.
 //
-// This was measured with 4 nodes on a machine with 2 processors, at 2,000 checks a second. While a node joined, the slowest
-// hundredth of the checks took 1.8 times as long as before. Without turns it took 2.5 times as long. These are medians of 52
-// joins with turns and 28 joins without. 50 of the 52 joins stayed below 3 times, and 19 of the 28.
+// This was measured with 4 nodes on a machine with 2 processors, at 2,000 checks a second. While a node joined, the slowest 1% of
+// the checks took 1.8 times as long as before. Without turns it took 2.5 times as long. These are medians of 52 joins with turns
+// and 28 joins without. The factor stayed below 3 in 50 of the 52 joins with turns, and in 19 of the 28 without.
 const (
 	turns    = 4 // the fifth node has its turn together with the first
 	turnTime = 15 * time.Millisecond
 )
 
-// turnAfter returns how long this node waits before it makes a view of members. It does not wait if a member has changed or is
-// gone, or if a process has exited, because partitions may then be without a holder.
+// turnAfter returns how long this node waits before it makes a view of the given members. It does not wait if a member has
+// changed or is gone, or if a process has exited, because partitions may then be without a holder.
 func (m *membership) turnAfter(members []gossip.Member, exited exitedRuns) time.Duration {
 	v := m.view.Load()
 	switch {
@@ -310,14 +310,14 @@ func (m *membership) turnAfter(members []gossip.Member, exited exitedRuns) time.
 	return time.Duration(v.self%turns) * turnTime
 }
 
-// A turn is the time at which it is this node's turn to use a new ring. The zero value waits for nothing.
+// A turn is a timer that delays this node's switch to a new ring. The zero value waits for nothing.
 type turn struct {
 	timer   *time.Timer
 	come    <-chan time.Time
 	hasCome bool
 }
 
-// await reports whether the turn has come. The turn comes when wait has passed since the first call after the last end.
+// await reports whether the turn has come. The first call starts the timer with the given delay, and the method end resets it.
 func (t *turn) await(wait time.Duration) bool {
 	if wait <= 0 || t.hasCome {
 		return true

@@ -1,5 +1,5 @@
-// Package cluster is a node among nodes: it finds the other nodes, knows which node holds a key, and gets every check decided by
-// that node.
+// Package cluster implements one node of a cluster. The node finds the other nodes, knows which of them holds a key, and sends
+// each check to that holder.
 //
 // If a Node holds the partition of a key, it decides on the key in its own memory. For all other keys it asks the holder. If the
 // holder does not answer within Config.PeerWait, the request's OnLost rule decides. A node repeats the denials of a holder until
@@ -9,7 +9,7 @@
 //
 // # Where things are
 //
-// A check goes through check.go, asker.go and, at the holder, handler.go and holder.go. These are the other rooms:
+// A check goes through check.go, asker.go and, at the holder, handler.go and holder.go. The rest is in these packages:
 //
 //	protocol   what nodes ask each other, and the interface of a transport
 //	core       which partitions a node holds, and how they move; it does no I/O
@@ -55,7 +55,7 @@ var (
 
 // A Node is one member of a cluster. Its methods are safe for concurrent use. It answers checks once Ready is closed.
 type Node struct {
-	checker    // through it also the core, the members and the clock
+	checker    // also gives access to the core, the members and the clock
 	charger    charger
 	saver      saver
 	joiner     joiner
@@ -102,7 +102,7 @@ func New(c Config) (*Node, error) {
 	if err := n.saver.init(&n.driver, partitions); err != nil {
 		return nil, err
 	}
-	n.lastHold.Store(n.boot) // a larger number than all holds of earlier runs, which other nodes may still remember
+	n.lastHold.Store(n.boot) // above every Ask.Hold of earlier runs, which other nodes may still remember
 	if err := n.openCore(partitions, n.saver.dir != nil); err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func New(c Config) (*Node, error) {
 	return n, nil
 }
 
-// connectParts sets, in each part of the node, the parts that it uses.
+// connectParts links each part of the node to the parts that it uses.
 func (n *Node) connectParts(builder *ring.Builder) {
 	maxKeys, _ := n.store.Most()
 	n.denials.init(&n.asker, n.hot)
@@ -130,7 +130,7 @@ func (n *Node) connectParts(builder *ring.Builder) {
 	n.readiness.asker = &n.asker
 }
 
-// gossipConfig returns the configuration of the node's gossip. peer is the address of its transport.
+// gossipConfig returns the configuration of the node's gossip. The argument peer is the address of the node's transport.
 func (n *Node) gossipConfig(peer string) gossip.Config {
 	c := n.config
 	return gossip.Config{
@@ -142,7 +142,7 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 
 // Run opens the node's ports, joins Config.Seeds and the addresses that Config.FindSeeds finds, and serves. It tries again until
 // a seed answers. It blocks until ctx ends, Close is called, or something breaks. In the first two cases it returns nil. Errors
-// wrap ErrNameTaken or ErrMismatch if the cluster has no place for this node. Run is called once.
+// wrap ErrNameTaken or ErrMismatch if the cluster refuses this node. Run is called once.
 func (n *Node) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -188,7 +188,7 @@ func (n *Node) Run(ctx context.Context) error {
 	return err
 }
 
-// open opens the transport and gossip. Close calls stop, which ends Run.
+// open opens the transport and gossip. It keeps the function stop, with which Close ends Run.
 func (n *Node) open(stop context.CancelFunc) (*gossip.Gossip, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -348,8 +348,7 @@ func (n *Node) SetPolicy(hash uint64) {
 }
 
 // SetClientAddr sends all members the host:port at which this node answers clients. They show it in MemberStatus.Clients. If the
-// host stands for all addresses, such as 0.0.0.0, the host of the node's peer address replaces it. It has no effect after Run has
-// begun.
+// host is a wildcard, such as 0.0.0.0, the host of the node's peer address replaces it. It has no effect after Run has begun.
 func (n *Node) SetClientAddr(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -18,8 +18,8 @@ import (
 // outsider is the name of a borrower outside the cluster.
 const outsider = "a borrower without a node"
 
-// A borrower outside the cluster may send each renewal to another node, because the holder records the lease under the borrower's
-// name. If a node has a lease of the same key, that is a separate lease.
+// A borrower outside the cluster may send each renewal to a different node, because the holder records the lease under the
+// borrower's name. If a node has a lease of the same key, that is a separate lease.
 func TestLendOutside(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")

@@ -91,7 +91,7 @@ func (n *Node) Missing() []ring.Member {
 var (
 	ErrAlive      = errors.New("member is alive")                        // a member that is alive leaves by itself when it is stopped
 	ErrNotMissing = errors.New("no such member is missing")              // it has left, was forgotten, or has never been a member
-	ErrUnsure     = errors.New("members may be alive where nobody sees") // a person has to make sure that they are not
+	ErrUnsure     = errors.New("members may be alive where nobody sees") // an operator has to confirm that they are dead
 )
 
 // Forget removes members that are missing, as if they had left. They stop counting for the majority: at this node at once, and at
@@ -99,7 +99,7 @@ var (
 //
 // If a removed member is still alive beyond a network cut, both sides decide, and each admits the full limits. So Forget first
 // asks the members at their last addresses, which takes up to a second. It does not remove a member that answers. If a host does
-// not confirm that the member's process has exited, Forget removes the member only if sure is set.
+// not confirm that the member's process has exited, Forget removes the member only if the argument sure is true.
 //
 // Errors wrap ErrAlive, ErrNotMissing, ErrUnsure or ErrNotReady. Then no member was removed.
 func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) error {
@@ -128,7 +128,7 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) error {
 			c.ForgetMember(now, id)
 		}
 	})
-	_, _ = n.Reports(ctx, func(ring.Member) Question { return Question{Forget: ids} }) // a member that does not get this keeps looking for them
+	_, _ = n.Reports(ctx, func(ring.Member) Question { return Question{Forget: ids} }) // if this is lost, a member keeps looking
 	n.log.Warn("members are forgotten, buckets that only they had are lost", "peer", ids)
 	return nil
 }
@@ -153,8 +153,8 @@ func (j *joiner) knownByID() map[ring.Member]knownMember {
 	return byID
 }
 
-// askMissing asks ids at their last addresses whether they are alive. It returns the members that may be alive, or an error that
-// wraps ErrAlive if one answers.
+// askMissing asks the given members at their last addresses whether they are alive. It returns the members that may be alive, or
+// an error that wraps ErrAlive if one answers.
 func (j *joiner) askMissing(ctx context.Context, ids []ring.Member) (unsure []string, err error) {
 	seen := j.knownByID()
 	ctx, cancel := context.WithTimeout(ctx, greetWait)

@@ -37,10 +37,10 @@ type (
 	// A Term counts the holders that a partition has had. The higher term replaces the lower.
 	Term = protocol.Term
 
-	// A Refusal is a member with which this node cannot speak because one of the two refuses the other.
+	// A Refusal describes a member with which this node cannot speak, because one of the two refuses the other.
 	Refusal = protocol.Refusal
 
-	// A Refuser is which of two nodes refuses the other.
+	// A Refuser identifies which of two nodes refuses the other.
 	Refuser = protocol.Refuser
 
 	// A RefusalReporter is a Transport that reports which members refuse this node, so that Node.Status can name them.

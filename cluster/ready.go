@@ -27,7 +27,8 @@ const (
 	maxProblems = 8
 )
 
-// run closes ready once the node has its partitions and the others use the same ring. Then it logs problems until ctx ends.
+// run closes the channel r.ready once the node has its partitions and the others use the same ring. Then it logs problems until
+// ctx ends.
 func (r *readiness) run(ctx context.Context) error {
 	if err := r.awaitMembers(ctx); err != nil {
 		return err
@@ -79,7 +80,7 @@ func (r *readiness) awaitMembers(ctx context.Context) error {
 	return err
 }
 
-// followsAll reports whether the core has a view that contains all of members.
+// followsAll reports whether the core has a view that contains all the given members.
 func (r *readiness) followsAll(members []gossip.Member) bool {
 	v := r.followed.Load()
 	return v != nil && v.hasAll(members)
@@ -164,8 +165,8 @@ func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err erro
 	return isSound, err
 }
 
-// awaitNoProblems returns when there are no problems. It logs them every problemsTick. logged is the time of the last such log
-// line.
+// awaitNoProblems returns when there are no problems. It logs them every problemsTick. It keeps the time of the last such log
+// line in *logged.
 func (r *readiness) awaitNoProblems(ctx context.Context, logged *time.Time) error {
 	return r.poll(ctx, func() bool {
 		lines := r.problems()
@@ -193,8 +194,8 @@ func (r *readiness) logProblems(ctx context.Context) error {
 	}
 }
 
-// problems returns the reasons why this node runs but is not ready: a line for each twin, then a heading and a line for each
-// refusal.
+// problems returns the reasons why this node runs but is not ready: a line for each node that advertises this node's address,
+// then a heading and a line for each refusal.
 func (r *readiness) problems() []string {
 	g := r.openGossip()
 	if g == nil {
@@ -227,8 +228,8 @@ func (r *readiness) refusals() map[ring.Member]Refusal {
 	return byID
 }
 
-// twinProblems returns a line for each node that advertises an address of this one. There is no line for a younger node if this
-// one also has other members, so that a new node with a wrong address does not stop a node that works.
+// twinProblems returns a line for each node that advertises an address of this one. It skips a younger node if this node also has
+// other members. That way a new node with a wrong address does not stop a node that works.
 func (r *readiness) twinProblems(v *view, twins []gossip.Twin) (lines []string) {
 	for _, t := range twins[:min(len(twins), maxProblems)] {
 		if t.Boot > r.boot && v != nil && v.hasThird(r.name, t.ID) {
@@ -249,8 +250,8 @@ func (v *view) hasThird(a, b ring.Member) bool {
 	return false
 }
 
-// isolatingRefusals returns the refusals that keep this node from being ready. There are some only if this node cannot speak with
-// any other holder. If there is only one other holder, this node must also be at fault. If two nodes do not trust each other, the
+// isolatingRefusals returns the refusals that keep this node from being ready. It returns none if this node can speak with any
+// other holder. If there is only one other holder, this node must also be at fault. If two nodes do not trust each other, the
 // younger one is at fault.
 func (r *readiness) isolatingRefusals(v *view, refusals map[ring.Member]Refusal) (all []Refusal) {
 	isFaulty := false

@@ -13,7 +13,8 @@ import (
 
 type noPeer struct{ Peer }
 
-// viewOf returns the node self and a view of holders with these names. Their boots are in the order of their names, from 1 for a.
+// viewOf returns a node named by the first argument, and a view with one holder for each letter of the second. Boots follow the
+// alphabet: "a" has boot 1.
 func viewOf(self string, names string) (*Node, *view) {
 	v := &view{}
 	for _, r := range names {
@@ -28,7 +29,7 @@ func viewOf(self string, names string) (*Node, *view) {
 	return n, v
 }
 
-// A node is not ready if no other node accepts it. The members that refuse it, or that it refuses, are ready.
+// A node is not ready if no other node accepts it. The members on the other side of these refusals are ready.
 func TestIsolatingRefusals(t *testing.T) {
 	for _, c := range []struct {
 		what, self, members string

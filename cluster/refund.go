@@ -18,7 +18,7 @@ type refund struct {
 	hold  uint64
 	check Check
 	holds []bucket.Hold  // tokens that this node itself took
-	until bucket.Instant // when the refund is given up or, once it is confirmed, reviewed
+	until bucket.Instant // when to give up the refund; once it is confirmed, when to review it
 
 	// The holder that has confirmed the refund, the Instant at which it did, and the number of reviews since then.
 	holder  ring.Member
@@ -28,17 +28,17 @@ type refund struct {
 }
 
 const (
-	// refundFor is for how long a refund is sent again if no holder confirms it. It equals bucket.HoldFor, because after that
+	// refundFor is how long a refund is retried if no holder confirms it. It equals bucket.HoldFor, because after that
 	// time a store does not give the tokens back.
 	refundFor = bucket.HoldFor
 
-	// A confirmed refund is reviewed maxReviews times: first after reviewAfter, and then each time after twice as long. It is
-	// sent once more if a member has been silent since then, or if the partition has another holder. The new holder may have
-	// started with an older replica, or with the buckets of a member that was away.
+	// A confirmed refund is reviewed maxReviews times: first after reviewAfter, and then at doubling intervals. A review sends
+	// the refund again if a member has been silent since the confirmation, or if the partition has another holder. The new holder
+	// may have started with an older replica, or with the buckets of a member that was away.
 	reviewAfter = bucket.HoldFor * 3 / 4
 	maxReviews  = 1
 
-	maxRefunds  = 1 << 16 // the most refunds that wait, and the most that are confirmed
+	maxRefunds  = 1 << 16 // bounds the waiting refunds, and separately the confirmed ones
 	refundBatch = 1 << 10 // the most refunds that are sent at once
 
 	minRefundPause = 5 * time.Millisecond // between two rounds
@@ -49,7 +49,7 @@ const (
 // tokens stay charged.
 type refunds struct {
 	*holder
-	wake chan struct{} // has a value if there is a new refund
+	wake chan struct{} // signaled when there is a new refund
 
 	mu        sync.Mutex
 	queue     []refund             // the oldest first; guarded by mu
@@ -67,7 +67,7 @@ func (q *refunds) add(now bucket.Instant, r refund) {
 	q.push(r)
 }
 
-// cloneStrings copies r's strings, because callers may use their memory again.
+// cloneStrings copies r's strings, because callers may reuse their memory.
 func (r *refund) cloneStrings() {
 	req := &r.check.Request
 	req.Key, req.ID, req.Limit.Zone = strings.Clone(req.Key), strings.Clone(req.ID), strings.Clone(req.Limit.Zone)
@@ -107,8 +107,8 @@ func (q *refunds) reviewLater(now bucket.Instant, r refund) {
 	*list = append(*list, r)
 }
 
-// review queues a confirmed refund again if its holder may have been replaced since. silence is the last Instant at which a
-// member did not answer.
+// review queues a confirmed refund again if its holder may have been replaced since. The argument silence is the last Instant at
+// which a member did not answer.
 func (q *refunds) review(now, silence bucket.Instant, route func(p ring.Partition) (ring.Member, Term)) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -152,7 +152,7 @@ func (q *refunds) nextBatch(now bucket.Instant) (batch []refund) {
 	return batch
 }
 
-// requeue puts refunds back that no holder has confirmed.
+// requeue queues unconfirmed refunds again.
 func (q *refunds) requeue(batch []refund) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -232,7 +232,7 @@ func (q *refunds) sendBatch(ctx context.Context, batch []refund) (left []refund)
 	return left
 }
 
-// onRefundAnswer reports whether the refund a is done after m's answer. If m is not the holder, it records the next one.
+// onRefundAnswer reports whether m's answer completes the refund. If m is not the holder, it records the holder that m names.
 func (q *refunds) onRefundAnswer(m *member, a *Ask) bool {
 	p := a.Checks[0].Partition
 	switch {

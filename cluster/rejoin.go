@@ -20,7 +20,7 @@ type knownMembers struct {
 	mu   sync.Mutex
 	byID map[ring.Member]*knownMember // guarded by mu
 
-	changed chan struct{} // has an element when there is something to save
+	changed chan struct{} // signaled when there is something to save
 
 	seeds   []string  // addresses of the seeds, from joiner.seedAddrs; guarded by mu
 	seedsAt time.Time // when seeds were looked up; guarded by mu
@@ -112,8 +112,8 @@ func (k *knownMembers) update(v *view, now time.Time) {
 	}
 }
 
-// filter returns copies of the members for which match returns true. Living members come before gone ones, and in both groups the
-// member with the latest change comes first. The caller holds mu.
+// filter returns copies of the members for which the function match returns true. Living members come before gone ones, and in
+// both groups the member with the latest change comes first. The caller holds mu.
 func (k *knownMembers) filter(match func(*knownMember) bool) []knownMember {
 	var list []knownMember
 	for _, m := range k.byID {
@@ -149,7 +149,7 @@ func (k *knownMembers) forget(id ring.Member) {
 	}
 }
 
-// takeDue returns the gone members that self has to try to reach now. The caller then passes each of them to onAsked.
+// takeDue returns the gone members that this node has to try to reach now. The caller then passes each of them to onAsked.
 func (k *knownMembers) takeDue(v *view, self ring.Member, now time.Time) []knownMember {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -182,7 +182,7 @@ func (k *knownMembers) onAsked(id ring.Member, now time.Time) {
 	}
 }
 
-// knocksFor reports whether self is among the few members of v that try to reach gone.
+// knocksFor reports whether this node is among the few members of v that try to reach the given gone member.
 func (v *view) knocksFor(gone, self ring.Member) bool {
 	if len(v.members) <= knockers {
 		return true
@@ -322,7 +322,7 @@ func (j *joiner) joinRestarted(ctx context.Context, g *gossip.Gossip, m *knownMe
 	j.log.Info("found a member that was started again", "peer", m.ID)
 }
 
-// joinSuccessor joins the node that is at m's address instead of m, if that is the address of a seed. If all nodes have the same
+// joinSuccessor joins the node that has replaced m at its address, if that is the address of a seed. If all nodes have the same
 // single seed address, the node that takes that address has no other way to find them.
 func (j *joiner) joinSuccessor(ctx context.Context, g *gossip.Gossip, m *knownMember) {
 	if !slices.Contains(j.seedAddrs(ctx, g), m.Gossip) {

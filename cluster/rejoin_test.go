@@ -17,7 +17,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A lone makes nodes without seeds, which can be started again at their addresses.
+// lone is a test fixture that starts nodes without seeds, which can be started again at their addresses.
 type lone struct {
 	t     *testing.T
 	net   *clustertest.Net
@@ -138,8 +138,8 @@ func TestFirstNodeIsReadySoon(t *testing.T) {
 	})
 }
 
-// Of three nodes two are gone and one was replaced. The others decide again after a person has confirmed that the two will not
-// come back. Members that are alive, or may be, are not forgotten.
+// Two of three nodes are gone, and one of the two was replaced. The remaining nodes decide again after an operator has confirmed
+// that the two will not come back. Members that are alive, or may be, are not forgotten.
 func TestForget(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
@@ -198,8 +198,8 @@ func TestForgetCommand(t *testing.T) {
 	}
 }
 
-// A node that stood still while another one was started with its name gives way, and the new one goes on. A node that is started
-// with the name of a living one does not start, and the old one goes on.
+// If a node is started with the name of a paused node, the paused node ends and the new one keeps running. If it is started with
+// the name of a node that answers, it fails to start and the old one keeps running.
 func TestTwoOfOneName(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		net1 := clustertest.NewNet(1)

@@ -40,7 +40,7 @@ func (c *replica) requestID() string {
 //
 // The heir's process may have exited, and then there will soon be another heir. Or the heir may not know yet that it is one. In
 // these cases replicateAll sends the replica again, until heirWait after the loss, or until moveWait has passed. It overwrites
-// the slice all.
+// the given slice.
 func (h *holder) replicateAll(ctx context.Context, all []replica) {
 	fresh := h.now() + bucket.Instant(max(h.config.PeerWait, moveWait))
 	for {
@@ -74,8 +74,8 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 	}
 }
 
-// replicateOne is replicateAll for one request. It returns the answer, which is d if the replica has arrived. If s is nil, a
-// search begins now.
+// replicateOne is replicateAll for one request. It returns the answer, which is d if the replica has arrived. The search s limits
+// the wait; if it is nil, a new search begins.
 func (h *holder) replicateOne(ctx context.Context, p ring.Partition, req bucket.Request, d bucket.Decision, s *search) bucket.Decision {
 	if s == nil {
 		now := h.newSearch(ctx)
@@ -109,10 +109,10 @@ func (h *holder) sendReplica(c *replica) (hasHeir bool) {
 	return true
 }
 
-// awaitReplica waits until the heir has the replica, for Config.PeerWait at most, and reports whether it has. again is true if it
-// is useful to send the replica again in a moment. That is so if the heir's process has just exited. Before the Instant fresh it
-// is also so if the heir has just joined and does not know this node yet, or if the heir knows another holder because the
-// partition has moved.
+// awaitReplica waits until the heir has the replica, for Config.PeerWait at most, and reports whether it has. The second result
+// is true if a retry in a moment may succeed. That is the case if the heir's process has just exited. Until the given Instant,
+// two more cases count: the heir has just joined and does not know this node yet, or the partition has moved and the heir knows
+// another holder.
 func (h *holder) awaitReplica(ctx context.Context, c *replica, fresh bucket.Instant) (hasArrived, again bool) {
 	if c.ask == nil {
 		return false, c.out.To != "" && h.now() < fresh // if there is no receiver, another node holds the partition

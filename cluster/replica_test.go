@@ -30,12 +30,12 @@ func (k *keeper) Ask(a *Ask) {
 	k.scriptedPeer.Ask(a)
 }
 
-// failing refuses replicas with err.
+// failing returns an heir's behavior: it refuses replicas with err.
 func failing(err error) func(*Ask, *core.Message) {
 	return func(a *Ask, _ *core.Message) { a.Done(err) }
 }
 
-// silent does not answer for as long as the sender waits.
+// silent acts as an heir that lets the sender time out.
 func silent(a *Ask, _ *core.Message) {
 	go func() {
 		time.Sleep(a.Wait)
@@ -49,7 +49,7 @@ func stranger(a *Ask, _ *core.Message) {
 	a.Done(nil)
 }
 
-// over refuses replicas because another member holds the partitions.
+// over acts as an heir that refuses replicas because another member holds the partitions.
 func over(a *Ask, msg *core.Message) {
 	r := core.Reply{Known: true}
 	for _, part := range msg.Parts {
@@ -59,7 +59,8 @@ func over(a *Ask, msg *core.Message) {
 	a.Done(nil)
 }
 
-// keptNode returns a node whose peers answer replicas with keep, and requests with the durability sync for keys that it holds.
+// keptNode returns a node whose peers answer replicas by calling the given function. It also returns sync requests for keys that
+// the node holds.
 func keptNode(t *testing.T, keep func(*Ask, *core.Message)) (*Node, []bucket.Request) {
 	t.Helper()
 	n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return decided(a, to) })
@@ -116,8 +117,8 @@ func TestSyncKeepsItsDeadline(t *testing.T) {
 	})
 }
 
-// An answer to a peer waits PeerWait for a silent heir, and a moment if the heir has just been lost. Otherwise it does not wait.
-// It never waits longer than the peer does.
+// Before a holder answers a peer, it waits PeerWait for a silent heir, or a moment if the heir has just been lost. Otherwise it
+// does not wait. It never waits longer than the peer does.
 func TestAnswerDoesNotWait(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
@@ -205,7 +206,7 @@ func TestLostForLong(t *testing.T) {
 	})
 }
 
-// If the process of a holder has exited, a check waits heirWait in all for the heir. That holds for a check alone and with
+// If the process of a holder has exited, a check waits a total of heirWait for the heir. That holds for a check alone and with
 // others.
 func TestHeirOfExitedHolder(t *testing.T) {
 	refused := fmt.Errorf("%w: %w", ErrPeerLost, syscall.ECONNREFUSED)

@@ -22,8 +22,8 @@ type Question struct {
 	// Holds asks for the partitions that the node holds.
 	Holds bool `json:"holds,omitempty"`
 
-	// Events asks for up to 100 events. If Boot is the node's present run, these are the events after the one with Seq After.
-	// Otherwise they are the node's last ones.
+	// Events asks for up to 100 events. If Boot is the node's present run, these are the events whose Seq is greater than the
+	// field After. Otherwise they are the node's latest events.
 	Events bool   `json:"events,omitempty"`
 	After  uint64 `json:"after,omitempty"`
 	Boot   uint64 `json:"boot,omitempty"`
@@ -160,8 +160,8 @@ func (n *Node) Report(q Question) Report {
 	return r
 }
 
-// reportKey reports on key, with its decisions after number seen. It returns nil before the node has joined, and for an invalid
-// key.
+// reportKey reports on key, including its decisions after the given sequence number. It returns nil before the node has joined,
+// and for an invalid key.
 func (n *Node) reportKey(key string, seen uint64) *KeyReport {
 	v := n.view.Load()
 	if v == nil || bucket.CheckKey(key) != nil {
@@ -202,7 +202,7 @@ func reportBucket(store *bucket.Store, now bucket.Instant, p ring.Partition, key
 	return b
 }
 
-// onReport answers a, the question of another node.
+// onReport answers a Question from another node.
 func (n *Node) onReport(a *Ask) {
 	var q Question
 	if err := json.Unmarshal(a.Body, &q); err != nil {
@@ -226,9 +226,9 @@ func (n *Node) onReport(a *Ask) {
 	}
 }
 
-// Reports asks all members, including this one, and returns their reports in order of their ids. q returns the question for a
-// member. If a member has not answered after half a second, or when ctx ends, its report has an Err. Reports returns ErrNotReady
-// before the node has joined.
+// Reports asks all members, including this one, and returns their reports in order of their ids. The function q returns the
+// question for each member. If a member has not answered after half a second, or when ctx ends, its report has an Err. Reports
+// returns ErrNotReady before the node has joined.
 func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) ([]Report, error) {
 	v := n.view.Load()
 	if v == nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// reports returns the reports of all members, asked by n.
+// reports makes n ask all members for their reports, and returns them.
 func reports(t *testing.T, n *cluster.Node, q cluster.Question) []cluster.Report {
 	t.Helper()
 	all, err := n.Reports(context.Background(), func(ring.Member) cluster.Question { return q })
@@ -91,7 +91,7 @@ func TestReportOfTheDead(t *testing.T) {
 	})
 }
 
-// A node has events for members that come, leave, die and come back, and for all partitions that it got and gave.
+// A node has events for members that come, leave, die and come back, and for all partitions that it received or handed over.
 func TestEvents(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
@@ -138,7 +138,7 @@ func TestEvents(t *testing.T) {
 	})
 }
 
-// A follower that is too slow gets the number of lost events, and delays no other. It never gets an event twice.
+// A follower that is too slow gets the number of lost events, and does not delay other followers. It never gets an event twice.
 func TestFollowSlowly(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")

@@ -15,7 +15,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// roles makes clusters in which the nodes whose names begin with g are gateways.
+// roles returns the setup for a cluster in which the nodes whose names begin with "g" are gateways.
 func roles() clustertest.Setup {
 	return clustertest.Setup{Config: func(c *cluster.Config) {
 		if strings.HasPrefix(c.Name, "g") {
@@ -24,8 +24,8 @@ func roles() clustertest.Setup {
 	}}
 }
 
-// drain takes all tokens of key that it can get at nodes, for the time long. It returns how many it got, and how many answers
-// were degraded.
+// drain takes all tokens of key that the given nodes allow during the given time. It returns how many it got, and how many
+// answers were degraded.
 func drain(t *testing.T, l bucket.Limit, key string, long time.Duration, nodes ...*cluster.Node) (allowed, degraded int) {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < long; time.Sleep(50 * time.Millisecond) {

@@ -45,7 +45,7 @@ const (
 	// maxElapsed is the greatest age of saved buckets. A greater one comes from a broken clock.
 	maxElapsed = 50 * 366 * 24 * time.Hour
 
-	// keepFor is for how many intervals of Config.StateEvery a partition stays in the files after it has moved. By then its new
+	// keepFor is how long a partition stays in the files after it has moved, in units of Config.StateEvery. By then its new
 	// holder has saved it too.
 	keepFor = 3
 
@@ -107,7 +107,7 @@ func (s *saver) load(ctx context.Context) {
 	}
 }
 
-// loadPartitions passes the core all saved buckets. It returns the number of partitions, and the last error.
+// loadPartitions passes all saved buckets to the core. It returns the number of partitions, and the last error.
 func (s *saver) loadPartitions(ctx context.Context) (loaded int, err error) {
 	now, last, skipped := s.wallTime(), -1, error(nil)
 	err = s.dir.Read(func(p snapshot.Part) error {
@@ -128,8 +128,8 @@ func (s *saver) loadPartitions(ctx context.Context) (loaded int, err error) {
 	return loaded, errors.Join(err, skipped)
 }
 
-// loadMessage passes the core a saved message. elapsed is the time since the save by the wall clock. If it is negative, it counts
-// as 0.
+// loadMessage passes a saved message to the core. The argument elapsed is the time since the save by the wall clock. If it is
+// negative, it counts as 0.
 func (s *saver) loadMessage(elapsed time.Duration, msg *core.Message) error {
 	s.coreMu.Lock()
 	defer s.coreMu.Unlock()
@@ -191,8 +191,8 @@ func (s *saver) saveLast() error {
 }
 
 // save writes the node's buckets. If a partition has moved to another node, its last saved buckets stay in the files for a while,
-// or for good if this is the last save. The pauses of the save take spread in all, which leaves the processors to checks. save
-// logs and counts an error, which wraps ErrNotSaved. If ctx ends, save stops without an error.
+// or for good if this is the last save. The argument spread is the total time for which the save pauses, to leave the processors
+// to checks. save logs and counts an error, which wraps ErrNotSaved. If ctx ends, save stops without an error.
 func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) error {
 	if s.dir == nil {
 		return nil

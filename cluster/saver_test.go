@@ -56,7 +56,7 @@ func stateNode(t *testing.T, dir string, wall time.Time) (n *Node, end func()) {
 	return n, func() { _ = d.Close() }
 }
 
-// tokens takes cost tokens of key, and returns how many are left.
+// tokens charges the given cost to key, and returns how many tokens are left.
 func tokens(t *testing.T, n *Node, key, limit string, cost int64) int64 {
 	t.Helper()
 	l, err := bucket.ParseLimit(limit)
@@ -71,8 +71,8 @@ func tokens(t *testing.T, n *Node, key, limit string, cost int64) int64 {
 	return d.Remaining
 }
 
-// After a restart, a bucket has refilled for the time between the two runs by the wall clock, but at most until it is full. A
-// wall clock that was set back gives nothing, and a quota gets nothing from any clock.
+// After a restart, a bucket has refilled for the time between the two runs by the wall clock, but at most until it is full. If
+// the wall clock was set back, the bucket does not refill. A quota never refills.
 func TestWallClock(t *testing.T) {
 	saved := time.Date(2026, 3, 5, 12, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
-// delays counts durations in classes. Each class is some 3 % wide.
+// delays is a histogram of durations. Each bin is about 3 % wide.
 type delays struct {
 	counts [64 * 32]int
 	all    int
@@ -27,7 +27,7 @@ func (d *delays) add(took time.Duration) {
 	d.most = max(d.most, took)
 }
 
-// at returns the quantile part of the durations, in us.
+// at returns the given quantile of the durations, in microseconds.
 func (d *delays) at(part float64) float64 {
 	left := int(part * float64(d.all))
 	for i, n := range d.counts {

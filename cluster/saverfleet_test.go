@@ -13,7 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
-// saving makes clusters whose nodes save in folders of dirs.
+// saving returns the setup for a cluster whose nodes save in subfolders of the given folder.
 func saving(t *testing.T, dirs string) clustertest.Setup {
 	t.Helper()
 	return clustertest.Setup{Config: func(c *cluster.Config) {

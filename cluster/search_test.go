@@ -42,8 +42,8 @@ func TestSearchTimes(t *testing.T) {
 	})
 }
 
-// A member may take long to answer that it is not the holder any more. The next member still has PeerWait to answer, but all
-// together have at most half a second.
+// A member may be slow to answer that it is not the holder any more. The next member still has PeerWait to answer, but the whole
+// search takes at most half a second.
 func TestSlowRedirect(t *testing.T) {
 	for _, tt := range []struct {
 		takes    time.Duration

@@ -84,7 +84,7 @@ func (s *self) sleep(ctx context.Context, d time.Duration) error {
 
 const pollTick = 10 * time.Millisecond
 
-// poll calls isDone every few milliseconds until it returns true, or ctx ends.
+// poll calls the function isDone every few milliseconds until it returns true, or ctx ends.
 func (s *self) poll(ctx context.Context, isDone func() bool) error {
 	tick := time.NewTicker(pollTick)
 	defer tick.Stop()
@@ -105,7 +105,7 @@ func (s *self) newAsk(op Op) *Ask {
 	return a
 }
 
-// releaseAsk makes a available to newAsk again. a must be done, and nothing may use it any more.
+// releaseAsk returns an ask to the pool of newAsk. The ask must be done, and nothing may use it any more.
 func (s *self) releaseAsk(a *Ask) {
 	clear(a.Checks)
 	s.asks.Put(a)

@@ -12,11 +12,11 @@ import (
 
 // Settle charges reservations at their real costs, or renews them. Each is settled at the holder of its key, with one message for
 // each holder. A repeated settlement gets the answer of the first one and changes nothing. If a settlement gives tokens back, no
-// node repeats an earlier denial of its key once Settle returns, with the exceptions of Reset.
+// node repeats an earlier denial of its key once Settle returns, with the exception that Reset describes.
 //
-// If this node admitted a reservation by its share, it is settled here until the holder has been charged for it, and at the
-// holder after that. For some reservations the answer is not Known: the share could not record them, or bucket.Allow admitted
-// them, and their request never reached the holder.
+// A reservation that this node's share admitted is settled here until the holder has been charged for it. After that it is
+// settled at the holder. Known is false in the answer if a reservation never reached the holder and this node has no record of
+// it. That happens if the share could not record it, or if the rule bucket.Allow admitted it.
 //
 // If a holder cannot be reached within half a second, the error wraps ErrPeerLost, and the answers of that holder are the zero
 // Settled. The caller may repeat these settlements. Settle takes at most MaxChecks settlements. Other errors wrap ErrNotReady,
@@ -78,7 +78,7 @@ type settlements struct {
 	*charger
 	all     []bucket.Settlement
 	answers []bucket.Settled
-	left    []int             // the indexes in all of the settlements that are not done yet
+	left    []int             // the settlements that are not done yet, as indexes into the field all
 	dropped []<-chan struct{} // results of forgetDenials
 }
 
@@ -89,7 +89,7 @@ type settlementGroup struct {
 	ask *Ask // nil for this node itself
 }
 
-// settleOnce sends all settlements that are left to the holders that this node knows. Settlements without an answer stay in left.
+// settleOnce sends the remaining settlements to their holders, as far as this node knows them. Unanswered ones stay in b.left.
 func (b *settlements) settleOnce(ctx context.Context, v *view, end bucket.Instant) error {
 	var groups []*settlementGroup
 	byMember := make(map[int]*settlementGroup)
@@ -170,7 +170,7 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *view, g *settlementGro
 }
 
 // settleOwn settles the settlements of g in this node's own store. If this node does not hold a key, the settlement stays in
-// left.
+// b.left.
 func (b *settlements) settleOwn(v *view, g *settlementGroup) error {
 	now := b.now()
 	for _, i := range g.of {

@@ -32,7 +32,7 @@ type Status struct {
 	Keys         int            `json:"keys"`               // buckets in memory
 	Reservations int            `json:"reservations"`       // outstanding reservations for the keys that this node holds
 	Evicted      uint64         `json:"evicted"`            // buckets dropped because MaxKeys was reached
-	Shared       uint64         `json:"shared"`             // checks decided by buckets that keys share because of LimitKeys
+	Shared       uint64         `json:"shared"`             // checks decided by a shared bucket because LimitKeys was reached
 	Degraded     uint64         `json:"degraded"`           // checks that were answered without their holder
 	Repeated     uint64         `json:"repeated"`           // checks that were denied by a cached denial
 	Leased       uint64         `json:"leased"`             // checks that were allowed by a lease
@@ -69,7 +69,7 @@ func (s Status) HasHolder() bool {
 	return slices.ContainsFunc(s.Members, func(m MemberStatus) bool { return m.Role == RoleHolder })
 }
 
-// Trouble returns the reason, in plain words, if on_lost answers all checks. Otherwise it returns "".
+// Trouble explains in plain words why on_lost answers all checks. It returns "" if there is no such outage.
 func (s Status) Trouble() string {
 	if s.Outage == 0 {
 		return ""
@@ -125,7 +125,7 @@ func (n *Node) Status() Status {
 	return s
 }
 
-// Stats has more counts of a node than its Status. They are for monitoring.
+// Stats has a node's counts for monitoring, in more detail than Status.
 type Stats struct {
 	Partitions core.Standing // partitions that the node holds, wants, or keeps replicas of
 	Ring       int           // partitions of the whole ring that have a target
@@ -133,7 +133,7 @@ type Stats struct {
 	Replicas   bucket.Stats  // replicas of buckets that other nodes hold
 	Lent       bucket.Loans  // tokens that the node has lent to others
 	Borrowed   Borrowed
-	Unrefunded uint64 // requests of denied all-or-nothing checks whose refund no holder confirmed in time: their tokens may still be taken
+	Unrefunded uint64 // refunds of all-or-nothing checks that no holder confirmed in time; the tokens may stay taken
 	Gossip     gossip.Health
 
 	MaxKeys, MaxReservations int // the largest possible values of Buckets.Keys and Buckets.Reservations

@@ -12,12 +12,12 @@ import (
 type taken struct {
 	mu      sync.Mutex
 	entries map[takenID]takenEntry // guarded by mu
-	queue   []takenID              // the keys of entries from index head on, the oldest first; guarded by mu
+	queue   []takenID              // queue[head:] has the keys of the entries, the oldest first; guarded by mu
 	head    int                    // guarded by mu
 	holds   int                    // the number of holds in all entries; guarded by mu
 }
 
-// A takenID is an Ask.Hold of a node.
+// A takenID identifies one take by another node. It is the node's name and the Ask.Hold number that the node chose.
 type takenID struct {
 	from ring.Member
 	hold uint64
@@ -45,8 +45,8 @@ func (t *taken) isRefunded(id takenID) bool {
 	return t.entries[id].isRefunded
 }
 
-// add records holds under id. If id was refunded in the meantime, it returns false, and the caller has to give holds back at
-// once.
+// add records the given holds under id. If id was refunded in the meantime, it returns false, and the caller has to give them
+// back at once.
 func (t *taken) add(now bucket.Instant, id takenID, holds []bucket.Hold) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -71,7 +71,7 @@ func (t *taken) take(now bucket.Instant, id takenID) []bucket.Hold {
 	return entry.holds
 }
 
-// putBack records holds under id again, because the caller could not give all of them back. The next take returns them.
+// putBack records the given holds under id again, because the caller could not give all of them back. The next take returns them.
 func (t *taken) putBack(id takenID, holds []bucket.Hold) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -108,7 +108,7 @@ func (t *taken) dropOld(now bucket.Instant) {
 	}
 }
 
-// sweep drops entries that are too old. If none is left, it frees the memory that many entries have used.
+// sweep drops entries that are too old. If none is left, it frees the memory that a peak of entries has left behind.
 func (t *taken) sweep(now bucket.Instant) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -65,6 +65,7 @@ func (n *Node) Decisions() Decisions {
 // Events returns the events that the node keeps, up to 1,024 of them, the oldest first. It does not block.
 func (n *Node) Events() []Event { return n.events.All() }
 
-// Follow returns a follower of the node's events. The follower begins back events before the next one. If back is 0, it begins
-// with the next event. The node does not wait for a slow follower: one that is more than 1,024 events behind loses the oldest.
+// Follow returns a follower of the node's events. The argument back is the number of past events that the follower reads first.
+// With 0 it begins with the next event. The node does not wait for a slow follower: one that is more than 1,024 events behind
+// loses the oldest.
 func (n *Node) Follow(back int) *Follower { return n.events.Follow(back) }

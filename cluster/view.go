@@ -15,24 +15,24 @@ import (
 // A view is the membership at one time, with the table of the partitions that each member should hold. A view never changes. When
 // the membership changes, there is a new view.
 type view struct {
-	table   *ring.Table    // the ring of all holders that are not leaving, or of all holders if all are
+	table   *ring.Table    // the ring of the holders that are not leaving; if all are leaving, of all holders
 	heirs   *ring.Table    // the ring without this node, which names its heirs; nil if no other member is left
 	members []*member      // all living members, in order of their ids
 	self    int            // index of this node in members
 	since   bucket.Instant // when this node made it
 }
 
-// A member is a node that this one can ask. It lives as long as the node is a member with the same boot and addresses.
+// A member is a node that this one can ask. The value stays in use while that node keeps its boot and addresses.
 type member struct {
 	gossip.Member
 	peer      Peer          // nil for this node itself
 	chargeNow chan struct{} // the channel chargeNow of the driver
-	backFrom  atomic.Int64  // when the member's last silence began, as an Instant, once it has answered again
+	backFrom  atomic.Int64  // the Instant at which the member's last silence began; set when it answers again
 	lost      atomic.Int64  // the Instant since which the member has not answered, plus 1; 0 while it answers
 	suspected atomic.Bool   // confirmExits is finding out whether the member's process has exited
 }
 
-// member returns the member id, or nil if there is none.
+// member returns the member with the given id, or nil if there is none.
 func (v *view) member(id ring.Member) *member {
 	i := v.index(id)
 	if i < 0 {
@@ -41,7 +41,7 @@ func (v *view) member(id ring.Member) *member {
 	return v.members[i]
 }
 
-// index returns the index of the member id, or -1 if there is none.
+// index returns the index of the member with the given id, or -1 if there is none.
 func (v *view) index(id ring.Member) int {
 	i, ok := slices.BinarySearchFunc(v.members, id, func(m *member, id ring.Member) int { return cmp.Compare(m.ID, id) })
 	if !ok {
@@ -60,12 +60,12 @@ func (v *view) holders() (holders []*member) {
 	return holders
 }
 
-// hasAll reports whether all of members are in v.
+// hasAll reports whether all the given members are in v.
 func (v *view) hasAll(members []gossip.Member) bool {
 	return !slices.ContainsFunc(members, func(m gossip.Member) bool { return v.member(m.ID) == nil })
 }
 
-// gossipMembers returns the members for events, or nil if v is nil.
+// gossipMembers returns the members of v as gossip describes them, for use in events. It returns nil if v is nil.
 func (v *view) gossipMembers() []gossip.Member {
 	if v == nil {
 		return nil
@@ -89,7 +89,7 @@ func (v *view) forCore() core.View {
 // maxNames is how many members one line of the log names.
 const maxNames = 20
 
-// changes returns the differences between v, which may be nil, and next for the log.
+// changes returns log attributes that describe how the next view differs from v. v may be nil.
 func (v *view) changes(next *view) []any {
 	names := map[string][]ring.Member{}
 	add := func(key string, id ring.Member) {
@@ -157,7 +157,7 @@ type rings struct {
 	builder *ring.Builder // guarded by mu
 }
 
-// table returns the ring table of the members ids.
+// table returns the ring table of the members with the given ids.
 func (r *rings) table(ids []ring.Member) (*ring.Table, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

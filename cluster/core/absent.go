@@ -27,7 +27,8 @@ func (n *Core) Gone(now bucket.Instant, r Run) {
 }
 
 // addAbsent records a run that is dead but still counts for the majority, as other members have reported. It keeps the earliest
-// time at which a member missed the run. With later times, the members would report it to each other forever.
+// time at which a member missed the run. Otherwise the record would never expire, because the members keep reporting it to each
+// other.
 func (n *Core) addAbsent(now bucket.Instant, r Run) {
 	if was, ok := n.gone[r.ID]; ok && was.boot >= r.Boot || n.members[r.ID] != nil || r.ID == n.Self || n.gateways.hasLaterRun(r) {
 		return
@@ -35,8 +36,8 @@ func (n *Core) addAbsent(now bucket.Instant, r Run) {
 	recordAbsent(n.settled, now, r, maxAbsent)
 }
 
-// recordAbsent adds r to of, unless of already has the number most of entries. If a member has several runs there, the latest run
-// replaces the others. If a run is reported with several times, the earliest time stays.
+// recordAbsent adds r to the map, unless the map already has the given maximum of entries. A later run of a member replaces an
+// earlier one. If a run is reported with several times, the earliest time stays.
 func recordAbsent(of map[ring.Member]absence, now bucket.Instant, r Run, most int) {
 	since := now - bucket.Instant(r.For)
 	was, ok := of[r.ID]
@@ -67,8 +68,8 @@ func (n *Core) learnAbsent(now bucket.Instant, missed, gone []Run) {
 	}
 }
 
-// absentRuns returns the runs in absent, sorted by ID. It rounds their durations up, so that these do not shrink when members
-// pass them on.
+// absentRuns returns the runs in the given map, sorted by ID. It rounds their durations up, so that these do not shrink when
+// members pass them on.
 func absentRuns(now bucket.Instant, absent map[ring.Member]absence) []Run {
 	if len(absent) == 0 {
 		return nil
@@ -86,7 +87,7 @@ func (n *Core) Absent(now bucket.Instant) []Run {
 	return append(absentRuns(now, n.settled), absentRuns(now, n.gateways.missed)...)
 }
 
-// ForgetMember makes the absent member id stop counting: here at once, and at all other members with the next beats. It is for an
+// ForgetMember makes an absent member stop counting: here at once, and at all other members with the next beats. It is for an
 // operator who knows that the member's process has ended. It returns false if id was not absent or still counts. A later run of
 // id is a normal member.
 func (n *Core) ForgetMember(now bucket.Instant, id ring.Member) bool {

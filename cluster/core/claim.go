@@ -51,7 +51,7 @@ const promiseRetries = 10
 // maxClaim is the largest number of partitions that one round claims. The answers for that many fit into one reply.
 const maxClaim = 8192
 
-// recheckShare limits a recheck: it covers at most one in recheckShare of all partitions. No request waits for a recheck, but a
+// recheckShare limits a recheck to 1/recheckShare of all partitions. No request needs the result of a recheck, but the work of a
 // larger one would delay requests.
 const recheckShare = 16
 
@@ -108,12 +108,12 @@ func (n *Core) beginRound(now bucket.Instant) {
 	n.sendClaims(now, ask)
 }
 
-// recheckLeavingAfter is how long a member may take to leave before this node asks it once more about the partitions that it
-// holds. Most members leave within two seconds.
+// recheckLeavingAfter is how long a member may take to leave before this node asks it again about the partitions held here. Most
+// members leave within two seconds.
 const recheckLeavingAfter = 5 * time.Second
 
-// recheckLeaving asks members again that have been leaving for a long time. Such a member still has buckets, because it does not
-// know whether they arrived elsewhere. They did arrive, so no other node claims them.
+// recheckLeaving schedules another recheck with members that have been leaving for a long time. Such a member still has buckets,
+// because it does not know whether they arrived elsewhere. They did arrive, so no other node claims them.
 func (n *Core) recheckLeaving(now bucket.Instant) {
 	for _, m := range n.order {
 		if !m.draining || !m.rechecked || now < m.recheckAt {
@@ -127,7 +127,7 @@ func (n *Core) recheckLeaving(now bucket.Instant) {
 	}
 }
 
-// nextDoubted returns those partitions of doubted that have to be rechecked next, and marks them as claimed in this round.
+// nextDoubted returns which of the given partitions have to be rechecked next, and marks them as claimed in this round.
 func (n *Core) nextDoubted(now bucket.Instant, doubted []int) []int {
 	c := &n.claim
 	i, _ := slices.BinarySearch(doubted, c.recheckFrom)
@@ -144,7 +144,7 @@ func (n *Core) nextDoubted(now bucket.Instant, doubted []int) []int {
 	return some
 }
 
-// sendClaims claims the wanted partitions from the members for which ask returns true.
+// sendClaims claims the wanted partitions from the members for which the given function returns true.
 func (n *Core) sendClaims(now bucket.Instant, ask func(m *member) bool) {
 	c := &n.claim
 	n.counts.Claims++
@@ -244,7 +244,8 @@ func (n *Core) onClaimReply(now bucket.Instant, m *member, msg *Message, r *Repl
 	n.concludeRound(now)
 }
 
-// recordPlace records m's answer about the i-th wanted partition. own has the versions of those of m's replicas that m reported.
+// recordPlace records m's answer about the i-th wanted partition. The map own has the versions that m reported for its own
+// replicas.
 func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own map[ring.Partition]replica) {
 	c := &n.claim
 	p := c.wanted[i]

@@ -48,7 +48,7 @@ func TestLearn(t *testing.T) {
 	}
 }
 
-// New names the wrong field.
+// The error of New names the invalid field.
 func TestConfig(t *testing.T) {
 	good := Config{Self: "a", Store: simStore(), Replicas: simStore(), Partitions: simPartitions}
 	for want, change := range map[string]func(*Config){

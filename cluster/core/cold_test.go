@@ -9,7 +9,7 @@ import (
 )
 
 // If the lost buckets of a former holder arrive after all, they do not count as lost any more. Buckets that were lost at another
-// time still count as lost, and their keys begin by their cold start.
+// time still count as lost, and their keys follow their cold start rule.
 func TestFoundBucketsEndOneLoss(t *testing.T) {
 	for _, twice := range []bool{false, true} {
 		l := newLab(t, "a", "b")

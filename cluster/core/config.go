@@ -44,7 +44,7 @@ type Config struct {
 	// AwaitCharges makes this node take over partitions without deciding on them at once: see Takeovers.
 	AwaitCharges bool
 
-	// Pause is how late a Tick may be; 0 means any delay. If a Tick is later, the process probably stood still, and other nodes
+	// Pause is how late a Tick may be; 0 means no limit. If a Tick is later, the process probably stood still, and other nodes
 	// may have answered in its place. So this node stops deciding until the next Tick, and then its partitions are closed: see
 	// Takeovers.
 	Pause time.Duration
@@ -56,8 +56,8 @@ type Config struct {
 	// Beat is the interval at which this node sends each member a beat, which asks whether the member hears it. Default: 100ms.
 	Beat time.Duration
 
-	// Call replaces Beat on a gateway. It is also the interval at which members tell each other about missing gateways.
-	// Default: 1s.
+	// Call is the interval at which a gateway sends beats, in place of Beat. It is also the interval at which members tell each
+	// other about missing gateways. Default: 1s.
 	Call time.Duration
 
 	// Fence is how long a node keeps deciding without being heard by more than half of the members. Default: 1250ms. It
@@ -67,14 +67,14 @@ type Config struct {
 	// Retry is how long a node waits before it claims a partition again. Default: 50ms.
 	Retry time.Duration
 
-	// Founder lets this node start partitions that have never had a holder without waiting for Found. The other nodes
-	// wait, because two nodes that have only met each other might otherwise found a second cluster.
+	// Founder lets this node skip the wait of Config.Found before it starts partitions that have never had a holder. The other
+	// nodes wait, because two nodes that have only met each other might otherwise start a second cluster.
 	Founder bool
 
 	// Found is how long a view must last before this node starts partitions that have never had a holder. Default: 2s.
 	Found time.Duration
 
-	// Pace limits the bytes a second that this node sends for whole replicas and for partitions that move to new members.
+	// Pace limits, in bytes a second, how fast this node sends whole replicas and hands partitions to new members.
 	// Default: 4 MiB. It does not apply to partitions on which no node decides. It also does not apply to a node that leaves,
 	// which hands over at most 16,384 partitions a second.
 	Pace int

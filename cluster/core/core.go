@@ -20,19 +20,19 @@
 //     receiver answers.
 //  5. A partition is an orphan if all members have the same view and each answers that it does not have the partition. The
 //     target then starts the partition from the replicas of the last term.
-//  6. A holder sends changes to its heir, which keeps the replica. Once a member has a whole replica, the holder names the
+//  6. A holder sends changes to its heir, which keeps the replica. Once a member has a whole replica, the holder announces the
 //     version of that replica to all members. A target starts an orphan only from a replica that is at least as new.
-//  7. If no replica is new enough, the partition is lost: its keys begin by their cold start. It is also lost if no member
+//  7. If no replica is new enough, the partition is lost: its keys follow their cold start rule. It is also lost if no member
 //     knows a holder of it although every partition has had one. Members learn by gossip that every partition has had one.
 //  8. A node that leaves stays until another member has the replicas that it keeps.
 //  9. A node stops deciding [Config].Fence after the last moment at which more than half of the members heard it. From then
-//     on its buckets are stale: a node that claims them merges them, but does not become the holder by them.
+//     on its buckets are stale: a node that claims them merges them, but does not become the holder that way.
 //  10. A member that disappears may decide until its fence ends. Until then the others start no orphan, unless the member's
 //     process has certainly ended.
 //  11. Two copies of a bucket are merged by taking the larger debt, so messages may arrive late, twice and in any order.
 //     If two nodes gave out tokens at the same time, only the larger amount counts.
 //  12. A gateway holds no partition, keeps no replica and does not count for the majority. It asks the holders which members
-//     are missing. If a holder is lost, several nodes answer in its place, and each must know how many they are.
+//     are missing. If a holder is lost, several nodes answer in its place, and each must know how many do so.
 //
 // # Simulator
 //
@@ -59,9 +59,9 @@ type Core struct {
 	table        *ring.Table    // the ring, which names the target of each partition; nil before the first view
 	self         int            // this node's index in table, noIndex while it leaves
 	heirs        *ring.Table    // the ring without this node, which names the heirs
-	me           *member        // stands for this node in fields that name a member; its gone is set, because it is not in members
+	me           *member        // this node, for fields that name a member; marked as gone, because it is not in n.members
 	tableMembers []*member      // the members of table; nil for one that this node does not see
-	heirMembers  []*member      // the same of heirs
+	heirMembers  []*member      // the same for the table n.heirs
 	epoch        uint64         // a hash of the view, with everything that nodes must agree on
 	viewAt       bucket.Instant // when the view came
 
@@ -105,11 +105,11 @@ type Core struct {
 	sorting    []uint64         // buffer of sortByPartition
 	oneState   [1]bucket.State  // buffer of applyReplica
 	heardTimes []bucket.Instant // buffer of updateFence
-	fence      atomic.Int64     // the Instant from which on this node does not decide; see setFence
+	fence      atomic.Int64     // the Instant at which this node stops deciding; see setFence
 	watches    atomic.Bool      // the owner rests, so Stir has to wake it
-	tickBy     atomic.Int64     // the Instant by which the next Tick must come; if it does not, the process stands still
-	quickFence atomic.Int64     // the earlier of fence and tickBy, or 0 while Stir has to wake the owner; so most decisions read only this word
-	stopped    bool             // this node has stopped deciding since fence
+	tickBy     atomic.Int64     // the deadline for the next Tick; a later Tick means that the process was paused
+	quickFence atomic.Int64     // min(fence, tickBy), or 0 while Stir has to wake the owner; most decisions read only this
+	stopped    bool             // this node has stopped deciding, because its fence ended
 	counted    atomic.Int64     // what Counted returns
 	resting    bool             // the owner rests: see Rest
 	quiet      bool             // beats are rare, because nothing happens: see Rest
@@ -229,12 +229,12 @@ func (n *Core) holderOf(p int) (*member, Term) {
 	return nil, q.term
 }
 
-// LostSaved records that the saved state of this node cannot be read. If it then starts a partition without buckets, that
-// partition counts as one that has lost them.
+// LostSaved records that the saved state of this node cannot be read. If it then starts a partition without buckets, the buckets
+// count as lost.
 func (n *Core) LostSaved() { n.savedLost = true }
 
-// Learn records the answer of another node to a request for p. holder is the member that it believes to hold p, or "" if it knows
-// none. term is the highest term of p that it has heard of.
+// Learn records the answer of another node to a request for p. The arguments are the holder of p according to that node, or "" if
+// it knows none, and the highest term of p that it has heard of.
 func (n *Core) Learn(p ring.Partition, holder ring.Member, term Term) {
 	q := &n.parts[p]
 	if q.state != away || term < q.term || term > maxTerm {
@@ -245,8 +245,8 @@ func (n *Core) Learn(p ring.Partition, holder ring.Member, term Term) {
 	n.publishRoute(int(p))
 }
 
-// Unlearn makes this node forget the holder of p. Holder and Route then return the target. It is for the case that two members
-// name each other as the holder, because the one that each has heard of is gone.
+// Unlearn makes this node forget the holder of p. Holder and Route then return the target. It is used when two members name each
+// other as the holder, which happens after the real holder is gone.
 func (n *Core) Unlearn(p ring.Partition) {
 	if q := &n.parts[p]; q.state == away {
 		q.holder, q.maybeLastCopy = nil, q.maybeLastCopy || q.replicaTerm > 0 // the holder may be gone
@@ -254,8 +254,8 @@ func (n *Core) Unlearn(p ring.Partition) {
 	}
 }
 
-// Lost records that holder does not answer requests for p because its process has ended. If this node believed that holder holds
-// p, Holder and Route then return the target.
+// Lost records that the given member does not answer requests for p because its process has ended. If this node believed it to be
+// the holder of p, Holder and Route then return the target.
 func (n *Core) Lost(p ring.Partition, holder ring.Member) {
 	if q := &n.parts[p]; q.holder.name() == holder {
 		q.holder, q.maybeLastCopy = nil, q.replicaTerm > 0

@@ -115,9 +115,8 @@ func TestCostPace(t *testing.T) {
 	}
 }
 
-// compare compares the counts of l with the prediction c. gain is the number of existing nodes that, according to c, get
-// additional partitions. Each of them claims these from all others. With few partitions, more nodes than gain get additional
-// ones.
+// compare compares the counts of l with the prediction c. The argument gain is how many existing nodes c expects to get
+// additional partitions. Each such node claims them from all others. With few partitions, the real number is higher.
 func (l *costLab) compare(what string, f cost.Fleet, c cost.Change, gain float64, all int) {
 	l.t.Helper()
 	others := (l.gained - gain) * float64(all-1)

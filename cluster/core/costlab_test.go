@@ -122,7 +122,7 @@ func (l *costLab) updateViews() {
 	}
 }
 
-// countGained counts the existing nodes that get additional partitions when table replaces the present ring.
+// countGained counts the existing nodes that get additional partitions when the given table replaces the present ring.
 func (l *costLab) countGained(table *ring.Table) {
 	more := map[ring.Member]bool{}
 	for p := range ring.Partition(l.parts) {

@@ -32,7 +32,7 @@ type Standing struct {
 	Lag time.Duration
 }
 
-// Standing returns the standing at now. It visits all partitions.
+// Standing counts this node's partitions by their state. It visits all partitions.
 func (n *Core) Standing(now bucket.Instant) Standing {
 	s := Standing{Counts: n.counts, Held: n.held}
 	for p := range n.parts {
@@ -65,8 +65,7 @@ func (n *Core) Standing(now bucket.Instant) Standing {
 	return s
 }
 
-// recordAck records that m has or has not acknowledged the changes in a message. The message was sent at sent, and the result is
-// known at now.
+// recordAck records whether m has acknowledged the changes in a message. The argument sent is when the message was sent.
 func (m *member) recordAck(now, sent bucket.Instant, arrived bool) {
 	switch {
 	case !arrived && m.behindSince == 0:
@@ -100,7 +99,7 @@ const (
 	hows
 )
 
-// A Move is the way in which partitions moved, with the other member, or "" if there was none.
+// A Move describes how partitions moved, and names the other member involved. With is "" if there was none.
 type Move struct {
 	How  How
 	With ring.Member

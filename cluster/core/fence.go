@@ -53,8 +53,8 @@ func (n *Core) Size() int {
 	return size
 }
 
-// updateFence computes until when this node may decide: until Config.Fence after the last moment at which more than half of the
-// members certainly heard it. It counts itself as one of them.
+// updateFence computes when this node must stop deciding. That is Config.Fence after the last moment at which more than half of
+// the members certainly heard it. The node counts itself as one of them.
 func (n *Core) updateFence(now bucket.Instant) {
 	size := n.Size()
 	n.counted.Store(int64(size + n.countGateways()))
@@ -88,7 +88,7 @@ func (n *Core) updateFence(now bucket.Instant) {
 	n.stopped = false
 }
 
-// setFence sets until, the Instant at which this node stops deciding.
+// setFence sets the Instant at which this node stops deciding.
 func (n *Core) setFence(until int64) {
 	n.fence.Store(until)
 	if n.watches.Load() {
@@ -97,7 +97,7 @@ func (n *Core) setFence(until int64) {
 	n.quickFence.Store(min(until, n.tickBy.Load()))
 }
 
-// expectTick records that the owner will call Tick after rest.
+// expectTick records that the owner will call Tick after the given time.
 func (n *Core) expectTick(now bucket.Instant, rest time.Duration) {
 	if n.Pause > 0 {
 		n.tickBy.Store(int64(now) + int64(rest+n.Pause))
@@ -105,7 +105,7 @@ func (n *Core) expectTick(now bucket.Instant, rest time.Duration) {
 	}
 }
 
-// closeAfterPause closes all partitions that this node holds if it has stood still.
+// closeAfterPause closes all partitions of this node if its process was paused: see Takeovers.
 func (n *Core) closeAfterPause(now bucket.Instant) {
 	if !n.IsLate(now) || len(n.order) == 0 {
 		return
@@ -140,7 +140,7 @@ func (n *Core) stopDeciding(now bucket.Instant) {
 		case holding:
 			n.stopHolding(p, stale)
 			n.countMove(Fenced, "")
-		case sending: // a receiver must not become the holder by these buckets any more
+		case sending: // these buckets must not make a receiver the holder any more
 			n.makeStale(p)
 		case away, stale:
 		}

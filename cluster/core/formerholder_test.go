@@ -44,8 +44,8 @@ func TestFormerHolderKeepsWholeBuckets(t *testing.T) {
 	}
 }
 
-// leaveAndLose makes leaver leave. The node dies ends after it has sent or got the given number of messages, beats not counted.
-// Its replicas do not arrive before that.
+// leaveAndLose makes the first node leave. The second node dies after it has sent or received the given number of messages, not
+// counting beats. Its replicas do not arrive before that.
 func (l *lab) leaveAndLose(leaver, dies ring.Member, messages int) {
 	l.drop = func(from, to ring.Member, m *Message) bool {
 		if from != dies && to != dies {
@@ -65,7 +65,7 @@ func (l *lab) leaveAndLose(leaver, dies ring.Member, messages int) {
 	l.advance(6 * time.Second)
 }
 
-// lostPartitions describes the partitions that are marked as cold, or in which key has a token.
+// lostPartitions describes the partitions that are marked as cold, or in which the given key has a token again.
 func (l *lab) lostPartitions(key string) (lost []string) {
 	for p := range simPartitions {
 		if l.takeTokens(p, key, 1) {

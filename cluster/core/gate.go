@@ -12,7 +12,7 @@ import (
 type gatewaySet struct {
 	seen     map[ring.Member]Member  // without this node
 	missed   map[ring.Member]absence // gateways that disappeared without leaving, and may still live behind a network cut
-	nextSent int                     // the index in missed at which the next message begins
+	nextSent int                     // the index of the first missed gateway in the next message
 }
 
 func newGatewaySet() gatewaySet {
@@ -27,7 +27,7 @@ const (
 	maxGatewayBytes = 16 << 10
 )
 
-// updateGateways records the gateways among members, and reports whether they have changed. A gateway that has
+// updateGateways records the gateways among the given members, and reports whether they have changed. A gateway that has
 // disappeared still counts, unless it was draining.
 func (n *Core) updateGateways(now bucket.Instant, members []Member) (changed bool) {
 	seen := map[ring.Member]Member{}

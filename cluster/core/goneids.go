@@ -20,7 +20,7 @@ type goneID struct {
 }
 
 type goneAt struct {
-	last version // of the message that removed the ID
+	last version // the version of the message that removed the ID
 	at   bucket.Instant
 }
 

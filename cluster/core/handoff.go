@@ -87,7 +87,7 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	}
 	if q.state != sending { // if the partition is sent again, its term stays, because it may have arrived already
 		q.sentStale, q.receiverTerm, q.tries = q.state == stale, q.term, 0
-		if !q.sentStale { // a receiver does not become the holder by stale buckets, so they need no new term
+		if !q.sentStale { // stale buckets do not make the receiver the holder, so they need no new term
 			q.receiverTerm = q.term.next()
 		}
 	}
@@ -116,9 +116,9 @@ func (n *Core) queueBulk(now bucket.Instant, m *member, msg *Message) {
 	n.queueMessage(now, m, msg)
 }
 
-// onHandoff merges the parcels that from has sent, and records in r which partitions have arrived. If this node has become a
-// holder at a higher term than from expects, r has that term too. Otherwise from would take the buckets that it keeps for an old
-// replica.
+// onHandoff merges the parcels of a handoff, and records in r which partitions have arrived. If this node has become the holder
+// at a higher term than the sender expects, r also has that term. Otherwise the sender would mistake the buckets that it keeps
+// for an outdated replica.
 func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Reply) {
 	from.handedAt = now
 	for i := range msg.Parts {
@@ -140,7 +140,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 // takeParcel merges a parcel into the buckets of this node. It refuses a parcel that does not answer this node's last claim,
 // because that may be a late copy of a partition that has moved on since. A parcel with a term that this node has already had may
 // also be a late copy: its sender did not learn that the first copy arrived, and sent it again. takeParcel merges such a parcel,
-// but this node does not become the holder by it.
+// but does not make this node the holder.
 func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepted, whole bool) {
 	p := int(pl.Partition)
 	q := &n.parts[p]

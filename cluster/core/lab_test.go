@@ -64,7 +64,7 @@ func (l *lab) setMembers(ids ...ring.Member) {
 	}
 }
 
-// updateView gives a node the view that sees has for it.
+// updateView gives a node a view of its members in l.sees.
 func (l *lab) updateView(self ring.Member) {
 	l.t.Helper()
 	v := View{Members: l.sees[self]}

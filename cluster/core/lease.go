@@ -13,20 +13,20 @@ const (
 	LongFor  = 8 * time.Second
 )
 
-// LeaseOver returns how long the holder counts the tokens of a lease as lent. The borrower may spend them for the shorter time d,
-// because the clocks of two nodes differ.
+// LeaseOver returns how long the holder counts the tokens of a lease as lent. The borrower may spend them for the time d. The
+// result is longer, because the clocks of two nodes differ.
 func LeaseOver(d time.Duration) time.Duration { return d + d/8 }
 
-// Grace returns how long after the deadline that the heir knows a long lease may still be spent. The reason is that the holder
-// may extend the lease as long as it decides, even if the heir does not learn of that.
+// Grace returns how far a long lease may outlast the deadline known to the heir. While the holder decides, it may extend the
+// lease without the heir learning of it.
 func (n *Core) Grace() time.Duration { return LeaseOver(LongFor) + n.Fence + n.Config.Tick }
 
 // A Lease has tokens of one key that the holder lent to this node, which spends them without asking. Its methods do not
 // block. Spend and Return are safe for concurrent use with all methods. Of the other methods, only one may run at a
 // time.
 //
-// The lease may be spent between Report and Answered. Answered adds the difference between the holder's count and the
-// report to the tokens that are left.
+// The lease may be spent between Report and Answered. So Answered does not overwrite the tokens that are left. It adjusts them by
+// the difference between the holder's count and the report.
 type Lease struct {
 	word  atomic.Uint64 // the lower leftBits have the tokens, and the other bits the round
 	until atomic.Int64  // an Instant
@@ -38,8 +38,8 @@ type Round uint64
 // leftBits is the number of bits for the tokens. They are enough for twice the largest burst.
 const leftBits = 40
 
-// Spend takes cost tokens, at least 1, if the lease has them at now. It returns the tokens that are left, and the round
-// for Return.
+// Spend takes the given cost, which is at least 1, if the lease has that many tokens at now. It returns the tokens that are left,
+// and the round for Return.
 func (l *Lease) Spend(now bucket.Instant, cost int64) (left int64, round Round, ok bool) {
 	if int64(now) >= l.until.Load() {
 		return 0, 0, false
@@ -73,8 +73,8 @@ func tokensIn(word uint64) int64 { return int64(word & (1<<leftBits - 1)) }
 
 func roundOf(word uint64) Round { return Round(word >> leftBits) }
 
-// beginRound begins a new round. The function gets the number of tokens that are left and returns the new number. beginRound
-// returns the old number.
+// beginRound begins a new round. The given function gets the number of tokens that are left and returns the new number.
+// beginRound returns the old number.
 func (l *Lease) beginRound(tokens func(left int64) int64) (was int64) {
 	for {
 		word := l.word.Load()
@@ -85,13 +85,14 @@ func (l *Lease) beginRound(tokens func(left int64) int64) (was int64) {
 	}
 }
 
-// Left returns the tokens that are left. They may be spent only before Until.
+// Left returns the tokens that are left. They may be spent only before the deadline: see Until.
 func (l *Lease) Left() int64 { return tokensIn(l.word.Load()) }
 
 // Until returns the Instant at which the lease ends.
 func (l *Lease) Until() bucket.Instant { return bucket.Instant(l.until.Load()) }
 
-// Report begins a round and returns the tokens that are left at sent, for the holder. They are 0 after the deadline.
+// Report begins a round, and returns the number of remaining tokens to report to the holder. The argument is the time of the
+// report. After the deadline, Report returns 0.
 func (l *Lease) Report(sent bucket.Instant) (rest int64) {
 	if sent >= l.Until() {
 		l.beginRound(func(int64) int64 { return 0 })
@@ -100,11 +101,11 @@ func (l *Lease) Report(sent bucket.Instant) (rest int64) {
 	return l.beginRound(func(left int64) int64 { return left })
 }
 
-// Answered applies the holder's answer to a request that was sent at sent and reported rest tokens. The holder counts held tokens
-// as lent. They may be spent for the time d after sent. The new deadline may be earlier than the old one, because a new holder
-// may not know the old one.
+// Answered applies the holder's answer to a report. The arguments sent and rest are the time and the result of Report. The
+// argument held is the number of tokens that the holder counts as lent. They may be spent for the time d, counted from the
+// report. The new deadline may be earlier than the old one, because a new holder may not know the old one.
 func (l *Lease) Answered(sent bucket.Instant, rest, held int64, d time.Duration) {
-	if held < rest { // since the report, checks may have spent more tokens than held
+	if held < rest { // since the report, checks may have spent more tokens than the holder grants
 		l.beginRound(func(left int64) int64 { return max(left+held-rest, 0) })
 	} else {
 		l.word.Add(uint64(held - rest))

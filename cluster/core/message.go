@@ -61,7 +61,7 @@ type Parcel struct {
 
 // A Reply answers a Message.
 type Reply struct {
-	// Known reports whether the receiver's view has the run that sent the message as a member.
+	// Known reports whether the sender, in its present run, is a member of the receiver's view.
 	Known bool
 
 	Epoch   uint64 // the epoch of the receiver's view
@@ -78,7 +78,7 @@ type Reply struct {
 	Over   []Place          // after replicas: partitions with a holder at a higher term; after a handoff: see onHandoff; after a merge: partitions not held here; after a claim: see reportReplicas
 }
 
-// A Place is a node's knowledge of one partition.
+// A Place describes what a node knows about one partition.
 type Place struct {
 	Partition ring.Partition
 	Status    Status

@@ -7,8 +7,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// newcomer lets c join a and b. When it returns, c holds some of a's partitions. b has got messages from c, but does not have it
-// in its view yet.
+// newcomer lets node c join the nodes a and b. When it returns, c holds some of a's partitions. b has got messages from c, but
+// does not have it in its view yet.
 func newcomer(t *testing.T) *lab {
 	t.Helper()
 	l := newLab(t, "a", "b")
@@ -67,7 +67,7 @@ func TestNewcomerKnows(t *testing.T) {
 }
 
 // New nodes do not learn the holders of partitions that do not move. If all these holders are lost at once, the new nodes still
-// know that buckets were lost. Only in a new fleet do they assume that a partition never had a holder.
+// know that buckets were lost. They assume that a partition never had a holder only if the fleet is new.
 func TestNewcomersKnowWhatWasHeld(t *testing.T) {
 	l := newLab(t, "a", "b")
 	for p := range simPartitions {

@@ -47,9 +47,9 @@ func (n *Core) concludeRound(now bucket.Instant) {
 	}
 }
 
-// nextReplica returns the member whose replica of the orphan p this node has to merge next, or nil if there is none. best is the
-// newest replica at another member. A replica that missed changes is not merged. If this node's own replica missed changes,
-// nextReplica drops it.
+// nextReplica returns the member whose replica of the orphan p this node has to merge next, or nil if there is none. The argument
+// best is the newest replica at another member. A replica that missed changes is not merged. If this node's own replica missed
+// changes, nextReplica drops it.
 func (n *Core) nextReplica(p int, best replica) *member {
 	q := &n.parts[p]
 	if own := n.ownReplica(p); q.replicaTerm > 0 && own.isOld(q.namedVersion) {
@@ -64,9 +64,9 @@ func (n *Core) nextReplica(p int, best replica) *member {
 	return best.at
 }
 
-// hasAllOf reports whether this node still has the buckets of p with which it was the holder at term, or later. A replica of that
-// term must not be merged into them. It has nothing to add, and it may be older than the reset of a bucket: then its larger debt
-// would count.
+// hasAllOf reports whether this node held p at the given term or a later one, and still has those buckets. A replica of that term
+// must not be merged into them. It has nothing to add, and if it is older than the reset of a bucket, its larger debt would undo
+// the reset.
 func (n *Core) hasAllOf(p int, term Term) bool {
 	q := &n.parts[p]
 	return q.state != away && q.heldTerm >= term
@@ -92,8 +92,8 @@ func (n *Core) AllHeld() bool {
 	return true
 }
 
-// HearAllHeld makes AllHeld return true, because it does so at another member. A new node must be told that before it first
-// decides, because it learns the holders only of the partitions that it claims.
+// HearAllHeld records that another member reports AllHeld, so that AllHeld returns true here too. A new node must be told that
+// before it first decides, because it learns the holders only of the partitions that it claims.
 func (n *Core) HearAllHeld() { n.allHeld = true }
 
 // newestTerm returns the term of the newest buckets of p on this node, including its replica, or 0 if there are none.
@@ -161,7 +161,7 @@ type Takeover struct {
 	Term      Term
 }
 
-// Takeovers returns the new Takeovers since the last call. There are some only with Config.AwaitCharges or Config.Pause. These
+// Takeovers returns the takeovers since the last call. They occur only with Config.AwaitCharges or Config.Pause. These
 // partitions are closed until the owner calls Open: this node is their holder, but Holds returns false. Other nodes may have
 // admitted requests while there was no holder. So the owner first collects their charges.
 func (n *Core) Takeovers() []Takeover {
@@ -170,7 +170,7 @@ func (n *Core) Takeovers() []Takeover {
 	return all
 }
 
-// Open makes this node decide on the partitions of all, which Takeovers returned. It leaves out those that this node does not
+// Open makes this node decide on the given partitions, which Takeovers returned. It skips those that this node does not
 // hold any more.
 func (n *Core) Open(all []Takeover) {
 	for _, t := range all {

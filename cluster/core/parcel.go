@@ -7,8 +7,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// cutParcels puts the buckets, request IDs and reservations of p into parcels. They take their other fields from first. There is
-// at least one parcel.
+// cutParcels puts the buckets, request IDs and reservations of p into parcels. The argument first is the template for their other
+// fields. There is at least one parcel.
 func (n *Core) cutParcels(now bucket.Instant, p int, of *bucket.Store, first Parcel) (parcels []Parcel) {
 	add := func(pl Parcel) {
 		pl.Chunk = len(parcels)
@@ -49,7 +49,7 @@ func (p *Parcel) markCold(now bucket.Instant, of *bucket.Store) {
 	}
 }
 
-// chunkBySize cuts all into pieces with a bounded number of entries and a bounded size.
+// chunkBySize cuts a slice into pieces with a bounded number of entries and a bounded size.
 func chunkBySize[T any](all []T, size func(*T) int) iter.Seq[[]T] {
 	return func(yield func([]T) bool) {
 		from, bytes := 0, 0
@@ -112,7 +112,7 @@ func (p *Parcel) size() int {
 type packer struct {
 	parts    []Parcel
 	size     int
-	expected int   // the number of parcels that will be added, from which the capacity of parts follows
+	expected int   // the number of parcels that will be added; a capacity hint
 	pace     *pace // nil for no limit
 	light    bool  // each parcel costs parcelCost, whatever its size
 	send     func(parts []Parcel)
@@ -124,7 +124,7 @@ type pace struct {
 	last bucket.Instant // when it was last refilled
 }
 
-// refill adds rate bytes for each second since the last refill, up to the bytes for two ticks.
+// refill adds bytes at the given rate a second for the time since the last refill, up to the bytes for two ticks.
 func (a *pace) refill(now bucket.Instant, rate int, tick time.Duration) {
 	ticks := 2 * tick
 	of := func(d time.Duration) int { return max(1, int(float64(rate)*d.Seconds())) }
@@ -141,8 +141,8 @@ func (n *Core) refillPaces(now bucket.Instant) {
 	n.leavingPace.refill(now, maxLeavingRate*parcelCost, n.Config.Tick)
 }
 
-// allows reports whether more parcels may be packed. cost is the cost of those that are packed already. A message may exceed the
-// pace. Then later messages wait longer.
+// allows reports whether more parcels may be packed. The argument is the cost of those that are packed already. A message may
+// exceed the pace. Then later messages wait longer.
 func (a *pace) allows(cost int) bool { return a == nil || a.left > cost }
 
 // full reports whether the next parcel has to go into another message.
@@ -186,8 +186,8 @@ func (k *packer) flush() {
 	k.parts, k.size = nil, 0
 }
 
-// drainQueue removes entries from a queue of m and calls pack for each. It stops when too many messages are under way,
-// or when the pace is used up.
+// drainQueue removes entries from a queue of m and calls the function pack for each. It stops when too many messages are under
+// way, or when the pace is used up.
 func drainQueue[T any](m *member, queue *[]T, k *packer, pack func(T)) {
 	for m.bulk < maxBulk && len(*queue) > 0 && k.pace.allows(0) {
 		for len(*queue) > 0 && !k.full() && k.pace.allows(k.cost()) {

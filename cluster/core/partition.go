@@ -38,7 +38,7 @@ type partition struct {
 	receiver      *member // the member that gets the partition
 	receiverRound uint64  // the round of the receiver's claim
 	receiverTerm  Term
-	queuedFor     *member // the member whose queue handoffs has the partition
+	queuedFor     *member // the member whose handoff queue has the partition
 	tries         int32   // how often this node has sent the partition
 	parcelsOut    int32   // the number of sent parcels that are not acknowledged
 
@@ -49,13 +49,13 @@ type partition struct {
 	replicaComing *chunks // the parcels of a whole replica that is arriving, nil if there is none
 	releasedTerm  Term    // the term of the last holder that allowed this node to drop its replica, 0 if there was none
 	releasedSeq   uint64  // the number of the message in which that holder did so
-	namedVersion  version // the newest whole replica that a holder has named
-	namedBy       *member // the holder that named it; nil if another member passed that on
+	namedVersion  version // the newest whole replica that a holder has announced
+	namedBy       *member // the holder that announced it; nil if another member relayed it
 	replicaFrom   *member // the holder from which the replica came, nil if unknown
 	maybeLastCopy bool    // the replica here may be the only one, because its holder is gone
-	fillFor       *member // the member whose queue replicas has the partition
+	fillFor       *member // the member whose replica queue has the partition
 	fillRound     uint64  // the number of the whole replica that was sent last
-	heirRound     uint64  // the number of the whole replica that heir has
+	heirRound     uint64  // the number of the whole replica that the heir has
 	fillLeft      int32   // the number of parcels of the last whole replica that are not acknowledged
 
 	// These fields are for buckets that this node saved in an earlier run.
@@ -104,7 +104,7 @@ func (n *Core) Kept() (count int) {
 	return count
 }
 
-// Keeps reports whether a leaving node should stay. It should if Kept does not return 0, or if other members have not confirmed
+// Keeps reports whether a leaving node should stay. It should if Kept returns more than 0, or if other members have not confirmed
 // the same view yet. Keeps is cheap enough to poll, because it starts with the partition at which it last found a replica.
 func (n *Core) Keeps() bool {
 	others := n.countStaying()
@@ -190,7 +190,7 @@ func (n *Core) becomeHolder(p int, term Term) {
 	n.publishRoute(p)
 }
 
-// stopHolding makes this node stop deciding on p. The buckets stay here. The argument to is the next state of p.
+// stopHolding makes this node stop deciding on p. The buckets stay here. The last argument is the next state of p.
 func (n *Core) stopHolding(p int, to state) {
 	q := &n.parts[p]
 	if q.state == holding {
@@ -209,8 +209,8 @@ func (n *Core) stopHolding(p int, to state) {
 	n.publishRoute(p)
 }
 
-// keepAsReplica turns the buckets of p into a replica. The member holder has become the new holder at term. It will allow this
-// node to drop the replica once its own heir has one.
+// keepAsReplica turns the buckets of p into a replica. The given member has become the new holder at the given term. It will
+// allow this node to drop the replica once its own heir has one.
 func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Term) {
 	q := &n.parts[p]
 	n.stopHolding(p, away)

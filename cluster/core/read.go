@@ -51,7 +51,7 @@ func (r *reader) uint() uint64 { return readVarint(r, binary.Uvarint) }
 
 func (r *reader) int() int64 { return readVarint(r, binary.Varint) }
 
-// readVarint decodes a number. read is binary.Uvarint or binary.Varint.
+// readVarint decodes a number. The function read is binary.Uvarint or binary.Varint.
 func readVarint[T uint64 | int64](r *reader, read func([]byte) (T, int)) T {
 	v, n := read(r.b)
 	if n <= 0 {
@@ -62,7 +62,7 @@ func readVarint[T uint64 | int64](r *reader, read func([]byte) (T, int)) T {
 	return v
 }
 
-// uintUpTo decodes a number and fails if it is larger than most.
+// uintUpTo decodes a number and fails if it exceeds the given maximum.
 func (r *reader) uintUpTo(most uint64) int {
 	v := r.uint()
 	if v > most {
@@ -98,8 +98,8 @@ const maxTerm = 1 << 47
 // next returns the term after t.
 func (t Term) next() Term { return min(t+1, maxTerm) }
 
-// count decodes the length of a list. Each entry has at least the number least of bytes, so count refuses a length that does not
-// fit into the message. Otherwise a wrong length could make the reader allocate too much memory.
+// count decodes the length of a list. The argument is the minimum size of an entry in bytes, so that count can refuse a length
+// that does not fit into the message. Otherwise a wrong length could make the reader allocate too much memory.
 func (r *reader) count(least int) int {
 	n := r.uint()
 	if n > uint64(len(r.b)/least) {
@@ -109,7 +109,7 @@ func (r *reader) count(least int) int {
 	return int(n)
 }
 
-// readList decodes a list. Each entry has at least the number least of bytes.
+// readList decodes a list. The argument least is the minimum size of an entry in bytes.
 func readList[T any](r *reader, least int, read func(*T)) []T {
 	n := r.count(least)
 	if n == 0 {

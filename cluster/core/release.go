@@ -55,7 +55,7 @@ func (n *Core) queueReleasesTo(m *member) {
 // maxReleases is the largest number of releases in one message. Further releases wait for the next Tick.
 const maxReleases = 4096
 
-// sendReleases sends m the releases that wait for it.
+// sendReleases sends m its queued releases.
 func (n *Core) sendReleases(now bucket.Instant, m *member) {
 	if len(m.releases) == 0 || now < m.resumeAt {
 		return
@@ -83,9 +83,9 @@ func (m *member) requeueReleases(msg *Message) {
 	}
 }
 
-// onRelease drops the replicas that from, the holder of their partitions, does not need. But if a change at from's term has
-// arrived since the release was sent, the replica stays. If this node is still handing a partition over to from, it will not keep
-// a replica of that partition.
+// onRelease drops the replicas that the sender, the holder of their partitions, does not need. But if a change at the sender's
+// term has arrived since the release was sent, the replica stays. If this node is still handing a partition over to the sender,
+// it will not keep a replica of that partition.
 func (n *Core) onRelease(from *member, msg *Message) {
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
@@ -106,7 +106,7 @@ func (n *Core) onRelease(from *member, msg *Message) {
 	}
 }
 
-// isReleased reports whether no change has arrived since a holder released the replica here.
+// isReleased reports whether a holder has released the replica here, and no change has arrived since.
 func (q *partition) isReleased() bool {
 	return q.replicaTerm > 0 && version{q.replicaTerm, q.replicaSeq}.compare(version{q.releasedTerm, q.releasedSeq}) < 0
 }

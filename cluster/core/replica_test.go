@@ -9,9 +9,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Requests may detect that a holder's process has ended before the views change. Even then the nodes with its replicas know that
-// their replica may be the last copy. If such a node is leaving, it stays until another node has the replica. A node that joins
-// does not treat an incomplete replica as a whole one.
+// Requests may detect that a holder's process has ended before the views change. Even then, a node with one of its replicas knows
+// that this may be the last copy. If such a node is leaving, it stays until another node has the replica. A node that joins does
+// not treat an incomplete replica as a whole one.
 func TestReplicasOfLostHolder(t *testing.T) {
 	for _, stays := range []bool{true, false} {
 		l := newLab(t, "a", "b", "c", "d")

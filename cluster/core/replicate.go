@@ -30,9 +30,9 @@ func (n *Core) queueReplica(p int) {
 }
 
 // replicaKeeper returns the member that has to confirm a change of p before the change counts as replicated, or nil if there is
-// none. Usually that is the heir. While the heir has no whole replica, it is the former heir or the former holder, and the heir
-// gets the changes too. But an heir that does not know this node yet would drop the changes. And a busy heir has confirmed
-// nothing for a while. In both cases the heir gets no changes, but another whole replica later.
+// none. Usually that is the heir. Until the heir has a whole replica, the former heir or the former holder confirms, and the heir
+// gets the changes too. Two kinds of heir get another whole replica later instead of the changes: one that does not know this
+// node yet and would drop them, and one that has a backlog of unconfirmed messages.
 func (n *Core) replicaKeeper(p int) *member {
 	q, m := &n.parts[p], n.heirOf(p)
 	if m == nil || q.formerHeir == nil {
@@ -95,7 +95,7 @@ func (n *Core) sortByPartition(changes []bucket.Change) []bucket.Change {
 // isBusy reports whether m has so many unconfirmed messages that changes have to wait.
 func (m *member) isBusy() bool { return m.bulk >= maxBulk*maxBulk }
 
-// chunkBy cuts all into pieces. It cuts between two neighbors if same returns false for them.
+// chunkBy cuts a slice into pieces. It cuts between two neighbors if the given function returns false for them.
 func chunkBy[T any](all []T, same func(a, b T) bool) iter.Seq[[]T] {
 	return func(yield func([]T) bool) {
 		for from, i := 0, 1; i <= len(all); i++ {
@@ -110,14 +110,14 @@ func chunkBy[T any](all []T, same func(a, b T) bool) iter.Seq[[]T] {
 	}
 }
 
-// retryChanges makes the store return changes again later.
+// retryChanges makes the store report the given changes again later.
 func (n *Core) retryChanges(changes []bucket.Change) {
 	for i := range changes {
 		n.Store.Retell(&changes[i])
 	}
 }
 
-// sendChanges sends m the changes that wait for it, in messages of a bounded size.
+// sendChanges sends m its queued changes, in messages of a bounded size.
 func (n *Core) sendChanges(now bucket.Instant, m *member) {
 	if len(m.changes) == 0 {
 		return
@@ -212,9 +212,9 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 	return over
 }
 
-// applyReplica adds a parcel to the replica of p. If a change lowers the debt of a bucket, the debt in the replica is lowered
-// only if ordered is true: no later message has arrived before this one. So the debt in a replica may be too high, but never too
-// low. If the store is full, or a state is invalid, the other states are still imported.
+// applyReplica adds a parcel to the replica of p. The argument ordered is true if no later message has arrived before this one.
+// Only then may a change lower the debt of a bucket. So the debt in a replica may be too high, but never too low. If the store is
+// full, or a state is invalid, the other states are still imported.
 func (n *Core) applyReplica(now bucket.Instant, p int, pl *Parcel, round uint64, ordered bool) {
 	if pl.Chunks > 0 && pl.Chunk == 0 {
 		n.Replicas.SetCold(p, now-bucket.Instant(max(pl.ColdFor, 0)), pl.Cold)
@@ -283,8 +283,8 @@ func (n *Core) onReplicateReply(m *member, msg *Message, r *Reply, formerOnly bo
 	}
 }
 
-// confirmChanges reports to the store that the changes are replicated, or that there is no heir. all is false if the next heir
-// does not have them yet. Then the store will return their reservations once more.
+// confirmChanges reports to the store that the changes are replicated, or that there is no heir. The argument all is false if the
+// next heir does not have them yet. Then the store will report their reservations once more.
 func (n *Core) confirmChanges(changes []bucket.Change, all bool) {
 	for i := range changes {
 		c := changes[i]
@@ -314,7 +314,7 @@ func (n *Core) resendReplicas(msg *Message) {
 
 // Copy returns a message that replicates the bucket of key at once. It is for callers that answer a request only after the
 // message has arrived. This node must hold the partition p. The message has the reservations of the bucket and, if id is not "",
-// the request ID for which it was charged. lowers is true if tokens were given back to the bucket.
+// the request ID for which it was charged. The argument lowers is true if tokens were given back to the bucket.
 //
 // ok is false if no member has to keep a replica, or if the bucket has moved to another node. If another node may hold the
 // partition, o.To is "", because no member would accept the replica. The caller must call Done for the message. It does not count

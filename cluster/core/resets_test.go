@@ -11,8 +11,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// If a bucket was reset, or got all its tokens back, it stays full. That holds even if a cut separates its holder before any
-// other member has learned of the change, and ends later.
+// If a bucket was reset, or got all its tokens back, it stays full. That is true even if its holder is cut off for a while before
+// any other member has learned of the change.
 func TestResetSurvivesCuts(t *testing.T) {
 	for seed := range uint64(100) {
 		l := newLab(t, "a", "b", "c")

@@ -27,7 +27,7 @@ func (n *Core) restFor(now bucket.Instant) time.Duration {
 	}
 	if n.resting = true; len(n.order) > 0 && !n.watches.Swap(true) {
 		n.quickFence.Store(0)
-		// Another goroutine may have called Decides just before watches was set, and may still change a bucket. So there is one
+		// Another goroutine may have called Decides just before n.watches was set, and may still change a bucket. So there is one
 		// more normal Tick, which finds that change.
 		return n.Config.Tick
 	}
@@ -48,7 +48,7 @@ func (n *Core) seesOneView() bool {
 	return !slices.ContainsFunc(n.order, func(m *member) bool { return m.epoch != n.epoch })
 }
 
-// hasWork reports whether the next Tick may have more to do than to send beats.
+// hasWork reports whether the next Tick may have work other than sending beats.
 func (n *Core) hasWork(now bucket.Instant) bool {
 	c := &n.claim
 	if n.table == nil || c.round != 0 || !n.nothingToClaim || len(n.changes) > 0 || n.unsaved > 0 {

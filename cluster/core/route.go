@@ -6,8 +6,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A route is the believed holder of a partition. Other goroutines can read it while the Core is at work. The upper bits are the
-// highest known term. The lower 16 bits are the number of the holder in routeNames, counted from 1, or 0 if it is unknown.
+// A route is one word that names the presumed holder of a partition. Other goroutines can read it while the Core is at work. The
+// upper bits are the highest known term. The lower 16 bits are the number of the holder in routeNames, counted from 1, or 0 if it
+// is unknown.
 const (
 	routeBits   = 16
 	routeSelf   = 1

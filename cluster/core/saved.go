@@ -8,13 +8,13 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A node merges saved buckets like other copies of buckets: the larger debt counts. But saved buckets may be old, so a node does
-// not become the holder by them. An orphan starts from them only if there is no replica. Otherwise they are merged into the
-// holder's buckets, unless the terms show that the holder already had them.
+// A node merges saved buckets like other copies of buckets: the larger debt counts. But saved buckets may be old, so they do not
+// make a node the holder. An orphan starts from them only if there is no replica. Otherwise they are merged into the holder's
+// buckets, unless the terms show that the holder already had them.
 //
-// As long as each holder takes over all buckets of the last one, the terms rise one by one. If a node starts a partition from
-// less than a complete replica, it begins a new era. The upper bits of a term are its era. A holder has had everything that was
-// saved at a lower term of the same era. It may lack buckets that were saved in an earlier era.
+// As long as each holder takes over all buckets of the last one, the terms rise one by one. If a node starts a partition without
+// a complete replica, it begins a new era. The upper bits of a term are its era. A holder has had everything that was saved at a
+// lower term of the same era. It may lack buckets that were saved in an earlier era.
 
 // eraBits is the number of lower bits of a term. They count the holders in an era.
 const eraBits = 15
@@ -24,12 +24,12 @@ const eraZero = 946684800
 
 func (t Term) era() Term { return t >> eraBits }
 
-// isOutdated reports whether a holder at term has already had everything that was saved at the term saved.
+// isOutdated reports whether state saved at the first term is outdated, because a holder at the second term has had all of it.
 func isOutdated(saved, term Term) bool { return saved < term && saved.era() == term.era() }
 
-// newEra returns the term at which this node starts a partition from less than a complete replica. term is the last
-// known term of the partition. If the wall clocks of the nodes agree, a later era has a higher number. The new era always differs
-// from the era of term.
+// newEra returns the term at which this node starts a partition without a complete replica. The argument term is the last known
+// term of the partition. If the wall clocks of the nodes agree, a later era has a higher number. The new era always differs from
+// the era of term.
 func (n *Core) newEra(now bucket.Instant, term Term) Term {
 	if n.Epoch.IsZero() {
 		return term.next()
@@ -39,8 +39,8 @@ func (n *Core) newEra(now bucket.Instant, term Term) Term {
 	return max(min(era<<eraBits, maxTerm), term.next())
 }
 
-// Save returns this node's buckets of p, which the next run passes to Load. has reports whether this node has p at all. The
-// parcels belong to the caller.
+// Save returns this node's buckets of p, which the next run passes to Load. The second result reports whether this node has p at
+// all. The parcels belong to the caller.
 func (n *Core) Save(now bucket.Instant, p ring.Partition) (parcels []Parcel, has bool) {
 	q := &n.parts[p]
 	if q.state == away {
@@ -66,9 +66,9 @@ func Messages(parcels []Parcel) []*Message {
 	return all
 }
 
-// Load loads buckets that this node saved in an earlier run, at the Instant then. That is usually before the start of this run,
-// and so negative. The messages of a partition must be loaded in their order, and before the first View. If there is an error, it
-// wraps ErrMessage, and nothing is loaded.
+// Load loads buckets that this node saved in an earlier run. The argument then is the Instant of the save. It is usually before
+// the start of this run, and so negative. The messages of a partition must be loaded in their order, and before the first View.
+// If there is an error, it wraps ErrMessage, and nothing is loaded.
 func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 	if msg.Kind != Merge || !n.isValid(msg) || n.Saved == nil {
 		return fmt.Errorf("%w: it is not saved state of %d partitions", ErrMessage, len(n.parts))
@@ -167,7 +167,7 @@ func (n *Core) offerSaved(now bucket.Instant) {
 	}
 }
 
-// sendOffers sends m the offers that wait for it.
+// sendOffers sends m its queued offers.
 func (n *Core) sendOffers(now bucket.Instant, m *member) {
 	for m.bulk < maxBulk && len(m.offers) > 0 {
 		next := m.offers[:min(len(m.offers), maxOffers)]

@@ -61,7 +61,7 @@ type sim struct {
 // A network describes how messages travel.
 type network struct {
 	delay       time.Duration // the mean time of a message
-	spike       float64       // the share of messages that take up to 60 times as long
+	spike       float64       // the fraction of messages that take up to 60 times as long
 	filling     time.Duration // the largest additional delay of a whole replica
 	loss, twice float64
 }
@@ -119,7 +119,7 @@ func (e *events) pop() event {
 	return first
 }
 
-// after schedules do to run when the time d has passed.
+// after schedules a function to run when the time d has passed.
 func (s *sim) after(d time.Duration, do func()) {
 	s.order++
 	s.events.push(event{s.now + d, s.order, do})
@@ -170,7 +170,7 @@ func (s *sim) clock(n *simNode) bucket.Instant {
 	return bucket.Instant(float64(s.now-n.born)*(1+n.drift)) + bucket.Instant(time.Second)
 }
 
-// pick returns one element of of.
+// pick returns a random element of the slice.
 func pick[T any](s *sim, of []T) T { return of[s.rng.IntN(len(of))] }
 
 // randomTime returns a duration less than d.

@@ -38,8 +38,8 @@ func (s *sim) cutOneWay() {
 	s.cutLinks(func(a, b ring.Member) bool { return a == mute.id && deaf[b] })
 }
 
-// cutLinks breaks, for a while, the links for which are returns true. The nodes at both ends stop seeing each other, even if only
-// one direction is broken.
+// cutLinks breaks, for a while, the links for which the given function returns true. The nodes at both ends stop seeing each
+// other, even if only one direction is broken.
 func (s *sim) cutLinks(are func(a, b ring.Member) bool) {
 	d := 200*time.Millisecond + s.randomTime(8*time.Second)
 	var cut [][2]ring.Member
@@ -105,7 +105,7 @@ func (s *sim) mistakeByAll() {
 	}
 }
 
-// mistake removes n from the nodes that o sees, for a while.
+// mistake makes o believe for a while that n is dead.
 func (s *sim) mistake(o, n *simNode) {
 	s.openFaults++
 	s.after(s.randomTime(300*time.Millisecond), func() {

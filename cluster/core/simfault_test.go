@@ -19,7 +19,7 @@ const (
 	cutsBoth                   // the network falls into two parts
 	cutsOneWay                 // some nodes cannot be heard, but hear others
 	restarts                   // nodes come back under the same name
-	flaps                      // gossip takes live nodes for dead
+	flaps                      // gossip reports live nodes as dead
 	everything
 	scenarios
 
@@ -98,8 +98,8 @@ func (s *sim) joinGateway() {
 	}
 }
 
-// pickVictim returns a node for a fault, or nil if there is none. The node is a gateway, or a holder without which the others
-// still have a majority.
+// pickVictim returns a node for a fault, or nil if there is none. The node is a gateway, or a holder that the others do not need
+// for their majority.
 func (s *sim) pickVictim() *simNode {
 	if !s.mixed && !s.canSpareHolder() {
 		return nil
@@ -147,7 +147,7 @@ func (s *sim) startLeaving(n *simNode, then func()) {
 	})
 }
 
-// awaitDrained ends n once it has no partitions, and calls then afterwards.
+// awaitDrained ends n once it has no partitions, and then calls the given function.
 func (s *sim) awaitDrained(n *simNode, then func()) {
 	others := false
 	for _, m := range n.sees {

@@ -7,8 +7,8 @@ import (
 
 // A judge checks the decisions for one key with two ideal buckets: one has the fastest possible clock, the other the slowest.
 // Nodes must deny a request if the fast bucket would deny it. They must admit a request if the slow bucket would admit it. There
-// are two exceptions: a lost holder may take admissions with it, and a bucket does not refill while it is on its way to another
-// node.
+// are two exceptions: admissions may be forgotten when a holder is lost, and a bucket does not refill while it is on its way to
+// another node.
 type judge struct {
 	burst      float64
 	fast, slow float64 // tokens a second
@@ -38,8 +38,8 @@ func (j *judge) refill(now time.Duration) {
 	j.at = now
 }
 
-// admit records an admission. It returns by how many tokens the admission was too much. If the admission was right, that is 0 or
-// less.
+// admit records an admission. It returns by how many tokens the admission exceeded the limit. If the admission was right, that is
+// 0 or less.
 func (j *judge) admit(now time.Duration, cost int64, by *simNode) (over float64) {
 	j.refill(now)
 	j.level -= float64(cost)
@@ -55,8 +55,8 @@ func (j *judge) deny(now time.Duration, cost int64) (under float64) {
 	return j.least - float64(cost) - rounding
 }
 
-// give records that tokens were given back. rounded is true for limits that refill: a part of a token may be refilled already, so
-// the slow bucket gets one token less.
+// give records that tokens were given back. The argument rounded is true for limits that refill: a part of a token may be
+// refilled already, so the slow bucket gets one token less.
 func (j *judge) give(now time.Duration, tokens int64, rounded bool) {
 	j.refill(now)
 	j.given = true
@@ -70,8 +70,8 @@ func (j *judge) give(now time.Duration, tokens int64, rounded bool) {
 // loseRefill records that the bucket was on its way to another node for the time d, and did not refill.
 func (j *judge) loseRefill(d time.Duration) { j.least -= j.slow * d.Seconds() }
 
-// forgive cancels the admissions for which may returns true, because the next holder may not know of them. The fast bucket gets
-// their tokens back, up to a full burst.
+// forgive cancels the admissions for which the given function returns true, because the next holder may not know of them. The
+// fast bucket gets their tokens back, up to a full burst.
 func (j *judge) forgive(now time.Duration, may func(a *admission) bool) {
 	j.refill(now)
 	for i := len(j.admitted) - 1; i >= 0 && j.admitted[i].at >= now-maxFaultReach(); i-- {

@@ -83,7 +83,7 @@ func (s *sim) spendAndReturn(n *simNode, k *simKey, l *simLease, now bucket.Inst
 	})
 }
 
-// borrow asks the holder for tokens of k. If want is 0, it gives the lease back.
+// borrow asks the holder for tokens of k. If it wants 0 tokens, it gives the lease back.
 func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 	to, _ := n.core.Route(k.part)
 	m := s.nodes[to]

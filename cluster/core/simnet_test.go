@@ -26,7 +26,7 @@ func (s *sim) sendOutbox(n *simNode) {
 // deliver sends a message to its receiver, and the reply back.
 func (s *sim) deliver(n *simNode, o Out) { s.deliverThen(n, o, func(*Reply) {}) }
 
-// deliverThen is deliver with a function: it calls then with the reply, or with nil if there was none.
+// deliverThen is deliver with a callback, which gets the reply, or nil if there was none.
 func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 	s.hashIn(uint64(s.now), uint64(o.To[0]), uint64(o.Msg.Kind), uint64(len(o.Msg.Wanted)), uint64(len(o.Msg.Parts)))
 	to := s.nodes[o.To]
@@ -76,7 +76,7 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 }
 
 // recordLateHandoff records that the buckets in msg do not refill for the time d, while the message is on its way. It does so
-// only if to already holds the partition and still merges the buckets, because they answer its last claim.
+// only if the receiver already holds the partition and still merges the buckets, because they answer its last claim.
 func (s *sim) recordLateHandoff(to *simNode, msg *Message, d time.Duration) {
 	if msg.Kind != Handoff {
 		return

@@ -33,7 +33,7 @@ type simNode struct {
 	leases        map[*simKey]*simLease
 	tickAt        time.Duration // when the next tick is due
 	holds         [simPartitions]bool
-	unheardSince  time.Duration // when a node stopped hearing this one; open if all hear it
+	unheardSince  time.Duration // when a node stopped hearing this one; the constant open if all hear it
 	faults        []span
 	keptBy        [simPartitions]ring.Member // by partition: the member with the whole replica when the last fault began
 	met           map[ring.Member]uint64     // the last run of each node that this one has seen
@@ -90,7 +90,7 @@ func (s *sim) tick(n *simNode) {
 	s.tickWithin(n, rest)
 }
 
-// tickWithin makes n's core tick after the time wait, unless an earlier tick is scheduled.
+// tickWithin makes n's core tick after the given time, unless an earlier tick is scheduled.
 func (s *sim) tickWithin(n *simNode, wait time.Duration) {
 	at := s.now + wait
 	if at >= n.tickAt {
@@ -139,7 +139,7 @@ func (s *sim) detectionDelay() time.Duration {
 	return 1350*time.Millisecond + s.randomTime(1800*time.Millisecond)
 }
 
-// runAt runs do at the node n. If n is paused, do runs when n goes on. If n has ended, do does not run.
+// runAt runs a function at the node n. If n is paused, the function runs when n resumes. If n has ended, it does not run.
 func (s *sim) runAt(n *simNode, do func()) {
 	switch {
 	case !n.alive:

@@ -11,7 +11,7 @@ import (
 )
 
 // These tests make two faults at once. The holder of a partition dies together with its heir. Or a node dies while another
-// leaves. Or a node that stood still goes on while others die. Such faults can destroy all copies of a partition. Its new holder
+// leaves. Or a paused node resumes while others die. Such faults can destroy all copies of a partition. Its new holder
 // must know that, so that keys with the cold start bucket.Empty never get a new burst.
 
 // maxPairFleet limits the nodes that a fleet has before a pair of faults.
@@ -80,8 +80,8 @@ func (s *sim) tearAndKillBoth() {
 	}
 }
 
-// killWhenTorn kills a holder and its heir as soon as the replica at the next heir is incomplete. It checks that at most looks
-// times.
+// killWhenTorn kills a holder and its heir as soon as the replica at the next heir is incomplete. The argument limits how often
+// it checks for that.
 func (s *sim) killWhenTorn(looks int) {
 	if looks == 0 || s.countStaying() < 5 || len(s.voters())-2 <= s.dead+2 {
 		return
@@ -131,7 +131,7 @@ func (s *sim) findTorn() (holder, heir *simNode) {
 	return nil, nil
 }
 
-// renewAndKill lets more nodes join than there are, and kills all old nodes within a second. After that, no node is left that
+// renewAndKill more than doubles the fleet, and kills all old nodes within a second. After that, no node is left that
 // knew the holders of the partitions that had not moved.
 func (s *sim) renewAndKill() {
 	old := s.voters()
@@ -179,7 +179,7 @@ func (s *sim) leaveAndKill() {
 	s.faultAfter(10*time.Millisecond+s.randomTime(400*time.Millisecond), func() { s.killNode(b) })
 }
 
-// thawAndKillBoth makes a node stand still until others have taken over its partitions. When it goes on, another holder and its
+// thawAndKillBoth makes a node stand still until others have taken over its partitions. When it resumes, another holder and its
 // heir are killed.
 func (s *sim) thawAndKillBoth() {
 	if s.countStaying() < 6 || len(s.voters())-3 <= s.dead+2 {
@@ -195,7 +195,7 @@ func (s *sim) thawAndKillBoth() {
 	})
 }
 
-// faultAfter runs do in d, as a part of a fault.
+// faultAfter runs a function after the time d. The fault counts as open until then.
 func (s *sim) faultAfter(d time.Duration, do func()) {
 	s.openFaults++
 	s.after(d, func() {

@@ -48,7 +48,7 @@ var foundBy = map[string]uint64{
 }
 
 // findBug tries up to plantedMost seeds. It looks for one whose story breaks a promise with the planted bug, and keeps all
-// promises without it. story runs the story of a seed.
+// promises without it. The given function runs the story of a seed.
 func findBug(t *testing.T, bug string, story func(seed uint64, bug string) error) {
 	t.Helper()
 	var tried, found atomic.Uint64

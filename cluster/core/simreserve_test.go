@@ -24,7 +24,7 @@ type simBooked struct {
 	all []*simBooking
 }
 
-// A simBooking is a client's reservation. It has the true times, whichever nodes decided on it.
+// A simBooking is a client's reservation. Its times come from the simulator's clock, not from a node's.
 type simBooking struct {
 	k          *simBooked
 	id         string
@@ -55,8 +55,8 @@ func (b *simBooking) hasSlots(now time.Duration) bool {
 	return b.admitted && !b.settled && now < b.at+time.Duration(float64(b.ttl)*(1-drifts))
 }
 
-// owed returns how many tokens or slots of k are used or reserved. most is the true number. least excludes those that the nodes
-// may have forgotten because of faults.
+// owed returns how many tokens or slots of k are used or reserved. The second result is the true number. The first excludes those
+// that the nodes may have forgotten because of faults.
 func (s *sim) owed(k *simBooked) (least, most int64) {
 	for _, b := range k.all {
 		tokens := s.owedFor(k, b)
@@ -70,7 +70,7 @@ func (s *sim) owed(k *simBooked) (least, most int64) {
 	return least - k.hiddenDebt(), most
 }
 
-// owedFor returns how many of them belong to b.
+// owedFor returns how many tokens or slots of k the reservation b uses or reserves.
 func (s *sim) owedFor(k *simBooked, b *simBooking) (tokens int64) {
 	switch {
 	case !b.admitted:
@@ -86,7 +86,7 @@ func (s *sim) owedFor(k *simBooked, b *simBooking) (tokens int64) {
 	return tokens
 }
 
-// isExact reports whether tokens that were given back always stay available. If messages can be lost, that is not so: a handoff
+// isExact reports whether tokens that were given back always stay available. That is false if messages can be lost: a handoff
 // may be repeated and arrive after its tokens were given back. Then the larger debt counts, as always when copies are merged.
 func (s *sim) isExact() bool { return s.kind == moves }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// route sends r to the node to. If to is "", it sends r to the member that r's node believes to be the holder.
+// route sends r to the named node. If the name is "", it sends r to the member that r's node believes to be the holder.
 func (s *sim) route(r *request, to ring.Member) {
 	n := r.at
 	s.runAt(n, func() {
@@ -43,7 +43,7 @@ func (s *sim) retry(r *request) {
 	s.after(time.Duration(1+min(r.try, 8))*time.Millisecond, func() { s.route(r, "") })
 }
 
-// forward sends r to the node to, which sends the answer back.
+// forward sends r to the named node, which sends the answer back.
 func (s *sim) forward(r *request, to ring.Member) {
 	if r.chain++; r.chain > 3 { // the first member, and two more after redirects
 		s.fail("a request for %s went through %d nodes", r.key.name, r.chain)

@@ -84,9 +84,9 @@ func (s *sim) runStory() error {
 	return s.failure
 }
 
-// Every simulated cluster keeps all promises. It admits no more than the faults excuse, and denies no request for which there are
-// tokens. Each partition has at most one holder. Soon after all nodes see each other again, it has exactly one. Every request is
-// answered.
+// Every simulated cluster keeps all promises. It exceeds a limit only as far as the faults explain, and allows every request for
+// which there are tokens. Each partition has at most one holder. Soon after all nodes see each other again, it has exactly one.
+// Every request is answered.
 func TestSim(t *testing.T) {
 	tables := newTables()
 	if *seed != 0 {
@@ -121,7 +121,7 @@ func TestSim(t *testing.T) {
 		renewed.Load(), crashed.Load(), unknown.Load())
 }
 
-// eachSeed calls do for count seeds, on all processors. It stops early if do returns false.
+// eachSeed calls a function for the given range of seeds, on all processors. It stops early if the function returns false.
 func eachSeed(from, count uint64, do func(seed uint64) (more bool)) {
 	var g errgroup.Group
 	next, enough := atomic.Uint64{}, atomic.Bool{}

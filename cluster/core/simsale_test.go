@@ -79,8 +79,8 @@ func (s *sim) buy(b *simBuyer, try int) {
 	}
 }
 
-// sell decides on b's request at n, if n is the holder. It calls answer once the heir has a replica, or at once if there is no
-// heir.
+// sell decides on b's request at n, if n is the holder. It calls the function answer once the heir has a replica, or at once if
+// there is no heir.
 func (s *sim) sell(n *simNode, b *simBuyer, answer func(allowed bool)) {
 	now, k := s.clock(n), b.sale
 	if !n.core.Decides(now) {
@@ -131,9 +131,9 @@ func (s *sim) sell(n *simNode, b *simBuyer, answer func(allowed bool)) {
 	}
 }
 
-// wasLostOrUnreplicated reports whether n charged a buyer at that time during a fault, or so shortly before it that the heir may
-// not know of the charge. Two nodes may both have believed that they were the holder. Both remember their charges, but a merge
-// does not add them up.
+// wasLostOrUnreplicated reports whether the given time falls within a fault of n, or so shortly before one that the heir may not
+// know of a charge made then. Two nodes may both have believed that they were the holder. Both remember their charges, but a
+// merge does not add them up.
 func (s *sim) wasLostOrUnreplicated(n *simNode, at time.Duration) bool {
 	if n == nil || !n.alive {
 		return false

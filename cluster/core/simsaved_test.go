@@ -30,7 +30,8 @@ type simSaved struct {
 	msgs [][]byte
 }
 
-// simDelay is the node with the newest saved state of a partition. It may come back only after others have started the partition.
+// simDelay identifies the node with the newest saved state of a partition. That node may come back late, after others have
+// started the partition.
 type simDelay struct {
 	id   ring.Member
 	boot uint64 // the Boot of the run that stopped
@@ -84,7 +85,7 @@ func (s *sim) saveOften(n *simNode) {
 }
 
 // saveState makes n save its partitions. If n has handed over a partition, its older saved state stays until the new holder has
-// saved the partition too. If n ends, it stays for good.
+// saved the partition too. If n is stopping, that state stays for good.
 func (s *sim) saveState(n *simNode, ends bool) {
 	was := s.saves.disks[n.id]
 	disk := map[ring.Partition]simSaved{}

@@ -50,7 +50,7 @@ func (s *sim) unreplicatedFor() time.Duration {
 	return w
 }
 
-// mayLose reports whether other nodes may not know n's admissions at the time at.
+// mayLose reports whether other nodes may not know the admissions that n made at the given time.
 func (s *sim) mayLose(n *simNode, at time.Duration) bool {
 	for _, f := range n.faults {
 		if at >= f.from-s.unreplicatedFor() && at <= f.to && (f.to == open || s.now <= f.to+healWait) {
@@ -134,7 +134,8 @@ func (s *sim) voters() (holders []*simNode) {
 	return holders
 }
 
-// seesAll reports whether n's view has exactly the live nodes. holders is the number of live nodes that are not gateways.
+// seesAll reports whether n's view has exactly the live nodes. The argument holders is the number of live nodes that are not
+// gateways.
 func (s *sim) seesAll(n *simNode, holders int) bool {
 	lives := func(id ring.Member, boot uint64, gateway bool) bool {
 		o := s.nodes[id]
@@ -186,7 +187,7 @@ func (s *sim) hears(n, o *simNode) bool {
 	return s.now >= o.paused && m != nil && m.boot == n.boot && !s.cuts[[2]ring.Member{n.id, o.id}] && !s.cuts[[2]ring.Member{o.id, n.id}]
 }
 
-// checkHolds finds the partitions that n holds since the last call, or does not hold any more.
+// checkHolds finds the partitions that n has gained or lost since the last call.
 func (s *sim) checkHolds(n *simNode) {
 	for p := range n.holds {
 		switch holds := n.core.parts[p].state == holding; {

@@ -41,7 +41,7 @@ type simWholeKey struct {
 	part  ring.Partition
 	limit bucket.Limit
 	sold  int
-	vague int // checks with an unknown charge, because their node ended before it could give them up
+	vague int // checks with an unknown charge, because their node ended before it could abort them
 }
 
 // A simWhole is a client's check.
@@ -93,7 +93,7 @@ func (s *sim) makeWholes() {
 	s.after(time.Duration(w.rng.ExpFloat64()*float64(20*time.Millisecond)), s.makeWholes)
 }
 
-// retryWhole asks until c is decided, at most tries times.
+// retryWhole asks until c is decided, or the given number of tries is used up.
 func (s *sim) retryWhole(c *simWhole, tries int) {
 	if c.ends || c.told || tries == 0 {
 		c.ends = true
@@ -103,7 +103,7 @@ func (s *sim) retryWhole(c *simWhole, tries int) {
 	s.after(patience, func() { s.retryWhole(c, tries-1) })
 }
 
-// sendAttempt sends c to a node, and hangs up after the time wait.
+// sendAttempt sends c to a node, and hangs up after the given time.
 func (s *sim) sendAttempt(c *simWhole, wait time.Duration) {
 	w := &s.whole
 	if len(s.alive) == 0 {
@@ -124,7 +124,7 @@ func (s *sim) sendAttempt(c *simWhole, wait time.Duration) {
 	s.after(wait, func() {
 		s.runAt(n, func() { s.endAttempt(t, false, w.bug != hangUp || wait == patience) })
 		if !t.ended && !n.alive && !c.vague {
-			c.vague = true // no node gives its holds up
+			c.vague = true // the node has ended, so nobody gives the tokens back
 			for _, k := range c.keys {
 				k.vague++
 			}
@@ -132,7 +132,7 @@ func (s *sim) sendAttempt(c *simWhole, wait time.Duration) {
 	})
 }
 
-// askHolder runs do at the member that n believes to hold k.
+// askHolder runs a function at the member that n believes to hold k.
 func (s *sim) askHolder(n *simNode, k *simWholeKey, do func(m *simNode)) {
 	to, _ := n.core.Route(k.part)
 	m := s.nodes[to]

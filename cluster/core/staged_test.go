@@ -106,7 +106,7 @@ func stagePassOver(t *testing.T, bug string) (shows bool) {
 }
 
 // stageRepeat drops all replies to the handoffs from a to b, so a repeats these handoffs. b hands the partitions over to c, stops
-// seeing c and claims them again. With the bug, b becomes their holder by a repeated handoff from a.
+// seeing c and claims them again. With the bug, a repeated handoff from a makes b their holder.
 func stageRepeat(t *testing.T, bug string) (shows bool) {
 	t.Helper()
 	l := newLab(t, "a")

@@ -39,7 +39,7 @@ func (n *Core) Tick(now bucket.Instant) {
 	each(n.sendReleases)
 }
 
-// sendBeats sends a beat to each member to which this node has sent none for the time interval.
+// sendBeats sends a beat to each member whose last beat from this node is at least the given interval old.
 func (n *Core) sendBeats(now bucket.Instant, interval time.Duration) {
 	for _, m := range n.order {
 		if now-m.beatAt >= bucket.Instant(interval) && m.inflight < maxInflight {
@@ -48,8 +48,8 @@ func (n *Core) sendBeats(now bucket.Instant, interval time.Duration) {
 	}
 }
 
-// togetherMost is the largest number of other members with which a node sends all beats at the same moments. In a larger fleet,
-// each node would then have to answer too many others at once.
+// togetherMost is the largest number of other members for which the nodes synchronize their beats. In a larger fleet, each node
+// would have to answer too many others at once.
 const togetherMost = 16
 
 // beatInterval returns the interval at which this node sends beats.
@@ -81,7 +81,7 @@ func (n *Core) sendQueued(now bucket.Instant, m *member) {
 	n.sendReplicas(now, m)
 }
 
-// Tell handles a message and returns the reply. It ignores the invalid parts of a message.
+// Tell handles a message and returns the reply. It ignores a message that is not valid.
 func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	n.checkFence(now)
 	r := &Reply{Boot: n.Boot, Epoch: n.epoch, Founded: n.founded}

@@ -12,18 +12,19 @@ import (
 //
 // Whenever a member has the whole replica of a partition, the holder sends the version of that replica to all other members. It
 // does so in the message that allows them to drop their own replicas (see Release). All members remember the last version that a
-// holder has named. If the holder is lost, the next holder uses only a replica that is at least as new. If there is none, the
-// partition is lost, and its keys begin by their cold start.
+// holder has announced. If the holder is lost, the next holder uses only a replica that is at least as new. If there is none, the
+// partition is lost, and its keys follow their cold start rule.
 type version struct {
 	term  Term
 	round uint64 // the number of the holder's message
 }
 
-// firstWhole is the round of a complete replica that was never sent, because a former holder has kept its own buckets.
+// firstWhole is the round of the replica that a former holder makes from its own buckets. That replica is complete, but was never
+// sent.
 const firstWhole = 1
 
-// lastWhole is the round of the buckets with which the holder of a term has stopped deciding. It is larger than the number of
-// each message, because they are newer than each replica that the holder has sent.
+// lastWhole is the round given to a holder's own buckets once it has stopped deciding. It exceeds every message number, because
+// these buckets are newer than every replica that the holder has sent.
 const lastWhole = maxTerm
 
 func (v version) compare(o version) int {
@@ -37,10 +38,10 @@ type replica struct {
 	whole uint64  // the number of the last whole replica that has arrived there, 0 if none is complete
 }
 
-// isOld reports whether r lacks changes that the replica with the version named has.
+// isOld reports whether r is older than the given version, and so lacks changes.
 func (r *replica) isOld(named version) bool { return r.last.compare(named) < 0 }
 
-// isWhole reports whether r has all buckets of its partition, and is at least as new as the replica with the version named.
+// isWhole reports whether r has all buckets of its partition, and is at least as new as the given version.
 func (r *replica) isWhole(named version) bool {
 	return r.whole > 0 && version{r.last.term, r.whole}.compare(named) >= 0
 }
@@ -51,17 +52,17 @@ func (n *Core) ownReplica(p int) replica {
 	return replica{last: version{q.replicaTerm, q.replicaSeq}, whole: q.replicaWhole}
 }
 
-// recordNamed records v, the version of a whole replica of p that a holder has named. by is that holder, or nil if another member
-// has passed v on.
+// recordNamed records v, the version of a whole replica of p that a holder has announced. The last argument is that holder, or
+// nil if another member has relayed v.
 func (n *Core) recordNamed(p int, v version, by *member) {
 	if q := &n.parts[p]; v.compare(q.namedVersion) > 0 {
 		q.namedVersion, q.namedBy = v, by
 	}
 }
 
-// reportReplicas returns this node's knowledge of the replicas of wanted partitions, if their holders are gone. There are up to
-// two Places for a partition, with other meanings of Term and Copy. With the Status Nothing they are the last version that a
-// holder has named. With Keeps they are replicaSeq and replicaWhole of this node's own replica.
+// reportReplicas returns this node's knowledge of the replicas of wanted partitions, if their holders are gone. It returns up to
+// two Places for a partition, in which Term and Copy have special meanings. If Status is Nothing, they are the last version that
+// a holder has announced. If Status is Keeps, they are replicaSeq and replicaWhole of this node's own replica.
 func (n *Core) reportReplicas(wanted []ring.Partition) (reports []Place) {
 	for _, part := range wanted {
 		q := &n.parts[part]

@@ -131,7 +131,7 @@ func (n *Core) View(now bucket.Instant, v View) {
 	for _, id := range keysOf(n.members) {
 		n.order = append(n.order, n.members[id])
 	}
-	n.Store.Track(len(n.order) > 0) // must come before replicas are queued; without other members no changes are needed
+	n.Store.Track(len(n.order) > 0) // must precede the queuing of replicas; a node alone need not track changes
 	n.assumeTargets()
 	n.table, n.heirs, n.epoch, n.viewAt = v.Table, v.Heirs, v.epoch(), now
 	n.tableMembers, n.heirMembers = n.membersOf(n.table), n.membersOf(n.heirs)
@@ -153,8 +153,8 @@ func (n *Core) View(now bucket.Instant, v View) {
 	n.updateFence(now)
 }
 
-// assumeTargets records the target in the last view as the holder of a partition, if this node knows no holder. Until the targets
-// of the new view have claimed their partitions, that is mostly right.
+// assumeTargets assumes that each partition without a known holder is held by its target in the last view. That is usually right
+// until the targets of the new view have claimed their partitions.
 func (n *Core) assumeTargets() {
 	for p := range n.parts {
 		if q := &n.parts[p]; q.holder == nil && q.state == away {
@@ -218,7 +218,7 @@ func (n *Core) heirOf(p int) *member { return memberNamed(n.heirs, n.heirMembers
 // targetOf returns the target of p in this node's view: n.me if it is this node, nil if there is none.
 func (n *Core) targetOf(p int) *member { return memberNamed(n.table, n.tableMembers, p) }
 
-// memberNamed returns the member that t names as the target of p. members has the members of t, in the same order.
+// memberNamed returns the member that t names as the target of p. The slice has the members of t, in the same order.
 func memberNamed(t *ring.Table, members []*member, p int) *member {
 	if t == nil {
 		return nil

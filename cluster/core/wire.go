@@ -18,7 +18,8 @@ import (
 // ErrMessage reports that bytes are not a valid message.
 var ErrMessage = errors.New("core: not a message")
 
-// Append reserves memory for these usual sizes, in bytes: of a message without parcels, and of a parcel with one changed bucket.
+// These are the usual sizes in bytes of a message without parcels, and of a parcel with one changed bucket. Append uses them to
+// reserve memory.
 const (
 	messageBytes = 64
 	parcelBytes  = 64
