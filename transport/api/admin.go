@@ -32,10 +32,10 @@ func NewAdmin(l Limiter) *http.ServeMux {
 	return mux
 }
 
-// writeReadyz reports whether a node with status s serves. A node without a majority is ready, because it answers by
-// the on_lost rules: it cannot know whether others could answer in full. If none of them could, a load balancer that
-// believes health checks would have no node left. A load balancer that sends to all nodes when none is healthy should
-// ask with the parameter strict.
+// writeReadyz reports whether a node with status s serves. A node without a majority counts as ready, because it answers by
+// the on_lost rules. It cannot know whether other nodes still have a majority. If none had one and all reported "not ready",
+// a load balancer would have no node left. A load balancer that falls back to all nodes when none is healthy should set the
+// query parameter "strict".
 func writeReadyz(w http.ResponseWriter, s cluster.Status, strict bool) {
 	trouble := s.Trouble()
 	if !s.Ready || strict && trouble != "" {

@@ -1,7 +1,7 @@
 // Package api is the public interface of a node: gRPC and HTTP/JSON for checks, and HTTP for operators.
 //
-// It decodes and validates a request, asks a Limiter and encodes the decision. A refusal is an answer. An error means
-// that nothing was decided; transport.FailureOf returns its form for callers.
+// It decodes and validates a request, asks a Limiter and encodes the decision. A denial is a normal answer, not an error. An
+// error means that nothing was decided; transport.FailureOf converts it to the form that callers get.
 package api
 
 import (
@@ -32,13 +32,14 @@ type Limiter interface {
 	Status() cluster.Status
 }
 
-// MaxChecks is the most checks of one all-or-nothing request.
+// MaxChecks is the maximum number of checks in one all-or-nothing request.
 const MaxChecks = 1000
 
-// MaxBody is the most bytes of one request, in JSON and in protobuf. MaxChecks checks with the longest keys fit.
+// MaxBody is the maximum size of one request in bytes, in JSON and in protobuf. It is enough for MaxChecks checks with keys
+// of the maximum length.
 const MaxBody = 1 << 20
 
-// MaxName is the most bytes of the name of a check's limit.
+// MaxName is the maximum length of a limit's name in a check, in bytes.
 const MaxName = 64
 
 // NoHold is the MaxHold of a server that never delays answers.
@@ -51,17 +52,17 @@ type Config struct {
 	// a higher value, more calls stay open.
 	MaxHold time.Duration
 
-	// MaxHeld is the number of answers that the server delays at once. Beyond it, callers have to wait themselves.
-	// Default: 10,000. Each delayed answer costs some kilobytes.
+	// MaxHeld is the maximum number of answers that the server delays at a time. Beyond that number, callers have to wait
+	// themselves. Default: 10,000. Each delayed answer costs some kilobytes.
 	MaxHeld int
 
-	// MaxInFlight is the number of checks of one StreamChecks stream that are decided on at once. The server reads no
-	// more until there is room. Default: MaxChecks, which is also the minimum. A higher value costs memory if a
-	// client asks faster than it is answered.
+	// MaxInFlight is the maximum number of checks that the server processes concurrently for one StreamChecks stream. The
+	// server reads no more until there is room. Default: MaxChecks, which is also the minimum. A higher value costs memory if
+	// a client asks faster than it is answered.
 	MaxInFlight int
 
-	// Stopping, once closed, makes the server finish: delayed answers go out at once, streams take no more requests,
-	// and health checks return NOT_SERVING. Calls are still answered. Default: nil, never.
+	// Stopping is closed to make the server drain: delayed answers go out at once, streams take no more requests, and health
+	// checks return NOT_SERVING. Calls are still answered. Default: nil (the server never drains).
 	Stopping <-chan struct{}
 
 	// MaxConnAge is the approximate age at which the server of NewGRPC asks a client to open a new connection.
@@ -72,11 +73,12 @@ type Config struct {
 	// Default: 0, which means until they end.
 	MaxConnAgeGrace time.Duration
 
-	// Gate decides which checks of streams are refused when the node is overloaded. Calls and HTTP requests have to
-	// pass it before they reach this package. Default: nil, none is refused.
+	// Gate decides which checks in streams are refused when the node is overloaded. Unary calls and HTTP requests have to
+	// pass the gate before they reach this package. Default: nil (no check is refused).
 	Gate *shed.Gate
 
-	// Lender lends tokens to clients of the gRPC API. Default: the Limiter if it is a Lender, else clients get none.
+	// Lender lends tokens to clients of the gRPC API. Default: the Limiter, if it implements Lender. Without a Lender,
+	// clients get no leases.
 	Lender Lender
 
 	// HealthNames are services that gRPC health checks may name, besides the services of the server. Default: none.

@@ -51,8 +51,8 @@ func dial(b *testing.B, s *grpc.Server) *grpc.ClientConn {
 	return conn
 }
 
-// emptyServer returns a server with one unary method that does nothing: it takes and returns bytes, as many as a Check
-// and its answer have.
+// emptyServer returns a server with one unary method that does nothing. Its request and response have the same sizes as those
+// of a Check.
 func emptyServer(b *testing.B) *grpc.Server {
 	b.Helper()
 	answer := &wrapperspb.BytesValue{Value: make([]byte, proto.Size(&pb.CheckResponse{
@@ -110,8 +110,8 @@ func rounds(b *testing.B, n int64, call func() error) time.Duration {
 	return time.Since(start)
 }
 
-// compare reports the throughput of check as a part of that of empty. It is the median of many short turns, because
-// other work on the machine affects single turns, but not the median.
+// compare reports the ratio of the throughputs of the functions check and empty. It takes the median of many short rounds,
+// because other work on the machine distorts single rounds.
 func compare(b *testing.B, check, empty func() error) {
 	b.Helper()
 	const n = 1000
@@ -133,9 +133,9 @@ func median(of []float64) float64 {
 	return of[len(of)/2]
 }
 
-// BenchmarkGRPCShare compares a Check over gRPC with a call of an empty service whose messages have the same size. 64
-// callers alternate between both, so that both meet the same load on the machine. share is the throughput of Check as
-// a part of that of the empty service; it should be at least 0.85.
+// BenchmarkGRPCShare compares a Check over gRPC with a call of an empty service whose messages have the same size. The 64
+// callers alternate between the two, so that both run under the same machine load. The metric "share" is the throughput of
+// Check divided by that of the empty service; it should be at least 0.85.
 func BenchmarkGRPCShare(b *testing.B) {
 	check, empty := ways(b)
 	compare(b, check, empty)
@@ -245,7 +245,7 @@ func BenchmarkEncode(b *testing.B) {
 	})
 }
 
-// A jsonAnswer is the answer to one check for encoding/json.
+// A jsonAnswer is the answer to one check, as a struct for encoding/json.
 type jsonAnswer struct {
 	Allowed    bool   `json:"allowed"`
 	Limit      string `json:"limit"`

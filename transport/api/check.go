@@ -29,10 +29,10 @@ func (c *check) label() string {
 // A place is the index of the check that an error is about.
 type place int
 
-// single is the place of a check that is the whole request.
+// single is the place of the check in a request that has no array of checks.
 const single place = -1
 
-// fieldName returns the name of a field of the check at p for use in errors. For "" it is the name of the check
+// fieldName returns the name of a field of the check at p for use in errors. If field is "", it returns the name of the check
 // itself.
 func (p place) fieldName(field string) string {
 	switch {
@@ -70,7 +70,7 @@ func validCost(at place, cost int64) error {
 	return nil
 }
 
-// validBurst returns an error if cost is more than a bucket of l ever holds.
+// validBurst returns an error if cost exceeds the burst of l.
 func validBurst(at place, cost int64, l limitText) error {
 	if cost > l.limit.Burst && l.limit.Window != bucket.DenyAll {
 		return fmt.Errorf("%w: %s is %d; want at most %d, the burst of limit %q", bucket.ErrCost, at.fieldName("cost"), cost, l.limit.Burst, l.text)
@@ -86,7 +86,7 @@ func validID(at place, id string) error {
 	return nil
 }
 
-// validTTL returns an error if a reservation cannot be kept for ms milliseconds.
+// validTTL returns an error if ms, the TTL of a reservation in milliseconds, is out of range.
 func validTTL(at place, ms int64) error {
 	if most := bucket.MaxReserve.Milliseconds(); ms < 1 || ms > most {
 		return fmt.Errorf("%w: %s is %d; want 1 to %d milliseconds", bucket.ErrReserve, at.fieldName("ttl_ms"), ms, most)
@@ -117,7 +117,7 @@ func validName(at place, name string) error {
 	return nil
 }
 
-// validCount returns an error if a request cannot have n checks.
+// validCount returns an error if n, the number of checks in a request, is out of range.
 func validCount(n int) error {
 	switch {
 	case n == 0:
@@ -145,7 +145,8 @@ func unknownWord(at place, field, value string, known []string) error {
 	return fmt.Errorf("%w: %s is %q; %s", transport.ErrRequest, at.fieldName(field), clipText(value), suggestWord(value, known))
 }
 
-// suggestWord returns the end of an error about an unknown word: the known words, and the nearest one if it is near.
+// suggestWord returns the end of an error about an unknown word: the list of known words, and a suggestion if one of them is
+// similar.
 func suggestWord(word string, known []string) string {
 	want := "want " + strings.Join(known[:len(known)-1], ", ")
 	if len(known) > 1 {

@@ -99,7 +99,7 @@ func (ls *limits) readLimit(at place, text string, spec *pb.LimitSpec) (limitTex
 	})
 }
 
-// windowOf returns the window with the number of w: both packages count them alike.
+// windowOf converts w to a bucket.Window. Both types use the same numbers.
 func windowOf(at place, w pb.Window) (bucket.Window, error) {
 	if w < 0 || w > math.MaxUint8 || !bucket.Window(w).IsAsked() {
 		return 0, unknownNumber(at, "limit_spec.window", int32(w), len(pb.Window_name))

@@ -42,7 +42,7 @@ func checkFields() []string {
 	return []string{"key", "limit", "cost", "id", "name", "durability", "on_lost", "cold_start", "ttl_ms"}
 }
 
-// decode reads the whole body: either the fields of one check, or the field checks with an array of them.
+// decode reads the whole body: either the fields of one check, or a field "checks" with an array of checks.
 func (d *decoder) decode() error {
 	d.in = single
 	if d.peek(); d.at == len(d.data) {
@@ -66,8 +66,7 @@ func (d *decoder) decode() error {
 	return d.complete(&d.checks[0])
 }
 
-// bodyField reads one field of the body. If the body is a single check, the value of the field is stored in the
-// argument one.
+// bodyField reads one field of the body. It stores any field other than "checks" in *one, the check of a body without an array.
 func (d *decoder) bodyField(one *check, name []byte) error {
 	if string(name) != "checks" {
 		return d.checkField(one, name)
@@ -80,7 +79,7 @@ func (d *decoder) bodyField(one *check, name []byte) error {
 	return d.readArray("checks", d.readItem)
 }
 
-// readItem reads the check at index i of checks.
+// readItem reads the check at index i of the array "checks".
 func (d *decoder) readItem(i int) error {
 	if i == MaxChecks {
 		return tooMany()

@@ -18,14 +18,14 @@ type Denial struct {
 	// Detail gives the reason, for people.
 	Detail string
 
-	// After is when the request may be allowed: the longest wait of the limits that denied. It is bucket.Never if
-	// waiting does not help, and 1s to 1m if Lost.
+	// After is the time until the request may be allowed: the longest wait of the limits that denied. It is bucket.Never if
+	// waiting does not help, and between 1s and 1m if Lost is set.
 	After time.Duration
 }
 
-// Deny explains the denial of a request. met has the limits of the request, at least one of which denied. rule
-// returns, for the limit at an index, its rule for a lost holder and the cost of the request. Deny renames limits in
-// met that denied without their holder to degraded-NAME.
+// Deny explains the denial of a request. The slice met lists the limits of the request, at least one of which denied it. The
+// function rule returns the on_lost rule and the request's cost for met[i]. If a limit's denial is degraded, Deny changes its
+// name in met to degraded-NAME.
 func Deny(met []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) Denial {
 	d := Denial{Main: mainApplied(met), After: longestRetry(met)}
 	a := &met[d.Main]

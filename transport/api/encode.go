@@ -7,11 +7,11 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// The answers of POST /v1/check are encoded by hand: one takes 80 ns, and 450 ns with encoding/json. BenchmarkEncode
-// measures both.
+// The answers of POST /v1/check are encoded by hand, which takes 80 ns per answer compared with 450 ns for encoding/json.
+// BenchmarkEncode measures both.
 
-// appendAnswer appends the body of an answer of POST /v1/check. v is the decision on checks. If many is set, the body
-// has an array of them.
+// appendAnswer appends the body of an answer of POST /v1/check. v is the verdict on the given checks. If the flag many is
+// set, the body includes an array with the decision on each check.
 func appendAnswer(b []byte, checks []check, v *verdict, many bool) []byte {
 	main := v.decisions[v.main]
 	main.Allowed, main.RetryAfter, main.Delay = v.allowed, v.retryAfter, v.delay

@@ -19,9 +19,8 @@ const complaintsEvery = 10 * time.Second
 // maxOrigins is the number of client addresses that are counted separately.
 const maxOrigins = 100
 
-// complaints logs the errors that an http.Server reports. Any stranger can make handshakes fail, as often as he
-// likes. So complaints logs the first failed handshake, and then one line every complaintsEvery with the number of
-// further ones.
+// complaints logs the errors that an http.Server reports. Anybody can cause any number of failed handshakes. So only the
+// first is logged in full, and further ones are summarized in one line per complaintsEvery.
 type complaints struct {
 	log *slog.Logger
 
@@ -32,8 +31,8 @@ type complaints struct {
 	last    string         // the last failure; guarded by mu
 }
 
-// ErrorLog returns an http.Server's ErrorLog that writes warnings to l. Connections that fail before a request get at
-// most one line in ten seconds, with their number and the addresses that most of them came from.
+// ErrorLog returns an http.Server's ErrorLog that writes warnings to l. Connections that fail before a request get at most
+// one line in ten seconds. That line has the number of failures and the most frequent client addresses.
 func ErrorLog(l *slog.Logger) *log.Logger { return log.New(&complaints{log: l}, "", 0) }
 
 // Write implements io.Writer. p is one report.
@@ -45,8 +44,7 @@ func (c *complaints) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// omit reports whether text, the error of a failed connection, gets no log line of its own, because summarize counts
-// it.
+// omit reports whether to leave text, the error of a failed connection, out of the log. summarize reports the omitted errors later.
 func (c *complaints) omit(text string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -135,7 +135,7 @@ func (f *fake) requests() []bucket.Request {
 	return f.asked
 }
 
-// golden compares got with the file name in testdata, or writes it there.
+// golden compares got with testdata/NAME.golden. With -update it writes that file first.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name+".golden")
@@ -156,7 +156,7 @@ func golden(t *testing.T, name, got string) {
 	}
 }
 
-// ours returns detail without the part that package bucket wrote, which that package tests.
+// ours cuts off the part of an error's detail that comes from package bucket. That package has its own tests for it.
 func ours(detail string) string {
 	for _, err := range []error{bucket.ErrLimit, bucket.ErrConflict} {
 		if before, _, ok := strings.Cut(detail, err.Error()); ok {

@@ -19,11 +19,10 @@ const (
 	handshake     = 10 * time.Second // for a new connection to complete its handshake
 	pingEvery     = time.Minute      // to an idle client
 	pingWait      = 20 * time.Second // for the answer to a ping; without one the connection is closed
-	pingLeast     = 10 * time.Second // minimum between two pings of a client; the connection of one that pings more often is closed
+	pingLeast     = 10 * time.Second // minimum interval between a client's pings; a client that pings more often is disconnected
 
 	// workers is the number of goroutines that stay between calls and keep their grown stacks. Growing new stacks
-	// took 5 % of the processor time of a check. The workers take 2.4 MB. Calls beyond them get goroutines of their
-	// own.
+	// took 5 % of the processor time of a check. The workers take 2.4 MB. If all workers are busy, a call gets a new goroutine.
 	workers = 256
 )
 
@@ -60,7 +59,7 @@ func NewGRPC(l Limiter, c Config, opts ...grpc.ServerOption) *grpc.Server {
 }
 
 // Shutdown stops s. It refuses new connections and calls, waits for the calls under way, and cuts them when ctx is
-// done. Close Config.Stopping first, or clients' streams keep it waiting for that long.
+// done. Close Config.Stopping first, or open streams keep Shutdown waiting until ctx is done.
 func Shutdown(ctx context.Context, s *grpc.Server) {
 	stop := context.AfterFunc(ctx, s.Stop)
 	defer stop()

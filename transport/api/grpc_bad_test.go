@@ -103,8 +103,7 @@ func TestGRPCNotUTF8(t *testing.T) {
 	})
 }
 
-// Errors of the limiter have the codes of the table. A fault of the node is logged, and its text is not sent to the
-// caller.
+// Errors of the limiter map to the expected gRPC codes. A fault of the node is logged, and its text is not sent to the caller.
 func TestGRPCLimiterErrors(t *testing.T) {
 	var log bytes.Buffer
 	c := Config{Log: slog.New(slog.NewJSONHandler(&log, nil))}

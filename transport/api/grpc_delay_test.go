@@ -16,8 +16,7 @@ import (
 )
 
 // The answer to an admitted request that has to wait comes when it is the request's turn. If the caller's deadline is
-// earlier, the answer comes before the deadline and contains the rest of the wait, because the tokens are taken
-// either way.
+// earlier, the answer comes before the deadline and contains the remaining wait. The tokens are taken either way.
 func TestGRPCDelay(t *testing.T) {
 	inBubble(t, Config{MaxHold: 5 * time.Second}, func(t *testing.T, f *fake, client pb.NoriaClient) {
 		for i, c := range []struct {

@@ -9,10 +9,10 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Applied is a limit that a request met, with the decision on it.
+// Applied is a limit that applies to a request, together with its decision.
 type Applied struct {
 	// Name is the limit's name for callers, such as the rule or the key that it comes from. It may be any text: bytes
-	// that a header cannot carry are percent-encoded. "default" if empty.
+	// that a header cannot carry are percent-encoded. An empty name is written as "default".
 	Name string
 
 	// Limit is the limit.
@@ -26,15 +26,15 @@ type Applied struct {
 	Unit string
 }
 
-// Bounds of the headers. With them the headers fit the 4 KiB that common proxies accept.
+// Bounds of the headers. They keep the headers within the 4 KiB that common proxies accept.
 const (
 	maxApplied    = 10                  // limits listed
 	maxHeaderName = 96                  // bytes of a name
 	maxInteger    = 999_999_999_999_999 // of a structured field, RFC 9651 section 3.3.1
 )
 
-// retryNever is the Retry-After of a request for which waiting does not help. No number is right. A retry a day costs
-// nothing, and clients' timers can hold a day. The JSON body has -1.
+// retryNever is the Retry-After of a request for which waiting does not help. The header cannot express "never". One retry a
+// day is cheap, and a day does not overflow clients' timers. The JSON body has -1 instead.
 const retryNever = 24 * time.Hour
 
 // The header names, as http.Header spells them.
@@ -48,7 +48,7 @@ const (
 	headerRetryAfter = "Retry-After"
 )
 
-// WriteHeaders sets the headers that describe the limits that a request met:
+// WriteHeaders sets the headers that describe the limits in met, which apply to one request:
 //
 //	RateLimit-Policy: "user";q=100;w=1, "month";q=10000;w=2678400
 //	RateLimit: "user";r=0;t=1, "month";r=812;t=40000
@@ -59,10 +59,10 @@ const (
 //	Retry-After: 1                  seconds, at least 1; absent if none denied, a day if waiting does not help
 //
 // The first two follow draft-ietf-httpapi-ratelimit-headers-11. A policy allows q tokens every w seconds, rounded so
-// that a client that obeys it never asks too much. Its qu is the unit if the limit does not count requests. In
-// RateLimit, r tokens are left, and t is the number of seconds until the limit is full again or, if it denied, until
-// Retry-After. A limit that is never refilled has no w and no t. At most ten limits are listed: the first ones and
-// the one that denied.
+// that a client that obeys it never asks too much. The parameter qu names the unit of a limit that does not count requests.
+// In RateLimit, r is the number of tokens left, and t is the number of seconds until the bucket is full again. For a limit
+// that denied, t is the time until a retry. A limit that is never refilled has no w and no t. At most ten limits are listed:
+// the first ones and the one that denied.
 //
 // WriteHeaders sets nothing if met is empty. It does not keep met.
 func WriteHeaders(h http.Header, met []Applied) {
@@ -128,7 +128,7 @@ func longestRetry(met []Applied) time.Duration {
 	return d
 }
 
-// formatItems returns the values of RateLimit-Policy and RateLimit. Both include the limit at index main.
+// formatItems returns the values of RateLimit-Policy and RateLimit. Both always include met[main].
 func formatItems(met []Applied, main int) (policy, state string) {
 	p, s := make([]byte, 0, 128), make([]byte, 0, 128)
 	for i := range met {
@@ -177,8 +177,8 @@ func appendState(b []byte, a *Applied) []byte {
 	return b
 }
 
-// quota returns how many tokens l gives in a window of how many seconds; window is 0 if l is never refilled. If
-// seconds are too coarse, the tokens are rounded down. A month counts 31 days and a year 366.
+// quota expresses l as a number of tokens per window, with the window in seconds. The window is 0 if l is never refilled. If
+// the period of l is not a whole number of seconds, the tokens are rounded down. A month counts as 31 days and a year as 366.
 func quota(l bucket.Limit) (tokens, window int64) {
 	supply, _, longest := l.Supply()
 	switch {
@@ -191,8 +191,8 @@ func quota(l bucket.Limit) (tokens, window int64) {
 	return scale(supply, window, longest), window
 }
 
-// scale returns how many whole tokens a rate gives in window seconds, at most maxInteger. The rate is a number of
-// tokens in each period per. window is per, rounded up.
+// scale converts the rate tokens/per to whole tokens per window, at most maxInteger. The window is the duration per, rounded
+// up to seconds.
 func scale(tokens, window int64, per time.Duration) int64 {
 	hi, lo := bits.Mul64(uint64(tokens), uint64(window)*uint64(time.Second))
 	if hi >= uint64(per) {
@@ -232,7 +232,7 @@ func escapeString(b []byte, start int) []byte {
 	return b
 }
 
-// appendName appends s in bytes that every header can carry: percent signs and bytes that are not printable ASCII are
+// appendName appends s in a form that is safe in any header: percent signs and bytes that are not printable ASCII are
 // percent-encoded. It cuts s off at maxHeaderName bytes.
 func appendName(b []byte, s string) []byte {
 	const hex = "0123456789ABCDEF"

@@ -122,7 +122,7 @@ func TestWriteHeadersMany(t *testing.T) {
 	}
 }
 
-// q tokens in w seconds are never more than the limit gives.
+// The advertised rate of q tokens in w seconds never exceeds the rate of the limit.
 func TestQuota(t *testing.T) {
 	for _, c := range []struct {
 		limit           string

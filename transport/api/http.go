@@ -33,9 +33,9 @@ const (
 // /v1/reset, and GET /v1/status.
 //
 // Durations are in whole milliseconds, rounded up; -1 means never. If the body has an array of checks, the answer has
-// an array of their decisions. It also has the fields of one of these decisions: that on the first denied check or,
-// if none was denied, on the check with the fewest tokens left. The server delays the answer to a request that has to
-// wait for its turn. If it does not wait (see Config.MaxHold), the answer has delay_ms, which the caller has to wait.
+// an array of their decisions. The top level of the answer repeats one of these decisions: the first denial or, if there is
+// none, the decision with the fewest tokens left. The server delays the answer to a request that has to wait for its turn. If
+// it cannot delay the answer (see Config.MaxHold), the field delay_ms has the time that the caller has to wait.
 func NewHTTP(l Limiter, c Config) http.Handler {
 	c = c.withDefaults()
 	h := &handler{limiter: l, limits: newLimits(), turns: newTurns(c), log: c.Log, routes: routes()}
@@ -100,7 +100,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serve answers r, unless it returns an error.
+// serve answers r, or returns an error without answering.
 func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 	for i := range h.routes {
 		switch at := &h.routes[i]; {
@@ -164,8 +164,8 @@ func (k *buffers) readBody(w http.ResponseWriter, r *http.Request) error {
 	}
 }
 
-// BodyError returns the error for a request whose body failed with err after read bytes. The body must have been read
-// with http.MaxBytesReader and MaxBody.
+// BodyError returns the error for a request whose body could not be read because of err. The argument read is the number of
+// bytes received. The body must have been read with http.MaxBytesReader and MaxBody.
 func BodyError(err error, read int) error {
 	var (
 		large *http.MaxBytesError
@@ -190,9 +190,8 @@ const typeOfCurl = "application/x-www-form-urlencoded"
 
 // isJSON returns an error unless the Content-Type is JSON, missing, or the default of a program such as curl.
 //
-// A page of any site can also make a browser send that default here, without the preflight that application/json
-// needs. But a browser sends Origin with each POST, and a page cannot prevent that, so such a request is still
-// refused.
+// Any web page can make a browser send curl's default type here, without the CORS preflight that application/json needs. But
+// browsers add an Origin header to every POST, so isJSON refuses that type if Origin is set.
 func isJSON(h http.Header) error {
 	if coding := h.Get("Content-Encoding"); coding != "" && coding != "identity" {
 		return fmt.Errorf("%w: Content-Encoding is %q; want a body that is not compressed", transport.ErrMediaType, clipText(coding))

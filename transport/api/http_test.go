@@ -39,7 +39,7 @@ func transcript(ask string, w *httptest.ResponseRecorder) string {
 	return b.String()
 }
 
-// The answers are, to the byte, those that the documentation promises.
+// The answers match the documentation byte for byte.
 func TestHTTPGolden(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -224,7 +224,7 @@ func TestHTTPStatuses(t *testing.T) {
 		{method: "GET", path: "/v1/nothing", want: 404},
 		{method: "POST", path: "/v1/check/", body: ok, want: 404},
 		{method: "POST", path: "/v1/check", body: ok, header: http.Header{"Content-Type": {"text/plain"}}, want: 415},
-		// curl -d sends the type of a form, and so does a browser for a page of any site.
+		// curl -d sends the Content-Type of a form. Any web page can make a browser send that type too.
 		{method: "POST", path: "/v1/check", body: ok, header: http.Header{"Content-Type": {typeOfCurl}}, want: 200},
 		{method: "POST", path: "/v1/check", body: ok, header: http.Header{"Content-Type": {typeOfCurl}, "Origin": {"https://other.example"}}, want: 415},
 		{method: "POST", path: "/v1/check", body: ok, header: http.Header{"Content-Type": {typeOfCurl}, "Origin": {"null"}}, want: 415},
@@ -279,7 +279,7 @@ func TestHTTPReset(t *testing.T) {
 	}
 }
 
-// The status is cluster.Status as it is.
+// The status endpoint returns cluster.Status unchanged.
 func TestHTTPStatus(t *testing.T) {
 	f := newFake(t)
 	w := httptest.NewRecorder()

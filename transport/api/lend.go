@@ -15,8 +15,8 @@ import (
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
-// A Lender lends tokens to clients, which then decide on checks by themselves. *cluster.Node is one, and describes the method. It
-// is called concurrently.
+// A Lender lends tokens to clients, which then decide on checks by themselves. *cluster.Node implements it and documents the
+// method. Lend is called concurrently.
 type Lender interface {
 	Lend(ctx context.Context, borrower string, r borrow.Renewal) (borrow.Loan, error)
 }
@@ -30,8 +30,8 @@ func (c Config) lenderOf(l Limiter) Lender {
 	return lender
 }
 
-// lend answers m, a request of a stream. It is no method of its own, because one message carries many requests of a stream: a
-// client with thousands of keys renews as many leases every few seconds.
+// lend answers m, a lease request in a stream. Lending is not a separate RPC, because a stream can batch many requests in one
+// message. A client with thousands of keys renews thousands of leases every few seconds.
 func (s *service) lend(ctx context.Context, m *pb.LendRequest) (*pb.LendResponse, error) {
 	if s.lender == nil {
 		return nil, fmt.Errorf("%w: this node does not lend tokens to clients", transport.ErrUnsupported)
@@ -43,7 +43,7 @@ func (s *service) lend(ctx context.Context, m *pb.LendRequest) (*pb.LendResponse
 	loan, err := s.lender.Lend(ctx, m.GetBorrower(), borrow.Renewal{
 		Request: c.req, Serial: m.GetSerial(), Rest: m.GetRest(), Back: m.GetBack(), Lease: time.Duration(m.GetLeaseNs()),
 	})
-	if errors.Is(err, cluster.ErrNotLent) { // not UNAVAILABLE, which is about this node
+	if errors.Is(err, cluster.ErrNotLent) { // UNAVAILABLE would mean that this node is unavailable
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	if err != nil {

@@ -30,7 +30,7 @@ func (l *fakeLender) Lend(_ context.Context, borrower string, r borrow.Renewal) 
 	return l.loan, l.err
 }
 
-// Every field of a request for a lease reaches the Lender, and so does every field of the loan in return.
+// Every field of a request for a lease reaches the Lender, and every field of the loan reaches the client.
 func TestLend(t *testing.T) {
 	lender := &fakeLender{loan: borrow.Loan{Holder: "b", Level: 1, Held: 2, Next: 3, Lease: 4}}
 	s := service{lender: lender, limits: newLimits()}
@@ -50,7 +50,7 @@ func TestLend(t *testing.T) {
 	}
 }
 
-// The codes of errors distinguish a bad request, a node that cannot lend, and a holder that does not.
+// The codes of errors distinguish a bad request, a node that cannot lend, and a holder that declines to lend.
 func TestLendErrors(t *testing.T) {
 	check := &pb.CheckRequest{Key: "k", Limit: "100/s burst 200"}
 	for _, tt := range []struct {

@@ -63,8 +63,8 @@ func (ls *limits) validate(at place, l bucket.Limit) (limitText, error) {
 	return known, nil
 }
 
-// cacheLimit puts v into m, which mu guards. It empties m when m is full. A caller that sends ever new limits thus
-// costs other callers an occasional parse, and no memory.
+// cacheLimit puts v into m, which mu guards. It empties m when m is full. So a caller that keeps sending new limits cannot
+// grow the cache; other callers only have their limits parsed again now and then.
 func cacheLimit[K comparable](mu *sync.RWMutex, m map[K]limitText, k K, v limitText) {
 	mu.Lock()
 	defer mu.Unlock()

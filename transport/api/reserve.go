@@ -24,12 +24,12 @@ func (h *handler) serveReserve(w http.ResponseWriter, r *http.Request, k *buffer
 }
 
 // serveAcquire answers POST /v1/acquire: a reservation of a limit such as "concurrency 20". It is kept for ttl_ms or,
-// by default, 10 seconds, and each request with the same ID renews it for as long again.
+// by default, 10 seconds, and each request with the same ID renews it for the same duration.
 func (h *handler) serveAcquire(w http.ResponseWriter, r *http.Request, k *buffers) error {
 	return h.serveReservation(w, r, k, acquireFor)
 }
 
-// serveReservation reads checks that reserve, and answers them. ttl is for checks that have none.
+// serveReservation reads and answers checks that make reservations. ttl is the default for checks without ttl_ms.
 func (h *handler) serveReservation(w http.ResponseWriter, r *http.Request, k *buffers, ttl time.Duration) error {
 	d := &k.decoder
 	*d = decoder{scanner: scanner{data: k.body}, limits: h.limits, checks: d.checks[:0], reserve: ttl, slots: ttl == acquireFor}
@@ -39,7 +39,7 @@ func (h *handler) serveReservation(w http.ResponseWriter, r *http.Request, k *bu
 	return h.answerChecks(w, r, k)
 }
 
-// makeReservation makes c a check that reserves, and returns an error if it cannot be one.
+// makeReservation turns the check c into a reservation. It returns an error if c's cost or limit does not allow that.
 func (d *decoder) makeReservation(c *check) error {
 	r := &c.req
 	switch {
@@ -63,7 +63,7 @@ func (h *handler) serveCancel(w http.ResponseWriter, r *http.Request, k *buffers
 	return h.serveSettlement(w, r, k, false)
 }
 
-// serveSettlement reads a settlement and answers it. The body has a cost only if costs is set.
+// serveSettlement reads a settlement and answers it. The body has a cost only if the flag costs is set.
 func (h *handler) serveSettlement(w http.ResponseWriter, r *http.Request, k *buffers, costs bool) error {
 	d := &k.decoder
 	*d = decoder{scanner: scanner{data: k.body, in: single}, limits: h.limits, checks: d.checks[:0]}
@@ -94,7 +94,7 @@ func appendSettled(b []byte, s *bucket.Settled) []byte {
 	return append(b, "}\n"...)
 }
 
-// readSettlement reads the body of POST /v1/settle or, if costs is not set, that of POST /v1/cancel.
+// readSettlement reads the body of POST /v1/settle if the flag costs is set, and otherwise that of POST /v1/cancel.
 func (d *decoder) readSettlement(costs bool) (bucket.Settlement, error) {
 	var r bucket.Request
 	known := []string{"key", "id"}

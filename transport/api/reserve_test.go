@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Reservations and slots over HTTP are answered as documented, to the byte. Bad input gets 400 with a reason, and
-// nothing is taken.
+// Reservations and slots over HTTP are answered as documented, byte for byte. Bad input gets 400 with a reason, and nothing
+// is taken.
 func TestHTTPReserve(t *testing.T) {
 	for name, asks := range map[string][][2]string{
 		"reserve": {

@@ -21,9 +21,9 @@ import (
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
-// A StreamChecks whose token is removed answers the requests that it has read, ends with UNAUTHENTICATED, and reports
-// that the rest was not decided on. An answer that is delayed for more than some seconds does not keep the stream
-// open.
+// If the token of a StreamChecks stream is removed, the server answers the requests that it has read. It then ends the stream
+// with UNAUTHENTICATED and reports that the rest was not decided on. An answer that is delayed for more than some seconds
+// does not keep the stream open.
 func TestStreamOfRemovedToken(t *testing.T) {
 	for _, held := range []bool{false, true} {
 		t.Run(fmt.Sprintf("held %v", held), func(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"github.com/noriahq/noria/transport"
 )
 
-// A scanner reads one JSON text (RFC 8259) whose shape the caller knows. It is stricter than encoding/json, because a
-// limiter that guesses limits the wrong thing: invalid UTF-8, halves of surrogate pairs, null and anything after the
-// text are errors. It does not recurse, and it allocates only for strings with escapes.
+// A scanner reads one JSON text (RFC 8259) whose shape the caller knows. It is stricter than encoding/json, because a wrong
+// guess about the input could limit the wrong key. Invalid UTF-8, unpaired surrogates, null and trailing data are errors. It
+// does not recurse, and it allocates only for strings with escapes.
 type scanner struct {
 	data []byte
 	at   int   // index of the next byte
@@ -62,7 +62,8 @@ func (s *scanner) describeNext() string {
 	return strconv.QuoteRune(r)
 }
 
-// readObject reads an object and calls field with each name. field reads the value and does not keep name.
+// readObject reads an object and calls the function field with each field's name. That function must read the value and must
+// not retain the name.
 func (s *scanner) readObject(what string, field func(name []byte) error) error {
 	if s.peek() != '{' {
 		return s.fail("%s is %s; want an object such as {\"key\":\"user:42\",\"limit\":\"100/s\"}", s.in.fieldName(what), s.describeNext())
@@ -93,7 +94,7 @@ func (s *scanner) readObject(what string, field func(name []byte) error) error {
 	}
 }
 
-// readArray reads an array and calls item with each index. item reads the value.
+// readArray reads an array and calls the function item with each index. That function must read the value.
 func (s *scanner) readArray(what string, item func(i int) error) error {
 	if s.peek() != '[' {
 		return s.fail("%s is %s; want an array", s.in.fieldName(what), s.describeNext())
@@ -113,7 +114,7 @@ func (s *scanner) readArray(what string, item func(i int) error) error {
 	}
 }
 
-// readSeparator reads a comma, which means that more entries follow, or the sign closing.
+// readSeparator reads a comma or the given closing bracket. It reports whether more entries follow.
 func (s *scanner) readSeparator(closing byte) (more bool, err error) {
 	switch s.peek() {
 	case ',':
@@ -134,7 +135,7 @@ func (s *scanner) checkEnd() error {
 	return nil
 }
 
-// readInteger reads a whole number. The argument what is its name in errors.
+// readInteger reads a whole number. Error messages use the argument as the name of the value.
 func (s *scanner) readInteger(what string) (int64, error) {
 	c := s.peek()
 	start := s.at
@@ -165,8 +166,8 @@ func (s *scanner) readInteger(what string) (int64, error) {
 	return n, nil
 }
 
-// readString reads a string. The argument what is its name in errors. The result aliases data if the string has no
-// escapes.
+// readString reads a string. Error messages use the argument as the name of the value. The result aliases s.data if the
+// string has no escapes.
 func (s *scanner) readString(what string) ([]byte, error) {
 	if s.peek() != '"' {
 		return nil, s.fail("%s is %s; want a string", s.in.fieldName(what), s.describeNext())

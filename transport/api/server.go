@@ -16,9 +16,9 @@ const (
 	writeMargin       = 15 * time.Second
 )
 
-// NewServer returns an HTTP server for h whose clients cannot hold connections by being slow. longest is the time
-// that h may take for one answer: Config.MaxHold for NewHTTP, the duration of a profile for NewAdmin. Connection
-// errors go to log as warnings.
+// NewServer returns an HTTP server for h, with timeouts that keep slow clients from holding connections. The argument longest
+// is the maximum time that h may take for one answer: Config.MaxHold for NewHTTP, the duration of a profile for NewAdmin.
+// Connection errors are logged as warnings.
 func NewServer(h http.Handler, longest time.Duration, log *slog.Logger) *http.Server {
 	return &http.Server{
 		Handler:           h,
@@ -31,10 +31,9 @@ func NewServer(h http.Handler, longest time.Duration, log *slog.Logger) *http.Se
 	}
 }
 
-// BoundBodies makes s.ReadTimeout the time that a request's body may take after its header, rather than the time
-// since the connection was opened. That suits listeners whose connections may wait for their first request. Call it
-// before Serve and after all other handlers are in place, so that it also bounds bodies that a refusal does not read.
-// It returns s.
+// BoundBodies makes s.ReadTimeout count from the end of a request's header, rather than from the opening of the connection.
+// That suits listeners whose connections may wait for their first request. Call it before Serve and after all other handlers
+// are in place, so that the timeout also covers the unread bodies of refused requests. It returns s.
 func BoundBodies(s *http.Server) *http.Server {
 	h, within := s.Handler, s.ReadTimeout
 	if within <= 0 {
@@ -56,8 +55,7 @@ func BoundBodies(s *http.Server) *http.Server {
 }
 
 // BoundAnswers applies s.WriteTimeout to HTTP/2 only. It is for listeners that close the connections of clients that
-// stop reading, as shed.Listener does: over HTTP/1.1 an answer may then take as long as its client goes on reading.
-// It returns s.
+// stop reading, as shed.Listener does. Over HTTP/1.1 an answer may then take any time while its client keeps reading. It returns s.
 func BoundAnswers(s *http.Server) *http.Server {
 	h, within := s.Handler, s.WriteTimeout
 	if within <= 0 {

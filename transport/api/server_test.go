@@ -34,7 +34,7 @@ func dialServer(t *testing.T, h http.Handler) net.Conn {
 	return conn
 }
 
-// An answer may be delayed for longer than a body may take. If the body does not arrive, the wait ends.
+// An answer may be delayed for longer than the timeout for the request's body. A body that does not arrive times out.
 func TestServerWaits(t *testing.T) {
 	const check = `{"key":"k","limit":"1/20s burst 1 queue 2","cost":1}`
 	for _, c := range []struct {
@@ -80,8 +80,8 @@ func TestServerWaits(t *testing.T) {
 	}
 }
 
-// A refusal that does not read the body does not wait for the body for ever. A client that sends Expect: 100-continue
-// gets the refusal at once.
+// If a request is refused with its body unread, the server waits for that body only until the timeout. A client that sends
+// Expect: 100-continue gets the refusal at once.
 func TestRefusedBodies(t *testing.T) {
 	for head, most := range map[string]time.Duration{"": 15 * time.Second, "Expect: 100-continue\r\n": 0} {
 		bubble.Test(t, func(t *testing.T) {

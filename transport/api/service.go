@@ -19,7 +19,7 @@ type service struct {
 	lender   Lender // nil for none
 	limits   *limits
 	turns    *turns
-	inFlight int64 // most checks of one stream that are decided on at once
+	inFlight int64 // maximum number of checks in flight on one stream
 	gate     *shed.Gate
 	stopping <-chan struct{}
 	log      *slog.Logger

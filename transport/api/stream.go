@@ -24,8 +24,8 @@ import (
 // A stream is one call of StreamChecks. One goroutine reads requests, one decides on each request, and one writes the
 // answers as they come.
 //
-// Checks that are being decided on are in flight. When there are too many, the server stops reading, and gRPC's flow
-// control slows the client down. An answer that is delayed until its turn is not in flight, so it blocks no other.
+// A check is "in flight" while the server decides on it. When there are too many, the server stops reading, and gRPC's flow
+// control slows the client down. An answer that is delayed until its turn is not in flight, so it does not block other requests.
 type stream struct {
 	*service
 	rpc      pb.Noria_StreamChecksServer
@@ -62,7 +62,7 @@ func (s *service) StreamChecks(rpc pb.Noria_StreamChecksServer) error {
 }
 
 // serve reads requests until the client has no more, the call ends, the client's token is removed or the server
-// stops. It returns when all requests that were read are answered. early reports whether the client may have sent
+// stops. It returns when all requests that were read are answered. The result early reports whether the client may have sent
 // more than was read.
 func (st *stream) serve(ctx context.Context) (early bool, err error) {
 	read := make(chan error, 1)
@@ -75,7 +75,7 @@ func (st *stream) serve(ctx context.Context) (early bool, err error) {
 	case <-revoked.Done():
 		early, err = true, context.Cause(revoked)
 	}
-	// Once all weight is acquired, no request is in flight, none can start, and no further answer can be delayed.
+	// Once the whole semaphore is acquired, no request is in flight, none can start, and no further answer can be delayed.
 	if acquired := st.inFlight.Acquire(context.WithoutCancel(ctx), st.service.inFlight); acquired != nil {
 		return false, transport.GRPC(fmt.Errorf("%w: %w", cluster.ErrClosed, acquired)) // impossible: the context never ends
 	}
@@ -117,7 +117,7 @@ func (st *stream) start(ctx context.Context, m *pb.StreamChecksRequest) error {
 	return nil
 }
 
-// decide answers m, whose share of inFlight is weight.
+// decide answers m, and releases the weight that m holds in the semaphore inFlight.
 func (st *stream) decide(ctx context.Context, m *pb.StreamChecksRequest, weight int64) {
 	if !st.gate.Wait(ctx, shed.GRPC, shed.Check) {
 		st.answer(ctx, m.GetSequence(), nil, transport.ErrOverloaded)
@@ -177,8 +177,7 @@ func (st *stream) write() (err error) {
 	return err
 }
 
-// addReadyAnswers adds to m other answers that are ready. The result has at most MaxChecks decisions, and those of
-// one more request.
+// addReadyAnswers appends to m the other answers that are ready. It stops once m has MaxChecks decisions or more.
 func (st *stream) addReadyAnswers(m *pb.StreamChecksResponse) {
 	runtime.Gosched() // lets goroutines that are about to answer do so first
 	for decisions := len(m.GetDecision().GetChecks()); decisions < MaxChecks; {

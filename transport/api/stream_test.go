@@ -224,8 +224,7 @@ func TestStreamInFlight(t *testing.T) {
 	})
 }
 
-// A client that sends and never reads costs the server a bounded number of answers. When it disconnects they are
-// freed.
+// If a client sends and never reads, the server buffers a bounded number of answers for it. When it disconnects they are freed.
 func TestStreamDeafClient(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newFake(t)

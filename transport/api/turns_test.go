@@ -10,8 +10,8 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// An answer is delayed until exactly its turn. If the caller would be gone by then, or the server delays enough
-// answers already, the answer goes out at once and contains the rest of the wait.
+// An answer is delayed until exactly its turn. If the caller would be gone by then, or MaxHeld answers are already delayed,
+// the answer goes out at once and contains the rest of the wait.
 func TestTurns(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -48,7 +48,7 @@ func TestTurns(t *testing.T) {
 	}
 }
 
-// No more than MaxHeld answers are delayed. A released place can be used again.
+// No more than MaxHeld answers are delayed. Once one is released, another can be delayed.
 func TestTurnsFull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		turns := newTurns(Config{MaxHeld: 2}.withDefaults())

@@ -8,13 +8,13 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A verdict is the decision on a whole request, which has one check, or several that are taken all or not at all.
+// A verdict is the decision on a whole request. If the request has several checks, all are charged or none.
 type verdict struct {
 	allowed    bool
 	deniedBy   string        // label of the first denied check; empty if none was denied
 	main       int           // index of the check that the caller should look at first
 	source     bucket.Source // degraded if any decision is degraded, else the source of the main check's decision
-	retryAfter time.Duration // longest of the denied checks
+	retryAfter time.Duration // the longest among the denied checks
 	delay      time.Duration // longest of all checks
 	decisions  bucket.Decisions
 }
@@ -42,7 +42,7 @@ func decideAll(ctx context.Context, l Limiter, checks []check) (verdict, error) 
 	return newVerdict(checks, ds), nil
 }
 
-// newVerdict sums up ds, the decisions on checks.
+// newVerdict combines ds, the decisions on the given checks, into a verdict.
 func newVerdict(checks []check, ds bucket.Decisions) verdict {
 	v := verdict{allowed: true, decisions: ds}
 	for i := range ds {
@@ -87,7 +87,7 @@ func sourceOf(d *bucket.Decision) bucket.Source {
 	return d.Source
 }
 
-// setDelayLeft updates v's durations after the server has waited on the caller's behalf. left is the part of the
+// setDelayLeft updates v's durations after the server has waited on the caller's behalf. The argument left is the part of the
 // longest delay that the caller still has to wait.
 func (v *verdict) setDelayLeft(left time.Duration) {
 	waited := v.delay - left
@@ -97,7 +97,7 @@ func (v *verdict) setDelayLeft(left time.Duration) {
 	}
 }
 
-// subtractWait updates d's durations after waited has passed.
+// subtractWait subtracts the time already waited from d's durations.
 func subtractWait(d *bucket.Decision, waited time.Duration) {
 	d.Delay = max(0, d.Delay-waited)
 	if d.ResetAfter != bucket.Never {

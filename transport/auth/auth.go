@@ -41,9 +41,9 @@
 // that sets one of two alternative headers has to remove the other. If both are there and differ, one of them came
 // from the client, and the answer is 400.
 //
-// Limits of llm_tokens, bytes and concurrency need the request and its answer, which a sub-request does not see. A
-// route without upstreams serves only sub-requests, so a policy in which such a route has one of these limits is
-// refused. If a gateway's route has one of these limits, sub-requests for that route get 404.
+// Limits on llm_tokens, bytes and concurrency need the original request and its answer, and the handler sees neither. A route
+// without upstreams serves only sub-requests, so a policy is invalid if it gives such a route one of these limits. If a
+// gateway's route has one of these limits, sub-requests for that route get 404.
 //
 // Configurations that work are in e2e/interop: nginx, caddy, haproxy and traefik.
 package auth
@@ -94,9 +94,8 @@ type Config struct {
 	// logged.
 	Logger *slog.Logger
 
-	// FileLogger receives the results of reading changed files of credentials, and warnings about their content.
-	// Default: Logger. It should discard everything if a gateway in the same process uses the same policy, because
-	// the gateway logs the same.
+	// FileLogger logs reloads of credential files, and warnings about their content. Default: Logger. It should discard
+	// everything if a gateway in the same process uses the same policy, because the gateway logs the same messages.
 	FileLogger *slog.Logger
 }
 
@@ -137,7 +136,7 @@ func New(c Config) (*Handler, error) {
 }
 
 // Prepare checks p, which may be nil for an empty policy, and returns a function that puts it into use for all later
-// requests. On an error, which wraps ErrConfig, use is nil.
+// requests. If p is invalid, the function is nil and the error wraps ErrConfig.
 func (h *Handler) Prepare(p *policy.Policy) (use func(), err error) {
 	var before *identity.Finder
 	if old := h.rules.Load(); old != nil {
@@ -156,7 +155,7 @@ func (h *Handler) Prepare(p *policy.Policy) (use func(), err error) {
 	}, nil
 }
 
-// Run reads files of credentials again when they change, until ctx ends. It returns nil.
+// Run reloads credential files when they change, until ctx ends. It returns nil.
 func (h *Handler) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		own, stop := context.WithCancel(ctx)
@@ -164,7 +163,7 @@ func (h *Handler) Run(ctx context.Context) error {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			_ = r.callers.Run(own) // it returns nil when own ends, and logs its errors itself
+			_ = r.callers.Run(own) // it returns nil when its context ends, and logs its own errors
 		}()
 		select {
 		case <-h.changed:

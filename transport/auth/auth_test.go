@@ -41,7 +41,7 @@ func newHandler(t *testing.T, l auth.Limiter, text string) *auth.Handler {
 	return h
 }
 
-// ask sends a sub-request from a proxy on this machine. Each of lines is a header of the form name: value.
+// ask sends a sub-request from a proxy on this machine. Each element of lines is a header of the form "name: value".
 func ask(t *testing.T, h http.Handler, method, target string, lines ...string) *httptest.ResponseRecorder {
 	t.Helper()
 	r := httptest.NewRequest(method, target, nil).WithContext(t.Context())
@@ -84,7 +84,7 @@ routes:
   open: {path: /open}
 `
 
-// The proxy's headers distinguish requests. The status, headers and body of the answer come from the limits.
+// Requests are told apart by the headers that the proxy sets. The status, headers and body of the answer come from the limits.
 func TestAnswers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
@@ -191,7 +191,7 @@ routes: {web: {limits: [user, write]}}
 	})
 }
 
-// A policy whose limits do not work for sub-requests is refused if the route serves only them. At a gateway's route,
+// A policy is refused if a route without upstreams has limits that do not work for sub-requests. If the route has upstreams,
 // sub-requests get 404 with the reason.
 func TestUnfit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -242,7 +242,7 @@ func TestChange(t *testing.T) {
 	})
 }
 
-// While the holder is lost, a limit with on_lost: deny answers 503, and one with allow 200.
+// While the holder is lost, a limit with on_lost: deny answers 503, and a limit with on_lost: allow answers 200.
 func TestHolderLost(t *testing.T) {
 	for _, rule := range []struct {
 		onLost string

@@ -60,8 +60,9 @@ func (rs *rules) readOriginal(r *http.Request) (a original, err error) {
 	return a, err
 }
 
-// clientAddr returns the address of the client of r, which came from a trusted proxy. forwarded is the address in the
-// policy's client_header. If that is X-Forwarded-For, the default, and r does not have it, X-Real-IP is used.
+// clientAddr returns the client's address for r, a request from a trusted proxy. That is normally the argument forwarded,
+// which comes from the policy's client_header. If that header is X-Forwarded-For (the default) and r lacks it, X-Real-IP is
+// used.
 func (rs *rules) clientAddr(r *http.Request, forwarded netip.Addr) (netip.Addr, error) {
 	if len(r.Header[forwardedFor]) > 0 || rs.callers.ClientHeader() != forwardedFor {
 		return forwarded, nil
@@ -74,9 +75,9 @@ func (rs *rules) clientAddr(r *http.Request, forwarded netip.Addr) (netip.Addr, 
 	return rs.callers.ClientIP(&alone), nil
 }
 
-// headerValue returns the value of that header in names which h has, or fallback if h has none of them. It returns an
-// error if two of them have different values, or if one has several lines, because then the client has made up one of
-// the values.
+// headerValue returns the value of whichever of the named headers is in h. If none is, it returns the argument other. It
+// returns an error if two of them have different values, or if one has several lines, because then the client has forged one
+// of the values.
 func headerValue(h http.Header, other string, names ...string) (string, error) {
 	from := ""
 	for _, name := range names {

@@ -35,8 +35,7 @@ type refusal struct {
 // problemPrefix is the prefix of all types of problems.
 const problemPrefix = "urn:noria:problem:"
 
-// noRoute returns the answer for an unknown route or, if why is not empty, for one that does not work for
-// sub-requests.
+// noRoute returns the answer for an unknown route or, if a reason is given, for a route that does not work for sub-requests.
 func noRoute(why string) refusal {
 	f := refusal{Type: problemPrefix + "no-route", Title: "There is nothing here", Status: http.StatusNotFound, Detail: why}
 	if why == "" {
@@ -45,7 +44,7 @@ func noRoute(why string) refusal {
 	return f
 }
 
-// badDeny returns the answer for a parameter deny that is neither 429 nor 403.
+// badDeny returns the answer for a query parameter "deny" that is neither 429 nor 403.
 func badDeny(deny string) *refusal {
 	if _, err := strconv.Atoi(deny); err != nil || len(deny) > 3 {
 		deny = "no number"
@@ -77,7 +76,7 @@ func unknownCaller(err error) *refusal {
 	return &refusal{Type: problemPrefix + "unauthorized", Title: "The credentials are not valid", Status: http.StatusUnauthorized, Detail: err.Error(), auth: identity.Challenge(err)}
 }
 
-// queueFull returns the answer for a request that would have to wait for too long, or with too many others.
+// queueFull returns the answer for a request that would have to wait for too long, or that finds the queue full.
 func queueFull(delay time.Duration, status int) *refusal {
 	ms := api.Milliseconds(delay)
 	return &refusal{

@@ -10,11 +10,11 @@ import (
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
-// rules are a policy in the form that requests use.
+// rules are a policy, prepared for serving requests.
 type rules struct {
 	callers *identity.Finder
 	sites   map[string]*site  // by the route's name
-	unfit   map[string]string // why routes of a gateway do not work for sub-requests, by name
+	unfit   map[string]string // by a gateway route's name: the reason why it does not work for sub-requests
 	warned  atomic.Bool       // an untrusted proxy was logged
 }
 
@@ -24,7 +24,7 @@ type site struct {
 	waiting chan struct{} // has an element for each request that waits for its turn
 }
 
-// newRules returns the rules of p, which may be nil. before is the Finder of the rules that they replace.
+// newRules returns the rules of p, which may be nil. The argument before is the Finder of the previous rules.
 func newRules(p *policy.Policy, before *identity.Finder, logger *slog.Logger) (*rules, error) {
 	if p == nil {
 		p = &policy.Policy{}

@@ -18,7 +18,7 @@ type subRequest struct {
 	rules   *rules
 	site    *site
 
-	limits  []*policy.Limit // the limits met; shadow limits come last
+	limits  []*policy.Limit // the limits that apply; shadow limits come last
 	reqs    []bucket.Request
 	applied []api.Applied // decisions for the headers, in the order of limits
 	shadow  []string      // names of shadow limits that would have denied
@@ -76,8 +76,8 @@ func (q *subRequest) refusalOf(r *http.Request) *refusal {
 	return q.decide(r.Context(), q.prepare(&met))
 }
 
-// prepare fills in the requests to the limits that were met. It returns the number of those that are enforced, which
-// come first.
+// prepare builds a request for each limit that applies. It returns the number of enforced limits, which come before the
+// shadow limits.
 func (q *subRequest) prepare(met *policy.Met) (firm int) {
 	keys := met.Keys(nil)
 	for _, shadow := range []bool{false, true} {
@@ -98,8 +98,8 @@ func (q *subRequest) prepare(met *policy.Met) (firm int) {
 	return firm
 }
 
-// decide asks all limits, the first enforced ones in one check, and waits for the request's turn if it has to. It
-// returns the reason why the request may not proceed, or nil if it may.
+// decide checks all limits, and waits for the request's turn if necessary. The argument firm is the number of enforced
+// limits, which are checked together. It returns the reason why the request may not proceed, or nil if it may.
 func (q *subRequest) decide(ctx context.Context, firm int) *refusal {
 	limiter := q.handler.config.Limiter
 	var (

@@ -65,8 +65,8 @@ func (t *Tokens) Run(ctx context.Context) error {
 	})
 }
 
-// Name returns the name of the token shown, which a caller has sent, and whether it is one of t. It takes the same
-// time for every unknown token. A nil t has no tokens.
+// Name returns the name of a token that a caller has sent, and reports whether t contains that token. It takes the same time
+// for every unknown token. A nil t has no tokens.
 func (t *Tokens) Name(shown string) (name string, ok bool) {
 	if t == nil || len(shown) < MinToken || len(shown) > MaxToken {
 		return "", false
@@ -80,7 +80,7 @@ func (t *Tokens) Name(shown string) (name string, ok bool) {
 	return name, ok
 }
 
-// replaced returns a channel that is closed when t has read other tokens. For a nil t it is nil.
+// replaced returns a channel that is closed when t loads a new version of the file. It returns nil if t is nil.
 func (t *Tokens) replaced() <-chan struct{} {
 	if t == nil {
 		return nil

@@ -24,7 +24,7 @@ const (
 	MaxToken = 512
 )
 
-// digested is the prefix of a line's token if the file has only its SHA-256.
+// digested is the prefix that marks a token's SHA-256 in a file.
 const digested = "sha256:"
 
 // A Token is one line of a file of tokens.
@@ -40,8 +40,8 @@ type Token struct {
 }
 
 // Parse reads the tokens of a file. Each line has a name, a space and a token. A # at the start of a line begins a
-// comment. So that the file is no secret, a line may have "sha256:" and the token's SHA-256 in hexadecimal in place
-// of the token. There has to be at least one token. Errors name the line, and do not contain its text.
+// comment. In place of the token, a line may have "sha256:" and the token's SHA-256 in hexadecimal, so that the file contains
+// no secret. There has to be at least one token. Errors name the line, and do not contain its text.
 //
 //	# tokens of services
 //	checkout qmJ5oT0tSPq1Ym9Xx3WcXw

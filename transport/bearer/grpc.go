@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// ServerOptions returns options with which a gRPC server admits only calls that g admits. It also admits all calls of
-// the methods in open, such as /grpc.health.v1.Health/Check. Only the fields Tokens, Admin and Certificates of g
-// count. A stream ends with the status UNAUTHENTICATED within seconds after its token was removed; see Revoked.
+// ServerOptions returns options with which a gRPC server admits only calls that g admits. The server also admits all calls of
+// the methods given as arguments, such as /grpc.health.v1.Health/Check. Only g.Tokens, g.Admin and g.Certificates are used. A
+// stream ends with the status UNAUTHENTICATED within seconds after its token was removed; see Revoked.
 func (g Guard) ServerOptions(open ...string) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {

@@ -8,7 +8,7 @@ import (
 	"github.com/noriahq/noria/transport"
 )
 
-// A Guard admits requests to a server that have a token or a client certificate.
+// A Guard protects a server. It admits requests that have a token or a client certificate.
 type Guard struct {
 	// Tokens are the tokens that are admitted. If Tokens and Admin are nil, no token is admitted.
 	Tokens *Tokens

@@ -24,7 +24,7 @@ const (
 	accessFlush = time.Second // time for writing the last lines when the gateway stops
 )
 
-// accessLine is the line of a request in the access log. Unknown fields are left out.
+// accessLine is the line of a request in the access log. Fields whose value is unknown are omitted.
 type accessLine struct {
 	Time     time.Time   `json:"time"` // when the request arrived
 	ID       string      `json:"id,omitempty"`
@@ -103,8 +103,8 @@ func escapeHidden(text []byte) []byte {
 // isHidden reports whether r is unprintable.
 func isHidden(r rune) bool { return !unicode.IsPrint(r) }
 
-// run writes lines until ctx ends, and then the remaining ones for up to accessFlush. If the writer blocks for longer,
-// run returns all the same, and leaves a goroutine behind that ends when the writer returns.
+// run writes lines until ctx ends. It then flushes the queued lines for up to accessFlush. If the writer blocks for longer,
+// run returns anyway, and leaves a goroutine behind that ends when the writer returns.
 func (l *accessLog) run(ctx context.Context) {
 	ended := make(chan struct{})
 	go func() {
@@ -242,7 +242,7 @@ func (x *exchange) logAccess(n *statusRecorder, r *http.Request) {
 	x.gateway.access.queueLine(line)
 }
 
-// clipText returns s. If s is too long for a log, it returns the beginning and an ellipsis.
+// clipText truncates s and adds an ellipsis if s is too long for a log.
 func clipText(s string) string {
 	if len(s) <= accessText {
 		return s

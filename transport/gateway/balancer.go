@@ -20,7 +20,7 @@ func (b *balancer) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	var (
 		tried = x.avoid      // bit i is set if upstream i was tried
-		kept  upstreamAnswer // the last answer, while another upstream may give a better one
+		kept  upstreamAnswer // the last answer, kept in case no other upstream gives a better one
 	)
 	body := &keptBody{ReadCloser: r.Body}
 	defer body.endAttempts()
@@ -76,8 +76,8 @@ func (b *balancer) attempt(r *http.Request, to *upstream, again *repeater, body 
 	return res, err
 }
 
-// sendTo records the new upstream of x, and no longer counts x at the previous one. The caller has already counted x at the
-// new one.
+// sendTo records the new upstream of x, and decrements the previous upstream's count of running requests. The caller has
+// already incremented that of the new one.
 func (x *exchange) sendTo(to *upstream) {
 	if x.upstream != nil {
 		x.upstream.running.Add(-1)
@@ -100,7 +100,7 @@ func (a *upstreamAnswer) discard() {
 }
 
 // A keptBody is the body of a request that may be sent again. It delays Close until the last attempt. The gateway sends the
-// body again only if no connection could be opened before, so that nothing was read from it.
+// body again only if the previous attempt could not connect, and therefore read none of it.
 type keptBody struct {
 	io.ReadCloser
 	closed, over atomic.Bool

@@ -88,8 +88,8 @@ func (m *memory) Get() []byte {
 // Put implements httputil.BufferPool.
 func (m *memory) Put(p []byte) { m.pool.Put((*[32 << 10]byte)(p)) }
 
-// A caller is a connection to a proxy for one request after the other. It is not an http.Client, whose time for reading
-// headers would count as the proxy's.
+// A caller is a connection to a proxy that sends requests sequentially. It does not use http.Client, because its time for
+// parsing headers would be attributed to the proxy.
 type caller struct {
 	conn net.Conn
 	in   *bufio.Reader

@@ -15,18 +15,17 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// ownBody is the part of each body, in bytes, that does not count towards the limits of all bodies. Most bodies are
-// smaller.
+// ownBody is the number of bytes of each body that do not count towards the shared memory limit. Most bodies are smaller.
 const ownBody = 16 << 10
 
 // bodies limits the memory and disk space of the request bodies that the gateway holds whole.
 //
-// A body is held in memory while there is room, then in a file, and refused if neither has room. It never waits for
-// room, because the other bodies stay for as long as their clients or upstreams are slow. Only processing of whole
-// bodies waits: it needs nothing but a processor, so it ends soon, and there can be no deadlock.
+// A body is held in memory if there is room, or else in a file. If neither has room, the body is refused. It never waits for
+// room, because slow clients or upstreams can keep the other bodies there indefinitely. Only the processing of a complete
+// body waits for memory. Processing needs nothing but CPU time, so it ends soon and cannot deadlock.
 type bodies struct {
 	memory, files quota
-	quick, long   workQueue // queues for processing by its need for memory, so that small jobs do not wait for the largest
+	quick, long   workQueue // for jobs that need little and much memory, so that small jobs do not wait for large ones
 	refused       atomic.Uint64
 	dir           string
 	warn          *warner
@@ -35,7 +34,7 @@ type bodies struct {
 	accounts map[owner]*ownerAccount // guarded by mu
 }
 
-// An owner identifies the caller of bodies: by ID, or by network if it has none.
+// An owner identifies the caller that sent a body: by its ID or, if it has none, by its network.
 type owner struct {
 	id     string
 	client netip.Addr
@@ -48,7 +47,7 @@ type ownerAccount struct {
 	bodies        int // guarded by bodies.mu
 }
 
-// openAccount returns the account of o and counts another body there. The caller must call closeAccount when the body is gone.
+// openAccount returns the account of o and increments its number of bodies. The caller must call closeAccount when the body is gone.
 func (b *bodies) openAccount(o owner) *ownerAccount {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -61,7 +60,7 @@ func (b *bodies) openAccount(o owner) *ownerAccount {
 	return h
 }
 
-// closeAccount counts one body less at h, and deletes h after its last body.
+// closeAccount decrements the number of bodies in h, and deletes h after its last body.
 func (b *bodies) closeAccount(h *ownerAccount) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -77,13 +76,13 @@ const quickWork = 4 << 20
 // although it has to send the body again.
 const maxWorkWait = 15 * time.Second
 
-// A workQueue is an amount of memory that jobs acquire in turn.
+// A workQueue is a semaphore for the memory that jobs need, in bytes.
 type workQueue struct {
 	*semaphore.Weighted
 	most int64
 }
 
-// newWorkQueue returns a queue for an amount of memory: most, in bytes.
+// newWorkQueue returns a queue with the given capacity in bytes.
 func newWorkQueue(most int64) workQueue {
 	most = max(most, 1)
 	return workQueue{semaphore.NewWeighted(most), most}
@@ -108,8 +107,8 @@ func (b *bodies) refuseBody(why error) error {
 	return &uploadError{fmt.Errorf("%w: %w", errNoRoom, why)}
 }
 
-// startWork acquires size bytes of memory for processing a body, or the whole queue if that is smaller. It waits for
-// maxWorkWait at most. The caller must call done at the end. Errors wrap errNoRoom, or are those of ctx.
+// startWork acquires size bytes of memory for processing a body, but no more than the queue's capacity. It waits for
+// maxWorkWait at most. The caller must call done at the end. An error wraps errNoRoom or is ctx's error.
 func (b *bodies) startWork(ctx context.Context, size int64) (done func(), err error) {
 	in := &b.long
 	if size <= quickWork {
@@ -141,11 +140,12 @@ func (b *bodies) refuseFile(err error) error {
 // bodyFiles is the pattern of the names of the files.
 const bodyFiles = "noria-body-*"
 
-// removeLeftFiles removes files of earlier processes that were killed between creating a file and removing its name.
+// removeLeftFiles removes the files that earlier processes left behind because they were killed between creating and
+// unlinking a file.
 func (b *bodies) removeLeftFiles() {
 	left, _ := filepath.Glob(filepath.Join(cmp.Or(b.dir, os.TempDir()), bodyFiles)) // the only possible error is a bad pattern
 	for _, name := range left {
-		_ = os.Remove(name) // files of other users cannot be removed; files of running processes lose only their names
+		_ = os.Remove(name) // files of other users cannot be removed; a running process keeps its open files
 	}
 }
 
@@ -166,14 +166,14 @@ func (b *bodies) createFile() (f *os.File, name string, err error) {
 	return f, name, nil
 }
 
-// A quota is a number of bytes that owners share. An owner may take at most as much as it leaves to the others. So a
-// single owner gets at most half, and a caller with many slow uploads does not keep out the others.
+// A quota is a number of bytes that owners share. An owner may never hold more bytes than remain free. So a single owner gets
+// at most half, and a caller with many slow uploads does not keep out the others.
 type quota struct {
 	most int64
 	used atomic.Int64
 }
 
-// take takes n bytes for an owner, and reports whether they were available. own is the number of bytes that the owner has taken.
+// take takes n bytes for an owner, and reports whether they were available. The counter own has the bytes that the owner holds.
 func (q *quota) take(n int64, own *atomic.Int64) bool {
 	for {
 		used := q.used.Load()

@@ -193,9 +193,8 @@ func TestLargeBodiesAreRepeated(t *testing.T) {
 	})
 }
 
-// A caller with nothing left is refused before its body is read, as soon as the body is known to be large or the client
-// waits for a 100. The refusal has the same text and Retry-After as any other. Limits that depend on the body are
-// checked after it was read.
+// A caller with nothing left is refused before its body is read, if the body is large or the client waits for 100 Continue.
+// The refusal has the same text and Retry-After as any other. Limits that depend on the body are checked after it was read.
 func TestRefusedBeforeBody(t *testing.T) {
 	const size = 400_000
 	for _, c := range []struct {
@@ -310,7 +309,7 @@ func bytesIn(t *testing.T, log *logText, status int) int64 {
 	return 0
 }
 
-// counted counts the bytes that are read from it.
+// counted is a reader that counts the bytes that are read from it.
 type counted struct {
 	io.Reader
 	read atomic.Int64
@@ -344,7 +343,7 @@ func TestLargeCallIsChargedOnce(t *testing.T) {
 	})
 }
 
-// An attentive limiter counts its calls of Check.
+// attentive is a limiter that counts its calls of Check.
 type attentive struct {
 	*cluster.Node
 	asked atomic.Int64
@@ -386,7 +385,7 @@ func TestUsualBodiesAskOnce(t *testing.T) {
 	})
 }
 
-// A mistaken limiter reports that nothing is left when it decides on a request without a cost. A real node does the same if a
+// mistaken is a limiter that reports no remaining tokens for any request with a cost of 0. A real node does the same if a
 // bucket has lent its tokens to this node.
 type mistaken struct{ *cluster.Node }
 
@@ -435,11 +434,11 @@ routes:
 	})
 }
 
-// Any number of bodies stays within the limits of memory and files. A large call beyond them is refused at once with a
-// Retry-After, and small ones are accepted. When clients disconnect half-way, the room is free again.
+// Any number of bodies stays within the limits of memory and files. A large call that exceeds these limits is refused at once
+// with a Retry-After, and small ones are accepted. When clients disconnect half-way, the room is free again.
 func TestNoRoomForBodies(t *testing.T) {
 	dir := t.TempDir()
-	const size, clients, memory = 600_000, 10, 4 << 20 // one half has room for two bodies, and the other is for processing
+	const size, clients, memory = 600_000, 10, 4 << 20 // half of the memory holds two bodies; the other half is for processing
 	for _, c := range []struct {
 		files int64
 		fit   int

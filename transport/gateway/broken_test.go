@@ -12,8 +12,8 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// An answer that breaks off is charged by the part that was received if the upstream failed or the gateway stopped. If
-// the client disconnected, the estimate is charged, because the upstream continues.
+// If an answer breaks off because the upstream failed or the gateway stopped, only the received part is charged. If the
+// client disconnected, the estimate is charged, because the upstream continues.
 func TestTokensOfBrokenAnswers(t *testing.T) {
 	text := `{"choices":[{"message":{"content":"` + strings.Repeat("four", 10)
 	for name, c := range map[string]struct {

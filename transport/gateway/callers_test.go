@@ -104,8 +104,8 @@ routes: {all: {path: /, kind: openai, upstreams: ["http://up"], limits: [user]}}
 	})
 }
 
-// A token or a trusted proxy may name a caller ann who is not the owner of the API key called ann. She uses none of
-// the owner's limits, unless the policy sets shared_ids.
+// A token or a trusted proxy may name a caller "ann" who is not the "ann" in the key file. The two have separate limits,
+// unless the policy sets shared_ids.
 func TestEqualIDs(t *testing.T) {
 	secret := []byte("0123456789abcdef0123456789abcdef")
 	keySet := filepath.Join(t.TempDir(), "jwks.json")

@@ -46,7 +46,7 @@ func TestTokensOfAllPaths(t *testing.T) {
 	}
 }
 
-// dear is a policy with one request an hour for models whose name begins with dear, and no limit of tokens.
+// dear is a policy with one request an hour for models whose name begins with "dear", and no limit of tokens.
 const dear = `
 limits:
   dear: {key: model, limit: 1/h, when: 'model.startsWith("dear")'}
@@ -153,7 +153,7 @@ func TestTokensWithoutEstimate(t *testing.T) {
 	})
 }
 
-// Answers without output of a model are free.
+// Answers that contain no model output are free.
 func TestAnswersOfNoModel(t *testing.T) {
 	for _, status := range []int{204, 302, 307, 404, 500} {
 		bubble.Test(t, func(t *testing.T) {
@@ -256,8 +256,8 @@ routes: {llm: {path: /, kind: openai, upstreams: ["http://a", "http://b"], limit
 	}
 }
 
-// If an upstream refuses the stream_options that only the gateway has added, the stream is sent without them. Other
-// refusals reach the client.
+// If an upstream refuses the stream_options that the gateway added, the call is sent again without them. Other refusals reach
+// the client.
 func TestRefusedStreamOptions(t *testing.T) {
 	for _, status := range []int{400, 422} {
 		bubble.Test(t, func(t *testing.T) {

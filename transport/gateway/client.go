@@ -11,25 +11,25 @@ import (
 	"github.com/noriahq/noria/transport/socket"
 )
 
-// These constants limit the time for which a client may read nothing of its answer. The limit is mostPatience. While
-// other requests need the room (see Config.Crowded), it is the route's idle_timeout within these bounds.
+// These constants limit the time for which a client may read nothing of its answer. Normally the timeout is mostPatience.
+// While the node is crowded (see Config.Crowded), it is the route's idle_timeout, clamped to these bounds.
 //
-// The lower bound is needed because radio links pause for some seconds, and because a slow reader frees its buffers in steps:
-// the gateway sees no progress until a sixteenth of them is free, which may be 400 KB. The upper bound is needed because a
-// client deserves less patience than an upstream, which may be silent for hours.
+// The lower bound is needed because radio links pause for some seconds, and because a slow reader frees its buffers in steps.
+// The gateway sees no progress until a sixteenth of the buffers is free, which may be 400 KB. The upper bound is needed
+// because idle_timeout is meant for upstreams and may be hours.
 const (
 	leastPatience = 10 * time.Second
 	mostPatience  = 5 * time.Minute
 )
 
-// smallPiece is the size in bytes of the pieces that are written to an HTTP/2 client with a patience of less than a
-// minute. The window of a stream grows in steps of this size, as the client reads. A larger piece would have to wait for
+// smallPiece is the size in bytes of the pieces that are written to an HTTP/2 client whose timeout (client.patience) is under
+// a minute. The window of a stream grows in steps of this size, as the client reads. A larger piece would have to wait for
 // several steps, which looks like one long wait.
 const smallPiece = 4 << 10
 
 // A client is the client of one answer. It is cut off if it reads nothing while the gateway has something to write.
 type client struct {
-	patience time.Duration // the longest time without progress while other requests need the room
+	patience time.Duration // the timeout that applies while the node is crowded
 	stream   bool          // the answer is an HTTP/2 stream
 	conn     net.Conn      // nil if unknown
 	stall    socket.Stall  // used by stalls.checkAll only
@@ -39,8 +39,8 @@ type client struct {
 	cut    bool                // guarded by mu
 }
 
-// waitFor sets the limits for p, the pauses of the answer to r. The answer, which is read from upstream, ends if upstream is
-// silent for the duration idle, or if the client reads nothing. If idle is 0, upstream may be silent for ever.
+// waitFor sets the timeouts in p, which tracks the answer to r. The answer ends if the upstream is silent for longer than the
+// argument idle, or if the client reads nothing. If idle is 0, the upstream has no timeout.
 func (x *exchange) waitFor(p *pauses, r *http.Request, upstream io.Closer, idle time.Duration) {
 	p.route, p.upstream, p.idle = x.site.route.Name, upstream, idle
 	c := &p.client
@@ -55,8 +55,8 @@ func (x *exchange) waitFor(p *pauses, r *http.Request, upstream io.Closer, idle 
 	x.gateway.stalls.add(p)
 }
 
-// cutOff ends the answer if c has read nothing for too long at the time now. It returns the duration of that wait, or 0
-// if it did not end the answer. piece identifies the piece that is being written.
+// cutOff ends the answer if c has read nothing for too long. It returns the duration of that wait, or 0 if it did not end the
+// answer. The argument piece identifies the piece that is being written.
 func (c *client) cutOff(piece int64, now time.Time, crowded bool) time.Duration {
 	waited, most := c.stall.Look(c.conn, piece, now), mostPatience
 	if crowded {

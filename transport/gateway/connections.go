@@ -14,8 +14,8 @@ import (
 	"github.com/noriahq/noria/transport/certs"
 )
 
-// upstreamIdle is the time for which an idle connection to an upstream is kept by default. Servers close idle
-// connections after 5 seconds or later, and a request that arrives at that moment is lost.
+// upstreamIdle is the time for which an idle connection to an upstream is kept by default. Some servers close idle
+// connections after only 5 seconds, and a request that arrives at that moment is lost.
 const upstreamIdle = 4 * time.Second
 
 // connections are the connections to the upstreams of one route.

@@ -23,8 +23,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway"
 )
 
-// Connections to upstreams are reused, but not after they were idle for so long that the upstream may be about to close
-// them.
+// Connections to upstreams are reused, unless they have been idle for so long that the upstream may be about to close them.
 func TestUpstreamIdle(t *testing.T) {
 	for _, c := range []struct {
 		field string
@@ -51,7 +50,7 @@ func TestUpstreamIdle(t *testing.T) {
 	}
 }
 
-// If an upstream supports only HTTP/2 and the policy does not say so, the log has the solution.
+// If an upstream supports only HTTP/2 and the policy does not say so, the log explains the fix.
 func TestHTTP2Alone(t *testing.T) {
 	log := &logText{}
 	g, err := gateway.New(gateway.Config{

@@ -24,7 +24,7 @@ const (
 )
 
 const (
-	grantFor  = time.Hour // duration of a grant since the last answer that confirmed it
+	grantFor  = time.Hour // a grant expires this long after the last answer that confirmed it
 	maxGrants = 4096
 	maxOrigin = 300 // bytes; the name of a host has at most 253
 )
@@ -48,7 +48,7 @@ type grant struct {
 	until       time.Time
 }
 
-// learn records the permission in answer, which is the upstream's answer to a request of origin on route.
+// learn records the CORS permission that an upstream's answer gives to origin on route.
 func (g *grants) learn(route, origin string, answer http.Header) {
 	allowed := answer.Get(allowOrigin)
 	if allowed != "*" && allowed != origin || len(allowed) > maxOrigin {
@@ -68,7 +68,7 @@ func (g *grants) learn(route, origin string, answer http.Header) {
 		g.known = map[grantee]grant{}
 	}
 	if !known && len(g.known) >= maxGrants {
-		for other := range g.known { // any entry: it is learned again from the next answer
+		for other := range g.known { // evict any entry; the next answer restores it
 			delete(g.known, other)
 			break
 		}
@@ -99,8 +99,8 @@ func (g *grants) writeHeaders(h http.Header, route, origin string) bool {
 	return false
 }
 
-// Readable returns h with CORS headers on its answers for all scripts that may read the upstream's answers. It is for
-// handlers in front of the gateway that answer some requests themselves, such as the one of package shed.
+// Readable wraps h and adds CORS headers to its answers, for all origins that may read the upstream's answers. It is for
+// handlers in front of the gateway that answer some requests themselves, such as the handler of package shed.
 func (g *Gateway) Readable(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if origin := r.Header.Get("Origin"); origin != "" {
@@ -121,8 +121,8 @@ func removeReadable(h http.Header) {
 	}
 }
 
-// makeReadable returns w for a refusal of r. If the script that sent r may read the upstream's answers, it may also read
-// the refusal with all its headers.
+// makeReadable returns the writer to use for a refusal of r. If the script that sent r may read the upstream's answers, it
+// may also read the refusal with all its headers.
 func (x *exchange) makeReadable(w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 	if origin := r.Header.Get("Origin"); origin != "" && x.gateway.allowRead(w.Header(), x.site.route, origin) {
 		return exposingWriter{w}
@@ -130,7 +130,7 @@ func (x *exchange) makeReadable(w http.ResponseWriter, r *http.Request) http.Res
 	return w
 }
 
-// exposingWriter is an answer all of whose headers a script may read.
+// exposingWriter is a ResponseWriter that exposes all headers of its answer to scripts.
 type exposingWriter struct{ http.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
@@ -156,8 +156,8 @@ func isPreflight(r *http.Request) bool {
 	return r.Method == http.MethodOptions && r.ContentLength == 0 && r.Header.Get("Origin") != "" && r.Header.Get(requestMethod) != ""
 }
 
-// routeOf returns the route of r, or nil. A preflight has the route of the request that it announces, unless its own
-// route lists the method OPTIONS.
+// routeOf returns the route of r, or nil. For a preflight it returns the route of the announced request, unless the preflight
+// matches a route that lists the method OPTIONS.
 func routeOf(p *policy.Policy, r *http.Request) *policy.Route {
 	route := p.Route(r.Host, r.Method, r.URL.Path)
 	if !isPreflight(r) || route != nil && slices.Contains(route.Methods, http.MethodOptions) {
@@ -206,8 +206,8 @@ func (x *exchange) answerPreflight(w http.ResponseWriter, r *http.Request) bool 
 	return true
 }
 
-// allowScripts allows the scripts that the policy lists to read the upstream's answer, unless the upstream sends CORS
-// headers itself.
+// allowScripts adds CORS headers to the upstream's answer if the policy lists the request's origin, unless the upstream sends
+// CORS headers itself.
 func (x *exchange) allowScripts(res *http.Response) {
 	if len(x.site.route.CORS) == 0 || res.Header.Get(allowOrigin) != "" {
 		return
@@ -215,6 +215,6 @@ func (x *exchange) allowScripts(res *http.Response) {
 	if allowByPolicy(res.Header, x.site.route, res.Request.Header.Get("Origin")) {
 		exposeAll(res.Header)
 	} else {
-		res.Header.Add("Vary", "Origin") // a cache must not return this answer to a script that may read it
+		res.Header.Add("Vary", "Origin") // a cache must not reuse this answer for an allowed origin
 	}
 }

@@ -53,7 +53,7 @@ func (x *exchange) requestTo(i int, key string) limitRequest {
 	}}
 }
 
-// reserve turns the request a into one for a reservation. long is the time after which the reservation expires unless it is renewed.
+// reserve turns a limit request into a reservation. Unless it is renewed, the reservation expires after the given duration.
 func (x *exchange) reserve(a *limitRequest, long time.Duration) {
 	if x.id == "" {
 		x.id = x.gateway.nextID()
@@ -61,8 +61,8 @@ func (x *exchange) reserve(a *limitRequest, long time.Duration) {
 	a.req.Reserve, a.req.ID = long, x.id
 }
 
-// reservedCall returns the call with the output for which tokens are reserved. Coding agents set max_tokens to their
-// model's maximum and use a small part of it, so the policy can limit the reservation.
+// reservedCall returns the call, with MaxOutput lowered to the number of output tokens to reserve. Coding agents set
+// max_tokens to their model's maximum and use a small part of it, so the policy can limit the reservation.
 func (x *exchange) reservedCall() llm.Call {
 	c := x.call
 	if most := x.site.route.LLM.ReserveAtMost; most > 0 {
@@ -119,7 +119,7 @@ func (x *exchange) decideOnLimits(w http.ResponseWriter, r *http.Request) bool {
 	return false
 }
 
-// recordDecisions records the decisions ds about firm, for the client's headers.
+// recordDecisions records ds, the decisions on the enforced limits, for the client's headers.
 func (x *exchange) recordDecisions(firm []limitRequest, ds bucket.Decisions) {
 	for i := range ds {
 		x.applied = append(x.applied, api.Applied{
@@ -128,7 +128,7 @@ func (x *exchange) recordDecisions(firm []limitRequest, ds bucket.Decisions) {
 	}
 }
 
-// askLimits decides about all limits in firm together. It returns nil if a request exceeds the burst of its limit.
+// askLimits checks all enforced limits together. It returns nil if a request exceeds the burst of its limit.
 func (x *exchange) askLimits(ctx context.Context, firm []limitRequest) (bucket.Decisions, error) {
 	if slices.ContainsFunc(firm, limitRequest.exceedsBurst) {
 		return nil, nil
@@ -146,13 +146,13 @@ func (x *exchange) askLimits(ctx context.Context, firm []limitRequest) (bucket.D
 	return x.gateway.config.Limiter.CheckAll(ctx, x.reqs)
 }
 
-// exceedsBurst reports whether a asks for more than the burst of its limit.
+// exceedsBurst reports whether the request's cost exceeds the burst of its limit.
 func (a limitRequest) exceedsBurst() bool {
 	return a.req.Cost > a.req.Limit.Burst && a.req.Limit.Window != bucket.DenyAll // DenyAll denies every request anyway
 }
 
-// denyExcess decides about the limits in firm if the request needs more than the burst of at least one of them. Such a limit
-// denies the request for good. Nothing is taken from any limit.
+// denyExcess returns the decisions on the enforced limits for a request whose cost exceeds the burst of at least one of them.
+// Such a limit denies the request permanently. Nothing is taken from any limit.
 func (x *exchange) denyExcess(ctx context.Context, firm []limitRequest) (bucket.Decisions, error) {
 	ds := make(bucket.Decisions, len(firm))
 	for i, a := range firm {
@@ -169,8 +169,8 @@ func (x *exchange) denyExcess(ctx context.Context, firm []limitRequest) (bucket.
 	return ds, nil
 }
 
-// recordReservations records the reservations of ds, which are all allowed. A holder that did not answer in time may have made its
-// reservation too. If so, the settlement returns the rest, and otherwise the settlement has no effect.
+// recordReservations records the reservations of an allowed request. That includes those whose holder did not answer in time,
+// because it may still have made them. If it did not, settling them has no effect.
 func (x *exchange) recordReservations(firm []limitRequest, ds bucket.Decisions) {
 	for i := range firm {
 		if a := &firm[i]; a.req.Reserve > 0 {

@@ -9,12 +9,12 @@ import (
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
-// readFirst is the number of bytes that are read of a body before the caller's limits are checked. A smaller body is
+// readFirst is the number of bytes of a body that the gateway reads before the caller's limits are checked. A smaller body is
 // read whole, which saves a check.
 const readFirst = 128 << 10
 
-// refuseEarly refuses r if a limit that does not depend on the body has nothing left for the caller, so that the
-// gateway does not read a large body in vain. It reports whether it refused r.
+// refuseEarly refuses r if a limit that does not depend on the body has nothing left for the caller. This saves reading a
+// large body. It reports whether it refused r.
 //
 // It leaves nothing charged. After the body was read, decideOnLimits asks all limits together, as for other requests. By then
 // other requests may have used up a limit.
@@ -59,9 +59,9 @@ func (x *exchange) prepareEarlyRequests(r *http.Request) {
 	}
 }
 
-// isEarly reports whether l can refuse r with any body, and knows when a retry may succeed. b is the bucket of l for
-// the caller. The tokens or bytes that r will cost are unknown, except that they are at least one. That is enough for a
-// quota, which is refilled at once.
+// isEarly reports whether l can refuse r before its body is read, with a correct Retry-After. b is the caller's limit under
+// l. Without the body, the gateway knows only that r costs at least one token or byte. That is enough for a quota, because a
+// quota is refilled all at once.
 func (x *exchange) isEarly(r *http.Request, l *policy.Limit, b bucket.Limit) bool {
 	whole := isQuota(b) || b.Window == bucket.DenyAll
 	switch {
@@ -75,7 +75,7 @@ func (x *exchange) isEarly(r *http.Request, l *policy.Limit, b bucket.Limit) boo
 	return true
 }
 
-// costsTokens reports whether r costs tokens with any body.
+// costsTokens reports whether r costs tokens, whatever its body contains.
 func (x *exchange) costsTokens(r *http.Request) bool {
 	style, _ := x.site.speaksLLM()
 	e := llm.EndpointOf(style, r.URL.Path)
@@ -90,8 +90,8 @@ func (x *exchange) costsTokens(r *http.Request) bool {
 	return true
 }
 
-// deniedEarly reports whether a limit in x.limitRequests denies the request, and records the decisions if so. It first looks
-// whether one has nothing left, which takes no tokens.
+// deniedEarly reports whether a limit in x.limitRequests denies the request, and records the decisions if so. It first
+// checks, without taking tokens, whether any of the limits is used up.
 func (x *exchange) deniedEarly(ctx context.Context) bool {
 	if !x.hasSpent(ctx) {
 		return false

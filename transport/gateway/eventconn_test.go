@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// An eventWriter is used for servers of net/http, also if writers in between pass everything on, such as those of the
-// access log. If this fails after an update of Go, events take more processor time, but nothing is wrong.
+// An eventWriter is used with net/http servers, even behind wrappers that pass all data on unchanged, such as that of the
+// access log. If this test fails after a Go upgrade, events take more processor time but are still correct.
 func TestEventWriterOfServer(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, own := newEventWriter(&statusRecorder{ResponseWriter: w}, r).(*eventWriter)

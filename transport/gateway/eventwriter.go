@@ -11,12 +11,11 @@ import (
 const maxEvent = 4 << 10
 
 // An eventWriter is the ResponseWriter for a stream of events over HTTP/1.1. When the server has sent the header and has
-// nothing buffered, it writes each small piece to the client's connection as one chunk. The server still ends the answer,
-// and the connection can be used for the next request.
+// nothing buffered, the eventWriter writes each small piece to the client's connection as one chunk. The server still ends
+// the answer, and the connection can be used for the next request.
 //
-// The ResponseWriter of net/http sends the same through two buffers and package fmt. Between two events the processor does other
-// work, so it has to fetch that code and data from memory again. Without the buffers and fmt, an event takes 9 % less
-// processor time of the gateway.
+// The ResponseWriter of net/http passes each chunk through two buffers and package fmt. Between two events, that code and
+// data drop out of the processor's cache. Bypassing them saves 9 % of the gateway's processor time per event.
 type eventWriter struct {
 	http.ResponseWriter
 	conn     net.Conn
@@ -35,8 +34,8 @@ func newEventWriter(w http.ResponseWriter, r *http.Request) http.ResponseWriter 
 	return &eventWriter{ResponseWriter: w, conn: conn, buffered: true}
 }
 
-// isServers reports whether w passes all data unchanged to the writer of a net/http server. Writers that a program puts in
-// between may compress it, for example.
+// isServers reports whether w passes all data unchanged to the writer of a net/http server. Other wrappers may change the
+// data, for example by compressing it.
 func isServers(w http.ResponseWriter) bool {
 	for {
 		unchanging, ok := w.(interface{ Unchanged() http.ResponseWriter })

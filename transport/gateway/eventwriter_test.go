@@ -15,7 +15,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway"
 )
 
-// events returns an upstream that streams one event for each of the sizes, in bytes, and the text of such a stream.
+// events returns an upstream that streams one event of each given size in bytes. It also returns the text of that stream.
 func events(sizes ...int) (h http.Handler, text string) {
 	var all []string
 	for i, size := range sizes {
@@ -117,7 +117,7 @@ func TestEventsOverAllProtocols(t *testing.T) {
 	})
 }
 
-// A client of HTTP/1.0 gets a stream without chunks. One that disconnects is in the access log as having left.
+// A client of HTTP/1.0 gets a stream without chunks. If it disconnects, the access log records that.
 func TestEventsForOldClients(t *testing.T) {
 	up, want := events(64, 64, 64, 64)
 	bubble.Test(t, func(t *testing.T) {

@@ -77,7 +77,7 @@ func (x *exchange) forgetLimits() {
 	x.keys, x.limitRequests, x.reqs, x.applied, x.id = x.keys[:0], x.limitRequests[:0], x.reqs[:0], x.applied[:0], ""
 }
 
-// A limitRequest has a limit that applies to the client's request, and the request for its tokens or slot.
+// A limitRequest pairs a limit that applies to the client's request with the bucket.Request for its tokens or slot.
 type limitRequest struct {
 	limit       *policy.Limit
 	req         bucket.Request
@@ -90,11 +90,11 @@ type outcome struct {
 	metered  bool      // usage was reported or estimated
 	usage    llm.Usage // usage of an answered call to a language model
 	bytes    int64     // length of the answer's body
-	broken   bool      // the answer broke off, and not because the client disconnected
+	broken   bool      // the answer broke off for a reason other than the client disconnecting
 }
 
-// lowerCharge lowers the charge for an incomplete answer to the part that was received, if the upstream failed or the gateway
-// is stopping. Streams are always charged in this way.
+// lowerCharge charges only the received part of an incomplete answer if the upstream failed or the gateway is stopping.
+// Streams are always charged in this way.
 func (x *exchange) lowerCharge() {
 	o := &x.outcome
 	if !o.metered || o.usage.Exact || x.call.Stream || !o.broken && !x.gateway.cut.Load() {
@@ -161,8 +161,7 @@ func (x *exchange) limitAttributes(r *http.Request) policy.Attributes {
 	}
 }
 
-// finish settles all reservations of the exchange. The caller must be the last one to write to the client, and must not
-// use x afterwards.
+// finish settles all reservations of the exchange. After the call, nothing may write to the client or use x.
 func (x *exchange) finish() {
 	if x.upstream != nil {
 		x.upstream.running.Add(-1)
@@ -208,8 +207,8 @@ func (x *exchange) actualCost(u policy.Unit) int64 {
 	return 0
 }
 
-// readCall reads the body of a call to a language model, on routes of this kind. It reports whether the request may go
-// on. If not, it has answered the request.
+// readCall reads the body of a call to a language model, if the route is for such calls. It reports whether the request may
+// go on. If not, it has answered the request.
 func (x *exchange) readCall(w http.ResponseWriter, r *http.Request) bool {
 	style, yes := x.site.speaksLLM()
 	if !yes {
@@ -241,8 +240,8 @@ func (x *exchange) readCall(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-// memoryToRead returns the approximate memory in bytes that reading the messages in r's body takes: for the body itself, and
-// for copies of it or its parts.
+// memoryToRead returns the approximate memory in bytes that is needed to parse the messages in r's body. It includes the body
+// itself and any copies.
 func (x *exchange) memoryToRead(r *http.Request) int64 {
 	if x.site.route.Kind == policy.MCP || strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/") {
 		return 4 * x.payload.size

@@ -134,7 +134,7 @@ func TestRetryAfter(t *testing.T) {
 		{"/v1/chat/completions", 503, "20", 1},
 		{"/v1/chat/completions", 503, "", 5},
 		{"/v1/chat/completions", 503, "-1", 5},
-		{"/", 429, "20", 5}, // it may mean a single caller
+		{"/", 429, "20", 5}, // the 429 may apply to one caller only
 		{"/", 503, "20", 1},
 	} {
 		bubble.Test(t, func(t *testing.T) {

@@ -1,9 +1,9 @@
 // Package gateway is a reverse proxy that forwards a request if the limits of a policy allow it.
 //
 // The route of a request determines its limits, which may count by the client's address, by the caller, or for the
-// upstream as a whole. One check decides about all of them, and charges all or none. The tokens of a language model are
-// reserved before a call and settled after its answer. A request holds a slot of each concurrency limit until it ends.
-// If the gateway dies, the slots become free after some seconds.
+// upstream as a whole. One check covers all of them, and charges all or none. The tokens of a language model are reserved
+// before a call and settled after its answer. A request holds a slot of each concurrency limit until it ends. If the gateway
+// dies, the slots become free after some seconds.
 package gateway
 
 import (
@@ -28,7 +28,7 @@ import (
 // ErrConfig is wrapped by errors about a Config.
 var ErrConfig = errors.New("bad gateway configuration")
 
-// A Limiter decides about requests to limits, as *cluster.Node does. Its methods must be safe for concurrent use.
+// A Limiter checks requests against limits, as *cluster.Node does. Its methods must be safe for concurrent use.
 type Limiter interface {
 	// Check takes r's cost from its bucket or denies the request.
 	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
@@ -45,7 +45,7 @@ type Config struct {
 	// Policy has the routes with their limits. There must be at least one route, and each must have an upstream.
 	Policy *policy.Policy
 
-	// Limiter decides about requests to limits.
+	// Limiter checks requests against limits.
 	Limiter Limiter
 
 	// Dial opens connections to upstreams. Default: TCP with a timeout of 5 seconds.
@@ -55,10 +55,9 @@ type Config struct {
 	// each route.
 	Wrap func(http.RoundTripper) http.RoundTripper
 
-	// BodyMemory is the approximate maximum of memory, in bytes, for request bodies that the gateway holds whole. These
-	// are the bodies of calls to language models and MCP servers, and small bodies that may be sent to a second
-	// upstream. The first 16 KiB of each body do not count, and one body at a time may take more while it is parsed.
-	// Default: 128 MiB.
+	// BodyMemory is the approximate memory limit, in bytes, for request bodies that the gateway holds whole. These are the
+	// bodies of calls to language models and MCP servers, and small bodies that may be sent to a second upstream. The first
+	// 16 KiB of each body do not count, and one body at a time may exceed the limit while it is parsed. Default: 128 MiB.
 	BodyMemory int64
 
 	// BodyFiles is the maximum size, in bytes, of the temporary files for such bodies. They are used when half of
@@ -69,8 +68,8 @@ type Config struct {
 	// BodyDir is the directory of these files. Default: os.TempDir.
 	BodyDir string
 
-	// Crowded reports whether other requests need room. If so, clients that read nothing of their answers are cut off
-	// sooner. Default: always true.
+	// Crowded reports whether the node is short of room for new requests. If so, clients that read nothing of their answers
+	// are cut off sooner. Default: always true.
 	Crowded func() bool
 
 	// AccessLog, if not nil, receives a line of JSON for each completed request, with its caller, its cost and the
@@ -107,10 +106,10 @@ func (c Config) withDefaults() Config {
 // upstream.
 //
 // All answers have the headers of api.WriteHeaders, and on routes of language models those of llm.WriteHeaders. Headers
-// about the upstream's own limits stay. A 429 of the upstream is forwarded unchanged. The gateway's own errors are RFC
-// 9457 problems, errors in the shape of the called model API, JSON-RPC errors, or gRPC statuses. If a request is
-// refused because other requests have reserved the rest of a limit, Retry-After is a second or a few, however long the
-// limit takes to refill.
+// about the upstream's own limits stay. A 429 of the upstream is forwarded unchanged. Depending on the route and the request,
+// the gateway's own errors are RFC 9457 problems, errors in the format of the model's API, JSON-RPC errors, or gRPC statuses.
+// If a request is refused because other requests have reserved the rest of a limit, Retry-After is less than a minute,
+// however long the limit takes to refill.
 //
 // Scripts in browsers can read refusals if the policy or the upstream allows them to read answers. CORS preflights are
 // not limited.
@@ -171,7 +170,7 @@ func (g *Gateway) Policy() *policy.Policy { return g.rules.Load().policy }
 
 // Run does the gateway's work in the background until ctx ends, and returns nil. It checks the health of upstreams,
 // reloads credentials that change, renews and settles reservations, and ends answers that make no progress. Without Run
-// none of this happens, and reservations that wait to be settled are dropped beyond a maximum.
+// none of this happens, and settlements are dropped once their queue is full.
 func (g *Gateway) Run(ctx context.Context) error {
 	g.bodies.removeLeftFiles()
 	var children sync.WaitGroup
@@ -264,8 +263,8 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// unserved reports whether r must not be forwarded, and returns the refusal. It may add headers to h, the answer's
-// header. route is nil if r has none.
+// unserved returns a refusal and true if r must not be forwarded. It may add headers to h, the answer's header. route is nil
+// if r has none.
 func unserved(h http.Header, route *policy.Route, r *http.Request) (f refusal, none bool) {
 	switch {
 	case r.Method == http.MethodTrace, r.Method == http.MethodConnect:

@@ -227,7 +227,7 @@ func TestAnswersCountBytes(t *testing.T) {
 	})
 }
 
-// A new policy applies from the next request on. If it raises a limit, the bucket keeps what was spent.
+// A new policy applies from the next request on. If it raises a limit, spent tokens stay spent.
 func TestUse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		text := `
@@ -263,8 +263,8 @@ routes:
 	})
 }
 
-// An upstream gets neither the caller's key for the gateway nor claims of untrusted clients about the caller. It gets
-// the policy's own key.
+// An upstream gets neither the caller's gateway key nor the identity headers that an untrusted client sent. It gets the
+// policy's own key.
 func TestConcealed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		keys := filepath.Join(t.TempDir(), "keys.yaml")
@@ -301,8 +301,8 @@ func TestForwardedOn(t *testing.T) {
 	})
 }
 
-// While the holder is unreachable, a limit with on_lost: deny answers 503, and one with share 429. Both answers report
-// degraded operation.
+// While the holder is unreachable, a limit with on_lost: deny answers 503, and a limit with on_lost: share answers 429. Both
+// answers report degraded operation.
 func TestHolderLost(t *testing.T) {
 	for _, c := range []struct {
 		rule   string

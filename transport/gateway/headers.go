@@ -79,7 +79,7 @@ func limitFields(h http.Header) (found http.Header) {
 	return found
 }
 
-// keepSingle replaces the X-RateLimit headers in h by those in theirs, if theirs has one of them.
+// keepSingle replaces the X-RateLimit headers in h with the upstream's, if the upstream sent at least one of them.
 func keepSingle(h, theirs http.Header) {
 	names := [...]string{"X-Ratelimit-Limit", "X-Ratelimit-Remaining", "X-Ratelimit-Reset"}
 	if !slices.ContainsFunc(names[:], func(name string) bool { return len(theirs[name]) > 0 }) {

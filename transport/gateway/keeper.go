@@ -27,7 +27,7 @@ type keeper struct {
 type reservation struct {
 	key, id     string
 	lifetime    time.Duration // lifetime without renewal
-	mayComeLate bool          // the holder did not answer in time, so the reservation may be made after it is settled
+	mayComeLate bool          // the holder did not answer in time, so it may make the reservation after the settlement arrives
 	made        time.Time
 	renewed     time.Time // guarded by keeper.mu
 }
@@ -41,11 +41,11 @@ type unsettled struct {
 const (
 	maxUnsettled = 65_536                 // further ones are dropped: tokens stay spent, and slots become free on expiry
 	settlers     = 4                      // goroutines that settle
-	batchMost    = 256                    // maximum of settlements in one call
+	batchMost    = 256                    // maximum number of settlements in one call
 	renewEvery   = 500 * time.Millisecond // interval between checks for reservations to renew
 	settleWait   = 2 * time.Second        // timeout of one call
 	settlePause  = 250 * time.Millisecond // pause after a call that failed
-	lateWait     = 2 * time.Second        // delay of settling a reservation that may still be made
+	lateWait     = 2 * time.Second        // delay before settling a reservation that its holder may still make
 )
 
 // newKeeper returns a keeper for the reservations that l makes.
@@ -188,7 +188,7 @@ func (k *keeper) renewDue(ctx context.Context, now time.Time) {
 		cancel()
 		if err != nil {
 			k.warn.log("reservations are not renewed yet", err.Error())
-			return // the next check is early enough
+			return // the next check retries in time
 		}
 		k.mu.Lock()
 		for _, h := range of[:n] {

@@ -49,8 +49,8 @@ func (x *exchange) readMessages(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-// meetLimits adds the limits for a request with the attributes a to x.met. On routes of kind mcp, these are the limits of all
-// its messages.
+// meetLimits adds to x.met the limits that apply to a request with the given attributes. On routes of kind mcp, these are the
+// limits of all its messages.
 func (x *exchange) meetLimits(a *policy.Attributes) error {
 	if x.site.route.Kind != policy.MCP {
 		return x.site.route.Meet(a, &x.met)
@@ -81,7 +81,7 @@ func (x *exchange) joinsEarlier(l *policy.Limit, key string) bool {
 }
 
 // maxSilence is the maximum pause of the stream that a client of an MCP server opens by GET. It equals the maximum of
-// idle_timeout. Some clients give up the stream after it was interrupted twice.
+// idle_timeout. Some clients stop reconnecting after the stream was interrupted twice.
 const maxSilence = 24 * time.Hour
 
 // maxPause returns the maximum pause of the answer to r.
@@ -116,8 +116,8 @@ const sessionHeader = "Mcp-Session-Id"
 // If a route has several upstreams, the gateway puts a label of the upstream before the IDs of its sessions. So any node can
 // send a request to the upstream that has its session, and no node has to store sessions.
 
-// sessionLabel returns the prefix of the IDs of u's sessions. Its 24 bits distinguish the upstreams of a route, but are
-// too few to find out the upstream's address.
+// sessionLabel returns the prefix of the IDs of u's sessions. Its 24 bits distinguish the upstreams of a route, but are too
+// few to reveal the upstream's address.
 func (u *upstream) sessionLabel() string {
 	sum := sha256.Sum256([]byte(u.url.String()))
 	return base64.RawURLEncoding.EncodeToString(sum[:3]) + "."

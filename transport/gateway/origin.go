@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// describeOrigin sets the headers in out, a request to an upstream, that describe the origin of the request in. It
-// keeps the headers of a trusted proxy, and appends the proxy's address. It replaces or removes all claims of other
-// clients about addresses, hosts and ports.
+// describeOrigin sets the forwarding headers, which describe the origin of the incoming request, on the request to an
+// upstream. It keeps the headers of a trusted proxy, and appends the proxy's address. For any other client, it replaces or
+// removes all headers about addresses, hosts and ports.
 func describeOrigin(out http.Header, in *http.Request, trusted bool) {
 	var claims http.Header // the headers that are trusted
 	if trusted {
@@ -82,7 +82,7 @@ func viaOf(r *http.Request) string {
 	return "1.1 noria"
 }
 
-// keepHTTP removes an offer to change to another version of HTTP from h, the headers of a request to an upstream. The
+// keepHTTP removes the Upgrade header from h if it offers another version of HTTP. h belongs to a request to an upstream. The
 // gateway could not limit what the client sends after such a change.
 func keepHTTP(h http.Header) {
 	for offer := range strings.SplitSeq(h.Get("Upgrade"), ",") {
@@ -95,8 +95,8 @@ func keepHTTP(h http.Header) {
 	}
 }
 
-// claimsOrigin reports whether a proxy uses the header name to describe the origin of a request. It treats _ like -,
-// because CGI and WSGI servers would also read X_Real_IP.
+// claimsOrigin reports whether proxies use the named header to describe the origin of a request. It treats _ like -, because
+// CGI and WSGI servers would also read X_Real_IP.
 func claimsOrigin(name string) bool {
 	if strings.Contains(name, "_") {
 		return claimsOrigin(http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-")))

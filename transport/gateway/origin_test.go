@@ -60,7 +60,7 @@ func TestOrigin(t *testing.T) {
 	}
 }
 
-// A client cannot switch to HTTP/2 with the upstream past the gateway, as curl --http2 offers to.
+// A client cannot bypass the gateway by upgrading its connection with the upstream to HTTP/2, as curl --http2 tries to.
 func TestUpgradeToHTTP2(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, scheme := range []string{"http", "h2c"} {

@@ -23,7 +23,8 @@ func (p *pausing) Close() error {
 	return nil
 }
 
-// An upstream may be silent for the route's idle_timeout before each piece. It is closed at most two checks later.
+// An upstream may be silent for the route's idle_timeout before each piece. If it is silent for longer, it is closed within
+// two more checks.
 func TestSilentUpstream(t *testing.T) {
 	const idle = 5 * time.Second
 	up := &pausing{}

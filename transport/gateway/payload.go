@@ -10,9 +10,9 @@ import (
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
-// A payload is the whole body of a request, in memory or in a file, so that the gateway can read it before it forwards
-// the request, and can send it more than once. Only one goroutine at a time may fill and inspect it. Its readers may be
-// used in other goroutines.
+// A payload is the whole body of a request, in memory or in a file. It lets the gateway read the body before forwarding it,
+// and send it more than once. Only one goroutine at a time may fill and inspect it. Its readers may be used in other
+// goroutines.
 type payload struct {
 	bodies     *bodies
 	owner      owner
@@ -42,8 +42,8 @@ func (x *exchange) newPayload() *payload {
 	return p
 }
 
-// fill appends data from r until r ends or the size of p reaches the limit most, and reports whether r has ended. length is the
-// announced length of r, or -1. Errors wrap errNoRoom or are those of r.
+// fill appends data from r until r ends or p reaches the given maximum size, and reports whether r has ended. The argument
+// length is the announced length of r, or -1. An error wraps errNoRoom or comes from r.
 func (p *payload) fill(r io.Reader, length, most int64) (ended bool, err error) {
 	for p.size < most {
 		room, err := p.readBuffer(length)
@@ -87,7 +87,7 @@ func (p *payload) readBuffer(length int64) ([]byte, error) {
 	return p.text, nil
 }
 
-// grow doubles the buffer, but makes it no larger than length requires. It reports whether there was enough memory.
+// grow doubles the buffer, but makes it no larger than the announced length requires. It reports whether there was enough memory.
 func (p *payload) grow(length int64) bool {
 	size := max(2*int64(cap(p.text)), ownBody)
 	if length >= int64(cap(p.text)) {
@@ -105,7 +105,7 @@ func (p *payload) resize(size int64) bool {
 	return true
 }
 
-// takeMemory makes p take room for size bytes of memory, and reports whether there was enough.
+// takeMemory charges a buffer of the given size to the memory quota, and reports whether there was enough.
 func (p *payload) takeMemory(size int64) bool {
 	more := max(size-ownBody, 0) - p.memory
 	if more != 0 && !p.bodies.memory.take(more, &p.openAccount().memory) {
@@ -115,7 +115,7 @@ func (p *payload) takeMemory(size int64) bool {
 	return true
 }
 
-// openAccount returns the account for which p counts.
+// openAccount returns the account to which p is charged.
 func (p *payload) openAccount() *ownerAccount {
 	if p.ownAccount == nil {
 		p.ownAccount = p.bodies.openAccount(p.owner)
@@ -152,10 +152,10 @@ func (p *payload) writeFile(text []byte) error {
 	return nil
 }
 
-// inspect calls read with the whole body. read must not keep or modify the text.
+// inspect calls the function read with the whole body. That function must not keep or modify the text.
 //
-// work is the approximate memory in bytes that read needs. inspect waits until that memory is free, for maxWorkWait at most.
-// Errors are those of read and ctx, or wrap errNoRoom.
+// The argument work is the approximate memory in bytes that the function needs. inspect waits until that memory is free, for
+// maxWorkWait at most. An error comes from the function or from ctx, or wraps errNoRoom.
 func (p *payload) inspect(ctx context.Context, work int64, read func(text []byte) error) error {
 	if work > ownBody {
 		done, err := p.bodies.startWork(ctx, work)
@@ -174,7 +174,7 @@ func (p *payload) inspect(ctx context.Context, work int64, read func(text []byte
 	return read(text)
 }
 
-// returnRoom returns all room that p has taken.
+// returnRoom releases the memory and disk space that p has taken.
 func (p *payload) returnRoom() {
 	if p.file != nil {
 		_ = p.file.Close() // the content is not needed any more

@@ -14,8 +14,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A payload returns the text that it was filled with, changed by its edit, for any split into pieces and in memory as
-// in a file.
+// A payload returns the text that it was filled with, with its edit applied. That holds however the text is split, both in
+// memory and in a file.
 func TestPayload(t *testing.T) {
 	dir := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
@@ -102,7 +102,7 @@ func TestBodyFileIsPrivate(t *testing.T) {
 	}
 }
 
-// If the disk is full, fill returns errNoRoom and the log has the solution. The room of the body is free again.
+// If the disk is full, fill returns errNoRoom and the log explains the fix. The room of the body is free again.
 func TestFullDisk(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {

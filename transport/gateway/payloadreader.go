@@ -16,8 +16,8 @@ import (
 // errReleased is returned when a body is opened after the gateway has released it.
 var errReleased = errors.New("the body was released")
 
-// openReader returns a reader of the body for upstreams, or, if asCame is set, of the client's original body. The caller must
-// close it.
+// openReader returns a reader of the body as edited for upstreams. If asCame is set, it reads the client's original body
+// instead. The caller must close the reader.
 func (p *payload) openReader(asCame bool) (io.ReadCloser, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,7 +91,8 @@ func (r *payloadReader) Close() error {
 	return nil
 }
 
-// A lazyBody is opened by the first Read. The gateway itself sends the result of GetBody, and never reads the Body.
+// A lazyBody is opened by the first Read. Usually that never happens, because the gateway sends the result of Request.GetBody
+// and does not read Request.Body.
 type lazyBody struct {
 	open func() (io.ReadCloser, error)
 	body io.ReadCloser // nil before the first Read
@@ -117,7 +118,7 @@ func (l *lazyBody) Close() error {
 
 // decompressPayload replaces x.payload by the decompressed body, and removes the encodings from r's header.
 //
-// The decompressed body takes room as it grows, like a body that arrives. decompress waits only for the memory of the
+// The decompressed body takes room as it grows, like a body that arrives. decompressPayload waits only for the memory of the
 // decoder. Errors wrap a *llm.RequestError or errNoRoom, or are those of r's context.
 func (x *exchange) decompressPayload(r *http.Request) error {
 	encodings, err := llm.Encodings(r.Header)
@@ -139,7 +140,7 @@ func (x *exchange) decompressPayload(r *http.Request) error {
 	return nil
 }
 
-// decodePayload returns x.payload without encoding. The decoder uses at most memory bytes.
+// decodePayload returns x.payload with the given encoding undone. The argument memory limits the decoder's memory, in bytes.
 func (x *exchange) decodePayload(ctx context.Context, encoding string, memory int64) (*payload, error) {
 	done, err := x.gateway.bodies.startWork(ctx, memory)
 	if err != nil {

@@ -29,10 +29,10 @@ type upstream struct {
 	pausedUntil atomic.Int64 // end of the pause that the upstream has asked for, in nanoseconds of Unix time
 }
 
-// maxRest is the longest pause that an upstream gets when it asks for one. It may have meant only a single caller.
+// maxRest caps the pause that an upstream can ask for with Retry-After, because the upstream may have meant it for one caller only.
 const maxRest = 30 * time.Second
 
-// maxUpstreams is the maximum size of a pool, because the tried upstreams are bits of a word.
+// maxUpstreams is the maximum size of a pool, because the set of tried upstreams is a bit mask in one word.
 const maxUpstreams = 64
 
 // newPool returns a pool of the first maxUpstreams of urls.
@@ -44,15 +44,15 @@ func newPool(urls []*url.URL) *pool {
 	return p
 }
 
-// pickUpstream returns the index of the upstream for a request, and counts the request there. tried has a bit for each upstream
-// that was tried before. Upstreams that were tried or are unhealthy are used only if there is no other.
+// pickUpstream returns the index of the upstream for a request, and counts the request there. The mask tried has a bit for
+// each upstream that was tried before. Upstreams that were tried or are unhealthy are used only if there is no other.
 func (p *pool) pickUpstream(tried uint64) (at int) {
 	if len(p.all) == 1 {
 		p.all[0].running.Add(1)
 		return 0
 	}
 	turn := p.turn.Load()
-	if tried == 0 { // if a second attempt advanced the turn too, all first attempts might go to the same one of two upstreams
+	if tried == 0 { // if retries advanced the rotation too, one of two upstreams might get all first attempts
 		turn = p.turn.Add(1)
 	}
 	first, best, now := int(turn), -1, time.Now()

@@ -36,7 +36,7 @@ func newProxy(c Config, s *site) *httputil.ReverseProxy {
 			keepHTTP(r.Out.Header)
 			r.Out.Header.Del("Expect") // the gateway sends the body at once; waiting for a 100 would delay requests to upstreams that never send it
 			x.rules.callers.Conceal(r.In, r.Out.Header)
-			if speaks && s.hasOwnKey() { // a provider must not get the credential by which the gateway knows the caller
+			if speaks && s.hasOwnKey() { // a provider must not get the caller's credential for the gateway
 				for _, name := range policy.KeyHeaders() {
 					r.Out.Header.Del(name)
 				}
@@ -158,7 +158,7 @@ func (x *exchange) reportedDecisions() []api.Applied {
 	return slices.DeleteFunc(slices.Clone(x.applied), wasNotAsked)
 }
 
-// wasNotAsked reports whether a's limit was not asked. In this case a shows only that the limit has no cached denial.
+// wasNotAsked reports whether a limit was skipped. The decision of a skipped limit means only that it has no cached denial.
 func wasNotAsked(a api.Applied) bool {
 	return a.Decision.Allowed && a.Decision.Node == "" && !a.Decision.Degraded
 }
@@ -184,7 +184,7 @@ type warner struct {
 	quiet  atomic.Int64 // number of lines that were left out since then
 }
 
-// log logs text with the error wrong and the attributes at, which are keys and values. Within a second of the last line it only
+// log logs a warning with the given message, error text and key-value pairs. If it has already logged in this second, it only
 // counts the failure.
 func (w *warner) log(text, wrong string, at ...any) {
 	now, last := time.Now().Unix(), w.last.Load()

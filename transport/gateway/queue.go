@@ -8,8 +8,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// waitInQueue makes the request wait for delay in the queue. It reports whether the request may be forwarded then. If not, it
-// has answered the request.
+// waitInQueue holds the request in the queue for the given delay. It reports whether the request may be forwarded then. If
+// not, it has answered the request.
 func (x *exchange) waitInQueue(w http.ResponseWriter, r *http.Request, delay time.Duration) bool {
 	q := x.site.route.Queue
 	if delay > q.Wait {
@@ -44,8 +44,8 @@ type tokenReturner interface {
 // giveBackWait is the timeout for returning the tokens of one request.
 const giveBackWait = 500 * time.Millisecond
 
-// returnTokens returns the tokens of a request that is not forwarded. It does not return reservations, which are settled,
-// nor the request's place in the queue, because later requests already have their times.
+// returnTokens returns the tokens of a request that is not forwarded. It skips reservations, because they are settled
+// instead. It also skips limits with a queue, because later requests have already been scheduled.
 func (x *exchange) returnTokens(ctx context.Context) {
 	to, ok := x.gateway.config.Limiter.(tokenReturner)
 	if !ok {

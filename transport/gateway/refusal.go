@@ -149,17 +149,17 @@ func undecided(logger *slog.Logger, err error) refusal {
 	if failure.Code == codes.Internal {
 		logger.Error("limits could not be checked", "err", err)
 	}
-	// failure.Detail is for readers who may know the nodes and their addresses, so it is not sent.
+	// failure.Detail may contain names and addresses of nodes, so it is not sent.
 	return refusal{Type: failure.Type, Title: failure.Title, Status: failure.Status, Detail: "the gateway could not decide on the request", after: failure.RetryAfter}
 }
 
-// newDenial returns the refusal for the limits in firm, at least one of which denied the request. It also adjusts
-// RetryAfter in x.applied if other requests may return tokens.
+// newDenial returns the refusal for the enforced limits, at least one of which denied the request. It also adjusts RetryAfter
+// in x.applied if other requests may return tokens.
 func (x *exchange) newDenial(r *http.Request, firm []limitRequest) refusal {
 	for i := range x.applied {
 		if d := &x.applied[i].Decision; d.MayReturn(firm[i].req.Cost) {
 			soon := x.retryReserved(r)
-			if firm[i].limit.Unit != policy.Concurrency { // slots are refilled only if their gateway dies
+			if firm[i].limit.Unit != policy.Concurrency { // slots expire only if their gateway dies
 				soon = min(soon, d.RetryAfter)
 			}
 			d.RetryAfter = soon
@@ -189,8 +189,7 @@ func (x *exchange) newDenial(r *http.Request, firm []limitRequest) refusal {
 	return f
 }
 
-// fitsWithLess reports whether a exceeds the burst of its limit only because of the maximum output that the client has
-// set.
+// fitsWithLess reports whether a request exceeds the burst of its limit only because of the maximum output that the client has set.
 func (x *exchange) fitsWithLess(a *limitRequest) bool {
 	return a.limit.Unit == policy.LLMTokens && a.exceedsBurst() && x.call.Stated && x.weights.Cost(llm.Usage{Input: x.call.Prompt}) < a.req.Limit.Burst
 }
@@ -209,7 +208,7 @@ func (x *exchange) retryReserved(r *http.Request) time.Duration {
 	return min(max(2*longest, 15*time.Second), 55*time.Second) // SDKs ignore a wait of more than a minute
 }
 
-// isQuota reports whether l grants all its tokens at once, for good or for a window of time.
+// isQuota reports whether l grants all its tokens at once, either one time or once per window.
 func isQuota(l bucket.Limit) bool {
 	return l.Tokens == 0 && l.Window != bucket.Concurrency && l.Window != bucket.DenyAll
 }

@@ -49,7 +49,7 @@ func slowly(h http.Handler) http.Handler {
 	})
 }
 
-// underWay sends two calls and returns while the upstream is working on them. wait waits for their answers.
+// underWay sends two calls and returns while the upstream is working on them. The returned function waits for their answers.
 func (r *rig) underWay(path string) (wait func()) {
 	ended := make(chan struct{}, 2)
 	for range 2 {
@@ -64,8 +64,8 @@ func (r *rig) underWay(path string) (wait func()) {
 	return func() { <-ended; <-ended }
 }
 
-// If other requests have reserved the rest of a limit, the refusal says so and asks the client to retry soon, and the
-// retry is admitted. The other requests may be at another gateway.
+// If other requests have reserved the rest of a limit, the refusal says so and asks the client to retry soon. The retry is
+// admitted. The other requests may be at another gateway.
 func TestReservedIsNotSpent(t *testing.T) {
 	for _, nodes := range [][]string{{"a"}, {"a", "b"}} {
 		for _, path := range []string{"/day/chat/completions", "/once/chat/completions", "/rate/v1/messages", "/slots/chat/completions", "/bytes"} {
@@ -130,7 +130,7 @@ func TestReservedForLong(t *testing.T) {
 	})
 }
 
-// The refusal by a quota that is spent, and not only reserved, has the type and code that OpenAI uses.
+// If a quota is spent rather than only reserved, the refusal has the type and code that OpenAI uses.
 func TestSpentQuota(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRig(t, tenThousand, hosts{"up": upstreamAnswer(20, 9970)})
@@ -198,7 +198,7 @@ routes:
 	for _, c := range []struct {
 		path   string
 		status int
-		more   map[string]string // headers of the answer that differ from those in says
+		more   map[string]string // expected headers that differ from those that the upstream sent
 	}{
 		{"/a", 429, nil},
 		{"/open", 200, nil},

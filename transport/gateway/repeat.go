@@ -44,7 +44,7 @@ func (s *site) newRepeater(x *exchange, r *http.Request) (repeater, error) {
 	case r.GetBody != nil:
 		p.body = r.GetBody
 	case r.ContentLength > 0 && r.ContentLength <= maxRepeated && s.route.Retries > 0 && len(s.pool.all) > 1:
-		x.payload.free() // left from an earlier attempt, which Config.Wrap repeats
+		x.payload.free() // left over from an earlier attempt, if the transport of Config.Wrap retries
 		x.payload = x.newPayload()
 		if !x.payload.resize(r.ContentLength + 1) { // one more byte to read the end
 			p.once = true
@@ -77,8 +77,8 @@ func (p repeater) afterError(err error) bool {
 	return p.harmless && !p.once
 }
 
-// afterStatus reports whether the request may be sent to another upstream after an answer with status. A server that
-// answers by 429, 503 or 529 has not executed the request. A server that answers by 500 or 502 may have executed it.
+// afterStatus reports whether the request may be sent to another upstream after an answer with status. A server that answers
+// with 429, 503 or 529 has not executed the request. A server that answers with 500 or 502 may have executed it.
 func (p repeater) afterStatus(status int) bool {
 	switch status {
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable, statusOverloaded:
@@ -113,7 +113,7 @@ func waitOf(text string, now time.Time) time.Duration {
 	return 0
 }
 
-// hasOthers reports whether p has an upstream that is not in tried, is healthy and has not asked for a pause.
+// hasOthers reports whether p has an untried upstream that is healthy and has not asked for a pause.
 func (p *pool) hasOthers(tried uint64, now time.Time) bool {
 	for i, u := range p.all {
 		if tried&(1<<i) == 0 && !u.unhealthy.Load() && u.pausedUntil.Load() <= now.UnixNano() {

@@ -35,7 +35,7 @@ type rig struct {
 // hosts are upstreams by host name. Nobody listens at a host with a nil handler.
 type hosts map[string]http.Handler
 
-// newRig returns a gateway with the policy in text, in front of up.
+// newRig returns a gateway with the policy in text, in front of the given upstreams.
 func newRig(t *testing.T, text string, up hosts, more ...func(*gateway.Config)) *rig {
 	t.Helper()
 	c := clustertest.Start(t, "a")
@@ -177,7 +177,7 @@ func dialPipes(l *pipes) func(context.Context, string, string) (net.Conn, error)
 // addressed is a connection in memory with a remote address.
 type addressed struct{ net.Conn }
 
-// CloseWrite does nothing. Because it exists, the proxy waits for the client to close its side, as with TCP.
+// CloseWrite does nothing. Its presence makes the proxy wait for the client to close its side, as with TCP.
 func (addressed) CloseWrite() error { return nil }
 
 // RemoteAddr implements net.Conn.
@@ -211,7 +211,7 @@ func (p *pipes) Close() error {
 // Addr implements net.Listener.
 func (p *pipes) Addr() net.Addr { return &net.UnixAddr{Net: "pipe"} }
 
-// request returns a request to the gateway. headers has names and values in turn.
+// request returns a request to the gateway. headers alternates between names and values.
 func (r *rig) request(method, path, body string, headers ...string) *http.Request {
 	r.t.Helper()
 	var in io.Reader

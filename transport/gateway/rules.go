@@ -16,7 +16,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
-// rules are a policy with everything that was created for it.
+// rules are a policy together with its runtime state.
 type rules struct {
 	policy  *policy.Policy
 	callers *identity.Finder
@@ -24,7 +24,7 @@ type rules struct {
 	sites   map[*policy.Route]*site
 }
 
-// A site is a route with everything that serves it.
+// A site is a route together with its runtime state.
 type site struct {
 	route   *policy.Route
 	pool    *pool
@@ -32,7 +32,7 @@ type site struct {
 	options llm.Options
 	waiting chan struct{} // has an element for each request in the queue
 
-	refusesOptions atomic.Bool // an upstream accepted a stream only without stream_options
+	refusesOptions atomic.Bool // an upstream refused a call with stream_options, and accepted it without them
 
 	longest atomic.Int64 // approximate maximum time for which recent requests have held reservations, in nanoseconds
 }

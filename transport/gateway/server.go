@@ -31,7 +31,7 @@ func NewServer(h http.Handler, logger *slog.Logger) *http.Server {
 	}
 }
 
-// boundRest sets a deadline for the end of an answer to an HTTP/2 client: up to 4 KB, which the server writes after h
+// boundRest sets a write deadline for the tail of an HTTP/2 answer. The tail is up to 4 KB that the server flushes after h
 // has returned. For HTTP/1.1 the listener has to do that, as shed.Listener does.
 func boundRest(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

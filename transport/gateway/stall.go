@@ -27,15 +27,15 @@ func (d *download) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// pauses are the waits of an answer. The gateway reads each piece from the upstream and then writes it to the client,
-// so it waits for only one of them at a time.
+// pauses tracks how long an answer has been waiting for the upstream or the client. The gateway reads each piece from the
+// upstream and then writes it to the client, so it waits for only one of them at a time.
 type pauses struct {
-	waits    atomic.Int64 // number of waits so far; the last one is for the upstream if the number is odd, and for the client if it is even
+	waits    atomic.Int64 // number of waits so far; odd while waiting for the upstream, even while waiting for the client
 	maxPiece int          // maximum size of a piece in bytes; 0 for no maximum
 	bytes    int64        // length of the answer's body so far; used by the goroutine that reads
 
 	// Used by stalls.checkAll only.
-	seen  int64     // value of waits at the last check
+	seen  int64     // value of the counter waits at the last check
 	since time.Time // when a check first saw the current wait
 
 	route    string
@@ -56,8 +56,8 @@ func (p *pauses) readPiece(r io.Reader, b []byte) (int, error) {
 }
 
 // stalls ends answers that make no progress. It checks all answers twice a second. Timers for each answer would take 2
-// to 4 percent of the time of a proxied request. A wait counts from the check that first sees it, so that an event of a
-// stream need not read the clock.
+// to 4 percent of the time of a proxied request. A wait counts from the check that first sees it, so that forwarding an event
+// need not read the clock.
 type stalls struct {
 	warn *warner
 	cut  atomic.Uint64 // number of answers whose clients read nothing
@@ -86,8 +86,8 @@ func (s *stalls) remove(p *pauses) {
 	p.client.releaseWriter()
 }
 
-// run checks all answers until ctx ends. It skips a check that comes late. In this case the node itself was suspended
-// or had no processor, and data that arrived in the meantime has to be read first.
+// run checks all answers until ctx ends. It skips a check that is overdue. That means that the node itself was suspended or
+// starved of CPU, so data that arrived in the meantime has to be read first.
 func (s *stalls) run(ctx context.Context) {
 	tick := time.NewTicker(stallEvery)
 	defer tick.Stop()
@@ -105,8 +105,7 @@ func (s *stalls) run(ctx context.Context) {
 	}
 }
 
-// checkAll ends the answers that have waited for too long at the time now. Their next read from the upstream or write to
-// the client fails.
+// checkAll ends the answers that have waited for too long. Their next read from the upstream or write to the client fails.
 func (s *stalls) checkAll(now time.Time) {
 	var silent, writing []*pauses
 	s.mu.Lock()

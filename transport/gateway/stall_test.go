@@ -25,7 +25,7 @@ routes:
 `
 
 // bulk returns an upstream for large answers. The header X-Size of a request sets the number of bytes, and the path selects the
-// format. If a client does not read the whole answer, the upstream sends the duration of the request on gone.
+// format. If a client does not read the whole answer, the upstream sends the duration of the request on the channel gone.
 //
 // All answers have the type of event streams, which the proxy flushes at once. For other answers the proxy uses a timer, which
 // waits for a mutex during a write. Such a wait would stop the clock of a bubble.

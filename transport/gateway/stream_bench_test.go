@@ -19,8 +19,8 @@ import (
 
 // BenchmarkStreamedEvent measures the processor time and the allocations that the gateway adds to an event in the
 // stream of a language model. A thousand streams are open. Each event is sent after the last one has arrived, so that
-// the process is idle before it, as a gateway usually is. In turns with this, the benchmark measures the same events without
-// the gateway, and subtracts their cost.
+// the process is idle before it, as a gateway usually is. The benchmark alternates between runs with and without the gateway,
+// and reports the difference.
 //
 //	go test ./transport/gateway -run '^$' -bench StreamedEvent -benchtime 100x
 func BenchmarkStreamedEvent(b *testing.B) {
@@ -97,8 +97,9 @@ func BenchmarkStreamedEvent(b *testing.B) {
 	b.ReportMetric((float64(allocs[1])-float64(allocs[0]))/n, "allocs/event")
 }
 
-// openStream opens a stream from the server at addr, whose model listens at up. It returns the connection on which the
-// model answers. After each event of size bytes that the client reads, it sends a value on arrived.
+// openStream opens a stream from the server at addr. The model behind that server uses the listener up. It returns the
+// connection on which the model answers. Each time the client has read an event of the given size, a value is sent on the
+// channel arrived.
 func openStream(b *testing.B, up net.Listener, addr string, size int, arrived chan<- error) net.Conn {
 	b.Helper()
 	client, err := net.Dial("tcp", addr)

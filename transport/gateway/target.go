@@ -39,7 +39,7 @@ func (s *site) hostFor(r *http.Request) string {
 	return s.route.UpstreamHost
 }
 
-// innerPath returns the escaped path to request at the upstream u. from is the URL that a client requested.
+// innerPath returns the escaped path to request at the upstream u. The argument from is the URL that a client requested.
 func (s *site) innerPath(u, from *url.URL) string {
 	escaped := rawPath(from)
 	if s.route.UpstreamPath != "" {
@@ -71,7 +71,7 @@ func pathAfter(escaped, prefix string) string {
 	if prefix == "/" {
 		return escaped
 	}
-	want, depth, begin := strings.Count(prefix, "/"), 0, 0 // begin is 0 unless the path up to there is the prefix
+	want, depth, begin := strings.Count(prefix, "/"), 0, 0 // begin is the end of the prefix in the path, or 0 if it was not found yet
 	for i := 0; i < len(escaped); {
 		next := len(escaped)
 		if slash := strings.IndexByte(escaped[i+1:], '/'); slash >= 0 {
@@ -125,8 +125,8 @@ func sentAsIs(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("/%-_.~!$&'()*+,;=:@[]", c) >= 0
 }
 
-// outerLocation converts the header Location of an answer to one that clients of s can use. sent is the request, and u the upstream
-// that answered it. outerLocation does not change addresses of other servers, nor paths to which the route does not lead.
+// outerLocation converts the header Location of an answer to one that clients of s can use. The argument sent is the request,
+// and u the upstream that answered it. URLs of other servers and paths outside the route stay unchanged.
 func (s *site) outerLocation(sent *http.Request, u *url.URL, location string) string {
 	to, err := url.Parse(location)
 	if err != nil || to.Opaque != "" || to.Host == "" && !strings.HasPrefix(location, "/") {
@@ -161,8 +161,8 @@ func cutServer(location string) (server, rest string) {
 	return location, ""
 }
 
-// outerPath returns the escaped path at which clients of s find inner, a path at u. Both may have a query. It reports
-// whether the route leads there.
+// outerPath converts a path at the upstream u to the escaped path that clients of s use for it. Both paths may have a query.
+// It returns false if the path is outside the route.
 func (s *site) outerPath(u *url.URL, inner string) (string, bool) {
 	rest, ok := strings.CutPrefix(inner, s.innerPrefix(u))
 	if !ok || rest != "" && !strings.ContainsRune("/?#", rune(rest[0])) {
@@ -178,8 +178,8 @@ func (s *site) outerPath(u *url.URL, inner string) (string, bool) {
 	return rest, true
 }
 
-// upstreamAt returns the upstream of s that has the scheme, host and port of the URL to, or nil. The upstream u may also call
-// itself by the hosts and the scheme in sent, the request that it received.
+// upstreamAt returns the upstream of s that has the scheme, host and port of the given URL, or nil. The upstream u also
+// matches by the hosts and the scheme in the request that was sent to it.
 func (s *site) upstreamAt(to *url.URL, sent *http.Request, u *url.URL) *url.URL {
 	for _, other := range s.pool.all {
 		if originOf(to) == originOf(other.url) {

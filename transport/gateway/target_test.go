@@ -69,7 +69,7 @@ func TestTarget(t *testing.T) {
 	})
 }
 
-// HTTP/2 allows blanks in a path. In HTTP/1.1 a client could use them to end the request line itself.
+// HTTP/2 allows blanks in a path. Unescaped, they would let a client end the request line of the forwarded HTTP/1.1 request.
 func TestBlankInTarget(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRig(t, targets, hosts{"up": http.HandlerFunc(tellTarget)})

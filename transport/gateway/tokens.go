@@ -21,13 +21,13 @@ const (
 	// longestTallied is the length, in bytes, of the longest name of a model or tier that is counted separately.
 	longestTallied = 128
 
-	// other is the name under which everything else is counted.
+	// otherName is the name under which everything else is counted.
 	otherName = "other"
 )
 
-// Tokens count the calls to language models on one route, with one model and one tier, and their tokens. Model and Tier
-// are "" if a call has none. They are "other" for names of more than 128 bytes, and after the first 200 pairs of a
-// route. Route is "other" after the first 100 routes.
+// Tokens counts calls to language models and their tokens, for one combination of route, model and tier. Model and Tier are
+// "" if a call has none. They are "other" for names of more than 128 bytes, and after the first 200 pairs of a route. Route
+// is "other" after the first 100 routes.
 type Tokens = figures.Tokens
 
 // tokenTallies count the tokens of all calls.
@@ -74,7 +74,7 @@ func (t *tokenTallies) counterOf(route string, k tallyKey) *Tokens {
 	return sum
 }
 
-// shortName returns name, or other if it is too long.
+// shortName returns name, or otherName if it is too long.
 func shortName(name string) string {
 	if len(name) > longestTallied {
 		return otherName

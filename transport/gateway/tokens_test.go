@@ -33,7 +33,7 @@ routes:
   anthropic: {path: /anthropic, kind: anthropic, upstreams: ["http://up"], limits: [tokens]}
 `
 
-// chat returns the body of a call that sets the maximum of output tokens to most.
+// chat returns the body of a call with the given maximum number of output tokens.
 func chat(most int, more string) string {
 	return fmt.Sprintf(`{"model":"m","max_tokens":%d,"messages":[{"role":"user","content":"hi"}]%s}`, most, more)
 }
@@ -245,8 +245,8 @@ func TestTokensOfCanceledCalls(t *testing.T) {
 	}
 }
 
-// A client that disconnects during a stream pays for the received part, even if the upstream reports zeros until the
-// end, or compresses the stream although the gateway did not ask for it.
+// A client that disconnects during a stream pays for the received part. That holds even if the upstream reports zeros until
+// the end, or compresses the stream although the gateway did not ask for it.
 func TestTokensOfPlaceholders(t *testing.T) {
 	for _, encoding := range []string{"", "gzip"} {
 		bubble.Test(t, func(t *testing.T) {

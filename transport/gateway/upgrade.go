@@ -13,7 +13,7 @@ import (
 )
 
 // refuseUncounted refuses r if it asks for a WebSocket and a limit counts its tokens. It reports whether it refused r.
-// The tokens in a WebSocket cannot be counted, so they would be free. After a 426 clients such as Codex send the same
+// The tokens in a WebSocket cannot be counted, so they would be free. After a 426 answer, clients such as Codex send the same
 // calls by POST.
 func (x *exchange) refuseUncounted(w http.ResponseWriter, r *http.Request) bool {
 	if !asksForWebSocket(r) {
@@ -73,7 +73,7 @@ func (t *tunnel) CloseWrite() error {
 	return http.ErrNotSupported
 }
 
-// onUpgrade makes the body of res, which is a connection, a tunnel.
+// onUpgrade wraps the body of res, which is the upgraded connection, in a tunnel.
 func (x *exchange) onUpgrade(res *http.Response) {
 	if c, ok := res.Body.(io.ReadWriteCloser); ok {
 		x.tunnel = &tunnel{ReadWriteCloser: c, whole: strings.EqualFold(res.Header.Get("Upgrade"), "websocket")}

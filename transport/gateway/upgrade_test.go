@@ -12,8 +12,8 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// upgrades returns an upstream that accepts upgrades. talk uses the connection, which is closed when talk returns.
-// Other requests get an empty answer.
+// upgrades returns an upstream that accepts upgrades. It passes the connection to the function talk, and closes it
+// afterwards. Other requests get an empty answer.
 func upgrades(t *testing.T, talk func(c io.ReadWriter)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Upgrade") == "" {

@@ -28,7 +28,7 @@ type upload struct {
 }
 
 // minUpload is the minimum rate of an upload in bytes a second. It applies after the upload has taken longer than the
-// route's read_timeout. A client that is slower does not have a slow line, but tries to occupy connections.
+// route's read_timeout. No real link is that slow, so a slower client is assumed to be tying up connections on purpose.
 const minUpload = 100
 
 // checkSize applies the route's limits to the size of r's header and body. It reports whether r may go on. If not, it has
@@ -94,8 +94,8 @@ func (u *upload) Close() error {
 	return u.ReadCloser.Close()
 }
 
-// setDeadline sets the deadline for the next piece. The deadline is a quarter later than required, so that it need not be
-// changed for every piece.
+// setDeadline sets the deadline for the next piece. It adds 25 % to the wait, so that the deadline need not be changed for
+// every piece.
 func (u *upload) setDeadline(now time.Time) {
 	wait := u.pause
 	if bought := time.Duration(u.read.Load()/minUpload) * time.Second; u.waited > bought {
@@ -109,8 +109,8 @@ func (u *upload) setDeadline(now time.Time) {
 	}
 }
 
-// clearDeadline removes the deadline, because the answer may take longer. If the deadline of an unused connection expired, the
-// server would take the client for disconnected.
+// clearDeadline removes the deadline, because the answer may take longer. If the deadline of an unused connection expired,
+// the server would treat the client as disconnected.
 func (u *upload) clearDeadline() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -121,8 +121,8 @@ func (u *upload) clearDeadline() {
 }
 
 // allowDuplex allows the client to keep sending while the upstream answers. Over HTTP/2 it removes all deadlines, because
-// both sides may talk for hours, as in gRPC streams. The goroutine that writes the answer's header must call it before
-// that.
+// both sides may talk for hours, as in gRPC streams. It must be called before the answer's header is written, by the
+// goroutine that writes it.
 func (u *upload) allowDuplex() {
 	if !u.stream {
 		u.duplex.Store(u.control.EnableFullDuplex() == nil) // without this the server would consume the rest of the body
@@ -138,7 +138,7 @@ func (u *upload) allowDuplex() {
 // they have sent everything, so drainBody reads the rest of the body. If the gateway closed the connection, these clients
 // would see a network error and send the body again.
 func (x *exchange) refuseUnread(w http.ResponseWriter, r *http.Request, f refusal) {
-	asks := r.Header.Get("Expect") != "" && x.body.read.Load() == 0 // a client that waits for a 100 sends nothing
+	asks := r.Header.Get("Expect") != "" && x.body.read.Load() == 0 // a client that waits for 100 Continue sends nothing
 	if x.body.stream || asks {
 		x.refuse(w, r, f)
 		return
@@ -148,12 +148,12 @@ func (x *exchange) refuseUnread(w http.ResponseWriter, r *http.Request, f refusa
 	_ = x.body.control.Flush() // the client may be gone
 }
 
-// restMost is the number of bytes that are read of an unwanted rest of a body, at most.
+// restMost is the maximum number of bytes that drainBody discards.
 const restMost = 4 << 20
 
-// drainBody reads the rest of the body after the answer is complete. It takes at most as long as a pause may be. net/http does not
-// do that after EnableFullDuplex: if it finds the end of a body after the handler has returned, it reads the next request at two
-// places and panics. If the client sends too much or too slowly, drainBody makes the server close the connection.
+// drainBody discards the rest of the body after the answer is complete, for at most u.pause. After EnableFullDuplex, net/http
+// cannot do that safely: if it reaches the end of a body after the handler has returned, it starts two concurrent reads of
+// the next request and panics. If the client sends too much or too slowly, drainBody makes the server close the connection.
 func (u *upload) drainBody() {
 	if !u.duplex.Load() {
 		return
@@ -192,7 +192,7 @@ func (x *exchange) readBody(w http.ResponseWriter, r *http.Request) bool {
 		return true
 	}
 	ended, err := false, error(nil)
-	if r.ContentLength <= readFirst && r.Header.Get("Expect") == "" { // a client that waits for a 100 should learn first whether it is refused
+	if r.ContentLength <= readFirst && r.Header.Get("Expect") == "" { // any refusal should come before 100 Continue
 		ended, err = x.payload.fill(r.Body, r.ContentLength, readFirst+1)
 	}
 	if !ended && err == nil {

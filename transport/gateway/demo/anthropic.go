@@ -1,6 +1,6 @@
 package demo
 
-// answerMessages answers a call of Anthropic's messages.
+// answerMessages answers a call to Anthropic's Messages API.
 func answerMessages(s *sender) {
 	p := s.plan
 	reason := "end_turn"
@@ -35,8 +35,8 @@ func answerMessages(s *sender) {
 	send("message_stop", object{})
 }
 
-// message returns a message without content. out is the number of output tokens so far. As in Anthropic's API, the count of input
-// tokens does not include cached ones.
+// message returns a message without content. The argument out is the number of output tokens so far. As in Anthropic's API,
+// the count of input tokens does not include cached ones.
 func message(p plan, out int64) object {
 	m := object{
 		"id": "msg_demo", "type": "message", "role": "assistant", "model": p.call.Model, "content": []any{},

@@ -45,7 +45,7 @@ type Config struct {
 //   - X-Demo-Status makes the request fail with that status.
 //   - X-Demo-Break closes the connection after that number of pieces.
 //
-// The handler answers a request with an invalid header by status 400.
+// A request with an invalid header gets status 400.
 func New(c Config) http.Handler {
 	if c.OutputTokens == 0 {
 		c.OutputTokens = 12

@@ -17,7 +17,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
-// ask sends a request to a demo and returns the answer. header has names and values in turn.
+// ask sends a request to a demo and returns the answer. header alternates between names and values.
 func ask(t *testing.T, c demo.Config, path, body string, header ...string) *http.Response {
 	t.Helper()
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, path, strings.NewReader(body))

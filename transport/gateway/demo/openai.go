@@ -7,7 +7,7 @@ import (
 	"math"
 )
 
-// answerChat answers a call of chat completions.
+// answerChat answers a call to the Chat Completions API.
 func answerChat(s *sender) {
 	p := s.plan
 	finish := "stop"
@@ -62,7 +62,7 @@ func chatUsage(p plan) object {
 	}
 }
 
-// answerResponses answers a call of responses.
+// answerResponses answers a call to the Responses API.
 func answerResponses(s *sender) {
 	p := s.plan
 	if !p.call.Stream {
@@ -92,7 +92,7 @@ func answerResponses(s *sender) {
 	send("response.completed", object{"response": response(p, true)})
 }
 
-// response returns a response that is complete if done is set, and has just begun otherwise.
+// response returns a response object. If the flag done is not set, the response is still in progress.
 func response(p plan, done bool) object {
 	r := object{
 		"id": "resp_demo", "object": "response", "created_at": 0, "model": p.call.Model, "status": "in_progress", "output": []any{},
@@ -128,7 +128,7 @@ func responsePart(text string) object {
 // mostInputs is the maximum number of inputs in one call, the same as OpenAI's.
 const mostInputs = 2048
 
-// answerEmbeddings answers a call of embeddings. All inputs get the same embedding.
+// answerEmbeddings answers a call to the Embeddings API. All inputs get the same embedding.
 func answerEmbeddings(s *sender) {
 	p := s.plan
 	var asked struct {

@@ -95,8 +95,8 @@ func (f *headerReader) fail(name, want string) {
 	}
 }
 
-// number returns the value of a header, which must be a number from 0 to most. Without the header, the result is the value of
-// otherwise.
+// number returns the value of a header, which must be a number between 0 and the given maximum. If the header is missing, it
+// returns the given default.
 func (f *headerReader) number(name string, otherwise, most int64) int64 {
 	text := f.header.Get(name)
 	if text == "" {
@@ -110,8 +110,8 @@ func (f *headerReader) number(name string, otherwise, most int64) int64 {
 	return n
 }
 
-// duration returns the value of a header, which must be a duration from 0 to most. Without the header, the result is the value of
-// otherwise.
+// duration returns the value of a header, which must be a duration between 0 and the given maximum. If the header is missing,
+// it returns the given default.
 func (f *headerReader) duration(name string, otherwise, most time.Duration) time.Duration {
 	text := f.header.Get(name)
 	if text == "" {

@@ -15,8 +15,8 @@ type sender struct {
 	sent int             // number of pieces that were sent
 }
 
-// pause waits for the pace of the plan. It breaks the connection if the plan says so, and returns false if the client
-// has disconnected.
+// pause waits for the plan's interval between pieces. It breaks the connection if the plan says so, and returns false if the
+// client has disconnected.
 func (s *sender) pause() bool {
 	if s.sent == s.plan.broken {
 		panic(http.ErrAbortHandler) // makes net/http close the connection

@@ -18,7 +18,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
-// hashes has the hash of an algorithm by the number in its name.
+// hashes maps the number in an algorithm's name to its hash function.
 var hashes = map[string]crypto.Hash{"256": crypto.SHA256, "384": crypto.SHA384, "512": crypto.SHA512}
 
 // signing returns a copy of s that signs with key and the algorithm alg. The JWK stays as it is: many issuers, such as
@@ -120,8 +120,8 @@ func TestManyKeys(t *testing.T) {
 	}
 }
 
-// The claims of the tier and the organization may be lists in any order. Of several tiers the first in Identities.Tiers
-// counts.
+// The claims of the tier and the organization may be lists in any order. If a token has several tiers, the one that comes
+// first in Identities.Tiers is used.
 func TestClaimLists(t *testing.T) {
 	s := newEd("d")
 	f := newFinder(t, identity.Config{Now: func() time.Time { return noon }, Identities: policy.Identities{

@@ -43,8 +43,8 @@ func (n claimNames) caller(claims map[string]any) (*policy.Caller, error) {
 	return &policy.Caller{ID: ids[0], Tier: n.tierOf(tiers), Org: firstName(orgs)}, nil
 }
 
-// tierOf returns the tier that counts for a caller with the tiers in all: the first of n.tiers among them, or the first
-// in alphabetical order.
+// tierOf chooses one of a caller's tiers: the one that comes first in n.tiers or, if n.tiers has none of them, the first in
+// alphabetical order.
 func (n claimNames) tierOf(all []string) string {
 	for _, known := range n.tiers {
 		if slices.Contains(all, known) {
@@ -54,8 +54,8 @@ func (n claimNames) tierOf(all []string) string {
 	return firstName(all)
 }
 
-// firstName returns the alphabetically first element of all, or "" if all is empty. The order in the list has no meaning, because
-// issuers do not keep it.
+// firstName returns the alphabetically first element of the list, or "" if the list is empty. The order in the list has no
+// meaning, because issuers do not keep it.
 func firstName(all []string) string {
 	if len(all) == 0 {
 		return ""
@@ -73,8 +73,8 @@ func errBadClaim(name string) error {
 	return fmt.Errorf("%w: the token's claim %s has a form that cannot be used", ErrCredentials, clipText(name))
 }
 
-// claimedNames returns the names in the claim at path, which is a single value or a list. It skips elements of a list that
-// cannot be names, because lists of groups may contain them. ok is false if the claim is there but none of its elements
+// claimedNames returns the names in the claim at path, which is a single value or a list. It skips elements that are not
+// valid names, because lists of groups may contain such elements. ok is false if the claim is there but none of its elements
 // can be a name.
 func claimedNames(claims map[string]any, path string) (names []string, ok bool) {
 	found := findClaim(claims, path)

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// maxHops is the number of entries of a forwarding header that are read at most.
+// maxHops is the maximum number of entries that are read from a forwarding header.
 const maxHops = 32
 
 // These headers are lists to which each proxy adds an entry. Any other ClientHeader has a single address.
@@ -62,8 +62,9 @@ func (p proxies) clientAddr(peer netip.Addr, h http.Header) netip.Addr {
 	return peer
 }
 
-// walkHops reads the comma-separated entries in lines from the last one back, starting at peer, and returns the first
-// address that is not a trusted proxy's. read returns the address in an entry, or the zero Addr if the entry has none.
+// walkHops returns the first address that is not a trusted proxy's. It starts at peer, and then goes backwards through the
+// comma-separated entries in lines. The function read returns the address in an entry, or the zero Addr if the entry has
+// none.
 func (p proxies) walkHops(peer netip.Addr, lines []string, read func(entry string) netip.Addr) netip.Addr {
 	looked := 0
 	for i := len(lines) - 1; i >= 0; i-- {
@@ -108,8 +109,8 @@ func forwardedHop(entry string) (a netip.Addr) {
 }
 
 // cutLast cuts s at the last separator that is not quoted. It reads from the end, which a trusted proxy wrote, so a quote that
-// the client left open further ahead has no effect. A separator in the client's Host has no effect either, because proxies quote
-// the Host.
+// the client left open earlier in s has no effect. A separator in the client's Host has no effect either, because proxies
+// quote the Host.
 func cutLast(s string, separator byte) (before, after string, found bool) {
 	quoted := false
 	for i := len(s) - 1; i >= 0; i-- {
@@ -124,7 +125,7 @@ func cutLast(s string, separator byte) (before, after string, found bool) {
 	return "", s, false
 }
 
-// clientNetwork returns the network of a that counts as one client.
+// clientNetwork truncates an address to the network that counts as one client.
 func (p proxies) clientNetwork(a netip.Addr) netip.Addr {
 	if !a.Is6() {
 		return a

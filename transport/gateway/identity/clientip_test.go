@@ -125,8 +125,8 @@ func TestClientCannotChoose(t *testing.T) {
 	})
 }
 
-// forward returns lines as a proxy forwards them after a request from the host at from. It adds an entry to the last
-// line or on a line of its own.
+// forward returns the header lines as a proxy forwards them for a request from the given address. It adds an entry to the
+// last line or on a line of its own.
 func forward(t *rapid.T, lines []string, from netip.Addr) []string {
 	entry := from.String()
 	if rapid.Bool().Draw(t, "port") {
@@ -204,7 +204,7 @@ func FuzzForwardedFor(f *testing.F) {
 	})
 }
 
-// digits returns a text that every notation of a contains.
+// digits returns a substring that occurs in every notation of the address.
 func digits(a netip.Addr) string {
 	if a.Is4() {
 		return strconv.Itoa(int(a.As4()[0]))
@@ -234,7 +234,7 @@ func BenchmarkClientIP(b *testing.B) {
 	}
 }
 
-// request returns a request with headers, which are names and values in turn.
+// request returns a request with headers, given as alternating names and values.
 func request(headers ...string) *http.Request {
 	r := &http.Request{RemoteAddr: "203.0.113.5:4711", Header: http.Header{}}
 	for i := 0; i < len(headers); i += 2 {

@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// Conceal removes headers that the service behind the gateway must not see from h, which are the headers of the
-// forwarded request. It removes API keys of the gateway. If in does not come from a trusted proxy, it also removes the
-// headers in which trusted proxies name the caller and the client's address. Other credentials stay: the service may
-// read tokens, and the caller may have keys and logins there.
+// Conceal removes from h the headers that the service behind the gateway must not see. h belongs to the forwarded copy of the
+// incoming request. Conceal always removes the gateway's API keys. If the incoming request is not from a trusted proxy, it
+// also removes the headers in which trusted proxies name the caller and the client's address. Other credentials stay: the
+// service may read tokens, and the caller may have keys and logins there.
 func (f *Finder) Conceal(in *http.Request, h http.Header) {
 	if f.keys != nil {
 		for name, lines := range h {
@@ -53,7 +53,7 @@ func (f *Finder) concealAliases(h http.Header) {
 	}
 }
 
-// mayHaveKey reports whether API keys are searched for in the header with the canonical name. That includes the usual
+// mayHaveKey reports whether to search the named header for API keys. The name must be canonical. The search covers the usual
 // headers for credentials, even if Caller does not read them.
 func (f *Finder) mayHaveKey(name string) bool {
 	for _, end := range []string{"ey", "oken", "uthorization"} { // matches Key, Apikey, Token, Authorization and so on

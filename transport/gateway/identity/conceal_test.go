@@ -196,8 +196,8 @@ func TestAdmit(t *testing.T) {
 	}
 }
 
-// Applications behind CGI read X_User as X-User. So no client may send X_User, not even through a trusted proxy, which
-// replaces only the headers that it knows.
+// Applications behind CGI read X_User as X-User. So X_User is removed even if it came through a trusted proxy, because a
+// proxy replaces only the headers that it knows.
 func TestConcealAliases(t *testing.T) {
 	for _, remote := range []string{"10.0.0.1:9", "192.0.2.1:9"} {
 		f := newFinder(t, identity.Config{

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// shortestCopy is the length in bytes from which a key is searched for outside of the headers for credentials. A
-// shorter key may be a word that is there by chance.
+// shortestCopy is the minimum length in bytes of a key that is searched for outside the credential headers. A shorter key
+// could match an ordinary word by chance.
 const shortestCopy = 8
 
 // ConcealQuery removes API keys of the gateway from the query of r's URL and from the headers in which clients and
@@ -73,7 +73,7 @@ func (f *Finder) repeatedKeys(r *http.Request) (all []string) {
 	return all
 }
 
-// isRepeated reports whether r has secret in its query, or in any header except the one called own.
+// isRepeated reports whether r has secret in its query, or in any header other than the given one.
 func isRepeated(r *http.Request, own, secret string) bool {
 	if r.URL != nil && containsSecret(r.URL.RawQuery, secret) {
 		return true
@@ -143,7 +143,7 @@ func (c concealer) concealLine(name, line string) string {
 		return page
 	case "Cookie":
 		return strings.TrimSpace(removeParts(line, ";", c.hasCopy))
-	case "Sec-Websocket-Protocol": // browsers can set no other header, so they send openai-insecure-api-key.KEY
+	case "Sec-Websocket-Protocol": // browsers can set no other header on a WebSocket, so they send openai-insecure-api-key.KEY
 		return strings.TrimSpace(removeParts(line, ",", func(protocol string) bool {
 			protocol = strings.TrimSpace(protocol)
 			_, key, _ := strings.Cut(protocol, ".")

@@ -18,7 +18,7 @@ var (
 	errNamed      = fmt.Errorf("%w: the identity that the proxy sent is not usable", ErrCredentials)
 )
 
-// Challenge returns the WWW-Authenticate of the 401 to a request for which Caller returned err.
+// Challenge returns the WWW-Authenticate value for a 401 answer. err is the error that Caller returned.
 func Challenge(err error) string {
 	const realm = `Bearer realm="noria"`
 	reason := strings.TrimPrefix(err.Error(), ErrCredentials.Error()+": ")
@@ -69,7 +69,7 @@ func newMissingError(sources []source, header *policy.TrustedHeader) error {
 	return &missingError{strings.Join(ways, ", or ")}
 }
 
-// oneOf joins all as "A, B or C". all is not empty.
+// oneOf joins a list as "A, B or C". The list must not be empty.
 func oneOf(all []string) string {
 	last := len(all) - 1
 	if last == 0 {

@@ -14,7 +14,7 @@ import (
 
 const (
 	fetchWait = 5 * time.Second  // a fetch is canceled after this time
-	askEvery  = 5 * time.Second  // between the end of a fetch and the next one that a token may trigger
+	askEvery  = 5 * time.Second  // minimum time after a fetch before a token may trigger another
 	askWait   = 2 * time.Second  // a request waits this long for a fetch at most
 	firstWait = time.Second      // before the first retry of a failed fetch; doubles with each further failure
 	lastWait  = 30 * time.Second // the longest wait before a retry
@@ -37,7 +37,7 @@ type fetcher struct {
 	round   chan struct{} // guarded by mu: closed at the end of the requested or running fetch; nil if there is none
 }
 
-// newFetcher returns a fetcher that passes the content of url to use.
+// newFetcher returns a fetcher that passes the content of url to the function use.
 func newFetcher(url string, refresh time.Duration, c Config, use func([]byte) error) *fetcher {
 	if refresh == 0 {
 		refresh = 5 * time.Minute

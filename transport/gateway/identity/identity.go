@@ -26,8 +26,8 @@ var (
 	// The text gives the reason, and may be shown to the sender.
 	ErrCredentials = errors.New("bad credentials")
 
-	// ErrUnavailable is wrapped by the error of Caller while there are no keys to check a token with, because the
-	// server of the key set has not answered yet. Answer with status 503. The text may be shown to the sender.
+	// ErrUnavailable is wrapped by Caller's error if a token cannot be checked because the key set has not been fetched yet.
+	// Answer with status 503. The text may be shown to the sender.
 	ErrUnavailable = errors.New("credentials cannot be checked now")
 )
 
@@ -56,8 +56,8 @@ type Config struct {
 	// Logger logs the reloads of files and the fetches of key sets that failed. Default: no log.
 	Logger *slog.Logger
 
-	// Before is the Finder that this one replaces, or nil. If both have the same JWKSURL, the new Finder uses the keys
-	// that Before fetched until its own first fetch, so that no request waits for it.
+	// Before is the Finder that this one replaces, or nil. If both have the same JWKSURL, the new Finder starts with the old
+	// one's keys, so that no request waits for the first fetch.
 	Before *Finder
 }
 
@@ -173,8 +173,8 @@ func (f *Finder) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// logReload returns a callback for the reloads of the file at path. The callback logs each reload. If the reload succeeded, it also
-// calls the function then.
+// logReload returns a callback for the reloads of the file at path. The callback logs each reload. After a successful reload
+// it also calls the given function.
 func (f *Finder) logReload(what, path string, then func()) func(error) {
 	logger := f.logger.With("file", what, "path", path)
 	return func(err error) {
@@ -187,9 +187,8 @@ func (f *Finder) logReload(what, path string, then func()) func(error) {
 	}
 }
 
-// Caller returns the caller that sent r. The result is shared and must not be changed. Caller may wait for the keys of
-// a token, which happens after a start and after a key was rotated: for 2 s at most, and not after the end of r's
-// context.
+// Caller returns the caller that sent r. The result is shared and must not be changed. After a start or a key rotation,
+// Caller may have to wait for the key set. It waits for 2 s at most, and returns when r's context ends.
 //
 // It reads API keys first, then tokens, then the trusted header. The first valid identity counts, whatever else r has,
 // because other credentials may be placeholders or meant for the service behind the gateway. If r has credentials and
@@ -198,7 +197,8 @@ func (f *Finder) logReload(what, path string, then func()) func(error) {
 // because the service may have a parameter of the same name.
 //
 // A header with an API key or a token must have a single line, and Authorization must have the scheme Bearer. If
-// Authorization may have both kinds, a value in the form of a token that is no known API key is checked as a token.
+// Authorization is a source of both API keys and tokens, its value is first looked up as an API key. If it is unknown and has
+// the form of a token, it is checked as a token.
 func (f *Finder) Caller(r *http.Request) (*policy.Caller, error) {
 	var (
 		bad    error // the error of the first bad credentials
@@ -262,8 +262,8 @@ func (f *Finder) tellApart(c *policy.Caller) *policy.Caller {
 	return &marked
 }
 
-// Admit returns an error that wraps ErrCredentials if c is anonymous and met has a limit that denies every anonymous
-// request, so that only credentials would help. It leaves all other denials to the limits.
+// Admit returns an error that wraps ErrCredentials if c is anonymous and one of the limits that apply denies every anonymous
+// request. In that case only credentials would help. It leaves all other denials to the limits.
 func (f *Finder) Admit(c *policy.Caller, met *policy.Met) error {
 	if c.Anonymous && (len(f.sources) > 0 || f.header != nil) && met.NeedsIdentity() {
 		return f.missing

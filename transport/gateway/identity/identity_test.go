@@ -17,7 +17,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// keysOf returns a key file for pairs, which are keys and the IDs of their callers in turn.
+// keysOf returns a key file for pairs, which alternates between keys and the IDs of their callers.
 func keysOf(pairs ...string) string {
 	var b strings.Builder
 	b.WriteString("keys:\n")
@@ -27,7 +27,7 @@ func keysOf(pairs ...string) string {
 	return b.String()
 }
 
-// The first valid identity of a request counts. Bad credentials make no caller anonymous.
+// The first valid identity of a request counts. Bad credentials are an error; they do not make the caller anonymous.
 func TestCaller(t *testing.T) {
 	s := newEd("d")
 	token := s.token(with(good(), "sub", "tom"), nil)
@@ -123,7 +123,7 @@ func idOrTier(c *policy.Caller) string {
 	return c.ID
 }
 
-// A token for kim and a trusted header with kim do not stand for the owner of kim's API key, unless the policy sets
+// The "kim" of a token or a trusted header is a different caller from the "kim" of an API key, unless the policy sets
 // SharedIDs. Other callers are not marked.
 func TestNamesake(t *testing.T) {
 	s := newEd("d")

@@ -33,8 +33,8 @@ func allocated(f func()) int {
 	return int(after.TotalAlloc - before.TotalAlloc)
 }
 
-// Reading a key file allocates at most 300 bytes a key, and 100 a key if it did not change, because its caller is
-// reused. The YAML library takes a multiple of that.
+// Reading a key file allocates at most 300 bytes per key. An unchanged key takes at most 100, because its caller is reused.
+// The YAML library takes several times as much.
 func TestKeyFileMemory(t *testing.T) {
 	const n = 10_000
 	text := manyKeys(n)

@@ -37,15 +37,15 @@ type keyFile struct {
 	scratch []byte                       // buffer for that text
 }
 
-// parseKeys reads a key file, which came from path. It has a list under keys: of {sha256: HEX, id: ID, tier: TIER, org:
-// ORG, attributes: {NAME: VALUE}}, of which sha256 and id are required. The list may also stand alone, which is what
-// noria config hash-key appends to an empty file. The error joins all errors with their lines and columns. It shows no
-// value of sha256, because somebody may have put the key itself there.
+// parseKeys reads a key file, which came from path. The field "keys" has a list of entries of the form {sha256: HEX, id: ID,
+// tier: TIER, org: ORG, attributes: {NAME: VALUE}}. Only sha256 and id are required. The file may also be a bare list, which
+// is the result of appending the output of "noria config hash-key" to an empty file. The error joins all errors with their
+// lines and columns. It shows no value of sha256, because somebody may have put the key itself there.
 //
-// before has the file's previous keys, or is nil. Callers that did not change are reused.
+// The argument before has the file's previous keys, or is nil. Callers that did not change are reused.
 //
 // parseKeys reads entry by entry, because the YAML library takes some 90 times as much memory as its input. It passes
-// the whole file to the library if the file is not a list with a line for each dash.
+// the whole file to the library if the file does not have the form of a keyList.
 func parseKeys(path string, b []byte, before keyRing) (keyRing, error) {
 	text := textfile.UTF8(b)
 	list, ok := cutList(text)
@@ -56,7 +56,7 @@ func parseKeys(path string, b []byte, before keyRing) (keyRing, error) {
 			return ring, err
 		}
 		// The library accepts some files that are not valid YAML, such as those with a quote that is closed in the next
-		// entry. So it parses small files again.
+		// entry. So a small file with errors is parsed again, as a whole.
 	}
 	f := newKeyFile(path, text, before)
 	f.parseTree(text, 0)

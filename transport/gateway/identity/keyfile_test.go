@@ -46,7 +46,7 @@ func TestHashKey(t *testing.T) {
 	}
 }
 
-// Typing mistakes in a value are refused at their position, rather than giving the caller another tier. The same signs
+// Typing mistakes in a value are refused at their position, rather than giving the caller another tier. The same characters
 // within a text are accepted.
 func TestKeyFileSlips(t *testing.T) {
 	hash := HashKey("secret")

@@ -5,8 +5,8 @@ import (
 	"iter"
 )
 
-// A keyList is the text of a key file that can be read entry by entry: each entry begins with a dash on a line of its
-// own, and all dashes are in the same column.
+// A keyList is the text of a key file that can be read entry by entry: each entry begins on a new line with a dash, and all
+// dashes are in the same column.
 type keyList struct {
 	head    []byte // all lines before the first entry
 	name    []byte // the line of head that names the list; nil if the list has no name
@@ -63,7 +63,7 @@ func (l *keyList) all() iter.Seq2[int, []byte] {
 	}
 }
 
-// isListName reports whether line has only the name of the list that follows, such as keys:.
+// isListName reports whether line has only the name of the list that follows, such as "keys:".
 func isListName(line []byte) bool {
 	name, rest, ok := bytes.Cut(line, []byte(":"))
 	if !ok || len(name) == 0 || !isEnd(rest) {
@@ -77,7 +77,7 @@ func isListName(line []byte) bool {
 	return true
 }
 
-// isDash reports whether line begins with indent blanks and the dash of an entry.
+// isDash reports whether line begins with the dash of an entry, at the given indentation.
 func isDash(line []byte, indent int) bool {
 	return len(line) > indent && line[indent] == '-' && (len(line) == indent+1 || bytes.IndexByte([]byte(" \t\r\n"), line[indent+1]) >= 0) && indentOf(line) == indent
 }

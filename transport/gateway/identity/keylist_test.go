@@ -142,7 +142,7 @@ func TestByEntry(t *testing.T) {
 	})
 }
 
-// For any list, the parts are the whole file, the entries begin at the reported lines, and reading entry by entry gives
+// For any list, the parts add up to the whole file, and the entries begin at the reported lines. Reading entry by entry gives
 // the same keys as reading the file whole.
 func FuzzKeyList(f *testing.F) {
 	hash, other := HashKey("secret"), HashKey("other")

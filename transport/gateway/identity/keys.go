@@ -36,8 +36,8 @@ func digestOf(secret string) (sum [sha256.Size]byte) {
 	return sum
 }
 
-// A keyRing maps the SHA-256 of an API key to its owner. It is never changed. The time of a lookup reveals nothing
-// useful: without the key nobody can choose how much of a hash matches.
+// A keyRing maps the SHA-256 of an API key to its owner. It is never changed. Lookups need not be constant-time, because an
+// attacker without the key cannot choose how much of a hash matches.
 type keyRing map[[sha256.Size]byte]keyOwner
 
 // A keyOwner is the caller that has a key.
@@ -59,8 +59,8 @@ type keysRead struct {
 	ids  map[string]struct{} // IDs of the callers in ring; nil if hasID is not used
 }
 
-// newKeys reads the key file of a policy. It reuses the callers of others, which may be nil. The method hasID works only if
-// withIDs is set.
+// newKeys reads the key file of a policy. It reuses the callers of the previous keys (the argument others), which may be nil.
+// The method hasID works only if withIDs is set.
 func newKeys(from policy.Keys, others *keys, withIDs bool) (*keys, error) {
 	path := locateFile(from.Dir, from.File)
 	k := &keys{path: path}
@@ -106,7 +106,7 @@ func (k *keys) hasID(id string) bool {
 }
 
 // locateFile returns the path of a file that a policy in dir names. A relative path is relative to dir, or to the working
-// directory if only that has the file.
+// directory if the file exists only there.
 func locateFile(dir, file string) string {
 	if dir == "" || filepath.IsAbs(file) {
 		return file

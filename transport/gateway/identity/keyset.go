@@ -122,9 +122,9 @@ func algorithmsOf(key any) []string {
 	return nil
 }
 
-// keyOf returns the keys that may have signed t and fit its algorithm. These are the keys with t's kid, or those
-// without an ID if no key has that kid, or all keys if t has no kid. It returns errKey if there is none or if s is nil.
-// It is a jwt.Keyfunc.
+// keyOf returns the keys that may have signed t and fit its algorithm. The candidates are the keys with t's kid or, if no key
+// has that kid, the keys without an ID. If t has no kid, all keys are candidates. It returns errKey if there is none or if s
+// is nil. It is a jwt.Keyfunc.
 func (s *keySet) keyOf(t *jwt.Token) (any, error) {
 	if _, ok := t.Header["crit"]; ok {
 		return nil, errToken // a critical extension, and none is supported: RFC 7515 section 4.1.11

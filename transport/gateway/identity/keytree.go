@@ -18,7 +18,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy/textfile"
 )
 
-// parseTree parses text with the YAML library. before is the number of lines of the file ahead of text.
+// parseTree parses text with the YAML library. The argument before is the number of lines that precede text in the file.
 func (f *keyFile) parseTree(text []byte, before int) {
 	f.skipped = before
 	if err := f.checkSize(text); err != nil {
@@ -180,8 +180,8 @@ func (f *keyFile) addUnknownField(e *ast.MappingValueNode, name string) {
 	f.addError(e.Key, "unknown field%s%s", showField(name), hint)
 }
 
-// showField returns name after a blank if it looks like the name of a field, and "" otherwise: somebody may have put a key
-// there.
+// showField returns a space and name, for use in an error. It returns "" if name does not look like a field name, because it
+// could be a misplaced API key.
 func showField(name string) string {
 	const most = 20
 	if len(name) > most || strings.ContainsFunc(name, func(r rune) bool { return r != '_' && (r < 'a' || r > 'z') }) {
@@ -190,7 +190,7 @@ func showField(name string) string {
 	return " " + name
 }
 
-// fieldsOf returns the fields of n. The name of n for errors is in what.
+// fieldsOf returns the fields of n. Error messages use the second argument as the name of n.
 func (f *keyFile) fieldsOf(n ast.Node, what string) []*ast.MappingValueNode {
 	switch n := n.(type) {
 	case *ast.MappingNode:
@@ -231,7 +231,7 @@ func (f *keyFile) readName(e *ast.MappingValueNode) string {
 	return s
 }
 
-// readAttributes reads the free attributes of a key.
+// readAttributes reads the user-defined attributes of a key.
 func (f *keyFile) readAttributes(n ast.Node) map[string]string {
 	if isEmpty(n) {
 		return nil

@@ -10,8 +10,8 @@ import (
 )
 
 // A plainKey parses entries of a key file in the usual form: fields on lines of their own or in braces, with values on
-// one line and without escapes. It takes a fifteenth of the YAML library's time for the same result. Its fields are
-// slices of the entry.
+// one line and without escapes. It gives the same result as the YAML library and is 15 times as fast. Its fields are slices
+// of the entry.
 type plainKey struct {
 	sha256, id, tier, org []byte
 	attributes            []attribute
@@ -22,7 +22,7 @@ type plainKey struct {
 	inBraces bool
 }
 
-// An attribute is a free attribute of a key.
+// An attribute is a user-defined attribute of a key.
 type attribute struct{ name, value []byte }
 
 // read parses an entry, which begins with its dash. It returns false if the entry has another form or may be invalid.
@@ -55,7 +55,7 @@ func (k *plainKey) isOf(c *policy.Caller) bool {
 	return true
 }
 
-// parseBlock parses fields on lines of their own in the same column. It calls value for each to parse its value.
+// parseBlock parses fields on lines of their own in the same column. It calls the given function to parse each field's value.
 func (k *plainKey) parseBlock(value func(k *plainKey, name []byte) bool) bool {
 	for column := k.column; k.line != nil && k.column == column; {
 		if name, ok := k.parseName(); !ok || !value(k, name) || !k.endLine() {
@@ -65,7 +65,7 @@ func (k *plainKey) parseBlock(value func(k *plainKey, name []byte) bool) bool {
 	return true
 }
 
-// parseBraces parses fields in braces. It calls value for each to parse its value.
+// parseBraces parses fields in braces. It calls the given function to parse each field's value.
 func (k *plainKey) parseBraces(value func(k *plainKey, name []byte) bool) bool {
 	was := k.inBraces
 	k.inBraces = true
@@ -122,8 +122,8 @@ func (k *plainKey) parseAttribute(name []byte) bool {
 	return ok && len(k.attributes) <= maxAttributes
 }
 
-// nextLine goes to the next line that has more than a comment. leave is the number of bytes to skip at the start of the first line
-// that it reads.
+// nextLine goes to the next line that has more than a comment. The argument leave is the number of bytes to skip at the start
+// of the first line that it reads.
 func (k *plainKey) nextLine(leave int) {
 	for len(k.rest) > 0 {
 		end := lineEnd(k.rest)
@@ -138,7 +138,7 @@ func (k *plainKey) nextLine(leave int) {
 	k.line, k.column = nil, 0
 }
 
-// endLine goes to the next line. It returns false if the current line has something left.
+// endLine goes to the next line. It returns false if the current line has unparsed content.
 func (k *plainKey) endLine() bool {
 	if !isEnd(k.line) {
 		return false
@@ -191,8 +191,8 @@ func (k *plainKey) parseScalar(isValue bool) ([]byte, bool) {
 	return s, s[0] < utf8.RuneSelf && bytes.IndexByte(s, ':') < 0 || textfile.SlipOf(string(s)) == ""
 }
 
-// wordOf returns the length of the text without quotes at the start of line, or 0 if there is none. It stops at every
-// sign that may have a meaning in YAML. isValue allows signs that have a meaning only in names or in braces.
+// wordOf returns the length of the unquoted scalar at the start of line, or 0 if there is none. It stops at any character
+// that may be special in YAML. If isValue is set, it accepts the characters that are special only in names or in braces.
 func wordOf(line []byte, isValue bool) int {
 	if len(line) == 0 || !isLetter(line[0]) {
 		return 0
@@ -212,8 +212,7 @@ func wordOf(line []byte, isValue bool) int {
 	return n
 }
 
-// isLetter reports whether a text without quotes can begin with c: a letter, a byte of a multi-byte character, a digit,
-// _ or /.
+// isLetter reports whether an unquoted scalar can begin with c: a letter, a byte of a multi-byte character, a digit, _ or /.
 func isLetter(c byte) bool {
 	return c|0x20 >= 'a' && c|0x20 <= 'z' || c >= '0' && c <= '9' || c == '_' || c == '/' || c >= utf8.RuneSelf
 }

@@ -247,7 +247,7 @@ func TestRotation(t *testing.T) {
 	})
 }
 
-// A flood of tokens with made-up keys triggers one fetch in some seconds, and does not delay other callers.
+// A flood of tokens with made-up keys triggers only one fetch every few seconds, and does not delay other callers.
 func TestMadeUpKeys(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newEd("d")

@@ -68,7 +68,7 @@ func newSource(name string) (source, error) {
 	return source{header: header, bearer: header == authorization || header == "Proxy-Authorization"}, nil
 }
 
-// addSource adds the source one to the list all. If the list has a source of the same name, addSource merges both.
+// addSource adds a source to a list. If the list already has a source of the same name, it merges the two.
 func addSource(all []source, one source) []source {
 	for i := range all {
 		if s := &all[i]; s.header == one.header && s.parameter == one.parameter {

@@ -9,11 +9,11 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 )
 
-// maxTiers is the number of unknown tiers that are reported at most, for a key file and for other callers.
+// maxTiers is the maximum number of unknown tiers that are reported. It applies separately to the key file and to other callers.
 const maxTiers = 5
 
-// Doubts returns warnings about tiers in the key file that no limit of the policy names: one a tier, and a summary
-// after the first few.
+// Doubts returns warnings about tiers in the key file that no limit of the policy names. The first few such tiers get a
+// warning each, and the rest get one summary.
 func (f *Finder) Doubts() (all []string) {
 	if f.keys == nil {
 		return nil
@@ -55,8 +55,8 @@ func (f *Finder) logDoubts() {
 	}
 }
 
-// unknownTiers logs the tiers of callers that no limit names. It logs each tier once, and maxTiers at most, because a
-// client may be able to choose its tier.
+// unknownTiers logs the tiers of callers that no limit names. It logs each tier once, and no more than maxTiers tiers,
+// because a client may be able to choose its tier.
 type unknownTiers struct {
 	identities *policy.Identities
 	logger     *slog.Logger

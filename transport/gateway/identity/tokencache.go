@@ -16,8 +16,8 @@ const (
 // tokenCache caches the owners of tokens that were verified. It is safe for concurrent use.
 type tokenCache [tokenCacheShards]tokenCacheShard
 
-// A tokenCacheShard caches the tokens whose digest selects it. When young is full it replaces old, whose entries are
-// dropped. A token in old that is used again is copied to young.
+// A tokenCacheShard caches the tokens whose digest selects it. It has two generations. When the young map is full, it
+// replaces the old map, whose entries are dropped. A hit in the old map copies the token to the young one.
 type tokenCacheShard struct {
 	mu         sync.Mutex
 	young, old map[[sha256.Size]byte]cachedToken // guarded by mu
@@ -49,7 +49,7 @@ func (k *tokenCache) owner(digest *[sha256.Size]byte, now time.Time) *policy.Cal
 	return c.owner
 }
 
-// add caches owner as the caller of the token with digest until ends.
+// add caches owner as the caller of the token with the given digest. The entry expires at the given time.
 func (k *tokenCache) add(digest *[sha256.Size]byte, owner *policy.Caller, ends time.Time) {
 	s := &k[digest[0]%tokenCacheShards]
 	s.mu.Lock()
@@ -57,7 +57,7 @@ func (k *tokenCache) add(digest *[sha256.Size]byte, owner *policy.Caller, ends t
 	s.put(digest, cachedToken{owner, ends})
 }
 
-// put adds c to young. The caller holds s.mu.
+// put adds c to the young map. The caller holds s.mu.
 func (s *tokenCacheShard) put(digest *[sha256.Size]byte, c cachedToken) {
 	if len(s.young) >= maxCachedTokens {
 		s.young, s.old = nil, s.young

@@ -128,12 +128,12 @@ func (t *tokens) useKeySet(b []byte) error {
 
 // owner returns the caller of a token with the SHA-256 digest.
 //
-// A valid token is cached with the key set that verified it, until the token expires. By BenchmarkToken a cached token
-// takes 0.5 to 0.8 us without an allocation, on a busy machine. Checking it again takes 38 us and 68 allocations with
-// HS256, 115 us with RS256, 127 us with EdDSA and 199 us with ES256: 70 to 320 times as much.
+// A valid token is cached with the key set that verified it, until the token expires. In BenchmarkToken, on a busy machine, a
+// cached token takes 0.5 to 0.8 us and no allocation. Verifying it again would take 38 us and 68 allocations with HS256, 115
+// us with RS256, 127 us with EdDSA and 199 us with ES256: 70 to 320 times as much.
 //
-// A new key set begins with an empty cache. So a key that was rotated away stays valid until the new set is read: three
-// seconds with a file, the refresh time of policy.JWT with a URL, and longer while the URL does not answer.
+// A new key set begins with an empty cache. So a key that was removed stays valid only until the new set is read. That takes
+// three seconds with a file, the refresh time of policy.JWT with a URL, and longer while the URL does not answer.
 func (t *tokens) owner(ctx context.Context, token string, digest *[sha256.Size]byte) (*policy.Caller, error) {
 	set := t.set.Load()
 	if set != nil {

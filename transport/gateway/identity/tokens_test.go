@@ -19,7 +19,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
-// withTokens returns a Finder that checks tokens with set. change may change the settings for that.
+// withTokens returns a Finder that checks tokens with set. The function change may adjust the JWT settings.
 func withTokens(t testing.TB, set []byte, change func(*policy.JWT)) *identity.Finder {
 	t.Helper()
 	j := policy.JWT{JWKSFile: file(t, "jwks.json", set), Algorithms: []string{"HS256", "RS256", "ES256", "EdDSA"}}

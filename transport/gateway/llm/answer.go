@@ -6,9 +6,9 @@ type answer struct {
 	prompt int64 // estimate of the input tokens
 
 	in, cached, out int64 // the largest counts that the upstream reported
-	final           bool  // a reported usage was that of the whole answer, not only of its beginning
+	final           bool  // the upstream has reported usage for the whole answer, not only for its beginning
 	text            int64 // characters of output text
-	counted         int64 // characters of text that out already includes
+	counted         int64 // characters of output text that the reported output tokens already cover
 
 	event // the current event, or the whole answer if it is not a stream
 }
@@ -40,7 +40,7 @@ func (a *answer) onValue(s *scanner, b byte) {
 	}
 }
 
-// onText records letters of a string.
+// onText records a piece of a string.
 func (a *answer) onText(s *scanner, letters []byte) {
 	if a.isNewOutput(s) {
 		a.text += int64(charsBegun(letters))
@@ -94,14 +94,14 @@ func (a *answer) endEvent() {
 	a.begin, a.usage, a.whole, a.choices, a.filled = a.text, false, false, false, false
 }
 
-// addTotal returns u with the tokens that only total includes. total is the reported sum of input and output.
+// addTotal returns u plus the tokens that appear only in the reported total of input and output.
 func (a *answer) addTotal(u Usage, total int64) Usage {
 	in, out := max(u.Input, a.in), max(u.Output, a.out)
 	rest := total - in - out
 	switch {
 	case rest <= 0:
 	case in > 0:
-		u.Output = out + rest // thoughts that are not included in the output
+		u.Output = out + rest // reasoning tokens that the output count omits
 	case out > 0 || a.text == 0:
 		u.Input = rest
 	default:
@@ -112,7 +112,7 @@ func (a *answer) addTotal(u Usage, total int64) Usage {
 }
 
 // raiseCounts raises the counts of the answer to those of u. It lowers none, because several providers report zeros until the
-// last event. alone is set if no text came with u.
+// last event. The flag alone is set if no text came with u.
 func (a *answer) raiseCounts(u Usage, alone bool) {
 	if u.Output > a.out || u.Output > 0 && alone {
 		a.counted = a.text // u also counts the text of the event that reports it

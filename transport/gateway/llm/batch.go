@@ -18,7 +18,7 @@ type batchLine struct {
 	Body json.RawMessage `json:"body"`
 }
 
-// readBatch returns a call that sums up all requests in the files of a form. They are charged by their estimate when
+// readBatch returns one call with the totals of all requests in the files of a form. They are charged by their estimate when
 // the file is uploaded, because the call that starts the batch has only the ID of the file. Errors are *RequestError.
 func readBatch(s Style, parts *multipart.Reader, o Options) (Call, error) {
 	all := Call{Endpoint: Generation, Background: true, Stated: true, CharsPerToken: o.CharsPerToken}
@@ -68,6 +68,6 @@ func (c *Call) addLine(s Style, line []byte, o Options) error {
 	return nil
 }
 
-// errSeveralModels refuses a batch with requests for several models, because only the limits of one model would be
-// applied to it.
+// errSeveralModels is returned for a batch with requests for several models. Such a batch is refused because only the limits
+// of one model would be applied to it.
 var errSeveralModels = errors.New("the requests are for several models, want a batch for each model")

@@ -14,7 +14,7 @@ import (
 // Options configure ReadCall and ReadRequest. The zero value has the defaults.
 type Options struct {
 	// MaxOutput is the number of output tokens that a request is charged for in advance if it sets no maximum. Default:
-	// 4096. A smaller value admits more requests at once, but more answers exceed it.
+	// 4096. A smaller value admits more requests at once, but more answers then use more tokens than were reserved.
 	MaxOutput int64
 
 	// CharsPerToken is the number of characters that count as one token in estimates: of prompts, and of answers that
@@ -79,8 +79,8 @@ type RequestError struct {
 // Error implements error.
 func (e *RequestError) Error() string { return e.Reason }
 
-// ReadBody reads all of body. most is the maximum size in bytes. ReadBody returns ErrTooLarge if body is larger, and otherwise the
-// error of body.
+// ReadBody reads all of body, up to the given maximum size in bytes. It returns ErrTooLarge if body is larger, and passes on
+// any read error.
 func ReadBody(body io.Reader, most int64) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(body, most+1))
 	if err != nil {
@@ -92,8 +92,8 @@ func ReadBody(body io.Reader, most int64) ([]byte, error) {
 	return text, nil
 }
 
-// ReadRequest is ReadCall for a request to u with the headers h. It decompresses a body in an encoding of
-// AcceptEncoding, and deletes Content-Encoding from h. The body may also be a form with fields and files.
+// ReadRequest is like ReadCall, but takes the request's URL u and headers h. It decompresses a body whose encoding is listed
+// in AcceptEncoding, and deletes Content-Encoding from h. The body may also be a form with fields and files.
 func ReadRequest(s Style, u *url.URL, h http.Header, body []byte, o Options) (Call, []byte, error) {
 	body, err := decompress(h, body, o.withDefaults().MaxBody)
 	if err != nil {
@@ -106,8 +106,8 @@ func ReadRequest(s Style, u *url.URL, h http.Header, body []byte, o Options) (Ca
 	return call, e.Apply(body), nil
 }
 
-// InspectRequest is ReadRequest for a body that is not compressed. It returns an edit of body in place of the body to
-// forward, so that a large body need not be copied.
+// InspectRequest is like ReadRequest, for a body that is not compressed. It returns an Edit rather than the edited body, so
+// that a large body need not be copied.
 func InspectRequest(s Style, u *url.URL, h http.Header, body []byte, o Options) (Call, Edit, error) {
 	o = o.withDefaults()
 	form, err := readForm(h.Get("Content-Type"), body)
@@ -150,17 +150,17 @@ func ModelOf(u *url.URL) string {
 
 // ReadCall reads the body of a request to path. It returns the call that the body asks for, and the body to forward.
 //
-// The body to forward is body without a byte order mark. If the call is an OpenAI stream and the client has not asked
-// for usage, ReadCall also sets stream_options.include_usage, and leaves all other bytes as they are. It does not
+// The body to forward is the original one, without any byte order mark. If the call is an OpenAI stream and the client has
+// not asked for usage, ReadCall also sets stream_options.include_usage, and leaves all other bytes as they are. It does not
 // modify body. Errors are *RequestError.
 //
 // The model is the one that path names, as with Azure, Google and Amazon, or else the one in the body. A field with a
-// value that has no meaning, such as max_tokens: -1, counts as missing. The body need not be JSON if the call is free
-// or the path is unknown.
+// meaningless value, such as max_tokens: -1, counts as missing. The body need not be JSON if the call is free or the path is
+// unknown.
 //
-// The estimate of the prompt includes all text for the model in messages, parts and tools. The tokenizer counts it, or
-// Options.CharsPerToken characters count as a token, rounded up over the whole prompt. Each message adds 4 tokens. Each
-// image, sound or file adds Options.MediaTokens, even if it is inside a text as base64.
+// The estimate of the prompt includes all text for the model in messages, parts and tools. Options.Tokenizer counts its
+// tokens. The default counts one token per Options.CharsPerToken characters, rounded up over the whole prompt. Each message
+// adds 4 tokens. Each image, sound or file adds Options.MediaTokens, even if it is inside a text as base64.
 func ReadCall(s Style, path string, body []byte, o Options) (Call, []byte, error) {
 	call, e, err := inspectCall(s, path, body, o)
 	if err != nil {
@@ -169,7 +169,7 @@ func ReadCall(s Style, path string, body []byte, o Options) (Call, []byte, error
 	return call, e.Apply(body), nil
 }
 
-// inspectCall is ReadCall, but returns the edit to apply to body.
+// inspectCall is like ReadCall, but returns the edit to apply to body.
 func inspectCall(s Style, path string, body []byte, o Options) (Call, Edit, error) {
 	o = o.withDefaults()
 	e, model := findEndpoint(s, path)
@@ -222,7 +222,7 @@ func checkJSON(body []byte) error {
 	return &RequestError{Reason: "the body is not valid JSON"}
 }
 
-// multiplyCapped returns a*b, or the largest int64 if the product overflows. Both must not be negative.
+// multiplyCapped returns a*b, or the largest int64 if the product overflows. Neither argument may be negative.
 func multiplyCapped(a, b int64) int64 {
 	if a > 0 && b > math.MaxInt64/a {
 		return math.MaxInt64
@@ -230,7 +230,7 @@ func multiplyCapped(a, b int64) int64 {
 	return a * b
 }
 
-// addCapped returns a+b, or the largest int64 if the sum overflows. Both must not be negative.
+// addCapped returns a+b, or the largest int64 if the sum overflows. Neither argument may be negative.
 func addCapped(a, b int64) int64 {
 	if b > math.MaxInt64-a {
 		return math.MaxInt64

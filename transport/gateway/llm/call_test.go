@@ -106,7 +106,7 @@ func TestReadCall(t *testing.T) {
 	}
 }
 
-// If the client of a stream has not asked for usage, ReadCall does, and changes nothing else in the body.
+// If the client of a stream has not asked for usage, ReadCall asks for it, and changes nothing else in the body.
 func TestReadCallAsksForUsage(t *testing.T) {
 	const asking = `"stream_options":{"include_usage":true},`
 	cases := []struct{ body, want string }{
@@ -165,7 +165,7 @@ func TestReadCallRefuses(t *testing.T) {
 	}
 }
 
-// Numbers and names without a meaning count as missing. Unusual spellings that servers accept are accepted too.
+// Meaningless numbers and names count as missing. Unusual spellings that servers accept are accepted too.
 func TestReadCallTakesOrdinaryFields(t *testing.T) {
 	stated := func(most int64) Call { return Call{Model: "m", MaxOutput: most, Stated: true} }
 	silent := Call{Model: "m", MaxOutput: 4096}

@@ -74,7 +74,7 @@ func (c *cursor) readNested() {
 	}
 }
 
-// readObject consumes an object. It calls field for each key, and field must consume the value.
+// readObject consumes an object. It calls the given function for each key. That function must consume the value.
 func (c *cursor) readObject(field func(key string)) {
 	c.peekByte()
 	c.at++
@@ -90,7 +90,7 @@ func (c *cursor) readObject(field func(key string)) {
 	c.at++
 }
 
-// readArray consumes an array. It calls element for each element, and element must consume it.
+// readArray consumes an array. It calls the given function for each element. That function must consume the element.
 func (c *cursor) readArray(element func()) {
 	c.peekByte()
 	c.at++
@@ -149,7 +149,7 @@ func hex4(digits []byte) (n rune) {
 	return n
 }
 
-// hexDigit returns the value of a hexadecimal digit, or 255 if d is none.
+// hexDigit returns the value of a hexadecimal digit, or 255 if d is not one.
 func hexDigit(d byte) byte {
 	switch {
 	case d >= '0' && d <= '9':

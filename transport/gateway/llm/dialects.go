@@ -12,15 +12,16 @@ type dialect struct {
 	// endpoints are the kinds of calls. The first one that matches a path counts.
 	endpoints []endpoint
 
-	// parts and answer have the names of fields in messages and in answers. Names that another dialect lists already are left out.
+	// parts lists the field names in messages, and answer lists those in answers. Names that another dialect lists already
+	// are left out.
 	parts  partNames
 	answer answerNames
 
 	// usageHeaders are the headers of answers that report usage.
 	usageHeaders []usageHeader
 
-	// errors is the form of errors at errorPaths, whatever the style of the route. errorPaths are written like those of an endpoint.
-	// At all other paths, the route's style determines the form.
+	// At errorPaths, errors have this dialect's format, whatever the style of the route. errorPaths use the same patterns as
+	// endpoint.paths. At all other paths, the route's style determines the form.
 	errorPaths []string
 	errors     *errorForm
 }
@@ -38,10 +39,10 @@ type errorForm struct {
 
 // An endpoint describes one kind of call of a provider's API.
 type endpoint struct {
-	// paths are the ends of the paths of the calls. {model} stands for the name of the model, which is not empty.
+	// paths are suffixes of the request paths. {model} stands for the name of the model, which is not empty.
 	paths []string
 
-	// anthropic are further paths that belong to this endpoint only on routes of Anthropic style.
+	// anthropic lists further paths that belong to this endpoint only on routes of Anthropic style.
 	anthropic []string
 
 	is     Endpoint // how answers are read
@@ -51,7 +52,7 @@ type endpoint struct {
 	streams    bool // answers stream unless the body turns that off
 	background bool // an answer may come before the work is done, or never report usage, so the estimate counts
 	batches    bool // uploaded files may contain the requests of a batch
-	asksUsage  bool // upstreams accept stream_options, and report usage of a stream only if these ask for it
+	asksUsage  bool // upstreams report the usage of a stream only if stream_options ask for it
 }
 
 // A cost is the way in which a call is charged before its usage is known.
@@ -66,7 +67,7 @@ const (
 )
 
 // fields has the names of fields in requests, by their meaning. Blanks separate several names with the same meaning. A field within
-// an object is written as the object's name, a point and its own name. There are at most 64 names.
+// an object is written as "object.field". There are at most 64 names.
 type fields [asRequests + 1]string
 
 // A meaning selects the way in which the value of a field is read.
@@ -77,7 +78,7 @@ const (
 	asStream                       // whether the answer streams
 	asStreamOptions                // OpenAI's stream_options
 	asBackground                   // whether the answer is sent before the work is done
-	asMostOutput                   // the maximum of output tokens for each choice
+	asMostOutput                   // the maximum number of output tokens for each choice
 	asChoices                      // the number of answers to return
 	asTries                        // the number of answers to generate, of which the best are returned
 	asMessages                     // messages or text for the model
@@ -88,7 +89,7 @@ const (
 	asRequests                     // an array of requests, whose fields are listed as well
 )
 
-// findField returns the name in f that equals key, ignoring case, with its meaning and its number from 0 on.
+// findField returns the name in f that equals key, ignoring case, with its meaning and its index.
 func (f *fields) findField(key string) (name string, as meaning, number int, ok bool) {
 	for as, names := range f {
 		for name := range strings.FieldsSeq(names) {
@@ -124,7 +125,7 @@ func findEndpoint(s Style, p string) (e *endpoint, model string) {
 	return &unknownEndpoint, deploymentOf(p)
 }
 
-// match reports whether a call at path p is one of e on a route of style s, and returns the model that p names.
+// match reports whether path p belongs to e on a route of style s, and returns the model that p names.
 func (e *endpoint) match(s Style, p string) (model string, ok bool) {
 	for _, pattern := range e.paths {
 		if model, ok := matchPath(pattern, p); ok {

@@ -158,7 +158,7 @@ func TestDialects(t *testing.T) {
 	}
 }
 
-// No two dialects give a name in answers different meanings.
+// A field name in answers has the same meaning in all dialects.
 func TestAnswerNames(t *testing.T) {
 	for _, d := range dialects {
 		for k, names := range d.answer {

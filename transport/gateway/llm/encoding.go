@@ -96,13 +96,13 @@ func (d *bodyDecoder) convertError(err error) error {
 	return &RequestError{Reason: fmt.Sprintf("the body is not valid %s: %v", d.encoding, err)}
 }
 
-// TooLarge returns the error for a body that is too large after decompression. most is the maximum size in bytes.
+// TooLarge returns the error for a body that is too large after decompression. The argument is the maximum size in bytes.
 func TooLarge(most int64) *RequestError {
 	return &RequestError{Reason: fmt.Sprintf("the body has more than %d bytes once it is decompressed", most), Status: http.StatusRequestEntityTooLarge}
 }
 
-// decompress undoes the encodings in the Content-Encoding of h, and deletes that header. most is the maximum size in bytes after
-// each step. It returns a body without an encoding as it is. Errors are *RequestError.
+// decompress undoes the encodings in the Content-Encoding of h, and deletes that header. The argument most is the maximum
+// size in bytes after each step. It returns a body without an encoding as it is. Errors are *RequestError.
 func decompress(h http.Header, body []byte, most int64) ([]byte, error) {
 	names, err := Encodings(h)
 	if err != nil {

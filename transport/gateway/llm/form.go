@@ -24,7 +24,7 @@ type formBody struct {
 }
 
 // readForm returns the form in body. It returns nil if the Content-Type names no form, or if body has bytes that a
-// URL-encoded form cannot have: by default curl sends JSON with the Content-Type of a form.
+// URL-encoded form cannot have. The latter happens because curl by default sends JSON with the Content-Type of a form.
 func readForm(contentType string, body []byte) (*formBody, error) {
 	kind, params, _ := mime.ParseMediaType(contentType) // an invalid Content-Type is not that of a form
 	f := &formBody{}

@@ -106,7 +106,7 @@ func TestBatchFiles(t *testing.T) {
 	}
 }
 
-// The model in the path takes precedence over the one in the body, and that over the one in the query.
+// The model in the path takes precedence over the one in the body, which takes precedence over the one in the query.
 func TestModelInURL(t *testing.T) {
 	for _, c := range []struct{ target, body, want string }{
 		{"/openai/deployments/a/chat/completions?model=c", `{"model":"b"}`, "a"},

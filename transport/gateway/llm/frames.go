@@ -21,7 +21,7 @@ type frames struct {
 	lost bool   // the text is not such a stream
 }
 
-// read reads text, and records the JSON of its events in the answer to.
+// read parses text, and records the JSON of its events in the given answer.
 func (f *frames) read(text []byte, to *answer) {
 	for len(text) > 0 && !f.lost {
 		if n := min(f.skip, len(text)); n > 0 {
@@ -38,7 +38,8 @@ func (f *frames) read(text []byte, to *answer) {
 	}
 }
 
-// missingBytes returns the number of bytes that are missing until the next step: the three numbers, or the whole frame.
+// missingBytes returns the number of bytes still needed to complete the frame's three leading numbers or, after those, the
+// whole frame.
 func (f *frames) missingBytes() int {
 	if len(f.held) < preludeLen {
 		return preludeLen - len(f.held)

@@ -15,8 +15,8 @@ type Budget struct {
 	Reset     time.Duration // time until Remaining equals Limit; if it is two years or more, there is no header for it
 }
 
-// Budgets are the remaining supplies of a request's limits, nil if there is no limit of a kind. Input and Output are
-// for limits that count only one of them, and are written in Anthropic style only.
+// Budgets are the remaining supplies of a request's limits. A field is nil if there is no limit of that kind. Input and
+// Output are for limits that count only input or only output tokens. They are written in Anthropic style only.
 type Budgets struct {
 	Requests, Tokens, Input, Output *Budget
 }
@@ -25,9 +25,9 @@ type Budgets struct {
 //
 // The OpenAI style has x-ratelimit-{limit,remaining,reset}-{requests,tokens}, where reset is a duration such as 6m0s or
 // 20ms. The Anthropic style has
-// anthropic-ratelimit-{requests,tokens,input-tokens,output-tokens}-{limit,remaining,reset}, where reset is a time
-// computed from now, the current time. WriteHeaders first deletes all headers of both families, because those of the
-// upstream describe the gateway's own account.
+// anthropic-ratelimit-{requests,tokens,input-tokens,output-tokens}-{limit,remaining,reset}, where reset is a timestamp
+// computed from the argument now. WriteHeaders first deletes all headers of both families, because those of the upstream
+// describe the gateway's own account.
 func WriteHeaders(h http.Header, s Style, now time.Time, b Budgets) {
 	for name := range h {
 		if isLimitHeader(name) {
@@ -89,8 +89,8 @@ func wholeMilliseconds(d time.Duration) time.Duration {
 	return time.Duration(roundUp(min(max(d, 0), mostRounded), time.Millisecond)) * time.Millisecond
 }
 
-// KeepTighter replaces headers that WriteHeaders wrote to h by those of the upstream, theirs. It does so for requests
-// or tokens if h has no such headers, or if the upstream has less left.
+// KeepTighter merges the upstream's limit headers into h, which WriteHeaders has filled. For each kind of limit, such as
+// requests or tokens, it uses the upstream's headers if h has none or if the upstream has less left.
 func KeepTighter(h, theirs http.Header) {
 	keep := map[[3]string]bool{}
 	for name := range theirs {
@@ -129,7 +129,7 @@ func headersOfKind(name string) (all [3]string, ok bool) {
 	return [3]string{kind + "-Limit", kind + "-Remaining", kind + "-Reset"}, true
 }
 
-// isLess reports whether a, the upstream's remaining supply, is less than b, the gateway's. An empty b counts as more.
+// isLess reports whether the upstream's remaining supply (a) is less than the gateway's (b). An empty b counts as unlimited.
 func isLess(a, b string) bool {
 	if b == "" {
 		return true

@@ -5,7 +5,7 @@ import "bytes"
 // An Edit is a change to the body of a request before it is forwarded. The zero value changes nothing.
 type Edit struct {
 	Skip     int // bytes to drop at the start of the body: a byte order mark
-	At, Over int // Text replaces Over bytes at the index At, counted after Skip
+	At, Over int // Text replaces the range [At, At+Over), counted after the skipped bytes
 	Text     string
 }
 

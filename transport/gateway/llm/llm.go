@@ -1,13 +1,13 @@
-// Package llm reads the estimated cost of a call to a language model from its request, and the actual cost from its
-// answer while the answer is forwarded.
+// Package llm finds the cost of a call to a language model. It estimates the cost from the request, and reads the actual cost
+// from the answer while that is forwarded.
 //
 // It knows the APIs of OpenAI, Anthropic, Google, Amazon, Ollama, Cohere and the common self-hosted servers. Each is a dialect
 // in a file of its own, with its paths, its fields and its errors: see dialects.go. Headers with limits have the forms that the
 // SDKs of OpenAI and Anthropic read. The package opens no connections.
 //
-// The package reads JSON itself. encoding/json reads no value that has not arrived completely, while an answer is counted up to
-// the byte at which it breaks off. It also takes more than ten times as long for an event of an answer, and twice as long for a
-// request (BenchmarkJSON).
+// The package has its own JSON parser, because an answer that breaks off is counted up to its last byte, and encoding/json
+// cannot read incomplete values. encoding/json also takes more than ten times as long for an event of an answer, and twice as
+// long for a request (BenchmarkJSON).
 package llm
 
 import "fmt"
@@ -71,20 +71,20 @@ type Call struct {
 	Stream bool
 
 	// IncludeUsage reports whether the client gets the usage at the end of the stream. It matters for OpenAI streams
-	// only. If it is false and Stream is true, the client did not ask for usage but ReadCall did, so NewMeter removes
-	// it.
+	// only. If it is false and Stream is true, ReadCall has asked for usage on its own, and NewMeter removes the usage from
+	// the stream.
 	IncludeUsage bool
 
-	// Prompt is the estimate of the input tokens. MaxOutput is the maximum of output tokens over all choices and
-	// prompts.
+	// Prompt is the estimate of the input tokens. MaxOutput is the maximum number of output tokens, summed over all choices
+	// and prompts.
 	Prompt, MaxOutput int64
 
-	// Stated reports whether the client set the maximum of output tokens. If not, MaxOutput comes from
+	// Stated reports whether the client set a maximum number of output tokens. If not, MaxOutput comes from
 	// Options.MaxOutput, and the upstream may exceed it.
 	Stated bool
 
-	// Background reports whether the estimate is charged if the answer has no usage. The answer may come before the
-	// work is done, or have no text to count, like an image.
+	// Background reports whether an answer without usage is charged by the estimate. It is set for calls whose answer may
+	// come before the work is done, or may have no text to count, such as an image.
 	Background bool
 
 	// CharsPerToken is Options.CharsPerToken of the request.
@@ -96,7 +96,7 @@ type Usage struct {
 	// Input counts all input tokens. Cached counts those that were read from a cache, and is at most Input.
 	Input, Cached int64
 
-	// Output counts all output tokens, including thoughts that the client does not see.
+	// Output counts all output tokens, including reasoning tokens that the client does not see.
 	Output int64
 
 	// Exact reports whether the upstream reported all counts. If not, some are estimates.

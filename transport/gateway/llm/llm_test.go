@@ -2,7 +2,8 @@ package llm
 
 import "testing"
 
-// An endpoint is recognized by the end of its path in any case, and in both styles if servers of both have it.
+// An endpoint is recognized by the end of its path, ignoring case. If servers of both styles offer it, it is recognized on
+// routes of both.
 func TestEndpointOf(t *testing.T) {
 	cases := []struct {
 		path              string
@@ -41,7 +42,7 @@ func TestEndpointOf(t *testing.T) {
 	}
 }
 
-// An upstream may speak the other style than its route. Its answers are metered all the same.
+// An upstream's answers are metered even if their style differs from the route's.
 func TestMeterOfTheOtherStyle(t *testing.T) {
 	for _, s := range streams() {
 		other := Anthropic

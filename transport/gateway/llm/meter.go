@@ -8,21 +8,20 @@ import (
 	"sync"
 )
 
-// NewMeter returns a reader of body, the answer to c with the given headers. It calls done once with the usage of c:
-// when body ends, when it fails, or when the reader is closed earlier.
+// NewMeter returns a reader of body, the answer to c with the given headers. It calls the function done once with the usage
+// of c: when body ends, when it fails, or when the reader is closed earlier.
 //
-// The reader returns all bytes as they arrive, also compressed ones. The only exception is the event with usage at the
-// end of an OpenAI stream. If the client has not asked for it, the reader removes it from a stream that is not
-// compressed.
+// The reader returns all bytes as they arrive, even if they are compressed. The only exception is the event with usage at the
+// end of an OpenAI stream. If the client has not asked for it, the reader removes it from a stream that is not compressed.
 //
-// The usage that the upstream reports counts, in the format of any provider. If it reports none or only zeros, as in a
-// stream that breaks off, the text that was read is counted, up to the maximum that the client had set. If the text is
-// not known either, the estimate of c counts. That is so for an answer that is not a stream and breaks off, for one
-// that comes before its work is done, and for one that is not text or cannot be decompressed.
+// The meter uses the usage that the upstream reports, in the format of any provider. The upstream may report none or only
+// zeros, as in a stream that breaks off. The meter then counts the text that it has read, up to the maximum that the client
+// set. If the text is unknown too, it uses the estimate of c. That happens if a non-streamed answer breaks off, if an answer
+// comes before its work is done, or if it is not text or cannot be decompressed.
 //
-// The reader may be closed while it is read. The goroutine that reads or closes calls done, before Read returns its
-// error and before any Close returns. done must not be nil, must be fast, and must not use the reader. The caller must
-// read the reader to its end or close it.
+// The reader may be closed while it is read. The function done runs in the goroutine that reads or closes, before Read
+// returns its error and before any Close returns. It must not be nil, must be fast, and must not use the reader. The caller
+// must read the reader to its end or close it.
 func NewMeter(_ Style, c Call, header http.Header, body io.ReadCloser, done func(Usage)) io.ReadCloser {
 	c.CharsPerToken = Options{CharsPerToken: c.CharsPerToken}.withDefaults().CharsPerToken
 	m := &meter{body: body, done: done, call: c, form: formOf(c, header), header: usageOfHeader(header)}
@@ -83,11 +82,11 @@ type meter struct {
 
 	// These fields belong to the goroutine that reads.
 	at  int
-	out []byte // bytes to return to the caller, from index at on
-	err error  // the error to return after out
+	out []byte // out[at:] is still to be returned to the caller
+	err error  // the error to return once m.out is consumed
 
 	mu       sync.Mutex
-	finished bool      // done was called; guarded by mu
+	finished bool      // m.done was called; guarded by mu
 	packed   *unpacker // nil if the answer is not compressed; guarded by mu
 	events   events    // of a stream; guarded by mu
 	answer   answer    // guarded by mu
@@ -137,8 +136,8 @@ func (m *meter) Close() error {
 	return m.body.Close()
 }
 
-// onRead reads text, which body returned together with err. If events are removed, the first kept bytes of text are to be
-// returned to the caller, followed by m.out.
+// onRead processes text and err, the results of one read of the body. If the meter removes events, the caller gets
+// text[:kept] followed by m.out.
 func (m *meter) onRead(text []byte, err error) (kept int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -160,8 +159,8 @@ func (m *meter) onRead(text []byte, err error) (kept int) {
 	return kept
 }
 
-// readText reads a piece of the decompressed answer. If events are removed, it appends the bytes to return to out. The
-// caller holds mu.
+// readText reads a piece of the decompressed answer. If the meter removes events, readText appends the bytes for the caller
+// to the slice out. The caller holds mu.
 func (m *meter) readText(text, out []byte) []byte {
 	switch m.form {
 	case formWhole, formLines:
@@ -175,8 +174,8 @@ func (m *meter) readText(text, out []byte) []byte {
 	return out
 }
 
-// finish calls done unless it was called before, and appends the remaining bytes to return to out. ended is set if body
-// was read to its end. The caller holds mu, so that done has returned before any other Read or Close continues.
+// finish calls m.done, at most once, and appends the remaining bytes for the caller to the slice out. The flag ended is set
+// if the body was read to its end. The caller holds mu, so that m.done has returned before any other Read or Close continues.
 func (m *meter) finish(ended bool, out []byte) []byte {
 	if m.finished {
 		return out
@@ -202,7 +201,7 @@ func (m *meter) finish(ended bool, out []byte) []byte {
 	return out
 }
 
-// finalUsage returns the usage of the call. ended is set if body was read to its end.
+// finalUsage returns the usage of the call. The flag ended is set if the body was read to its end.
 func (m *meter) finalUsage(ended bool) Usage {
 	u := m.answer.totalUsage(m.call)
 	if m.isIncomplete(ended) && (m.answer.in == 0 || m.answer.out == 0) {

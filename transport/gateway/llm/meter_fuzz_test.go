@@ -16,8 +16,8 @@ func eventStream() http.Header {
 	return http.Header{"Content-Type": {"text/event-stream; charset=utf-8"}}
 }
 
-// metered reads body through a meter. It returns the bytes that came out and the usage that done received. It fails the
-// test unless done was called once.
+// metered reads body through a meter. It returns the bytes that came out and the usage that the callback received. It fails
+// the test unless the callback ran exactly once.
 func metered(t testing.TB, s Style, c Call, h http.Header, body io.ReadCloser) ([]byte, Usage, error) {
 	t.Helper()
 	var usages []Usage
@@ -33,8 +33,8 @@ func metered(t testing.TB, s Style, c Call, h http.Header, body io.ReadCloser) (
 	return out, usages[0], err
 }
 
-// The output and the usage of a stream do not depend on how its bytes are split. If the events are JSON, they are the
-// same as those of the model. Nothing is added to a stream, and the usage of a broken stream is valid.
+// The output and the usage of a stream do not depend on how its bytes are split. If the events are JSON, output and usage
+// equal those of the reference model. Nothing is added to a stream, and the usage of a broken stream is valid.
 func FuzzSSE(f *testing.F) {
 	for _, s := range streams() {
 		f.Add([]byte(s.text), []byte{0, 3, 200}, uint8(s.endpoint), s.include, int64(100))

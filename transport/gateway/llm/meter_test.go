@@ -142,7 +142,7 @@ func TestMeterPassesAtOnce(t *testing.T) {
 	}
 }
 
-// forever is a body that repeats text until most bytes were read.
+// forever is a body that repeats a text up to a maximum number of bytes.
 type forever struct {
 	text string
 	at   int
@@ -210,7 +210,7 @@ func (idle) Read([]byte) (int, error) { return 0, nil }
 // Close implements io.Closer.
 func (idle) Close() error { return nil }
 
-// For streams of all kinds of events, a meter returns the same as the model, however the bytes are split.
+// For streams of all kinds of events, a meter returns the same as the reference model, however the bytes are split.
 func TestMeterAgreesWithModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		lines := rapid.SliceOfN(rapid.SampledFrom(streamLines()), 0, 30).Draw(t, "lines")

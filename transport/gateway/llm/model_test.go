@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 )
 
-// A model is a slow, plain meter. It has the whole stream, splits it into lines, and decodes each event by
-// encoding/json. It uses the product's keyOf and counts, which TestUsage checks.
+// A model is a slow, simple reference implementation of the meter. It has the whole stream, splits it into lines, and decodes
+// each event by encoding/json. It uses the product's keyOf and counts, which TestUsage checks.
 type model struct {
 	call   Call
 	remove bool
@@ -23,8 +23,8 @@ type model struct {
 	strange            bool // a text was not UTF-8; encoding/json makes such a text longer
 }
 
-// meterOf returns the model's output and usage for a complete stream. known is false if an event is not valid JSON or
-// UTF-8, which the model does not support.
+// meterOf returns the model's output and usage for a complete stream. The result known is false if an event is not valid JSON
+// or UTF-8, which the model does not support.
 func meterOf(c Call, text []byte) (out []byte, u Usage, known bool) {
 	m := model{call: c}
 	m.remove = c.Stream && !c.IncludeUsage && (c.Endpoint == ChatCompletions || c.Endpoint == Completions)

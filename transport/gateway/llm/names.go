@@ -37,8 +37,8 @@ const (
 	inputKey     // input tokens; if the usage has readKey or madeKey, those tokens are not included
 	toolKey      // input tokens of tool results, which promptKey does not include
 	outKey       // output tokens
-	thoughtsKey  // output tokens of thoughts, which outKey does not include
-	reasoningKey // output tokens of thoughts, which outKey includes unless it is smaller
+	thoughtsKey  // reasoning tokens that outKey does not include
+	reasoningKey // reasoning tokens that outKey includes, unless its count is the smaller one
 	totalKey     // input and output tokens together
 	cachedKey    // input tokens from a cache, which promptKey or inputKey includes
 	readKey      // input tokens from a cache, which inputKey does not include
@@ -73,14 +73,14 @@ func keyOf(name []byte) key {
 	return answerKeys[answerKeys.find(plain[:n])].key
 }
 
-// A keyTable is a hash table of names without _, - and capitals. Most names in an answer have no meaning, and find an empty place
-// at once. A map makes keyOf nearly twice as slow.
+// A keyTable is a hash table of names, in lower case and without _ and -. Most names in an answer are not in the table, and
+// their lookup ends at the first empty slot. With a Go map, keyOf takes nearly twice as long.
 type keyTable [256]struct {
 	name string
 	key  key
 }
 
-// find returns the place of name, or the empty place where it belongs.
+// find returns the slot of name, or the empty slot where it belongs.
 func (t *keyTable) find(name []byte) (at uint8) {
 	if n := len(name); n > 0 {
 		at = name[0]*5 ^ name[n/2]*23 ^ name[n-1]*89 ^ uint8(n)*7

@@ -9,7 +9,7 @@ import (
 
 // partNames are names of fields within messages, separated by blanks. Strings in all other fields are text for the model.
 type partNames struct {
-	labels    string // strings that the model does not see, or hardly, such as types and IDs
+	labels    string // strings that add few or no tokens, such as types and IDs
 	sealed    string // text that only the upstream can decrypt
 	files     string // files, their IDs and their addresses
 	addresses string // objects whose url is the address of a file
@@ -55,7 +55,7 @@ type prompt struct {
 	chars  int64 // characters of the text that is not tokenized
 }
 
-// newPrompt returns an empty prompt. o must have its defaults.
+// newPrompt returns an empty prompt. The defaults of o must be filled in.
 func newPrompt(o Options) *prompt {
 	return &prompt{options: o, codec: codecOf(o.Tokenizer), left: mostTokenized}
 }
@@ -86,9 +86,10 @@ func (p *prompt) addDefinition(raw []byte) {
 	}
 }
 
-// splitFiles passes the text in raw to the function text, and adds the files in raw, which are in base64.
+// splitFiles splits raw into text and base64-encoded files. It passes the text to the given function, and adds the files to
+// the estimate.
 func (p *prompt) splitFiles(raw []byte, text func([]byte)) {
-	least := int(min(multiplyCapped(p.options.MediaTokens, p.options.CharsPerToken), 1<<20)) // a shorter run counts less as text than as a file
+	least := int(min(multiplyCapped(p.options.MediaTokens, p.options.CharsPerToken), 1<<20)) // shorter runs cost less as text
 	for {
 		begin, end := findBase64(raw, least)
 		text(raw[:begin])
@@ -100,14 +101,15 @@ func (p *prompt) splitFiles(raw []byte, text func([]byte)) {
 	}
 }
 
-// addSealed adds text that only the upstream can decrypt, such as encrypted thoughts. The estimate grows with its length, up to the
-// estimate for a file.
+// addSealed adds text that only the upstream can decrypt, such as encrypted reasoning. The estimate grows with its length, up
+// to the estimate for a file.
 func (p *prompt) addSealed(raw []byte) {
 	p.tokens += min(charsOf(raw)/p.options.CharsPerToken, p.options.MediaTokens)
 }
 
 // addMessages adds a prompt in any of the forms that the APIs accept: text, messages with text or parts, and lists of
-// texts, messages or tokens. It returns the number of prompts if each element of a list is one.
+// texts, messages or tokens. It returns the number of elements in a list, for APIs that treat each as a separate prompt. Any
+// other form, and a list of tokens, counts as 1.
 func (p *prompt) addMessages(c *cursor) (prompts int64) {
 	if c.peekByte() != '[' {
 		p.addValue(c, "")
@@ -131,7 +133,7 @@ func (p *prompt) addMessages(c *cursor) (prompts int64) {
 	return max(prompts, 1)
 }
 
-// addValue adds the value of the field key.
+// addValue adds the value of the field named key.
 func (p *prompt) addValue(c *cursor, key string) {
 	switch c.peekByte() {
 	case '"':
@@ -145,7 +147,7 @@ func (p *prompt) addValue(c *cursor, key string) {
 	}
 }
 
-// addElement adds an element of the array in the field key. A number is a token.
+// addElement adds an element of the array in the field named key. A number is a token.
 func (p *prompt) addElement(c *cursor, key string) {
 	switch b := c.peekByte(); {
 	case b == '-', b >= '0' && b <= '9':
@@ -156,7 +158,7 @@ func (p *prompt) addElement(c *cursor, key string) {
 	}
 }
 
-// addObject adds the object in the field key.
+// addObject adds the object in the field named key.
 func (p *prompt) addObject(c *cursor, key string) {
 	var kind, data []byte // the values of "type" and "data"; the meaning of data depends on kind
 	c.readObject(func(name string) {
@@ -184,7 +186,7 @@ func (p *prompt) addObject(c *cursor, key string) {
 	}
 }
 
-// addURL adds a URL in the object key. It is the address of a file for the model, or part of a text.
+// addURL adds a URL that is inside the object named key. It is the address of a file for the model, or part of a text.
 func (p *prompt) addURL(raw []byte, key string) {
 	if partUses[key]&hasAddress != 0 {
 		p.tokens += p.options.MediaTokens
@@ -193,7 +195,7 @@ func (p *prompt) addURL(raw []byte, key string) {
 	p.addText(raw)
 }
 
-// addString adds the string in the field key.
+// addString adds the string in the field named key.
 func (p *prompt) addString(raw []byte, key string) {
 	switch use := partUses[key]; {
 	case use&isLabel != 0:
@@ -206,8 +208,8 @@ func (p *prompt) addString(raw []byte, key string) {
 	}
 }
 
-// findBase64 returns the position of the first run of base64 characters in raw, a piece of JSON text, that is longer than
-// the length least. If there is none, both results are the length of raw. least must be positive.
+// findBase64 returns the bounds of the first long run of base64 characters in raw, a piece of JSON text. A run is long if its
+// length exceeds the argument least, which must be positive. If there is no such run, both results are len(raw).
 func findBase64(raw []byte, least int) (begin, end int) {
 	step := least/2 + 1 // so that every long enough run contains a position that is checked
 	for at := step; at < len(raw); at = max(at, end) + step {

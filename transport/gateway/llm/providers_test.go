@@ -35,7 +35,7 @@ func chunk(event string) string {
 	return frame("chunk", `{"bytes":"`+base64.StdEncoding.EncodeToString([]byte(event))+`","p":"abcdef"}`)
 }
 
-// A foreign is a stream of a provider other than OpenAI and Anthropic.
+// foreign is a stream from a provider other than OpenAI and Anthropic.
 type foreign struct {
 	name, kind string
 	events     []string
@@ -97,8 +97,8 @@ func foreigners() []foreign {
 	}
 }
 
-// charge returns the usage of the first n bytes of a stream. If how is 0, the stream ends after them. If it is 1, the stream breaks,
-// and if it is 2, the client disconnects.
+// charge returns the usage of the first n bytes of a stream. The argument how selects what happens after them: the stream
+// ends (0), it breaks (1), or the client disconnects (2).
 func (f foreign) charge(t testing.TB, n, how int, sizes []byte) Usage {
 	t.Helper()
 	call := Call{Stream: true, Prompt: 5, MaxOutput: 4096, CharsPerToken: 4}
@@ -122,8 +122,8 @@ func (f foreign) charge(t testing.TB, n, how int, sizes []byte) Usage {
 	return usages[0]
 }
 
-// However a stream ends, and at any byte, the usage is not zero, and not less than it would have been a byte earlier.
-// The usage of the whole stream is the one that the provider reports.
+// Wherever and however a stream ends, its usage is positive, and at least what it would have been one byte earlier. The usage
+// of the whole stream is the one that the provider reports.
 func TestStreamsCutAnywhere(t *testing.T) {
 	for _, f := range foreigners() {
 		for how, end := range []string{"ends", "breaks", "is left"} {

@@ -10,7 +10,7 @@ import (
 // maxSDKWait is the longest wait that SDKs accept. Some ignore a longer one, and retry within a second.
 const maxSDKWait = time.Minute
 
-// never is the wait from which on a limit counts as used up for good.
+// never is a threshold: a wait at least this long means that the limit is used up permanently.
 const never = 2 * 365 * 24 * time.Hour
 
 // A Refusal is an answer of the gateway in place of the upstream's.
@@ -35,20 +35,20 @@ type Refusal struct {
 	// Tokens reports whether the limit that refused the request counts tokens rather than requests.
 	Tokens bool
 
-	// Quota reports whether that limit is a quota that is used up, for good or for long.
+	// Quota reports whether that limit is a quota that is used up, permanently or for a long time.
 	Quota bool
 
 	// RetryAfter is the time after which a retry may succeed. If it is 0, or two years or more, the answer has no
 	// Retry-After.
 	RetryAfter time.Duration
 
-	// Hard reports whether a retry cannot succeed, so that SDKs must not retry. They must not retry either if
-	// RetryAfter is longer than a minute.
+	// Hard reports whether retrying is futile. SDKs are told not to retry if Hard is set or if RetryAfter is longer than a minute.
 	Hard bool
 }
 
-// WriteRefusal answers with d. The body has the shape that the clients of d.Path read, or else the SDKs of style s. The
-// headers include retry-after, retry-after-ms and x-should-retry. Headers that are already set stay.
+// WriteRefusal answers with d. If d.Path belongs to an API with its own error format, the body has that format. Otherwise it
+// has the format of style s. The headers include retry-after, retry-after-ms and x-should-retry. Headers that are already set
+// stay.
 func WriteRefusal(w http.ResponseWriter, s Style, d Refusal) {
 	h, form := w.Header(), errorFormOf(s, d.Path)
 	setUnlessEmpty(h, form.requestID, d.RequestID)

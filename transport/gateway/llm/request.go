@@ -19,7 +19,7 @@ type reader struct {
 	cursor
 	options  Options // with defaults
 	endpoint *endpoint
-	under    string // the names of the enclosing objects, with a point after each
+	under    string // the names of the enclosing objects, with a dot after each
 	prompt   *prompt
 	call     Call
 	err      error // the first error
@@ -35,7 +35,7 @@ type reader struct {
 	batchUnstated bool // one of these requests has no maximum of output tokens
 }
 
-// newReader returns a reader of body, a request to e. o must have its defaults.
+// newReader returns a reader of body, a request to e. The defaults of o must be filled in.
 func newReader(e *endpoint, body []byte, o Options) *reader {
 	return &reader{
 		cursor: cursor{text: body}, options: o, endpoint: e, prompt: newPrompt(o),
@@ -72,7 +72,7 @@ func (r *reader) readField(key string) {
 	}
 	if name != key || r.seen&(1<<i) != 0 {
 		// If a field occurs twice, upstreams differ in which one they use. They also differ in whether case matters.
-		// The gateway could therefore read another value than the upstream.
+		// The gateway could therefore read a different value from the one that the upstream uses.
 		r.setError(name, "%q stands in the body twice, or in other letters than %q", key, name)
 		r.readRaw()
 		return
@@ -81,7 +81,7 @@ func (r *reader) readField(key string) {
 	r.readAs(name, as)
 }
 
-// readAs reads the value of the field called name. The meaning of the field is in as.
+// readAs reads the value of the field called name, according to the given meaning.
 func (r *reader) readAs(name string, as meaning) {
 	switch as {
 	case asModel:
@@ -113,7 +113,7 @@ func (r *reader) readAs(name string, as meaning) {
 	}
 }
 
-// readInner reads the fields of the object in the field name. It ignores a value that is not an object.
+// readInner reads the fields of the object in the named field. It ignores a value that is not an object.
 func (r *reader) readInner(name string) {
 	if r.peekByte() != '{' {
 		r.readRaw()
@@ -125,7 +125,7 @@ func (r *reader) readInner(name string) {
 	r.under = under
 }
 
-// readRequests reads the array in the field name, whose elements are requests.
+// readRequests reads the array in the named field, whose elements are requests.
 func (r *reader) readRequests(name string) {
 	if r.peekByte() != '[' {
 		r.readRaw()
@@ -145,7 +145,7 @@ func (r *reader) readRequests(name string) {
 	})
 }
 
-// addRequest adds a request that r contains to the totals of r.
+// addRequest adds a nested request to the totals of r.
 func (r *reader) addRequest(one *reader) {
 	if r.err == nil {
 		r.err = one.err
@@ -179,8 +179,8 @@ func (r *reader) readModel(param string) {
 	r.call.Model = unquoteJSON(r.readString())
 }
 
-// readBoolean reads a boolean in any spelling that Python's pydantic accepts, because many servers use it. For null, the
-// result is the value of otherwise. For an invalid value, which the upstream will refuse, the result is false.
+// readBoolean reads a boolean in any spelling that Python's pydantic accepts, because many servers use it. For null it
+// returns the given default. For an invalid value, which the upstream will refuse, the result is false.
 func (r *reader) readBoolean(otherwise bool) bool {
 	switch value := r.readRaw(); strings.ToLower(strings.Trim(string(value), `"`)) {
 	case "null":
@@ -191,7 +191,7 @@ func (r *reader) readBoolean(otherwise bool) bool {
 	return false
 }
 
-// readNumber reads an integer that is not below the value least. It returns unset for all other values, because many servers take
+// readNumber reads an integer that is at least the given minimum. It returns unset for all other values, because many servers take
 // -1 for no maximum. The number may be quoted. A fraction is rounded up.
 func (r *reader) readNumber(least int64) int64 {
 	text := strings.TrimSpace(strings.Trim(string(r.readRaw()), `"`))
@@ -212,7 +212,7 @@ func (r *reader) readNumber(least int64) int64 {
 	return n
 }
 
-// mostOutput returns the maximum of output tokens, and reports whether the request sets it.
+// mostOutput returns the maximum number of output tokens, and reports whether the request sets it.
 func (r *reader) mostOutput() (most int64, stated bool) {
 	if r.batch {
 		return r.batchOutput, !r.batchUnstated

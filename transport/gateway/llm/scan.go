@@ -2,11 +2,11 @@ package llm
 
 import "unicode/utf8"
 
-// maxDepth is the maximum nesting depth of JSON that a scanner reads. Answers of models are not as deep.
+// maxDepth is the maximum nesting depth of JSON that a scanner reads. Real answers are less deeply nested.
 const maxDepth = 512
 
-// keyDepth is the depth to which a scanner records keys, without arrays. The known keys are not deeper, as in output,
-// message, content, toolUse, input.
+// keyDepth is the depth to which a scanner records keys, not counting arrays. It is enough for all known paths, such as
+// output.message.content.toolUse.input.
 const keyDepth = 10
 
 // nameLen is the length of the longest name with a meaning.
@@ -43,7 +43,7 @@ type scanner struct {
 	depth  int                   // number of open objects and arrays
 	arrays [maxDepth / 64]uint64 // bit d is set if an array is open at depth d+1
 	level  int                   // number of open objects
-	path   [keyDepth]key         // the keys around the next value, from 1 to level, without arrays
+	path   [keyDepth]key         // the keys that enclose the next value, for levels 1 to s.level; arrays do not count
 
 	isKey  bool
 	name   [nameLen]byte // the current string is a key
@@ -55,7 +55,7 @@ type scanner struct {
 	negative bool
 }
 
-// feed reads text and records its content in the answer to.
+// feed reads text and records its content in the given answer.
 func (s *scanner) feed(text []byte, to *answer) {
 	for i := 0; i < len(text); {
 		switch s.state {
@@ -254,7 +254,7 @@ func (s *scanner) readLetters(text []byte, to *answer) int {
 	return len(text)
 }
 
-// addLetters adds letters to the current string.
+// addLetters appends the given bytes to the current string.
 func (s *scanner) addLetters(letters []byte, to *answer) {
 	if s.isKey {
 		if s.length < len(s.name) {
@@ -266,7 +266,8 @@ func (s *scanner) addLetters(letters []byte, to *answer) {
 	s.length += len(letters)
 }
 
-// charsBegun returns the number of characters that begin in letters. letters may begin and end within a character.
+// charsBegun returns the number of UTF-8 characters whose first byte is in the given slice. The slice may begin or end in the
+// middle of a character.
 func charsBegun(letters []byte) (n int) {
 	for _, b := range letters {
 		if utf8.RuneStart(b) {

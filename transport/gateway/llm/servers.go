@@ -1,7 +1,7 @@
 package llm
 
-// servers are the native APIs of TGI, SGLang, Triton and older vLLM, also at SageMaker, and of llama.cpp. It also has the paths for
-// embeddings and scores, which many APIs share.
+// servers is the dialect for the native APIs of llama.cpp, TGI, SGLang, Triton and older vLLM, including those hosted on
+// SageMaker. It also has the paths for embeddings and scores, which many APIs share.
 //
 //nolint:gochecknoglobals // a table that is only read
 var servers = dialect{

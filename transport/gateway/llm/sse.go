@@ -28,9 +28,9 @@ const (
 type destination uint8
 
 const (
-	withEvent destination = iota // the destination of the rest of their event
-	toClient                     // the client, even while their event is held back
-	dropped                      // none: they are dropped
+	withEvent destination = iota // the bytes go where the rest of their event goes
+	toClient                     // the bytes go to the client, even while their event is held back
+	dropped                      // the bytes are dropped
 )
 
 // events reads server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html) piece by piece, and
@@ -56,8 +56,8 @@ type events struct {
 	scan scanner // reads an event that arrives in pieces
 }
 
-// read reads text and appends the bytes to forward to out. If remove is false it appends nothing, and the caller
-// forwards all of text.
+// read parses text, and appends the bytes that are to be forwarded to the slice out. If e.remove is false it appends nothing,
+// and the caller forwards all of text.
 func (e *events) read(text, out []byte) []byte {
 	for len(text) > 0 {
 		if on, off := e.readWhole(text); on+off > 0 {
@@ -78,8 +78,8 @@ func (e *events) read(text, out []byte) []byte {
 }
 
 // readWhole reads the complete events at the start of text, which is the common case. It returns the number of bytes to
-// forward, and the number of bytes after them that belong to a removed event. It returns zeros within an event, and if
-// jsonEvent does not accept the first event.
+// forward, and the number of bytes after them that belong to a removed event. Both are 0 if text begins in the middle of an
+// event, or if jsonEvent does not accept the first event.
 func (e *events) readWhole(text []byte) (on, off int) {
 	if !e.begun || e.returned || e.part != lineBegin || e.fields || len(e.held) > 0 {
 		return 0, 0
@@ -122,7 +122,7 @@ func jsonEvent(text []byte) (data []byte, size int) {
 	return text[at:end], end + len("\n\n")
 }
 
-// endStream ends the stream, and appends the remaining bytes to forward to out.
+// endStream ends the stream, and appends the remaining bytes for the client to the slice out.
 func (e *events) endStream(out []byte) []byte {
 	if e.data && (e.scan.isComplete() || e.stop == len(stopMark)) {
 		return e.endEvent(out)

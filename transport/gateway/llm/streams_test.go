@@ -2,7 +2,7 @@ package llm
 
 import "strings"
 
-// A recorded is a shortened stream of an upstream with its expected usage.
+// recorded is a shortened stream from an upstream, with its expected usage.
 type recorded struct {
 	name     string
 	endpoint Endpoint

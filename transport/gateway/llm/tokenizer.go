@@ -14,7 +14,7 @@ type Tokenizer uint8
 // The tokenizers. Those of OpenAI are loaded by the first request that needs them, which takes some tens of
 // milliseconds.
 const (
-	Chars  Tokenizer = iota // Options.CharsPerToken characters a token, rounded up: fast, and good enough for most uses
+	Chars  Tokenizer = iota // one token per Options.CharsPerToken characters, rounded up: fast, and good enough for most uses
 	O200k                   // OpenAI's o200k_base, exact for GPT-4o and later, but slower
 	CL100k                  // OpenAI's cl100k_base, for GPT-4 and its embeddings
 )
@@ -87,8 +87,7 @@ func countTokens(c *codec.Codec, text string) (int64, bool) {
 	return tokens, true
 }
 
-// cutLength returns the length at which to cut text, so that it is as long as possible but not longer than most, in bytes. The cut
-// is between two characters.
+// cutLength returns the length of the longest prefix of text that ends between two characters and fits the given number of bytes.
 func cutLength(text string, most int) int {
 	if len(text) <= most {
 		return len(text)

@@ -32,7 +32,7 @@ func (c *counts) toUsage() Usage {
 	}
 	out := max(c.get(outKey)+c.get(thoughtsKey), c.get(topOutKey))
 	if thoughts := c.get(reasoningKey); thoughts > out {
-		out += thoughts // the output cannot include the thoughts if these have more tokens
+		out += thoughts // the output count cannot include them, because it is smaller
 	}
 	return Usage{Input: in, Cached: min(max(c.get(cachedKey), c.get(readKey)), in), Output: out}
 }
@@ -40,12 +40,12 @@ func (c *counts) toUsage() Usage {
 // reported is the usage in one event, or in an answer that is not a stream.
 type reported struct {
 	plain counts
-	spare counts // used if plain has no counts
-	steps counts // sums over parts of the call, some of which plain may leave out
+	spare counts // used if the field plain has no counts
+	steps counts // sums over parts of the call, some of which the field plain may leave out
 }
 
-// countsFor returns the counts to which the number at s belongs, or nil if it is not part of usage. It ignores places
-// where text of a model or a client may be, such as the arguments of a tool.
+// countsFor returns the counts to which the scanner's current number belongs, or nil if it is not part of usage. It ignores
+// places where text of a model or a client may be, such as the arguments of a tool.
 func (r *reported) countsFor(s *scanner) *counts {
 	leaf := s.leafKey()
 	if s.level == 0 || leaf < firstCount {
@@ -87,7 +87,7 @@ func (r *reported) countsFor(s *scanner) *counts {
 // mayHoldUsage reports whether an object under k may contain usage.
 func mayHoldUsage(k key) bool { return k >= choicesKey && k <= envelopeKey }
 
-// addCount records the number n at s, and reports whether it is part of usage.
+// addCount records n, the scanner's current number, and reports whether it is part of usage.
 func (r *reported) addCount(s *scanner, n int64) bool {
 	c := r.countsFor(s)
 	switch {

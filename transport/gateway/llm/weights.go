@@ -71,12 +71,12 @@ func (t *weightedSum) thousandth() int64 {
 	return int64(min(n, math.MaxInt64))
 }
 
-// Models are the weights of models by name. A name that ends in * stands for all names with that beginning. With nil
-// all tokens of all models count once.
+// Models are the weights of models by name. A name that ends in * stands for all names with that beginning. With a nil map,
+// every token of every model counts once.
 type Models map[string]Weights
 
-// Of returns the weights of a model: those under its name, or else those under the longest matching name with a *, or
-// else zero.
+// Of returns the weights of a model: the entry with its exact name, or else the longest matching entry that ends in *, or
+// else the zero Weights.
 func (m Models) Of(model string) Weights {
 	if w, ok := m[model]; ok {
 		return w

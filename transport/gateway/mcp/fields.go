@@ -14,13 +14,13 @@ import (
 // toolsCall is the method that calls a tool.
 const toolsCall = "tools/call"
 
-// roleOf returns the role of a message. asks is set if the message has an ID. A notification has none. A message with
-// any other method is a call even without an ID, because some servers would execute it.
+// roleOf returns the role of a message. The flag asks is set if the message has an ID. Notifications have none. A message
+// whose method is neither upkeep nor a notification is a call even without an ID, because some servers would execute it.
 func roleOf(method string, asks bool) policy.Role {
 	switch method {
 	case "initialize", "server/discover", "ping", "logging/setLevel", // the session
 		"tools/list", "prompts/list", "resources/list", "resources/templates/list", // lists that a client reads before it can do anything
-		"resources/subscribe", "resources/unsubscribe", "subscriptions/listen", // news
+		"resources/subscribe", "resources/unsubscribe", "subscriptions/listen", // subscriptions
 		"tasks/get", "tasks/result", "tasks/list", "tasks/cancel": // running calls
 		return policy.Upkeep
 	}
@@ -47,8 +47,8 @@ func toolOf(params []byte) (string, error) {
 	return name, nil
 }
 
-// readFields returns the fields of a JSON object that have one of the names. It returns an error if a field occurs twice,
-// or in another case. Servers differ in which of two fields they use and in whether case matters, so a limit could
+// readFields returns the fields of a JSON object that have one of the names. It returns an error if a field occurs twice, or
+// with different capitalization. Servers differ in which of two fields they use and in whether case matters, so a limit could
 // count one tool while the server calls another.
 func readFields(object []byte, names ...string) (map[string]json.RawMessage, error) {
 	d := json.NewDecoder(bytes.NewReader(object))

@@ -57,10 +57,11 @@ func (b *Body) Tool() string {
 }
 
 // Read returns the content of r. body is the whole body of r. GET opens the server's stream and DELETE ends a session;
-// both are signals without a method. Errors are *Error. With an error the Body has the IDs that were read before it.
+// both are signals without a method. Errors are *Error. After an error, the returned Body has the IDs that were read up to
+// that point.
 //
-// Read refuses everything that a server could interpret differently than the limits do: encodings, and fields that
-// occur twice or in another case.
+// Read refuses everything that a server could interpret differently than the limits do: encoded bodies, duplicate fields, and
+// field names with different capitalization.
 func Read(r *http.Request, body []byte) (Body, error) {
 	switch r.Method {
 	case http.MethodPost:

@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 )
 
-// read calls Read for a POST with body. headers has names and values in turn.
+// read calls Read for a POST with body. headers alternates between names and values.
 func read(body string, headers ...string) (Body, error) {
 	r := &http.Request{Method: http.MethodPost, Header: http.Header{}}
 	for i := 0; i < len(headers); i += 2 {

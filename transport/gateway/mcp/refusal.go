@@ -39,8 +39,8 @@ type answerError struct {
 // A refusal by a limit has the status 200, like an error of the server itself. With a 429 the official TypeScript
 // client (1.32) throws a transport error without the data, and the Python client (1.12) ends the whole session. A tool
 // result with isError would not help: it exists only for tools/call, and programs could not distinguish it from a
-// failure of the tool. A client that does not accept event streams does not support streamable HTTP, so it gets the
-// status of f. So does a request without an ID, because its client does not read an answer.
+// failure of the tool. There are two exceptions, which get f.Status. One is a client that does not accept event streams, and
+// therefore lacks streamable HTTP. The other is a request without an ID, because its client does not read the answer's body.
 //
 // Other refusals have the status of f: a client logs in after a 401, and starts a new session after a 404.
 func WriteRefusal(w http.ResponseWriter, r *http.Request, b Body, f Refusal) {
