@@ -59,8 +59,8 @@ func (c *checker) checkAllRemote(ctx context.Context, reqs []bucket.Request) (bu
 			c.denials.passTurn(turn)
 			return nil, ctx.Err()
 		}
-		j, sent := newJointCheck(c, v, reqs), c.now()
-		again, err := j.decideTogether(ctx, s.movingUntil, isLast)
+		j, sent := newJointCheck(c, v, reqs, isLast), c.now()
+		again, err := j.decideTogether(ctx, s.movingUntil)
 		if err != nil {
 			c.denials.passTurn(turn)
 			return nil, err
@@ -114,76 +114,17 @@ type jointCheck struct {
 	groups    []group
 	leased    []leasedRequest // requests that leases allowed; they are in no group
 	search    search
+	isLast    bool // no attempt follows, so OnLost decides on requests without a holder
 	isMoving  bool // a member that was asked does not hold one of the partitions any more
 	hasExit   bool // the process of a member that was asked has exited
-
-	hasSuccessor bool // a member that did not answer is not the holder any more
-}
-
-// A group is the requests of a jointCheck that one member decides on.
-type group struct {
-	to    int                             // index of the member in the view
-	hold  uint64                          // identifies the tokens that the group takes, for a refund; 0 if no refund can be needed
-	reqs  []int                           // indexes into jointCheck.reqs
-	ask   *Ask                            // nil for this node's own group
-	onEnd func(s AnswerStatus, err error) // the function that Config.Trace returned, or nil
-	state groupState
-	isOld bool // the member's process has exited, but its heir may have a replica of the charge
-
-	// These fields are only used in this node's own group.
-	holds      []bucket.Hold
-	items      []bucket.Item
-	replicated chan struct{} // gets a value when the heirs have the replicas or have failed to answer; nil if no replica is needed
-}
-
-// A groupState is the outcome of a group.
-type groupState uint8
-
-const (
-	stateUnknown groupState = iota // there is no answer
-	stateMoved                     // the member is not the holder: nothing was taken
-	stateDenied                    // denied: either nothing was taken, or the replica was late
-	stateTaken
-)
-
-// newJointCheck groups reqs by holder, as far as c knows the holders. Requests that leases allow are in no group.
-func newJointCheck(c *checker, v *view, reqs []bucket.Request) *jointCheck {
-	j := &jointCheck{checker: c, v: v, reqs: reqs, decisions: make(bucket.Decisions, len(reqs)), groups: make([]group, 0, min(len(reqs), len(v.members)))}
-	isSync, reserves := false, false
-	for i := range reqs {
-		h := ring.Hash(reqs[i].Key)
-		to := c.holderIndex(v, v.table.Partition(h))
-		isSync, reserves = isSync || reqs[i].Durability == bucket.Sync, reserves || reqs[i].Reserve > 0
-		if to != v.self && j.spendLease(i, h) {
-			continue
-		}
-		g := j.groupOf(to)
-		g.reqs = append(g.reqs, i)
-	}
-	if len(j.groups) > 1 || isSync && len(reqs) > 1 || reserves { // otherwise a single holder takes all or nothing, and a late answer costs little
-		for i := range j.groups {
-			j.groups[i].hold = c.lastHold.Add(1)
-		}
-	}
-	return j
-}
-
-// groupOf returns the group of the member with the given index, and adds one if there is none.
-func (j *jointCheck) groupOf(to int) *group {
-	for i := range j.groups {
-		if j.groups[i].to == to {
-			return &j.groups[i]
-		}
-	}
-	j.groups = append(j.groups, group{to: to})
-	return &j.groups[len(j.groups)-1]
 }
 
 // decideTogether asks all members. If one denies, it gives back the tokens that the others took. The result again is true if a
 // member is not the holder any more: all tokens were given back, and another attempt with a newer view may succeed. The last
 // attempt treats such a holder as lost. The argument movingUntil is the deadline for a slow holder.
-func (j *jointCheck) decideTogether(ctx context.Context, movingUntil bucket.Instant, isLast bool) (again bool, err error) {
-	j.search = search{silentUntil: j.newSearch(ctx).silentUntil, movingUntil: movingUntil}
+func (j *jointCheck) decideTogether(ctx context.Context, movingUntil bucket.Instant) (again bool, err error) {
+	silentUntil := j.newSearch(ctx).silentUntil
+	j.search = search{silentUntil: silentUntil, movingUntil: max(movingUntil, silentUntil)}
 	j.sendAsks(ctx)
 	own := j.ownGroup()
 	if own != nil && j.needsReplica(own) { // first, so that replicas travel while the other members decide
@@ -195,7 +136,7 @@ func (j *jointCheck) decideTogether(ctx context.Context, movingUntil bucket.Inst
 	}
 	if err == nil && own != nil { // last, when the other answers are known, so that this node rarely has to give tokens back
 		hold := own.hold
-		if !j.hasRefusal() {
+		if !j.hasRefusal(own) {
 			hold = 0
 		}
 		err = j.takeOwn(own, hold) //nolint:contextcheck // as above
@@ -205,7 +146,10 @@ func (j *jointCheck) decideTogether(ctx context.Context, movingUntil bucket.Inst
 		return false, err
 	}
 	isAllowed := !j.hasState(stateDenied)
-	again = isAllowed && !isLast && (j.hasState(stateMoved) || j.hasSuccessor)
+	if j.hasSuccessor() {
+		again, j.isMoving = true, true
+	}
+	again = isAllowed && !j.isLast && (again || j.hasState(stateMoved))
 	if isAllowed && !again && j.decideLost() {
 		return false, nil
 	}
@@ -217,9 +161,30 @@ func (j *jointCheck) hasState(s groupState) bool {
 	return slices.ContainsFunc(j.groups, func(g group) bool { return g.state == s })
 }
 
-// hasRefusal reports whether another member has denied its group, or has given no decision.
-func (j *jointCheck) hasRefusal() bool {
-	return slices.ContainsFunc(j.groups, func(g group) bool { return g.ask != nil && g.state != stateTaken })
+// hasRefusal reports whether a group other than own was denied, or has no decision.
+func (j *jointCheck) hasRefusal(own *group) bool {
+	for i := range j.groups {
+		if g := &j.groups[i]; g != own && g.state != stateTaken {
+			return true
+		}
+	}
+	return false
+}
+
+// hasSuccessor reports whether a member that did not answer has been replaced as the holder of one of its requests. All asks must
+// be done. The old holder will still be asked to give the tokens back.
+func (j *jointCheck) hasSuccessor() bool {
+	for i := range j.groups {
+		g := &j.groups[i]
+		if g.ask == nil || g.state != stateUnknown {
+			continue
+		}
+		silent := j.v.members[g.to].ID
+		if slices.ContainsFunc(g.reqs, func(k int) bool { return j.isReplaced(j.partition(k), silent, g.ask, g.ask.Err) }) {
+			return true
+		}
+	}
+	return false
 }
 
 // sendAsks asks the members of all groups except this node's own.
@@ -293,12 +258,9 @@ func (j *jointCheck) onAnswer(ctx context.Context, g *group) error {
 	m := j.v.members[g.to]
 	if err := g.ask.Err; err != nil {
 		j.onPeerError(m, err)
-		switch {
-		case j.isGone(m, err) || errors.Is(err, ErrPeerLost) && j.awaitExit(ctx, m, &j.search):
+		if j.isGone(m, err) || errors.Is(err, ErrPeerLost) && j.awaitExit(ctx, m, &j.search) {
 			g.state, g.isOld, j.hasExit = stateMoved, true, true
 			j.onExit(m.ID, g.ask)
-		case j.isReplaced(j.partition(g.reqs[0]), m.ID, g.ask, err): // the old holder will still be asked to give the tokens back
-			j.hasSuccessor, j.isMoving = true, true
 		}
 		return nil // a lost peer is no error here: the state of g stays unknown
 	}

@@ -17,8 +17,8 @@ import (
 // ownGroup returns this node's own group, or nil if there is none.
 func (j *jointCheck) ownGroup() *group {
 	for i := range j.groups {
-		if j.groups[i].ask == nil {
-			return &j.groups[i]
+		if g := &j.groups[i]; g.ask == nil && g.only == anyPartition {
+			return g
 		}
 	}
 	return nil
