@@ -62,3 +62,35 @@ func expectDenials(t *testing.T, n *cluster.Node, reqs []bucket.Request, lasts t
 		time.Sleep(20 * time.Millisecond)
 	}
 }
+
+// A settlement reaches its healthy holder even if it is sent together with one whose partition is on its way to the same node.
+func TestSettlementBesideLostOne(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b", "c", "d", "e")
+		healthy, lost, l := []string{"a", "b", "c"}, c.KeyAt("e", "lost"), limit(t, "quota 1000")
+		var callers sync.WaitGroup
+		for _, holder := range healthy {
+			key := c.KeyAt(holder, "reserved")
+			for _, name := range healthy {
+				n := c.Node(name)
+				for i := range 50 {
+					r := bucket.Request{Key: key, Limit: l, Cost: 1, ID: fmt.Sprint(name, i), Reserve: time.Minute}
+					if d, err := n.Check(t.Context(), r); err != nil || !d.Allowed {
+						t.Fatal(d, err)
+					}
+					callers.Go(func() {
+						time.Sleep(time.Duration(i+1) * 100 * time.Millisecond)
+						answers, err := n.Settle(t.Context(), bucket.Settlement{Key: lost, ID: r.ID}, bucket.Settlement{Key: key, ID: r.ID})
+						if !answers[1].Known {
+							t.Errorf("settlement %d at %s for %s: %+v, %v", i, name, holder, answers, err)
+						}
+					})
+				}
+			}
+		}
+		c.Freeze("e")
+		time.Sleep(time.Second)
+		c.Freeze("d")
+		callers.Wait()
+	})
+}

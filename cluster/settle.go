@@ -80,6 +80,7 @@ type settlements struct {
 	answers []bucket.Settled
 	left    []int             // the settlements that are not done yet, as indexes into the field all
 	dropped []<-chan struct{} // results of forgetDenials
+	isApart bool              // a member has refused a group, so from then on each partition has a group of its own
 }
 
 // A settlementGroup has the settlements for one member.
@@ -92,14 +93,19 @@ type settlementGroup struct {
 // settleOnce sends the remaining settlements to their holders, as far as this node knows them. Unanswered ones stay in b.left.
 func (b *settlements) settleOnce(ctx context.Context, v *view, end bucket.Instant) error {
 	var groups []*settlementGroup
-	byMember := make(map[int]*settlementGroup)
+	type place struct{ to, partition int }
+	byPlace := make(map[place]*settlementGroup)
 	for _, i := range b.left {
-		to := b.holderIndex(v, v.table.Partition(ring.Hash(b.all[i].Key)))
-		if byMember[to] == nil {
-			byMember[to] = &settlementGroup{to: to}
-			groups = append(groups, byMember[to])
+		p := v.table.Partition(ring.Hash(b.all[i].Key))
+		at := place{b.holderIndex(v, p), anyPartition}
+		if b.isApart { // a member refuses a whole group if it lacks one of the partitions
+			at.partition = int(p)
 		}
-		byMember[to].of = append(byMember[to].of, i)
+		if byPlace[at] == nil {
+			byPlace[at] = &settlementGroup{to: at.to}
+			groups = append(groups, byPlace[at])
+		}
+		byPlace[at].of = append(byPlace[at].of, i)
 	}
 	b.left = b.left[:0]
 	for _, g := range groups {
@@ -162,7 +168,7 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *view, g *settlementGro
 		}
 	case NotHolder:
 		b.onNotHolder(m.ID, g.ask)
-		b.left = append(b.left, g.of...)
+		b.left, b.isApart = append(b.left, g.of...), true
 	case Invalid:
 		return protocol.AnswerError(g.ask)
 	}
