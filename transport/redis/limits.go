@@ -368,7 +368,22 @@ func (c *conn) readCheckAll(words [][]byte) ([]ask, error) {
 			return nil, fmt.Errorf("check %d: %w", i+1, err)
 		}
 	}
+	if common.ID != "" {
+		numberRepeats(asks)
+	}
 	return asks, nil
+}
+
+// numberRepeats gives each further ask of a key an ID of its own. With the same key and ID, it would count as a repetition of the
+// first ask, and take nothing.
+func numberRepeats(asks []ask) {
+	seen := make(map[string]int, len(asks))
+	for i := range asks {
+		r := &asks[i].Request
+		if seen[r.Key]++; seen[r.Key] > 1 {
+			r.ID = fmt.Sprintf("%s\x1f%d", r.ID, seen[r.Key])
+		}
+	}
 }
 
 // readOneOfAll reads one check of NORIA.CHECKALL: a key, a limit and a cost.

@@ -116,6 +116,23 @@ func TestCheckAll(t *testing.T) {
 	})
 }
 
+// A key that a command names twice is charged twice, also under an ID. If the command is sent again, it is not charged again.
+func TestCheckAllRepeatedKey(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := serve(t, clustertest.Start(t, "a", "b").Node("a"), redis.Config{})()
+		for _, step := range []struct {
+			id            string
+			allowed, left int64
+		}{{"one", 1, 4}, {"one", 1, 4}, {"two", 0, 4}} {
+			list, _ := c.do("", "NORIA.CHECKALL", "2", "ann", "quota 10", "1", "ann", "quota 10", "5", "ID", step.id).([]any)
+			left := fields(c.do("", "NORIA.PEEK", "ann", "quota 10"))["remaining"]
+			if len(list) != 2 || fields(list[1])["allowed"] != step.allowed || left != step.left {
+				t.Errorf("ID %s is answered %v, and %v remain; want %+v", step.id, list, left, step)
+			}
+		}
+	})
+}
+
 // A cost above the burst is denied for good, as by NORIA.CHECK. The other checks of the command are not charged.
 func TestCheckAllAboveBurst(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
