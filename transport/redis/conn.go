@@ -46,7 +46,7 @@ type conn struct {
 
 	mu      sync.Mutex // guards the field net against the methods stop and cut, which other goroutines call
 	stopped bool       // guarded by mu
-	ends    time.Time  // when a stopped connection ends at the latest; guarded by mu
+	stopAt  time.Time  // when stop was called; guarded by mu
 }
 
 // A call is one command of a client with its result.
@@ -121,7 +121,11 @@ func (c *conn) serve() {
 	for !c.quit {
 		err := c.fillBatch()
 		if len(c.batch) == 0 && err == nil {
-			if c.writer.flush() != nil || c.fill() != nil {
+			if c.writer.flush() != nil {
+				return
+			}
+			if c.fill() != nil {
+				c.discardInput()
 				return
 			}
 			continue
@@ -150,32 +154,6 @@ func (c *conn) fill() error {
 	}
 	return err
 }
-
-func (c *conn) isStopped() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.stopped
-}
-
-// setReadDeadline sets the deadline of reads. If the connection was stopped, it is partingWait from now instead.
-func (c *conn) setReadDeadline(until time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.stopped {
-		until = time.Now().Add(partingWait)
-		if until.After(c.ends) {
-			until = c.ends
-		}
-	}
-	_ = c.net.SetReadDeadline(until) // if the connection is closed, the next read fails
-}
-
-// Timeouts for draining a stopped connection. It ends once the client has sent nothing for partingWait, so that a whole
-// pipeline is answered. It ends after partingMost at the latest.
-const (
-	partingWait = 20 * time.Millisecond
-	partingMost = 250 * time.Millisecond
-)
 
 // fillBatch fills the batch with commands that have arrived completely.
 func (c *conn) fillBatch() error {
@@ -374,22 +352,6 @@ func (s *Server) nameOf(token string) (name string, ok bool) {
 		return name, true
 	}
 	return s.Admin.Name(token)
-}
-
-// stop ends the connection after the commands that are on their way are answered.
-func (c *conn) stop() {
-	c.mu.Lock()
-	c.stopped, c.ends = true, time.Now().Add(partingMost)
-	c.mu.Unlock()
-	c.setReadDeadline(time.Time{})
-}
-
-// cut ends the connection at once.
-func (c *conn) cut() {
-	c.cancel()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	_ = c.net.Close()
 }
 
 // passGate returns an error if the node is too busy for a check.

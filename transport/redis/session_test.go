@@ -210,7 +210,11 @@ func TestShutdown(t *testing.T) {
 			if _, err := io.WriteString(near, encode("PING")); err != nil {
 				break
 			}
-			if got := c.read(); got != "PONG" {
+			got := c.read()
+			if err, _ := got.(error); errors.Is(err, io.EOF) {
+				break
+			}
+			if got != "PONG" {
 				t.Errorf("PING %d after Shutdown is answered %v", answered, got)
 			}
 		}
