@@ -48,9 +48,8 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) error {
 	return nil
 }
 
-// isPastCost reports whether r, the request of an OpCharge, is a cost that has already happened (see Node.Charge). All other
-// charges are for requests that a share admitted. These are either totals, which have no ID, or reservations, which have a
-// Reserve.
+// isPastCost reports whether r, the request of an OpCharge, is a cost that has already happened: one of Node.Charge, or a
+// request with an ID that a share admitted. The other charges of shares are totals, which have no ID, and reservations.
 func isPastCost(r *bucket.Request) bool { return r.ID != "" && r.Reserve == 0 }
 
 // A charger sends charges to holders: for requests that were admitted without them, and for costs that have already happened.

@@ -60,3 +60,40 @@ func repeatIDs(t *testing.T, check askNode) {
 		}
 	})
 }
+
+// A request that its holder has admitted is charged only once, even if the holder is lost and the shares of two nodes admit it again.
+func TestHolderIDRepeatedAtShares(t *testing.T) {
+	for name, after := range map[string]func(*clustertest.Cluster, string){
+		"the holder resumes": (*clustertest.Cluster).Thaw, "the holder dies": (*clustertest.Cluster).Kill,
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				c, l, began := clustertest.Start(t, "a", "b", "c", "d", "e"), limit(t, "200/s burst 20000"), time.Now()
+				r := bucket.Request{Key: c.KeyAt("a", "k"), Limit: l, Cost: 10_000, Durability: bucket.Sync}
+				take := func(node string) bucket.Decision {
+					d, err := askAlone(c.Node(node), r)
+					if err != nil {
+						t.Fatal(err)
+					}
+					return d
+				}
+				take("b")
+				r.Cost, r.ID = 25, "again"
+				take("b")
+				c.Freeze("a")
+				time.Sleep(max(take("b").RetryAfter, take("c").RetryAfter))
+				for _, node := range []string{"b", "c"} {
+					if d := take(node); !d.Allowed || !d.Degraded {
+						t.Fatalf("%+v, want the share of %s to admit it", d, node)
+					}
+				}
+				after(c, "a")
+				time.Sleep(5 * time.Second)
+				r.Cost, r.ID = 0, ""
+				if charged := 10_000 + int64(200*time.Since(began).Seconds()) - take("b").Remaining; charged < 24 || charged > 26 {
+					t.Errorf("%d tokens were charged, want 25", charged)
+				}
+			})
+		})
+	}
+}

@@ -17,9 +17,9 @@ type Charge struct {
 	share  *share    // the share that admitted the sum; nil if single is set
 }
 
-// An idCharge is a request that is charged on its own, with its ID. It is one of two things: a reservation that a share admitted,
-// which can then be settled at the holder, or a cost that has already been incurred. If the holder was only slow and has charged
-// the request before, it recognizes the ID and does not charge it again.
+// An idCharge is a request that is charged on its own, with its ID. It is either a request that a share admitted, or a cost that
+// has already been incurred. If a holder has charged the same request before, it recognizes the ID and does not charge it again. A
+// reservation can then also be settled at the holder.
 //
 // If the Cost of req is 0, the cost is part of the key's sum, and the holder gets only the ID: see ids.go.
 type idCharge struct {
@@ -36,8 +36,8 @@ type idCharge struct {
 
 type chargeID struct{ key, id string }
 
-// maxSingle is the largest number of requests that are charged on their own, some 400 bytes each. Further reservations become
-// part of a key's sum.
+// maxSingle is the largest number of requests that are charged on their own, some 400 bytes each. Further requests become part
+// of a key's sum. Requests without a reservation use at most half of that number.
 const maxSingle = 50_000
 
 // AddCost records a charge for req, a cost that has already been incurred, for the next holder. It also takes the cost from this
@@ -62,9 +62,13 @@ func (s *Shares) AddCost(now, lost bucket.Instant, members int, p ring.Partition
 // recordCharge records a charge of cost tokens for req, which sh has just admitted, for the next holder. The caller holds mu.
 func (s *Shares) recordCharge(now bucket.Instant, p ring.Partition, sh *share, req *bucket.Request, cost int64) {
 	isKnown := s.byID[chargeID{req.Key, req.ID}] != nil // an earlier attempt was refunded while its charge was on its way
-	if req.Reserve > 0 && cost == req.Cost && len(s.byID)-s.sentIDs < maxSingle && !isKnown {
+	room := maxSingle
+	if req.Reserve == 0 {
+		room /= 2
+	}
+	if req.ID != "" && cost == req.Cost && len(s.byID)-s.sentIDs < room && !isKnown {
 		c := newIDCharge(now, p, req)
-		c.share = sh
+		c.share, c.req.Served = sh, req.Reserve == 0 // the holder takes all of a served cost, however much the bucket owes
 		s.addCharge(c)
 		sh.reserved += cost
 		return
@@ -224,7 +228,7 @@ func (s *Shares) Settle(all []bucket.Settlement) (answers []bucket.Settled) {
 	for i := range all {
 		st := &all[i]
 		c := s.byID[chargeID{st.Key, st.ID}]
-		if c == nil || c.isOnlyID() {
+		if c == nil || c.req.Reserve == 0 {
 			continue
 		}
 		answers[i] = bucket.Settled{Known: true, Reserved: c.req.Cost, Charged: c.req.Cost}

@@ -7,8 +7,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A client may repeat a request that a share admitted, with the same ID, at this node or later at the next holder. The holder
-// gets only one charge for the sum of a key's requests. So it gets the IDs of these requests separately.
+// A client may repeat a request that a share admitted, with the same ID, at this node or later at the next holder. Usually such a
+// request is charged on its own. If its cost is part of the key's sum instead, the holder gets its ID separately.
 
 const (
 	// maxIDs is the largest number of IDs, some 400 bytes each. The IDs of further requests are not recorded, so such a request
