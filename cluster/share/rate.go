@@ -13,7 +13,8 @@ import (
 // N-th of it.
 //
 // The share of a rate is empty at the moment of the loss. From then on it fills until a bucket that was empty at the loss would
-// be full. So all shares together never hold more than such a bucket.
+// be full. So all shares together hold no more than such a bucket. The exception is a request that costs more than an N-th of the
+// burst. A share saves up for one such request, because its caller would otherwise never be admitted.
 //
 // The RetryAfter of a denial is a promise that the share will have the caller's tokens by that time. The share keeps that promise
 // even if the holder comes back in between, briefly or only for other callers, and is then lost again. At such a new loss the

@@ -203,13 +203,20 @@ func worstOf(l bucket.Limit, lost bucket.Instant, all []admission) float64 {
 	return worst
 }
 
-// drawAdmissions makes random requests to the shares of a few members after a loss, and returns those that were admitted.
-func drawAdmissions(t *rapid.T, l bucket.Limit, members int, take func(member int, now, lost bucket.Instant, r *bucket.Request) bool) (all []admission) {
+// drawAdmissions makes random requests of up to maxCost tokens to the shares of a few members after a loss, and returns those that
+// were admitted.
+func drawAdmissions(t *rapid.T, l bucket.Limit, members int, maxCost int64) (all []admission) {
+	nodes := make([]*Shares, members)
+	for i := range nodes {
+		nodes[i] = newShares()
+	}
 	now, lost := 100*second, 100*second
 	for range rapid.IntRange(1, 200).Draw(t, "requests") {
 		now += bucket.Instant(rapid.SampledFrom([]time.Duration{0, 0, 0, time.Microsecond, 70 * time.Millisecond, time.Second, time.Minute}).Draw(t, "wait"))
-		cost := rapid.Int64Range(1, l.Burst/int64(members)).Draw(t, "cost")
-		if take(rapid.IntRange(0, members-1).Draw(t, "member"), now, lost, &bucket.Request{Key: "k", Limit: l, Cost: cost}) {
+		cost, s := rapid.Int64Range(1, maxCost).Draw(t, "cost"), nodes[rapid.IntRange(0, members-1).Draw(t, "member")]
+		s.TakeCharges(10, anywhere) // shares that owe something are not swept
+		s.Sweep(now, func(ring.Partition) bucket.Instant { return lost })
+		if s.Take(now, lost, members, 0, &bucket.Request{Key: "k", Limit: l, Cost: cost}).Allowed {
 			all = append(all, admission{now, cost})
 		}
 	}
@@ -222,23 +229,29 @@ func TestSharesAreOneBucket(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := bucket.Limit{Tokens: rapid.Int64Range(1, 50).Draw(t, "tokens"), Per: time.Second, Burst: rapid.Int64Range(10, 200).Draw(t, "burst")}
 		members := rapid.IntRange(2, 5).Draw(t, "members")
-		nodes := make([]*Shares, members)
-		for i := range nodes {
-			nodes[i] = newShares()
-		}
-		all := drawAdmissions(t, l, members, func(member int, now, lost bucket.Instant, r *bucket.Request) bool {
-			s := nodes[member]
-			s.TakeCharges(10, anywhere) // shares that owe something are not swept
-			s.Sweep(now, func(ring.Partition) bucket.Instant { return lost })
-			return s.Take(now, lost, members, 0, r).Allowed
-		})
+		all := drawAdmissions(t, l, members, l.Burst/int64(members))
 		if over := worstOf(l, 100*second, all); over > 0.001 {
 			t.Errorf("%d shares of %v admitted %.3f tokens more than one bucket", members, l, over)
 		}
 	})
 }
 
-// The check above finds two planted bugs: shares that start again after a pause, and shares that each fill up to the whole burst.
+// If requests cost more than a share's part of the burst, each share holds one of them at most. So all shares together act like a
+// bucket that has the limit's rate, and room for one such request for each member.
+func TestSharesSaveUpForOneRequest(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		l := bucket.Limit{Tokens: rapid.Int64Range(1, 50).Draw(t, "tokens"), Per: time.Second, Burst: rapid.Int64Range(1, 20).Draw(t, "burst")}
+		members := rapid.IntRange(2, 5).Draw(t, "members")
+		all := drawAdmissions(t, l, members, l.Burst)
+		larger := l
+		larger.Burst *= int64(members)
+		if over := worstOf(larger, 100*second, all); over > 0.001 {
+			t.Errorf("%d shares of %v admitted %.3f tokens more than %v", members, l, over, larger)
+		}
+	})
+}
+
+// The check of TestSharesAreOneBucket finds two planted bugs: shares that start again after a pause, and shares that each fill up to the whole burst.
 func TestSharesPlanted(t *testing.T) {
 	l := limitOf(t, "10/s burst 100")
 	for name, plant := range map[string]func(sh *share, now, lost bucket.Instant) bool{
