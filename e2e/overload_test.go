@@ -91,8 +91,8 @@ func vital(ctx context.Context, node *harness.Node) error {
 // use the others: otherwise the scheduler would give the node less time the more requests there are. Both loads are
 // measured in turns, several times on one node, and the median counts, because the speed of a virtual machine's
 // processor changes by a third within seconds. Over HTTP both loads use the same keys, and their connections are open
-// all the time: opening 2,000 connections, and using 1,000 keys instead of 32, would take the node's time however few
-// requests there are.
+// all the time. Otherwise the larger load would also cost the node 2,000 new connections, and 1,000 keys instead
+// of 32.
 func TestGoodput(t *testing.T) {
 	if !*soak {
 		t.Skip("takes minutes of all processors; -soak runs it")

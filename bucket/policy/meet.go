@@ -136,7 +136,7 @@ func (m *Met) Limit(i int) *Limit { return m.met[i].limit }
 // Bucket returns the amount of the i-th limit for the caller's tier.
 func (m *Met) Bucket(i int) bucket.Limit { return m.met[i].bucket }
 
-// NeedsIdentity reports whether a limit denies everything because of who the caller is: by its tier, or by a condition
+// NeedsIdentity reports whether a limit denies everything because of the caller's tier, or because of a condition
 // on its identity. In this case credentials may help an anonymous caller.
 func (m *Met) NeedsIdentity() bool {
 	for i := range m.met {

@@ -136,8 +136,8 @@ func TestAllowIsNotCounted(t *testing.T) {
 	}
 }
 
-// Holders may be slow without a fault. With on_lost share, admissions may then exceed the limit by what the shares gain in
-// that time. They may not exceed it by another burst.
+// Holders may be slow without a fault. With on_lost share, admissions may then exceed the limit by the tokens that the shares
+// gain in that time. They may not exceed it by another burst.
 func TestSlowHolders(t *testing.T) {
 	for _, c := range []struct {
 		name     string

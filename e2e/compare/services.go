@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Names of ways to which targets refer.
+// Names of the compared services that the table of targets mentions.
 const (
 	redisRate  = "go-redis/redis_rate on Redis"
 	redisGCRA  = "GCRA in Lua on Redis"

@@ -86,7 +86,7 @@ func (l *leases) find(r *bucket.Request) *borrow.Lease {
 
 // The type leased describes one request that a lease has allowed as part of an all-or-nothing check.
 type leased struct {
-	index int // among the requests of the check
+	index int // the position of the request in the check
 	lease *borrow.Lease
 	round core.Round
 }

@@ -28,7 +28,7 @@ var errSilent = errors.New("silent")
 
 const silence = 100 * time.Millisecond
 
-// Limits on the size of a message, which are half of what a node accepts. Only a single call may exceed them.
+// Limits on the size of a message, which are half of a node's limits. Only a single call may exceed them.
 const (
 	messageChecks = 1000
 	messageBytes  = 512 << 10
