@@ -35,6 +35,7 @@ type reservation struct {
 	until    Instant // when it expires, or, after its end, when it is forgotten
 	taken    Instant
 	silent   bool // it is not replicated
+	notSync  bool // it was made in this store, with another durability than Sync
 	changed  bool // whether it is in shardReservations.changed
 	removed  bool // whether it has been removed from shardReservations
 

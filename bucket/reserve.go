@@ -115,7 +115,10 @@ func (g *group) reserve(item *Item) (round uint64) {
 func (s *Store) addReservation(now Instant, part int, number uint16, r *Request) (round uint64) {
 	i := part >> s.width
 	s.plans.retain(number)
-	res := &reservation{plan: number, round: 1, cost: r.Cost, until: now + Instant(r.Reserve), taken: now, silent: r.Durability == Ephemeral}
+	res := &reservation{
+		plan: number, round: 1, cost: r.Cost, until: now + Instant(r.Reserve), taken: now,
+		silent: r.Durability == Ephemeral, notSync: r.Durability != Sync,
+	}
 	s.putReservation(i, reservationKey{shardKey{s.numberOf(part), r.Key}, r.ID}, res)
 	if !s.plans.at(number).HasSlots() {
 		s.makeReturnable(now, i, s.find(part, r.Key), res, limit.MaxDebt)

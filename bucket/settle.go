@@ -23,6 +23,19 @@ func (s *Store) Settle(now Instant, part int, st *Settlement) (answer Settled, e
 	return answer, err
 }
 
+// MayBeSync reports whether partition part has a reservation of key with the given ID that may have the Durability Sync. The
+// reservation may have ended. Stores do not exchange durabilities, so the result is true for each imported reservation.
+func (s *Store) MayBeSync(now Instant, part int, key, id string) bool {
+	if !s.hasPartition(part) {
+		return false
+	}
+	sh := s.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	res := s.findReservation(now, part, key, id)
+	return res != nil && !res.notSync
+}
+
 // trySettle is Settle for a valid settlement. done is false if there is no room for a new key.
 func (s *Store) trySettle(now Instant, part int, st *Settlement) (answer Settled, done bool, err error) {
 	sh, now, err := s.lockHeld(now, part)

@@ -73,21 +73,36 @@ func (h *holder) replicateAnswers(asks []Ask) {
 	var all []replica
 	for i := range asks {
 		a := &asks[i]
-		if a.Op != OpTake && a.Op != OpGive && a.Op != OpDrain || a.Answer.Status != Decided {
+		if a.Answer.Status != Decided {
 			continue
 		}
 		for k := range a.Checks {
-			check := &a.Checks[k]
-			if !needsReplica(a.Op, &check.Request, &check.Decision) {
-				continue
+			c := &a.Checks[k]
+			switch a.Op {
+			case OpTake, OpGive, OpDrain:
+				if needsReplica(a.Op, &c.Request, &c.Decision) {
+					all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: &c.Decision, end: h.replicaDeadline(a)})
+				}
+			case OpSettle:
+				s := settlementOf(&c.Request)
+				all = h.addSettled(all, c.Partition, &s, h.replicaDeadline(a))
+			default:
 			}
-			wait := min(max(h.config.PeerWait, moveWait), a.Wait-a.Wait/8)
-			all = append(all, replica{part: check.Partition, op: a.Op, req: &check.Request, d: &check.Decision, end: h.now() + bucket.Instant(wait)})
 		}
 	}
 	if len(all) > 0 {
 		h.replicateAll(context.Background(), all)
 	}
+}
+
+// replicaDeadline returns until when the answer to the given ask may wait for replicas.
+func (h *holder) replicaDeadline(a *Ask) bucket.Instant {
+	return h.now() + bucket.Instant(min(max(h.config.PeerWait, moveWait), a.Wait-a.Wait/8))
+}
+
+// settlementOf returns the settlement that r, a request of an OpSettle, stands for.
+func settlementOf(r *bucket.Request) bucket.Settlement {
+	return bucket.Settlement{Key: r.Key, ID: r.ID, Cost: r.Cost, Renew: r.Reserve}
 }
 
 // answerAsk decides on an ask from another node.
@@ -142,7 +157,7 @@ func (h *holder) doOperation(now bucket.Instant, from ring.Member, a *Ask) error
 		return h.onLend(now, from, a)
 	case OpSettle:
 		return eachCheck(a, func(c *Check) (err error) {
-			s := bucket.Settlement{Key: c.Request.Key, ID: c.Request.ID, Cost: c.Request.Cost, Renew: c.Request.Reserve}
+			s := settlementOf(&c.Request)
 			var dropped <-chan struct{}
 			c.Settled, dropped, err = h.settleHere(now, c.Partition, &s)
 			a.Answer.Denying = a.Answer.Denying || dropped != nil

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -33,6 +34,18 @@ func (c *replica) requestID() string {
 		return bucket.GiveID(c.req.ID)
 	}
 	return c.req.ID
+}
+
+// addSettled appends the replica for which the answer to s has to wait, if there is one. The settlement s of the partition p must be
+// done. A renewal waits for no replica. One replica has all settlements of its key.
+func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlement, end bucket.Instant) []replica {
+	if s.Renew > 0 || !h.store.MayBeSync(h.now(), int(p), s.Key, s.ID) {
+		return all
+	}
+	if slices.ContainsFunc(all, func(c replica) bool { return c.req.Key == s.Key }) {
+		return all
+	}
+	return append(all, replica{part: p, op: OpSettle, req: &bucket.Request{Key: s.Key}, d: new(bucket.Decision), end: end})
 }
 
 // replicateAll sends all replicas, and then waits until the heirs have them. If a replica does not arrive, the request is

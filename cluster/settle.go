@@ -12,7 +12,8 @@ import (
 
 // Settle charges reservations at their real costs, or renews them. Each is settled at the holder of its key, with one message for
 // each holder. A repeated settlement gets the answer of the first one and changes nothing. If a settlement gives tokens back, no
-// node repeats an earlier denial of its key once Settle returns, with the exception that Reset describes.
+// node repeats an earlier denial of its key once Settle returns, with the exception that Reset describes. If a reservation has the
+// durability bucket.Sync, Settle waits until the heir has the settlement, or has failed to answer.
 //
 // A reservation that this node's share admitted is settled here until the holder has been charged for it. After that it is
 // settled at the holder. Known is false in the answer if a reservation never reached the holder and this node has no record of
@@ -113,7 +114,7 @@ func (b *settlements) settleOnce(ctx context.Context, v *view, end bucket.Instan
 	}
 	var failed error
 	for _, g := range groups {
-		if err := b.awaitAnswer(ctx, v, g); err != nil {
+		if err := b.awaitAnswer(ctx, v, g, end); err != nil {
 			failed = err
 		}
 	}
@@ -140,9 +141,9 @@ func (b *settlements) sendAsk(v *view, g *settlementGroup, end bucket.Instant) {
 }
 
 // awaitAnswer records the answers of g's member. It returns an error if a settlement is invalid, or ctx's error.
-func (b *settlements) awaitAnswer(ctx context.Context, v *view, g *settlementGroup) error {
+func (b *settlements) awaitAnswer(ctx context.Context, v *view, g *settlementGroup, end bucket.Instant) error {
 	if g.ask == nil {
-		return b.settleOwn(v, g)
+		return b.settleOwn(ctx, v, g, end)
 	}
 	if err := awaitAsk(ctx, g.ask); err != nil {
 		return err // the transport still uses the ask
@@ -176,13 +177,14 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *view, g *settlementGro
 }
 
 // settleOwn settles the settlements of g in this node's own store. If this node does not hold a key, the settlement stays in
-// b.left.
-func (b *settlements) settleOwn(v *view, g *settlementGroup) error {
+// b.left. It waits for replicas until end at most.
+func (b *settlements) settleOwn(ctx context.Context, v *view, g *settlementGroup, end bucket.Instant) error {
+	var replicas []replica
 	now := b.now()
 	for _, i := range g.of {
 		s := &b.all[i]
-		err := bucket.ErrMoved
-		if p := v.table.Partition(ring.Hash(s.Key)); b.core.Decides(now) {
+		p, err := v.table.Partition(ring.Hash(s.Key)), bucket.ErrMoved
+		if b.core.Decides(now) {
 			var dropped <-chan struct{}
 			b.answers[i], dropped, err = b.settleHere(now, p, s)
 			if dropped != nil {
@@ -194,7 +196,12 @@ func (b *settlements) settleOwn(v *view, g *settlementGroup) error {
 			b.left = append(b.left, i)
 		case err != nil:
 			return err
+		default:
+			replicas = b.addSettled(replicas, p, s, end)
 		}
+	}
+	if len(replicas) > 0 {
+		b.replicateAll(ctx, replicas)
 	}
 	return nil
 }

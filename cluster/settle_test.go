@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -104,4 +105,52 @@ func TestReservationsOfSharesAreSettled(t *testing.T) {
 			})
 		})
 	}
+}
+
+// If a reservation has the durability sync, its holder may die right after the settlement, and the next holder still has the settled
+// cost. That holds for costs below and above the reservation, and also after the reservation has moved to another holder.
+func TestSyncSettlementSurvivesHolder(t *testing.T) {
+	for _, cost := range []int64{10, 300} {
+		for _, at := range []string{"the holder", "another node"} {
+			for _, hasMoved := range []bool{false, true} {
+				t.Run(fmt.Sprint(cost, " at ", at, ", moved ", hasMoved), func(t *testing.T) {
+					bubble.Test(t, func(t *testing.T) {
+						if left := settleAndKill(t, cost, at == "the holder", hasMoved); left != 1000-cost {
+							t.Errorf("%d tokens are left, want %d", left, 1000-cost)
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
+// settleAndKill reserves 100 tokens of a quota of 1,000, settles them at cost, and kills the holder at once. It returns the tokens
+// that the next holder has.
+func settleAndKill(t *testing.T, cost int64, atHolder, hasMoved bool) int64 {
+	c := clustertest.Start(t, "a", "b", "c", "d")
+	r := bucket.Request{Key: c.KeyAt("d", "k"), Limit: limit(t, "quota 1000"), Cost: 100, ID: "call", Reserve: time.Hour, Durability: bucket.Sync}
+	if d, err := c.Node("a").Check(t.Context(), r); err != nil || !d.Allowed {
+		t.Fatal(d, err)
+	}
+	if hasMoved {
+		c.Leave("d")
+	}
+	time.Sleep(5 * time.Second)
+	holder := c.Holder(r.Key)
+	other := slices.DeleteFunc(c.Names(), func(name string) bool { return name == holder })[0]
+	asked := other
+	if atHolder {
+		asked = holder
+	}
+	if answers, err := c.Node(asked).Settle(t.Context(), bucket.Settlement{Key: r.Key, ID: r.ID, Cost: cost}); err != nil || !answers[0].Known {
+		t.Fatal(answers, err)
+	}
+	c.Kill(holder)
+	time.Sleep(5 * time.Second)
+	d, err := c.Node(other).Peek(t.Context(), r.Key, r.Limit)
+	if err != nil || d.Degraded {
+		t.Fatal(d, err)
+	}
+	return d.Remaining
 }
