@@ -4,16 +4,16 @@
 #	e2e/compare/against.sh COMMIT PACKAGE BENCH [FILE...]
 #	e2e/compare/against.sh af89e55 cluster 'Here/Check'
 #
-# The order of functions in a binary alone changes a benchmark by up to a tenth. So each side is linked in LAYOUTS random orders,
-# and the binaries run in turns, each benchmark for BENCH_TIME. Each FILE is a benchmark's source that is copied to the commit's tree,
-# for a benchmark that the commit lacks.
+# The order of functions in a binary alone changes a benchmark by up to a tenth. So each side is linked in LAYOUTS random orders.
+# The binaries run in turns for ROUNDS rounds, each benchmark for BENCH_TIME. The fastest run of each binary counts, because a shared
+# machine only ever slows a run down. Each FILE is copied to the commit's tree, for a benchmark that the commit lacks.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 if [[ $# -lt 3 ]]; then
 	echo "usage: $0 COMMIT PACKAGE BENCH [FILE...]" >&2
 	exit 2
 fi
-commit=$1 package=$2 bench=$3 layouts=${LAYOUTS:-10} bench_time=${BENCH_TIME:-300ms}
+commit=$1 package=$2 bench=$3 layouts=${LAYOUTS:-8} rounds=${ROUNDS:-6} bench_time=${BENCH_TIME:-100ms}
 shift 3
 make --silent tool-benchstat
 
@@ -31,14 +31,22 @@ for layout in $(seq "$layouts"); do
 		go -C "$(tree $side)" test -c -vet=off -trimpath -buildvcs=false -ldflags "-randlayout=$layout" -o "$dir/$side.$layout" "./$package"
 	done
 done
-for layout in $(seq "$layouts"); do
-	sides=(before after)
-	((layout % 2)) || sides=(after before)
-	for side in "${sides[@]}"; do
-		(cd "$(tree "$side")/$package" && "$dir/$side.$layout" -test.run '^$' -test.bench "$bench" -test.benchtime "$bench_time") >>"$dir/$side" || {
-			tail "$dir/$side" >&2
-			exit 1
-		}
+for round in $(seq "$rounds"); do
+	for layout in $(seq "$layouts"); do
+		sides=(before after)
+		(((round + layout) % 2)) || sides=(after before)
+		for side in "${sides[@]}"; do
+			binary=$dir/$side.$layout
+			(cd "$(tree "$side")/$package" && "$binary" -test.run '^$' -test.bench "$bench" -test.benchtime "$bench_time") >>"$binary.txt" || {
+				tail "$binary.txt" >&2
+				exit 1
+			}
+		done
 	done
+done
+for side in before after; do
+	for runs in "$dir/$side".*.txt; do
+		grep '^Benchmark.* ns/op' "$runs" | sort -k1,1 -k3,3g | awk '!seen[$1]++'
+	done >"$dir/$side"
 done
 .tools/benchstat before="$dir/before" after="$dir/after"
