@@ -72,8 +72,10 @@ func (c *checker) checkAllRemote(ctx context.Context, reqs []bucket.Request) (bu
 		if !again {
 			j.cacheDenials(sent, turn)
 			j.recordDemands()
+			j.releaseAsks()
 			return j.decisions, nil
 		}
+		j.releaseAsks()
 		if j.isMoving {
 			s.silentUntil = s.movingUntil
 		}
@@ -203,6 +205,15 @@ func (j *jointCheck) sendAsks(ctx context.Context) {
 		g.ask.Checks = j.appendChecks(g.ask.Checks, g)
 		g.onEnd = j.traceAsk(ctx, g.ask, m)
 		m.peer.Ask(g.ask)
+	}
+}
+
+// releaseAsks releases the asks of all groups, which must be done.
+func (j *jointCheck) releaseAsks() {
+	for i := range j.groups {
+		if a := j.groups[i].ask; a != nil {
+			j.releaseAsk(a)
+		}
 	}
 }
 
