@@ -1,52 +1,57 @@
 #!/usr/bin/env bash
-# Compares the benchmarks of this checkout with those of a commit:
+# Compares the benchmarks of this checkout with those of a commit, on Linux. It prints their cost here divided by their cost there.
 #
 #	e2e/compare/against.sh COMMIT PACKAGE BENCH [FILE...]
-#	e2e/compare/against.sh af89e55 cluster 'Here/Check'
+#	e2e/compare/against.sh af89e55 bucket '^BenchmarkTakeAll$'
 #
-# The order of functions in a binary alone changes a benchmark by up to a tenth. So each side is linked in LAYOUTS random orders.
-# The binaries run in turns for ROUNDS rounds, each benchmark for BENCH_TIME. The fastest run of each binary counts, because a shared
-# machine only ever slows a run down. Each FILE is copied to the commit's tree, for a benchmark that the commit lacks.
+# The speed of a shared machine changes by a third within seconds. So both sides run each benchmark at the same time on the same
+# core, for BENCH_TIME. The order of functions in a binary also changes a result by up to a tenth. So each side is linked in LAYOUTS
+# random orders, and the median of the ratios counts.
+#
+# The cost is the processor time if a benchmark reports it, and otherwise ns/op. Each FILE is copied to the commit's tree, for a
+# benchmark that the commit lacks.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 if [[ $# -lt 3 ]]; then
 	echo "usage: $0 COMMIT PACKAGE BENCH [FILE...]" >&2
 	exit 2
 fi
-commit=$1 package=$2 bench=$3 layouts=${LAYOUTS:-8} rounds=${ROUNDS:-6} bench_time=${BENCH_TIME:-100ms}
+commit=$1 package=$2 bench=$3 layouts=${LAYOUTS:-7} bench_time=${BENCH_TIME:-1s}
 shift 3
-make --silent tool-benchstat
 
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
+declare -A tree=([before]=$dir/tree [after]=$PWD)
 mkdir "$dir/tree"
 git archive "$commit" | tar -x -C "$dir/tree"
 for file in "$@"; do cp "$file" "$dir/tree/$file"; done
-
-# tree prints the folder of the side $1.
-tree() { if [[ $1 == before ]]; then echo "$dir/tree"; else echo "$PWD"; fi; }
-
 for layout in $(seq "$layouts"); do
 	for side in before after; do
-		go -C "$(tree $side)" test -c -vet=off -trimpath -buildvcs=false -ldflags "-randlayout=$layout" -o "$dir/$side.$layout" "./$package"
+		go -C "${tree[$side]}" test -c -vet=off -trimpath -buildvcs=false -ldflags "-randlayout=$layout" -o "$dir/$side.$layout" "./$package"
 	done
 done
-for round in $(seq "$rounds"); do
+core=$(awk -F '[\t,-]' '/^Cpus_allowed_list/ { print $2 }' /proc/self/status)
+
+# run SIDE LAYOUT BENCH TIME prints the name and the cost of each benchmark that matches BENCH.
+run() {
+	(cd "${tree[$1]}/$package" && taskset -c "$core" "$dir/$1.$2" -test.run '^$' -test.bench "$3" -test.benchtime "$4") |
+		awk '/^Benchmark.* ns\/op/ { cost = $3; for (i = 5; i < NF; i += 2) if ($(i + 1) ~ /^cpu-/) cost = $i; print $1, cost }'
+}
+
+run before 1 "$bench" 1x >"$dir/names"
+if [[ ! -s $dir/names ]]; then
+	echo "no benchmark of $package at $commit matches $bench" >&2
+	exit 1
+fi
+while read -r name _; do
+	exactly="^${name//\//\$/^}\$"
 	for layout in $(seq "$layouts"); do
-		sides=(before after)
-		(((round + layout) % 2)) || sides=(after before)
-		for side in "${sides[@]}"; do
-			binary=$dir/$side.$layout
-			(cd "$(tree "$side")/$package" && "$binary" -test.run '^$' -test.bench "$bench" -test.benchtime "$bench_time") >>"$binary.txt" || {
-				tail "$binary.txt" >&2
-				exit 1
-			}
-		done
-	done
-done
-for side in before after; do
-	for runs in "$dir/$side".*.txt; do
-		grep '^Benchmark.* ns/op' "$runs" | sort -k1,1 -k3,3g | awk '!seen[$1]++'
-	done >"$dir/$side"
-done
-.tools/benchstat before="$dir/before" after="$dir/after"
+		run before "$layout" "$exactly" "$bench_time" >"$dir/before" &
+		run after "$layout" "$exactly" "$bench_time" >"$dir/after"
+		wait $!
+		join "$dir/before" "$dir/after"
+	done | awk '{ print $3 / $2 }' | sort -g | awk -v name="$name" '{ ratio[NR] = $1 } END {
+		if (NR == 0) printf "%-50s is missing here\n", name
+		else printf "%-50s %.2f  (%.2f to %.2f)\n", name, (ratio[int((NR + 1) / 2)] + ratio[int(NR / 2) + 1]) / 2, ratio[1], ratio[NR]
+	}'
+done <"$dir/names"

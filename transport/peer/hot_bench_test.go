@@ -107,6 +107,7 @@ func BenchmarkHotKey(b *testing.B) {
 				}
 				b.ReportAllocs()
 				b.ResetTimer()
+				began := processorTime(b)
 				var running sync.WaitGroup
 				var leased, degraded atomic.Int64
 				callers := each * len(nodes)
@@ -125,6 +126,7 @@ func BenchmarkHotKey(b *testing.B) {
 				}
 				running.Wait()
 				all := float64((b.N/callers + 1) * callers)
+				b.ReportMetric(float64(processorTime(b)-began)/all, "cpu-ns/op")
 				b.ReportMetric(100*float64(leased.Load())/all, "%leased")
 				b.ReportMetric(100*float64(degraded.Load())/all, "%degraded")
 			})
