@@ -131,7 +131,7 @@ func (g *group) decide() bool {
 		if !g.recallDecision(i) {
 			plan, b := g.s.plans.at(item.plan), &g.work[item.work].bucket
 			b.TakeInto(g.now, plan, item.Request.Cost, &item.Decision)
-			if item.Decision.Allowed && item.Request.Cost > 0 {
+			if item.Decision.Allowed && item.Request.Cost > 0 && g.needsReceipt(item.Request) {
 				item.receipt = b.Receipt(plan, item.Request.Cost).Without(g.lentUnits(item))
 			}
 			if g.work[item.work].slots {
@@ -148,6 +148,10 @@ func (g *group) decide() bool {
 	}
 	return all
 }
+
+// needsReceipt reports whether the charge for r has to be remembered: for a refund, a repetition or a settlement. A reservation
+// always has an ID.
+func (g *group) needsReceipt(r *Request) bool { return r.ID != "" || g.by != (Attempt{}) }
 
 // lentUnits returns the units of item's bucket that are lent. The bucket owes at least as much.
 func (g *group) lentUnits(item *Item) int64 {
@@ -298,5 +302,7 @@ func (g *group) finishItem(item *Item) {
 	if weight := g.s.shardOf(item.Partition).sample(); weight != 0 {
 		g.s.top.Add(r.Key, weight)
 	}
-	g.holdCharge(item, round)
+	if g.needsReceipt(r) {
+		g.holdCharge(item, round)
+	}
 }

@@ -13,7 +13,7 @@ import (
 // is not held here, and ErrFull if there is no room for a new key. After an error, no tokens were taken. Take does not
 // keep the strings of r.
 func (s *Store) Take(now Instant, part int, r *Request) (d Decision, err error) {
-	err = s.TakeInto(now, part, r, &d)
+	err = s.takeIntoZero(now, part, r, &d)
 	return d, err
 }
 
@@ -21,6 +21,11 @@ func (s *Store) Take(now Instant, part int, r *Request) (d Decision, err error) 
 // the decision on, this saves a copy, which takes some 5 ns.
 func (s *Store) TakeInto(now Instant, part int, r *Request, d *Decision) error {
 	*d = Decision{}
+	return s.takeIntoZero(now, part, r, d)
+}
+
+// takeIntoZero is TakeInto for a *d that is zero already.
+func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) error {
 	if !s.hasPartition(part) {
 		return ErrMoved
 	}
@@ -31,12 +36,10 @@ func (s *Store) TakeInto(now Instant, part int, r *Request, d *Decision) error {
 	sh.mu.Lock()
 	if rec := sh.find(tag, r.Key); rec != nil && !sh.isFrozen(number) {
 		if plan := s.plans.at(rec.plan()); plan.Covers(r) {
-			if rec.bits&hasExtras != 0 {
-				s.refresh(now, part>>s.width, rec)
-			}
-			rec.bucket.TakeInto(now, plan, r.Cost, d)
-			if !d.Allowed && rec.bits&hasExtras != 0 {
-				s.awaitLoans(now, part>>s.width, rec, r.Cost, d)
+			if rec.bits&hasExtras == 0 {
+				rec.bucket.TakeInto(now, plan, r.Cost, d)
+			} else {
+				s.takeWithExtras(now, part>>s.width, rec, r.Cost, d)
 			}
 			if s.tracks.Load() && rec.bits&changed == 0 && d.Allowed && r.Cost > 0 && r.Durability != Ephemeral {
 				s.listChanged(part>>s.width, rec)
@@ -52,6 +55,15 @@ func (s *Store) TakeInto(now Instant, part int, r *Request, d *Decision) error {
 	isFrozen := sh.isFrozen(number)
 	sh.mu.Unlock()
 	return s.takeChecked(now, part, r, d, isFrozen)
+}
+
+// takeWithExtras takes cost from the bucket of rec, which has leases, reservations or a waiver. The caller has locked shard i.
+func (s *Store) takeWithExtras(now Instant, i int, rec *record, cost int64, d *Decision) {
+	s.refresh(now, i, rec)
+	rec.bucket.TakeInto(now, s.plans.at(rec.plan()), cost, d)
+	if !d.Allowed && rec.bits&hasExtras != 0 {
+		s.awaitLoans(now, i, rec, cost, d)
+	}
 }
 
 // takeChecked is TakeInto for all other requests: those for a new key, under another limit, with an ID, or with
