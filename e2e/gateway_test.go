@@ -127,6 +127,7 @@ routes:
 	b := fleet.Node("b")
 	unsettled := s.drop(b)                                      // these streams will break, or end without a settlement
 	unsettled += int64(metric(t, b, "noria_gateway_unsettled")) // these have ended
+	unsettled += int64(metric(t, b, "noria_gateway_given_up_total"))
 	b.Kill()
 	callers.Wait()
 	if why := s.wrong(); why != "" {
