@@ -21,7 +21,7 @@ type Remembered struct {
 	Gone bool
 }
 
-// A Store remembers one ID of NewCostID for every CostIDShare other IDs.
+// CostIDShare is the number of other IDs for which a Store remembers one ID of NewCostID.
 const CostIDShare = 4
 
 // costMark begins the IDs of NewCostID. Nodes of older versions do not know this mark, and treat these IDs like all
