@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/ring"
 )
 
 // A node accepts peers that send only one version. It refuses versions that are too old or too new, and gives the reason.
@@ -78,18 +79,14 @@ func TestTakenIsBounded(t *testing.T) {
 	if all.holds > maxHolds || all.holds < maxHolds-each {
 		t.Errorf("%d are remembered, want %d", all.holds, maxHolds)
 	}
-	if got := all.take(0, takenID{"a", 1}); got != nil {
+	if got := all.refund(0, takenID{"a", 1}); got != nil {
 		t.Error("the oldest is there")
 	}
 	last := takenID{"a", 2 * maxHolds / each}
-	if got := all.take(0, last); len(got) != each {
+	if got := all.refund(0, last); len(got) != each {
 		t.Errorf("the newest gives back %d, want %d", len(got), each)
 	}
-	if got := all.take(0, last); len(got) != 0 {
-		t.Errorf("the newest gives back %d once more, want nothing", len(got))
-	}
-	all.putBack(last, make([]bucket.Hold, each)) // a refund that failed
-	if got := all.take(0, last); len(got) != each {
+	if got := all.refund(0, last); len(got) != each {
 		t.Errorf("the newest gives back %d when it is said again, want %d", len(got), each)
 	}
 	all.sweep(bucket.Instant(takenAge))
@@ -98,5 +95,32 @@ func TestTakenIsBounded(t *testing.T) {
 	}
 	if all.sweep(bucket.Instant(takenAge + time.Nanosecond)); all.holds != 0 || len(all.entries) != 0 || all.queue != nil {
 		t.Errorf("%d of %d entries are left after their time", all.holds, len(all.entries))
+	}
+}
+
+// The keys of one take may be refunded one by one. A key whose partition is frozen at the first refund gets its tokens back later,
+// if its handoff is called off.
+func TestRefundAfterCalledOffHandoff(t *testing.T) {
+	n, end := stateNode(t, t.TempDir(), n0)
+	defer end()
+	var checks []Check
+	for _, key := range []string{"stays", "frozen"} {
+		p := ring.Partition(ring.Hash(key) % 16384)
+		checks = append(checks, Check{Partition: p, Request: bucket.Request{Key: key, Limit: bucket.Limit{Burst: 100}, Cost: 1}})
+	}
+	answer := func(op Op, checks []Check) {
+		if err := n.holder.doOperation(n.now(), "b", &Ask{Op: op, Hold: 7, Checks: checks}); err != nil {
+			t.Fatalf("operation %d: %v", op, err)
+		}
+	}
+	answer(OpTake, checks)
+	n.store.Freeze(int(checks[1].Partition))
+	answer(OpRefund, checks[:1])
+	n.store.Hold(int(checks[1].Partition))
+	answer(OpRefund, checks[1:])
+	for _, c := range checks {
+		if got := tokens(t, n, c.Request.Key, "quota 100", 0); got != 100 {
+			t.Errorf("%s has %d tokens, want 100", c.Request.Key, got)
+		}
 	}
 }

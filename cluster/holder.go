@@ -151,9 +151,7 @@ func attemptOf(from ring.Member, hold uint64) (a bucket.Attempt) {
 
 // onRefund gives back the tokens that an earlier ask with the same id took.
 func (h *holder) onRefund(now bucket.Instant, id takenID, a *Ask) error {
-	holds := h.taken.take(now, id)
-	if !h.refundHere(now, attemptOf(id.from, id.hold), a.Checks, holds) {
-		h.taken.putBack(id, holds)
+	if !h.refundHere(now, attemptOf(id.from, id.hold), a.Checks, h.taken.refund(now, id)) {
 		return bucket.ErrMoved
 	}
 	return nil

@@ -57,8 +57,9 @@ func (t *taken) add(now bucket.Instant, id takenID, holds []bucket.Hold) bool {
 	return true
 }
 
-// take removes and returns the holds of id, which the caller gives back. It records that id is refunded.
-func (t *taken) take(now bucket.Instant, id takenID) []bucket.Hold {
+// refund records that id is refunded, and returns its holds, which the caller gives up. It keeps them for further refunds of id,
+// because a hold cannot be given up while its partition is frozen. Giving it up twice has no effect.
+func (t *taken) refund(now bucket.Instant, id takenID) []bucket.Hold {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	entry, ok := t.entries[id]
@@ -66,19 +67,9 @@ func (t *taken) take(now bucket.Instant, id takenID) []bucket.Hold {
 		t.insert(now, id, takenEntry{at: now, isRefunded: true})
 		return nil
 	}
-	t.holds -= len(entry.holds)
-	t.entries[id] = takenEntry{at: entry.at, isRefunded: true}
+	entry.isRefunded = true
+	t.entries[id] = entry
 	return entry.holds
-}
-
-// putBack records the given holds under id again, because the caller could not give all of them back. The next take returns them.
-func (t *taken) putBack(id takenID, holds []bucket.Hold) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if entry, ok := t.entries[id]; ok {
-		t.holds += len(holds)
-		t.entries[id] = takenEntry{holds: holds, at: entry.at, isRefunded: true}
-	}
 }
 
 // insert adds an entry for id, which has none, and drops old ones. The caller holds mu.
