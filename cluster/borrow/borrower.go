@@ -8,7 +8,7 @@
 // LeaseFor and LongFor in cluster/core/lease.go are the durations of a normal and of a long lease. How many tokens a node asks
 // for, and when, is in size.go. This line runs the tests of leases, and no others:
 //
-//	go test ./cluster ./cluster/borrow -run Lease
+//	go test ./cluster ./cluster/borrow ./transport/client -run Lease
 package borrow
 
 import (

@@ -149,9 +149,10 @@ func (r *replay) Read(b []byte) (int, error) {
 	return copy(b, r.text), nil
 }
 
-func (r *replay) Write(b []byte) (int, error)     { return len(b), nil }
-func (r *replay) Close() error                    { return nil }
-func (r *replay) SetReadDeadline(time.Time) error { return nil }
+func (r *replay) Write(b []byte) (int, error)      { return len(b), nil }
+func (r *replay) Close() error                     { return nil }
+func (r *replay) SetReadDeadline(time.Time) error  { return nil }
+func (r *replay) SetWriteDeadline(time.Time) error { return nil }
 
 // An admitter allows everything.
 type admitter struct{ redis.Limiter }
