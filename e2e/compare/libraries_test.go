@@ -43,11 +43,12 @@ func (r *replay) Read(b []byte) (int, error) {
 	return copy(b, r.text), nil
 }
 
-func (r *replay) Write(b []byte) (int, error)     { return len(b), nil }
-func (r *replay) Close() error                    { r.once.Do(func() { close(r.closed) }); return nil }
-func (r *replay) SetReadDeadline(time.Time) error { return nil }
-func (r *replay) RemoteAddr() net.Addr            { return r.Addr() }
-func (r *replay) Addr() net.Addr                  { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 6379} }
+func (r *replay) Write(b []byte) (int, error)      { return len(b), nil }
+func (r *replay) Close() error                     { r.once.Do(func() { close(r.closed) }); return nil }
+func (r *replay) SetReadDeadline(time.Time) error  { return nil }
+func (r *replay) SetWriteDeadline(time.Time) error { return nil }
+func (r *replay) RemoteAddr() net.Addr             { return r.Addr() }
+func (r *replay) Addr() net.Addr                   { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 6379} }
 
 // Accept returns r once. After that, it waits until r is closed.
 func (r *replay) Accept() (net.Conn, error) {
