@@ -81,14 +81,14 @@ func (c *charge) recordGivenUp(by Attempt) {
 // keyCharges is the bookkeeping for the charges of one key. Only two kinds of keys need it: a key that has a named
 // charge, and a key whose debt was lowered after a charge.
 type keyCharges struct {
-	key       shardKey           // a copy that shares no memory with requests
-	loweredAt uint64             // how many charges the shard had seen when the bucket's debt was last lowered
-	count     int                // charges in the queue
-	here      credits            // for charges that were made here
-	there     credits            // for imported charges
-	named     map[uint64]*charge // nil for none
-	imported  []*charge
-	changes   []holdChange // for replicas
+	key       shardKey              // a copy that shares no memory with requests
+	loweredAt uint64                // how many charges the shard had seen when the bucket's debt was last lowered
+	count     int                   // charges in the queue
+	here      credits               // for charges that were made here
+	there     credits               // for imported charges
+	named     map[uint64]*charge    // nil for none
+	imported  map[Attempt][]*charge // the charges that an attempt holds by imported holds; nil for none
+	changes   []holdChange          // for replicas
 }
 
 // shardCharges has the charges of a shard. It is guarded by the shard's mu, and fills one cache line.
@@ -320,8 +320,8 @@ func (s *Store) dropCharge(i int, c *charge) {
 	if k.named[c.name] == c {
 		delete(k.named, c.name)
 	}
-	if at := slices.Index(k.imported, c); at >= 0 {
-		k.imported = slices.Delete(k.imported, at, at+1)
+	for _, by := range c.attempts {
+		c.unlistImportedHold(by)
 	}
 	k.changes = slices.DeleteFunc(k.changes, func(h holdChange) bool { return h.charge == c })
 	k.count--
@@ -462,14 +462,4 @@ func (q *chargeQueue) all() iter.Seq[*charge] {
 			}
 		}
 	}
-}
-
-// newest returns the last charge of partition part, nil if there is none.
-func (q *chargeQueue) newest(part int) *charge {
-	for i := len(q.charges) - 1; i >= q.head; i-- {
-		if c := q.charges[i].charge; c != nil && c.part == part {
-			return c
-		}
-	}
-	return nil
 }

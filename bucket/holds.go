@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/noriahq/noria/bucket/limit"
 )
@@ -212,23 +211,15 @@ func (s *Store) exportHold(now Instant, c *charge, by Attempt) Reserved {
 	return r
 }
 
-// undecidedFor limits which charges move with their partition: a charge moves only if it is at most this much older
-// than the partition's last charge. Most attempts are decided in a millisecond, and all of them within half a second.
-// Attempts with older charges have succeeded.
-const undecidedFor = 2 * time.Second
-
-// exportHolds returns the holds on charges of partition part that attempts may still give up.
+// exportHolds returns the holds on charges of partition part that attempts may still give up. Even an old hold is
+// among them, because the node that gives it up may have been paused, or may not have reached the holder.
 func (s *Store) exportHolds(now Instant, part int) (holds []Reserved) {
 	all := s.charges[part>>s.width]
 	if all == nil {
 		return nil
 	}
-	from := Instant(0)
-	if c := all.queue.newest(part); c != nil {
-		from = c.at - Instant(undecidedFor)
-	}
 	for c := range all.queue.all() {
-		if c.part != part || c.final || c.at < from {
+		if c.part != part || c.final || c.until < now {
 			continue
 		}
 		s.nameCharge(c)
@@ -266,6 +257,7 @@ func (s *Store) importHold(now Instant, part int, number uint16, r *Reserved) {
 	case !c.final:
 		if !slices.Contains(c.attempts, by) {
 			c.attempts = append(c.attempts, by)
+			c.listImportedHold(by)
 		}
 		c.until = max(c.until, now+Instant(min(r.Left, unnamedFor)))
 		s.confirmInBothCopies(now, c, r.Least)
@@ -277,6 +269,7 @@ func (s *Store) importHold(now Instant, part int, number uint16, r *Reserved) {
 func (c *charge) importGivenUp(by Attempt, units int64) {
 	if at := slices.Index(c.attempts, by); at >= 0 {
 		c.attempts = slices.Delete(c.attempts, at, at+1)
+		c.unlistImportedHold(by)
 	}
 	if len(c.attempts) == 0 {
 		c.final, c.refunded = true, true
@@ -308,8 +301,32 @@ func (s *Store) importNewCharge(now Instant, part int, number uint16, name uint6
 	}
 	c.attempts = c.attemptRoom[:]
 	s.addCharge(now, c)
-	k.imported = append(k.imported, c)
+	c.listImportedHold(by)
 	s.importReceipt(now, c, r)
+}
+
+// listImportedHold records that Cancel has to find c for the given attempt. c must have keyCharges.
+func (c *charge) listImportedHold(by Attempt) {
+	k := c.siblings
+	if k.imported == nil {
+		k.imported = make(map[Attempt][]*charge)
+	}
+	k.imported[by] = append(k.imported[by], c)
+}
+
+// unlistImportedHold undoes listImportedHold. It does nothing if the hold is not listed.
+func (c *charge) unlistImportedHold(by Attempt) {
+	k := c.siblings
+	if k == nil {
+		return
+	}
+	switch all := k.imported[by]; {
+	case !slices.Contains(all, c):
+	case len(all) == 1:
+		delete(k.imported, by)
+	default: // a copy, because Cancel may be reading the list
+		k.imported[by] = slices.DeleteFunc(slices.Clone(all), func(o *charge) bool { return o == c })
+	}
 }
 
 // importReceipt sets the receipt of c from r, a hold on c. If the bucket owes more than r.Debt, it comes from a copy

@@ -193,3 +193,24 @@ func TestHoldsOvertake(t *testing.T) {
 		}
 	}
 }
+
+// An attempt can give up its hold for all of HoldFor, even if the partition has moved and has got newer charges since.
+func TestOldHoldsMove(t *testing.T) {
+	from, to := storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})
+	to.Freeze(0)
+	r := &Request{Key: "k", Limit: Limit{Burst: 100}, Cost: 1}
+	first := Instant(time.Second)
+	last := first + Instant(HoldFor) - 1
+	for i, now := range []Instant{first, last} {
+		if _, err := from.TakeFor(now, []Item{{Request: r}}, Attempt{1, uint64(i + 1)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	movePartition(t, last, 0, from, to)
+	if err := to.Cancel(last, 0, r, Attempt{1, 1}); err != nil {
+		t.Fatal(err)
+	}
+	if d, err := to.Take(last, 0, &Request{Key: r.Key, Limit: r.Limit}); err != nil || d.Remaining != 99 {
+		t.Errorf("after one of two charges was given up: %+v, %v; want 99 left", d, err)
+	}
+}

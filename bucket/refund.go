@@ -55,7 +55,7 @@ func (s *Store) Cancel(now Instant, part int, r *Request, by Attempt) error {
 		c.id = strings.Clone(r.ID)
 		s.giveUpHold(now, c, by)
 	}
-	for _, c := range k.imported {
+	for _, c := range k.imported[by] {
 		if name == 0 || c.name == name {
 			s.giveUpHold(now, c, by)
 		}
@@ -72,6 +72,7 @@ func (s *Store) giveUpHold(now Instant, c *charge, by Attempt) {
 		return
 	}
 	c.recordGivenUp(by)
+	c.unlistImportedHold(by)
 	if c.attempts = slices.Delete(c.attempts, at, at+1); len(c.attempts) == 0 {
 		c.final, c.refunded = true, true
 		if c.name == 0 && !c.isReplicated && !c.imported { // no other node knows the charge
