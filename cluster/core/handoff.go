@@ -27,6 +27,7 @@ type chunks struct {
 
 	cold     bool              // the partition has lost buckets before
 	partial  bool              // the sender does not have all buckets
+	last     bool              // the stale buckets are the last ones of their holder: see lastOfHolder
 	reserved []bucket.Reserved // reservations, which are imported when all buckets have arrived
 }
 
@@ -43,6 +44,18 @@ func (c *chunks) add(i int) bool {
 	c.got[i/64] |= bit
 	c.left--
 	return true
+}
+
+// heldTerm returns the term at which the holder of the arrived buckets stopped deciding. It returns 0 if they may be an older copy.
+// pl is one of their parcels.
+func (c *chunks) heldTerm(pl *Parcel) Term {
+	switch {
+	case !pl.Stale: // the holder itself has sent them, for the next term
+		return max(pl.Term, 1) - 1
+	case c.last:
+		return pl.Term
+	}
+	return 0
 }
 
 // A fetchRequest is a replica that a member asked for in a round.
@@ -106,6 +119,9 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	if q.sentStale && q.completeTerm < q.ownTerm {
 		parcels[0].Cold, parcels[0].ColdFor = true, incomplete
 	}
+	if q.sentStale && n.hasAllOf(p, q.ownTerm) {
+		parcels = markLastOfHolder(parcels, first)
+	}
 	q.parcelsOut = int32(len(parcels))
 	k.add(parcels...)
 }
@@ -162,6 +178,8 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		_ = n.Store.ImportIDs(now, p, pl.IDs)
 		q.incoming.reserved = append(q.incoming.reserved, pl.Reserved...)
 		switch {
+		case !pl.Cold && pl.ColdFor == lastOfHolder:
+			q.incoming.last = true
 		case pl.Cold && pl.ColdFor == incomplete:
 			q.incoming.partial = true
 		case pl.Cold:
@@ -179,7 +197,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	}
 	repeated := pl.Term <= q.ownTerm
 	if pl.Stale || repeated || !n.IsDeciding(now) {
-		n.takeStale(from, p, pl.Term)
+		n.takeStale(from, pl)
 		n.claim.claimAt = now
 		return true, true
 	}
@@ -196,11 +214,12 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	return true, true
 }
 
-// takeStale records that stale buckets of p have arrived. They are merged, but do not make this node the holder. If
-// nobody holds p, it is still an orphan.
-func (n *Core) takeStale(from *member, p int, term Term) {
+// takeStale records that stale buckets have arrived, with pl as their last parcel. They are merged, but do not make this node the
+// holder. If nobody holds the partition, it is still an orphan.
+func (n *Core) takeStale(from *member, pl *Parcel) {
+	p, term := int(pl.Partition), pl.Term
 	q := &n.parts[p]
-	whole := q.partialFrom != from && !q.incoming.partial
+	whole, held := q.partialFrom != from && !q.incoming.partial, q.incoming.heldTerm(pl)
 	switch {
 	case q.incoming.cold:
 		q.lostTerm = 0 // an earlier holder had lost buckets too
@@ -212,7 +231,7 @@ func (n *Core) takeStale(from *member, p int, term Term) {
 		return
 	}
 	if whole {
-		q.completeTerm = max(q.completeTerm, term)
+		q.completeTerm, q.heldTerm = max(q.completeTerm, term), max(q.heldTerm, held)
 	}
 	if q.state == sending { // this node has become the target again, and does not know whether p had arrived elsewhere
 		n.makeStale(p)
@@ -288,6 +307,9 @@ func (n *Core) sendFetched(now bucket.Instant, m *member) {
 			first.Term = q.replicaTerm
 			parcels := n.cutParcels(now, f.p, n.Replicas, first)
 			parcels[0].markCold(now, n.Replicas)
+			if q.replicaWhole == lastWhole {
+				parcels = markLastOfHolder(parcels, first)
+			}
 			k.add(parcels...)
 		case q.savedTerm > 0:
 			first.Term = q.savedTerm

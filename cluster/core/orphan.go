@@ -64,9 +64,9 @@ func (n *Core) nextReplica(p int, best replica) *member {
 	return best.at
 }
 
-// hasAllOf reports whether this node held p at the given term or a later one, and still has those buckets. A replica of that term
-// must not be merged into them. It has nothing to add, and if it is older than the reset of a bucket, its larger debt would undo
-// the reset.
+// hasAllOf reports whether this node has the last buckets of a holder of p, at the given term or a later one. A replica of that
+// term must not be merged into them. It has nothing to add, and if it is older than a reset or a refund, its larger debt would
+// undo that.
 func (n *Core) hasAllOf(p int, term Term) bool {
 	q := &n.parts[p]
 	return q.state != away && q.heldTerm >= term

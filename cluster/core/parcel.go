@@ -42,6 +42,21 @@ func (n *Core) cutParcels(now bucket.Instant, p int, of *bucket.Store, first Par
 // not know this value, and treat the buckets as lost.
 const incomplete = -1
 
+// lastOfHolder is the value of ColdFor, without Cold, in a stale handoff with the buckets that a holder had when it stopped
+// deciding. The receiver then merges no replica of that term into them: see hasAllOf. Older nodes ignore this value.
+const lastOfHolder = -2
+
+// markLastOfHolder adds a parcel with the mark lastOfHolder to the given ones. The argument first is their template. The mark
+// needs a parcel of its own, because the first one may have to say that the partition is cold.
+func markLastOfHolder(parcels []Parcel, first Parcel) []Parcel {
+	first.Chunk, first.ColdFor = len(parcels), lastOfHolder
+	parcels = append(parcels, first)
+	for i := range parcels {
+		parcels[i].Chunks = len(parcels)
+	}
+	return parcels
+}
+
 // markCold records in p, the first parcel of a partition, whether the partition has lost buckets before.
 func (p *Parcel) markCold(now bucket.Instant, of *bucket.Store) {
 	if since, cold := of.Cold(int(p.Partition)); cold {

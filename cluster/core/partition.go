@@ -27,7 +27,7 @@ type partition struct {
 
 	ownTerm      Term // the term at which this node last held the partition
 	completeTerm Term // the highest term for which this node has all buckets
-	heldTerm     Term // if this node was the holder and still has the buckets: the term at which it stopped deciding; otherwise 0
+	heldTerm     Term // if the buckets here are those of a holder that stopped deciding, this node or another: its term; otherwise 0
 	lostTerm     Term // if buckets were lost when this node became the holder: their term; otherwise 0
 
 	// These fields are for a partition that this node claims.
@@ -227,7 +227,7 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 		if q.replicaTerm == term && q.completeTerm > 0 { // changes of that term may have arrived already
 			q.replicaWhole = max(q.replicaWhole, firstWhole)
 		}
-		if q.replicaTerm == term && q.heldTerm >= term { // this node was the holder at that term, so no replica can have more
+		if q.replicaTerm == term && q.heldTerm >= term { // these are the last buckets of that term, so no replica can have more
 			q.replicaSeq, q.replicaWhole = lastWhole, lastWhole
 		}
 		q.replicaFrom, q.maybeLastCopy = holder, holder == nil || holder.gone

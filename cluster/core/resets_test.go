@@ -67,3 +67,61 @@ func TestResetSurvivesCuts(t *testing.T) {
 		}
 	}
 }
+
+// The last buckets of a holder may reach the next one without making it the holder. It then starts the partition as an orphan,
+// and must not merge an older replica into them. The larger debt of that replica would undo the last resets and refunds.
+func TestResetSurvivesInterruptedHandoff(t *testing.T) {
+	noReplicas := func(from, _ ring.Member, m *Message) bool { return from == "c" && m.Kind == Replicate }
+	fenceSender := func(l *lab, members ...ring.Member) {
+		l.drop = func(from, to ring.Member, _ *Message) bool { return from == "c" || to == "c" }
+		l.advance(2 * time.Second)
+		l.setMembers(members...)
+	}
+	for name, interrupt := range map[string]func(l *lab){
+		"a sender that leaves was cut off": func(l *lab) { fenceSender(l, "a", "b", "-c", "d") },
+		"the sender was cut off before a join": func(l *lab) {
+			l.start("e", false)
+			fenceSender(l, "a", "b", "c", "d", "e")
+		},
+		"the receiver is cut off": func(l *lab) {
+			l.drop = func(from, to ring.Member, m *Message) bool { return noReplicas(from, to, m) || m.Kind == Handoff }
+			l.setMembers("a", "b", "-c", "d")
+			l.advance(100 * time.Millisecond)
+			for _, handoffsArrive := range []bool{false, true} {
+				l.drop = func(from, to ring.Member, m *Message) bool {
+					return noReplicas(from, to, m) || from == "a" || m.Kind == Handoff && !handoffsArrive
+				}
+				l.advance(1500 * time.Millisecond)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLab(t, "a", "b", "c", "d")
+			for part := range simPartitions {
+				l.takeTokens(part, "k", 10)
+			}
+			l.settle()
+			var reset []int
+			for part := range simPartitions {
+				if c := l.cores["c"]; c.parts[part].state == holding && c.Store.Reset(part, "k") == nil {
+					reset = append(reset, part)
+				}
+			}
+			interrupt(l)
+			l.drop = noReplicas
+			l.settle()
+			moved := 0
+			for _, part := range reset {
+				if l.cores["c"].parts[part].state == away {
+					moved++
+				}
+				if !l.takeTokens(part, "k", 10) {
+					t.Errorf("the bucket of partition %d is not full", part)
+				}
+			}
+			if moved == 0 {
+				t.Errorf("none of c's %d partitions has moved", len(reset))
+			}
+		})
+	}
+}
