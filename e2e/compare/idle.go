@@ -20,6 +20,7 @@ type idle struct {
 	Nodes int     `json:"nodes"`
 	CPU   samples `json:"cpu_percent"` // of one processor
 	MB    samples `json:"resident_mb"`
+	OwnMB samples `json:"own_mb"` // without the pages of files
 }
 
 // measureIdle measures a node alone and a fleet of three at the same time. All of them have no requests. Before the measurement
@@ -65,6 +66,7 @@ func (r *run) measureIdle(ctx context.Context) error {
 		for k := range s.nodes {
 			cost.CPU = append(cost.CPU, 100*float64(after[i][k].time-before[i][k].time)/float64(took))
 			cost.MB = append(cost.MB, float64(after[i][k].resident)/1e6)
+			cost.OwnMB = append(cost.OwnMB, float64(after[i][k].resident-after[i][k].shared)/1e6)
 		}
 		r.results.Idles = append(r.results.Idles, cost)
 	}
@@ -85,6 +87,7 @@ func pause(ctx context.Context, d time.Duration) error {
 type cost struct {
 	time     time.Duration // of the processor
 	resident int64         // memory in bytes
+	shared   int64         // the part of resident that is pages of files, such as the binary
 }
 
 // costsOf returns the costs of each node of all fleets.
@@ -118,7 +121,11 @@ func costOf(pid int) (cost, error) {
 		c.time += time.Duration(ns)
 	}
 	pages, err := fieldOf(proc+"/statm", 1)
-	c.resident = pages * int64(os.Getpagesize())
+	if err != nil {
+		return cost{}, err
+	}
+	shared, err := fieldOf(proc+"/statm", 2)
+	c.resident, c.shared = pages*int64(os.Getpagesize()), shared*int64(os.Getpagesize())
 	return c, err
 }
 
@@ -163,10 +170,11 @@ func (rs *results) writeIdle(p *page) {
 	}
 	p.para("## Nodes that nobody asks")
 	p.para("`noria serve` with all ports open and no requests, 40 seconds after its start. The processor time of a node, in percent of one " +
-		"processor, and its resident memory, which includes the pages of the binary. ± is over the nodes of the fleet.")
-	p.head("fleet", "processor time, %", "memory, MB")
+		"processor, and its resident memory, which includes the pages of the binary. Own memory is without these: nodes on one " +
+		"machine share them, and the system takes them back when it needs them. ± is over the nodes of the fleet.")
+	p.head("fleet", "processor time, %", "memory, MB", "own memory, MB")
 	for _, i := range rs.Idles {
-		p.row(fleetOf(i.Nodes), figure(i.CPU, ""), figure(i.MB, ""))
+		p.row(fleetOf(i.Nodes), figure(i.CPU, ""), figure(i.MB, ""), figure(i.OwnMB, ""))
 	}
 	p.gap()
 }

@@ -19,8 +19,8 @@ func TestCostOf(t *testing.T) {
 	for began := time.Now(); time.Since(began) < 20*time.Millisecond; { // works
 	}
 	after, err := costOf(os.Getpid())
-	if err != nil || after.time <= before.time || after.resident < 1e6 {
-		t.Errorf("costs %+v and then %+v, %v; want more time, and some MB", before, after, err)
+	if err != nil || after.time <= before.time || after.shared <= 0 || after.resident-after.shared < 1e6 {
+		t.Errorf("costs %+v and then %+v, %v; want more time, pages of the binary, and some MB besides", before, after, err)
 	}
 	if _, err := costOf(-1); err == nil {
 		t.Error("a process that does not exist has a cost")

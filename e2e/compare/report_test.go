@@ -99,7 +99,7 @@ func sampleServices(rs *results) {
 			},
 		},
 	}
-	rs.Idles = []*idle{{Nodes: 1, CPU: samples{0.08}, MB: samples{22}}, {Nodes: 3, CPU: samples{0.5, 0.4, 0.6}, MB: samples{32, 31, 33}}}
+	rs.Idles = []*idle{{Nodes: 1, CPU: samples{0.08}, MB: samples{22}, OwnMB: samples{15}}, {Nodes: 3, CPU: samples{0.5, 0.4, 0.6}, MB: samples{32, 31, 33}, OwnMB: samples{16, 17, 16}}}
 	rs.Replicas = []replicaCost{{Keys: 1000, Holder: 61, Replica: 52}}
 	for _, way := range []string{nodeWay, apiWay} {
 		for _, n := range []int{1, 3} {

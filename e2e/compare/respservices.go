@@ -15,13 +15,16 @@ const (
 	respPrefix = "RESP: "
 	respRedis  = respPrefix + "Redis, GCRA in Lua"
 	respCrab   = respPrefix + "throttlecrab"
+	respUnlent = respPrefix + "Noria, 3 nodes, never lent"
 )
 
 // respNoria returns the name of the way over Redis' protocol to Noria.
 func respNoria(nodes int) string { return respPrefix + "Noria, " + fleetOf(nodes) }
 
 // respOrder returns the names of all ways over Redis' protocol, in the order of the page.
-func respOrder() []string { return []string{respNoria(1), respNoria(3), respRedis, respCrab} }
+func respOrder() []string {
+	return []string{respNoria(1), respNoria(3), respUnlent, respRedis, respCrab}
+}
 
 // respJobs returns the jobs of services over Redis' protocol.
 func respJobs() []job { return append(jobs(spread, 1, manyCallers), jobs(piped, 1, manyCallers)...) }
@@ -45,19 +48,23 @@ func (rs *remotes) addRESP(name string, open func(context.Context) (*respServer,
 
 // addServedRESP adds fleets of the binary of noria that are asked over Redis' protocol.
 func (rs *remotes) addServedRESP(binary string) {
-	for _, n := range fleets() {
-		rs.addRESP(respNoria(n), func(ctx context.Context) (*respServer, []int, func(), error) {
-			s, err := startServed(ctx, binary, n)
+	add := func(name string, nodes int, command []string) {
+		rs.addRESP(name, func(ctx context.Context) (*respServer, []int, func(), error) {
+			s, err := startServed(ctx, binary, nodes)
 			if err != nil {
 				return nil, nil, nil, err
 			}
-			asked := &respServer{command: throttle("CL.THROTTLE", plenty()), allowed: ":0\r\n"}
+			asked := &respServer{command: command, allowed: ":0\r\n"}
 			for _, a := range s.addrs {
 				asked.addrs = append(asked.addrs, a.Redis)
 			}
 			return asked, s.pids(), s.end, nil
 		})
 	}
+	for _, n := range fleets() {
+		add(respNoria(n), n, throttle("CL.THROTTLE", plenty()))
+	}
+	add(respUnlent, 3, []string{"CL.THROTTLE", keyWord, "98", "1000", "1"}) // a burst of 99 is too small for leases
 }
 
 // throttle returns the words of a command for the limit l. name is redis-cell's command or another one with the same arguments.
@@ -83,7 +90,7 @@ func (rs *remotes) addThrottlecrab(ctx context.Context, r *run) {
 	}
 	path, err := exec.LookPath("throttlecrab-server")
 	if err != nil {
-		r.skip(respCrab, errors.New("there is no throttlecrab-server on the PATH; cargo install throttlecrab-server installs one"))
+		r.skip(respCrab, errors.New("there is no throttlecrab-server on the PATH; cargo install throttlecrab-server installs one, and needs protoc"))
 		return
 	}
 	r.results.Throttlecrab = crabVersion(ctx, path)

@@ -116,6 +116,10 @@ func (rs *results) remoteTargets() []target {
 			what: "forwarded checks, 64 callers: throughput of a bare stream, batched", bound: 0.5, unit: "×",
 			measured: many.PerSecond.over(rs.remote(remoteCase{bareBatch, spread, manyCallers}).PerSecond),
 		},
+		{
+			what: "forwarded checks, 64 callers: processor time of a bare stream, batched", bound: 1.3, most: true, unit: "×",
+			measured: many.CPU.over(rs.remote(remoteCase{bareBatch, spread, manyCallers}).CPU),
+		},
 		rs.publicShare(1), rs.publicShare(manyCallers),
 	}
 }

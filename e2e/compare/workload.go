@@ -65,7 +65,7 @@ func (j job) atOnce() int {
 // warmup returns the time before the measurement begins. A service that learns how often each of many keys is used
 // needs longer.
 func (j job) warmup() time.Duration {
-	if j.Load == spread && j.Of == manyCallers {
+	if j.Load == spread && j.Of == manyCallers || j.Load == piped {
 		return 6 * j.For
 	}
 	return j.For / 10
