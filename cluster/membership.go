@@ -24,13 +24,8 @@ type membership struct {
 	hasNewView chan struct{} // wakes knockWhileGone when the view has changed
 }
 
-const (
-	// contestTick is how often a node checks whether another one has its name.
-	contestTick = time.Second
-
-	// greetWait is how long a node may take to answer Transport.Greet.
-	greetWait = time.Second
-)
+// greetWait is how long a node may take to answer Transport.Greet.
+const greetWait = time.Second
 
 // watchMembers makes a new view of each set of members on which gossip settles, until ctx ends.
 func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
@@ -39,8 +34,6 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 	var turn turn
 	exited := exitedRuns{}
 	joined := m.joined
-	tick := time.NewTicker(contestTick)
-	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
@@ -52,7 +45,7 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 			exited.add(run)
 		case <-turn.come:
 			turn.hasCome = true
-		case <-tick.C: // a node with the same name may have started, or may answer again
+		case <-m.pulse.next(): // a node with the same name may have started, or may answer again
 			if err := m.contestName(ctx, g.View().Conflicts); err != nil {
 				return err
 			}

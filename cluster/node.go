@@ -234,6 +234,7 @@ func (n *Node) runCore(ctx context.Context) error {
 		case <-tick.C:
 			began := time.Now()
 			rest := n.tickCore(&hasTold)
+			n.pulse.onTick(began, rest)
 			next = began.Add(rest)
 			tick.Reset(time.Until(next))
 		}
@@ -269,52 +270,64 @@ func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
 
 const (
 	sweepTick = 250 * time.Millisecond
-	emptyTick = time.Second      // the interval while there is nothing to sweep
 	sweepTime = 30 * time.Second // the time in which each partition is swept once
 
 	// clockStep is how far the wall clock may move against the monotonic clock before the windows of limits are adjusted.
 	clockStep = 20 * time.Millisecond
 )
 
-// runSweeps drops full buckets, expired reservations and other memory that is not needed any more, until ctx ends. If the wall
+// runSweeps calls sweep until ctx ends: every sweepTick, or at each beat of the pulse while the node has no buckets. If the wall
 // clock was set, it adjusts the windows of limits.
 func (n *Node) runSweeps(ctx context.Context) error {
 	tick := time.NewTimer(sweepTick)
 	defer tick.Stop()
-	each := n.core.Partitions/int(sweepTime/sweepTick) + 1
-	epoch := n.base
-	for {
+	var beat <-chan struct{} // nil while the timer runs
+	for epoch := n.base; ; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
-			now := n.now()
-			n.store.Sweep(now, each)
-			if n.store.Expire(now) > 0 {
-				n.core.Stir()
-			}
-			n.replicas.Expire(now)
-			n.replicas.Sweep(now, each)
-			n.fallback.shares.Sweep(now, func(p ring.Partition) bucket.Instant { return n.lostSince(now, p) })
-			n.holder.taken.sweep(now)
-			n.refunds.review(now, bucket.Instant(n.silence.Load()), n.core.Route)
-			n.hot.Update(now, n.store)
-			n.watches.Sweep(now)
-			is, isSure := n.wallEpoch()
-			if step := is.Sub(epoch.Round(0)); isSure && step.Abs() > clockStep {
-				epoch = is
-				n.store.SetEpoch(epoch)
-				n.replicas.SetEpoch(epoch)
-				n.fallback.shares.SetEpoch(epoch)
-				n.log.Info("wall clock was set", "step", step)
-			}
-			if n.store.Stats().Keys+n.replicas.Stats().Keys > 0 {
-				tick.Reset(sweepTick)
-			} else {
-				tick.Reset(emptyTick)
-			}
+		case <-beat:
+		}
+		n.sweep(n.now())
+		epoch = n.followWallClock(epoch)
+		if beat = nil; n.store.Stats().Keys+n.replicas.Stats().Keys > 0 {
+			tick.Reset(sweepTick)
+		} else {
+			beat = n.pulse.next()
 		}
 	}
+}
+
+// sweep drops some full buckets, expired reservations and other memory that is not needed any more.
+func (n *Node) sweep(now bucket.Instant) {
+	each := n.core.Partitions/int(sweepTime/sweepTick) + 1
+	n.store.Sweep(now, each)
+	if n.store.Expire(now) > 0 {
+		n.core.Stir()
+	}
+	n.replicas.Expire(now)
+	n.replicas.Sweep(now, each)
+	n.fallback.shares.Sweep(now, func(p ring.Partition) bucket.Instant { return n.lostSince(now, p) })
+	n.holder.taken.sweep(now)
+	n.refunds.review(now, bucket.Instant(n.silence.Load()), n.core.Route)
+	n.hot.Update(now, n.store)
+	n.watches.Sweep(now)
+}
+
+// followWallClock adjusts the windows of limits if the wall time of Instant 0 is not the given one any more. It returns the wall
+// time that the stores use from then on.
+func (n *Node) followWallClock(epoch time.Time) time.Time {
+	is, isSure := n.wallEpoch()
+	step := is.Sub(epoch.Round(0))
+	if !isSure || step.Abs() <= clockStep {
+		return epoch
+	}
+	n.store.SetEpoch(is)
+	n.replicas.SetEpoch(is)
+	n.fallback.shares.SetEpoch(is)
+	n.log.Info("wall clock was set", "step", step)
+	return is
 }
 
 // wallEpoch returns the wall time of Instant 0. isSure is false if reading both clocks took too long, because this goroutine had

@@ -206,8 +206,10 @@ func (d *driver) warnOfMinority(ctx context.Context) error {
 		named         []ring.Member
 	)
 	for {
-		if err := d.sleep(ctx, time.Second); err != nil {
-			return err
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-d.pulse.next():
 		}
 		now := time.Now()
 		if d.view.Load() == nil || d.leaving.Load() || d.core.IsDeciding(d.now()) {

@@ -23,6 +23,7 @@ type self struct {
 	base   time.Time // wall time of Instant 0
 	clock  *clock.Clock
 	asks   sync.Pool // of *Ask
+	pulse  pulse
 
 	ready   chan struct{} // closed when the node serves and the others know it
 	leaving atomic.Bool

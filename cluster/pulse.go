@@ -1,0 +1,40 @@
+package cluster
+
+import (
+	"sync"
+	"time"
+)
+
+// pulseTime is the usual time between two beats of a pulse.
+const pulseTime = time.Second
+
+// A pulse wakes the goroutines that have a little work about once a second. It beats at a tick of the core, when the process is
+// awake anyway. A timer for each of them would wake an idle process each time, which costs more than their work.
+type pulse struct {
+	mu      sync.Mutex
+	waiting chan struct{} // closed at the next beat, nil if no goroutine waits; guarded by mu
+	last    time.Time     // of the last beat; guarded by mu
+}
+
+// next returns a channel that is closed at the next beat. While runCore runs, that is within pulseTime and one coreTick.
+func (p *pulse) next() <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.waiting == nil {
+		p.waiting = make(chan struct{})
+	}
+	return p.waiting
+}
+
+// onTick beats if the next tick of the core, after the given rest, would be too late for that.
+func (p *pulse) onTick(now time.Time, rest time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if now.Sub(p.last) <= pulseTime+coreTick-rest {
+		return
+	}
+	if p.last = now; p.waiting != nil {
+		close(p.waiting)
+		p.waiting = nil
+	}
+}
