@@ -88,6 +88,7 @@ type keyCharges struct {
 	there     credits               // for imported charges
 	named     map[uint64]*charge    // nil for none
 	imported  map[Attempt][]*charge // the charges that an attempt holds by imported holds; nil for none
+	refunds   []pastRefund          // the last ones under a limit that refills, the oldest first
 	changes   []holdChange          // for replicas
 }
 
@@ -98,24 +99,6 @@ type shardCharges struct {
 
 	byKey   map[shardKey]*keyCharges // nil for none
 	merging map[uint32]*merging      // partitions of which a copy is being imported, by their number
-}
-
-// credits count the tokens by which a bucket's debt was lowered since its keyCharges were created. The counts are
-// rounded up and do not include refill. The counts wrap.
-type credits struct {
-	given     uint64 // by refunds
-	forgotten uint64 // by resets, evictions, and changes of the limit
-	toCopies  uint64 // by refunds of charges that only one of two merged copies had; also counted in credits.given
-}
-
-// since returns by how many units c has grown from the given earlier value. Only units that count under p
-// are included (see Bucket.Refund).
-func (c credits) since(then credits, p *limit.Plan) int64 {
-	tokens := min(c.forgotten-then.forgotten, limit.MaxDebt)
-	if p.Refills() {
-		tokens += min(c.given-then.given, limit.MaxDebt)
-	}
-	return p.Units(int64(min(tokens, limit.MaxDebt)))
 }
 
 // attemptCounts count the attempts of TakeAll, and the charges of a Store.
@@ -173,79 +156,6 @@ func (s *Store) linkCharge(c *charge) {
 		c.siblings.count++
 		s.charges[c.part>>s.width].queue.recordLinked(c)
 	}
-}
-
-// openCredits returns the keyCharges in which to record that the debt of r's bucket, in shard i, is lowered. It
-// returns nil if no charge of the shard can get a refund.
-func (s *Store) openCredits(i int, r *record) *keyCharges {
-	all := s.charges[i]
-	if all == nil || all.queue.first() == nil {
-		return nil
-	}
-	k := s.openCharges(s.partitionOf(i, r), r.key())
-	k.loweredAt = all.queue.added
-	return k
-}
-
-// recordGiven records a refund of units under p. inOneCopy is the field inOneCopy of the refunded charge.
-func (k *keyCharges) recordGiven(p *limit.Plan, units int64, inOneCopy bool) {
-	tokens := p.TokensUp(units)
-	for _, c := range []*credits{&k.here, &k.there} {
-		c.given += tokens
-		if inOneCopy {
-			c.toCopies += tokens
-		}
-	}
-}
-
-// recordLowered records that the debt of r's bucket, in shard i, is lowered by units, other than by refill or a
-// refund.
-func (s *Store) recordLowered(i int, r *record, units int64) {
-	if units <= 0 {
-		return
-	}
-	if k := s.openCredits(i, r); k != nil {
-		tokens := s.plans.at(r.plan()).TokensUp(units)
-		k.here.forgotten += tokens
-		k.there.forgotten += tokens
-	}
-}
-
-// recordForgotten records that the debt of r's bucket, in shard i, is cancelled or converted to other units. Older
-// charges then get smaller refunds.
-func (s *Store) recordForgotten(i int, r *record) { s.recordLowered(i, r, r.bucket.Debt()) }
-
-// recordReplaced records that r's bucket, in shard i, is replaced by the holder's state, which lowers its debt by the
-// given number of tokens. The holder may not know the charges that were made here.
-func (s *Store) recordReplaced(i int, r *record, tokens uint64) {
-	if k := s.openCredits(i, r); k != nil {
-		k.here.forgotten += s.plans.at(r.plan()).TokensUp(r.bucket.Debt())
-		k.there.forgotten += tokens
-	}
-}
-
-// creditsOf returns the credits that count for c.
-func (k *keyCharges) creditsOf(c *charge) *credits {
-	if c.imported {
-		return &k.there
-	}
-	return &k.here
-}
-
-// loweredSince returns by how many units the debt of c's bucket was lowered after c, for Bucket.Refund.
-func (s *Store) loweredSince(c *charge) int64 {
-	k := c.siblings
-	if k == nil {
-		if k = s.findCharges(c.part, c.key.key); k == nil {
-			return 0
-		}
-	}
-	now, then := *k.creditsOf(c), c.credits
-	if c.inOneCopy && !c.plan.Refills() { // all refunds of such charges lower the same part of the debt
-		now.forgotten += now.toCopies
-		then.forgotten += then.toCopies
-	}
-	return now.since(then, c.plan)
 }
 
 // addCharge adds c, which is new.

@@ -205,7 +205,7 @@ func (s *Store) exportHold(now Instant, c *charge, by Attempt) Reserved {
 	default:
 		if rec := s.find(c.part, r.Key); rec != nil && s.plans.at(rec.plan()) == c.plan {
 			r.Debt = s.owed(now, c.part>>s.width, rec)
-			r.Least = rec.bucket.Slack(now, c.plan, c.receipt, s.loweredSince(c))
+			r.Least = rec.bucket.Slack(now, c.plan, c.receipt, s.loweredSince(now, rec, c, refundsRead))
 		}
 	}
 	return r
@@ -332,7 +332,7 @@ func (c *charge) unlistImportedHold(by Attempt) {
 // importReceipt sets the receipt of c from r, a hold on c. If the bucket owes more than r.Debt, it comes from a copy
 // without the charge, and there will be no refund.
 func (s *Store) importReceipt(now Instant, c *charge, r *Reserved) {
-	c.credits, c.receipt = c.siblings.there, limit.Receipt{}
+	c.credits, c.receipt = c.siblings.there, new(limit.Bucket).ReceiptOf(now, c.plan, c.plan.Units(r.Cost), 0)
 	i, rec := c.part>>s.width, s.find(c.part, r.Key)
 	if rec == nil || s.plans.at(rec.plan()) != c.plan {
 		return

@@ -100,12 +100,13 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 		return
 	}
 	s.refresh(now, i, r)
-	c.givenBack = r.bucket.Refund(now, c.plan, c.receipt, s.loweredSince(c))
+	since := s.loweredSince(now, r, c, refundsMost)
+	c.givenBack = r.bucket.Refund(now, c.plan, c.receipt, since)
 	if c.givenBack <= 0 {
 		return
 	}
 	if k := s.openCredits(i, r); k != nil {
-		k.recordGiven(c.plan, c.givenBack, c.inOneCopy)
+		k.recordRefund(&s.charges[i].queue, c, since)
 	}
 	if c.round == 0 {
 		s.lowerReturnable(i, r, c.at, c.givenBack)
@@ -240,7 +241,7 @@ func (s *Store) recordMerge(now Instant, part int, r *record, owed, came int64) 
 			continue
 		}
 		s.linkCharge(c)
-		c.copySlack = r.bucket.Slack(now, c.plan, c.receipt, s.loweredSince(c))
+		c.copySlack = r.bucket.Slack(now, c.plan, c.receipt, s.loweredSince(now, r, c, refundsRead))
 		c.boundRefund(now, r, min(c.copySlack, owes-came))
 		c.inOneCopy = true
 	}

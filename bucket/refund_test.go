@@ -2,8 +2,11 @@ package bucket
 
 import (
 	"math"
+	"slices"
 	"testing"
 	"time"
+
+	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket/limit"
 )
@@ -115,4 +118,71 @@ func TestReliefIsBounded(t *testing.T) {
 	if got, want := (credits{given: 2, forgotten: 1}).since(credits{given: math.MaxUint64}, p), 4*p.Units(1); got != want {
 		t.Errorf("4 tokens since a count wrapped = %d units, want %d", got, want)
 	}
+}
+
+// Attempts that overlap get their tokens back, in whichever order they give up and wherever the partition is by then. They cost
+// at most the refill of the time that they were open, and never leave more tokens than there would be without them.
+func TestOverlappingRefunds(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		l := Limit{Tokens: rapid.SampledFrom([]int64{1, 7, 1000}).Draw(rt, "tokens"), Per: time.Hour, Burst: 1000}
+		stores, without := [2]*Store{storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})}, storeOf(t, StoreConfig{})
+		stores[1].Freeze(0)
+		if rapid.Bool().Draw(rt, "refills fast") {
+			l.Per = time.Second
+		}
+		l.Queue = rapid.Int64Range(0, 1).Draw(rt, "queue")
+		const began = Instant(time.Second)
+		now, open, made := began, []Attempt(nil), uint64(0)
+		refund := map[Attempt]func(){}
+		take := func(s *Store, cost int64, by Attempt) {
+			items := []Item{{Request: &Request{Key: "k", Limit: l, Cost: cost}}}
+			holds, err := s.TakeFor(now, items, by)
+			if err != nil || !items[0].Decision.Allowed {
+				rt.Fatalf("a take of %d: %+v, %v", cost, items[0].Decision, err)
+			}
+			refund[by] = func() { s.Refund(now, holds) }
+		}
+		giveUp := func(i int) {
+			refund[open[i]]()
+			if err := stores[0].Cancel(now, 0, &Request{Key: "k", Limit: l}, open[i]); err != nil {
+				rt.Fatal(err)
+			}
+			open = slices.Delete(open, i, i+1)
+		}
+		for range rapid.IntRange(1, 40).Draw(rt, "steps") {
+			now += Instant(rapid.SampledFrom([]time.Duration{0, time.Microsecond, 3 * time.Millisecond, 200 * time.Millisecond}).Draw(rt, "pause"))
+			cost := rapid.Int64Range(1, 20).Draw(rt, "cost")
+			switch step := rapid.IntRange(0, 5).Draw(rt, "step"); {
+			case step == 0:
+				take(stores[0], cost, Attempt{})
+				take(without, cost, Attempt{})
+			case step == 1:
+				movePartition(t, now, 0, stores[0], stores[1])
+				stores[0], stores[1] = stores[1], stores[0]
+			case step < 4 || len(open) == 0:
+				made++
+				open = append(open, Attempt{1, made})
+				take(stores[0], cost, open[len(open)-1])
+			default:
+				giveUp(rapid.IntRange(0, len(open)-1).Draw(rt, "attempt"))
+			}
+		}
+		for len(open) > 0 {
+			if len(open)%2 == 0 { // so that the holds are imported ones
+				movePartition(t, now, 0, stores[0], stores[1])
+				stores[0], stores[1] = stores[1], stores[0]
+			}
+			giveUp(rapid.IntRange(0, len(open)-1).Draw(rt, "attempt"))
+		}
+		got, want := stores[0].debtOf(now, "k", l), without.debtOf(now, "k", l)
+		if refill := now.Sub(began) + time.Millisecond; got < want || got > want+refill {
+			rt.Fatalf("the bucket is full after %v, and without the attempts after %v", got, want)
+		}
+	})
+}
+
+// debtOf returns the time until the bucket of key in partition 0 is full.
+func (s *Store) debtOf(now Instant, key string, l Limit) time.Duration {
+	d, _ := s.Take(now, 0, &Request{Key: key, Limit: l}) // an error shows as a wrong time
+	return d.ResetAfter
 }

@@ -28,3 +28,10 @@ func (b *Bucket) lastTurn(now Instant, p *Plan, since int64) int64 {
 	}
 	return at + (over-1)/p.n + 1
 }
+
+// MayHaveWaiters reports whether requests may still wait for their turns in p's queue. The argument since is as in Refund. A
+// refund must then count all returned units, because these turns were promised before.
+func (b *Bucket) MayHaveWaiters(now Instant, p *Plan, since int64) bool {
+	_, hasQueue := p.kind.(queued)
+	return hasQueue && b.lastTurn(now, p, since) > p.ceil(now)
+}

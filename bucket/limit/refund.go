@@ -52,6 +52,18 @@ func (r Receipt) left(p *Plan, until, since int64) int64 {
 	return max(0, r.units+r.owed-int64(paid)-max(since, 0))
 }
 
+// Below returns a receipt without units for the debt that lies below the units of r. The argument since is as in Refund.
+func (r Receipt) Below(since int64) Receipt {
+	return Receipt{owed: r.owed - min(max(since, 0), MaxDebt), at: r.at}
+}
+
+// Covers reports whether the debt in r is at least as high as the debt in o, under a limit that refills. The argument since is
+// as in Refund, and applies to o. If so, a refund of the units above r does not count for the since of o.
+func (r Receipt) Covers(p *Plan, o Receipt, since int64) bool {
+	at := max(r.at, o.at)
+	return r.left(p, at, 0) >= o.left(p, at, since)
+}
+
 // ReceiptOf returns a receipt for units that were taken from a copy of b. The argument slack is the most that a refund
 // may return.
 func (b *Bucket) ReceiptOf(now Instant, p *Plan, units, slack int64) Receipt {
