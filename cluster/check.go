@@ -25,6 +25,7 @@ type checker struct {
 	counts   counts
 	watches  telemetry.Watches
 	rounds   sync.Pool // of *round
+	joints   sync.Pool // of *jointCheck
 }
 
 // Check decides on req. If another node holds its key, Check asks that holder. A denial is a Decision, not an error.

@@ -72,16 +72,17 @@ func (c *checker) checkAllRemote(ctx context.Context, reqs []bucket.Request) (bu
 		if !again {
 			j.cacheDenials(sent, turn)
 			j.recordDemands()
-			j.releaseAsks()
-			return j.decisions, nil
+			ds := j.decisions
+			j.release()
+			return ds, nil
 		}
-		j.releaseAsks()
 		if j.isMoving {
 			s.silentUntil = s.movingUntil
 		}
 		if j.hasExit {
 			c.awaitHeir(&s)
 		}
+		j.release()
 	}
 }
 
@@ -205,15 +206,6 @@ func (j *jointCheck) sendAsks(ctx context.Context) {
 		g.ask.Checks = j.appendChecks(g.ask.Checks, g)
 		g.onEnd = j.traceAsk(ctx, g.ask, m)
 		m.peer.Ask(g.ask)
-	}
-}
-
-// releaseAsks releases the asks of all groups, which must be done.
-func (j *jointCheck) releaseAsks() {
-	for i := range j.groups {
-		if a := j.groups[i].ask; a != nil {
-			j.releaseAsk(a)
-		}
 	}
 }
 

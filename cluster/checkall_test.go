@@ -166,3 +166,29 @@ func TestCheckAllWithImpatientClients(t *testing.T) {
 		})
 	}
 }
+
+// A check that on_lost has denied does not stay charged if its holder decides on it later, even if that holder has all its keys.
+func TestCheckAllAtOneLateHolder(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b", "c")
+		quota := limit(t, "quota 50")
+		var reqs []bucket.Request
+		for _, prefix := range []string{"first", "second"} {
+			reqs = append(reqs, bucket.Request{Key: c.KeyAt("b", prefix), Limit: quota, Cost: 10, OnLost: bucket.Deny})
+		}
+		if ds, err := c.Node("a").CheckAll(t.Context(), reqs); err != nil || !ds.Allowed() {
+			t.Fatalf("with a healthy holder: %+v, %v", ds, err)
+		}
+		c.Net.SetLatency(260 * time.Millisecond) // the answer comes just too late
+		if ds, err := c.Node("a").CheckAll(t.Context(), reqs); err != nil || ds.Allowed() {
+			t.Fatalf("with a slow holder: %+v, %v", ds, err)
+		}
+		c.Net.SetLatency(0)
+		time.Sleep(time.Second)
+		for _, r := range reqs {
+			if d, err := c.Node("b").Peek(t.Context(), r.Key, quota); err != nil || d.Remaining != 40 {
+				t.Errorf("%s: %+v, %v; want 40 left", r.Key, d, err)
+			}
+		}
+	})
+}

@@ -67,7 +67,7 @@ func (j *jointCheck) takeOwn(g *group, hold uint64) error {
 // to copies if replicas may still need them after the caller has gone.
 func (j *jointCheck) ownItems(g *group) []bucket.Item {
 	if j.needsReplica(g) {
-		return itemsOf(j.appendChecks(nil, g))
+		return appendItems(nil, j.appendChecks(nil, g))
 	}
 	items := make([]bucket.Item, len(g.reqs))
 	for k, i := range g.reqs {

@@ -40,10 +40,11 @@ const (
 // A member decides on a group only if it holds all of its partitions. So in the last attempt each partition has a group of its
 // own. Otherwise OnLost would decide on keys that have a holder, only because they share a group with a key that has none.
 func newJointCheck(c *checker, v *view, reqs []bucket.Request, isLast bool) *jointCheck {
-	j := &jointCheck{
-		checker: c, v: v, reqs: reqs, isLast: isLast,
-		decisions: make(bucket.Decisions, len(reqs)), groups: make([]group, 0, min(len(reqs), len(v.members))),
+	j, ok := c.joints.Get().(*jointCheck)
+	if !ok {
+		j = new(jointCheck)
 	}
+	j.checker, j.v, j.reqs, j.isLast, j.decisions = c, v, reqs, isLast, make(bucket.Decisions, len(reqs))
 	isSync, reserves := false, false
 	for i := range reqs {
 		h := ring.Hash(reqs[i].Key)
@@ -56,12 +57,27 @@ func newJointCheck(c *checker, v *view, reqs []bucket.Request, isLast bool) *joi
 		g := j.groupOf(to, p)
 		g.reqs = append(g.reqs, i)
 	}
-	if len(j.groups) > 1 || isSync && len(reqs) > 1 || reserves { // otherwise a single holder takes all or nothing, and a late answer costs little
+	// Even a single holder may have to give tokens back: it may decide after OnLost has denied the check.
+	if mayBeLate := isSync || len(j.groups) == 1 && j.groups[0].to != v.self; len(j.groups) > 1 || mayBeLate && len(reqs) > 1 || reserves {
 		for i := range j.groups {
 			j.groups[i].hold = c.lastHold.Add(1)
 		}
 	}
 	return j
+}
+
+// release releases the asks of all groups, which must be done, and keeps j's memory for another check. The decisions stay valid.
+func (j *jointCheck) release() {
+	for i := range j.groups {
+		g := &j.groups[i]
+		if g.ask != nil {
+			j.releaseAsk(g.ask)
+		}
+		*g = group{reqs: g.reqs[:0]}
+	}
+	c := j.checker
+	*j = jointCheck{groups: j.groups[:0]}
+	c.joints.Put(j)
 }
 
 // groupOf returns the group for a request of the partition p, and adds one if there is none. The argument to is the index of p's
@@ -79,6 +95,9 @@ func (j *jointCheck) groupOf(to int, p ring.Partition) *group {
 		if g := &j.groups[i]; g.to == want.to && g.only == want.only {
 			return g
 		}
+	}
+	if n := len(j.groups); n < cap(j.groups) {
+		want.reqs = j.groups[:n+1][n].reqs // empty: see release
 	}
 	j.groups = append(j.groups, want)
 	return &j.groups[len(j.groups)-1]

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,10 +32,18 @@ func needsReplica(op Op, r *bucket.Request, d *bucket.Decision) bool {
 // batchSize is the largest number of requests that takeAllHere decides on.
 const batchSize = 8
 
-// A localBatch is a buffer that takeAllHere reuses.
+// A localBatch is a buffer that takeAllHere and takeFor reuse.
 type localBatch struct {
 	reqs  [batchSize]bucket.Request
 	items [batchSize]bucket.Item
+}
+
+// newBatch returns an empty localBatch. The caller clears it and puts it back into h.batches.
+func (h *holder) newBatch() *localBatch {
+	if b, ok := h.batches.Get().(*localBatch); ok {
+		return b
+	}
+	return new(localBatch)
 }
 
 // takeAllHere decides on reqs if this node holds all of their keys, none needs a replica, and no limit is DenyAll. Otherwise, or
@@ -56,10 +65,7 @@ func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
 	if !h.core.Decides(now) {
 		return nil, nil
 	}
-	b, ok := h.batches.Get().(*localBatch)
-	if !ok {
-		b = new(localBatch)
-	}
+	b := h.newBatch()
 	items := b.items[:len(reqs)]
 	for i := range reqs {
 		b.reqs[i] = reqs[i]
@@ -117,7 +123,12 @@ func (h *holder) takeFor(now bucket.Instant, id takenID, a *Ask) error {
 	if id.hold != 0 && h.taken.isRefunded(id) {
 		return errRefunded
 	}
-	items := itemsOf(a.Checks)
+	b := h.newBatch()
+	items := appendItems(b.items[:0], a.Checks)
+	defer func() {
+		clear(b.items[:min(len(items), batchSize)])
+		h.batches.Put(b)
+	}()
 	holds, err := h.store.TakeFor(now, items, attemptOf(id.from, id.hold))
 	if err != nil {
 		return err
@@ -132,11 +143,11 @@ func (h *holder) takeFor(now bucket.Instant, id takenID, a *Ask) error {
 	return nil
 }
 
-// itemsOf converts checks to items for the store. The items point into the given slice.
-func itemsOf(checks []Check) []bucket.Item {
-	items := make([]bucket.Item, len(checks))
+// appendItems converts checks to items for the store, and appends these. They point into the slice of checks.
+func appendItems(items []bucket.Item, checks []Check) []bucket.Item {
+	items = slices.Grow(items, len(checks))
 	for i := range checks {
-		items[i] = bucket.Item{Partition: int(checks[i].Partition), Request: &checks[i].Request}
+		items = append(items, bucket.Item{Partition: int(checks[i].Partition), Request: &checks[i].Request})
 	}
 	return items
 }
