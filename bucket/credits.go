@@ -111,9 +111,9 @@ func (s *Store) loweredSince(at Instant, r *record, c *charge, most int) int64 {
 	return since - k.overcounted(c, now.total()-then.total(), most)
 }
 
-// A pastRefund is a refund under a limit that refills.
+// A pastRefund is a refund or a settlement under a limit that refills.
 type pastRefund struct {
-	below limit.Receipt // the debt below the refunded charge
+	below limit.Receipt // the debt below the returned units
 	plan  *limit.Plan
 	units int64  // that were returned
 	total uint64 // the total of keyCharges.here before the refund
@@ -129,15 +129,15 @@ const (
 	refundsRead = 1 << 7
 )
 
-// recordRefund records the refund of c. The argument q is the queue of c's shard, and since was the result of loweredSince.
-func (k *keyCharges) recordRefund(q *chargeQueue, c *charge, since int64) {
-	if c.plan.Refills() {
+// recordRefund records that a refund or a settlement has returned units under p. The argument below is the debt below these units,
+// and q is the queue of the key's shard. Call it before recordGiven.
+func (k *keyCharges) recordRefund(q *chargeQueue, p *limit.Plan, below limit.Receipt, units int64) {
+	if p.Refills() {
 		for len(k.refunds) > 0 && (len(k.refunds) >= refundsMost || k.refunds[0].added <= q.oldest()) {
 			k.refunds = k.refunds[1:]
 		}
-		k.refunds = append(k.refunds, pastRefund{c.receipt.Below(since), c.plan, c.givenBack, k.here.total(), q.added})
+		k.refunds = append(k.refunds, pastRefund{below, p, units, k.here.total(), q.added})
 	}
-	k.recordGiven(c.plan, c.givenBack, c.inOneCopy)
 }
 
 // overcounted returns how many units of the credits since c have not lowered c. These are the refunds of charges above c, and the

@@ -106,7 +106,8 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 		return
 	}
 	if k := s.openCredits(i, r); k != nil {
-		k.recordRefund(&s.charges[i].queue, c, since)
+		k.recordRefund(&s.charges[i].queue, c.plan, c.receipt.Below(since), c.givenBack)
+		k.recordGiven(c.plan, c.givenBack, c.inOneCopy)
 	}
 	if c.round == 0 {
 		s.lowerReturnable(i, r, c.at, c.givenBack)

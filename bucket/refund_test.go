@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"testing"
@@ -134,8 +135,16 @@ func TestOverlappingRefunds(t *testing.T) {
 		const began = Instant(time.Second)
 		now, open, made := began, []Attempt(nil), uint64(0)
 		refund := map[Attempt]func(){}
+		hasIDs := rapid.Bool().Draw(rt, "request IDs")
+		request := func(cost int64, by Attempt) *Request {
+			r := &Request{Key: "k", Limit: l, Cost: cost}
+			if hasIDs && by != (Attempt{}) {
+				r.ID = fmt.Sprint(by.Number)
+			}
+			return r
+		}
 		take := func(s *Store, cost int64, by Attempt) {
-			items := []Item{{Request: &Request{Key: "k", Limit: l, Cost: cost}}}
+			items := []Item{{Request: request(cost, by)}}
 			holds, err := s.TakeFor(now, items, by)
 			if err != nil || !items[0].Decision.Allowed {
 				rt.Fatalf("a take of %d: %+v, %v", cost, items[0].Decision, err)
@@ -144,7 +153,7 @@ func TestOverlappingRefunds(t *testing.T) {
 		}
 		giveUp := func(i int) {
 			refund[open[i]]()
-			if err := stores[0].Cancel(now, 0, &Request{Key: "k", Limit: l}, open[i]); err != nil {
+			if err := stores[0].Cancel(now, 0, request(0, open[i]), open[i]); err != nil {
 				rt.Fatal(err)
 			}
 			open = slices.Delete(open, i, i+1)
@@ -152,8 +161,12 @@ func TestOverlappingRefunds(t *testing.T) {
 		for range rapid.IntRange(1, 40).Draw(rt, "steps") {
 			now += Instant(rapid.SampledFrom([]time.Duration{0, time.Microsecond, 3 * time.Millisecond, 200 * time.Millisecond}).Draw(rt, "pause"))
 			cost := rapid.Int64Range(1, 20).Draw(rt, "cost")
-			switch step := rapid.IntRange(0, 5).Draw(rt, "step"); {
-			case step == 0:
+			switch step := rapid.IntRange(-1, 5).Draw(rt, "step"); {
+			case step < 0 && l.Queue == 0: // a limit with a queue has no reservations
+				made++
+				reserveAndSettle(rt, stores[0], now, l, fmt.Sprint("reserved ", made), cost)
+				take(without, cost, Attempt{})
+			case step <= 0:
 				take(stores[0], cost, Attempt{})
 				take(without, cost, Attempt{})
 			case step == 1:
@@ -181,8 +194,49 @@ func TestOverlappingRefunds(t *testing.T) {
 	})
 }
 
+// reserveAndSettle reserves more than cost of the key "k" in partition 0, and settles for cost at once.
+func reserveAndSettle(t *rapid.T, s *Store, now Instant, l Limit, id string, cost int64) {
+	if d, err := s.Take(now, 0, &Request{Key: "k", Limit: l, Cost: cost + 30, ID: id, Reserve: time.Minute}); err != nil || !d.Allowed {
+		t.Fatal(d, err)
+	}
+	if _, err := s.Settle(now, 0, &Settlement{Key: "k", ID: id, Cost: cost}); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // debtOf returns the time until the bucket of key in partition 0 is full.
 func (s *Store) debtOf(now Instant, key string, l Limit) time.Duration {
 	d, _ := s.Take(now, 0, &Request{Key: key, Limit: l}) // an error shows as a wrong time
 	return d.ResetAfter
+}
+
+// A reservation that is made after a charge, and settled before its refund, does not use up that refund. One that was made before
+// the charge lies below it, so the refund returns only what refill has left.
+func TestRefundAfterSettlement(t *testing.T) {
+	l := Limit{Tokens: 1, Per: time.Second, Burst: 100}
+	reserve := func(h holder) {
+		if d, err := h.s.Take(0, 0, &Request{Key: "k", Limit: l, Cost: 50, ID: "r", Reserve: time.Minute}); err != nil || !d.Allowed {
+			t.Fatal(d, err)
+		}
+	}
+	settle := func(h holder, cost int64) {
+		if _, err := h.s.Settle(0, 0, &Settlement{Key: "k", ID: "r", Cost: cost}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, cost := range []int64{0, 10} {
+		h := holder{t, storeOf(t, StoreConfig{Partitions: 1})}
+		holds := h.take(0, l, 4)
+		reserve(h)
+		settle(h, cost)
+		h.s.Refund(0, holds)
+		h.remains(0, l, 100-cost)
+	}
+	h := holder{t, storeOf(t, StoreConfig{Partitions: 1})}
+	reserve(h)
+	holds := h.take(0, l, 4)
+	settle(h, 0)
+	h.take(3*time.Second, l, 20)
+	h.s.Refund(Instant(3*time.Second), holds)
+	h.remains(3*time.Second, l, 80)
 }

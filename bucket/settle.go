@@ -95,12 +95,16 @@ func (s *Store) returnRest(now Instant, part int, res *reservation, st *Settleme
 		return
 	}
 	plan := s.plans.at(res.plan)
-	units := s.giveWithWaiver(now, i, r, plan.Units(res.cost-st.Cost), res.siblings.mostReturned(from), res.waived)
+	most, waived := res.siblings.mostReturned(from), s.waiverOf(i, r).Units
+	units := s.giveWithWaiver(now, i, r, plan.Units(res.cost-st.Cost), most, res.waived)
 	if units <= 0 {
 		return
 	}
 	res.siblings.lowerFrom(from, units)
 	if charges := s.openCredits(i, r); charges != nil {
+		if waived == 0 && res.waived == 0 { // otherwise most includes units that the bucket does not owe
+			charges.recordRefund(&s.charges[i].queue, plan, r.bucket.ReceiptOf(now, plan, 0, most-units), units)
+		}
 		charges.recordGiven(plan, units, false)
 	}
 	s.refresh(now, i, r)

@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -191,4 +192,36 @@ func TestCheckAllAtOneLateHolder(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A caller gives up on a check whose keys all have one slow holder. Nothing stays charged, or the check is charged once if the
+// caller repeats it at another node under the same ID.
+func TestCheckAllGivenUpAtOneHolder(t *testing.T) {
+	for id, want := range map[string]int64{"": 50, "again": 40} {
+		bubble.Test(t, func(t *testing.T) {
+			c := clustertest.Start(t, "a", "b", "c")
+			quota := limit(t, "quota 50")
+			var reqs []bucket.Request
+			for _, prefix := range []string{"first", "second"} {
+				reqs = append(reqs, bucket.Request{Key: c.KeyAt("b", prefix), Limit: quota, Cost: 10, ID: id, OnLost: bucket.Deny})
+			}
+			c.Net.SetLatency(20 * time.Millisecond)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer time.AfterFunc(30*time.Millisecond, cancel).Stop()
+			if ds, err := c.Node("a").CheckAll(ctx, reqs); !errors.Is(err, context.Canceled) {
+				t.Fatalf("a caller that gives up: %+v, %v", ds, err)
+			}
+			if id != "" {
+				if ds, err := c.Node("c").CheckAll(t.Context(), reqs); err != nil || !ds.Allowed() {
+					t.Fatalf("at another node: %+v, %v", ds, err)
+				}
+			}
+			time.Sleep(time.Second)
+			for _, r := range reqs {
+				if d, err := c.Node("b").Peek(t.Context(), r.Key, quota); err != nil || d.Remaining != want {
+					t.Errorf("ID %q, %s: %+v, %v; want %d left", id, r.Key, d, err, want)
+				}
+			}
+		})
+	}
 }
