@@ -57,8 +57,9 @@ func newJointCheck(c *checker, v *view, reqs []bucket.Request, isLast bool) *joi
 		g := j.groupOf(to, p)
 		g.reqs = append(g.reqs, i)
 	}
-	// Even a single holder may have to give tokens back: it may decide after OnLost has denied the check.
-	if mayBeLate := isSync || len(j.groups) == 1 && j.groups[0].to != v.self; len(j.groups) > 1 || mayBeLate && len(reqs) > 1 || reserves {
+	// Even a single holder may have to give tokens back, because its answer or its replica may come after OnLost has denied the check.
+	isAllHere := len(j.groups) == 1 && j.groups[0].to == v.self
+	if reserves || len(reqs) > 1 && (isSync || !isAllHere) {
 		for i := range j.groups {
 			j.groups[i].hold = c.lastHold.Add(1)
 		}

@@ -47,8 +47,8 @@ func (h *holder) newBatch() *localBatch {
 }
 
 // takeAllHere decides on reqs if this node holds all of their keys, none needs a replica, and no limit is DenyAll. Otherwise, or
-// if a partition has just moved, it returns nil and takes nothing. The caller need not check reqs, because the store does. A
-// check of three keys takes 0.9 us and 1 allocation, where a jointCheck takes 4.0 us and 10 allocations.
+// if a partition has just moved, it returns nil and takes nothing. The caller need not check reqs, because the store does. It
+// is much cheaper than a jointCheck: see BenchmarkAllHere.
 func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
 	v := h.view.Load()
 	if v == nil || len(reqs) == 0 || len(reqs) > batchSize {

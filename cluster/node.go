@@ -276,25 +276,25 @@ const (
 	clockStep = 20 * time.Millisecond
 )
 
-// runSweeps calls sweep until ctx ends: every sweepTick, or at each beat of the pulse while the node has no buckets. If the wall
+// runSweeps calls sweep until ctx ends: every sweepTick, or with the pulse while the node has no buckets. If the wall
 // clock was set, it adjusts the windows of limits.
 func (n *Node) runSweeps(ctx context.Context) error {
 	tick := time.NewTimer(sweepTick)
 	defer tick.Stop()
-	var beat <-chan struct{} // nil while the timer runs
+	var fired <-chan struct{} // nil while the timer runs
 	for epoch := n.base; ; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
-		case <-beat:
+		case <-fired:
 		}
 		n.sweep(n.now())
 		epoch = n.followWallClock(epoch)
-		if beat = nil; n.store.Stats().Keys+n.replicas.Stats().Keys > 0 {
+		if fired = nil; n.store.Stats().Keys+n.replicas.Stats().Keys > 0 {
 			tick.Reset(sweepTick)
 		} else {
-			beat = n.pulse.next()
+			fired = n.pulse.next()
 		}
 	}
 }

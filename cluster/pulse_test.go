@@ -5,26 +5,26 @@ import (
 	"time"
 )
 
-// A pulse beats about once a second however often the core ticks, and never leaves a longer gap.
+// A pulse fires about once a second however often the core ticks, and never leaves a longer gap.
 func TestPulse(t *testing.T) {
 	for _, rest := range []time.Duration{coreTick, 251 * time.Millisecond, 700 * time.Millisecond, time.Second} {
 		var p pulse
 		began := time.Unix(1000, 0)
-		last, beats := began, 0
+		last, count := began, 0
 		for now := began; now.Sub(began) < time.Minute; now = now.Add(rest) {
-			beat := p.next()
+			fired := p.next()
 			p.onTick(now, rest)
 			select {
-			case <-beat:
+			case <-fired:
 				if gap := now.Sub(last); gap > pulseTime+coreTick {
-					t.Fatalf("ticks every %v: no beat for %v", rest, gap)
+					t.Fatalf("ticks every %v: not fired for %v", rest, gap)
 				}
-				last, beats = now, beats+1
+				last, count = now, count+1
 			default:
 			}
 		}
-		if beats < 58 || beats > 90 {
-			t.Errorf("ticks every %v: %d beats in a minute", rest, beats)
+		if count < 58 || count > 90 {
+			t.Errorf("ticks every %v: fired %d times in a minute", rest, count)
 		}
 	}
 }

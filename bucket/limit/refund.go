@@ -57,8 +57,8 @@ func (r Receipt) Below(since int64) Receipt {
 	return Receipt{owed: r.owed - min(max(since, 0), MaxDebt), at: r.at}
 }
 
-// Covers reports whether the debt in r is at least as high as the debt in o, under a limit that refills. The argument since is
-// as in Refund, and applies to o. If so, a refund of the units above r does not count for the since of o.
+// Covers reports whether the debt in r is at least as high as the debt in o, under a limit that refills. If so, a refund of
+// units above r does not lower the debt in o. The argument since is the one that Refund would get for o.
 func (r Receipt) Covers(p *Plan, o Receipt, since int64) bool {
 	at := max(r.at, o.at)
 	return r.left(p, at, 0) >= o.left(p, at, since)

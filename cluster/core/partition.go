@@ -27,7 +27,7 @@ type partition struct {
 
 	ownTerm      Term // the term at which this node last held the partition
 	completeTerm Term // the highest term for which this node has all buckets
-	heldTerm     Term // if the buckets here are those of a holder that stopped deciding, this node or another: its term; otherwise 0
+	heldTerm     Term // the term of the holder, this node or another, whose last buckets are here; 0 if there is none
 	lostTerm     Term // if buckets were lost when this node became the holder: their term; otherwise 0
 
 	// These fields are for a partition that this node claims.
