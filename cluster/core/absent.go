@@ -22,6 +22,7 @@ func (n *Core) Gone(now bucket.Instant, r Run) {
 	if was, ok := n.settled[r.ID]; ok && was.boot <= r.Boot {
 		delete(n.settled, r.ID)
 	}
+	n.leavers.remove(r)
 	n.gateways.remove(r)
 	n.updateFence(now)
 }

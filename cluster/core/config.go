@@ -60,7 +60,7 @@ type Config struct {
 	// other about missing gateways. Default: 1s.
 	Call time.Duration
 
-	// Fence is how long a node keeps deciding without being heard by more than half of the members. Default: 1250ms. It
+	// Fence is how long a node keeps deciding without being heard by a majority of the members. Default: 1250ms. It
 	// must be shorter than the time in which the membership detects a dead node.
 	Fence time.Duration
 

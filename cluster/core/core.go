@@ -25,8 +25,10 @@
 //  7. If no replica is new enough, the partition is lost: its keys follow their cold start rule. It is also lost if no member
 //     knows a holder of it although every partition has had one. Members learn by gossip that every partition has had one.
 //  8. A node that leaves stays until another member has the replicas that it keeps.
-//  9. A node stops deciding [Config].Fence after the last moment at which more than half of the members heard it. From then
-//     on its buckets are stale: a node that claims them merges them, but does not become the holder that way.
+//  9. A node stops deciding [Config].Fence after the last moment at which a majority heard it. From then on its buckets are
+//     stale: a node that claims them merges them, but does not become the holder that way. A majority is more than half of the
+//     members that stay, or exactly half of them and more than half of those that leave. A member that disappears while it
+//     leaves may be behind a cut, so it still counts among those that leave.
 //  10. A member that disappears may decide until its fence ends. Until then the others start no orphan, unless the member's
 //     process has certainly ended.
 //  11. Two copies of a bucket are merged by taking the larger debt, so messages may arrive late, twice and in any order.
@@ -65,6 +67,7 @@ type Core struct {
 	epoch        uint64         // a hash of the view, with everything that nodes must agree on
 	viewAt       bucket.Instant // when the view came
 
+	leaving bool // this node is draining in its own view
 	founded bool // this node has heard that some partition has had a holder
 	allHeld bool // see AllHeld
 
@@ -72,6 +75,7 @@ type Core struct {
 	order    []*member               // the members, sorted by ID
 	settled  map[ring.Member]absence // members that are missing and still count for the majority
 	gone     map[ring.Member]absence // members that left, or whose processes are known to have ended
+	leavers  leaverSet
 	gateways gatewaySet
 	parts    []partition
 
@@ -101,20 +105,20 @@ type Core struct {
 	routeNames   atomic.Pointer[[]ring.Member]
 	routeNumbers map[ring.Member]int // by member: its number in routeNames, counted from 1
 
-	changes    []bucket.Change  // buffer of replicateChanges
-	sorting    []uint64         // buffer of sortByPartition
-	oneState   [1]bucket.State  // buffer of applyReplica
-	heardTimes []bucket.Instant // buffer of updateFence
-	fence      atomic.Int64     // the Instant at which this node stops deciding; see setFence
-	watches    atomic.Bool      // the owner rests, so Stir has to wake it
-	tickBy     atomic.Int64     // the deadline for the next Tick; a later Tick means that the process was paused
-	quickFence atomic.Int64     // min(fence, tickBy), or 0 while Stir has to wake the owner; most decisions read only this
-	stopped    bool             // this node has stopped deciding, because its fence ended
-	counted    atomic.Int64     // what Counted returns
-	resting    bool             // the owner rests: see Rest
-	quiet      bool             // beats are rare, because nothing happens: see Rest
-	moves      map[Move]int     // since the last call of Moves
-	takeovers  []Takeover       // since the last call of Takeovers
+	changes    []bucket.Change // buffer of replicateChanges
+	sorting    []uint64        // buffer of sortByPartition
+	oneState   [1]bucket.State // buffer of applyReplica
+	byHeard    []*member       // buffer of majorityUntil
+	fence      atomic.Int64    // the Instant at which this node stops deciding; see setFence
+	watches    atomic.Bool     // the owner rests, so Stir has to wake it
+	tickBy     atomic.Int64    // the deadline for the next Tick; a later Tick means that the process was paused
+	quickFence atomic.Int64    // min(fence, tickBy), or 0 while Stir has to wake the owner; most decisions read only this
+	stopped    bool            // this node has stopped deciding, because its fence ended
+	counted    atomic.Int64    // what Counted returns
+	resting    bool            // the owner rests: see Rest
+	quiet      bool            // beats are rare, because nothing happens: see Rest
+	moves      map[Move]int    // since the last call of Moves
+	takeovers  []Takeover      // since the last call of Takeovers
 }
 
 // A lingerer is a run of a member that may still decide, until a deadline.
@@ -151,7 +155,7 @@ func New(c Config) (*Core, error) {
 	n := &Core{
 		Config: c.withDefaults(), members: map[ring.Member]*member{}, settled: map[ring.Member]absence{},
 		gone: map[ring.Member]absence{}, lingering: map[ring.Member]lingerer{},
-		gateways: newGatewaySet(), me: &member{id: c.Self, route: routeSelf, gone: true},
+		leavers: newLeaverSet(), gateways: newGatewaySet(), me: &member{id: c.Self, route: routeSelf, gone: true},
 		parts: make([]partition, c.Partitions),
 	}
 	n.routes, n.routeNumbers = make([]atomic.Uint64, c.Partitions), map[ring.Member]int{c.Self: routeSelf}

@@ -1,8 +1,6 @@
 package core
 
 import (
-	"math"
-	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -37,27 +35,9 @@ func (n *Core) othersMayDecide(now bucket.Instant) bool {
 	return len(n.lingering) > 0
 }
 
-// hasMajority reports whether this node sees more than half of the members that count. It must not be a gateway.
-func (n *Core) hasMajority() bool { return 2*(len(n.members)+1) > n.Size() }
-
-// Counted returns how many nodes may answer while a holder is missing. These are the members that count for the majority, and the
-// gateways. It is safe for concurrent use.
-func (n *Core) Counted() int { return int(n.counted.Load()) }
-
-// Size returns how many members count for the majority.
-func (n *Core) Size() int {
-	size := len(n.members) + len(n.settled)
-	if !n.Gateway {
-		size++
-	}
-	return size
-}
-
-// updateFence computes when this node must stop deciding. That is Config.Fence after the last moment at which more than half of
-// the members certainly heard it. The node counts itself as one of them.
+// updateFence computes when this node must stop deciding, and stops it if that time has come.
 func (n *Core) updateFence(now bucket.Instant) {
-	size := n.Size()
-	n.counted.Store(int64(size + n.countGateways()))
+	n.counted.Store(int64(n.countAnswering()))
 	if n.Gateway {
 		return // a gateway never decides
 	}
@@ -65,21 +45,7 @@ func (n *Core) updateFence(now bucket.Instant) {
 		n.stopDeciding(now)
 		return
 	}
-	need := size / 2 // members besides this node
-	until := int64(math.MaxInt64)
-	if need > 0 {
-		heard := n.heardTimes[:0]
-		for _, m := range n.order {
-			heard = append(heard, m.heardAt)
-		}
-		n.heardTimes = heard
-		if len(heard) < need {
-			n.stopDeciding(now)
-			return
-		}
-		slices.Sort(heard)
-		until = int64(heard[len(heard)-need]) + int64(n.Fence)
-	}
+	until := n.majorityUntil()
 	if until <= int64(now) {
 		n.stopDeciding(now)
 		return
@@ -145,10 +111,4 @@ func (n *Core) stopDeciding(now bucket.Instant) {
 		case away, stale:
 		}
 	}
-}
-
-// Halved reports whether this node sees exactly half of the members that count for the majority, and no other member
-// can still be deciding. In that case neither side of the network cut has a majority, and no node decides.
-func (n *Core) Halved(now bucket.Instant) bool {
-	return !n.Gateway && !n.IsDeciding(now) && 2*(len(n.members)+1) == n.Size() && !n.othersMayDecide(now)
 }

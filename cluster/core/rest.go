@@ -97,7 +97,7 @@ func (n *Core) endRest() {
 // endRestAfter calls endRest after a message of the kind k, if there may be new work. A beat brings new work only if the number
 // of members that count has changed.
 func (n *Core) endRestAfter(k Kind) {
-	if k != Beat || n.Size()+n.countGateways() != n.Counted() {
+	if k != Beat || n.countAnswering() != n.Counted() {
 		n.endRest()
 	}
 }

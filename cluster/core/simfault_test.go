@@ -23,12 +23,13 @@ const (
 	everything
 	scenarios
 
-	blackouts = scenarios     // all nodes stop, and start again from saved state; only in TestSimSaved
-	pairs     = scenarios + 1 // two faults at once; only in TestSimPairs
+	blackouts    = scenarios     // all nodes stop, and start again from saved state; only in TestSimSaved
+	pairs        = scenarios + 1 // two faults at once; only in TestSimPairs
+	leavesInCuts = scenarios + 2 // several nodes leave while the network is cut; only in TestSimLeaves
 )
 
 func (k scenario) String() string {
-	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "everything", "blackouts", "pairs"}[k]
+	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "everything", "blackouts", "pairs", "leaves in cuts"}[k]
 }
 
 // onlyMoves reports whether nodes only join and leave.
@@ -41,18 +42,19 @@ func (s *sim) nextFault(until time.Duration) {
 		return
 	}
 	kinds := [...][]func(){
-		moves:      {s.join, s.leave, s.leaveAndReturn},
-		roughMoves: {s.join, s.leave, s.leaveAndReturn},
-		kills:      {s.kill, s.kill, s.joinAndKill},
-		deaths:     {s.killHost, s.join},
-		pauses:     {s.pause, s.pause, s.join},
-		cutsBoth:   {s.cut, s.cut, s.cutAndLeave},
-		cutsOneWay: {s.cutOneWay},
-		restarts:   {s.restart, s.restart, s.leaveAndReturn},
-		flaps:      {s.mistakeBySome, s.mistakeBySome, s.mistakeByAll},
-		blackouts:  {s.join, s.leave, s.blackout, s.blackout},
-		pairs:      {s.killBoth, s.joinAndKillBoth, s.tearAndKillBoth, s.killBothHosts, s.leaveAndKill, s.leaveAndKill, s.thawAndKillBoth, s.thawAndKillBoth, s.refillFleet},
-		everything: {s.join, s.leave, s.kill, s.killHost, s.pause, s.cut, s.cutOneWay, s.restart, s.mistakeBySome, s.mistakeByAll, s.cutAndLeave},
+		moves:        {s.join, s.leave, s.leaveAndReturn},
+		roughMoves:   {s.join, s.leave, s.leaveAndReturn},
+		kills:        {s.kill, s.kill, s.joinAndKill},
+		deaths:       {s.killHost, s.join},
+		pauses:       {s.pause, s.pause, s.join},
+		cutsBoth:     {s.cut, s.cut, s.cutAndLeave},
+		cutsOneWay:   {s.cutOneWay},
+		restarts:     {s.restart, s.restart, s.leaveAndReturn},
+		flaps:        {s.mistakeBySome, s.mistakeBySome, s.mistakeByAll},
+		blackouts:    {s.join, s.leave, s.blackout, s.blackout},
+		pairs:        {s.killBoth, s.joinAndKillBoth, s.tearAndKillBoth, s.killBothHosts, s.leaveAndKill, s.leaveAndKill, s.thawAndKillBoth, s.thawAndKillBoth, s.refillFleet},
+		leavesInCuts: {s.leaveTogetherAndCut},
+		everything:   {s.join, s.leave, s.kill, s.killHost, s.pause, s.cut, s.cutOneWay, s.restart, s.mistakeBySome, s.mistakeByAll, s.cutAndLeave},
 	}[s.kind]
 	next := kinds[s.rng.IntN(len(kinds))]
 	if s.renewFirst {

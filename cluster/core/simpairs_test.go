@@ -223,35 +223,16 @@ var pairSeeds = flag.Uint64("pair-seeds", pairsMost, "how many seeds TestSimPair
 // If all copies of a partition are lost at once, a key with a quota and the cold start Empty never gets tokens again.
 // If one copy is left, nothing is forgotten.
 func TestSimPairs(t *testing.T) {
-	tables := newTables()
-	if *seed != 0 {
-		s := newPairSim(*seed, noBug, tables)
-		s.keepNotes = true
-		err := s.runStory()
-		for _, n := range s.notes {
-			t.Log(n)
-		}
-		if err != nil {
-			t.Errorf("seed %d: %v", *seed, err)
-		}
-		return
-	}
-	var failed, lost atomic.Int64
-	eachSeed(*from, *pairSeeds, func(i uint64) bool {
-		s := newPairSim(i, noBug, tables)
-		if err := s.runStory(); err != nil {
-			t.Errorf("seed %d: %v", i, err)
-			failed.Add(1)
-		}
+	var lost atomic.Int64
+	trySeeds(t, *pairSeeds, newPairSim, func(s *sim) {
 		for _, n := range s.nodes {
 			lost.Add(int64(n.core.counts.Moved[Cold]))
 		}
-		return failed.Load() < 5
 	})
-	if lost.Load() < int64(*pairSeeds)/2 {
+	if *seed == 0 && lost.Load() < int64(*pairSeeds)/2 {
 		t.Errorf("only %d partitions were lost in %d seeds", lost.Load(), *pairSeeds)
 	}
-	t.Logf("%d seeds, %d partitions were lost", *pairSeeds, lost.Load())
+	t.Logf("%d partitions were lost", lost.Load())
 }
 
 // nextColdStart returns the cold start of the next key.

@@ -29,22 +29,27 @@ var savedBugs = []string{"saved-replaces", "saved-not-offered", "saved-ages-twic
 // pairBugs show only when two faults happen at once.
 var pairBugs = []string{"leaves-with-last-replica", "lost-is-never-held", "old-replica-trusted", "last-replica-forgotten", "newcomers-found-anew"}
 
+// leaveBug shows only when several nodes leave at once.
+const leaveBug = "leavers-vote"
+
 // foundBy has, for each planted bug, a seed whose story shows the bug. The search begins with that seed. If the simulator has
 // changed and the seed has another story, the search takes longer, but still finds the bug and logs the new seed.
 var foundBy = map[string]uint64{
 	"accept-any-handoff": 3391, "changes-lose-request-ids": 2, "decide-during-handoff": 6, "gateways-not-counted": 10, "gateways-vote": 10,
-	"gossip-is-believed": 18, "handoff-adds-debts": 29, "handoff-by-sender-clock": 1, "handoff-halves-debt": 2, "handoff-loses-buckets": 2,
+	"gossip-is-believed": 18, "handoff-adds-debts": 29, "handoff-by-sender-clock": 10, "handoff-halves-debt": 2, "handoff-loses-buckets": 2,
 	"handoff-loses-loans": 471, "handoff-loses-request-ids": 1, "handoff-loses-reservations": 3, "handoff-replaces": 1,
 	"held-partitions-unchecked": 695, "late-change-replaces": 84, "no-fence": 14, "no-replicas": 2, "orphan-from-any-replica": 462,
 	"orphan-without-all": 4, "replicas-not-repeated": 1824, "replicas-stay": 309, "resume-without-answer": 11, "settled-twice": 20,
 	"slots-never-expire": 3,
 
-	"redirect-without-end": 81, "lease-after-deadline": 1, "given-back-and-spent": 4, "returned-after-report": 42, "given-twice": 1,
+	"redirect-without-end": 81, "lease-after-deadline": 14, "given-back-and-spent": 4, "returned-after-report": 56, "given-twice": 1,
 	"gift-forgets-loans": 1,
 
 	"saved-replaces": 7, "saved-not-offered": 23, "saved-ages-twice": 4,
 
-	"leaves-with-last-replica": 13, "lost-is-never-held": 464, "old-replica-trusted": 195, "last-replica-forgotten": 2320, "newcomers-found-anew": 68,
+	"leaves-with-last-replica": 36, "lost-is-never-held": 483, "old-replica-trusted": 780, "last-replica-forgotten": 2591, "newcomers-found-anew": 68,
+
+	leaveBug: 55,
 }
 
 // findBug tries up to plantedMost seeds. It looks for one whose story breaks a promise with the planted bug, and keeps all
@@ -65,8 +70,8 @@ func findBug(t *testing.T, bug string, story func(seed uint64, bug string) error
 	}
 }
 
-// For each planted bug, one of a few hundred clusters breaks a promise. Other tests look for the staged bugs, savedBugs and
-// pairBugs.
+// For each planted bug, one of a few hundred clusters breaks a promise. Other tests look for the staged bugs, savedBugs,
+// pairBugs and leaveBug.
 func TestPlanted(t *testing.T) {
 	if plantedMost == 0 {
 		t.Skip("under the race detector it would take minutes, and finds the same without")
@@ -76,7 +81,7 @@ func TestPlanted(t *testing.T) {
 	}
 	tables := newTables()
 	for _, bug := range slices.Concat(planted.Names(), clientBugs) {
-		if scenes()[bug] != nil || slices.Contains(pairBugs, bug) || slices.Contains(savedBugs, bug) {
+		if scenes()[bug] != nil || slices.Contains(pairBugs, bug) || slices.Contains(savedBugs, bug) || bug == leaveBug {
 			continue
 		}
 		findBug(t, bug, func(seed uint64, bug string) error { return newSim(seed, bug, tables).runStory() })

@@ -121,6 +121,31 @@ func TestSim(t *testing.T) {
 		renewed.Load(), crashed.Load(), unknown.Load())
 }
 
+// trySeeds runs the stories of count seeds, or tells the story of the flag -seed. It calls ended with each fleet afterwards, on
+// several goroutines.
+func trySeeds(t *testing.T, count uint64, newFleet func(seed uint64, bug string, tables *simTables) *sim, ended func(*sim)) {
+	t.Helper()
+	tables, first := newTables(), *from
+	if *seed != 0 {
+		first, count = *seed, 1
+	}
+	var failed atomic.Int64
+	eachSeed(first, count, func(i uint64) bool {
+		s := newFleet(i, noBug, tables)
+		s.keepNotes = *seed != 0
+		err := s.runStory()
+		if s.keepNotes {
+			t.Log(strings.Join(s.notes, "\n"))
+		}
+		if err != nil {
+			t.Errorf("seed %d: %v", i, err)
+			failed.Add(1)
+		}
+		ended(s)
+		return failed.Load() < 5
+	})
+}
+
 // eachSeed calls a function for the given range of seeds, on all processors. It stops early if the function returns false.
 func eachSeed(from, count uint64, do func(seed uint64) (more bool)) {
 	var g errgroup.Group

@@ -98,10 +98,14 @@ func (s *sim) updateFaults() {
 	holders := s.voters()
 	agree := len(s.cuts) == 0 && len(holders) > 0
 	for _, n := range holders {
-		reach := 1
+		reach, stayingLead := 0, -s.dead // the lead is that of the staying nodes that hear n over those that do not
 		for _, o := range holders {
-			if o != n && s.hears(n, o) {
-				reach++
+			lead := -1
+			if o == n || s.hears(n, o) {
+				reach, lead = reach+1, 1
+			}
+			if !o.draining {
+				stayingLead += lead
 			}
 		}
 		switch {
@@ -110,7 +114,7 @@ func (s *sim) updateFaults() {
 		case n.unheardSince == open:
 			n.unheardSince = s.now
 		}
-		if s.now < n.paused || 2*reach <= len(holders)+s.dead {
+		if s.now < n.paused || 2*reach <= len(holders)+s.dead || stayingLead <= 0 && len(holders)-s.countStaying() > 1 {
 			s.beginFault(n)
 		} else {
 			s.endFault(n)

@@ -16,6 +16,8 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.checkFence(now)
 	n.expireAbsent(now, n.settled)
 	n.expireAbsent(now, n.gone)
+	n.expireAbsent(now, n.leavers.answering)
+	n.expireAbsent(now, n.leavers.silent)
 	n.expireAbsent(now, n.gateways.missed)
 	n.updateFence(now)
 	n.closeAfterPause(now)
@@ -124,6 +126,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	case Merge:
 		n.onMerge(now, msg, r)
 	}
+	n.announceLeaving(r)
 	return r
 }
 
@@ -173,7 +176,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 		r = nil // the reply comes from another run of the member
 	}
 	if r != nil && r.Known {
-		m.heardAt, m.epoch = max(m.heardAt, o.Sent), r.Epoch
+		m.heardAt, m.epoch, m.saysLeaving = max(m.heardAt, o.Sent), r.Epoch, r.isFromLeaving(m)
 		n.learnAbsent(now, r.Missed, r.Gone)
 		n.learnGateways(now, r.Gates)
 		n.founded = n.founded || r.Founded

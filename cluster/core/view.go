@@ -46,11 +46,12 @@ type Member struct {
 
 // A member is the state that a Core keeps for another node that is not a gateway.
 type member struct {
-	id       ring.Member
-	boot     uint64
-	route    uint64 // its number in Core.routeNames
-	draining bool
-	gone     bool // it has disappeared from the view, or another run has replaced it
+	id          ring.Member
+	boot        uint64
+	route       uint64 // its number in Core.routeNames
+	draining    bool
+	saysLeaving bool // its last reply said that it leaves, which gossip may not have told yet
+	gone        bool // it has disappeared from the view, or another run has replaced it
 
 	heardAt    bucket.Instant // the last time at which it certainly heard this node: the time at which its last answered message was sent
 	answeredAt bucket.Instant // when this node last answered it
@@ -88,11 +89,17 @@ func (m *member) name() ring.Member {
 // noIndex is the index of a node that is not in a table. It must differ from -1, which TargetIndex returns if there is no target.
 const noIndex = -2
 
-// View replaces this node's view of the membership by v. If a member is not in v any more, it has left if it was draining.
-// Otherwise it is treated as dead, and still counts for the majority.
+// View replaces this node's view of the membership by v. If a member is not in v any more, it has left if it was draining, and
+// counts only in a tie. Otherwise it is treated as dead, and still counts for the majority.
 func (n *Core) View(now bucket.Instant, v View) {
 	n.endRest()
 	n.checkFence(now)
+	for _, m := range v.Members {
+		n.leavers.remove(Run{ID: m.ID, Boot: m.Boot})
+		if m.ID == n.Self {
+			n.leaving = m.Draining
+		}
+	}
 	if n.updateGateways(now, v.Members) && n.hasSameHolders(v) { // only gateways have joined or left, so no partition moves
 		n.updateFence(now)
 		return
@@ -109,7 +116,11 @@ func (n *Core) View(now bucket.Instant, v View) {
 		delete(n.members, id)
 		m.gone = true
 		n.awaitFence(now, m)
-		if i < 0 && !m.draining {
+		switch {
+		case i >= 0: // another run has replaced it
+		case m.isLeaving():
+			n.addLeaver(now, m)
+		default:
 			n.addAbsent(now, Run{ID: id, Boot: m.boot})
 		}
 		n.dropMember(m)

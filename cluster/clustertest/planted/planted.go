@@ -98,10 +98,17 @@ func bugs() map[string][]edit {
 		"orphan-from-any-replica": {{"orphan.go", "if best.at == nil", "if BUG || best.at == nil"}},
 
 		// The majority.
-		"no-fence":             {{"fence.go", "if until <= int64(now)", "if BUG { until = math.MaxInt64 }\nOLD"}},
+		"no-fence":             {{"fence.go", "if until <= int64(now)", "if BUG { until = 1<<63 - 1 }\nOLD"}},
 		"gossip-is-believed":   {{"fence.go", "if n.Gateway || len(n.lingering) >= maxAbsent", "OLD || BUG"}},
-		"gateways-vote":        {{"fence.go", "if !n.Gateway {\n\t\tsize++\n\t}\n", "OLD if BUG { size += n.countGateways() }\n"}},
+		"gateways-vote":        {{"majority.go", "if all.staying > 0", "if BUG { all.staying += n.countGateways() }\nOLD"}},
 		"gateways-not-counted": {{"gate.go", "count := len(n.gateways.seen)", "if BUG { return 0 }\nOLD"}},
+
+		// This bug shows only when several nodes leave at once.
+		"leavers-vote": {
+			{"majority.go", "if all.staying > 0", "if BUG { return tally{staying: len(n.order) + 1}, tally{staying: n.Size()} }\nOLD"},
+			{"majority.go", "heard.add(n.leaving", "OLD && !BUG"},
+			{"majority.go", "heard.add(m.isLeaving()", "OLD && !BUG"},
+		},
 
 		// Saved state.
 		"saved-replaces": {

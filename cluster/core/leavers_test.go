@@ -1,0 +1,163 @@
+package core
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// newLeavingLab starts the nodes of both sides, and makes those leave whose names begin with "-". Then it cuts the sides apart,
+// before any partition has moved, and lets gossip notice the cut.
+func newLeavingLab(t *testing.T, left, right []ring.Member) *lab {
+	t.Helper()
+	l := newLab(t, slices.Concat(namesOf(left), namesOf(right))...)
+	l.setMembers(slices.Concat(left, right)...)
+	l.cut(namesOf(left), namesOf(right))
+	l.advance(1500 * time.Millisecond)
+	l.setMembers(left...)
+	l.setMembers(right...)
+	return l
+}
+
+// namesOf returns the given names without the mark of a node that leaves.
+func namesOf(ids []ring.Member) (names []ring.Member) {
+	for _, id := range ids {
+		names = append(names, ring.Member(strings.TrimPrefix(string(id), "-")))
+	}
+	return names
+}
+
+// deciders returns the names of the nodes that have a majority.
+func (l *lab) deciders() (names string) {
+	for _, id := range keysOf(l.cores) {
+		if l.cores[id].IsDeciding(l.now) {
+			names += string(id)
+		}
+	}
+	return names
+}
+
+// The nodes that stay make the majority, and those that leave break a tie.
+func TestCutWhileLeaving(t *testing.T) {
+	for _, c := range []struct {
+		left, right []ring.Member
+		want        string
+	}{
+		{[]ring.Member{"-a", "c"}, []ring.Member{"-b", "d"}, ""},
+		{[]ring.Member{"a"}, []ring.Member{"-b", "-c"}, "a"},
+		{[]ring.Member{"a", "b"}, []ring.Member{"c", "-d", "-e"}, "ab"},
+		{[]ring.Member{"a", "b"}, []ring.Member{"c", "-d"}, "ab"},
+		{[]ring.Member{"a"}, []ring.Member{"b", "-c"}, "bc"},
+		{[]ring.Member{"a", "-b"}, []ring.Member{"c", "-d", "-e"}, "cde"},
+	} {
+		l := newLeavingLab(t, c.left, c.right)
+		l.settle()
+		if got := l.deciders(); got != c.want || l.hasTwoHolders() {
+			t.Errorf("%v | %v: %q decide and hold %s, want %q", c.left, c.right, got, l.countHeld(), c.want)
+		}
+		if c.want != "" && strings.Contains(l.holders(), "-") {
+			t.Errorf("%v | %v: the majority holds only %s", c.left, c.right, l.holders())
+		}
+		for id, core := range l.cores {
+			if core.Halved(l.now) && c.want != "" {
+				t.Errorf("%v | %v: %s believes that no node decides", c.left, c.right, id)
+			}
+			if got := core.Counted(); got != len(l.cores) {
+				t.Errorf("%v | %v: %s divides a limit into %d shares, want one for each node", c.left, c.right, id, got)
+			}
+		}
+	}
+}
+
+// However a cut divides up to five nodes, and whichever of them leave, the two sides never both decide.
+func TestEveryCutWhileLeaving(t *testing.T) {
+	for size := 2; size <= 5; size++ {
+		for leftSize := 1; 2*leftSize <= size; leftSize++ {
+			for leftLeaving := range leftSize + 1 {
+				for rightLeaving := range size - leftSize + 1 {
+					left, right := someNodes('a', leftSize, leftLeaving), someNodes('p', size-leftSize, rightLeaving)
+					l := newLeavingLab(t, left, right)
+					l.settle()
+					if got := l.deciders(); strings.Contains(got, "a") && strings.Contains(got, "p") || l.hasTwoHolders() {
+						t.Errorf("%v | %v: %q decide and hold %s", left, right, got, l.countHeld())
+					}
+				}
+			}
+		}
+	}
+}
+
+// someNodes returns count names that begin at the given letter. The last of them leave.
+func someNodes(first rune, count, leaving int) (ids []ring.Member) {
+	for i := range count {
+		id := ring.Member(first + rune(i))
+		if i >= count-leaving {
+			id = "-" + id
+		}
+		ids = append(ids, id)
+	}
+	return ids
+}
+
+// Gossip tells each side only of the other side's leaving node. Its own leaving node says so in its replies.
+func TestLeavingUnknownToOwnSide(t *testing.T) {
+	l := newLab(t, "a", "b", "c", "d")
+	l.setMembers("-a", "-b", "c", "d")
+	l.sees["c"] = []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1, Draining: true}, {ID: "c", Boot: 1}, {ID: "d", Boot: 1}}
+	l.sees["d"] = []Member{{ID: "a", Boot: 1, Draining: true}, {ID: "b", Boot: 1}, {ID: "c", Boot: 1}, {ID: "d", Boot: 1}}
+	l.updateView("c")
+	l.updateView("d")
+	l.cut([]ring.Member{"a", "c"}, []ring.Member{"b", "d"})
+	l.advance(time.Second)
+	l.sees["c"] = []Member{{ID: "a", Boot: 1}, {ID: "c", Boot: 1}}
+	l.sees["d"] = []Member{{ID: "b", Boot: 1}, {ID: "d", Boot: 1}}
+	l.updateView("c")
+	l.updateView("d")
+	l.settle()
+	if got := l.deciders(); got != "" {
+		t.Errorf("%q decide, want none", got)
+	}
+}
+
+// If all nodes leave, the last ones go on deciding after the first have ended.
+func TestLastOfFleetDecides(t *testing.T) {
+	l := newLab(t, "a", "b", "c")
+	l.setMembers("-a", "-b", "-c")
+	l.settle()
+	delete(l.cores, "b")
+	delete(l.cores, "c")
+	l.setMembers("-a")
+	l.settle()
+	if got := l.deciders(); got != "a" {
+		t.Errorf("%q decide, want a", got)
+	}
+}
+
+// With one of three nodes dead, a second can still hand over all that it holds. A node that left earlier does not prevent that
+// once it is known to have ended, or is forgotten.
+func TestLeaveBesideDeadNode(t *testing.T) {
+	for name, earlier := range map[string]func(l *lab){
+		"ended":     func(l *lab) { l.cores["a"].Gone(l.now, Run{ID: "d", Boot: 1}) },
+		"forgotten": func(l *lab) { l.now += bucket.Instant(11 * time.Minute) },
+	} {
+		l := newLab(t, "a", "b", "c", "d")
+		l.setMembers("a", "b", "c", "-d")
+		l.settle()
+		delete(l.cores, "d")
+		l.setMembers("a", "b", "c")
+		earlier(l)
+		l.settle()
+		delete(l.cores, "c")
+		l.setMembers("a", "b")
+		l.settle()
+		l.setMembers("a", "-b")
+		l.settle()
+		if got, want := l.countHeld(), "a:16 b:0"; got != want {
+			t.Errorf("%s: %s, want %s", name, got, want)
+		}
+	}
+}
