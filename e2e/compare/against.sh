@@ -10,6 +10,9 @@
 #
 # The cost is the processor time if a benchmark reports it, and otherwise ns/op. Each FILE is copied to the commit's tree, for a
 # benchmark that the commit lacks.
+#
+# ns/op is right only while both sides share the core. If their setups take different times, as with a million keys, one side
+# measures alone and seems twice as fast. Run such a benchmark on each side in turns instead.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 if [[ $# -lt 3 ]]; then
