@@ -161,3 +161,49 @@ func TestLeaveBesideDeadNode(t *testing.T) {
 		}
 	}
 }
+
+// Two nodes leave and are cut off together. Then the cut changes, and each of them is back beside one of the nodes that stay.
+func TestLeaversReturnOnBothSides(t *testing.T) {
+	l := newLeavingLab(t, []ring.Member{"c", "d"}, []ring.Member{"-a", "-b"})
+	l.settle()
+	l.cut([]ring.Member{"a", "c"}, []ring.Member{"b", "d"})
+	l.advance(1500 * time.Millisecond)
+	l.setMembers("-a", "c")
+	l.setMembers("-b", "d")
+	l.settle()
+	if got := l.deciders(); got != "" {
+		t.Errorf("%q decide, want none", got)
+	}
+}
+
+// Gossip drops the leaving node of the other side just before the cut, while that node still answers.
+func TestLeaversDroppedBeforeCut(t *testing.T) {
+	l := newLab(t, "a", "b", "c", "d")
+	l.setMembers("-a", "-b", "c", "d")
+	l.advance(200 * time.Millisecond)
+	l.setMembers("-a", "c")
+	l.setMembers("-b", "d")
+	l.cut([]ring.Member{"a", "c"}, []ring.Member{"b", "d"})
+	l.settle()
+	if got := l.deciders(); got != "" {
+		t.Errorf("%q decide, want none", got)
+	}
+}
+
+// A leaving node ends during a cut. The other leaving node breaks the tie only once its side knows that.
+func TestLeaverEndsDuringCut(t *testing.T) {
+	l := newLeavingLab(t, []ring.Member{"-a", "c"}, []ring.Member{"-b", "d"})
+	delete(l.cores, "a")
+	l.setMembers("c")
+	l.cores["c"].Gone(l.now, Run{ID: "a", Boot: 1})
+	l.settle()
+	if got := l.deciders(); got != "" {
+		t.Errorf("%q decide, want none", got)
+	}
+	l.cores["d"].Gone(l.now, Run{ID: "a", Boot: 1})
+	l.cores["b"].Gone(l.now, Run{ID: "a", Boot: 1})
+	l.settle()
+	if got := l.deciders(); got != "bd" {
+		t.Errorf("once both sides know that a has ended, %q decide, want bd", got)
+	}
+}
