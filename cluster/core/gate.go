@@ -1,6 +1,7 @@
 package core
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
@@ -10,13 +11,14 @@ import (
 // A gatewaySet has the gateways: members that hold no partitions. They count only where a node computes how many nodes may answer
 // for a missing holder.
 type gatewaySet struct {
-	seen     map[ring.Member]Member  // without this node
-	missed   map[ring.Member]absence // gateways that disappeared without leaving, and may still live behind a network cut
-	nextSent int                     // the index of the first missed gateway in the next message
+	seen     map[ring.Member]Member         // without this node
+	heardAt  map[ring.Member]bucket.Instant // when each of seen last sent a beat to this node, or else when it joined
+	missed   map[ring.Member]absence        // gateways that disappeared, and may still live behind a network cut
+	nextSent int                            // the index of the first missed gateway in the next message
 }
 
 func newGatewaySet() gatewaySet {
-	return gatewaySet{seen: map[ring.Member]Member{}, missed: map[ring.Member]absence{}}
+	return gatewaySet{seen: map[ring.Member]Member{}, heardAt: map[ring.Member]bucket.Instant{}, missed: map[ring.Member]absence{}}
 }
 
 const (
@@ -28,7 +30,7 @@ const (
 )
 
 // updateGateways records the gateways among the given members, and reports whether they have changed. A gateway that has
-// disappeared still counts, unless it was draining.
+// disappeared still counts, unless it was draining and could be heard until then.
 func (n *Core) updateGateways(now bucket.Instant, members []Member) (changed bool) {
 	seen := map[ring.Member]Member{}
 	for _, m := range members {
@@ -39,6 +41,9 @@ func (n *Core) updateGateways(now bucket.Instant, members []Member) (changed boo
 			continue
 		}
 		seen[m.ID] = m
+		if was, ok := n.gateways.seen[m.ID]; !ok || was.Boot != m.Boot {
+			n.gateways.heardAt[m.ID] = now
+		}
 		if n.settled[m.ID].boot < m.Boot { // an earlier run of the gateway was a holder, and does not count any more
 			delete(n.settled, m.ID)
 		}
@@ -51,11 +56,22 @@ func (n *Core) updateGateways(now bucket.Instant, members []Member) (changed boo
 			continue
 		}
 		changed = true
-		if !m.Draining {
+		if !m.Draining || n.mayBeCutOff(now, id) {
 			n.addMissedGateway(now, Run{ID: id, Boot: m.Boot})
 		}
 	}
+	maps.DeleteFunc(n.gateways.heardAt, func(id ring.Member, _ bucket.Instant) bool { return seen[id].ID == "" })
 	return changed || len(seen) != len(was)
+}
+
+// mayBeCutOff reports whether a network cut may separate this node from the given gateway, because it has sent no beat for
+// Config.Fence. Gateways get no beats, and learn of a cut from the holders. So a gateway assumes one if no holder answers it.
+func (n *Core) mayBeCutOff(now bucket.Instant, gateway ring.Member) bool {
+	since := now - bucket.Instant(n.Fence)
+	if n.Gateway {
+		return !slices.ContainsFunc(n.order, func(m *member) bool { return m.heardAt > since })
+	}
+	return n.gateways.heardAt[gateway] <= since
 }
 
 // addMissedGateway records that a gateway has disappeared and still counts, from the time when the first member missed
@@ -150,6 +166,7 @@ func (n *Core) onGatewayBeat(now bucket.Instant, from ring.Member, msg *Message,
 		return
 	}
 	r.Known = true
+	n.gateways.heardAt[from] = now
 	n.learnAbsent(now, msg.Missed, msg.Gone)
 	n.learnGateways(now, msg.Gates)
 	r.Missed, r.Gone, r.Gates = absentRuns(now, n.settled), absentRuns(now, n.gone), n.nextGateways(now)

@@ -207,3 +207,39 @@ func TestLeaverEndsDuringCut(t *testing.T) {
 		t.Errorf("once both sides know that a has ended, %q decide, want bd", got)
 	}
 }
+
+// A gateway that leaves behind a cut may still answer from its share, so each node goes on counting it.
+func TestGatewayLeavesInCut(t *testing.T) {
+	for _, sides := range [][2][]ring.Member{
+		{{"a", "-G"}, {"b", "-H"}},
+		{{"a", "b", "G"}, {"-H"}},
+		{{"a", "b", "G"}, {"c", "-H", "-I"}},
+		{{"a", "b", "-G"}, {"H", "-I"}},
+	} {
+		l := newLeavingLab(t, sides[0], sides[1])
+		l.settle()
+		for id, core := range l.cores {
+			if got := core.Counted(); got != len(l.cores) {
+				t.Errorf("%v: %s divides a limit into %d shares, want one for each node", sides, id, got)
+			}
+		}
+	}
+}
+
+// A gateway that leaves without a cut stops counting at once, however long it took, and however late gossip tells of its end.
+func TestGatewayLeaves(t *testing.T) {
+	for took := time.Duration(0); took < 3*time.Second; took += 300 * time.Millisecond {
+		l := newLab(t, "a", "b", "G", "H")
+		l.setMembers("a", "b", "G", "-H")
+		l.advance(100*time.Millisecond + took)
+		delete(l.cores, "H")
+		l.advance(900 * time.Millisecond)
+		l.setMembers("a", "b", "G")
+		l.settle()
+		for id, core := range l.cores {
+			if got := core.Counted(); got != 3 {
+				t.Errorf("after a leave of %v, %s divides a limit into %d shares, want 3", took, id, got)
+			}
+		}
+	}
+}

@@ -57,9 +57,9 @@ const togetherMost = 16
 // beatInterval returns the interval at which this node sends beats.
 func (n *Core) beatInterval() time.Duration {
 	switch {
-	case n.Gateway:
+	case n.Gateway && !n.leaving:
 		return n.Call
-	case n.quiet:
+	case n.Gateway, n.quiet: // holders tell from the beats of a leaving gateway whether it has left or is cut off
 		return max(n.Fence/5, n.Beat)
 	}
 	return n.Beat
