@@ -105,7 +105,7 @@ race: ## Tests in which several goroutines share something, under the race detec
 
 .PHONY: modules
 modules: deploy-check ## Tests of the modules that are not part of the main one: comparison, examples, manifests. And of the tag purego.
-	$(GO) test -short -tags purego ./bucket ./cluster/clock ./transport/socket ./transport/peer
+	$(GO) test -short -tags purego ./bucket ./cluster/clock ./cluster/gossip ./transport/socket ./transport/peer
 	cd e2e/compare && GOWORK=off $(GO) vet ./... && GOWORK=off $(GO) test ./...
 	cd transport/noria/examples && GOWORK=off $(GO) vet ./... && GOWORK=off $(GO) test ./...
 

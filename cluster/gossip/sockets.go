@@ -18,11 +18,18 @@ import (
 type sockets struct {
 	net.Dialer
 	tcp     *net.TCPListener
-	udp     *net.UDPConn
+	udp     packetConn
 	packets chan *memberlist.Packet
 	streams chan net.Conn
 	closed  chan struct{}
 	readers sync.WaitGroup
+}
+
+// A packetConn is a UDP socket. Its methods are those of *net.UDPConn.
+type packetConn interface {
+	ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error)
+	WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error)
+	Close() error
 }
 
 const (
@@ -46,7 +53,7 @@ func openSockets(at netip.AddrPort) (*sockets, error) {
 	for size := packetBacklog; size > packetMost && udp.SetReadBuffer(size) != nil; size /= 2 {
 	}
 	s := &sockets{
-		tcp: tcp, udp: udp, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), closed: make(chan struct{}),
+		tcp: tcp, udp: direct(udp), packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), closed: make(chan struct{}),
 	}
 	s.readers.Go(s.readPackets)
 	s.readers.Go(s.acceptStreams)
@@ -57,14 +64,14 @@ func openSockets(at netip.AddrPort) (*sockets, error) {
 func (s *sockets) readPackets() {
 	buf := make([]byte, packetMost)
 	for {
-		n, from, err := s.udp.ReadFromUDP(buf)
+		n, from, err := s.udp.ReadFromUDPAddrPort(buf)
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil || n == 0: // an error reports that an earlier packet did not arrive, and an empty packet has no meaning
 			continue
 		}
-		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: from, Timestamp: time.Now()}
+		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}
 		select {
 		case s.packets <- p:
 		case <-s.closed:
