@@ -81,11 +81,12 @@ func (s *Store) Changes(now Instant, most int, to []Change) []Change {
 	t := &s.turn
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !s.tracks.Load() {
+	if !s.tracks.Load() || !s.mayHaveChanges.Swap(false) {
 		return to
 	}
 	for range s.shards {
 		if most <= 0 {
+			s.announceChange() // the remaining shards may have some
 			break
 		}
 		before := len(to)
@@ -112,9 +113,22 @@ func (s *Store) shardChanges(now Instant, i, most int, to []Change) []Change {
 	}
 	s.changed[i] = slices.Delete(listed, 0, seen)
 	if all := s.reservations[i]; all != nil && len(all.changed) > 0 {
-		to = s.appendReservationChanges(now, i, most, to, before)
+		if to = s.appendReservationChanges(now, i, most, to, before); len(all.changed) > 0 {
+			s.announceChange()
+		}
+	}
+	if len(s.changed[i]) > 0 {
+		s.announceChange()
 	}
 	return to
+}
+
+// announceChange makes the next call of Changes look at the shards. A caller that lists a change holds the lock of its
+// shard. So if a running call of Changes has passed that shard, it has cleared the flag before.
+func (s *Store) announceChange() {
+	if !s.mayHaveChanges.Load() { // a write at each change would take the cache line from the other processors
+		s.mayHaveChanges.Store(true)
+	}
 }
 
 // appendChange appends the Change of r, in shard i, and clears its marks. This method and all unexported methods below
@@ -323,6 +337,7 @@ func (s *Store) markChanged(part int, r *record, marks uint16) {
 func (s *Store) listChanged(i int, r *record) {
 	r.bits |= changed
 	s.changed[i] = append(s.changed[i], s.shards[i].placeOf(r))
+	s.announceChange()
 }
 
 // relistChanged lists the records of shard i that are marked as changed, after they moved in the log.

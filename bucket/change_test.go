@@ -104,6 +104,25 @@ func TestChangesAreFair(t *testing.T) {
 	}
 }
 
+// A bucket that changes while Changes runs is returned by that call or by a later one, even if nothing else changes.
+func TestChangesMissNone(t *testing.T) {
+	const parts, keys = 64, 2000
+	s := storeOf(t, StoreConfig{Partitions: parts})
+	s.Track(true)
+	for i := range keys {
+		key, charged := fmt.Sprint("key ", i), make(chan error, 1)
+		go func() { charged <- s.Charge(0, i%parts, &Request{Key: key, Limit: Limit{Burst: 100}, Cost: 1}) }()
+		s.announceChange() // so that the call goes through all shards
+		found := changedKeys(s, 10)[key]
+		if err := <-charged; err != nil {
+			t.Fatal(err)
+		}
+		if found += changedKeys(s, 10)[key]; found != 1 {
+			t.Fatalf("%q is in %d Changes, want 1", key, found)
+		}
+	}
+}
+
 // Changes returns a changed bucket once, in its current state, with copies of its strings. A bucket that was reset is
 // returned as full.
 func TestChange(t *testing.T) {

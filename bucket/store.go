@@ -61,6 +61,8 @@ type Store struct {
 	tracks atomic.Bool // whether changes are recorded for Changes
 	seen   []Instant   // when each shard last dropped a full bucket; guarded by the shard's mu
 
+	mayHaveChanges atomic.Bool // if it is false, no shard has listed a change, and an idle node need not lock them all
+
 	guides       []atomic.Pointer[guide] // of each shard; written with the shard's mu locked
 	changed      []places                // the records of each shard that are marked as changed; guarded by the shard's mu
 	extras       []map[shardKey]*extras  // of each shard's records; guarded by the shard's mu
