@@ -29,6 +29,9 @@ func (n *Node) Hello(h Hello) error {
 func (n *Node) Answer(from ring.Member, asks []Ask) {
 	now := n.now()
 	v := n.view.Load()
+	if len(asks) > 1 && v != nil {
+		n.holder.prefetch(asks)
+	}
 	for i := range asks {
 		a := &asks[i]
 		switch {
@@ -47,6 +50,18 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 	if v != nil {
 		n.counts.peers.AddCount(countTakes(asks))
 		n.holder.replicateAnswers(asks)
+	}
+}
+
+// prefetch starts to load the routes and buckets that the given asks need. With many keys, waiting for these one by one takes
+// longer than deciding.
+func (h *holder) prefetch(asks []Ask) {
+	for i := range asks {
+		for k := range asks[i].Checks {
+			if c := &asks[i].Checks[k]; int(c.Partition) < h.core.Partitions && h.core.Holds(c.Partition) {
+				h.store.Prefetch(int(c.Partition), c.Request.Key)
+			}
+		}
 	}
 }
 

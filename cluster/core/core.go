@@ -107,6 +107,7 @@ type Core struct {
 
 	changes    []bucket.Change // buffer of replicateChanges
 	sorting    []uint64        // buffer of sortByPartition
+	prefetched uint64          // only keeps the compiler from dropping the loads of prefetchPart
 	oneState   [1]bucket.State // buffer of applyReplica
 	byHeard    []*member       // buffer of majorityUntil
 	fence      atomic.Int64    // the Instant at which this node stops deciding; see setFence

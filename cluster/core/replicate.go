@@ -52,6 +52,9 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 	}
 	all := n.sortByPartition(n.changes)
 	clear(n.changes)
+	for i := range all {
+		n.prefetchPart(all[i].Partition)
+	}
 	same := func(a, b bucket.Change) bool { return a.Partition == b.Partition }
 	for changes := range chunkBy(all, same) {
 		m, heir := n.replicaKeeper(changes[0].Partition), n.heirOf(changes[0].Partition)
@@ -74,6 +77,25 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 	}
 	for _, m := range n.order {
 		n.sendChanges(now, m)
+	}
+}
+
+// prefetchPart loads the fields of p that replication needs into the processor's cache. In a short loop these loads overlap.
+// Later they would be made one by one, and take longer than the work on the partition.
+func (n *Core) prefetchPart(p int) {
+	q := &n.parts[p]
+	n.prefetched += uint64(q.term) + uint64(q.ownTerm) + uint64(q.replicaTerm) + q.fillRound
+}
+
+// prefetchReplicas starts to load the partitions and buckets that the given parcels change.
+func (n *Core) prefetchReplicas(parcels []Parcel) {
+	for i := range parcels {
+		n.prefetchPart(int(parcels[i].Partition))
+	}
+	for i := range parcels {
+		for k := range parcels[i].Changes {
+			n.Replicas.Prefetch(int(parcels[i].Partition), parcels[i].Changes[k].Key)
+		}
 	}
 }
 
@@ -181,6 +203,7 @@ func (n *Core) queueNumbered(now bucket.Instant, m *member, msg *Message) {
 // onReplicate applies the replicas and changes in msg. It returns the partitions that, as far as this node knows, have a holder
 // at a higher term.
 func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over []Place) {
+	n.prefetchReplicas(msg.Parts)
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
@@ -253,6 +276,9 @@ func (n *Core) onReplicateReply(m *member, msg *Message, r *Reply, formerOnly bo
 	if r == nil {
 		n.resendReplicas(msg)
 		return
+	}
+	for i := range msg.Parts {
+		n.prefetchPart(int(msg.Parts[i].Partition))
 	}
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
