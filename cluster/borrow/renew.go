@@ -97,10 +97,24 @@ func (b *Borrower) Run(ctx context.Context) error {
 			return ctx.Err()
 		case r := <-b.renewals:
 			all.Go(func() error {
-				defer r.lease.busy.Store(false)
-				b.renew(ctx, r.lease, r.end)
+				b.renewQueued(ctx, r)
 				return nil
 			})
+		}
+	}
+}
+
+// renewQueued carries out r, and then further renewals while some wait. A new goroutine for each would have to grow its stack.
+func (b *Borrower) renewQueued(ctx context.Context, r renewal) {
+	for {
+		b.renew(ctx, r.lease, r.end)
+		if r.lease.busy.Store(false); ctx.Err() != nil {
+			return
+		}
+		select {
+		case r = <-b.renewals:
+		default:
+			return
 		}
 	}
 }

@@ -108,13 +108,25 @@ func (st *stream) start(ctx context.Context, m *pb.StreamChecksRequest) error {
 	if len(m.GetMore()) > 0 {
 		st.batches.Store(true)
 	}
-	go st.decide(ctx, m, weight)
+	go func() {
+		growStack(weight)
+		st.decide(ctx, m, weight)
+	}()
 	for _, more := range m.GetMore() {
 		if err := st.start(ctx, more); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// growStack gives a new goroutine the stack that a forwarded check needs. The runtime copies a stack to grow it, which costs
+// little while the stack is empty. In the middle of a check it took an eighth of the check's processor time.
+//
+//go:noinline
+func growStack(i int64) byte {
+	var frame [5 << 10]byte
+	return frame[i] // i is at most MaxChecks; it only keeps the compiler from dropping the frame
 }
 
 // decide answers m, and releases the weight that m holds in the semaphore inFlight.
