@@ -80,7 +80,7 @@ func (p *pair) held(ctx context.Context, n int) []string {
 		mu    sync.Mutex
 		held  []string // guarded by mu
 		tasks sync.WaitGroup
-		check = p.check()
+		check = p.check(bucket.Async)
 	)
 	for first := range manyCallers {
 		tasks.Go(func() {
@@ -104,10 +104,10 @@ func (p *pair) held(ctx context.Context, n int) []string {
 }
 
 // check returns an ask function that calls the node in this process. Its limit allows no leases, so the other node must decide.
-func (p *pair) check() ask {
+func (p *pair) check(durability bucket.Durability) ask {
 	l := unlent().bucket()
 	return func(ctx context.Context, key string) (bool, error) {
-		d, err := p.asker.Check(ctx, bucket.Request{Key: key, Limit: l, Cost: 1})
+		d, err := p.asker.Check(ctx, bucket.Request{Key: key, Limit: l, Cost: 1, Durability: durability})
 		if err == nil && (d.Source != bucket.FromHolder || d.Node != servedName) {
 			err = fmt.Errorf("answered by %s of %s, want the holder %s", d.Source, d.Node, servedName)
 		}
@@ -127,12 +127,13 @@ func sameSize(ctx context.Context, client noriapb.NoriaClient, key string) error
 	return nil
 }
 
-// ways returns two ways: checks at the node in this process, which the other node decides on, and checks at the other
-// node's public API.
+// ways returns three ways: checks at the node in this process, which the other node decides on, the same without
+// replicas, and checks at the other node's public API.
 func (p *pair) ways() []way {
-	js, check, public := jobs(spread, 1, manyCallers), p.check(), holderAsk(noriapb.NewNoriaClient(p.conn))
+	js, public := jobs(spread, 1, manyCallers), holderAsk(noriapb.NewNoriaClient(p.conn))
 	return []way{
-		wayFrom(forwarded, js, func(int, limit) ask { return check }, p.keys, p.pid()),
+		wayFrom(forwarded, js, func(int, limit) ask { return p.check(bucket.Async) }, p.keys, p.pid()),
+		wayFrom(uncopied, jobs(apart, manyCallers), func(int, limit) ask { return p.check(bucket.Ephemeral) }, p.keys, p.pid()),
 		wayFrom(publicGRPC, js, func(int, limit) ask { return public }, p.keys, p.pid()),
 	}
 }

@@ -12,6 +12,7 @@ const (
 	redisGCRA  = "GCRA in Lua on Redis"
 	envoyShape = "Go service shaped like Envoy's ratelimit, on Redis"
 	forwarded  = "Noria: Node.Check, key held by another node"
+	uncopied   = "Noria: the same with durability none"
 	publicGRPC = "Noria: public gRPC API, key held there"
 	bareUnary  = "gRPC alone: empty unary service"
 	bareTalk   = "gRPC alone: bare stream, message by message"
@@ -74,6 +75,7 @@ func (rs *remotes) addFleets(r *run) {
 			}
 			js := usualJobs()
 			if n > 1 {
+				js = append(js, jobs(warm, manyCallers)...)
 				js = append(js, jobs(heldHere, manyCallers)...)
 				js = append(js, jobs(hotAlone, manyCallers)...)
 				js = append(js, jobs(apart, manyCallers)...)
@@ -85,7 +87,7 @@ func (rs *remotes) addFleets(r *run) {
 
 // addServed adds fleets of Noria that are called over gRPC.
 func (rs *remotes) addServed(ctx context.Context, r *run, dir string) {
-	if !r.wanted(noriaPublic(1), noriaPublic(3), noriaClient(3), noriaUnlent(3), idleNodes, forwarded, publicGRPC, respNoria(1), respNoria(3)) {
+	if !r.wanted(noriaPublic(1), noriaPublic(3), noriaClient(3), noriaUnlent(3), idleNodes, forwarded, uncopied, publicGRPC, respNoria(1), respNoria(3)) {
 		return
 	}
 	r.say("building noria")
@@ -102,7 +104,7 @@ func (rs *remotes) addServed(ctx context.Context, r *run, dir string) {
 			return nil, nil, err
 		}
 		return p.ways(), p.end, nil
-	}, forwarded, publicGRPC)
+	}, forwarded, uncopied, publicGRPC)
 	for _, n := range fleets() {
 		names := []string{noriaPublic(n)}
 		if n > 1 {
@@ -138,7 +140,11 @@ func (rs *remotes) openServed(ctx context.Context, binary string, n int) ([]way,
 			return nil, nil, err
 		}
 		ends = append(ends, endClients)
-		ways = append(ways, wayFrom(name, usualJobs(), ask, rs.keys, s.pids()...))
+		js := usualJobs()
+		if name == noriaClient(n) {
+			js = append(js, jobs(warm, manyCallers)...)
+		}
+		ways = append(ways, wayFrom(name, js, ask, rs.keys, s.pids()...))
 	}
 	return ways, end, nil
 }

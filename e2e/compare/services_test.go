@@ -26,7 +26,7 @@ func TestQuickServices(t *testing.T) {
 		want []string
 		jobs int // number of jobs of each service
 	}{
-		{"nodes: Node.Check", []string{noriaInside(3)}, len(usualJobs()) + 3},
+		{"nodes: Node.Check", []string{noriaInside(3)}, len(usualJobs()) + 4},
 		{"Redis", []string{redisRate, redisGCRA, envoyShape, respRedis}, len(usualJobs())},
 	} {
 		t.Run(c.only, func(t *testing.T) {

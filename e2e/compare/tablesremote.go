@@ -19,6 +19,7 @@ func workloads() []struct {
 	}{
 		{spread, manyCallers, "Random keys, 64 callers"},
 		{spread, 1, "Random keys, 1 caller"},
+		{warm, manyCallers, "A tenth of these keys, 64 callers"},
 		{hot, manyCallers, "One hot key, 64 callers, nobody is denied"},
 		{over, manyCallers, "One key far over its limit of 100 a second, 64 callers"},
 	}
@@ -69,6 +70,10 @@ func (rs *results) writeWorkload(p *page, title, load string, callers int) {
 		p.row(r.cells()...)
 	}
 	p.gap()
+	if load == warm {
+		p.para("A key is lent to a node or client that asks about it one and a half times a second. A client gets there with these keys. " +
+			"With all keys it asks about each too seldom, unless the machine is fast.")
+	}
 	if load == over {
 		p.para("Allowed is what a bucket of 100 tokens admits that gains 100 a second, from the first check to the last; a fixed window " +
 			"may admit another 100 at its edges. A service that admits more than that does not keep the limit.")
@@ -141,9 +146,10 @@ func (rs *results) writeRemotes(p *page) {
 	p.para("## What the network costs")
 	p.para("Two nodes, one of which holds all keys that are asked about, beside gRPC by itself. The node of Node.Check is in the " +
 		"load generator's process. Batched is the floor of such a node between two processes: callers share one stream and its messages as " +
-		"those of Node.Check do, and nothing is decoded, decided, replicated or late.")
+		"those of Node.Check do, and nothing is decoded, decided, replicated or late. With durability none the holder sends no " +
+		"replicas; otherwise it sends one for almost each check, because few of these keys are asked for twice in 20 ms.")
 	p.head("who", "callers", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
-	for _, who := range []string{forwarded, publicGRPC, bareUnary, bareTalk, bareBatch} {
+	for _, who := range []string{forwarded, uncopied, publicGRPC, bareUnary, bareTalk, bareBatch} {
 		for _, r := range rs.Remotes {
 			if r.Who == who && len(r.PerSecond) > 0 {
 				p.row(append([]string{who, strconv.Itoa(r.Callers)}, r.cells()[1:]...)...)

@@ -224,6 +224,7 @@ func (rs *results) serviceTargets() []target {
 	local := rs.remote(remoteCase{noriaInside(3), heldHere, manyCallers})
 	lent := rs.remote(remoteCase{noriaInside(3), hot, manyCallers})
 	alone := rs.remote(remoteCase{noriaInside(3), hotAlone, manyCallers})
+	warmAt := func(who string) samples { return rs.remote(remoteCase{who, warm, manyCallers}).PerSecond }
 	at := "3 nodes, random keys, 64 callers: "
 	all := []target{
 		{what: "Node.Check, " + at + "throughput of redis_rate", bound: 5, unit: "×", measured: inside.PerSecond.over(redis.PerSecond)},
@@ -238,6 +239,10 @@ func (rs *results) serviceTargets() []target {
 		{
 			what:  "transport/client, 3 nodes, one hot key, 64 callers: throughput of Node.Check",
 			bound: 0.5, unit: "×", measured: rs.remote(remoteCase{noriaClient(3), hot, manyCallers}).PerSecond.over(lent.PerSecond),
+		},
+		{
+			what:  "transport/client, 3 nodes, a tenth of the random keys, 64 callers: throughput of Node.Check",
+			bound: 0.5, unit: "×", measured: warmAt(noriaClient(3)).over(warmAt(noriaInside(3))),
 		},
 		{
 			what:  "Node.Check, 3 nodes, one hot key, 64 callers: throughput of one that is never lent",

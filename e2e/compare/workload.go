@@ -11,6 +11,7 @@ import (
 // Workloads.
 const (
 	spread   = "spread" // keys picked at random from a large set, with a limit far above demand
+	warm     = "warm"   // a tenth of the keys of "spread", so that each caller's process asks about each key several times a second
 	heldHere = "local"  // the keys of "spread" that the called node holds; only with callers in the nodes' processes
 	apart    = "apart"  // the keys of "spread", with a limit for which Noria gives no leases
 	hot      = "hot"    // one key, with a limit far above demand
@@ -47,9 +48,14 @@ func (j job) keys() []string {
 	switch j.Load {
 	case hot, hotAlone, over:
 		return []string{fmt.Sprintf("%s:%d", j.Load, j.Number)}
+	case warm:
+		return newKeySet(j.Keys, spreadSeed).list()[:j.Keys/warmPart]
 	}
 	return newKeySet(j.Keys, spreadSeed).list()
 }
+
+// warmPart is how many times more keys the workload "spread" has than the workload "warm".
+const warmPart = 10
 
 // pipelined is the number of checks in a pipeline.
 const pipelined = 16
@@ -65,7 +71,7 @@ func (j job) atOnce() int {
 // warmup returns the time before the measurement begins. A service that learns how often each of many keys is used
 // needs longer.
 func (j job) warmup() time.Duration {
-	if j.Load == spread && j.Of == manyCallers || j.Load == piped {
+	if j.Load == spread && j.Of == manyCallers || j.Load == piped || j.Load == warm {
 		return 6 * j.For
 	}
 	return j.For / 10
