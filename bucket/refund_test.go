@@ -113,7 +113,7 @@ func TestReliefIsBounded(t *testing.T) {
 	p := planOf(t, Limit{Tokens: 1, Per: time.Second, Burst: 10})
 	for _, r := range []credits{{given: 1 << 63, forgotten: 1 << 63}, {given: math.MaxUint64, forgotten: math.MaxUint64}, {given: limit.MaxDebt, forgotten: limit.MaxDebt}} {
 		if got := r.since(credits{}, p); got != limit.MaxDebt {
-			t.Errorf("%+v since nothing = %d, want %d", r, got, limit.MaxDebt)
+			t.Errorf("%+v since nothing = %d, want %d", r, got, int64(limit.MaxDebt))
 		}
 	}
 	if got, want := (credits{given: 2, forgotten: 1}).since(credits{given: math.MaxUint64}, p), 4*p.Units(1); got != want {
