@@ -83,7 +83,7 @@ func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, 
 		return false, nil, nil
 	}
 	if l := c.borrower.Find(h, r.Key); l != nil {
-		if _, ok := c.borrower.Spend(c.now(), l, r, d); ok {
+		if c.borrower.Spend(c.now(), l, r, d) {
 			return true, nil, nil
 		}
 	}

@@ -154,6 +154,7 @@ func (j *jointCheck) decideTogether(ctx context.Context, movingUntil bucket.Inst
 	}
 	again = isAllowed && !j.isLast && (again || j.hasState(stateMoved))
 	if isAllowed && !again && j.decideLost() {
+		j.keepLeased()
 		return false, nil
 	}
 	j.giveBack(ctx)

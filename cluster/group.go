@@ -7,7 +7,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/borrow"
-	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -98,9 +97,8 @@ func (j *jointCheck) replicateOwn(g *group, replicas []replica) {
 
 // A leasedRequest is a request of a jointCheck that a lease allowed. Its tokens are put back if another request is denied.
 type leasedRequest struct {
-	req   int // index into jointCheck.reqs
-	lease *borrow.Lease
-	round core.Round
+	req  int // index into jointCheck.reqs
+	hold borrow.Hold
 }
 
 // spendLease tries to pay for request i from a lease, and reports whether it could. h is the hash of the request's key. Leased
@@ -112,9 +110,9 @@ func (j *jointCheck) spendLease(i int, h uint64) bool {
 	if l == nil || j.hasKeyTwice(r.Key) {
 		return false
 	}
-	round, ok := j.borrower.Spend(j.now(), l, r, &j.decisions[i])
+	hold, ok := j.borrower.Hold(j.now(), l, r, &j.decisions[i])
 	if ok {
-		j.leased = append(j.leased, leasedRequest{i, l, round})
+		j.leased = append(j.leased, leasedRequest{i, hold})
 	}
 	return ok
 }
@@ -122,9 +120,17 @@ func (j *jointCheck) spendLease(i int, h uint64) bool {
 // returnToLeases puts the tokens of leases back, except for those that the holder already counts as spent.
 func (j *jointCheck) returnToLeases() {
 	for _, s := range j.leased {
-		if r := &j.reqs[s.req]; s.lease.Return(r.Cost, s.round) {
-			restoreLevel(&j.decisions[s.req], r)
+		if s.hold.PutBack() {
+			restoreLevel(&j.decisions[s.req], &j.reqs[s.req])
 		}
+	}
+	j.leased = nil
+}
+
+// keepLeased records that the tokens of leases are spent.
+func (j *jointCheck) keepLeased() {
+	for _, s := range j.leased {
+		s.hold.Keep()
 	}
 	j.leased = nil
 }

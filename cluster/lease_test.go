@@ -310,8 +310,8 @@ func TestLeaseInCheckAll(t *testing.T) {
 		} {
 			time.Sleep(idle.after)
 			d, err := c.Node("b").Check(context.Background(), all)
-			if left := int64(100_000 - admitted); err != nil || d.Remaining > left || d.Remaining < left-idle.lent-100 {
-				t.Errorf("after %v: %+v, %v, want %d left, or %d less", idle.after, d, err, left, idle.lent+100)
+			if left := int64(100_000 - admitted); err != nil || d.Remaining > left || d.Remaining < left-idle.lent {
+				t.Errorf("after %v: %+v, %v, want %d left, or %d less", idle.after, d, err, left, idle.lent)
 			}
 		}
 	})

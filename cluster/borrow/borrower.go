@@ -41,7 +41,8 @@ type Borrower struct {
 
 	mu     sync.Mutex
 	leases []*Lease // all leases in the sets; guarded by mu
-	next   int      // the index in leases at which RenewDue continues; guarded by mu
+	next   int      // RenewDue has yet to check the leases below this index in its round; guarded by mu
+	step   int      // how many leases each call of RenewDue checks in this round; guarded by mu
 }
 
 type leaseSet [LeaseWays]atomic.Pointer[Lease]
@@ -128,18 +129,53 @@ func (s *leaseSet) idlest(now bucket.Instant) (idlest *Lease) {
 }
 
 // Spend takes the cost of r from l, the lease of r's key, and reports whether it succeeded. If so, it writes the decision to *d,
-// which must be zero. To put the tokens back, the caller passes the returned round to Return.
-func (b *Borrower) Spend(now bucket.Instant, l *Lease, r *bucket.Request, d *bucket.Decision) (round core.Round, ok bool) {
-	if r.Cost <= 0 || r.ID != "" || !l.plan.Is(&r.Limit) || r.Durability != l.request.Durability {
-		return 0, false
+// which must be zero.
+func (b *Borrower) Spend(now bucket.Instant, l *Lease, r *bucket.Request, d *bucket.Decision) bool {
+	return b.take(now, l, r, d, nil)
+}
+
+// A Hold has the tokens of a request that is part of an all-or-nothing check. The caller calls either Keep or PutBack, once.
+type Hold struct {
+	lease  *Lease
+	tokens core.Hold
+}
+
+// Hold is Spend for tokens that the caller may have to put back.
+func (b *Borrower) Hold(now bucket.Instant, l *Lease, r *bucket.Request, d *bucket.Decision) (h Hold, ok bool) {
+	h.lease = l
+	ok = b.take(now, l, r, d, &h.tokens)
+	return h, ok
+}
+
+// Keep records that the tokens of h are spent.
+func (h Hold) Keep() { h.tokens.Keep() }
+
+// PutBack returns the tokens of h to their lease. It reports false if the holder already counts them as spent.
+func (h Hold) PutBack() bool {
+	if !h.tokens.PutBack() {
+		return false
 	}
-	left, round, ok := l.tokens.Spend(now, r.Cost)
+	h.lease.spends.Add(^uint64(0))
+	return true
+}
+
+// take is Spend if hold is nil. Otherwise it puts the tokens on hold, and sets *hold.
+func (b *Borrower) take(now bucket.Instant, l *Lease, r *bucket.Request, d *bucket.Decision, hold *core.Hold) (ok bool) {
+	if r.Cost <= 0 || r.ID != "" || !l.plan.Is(&r.Limit) || r.Durability != l.request.Durability {
+		return false
+	}
+	var left int64
+	if hold == nil {
+		left, _, ok = l.tokens.Spend(now, r.Cost)
+	} else {
+		left, *hold, ok = l.tokens.Hold(now, r.Cost)
+	}
 	if left < l.renewBelow.Load() && int64(now) >= l.notBefore.Load() {
 		b.queueRenewal(l, false)
 	}
 	if !ok {
 		l.missed.Add(1)
-		return 0, false
+		return false
 	}
 	if l.spends.Add(1)%telemetry.SampleEvery == 0 && b.hot != nil {
 		b.hot.AddLeased(r.Key)
@@ -147,16 +183,6 @@ func (b *Borrower) Spend(now bucket.Instant, l *Lease, r *bucket.Request, d *buc
 	d.Allowed, d.Source, d.Node = true, bucket.FromLease, string(*l.holder.Load())
 	d.Remaining = min(min(left, r.Limit.Burst)+l.level.Load(), r.Limit.Burst-r.Cost)
 	d.ResetAfter = l.plan.Refill(r.Limit.Burst - d.Remaining)
-	return round, true
-}
-
-// Return puts back tokens that Spend took from l. The argument round is the one that Spend returned. Return reports false if the
-// holder already counts them as spent.
-func (l *Lease) Return(cost int64, round core.Round) bool {
-	if !l.tokens.Return(cost, round) {
-		return false
-	}
-	l.spends.Add(^uint64(0))
 	return true
 }
 

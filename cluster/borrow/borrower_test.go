@@ -50,7 +50,7 @@ func (c *caller) check() (isLeased bool) {
 	const hash = 7 << 40
 	var d bucket.Decision
 	if l := c.b.Find(hash, "k"); l != nil {
-		_, isLeased = c.b.Spend(c.h.now, l, &c.r, &d)
+		isLeased = c.b.Spend(c.h.now, l, &c.r, &d)
 	}
 	if !isLeased {
 		c.b.Record(c.h.now, hash, 0, &c.r, &bucket.Decision{Allowed: true, Remaining: 1000})

@@ -154,9 +154,7 @@ func (b *Borrower) renew(ctx context.Context, l *Lease, end bool) {
 func (b *Borrower) giveBack(ctx context.Context, l *Lease, r Renewal, sent bucket.Instant) {
 	l.returned = true
 	b.remove(l)
-	if r.Back = l.tokens.End(sent); r.Back == 0 && l.lasts <= core.LeaseFor { // report the end of a long lease: the holder keeps tokens aside for it
-		return
-	}
+	r.Back = l.tokens.End(sent)   // even if it is 0, the holder may have tokens set aside for this lease
 	_, _ = b.holders.Lend(ctx, r) // if the holder does not answer, the tokens count as spent when the lease ends
 }
 
@@ -201,9 +199,12 @@ func (b *Borrower) RenewDue() {
 	now := b.holders.Now()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for range (len(b.leases) + renewRound - 1) / renewRound {
-		b.next++
-		l := b.leases[b.next%len(b.leases)]
+	if b.next = min(b.next, len(b.leases)); b.next == 0 {
+		b.next, b.step = len(b.leases), (len(b.leases)+renewRound-1)/renewRound
+	}
+	for range min(b.step, b.next) {
+		b.next-- // downwards, because remove fills a gap with the last lease, which must not be skipped
+		l := b.leases[b.next]
 		if l.busy.Swap(true) {
 			continue
 		}

@@ -54,7 +54,7 @@ func firstSize(now bucket.Instant, count, cost int64) sizing {
 // used the lease since the last renewal.
 func (l *Lease) nextSize(now bucket.Instant) (tokens int64, lasts time.Duration) {
 	tries := l.spends.Load() + l.missed.Load()
-	if tries == l.tries {
+	if tries == l.tries && !l.tokens.HasHolds() {
 		return 0, 0
 	}
 	l.tries = tries

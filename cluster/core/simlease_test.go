@@ -64,15 +64,12 @@ func (s *sim) spendAndReturn(n *simNode, k *simKey, l *simLease, now bucket.Inst
 		return
 	}
 	cost := 1 + s.rng.Int64N(max(l.Left(), 1))
-	_, round, ok := l.Spend(now, cost)
+	_, hold, ok := l.Hold(now, cost)
 	if !ok {
 		return
 	}
 	s.after(s.randomTime(600*time.Millisecond), func() {
-		if s.bug == "returned-after-report" {
-			round = roundOf(l.word.Load())
-		}
-		l.Return(cost, round)
+		hold.PutBack()
 		for range 30 {
 			s.after(s.randomTime(20*time.Millisecond), func() {
 				if n.alive {
@@ -99,7 +96,9 @@ func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 		ln.For, ln.Part, ln.Grace = LongFor, 1+s.rng.Int64N(8), n.core.Grace()
 	}
 	if want > 0 {
-		ln.Rest = l.Report(sent)
+		if ln.Rest = l.Report(sent); s.bug == "returned-after-report" { // the report leaves out the tokens on hold
+			ln.Rest -= l.onHold
+		}
 	} else {
 		if s.bug == "given-back-and-spent" {
 			ln.Back = l.Left()

@@ -36,20 +36,20 @@ const leaveBug = "leavers-vote"
 // changed and the seed has another story, the search takes longer, but still finds the bug and logs the new seed.
 var foundBy = map[string]uint64{
 	"accept-any-handoff": 3391, "changes-lose-request-ids": 2, "decide-during-handoff": 6, "gateways-not-counted": 10, "gateways-vote": 10,
-	"gossip-is-believed": 18, "handoff-adds-debts": 29, "handoff-by-sender-clock": 10, "handoff-halves-debt": 2, "handoff-loses-buckets": 2,
-	"handoff-loses-loans": 471, "handoff-loses-request-ids": 1, "handoff-loses-reservations": 3, "handoff-replaces": 1,
-	"held-partitions-unchecked": 695, "late-change-replaces": 84, "no-fence": 14, "no-replicas": 2, "orphan-from-any-replica": 462,
-	"orphan-without-all": 4, "replicas-not-repeated": 1824, "replicas-stay": 309, "resume-without-answer": 11, "settled-twice": 20,
+	"gossip-is-believed": 18, "handoff-adds-debts": 34, "handoff-by-sender-clock": 10, "handoff-halves-debt": 2, "handoff-loses-buckets": 2,
+	"handoff-loses-loans": 690, "handoff-loses-request-ids": 1, "handoff-loses-reservations": 9, "handoff-replaces": 1,
+	"held-partitions-unchecked": 695, "late-change-replaces": 84, "no-fence": 19, "no-replicas": 2, "orphan-from-any-replica": 462,
+	"orphan-without-all": 4, "replicas-not-repeated": 1902, "replicas-stay": 320, "resume-without-answer": 11, "settled-twice": 20,
 	"slots-never-expire": 3,
 
-	"redirect-without-end": 81, "lease-after-deadline": 14, "given-back-and-spent": 4, "returned-after-report": 56, "given-twice": 1,
+	"redirect-without-end": 81, "lease-after-deadline": 76, "given-back-and-spent": 4, "returned-after-report": 56, "given-twice": 1,
 	"gift-forgets-loans": 1,
 
 	"saved-replaces": 7, "saved-not-offered": 23, "saved-ages-twice": 4,
 
-	"leaves-with-last-replica": 36, "lost-is-never-held": 483, "old-replica-trusted": 780, "last-replica-forgotten": 2591, "newcomers-found-anew": 68,
+	"leaves-with-last-replica": 36, "lost-is-never-held": 1216, "old-replica-trusted": 860, "last-replica-forgotten": 3047, "newcomers-found-anew": 68,
 
-	leaveBug: 55,
+	leaveBug: 81,
 }
 
 // findBug tries up to plantedMost seeds. It looks for one whose story breaks a promise with the planted bug, and keeps all

@@ -72,8 +72,7 @@ func (l *leases) decide(r *bucket.Request, d *bucket.Decision) bool {
 	if lease == nil {
 		return false
 	}
-	_, ok := l.borrower.Spend(l.Now(), lease, r, d)
-	return ok
+	return l.borrower.Spend(l.Now(), lease, r, d)
 }
 
 // find returns the lease of r's key, or nil if there is none. Only the holder can make reservations.
@@ -87,8 +86,7 @@ func (l *leases) find(r *bucket.Request) *borrow.Lease {
 // The type leased describes one request that a lease has allowed as part of an all-or-nothing check.
 type leased struct {
 	index int // the position of the request in the check
-	lease *borrow.Lease
-	round core.Round
+	hold  borrow.Hold
 }
 
 // checkAll decides on rs together. It calls ask for those requests that leases do not allow. If one of them is denied,
@@ -100,6 +98,7 @@ func (l *leases) checkAll(rs []bucket.Request, ask func(rs []bucket.Request) (bu
 		return ask(rs)
 	}
 	if len(spent) == len(rs) {
+		keepAll(spent)
 		return all, nil
 	}
 	rest := make([]bucket.Request, 0, len(rs)-len(spent))
@@ -111,9 +110,11 @@ func (l *leases) checkAll(rs []bucket.Request, ask func(rs []bucket.Request) (bu
 		rest = append(rest, rs[i])
 	}
 	answers, err := ask(rest)
-	if err != nil || !answers.Allowed() {
+	if err == nil && answers.Allowed() {
+		keepAll(spent)
+	} else {
 		for _, s := range spent {
-			if s.lease.Return(rs[s.index].Cost, s.round) { // otherwise the holder already counts the tokens as spent
+			if s.hold.PutBack() { // otherwise the holder already counts the tokens as spent
 				all[s.index].Remaining += rs[s.index].Cost
 			}
 		}
@@ -127,6 +128,13 @@ func (l *leases) checkAll(rs []bucket.Request, ask func(rs []bucket.Request) (bu
 	return answers, nil
 }
 
+// keepAll records that the tokens of the given requests are spent.
+func keepAll(spent []leased) {
+	for _, s := range spent {
+		s.hold.Keep()
+	}
+}
+
 // spendAll allows those requests in rs that leases can cover, and stores their decisions in the slice all. It skips a
 // key that has two requests, because only the holder compares their limits.
 func (l *leases) spendAll(rs []bucket.Request, all bucket.Decisions) (spent []leased) {
@@ -135,8 +143,8 @@ func (l *leases) spendAll(rs []bucket.Request, all bucket.Decisions) (spent []le
 		if lease == nil || hasKeyTwice(rs, rs[i].Key) {
 			continue
 		}
-		if round, ok := l.borrower.Spend(l.Now(), lease, &rs[i], &all[i]); ok {
-			spent = append(spent, leased{i, lease, round})
+		if hold, ok := l.borrower.Hold(l.Now(), lease, &rs[i], &all[i]); ok {
+			spent = append(spent, leased{i, hold})
 		}
 	}
 	return spent

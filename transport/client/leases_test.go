@@ -282,8 +282,8 @@ func TestLeaseInCheckAll(t *testing.T) {
 		}
 		c.Close()
 		time.Sleep(10 * time.Second)
-		if got, want := f.level(), f.limit.Burst-int64(admitted); got > want || got < want-50 { // a lease that is renewed between a check and its denial does not get the tokens back
-			t.Errorf("%d tokens are left, want %d, or a few less", got, want)
+		if got, want := f.level(), f.limit.Burst-int64(admitted); got != want {
+			t.Errorf("%d tokens are left, want %d", got, want)
 		}
 	})
 }
