@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -45,6 +46,37 @@ func cpuModel() string {
 		}
 	}
 	return runtime.GOARCH
+}
+
+// ticks are the times of all processors together since the machine started.
+type ticks struct {
+	all    float64
+	stolen float64 // the host of this virtual machine ran something else, although this machine had work
+}
+
+// readTicks returns the present ticks, or zero on other systems than Linux.
+func readTicks() ticks {
+	stat, _ := os.ReadFile("/proc/stat")
+	return parseTicks(string(stat))
+}
+
+// parseTicks reads the first line of /proc/stat. Its eighth number is the stolen time, and later ones are parts of earlier ones.
+func parseTicks(stat string) (t ticks) {
+	line, _, _ := strings.Cut(stat, "\n")
+	fields := strings.Fields(line)
+	if len(fields) < 9 {
+		return ticks{}
+	}
+	for _, field := range fields[1:9] {
+		t.stolen, _ = strconv.ParseFloat(field, 64)
+		t.all += t.stolen
+	}
+	return t
+}
+
+// stolenSince returns the stolen part of the time since an earlier reading, in percent.
+func (t ticks) stolenSince(earlier ticks) float64 {
+	return 100 * (t.stolen - earlier.stolen) / max(t.all-earlier.all, 1)
 }
 
 // libraries returns the linked modules that affect the results. It is empty for test binaries.

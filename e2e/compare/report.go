@@ -52,6 +52,10 @@ func (rs *results) markdown() []byte {
 	p.para("# Noria beside other rate limiters")
 	p.para("Written by `make compare`; do not edit. %s, %s, %d cores, %s, %s. Rounds: %d, in %.0f s.",
 		m.Date.Format("2006-01-02 15:04 MST"), m.CPU, m.Cores, m.OS, m.Go, rs.Rounds, rs.Took.Seconds())
+	if rs.Stolen > 0 {
+		p.para("This is a virtual machine, whose host withheld %.1f %% of the processors' time during the rounds. "+
+			"The more it withholds, the more the rounds differ.", rs.Stolen)
+	}
 	if rs.Quick {
 		p.para("**A quick run: it shows that everything still runs. Its figures mean nothing.**")
 	}

@@ -16,6 +16,7 @@ type results struct {
 	Rounds       int           `json:"rounds"`
 	Keys         int           `json:"service_keys"` // number of keys for services
 	Took         time.Duration `json:"took_ns"`
+	Stolen       float64       `json:"stolen_percent,omitempty"` // processor time that the host withheld during the rounds
 	Targets      []verdict     `json:"targets"`
 	Locals       []*local      `json:"in_process"`
 	Heaps        []*weight     `json:"heap"`

@@ -46,7 +46,7 @@ func (r *run) measure(ctx context.Context) error {
 		return err
 	}
 	var longest time.Duration
-	first := time.Now()
+	first, firstTicks := time.Now(), readTicks()
 	for r.results.Rounds < r.options.rounds {
 		if r.results.Rounds > 0 && time.Since(began)+longest > r.options.budget {
 			r.say("no time for more than %d rounds", r.results.Rounds)
@@ -62,7 +62,7 @@ func (r *run) measure(ctx context.Context) error {
 		}
 		longest = max(longest, took)
 	}
-	r.results.Took = time.Since(first)
+	r.results.Took, r.results.Stolen = time.Since(first), readTicks().stolenSince(firstTicks)
 	r.judge()
 	return nil
 }
