@@ -17,9 +17,13 @@ func TestResumedNode(t *testing.T) { // not parallel: nodes wait for each other'
 	fleet := harness.Start(t, 3, harness.Options{})
 	frozen, others := fleet.Node("c"), []*harness.Node{fleet.Node("a"), fleet.Node("b")}
 
-	var lost [keys]string
+	var (
+		lost    [keys]string
+		emptied [keys]time.Time // a moment before each bucket was empty, from which it refills
+	)
 	for i := range lost {
 		lost[i] = fleet.KeyOf(frozen, fmt.Sprint("lost", i), limit)
+		emptied[i] = time.Now()
 		mustCheck(t, frozen.HTTP(), harness.Check{Key: lost[i], Limit: limit, Cost: cost(30)})
 	}
 	denied := fleet.KeyOf(others[0], "denied", "quota 1")
@@ -61,9 +65,8 @@ func TestResumedNode(t *testing.T) { // not parallel: nodes wait for each other'
 		t.Errorf("after a reset, the resumed node answers %+v, want a full bucket", a)
 	}
 	waiting.Wait()
-	most := rate*time.Since(began).Seconds() + 1
 	for i, got := range admitted {
-		if float64(got) > most {
+		if most := rate*time.Since(emptied[i]).Seconds() + 1; float64(got) > most {
 			t.Errorf("%s: %d tokens admitted, want at most %.1f", lost[i], got, most)
 		}
 	}
