@@ -245,10 +245,11 @@ func (n *openedNode) answersHTTP(t *testing.T, at string, r portRoute, c portCal
 }
 
 // hungUp reports whether err means that the server refused the client's certificate. With TLS 1.3, the client may
-// already be sending its request when the refusal arrives, so the error can be that of a broken connection.
+// already be sending its request when the refusal arrives, so the error can be that of a broken connection, or of one
+// that the client has closed after it read the refusal.
 func hungUp(err error) bool {
 	return strings.Contains(err.Error(), "remote error: tls: ") || errors.Is(err, io.EOF) ||
-		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, net.ErrClosed)
 }
 
 // answersCommand implements n.answers for the Redis protocol.
