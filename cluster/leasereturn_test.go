@@ -1,11 +1,15 @@
 package cluster_test
 
 import (
+	"context"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -74,4 +78,59 @@ func checkBeside(t *testing.T, fleet *clustertest.Cluster, reqs []bucket.Request
 		time.Sleep(time.Millisecond)
 	}
 	return admitted
+}
+
+// Tokens of a lease come back also if callers overlap, if they give up and ask again at another node, or if the borrower leaves.
+func TestLeasesReturnAllWhateverCallersDo(t *testing.T) {
+	for name, c := range map[string]struct {
+		callers  int
+		patience time.Duration // of the first attempt; a round trip takes 400 µs
+		leaves   bool
+	}{
+		"callers overlap":     {16, time.Second, false},
+		"callers give up":     {4, 100 * time.Microsecond, false},
+		"the borrower leaves": {4, time.Second, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				fleet := clustertest.Start(t, "a", "b", "c")
+				fleet.Net.SetLatency(200 * time.Microsecond)
+				hot := bucket.Request{Key: fleet.KeyAt("b", "hot"), Limit: limit(t, "1/d burst 100000"), Cost: 7, OnLost: bucket.Deny}
+				a, b, quota := fleet.Node("a"), fleet.Node("b"), limit(t, "quota 1")
+				var admitted atomic.Int64
+				check := func(at *cluster.Node, user string, patience time.Duration) {
+					ctx, cancel := context.WithCancel(t.Context())
+					defer time.AfterFunc(patience, cancel).Stop()
+					if ds, err := at.CheckAll(ctx, []bucket.Request{hot, {Key: user, Limit: quota, Cost: 1}}); err == nil && ds.Allowed() {
+						admitted.Add(1)
+					}
+				}
+				var callers sync.WaitGroup
+				for caller := range c.callers {
+					callers.Go(func() {
+						for i := range 100 {
+							user := fmt.Sprint("user ", caller, "/", i)
+							check(a, user, c.patience)
+							check(b, user, time.Second)
+							check(a, user, time.Second)
+							check(a, "new "+user, time.Second)
+						}
+					})
+				}
+				callers.Wait()
+				if a.Status().Leased == 0 {
+					t.Error("no lease allowed a check")
+				}
+				if c.leaves {
+					if err := a.HandOver(t.Context()); err != nil {
+						t.Fatal(err)
+					}
+				}
+				time.Sleep(20 * time.Second)
+				if d, err := b.Peek(t.Context(), hot.Key, hot.Limit); err != nil || d.Remaining != hot.Limit.Burst-admitted.Load()*hot.Cost {
+					t.Errorf("%d tokens are left after %d checks of %d were admitted, %v", d.Remaining, admitted.Load(), hot.Cost, err)
+				}
+			})
+		})
+	}
 }

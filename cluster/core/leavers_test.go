@@ -243,3 +243,34 @@ func TestGatewayLeaves(t *testing.T) {
 		}
 	}
 }
+
+// A gateway that left behind a cut stops counting once it is back and leaves in the usual way, or is known to have ended.
+func TestGatewayLeavesAfterCut(t *testing.T) {
+	for name, then := range map[string]func(l *lab){
+		"it is back": func(l *lab) {
+			l.cut()
+			l.setMembers("a", "b", "G", "-H")
+			l.advance(2 * time.Second)
+			delete(l.cores, "H")
+			l.setMembers("a", "b", "G")
+		},
+		"it has ended": func(l *lab) {
+			delete(l.cores, "H")
+			l.cores["a"].Gone(l.now, Run{ID: "H", Boot: 1})
+		},
+		"it is forgotten": func(l *lab) {
+			delete(l.cores, "H")
+			l.now += bucket.Instant(11 * time.Minute)
+		},
+	} {
+		l := newLeavingLab(t, []ring.Member{"a", "b", "G"}, []ring.Member{"-H"})
+		l.settle()
+		then(l)
+		l.settle()
+		for id, core := range l.cores {
+			if got := core.Counted(); got != 3 {
+				t.Errorf("%s: %s divides a limit into %d shares, want 3", name, id, got)
+			}
+		}
+	}
+}
