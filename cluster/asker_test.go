@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -122,9 +121,9 @@ func listen(a *Ask) error {
 	return nil
 }
 
-// claimAll makes all members except n claim the partitions that they should hold, and returns when n has handed them over. On a
-// busy machine the claims may come so late that n has stopped deciding and hands over nothing. Then n ticks, and the members
-// claim again.
+// claimAll makes all members except n claim the partitions that they should hold. It returns when n has handed them over and
+// has read all replies: a reply that n read later would end a loss of its sender that the test has staged. On a busy machine the
+// claims may come so late that n has stopped deciding and hands over nothing. Then n ticks, and the members claim again.
 func claimAll(t testing.TB, n *Node) {
 	t.Helper()
 	table := n.view.Load().table
@@ -151,11 +150,9 @@ func claimAll(t testing.TB, n *Node) {
 			}
 			n.stepCore(func(c *core.Core, now bucket.Instant) { c.Tell(now, id, msg) })
 		}
-		for range 10_000 {
-			if held() <= table.Count(self) {
-				return
-			}
-			runtime.Gosched()
+		n.spawned.Wait()
+		if held() <= table.Count(self) {
+			return
 		}
 	}
 	t.Fatalf("%d partitions are still here, want %d: is MoveRate too low?", held(), table.Count(self))
