@@ -89,7 +89,7 @@ func (s *Store) tryLend(now Instant, part int, number uint16, r *Request, ln *Le
 	s.refresh(now, i, rec)
 	plan := s.plans.at(rec.plan())
 	end := r.Cost == 0 || rec.plan() != number || !r.Limit.Lendable() // if the key is under another limit, Lend does not change that
-	mayLend := !end && s.extraKeys.Load()-s.waivers.Load() < leasedKeysMost
+	mayLend := !end && s.hasRoomFor(ln)
 	if x := s.extrasOf(i, rec); x != nil || mayLend {
 		x = s.addExtras(i, rec)
 		if !x.settleLease(now, plan, &rec.bucket, ln, end) {
@@ -103,6 +103,13 @@ func (s *Store) tryLend(now Instant, part int, number uint16, r *Request, ln *Le
 	}
 	rec.bucket.TakeInto(now, plan, 0, d)
 	return true, nil
+}
+
+// hasRoomFor reports whether one more key may get the lease that ln asks for. The last places are kept for leases that
+// are not limited to a part of the bucket, because these are for the keys with the most checks.
+func (s *Store) hasRoomFor(ln *Lending) bool {
+	room := leasedKeysMost - (s.extraKeys.Load() - s.waivers.Load())
+	return room > leasedKeysKept || room > 0 && ln.Part == 0
 }
 
 // Lent records that the tokens set aside for ln have been replicated, or that there is no replica. ln is a Lending of
@@ -168,6 +175,7 @@ func (s *Store) addShardLoans(now Instant, i int, all *Loans) {
 const (
 	leaseTokensLeast = 16      // the fewest tokens that are set aside at a time
 	leasedKeysMost   = 1 << 16 // the most keys with leases
+	leasedKeysKept   = 1 << 12 // how many of these are kept for leases without a Part
 	leasesMost       = 1 << 10 // the most leases of one key
 
 	// importedLeaseMost is the longest time for which an imported lease lasts.

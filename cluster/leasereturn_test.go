@@ -26,7 +26,7 @@ func TestLeasesReturnAll(t *testing.T) {
 		{"one key", 1, 40, 50, 1000},
 		{"many keys", 50, 12, 50, 1000},
 		{"cheap checks", 10, 40, 1, 1000},
-		{"another limit denies", 3, 40, 50, 10},
+		{"another limit denies", 3, 40, 50, 16},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

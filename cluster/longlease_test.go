@@ -28,8 +28,8 @@ func TestLongLease(t *testing.T) {
 		if h.leased() < 0.99 {
 			t.Errorf("%v of %d, want 99%% from leases", h.source, h.asked)
 		}
-		if n := c.Node("a").Lendings() + c.Node("c").Lendings() - before; n > 2*60/2 {
-			t.Errorf("the holder was asked %d times in a minute, want at most every 2 s by each of two nodes", n)
+		if n := c.Node("a").Lendings() + c.Node("c").Lendings() - before; n > 2*60/3 {
+			t.Errorf("the holder was asked %d times in a minute, want at most every 3 s by each of two nodes", n)
 		}
 		if h.over > 0 || h.sum() < h.asked {
 			t.Errorf("%v tokens beyond the limit, %d of %d allowed", h.over, h.sum(), h.asked)
@@ -37,10 +37,10 @@ func TestLongLease(t *testing.T) {
 		if h.last.Remaining > 10_000-int64(h.sum()) || h.last.Remaining < 10_000-int64(h.sum())-2*10_000/64 {
 			t.Errorf("%+v after %d were spent, want no more than is left, and what another node was lent less at most", h.last, h.sum())
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(13 * time.Second)
 		d, err := c.Node("b").Check(context.Background(), bucket.Request{Key: h.key, Limit: h.limit})
 		if left := int64(10_000 - h.sum()); err != nil || d.Remaining != left {
-			t.Errorf("10 s after: %+v, %v, want %d tokens: what was not used is back", d, err, left)
+			t.Errorf("13 s after: %+v, %v, want %d tokens: what was not used is back", d, err, left)
 		}
 	})
 }
@@ -121,7 +121,7 @@ func TestLeaseReplacesLongLease(t *testing.T) {
 			t.Errorf("%v of %d, %v tokens beyond the limit; want 97%% from leases and none", h.source, h.asked, h.over)
 		}
 		all.Wait()
-		time.Sleep(10 * time.Second)
+		time.Sleep(13 * time.Second)
 		for _, w := range warm {
 			d, err := c.Node("b").Check(context.Background(), bucket.Request{Key: w.key, Limit: w.limit})
 			if left := int64(100_000 - w.sum()); err != nil || d.Remaining != left {

@@ -84,7 +84,8 @@ type Lease struct {
 func New(holders Holders, hot *telemetry.HotKeys) *Borrower {
 	return &Borrower{
 		holders: holders, hot: hot, sets: make([]leaseSet, leaseSets), renewals: make(chan renewal, maxRenewals),
-		hotKeys: newDemand(hotTime, hotPlaces), warmKeys: newDemand(warmTime, warmPlaces),
+		hotKeys:  demand{span: hotTime, places: make([]atomic.Uint64, hotPlaces)},
+		warmKeys: demand{span: warmTime, carries: 1, places: make([]atomic.Uint64, warmPlaces)},
 	}
 }
 
@@ -207,7 +208,7 @@ func (b *Borrower) Record(now bucket.Instant, h uint64, p ring.Partition, r *buc
 		return
 	}
 	count := b.hotKeys.add(now, h)
-	if count < hotChecks && (d.Remaining < LongPart*minLong*3/2 || b.warmKeys.add(now, h) < warmChecks) {
+	if count < hotChecks && (longMost(d.Remaining)/r.Cost < minLong || b.warmKeys.add(now, h) < warmChecks) {
 		return
 	}
 	s := &b.sets[SetOf(h)]
@@ -297,53 +298,4 @@ func (b *Borrower) Tokens(now bucket.Instant) (keys int, tokens int64) {
 		}
 	}
 	return keys, tokens
-}
-
-// hotPlaces and warmPlaces are the sizes of the two demand tables. If two warm keys share a place, it is possible that neither
-// gets a lease. So there are twice as many places as leases. With 13,000 warm keys, one in ten still shares its place.
-const (
-	hotPlaces  = 1 << 12
-	warmPlaces = 2 * leaseSets * LeaseWays
-)
-
-// demand counts the checks of keys in a span of time. It has a fixed size, and a count may be too low: if two keys share a place,
-// only the one with more checks keeps its count (Misra and Gries, Finding repeated elements, 1982).
-type demand struct {
-	span   time.Duration
-	places []atomic.Uint64 // each packs 32 bits of the hash, a 20-bit span number and a 12-bit count
-}
-
-// maxDemand is the highest count.
-const maxDemand = 1<<12 - 1
-
-func newDemand(span time.Duration, places int) demand {
-	return demand{span: span, places: make([]atomic.Uint64, places)}
-}
-
-// add counts a check of the key with the hash h, at the time now. It returns the number of the key's checks in the current span,
-// which may be too low.
-func (t *demand) add(now bucket.Instant, h uint64) int64 {
-	at := &t.places[h>>20%uint64(len(t.places))]
-	key, span := h&^(1<<32-1), uint64(now)/uint64(t.span)&(1<<20-1)<<12
-	for {
-		was := at.Load()
-		count := was & maxDemand
-		next := key | span | 1
-		isMine := was&^(1<<32-1) == key
-		switch {
-		case was&(1<<32-1)&^maxDemand != span: // the place was used in an earlier span
-		case isMine:
-			count = min(count+1, maxDemand)
-			next = key | span | count
-		case count > 1:
-			next = was - 1
-		}
-		if !at.CompareAndSwap(was, next) {
-			continue
-		}
-		if next&^(1<<32-1) != key {
-			return 0
-		}
-		return int64(next & maxDemand)
-	}
 }

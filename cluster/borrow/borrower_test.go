@@ -55,14 +55,15 @@ func (c *caller) check() (isLeased bool) {
 	if !isLeased {
 		c.b.Record(c.h.now, hash, 0, &c.r, &bucket.Decision{Allowed: true, Remaining: 1000})
 	}
-	c.renewAll()
+	renewAll(c.b)
 	return isLeased
 }
 
-func (c *caller) renewAll() {
-	for len(c.b.renewals) > 0 {
-		r := <-c.b.renewals
-		c.b.renew(context.Background(), r.lease, r.end)
+// renewAll carries out the renewals that b has queued.
+func renewAll(b *Borrower) {
+	for len(b.renewals) > 0 {
+		r := <-b.renewals
+		b.renew(context.Background(), r.lease, r.end)
 		r.lease.busy.Store(false)
 	}
 }
@@ -99,7 +100,7 @@ func TestLeaseReturned(t *testing.T) {
 			t.Fatalf("the node goes on to ask for a lease that nobody uses: %+v", c.h.asked)
 		}
 		c.b.RenewDue()
-		c.renewAll()
+		renewAll(c.b)
 	}
 	if last := c.h.asked[len(c.h.asked)-1]; last.Request.Cost != 0 || last.Back != lent {
 		t.Errorf("the last renewal is %+v, want %d tokens back", last, lent)

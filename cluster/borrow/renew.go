@@ -172,7 +172,10 @@ func (l *Lease) onLoan(sent, now bucket.Instant, r Renewal, loan Loan) {
 	}
 	l.renewBelow.Store(max(want/2, 1))
 	notBefore := int64(now)
+	l.isRefused = l.lasts > core.LeaseFor && loan.Held+loan.Next == 0
 	switch {
+	case l.isRefused:
+		notBefore += int64(l.lasts / 2)
 	case loan.Held >= want:
 	case loan.Held <= r.Rest && loan.Next > 0: // the holder has set tokens aside, and will lend them in a moment
 		l.retries = min(max(2*l.retries, asidePause), shortPause)

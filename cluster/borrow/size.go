@@ -15,15 +15,15 @@ const (
 	// A lease has enough tokens for the key's checks during hotAhead. This node asks for more when half of them are spent.
 	hotAhead = 200 * time.Millisecond
 
-	// A key is warm if it gets warmChecks checks within warmTime, and its bucket has far more tokens than these checks take. A
-	// warm key gets a long lease, with enough tokens to last for warmAhead. Such a lease takes so small a part of the bucket that
-	// it may stay unused for some seconds.
+	// A key is warm if it gets warmChecks checks in a row, and its bucket has far more tokens than these checks take. A pause of
+	// up to warmTime continues the row, and one of twice that time ends it. A warm key gets a long lease, with enough tokens to
+	// last for at least warmAhead. Such a lease takes so small a part of the bucket that it may stay unused for some seconds.
 	warmChecks = 3
 	warmTime   = 2 * time.Second
 	warmAhead  = core.LongFor / 2
 
-	// LongPart bounds a long lease: it has at most 1/LongPart of the bucket's tokens. minLong is the smallest number of tokens in
-	// a long lease.
+	// LongPart bounds a long lease: it has at most 1/LongPart of the bucket's tokens. minLong is the smallest number of checks
+	// that a long lease covers.
 	LongPart = 64
 	minLong  = 16
 
@@ -39,32 +39,56 @@ type sizing struct {
 	had     int64          // the tokens of the lease after the last loan
 	ahead   float64        // the estimated number of tokens that checks take in hotAhead
 	retries time.Duration  // the last pause before the holder was asked for tokens that it had set aside
+
+	isRefused bool // the holder had no room for another long lease
+	wasIdle   bool // no check came between the last two renewals
 }
 
 // firstSize returns the sizing of a new lease for a key with count checks in a hotTime, each of the given cost.
 func firstSize(now bucket.Instant, count, cost int64) sizing {
-	return sizing{asked: now, tries: 1, ahead: float64(min(count, maxFirst) * cost), lasts: core.LeaseFor}
+	checks := float64(min(count, maxFirst))
+	if count < hotChecks { // the key is warm, and gets the smallest long lease
+		checks = minLong * float64(hotAhead) / float64(warmAhead)
+	}
+	return sizing{asked: now, tries: 1, ahead: checks * float64(cost), lasts: core.LeaseFor}
 }
+
+// longMost returns the most tokens that a long lease may ask for if the bucket has the given level. The holder sets aside half as
+// many again.
+func longMost(level int64) int64 { return level / LongPart * 2 / 3 }
 
 // nextSize returns how many tokens to ask for, and for how long. It estimates this from the tokens that were spent since the last
 // renewal.
 //
 // If the tokens needed during warmAhead are only a small part of the bucket, nextSize asks for a long lease. Otherwise it asks for
-// the tokens needed during hotAhead, limited to between half and twice the previous amount. The result tokens is 0 if no check has
-// used the lease since the last renewal.
+// the tokens needed during hotAhead, limited to between half and twice the previous amount. The result tokens is 0 if the lease is
+// to end.
 func (l *Lease) nextSize(now bucket.Instant) (tokens int64, lasts time.Duration) {
-	tries := l.spends.Load() + l.missed.Load()
-	if tries == l.tries && !l.tokens.HasHolds() {
+	before := l.tries
+	if !l.isWanted() {
 		return 0, 0
 	}
-	l.tries = tries
-	if l.holder.Load() != nil {
+	// A holder that refuses long leases still has room for short ones, which only a hot key may ask for.
+	needsShort := l.isRefused && l.tries-before >= hotChecks*uint64(1+now.Sub(l.asked)/hotTime)
+	if l.holder.Load() != nil && (l.had > 0 || l.lasts <= core.LeaseFor) { // a long lease has no tokens before its second loan
 		l.ahead = l.spentAhead(now)
 	}
-	if tokens = max(int64(l.ahead*float64(warmAhead)/float64(hotAhead)), minLong); tokens*3/2 <= l.level.Load()/LongPart {
-		return tokens, core.LongFor
+	tokens = max(int64(l.ahead*float64(warmAhead)/float64(hotAhead)), minLong*l.request.Cost)
+	if most := longMost(l.level.Load()); tokens <= most && !needsShort {
+		return min(2*tokens, most), core.LongFor // only half of a lease is spent between two renewals
 	}
 	return min(max(int64(l.ahead), hotChecks), l.request.Limit.Burst), core.LeaseFor
+}
+
+// isWanted reports whether l is to be renewed. A lease ends if no check has come since the last renewal. A long lease that has
+// allowed checks ends only if that happens twice in a row, because a new lease costs more messages than a renewal.
+func (l *Lease) isWanted() bool {
+	spends := l.spends.Load()
+	tries := spends + l.missed.Load()
+	isIdle := tries == l.tries && !l.tokens.HasHolds()
+	mayIdle := !l.wasIdle && l.lasts > core.LeaseFor && spends > 0
+	l.tries, l.wasIdle = tries, isIdle
+	return !isIdle || mayIdle
 }
 
 // spentAhead estimates how many tokens of l will be spent in hotAhead.

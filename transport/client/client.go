@@ -7,7 +7,7 @@
 //
 // A client borrows tokens of keys with many checks, and decides on those checks in its own memory. Nodes do the same
 // for keys that they do not hold. Such a check takes about as long as one that a node decides by a lease:
-// BenchmarkLease measures both. Its Decision has the Source bucket.FromLease. Keys with only a few checks a second get
+// BenchmarkLease measures both. Its Decision has the Source bucket.FromLease. Keys with only one check in 2 s get
 // leases too, if their buckets hold far more tokens than those checks take.
 //
 // Leases never admit more than the limit, whatever happens to the client, its node or the holder. The tokens have left
