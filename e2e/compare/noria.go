@@ -65,11 +65,16 @@ type node struct {
 // startNode runs a node on free loopback ports, and returns it when it is ready. The node joins the gossip address
 // seed, unless that is empty. It ends with ctx at the latest.
 func startNode(ctx context.Context, name, seed string) (node, error) {
+	return startNodeAs(ctx, cluster.RoleHolder, name, seed)
+}
+
+// startNodeAs is startNode for a node with the given role.
+func startNodeAs(ctx context.Context, role cluster.Role, name, seed string) (node, error) {
 	transport, err := peer.New(peer.Config{Listen: "127.0.0.1:0"})
 	if err != nil {
 		return node{}, err
 	}
-	c := cluster.Config{Name: name, Transport: transport, Label: label, Gossip: "127.0.0.1:0"}
+	c := cluster.Config{Name: name, Role: role, Transport: transport, Label: label, Gossip: "127.0.0.1:0"}
 	if seed != "" {
 		c.Seeds = []string{seed}
 	}

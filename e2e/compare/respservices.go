@@ -31,7 +31,7 @@ func respJobs() []job { return append(jobs(spread, 1, manyCallers), jobs(piped, 
 
 // addRESP adds a service that is asked over Redis' protocol. open returns it with its processes, and a function that
 // ends them.
-func (rs *remotes) addRESP(name string, open func(context.Context) (*respServer, []int, func(), error)) {
+func (rs *remotes) addRESP(name string, js []job, open func(context.Context) (*respServer, []int, func(), error)) {
 	rs.add(func(ctx context.Context) ([]way, func(), error) {
 		s, pids, end, err := open(ctx)
 		if err != nil {
@@ -42,14 +42,14 @@ func (rs *remotes) addRESP(name string, open func(context.Context) (*respServer,
 			return nil, nil, err
 		}
 		load := func(ctx context.Context, j job) (loaded, error) { return s.load(ctx, j, rs.keys, pids) }
-		return []way{{name: name, jobs: respJobs(), load: load}}, end, nil
+		return []way{{name: name, jobs: js, load: load}}, end, nil
 	}, name)
 }
 
 // addServedRESP adds fleets of the binary of noria that are asked over Redis' protocol.
 func (rs *remotes) addServedRESP(binary string) {
-	add := func(name string, nodes int, command []string) {
-		rs.addRESP(name, func(ctx context.Context) (*respServer, []int, func(), error) {
+	add := func(name string, nodes int, js []job, command []string) {
+		rs.addRESP(name, js, func(ctx context.Context) (*respServer, []int, func(), error) {
 			s, err := startServed(ctx, binary, nodes)
 			if err != nil {
 				return nil, nil, nil, err
@@ -61,10 +61,9 @@ func (rs *remotes) addServedRESP(binary string) {
 			return asked, s.pids(), s.end, nil
 		})
 	}
-	for _, n := range fleets() {
-		add(respNoria(n), n, throttle("CL.THROTTLE", plenty()))
-	}
-	add(respUnlent, 3, []string{"CL.THROTTLE", keyWord, "98", "1000", "1"}) // a burst of 99 is too small for leases
+	add(respNoria(1), 1, respJobs(), throttle("CL.THROTTLE", plenty()))
+	add(respNoria(3), 3, lent(respJobs()), throttle("CL.THROTTLE", plenty()))
+	add(respUnlent, 3, respJobs(), []string{"CL.THROTTLE", keyWord, "98", "1000", "1"}) // a burst of 99 is too small for leases
 }
 
 // throttle returns the words of a command for the limit l. name is redis-cell's command or another one with the same arguments.
@@ -94,7 +93,7 @@ func (rs *remotes) addThrottlecrab(ctx context.Context, r *run) {
 		return
 	}
 	r.results.Throttlecrab = crabVersion(ctx, path)
-	rs.addRESP(respCrab, func(ctx context.Context) (*respServer, []int, func(), error) {
+	rs.addRESP(respCrab, respJobs(), func(ctx context.Context) (*respServer, []int, func(), error) {
 		addrs, err := freeAddrs(1)
 		if err != nil {
 			return nil, nil, nil, err

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/client"
 	"github.com/noriahq/noria/transport/noriapb"
 )
@@ -149,6 +150,25 @@ func (s *served) clients(noLeases bool) (asker, func(), error) {
 			return d.Allowed, err
 		}
 	}, end, nil
+}
+
+// gateways is like clients, but uses nodes in this process that hold no keys.
+func (s *served) gateways(ctx context.Context) (asker, func(), error) {
+	var all []node
+	end := func() {
+		for _, n := range all {
+			n.stop()
+		}
+	}
+	for i, a := range s.addrs {
+		n, err := startNodeAs(ctx, cluster.RoleGateway, fmt.Sprintf("gateway-%d", i+1), a.Gossip)
+		if err != nil {
+			end()
+			return nil, nil, err
+		}
+		all = append(all, n)
+	}
+	return func(caller int, l limit) ask { return insideAsk(all[caller%len(all)], l) }, end, nil
 }
 
 // pids returns the IDs of s's processes.

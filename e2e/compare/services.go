@@ -22,6 +22,9 @@ const (
 // noriaInside returns the name of the way with callers in the nodes' processes.
 func noriaInside(nodes int) string { return fmt.Sprintf("Noria, %s: Node.Check", fleetOf(nodes)) }
 
+// noriaGateways returns the name of the way through nodes that hold no keys, and run in the load generator.
+func noriaGateways(nodes int) string { return fmt.Sprintf("Noria, %s: gateway nodes", fleetOf(nodes)) }
+
 // noriaPublic returns the name of the way through Noria's public API.
 func noriaPublic(nodes int) string {
 	return fmt.Sprintf("Noria, %s: public gRPC API, one item", fleetOf(nodes))
@@ -53,7 +56,7 @@ func fleetOf(n int) string {
 // readOrder returns the names of all ways, in the order of the page.
 func readOrder() []string {
 	return []string{
-		noriaInside(1), noriaInside(3), noriaClient(3), noriaUnlent(3), noriaPublic(1), noriaPublic(3),
+		noriaInside(1), noriaInside(3), noriaGateways(3), noriaClient(3), noriaUnlent(3), noriaPublic(1), noriaPublic(3),
 		redisRate, redisGCRA, envoyShape, gubernatorBatching(1), gubernatorBatching(3), gubernatorGlobal(3),
 	}
 }
@@ -75,10 +78,7 @@ func (rs *remotes) addFleets(r *run) {
 			}
 			js := usualJobs()
 			if n > 1 {
-				js = append(js, jobs(warm, manyCallers)...)
-				js = append(js, jobs(heldHere, manyCallers)...)
-				js = append(js, jobs(hotAlone, manyCallers)...)
-				js = append(js, jobs(apart, manyCallers)...)
+				js = borrowerJobs(slices.Concat(jobs(heldHere, manyCallers), jobs(hotAlone, manyCallers), jobs(apart, manyCallers))...)
 			}
 			return []way{{name: noriaInside(n), jobs: js, load: f.load}}, f.end, nil
 		}, noriaInside(n))
@@ -87,7 +87,8 @@ func (rs *remotes) addFleets(r *run) {
 
 // addServed adds fleets of Noria that are called over gRPC.
 func (rs *remotes) addServed(ctx context.Context, r *run, dir string) {
-	if !r.wanted(noriaPublic(1), noriaPublic(3), noriaClient(3), noriaUnlent(3), idleNodes, forwarded, uncopied, publicGRPC, respNoria(1), respNoria(3)) {
+	if !r.wanted(noriaPublic(1), noriaPublic(3), noriaGateways(3), noriaClient(3), noriaUnlent(3), idleNodes, forwarded, uncopied, publicGRPC,
+		respNoria(1), respNoria(3), respUnlent) {
 		return
 	}
 	r.say("building noria")
@@ -106,47 +107,34 @@ func (rs *remotes) addServed(ctx context.Context, r *run, dir string) {
 		return p.ways(), p.end, nil
 	}, forwarded, uncopied, publicGRPC)
 	for _, n := range fleets() {
-		names := []string{noriaPublic(n)}
-		if n > 1 {
-			names = append(names, noriaClient(n), noriaUnlent(n))
-		}
-		rs.add(func(ctx context.Context) ([]way, func(), error) { return rs.openServed(ctx, binary, n) }, names...)
+		rs.addAsked(binary, n, noriaPublic(n), usualJobs(), func(_ context.Context, s *served) (asker, func(), error) {
+			return s.ask, func() {}, nil
+		})
 	}
+	rs.addAsked(binary, 3, noriaUnlent(3), usualJobs(), func(_ context.Context, s *served) (asker, func(), error) { return s.clients(true) })
+	rs.addAsked(binary, 3, noriaClient(3), borrowerJobs(), func(_ context.Context, s *served) (asker, func(), error) { return s.clients(false) })
+	rs.addAsked(binary, 3, noriaGateways(3), borrowerJobs(), func(ctx context.Context, s *served) (asker, func(), error) { return s.gateways(ctx) })
 }
 
-func (rs *remotes) openServed(ctx context.Context, binary string, n int) ([]way, func(), error) {
-	s, err := startServed(ctx, binary, n)
-	if err != nil {
-		return nil, nil, err
-	}
-	if err := primeKeys(ctx, s.ask, plenty(), rs.keys); err != nil {
-		s.end()
-		return nil, nil, err
-	}
-	ways := []way{wayFrom(noriaPublic(n), usualJobs(), s.ask, rs.keys, s.pids()...)}
-	if n == 1 {
-		return ways, s.end, nil
-	}
-	ends := []func(){s.end}
-	end := func() {
-		for _, end := range slices.Backward(ends) {
-			end()
-		}
-	}
-	for _, name := range []string{noriaClient(n), noriaUnlent(n)} {
-		ask, endClients, err := s.clients(name == noriaUnlent(n))
+// addAsked adds a fleet of n nodes with one way, whose callers run in this process. connect returns their asker, and a
+// function that ends it.
+func (rs *remotes) addAsked(binary string, n int, name string, js []job, connect func(context.Context, *served) (asker, func(), error)) {
+	rs.add(func(ctx context.Context) ([]way, func(), error) {
+		s, err := startServed(ctx, binary, n)
 		if err != nil {
-			end()
 			return nil, nil, err
 		}
-		ends = append(ends, endClients)
-		js := usualJobs()
-		if name == noriaClient(n) {
-			js = append(js, jobs(warm, manyCallers)...)
+		if err := primeKeys(ctx, s.ask, plenty(), rs.keys); err != nil {
+			s.end()
+			return nil, nil, err
 		}
-		ways = append(ways, wayFrom(name, js, ask, rs.keys, s.pids()...))
-	}
-	return ways, end, nil
+		ask, disconnect, err := connect(ctx, s)
+		if err != nil {
+			s.end()
+			return nil, nil, err
+		}
+		return []way{wayFrom(name, js, ask, rs.keys, s.pids()...)}, func() { disconnect(); s.end() }, nil
+	}, name)
 }
 
 // addRedis adds the services that use Redis, which runs during the whole run.
@@ -165,7 +153,7 @@ func (rs *remotes) addRedis(ctx context.Context, r *run) {
 	}
 	r.results.Redis = s.version(ctx)
 	rs.ends = append(rs.ends, s.end)
-	rs.addRESP(respRedis, s.openRESP)
+	rs.addRESP(respRedis, respJobs(), s.openRESP)
 	for name, a := range map[string]asker{redisRate: s.libraryAsk, redisGCRA: s.scriptAsk} {
 		rs.add(func(ctx context.Context) ([]way, func(), error) {
 			return []way{wayFrom(name, usualJobs(), a, rs.keys, s.pid())}, func() {}, primeKeys(ctx, a, plenty(), rs.keys)

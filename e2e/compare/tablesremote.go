@@ -30,9 +30,11 @@ func (rs *results) writeServices(p *page) {
 	p.para("## Whole services, over loopback")
 	p.para("Each caller asks for the next check when it has the answer to the one before; all callers are the same code. "+
 		"Random keys are out of %s. Each service runs in processes of its own on the same cores, is started for its part of each "+
-		"round, asked about every key once, measured and ended; 64 callers ask about random keys for six seconds before it counts. Callers are spread over the nodes of a fleet. **Node.Check** is "+
-		"called in the processes of the nodes themselves, as a gateway or a service that embeds Noria does; all others are asked "+
-		"by a load generator. CPU is the processor time of a check in all processes together, the load generator's and Redis' "+
+		"round, asked about every key once, measured and ended. 64 callers ask about random keys for 2 s before it counts, and for 20 s "+
+		"where Noria borrows tokens: leases of all keys take that long to begin, and until then it is a little slower than without them. "+
+		"Callers are spread over the nodes of a fleet. **Node.Check** is "+
+		"called in the processes of the nodes themselves, as in services that embed Noria; all others are asked "+
+		"by a load generator. It has three clients, or three **gateway nodes**, which hold no keys and whose Node.Check it calls. CPU is the processor time of a check in all processes together, the load generator's and Redis' "+
 		"included. Wrong are errors, answers without the holder, and denials where there is plenty.", grouped(strconv.Itoa(rs.Keys)))
 	for _, w := range workloads() {
 		rs.writeWorkload(p, w.title, w.load, w.callers)
@@ -70,10 +72,6 @@ func (rs *results) writeWorkload(p *page, title, load string, callers int) {
 		p.row(r.cells()...)
 	}
 	p.gap()
-	if load == warm {
-		p.para("A key is lent to a node or client that asks about it one and a half times a second. A client gets there with these keys. " +
-			"With all keys it asks about each too seldom, unless the machine is fast.")
-	}
 	if load == over {
 		p.para("Allowed is what a bucket of 100 tokens admits that gains 100 a second, from the first check to the last; a fixed window " +
 			"may admit another 100 at its edges. A service that admits more than that does not keep the limit.")

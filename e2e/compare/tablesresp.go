@@ -16,8 +16,8 @@ func (rs *results) writeRESP(p *page) {
 	p.para("## From any language, over Redis' protocol")
 	p.para("Random keys, as above. Each connection sends the next commands when it has all answers to those before, and the same small client "+
 		"asks all, so these figures are not those of a client library. Noria is asked by CL.THROTTLE at `--redis`, Redis by EVALSHA of the "+
-		"same script as above, and throttlecrab's server by THROTTLE. With %d commands at once, p50 and p99 are the time until all are answered, "+
-		"and the connections ask for six seconds before it counts. They then ask for each key so often that a fleet lends its tokens. "+
+		"same script as above, and throttlecrab's server by THROTTLE. With %d commands at once, p50 and p99 are the time until all are answered. "+
+		"Three nodes are measured once they have leases of these keys, also with one connection. "+
 		"Never lent is the same fleet under a limit that is too small for that, 1,000 a second with a burst of 99: two of three checks "+
 		"go on to another node. "+
 		"throttlecrab sends each answer by itself and leaves Nagle's algorithm on, so its pipelines wait for delayed acknowledgements.", pipelined)

@@ -222,9 +222,8 @@ func (rs *results) serviceTargets() []target {
 	inside, redis := rs.many(noriaInside(3)), rs.many(redisRate)
 	public, other := rs.many(noriaPublic(3)), rs.many(gubernatorBatching(3))
 	local := rs.remote(remoteCase{noriaInside(3), heldHere, manyCallers})
-	lent := rs.remote(remoteCase{noriaInside(3), hot, manyCallers})
+	leased := rs.remote(remoteCase{noriaInside(3), hot, manyCallers})
 	alone := rs.remote(remoteCase{noriaInside(3), hotAlone, manyCallers})
-	warmAt := func(who string) samples { return rs.remote(remoteCase{who, warm, manyCallers}).PerSecond }
 	at := "3 nodes, random keys, 64 callers: "
 	all := []target{
 		{what: "Node.Check, " + at + "throughput of redis_rate", bound: 5, unit: "×", measured: inside.PerSecond.over(redis.PerSecond)},
@@ -234,20 +233,19 @@ func (rs *results) serviceTargets() []target {
 		{what: "public gRPC, " + at + "processor time of Gubernator", bound: 0.5, most: true, unit: "×", measured: public.CPU.over(other.CPU)},
 		{
 			what:  "Node.Check, 3 nodes, one hot key, 64 callers: throughput of local keys",
-			bound: 0.5, unit: "×", measured: lent.PerSecond.over(local.PerSecond),
-		},
-		{
-			what:  "transport/client, 3 nodes, one hot key, 64 callers: throughput of Node.Check",
-			bound: 0.5, unit: "×", measured: rs.remote(remoteCase{noriaClient(3), hot, manyCallers}).PerSecond.over(lent.PerSecond),
-		},
-		{
-			what:  "transport/client, 3 nodes, a tenth of the random keys, 64 callers: throughput of Node.Check",
-			bound: 0.5, unit: "×", measured: warmAt(noriaClient(3)).over(warmAt(noriaInside(3))),
+			bound: 0.5, unit: "×", measured: leased.PerSecond.over(local.PerSecond),
 		},
 		{
 			what:  "Node.Check, 3 nodes, one hot key, 64 callers: throughput of one that is never lent",
-			bound: 20, unit: "×", measured: lent.PerSecond.over(alone.PerSecond),
+			bound: 20, unit: "×", measured: leased.PerSecond.over(alone.PerSecond),
 		},
+	}
+	for _, of := range []struct{ load, keys string }{{hot, "one hot key"}, {warm, "a tenth of the random keys"}, {spread, "random keys"}} {
+		rate := func(who string) samples { return rs.remote(remoteCase{who, of.load, manyCallers}).PerSecond }
+		all = append(all, target{
+			what:  fmt.Sprintf("transport/client, 3 nodes, %s, 64 callers: throughput of Node.Check in gateway nodes", of.keys),
+			bound: 0.5, unit: "×", measured: rate(noriaClient(3)).over(rate(noriaGateways(3))),
+		})
 	}
 	for _, who := range []string{noriaInside(1), noriaInside(3), noriaPublic(3)} {
 		all = append(all, target{

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -29,6 +30,7 @@ type job struct {
 	Keys    int           `json:"keys"`   // number of keys in the workload "spread"
 	Number  int           `json:"number"` // number of the load in the run; workloads with one key use another key for each load
 	For     time.Duration `json:"for"`
+	Lent    bool          `json:"lent"` // the service borrows tokens of many keys, which takes a while
 	Each    int64         `json:"each"` // number of checks per caller; replaces the field For if callers run in the nodes' processes
 }
 
@@ -68,13 +70,32 @@ func (j job) atOnce() int {
 	return 1
 }
 
-// warmup returns the time before the measurement begins. A service that learns how often each of many keys is used
-// needs longer.
+// warmup returns the time before the measurement begins. A service that borrows needs some checks of each key at each
+// borrower before it has all leases.
 func (j job) warmup() time.Duration {
-	if j.Load == spread && j.Of == manyCallers || j.Load == piped || j.Load == warm {
-		return 6 * j.For
+	switch {
+	case j.Lent && j.Load == spread:
+		return 10 * j.For
+	case j.Load == spread && j.Of == manyCallers || j.Load == piped || j.Load == warm:
+		return 2 * j.For
 	}
 	return j.For / 10
+}
+
+// lent returns js for a service that borrows tokens of their keys.
+func lent(js []job) []job {
+	for i := range js {
+		js[i].Lent = true
+	}
+	return js
+}
+
+// borrowerJobs returns the jobs of a service that borrows, with the given ones among them. Those with many leases come
+// last, because the leases are renewed for some seconds after their job.
+func borrowerJobs(more ...job) []job {
+	return slices.Concat(
+		jobs(spread, 1), jobs(hot, manyCallers), jobs(over, manyCallers), more, lent(jobs(warm, manyCallers)), lent(jobs(spread, manyCallers)),
+	)
 }
 
 // spreadSeed determines the order of the keys in the workload "spread". The order is the same for all services.
@@ -106,6 +127,9 @@ func usualJobs() []job {
 // sized returns j as the n-th load of a run with options o.
 func (j job) sized(o options, n int) job {
 	j.Keys, j.Number, j.For = o.remoteKeys, n, o.loadTime
+	if j.Lent {
+		j.For *= 2 // renewals come in waves
+	}
 	return j
 }
 
