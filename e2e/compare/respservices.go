@@ -26,8 +26,9 @@ func respOrder() []string {
 	return []string{respNoria(1), respNoria(3), respUnlent, respRedis, respCrab}
 }
 
-// respJobs returns the jobs of services over Redis' protocol.
-func respJobs() []job { return append(jobs(spread, 1, manyCallers), jobs(piped, 1, manyCallers)...) }
+// respJobs returns the jobs of services over Redis' protocol. One connection comes second: it would need a minute to begin all
+// leases that it can keep, and those that it cannot keep end during its warmup.
+func respJobs() []job { return append(jobs(spread, manyCallers, 1), jobs(piped, 1, manyCallers)...) }
 
 // addRESP adds a service that is asked over Redis' protocol. open returns it with its processes, and a function that
 // ends them.
