@@ -23,8 +23,9 @@ func repeatIDs(t *testing.T, check askNode) {
 	bubble.Test(t, func(t *testing.T) {
 		c, l := clustertest.Start(t, "a", "b", "c", "d", "e"), limit(t, "300/m burst 100")
 		key := c.KeyAt("a", "k")
-		if got := c.Spend(key, l, 101); got != 100 {
-			t.Fatalf("%d allowed, want 100", got)
+		// One check empties the bucket. A hundred would make the key hot, and a lease could keep some tokens.
+		if d, err := askAlone(c.Node("b"), bucket.Request{Key: key, Limit: l, Cost: 100}); err != nil || !d.Allowed {
+			t.Fatalf("the first check = %+v, %v; want it allowed", d, err)
 		}
 		c.Cut("a")
 		admitted := 0
