@@ -50,6 +50,9 @@ type Lending struct {
 // Tokens that were not returned by then count as spent. A Lending that arrives late has no effect, and its Held is -1.
 // The returned Decision has the bucket's level afterwards.
 //
+// If the key has come under another limit, Held and Next are 0. The borrower must not spend its tokens any more, and may
+// return them with its next Lending.
+//
 // Lend lends nothing under limits that are not Lendable. It sets at least 16 tokens aside at a time, so it sets none
 // aside if the bucket is nearly empty. It returns the errors of Take.
 func (s *Store) Lend(now Instant, part int, r *Request, ln *Lending) (d Decision, err error) {
@@ -92,7 +95,8 @@ func (s *Store) tryLend(now Instant, part int, number uint16, r *Request, ln *Le
 	mayLend := !end && s.hasRoomFor(ln)
 	if x := s.extrasOf(i, rec); x != nil || mayLend {
 		x = s.addExtras(i, rec)
-		if !x.settleLease(now, plan, &rec.bucket, ln, end) {
+		isRecalled := r.Cost > 0 && ln.Rest > 0 // the borrower does not know of the end yet, and may still return its tokens
+		if !x.settleLease(now, plan, &rec.bucket, ln, end && !isRecalled) {
 			return true, nil
 		}
 		if !end {

@@ -71,6 +71,7 @@ type Lease struct {
 	tokens core.Lease
 	spends atomic.Uint64 // checks that the lease allowed
 	missed atomic.Uint64 // checks for which the lease had too few tokens
+	lacked atomic.Int64  // the cost of the last of these
 	_      [64]byte
 
 	busy     atomic.Bool // set by the goroutine that renews or returns the lease; only that goroutine may use the fields of sizing
@@ -176,6 +177,7 @@ func (b *Borrower) take(now bucket.Instant, l *Lease, r *bucket.Request, d *buck
 	}
 	if !ok {
 		l.missed.Add(1)
+		l.lacked.Store(r.Cost)
 		return false
 	}
 	if l.spends.Add(1)%telemetry.SampleEvery == 0 && b.hot != nil {

@@ -138,14 +138,16 @@ func (b *Borrower) renew(ctx context.Context, l *Lease, end bool) {
 	}
 	r.Rest = l.tokens.Report(sent)
 	loan, err := b.holders.Lend(ctx, r)
-	if err == nil {
+	switch {
+	case err == nil && r.Rest > 0 && loan.Held+loan.Next == 0: // the key has another limit, and the holder takes the tokens back
+		b.renew(ctx, l, true)
+	case err == nil:
 		l.onLoan(sent, b.holders.Now(), r, loan)
-		return
-	}
-	l.notBefore.Store(int64(b.holders.Now()) + int64(shortPause))
-	if errors.Is(err, ErrHeldHere) { // this node has become the holder
+	case errors.Is(err, ErrHeldHere): // this node has become the holder
 		l.returned = true
 		b.remove(l)
+	default:
+		l.notBefore.Store(int64(b.holders.Now()) + int64(shortPause))
 	}
 }
 
@@ -165,7 +167,7 @@ func (l *Lease) onLoan(sent, now bucket.Instant, r Renewal, loan Loan) {
 	lasts := cmp.Or(loan.Lease, core.LeaseFor)
 	l.tokens.Answered(sent, r.Rest, loan.Held, lasts) // from here on checks can spend the tokens
 	l.lasts = min(lasts, r.Lease)
-	l.asked, l.had = sent, l.tokens.Left()
+	l.asked, l.had, l.loan = sent, l.tokens.Left(), loan.Held+loan.Next
 	want := r.Request.Cost
 	if l.lasts > core.LeaseFor {
 		want = min(want, loan.Held) // a bucket with fewer tokens than before is no reason to ask more often

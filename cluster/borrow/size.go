@@ -40,8 +40,10 @@ type sizing struct {
 	ahead   float64        // the estimated number of tokens that checks take in hotAhead
 	retries time.Duration  // the last pause before the holder was asked for tokens that it had set aside
 
-	isRefused bool // the holder had no room for another long lease
-	wasIdle   bool // no check came between the last two renewals
+	loan      int64 // the tokens that the holder had lent or set aside after the last loan
+	costliest int64 // the highest cost for which a long lease had too few tokens, and can have enough
+	isRefused bool  // the holder had no room for another long lease
+	wasIdle   bool  // no check came between the last two renewals
 }
 
 // firstSize returns the sizing of a new lease for a key with count checks in a hotTime, each of the given cost.
@@ -60,22 +62,28 @@ func longMost(level int64) int64 { return level / LongPart * 2 / 3 }
 // nextSize returns how many tokens to ask for, and for how long. It estimates this from the tokens that were spent since the last
 // renewal.
 //
-// If the tokens needed during warmAhead are only a small part of the bucket, nextSize asks for a long lease. Otherwise it asks for
-// the tokens needed during hotAhead, limited to between half and twice the previous amount. The result tokens is 0 if the lease is
-// to end.
+// If the tokens needed during warmAhead are only a small part of the bucket, nextSize asks for a long lease. It also does as long
+// as a key with a long lease is not hot. Otherwise it asks for the tokens needed during hotAhead, limited to between half and twice
+// the previous amount. The result tokens is 0 if the lease is to end.
 func (l *Lease) nextSize(now bucket.Instant) (tokens int64, lasts time.Duration) {
-	before := l.tries
+	before, isLong := l.tries, l.lasts > core.LeaseFor
 	if !l.isWanted() {
 		return 0, 0
 	}
-	// A holder that refuses long leases still has room for short ones, which only a hot key may ask for.
-	needsShort := l.isRefused && l.tries-before >= hotChecks*uint64(1+now.Sub(l.asked)/hotTime)
-	if l.holder.Load() != nil && (l.had > 0 || l.lasts <= core.LeaseFor) { // a long lease has no tokens before its second loan
+	if l.holder.Load() != nil && (l.had > 0 || !isLong) { // a long lease has no tokens before its second loan
 		l.ahead = l.spentAhead(now)
 	}
-	tokens = max(int64(l.ahead*float64(warmAhead)/float64(hotAhead)), minLong*l.request.Cost)
-	if most := longMost(l.level.Load()); tokens <= most && !needsShort {
-		return min(2*tokens, most), core.LongFor // only half of a lease is spent between two renewals
+	isHot := l.tries >= before+hotChecks*uint64(max(now.Sub(l.asked)/hotTime, 1))
+	least, most := minLong*l.request.Cost, longMost(l.level.Load()+l.loan)
+	tokens = max(int64(l.ahead*float64(warmAhead)/float64(hotAhead)), least)
+	switch {
+	case isLong && !isHot && most < least:
+		return 0, 0
+	case isLong && !isHot, tokens <= most && !l.isRefused: // a holder that refuses long leases still has room for short ones
+		if cost := l.lacked.Load(); cost <= most/minLong {
+			l.costliest = max(l.costliest, cost)
+		}
+		return min(2*max(tokens, minLong*l.costliest), most), core.LongFor // only half of a lease is spent between two renewals
 	}
 	return min(max(int64(l.ahead), hotChecks), l.request.Limit.Burst), core.LeaseFor
 }

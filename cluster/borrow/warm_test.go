@@ -169,3 +169,58 @@ func TestLeaseOfFullHolder(t *testing.T) {
 		t.Errorf("a hot key: %d of %d checks are leased, want 99 %%", c.leased, c.checks)
 	}
 }
+
+// A quiet key gets a lease from tokens for 1,536 checks on. The lease never has more than a 64th of them.
+func TestLeaseOfSmallBucket(t *testing.T) {
+	for _, gap := range []time.Duration{2 * time.Second, 200 * time.Millisecond, 25 * time.Millisecond} {
+		for checks := int64(1536 + 12); checks < 3300; checks += 37 {
+			c := newSteady(t, 7, checks)
+			for i := range 200 {
+				if c.checkAfter(gap); i == 11 && c.leased == 0 {
+					t.Errorf("a check each %v, tokens for %d: none of 12 is leased", gap, checks)
+				}
+				if lent := c.store.Loans(c.now).Tokens; lent > c.r.Limit.Burst/LongPart {
+					t.Fatalf("a check each %v: %d of %d tokens are lent", gap, lent, c.r.Limit.Burst)
+				}
+			}
+		}
+	}
+}
+
+// A lease grows to cover the costly checks of a key that also has cheap ones.
+func TestLeaseOfUnequalCosts(t *testing.T) {
+	c := newSteady(t, 1, 10_000_000)
+	for i := range 100 {
+		if i == 20 {
+			c.leased = 0
+		}
+		c.r.Cost = []int64{1, 1000}[i%2]
+		c.checkAfter(time.Second)
+	}
+	if c.leased != 80 {
+		t.Errorf("%d of the last 80 checks are leased, want all", c.leased)
+	}
+}
+
+// If a key gets another limit, its lease ends and the unused tokens come back.
+func TestLeaseOfChangedLimit(t *testing.T) {
+	for _, gap := range []time.Duration{time.Second, 3 * time.Millisecond} {
+		for _, change := range []struct{ from, to int64 }{{64_000, 128_000}, {64_000, 32_000}, {1000, 2000}} {
+			c := newSteady(t, 1, change.from)
+			c.r.Limit.Per = 24 * time.Hour
+			for range 200 {
+				c.checkAfter(gap)
+			}
+			r := c.r
+			r.Limit.Burst = change.to
+			if _, err := c.store.Take(c.now, 0, &r); err != nil {
+				t.Fatal(err)
+			}
+			c.pass(13 * time.Second)
+			r.Cost = 0
+			if d, err := c.store.Take(c.now, 0, &r); err != nil || d.Remaining != change.to-201 {
+				t.Errorf("a check each %v, %+v: %d tokens are left after 201 checks, %v", gap, change, d.Remaining, err)
+			}
+		}
+	}
+}
