@@ -37,7 +37,7 @@ type bounds struct {
 
 // addBounds defines the flags of b.
 func addBounds(in section, b *bounds) {
-	in.add("max-conns", "conns", "maximum number of open `CONNS` at --http, --api and --grpc each; further ones are closed at once; each takes a file descriptor and some 20 KB", of(&b.conns, "number", "16384", whole(1, math.MaxInt32)))
+	in.add("max-conns", "conns", "maximum number of open `CONNS` at --http, --api, --grpc and --redis each; further ones are closed at once; each takes a file descriptor and some 20 KB", of(&b.conns, "number", "16384", whole(1, math.MaxInt32)))
 	in.add("max-conns-per-client", "client_conns", "maximum number of `CONNS` from one address (one /64 with IPv6) at each of these ports; raise it if all clients come through one load balancer", of(&b.clientConns, "number", "4096", whole(1, math.MaxInt32)))
 	in.add("max-conn-age", "conn_age", "approximate `TIME` after which clients of --http, --api, --grpc and --admin are asked to reconnect, so that load balancers can spread them again; they are also asked when a node has joined; 0 never asks them", of(&b.connAge, "duration", "10m", zeroOr(duration(time.Second, 30*24*time.Hour))))
 	in.add("max-conn-age-grace", "conn_age_grace", "`TIME` after --max-conn-age until running calls on --grpc are cut off; with 0 they may finish, as answers of --http and --api always may", of(&b.connGrace, "duration", "0s", duration(0, 30*24*time.Hour)))

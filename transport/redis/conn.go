@@ -78,8 +78,10 @@ const (
 
 func newConn(s *Server, nc net.Conn) *conn {
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &conn{server: s, net: nc, reader: reader{from: nc}, writer: writer{to: nc}, client: ctx, cancel: cancel, id: s.ids.Add(1)}
-	return c
+	return &conn{
+		server: s, net: nc, reader: reader{from: nc, claim: claim{total: &s.claimed}}, writer: writer{to: nc},
+		client: ctx, cancel: cancel, id: s.ids.Add(1),
+	}
 }
 
 const (
@@ -115,6 +117,8 @@ func (c *conn) greet() bool {
 // serve answers commands until the client disconnects or breaks the protocol, or the server stops.
 func (c *conn) serve() {
 	defer c.cut()
+	defer c.reader.claim.resize(0)
+	defer c.dropQueue()
 	if !c.greet() {
 		return
 	}
@@ -124,11 +128,13 @@ func (c *conn) serve() {
 			if c.writer.flush() != nil {
 				return
 			}
-			if c.fill() != nil {
+			if err = c.fill(); err == nil {
+				continue
+			}
+			if !errors.Is(err, errProtocol) && !errors.Is(err, errCrowded) {
 				c.discardInput()
 				return
 			}
-			continue
 		}
 		c.answer(c.batch)
 		if err != nil {
@@ -147,6 +153,9 @@ func (c *conn) fill() error {
 	isRest := c.reader.begin < c.reader.end
 	if isRest {
 		c.setReadDeadline(time.Now().Add(restWait))
+	}
+	if len(c.reader.buf) > smallBuffer {
+		c.words = nil // they would keep the large buffer, and are many themselves
 	}
 	err := c.reader.fill()
 	if isRest || c.isStopped() {
@@ -191,6 +200,9 @@ func (c *conn) answer(batch []call) {
 		if i < len(batch) {
 			c.run(&batch[i])
 			i++
+			if len(c.writer.out) >= flushAt && c.writer.flush() != nil { // the answer to such a command may be long
+				c.quit = true
+			}
 		}
 	}
 }

@@ -6,7 +6,8 @@ import "bytes"
 // commands one after the other, as a pipeline: other clients may take tokens in between.
 type queue struct {
 	calls     []call
-	bytes     int
+	bytes     int    // the memory of calls' words
+	claim     claim  // covers these bytes
 	isAborted bool   // a command was refused, so EXEC refuses all
 	unknown   string // first unknown command, if there was one
 }
@@ -24,27 +25,54 @@ func beginQueue(c *conn, _ [][]byte) error {
 	if c.queue != nil {
 		return refusal{"ERR", "MULTI calls can not be nested"}
 	}
-	c.queue = &queue{}
+	c.queue = &queue{claim: claim{total: &c.server.claimed}}
 	return replyOK(c)
 }
 
+// wordBytes is the memory that a word needs besides its text.
+const wordBytes = 24
+
 // add queues a command, whose words are valid until the next read only.
 func (q *queue) add(w *writer, words [][]byte) {
-	copied := make([][]byte, len(words))
-	for i, word := range words {
-		copied[i] = bytes.Clone(word)
-		q.bytes += len(word)
+	for _, word := range words {
+		q.bytes += wordBytes + len(word)
 	}
-	if len(q.calls) == maxBatch || q.bytes > maxCommand {
-		q.calls, q.isAborted = nil, true
-		w.problem("ERR", "too many commands after MULTI; send a pipeline without it")
-		return
+	switch {
+	case len(q.calls) == maxBatch || q.bytes > maxCommand:
+		q.abort(w, "too many commands after MULTI; send a pipeline without it")
+	case !q.claim.resize(q.bytes):
+		q.abort(w, errCrowded.Error())
+	default:
+		copied := make([][]byte, len(words))
+		for i, word := range words {
+			copied[i] = bytes.Clone(word)
+		}
+		q.calls = append(q.calls, call{words: copied})
+		w.simple("QUEUED")
 	}
-	q.calls = append(q.calls, call{words: copied})
-	w.simple("QUEUED")
+}
+
+// abort drops the queued commands, makes EXEC refuse all, and appends the reason as an error.
+func (q *queue) abort(w *writer, reason string) {
+	q.calls, q.isAborted = nil, true
+	q.claim.resize(0)
+	w.problem("ERR", reason)
+}
+
+// dropQueue ends the queue of c, and reports whether there was one.
+func (c *conn) dropQueue() bool {
+	if c.queue == nil {
+		return false
+	}
+	c.queue.claim.resize(0)
+	c.queue = nil
+	return true
 }
 
 func execQueue(c *conn, _ [][]byte) error {
+	if c.queue != nil {
+		defer c.queue.claim.resize(0) // the commands stay in memory until they are answered
+	}
 	q := c.queue
 	c.queue = nil
 	switch {
@@ -61,9 +89,8 @@ func execQueue(c *conn, _ [][]byte) error {
 }
 
 func discardQueue(c *conn, _ [][]byte) error {
-	if c.queue == nil {
+	if !c.dropQueue() {
 		return refusal{"ERR", "DISCARD without MULTI"}
 	}
-	c.queue = nil
 	return replyOK(c)
 }

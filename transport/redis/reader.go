@@ -27,6 +27,7 @@ var errProtocol = errors.New("Protocol error") //nolint:staticcheck // Redis spe
 // A reader reads commands from a connection. A command is an array of strings, or a line as people type it.
 type reader struct {
 	from       io.Reader
+	claim      claim // covers buf
 	buf        []byte
 	begin, end int // the unread part of buf
 }
@@ -64,7 +65,11 @@ func (r *reader) fill() error {
 		return fmt.Errorf("%w: a command has more than %d bytes", errProtocol, maxCommand)
 	case rest == 0 && len(r.buf) != smallBuffer:
 		r.buf = make([]byte, smallBuffer) // idle connections should need little memory
+		r.claim.resize(smallBuffer)
 	case rest == len(r.buf):
+		if !r.claim.resize(2 * len(r.buf)) {
+			return errCrowded
+		}
 		larger := make([]byte, 2*len(r.buf))
 		copy(larger, r.buf[r.begin:r.end])
 		r.buf = larger
@@ -148,8 +153,10 @@ func readLength(b []byte, sign byte, kind string, most int) (n, used int, err er
 			switch {
 			case at+1 == len(b):
 				return 0, 0, nil
-			case b[at+1] != '\n' || n > most:
+			case b[at+1] != '\n':
 				return 0, 0, fmt.Errorf("%w: invalid %s length", errProtocol, kind)
+			case n > most:
+				return 0, 0, fmt.Errorf("%w: invalid %s length; the most is %d", errProtocol, kind, most)
 			case negative:
 				n = -n
 			}
@@ -170,7 +177,7 @@ func splitLine(words [][]byte, b []byte) (_ [][]byte, used int, err error) {
 	line, _, whole := bytes.Cut(b, []byte{'\n'})
 	const longest = 64 << 10
 	if len(line) > longest {
-		return words, 0, fmt.Errorf("%w: too big inline request", errProtocol)
+		return words, 0, fmt.Errorf("%w: too big inline request; the most is %d bytes", errProtocol, longest)
 	}
 	if !whole {
 		return words, 0, nil
@@ -187,7 +194,7 @@ func splitLine(words [][]byte, b []byte) (_ [][]byte, used int, err error) {
 			return words, 0, err
 		}
 		if words = append(words, word); len(words) > maxWords {
-			return words, 0, fmt.Errorf("%w: too big inline request", errProtocol)
+			return words, 0, fmt.Errorf("%w: too big inline request; the most is %d words", errProtocol, maxWords)
 		}
 	}
 }

@@ -4,11 +4,17 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"sync/atomic"
 	"testing"
 	"testing/iotest"
 
 	"github.com/google/go-cmp/cmp"
 )
+
+// readerOf returns the only reader of a server.
+func readerOf(from io.Reader) *reader {
+	return &reader{from: from, claim: claim{total: new(atomic.Int64)}}
+}
 
 // readAll returns the commands from r, and the error at their end.
 func readAll(r *reader) (all [][]string, err error) {
@@ -40,8 +46,8 @@ func FuzzReader(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		whole, ended := readAll(&reader{from: bytes.NewReader(b)})
-		pieces, endedToo := readAll(&reader{from: iotest.OneByteReader(bytes.NewReader(b))})
+		whole, ended := readAll(readerOf(bytes.NewReader(b)))
+		pieces, endedToo := readAll(readerOf(iotest.OneByteReader(bytes.NewReader(b))))
 		if diff := cmp.Diff(whole, pieces); diff != "" {
 			t.Errorf("read at once and byte by byte:\n%s", diff)
 		}
@@ -58,7 +64,7 @@ func FuzzReader(f *testing.F) {
 
 // A command without an end takes no more memory than the longest valid one.
 func TestCommandIsBounded(t *testing.T) {
-	r := &reader{from: io.MultiReader(bytes.NewReader([]byte("*2\r\n$4\r\nECHO\r\n$1048576\r\n")), endless{})}
+	r := readerOf(io.MultiReader(bytes.NewReader([]byte("*2\r\n$4\r\nECHO\r\n$1048576\r\n")), endless{}))
 	if _, err := readAll(r); !errors.Is(err, errProtocol) || len(r.buf) > 2*maxCommand {
 		t.Errorf("ends with %v and a buffer of %d bytes", err, len(r.buf))
 	}

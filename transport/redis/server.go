@@ -71,6 +71,7 @@ type Server struct {
 	commands map[string]*command
 	scripts  map[string]*script
 	ids      atomic.Int64
+	claimed  atomic.Int64 // the part of sharedBytes that connections use
 	seed     maphash.Seed // of the hashes that spread a pipeline over lanes
 	workers  workers
 	stopWork func() // ends workers

@@ -142,7 +142,8 @@ func (c *conn) describeServer() {
 }
 
 func onReset(c *conn, _ [][]byte) error {
-	c.writer.three, c.name, c.queue = false, "", nil
+	c.writer.three, c.name = false, ""
+	c.dropQueue()
 	if c.token != "" {
 		c.token, c.admitted = "", false
 	}
