@@ -22,8 +22,8 @@ const (
 // noriaInside returns the name of the way with callers in the nodes' processes.
 func noriaInside(nodes int) string { return fmt.Sprintf("Noria, %s: Node.Check", fleetOf(nodes)) }
 
-// noriaGateways returns the name of the way through nodes that hold no keys, and run in the load generator.
-func noriaGateways(nodes int) string { return fmt.Sprintf("Noria, %s: gateway nodes", fleetOf(nodes)) }
+// noriaGateways is the name of the way through nodes that hold no keys, and run in the load generator.
+const noriaGateways = "Noria, 3 nodes: gateway nodes"
 
 // noriaPublic returns the name of the way through Noria's public API.
 func noriaPublic(nodes int) string {
@@ -56,7 +56,7 @@ func fleetOf(n int) string {
 // readOrder returns the names of all ways, in the order of the page.
 func readOrder() []string {
 	return []string{
-		noriaInside(1), noriaInside(3), noriaGateways(3), noriaClient(3), noriaUnlent(3), noriaPublic(1), noriaPublic(3),
+		noriaInside(1), noriaInside(3), noriaGateways, noriaClient(3), noriaUnlent(3), noriaPublic(1), noriaPublic(3),
 		redisRate, redisGCRA, envoyShape, gubernatorBatching(1), gubernatorBatching(3), gubernatorGlobal(3),
 	}
 }
@@ -87,7 +87,7 @@ func (rs *remotes) addFleets(r *run) {
 
 // addServed adds fleets of Noria that are called over gRPC.
 func (rs *remotes) addServed(ctx context.Context, r *run, dir string) {
-	if !r.wanted(noriaPublic(1), noriaPublic(3), noriaGateways(3), noriaClient(3), noriaUnlent(3), idleNodes, forwarded, uncopied, publicGRPC,
+	if !r.wanted(noriaPublic(1), noriaPublic(3), noriaGateways, noriaClient(3), noriaUnlent(3), idleNodes, forwarded, uncopied, publicGRPC,
 		respNoria(1), respNoria(3), respUnlent) {
 		return
 	}
@@ -111,14 +111,21 @@ func (rs *remotes) addServed(ctx context.Context, r *run, dir string) {
 			return s.ask, func() {}, nil
 		})
 	}
-	rs.addAsked(binary, 3, noriaUnlent(3), usualJobs(), func(_ context.Context, s *served) (asker, func(), error) { return s.clients(true) })
-	rs.addAsked(binary, 3, noriaClient(3), borrowerJobs(), func(_ context.Context, s *served) (asker, func(), error) { return s.clients(false) })
-	rs.addAsked(binary, 3, noriaGateways(3), borrowerJobs(), func(ctx context.Context, s *served) (asker, func(), error) { return s.gateways(ctx) })
+	clients := func(noLeases bool) connector {
+		return func(_ context.Context, s *served) (asker, func(), error) {
+			return s.clients(noLeases) //nolint:contextcheck // a client gives its tokens back even after an interruption
+		}
+	}
+	rs.addAsked(binary, 3, noriaUnlent(3), usualJobs(), clients(true))
+	rs.addAsked(binary, 3, noriaClient(3), borrowerJobs(), clients(false))
+	rs.addAsked(binary, 3, noriaGateways, borrowerJobs(), func(ctx context.Context, s *served) (asker, func(), error) { return s.gateways(ctx) })
 }
 
-// addAsked adds a fleet of n nodes with one way, whose callers run in this process. connect returns their asker, and a
-// function that ends it.
-func (rs *remotes) addAsked(binary string, n int, name string, js []job, connect func(context.Context, *served) (asker, func(), error)) {
+// A connector returns an asker for a fleet, and a function that ends that asker.
+type connector func(context.Context, *served) (asker, func(), error)
+
+// addAsked adds a fleet of n nodes with one way, whose callers run in this process.
+func (rs *remotes) addAsked(binary string, n int, name string, js []job, connect connector) {
 	rs.add(func(ctx context.Context) ([]way, func(), error) {
 		s, err := startServed(ctx, binary, n)
 		if err != nil {

@@ -27,7 +27,7 @@ func TestQuickServices(t *testing.T) {
 		jobs int // number of jobs of each service
 	}{
 		{"nodes: Node.Check", []string{noriaInside(3)}, len(usualJobs()) + 4},
-		{"gateway nodes", []string{noriaGateways(3)}, len(borrowerJobs())},
+		{"gateway nodes", []string{noriaGateways}, len(borrowerJobs())},
 		{"Redis", []string{redisRate, redisGCRA, envoyShape, respRedis}, len(usualJobs())},
 	} {
 		t.Run(c.only, func(t *testing.T) {

@@ -244,7 +244,7 @@ func (rs *results) serviceTargets() []target {
 		rate := func(who string) samples { return rs.remote(remoteCase{who, of.load, manyCallers}).PerSecond }
 		all = append(all, target{
 			what:  fmt.Sprintf("transport/client, 3 nodes, %s, 64 callers: throughput of Node.Check in gateway nodes", of.keys),
-			bound: 0.5, unit: "×", measured: rate(noriaClient(3)).over(rate(noriaGateways(3))),
+			bound: 0.5, unit: "×", measured: rate(noriaClient(3)).over(rate(noriaGateways)),
 		})
 	}
 	for _, who := range []string{noriaInside(1), noriaInside(3), noriaPublic(3)} {
