@@ -189,38 +189,68 @@ func TestLeaseOfSmallBucket(t *testing.T) {
 
 // A lease grows to cover the costly checks of a key that also has cheap ones.
 func TestLeaseOfUnequalCosts(t *testing.T) {
-	c := newSteady(t, 1, 10_000_000)
-	for i := range 100 {
-		if i == 20 {
-			c.leased = 0
+	for _, costs := range [][]int64{{1, 1000}, {1000, 1}, {1, 1, 1, 1000}, {1, 30, 1000}, {1000, 1, 30, 1}} {
+		c := newSteady(t, 1, 10_000_000)
+		for i := range 100 {
+			if i == 20 {
+				c.leased = 0
+			}
+			c.r.Cost = costs[i%len(costs)]
+			c.checkAfter(time.Second)
 		}
-		c.r.Cost = []int64{1, 1000}[i%2]
-		c.checkAfter(time.Second)
-	}
-	if c.leased != 80 {
-		t.Errorf("%d of the last 80 checks are leased, want all", c.leased)
+		if c.leased != 80 {
+			t.Errorf("costs %v: %d of the last 80 checks are leased, want all", costs, c.leased)
+		}
 	}
 }
 
-// If a key gets another limit, its lease ends and the unused tokens come back.
+// If a key gets another limit, its lease ends and the unused tokens come back. That also holds if the borrower goes on under the
+// old limit or the new one, and if the old limit returns.
 func TestLeaseOfChangedLimit(t *testing.T) {
-	for _, gap := range []time.Duration{time.Second, 3 * time.Millisecond} {
-		for _, change := range []struct{ from, to int64 }{{64_000, 128_000}, {64_000, 32_000}, {1000, 2000}} {
-			c := newSteady(t, 1, change.from)
-			c.r.Limit.Per = 24 * time.Hour
-			for range 200 {
-				c.checkAfter(gap)
-			}
-			r := c.r
-			r.Limit.Burst = change.to
-			if _, err := c.store.Take(c.now, 0, &r); err != nil {
-				t.Fatal(err)
-			}
-			c.pass(13 * time.Second)
-			r.Cost = 0
-			if d, err := c.store.Take(c.now, 0, &r); err != nil || d.Remaining != change.to-201 {
-				t.Errorf("a check each %v, %+v: %d tokens are left after 201 checks, %v", gap, change, d.Remaining, err)
+	changes := map[string]func(l *bucket.Limit){
+		"larger":       func(l *bucket.Limit) { l.Burst *= 2 },
+		"smaller":      func(l *bucket.Limit) { l.Burst /= 2 },
+		"another rate": func(l *bucket.Limit) { l.Per *= 2 },
+		"a queue":      func(l *bucket.Limit) { l.Queue = 5 },
+	}
+	for name, change := range changes {
+		for _, gap := range []time.Duration{time.Second, 3 * time.Millisecond} {
+			for _, burst := range []int64{64_000, 2000} {
+				for _, then := range []string{"nothing", "old", "new", "both"} {
+					if lost := lostByChange(t, burst, gap, change, then); lost != 0 {
+						t.Errorf("%s, then %s: a check each %v, burst %d: %d tokens are lost", name, then, gap, burst, lost)
+					}
+				}
 			}
 		}
 	}
+}
+
+// lostByChange returns how many tokens are missing that no check took, after the holder has decided on one check under a changed
+// limit. The last argument names the limits under which the borrower goes on to ask.
+func lostByChange(t *testing.T, burst int64, gap time.Duration, change func(*bucket.Limit), then string) int64 {
+	t.Helper()
+	c := newSteady(t, 1, burst)
+	c.r.Limit.Per = 24 * time.Hour
+	for range 200 {
+		c.checkAfter(gap)
+	}
+	old, r := c.r.Limit, c.r
+	change(&r.Limit)
+	if _, err := c.store.Take(c.now, 0, &r); err != nil {
+		t.Fatal(err)
+	}
+	for _, l := range map[string][]bucket.Limit{"old": {old}, "new": {r.Limit}, "both": {r.Limit, old, r.Limit}}[then] {
+		c.r.Limit = l
+		for range 100 {
+			c.checkAfter(gap)
+		}
+	}
+	c.pass(13 * time.Second)
+	r.Cost = 0
+	d, err := c.store.Take(c.now, 0, &r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r.Limit.Burst - int64(c.checks) - 1 - d.Remaining
 }
