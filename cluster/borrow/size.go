@@ -41,7 +41,7 @@ type sizing struct {
 	retries time.Duration  // the last pause before the holder was asked for tokens that it had set aside
 
 	loan      int64 // the tokens that the holder had lent or set aside after the last loan
-	costliest int64 // the highest cost for which a long lease had too few tokens, and can have enough
+	costliest int64 // the highest cost of a missed check that a long lease is able to cover
 	isRefused bool  // the holder had no room for another long lease
 	wasIdle   bool  // no check came between the last two renewals
 }
@@ -62,9 +62,9 @@ func longMost(level int64) int64 { return level / LongPart * 2 / 3 }
 // nextSize returns how many tokens to ask for, and for how long. It estimates this from the tokens that were spent since the last
 // renewal.
 //
-// If the tokens needed during warmAhead are only a small part of the bucket, nextSize asks for a long lease. It also does as long
-// as a key with a long lease is not hot. Otherwise it asks for the tokens needed during hotAhead, limited to between half and twice
-// the previous amount. The result tokens is 0 if the lease is to end.
+// If the tokens needed during warmAhead are only a small part of the bucket, nextSize asks for a long lease. A lease that is long
+// already stays long until its key is hot. In all other cases nextSize asks for the tokens needed during hotAhead, limited to
+// between half and twice the previous amount. The result tokens is 0 if the lease is to end.
 func (l *Lease) nextSize(now bucket.Instant) (tokens int64, lasts time.Duration) {
 	before, isLong := l.tries, l.lasts > core.LeaseFor
 	if !l.isWanted() {

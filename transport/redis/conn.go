@@ -155,7 +155,7 @@ func (c *conn) fill() error {
 		c.setReadDeadline(time.Now().Add(restWait))
 	}
 	if len(c.reader.buf) > smallBuffer {
-		c.words = nil // they would keep the large buffer, and are many themselves
+		c.words = nil // the words point into the large buffer, and would keep it in memory
 	}
 	err := c.reader.fill()
 	if isRest || c.isStopped() {
