@@ -19,6 +19,10 @@ type plans struct {
 	table [maxPlans]atomic.Pointer[limit.Plan]
 	refs  [maxPlans]atomic.Int64 // references to each plan, from records and from calls in progress
 
+	// recent has numbers of plans that were used lately, by recentPlace of their limits. It saves most lookups in numbers.
+	// An entry is only a hint, because its number may have been reused.
+	recent [1 << recentBits]atomic.Uint32
+
 	mu      sync.RWMutex
 	numbers map[Limit]uint16 // guarded by mu
 	next    int              // the first number that was never used; guarded by mu
@@ -38,7 +42,11 @@ func (ps *plans) at(i uint16) *limit.Plan { return ps.table[i].Load() }
 // hold returns the number of l and adds a reference to its plan. It returns the errors of limit.NewPlan, and ErrFull.
 // It holds no lock during NewPlan, which may read a time zone from a file.
 func (ps *plans) hold(l Limit) (uint16, error) {
+	if i, ok := ps.holdRecent(&l); ok {
+		return i, nil
+	}
 	if i, ok := ps.holdKnown(l); ok {
+		ps.recent[recentPlace(&l)].Store(uint32(i))
 		return i, nil
 	}
 	l.Zone = strings.Clone(l.Zone)
@@ -47,6 +55,35 @@ func (ps *plans) hold(l Limit) (uint16, error) {
 		return 0, err
 	}
 	return ps.add(plan)
+}
+
+const recentBits = 6
+
+// recentPlace returns the index of l in plans.recent.
+func recentPlace(l *Limit) uint64 {
+	const mix = 0x9e3779b97f4a7c15
+	return ((uint64(l.Tokens)*mix+uint64(l.Per))*mix + uint64(l.Burst)) * mix >> (64 - recentBits)
+}
+
+// isRecent reports whether l has had a plan lately, and so is valid.
+func (ps *plans) isRecent(l *Limit) bool {
+	plan := ps.at(uint16(ps.recent[recentPlace(l)].Load()))
+	return plan != nil && plan.Is(l)
+}
+
+// holdRecent does the same as plans.hold without a lock, for most limits that are in use. It adds a reference only to a plan
+// that has one, because collect may free the number of any other.
+func (ps *plans) holdRecent(l *Limit) (uint16, bool) {
+	i := uint16(ps.recent[recentPlace(l)].Load())
+	refs := ps.refs[i].Load()
+	if refs == 0 || !ps.refs[i].CompareAndSwap(refs, refs+1) {
+		return 0, false
+	}
+	if !ps.at(i).Is(l) {
+		ps.release(i)
+		return 0, false
+	}
+	return i, true
 }
 
 // holdKnown does the same as plans.hold, for limits that have a number already.
@@ -73,8 +110,8 @@ func (ps *plans) add(plan *limit.Plan) (uint16, error) {
 		return 0, fmt.Errorf("%w: %d different limits are in use", ErrFull, maxPlans)
 	}
 	plan.SetEpoch(ps.epoch)
+	ps.table[i].Store(plan) // first, so that holdRecent finds the new plan once there is a reference
 	ps.refs[i].Store(1)
-	ps.table[i].Store(plan)
 	ps.numbers[plan.Limit()] = i
 	return i, nil
 }

@@ -3,6 +3,7 @@ package bucket
 import (
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 )
@@ -86,4 +87,33 @@ func TestSetEpoch(t *testing.T) {
 	reset(10 * time.Second)
 	r.Key, r.Limit.Per = "other", time.Hour
 	reset(time.Hour - 50*time.Second)
+}
+
+// While numbers are freed and reused, every caller gets the plan of its own limit, and Check accepts no invalid limit.
+func TestPlansRace(t *testing.T) {
+	s := storeOf(t, StoreConfig{Partitions: 1})
+	var callers sync.WaitGroup
+	for range 4 {
+		callers.Go(func() {
+			for i := range 6 * maxPlans {
+				l := Limit{Tokens: 1, Per: time.Second, Burst: 1, Queue: int64(i / 3)} // all have the same recentPlace
+				number, err := s.plans.hold(l)
+				if err != nil {
+					t.Errorf("hold(%v): %v", l, err)
+					return
+				}
+				got := s.plans.at(number).Limit()
+				s.plans.release(number)
+				invalid := Request{Key: "k", Limit: Limit{Tokens: 1, Per: time.Second, Burst: 1, Queue: -1}}
+				if err := s.Check(&invalid); got != l || !errors.Is(err, ErrLimit) {
+					t.Errorf("the plan of %v has the limit %v, and Check of a negative queue returns %v", l, got, err)
+					return
+				}
+			}
+		})
+	}
+	callers.Wait()
+	if err := s.intact(); err != nil {
+		t.Error(err)
+	}
 }

@@ -101,6 +101,9 @@ func (s *Store) takeChecked(now Instant, part int, r *Request, d *Decision, isFr
 
 // Check is r.Check. It is faster if s knows the limit.
 func (s *Store) Check(r *Request) error {
+	if s.plans.isRecent(&r.Limit) {
+		return limit.CheckBesidesLimit(r)
+	}
 	number, err := s.plans.hold(r.Limit)
 	if err != nil {
 		return err
