@@ -30,7 +30,7 @@ func TestCostMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	check(t, "a node that has nothing", float64(live()-before), cost.NodeBytes)
+	check(t, "a node that has nothing", float64(live()-before), cost.NodeBytes-cost.TableBytes)
 	runtime.KeepAlive(n)
 }
 

@@ -21,10 +21,10 @@ import (
 type denials struct {
 	*asker
 	hot      *telemetry.HotKeys
-	sets     []denialSet
-	repeated atomic.Uint64 // checks that cached denials have denied
-	awake    atomic.Int64  // the Instant at which this node last resumed after a pause
-	plant    int           // a planted bug, in tests
+	sets     atomic.Pointer[[denialSets]denialSet] // nil until the first denial is cached or dropped
+	repeated atomic.Uint64                         // checks that cached denials have denied
+	awake    atomic.Int64                          // the Instant at which this node last resumed after a pause
+	plant    int                                   // a planted bug, in tests
 }
 
 // The bugs that tests plant.
@@ -74,11 +74,16 @@ type denial struct {
 
 // init makes d ready.
 func (d *denials) init(a *asker, hot *telemetry.HotKeys) {
-	d.asker, d.hot, d.sets = a, hot, make([]denialSet, denialSets)
+	d.asker, d.hot = a, hot
 }
 
 // setOf returns the set for keys with the hash h. It uses high bits of h, because the low bits select the partition.
-func (d *denials) setOf(h uint64) *denialSet { return &d.sets[h>>40%denialSets] }
+func (d *denials) setOf(h uint64) *denialSet {
+	if d.sets.Load() == nil {
+		d.sets.CompareAndSwap(nil, new([denialSets]denialSet))
+	}
+	return &d.sets.Load()[h>>40%denialSets]
+}
 
 // find returns the cached denial that applies to r, or nil if there is none.
 func (d *denials) find(h uint64, r *bucket.Request) *denial {
@@ -91,6 +96,9 @@ func (d *denials) find(h uint64, r *bucket.Request) *denial {
 
 // findKey returns the denial of key, for any request, or nil if there is none.
 func (d *denials) findKey(h uint64, key string) *denial {
+	if d.sets.Load() == nil {
+		return nil
+	}
 	s := d.setOf(h)
 	for i := range s.ways {
 		if e := s.ways[i].Load(); e != nil && e.key == key {

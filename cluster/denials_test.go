@@ -100,10 +100,10 @@ func TestDenialsBounded(t *testing.T) {
 			key := fmt.Sprint(i)
 			n.denials.put(ring.Hash(key), key, &denial{key: key, until: n.now()}, nil, n.now())
 		}
-		kept := 0
-		for i := range n.denials.sets {
-			for k := range n.denials.sets[i].ways {
-				if n.denials.sets[i].ways[k].Load() != nil {
+		kept, sets := 0, n.denials.sets.Load()
+		for i := range sets {
+			for k := range sets[i].ways {
+				if sets[i].ways[k].Load() != nil {
 					kept++
 				}
 			}

@@ -31,9 +31,7 @@ type Borrower struct {
 	holders Holders
 	hot     *telemetry.HotKeys
 
-	sets     []leaseSet
-	hotKeys  demand // finds keys for leases
-	warmKeys demand // finds keys for long leases
+	tables   func() *tables // makes them at its first call, so that a node that never borrows has none
 	renewals chan renewal
 	plan     atomic.Pointer[bucket.Plan] // the plan of the newest lease; the next lease reuses it if its limit is the same
 	past     atomic.Uint64               // the number of checks allowed by leases that have ended
@@ -43,6 +41,21 @@ type Borrower struct {
 	leases []*Lease // all leases in the sets; guarded by mu
 	next   int      // RenewDue has yet to check the leases below this index in its round; guarded by mu
 	step   int      // how many leases each call of RenewDue checks in this round; guarded by mu
+}
+
+// tables are the large parts of a Borrower: 1.6 MB.
+type tables struct {
+	sets     []leaseSet
+	hotKeys  demand // finds keys for leases
+	warmKeys demand // finds keys for long leases
+}
+
+func newTables() *tables {
+	return &tables{
+		sets:     make([]leaseSet, leaseSets),
+		hotKeys:  demand{span: hotTime, places: make([]atomic.Uint64, hotPlaces)},
+		warmKeys: demand{span: warmTime, carries: 1, places: make([]atomic.Uint64, warmPlaces)},
+	}
 }
 
 type leaseSet [LeaseWays]atomic.Pointer[Lease]
@@ -83,11 +96,7 @@ type Lease struct {
 // New returns a Borrower without leases. The Borrower uses holders to get leases. If hot is not nil, the Borrower reports to it
 // the checks that leases allow.
 func New(holders Holders, hot *telemetry.HotKeys) *Borrower {
-	return &Borrower{
-		holders: holders, hot: hot, sets: make([]leaseSet, leaseSets), renewals: make(chan renewal, maxRenewals),
-		hotKeys:  demand{span: hotTime, places: make([]atomic.Uint64, hotPlaces)},
-		warmKeys: demand{span: warmTime, carries: 1, places: make([]atomic.Uint64, warmPlaces)},
-	}
+	return &Borrower{holders: holders, hot: hot, tables: sync.OnceValue(newTables), renewals: make(chan renewal, maxRenewals)}
 }
 
 // SetOf returns the number of the set for keys with the hash h. It uses high bits of h, because the low bits select the
@@ -95,7 +104,12 @@ func New(holders Holders, hot *telemetry.HotKeys) *Borrower {
 func SetOf(h uint64) uint64 { return h >> 40 % leaseSets }
 
 // Find returns the lease of key, whose hash is h, or nil if there is none.
-func (b *Borrower) Find(h uint64, key string) *Lease { return b.sets[SetOf(h)].find(h, key) }
+func (b *Borrower) Find(h uint64, key string) *Lease {
+	if b.count.Load() == 0 {
+		return nil
+	}
+	return b.tables().sets[SetOf(h)].find(h, key)
+}
 
 func (s *leaseSet) find(h uint64, key string) *Lease {
 	for i := range s {
@@ -209,11 +223,12 @@ func (b *Borrower) Record(now bucket.Instant, h uint64, p ring.Partition, r *buc
 	if !d.Allowed || d.Degraded || r.Cost <= 0 || r.ID != "" || r.Durability == bucket.Sync || !r.Limit.Lendable() {
 		return
 	}
-	count := b.hotKeys.add(now, h)
-	if count < hotChecks && (longMost(d.Remaining)/r.Cost < minLong || b.warmKeys.add(now, h) < warmChecks) {
+	t := b.tables()
+	count := t.hotKeys.add(now, h)
+	if count < hotChecks && (longMost(d.Remaining)/r.Cost < minLong || t.warmKeys.add(now, h) < warmChecks) {
 		return
 	}
-	s := &b.sets[SetOf(h)]
+	s := &t.sets[SetOf(h)]
 	if s.find(h, r.Key) != nil {
 		return
 	}
@@ -243,7 +258,7 @@ func (b *Borrower) Record(now bucket.Instant, h uint64, p ring.Partition, r *buc
 func (b *Borrower) add(l *Lease) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := &b.sets[SetOf(l.hash)]
+	s := &b.tables().sets[SetOf(l.hash)]
 	if s.find(l.hash, l.request.Key) != nil {
 		return false
 	}
@@ -263,7 +278,7 @@ func (b *Borrower) add(l *Lease) bool {
 func (b *Borrower) remove(l *Lease) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := &b.sets[SetOf(l.hash)]
+	s := &b.tables().sets[SetOf(l.hash)]
 	for i := range s {
 		s[i].CompareAndSwap(l, nil)
 	}
