@@ -42,6 +42,16 @@ func (n *Core) restFor(now bucket.Instant) time.Duration {
 	return max(next.Sub(now), n.Config.Tick)
 }
 
+// IsQuiet reports whether nothing happens, there are other members, and each has answered its last beat. It is false if there
+// are gateways, because these get no beats. Call it after Rest.
+func (n *Core) IsQuiet(now bucket.Instant) bool {
+	if !n.quiet || n.Gateway || len(n.order) == 0 || len(n.gateways.seen) > 0 {
+		return false
+	}
+	since := now - bucket.Instant(n.beatInterval()*3/2)
+	return !slices.ContainsFunc(n.order, func(m *member) bool { return m.heardAt < since })
+}
+
 // seesOneView reports whether all other members have the same view as this node, as far as it knows. If a member does not see
 // this node yet, it relies on frequent messages from this node: see awaitFence.
 func (n *Core) seesOneView() bool {

@@ -118,3 +118,34 @@ func TestPause(t *testing.T) {
 		}
 	}
 }
+
+// A core is quiet only while nothing happens and each member answers its beats.
+func TestIsQuiet(t *testing.T) {
+	for _, test := range []struct {
+		name   string
+		ids    []ring.Member
+		happen func(l *restLab)
+		within time.Duration // after which it is not quiet; 0 if it never is
+	}{
+		{name: "alone", ids: []ring.Member{"a"}},
+		{name: "with a gateway", ids: []ring.Member{"a", "b", "G"}},
+		{"a check", []ring.Member{"a", "b"}, func(l *restLab) { l.takeTokens(0, "key", 1) }, simTick + time.Millisecond},
+		{"a silent member", []ring.Member{"a", "b", "c"}, func(l *restLab) { delete(l.cores, "c") }, 500 * time.Millisecond},
+	} {
+		l := newRestLab(t, test.ids...)
+		l.advance(time.Second)
+		a := l.cores["a"]
+		for range 100 {
+			if l.advance(11 * time.Millisecond); a.IsQuiet(l.now) != (test.happen != nil) {
+				t.Fatalf("%s: at rest, IsQuiet = %v", test.name, test.happen == nil)
+			}
+		}
+		if test.happen == nil {
+			continue
+		}
+		test.happen(l)
+		if l.advance(test.within); a.IsQuiet(l.now) {
+			t.Errorf("%v after %s the core is still quiet", test.within, test.name)
+		}
+	}
+}

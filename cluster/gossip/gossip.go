@@ -225,6 +225,11 @@ func (g *Gossip) SetAllHeld() {
 	}
 }
 
+// SetHeard records whether the caller has just heard from all other members in another way. While it keeps doing so, this node
+// rarely probes them. After a call with true, the caller must call SetHeard(false) as soon as a member is silent: otherwise this
+// node may notice its failure only after many seconds. SetHeard does not block.
+func (g *Gossip) SetHeard(all bool) { g.pacer.setHeard(all) }
+
 // queueUpdate makes Run send this node's changed metadata.
 func (g *Gossip) queueUpdate() {
 	select {

@@ -22,22 +22,28 @@ const (
 	restInterval = time.Second
 
 	// aloneInterval replaces both Config.GossipInterval and Config.ProbeInterval while there is no other member.
+	// It also replaces Config.ProbeInterval while the owner hears from all members in another way.
 	aloneInterval = 10 * time.Second
+
+	// heardTime is how long the owner must have heard from all members before probes become rare.
+	heardTime = 3 * time.Second
 )
 
-// A pacer slows memberlist down. It makes gossip rare while there is no news, and probes rare while there is no node to probe.
+// A pacer slows memberlist down. It makes gossip rare while there is no news, and probes rare while no node needs them.
 // memberlist would look for news every Config.GossipInterval, which takes most of the processor time of an idle node.
 type pacer struct {
 	interval      time.Duration // the gossip interval while there is news
 	probeInterval time.Duration
 	isAlone       func() bool // reports whether there is no other member
 
-	mu      sync.Mutex
-	pace    pace        // guarded by mu
-	noProbe bool        // probes have the interval aloneInterval; guarded by mu
-	tickers tickers     // guarded by mu
-	timer   *time.Timer // calls changePace; nil before start and after stop; guarded by mu
-	until   time.Time   // the time by which the news will have been sent often enough; guarded by mu
+	mu         sync.Mutex
+	pace       pace        // guarded by mu
+	noProbe    bool        // probes have the interval aloneInterval; guarded by mu
+	heardSince time.Time   // since when the owner has heard from all members, or zero; guarded by mu
+	tickers    tickers     // guarded by mu
+	first      *time.Timer // calls endFirstProbe; guarded by mu
+	timer      *time.Timer // calls changePace; nil before start and after stop; guarded by mu
+	until      time.Time   // the time by which the news will have been sent often enough; guarded by mu
 }
 
 // tickers make memberlist probe and gossip.
@@ -69,7 +75,41 @@ func (p *pacer) stop() {
 	if p.timer != nil {
 		p.timer.Stop()
 	}
+	if p.first != nil {
+		p.first.Stop()
+	}
 	p.timer = nil
+}
+
+// setHeard records whether the owner hears from all members. If it has done so for heardTime, and there is no news,
+// probes become rare. If it does not, they resume with one at once.
+func (p *pacer) setHeard(all bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case p.timer == nil:
+	case !all:
+		if p.noProbe && !p.heardSince.IsZero() {
+			p.noProbe = false
+			p.tickers.probe.Reset(firstWait)
+			p.first = time.AfterFunc(firstWait*3/2, p.endFirstProbe)
+		}
+		p.heardSince = time.Time{}
+	case p.heardSince.IsZero():
+		p.heardSince = time.Now()
+	case !p.noProbe && p.pace == resting && time.Since(p.heardSince) >= heardTime:
+		p.noProbe = true
+		p.tickers.probe.Reset(max(aloneInterval, p.probeInterval))
+	}
+}
+
+// endFirstProbe sets the usual interval after the probe that setHeard has started.
+func (p *pacer) endFirstProbe() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.timer != nil && !p.noProbe {
+		p.tickers.probe.Reset(p.probeInterval)
+	}
 }
 
 // onNews makes memberlist gossip at full speed for a while. It does not block, so memberlist's callbacks may call it.

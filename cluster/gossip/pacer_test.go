@@ -11,7 +11,7 @@ import (
 )
 
 // Without news memberlist gossips once a second. From the first news on it gossips every Config.GossipInterval. Without
-// other members it neither gossips nor probes.
+// other members it neither gossips nor probes. While its owner hears from all members, it rarely probes.
 func TestPacer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const gossip, probe = 50 * time.Millisecond, 350 * time.Millisecond
@@ -44,6 +44,21 @@ func TestPacer(t *testing.T) {
 		expect("without news", 10*time.Second, 10, 29)
 		p.onNews()
 		expect("with news", 1010*time.Millisecond, 20, 3)
+		p.setHeard(true)
+		expect("heard for a moment", heardTime, 3, 8)
+		p.setHeard(true)
+		expect("heard for long", 30010*time.Millisecond, 30, 3)
+		p.setHeard(false)
+		expect("a member is silent", 6*time.Millisecond, 0, 1)
+		p.setHeard(false)
+		expect("it stays silent", 1060*time.Millisecond, 1, 3)
+		p.setHeard(true)
+		time.Sleep(heardTime)
+		p.setHeard(true)
+		p.onNews()
+		p.setHeard(true)
+		expect("heard, with news", 1010*time.Millisecond, 20, 2)
+		p.setHeard(false)
 		alone.Store(true)
 		p.onNews() // the others have left
 		time.Sleep(1100 * time.Millisecond)
