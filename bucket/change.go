@@ -3,6 +3,7 @@ package bucket
 import (
 	"math"
 	"slices"
+	"strings"
 	"sync"
 )
 
@@ -43,7 +44,26 @@ type places []uint32
 // A turn is the shard at which the next call of Changes starts.
 type turn struct {
 	mu    sync.Mutex
-	shard int // guarded by mu
+	shard int             // guarded by mu
+	keys  strings.Builder // its free room is for the keys of the next Changes; guarded by mu
+}
+
+const (
+	// keysAtOnce is the number of bytes that a turn allocates for the keys of many Changes together.
+	keysAtOnce = 4 << 10
+
+	// shardsAhead is the distance between the shard whose changed records are prefetched and the one that is read.
+	shardsAhead = 4
+)
+
+// cloneKey returns a copy of key. The caller holds t.mu.
+func (t *turn) cloneKey(key string) string {
+	if t.keys.Cap()-t.keys.Len() < len(key) {
+		t.keys.Reset()
+		t.keys.Grow(keysAtOnce)
+	}
+	t.keys.WriteString(key)
+	return t.keys.String()[t.keys.Len()-len(key):]
 }
 
 // Track sets whether s records changes for Changes. The default is false. Changes does not return buckets that changed
@@ -84,10 +104,14 @@ func (s *Store) Changes(now Instant, most int, to []Change) []Change {
 	if !s.tracks.Load() || !s.mayHaveChanges.Swap(false) {
 		return to
 	}
-	for range s.shards {
+	first := len(to)
+	for seen := range s.shards {
 		if most <= 0 {
 			s.announceChange() // the remaining shards may have some
 			break
+		}
+		if len(to)-first > seen/2 { // with few changes, the second lock would cost more than it saves
+			s.prefetchChanged((t.shard + shardsAhead) % len(s.shards))
 		}
 		before := len(to)
 		to = s.shardChanges(now, t.shard, most, to)
@@ -150,8 +174,9 @@ func (s *Store) appendChange(now Instant, i int, r *record, to []Change) []Chang
 		to = append(to, Change{Partition: part, State: s.exportState(now, i, r, debt), Reserved: holds[:reservedMost:reservedMost]})
 		holds = holds[reservedMost:]
 	}
-	to = append(to, Change{Partition: part, Replaces: replaces, IDs: ids, Reserved: holds})
+	to = append(to, Change{})
 	c := &to[len(to)-1]
+	c.Partition, c.Key, c.Replaces, c.IDs, c.Reserved = part, s.turn.cloneKey(r.key()), replaces, ids, holds
 	c.Asides = s.writeState(now, i, r, debt, &c.State)
 	return to
 }

@@ -2,8 +2,10 @@
 
 package bucket
 
-// fetch prefetches the cache line of tag's bucket for writing. It reads only the index entry at which the search for
-// tag begins, and does nothing if that entry has another tag. It does not wait and changes nothing.
+import "unsafe"
+
+// fetch prefetches the cache line of tag's bucket for writing. It reads only the two index entries with which the search
+// for tag begins, and does nothing if they have other tags. It does not wait and changes nothing.
 //
 // The shard's lock and the bucket are in two cache lines, and usually another core was the last to write to both.
 // Without fetch, the processor loads them one after the other, and the second one twice: first for reading, then for
@@ -16,3 +18,23 @@ package bucket
 //
 //go:noescape
 func fetch(from *guide, tag uint32)
+
+// fetchEntry prefetches the index entry at which the search for tag begins. The guide must not be nil.
+//
+//go:noescape
+func fetchEntry(from *guide, tag uint32)
+
+// fetchRecord prefetches r and the start of its key.
+//
+//go:noescape
+func fetchRecord(r *record)
+
+// fetchList prefetches the start of l for writing. Another goroutine may change l meanwhile.
+//
+//go:noescape
+func fetchList(l *places)
+
+// fetchLine prefetches the cache line at an address for writing.
+//
+//go:noescape
+func fetchLine(at unsafe.Pointer)

@@ -2,5 +2,12 @@
 
 package bucket
 
-// fetch does nothing on other processors.
-func fetch(*guide, uint32) {}
+import "unsafe"
+
+// These functions do nothing on other processors.
+
+func fetch(*guide, uint32)      {}
+func fetchEntry(*guide, uint32) {}
+func fetchRecord(*record)       {}
+func fetchList(*places)         {}
+func fetchLine(unsafe.Pointer)  {}

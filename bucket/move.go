@@ -132,14 +132,15 @@ func (s *Store) State(now Instant, part int, key string) (st State, ok bool) {
 
 // exportState returns the State of r, in shard i, with this debt.
 func (s *Store) exportState(now Instant, i int, r *record, debt int64) (st State) {
+	st.Key = strings.Clone(r.key())
 	s.writeState(now, i, r, debt, &st)
 	return st
 }
 
-// writeState is exportState, but writes to *st, which must be the zero State. This saves a copy.
+// writeState is exportState, but writes to *st, which must have the key and nothing else. This saves a copy.
 func (s *Store) writeState(now Instant, i int, r *record, debt int64, st *State) (asides uint64) {
 	plan := s.plans.at(r.plan())
-	st.Key, st.Limit, st.Debt, st.Waived = strings.Clone(r.key()), plan.Limit(), debt, s.waiverOf(i, r).Units
+	st.Limit, st.Debt, st.Waived = plan.Limit(), debt, s.waiverOf(i, r).Units
 	if debt > 0 {
 		st.Left = plan.Left(now, r.bucket)
 		if r.bits&hasExtras != 0 {

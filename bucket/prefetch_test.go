@@ -6,16 +6,19 @@ import (
 	"testing"
 )
 
-// Prefetch accepts any partition and key while the store grows, and changes no bucket.
+// A Prefetcher accepts any partition and key while the store grows, and changes no bucket.
 func TestPrefetch(t *testing.T) {
 	const parts, keys = 4, 5000
 	s := storeOf(t, StoreConfig{Partitions: parts})
+	s.Track(true)
 	var fetching sync.WaitGroup
 	fetching.Go(func() {
+		p := s.Prefetcher()
 		for i := range 10 * keys {
-			s.Prefetch(i%(parts+2)-1, fmt.Sprint(i%keys))
-			s.Prefetch(i%parts, "")
+			p.Add(i%(parts+2)-1, fmt.Sprint(i%keys))
+			p.Add(i%parts, "")
 		}
+		p.Flush()
 	})
 	for i := range 2 * keys {
 		d, err := s.Take(0, i%parts, &Request{Key: fmt.Sprint(i % keys), Limit: Limit{Burst: 2}, Cost: 1})

@@ -24,15 +24,6 @@ func (s *Store) TakeInto(now Instant, part int, r *Request, d *Decision) error {
 	return s.takeIntoZero(now, part, r, d)
 }
 
-// Prefetch starts to load the bucket of key, which is in partition part, into the processor's cache. It changes nothing,
-// takes no lock, and accepts any arguments. A caller with many keys calls it for all of them before it uses the first,
-// so that it waits for their memory once and not once for each key.
-func (s *Store) Prefetch(part int, key string) {
-	if s.hasPartition(part) {
-		fetch(s.guides[part>>s.width].Load(), s.tagFor(part, key))
-	}
-}
-
 // takeIntoZero is TakeInto for a *d that is zero already.
 func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) error {
 	if !s.hasPartition(part) {

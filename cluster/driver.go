@@ -23,6 +23,7 @@ type driver struct {
 	replicas *bucket.Store // has replicas of buckets that other nodes hold
 	events   *telemetry.Events
 	outage   outage
+	decoders sync.Pool // of *core.Decoder
 
 	view     atomic.Pointer[view] // the members; nil until the node has joined, and after Run
 	followed atomic.Pointer[view] // the last view that the core has got; nil before the first
@@ -86,7 +87,7 @@ func (d *driver) openCore(partitions int, isSaving bool) error {
 		Saved: saved, Epoch: epoch,
 		Self: d.name, Boot: d.boot, Gateway: d.isGateway(), Store: d.store, Replicas: d.replicas, Partitions: partitions, Tick: coreTick,
 		Founder: !c.hasSeeds() || c.Alone, Fence: c.Fence, Forget: c.ForgetAfter, Pace: c.MoveRate,
-		Wake: func() { signal(d.woken) }, AwaitCharges: true, Pause: c.PeerWait,
+		Wake: func() { signal(d.woken) }, AwaitCharges: true, Encodes: true, Pause: c.PeerWait,
 	})
 	return err
 }
@@ -184,7 +185,12 @@ func (d *driver) readReply(m *member, a *Ask) *core.Reply {
 
 // onTell passes a message from another node to the core, and answers with the core's reply.
 func (d *driver) onTell(from ring.Member, a *Ask) {
-	msg, err := core.ReadMessage(a.Body)
+	decoder, ok := d.decoders.Get().(*core.Decoder)
+	if !ok {
+		decoder = new(core.Decoder)
+	}
+	defer d.decoders.Put(decoder)
+	msg, err := decoder.ReadMessage(a.Body)
 	if err != nil {
 		a.Answer.Status, a.Answer.Reason = Invalid, err.Error()
 		return

@@ -29,7 +29,7 @@ func benchPair(b *testing.B, partitions int) (cores [2]*Core) {
 				b.Fatal(err)
 			}
 		}
-		if cores[i], err = New(Config{Self: id, Boot: 1, Founder: true, Store: stores[0], Replicas: stores[1], Partitions: partitions}); err != nil {
+		if cores[i], err = New(Config{Self: id, Boot: 1, Founder: true, Encodes: true, Store: stores[0], Replicas: stores[1], Partitions: partitions}); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -44,17 +44,17 @@ func benchPair(b *testing.B, partitions int) (cores [2]*Core) {
 		now := bucket.Instant(i) * bucket.Instant(cores[0].Config.Tick)
 		cores[0].Tick(now)
 		cores[1].Tick(now)
-		exchange(b, cores, now)
+		exchange(b, new(Decoder), cores, now)
 	}
 	return cores
 }
 
 // exchange delivers the messages between both cores, and the replies.
-func exchange(b *testing.B, cores [2]*Core, now bucket.Instant) (messages, bytes int) {
+func exchange(b *testing.B, decoder *Decoder, cores [2]*Core, now bucket.Instant) (messages, bytes int) {
 	for i, c := range cores {
 		for _, o := range c.Outbox() {
 			wire := o.Msg.Append(nil)
-			msg, err := ReadMessage(wire)
+			msg, err := decoder.ReadMessage(wire)
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -87,6 +87,7 @@ func BenchmarkReplicate(b *testing.B) {
 					requests, parts = append(requests, r), append(parts, int(p))
 				}
 			}
+			var decoder Decoder
 			b.ReportAllocs()
 			now, sent := bucket.Instant(time.Second), 0
 			for b.Loop() {
@@ -100,7 +101,7 @@ func BenchmarkReplicate(b *testing.B) {
 				b.StartTimer()
 				a.Tick(now)
 				cores[1].Tick(now)
-				_, bytes := exchange(b, cores, now)
+				_, bytes := exchange(b, &decoder, cores, now)
 				sent += bytes
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(keys), "ns/change")

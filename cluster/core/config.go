@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Config configures a Core. All fields but the durations, Gateway, Saved, Epoch, Wake, Founder and Pace are required.
+// Config configures a Core. All fields but the durations, Gateway, Saved, Epoch, Encodes, Wake, Founder and Pace are required.
 type Config struct {
 	// Self and Boot identify this node and its run. A newer run has a larger Boot.
 	Self ring.Member
@@ -43,6 +43,10 @@ type Config struct {
 
 	// AwaitCharges makes this node take over partitions without deciding on them at once: see Takeovers.
 	AwaitCharges bool
+
+	// Encodes means that nothing uses a message of Outbox after Done was called for it, because the owner sends only its
+	// encoding. The Core then reuses the memory of messages.
+	Encodes bool
 
 	// Pause is how late a Tick may be; 0 means no limit. If a Tick is later, the process probably stood still, and other nodes
 	// may have answered in its place. So this node stops deciding until the next Tick, and then its partitions are closed: see

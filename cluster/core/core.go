@@ -100,12 +100,14 @@ type Core struct {
 	turn        int    // number of the Tick
 	seq         uint64 // the last number of a round or of a message about replicas
 	out         []Out
+	replicating int // the messages of the kind Replicate from Outbox that are not done, also those to former members
 
 	routes       []atomic.Uint64 // by partition, for Route
 	routeNames   atomic.Pointer[[]ring.Member]
 	routeNumbers map[ring.Member]int // by member: its number in routeNames, counted from 1
 
 	changes    []bucket.Change // buffer of replicateChanges
+	scratch    scratch         // memory of the messages with changes
 	sorting    []uint64        // buffer of sortByPartition
 	prefetched uint64          // only keeps the compiler from dropping the loads of prefetchPart
 	oneState   [1]bucket.State // buffer of applyReplica

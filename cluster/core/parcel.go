@@ -2,6 +2,7 @@ package core
 
 import (
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -125,12 +126,12 @@ func (p *Parcel) size() int {
 
 // A packer collects parcels for a member, and sends a message whenever it is full.
 type packer struct {
-	parts    []Parcel
-	size     int
-	expected int   // the number of parcels that will be added; a capacity hint
-	pace     *pace // nil for no limit
-	light    bool  // each parcel costs parcelCost, whatever its size
-	send     func(parts []Parcel)
+	parts []Parcel
+	size  int
+	room  []Parcel // memory for the parcels of the next messages; may be too small
+	pace  *pace    // nil for no limit
+	light bool     // each parcel costs parcelCost, whatever its size
+	send  func(parts []Parcel)
 }
 
 // A pace limits the bytes that may be sent before the next Tick.
@@ -170,9 +171,8 @@ func (k *packer) add(parcels ...Parcel) {
 			k.flush()
 		}
 		if k.parts == nil {
-			k.parts = make([]Parcel, 0, min(k.expected, maxMessageParcels))
+			k.parts = k.room[:0]
 		}
-		k.expected = max(0, k.expected-1)
 		k.parts = append(k.parts, parcels[i])
 		k.size += parcels[i].size()
 	}
@@ -193,7 +193,8 @@ func (k *packer) cost() int {
 // flush sends the packed parcels.
 func (k *packer) flush() {
 	if len(k.parts) > 0 {
-		k.send(k.parts)
+		k.send(slices.Clip(k.parts))
+		k.room = k.room[min(len(k.parts), len(k.room)):]
 		if k.pace != nil {
 			k.pace.left -= k.cost()
 		}

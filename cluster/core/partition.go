@@ -7,23 +7,29 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A partition is a node's state of one partition. A change of the view visits all partitions, so the fields that it needs come
-// first.
+// A partition is a node's state of one partition. The fields that each replicated change needs come first, in 64 bytes. Then
+// come those that a change of the view needs, which visits all partitions.
 type partition struct {
 	state          state
-	othersMayHave  bool                 // this node has the buckets, and another member may have some too
-	sentStale      bool                 // the buckets that are on their way were stale before they were sent
-	heirMissedSome bool                 // the next heir has missed some changes that the former heir got
-	isClosed       bool                 // this node has taken the partition over, and does not decide yet: see Takeovers
-	term           Term                 // the highest term of which this node has heard; its own term while it holds the partition
-	holder         *member              // the member that this node believes to be the holder, nil if unknown
-	claimRound     uint64               // the round of this node's last claim
-	promisedBy     *member              // the member that promised to send the partition
-	partialFrom    *member              // the member from which this node has requested an incomplete replica
-	promisedUntil  bucket.Instant       // when to claim the partition again if nothing has arrived
-	heir           *member              // while this node holds the partition: the heir, once it has the whole replica; otherwise nil
-	formerHeir     *member              // while heir is nil: the last heir or last holder, if it still has a whole replica; otherwise nil
-	mergedTerms    map[ring.Member]Term // the terms of the replicas that this node has merged, by sender
+	othersMayHave  bool    // this node has the buckets, and another member may have some too
+	sentStale      bool    // the buckets that are on their way were stale before they were sent
+	heirMissedSome bool    // the next heir has missed some changes that the former heir got
+	isClosed       bool    // this node has taken the partition over, and does not decide yet: see Takeovers
+	maybeLastCopy  bool    // the replica here may be the only one, because its holder is gone
+	term           Term    // the highest term of which this node has heard; its own term while it holds the partition
+	holder         *member // the member that this node believes to be the holder, nil if unknown
+	formerHeir     *member // while heir is nil: the last heir or last holder, if it still has a whole replica; otherwise nil
+	releasedTerm   Term    // the term of the last holder that allowed this node to drop its replica, 0 if there was none
+	replicaTerm    Term    // the term of the replica here, 0 without one
+	replicaFrom    *member // the holder from which the replica came, nil if unknown
+	replicaSeq     uint64  // the number of the last message that was applied to the replica here
+
+	claimRound    uint64               // the round of this node's last claim
+	promisedBy    *member              // the member that promised to send the partition
+	partialFrom   *member              // the member from which this node has requested an incomplete replica
+	promisedUntil bucket.Instant       // when to claim the partition again if nothing has arrived
+	heir          *member              // while this node holds the partition: the heir, once it has the whole replica; otherwise nil
+	mergedTerms   map[ring.Member]Term // the terms of the replicas that this node has merged, by sender
 
 	ownTerm      Term // the term at which this node last held the partition
 	completeTerm Term // the highest term for which this node has all buckets
@@ -43,16 +49,11 @@ type partition struct {
 	parcelsOut    int32   // the number of sent parcels that are not acknowledged
 
 	// These fields are for the replica that this node keeps, and for the replica at its heir.
-	replicaTerm   Term    // the term of the replica here, 0 without one
-	replicaSeq    uint64  // the number of the last message that was applied to the replica here
 	replicaWhole  uint64  // the number of the last whole replica at replicaTerm that has arrived completely, 0 if none has
 	replicaComing *chunks // the parcels of a whole replica that is arriving, nil if there is none
-	releasedTerm  Term    // the term of the last holder that allowed this node to drop its replica, 0 if there was none
-	releasedSeq   uint64  // the number of the message in which that holder did so
+	releasedSeq   uint64  // the number of the message in which the holder of releasedTerm allowed that
 	namedVersion  version // the newest whole replica that a holder has announced
 	namedBy       *member // the holder that announced it; nil if another member relayed it
-	replicaFrom   *member // the holder from which the replica came, nil if unknown
-	maybeLastCopy bool    // the replica here may be the only one, because its holder is gone
 	fillFor       *member // the member whose replica queue has the partition
 	fillRound     uint64  // the number of the whole replica that was sent last
 	heirRound     uint64  // the number of the whole replica that the heir has

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"encoding/binary"
 	"fmt"
 	"math"
 	"strings"
@@ -13,53 +12,63 @@ import (
 
 // A reader decodes a message. After the first error it returns zeros.
 type reader struct {
-	b      []byte // the bytes that are not decoded yet
 	all    string // the whole message; decoded strings are parts of it, so that they need no memory of their own
+	at     int    // the index of the first byte that is not decoded
 	err    error
 	limits []bucket.Limit
 
-	changes []bucket.Change // memory for the changes of the next parcels
+	changes *arena[bucket.Change] // memory for the changes of parcels
 }
 
 func (r *reader) fail(format string, args ...any) {
 	if r.err == nil {
 		r.err = fmt.Errorf("%w: %s", ErrMessage, fmt.Sprintf(format, args...))
 	}
-	r.b = nil
+	r.at = len(r.all)
 }
 
+// left returns the number of bytes that are not decoded.
+func (r *reader) left() int { return len(r.all) - r.at }
+
 func (r *reader) finish() error {
-	if r.err == nil && len(r.b) > 0 {
-		r.fail("%d bytes too many", len(r.b))
+	if r.err == nil && r.left() > 0 {
+		r.fail("%d bytes too many", r.left())
 	}
 	return r.err
 }
 
 func (r *reader) byte() byte {
-	if len(r.b) == 0 {
+	if r.left() == 0 {
 		r.fail("it ends too early")
 		return 0
 	}
-	v := r.b[0]
-	r.b = r.b[1:]
-	return v
+	r.at++
+	return r.all[r.at-1]
 }
 
 func (r *reader) bool() bool { return r.byte() == 1 }
 
-func (r *reader) uint() uint64 { return readVarint(r, binary.Uvarint) }
-
-func (r *reader) int() int64 { return readVarint(r, binary.Varint) }
-
-// readVarint decodes a number. The function read is binary.Uvarint or binary.Varint.
-func readVarint[T uint64 | int64](r *reader, read func([]byte) (T, int)) T {
-	v, n := read(r.b)
-	if n <= 0 {
-		r.fail("it ends too early")
-		return 0
+// uint decodes what binary.AppendUvarint has encoded.
+func (r *reader) uint() (v uint64) {
+	for at, shift := r.at, uint(0); at < len(r.all); at, shift = at+1, shift+7 {
+		c := r.all[at]
+		if shift == 63 && c > 1 {
+			r.fail("a number has more than 64 bits")
+			return 0
+		}
+		if v |= uint64(c&0x7f) << (shift & 63); c < 0x80 {
+			r.at = at + 1
+			return v
+		}
 	}
-	r.b = r.b[n:]
-	return v
+	r.fail("it ends too early")
+	return 0
+}
+
+// int decodes what binary.AppendVarint has encoded.
+func (r *reader) int() int64 {
+	v := r.uint()
+	return int64(v>>1) ^ -int64(v&1)
 }
 
 // uintUpTo decodes a number and fails if it exceeds the given maximum.
@@ -74,13 +83,12 @@ func (r *reader) uintUpTo(most uint64) int {
 
 func (r *reader) text(most int) string {
 	n := r.uintUpTo(uint64(most))
-	if n > len(r.b) {
+	if n > r.left() {
 		r.fail("it ends too early")
 		return ""
 	}
-	at := len(r.all) - len(r.b)
-	r.b = r.b[n:]
-	return r.all[at : at+n]
+	r.at += n
+	return r.all[r.at-n : r.at]
 }
 
 func (r *reader) term() Term {
@@ -102,8 +110,8 @@ func (t Term) next() Term { return min(t+1, maxTerm) }
 // that does not fit into the message. Otherwise a wrong length could make the reader allocate too much memory.
 func (r *reader) count(least int) int {
 	n := r.uint()
-	if n > uint64(len(r.b)/least) {
-		r.fail("a list of %d entries in %d bytes", n, len(r.b))
+	if n > uint64(r.left()/least) {
+		r.fail("a list of %d entries in %d bytes", n, r.left())
 		return 0
 	}
 	return int(n)
@@ -174,7 +182,7 @@ func (r *reader) parcel(p *Parcel) {
 	p.Chunk, p.Chunks = r.uintUpTo(math.MaxInt32), r.uintUpTo(maxChunks)
 	p.Cold, p.ColdFor, p.Stale = r.bool(), time.Duration(r.int()), r.bool()
 	p.States = readList(r, 4, r.state)
-	p.Changes = r.takeChanges(r.count(5))
+	p.Changes = r.changes.take(r.count(5))
 	for i := range p.Changes {
 		c := &p.Changes[i]
 		c.Partition, c.Replaces = int(p.Partition), r.bool()
@@ -182,23 +190,6 @@ func (r *reader) parcel(p *Parcel) {
 	}
 	p.IDs = readList(r, 11, r.remembered)
 	p.Reserved = readList(r, 10, r.reserved)
-}
-
-// changesAtOnce is the number of changes for which takeChanges allocates memory at once, because most parcels have only one
-// change.
-const changesAtOnce = 32
-
-// takeChanges returns memory for n changes.
-func (r *reader) takeChanges(n int) []bucket.Change {
-	if n == 0 {
-		return nil
-	}
-	if n > len(r.changes) {
-		r.changes = make([]bucket.Change, max(n, min(changesAtOnce, 1+len(r.b)/parcelBytes)))
-	}
-	changes := r.changes[:n:n]
-	r.changes = r.changes[n:]
-	return changes
 }
 
 // maxChunks limits the parcels of a partition.

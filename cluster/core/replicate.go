@@ -46,8 +46,10 @@ func (n *Core) replicaKeeper(p int) *member {
 
 // replicateChanges sends the changes of all buckets to the members that keep their replicas.
 func (n *Core) replicateChanges(now bucket.Instant) {
+	n.renewScratch()
 	n.changes = n.Store.Changes(now, maxChanges, n.changes[:0])
 	if len(n.changes) == 0 {
+		n.changes, n.sorting, n.scratch = nil, nil, scratch{} // an idle node keeps no buffers
 		return
 	}
 	all := n.sortByPartition(n.changes)
@@ -84,18 +86,20 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 // Later they would be made one by one, and take longer than the work on the partition.
 func (n *Core) prefetchPart(p int) {
 	q := &n.parts[p]
-	n.prefetched += uint64(q.term) + uint64(q.ownTerm) + uint64(q.replicaTerm) + q.fillRound
+	n.prefetched += uint64(q.state) + q.replicaSeq
 }
 
 // prefetchReplicas starts to load the partitions and buckets that the given parcels change.
 func (n *Core) prefetchReplicas(parcels []Parcel) {
-	for i := range parcels {
-		n.prefetchPart(int(parcels[i].Partition))
-	}
+	buckets := n.Replicas.Prefetcher()
 	for i := range parcels {
 		for k := range parcels[i].Changes {
-			n.Replicas.Prefetch(int(parcels[i].Partition), parcels[i].Changes[k].Key)
+			buckets.Add(int(parcels[i].Partition), parcels[i].Changes[k].Key)
 		}
+	}
+	buckets.Flush()
+	for i := range parcels {
+		n.prefetchPart(int(parcels[i].Partition))
 	}
 }
 
@@ -107,7 +111,7 @@ func (n *Core) sortByPartition(changes []bucket.Change) []bucket.Change {
 		n.sorting = append(n.sorting, uint64(changes[i].Partition)<<32|uint64(i))
 	}
 	slices.Sort(n.sorting)
-	sorted := make([]bucket.Change, len(changes))
+	sorted := n.scratch.changes.take(len(changes))
 	for i, from := range n.sorting {
 		sorted[i] = changes[uint32(from)]
 	}
@@ -145,7 +149,7 @@ func (n *Core) sendChanges(now bucket.Instant, m *member) {
 		return
 	}
 	k := n.replicaPacker(now, m)
-	k.expected = len(m.changes)
+	k.room = n.scratch.parcels.take(len(m.changes))
 	for _, all := range m.changes {
 		p := all[0].Partition
 		for changes := range chunkBySize(all, changeSize) {
@@ -197,6 +201,7 @@ func (n *Core) queueNumbered(now bucket.Instant, m *member, msg *Message) {
 		n.queueMessage(now, m, msg)
 		return
 	}
+	n.replicating++
 	n.queueBulk(now, m, msg)
 }
 
@@ -313,11 +318,11 @@ func (n *Core) onReplicateReply(m *member, msg *Message, r *Reply, formerOnly bo
 // next heir does not have them yet. Then the store will report their reservations once more.
 func (n *Core) confirmChanges(changes []bucket.Change, all bool) {
 	for i := range changes {
-		c := changes[i]
+		c := &changes[i]
 		if !all {
-			c.Reserved = nil
+			c = &bucket.Change{Partition: c.Partition, State: c.State, Asides: c.Asides}
 		}
-		n.Store.Arrived(&c)
+		n.Store.Arrived(c)
 	}
 }
 

@@ -56,6 +56,7 @@ type sim struct {
 	hash       uint64 // a hash of everything that happened
 	failure    error
 	room       []byte
+	decoder    Decoder
 }
 
 // A network describes how messages travel.

@@ -53,11 +53,12 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 		d += s.randomTime(s.net.filling + 1)
 	}
 	s.after(tellWait, func() { finish(nil) })
-	sent := s.now
+	sent, wire := s.now, o.Msg.Append(nil) // the core may reuse o.Msg before a late copy arrives
 	arrive := func() {
 		s.runAt(to, func() {
-			s.recordLateHandoff(to, o.Msg, s.now-sent)
-			r := to.core.Tell(s.clock(to), n.id, s.reencode(o.Msg))
+			msg := s.decode(wire)
+			s.recordLateHandoff(to, msg, s.now-sent)
+			r := to.core.Tell(s.clock(to), n.id, msg)
 			s.sendOutbox(to)
 			if back, ok := s.travel(o.To, n.id); ok {
 				s.after(back, func() { finish(s.reencodeReply(r)) })
@@ -94,12 +95,11 @@ func (s *sim) recordLateHandoff(to *simNode, msg *Message, d time.Duration) {
 	}
 }
 
-// reencode returns msg after encoding and decoding.
-func (s *sim) reencode(msg *Message) *Message {
-	s.room = msg.Append(s.room[:0])
-	got, err := ReadMessage(s.room)
+// decode returns the message in wire, which is valid until the next call.
+func (s *sim) decode(wire []byte) *Message {
+	got, err := s.decoder.ReadMessage(wire)
 	if err != nil {
-		s.fail("%+v: %v", msg, err)
+		s.fail("%x: %v", wire, err)
 	}
 	return got
 }

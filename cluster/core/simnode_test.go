@@ -57,7 +57,7 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 	}
 	n.store, n.replicas = simStore(), simStore()
 	saved, epoch := s.savedConfig(n)
-	c, err := New(Config{Saved: saved, Epoch: epoch, Founder: first, Gateway: gateway, Self: id, Boot: n.boot, Store: n.store, Replicas: n.replicas, Partitions: simPartitions, Pace: s.pace, Wake: func() { s.tickWithin(n, simTick) }})
+	c, err := New(Config{Saved: saved, Epoch: epoch, Founder: first, Gateway: gateway, Self: id, Boot: n.boot, Store: n.store, Replicas: n.replicas, Partitions: simPartitions, Pace: s.pace, Encodes: true, Wake: func() { s.tickWithin(n, simTick) }})
 	if err != nil {
 		panic(err)
 	}

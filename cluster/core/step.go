@@ -161,6 +161,9 @@ func (n *Core) isValid(msg *Message) bool {
 // Done records the result of a message from Outbox. r is the reply, nil if there was none.
 func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	n.checkFence(now)
+	if o.Msg.Kind == Replicate && !o.uncounted {
+		n.replicating--
+	}
 	m := n.members[o.To]
 	if m == nil || m.boot != o.Boot {
 		return

@@ -46,12 +46,23 @@ func (m *Message) Append(b []byte) []byte {
 
 // ReadMessage decodes a message that Append encoded. The message does not share memory with b. The error wraps
 // ErrMessage.
-func ReadMessage(b []byte) (*Message, error) {
-	r := reader{b: b, all: string(b)}
+func ReadMessage(b []byte) (*Message, error) { return new(Decoder).ReadMessage(b) }
+
+// A Decoder decodes messages and reuses their memory. The zero value is ready to use. It is for one goroutine.
+type Decoder struct{ scratch scratch }
+
+// ReadMessage is like the function ReadMessage, but the message is valid only until the next call. Core.Tell keeps
+// no part of a message that d reuses.
+func (d *Decoder) ReadMessage(b []byte) (*Message, error) {
+	d.scratch.reset()
+	r := reader{all: string(b), changes: &d.scratch.changes}
 	m := &Message{Kind: Kind(r.byte()), Boot: r.uint(), Epoch: r.uint(), Round: r.uint()}
 	m.Wanted = r.partitions()
 	m.Missed, m.Gone, m.Gates = r.runs(), r.runs(), r.runs()
-	m.Parts = readList(&r, 8, func(p *Parcel) { r.parcel(p) })
+	m.Parts = d.scratch.parcels.take(r.count(8))
+	for i := range m.Parts {
+		r.parcel(&m.Parts[i])
+	}
 	if m.Kind >= kinds {
 		r.fail("kind %d is unknown", m.Kind)
 	}
@@ -76,7 +87,7 @@ func (r *Reply) Append(b []byte) []byte {
 
 // ReadReply decodes a reply that Append encoded. The error wraps ErrMessage.
 func ReadReply(b []byte) (*Reply, error) {
-	r := reader{b: b, all: string(b)}
+	r := reader{all: string(b)}
 	m := &Reply{Known: r.bool(), Founded: r.bool(), Boot: r.uint(), Epoch: r.uint()}
 	m.Missed, m.Gone, m.Gates = r.runs(), r.runs(), r.runs()
 	m.Places, m.Over = r.places(), r.places()
@@ -190,23 +201,25 @@ type limitTable struct {
 }
 
 // number returns the number of limit, and whether limit was in the table before.
-func (l *limitTable) number(limit bucket.Limit) (int, bool) {
-	if i := slices.Index(l.few[:min(l.count, len(l.few))], limit); i >= 0 {
-		return i, true
+func (l *limitTable) number(limit *bucket.Limit) (int, bool) {
+	for i := range min(l.count, len(l.few)) {
+		if l.few[i] == *limit {
+			return i, true
+		}
 	}
-	i, ok := l.more[limit]
+	i, ok := l.more[*limit]
 	if ok {
 		return i, true
 	}
 	i = l.count
 	if l.count++; i < len(l.few) {
-		l.few[i] = limit
+		l.few[i] = *limit
 		return i, false
 	}
 	if l.more == nil {
 		l.more = map[bucket.Limit]int{}
 	}
-	l.more[limit] = i
+	l.more[*limit] = i
 	return i, false
 }
 
@@ -220,10 +233,10 @@ func (l *limitTable) appendState(b []byte, s *bucket.State) []byte {
 	}
 	b = binary.AppendVarint(b, s.Lent)
 	b = binary.AppendVarint(b, int64(s.LentFor))
-	return l.appendLimit(b, s.Limit)
+	return l.appendLimit(b, &s.Limit)
 }
 
-func (l *limitTable) appendLimit(b []byte, limit bucket.Limit) []byte {
+func (l *limitTable) appendLimit(b []byte, limit *bucket.Limit) []byte {
 	i, named := l.number(limit)
 	if b = binary.AppendUvarint(b, uint64(i)); named {
 		return b
@@ -263,7 +276,7 @@ const (
 func (l *limitTable) appendReservation(b []byte, r *bucket.Reserved) []byte {
 	b = appendText(b, r.Key)
 	b = appendText(b, r.ID)
-	b = l.appendLimit(b, r.Limit)
+	b = l.appendLimit(b, &r.Limit)
 	b = binary.AppendVarint(b, r.Cost)
 	b = binary.AppendUvarint(b, r.Round)
 	b = binary.AppendVarint(b, int64(r.Left))

@@ -92,14 +92,18 @@ func drawPlaces(t *rapid.T, name string) []Place {
 	}), 0, 9).Draw(t, name)
 }
 
+func drawMessage(t *rapid.T) *Message {
+	return &Message{
+		Kind: Kind(rapid.IntRange(0, int(kinds)-1).Draw(t, "kind")), Boot: rapid.Uint64().Draw(t, "boot"),
+		Epoch: rapid.Uint64().Draw(t, "epoch"), Round: rapid.Uint64().Draw(t, "round"), Wanted: drawPartitions(t, "wanted"),
+		Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"), Parts: rapid.SliceOfN(rapid.Custom(drawParcel), 0, 4).Draw(t, "parts"),
+	}
+}
+
 // ReadMessage returns what Append encoded.
 func TestMessageRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		want := &Message{
-			Kind: Kind(rapid.IntRange(0, int(kinds)-1).Draw(t, "kind")), Boot: rapid.Uint64().Draw(t, "boot"),
-			Epoch: rapid.Uint64().Draw(t, "epoch"), Round: rapid.Uint64().Draw(t, "round"), Wanted: drawPartitions(t, "wanted"),
-			Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"), Parts: rapid.SliceOfN(rapid.Custom(drawParcel), 0, 4).Draw(t, "parts"),
-		}
+		want := drawMessage(t)
 		got, err := ReadMessage(want.Append(nil))
 		if err != nil {
 			t.Fatal(err)
