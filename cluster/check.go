@@ -64,7 +64,8 @@ func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision
 		return ds[0], nil
 	default:
 		sent := n.now()
-		if d, err = n.checkRemote(ctx, h, p, req, turn, sent, n.searchAt(ctx, sent)); err != nil {
+		s := n.searchAt(ctx, sent)
+		if err := n.checkRemote(ctx, h, p, &req, turn, sent, &s, &d); err != nil {
 			return d, err
 		}
 	}
@@ -123,57 +124,58 @@ func (c *checker) takeHere(ctx context.Context, p ring.Partition, r *bucket.Requ
 	return nil
 }
 
-// checkRemote asks the holder of p to decide on req, whose key has the hash h. It records the answer, so that the key can get a
-// lease or a cached denial. The argument turn is the denial that decideAlone returned, and sent is the start time of the search
-// s.
-func (c *checker) checkRemote(ctx context.Context, h uint64, p ring.Partition, req bucket.Request, turn *denial, sent bucket.Instant, s search) (bucket.Decision, error) {
-	d, next, err := c.askForDecision(ctx, p, req, sent, &s)
-	c.recordDemand(sent, h, p, &req, &d)
+// checkRemote asks the holder of p to decide on req, whose key has the hash h, and writes the decision to *d. It records the
+// answer, so that the key can get a lease or a cached denial. The argument turn is the denial that decideAlone returned, and sent
+// is the start time of the search s.
+func (c *checker) checkRemote(ctx context.Context, h uint64, p ring.Partition, req *bucket.Request, turn *denial, sent bucket.Instant, s *search, d *bucket.Decision) error {
+	next, err := c.askForDecision(ctx, p, req, sent, s, d)
+	c.recordDemand(sent, h, p, req, d)
 	if turn == nil && next == nil {
-		return d, err
+		return err
 	}
 	left := d.Remaining
 	if d.Degraded || err != nil && ctx.Err() == nil { // let all waiting callers ask at once: one by one, each would wait and get the same answer
 		left = math.MaxInt64
 	}
 	c.denials.onAnswer(h, req.Key, sent, turn, next, left)
-	return d, err
+	return err
 }
 
-// askForDecision asks the holder of p to decide on req, within the deadlines of s. The argument sent is the start time of s. The
-// result next is the denial to cache, or nil.
-func (c *checker) askForDecision(ctx context.Context, p ring.Partition, req bucket.Request, sent bucket.Instant, s *search) (d bucket.Decision, next *denial, err error) {
+// askForDecision asks the holder of p to decide on req, within the deadlines of s, and writes the decision to *d. The argument
+// sent is the start time of s. The result next is the denial to cache, or nil.
+func (c *checker) askForDecision(ctx context.Context, p ring.Partition, req *bucket.Request, sent bucket.Instant, s *search, d *bucket.Decision) (next *denial, err error) {
+	*d = bucket.Decision{}
 	a := c.newAsk(OpTake)
-	a.Checks = append(a.Checks, Check{Partition: p, Request: req})
+	a.Checks = append(a.Checks, Check{})
+	a.Checks[0].Partition, a.Checks[0].Request = p, *req
 	for {
 		err := c.askHolder(ctx, a, p, s)
 		switch {
 		case err == nil:
-			next = c.readDecision(a, sent, &d)
-			return d, next, nil
+			return c.readDecision(a, sent, d), nil
 		case errors.Is(err, errSelf):
 			err := bucket.ErrMoved
 			if c.core.Holds(p) {
-				err = c.takeHere(ctx, p, &req, s, &d)
+				err = c.takeHere(ctx, p, req, s, d)
 			}
 			if !errors.Is(err, bucket.ErrMoved) {
 				c.releaseAsk(a)
 				if err == nil {
-					c.countHere(&d)
+					c.countHere(d)
 				}
-				return d, nil, err
+				return nil, err
 			}
 			if c.pauseBriefly(ctx, s.movingUntil) {
 				continue
 			}
 		case errors.Is(err, ErrAskInvalid) && ctx.Err() == nil:
-			return bucket.Decision{}, nil, err
+			return nil, err
 		}
-		if d, err = c.decideWithoutHolder(ctx, p, &req, s.movingUntil); errors.Is(err, errHolderBack) {
+		if *d, err = c.decideWithoutHolder(ctx, p, req, s.movingUntil); errors.Is(err, errHolderBack) {
 			c.extendSearch(s, 0)
 			continue
 		}
-		return d, nil, err
+		return nil, err
 	}
 }
 

@@ -259,7 +259,7 @@ func (r *round) searchOn(ctx context.Context, k *askedCheck, sent bucket.Instant
 		r.awaitHeir(&s)
 		r.stepCore(func(c *core.Core, _ bucket.Instant) { c.Lost(k.part, k.to.ID) })
 	}
-	if d, err = r.checkRemote(ctx, k.hash, k.part, k.Request, nil, sent, s); err == nil {
+	if err = r.checkRemote(ctx, k.hash, k.part, &k.Request, nil, sent, &s, &d); err == nil {
 		r.recordWatched(k.hash, &k.Request, &d)
 	}
 	return d, err
