@@ -87,7 +87,7 @@ func decodeAnswer(b []byte, a *protocol.Ask, peer ring.Member) error {
 	a.Answer = protocol.Answer{}
 	var status uint64
 	decisions, settled := 0, 0
-	c := cursor{rest: b}
+	c := cursor{b: b}
 	for tag := c.next(); tag != 0; tag = c.next() {
 		switch tag {
 		case 1<<3 | asVarint:
@@ -195,7 +195,7 @@ func checkAnswerBody(a *protocol.Ask) error {
 func decodeDecision(b []byte, d *bucket.Decision, peer ring.Member) error {
 	*d = bucket.Decision{}
 	var source uint64
-	c := cursor{rest: b}
+	c := cursor{b: b}
 	for tag := c.next(); tag != 0; tag = c.next() {
 		switch tag {
 		case 1<<3 | asVarint:
@@ -251,7 +251,7 @@ func appendSettled(b []byte, s *bucket.Settled) []byte {
 
 func decodeSettled(b []byte, s *bucket.Settled) error {
 	*s = bucket.Settled{}
-	c := cursor{rest: b}
+	c := cursor{b: b}
 	for tag := c.next(); tag != 0; tag = c.next() {
 		switch tag {
 		case 1<<3 | asVarint:

@@ -93,7 +93,7 @@ func decodeAsk(b []byte, a *protocol.Ask, checks []protocol.Check) ([]protocol.C
 	*a = protocol.Ask{}
 	var op, hop uint64
 	from := len(checks)
-	c := cursor{rest: b}
+	c := cursor{b: b}
 	for tag := c.next(); tag != 0; tag = c.next() {
 		switch tag {
 		case 1<<3 | asVarint:
@@ -183,7 +183,7 @@ func hasEmptyKey(checks []protocol.Check) bool {
 func decodeCheck(b []byte, k *protocol.Check) error {
 	var partition, onLost, durability, coldStart uint64
 	r := &k.Request
-	c := cursor{rest: b}
+	c := cursor{b: b}
 	for tag := c.next(); tag != 0; tag = c.next() {
 		switch tag {
 		case 1<<3 | asVarint:
@@ -258,7 +258,7 @@ func checkTexts(r *bucket.Request) error {
 // decodeLimit decodes a limit. It leaves the validation of the numbers to the deciding node.
 func decodeLimit(b []byte, l *bucket.Limit) error {
 	window := uint64(l.Window)
-	c := cursor{rest: b}
+	c := cursor{b: b}
 	for tag := c.next(); tag != 0; tag = c.next() {
 		switch tag {
 		case 1<<3 | asVarint:

@@ -26,7 +26,7 @@ func openingOf(h protocol.Hello) []byte {
 
 // decodeHello returns a Hello that shares no memory with b.
 func decodeHello(b []byte) (h protocol.Hello, err error) {
-	c := cursor{rest: b}
+	c := cursor{b: b}
 	for tag := c.next(); tag != 0; tag = c.next() {
 		switch tag {
 		case 1<<3 | asVarint:

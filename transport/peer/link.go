@@ -62,7 +62,7 @@ type link struct {
 
 	leaving  atomic.Bool   // the peer has announced that it leaves
 	renewing atomic.Bool   // the stream is to be replaced
-	answered atomic.Int64  // number of asks in the batch that was answered last
+	expected atomic.Int64  // number of asks that the next batch will probably have
 	trips    *sizes        // round trips of batches
 	batches  *sizes        // numbers of asks in batches
 	latest   *atomic.Int64 // when the peer last sent something, on this link or the other of its pair; as an instant, 0 if never

@@ -84,17 +84,24 @@ func reuse(message []byte) []byte {
 // ready.
 const turns = 4
 
-// gatherAsks lets goroutines that are about to ask run first. Without it each batch would have one ask. It expects as many
-// asks as the last answered batch had, because that batch's callers are likely to ask again. The other processors need a
-// moment to wake them all.
+// gatherAsks lets goroutines that are about to ask run first. Without it each batch would have one ask. It expects the callers
+// of the last answered batch to ask again. The other processors need a moment to wake them all.
 func (l *link) gatherAsks() {
-	last := int(l.answered.Load())
-	for i, n := 0, 0; i < turns && n < max(last, 1) || i == 0; i++ {
+	expected := int(l.expected.Load())
+	for i, n := 0, 0; i < turns && n < max(expected, 1) || i == 0; i++ {
 		runtime.Gosched()
 		l.mu.Lock()
 		n = l.queue.n
 		l.mu.Unlock()
 	}
+}
+
+// expectAgain records that n asks are about to get their answers. If the queued asks were not expected besides these, as
+// many asks would miss each later batch.
+func (l *link) expectAgain(n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.expected.Store(int64(n + l.queue.n))
 }
 
 // ready waits until a batch may be sent and an ask is queued. It returns false if the stream has ended.
@@ -174,7 +181,7 @@ func (s *session) onAnswers(f *frame, asks []*protocol.Ask) ([]*protocol.Ask, er
 		sent = of.sent
 	}
 	if free {
-		l.answered.Store(int64(len(of.entries)))
+		l.expectAgain(len(of.entries))
 	}
 	l.nudges = 0
 	l.flightMu.Unlock()

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"unsafe"
@@ -14,8 +15,9 @@ import (
 
 // cursor reads the fields of one protobuf message. After a malformed field it is at its end, and bad is set.
 type cursor struct {
-	rest []byte
-	bad  bool
+	b   []byte
+	at  int // the index of the first byte that is not read
+	bad bool
 }
 
 // Wire types are the low three bits of a tag. A tag is a field's number times 8 plus its wire type.
@@ -27,8 +29,12 @@ const (
 
 // next returns the next field's tag, or 0 at the end.
 func (c *cursor) next() uint64 {
-	if len(c.rest) == 0 {
+	if c.at == len(c.b) {
 		return 0
+	}
+	if tag := c.b[c.at]; 1<<3 <= tag && tag < 0x80 { // the usual tag has one byte
+		c.at++
+		return uint64(tag)
 	}
 	tag := c.varint()
 	if tag < 1<<3 { // there is no field 0
@@ -38,45 +44,41 @@ func (c *cursor) next() uint64 {
 	return tag
 }
 
-func (c *cursor) varint() uint64 {
-	if len(c.rest) > 0 && c.rest[0] < 0x80 {
-		v := c.rest[0]
-		c.rest = c.rest[1:]
-		return uint64(v)
+func (c *cursor) varint() (v uint64) {
+	for at, shift := c.at, uint(0); at < len(c.b); at, shift = at+1, shift+7 {
+		b := c.b[at]
+		if shift == 63 && b > 1 {
+			break
+		}
+		if v |= uint64(b&0x7f) << (shift & 63); b < 0x80 {
+			c.at = at + 1
+			return v
+		}
 	}
-	return c.longVarint()
-}
-
-func (c *cursor) longVarint() uint64 {
-	v, n := protowire.ConsumeVarint(c.rest)
-	if n < 0 {
-		c.fail()
-		return 0
-	}
-	c.rest = c.rest[n:]
-	return v
+	c.fail()
+	return 0
 }
 
 func (c *cursor) fixed64() uint64 {
-	v, n := protowire.ConsumeFixed64(c.rest)
+	v, n := protowire.ConsumeFixed64(c.b[c.at:])
 	if n < 0 {
 		c.fail()
 		return 0
 	}
-	c.rest = c.rest[n:]
+	c.at += n
 	return v
 }
 
 // bytes returns the content of a field with a length. It shares the message's memory.
 func (c *cursor) bytes() []byte {
 	n := c.varint()
-	if n > uint64(len(c.rest)) {
+	if n > uint64(len(c.b)-c.at) {
 		c.fail()
 		return nil
 	}
-	v := c.rest[:n:n]
-	c.rest = c.rest[n:]
-	return v
+	from := c.at
+	c.at += int(n)
+	return c.b[from:c.at:c.at]
 }
 
 // text returns the content of a field with a length as a string. It shares the message's memory too.
@@ -92,15 +94,15 @@ func (c *cursor) skip(tag uint64) {
 		c.fail()
 		return
 	}
-	n := protowire.ConsumeFieldValue(num, typ, c.rest)
+	n := protowire.ConsumeFieldValue(num, typ, c.b[c.at:])
 	if n < 0 {
 		c.fail()
 		return
 	}
-	c.rest = c.rest[n:]
+	c.at += n
 }
 
-func (c *cursor) fail() { c.bad, c.rest = true, nil }
+func (c *cursor) fail() { c.bad, c.at = true, len(c.b) }
 
 // The functions below append fields of a protobuf message, and omit those that are zero. Field numbers are below 16, so
 // that a tag is one byte.
@@ -109,7 +111,7 @@ func appendUint(b []byte, num protowire.Number, v uint64) []byte {
 	if v == 0 {
 		return b
 	}
-	return protowire.AppendVarint(append(b, byte(num<<3)|byte(asVarint)), v)
+	return binary.AppendUvarint(append(b, byte(num<<3)|byte(asVarint)), v) // it is inlined, unlike protowire.AppendVarint
 }
 
 func appendFixed(b []byte, num protowire.Number, v uint64) []byte {
@@ -181,7 +183,7 @@ var (
 // split finds the parts of the frame in b. The parts share the memory of b. It reuses the slices of f.
 func (f *frame) split(b []byte) error {
 	*f = frame{asks: f.asks[:0], answers: f.answers[:0]}
-	c := cursor{rest: b}
+	c := cursor{b: b}
 	for tag := c.next(); tag != 0; tag = c.next() {
 		switch tag {
 		case 1<<3 | asBytes:

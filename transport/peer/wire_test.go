@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bytes"
 	"encoding/hex"
 	"flag"
 	"os"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 	"pgregory.net/rapid"
@@ -437,11 +439,24 @@ func FuzzAnswers(f *testing.F) {
 func TestReservedWire(t *testing.T) {
 	want := bucket.Decision{Remaining: 3, RetryAfter: time.Hour, Node: "b", Reserved: 41}
 	var got bucket.Decision
-	c := cursor{rest: appendDecision(nil, &want, "b")}
+	c := cursor{b: appendDecision(nil, &want, "b")}
 	if tag := c.next(); tag != 6<<3|asBytes {
 		t.Fatalf("tag %d", tag)
 	}
 	if err := decodeDecision(c.bytes(), &got, "b"); err != nil || got != want {
 		t.Errorf("%+v, %v, want %+v", got, err, want)
 	}
+}
+
+// A cursor decodes and refuses the same numbers as package protowire.
+func TestCursorVarint(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		b := bytes.Repeat([]byte{rapid.ByteMin(0x80).Draw(t, "continued")}, rapid.IntRange(0, 11).Draw(t, "length"))
+		b = append(b, rapid.SliceOfN(rapid.Byte(), 0, 2).Draw(t, "end")...)
+		want, n := protowire.ConsumeVarint(b)
+		c := cursor{b: b}
+		if got := c.varint(); got != want || c.bad != (n < 0) || n > 0 && c.at != n {
+			t.Fatalf("%x is read as %d of %d bytes, bad: %v; package protowire reads %d of %d", b, got, c.at, c.bad, want, n)
+		}
+	})
 }
