@@ -42,8 +42,8 @@ func startBare(ctx context.Context) (*bareProcess, error) {
 	return b, nil
 }
 
-// ways returns three ways to call the bare services of process pid: unary calls, a stream with one message for each check,
-// and a stream with one message for all waiting checks.
+// ways returns four ways to call the bare services of process pid: unary calls, a stream with one message for each check,
+// a stream with one message for all waiting checks, and the same with stores.
 func (a bareAddrs) ways(ctx context.Context, keys []string, pid int) ([]way, error) {
 	conn, err := grpc.NewClient(a.Unary, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -54,7 +54,11 @@ func (a bareAddrs) ways(ctx context.Context, keys []string, pid int) ([]way, err
 	if err != nil {
 		return nil, err
 	}
-	batches, err := batchAsk(ctx, a.Stream)
+	batches, err := batchAsk(ctx, a.Stream, bareMethod)
+	if err != nil {
+		return nil, err
+	}
+	decided, err := batchAsk(ctx, a.Stream, storesMethod)
 	if err != nil {
 		return nil, err
 	}
@@ -62,13 +66,14 @@ func (a bareAddrs) ways(ctx context.Context, keys []string, pid int) ([]way, err
 		wayFrom(bareUnary, jobs(spread, 1, manyCallers), unary, keys, pid),
 		wayFrom(bareTalk, jobs(spread, 1), func(int, limit) ask { return stream }, keys, pid),
 		wayFrom(bareBatch, jobs(spread, manyCallers), batches, keys, pid),
+		wayFrom(bareStores, jobs(spread, manyCallers), decided, keys, pid),
 	}, nil
 }
 
 // streamAsk opens a stream, which ends with ctx, and returns an ask function that sends on it. Only one caller may use the
 // function at a time.
 func streamAsk(ctx context.Context, addr string) (ask, error) {
-	s, message, err := openStream(ctx, addr)
+	s, message, err := openStream(ctx, addr, bareMethod)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +88,7 @@ func streamAsk(ctx context.Context, addr string) (ask, error) {
 }
 
 // openStream opens a bare stream, which ends with ctx. It returns the stream and a message with one check.
-func openStream(ctx context.Context, addr string) (s grpc.ClientStream, message []byte, err error) {
+func openStream(ctx context.Context, addr, method string) (s grpc.ClientStream, message []byte, err error) {
 	if message, err = proto.Marshal(bareAskFrame()); err != nil {
 		return nil, nil, err
 	}
@@ -97,7 +102,7 @@ func openStream(ctx context.Context, addr string) (s grpc.ClientStream, message 
 		return nil, nil, err
 	}
 	desc := bareStream()
-	if s, err = conn.NewStream(ctx, &desc, bareMethod); err != nil {
+	if s, err = conn.NewStream(ctx, &desc, method); err != nil {
 		return nil, nil, errors.Join(err, conn.Close())
 	}
 	return s, message, nil

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
@@ -126,7 +127,10 @@ const (
 const bareMethod = "/bare/Talk"
 
 func bareService() *grpc.ServiceDesc {
-	return &grpc.ServiceDesc{ServiceName: "bare", HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{bareStream()}}
+	return &grpc.ServiceDesc{ServiceName: "bare", HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{bareStream(), {
+		StreamName: "Decide", ServerStreams: true, ClientStreams: true,
+		Handler: func(t any, s grpc.ServerStream) error { return t.(*talker).decide(s) },
+	}}}
 }
 
 func bareStream() grpc.StreamDesc {
@@ -189,10 +193,14 @@ func (raw) Unmarshal(data mem.BufferSlice, v any) error {
 	if data.Len() == 0 {
 		return io.ErrUnexpectedEOF
 	}
-	in, ok := v.(*received)
-	if !ok {
-		return fmt.Errorf("message goes into a %T, want received", v)
+	switch in := v.(type) {
+	case *received:
+		*in = received(data.Len())
+	case *frames:
+		*in = slices.Grow((*in)[:0], data.Len())[:data.Len()]
+		data.CopyTo(*in)
+	default:
+		return fmt.Errorf("message goes into a %T, want received or frames", v)
 	}
-	*in = received(data.Len())
 	return nil
 }

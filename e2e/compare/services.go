@@ -17,6 +17,7 @@ const (
 	bareUnary  = "gRPC alone: empty unary service"
 	bareTalk   = "gRPC alone: bare stream, message by message"
 	bareBatch  = "gRPC alone: bare stream, batched"
+	bareStores = "gRPC and two stores: the batched stream, with a take and a replica for each key"
 )
 
 // noriaInside returns the name of the way with callers in the nodes' processes.
@@ -224,7 +225,7 @@ func (rs *remotes) addBare() {
 		}
 		ways, err := b.addrs.ways(ctx, rs.keys, b.pid())
 		return ways, b.kill, err
-	}, bareUnary, bareTalk, bareBatch)
+	}, bareUnary, bareTalk, bareBatch, bareStores)
 }
 
 // add adds a service with the names of its ways.

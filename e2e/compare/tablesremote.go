@@ -145,9 +145,11 @@ func (rs *results) writeRemotes(p *page) {
 	p.para("Two nodes, one of which holds all keys that are asked about, beside gRPC by itself. The node of Node.Check is in the " +
 		"load generator's process. Batched is the floor of such a node between two processes: callers share one stream and its messages as " +
 		"those of Node.Check do, and nothing is decoded, decided, replicated or late. With durability none the holder sends no " +
-		"replicas; otherwise it sends one for almost each check, because few of these keys are asked for twice in 20 ms.")
+		"replicas; otherwise it sends one for almost each check, because few of these keys are asked for twice in 20 ms. " +
+		"The last row adds to the batched stream only the work that no such check can leave out: the callers send their keys, the " +
+		"service takes a token of each from a bucket.Store, and it copies the changed buckets to a second store in its own process.")
 	p.head("who", "callers", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
-	for _, who := range []string{forwarded, uncopied, publicGRPC, bareUnary, bareTalk, bareBatch} {
+	for _, who := range []string{forwarded, uncopied, publicGRPC, bareUnary, bareTalk, bareBatch, bareStores} {
 		for _, r := range rs.Remotes {
 			if r.Who == who && len(r.PerSecond) > 0 {
 				p.row(append([]string{who, strconv.Itoa(r.Callers)}, r.cells()[1:]...)...)
