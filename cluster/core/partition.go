@@ -51,7 +51,7 @@ type partition struct {
 	// These fields are for the replica that this node keeps, and for the replica at its heir.
 	replicaWhole  uint64  // the number of the last whole replica at replicaTerm that has arrived completely, 0 if none has
 	replicaComing *chunks // the parcels of a whole replica that is arriving, nil if there is none
-	releasedSeq   uint64  // the number of the message in which the holder of releasedTerm allowed that
+	releasedSeq   uint64  // the number of the message in which the holder at releasedTerm released the replica here
 	namedVersion  version // the newest whole replica that a holder has announced
 	namedBy       *member // the holder that announced it; nil if another member relayed it
 	fillFor       *member // the member whose replica queue has the partition
