@@ -161,7 +161,7 @@ func (n *Core) isValid(msg *Message) bool {
 // Done records the result of a message from Outbox. r is the reply, nil if there was none.
 func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	n.checkFence(now)
-	if o.Msg.Kind == Replicate && !o.uncounted {
+	if o.Msg != nil && o.Msg.Kind == Replicate && !o.uncounted { // an Out from Copy may have no message
 		n.replicating--
 	}
 	m := n.members[o.To]
