@@ -178,6 +178,21 @@ func (k *packer) add(parcels ...Parcel) {
 	}
 }
 
+// keepTogether reports whether the given parcels fit into one message. If so, the next call of add puts them into one.
+func (k *packer) keepTogether(parcels []Parcel) bool {
+	size := 0
+	for i := range parcels[1:] { // a message that is not full takes one more parcel
+		size += parcels[i].size()
+	}
+	if len(parcels) > maxMessageParcels || size >= maxMessageBytes {
+		return false
+	}
+	if len(k.parts)+len(parcels) > maxMessageParcels || k.size+size >= maxMessageBytes {
+		k.flush()
+	}
+	return true
+}
+
 // parcelCost is the smallest cost of a parcel in bytes, because even an empty parcel takes work at both ends.
 const parcelCost = 1024
 

@@ -189,6 +189,11 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		parcels := n.cutParcels(now, p, n.Store, Parcel{Partition: ring.Partition(p), Term: q.term, Round: n.seq})
 		parcels[0].markCold(now, n.Store)
 		q.fillRound, q.fillLeft = n.seq, int32(len(parcels))
+		// If m has a replica from an earlier time as the heir, it has missed the resets and refunds since. It may drop that
+		// replica if another member has a whole one, or if the new one arrives all at once.
+		if q.formerHeir != m && (q.formerHeir != nil || k.keepTogether(parcels)) {
+			parcels[0].Stale = true
+		}
 		k.add(parcels...)
 	})
 }
@@ -219,6 +224,9 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 		}
 		if q.replicaTerm == 0 && pl.Term == q.releasedTerm && msg.Round < q.releasedSeq {
 			continue // the holder sent this message before it released the replica here
+		}
+		if pl.Stale && q.replicaTerm > 0 && (version{pl.Term, pl.Round}).compare(version{q.replicaTerm, q.replicaSeq}) > 0 {
+			n.dropReplica(p) // the whole replica was made after everything here, whose larger debts would undo resets and refunds
 		}
 		n.recordTerm(p, pl.Term)
 		if q.state == away {

@@ -125,3 +125,59 @@ func TestResetSurvivesInterruptedHandoff(t *testing.T) {
 		})
 	}
 }
+
+// An heir that was dropped from the view still has its old replicas when it returns. They must not undo the resets that it
+// has missed when it takes over later.
+func TestResetSurvivesReturningHeir(t *testing.T) {
+	for _, test := range []struct {
+		name       string
+		keys       int  // of each partition
+		noReplicas bool // the heir returns before another member has a replica
+	}{
+		{"few keys", 2, false},
+		{"replicas of several messages", 3 * maxParcelEntries, false},
+		{"a quick return", 2, true},
+		{"a quick return, with replicas of two parcels", maxParcelEntries + 1, true},
+	} {
+		l := newLab(t, "a", "b", "c")
+		var held []int
+		for part := range simPartitions {
+			if l.cores["a"].parts[part].state == holding {
+				held = append(held, part)
+			}
+			for k := range test.keys {
+				l.takeTokens(part, fmt.Sprint(k), 10)
+			}
+		}
+		l.settle()
+		l.drop = func(from, to ring.Member, m *Message) bool {
+			return from == "b" || to == "b" || test.noReplicas && m.Kind == Replicate && len(m.Parts) > 0 && m.Parts[0].Chunks > 0
+		}
+		l.setMembers("a", "c")
+		l.settle()
+		for _, part := range held {
+			if err := l.cores["a"].Store.Reset(part, "0"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		l.settle()
+		l.drop = nil
+		l.setMembers("a", "b", "c")
+		l.settle()
+		delete(l.cores, "a")
+		l.setMembers("b", "c")
+		l.settle()
+		inherited := 0
+		for _, part := range held {
+			if l.cores["b"].parts[part].state == holding {
+				inherited++
+			}
+			if isFull, isEmpty := l.takeTokens(part, "0", 10), !l.takeTokens(part, "1", 1); !isFull || !isEmpty {
+				t.Errorf("%s: in partition %d the reset key is full: %v, and the spent key is empty: %v", test.name, part, isFull, isEmpty)
+			}
+		}
+		if inherited == 0 {
+			t.Errorf("%s: b has inherited none of %d partitions", test.name, len(held))
+		}
+	}
+}
