@@ -95,9 +95,12 @@ func (j *joiner) seekOnce(ctx context.Context, g *gossip.Gossip, mayBeFirst bool
 		return fmt.Errorf("%w: %w", ErrNoSeed, findErr)
 	}
 	met, err := joinSeeds(ctx, g, seeds)
+	if errors.Is(err, ErrNoSeed) {
+		if hasMet, taken := j.joinKnown(ctx, g); hasMet || taken != nil {
+			met, err = 1, taken
+		}
+	}
 	switch {
-	case errors.Is(err, ErrNoSeed) && j.joinKnown(ctx, g):
-		met = 1
 	case err != nil && findErr != nil:
 		return fmt.Errorf("%w; %w", err, findErr)
 	case err != nil:
@@ -128,6 +131,8 @@ func joinSeeds(ctx context.Context, g *gossip.Gossip, seeds []string) (met int, 
 		return met, nil
 	case ctx.Err() != nil:
 		return 0, ctx.Err()
+	case errors.Is(err, ErrNameTaken):
+		return 0, err
 	case errors.Is(err, gossip.ErrMismatch):
 		return 0, fmt.Errorf("%w: %w", ErrMismatch, err)
 	}
@@ -138,7 +143,10 @@ func joinSeeds(ctx context.Context, g *gossip.Gossip, seeds []string) (met int, 
 // joins that member.
 func (j *joiner) beFirst(ctx context.Context, g *gossip.Gossip) error {
 	began := time.Now()
-	hasMet := j.joinKnown(ctx, g)
+	hasMet, err := j.joinKnown(ctx, g)
+	if err != nil {
+		return err
+	}
 	if !hasMet && j.config.hasFixedAddress() {
 		soon, cancel := context.WithDeadline(ctx, began.Add(firstWait))
 		hasMet = j.poll(soon, func() bool { return len(g.Members()) > 1 }) == nil
@@ -159,7 +167,7 @@ func (j *joiner) beFirst(ctx context.Context, g *gossip.Gossip) error {
 
 // Join joins a cluster through the given seeds, which are gossip addresses. After a seed has answered, Join waits until all
 // reachable members use the ring that includes this node, but for a few seconds at most. It blocks until Run has opened the
-// node's ports. Errors wrap ErrNoSeed if none answers, ErrMismatch, or ctx's error.
+// node's ports. Errors wrap ErrNoSeed if none answers, ErrMismatch, ErrNameTaken, or ctx's error.
 func (n *Node) Join(ctx context.Context, seeds ...string) error {
 	select {
 	case <-n.opened:

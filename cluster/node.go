@@ -46,7 +46,7 @@ var (
 	ErrConfig    = errors.New("bad configuration")
 	ErrNotReady  = errors.New("node has not joined yet")
 	ErrClosed    = errors.New("node is closed")
-	ErrNameTaken = errors.New("name is taken by a live node")
+	ErrNameTaken = gossip.ErrIDTaken
 	ErrMismatch  = errors.New("node does not fit this cluster") // it has another label, other ring parameters or another protocol
 	ErrNoSeed    = errors.New("no seed answers")
 	ErrNotSaved  = errors.New("buckets could not be saved")              // the files of the last save stay
@@ -135,7 +135,8 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 	c := n.config
 	return gossip.Config{
 		ID: n.name, Boot: n.boot, Gateway: n.isGateway(), Bind: c.Gossip, Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
-		RingParams: n.hello().Ring, Protocol: OldestProtocol, Newest: Protocol, Transport: c.GossipTransport, Settle: c.Settle,
+		RefuseTakenID: true,
+		RingParams:    n.hello().Ring, Protocol: OldestProtocol, Newest: Protocol, Transport: c.GossipTransport, Settle: c.Settle,
 		ClientAddr: n.clients, Near: c.Seeds, Find: c.FindSeeds, Keyring: c.GossipKeyring, Logger: n.log,
 	}
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -237,11 +238,11 @@ func (j *joiner) saveKnown(ctx context.Context) error {
 }
 
 // joinKnown joins through a member that this node or an earlier run of it has known, and reports whether it could. If some hosts
-// do not respond, that takes up to greetWait. Refused connections take no time.
-func (j *joiner) joinKnown(ctx context.Context, g *gossip.Gossip) bool {
+// do not respond, that takes up to greetWait. Refused connections take no time. An error wraps ErrNameTaken.
+func (j *joiner) joinKnown(ctx context.Context, g *gossip.Gossip) (bool, error) {
 	members := j.known.all()
 	if len(members) == 0 {
-		return false
+		return false, nil
 	}
 	greeting, cancel := context.WithTimeout(ctx, greetWait)
 	var tasks sync.WaitGroup
@@ -265,11 +266,14 @@ func (j *joiner) joinKnown(ctx context.Context, g *gossip.Gossip) bool {
 		err := g.Meet(ctx, m.Gossip)
 		if err == nil {
 			j.log.Info("joined by a member that this node knew before", "peer", m.ID)
-			return true
+			return true, nil
+		}
+		if errors.Is(err, ErrNameTaken) {
+			return false, err
 		}
 		j.log.Warn("a member that this node knew before answers, and cannot be joined", "peer", m.ID, "err", err)
 	}
-	return false
+	return false, nil
 }
 
 // greetMember asks the node at m's address for its name. It reports whether the node is m, in this run or another one.

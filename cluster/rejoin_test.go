@@ -340,3 +340,33 @@ func TestSuccessorByAnyAddress(t *testing.T) {
 		})
 	}
 }
+
+// A node that is started with the name of a living member changes nothing in the fleet, whichever member it joins through.
+func TestTakenNameDisturbsNobody(t *testing.T) {
+	for _, through := range []string{"a", "b"} {
+		bubble.Test(t, func(t *testing.T) {
+			net1 := clustertest.NewNet(1)
+			l := &lone{t: t, net: net1, wires: clustertest.NewWires(net1)}
+			hosts := map[string]string{"a": l.net.Host(), "b": l.net.Host()}
+			joins := func(name string) func(*cluster.Config) {
+				return func(config *cluster.Config) { config.Seeds = []string{net.JoinHostPort(hosts[name], "7946")} }
+			}
+			a, stopA := l.start("a", hosts["a"], nil)
+			b, stopB := l.start("b", hosts["b"], joins("a"))
+			time.Sleep(20 * time.Second)
+			seenByA, seenByB := len(a.Events()), len(b.Events())
+
+			_, refused := l.run("b", l.net.Host(), joins(through))
+			if err := <-refused; !errors.Is(err, cluster.ErrNameTaken) {
+				t.Errorf("through %s: Run = %v, want ErrNameTaken", through, err)
+			}
+			time.Sleep(20 * time.Second)
+			if events := slices.Concat(a.Events()[seenByA:], b.Events()[seenByB:]); len(events) > 0 {
+				t.Errorf("through %s: the members report %+v, want no events", through, events)
+			}
+			stopB()
+			stopA()
+			time.Sleep(time.Minute)
+		})
+	}
+}

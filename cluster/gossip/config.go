@@ -80,6 +80,10 @@ type Config struct {
 	// many nodes come or go. Default: 75ms.
 	Settle time.Duration
 
+	// RefuseTakenID makes a join fail with ErrIDTaken if the node that joins has the ID of an older member that answers at once.
+	// Default: it becomes a member in place of the older one, and View reports a Conflict.
+	RefuseTakenID bool
+
 	// ProbeInterval is how often a node probes another one to see whether it is alive. Default: 350ms.
 	ProbeInterval time.Duration
 

@@ -59,6 +59,10 @@ func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 		d.refuse(at, worst)
 		return worst
 	}
+	if err := d.checkNewcomer(context.Background(), d.wire, members); err != nil {
+		d.refuse(peers[0].Address(), err)
+		return err
+	}
 	return d.checkJoinPeers(context.Background(), d.wire, members)
 }
 

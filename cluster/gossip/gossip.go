@@ -27,6 +27,7 @@ import (
 var (
 	ErrClosed   = errors.New("gossip is closed")
 	ErrMismatch = errors.New("node does not fit this cluster") // it has another label, other ring parameters or another protocol
+	ErrIDTaken  = errors.New("name is taken by a live node")   // see Config.RefuseTakenID
 	ErrNoSeed   = errors.New("no seed could be joined")
 )
 

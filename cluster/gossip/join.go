@@ -24,7 +24,7 @@ const (
 // and View contains all others. Join waits until Run has started.
 //
 // The error is nil if one seed succeeded, or if all seeds are this node itself. Otherwise it wraps ErrNoSeed and the reason for
-// each seed: ErrMismatch, syscall.ECONNREFUSED, a net.Error whose Timeout is true, and so on. It is ErrClosed if Run has ended,
+// each seed: ErrMismatch, ErrIDTaken, syscall.ECONNREFUSED, a net.Error whose Timeout is true, and so on. It is ErrClosed if Run has ended,
 // and ctx's error if ctx has ended.
 //
 // After Join, the Conflicts of View show whether another node has the same ID.
@@ -194,8 +194,10 @@ func (g *Gossip) explainJoin(addr string, lost, err error) error {
 	if errors.As(err, &many) {
 		text = many.WrappedErrors()[0].Error()
 	}
-	if _, after, ok := strings.Cut(text, ErrMismatch.Error()+": "); ok {
-		return fmt.Errorf("%w: %s", ErrMismatch, after)
+	for _, refusal := range []error{ErrMismatch, ErrIDTaken} {
+		if _, after, ok := strings.Cut(text, refusal.Error()+": "); ok {
+			return fmt.Errorf("%w: %s", refusal, after)
+		}
 	}
 	if lost != nil {
 		return g.explainNetwork(lost)
