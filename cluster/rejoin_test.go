@@ -341,28 +341,42 @@ func TestSuccessorByAnyAddress(t *testing.T) {
 	}
 }
 
-// A node that is started with the name of a living member changes nothing in the fleet, whichever member it joins through.
+// A node that is started with the name of a living member changes nothing in the fleet, whatever its role and its seeds.
 func TestTakenNameDisturbsNobody(t *testing.T) {
-	for _, through := range []string{"a", "b"} {
+	for _, test := range []struct {
+		through []string
+		role    cluster.Role
+	}{
+		{through: []string{"a"}},
+		{through: []string{"b"}},
+		{through: []string{"a", "b"}},
+		{through: []string{"unreachable", "a"}},
+		{through: []string{"a"}, role: cluster.RoleGateway},
+	} {
 		bubble.Test(t, func(t *testing.T) {
 			net1 := clustertest.NewNet(1)
 			l := &lone{t: t, net: net1, wires: clustertest.NewWires(net1)}
-			hosts := map[string]string{"a": l.net.Host(), "b": l.net.Host()}
-			joins := func(name string) func(*cluster.Config) {
-				return func(config *cluster.Config) { config.Seeds = []string{net.JoinHostPort(hosts[name], "7946")} }
+			hosts := map[string]string{"a": l.net.Host(), "b": l.net.Host(), "unreachable": l.net.Host()}
+			join := func(config *cluster.Config, names ...string) {
+				for _, name := range names {
+					config.Seeds = append(config.Seeds, net.JoinHostPort(hosts[name], "7946"))
+				}
 			}
 			a, stopA := l.start("a", hosts["a"], nil)
-			b, stopB := l.start("b", hosts["b"], joins("a"))
+			b, stopB := l.start("b", hosts["b"], func(config *cluster.Config) { join(config, "a") })
 			time.Sleep(20 * time.Second)
 			seenByA, seenByB := len(a.Events()), len(b.Events())
 
-			_, refused := l.run("b", l.net.Host(), joins(through))
+			_, refused := l.run("b", l.net.Host(), func(config *cluster.Config) {
+				config.Role = test.role
+				join(config, test.through...)
+			})
 			if err := <-refused; !errors.Is(err, cluster.ErrNameTaken) {
-				t.Errorf("through %s: Run = %v, want ErrNameTaken", through, err)
+				t.Errorf("%+v: Run = %v, want ErrNameTaken", test, err)
 			}
 			time.Sleep(20 * time.Second)
 			if events := slices.Concat(a.Events()[seenByA:], b.Events()[seenByB:]); len(events) > 0 {
-				t.Errorf("through %s: the members report %+v, want no events", through, events)
+				t.Errorf("%+v: the members report %+v, want no events", test, events)
 			}
 			stopB()
 			stopA()

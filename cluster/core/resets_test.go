@@ -181,3 +181,37 @@ func TestResetSurvivesReturningHeir(t *testing.T) {
 		}
 	}
 }
+
+// A whole replica that arrives a second time must not make the heir drop the changes that came after it.
+func TestRepeatedReplicaDropsNothing(t *testing.T) {
+	l := newLab(t, "a", "b", "c")
+	l.setMembers("a", "c")
+	l.settle()
+	var wholes []*Message
+	l.drop = func(from, to ring.Member, m *Message) bool {
+		if from == "a" && to == "b" && m.Kind == Replicate && m.Parts[0].Stale {
+			wholes = append(wholes, m)
+		}
+		return false
+	}
+	l.setMembers("a", "b", "c")
+	l.settle()
+	if len(wholes) == 0 {
+		t.Fatal("b got no whole replica that replaces its old one")
+	}
+	for part := range simPartitions {
+		l.takeTokens(part, "k", 10)
+	}
+	l.settle()
+	for _, m := range wholes {
+		l.cores["b"].Tell(l.now, "a", m)
+	}
+	delete(l.cores, "a")
+	l.setMembers("b", "c")
+	l.settle()
+	for part := range simPartitions {
+		if l.takeTokens(part, "k", 1) {
+			t.Errorf("the bucket of partition %d has tokens again", part)
+		}
+	}
+}
