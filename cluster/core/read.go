@@ -48,7 +48,7 @@ func (r *reader) byte() byte {
 
 func (r *reader) bool() bool { return r.byte() == 1 }
 
-// uint decodes what binary.AppendUvarint has encoded.
+// uint decodes a number from binary.AppendUvarint. Package binary cannot read from a string.
 func (r *reader) uint() (v uint64) {
 	for at, shift := r.at, uint(0); at < len(r.all); at, shift = at+1, shift+7 {
 		c := r.all[at]
@@ -65,7 +65,7 @@ func (r *reader) uint() (v uint64) {
 	return 0
 }
 
-// int decodes what binary.AppendVarint has encoded.
+// int decodes a number from binary.AppendVarint.
 func (r *reader) int() int64 {
 	v := r.uint()
 	return int64(v>>1) ^ -int64(v&1)

@@ -9,9 +9,9 @@ import (
 // namesakeWait is how long a join waits for a member with the newcomer's ID. If it answers later, the two are in a Conflict.
 const namesakeWait = 300 * time.Millisecond
 
-// checkNewcomer returns an error that wraps ErrIDTaken if one side of a join is a node that knows no other, and the other side
-// has an older run with that node's ID that still answers. The argument peers has the members of the side that this node is not
-// on. Both sides call it. Without it, the newcomer would replace the living member in all sets until it has ended.
+// checkNewcomer returns an error that wraps ErrIDTaken if a newcomer joins with the ID of an older run that still answers. A
+// newcomer is a node that knows no other. Both sides of a join call it, with the other side's members as peers. Without it, the
+// newcomer would replace the living member in all sets until the newcomer has ended.
 func (g *Gossip) checkNewcomer(ctx context.Context, w *wire, peers []Member) error {
 	if !g.config.RefuseTakenID {
 		return nil

@@ -82,7 +82,7 @@ func (p *pacer) stop() {
 }
 
 // setHeard records whether the owner hears from all members. If it has done so for heardTime, and there is no news,
-// probes become rare. If it does not, they resume with one at once.
+// probes become rare. If a member is silent, the next probe is sent at once, and the usual interval resumes.
 func (p *pacer) setHeard(all bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

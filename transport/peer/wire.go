@@ -44,6 +44,7 @@ func (c *cursor) next() uint64 {
 	return tag
 }
 
+// varint decodes a number like protowire.ConsumeVarint, but is small enough to be inlined.
 func (c *cursor) varint() (v uint64) {
 	for at, shift := c.at, uint(0); at < len(c.b); at, shift = at+1, shift+7 {
 		b := c.b[at]
