@@ -23,8 +23,14 @@ type Decision struct {
 	// Allowed reports whether the tokens were taken.
 	Allowed bool
 
-	// Degraded reports that the holder could not be reached, and that the limit's OnLost rule decided.
+	// Degraded reports that the key's bucket did not decide: its holder did not answer, and the limit's OnLost rule did.
+	// Remaining and ResetAfter then do not describe the bucket.
 	Degraded bool
+
+	// Undecided reports that the request is refused only because its time ran out while a holder might still have
+	// answered. The caller may well be within its limit. Such a Decision is also Degraded, and its RetryAfter is a few
+	// seconds at most. A Degraded denial that is not Undecided comes from a node that knows that it has no majority.
+	Undecided bool
 
 	// Source is where the decision was made.
 	Source Source
