@@ -106,11 +106,13 @@ func (x *exchange) deniedEarly(ctx context.Context) bool {
 	}
 	// A limit seemed to have nothing left, but it allows the request: tokens were returned in the meantime, or lent to this node.
 	x.recordReservations(x.limitRequests, ds)
+	var unused []charge
 	for i := range x.limitRequests {
 		if h := x.limitRequests[i].reservation; h != nil {
-			x.gateway.keeper.settle(h, 0)
+			unused = append(unused, charge{h, 0})
 		}
 	}
+	x.gateway.keeper.release(ctx, unused)
 	x.returnTokens(ctx)
 	return false
 }

@@ -162,7 +162,7 @@ func (x *exchange) limitAttributes(r *http.Request) policy.Attributes {
 }
 
 // finish settles all reservations of the exchange. After the call, nothing may write to the client or use x.
-func (x *exchange) finish() {
+func (x *exchange) finish(ctx context.Context) {
 	if x.upstream != nil {
 		x.upstream.running.Add(-1)
 	}
@@ -176,25 +176,22 @@ func (x *exchange) finish() {
 	if i := slices.IndexFunc(x.limitRequests, func(a limitRequest) bool { return a.reservation != nil }); i >= 0 {
 		x.site.recordDuration(time.Since(x.limitRequests[i].reservation.made))
 	}
-	for i := range x.limitRequests {
-		if a := &x.limitRequests[i]; a.reservation != nil {
-			x.gateway.keeper.settle(a.reservation, x.actualCost(a.limit.Unit))
-		}
-	}
+	x.settleAll(ctx)
 	x.reset()
 	x.gateway.free.Put(x)
 }
 
-// actualCost returns the actual cost of the exchange in the unit u. It is 0 for units without an actual cost.
-func (x *exchange) actualCost(u policy.Unit) int64 {
+// actualCost returns the actual cost of the exchange in the unit u, if it ends with o. It is 0 for units without an
+// actual cost.
+func (x *exchange) actualCost(u policy.Unit, o *outcome) int64 {
 	switch u {
 	case policy.LLMTokens:
-		if !x.outcome.metered {
+		if !o.metered {
 			return 0 // there was no answer that costs tokens
 		}
-		return min(x.weights.Cost(x.outcome.usage), bucket.MaxCost)
+		return min(x.weights.Cost(o.usage), bucket.MaxCost)
 	case policy.Bytes:
-		sent := x.outcome.bytes
+		sent := o.bytes
 		if x.body != nil {
 			sent += x.body.read.Load()
 		}

@@ -2,8 +2,9 @@
 //
 // The route of a request determines its limits, which may count by the client's address, by the caller, or for the
 // upstream as a whole. One check covers all of them, and charges all or none. The tokens of a language model are reserved
-// before a call and settled after its answer. A request holds a slot of each concurrency limit until it ends. If the gateway
-// dies, the slots become free after some seconds.
+// before a call and settled after its answer. A request holds a slot of each concurrency limit until it ends. Slots and
+// unused tokens are free before the client sees the end of the answer. If the gateway dies, the slots become free after some
+// seconds.
 package gateway
 
 import (
@@ -169,8 +170,8 @@ func (g *Gateway) Use(p *policy.Policy) error {
 func (g *Gateway) Policy() *policy.Policy { return g.rules.Load().policy }
 
 // Run does the gateway's work in the background until ctx ends, and returns nil. It checks the health of upstreams,
-// reloads credentials that change, renews and settles reservations, and ends answers that make no progress. Without Run
-// none of this happens, and settlements are dropped once their queue is full.
+// reloads credentials that change, renews reservations, sends queued settlements, and ends answers that make no progress.
+// Without Run none of this happens, and settlements are dropped once their queue is full.
 func (g *Gateway) Run(ctx context.Context) error {
 	g.bodies.removeLeftFiles()
 	var children sync.WaitGroup
@@ -250,7 +251,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			x.logAccess(seen, r)
 		}
 		body := x.body
-		if x.finish(); body != nil {
+		if x.finish(r.Context()); body != nil {
 			body.drainBody()
 		}
 	}()

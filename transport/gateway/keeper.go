@@ -10,8 +10,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A keeper renews the reservations of running requests, and settles them after the requests have ended. Requests do not
-// wait for it.
+// A keeper renews the reservations of running requests, and settles them when the requests end. It repeats
+// settlements that fail in the background.
 type keeper struct {
 	limiter Limiter
 	queue   chan unsettled
@@ -30,12 +30,20 @@ type reservation struct {
 	mayComeLate bool          // the holder did not answer in time, so it may make the reservation after the settlement arrives
 	made        time.Time
 	renewed     time.Time // guarded by keeper.mu
+	charged     int64     // the cost at which it was settled; guarded by keeper.mu
+}
+
+// A charge is a reservation with its actual cost.
+type charge struct {
+	*reservation
+	cost int64
 }
 
 // unsettled is the settlement of a reservation that its holder has not confirmed.
 type unsettled struct {
 	bucket.Settlement
-	until time.Time // when the reservation expires
+	until       time.Time // when the reservation expires
+	mayComeLate bool      // as in reservation
 }
 
 const (
@@ -46,6 +54,8 @@ const (
 	settleWait   = 2 * time.Second        // timeout of one call
 	settlePause  = 250 * time.Millisecond // pause after a call that failed
 	lateWait     = 2 * time.Second        // delay before settling a reservation that its holder may still make
+	releaseWait  = 500 * time.Millisecond // the longest time for which a settlement delays the end of an answer
+	degradedWait = 50 * time.Millisecond  // the same if no reservation was confirmed by its holder
 )
 
 // newKeeper returns a keeper for the reservations that l makes.
@@ -53,7 +63,7 @@ func newKeeper(l Limiter, logger *slog.Logger) *keeper {
 	return &keeper{limiter: l, queue: make(chan unsettled, maxUnsettled), warn: &warner{logger: logger}, reservations: map[*reservation]struct{}{}}
 }
 
-// keepAlive renews the reservation of r until settle is called. d is the decision on r.
+// keepAlive renews the reservation of r until it is released or settled. d is the decision on r.
 func (k *keeper) keepAlive(r bucket.Request, d *bucket.Decision) *reservation {
 	now := time.Now()
 	h := &reservation{key: r.Key, id: r.ID, lifetime: r.Reserve, mayComeLate: d.Degraded, made: now, renewed: now}
@@ -63,15 +73,68 @@ func (k *keeper) keepAlive(r bucket.Request, d *bucket.Decision) *reservation {
 	return h
 }
 
-// settle queues the settlement of h with its actual cost. It does not block.
-func (k *keeper) settle(h *reservation, cost int64) {
+// endRenewal stops renewing c's reservation, and returns its settlement, which counts as pending. If the reservation was
+// settled before, isFirst is false and the result has the cost of that settlement.
+func (k *keeper) endRenewal(c charge) (u unsettled, isFirst bool) {
 	k.mu.Lock()
-	delete(k.reservations, h)
-	until := h.renewed.Add(h.lifetime)
-	k.mu.Unlock()
-	k.pending.Add(1)
-	u := unsettled{bucket.Settlement{Key: h.key, ID: h.id, Cost: cost}, until}
-	if h.mayComeLate {
+	defer k.mu.Unlock()
+	if _, isFirst = k.reservations[c.reservation]; isFirst {
+		delete(k.reservations, c.reservation)
+		c.charged = c.cost
+		k.pending.Add(1)
+	}
+	return unsettled{bucket.Settlement{Key: c.key, ID: c.id, Cost: c.charged}, c.renewed.Add(c.lifetime), c.mayComeLate}, isFirst
+}
+
+// settle queues the settlement of c, unless c was settled before. It returns the cost that counts, and does not block.
+func (k *keeper) settle(c charge) (charged int64) {
+	u, isFirst := k.endRenewal(c)
+	if isFirst {
+		k.settleLater(u)
+	}
+	return u.Cost
+}
+
+// release settles those of due that were not settled before, and waits for at most releaseWait. If a holder does not
+// answer in that time, the settlements are repeated in the background. The end of ctx does not stop release.
+func (k *keeper) release(ctx context.Context, due []charge) {
+	var batch []unsettled
+	wait := degradedWait
+	for _, c := range due {
+		if u, isFirst := k.endRenewal(c); isFirst {
+			if batch = append(batch, u); !u.mayComeLate {
+				wait = releaseWait
+			}
+		}
+	}
+	if len(batch) == 0 {
+		return
+	}
+	err := k.callSettle(context.WithoutCancel(ctx), batch, wait)
+	for _, u := range batch {
+		if err != nil || u.mayComeLate {
+			k.settleLater(u) // settling twice has no effect
+		} else {
+			k.pending.Add(-1)
+		}
+	}
+}
+
+// callSettle passes batch to the limiter, with the given timeout.
+func (k *keeper) callSettle(ctx context.Context, batch []unsettled, timeout time.Duration) error {
+	all := make([]bucket.Settlement, len(batch))
+	for i := range batch {
+		all[i] = batch[i].Settlement
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	_, err := k.limiter.Settle(ctx, all...)
+	return err
+}
+
+// settleLater queues u. If its holder may still make the reservation, it does so after lateWait.
+func (k *keeper) settleLater(u unsettled) {
+	if u.mayComeLate {
 		time.AfterFunc(lateWait, func() { k.queueSettlement(u) })
 		return
 	}
@@ -144,13 +207,7 @@ func (k *keeper) settleQueued(ctx context.Context) {
 
 // sendBatch settles batch. If that fails, it queues the settlements again until their reservations expire.
 func (k *keeper) sendBatch(ctx context.Context, batch []unsettled) {
-	all := make([]bucket.Settlement, len(batch))
-	for i := range batch {
-		all[i] = batch[i].Settlement
-	}
-	call, cancel := context.WithTimeout(ctx, settleWait)
-	_, err := k.limiter.Settle(call, all...)
-	cancel()
+	err := k.callSettle(ctx, batch, settleWait)
 	if err == nil {
 		k.pending.Add(int64(-len(batch)))
 		return

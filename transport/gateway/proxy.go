@@ -99,6 +99,7 @@ func (x *exchange) onAnswer(res *http.Response) {
 	}
 	d := &download{ReadCloser: res.Body, exchange: x, asked: res.Request.Context()}
 	x.waitFor(&d.pauses, res.Request, res.Body, x.maxPause(res.Request))
+	d.watchEnd(res)
 	res.Body = d
 }
 

@@ -9,18 +9,26 @@ import (
 	"time"
 )
 
-// A download is the body of an answer on its way to the client. It counts the bytes.
+// A download is the body of an answer on its way to the client. It counts the bytes, and releases the reservations of
+// its exchange before it returns the last ones.
 type download struct {
 	io.ReadCloser
 	pauses   pauses
 	exchange *exchange
 	asked    context.Context //nolint:containedctx // context of the request; ends when the client disconnects
+
+	holds  bool       // the exchange has reservations that were not released
+	length int64      // Content-Length, or -1
+	finder *endFinder // nil if the answer has no last message
 }
 
 // Read implements io.Reader.
 func (d *download) Read(p []byte) (int, error) {
 	n, err := d.pauses.readPiece(d.ReadCloser, p)
 	d.pauses.bytes += int64(n)
+	if d.holds && (errors.Is(err, io.EOF) || d.isEnd(p[:n])) {
+		d.release()
+	}
 	if err != nil && !errors.Is(err, io.EOF) && d.asked.Err() == nil {
 		d.exchange.outcome.broken = true
 	}

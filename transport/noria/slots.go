@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
 )
 
@@ -57,8 +58,9 @@ const (
 	// defaultKeep is the default of limiter.Config.Keep for Slots.
 	defaultKeep = time.Minute
 
-	// freeTries is how often Run tries to give a slot back.
-	freeTries = 3
+	// freeWait is the timeout of one attempt to give a slot back, and freePause the pause before the next one.
+	freeWait  = time.Second
+	freePause = 100 * time.Millisecond
 )
 
 // Run calls work while it holds a slot of key, and returns work's error. If all slots are taken, it returns ErrBusy at once
@@ -68,8 +70,8 @@ const (
 // process was frozen or reached no node for too long, the context of work ends with the cause ErrSlotLost. An error of
 // work is then wrapped together with ErrSlotLost.
 //
-// If no node answers at the end, Run tries to give the slot back for up to two seconds. After that the slot is free once
-// limiter.Config.Keep has passed.
+// The slot is free at all nodes when Run returns. But Run waits only a second for a silent holder. Further attempts follow in
+// the background, until the slot expires after limiter.Config.Keep or the node ends.
 func (s *Slots) Run(ctx context.Context, key string, work func(ctx context.Context) error) error {
 	slot, err := s.limiter.Reserve(ctx, keyOf(key), 1)
 	if err != nil {
@@ -78,7 +80,7 @@ func (s *Slots) Run(ctx context.Context, key string, work func(ctx context.Conte
 	if !slot.Decision.Allowed {
 		return ErrBusy
 	}
-	defer free(context.WithoutCancel(ctx), slot)
+	defer func() { free(context.WithoutCancel(ctx), slot, time.Now().Add(s.keep)) }()
 	working, end := context.WithCancelCause(ctx)
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
@@ -117,11 +119,12 @@ func (s *Slots) renew(ctx context.Context, slot *limiter.Reservation, lose conte
 	}
 }
 
-// free gives slot back. A try takes half a second if nobody answers.
-func free(ctx context.Context, slot *limiter.Reservation) {
-	for range freeTries {
-		if err := slot.Cancel(ctx); err == nil || errors.Is(err, limiter.ErrGone) {
-			return
-		}
+// free gives slot back. If that fails, it tries again in the background until the slot expires.
+func free(ctx context.Context, slot *limiter.Reservation, expires time.Time) {
+	attempt, cancel := context.WithTimeout(ctx, freeWait)
+	defer cancel()
+	err := slot.Cancel(attempt)
+	if err != nil && !errors.Is(err, limiter.ErrGone) && !errors.Is(err, cluster.ErrNotReady) && time.Now().Before(expires) {
+		time.AfterFunc(freePause, func() { free(ctx, slot, expires) })
 	}
 }

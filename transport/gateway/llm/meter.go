@@ -22,6 +22,8 @@ import (
 // The reader may be closed while it is read. The function done runs in the goroutine that reads or closes, before Read
 // returns its error and before any Close returns. It must not be nil, must be fast, and must not use the reader. The caller
 // must read the reader to its end or close it.
+//
+// The reader also has the method UsageSoFar() Usage. It returns the usage that done would get if body ended at that moment.
 func NewMeter(_ Style, c Call, header http.Header, body io.ReadCloser, done func(Usage)) io.ReadCloser {
 	c.CharsPerToken = Options{CharsPerToken: c.CharsPerToken}.withDefaults().CharsPerToken
 	m := &meter{body: body, done: done, call: c, form: formOf(c, header), header: usageOfHeader(header)}
@@ -96,6 +98,7 @@ type meter struct {
 	done   func(Usage)
 	call   Call
 	header Usage // usage in the headers
+	usage  Usage // the argument of done; guarded by mu
 }
 
 // maxIdle is the number of consecutive reads of body without data after which Read gives up.
@@ -184,25 +187,38 @@ func (m *meter) finish(ended bool, out []byte) []byte {
 	if m.packed != nil {
 		m.packed.close()
 	}
-	switch m.form {
-	case formWhole, formLines:
-		if m.scan.isComplete() || m.answer.reported.isComplete() {
-			m.answer.endEvent()
-		}
-	case formStream:
+	if m.form == formStream {
 		out = m.events.endStream(out)
-	case formFramed, formSealed:
+	}
+	m.usage = m.finalUsage(ended)
+	m.done(m.usage)
+	return out
+}
+
+// UsageSoFar returns the usage of the call if the body ends after the bytes that were read.
+func (m *meter) UsageSoFar() Usage {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.finished {
+		return m.usage
+	}
+	answer, events := m.answer, m.events
+	defer func() { m.answer, m.events = answer, events }()
+	if m.form == formStream {
+		m.events.endStream(nil)
+	}
+	return m.finalUsage(true)
+}
+
+// finalUsage ends the answer, and returns the usage of the call. The flag ended is set if the body was read to its end.
+func (m *meter) finalUsage(ended bool) Usage {
+	if (m.form == formWhole || m.form == formLines) && (m.scan.isComplete() || m.answer.reported.isComplete()) {
+		m.answer.endEvent()
 	}
 	if m.header.Input > 0 {
 		m.answer.raiseCounts(m.header, true)
 		m.answer.final = true
 	}
-	m.done(m.finalUsage(ended))
-	return out
-}
-
-// finalUsage returns the usage of the call. The flag ended is set if the body was read to its end.
-func (m *meter) finalUsage(ended bool) Usage {
 	u := m.answer.totalUsage(m.call)
 	if m.isIncomplete(ended) && (m.answer.in == 0 || m.answer.out == 0) {
 		u.Output, u.Exact = max(u.Output, m.call.MaxOutput), false

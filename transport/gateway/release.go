@@ -1,0 +1,116 @@
+package gateway
+
+import (
+	"context"
+	"net/http"
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/gateway/llm"
+)
+
+// A request releases its slots and its unused tokens before its client can see the end of the answer. Otherwise the client's
+// next request could be refused because of the one that has just ended.
+//
+// The server ends most answers after ServeHTTP has returned, so the method finish releases in time. The client sees the end
+// earlier if the answer has no body, if its length is known, or if it has a last message.
+
+// A usageReporter is the reader that llm.NewMeter returns.
+type usageReporter interface{ UsageSoFar() llm.Usage }
+
+// holdsBack reports whether x has a reservation.
+func (x *exchange) holdsBack() bool {
+	return slices.ContainsFunc(x.limitRequests, func(a limitRequest) bool { return a.reservation != nil })
+}
+
+// watchEnd makes d, the body of res, release the reservations before it returns the end of the answer. If the header is the
+// whole answer, watchEnd releases them at once.
+func (d *download) watchEnd(res *http.Response) {
+	x := d.exchange
+	switch {
+	case !x.holdsBack():
+	case res.ContentLength == 0, res.Request.Method == http.MethodHead,
+		res.StatusCode == http.StatusNoContent, res.StatusCode == http.StatusNotModified:
+		d.release()
+	default:
+		d.holds, d.length, d.finder = true, res.ContentLength, x.newEndFinder(res)
+	}
+}
+
+// isEnd reports whether the client has the whole answer once it has piece, which was just read.
+func (d *download) isEnd(piece []byte) bool {
+	return d.pauses.bytes == d.length || d.finder != nil && d.finder.read(piece)
+}
+
+// release releases the reservations by the part of the answer that was read so far.
+func (d *download) release() {
+	d.holds = false
+	o := outcome{bytes: d.pauses.bytes}
+	if meter, ok := d.ReadCloser.(usageReporter); ok {
+		o.usage, o.metered = meter.UsageSoFar(), true
+	}
+	d.exchange.release(d.asked, &o)
+}
+
+// release settles the reservations that return a slot or tokens if the exchange ends with o. It waits for their holders, but
+// not for longer than releaseWait.
+func (x *exchange) release(ctx context.Context, o *outcome) {
+	var due []charge
+	for i := range x.limitRequests {
+		if a := &x.limitRequests[i]; a.reservation != nil {
+			if cost := x.actualCost(a.limit.Unit, o); cost < a.req.Cost {
+				due = append(due, charge{a.reservation, cost})
+			}
+		}
+	}
+	x.gateway.keeper.release(ctx, due)
+}
+
+// settleAll settles all reservations of x, which has ended. It waits only for those that return a slot or tokens.
+func (x *exchange) settleAll(ctx context.Context) {
+	x.release(ctx, &x.outcome)
+	for i := range x.limitRequests {
+		if a := &x.limitRequests[i]; a.reservation != nil {
+			cost := x.actualCost(a.limit.Unit, &x.outcome)
+			if charged := x.gateway.keeper.settle(charge{a.reservation, cost}); charged != cost {
+				x.correctCharge(ctx, a.req, cost-charged)
+			}
+		}
+	}
+}
+
+// A tokenDrainer takes tokens from buckets, or as many as they have. *cluster.Node is one.
+type tokenDrainer interface {
+	Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+}
+
+// correctCharge takes more tokens for r, or returns some if the number is negative. It is for upstreams that send output or
+// usage after their last message, when the reservation is settled already.
+func (x *exchange) correctCharge(ctx context.Context, r bucket.Request, more int64) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleWait)
+	defer cancel()
+	r.Cost, r.ID, r.Reserve = max(more, -more), "", 0
+	var err error
+	if l, ok := x.gateway.config.Limiter.(tokenDrainer); ok && more > 0 {
+		_, err = l.Drain(ctx, r)
+	}
+	if l, ok := x.gateway.config.Limiter.(tokenReturner); ok && more < 0 {
+		_, err = l.GiveBack(ctx, r)
+	}
+	if err != nil {
+		x.gateway.keeper.warn.log("usage after the last event of an answer is not charged", err.Error())
+	}
+}
+
+// slotReleaser returns a function that releases the slots of x. Any goroutine may call it, also after x has ended.
+func (x *exchange) slotReleaser(ctx context.Context) func() {
+	var slots []charge
+	for _, a := range x.limitRequests {
+		if a.reservation != nil && a.limit.Unit == policy.Concurrency {
+			slots = append(slots, charge{a.reservation, 0})
+		}
+	}
+	k := x.gateway.keeper
+	return func() { k.release(ctx, slots) }
+}

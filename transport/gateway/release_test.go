@@ -1,0 +1,249 @@
+package gateway_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// oneAtATime is a policy with one slot for each user, and with room for one reservation of tokens.
+const oneAtATime = `
+limits:
+  slot: {key: [header.X-User], unit: concurrency, limit: 1}
+  room: {key: [header.X-User], unit: llm_tokens, limit: quota 19000}
+routes:
+  plain: {path: /plain, upstreams: ["http://up"], limits: [slot]}
+  h2: {path: /h2, upstreams: ["h2c://up"], limits: [slot]}
+  model: {path: /v1, kind: openai, upstreams: ["http://up"], limits: [slot, room]}
+  tokens: {path: /tokens, kind: openai, upstreams: ["http://up"], limits: [room]}
+  mcp: {path: /mcp, kind: mcp, upstreams: ["http://up"], limits: [slot]}
+  dead: {path: /dead, upstreams: ["http://dead"], limits: [slot]}
+`
+
+// An ending is a request with an answer that ends in a certain way.
+type ending struct {
+	method, path, body string
+
+	status    int
+	kind      string // Content-Type
+	text      string
+	hasLength bool
+	lingers   bool // the upstream ends the body a minute after text, and the client does not wait for that
+}
+
+// ServeHTTP sends the answer in two pieces.
+func (e ending) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	w.Header().Set("Content-Type", e.kind)
+	if e.hasLength {
+		w.Header().Set("Content-Length", strconv.Itoa(len(e.text)))
+	}
+	w.WriteHeader(e.status)
+	for _, piece := range []string{e.text[:len(e.text)*9/10], e.text[len(e.text)*9/10:]} {
+		_, _ = io.WriteString(w, piece)
+		_ = http.NewResponseController(w).Flush()
+		time.Sleep(time.Millisecond)
+	}
+	if e.lingers {
+		select {
+		case <-time.After(time.Minute):
+		case <-r.Context().Done():
+		}
+	}
+}
+
+// send sends the request for user, and returns its status as soon as the client has the answer.
+func (e ending) send(r *rig, c *http.Client, user string) int {
+	res, err := c.Do(r.request(e.method, e.path, e.body, "X-User", user))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.t.Cleanup(func() { _ = res.Body.Close() })
+	switch {
+	case e.method == http.MethodHead, e.status == http.StatusNoContent:
+	case res.StatusCode == e.status && (e.lingers || e.hasLength):
+		_, err = io.ReadFull(res.Body, make([]byte, len(e.text)))
+	default:
+		_, err = io.ReadAll(res.Body)
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return res.StatusCode
+}
+
+func endings() map[string]ending {
+	const (
+		json, events = "application/json", "text/event-stream"
+		usage        = `{"choices":[],"usage":{"prompt_tokens":3,"completion_tokens":4}}`
+		done         = "data: " + usage + "\n\ndata: [DONE]\n\n"
+		ping         = `{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":"t"}}`
+		pong         = `{"jsonrpc":"2.0","id":1,"result":{}}`
+	)
+	whole, stream := chat(10_000, ""), chat(10_000, `,"stream":true,"stream_options":{"include_usage":true}`)
+	return map[string]ending{
+		"length":             {"GET", "/plain", "", 200, "text/plain", "hello there", true, false},
+		"long":               {"GET", "/plain", "", 200, "text/plain", strings.Repeat("x", 100_000), true, false},
+		"length over HTTP/2": {"GET", "/h2", "", 200, "text/plain", "hello there", true, true},
+		"chunks":             {"GET", "/plain", "", 200, "text/plain", "hello there", false, false},
+		"empty":              {"GET", "/plain", "", 200, "text/plain", "", true, false},
+		"HEAD":               {"HEAD", "/plain", "", 200, "text/plain", "hello there", true, false},
+		"204":                {"GET", "/plain", "", 204, "text/plain", "", false, false},
+		"upstream's error":   {"POST", "/v1/chat/completions", whole, 500, json, `{"error":{}}`, true, false},
+		"dead upstream":      {"GET", "/dead", "", 502, "", "", false, false},
+		"model":              {"POST", "/v1/chat/completions", whole, 200, json, usage, true, false},
+		"tokens only":        {"POST", "/tokens/chat/completions", whole, 200, json, usage, true, false},
+		"model in chunks":    {"POST", "/v1/chat/completions", whole, 200, json, usage, false, true},
+		"[DONE]":             {"POST", "/v1/chat/completions", stream, 200, events, done, false, true},
+		"[DONE], plain":      {"POST", "/plain", stream, 200, events, done, false, true},
+		"message_stop": {
+			"POST", "/v1/messages", stream, 200, events,
+			"data: {\"usage\":{\"input_tokens\":3,\"output_tokens\":4}}\n\nevent: message_stop\ndata: {\"type\":\"message_stop\"}\n\n", false, true,
+		},
+		"response.completed": {
+			"POST", "/v1/responses", `{"model":"m","input":"hi","max_output_tokens":10000,"stream":true}`, 200, events,
+			`data: {"type":"response.completed","response":{"usage":{"input_tokens":3,"output_tokens":4}}}` + "\n\n", false, true,
+		},
+		"Ollama": {
+			"POST", "/v1/api/chat", `{"model":"m","options":{"num_predict":10000}}`, 200, "application/x-ndjson",
+			`{"done":false}` + "\n" + `{"done":true,"prompt_eval_count":3,"eval_count":4}` + "\n", false, true,
+		},
+		"MCP":        {"POST", "/mcp", ping, 200, json, pong, true, false},
+		"MCP events": {"POST", "/mcp", ping, 200, events, "event: message\r\ndata: " + pong + "\r\n\r\n", false, true},
+	}
+}
+
+// A client that sends each request as soon as it has the last answer is never refused by one slot, or by a quota with room for
+// one reservation. That holds at every node, although a settlement takes longer to reach the holder than the next request.
+func TestReleasedBeforeTheEnd(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b")
+		c.Net.SetLatency(5 * time.Millisecond)
+		for name, e := range endings() {
+			rigs := []*rig{newRigAt(t, c.Node("a"), oneAtATime, hosts{"up": e}), newRigAt(t, c.Node("b"), oneAtATime, hosts{"up": e})}
+			for protocol, clients := range map[string][]*http.Client{"HTTP/1": {rigs[0].client, rigs[1].client}, "HTTP/2": {rigs[0].http2(), rigs[1].http2()}} {
+				for i := range 4 {
+					if got := e.send(rigs[i%2], clients[i%2], name+protocol); got != e.status {
+						t.Errorf("%s, %s: request %d gets %d, want %d", name, protocol, i+1, got, e.status)
+					}
+				}
+			}
+		}
+		time.Sleep(2 * time.Minute) // the upstreams end
+	})
+}
+
+// A request keeps its slot during events that only resemble the last one.
+func TestSlotIsKeptUntilTheEnd(t *testing.T) {
+	const events = "text/event-stream"
+	stream := chat(10, `,"stream":true`)
+	for name, e := range map[string]ending{
+		"text of the model":  {"POST", "/v1/chat/completions", stream, 200, events, `data: {"delta":{"type":"message_stop"},"text":"[DONE]\"}"}` + "\n\n", false, true},
+		"a subscription":     {"GET", "/plain", "", 200, events, "data: [DONE]\n\n", false, true},
+		"a watch":            {"POST", "/plain", "", 200, "application/json", `{"type":"error"}`, false, true},
+		"MCP's notification": {"POST", "/mcp", `{"id":1,"method":"tools/call","params":{"name":"t"}}`, 200, events, `data: {"method":"m","params":{"result":1}}` + "\n\n", false, true},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			r := newRig(t, oneAtATime, hosts{"up": e})
+			e.send(r, r.client, "ann")
+			if res, _ := r.do("GET", "/plain", "", "X-User", "ann"); res.StatusCode != http.StatusTooManyRequests {
+				t.Errorf("%s: a second request gets %d, want 429", name, res.StatusCode)
+			}
+			time.Sleep(2 * time.Minute)
+		})
+	}
+}
+
+// Usage that an upstream reports after its last event is charged too, once.
+func TestUsageAfterTheLastEvent(t *testing.T) {
+	for _, output := range []int64{1, 300} {
+		bubble.Test(t, func(t *testing.T) {
+			r := newRig(t, models, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Content-Type", "text/event-stream")
+				fmt.Fprintf(w, "data: {\"choices\":[{\"delta\":{\"content\":%q}}]}\n\ndata: [DONE]\n\n", strings.Repeat("four", 50))
+				_ = http.NewResponseController(w).Flush()
+				time.Sleep(time.Millisecond)
+				fmt.Fprintf(w, "data: {\"choices\":[],\"usage\":{\"prompt_tokens\":2,\"completion_tokens\":%d}}\n\n", output)
+			})})
+			r.do("POST", "/v1/chat/completions", chat(500, `,"stream":true`), "X-User", "ann")
+			r.settled()
+			if got := 1000 - r.left("ann"); got != 2+output {
+				t.Errorf("%d tokens are charged, want %d", got, 2+output)
+			}
+		})
+	}
+}
+
+// A holder that falls silent during a request delays the end of the answer by half a second at most. The slot is free soon
+// after the holder is back.
+func TestSilentHolderHardlyDelaysTheEnd(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b", "c")
+		r := newRigAt(t, c.Node("a"), oneAtATime, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodPost {
+				c.Freeze("b")
+			}
+			fmt.Fprint(w, "hello")
+		})})
+		longest := time.Duration(0)
+		for user := range 12 {
+			began := time.Now()
+			r.do("POST", "/plain", "", "X-User", strconv.Itoa(user))
+			longest = max(longest, time.Since(began))
+			c.Thaw("b")
+			time.Sleep(time.Second)
+			if res, body := r.do("GET", "/plain", "", "X-User", strconv.Itoa(user)); res.StatusCode != http.StatusOK {
+				t.Errorf("a second after the holder is back: %d %s", res.StatusCode, body)
+			}
+		}
+		if longest < 40*time.Millisecond || longest > 550*time.Millisecond {
+			t.Errorf("the slowest answer takes %v, want a wait for the holder of 500ms at most", longest)
+		}
+	})
+}
+
+// The slot of a WebSocket is free when its client gets the Close frame, and not when a payload only has the same bytes.
+func TestReleasedBeforeTheCloseFrame(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const closing = "\x88\x00"
+		data := "\x82\x02" + closing + "\x82\x7e\x01\x00" + strings.Repeat(closing, 128) + "\x82\x7f\x00\x00\x00\x00\x00\x01\x00\x00" + strings.Repeat(closing, 1<<15)
+		r := newRig(t, oneAtATime, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("Upgrade") == "" {
+				return
+			}
+			conn, _, err := http.NewResponseController(w).Hijack()
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer conn.Close()
+			for _, piece := range []string{"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n", data, closing} {
+				_, _ = io.WriteString(conn, piece)
+				time.Sleep(time.Second)
+			}
+		})})
+		res, err := r.client.Do(r.request("GET", "/plain", "", "X-User", "ann", "Connection", "Upgrade", "Upgrade", "websocket"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer res.Body.Close()
+		frames := bufio.NewReader(res.Body)
+		for _, step := range []struct{ bytes, want int }{{len(data), http.StatusTooManyRequests}, {len(closing), http.StatusOK}} {
+			if _, err := frames.Discard(step.bytes); err != nil {
+				t.Fatal(err)
+			}
+			if next, _ := r.do("GET", "/plain", "", "X-User", "ann"); next.StatusCode != step.want {
+				t.Errorf("after %d more bytes a request gets %d, want %d", step.bytes, next.StatusCode, step.want)
+			}
+		}
+		time.Sleep(2 * time.Second)
+	})
+}
