@@ -27,14 +27,13 @@ type Change struct {
 
 	// Asides is used only by Store.Arrived. It is 0 if all tokens that are set aside for leases have been replicated.
 	Asides uint64
+
+	// Version is used only by Store.Arrived. Reserved includes the changes to reservations up to this number.
+	Version uint64
 }
 
-// reservedMost is the maximum number of reservations in a Change from Store.Changes. copyMost is the maximum in a
-// Change from Store.Change, for which a request waits.
-const (
-	reservedMost = 64
-	copyMost     = 192
-)
+// reservedMost is the maximum number of reservations in a Change from Store.Changes.
+const reservedMost = 64
 
 // places lists the log positions of a shard's records that are marked as changed, in the order in which they were
 // marked. Each record is in the list at most once. All other entries are dead records, so the list is never longer than
@@ -203,7 +202,7 @@ func (s *Store) appendReservationChanges(now Instant, i, most int, to []Change, 
 			c, to = len(to), append(to, s.changeOf(now, i, res))
 			at[res.siblings] = c
 		}
-		to[c].Reserved = append(to[c].Reserved, s.exportReservation(now, i, res))
+		to[c].Reserved, to[c].Version = append(to[c].Reserved, s.exportReservation(now, i, res)), all.version
 	}
 	all.changed = slices.Delete(all.changed, 0, seen)
 	return to
@@ -219,48 +218,8 @@ func (s *Store) changeOf(now Instant, i int, res *reservation) Change {
 	return c
 }
 
-// Change returns the bucket of key in partition part, for a request that waits until a replica has it. ok is false if
-// there is nothing to send. The argument lowers means that tokens were returned to the bucket, so the replica must
-// replace its state. The partition may be frozen.
-//
-// The Change has the key's reservations that changed since the last call of Changes, but only the last 192. Changes
-// returns them again. The Change also has the changes to request IDs and to the holds on charges since then, and the
-// state of id if that is not "". The next call of Changes repeats only those IDs whose charge got a refund.
-func (s *Store) Change(now Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
-	c.Partition = part
-	if !s.hasPartition(part) {
-		return c, false
-	}
-	i, sh := part>>s.width, s.shardOf(part)
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	if r := s.find(part, key); r != nil {
-		c.Replaces = lowers || r.bits&lowered != 0
-		c.IDs = s.ids.takeChanges(now, part, key, id, true)
-		c.Reserved = append(s.pendingHolds(now, i, reservedMost, r), s.holdsOfRequest(now, i, r, id)...)
-		if debt := s.owed(now, i, r); debt > 0 || c.Replaces || len(c.IDs)+len(c.Reserved) > 0 {
-			c.State, ok = s.exportState(now, i, r, debt), true
-		}
-	}
-	all := s.reservations[i]
-	if all == nil {
-		return c, ok
-	}
-	k, holds := all.byKey[shardKey{s.numberOf(part), key}], len(c.Reserved)
-	for n := len(all.changed) - 1; n >= 0 && k != nil && len(c.Reserved) < copyMost; n-- {
-		if res := all.changed[n]; res.siblings == k && !res.removed {
-			if !ok {
-				c.State, ok = s.changeOf(now, i, res).State, true
-			}
-			c.Reserved = append(c.Reserved, s.exportReservation(now, i, res))
-		}
-	}
-	slices.Reverse(c.Reserved[holds:])
-	return c, ok
-}
-
 // Arrived records that a replica has received c, or that there is no replica. After that, tokens that were set aside
-// before c was made may be lent, and later messages leave out the holds in c.
+// before c was made may be lent, and later messages leave out the holds and reservations in c.
 func (s *Store) Arrived(c *Change) {
 	if c.Asides == 0 && len(c.Reserved) == 0 || !s.hasPartition(c.Partition) {
 		return
@@ -271,6 +230,8 @@ func (s *Store) Arrived(c *Change) {
 	for i := range c.Reserved {
 		if c.Reserved[i].isHold() {
 			s.confirmHold(c.Partition, &c.Reserved[i])
+		} else {
+			s.confirmReservation(c.Partition, &c.Reserved[i], c.Version)
 		}
 	}
 	if c.Asides == 0 {

@@ -29,6 +29,7 @@ type reservation struct {
 	plan     uint16 // the reservation holds a reference to it
 	round    uint64 // counts the reservations with the same key and ID
 	turn     uint64 // rises with each reservation of the shard
+	version  uint64 // shardReservations.version at its last change
 	cost     int64  // reserved tokens
 	charged  int64  // tokens that were charged, after it is settled
 	state    reservationState
@@ -58,6 +59,8 @@ type keyReservations struct {
 	slots      int64          // tokens of the living reservations under Concurrency limits
 	last       Instant        // when the last slot expires
 	returnable []*reservation // the living reservations that can return tokens, the oldest first
+
+	unconfirmed []*reservation // those whose last change no replica has confirmed, the oldest change first; copyMost at most
 }
 
 // shardReservations has the reservations of a shard. It is guarded by the shard's mu.
@@ -68,6 +71,7 @@ type shardReservations struct {
 	turn    uint64
 	ended   []*reservation // in the order in which they ended; some have been removed
 	changed []*reservation // for Changes
+	version uint64         // counts the changes that are to be replicated
 }
 
 type reservationKey struct {
@@ -281,15 +285,19 @@ func (s *Store) removeReservation(i int, res *reservation) {
 	heap.Remove(&all.due, res.at)
 	delete(all.byID, reservationKey{res.siblings.key, res.id})
 	res.removed = true
+	res.siblings.dropUnconfirmed(res)
 	s.plans.release(res.plan)
 	if res.siblings.count--; res.siblings.count == 0 {
 		delete(all.byKey, res.siblings.key)
 	}
 }
 
-// queueReservation adds res, which has changed, to the queue for Changes.
+// queueReservation records that res has changed, for Changes and for Change.
 func (s *Store) queueReservation(i int, res *reservation) {
-	if res.silent || res.changed || !s.tracks.Load() || s.shards[i].isFrozen(res.siblings.key.number) {
+	if res.silent || !s.tracks.Load() || s.shards[i].isFrozen(res.siblings.key.number) {
+		return
+	}
+	if s.reservations[i].addUnconfirmed(res); res.changed {
 		return
 	}
 	res.changed = true

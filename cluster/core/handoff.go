@@ -264,6 +264,7 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 			n.queueHandoff(m, p)
 		case slices.Contains(r.Taken, pl.Partition):
 			if !q.sentStale {
+				q.wasHandedOver = true
 				n.countMove(HandedOver, m.id)
 			}
 			term := pl.Term

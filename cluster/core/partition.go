@@ -16,6 +16,7 @@ type partition struct {
 	heirMissedSome bool    // the next heir has missed some changes that the former heir got
 	isClosed       bool    // this node has taken the partition over, and does not decide yet: see Takeovers
 	maybeLastCopy  bool    // the replica here may be the only one, because its holder is gone
+	wasHandedOver  bool    // this node decided on the partition until its handoff, and the receiver has confirmed that
 	term           Term    // the highest term of which this node has heard; its own term while it holds the partition
 	holder         *member // the member that this node believes to be the holder, nil if unknown
 	formerHeir     *member // while heir is nil: the last heir or last holder, if it still has a whole replica; otherwise nil
@@ -198,7 +199,7 @@ func (n *Core) stopHolding(p int, to state) {
 		n.held--
 		n.nothingToClaim = false
 		n.Store.Freeze(p)
-		q.completeTerm, q.heldTerm = q.ownTerm, q.ownTerm
+		q.completeTerm, q.heldTerm, q.wasHandedOver = q.ownTerm, q.ownTerm, false
 	}
 	q.state, q.isClosed = to, false
 	if to == away && q.othersMayHave {

@@ -351,29 +351,37 @@ func (n *Core) resendReplicas(msg *Message) {
 	}
 }
 
-// Copy returns a message that replicates the bucket of key at once. It is for callers that answer a request only after the
-// message has arrived. This node must hold the partition p. The message has the reservations of the bucket and, if id is not "",
-// the request ID for which it was charged. The argument lowers is true if tokens were given back to the bucket.
+// Copy returns a message that replicates the bucket of key at once. It is for callers that have changed the bucket here, and
+// answer a request only after the message has arrived. The message has the unconfirmed reservations of the bucket and, if id is
+// not "", the request ID and the reservation with that ID. The argument lowers is true if tokens were given back to the bucket.
 //
-// ok is false if no member has to keep a replica, or if the bucket has moved to another node. If another node may hold the
-// partition, o.To is "", because no member would accept the replica. The caller must call Done for the message. It does not count
-// against the limits on messages under way.
+// ok is false if p needs no heir of this node. Either no other member can hold partitions, or the next holder has confirmed a
+// handoff with the change in it. In all other cases the caller needs a reply, even if the store has nothing to send.
+//
+// o.To is "" if another node may have decided on p without the change. A later message cannot make up for that, so the caller
+// must not call Copy again for the same change.
+//
+// The caller must call Done for the message. It does not count against the limits on messages under way.
 func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers bool) (o Out, ok bool) {
-	m := n.replicaKeeper(int(p))
-	change, found := n.Store.Change(now, int(p), key, id, lowers)
-	if m == nil || !found {
-		return Out{}, false
-	}
-	formerOnly := m != n.heirOf(int(p))
-	if formerOnly {
-		n.Store.Retell(&change) // the next heir also needs the change
-	}
-	if n.parts[p].state == stale {
+	switch q := &n.parts[p]; {
+	case q.state == away:
+		return Out{}, !q.wasHandedOver
+	case q.state == stale, q.state == sending && q.sentStale:
 		return Out{}, true
 	}
+	m := n.replicaKeeper(int(p))
+	if m == nil {
+		return Out{}, false
+	}
+	parcel := Parcel{Partition: p, Term: n.parts[p].ownTerm}
+	formerOnly := m != n.heirOf(int(p))
+	if change, found := n.Store.Change(now, int(p), key, id, lowers); found {
+		parcel.Changes = []bucket.Change{change}
+		if formerOnly {
+			n.Store.Retell(&change) // the next heir also needs the change
+		}
+	}
 	n.seq++
-	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Parts: []Parcel{{
-		Partition: p, Term: n.parts[p].ownTerm, Changes: []bucket.Change{change},
-	}}}
+	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Parts: []Parcel{parcel}}
 	return Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, uncounted: true, formerOnly: formerOnly}, true
 }

@@ -1,0 +1,90 @@
+package bucket
+
+import "slices"
+
+// A request with the Durability Sync waits until a replica has its change. Changes may have returned that change already, in a
+// message that is late or lost. So the message for the request must not depend on the queues that Changes empties.
+
+// copyMost is how many unconfirmed reservations a key lists. If there are more, the newest stay.
+const copyMost = 192
+
+// Change returns the bucket of key in partition part, for a request that waits until a replica has it. ok is false if
+// the Store has nothing that a replica could lack. The argument lowers means that tokens were returned to the bucket, so
+// the replica must replace its state. The partition may be frozen.
+//
+// The Change has those reservations and holds of the key whose last change Arrived has not confirmed, 192 at most.
+// Changes returns them too. If id is not "", the Change also has the state of that ID, and its reservation. It also has
+// the changes to request IDs since the last call of Changes. The next such call repeats only those IDs whose charge got a
+// refund.
+func (s *Store) Change(now Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
+	c.Partition = part
+	if !s.hasPartition(part) {
+		return c, false
+	}
+	i, sh := part>>s.width, s.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	r := s.find(part, key)
+	if r != nil {
+		c.State = s.exportState(now, i, r, s.owed(now, i, r))
+		c.IDs = s.ids.takeChanges(now, part, key, id, true)
+		c.Reserved = append(s.pendingHolds(now, i, reservedMost, r), s.holdsOfRequest(now, i, r, id)...)
+	}
+	for _, res := range s.reservationsToCopy(part, key, id, copyMost-len(c.Reserved)) {
+		if c.Key == "" {
+			c.State = s.changeOf(now, i, res).State
+		}
+		c.Reserved, c.Version = append(c.Reserved, s.exportReservation(now, i, res)), s.reservations[i].version
+	}
+	if r != nil {
+		hasEnded := func(r Reserved) bool { return r.Settled || r.Undone } // its end may have returned tokens
+		c.Replaces = lowers || r.bits&lowered != 0 || slices.ContainsFunc(c.Reserved, hasEnded)
+	}
+	return c, c.Debt > 0 || c.Replaces || len(c.IDs)+len(c.Reserved) > 0
+}
+
+// The caller of each method below has locked the shard.
+
+// reservationsToCopy returns the newest unconfirmed reservations of key in partition part, as many as the argument most
+// allows. It adds the reservation with the given ID, because the replica that has confirmed it may be gone.
+func (s *Store) reservationsToCopy(part int, key, id string, most int) []*reservation {
+	all, at := s.reservations[part>>s.width], shardKey{s.numberOf(part), key}
+	if all == nil || all.byKey[at] == nil {
+		return nil
+	}
+	listed := all.byKey[at].unconfirmed
+	listed = listed[max(len(listed)-max(most, 0), 0):]
+	if res := all.byID[reservationKey{at, id}]; res != nil && !slices.Contains(listed, res) {
+		return append([]*reservation{res}, listed...)
+	}
+	return listed
+}
+
+// addUnconfirmed records that no replica has the present state of res.
+func (all *shardReservations) addUnconfirmed(res *reservation) {
+	all.version++
+	res.version = all.version
+	k := res.siblings
+	if k.dropUnconfirmed(res); len(k.unconfirmed) == copyMost {
+		k.unconfirmed = slices.Delete(k.unconfirmed, 0, 1)
+	}
+	k.unconfirmed = append(k.unconfirmed, res)
+}
+
+// dropUnconfirmed removes res from k.unconfirmed, if it is there.
+func (k *keyReservations) dropUnconfirmed(res *reservation) {
+	if at := slices.Index(k.unconfirmed, res); at >= 0 {
+		k.unconfirmed = slices.Delete(k.unconfirmed, at, at+1)
+	}
+}
+
+// confirmReservation records that a replica of partition part has received r, in a Change with the given Version.
+func (s *Store) confirmReservation(part int, r *Reserved, version uint64) {
+	all := s.reservations[part>>s.width]
+	if all == nil {
+		return
+	}
+	if res := all.byID[reservationKey{shardKey{s.numberOf(part), r.Key}, r.ID}]; res != nil && res.version <= version {
+		res.siblings.dropUnconfirmed(res)
+	}
+}

@@ -1,0 +1,137 @@
+package core
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// heldBy returns a partition that c holds.
+func heldBy(c *Core) int {
+	return slices.IndexFunc(c.parts, func(q partition) bool { return q.state == holding })
+}
+
+// The periodic replication may take a change just before the request's own message is made, and then get lost. The request's
+// message alone must give the heir all that the answer promises.
+func TestCopyAfterLostChanges(t *testing.T) {
+	slots, quota := bucket.Limit{Burst: 10, Window: bucket.Concurrency}, bucket.Limit{Burst: 10}
+	for name, c := range map[string]struct {
+		limit  bucket.Limit
+		settle *bucket.Settlement // follows a reservation of 4 tokens for a minute; nil if the request is that reservation
+		id     string             // for Copy
+		after  time.Duration      // when the heir's tokens are counted
+		want   int64
+	}{
+		"slot":         {limit: slots, id: "r", want: 6},
+		"reservation":  {limit: quota, id: "r", want: 6},
+		"release":      {limit: slots, settle: &bucket.Settlement{}, want: 10},
+		"renewal":      {limit: slots, settle: &bucket.Settlement{Renew: 3 * time.Minute}, after: 2 * time.Minute, want: 6},
+		"lower cost":   {limit: quota, settle: &bucket.Settlement{Cost: 1}, want: 9},
+		"no cost":      {limit: quota, settle: &bucket.Settlement{}, want: 10},
+		"greater cost": {limit: quota, settle: &bucket.Settlement{Cost: 7}, want: 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLab(t, "a", "b", "c")
+			a := l.cores["a"]
+			p := heldBy(a)
+			r := &bucket.Request{Key: "k", Limit: c.limit, Cost: 4, ID: "r", Reserve: time.Minute, Durability: bucket.Sync}
+			if d, err := a.Store.Take(l.now, p, r); err != nil || !d.Allowed {
+				t.Fatal(d, err)
+			}
+			if st := c.settle; st != nil {
+				l.advance(100 * time.Millisecond)
+				st.Key, st.ID = "k", "r"
+				if got, err := a.Store.Settle(l.now, p, st); err != nil || !got.Known {
+					t.Fatal(got, err)
+				}
+			}
+			a.Tick(l.now)
+			a.Outbox() // these messages never arrive
+			o, ok := a.Copy(l.now, ring.Partition(p), "k", c.id, false)
+			if !ok || o.To == "" {
+				t.Fatalf("Copy = %+v, %v, want a message for the heir", o, ok)
+			}
+			l.deliver("a", o)
+			heir := l.cores[o.To].Replicas
+			heir.Hold(p)
+			d, err := heir.Take(l.now+bucket.Instant(c.after), p, &bucket.Request{Key: "k", Limit: c.limit})
+			if err != nil || d.Remaining != c.want {
+				t.Errorf("the heir has %d left (%v), want %d", d.Remaining, err, c.want)
+			}
+			if got := heir.ExportReserved(l.now, p); len(got) != 1 || got[0].Settled != (c.settle != nil && c.settle.Renew == 0) {
+				t.Errorf("the heir has the reservations %+v", got)
+			}
+			if again, _ := a.Store.Change(l.now, p, "k", "", false); len(again.Reserved) > 0 {
+				t.Errorf("confirmed reservations are sent again: %+v", again.Reserved)
+			}
+		})
+	}
+}
+
+// The confirmation of an older state of a reservation does not count for a newer one.
+func TestCopyAfterLateConfirmation(t *testing.T) {
+	l := newLab(t, "a", "b")
+	a := l.cores["a"]
+	p := heldBy(a)
+	r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 1, Window: bucket.Concurrency}, Cost: 1, ID: "r", Reserve: time.Minute}
+	if _, err := a.Store.Take(l.now, p, r); err != nil {
+		t.Fatal(err)
+	}
+	a.Tick(l.now)
+	if _, err := a.Store.Settle(l.now, p, &bucket.Settlement{Key: "k", ID: "r"}); err != nil {
+		t.Fatal(err)
+	}
+	l.exchange()
+	if c, _ := a.Store.Change(l.now, p, "k", "", false); len(c.Reserved) != 1 || !c.Reserved[0].Settled {
+		t.Errorf("the message has %+v, want the release", c.Reserved)
+	}
+}
+
+// Copy lets a request go without a reply only if its change cannot be lost with this node, or if no other node could keep it.
+func TestCopyNeedsNoHeir(t *testing.T) {
+	const needless, message, impossible = "needless", "sent", "impossible"
+	cutOff := func(l *lab) {
+		l.cut([]ring.Member{"a"}, []ring.Member{"b", "c"})
+		l.setMembers("a")
+		l.setMembers("b", "c")
+		l.settle()
+	}
+	for name, c := range map[string]struct {
+		then func(l *lab)
+		want string
+	}{
+		"the key has no bucket": {func(*lab) {}, message},
+		"the others have left": {func(l *lab) {
+			l.setMembers("a", "-b", "-c")
+			l.settle()
+			l.setMembers("a")
+		}, needless},
+		"handed over": {func(l *lab) {
+			l.setMembers("-a", "b", "c")
+			l.settle()
+		}, needless},
+		"alone in a cut": {cutOff, impossible},
+		"merged after a cut": {func(l *lab) {
+			cutOff(l)
+			l.drop = nil
+			l.setMembers("-a", "b", "c")
+			l.settle()
+		}, impossible},
+	} {
+		l := newLab(t, "a", "b", "c")
+		p := heldBy(l.cores["a"])
+		c.then(l)
+		got := message
+		if o, ok := l.cores["a"].Copy(l.now, ring.Partition(p), "k", "", false); !ok {
+			got = needless
+		} else if o.To == "" {
+			got = impossible
+		}
+		if got != c.want {
+			t.Errorf("%s: a replica is %s, want %s", name, got, c.want)
+		}
+	}
+}
