@@ -50,6 +50,24 @@ func TestJudge(t *testing.T) {
 	}
 }
 
+// judge always prints wrong refusals, but they change the exit status only with --refusals.
+func TestJudgeRefusals(t *testing.T) {
+	const history = `{"key":"user:1","limit":"quota 2","began":1,"ended":2,"admitted":true}
+{"key":"user:1","limit":"quota 2","began":3,"ended":4,"admitted":false}
+`
+	status, out, errs := judged(history)
+	if status != statusFine || errs != "" {
+		t.Errorf("a wrong refusal: status %d, %q; want %d", status, errs, statusFine)
+	}
+	golden(t, "output/judge-refused.txt", out)
+	if status, again, _ := judged(history, "--refusals"); status != statusFailed || again != out {
+		t.Errorf("a wrong refusal with --refusals = %d\n%s\nwant %d and the same text", status, again, statusFailed)
+	}
+	if status, out, _ := judged(strings.ReplaceAll(history, "quota 2", "quota 1"), "--refusals"); status != statusFine {
+		t.Errorf("a right refusal with --refusals = %d\n%s\nwant %d", status, out, statusFine)
+	}
+}
+
 // An invalid history has another exit status than a broken limit. The error has the line number and the right format.
 func TestJudgeBadInput(t *testing.T) {
 	for _, c := range []struct{ history, want string }{

@@ -23,14 +23,15 @@ type Call struct {
 	Began    Moment // before the request was sent
 	Ended    Moment // after the answer came, or when the call's turn in a queue came; not before Began
 	Released Moment // for a slot of a concurrency limit: before the request that released it was sent
+	Freed    Moment // for a slot of a concurrency limit: after the answer to that request came
 
 	Outcome Outcome
 
 	// ID, if not empty, identifies repeated requests for a key: only the first admitted one of them is charged.
 	ID string
 
-	// Exempt marks a call that was admitted without being counted, as by a limiter that admits requests when it cannot
-	// decide.
+	// Exempt marks a call that the limit did not decide, as when a limiter has lost its store. Its answer is not judged,
+	// and the limiter may have charged it all the same.
 	Exempt bool
 }
 
@@ -67,6 +68,7 @@ type line struct {
 	ID       string          `json:"id,omitempty"`
 	Exempt   bool            `json:"exempt,omitempty"`
 	Released json.RawMessage `json:"released,omitempty"`
+	Freed    json.RawMessage `json:"freed,omitempty"`
 }
 
 // AppendLine appends c to b as a line of a history.
@@ -78,6 +80,9 @@ func (c *Call) AppendLine(b []byte) ([]byte, error) {
 	}
 	if c.Released != (Moment{}) {
 		l.Released, _ = c.Released.MarshalJSON()
+	}
+	if c.Freed != (Moment{}) {
+		l.Freed, _ = c.Freed.MarshalJSON()
 	}
 	text, err := json.Marshal(l)
 	if err != nil {
@@ -132,7 +137,12 @@ func (c *Call) parseTimes(l *line) error {
 		raw  json.RawMessage
 		up   bool
 		to   *Moment
-	}{{"began", l.Began, false, &c.Began}, {"ended", l.Ended, true, &c.Ended}, {"released", l.Released, false, &c.Released}} {
+	}{
+		{"began", l.Began, false, &c.Began},
+		{"ended", l.Ended, true, &c.Ended},
+		{"released", l.Released, false, &c.Released},
+		{"freed", l.Freed, true, &c.Freed},
+	} {
 		if len(f.raw) == 0 || string(f.raw) == "null" && f.name != "began" {
 			continue
 		}

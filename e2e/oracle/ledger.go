@@ -12,22 +12,25 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// MaxKept is the default limit for the calls that a Ledger keeps. Each takes some 40 bytes, and 100 more with an ID.
+// MaxKept is the default limit for the calls that a Ledger keeps. Each takes some 80 bytes, and 150 more with an ID.
 const MaxKept = 20_000_000
 
-// A Ledger judges a history of calls for many keys. It keeps only the admitted calls, and the unanswered ones with an
-// ID.
+// A Ledger judges a history of calls for many keys. The history must have all calls of these keys, from a time when
+// their buckets were full. Otherwise a right refusal can look wrong.
 type Ledger struct {
 	// Skew is the largest difference between the clocks of the clients and of the limiter. It matters for limits whose
 	// windows begin by the limiter's clock.
 	Skew time.Duration
 
-	// MaxKept is the largest number of calls to keep; 0 means the constant MaxKept.
+	// MaxKept is the largest number of admitted calls to keep; 0 means the constant MaxKept. If the history has more
+	// other calls than that, its refusals are not judged.
 	MaxKept int
 
 	series map[account]*Series
 	limits map[string]bucket.Limit // by text
+	books  map[account]*refusalBook
 	kept   int
+	others int // calls that were not admitted, or are exempt
 	number bool // times in the history are numbers
 	report Report
 }
@@ -49,6 +52,9 @@ type Report struct {
 	Keys       int       `json:"keys"`       // a key with several limits counts once for each
 	Broken     []Finding `json:"broken"`     // sorted, the worst first
 	Nearest    *Finding  `json:"nearest"`    // the window that exceeds its limit most, or comes nearest to it; nil if no call was admitted
+
+	// Refusals is the judgement of the denied calls. It has no effect on Kept.
+	Refusals RefusalReport `json:"refusals"`
 }
 
 // A Finding is the worst window of a key. The window runs from the start of some call to the end of some call.
@@ -84,9 +90,11 @@ func (l *Ledger) Add(line int, c *Call) error {
 		s = NewSeries(limit)
 		l.series[of] = s
 	}
-	if s.Add(int32(min(line, math.MaxInt32)), c) {
+	number := int32(min(line, math.MaxInt32))
+	if s.Add(number, c) {
 		l.kept++
 	}
+	l.addForRefusals(of, number, c)
 	if most := cmp.Or(l.MaxKept, MaxKept); l.kept > most {
 		return fmt.Errorf("more than %d admitted calls, which is all that is kept at once: judge the history in parts, each with all calls of some keys", most)
 	}
@@ -160,6 +168,9 @@ func (l *Ledger) Judge() (Report, error) {
 	g.Wait()
 	slices.SortFunc(r.Broken, func(a, b Finding) int { return -a.compare(&b) })
 	r.Kept = len(r.Broken) == 0
+	if wrong == nil {
+		r.Refusals, wrong = l.judgeRefusals()
+	}
 	return r, wrong
 }
 

@@ -1,12 +1,16 @@
-// Package oracle judges any limiter by the observations of its clients: in every window of time, the limiter may admit
-// at most burst plus rate times the window's length. A Ledger judges whole histories, which ReadHistory reads from
-// files with one call on each line. Worst and WorstOf judge the calls of one key.
+// Package oracle judges any limiter by the observations of its clients. A limit has two halves. In every window of time,
+// the limiter may admit at most burst plus rate times the window's length. And it may refuse a call only if one ideal
+// bucket would refuse it.
+//
+// A Ledger judges whole histories, which ReadHistory reads from files with one call on each line. For the calls of one
+// key, Worst and WorstOf judge the first half, and Levels judges the second.
 //
 // It is part of the product: the commands noria judge and noria chaos use it, so it must not depend on test code.
 //
 // Clients cannot observe the moment of a decision, but only the times of the request and of the answer. If both are
 // inside a window, the decision certainly was too. So the oracle reports no false violations, but requests that are only partly
-// inside a window may hide a broken limit.
+// inside a window may hide a broken limit. In the same way, a refusal counts as wrong only if it is wrong for every
+// possible moment of every decision.
 package oracle
 
 import (

@@ -179,6 +179,28 @@ func windowNumbers(l bucket.Limit, first, last time.Duration) (func(time.Duratio
 			return at / l.Per
 		}, nil
 	}
+	ends, err := calendarEnds(l, first, last)
+	return func(at time.Duration) time.Duration {
+		i, _ := slices.BinarySearch(ends, at+1)
+		return time.Duration(i)
+	}, err
+}
+
+// WindowEnds returns a function that maps a time in [first, last] to the end of l's window at that time, which is the
+// first moment of the next window. Times count from the Unix epoch. l must have fixed or calendar windows.
+func WindowEnds(l bucket.Limit, first, last time.Duration) (func(time.Duration) time.Duration, error) {
+	if l.Window == bucket.Fixed {
+		return func(at time.Duration) time.Duration { return at - (at%l.Per+l.Per)%l.Per + l.Per }, nil
+	}
+	ends, err := calendarEnds(l, first, last)
+	return func(at time.Duration) time.Duration {
+		i, _ := slices.BinarySearch(ends, at+1)
+		return ends[i]
+	}, err
+}
+
+// calendarEnds returns the ends of l's windows that overlap with [first, last], in order.
+func calendarEnds(l bucket.Limit, first, last time.Duration) ([]time.Duration, error) {
 	plan, err := bucket.NewPlan(l, time.Unix(0, int64(first)))
 	if err != nil {
 		return nil, fmt.Errorf("limit %v: %w", l, err)
@@ -189,8 +211,5 @@ func windowNumbers(l bucket.Limit, first, last time.Duration) (func(time.Duratio
 		end += b.Take(bucket.Instant(end-first), plan, 1).ResetAfter // the bucket is full again when the window is over
 		ends = append(ends, end)
 	}
-	return func(at time.Duration) time.Duration {
-		i, _ := slices.BinarySearch(ends, at+1)
-		return time.Duration(i)
-	}, nil
+	return ends, nil
 }
