@@ -25,7 +25,9 @@ type Change struct {
 	// Reserved has the present state of those reservations of the key that changed, 64 at most.
 	Reserved []Reserved
 
-	// Asides is used only by Store.Arrived. It is 0 if all tokens that are set aside for leases have been replicated.
+	// Asides is always 0.
+	//
+	// Deprecated: Store.Lent records that tokens for a lease have been replicated.
 	Asides uint64
 
 	// Version is used only by Store.Arrived. Reserved includes the changes to reservations up to this number.
@@ -176,7 +178,7 @@ func (s *Store) appendChange(now Instant, i int, r *record, to []Change) []Chang
 	to = append(to, Change{})
 	c := &to[len(to)-1]
 	c.Partition, c.Key, c.Replaces, c.IDs, c.Reserved = part, s.turn.cloneKey(r.key()), replaces, ids, holds
-	c.Asides = s.writeState(now, i, r, debt, &c.State)
+	s.writeState(now, i, r, debt, &c.State)
 	return to
 }
 
@@ -218,10 +220,10 @@ func (s *Store) changeOf(now Instant, i int, res *reservation) Change {
 	return c
 }
 
-// Arrived records that a replica has received c, or that there is no replica. After that, tokens that were set aside
-// before c was made may be lent, and later messages leave out the holds and reservations in c.
+// Arrived records that a replica has received c, or that there is no replica. After that, later messages leave out the
+// holds and reservations in c.
 func (s *Store) Arrived(c *Change) {
-	if c.Asides == 0 && len(c.Reserved) == 0 || !s.hasPartition(c.Partition) {
+	if len(c.Reserved) == 0 || !s.hasPartition(c.Partition) {
 		return
 	}
 	sh := s.shardOf(c.Partition)
@@ -232,19 +234,6 @@ func (s *Store) Arrived(c *Change) {
 			s.confirmHold(c.Partition, &c.Reserved[i])
 		} else {
 			s.confirmReservation(c.Partition, &c.Reserved[i], c.Version)
-		}
-	}
-	if c.Asides == 0 {
-		return
-	}
-	r := s.find(c.Partition, c.Key)
-	if r == nil {
-		return
-	}
-	if x := s.extrasOf(c.Partition>>s.width, r); x != nil {
-		for k := range x.leases {
-			l := &x.leases[k]
-			l.isKnown = l.isKnown || l.next > 0 && l.round <= c.Asides
 		}
 	}
 }

@@ -24,14 +24,18 @@ type Lending struct {
 	Rest, Back int64
 
 	// For is how long the borrower wants to spend its tokens, by its own clock, starting when it sent the Lending. It
-	// is more than 0. Lend sets it to the permitted time, which is longer if an earlier Lending asked for more.
+	// is more than 0. Lend sets it to the permitted time, which is a second at most. That time is longer than For if an
+	// earlier Lending asked for more.
 	For time.Duration
 
-	// If Part is n, the lease is limited to 1/n of the bucket's tokens. 0 is no limit.
+	// Part has no effect.
+	//
+	// Deprecated: Limit.MaxLent bounds all leases of a key.
 	Part int64
 
-	// Grace is how long a lease may outlast the deadline at its replica, because the holder may have extended the lease
-	// meanwhile. Default: 250ms.
+	// Grace has no effect.
+	//
+	// Deprecated: No lease lasts long enough to need it.
 	Grace time.Duration
 
 	// Lend sets Held to the number of tokens that the borrower may now spend: Rest plus the new tokens. It sets Next to
@@ -45,6 +49,10 @@ type Lending struct {
 // share (Bertsekas and Gallager, Data Networks, 6.5.2). The holder's own callers count as one more borrower, which
 // wants all tokens. Tokens leave the bucket when they are set aside, so that they can be replicated before the borrower
 // spends them: see Lent.
+//
+// All loans of a key together are at most r.Limit.MaxLent. The tokens of leases that were lost count as loans until the
+// bucket has been full, so that losses do not add up. So the bucket never lacks more than the refill of one second,
+// compared with a bucket that lends nothing.
 //
 // A Cost of 0 ends the lease. Because clocks differ, the lease lasts a little longer than ln.For on this node's clock.
 // Tokens that were not returned by then count as spent. A Lending that arrives late has no effect, and its Held is -1.
@@ -92,7 +100,7 @@ func (s *Store) tryLend(now Instant, part int, number uint16, r *Request, ln *Le
 	s.refresh(now, i, rec)
 	plan := s.plans.at(rec.plan())
 	end := r.Cost == 0 || rec.plan() != number || !r.Limit.Lendable() // if the key is under another limit, Lend does not change that
-	mayLend := !end && s.hasRoomFor(ln)
+	mayLend := !end && s.extraKeys.Load()-s.waivers.Load() < leasedKeysMost
 	if x := s.extrasOf(i, rec); x != nil || mayLend {
 		x = s.addExtras(i, rec)
 		isRecalled := r.Cost > 0 && ln.Rest > 0 // the borrower does not know of the end yet, and may still return its tokens
@@ -100,7 +108,7 @@ func (s *Store) tryLend(now Instant, part int, number uint16, r *Request, ln *Le
 			return true, nil
 		}
 		if !end {
-			x.extendLease(now, plan, &rec.bucket, ln, r.Cost, s.asides.Add(1))
+			x.extendLease(now, plan, &rec.bucket, ln, r.Cost)
 		}
 		s.markChanged(part, rec, lowered)
 		s.refresh(now, i, rec)
@@ -109,16 +117,8 @@ func (s *Store) tryLend(now Instant, part int, number uint16, r *Request, ln *Le
 	return true, nil
 }
 
-// hasRoomFor reports whether one more key may get the lease that ln asks for. The last places are kept for leases that
-// are not limited to a part of the bucket, because these are for the keys with the most checks.
-func (s *Store) hasRoomFor(ln *Lending) bool {
-	room := leasedKeysMost - (s.extraKeys.Load() - s.waivers.Load())
-	return room > leasedKeysKept || room > 0 && ln.Part == 0
-}
-
 // Lent records that the tokens set aside for ln have been replicated, or that there is no replica. ln is a Lending of
-// key in partition part. The borrower gets the tokens with its next Lending. Calling Arrived with a Change that was
-// made after ln has the same effect.
+// key in partition part. The borrower gets the tokens with its next Lending.
 func (s *Store) Lent(part int, key string, ln *Lending) {
 	if !s.hasPartition(part) {
 		return
@@ -179,14 +179,16 @@ func (s *Store) addShardLoans(now Instant, i int, all *Loans) {
 const (
 	leaseTokensLeast = 16      // the fewest tokens that are set aside at a time
 	leasedKeysMost   = 1 << 16 // the most keys with leases
-	leasedKeysKept   = 1 << 12 // how many of these are kept for leases without a Part
 	leasesMost       = 1 << 10 // the most leases of one key
 
-	// importedLeaseMost is the longest time for which an imported lease lasts.
+	// leaseTimeMost is the longest time for which a borrower may spend its tokens.
+	leaseTimeMost = time.Second
+
+	// importedLeaseMost is the longest time for which an imported lease lasts. Holders of older releases lend for 8 s.
 	importedLeaseMost = 30 * time.Second
 
-	// graceDefault is the minimum and the default Grace of a Lending.
-	graceDefault = 250 * time.Millisecond
+	// leaseGrace is how long a lease may outlast the deadline at its replica, because the holder may have extended it.
+	leaseGrace = 250 * time.Millisecond
 )
 
 // A lease has tokens that were taken from the bucket and that a borrower may spend until a deadline. Until then, the
@@ -197,12 +199,10 @@ type lease struct {
 	want   int64  // tokens that the borrower last wanted to have
 	tokens int64  // tokens that the borrower may spend
 	until  Instant
-	grace  time.Duration
 
 	// Tokens are set aside first. The borrower may spend them only after they have been replicated.
 	next    int64  // tokens that are set aside
 	aside   uint64 // serial of the Lending that set them aside
-	round   uint64 // a counter that rises each time a Store sets tokens aside
 	isKnown bool   // whether the tokens that are set aside have been replicated
 }
 
@@ -231,14 +231,22 @@ func (x *extras) sortLeases() {
 }
 
 // endLeases removes the leases that have ended at now. It keeps the debt of b at or above the lent tokens for the whole
-// time up to now.
+// time up to now. The tokens of such leases are lost: the borrower may not have spent them.
 func (x *extras) endLeases(now Instant, p *limit.Plan, b *limit.Bucket) {
 	for len(x.leases) > 0 && x.leases[0].until <= now {
 		b.OweAtLeast(x.leases[0].until, p, x.lent)
+		x.lost += x.leases[0].all()
 		x.removeLease(0)
 	}
 	b.OweAtLeast(now, p, x.lent)
+	if x.lost == 0 {
+		return
+	}
+	x.lost = min(x.lost, p.Limit().MaxLent(), max(p.Tokens(b.Owed(now, p))-x.lent, 0)) // refill has replaced the others
 }
+
+// loseLeases ends all leases. Their tokens count as spent.
+func (x *extras) loseLeases() { x.leases, x.lent, x.lost = nil, 0, x.lost+x.lent }
 
 // awaitLoans lowers d.RetryAfter if borrowers may return enough tokens before their leases end. d is the denial of a
 // request for cost tokens of r, in shard i.
@@ -284,9 +292,9 @@ func (x *extras) settleLease(now Instant, p *limit.Plan, b *limit.Bucket, ln *Le
 }
 
 // extendLease lends the tokens that were set aside for the borrower of ln. Then it sets new tokens aside, up to one and
-// a half times the argument want. The argument round is the sequence number of the call of Lend.
-func (x *extras) extendLease(now Instant, p *limit.Plan, b *limit.Bucket, ln *Lending, want int64, round uint64) {
-	until := now + Instant(ln.For+ln.For/8)
+// a half times the argument want.
+func (x *extras) extendLease(now Instant, p *limit.Plan, b *limit.Bucket, ln *Lending, want int64) {
+	lasts := min(ln.For, leaseTimeMost)
 	k := x.findLease(ln.To)
 	if k < 0 {
 		if len(x.leases) >= leasesMost {
@@ -296,15 +304,14 @@ func (x *extras) extendLease(now Instant, p *limit.Plan, b *limit.Bucket, ln *Le
 	}
 	level := p.Level(b.Owed(now, p))
 	l := &x.leases[k]
-	if want += want / 2; ln.Part > 0 {
-		want = min(want, level/ln.Part)
-	}
-	l.want, l.until, l.grace = want, max(l.until, until), max(ln.Grace, graceDefault)
+	l.want, l.until = want+want/2, max(l.until, now+Instant(lasts+lasts/8))
 	if l.isKnown {
 		l.tokens, l.next, l.isKnown = l.all(), 0, false
 	}
-	if more := min(min(want, x.fairShare(level, want))-l.all(), level); more >= leaseTokensLeast && l.next == 0 {
-		l.next, l.aside, l.round = more, ln.Serial, round
+	most := p.Limit().MaxLent() - x.lost
+	share := min(x.fairShare(level+x.lent, 1, l.want), x.fairShare(most, 0, l.want))
+	if more := min(share-l.all(), level, most-x.lent); more >= leaseTokensLeast && l.next == 0 {
+		l.next, l.aside = more, ln.Serial
 		x.lent += more
 		b.Shift(now, p, p.Units(more))
 	}
@@ -312,11 +319,10 @@ func (x *extras) extendLease(now Instant, p *limit.Plan, b *limit.Bucket, ln *Le
 	x.sortLeases()
 }
 
-// fairShare returns how many tokens a borrower may have if it asks for want tokens. It divides the bucket's level plus
-// all loans by max-min fairness: a borrower gets less than another only if it wants less. The holder's own callers
-// count as one more borrower, which wants the whole level.
-func (x *extras) fairShare(level, want int64) int64 {
-	left, sharers := level+x.lent, int64(1)
+// fairShare returns how many tokens a borrower may have if it asks for want tokens. It divides the tokens in the argument
+// left by max-min fairness: a borrower gets less than another only if it wants less. The argument sharers is the number
+// of further parties, each of which wants all tokens.
+func (x *extras) fairShare(left, sharers, want int64) int64 {
 	wants := make([]int64, 0, len(x.leases))
 	for i := range x.leases {
 		if l := &x.leases[i]; l.to == "" {
@@ -338,54 +344,4 @@ func (x *extras) fairShare(level, want int64) int64 {
 		sharers--
 	}
 	return left / sharers
-}
-
-// importLoans records the loans in st. If the argument exactly is true, they replace the loans that were imported
-// earlier. Otherwise the larger number counts.
-func (s *Store) importLoans(now Instant, i int, r *record, st *State, exactly bool) {
-	if st.Lent <= 0 && (!exactly || r.bits&hasExtras == 0) || s.plans.at(r.plan()).HasWindows() {
-		return
-	}
-	x := s.addExtras(i, r)
-	l := lease{
-		tokens: min(max(st.Lent, 0), MaxBurst), until: now + Instant(min(max(st.LentFor, 0), importedLeaseMost)), grace: graceDefault,
-	}
-	if k := x.findLease(""); k >= 0 {
-		if was := x.leases[k]; !exactly {
-			l.tokens, l.until = max(l.tokens, was.tokens), max(l.until, was.until)
-		}
-		x.removeLease(k)
-	}
-	if l.tokens > 0 {
-		x.addLease(l)
-	}
-	s.refresh(now, i, r)
-}
-
-// exportLoans returns how many tokens of r, in shard i, are lent, and for how long another holder must expect borrowers
-// to spend them. The result round is the latest round whose set-aside tokens have not been replicated, or 0.
-func (s *Store) exportLoans(now Instant, i int, r *record) (tokens int64, left time.Duration, round uint64) {
-	x := s.extrasOf(i, r)
-	if x == nil || x.lent == 0 {
-		return 0, 0, 0
-	}
-	for k := range x.leases {
-		l := &x.leases[k]
-		left = max(left, l.until.Sub(now)+l.grace)
-		if l.next > 0 && !l.isKnown {
-			round = max(round, l.round)
-		}
-	}
-	return x.lent, left, round
-}
-
-// spendSetAside records as spent all tokens of r, in shard i, that are set aside. Another copy of the bucket may not
-// know that they are set aside, and may have taken the same tokens.
-func (s *Store) spendSetAside(i int, r *record) {
-	if x := s.extrasOf(i, r); x != nil {
-		for k := range x.leases {
-			x.lent -= x.leases[k].next
-			x.leases[k].next, x.leases[k].isKnown = 0, false
-		}
-	}
 }

@@ -228,7 +228,7 @@ func lend(t *testing.T, s *Store, now Instant, r Request, to string, serial uint
 // Tokens that are not reported in time count as spent.
 func TestLend(t *testing.T) {
 	const now = Instant(time.Second)
-	r := Request{Key: "k", Limit: mustParse(t, "1/h burst 1000")}
+	r := Request{Key: "k", Limit: mustParse(t, "2000/s burst 1000")}
 	steps := []struct {
 		to               string
 		serial           uint64
@@ -255,10 +255,11 @@ func TestLend(t *testing.T) {
 	}
 }
 
-// Only steady rates lend tokens. If a bucket comes under another kind of limit, its loans end.
+// Only fast steady rates lend tokens. If a bucket comes under another kind of limit, its loans end.
 func TestLendable(t *testing.T) {
 	for l, want := range map[string]bool{
-		"100/s burst 100": true, "1/h burst 1000": true, "100/s burst 99": false, "100/s burst 100 queue 1": false,
+		"100/s burst 100": true, "32/s burst 1000": true, "31/s burst 1000": false, "100/m": false, "500/h": false,
+		"1000/m": false, "100/s burst 99": false, "100/s burst 100 queue 1": false,
 		"quota 1000": false, "window 1000 per 1m": false, "quota 1000 per day": false,
 	} {
 		s, limit := newLentStore(t), mustParse(t, l)
@@ -271,7 +272,7 @@ func TestLendable(t *testing.T) {
 		}
 	}
 	s := newLentStore(t)
-	r := Request{Key: "k", Limit: mustParse(t, "1/h burst 1000"), Cost: 1}
+	r := Request{Key: "k", Limit: mustParse(t, "2000/s burst 1000"), Cost: 1}
 	lend(t, s, 0, r, "a", 1, 0, 0, 200)
 	r.Limit = mustParse(t, "quota 1000")
 	d, err := s.Take(0, 1, &r)
@@ -344,7 +345,7 @@ func TestLentReplica(t *testing.T) {
 	tell := func() (lent []int64) {
 		for _, c := range s.Changes(now, 10, nil) {
 			lent = append(lent, c.Lent)
-			if c.LentFor <= 0 || c.LentFor > lendFor+lendFor/8+graceDefault {
+			if c.LentFor <= 0 || c.LentFor > lendFor+lendFor/8+leaseGrace {
 				t.Errorf("lent for %v", c.LentFor)
 			}
 			do := replica.Import
@@ -398,7 +399,7 @@ func TestLendOtherLimit(t *testing.T) {
 // A key keeps its loans even under a limit whose maximum debt is less than the lent tokens.
 func TestLentOverflow(t *testing.T) {
 	s := newLentStore(t)
-	lend(t, s, 0, Request{Key: "k", Limit: mustParse(t, "1000000/s burst 1000000000")}, "a", 1, 0, 0, 400_000_000)
+	lend(t, s, 0, Request{Key: "k", Limit: mustParse(t, "1000000000/s burst 1000000000")}, "a", 1, 0, 0, 400_000_000)
 	r := Request{Key: "k", Limit: mustParse(t, "100/30d burst 100"), Cost: 1}
 	for _, at := range []Instant{0, Instant(time.Second / 2), Instant(2 * time.Second)} {
 		if d, err := s.Take(at, 1, &r); err != nil || d.Allowed {
@@ -413,7 +414,7 @@ func TestLendTwoPartitions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := Request{Key: "k", Limit: mustParse(t, "1/h burst 1000"), Cost: 200}
+	r := Request{Key: "k", Limit: mustParse(t, "2000/s burst 1000"), Cost: 200}
 	for part := range 3 {
 		ln := Lending{To: "a", Serial: 1, For: lendFor}
 		if _, err := s.Lend(0, part, &r, &ln); err != nil || ln.Next != 300 {
@@ -421,8 +422,8 @@ func TestLendTwoPartitions(t *testing.T) {
 		}
 	}
 	for part := range 3 {
-		if d, err := s.Take(Instant(time.Second), part, &r); err != nil || d.Remaining != 500 {
-			t.Errorf("partition %d: %+v, %v, want 500 left: 300 are spent, 200 taken", part, d, err)
+		if d, err := s.Take(0, part, &r); err != nil || d.Remaining != 500 {
+			t.Errorf("partition %d: %+v, %v, want 500 left: 300 are lent, 200 taken", part, d, err)
 		}
 		s.Drop(part)
 	}
@@ -447,5 +448,43 @@ func TestRefundBesideLease(t *testing.T) {
 	r.Cost = 0
 	if d, err := s.Take(at, 1, &r); err != nil || d.Remaining != 500 {
 		t.Errorf("%+v, %v, want 500 left: 500 of 1,000 are spent", d, err)
+	}
+}
+
+// After two copies of a bucket are merged, no borrower gets the tokens that were set aside here. The holder of the
+// other copy did not know about them, and may have spent them.
+func TestSetAsideIsNotLentAfterMerge(t *testing.T) {
+	s, other, now := newLentStore(t), newLentStore(t), Instant(time.Second)
+	r := Request{Key: "k", Limit: mustParse(t, "1000/s burst 10000"), Cost: 40}
+	ln := Lending{To: "a", Serial: 1, For: lendFor}
+	if _, err := s.Lend(now, 1, &r, &ln); err != nil || ln.Next != 60 {
+		t.Fatalf("%+v, %v; want 60 set aside", ln, err)
+	}
+	r.Cost = 10_000
+	if d, err := other.Take(now, 1, &r); err != nil || !d.Allowed {
+		t.Fatalf("%+v, %v", d, err)
+	}
+	if err := s.Import(now, 1, other.Export(now, 1)); err != nil {
+		t.Fatal(err)
+	}
+	s.Lent(1, r.Key, &ln)
+	r.Cost = 40
+	ln = Lending{To: "a", Serial: 2, For: lendFor}
+	if d, err := s.Lend(now, 1, &r, &ln); err != nil || ln.Held != 0 || d.Remaining != 0 {
+		t.Errorf("%+v, %+v, %v; want nothing lent of an empty bucket", ln, d, err)
+	}
+}
+
+// Tokens that are set aside are lent only after a replica has them.
+func TestLentAfterReplica(t *testing.T) {
+	s, r := newLentStore(t), Request{Key: "k", Limit: mustParse(t, "1000/s burst 10000"), Cost: 40}
+	for i, want := range []int64{0, 0, 60} {
+		ln := Lending{To: "a", Serial: uint64(i + 1), For: lendFor}
+		if _, err := s.Lend(0, 1, &r, &ln); err != nil || ln.Held != want {
+			t.Errorf("lending %d: %+v, %v; want %d tokens", i+1, ln, err, want)
+		}
+		if i == 1 {
+			s.Lent(1, r.Key, &ln)
+		}
 	}
 }

@@ -5,15 +5,17 @@ import (
 	"time"
 )
 
-// A request that was denied because tokens are lent may be sent again when the lease ends. By then, the borrower has returned the
-// tokens that it did not spend. If the lent tokens would not be enough, the request has to wait for the refill.
+// A request that was denied because tokens are lent may be sent again when the lease ends, even if the key has got a slow limit
+// meanwhile. By then, the borrower has returned the tokens that it did not spend.
+// If the lent tokens would not be enough, the request has to wait for the refill.
 func TestRetryWhenLeaseEnds(t *testing.T) {
 	s, now := newLentStore(t), Instant(time.Second)
-	r := Request{Key: "hot", Limit: mustParse(t, "1000/h"), Cost: 64}
+	r := Request{Key: "hot", Limit: mustParse(t, "1000/s"), Cost: 64}
 	ln := Lending{To: "b", Serial: 1, For: 200 * time.Millisecond}
 	if _, err := s.Lend(now, 1, &r, &ln); err != nil || ln.Next != 96 {
 		t.Fatalf("%+v, %v; want 96 tokens set aside", ln, err)
 	}
+	r.Limit = mustParse(t, "1000/h")
 	for _, test := range []struct {
 		cost        int64
 		id          string

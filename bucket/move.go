@@ -25,7 +25,7 @@ type State struct {
 	Waived int64
 
 	// Lent is how many of the missing tokens are lent. Borrowers may still spend them for the time LentFor (see
-	// Store.Lend).
+	// Store.Lend). It includes the tokens of lost leases until refill has replaced them. If there are only those, LentFor is 0.
 	Lent    int64
 	LentFor time.Duration
 }
@@ -138,16 +138,15 @@ func (s *Store) exportState(now Instant, i int, r *record, debt int64) (st State
 }
 
 // writeState is exportState, but writes to *st, which must have the key and nothing else. This saves a copy.
-func (s *Store) writeState(now Instant, i int, r *record, debt int64, st *State) (asides uint64) {
+func (s *Store) writeState(now Instant, i int, r *record, debt int64, st *State) {
 	plan := s.plans.at(r.plan())
 	st.Limit, st.Debt, st.Waived = plan.Limit(), debt, s.waiverOf(i, r).Units
 	if debt > 0 {
 		st.Left = plan.Left(now, r.bucket)
 		if r.bits&hasExtras != 0 {
-			st.Lent, st.LentFor, asides = s.exportLoans(now, i, r)
+			st.Lent, st.LentFor = s.exportLoans(now, i, r)
 		}
 	}
-	return asides
 }
 
 // Import merges states into partition part. They come from a copy of the partition that changed independently. If a key

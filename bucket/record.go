@@ -13,6 +13,7 @@ import (
 type extras struct {
 	leases       []lease          // sorted by until
 	lent         int64            // tokens of all leases together
+	lost         int64            // tokens of ended leases that the bucket may still lack although nobody spent them
 	reservations *keyReservations // the living reservations that can return tokens, or nil
 	waived       limit.Waiver     // of the bucket's debt
 }
@@ -70,7 +71,7 @@ func (s *Store) refresh(now Instant, i int, r *record) {
 	}
 	plan := s.plans.at(r.plan())
 	if plan.HasWindows() { // the limit has changed, and all lent tokens count as spent in the window
-		x.leases, x.lent = nil, 0
+		x.leases, x.lent, x.lost = nil, 0, 0
 	} else {
 		if x.waived.Units > 0 && x.lent == 0 { // while tokens are lent, no refill is left for the waiver
 			s.payWaiver(now, i, r)
@@ -80,7 +81,7 @@ func (s *Store) refresh(now Instant, i int, r *record) {
 	if x.reservations != nil {
 		x.reservations.noteOwed(x.owedBesidesLeases(now, plan, &r.bucket))
 	}
-	if w := x.waived; len(x.leases) == 0 && x.reservations == nil && (w.Units == 0 || s.waivers.Load() > waiversMost) {
+	if w := x.waived; len(x.leases) == 0 && x.lost == 0 && x.reservations == nil && (w.Units == 0 || s.waivers.Load() > waiversMost) {
 		s.dropExtras(i, r)
 		s.setWaiver(i, r, w)
 	}
@@ -165,7 +166,7 @@ func (s *Store) writeBucket(part int, r *record, plan uint16, b limit.Bucket, w 
 		s.uncountKey(have, r.key())
 		r.bits = r.bits&^(maxPlans-1) | plan
 		if x := s.extrasOf(i, r); x != nil && w.Units > 0 { // the bucket may owe less than the lent tokens, so these count as spent
-			x.leases, x.lent = nil, 0
+			x.loseLeases()
 		}
 		marks = lowered // a replica that converts the bucket at another time may owe more
 	}

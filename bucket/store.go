@@ -84,7 +84,6 @@ type Store struct {
 	keys      atomic.Int64
 	extraKeys atomic.Int64  // keys with extras
 	waivers   atomic.Int64  // keys with an exact waiver
-	asides    atomic.Uint64 // number of the last call that could set tokens aside for a lease
 	cursor    atomic.Uint64 // where the last eviction stopped
 	sweepAt   atomic.Uint64 // where the last sweep stopped
 

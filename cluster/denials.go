@@ -46,7 +46,11 @@ const (
 	denialSets = 1 << 13
 	denialWays = 4
 
-	// maxDenial is the longest time for which a denial is repeated before the holder is asked again.
+	// maxRepeat is the longest time for which this node repeats a denial before it asks the holder again. Refill and requests at
+	// other nodes change the level meanwhile, and an answer has to have been true within the last second.
+	maxRepeat = time.Second
+
+	// maxDenial is the longest time for which a holder expects any node to repeat a denial. Older releases do so for that long.
 	maxDenial = 10 * time.Second
 )
 
@@ -174,7 +178,7 @@ func denialTime(r *bucket.Request, d *bucket.Decision) time.Duration {
 // newDenial returns the denial to cache for dec, the decision on r. It returns nil if there is nothing to cache. The last
 // argument is the holder's answer, and sent is when the holder was asked.
 func (d *denials) newDenial(sent bucket.Instant, p ring.Partition, r *bucket.Request, dec *bucket.Decision, a *Answer) *denial {
-	wait := denialTime(r, dec)
+	wait := min(denialTime(r, dec), maxRepeat)
 	if wait <= 0 {
 		return nil
 	}

@@ -92,9 +92,9 @@ func TestDenialsBounded(t *testing.T) {
 		if s.asks() != 1 {
 			t.Errorf("the holder was asked %d times, want once", s.asks())
 		}
-		time.Sleep(maxDenial)
+		time.Sleep(maxRepeat)
 		if n.Check(t.Context(), r); s.asks() != 2 {
-			t.Errorf("the holder was asked %d times after %v, want twice", s.asks(), maxDenial)
+			t.Errorf("the holder was asked %d times after %v, want twice", s.asks(), maxRepeat)
 		}
 		for i := range 2 * denialSets * denialWays {
 			key := fmt.Sprint(i)

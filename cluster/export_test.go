@@ -2,9 +2,7 @@ package cluster
 
 import (
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/ring"
 )
 
 // The bugs that PlantDenials plants.
@@ -23,12 +21,6 @@ func (n *Node) Lendings() uint64 { return n.lastHold.Load() - n.boot }
 
 // AddEvent adds ev to n's events.
 func (n *Node) AddEvent(ev Event) { n.events.Add(ev) }
-
-// LeaseSet returns the number of the set for the lease of key.
-func LeaseSet(key string) uint64 { return borrow.SetOf(ring.Hash(key)) }
-
-// Leases returns how many leases n has.
-func (n *Node) Leases() int { return int(n.borrower.Count()) }
 
 // PlantEarlyDecisions plants a bug: n decides on partitions that it takes over before it has collected the charges of the others.
 func (n *Node) PlantEarlyDecisions() {

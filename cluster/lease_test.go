@@ -203,12 +203,12 @@ func TestLeaseMoves(t *testing.T) {
 	}
 }
 
-// Holders lend no tokens if the limit is too small, has a queue or a window, or is never refilled, or if requests have the
+// Holders lend no tokens if the limit is too small or too slow, has a queue or a window, or is never refilled, or if requests have the
 // durability sync.
 func TestLeaseRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
-		for _, l := range []string{"10000/s burst 99", "10000/s burst 1000 queue 5", "quota 100000", "window 100000 per 1m", "10000/s burst 1000"} {
+		for _, l := range []string{"10000/s burst 99", "1000/m", "500/h", "10000/s burst 1000 queue 5", "quota 100000", "window 100000 per 1m", "10000/s burst 1000"} {
 			r := bucket.Request{Key: c.KeyAt("b", l), Limit: limit(t, l), Cost: 1}
 			if l == "10000/s burst 1000" {
 				r.Durability = bucket.Sync
@@ -262,13 +262,14 @@ func TestLeaseOtherLimit(t *testing.T) {
 	})
 }
 
-// In a check of several limits, a lease can allow the hot key. It gets its tokens back if another limit denies. In the end the
-// admitted, the lent and the remaining tokens add up to the burst.
+// In a check of several limits, a lease can allow the hot key. It gets its tokens back if another limit denies. In the end no
+// token is lost.
 func TestLeaseInCheckAll(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Net.SetLatency(200 * time.Microsecond)
-		all := bucket.Request{Key: c.KeyAt("b", "all"), Limit: limit(t, "1/h burst 100000"), Cost: 1, OnLost: bucket.Deny}
+		k := spendHalf(t, c, c.KeyAt("b", "all"))
+		all := bucket.Request{Key: k.key, Limit: k.limit, Cost: 1, OnLost: bucket.Deny}
 		var asked, leased, admitted, denied int
 		check := func(user string) {
 			one := bucket.Request{Key: user, Limit: limit(t, "quota 1"), Cost: 1, OnLost: bucket.Deny}
@@ -300,42 +301,9 @@ func TestLeaseInCheckAll(t *testing.T) {
 		if admitted != 2000 || denied != 1000 || leased < asked*9/10 {
 			t.Errorf("%d admitted, %d denied, %d of %d from leases, want 2000, 1000 and nearly all", admitted, denied, leased, asked)
 		}
-		all.Cost = 0
-		for _, idle := range []struct {
-			after time.Duration
-			lent  int64
-		}{
-			{1500 * time.Millisecond, (100_000 - 2000) / 64}, // a lease that nobody uses ends after 8 s
-			{10 * time.Second, 0},
-		} {
-			time.Sleep(idle.after)
-			d, err := c.Node("b").Check(context.Background(), all)
-			if left := int64(100_000 - admitted); err != nil || d.Remaining > left || d.Remaining < left-idle.lent {
-				t.Errorf("after %v: %+v, %v, want %d left, or %d less", idle.after, d, err, left, idle.lent)
-			}
-		}
-	})
-}
-
-// A node may deny a request while the last tokens of the bucket are on their way to it as a loan. A moment later it has all of
-// them.
-func TestLastTokens(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b", "c")
-		c.Net.SetLatency(200 * time.Microsecond)
-		h := newHot(t, c, c.KeyAt("b", "hot"), "1/h burst 1000")
-		denied := time.Time{}
-		for h.sum() < 1000 {
-			if h.ask("a"); !h.last.Allowed && denied.IsZero() {
-				denied = time.Now()
-			}
-			if !denied.IsZero() && time.Since(denied) > 200*time.Millisecond {
-				t.Fatalf("%d tokens of 1,000 are there 0.2 s after the first denial", h.sum())
-			}
-			time.Sleep(300 * time.Microsecond)
-		}
-		if denied.IsZero() {
-			t.Error("nothing was denied, and Limiter.Allow says that it may be")
+		time.Sleep(2 * time.Second)
+		if k.spent += int64(admitted); k.lost() != 0 {
+			t.Errorf("%d tokens are lost", k.lost())
 		}
 	})
 }

@@ -14,6 +14,41 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
+// A halfSpent is a key whose tokens are lent, and whose bucket is never full. So refill does not hide a loss of tokens.
+type halfSpent struct {
+	t     *testing.T
+	fleet *clustertest.Cluster
+	key   string
+	limit bucket.Limit
+	began time.Time
+	spent int64 // the test adds the cost of each admitted check
+}
+
+// spendHalf takes half of the tokens of a new key, whose limit refills a token each millisecond.
+func spendHalf(t *testing.T, fleet *clustertest.Cluster, key string) *halfSpent {
+	t.Helper()
+	k := &halfSpent{t: t, fleet: fleet, key: key, limit: limit(t, "1000/s burst 1000000"), began: time.Now(), spent: 500_000}
+	if d, err := fleet.Node(fleet.Holder(key)).Check(t.Context(), bucket.Request{Key: key, Limit: k.limit, Cost: k.spent}); err != nil || !d.Allowed {
+		t.Fatalf("%+v, %v", d, err)
+	}
+	return k
+}
+
+// ideal returns the level of a bucket that lends nothing.
+func (k *halfSpent) ideal() int64 {
+	return k.limit.Burst - k.spent + time.Since(k.began).Milliseconds()
+}
+
+// lost returns how many tokens the holder's bucket lacks that no check took.
+func (k *halfSpent) lost() int64 {
+	k.t.Helper()
+	d, err := k.fleet.Node(k.fleet.Holder(k.key)).Peek(k.t.Context(), k.key, k.limit)
+	if err != nil || d.Degraded {
+		k.t.Fatalf("%+v, %v", d, err)
+	}
+	return k.ideal() - d.Remaining
+}
+
 // Without a fault, leases lose no token. Once they have ended, each bucket lacks exactly the cost of the admitted checks, however
 // many keys were hot at once, whenever their load ended, and whichever limit denied.
 func TestLeasesReturnAll(t *testing.T) {
@@ -32,21 +67,22 @@ func TestLeasesReturnAll(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				fleet := clustertest.Start(t, "a", "b", "c")
 				fleet.Net.SetLatency(200 * time.Microsecond)
-				l, left := limit(t, "1/d burst 2000"), map[string]int64{}
+				var keys []*halfSpent
 				for round := range c.rounds {
 					reqs := make([]bucket.Request, c.keys)
 					for i := range reqs {
-						reqs[i] = bucket.Request{Key: fmt.Sprint(round, "/", i), Limit: l, Cost: c.cost}
+						k := spendHalf(t, fleet, fmt.Sprint(round, "/", i))
+						keys, reqs[i] = append(keys, k), bucket.Request{Key: k.key, Limit: k.limit, Cost: c.cost}
 					}
 					admitted := checkBeside(t, fleet, reqs, 12+round, c.others)
-					for _, r := range reqs {
-						left[r.Key] = l.Burst - admitted*c.cost
+					for _, k := range keys[len(keys)-c.keys:] {
+						k.spent += admitted * c.cost
 					}
 				}
-				time.Sleep(20 * time.Second)
-				for key, want := range left {
-					if d, err := fleet.Node("b").Peek(t.Context(), key, l); err != nil || d.Remaining != want {
-						t.Errorf("%s has %d tokens, %v; want %d", key, d.Remaining, err, want)
+				time.Sleep(2 * time.Second)
+				for _, k := range keys {
+					if lost := k.lost(); lost != 0 {
+						t.Errorf("%s has lost %d tokens", k.key, lost)
 					}
 				}
 				if fleet.Node("a").Status().Leased == 0 {
@@ -95,7 +131,8 @@ func TestLeasesReturnAllWhateverCallersDo(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				fleet := clustertest.Start(t, "a", "b", "c")
 				fleet.Net.SetLatency(200 * time.Microsecond)
-				hot := bucket.Request{Key: fleet.KeyAt("b", "hot"), Limit: limit(t, "1/d burst 100000"), Cost: 7, OnLost: bucket.Deny}
+				k := spendHalf(t, fleet, fleet.KeyAt("b", "hot"))
+				hot := bucket.Request{Key: k.key, Limit: k.limit, Cost: 7, OnLost: bucket.Deny}
 				a, b, quota := fleet.Node("a"), fleet.Node("b"), limit(t, "quota 1")
 				var admitted atomic.Int64
 				check := func(at *cluster.Node, user string, patience time.Duration) {
@@ -126,9 +163,10 @@ func TestLeasesReturnAllWhateverCallersDo(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				time.Sleep(20 * time.Second)
-				if d, err := b.Peek(t.Context(), hot.Key, hot.Limit); err != nil || d.Remaining != hot.Limit.Burst-admitted.Load()*hot.Cost {
-					t.Errorf("%d tokens are left after %d checks of %d were admitted, %v", d.Remaining, admitted.Load(), hot.Cost, err)
+				time.Sleep(2 * time.Second)
+				k.spent += admitted.Load() * hot.Cost
+				if lost := k.lost(); lost != 0 {
+					t.Errorf("%d tokens are lost after %d checks of %d were admitted", lost, admitted.Load(), hot.Cost)
 				}
 			})
 		})

@@ -151,7 +151,7 @@ func borrowerOf(from ring.Member, a *Ask) string {
 }
 
 // onLend lends the tokens that the ask requests, and takes back those that it returns. The borrower is the asking node, unless
-// the ask names a borrower outside the cluster.
+// the ask names a borrower outside the cluster. Every lease lasts for core.LeaseFor, whatever time the ask names.
 func (h *holder) onLend(now bucket.Instant, from ring.Member, a *Ask) error {
 	to := borrowerOf(from, a)
 	if to == "" || a.Rest < 0 || a.Back < 0 || a.Checks[0].Request.Durability == bucket.Sync {
@@ -159,10 +159,7 @@ func (h *holder) onLend(now bucket.Instant, from ring.Member, a *Ask) error {
 	}
 	c := &a.Checks[0]
 	ln := bucket.Lending{To: to, Serial: a.Hold, Rest: a.Rest, Back: a.Back, For: core.LeaseFor}
-	isLong := a.Lease > core.LeaseFor
-	if isLong {
-		ln.For, ln.Part, ln.Grace = core.LongFor, borrow.LongPart, h.core.Grace()
-	} else if !h.core.IsDeciding(now + bucket.Instant(core.LeaseOver(core.LeaseFor))) {
+	if !h.core.IsDeciding(now + bucket.Instant(core.LeaseOver(core.LeaseFor))) {
 		return errors.New("it lends nothing while it does not hear from more than half of the members")
 	}
 	d, err := h.store.Lend(now, int(c.Partition), &c.Request, &ln)
@@ -173,7 +170,7 @@ func (h *holder) onLend(now bucket.Instant, from ring.Member, a *Ask) error {
 		return errors.New("it has come late")
 	}
 	c.Decision, a.Answer.Held, a.Answer.Next, a.Answer.Lease = d, ln.Held, ln.Next, ln.For
-	if ln.Next > 0 && (!isLong || c.Request.Durability == bucket.Ephemeral) { // other loans reach the heir with the next change
+	if ln.Next > 0 {
 		h.replicateLoan(c.Partition, &c.Request, ln)
 	}
 	if a.Back > 0 {

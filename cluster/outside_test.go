@@ -23,11 +23,15 @@ const outsider = "a borrower without a node"
 func TestLendOutside(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
-		r := borrow.Renewal{Request: bucket.Request{Key: c.KeyAt("b", "hot"), Limit: limit(t, "1/h burst 1000"), Cost: 100}}
+		r := borrow.Renewal{Request: bucket.Request{Key: c.KeyAt("b", "hot"), Limit: limit(t, "1000/s burst 100000"), Cost: 100}}
+		if _, err := c.Node("b").Check(t.Context(), bucket.Request{Key: r.Request.Key, Limit: r.Request.Limit, Cost: 99_000}); err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
 		for i, step := range []struct {
 			node, borrower   string
 			rest, back, cost int64
-			held, next, left int64
+			held, next, left int64 // left is without refill
 		}{
 			{"a", outsider, 0, 0, 100, 0, 150, 850},
 			{"b", outsider, 0, 0, 100, 150, 0, 850}, // what was set aside
@@ -38,6 +42,7 @@ func TestLendOutside(t *testing.T) {
 		} {
 			r.Serial, r.Rest, r.Back, r.Request.Cost = uint64(i+1), step.rest, step.back, step.cost
 			got, err := c.Node(step.node).Lend(context.Background(), step.borrower, r)
+			step.left += time.Since(began).Milliseconds()
 			if err != nil || got.Held != step.held || got.Next != step.next || got.Level != step.left || got.Holder != "b" {
 				t.Errorf("step %d: %+v, %v, want %d held, %d set aside and %d left at b", i+1, got, err, step.held, step.next, step.left)
 			}
@@ -110,7 +115,7 @@ func TestLendOutsideOldHolder(t *testing.T) {
 			}
 			return wires.Transport(host)
 		}}, "old", "new")
-		r := borrow.Renewal{Serial: 1, Request: bucket.Request{Key: c.KeyAt("old", "hot"), Limit: limit(t, "1/h burst 1000"), Cost: 100}}
+		r := borrow.Renewal{Serial: 1, Request: bucket.Request{Key: c.KeyAt("old", "hot"), Limit: limit(t, "1000/s"), Cost: 100}}
 		if got, err := c.Node("new").Lend(context.Background(), outsider, r); !errors.Is(err, cluster.ErrNotLent) {
 			t.Errorf("%+v, %v, want ErrNotLent", got, err)
 		}

@@ -193,7 +193,10 @@ func reportBucket(store *bucket.Store, now bucket.Instant, p ring.Partition, key
 	if !ok {
 		return nil
 	}
-	b := &BucketReport{Limit: st.Limit.String(), Burst: st.Limit.Burst, Lent: st.Lent, For: st.LentFor}
+	b := &BucketReport{Limit: st.Limit.String(), Burst: st.Limit.Burst, For: st.LentFor}
+	if st.LentFor > 0 { // otherwise st.Lent has only the tokens of lost leases
+		b.Lent = st.Lent
+	}
 	peek := bucket.Request{Key: key, Limit: st.Limit}
 	var d bucket.Decision
 	if err := store.TakeInto(now, int(p), &peek, &d); err == nil { // the error would be that the bucket has just moved

@@ -98,11 +98,35 @@ func (l Limit) Refill(tokens int64) time.Duration {
 // tokens only once.
 func (l Limit) Supply() (tokens int64, shortest, longest time.Duration) { return kindOf(&l).supply(l) }
 
-// lendBurst is the smallest burst of a limit whose tokens are lent.
-const lendBurst = 100
+const (
+	// lendBurst is the smallest burst of a limit whose tokens are lent.
+	lendBurst = 100
 
-// Lendable reports whether a holder lends tokens under l. It does for steady rates with a large burst and without a
-// queue.
-func (l Limit) Lendable() bool {
-	return l.Tokens > 0 && l.Queue == 0 && l.Window == None && l.Burst >= lendBurst
+	// lendLeast is the smallest MaxLent of a limit whose tokens are lent. A smaller loan would save too few messages.
+	lendLeast = 16
+
+	// lendRefill is the time whose refill may be lent. Leases may cost a key the refill of one second, and loans get half
+	// of that. The other half is for refill that a bucket misses because borrowers report spent tokens late.
+	lendRefill = time.Second / 2
+)
+
+// Lendable reports whether a holder lends tokens under l. It does for steady rates of at least 32 tokens a second, with
+// a burst of at least 100 and without a queue.
+func (l Limit) Lendable() bool { return l.MaxLent() > 0 }
+
+// MaxLent returns the most tokens of one key that a holder lends under l, to all borrowers together. That is the refill
+// of half a second, or the burst if it is less. It is 0 if l is not Lendable.
+func (l Limit) MaxLent() int64 {
+	if l.Tokens <= 0 || l.Per <= 0 || l.Queue != 0 || l.Window != None || l.Burst < lendBurst {
+		return 0
+	}
+	hi, lo := bits.Mul64(uint64(l.Tokens), uint64(lendRefill))
+	if hi >= uint64(l.Per) {
+		return l.Burst
+	}
+	refill, _ := bits.Div64(hi, lo, uint64(l.Per))
+	if refill < lendLeast {
+		return 0
+	}
+	return int64(min(refill, uint64(l.Burst)))
 }

@@ -5,8 +5,8 @@
 // lease. Spend takes tokens of the lease without asking the holder. RenewDue asks for more tokens before the lease ends, and
 // gives back a lease that nobody uses. The holder's side is cluster/lender.go.
 //
-// LeaseFor and LongFor in cluster/core/lease.go are the durations of a normal and of a long lease. How many tokens a node asks
-// for, and when, is in size.go. This line runs the tests of leases, and no others:
+// LeaseFor in cluster/core/lease.go is the duration of a lease, and bucket.Limit.MaxLent bounds all leases of a key. How many
+// tokens a node asks for, and when, is in size.go. This line runs the tests of leases, and no others:
 //
 //	go test ./cluster ./cluster/borrow ./transport/client -run Lease
 package borrow
@@ -26,7 +26,7 @@ import (
 // A Borrower has the leases of one node. Its methods are safe for concurrent use.
 //
 // The leases are in a table of sets with eight places each. The hash of a key selects its set. Reading the table takes no lock.
-// If the set of a key is full, only a hot key still gets a lease: it replaces a long lease.
+// If the set of a key is full, the key gets no lease.
 type Borrower struct {
 	holders Holders
 	hot     *telemetry.HotKeys
@@ -43,28 +43,21 @@ type Borrower struct {
 	step   int      // how many leases each call of RenewDue checks in this round; guarded by mu
 }
 
-// tables are the large parts of a Borrower: 1.6 MB.
+// tables are the large parts of a Borrower: 160 kB.
 type tables struct {
-	sets     []leaseSet
-	hotKeys  demand // finds keys for leases
-	warmKeys demand // finds keys for long leases
+	sets    [leaseSets]leaseSet
+	hotKeys demand
 }
 
-func newTables() *tables {
-	return &tables{
-		sets:     make([]leaseSet, leaseSets),
-		hotKeys:  demand{span: hotTime, places: make([]atomic.Uint64, hotPlaces)},
-		warmKeys: demand{span: warmTime, carries: 1, places: make([]atomic.Uint64, warmPlaces)},
-	}
-}
+func newTables() *tables { return new(tables) }
 
 type leaseSet [LeaseWays]atomic.Pointer[Lease]
 
 const (
-	leaseSets = 1 << 13
+	leaseSets = 1 << 11
 
 	// LeaseWays is the number of places in one set.
-	LeaseWays = 8 // with 4 places, and long leases for 13,000 keys, one key in 12 found no place
+	LeaseWays = 8
 )
 
 // A Lease has tokens of one key that its holder lent to this node.
@@ -84,12 +77,12 @@ type Lease struct {
 	tokens core.Lease
 	spends atomic.Uint64 // checks that the lease allowed
 	missed atomic.Uint64 // checks for which the lease had too few tokens
-	lacked atomic.Int64  // the cost of the last of these
 	_      [64]byte
 
 	busy     atomic.Bool // set by the goroutine that renews or returns the lease; only that goroutine may use the fields of sizing
 	at       int         // the index of the lease in Borrower.leases; guarded by Borrower.mu
-	returned bool        // the lease was given back; this field and sizing are guarded by busy
+	returned bool        // the lease was given back; this field and those below are guarded by busy
+	isUnsure bool        // the last renewal got no answer
 	sizing
 }
 
@@ -128,20 +121,6 @@ func (s *leaseSet) isFull() bool {
 		}
 	}
 	return true
-}
-
-// idlest returns the long lease in s that has allowed the fewest checks, or nil if there is none.
-func (s *leaseSet) idlest(now bucket.Instant) (idlest *Lease) {
-	for i := range s {
-		l := s[i].Load()
-		if l == nil || l.tokens.Until().Sub(now) <= core.LeaseFor {
-			continue // the place is free, or the lease is short or ends soon
-		}
-		if idlest == nil || l.spends.Load() < idlest.spends.Load() {
-			idlest = l
-		}
-	}
-	return idlest
 }
 
 // Spend takes the cost of r from l, the lease of r's key, and reports whether it succeeded. If so, it writes the decision to *d,
@@ -191,7 +170,6 @@ func (b *Borrower) take(now bucket.Instant, l *Lease, r *bucket.Request, d *buck
 	}
 	if !ok {
 		l.missed.Add(1)
-		l.lacked.Store(r.Cost)
 		return false
 	}
 	if l.spends.Add(1)%telemetry.SampleEvery == 0 && b.hot != nil {
@@ -220,22 +198,15 @@ func (l *Lease) Holder() ring.Member {
 // Record counts the check r. d is the holder's decision on it, and h and p are the hash and the partition of its key. If the
 // holder allows many checks of the key, Record asks the holder for a lease.
 func (b *Borrower) Record(now bucket.Instant, h uint64, p ring.Partition, r *bucket.Request, d *bucket.Decision) {
-	if !d.Allowed || d.Degraded || r.Cost <= 0 || r.ID != "" || r.Durability == bucket.Sync || !r.Limit.Lendable() {
+	if !d.Allowed || d.Degraded || r.Cost <= 0 || r.ID != "" || r.Durability == bucket.Sync {
+		return
+	}
+	if r.Cost > r.Limit.MaxLent()/hotChecks { // a lease would allow too few checks to pay for its renewals
 		return
 	}
 	t := b.tables()
 	count := t.hotKeys.add(now, h)
-	if count < hotChecks && (longMost(d.Remaining)/r.Cost < minLong || t.warmKeys.add(now, h) < warmChecks) {
-		return
-	}
-	s := &t.sets[SetOf(h)]
-	if s.find(h, r.Key) != nil {
-		return
-	}
-	if s.isFull() {
-		if l := s.idlest(now); l != nil && count >= hotChecks {
-			b.queueRenewal(l, true) // a later check of r's key will find the place free
-		}
+	if s := &t.sets[SetOf(h)]; count < hotChecks || s.find(h, r.Key) != nil || s.isFull() {
 		return
 	}
 	plan := b.plan.Load()
@@ -248,7 +219,6 @@ func (b *Borrower) Record(now bucket.Instant, h uint64, p ring.Partition, r *buc
 	}
 	l := &Lease{hash: h, partition: p, request: *r, plan: plan, sizing: firstSize(now, count, r.Cost)}
 	l.request.Key = strings.Clone(r.Key)
-	l.level.Store(d.Remaining)
 	if b.add(l) {
 		b.queueRenewal(l, false)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A fakeHolder lends all tokens that a node asks for. Its bucket has too few tokens for long leases.
+// A fakeHolder lends all tokens that a node asks for.
 type fakeHolder struct {
 	now   bucket.Instant
 	asked []Renewal

@@ -2,24 +2,17 @@ package borrow
 
 import (
 	"sync/atomic"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 )
 
-// hotPlaces and warmPlaces are the sizes of the two demand tables. If two warm keys share a place, one of them may get its lease
-// only after the other. So there are twice as many places as leases. With 13,000 warm keys, one in ten still shares its place.
-const (
-	hotPlaces  = 1 << 12
-	warmPlaces = 2 * leaseSets * LeaseWays
-)
+// demandPlaces is the size of the demand table.
+const demandPlaces = 1 << 12
 
-// demand counts the checks of keys in a span of time. It has a fixed size, and a count may be too low: if two keys share a place,
-// only the one with more checks keeps its count (Misra and Gries, Finding repeated elements, 1982).
+// demand counts the checks of keys in spans of hotTime. It has a fixed size, and a count may be too low: if two keys share a
+// place, only the one with more checks keeps its count (Misra and Gries, Finding repeated elements, 1982).
 type demand struct {
-	span    time.Duration
-	carries uint64          // how many later spans continue a count; a check in one of them carries the count further
-	places  []atomic.Uint64 // each packs 32 bits of the hash, a span number and a count
+	places [demandPlaces]atomic.Uint64 // each packs 32 bits of the hash, a span number and a count
 }
 
 // The bits of a place below those of the hash.
@@ -34,14 +27,14 @@ const (
 
 // add counts a check of the key with the hash h, at the time now. It returns the key's count, which may be too low.
 func (t *demand) add(now bucket.Instant, h uint64) int64 {
-	at := &t.places[h>>20%uint64(len(t.places))]
-	key, span := h&hashMask, uint64(now)/uint64(t.span)&spanMask
+	at := &t.places[h>>20%demandPlaces]
+	key, span := h&hashMask, uint64(now)/uint64(hotTime)&spanMask
 	for {
 		was := at.Load()
 		count := was & maxDemand
 		next := key | span<<countBits | 1
 		switch {
-		case (span-was>>countBits)&spanMask > t.carries: // the count has expired
+		case was>>countBits&spanMask != span: // the count has expired
 		case was&hashMask == key:
 			next += min(count, maxDemand-1)
 		case count > 1:

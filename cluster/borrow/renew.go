@@ -121,13 +121,13 @@ func (b *Borrower) renewQueued(ctx context.Context, r renewal) {
 
 // renew asks l's holder for more tokens, or gives l back.
 func (b *Borrower) renew(ctx context.Context, l *Lease, end bool) {
-	if l.returned {
+	sent := b.holders.Now()
+	if l.returned || !end && l.isUnsure && int64(sent) < l.notBefore.Load() { // a check may have queued l just before the pause began
 		return
 	}
-	sent := b.holders.Now()
 	r := Renewal{Partition: l.partition, Request: l.request}
 	if !end {
-		r.Request.Cost, r.Lease = l.nextSize(sent)
+		r.Request.Cost, r.Lease = l.nextSize(sent), core.LeaseFor
 	} else {
 		r.Request.Cost = 0
 	}
@@ -136,8 +136,12 @@ func (b *Borrower) renew(ctx context.Context, l *Lease, end bool) {
 		b.giveBack(ctx, l, r, sent)
 		return
 	}
+	if sent >= l.tokens.Until() { // otherwise the holder would count the expired tokens as spent
+		r.Back = l.tokens.End(sent)
+	}
 	r.Rest = l.tokens.Report(sent)
 	loan, err := b.holders.Lend(ctx, r)
+	l.isUnsure = err != nil
 	switch {
 	case err == nil && r.Rest > 0 && loan.Held+loan.Next == 0: // the key has another limit, and the holder takes the tokens back
 		b.renew(ctx, l, true)
@@ -147,16 +151,24 @@ func (b *Borrower) renew(ctx context.Context, l *Lease, end bool) {
 		l.returned = true
 		b.remove(l)
 	default:
-		l.notBefore.Store(int64(b.holders.Now()) + int64(shortPause))
+		l.notBefore.Store(int64(b.holders.Now()) + int64(unsurePause()))
 	}
 }
+
+// unsurePause returns the pause after a renewal without an answer. The holder may have lent tokens that this node never got, and
+// would take the next report to mean that they were spent. After the pause it has recorded the lease as lost instead, even if
+// the renewal arrived at the last moment and extended the lease.
+func unsurePause() time.Duration { return 2 * core.LeaseOver(core.LeaseFor) }
 
 // giveBack ends l, and gives the holder the tokens that are left. It removes l first, so that the next lease of the key has a
 // larger serial.
 func (b *Borrower) giveBack(ctx context.Context, l *Lease, r Renewal, sent bucket.Instant) {
 	l.returned = true
 	b.remove(l)
-	r.Back = l.tokens.End(sent)   // even if it is 0, the holder may have tokens set aside for this lease
+	r.Back = l.tokens.End(sent) // even if it is 0, the holder may have tokens set aside for this lease
+	if l.isUnsure && int64(sent) < l.notBefore.Load() {
+		return // see unsurePause
+	}
 	_, _ = b.holders.Lend(ctx, r) // if the holder does not answer, the tokens count as spent when the lease ends
 }
 
@@ -166,18 +178,11 @@ func (l *Lease) onLoan(sent, now bucket.Instant, r Renewal, loan Loan) {
 	l.level.Store(min(loan.Level, l.request.Limit.Burst))
 	lasts := cmp.Or(loan.Lease, core.LeaseFor)
 	l.tokens.Answered(sent, r.Rest, loan.Held, lasts) // from here on checks can spend the tokens
-	l.lasts = min(lasts, r.Lease)
-	l.asked, l.had, l.loan = sent, l.tokens.Left(), loan.Held+loan.Next
+	l.asked, l.had = sent, l.tokens.Left()
 	want := r.Request.Cost
-	if l.lasts > core.LeaseFor {
-		want = min(want, loan.Held) // a bucket with fewer tokens than before is no reason to ask more often
-	}
 	l.renewBelow.Store(max(want/2, 1))
 	notBefore := int64(now)
-	l.isRefused = l.lasts > core.LeaseFor && loan.Held+loan.Next == 0
 	switch {
-	case l.isRefused:
-		notBefore += int64(l.lasts / 2)
 	case loan.Held >= want:
 	case loan.Held <= r.Rest && loan.Next > 0: // the holder has set tokens aside, and will lend them in a moment
 		l.retries = min(max(2*l.retries, asidePause), shortPause)
@@ -213,7 +218,7 @@ func (b *Borrower) RenewDue() {
 		if l.busy.Swap(true) {
 			continue
 		}
-		isDue := !l.returned && now.Sub(l.asked) >= l.lasts/2 && int64(now) >= l.notBefore.Load()
+		isDue := !l.returned && now.Sub(l.asked) >= core.LeaseFor/2 && int64(now) >= l.notBefore.Load()
 		l.busy.Store(false)
 		if isDue {
 			b.queueRenewal(l, b.holders.Holds(l.partition))

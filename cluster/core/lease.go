@@ -8,18 +8,22 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// The times for which a lease may be spent, counted from its request. A long lease has only a small part of the bucket's tokens.
-const (
-	LeaseFor = 500 * time.Millisecond
-	LongFor  = 8 * time.Second
-)
+// LeaseFor is the time for which a lease may be spent, counted from its request. A lease answers with the level of its last
+// renewal, so this time must be less than the second within which an answer has to have been true.
+const LeaseFor = 500 * time.Millisecond
+
+// LongFor is the time for which holders of older releases lend the tokens of keys with few checks.
+//
+// Deprecated: Every lease lasts for LeaseFor.
+const LongFor = 8 * time.Second
 
 // LeaseOver returns how long the holder counts the tokens of a lease as lent. The borrower may spend them for the time d. The
 // result is longer, because the clocks of two nodes differ.
 func LeaseOver(d time.Duration) time.Duration { return d + d/8 }
 
-// Grace returns how far a long lease may outlast the deadline known to the heir. While the holder decides, it may extend the
-// lease without the heir learning of it.
+// Grace returns how far a lease of an older release may outlast the deadline known to the heir.
+//
+// Deprecated: bucket.Lending.Grace has no effect.
 func (n *Core) Grace() time.Duration { return LeaseOver(LongFor) + n.Fence + n.Config.Tick }
 
 // A Lease has tokens of one key that the holder lent to this node, which spends them without asking. Its methods do not
@@ -175,11 +179,8 @@ func (l *Lease) Answered(sent bucket.Instant, rest, held int64, d time.Duration)
 }
 
 // End ends the lease and returns the tokens that were left, so that the caller can give them back. Nobody can spend
-// them afterwards.
-func (l *Lease) End(now bucket.Instant) (back int64) {
-	back = l.cutTo(func(int64) int64 { return 0 })
-	if now >= l.Until() {
-		return 0
-	}
-	return back
+// them afterwards. It returns them after the deadline too, because the holder may still count them as lent. The argument
+// has no effect.
+func (l *Lease) End(bucket.Instant) (back int64) {
+	return l.cutTo(func(int64) int64 { return 0 })
 }

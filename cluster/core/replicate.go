@@ -62,7 +62,7 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 		m, heir := n.replicaKeeper(changes[0].Partition), n.heirOf(changes[0].Partition)
 		switch {
 		case m == nil:
-			n.confirmChanges(changes, true)
+			n.confirmChanges(changes)
 		case n.parts[changes[0].Partition].state != holding:
 		case m.isBusy():
 			n.retryChanges(changes)
@@ -296,8 +296,9 @@ func (n *Core) onReplicateReply(m *member, msg *Message, r *Reply, formerOnly bo
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		q := &n.parts[pl.Partition]
-		if r.Known && len(r.Over) == 0 && (q.formerHeir == nil || q.formerHeir == m) { // see replicaKeeper
-			n.confirmChanges(pl.Changes, !formerOnly && !q.heirMissedSome)
+		isKept := r.Known && len(r.Over) == 0 && (q.formerHeir == nil || q.formerHeir == m) // see replicaKeeper
+		if isKept && !formerOnly && !q.heirMissedSome {                                     // otherwise the store reports their reservations once more, for the next heir
+			n.confirmChanges(pl.Changes)
 		}
 		if q.state != holding || pl.Chunks == 0 || pl.Round != q.fillRound {
 			continue
@@ -322,15 +323,10 @@ func (n *Core) onReplicateReply(m *member, msg *Message, r *Reply, formerOnly bo
 	}
 }
 
-// confirmChanges reports to the store that the changes are replicated, or that there is no heir. The argument all is false if the
-// next heir does not have them yet. Then the store will report their reservations once more.
-func (n *Core) confirmChanges(changes []bucket.Change, all bool) {
+// confirmChanges reports to the store that the changes are replicated, or that there is no heir.
+func (n *Core) confirmChanges(changes []bucket.Change) {
 	for i := range changes {
-		c := &changes[i]
-		if !all {
-			c = &bucket.Change{Partition: c.Partition, State: c.State, Asides: c.Asides}
-		}
-		n.Store.Arrived(c)
+		n.Store.Arrived(&changes[i])
 	}
 }
 

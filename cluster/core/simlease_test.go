@@ -91,11 +91,10 @@ func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 	s.serial++
 	sent := s.clock(n)
 	ln := bucket.Lending{To: string(n.id), Serial: s.serial, For: LeaseFor}
-	long := s.rng.IntN(2) == 0
-	if long {
-		ln.For, ln.Part, ln.Grace = LongFor, 1+s.rng.Int64N(8), n.core.Grace()
-	}
 	if want > 0 {
+		if sent >= l.Until() {
+			ln.Back = l.End(sent)
+		}
 		if ln.Rest = l.Report(sent); s.bug == "returned-after-report" { // the report leaves out the tokens on hold
 			ln.Rest -= l.onHold
 		}
@@ -123,9 +122,7 @@ func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 			if now := s.clock(m); m.core.Decides(now) {
 				ln := ln
 				_, err := m.store.Lend(now, int(k.part), &bucket.Request{Key: k.name, Limit: k.limit, Cost: want}, &ln)
-				if !long { // a long lease needs no extra confirmation, because the heir confirms it with the next changes
-					s.after(s.randomTime(30*time.Millisecond), func() { m.store.Lent(int(k.part), k.name, &ln) })
-				}
+				s.after(s.randomTime(30*time.Millisecond), func() { m.store.Lent(int(k.part), k.name, &ln) })
 				if back, ok := s.travel(m.id, n.id); ok && err == nil {
 					s.after(back, func() { s.runAt(n, func() { finish(ln.Held, ln.For) }) })
 				}

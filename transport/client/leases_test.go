@@ -21,7 +21,8 @@ import (
 func TestLease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		overGRPC := clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport { return &peers{net: n, host: host} }}
-		f := newLenderWith(t, overGRPC, "1/h burst 100000", "a", "b", "c")
+		f := newLenderWith(t, overGRPC, "2000/s burst 1000000", "a", "b", "c")
+		f.spendHalf()
 		c, host := f.client("b")
 		f.load(time.Second, 2000, c)
 		f.leased()
@@ -37,9 +38,9 @@ func TestLease(t *testing.T) {
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
-		time.Sleep(10 * time.Second) // until the holder has the tokens of b's lease again
-		if got, want := f.level(), f.limit.Burst-int64(len(f.admitted)); got != want {
-			t.Errorf("%d tokens are left, want %d: some were lost", got, want)
+		time.Sleep(2 * time.Second) // until the holder has the tokens of b's lease again
+		if lost := f.lost(); lost != 0 {
+			t.Errorf("%d tokens are lost", lost)
 		}
 	})
 }
@@ -133,7 +134,7 @@ func overIdle(t *testing.T, bug *bug) (over int64) {
 // overScarce returns the number of tokens admitted beyond the limit when clients ask for more than the bucket has.
 func overScarce(t *testing.T, bug *bug) (over int64) {
 	bubble.Test(t, func(t *testing.T) {
-		f := newLender(t, "1/h burst 1000", "a", "b")
+		f := newLender(t, "400/s burst 1000", "a", "b")
 		one, _ := f.clientWith(bug, "a")
 		two, _ := f.clientWith(bug, "b")
 		f.load(2*time.Second, 700, one, two)
@@ -166,7 +167,7 @@ func TestLeaseExact(t *testing.T) {
 // A client that is frozen until its lease expires does not spend the leased tokens afterwards.
 func TestLeaseOver(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := newLender(t, "1/h burst 1000", "a", "b")
+		f := newLender(t, "1000/s", "a", "b")
 		c, host := f.client("b")
 		f.load(time.Second, 300, c)
 		f.Net.Freeze(host)
@@ -180,40 +181,41 @@ func TestLeaseOver(t *testing.T) {
 	})
 }
 
-// Keys with a few checks a second get long leases, if their buckets hold far more tokens than those checks take.
-func TestLeaseWarm(t *testing.T) {
+// Reset makes the bucket full, less the refill of a second at most: lent tokens are a part of the full bucket.
+func TestLeaseReset(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := newLender(t, "1/h burst 10000", "a", "b")
+		f := newLender(t, "1000/s burst 100000", "a", "b")
+		f.spendHalf()
 		c, _ := f.client("b")
-		f.load(10*time.Second, 4, c)
-		f.leased()
-		f.load(time.Minute, 4, c)
-		if got := f.leased(); got < 0.95 {
-			t.Errorf("%v of the checks were decided by leases, want 0.95", got)
+		f.load(time.Second, 1000, c)
+		if err := c.Reset(t.Context(), f.key); err != nil {
+			t.Fatal(err)
 		}
-		c.Close()
-		time.Sleep(10 * time.Second)
-		if got, want := f.level(), f.limit.Burst-int64(len(f.admitted)); got != want {
-			t.Errorf("%d tokens are left, want %d", got, want)
+		if leased, left := f.leased(), f.level(); leased < 0.5 || left < 99_000 || left == 100_000 {
+			t.Errorf("%d tokens after Reset, with %v of the checks leased; want all but the lent ones, and 99,000 at least", left, leased)
 		}
 	})
 }
 
-// Reset makes the bucket full. Lent tokens are a part of the full bucket.
-func TestLeaseReset(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		f := newLender(t, "1/h burst 1000", "a", "b")
-		c, _ := f.client("b")
-		f.load(500*time.Millisecond, 1000, c)
-		if err := c.Reset(t.Context(), f.key); err != nil {
-			t.Fatal(err)
-		}
-		f.admitted = nil
-		f.load(3*time.Second, 1000, c, f.Node("a"))
-		if got := len(f.admitted); got > 1000 || got < 950 {
-			t.Errorf("%d admitted after Reset, want all of 1000, or what was on its way less", got)
-		}
-	})
+// Clients that vanish without Close cost the refill of a second together, however many they are. Under a slow limit they cost
+// nothing.
+func TestLeaseOfUnclosedClients(t *testing.T) {
+	for l, most := range map[string]int64{"1000/s burst 1000000": 1000, "100/m burst 100000": 0, "500/h burst 100000": 0} {
+		bubble.Test(t, func(t *testing.T) {
+			f := newLender(t, l, "a", "b")
+			f.spendHalf()
+			for range 20 {
+				c, host := f.client("b")
+				f.load(200*time.Millisecond, 1000, c)
+				f.Net.Kill(host)
+				time.Sleep(600 * time.Millisecond)
+			}
+			time.Sleep(2 * time.Second)
+			if lost, leased := f.lost(), f.leased(); lost < 0 || lost > most || (leased > 0) != (most > 0) {
+				t.Errorf("%s: %d tokens are lost, with %v of the checks leased; want %d at most", l, lost, leased, most)
+			}
+		})
+	}
 }
 
 // The holder decides on requests that a lease cannot serve, as it does for a node's leases.
@@ -248,7 +250,8 @@ func TestLeaseRefused(t *testing.T) {
 // A lease allows its part of an all-or-nothing check, and gets the tokens back if another limit denies.
 func TestLeaseInCheckAll(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := newLender(t, "1/h burst 100000", "a", "b")
+		f := newLender(t, "2000/s burst 1000000", "a", "b")
+		f.spendHalf()
 		c, _ := f.client("b")
 		admitted, denied, leased := 0, 0, 0
 		check := func(user string) {
@@ -281,9 +284,9 @@ func TestLeaseInCheckAll(t *testing.T) {
 			t.Errorf("%d admitted, %d denied, %d by leases; want 1000, 1000 and nearly all", admitted, denied, leased)
 		}
 		c.Close()
-		time.Sleep(10 * time.Second)
-		if got, want := f.level(), f.limit.Burst-int64(admitted); got != want {
-			t.Errorf("%d tokens are left, want %d", got, want)
+		time.Sleep(2 * time.Second)
+		if lost := f.lost() - int64(admitted); lost != 0 {
+			t.Errorf("%d tokens are lost", lost)
 		}
 	})
 }
@@ -302,7 +305,7 @@ func TestLeaseUnknown(t *testing.T) {
 		}
 		defer c.Close()
 		for range 25_000 {
-			d, err := c.Check(t.Context(), bucket.Request{Key: "k", Limit: limit(t, "1/h burst 100000"), Cost: 1})
+			d, err := c.Check(t.Context(), bucket.Request{Key: "k", Limit: limit(t, "10000/s"), Cost: 1})
 			if err != nil || !d.Allowed || d.Source != bucket.FromHolder {
 				t.Fatalf("%+v, %v", d, err)
 			}

@@ -32,6 +32,7 @@ type lender struct {
 	key   string
 	limit bucket.Limit
 	began time.Time
+	half  time.Time // when spendHalf was called
 
 	mu       sync.Mutex
 	admitted []oracle.Admission    // guarded by mu
@@ -185,6 +186,23 @@ func (f *lender) level() int64 {
 		f.t.Fatal(err)
 	}
 	return d.Remaining
+}
+
+// spendHalf takes half of the bucket's tokens, so that refill does not hide a loss of tokens.
+func (f *lender) spendHalf() {
+	f.t.Helper()
+	f.half = time.Now()
+	d, err := f.Node(f.Holder(f.key)).Check(context.Background(), bucket.Request{Key: f.key, Limit: f.limit, Cost: f.limit.Burst / 2})
+	if err != nil || !d.Allowed {
+		f.t.Fatalf("%+v, %v", d, err)
+	}
+}
+
+// lost returns how many tokens the bucket lacks that no recorded check has taken since spendHalf.
+func (f *lender) lost() int64 {
+	f.t.Helper()
+	refill := int64(time.Since(f.half)) * f.limit.Tokens / int64(f.limit.Per)
+	return f.limit.Burst/2 + refill - int64(len(f.admitted)) - f.level()
 }
 
 // drain spends all tokens that c gets without waiting for them.

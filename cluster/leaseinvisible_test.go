@@ -1,0 +1,211 @@
+package cluster_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// A keyCaller checks one key of node b at any node of a fleet of three.
+type keyCaller struct {
+	t      *testing.T
+	fleet  *clustertest.Cluster
+	r      bucket.Request
+	spent  int64 // tokens of the allowed checks
+	leased int   // checks that leases allowed
+}
+
+func newKeyCaller(t *testing.T, l string) *keyCaller {
+	t.Helper()
+	fleet := clustertest.Start(t, "a", "b", "c")
+	fleet.Net.SetLatency(200 * time.Microsecond)
+	return &keyCaller{t: t, fleet: fleet, r: bucket.Request{Key: fleet.KeyAt("b", "key"), Limit: limit(t, l)}}
+}
+
+// check returns the decision of the named node on a request with that cost.
+func (c *keyCaller) check(node string, cost int64) bucket.Decision {
+	c.t.Helper()
+	c.r.Cost = cost
+	d, err := c.fleet.Node(node).Check(c.t.Context(), c.r)
+	if err != nil || d.Degraded {
+		c.t.Fatalf("%d tokens at %s: %+v, %v", cost, node, d, err)
+	}
+	if d.Allowed {
+		c.spent += cost
+	}
+	if d.Source == bucket.FromLease {
+		c.leased++
+	}
+	return d
+}
+
+// repeat makes n checks at the named node, 2 ms apart. All must be allowed.
+func (c *keyCaller) repeat(n int, node string, cost int64) {
+	c.t.Helper()
+	for range n {
+		if d := c.check(node, cost); !d.Allowed {
+			c.t.Fatalf("%v: denied at %s after %d tokens: %+v", c.r.Limit, node, c.spent, d)
+		}
+		time.Sleep(2 * time.Millisecond)
+	}
+}
+
+// A key under a slow limit gets its whole burst, whichever nodes its requests reach.
+func TestSlowLimitIsNotLeased(t *testing.T) {
+	for _, l := range []string{"100/m", "500/h", "1000/m"} {
+		bubble.Test(t, func(t *testing.T) {
+			c := newKeyCaller(t, l)
+			for i := range c.r.Limit.Burst / 50 {
+				c.repeat(50, []string{"a", "c", "b"}[i%3], 1)
+			}
+			if c.leased > 0 {
+				t.Errorf("%s: leases allowed %d checks", l, c.leased)
+			}
+		})
+	}
+}
+
+// After many requests at one node, a large request at another gets all tokens that are left, less the refill of a second.
+func TestLeaseLeavesTheBurst(t *testing.T) {
+	for cost, isLent := range map[int64]bool{1: true, 20: true, 200: false} {
+		bubble.Test(t, func(t *testing.T) {
+			c := newKeyCaller(t, "30000/m")
+			c.repeat(100, "a", cost)
+			if d := c.check("c", 30_000-c.spent-500); !d.Allowed || (c.leased > 0) != isLent {
+				t.Errorf("after 100 checks of %d, of which %d were leased: %+v, want it allowed", cost, c.leased, d)
+			}
+		})
+	}
+}
+
+// Remaining was true within the last second, give or take the refill of a second. That also holds for the answers of a lease
+// while a large request is charged at another node.
+func TestLeaseRemaining(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := newKeyCaller(t, "1000/s burst 1000000")
+		k := spendHalf(t, c.fleet, c.r.Key)
+		c.spent = k.spent
+		var levels []int64 // of the ideal bucket, one for each check
+		for i := range 1500 {
+			if i%700 == 600 {
+				c.check("c", 200_000)
+			}
+			d := c.check("a", 1)
+			k.spent = c.spent
+			levels = append(levels, k.ideal())
+			isTrue := false
+			for _, level := range levels[max(len(levels)-400, 0):] { // 400 checks take less than a second
+				isTrue = isTrue || max(level-d.Remaining, d.Remaining-level) <= 1000
+			}
+			if !isTrue {
+				t.Fatalf("check %d: %+v, but %d tokens are left", i, d, k.ideal())
+			}
+			time.Sleep(2 * time.Millisecond)
+		}
+		if c.leased < 1400 {
+			t.Errorf("leases allowed only %d checks", c.leased)
+		}
+	})
+}
+
+// Under a slow limit, Remaining is exact at every node.
+func TestSlowLimitRemaining(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := newKeyCaller(t, "5000/d")
+		c.repeat(50, "a", 1)
+		c.check("c", 4500)
+		for _, node := range c.fleet.Names() {
+			if d := c.check(node, 1); d.Remaining != 5000-c.spent {
+				t.Errorf("%s: %+v, want %d left", node, d, 5000-c.spent)
+			}
+		}
+	})
+}
+
+// A cached denial does not repeat a level that is older than a second. Refill may have raised it, and smaller requests at other
+// nodes may have lowered it.
+func TestDenialRemaining(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := newKeyCaller(t, "600/m")
+		c.check("b", 500)
+		c.check("a", 600)
+		for _, elsewhere := range []int64{0, 0, 100, 0} {
+			before := c.check("b", elsewhere)
+			time.Sleep(time.Second)
+			for _, source := range []bucket.Source{bucket.FromHolder, bucket.FromDenial} {
+				d := c.check("a", 600)
+				if d.Source != source || d.Remaining != before.Remaining+10 || (before.ResetAfter-time.Second-d.RetryAfter).Abs() > time.Millisecond {
+					t.Errorf("a second after %+v: %+v, want 10 tokens more, from the %v", before, d, source)
+				}
+			}
+			time.Sleep(100*time.Millisecond - 400*time.Microsecond)
+		}
+	})
+}
+
+// The RetryAfter of a request that is denied while tokens are lent is wrong by a second at most, and is long enough.
+func TestLeaseRetryAfter(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := newKeyCaller(t, "1000/s burst 1000000")
+		k := spendHalf(t, c.fleet, c.r.Key)
+		c.repeat(300, "a", 2)
+		k.spent += c.spent
+		cost := k.ideal() + 3000
+		d := c.check("c", cost)
+		if c.leased == 0 || d.Allowed || (d.RetryAfter-3*time.Second).Abs() > time.Second {
+			t.Fatalf("%+v after %d leased checks, want a denial for 2 to 4 s", d, c.leased)
+		}
+		time.Sleep(d.RetryAfter)
+		if d := c.check("c", cost); !d.Allowed {
+			t.Errorf("after RetryAfter: %+v", d)
+		}
+	})
+}
+
+// A key whose limit is lowered keeps the tokens that it has not spent, less the refill of a second under the old limit.
+func TestLeaseLoweredLimit(t *testing.T) {
+	for old, most := range map[string]int64{"10000/d": 0, "100/s burst 10000": 100} {
+		bubble.Test(t, func(t *testing.T) {
+			c := newKeyCaller(t, old)
+			c.repeat(50, "a", 1)
+			c.r.Limit = limit(t, "200/d")
+			if d := c.check("c", 200-c.spent-most); !d.Allowed || (c.leased > 0) != (most > 0) {
+				t.Errorf("%s: %+v after %d leased checks, want it allowed", old, d, c.leased)
+			}
+		})
+	}
+}
+
+// Rolling restarts cost a key with leases the refill of one second together, however often it moves. They cost a key under a slow
+// limit nothing.
+func TestLeaseRollingRestarts(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := newKeyCaller(t, "1000/s burst 1000000")
+		k := spendHalf(t, c.fleet, c.r.Key)
+		slow := &keyCaller{t: t, fleet: c.fleet, r: bucket.Request{Key: c.fleet.KeyAt("b", "slow"), Limit: limit(t, "1/d burst 1000000")}}
+		for _, next := range []string{"d", "e", "f", "g", "h", "i", "j", "k"} {
+			holder := c.fleet.Holder(k.key)
+			c.fleet.Add(next)
+			for _, node := range c.fleet.Names() {
+				slow.repeat(20, node, 500)
+			}
+			for range 100 {
+				for _, node := range c.fleet.Names() {
+					c.repeat(1, node, 5)
+				}
+			}
+			c.fleet.Leave(holder)
+		}
+		time.Sleep(2 * time.Second)
+		k.spent += c.spent
+		if lost := k.lost(); lost < 0 || lost > 1000 || c.leased == 0 {
+			t.Errorf("%d tokens are lost after %d leased checks, want 1000 at most", lost, c.leased)
+		}
+		if d := slow.check("k", 0); d.Remaining != 1_000_000-slow.spent {
+			t.Errorf("a slow limit: %+v, want %d left", d, 1_000_000-slow.spent)
+		}
+	})
+}
