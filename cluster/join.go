@@ -153,8 +153,8 @@ func (j *joiner) beFirst(ctx context.Context, g *gossip.Gossip) error {
 		cancel()
 	}
 	if hasMet {
-		// membership.watchMembers ends this wait when the set of members contains the others. With a view that lacks them, this
-		// node would start partitions that they already hold.
+		// membership.watchMembers ends this wait when the set of members has settled. So far, gossip may have reported only a
+		// part of them.
 		select {
 		case <-j.joined:
 		case <-ctx.Done():

@@ -28,6 +28,9 @@ type membership struct {
 const greetWait = time.Second
 
 // watchMembers makes a new view of each set of members on which gossip settles, until ctx ends.
+//
+// A settled set may be older than the join, or lack members that have fallen silent since. With such a first view the node would
+// take itself for the whole fleet, and all buckets for lost. So the first view has all members that the node has met.
 func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 	defer m.closePeers()
 	var members []gossip.Member
@@ -54,11 +57,17 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		if err := m.contestName(ctx, g.View().Conflicts); err != nil {
 			return err
 		}
-		if joined != nil && len(members) > 1 {
-			m.setJoined() // others have found this node
+		if joined != nil && m.isFound(ctx, g, members) {
+			m.setJoined()
 			joined = nil
 		}
-		if joined != nil || len(members) == 0 || !turn.await(m.turnAfter(members, exited)) {
+		if joined != nil || len(members) == 0 {
+			continue
+		}
+		if m.view.Load() == nil {
+			members = g.AllMet()
+		}
+		if !turn.await(m.turnAfter(members, exited)) {
 			continue
 		}
 		turn.end()
@@ -68,6 +77,18 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		m.reportExits(exited)
 		exited.keep(members)
 	}
+}
+
+// isFound reports whether the given members show that a fleet has found this node. Gossip may have reported a gateway before
+// any holder, so this node first asks such a gateway for all its members.
+func (m *membership) isFound(ctx context.Context, g *gossip.Gossip, members []gossip.Member) bool {
+	others := slices.DeleteFunc(slices.Clone(members), func(o gossip.Member) bool { return o.ID == m.name })
+	if len(others) == 0 || slices.ContainsFunc(others, func(o gossip.Member) bool { return !o.Gateway }) {
+		return len(others) > 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, greetWait)
+	defer cancel()
+	return g.Meet(ctx, others[0].Gossip) == nil
 }
 
 // exitedRuns has the runs whose processes have exited, but which gossip still reports as members.

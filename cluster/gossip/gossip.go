@@ -53,6 +53,9 @@ type Gossip struct {
 
 	drainSent atomic.Bool // others have received this node's draining flag
 
+	publishing sync.Mutex
+	published  View // the source of the last set for Updates; guarded by publishing
+
 	mu      sync.Mutex
 	wire    *wire // nil before Start; guarded by mu
 	running bool  // guarded by mu

@@ -93,7 +93,7 @@ func (r *roster) forgetOldest() {
 	delete(r.gone, oldest.ID)
 }
 
-// signalChange makes changed readable. r.mu is held.
+// signalChange makes changed readable.
 func (r *roster) signalChange() {
 	select {
 	case r.changed <- struct{}{}:
@@ -147,9 +147,25 @@ func (r *roster) metNobody() bool {
 // If View.Conflicts changes, the set is sent again, even if it is the same.
 func (g *Gossip) Updates() <-chan []Member { return g.updates }
 
+// AllMet returns the living members and the missing ones, sorted by ID, without waiting for the set to settle. Updates drops
+// a set that is older than the result, and sends the living members again.
+func (g *Gossip) AllMet() []Member {
+	g.publishing.Lock()
+	defer g.publishing.Unlock()
+	g.dropUpdate()
+	g.published = View{}
+	g.roster.signalChange()
+	now := g.View()
+	all := now.Members
+	for _, m := range now.Missing {
+		all = append(all, m.Member)
+	}
+	slices.SortFunc(all, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
+	return all
+}
+
 // publishSets sends member sets that have settled to Updates.
 func (g *Gossip) publishSets(ctx context.Context) {
-	var last View
 	for {
 		select {
 		case <-ctx.Done():
@@ -157,16 +173,28 @@ func (g *Gossip) publishSets(ctx context.Context) {
 		case <-g.roster.changed:
 		}
 		g.waitSettled(ctx)
-		now := g.View()
-		if slices.Equal(now.Members, last.Members) && slices.Equal(now.Conflicts, last.Conflicts) {
-			continue
-		}
-		last = now
-		select {
-		case <-g.updates: // replace the set that nobody has received
-		default:
-		}
-		g.updates <- slices.Clone(now.Members) // does not block: the channel is empty, and only this goroutine sends
+		g.publishSet()
+	}
+}
+
+// publishSet sends the present member set to Updates, if it has changed.
+func (g *Gossip) publishSet() {
+	g.publishing.Lock()
+	defer g.publishing.Unlock()
+	now := g.View()
+	if slices.Equal(now.Members, g.published.Members) && slices.Equal(now.Conflicts, g.published.Conflicts) {
+		return
+	}
+	g.published = now
+	g.dropUpdate()
+	g.updates <- slices.Clone(now.Members) // does not block: the channel is empty, and only this method sends
+}
+
+// dropUpdate removes the set that nobody has received, if there is one.
+func (g *Gossip) dropUpdate() {
+	select {
+	case <-g.updates:
+	default:
 	}
 }
 
