@@ -54,7 +54,6 @@ type charge struct {
 	plan        *limit.Plan
 	receipt     limit.Receipt
 	credits     credits // of the key, at the time of the charge
-	at          Instant // when it was made
 	round       uint64  // of the request's reservation, 0 for none
 	givenBack   int64   // units that the refund returned
 	copySlack   int64   // the maximum refund before a merge, in units; 0 once it is known which copies have the charge

@@ -285,7 +285,7 @@ func (c *charge) importGivenUp(by Attempt, units int64) {
 // still arrive.
 func (s *Store) importUnknownEnd(now Instant, part int, number uint16, name uint64, by Attempt, r *Reserved) {
 	c := &charge{
-		key: s.openCharges(part, r.Key).key, part: part, name: name, plan: s.plans.at(number), at: now,
+		key: s.openCharges(part, r.Key).key, part: part, name: name, plan: s.plans.at(number),
 		until: now + Instant(min(r.Left, unnamedFor)), imported: true, final: true, refunded: true,
 	}
 	c.recordGivenUp(by)
@@ -296,7 +296,7 @@ func (s *Store) importUnknownEnd(now Instant, part int, number uint16, name uint
 func (s *Store) importNewCharge(now Instant, part int, number uint16, name uint64, by Attempt, r *Reserved) {
 	k := s.openCharges(part, r.Key)
 	c := &charge{
-		key: k.key, part: part, name: name, plan: s.plans.at(number), at: now, until: now + Instant(min(r.Left, unnamedFor)),
+		key: k.key, part: part, name: name, plan: s.plans.at(number), until: now + Instant(min(r.Left, unnamedFor)),
 		round: r.Round - holdRound, isReplicated: true, imported: true, attemptRoom: [1]Attempt{by},
 	}
 	c.attempts = c.attemptRoom[:]

@@ -101,6 +101,7 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 	}
 	s.refresh(now, i, r)
 	since := s.loweredSince(now, r, c, refundsMost)
+	slack := r.bucket.Slack(now, c.plan, c.receipt, since)
 	c.givenBack = r.bucket.Refund(now, c.plan, c.receipt, since)
 	if c.givenBack <= 0 {
 		return
@@ -110,7 +111,7 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 		k.recordGiven(c.plan, c.givenBack, c.inOneCopy)
 	}
 	if c.round == 0 {
-		s.lowerReturnable(i, r, c.at, c.givenBack)
+		s.lowerReturnable(i, r, slack, c.givenBack)
 	}
 	s.refresh(now, i, r)
 	if !c.silent {
@@ -139,7 +140,7 @@ func (g *group) holdCharge(item *Item, round uint64) {
 	c := &g.charges[len(g.holds)]
 	*c = charge{
 		key: shardKey{g.s.numberOf(part), strings.Clone(r.Key)}, part: part, id: strings.Clone(r.ID), name: chargeName(r.ID),
-		plan: g.s.plans.at(item.plan), receipt: item.receipt, at: g.now, until: g.now + Instant(HoldFor), round: round,
+		plan: g.s.plans.at(item.plan), receipt: item.receipt, until: g.now + Instant(HoldFor), round: round,
 		silent: r.Durability == Ephemeral, attemptRoom: [1]Attempt{g.by},
 	}
 	if g.by.Asker == 0 {

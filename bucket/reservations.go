@@ -34,11 +34,10 @@ type reservation struct {
 	charged  int64  // tokens that were charged, after it is settled
 	state    reservationState
 	until    Instant // when it expires, or, after its end, when it is forgotten
-	taken    Instant
-	silent   bool // it is not replicated
-	notSync  bool // it was made in this store, with another durability than Sync
-	changed  bool // whether it is in shardReservations.changed
-	removed  bool // whether it has been removed from shardReservations
+	silent   bool    // it is not replicated
+	notSync  bool    // it was made in this store, with another durability than Sync
+	changed  bool    // whether it is in shardReservations.changed
+	removed  bool    // whether it has been removed from shardReservations
 
 	// least is the lowest debt of the bucket, in units, between this reservation and the next one of the key. No more
 	// than this can be returned: without the reservation, the bucket would have been full at times, and a full bucket

@@ -116,7 +116,7 @@ func (s *Store) addReservation(now Instant, part int, number uint16, r *Request)
 	i := part >> s.width
 	s.plans.retain(number)
 	res := &reservation{
-		plan: number, round: 1, cost: r.Cost, until: now + Instant(r.Reserve), taken: now,
+		plan: number, round: 1, cost: r.Cost, until: now + Instant(r.Reserve),
 		silent: r.Durability == Ephemeral, notSync: r.Durability != Sync,
 	}
 	s.putReservation(i, reservationKey{shardKey{s.numberOf(part), r.Key}, r.ID}, res)

@@ -125,7 +125,7 @@ func (s *Store) importReserved(now Instant, part int, r *Reserved) error {
 		return nil
 	}
 	s.openReservations(i)
-	res := &reservation{plan: plan, round: r.Round, cost: r.Cost, taken: now, until: now + Instant(min(r.Left, MaxReserve))}
+	res := &reservation{plan: plan, round: r.Round, cost: r.Cost, until: now + Instant(min(r.Left, MaxReserve))}
 	switch {
 	case r.Settled:
 		res.state, res.charged = settled, r.Charged

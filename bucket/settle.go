@@ -147,16 +147,6 @@ func (k *keyReservations) lowerFrom(from int, units int64) {
 	}
 }
 
-// lastBefore returns the index of the last reservation that was made before the given time, or 0 if there is none.
-func (k *keyReservations) lastBefore(then Instant) int {
-	for i := range k.returnable {
-		if i+1 == len(k.returnable) || k.returnable[i+1].taken >= then {
-			return i
-		}
-	}
-	return 0
-}
-
 // mostReturned returns how many units the reservation k.returnable[from] can return at most.
 func (k *keyReservations) mostReturned(from int) int64 {
 	least := int64(limit.MaxDebt)
@@ -240,10 +230,19 @@ func (s *Store) forbidReturns(i int, r *record) {
 	}
 }
 
-// lowerReturnable records that units were returned to r's bucket, in shard i. They had been taken at the given time.
-func (s *Store) lowerReturnable(i int, r *record, at Instant, units int64) {
-	if x := s.extrasOf(i, r); x != nil && x.reservations != nil {
-		x.reservations.lowerFrom(x.reservations.lastBefore(at), units)
+// lowerReturnable records that a refund has returned units to r's bucket, in shard i. The argument slack is the charge's
+// Bucket.Slack, a lower bound on the debt between the charge and its refund.
+//
+// Without the charge, only the debts since then would have been lower, and none would have been below slack - units. A
+// recorded debt below that level dates from before the charge, and stays. So the order of the charge and the reservations
+// is not needed, and stores do not exchange it.
+func (s *Store) lowerReturnable(i int, r *record, slack, units int64) {
+	x := s.extrasOf(i, r)
+	if x == nil || x.reservations == nil {
+		return
+	}
+	for _, res := range x.reservations.returnable {
+		res.least = max(res.least-units, min(res.least, slack-units), 0)
 	}
 }
 
