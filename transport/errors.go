@@ -31,6 +31,9 @@ var (
 
 	// ErrOverloaded means that the node is too busy to look at a request. Nothing was taken.
 	ErrOverloaded = errors.New("overloaded")
+
+	// ErrUndecided stands for a decision that is bucket.Decision.Undecided, where a protocol can only admit, deny or fail.
+	ErrUndecided = errors.New("undecided: the holder of the limit did not answer in time")
 )
 
 // An overloaded node answers with the status RESOURCE_EXHAUSTED and two details: a RetryInfo, and an ErrorInfo with
@@ -90,6 +93,7 @@ func failureTable() []failureRow {
 		{ErrForeignPage, newFailure(codes.PermissionDenied, http.StatusForbidden, "foreign-page", "A page of another site asks")},
 		{ErrUnsupported, newFailure(codes.Unimplemented, http.StatusNotImplemented, "unsupported", "The node does not do this")},
 		{ErrOverloaded, overloaded()},
+		{ErrUndecided, unavailable("undecided", "The limit cannot be decided on")},
 		{ErrRequest, badInput("bad-request", "The request is not valid")},
 
 		{cluster.ErrNotReady, unavailable("not-ready", "The node has not joined yet")},

@@ -116,7 +116,7 @@ func (l *Limiter) check(ctx context.Context, r bucket.Request) (bucket.Decision,
 	if err != nil {
 		return bucket.Decision{}, err
 	}
-	d.Allowed, d.RetryAfter = false, bucket.Never
+	d.Allowed, d.Undecided, d.RetryAfter = false, false, bucket.Never
 	return d, nil
 }
 

@@ -20,6 +20,7 @@ type answer struct {
 	Node         string `json:"node"`
 	Source       string `json:"source"`
 	DeniedBy     string `json:"denied_by"`
+	Undecided    bool   `json:"undecided,omitempty"`
 	DelayMS      int64  `json:"delay_ms,omitempty"`
 
 	Checks []answer `json:"checks,omitempty"` // one for each check, if there were several
@@ -31,7 +32,7 @@ func answerJSON(checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) ans
 	main := 0
 	for i, c := range a.GetChecks() {
 		all[i] = oneAnswer(checks[i], c)
-		if all[main].Allowed && (!c.GetAllowed() || c.GetRemaining() < all[main].Remaining) {
+		if all[main].Allowed && (!c.GetAllowed() || c.GetRemaining() < all[main].Remaining) || all[main].Undecided && !c.GetAllowed() && !c.GetUndecided() {
 			main = i
 		}
 	}
@@ -52,7 +53,7 @@ func oneAnswer(q *noriapb.CheckRequest, c *noriapb.CheckResponse) answer {
 	a := answer{
 		Allowed: c.GetAllowed(), Limit: q.GetLimit(), Remaining: c.GetRemaining(), Node: c.GetNode(), Source: sourceOf(c),
 		RetryAfterMS: millis(nanos(c.GetRetryAfterNs())), ResetAfterMS: millis(nanos(c.GetResetAfterNs())),
-		DelayMS: millis(nanos(c.GetDelayNs())),
+		DelayMS: millis(nanos(c.GetDelayNs())), Undecided: c.GetUndecided(),
 	}
 	if !a.Allowed {
 		a.DeniedBy = q.GetKey()
@@ -77,7 +78,14 @@ func millis(d time.Duration) int64 {
 func answerText(c paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) func(io.Writer) {
 	return func(w io.Writer) {
 		verdict := c.green("allowed")
-		if !a.GetAllowed() {
+		switch {
+		case a.GetUndecided():
+			verdict = c.red("undecided") + ": the holder"
+			if len(checks) > 1 {
+				verdict += " of " + printable(a.GetDeniedBy())
+			}
+			verdict += " did not answer in time"
+		case !a.GetAllowed():
 			verdict = c.red("denied")
 		}
 		if len(checks) == 1 {
@@ -86,13 +94,17 @@ func answerText(c paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAllResp
 			table(w, facts(one)...)
 			return
 		}
-		if !a.GetAllowed() {
+		if !a.GetAllowed() && !a.GetUndecided() {
 			verdict += " by " + a.GetDeniedBy() + ", nothing was taken"
 		}
 		fmt.Fprintln(w, verdict)
 		rows := []string{row("  KEY", "LIMIT", "ALLOWED", "REMAINING", "RETRY AFTER", "NODE", "SOURCE")}
 		for i, one := range a.GetChecks() {
-			rows = append(rows, row("  "+printable(checks[i].GetKey()), checks[i].GetLimit(), yes(one.GetAllowed()), count(one.GetRemaining()),
+			allowed, remaining := yes(one.GetAllowed()), count(one.GetRemaining())
+			if one.GetUndecided() {
+				allowed, remaining = "undecided", "unknown"
+			}
+			rows = append(rows, row("  "+printable(checks[i].GetKey()), checks[i].GetLimit(), allowed, remaining,
 				lasting(nanos(one.GetRetryAfterNs())), one.GetNode(), sourceOf(one)))
 		}
 		table(w, rows...)
@@ -101,6 +113,9 @@ func answerText(c paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAllResp
 
 // facts returns the rows that describe one decision.
 func facts(c *noriapb.CheckResponse) []string {
+	if c.GetUndecided() {
+		return []string{row("  retry after", lasting(nanos(c.GetRetryAfterNs()))), row("  node", c.GetNode()), row("  source", sourceOf(c))}
+	}
 	rows := []string{row("  remaining", count(c.GetRemaining()))}
 	if !c.GetAllowed() {
 		rows = append(rows, row("  retry after", lasting(nanos(c.GetRetryAfterNs()))))

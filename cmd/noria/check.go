@@ -143,7 +143,7 @@ func checkAll(ctx context.Context, node noriapb.NoriaClient, checks []*noriapb.C
 	}
 	all := &noriapb.CheckAllResponse{
 		Allowed: one.GetAllowed(), RetryAfterNs: one.GetRetryAfterNs(), DelayNs: one.GetDelayNs(),
-		Checks: []*noriapb.CheckResponse{one},
+		Checks: []*noriapb.CheckResponse{one}, Undecided: one.GetUndecided(),
 	}
 	if !one.GetAllowed() {
 		all.DeniedBy = checks[0].GetKey()

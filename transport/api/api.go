@@ -58,7 +58,8 @@ type Config struct {
 
 	// MaxInFlight is the maximum number of checks that the server processes concurrently for one StreamChecks stream. The
 	// server reads no more until there is room. Default: MaxChecks, which is also the minimum. A higher value costs memory if
-	// a client asks faster than it is answered.
+	// a client asks faster than it is answered. Checks that wait for a silent holder make room after 50 ms, up to MaxHeld of
+	// them over all streams.
 	MaxInFlight int
 
 	// Stopping is closed to make the server drain: delayed answers go out at once, streams take no more requests, and health

@@ -156,6 +156,7 @@ func checkResponse(d *bucket.Decision) *pb.CheckResponse {
 		DelayNs:      nanos(d.Delay),
 		Source:       sourceNumber(sourceOf(d)),
 		Node:         d.Node,
+		Undecided:    d.Undecided,
 	}
 }
 
@@ -166,6 +167,7 @@ func checkAllResponse(v *verdict) *pb.CheckAllResponse {
 		DeniedBy:     v.deniedBy,
 		RetryAfterNs: nanos(v.retryAfter),
 		DelayNs:      nanos(v.delay),
+		Undecided:    v.decisions[v.main].Undecided,
 		Checks:       make([]*pb.CheckResponse, len(v.decisions)),
 	}
 	for i := range v.decisions {

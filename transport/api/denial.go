@@ -9,10 +9,11 @@ import (
 
 // A Denial describes to a caller why a request was denied.
 type Denial struct {
-	// Main is the index of the first limit that denied.
+	// Main is the index of the first limit that denied. A denial by a bucket comes before one that is degraded.
 	Main int
 
-	// Lost reports whether the limit's holder cannot be reached and the limit's rule is to deny in that case.
+	// Lost reports whether the limit's holder did not answer, and nothing else decided in its place. That is so if the
+	// decision is Undecided, or if the limit's rule is to deny in that case. The caller may be within its limit.
 	Lost bool
 
 	// Detail gives the reason, for people.
@@ -31,7 +32,10 @@ func Deny(met []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) De
 	a := &met[d.Main]
 	limit := a.Limit.String()
 	switch onLost, cost := rule(d.Main); {
-	case a.Decision.Degraded && onLost == bucket.Deny:
+	case a.Decision.Undecided:
+		d.Lost, d.After = true, min(max(d.After, time.Second), time.Minute)
+		d.Detail = "the node that holds the limit " + a.Name + " did not answer in time; the request may be within the limit, so try again soon"
+	case a.Decision.Degraded && onLost == bucket.Deny && cost <= a.Limit.Burst:
 		d.Lost, d.After = true, min(max(d.After, time.Second), time.Minute)
 		d.Detail = "the node that holds the limit " + a.Name + " cannot be reached; try again soon"
 	case a.Limit.Window == bucket.DenyAll:

@@ -56,6 +56,9 @@ func appendDecision(b []byte, d *bucket.Decision, limit string, source bucket.So
 	b = append(b, source.String()...)
 	b = append(b, `","denied_by":`...)
 	b = appendText(b, deniedBy)
+	if d.Undecided {
+		b = append(b, `,"undecided":true`...)
+	}
 	if d.Delay > 0 {
 		b = append(b, `,"delay_ms":`...)
 		b = strconv.AppendInt(b, Milliseconds(d.Delay), 10)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -49,6 +50,7 @@ func NewGRPC(l Limiter, c Config, opts ...grpc.ServerOption) *grpc.Server {
 		limits:   newLimits(),
 		turns:    newTurns(c),
 		inFlight: int64(c.MaxInFlight),
+		parked:   semaphore.NewWeighted(int64(c.MaxHeld)),
 		gate:     c.Gate,
 		stopping: c.Stopping,
 		log:      c.Log,

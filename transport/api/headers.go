@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // Applied is a limit that applies to a request, together with its decision.
@@ -64,6 +65,8 @@ const (
 // that denied, t is the time until a retry. A limit that is never refilled has no w and no t. At most ten limits are listed:
 // the first ones and the one that denied.
 //
+// A degraded decision does not describe its bucket. So it has no item in RateLimit, and no X-RateLimit-Remaining or -Reset.
+//
 // WriteHeaders sets nothing if met is empty. It does not keep met.
 func WriteHeaders(h http.Header, met []Applied) {
 	if len(met) == 0 {
@@ -79,12 +82,16 @@ func WriteHeaders(h http.Header, met []Applied) {
 	}
 	policy, state := formatItems(met, main)
 	set(headerPolicy, policy)
-	set(headerRateLimit, state)
+	if state != "" {
+		set(headerRateLimit, state)
+	}
 	m := &met[main]
 	set(headerLimit, strconv.FormatInt(m.Limit.Burst, 10))
-	set(headerRemaining, strconv.FormatInt(max(0, m.Decision.Remaining), 10))
-	if m.Decision.ResetAfter != bucket.Never {
-		set(headerReset, strconv.FormatInt(seconds(m.Decision.ResetAfter), 10))
+	if !m.Decision.Degraded {
+		set(headerRemaining, strconv.FormatInt(max(0, m.Decision.Remaining), 10))
+		if m.Decision.ResetAfter != bucket.Never {
+			set(headerReset, strconv.FormatInt(seconds(m.Decision.ResetAfter), 10))
+		}
 	}
 	if denied {
 		set(headerType, string(appendName(nil, m.Name)))
@@ -103,18 +110,14 @@ func retryAfter(d time.Duration) string {
 }
 
 // mainApplied returns the index of the first limit that denied or, if none did, of the first one with the fewest
-// tokens left.
-func mainApplied(met []Applied) int {
-	least := 0
-	for i := range met {
-		if !met[i].Decision.Allowed {
-			return i
-		}
-		if met[i].Decision.Remaining < met[least].Decision.Remaining {
-			least = i
+// tokens left. It prefers limits whose decisions are not degraded.
+func mainApplied(met []Applied) (main int) {
+	for i := 1; i < len(met); i++ {
+		if degraded.Precedes(&met[i].Decision, &met[main].Decision) {
+			main = i
 		}
 	}
-	return least
+	return main
 }
 
 // longestRetry returns the longest RetryAfter of the limits that denied.
@@ -128,7 +131,8 @@ func longestRetry(met []Applied) time.Duration {
 	return d
 }
 
-// formatItems returns the values of RateLimit-Policy and RateLimit. Both always include met[main].
+// formatItems returns the values of RateLimit-Policy and RateLimit. Both include met[main], but RateLimit leaves out
+// degraded decisions.
 func formatItems(met []Applied, main int) (policy, state string) {
 	p, s := make([]byte, 0, 128), make([]byte, 0, 128)
 	for i := range met {
@@ -136,9 +140,15 @@ func formatItems(met []Applied, main int) (policy, state string) {
 			continue
 		}
 		if i > 0 {
-			p, s = append(p, ", "...), append(s, ", "...)
+			p = append(p, ", "...)
 		}
 		p = appendPolicy(p, &met[i])
+		if met[i].Decision.Degraded {
+			continue
+		}
+		if len(s) > 0 {
+			s = append(s, ", "...)
+		}
 		s = appendState(s, &met[i])
 	}
 	return string(p), string(s)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -19,7 +20,8 @@ type service struct {
 	lender   Lender // nil for none
 	limits   *limits
 	turns    *turns
-	inFlight int64 // maximum number of checks in flight on one stream
+	inFlight int64               // maximum number of checks in flight on one stream
+	parked   *semaphore.Weighted // checks of all streams that wait for their holders, and are not in flight
 	gate     *shed.Gate
 	stopping <-chan struct{}
 	log      *slog.Logger

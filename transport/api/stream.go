@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/codes"
@@ -26,11 +27,13 @@ import (
 //
 // A check is "in flight" while the server decides on it. When there are too many, the server stops reading, and gRPC's flow
 // control slows the client down. An answer that is delayed until its turn is not in flight, so it does not block other requests.
+// Neither is a check that waits for a silent holder while the stream is crowded.
 type stream struct {
 	*service
 	rpc      pb.Noria_StreamChecksServer
 	inFlight *semaphore.Weighted
-	held     sync.WaitGroup // delayed answers; grows only while their request is in flight
+	deciding atomic.Int64   // checks that are at the limiter
+	held     sync.WaitGroup // delayed answers and parked checks; grows only while their request is in flight
 	answers  chan *pb.StreamChecksResponse
 	batches  atomic.Bool // the client sends several requests in a message, so it accepts several answers in one
 }
@@ -142,19 +145,61 @@ func (st *stream) decide(ctx context.Context, m *pb.StreamChecksRequest, weight 
 		st.inFlight.Release(weight)
 		return
 	}
-	v, err := st.checkAll(ctx, m.GetChecks())
+	v, isParked, err := st.checkOrPark(ctx, m, weight)
 	if err != nil || !st.turns.hold(ctx, v.delay) {
 		st.answer(ctx, m.GetSequence(), &v, err)
-		st.inFlight.Release(weight)
+		st.leave(weight, isParked)
 		return
 	}
 	defer st.turns.release() // only once the client has taken the answer, or delayed answers could pile up without a bound
 	st.held.Add(1)
 	defer st.held.Done()
-	st.inFlight.Release(weight)
+	st.leave(weight, isParked)
 	left, err := st.turns.sleep(ctx, v.delay)
 	v.setDelayLeft(left)
 	st.answer(ctx, m.GetSequence(), &v, err)
+}
+
+// parkAfter is the time after which a check of a crowded stream makes room for others.
+const parkAfter = 50 * time.Millisecond
+
+// checkOrPark decides on m within its timeout. If that takes long while half of the stream's room is taken, it moves the weight
+// of m from inFlight to the server's semaphore parked. The caller must pass isParked to leave.
+func (st *stream) checkOrPark(ctx context.Context, m *pb.StreamChecksRequest, weight int64) (v verdict, isParked bool, err error) {
+	if timeout := time.Duration(m.GetTimeoutNs()); timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	defer st.deciding.Add(-weight)
+	if st.deciding.Add(weight) <= st.service.inFlight/2 { // saves the timer
+		v, err = st.checkAll(ctx, m.GetChecks())
+		return v, false, err
+	}
+	parked := make(chan bool, 1)
+	timer := time.AfterFunc(parkAfter, func() { parked <- st.park(weight) })
+	v, err = st.checkAll(ctx, m.GetChecks())
+	return v, !timer.Stop() && <-parked, err
+}
+
+// park moves weight from inFlight to parked, and reports whether there was room.
+func (st *stream) park(weight int64) bool {
+	if !st.parked.TryAcquire(weight) {
+		return false
+	}
+	st.held.Add(1)
+	st.inFlight.Release(weight)
+	return true
+}
+
+// leave releases the weight of a request.
+func (st *stream) leave(weight int64, isParked bool) {
+	if !isParked {
+		st.inFlight.Release(weight)
+		return
+	}
+	st.parked.Release(weight)
+	st.held.Done()
 }
 
 // answer sends the answer to checks.

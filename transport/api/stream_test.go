@@ -196,11 +196,11 @@ func (s *slow) Check(ctx context.Context, r bucket.Request) (bucket.Decision, er
 	return s.fake.Check(ctx, r)
 }
 
-// No more than MaxInFlight checks of a stream are decided on at once. The others wait at the client.
+// No more than MaxInFlight checks of a stream are decided on at once, besides MaxHeld slow ones. The others wait at the client.
 func TestStreamInFlight(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := &slow{fake: newFake(t)}
-		conn, _ := serve(t, s, Config{MaxInFlight: 1200})
+		conn, _ := serve(t, s, Config{MaxInFlight: 1200, MaxHeld: 100})
 		stream, err := pb.NewNoriaClient(conn).StreamChecks(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -218,8 +218,8 @@ func TestStreamInFlight(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got, took := s.most.Load(), time.Since(start); got != 1200 || took != 3*time.Second {
-			t.Errorf("%d in flight at most and done after %v, want 1200 and 3s", got, took)
+		if got, took := s.most.Load(), time.Since(start); got != 1300 || took < 3*time.Second || took > 3*time.Second+3*parkAfter {
+			t.Errorf("%d in flight at most and done after %v, want 1300 and 3s", got, took)
 		}
 	})
 }

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // A verdict is the decision on a whole request. If the request has several checks, all are charged or none.
 type verdict struct {
 	allowed    bool
-	deniedBy   string        // label of the first denied check; empty if none was denied
+	deniedBy   string        // label of the main check; empty if none was denied
 	main       int           // index of the check that the caller should look at first
 	source     bucket.Source // degraded if any decision is degraded, else the source of the main check's decision
 	retryAfter time.Duration // the longest among the denied checks
@@ -65,18 +66,14 @@ func newVerdict(checks []check, ds bucket.Decisions) verdict {
 }
 
 // mainIndex returns the index of the first decision that denies or, if none does, of the first one with the fewest
-// tokens left.
-func mainIndex(ds bucket.Decisions) int {
-	if i := ds.DeniedBy(); i >= 0 {
-		return i
-	}
-	least := 0
-	for i := range ds {
-		if ds[i].Remaining < ds[least].Remaining {
-			least = i
+// tokens left. It prefers decisions that are not degraded.
+func mainIndex(ds bucket.Decisions) (main int) {
+	for i := 1; i < len(ds); i++ {
+		if degraded.Precedes(&ds[i], &ds[main]) {
+			main = i
 		}
 	}
-	return least
+	return main
 }
 
 // sourceOf returns the source of d for callers.

@@ -30,9 +30,9 @@
 //	X-Ratelimit-Type: ip
 //
 // The status is 200 or 429, with the headers of api.WriteHeaders. It is 401 if credentials are invalid, 404 if the
-// policy has no such route, and 503 if a limit with on_lost: deny cannot reach its holder. With ?deny=403 a denial
-// has the status 403; nginx needs that, because it turns most other statuses into 500. Any method is accepted, and
-// the body is ignored.
+// policy has no such route, and 503 if the request is undecided or a limit with on_lost: deny has lost its holder. With
+// ?deny=403 a denial has the status 403; nginx needs that, because it turns most other statuses into 500. Any
+// method is accepted, and the body is ignored.
 //
 // The caller's identity and address are found in the same way as at a gateway, by identities, trusted_proxies,
 // client_header and ipv6_bits. The proxy describes the original request in X-Forwarded-Method, -Uri, -Host and -For,

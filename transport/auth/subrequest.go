@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // A subRequest is one request for permission.
@@ -137,9 +138,14 @@ func (q *subRequest) decide(ctx context.Context, firm int) *refusal {
 
 // askShadows asks the shadow limits, each by itself.
 func (q *subRequest) askShadows(ctx context.Context, firm int) {
+	if firm == len(q.reqs) {
+		return
+	}
+	ctx, cancel := degraded.WithSideWait(ctx)
+	defer cancel()
 	for i := firm; i < len(q.reqs); i++ {
 		// Shadow limits never deny, so errors do not matter.
-		if d, err := q.handler.config.Limiter.Check(ctx, q.reqs[i]); err == nil && !d.Allowed {
+		if d, err := q.handler.config.Limiter.Check(ctx, q.reqs[i]); err == nil && !d.Allowed && !d.Undecided {
 			q.shadow = append(q.shadow, q.limits[i].Name)
 		}
 	}

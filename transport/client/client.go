@@ -64,11 +64,12 @@ type Config struct {
 	Targets []string
 
 	// MaxInFlight is the maximum number of concurrent calls. Further calls wait until others are answered. Default:
-	// 1,000, which is how many a node decides on at once.
+	// 10,000, so that calls that wait for one silent holder leave room for the others.
 	MaxInFlight int
 
-	// Timeout is the longest time that a call waits for an answer, even if its ctx allows more. Default: 1s with
-	// Degrade, else no limit. With a lower value a client gives up on answers that a slow node would still have sent.
+	// Timeout is the longest time that a call waits for an answer, even if its ctx allows more. The node gets that deadline
+	// too. Default: no limit. With Degrade the default is 1s, but a check waits for up to 10s while its node is alive, so that
+	// a failed holder can be replaced. With a lower value a client gives up on answers that a slow node would still have sent.
 	Timeout time.Duration
 
 	// Degrade makes the client decide on checks by their OnLost rules if no node answers within Timeout, as a node
@@ -97,7 +98,7 @@ type Config struct {
 
 // The defaults and bounds of a client.
 const (
-	defaultInFlight = 1000
+	defaultInFlight = 10_000
 	pingEvery       = 10 * time.Second // to an idle node; nodes refuse more frequent pings
 	pingWait        = 3 * time.Second  // for the answer to a ping; without one the connection is closed
 	connectWait     = 2 * time.Second  // for a connection
@@ -113,6 +114,7 @@ type Client struct {
 	current  atomic.Int64 // number of switches to another node; modulo len(nodes) it is the index of the current node
 	closed   atomic.Bool
 	timeout  time.Duration // 0 for none
+	probes   bool          // for checks, timeout applies only while the node is silent
 	fallback *fallback     // nil without Config.Degrade
 	lines    *limiter.Lines
 	leases   *leases // nil with Config.NoLeases
@@ -129,13 +131,14 @@ func New(c Config) (*Client, error) {
 	if c.MaxInFlight < 0 {
 		return nil, fmt.Errorf("%w: %d calls in flight; want 1 or more, or 0 for %d", ErrConfig, c.MaxInFlight, defaultInFlight)
 	}
+	probes := false
 	switch {
 	case c.Timeout < 0:
 		return nil, fmt.Errorf("%w: Timeout is %v; want more than 0, or 0 for the default", ErrConfig, c.Timeout)
 	case c.Clients < 0:
 		return nil, fmt.Errorf("%w: %d clients; want 1 or more, or 0 where it is not known", ErrConfig, c.Clients)
 	case c.Degrade && c.Timeout == 0:
-		c.Timeout = degradeAfter
+		c.Timeout, probes = degradeAfter, true
 	}
 	own := []grpc.DialOption{
 		grpc.WithTransportCredentials(socket.Credentials(insecure.NewCredentials())),
@@ -149,7 +152,7 @@ func New(c Config) (*Client, error) {
 		own = append(own, grpc.WithPerRPCCredentials(bearer.Credentials{Token: c.Token, Plain: c.TLS == nil}))
 	}
 	own = append(own, c.DialOptions...)
-	client := &Client{inFlight: semaphore.NewWeighted(int64(c.MaxInFlight)), timeout: c.Timeout, lines: limiter.NewLines(maxWaiting)}
+	client := &Client{inFlight: semaphore.NewWeighted(int64(c.MaxInFlight)), timeout: c.Timeout, probes: probes, lines: limiter.NewLines(maxWaiting)}
 	if c.Degrade {
 		client.fallback = newFallback(c.Clients)
 	}
@@ -194,7 +197,7 @@ func (c *Client) Close() error {
 
 // Check takes the cost of r from its bucket, or denies r, as cluster.Node.Check does. A denial is returned as a
 // Decision, not as an error. Check blocks until a node answers, no node can be reached, or ctx ends. If a lease
-// decides, it does not block.
+// decides, it does not block. If the key's holder is still silent shortly before ctx's deadline, the Decision is Undecided.
 //
 // If a node hangs, the client switches to another one as soon as the ctx of a waiting caller ends, or after 13 s at the
 // latest. A call tries one node after the other as long as it is certain that nothing was taken. If r has an ID, it
@@ -242,11 +245,9 @@ func (c *Client) askAll(ctx context.Context, rs []bucket.Request) (bucket.Decisi
 	if c.closed.Load() {
 		return nil, ErrClosed
 	}
-	short, cancel := c.withTimeout(ctx)
-	answer, err := c.ask(short, &q)
-	cancel()
+	answer, err := c.askInTime(ctx, &q)
 	if err != nil && c.fallback != nil && isLost(err) && ctx.Err() == nil {
-		return c.fallback.decide(time.Now(), rs)
+		return c.fallback.decide(time.Now(), rs, errors.Is(err, context.DeadlineExceeded))
 	}
 	if err != nil {
 		return nil, err
@@ -284,7 +285,7 @@ func (c *Client) ask(ctx context.Context, what *call) (*pb.StreamChecksResponse,
 	defer c.inFlight.Release(1)
 	for tried := 1; ; tried++ {
 		at, q := c.current.Load(), &call{
-			checks: what.checks, lend: what.lend, bytes: what.bytes, repeats: what.repeats, done: make(chan struct{}),
+			checks: what.checks, lend: what.lend, bytes: what.bytes, repeats: what.repeats, deadline: what.deadline, done: make(chan struct{}),
 		}
 		answer, err := c.nodes[at%int64(len(c.nodes))].ask(ctx, q)
 		switch {

@@ -80,6 +80,7 @@ func decisionOf(m *pb.CheckResponse) bucket.Decision {
 		ResetAfter: durationOf(m.GetResetAfterNs()),
 		Delay:      durationOf(m.GetDelayNs()),
 		Node:       m.GetNode(),
+		Undecided:  m.GetUndecided(),
 	}
 	switch m.GetSource() {
 	case pb.Source_SOURCE_LEASE:

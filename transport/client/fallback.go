@@ -35,8 +35,9 @@ type share struct {
 }
 
 const (
-	fallbackRetry = time.Second // RetryAfter if the wait is unknown
-	maxShares     = 10_000      // once there are this many, requests with new keys are denied
+	fallbackRetry    = time.Second // RetryAfter if the wait is unknown
+	maxFallbackRetry = time.Minute // a node may be back long before a share has a token
+	maxShares        = 10_000      // once there are this many, requests with new keys are denied
 )
 
 func newFallback(clients int) *fallback { return &fallback{clients: clients} }
@@ -58,8 +59,9 @@ func (a *fallback) onAnswer() {
 	a.down.Store(false)
 }
 
-// decide answers rs, all or nothing, at the time now. It returns an error for a request that no node would accept.
-func (a *fallback) decide(now time.Time, rs []bucket.Request) (bucket.Decisions, error) {
+// decide answers rs, all or nothing, at the time now. It returns an error for a request that no node would accept. If
+// the flag timedOut is set, a node may still have answered, so denials are Undecided.
+func (a *fallback) decide(now time.Time, rs []bucket.Request, timedOut bool) (bucket.Decisions, error) {
 	for i := range rs {
 		if err := rs[i].Check(); err != nil {
 			return nil, status.Error(codes.InvalidArgument, err.Error())
@@ -80,6 +82,9 @@ func (a *fallback) decide(now time.Time, rs []bucket.Request) (bucket.Decisions,
 			before = append(before, undo{sh, sh.Bucket})
 		}
 		all[i] = decideOne(at, sh, &rs[i])
+		if d := &all[i]; timedOut && !d.Allowed {
+			d.Undecided, d.Remaining, d.RetryAfter = true, 0, fallbackRetry
+		}
 	}
 	if !all.Allowed() {
 		for i := len(before) - 1; i >= 0; i-- { // a key may occur twice
@@ -105,6 +110,7 @@ func decideOne(now bucket.Instant, sh *share, r *bucket.Request) bucket.Decision
 	if !d.Allowed && (d.RetryAfter == 0 || d.RetryAfter == bucket.Never) {
 		d.RetryAfter = fallbackRetry
 	}
+	d.RetryAfter = min(d.RetryAfter, maxFallbackRetry)
 	return d
 }
 

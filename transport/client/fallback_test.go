@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
@@ -174,6 +175,25 @@ func TestLimiter(t *testing.T) {
 		}
 		if d, err := l.Peek(ctx, "k"); err != nil || d.Remaining != 10 {
 			t.Errorf("Peek = %+v, %v", d, err)
+		}
+	})
+}
+
+// With Degrade and no Timeout, a check outwaits a node that is alive. It is decided by its rule after a second if the node hangs.
+func TestDegradeWaitsOnlyForLivingNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newFleet(t, "a:1")
+		f.nodes["a:1"].blocked = make(chan struct{})
+		time.AfterFunc(4*time.Second, func() { close(f.nodes["a:1"].blocked) })
+		r := bucket.Request{Key: "k", Limit: limit(t, "10/d"), Cost: 1}
+		if d, err := f.of(client.Config{Degrade: true}, "a:1").Check(t.Context(), r); err != nil || !d.Allowed || d.Degraded {
+			t.Errorf("Check at a node that takes 4s = %+v, %v; want its decision", d, err)
+		}
+		f.nodes["hangs:1"] = &node{door: bufconn.Listen(1)} // nobody accepts its connections
+		began := time.Now()
+		d, err := f.of(client.Config{Degrade: true, Clients: 2}, "hangs:1").Check(t.Context(), r)
+		if took := time.Since(began); err != nil || !d.Undecided || d.RetryAfter != time.Second || took != time.Second {
+			t.Errorf("Check at a node that hangs = %+v, %v after %v; want it undecided after 1s", d, err, took)
 		}
 	})
 }

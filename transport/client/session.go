@@ -51,10 +51,11 @@ type nodeConn struct {
 
 // A call is one request of a stream.
 type call struct {
-	checks  []*pb.CheckRequest
-	lend    *pb.LendRequest // sent in place of checks, or nil
-	bytes   int
-	repeats bool // it may be sent twice
+	checks   []*pb.CheckRequest
+	lend     *pb.LendRequest // sent in place of checks, or nil
+	bytes    int
+	repeats  bool      // it may be sent twice
+	deadline time.Time // of its caller; zero for none
 
 	sequence uint64 // 0 until it is sent; guarded by its session's mu
 
@@ -95,8 +96,9 @@ func (w *nodeConn) session() *session {
 
 // A session is one stream to a node.
 type session struct {
-	wake  chan struct{} // has a value if the writer has to look at the queue again
-	heard atomic.Int64  // number of messages received
+	wake   chan struct{} // has a value if the writer has to look at the queue again
+	heard  atomic.Int64  // number of messages received
+	probed atomic.Int64  // heard+1 at the time of the last probe
 
 	mu    sync.Mutex
 	queue []*call          // not sent yet; guarded by mu
@@ -242,7 +244,7 @@ func (s *session) nextMessage() *pb.StreamChecksRequest {
 		}
 		taken++
 		s.next++
-		m := &pb.StreamChecksRequest{Sequence: s.next, Checks: q.checks, Lend: q.lend}
+		m := &pb.StreamChecksRequest{Sequence: s.next, Checks: q.checks, Lend: q.lend, TimeoutNs: timeoutOf(q.deadline)}
 		q.sequence, s.sent[s.next] = s.next, q
 		if first == nil {
 			first = m
@@ -270,6 +272,9 @@ func (s *session) deliver(m *pb.StreamChecksResponse) {
 		q.err = status.Error(codes.Code(e.GetCode()), e.GetMessage())
 		if codes.Code(e.GetCode()) == codes.ResourceExhausted { // in a stream there is no other reason for this code
 			q.err = transport.Overloaded()
+		}
+		if codes.Code(e.GetCode()) == codes.DeadlineExceeded && !q.deadline.IsZero() {
+			q.err = context.DeadlineExceeded
 		}
 		if codes.Code(e.GetCode()) == codes.Unavailable {
 			q.err = wrapUndecided(q.err)

@@ -42,6 +42,7 @@ type accessLine struct {
 	Model    string      `json:"model,omitempty"`
 	Tool     string      `json:"tool,omitempty"` // for a batch, the first tool that it calls
 	Tokens   *accessSums `json:"tokens,omitempty"`
+	Reason   string      `json:"reason,omitempty"`    // why the gateway answered the request itself
 	DeniedBy string      `json:"denied_by,omitempty"` // name of the limit that refused the request
 	Shadow   []string    `json:"shadow,omitempty"`    // shadow limits that would have refused the request
 	In       int64       `json:"bytes_in,omitempty"`
@@ -222,7 +223,7 @@ func (x *exchange) logAccess(n *statusRecorder, r *http.Request) {
 		line.Identity, line.Tier, line.Org = clipText(c.ID), clipText(c.Tier), clipText(c.Org)
 		line.Namesake = c.Namesake
 	}
-	line.Tool = clipText(x.carried.Tool())
+	line.Tool, line.Reason = clipText(x.carried.Tool()), x.reason
 	line.Shadow, line.Out, line.Queued = x.shadow, x.outcome.bytes, milliseconds(x.queued)
 	if x.progress != nil && x.progress.client.isCut() {
 		line.Stalled, line.Left = true, true

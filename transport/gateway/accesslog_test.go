@@ -70,11 +70,11 @@ func TestAccessLog(t *testing.T) {
 			},
 			{
 				"time": at(time.Second), "route": "openai", "method": "POST", "path": "/v1/chat/completions", "status": 429.0, "client_ip": "192.0.2.7", "identity": "ann",
-				"model": "m", "denied_by": "tokens", "bytes_in": float64(len(chat(5000, ""))), "took_ms": 0.0,
+				"model": "m", "reason": "denied", "denied_by": "tokens", "bytes_in": float64(len(chat(5000, ""))), "took_ms": 0.0,
 			},
-			{"time": at(time.Second), "method": "GET", "path": "/nowhere", "status": 404.0, "took_ms": 0.0},
+			{"time": at(time.Second), "method": "GET", "path": "/nowhere", "status": 404.0, "reason": "no-route", "took_ms": 0.0},
 			{
-				"time": at(time.Second), "route": "openai", "method": "POST", "path": "/v1/chat/completions", "status": 400.0, "client_ip": "192.0.2.7", "identity": "ann",
+				"time": at(time.Second), "route": "openai", "method": "POST", "path": "/v1/chat/completions", "status": 400.0, "reason": "bad-request", "client_ip": "192.0.2.7", "identity": "ann",
 				"bytes_in": 8.0, "took_ms": 0.0,
 			},
 			{"time": at(time.Second), "route": "web", "method": "GET", "path": "/web", "status": 400.0, "client_ip": "192.0.2.7", "tier": "anonymous", "answer_ms": 1000.0, "took_ms": 1000.0},

@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // prepareRequests fills x.limitRequests with a request for each limit in x.met.
@@ -163,7 +164,7 @@ func (x *exchange) denyExcess(ctx context.Context, firm []limitRequest) (bucket.
 			return nil, err
 		}
 		if ds[i] = d; a.exceedsBurst() {
-			ds[i].Allowed, ds[i].RetryAfter = false, bucket.Never
+			degraded.DenyForever(&ds[i])
 		}
 	}
 	return ds, nil
@@ -181,11 +182,16 @@ func (x *exchange) recordReservations(firm []limitRequest, ds bucket.Decisions) 
 
 // askShadowLimits asks each shadow limit by itself.
 func (x *exchange) askShadowLimits(ctx context.Context, all []limitRequest) {
+	if len(all) == 0 {
+		return
+	}
+	ctx, cancel := degraded.WithSideWait(ctx)
+	defer cancel()
 	for i := range all {
 		a := &all[i]
 		d, err := x.gateway.config.Limiter.Check(ctx, a.req)
 		switch {
-		case err != nil: // a shadow limit decides nothing
+		case err != nil, d.Undecided: // a shadow limit decides nothing
 			a.req.Cost = 0
 		case !d.Allowed:
 			a.req.Cost = 0 // nothing was taken

@@ -134,7 +134,7 @@ func (x *exchange) hasSpent(ctx context.Context) bool {
 		return false
 	}
 	for i := range ds {
-		if d := &ds[i]; !d.Allowed || !d.Degraded && d.Remaining < x.limitRequests[i].req.Cost {
+		if d := &ds[i]; !d.Degraded && (!d.Allowed || d.Remaining < x.limitRequests[i].req.Cost) {
 			return true
 		}
 	}

@@ -47,6 +47,7 @@ type exchange struct {
 	caller      *policy.Caller // nil until it is known
 	client      netip.Addr     // cut to its network; the zero Addr until it is known
 	deniedBy    string         // name of the limit that refused the request
+	reason      string         // why the gateway answered the request itself
 	queued      time.Duration
 	answerBegan time.Time // when the upstream's answer began, or zero
 }

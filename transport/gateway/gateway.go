@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -233,7 +234,9 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if f, none := unserved(w.Header(), route, r); none {
 		writeProblem(w, f)
 		if seen != nil {
-			g.access.queueLine(seen.newLine(r))
+			line := seen.newLine(r)
+			line.Reason = strings.TrimPrefix(f.Type, problemPrefix)
+			g.access.queueLine(line)
 		}
 		return
 	}

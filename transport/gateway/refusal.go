@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -172,6 +174,9 @@ func (x *exchange) newDenial(r *http.Request, firm []limitRequest) refusal {
 		Limit: a.Limit.String(), DeniedBy: a.Name, RetryAfterMS: &ms, tokens: firm[d.Main].limit.Unit == policy.LLMTokens, after: d.After,
 	}
 	x.deniedBy = a.Name
+	if a.Decision.Degraded && !a.Decision.Undecided && d.After != bucket.Never {
+		x.reason = "degraded"
+	}
 	f.quota = isQuota(a.Limit) && firm[d.Main].req.Cost <= a.Limit.Burst && d.After > time.Minute
 	if a.Decision.MayReturn(firm[d.Main].req.Cost) && d.After <= time.Minute {
 		f.Detail = "requests in progress have reserved the rest of the limit " + a.Name + " of " + f.Limit +
@@ -219,6 +224,7 @@ func (x *exchange) refuse(w http.ResponseWriter, r *http.Request, f refusal) {
 		w.WriteHeader(statusClientGone)
 		return
 	}
+	x.reason = cmp.Or(x.reason, strings.TrimPrefix(f.Type, problemPrefix))
 	w = x.makeReadable(w, r)
 	h := w.Header()
 	x.writeHeaders(h)
@@ -276,7 +282,7 @@ func (x *exchange) llmBudgets() (b llm.Budgets) {
 	for i := range x.applied {
 		a := &x.applied[i]
 		d := &a.Decision
-		if wasNotAsked(*a) {
+		if wasNotAsked(*a) || d.Degraded {
 			continue
 		}
 		left := &llm.Budget{Limit: a.Limit.Burst, Remaining: d.Remaining, Reset: d.ResetAfter}

@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
+	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // answer decides on m, which arrived at now.
@@ -75,6 +76,9 @@ func (s *Server) decide(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 	if err != nil {
 		return nil, err
 	}
+	if d.Undecided {
+		return nil, transport.ErrUndecided
+	}
 	if m.GetAlgorithm() == pb.Algorithm_TOKEN_BUCKET && !d.Degraded {
 		switch {
 		case empty:
@@ -85,6 +89,8 @@ func (s *Server) decide(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 			s.unlock(ctx, m)
 		}
 	}
+	r.Cost = max(r.Cost, 0)
+	d.Remaining = degraded.Remaining(&r, &d)
 	return responseOf(m, l, &d, now), nil
 }
 
@@ -129,7 +135,9 @@ func (s *Server) check(ctx context.Context, r bucket.Request) (bucket.Decision, 
 		r.Cost = 0
 	}
 	d, err := s.limiter.Check(ctx, r)
-	d.Allowed = d.Allowed && !tooMuch
+	if tooMuch {
+		degraded.DenyForever(&d)
+	}
 	return d, err
 }
 
@@ -174,6 +182,9 @@ func responseOf(m *pb.RateLimitReq, l bucket.Limit, d *bucket.Decision, now time
 	}
 	if d.Node != "" {
 		out.Metadata = map[string]string{"owner": d.Node}
+		if d.Degraded {
+			out.Metadata["degraded"] = "true"
+		}
 	}
 	return out
 }
@@ -204,6 +215,8 @@ type uncounted interface {
 // checkLock requests cost tokens of the lock of m, whose limit is l.
 func (s *Server) checkLock(ctx context.Context, m *pb.RateLimitReq, l bucket.Limit, cost int64) (bucket.Decision, error) {
 	r := bucket.Request{Key: keyAs(kindLock, m), Limit: l, Cost: cost}
+	ctx, cancel := degraded.WithSideWait(ctx)
+	defer cancel()
 	if u, ok := s.limiter.(uncounted); ok {
 		return u.CheckUncounted(ctx, r)
 	}
@@ -213,7 +226,7 @@ func (s *Server) checkLock(ctx context.Context, m *pb.RateLimitReq, l bucket.Lim
 // lock locks m's bucket, whose limit is l.
 func (s *Server) lock(ctx context.Context, m *pb.RateLimitReq, l bucket.Limit) {
 	d, err := s.checkLock(ctx, m, l, l.Burst)
-	if err == nil && !d.Allowed && d.Remaining > 0 { // it was locked under a lower limit
+	if err == nil && !d.Allowed && !d.Degraded && d.Remaining > 0 { // it was locked under a lower limit
 		_, _ = s.checkLock(ctx, m, l, d.Remaining)
 	}
 }
@@ -226,5 +239,7 @@ func (s *Server) isLocked(ctx context.Context, m *pb.RateLimitReq, l bucket.Limi
 
 // unlock unlocks m's bucket.
 func (s *Server) unlock(ctx context.Context, m *pb.RateLimitReq) {
+	ctx, cancel := degraded.WithSideWait(ctx)
+	defer cancel()
 	_ = s.limiter.Reset(ctx, keyAs(kindLock, m)) // after an error, the lock ends with its window
 }

@@ -35,7 +35,8 @@
 // older versions do not.
 //
 // The requests of a call, up to 1,000, are decided on separately. Requests for the same bucket are decided on in
-// their order. An error in one of them is returned in its answer, with the text that Gubernator uses.
+// their order. An error in one of them is returned in its answer, with the text that Gubernator uses. A request whose
+// holder does not answer in time gets such an error, and not OVER_LIMIT.
 package gubernator
 
 import (

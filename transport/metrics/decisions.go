@@ -128,7 +128,10 @@ func (o outcome) String() string { return [...]string{"allowed", "denied", "unch
 const sources = int(bucket.FromDegraded) + 1
 
 // A tally counts the decisions of one limit.
-type tally [outcomes][sources]atomic.Uint64
+type tally struct {
+	decided   [outcomes][sources]atomic.Uint64
+	undecided atomic.Uint64 // the denials among them that are undecided
+}
 
 // A settlement is the result of settling a reservation.
 type settlement uint8
@@ -200,7 +203,7 @@ func (w *way) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {
 			continue
 		}
 		w.of.paths[w.of.pathOf(&c.Decision)].Observe(c.Took.Seconds())
-		if c.Request.Cost == 0 {
+		if c.Request.Cost == 0 && !c.Decision.Undecided {
 			continue // it takes nothing
 		}
 		if t == nil || w.limit != nil { // if the names of limits are unknown, all keys have the same tally
@@ -312,9 +315,9 @@ func (d *Decisions) pathOf(e *bucket.Decision) path {
 }
 
 // countDecision counts e, the decision on r. The argument all is true if every request of the same check was allowed.
-// Requests that take nothing are not counted.
+// Requests that take nothing are counted only if they are undecided.
 func (w *way) countDecision(r *bucket.Request, e *bucket.Decision, all bool) {
-	if r.Cost > 0 {
+	if r.Cost > 0 || e.Undecided {
 		w.tallyOfKey(r.Key).record(e, all)
 	}
 }
@@ -332,7 +335,10 @@ func (t *tally) record(e *bucket.Decision, all bool) {
 		from = bucket.FromDegraded
 	}
 	if int(from) < sources {
-		t[what][from].Add(1)
+		t.decided[what][from].Add(1)
+	}
+	if e.Undecided {
+		t.undecided.Add(1)
 	}
 }
 

@@ -41,6 +41,9 @@ func (scripted) Check(_ context.Context, r bucket.Request) (bucket.Decision, err
 	case "denial":
 		d.Source = bucket.FromDenial
 		return d, nil
+	case "late":
+		d.Degraded, d.Undecided = true, true
+		return d, nil
 	case "lost":
 		d.Allowed, d.Degraded = true, true
 		return d, nil
@@ -353,4 +356,30 @@ func BenchmarkCount(b *testing.B) {
 			l.CheckEach(ctx, checks)
 		}
 	})
+}
+
+// Undecided requests are counted for their limit, even if they take nothing. Other degraded answers and denials are not.
+func TestUndecidedIsCounted(t *testing.T) {
+	d := metrics.NewDecisions("a")
+	l := d.Limiter("rls", scripted{}, firstPart)
+	for _, r := range []bucket.Request{{Key: "ip/late", Cost: 1}, {Key: "ip/late"}, {Key: "ip/lost", Cost: 1}, {Key: "user/denial", Cost: 1}} {
+		_, _ = l.Check(t.Context(), r)
+	}
+	m := everything()
+	m.Decisions = d
+	all, err := metrics.New(func() *metrics.Moment { return m }).Registry(d).Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, f := range all {
+		for _, one := range f.GetMetric() {
+			if f.GetName() == "noria_decisions_undecided_total" {
+				got = append(got, fmt.Sprint(one.GetLabel()[0].GetValue(), "=", one.GetCounter().GetValue()))
+			}
+		}
+	}
+	if want := "ip=2 user=0"; strings.Join(got, " ") != want {
+		t.Errorf("undecided requests by limit: %v, want %s", got, want)
+	}
 }

@@ -17,9 +17,9 @@ type Totals struct{ Allowed, Denied, Degraded uint64 }
 // them that were answered without a holder.
 func (d *Decisions) Totals() (all Totals) {
 	d.each(func(_, _ string, t *tally) {
-		for o := range t {
-			for s := range t[o] {
-				n := t[o][s].Load()
+		for o := range t.decided {
+			for s := range t.decided[o] {
+				n := t.decided[o][s].Load()
 				switch outcome(o) {
 				case allowed:
 					all.Allowed += n
@@ -78,14 +78,20 @@ func decisionsTable() []Metric {
 					return
 				}
 				m.Decisions.each(func(way, limit string, t *tally) {
-					for o := range t {
-						for s := range t[o] {
-							if n := t[o][s].Load(); n > 0 || outcome(o) != uncharged && bucket.Source(s) == bucket.FromHolder {
+					for o := range t.decided {
+						for s := range t.decided[o] {
+							if n := t.decided[o][s].Load(); n > 0 || outcome(o) != uncharged && bucket.Source(s) == bucket.FromHolder {
 								put(float64(n), way, limit, outcome(o).String(), bucket.Source(s).String())
 							}
 						}
 					}
 				})
+			}),
+		counters("noria_decisions_undecided_total", "Requests to limits that were refused because their time ran out while a holder might still have answered, by way in and limit. The callers may have been within their limits. noria_decisions_total counts them as denied and degraded.",
+			[]string{"way", "limit"}, func(m *Moment, put put) {
+				if m.Decisions != nil {
+					m.Decisions.each(func(way, limit string, t *tally) { put(float64(t.undecided.Load()), way, limit) })
+				}
 			}),
 		counters("noria_check_errors_total", "Requests that were not decided, by way in and gRPC code: Canceled if the client went away, Unavailable if the node is not ready.", []string{"way", "code"}, func(m *Moment, put put) {
 			if m.Decisions == nil {

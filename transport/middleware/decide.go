@@ -9,6 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // A guard decides on requests by a Checker.
@@ -54,6 +55,8 @@ func isShadow(m Met) bool { return m.Shadow }
 
 // countShadows checks the shadow limits among the given ones, and ignores their decisions.
 func (g *guard) countShadows(ctx context.Context, met []Met) {
+	ctx, cancel := degraded.WithSideWait(ctx)
+	defer cancel()
 	for i := range met {
 		if !met[i].Shadow {
 			continue
@@ -105,7 +108,7 @@ func (g *guard) denyExcess(ctx context.Context, met []Met) (bucket.Decisions, er
 	}
 	for i := range met {
 		if exceedsBurst(met[i]) {
-			ds[i].Allowed, ds[i].RetryAfter = false, bucket.Never
+			degraded.DenyForever(&ds[i])
 		}
 	}
 	return ds, nil

@@ -56,7 +56,7 @@ type Config struct {
 	Checker Checker
 
 	// FailOpen lets requests pass if Checker returns an error. Default: they get 503, or UNAVAILABLE. If only a
-	// limit's holder cannot be reached, the limit's OnLost rule applies instead.
+	// limit's holder cannot be reached, the limit's OnLost rule applies instead, and an Undecided request gets 503.
 	FailOpen bool
 
 	// Refuse answers HTTP requests that are refused, for services whose errors have a form of their own. Retry-After

@@ -48,9 +48,10 @@ func (f *Fleet) NewLimiter(c limiter.Config) (*Limiter, error) {
 	return &Limiter{limiter: l, queues: c.Limit.Queue > 0}, nil
 }
 
-// Allow takes one token of key, and reports whether there was one. If the holder of the key does not answer, the
-// limit's OnLost rule decides, so there is always an answer after half a second at most. If ctx has ended, the answer
-// is false. If the limit has a queue, Allow returns when it is the caller's turn.
+// Allow takes one token of key, and reports whether there was one. If the holder of the key is silent, the limit's
+// OnLost rule may admit the request. Otherwise Allow waits for the holder or its successor, until ctx's deadline or by default
+// for some seconds. After that, or if ctx has ended, the answer is false: Take shows whether it is Undecided.
+// If the limit has a queue, Allow returns when it is the caller's turn.
 //
 // If a key is used often and its limit has a burst of 100 or more, nodes borrow tokens. When the bucket is nearly
 // empty, its last tokens may be on their way to a node. Allow then returns false at that node until they arrive, up

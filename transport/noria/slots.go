@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
+	"github.com/noriahq/noria/transport"
 )
 
 // Errors of Slots.Run, besides those of the function that it calls.
@@ -17,6 +18,13 @@ var (
 	ErrBusy     = errors.New("all slots are taken")
 	ErrSlotLost = errors.New("the slot was lost") // another caller may have the slot
 )
+
+// An undecidedError is the error of Slots.Run if it is unknown whether a slot is free.
+type undecidedError struct{}
+
+func (undecidedError) Error() string { return transport.ErrUndecided.Error() }
+
+func (undecidedError) Unwrap() []error { return []error{transport.ErrUndecided, ErrBusy} }
 
 // Slots limit how many functions run at the same time for each key, over all nodes of a fleet. Fleet.Slots and
 // Fleet.NewSlots return one. Its methods are safe for concurrent use. Keys follow the same rules as those of a
@@ -64,7 +72,8 @@ const (
 )
 
 // Run calls work while it holds a slot of key, and returns work's error. If all slots are taken, it returns ErrBusy at once
-// and does not call work. Other errors are those of limiter.Limiter.Reserve.
+// and does not call work. If the holder of key does not answer in time, the error wraps both ErrBusy and
+// transport.ErrUndecided. Other errors are those of limiter.Limiter.Reserve.
 //
 // Run keeps the slot for as long as work takes, and gives it back even if work panics. If the slot is lost, because this
 // process was frozen or reached no node for too long, the context of work ends with the cause ErrSlotLost. An error of
@@ -76,6 +85,9 @@ func (s *Slots) Run(ctx context.Context, key string, work func(ctx context.Conte
 	slot, err := s.limiter.Reserve(ctx, keyOf(key), 1)
 	if err != nil {
 		return err
+	}
+	if slot.Decision.Undecided {
+		return undecidedError{}
 	}
 	if !slot.Decision.Allowed {
 		return ErrBusy

@@ -783,7 +783,10 @@ type CheckResponse struct {
 	// Where the decision was made.
 	Source Source `protobuf:"varint,6,opt,name=source,proto3,enum=noria.v1.Source" json:"source,omitempty"`
 	// The ID of the node that decided.
-	Node          string `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
+	Node string `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
+	// Whether the request is refused only because its time ran out while the holder might still have answered. The caller
+	// may be within its limit. The source is then SOURCE_DEGRADED, and retry_after_ns is a few seconds at most.
+	Undecided     bool `protobuf:"varint,8,opt,name=undecided,proto3" json:"undecided,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -867,6 +870,13 @@ func (x *CheckResponse) GetNode() string {
 	return ""
 }
 
+func (x *CheckResponse) GetUndecided() bool {
+	if x != nil {
+		return x.Undecided
+	}
+	return false
+}
+
 // CheckAllRequest requests tokens from several buckets, all or nothing.
 type CheckAllRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -918,14 +928,17 @@ type CheckAllResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Whether all tokens were taken. If not, none were.
 	Allowed bool `protobuf:"varint,1,opt,name=allowed,proto3" json:"allowed,omitempty"`
-	// The name of the limit of the first check that was denied, or its key if the limit has no name.
+	// The name of the limit of the first check that was denied, or its key if the limit has no name. A denial by a bucket
+	// comes before one that is degraded.
 	DeniedBy string `protobuf:"bytes,2,opt,name=denied_by,json=deniedBy,proto3" json:"denied_by,omitempty"`
 	// The longest retry_after_ns of the denied checks; -1 if waiting does not help one of them.
 	RetryAfterNs int64 `protobuf:"varint,3,opt,name=retry_after_ns,json=retryAfterNs,proto3" json:"retry_after_ns,omitempty"`
 	// The longest delay_ns of the checks.
 	DelayNs int64 `protobuf:"varint,4,opt,name=delay_ns,json=delayNs,proto3" json:"delay_ns,omitempty"`
 	// One decision for each check, in their order.
-	Checks        []*CheckResponse `protobuf:"bytes,5,rep,name=checks,proto3" json:"checks,omitempty"`
+	Checks []*CheckResponse `protobuf:"bytes,5,rep,name=checks,proto3" json:"checks,omitempty"`
+	// Whether the request is refused only by checks that are undecided.
+	Undecided     bool `protobuf:"varint,6,opt,name=undecided,proto3" json:"undecided,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -995,6 +1008,13 @@ func (x *CheckAllResponse) GetChecks() []*CheckResponse {
 	return nil
 }
 
+func (x *CheckAllResponse) GetUndecided() bool {
+	if x != nil {
+		return x.Undecided
+	}
+	return false
+}
+
 // StreamChecksRequest is one request of a stream, or several in one message.
 type StreamChecksRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1006,7 +1026,10 @@ type StreamChecksRequest struct {
 	// message. A client that uses this field also gets several answers in one message.
 	More []*StreamChecksRequest `protobuf:"bytes,3,rep,name=more,proto3" json:"more,omitempty"`
 	// A request for a lease, in the place of checks.
-	Lend          *LendRequest `protobuf:"bytes,4,opt,name=lend,proto3" json:"lend,omitempty"`
+	Lend *LendRequest `protobuf:"bytes,4,opt,name=lend,proto3" json:"lend,omitempty"`
+	// How long the server may wait for the holders of the checks, from the moment at which it reads this request. After that
+	// the answer is undecided. With 0, only the deadline of the stream or the node's default applies.
+	TimeoutNs     int64 `protobuf:"varint,5,opt,name=timeout_ns,json=timeoutNs,proto3" json:"timeout_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1067,6 +1090,13 @@ func (x *StreamChecksRequest) GetLend() *LendRequest {
 		return x.Lend
 	}
 	return nil
+}
+
+func (x *StreamChecksRequest) GetTimeoutNs() int64 {
+	if x != nil {
+		return x.TimeoutNs
+	}
+	return 0
 }
 
 // StreamChecksResponse is the answer to the StreamChecksRequest with its sequence: a decision, a loan or an error.
@@ -2078,7 +2108,7 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\x05burst\x18\x03 \x01(\x03R\x05burst\x12\x14\n" +
 	"\x05queue\x18\x04 \x01(\x03R\x05queue\x12(\n" +
 	"\x06window\x18\x05 \x01(\x0e2\x10.noria.v1.WindowR\x06window\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xec\x01\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\"\x8a\x02\n" +
 	"\rCheckResponse\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x1c\n" +
 	"\tremaining\x18\x02 \x01(\x03R\tremaining\x12$\n" +
@@ -2086,20 +2116,24 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\x0ereset_after_ns\x18\x04 \x01(\x03R\fresetAfterNs\x12\x19\n" +
 	"\bdelay_ns\x18\x05 \x01(\x03R\adelayNs\x12(\n" +
 	"\x06source\x18\x06 \x01(\x0e2\x10.noria.v1.SourceR\x06source\x12\x12\n" +
-	"\x04node\x18\a \x01(\tR\x04node\"A\n" +
+	"\x04node\x18\a \x01(\tR\x04node\x12\x1c\n" +
+	"\tundecided\x18\b \x01(\bR\tundecided\"A\n" +
 	"\x0fCheckAllRequest\x12.\n" +
-	"\x06checks\x18\x01 \x03(\v2\x16.noria.v1.CheckRequestR\x06checks\"\xbb\x01\n" +
+	"\x06checks\x18\x01 \x03(\v2\x16.noria.v1.CheckRequestR\x06checks\"\xd9\x01\n" +
 	"\x10CheckAllResponse\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x1b\n" +
 	"\tdenied_by\x18\x02 \x01(\tR\bdeniedBy\x12$\n" +
 	"\x0eretry_after_ns\x18\x03 \x01(\x03R\fretryAfterNs\x12\x19\n" +
 	"\bdelay_ns\x18\x04 \x01(\x03R\adelayNs\x12/\n" +
-	"\x06checks\x18\x05 \x03(\v2\x17.noria.v1.CheckResponseR\x06checks\"\xbf\x01\n" +
+	"\x06checks\x18\x05 \x03(\v2\x17.noria.v1.CheckResponseR\x06checks\x12\x1c\n" +
+	"\tundecided\x18\x06 \x01(\bR\tundecided\"\xde\x01\n" +
 	"\x13StreamChecksRequest\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12.\n" +
 	"\x06checks\x18\x02 \x03(\v2\x16.noria.v1.CheckRequestR\x06checks\x121\n" +
 	"\x04more\x18\x03 \x03(\v2\x1d.noria.v1.StreamChecksRequestR\x04more\x12)\n" +
-	"\x04lend\x18\x04 \x01(\v2\x15.noria.v1.LendRequestR\x04lend\"\xf1\x01\n" +
+	"\x04lend\x18\x04 \x01(\v2\x15.noria.v1.LendRequestR\x04lend\x12\x1d\n" +
+	"\n" +
+	"timeout_ns\x18\x05 \x01(\x03R\ttimeoutNs\"\xf1\x01\n" +
 	"\x14StreamChecksResponse\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x126\n" +
 	"\bdecision\x18\x02 \x01(\v2\x1a.noria.v1.CheckAllResponseR\bdecision\x12%\n" +

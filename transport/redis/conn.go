@@ -5,12 +5,14 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/internal/degraded"
 	"github.com/noriahq/noria/transport/shed"
 
 	"google.golang.org/grpc/codes"
@@ -254,7 +256,7 @@ func (a *ask) hideExcess() {
 func (a *ask) denyExcess() {
 	if a.excess > 0 {
 		a.Request.Cost, a.excess = a.excess, 0
-		a.Decision.Allowed, a.Decision.RetryAfter = false, bucket.Never
+		degraded.DenyForever(&a.Decision)
 	}
 }
 
@@ -270,7 +272,14 @@ func (a *ask) takeSome(ctx context.Context, l Limiter) {
 		if a.Decision, a.Err = l.Check(ctx, r); a.Err != nil {
 			return
 		}
-		if r.Cost = min(a.Request.Cost, a.Decision.Remaining); r.Cost == 0 {
+		if a.Decision.Undecided {
+			return
+		}
+		left := a.Decision.Remaining
+		if a.Decision.Degraded {
+			left = max(left, 1) // the bucket may have tokens, and a check with a cost waits for its holder
+		}
+		if r.Cost = min(a.Request.Cost, left); r.Cost == 0 {
 			break
 		}
 		if a.Decision, a.Err = l.Check(ctx, r); a.Err != nil {
@@ -278,6 +287,9 @@ func (a *ask) takeSome(ctx context.Context, l Limiter) {
 		}
 		if a.Decision.Allowed {
 			a.taken = r.Cost
+			return
+		}
+		if a.Decision.Degraded {
 			return
 		}
 	}
@@ -288,11 +300,28 @@ func (a *ask) takeSome(ctx context.Context, l Limiter) {
 
 // reply appends the answer to q, which was decided on.
 func (c *conn) reply(q *call) {
+	if q.ask.Err == nil && q.ask.Decision.Degraded {
+		q.ask.Err = q.degradedError()
+	}
 	if q.ask.Err != nil {
 		c.replyError(q.ask.Err)
 		return
 	}
 	q.command.reply(&c.writer, q)
+}
+
+// degradedError returns the error that replaces q's degraded decision, or nil if the answer can express that decision. Clients
+// of other limiters have their own way to handle errors.
+func (q *call) degradedError() error {
+	switch d := &q.ask.Decision; {
+	case d.Allowed, d.RetryAfter == bucket.Never, strings.HasPrefix(q.command.name, "noria."):
+		return nil
+	case d.Undecided:
+		return transport.ErrUndecided
+	case q.script != nil && q.script.deniesByCount:
+		return refusal{"TRYAGAIN", "the node has no majority, and its share of the limit is used up"}
+	}
+	return nil
 }
 
 // run answers a command that is not about a single bucket, and one that is refused.

@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // limitCommands returns the commands about limits.
@@ -109,7 +110,7 @@ func replyThrottle(w *writer, q *call) {
 		out[len(out)-len("0\r\n")] = '1'
 		retry = cellSeconds(d.RetryAfter)
 	}
-	for _, n := range [...]int64{q.ask.Request.Limit.Burst, d.Remaining, retry, cellSeconds(d.ResetAfter)} {
+	for _, n := range [...]int64{q.ask.Request.Limit.Burst, degraded.Remaining(&q.ask.Request, d), retry, cellSeconds(d.ResetAfter)} {
 		out = appendHead(out, ':', n)
 	}
 	w.out = out
@@ -295,13 +296,21 @@ func (q *call) reserve(id []byte, rest [][]byte, ttl time.Duration) error {
 	return nil
 }
 
-// replyCheck appends an answer with the fields of the HTTP API.
+// replyCheck appends an answer with the fields of the HTTP API. The field "undecided" is there only if it is true.
 func replyCheck(w *writer, q *call) {
 	d := &q.ask.Decision
-	w.object(7)
+	fields := 7
+	if d.Undecided {
+		fields++
+	}
+	w.object(fields)
 	w.text("allowed")
 	w.boolean(d.Allowed)
 	writeDecision(w, d)
+	if d.Undecided {
+		w.text("undecided")
+		w.boolean(true)
+	}
 }
 
 // writeDecision appends the six fields after "allowed".

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // A script is a Lua script with which a library limits requests in Redis. The node does not run it, but gives the
@@ -20,15 +21,17 @@ type script struct {
 	least   int // minimum number of arguments
 	read    func(a *ask, key []byte, args [][]byte) error
 	reply   func(w *writer, a *ask)
+
+	deniesByCount bool // the only form of a denial is a count above the limit, for which the library may block the key
 }
 
 // newScripts returns the supported scripts by their SHA-1 in hexadecimal. Libraries rarely change their scripts, so
 // one entry serves many versions.
 func newScripts() map[string]*script {
-	allowN := &script{"redis_rate", 1, 4, readRedisRate, replyRedisRate}
-	allowAtMost := &script{"redis_rate", 1, 4, readRedisRateAtMost, replyRedisRate}
-	spring := &script{"Spring Cloud Gateway", 2, 4, readSpring, replySpring}
-	flexible := &script{"rate-limiter-flexible", 1, 4, readFlexible, replyFlexible}
+	allowN := &script{"redis_rate", 1, 4, readRedisRate, replyRedisRate, false}
+	allowAtMost := &script{"redis_rate", 1, 4, readRedisRateAtMost, replyRedisRate, false}
+	spring := &script{"Spring Cloud Gateway", 2, 4, readSpring, replySpring, false}
+	flexible := &script{"rate-limiter-flexible", 1, 4, readFlexible, replyFlexible, true}
 	return map[string]*script{
 		"ed56c8a55853f0875fb1b3ec6a5f0d599ae50fb7": allowN,      // redis_rate 9.0
 		"f52a5b566060d79fd321d695df55bc918339c4aa": allowN,      // 9.1 and 10
@@ -162,6 +165,9 @@ func replyRedisRate(w *writer, a *ask) {
 	}
 	retry := -1.0
 	remaining := d.Remaining
+	if d.Degraded {
+		remaining = max(a.Request.Limit.Burst-taken, 0)
+	}
 	if !d.Allowed {
 		taken, remaining, retry = 0, 0, luaSeconds(d.RetryAfter)
 	}
@@ -217,6 +223,10 @@ func replySpring(w *writer, a *ask) {
 		allowed = 1
 	}
 	w.integer(allowed)
+	if a.Decision.Degraded {
+		w.integer(-1) // the library's own value for an unknown number
+		return
+	}
 	w.integer(a.Decision.Remaining)
 }
 
@@ -242,7 +252,7 @@ func readFlexible(a *ask, key []byte, args [][]byte) error {
 // exceeds the limit, the library treats the request as denied.
 func replyFlexible(w *writer, a *ask) {
 	d := &a.Decision
-	taken := a.Request.Limit.Burst - d.Remaining
+	taken := a.Request.Limit.Burst - degraded.Remaining(&a.Request, d)
 	if !d.Allowed {
 		taken = max(taken+a.Request.Cost, a.Request.Limit.Burst+1)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // decide takes the costs of all limits, or of none if the request is denied. In the common case it asks the limiter
@@ -150,10 +151,13 @@ func (it *item) record(d bucket.Decision, all bool) {
 	it.decision, it.answered = d, d.Node != ""
 	it.charged = all && it.cost > 0
 	switch {
+	case d.Undecided && it.isImpossible():
+		degraded.DenyForever(&it.decision)
 	case !d.Allowed:
 		it.over = true
 	case was:
-		it.decision.Allowed, it.decision.RetryAfter = false, bucket.Never
+		degraded.DenyForever(&it.decision)
+	case d.Degraded && it.hits > 0: // the check with the cost decides
 	case it.cost < it.need() && it.answered && d.Remaining < it.need(): // the check had no cost
 		it.over = true
 		it.decision.Allowed, it.decision.RetryAfter = false, it.wait()
@@ -190,6 +194,21 @@ func (q *evaluation) denied() bool {
 		}
 	}
 	return len(groups) > 0
+}
+
+// dropUndecided forgets the decisions that are undecided, so that their limits do not count as exceeded. It reports whether the
+// request was denied only because of them.
+func (q *evaluation) dropUndecided() bool {
+	if !slices.ContainsFunc(q.items, func(it item) bool { return it.decision.Undecided }) {
+		return false
+	}
+	wasDenied := q.denied()
+	for i := range q.items {
+		if it := &q.items[i]; it.decision.Undecided {
+			it.over, it.answered, it.decision = false, false, bucket.Decision{Degraded: true}
+		}
+	}
+	return wasDenied && !q.denied()
 }
 
 // quotas returns the groups of the request's quotas, and whether each is used up. A group is used up if one of its

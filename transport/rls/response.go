@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/degraded"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
@@ -40,6 +41,10 @@ func (it *item) status() *ratelimitpb.RateLimitResponse_DescriptorStatus {
 		Code:           codeOf(it.kind >= quota && it.over),
 		CurrentLimit:   it.currentLimit(),
 		LimitRemaining: clampUint32(it.decision.Remaining),
+	}
+	if it.decision.Degraded { // without current_limit, Envoy leaves the status out of its X-RateLimit headers
+		out.CurrentLimit = nil
+		out.LimitRemaining = clampUint32(degraded.Remaining(&bucket.Request{Limit: it.bucket, Cost: it.cost}, &it.decision))
 	}
 	reset := it.decision.ResetAfter
 	if it.over {

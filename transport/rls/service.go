@@ -148,6 +148,9 @@ func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, c
 	if err := q.giveBack(ctx, s.limiter); err != nil {
 		return nil, err
 	}
+	if q.dropUndecided() && !q.served { // Envoy's failure_mode_deny decides
+		return nil, transport.ErrUndecided
+	}
 	s.counts.add(q)
 	return q, nil
 }

@@ -70,6 +70,7 @@ tests:
       - {series: 'noria_gossip_health_score{job="noria",instance="c"}', values: 1 0 1x78}
       - {series: 'noria_decisions_total{job="noria",instance="c",source="holder",outcome="allowed"}', values: 0+1000x80}
       - {series: 'noria_decisions_total{job="noria",instance="c",source="degraded",outcome="denied"}', values: 0+50x80}
+      - {series: 'noria_decisions_undecided_total{job="noria",instance="c"}', values: 0+5x80}
       - {series: 'noria_check_errors_total{job="noria",instance="c",code="Unavailable"}', values: 0+100x80}
       - {series: 'noria_check_duration_seconds_bucket{job="noria",instance="c",path="forwarded",le="0.02"}', values: 0+900x80}
       - {series: 'noria_check_duration_seconds_bucket{job="noria",instance="c",path="forwarded",le="0.05"}', values: 0+1000x80}
@@ -112,6 +113,7 @@ tests:
           - {labels: '{alertname="NoriaMembersDiffer", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaGossipUnwell", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaDegradedAnswers", severity="critical"}', value: 1}
+          - {labels: '{alertname="NoriaUndecidedAnswers", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaChecksFail", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaChecksSlow", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaPeerUnreachable", severity="critical"}', value: 1}

@@ -56,6 +56,16 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the answers of {{ $labels.job }} are given without a holder"
           description: "Limits are answered by on_lost: share admits a part of the rate, deny refuses, allow admits everything."
           runbook: "Find out which: NoriaNodeDown, NoriaNotDeciding, NoriaPeerUnreachable, NoriaPeerQueueFull or NoriaPartitionsWithoutHolder says why. If none of them does, look at noria_check_duration_seconds: a holder that is slower than --peer-wait looks like a lost one."
+      - alert: NoriaUndecidedAnswers
+        expr: |
+          sum by (job) (rate(noria_decisions_undecided_total[5m]))
+            / sum by (job) (rate(noria_decisions_total[5m])) > 0.001
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} are refused because a holder did not answer in time"
+          description: "Their callers may be within their limits. They get a 503, an error, or a decision that is marked undecided."
+          runbook: "noria_decisions_undecided_total by way shows whose deadline is too short, such as Envoy's 20ms. noria_peer_round_trip_seconds by peer shows which holder is slow. In the access log, these requests have the reason undecided."
       - alert: NoriaChecksFail
         expr: |
           sum by (job) (rate(noria_check_errors_total{code!="Canceled"}[5m]))
