@@ -108,10 +108,10 @@ func openStream(ctx context.Context, addr, method string) (s grpc.ClientStream, 
 	return s, message, nil
 }
 
-// holderAsk returns an ask function that calls noria.v1's Check with the limit plenty(). Any answer that is not from the
+// holderAsk returns an ask function that calls noria.v1's Check with the limit ordinary(). Any answer that is not from the
 // holder is an error.
 func holderAsk(of noriapb.NoriaClient) ask {
-	text := plenty().bucket().String()
+	text := ordinary().bucket().String()
 	return func(ctx context.Context, key string) (bool, error) {
 		answer, err := of.Check(ctx, &noriapb.CheckRequest{Key: key, Limit: text})
 		if err == nil && (answer.GetSource() != noriapb.Source_SOURCE_HOLDER || answer.GetNode() != servedName) {

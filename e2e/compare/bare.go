@@ -93,7 +93,7 @@ func (yes) Check(context.Context, *noriapb.CheckRequest) (*noriapb.CheckResponse
 // bareAnswer returns an answer of about the same length as Noria's for a key that has been used for a while.
 func bareAnswer() *noriapb.CheckResponse {
 	return &noriapb.CheckResponse{
-		Allowed: true, Remaining: 99_999_900, ResetAfterNs: 2_000_000_000_000, Source: noriapb.Source_SOURCE_HOLDER, Node: servedName,
+		Allowed: true, Remaining: 4900, ResetAfterNs: 72_000_000_000, Source: noriapb.Source_SOURCE_HOLDER, Node: servedName,
 	}
 }
 
@@ -101,18 +101,18 @@ func bareAnswer() *noriapb.CheckResponse {
 func bareAnswerFrame() *peerpb.Frame {
 	return &peerpb.Frame{Seq: 100_000, Answers: []*peerpb.Answer{{
 		Term: 1, Epoch: 0x1234567890abcdef,
-		Decisions: []*peerpb.Decision{{Allowed: true, Remaining: 99_999_900, ResetAfterNs: 2_000_000_000_000}},
+		Decisions: []*peerpb.Decision{{Allowed: true, Remaining: 4900, ResetAfterNs: 72_000_000_000}},
 	}}}
 }
 
 // bareAskFrame returns the request that one node sends to another.
 func bareAskFrame() *peerpb.Frame {
-	l := plenty()
+	l := ordinary().bucket()
 	return &peerpb.Frame{Seq: 100_000, Asks: []*peerpb.Ask{{
 		Epoch: 0x1234567890abcdef, WaitNs: 49_999_000,
 		Checks: []*peerpb.Check{{
 			Partition: 4711, Term: 1, Key: key(4711), Cost: 1,
-			Limit: &peerpb.Limit{Tokens: 1, PerNs: int64(l.every), Burst: int64(l.burst)},
+			Limit: &peerpb.Limit{Tokens: l.Tokens, PerNs: int64(l.Per), Burst: l.Burst},
 		}},
 	}}}
 }

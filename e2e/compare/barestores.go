@@ -77,7 +77,7 @@ func (s *stores) take(keys string) error {
 		buckets.Add(partitionOf(keys[at:at+keyBytes]), keys[at:at+keyBytes])
 	}
 	buckets.Flush()
-	now, r := s.now(), bucket.Request{Limit: unlent().bucket(), Cost: 1}
+	now, r := s.now(), bucket.Request{Limit: ordinary().bucket(), Cost: 1}
 	var d bucket.Decision
 	for at := 0; at < len(keys); at += keyBytes {
 		r.Key = keys[at : at+keyBytes]

@@ -5,6 +5,10 @@
 //	cd e2e/compare && go run . -only Redis        # some services alone
 //	cd e2e/compare && go run . -only RESP -keep   # those over Redis' protocol, beside the other results of before
 //
+// This line measures only the whole services, whose figures the README cites, within 8 minutes:
+//
+//	cd e2e/compare && go run . -only 'Noria, |Redis|Gubernator' -keep -budget 7m30s
+//
 // It is a separate module, so that users of Noria do not download the others. Each round measures all candidates in a
 // different order, so a machine that is slow for a while affects all of them. Ratios are formed from figures of the
 // same round. The median of a target's ratios decides whether it is met.

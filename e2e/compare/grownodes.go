@@ -58,7 +58,7 @@ func (r *run) growFleet(ctx context.Context, name string, grow func(context.Cont
 		g := &grownNodes{Way: name, Nodes: n}
 		for i := range growTimes + 1 {
 			r.loads++
-			l, err := w.load(ctx, jobs(apart, manyCallers)[0].sized(r.options, r.loads))
+			l, err := w.load(ctx, jobs(spread, manyCallers)[0].sized(r.options, r.loads))
 			if err != nil {
 				return fmt.Errorf("%s, %s: %w", name, fleetOf(n), err)
 			}

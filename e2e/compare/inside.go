@@ -89,7 +89,7 @@ func (in *insider) obey(ctx context.Context, o order) (report, error) {
 	case "status":
 		return in.status(), nil
 	case "prime":
-		return report{}, primeKeys(ctx, in.ask, plenty(), o.Job.keys())
+		return report{}, primeKeys(ctx, in.ask, ordinary(), o.Job.keys())
 	case "warm":
 		keys, err := in.keys(ctx, o.Job)
 		if err != nil {

@@ -69,7 +69,7 @@ type options struct {
 	redis  string        // auto, none or the path of a redis-server
 	local  bool          // only within the process
 	scale  bool          // also measure growth with keys and nodes
-	only   string        // if not empty, measure only services whose names contain it
+	only   string        // if not empty, measure only services whose names contain one of its texts, which | separates
 	keep   bool          // with -only: keep the earlier results of the other services
 
 	keys       []int         // numbers of keys within the process
@@ -94,7 +94,7 @@ func readOptions(args []string, stderr io.Writer) (options, error) {
 	flags.StringVar(&o.redis, "redis", "auto", "`PATH` of a redis-server; auto finds or installs one, none does without")
 	flags.BoolVar(&o.local, "local", false, "measure checks inside the process only")
 	flags.BoolVar(&o.scale, "scale", true, "measure too what grows with keys and nodes")
-	flags.StringVar(&o.only, "only", "", "measure nothing but services whose names contain `TEXT`")
+	flags.StringVar(&o.only, "only", "", "measure nothing but services whose names contain `TEXT`, or one of several texts with | between them")
 	flags.BoolVar(&o.keep, "keep", false, "with -only, keep what -out has of all other services")
 	if err := flags.Parse(args); err != nil {
 		return o, err

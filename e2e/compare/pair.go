@@ -105,7 +105,7 @@ func (p *pair) held(ctx context.Context, n int) []string {
 
 // check returns an ask function that calls the node in this process. Its limit allows no leases, so the other node must decide.
 func (p *pair) check(durability bucket.Durability) ask {
-	l := unlent().bucket()
+	l := ordinary().bucket()
 	return func(ctx context.Context, key string) (bool, error) {
 		d, err := p.asker.Check(ctx, bucket.Request{Key: key, Limit: l, Cost: 1, Durability: durability})
 		if err == nil && (d.Source != bucket.FromHolder || d.Node != servedName) {
@@ -117,7 +117,7 @@ func (p *pair) check(durability bucket.Durability) ask {
 
 // sameSize returns an error if the length of the bare service's answer differs much from that of Noria's.
 func sameSize(ctx context.Context, client noriapb.NoriaClient, key string) error {
-	answer, err := client.Check(ctx, &noriapb.CheckRequest{Key: key, Limit: plenty().bucket().String()})
+	answer, err := client.Check(ctx, &noriapb.CheckRequest{Key: key, Limit: ordinary().bucket().String()})
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (p *pair) ways() []way {
 	js, public := jobs(spread, 1, manyCallers), holderAsk(noriapb.NewNoriaClient(p.conn))
 	return []way{
 		wayFrom(forwarded, js, func(int, limit) ask { return p.check(bucket.Async) }, p.keys, p.pid()),
-		wayFrom(uncopied, jobs(apart, manyCallers), func(int, limit) ask { return p.check(bucket.Ephemeral) }, p.keys, p.pid()),
+		wayFrom(uncopied, jobs(spread, manyCallers), func(int, limit) ask { return p.check(bucket.Ephemeral) }, p.keys, p.pid()),
 		wayFrom(publicGRPC, js, func(int, limit) ask { return public }, p.keys, p.pid()),
 	}
 }

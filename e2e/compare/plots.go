@@ -39,7 +39,7 @@ func (rs *results) plots() []plot {
 
 // servicePlots returns the pictures about whole services.
 func (rs *results) servicePlots() []plot {
-	random := fmt.Sprintf("Random keys out of %s, 64 callers, over loopback on one machine.", grouped(strconv.Itoa(rs.Keys)))
+	random := fmt.Sprintf("Random keys out of %s, no leases, 64 callers, over loopback on one machine.", grouped(strconv.Itoa(rs.Keys)))
 	rate := func(r *remote) []samples { return []samples{r.PerSecond} }
 	return []plot{
 		rs.bars(plotRate, barChart{title: "Checks a second", note: random}, spread, rate),
@@ -47,7 +47,7 @@ func (rs *results) servicePlots() []plot {
 			func(r *remote) []samples { return []samples{r.P50, r.P99} }),
 		rs.bars(plotCPU, barChart{title: "Processor time of a check, all processes together", note: random, unit: " µs"}, spread,
 			func(r *remote) []samples { return []samples{r.CPU} }),
-		rs.bars(plotHot, barChart{title: "Checks a second of one hot key", note: "64 callers, nobody is denied."}, hot, rate),
+		rs.bars(plotHot, barChart{title: "Checks a second of one hot key", note: "64 callers, nobody is denied, no tokens are lent."}, hot, rate),
 		rs.bars(plotOver, barChart{
 			title: "Admitted, beside the limit", unit: " %",
 			note: "One key far over its limit of 100 a second, 64 callers. More than 100 % is too much.",

@@ -23,6 +23,7 @@ type remoteCase struct {
 // remote is a record of the results of a remoteCase.
 type remote struct {
 	remoteCase
+	Limit     string  `json:"limit"` // as Noria writes it
 	PerSecond samples `json:"per_second"`
 	P50       samples `json:"p50_us"`
 	P99       samples `json:"p99_us"`
@@ -46,11 +47,11 @@ type way struct {
 }
 
 // wayFrom returns a way in which callers in this process send the checks. The last arguments are the IDs of other processes
-// whose processor time counts. The workloads "spread" and "apart" use the given keys.
+// whose processor time counts. The workload "spread" uses the given keys.
 func wayFrom(name string, js []job, a asker, keys []string, others ...int) way {
 	return way{name: name, jobs: js, load: func(ctx context.Context, j job) (loaded, error) {
 		of := keys
-		if j.Load != spread && j.Load != apart {
+		if j.Load != spread {
 			of = j.keys()
 		}
 		return load(ctx, j, a, of, others)
@@ -94,7 +95,12 @@ func (r *run) openRemotes(ctx context.Context) (*remotes, error) {
 
 // wanted reports whether something with one of these names is to be measured.
 func (r *run) wanted(names ...string) bool {
-	return slices.ContainsFunc(names, func(n string) bool { return strings.Contains(n, r.options.only) })
+	for text := range strings.SplitSeq(r.options.only, "|") {
+		if slices.ContainsFunc(names, func(n string) bool { return strings.Contains(n, text) }) {
+			return true
+		}
+	}
+	return false
 }
 
 // end ends everything that runs during the whole run.
@@ -139,7 +145,7 @@ func (r *run) measureService(ctx context.Context, s service) error {
 			if err != nil {
 				return fmt.Errorf("%s, %s with %d callers: %w", w.name, j.Load, j.Callers, err)
 			}
-			r.results.addRemote(remoteCase{Who: w.name, Load: j.Load, Callers: j.Callers}, l)
+			r.results.addRemote(remoteCase{Who: w.name, Load: j.Load, Callers: j.Callers}, j.limit(), l)
 		}
 	}
 	return nil

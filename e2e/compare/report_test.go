@@ -55,11 +55,11 @@ func sampleRun() *run {
 func sampleServices(rs *results) {
 	rs.Keys = 20_000
 	for i, who := range []string{noriaInside(3), noriaPublic(3), redisRate, gubernatorBatching(3), gubernatorGlobal(3)} {
-		for k, load := range []string{spread, hot, over, heldHere, hotAlone, apart} {
+		for k, load := range []string{spread, hot, over, heldHere, hotLent} {
 			f := float64(1 + i*i + k)
 			at := &remote{
-				remoteCase: remoteCase{who, load, manyCallers},
-				PerSecond:  samples{300_000 / f, 310_000 / f}, P50: samples{50 * f, 51 * f}, P99: samples{400 * f, 410 * f},
+				remoteCase: remoteCase{who, load, manyCallers}, Limit: job{Load: load}.limit().bucket().String(),
+				PerSecond: samples{300_000 / f, 310_000 / f}, P50: samples{50 * f, 51 * f}, P99: samples{400 * f, 410 * f},
 				CPU: samples{5 * f, 5.1 * f}, Asked: 1000,
 			}
 			if load == over {
@@ -72,8 +72,8 @@ func sampleServices(rs *results) {
 		for _, t := range respTables() {
 			f := float64(1 + i)
 			rs.Remotes = append(rs.Remotes, &remote{
-				remoteCase: remoteCase{who, t.load, t.callers},
-				PerSecond:  samples{90_000 / f, 91_000 / f}, P50: samples{30 * f, 31 * f}, P99: samples{90 * f, 91 * f}, CPU: samples{20 * f, 21 * f}, Asked: 1000,
+				remoteCase: remoteCase{who, t.load, t.callers}, Limit: "5000/h",
+				PerSecond: samples{90_000 / f, 91_000 / f}, P50: samples{30 * f, 31 * f}, P99: samples{90 * f, 91 * f}, CPU: samples{20 * f, 21 * f}, Asked: 1000,
 			})
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Names of the ways over Redis' protocol. -only RESP selects them.
@@ -15,7 +16,6 @@ const (
 	respPrefix = "RESP: "
 	respRedis  = respPrefix + "Redis, GCRA in Lua"
 	respCrab   = respPrefix + "throttlecrab"
-	respUnlent = respPrefix + "Noria, 3 nodes, never lent"
 )
 
 // respNoria returns the name of the way over Redis' protocol to Noria.
@@ -23,16 +23,15 @@ func respNoria(nodes int) string { return respPrefix + "Noria, " + fleetOf(nodes
 
 // respOrder returns the names of all ways over Redis' protocol, in the order of the page.
 func respOrder() []string {
-	return []string{respNoria(1), respNoria(3), respUnlent, respRedis, respCrab}
+	return []string{respNoria(1), respNoria(3), respRedis, respCrab}
 }
 
-// respJobs returns the jobs of services over Redis' protocol. One connection comes second: it would need a minute to begin all
-// leases that it can keep, and those that it cannot keep end during its warmup.
-func respJobs() []job { return append(jobs(spread, manyCallers, 1), jobs(piped, 1, manyCallers)...) }
+// respJobs returns the jobs of services over Redis' protocol.
+func respJobs() []job { return append(jobs(spread, 1, manyCallers), jobs(piped, 1, manyCallers)...) }
 
 // addRESP adds a service that is asked over Redis' protocol. open returns it with its processes, and a function that
 // ends them.
-func (rs *remotes) addRESP(name string, js []job, open func(context.Context) (*respServer, []int, func(), error)) {
+func (rs *remotes) addRESP(name string, open func(context.Context) (*respServer, []int, func(), error)) {
 	rs.add(func(ctx context.Context) ([]way, func(), error) {
 		s, pids, end, err := open(ctx)
 		if err != nil {
@@ -43,33 +42,30 @@ func (rs *remotes) addRESP(name string, js []job, open func(context.Context) (*r
 			return nil, nil, err
 		}
 		load := func(ctx context.Context, j job) (loaded, error) { return s.load(ctx, j, rs.keys, pids) }
-		return []way{{name: name, jobs: js, load: load}}, end, nil
+		return []way{{name: name, jobs: respJobs(), load: load}}, end, nil
 	}, name)
 }
 
 // addServedRESP adds fleets of the binary of noria that are asked over Redis' protocol.
 func (rs *remotes) addServedRESP(binary string) {
-	add := func(name string, nodes int, js []job, command []string) {
-		rs.addRESP(name, js, func(ctx context.Context) (*respServer, []int, func(), error) {
+	for _, nodes := range fleets() {
+		rs.addRESP(respNoria(nodes), func(ctx context.Context) (*respServer, []int, func(), error) {
 			s, err := startServed(ctx, binary, nodes)
 			if err != nil {
 				return nil, nil, nil, err
 			}
-			asked := &respServer{command: command, allowed: ":0\r\n"}
+			asked := &respServer{command: throttle("CL.THROTTLE", ordinary()), allowed: ":0\r\n"}
 			for _, a := range s.addrs {
 				asked.addrs = append(asked.addrs, a.Redis)
 			}
 			return asked, s.pids(), s.end, nil
 		})
 	}
-	add(respNoria(1), 1, respJobs(), throttle("CL.THROTTLE", plenty()))
-	add(respNoria(3), 3, lent(respJobs()), throttle("CL.THROTTLE", plenty()))
-	add(respUnlent, 3, respJobs(), []string{"CL.THROTTLE", keyWord, "98", "1000", "1"}) // a burst of 99 is too small for leases
 }
 
 // throttle returns the words of a command for the limit l. name is redis-cell's command or another one with the same arguments.
 func throttle(name string, l limit) []string {
-	return []string{name, keyWord, strconv.Itoa(l.burst - 1), "1", strconv.Itoa(int(l.every.Seconds()))}
+	return []string{name, keyWord, strconv.Itoa(l.burst - 1), strconv.Itoa(int(time.Hour / l.every)), "3600"}
 }
 
 // openRESP returns s as a service whose callers run the script gcra.
@@ -78,7 +74,7 @@ func (s *redisServer) openRESP(ctx context.Context) (*respServer, []int, func(),
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	l := plenty()
+	l := ordinary()
 	words := []string{"EVALSHA", sum, "1", keyWord, strconv.FormatInt(l.every.Microseconds(), 10), strconv.Itoa(l.burst), "1"}
 	return &respServer{addrs: []string{s.addr}, command: words, allowed: ":1\r\n"}, []int{s.pid()}, func() {}, nil
 }
@@ -94,7 +90,7 @@ func (rs *remotes) addThrottlecrab(ctx context.Context, r *run) {
 		return
 	}
 	r.results.Throttlecrab = crabVersion(ctx, path)
-	rs.addRESP(respCrab, respJobs(), func(ctx context.Context) (*respServer, []int, func(), error) {
+	rs.addRESP(respCrab, func(ctx context.Context) (*respServer, []int, func(), error) {
 		addrs, err := freeAddrs(1)
 		if err != nil {
 			return nil, nil, nil, err
@@ -108,7 +104,7 @@ func (rs *remotes) addThrottlecrab(ctx context.Context, r *run) {
 			p.kill()
 			return nil, nil, nil, fmt.Errorf("port %s: %w", port, err)
 		}
-		return &respServer{addrs: addrs, command: throttle("THROTTLE", plenty()), allowed: ":1\r\n"}, []int{p.pid()}, p.kill, nil
+		return &respServer{addrs: addrs, command: throttle("THROTTLE", ordinary()), allowed: ":1\r\n"}, []int{p.pid()}, p.kill, nil
 	})
 }
 

@@ -92,9 +92,10 @@ func (rs *results) addHeap(who string, n int, bytes float64) {
 	at.Bytes = append(at.Bytes, bytes/float64(n)-keyBytes)
 }
 
-// addRemote adds a round of c.
-func (rs *results) addRemote(c remoteCase, l loaded) {
+// addRemote adds a round of c, whose checks had the given limit.
+func (rs *results) addRemote(c remoteCase, under limit, l loaded) {
 	at := rs.remote(c)
+	at.Limit = under.bucket().String()
 	if len(at.PerSecond) == 0 {
 		rs.Remotes = append(rs.Remotes, at)
 	}

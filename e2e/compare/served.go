@@ -125,7 +125,7 @@ func checkAsk(of noriapb.NoriaClient, l limit) ask {
 
 // clients returns an asker that uses package transport/client, with a client for each node, and a function that closes
 // the clients.
-func (s *served) clients(noLeases bool) (asker, func(), error) {
+func (s *served) clients() (asker, func(), error) {
 	var all []*client.Client
 	end := func() {
 		for _, c := range all {
@@ -133,7 +133,7 @@ func (s *served) clients(noLeases bool) (asker, func(), error) {
 		}
 	}
 	for _, a := range s.addrs {
-		c, err := client.New(client.Config{Targets: []string{a.GRPC}, NoLeases: noLeases})
+		c, err := client.New(client.Config{Targets: []string{a.GRPC}})
 		if err != nil {
 			end()
 			return nil, nil, err

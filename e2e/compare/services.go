@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
 )
 
 // Names of the compared services that the table of targets mentions.
@@ -34,9 +33,6 @@ func noriaPublic(nodes int) string {
 // noriaClient returns the name of the way through Noria's own client, which borrows tokens.
 func noriaClient(nodes int) string { return fmt.Sprintf("Noria, %s: transport/client", fleetOf(nodes)) }
 
-// noriaUnlent returns the name of the way through Noria's own client without leases.
-func noriaUnlent(nodes int) string { return noriaClient(nodes) + ", no leases" }
-
 // gubernatorBatching returns the name of the way to Gubernator with its default behaviour.
 func gubernatorBatching(nodes int) string {
 	return fmt.Sprintf("Gubernator %s, %s", gubernatorVersion, fleetOf(nodes))
@@ -57,7 +53,7 @@ func fleetOf(n int) string {
 // readOrder returns the names of all ways, in the order of the page.
 func readOrder() []string {
 	return []string{
-		noriaInside(1), noriaInside(3), noriaGateways, noriaClient(3), noriaUnlent(3), noriaPublic(1), noriaPublic(3),
+		noriaInside(1), noriaInside(3), noriaGateways, noriaClient(3), noriaPublic(1), noriaPublic(3),
 		redisRate, redisGCRA, envoyShape, gubernatorBatching(1), gubernatorBatching(3), gubernatorGlobal(3),
 	}
 }
@@ -79,7 +75,7 @@ func (rs *remotes) addFleets(r *run) {
 			}
 			js := usualJobs()
 			if n > 1 {
-				js = borrowerJobs(slices.Concat(jobs(heldHere, manyCallers), jobs(hotAlone, manyCallers), jobs(apart, manyCallers))...)
+				js = append(borrowerJobs(), jobs(heldHere, manyCallers)...)
 			}
 			return []way{{name: noriaInside(n), jobs: js, load: f.load}}, f.end, nil
 		}, noriaInside(n))
@@ -88,8 +84,8 @@ func (rs *remotes) addFleets(r *run) {
 
 // addServed adds fleets of Noria that are called over gRPC.
 func (rs *remotes) addServed(ctx context.Context, r *run, dir string) {
-	if !r.wanted(noriaPublic(1), noriaPublic(3), noriaGateways, noriaClient(3), noriaUnlent(3), idleNodes, forwarded, uncopied, publicGRPC,
-		respNoria(1), respNoria(3), respUnlent) {
+	if !r.wanted(noriaPublic(1), noriaPublic(3), noriaGateways, noriaClient(3), idleNodes, forwarded, uncopied, publicGRPC,
+		respNoria(1), respNoria(3)) {
 		return
 	}
 	r.say("building noria")
@@ -112,13 +108,9 @@ func (rs *remotes) addServed(ctx context.Context, r *run, dir string) {
 			return s.ask, func() {}, nil
 		})
 	}
-	clients := func(noLeases bool) connector {
-		return func(_ context.Context, s *served) (asker, func(), error) {
-			return s.clients(noLeases) //nolint:contextcheck // a client gives its tokens back even after an interruption
-		}
-	}
-	rs.addAsked(binary, 3, noriaUnlent(3), usualJobs(), clients(true))
-	rs.addAsked(binary, 3, noriaClient(3), borrowerJobs(), clients(false))
+	rs.addAsked(binary, 3, noriaClient(3), borrowerJobs(), func(_ context.Context, s *served) (asker, func(), error) {
+		return s.clients() //nolint:contextcheck // a client gives its tokens back even after an interruption
+	})
 	rs.addAsked(binary, 3, noriaGateways, borrowerJobs(), func(ctx context.Context, s *served) (asker, func(), error) { return s.gateways(ctx) })
 }
 
@@ -132,7 +124,7 @@ func (rs *remotes) addAsked(binary string, n int, name string, js []job, connect
 		if err != nil {
 			return nil, nil, err
 		}
-		if err := primeKeys(ctx, s.ask, plenty(), rs.keys); err != nil {
+		if err := primeKeys(ctx, s.ask, ordinary(), rs.keys); err != nil {
 			s.end()
 			return nil, nil, err
 		}
@@ -161,10 +153,10 @@ func (rs *remotes) addRedis(ctx context.Context, r *run) {
 	}
 	r.results.Redis = s.version(ctx)
 	rs.ends = append(rs.ends, s.end)
-	rs.addRESP(respRedis, respJobs(), s.openRESP)
+	rs.addRESP(respRedis, s.openRESP)
 	for name, a := range map[string]asker{redisRate: s.libraryAsk, redisGCRA: s.scriptAsk} {
 		rs.add(func(ctx context.Context) ([]way, func(), error) {
-			return []way{wayFrom(name, usualJobs(), a, rs.keys, s.pid())}, func() {}, primeKeys(ctx, a, plenty(), rs.keys)
+			return []way{wayFrom(name, usualJobs(), a, rs.keys, s.pid())}, func() {}, primeKeys(ctx, a, ordinary(), rs.keys)
 		}, name)
 	}
 	rs.add(func(ctx context.Context) ([]way, func(), error) {
@@ -172,7 +164,7 @@ func (rs *remotes) addRedis(ctx context.Context, r *run) {
 		if err != nil {
 			return nil, nil, err
 		}
-		if err := primeKeys(ctx, e.ask, plenty(), rs.keys); err != nil {
+		if err := primeKeys(ctx, e.ask, ordinary(), rs.keys); err != nil {
 			e.end()
 			return nil, nil, err
 		}
@@ -197,7 +189,7 @@ func (rs *remotes) addGubernator(ctx context.Context, r *run, dir string) {
 			if err != nil {
 				return nil, nil, err
 			}
-			if err := primeKeys(ctx, g.asker(batching), plenty(), rs.keys); err != nil {
+			if err := primeKeys(ctx, g.asker(batching), ordinary(), rs.keys); err != nil {
 				g.end()
 				return nil, nil, err
 			}

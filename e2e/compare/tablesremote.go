@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -19,8 +20,8 @@ func workloads() []struct {
 	}{
 		{spread, manyCallers, "Random keys, 64 callers"},
 		{spread, 1, "Random keys, 1 caller"},
-		{warm, manyCallers, "A tenth of these keys, 64 callers"},
-		{hot, manyCallers, "One hot key, 64 callers, nobody is denied"},
+		{hot, manyCallers, "One hot key that is never lent, 64 callers, nobody is denied"},
+		{hotLent, manyCallers, "One hot key with a fast rate, which is lent, 64 callers"},
 		{over, manyCallers, "One key far over its limit of 100 a second, 64 callers"},
 	}
 }
@@ -30,12 +31,12 @@ func (rs *results) writeServices(p *page) {
 	p.para("## Whole services, over loopback")
 	p.para("Each caller asks for the next check when it has the answer to the one before; all callers are the same code. "+
 		"Random keys are out of %s. Each service runs in processes of its own on the same cores, is started for its part of each "+
-		"round, asked about every key once, measured and ended. 64 callers ask about random keys for 2 s before it counts, and for 20 s "+
-		"where Noria borrows tokens: leases of all keys take that long to begin, and until then it is a little slower than without them. "+
+		"round, asked about every key once, measured and ended. Callers stay within the limit of each row, and Noria lends no "+
+		"tokens, unless the heading says otherwise. "+
 		"Callers are spread over the nodes of a fleet. **Node.Check** is "+
 		"called in the processes of the nodes themselves, as in services that embed Noria; all others are asked "+
 		"by a load generator. It has three clients, or three **gateway nodes**, which hold no keys and whose Node.Check it calls. CPU is the processor time of a check in all processes together, the load generator's and Redis' "+
-		"included. Wrong are errors, answers without the holder, and denials where there is plenty.", grouped(strconv.Itoa(rs.Keys)))
+		"included. Wrong are errors, answers without the holder, and denials within the limit.", grouped(strconv.Itoa(rs.Keys)))
 	for _, w := range workloads() {
 		rs.writeWorkload(p, w.title, w.load, w.callers)
 	}
@@ -63,13 +64,13 @@ func (rs *results) writeWorkload(p *page, title, load string, callers int) {
 	}
 	p.para("### %s", title)
 	rs.showWorkload(p, load, callers)
-	head := []string{"who", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong"}
+	head := []string{"who", "limit", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong"}
 	if load == over {
 		head = append(head, "admitted", "allowed", "admitted of allowed")
 	}
 	p.head(head...)
 	for _, r := range rows {
-		p.row(r.cells()...)
+		p.row(r.cellsWithLimit()...)
 	}
 	p.gap()
 	if load == over {
@@ -98,6 +99,9 @@ func (r *remote) cells() []string {
 	return cells
 }
 
+// cellsWithLimit returns r's row, with its limit in the second column.
+func (r *remote) cellsWithLimit() []string { return slices.Insert(r.cells(), 1, "`"+r.Limit+"`") }
+
 // wrong returns the share of wrong answers.
 func (r *remote) wrong() string {
 	if r.Failed == 0 {
@@ -110,30 +114,29 @@ func (r *remote) wrong() string {
 func (rs *results) writeHot(p *page) {
 	who := noriaInside(3)
 	local := rs.remote(remoteCase{who, heldHere, manyCallers})
-	alone := rs.remote(remoteCase{who, hotAlone, manyCallers})
+	alone := rs.remote(remoteCase{who, hot, manyCallers})
 	if len(local.PerSecond) == 0 || len(alone.PerSecond) == 0 {
 		return
 	}
 	p.para("### What leases do")
-	p.para("%s, 64 callers. Local are keys that the asked node holds itself; a key whose limit has a queue is never lent, so that the "+
+	p.para("%s, 64 callers. Local are keys that the asked node holds itself; a key with a slow rate is never lent, so that the "+
 		"holder decides on each check. Each caller makes as many checks as any other, as behind a load balancer.", who)
-	p.head("what is asked", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
+	p.head("what is asked", "limit", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
 	for _, of := range []struct{ load, title string }{
 		{heldHere, "local keys"},
-		{hot, "one hot key, lent"},
-		{hotAlone, "one hot key, never lent"},
-		{spread, "random keys, lent"},
-		{apart, "random keys, never lent"},
+		{hotLent, "one hot key, lent"},
+		{hot, "one hot key, never lent"},
+		{spread, "random keys, never lent"},
 	} {
 		r := rs.remote(remoteCase{who, of.load, manyCallers})
 		if len(r.PerSecond) > 0 {
-			cells := r.cells()
+			cells := r.cellsWithLimit()
 			cells[0] = of.title
 			p.row(cells...)
 		}
 	}
 	p.gap()
-	if lent := rs.remote(remoteCase{who, hot, manyCallers}); len(lent.PerSecond) > 0 {
+	if lent := rs.remote(remoteCase{who, hotLent, manyCallers}); len(lent.PerSecond) > 0 {
 		p.para("With leases one hot key is asked for %s as often, and %s as often as local keys.",
 			figure(lent.PerSecond.over(alone.PerSecond), "×"), figure(lent.PerSecond.over(local.PerSecond), "×"))
 	}

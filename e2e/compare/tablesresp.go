@@ -17,15 +17,13 @@ func (rs *results) writeRESP(p *page) {
 	p.para("Random keys, as above. Each connection sends the next commands when it has all answers to those before, and the same small client "+
 		"asks all, so these figures are not those of a client library. Noria is asked by CL.THROTTLE at `--redis`, Redis by EVALSHA of the "+
 		"same script as above, and throttlecrab's server by THROTTLE. With %d commands at once, p50 and p99 are the time until all are answered. "+
-		"Three nodes are measured once they have leases of these keys, also with one connection. "+
-		"Never lent is the same fleet under a limit that is too small for that, 1,000 a second with a burst of 99: two of three checks "+
-		"go on to another node. "+
+		"In a fleet of three, two of three checks go on to another node. "+
 		"throttlecrab sends each answer by itself and leaves Nagle's algorithm on, so its pipelines wait for delayed acknowledgements.", pipelined)
 	for _, t := range tables {
 		p.para("### %s", t.title)
-		p.head("who", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
+		p.head("who", "limit", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
 		for _, r := range t.rows {
-			p.row(r.cells()...)
+			p.row(r.cellsWithLimit()...)
 		}
 		p.gap()
 	}

@@ -222,8 +222,8 @@ func (rs *results) serviceTargets() []target {
 	inside, redis := rs.many(noriaInside(3)), rs.many(redisRate)
 	public, other := rs.many(noriaPublic(3)), rs.many(gubernatorBatching(3))
 	local := rs.remote(remoteCase{noriaInside(3), heldHere, manyCallers})
-	leased := rs.remote(remoteCase{noriaInside(3), hot, manyCallers})
-	alone := rs.remote(remoteCase{noriaInside(3), hotAlone, manyCallers})
+	leased := rs.remote(remoteCase{noriaInside(3), hotLent, manyCallers})
+	alone := rs.remote(remoteCase{noriaInside(3), hot, manyCallers})
 	at := "3 nodes, random keys, 64 callers: "
 	all := []target{
 		{what: "Node.Check, " + at + "throughput of redis_rate", bound: 5, unit: "×", measured: inside.PerSecond.over(redis.PerSecond)},
@@ -232,15 +232,15 @@ func (rs *results) serviceTargets() []target {
 		{what: "public gRPC, " + at + "throughput of Gubernator", bound: 2, unit: "×", measured: public.PerSecond.over(other.PerSecond)},
 		{what: "public gRPC, " + at + "processor time of Gubernator", bound: 0.5, most: true, unit: "×", measured: public.CPU.over(other.CPU)},
 		{
-			what:  "Node.Check, 3 nodes, one hot key, 64 callers: throughput of local keys",
+			what:  "Node.Check, 3 nodes, one hot key that is lent, 64 callers: throughput of local keys",
 			bound: 0.5, unit: "×", measured: leased.PerSecond.over(local.PerSecond),
 		},
 		{
-			what:  "Node.Check, 3 nodes, one hot key, 64 callers: throughput of one that is never lent",
+			what:  "Node.Check, 3 nodes, one hot key that is lent, 64 callers: throughput of one that is never lent",
 			bound: 20, unit: "×", measured: leased.PerSecond.over(alone.PerSecond),
 		},
 	}
-	for _, of := range []struct{ load, keys string }{{hot, "one hot key"}, {warm, "a tenth of the random keys"}, {spread, "random keys"}} {
+	for _, of := range []struct{ load, keys string }{{hotLent, "one hot key that is lent"}, {spread, "random keys"}} {
 		rate := func(who string) samples { return rs.remote(remoteCase{who, of.load, manyCallers}).PerSecond }
 		all = append(all, target{
 			what:  fmt.Sprintf("transport/client, 3 nodes, %s, 64 callers: throughput of Node.Check in gateway nodes", of.keys),

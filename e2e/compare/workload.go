@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -11,12 +10,10 @@ import (
 
 // Workloads.
 const (
-	spread   = "spread" // keys picked at random from a large set, with a limit far above demand
-	warm     = "warm"   // a tenth of the keys of "spread", so that each caller's process asks about each key several times a second
+	spread   = "spread" // keys picked at random from a large set, within an ordinary limit whose tokens Noria never lends
 	heldHere = "local"  // the keys of "spread" that the called node holds; only with callers in the nodes' processes
-	apart    = "apart"  // the keys of "spread", with a limit for which Noria gives no leases
-	hot      = "hot"    // one key, with a limit far above demand
-	hotAlone = "unlent" // one key, with a limit for which Noria gives no leases
+	hot      = "hot"    // one key, with a burst far above demand and a rate so slow that Noria never lends its tokens
+	hotLent  = "lent"   // one key, with a rate far above demand; only for callers that borrow tokens
 	piped    = "piped"  // the keys of "spread", in pipelines; only over Redis' protocol
 	over     = "over"   // one key that gets many more checks than its limit allows
 )
@@ -30,7 +27,6 @@ type job struct {
 	Keys    int           `json:"keys"`   // number of keys in the workload "spread"
 	Number  int           `json:"number"` // number of the load in the run; workloads with one key use another key for each load
 	For     time.Duration `json:"for"`
-	Lent    bool          `json:"lent"` // the service borrows tokens of many keys, which takes a while
 	Each    int64         `json:"each"` // number of checks per caller; replaces the field For if callers run in the nodes' processes
 }
 
@@ -39,25 +35,21 @@ func (j job) limit() limit {
 	switch j.Load {
 	case over:
 		return scarce()
-	case hotAlone, apart:
-		return unlent()
+	case hot:
+		return plenty()
+	case hotLent:
+		return fast()
 	}
-	return plenty()
+	return ordinary()
 }
 
 // keys returns the keys of j.
 func (j job) keys() []string {
-	switch j.Load {
-	case hot, hotAlone, over:
+	if j.Load == hot || j.Load == hotLent || j.Load == over {
 		return []string{fmt.Sprintf("%s:%d", j.Load, j.Number)}
-	case warm:
-		return newKeySet(j.Keys, spreadSeed).list()[:j.Keys/warmPart]
 	}
 	return newKeySet(j.Keys, spreadSeed).list()
 }
-
-// warmPart is how many times more keys the workload "spread" has than the workload "warm".
-const warmPart = 10
 
 // pipelined is the number of checks in a pipeline.
 const pipelined = 16
@@ -70,33 +62,16 @@ func (j job) atOnce() int {
 	return 1
 }
 
-// warmup returns the time before the measurement begins. A service that borrows needs some checks of each key at each
-// borrower before it has all leases.
+// warmup returns the time before the measurement begins. Leases need some renewals to reach their size.
 func (j job) warmup() time.Duration {
-	switch {
-	case j.Lent && j.Load == spread:
-		return 10 * j.For
-	case j.Load == spread && j.Of == manyCallers || j.Load == piped || j.Load == warm:
-		return 2 * j.For
+	if j.Load == hotLent {
+		return j.For / 2
 	}
 	return j.For / 10
 }
 
-// lent returns js for a service that borrows tokens of their keys.
-func lent(js []job) []job {
-	for i := range js {
-		js[i].Lent = true
-	}
-	return js
-}
-
-// borrowerJobs returns the jobs of a service that borrows, with the given ones among them. Those with many leases come
-// last, because the leases are renewed for some seconds after their job.
-func borrowerJobs(more ...job) []job {
-	return slices.Concat(
-		jobs(spread, 1), jobs(hot, manyCallers), jobs(over, manyCallers), more, lent(jobs(warm, manyCallers)), lent(jobs(spread, manyCallers)),
-	)
-}
+// borrowerJobs returns the jobs of a service whose callers borrow tokens.
+func borrowerJobs() []job { return append(usualJobs(), jobs(hotLent, manyCallers)...) }
 
 // spreadSeed determines the order of the keys in the workload "spread". The order is the same for all services.
 const spreadSeed = 7
@@ -127,9 +102,6 @@ func usualJobs() []job {
 // sized returns j as the n-th load of a run with options o.
 func (j job) sized(o options, n int) job {
 	j.Keys, j.Number, j.For = o.remoteKeys, n, o.loadTime
-	if j.Lent {
-		j.For *= 2 // renewals come in waves
-	}
 	return j
 }
 
@@ -139,19 +111,17 @@ type limit struct {
 	name  string
 	every time.Duration
 	burst int
-	queue int // for Noria only: number of tokens in the queue
 }
 
 // plenty is far above any demand. Tokens are refilled so slowly that no bucket becomes full during the measurement,
 // because a full bucket would be removed.
 func plenty() limit { return limit{name: "plenty", every: 20 * time.Second, burst: 100_000_000} }
 
-// unlent is like plenty, but in a form for which Noria gives no leases, so the holder decides on every check.
-func unlent() limit {
-	l := plenty()
-	l.name, l.queue = "unlent", 1
-	return l
-}
+// ordinary is 5000/h. Callers stay within it, because 20,000 keys have 100 million tokens.
+func ordinary() limit { return limit{name: "ordinary", every: time.Hour / 5000, burst: 5000} }
+
+// fast is 100 million a second. Noria lends enough of its tokens for any demand. Redis' script cannot count such a rate.
+func fast() limit { return limit{name: "fast", every: 10 * time.Nanosecond, burst: 100_000_000} }
 
 // spent denies all requests except the first.
 func spent() limit { return limit{name: "spent", every: time.Hour, burst: 1} }
@@ -159,9 +129,12 @@ func spent() limit { return limit{name: "spent", every: time.Hour, burst: 1} }
 // scarce is 100 a second. Callers that ask without a pause send some hundred times as many checks.
 func scarce() limit { return limit{name: "scarce", every: 10 * time.Millisecond, burst: 100} }
 
-// bucket converts l to a limit of Noria.
+// bucket converts l to a limit of Noria. A limit whose burst is refilled in a second or an hour is written as people write it.
 func (l limit) bucket() bucket.Limit {
-	return bucket.Limit{Tokens: 1, Per: l.every, Burst: int64(l.burst), Queue: int64(l.queue)}
+	if full := l.every * time.Duration(l.burst); full == time.Second || full == time.Hour {
+		return bucket.Limit{Tokens: int64(l.burst), Per: full, Burst: int64(l.burst)}
+	}
+	return bucket.Limit{Tokens: 1, Per: l.every, Burst: int64(l.burst)}
 }
 
 // perSecond returns the rate of l.
