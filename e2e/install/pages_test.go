@@ -2,6 +2,7 @@ package install
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -37,4 +38,26 @@ func TestLinksLeadSomewhere(t *testing.T) {
 			t.Errorf("%s has no links: nothing is checked", page)
 		}
 	}
+}
+
+// The README's line for installing from a checkout gives a binary that works outside of the checkout.
+func TestREADMEInstalls(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds the binary")
+	}
+	page, err := os.ReadFile(filepath.Join(root(t), "README.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	line := regexp.MustCompile("(?s)## Install\n[^`]*```sh\n(.*?)```").FindSubmatch(page)
+	if line == nil {
+		t.Fatal("the README's section Install does not begin with a command")
+	}
+	dir := t.TempDir()
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", string(line[1]))
+	cmd.Dir, cmd.Env = root(t), append(os.Environ(), "GOBIN="+dir)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", line[1], err, out)
+	}
+	mainJob(t, filepath.Join(dir, "noria"))
 }

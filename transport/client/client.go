@@ -7,15 +7,16 @@
 //
 // A client borrows tokens of keys with many checks, and decides on those checks in its own memory. Nodes do the same
 // for keys that they do not hold. Such a check takes about as long as one that a node decides by a lease:
-// BenchmarkLease measures both. Its Decision has the Source bucket.FromLease. Keys with only one check in 2 s get
-// leases too, if their buckets hold far more tokens than those checks take.
+// BenchmarkLease measures both. Its Decision has the Source bucket.FromLease. Only fast rates are lent: all borrowers
+// of a key together get bucket.Limit.MaxLent tokens at most.
 //
 // Leases never admit more than the limit, whatever happens to the client, its node or the holder. The tokens have left
-// the bucket when the client gets them. The client may spend them for half a second, or for 8 s if the lease is small.
+// the bucket when the client gets them. The client may spend them for half a second.
 // It measures that time on its own monotonic clock, from the moment it asked for the tokens. The holder waits one
 // eighth longer before it expires the lease. So a client that was frozen finds that its lease is over. If a client ends
-// without Close, the holder counts all its borrowed tokens as spent. On most systems, a machine's monotonic clock
-// stands still only while the whole machine sleeps. A lease then lasts longer, as in a node.
+// without Close, the holder counts all its borrowed tokens as spent. All such losses of a key together stay below its
+// refill of a second. On most systems, a machine's monotonic clock stands still only while the whole machine sleeps.
+// A lease then lasts longer, as in a node.
 //
 // The client borrows under its own identity, and speaks the protocol of package borrow with the holder. Its node only
 // passes the messages on. That needs no memory in the node, and no rules for a lease within a lease. The leases also

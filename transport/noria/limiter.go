@@ -53,9 +53,8 @@ func (f *Fleet) NewLimiter(c limiter.Config) (*Limiter, error) {
 // for some seconds. After that, or if ctx has ended, the answer is false: Take shows whether it is Undecided.
 // If the limit has a queue, Allow returns when it is the caller's turn.
 //
-// If a key is used often and its limit has a burst of 100 or more, nodes borrow tokens. When the bucket is nearly
-// empty, its last tokens may be on their way to a node. Allow then returns false at that node until they arrive, up
-// to 0.2 s later.
+// If a key is used often and its limit is bucket.Limit.Lendable, nodes borrow tokens. Allow may then return false
+// although tokens are left, but never while more are left than the limit refills in a second.
 func (l *Limiter) Allow(ctx context.Context, key string) bool {
 	d := l.Take(ctx, key, 1)
 	if l.queues && d.Delay > 0 {

@@ -1238,8 +1238,9 @@ func (x *Error) GetMessage() string {
 
 // LendRequest requests a lease: tokens that the client may spend without asking, or renews or ends it. The client may
 // spend tokens only before the end of its lease, and reports what is left with its next request. What it has not
-// reported or given back by the end of the lease counts as spent. Steady rates with a burst of 100 or more and without
-// a queue have leases. Go programs find all of this in the package transport/client.
+// reported or given back by the end of the lease counts as spent. Steady rates of 32 tokens a second or more have leases,
+// if they have a burst of 100 or more and no queue. All leases of a key together have the refill of half a second at
+// most. Go programs find all of this in the package transport/client.
 type LendRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The client's name: 16 to 64 bytes that no other client has ever used, such as a random number. The leases of a
