@@ -47,8 +47,8 @@ func TestChaosFaults(t *testing.T) {
 		{At: 11 * time.Second, Do: chaos.Rolling},
 	}
 	h, v := breakFleet(t, plan)
-	if len(h.Faults) < 6 || len(h.Notes) > 0 {
-		t.Errorf("faults are %+v, notes %q; want all of them and no notes", h.Faults, h.Notes)
+	if len(h.Faults) < 6 || len(h.Undone) > 0 {
+		t.Errorf("faults are %+v, and %+v did not happen; want all of them", h.Faults, h.Undone)
 	}
 	timing := regexp.MustCompile("nobody notices|by its deadline|answered in full again")
 	for _, p := range v.Promises {

@@ -40,16 +40,20 @@ func newChaos(p *process) *cobra.Command {
 		Use:   "chaos",
 		Short: "Break a fleet under load and see that no promise was broken",
 		Long: `Starts a fleet of nodes on this machine and requests tokens of thousands of keys, while a plan of faults is carried out:
-nodes join, leave, are killed, restarted, frozen and cut off. At the end, it prints the worst observed value for each
-promise. It never reports a limit as broken by mistake, because it counts only tokens that were certainly admitted in a
-period of time.
+nodes join, leave, are killed, restarted, frozen, throttled, deployed in waves and cut off. At the end, it prints the
+worst observed value for each promise, and a verdict on both halves of a limit:
+
+  never too much     It counts only tokens that were certainly admitted in a period of time.
+  never too little   It counts the refusals for which one ideal bucket had the tokens at every moment of the request,
+                     degraded ones too. Outside of the promise are nodes without a majority, callers whose deadline comes
+                     while a holder is silent, and state that a limit's durability allows to be lost.
 
 A plan is a YAML file, or it is random with --random. --print-plan prints it, which is also a good example. Flags for
 sizes override the file. Cuts between nodes, delay and loss need --netns, which gives every node a network namespace of
 its own. That needs Linux and root, and does not change the machine's own network.
 
 With --history, it writes all calls to a file for "noria judge". That command does not know the faults, so it also reports
-tokens that a limit's durability allows a crash to cost.
+tokens that a limit's durability allows a crash to cost, and refusals for tokens that a fault took.
 
 Exit status: 0 all promises kept, 1 one broken or stopped before the end, 2 wrong usage or plan, 3 the fleet did not
 start. In every case, all nodes are stopped and all namespaces are removed.`,

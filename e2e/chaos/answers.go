@@ -21,7 +21,7 @@ func (j *judge) answerPromises(faults []FaultReport) []Promise {
 		lines = append(lines, p)
 	}
 	for i, f := range j.Faults {
-		lines = append(lines, j.recoveryPromises(f, faults[i])...)
+		lines = append(lines, j.recoveryPromises(i, faults[i])...)
 		if p, ok := j.otherSidePromise(f); ok && !j.isOverlapped(i) {
 			lines = append(lines, p)
 		}
@@ -53,9 +53,37 @@ func (h *History) isExcused(r Record, all []breakage) bool {
 	})
 }
 
+// gaveUpFirst reports whether the client of the failed request r gave up while its node was right to wait for a holder. That
+// happens only over HTTP, where a node does not learn the deadline.
+func (h *History) gaveUpFirst(r *Record) bool {
+	q := h.requestOf(r)
+	return r.Client%2 == 1 && r.Returned-r.Called >= h.Plan.Timeout && h.Plan.Timeout <= nodeWait+fenceWait && h.ranOutOfTime(&q)
+}
+
+// lastWait returns for how long after f requests had to wait for more than PeerWait. It considers the requests that began
+// within the given time after f, at nodes that f did not affect.
+func (h *History) lastWait(f Fault, within time.Duration) (last time.Duration) {
+	for _, r := range h.between(f.Began, f.Down+within) {
+		node := h.Nodes[r.Asked]
+		if r.Outcome != Failed && node != f.Node && !slices.Contains(f.Side, node) && h.limitOf(int(r.Key)).parsed.Queue == 0 &&
+			r.Returned-r.Called > h.Plan.PeerWait {
+			last = max(last, r.Returned-h.Plan.PeerWait-f.Down)
+		}
+	}
+	return last
+}
+
+// addWait adds to p, a promise of full answers within the given time after f, how long requests had to wait.
+func (h *History) addWait(p *Promise, f Fault, within time.Duration) {
+	if last := h.lastWait(f, within); last > 0 {
+		p.Seen += fmt.Sprintf(", waits until %s after it", brief(last))
+		p.Kept = p.Kept && last <= within+f.Late
+	}
+}
+
 // answeredPromise returns the promise that every request gets an answer.
 func (j *judge) answeredPromise() Promise {
-	broken, excused := 0, 0
+	broken, excused, impatient := 0, 0, 0
 	var first Record
 	all := j.breakages()
 	for _, r := range j.Records {
@@ -64,6 +92,10 @@ func (j *judge) answeredPromise() Promise {
 		}
 		if j.isExcused(r, all) {
 			excused++
+			continue
+		}
+		if j.gaveUpFirst(&r) {
+			impatient++
 			continue
 		}
 		if broken == 0 {
@@ -85,6 +117,9 @@ func (j *judge) answeredPromise() Promise {
 	if excused > 0 {
 		p.Seen += fmt.Sprintf(", and %d at nodes that were killed or frozen", excused)
 	}
+	if impatient > 0 {
+		p.Seen += fmt.Sprintf(", and %d whose client did not wait for a silent holder", impatient)
+	}
 	return p
 }
 
@@ -104,8 +139,8 @@ func (j *judge) deadlinePromise() Promise {
 	}
 }
 
-// unnoticedPromise returns the promise that clients do not notice joins, leaves and rolling restarts. It ignores any of
-// these that overlaps with another fault. It also ignores answers from times when the host of this virtual machine withheld
+// unnoticedPromise returns the promise that clients do not notice joins, leaves, rolling restarts and deployments. It
+// ignores any of these that overlaps with another fault. It also ignores answers from times when the host of this virtual machine withheld
 // processors. In both cases a bad answer may have another cause.
 func (j *judge) unnoticedPromise(faults []FaultReport) (p Promise, ok bool) {
 	p = Promise{Number: 2, Name: "nobody notices", Bound: "0 failed, 0 degraded", Kept: true}
@@ -119,7 +154,7 @@ func (j *judge) unnoticedPromise(faults []FaultReport) (p Promise, ok bool) {
 		withheld += faults[i].withheld
 		degraded += faults[i].Degraded - faults[i].withheld
 		if p.Window == "" && faults[i].Failed+faults[i].Degraded-faults[i].withheld > 0 {
-			p.Window = fmt.Sprintf("after %s %s at %s", f.Kind, f.Node, brief(f.Began))
+			p.Window = "after " + f.label()
 		}
 	}
 	p.Seen = fmt.Sprintf("%d failed, %d degraded", failed, degraded)
@@ -149,10 +184,11 @@ func (j *judge) isOverlapped(i int) bool {
 	return false
 }
 
-// recoveryPromises returns the promises about recovery from f: how soon degraded answers ended after a kill, or how soon the
-// nodes agreed after a cut was healed.
-func (j *judge) recoveryPromises(f Fault, r FaultReport) []Promise {
-	after := fmt.Sprintf("%s %s at %s", f.Kind, f.Node, brief(f.Began))
+// recoveryPromises returns the promises about recovery from fault i: how soon degraded answers and waits ended after a kill, or how
+// soon the nodes agreed after a cut was healed.
+func (j *judge) recoveryPromises(i int, r FaultReport) []Promise {
+	f := j.Faults[i]
+	after := f.label()
 	if isKill(f.Kind) {
 		if j.hasCompany(f) {
 			return nil // there is no promise for the case that other nodes are gone too
@@ -161,6 +197,9 @@ func (j *judge) recoveryPromises(f Fault, r FaultReport) []Promise {
 		p := Promise{Number: 3, Name: "answered in full again", Bound: "within " + brief(refusedWait), Kept: took <= refusedWait+f.Late, Seen: "not degraded", Window: after}
 		if r.Degraded > 0 {
 			p.Seen = fmt.Sprintf("%d degraded, the last %s after it", r.Degraded, brief(took))
+		}
+		if !j.isOverlapped(i) {
+			j.addWait(&p, f, refusedWait)
 		}
 		return []Promise{p}
 	}
@@ -180,8 +219,8 @@ func (j *judge) hasCompany(f Fault) bool {
 	return slices.ContainsFunc(j.Faults, func(o Fault) bool { return o.Beside && (f.Began-o.Began).Abs() < doubleLoss })
 }
 
-// otherSidePromise returns the promise about the larger side of a cut: how long its answers were degraded. ok is false if
-// there was no smaller side, or if the cut ended before the promised time was over.
+// otherSidePromise returns the promise about the larger side of a cut: how long its answers were degraded or late. ok is
+// false if there was no smaller side, or if the cut ended before the promised time was over.
 func (j *judge) otherSidePromise(f Fault) (p Promise, ok bool) {
 	wait := either(len(f.Side) == 1, gossipWait, j.Plan.Detection)
 	if f.Side == nil || f.Over-f.Down <= wait {
@@ -195,11 +234,12 @@ func (j *judge) otherSidePromise(f Fault) (p Promise, ok bool) {
 	}
 	p = Promise{
 		Number: 3, Name: "others answer in full again", Bound: "within " + brief(wait), Kept: last <= wait+f.Late,
-		Seen: "not degraded", Window: fmt.Sprintf("%s %s at %s", f.Kind, f.Node, brief(f.Began)),
+		Seen: "not degraded", Window: f.label(),
 	}
 	if degraded > 0 {
 		p.Seen = fmt.Sprintf("%d degraded, the last asked %s after it", degraded, brief(last))
 	}
+	j.addWait(&p, f, wait)
 	return p, true
 }
 

@@ -94,7 +94,7 @@ func (f *fleet) connect(c caller) (asker, error) {
 		}
 		a = &grpcAsker{conn: conn, node: noriapb.NewNoriaClient(conn)}
 	} else {
-		a = &httpAsker{url: "http://" + n.log.addresses().API + "/v1/check", http: &http.Client{Transport: f.transport(workers)}}
+		a = &httpAsker{url: "http://" + n.log.addresses().API + "/v1/check", http: &http.Client{Transport: f.transport(perNode)}}
 	}
 	f.callers[c] = a
 	return a, nil
@@ -157,9 +157,11 @@ func (a *grpcAsker) askAll(ctx context.Context, checks []Check) (Answer, error) 
 	}
 	answer := Answer{Allowed: r.GetAllowed()}
 	for _, one := range r.GetChecks() {
-		if a := answerOf(one); answer.Node == "" || a.Degraded {
+		a := answerOf(one)
+		if answer.Node == "" || a.Degraded {
 			answer.Degraded, answer.Source, answer.Node = a.Degraded, a.Source, a.Node
 		}
+		answer.Delay = max(answer.Delay, a.Delay)
 	}
 	return answer, nil
 }

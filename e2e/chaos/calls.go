@@ -9,61 +9,130 @@ import (
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
-// momentAt converts a time since the start of the run to an oracle.Moment.
-func (h *History) momentAt(t time.Duration) oracle.Moment { return oracle.At(h.Began.Add(t)) }
-
-// outcomeOf converts o to an oracle.Outcome.
-func outcomeOf(o Outcome) oracle.Outcome {
-	return [...]oracle.Outcome{Failed: oracle.Unanswered, Allowed: oracle.Admitted, Denied: oracle.Denied}[o]
+// A request is a Record or a Try, with all of its keys. The index of a key in History.Shared comes after the plan's keys.
+type request struct {
+	oracle.Span
+	keys     []int32
+	cost     int64
+	id       string
+	asked    uint16
+	outcome  Outcome
+	degraded bool
 }
 
-// callOf converts r to an oracle.Call. Its times are relative, as in Record.
-func (h *History) callOf(r *Record) oracle.Call {
-	l := h.limitOf(int(r.Key))
-	return oracle.Call{
-		Cost: int64(r.Cost), Outcome: outcomeOf(r.Outcome), Exempt: r.Source == SourceDegraded && l.OnLost == "allow",
-		Began: oracle.Moment{Unix: r.Called}, Ended: oracle.Moment{Unix: r.Returned},
+// requestOf converts r.
+func (h *History) requestOf(r *Record) request {
+	return request{
+		Span: oracle.Span{From: r.Called, To: r.Returned}, keys: h.keysOf(r), cost: int64(r.Cost),
+		asked: r.Asked, outcome: r.Outcome, degraded: r.Source == SourceDegraded,
 	}
 }
 
-// callsOf returns an oracle.Call for each try and key of j, together with the key's index in h.Shared. Their times
-// are relative, as in Record.
-func (h *History) callsOf(j *Joint) iter.Seq2[int, oracle.Call] {
-	return func(yield func(int, oracle.Call) bool) {
-		for _, t := range j.Tries {
-			for _, k := range j.Keys {
-				c := oracle.Call{Cost: 1, ID: j.ID, Outcome: outcomeOf(t.Outcome), Began: oracle.Moment{Unix: t.Called}, Ended: oracle.Moment{Unix: t.Returned}}
-				if !yield(int(k), c) {
-					return
-				}
+// requests returns all requests of h: first its records, then those for shared keys.
+func (h *History) requests() iter.Seq[request] {
+	return func(yield func(request) bool) {
+		for i := range h.Records {
+			if !yield(h.requestOf(&h.Records[i])) {
+				return
+			}
+		}
+		for i, k := range h.Shared {
+			if !h.yieldTries(&Joint{ID: spendID, Keys: []int32{int32(i)}, Tries: k.spends}, spentQuota, yield) {
+				return
+			}
+		}
+		for i := range h.Joints {
+			if !h.yieldTries(&h.Joints[i], 1, yield) {
+				return
 			}
 		}
 	}
 }
 
+// yieldTries calls yield for each try of j, and reports whether it always returned true.
+func (h *History) yieldTries(j *Joint, cost int64, yield func(request) bool) bool {
+	keys := make([]int32, len(j.Keys))
+	for i, k := range j.Keys {
+		keys[i] = k + int32(h.Plan.Keys)
+	}
+	for _, t := range j.Tries {
+		q := request{Span: oracle.Span{From: t.Called, To: t.Returned}, keys: keys, cost: cost, id: j.ID, asked: t.Asked, outcome: t.Outcome, degraded: t.Degraded}
+		if !yield(q) {
+			return false
+		}
+	}
+	return true
+}
+
+// plannedKey returns the index of a request's key among the plan's keys, or -1 for a shared key.
+func (h *History) plannedKey(key int32) int { return either(int(key) < h.Plan.Keys, int(key), -1) }
+
+// anyLimit returns the limit of a request's key.
+func (h *History) anyLimit(key int32) Limit {
+	if int(key) < h.Plan.Keys {
+		return h.limitOf(int(key))
+	}
+	return h.Shared[int(key)-h.Plan.Keys].Limit
+}
+
+// anyName returns the name of a request's key.
+func (h *History) anyName(key int32) string {
+	if int(key) < h.Plan.Keys {
+		return keyName(int(key))
+	}
+	return h.Shared[int(key)-h.Plan.Keys].Name
+}
+
+// callOf returns the call of q for one of its keys, without the key's name and limit. Its times are relative, as in Record.
+func (h *History) callOf(q *request, key int32) oracle.Call {
+	c := oracle.Call{Cost: q.cost, ID: q.id, Outcome: oracle.Unanswered, Began: oracle.Moment{Unix: q.From}, Ended: oracle.Moment{Unix: q.To}}
+	switch q.outcome {
+	case Allowed:
+		c.Outcome, c.Exempt = oracle.Admitted, q.degraded && h.anyLimit(key).OnLost == "allow"
+	case Denied:
+		c.Outcome, c.Exempt = oracle.Denied, h.mayBeCharged(q)
+	default:
+	}
+	return c
+}
+
+// admittedSeries returns the admitted calls of each key, including the shared ones.
+func (h *History) admittedSeries() []*oracle.Series {
+	all := make([]*oracle.Series, h.Plan.Keys+len(h.Shared))
+	for key := range all {
+		all[key] = oracle.NewSeries(h.anyLimit(int32(key)).parsed)
+	}
+	for q := range h.requests() {
+		if q.outcome == Denied {
+			continue
+		}
+		for _, key := range q.keys {
+			c := h.callOf(&q, key)
+			all[key].Add(0, &c)
+		}
+	}
+	return all
+}
+
+// momentAt converts a time since the start of the run to an oracle.Moment.
+func (h *History) momentAt(t time.Duration) oracle.Moment { return oracle.At(h.Began.Add(t)) }
+
 // WriteHistory writes all checks of h, one call a line, in the format of oracle.ReadHistory. These calls are all that Judge
-// needs to judge the limits, unless a fault allows additional tokens.
+// needs to judge limits and refusals, unless a fault allows additional tokens or takes some. A refusal is exempt if it is
+// outside the promise, or may have been charged.
 func WriteHistory(w io.Writer, h *History) error {
 	out := bufio.NewWriter(w)
 	var line []byte
-	write := func(c oracle.Call, key, limit string) (err error) {
-		c.Key, c.Limit = key, limit
-		c.Began, c.Ended = h.momentAt(c.Began.Unix), h.momentAt(c.Ended.Unix)
-		if line, err = c.AppendLine(line[:0]); err != nil {
-			return err
-		}
-		_, err = out.Write(line)
-		return err
-	}
-	for i := range h.Records {
-		r := &h.Records[i]
-		if err := write(h.callOf(r), keyName(int(r.Key)), h.limitOf(int(r.Key)).Limit); err != nil {
-			return err
-		}
-	}
-	for i := range h.Joints {
-		for k, c := range h.callsOf(&h.Joints[i]) {
-			if err := write(c, h.Shared[k].Name, h.Shared[k].Limit.Limit); err != nil {
+	for q := range h.requests() {
+		for _, key := range q.keys {
+			c := h.callOf(&q, key)
+			c.Key, c.Limit = h.anyName(key), h.anyLimit(key).Limit
+			c.Began, c.Ended = h.momentAt(q.From), h.momentAt(q.To)
+			var err error
+			if line, err = c.AppendLine(line[:0]); err != nil {
+				return err
+			}
+			if _, err := out.Write(line); err != nil {
 				return err
 			}
 		}

@@ -12,7 +12,7 @@ import (
 // The written history contains everything that Judge needs to judge the limits. From the history alone, a ledger finds the same
 // key, the same window and the same number of tokens as Judge, whether a limit is broken or not.
 func TestHistoryHasAll(t *testing.T) {
-	for _, b := range []bugs{{}, {twoHolders: true}, {oneMore: true}} {
+	for _, b := range []bugs{{}, {twoHolders: true}, {oneMore: true}, {oneLess: true}} {
 		h, v := runFake(t, busy(), b)
 		var written bytes.Buffer
 		if err := WriteHistory(&written, h); err != nil {
@@ -23,8 +23,11 @@ func TestHistoryHasAll(t *testing.T) {
 			t.Fatal(err)
 		}
 		r, err := l.Judge()
-		if err != nil || r.Nearest == nil || r.Calls != len(h.Records) {
-			t.Fatalf("judged %d calls of %d: %+v, %v", r.Calls, len(h.Records), r, err)
+		if err != nil || r.Nearest == nil || r.Calls <= len(h.Records) {
+			t.Fatalf("judged %d calls of %d requests, some of them for several keys: %+v, %v", r.Calls, len(h.Records), r, err)
+		}
+		if r.Refusals.Wrong != v.Refusals.Wrong || b.oneLess != (r.Refusals.Wrong > 0) && !b.twoHolders {
+			t.Errorf("%+v: the ledger finds %d wrong refusals, and the run's verdict %d", b, r.Refusals.Wrong, v.Refusals.Wrong)
 		}
 		steady := v.Promises[0]
 		if r.Kept != steady.Kept || r.Nearest.Over != steady.worst.Over(h.limitOf(steady.key).parsed) {
@@ -45,7 +48,7 @@ func TestHistoryOfHangUps(t *testing.T) {
 		if err := oracle.ReadHistory(&written, l.Add); err != nil {
 			t.Fatal(err)
 		}
-		if r, err := l.Judge(); err != nil || r.Kept != v.Kept || r.Unanswered == 0 {
+		if r, err := l.Judge(); err != nil || r.Kept != v.Kept || r.Unanswered == 0 || r.Refusals.Wrong > 0 {
 			t.Errorf("%+v: the ledger finds %d limits broken among %d calls, %d of them without an answer, %v; the run's verdict: kept %v",
 				b, len(r.Broken), r.Calls, r.Unanswered, err, v.Kept)
 		}

@@ -97,25 +97,14 @@ func (h *History) isMischarged() bool {
 }
 
 // seriesOfShared returns the calls of each shared key.
-func (h *History) seriesOfShared() []*oracle.Series {
-	all := make([]*oracle.Series, len(h.Shared))
-	for i, k := range h.Shared {
-		all[i] = oracle.NewSeries(k.Limit.parsed)
-	}
-	for i := range h.Joints {
-		for k, c := range h.callsOf(&h.Joints[i]) {
-			all[k].Add(0, &c)
-		}
-	}
-	return all
-}
+func (h *History) seriesOfShared() []*oracle.Series { return h.admittedSeries()[h.Plan.Keys:] }
 
 // jointPromises returns the promises about checks of several limits.
 func (j *judge) jointPromises() []Promise {
 	if len(j.Joints) == 0 {
 		return nil
 	}
-	limit := Promise{Number: 8, Name: "several limits, hang up, retry: B", Kept: true, Bound: "-", Seen: "no request was admitted"}
+	limit := Promise{Number: 8, Half: TooMuch, Name: "several limits, hang up, retry: B", Kept: true, Bound: "-", Seen: "no request was admitted"}
 	most := int64(0)
 	for i, s := range j.seriesOfShared() {
 		l, admissions := j.Shared[i].Limit, s.Admissions()

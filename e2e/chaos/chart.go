@@ -20,7 +20,7 @@ type chart struct {
 // Sizes of a chart, in the units of its view box.
 const (
 	wide, high          = 960.0, 230.0
-	left, right         = 46.0, 10.0
+	left, right         = 46.0, 18.0
 	above, below        = 26.0, 24.0
 	innerWide, innerTop = wide - left - right, above
 	floor               = high - below

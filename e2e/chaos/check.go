@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -24,6 +25,7 @@ const (
 	MaxSteps    = 1000
 
 	maxHangUp = time.Minute      // maximum of Step.For in a hang-up step
+	maxStall  = time.Second      // maximum of Step.Stall
 	maxAfter  = 10 * time.Second // maximum of Step.After
 )
 
@@ -61,6 +63,9 @@ func (p Plan) flaws(cuts bool) []flaw {
 		hot += max(l.Hot, 0)
 		if l.Hot == 0 {
 			others++
+		}
+		if size := p.groupSize(l.Group); l.Group != "" && size > maxGroup {
+			add(fmt.Sprintf("limits[%d].group", i), "%q has %d limits, want at most %d", clip(l.Group), size, maxGroup)
 		}
 		for field, err := range l.flaws(p.Duration) {
 			add(fmt.Sprintf("limits[%d].%s", i, field), "%w", err)
@@ -172,8 +177,8 @@ func (l Limit) flaws(run time.Duration) map[string]error {
 		wrong["cost"] = fmt.Errorf("is %d, want 1 to the burst, %d", l.Cost, parsed.Burst)
 	}
 	switch per := max(1, float64(parsed.Per)); {
-	case parsed.Window != bucket.None:
-		wrong["limit"] = fmt.Errorf("%q is a window, want a steady rate or a quota that is never refilled: windows begin by the node's clock, which the judge does not see", l.Limit)
+	case parsed.Window != bucket.None && !isLongWindow(parsed):
+		wrong["limit"] = fmt.Errorf("%q is a window, want a steady rate, or a quota that is never refilled or is for a day or longer: windows begin by the node's clock, which the judge does not see", l.Limit)
 	case float64(parsed.Tokens)*float64(run) > math.MaxInt64/8, float64(parsed.Burst)*per > math.MaxInt64/64:
 		wrong["limit"] = fmt.Errorf("%q is too large for the judge's arithmetic, want fewer tokens or a shorter period", l.Limit)
 	}
@@ -182,7 +187,7 @@ func (l Limit) flaws(run time.Duration) map[string]error {
 
 // deeds returns the valid values of Step.Do.
 func deeds() []string {
-	return []string{Join, Leave, Kill, Restart, Pause, Cut, Heal, Flap, Rolling, HangUp}
+	return []string{Join, Leave, Kill, Restart, Pause, Throttle, Cut, Heal, Flap, Rolling, Deploy, HangUp}
 }
 
 // nameForm matches valid names of nodes. They are short enough to be part of the name of a network namespace.
@@ -200,14 +205,14 @@ func (s Step) flaw(p Plan, cuts bool) (field string, err error) {
 	if (cutting || s.Do == Heal) && !cuts {
 		return "do", errors.New(needsNetworks)
 	}
-	switch wantsNode := !slices.Contains([]string{Join, Heal, Rolling, HangUp}, s.Do); {
+	switch wantsNode := !slices.Contains([]string{Join, Heal, Rolling, Deploy, HangUp}, s.Do); {
 	case s.Node != "" && !nameForm.MatchString(s.Node):
 		return "node", fmt.Errorf("is %q, want 1 to 16 small letters, digits and hyphens, such as b", clip(s.Node))
 	case s.Node != "" && s.HolderOf != "":
 		return "holder-of", errors.New("cannot be combined with node, want one of them")
 	case wantsNode && s.Node == "" && s.HolderOf == "":
 		return "do", fmt.Errorf("%s needs a node, want node: NAME, node: any or holder-of: KEY", s.Do)
-	case !wantsNode && s.HolderOf != "", (s.Do == Heal || s.Do == Rolling || s.Do == HangUp) && s.Node != "", s.Do == Join && s.Node == Any:
+	case !wantsNode && s.HolderOf != "", !wantsNode && s.Do != Join && s.Node != "", s.Do == Join && s.Node == Any:
 		return "do", fmt.Errorf("%s takes no %s", s.Do, either(s.HolderOf != "", "holder-of", "node "+clip(s.Node)))
 	case s.HolderOf != "" && !p.hasKey(s.HolderOf):
 		return "holder-of", fmt.Errorf("is %q, want a key from k0 to k%d", clip(s.HolderOf), p.Keys-1)
@@ -217,7 +222,7 @@ func (s Step) flaw(p Plan, cuts bool) (field string, err error) {
 
 // checkOptions validates the fields that only some kinds of steps have.
 func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
-	lasts := s.Do == Pause || s.Do == Flap || s.Do == HangUp
+	lasts := s.Do == Pause || s.Do == Throttle || s.Do == Flap || s.Do == HangUp
 	switch {
 	case s.Do == HangUp && s.For > maxHangUp:
 		return "for", fmt.Errorf("is %v, want at most %v: every check of that time is kept", s.For, maxHangUp)
@@ -227,7 +232,7 @@ func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
 		return "for", fmt.Errorf("%s takes no for", s.Do)
 	case s.Do == Flap && (s.Every < 100*time.Millisecond || s.Every > s.For):
 		return "every", fmt.Errorf("is %v, want how often the flap cuts, from 100ms to its for, %v", s.Every, s.For)
-	case s.Do != Flap && s.Every != 0:
+	case s.Do != Flap && s.Do != Throttle && s.Every != 0:
 		return "every", fmt.Errorf("%s takes no every", s.Do)
 	case s.Do != Restart && s.How != "":
 		return "how", fmt.Errorf("%s takes no how", s.Do)
@@ -243,7 +248,24 @@ func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
 	if i := slices.IndexFunc(s.With, func(n string) bool { return slices.Contains(s.To, n) }); i >= 0 {
 		return "with", fmt.Errorf("has %s, and to has it too: a node is on one side of a cut", clip(s.With[i]))
 	}
+	if field, err := s.checkStall(); err != nil {
+		return field, err
+	}
 	return s.checkKills()
+}
+
+// checkStall validates s.Stall, and s.Every of a throttle.
+func (s Step) checkStall() (field string, err error) {
+	switch every := cmp.Or(s.Every, throttleEvery); {
+	case s.Do != Throttle && s.Stall != 0:
+		return "stall", fmt.Errorf("%s takes no stall", s.Do)
+	case s.Do != Throttle:
+	case every < 10*time.Millisecond || every > time.Minute:
+		return "every", fmt.Errorf("is %v, want how often the node stands still, from 10ms to 1m", every)
+	case s.Stall < time.Millisecond || s.Stall > maxStall || s.Stall >= every:
+		return "stall", fmt.Errorf("is %v, want how long the node stands still of each %v, such as 100ms, and at most %v", s.Stall, every, maxStall)
+	}
+	return "", nil
 }
 
 // checkKills validates s.Kills and s.After.

@@ -12,6 +12,7 @@ import (
 func (r *runner) startCut(ctx context.Context, kind, node string, s Step) error {
 	side, others := r.cutSides(node, s)
 	fault := r.beginFault(kind, node)
+	r.updateFault(fault, func(f *Fault) { f.Apart = [2][]string{side, others} })
 	r.cuts = append(r.cuts, fault)
 	small, large := r.countHolders(side), r.countHolders(others)
 	if whole := len(side)+len(others) >= len(r.up); whole && !s.OneWay && large > small {
@@ -85,6 +86,7 @@ func (r *runner) flap(ctx context.Context, node string, s Step) {
 	r.act.Lock()
 	side, others := r.cutSides(node, s)
 	fault := r.beginFault(Flap, node)
+	r.updateFault(fault, func(f *Fault) { f.Apart = [2][]string{side, others} })
 	r.cuts = append(r.cuts, fault)
 	r.act.Unlock()
 	var wrong error
@@ -107,6 +109,9 @@ func (r *runner) flap(ctx context.Context, node string, s Step) {
 	r.act.Lock()
 	defer r.act.Unlock()
 	r.cuts = slices.DeleteFunc(r.cuts, func(f int) bool { return f == fault })
+	if wrong != nil && ctx.Err() == nil {
+		r.addUndone(s, oneLine(wrong))
+	}
 	r.finishFault(fault, wrong)
 }
 

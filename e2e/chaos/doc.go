@@ -4,13 +4,15 @@
 // It is part of the product: the command noria chaos runs it, so it must not depend on test code.
 //
 // A Plan has the size of the fleet, the limits of the keys, the rate of requests, and the faults with their times:
-// nodes join, leave, are killed, restarted, frozen and cut off. Run carries it out on a Fleet and records each request,
+// nodes join, leave, are killed, restarted, frozen, throttled, deployed and cut off. Run carries it out on a Fleet and records each request,
 // with the times of the call and of the answer. Judge then returns a Verdict. For each kind of fault, the verdict shows the
 // time window that comes nearest to breaking its limit. Faults in a window allow additional tokens (rules.go has the table).
-// The verdict also summarizes the answers around each fault.
+// It also counts the requests that were refused although their limits had the tokens (excuses.go has the exceptions), and
+// summarizes the answers around each fault.
 //
 // Judge reports no false violations of a limit. A request counts for a window only if its call and its answer were both
-// inside the window, and it counts as admitted only if a client saw it admitted.
+// inside the window, and it counts as admitted only if a client saw it admitted. A refusal counts as wrong only if
+// it is wrong in every order of the other requests.
 //
 // # Fleets
 //

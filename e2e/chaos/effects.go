@@ -16,6 +16,7 @@ type FaultReport struct {
 	First    *float64 `json:"degraded_first_s"` // time from the fault's beginning to the first degraded answer
 	Last     *float64 `json:"degraded_last_s"`  // time from the fault's beginning to the last degraded answer
 	Failed   int      `json:"failed"`           // number of failed requests
+	Wrong    int      `json:"wrongly_refused"`  // number of wrong refusals
 	Before   Latency  `json:"latency_before"`   // latency in the last 5 seconds before the fault, without the effects of the previous one
 	During   Latency  `json:"latency_during"`   // latency from the fault's beginning until all nodes agreed again, or for a second if that is longer
 	Keys     int      `json:"keys_hit"`         // number of keys that the node held; -1 if it is not known
@@ -62,7 +63,7 @@ func (h *History) between(from, to time.Duration) []Record {
 }
 
 // faultReports returns a report for each fault of h.
-func faultReports(h *History) []FaultReport {
+func faultReports(h *History, refusals *Refusals) []FaultReport {
 	all := make([]FaultReport, len(h.Faults))
 	for i, f := range h.Faults {
 		next, before := h.Took+1, time.Duration(0)
@@ -85,6 +86,7 @@ func faultReports(h *History) []FaultReport {
 			r.Keys = countTrue(f.Hit)
 		}
 		h.countEffects(&r, f, next)
+		r.Wrong = refusals.answeredIn(f.Began, next)
 		all[i] = r
 	}
 	return all
@@ -97,7 +99,7 @@ func (h *History) countEffects(r *FaultReport, f Fault, next time.Duration) {
 	for _, one := range h.between(f.Began-h.Plan.Timeout, next) {
 		switch {
 		case one.Returned < f.Began || one.Returned >= next && next < h.Took:
-		case one.Outcome == Failed && !h.isExcused(one, broken):
+		case one.Outcome == Failed && !h.isExcused(one, broken) && !h.gaveUpFirst(&one):
 			r.Failed++
 		case one.Outcome != Failed && one.Source == SourceDegraded:
 			r.Degraded++

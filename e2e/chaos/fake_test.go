@@ -31,6 +31,13 @@ type bugs struct {
 	chargeTwice  bool // for several limits, the first is charged for each request with the same ID
 	passTogether bool // for several limits, none ever denies
 	fullShares   bool // while a node is frozen, each other node answers from a full bucket, again and again
+
+	oneLess       bool // a bucket has one token less than its burst
+	refuseEarly   bool // a check whose holder stands still is refused after 50 ms
+	replaceLate   bool // a frozen holder is replaced after 4.5 s
+	emptyOnMove   bool // joins and leaves empty the buckets that move
+	emptyOnKill   bool // a kill empties the node's buckets, which is right only if they are lost and start empty
+	refuseWhenCut bool // the node that a cut begins with refuses all checks, which is right only without a majority
 }
 
 // A fake is a fleet with ideal buckets in memory, and planted bugs.
@@ -42,6 +49,9 @@ type fake struct {
 	up      map[string]bool
 	frozen  map[string]chan struct{}  // closed when the node resumes
 	buckets map[string]*bucket.Bucket // by key; with two sides, also by side
+	froze   time.Time                 // when the last node was frozen
+	emptied map[string]bool           // keys whose next check finds the bucket empty
+	cutOff  string                    // the first node of the cut
 	cut     bool
 	moving  time.Time // end of the time in which a move may be noticed
 	killed  time.Time
@@ -54,7 +64,7 @@ type fake struct {
 }
 
 func newFake(b bugs) *fake {
-	return &fake{bugs: b, base: time.Now(), up: map[string]bool{}, frozen: map[string]chan struct{}{}, buckets: map[string]*bucket.Bucket{}, ids: map[string]Answer{}}
+	return &fake{bugs: b, base: time.Now(), up: map[string]bool{}, frozen: map[string]chan struct{}{}, buckets: map[string]*bucket.Bucket{}, ids: map[string]Answer{}, emptied: map[string]bool{}}
 }
 
 // holder returns the holder of a key: one of the first three nodes, whether it is up or not.
@@ -66,6 +76,13 @@ func (f *fake) forget(node string) {
 		if holder(key) == node || node == "" {
 			delete(f.buckets, key)
 		}
+	}
+}
+
+// empty takes all tokens of the node's keys. f.mu must be held.
+func (f *fake) empty(node string) {
+	for key := range f.buckets {
+		f.emptied[key] = holder(key) == node
 	}
 }
 
@@ -89,6 +106,9 @@ func (f *fake) Leave(_ context.Context, node string) error {
 // move simulates the join or leave of a node. f.mu must be held.
 func (f *fake) move(node string) {
 	f.moving = time.Now().Add(50 * time.Millisecond)
+	if f.bugs.emptyOnMove {
+		f.empty(node)
+	}
 	if f.bugs.forgetOnMove {
 		f.forget(node)
 	}
@@ -98,6 +118,8 @@ func (f *fake) Kill(_ context.Context, node string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
+	case f.bugs.emptyOnKill:
+		f.empty(node)
 	case f.bugs.forgetOnKill:
 		f.forget(node)
 	case f.bugs.leaveKill && time.Since(f.left) < time.Second, f.bugs.twoDeaths && time.Since(f.killed) < time.Second:
@@ -115,7 +137,7 @@ func (f *fake) Kill(_ context.Context, node string) error {
 func (f *fake) Pause(_ context.Context, node string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.frozen[node] = make(chan struct{})
+	f.frozen[node], f.froze = make(chan struct{}), time.Now()
 	f.old = map[string]bucket.Bucket{}
 	for key, b := range f.buckets {
 		f.old[key] = *b
@@ -132,9 +154,12 @@ func (f *fake) Resume(_ context.Context, node string) error {
 	return nil
 }
 
-func (f *fake) Cut(context.Context, string, string) error {
+func (f *fake) Cut(_ context.Context, from, _ string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if !f.cut {
+		f.cutOff = from
+	}
 	f.cut = true
 	return nil
 }
@@ -167,6 +192,35 @@ func (f *fake) Close() error {
 }
 
 func (f *fake) Check(ctx context.Context, node string, c Check) (Answer, error) {
+	return f.answer(ctx, node, []Check{c})
+}
+
+// awaitHolder waits until the holder of c's key resumes or is replaced. It reports false if the node gives up first. As
+// over HTTP, the node does not know the deadlines of clients with odd numbers.
+func (f *fake) awaitHolder(ctx context.Context, c Check) bool {
+	f.mu.Lock()
+	still, replaced := f.frozen[holder(c.Key)], f.froze.Add(either(f.bugs.replaceLate, 4500*time.Millisecond, 2*time.Second))
+	f.mu.Unlock()
+	if still == nil || time.Now().After(replaced) {
+		return true
+	}
+	wait := nodeWait
+	if deadline, _ := ctx.Deadline(); c.Client%2 == 0 {
+		wait = time.Until(deadline) - 10*time.Millisecond
+	}
+	select {
+	case <-still:
+	case <-time.After(time.Until(replaced)):
+	case <-ctx.Done():
+		return false
+	case <-time.After(either(f.bugs.refuseEarly, 50*time.Millisecond, wait)):
+		return false
+	}
+	return true
+}
+
+// answer answers a request without an ID.
+func (f *fake) answer(ctx context.Context, node string, checks []Check) (Answer, error) {
 	there := time.Duration(rand.Int64N(int64(time.Millisecond)))
 	time.Sleep(there)
 	f.mu.Lock()
@@ -179,7 +233,12 @@ func (f *fake) Check(ctx context.Context, node string, c Check) (Answer, error) 
 			return Answer{}, ctx.Err()
 		}
 	}
-	a, err := f.decide(node, c)
+	for _, c := range checks {
+		if !f.awaitHolder(ctx, c) {
+			return Answer{Degraded: true, Source: "degraded", Node: node}, ctx.Err()
+		}
+	}
+	a, err := f.decide(node, checks)
 	if err != nil && f.bugs.hang {
 		<-ctx.Done()
 		time.Sleep(time.Second) // the client notices its deadline late
@@ -190,6 +249,9 @@ func (f *fake) Check(ctx context.Context, node string, c Check) (Answer, error) 
 }
 
 func (f *fake) CheckAll(ctx context.Context, node string, checks []Check) (Answer, error) {
+	if checks[0].ID == "" {
+		return f.answer(ctx, node, checks)
+	}
 	select {
 	case <-time.After(time.Duration(rand.Int64N(int64(3 * time.Millisecond)))):
 	case <-ctx.Done(): // the request still arrives
@@ -259,8 +321,9 @@ func planOf(c Check) *bucket.Plan {
 	return p
 }
 
-// decide answers a check of one limit.
-func (f *fake) decide(node string, c Check) (Answer, error) {
+// decide decides on a request without an ID. Most bugs affect only requests for one limit.
+func (f *fake) decide(node string, checks []Check) (Answer, error) {
+	c := checks[0]
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.asked++
@@ -271,8 +334,10 @@ func (f *fake) decide(node string, c Check) (Answer, error) {
 	case f.bugs.hang && f.asked%300 == 0, f.bugs.failMoves && moving:
 		return Answer{}, fmt.Errorf("%w: planted", errUnreachable)
 	case f.bugs.degradeMoves && moving, f.bugs.degradeLong && time.Since(f.killed) < time.Second,
-		f.bugs.degradeSide && (f.cut || len(f.frozen) > 0):
+		f.bugs.degradeSide && (f.cut || len(f.frozen) > 0), f.bugs.refuseWhenCut && f.cut && node == f.cutOff:
 		return Answer{Degraded: true, Source: "degraded", Node: node}, nil
+	case len(checks) > 1:
+		return f.takeAll(checks), nil
 	case f.bugs.fullShares && len(f.frozen) > 0:
 		f.buckets[c.Key] = &bucket.Bucket{}
 	}
@@ -287,6 +352,9 @@ func (f *fake) decide(node string, c Check) (Answer, error) {
 	if f.bugs.oneMore {
 		l.Burst++
 	}
+	if f.bugs.oneLess && l.Burst > 1 {
+		l.Burst--
+	}
 	plan, err := bucket.NewPlan(l, time.Unix(0, 0))
 	if err != nil {
 		return Answer{}, err
@@ -295,6 +363,10 @@ func (f *fake) decide(node string, c Check) (Answer, error) {
 	if b == nil {
 		b = &bucket.Bucket{}
 		f.buckets[key] = b
+	}
+	if f.emptied[key] {
+		b.Take(f.now(), plan, b.Take(f.now(), plan, 0).Remaining)
+		delete(f.emptied, key)
 	}
 	d := b.Take(bucket.Instant(time.Since(f.base)), plan, c.Cost)
 	return Answer{Allowed: d.Allowed, Source: "holder", Node: holder(c.Key)}, nil

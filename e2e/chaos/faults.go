@@ -18,10 +18,9 @@ func (r *runner) breakFleet(ctx context.Context) {
 	for _, i := range r.plan.order() {
 		s := r.plan.Steps[i]
 		if !sleep(ctx, timer, time.Until(r.load.base.Add(s.At))) {
-			return
-		}
-		if err := r.runStep(ctx, s, &lasting); err != nil && ctx.Err() == nil {
-			r.addNote("%s at %v: %v", s.Do, s.At, err)
+			r.addUndone(s, "the run ended before it began")
+		} else if err := r.runStep(ctx, s, &lasting); err != nil {
+			r.addUndone(s, either(ctx.Err() == nil, oneLine(err), "the run ended before it was complete"))
 		}
 	}
 }
@@ -30,7 +29,12 @@ func (r *runner) breakFleet(ctx context.Context) {
 func (r *runner) runStep(ctx context.Context, s Step, lasting *sync.WaitGroup) error {
 	r.act.Lock()
 	defer r.act.Unlock()
+	r.mu.Lock()
+	r.holders = r.countHolders(r.up)
+	r.mu.Unlock()
 	switch s.Do {
+	case Deploy:
+		return r.deploy(ctx)
 	case Join:
 		return r.joinNode(ctx, s.Node)
 	case Rolling:
@@ -60,6 +64,8 @@ func (r *runner) runStep(ctx context.Context, s Step, lasting *sync.WaitGroup) e
 		return err
 	case Pause:
 		return r.pauseNode(ctx, node, s.For, lasting, began)
+	case Throttle:
+		r.throttleNode(ctx, node, s, lasting)
 	case Cut:
 		return r.startCut(ctx, Cut, node, s)
 	case Flap:
@@ -79,7 +85,7 @@ func (r *runner) beginFault(kind, node string) int {
 	if node != "" {
 		r.doing += " " + node
 	}
-	r.faults = append(r.faults, Fault{Kind: kind, Node: node, Began: r.now()})
+	r.faults = append(r.faults, Fault{Kind: kind, Node: node, Began: r.now(), Holders: r.holders})
 	return len(r.faults) - 1
 }
 
@@ -104,15 +110,18 @@ func (r *runner) finishFault(fault int, err error) {
 	})
 }
 
-// addNote adds a note to the history.
-func (r *runner) addNote(format string, args ...any) {
+// addUndone records that s did not happen, or did not come to its end.
+func (r *runner) addUndone(s Step, why string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.notes = append(r.notes, fmt.Sprintf(format, args...))
+	r.undone = append(r.undone, Undone{Do: s.Do, Node: s.Node, At: s.At.Seconds(), Why: why})
 }
 
 // joinNode starts a node. If node is "", it uses the next free name.
 func (r *runner) joinNode(ctx context.Context, node string) error {
+	if slices.Contains(r.up, node) {
+		return fmt.Errorf("%s is up already", node)
+	}
 	for i := 0; node == ""; i++ {
 		if !slices.Contains(r.up, name(i)) {
 			node = name(i)
@@ -139,12 +148,9 @@ func (r *runner) startMore(ctx context.Context, node string) error {
 	return nil
 }
 
-// Times between the last request to a node and its stop. Without them, a request could be on its way to a connection that is
-// about to be closed, which no server can prevent.
-const (
-	drainWait = 100 * time.Millisecond
-	drainMost = 2 * time.Second // for requests that a slow machine has not sent yet
-)
+// drainWait is the least time between the last request to a node and its stop. Without it, a request could be on its way to a
+// connection that is about to be closed, which no server can prevent.
+const drainWait = 100 * time.Millisecond
 
 // drainNode makes clients stop sending requests to node, and waits for the requests under way. An operator has the same effect by
 // taking a node out of the load balancer before stopping it.
@@ -152,7 +158,7 @@ func (r *runner) drainNode(ctx context.Context, node string) {
 	r.seats.disable(node)
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	for end := time.Now().Add(drainMost); sleep(ctx, timer, drainWait) && r.seats.isBusy(node) && time.Now().Before(end); {
+	for end := time.Now().Add(r.plan.Timeout); sleep(ctx, timer, drainWait) && r.seats.isBusy(node) && time.Now().Before(end); {
 	}
 }
 
@@ -201,7 +207,10 @@ func (r *runner) restartNode(ctx context.Context, kind, how, node string) (fault
 // orchestrator does.
 func (r *runner) rollingRestart(ctx context.Context) error {
 	for _, node := range slices.Clone(r.up) {
-		if _, ok := r.frozen[node]; ok || ctx.Err() != nil {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if _, ok := r.frozen[node]; ok {
 			continue
 		}
 		fault, err := r.restartNode(ctx, Rolling, Leave, node)
@@ -216,7 +225,7 @@ func (r *runner) rollingRestart(ctx context.Context) error {
 		}
 		r.updateFault(fault, func(f *Fault) { f.Calm = r.now() })
 	}
-	return ctx.Err()
+	return nil
 }
 
 // pauseNode freezes a node for a time. The callback began runs when the fault begins.

@@ -20,21 +20,25 @@ func (h *History) column(i int) time.Duration {
 }
 
 // answersChart shows the rate of each kind of answer over time.
-func (h *History) answersChart() template.HTML {
-	var counts [columns][4]float64
+func (h *History) answersChart(refusals *Refusals) template.HTML {
+	var counts [columns][5]float64
+	wrong := map[oracle.Span]bool{}
+	for _, s := range refusals.wrong {
+		wrong[s] = true
+	}
 	most := 1.0
 	each := max(h.Took, time.Second).Seconds() / columns
 	for i := range counts {
 		for _, r := range h.between(h.column(i), h.column(i+1)) {
-			counts[i][kindIndex(r)] += 1 / each
+			counts[i][either(wrong[oracle.Span{From: r.Called, To: r.Returned}], 4, kindIndex(r))] += 1 / each
 		}
-		most = max(most, counts[i][0]+counts[i][1]+counts[i][2]+counts[i][3])
+		most = max(most, float64(len(h.between(h.column(i), h.column(i+1))))/each)
 	}
 	c := h.newChart(0, upper(most), false)
 	for i, kinds := range counts {
 		low := 0.0
 		for kind, n := range kinds {
-			c.bar([]string{"allowed", "denied", "degraded", "failed"}[kind], h.column(i), h.column(i+1), low, low+n)
+			c.bar([]string{"allowed", "denied", "degraded", "failed", "wrong"}[kind], h.column(i), h.column(i+1), low, low+n)
 			low += n
 		}
 	}

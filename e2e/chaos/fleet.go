@@ -6,9 +6,9 @@ import (
 )
 
 // A Fleet is the system under test. Its nodes have names; a node that ended may be started again under its name. Many
-// goroutines call Check at the same time. The other methods are called one at a time, while checks continue. The
-// exception is Kill: if a plan uses Step.Kills, Kill is also called while another node leaves, is killed or is
-// resumed. All methods block until they are done, and return when ctx ends at the latest.
+// goroutines call Check at the same time. The other methods are called one at a time, while checks continue. There
+// are two exceptions. If a plan uses Step.Kills, Kill is also called while another node leaves, is killed or is
+// resumed. In a deployment, Start and Leave are called for several nodes at the same time. All methods block until they are done, and return when ctx ends at the latest.
 type Fleet interface {
 	// Start starts a node, which joins the running ones, and returns once it is ready.
 	Start(ctx context.Context, node string) error
@@ -41,7 +41,7 @@ type Cutter interface {
 }
 
 // An AllChecker is a Fleet with checks of several limits at once. For other fleets, steps in which clients hang up are
-// skipped. Many goroutines call both methods at the same time.
+// skipped, and Limit.Group has no effect. Many goroutines call both methods at the same time.
 type AllChecker interface {
 	// CheckAll sends several checks to a node, which admits all of them or none. After an error it is not known whether the
 	// checks were admitted.

@@ -14,12 +14,32 @@ import (
 type Verdict struct {
 	Kept     bool          `json:"kept"`    // all judged promises were kept
 	Stopped  bool          `json:"stopped"` // the run ended before the end of the plan
+
+	// Overloaded says how the machine of the run was short of processor time, or is "" if it was not.
+	Overloaded string `json:"overloaded,omitempty"`
+
+	Halves   []Half        `json:"halves"`
 	Seconds  float64       `json:"seconds"`
 	Requests Tally         `json:"requests"`
+	Refusals Refusals      `json:"refusals"`
 	Promises []Promise     `json:"promises"`
 	Faults   []FaultReport `json:"faults"`
+	Undone   []Undone      `json:"undone,omitempty"`
 	Notes    []string      `json:"notes,omitempty"`
 	Plan     Plan          `json:"plan"`
+}
+
+// The names of the two halves of a limit.
+const (
+	TooMuch   = "never too much"
+	TooLittle = "never too little"
+)
+
+// A Half summarizes the promises about one half of a limit.
+type Half struct {
+	Name string `json:"name"`
+	Kept bool   `json:"kept"`
+	Seen string `json:"seen"`
 }
 
 // A Tally counts requests by their results.
@@ -38,6 +58,7 @@ type Tally struct {
 // A Promise is one line of the verdict.
 type Promise struct {
 	Number int    `json:"promise"` // number in the documented list of promises; 0 if it has none
+	Half   string `json:"half,omitempty"` // TooMuch, TooLittle, or "" for a promise about something else
 	Name   string `json:"name"`
 	Bound  string `json:"bound"`
 	Seen   string `json:"seen"`
@@ -56,8 +77,10 @@ func Judge(h *History) Verdict {
 	j := newJudge(h)
 	v := Verdict{
 		Kept: true, Stopped: h.Stopped, Seconds: h.Took.Seconds(), Requests: tallyOf(h), Plan: h.Plan, Notes: h.Notes,
-		Faults: faultReports(h),
+		Refusals: h.judgeRefusals(), Undone: h.Undone, Overloaded: h.overload(),
 	}
+	v.Faults = faultReports(h, &v.Refusals)
+	v.Promises = append(v.Promises, v.Refusals.promise())
 	v.Promises = append(v.Promises, j.limitPromises()...)
 	v.Promises = append(v.Promises, j.jointPromises()...)
 	v.Promises = append(v.Promises, j.answerPromises(v.Faults)...)
@@ -65,13 +88,33 @@ func Judge(h *History) Verdict {
 	for i := range v.Promises {
 		v.Kept = v.Kept && v.Promises[i].Kept
 	}
-	if h.Stolen > 0.02 {
-		v.Notes = append(v.Notes, fmt.Sprintf("the host of this virtual machine gave %.0f%% of its processors' time to others, and at %s a quarter or more", 100*h.Stolen, plural(len(h.Withheld), "time")))
-	}
-	if h.Late > 100*time.Millisecond {
-		v.Notes = append(v.Notes, fmt.Sprintf("this machine's timers fired up to %v late: it is overloaded, which may be the reason for long durations", h.Late.Round(time.Millisecond)))
-	}
+	v.Halves = []Half{tooMuch(v.Promises), {Name: TooLittle, Kept: v.Refusals.Wrong == 0, Seen: v.Refusals.summary()}}
 	return v
+}
+
+// tooMuch summarizes the promises about admissions.
+func tooMuch(promises []Promise) Half {
+	for _, p := range promises {
+		if p.Half == TooMuch && !p.Kept {
+			return Half{Name: TooMuch, Seen: fmt.Sprintf("%s got %s", p.Key, p.Seen)}
+		}
+	}
+	return Half{Name: TooMuch, Kept: true, Seen: "no key got more than its limit and the faults allow"}
+}
+
+// overload describes how the machine was short of processor time, or returns "" if it was not.
+func (h *History) overload() string {
+	var signs []string
+	if h.Late > 100*time.Millisecond {
+		signs = append(signs, fmt.Sprintf("its timers fired up to %v late", h.Late.Round(time.Millisecond)))
+	}
+	if h.Crowded > 2 {
+		signs = append(signs, fmt.Sprintf("on average %.1f threads wanted each processor", h.Crowded))
+	}
+	if h.Stolen > 0.02 {
+		signs = append(signs, fmt.Sprintf("its host gave %.0f%% of the processors' time to others, and at %s a quarter or more", 100*h.Stolen, plural(len(h.Withheld), "time")))
+	}
+	return strings.Join(signs, "; ")
 }
 
 // options formats the options of l for people.

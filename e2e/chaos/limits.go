@@ -19,17 +19,13 @@ type judge struct {
 // newJudge returns a judge of h.
 func newJudge(h *History) *judge {
 	j := &judge{History: h, admitted: make([][]oracle.Admission, h.Plan.Keys), slack: make([][]oracle.Slack, h.Plan.Keys)}
-	series := make([]*oracle.Series, h.Plan.Keys)
-	for key := range series {
-		series[key] = oracle.NewSeries(h.limitOf(key).parsed)
+	renewals := make([][]oracle.Slack, len(h.Plan.Limits))
+	for i, l := range h.Plan.Limits {
+		renewals[i] = h.renewals(l)
 	}
-	for i := range h.Records {
-		c := h.callOf(&h.Records[i])
-		series[h.Records[i].Key].Add(0, &c)
-	}
-	for key, s := range series {
+	for key, s := range h.admittedSeries()[:h.Plan.Keys] {
 		j.admitted[key] = s.Admissions()
-		j.slack[key] = h.slacks(h.limitOf(key), key, j.admitted[key])
+		j.slack[key] = append(h.slacks(h.limitOf(key), key, j.admitted[key]), renewals[h.Limits[key]]...)
 	}
 	return j
 }
@@ -54,9 +50,9 @@ func (j *judge) limitPromises() []Promise {
 	j.findWorst(&steady, calm)
 	lines := []Promise{steady}
 	for _, kind := range []Promise{
-		{Number: 2, Name: "join, leave, rolling restart: B + r*t"},
+		{Number: 2, Name: "join, leave, rolling restart, deploy: B + r*t"},
 		{Number: 3, Name: "kill: B + r*t + lost"},
-		{Number: 4, Name: "pause, cut, slow: B + r*t + split"},
+		{Number: 4, Name: "pause, throttle, cut, slow: B + r*t + split"},
 	} {
 		if places := j.places(kind.Number); len(places) > 0 {
 			j.findWorst(&kind, places)
@@ -111,7 +107,7 @@ func (j *judge) gaps(which func(Fault) bool) []oracle.Span {
 func (j *judge) findWorst(line *Promise, places []place) {
 	var mu sync.Mutex
 	most, broken := int64(0), 0
-	line.Kept = true
+	line.Half, line.Kept = TooMuch, true
 	var g sync.WaitGroup
 	lanes := max(1, runtime.GOMAXPROCS(0))
 	for lane := range lanes {

@@ -1,10 +1,12 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,86 +16,102 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Each client has several workers. At most perNode of them may wait for the same node, so an unresponsive node cannot block
-// the client. A request that cannot start within giveUp of its scheduled time is skipped.
+// A client starts its requests on schedule, whether or not earlier ones have their answers. At each node it has at most perNode
+// requests in flight, and at most perKey of these for one key. So neither an unresponsive node nor a hot key whose holder is
+// silent keeps the client from asking for other keys. A request is skipped if no node has room for it within giveUp of its
+// scheduled time.
 const (
-	workers = 24
-	perNode = 8
+	perNode = 256
+	perKey  = 8
 	giveUp  = time.Second
+
+	roomEvery = 5 * time.Millisecond // interval at which a request looks for room
 )
 
 // A load sends the requests of a run.
 type load struct {
-	plan   Plan
-	fleet  Fleet
-	limits []uint8 // by key
-	hot    []uint8 // limits of the first keys, which are the hot ones
-	base   time.Time
-	until  time.Time
-	seats  *seats
+	plan     Plan
+	fleet    Fleet
+	several  AllChecker // nil if the fleet is none
+	limits   []uint8    // by key
+	together [][]int32  // see History.Together
+	hot      []uint8    // limits of the first keys, which are the hot ones
+	base     time.Time
+	seats    *seats
 
-	tickets [MaxClients]atomic.Int64
 	tally   [3]atomic.Int64 // by outcome
 	degrade atomic.Int64
 	skipped atomic.Int64
 
-	mu     sync.Mutex
-	errors map[string]int64 // guarded by mu
+	mu      sync.Mutex
+	records []Record         // guarded by mu
+	errors  map[string]int64 // guarded by mu
 
 	failures []Failure // the first maxFailures; guarded by mu
 }
 
 // newLoad returns a load that sends the requests of p to the fleet.
 func newLoad(p Plan, fleet Fleet, limits []uint8, s *seats) *load {
-	return &load{plan: p, fleet: fleet, limits: limits, hot: p.hot(), seats: s, errors: map[string]int64{}}
+	l := &load{plan: p, fleet: fleet, limits: limits, hot: p.hot(), seats: s, errors: map[string]int64{}}
+	if l.several, _ = fleet.(AllChecker); l.several != nil {
+		l.together = p.checkedWith(limits)
+	}
+	return l
 }
 
-// run sends requests until the plan's duration is over or ctx ends, and returns all records. It waits for the requests
-// in flight, which have a deadline.
+// run sends requests until the plan's duration is over or ctx ends, and returns all records, sorted by time. It waits for
+// the requests in flight, which have a deadline.
 func (l *load) run(ctx context.Context) []Record {
-	l.until = l.base.Add(l.plan.Duration)
-	all := make([][]Record, l.plan.Clients*workers)
 	var g sync.WaitGroup
-	for i := range all {
-		g.Go(func() { all[i] = l.work(ctx, i/workers, uint64(i)) })
+	for client := range l.plan.Clients {
+		g.Go(func() { l.runClient(ctx, client, &g) })
 	}
 	g.Wait()
-	return sortRecords(all)
+	slices.SortFunc(l.records, func(a, b Record) int { return cmp.Compare(a.Called, b.Called) })
+	return l.records
 }
 
-// work runs one worker of a client.
-func (l *load) work(ctx context.Context, client int, number uint64) []Record {
-	r := rand.New(rand.NewPCG(l.plan.Seed, number+1)) //nolint:gosec // load is no secret
+// runClient starts the requests of one client, each in a goroutine of g.
+func (l *load) runClient(ctx context.Context, client int, g *sync.WaitGroup) {
+	r := rand.New(rand.NewPCG(l.plan.Seed, uint64(client)+1)) //nolint:gosec // load is no secret
 	few := rand.NewZipf(r, 1.3, 8, uint64(l.plan.Keys-1))
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	var records []Record
-	for {
-		// The clients take turns in the schedule, so each client has an equal share of the rate.
-		ticket := (l.tickets[client].Add(1)-1)*int64(l.plan.Clients) + int64(client)
-		start := l.base.Add(schedule(ticket, l.plan.Rate))
-		if !start.Before(l.until) || !sleep(ctx, timer, time.Until(start)) {
-			return records
-		}
-		if time.Since(start) > giveUp {
-			l.skipped.Add(1)
-			continue
+	// The clients take turns in the schedule, so each client has an equal share of the rate.
+	for ticket := int64(client); ; ticket += int64(l.plan.Clients) {
+		start := schedule(ticket, l.plan.Rate)
+		if start >= l.plan.Duration || !sleep(ctx, timer, time.Until(l.base.Add(start))) {
+			return
 		}
 		key := l.pickKey(r, few)
-		called := time.Since(l.base) // read before a node is chosen, because the node may be killed between the two
-		node, name := l.seats.acquire(client, r)
-		if node < 0 {
+		record := Record{Called: start, Key: int32(key), Cost: int32(1 + r.Int64N(l.plan.Limits[l.limits[key]].Cost)), Client: uint8(client)}
+		choice := r.Uint32()
+		g.Go(func() { l.ask(ctx, record, choice) })
+	}
+}
+
+// ask sends the request that record describes, and keeps the result. record.Called is its scheduled time. The random
+// number choice selects the node.
+func (l *load) ask(ctx context.Context, record Record, choice uint32) {
+	for last := record.Called + giveUp; ctx.Err() == nil; time.Sleep(roomEvery) {
+		// The clock is read before a node is chosen, because the node may be killed between the two.
+		if record.Called = time.Since(l.base); record.Called > last {
 			l.skipped.Add(1)
+			return
+		}
+		seat, name, ok := l.seats.acquire(record.Client, record.Key, choice)
+		if !ok {
 			continue
 		}
-		limit := l.plan.Limits[l.limits[key]]
-		record := l.send(ctx, called, client, name, key, 1+r.Int64N(limit.Cost))
-		l.seats.release(client, node)
-		if ctx.Err() != nil {
-			return records // the run was stopped, which may have caused the result
+		record.Asked = seat.node
+		l.send(ctx, &record, name)
+		l.seats.release(seat)
+		if ctx.Err() == nil { // otherwise the run was stopped, which may have caused the result
+			l.mu.Lock()
+			l.records = append(l.records, record)
+			l.mu.Unlock()
 		}
-		record.Asked = uint16(node)
-		records = append(records, record)
+		return
 	}
 }
 
@@ -132,21 +150,18 @@ func sleep(ctx context.Context, timer *time.Timer, d time.Duration) bool {
 	}
 }
 
-// send sends a check to a node and returns its record. The argument called is the start time of the request.
-func (l *load) send(run context.Context, called time.Duration, client int, node string, key int, cost int64) Record {
+// send sends the request that record describes to a node, and completes the record.
+func (l *load) send(run context.Context, record *Record, node string) {
 	ctx, cancel := context.WithTimeout(run, l.plan.Timeout)
 	defer cancel()
-	c := l.freeCheck(key)
-	c.Cost, c.Client = cost, client
-	record := Record{Key: int32(key), Cost: int32(cost), Called: called}
-	answer, err := l.fleet.Check(ctx, node, c)
+	answer, err := l.check(ctx, record, node)
 	record.Returned = time.Since(l.base)
 	if err != nil {
 		if run.Err() == nil { // otherwise the end of the run caused the error
 			l.tally[Failed].Add(1)
 			l.countError(err, record.Called, node)
 		}
-		return record
+		return
 	}
 	record.Outcome, record.Source, record.Decided = Denied, sourceOf(answer), l.seats.index(answer.Node)
 	if answer.Allowed {
@@ -157,7 +172,23 @@ func (l *load) send(run context.Context, called time.Duration, client int, node 
 	if answer.Degraded {
 		l.degrade.Add(1)
 	}
-	return record
+}
+
+// check asks a node for the key of record, and for the keys that are checked with it.
+func (l *load) check(ctx context.Context, record *Record, node string) (Answer, error) {
+	keys := []int32{record.Key}
+	if l.together != nil {
+		keys = l.together[record.Key]
+	}
+	checks := make([]Check, len(keys))
+	for i, key := range keys {
+		checks[i] = l.freeCheck(int(key))
+		checks[i].Cost, checks[i].Client = int64(record.Cost), int(record.Client)
+	}
+	if len(checks) == 1 {
+		return l.fleet.Check(ctx, node, checks[0])
+	}
+	return l.several.CheckAll(ctx, node, checks)
 }
 
 // freeCheck returns a check of the key with a cost of 0.

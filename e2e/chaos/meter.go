@@ -20,6 +20,8 @@ type meter struct {
 
 	stolen   processors // since the start of the meter; guarded by mu
 	withheld []Span     // guarded by mu
+	runnable float64    // sum over all readings of the runnable threads for each processor; guarded by mu
+	readings int        // guarded by mu
 }
 
 // A rest is a time in which no code ran.
@@ -79,6 +81,8 @@ type processors struct {
 	count  int    // number of processors
 	stolen uint64 // time that the host of this virtual machine gave to others
 	all    uint64
+
+	runnable int // threads that run or wait for a processor at this moment
 }
 
 // readProcessors parses a file like /proc/stat. It begins with a line for all processors (user, nice, system, idle,
@@ -103,6 +107,10 @@ func readProcessors(path string) (p processors, err error) {
 		}
 	}
 	p.count = bytes.Count(text, []byte("\ncpu"))
+	if _, rest, ok := bytes.Cut(text, []byte("\nprocs_running ")); ok {
+		line, _, _ = bytes.Cut(rest, []byte("\n"))
+		p.runnable, _ = strconv.Atoi(string(line)) // stays 0 if it is no number
+	}
 	return p, nil
 }
 
@@ -134,6 +142,8 @@ func (m *meter) recordProcessors(was, is processors, from, to time.Duration) {
 	defer m.mu.Unlock()
 	m.stolen.stolen += stolen
 	m.stolen.all += all
+	m.runnable += float64(is.runnable) / float64(max(is.count, 1))
+	m.readings++
 	ticks := uint64(is.count) * uint64((to-from)/(10*time.Millisecond))
 	if 2*all < ticks || all == 0 || stolen*stolenShare < all || len(m.withheld) == maxRests {
 		return // too few ticks: the clock is not a real one
@@ -150,6 +160,13 @@ func (m *meter) withheldSpans() (spans []Span, part float64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.withheld, float64(m.stolen.stolen) / float64(max(m.stolen.all, 1))
+}
+
+// meanRunnable returns how many threads wanted each processor on average, or 0 if the system does not report that.
+func (m *meter) meanRunnable() float64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.runnable / float64(max(m.readings, 1))
 }
 
 // wasWithheld reports whether processors were withheld during r, or just before it.

@@ -34,7 +34,7 @@ func TestWithheld(t *testing.T) {
 func TestProcessed(t *testing.T) {
 	var m meter
 	tick := func(i int, stolen, all uint64) {
-		m.recordProcessors(processors{2, 10, 100}, processors{2, 10 + stolen, 100 + all}, time.Duration(i)*stolenTick, time.Duration(i+1)*stolenTick)
+		m.recordProcessors(processors{2, 10, 100, 1}, processors{2, 10 + stolen, 100 + all, 1}, time.Duration(i)*stolenTick, time.Duration(i+1)*stolenTick)
 	}
 	for i, stolen := range []uint64{5, 4, 0, 20, 0} {
 		tick(i, stolen, 20)
@@ -72,5 +72,24 @@ func TestReadProcessors(t *testing.T) {
 	}
 	if _, err := readProcessors(filepath.Join(t.TempDir(), "nothing")); err == nil {
 		t.Error("no error for a file that is not there")
+	}
+}
+
+// A machine counts as overloaded if many threads wait for its processors, even if the timers of the run are on time.
+func TestCrowdedMachine(t *testing.T) {
+	for runnable, want := range map[string]string{"3": "", "12": "on average 6.0 threads wanted each processor"} {
+		path := filepath.Join(t.TempDir(), "stat")
+		if err := os.WriteFile(path, []byte("cpu  1 0 0 0 0 0 0 0\ncpu0 1\ncpu1 0\nprocs_running "+runnable+"\nprocs_blocked 0\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p, err := readProcessors(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var m meter
+		m.recordProcessors(p, p, 0, stolenTick)
+		if got := (&History{Crowded: m.meanRunnable()}).overload(); got != want {
+			t.Errorf("%s runnable threads on 2 processors: %q, want %q", runnable, got, want)
+		}
 	}
 }

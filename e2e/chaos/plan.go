@@ -34,7 +34,8 @@ type Plan struct {
 	// Seed determines the random keys, the nodes that requests are sent to, and the nodes that "any" stands for.
 	Seed uint64 `yaml:"seed" json:"seed"`
 
-	// Timeout is the deadline of every request. It must be more than PeerWait.
+	// Timeout is the deadline of every request. It must be more than PeerWait. The default is long enough for a failed host
+	// to be replaced.
 	Timeout time.Duration `yaml:"timeout" json:"timeout_ns"`
 
 	// PeerWait is how long nodes wait for each other. The default is long, because a small machine that runs a whole
@@ -58,7 +59,7 @@ type Plan struct {
 
 // A Limit is the limit of some keys.
 type Limit struct {
-	// Limit is a steady rate or a quota that is never refilled, in the usual grammar.
+	// Limit is a steady rate, or a quota that is never refilled or is for a day or longer, in the usual grammar.
 	Limit string `yaml:"limit" json:"limit"`
 
 	// Weight determines the share of keys with this limit, relative to the other limits; 1 to 1,000.
@@ -71,12 +72,17 @@ type Limit struct {
 	// Cost is the largest cost of a request; each has a random cost from 1 to Cost. Default: 1.
 	Cost int64 `yaml:"cost,omitempty" json:"cost"`
 
+	// Group, if not empty, joins this limit with the others of the same Group, 8 at most. A request for a key of one of them
+	// checks a key of each, with the same cost, and is admitted by all or by none. A Fleet that is no AllChecker ignores it.
+	Group string `yaml:"group,omitempty" json:"group,omitempty"`
+
 	// Durability, OnLost and ColdStart have the usual values; "" means the defaults: async, share and full.
 	Durability string `yaml:"durability,omitempty" json:"durability,omitempty"`
 	OnLost     string `yaml:"on_lost,omitempty" json:"on_lost,omitempty"`
 	ColdStart  string `yaml:"cold_start,omitempty" json:"cold_start,omitempty"`
 
-	parsed bucket.Limit // set by withDefaults
+	written bucket.Limit // set by withDefaults
+	parsed  bucket.Limit // the same without its calendar window: see windows.go
 }
 
 // A Step is one fault, or the end of one.
@@ -84,9 +90,10 @@ type Step struct {
 	// At is the time at which it begins, relative to the first request.
 	At time.Duration `yaml:"at" json:"at_ns"`
 
-	// Do is join, leave, kill, restart, pause, cut, heal, flap, rolling-restart or hang-up. The last is a fault of
-	// clients: for a time, some of them check several limits at once, hang up early, and send the check again with the
-	// same ID to another node.
+	// Do is join, leave, kill, restart, pause, throttle, cut, heal, flap, rolling-restart, deploy or hang-up. A deploy
+	// replaces all nodes that hold keys in waves, by nodes with the first free names. A hang-up is a fault of clients: for
+	// a time, some of them check several limits at once, hang up early, and send the check again with the same ID to
+	// another node.
 	Do string `yaml:"do" json:"do"`
 
 	// Node is the name of the affected node, or "any" for a random one that is up. A join without Node uses the next
@@ -101,11 +108,15 @@ type Step struct {
 	Kills []string      `yaml:"kills,omitempty" json:"kills,omitempty"`
 	After time.Duration `yaml:"after,omitempty" json:"after_ns,omitempty"`
 
-	// For is the duration of a pause, a flap or a hang-up.
+	// For is the duration of a pause, a throttle, a flap or a hang-up.
 	For time.Duration `yaml:"for,omitempty" json:"for_ns,omitempty"`
 
-	// Every is the interval between the cuts of a flap. Each cut is healed after half of it.
+	// Every is the interval between the cuts of a flap. Each cut is healed after half of it. For a throttle, it is the
+	// interval between the stalls, by default a second.
 	Every time.Duration `yaml:"every,omitempty" json:"every_ns,omitempty"`
+
+	// Stall is how long a throttled node stands still each time: 1ms to 1s, and less than Every.
+	Stall time.Duration `yaml:"stall,omitempty" json:"stall_ns,omitempty"`
 
 	// How is the way in which a restart ends the node: kill, the default, or leave.
 	How string `yaml:"how,omitempty" json:"how,omitempty"`
@@ -135,13 +146,19 @@ const (
 	Flap    = "flap"
 	Rolling = "rolling-restart"
 	HangUp  = "hang-up"
+
+	Throttle = "throttle"
+	Deploy   = "deploy"
 )
+
+// throttleEvery is the default of Step.Every in a throttle.
+const throttleEvery = time.Second
 
 // New returns a plan of 30 seconds without faults.
 func New() Plan {
 	return Plan{
 		Nodes: 3, Clients: 4, Keys: 2000, Rate: 1000, Duration: 30 * time.Second, Seed: 1,
-		Timeout: 2 * time.Second, PeerWait: 250 * time.Millisecond, Detection: 5 * time.Second,
+		Timeout: 10 * time.Second, PeerWait: 250 * time.Millisecond, Detection: 5 * time.Second,
 		Limits: []Limit{
 			{Limit: "quota 20", Weight: 2},
 			{Limit: "quota 20", Weight: 1, Durability: "sync"},
@@ -152,6 +169,13 @@ func New() Plan {
 			{Limit: "20/s burst 40", Weight: 2, Cost: 3},
 			{Limit: "20/s burst 40", Weight: 1, Durability: "none", OnLost: "allow"},
 			{Limit: "300/s burst 600", Hot: 0.5},
+
+			// Ordinary limits, which most callers stay within.
+			{Limit: "100/m", Weight: 4},
+			{Limit: "quota 1000 per day", Weight: 2},
+			{Limit: "100/m", Weight: 3, Group: "api"},
+			{Limit: "1000/h", Weight: 2, Group: "api"},
+			{Limit: "quota 10000 per day", Weight: 1, Group: "api"},
 		},
 	}
 }
@@ -162,7 +186,7 @@ func (p Plan) withDefaults() Plan {
 	for i, l := range p.Limits {
 		l.Weight, l.Cost = max(l.Weight, 1), max(l.Cost, 1)
 		if parsed, err := bucket.ParseLimit(l.Limit); err == nil {
-			l.parsed = parsed
+			l.written, l.parsed = parsed, either(isLongWindow(parsed), bucket.Limit{Burst: parsed.Burst}, parsed)
 		}
 		limits[i] = l
 	}
@@ -171,6 +195,9 @@ func (p Plan) withDefaults() Plan {
 	for i, s := range p.Steps {
 		if s.Do == Restart && s.How == "" {
 			s.How = Kill
+		}
+		if s.Do == Throttle && s.Every == 0 {
+			s.Every = throttleEvery
 		}
 		steps[i] = s
 	}

@@ -20,7 +20,11 @@ func TestPlantedBugs(t *testing.T) {
 		{At: 38 * second, Do: Rolling},
 		{At: 45 * second, Do: Cut, Node: "c"},
 		{At: 48 * second, Do: Heal},
+		{At: 50 * second, Do: Throttle, Node: Any, For: 4 * second, Stall: 300 * time.Millisecond},
+		{At: 56 * second, Do: Deploy},
 	}
+	throttle := []Step{{At: 10 * second, Do: Throttle, Node: "b", For: 5 * second, Stall: 100 * time.Millisecond}}
+	const refused = "nobody with tokens is refused"
 	hangUp := []Step{{At: 5 * second, Do: HangUp, For: 20 * second}, {At: 10 * second, Do: Join}, {At: 15 * second, Do: Leave, Node: "b"}}
 	crash := func(s Step) []Step { // five nodes; by then all quotas are spent
 		s.At, s.Node = 30*second, "b"
@@ -46,7 +50,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"failed at a leave", bugs{failMoves: true}, []Step{{At: 30 * second, Do: Leave, Node: "b"}}, []string{"nobody notices", "every request is answered"}},
 		{"degraded for long after a kill", bugs{degradeLong: true}, []Step{{At: 30 * second, Do: Kill, Node: "b"}}, []string{"answered in full again"}},
 		{"degraded everywhere in a cut", bugs{degradeSide: true}, []Step{{At: 10 * second, Do: Cut, Node: "b"}, {At: 20 * second, Do: Heal}}, []string{"others answer in full"}},
-		{"degraded everywhere in a short cut", bugs{degradeSide: true}, []Step{{At: 10 * second, Do: Cut, Node: "b"}, {At: 12 * second, Do: Heal}}, nil},
+		{"degraded everywhere in a short cut", bugs{degradeSide: true}, []Step{{At: 10 * second, Do: Cut, Node: "b"}, {At: 12 * second, Do: Heal}}, []string{refused}},
 		{"degraded everywhere beside a frozen node", bugs{degradeSide: true}, []Step{{At: 10 * second, Do: Pause, Node: "b", For: 8 * second}}, []string{"others answer in full"}},
 		{"requests hang", bugs{hang: true}, nil, []string{"every request is answered", "by its deadline"}},
 		{"two sides for good", bugs{splitForGood: true}, []Step{{At: 10 * second, Do: Cut, Node: "b"}, {At: 20 * second, Do: Heal}}, []string{"steady"}},
@@ -61,12 +65,19 @@ func TestPlantedBugs(t *testing.T) {
 		{"what is denied is charged", bugs{chargeDenied: true}, hangUp, []string{"charged everywhere"}},
 		{"charged for each try", bugs{chargeTwice: true}, hangUp, []string{"charged everywhere"}},
 		{"passed by checks of several limits", bugs{passTogether: true}, hangUp, []string{"several limits"}},
+		{"one token less", bugs{oneLess: true}, nil, []string{refused}},
+		{"refused in place of a throttled holder", bugs{refuseEarly: true}, throttle, []string{refused}},
+		{"refused in place of a frozen holder", bugs{refuseEarly: true}, []Step{{At: 10 * second, Do: Pause, Node: "b", For: 8 * second}}, []string{refused}},
+		{"a frozen holder is replaced late", bugs{replaceLate: true}, []Step{{At: 10 * second, Do: Pause, Node: "b", For: 8 * second}}, []string{"others answer in full"}},
+		{"a deployment loses tokens", bugs{emptyOnMove: true}, []Step{{At: 10 * second, Do: Deploy}}, []string{refused}},
+		{"a deployment forgets", bugs{forgetOnMove: true}, []Step{{At: 30 * second, Do: Deploy}}, []string{"join"}},
+		{"degraded in a deployment", bugs{degradeMoves: true}, []Step{{At: 30 * second, Do: Deploy}}, []string{"nobody notices", refused}},
 		{"full shares, short", bugs{fullShares: true}, []Step{{At: 30 * second, Do: Pause, Node: "b", For: second}}, []string{"pause"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			h, v := runFake(t, busy(c.steps...), c.bugs)
 			for _, f := range h.Faults {
-				if f.Node == "" {
+				if f.Node == "" && f.Kind != Deploy {
 					t.Errorf("%+v was done to nobody", f)
 				}
 			}

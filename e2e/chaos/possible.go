@@ -70,6 +70,8 @@ func (c *planState) apply(s Step) (field string, err error) {
 		c.flaps = s.At + s.For
 	case Leave, Kill:
 		c.remove(s)
+	case Deploy:
+		c.replaceHolders()
 	}
 	for _, n := range s.Kills {
 		c.remove(Step{Node: n})
@@ -80,7 +82,7 @@ func (c *planState) apply(s Step) (field string, err error) {
 // checkFault returns an error if s, which ends or disturbs nodes, is impossible.
 func (c *planState) checkFault(s Step) (field string, err error) {
 	who := c.describeUp(s.At)
-	if s.Do == Rolling {
+	if s.Do == Rolling || s.Do == Deploy {
 		if err := c.checkSettles(s); err != nil {
 			return "do", err
 		}
@@ -166,17 +168,26 @@ func (c *planState) checkNames(s Step, who string) (field string, err error) {
 	return "", nil
 }
 
-// checkSettles returns an error if a pause or a cut would block s, a step that waits for all nodes to agree.
+// checkSettles returns an error if a pause or a cut would block s, a step that restarts or replaces all nodes.
 func (c *planState) checkSettles(s Step) error {
 	for n, until := range c.paused {
 		if until > s.At {
-			return fmt.Errorf("%s waits after each node until all agree, and %s is paused until %v", s.Do, n, until)
+			return fmt.Errorf("%s needs all nodes, and %s is paused until %v", s.Do, n, until)
 		}
 	}
 	if c.isCut || s.At < c.flaps {
-		return fmt.Errorf("%s waits after each node until all agree, and a cut stands at %v", s.Do, s.At)
+		return fmt.Errorf("%s needs all nodes, and a cut stands at %v", s.Do, s.At)
 	}
 	return nil
+}
+
+// replaceHolders gives the nodes that hold keys the names that they have after a deployment. If it is not known which nodes
+// are up, later steps cannot name any, so the names do not matter.
+func (c *planState) replaceHolders() {
+	if c.lost == 0 {
+		fresh := c.plan.freeNames(c.up, c.holders())
+		c.up = append(slices.DeleteFunc(c.up, func(n string) bool { return !c.plan.isGateway(n) }), fresh...)
+	}
 }
 
 // remove removes the node that s ends.

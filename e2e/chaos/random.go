@@ -22,6 +22,8 @@ const (
 	crashNodes = 5
 	joinGap    = 2 * time.Second
 
+	deployTakes = 3 * time.Second // the usual duration of a deployment
+
 	// Clients hang up during the first part of each minute, whatever other faults there are.
 	hangUpEvery = time.Minute
 	hangUpFor   = 20 * time.Second
@@ -37,7 +39,7 @@ func Random(p Plan, cuts bool) Plan {
 	for at := min(firstFault, p.Duration/3); at <= p.Duration-calm && len(p.Steps) < MaxSteps-1; {
 		var s Step
 		crash, begins := randomCrash(r), at+time.Duration(max(0, crashNodes-up))*joinGap
-		if r.IntN(2) == 0 && begins+crash.For <= p.Duration-calm && len(p.Steps) < MaxSteps-crashNodes {
+		if r.IntN(3) == 0 && begins+crash.For <= p.Duration-calm && len(p.Steps) < MaxSteps-crashNodes {
 			for ; up < crashNodes; up++ {
 				p.Steps = append(p.Steps, Step{At: at, Do: Join})
 				at += joinGap
@@ -51,12 +53,15 @@ func Random(p Plan, cuts bool) Plan {
 		if room := p.Duration - calm - at; s.For > room {
 			s.For = room
 		}
-		if s.Do == Flap && s.Every > s.For || s.Do == Pause && s.For < time.Millisecond {
+		if s.Do == Flap && s.Every > s.For || (s.Do == Pause || s.Do == Throttle) && s.For < time.Millisecond {
 			s = Step{At: at, Do: Join} // there is no time for the chosen step
 			up++
 		}
 		p.Steps = append(p.Steps, s)
 		end := at + s.For
+		if s.Do == Deploy {
+			end += deployTakes
+		}
 		if s.Do == Cut {
 			end += tenths(r, time.Second, 8*time.Second)
 			end = min(end, p.Duration-calm)
@@ -92,7 +97,7 @@ func randomCrash(r *rand.Rand) Step {
 // randomStep returns a random step that is possible with *up running nodes, and updates *up. The argument most is the
 // maximum size of the fleet. At least three nodes remain after a step, or all of them if there are fewer.
 func randomStep(r *rand.Rand, up *int, most int, cuts bool) Step {
-	deeds := []string{Pause}
+	deeds := []string{Pause, Throttle, Throttle, Deploy, Deploy}
 	if *up > 1 {
 		deeds = append(deeds, Restart, Restart, Rolling)
 	}
@@ -114,10 +119,12 @@ func randomStep(r *rand.Rand, up *int, most int, cuts bool) Step {
 		*up--
 	case Restart:
 		s.How = []string{Kill, Leave}[r.IntN(2)]
-	case Rolling:
+	case Rolling, Deploy:
 		s.Node = ""
 	case Pause:
 		s.For = tenths(r, 500*time.Millisecond, 8*time.Second)
+	case Throttle:
+		s.For, s.Stall = tenths(r, 3*time.Second, 8*time.Second), tenths(r, 100*time.Millisecond, 400*time.Millisecond)
 	case Cut:
 		s.OneWay = r.IntN(4) == 0
 	case Flap:

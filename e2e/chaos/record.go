@@ -1,18 +1,16 @@
 package chaos
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // A Record is the result of one request. Times are relative to the first request of the run.
 type Record struct {
 	Called   time.Duration // before the request was sent
 	Returned time.Duration // after the answer or the error came, or when the turn in a queue came
-	Key      int32         // index
+	Key      int32         // index; see History.Together for the other keys of the request
 	Cost     int32         // tokens
 	Asked    uint16        // index of the node in History.Nodes
 	Decided  uint16        // index of the node that the answer names
+	Client   uint8         // number of the client, from 0
 	Outcome  Outcome
 	Source   Source
 }
@@ -67,6 +65,10 @@ type Fault struct {
 	Hit   []bool        // for each key, whether the node was its holder; nil if that is not known
 	Note  string        // further details
 
+	Holders int             // number of nodes that held keys when the step began
+	Apart   [2][]string     // the two sides of a cut or a flap
+	Stalls  []time.Duration // each time for which a throttled node stood still
+
 	// Beside marks a kill that came while another fault was being carried out.
 	Beside bool
 }
@@ -85,12 +87,19 @@ type History struct {
 	Fallen  []string      // nodes that ended by themselves
 	Late    time.Duration // largest delay of this machine's timers
 	Stolen  float64       // share of processor time that the host of this virtual machine withheld
+	Crowded float64       // mean number of threads that wanted each processor; 0 if it is not known
 	Errors  map[string]int64
 
 	// Failures are the first failed requests.
 	Failures []Failure
 
 	Notes []string
+
+	// Undone lists the steps of the plan that did not happen, or did not come to their end.
+	Undone []Undone
+
+	// Together has, for each key, all keys of a request for it: see Limit.Group. If it is nil, each request has one key.
+	Together [][]int32
 
 	// Joints are the checks of several limits at once, for the keys in Shared, sorted by their first try.
 	Joints []Joint
@@ -99,6 +108,14 @@ type History struct {
 	// Withheld lists the spans in which the host withheld a quarter or more of the processor time. Promises that forbid
 	// degraded answers ignore those from these spans, because a node cannot answer without processors.
 	Withheld []Span
+}
+
+// An Undone is a step that did not happen, or did not come to its end.
+type Undone struct {
+	Do   string  `json:"do"`
+	Node string  `json:"node,omitempty"`
+	At   float64 `json:"at_s"` // the time in the plan
+	Why  string  `json:"why"`
 }
 
 // A Failure is a request to Node that failed.
@@ -110,10 +127,3 @@ type Failure struct {
 
 // limitOf returns the limit of a key.
 func (h *History) limitOf(key int) Limit { return h.Plan.Limits[h.Limits[key]] }
-
-// sortRecords returns the records of all workers, sorted by time.
-func sortRecords(all [][]Record) []Record {
-	records := slices.Concat(all...)
-	slices.SortFunc(records, func(a, b Record) int { return int(a.Called - b.Called) })
-	return records
-}

@@ -16,9 +16,10 @@ func TestReport(t *testing.T) {
 		Step{At: 5 * second, Do: Join},
 		Step{At: 15 * second, Do: Kill, Node: Any},
 		Step{At: 25 * second, Do: Pause, Node: Any, For: 2 * second},
-	), bugs{forgetOnMove: true})
+	), bugs{forgetOnMove: true, refuseEarly: true})
 	h.Faults[0].Node = `<script>alert("x")</script>`
 	v.Faults[0].Node, v.Notes = h.Faults[0].Node, []string{h.Faults[0].Node}
+	v.Overloaded, v.Undone = "its timers fired up to 1s late", []Undone{{Do: Deploy, Why: h.Faults[0].Node}}
 	var b strings.Builder
 	if err := WriteReport(&b, h, v); err != nil {
 		t.Fatal(err)
@@ -27,10 +28,16 @@ func TestReport(t *testing.T) {
 	if bad := regexp.MustCompile(`(?i)<script|src=|href=|url\(|@import|https?:|NaN|Inf|%!`).FindString(page); bad != "" {
 		t.Errorf("the page contains %q", bad)
 	}
-	for _, want := range []string{"A promise was broken", "join, leave, rolling restart", "too many", "prefers-color-scheme: dark", "quota 20"} {
+	for _, want := range []string{
+		"A promise was broken", "join, leave, rolling restart", "too many", "prefers-color-scheme: dark", "quota 20",
+		"never too much: broken", "never too little: broken", "Wrong refusals", `<rect class="wrong"`, "Steps that did not happen",
+	} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page does not say %q", want)
 		}
+	}
+	if at := strings.Index(page, "This machine was overloaded"); at < 0 || at > strings.Index(page, "<h1") {
+		t.Error("the page does not begin with the overload")
 	}
 	if got := strings.Count(page, "<svg"); got < 4 {
 		t.Errorf("the page has %d pictures, want at least 4", got)

@@ -15,13 +15,14 @@ import (
 //
 //	fault                 counts in windows that overlap     none      async                        sync    promise
 //	(none), join, leave,  -                                  0         0                            0       1, 2
-//	rolling restart
+//	rolling restart, deploy
 //	kill, restart (kill)  began to gone                      B         min(B, admitted in delta)    0       3
 //	  within doubleLoss   began to gone                      B         B                            B       3
 //	  of another kill,
 //	  or of a pause
 //	  that is not over
 //	pause <= quickPause   began to resumed + healWait        r * pause; 0 with on_lost deny                 4
+//	throttle              began to over + healWait           r * all stalls; 0 with on_lost deny            4
 //	slow                  the degraded answers' times        r * that time; 0 with on_lost deny             4
 //	longer pause, cut,    began to healed + healWait         B + r * detection                              4
 //	flap, missed
@@ -60,7 +61,7 @@ func isKill(kind string) bool {
 
 // isGraceful reports whether clients must not notice a fault of the kind.
 func isGraceful(kind string) bool {
-	return kind == Join || kind == Leave || kind == Rolling || strings.Contains(kind, "("+Leave+")")
+	return kind == Join || kind == Leave || kind == Rolling || kind == Deploy || strings.Contains(kind, "("+Leave+")")
 }
 
 // promiseOf returns the number of the promise that a fault of the kind tests.
@@ -150,6 +151,9 @@ func (h *History) lostBy(f Fault, l Limit, admissions []oracle.Admission) int64 
 // splitBy returns the additional tokens that are allowed because of f, which is a cut or a pause.
 func (h *History) splitBy(f Fault, l Limit, key int, admissions []oracle.Admission) int64 {
 	all := l.parsed.Burst + gained(l.parsed, h.Plan.Detection)
+	if f.Kind == Throttle && f.longestStall() <= quickPause {
+		return either(l.OnLost == "deny", 0, gained(l.parsed, f.stalled()+time.Duration(len(f.Stalls))*f.Late))
+	}
 	if long := f.Over - f.Began; f.Kind == Slow || f.Kind == Pause && long <= quickPause {
 		if l.OnLost == "deny" {
 			return 0
@@ -161,6 +165,9 @@ func (h *History) splitBy(f Fault, l Limit, key int, admissions []oracle.Admissi
 	}
 	if !f.hits(key) {
 		return 0
+	}
+	if len(h.renewals(l)) > 0 {
+		return all // the admissions before the pause may belong to another window
 	}
 	left := l.parsed.Burst
 	for _, a := range admissions {

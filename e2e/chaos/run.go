@@ -86,7 +86,9 @@ type runner struct {
 	mu     sync.Mutex
 	doing  string   // guarded by mu
 	faults []Fault  // guarded by mu
-	notes  []string // guarded by mu
+	undone []Undone // guarded by mu
+
+	holders int // number of nodes that held keys when the last step began; guarded by mu
 }
 
 // newRunner returns a runner for p.
@@ -199,8 +201,10 @@ func (r *runner) run(ctx context.Context, watch func(Progress)) *History {
 func (r *runner) history(records []Record, took time.Duration, stopped bool) *History {
 	h := &History{
 		Plan: r.plan, Began: r.load.base, Took: took, Stopped: stopped, Nodes: r.seats.nodes(), Records: records, Faults: r.faults,
-		Limits: r.load.limits, Skipped: r.load.skipped.Load(), Errors: r.load.errors, Failures: r.load.failures, Notes: r.notes, Late: r.meter.longestRest(0, took),
+		Limits: r.load.limits, Skipped: r.load.skipped.Load(), Errors: r.load.errors, Failures: r.load.failures, Undone: r.undone,
+		Together: r.load.together, Late: r.meter.longestRest(0, took),
 	}
+	h.Crowded = r.meter.meanRunnable()
 	h.Withheld, h.Stolen = r.meter.withheldSpans()
 	for i := range h.Faults {
 		f := &h.Faults[i]

@@ -81,12 +81,22 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// A frozen node delays only the requests that were sent to it, and these are not held against the fleet.
+// While a node is frozen, clients keep asking for the keys of other holders. The requests that fail at the frozen node
+// are not held against the fleet.
 func TestFrozenNodeStopsNobody(t *testing.T) {
-	h, v := runFake(t, busy(Step{At: 20 * second, Do: Pause, Node: "b", For: 10 * second}), bugs{})
-	during := len(h.between(21*second, 30*second))
-	if during < h.Plan.Rate*9*9/10 || !v.Kept || v.Requests.Failed == 0 {
-		t.Errorf("%d requests in 9 s of a pause, %d failed, broken are %q; want nearly %d, some, none", during, v.Requests.Failed, broken(v), h.Plan.Rate*9)
+	p := busy(Step{At: 20 * second, Do: Pause, Node: "b", For: 12 * second})
+	p.Rate, p.Keys, p.Duration = 400, 800, 35*second
+	p.Limits = []Limit{{Limit: "100/m"}}
+	h, v := runFake(t, p, bugs{})
+	during, quick := h.between(21*second, 22*second), 0 // the holder is not replaced yet
+	for _, r := range during {
+		if r.Returned-r.Called < 10*time.Millisecond {
+			quick++
+		}
+	}
+	if len(during) != p.Rate || quick < p.Rate/3 || h.Skipped > 0 || !v.Kept || v.Requests.Failed == 0 {
+		t.Errorf("%d requests in a second of a pause, %d answered at once, %d skipped, %d failed, broken are %q; want %d, a third or more, none, some, none",
+			len(during), quick, h.Skipped, v.Requests.Failed, broken(v), p.Rate)
 	}
 }
 

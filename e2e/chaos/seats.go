@@ -13,10 +13,18 @@ type seats struct {
 	names []string          // all nodes, including ended ones, by index; guarded by mu
 	asked []bool            // by index: clients send requests to it; guarded by mu
 	under [][MaxClients]int // requests in flight, by index and client; guarded by mu
+	taken map[seat]int      // requests in flight; guarded by mu
+}
+
+// A seat stands for the requests of one client for one key at one node.
+type seat struct {
+	node   uint16 // index
+	client uint8
+	key    int32
 }
 
 // newSeats returns seats without nodes.
-func newSeats() *seats { return &seats{} }
+func newSeats() *seats { return &seats{taken: map[seat]int{}} }
 
 // enable makes clients send requests to a node.
 func (s *seats) enable(node string) { s.set(node, true) }
@@ -54,25 +62,26 @@ func (s *seats) nodes() []string {
 	return slices.Clone(s.names)
 }
 
-// acquire returns a random node for a request of the client, or -1 if the client has perNode requests in flight at
-// each.
-func (s *seats) acquire(client int, r *rand.Rand) (index int, node string) {
+// acquire takes a seat at a node that has room for one more request of the client for the key. The random number choice
+// selects among these nodes. ok is false if there is none.
+func (s *seats) acquire(client uint8, key int32, choice uint32) (taken seat, node string, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var free [MaxNodes * 2]int
-	n := 0
+	var free [MaxNodes * 2]uint16
+	n := uint32(0)
 	for i, asked := range s.asked {
-		if asked && s.under[i][client] < perNode && n < len(free) {
-			free[n] = i
+		if asked && s.under[i][client] < perNode && s.taken[seat{uint16(i), client, key}] < perKey && int(n) < len(free) {
+			free[n] = uint16(i)
 			n++
 		}
 	}
 	if n == 0 {
-		return -1, ""
+		return seat{}, "", false
 	}
-	i := free[r.IntN(n)]
-	s.under[i][client]++
-	return i, s.names[i]
+	taken = seat{free[choice%n], client, key}
+	s.under[taken.node][client]++
+	s.taken[taken]++
+	return taken, s.names[taken.node], true
 }
 
 // anyNode returns a random node to which clients send requests, or "" if there is none.
@@ -101,8 +110,11 @@ func (s *seats) isBusy(node string) bool {
 }
 
 // release records the end of a request that acquire began.
-func (s *seats) release(client, index int) {
+func (s *seats) release(taken seat) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.under[index][client]--
+	s.under[taken.node][taken.client]--
+	if s.taken[taken]--; s.taken[taken] == 0 {
+		delete(s.taken, taken)
+	}
 }

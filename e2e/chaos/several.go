@@ -24,7 +24,9 @@ type Joint struct {
 type Try struct {
 	Called   time.Duration
 	Returned time.Duration // when the answer came or the client hung up
+	Asked    uint16        // index of the node in History.Nodes
 	Outcome  Outcome
+	Degraded bool
 }
 
 // A SharedKey is a key for Joints. Each request takes one token of it.
@@ -34,7 +36,12 @@ type SharedKey struct {
 	Left  int64 // tokens at the end of the run, according to the holder; -1 if it is not known
 	tried bool  // a client tried to take all tokens before any other request for the key
 	spent bool  // the client got all tokens, so every check that needs this key is denied
+
+	spends []Try // the requests for all tokens
 }
+
+// spendID is the ID of the requests that take all tokens of a key.
+const spendID = "spend"
 
 // Numbers and quotas of the keys in one round of checks of several limits. Tight keys have few tokens, so a check that is
 // admitted twice but charged once makes them exceed their quota. Wide keys never run out: at the end, the number of tokens
@@ -145,13 +152,14 @@ func (s *several) checks(client int, id string, keys []int32) []Check {
 // spendKey takes all tokens of a key, and reports whether that succeeded. If ctx ended first, the tokens may be gone
 // nevertheless.
 func (s *several) spendKey(ctx context.Context, pick *rand.Rand, key int32) bool {
-	check := s.checks(0, "spend", []int32{key})
+	check := s.checks(0, spendID, []int32{key})
 	check[0].Cost = spentQuota
 	for ctx.Err() == nil {
 		t, decided := s.try(ctx, pick, check, finalWait)
 		spent := decided && t.Outcome == Allowed
 		s.mu.Lock()
 		s.keys[key].tried, s.keys[key].spent = true, spent
+		s.keys[key].spends = append(s.keys[key].spends, t)
 		s.mu.Unlock()
 		if spent {
 			return true
@@ -189,6 +197,7 @@ func (s *several) try(ctx context.Context, pick *rand.Rand, checks []Check, wait
 	if node == "" {
 		return t, false
 	}
+	t.Asked = s.seats.index(node)
 	asking, hangUp := context.WithCancel(ctx) // not a deadline, which the client would send to the node
 	defer hangUp()
 	defer time.AfterFunc(wait, hangUp).Stop()
@@ -196,7 +205,7 @@ func (s *several) try(ctx context.Context, pick *rand.Rand, checks []Check, wait
 	if t.Returned = s.now(); err != nil {
 		return t, false
 	}
-	t.Outcome = either(a.Allowed, Allowed, Denied)
+	t.Outcome, t.Degraded = either(a.Allowed, Allowed, Denied), a.Degraded
 	return t, !a.Degraded
 }
 

@@ -81,6 +81,8 @@ func (r *runner) planKills(ctx context.Context, s Step, node string, lasting *sy
 				defer timer.Stop()
 				if sleep(ctx, timer, s.After) {
 					r.killBeside(ctx, n, fmt.Sprintf("beside %s %s", s.Do, node))
+				} else {
+					r.addUndone(Step{At: s.At + s.After, Do: Kill, Node: n}, "the run ended before it began")
 				}
 			})
 		}

@@ -142,10 +142,6 @@ func (h *History) withSlow() *History {
 // isDisturbed reports whether a fault began, was under way or had just ended during r.
 func (h *History) isDisturbed(r Record) bool {
 	return slices.ContainsFunc(h.Faults, func(f Fault) bool {
-		calm := f.Calm
-		if calm == 0 { // not known, or the nodes did not agree in time
-			calm = f.Over + h.Plan.Detection
-		}
-		return r.Returned >= f.Began && r.Called <= max(f.Over, calm)+afterglow
+		return r.Returned >= f.Began && r.Called <= h.calmAt(f)+afterglow
 	})
 }

@@ -1,0 +1,108 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// deploy replaces all nodes that hold keys by new ones, with the defaults of a Kubernetes Deployment. A quarter more
+// nodes may run, rounded up, and a quarter may be missing, rounded down. A node that is leaving counts as gone, and no
+// wave waits until the nodes agree. r.act must be held.
+func (r *runner) deploy(ctx context.Context) error {
+	old := slices.DeleteFunc(slices.Clone(r.up), r.plan.isGateway)
+	fresh := r.plan.freeNames(r.up, len(old))
+	fault := r.beginFault(Deploy, "")
+	r.updateFault(fault, func(f *Fault) {
+		f.Note = fmt.Sprintf("%s replaced by %s", strings.Join(old, ", "), strings.Join(fresh, ", "))
+	})
+	surge, missing := (len(old)+3)/4, len(old)/4
+	leaves := &leaves{runner: r}
+	var err error
+	for ready := 0; ready < len(fresh) && err == nil; {
+		leaves.begin(ctx, old[leaves.begun:min(ready+missing, len(old))])
+		wave := fresh[ready:min(ready+surge+missing, len(fresh))]
+		err = r.startTogether(ctx, wave)
+		ready += len(wave)
+	}
+	if err == nil {
+		leaves.begin(ctx, old[leaves.begun:])
+	}
+	err = errors.Join(err, leaves.wait())
+	r.finishFault(fault, err)
+	return err
+}
+
+// startTogether starts nodes at the same time, and returns when all are ready. r.act must be held.
+func (r *runner) startTogether(ctx context.Context, nodes []string) error {
+	starting, cancel := context.WithTimeout(ctx, startWait)
+	defer cancel()
+	errs := make([]error, len(nodes))
+	var g sync.WaitGroup
+	for i, node := range nodes {
+		g.Go(func() {
+			if errs[i] = r.fleet.Start(starting, node); errs[i] == nil {
+				r.seats.enable(node)
+			}
+		})
+	}
+	g.Wait()
+	for i, node := range nodes {
+		if errs[i] == nil {
+			r.up = append(r.up, node)
+		} else if ctx.Err() == nil {
+			r.fallen = append(r.fallen, fmt.Sprintf("%s did not start: %v", node, errs[i]))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// leaves are the nodes that leave during a deployment. Its methods need r.act.
+type leaves struct {
+	*runner
+	begun int // number of nodes
+	group sync.WaitGroup
+
+	errsMu sync.Mutex
+	errs   []error // guarded by errsMu
+}
+
+// begin makes nodes leave, and does not wait for them.
+func (l *leaves) begin(ctx context.Context, nodes []string) {
+	l.begun += len(nodes)
+	l.up = slices.DeleteFunc(l.up, func(n string) bool { return slices.Contains(nodes, n) })
+	for _, node := range nodes {
+		l.group.Go(func() {
+			l.drainNode(ctx, node)
+			ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), startWait)
+			defer cancel()
+			if err := l.fleet.Leave(ending, node); err != nil {
+				l.errsMu.Lock()
+				defer l.errsMu.Unlock()
+				l.errs = append(l.errs, fmt.Errorf("leave of %s: %w", node, err))
+			}
+		})
+	}
+}
+
+// wait returns when all nodes have left. A leave that fails breaks a promise.
+func (l *leaves) wait() error {
+	l.group.Wait()
+	for _, err := range l.errs {
+		l.fallen = append(l.fallen, err.Error())
+	}
+	return errors.Join(l.errs...)
+}
+
+// freeNames returns the first count names that are neither taken nor those of gateways.
+func (p Plan) freeNames(taken []string, count int) (names []string) {
+	for i := 0; len(names) < count; i++ {
+		if n := name(i); !slices.Contains(taken, n) && !p.isGateway(n) {
+			names = append(names, n)
+		}
+	}
+	return names
+}

@@ -1,0 +1,179 @@
+package chaos
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// roomy returns a plan whose callers all stay within their limits.
+func roomy(steps ...Step) Plan {
+	p := busy(steps...)
+	p.Duration, p.Limits = 30*second, []Limit{{Limit: "quota 10000"}}
+	return p
+}
+
+// A degraded refusal is outside the promise only at a node without a majority.
+func TestRefusalsWithoutMajority(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		nodes   int
+		cut     Step
+		outside bool
+	}{
+		{"one of three", 3, Step{}, true},
+		{"two of four", 4, Step{With: []string{"a"}}, true},
+		{"three of five", 5, Step{With: []string{"a", "c"}}, false},
+		{"one link of three", 3, Step{To: []string{"a"}}, false},
+	} {
+		c.cut.At, c.cut.Do, c.cut.Node = 10*second, Cut, "b"
+		p := roomy(c.cut, Step{At: 12 * second, Do: Heal})
+		p.Nodes = c.nodes
+		_, v := runFake(t, p, bugs{refuseWhenCut: true})
+		r := v.Refusals
+		if r.All == 0 || r.Outside[noMajority] != either(c.outside, r.All, 0) || r.Wrong != either(c.outside, 0, r.All) || v.Halves[1].Kept != c.outside {
+			t.Errorf("%s: %+v, want all refusals outside the promise: %v", c.name, r, c.outside)
+		}
+	}
+}
+
+// Callers whose deadline comes while a holder is silent are outside the promise, unless they are refused before it.
+func TestRefusalsAtShortDeadlines(t *testing.T) {
+	p := roomy(Step{At: 10 * second, Do: Pause, Node: "b", For: 5 * second})
+	p.Timeout = second
+	if _, v := runFake(t, p, bugs{}); !v.Kept || v.Refusals.Outside[shortDeadline] == 0 {
+		t.Errorf("refused at the deadline: %+v, broken are %q; want none", v.Refusals, broken(v))
+	}
+	if _, v := runFake(t, p, bugs{refuseEarly: true}); v.Refusals.Wrong == 0 || v.Refusals.Degraded != v.Refusals.Wrong || v.Faults[0].Wrong != v.Refusals.Wrong {
+		t.Errorf("refused early: %+v, %+v; want wrong refusals, all degraded and after the pause", v.Refusals, v.Faults)
+	}
+}
+
+// A bucket may start empty only with cold_start empty, and only if its durability allows it to be lost.
+func TestRefusalsAfterLostBuckets(t *testing.T) {
+	for _, c := range []struct {
+		durability, coldStart string
+		kills                 []string
+		wantKept              bool
+	}{
+		{"none", "empty", nil, true},
+		{"none", "full", nil, false},
+		{"async", "empty", nil, false},
+		{"sync", "empty", []string{"a"}, true},
+		{"sync", "full", []string{"a"}, false},
+	} {
+		p := roomy(Step{At: 10 * second, Do: Kill, Node: "b", Kills: c.kills})
+		p.Nodes, p.Limits[0].Durability, p.Limits[0].ColdStart = 5, c.durability, c.coldStart
+		if _, v := runFake(t, p, bugs{emptyOnKill: true}); v.Kept != c.wantKept || v.Refusals.All == 0 {
+			t.Errorf("%+v: %+v, broken are %q", c, v.Refusals, broken(v))
+		}
+	}
+}
+
+// A request for the limits of a group is rightly refused if one of them lacks the tokens.
+func TestGroup(t *testing.T) {
+	p := roomy()
+	p.Limits = []Limit{{Limit: "100/s", Group: "g"}, {Limit: "quota 50", Group: "g"}, {Limit: "quota 10000 per day", Group: "g"}}
+	h, v := runFake(t, p, bugs{})
+	if !v.Kept || v.Refusals.All < len(h.Records)/2 {
+		t.Errorf("%+v, broken are %q; want many refusals, all of them right", v.Refusals, broken(v))
+	}
+	for key, keys := range h.Together {
+		var limits []uint8
+		for _, k := range keys {
+			limits = append(limits, h.Limits[k])
+		}
+		if slices.Sort(limits); keys[0] != int32(key) || !slices.Equal(limits, []uint8{0, 1, 2}) {
+			t.Errorf("k%d is checked with %v, whose limits are %v; want one key of each limit", key, keys, limits)
+		}
+	}
+	if _, v := runFake(t, p, bugs{passTogether: true}); v.Halves[0].Kept {
+		t.Errorf("requests of a group pass their limits, and the halves are %+v", v.Halves)
+	}
+}
+
+// A daily quota may be admitted twice only in a run that crosses midnight.
+func TestDailyQuota(t *testing.T) {
+	p := roomy()
+	p.Limits = []Limit{{Limit: "quota 5 per day"}}
+	for hour, wantKept := range map[int]bool{23: true, 12: false} {
+		h := &History{
+			Plan: p.withDefaults(), Began: time.Date(2026, 1, 31, hour, 59, 50, 0, time.UTC), Took: p.Duration, Limits: make([]uint8, p.Keys), Nodes: []string{"a"},
+			Records: []Record{{Called: second, Returned: second, Cost: 5, Outcome: Allowed}, {Called: 20 * second, Returned: 20 * second, Cost: 5, Outcome: Allowed}},
+		}
+		if v := Judge(h); v.Kept != wantKept {
+			t.Errorf("from %v on: kept %v, want %v; %+v", h.Began, v.Kept, wantKept, v.Promises)
+		}
+	}
+}
+
+// A throttled node stands still once in each interval, and the history has these times.
+func TestThrottle(t *testing.T) {
+	const stall = 300 * time.Millisecond
+	h, v := runFake(t, roomy(Step{At: 10 * second, Do: Throttle, Node: "b", For: 4 * second, Stall: stall}), bugs{})
+	if f := h.Faults[0]; !slices.Equal(f.Stalls, []time.Duration{stall, stall, stall, stall}) || f.Over != 14*second || !v.Kept {
+		t.Errorf("the fault is %+v, broken are %q; want four stalls in 4s, and none", f, broken(v))
+	}
+	if longest := v.Faults[0].During.Max; longest < 250 || longest > 310 {
+		t.Errorf("the slowest answer took %v ms, want nearly a stall", longest)
+	}
+}
+
+// slowStarts is a fake fleet whose nodes take a second to start. It records how many nodes are up before each start.
+type slowStarts struct {
+	*fake
+	seen *[]int
+}
+
+func (s slowStarts) Start(ctx context.Context, node string) error {
+	time.Sleep(second / 2)
+	s.mu.Lock()
+	*s.seen = append(*s.seen, len(s.up))
+	s.mu.Unlock()
+	time.Sleep(second / 2)
+	return s.fake.Start(ctx, node)
+}
+
+// A deployment of ten nodes starts five at a time while eight are up, as Kubernetes does, and leaves no old node.
+func TestDeploy(t *testing.T) {
+	p := roomy(Step{At: 10 * second, Do: Deploy})
+	p.Nodes = 10
+	bubble.Test(t, func(t *testing.T) {
+		f := slowStarts{newFake(bugs{}), new([]int)}
+		h, err := Run(t.Context(), Config{Plan: p, Fleet: f})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if diff := cmp.Diff(slices.Repeat([]int{8}, 10), (*f.seen)[10:]); diff != "" {
+			t.Errorf("nodes that were up at each start (-want +got):\n%s", diff)
+		}
+		if took := h.Faults[0].Over - h.Faults[0].Began; took != 2*second+drainWait || len(f.up) != 10 || f.up["j"] || !f.up["t"] {
+			t.Errorf("after %v, up are %v; want k to t after two waves", took, f.up)
+		}
+		if v := Judge(h); !v.Kept {
+			t.Errorf("broken are %q", broken(v))
+		}
+	})
+}
+
+// The verdict lists the steps that failed, that the end of the run cut short, and that never began.
+func TestUndoneSteps(t *testing.T) {
+	p := roomy(
+		Step{At: second, Do: Pause, HolderOf: "k1", For: 3 * second}, Step{At: 2 * second, Do: Pause, HolderOf: "k1", For: second},
+		Step{At: 10*second - drainWait/2, Do: Rolling}, Step{At: 20 * second, Do: Kill, Node: "c"},
+	)
+	_, v := runStopped(t, p, 10*second)
+	want := []Undone{
+		{Do: Pause, At: 2, Why: "b is frozen already"},
+		{Do: Rolling, At: 9.95, Why: "the run ended before it was complete"},
+		{Do: Kill, Node: "c", At: 20, Why: "the run ended before it began"},
+	}
+	if diff := cmp.Diff(want, v.Undone); diff != "" {
+		t.Errorf("steps that did not happen (-want +got):\n%s", diff)
+	}
+}

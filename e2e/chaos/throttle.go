@@ -1,0 +1,66 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+)
+
+// throttleNode makes a node stand still for s.Stall in each s.Every, as the kernel does with a container that has used
+// up its processor time. r.act must be held.
+func (r *runner) throttleNode(ctx context.Context, node string, s Step, lasting *sync.WaitGroup) {
+	fault := r.beginFault(Throttle, node)
+	r.updateFault(fault, func(f *Fault) { f.Down, f.Note = f.Began, fmt.Sprintf("stands still for %v of each %v", s.Stall, s.Every) })
+	lasting.Go(func() {
+		timer := time.NewTimer(time.Hour)
+		defer timer.Stop()
+		var err error
+		for end := time.Now().Add(s.For); err == nil && time.Now().Before(end); {
+			next := time.Now().Add(s.Every)
+			err = r.withFleet(func() error { return r.stallOnce(ctx, fault, node, min(s.Stall, time.Until(end))) })
+			if !sleep(ctx, timer, min(time.Until(next), time.Until(end))) {
+				break
+			}
+		}
+		if err != nil {
+			r.addUndone(s, err.Error())
+		}
+		r.finishFault(fault, err)
+	})
+}
+
+// stallOnce freezes a node for a time and resumes it. It does nothing if another step has ended or frozen the node.
+// r.act must be held, so other steps never find the node frozen.
+func (r *runner) stallOnce(ctx context.Context, fault int, node string, stall time.Duration) error {
+	if _, frozen := r.frozen[node]; frozen || stall <= 0 || !slices.Contains(r.up, node) {
+		return nil
+	}
+	began := time.Now()
+	if err := r.fleet.Pause(ctx, node); err != nil {
+		return err
+	}
+	timer := time.NewTimer(time.Hour)
+	defer timer.Stop()
+	sleep(ctx, timer, stall)
+	err := r.fleet.Resume(context.WithoutCancel(ctx), node)
+	r.updateFault(fault, func(f *Fault) { f.Stalls = append(f.Stalls, time.Since(began)) })
+	return err
+}
+
+// longestStall returns the longest time for which f made its node stand still.
+func (f Fault) longestStall() time.Duration {
+	if f.Kind == Pause {
+		return f.Over - f.Began
+	}
+	return slices.Max(append([]time.Duration{0}, f.Stalls...))
+}
+
+// stalled returns the sum of the times for which f made its node stand still.
+func (f Fault) stalled() (sum time.Duration) {
+	for _, stall := range f.Stalls {
+		sum += stall
+	}
+	return sum
+}
