@@ -75,9 +75,7 @@ func (s *Store) Track(on bool) {
 	if s.tracks.Swap(on) == on || on {
 		return
 	}
-	for i := range s.shards {
-		sh := &s.shards[i]
-		sh.mu.Lock()
+	s.eachShard(func(i int, sh *shard) {
 		for _, at := range s.changed[i] {
 			sh.record(at).clearMarks()
 		}
@@ -85,8 +83,7 @@ func (s *Store) Track(on bool) {
 		for number := range uint32(1) << s.width {
 			s.clearReservationChanges(i, number)
 		}
-		sh.mu.Unlock()
-	}
+	})
 	s.ids.clearAllChanges()
 }
 

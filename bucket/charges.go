@@ -264,9 +264,7 @@ func (s *Store) expireCharges(now Instant) {
 	if s.attempts.charges.Load() == 0 {
 		return
 	}
-	for i := range s.shards {
-		sh := &s.shards[i]
-		sh.mu.Lock()
+	s.eachShard(func(i int, _ *shard) {
 		s.dropPastCharges(now, i, false)
 		if all := s.charges[i]; all != nil {
 			for _, k := range all.byKey {
@@ -276,8 +274,7 @@ func (s *Store) expireCharges(now Instant) {
 				s.charges[i] = nil
 			}
 		}
-		sh.mu.Unlock()
-	}
+	})
 }
 
 // A chargeQueue has the charges of a shard in order of age. Most charges are never read again, and are no longer in

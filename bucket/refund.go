@@ -27,11 +27,15 @@ func (h *Hold) Of() (part int, key string) { return h.charge.part, h.charge.key.
 // Cancel. Giving up a Hold twice has no further effect.
 func (s *Store) Refund(now Instant, holds []Hold) {
 	for i := range holds {
-		part, _ := holds[i].Of()
-		if sh, _, err := s.lockHeld(now, part); err == nil {
-			s.giveUpHold(now, holds[i].charge, holds[i].attempt)
-			sh.mu.Unlock()
-		}
+		s.refundHold(now, &holds[i])
+	}
+}
+
+// refundHold is Refund for one Hold.
+func (s *Store) refundHold(now Instant, h *Hold) {
+	if sh, _, err := s.lockHeld(now, h.charge.part); err == nil {
+		defer sh.mu.Unlock()
+		s.giveUpHold(now, h.charge, h.attempt)
 	}
 }
 

@@ -323,13 +323,10 @@ func (s *Store) Expire(now Instant) (over int) {
 	if s.counts.living.Load()+s.counts.ended.Load() == 0 {
 		return 0
 	}
-	for i := range s.shards {
-		sh := &s.shards[i]
-		sh.mu.Lock()
+	s.eachShard(func(i int, _ *shard) {
 		if s.reservations[i] != nil {
 			over += s.endOverdue(now, i)
 		}
-		sh.mu.Unlock()
-	}
+	})
 	return over
 }

@@ -183,6 +183,18 @@ func (s *Store) find(part int, key string) *record {
 	return s.shardOf(part).find(s.tagFor(part, key), key)
 }
 
+// eachShard calls the function do for each shard, with the shard's lock held.
+func (s *Store) eachShard(do func(i int, sh *shard)) {
+	for i := range s.shards {
+		func() {
+			sh := &s.shards[i]
+			sh.mu.Lock()
+			defer sh.mu.Unlock()
+			do(i, sh)
+		}()
+	}
+}
+
 // lockHeld locks the shard of partition part. It returns the shard and the time to use for the decision. If the
 // partition is not held here, it returns ErrMoved and locks nothing.
 func (s *Store) lockHeld(now Instant, part int) (*shard, Instant, error) {

@@ -23,7 +23,8 @@ import (
 //
 // An error wraps ErrNotReady, bucket.ErrFull, an error of bucket.Request.CheckGive, or ErrPeerLost if too many charges wait
 // already.
-func (n *Node) Charge(ctx context.Context, req bucket.Request) error {
+func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
+	defer n.catch(&err)
 	v := n.view.Load()
 	if v == nil {
 		return ErrNotReady
@@ -36,7 +37,7 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) error {
 		req.ID, risk = bucket.NewCostID(), riskUnsent
 	}
 	p := v.table.Partition(ring.Hash(req.Key))
-	err := n.charger.chargeHolder(ctx, share.Charge{Partition: p, Request: req}, risk)
+	err = n.charger.chargeHolder(ctx, share.Charge{Partition: p, Request: req}, risk)
 	if err == nil || errors.Is(err, ErrAskInvalid) || errors.Is(err, bucket.ErrFull) {
 		return err
 	}
@@ -93,6 +94,7 @@ func (c *charger) deliverSome(ctx context.Context) (hasMore bool) {
 	all.SetLimit(chargesAtOnce)
 	for _, charge := range c.shares.TakeCharges(maxCharges, c.answersFor) {
 		all.Go(func() error {
+			defer c.catch(nil)
 			if c.deliver(ctx, charge) != nil {
 				c.shares.PutBack(charge)
 			}

@@ -36,6 +36,7 @@ type checker struct {
 //
 // An error wraps ErrNotReady, an error of bucket.Request.Check, or ctx's error.
 func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision, err error) {
+	defer n.catch(&err)
 	v := n.view.Load()
 	if v == nil {
 		return d, ErrNotReady
@@ -274,7 +275,8 @@ const minRetry = time.Millisecond
 // Reset makes the bucket of key full again. Once it returns, no node repeats an earlier denial. The exception is a node that did
 // not answer within Config.PeerWait: it may repeat one for up to 10 seconds. If the holder cannot be reached, the error wraps
 // ErrPeerLost or another error of the Transport. Other errors wrap ErrNotReady, bucket.ErrKey, or ctx's error.
-func (n *Node) Reset(ctx context.Context, key string) error {
+func (n *Node) Reset(ctx context.Context, key string) (err error) {
+	defer n.catch(&err)
 	v := n.view.Load()
 	if v == nil {
 		return ErrNotReady

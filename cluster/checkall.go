@@ -21,7 +21,8 @@ import (
 // If ctx ends first, CheckAll returns its error at once, and nothing stays charged for it. A caller that sends the requests again
 // with the same IDs, to any node, is charged once, even if the two calls overlap. CheckAll takes at most MaxChecks requests.
 // Other errors are those of Check, and bucket.ErrConflict.
-func (n *Node) CheckAll(ctx context.Context, reqs []bucket.Request) (bucket.Decisions, error) {
+func (n *Node) CheckAll(ctx context.Context, reqs []bucket.Request) (_ bucket.Decisions, err error) {
+	defer n.catch(&err)
 	if len(reqs) > MaxChecks {
 		return nil, fmt.Errorf("%w: %d requests in one check, want at most %d", bucket.ErrConflict, len(reqs), MaxChecks)
 	}

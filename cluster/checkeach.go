@@ -35,6 +35,7 @@ func (n *Node) CheckEach(ctx context.Context, checks []*SingleCheck) {
 		r = new(round)
 	}
 	r.Node = n
+	defer n.catchChecks(r, checks)
 	for len(checks) > 0 {
 		checks = r.decide(ctx, checks)
 	}
@@ -188,6 +189,7 @@ func (r *round) await(ctx context.Context, sent bucket.Instant, s search) {
 			k.Took = r.now().Sub(sent)
 		default:
 			r.running.Go(func() {
+				defer r.catch(&k.Err)
 				k.Decision, k.Err = r.searchOn(ctx, k, sent, s)
 				k.Took = r.now().Sub(sent)
 			})

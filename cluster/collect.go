@@ -26,7 +26,10 @@ func (c *charger) onTakeovers(all []core.Takeover) {
 		if v := c.view.Load(); v != nil {
 			var members sync.WaitGroup
 			for _, m := range v.members {
-				members.Go(func() { c.collectFrom(m, all, end) })
+				members.Go(func() {
+					defer c.catch(nil)
+					c.collectFrom(m, all, end)
+				})
 			}
 			members.Wait()
 		}

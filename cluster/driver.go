@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -42,6 +43,9 @@ type driver struct {
 
 	onTakeovers func([]core.Takeover) // is called when this node has taken over partitions; it must not block
 	ended       atomic.Bool           // Run has returned
+
+	panicked atomic.Pointer[panicError] // the first panic in the node; nil if there was none
+	crashed  chan struct{}              // closed after that panic
 }
 
 const (
@@ -105,7 +109,10 @@ func (d *driver) spawn(f func()) bool {
 	d.coreMu.Lock()
 	defer d.coreMu.Unlock()
 	if !d.closing {
-		d.spawned.Go(f)
+		d.spawned.Go(func() {
+			defer d.catch(nil)
+			f()
+		})
 	}
 	return !d.closing
 }
@@ -118,12 +125,10 @@ func (d *driver) awaitSpawned() {
 	d.spawned.Wait()
 }
 
-// stepCore calls the given function with the core, and then sends the messages that the core has for others.
+// stepCore calls the given function with the core, and then sends the messages that the core has for others. After a panic in
+// the node it does nothing.
 func (d *driver) stepCore(do func(c *core.Core, now bucket.Instant)) {
-	d.coreMu.Lock()
-	do(d.core, d.now())
-	out, moves, takeovers := d.core.Outbox(), d.core.Moves(), d.core.Takeovers()
-	d.coreMu.Unlock()
+	out, moves, takeovers := d.stepLocked(do)
 	if len(takeovers) > 0 {
 		d.onTakeovers(takeovers)
 	}
@@ -134,6 +139,19 @@ func (d *driver) stepCore(do func(c *core.Core, now bucket.Instant)) {
 	for i := range out {
 		d.sendMessage(out[i])
 	}
+}
+
+// stepLocked is the part of stepCore that holds coreMu. It records a panic before it unlocks, so that no later step sends
+// messages from a core that is half changed.
+func (d *driver) stepLocked(do func(c *core.Core, now bucket.Instant)) ([]core.Out, map[core.Move]int, []core.Takeover) {
+	d.coreMu.Lock()
+	defer d.coreMu.Unlock()
+	defer d.catch(nil)
+	if d.panicked.Load() != nil {
+		return nil, nil, nil
+	}
+	do(d.core, d.now())
+	return d.core.Outbox(), d.core.Moves(), d.core.Takeovers()
 }
 
 // sendMessage sends a message of the core, and passes the reply back to the core.
@@ -226,7 +244,7 @@ func (d *driver) confirmExits(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case m := <-d.suspects:
-			asking.Go(func() { d.confirmExit(ctx, m) })
+			crash.Go(ctx, &asking, func() { d.confirmExit(ctx, m) })
 		}
 	}
 }

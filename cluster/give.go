@@ -22,14 +22,16 @@ import (
 // ID can be repeated, and gives the tokens back only once. If the Durability is Sync and no replica is made in time, the Decision
 // is Degraded: the tokens are back, but may be lost if the holder dies soon. Other errors wrap ErrNotReady, ErrOld, an error of
 // bucket.Request.CheckGive, or ctx's error.
-func (n *Node) GiveBack(ctx context.Context, req bucket.Request) (bucket.Decision, error) {
+func (n *Node) GiveBack(ctx context.Context, req bucket.Request) (_ bucket.Decision, err error) {
+	defer n.catch(&err)
 	return n.giveOrDrain(ctx, OpGive, &req)
 }
 
 // Drain takes req.Cost tokens at the holder, or all that are left if there are fewer. The Decision is Allowed if it took all of
 // req.Cost. The Cost may be more than the limit's burst. Drain is for callers that charge refused requests too. Errors are those
 // of GiveBack.
-func (n *Node) Drain(ctx context.Context, req bucket.Request) (bucket.Decision, error) {
+func (n *Node) Drain(ctx context.Context, req bucket.Request) (_ bucket.Decision, err error) {
+	defer n.catch(&err)
 	return n.giveOrDrain(ctx, OpDrain, &req)
 }
 

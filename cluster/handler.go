@@ -27,6 +27,7 @@ func (n *Node) Hello(h Hello) error {
 
 // Answer implements Handler: it decides on the asks of another node. It reads the clock once for all of them.
 func (n *Node) Answer(from ring.Member, asks []Ask) {
+	defer n.catchAnswers(asks)
 	now := n.now()
 	v := n.view.Load()
 	if len(asks) > 1 && v != nil {

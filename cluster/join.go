@@ -168,7 +168,8 @@ func (j *joiner) beFirst(ctx context.Context, g *gossip.Gossip) error {
 // Join joins a cluster through the given seeds, which are gossip addresses. After a seed has answered, Join waits until all
 // reachable members use the ring that includes this node, but for a few seconds at most. It blocks until Run has opened the
 // node's ports. Errors wrap ErrNoSeed if none answers, ErrMismatch, ErrNameTaken, or ctx's error.
-func (n *Node) Join(ctx context.Context, seeds ...string) error {
+func (n *Node) Join(ctx context.Context, seeds ...string) (err error) {
+	defer n.catch(&err)
 	select {
 	case <-n.opened:
 	case <-ctx.Done():

@@ -19,6 +19,7 @@ import (
 // The node answers peers and callers until Run's context ends. Status reports at once that it is not ready. Leave returns
 // ErrNotReady before Run has opened the ports, and ErrNotSaved if the last save failed.
 func (n *Node) Leave(ctx context.Context) (err error) {
+	defer n.catch(&err)
 	if err := n.HandOver(ctx); err != nil {
 		return err
 	}
@@ -30,7 +31,11 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 // HandOver is the first and longest part of Leave: the node hands over all that it holds, and stays. It still answers its callers
 // by asking the other nodes, so that long calls can end in the meantime. If ctx ends first, it logs what is left. It returns
 // ErrNotReady before Run has opened the ports.
-func (n *Node) HandOver(ctx context.Context) error {
+func (n *Node) HandOver(ctx context.Context) (err error) {
+	defer n.catch(&err)
+	if first := n.panicked.Load(); first != nil {
+		return first
+	}
 	isFirst := !n.leaving.Swap(true)
 	g := n.openGossip()
 	if g == nil {
@@ -40,7 +45,7 @@ func (n *Node) HandOver(ctx context.Context) error {
 		n.log.Info("leaving")
 		n.saver.saveFirst(ctx)
 	}
-	n.borrower.ReturnAll(ctx)
+	n.borrower.ReturnAll(n.catching(ctx))
 	g.SetDraining(true) // so that the others claim its partitions, and do not count it as missing later
 	if err := n.poll(ctx, n.hasNothingToHandOver); err != nil {
 		n.log.Warn("leaving before all is handed over", "err", err)

@@ -80,7 +80,8 @@ const (
 //
 // Errors wrap ErrNotLent, ErrNotReady, bucket.ErrID for a bad name, another error of bucket.Request.Check, or ctx's error. If the
 // holder has lent tokens although Lend returns an error, they count as spent.
-func (n *Node) Lend(ctx context.Context, borrower string, r borrow.Renewal) (borrow.Loan, error) {
+func (n *Node) Lend(ctx context.Context, borrower string, r borrow.Renewal) (_ borrow.Loan, err error) {
+	defer n.catch(&err)
 	v := n.view.Load()
 	if v == nil {
 		return borrow.Loan{}, ErrNotReady

@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -138,7 +139,7 @@ func (m *membership) knockWhileGone(ctx context.Context, g *gossip.Gossip) error
 		}
 		var knocking sync.WaitGroup
 		some, stop := context.WithCancel(ctx)
-		knocking.Go(func() { _ = m.knockForGone(some, g) }) // its error only means that its context has ended
+		crash.Go(ctx, &knocking, func() { _ = m.knockForGone(some, g) }) // its error only means that its context has ended
 		for ctx.Err() == nil && m.hasGone() {
 			_ = m.sleep(ctx, time.Second) // if ctx has ended, so does the loop
 		}
@@ -203,7 +204,9 @@ func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) e
 	if old != nil && slices.Equal(old.members, v.members) {
 		return nil
 	}
-	m.view.Store(v)
+	if m.view.Store(v); m.panicked.Load() != nil { // onPanic may have cleared the view just before
+		m.view.Store(nil)
+	}
 	m.known.update(v, time.Now())
 	signal(m.hasNewView)
 	m.events.AddMembers(old.gossipMembers(), v.gossipMembers())
@@ -295,7 +298,7 @@ func closeUnused(old, v *view) {
 	}
 }
 
-func (m *membership) closePeers() { closeUnused(m.view.Load(), &view{}) }
+func (m *membership) closePeers() { closeUnused(m.followed.Load(), &view{}) }
 
 // All nodes learn of a new member at the same time, and a new ring takes each of them some milliseconds. The nodes switch to the
 // new ring in turns, so that callers do not meet several busy nodes at once. That matters most if they share one machine. The new

@@ -95,7 +95,7 @@ func New(c Config) (*Node, error) {
 	n.config, n.name, n.boot, n.log = c, name, uint64(base.UnixNano()), c.Logger.With("node", c.Name)
 	n.base, n.clock, n.ready = base, clock.New(base), make(chan struct{})
 	n.exits, n.suspects, n.chargeNow = make(chan core.Run, 64), make(chan *member, 64), make(chan struct{}, 1)
-	n.events = telemetry.NewEvents(name)
+	n.events, n.crashed = telemetry.NewEvents(name), make(chan struct{})
 	n.asks.New = func() any { return NewAsk() }
 
 	partitions := empty.Params().Partitions
@@ -144,11 +144,15 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 // Run opens the node's ports, joins Config.Seeds and the addresses that Config.FindSeeds finds, and serves. It tries again until
 // a seed answers. It blocks until ctx ends, Close is called, or something breaks. In the first two cases it returns nil. Errors
 // wrap ErrNameTaken or ErrMismatch if the cluster refuses this node. Run is called once.
+//
+// A panic in the node does not reach the program, whether it happens in a goroutine of the node or of a caller. The node then
+// ends as if its process had crashed. Run logs the stack, and returns an error that wraps ErrPanicked.
 func (n *Node) Run(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(n.catching(ctx))
 	defer cancel()
-	n.saver.load(ctx)
-	n.joiner.loadKnown()
+	if n.load(ctx); n.panicked.Load() != nil {
+		return n.logPanic()
+	}
 	g, err := n.open(cancel)
 	if err != nil {
 		return err
@@ -174,19 +178,29 @@ func (n *Node) Run(ctx context.Context) error {
 		n.saver.run,
 		n.borrower.Run,
 	} {
-		tasks.Go(func() error { return run(ctx) })
+		tasks.Go(func() (err error) {
+			defer n.catch(&err)
+			return run(ctx)
+		})
 	}
 	tasks.Go(func() error {
 		<-ctx.Done()
 		return n.config.Transport.Close()
 	})
-	err = tasks.Wait()
+	err = n.awaitTasks(tasks.Wait, cancel)
 	n.ended.Store(true)
 	n.view.Store(nil)
 	if errors.Is(err, context.Canceled) {
 		return nil
 	}
 	return err
+}
+
+// load reads the buckets and the members that an earlier run has saved.
+func (n *Node) load(ctx context.Context) {
+	defer n.catch(nil)
+	n.saver.load(ctx)
+	n.joiner.loadKnown()
 }
 
 // open opens the transport and gossip. It keeps the function stop, with which Close ends Run.

@@ -40,6 +40,7 @@ const (
 // Presences returns all members in order of their ids, including missing ones that still count for the majority. Before the node
 // has joined there are none.
 func (n *Node) Presences() []Presence {
+	defer n.catch(nil)
 	v := n.view.Load()
 	if v == nil {
 		return nil
@@ -76,6 +77,7 @@ func (n *Node) Presences() []Presence {
 // Missing returns the ids of members that disappeared in the last 24 hours without leaving: they are dead or cut off, and may
 // come back. Before Run has opened the node's ports there are none.
 func (n *Node) Missing() []ring.Member {
+	defer n.catch(nil)
 	g := n.openGossip()
 	if g == nil {
 		return nil
@@ -102,7 +104,8 @@ var (
 // not confirm that the member's process has exited, Forget removes the member only if the argument sure is true.
 //
 // Errors wrap ErrAlive, ErrNotMissing, ErrUnsure or ErrNotReady. Then no member was removed.
-func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) error {
+func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err error) {
+	defer n.catch(&err)
 	v := n.view.Load()
 	if v == nil {
 		return ErrNotReady
@@ -168,6 +171,7 @@ func (j *joiner) askMissing(ctx context.Context, ids []ring.Member) (unsure []st
 			continue
 		}
 		tasks.Go(func() {
+			defer j.catch(&errs[i])
 			h, err := j.config.Transport.Greet(ctx, m.Peer)
 			switch {
 			case err == nil && h.ID == id && h.Label == j.config.Label:

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/ring"
 )
@@ -250,7 +251,7 @@ func (j *joiner) joinKnown(ctx context.Context, g *gossip.Gossip) (bool, error) 
 	defer cancel()
 	answers := make(chan *knownMember, len(members))
 	for i := range members {
-		tasks.Go(func() {
+		crash.Go(ctx, &tasks, func() {
 			if _, ok := j.greetMember(greeting, &members[i]); ok {
 				answers <- &members[i]
 				return
@@ -299,7 +300,7 @@ func (j *joiner) knockForGone(ctx context.Context, g *gossip.Gossip) error {
 			continue
 		}
 		for _, m := range j.known.takeDue(v, j.name, time.Now()) {
-			asking.Go(func() {
+			crash.Go(ctx, &asking, func() {
 				j.joinRestarted(ctx, g, &m)
 				j.known.onAsked(m.ID, time.Now())
 			})

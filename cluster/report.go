@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -127,6 +128,7 @@ type DenialReport struct {
 
 // Report answers q. Most of the report is empty before the node has joined.
 func (n *Node) Report(q Question) Report {
+	defer n.catch(nil)
 	s := n.Status()
 	r := Report{
 		Node: n.name, Boot: n.boot, Version: n.config.Version, Role: s.Role, Ready: s.Ready, Deciding: s.Deciding, Members: len(s.Members),
@@ -232,7 +234,8 @@ func (n *Node) onReport(a *Ask) {
 // Reports asks all members, including this one, and returns their reports in order of their ids. The function q returns the
 // question for each member. If a member has not answered after half a second, or when ctx ends, its report has an Err. Reports
 // returns ErrNotReady before the node has joined.
-func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) ([]Report, error) {
+func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) (_ []Report, err error) {
+	defer n.catch(&err)
 	v := n.view.Load()
 	if v == nil {
 		return nil, ErrNotReady
@@ -244,7 +247,7 @@ func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) ([]Rep
 			reports[i] = n.Report(q(m.ID))
 			continue
 		}
-		all.Go(func() { reports[i] = n.askForReport(ctx, m, q(m.ID)) })
+		crash.Go(n.catching(ctx), &all, func() { reports[i] = n.askForReport(ctx, m, q(m.ID)) })
 	}
 	all.Wait()
 	slices.SortFunc(reports, func(a, b Report) int { return cmp.Compare(a.Node, b.Node) })

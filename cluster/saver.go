@@ -252,11 +252,20 @@ func (s *saver) writePartitions(ctx context.Context, w *snapshot.Writer, spread 
 }
 
 func (s *saver) writePartition(w *snapshot.Writer, p int, isLast bool) error {
-	s.coreMu.Lock()
-	now, wall := s.now(), s.wallTime()
-	parcels, hasPartition := s.core.Save(now, ring.Partition(p))
-	isUnmerged := s.core.IsUnsaved(ring.Partition(p))
-	s.coreMu.Unlock()
+	var (
+		now        bucket.Instant
+		wall       time.Time
+		parcels    []core.Parcel
+		isUnmerged bool
+	)
+	hasPartition := withCore(s.driver, func(c *core.Core) (has bool) {
+		now, wall, isUnmerged = s.now(), s.wallTime(), c.IsUnsaved(ring.Partition(p))
+		parcels, has = c.Save(now, ring.Partition(p))
+		return has
+	})
+	if first := s.panicked.Load(); first != nil { // the buckets may be wrong, so the last save stays
+		return first
+	}
 	if hasPartition || isUnmerged {
 		s.had[p] = now
 	}

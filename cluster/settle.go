@@ -22,7 +22,8 @@ import (
 // If a holder cannot be reached within half a second, the error wraps ErrPeerLost, and the answers of that holder are the zero
 // Settled. The caller may repeat these settlements. Settle takes at most MaxChecks settlements. Other errors wrap ErrNotReady,
 // an error of bucket.Settlement.Check, or ctx's error.
-func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error) {
+func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.Settled, err error) {
+	defer n.catch(&err)
 	if len(s) > MaxChecks {
 		return nil, fmt.Errorf("%w: %d settlements at once, want at most %d", bucket.ErrConflict, len(s), MaxChecks)
 	}

@@ -83,10 +83,15 @@ func (s Status) Trouble() string {
 
 // Status returns the present status. Most of it is empty before the node is ready.
 func (n *Node) Status() Status {
+	defer n.catch(nil)
 	s := Status{
 		Node: n.name, Role: n.config.Role, Label: n.config.Label, Ring: n.config.Ring.String(), Degraded: n.fallback.decided.Load(),
 		Policy: telemetry.PolicyHash(n.policy.Load()), Policies: 1,
 		Repeated: n.denials.repeated.Load(), Leased: n.borrower.Checks(),
+	}
+	if first := n.panicked.Load(); first != nil {
+		s.Problems = []string{first.Error()}
+		return s
 	}
 	stats := n.store.Stats()
 	s.Keys, s.Evicted, s.Reservations, s.Shared = stats.Keys, stats.Evicted, stats.Reservations, stats.Shared
@@ -100,9 +105,8 @@ func (n *Node) Status() Status {
 	}
 	s.Ready = n.hasServed() && !n.leaving.Load() && len(s.Problems) == 0
 	s.Epoch = fmt.Sprintf("%016x", v.table.Epoch())
-	n.coreMu.Lock()
-	s.Partitions, s.Wanted = n.core.Held(), n.core.Wants()
-	n.coreMu.Unlock()
+	held := withCore(&n.driver, func(c *core.Core) [2]int { return [2]int{c.Held(), c.Wants()} })
+	s.Partitions, s.Wanted = held[0], held[1]
 	now := n.now()
 	s.Deciding = n.core.IsDeciding(now)
 	s.Holders = int(n.outage.majority.Load())
@@ -146,8 +150,12 @@ type Borrowed struct {
 }
 
 // Stats returns the node's counts. It looks at all partitions and leases, which takes some 100 us: do not call it for each
-// request.
+// request. After a panic in the node all counts are 0.
 func (n *Node) Stats() Stats {
+	defer n.catch(nil)
+	if n.panicked.Load() != nil {
+		return Stats{}
+	}
 	now := n.now()
 	s := Stats{
 		Buckets: n.store.Stats(), Replicas: n.replicas.Stats(), Lent: n.store.Loans(now), Unrefunded: n.refunds.countFailures(),
@@ -175,7 +183,8 @@ type Place struct {
 
 // Where returns the place of key. It returns ErrNotReady, or an error that wraps bucket.ErrKey. It takes about a millisecond, so
 // do not call it for each request.
-func (n *Node) Where(key string) (Place, error) {
+func (n *Node) Where(key string) (_ Place, err error) {
+	defer n.catch(&err)
 	v := n.view.Load()
 	if v == nil {
 		return Place{}, ErrNotReady

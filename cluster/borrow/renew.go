@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -97,6 +98,7 @@ func (b *Borrower) Run(ctx context.Context) error {
 			return ctx.Err()
 		case r := <-b.renewals:
 			all.Go(func() error {
+				defer crash.Catch(ctx)
 				b.renewQueued(ctx, r)
 				return nil
 			})
@@ -236,6 +238,7 @@ func (b *Borrower) ReturnAll(ctx context.Context) {
 	all.SetLimit(renewalsAtOnce)
 	for _, l := range leases {
 		all.Go(func() error {
+			defer crash.Catch(ctx)
 			if l.awaitRenewal(ctx) {
 				defer l.busy.Store(false)
 				b.renew(ctx, l, true)

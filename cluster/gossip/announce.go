@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/noriahq/noria/cluster/internal/crash"
 )
 
 // directPeers is the number of members to which this node sends its news over a stream if gossip packets did not carry
@@ -52,7 +54,7 @@ func (g *Gossip) pushDirectly(ctx context.Context) bool {
 	told := make(chan bool, directPeers)
 	var tasks sync.WaitGroup
 	for _, m := range members[:min(len(members), directPeers)] {
-		tasks.Go(func() {
+		crash.Go(ctx, &tasks, func() {
 			if g.joinAddr(ctx, m.Gossip) == nil {
 				told <- true
 			}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -150,8 +151,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 	var children sync.WaitGroup
 	defer children.Wait()
 	defer cancel()
-	children.Go(func() { w.routeStreams(ctx, func(r io.Reader, c net.Conn) { g.answerIntroduction(w, r, c) }) })
-	children.Go(func() { w.routePackets(ctx, g.config.carriesNews, g.pacer.onNews) })
+	crash.Go(ctx, &children, func() { w.routeStreams(ctx, func(r io.Reader, c net.Conn) { g.answerIntroduction(w, r, c) }) })
+	crash.Go(ctx, &children, func() { w.routePackets(ctx, g.config.carriesNews, g.pacer.onNews) })
 	list, err := memberlist.Create(config)
 	if err != nil {
 		return errors.Join(fmt.Errorf("gossip at %s: %w", w.addr(), err), w.Shutdown())
@@ -161,10 +162,10 @@ func (g *Gossip) Run(ctx context.Context) error {
 	g.pacer.start(tickersOf(list))
 	defer g.pacer.stop()
 
-	children.Go(func() { g.journal.run(ctx) })
-	children.Go(func() { g.publishSets(ctx) })
-	children.Go(func() { g.rejoin(ctx) })
-	children.Go(func() { g.announceChanges(ctx, list) })
+	crash.Go(ctx, &children, func() { g.journal.run(ctx) })
+	crash.Go(ctx, &children, func() { g.publishSets(ctx) })
+	crash.Go(ctx, &children, func() { g.rejoin(ctx) })
+	crash.Go(ctx, &children, func() { g.announceChanges(ctx, list) })
 	g.left = g.waitForEnd(ctx, list)
 	cancel()
 	_ = list.Shutdown() // fails only if the transport's Shutdown does, which no longer matters

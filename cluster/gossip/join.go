@@ -12,6 +12,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/noriahq/noria/cluster/internal/crash"
 )
 
 const (
@@ -38,9 +40,9 @@ func (g *Gossip) Join(ctx context.Context, seeds []string) (n int, err error) {
 	turns := make(chan struct{}, joinAtOnce)
 	for i, seed := range seeds {
 		turns <- struct{}{}
-		tasks.Go(func() {
+		crash.Go(ctx, &tasks, func() {
+			defer func() { <-turns }()
 			errs[i] = g.joinSeed(ctx, seed)
-			<-turns
 		})
 	}
 	tasks.Wait()

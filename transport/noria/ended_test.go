@@ -1,0 +1,60 @@
+package noria_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/noria"
+)
+
+// After a panic in its node a service goes on, and learns of the error. The node's ports are closed, and the other node
+// takes over.
+func TestPanicDropsOut(t *testing.T) {
+	a, log := start(t, noria.Config{Name: "a"}), new(lines)
+	c := noria.Config{Name: "b", Listen: "127.0.0.1:0", Join: []string{a.Addr()}, Logger: slog.New(slog.NewTextHandler(log, nil))}
+	c.Node.Trace = func(context.Context, cluster.Hop) func(cluster.AnswerStatus, error) { panic("planted") }
+	b, err := noria.Start(context.WithoutCancel(t.Context()), c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := b.Err(); err != nil {
+		t.Errorf("Err = %v while the node runs", err)
+	}
+	request := func(i int) bucket.Request {
+		return bucket.Request{Key: fmt.Sprint(i), Limit: bucket.Limit{Burst: 10}, Cost: 1}
+	}
+	for i := range 100 { // a holds some of these keys
+		if _, err := b.Check(t.Context(), request(i)); err != nil {
+			t.Fatalf("Check: %v, want a decision of this process", err)
+		}
+	}
+	<-b.Done()
+	if _, err := b.Node().Check(t.Context(), request(0)); !errors.Is(err, cluster.ErrPanicked) {
+		t.Errorf("the node's Check: %v, want ErrPanicked", err)
+	}
+	if err, closed := b.Err(), b.Close(); !errors.Is(err, cluster.ErrPanicked) || !errors.Is(closed, cluster.ErrPanicked) {
+		t.Errorf("Err = %v and Close = %v, want ErrPanicked", err, closed)
+	}
+	if got := log.String(); !strings.Contains(got, "planted") || !strings.Contains(got, "ended_test.go") {
+		t.Errorf("the log lacks the panic or its stack:\n%s", got)
+	}
+	for i := range 20 {
+		if d := ask(t, a, "quota 10", fmt.Sprint("later", i)); d.Node != "a" || !d.Allowed {
+			t.Errorf("after the panic: %+v, want it allowed by a", d)
+		}
+	}
+}
+
+// If Start has failed, there is no node to wait for.
+func TestDoneWithoutNode(t *testing.T) {
+	f, _ := noria.Start(t.Context(), noria.Config{Listen: "no port"})
+	if <-f.Done(); !errors.Is(f.Err(), cluster.ErrNotReady) {
+		t.Errorf("Err = %v, want ErrNotReady", f.Err())
+	}
+}
