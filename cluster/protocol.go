@@ -86,6 +86,7 @@ const (
 	OpDrain  = protocol.OpDrain
 
 	OpCollect = protocol.OpCollect
+	OpInquire = protocol.OpInquire
 )
 
 // The statuses of an Answer.

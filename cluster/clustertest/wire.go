@@ -165,14 +165,19 @@ func (e *wirePeer) exchange(a *cluster.Ask) {
 	}
 	answer := make(chan *cluster.Ask, 1)
 	lost := make(chan error, 1)
-	go e.deliver(copyAsk(a), answer, lost)
+	var waits chan struct{}
+	if a.Patience > 0 {
+		waits = make(chan struct{})
+		defer close(waits)
+	}
+	go e.deliver(copyAsk(a), answer, lost, waits)
 	a.Done(e.await(a, answer, lost))
 }
 
 // await waits for the answer to the ask a and stores it in that ask, or returns an error. If the host does not respond, it waits
-// for a.Wait. If the host is only slow, it waits for a.Most.
+// for a.Wait. If the host is only slow, it waits for a.Most. After that it reports the ask as late, and waits for a.Patience.
 func (e *wirePeer) await(a *cluster.Ask, answer <-chan *cluster.Ask, lost <-chan error) error {
-	last := time.Now().Add(a.Most)
+	last, end := time.Now().Add(a.Most), time.Now().Add(a.Patience)
 	late := time.NewTimer(a.Wait)
 	defer late.Stop()
 	for {
@@ -186,11 +191,15 @@ func (e *wirePeer) await(a *cluster.Ask, answer <-chan *cluster.Ask, lost <-chan
 		case err := <-lost:
 			return err
 		case <-late.C:
-			left := time.Until(last)
-			if left <= 0 || !e.wire.wires.net.responds(e.wire.host, e.addr) {
+			switch left := time.Until(last); {
+			case left > 0 && e.wire.wires.net.responds(e.wire.host, e.addr):
+				late.Reset(min(left, a.Wait))
+			case a.Patience > max(a.Wait, a.Most) && time.Until(end) > 0:
+				a.Late()
+				late.Reset(time.Until(end))
+			default:
 				return cluster.ErrPeerSilent
 			}
-			late.Reset(min(left, a.Wait))
 		case <-e.done:
 			return cluster.ErrPeerLost
 		case <-e.wire.done:
@@ -209,10 +218,11 @@ func checkBody(a *cluster.Ask) error {
 	return nil
 }
 
-// deliver passes l to the other node's handler, and sends the answer back. It sends nothing if the network blocks the traffic.
-func (e *wirePeer) deliver(l *askCopy, answer chan<- *cluster.Ask, lost chan<- error) {
+// deliver passes l to the other node's handler, and sends the answer back. If the network blocks the traffic, it waits as TCP
+// does, until the channel waits is closed. If that is nil, it sends nothing.
+func (e *wirePeer) deliver(l *askCopy, answer chan<- *cluster.Ask, lost chan<- error, waits <-chan struct{}) {
 	n := e.wire.wires.net
-	if !n.travel(e.wire.host, e.addr) {
+	if !n.travel(e.wire.host, e.addr, waits) {
 		return
 	}
 	to := e.wire.wires.find(e.addr)
@@ -228,7 +238,7 @@ func (e *wirePeer) deliver(l *askCopy, answer chan<- *cluster.Ask, lost chan<- e
 	mine, _ := e.wire.serving()
 	h.Answer(mine.ID, l.asks)
 	said := l.release()
-	if n.travel(e.addr, e.wire.host) {
+	if n.travel(e.addr, e.wire.host, waits) {
 		answer <- said
 	}
 }
@@ -249,8 +259,9 @@ func (n *Net) responds(host, addr string) bool {
 	return n.sockets[addr] != nil && !n.isBlocked(hostOf(host), to) && !n.isBlocked(to, hostOf(host))
 }
 
-// travel waits for the latency from one host to another, and reports whether a message arrives.
-func (n *Net) travel(from, to string) bool {
+// travel waits for the latency from one host to another, and reports whether a message arrives. A message that is blocked waits
+// until the channel waits is closed, unless that is nil.
+func (n *Net) travel(from, to string, waits <-chan struct{}) bool {
 	from, to = hostOf(from), hostOf(to)
 	n.mu.Lock()
 	latency := n.latency
@@ -258,10 +269,20 @@ func (n *Net) travel(from, to string) bool {
 	if latency > 0 {
 		time.Sleep(latency)
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	_, dead := n.dead[from]
-	return !dead && !n.isBlocked(from, to)
+	for {
+		n.mu.Lock()
+		_, isDead := n.dead[from]
+		isBlocked, changed := n.isBlocked(from, to), n.changed
+		n.mu.Unlock()
+		if isDead || !isBlocked || waits == nil {
+			return !isDead && !isBlocked
+		}
+		select {
+		case <-changed:
+		case <-waits:
+			return false
+		}
+	}
 }
 
 // An askCopy is an ask as its receiver gets it. It shares no memory with the sender's ask. After the answer its memory is
@@ -275,7 +296,7 @@ type askCopy struct {
 func copyAsk(a *cluster.Ask) *askCopy {
 	l := &askCopy{asks: []cluster.Ask{*a}}
 	b := &l.asks[0]
-	b.Wait, b.Most = max(a.Wait, a.Most), 0
+	b.Wait, b.Most, b.Patience = max(a.Wait, a.Most), 0, 0
 	b.Holder, b.Body = ring.Member(l.text(string(a.Holder))), l.bytes(string(a.Body))
 	b.Checks = append([]cluster.Check(nil), a.Checks...)
 	for i := range b.Checks {

@@ -30,6 +30,7 @@ const (
 	OpGive              // add the Cost of the only check to its bucket, up to a full bucket. Older nodes reject it
 	OpDrain             // take the Cost of the only check, or all tokens if there are fewer. Older nodes reject it
 	OpCollect           // send undelivered charges to the asker, the new holder of the checks' Partitions. Older nodes reject it
+	OpInquire           // report whether a check of the asked node may still refund tokens of the only check's key. Older nodes reject it
 )
 
 // Tells reports whether asks with o have a Body and no checks. Such asks are messages about partitions, or questions for reports.
@@ -41,6 +42,7 @@ func (o Op) String() string {
 	words := [...]string{
 		OpTake: "take", OpRefund: "refund", OpReset: "reset", OpTell: "tell", OpCharge: "charge", OpForget: "forget",
 		OpLend: "lend", OpSettle: "settle", OpReport: "report", OpGive: "give", OpDrain: "drain", OpCollect: "collect",
+		OpInquire: "inquire",
 	}
 	if int(o) < len(words) {
 		return words[o]
@@ -88,9 +90,18 @@ type Ask struct {
 	// is 0 or less than Wait, Wait is used instead.
 	Most time.Duration
 
+	// Patience is how long the asker waits for the answer to an ask that was sent, counted from the call of Peer.Ask. If it is
+	// more than Wait and Most, the Transport calls Late instead of Done when these have passed, and still delivers the answer. So
+	// the asker learns whether a late peer has carried the ask out. An ask that was not sent by then is Done, and Unsent.
+	Patience time.Duration
+
 	// Hold, if not 0, identifies the tokens that an OpTake takes. An OpRefund with the same Hold from the same node gives them
-	// back. The holder remembers a Hold for some seconds. No two takes of one node have the same Hold.
+	// back. The holder remembers a Hold for some seconds. No two takes of one node have the same Hold, and later ones have a
+	// higher one. An OpInquire is about the takes of the asked node up to this Hold.
 	Hold uint64
+
+	// Ticket belongs to OpTake. It is the Answer.Ticket of the same peer's last answer to these checks, or 0.
+	Ticket uint64
 
 	// Rest and Back belong to OpLend. Rest is the number of tokens that the asker still has of its lease, and Back the number that
 	// it gives back. With OpLend, a node increases Hold with each ask.
@@ -117,20 +128,36 @@ type Ask struct {
 	// false.
 	Unsent bool
 
-	done chan struct{}
+	done, late chan struct{}
 }
 
 // NewAsk returns an Ask to fill in and pass to a Peer. Once it is done it may be filled in and passed again.
-func NewAsk() *Ask { return &Ask{done: make(chan struct{}, 1)} }
+func NewAsk() *Ask { return &Ask{done: make(chan struct{}, 1), late: make(chan struct{}, 1)} }
 
 // Clear prepares a, which must be done, for another operation. It reuses the memory of a's Checks.
-func Clear(a *Ask, op Op) { *a = Ask{Op: op, Checks: a.Checks[:0], done: a.done} }
+func Clear(a *Ask, op Op) {
+	if len(a.late) > 0 {
+		<-a.late
+	}
+	*a = Ask{Op: op, Checks: a.Checks[:0], done: a.done, late: a.late}
+}
+
+// Overdue returns the channel that gets a value when the Transport calls Late.
+func (a *Ask) Overdue() <-chan struct{} { return a.late }
+
+// Late reports to the node that a was sent and has no answer after its Wait and Most: see Patience. It does not block.
+func (a *Ask) Late() {
+	select {
+	case a.late <- struct{}{}:
+	default:
+	}
+}
 
 // Finished returns the channel that gets one value each time the ask is done.
 func (a *Ask) Finished() <-chan struct{} { return a.done }
 
 // Done reports to the node that a has its answer or, if err is not nil, that there will be none. A Transport calls Done exactly
-// once for each Ask, at the latest when Wait and Most have passed. It does not use a afterwards.
+// once for each Ask, at the latest when Wait, Most and Patience have passed. It does not use a afterwards.
 func (a *Ask) Done(err error) {
 	a.Err = err
 	a.done <- struct{}{} // never blocks: there is room for one
@@ -159,8 +186,12 @@ type Answer struct {
 
 	// Held and Next answer an OpLend. Held is the number of tokens that the holder counts as lent to the asker. Next is the
 	// number that it has set aside for the asker's next OpLend. With OpCollect, Held is the number of charges that no holder has
-	// yet. With other operations both are 0.
+	// yet. With OpInquire, it is 1 if a refund may still come. With other operations both are 0.
 	Held, Next int64
+
+	// Ticket answers an OpTake. If it is not 0, a bucket lacks only tokens that other checks hold, and may give back. A denial
+	// is then not final, and must not be cached: the asker asks again, with this ticket.
+	Ticket uint64
 
 	// Denying belongs to OpSettle and OpGive. It reports whether other nodes may still repeat a denial of a key that was given
 	// tokens.

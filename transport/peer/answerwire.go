@@ -49,6 +49,7 @@ func appendAnswer(b []byte, a *protocol.Ask, self ring.Member) []byte {
 	}
 	b = appendUint(b, 12, uint64(a.Answer.Lease))
 	b = appendBool(b, 13, a.Answer.Denying)
+	b = appendUint(b, 14, a.Answer.Ticket)
 	return end(b, at)
 }
 
@@ -128,6 +129,8 @@ func decodeAnswer(b []byte, a *protocol.Ask, peer ring.Member) error {
 			a.Answer.Lease = time.Duration(c.varint())
 		case 13<<3 | asVarint:
 			a.Answer.Denying = protowire.DecodeBool(c.varint())
+		case 14<<3 | asVarint:
+			a.Answer.Ticket = c.varint()
 		default:
 			c.skip(tag)
 		}

@@ -14,7 +14,7 @@ import (
 
 // The largest encoded sizes of an ask and a check without their texts, in bytes.
 const (
-	askBytes   = 96
+	askBytes   = 108
 	checkBytes = 192
 )
 
@@ -57,6 +57,7 @@ func appendAsk(b []byte, a *protocol.Ask, wait time.Duration) []byte {
 	b = appendUint(b, 9, uint64(a.Rest))
 	b = appendUint(b, 10, uint64(a.Back))
 	b = appendUint(b, 11, uint64(a.Lease))
+	b = appendUint(b, 12, a.Ticket)
 	return end(b, at)
 }
 
@@ -124,6 +125,8 @@ func decodeAsk(b []byte, a *protocol.Ask, checks []protocol.Check) ([]protocol.C
 			a.Back = int64(c.varint())
 		case 11<<3 | asVarint:
 			a.Lease = time.Duration(c.varint())
+		case 12<<3 | asVarint:
+			a.Ticket = c.varint()
 		default:
 			c.skip(tag)
 		}
@@ -139,7 +142,7 @@ func checkAsk(a *protocol.Ask, op, hop uint32, bad bool) error {
 	switch {
 	case bad:
 		return errors.New("its bytes cannot be decoded")
-	case op > uint32(protocol.OpCollect):
+	case op > uint32(protocol.OpInquire):
 		return fmt.Errorf("op is %d, which is unknown", op)
 	case hop > 255:
 		return fmt.Errorf("hop is %d: want 0 to 255", hop)

@@ -11,8 +11,9 @@
 // then wait behind asks that wait at their holder, and the two nodes would have to agree on the stream to keep.
 //
 // Every ask ends in time, whatever the peer does: when its Wait has passed, or its Most if that is longer and the peer still
-// sends something. A peer that is gone, frozen or overloaded delays its callers only once. After that, asks end at once
-// until the peer sends something again.
+// sends something. Up to its Most, an ask also gets three of the peer's measured round trips on top of its Wait. An ask that was
+// sent and has a longer Patience is only reported as late at that time, and still gets its answer. A peer that is gone, frozen or
+// overloaded delays asks only once. After that, they end at once, unsent, until the peer sends something again.
 //
 // Time in which this process was stalled does not count, because answers may have arrived meanwhile. For one ask this adds
 // at most 250ms of real time.

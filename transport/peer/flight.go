@@ -37,11 +37,12 @@ var (
 )
 
 // drop removes and returns the asks of b that have expired at m. The batch must not be sent yet. The argument heard is
-// when the peer last sent something.
-func (b *batch) drop(m moment, heard instant) (dead []*protocol.Ask) {
+// the peer's last sign of life.
+func (b *batch) drop(m moment, heard signOfLife) (dead []*protocol.Ask) {
 	kept := b.entries[:0]
 	for _, e := range b.entries {
 		if e.ends(m, heard) {
+			e.ask.Unsent = true
 			dead = append(dead, e.ask)
 			continue
 		}
@@ -113,29 +114,33 @@ func (f *flight) claim(seq uint64, n int, asks []*protocol.Ask) (_ []*protocol.A
 	return asks, nil, fmt.Errorf("numbers %d to %d: %w", seq, seq+uint64(n)-1, errNotAsked)
 }
 
-// expire moves the asks that have expired at m to the slice dead, and returns the time at which the next ask is due. Their
-// batches still wait for the peer's answers. The argument heard is when the peer last sent something.
-func (f *flight) expire(m moment, heard instant, dead []*protocol.Ask) ([]*protocol.Ask, instant) {
-	next := never
+// expire returns the asks that have expired at m, and the time at which the next ask is due. It removes those in the result
+// dead, whose batches still wait for the peer's answers. Those in the result late stay, because they have patience left.
+func (f *flight) expire(m moment, heard signOfLife) (dead, late []*protocol.Ask, next instant) {
+	next = never
 	for i := range f.batches {
 		for j := range f.batches[i].entries {
 			e := &f.batches[i].entries[j]
 			switch {
 			case e.ask == nil:
-			case e.ends(m, heard):
+				continue
+			case !e.ends(m, heard):
+			case e.linger(m):
+				late = append(late, e.ask)
+			default:
 				dead = append(dead, e.ask)
 				e.ask = nil
-			default:
-				next = min(next, e.due(m))
+				continue
 			}
+			next = min(next, e.due(m))
 		}
 	}
-	return dead, next
+	return dead, late, next
 }
 
-// clear moves all asks to the slice dead and resets f for a new stream.
-func (f *flight) clear(dead []*protocol.Ask) []*protocol.Ask {
-	dead, _ = f.expire(moment{now: never, wall: never}, 0, dead)
+// clear removes and returns all asks, and resets f for a new stream.
+func (f *flight) clear() []*protocol.Ask {
+	dead, _, _ := f.expire(moment{now: never, wall: never}, signOfLife{})
 	for i := range f.batches {
 		clear(f.batches[i].entries)
 		f.batches[i] = batch{entries: f.batches[i].entries[:0]}
@@ -154,6 +159,7 @@ const never instant = 1<<63 - 1
 // holds the lock of that queue or batch, and then calls Done. So Done is called exactly once.
 type entry struct {
 	ask      *protocol.Ask // nil after the ask was removed
+	made     instant       // when the ask was made
 	deadline instant       // when the ask ends, unless the peer has sent something meanwhile; not after the field last
 	last     instant       // when the ask ends even if the peer sends something
 	until    instant       // when the ask ends even if this process was stalled; in real time
@@ -166,6 +172,7 @@ func newEntry(a *protocol.Ask, m moment, size int) entry {
 	longest := max(a.Wait, a.Most)
 	return entry{
 		ask:      a,
+		made:     m.now,
 		deadline: after(m.now, a.Wait),
 		last:     after(m.now, longest),
 		until:    after(after(m.wall, longest), stallMost),
@@ -176,13 +183,26 @@ func newEntry(a *protocol.Ask, m moment, size int) entry {
 // after adds a duration to an instant. The result saturates just below the constant never.
 func after(from, wait instant) instant { return from + min(wait, never-1-from) }
 
-// ends reports whether e's ask has expired at m. The argument heard is when the peer last sent something. If that was less
-// than the ask's Wait ago, the peer is slow and not lost, and the deadline is extended.
-func (e *entry) ends(m moment, heard instant) bool {
+// A signOfLife is the last time at which a peer sent something, and how long its answers take anyway.
+type signOfLife struct{ at, lag instant }
+
+// ends reports whether e's ask has expired at m. If the peer has sent something within the ask's Wait and its own lag, it is
+// slow or far away and not lost, and the deadline is extended.
+func (e *entry) ends(m moment, heard signOfLife) bool {
 	if e.deadline <= m.now {
-		e.deadline = max(e.deadline, min(after(heard, e.ask.Wait), e.last))
+		e.deadline = max(e.deadline, min(after(after(max(heard.at, e.made), heard.lag), e.ask.Wait), e.last))
 	}
 	return e.due(m) <= m.now
+}
+
+// linger extends e, which has expired at m, to the Patience of its ask. It returns false if that has passed too.
+func (e *entry) linger(m moment) bool {
+	end := after(e.made, e.ask.Patience)
+	if end <= max(e.last, m.now) {
+		return false
+	}
+	e.deadline, e.last, e.until = end, end, after(after(m.wall, end-m.now), stallMost)
+	return true
 }
 
 // due returns the instant at which e must be checked next, given the stalls up to m. A later stall may make that
@@ -239,12 +259,12 @@ func (q *queue) pop(dst []entry, checks, size int) []entry {
 }
 
 // expire moves the asks that have expired at m to the slice dead, and returns the time at which the next ask is due.
-// The argument heard is when the peer last sent something.
-func (q *queue) expire(m moment, heard instant, dead []*protocol.Ask) ([]*protocol.Ask, instant) {
+func (q *queue) expire(m moment, heard signOfLife, dead []*protocol.Ask) ([]*protocol.Ask, instant) {
 	next, kept := never, 0
 	for i := range q.n {
 		e := *q.at(i)
 		if e.ends(m, heard) {
+			e.ask.Unsent = true
 			dead = append(dead, e.ask)
 			q.bytes -= int(e.bytes)
 			continue
@@ -262,6 +282,6 @@ func (q *queue) expire(m moment, heard instant, dead []*protocol.Ask) ([]*protoc
 
 // clear moves all asks to the slice dead.
 func (q *queue) clear(dead []*protocol.Ask) []*protocol.Ask {
-	dead, _ = q.expire(moment{now: never, wall: never}, 0, dead)
+	dead, _ = q.expire(moment{now: never, wall: never}, signOfLife{}, dead)
 	return dead
 }

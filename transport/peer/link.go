@@ -60,12 +60,13 @@ type link struct {
 	wake chan struct{} // has a value when the queue may have asks that the writer has not seen
 	back chan struct{} // has a value when a lost peer is known to be alive
 
-	leaving  atomic.Bool   // the peer has announced that it leaves
-	renewing atomic.Bool   // the stream is to be replaced
-	expected atomic.Int64  // number of asks that the next batch will probably have
-	trips    *sizes        // round trips of batches
-	batches  *sizes        // numbers of asks in batches
-	latest   *atomic.Int64 // when the peer last sent something, on this link or the other of its pair; as an instant, 0 if never
+	leaving  atomic.Bool  // the peer has announced that it leaves
+	renewing atomic.Bool  // the stream is to be replaced
+	pace     atomic.Int64 // how long the peer recently took to answer; rises at once and falls slowly
+	expected atomic.Int64 // number of asks that the next batch will probably have
+	trips    *sizes       // round trips of batches
+	batches  *sizes       // numbers of asks in batches
+	contact  *contact     // shared with the other link of the pair
 
 	flightMu sync.Mutex
 	flight   flight       // guarded by flightMu
@@ -76,7 +77,6 @@ type link struct {
 	queue        queue        // guarded by mu
 	state        state        // guarded by mu
 	err          error        // guarded by mu; the error for asks while lost or closed
-	pace         instant      // guarded by mu; how long the peer recently took to answer; rises at once and falls slowly
 	heardAt      instant      // guarded by mu; when the peer last sent something on this link, 0 if never
 	waitingSince instant      // guarded by mu; when the first ask after heardAt was made, 0 if there is none
 	silent       bool         // guarded by mu; asks end at once until the peer sends something
@@ -85,9 +85,15 @@ type link struct {
 	due          atomic.Int64 // written under mu; no ask is due before this instant
 }
 
-func newLink(t *Transport, id ring.Member, addr string, tells bool, latest *atomic.Int64) *link {
+// A contact is what both links to a peer have measured. Its fields are instants.
+type contact struct {
+	heard atomic.Int64 // when the peer last sent something, 0 if never
+	trip  atomic.Int64 // the round trip of the network: the time of recent answers, which falls at once and rises slowly
+}
+
+func newLink(t *Transport, id ring.Member, addr string, tells bool, c *contact) *link {
 	l := &link{
-		t: t, id: id, addr: addr, tells: tells, latest: latest, trips: newTrips(), batches: newBatches(),
+		t: t, id: id, addr: addr, tells: tells, contact: c, trips: newTrips(), batches: newBatches(),
 		wake: make(chan struct{}, 1), back: make(chan struct{}, 1),
 	}
 	l.flight.next = 1
@@ -185,14 +191,18 @@ func (l *link) expire(m moment, stalled bool) instant {
 	}
 	// With one lock at a time, an ask that moves from the queue to a batch in between would be missed.
 	l.flightMu.Lock()
-	heard := l.lastHeard()
-	dead, nextSent := l.flight.expire(m, heard, nil)
+	heard := l.signOfLife()
+	dead, late, nextSent := l.flight.expire(m, heard)
 	l.mu.Lock()
 	dead, nextQueued := l.queue.expire(m, heard, dead)
 	next := min(nextSent, nextQueued)
 	l.due.Store(int64(next))
 	l.markSilent(m.now, dead)
+	l.markSilent(m.now, late)
 	l.mu.Unlock()
+	for _, a := range late { // under flightMu, because an answer may end them afterwards
+		a.Late()
+	}
 	l.flightMu.Unlock()
 	l.t.count.expired.Add(uint64(len(dead)))
 	finish(dead, protocol.ErrPeerSilent)
@@ -213,9 +223,7 @@ func (l *link) hasAsks() bool {
 // returns the time of the next nudge. It goes on after the caller has stopped waiting, because the next ask would be
 // delayed by the lost packet too.
 func (l *link) nudge(now instant) (next instant) {
-	l.mu.Lock()
-	late := nudging + l.pace
-	l.mu.Unlock()
+	late := nudging + instant(l.pace.Load())
 	l.flightMu.Lock()
 	conn, sent := l.conn, l.flight.oldest()
 	if conn == nil || sent == never || l.nudges == nudgesMost {
@@ -245,9 +253,9 @@ func (l *link) markSilent(now instant, dead []*protocol.Ask) {
 	if l.silent {
 		return
 	}
-	least := max(silence, min(slowness*l.pace, patience))
+	least := max(silence, min(l.signOfLife().lag, patience))
 	mute := now - cmp.Or(l.waitingSince, l.heardAt)
-	quiet := min(mute, now-l.lastHeard())
+	quiet := min(mute, now-l.signOfLife().at)
 	for _, a := range dead {
 		if quiet >= max(least, a.Wait) || a.Most > a.Wait && mute >= max(patience, a.Most-a.Wait) {
 			l.silent, l.nextProbe = true, now+probing
@@ -256,17 +264,26 @@ func (l *link) markSilent(now instant, dead []*protocol.Ask) {
 	}
 }
 
-// recordHeard records that the peer sent something at now, and how long its answer took.
-func (l *link) recordHeard(now, took instant) {
-	l.latest.Store(int64(now))
+// recordHeard records that the peer sent something at now.
+func (l *link) recordHeard(now instant) {
+	l.contact.heard.Store(int64(now))
 	l.mu.Lock()
 	l.silent, l.heardAt, l.waitingSince = false, now, 0
-	l.pace = max(took, l.pace-(l.pace-took)/8)
 	l.mu.Unlock()
 }
 
-// lastHeard returns the time at which the peer last sent something on either link of the pair.
-func (l *link) lastHeard() instant { return instant(l.latest.Load()) }
+// recordTrip records how long an answer of the peer took. Only the goroutine that reads the link's stream calls it.
+func (l *link) recordTrip(took instant) {
+	pace, trip := instant(l.pace.Load()), instant(l.contact.trip.Load())
+	l.pace.Store(int64(max(took, pace-(pace-took)/8)))
+	l.contact.trip.Store(int64(min(took, trip+(took-trip)/8)))
+}
+
+// signOfLife returns when the peer last sent something on either link of the pair. Its lag allows for the round trips of
+// opening a stream, and for a peer that waits for its heir.
+func (l *link) signOfLife() signOfLife {
+	return signOfLife{instant(l.contact.heard.Load()), slowness * instant(max(l.pace.Load(), l.contact.trip.Load()))}
+}
 
 // onOpened records that a stream is open, and wakes its writer.
 func (l *link) onOpened() {
@@ -276,7 +293,7 @@ func (l *link) onOpened() {
 	}
 	waiting := l.queue.n > 0
 	l.mu.Unlock()
-	l.recordHeard(l.t.now(), 0)
+	l.recordHeard(l.t.now())
 	drain(l.back)
 	if waiting {
 		signal(l.wake)
@@ -287,7 +304,7 @@ func (l *link) onOpened() {
 // the next stream.
 func (l *link) onBroken(err error) {
 	l.flightMu.Lock()
-	dead := l.flight.clear(nil)
+	dead := l.flight.clear()
 	l.flightMu.Unlock()
 	l.mu.Lock()
 	if l.state == open {
@@ -301,7 +318,7 @@ func (l *link) onBroken(err error) {
 // lose sets the state, which is lost or closed, and ends all asks with err. Later asks end with err too.
 func (l *link) lose(state state, err error) {
 	l.flightMu.Lock()
-	dead := l.flight.clear(nil)
+	dead := l.flight.clear()
 	l.mu.Lock()
 	dead = l.queue.clear(dead)
 	if l.state != closed {

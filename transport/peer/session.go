@@ -128,7 +128,7 @@ func (l *link) fillBatch(buf []byte) ([]byte, int) {
 	b.entries = l.queue.pop(b.entries, l.t.cfg.MaxBatch, batchBytes)
 	more := l.queue.n > 0
 	l.mu.Unlock()
-	dead := b.drop(m, l.lastHeard())
+	dead := b.drop(m, l.signOfLife())
 	if len(b.entries) > 0 {
 		buf = b.encode(buf, m)
 		l.flight.markSent(b, m)
@@ -189,7 +189,8 @@ func (s *session) onAnswers(f *frame, asks []*protocol.Ask) ([]*protocol.Ask, er
 		finish(withoutNil(asks), protocol.ErrPeerLost)
 		return asks, err
 	}
-	l.recordHeard(m.now, m.now-sent.now)
+	l.recordHeard(m.now)
+	l.recordTrip(m.now - sent.now)
 	if free {
 		l.trips.add(int64(max(m.now-sent.now, 0)))
 	}

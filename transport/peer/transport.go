@@ -270,9 +270,12 @@ type pair struct {
 }
 
 func newPair(t *Transport, id ring.Member, addr string) *pair {
-	heard := new(atomic.Int64)
-	return &pair{t: t, checks: newLink(t, id, addr, false, heard), tells: newLink(t, id, addr, true, heard)}
+	c := new(contact)
+	return &pair{t: t, checks: newLink(t, id, addr, false, c), tells: newLink(t, id, addr, true, c)}
 }
+
+// Lag returns the time that checks get on top of their Wait, for round trips to the peer.
+func (p *pair) Lag() time.Duration { return p.checks.signOfLife().lag }
 
 func (p *pair) links() []*link { return []*link{p.checks, p.tells} }
 

@@ -61,6 +61,9 @@ const (
 	// Collect is from a node that has taken over the checks' partitions. The asked node charges it for the requests that it admitted
 	// without a holder. The checks have no keys. Nodes that do not know it call it invalid.
 	Op_OP_COLLECT Op = 11
+	// Inquire is from the holder of the only check's key. It asks whether a Take of the asked node, with a hold up to the given one, may
+	// still get a Refund for that key. held is 1 in the answer if so. Nodes that do not know it call it invalid.
+	Op_OP_INQUIRE Op = 12
 )
 
 // Enum value maps for Op.
@@ -78,6 +81,7 @@ var (
 		9:  "OP_GIVE",
 		10: "OP_DRAIN",
 		11: "OP_COLLECT",
+		12: "OP_INQUIRE",
 	}
 	Op_value = map[string]int32{
 		"OP_TAKE":    0,
@@ -92,6 +96,7 @@ var (
 		"OP_GIVE":    9,
 		"OP_DRAIN":   10,
 		"OP_COLLECT": 11,
+		"OP_INQUIRE": 12,
 	}
 )
 
@@ -693,7 +698,9 @@ type Ask struct {
 	// back is, with a Lend, the number of tokens that the asker gives back; 0 or more.
 	Back int64 `protobuf:"varint,10,opt,name=back,proto3" json:"back,omitempty"`
 	// lease_ns is, with a Lend, for how long the asker would like to spend the tokens, from the moment of the ask; 0 for half a second.
-	LeaseNs       int64 `protobuf:"varint,11,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
+	LeaseNs int64 `protobuf:"varint,11,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
+	// ticket is, with a Take, the ticket of the asked node's last answer to the same checks; 0 if there is none.
+	Ticket        uint64 `protobuf:"varint,12,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -801,6 +808,13 @@ func (x *Ask) GetBack() int64 {
 func (x *Ask) GetLeaseNs() int64 {
 	if x != nil {
 		return x.LeaseNs
+	}
+	return 0
+}
+
+func (x *Ask) GetTicket() uint64 {
+	if x != nil {
+		return x.Ticket
 	}
 	return 0
 }
@@ -1056,7 +1070,9 @@ type Answer struct {
 	// lease_ns answers a Lend with the time for which the asker may spend the held tokens, from the moment of its ask; 0 for half a second.
 	LeaseNs int64 `protobuf:"varint,12,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
 	// denying is set, with a Settle or a Give, if other nodes may still repeat a denial of a key that was given tokens.
-	Denying       bool `protobuf:"varint,13,opt,name=denying,proto3" json:"denying,omitempty"`
+	Denying bool `protobuf:"varint,13,opt,name=denying,proto3" json:"denying,omitempty"`
+	// ticket is not 0 in the answer to a Take if a bucket lacks only tokens that other checks hold. A denial is then not final.
+	Ticket        uint64 `protobuf:"varint,14,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1180,6 +1196,13 @@ func (x *Answer) GetDenying() bool {
 		return x.Denying
 	}
 	return false
+}
+
+func (x *Answer) GetTicket() uint64 {
+	if x != nil {
+		return x.Ticket
+	}
+	return 0
 }
 
 // Settled answers one check of a Settle.
@@ -1574,7 +1597,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x04ring\x18\x03 \x01(\tR\x04ring\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x12\n" +
 	"\x04boot\x18\x05 \x01(\x06R\x04boot\x12\x16\n" +
-	"\x06newest\x18\x06 \x01(\rR\x06newest\"\x9a\x02\n" +
+	"\x06newest\x18\x06 \x01(\rR\x06newest\"\xb2\x02\n" +
 	"\x03Ask\x12!\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x11.noria.peer.v1.OpR\x02op\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x06R\x05epoch\x12\x16\n" +
@@ -1587,7 +1610,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x04rest\x18\t \x01(\x03R\x04rest\x12\x12\n" +
 	"\x04back\x18\n" +
 	" \x01(\x03R\x04back\x12\x19\n" +
-	"\blease_ns\x18\v \x01(\x03R\aleaseNs\"\xf6\x02\n" +
+	"\blease_ns\x18\v \x01(\x03R\aleaseNs\x12\x16\n" +
+	"\x06ticket\x18\f \x01(\x04R\x06ticket\"\xf6\x02\n" +
 	"\x05Check\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x10\n" +
@@ -1611,7 +1635,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x05burst\x18\x03 \x01(\x03R\x05burst\x12\x14\n" +
 	"\x05queue\x18\x04 \x01(\x03R\x05queue\x12-\n" +
 	"\x06window\x18\x05 \x01(\x0e2\x15.noria.peer.v1.WindowR\x06window\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xff\x02\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\"\x97\x03\n" +
 	"\x06Answer\x12-\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x15.noria.peer.v1.StatusR\x06status\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x12\n" +
@@ -1626,7 +1650,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	" \x03(\v2\x16.noria.peer.v1.SettledR\asettled\x12\x12\n" +
 	"\x04flaw\x18\v \x01(\rR\x04flaw\x12\x19\n" +
 	"\blease_ns\x18\f \x01(\x03R\aleaseNs\x12\x18\n" +
-	"\adenying\x18\r \x01(\bR\adenying\"U\n" +
+	"\adenying\x18\r \x01(\bR\adenying\x12\x16\n" +
+	"\x06ticket\x18\x0e \x01(\x04R\x06ticket\"U\n" +
 	"\aSettled\x12\x14\n" +
 	"\x05known\x18\x01 \x01(\bR\x05known\x12\x1a\n" +
 	"\breserved\x18\x02 \x01(\x03R\breserved\x12\x18\n" +
@@ -1650,7 +1675,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\" \n" +
 	"\fKeysResponse\x12\x10\n" +
-	"\x03ids\x18\x01 \x03(\tR\x03ids*\xaf\x01\n" +
+	"\x03ids\x18\x01 \x03(\tR\x03ids*\xbf\x01\n" +
 	"\x02Op\x12\v\n" +
 	"\aOP_TAKE\x10\x00\x12\r\n" +
 	"\tOP_REFUND\x10\x01\x12\f\n" +
@@ -1665,7 +1690,9 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\bOP_DRAIN\x10\n" +
 	"\x12\x0e\n" +
 	"\n" +
-	"OP_COLLECT\x10\v*\x98\x01\n" +
+	"OP_COLLECT\x10\v\x12\x0e\n" +
+	"\n" +
+	"OP_INQUIRE\x10\f*\x98\x01\n" +
 	"\x06Window\x12\x0f\n" +
 	"\vWINDOW_NONE\x10\x00\x12\x10\n" +
 	"\fWINDOW_FIXED\x10\x01\x12\x0f\n" +
