@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
@@ -22,92 +20,16 @@ type asker struct {
 	lastHold atomic.Uint64 // the last Ask.Hold
 }
 
-const (
-	// maxRedirects is how many redirects one ask follows. A redirect is an answer that names another member as the holder.
-	maxRedirects = 2
+// errSelf is the error of askHolder for a partition that this node holds.
+var errSelf = errors.New("this node is the holder")
 
-	// pauseMin is the shortest pause before a node asks again for a partition that moves.
-	pauseMin = 500 * time.Microsecond
-
-	// moveWait is the longest time that a check waits for a partition that moves, or for a slow holder.
-	moveWait = 500 * time.Millisecond
-
-	// heirWait is how long a check waits for the heir of a holder whose process has exited. It counts from the moment at which
-	// this node learns of the exit. The heir may need that long to take over.
-	heirWait = 200 * time.Millisecond
-)
-
-var (
-	// errSelf is the error of askHolder for a partition that this node holds.
-	errSelf = errors.New("this node is the holder")
-
-	// errNoHolder means that none of the asked members knows the holder of a partition.
-	errNoHolder = errors.New("the holder is not known")
-
-	// errMoving wraps errNoHolder. It means that the partition is moving: one member named another one as the holder, and neither
-	// holds it.
-	errMoving = fmt.Errorf("the partition moves: %w", errNoHolder)
-)
-
-// A search has the deadlines by which a request must find its holder and get an answer. One search may span several asks.
-type search struct {
-	silentUntil bucket.Instant // the deadline for a holder that is silent or unknown
-	movingUntil bucket.Instant // the deadline for a slow holder or a moving partition, where an answer will come soon
-	heirAwaited bool           // awaitHeir has extended silentUntil
-	risk        chargeRisk     // for Node.Charge: whether a retry could charge the cost twice; otherwise riskNone
-}
-
-// newSearch returns a search that begins now. It lasts for Config.PeerWait, or for most of the time until ctx ends if that is
-// shorter. The remaining time is kept for a degraded answer.
-func (a *asker) newSearch(ctx context.Context) search { return a.searchAt(ctx, a.now()) }
-
-// searchAt is newSearch for callers that have already read the clock.
-func (a *asker) searchAt(ctx context.Context, now bucket.Instant) search {
-	silent, moving := a.config.PeerWait, max(a.config.PeerWait, moveWait)
-	if end, ok := ctx.Deadline(); ok {
-		left := time.Until(end)
-		left -= left / 8
-		silent, moving = min(silent, left), min(moving, left)
-	}
-	return search{silentUntil: now + bucket.Instant(silent), movingUntil: now + bucket.Instant(moving)}
-}
-
-// awaitHeir extends s so that the heir has heirWait to take over. Only the first call for s has an effect, because later errors
-// come after that wait.
-func (a *asker) awaitHeir(s *search) {
-	if !s.heirAwaited {
-		s.heirAwaited = true
-		a.extendSearch(s, heirWait)
-	}
-}
-
-// extendSearch moves s.silentUntil so that the next member has time to answer: the given duration or Config.PeerWait, whichever
-// is longer. The deadline never moves beyond s.movingUntil.
-func (a *asker) extendSearch(s *search, least time.Duration) {
-	s.silentUntil = max(s.silentUntil, min(s.movingUntil, a.now()+bucket.Instant(max(least, a.config.PeerWait))))
-}
-
-// pauseBriefly waits for a moment, in which the holder may become known. It returns false if the pause would pass the given
-// deadline.
-func (a *asker) pauseBriefly(ctx context.Context, end bucket.Instant) bool {
-	return a.pauseFor(ctx, end, pauseMin)
-}
-
-// pauseFor is pauseBriefly with a random pause of one to two times the given duration.
-func (a *asker) pauseFor(ctx context.Context, end bucket.Instant, least time.Duration) bool {
-	wait := least + time.Duration(rand.Int64N(int64(least)))
-	if a.now()+bucket.Instant(wait) >= end {
-		return false
-	}
-	return a.sleep(ctx, wait) == nil
-}
-
-// askHolder sends q to the holder of p. It follows redirects until a member gives an answer other than NotHolder, or s ends. It
-// returns errSelf if this node is the holder, ctx's error if ctx ends first, and otherwise an error of the Transport. If it
-// returns ctx's error, q still belongs to the transport.
+// askHolder sends q, which is not an OpTake, to the holder of p. It asks until a member gives an answer other than NotHolder, s
+// ends, or q may have been carried out and cannot be repeated. It returns errSelf if this node is the holder, ctx's error if ctx
+// ends first, and otherwise an error of the Transport. If it returns ctx's error, q still belongs to the transport.
 func (a *asker) askHolder(ctx context.Context, q *Ask, p ring.Partition, s *search) error {
 	a.core.Stir() // the answer may bring a lease, which has to be renewed
-	for {
+	var previous ring.Member
+	for q.Hop = 0; ; {
 		v := a.view.Load()
 		if v == nil {
 			return ErrNotReady
@@ -116,142 +38,93 @@ func (a *asker) askHolder(ctx context.Context, q *Ask, p ring.Partition, s *sear
 		if holder == a.name {
 			return errSelf
 		}
-		err := a.followRedirects(ctx, q, p, v.member(holder), s)
-		if a.isReplaced(p, holder, q, err) {
-			a.extendSearch(s, 0)
-			continue
-		}
-		if !errors.Is(err, errNoHolder) {
-			return err
-		}
-		if errors.Is(err, errMoving) {
-			a.extendSearch(s, 0)
-		}
-		if !a.pauseBriefly(ctx, s.silentUntil) {
-			if ctx.Err() != nil {
-				return ctx.Err()
+		var err error
+		if m := v.member(holder); m != nil {
+			switch err = a.askMember(ctx, q, m, s); {
+			case err == nil && q.Answer.Status != NotHolder:
+				return protocol.AnswerError(q)
+			case err == nil:
+				isRedirected := a.onNotHolder(m.ID, q, previous)
+				if previous = m.ID; isRedirected && q.Hop < maxRedirects {
+					q.Hop++
+					continue
+				}
+			case ctx.Err() != nil || !a.mayAskAgain(q, m, s, err):
+				return err
 			}
-			return fmt.Errorf("%w: partition %d has no holder yet", ErrPeerLost, p)
+		}
+		if q.Hop = 0; !a.awaitHolder(ctx, s) {
+			return noHolderError(ctx, p, err)
 		}
 	}
 }
 
-// isReplaced reports whether q, which failed with err at the given holder, can be sent to a new holder of p. Only an OpTake can
-// be sent again: even if both holders take its cost, no more is admitted than the limit allows.
-func (a *asker) isReplaced(p ring.Partition, holder ring.Member, q *Ask, err error) bool {
-	if q.Op != OpTake || !errors.Is(err, ErrPeerSilent) {
+// noHolderError returns the error of a search for the holder of p that has ended. err is the error of its last ask, or nil.
+func noHolderError(ctx context.Context, p ring.Partition, err error) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil:
+		return err
+	}
+	return fmt.Errorf("%w: partition %d has no holder yet", ErrPeerLost, p)
+}
+
+// mayAskAgain reports whether q, which has ended with err at m, may be sent again within s.
+func (a *asker) mayAskAgain(q *Ask, m *member, s *search, err error) bool {
+	switch {
+	case s.risk == riskTwice, errors.Is(err, ErrAskInvalid):
 		return false
+	case a.isGone(m, err):
+		a.onExit(m.ID, q)
+		return true
 	}
-	next, _ := a.core.Route(p)
-	v := a.view.Load()
-	if next == holder || v == nil {
-		return false
-	}
-	m := v.member(next)
-	return m != nil && m.lost.Load() == 0
+	return (q.Unsent || isRepeatable(q)) && (s.isPatient || a.hasJustClosed(m, err))
 }
 
-// followRedirects asks m. If m names another member as the holder, it asks that one, and so on for up to maxRedirects redirects.
-func (a *asker) followRedirects(ctx context.Context, q *Ask, p ring.Partition, m *member, s *search) error {
-	notFound := errNoHolder
-	var asked [maxRedirects + 1]ring.Member
-	for q.Hop = 0; ; q.Hop++ {
-		switch {
-		case m == nil:
-			if v := a.view.Load(); v != nil && a.now().Sub(v.since) < heirWait {
-				a.awaitHeir(s) // the holder's process has exited, and the heir may not know that yet
-			}
-			return notFound
-		case m.peer == nil:
-			return errSelf
-		}
-		if err := a.askMember(ctx, q, m, s); err != nil {
-			if a.isGone(m, err) || errors.Is(err, ErrPeerLost) && a.awaitExit(ctx, m, s) {
-				a.awaitHeir(s)
-				a.stepCore(func(c *core.Core, _ bucket.Instant) { c.Lost(p, m.ID) })
-				return errNoHolder
-			}
-			return err
-		}
-		if q.Answer.Status != NotHolder {
-			return protocol.AnswerError(q)
-		}
-		next := q.Answer.Holder
-		if _, term := a.core.Route(p); q.Hop > 0 || q.Answer.Term < term || next == m.ID {
-			notFound = errMoving // another member names m as the next holder, or m is the next holder and does not decide yet: see collect.go
-		}
-		a.stepCore(func(c *core.Core, _ bucket.Instant) { c.Learn(p, next, q.Answer.Term) })
-		if next != m.ID && slices.Contains(asked[:q.Hop], next) {
-			next = a.routeToTarget(p)
-		}
-		asked[q.Hop] = m.ID
-		if q.Hop == maxRedirects || slices.Contains(asked[:q.Hop+1], next) {
-			return notFound
-		}
-		v := a.view.Load()
-		if v == nil {
-			return ErrNotReady
-		}
-		m = v.member(next)
-	}
-}
-
-// routeToTarget makes this node assume that the ring's target holds p, and returns the target, or "" if that is this node. It is
-// used when two members name each other as the holder.
-func (a *asker) routeToTarget(p ring.Partition) (target ring.Member) {
-	a.stepCore(func(c *core.Core, _ bucket.Instant) {
-		c.Unlearn(p)
-		target, _ = c.Holder(p)
-	})
-	return target
-}
-
-// askMember sends q to m and waits until it is done, or ctx ends. If m is slow, the extra time is not taken from the members
-// asked after it. If the stream breaks, a request with an ID is sent a second time.
+// askMember sends q to m and waits until it is done, or ctx ends.
 func (a *asker) askMember(ctx context.Context, q *Ask, m *member, s *search) error {
-	for isRetry := false; ; isRetry = true {
-		now := a.now()
-		if q.Wait, q.Most = s.silentUntil.Sub(now), s.movingUntil.Sub(now); q.Wait <= 0 {
-			return ErrPeerSilent
-		}
-		if m.peer == nil {
-			return errSelf
-		}
-		q.Answer, q.Unsent = Answer{}, false
-		risk := s.risk
-		if risk != riskNone {
-			s.prepareCharge(q, m)
-		}
-		onEnd := a.traceAsk(ctx, q, m)
-		m.peer.Ask(q)
-		if err := awaitAsk(ctx, q); err != nil {
-			if onEnd != nil {
-				onEnd(Decided, err)
-			}
-			return err
-		}
-		if onEnd != nil {
-			onEnd(q.Answer.Status, q.Err)
-		}
-		if a.now() > s.silentUntil {
-			a.extendSearch(s, 0)
-		}
-		if q.Err == nil {
-			s.risk = risk
-			m.onAnswer()
-			return nil
-		}
-		a.onPeerError(m, q.Err)
-		if q.Unsent || errors.Is(q.Err, syscall.ECONNREFUSED) {
-			s.risk = risk
-		}
-		if s.risk == riskTwice {
-			return errMaybeCharged
-		}
-		if isRetry || !errors.Is(q.Err, ErrPeerLost) || !isRepeatable(q) {
-			return q.Err
-		}
+	a.setWaits(q, a.now(), s)
+	q.Answer, q.Unsent = Answer{}, false
+	risk := s.risk
+	if risk != riskNone {
+		s.prepareCharge(q, m)
 	}
+	onEnd := a.traceAsk(ctx, q, m)
+	m.peer.Ask(q)
+	err := awaitAsk(ctx, q)
+	if onEnd != nil {
+		onEnd(endOf(q, err))
+	}
+	switch {
+	case err != nil:
+		return err
+	case q.Err == nil:
+		s.risk = risk
+		m.onAnswer()
+		return nil
+	case q.Unsent || errors.Is(q.Err, syscall.ECONNREFUSED):
+		s.risk = risk
+	}
+	a.onPeerError(m, q.Err)
+	return q.Err
+}
+
+// newTake returns an OpTake that is sent at now as a part of s. Its Patience outlasts s, so that this node learns the answer even
+// if the caller has not waited for it.
+func (a *asker) newTake(now bucket.Instant, s *search) *Ask {
+	q := a.newAsk(OpTake)
+	a.setWaits(q, now, s)
+	q.Patience = a.config.HolderWait
+	return q
+}
+
+// endOf returns the status and error of an ask, for the callback that Config.Trace returned. err is the result of awaitAsk.
+func endOf(a *Ask, err error) (AnswerStatus, error) {
+	if err != nil {
+		return Decided, err
+	}
+	return a.Answer.Status, a.Err
 }
 
 // awaitAsk waits until q is done. If ctx ends first, it returns ctx's error, and q still belongs to the transport.
@@ -266,6 +139,29 @@ func awaitAsk(ctx context.Context, q *Ask) error {
 		return nil
 	case <-end:
 		return ctx.Err()
+	}
+}
+
+// awaitAskOrLate is awaitAsk, but also returns when the transport reports q as late. Unless q is finished, it still belongs to
+// the transport.
+func awaitAskOrLate(ctx context.Context, q *Ask) (finished bool, err error) {
+	select {
+	case <-q.Finished():
+		return true, nil
+	case <-q.Overdue():
+		return isFinished(q), nil
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+}
+
+// isFinished takes the value of q.Finished if there is one, and reports whether there was.
+func isFinished(q *Ask) bool {
+	select {
+	case <-q.Finished():
+		return true
+	default:
+		return false
 	}
 }
 
@@ -290,32 +186,34 @@ func (a *asker) isGone(m *member, err error) bool {
 	return errors.Is(err, ErrPeerLost) && v != nil && (m.Draining || v.member(m.ID) != m)
 }
 
-// awaitExit reports whether m's process has exited, after m closed its connection. It may wait to find out, but not for a member
-// that has been unreachable for longer than heirWait.
-func (a *asker) awaitExit(ctx context.Context, m *member, s *search) bool {
-	for {
-		if v := a.view.Load(); v == nil || v.member(m.ID) != m {
-			return v != nil
-		}
-		now := a.now()
-		if now.Sub(m.lostSince(now)) > heirWait || !a.pauseBriefly(ctx, s.silentUntil) {
-			return false
-		}
-	}
+// hasJustClosed reports whether err, the result of an ask to m, means that m has closed its connection less than heirWait ago. Its
+// process has probably exited, and then its heir takes over within that time.
+func (a *asker) hasJustClosed(m *member, err error) bool {
+	now := a.now()
+	return errors.Is(err, ErrPeerLost) && now.Sub(m.lostSince(now)) < heirWait
 }
 
-// onNotHolder records m's answer that it does not hold all of q's partitions. If q has several checks, the answer does not name
-// the missing partition, nor its holder. The next attempt then asks the targets.
-func (a *asker) onNotHolder(m ring.Member, q *Ask) {
+// isReplaced reports whether p has another holder than m, which does not answer, and that holder is not known to be lost.
+func (a *asker) isReplaced(p ring.Partition, m *member) bool {
+	next, _ := a.core.Route(p)
+	return next != m.ID && a.answersFor(p)
+}
+
+// onNotHolder records the answer of the given member that it does not hold all of q's partitions. The argument previous is the
+// member that was asked before, or "". onNotHolder reports whether it is useful to ask again at once.
+func (a *asker) onNotHolder(from ring.Member, q *Ask, previous ring.Member) (isRedirected bool) {
+	p := q.Checks[0].Partition
+	if slices.ContainsFunc(q.Checks, func(c Check) bool { return c.Partition != p }) {
+		return true // the answer does not name the missing partition, so each one is asked for on its own
+	}
 	a.stepCore(func(c *core.Core, _ bucket.Instant) {
-		if len(q.Checks) == 1 {
-			c.Learn(q.Checks[0].Partition, q.Answer.Holder, q.Answer.Term)
-			return
-		}
-		for i := range q.Checks {
-			c.Lost(q.Checks[i].Partition, m)
+		c.Learn(p, q.Answer.Holder, q.Answer.Term)
+		if previous != "" && previous != from && q.Answer.Holder == previous { // the two name each other: see Unlearn
+			c.Unlearn(p)
 		}
 	})
+	next, _ := a.core.Route(p)
+	return next != from && next != previous && next != ""
 }
 
 // onExit records, for each partition in the ask q, that m's process has exited.

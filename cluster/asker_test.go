@@ -167,7 +167,7 @@ func decided(a *Ask, by ring.Member) error {
 	return nil
 }
 
-// A check follows two redirects. Then it starts again with the holder that it has learned, until PeerWait ends.
+// A check follows two redirects. Then it starts again with the holder that it has learned, until its time is up.
 func TestRedirects(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		next := map[ring.Member]ring.Member{"b": "c", "c": "d", "d": "e", "e": "b"}
@@ -226,8 +226,8 @@ func TestRedirectsInCircle(t *testing.T) {
 	})
 }
 
-// A redirect is useless if it names this node, the member that sent it, or an unknown member. The check asks again until PeerWait
-// ends.
+// A redirect is useless if it names this node, the member that sent it, or an unknown member. The check asks again until its time
+// is up.
 func TestRedirectsToNowhere(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, hint := range []ring.Member{"a", "b", "", "stranger"} {
@@ -243,24 +243,35 @@ func TestRedirectsToNowhere(t *testing.T) {
 	})
 }
 
-// If its stream breaks, a check is sent again only if it has an id, and only once.
+// A take that its holder may have carried out is sent again only under a hold, and each such hold gets a refund. A take that was
+// not sent needs none.
 func TestSentAgain(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		for _, tt := range []struct {
-			id   string
-			err  error
-			asks int
-		}{
-			{"", ErrPeerLost, 1}, {"order-7", ErrPeerLost, 2}, {"order-7", ErrPeerSilent, 1}, {"order-7", ErrPeerBusy, 1},
-		} {
-			n, s, r := scriptedNode(t, func(ring.Member, *Ask) error { return tt.err })
-			r.ID = tt.id
-			d, err := n.Check(context.Background(), r)
-			if err != nil || !d.Degraded || len(s.asked) != tt.asks {
-				t.Errorf("id %q, %v: Check = %+v, %v after %d asks, want it degraded after %d", tt.id, tt.err, d, err, len(s.asked), tt.asks)
+	for _, isUnsent := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			var holds []uint64
+			n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+				if holds = append(holds, a.Hold); len(holds) == 4 {
+					return decided(a, to)
+				}
+				a.Unsent = isUnsent
+				return ErrPeerLost
+			})
+			if d, err := n.Check(context.Background(), r); err != nil || !d.Allowed || d.Degraded {
+				t.Fatalf("Check = %+v, %v; want the holder's answer", d, err)
 			}
-		}
-	})
+			var refunded []uint64
+			for _, r := range n.refunds.nextBatch(n.now()) {
+				refunded = append(refunded, r.hold)
+			}
+			want := holds[1:3]
+			if isUnsent {
+				want = nil
+			}
+			if slices.Contains(holds[1:], 0) || !slices.Equal(refunded, want) {
+				t.Errorf("unsent %v: takes with the holds %v, and refunds of %v, want %v", isUnsent, holds, refunded, want)
+			}
+		})
+	}
 }
 
 // If the holder calls an ask invalid, the check ends with an error, and no other member is asked.

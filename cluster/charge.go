@@ -92,7 +92,7 @@ func (c *charger) run(ctx context.Context) error {
 func (c *charger) deliverSome(ctx context.Context) (hasMore bool) {
 	var all errgroup.Group
 	all.SetLimit(chargesAtOnce)
-	for _, charge := range c.shares.TakeCharges(maxCharges, c.answersFor) {
+	for _, charge := range c.shares.TakeCharges(maxCharges, c.fallback.isChargeable) {
 		all.Go(func() error {
 			defer c.catch(nil)
 			if c.deliver(ctx, charge) != nil {
@@ -111,7 +111,7 @@ func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
 		return err
 	}
 	if s := c.shares.Delivered(charge); s != nil {
-		if _, err := c.settleAtHolders(ctx, *s); err != nil {
+		if _, err := c.settleAtHolders(ctx, c.newSearch(ctx), *s); err != nil {
 			return err
 		}
 		c.shares.Settled(charge)
@@ -153,9 +153,6 @@ const (
 	riskKnown                    // a holder may have charged it, and would not charge the same ID again
 	riskTwice                    // a holder may have charged it, and would charge it a second time: it must not be sent again
 )
-
-// errMaybeCharged is the error for a cost that must not be sent again.
-var errMaybeCharged = errors.New("a holder of an older release may have charged it")
 
 // prepareCharge chooses the ask's operation so that m does not charge a cost twice, and raises s.risk. If m answers, or did not
 // get the ask, the caller restores the earlier risk.

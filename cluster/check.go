@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"sync"
 	"time"
 
@@ -30,9 +29,12 @@ type checker struct {
 
 // Check decides on req. If another node holds its key, Check asks that holder. A denial is a Decision, not an error.
 //
-// It waits Config.PeerWait for a holder that is silent, and half a second for one that is slow or about to be replaced. After
-// that, req.OnLost decides. This node repeats a holder's denial until its RetryAfter has passed. It allows checks of a hot key
-// with tokens that the holder has lent. Both take about 100 ns and send no message.
+// After Config.PeerWait for a holder that is silent, or half a second for one that is slow or about to be replaced, req.OnLost
+// may admit req. Otherwise Check waits for the holder or its successor, until shortly before ctx's deadline or for
+// Config.HolderWait. Then the Decision is Undecided. If this node knows that it has no majority, req.OnLost decides at once.
+//
+// This node repeats a holder's denial until its RetryAfter has passed. It allows checks of a hot key with tokens that the holder
+// has lent. Both take about 100 ns and send no message.
 //
 // An error wraps ErrNotReady, an error of bucket.Request.Check, or ctx's error.
 func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision, err error) {
@@ -43,47 +45,70 @@ func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision
 	}
 	h := ring.Hash(req.Key)
 	p := v.table.Partition(h)
-	if n.core.Holds(p) && !mayBeGivenBack(&req) { // most checks end here; moving this code into decideAlone would cost 4 ns
-		if err := n.takeHere(ctx, p, &req, nil, &d); err == nil {
-			n.countHere(&d)
+	if n.core.Holds(p) && !needsHold(&req) { // most checks end here; moving this code into decideAlone would cost 4 ns
+		if err := n.takeHere(p, &req, &d); err == nil {
+			n.counts.here.Add(d.Allowed)
 			n.recordWatched(h, &req, &d)
 			return d, nil
-		} else if !errors.Is(err, bucket.ErrMoved) {
+		} else if !mustSearch(err) {
 			return d, err
 		}
 	}
-	isDecided, turn, err := n.decideAlone(ctx, h, &req, &d, true)
-	switch {
-	case err != nil:
-		return d, err
-	case isDecided:
-	case req.Reserve > 0 && req.Cost > 0: // CheckAll gives the tokens back if the answer comes late
-		ds, err := n.CheckAll(ctx, []bucket.Request{req})
-		if err != nil {
-			return d, err
-		}
-		return ds[0], nil
-	default:
-		sent := n.now()
-		s := n.searchAt(ctx, sent)
-		if err := n.checkRemote(ctx, h, p, &req, turn, sent, &s, &d); err != nil {
-			return d, err
-		}
+	err = n.checkElsewhere(ctx, h, p, &req, nil, &d)
+	return d, err
+}
+
+// checkElsewhere is Check for a request that this node's own store has not decided. Its key has the hash h and is in p. It writes
+// the decision to *d. If the search s is nil, a new one begins.
+func (c *checker) checkElsewhere(ctx context.Context, h uint64, p ring.Partition, req *bucket.Request, s *search, d *bucket.Decision) error {
+	*d = bucket.Decision{}
+	if needsHold(req) {
+		return onlyDecision(d)(c.checkAll(ctx, []bucket.Request{*req}, s))
 	}
-	n.recordWatched(h, &req, &d)
-	return d, nil
+	isDecided, turn, err := c.decideAlone(ctx, h, req, d, true)
+	if isDecided {
+		c.recordWatched(h, req, d)
+	}
+	if isDecided || err != nil {
+		return err
+	}
+	k := askedCheck{hash: h, part: p, to: c.holderOf(p), sent: c.now(), turn: turn}
+	if s == nil {
+		began := c.searchAt(ctx, k.sent)
+		s = &began
+	}
+	if !k.to.isHealthyPeer() {
+		return onlyDecision(d)(c.decideJointly(ctx, c.newJointCheck([]bucket.Request{*req}, s), turn))
+	}
+	c.core.Stir() // the answer may bring a lease, which has to be renewed
+	c.prepareAsk(ctx, &k, req, s)
+	k.to.peer.Ask(k.ask)
+	if k.isFinished, err = awaitAskOrLate(ctx, k.ask); err != nil {
+		return c.onCallerGone(&k, err)
+	}
+	if c.readDecision(&k, req, d) {
+		return nil
+	}
+	return c.searchOn(ctx, &k, req, s, d)
+}
+
+// onlyDecision returns a function that writes the decision of a check of one request to *d, and returns that check's error.
+func onlyDecision(d *bucket.Decision) func(bucket.Decisions, error) error {
+	return func(ds bucket.Decisions, err error) error {
+		if err == nil {
+			*d = ds[0]
+		}
+		return err
+	}
 }
 
 // decideAlone decides on r, whose key has the hash h, if this node may do so without asking its holder. It tries the lease of the
 // key, and then the cached denials. It writes the decision to *d, which must be zero.
 //
 // A cached denial that has just expired lets one caller ask the holder again, while the others wait here for its answer. If it is
-// this caller's turn, decideAlone returns that denial, and the caller passes it to checkRemote. If mayWait is false, decideAlone
+// this caller's turn, decideAlone returns that denial, and the caller passes it on with its ask. If mayWait is false, decideAlone
 // does not wait, and leaves such a request undecided.
 func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, d *bucket.Decision, mayWait bool) (isDecided bool, turn *denial, err error) {
-	if r.Reserve > 0 && r.Cost > 0 {
-		return false, nil, nil
-	}
 	if l := c.borrower.Find(h, r.Key); l != nil {
 		if c.borrower.Spend(c.now(), l, r, d) {
 			return true, nil, nil
@@ -97,20 +122,14 @@ func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, 
 		return true, nil, nil
 	}
 	if c.denials.find(h, r) != nil {
-		*d, isDecided, turn = c.denials.repeatDenial(ctx, h, r, c.newSearch(ctx).silentUntil, !mayWait)
+		*d, isDecided, turn = c.denials.repeatDenial(ctx, h, r, c.searchAt(ctx, c.now()).until, !mayWait)
 	}
 	return isDecided, turn, nil
 }
 
-// mayBeGivenBack reports whether the tokens that r reserves have to be given back if its replica is late. In that case the caller
-// is refused and will not settle the reservation, so CheckAll gives the tokens back.
-func mayBeGivenBack(r *bucket.Request) bool {
-	return r.Reserve > 0 && r.Cost > 0 && r.Durability == bucket.Sync
-}
-
-// takeHere decides on r in this node's own store, and writes the decision to *d. The error wraps bucket.ErrMoved if this node may
-// not decide. The search s limits the wait for a replica; if it is nil, a new search begins.
-func (c *checker) takeHere(ctx context.Context, p ring.Partition, r *bucket.Request, s *search, d *bucket.Decision) error {
+// takeHere decides on r, which needs no hold, in this node's own store. It writes the decision to *d. If this node cannot decide
+// at once, mustSearch is true of the error.
+func (c *checker) takeHere(p ring.Partition, r *bucket.Request, d *bucket.Decision) error {
 	now := c.now()
 	if !c.core.Decides(now) {
 		return bucket.ErrMoved
@@ -118,94 +137,77 @@ func (c *checker) takeHere(ctx context.Context, p ring.Partition, r *bucket.Requ
 	if err := c.store.TakeInto(now, int(p), r, d); err != nil {
 		return err
 	}
-	d.Node = string(c.name)
-	if needsReplica(OpTake, r, d) {
-		*d = c.holder.replicateOne(ctx, p, *r, *d, s)
+	if !d.Allowed && c.holder.ticketFor(now, p, r, d, 0) != 0 {
+		return errUncertain
 	}
+	d.Node = string(c.name)
 	return nil
 }
 
-// checkRemote asks the holder of p to decide on req, whose key has the hash h, and writes the decision to *d. It records the
-// answer, so that the key can get a lease or a cached denial. The argument turn is the denial that decideAlone returned, and sent
-// is the start time of the search s.
-func (c *checker) checkRemote(ctx context.Context, h uint64, p ring.Partition, req *bucket.Request, turn *denial, sent bucket.Instant, s *search, d *bucket.Decision) error {
-	next, err := c.askForDecision(ctx, p, req, sent, s, d)
-	c.recordDemand(sent, h, p, req, d)
-	if turn == nil && next == nil {
-		return err
+// An askedCheck is the first ask for a single request, to a holder that answers. Nearly always it brings the decision.
+type askedCheck struct {
+	hash       uint64 // of the key
+	part       ring.Partition
+	turn       *denial // the denial that decideAlone returned, or nil
+	to         *member
+	ask        *Ask
+	sent       bucket.Instant
+	isFinished bool                            // the ask is done, and not only late
+	onEnd      func(s AnswerStatus, err error) // of Config.Trace, or nil
+}
+
+// prepareAsk makes the ask of k for req, as a part of the search s.
+func (c *checker) prepareAsk(ctx context.Context, k *askedCheck, req *bucket.Request, s *search) {
+	k.ask = c.newTake(k.sent, s)
+	k.ask.Checks = append(k.ask.Checks, Check{})
+	k.ask.Checks[0].Partition, k.ask.Checks[0].Request = k.part, *req
+	k.onEnd = c.traceAsk(ctx, k.ask, k.to)
+}
+
+// onCallerGone ends k, whose ask still belongs to the transport, with the error of its context.
+func (c *checker) onCallerGone(k *askedCheck, err error) error {
+	if k.onEnd != nil {
+		k.onEnd(Decided, err)
 	}
-	left := d.Remaining
-	if d.Degraded || err != nil && ctx.Err() == nil { // let all waiting callers ask at once: one by one, each would wait and get the same answer
-		left = math.MaxInt64
-	}
-	c.denials.onAnswer(h, req.Key, sent, turn, next, left)
+	c.denials.passTurn(k.turn)
 	return err
 }
 
-// askForDecision asks the holder of p to decide on req, within the deadlines of s, and writes the decision to *d. The argument
-// sent is the start time of s. The result next is the denial to cache, or nil.
-func (c *checker) askForDecision(ctx context.Context, p ring.Partition, req *bucket.Request, sent bucket.Instant, s *search, d *bucket.Decision) (next *denial, err error) {
-	*d = bucket.Decision{}
-	a := c.newAsk(OpTake)
-	a.Checks = append(a.Checks, Check{})
-	a.Checks[0].Partition, a.Checks[0].Request = p, *req
-	for {
-		err := c.askHolder(ctx, a, p, s)
-		switch {
-		case err == nil:
-			return c.readDecision(a, sent, d), nil
-		case errors.Is(err, errSelf):
-			err := bucket.ErrMoved
-			if c.core.Holds(p) {
-				err = c.takeHere(ctx, p, req, s, d)
-			}
-			if !errors.Is(err, bucket.ErrMoved) {
-				c.releaseAsk(a)
-				if err == nil {
-					c.countHere(d)
-				}
-				return nil, err
-			}
-			if c.pauseBriefly(ctx, s.movingUntil) {
-				continue
-			}
-		case errors.Is(err, ErrAskInvalid) && ctx.Err() == nil:
-			return nil, err
-		}
-		if *d, err = c.decideWithoutHolder(ctx, p, req, s.movingUntil); errors.Is(err, errHolderBack) {
-			c.extendSearch(s, 0)
-			continue
-		}
-		return nil, err
+// readDecision reports whether the ask of k has brought the decision on req. If so, it writes that to *d and releases the ask. It
+// records the decision, so that the key can get a lease or a cached denial.
+func (c *checker) readDecision(k *askedCheck, req *bucket.Request, d *bucket.Decision) bool {
+	a := k.ask
+	if !k.isFinished || a.Err != nil || a.Answer.Status != Decided || a.Answer.Ticket != 0 && !a.Checks[0].Decision.Allowed {
+		return false
 	}
-}
-
-// readDecision copies the ask's decision to *d, and releases the ask. The argument sent is the time at which it was sent. It
-// returns the denial to cache, or nil.
-func (c *checker) readDecision(a *Ask, sent bucket.Instant, d *bucket.Decision) *denial {
-	check := &a.Checks[0]
-	*d = check.Decision
+	if k.onEnd != nil {
+		k.onEnd(Decided, nil)
+	}
+	k.to.onAnswer()
+	*d = a.Checks[0].Decision
 	d.Node = string(a.Answer.Holder)
 	c.counts.asked.Add(d.Allowed)
-	next := c.denials.newDenial(sent, check.Partition, &check.Request, d, &a.Answer)
+	next := c.denials.newDenial(k.sent, k.part, req, d, &a.Answer)
 	c.releaseAsk(a)
-	return next
+	c.recordDemand(k.sent, k.hash, k.part, req, d)
+	if k.turn != nil || next != nil {
+		c.denials.onAnswer(k.hash, req.Key, k.sent, k.turn, next, d.Remaining)
+	}
+	c.recordWatched(k.hash, req, d)
+	return true
 }
 
-// decideWithoutHolder decides on r, a request for partition p, by its OnLost rule, unless ctx has ended. Like decideSoon, it
-// returns errHolderBack if the holder answers again.
-func (c *checker) decideWithoutHolder(ctx context.Context, p ring.Partition, r *bucket.Request, until bucket.Instant) (bucket.Decision, error) {
-	if ctx.Err() != nil {
-		return bucket.Decision{}, ctx.Err()
+// searchOn decides on req, for which the ask of k has brought no decision, within the search s. It writes the decision to *d.
+func (c *checker) searchOn(ctx context.Context, k *askedCheck, req *bucket.Request, s *search, d *bucket.Decision) error {
+	j := c.newJointCheck([]bucket.Request{*req}, s)
+	j.groups = append(j.groups, group{
+		m: k.to, reqs: []int{0}, state: stateAsked, isSilent: !k.isFinished, ask: k.ask, sent: k.sent, isFinished: k.isFinished, onEnd: k.onEnd,
+	})
+	if !k.isFinished {
+		c.onPeerError(k.to, ErrPeerSilent)
 	}
-	d, err := c.fallback.decideSoon(ctx, p, r, until)
-	if err != nil {
-		return d, err
-	}
-	if c.isTooEarly(p, &d) {
-		return bucket.Decision{}, ErrNotReady
-	}
-	return d, nil
+	j.renewAfterPause(ctx, k.sent)
+	return onlyDecision(d)(c.decideJointly(ctx, j, k.turn))
 }
 
 // recordDemand records the holder's decision d on r, so that a key with many checks gets a lease. The key has the hash h and is
@@ -220,13 +222,6 @@ func (c *checker) recordDemand(now bucket.Instant, h uint64, p ring.Partition, r
 func (c *checker) recordWatched(h uint64, r *bucket.Request, d *bucket.Decision) {
 	if c.watches.Any() {
 		c.watches.Record(c.now(), h, r, d)
-	}
-}
-
-// countHere counts d, a decision of this node as the holder.
-func (c *checker) countHere(d *bucket.Decision) {
-	if !d.Degraded { // degraded here means that the replica was late; the fallback has counted that
-		c.counts.here.Add(d.Allowed)
 	}
 }
 
@@ -285,7 +280,7 @@ func (n *Node) Reset(ctx context.Context, key string) (err error) {
 		return err
 	}
 	p := v.table.Partition(ring.Hash(key))
-	s := n.newSearch(ctx)
+	s := n.searchAt(ctx, n.now())
 	for {
 		a := n.newAsk(OpReset)
 		a.Checks = append(a.Checks, Check{Partition: p, Request: bucket.Request{Key: key}})
@@ -306,8 +301,8 @@ func (n *Node) Reset(ctx context.Context, key string) (err error) {
 		if !errors.Is(err, bucket.ErrMoved) {
 			return err
 		}
-		if !n.pauseBriefly(ctx, s.movingUntil) {
-			return fmt.Errorf("%w: partition %d moves", ErrPeerLost, p)
+		if !n.awaitHolder(ctx, &s) {
+			return noHolderError(ctx, p, nil)
 		}
 	}
 }

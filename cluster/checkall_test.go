@@ -168,7 +168,7 @@ func TestCheckAllWithImpatientClients(t *testing.T) {
 	}
 }
 
-// A check that on_lost has denied does not stay charged if its holder decides on it later, even if that holder has all its keys.
+// A check that was refused as undecided does not stay charged if its holder decides on it later, even if that holder has all its keys.
 func TestCheckAllAtOneLateHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
@@ -181,7 +181,7 @@ func TestCheckAllAtOneLateHolder(t *testing.T) {
 			t.Fatalf("with a healthy holder: %+v, %v", ds, err)
 		}
 		c.Net.SetLatency(260 * time.Millisecond) // the answer comes just too late
-		if ds, err := c.Node("a").CheckAll(t.Context(), reqs); err != nil || ds.Allowed() {
+		if ds, err := c.Node("a").CheckAll(hurried(t), reqs); err != nil || ds.Allowed() {
 			t.Fatalf("with a slow holder: %+v, %v", ds, err)
 		}
 		c.Net.SetLatency(0)

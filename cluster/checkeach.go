@@ -2,14 +2,12 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -28,6 +26,8 @@ type SingleCheck struct {
 // CheckEach decides on each check independently, as Check does, and sets all of its fields but Request. It asks the holders of
 // all keys at the same time, and returns once all have answered. So it suits requests that arrive together.
 //
+// Once a request has waited in vain for its holder, later ones wait for half a second at most.
+//
 // Requests for one key are decided in their order. The slice must not contain the same SingleCheck twice.
 func (n *Node) CheckEach(ctx context.Context, checks []*SingleCheck) {
 	r, ok := n.rounds.Get().(*round)
@@ -35,6 +35,7 @@ func (n *Node) CheckEach(ctx context.Context, checks []*SingleCheck) {
 		r = new(round)
 	}
 	r.Node = n
+	r.hasWaited.Store(false)
 	defer n.catchChecks(r, checks)
 	for len(checks) > 0 {
 		checks = r.decide(ctx, checks)
@@ -49,20 +50,18 @@ const maxAsked = 128
 type round struct {
 	*Node
 	keys    []uint64 // hashes of the keys of checks that are not decided yet
-	asked   []askedCheck
+	asked   []sentCheck
 	later   []*SingleCheck // checks for the next round
 	next    []*SingleCheck // memory for later
 	running sync.WaitGroup // counts the checks that other goroutines decide on
+
+	hasWaited atomic.Bool // a check has waited in vain, so that later rounds do not wait for silent holders again
 }
 
-// An askedCheck is a check whose holder was asked.
-type askedCheck struct {
+// A sentCheck is a check whose holder was asked.
+type sentCheck struct {
 	*SingleCheck
-	hash  uint64
-	part  ring.Partition
-	to    *member
-	ask   *Ask
-	onEnd func(s AnswerStatus, err error) // of Config.Trace, or nil
+	askedCheck
 }
 
 // decide decides on the given checks, and returns those that have to wait for the next round.
@@ -70,6 +69,9 @@ func (r *round) decide(ctx context.Context, checks []*SingleCheck) (later []*Sin
 	v := r.view.Load()
 	began := r.now()
 	s := r.searchAt(ctx, began)
+	if r.hasWaited.Load() {
+		s.endSoon()
+	}
 	last := began
 	for i, c := range checks {
 		if len(r.keys) == maxAsked {
@@ -92,12 +94,16 @@ func (r *round) decide(ctx context.Context, checks []*SingleCheck) (later []*Sin
 			continue
 		}
 		r.keys = append(r.keys, h)
-		if !r.prepareAsk(v, h, c) {
-			r.running.Go(func() { r.check(ctx, c) })
+		k := askedCheck{hash: h, part: v.table.Partition(h), sent: began}
+		if k.to = r.holderOf(k.part); !k.to.isHealthyPeer() || needsHold(&c.Request) || r.denials.find(h, &c.Request) != nil {
+			r.goCheck(ctx, c, k, s) // a denial found here has expired: one caller asks, and others wait
+			continue
 		}
+		r.prepareAsk(ctx, &k, &c.Request, &s)
+		r.asked = append(r.asked, sentCheck{c, k})
 	}
-	r.send(ctx, began, &s)
-	r.await(ctx, began, s)
+	r.send()
+	r.await(ctx, &s)
 	clear(r.next) // all of these are decided
 	clear(r.asked)
 	later = r.later
@@ -106,28 +112,36 @@ func (r *round) decide(ctx context.Context, checks []*SingleCheck) (later []*Sin
 	return later
 }
 
-// check decides on c by a call of Check.
-func (r *round) check(ctx context.Context, c *SingleCheck) {
-	began := r.now()
-	c.Decision, c.Err = r.Check(ctx, c.Request)
-	c.Took = r.now().Sub(began)
+// goCheck decides on c in another goroutine, with its own copy of the search. If k has an ask, that has brought no decision.
+func (r *round) goCheck(ctx context.Context, c *SingleCheck, k askedCheck, s search) {
+	r.running.Go(func() {
+		defer r.catch(&c.Err)
+		if k.ask != nil {
+			c.Err = r.searchOn(ctx, &k, &c.Request, &s, &c.Decision)
+		} else {
+			c.Err = r.checkElsewhere(ctx, k.hash, k.part, &c.Request, &s, &c.Decision)
+		}
+		if c.Took = r.now().Sub(k.sent); c.Decision.Undecided {
+			r.hasWaited.Store(true)
+		}
+	})
 }
 
 // decideAtOnce decides on c, whose key has the hash h, if it can do so without waiting.
 func (r *round) decideAtOnce(ctx context.Context, v *view, h uint64, c *SingleCheck) bool {
 	req, d := &c.Request, &c.Decision
+	if needsHold(req) {
+		return false
+	}
 	if p := v.table.Partition(h); r.core.Holds(p) {
-		if req.Durability == bucket.Sync && req.Cost > 0 {
-			return false // it may wait for the replica
-		}
-		c.Err = r.takeHere(ctx, p, req, nil, d)
-		if c.Err == nil {
-			r.countHere(d)
+		if c.Err = r.takeHere(p, req, d); c.Err == nil {
+			r.counts.here.Add(d.Allowed)
 			r.recordWatched(h, req, d)
 		}
-		if !errors.Is(c.Err, bucket.ErrMoved) {
+		if !mustSearch(c.Err) {
 			return true
 		}
+		*d = bucket.Decision{}
 	}
 	var isDecided bool
 	if isDecided, _, c.Err = r.decideAlone(ctx, h, req, d, false); isDecided {
@@ -136,133 +150,34 @@ func (r *round) decideAtOnce(ctx context.Context, v *view, h uint64, c *SingleCh
 	return isDecided || c.Err != nil
 }
 
-// prepareAsk prepares an ask to the holder of c's key, which has the hash h. It returns false if one ask to a known holder is not
-// enough: then Check has to decide on c.
-func (r *round) prepareAsk(v *view, h uint64, c *SingleCheck) bool {
-	req, p := &c.Request, v.table.Partition(h)
-	if req.Reserve > 0 && req.Cost > 0 || r.denials.find(h, req) != nil { // a denial found here has expired: one caller asks, others wait
-		return false
-	}
-	holder, _ := r.core.Route(p)
-	m := v.member(holder)
-	if m == nil || m.peer == nil {
-		return false
-	}
-	a := r.newAsk(OpTake)
-	a.Checks = append(a.Checks, Check{Partition: p, Request: *req})
-	r.asked = append(r.asked, askedCheck{SingleCheck: c, hash: h, part: p, to: m, ask: a})
-	return true
-}
-
-// send sends all asks within a few microseconds, so that each member gets its asks in one message. Each ask gets the deadlines of
-// the search s.
-func (r *round) send(ctx context.Context, now bucket.Instant, s *search) {
+// send sends all asks within a few microseconds, so that each member gets its asks in one message.
+func (r *round) send() {
 	if len(r.asked) == 0 {
 		return
 	}
-	r.core.Stir() // as askHolder does
-	for i := range r.asked {
-		k := &r.asked[i]
-		k.ask.Wait, k.ask.Most = s.silentUntil.Sub(now), s.movingUntil.Sub(now)
-		k.onEnd = r.traceAsk(ctx, k.ask, k.to)
-	}
+	r.core.Stir() // as checkElsewhere does
 	for i := range r.asked {
 		k := &r.asked[i]
 		k.to.peer.Ask(k.ask)
 	}
 }
 
-// await waits until all checks are decided. The argument sent is when the holders were asked.
-func (r *round) await(ctx context.Context, sent bucket.Instant, s search) {
+// await waits until all checks are decided, within the search s.
+func (r *round) await(ctx context.Context, s *search) {
 	for i := range slices.Backward(r.asked) { // a member's last ask is answered last, so this goroutine waits only once for each member
 		k := &r.asked[i]
-		err := awaitSentAsk(ctx, k.ask)
-		if k.onEnd != nil {
-			k.onEnd(endOf(k.ask, err))
+		var err error
+		if k.isFinished = isFinished(k.ask); !k.isFinished { // takes a tenth of the time of waiting for several channels
+			k.isFinished, err = awaitAskOrLate(ctx, k.ask)
 		}
 		switch {
 		case err != nil:
-			k.Err = err
-		case k.ask.Err == nil && k.ask.Answer.Status == Decided:
-			k.to.onAnswer()
-			r.onDecided(k, sent)
-			k.Took = r.now().Sub(sent)
+			k.Err = r.onCallerGone(&k.askedCheck, err)
+		case r.readDecision(&k.askedCheck, &k.Request, &k.Decision):
+			k.Took = r.now().Sub(k.sent)
 		default:
-			r.running.Go(func() {
-				defer r.catch(&k.Err)
-				k.Decision, k.Err = r.searchOn(ctx, k, sent, s)
-				k.Took = r.now().Sub(sent)
-			})
+			r.goCheck(ctx, k.SingleCheck, k.askedCheck, *s)
 		}
 	}
 	r.running.Wait()
-}
-
-// awaitSentAsk is awaitAsk for an ask that is probably done.
-func awaitSentAsk(ctx context.Context, a *Ask) error {
-	select {
-	case <-a.Finished(): // takes a tenth of the time of waiting for two channels
-		return nil
-	default:
-		return awaitAsk(ctx, a)
-	}
-}
-
-// endOf returns the status and error of a finished ask, for the callback that Config.Trace returned. err is the result of
-// awaitAsk.
-func endOf(a *Ask, err error) (AnswerStatus, error) {
-	if err != nil {
-		return Decided, err
-	}
-	return a.Answer.Status, a.Err
-}
-
-// onDecided reads the holder's decision on k, and records it, so that the key can get a lease or a cached denial.
-func (r *round) onDecided(k *askedCheck, sent bucket.Instant) {
-	req, d := &k.Request, &k.Decision
-	next := r.readDecision(k.ask, sent, d)
-	r.recordDemand(sent, k.hash, k.part, req, d)
-	if next != nil {
-		r.denials.onAnswer(k.hash, req.Key, sent, nil, next, d.Remaining)
-	}
-	r.recordWatched(k.hash, req, d)
-}
-
-// searchOn decides on k if its first ask brought no decision. It asks again if the first ask took no tokens, or if the member
-// that may have taken them is gone. It treats the first answer as followRedirects does.
-func (r *round) searchOn(ctx context.Context, k *askedCheck, sent bucket.Instant, s search) (d bucket.Decision, err error) {
-	a := k.ask
-	if r.now() > s.silentUntil {
-		r.extendSearch(&s, 0)
-	}
-	switch {
-	case a.Err == nil && a.Answer.Status == NotHolder:
-		k.to.onAnswer()
-		r.onNotHolder(k.to.ID, a)
-	case a.Err == nil:
-		k.to.onAnswer()
-		return d, protocol.AnswerError(a)
-	default:
-		r.onPeerError(k.to, a.Err)
-		isLost := errors.Is(a.Err, ErrPeerLost)
-		if a.Unsent || isLost && isRepeatable(a) || r.isReplaced(k.part, k.to.ID, a, a.Err) {
-			break
-		}
-		if !r.isGone(k.to, a.Err) && !(isLost && r.awaitExit(ctx, k.to, &s)) {
-			if d, err = r.decideWithoutHolder(ctx, k.part, &k.Request, s.movingUntil); err == nil {
-				r.recordWatched(k.hash, &k.Request, &d)
-			}
-			if !errors.Is(err, errHolderBack) {
-				return d, err
-			}
-			r.extendSearch(&s, 0)
-			break
-		}
-		r.awaitHeir(&s)
-		r.stepCore(func(c *core.Core, _ bucket.Instant) { c.Lost(k.part, k.to.ID) })
-	}
-	if err = r.checkRemote(ctx, k.hash, k.part, &k.Request, nil, sent, &s, &d); err == nil {
-		r.recordWatched(k.hash, &k.Request, &d)
-	}
-	return d, err
 }

@@ -134,6 +134,7 @@ func TestCheckEachHolderDies(t *testing.T) {
 			key := c.KeyAt([]string{"a", "b", "c"}[i%3], fmt.Sprint("user ", i))
 			reqs = append(reqs, bucket.Request{Key: key, Limit: bucket.Limit{Burst: 5}, Cost: 1, OnLost: bucket.Deny})
 		}
+		time.Sleep(time.Second) // after a join, the others wait longer before they take over
 		c.Net.SetLatency(2 * time.Millisecond)
 		began, ended := time.Now(), make(chan []*cluster.SingleCheck)
 		go func() { ended <- checkEach(t.Context(), c.Node("a"), reqs) }()
@@ -155,14 +156,14 @@ func TestCheckEachHolderDies(t *testing.T) {
 	})
 }
 
-// A request whose answer comes too late is not sent again, because its holder may have charged it.
+// A request whose answer is late gets that answer. It is not sent again, because its holder would charge it twice.
 func TestCheckEachLateAnswer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		r := bucket.Request{Key: c.KeyAt("b", "user"), Limit: bucket.Limit{Burst: 5}, Cost: 1, OnLost: bucket.Deny}
 		c.Net.SetLatency(400 * time.Millisecond)
-		if got := checkEach(t.Context(), c.Node("a"), []bucket.Request{r})[0]; got.Err != nil || got.Decision.Allowed || !got.Decision.Degraded {
-			t.Errorf("%+v, want it denied without the holder", got)
+		if got := checkEach(t.Context(), c.Node("a"), []bucket.Request{r})[0]; got.Err != nil || !got.Decision.Allowed || got.Decision.Degraded {
+			t.Errorf("%+v, want it allowed by the holder", got)
 		}
 		c.Net.SetLatency(time.Millisecond)
 		time.Sleep(5 * time.Second)

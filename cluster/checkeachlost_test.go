@@ -28,7 +28,7 @@ func TestCheckEachAsksAsCheck(t *testing.T) {
 						return decided(a, to)
 					})
 					d, err := check(n, r)
-					return fmt.Sprintf("%+v, %v after asking %v", d, err, slices.Clone(s.asked))
+					return fmt.Sprintf("%+v, %v after asking %v", d, err, slices.Compact(slices.Clone(s.asked)))
 				}
 				want := ask(func(n *Node, r bucket.Request) (bucket.Decision, error) { return n.Check(t.Context(), r) })
 				got := ask(func(n *Node, r bucket.Request) (bucket.Decision, error) {

@@ -206,8 +206,8 @@ func TestIDChargedOnce(t *testing.T) {
 	})
 }
 
-// While a holder does not answer, its keys are decided by their OnLost rules, and the decisions are marked. Other keys are not
-// touched.
+// While a holder does not answer, callers with a short deadline get the answers of the OnLost rules, which are marked. Other keys
+// are not touched.
 func TestOnLost(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
@@ -218,20 +218,22 @@ func TestOnLost(t *testing.T) {
 		ask := func(key string, rule bucket.OnLost) bucket.Decision {
 			t.Helper()
 			r := bucket.Request{Key: key, Limit: limit(t, "30/s"), Cost: 1, OnLost: rule}
-			d, err := c.Node("a").Check(context.Background(), r)
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			defer cancel()
+			d, err := c.Node("a").Check(ctx, r)
 			if err != nil {
 				t.Fatal(err)
 			}
 			return d
 		}
-		if d := ask(key, bucket.Deny); d.Allowed || !d.Degraded || d.Source != bucket.FromDegraded || d.RetryAfter <= 0 {
+		if d := ask(key, bucket.Deny); d.Allowed || !d.Degraded || !d.Undecided || d.Source != bucket.FromDegraded || d.RetryAfter <= 0 {
 			t.Errorf("with Deny: %+v, want it denied, degraded, with a RetryAfter", d)
 		}
 		if d := ask(key, bucket.Allow); !d.Allowed || !d.Degraded {
 			t.Errorf("with Allow: %+v, want it allowed and degraded", d)
 		}
-		if d := ask(key, bucket.Share); !d.Degraded {
-			t.Errorf("with Share: %+v, want it degraded", d)
+		if d := ask(key, bucket.Share); !d.Allowed || !d.Degraded {
+			t.Errorf("with Share: %+v, want it allowed and degraded", d)
 		}
 		if d := ask(other, bucket.Deny); d.Degraded || !d.Allowed {
 			t.Errorf("key of a living holder: %+v, want it allowed and not degraded", d)

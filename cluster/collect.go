@@ -34,6 +34,7 @@ func (c *charger) onTakeovers(all []core.Takeover) {
 			members.Wait()
 		}
 		c.stepCore(func(n *core.Core, _ bucket.Instant) { n.Open(all) })
+		c.waiters.wake()
 	})
 }
 
@@ -82,13 +83,13 @@ func (h *holder) onCollect(from ring.Member, a *Ask) {
 			c.Learn(all[i].Partition, from, all[i].Term)
 		}
 	})
+	h.waiters.wake()
 	a.Answer.Status, a.Answer.Holder, a.Answer.Held = Decided, h.name, h.hurryCharges(partitionsOf(all))
 }
 
 // hurryCharges makes this node deliver its charges for the given partitions at once, and returns how many there are. A member has
 // just taken over these partitions.
 func (h *holder) hurryCharges(partitions []ring.Partition) int64 {
-	h.fallback.shares.TakenOver(h.now(), partitions)
 	count := h.fallback.shares.Pending(partitions...)
 	if count > 0 {
 		signal(h.chargeNow)

@@ -84,10 +84,15 @@ type Config struct {
 	// 300 bytes each. Further reservations are refused with bucket.ErrFull.
 	MaxReservations int
 
-	// PeerWait is how long a check waits for another node that is silent. Default: 50ms. A smaller value gives answers sooner,
-	// but more of them are degraded. For a node that is slow but sends something, and for a partition that moves, a check waits
-	// half a second.
+	// PeerWait is how long a check waits for a silent holder before its OnLost rule may admit it. Three measured round trips come
+	// on top. Default: 50ms. A smaller value admits sooner, but more answers are degraded. For a node that is slow but sends
+	// something, and for a partition that moves, a check waits half a second.
 	PeerWait time.Duration
+
+	// HolderWait is the longest time that a check waits for its holder, or for that holder's successor, if its OnLost rule does not
+	// admit it. After that it is refused as undecided. Default: 5s, in which a failed host is replaced. If PeerWait is longer, it
+	// applies instead. A context with an earlier deadline shortens the wait.
+	HolderWait time.Duration
 
 	// Fence is how long a node decides without hearing from more than half of the members. Default: 1250ms. It has to be less
 	// than the time in which gossip notices a death (1.35s with the default settings). With a smaller value a node that is cut
@@ -150,6 +155,12 @@ func (c Config) withDefaults() Config {
 	if c.PeerWait == 0 {
 		c.PeerWait = 50 * time.Millisecond
 	}
+	if c.HolderWait == 0 {
+		c.HolderWait = 5 * time.Second
+	}
+	if c.HolderWait > 0 {
+		c.HolderWait = max(c.HolderWait, c.PeerWait)
+	}
 	if c.Settle == 0 {
 		c.Settle = 75 * time.Millisecond
 	}
@@ -171,6 +182,8 @@ func (c Config) check() error {
 		return fmt.Errorf("%w: Transport is nil, want one such as peer.New returns", ErrConfig)
 	case c.PeerWait < 0:
 		return fmt.Errorf("%w: PeerWait is %v, want more than 0", ErrConfig, c.PeerWait)
+	case c.HolderWait < 0:
+		return fmt.Errorf("%w: HolderWait is %v, want more than 0", ErrConfig, c.HolderWait)
 	case c.Fence < 0:
 		return fmt.Errorf("%w: Fence is %v, want more than 0", ErrConfig, c.Fence)
 	case c.MoveRate != 0 && c.MoveRate < 1<<20:

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"math"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -179,7 +180,7 @@ func denialTime(r *bucket.Request, d *bucket.Decision) time.Duration {
 // argument is the holder's answer, and sent is when the holder was asked.
 func (d *denials) newDenial(sent bucket.Instant, p ring.Partition, r *bucket.Request, dec *bucket.Decision, a *Answer) *denial {
 	wait := min(denialTime(r, dec), maxRepeat)
-	if wait <= 0 {
+	if wait <= 0 || a.Ticket != 0 {
 		return nil
 	}
 	v := d.view.Load()
@@ -222,7 +223,7 @@ func (d *denials) onPause(now bucket.Instant) { d.awake.Store(int64(now)) }
 
 // repeatDenial denies r, whose key has the hash h, if a cached denial applies to it.
 //
-// If the denial has expired, repeatDenial may wait, but not beyond the deadline. One caller waits until the denial has surely
+// If the denial has expired, repeatDenial may wait for Config.PeerWait, but not beyond the deadline. One caller waits until the denial has surely
 // expired, and gets the denial in the result turn. That caller asks the holder again, and passes the denial to onAnswer, whatever
 // the answer is. The other callers wait for that answer. If hasTurn is true, repeatDenial does not wait.
 func (d *denials) repeatDenial(ctx context.Context, h uint64, r *bucket.Request, end bucket.Instant, hasTurn bool) (dec bucket.Decision, isDenied bool, turn *denial) {
@@ -231,6 +232,7 @@ func (d *denials) repeatDenial(ctx context.Context, h uint64, r *bucket.Request,
 	}
 	for e := d.find(h, r); e != nil; e = d.find(h, r) {
 		now := d.now()
+		end = min(end, now+bucket.Instant(d.config.PeerWait))
 		if !d.isCurrent(now, e) {
 			break
 		}
@@ -356,5 +358,13 @@ func (d *denials) repeatAny(ctx context.Context, reqs []bucket.Request, end buck
 func (d *denials) passTurn(turn *denial) {
 	if turn != nil {
 		d.onAnswer(ring.Hash(turn.key), turn.key, d.now(), turn, nil, 0)
+	}
+}
+
+// releaseTurn ends the turn of a caller that has got no decision from the holder. All waiting callers may then ask at once: one by
+// one, each would wait for the same answer. turn may be nil.
+func (d *denials) releaseTurn(turn *denial) {
+	if turn != nil {
+		d.onAnswer(ring.Hash(turn.key), turn.key, d.now(), turn, nil, math.MaxInt64)
 	}
 }

@@ -24,6 +24,7 @@ type driver struct {
 	replicas *bucket.Store // has replicas of buckets that other nodes hold
 	events   *telemetry.Events
 	outage   outage
+	waiters  waiters
 	decoders sync.Pool // of *core.Decoder
 
 	view     atomic.Pointer[view] // the members; nil until the node has joined, and after Run
@@ -116,6 +117,9 @@ func (d *driver) spawn(f func()) bool {
 	}
 	return !d.closing
 }
+
+// isClosing reports whether Run is ending, and waits for spawn's goroutines.
+func (d *driver) isClosing() bool { return withCore(d, func(*core.Core) bool { return d.closing }) }
 
 // awaitSpawned stops spawn from starting goroutines, and waits for those that it has started.
 func (d *driver) awaitSpawned() {
@@ -301,37 +305,6 @@ func (d *driver) lastKnownTokens(now bucket.Instant, p ring.Partition, req *buck
 	return max(req.Limit.Burst-state.Debt, 0) // a token of a quota or a window is one unit of debt
 }
 
-// An outage is a time in which a node has no holder for any key. At a holder it lasts until more than half of the holders hear
-// the node. At a gateway it lasts until the node sees more than half of them.
-type outage struct {
-	since    atomic.Int64 // the Instant at which the outage began, plus 1; 0 if there is none
-	majority atomic.Int64 // the number of holders that count; more than half of them are needed
-	isHalved atomic.Bool  // this node sees exactly half of the holders, so the other half beyond the cut does not decide either
-}
-
-// updateOutage records whether an outage has begun or ended. The caller holds coreMu.
-func (d *driver) updateOutage(c *core.Core, now bucket.Instant) {
-	o := &d.outage
-	decides := c.IsDeciding(now)
-	if d.isGateway() {
-		v := d.view.Load()
-		decides = v == nil || 2*len(v.holders()) > c.Size()
-	}
-	o.majority.Store(int64(c.Size()))
-	o.isHalved.Store(!decides && c.Halved(now))
-	if decides {
-		o.since.Store(0)
-	} else {
-		o.since.CompareAndSwap(0, int64(now)+1)
-	}
-}
-
-// start returns when the outage began, and whether there is one.
-func (o *outage) start() (bucket.Instant, bool) {
-	at := o.since.Load()
-	return bucket.Instant(at - 1), at != 0
-}
-
 // lostSince returns the Instant since which p has had no holder that answers this node. It returns now if the holder answers, or
 // if this node has not noticed a loss.
 func (d *driver) lostSince(now bucket.Instant, p ring.Partition) bucket.Instant {
@@ -347,14 +320,19 @@ func (d *driver) lostSince(now bucket.Instant, p ring.Partition) bucket.Instant 
 	return now
 }
 
-// answersFor reports whether this node knows the holder of p, and that holder answered this node's last ask.
-func (d *driver) answersFor(p ring.Partition) bool {
+// holderOf returns the member that this node believes to hold p, or nil if it knows none.
+func (d *driver) holderOf(p ring.Partition) *member {
 	v := d.view.Load()
 	if v == nil {
-		return false
+		return nil
 	}
 	holder, _ := d.core.Route(p)
-	m := v.member(holder)
+	return v.member(holder)
+}
+
+// answersFor reports whether this node knows the holder of p, and that holder answered this node's last ask.
+func (d *driver) answersFor(p ring.Partition) bool {
+	m := d.holderOf(p)
 	return m != nil && m.lost.Load() == 0
 }
 

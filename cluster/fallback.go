@@ -1,8 +1,8 @@
 package cluster
 
 import (
-	"context"
-	"errors"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -21,45 +21,9 @@ type fallback struct {
 	charges  chan struct{}     // signaled when shares may have new charges for holders
 }
 
-const (
-	// shareWait is how long a check of one limit may wait for this node's share to have a token. That is less than it has already
-	// waited for the holder.
-	shareWait = 20 * time.Millisecond
-
-	// minLostRetry is the shortest RetryAfter of a denial that lasts until a holder answers again. The longest is share.MaxRetry.
-	minLostRetry = time.Second
-)
-
-// decideNow decides on req, whose key is in p, without waiting.
-func (f *fallback) decideNow(p ring.Partition, req *bucket.Request) bucket.Decision {
-	d := f.applyRule(p, req)
-	f.markDegraded(&d)
-	return d
-}
-
-// errHolderBack is the error of decideSoon if the holder answers again, or has been replaced.
-var errHolderBack = errors.New("the holder answers again")
-
-// decideSoon is decideNow for a check that can wait for up to shareWait. A share is empty at the moment of the loss, and usually
-// has a token a few milliseconds later. If a holder answers again by then, and the given deadline has not passed, decideSoon
-// returns errHolderBack, so that the caller asks that holder.
-func (f *fallback) decideSoon(ctx context.Context, p ring.Partition, req *bucket.Request, until bucket.Instant) (bucket.Decision, error) {
-	d := f.applyRule(p, req)
-	if !d.Allowed && req.OnLost == bucket.Share && d.RetryAfter <= shareWait && hasTime(ctx, 2*d.RetryAfter) && f.sleep(ctx, d.RetryAfter) == nil {
-		if f.answersFor(p) && f.now() < until {
-			return bucket.Decision{}, errHolderBack
-		}
-		d = f.applyRule(p, req)
-	}
-	f.markDegraded(&d)
-	return d, nil
-}
-
-// hasTime reports whether ctx lasts for at least d.
-func hasTime(ctx context.Context, d time.Duration) bool {
-	end, ok := ctx.Deadline()
-	return !ok || time.Until(end) > d
-}
+// minLostRetry is the RetryAfter of an undecided request, and the shortest one of a denial that lasts until a holder answers again.
+// The longest is share.MaxRetry.
+const minLostRetry = time.Second
 
 // applyRule decides on req by its OnLost rule.
 func (f *fallback) applyRule(p ring.Partition, req *bucket.Request) bucket.Decision {
@@ -73,7 +37,7 @@ func (f *fallback) applyRule(p ring.Partition, req *bucket.Request) bucket.Decis
 	case bucket.Share:
 		d = f.takeShare(now, lost, p, req)
 	}
-	if !d.Allowed && d.RetryAfter == 0 {
+	if !d.Allowed && (d.RetryAfter == 0 || d.RetryAfter > share.MaxRetry) { // the holder may be back long before the share has the tokens
 		d.RetryAfter = retryAfterLoss(now.Sub(lost))
 	}
 	return d
@@ -105,4 +69,86 @@ func (f *fallback) markDegraded(d *bucket.Decision) {
 	d.Degraded, d.Source, d.Node = true, bucket.FromDegraded, string(f.name)
 	f.outcomes.Add(d.Allowed)
 	signal(f.charges)
+}
+
+// chargeOnce waits in the background for the late answer to g, whose requests the OnLost rules have admitted. If the member has
+// charged them, the shares do not. Until then the member gets no charges. It recognizes requests with an ID by itself.
+func (j *jointCheck) chargeOnce(g *group) {
+	var shared []bucket.Request
+	for _, k := range g.reqs {
+		if r := &j.reqs[k]; r.OnLost == bucket.Share && r.ID == "" && r.Cost > 0 {
+			shared = append(shared, bucket.Request{Key: strings.Clone(r.Key), Cost: r.Cost})
+		}
+	}
+	if len(shared) == 0 {
+		return
+	}
+	f, m, a := &j.fallback, g.m, g.ask
+	m.abandoned.Add(1)
+	f.spawn(func() {
+		if <-a.Finished(); a.Err == nil && a.Answer.Status == Decided && isAllAllowed(a.Checks) {
+			for i := range shared {
+				f.shares.Uncharge(shared[i].Key, shared[i].Cost)
+			}
+		}
+		m.abandoned.Add(-1)
+		signal(f.chargeNow)
+	})
+}
+
+// isChargeable reports whether this node knows the holder of p, and may send it the charges of shares.
+func (f *fallback) isChargeable(p ring.Partition) bool {
+	m := f.holderOf(p)
+	return m != nil && m.lost.Load() == 0 && m.abandoned.Load() == 0
+}
+
+// admitLate reports whether the OnLost rules allow all requests that no holder has allowed, and takes their tokens if so. A rule
+// applies only once its holder is late, or if this node is cut off from the majority.
+func (j *jointCheck) admitLate(isCutOff bool) bool {
+	isLate := isCutOff || j.now() >= j.search.movingUntil
+	var late []int
+	j.refusal = bucket.Decision{}
+	for i := range j.groups {
+		switch g := &j.groups[i]; {
+		case g.state == stateTaken:
+		case g.isDoubted, g.state == stateUnreplicated, !g.isSilent && !isLate:
+			return false
+		default:
+			late = append(late, g.reqs...)
+		}
+	}
+	for n, k := range late {
+		if j.decisions[k] = j.fallback.applyRule(j.partition(k), &j.reqs[k]); !j.decisions[k].Allowed {
+			for _, k := range late[:n] {
+				j.fallback.shares.Refund(&j.reqs[k])
+			}
+			j.refused, j.refusal = k, j.decisions[k]
+			return false
+		}
+	}
+	for i := range j.groups {
+		if g := &j.groups[i]; g.state == stateAsked {
+			g.endTrace(Decided, ErrPeerSilent)
+			j.chargeOnce(g)
+		}
+	}
+	for _, k := range late {
+		j.fallback.markDegraded(&j.decisions[k])
+	}
+	return true
+}
+
+// refuse denies a request for which the check has waited in vain, after all tokens were given back. If this node is cut off from
+// the majority, the denial is that of the request's OnLost rule. Otherwise it is undecided.
+func (j *jointCheck) refuse(isCutOff bool) {
+	i := slices.IndexFunc(j.groups, func(g group) bool { return g.state != stateTaken })
+	k, d := j.groups[i].reqs[0], bucket.Decision{Undecided: true, RetryAfter: minLostRetry}
+	if j.refusal.RetryAfter > 0 {
+		k = j.refused
+	}
+	if isCutOff && j.refusal.RetryAfter > 0 {
+		d = j.refusal
+	}
+	j.decisions[k] = d
+	j.fallback.markDegraded(&j.decisions[k])
 }

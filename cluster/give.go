@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
@@ -17,7 +16,7 @@ import (
 // A caller of GiveBack can get as many tokens as it likes, so a program should not offer it to its clients. This project's
 // network APIs offer it only where their users expect such an operation.
 //
-// Only the holder can give tokens back, and no OnLost rule applies. If the holder cannot be reached within half a second, the
+// Only the holder can give tokens back, and no OnLost rule applies. If the holder cannot be reached within Config.HolderWait, the
 // error wraps ErrPeerLost or another error of the Transport, and the tokens may or may not have been given back. A call with an
 // ID can be repeated, and gives the tokens back only once. If the Durability is Sync and no replica is made in time, the Decision
 // is Degraded: the tokens are back, but may be lost if the holder dies soon. Other errors wrap ErrNotReady, ErrOld, an error of
@@ -45,7 +44,7 @@ func (c *checker) giveOrDrain(ctx context.Context, op Op, r *bucket.Request) (d 
 		return d, err
 	}
 	p := v.table.Partition(ring.Hash(r.Key))
-	for s := c.newSearch(ctx); ; {
+	for s := c.searchAt(ctx, c.now()); ; {
 		a := c.newAsk(op)
 		a.Checks = append(a.Checks, Check{Partition: p, Request: *r})
 		err := c.askHolder(ctx, a, p, &s)
@@ -67,11 +66,8 @@ func (c *checker) giveOrDrain(ctx context.Context, op Op, r *bucket.Request) (d 
 		if d, err = c.giveOrDrainHere(ctx, op, p, r, &s); !errors.Is(err, bucket.ErrMoved) {
 			return d, err
 		}
-		if !c.pauseBriefly(ctx, s.movingUntil) {
-			if ctx.Err() != nil {
-				return bucket.Decision{}, ctx.Err()
-			}
-			return bucket.Decision{}, fmt.Errorf("%w: partition %d moves", ErrPeerLost, p)
+		if !c.awaitHolder(ctx, &s) {
+			return bucket.Decision{}, noHolderError(ctx, p, nil)
 		}
 	}
 }
@@ -91,7 +87,7 @@ func (c *checker) giveOrDrainHere(ctx context.Context, op Op, p ring.Partition, 
 	}
 	d.Node = string(c.name)
 	if needsReplica(op, r, &d) {
-		c.holder.replicateAll(ctx, []replica{{part: p, op: op, req: r, d: &d, end: s.movingUntil}})
+		c.holder.replicateAll(ctx, []replica{{part: p, op: op, req: r, d: &d, end: min(now+bucket.Instant(c.slowWait()), s.until)}})
 	}
 	return d, nil
 }

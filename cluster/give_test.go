@@ -206,14 +206,14 @@ func TestRemoteErrors(t *testing.T) {
 	})
 }
 
-// If no holder answers, nothing is given back, and the caller gets an error.
+// If no holder answers before the deadline, nothing is given back, and the caller gets an error.
 func TestGiveBackLost(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		key, l := c.KeyAt("b", "key"), limit(t, "quota 10 per day")
 		c.Freeze("b")
 		began := time.Now()
-		_, err := c.Node("a").GiveBack(context.Background(), bucket.Request{Key: key, Limit: l, Cost: 1})
+		_, err := c.Node("a").GiveBack(hurried(t), bucket.Request{Key: key, Limit: l, Cost: 1})
 		if !errors.Is(err, cluster.ErrPeerSilent) && !errors.Is(err, cluster.ErrPeerLost) {
 			t.Errorf("GiveBack = %v, want ErrPeerSilent", err)
 		}

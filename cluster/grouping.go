@@ -7,14 +7,22 @@ import (
 
 // A group is the requests of a jointCheck that one member decides on.
 type group struct {
-	to    int                             // index of the member in the view
-	only  int                             // the partition of all its requests, or anyPartition
-	hold  uint64                          // identifies the tokens that the group takes, for a refund; 0 if no refund can be needed
-	reqs  []int                           // indexes into jointCheck.reqs
-	ask   *Ask                            // nil for this node's own group
-	onEnd func(s AnswerStatus, err error) // the function that Config.Trace returned, or nil
-	state groupState
-	isOld bool // the member's process has exited, but its heir may have a replica of the charge
+	m        *member     // nil if this node knows no holder that decides
+	previous ring.Member // the member that was asked before m, or ""
+	only     int         // the partition of all its requests, or anyPartition
+	reqs     []int       // indexes into jointCheck.reqs
+	hold     uint64      // identifies the tokens that the group has taken, for a refund; 0 if no refund can be needed
+	state    groupState
+
+	isSilent     bool // the member is late or cannot be reached, so OnLost may admit the requests
+	isRedirected bool // this node has learned of another holder
+	isDoubted    bool // the holder has answered with a ticket: see held.go
+
+	// These fields are only used in the groups of other members.
+	ask        *Ask
+	sent       bucket.Instant
+	isFinished bool                            // the ask is done
+	onEnd      func(s AnswerStatus, err error) // the function that Config.Trace returned, or nil
 
 	// These fields are only used in this node's own group.
 	holds      []bucket.Hold
@@ -25,81 +33,114 @@ type group struct {
 // anyPartition marks a group that may have requests of several partitions.
 const anyPartition = -1
 
-// A groupState is the outcome of a group.
+// A groupState is the progress of a group.
 type groupState uint8
 
 const (
-	stateUnknown groupState = iota // there is no answer
-	stateMoved                     // the member is not the holder: nothing was taken
-	stateDenied                    // denied: either nothing was taken, or the replica was late
+	stateNew          groupState = iota // the member is about to be asked
+	stateAsked                          // the answer, or the replica of this node's own group, is outstanding
+	stateOpen                           // nothing is decided or taken; the next round puts the requests into new groups
+	stateUnreplicated                   // the tokens are taken, but the heir was late
+	stateDenied                         // nothing is taken
 	stateTaken
 )
 
-// newJointCheck groups reqs by holder, as far as c knows the holders. Requests that leases allow are in no group.
-//
-// A member decides on a group only if it holds all of its partitions. So in the last attempt each partition has a group of its
-// own. Otherwise OnLost would decide on keys that have a holder, only because they share a group with a key that has none.
-func newJointCheck(c *checker, v *view, reqs []bucket.Request, isLast bool) *jointCheck {
-	j, ok := c.joints.Get().(*jointCheck)
-	if !ok {
-		j = new(jointCheck)
+// regroup puts the open requests into new groups, by their holders as far as this node knows them. In the first round of an
+// attempt all requests are open, except for those that leases allow.
+func (j *jointCheck) regroup() {
+	if len(j.groups) == 0 {
+		for i := range j.reqs {
+			h := ring.Hash(j.reqs[i].Key)
+			if j.core.Holds(j.v.table.Partition(h)) || !j.spendLease(i, h) {
+				j.place(i, "")
+			}
+		}
+		return
 	}
-	j.checker, j.v, j.reqs, j.isLast, j.decisions = c, v, reqs, isLast, make(bucket.Decisions, len(reqs))
-	isSync, reserves := false, false
-	for i := range reqs {
-		h := ring.Hash(reqs[i].Key)
-		p := v.table.Partition(h)
-		to := c.holderIndex(v, p)
-		isSync, reserves = isSync || reqs[i].Durability == bucket.Sync, reserves || reqs[i].Reserve > 0
-		if to != v.self && j.spendLease(i, h) {
+	old := j.groups
+	j.groups = make([]group, 0, len(old))
+	for i := range old {
+		g := &old[i]
+		if g.state != stateOpen {
+			j.groups = append(j.groups, *g)
 			continue
 		}
-		g := j.groupOf(to, p)
-		g.reqs = append(g.reqs, i)
-	}
-	// Even a single holder may have to give tokens back, because its answer or its replica may come after OnLost has denied the check.
-	isAllHere := len(j.groups) == 1 && j.groups[0].to == v.self
-	if reserves || len(reqs) > 1 && (isSync || !isAllHere) {
-		for i := range j.groups {
-			j.groups[i].hold = c.lastHold.Add(1)
+		var previous ring.Member
+		if g.m != nil {
+			previous = g.m.ID
 		}
+		for _, k := range g.reqs {
+			j.place(k, previous)
+		}
+		j.clearGroup(g)
 	}
-	return j
 }
 
-// release releases the asks of all groups, which must be done, and keeps j's memory for another check. The decisions stay valid.
-func (j *jointCheck) release() {
-	for i := range j.groups {
-		g := &j.groups[i]
-		if g.ask != nil {
-			j.releaseAsk(g.ask)
-		}
-		*g = group{reqs: g.reqs[:0]}
-	}
-	c := j.checker
-	*j = jointCheck{groups: j.groups[:0]}
-	c.joints.Put(j)
-}
-
-// groupOf returns the group for a request of the partition p, and adds one if there is none. The argument to is the index of p's
-// holder. The partitions that this node holds are in one group, even in the last attempt.
-func (j *jointCheck) groupOf(to int, p ring.Partition) *group {
-	want := group{to: to, only: anyPartition}
+// place adds request i to the new group of its holder. The partitions that this node holds are in one group, and so are those
+// without a holder.
+func (j *jointCheck) place(i int, previous ring.Member) {
+	p := j.partition(i)
+	holder, _ := j.core.Route(p)
+	want := group{m: j.v.member(holder), previous: previous, only: anyPartition}
 	switch {
-	case !j.isLast:
-	case to != j.v.self:
+	case want.m == nil || want.m.peer == nil && !j.core.Holds(p):
+		want.m, want.state = nil, stateOpen
+	case want.m.peer != nil && j.isApart:
 		want.only = int(p)
-	case !j.core.Holds(p):
-		want.only, want.state = int(p), stateMoved
 	}
-	for i := range j.groups {
-		if g := &j.groups[i]; g.to == want.to && g.only == want.only {
-			return g
+	for k := range j.groups {
+		if g := &j.groups[k]; g.m == want.m && g.only == want.only && g.state == want.state {
+			g.reqs = append(g.reqs, i)
+			return
 		}
 	}
 	if n := len(j.groups); n < cap(j.groups) {
-		want.reqs = j.groups[:n+1][n].reqs // empty: see release
+		want.reqs = j.groups[:n+1][n].reqs // empty: see clearGroup
 	}
+	want.reqs = append(want.reqs, i)
 	j.groups = append(j.groups, want)
-	return &j.groups[len(j.groups)-1]
+}
+
+// clearGroup releases what g has, and empties it. Its tokens must be given back or kept.
+func (j *jointCheck) clearGroup(g *group) {
+	j.closeHold(g)
+	if g.isFinished {
+		j.releaseAsk(g.ask)
+	}
+	*g = group{reqs: g.reqs[:0]}
+}
+
+// openHold gives g a hold, under which its tokens can be given back.
+func (j *jointCheck) openHold(g *group) {
+	g.hold = j.lastHold.Add(1)
+	j.holder.openHolds.add(g.hold, j.reqs)
+}
+
+// closeHold ends the hold of g, if it has one. Its tokens are spent or given back, or a refund for them is queued.
+func (j *jointCheck) closeHold(g *group) {
+	if g.hold != 0 {
+		j.holder.openHolds.remove(g.hold)
+		g.hold = 0
+	}
+}
+
+// endTrace calls the function that Config.Trace returned for g's ask, once.
+func (g *group) endTrace(s AnswerStatus, err error) {
+	if g.onEnd != nil {
+		g.onEnd(s, err)
+		g.onEnd = nil
+	}
+}
+
+// appendChecks appends the checks of g to the given slice.
+func (j *jointCheck) appendChecks(to []Check, g *group) []Check {
+	for _, i := range g.reqs {
+		to = append(to, Check{Partition: j.partition(i), Request: j.reqs[i]})
+	}
+	return to
+}
+
+// partition returns the partition of request i.
+func (j *jointCheck) partition(i int) ring.Partition {
+	return j.v.table.Partition(ring.Hash(j.reqs[i].Key))
 }

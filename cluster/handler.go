@@ -76,7 +76,7 @@ func (h *holder) prefetch(asks []Ask) {
 func countTakes(asks []Ask) (c telemetry.Count) {
 	for i := range asks {
 		a := &asks[i]
-		if a.Op != OpTake || a.Answer.Status != Decided {
+		if a.Op != OpTake || a.Answer.Status != Decided || a.Answer.Ticket != 0 && !isAllAllowed(a.Checks) {
 			continue
 		}
 		for k := range a.Checks {
@@ -98,11 +98,12 @@ func (h *holder) replicateAnswers(asks []Ask) {
 		if a.Answer.Status != Decided {
 			continue
 		}
+		isTaken := a.Op != OpTake || isAllAllowed(a.Checks)
 		for k := range a.Checks {
 			c := &a.Checks[k]
 			switch a.Op {
 			case OpTake, OpGive, OpDrain:
-				if needsReplica(a.Op, &c.Request, &c.Decision) {
+				if isTaken && needsReplica(a.Op, &c.Request, &c.Decision) {
 					all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: &c.Decision, end: h.replicaDeadline(a)})
 				}
 			case OpSettle:
@@ -117,9 +118,19 @@ func (h *holder) replicateAnswers(asks []Ask) {
 	}
 }
 
+// isAllAllowed reports whether the decisions on all the given checks allow them.
+func isAllAllowed(checks []Check) bool {
+	for i := range checks {
+		if !checks[i].Decision.Allowed {
+			return false
+		}
+	}
+	return true
+}
+
 // replicaDeadline returns until when the answer to the given ask may wait for replicas.
 func (h *holder) replicaDeadline(a *Ask) bucket.Instant {
-	return h.now() + bucket.Instant(min(max(h.config.PeerWait, moveWait), a.Wait-a.Wait/8))
+	return h.now() + bucket.Instant(min(h.slowWait(), a.Wait-a.Wait/8))
 }
 
 // settlementOf returns the settlement that r, a request of an OpSettle, stands for.
@@ -139,6 +150,12 @@ func (h *holder) answerAsk(now bucket.Instant, v *view, from ring.Member, a *Ask
 			h.denials.forget(h.now(), a.Checks[i].Request.Key)
 		}
 		a.Answer.Status, a.Answer.Holder = Decided, h.name
+		return
+	}
+	if a.Op == OpInquire {
+		if a.Answer.Status, a.Answer.Holder = Decided, h.name; h.mayRefund(a.Checks[0].Request.Key, a.Hold) {
+			a.Answer.Held = 1
+		}
 		return
 	}
 	if a.Op == OpCollect {

@@ -16,17 +16,28 @@ import (
 // A holder decides on the keys that this node holds, for its own callers and for other nodes.
 type holder struct {
 	*asker
-	denials  *denials
-	fallback *fallback
-	taken    taken
-	deniedTo deniedTo
-	given    atomic.Uint64 // counts how often a bucket was given tokens other than by refill
-	batches  sync.Pool     // of *localBatch
+	denials   *denials
+	fallback  *fallback
+	refunds   *refunds
+	taken     taken
+	held      heldTokens
+	openHolds openHolds // of this node's own checks
+	deniedTo  deniedTo
+	given     atomic.Uint64 // counts how often a bucket was given tokens other than by refill
+	batches   sync.Pool     // of *localBatch
 }
 
 // needsReplica reports whether the answer to r has to wait for a replica. d is the decision of the operation op on r.
 func needsReplica(op Op, r *bucket.Request, d *bucket.Decision) bool {
 	return r.Durability == bucket.Sync && (d.Allowed || op == OpDrain) && r.Cost > 0
+}
+
+// errUncertain is the error for a denial that is not certain, because other checks hold the missing tokens: see held.go.
+var errUncertain = errors.New("other checks hold the missing tokens")
+
+// mustSearch reports whether err, the result of a take in this node's own store, means that the request has to go the long way.
+func mustSearch(err error) bool {
+	return errors.Is(err, bucket.ErrMoved) || errors.Is(err, errUncertain)
 }
 
 // batchSize is the largest number of requests that takeAllHere decides on.
@@ -47,7 +58,7 @@ func (h *holder) newBatch() *localBatch {
 }
 
 // takeAllHere decides on reqs if this node holds all of their keys, none needs a replica, and no limit is DenyAll. Otherwise, or
-// if a partition has just moved, it returns nil and takes nothing. The caller need not check reqs, because the store does. It
+// if a partition has just moved or a denial is not certain, it returns nil and takes nothing. The caller need not check reqs, because the store does. It
 // is much cheaper than a jointCheck: see BenchmarkAllHere.
 func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
 	v := h.view.Load()
@@ -72,6 +83,9 @@ func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
 		items[i] = bucket.Item{Partition: int(parts[i]), Request: &b.reqs[i]}
 	}
 	_, err := h.store.TakeAll(now, items, false)
+	if err == nil && h.ticketForAll(now, items, 0) != 0 {
+		err = errUncertain
+	}
 	ds := make(bucket.Decisions, len(reqs))
 	for i := range items {
 		ds[i] = items[i].Decision
@@ -81,7 +95,7 @@ func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
 	clear(b.reqs[:len(reqs)])
 	h.batches.Put(b)
 	switch {
-	case errors.Is(err, bucket.ErrMoved):
+	case mustSearch(err):
 		return nil, nil
 	case err != nil:
 		return nil, err
@@ -118,7 +132,11 @@ var errRefunded = errors.New("the take was given back before it came")
 func (h *holder) takeFor(now bucket.Instant, id takenID, a *Ask) error {
 	if len(a.Checks) == 1 && id.hold == 0 {
 		c := &a.Checks[0]
-		return h.store.TakeInto(now, int(c.Partition), &c.Request, &c.Decision)
+		err := h.store.TakeInto(now, int(c.Partition), &c.Request, &c.Decision)
+		if d := &c.Decision; err == nil && (!d.Allowed || d.Remaining < c.Request.Cost) { // an allowed request may lead to a cached denial
+			a.Answer.Ticket = h.ticketFor(now, c.Partition, &c.Request, &c.Decision, a.Ticket)
+		}
+		return err
 	}
 	if id.hold != 0 && h.taken.isRefunded(id) {
 		return errRefunded
@@ -129,13 +147,14 @@ func (h *holder) takeFor(now bucket.Instant, id takenID, a *Ask) error {
 		clear(b.items[:min(len(items), batchSize)])
 		h.batches.Put(b)
 	}()
-	holds, err := h.store.TakeFor(now, items, attemptOf(id.from, id.hold))
+	holds, err := h.takeHeld(now, id, items)
 	if err != nil {
 		return err
 	}
 	for i := range items {
 		a.Checks[i].Decision = items[i].Decision
 	}
+	a.Answer.Ticket = h.ticketForAll(now, items, a.Ticket)
 	if len(holds) > 0 && !h.taken.add(now, id, holds) {
 		h.refundHere(now, attemptOf(id.from, id.hold), a.Checks, holds)
 		return errRefunded
@@ -179,6 +198,7 @@ func (h *holder) refundHere(now bucket.Instant, by bucket.Attempt, checks []Chec
 		}
 	}
 	h.given.Add(1)
+	h.held.onRefund(h.now(), checks)
 	for i := range checks {
 		if c := &checks[i]; h.deniedTo.has(now, c.Request.Key) {
 			h.forgetDenials(c.Partition, c.Request.Key)
@@ -273,10 +293,10 @@ func (h *holder) forgetDenials(p ring.Partition, key string) (dropped <-chan str
 	return done
 }
 
-// awaitDropped waits until all members have dropped their denials, for Config.PeerWait at most. The channels come from
+// awaitDropped waits until all members have dropped their denials, for Config.PeerWait and some round trips at most. The channels come from
 // forgetDenials.
 func (h *holder) awaitDropped(ctx context.Context, all ...<-chan struct{}) {
-	end := time.NewTimer(h.config.PeerWait)
+	end := time.NewTimer(min(h.config.PeerWait+h.view.Load().longestLag(), h.slowWait()))
 	defer end.Stop()
 	for _, dropped := range all {
 		for range cap(dropped) {

@@ -21,7 +21,7 @@ func TestUnkeptSlotIsFree(t *testing.T) {
 				r := bucket.Request{Key: key, Limit: l, Cost: 1, ID: "1", Reserve: time.Minute, OnLost: bucket.Deny, Durability: bucket.Sync}
 				time.Sleep(time.Second) // until the heir has all replicas
 				c.Net.SetLatency(400 * time.Millisecond)
-				if d, err := c.Node(at).Check(t.Context(), r); err != nil || d.Allowed {
+				if d, err := c.Node(at).Check(hurried(t), r); err != nil || d.Allowed {
 					t.Fatalf("%+v, %v; want it refused", d, err)
 				}
 				c.Net.SetLatency(time.Millisecond)
@@ -50,7 +50,7 @@ func TestSlotSurvivesLateRenewal(t *testing.T) {
 				key := c.KeyAt("a", "slots")
 				check := func(id string, want bool) {
 					t.Helper()
-					if d, err := c.Node(at).Check(t.Context(), reserveSlot(t, key, id)); err != nil || d.Allowed != want {
+					if d, err := c.Node(at).Check(hurried(t), reserveSlot(t, key, id)); err != nil || d.Allowed != want {
 						t.Errorf("request %s: %+v, %v; want it allowed: %t", id, d, err, want)
 					}
 				}
@@ -59,7 +59,7 @@ func TestSlotSurvivesLateRenewal(t *testing.T) {
 				check("1", true)
 				c.Net.SetLatency(400 * time.Millisecond)
 				check("1", false)
-				if s, err := c.Node(at).Settle(t.Context(), bucket.Settlement{Key: key, ID: "1", Renew: time.Minute}); (err == nil) != (at == "a") {
+				if s, err := c.Node(at).Settle(hurried(t), bucket.Settlement{Key: key, ID: "1", Renew: time.Minute}); (err == nil) != (at == "a") {
 					t.Errorf("renewed by Settle: %+v, %v; want an answer of the holder alone", s, err)
 				}
 				c.Net.SetLatency(time.Millisecond)
@@ -88,7 +88,7 @@ func TestLateHeirOfOneOfSeveral(t *testing.T) {
 				}
 				time.Sleep(time.Second) // as above
 				c.Net.SetLatency(400 * time.Millisecond)
-				if ds, err := c.Node(at).CheckAll(t.Context(), reqs); err != nil || ds.Allowed() {
+				if ds, err := c.Node(at).CheckAll(hurried(t), reqs); err != nil || ds.Allowed() {
 					t.Fatalf("%+v, %v; want it refused", ds, err)
 				}
 				c.Net.SetLatency(time.Millisecond)
@@ -118,7 +118,7 @@ func TestSettleAgainAfterLateHolder(t *testing.T) {
 			all = append(all, bucket.Settlement{Key: key, ID: "1"})
 		}
 		c.Net.SetLatency(400 * time.Millisecond)
-		if s, err := c.Node("b").Settle(t.Context(), all...); !errors.Is(err, cluster.ErrPeerLost) || s[0].Known || !s[1].Known || s[2].Known {
+		if s, err := c.Node("b").Settle(hurried(t), all...); !errors.Is(err, cluster.ErrPeerLost) || s[0].Known || !s[1].Known || s[2].Known {
 			t.Errorf("Settle while a is late: %+v, %v; want the answer of b alone", s, err)
 		}
 		c.Net.SetLatency(time.Millisecond)

@@ -188,7 +188,7 @@ func (h *holder) replicateLoan(p ring.Partition, r *bucket.Request, ln bucket.Le
 		h.store.Lent(int(p), key, &ln)
 		return
 	}
-	c := replica{part: p, req: &bucket.Request{Key: key}, end: h.now() + bucket.Instant(h.config.PeerWait)}
+	c := replica{part: p, req: &bucket.Request{Key: key}, end: h.now() + bucket.Instant(h.slowWait())}
 	if !h.sendReplica(&c) { // there is no heir
 		h.store.Lent(int(p), key, &ln)
 		return

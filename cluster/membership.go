@@ -213,6 +213,7 @@ func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) e
 	m.stepCore(func(c *core.Core, now bucket.Instant) { c.View(now, v.forCore()) })
 	m.followed.Store(v)
 	closeUnused(old, v)
+	m.waiters.wake()
 	m.log.Info("members changed", append([]any{"member_count", len(v.members), "took", time.Since(began)}, old.changes(v)...)...)
 	return nil
 }
@@ -264,7 +265,7 @@ func (m *membership) newView(old *view, members []gossip.Member) (*view, error) 
 // connectMember returns the member for a description from gossip. It reuses the old view's connection if that leads to the same
 // run, and makes a new one otherwise.
 func (m *membership) connectMember(old *view, is gossip.Member) *member {
-	made := &member{Member: is, chargeNow: m.chargeNow}
+	made := &member{Member: is, driver: &m.driver}
 	if old != nil {
 		if was := old.member(is.ID); was != nil && was.Boot == is.Boot && was.Member.Peer == is.Peer {
 			if was.Member == is {

@@ -2,14 +2,14 @@
 // each check to that holder.
 //
 // If a Node holds the partition of a key, it decides on the key in its own memory. For all other keys it asks the holder. If the
-// holder does not answer within Config.PeerWait, the request's OnLost rule decides. A node repeats the denials of a holder until
+// holder is late, the request's OnLost rule may admit it, and otherwise it waits. A node repeats the denials of a holder until
 // they expire, and spends tokens that holders lend to it, so that a hot key costs its holder almost nothing. Nodes with
 // RoleGateway hold nothing and ask for all keys. Partitions move with their buckets when nodes join and leave; package core has
 // the rules.
 //
 // # Where things are
 //
-// A check goes through check.go, asker.go and, at the holder, handler.go and holder.go. The rest is in these packages:
+// A check goes through check.go, attempt.go and, at the holder, handler.go and holder.go. The rest is in these packages:
 //
 //	protocol   what nodes ask each other, and the interface of a transport
 //	core       which partitions a node holds, and how they move; it does no I/O
@@ -120,6 +120,7 @@ func (n *Node) connectParts(builder *ring.Builder) {
 	n.fallback.asker, n.fallback.shares, n.fallback.charges = &n.asker, share.New(n.base, maxKeys), make(chan struct{}, 1)
 	n.holder.asker, n.holder.denials, n.holder.fallback = &n.asker, &n.denials, &n.fallback
 	n.holder.taken.init()
+	n.holder.refunds = &n.refunds
 	n.charger.holder, n.charger.shares = &n.holder, n.fallback.shares
 	n.onTakeovers = n.charger.onTakeovers
 	n.refunds.holder, n.refunds.wake = &n.holder, make(chan struct{}, 1)
@@ -329,6 +330,7 @@ func (n *Node) sweep(now bucket.Instant) {
 	n.replicas.Sweep(now, each)
 	n.fallback.shares.Sweep(now, func(p ring.Partition) bucket.Instant { return n.lostSince(now, p) })
 	n.holder.taken.sweep(now)
+	n.holder.held.sweep(now)
 	n.refunds.review(now, bucket.Instant(n.silence.Load()), n.core.Route)
 	n.hot.Update(now, n.store)
 	n.watches.Sweep(now)

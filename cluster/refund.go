@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -54,7 +55,7 @@ type refunds struct {
 	mu        sync.Mutex
 	queue     []refund             // the oldest first; guarded by mu
 	confirmed [maxReviews][]refund // by their number of reviews, the oldest first; guarded by mu
-	sending   int                  // refunds that are being sent, and are in no queue; guarded by mu
+	sending   []refund             // a copy of the refunds that are being sent, and are in no queue; guarded by mu
 	failures  uint64               // refunds that were given up; guarded by mu
 }
 
@@ -148,7 +149,7 @@ func (q *refunds) nextBatch(now bucket.Instant) (batch []refund) {
 	if len(q.queue) == 0 {
 		q.queue = nil
 	}
-	q.sending = len(batch)
+	q.sending = slices.Clone(batch)
 	return batch
 }
 
@@ -157,14 +158,28 @@ func (q *refunds) requeue(batch []refund) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.queue = append(q.queue, batch...)
-	q.sending = 0
+	q.sending = nil
 }
 
 // areDone reports whether no refund is left.
 func (q *refunds) areDone() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.queue)+q.sending == 0
+	return len(q.queue)+len(q.sending) == 0
+}
+
+// has reports whether a refund of key is not confirmed yet, whose hold is at most the given one.
+func (q *refunds) has(key string, upTo uint64) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, list := range [...][]refund{q.queue, q.sending} {
+		for i := range list {
+			if r := &list[i]; r.hold <= upTo && r.check.Request.Key == key {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // countFailures returns how many refunds were given up.
@@ -190,7 +205,7 @@ func (q *refunds) run(ctx context.Context) error {
 		}
 		left := q.sendBatch(ctx, batch)
 		q.requeue(left)
-		if pause = min(2*pause, maxRefundPause); len(left) < len(batch) {
+		if pause = min(2*pause, maxRefundPause); 2*len(left) <= len(batch) { // most were confirmed, so the holders keep up
 			pause = minRefundPause
 		}
 		if err := q.sleep(ctx, pause); err != nil {
@@ -243,7 +258,7 @@ func (q *refunds) onRefundAnswer(m *member, a *Ask) bool {
 		}
 		return errors.Is(a.Err, ErrAskInvalid)
 	case a.Answer.Status == NotHolder:
-		q.onNotHolder(m.ID, a)
+		q.onNotHolder(m.ID, a, "")
 		return false
 	}
 	m.onAnswer()

@@ -48,14 +48,14 @@ func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlemen
 	return append(all, replica{part: p, op: OpSettle, req: &bucket.Request{Key: s.Key}, d: new(bucket.Decision), end: end})
 }
 
-// replicateAll sends all replicas, and then waits until the heirs have them. If a replica does not arrive, the request is
-// answered by its OnLost rule. Its tokens stay taken, so that no request is admitted twice.
+// replicateAll sends all replicas, and then waits until the heirs have them. If a replica does not arrive, the request's
+// answer is degraded: see onNoReplica.
 //
 // The heir's process may have exited, and then there will soon be another heir. Or the heir may not know yet that it is one. In
 // these cases replicateAll sends the replica again, until heirWait after the loss, or until moveWait has passed. It overwrites
 // the given slice.
 func (h *holder) replicateAll(ctx context.Context, all []replica) {
-	fresh := h.now() + bucket.Instant(max(h.config.PeerWait, moveWait))
+	fresh := h.now() + bucket.Instant(h.slowWait())
 	for {
 		sent := all[:0]
 		for _, c := range all {
@@ -87,23 +87,14 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 	}
 }
 
-// replicateOne is replicateAll for one request. It returns the answer, which is d if the replica has arrived. The search s limits
-// the wait; if it is nil, a new search begins.
-func (h *holder) replicateOne(ctx context.Context, p ring.Partition, req bucket.Request, d bucket.Decision, s *search) bucket.Decision {
-	if s == nil {
-		now := h.newSearch(ctx)
-		s = &now
-	}
-	h.replicateAll(ctx, []replica{{part: p, req: &req, d: &d, end: s.movingUntil}})
-	return d
-}
-
 // sendReplica sends the bucket of c, which this node holds, to its heir. It returns false if there is no heir. c.ask is nil if
 // the bucket could not be sent.
 func (h *holder) sendReplica(c *replica) (hasHeir bool) {
-	h.coreMu.Lock()
-	out, ok := h.core.Copy(h.now(), c.part, c.req.Key, c.requestID(), c.op == OpGive)
-	h.coreMu.Unlock()
+	var out core.Out
+	ok := withCore(&h.driver, func(n *core.Core) (ok bool) {
+		out, ok = n.Copy(h.now(), c.part, c.req.Key, c.requestID(), c.op == OpGive)
+		return ok
+	})
 	if !ok {
 		return false
 	}
@@ -117,12 +108,12 @@ func (h *holder) sendReplica(c *replica) (hasHeir bool) {
 		return true
 	}
 	c.ask = h.newAsk(OpTell)
-	c.ask.Body, c.ask.Wait = out.Msg.Append(nil), min(h.config.PeerWait, left)
+	c.ask.Body, c.ask.Wait, c.ask.Most = out.Msg.Append(nil), min(h.config.PeerWait, left), left
 	c.m.peer.Ask(c.ask)
 	return true
 }
 
-// awaitReplica waits until the heir has the replica, for Config.PeerWait at most, and reports whether it has. The second result
+// awaitReplica waits until the heir has the replica or is late, and reports whether it has. The second result
 // is true if a retry in a moment may succeed. That is the case if the heir's process has just exited. Until the given Instant,
 // two more cases count: the heir has just joined and does not know this node yet, or the partition has moved and the heir knows
 // another holder.
@@ -154,12 +145,15 @@ func (h *holder) awaitReplica(ctx context.Context, c *replica, fresh bucket.Inst
 	return hasArrived, !hasArrived && now < fresh
 }
 
-// onNoReplica marks the answer of c as degraded, because its replica did not arrive. If the operation is an OpTake, the OnLost
-// rule replaces the answer. The bucket keeps the change in both cases.
+// onNoReplica marks the answer of c as degraded, because its replica did not arrive. The bucket keeps the change. A take is denied
+// unless its OnLost rule is bucket.Allow. The asking node then gives the tokens back, and asks again.
 func (h *holder) onNoReplica(c *replica) {
-	if c.op == OpTake {
-		*c.d = h.fallback.decideNow(c.part, c.req)
-		return
+	switch {
+	case c.op != OpTake:
+		c.d.Degraded = true
+	case c.req.OnLost == bucket.Allow:
+		h.fallback.markDegraded(c.d)
+	default:
+		*c.d = bucket.Decision{Degraded: true, Source: bucket.FromDegraded, RetryAfter: minLostRetry, Node: string(h.name)}
 	}
-	c.d.Degraded = true
 }

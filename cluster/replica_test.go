@@ -110,8 +110,8 @@ func TestSyncKeepsItsDeadline(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		time.AfterFunc(10*time.Millisecond, cancel)
 		began := time.Now()
-		if d, err := n.Check(ctx, reqs[0]); err != nil || !d.Degraded || time.Since(began) != 10*time.Millisecond {
-			t.Errorf("Check = %+v, %v after %v, want it degraded when it is canceled, after 10ms", d, err, time.Since(began))
+		if d, err := n.Check(ctx, reqs[0]); !errors.Is(err, context.Canceled) || time.Since(began) != 10*time.Millisecond {
+			t.Errorf("Check = %+v, %v after %v, want it to end when it is canceled, after 10ms", d, err, time.Since(began))
 		}
 		time.Sleep(time.Second)
 	})
@@ -184,10 +184,11 @@ func TestNextHeirKeeps(t *testing.T) {
 	}
 }
 
-// A check does not wait for a holder that has been unreachable for long.
+// A check that on_lost admits does not wait for a holder that has been unreachable for long.
 func TestLostForLong(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, func(ring.Member, *Ask) error { return ErrPeerLost })
+		r.OnLost = bucket.Allow
 		check := func() time.Duration {
 			began := time.Now()
 			if d, err := n.Check(context.Background(), r); err != nil || !d.Degraded {
@@ -206,14 +207,14 @@ func TestLostForLong(t *testing.T) {
 	})
 }
 
-// If the process of a holder has exited, a check waits a total of heirWait for the heir. That holds for a check alone and with
-// others.
+// If the process of a holder has exited, a check waits heirWait for the heir before on_lost admits it. That holds for a check
+// alone and with others. A pause lasts for half of the time waited at most.
 func TestHeirOfExitedHolder(t *testing.T) {
 	refused := fmt.Errorf("%w: %w", ErrPeerLost, syscall.ECONNREFUSED)
 	for _, tt := range []struct {
 		comes    time.Duration
 		degraded bool
-	}{{heirWait / 2, false}, {heirWait * 3 / 4, false}, {heirWait + 10*time.Millisecond, true}} {
+	}{{heirWait / 2, false}, {heirWait * 3 / 4, false}, {heirWait * 3 / 2, true}} {
 		for _, together := range []bool{false, true} {
 			bubble.Test(t, func(t *testing.T) {
 				var began time.Time
@@ -223,7 +224,7 @@ func TestHeirOfExitedHolder(t *testing.T) {
 					}
 					return decided(a, to)
 				})
-				began = time.Now()
+				began, r.OnLost = time.Now(), bucket.Allow
 				ds := make(bucket.Decisions, 1)
 				var err error
 				if together {
@@ -231,8 +232,8 @@ func TestHeirOfExitedHolder(t *testing.T) {
 				} else {
 					ds[0], err = n.Check(context.Background(), r)
 				}
-				if took := time.Since(began); err != nil || ds[0].Degraded != tt.degraded || took > heirWait {
-					t.Errorf("heir after %v, together %v: %+v, %v after %v, want degraded %v within %v", tt.comes, together, ds[0], err, took, tt.degraded, heirWait)
+				if took := time.Since(began); err != nil || ds[0].Degraded != tt.degraded || took > min(tt.comes, heirWait)*3/2 {
+					t.Errorf("heir after %v, together %v: %+v, %v after %v, want degraded %v", tt.comes, together, ds[0], err, took, tt.degraded)
 				}
 				time.Sleep(time.Second)
 			})

@@ -2,8 +2,8 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -42,85 +42,99 @@ func TestSearchTimes(t *testing.T) {
 	})
 }
 
-// A member may be slow to answer that it is not the holder any more. The next member still has PeerWait to answer, but the whole
-// search takes at most half a second.
+// A member may be slow to answer that it is not the holder any more. The next member still has its full time to answer.
 func TestSlowRedirect(t *testing.T) {
-	for _, tt := range []struct {
-		takes    time.Duration
-		asked    int
-		wait     time.Duration // the Wait of the ask to the next member
-		degraded bool
-	}{
-		{200 * time.Millisecond, 2, 50 * time.Millisecond, false},
-		{480 * time.Millisecond, 2, 20 * time.Millisecond, false},
-		{moveWait, 1, 0, true},
-	} {
+	for _, takes := range []time.Duration{200 * time.Millisecond, 480 * time.Millisecond, moveWait} {
 		bubble.Test(t, func(t *testing.T) {
 			n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
 				if to == "c" {
-					if a.Wait != tt.wait || a.Most != moveWait-tt.takes {
-						t.Errorf("after %v the next one was given Wait %v and Most %v, want %v and %v", tt.takes, a.Wait, a.Most, tt.wait, moveWait-tt.takes)
+					if a.Wait != 50*time.Millisecond || a.Most != moveWait {
+						t.Errorf("after %v the next one was given Wait %v and Most %v, want 50ms and %v", takes, a.Wait, a.Most, moveWait)
 					}
 					return decided(a, to)
 				}
-				time.Sleep(tt.takes)
+				time.Sleep(takes)
 				a.Answer = Answer{Status: NotHolder, Holder: "c", Term: 9}
 				return nil
 			})
-			d, err := n.Check(context.Background(), r)
-			if err != nil || d.Degraded != tt.degraded || len(s.asked) != tt.asked {
-				t.Errorf("first answer after %v: Check = %+v, %v after asking %v, want degraded %v after %d asks", tt.takes, d, err, s.asked, tt.degraded, tt.asked)
+			r.OnLost = bucket.Allow
+			if d, err := n.Check(context.Background(), r); err != nil || d.Degraded || len(s.asked) != 2 {
+				t.Errorf("first answer after %v: Check = %+v, %v after asking %v, want the answer of c", takes, d, err, s.asked)
 			}
 		})
 	}
 }
 
-// All attempts at an all-or-nothing check together take at most half a second.
-func TestSlowAttempts(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		n, _, r := scriptedNode(t, func(ring.Member, *Ask) error { return nil })
-		script := n.config.Transport.(*scripted)
-		script.answer = func(to ring.Member, a *Ask) error {
-			if most := max(a.Wait, a.Most); most < 200*time.Millisecond {
-				time.Sleep(most)
-				return ErrPeerSilent
-			}
-			time.Sleep(200 * time.Millisecond)
-			a.Answer = Answer{Status: NotHolder, Holder: to, Term: 9}
-			return nil
+// A check that no holder decides on is undecided after HolderWait, or shortly before its deadline. It is told to come back in a
+// second, whatever its limit is. Its asks become rare while it waits.
+func TestUndecided(t *testing.T) {
+	for _, tt := range []struct{ deadline, took time.Duration }{{time.Hour, 5 * time.Second}, {time.Second, 875 * time.Millisecond}} {
+		for _, rule := range []bucket.OnLost{bucket.Share, bucket.Deny} {
+			bubble.Test(t, func(t *testing.T) {
+				n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+					a.Answer = Answer{Status: NotHolder, Holder: to, Term: 9}
+					return nil
+				})
+				r.Limit, r.OnLost = limitOf(t, "10/d"), rule
+				ctx, cancel := context.WithTimeout(context.Background(), tt.deadline)
+				defer cancel()
+				began := time.Now()
+				d, err := n.Check(ctx, r)
+				want := bucket.Decision{Degraded: true, Undecided: true, Source: bucket.FromDegraded, RetryAfter: time.Second, Node: "a"}
+				if took := time.Since(began); err != nil || d != want || took != tt.took {
+					t.Errorf("%v within %v: %+v, %v after %v, want %+v after %v", rule, tt.deadline, d, err, took, want, tt.took)
+				}
+				if asks := s.asks(); asks > 75 {
+					t.Errorf("%d asks in %v, want 75 at most", asks, tt.took)
+				}
+			})
 		}
-		began := time.Now()
-		ds, err := n.CheckAll(context.Background(), []bucket.Request{r})
-		if took := time.Since(began); err != nil && !errors.Is(err, context.DeadlineExceeded) || ds.Allowed() || took > moveWait+n.config.PeerWait {
-			t.Errorf("CheckAll = %+v, %v after %v, want it denied by on_lost within %v", ds, err, took, moveWait+n.config.PeerWait)
-		}
-	})
+	}
 }
 
-// A check waits up to half a second for a partition that moves, even if it asks the next holder first.
+// A check waits for a partition that moves. After half a second on_lost may admit it.
 func TestMovingPartition(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		began := time.Now()
-		n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
-			switch {
-			case to == "b":
-				a.Answer = Answer{Status: NotHolder, Holder: "c", Term: 9}
-			case time.Since(began) < 800*time.Millisecond:
-				a.Answer = Answer{Status: NotHolder, Term: 8}
-			default:
-				return decided(a, to)
-			}
-			return nil
-		})
-		for _, want := range []struct {
-			took     time.Duration
-			degraded bool
-		}{{moveWait, true}, {300 * time.Millisecond, false}} {
-			asked := time.Now()
+	const arrives = 800 * time.Millisecond
+	for _, tt := range []struct {
+		rule        bucket.OnLost
+		least, most time.Duration
+	}{{bucket.Allow, moveWait, moveWait}, {bucket.Deny, arrives, arrives + 2*pauseMax}} {
+		bubble.Test(t, func(t *testing.T) {
+			var began time.Time
+			n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+				switch {
+				case to == "b":
+					a.Answer = Answer{Status: NotHolder, Holder: "c", Term: 9}
+				case time.Since(began) < arrives:
+					a.Answer = Answer{Status: NotHolder, Term: 8}
+				default:
+					return decided(a, to)
+				}
+				return nil
+			})
+			began, r.OnLost = time.Now(), tt.rule
 			d, err := n.Check(context.Background(), r)
-			if took := time.Since(asked); err != nil || d.Degraded != want.degraded || took < want.took-2*time.Millisecond || took > want.took+2*time.Millisecond {
-				t.Errorf("%+v, %v after %v, want it after %v, degraded %v", d, err, took, want.took, want.degraded)
+			if took := time.Since(began); err != nil || !d.Allowed || d.Degraded != (tt.rule == bucket.Allow) || took < tt.least || took > tt.most {
+				t.Errorf("%v: %+v, %v after %v, want it allowed after %v to %v", tt.rule, d, err, took, tt.least, tt.most)
 			}
+		})
+	}
+}
+
+// Beyond maxWaiting, a check does not wait.
+func TestWaitingIsBounded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n, _, r := scriptedNode(t, func(_ ring.Member, a *Ask) error { a.Unsent = true; return ErrPeerSilent })
+		n.waiters.count.Store(maxWaiting - 1)
+		go func() { _, _ = n.Check(t.Context(), r) }()
+		synctest.Wait()
+		began := time.Now()
+		if d, err := n.Check(t.Context(), r); err != nil || !d.Undecided || time.Since(began) > 0 {
+			t.Errorf("Check = %+v, %v after %v, want it undecided at once", d, err, time.Since(began))
+		}
+		time.Sleep(6 * time.Second)
+		if got := n.waiters.count.Load(); got != maxWaiting-1 {
+			t.Errorf("%d checks count as waiting after both have ended, want %d", got, maxWaiting-1)
 		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -19,7 +20,7 @@ import (
 // settled at the holder. Known is false in the answer if a reservation never reached the holder and this node has no record of
 // it. That happens if the share could not record it, or if the rule bucket.Allow admitted it.
 //
-// If a holder cannot be reached within half a second, the error wraps ErrPeerLost, and the answers of that holder are the zero
+// If a holder cannot be reached within Config.HolderWait, the error wraps ErrPeerLost, and the answers of that holder are the zero
 // Settled. The caller may repeat these settlements. Settle takes at most MaxChecks settlements. Other errors wrap ErrNotReady,
 // an error of bucket.Settlement.Check, or ctx's error.
 func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.Settled, err error) {
@@ -33,7 +34,11 @@ func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.S
 		}
 	}
 	ours := n.fallback.shares.Settle(s) // before the holders are asked, because a charge may be on its way to them
-	answers, err := n.charger.settleAtHolders(ctx, s...)
+	search := n.searchAt(ctx, n.now())
+	if ours != nil && !slices.ContainsFunc(ours, func(s bucket.Settled) bool { return !s.Known }) {
+		search.endSoon()
+	}
+	answers, err := n.charger.settleAtHolders(ctx, search, s...)
 	hasUnknown := false
 	for i := range answers {
 		if !answers[i].Known && ours != nil {
@@ -47,22 +52,21 @@ func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.S
 	return answers, err
 }
 
-// settleAtHolders settles reservations at their holders. The caller has checked s.
-func (c *charger) settleAtHolders(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error) {
+// settleAtHolders settles reservations at their holders, within the given search. The caller has checked s.
+func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucket.Settlement) ([]bucket.Settled, error) {
 	b := &settlements{charger: c, all: s, answers: make([]bucket.Settled, len(s)), left: make([]int, len(s))}
 	for i := range b.left {
 		b.left[i] = i
 	}
-	end := c.newSearch(ctx).movingUntil
 	for len(b.left) > 0 {
 		v := c.view.Load()
 		if v == nil {
 			return b.answers, ErrNotReady
 		}
-		if err := b.settleOnce(ctx, v, end); err != nil {
+		if err := b.settleOnce(ctx, v, min(c.now()+bucket.Instant(c.slowWait()), search.until)); err != nil {
 			return b.answers, err
 		}
-		if len(b.left) > 0 && !c.pauseBriefly(ctx, end) {
+		if len(b.left) > 0 && !c.awaitHolder(ctx, &search) {
 			if ctx.Err() != nil {
 				return b.answers, ctx.Err()
 			}
@@ -78,11 +82,12 @@ func (c *charger) settleAtHolders(ctx context.Context, s ...bucket.Settlement) (
 // settlements is the state of one call of settleAtHolders.
 type settlements struct {
 	*charger
-	all     []bucket.Settlement
-	answers []bucket.Settled
-	left    []int             // the settlements that are not done yet, as indexes into the field all
-	dropped []<-chan struct{} // results of forgetDenials
-	isApart bool              // a member has refused a group, so from then on each partition has a group of its own
+	all      []bucket.Settlement
+	answers  []bucket.Settled
+	left     []int               // the settlements that are not done yet, as indexes into the field all
+	dropped  []<-chan struct{}   // results of forgetDenials
+	previous map[int]ring.Member // by the first settlement of a group: the last member that did not hold it
+	isApart  bool                // a member has refused a group, so from then on each partition has a group of its own
 }
 
 // A settlementGroup has the settlements for one member.
@@ -169,7 +174,11 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *view, g *settlementGro
 			}
 		}
 	case NotHolder:
-		b.onNotHolder(m.ID, g.ask)
+		b.onNotHolder(m.ID, g.ask, b.previous[g.of[0]])
+		if b.previous == nil {
+			b.previous = make(map[int]ring.Member)
+		}
+		b.previous[g.of[0]] = m.ID
 		b.left, b.isApart = append(b.left, g.of...), true
 	case Invalid:
 		return protocol.AnswerError(g.ask)

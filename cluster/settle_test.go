@@ -25,10 +25,10 @@ func TestLateReservationIsGivenBack(t *testing.T) {
 			var allowed bool
 			var err error
 			if all {
-				ds, e := a.CheckAll(ctx, []bucket.Request{r})
+				ds, e := a.CheckAll(hurried(t), []bucket.Request{r})
 				allowed, err = ds.Allowed(), e
 			} else {
-				d, e := a.Check(ctx, r)
+				d, e := a.Check(hurried(t), r)
 				allowed, err = d.Allowed, e
 			}
 			if err != nil || allowed {

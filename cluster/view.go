@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
@@ -25,11 +26,12 @@ type view struct {
 // A member is a node that this one can ask. The value stays in use while that node keeps its boot and addresses.
 type member struct {
 	gossip.Member
-	peer      Peer          // nil for this node itself
-	chargeNow chan struct{} // the channel chargeNow of the driver
-	backFrom  atomic.Int64  // the Instant at which the member's last silence began; set when it answers again
-	lost      atomic.Int64  // the Instant since which the member has not answered, plus 1; 0 while it answers
-	suspected atomic.Bool   // confirmExits is finding out whether the member's process has exited
+	peer      Peer // nil for this node itself
+	driver    *driver
+	abandoned atomic.Int64 // counts the takes that shares have admitted and that the member may still answer
+	backFrom  atomic.Int64 // the Instant at which the member's last silence began; set when it answers again
+	lost      atomic.Int64 // the Instant since which the member has not answered, plus 1; 0 while it answers
+	suspected atomic.Bool  // confirmExits is finding out whether the member's process has exited
 }
 
 // member returns the member with the given id, or nil if there is none.
@@ -58,6 +60,20 @@ func (v *view) holders() (holders []*member) {
 		}
 	}
 	return holders
+}
+
+// longestLag returns the longest time that the transport allows a member for round trips, or 0 if it does not measure them. v may
+// be nil.
+func (v *view) longestLag() (longest time.Duration) {
+	if v == nil {
+		return 0
+	}
+	for _, m := range v.members {
+		if p, ok := m.peer.(interface{ Lag() time.Duration }); ok {
+			longest = max(longest, p.Lag())
+		}
+	}
+	return longest
 }
 
 // hasAll reports whether all the given members are in v.
@@ -128,6 +144,9 @@ func (v *view) changes(next *view) []any {
 	return attrs
 }
 
+// isHealthyPeer reports whether m is another node that has answered its last ask. m may be nil.
+func (m *member) isHealthyPeer() bool { return m != nil && m.peer != nil && m.lost.Load() == 0 }
+
 // onAnswer records that m answered.
 func (m *member) onAnswer() {
 	if m.lost.Load() == 0 {
@@ -135,7 +154,8 @@ func (m *member) onAnswer() {
 	}
 	if since := m.lost.Swap(0); since != 0 {
 		m.backFrom.Store(since - 1)
-		signal(m.chargeNow)
+		signal(m.driver.chargeNow)
+		m.driver.waiters.wake()
 	}
 }
 

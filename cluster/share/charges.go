@@ -115,6 +115,16 @@ func (s *Shares) reduceDebt(key string, sh *share, cost int64) {
 	sh.owed = max(sh.owed-cost, 0)
 }
 
+// Uncharge cancels the charge for a request without an ID that a share has admitted, because the holder has charged it too. The
+// share does not get the tokens back.
+func (s *Shares) Uncharge(key string, cost int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if sh := s.byKey[key]; sh != nil {
+		s.reduceDebt(key, sh, cost)
+	}
+}
+
 // cancelCharge cancels the charge for req. It returns false if req's cost is part of the key's sum, from which the caller has to
 // subtract it. The caller holds mu.
 func (s *Shares) cancelCharge(req *bucket.Request) bool {

@@ -15,11 +15,6 @@ import (
 // The share of a rate is empty at the moment of the loss. From then on it fills until a bucket that was empty at the loss would
 // be full. So all shares together hold no more than such a bucket. The exception is a request that costs more than an N-th of the
 // burst. A share saves up for one such request, because its caller would otherwise never be admitted.
-//
-// The RetryAfter of a denial is a promise that the share will have the caller's tokens by that time. The share keeps that promise
-// even if the holder comes back in between, briefly or only for other callers, and is then lost again. At such a new loss the
-// share keeps the promised tokens and loses all others. Once another holder has taken over, the promise ends, because that holder
-// gives out all tokens.
 type share struct {
 	limit    bucket.Limit   // the limit of the last request
 	empty    bucket.Instant // the last time at which the share had no tokens; it has gained tokens at its rate since
@@ -29,16 +24,15 @@ type share struct {
 	part     ring.Partition
 	members  int32 // the number of members that share the limit
 
-	promised      time.Duration  // the largest promise to a denied caller, expressed as the time to refill its tokens
-	promisedAt    bucket.Instant // when the last promise was made
-	promisedUntil bucket.Instant
+	saving      time.Duration // the largest denied request, expressed as the time to refill its tokens
+	savingUntil bucket.Instant
 
 	window *window // nil for a rate
 }
 
-// promiseGrace is how long a promise is kept after it is due. It allows for late callers, because HTTP's Retry-After is in whole
-// seconds. A caller that comes even later gets no tokens from an earlier loss, because the holder has given them out since.
-const promiseGrace = 2 * time.Second
+// savingGrace is how long a share keeps the tokens that it has saved up for a request. It allows for late callers, because HTTP's
+// Retry-After is in whole seconds.
+const savingGrace = 2 * time.Second
 
 // IsRate reports whether l is a rate, which is refilled continuously. Quotas and windows are not rates.
 func IsRate(l *bucket.Limit) bool { return l.Tokens > 0 && l.Window == bucket.None }
@@ -51,7 +45,7 @@ func (sh *share) resize(now bucket.Instant, members int, l *bucket.Limit) {
 	} else {
 		sh.empty = now + bucket.Instant(min(scale(-held, members, int(sh.members)), l.Refill(l.Burst)))
 	}
-	sh.promised = scale(sh.promised, members, int(sh.members))
+	sh.saving = scale(sh.saving, members, int(sh.members))
 	sh.members = int32(members)
 }
 
@@ -59,22 +53,21 @@ func (sh *share) resize(now bucket.Instant, members int, l *bucket.Limit) {
 // number of members. The argument lost is the time at which the holder was lost.
 func (sh *share) take(now, lost bucket.Instant, members int, l *bucket.Limit, cost int64) bucket.Decision {
 	full := l.Refill(l.Burst)
-	floor := max(lost, now-bucket.Instant(full))
-	if now < sh.promisedUntil {
-		floor = min(floor, now-bucket.Instant(sh.promised))
+	if now >= sh.savingUntil {
+		sh.saving = 0
 	}
-	sh.empty = max(sh.empty, floor)
+	sh.empty = max(sh.empty, lost, now-bucket.Instant(max(full, sh.saving)))
 
 	price := l.Refill(cost * int64(members))
 	d := bucket.Decision{Allowed: cost == 0 || now.Sub(sh.empty) >= price}
 	switch {
 	case !d.Allowed:
 		d.RetryAfter = timeUntil(now, sh.empty, price)
-		sh.promise(now, price, d.RetryAfter)
+		sh.saving = max(sh.saving, price)
+		sh.savingUntil = max(sh.savingUntil, now+bucket.Instant(min(d.RetryAfter, bucket.Never-time.Duration(now)-savingGrace)+savingGrace))
 	case cost > 0:
-		sh.empty += bucket.Instant(price)
-		if price >= sh.promised {
-			sh.endPromise()
+		if sh.empty += bucket.Instant(price); price >= sh.saving {
+			sh.savingUntil = 0
 		}
 	}
 	d.Remaining = tokensIn(now.Sub(sh.empty), l) / int64(members)
@@ -104,24 +97,10 @@ func timeUntil(now, from bucket.Instant, d time.Duration) time.Duration {
 	return bucket.Never
 }
 
-// promise records a promise to a denied caller. The argument after is the caller's RetryAfter. The argument need is the promised
-// number of tokens, expressed as the time to refill them.
-func (sh *share) promise(now bucket.Instant, need, after time.Duration) {
-	if now >= sh.promisedUntil {
-		sh.promised = 0
-	}
-	sh.promisedAt = now
-	sh.promised = max(sh.promised, need)
-	sh.promisedUntil = max(sh.promisedUntil, now+bucket.Instant(min(after, bucket.Never-time.Duration(now)-promiseGrace)+promiseGrace))
-}
-
-// endPromise cancels the promise to denied callers, so that sh keeps no tokens for them at the next loss.
-func (sh *share) endPromise() { sh.promised, sh.promisedUntil = 0, 0 }
-
 // isFresh reports whether sh can be dropped, because a new share would hold the same tokens. The argument lost is the time at
 // which the holder was lost.
 func (sh *share) isFresh(now, lost bucket.Instant) bool {
-	if sh.owed+sh.reserved > 0 || now < sh.promisedUntil {
+	if sh.owed+sh.reserved > 0 || now < sh.savingUntil && lost <= sh.used {
 		return false
 	}
 	if w := sh.window; w != nil && lost <= sh.used && !w.Full(now, w.plan) {

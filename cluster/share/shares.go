@@ -18,15 +18,14 @@ import (
 
 // Shares are a node's shares of all keys. Its methods are safe for concurrent use.
 type Shares struct {
-	mu        sync.Mutex
-	epoch     time.Time                         // wall time of Instant 0; guarded by mu
-	byKey     map[string]*share                 // guarded by mu
-	owing     map[string]*share                 // the shares in byKey that owe something; guarded by mu
-	byID      map[chargeID]*idCharge            // requests that are charged on their own, and requests of which only the ID is sent; guarded by mu
-	sentIDs   int                               // the number of requests in byID of which only the ID is sent; guarded by mu
-	due       map[ring.Partition]int            // the number of charges that are not delivered yet; guarded by mu
-	takenOver map[ring.Partition]bucket.Instant // the time of the last takeover, if there were shares then; guarded by mu
-	maxKeys   int
+	mu      sync.Mutex
+	epoch   time.Time              // wall time of Instant 0; guarded by mu
+	byKey   map[string]*share      // guarded by mu
+	owing   map[string]*share      // the shares in byKey that owe something; guarded by mu
+	byID    map[chargeID]*idCharge // requests that are charged on their own, and requests of which only the ID is sent; guarded by mu
+	sentIDs int                    // the number of requests in byID of which only the ID is sent; guarded by mu
+	due     map[ring.Partition]int // the number of charges that are not delivered yet; guarded by mu
+	maxKeys int
 }
 
 const (
@@ -42,7 +41,7 @@ func New(epoch time.Time, maxKeys int) *Shares {
 	return &Shares{
 		epoch: epoch, maxKeys: min(maxKeys, maxShares),
 		byKey: make(map[string]*share), owing: make(map[string]*share), byID: make(map[chargeID]*idCharge),
-		due: make(map[ring.Partition]int), takenOver: make(map[ring.Partition]bucket.Instant),
+		due: make(map[ring.Partition]int),
 	}
 }
 
@@ -69,27 +68,16 @@ func (s *Shares) shareOf(now, lost bucket.Instant, members int, p ring.Partition
 		sh = &share{limit: req.Limit, empty: lost, used: min(lost, now), part: p, members: int32(members)}
 		s.byKey[strings.Clone(req.Key)] = sh
 	}
-	if at, ok := s.takenOver[p]; ok && at >= sh.promisedAt {
-		sh.endPromise()
-	}
 	if int(sh.members) != members && IsRate(&req.Limit) {
 		sh.resize(now, members, &req.Limit)
 	}
 	return sh
 }
 
-// TakenOver ends the promises to callers that were denied keys of the given partitions, because another holder now decides on
-// these keys. If that holder is lost too, the shares begin again without any tokens.
-func (s *Shares) TakenOver(now bucket.Instant, partitions []ring.Partition) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.byKey) == 0 {
-		return
-	}
-	for _, p := range partitions {
-		s.takenOver[p] = now
-	}
-}
+// TakenOver does nothing.
+//
+// Deprecated: A share keeps no tokens from one loss to the next, so it need not know of a new holder.
+func (s *Shares) TakenOver(bucket.Instant, []ring.Partition) {}
 
 // Take decides on req, whose limit is a rate, using this node's share of the bucket. The argument members is the number of nodes
 // that share the rate, and lost is the time at which the holder of partition p was lost.
@@ -104,7 +92,7 @@ func (s *Shares) Take(now, lost bucket.Instant, members int, p ring.Partition, r
 		return bucket.Decision{Allowed: req.Cost == 0}
 	}
 	if sh.limit != req.Limit {
-		sh.endPromise() // under the new limit it would stand for a different number of tokens
+		sh.savingUntil = 0 // under the new limit it would save up a different number of tokens
 	}
 	sh.limit, sh.used = req.Limit, now
 	if s.recall(req) {
@@ -146,9 +134,6 @@ func (s *Shares) Sweep(now bucket.Instant, lost func(ring.Partition) bucket.Inst
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropOldIDs(now)
-	if len(s.byKey) == 0 {
-		clear(s.takenOver)
-	}
 	left := sweepShares
 	for key, sh := range s.byKey { // the order is random, so each share is checked sooner or later
 		if left--; left < 0 {

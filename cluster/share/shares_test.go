@@ -54,40 +54,30 @@ func TestChargeOfDroppedShare(t *testing.T) {
 }
 
 // A caller that always waits exactly for RetryAfter is admitted every time, and gets an N-th of the rate since the loss. That
-// holds even if its first request comes long after the loss, or if the holder was back for a moment.
+// holds even if its first request comes long after the loss.
 func TestShareForCallersWhoWait(t *testing.T) {
 	for _, text := range []string{"100/m", "20/m", "10/h", "1/s burst 1", "100/s burst 5", "3/7s", "1/d"} {
 		for _, cost := range []int64{1, 5} {
 			for _, members := range []int{2, 3, 7} {
-				for _, flaps := range []bool{false, true} {
-					l := limitOf(t, text)
-					if cost > l.Burst {
-						continue
-					}
-					t.Run(fmt.Sprintf("%s of %d among %d, flaps %v", text, cost, members, flaps), func(t *testing.T) {
-						waitAsTold(t, l, cost, members, flaps)
-					})
+				l := limitOf(t, text)
+				if cost > l.Burst {
+					continue
 				}
+				t.Run(fmt.Sprintf("%s of %d among %d", text, cost, members), func(t *testing.T) { waitAsTold(t, l, cost, members) })
 			}
 		}
 	}
 }
 
 // waitAsTold asks for cost tokens again and again, each time exactly after the last answer's RetryAfter.
-func waitAsTold(t *testing.T, l bucket.Limit, cost int64, members int, flaps bool) {
+func waitAsTold(t *testing.T, l bucket.Limit, cost int64, members int) {
 	s, lost := newShares(), 5*second
 	now := lost
 	first := now
 	for admitted := 0; admitted < 20; {
-		if flaps {
-			lost = now // the holder was back until a moment ago
-		}
 		d := s.Take(now, lost, members, 0, &bucket.Request{Key: "k", Limit: l, Cost: cost})
 		if !d.Allowed {
 			now += bucket.Instant(d.RetryAfter)
-			if flaps {
-				lost = now
-			}
 			s.Sweep(now, func(ring.Partition) bucket.Instant { return lost })
 			d = s.Take(now, lost, members, 0, &bucket.Request{Key: "k", Limit: l, Cost: cost})
 		}
@@ -102,69 +92,19 @@ func waitAsTold(t *testing.T, l bucket.Limit, cost int64, members int, flaps boo
 	}
 }
 
-// A promise from an earlier loss ends when its caller is late, because the holder was back and has admitted the tokens since.
-func TestShareForgetsPromises(t *testing.T) {
+// A share keeps nothing from an earlier loss, because the holder was back and has given out these tokens itself.
+func TestShareBeginsEmptyAtEachLoss(t *testing.T) {
 	for _, text := range []string{"20/s burst 30", "window 30 per 10s"} {
-		for _, late := range []time.Duration{0, time.Second, 3 * time.Second, 9 * time.Second} {
-			s, req := newShares(), &bucket.Request{Key: "k", Limit: limitOf(t, text), Cost: 5}
-			take := func(lost bucket.Instant) bucket.Decision {
-				if IsRate(&req.Limit) {
-					return s.Take(lost, lost, 3, 0, req)
-				}
-				return s.TakeWindow(lost, lost, 3, 0, 0, req)
+		s, req := newShares(), &bucket.Request{Key: "k", Limit: limitOf(t, text), Cost: 5}
+		take := func(lost bucket.Instant) bucket.Decision {
+			if IsRate(&req.Limit) {
+				return s.Take(lost, lost, 3, 0, req)
 			}
-			denied := take(second)
-			again := take(second + bucket.Instant(denied.RetryAfter+late))
-			if want := late < promiseGrace; denied.Allowed || again.Allowed != want {
-				t.Errorf("%s, %v later than promised: %+v after %+v, want allowed %v after a denial", text, late, again, denied, want)
-			}
+			return s.TakeWindow(lost, lost, 3, 0, 0, req)
 		}
-	}
-}
-
-// If the holder is lost again, a promise still covers the tokens of its request. That stays so when members join or leave. A
-// promise ends when the limit changes.
-func TestPromiseIsForItsTokens(t *testing.T) {
-	for _, c := range []struct {
-		limit         string
-		members, want int
-	}{
-		{"20/s burst 30", 3, 5},
-		{"20/s burst 30", 2, 5},
-		{"20/s burst 30", 4, 5},
-		{"200/s burst 300", 3, 0},
-	} {
-		s, first := newShares(), &bucket.Request{Key: "k", Limit: limitOf(t, "20/s burst 30"), Cost: 5}
-		again := second + bucket.Instant(s.Take(second, second, 3, 0, first).RetryAfter)
-		got := 0
-		for s.Take(again, again, c.members, 0, &bucket.Request{Key: "k", Limit: limitOf(t, c.limit), Cost: 1}).Allowed {
-			got++
-		}
-		if got != c.want {
-			t.Errorf("under %s among %d, %d tokens were admitted for a promise of 5 under 20/s among 3, want %d", c.limit, c.members, got, c.want)
-		}
-	}
-}
-
-// A promise ends when another holder takes over. Without TakenOver, if the new holder were lost too, the share would admit the
-// promised tokens in addition to those that the new holder gave out.
-func TestPromiseEndsAtTakeover(t *testing.T) {
-	for _, text := range []string{"20/s burst 30", "window 30 per 10s"} {
-		for _, isTold := range []bool{true, false} {
-			s, req := newShares(), &bucket.Request{Key: "k", Limit: limitOf(t, text), Cost: 5}
-			take := func(now bucket.Instant) bucket.Decision {
-				if IsRate(&req.Limit) {
-					return s.Take(now, now, 3, 7, req)
-				}
-				return s.TakeWindow(now, now, 3, 0, 7, req)
-			}
-			denied := take(second)
-			if isTold {
-				s.TakenOver(second, []ring.Partition{6, 7})
-			}
-			if again := take(second + bucket.Instant(denied.RetryAfter)); denied.Allowed || again.Allowed == isTold {
-				t.Errorf("%s, told of the takeover %v: %+v, then %+v", text, isTold, denied, again)
-			}
+		denied := take(second)
+		if again := take(second + bucket.Instant(denied.RetryAfter)); denied.Allowed || again.Allowed {
+			t.Errorf("%s: %+v, and at the next loss %+v, want two denials", text, denied, again)
 		}
 	}
 }

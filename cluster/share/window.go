@@ -55,7 +55,7 @@ func (s *Shares) TakeWindow(now, lost bucket.Instant, members int, left int64, p
 	if sh == nil {
 		return denied
 	}
-	newLoss := lost > sh.used && now >= sh.promisedUntil // the holder was back since the last request, and no promise to a caller is open
+	newLoss := lost > sh.used // the holder was back since the last request
 	if w := sh.window; w == nil || newLoss || int(sh.members) != members || sh.limit != req.Limit {
 		sh.limit = req.Limit
 		sh.limit.Zone = strings.Clone(req.Limit.Zone)
@@ -87,8 +87,6 @@ func (s *Shares) TakeWindow(now, lost bucket.Instant, members int, left int64, p
 		s.recordCharge(now, p, sh, req, req.Cost)
 	case !d.Allowed && d.RetryAfter > MaxRetry:
 		d.RetryAfter = 0 // the holder may be back much earlier
-	case !d.Allowed:
-		sh.promise(now, 0, d.RetryAfter)
 	}
 	return d
 }

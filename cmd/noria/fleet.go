@@ -69,7 +69,7 @@ The first node has the ports that serve has by default, and each further one por
 	own.add("secure", "secure", "`DIR` that \"noria config init --tls\" made, with certificates, keys and tokens of the nodes", of(&f.secure, "folder", "", text))
 	own.add("wait", "wait", "maximum `TIME` to wait until all nodes agree", of(&f.wait, "duration", "30s", duration(time.Second, time.Hour)))
 	node := section{flags: cmd.Flags(), name: "node"}
-	node.add("peer-wait", "peer_wait", "`TIME` that a check waits for another node before the limit's on_lost rule answers", of(&f.peerWait, "duration", "50ms", duration(time.Millisecond, time.Minute)))
+	node.add("peer-wait", "peer_wait", "`TIME`, beyond the measured round trips, that a check waits for a silent node before the limit's on_lost rule may admit it", of(&f.peerWait, "duration", "50ms", duration(time.Millisecond, time.Minute)))
 	addFront(section{flags: cmd.Flags(), name: "gateway"}, &f.front)
 	addLogging(section{flags: cmd.Flags(), name: "log"}, &f.logging, "error", "text")
 	addOutput(section{flags: cmd.Flags(), name: "client"}, &f.out)

@@ -126,6 +126,7 @@ func newNode(s settings, guard func(*peer.Config, *cluster.Config), log *slog.Lo
 		MaxKeys:         s.maxKeys,
 		LimitKeys:       s.bounds.limitKeys,
 		PeerWait:        s.peerWait,
+		HolderWait:      s.holderWait,
 		Fence:           s.fence,
 		ForgetAfter:     s.forget,
 		MoveRate:        s.moveRate,

@@ -15,12 +15,13 @@ import (
 // settings are all settings of a node. Each one is a flag, an environment variable and a field of the configuration file. A flag
 // overrides a variable, and a variable overrides a field.
 type settings struct {
-	name     string
-	role     cluster.Role
-	maxKeys  int
-	peerWait time.Duration
-	drain    drain
-	saves    saves
+	name       string
+	role       cluster.Role
+	maxKeys    int
+	peerWait   time.Duration
+	holderWait time.Duration
+	drain      drain
+	saves      saves
 
 	remembered remembered
 
@@ -59,7 +60,8 @@ func addSettings(flags *pflag.FlagSet, s *settings) {
 	name.DefValue = "" // the default depends on the host, and the usage describes it
 	node.add("role", "role", "`ROLE` of the node: holder, or gateway, which asks holders and holds no keys itself", of(&s.role, "role", "holder", role))
 	node.add("max-keys", "max_keys", "maximum number of `KEYS` in memory; beyond that, a new key replaces the fullest bucket", of(&s.maxKeys, "number", "10000000", whole(1, math.MaxInt)))
-	node.add("peer-wait", "peer_wait", "`TIME` that a check waits for another node before the limit's on_lost rule answers", of(&s.peerWait, "duration", "50ms", duration(time.Millisecond, time.Minute)))
+	node.add("peer-wait", "peer_wait", "`TIME`, beyond the measured round trips, that a check waits for a silent node before the limit's on_lost rule may admit it", of(&s.peerWait, "duration", "50ms", duration(time.Millisecond, time.Minute)))
+	node.add("holder-wait", "holder_wait", "longest `TIME` that a check waits for its holder or a successor, before it is refused as undecided", of(&s.holderWait, "duration", "5s", duration(time.Millisecond, time.Minute)))
 	addDrain(node, &s.drain)
 
 	group := in("cluster")

@@ -42,6 +42,7 @@ func samples() map[string][3]string {
 		"role":             {"gateway", "holder", "gateway"},
 		"max-keys":         {"1", "2", "3"},
 		"peer-wait":        {"1ms", "2ms", "3ms"},
+		"holder-wait":      {"1s", "2s", "3s"},
 		"drain-timeout":    {"1s", "2s", "3s"},
 		"drain-delay":      {"1s", "2s", "3s"},
 		"stop-wait":        {"1s", "2s", "3s"},

@@ -1,0 +1,340 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// A jointCheck decides on requests together. It is also the way of a single request whose first ask has brought no decision.
+//
+// It works in rounds. Each round asks the holders of the requests that are still open. Tokens that were taken in earlier rounds
+// stay taken, so a late holder costs the others nothing.
+type jointCheck struct {
+	*checker
+	v         *view
+	reqs      []bucket.Request
+	decisions bucket.Decisions
+	groups    []group
+	leased    []leasedRequest // requests that leases allowed; they are in no group
+	search    search
+
+	refused int             // the request that an OnLost rule has not allowed in the last round
+	refusal bucket.Decision // that rule's denial; zero if there was none
+
+	isApart    bool // a member has refused a group, so from then on each partition has a group of its own
+	needsHolds bool // tokens that another member takes may have to be given back
+	redirects  int  // since the last pause
+	doubts     int  // rounds of this attempt that ended with a ticket
+}
+
+const (
+	// maxAttempt is how long an attempt keeps the tokens that it has taken. That leaves time for their refunds.
+	maxAttempt = bucket.HoldFor / 2
+
+	// maxDoubts is how often an attempt asks again with a ticket while it keeps other tokens. Then it gives them back, because the
+	// check for which it waits may be waiting for these.
+	maxDoubts = 2
+)
+
+// newJointCheck returns a check of reqs that continues the search s.
+func (c *checker) newJointCheck(reqs []bucket.Request, s *search) *jointCheck {
+	j, ok := c.joints.Get().(*jointCheck)
+	if !ok {
+		j = new(jointCheck)
+	}
+	j.checker, j.reqs, j.search, j.decisions = c, reqs, *s, make(bucket.Decisions, len(reqs))
+	j.needsHolds = len(reqs) > 1 || len(reqs) == 1 && needsHold(&reqs[0])
+	return j
+}
+
+// needsHold reports whether the cost of r has to be given back if its answer or its replica comes too late.
+func needsHold(r *bucket.Request) bool {
+	return r.Cost > 0 && (r.Reserve > 0 || r.Durability == bucket.Sync)
+}
+
+// reset ends an attempt, whose tokens are given back or kept. The decisions stay valid.
+func (j *jointCheck) reset() {
+	for i := range j.groups {
+		j.clearGroup(&j.groups[i])
+	}
+	j.groups, j.doubts = j.groups[:0], 0
+}
+
+// release keeps j's memory for another check.
+func (j *jointCheck) release() {
+	j.reset()
+	c := j.checker
+	*j = jointCheck{groups: j.groups}
+	c.joints.Put(j)
+}
+
+// attempt makes rounds until the check is decided or its search ends. If it returns an error or true, it has given all tokens
+// back. The result again is true if another attempt has to follow.
+func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
+	for began := j.now(); ; {
+		if err := j.askRound(ctx); err != nil || j.hasState(stateDenied) {
+			j.giveBack(ctx)
+			return false, err
+		}
+		if j.isAllTaken() {
+			j.keepLeased()
+			return false, nil
+		}
+		if j.followsRedirect() {
+			continue
+		}
+		isCutOff := j.outage.isCertain.Load() && !j.hasDoubt()
+		if j.admitLate(isCutOff) {
+			j.keepLeased()
+			return false, nil
+		}
+		if j.mustRestart(began) {
+			j.giveBack(ctx)
+			if !isCutOff && j.awaitNextRound(ctx) && j.now() < j.search.until {
+				return true, nil
+			}
+		} else {
+			if !isCutOff && j.awaitNextRound(ctx) {
+				continue
+			}
+			j.giveBack(ctx)
+		}
+		if err := ctx.Err(); err != nil {
+			return false, err
+		}
+		j.refuse(isCutOff)
+		return false, nil
+	}
+}
+
+// askRound asks the holders of all open requests, and waits until each has answered or is late.
+func (j *jointCheck) askRound(ctx context.Context) (err error) {
+	v := j.view.Load()
+	if v == nil {
+		return ErrNotReady
+	}
+	j.v = v
+	began := j.now()
+	if len(j.groups) == 0 || began < j.search.until {
+		j.regroup()
+	}
+	own := j.sendAsks(ctx, began)
+	if own != nil && j.needsReplica(own) { // first, so that replicas travel while the other members decide
+		err = j.takeOwn(own) //nolint:contextcheck // replicas are sent even if the caller has gone
+		own = nil
+	}
+	if e := j.awaitAnswers(ctx); e != nil {
+		err = e
+	}
+	if err == nil && own != nil { // last, when the other answers are known, so that this node rarely has to give tokens back
+		err = j.takeOwn(own) //nolint:contextcheck // as above
+	}
+	j.renewAfterPause(ctx, began)
+	return err
+}
+
+// renewAfterPause begins the search again if a step that began at the given Instant has taken far longer than it can. Then this
+// node has stood still, and no holder is to blame.
+func (j *jointCheck) renewAfterPause(ctx context.Context, began bucket.Instant) {
+	if now := j.now(); now.Sub(began) > 3*j.slowWait() && j.search.isPatient {
+		j.search = j.searchAt(ctx, now)
+	}
+}
+
+// sendAsks asks the members of all new groups. It returns this node's own new group, or nil.
+func (j *jointCheck) sendAsks(ctx context.Context, now bucket.Instant) (own *group) {
+	for i := range j.groups {
+		g := &j.groups[i]
+		switch {
+		case g.state != stateNew:
+			continue
+		case g.m.peer == nil:
+			own = g
+			continue
+		case j.needsHolds || g.m.lost.Load() != 0:
+			j.openHold(g)
+		}
+		a := j.newTake(now, &j.search)
+		a.Epoch, a.Hop, a.Hold, a.Ticket = j.v.table.Epoch(), uint8(j.redirects), g.hold, j.search.tickets[g.m.ID]
+		a.Checks = j.appendChecks(a.Checks, g)
+		g.ask, g.sent, g.state, g.onEnd = a, now, stateAsked, j.traceAsk(ctx, a, g.m)
+		g.m.peer.Ask(a)
+	}
+	return own
+}
+
+// awaitAnswers waits until each asked member has answered or is late, and for the replicas of this node's own group. It returns
+// an error if a request is invalid, or ctx's error.
+func (j *jointCheck) awaitAnswers(ctx context.Context) (err error) {
+	for i := range j.groups {
+		g := &j.groups[i]
+		if g.state != stateAsked {
+			continue
+		}
+		if e := j.awaitAnswer(ctx, g); e != nil {
+			err = e
+		}
+	}
+	return err
+}
+
+// awaitAnswer is awaitAnswers for one group.
+func (j *jointCheck) awaitAnswer(ctx context.Context, g *group) error {
+	switch {
+	case g.ask == nil:
+		select {
+		case <-g.replicated:
+			j.copyOwnDecisions(g)
+			j.onDecisions(g, 0)
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	case g.isFinished:
+	case g.isSilent:
+		g.isFinished = isFinished(g.ask)
+	default:
+		var err error
+		if g.isFinished, err = awaitAskOrLate(ctx, g.ask); err != nil {
+			return err
+		}
+		if g.isSilent = !g.isFinished; g.isSilent {
+			j.onPeerError(g.m, ErrPeerSilent)
+		}
+	}
+	if g.isFinished {
+		return j.onAnswer(g)
+	}
+	if slices.ContainsFunc(g.reqs, func(k int) bool { return j.isReplaced(j.partition(k), g.m) }) {
+		j.abandon(g)
+		g.isSilent, g.isRedirected = false, true
+	}
+	return nil
+}
+
+// onAnswer records the result of g's ask, which is finished. It returns an error if a request is invalid.
+func (j *jointCheck) onAnswer(g *group) error {
+	a := g.ask
+	g.endTrace(a.Answer.Status, a.Err)
+	g.state, g.isSilent = stateOpen, false
+	if a.Err != nil {
+		return j.onAskError(g)
+	}
+	g.m.onAnswer()
+	switch a.Answer.Status {
+	case NotHolder:
+		j.isApart, g.isRedirected = true, j.onNotHolder(g.m.ID, a, g.previous)
+	case Invalid:
+		g.state = stateDenied
+	case Decided:
+		for k, i := range g.reqs {
+			j.decisions[i] = a.Checks[k].Decision
+			j.decisions[i].Node = string(g.m.ID)
+		}
+		j.onDecisions(g, a.Answer.Ticket)
+		return nil
+	}
+	j.closeHold(g)
+	return protocol.AnswerError(a)
+}
+
+// onAskError records that g's ask has ended without an answer. It returns an error if the ask is invalid.
+func (j *jointCheck) onAskError(g *group) error {
+	a := g.ask
+	if errors.Is(a.Err, ErrAskInvalid) {
+		j.closeHold(g)
+		return a.Err
+	}
+	if !a.Unsent { // the member may have taken the tokens
+		j.needsHolds = true
+		j.refundLater(g)
+	}
+	j.closeHold(g)
+	j.onPeerError(g.m, a.Err)
+	if j.isGone(g.m, a.Err) {
+		j.onExit(g.m.ID, a)
+	}
+	g.isRedirected = slices.ContainsFunc(g.reqs, func(k int) bool { return j.isReplaced(j.partition(k), g.m) })
+	g.isSilent = !g.isRedirected && !j.hasJustClosed(g.m, a.Err)
+	return nil
+}
+
+// onDecisions sets the state of g by the decisions on its requests. The ticket came with them.
+func (j *jointCheck) onDecisions(g *group, ticket uint64) {
+	g.state = stateTaken
+	for _, i := range g.reqs {
+		switch d := &j.decisions[i]; {
+		case d.Allowed:
+		case d.Degraded: // the tokens are taken, but the heir does not have them
+			g.state = stateUnreplicated
+		default:
+			g.state = stateDenied
+		}
+	}
+	if g.state != stateDenied {
+		return
+	}
+	j.closeHold(g)
+	if ticket != 0 {
+		if j.search.tickets == nil {
+			j.search.tickets = make(map[ring.Member]uint64)
+		}
+		g.state, g.isDoubted, j.search.tickets[g.m.ID] = stateOpen, true, ticket
+	}
+}
+
+func (j *jointCheck) hasState(s groupState) bool {
+	return slices.ContainsFunc(j.groups, func(g group) bool { return g.state == s })
+}
+
+// isAllTaken reports whether the holders have allowed all groups.
+func (j *jointCheck) isAllTaken() bool {
+	return !slices.ContainsFunc(j.groups, func(g group) bool { return g.state != stateTaken })
+}
+
+// hasDoubt reports whether a holder has answered with a ticket.
+func (j *jointCheck) hasDoubt() bool {
+	return slices.ContainsFunc(j.groups, func(g group) bool { return g.isDoubted })
+}
+
+// followsRedirect reports whether the next round begins at once, because this node has learned of another holder.
+func (j *jointCheck) followsRedirect() bool {
+	if j.redirects == maxRedirects || !slices.ContainsFunc(j.groups, func(g group) bool { return g.isRedirected }) {
+		return false
+	}
+	j.redirects++
+	return true
+}
+
+// mustRestart reports whether the attempt, which began at the given Instant, has to give its tokens back before it waits on.
+func (j *jointCheck) mustRestart(began bucket.Instant) bool {
+	if j.hasDoubt() {
+		j.doubts++
+	}
+	if j.hasState(stateUnreplicated) { // a later take is replicated anew, perhaps to another heir
+		return true
+	}
+	return j.hasState(stateTaken) && (j.doubts > maxDoubts || j.now().Sub(began) > maxAttempt)
+}
+
+// awaitNextRound pauses, and reports whether there is time for another round. The answer of a late member ends the pause.
+func (j *jointCheck) awaitNextRound(ctx context.Context) bool {
+	j.redirects = 0
+	var late *group
+	var finished <-chan struct{}
+	if i := slices.IndexFunc(j.groups, func(g group) bool { return g.state == stateAsked }); i >= 0 {
+		late, finished = &j.groups[i], j.groups[i].ask.Finished()
+	}
+	began := j.now()
+	goesOn, isFinished := j.pause(ctx, &j.search, finished)
+	if isFinished {
+		late.isFinished = true
+	}
+	j.renewAfterPause(ctx, began)
+	return goesOn
+}

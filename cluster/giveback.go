@@ -1,0 +1,119 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// giveBack gives back the tokens that groups took, or may have taken. It waits for the holders to confirm that, unless they are
+// late. Without a confirmation, j.refunds retries later at the member that then holds the partition.
+func (j *jointCheck) giveBack(ctx context.Context) {
+	type sentRefund struct {
+		g   *group
+		ask *Ask
+	}
+	sent := make([]sentRefund, 0, len(j.groups))
+	for i := range j.groups {
+		switch g := &j.groups[i]; {
+		case g.state == stateAsked && g.ask != nil:
+			j.abandon(g)
+		case g.hold == 0:
+		case g.ask != nil:
+			sent = append(sent, sentRefund{g, j.sendRefund(g)})
+		case j.holder.refundHere(j.now(), attemptOf(j.name, g.hold), j.appendChecks(nil, g), g.holds):
+			j.onRefunded(g)
+		default:
+			j.refundLater(g)
+		}
+	}
+	j.restoreDecisions()
+	j.returnToLeases()
+	for _, r := range sent {
+		if awaitAsk(ctx, r.ask) != nil {
+			j.refundLater(r.g) // the holder may have given the tokens back, but this is not known
+			continue
+		}
+		if r.ask.Err == nil && r.ask.Answer.Status == Decided {
+			j.onRefunded(r.g)
+		} else {
+			j.refundLater(r.g)
+		}
+		j.releaseAsk(r.ask)
+	}
+	for i := range j.groups {
+		j.closeHold(&j.groups[i])
+	}
+}
+
+// abandon stops waiting for the answer to g's ask, which its member may still carry out. Tokens under a hold then get a refund.
+func (j *jointCheck) abandon(g *group) {
+	g.endTrace(Decided, ErrPeerSilent)
+	j.refundLater(g)
+	j.closeHold(g)
+	g.state, g.ask, g.isFinished, j.needsHolds = stateOpen, nil, false, true
+}
+
+// sendRefund asks the holder of g to give the tokens back.
+func (j *jointCheck) sendRefund(g *group) *Ask {
+	a := j.newAsk(OpRefund)
+	j.setWaits(a, j.now(), &search{until: j.search.until})
+	a.Hold, a.Epoch = g.hold, j.v.table.Epoch()
+	a.Checks = j.appendChecks(a.Checks, g)
+	g.m.peer.Ask(a)
+	return a
+}
+
+// refundLater makes this node ask again, in the background, until the tokens under g's hold are given back.
+func (j *jointCheck) refundLater(g *group) {
+	if g.hold == 0 {
+		return
+	}
+	for _, check := range j.appendChecks(nil, g) {
+		if check.Request.Cost > 0 {
+			j.refunds.add(j.now(), refund{hold: g.hold, check: check, holds: g.holds})
+		}
+	}
+}
+
+// onRefunded records that the present holder of g has given the tokens back.
+func (j *jointCheck) onRefunded(g *group) {
+	for _, i := range g.reqs {
+		r := &j.reqs[i]
+		if r.Cost == 0 || r.Durability != bucket.Sync { // no replica records this attempt, so the refund needs no review
+			continue
+		}
+		done := refund{hold: g.hold, check: Check{Partition: j.partition(i), Request: *r}, holds: g.holds}
+		done.holder, done.term = j.core.Route(done.check.Partition)
+		done.cloneStrings()
+		j.refunds.confirm(j.now(), done)
+	}
+}
+
+// restoreLevel corrects the level in d, the decision that allowed r, because r's cost was given back.
+func restoreLevel(d *bucket.Decision, r *bucket.Request) {
+	d.Remaining = min(d.Remaining+r.Cost, r.Limit.Burst)
+	switch {
+	case d.Remaining == r.Limit.Burst:
+		d.ResetAfter = 0
+	case d.ResetAfter != bucket.Never:
+		d.ResetAfter = max(0, d.ResetAfter-r.Limit.Refill(r.Cost))
+	}
+}
+
+// restoreDecisions corrects the levels in the decisions after all tokens were given back.
+func (j *jointCheck) restoreDecisions() {
+	for i := range j.groups {
+		g := &j.groups[i]
+		for _, k := range g.reqs {
+			d := &j.decisions[k]
+			switch g.state {
+			case stateTaken:
+				restoreLevel(d, &j.reqs[k])
+			case stateDenied:
+			default: // no member decided on the request
+				*d = bucket.Decision{Allowed: true}
+			}
+		}
+	}
+}

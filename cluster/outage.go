@@ -1,0 +1,59 @@
+package cluster
+
+import (
+	"sync/atomic"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core"
+)
+
+// An outage is a time in which a node has no holder for any key. At a holder it lasts until more than half of the holders hear
+// the node. At a gateway it lasts until the node sees more than half of them.
+type outage struct {
+	since    atomic.Int64 // the Instant at which the outage began, plus 1; 0 if there is none
+	majority atomic.Int64 // the number of holders that count; more than half of them are needed
+	isHalved atomic.Bool  // this node sees exactly half of the holders, so the other half beyond the cut does not decide either
+
+	// isCertain is true if this node knows that it has no majority, so that checks need not wait. It is false at a node that stood
+	// still and is about to get its majority back.
+	isCertain atomic.Bool
+}
+
+// silentFor is how long a member has to be silent before an outage counts it as unreachable. After a pause of this node, all
+// members seem silent until they answer their next beats.
+const silentFor = messageWait / 2
+
+// updateOutage records whether an outage has begun or ended. The caller holds coreMu.
+func (d *driver) updateOutage(c *core.Core, now bucket.Instant) {
+	o, v := &d.outage, d.view.Load()
+	decides := c.IsDeciding(now)
+	if d.isGateway() {
+		decides = v == nil || 2*len(v.holders()) > c.Size()
+	}
+	o.majority.Store(int64(c.Size()))
+	o.isHalved.Store(!decides && c.Halved(now))
+	if decides {
+		o.since.Store(0)
+	} else {
+		o.since.CompareAndSwap(0, int64(now)+1)
+	}
+	if isCertain := !decides && v != nil && 2*v.countReachable(now) <= c.Size(); o.isCertain.Swap(isCertain) != isCertain {
+		d.waiters.wake()
+	}
+}
+
+// countReachable returns the number of holders that have not been silent for silentFor, this node included.
+func (v *view) countReachable(now bucket.Instant) (count int) {
+	for _, m := range v.holders() {
+		if now.Sub(m.lostSince(now)) < silentFor {
+			count++
+		}
+	}
+	return count
+}
+
+// start returns when the outage began, and whether there is one.
+func (o *outage) start() (bucket.Instant, bool) {
+	at := o.since.Load()
+	return bucket.Instant(at - 1), at != 0
+}

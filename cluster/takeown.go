@@ -1,0 +1,134 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/ring"
+)
+
+// This file has the ways in which a jointCheck takes tokens at this node: from the store, and from leases.
+
+// needsReplica reports whether the answer to g may have to wait for a replica.
+func (j *jointCheck) needsReplica(g *group) bool {
+	return slices.ContainsFunc(g.reqs, func(i int) bool { return j.reqs[i].Durability == bucket.Sync })
+}
+
+// takeOwn decides on g, this node's own group, in its store. It returns an error if a request is invalid. If the decisions need
+// replicas, takeOwn sends them and does not wait. awaitAnswers then waits for g.replicated and records the decisions.
+func (j *jointCheck) takeOwn(g *group) error {
+	now := j.now()
+	if g.state = stateOpen; !j.core.Decides(now) || slices.ContainsFunc(g.reqs, func(i int) bool { return !j.core.Holds(j.partition(i)) }) {
+		return nil
+	}
+	if j.needsReplica(g) || j.hasUndecided(g) {
+		j.openHold(g)
+	}
+	items := j.ownItems(g)
+	holds, err := j.holder.takeHeld(now, takenID{j.name, g.hold}, items)
+	if err != nil {
+		if j.closeHold(g); errors.Is(err, bucket.ErrMoved) {
+			return nil
+		}
+		return err
+	}
+	g.holds, g.items = holds, items
+	var replicas []replica
+	for i := range items {
+		it := &items[i]
+		it.Decision.Node = string(j.name)
+		if needsReplica(OpTake, it.Request, &it.Decision) {
+			replicas = append(replicas, replica{part: ring.Partition(it.Partition), req: it.Request, d: &it.Decision, end: min(now+bucket.Instant(j.slowWait()), j.search.until)})
+		}
+	}
+	j.copyOwnDecisions(g)
+	if j.onDecisions(g, j.holder.ticketForAll(now, items, j.search.tickets[j.name])); g.state == stateTaken && len(replicas) > 0 {
+		j.replicateOwn(g, replicas)
+	}
+	return nil
+}
+
+// hasUndecided reports whether a group other than own has not been allowed.
+func (j *jointCheck) hasUndecided(own *group) bool {
+	for i := range j.groups {
+		if g := &j.groups[i]; g != own && g.state != stateTaken {
+			return true
+		}
+	}
+	return false
+}
+
+// ownItems returns the requests of g, this node's own group, as items for the store. The items point to the caller's requests, or
+// to copies if replicas may still need them after the caller has gone.
+func (j *jointCheck) ownItems(g *group) []bucket.Item {
+	if j.needsReplica(g) {
+		return appendItems(nil, j.appendChecks(nil, g))
+	}
+	items := make([]bucket.Item, len(g.reqs))
+	for k, i := range g.reqs {
+		items[k] = bucket.Item{Partition: int(j.partition(i)), Request: &j.reqs[i]}
+	}
+	return items
+}
+
+// copyOwnDecisions records the decisions on g, this node's own group.
+func (j *jointCheck) copyOwnDecisions(g *group) {
+	for k, i := range g.reqs {
+		j.decisions[i] = g.items[k].Decision
+	}
+}
+
+// replicateOwn waits in another goroutine until the heirs have the replicas, because the caller may leave earlier.
+func (j *jointCheck) replicateOwn(g *group, replicas []replica) {
+	replicated := make(chan struct{}, 1)
+	replicate := func() {
+		j.holder.replicateAll(context.Background(), replicas)
+		replicated <- struct{}{}
+	}
+	if g.replicated, g.state = replicated, stateAsked; !j.spawn(replicate) {
+		replicate()
+	}
+}
+
+// A leasedRequest is a request of a jointCheck that a lease allowed. Its tokens are put back if another request is denied.
+type leasedRequest struct {
+	req  int // index into jointCheck.reqs
+	hold borrow.Hold
+}
+
+// spendLease tries to pay for request i from a lease, and reports whether it could. h is the hash of the request's key. Leased
+// tokens are on this node, so no holder has to hold them back for the check. It spends nothing for a key with two requests,
+// because only the holder compares their limits.
+func (j *jointCheck) spendLease(i int, h uint64) bool {
+	r := &j.reqs[i]
+	l := j.borrower.Find(h, r.Key)
+	if l == nil || j.hasKeyTwice(r.Key) {
+		return false
+	}
+	hold, ok := j.borrower.Hold(j.now(), l, r, &j.decisions[i])
+	if ok {
+		j.leased = append(j.leased, leasedRequest{i, hold})
+	}
+	return ok
+}
+
+// returnToLeases puts the tokens of leases back, except for those that the holder already counts as spent.
+func (j *jointCheck) returnToLeases() {
+	for _, s := range j.leased {
+		if s.hold.PutBack() {
+			restoreLevel(&j.decisions[s.req], &j.reqs[s.req])
+		}
+	}
+	j.leased = nil
+}
+
+// keepLeased records that the tokens of leases are spent.
+func (j *jointCheck) keepLeased() {
+	for _, s := range j.leased {
+		s.hold.Keep()
+	}
+	j.leased = nil
+}
