@@ -113,7 +113,7 @@ func (j *jointCheck) clearGroup(g *group) {
 // openHold gives g a hold, under which its tokens can be given back.
 func (j *jointCheck) openHold(g *group) {
 	g.hold = j.lastHold.Add(1)
-	j.holder.openHolds.add(g.hold, j.reqs)
+	j.holder.openHolds.add(g.hold, openHold{j.reqs, g.reqs})
 }
 
 // closeHold ends the hold of g, if it has one. Its tokens are spent or given back, or a refund for them is queued.

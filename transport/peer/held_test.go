@@ -1,0 +1,145 @@
+package peer_test
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// A check at a takes 6 of 10 tokens, and waits for the frozen holder of its second key. A request for 8 tokens lacks only these.
+// It waits for that check, and is allowed if the check is denied. A request for 11 does not wait.
+func TestHeldTokensAreNotSpent(t *testing.T) {
+	for _, holder := range []string{"a", "b"} {
+		for _, asker := range []string{"a", "b", "d"} {
+			for _, isRefunded := range []bool{true, false} {
+				t.Run(fmt.Sprintf("held by %s, asked at %s, refunded %v", holder, asker, isRefunded), func(t *testing.T) {
+					bubble.Test(t, func(t *testing.T) { askBesideHeldTokens(t, holder, asker, isRefunded) })
+				})
+			}
+		}
+	}
+}
+
+func askBesideHeldTokens(t *testing.T, holder, asker string, isRefunded bool) {
+	c := clustertest.StartWith(t, overGRPC, "a", "b", "c", "d")
+	quota := parseLimit(t, "quota 20")
+	first := bucket.Request{Key: c.KeyAt(holder, "first"), Limit: quota, Cost: 10}
+	second := bucket.Request{Key: c.KeyAt("c", "second"), Limit: quota, Cost: 15}
+	decide(t, c.Node(holder), []bucket.Request{first})
+	if isRefunded {
+		decide(t, c.Node("c"), []bucket.Request{second})
+	}
+	c.Freeze("c")
+	a, joint := c.Node("a"), make(chan bucket.Decision)
+	first.Cost = 6
+	go func(reqs []bucket.Request) { joint <- decide(t, a, reqs) }([]bucket.Request{first, second})
+	time.Sleep(100 * time.Millisecond)
+	time.AfterFunc(300*time.Millisecond, func() { c.Thaw("c") })
+
+	began := time.Now()
+	first.Cost = 11
+	if d := decide(t, c.Node(asker), []bucket.Request{first}); d.Allowed || d.Degraded || time.Since(began) > 0 {
+		t.Errorf("11 tokens: %+v after %v, want a denial at once", d, time.Since(began))
+	}
+	first.Cost = 8
+	d := decide(t, c.Node(asker), []bucket.Request{first})
+	if took := time.Since(began); d.Allowed != isRefunded || d.Degraded || took < 300*time.Millisecond || took > time.Second {
+		t.Errorf("8 tokens: %+v after %v, want allowed %v once the other check has ended", d, took, isRefunded)
+	}
+	if d := <-joint; d.Allowed == isRefunded {
+		t.Errorf("the check of two limits: %+v, want allowed %v", d, !isRefunded)
+	}
+}
+
+// Two checks each get the last token of one key, and lack that of the other key. One of them is allowed.
+func TestChecksThatHoldEachOthersTokens(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
+		c.Net.SetLatency(time.Millisecond)
+		for round := range 20 {
+			var reqs []bucket.Request
+			for _, at := range []string{"a", "b"} { // a sync take at the asking node comes before the answers of others
+				reqs = append(reqs, bucket.Request{Key: c.KeyAt(at, fmt.Sprint(round)), Limit: parseLimit(t, "quota 1"), Cost: 1, Durability: bucket.Sync})
+			}
+			var both sync.WaitGroup
+			var allowed atomic.Int64
+			for _, at := range []string{"a", "b"} {
+				n := c.Node(at)
+				both.Go(func() {
+					if d := decide(t, n, reqs); d.Degraded {
+						t.Errorf("round %d at %s: %+v", round, at, d)
+					} else if d.Allowed {
+						allowed.Add(1)
+					}
+				})
+			}
+			if both.Wait(); allowed.Load() != 1 {
+				t.Errorf("round %d: %d checks were allowed, want 1", round, allowed.Load())
+			}
+		}
+	})
+}
+
+// Checks that are denied on another key keep taking tokens of a shared quota for a moment. The other callers get all of it.
+func TestDeniedChecksTakeNothingFromOthers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
+		c.Net.SetLatency(time.Millisecond)
+		shared := bucket.Request{Key: c.KeyAt("b", "team"), Limit: parseLimit(t, "quota 30"), Cost: 1}
+		spent := bucket.Request{Key: c.KeyAt("c", "spent"), Limit: parseLimit(t, "quota 1"), Cost: 1}
+		decide(t, c.Node("c"), []bucket.Request{spent})
+		var all sync.WaitGroup
+		var isOver atomic.Bool
+		for i := range 6 {
+			n := c.Node(c.Names()[i%2])
+			all.Go(func() {
+				for try := 0; !isOver.Load(); try++ {
+					r := spent
+					r.ID = fmt.Sprint(i, "/", try) // a request with an ID gets no cached denial
+					decide(t, n, []bucket.Request{shared, r})
+					time.Sleep(5 * time.Millisecond)
+				}
+			})
+		}
+		for i := range 31 {
+			if d := decide(t, c.Node(c.Names()[i%3]), []bucket.Request{shared}); d.Allowed != (i < 30) || d.Degraded {
+				t.Errorf("request %d of a quota of 30: %+v", i+1, d)
+			}
+		}
+		isOver.Store(true)
+		all.Wait()
+	})
+}
+
+// A hot key beyond its limit always has tokens under open holds. Its denials still come within a few round trips.
+func TestDenialsOfHotKeyEnd(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
+		c.Net.SetLatency(time.Millisecond)
+		hot := bucket.Request{Key: c.KeyAt("b", "all"), Limit: parseLimit(t, "500/s burst 5"), Cost: 1}
+		var all sync.WaitGroup
+		took := make([]time.Duration, 2000)
+		for i := range took {
+			n, user := c.Node(c.Names()[i%3]), bucket.Request{Key: fmt.Sprint("user ", i), Limit: parseLimit(t, "100/m"), Cost: 1}
+			all.Go(func() {
+				began := time.Now()
+				if d := decide(t, n, []bucket.Request{hot, user}); d.Degraded {
+					t.Errorf("%+v, want the holder's answer", d)
+				}
+				took[i] = time.Since(began)
+			})
+			time.Sleep(time.Millisecond)
+		}
+		all.Wait()
+		if slices.Sort(took); took[1800] > 20*time.Millisecond {
+			t.Errorf("nine checks in ten took up to %v, want ten round trips at most", took[1800])
+		}
+	})
+}

@@ -1,0 +1,171 @@
+package peer_test
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// A caller is one way of asking for one token of each of some keys.
+type caller struct {
+	name string
+	keys int
+	edit func(r *bucket.Request)
+}
+
+func callers() []caller {
+	return []caller{
+		{"one limit", 1, func(*bucket.Request) {}},
+		{"on_lost deny", 1, func(r *bucket.Request) { r.OnLost = bucket.Deny }},
+		{"sync", 1, func(r *bucket.Request) { r.Durability = bucket.Sync }},
+		{"three limits", 3, func(*bucket.Request) {}},
+		{"three limits, sync", 3, func(r *bucket.Request) { r.Durability = bucket.Sync }},
+	}
+}
+
+// spendWholeQuotas lets 12 users of each caller spend a whole quota at the given nodes, one token in 250 ms, while the function
+// disturb runs. Each request must be allowed by its holders, and the next one denied: a token that was charged twice would be
+// missing, and one that was forgotten would be left.
+func spendWholeQuotas(t *testing.T, nodes []*cluster.Node, disturb func()) {
+	t.Helper()
+	const tokens = 24
+	quota := parseLimit(t, fmt.Sprint("quota ", tokens, " per year"))
+	var all sync.WaitGroup
+	for _, c := range callers() {
+		for user := range 12 {
+			reqs := make([]bucket.Request, c.keys)
+			for i := range reqs {
+				reqs[i] = bucket.Request{Key: fmt.Sprint(c.name, "/", user, "/", i), Limit: quota, Cost: 1}
+				c.edit(&reqs[i])
+			}
+			all.Go(func() {
+				for i := range tokens + 1 {
+					time.Sleep(250*time.Millisecond + time.Duration(user)*time.Millisecond)
+					d := decide(t, nodes[(user+i)%len(nodes)], reqs)
+					if d.Allowed != (i < tokens) || d.Degraded {
+						t.Errorf("%s, user %d, request %d of a quota of %d: %+v", c.name, user, i+1, tokens, d)
+						return
+					}
+				}
+			})
+		}
+	}
+	disturb()
+	all.Wait()
+}
+
+// decide returns the decision that denies reqs, or the first one. It uses Check for a single request.
+func decide(t *testing.T, n *cluster.Node, reqs []bucket.Request) bucket.Decision {
+	ds, err := make(bucket.Decisions, 1), error(nil)
+	if len(reqs) == 1 {
+		ds[0], err = n.Check(t.Context(), reqs[0])
+	} else {
+		ds, err = n.CheckAll(t.Context(), reqs)
+	}
+	if err != nil {
+		t.Error(err)
+		return bucket.Decision{}
+	}
+	return ds[max(ds.DeniedBy(), 0)]
+}
+
+// A node that stands still for a part of each second delays checks, and refuses none.
+func TestThrottledHolder(t *testing.T) {
+	for _, pause := range []time.Duration{100 * time.Millisecond, 400 * time.Millisecond} {
+		t.Run(pause.String(), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
+				spendWholeQuotas(t, []*cluster.Node{c.Node("a"), c.Node("b"), c.Node("c")}, func() {
+					for range 8 {
+						time.Sleep(time.Second - pause)
+						c.Freeze("c")
+						time.Sleep(pause)
+						c.Thaw("c")
+					}
+				})
+			})
+		})
+	}
+}
+
+// If one of three hosts fails, callers without a deadline wait for its successor.
+func TestFailedHostRefusesNobody(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
+		time.Sleep(2 * time.Second)
+		spendWholeQuotas(t, []*cluster.Node{c.Node("a"), c.Node("b")}, func() {
+			time.Sleep(1200 * time.Millisecond) // between two rounds of requests, so that the heirs have all of them
+			c.Cut("c")
+		})
+	})
+}
+
+// Nodes that are far apart need no setting: no rule admits a check only because its answer takes a round trip or two.
+func TestFarNodesAreNotSilent(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, overGRPC, "a", "b", "c", "d")
+		c.Net.SetLatency(40 * time.Millisecond)
+		time.Sleep(3 * time.Second)
+		var all sync.WaitGroup
+		var degraded atomic.Int64
+		for i := range 400 {
+			r := bucket.Request{Key: fmt.Sprint("user ", i), Limit: parseLimit(t, "100/m"), Cost: 1, OnLost: bucket.Allow}
+			if i%3 == 0 {
+				r.Durability = bucket.Sync
+			}
+			n := c.Node(c.Names()[i%4])
+			all.Go(func() {
+				if d := decide(t, n, []bucket.Request{r}); !d.Allowed || d.Degraded {
+					degraded.Add(1)
+				}
+			})
+			time.Sleep(7 * time.Millisecond)
+		}
+		if all.Wait(); degraded.Load() > 0 {
+			t.Errorf("%d of 400 checks were degraded", degraded.Load())
+		}
+	})
+}
+
+// A share may admit a request whose ask reaches the holder later. The request is charged once.
+func TestShareAndLateHolderChargeOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
+		l := parseLimit(t, "6/s burst 90") // a share has a token after half a second
+		key, a := c.KeyAt("b", "key"), c.Node("a")
+		began := time.Now()
+		decide(t, a, []bucket.Request{{Key: key, Limit: l, Cost: 50}})
+		c.Freeze("b")
+		if d := decide(t, a, []bucket.Request{{Key: key, Limit: l, Cost: 1}}); !d.Allowed || !d.Degraded {
+			t.Fatalf("%+v, want it allowed by the share", d)
+		}
+		c.Thaw("b")
+		time.Sleep(2050*time.Millisecond - time.Since(began))
+		if d, err := a.Peek(t.Context(), key, l); err != nil || d.Remaining != 90-51+12 {
+			t.Errorf("%+v, %v; want 51 left after 2 s", d, err)
+		}
+	})
+}
+
+// A node waits while it may still have a majority, and answers at once by on_lost when it knows that it has none.
+func TestMinorityAnswersAtOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
+		r := bucket.Request{Key: c.KeyAt("b", "key"), Limit: parseLimit(t, "10/d"), Cost: 1}
+		c.Cut("a")
+		for _, most := range []time.Duration{1600 * time.Millisecond, 60 * time.Millisecond} {
+			began := time.Now()
+			d := decide(t, c.Node("a"), []bucket.Request{r})
+			if took := time.Since(began); d.Allowed || !d.Degraded || d.Undecided || d.RetryAfter > time.Minute || took > most {
+				t.Errorf("%+v after %v, want a denial by on_lost for a minute at most, within %v", d, took, most)
+			}
+		}
+	})
+}
