@@ -85,7 +85,7 @@ func bugs() map[string][]edit {
 		"former-heir-forgotten": {{"replicate.go", "m == nil || q.formerHeir == nil", "OLD || BUG"}},
 		"changes-lose-request-ids": {
 			{"replicate.go", "clear(n.changes)\n", "OLD if BUG { for i := range all { all[i].IDs = nil } }\n"},
-			{"replicate.go", "if m == nil || !found", "if BUG { change.IDs = nil }\nOLD"},
+			{"replicate.go", "parcel.Changes = []bucket.Change{change}", "if BUG { change.IDs = nil }\nOLD"},
 		},
 		"replicas-stay": {{"release.go", "queueRelease(m *member, p int) {\n\tif n.canRelease(m, p)", "OLD && !BUG"}},
 
