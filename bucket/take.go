@@ -29,43 +29,39 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 	if !s.hasPartition(part) {
 		return ErrMoved
 	}
-	tag := tagOf(s.numberOf(part), s.width, maphash.String(s.seed, r.Key))
+	number := s.numberOf(part)
+	tag := tagOf(number, s.width, maphash.String(s.seed, r.Key))
 	fetch(s.guides[part>>s.width].Load(), tag)
-	weight, isDone, isFrozen := s.takePlain(now, part, tag, r, d)
-	if !isDone {
-		return s.takeChecked(now, part, r, d, isFrozen)
-	}
-	if weight != 0 {
-		s.top.Add(r.Key, weight)
-	}
-	return nil
-}
-
-// takePlain decides on r if it is a plain request under the limit of its key's bucket. The result weight is for Top.Add, or 0.
-func (s *Store) takePlain(now Instant, part int, tag uint32, r *Request, d *Decision) (weight uint64, isDone, isFrozen bool) {
-	sh := s.shardOf(part)
+	sh, isLocked := s.shardOf(part), true
 	sh.mu.Lock()
-	defer sh.mu.Unlock() // also after a panic, or the other callers would wait forever
-	if sh.isFrozen(s.numberOf(part)) {
-		return 0, false, true
+	defer func() {
+		if isLocked { // only after a panic; without this the other callers would wait forever
+			sh.mu.Unlock()
+		}
+	}()
+	if rec := sh.find(tag, r.Key); rec != nil && !sh.isFrozen(number) {
+		if plan := s.plans.at(rec.plan()); plan.Covers(r) {
+			if rec.bits&hasExtras == 0 {
+				rec.bucket.TakeInto(now, plan, r.Cost, d)
+			} else {
+				s.takeWithExtras(now, part>>s.width, rec, r.Cost, d)
+			}
+			if s.tracks.Load() && rec.bits&changed == 0 && d.Allowed && r.Cost > 0 && r.Durability != Ephemeral {
+				s.listChanged(part>>s.width, rec)
+			}
+			weight := sh.sample()
+			isLocked = false
+			sh.mu.Unlock()
+			if weight != 0 {
+				s.top.Add(r.Key, weight)
+			}
+			return nil
+		}
 	}
-	rec := sh.find(tag, r.Key)
-	if rec == nil {
-		return 0, false, false
-	}
-	plan := s.plans.at(rec.plan())
-	if !plan.Covers(r) {
-		return 0, false, false
-	}
-	if rec.bits&hasExtras == 0 {
-		rec.bucket.TakeInto(now, plan, r.Cost, d)
-	} else {
-		s.takeWithExtras(now, part>>s.width, rec, r.Cost, d)
-	}
-	if s.tracks.Load() && rec.bits&changed == 0 && d.Allowed && r.Cost > 0 && r.Durability != Ephemeral {
-		s.listChanged(part>>s.width, rec)
-	}
-	return sh.sample(), true, false
+	isFrozen := sh.isFrozen(number)
+	isLocked = false
+	sh.mu.Unlock()
+	return s.takeChecked(now, part, r, d, isFrozen)
 }
 
 // takeWithExtras takes cost from the bucket of rec, which has leases, reservations or a waiver. The caller has locked shard i.

@@ -38,7 +38,12 @@ type checker struct {
 //
 // An error wraps ErrNotReady, an error of bucket.Request.Check, or ctx's error.
 func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision, err error) {
-	defer n.catch(&err)
+	isLocal := false
+	defer func() {
+		if !isLocal { // a check that has ended in this node's store saves the cost of recover
+			n.onRecover(recover(), &err)
+		}
+	}()
 	v := n.view.Load()
 	if v == nil {
 		return d, ErrNotReady
@@ -49,6 +54,7 @@ func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision
 		if err := n.takeHere(p, &req, &d); err == nil {
 			n.counts.here.Add(d.Allowed)
 			n.recordWatched(h, &req, &d)
+			isLocal = true
 			return d, nil
 		} else if !mustSearch(err) {
 			return d, err

@@ -39,8 +39,10 @@ func (d *driver) onPanic(value any, stack []byte) {
 
 // catch recovers a panic and ends the node. The caller must defer catch itself, and not a function that calls it. After a panic
 // in this or another goroutine, catch replaces an error in *err by that of the panic. err may be nil.
-func (d *driver) catch(err *error) {
-	value := recover()
+func (d *driver) catch(err *error) { d.onRecover(recover(), err) }
+
+// onRecover is catch for a caller that has called recover itself. The first argument is the result of that call.
+func (d *driver) onRecover(value any, err *error) {
 	if value != nil {
 		d.onPanic(value, debug.Stack())
 	}
