@@ -7,7 +7,7 @@
 //
 // This line measures only the whole services, whose figures the README cites, within 8 minutes:
 //
-//	cd e2e/compare && go run . -only 'Noria, |Redis|Gubernator' -keep -budget 7m30s
+//	cd e2e/compare && go run . -only 'Noria, 1|Noria, 3|Redis|Gubernator' -keep -budget 7m30s
 //
 // It is a separate module, so that users of Noria do not download the others. Each round measures all candidates in a
 // different order, so a machine that is slow for a while affects all of them. Ratios are formed from figures of the
