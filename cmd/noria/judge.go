@@ -50,10 +50,10 @@ answer counts as not admitted. So no limit is reported as broken by mistake, but
 calls is not detected. For limits with windows, such as quotas per month, times must be since 1970.
 
 A refusal is wrong if one ideal bucket had its tokens at every moment of the call, however the other calls are ordered.
-Calls without an answer and exempt ones may have been charged at any later time. A rate with a burst of 100 or more and
-without a queue may be lent, so its bucket must also have had what it refills in a second. Denied lines with the same
-times are one request for several limits, which is wrong only if all of them had the tokens. FILE must have all calls of
-its keys, from a time when their buckets were full.
+Calls without an answer and exempt ones may have been charged at any later time. A rate of 32 a second or more, with a
+burst of 100 or more and without a queue, may be lent. So its bucket must also have had what it refills in a second.
+Denied lines with the same times are one request for several limits, which is wrong only if all of them had the tokens.
+FILE must have all calls of its keys, from a time when their buckets were full.
 
 Up to 20,000,000 admitted calls are kept. With more than 20,000,000 others, refusals are not judged. Each call needs some
 80 bytes, or 230 with an id, and 150 more while its key is judged. Split longer histories by key.

@@ -21,13 +21,17 @@ type Charge struct {
 	Refill   time.Duration // the tokens that the rate refills in this time are lost too; 0 or more
 }
 
-// lentBurst is the smallest burst of a limit whose tokens may be lent.
-const lentBurst = 100
+// The smallest burst of a limit whose tokens may be lent, and its smallest rate in tokens a second.
+const (
+	lentBurst = 100
+	lentRate  = 32
+)
 
 // Tolerance returns the time whose refill a limiter may lack when it refuses a call under l. It is a second for a limit
-// whose tokens may be lent: a steady rate without a queue, with a burst of 100 or more. For all others it is 0.
+// whose tokens may be lent: a steady rate of 32 tokens a second or more, with a burst of 100 or more and without a
+// queue. For all others it is 0.
 func Tolerance(l bucket.Limit) time.Duration {
-	if l.Tokens > 0 && l.Window == bucket.None && l.Queue == 0 && l.Burst >= lentBurst {
+	if l.Window == bucket.None && l.Queue == 0 && l.Burst >= lentBurst && refilled(l, time.Second) >= lentRate {
 		return time.Second
 	}
 	return 0

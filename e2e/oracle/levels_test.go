@@ -25,7 +25,7 @@ func randomHistory(seed uint64) smallHistory {
 	limits := []bucket.Limit{
 		{Tokens: 1, Per: time.Second, Burst: 4},
 		{Tokens: 2, Per: 3 * time.Second, Burst: 5},
-		{Tokens: 20, Per: time.Second, Burst: 120}, // may be lent
+		{Tokens: 32, Per: time.Second, Burst: 200}, // may be lent
 		{Burst: 6},
 		{Window: bucket.Fixed, Per: 3 * time.Second, Burst: 4},
 		{Window: bucket.Concurrency, Burst: 4},
@@ -144,17 +144,17 @@ func TestLostRefill(t *testing.T) {
 	}
 }
 
-// Every limit whose tokens the product lends has the tolerance. Quotas, windows and slots have none.
+// Only limits whose tokens the product lends have a tolerance. Slow rates, quotas, windows and slots have none.
 func TestTolerance(t *testing.T) {
 	for text, want := range map[string]time.Duration{
-		"100/m": time.Second, "1/h burst 100": time.Second, "99/m": 0, "100/s queue 5": 0,
+		"1920/m": time.Second, "32/s burst 100": time.Second, "1919/m": 0, "99/s": 0, "100/s queue 5": 0,
 		"quota 1000": 0, "quota 1000 per day": 0, "window 1000 per 1s": 0, "concurrency 1000": 0,
 	} {
 		l, err := bucket.ParseLimit(text)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := Tolerance(l); got != want || l.Lendable() && got == 0 {
+		if got := Tolerance(l); got != want || l.Lendable() != (got > 0) {
 			t.Errorf("%s: the tolerance is %v, want %v; lendable: %v", text, got, want, l.Lendable())
 		}
 	}

@@ -21,8 +21,8 @@ func TestWrongRefusals(t *testing.T) {
 	}{
 		{"a nanosecond early", call("1/s", 0, 1, "") + call("1/s", 1.999999999, 3, no), 0},
 		{"just refilled", call("1/s", 0, 1, "") + call("1/s", 2, 3, no), 1},
-		{"within the tolerance", call("600/m", 0, 0, `,"cost":590`) + call("600/m", 0, 0.01, no), 0},
-		{"beyond the tolerance", call("600/m", 0, 0, `,"cost":589`) + call("600/m", 0, 0.01, no), 1},
+		{"within the tolerance", call("6000/m", 0, 0, `,"cost":5900`) + call("6000/m", 0, 0.01, no), 0},
+		{"beyond the tolerance", call("6000/m", 0, 0, `,"cost":5899`) + call("6000/m", 0, 0.01, no), 1},
 		{"more than the burst", call("quota 2", 1, 2, no+`,"cost":3`), 0},
 		{"a million a day", call("1000000/d", 0, 1, `,"cost":1000000`) + call("1000000/d", 80000, 80001, no+`,"cost":900000`), 1},
 		{"the same day", lateInTokyo + call(tokyo, "2026-01-31T14:59:59.5Z", "2026-01-31T15:00:02Z", no), 0},
