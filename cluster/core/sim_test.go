@@ -28,13 +28,14 @@ type sim struct {
 	nodes     map[ring.Member]*simNode // the last run of each node
 	alive     []*simNode               // sorted by name
 	keys      []*simKey
-	stoppedAt [simPartitions]time.Duration // when a node last stopped deciding on each partition
 	owner     [simPartitions]*simNode      // the node that last became the holder
 	allLost   [simPartitions]bool          // at some time all copies of the partition were lost at once
 
 	book  simBooks
 	gifts simGifts
 	fair  simFair
+
+	refusals simRefusals
 
 	saves simSaves
 	whole simWholes

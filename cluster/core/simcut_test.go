@@ -35,12 +35,12 @@ func (s *sim) cutOneWay() {
 	for _, n := range s.alive {
 		deaf[n.id] = s.rng.IntN(2) == 0
 	}
-	s.cutLinks(func(a, b ring.Member) bool { return a == mute.id && deaf[b] })
+	s.beginDoubt(s.cutLinks(func(a, b ring.Member) bool { return a == mute.id && deaf[b] }))
 }
 
 // cutLinks breaks, for a while, the links for which the given function returns true. The nodes at both ends stop seeing each
-// other, even if only one direction is broken.
-func (s *sim) cutLinks(are func(a, b ring.Member) bool) {
+// other, even if only one direction is broken. It returns the duration of the cut.
+func (s *sim) cutLinks(are func(a, b ring.Member) bool) time.Duration {
 	d := 200*time.Millisecond + s.randomTime(8*time.Second)
 	var cut [][2]ring.Member
 	for _, a := range s.alive {
@@ -67,6 +67,7 @@ func (s *sim) cutLinks(are func(a, b ring.Member) bool) {
 		s.updateFaults()
 		s.learnAll()
 	})
+	return d
 }
 
 // learnAll makes nodes that can reach each other see each other again.
@@ -114,7 +115,9 @@ func (s *sim) mistake(o, n *simNode) {
 			s.updateViewLater(o)
 		}
 	})
-	s.after(500*time.Millisecond+s.randomTime(4*time.Second), func() {
+	d := 500*time.Millisecond + s.randomTime(4*time.Second)
+	s.beginDoubt(d)
+	s.after(d, func() {
 		s.openFaults--
 		s.learnLater(o, n, s.gossipDelay())
 	})

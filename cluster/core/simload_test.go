@@ -163,5 +163,7 @@ func (s *sim) answerDegraded(r *request) {
 		s.fail("%s has no answer for %s although nodes only joined and left%s", r.at.id, r.key.name, s.describe(r.key.part))
 	case s.agree && r.asked > s.agreed+healWait && s.net.loss == 0 && s.net.spike == 0:
 		s.fail("%s has no answer for %s although all views are the same since %v%s", r.at.id, r.key.name, s.agreed, s.describe(r.key.part))
+	case r.booking == nil && !r.gives:
+		s.awaitHolder(r)
 	}
 }

@@ -57,6 +57,7 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 	arrive := func() {
 		s.runAt(to, func() {
 			msg := s.decode(wire)
+			s.recordTransit(n, to, msg, s.now-sent)
 			s.recordLateHandoff(to, msg, s.now-sent)
 			r := to.core.Tell(s.clock(to), n.id, msg)
 			s.sendOutbox(to)

@@ -38,6 +38,7 @@ type simNode struct {
 	keptBy        [simPartitions]ring.Member // by partition: the member with the whole replica when the last fault began
 	met           map[ring.Member]uint64     // the last run of each node that this one has seen
 
+	lateBy [simPartitions]time.Duration // by partition: the longest time for which its copies of buckets were on their way
 	hadAt [simPartitions]time.Duration // by partition: the last save at which the node still had it
 }
 
@@ -113,11 +114,6 @@ func (n *simNode) member() Member {
 func (s *sim) endNode(n *simNode, refuses bool) {
 	n.alive, n.refuses = false, refuses
 	s.alive = slices.DeleteFunc(s.alive, func(o *simNode) bool { return o == n })
-	for p := range n.holds {
-		if n.holds[p] {
-			s.stoppedAt[p] = s.now
-		}
-	}
 	s.updateFaults()
 }
 

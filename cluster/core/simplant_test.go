@@ -16,6 +16,7 @@ const noBug = ""
 // clientBugs are the planted bugs of the simulator's own clients. The planted bugs of the core are in package planted.
 var clientBugs = []string{
 	"redirect-without-end",  // a request is redirected without end
+	"refuse-early",          // a node refuses a request whose holder is late
 	"lease-after-deadline",  // a lease is spent after its deadline
 	"given-back-and-spent",  // a borrower spends tokens that it has returned
 	"returned-after-report", // a borrower puts tokens back that the holder counts as spent

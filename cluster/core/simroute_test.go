@@ -137,14 +137,7 @@ func (s *sim) judgeDecision(n *simNode, r *request, d bucket.Decision) {
 	k := r.key
 	s.hashIn(uint64(s.now), uint64(n.id[0]), uint64(k.part), uint64(r.cost), uint64(d.Remaining))
 	if !d.Allowed {
-		if k.start == bucket.Empty && s.allLost[k.part] {
-			return // the key may have started without tokens before its first request
-		}
-		if under := k.judge.deny(s.now, r.cost); under > 0 && !k.limit.Lendable() && (k.limit.Tokens == 0 || s.kind.onlyMoves()) &&
-			(!k.judge.given || s.isExact()) {
-			s.fail("%s denies %d of %s, partition %d, limit %v, of which %.3f more are there%s", n.id, r.cost, k.name, k.part, k.limit, under,
-				s.describe(k.part))
-		}
+		s.judgeDenial(n, r)
 		return
 	}
 	if r.name != "" {

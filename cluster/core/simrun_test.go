@@ -100,7 +100,7 @@ func TestSim(t *testing.T) {
 		return
 	}
 	var failed atomic.Int64
-	var all, spent, made, settled, renewed, crashed, unknown atomic.Int64
+	var all, spent, made, settled, renewed, crashed, unknown, judged, outside, waited atomic.Int64
 	eachSeed(*from, *seeds, func(i uint64) bool {
 		s := newSim(i, noBug, tables)
 		if err := s.runStory(); err != nil {
@@ -114,8 +114,12 @@ func TestSim(t *testing.T) {
 		renewed.Add(int64(s.book.renewed))
 		crashed.Add(int64(s.book.crashed))
 		unknown.Add(int64(s.book.unknown))
+		judged.Add(int64(s.refusals.judged))
+		outside.Add(int64(s.refusals.outside))
+		waited.Add(int64(s.refusals.waited))
 		return failed.Load() < 5
 	})
+	t.Logf("%d refusals were judged, and %d were outside the promise; %d requests waited for a holder", judged.Load(), outside.Load(), waited.Load())
 	t.Logf("%d seeds, %d requests, %d of them answered from leases", *seeds, all.Load(), spent.Load())
 	t.Logf("%d reservations: %d were settled, %d times renewed, %d of clients that crashed, %d settlements unknown", made.Load(), settled.Load(),
 		renewed.Load(), crashed.Load(), unknown.Load())

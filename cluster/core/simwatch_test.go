@@ -199,7 +199,6 @@ func (s *sim) checkHolds(n *simNode) {
 			s.checkNewHolder(n, p)
 			n.holds[p] = true
 		case !holds && n.holds[p]:
-			s.stoppedAt[p] = s.now
 			n.holds[p] = false
 		}
 		if id, _ := n.core.Holder(ring.Partition(p)); n.core.table != nil {
@@ -223,6 +222,7 @@ func (s *sim) checkNewHolder(n *simNode, p int) {
 		given = given || q.state == sending && q.receiver.name() == n.id && q.receiverTerm == n.core.parts[p].ownTerm
 	}
 	s.askForLent(p)
+	s.loseTokens(n, p, given)
 	all := s.wereBothLost(p)
 	_, cold := n.store.Cold(p)
 	if s.allLost[p] = s.allLost[p] || all; cold && !s.allLost[p] && s.kind != blackouts {
@@ -232,7 +232,6 @@ func (s *sim) checkNewHolder(n *simNode, p int) {
 		if int(k.part) != p {
 			continue
 		}
-		k.judge.loseRefill(s.now - s.stoppedAt[p])
 		if !given {
 			known := k.start == bucket.Empty // with this cold start, no admission may be forgotten even if all copies are lost
 			k.judge.forgive(s.now, func(a *admission) bool {
