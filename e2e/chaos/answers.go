@@ -3,6 +3,7 @@ package chaos
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -247,7 +248,8 @@ func (j *judge) otherSidePromise(f Fault) (p Promise, ok bool) {
 func (j *judge) standingPromise() Promise {
 	p := Promise{Name: "nodes stay up and come back", Bound: "0 break down", Kept: len(j.Fallen) == 0, Seen: "0"}
 	if len(j.Fallen) > 0 {
-		p.Seen = fmt.Sprintf("%d: %s", len(j.Fallen), j.Fallen[0])
+		first, _, _ := strings.Cut(j.Fallen[0], "\n") // the verdict's notes have the rest
+		p.Seen = fmt.Sprintf("%d: %s", len(j.Fallen), first)
 	}
 	return p
 }

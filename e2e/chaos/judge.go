@@ -12,8 +12,8 @@ import (
 
 // A Verdict is the result of Judge.
 type Verdict struct {
-	Kept     bool          `json:"kept"`    // all judged promises were kept
-	Stopped  bool          `json:"stopped"` // the run ended before the end of the plan
+	Kept    bool `json:"kept"`    // all judged promises were kept
+	Stopped bool `json:"stopped"` // the run ended before the end of the plan
 
 	// Overloaded says how the machine of the run was short of processor time, or is "" if it was not.
 	Overloaded string `json:"overloaded,omitempty"`
@@ -57,7 +57,7 @@ type Tally struct {
 
 // A Promise is one line of the verdict.
 type Promise struct {
-	Number int    `json:"promise"` // number in the documented list of promises; 0 if it has none
+	Number int    `json:"promise"`        // number in the documented list of promises; 0 if it has none
 	Half   string `json:"half,omitempty"` // TooMuch, TooLittle, or "" for a promise about something else
 	Name   string `json:"name"`
 	Bound  string `json:"bound"`
@@ -87,6 +87,9 @@ func Judge(h *History) Verdict {
 	slices.SortStableFunc(v.Promises, func(a, b Promise) int { return cmp.Compare(uint(a.Number-1), uint(b.Number-1)) }) // 0 becomes the largest uint and sorts last
 	for i := range v.Promises {
 		v.Kept = v.Kept && v.Promises[i].Kept
+	}
+	if len(h.Fallen) > 0 && strings.Contains(h.Fallen[0], "\n") {
+		v.Notes = append(slices.Clone(v.Notes), h.Fallen[0])
 	}
 	v.Halves = []Half{tooMuch(v.Promises), {Name: TooLittle, Kept: v.Refusals.Wrong == 0, Seen: v.Refusals.summary()}}
 	return v

@@ -12,7 +12,9 @@ import (
 // up its processor time. r.act must be held.
 func (r *runner) throttleNode(ctx context.Context, node string, s Step, lasting *sync.WaitGroup) {
 	fault := r.beginFault(Throttle, node)
-	r.updateFault(fault, func(f *Fault) { f.Down, f.Note = f.Began, fmt.Sprintf("stands still for %v of each %v", s.Stall, s.Every) })
+	r.updateFault(fault, func(f *Fault) {
+		f.Down, f.Note = f.Began, fmt.Sprintf("stands still for %v of each %v", s.Stall, s.Every)
+	})
 	lasting.Go(func() {
 		timer := time.NewTimer(time.Hour)
 		defer timer.Stop()

@@ -30,7 +30,7 @@ type Ledger struct {
 	limits map[string]bucket.Limit // by text
 	books  map[account]*refusalBook
 	kept   int
-	others int // calls that were not admitted, or are exempt
+	others int  // calls that were not admitted, or are exempt
 	number bool // times in the history are numbers
 	report Report
 }
