@@ -25,11 +25,11 @@ type sim struct {
 	net    network
 	cuts   map[[2]ring.Member]bool // broken links, by sender and receiver
 
-	nodes     map[ring.Member]*simNode // the last run of each node
-	alive     []*simNode               // sorted by name
-	keys      []*simKey
-	owner     [simPartitions]*simNode      // the node that last became the holder
-	allLost   [simPartitions]bool          // at some time all copies of the partition were lost at once
+	nodes   map[ring.Member]*simNode // the last run of each node
+	alive   []*simNode               // sorted by name
+	keys    []*simKey
+	owner   [simPartitions]*simNode // the node that last became the holder
+	allLost [simPartitions]bool     // at some time all copies of the partition were lost at once
 
 	book  simBooks
 	gifts simGifts

@@ -39,7 +39,7 @@ type simNode struct {
 	met           map[ring.Member]uint64     // the last run of each node that this one has seen
 
 	lateBy [simPartitions]time.Duration // by partition: the longest time for which its copies of buckets were on their way
-	hadAt [simPartitions]time.Duration // by partition: the last save at which the node still had it
+	hadAt  [simPartitions]time.Duration // by partition: the last save at which the node still had it
 }
 
 // start starts a node that holds partitions, or a new run of one.

@@ -46,6 +46,8 @@ var foundBy = map[string]uint64{
 	"redirect-without-end": 81, "lease-after-deadline": 76, "given-back-and-spent": 4, "returned-after-report": 56, "given-twice": 1,
 	"gift-forgets-loans": 1,
 
+	"refuse-early": 8, "replica-misses-refill": 13,
+
 	"saved-replaces": 7, "saved-not-offered": 23, "saved-ages-twice": 4,
 
 	"leaves-with-last-replica": 36, "lost-is-never-held": 1216, "old-replica-trusted": 860, "last-replica-forgotten": 3047, "newcomers-found-anew": 68,

@@ -55,18 +55,18 @@ func (s *sim) judgeDenial(n *simNode, r *request) {
 }
 
 // awaitHolder follows r, which had no answer within patience and had its tokens until now. It checks that r's node can reach a
-// holder before the deadline, which is long enough for one fault. It only watches, and sends no message.
+// holder before the deadline, which is long enough for one fault on a network that loses nothing. It only watches, and sends no
+// message.
 func (s *sim) awaitHolder(r *request) {
 	switch {
 	case !r.at.alive || s.spareTokens(r) <= 0:
 	case s.reachesHolder(r.at, r.key.part) && s.now <= r.asked+deadline:
 		s.refusals.waited++
-		if w := s.now - max(r.asked, s.lastFaultChange()); w > 3800*time.Millisecond && s.refusals.doubts == 0 && s.refusals.doubt < r.asked { println("LONG", s.kind.String(), w/1e8) } //TMP
-	case s.reachesHolder(r.at, r.key.part): // one fault followed another, so the silence was longer than the deadline
+	case s.reachesHolder(r.at, r.key.part): // further faults or lost messages made the silence longer than the deadline
 		s.refusals.outside++
 	case s.lackedMajority(r.at, r.asked):
 		s.refusals.outside++
-	case s.now < max(r.asked, s.lastFaultChange())+deadline && s.bug != "refuse-early":
+	case s.now < max(r.asked, s.lastFaultChange())+deadline+s.unreplicatedFor() && s.bug != "refuse-early":
 		s.after(50*time.Millisecond, func() { s.awaitHolder(r) })
 	case s.refusals.doubts > 0 || s.refusals.doubt > r.asked: // only some nodes miss the holder, so no majority replaces it
 		s.refusals.outside++
@@ -116,9 +116,8 @@ func (s *sim) lackedMajority(n *simNode, since time.Duration) bool {
 // not hold a partition passes on a copy that was already late.
 func (s *sim) recordTransit(from, to *simNode, msg *Message, d time.Duration) {
 	for i := range msg.Parts {
-		p := msg.Parts[i].Partition
-		if len(msg.Parts[i].States) > 0 {
-			to.lateBy[p] = max(to.lateBy[p], d+from.lateBy[p])
+		if pl := &msg.Parts[i]; len(pl.States)+len(pl.Changes) > 0 {
+			to.lateBy[pl.Partition] = max(to.lateBy[pl.Partition], d+from.lateBy[pl.Partition])
 		}
 	}
 }

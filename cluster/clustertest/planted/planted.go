@@ -95,7 +95,7 @@ func bugs() map[string][]edit {
 			{"view.go", "beatAt: math.MinInt64 / 2,", "OLD rechecked: BUG,"},
 		},
 		"orphan-without-all":      {{"orphan.go", "if c.inconclusive", "OLD && !BUG"}},
-		"replica-misses-refill": {{"orphan.go", "n.Replicas.Export(now, p))", "n.Replicas.Export(func() bucket.Instant { if BUG { return max(0, now-3e9) }; return now }(), p))"}},
+		"replica-misses-refill":   {{"orphan.go", "n.Replicas.Export(now, p))", "n.Replicas.Export(func() bucket.Instant { if BUG { return max(0, now-3e9) }; return now }(), p))"}},
 		"orphan-from-any-replica": {{"orphan.go", "if best.at == nil", "if BUG || best.at == nil"}},
 
 		// The majority.
