@@ -1,0 +1,80 @@
+package gateway_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+const dailyLimits = `
+limits:
+  user: {key: header.X-User, limit: 10/d}
+  trial: {key: header.X-User, limit: 10/d, shadow: true}
+routes:
+  web: {path: /, upstreams: ["http://up"], limits: [user]}
+  trial: {path: /trial, upstreams: ["http://up"], limits: [trial]}
+`
+
+// The access log shows whether a request was refused in doubt, or by a node without a majority.
+func TestReasonOfRefusalIsLogged(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, log := clustertest.Start(t, "a", "b", "c"), &logText{}
+		r := newRigAt(t, c.Node("a"), dailyLimits, hosts{"up": http.HandlerFunc(hello)}, withLog(log))
+		askAll := func() {
+			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+			defer cancel()
+			var users sync.WaitGroup
+			for i := range 20 {
+				users.Go(func() {
+					r.gateway.ServeHTTP(httptest.NewRecorder(), r.request("GET", "/", "", "X-User", strconv.Itoa(i)).WithContext(ctx))
+				})
+			}
+			users.Wait()
+		}
+		c.Freeze("c")
+		askAll()
+		c.Cut("a")
+		time.Sleep(10 * time.Second)
+		askAll()
+		seen := map[string]bool{}
+		for _, line := range lines(t, log) {
+			seen[fmt.Sprint(line["status"], " ", line["reason"])] = true
+		}
+		if diff := cmp.Diff([]string{"200 <nil>", "429 degraded", "503 undecided"}, slices.Sorted(maps.Keys(seen))); diff != "" {
+			t.Errorf("statuses and reasons (-want +got):\n%s", diff)
+		}
+	})
+}
+
+// A shadow limit whose holder is silent neither holds a request for long, nor claims that it would have refused it.
+func TestShadowLimitDoesNotWaitForSuccessor(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b", "c")
+		r := newRigAt(t, c.Node("a"), dailyLimits, hosts{"up": http.HandlerFunc(hello)})
+		c.Freeze("c")
+		began := time.Now()
+		var users sync.WaitGroup
+		for i := range 20 {
+			users.Go(func() {
+				if res, _ := r.do("GET", "/trial", "", "X-User", strconv.Itoa(i)); res.StatusCode != http.StatusOK || res.Header.Get("X-Ratelimit-Shadow") != "" {
+					t.Errorf("user %d gets %d %v", i, res.StatusCode, res.Header)
+				}
+			})
+		}
+		if users.Wait(); time.Since(began) > 510*time.Millisecond {
+			t.Errorf("the requests take %v, want half a second at most", time.Since(began))
+		}
+	})
+}

@@ -1,0 +1,364 @@
+package transport_test
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
+	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/auth"
+	"github.com/noriahq/noria/transport/client"
+	"github.com/noriahq/noria/transport/gateway"
+	"github.com/noriahq/noria/transport/gubernator"
+	"github.com/noriahq/noria/transport/gubernatorpb"
+	"github.com/noriahq/noria/transport/middleware"
+	"github.com/noriahq/noria/transport/redis"
+	"github.com/noriahq/noria/transport/rls"
+	"github.com/noriahq/noria/transport/rls/descriptors"
+)
+
+// A port is a way in to a node, with the answers to the first request of a user under a limit of 10 a day.
+type port struct {
+	open func(t *testing.T, n *cluster.Node) asker
+
+	admitted  string // by the holder
+	undecided string // if the deadline passes while the holder is silent
+	lost      string // at a node without a majority
+}
+
+// An asker sends one request for a user, and describes the answer.
+type asker func(ctx context.Context, user string) string
+
+func ports() map[string]port {
+	const (
+		tryAgain = "-TRYAGAIN undecided: the holder of the limit did not answer in time"
+		flexible = "EVALSHA a1de965f42e177aa339706bd580f049065eca79a 1 USER 1 86400 10 86400"
+	)
+	return map[string]port{
+		"Go client":               {openClient(client.Config{}), "allowed 9", "undecided, soon", "degraded, soon"},
+		"Go client that degrades": {openClient(client.Config{Degrade: true}), "allowed 9", "undecided, soon", "degraded, soon"},
+		"HTTP":                    {openAPI, "200 left=9", "429 undecided soon", "429 soon"},
+		"gateway":                 {openGateway, "204 left=9", "503 undecided soon", "429 soon"},
+		"middleware":              {openMiddleware, "200 left=9", "503 undecided soon", "429 soon"},
+		"sub-request":             {openAuth, "200 left=9", "503 undecided soon", "429 soon"},
+		"Envoy":                   {openEnvoy(1), "OK 9", "Unavailable", "OVER_LIMIT 10"},
+		"Envoy without a cost":    {openEnvoy(0), "OK 10", "Unavailable", "OVER_LIMIT 10"},
+		"Gubernator":              {openGubernator, "UNDER_LIMIT 9", "error", "OVER_LIMIT 10"},
+		"CL.THROTTLE":             {openRedis("CL.THROTTLE USER 9 10 86400", 3), ":0 :10 :9", tryAgain, ":1 :10 :10"},
+		"redis_rate":              {openRedis("EVALSHA f52a5b566060d79fd321d695df55bc918339c4aa 1 USER 10 10 86400 1", 2), ":1 :9", tryAgain, ":0 :0"},
+		"redis_rate, at most":     {openRedis("EVALSHA 054143318f521948424aa25df61d7f7ba835a9d7 1 USER 10 10 86400 1", 2), ":1 :9", tryAgain, ":0 :0"},
+		"rate-limiter-flexible":   {openRedis(flexible, 1), ":1", tryAgain, "-TRYAGAIN the node has no majority, and its share of the limit is used up"},
+	}
+}
+
+// answersOf returns the different answers to concurrent requests of 30 users. With a timeout of 0 they have no deadline.
+func answersOf(t *testing.T, ask asker, timeout time.Duration) []string {
+	var (
+		mu    sync.Mutex
+		seen  = map[string]bool{}
+		users sync.WaitGroup
+	)
+	for i := range 30 {
+		users.Go(func() {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			if timeout > 0 {
+				ctx, cancel = context.WithTimeout(ctx, timeout)
+				defer cancel()
+			}
+			answer := ask(ctx, "user"+strconv.Itoa(i))
+			mu.Lock()
+			defer mu.Unlock()
+			seen[answer] = true
+		})
+	}
+	users.Wait()
+	return slices.Sorted(maps.Keys(seen))
+}
+
+// forEachPort compares the answers at node a of a fleet with those that want returns, after the given fault.
+func forEachPort(t *testing.T, fault func(*clustertest.Cluster), timeout time.Duration, want func(port) []string) {
+	for name, p := range ports() {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				c := clustertest.Start(t, "a", "b", "c")
+				ask := p.open(t, c.Node("a"))
+				fault(c)
+				if got, want := answersOf(t, ask, timeout), slices.Sorted(slices.Values(want(p))); !slices.Equal(got, want) {
+					t.Errorf("the answers are %q, want %q", got, want)
+				}
+			})
+		})
+	}
+}
+
+func freezeHolder(c *clustertest.Cluster) { c.Freeze("c") }
+
+// A caller whose deadline passes while the holder is silent is not told that it has passed its limit.
+func TestUndecidedIsNotOverTheLimit(t *testing.T) {
+	for _, timeout := range []time.Duration{20 * time.Millisecond, 300 * time.Millisecond} {
+		t.Run(timeout.String(), func(t *testing.T) {
+			forEachPort(t, freezeHolder, timeout, func(p port) []string { return []string{p.admitted, p.undecided} })
+		})
+	}
+}
+
+// No port has a timeout of its own that ends the wait for the successor of a failed holder.
+func TestCallerWithoutDeadlineWaitsForSuccessor(t *testing.T) {
+	forEachPort(t, freezeHolder, 0, func(p port) []string { return []string{p.admitted} })
+}
+
+// Without a majority on_lost decides. The wait is a minute at most, and no port reports tokens as used.
+func TestWithoutMajorityOnLostDecides(t *testing.T) {
+	cutOff := func(c *clustertest.Cluster) {
+		c.Cut("a")
+		time.Sleep(10 * time.Second)
+	}
+	forEachPort(t, cutOff, time.Second, func(p port) []string { return []string{p.lost} })
+}
+
+// An admission by a node's share reports only its own cost as used.
+func TestShareReportsNoUse(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b", "c")
+		n := c.Node("a")
+		c.Cut("a")
+		time.Sleep(10 * time.Second)
+		for command, want := range map[string]string{
+			"CL.THROTTLE USER 999 10 1": ":0 :1000 :999",
+			"EVALSHA f52a5b566060d79fd321d695df55bc918339c4aa 1 USER 1000 10 1 1":   ":1 :999",
+			"EVALSHA 775635cca91092477cbcee85fd800accb6adc4b2 2 USER t 10 1000 0 1": ":1 :-1",
+			"EVALSHA a1de965f42e177aa339706bd580f049065eca79a 1 USER 1 1 1000 1":    ":1",
+		} {
+			if got := openRedis(command, len(strings.Fields(want)))(t, n)(t.Context(), command[8:12]); got != want {
+				t.Errorf("%s: %s, want %s", command, got, want)
+			}
+		}
+	})
+}
+
+// Thousands of checks that wait for a silent holder do not keep the checks of other keys out of their stream.
+func TestWaitingChecksLeaveRoomInTheStream(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b", "c")
+		ask := openClient(client.Config{NoLeases: true})(t, c.Node("a"))
+		silent, healthy := c.KeyAt("c", "silent"), c.KeyAt("b", "healthy")
+		c.Freeze("c")
+		var waiting sync.WaitGroup
+		defer waiting.Wait()
+		for range 2500 {
+			waiting.Go(func() { ask(t.Context(), silent) })
+		}
+		time.Sleep(300 * time.Millisecond)
+		began := time.Now()
+		if got := ask(t.Context(), healthy); got != "allowed 9" || time.Since(began) > 10*time.Millisecond {
+			t.Errorf("a key of another holder: %s after %v, want an admission at once", got, time.Since(began))
+		}
+	})
+}
+
+// must returns v, and panics if the setup of a test has failed.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func tenADay() bucket.Limit { return bucket.MustParseLimit("10/d") }
+
+// serveGRPC serves s in memory, and returns the option that connects to it.
+func serveGRPC(t *testing.T, s *grpc.Server) grpc.DialOption {
+	pipe := bufconn.Listen(1 << 20)
+	go s.Serve(pipe) // returns when the test ends
+	t.Cleanup(s.Stop)
+	return grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return pipe.DialContext(ctx) })
+}
+
+// dialGRPC serves s in memory, and returns a connection to it.
+func dialGRPC(t *testing.T, s *grpc.Server) *grpc.ClientConn {
+	conn := must(grpc.NewClient("passthrough:node", grpc.WithTransportCredentials(insecure.NewCredentials()), serveGRPC(t, s)))
+	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+func openClient(config client.Config) func(*testing.T, *cluster.Node) asker {
+	return func(t *testing.T, n *cluster.Node) asker {
+		config.Targets, config.DialOptions = []string{"node:1"}, []grpc.DialOption{serveGRPC(t, api.NewGRPC(n, api.Config{}))}
+		c := must(client.New(config))
+		t.Cleanup(func() { c.Close() })
+		return func(ctx context.Context, user string) string {
+			switch d, err := c.Check(ctx, bucket.Request{Key: user, Limit: tenADay(), Cost: 1}); {
+			case err != nil:
+				return err.Error()
+			case d.Allowed:
+				return fmt.Sprint("allowed ", d.Remaining)
+			case d.Undecided && d.Degraded && d.RetryAfter <= 5*time.Second:
+				return "undecided, soon"
+			case !d.Undecided && d.Degraded && d.RetryAfter <= time.Minute:
+				return "degraded, soon"
+			default:
+				return fmt.Sprintf("%+v", d)
+			}
+		}
+	}
+}
+
+// askHTTP returns an asker that posts to h. The user is in the header X-User, and replaces USER in body.
+func askHTTP(h http.Handler, path, body string) asker {
+	return func(ctx context.Context, user string) string {
+		r := httptest.NewRequestWithContext(ctx, http.MethodPost, path, strings.NewReader(strings.ReplaceAll(body, "USER", user)))
+		r.Header.Set("X-User", user)
+		r.Header.Set("Content-Type", "application/json")
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, r)
+		text := strconv.Itoa(w.Code)
+		var answer struct {
+			Type      string `json:"type"`
+			Undecided bool   `json:"undecided"`
+		}
+		if json.Unmarshal(w.Body.Bytes(), &answer) == nil && (answer.Undecided || answer.Type == "urn:noria:problem:undecided") {
+			text += " undecided"
+		}
+		if left := w.Header().Get("X-Ratelimit-Remaining"); left != "" || w.Header().Get("Ratelimit") != "" {
+			text += " left=" + left
+		}
+		if wait, err := strconv.Atoi(w.Header().Get("Retry-After")); err == nil && wait <= 60 {
+			text += " soon"
+		}
+		return text
+	}
+}
+
+func openAPI(_ *testing.T, n *cluster.Node) asker {
+	return askHTTP(api.NewHTTP(n, api.Config{}), "/v1/check", `{"key":"USER","limit":"10/d"}`)
+}
+
+func userPolicy() *policy.Policy {
+	const text = `{limits: {user: {key: header.X-User, limit: 10/d}}, routes: {web: {upstreams: ["http://up"], limits: [user]}}}`
+	return must(policy.Parse("noria.yaml", []byte(text), nil))
+}
+
+// noContent is an upstream that answers every request with 204.
+type noContent struct{}
+
+func (noContent) RoundTrip(r *http.Request) (*http.Response, error) {
+	return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{}, Body: http.NoBody, Request: r}, nil
+}
+
+func openGateway(_ *testing.T, n *cluster.Node) asker {
+	upstream := func(http.RoundTripper) http.RoundTripper { return noContent{} }
+	return askHTTP(must(gateway.New(gateway.Config{Policy: userPolicy(), Limiter: n, Wrap: upstream})), "/", "")
+}
+
+func openAuth(_ *testing.T, n *cluster.Node) asker {
+	return askHTTP(must(auth.New(auth.Config{Policy: userPolicy(), Limiter: n})), auth.Path+"web", "")
+}
+
+func openMiddleware(_ *testing.T, n *cluster.Node) asker {
+	limit := must(middleware.HTTP(middleware.Config{Checker: n}, func(r *http.Request) ([]middleware.Met, error) {
+		return []middleware.Met{middleware.One("user", tenADay(), r.Header.Get("X-User"))}, nil
+	}))
+	return askHTTP(limit(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})), "/", "")
+}
+
+func openEnvoy(hits uint64) func(*testing.T, *cluster.Node) asker {
+	const text = `{domain: d, descriptors: [{key: user, rate_limit: {unit: day, requests_per_unit: 10}}]}`
+	return func(t *testing.T, n *cluster.Node) asker {
+		s := api.NewGRPC(n, api.Config{})
+		must(rls.New(rls.Config{Limiter: n, Costs: "before", Rules: must(descriptors.Parse(descriptors.File{Name: "d.yaml", Text: []byte(text)}))})).Register(s)
+		envoy := ratelimitpb.NewRateLimitServiceClient(dialGRPC(t, s))
+		return func(ctx context.Context, user string) string {
+			m, err := envoy.ShouldRateLimit(ctx, &ratelimitpb.RateLimitRequest{Domain: "d", Descriptors: []*commonpb.RateLimitDescriptor{{
+				Entries: []*commonpb.RateLimitDescriptor_Entry{{Key: "user", Value: user}}, HitsAddend: wrapperspb.UInt64(hits),
+			}}})
+			if err != nil {
+				return status.Code(err).String()
+			}
+			return fmt.Sprint(m.GetOverallCode(), " ", m.GetStatuses()[0].GetLimitRemaining())
+		}
+	}
+}
+
+func openGubernator(t *testing.T, n *cluster.Node) asker {
+	s := api.NewGRPC(n, api.Config{})
+	gubernatorpb.RegisterV1Server(s, gubernator.New(n, slog.New(slog.DiscardHandler)))
+	c := gubernatorpb.NewV1Client(dialGRPC(t, s))
+	return func(ctx context.Context, user string) string {
+		m, err := c.GetRateLimits(ctx, &gubernatorpb.GetRateLimitsReq{Requests: []*gubernatorpb.RateLimitReq{{
+			Name: "n", UniqueKey: user, Hits: 1, Limit: 10, Duration: (24 * time.Hour).Milliseconds(), Algorithm: gubernatorpb.Algorithm_LEAKY_BUCKET,
+		}}})
+		if err != nil {
+			return err.Error()
+		}
+		one := m.GetResponses()[0]
+		if strings.Contains(one.GetError(), "undecided") {
+			return "error"
+		}
+		return fmt.Sprint(one.GetStatus(), " ", one.GetRemaining(), one.GetError())
+	}
+}
+
+// A hurriedNode is a node whose checks have a deadline, for a protocol that cannot send one.
+type hurriedNode struct {
+	*cluster.Node
+	deadline time.Time // zero for none
+}
+
+func (n hurriedNode) Check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
+	if !n.deadline.IsZero() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, n.deadline)
+		defer cancel()
+	}
+	return n.Node.Check(ctx, r)
+}
+
+// openRedis returns a port that sends command, and describes an answer by the given number of its first integers.
+func openRedis(command string, integers int) func(*testing.T, *cluster.Node) asker {
+	return func(_ *testing.T, n *cluster.Node) asker {
+		return func(ctx context.Context, user string) string {
+			deadline, _ := ctx.Deadline()
+			s, pipe := redis.New(hurriedNode{n, deadline}, redis.Config{}), bufconn.Listen(1<<10)
+			go s.Serve(pipe) // returns after Shutdown
+			defer s.Shutdown(context.WithoutCancel(ctx))
+			conn := must(pipe.Dial())
+			defer conn.Close()
+			fmt.Fprint(conn, strings.Replace(command, "USER", strings.ReplaceAll(user, " ", ""), 1), "\r\n")
+			lines := bufio.NewScanner(conn)
+			if !lines.Scan() || lines.Text()[0] != '*' {
+				return lines.Text()
+			}
+			var all []string
+			for len(all) < integers && lines.Scan() {
+				all = append(all, lines.Text())
+			}
+			return strings.Join(all, " ")
+		}
+	}
+}
