@@ -40,6 +40,7 @@ import (
 	"github.com/noriahq/noria/transport/redis"
 	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/rls/descriptors"
+	"github.com/noriahq/noria/transport/shed"
 )
 
 // A port is a way in to a node, with the answers to the first request of a user under a limit of 10 a day.
@@ -178,6 +179,30 @@ func TestWaitingChecksLeaveRoomInTheStream(t *testing.T) {
 		began := time.Now()
 		if got := ask(t.Context(), healthy); got != "allowed 9" || time.Since(began) > 10*time.Millisecond {
 			t.Errorf("a key of another holder: %s after %v, want an admission at once", got, time.Since(began))
+		}
+	})
+}
+
+// Requests that wait for a silent holder do not make the node shed the requests of other keys.
+func TestWaitingChecksAreNoOverload(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b", "c")
+		n := c.Node("a")
+		gate := shed.NewGate(shed.Config{MaxCalls: 10, Waiting: n.Waiting})
+		kind := func(*http.Request) shed.Kind { return shed.Kind{Entry: shed.API, Priority: shed.Check} }
+		ask := askHTTP(shed.Handler(gate, kind, api.NewHTTP(n, api.Config{})), "/v1/check", `{"key":"USER","limit":"10/d"}`)
+		silent, healthy := c.KeyAt("c", "silent"), c.KeyAt("b", "healthy")
+		c.Freeze("c")
+		var waiting sync.WaitGroup
+		defer waiting.Wait()
+		for range 4 {
+			for range 10 {
+				waiting.Go(func() { ask(t.Context(), silent) })
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		if got, calls := ask(t.Context(), healthy), gate.Stats().Calls; got != "200 left=9" || calls != 40 {
+			t.Errorf("a key of another holder, beside %d calls: %s, want an admission beside 40", calls, got)
 		}
 	})
 }

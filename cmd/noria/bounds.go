@@ -85,7 +85,7 @@ func (s *server) newGate() *shed.Gate {
 	if delay == 0 {
 		delay = shed.Never
 	}
-	return shed.NewGate(shed.Config{Delay: delay, MaxCalls: b.calls, Writing: s.intake.writing, Log: s.log.With("node", s.settings.name)})
+	return shed.NewGate(shed.Config{Delay: delay, MaxCalls: b.calls, Waiting: s.node.Waiting, Writing: s.intake.writing, Log: s.log.With("node", s.settings.name)})
 }
 
 // intakeOf returns l, the listener of the flag --name, with limits on its connections. On --http, it also reads

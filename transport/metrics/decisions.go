@@ -213,6 +213,23 @@ func (w *way) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {
 	}
 }
 
+// CheckLeft is cluster.Node.CheckLeft. If the Limiter lacks that method, it is Check.
+func (w *way) CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
+	l, ok := w.Limiter.(interface {
+		CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+	})
+	if !ok {
+		return w.Check(ctx, r)
+	}
+	d, err := l.CheckLeft(ctx, r)
+	if err != nil {
+		w.countError(err)
+		return d, err
+	}
+	w.countDecision(&r, &d, true)
+	return d, nil
+}
+
 // CheckUncounted is Check for requests that do not come from a client.
 func (w *way) CheckUncounted(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	return w.Limiter.Check(ctx, r)

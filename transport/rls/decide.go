@@ -108,6 +108,40 @@ func (q *evaluation) ask(ctx context.Context, l Limiter, asked []int) (bucket.De
 			rs[i].ID = it.id
 		}
 	}
+	ds, err := checkAll(ctx, l, rs)
+	if err != nil {
+		return nil, err
+	}
+	return ds, q.awaitHolders(ctx, l, asked, ds)
+}
+
+// awaitHolders replaces the degraded decisions in ds that would deny an item without hits. An empty share does not show that the
+// bucket is empty. The decisions are those on the items at the given indexes.
+func (q *evaluation) awaitHolders(ctx context.Context, l Limiter, asked []int, ds bucket.Decisions) (err error) {
+	patient, ok := l.(leftChecker)
+	var last bucket.Decision
+	for i, at := range asked {
+		it, d := &q.items[at], &ds[i]
+		if !ok || it.hits > 0 || !d.Allowed || !d.Degraded || d.Remaining > 0 {
+			continue
+		}
+		if !last.Undecided { // otherwise the time has run out
+			if last, err = patient.CheckLeft(ctx, bucket.Request{Key: it.key, Limit: it.bucket}); err != nil {
+				return err
+			}
+		}
+		*d = last
+	}
+	return nil
+}
+
+// A leftChecker waits for a late holder before it reports that a bucket has no token left. *cluster.Node is one.
+type leftChecker interface {
+	CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+}
+
+// checkAll takes the costs of rs, all or none.
+func checkAll(ctx context.Context, l Limiter, rs []bucket.Request) (bucket.Decisions, error) {
 	if len(rs) == 1 {
 		d, err := l.Check(ctx, rs[0])
 		return bucket.Decisions{d}, err

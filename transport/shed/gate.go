@@ -85,6 +85,10 @@ type Config struct {
 	// memory before the node refuses.
 	MaxCalls int
 
+	// Waiting returns the number of requests that wait for another node. These are no sign of overload, so they do not
+	// count towards MaxCalls. The number must have a bound of its own. Default: it returns 0.
+	Waiting func() int
+
 	// Stall is how long the client of a gRPC stream may stop reading while answers wait for it. Default: 5m. A client
 	// reports its progress only after it has read a quarter of its window, which may be megabytes, so a lower value
 	// may cut off slow clients.
@@ -142,6 +146,9 @@ func NewGate(c Config) *Gate {
 	if c.Writing == nil {
 		c.Writing = func(net.Addr) bool { return false }
 	}
+	if c.Waiting == nil {
+		c.Waiting = func() int { return 0 }
+	}
 	if c.Waits == nil {
 		c.Waits = newWaits().now
 	}
@@ -172,19 +179,28 @@ func (g *Gate) admit(ctx context.Context, e Entry, p Priority) bool {
 
 // addCall counts one more request under way, unless there are too many.
 func (g *Gate) addCall(e Entry, p Priority) bool {
-	n, most := g.calls.Add(1), int64(g.config.MaxCalls)
+	n := g.calls.Add(1)
 	if g.rests.Load() && g.rests.Swap(false) {
 		select {
 		case g.wake <- struct{}{}:
 		default: // Run has not seen the last signal yet, or has ended
 		}
 	}
-	if n > most && p != Vital && (p != Give || n > most+most/4) {
+	if !g.hasRoom(n, p) {
 		g.calls.Add(-1)
 		g.shed[e][p].Add(1)
 		return false
 	}
 	return true
+}
+
+// hasRoom reports whether n requests may be under way, the last of which has the priority p.
+func (g *Gate) hasRoom(n int64, p Priority) bool {
+	most := int64(g.config.MaxCalls)
+	if p == Give {
+		most += most / 4
+	}
+	return n <= most || p == Vital || n-int64(g.config.Waiting()) <= most
 }
 
 // IsCrowded reports whether at least half of Config.MaxCalls requests are under way.

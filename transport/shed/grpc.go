@@ -54,8 +54,7 @@ func Options(g *Gate, kind func(method string) Kind) []grpc.ServerOption {
 // isFull reports whether there is no room for another call of kind k. A call is counted only when its handler starts,
 // so calls that were read but not yet handled can pass this check beyond the maximum.
 func (g *Gate) isFull(k Kind) bool {
-	n, most := g.calls.Load(), int64(g.config.MaxCalls)
-	if n < most || k.Priority == Vital || k.Priority == Give && n < most+most/4 {
+	if g.hasRoom(g.calls.Load()+1, k.Priority) {
 		return false
 	}
 	g.shed[k.Entry][k.Priority].Add(1)
