@@ -97,6 +97,7 @@ func failureTable() []failureRow {
 		{ErrRequest, badInput("bad-request", "The request is not valid")},
 
 		{cluster.ErrNotReady, unavailable("not-ready", "The node has not joined yet")},
+		{cluster.ErrPanicked, unavailable("closed", "The node is stopping")},
 		{cluster.ErrClosed, unavailable("closed", "The node is stopping")},
 		{cluster.ErrPeerLost, unavailable("peer-lost", "The holder of the key cannot be reached")},
 		{cluster.ErrPeerSilent, unavailable("peer-lost", "The holder of the key cannot be reached")},

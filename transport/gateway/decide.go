@@ -94,7 +94,7 @@ func (x *exchange) decideOnLimits(w http.ResponseWriter, r *http.Request) bool {
 	if i := slices.IndexFunc(x.limitRequests, func(a limitRequest) bool { return a.limit.Shadow }); i >= 0 {
 		firm = x.limitRequests[:i]
 	}
-	ds, err := x.askLimits(r.Context(), firm)
+	ds, err := x.askAfterOverdue(r.Context(), firm)
 	if err == nil && ds == nil && len(firm) > 0 {
 		ds, err = x.denyExcess(r.Context(), firm)
 	}

@@ -17,6 +17,7 @@ type keeper struct {
 	queue   chan unsettled
 	pending atomic.Int64  // number of settlements that are queued or running
 	dropped atomic.Uint64 // number of settlements that were dropped
+	overdue overdue
 	warn    *warner
 
 	mu           sync.Mutex
@@ -112,6 +113,9 @@ func (k *keeper) release(ctx context.Context, due []charge) {
 	}
 	err := k.callSettle(context.WithoutCancel(ctx), batch, wait)
 	for _, u := range batch {
+		if err != nil {
+			k.overdue.add(u.Settlement)
+		}
 		if err != nil || u.mayComeLate {
 			k.settleLater(u) // settling twice has no effect
 		} else {
@@ -146,14 +150,15 @@ func (k *keeper) queueSettlement(u unsettled) {
 	select {
 	case k.queue <- u:
 	default:
-		k.dropSettlements(1, "the queue is full")
+		k.dropSettlement(u, "the queue is full")
 	}
 }
 
-// dropSettlements counts n settlements that are dropped.
-func (k *keeper) dropSettlements(n int, why string) {
-	k.pending.Add(int64(-n))
-	k.dropped.Add(uint64(n))
+// dropSettlement gives up on u.
+func (k *keeper) dropSettlement(u unsettled, why string) {
+	k.overdue.remove(u.Settlement)
+	k.pending.Add(-1)
+	k.dropped.Add(1)
 	k.warn.log("reservations are not settled", why)
 }
 
@@ -209,6 +214,9 @@ func (k *keeper) settleQueued(ctx context.Context) {
 func (k *keeper) sendBatch(ctx context.Context, batch []unsettled) {
 	err := k.callSettle(ctx, batch, settleWait)
 	if err == nil {
+		for _, u := range batch {
+			k.overdue.remove(u.Settlement)
+		}
 		k.pending.Add(int64(-len(batch)))
 		return
 	}
@@ -217,7 +225,7 @@ func (k *keeper) sendBatch(ctx context.Context, batch []unsettled) {
 	now := time.Now()
 	for _, u := range batch {
 		if now.After(u.until) {
-			k.dropSettlements(1, "they have expired")
+			k.dropSettlement(u, "they have expired")
 			continue
 		}
 		k.queueSettlement(u) // settling twice has no effect

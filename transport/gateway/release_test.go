@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -245,5 +246,27 @@ func TestReleasedBeforeTheCloseFrame(t *testing.T) {
 			}
 		}
 		time.Sleep(2 * time.Second)
+	})
+}
+
+// If a holder fails during a request, the slot cannot be released before the answer ends. The client's next request waits for the
+// successor, which has a replica of that slot, and is admitted all the same.
+func TestReleasedAtSuccessorBeforeNextRequest(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b", "c")
+		r := newRigAt(t, c.Node("a"), oneAtATime, hosts{"up": http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(time.Second) })})
+		time.AfterFunc(500*time.Millisecond, func() { c.Freeze("c") })
+		var users sync.WaitGroup
+		for user := range 60 {
+			users.Go(func() {
+				for i := range 3 {
+					if res, body := r.do("GET", "/plain", "", "X-User", strconv.Itoa(user)); res.StatusCode != http.StatusOK {
+						t.Errorf("request %d of user %d: %d %s", i+1, user, res.StatusCode, body)
+					}
+				}
+			})
+		}
+		users.Wait()
+		r.settled()
 	})
 }

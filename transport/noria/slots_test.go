@@ -48,10 +48,6 @@ func TestSlots(t *testing.T) {
 			}()
 			runs := false
 			err := there.Run(t.Context(), "tenant:"+name, func(context.Context) error { runs = true; return nil })
-			for errors.Is(err, noria.ErrBusy) && t.Context().Err() == nil { // on a busy machine the holder may be late
-				<-time.After(5 * time.Millisecond)
-				err = there.Run(t.Context(), "tenant:"+name, func(context.Context) error { runs = true; return nil })
-			}
 			if err != nil || !runs {
 				t.Errorf("the next function: %v, runs: %t; want the free slot", err, runs)
 			}
