@@ -221,7 +221,9 @@ func TestHTTPLost(t *testing.T) {
 				t.Fatal(err)
 			}
 			w := httptest.NewRecorder()
-			limit(served).ServeHTTP(w, get(""))
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second) // ends before the holder is replaced
+			defer cancel()
+			limit(served).ServeHTTP(w, get("").WithContext(ctx))
 			return w
 		}
 		c.Freeze("c")
