@@ -130,7 +130,7 @@ func TestRefusalsAgainstEveryOrder(t *testing.T) {
 	}
 }
 
-// Lost refill lowers the level by what the rate gains in that time, until the bucket is full again.
+// Lost refill lowers the level by the tokens of that time, until the bucket is full again.
 func TestLostRefill(t *testing.T) {
 	l := bucket.Limit{Tokens: 10, Per: time.Second, Burst: 20}
 	v, err := NewLevels(l, []Charge{{Cost: 20}, {From: time.Second, To: time.Second, Refill: 300 * time.Millisecond}}, 0, 0)
