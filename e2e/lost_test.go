@@ -15,13 +15,12 @@ import (
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
-// While a node is frozen, the first check of one of its keys at another node takes PeerWait. Later checks are answered
-// at once, by the on_lost rule, and none hangs. Keys of other nodes are not affected. When the node resumes, all is as
-// before.
+// While a node is frozen, checks of its keys at other nodes wait for its successor, and none is refused. Keys of other nodes are
+// not affected. When the node resumes, all is as before.
 func TestFrozenNode(t *testing.T) {
 	t.Parallel()
-	const limit, peerWait = "quota 100", time.Second
-	fleet := harness.Start(t, 3, harness.Options{Args: []string{"--peer-wait", peerWait.String()}})
+	const limit = "quota 100"
+	fleet := harness.Start(t, 3, harness.Options{Args: []string{"--holder-wait", "30s"}}) // for slow machines
 	frozen := fleet.Node("c")
 	lost, kept := fleet.KeyOf(frozen, "frozen", limit), fleet.KeyOf(fleet.Node("a"), "frozen", limit)
 	clients := []harness.Client{fleet.Node("a").HTTP(), fleet.Node("b").GRPC()}
@@ -31,7 +30,9 @@ func TestFrozenNode(t *testing.T) {
 
 	frozen.Pause()
 	each(t, clients, func(t *testing.T, c harness.Client) {
-		askFrozen(t, c, lost, frozen.Name, peerWait)
+		if a := mustCheck(t, c, harness.Check{Key: lost, Limit: limit, OnLost: "deny"}); !a.Allowed || a.Node == frozen.Name {
+			t.Errorf("check of a key on a frozen node = %+v, want it allowed by the successor", a)
+		}
 		if a := mustCheck(t, c, harness.Check{Key: kept, Limit: limit, OnLost: "deny"}); a.Source != "degraded" && !a.Allowed {
 			t.Errorf("check of a key on a living node = %+v, want allowed", a)
 		}
@@ -43,35 +44,6 @@ func TestFrozenNode(t *testing.T) {
 		if a := mustCheck(t, c, harness.Check{Key: lost, Limit: limit}); a.Source == "degraded" || !a.Allowed {
 			t.Errorf("%v: after the node went on, check = %+v, want a holder's answer", c, a)
 		}
-	}
-}
-
-// askFrozen sends checks of a key on a frozen node to c, one after the other, until another node has taken over the
-// key.
-func askFrozen(t *testing.T, c harness.Client, key, frozen string, peerWait time.Duration) {
-	t.Helper()
-	const checks = 10
-	slow := 0
-	for i := range checks {
-		began := time.Now()
-		a := mustCheck(t, c, harness.Check{Key: key, Limit: "quota 100", OnLost: "deny"})
-		took := time.Since(began)
-		t.Logf("check %d of a key on a frozen node: %s after %v", i, a.Source, took)
-		if a.Source != "degraded" && a.Node != frozen {
-			return
-		}
-		if a.Source != "degraded" || a.Allowed {
-			t.Errorf("check with on_lost deny of a key on a frozen node = %+v, want a degraded denial", a)
-		}
-		if i == 0 && took < peerWait/2 {
-			t.Errorf("first check answered after %v, want it to wait for the node", took)
-		}
-		if i > 0 && took >= peerWait/2 {
-			slow++
-		}
-	}
-	if slow > checks/2 { // one or two may be caused by the machine
-		t.Errorf("%d of %d checks after the first took half of PeerWait, %v, or more; want answers at once: the node owes one", slow, checks-1, peerWait)
 	}
 }
 
@@ -117,16 +89,16 @@ type gap struct {
 	lost     time.Duration      // time of the first check that the lost holder did not answer; guarded by mu
 }
 
-// When a holder freezes, checks of its keys are answered by their on_lost rules, and marked degraded, until another
-// node holds them. After that, answers are normal again. The same holds after kill -9, but there may be no degraded
-// answers, because the heir may take over at once. No check fails.
+// When a holder freezes, a share or allow admits checks of its keys, marked degraded, until another node holds them. Other
+// checks wait for that node. The same holds after kill -9, but there may be no degraded answers, because the heir may take over
+// at once. No check fails.
 func TestLostHolder(t *testing.T) {
 	t.Parallel()
 	t.Run("frozen", func(t *testing.T) {
 		gaps := loseHolder(t, (*harness.Node).Pause)
 		for _, g := range gaps {
-			if len(g.degraded) == 0 {
-				t.Errorf("on_lost %s: no answer was marked degraded", g.onLost)
+			if (len(g.degraded) == 0) != (g.onLost == "deny") || len(g.admitted) < len(g.degraded) {
+				t.Errorf("on_lost %s: %d degraded answers, %d of them allowed; want none with deny, and otherwise only allowed ones", g.onLost, len(g.degraded), len(g.admitted))
 			}
 		}
 	})
@@ -136,7 +108,7 @@ func TestLostHolder(t *testing.T) {
 // loseHolder sends checks of a holder's keys, with each of the rules, while the holder is lost, and judges the answers.
 func loseHolder(t *testing.T, lose func(*harness.Node)) []*gap {
 	t.Helper()
-	fleet := harness.Start(t, 3, harness.Options{})
+	fleet := harness.Start(t, 3, harness.Options{Args: []string{"--holder-wait", "30s"}}) // for slow machines
 	victim := fleet.Node("b")
 	gaps := []*gap{
 		{onLost: "deny", limit: "1000/s burst 1000"},
