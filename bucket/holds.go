@@ -305,6 +305,33 @@ func (s *Store) importNewCharge(now Instant, part int, number uint16, name uint6
 	s.importReceipt(now, c, r)
 }
 
+// ImportedHolds returns the attempts that hold charges of key which another store has made, with the tokens that each of them may
+// still get back. The key is in partition part. The result is nil if there are none.
+func (s *Store) ImportedHolds(now Instant, part int, key string) (tokens map[Attempt]int64) {
+	if !s.hasPartition(part) {
+		return nil
+	}
+	sh := s.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	k := s.findCharges(part, key)
+	if k == nil {
+		return nil
+	}
+	for by, charges := range k.imported {
+		for _, c := range charges {
+			if c.final || c.until < now {
+				continue
+			}
+			if tokens == nil {
+				tokens = make(map[Attempt]int64)
+			}
+			tokens[by] += int64(c.plan.TokensUp(c.receipt.Units()))
+		}
+	}
+	return tokens
+}
+
 // listImportedHold records that Cancel has to find c for the given attempt. c must have keyCharges.
 func (c *charge) listImportedHold(by Attempt) {
 	k := c.siblings

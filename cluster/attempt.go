@@ -77,7 +77,11 @@ func (j *jointCheck) release() {
 // back. The result again is true if another attempt has to follow.
 func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
 	for began := j.now(); ; {
-		if err := j.askRound(ctx); err != nil || j.hasState(stateDenied) {
+		err := j.askRound(ctx)
+		if err == nil && j.hasState(stateDenied) && j.awaitsOtherDenials(ctx) {
+			continue
+		}
+		if err != nil || j.hasState(stateDenied) {
 			j.giveBack(ctx)
 			return false, err
 		}
@@ -300,6 +304,12 @@ func (j *jointCheck) isAllTaken() bool {
 // hasDoubt reports whether a holder has answered with a ticket.
 func (j *jointCheck) hasDoubt() bool {
 	return slices.ContainsFunc(j.groups, func(g group) bool { return g.isDoubted })
+}
+
+// awaitsOtherDenials pauses, and reports whether a denied check makes another round. It does for a short time if a second limit
+// may deny it too, because the caller has to wait for both.
+func (j *jointCheck) awaitsOtherDenials(ctx context.Context) bool {
+	return j.hasDoubt() && j.now() < j.search.movingUntil && j.awaitNextRound(ctx)
 }
 
 // followsRedirect reports whether the next round begins at once, because this node has learned of another holder.

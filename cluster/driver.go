@@ -40,6 +40,8 @@ type driver struct {
 	exits    chan core.Run // runs of members whose processes have exited
 	silence  atomic.Int64  // the last Instant at which a member did not answer
 
+	importsUntil atomic.Int64 // the Instant until which partitions that came from other members may have holds
+
 	chargeNow chan struct{} // signaled when a silent holder answers again, or a new one asks for its charges
 
 	onTakeovers func([]core.Takeover) // is called when this node has taken over partitions; it must not block
@@ -134,6 +136,7 @@ func (d *driver) awaitSpawned() {
 func (d *driver) stepCore(do func(c *core.Core, now bucket.Instant)) {
 	out, moves, takeovers := d.stepLocked(do)
 	if len(takeovers) > 0 {
+		d.expectImports()
 		d.onTakeovers(takeovers)
 	}
 	d.events.AddMoves(moves)
@@ -217,11 +220,17 @@ func (d *driver) onTell(from ring.Member, a *Ask) {
 		a.Answer.Status, a.Answer.Reason = Invalid, err.Error()
 		return
 	}
+	if msg.Kind == core.Handoff {
+		d.expectImports()
+	}
 	d.stepCore(func(c *core.Core, now bucket.Instant) {
 		r := c.Tell(now, from, msg)
 		a.Answer.Status, a.Answer.Holder, a.Answer.Body = Decided, d.name, r.Append(nil)
 	})
 }
+
+// expectImports records that this node is about to decide on partitions that another member has held.
+func (d *driver) expectImports() { d.importsUntil.Store(int64(d.now()) + int64(bucket.HoldFor)) }
 
 // onPeerError records that m did not answer because of err. If m closed the connection or refuses it, confirmExits finds out
 // whether its process has exited.

@@ -42,6 +42,7 @@ type heldKey struct {
 	refunded  uint64         // the event of the last refund, 0 if there was none
 	refundAt  bucket.Instant
 	isInquiry bool // an inquiry is under way
+	imported  Term // the term of the partition at which the holds of its earlier holder were added, 0 if they were not
 }
 
 // A ticket has the number of its event in the upper bits, and some bits of the hash of its key in the lower ones.
@@ -57,9 +58,8 @@ func (t *heldTokens) find(hash uint64) *heldKey {
 	return t.old[hash]
 }
 
-// add records that the take with the given id holds the cost of r. The caller holds mu.
-func (t *heldTokens) add(now bucket.Instant, id takenID, r *bucket.Request) {
-	hash := ring.Hash(r.Key)
+// add records that the take with the given id holds tokens of the key with that hash, and returns its entry. The caller holds mu.
+func (t *heldTokens) add(now bucket.Instant, id takenID, hash uint64, tokens int64) *heldKey {
 	k := t.young[hash]
 	if k == nil {
 		if k = t.old[hash]; k == nil {
@@ -71,12 +71,13 @@ func (t *heldTokens) add(now bucket.Instant, id takenID, r *bucket.Request) {
 		}
 		t.young[hash] = k
 	}
-	k.tokens, k.takenAt = min(k.tokens+r.Cost, 1<<62), now
+	k.tokens, k.takenAt = min(k.tokens+tokens, 1<<62), now
 	if i := slices.IndexFunc(k.askers, func(o takenID) bool { return o.from == id.from }); i >= 0 {
 		k.askers[i].hold = max(k.askers[i].hold, id.hold)
-		return
+	} else {
+		k.askers = append(k.askers, id)
 	}
-	k.askers = append(k.askers, id)
+	return k
 }
 
 // age drops the old entries, and makes the young ones old. The caller holds mu.
@@ -119,15 +120,35 @@ func (h *holder) takeHeld(now bucket.Instant, id takenID, items []bucket.Item) (
 	holds, err := h.store.TakeFor(now, items, attemptOf(id.from, id.hold))
 	if len(holds) > 0 {
 		for i := range items {
-			t.add(now, id, items[i].Request)
+			t.add(now, id, ring.Hash(items[i].Request.Key), items[i].Request.Cost)
 		}
 	}
 	return holds, err
 }
 
+// addImported records the holds on key that came with its partition p from an earlier holder, once in each term.
+func (h *holder) addImported(now bucket.Instant, p ring.Partition, key string) {
+	t, v, hash := &h.held, h.view.Load(), ring.Hash(key)
+	_, term := h.core.Route(p)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if k := t.find(hash); v == nil || k != nil && k.imported == term {
+		return
+	}
+	for by, tokens := range h.store.ImportedHolds(now, int(p), key) {
+		if i := slices.IndexFunc(v.members, func(m *member) bool { return attemptOf(m.ID, by.Number) == by }); i >= 0 {
+			t.isUsed.Store(true)
+			t.add(now, takenID{v.members[i].ID, by.Number}, hash, tokens).imported = term
+		}
+	}
+}
+
 // ticketFor returns 0 if it is certain that the bucket of r cannot pay for r. The decision d was made after now, and has the
 // bucket's level. Otherwise it returns the ticket with which to ask again. The argument last is the request's earlier ticket, or 0.
 func (h *holder) ticketFor(now bucket.Instant, p ring.Partition, r *bucket.Request, d *bucket.Decision, last uint64) uint64 {
+	if int64(now) < h.importsUntil.Load() {
+		h.addImported(now, p, r.Key)
+	}
 	if !h.held.isUsed.Load() {
 		return 0
 	}

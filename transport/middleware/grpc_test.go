@@ -111,13 +111,12 @@ func TestGRPCServer(t *testing.T) {
 				t.Errorf("call %d: %v", i, err)
 			}
 		}
-		time.Sleep(time.Minute)             // until then, the holder of "all" is not sure that the tokens of these calls are spent
 		wantDenied(t, check(), "method", 0) // the limit "all" is spent too, and is never refilled
 		if err := c.Node("b").Reset(t.Context(), middleware.Key("all", "")); err != nil {
 			t.Fatal(err)
 		}
-		wantDenied(t, check(), "method", 29*time.Minute)
-		wantDenied(t, watch(), "method", 29*time.Minute)
+		wantDenied(t, check(), "method", 30*time.Minute)
+		wantDenied(t, watch(), "method", 30*time.Minute)
 		for _, want := range []struct {
 			err  error
 			code codes.Code

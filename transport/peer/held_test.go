@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/ring"
 )
 
 // A check at a takes 6 of 10 tokens, and waits for the frozen holder of its second key. A request for 8 tokens lacks only these.
@@ -56,6 +58,59 @@ func askBesideHeldTokens(t *testing.T, holder, asker string, isRefunded bool) {
 	if d := <-joint; d.Allowed == isRefunded {
 		t.Errorf("the check of two limits: %+v, want allowed %v", d, !isRefunded)
 	}
+}
+
+// A delaying transport sends the asks for one key only when its channel is closed.
+type delaying struct {
+	cluster.Transport
+	key      *string
+	released <-chan struct{}
+}
+
+func (d delaying) Peer(id ring.Member, addr string) cluster.Peer {
+	return delayingPeer{d.Transport.Peer(id, addr), d}
+}
+
+type delayingPeer struct {
+	cluster.Peer
+	of delaying
+}
+
+func (p delayingPeer) Ask(a *cluster.Ask) {
+	if len(a.Checks) == 0 || a.Op != cluster.OpTake || a.Checks[0].Request.Key != *p.of.key {
+		p.Peer.Ask(a)
+		return
+	}
+	go func() {
+		<-p.of.released
+		p.Peer.Ask(a)
+	}()
+}
+
+// A request also waits for held tokens if their key has moved to another holder since they were taken.
+func TestHeldTokensMove(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var delayed string
+		released := make(chan struct{})
+		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+			return delaying{overGRPC.Transport(n, host), &delayed, released}
+		}}, "a", "b", "c")
+		quota, a := parseLimit(t, "quota 20"), c.Node("a")
+		first, second := bucket.Request{Key: c.KeyAt("b", "first"), Limit: quota, Cost: 15}, bucket.Request{Key: c.KeyAt("c", "second"), Limit: quota, Cost: 15}
+		decide(t, c.Node("c"), []bucket.Request{second})
+		delayed = second.Key
+		joint := make(chan bucket.Decision)
+		go func() { joint <- decide(t, a, []bucket.Request{first, second}) }()
+		time.Sleep(10 * time.Millisecond)
+		c.Leave("b")
+		time.AfterFunc(300*time.Millisecond, func() { close(released) })
+		if d := decide(t, c.Node("c"), []bucket.Request{first}); !d.Allowed || d.Degraded {
+			t.Errorf("%+v, want it allowed once the other check is denied", d)
+		}
+		if d := <-joint; d.Allowed {
+			t.Errorf("the check of two limits: %+v, want it denied", d)
+		}
+	})
 }
 
 // Two checks each get the last token of one key, and lack that of the other key. One of them is allowed.
