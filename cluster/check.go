@@ -33,7 +33,7 @@ type checker struct {
 // may admit req. Otherwise Check waits for the holder or its successor, until shortly before ctx's deadline or for
 // Config.HolderWait. Then the Decision is Undecided. If this node knows that it has no majority, req.OnLost decides at once.
 //
-// This node repeats a holder's denial until its RetryAfter has passed. It allows checks of a hot key with tokens that the holder
+// This node repeats a holder's denial until its RetryAfter has passed, for a second at most. It allows checks of a hot key with tokens that the holder
 // has lent. Both take about 100 ns and send no message.
 //
 // An error wraps ErrNotReady, an error of bucket.Request.Check, or ctx's error.
@@ -274,7 +274,7 @@ func (n *Node) Wait(ctx context.Context, req bucket.Request) (bucket.Decision, e
 const minRetry = time.Millisecond
 
 // Reset makes the bucket of key full again. Once it returns, no node repeats an earlier denial. The exception is a node that did
-// not answer within Config.PeerWait: it may repeat one for up to 10 seconds. If the holder cannot be reached, the error wraps
+// not answer within Config.PeerWait: it may repeat one for up to a second. If the holder cannot be reached, the error wraps
 // ErrPeerLost or another error of the Transport. Other errors wrap ErrNotReady, bucket.ErrKey, or ctx's error.
 func (n *Node) Reset(ctx context.Context, key string) (err error) {
 	defer n.catch(&err)

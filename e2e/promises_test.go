@@ -26,11 +26,11 @@ func promises(t *testing.T) (page, root string) {
 	return string(b), root
 }
 
-// Each of the twelve promises has tests, and every test that the page names exists.
+// Each promise has tests, and every test that the page names exists.
 func TestPromisesHaveTests(t *testing.T) {
 	page, root := promises(t)
 	named := regexp.MustCompile("`([a-z0-9/]+)\\.(Test\\w+)`")
-	for n := 1; n <= 12; n++ {
+	for n := 1; n <= 15; n++ {
 		row := regexp.MustCompile(fmt.Sprintf(`(?m)^\| %d \| [^|]+\| [^|]+\|([^|]+)\|$`, n)).FindStringSubmatch(page)
 		if row == nil || !named.MatchString(row[1]) {
 			t.Errorf("promise %d has no row with a test", n)

@@ -9,7 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer on its admin port"
-          description: "Its partitions are promoted from replicas within 3 s; until then and on the smaller side of a cut limits are answered by their on_lost rules."
+          description: "Its partitions are promoted from replicas within 3 s; until then checks of its keys wait, unless their on_lost rules admit them."
           runbook: "Look at the node's log and at its process. If it is gone, start it again under the same name; if the host is gone, start another one, which joins by itself. While NoriaPartitionsWithoutHolder is silent nothing else is lost."
       - alert: NoriaNodeNotReady
         expr: noria_ready == 0
@@ -82,7 +82,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "1 % of the forwarded checks of {{ $labels.job }} take longer than {{ $value | humanizeDuration }}"
-          description: "That is half of the default --peer-wait, 50ms, after which a check is answered degraded."
+          description: "That is half of the default --peer-wait, 50ms, after which on_lost may admit a check."
           runbook: "noria_peer_round_trip_seconds by peer shows whether one holder is slow or the network is. A hot key that is not lent (a small limit, a queue) makes one holder busy: noria top shows it."
       - alert: NoriaPeerUnreachable
         expr: min by (job, instance, peer) (noria_peer_up) == 0
@@ -90,7 +90,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot open a stream to {{ $labels.peer }}, which gossip says is alive"
-          description: "Checks of keys that {{ $labels.peer }} holds are answered degraded there."
+          description: "Checks of keys that {{ $labels.peer }} holds wait there, and are answered degraded or undecided."
           runbook: "The log of {{ $labels.instance }} has the reason (peer cannot be reached): a firewall on the peer port, a wrong --advertise-peer, or a certificate that the other does not accept."
       - alert: NoriaPeerQueueFull
         expr: sum by (job, instance) (rate(noria_peer_asks_total{result="full"}[2m])) > 0
@@ -98,7 +98,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has more checks for a peer than it can send"
-          description: "They are answered degraded at once. noria_peer_queue_length shows for whom."
+          description: "They wait, unless on_lost admits them. noria_peer_queue_length shows for whom."
           runbook: "One peer: it stands still or has too little CPU. All peers: the fleet is at its limit, so add holders. One hot key: give it a limit that can be lent (a burst of 100 or more, no queue)."
 
       - alert: NoriaShedding
@@ -126,7 +126,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} have no holder"
-          description: "Keys in them are answered by on_lost. A move takes two round trips and a lost holder 3 s, so something holds this up."
+          description: "Checks of their keys wait, unless on_lost admits them. A move takes two round trips and a lost holder 3 s, so something holds this up."
           runbook: "If nodes are down, see NoriaNodeDown: fewer than half of the holders start nothing again, by design. Else look at noria_partitions_wanted by instance: that node's log says what its claims wait for."
       - alert: NoriaPartitionsHeldTwice
         expr: sum by (job) (noria_partitions) - max by (job) (noria_ring_partitions) > 0
