@@ -50,7 +50,7 @@ var foundBy = map[string]uint64{
 
 	"saved-replaces": 7, "saved-not-offered": 23, "saved-ages-twice": 4,
 
-	"leaves-with-last-replica": 36, "lost-is-never-held": 1216, "old-replica-trusted": 860, "last-replica-forgotten": 3047, "newcomers-found-anew": 68,
+	"leaves-with-last-replica": 118, "lost-is-never-held": 1298, "old-replica-trusted": 881, "last-replica-forgotten": 2572, "newcomers-found-anew": 152,
 
 	leaveBug: 81,
 }
