@@ -83,9 +83,9 @@ func (j *jointCheck) copyOwnDecisions(g *group) {
 
 // replicateOwn waits in another goroutine until the heirs have the replicas, because the caller may leave earlier.
 func (j *jointCheck) replicateOwn(g *group, replicas []replica) {
-	replicated := make(chan struct{}, 1)
+	h, replicated := &j.holder, make(chan struct{}, 1) // the goroutine must not use j, which is reused after the caller has left
 	replicate := func() {
-		j.holder.replicateAll(context.Background(), replicas)
+		h.replicateAll(context.Background(), replicas)
 		replicated <- struct{}{}
 	}
 	if g.replicated, g.state = replicated, stateAsked; !j.spawn(replicate) {
