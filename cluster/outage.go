@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
@@ -19,9 +20,14 @@ type outage struct {
 	isCertain atomic.Bool
 }
 
-// silentFor is how long a member has to be silent before an outage counts it as unreachable. After a pause of this node, all
-// members seem silent until they answer their next beats.
-const silentFor = messageWait / 2
+const (
+	// certainAfter is how long an outage lasts before a holder is certain of it. A fleet that is starved of processors for a
+	// moment gets its majority back within that time.
+	certainAfter = time.Second
+
+	// silentFor is how long a member has to be silent before an outage counts it as unreachable.
+	silentFor = messageWait / 2
+)
 
 // updateOutage records whether an outage has begun or ended. The caller holds coreMu.
 func (d *driver) updateOutage(c *core.Core, now bucket.Instant) {
@@ -37,7 +43,9 @@ func (d *driver) updateOutage(c *core.Core, now bucket.Instant) {
 	} else {
 		o.since.CompareAndSwap(0, int64(now)+1)
 	}
-	if isCertain := !decides && v != nil && 2*v.countReachable(now) <= c.Size(); o.isCertain.Swap(isCertain) != isCertain {
+	start, isOut := o.start()
+	isCertain := isOut && v != nil && (d.isGateway() || now.Sub(start) >= certainAfter) && 2*v.countReachable(now) <= c.Size()
+	if o.isCertain.Swap(isCertain) != isCertain {
 		d.waiters.wake()
 	}
 }

@@ -160,7 +160,7 @@ func TestMinorityAnswersAtOnce(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		r := bucket.Request{Key: c.KeyAt("b", "key"), Limit: parseLimit(t, "10/d"), Cost: 1}
 		c.Cut("a")
-		for _, most := range []time.Duration{1600 * time.Millisecond, 60 * time.Millisecond} {
+		for _, most := range []time.Duration{2600 * time.Millisecond, 60 * time.Millisecond} {
 			began := time.Now()
 			d := decide(t, c.Node("a"), []bucket.Request{r})
 			if took := time.Since(began); d.Allowed || !d.Degraded || d.Undecided || d.RetryAfter > time.Minute || took > most {
