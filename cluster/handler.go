@@ -92,7 +92,12 @@ func countTakes(asks []Ask) (c telemetry.Count) {
 
 // replicateAnswers is replicateAll for asks of other nodes. It stops early enough for the answers to reach them in time.
 func (h *holder) replicateAnswers(asks []Ask) {
+	type settled struct {
+		ask     *Ask
+		outcome *bucket.Decision
+	}
 	var all []replica
+	var settlements []settled
 	for i := range asks {
 		a := &asks[i]
 		if a.Answer.Status != Decided {
@@ -108,13 +113,21 @@ func (h *holder) replicateAnswers(asks []Ask) {
 				}
 			case OpSettle:
 				s := settlementOf(&c.Request)
-				all = h.addSettled(all, c.Partition, &s, h.replicaDeadline(a))
+				var outcome *bucket.Decision
+				if all, outcome = h.addSettled(all, c.Partition, &s, h.replicaDeadline(a)); outcome != nil {
+					settlements = append(settlements, settled{a, outcome})
+				}
 			default:
 			}
 		}
 	}
 	if len(all) > 0 {
 		h.replicateAll(context.Background(), all)
+	}
+	for _, s := range settlements {
+		if s.outcome.Degraded { // the asker repeats the settlements, here or at the next holder
+			s.ask.Answer.Status = NotHolder
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
@@ -59,8 +60,8 @@ func TestSlotSurvivesLateRenewal(t *testing.T) {
 				check("1", true)
 				c.Net.SetLatency(400 * time.Millisecond)
 				check("1", false)
-				if s, err := c.Node(at).Settle(hurried(t), bucket.Settlement{Key: key, ID: "1", Renew: time.Minute}); (err == nil) != (at == "a") {
-					t.Errorf("renewed by Settle: %+v, %v; want an answer of the holder alone", s, err)
+				if s, err := c.Node(at).Settle(hurried(t), bucket.Settlement{Key: key, ID: "1", Renew: time.Minute}); !errors.Is(err, cluster.ErrPeerLost) {
+					t.Errorf("renewed by Settle: %+v, %v; want an error, because the next holder would not know of it", s, err)
 				}
 				c.Net.SetLatency(time.Millisecond)
 				time.Sleep(5 * time.Second)
@@ -118,8 +119,8 @@ func TestSettleAgainAfterLateHolder(t *testing.T) {
 			all = append(all, bucket.Settlement{Key: key, ID: "1"})
 		}
 		c.Net.SetLatency(400 * time.Millisecond)
-		if s, err := c.Node("b").Settle(hurried(t), all...); !errors.Is(err, cluster.ErrPeerLost) || s[0].Known || !s[1].Known || s[2].Known {
-			t.Errorf("Settle while a is late: %+v, %v; want the answer of b alone", s, err)
+		if s, err := c.Node("b").Settle(hurried(t), all...); !errors.Is(err, cluster.ErrPeerLost) || s[0].Known || s[1].Known || s[2].Known {
+			t.Errorf("Settle while a, the holder or heir of each, is late: %+v, %v; want no answers", s, err)
 		}
 		c.Net.SetLatency(time.Millisecond)
 		time.Sleep(5 * time.Second)
@@ -130,6 +131,51 @@ func TestSettleAgainAfterLateHolder(t *testing.T) {
 			if d, err := c.Node("a").Check(t.Context(), reserveSlot(t, s.Key, "2")); err != nil || !d.Allowed {
 				t.Errorf("%s: %+v, %v; want the free slot", s.Key, d, err)
 			}
+		}
+	})
+}
+
+// While its heir is late, a holder confirms no renewal and no release of a sync slot. The caller waits, and gets its answer when
+// the heir is back.
+func TestRenewalWaitsForHeir(t *testing.T) {
+	for _, at := range []string{"a", "g"} {
+		for _, renew := range []time.Duration{time.Minute, 0} {
+			bubble.Test(t, func(t *testing.T) {
+				c := clustertest.StartWith(t, roles(), "a", "b", "g")
+				key := c.KeyAt("a", "slots")
+				time.Sleep(time.Second) // until the heir has all replicas
+				if d, err := c.Node(at).Check(t.Context(), reserveSlot(t, key, "1")); err != nil || !d.Allowed {
+					t.Fatalf("%+v, %v", d, err)
+				}
+				c.Freeze("b")
+				time.AfterFunc(600*time.Millisecond, func() { c.Thaw("b") })
+				began := time.Now()
+				s, err := c.Node(at).Settle(t.Context(), bucket.Settlement{Key: key, ID: "1", Renew: renew})
+				if took := time.Since(began); err != nil || !s[0].Known || took < 600*time.Millisecond {
+					t.Errorf("at %s, for %v: %+v, %v after %v; want it known once the heir is back", at, renew, s, err, took)
+				}
+			})
+		}
+	}
+}
+
+// A caller may hang up while its own node waits for the heir, and the node goes on with other checks.
+func TestHangUpBeforeReplica(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b")
+		r := bucket.Request{Key: c.KeyAt("a", "key"), Limit: limit(t, "quota 5"), Cost: 1, Durability: bucket.Sync}
+		gone, cancel := context.WithCancel(t.Context())
+		cancel()
+		for range 20 {
+			if d, err := c.Node("a").Check(gone, r); !errors.Is(err, context.Canceled) && !d.Allowed {
+				t.Fatalf("%+v, %v", d, err)
+			} else if d.Allowed {
+				_, _ = c.Node("a").GiveBack(t.Context(), r) // the replica was faster; an error shows below
+			}
+		}
+		time.Sleep(time.Second)
+		if d, err := c.Node("a").Peek(t.Context(), r.Key, r.Limit); err != nil || d.Remaining != 5 {
+			t.Errorf("%+v, %v; want all 5 tokens left", d, err)
 		}
 	})
 }

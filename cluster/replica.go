@@ -37,15 +37,17 @@ func (c *replica) requestID() string {
 }
 
 // addSettled appends the replica for which the answer to s has to wait, if there is one. The settlement s of the partition p must be
-// done. A renewal waits for no replica. One replica has all settlements of its key.
-func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlement, end bucket.Instant) []replica {
-	if s.Renew > 0 || !h.store.MayBeSync(h.now(), int(p), s.Key, s.ID) {
-		return all
+// done. One replica has all settlements of its key. The second result becomes Degraded if that replica does not arrive, and is nil
+// if there is none.
+func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlement, end bucket.Instant) ([]replica, *bucket.Decision) {
+	if !h.store.MayBeSync(h.now(), int(p), s.Key, s.ID) {
+		return all, nil
 	}
-	if slices.ContainsFunc(all, func(c replica) bool { return c.req.Key == s.Key }) {
-		return all
+	if i := slices.IndexFunc(all, func(c replica) bool { return c.op == OpSettle && c.req.Key == s.Key }); i >= 0 {
+		return all, all[i].d
 	}
-	return append(all, replica{part: p, op: OpSettle, req: &bucket.Request{Key: s.Key}, d: new(bucket.Decision), end: end})
+	d := new(bucket.Decision)
+	return append(all, replica{part: p, op: OpSettle, req: &bucket.Request{Key: s.Key}, d: d, end: end}), d
 }
 
 // replicateAll sends all replicas, and then waits until the heirs have them. If a replica does not arrive, the request's

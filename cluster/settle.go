@@ -14,13 +14,13 @@ import (
 // Settle charges reservations at their real costs, or renews them. Each is settled at the holder of its key, with one message for
 // each holder. A repeated settlement gets the answer of the first one and changes nothing. If a settlement gives tokens back, no
 // node repeats an earlier denial of its key once Settle returns, with the exception that Reset describes. If a reservation has the
-// durability bucket.Sync, Settle waits until the heir has the settlement, or has failed to answer.
+// durability bucket.Sync, Settle waits until the heir has the settlement or the renewal.
 //
 // A reservation that this node's share admitted is settled here until the holder has been charged for it. After that it is
 // settled at the holder. Known is false in the answer if a reservation never reached the holder and this node has no record of
 // it. That happens if the share could not record it, or if the rule bucket.Allow admitted it.
 //
-// If a holder cannot be reached within Config.HolderWait, the error wraps ErrPeerLost, and the answers of that holder are the zero
+// If a holder or such an heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost, and the answers of that holder are the zero
 // Settled. The caller may repeat these settlements. Settle takes at most MaxChecks settlements. Other errors wrap ErrNotReady,
 // an error of bucket.Settlement.Check, or ctx's error.
 func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.Settled, err error) {
@@ -186,10 +186,11 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *view, g *settlementGro
 	return nil
 }
 
-// settleOwn settles the settlements of g in this node's own store. If this node does not hold a key, the settlement stays in
-// b.left. It waits for replicas until end at most.
+// settleOwn settles the settlements of g in this node's own store. If this node does not hold a key, or its heir is late, the
+// settlement stays in b.left. It waits for replicas until end at most.
 func (b *settlements) settleOwn(ctx context.Context, v *view, g *settlementGroup, end bucket.Instant) error {
 	var replicas []replica
+	outcomes := make(map[int]*bucket.Decision) // of the replicas, by settlement
 	now := b.now()
 	for _, i := range g.of {
 		s := &b.all[i]
@@ -207,11 +208,19 @@ func (b *settlements) settleOwn(ctx context.Context, v *view, g *settlementGroup
 		case err != nil:
 			return err
 		default:
-			replicas = b.addSettled(replicas, p, s, end)
+			var outcome *bucket.Decision
+			if replicas, outcome = b.addSettled(replicas, p, s, end); outcome != nil {
+				outcomes[i] = outcome
+			}
 		}
 	}
 	if len(replicas) > 0 {
 		b.replicateAll(ctx, replicas)
+	}
+	for _, i := range g.of {
+		if d := outcomes[i]; d != nil && d.Degraded {
+			b.answers[i], b.left = bucket.Settled{}, append(b.left, i)
+		}
 	}
 	return nil
 }
