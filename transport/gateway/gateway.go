@@ -245,6 +245,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	x := g.newExchange(rules, rules.sites[route])
 	x.writer = w
+	ctx := r.Context()
 	defer func() {
 		if x.progress != nil {
 			x.outcome.bytes = x.progress.bytes
@@ -254,7 +255,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			x.logAccess(seen, r)
 		}
 		body := x.body
-		if x.finish(r.Context()); body != nil {
+		if x.finish(ctx); body != nil {
 			body.drainBody()
 		}
 	}()

@@ -80,9 +80,9 @@ func (x *exchange) settleAll(ctx context.Context) {
 	}
 }
 
-// A tokenDrainer takes tokens from buckets, or as many as they have. *cluster.Node is one.
-type tokenDrainer interface {
-	Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+// A costCharger takes tokens from buckets, even more than they have. *cluster.Node is one.
+type costCharger interface {
+	Charge(ctx context.Context, r bucket.Request) error
 }
 
 // correctCharge takes more tokens for r, or returns some if the number is negative. It is for upstreams that send output or
@@ -92,8 +92,8 @@ func (x *exchange) correctCharge(ctx context.Context, r bucket.Request, more int
 	defer cancel()
 	r.Cost, r.ID, r.Reserve = max(more, -more), "", 0
 	var err error
-	if l, ok := x.gateway.config.Limiter.(tokenDrainer); ok && more > 0 {
-		_, err = l.Drain(ctx, r)
+	if l, ok := x.gateway.config.Limiter.(costCharger); ok && more > 0 {
+		err = l.Charge(ctx, r)
 	}
 	if l, ok := x.gateway.config.Limiter.(tokenReturner); ok && more < 0 {
 		_, err = l.GiveBack(ctx, r)

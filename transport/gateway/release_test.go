@@ -163,9 +163,9 @@ func TestSlotIsKeptUntilTheEnd(t *testing.T) {
 	}
 }
 
-// Usage that an upstream reports after its last event is charged too, once.
+// Usage that an upstream reports after its last event is charged too, once, and even beyond the limit.
 func TestUsageAfterTheLastEvent(t *testing.T) {
-	for _, output := range []int64{1, 300} {
+	for _, output := range []int64{1, 300, 1500} {
 		bubble.Test(t, func(t *testing.T) {
 			r := newRig(t, models, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("Content-Type", "text/event-stream")
@@ -176,7 +176,12 @@ func TestUsageAfterTheLastEvent(t *testing.T) {
 			})})
 			r.do("POST", "/v1/chat/completions", chat(500, `,"stream":true`), "X-User", "ann")
 			r.settled()
-			if got := 1000 - r.left("ann"); got != 2+output {
+			refilled := int64(0)
+			if output > 1000 {
+				refilled = 1000
+				time.Sleep(time.Hour)
+			}
+			if got := 1000 + refilled - r.left("ann"); got != 2+output {
 				t.Errorf("%d tokens are charged, want %d", got, 2+output)
 			}
 		})
