@@ -1,11 +1,11 @@
 package cluster
 
 import (
-	"context"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
@@ -217,9 +217,10 @@ func (h *holder) inquire(k *heldKey, check Check) {
 	t.mu.Unlock()
 	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
 		askers = h.keepOpen(askers, check)
-		if len(askers) == 0 || h.isClosing() || !h.pauseFor(context.Background(), end, pause) {
+		if len(askers) == 0 || h.isClosing() || h.now() >= end {
 			break
 		}
+		time.Sleep(pause)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -87,12 +87,16 @@ const unwindWait = time.Second
 // awaitTasks returns the result of the function wait, which returns when the goroutines of Run have ended. After a panic it
 // ends them with the function stop, logs the stack, and returns the panic's error.
 func (d *driver) awaitTasks(wait func() error, stop context.CancelFunc) error {
-	ended := make(chan error, 1)
-	go func() { ended <- wait() }()
+	var result error
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		result = wait()
+	}()
 	select {
-	case err := <-ended:
+	case <-ended:
 		if d.panicked.Load() == nil {
-			return err
+			return result
 		}
 		return d.logPanic()
 	case <-d.crashed:

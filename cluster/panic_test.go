@@ -17,7 +17,7 @@ import (
 )
 
 // A brokenContext panics inside the call that gets it.
-type brokenContext struct{ context.Context } //nolint:containedctx // it is a context
+type brokenContext struct{ context.Context }
 
 func (brokenContext) Deadline() (time.Time, bool) { panic("planted") }
 

@@ -63,7 +63,8 @@ func spendWholeQuotas(t *testing.T, nodes []*cluster.Node, disturb func()) {
 
 // decide returns the decision that denies reqs, or the first one. It uses Check for a single request.
 func decide(t *testing.T, n *cluster.Node, reqs []bucket.Request) bucket.Decision {
-	ds, err := make(bucket.Decisions, 1), error(nil)
+	var err error
+	ds := make(bucket.Decisions, 1)
 	if len(reqs) == 1 {
 		ds[0], err = n.Check(t.Context(), reqs[0])
 	} else {
