@@ -22,7 +22,8 @@ type Change struct {
 	// IDs are the request IDs for which the key was charged or got a refund since its last Change: the last 64 at most.
 	IDs []Remembered
 
-	// Reserved has the present state of those reservations of the key that changed, 64 at most.
+	// Reserved has the present state of those reservations of the key that changed. It also repeats the ends of
+	// reservations until Store.Arrived confirms them, because Debt includes their refunds. It has 192 entries at most.
 	Reserved []Reserved
 
 	// Asides is always 0.
@@ -34,7 +35,7 @@ type Change struct {
 	Version uint64
 }
 
-// reservedMost is the maximum number of reservations in a Change from Store.Changes.
+// reservedMost is the maximum number of newly changed reservations in a Change from Store.Changes.
 const reservedMost = 64
 
 // places lists the log positions of a shard's records that are marked as changed, in the order in which they were
@@ -141,6 +142,11 @@ func (s *Store) shardChanges(now Instant, i, most int, to []Change) []Change {
 	}
 	if len(s.changed[i]) > 0 {
 		s.announceChange()
+	}
+	if s.reservations[i] != nil {
+		for c := before; c < len(to); c++ {
+			s.repeatEnds(now, i, &to[c])
+		}
 	}
 	return to
 }

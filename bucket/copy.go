@@ -60,6 +60,31 @@ func (s *Store) reservationsToCopy(part int, key, id string, most int) []*reserv
 	return listed
 }
 
+// repeatEnds adds the unconfirmed ends of its key's reservations to c, a Change of shard i. If they do not all fit, it adds the
+// newest ones.
+//
+// The debt in c includes their refunds, and the message that first had them may be late or lost. A replica that got this debt
+// alone would keep the reservations open. As the next holder, it would refund them again when a caller repeats a settlement.
+func (s *Store) repeatEnds(now Instant, i int, c *Change) {
+	all := s.reservations[i]
+	k := all.byKey[shardKey{s.numberOf(c.Partition), c.Key}]
+	if k == nil {
+		return
+	}
+	listed := c.Reserved
+	for _, res := range slices.Backward(k.unconfirmed) {
+		hasEnd := res.state != living || res.round > 1 // a later round stands for the end of the earlier one
+		if !hasEnd || s.plans.at(res.plan).HasSlots() || slices.ContainsFunc(listed, func(r Reserved) bool { return r.ID == res.id }) {
+			continue
+		}
+		if len(c.Reserved) >= copyMost {
+			break
+		}
+		c.Reserved, c.Version = append(c.Reserved, s.exportReservation(now, i, res)), all.version
+	}
+	slices.Reverse(c.Reserved[len(listed):])
+}
+
 // addUnconfirmed records that no replica has the present state of res.
 func (all *shardReservations) addUnconfirmed(res *reservation) {
 	all.version++

@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"errors"
 	"iter"
 	"maps"
 	"slices"
@@ -211,7 +212,7 @@ func (n *Core) queueNumbered(now bucket.Instant, m *member, msg *Message) {
 }
 
 // onReplicate applies the replicas and changes in msg. It returns the partitions that, as far as this node knows, have a holder
-// at a higher term.
+// at a higher term. It also returns, with the term 0, those for which it had no room, so that they do not count as replicated.
 func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over []Place) {
 	n.prefetchReplicas(msg.Parts)
 	for i := range msg.Parts {
@@ -243,44 +244,50 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 		if pl.Term == q.replicaTerm {
 			q.recordWhole(pl, from)
 		}
-		n.applyReplica(now, p, pl, msg.Round, ordered)
+		if !n.applyReplica(now, p, pl, msg.Round, ordered) {
+			over = append(over, Place{Partition: pl.Partition})
+		}
 	}
 	return over
 }
 
 // applyReplica adds a parcel to the replica of p. The argument ordered is true if no later message has arrived before this one.
 // Only then may a change lower the debt of a bucket. So the debt in a replica may be too high, but never too low. If the store is
-// full, or a state is invalid, the other states are still imported.
-func (n *Core) applyReplica(now bucket.Instant, p int, pl *Parcel, round uint64, ordered bool) {
+// full, or a state is invalid, the other states are still imported. It reports whether the store had room for all buckets and
+// reservations.
+func (n *Core) applyReplica(now bucket.Instant, p int, pl *Parcel, round uint64, ordered bool) (hadRoom bool) {
+	hadRoom = true
+	check := func(err error) { hadRoom = hadRoom && !errors.Is(err, bucket.ErrFull) }
 	if pl.Chunks > 0 && pl.Chunk == 0 {
 		n.Replicas.SetCold(p, now-bucket.Instant(max(pl.ColdFor, 0)), pl.Cold)
 	}
-	_ = n.Replicas.Follow(now, p, pl.States)
+	check(n.Replicas.Follow(now, p, pl.States))
 	from := version{pl.Term, round}
 	n.importReplicaIDs(now, p, from, pl.IDs)
 	one := n.oneState[:]
 	for i := range pl.Changes {
 		c := &pl.Changes[i]
 		if one[0] = c.State; c.Replaces && ordered {
-			_ = n.Replicas.Replace(now, p, one)
+			check(n.Replicas.Replace(now, p, one))
 		} else {
-			_ = n.Replicas.Follow(now, p, one)
+			check(n.Replicas.Follow(now, p, one))
 		}
 		n.importReplicaIDs(now, p, from, c.IDs)
 		if len(c.Reserved) > 0 {
-			n.importReserved(now, n.Replicas, p, c.Reserved)
+			hadRoom = n.importReserved(now, n.Replicas, p, c.Reserved) && hadRoom
 		}
 	}
 	clear(one)
 	if len(pl.Reserved) > 0 {
-		n.importReserved(now, n.Replicas, p, pl.Reserved)
+		hadRoom = n.importReserved(now, n.Replicas, p, pl.Reserved) && hadRoom
 	}
+	return hadRoom
 }
 
 // importReserved imports reservations of p, whose buckets must be imported before. If the store is full, or a reservation is
-// invalid, the others are still imported.
-func (n *Core) importReserved(now bucket.Instant, to *bucket.Store, p int, all []bucket.Reserved) {
-	_ = to.ImportReserved(now, p, all)
+// invalid, the others are still imported. It returns false if the store was full.
+func (n *Core) importReserved(now bucket.Instant, to *bucket.Store, p int, all []bucket.Reserved) (hadRoom bool) {
+	return !errors.Is(to.ImportReserved(now, p, all), bucket.ErrFull)
 }
 
 // onReplicateReply records m's reply to replicas or changes. r is nil if there was none. formerOnly is true if the next heir does
@@ -297,7 +304,8 @@ func (n *Core) onReplicateReply(m *member, msg *Message, r *Reply, formerOnly bo
 		pl := &msg.Parts[i]
 		q := &n.parts[pl.Partition]
 		isKept := r.Known && len(r.Over) == 0 && (q.formerHeir == nil || q.formerHeir == m) // see replicaKeeper
-		if isKept && !formerOnly && !q.heirMissedSome {                                     // otherwise the store reports their reservations once more, for the next heir
+		// Until the heir itself has the changes, the store repeats their reservations.
+		if isKept && !formerOnly && !q.heirMissedSome && m == n.heirOf(int(pl.Partition)) {
 			n.confirmChanges(pl.Changes)
 		}
 		if q.state != holding || pl.Chunks == 0 || pl.Round != q.fillRound {

@@ -140,7 +140,7 @@ func bugs() map[string][]edit {
 
 const (
 	importStates   = "_ = n.Store.Import(now, p, pl.States)"
-	importReserved = "_ = to.ImportReserved(now, p, all)"
+	importReserved = "return !errors.Is(to.ImportReserved(now, p, all), bucket.ErrFull)"
 )
 
 // Names returns the names of all bugs, in order.

@@ -1,0 +1,154 @@
+package core
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// A quotaKey is the key "k" of a partition, under a quota of 1,000 tokens.
+type quotaKey struct {
+	l     *lab
+	store *bucket.Store
+	part  int
+}
+
+// take takes tokens and returns how many are left. If id is not "", it reserves them.
+func (k quotaKey) take(cost int64, id string) int64 {
+	k.l.t.Helper()
+	r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 1000}, Cost: cost, ID: id}
+	if id != "" {
+		r.Reserve = time.Minute
+	}
+	d, err := k.store.Take(k.l.now, k.part, r)
+	if err != nil || !d.Allowed {
+		k.l.t.Fatalf("Take(%d, %q) = %+v, %v", cost, id, d, err)
+	}
+	return d.Remaining
+}
+
+func (k quotaKey) settle(cost int64, id string) {
+	k.l.t.Helper()
+	if _, err := k.store.Settle(k.l.now, k.part, &bucket.Settlement{Key: "k", ID: id, Cost: cost}); err != nil {
+		k.l.t.Fatal(err)
+	}
+}
+
+// at returns the key in the replica at c, which then decides on it.
+func (k quotaKey) at(c *Core) quotaKey {
+	c.Replicas.Hold(k.part)
+	return quotaKey{k.l, c.Replicas, k.part}
+}
+
+// The message with a settlement is lost, and the holder dies before it notices. A later message has brought the heir a debt that
+// includes the settlement. So a repeated settlement must not change the heir's bucket.
+func TestLostSettlementCountsOnce(t *testing.T) {
+	for name, c := range map[string]struct {
+		cost int64 // the final cost of a reservation of 10 tokens
+		then func(k quotaKey)
+	}{
+		"another settlement":  {1, func(k quotaKey) { k.settle(2, "other") }},
+		"a check":             {1, func(k quotaKey) { k.take(20, "") }},
+		"another reservation": {1, func(k quotaKey) { k.take(20, "next") }},
+		"a greater cost":      {15, func(k quotaKey) { k.take(20, "") }},
+		"many reservations": {1, func(k quotaKey) {
+			for i := range 150 {
+				k.take(1, fmt.Sprint(i))
+			}
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLab(t, "a", "b")
+			a := l.cores["a"]
+			k := quotaKey{l, a.Store, heldBy(a)}
+			k.take(100, "")
+			k.take(10, "r")
+			k.take(10, "other")
+			l.settle()
+
+			k.settle(c.cost, "r")
+			a.Tick(l.now)
+			a.Outbox() // these messages are lost
+			c.then(k)
+			a.Tick(l.now)
+			l.exchange()
+
+			heir := k.at(l.cores["b"])
+			heir.settle(c.cost, "r")
+			if got, want := heir.take(0, ""), k.take(0, ""); got != want {
+				t.Errorf("the heir has %d tokens left, want %d", got, want)
+			}
+			if again, _ := a.Store.Change(l.now, k.part, "k", "", false); len(again.Reserved) > 0 {
+				t.Errorf("confirmed reservations are sent again: %+v", again.Reserved)
+			}
+		})
+	}
+}
+
+// While the heir changes, both heirs get the changes. If only the former heir confirms a settlement, the next heir still gets it.
+func TestLostSettlementAtNextHeir(t *testing.T) {
+	l := newLab(t, "a", "b", "c")
+	a := l.cores["a"]
+	k := quotaKey{l, a.Store, heldBy(a)}
+	k.take(100, "")
+	k.take(10, "r")
+	l.settle()
+	former, next := ring.Member("b"), ring.Member("c")
+	if a.heirOf(k.part).id != former {
+		former, next = next, former
+	}
+	l.setMembers("a", "-"+former, next)
+	exchange := func(reachesNext bool) { // the next heir's replies are late
+		a.Tick(l.now)
+		for _, o := range a.Outbox() {
+			if o.To == former {
+				l.deliver("a", o)
+			} else if reachesNext {
+				l.cores[next].Tell(l.now, "a", o.Msg)
+			}
+		}
+	}
+	exchange(true)
+	k.settle(1, "r")
+	exchange(false)
+	want := k.take(20, "")
+	exchange(true)
+
+	heir := k.at(l.cores[next])
+	heir.settle(1, "r")
+	if got := heir.take(0, ""); got != want {
+		t.Errorf("the next heir has %d tokens left, want %d", got, want)
+	}
+}
+
+// An heir that has no room for a reservation does not confirm it. The holder keeps the partition, and sends the reservation again.
+func TestFullHeirDoesNotConfirm(t *testing.T) {
+	l := newLab(t, "a", "b")
+	a := l.cores["a"]
+	small, err := bucket.NewStore(bucket.StoreConfig{Partitions: simPartitions, MaxReservations: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.cores["b"].Replicas = small
+	k := quotaKey{l, a.Store, heldBy(a)}
+	isConfirmed := func(id string) bool {
+		o, _ := a.Copy(l.now, ring.Partition(k.part), "k", id, false)
+		r := l.cores["b"].Tell(l.now, "a", o.Msg)
+		a.Done(l.now, o, r)
+		return r.Known && len(r.Over) == 0
+	}
+	for i := range 5 {
+		k.take(1, fmt.Sprint(i))
+		if got, want := isConfirmed(fmt.Sprint(i)), i < 4; got != want {
+			t.Errorf("reservation %d is confirmed: %v, want %v", i, got, want)
+		}
+	}
+	k.settle(1, "0")
+	isConfirmed("0")
+	if ok, has := isConfirmed(""), small.ExportReserved(l.now, k.part); !ok || len(has) != 5 {
+		t.Errorf("the heir has room again, confirms: %v, and has %+v, want all 5", ok, has)
+	}
+}
