@@ -38,9 +38,12 @@ func (s *Store) Hold(part int) { s.setFrozen(part, false) }
 // return them. Unsent changes are discarded.
 func (s *Store) Freeze(part int) { s.setFrozen(part, true) }
 
-func (s *Store) setFrozen(part int, frozen bool) {
+// FreezeChanged is Freeze, and reports whether it has discarded unsent changes.
+func (s *Store) FreezeChanged(part int) bool { return s.setFrozen(part, true) }
+
+func (s *Store) setFrozen(part int, frozen bool) (hadChanges bool) {
 	if !s.hasPartition(part) {
-		return
+		return false
 	}
 	sh := s.shardOf(part)
 	sh.mu.Lock()
@@ -48,13 +51,24 @@ func (s *Store) setFrozen(part int, frozen bool) {
 	bit := uint16(1) << s.numberOf(part)
 	if !frozen {
 		sh.frozen &^= bit
-		return
+		return false
 	}
 	sh.frozen |= bit
+	i := part >> s.width
+	listed := s.countListed(i)
 	s.unlistChanged(part)
-	s.clearReservationChanges(part>>s.width, s.numberOf(part))
+	s.clearReservationChanges(i, s.numberOf(part))
 	s.ids.clearPartition(part)
 	s.clearHoldChanges(part)
+	return s.countListed(i) < listed
+}
+
+// countListed returns the number of records and reservations of shard i that are listed as changed. The caller has locked it.
+func (s *Store) countListed(i int) int {
+	if all := s.reservations[i]; all != nil {
+		return len(s.changed[i]) + len(all.changed)
+	}
+	return len(s.changed[i])
 }
 
 // Held reports whether s decides on partition part.

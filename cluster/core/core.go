@@ -32,7 +32,8 @@
 //  10. A member that disappears may decide until its fence ends. Until then the others start no orphan, unless the member's
 //     process has certainly ended.
 //  11. Two copies of a bucket are merged by taking the larger debt, so messages may arrive late, twice and in any order.
-//     If two nodes gave out tokens at the same time, only the larger amount counts.
+//     If two nodes gave out tokens at the same time, only the larger amount counts. A former holder whose heir had all its
+//     changes has nothing to add, and drops its copy.
 //  12. A gateway holds no partition, keeps no replica and does not count for the majority. It asks the holders which members
 //     are missing. If a holder is lost, several nodes answer in its place, and each must know how many do so.
 //

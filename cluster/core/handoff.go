@@ -139,6 +139,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 	from.handedAt = now
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
+		n.dropSuperseded(msg.Parts[i:])
 		switch accepted, whole := n.takeParcel(now, from, pl); {
 		case whole:
 			r.Taken = append(r.Taken, pl.Partition)
@@ -226,7 +227,7 @@ func (n *Core) takeStale(from *member, pl *Parcel) {
 	case whole:
 		n.unmarkLost(p, term)
 	}
-	q.promisedBy, q.incoming, q.partialFrom = nil, nil, nil
+	q.promisedBy, q.incoming, q.partialFrom, q.heirHadAll = nil, nil, nil, false
 	if q.state == holding {
 		return
 	}

@@ -32,10 +32,12 @@ type partition struct {
 	heir          *member              // while this node holds the partition: the heir, once it has the whole replica; otherwise nil
 	mergedTerms   map[ring.Member]Term // the terms of the replicas that this node has merged, by sender
 
-	ownTerm      Term // the term at which this node last held the partition
-	completeTerm Term // the highest term for which this node has all buckets
-	heldTerm     Term // the term of the holder, this node or another, whose last buckets are here; 0 if there is none
-	lostTerm     Term // if buckets were lost when this node became the holder: their term; otherwise 0
+	ownTerm      Term  // the term at which this node last held the partition
+	completeTerm Term  // the highest term for which this node has all buckets
+	heldTerm     Term  // the term of the holder, this node or another, whose last buckets are here; 0 if there is none
+	unconfirmed  int32 // the parcels with changes at ownTerm that are on their way to the heir
+	heirHadAll   bool  // when this node stopped holding the partition, no change was left to be sent to an heir with a whole replica
+	lostTerm     Term  // if buckets were lost when this node became the holder: their term; otherwise 0
 
 	// These fields are for a partition that this node claims.
 	acceptedRound uint64  // the round of the last accepted handoff
@@ -187,6 +189,7 @@ func (n *Core) becomeHolder(p int, term Term) {
 	q.state, q.term, q.ownTerm, q.holder, q.promisedBy = holding, term, term, n.me, nil
 	q.receiver, q.receiverRound, q.receiverTerm, q.parcelsOut, q.heir, q.formerHeir = nil, 0, 0, 0, nil, nil // there is no handoff of p any more
 	q.incoming, q.mergedTerms, q.completeTerm, q.heldTerm, q.heirRound, q.heirMissedSome = nil, nil, 0, 0, 0, false
+	q.unconfirmed, q.heirHadAll = 0, false
 	n.Store.Hold(p)
 	n.queueReplica(p)
 	n.publishRoute(p)
@@ -198,7 +201,7 @@ func (n *Core) stopHolding(p int, to state) {
 	if q.state == holding {
 		n.held--
 		n.nothingToClaim = false
-		n.Store.Freeze(p)
+		q.heirHadAll = !n.Store.FreezeChanged(p) && q.heir != nil && to == stale
 		q.completeTerm, q.heldTerm, q.wasHandedOver = q.ownTerm, q.ownTerm, false
 	}
 	q.state, q.isClosed = to, false

@@ -208,6 +208,7 @@ func (n *Core) queueNumbered(now bucket.Instant, m *member, msg *Message) {
 		return
 	}
 	n.replicating++
+	n.countUnconfirmed(msg)
 	n.queueBulk(now, m, msg)
 }
 
@@ -387,5 +388,6 @@ func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers
 	}
 	n.seq++
 	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Parts: []Parcel{parcel}}
+	n.countUnconfirmed(msg)
 	return Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, uncounted: true, formerOnly: formerOnly}, true
 }

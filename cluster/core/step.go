@@ -164,6 +164,9 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	if o.Msg != nil && o.Msg.Kind == Replicate && !o.uncounted { // an Out from Copy may have no message
 		n.replicating--
 	}
+	if o.Msg != nil && o.Msg.Kind == Replicate {
+		n.onChangesDone(o.Msg, r)
+	}
 	m := n.members[o.To]
 	if m == nil || m.boot != o.Boot {
 		return

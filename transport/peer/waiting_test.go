@@ -170,3 +170,31 @@ func TestMinorityAnswersAtOnce(t *testing.T) {
 		}
 	})
 }
+
+// A holder that stood still, and was replaced meanwhile, does not undo the settlements and resets that its successor has answered.
+func TestResumedHolderUndoesNothing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
+		a, quota := c.Node("a"), parseLimit(t, "quota 100")
+		settled, reset, kept := c.KeyAt("b", "settled"), c.KeyAt("b", "reset"), c.KeyAt("b", "kept")
+		decide(t, a, []bucket.Request{{Key: settled, Limit: quota, Cost: 90, ID: "call", Reserve: time.Minute}})
+		decide(t, a, []bucket.Request{{Key: reset, Limit: quota, Cost: 90}})
+		decide(t, a, []bucket.Request{{Key: kept, Limit: quota, Cost: 90}})
+		time.Sleep(2 * time.Second)
+		c.Freeze("b")
+		if _, err := a.Settle(t.Context(), bucket.Settlement{Key: settled, ID: "call", Cost: 3}); err != nil {
+			t.Fatal(err)
+		}
+		if err := a.Reset(t.Context(), reset); err != nil {
+			t.Fatal(err)
+		}
+		c.Thaw("b")
+		time.Sleep(15 * time.Second)
+		c.Settle()
+		for key, want := range map[string]int64{settled: 97, reset: 100, kept: 10} {
+			if d, err := a.Peek(t.Context(), key, quota); err != nil || d.Remaining != want || d.Node != "b" {
+				t.Errorf("%s: %+v, %v; want %d left at b", key, d, err, want)
+			}
+		}
+	})
+}
