@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
@@ -27,6 +28,7 @@ type jointCheck struct {
 	refusal bucket.Decision // that rule's denial; zero if there was none
 
 	isApart    bool // a member has refused a group, so from then on each partition has a group of its own
+	hasRefunds bool // refunds of earlier takes of this check may still be queued
 	needsHolds bool // tokens that another member takes may have to be given back
 	redirects  int  // since the last pause
 	doubts     int  // rounds of this attempt that ended with a ticket
@@ -154,9 +156,11 @@ func (j *jointCheck) renewAfterPause(ctx context.Context, began bucket.Instant) 
 func (j *jointCheck) sendAsks(ctx context.Context, now bucket.Instant) (own *group) {
 	for i := range j.groups {
 		g := &j.groups[i]
-		switch {
-		case g.state != stateNew:
+		if g.state != stateNew {
 			continue
+		}
+		g.isAhead = j.hasRefunds && slices.ContainsFunc(g.reqs, func(k int) bool { return j.refunds.has(j.reqs[k].Key, math.MaxUint64) })
+		switch {
 		case g.m.peer == nil:
 			own = g
 			continue
@@ -284,7 +288,9 @@ func (j *jointCheck) onDecisions(g *group, ticket uint64) {
 		return
 	}
 	j.closeHold(g)
-	if ticket != 0 {
+	if g.isAhead {
+		g.state, g.isDoubted = stateOpen, true
+	} else if ticket != 0 {
 		if j.search.tickets == nil {
 			j.search.tickets = make(map[ring.Member]uint64)
 		}
@@ -301,7 +307,7 @@ func (j *jointCheck) isAllTaken() bool {
 	return !slices.ContainsFunc(j.groups, func(g group) bool { return g.state != stateTaken })
 }
 
-// hasDoubt reports whether a holder has answered with a ticket.
+// hasDoubt reports whether a denial is not certain.
 func (j *jointCheck) hasDoubt() bool {
 	return slices.ContainsFunc(j.groups, func(g group) bool { return g.isDoubted })
 }

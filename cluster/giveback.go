@@ -69,6 +69,7 @@ func (j *jointCheck) refundLater(g *group) {
 	if g.hold == 0 {
 		return
 	}
+	j.hasRefunds = true
 	for _, check := range j.appendChecks(nil, g) {
 		if check.Request.Cost > 0 {
 			j.refunds.add(j.now(), refund{hold: g.hold, check: check, holds: g.holds})

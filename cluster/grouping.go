@@ -16,7 +16,8 @@ type group struct {
 
 	isSilent     bool // the member is late or cannot be reached, so OnLost may admit the requests
 	isRedirected bool // this node has learned of another holder
-	isDoubted    bool // the holder has answered with a ticket: see held.go
+	isDoubted    bool // the holder has denied, but the missing tokens may come back: see held.go
+	isAhead      bool // the take overtakes the refund of an earlier one, so a denial is not certain
 
 	// These fields are only used in the groups of other members.
 	ask        *Ask
