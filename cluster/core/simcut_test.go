@@ -60,6 +60,9 @@ func (s *sim) cutLinks(are func(a, b ring.Member) bool) time.Duration {
 	s.updateFaults()
 	s.after(d, func() {
 		s.note("heal")
+		if s.hasPartialCut() {
+			s.refusals.doubt = s.now
+		}
 		s.openFaults--
 		for _, way := range cut {
 			delete(s.cuts, way)
