@@ -168,10 +168,12 @@ func (q *refunds) areDone() bool {
 	return len(q.queue)+len(q.sending) == 0
 }
 
-// has reports whether a refund of key is not confirmed yet, whose hold is at most the given one.
+// has reports whether a refund of key is not confirmed yet, whose hold is at most the given one. A confirmation by an earlier
+// holder does not count.
 func (q *refunds) has(key string, upTo uint64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.repeatAtSuccessor(key)
 	for _, list := range [...][]refund{q.queue, q.sending} {
 		for i := range list {
 			if r := &list[i]; r.hold <= upTo && r.check.Request.Key == key {
@@ -180,6 +182,25 @@ func (q *refunds) has(key string, upTo uint64) bool {
 		}
 	}
 	return false
+}
+
+// repeatAtSuccessor queues the confirmed refunds of key again if it has another holder, without waiting for their review. That
+// holder may have started from a replica with the charge and without the refund. The caller holds mu.
+func (q *refunds) repeatAtSuccessor(key string) {
+	for _, list := range q.confirmed {
+		for i := range list {
+			r := &list[i]
+			if r.check.Request.Key != key {
+				continue
+			}
+			if holder, term := q.core.Route(r.check.Partition); holder != r.holder || term != r.term {
+				r.holder, r.term = holder, term
+				again := *r
+				again.until, again.reviews = q.now()+bucket.Instant(refundFor), maxReviews
+				q.push(again)
+			}
+		}
+	}
 }
 
 // countFailures returns how many refunds were given up.
