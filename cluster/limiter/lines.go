@@ -12,7 +12,8 @@ import (
 )
 
 // Lines order the callers that wait for tokens: there is one line for each key, and its callers are served in the order
-// in which they came. Lines are safe for concurrent use.
+// in which they came. A caller that finds no line asks first, and joins the line when it is denied. So callers whose first
+// asks overlap have no order among themselves. Lines are safe for concurrent use.
 type Lines struct {
 	most int
 

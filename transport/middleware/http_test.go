@@ -292,7 +292,7 @@ func TestRoundTripper(t *testing.T) {
 					t.Error(err)
 				}
 			})
-			synctest.Wait()
+			time.Sleep(100 * time.Millisecond) // a request joins the line after its first denial, for which the node may pause
 		}
 		if err := do(time.Minute); !errors.Is(err, limiter.ErrCrowded) {
 			t.Errorf("one too many waits: %v, want ErrCrowded", err)
