@@ -43,7 +43,7 @@ func Deny(met []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) De
 	case cost > a.Limit.Burst:
 		d.Detail = fmt.Sprintf("the request needs %d, and the limit %s of %s never has more than %d at once", cost, a.Name, limit, a.Limit.Burst)
 	case a.Decision.Degraded:
-		d.Detail = "the node that holds the limit " + a.Name + " cannot be reached, and this node's share of it is used up; try again when Retry-After has passed"
+		d.Detail = "the node that holds the limit " + a.Name + " cannot be reached, and this node may not admit the request on its own; try again when Retry-After has passed"
 	case a.Decision.RetryAfter == bucket.Never:
 		d.Detail = "the limit " + a.Name + " of " + limit + " is used up for good"
 	default:

@@ -30,7 +30,7 @@ func TestDeny(t *testing.T) {
 		{"for good", bucket.Share, 1, []bucket.Decision{no(bucket.Never)}, Denial{After: bucket.Never}, "used up for good", "a"},
 		{"too much", bucket.Share, 6, []bucket.Decision{no(bucket.Never)}, Denial{After: bucket.Never}, "needs 6", "a"},
 		{"lost", bucket.Deny, 1, []bucket.Decision{yes, lost}, Denial{Main: 1, Lost: true, After: time.Minute}, "the node that holds the limit b", "a degraded-b"},
-		{"shared", bucket.Share, 1, []bucket.Decision{lost}, Denial{After: time.Hour}, "share of it is used up", "degraded-a"},
+		{"shared", bucket.Share, 1, []bucket.Decision{lost}, Denial{After: time.Hour}, "may not admit the request on its own", "degraded-a"},
 		{"undecided", bucket.Share, 1, []bucket.Decision{yes, late}, Denial{Main: 1, Lost: true, After: time.Second}, "did not answer in time", "a degraded-b"},
 		{"undecided and denied", bucket.Share, 1, []bucket.Decision{late, no(time.Hour)}, Denial{Main: 1, After: time.Hour}, "is reached", "degraded-a b"},
 		{"lost and too much", bucket.Deny, 6, []bucket.Decision{{Degraded: true, RetryAfter: bucket.Never}}, Denial{After: bucket.Never}, "needs 6", "degraded-a"},

@@ -319,7 +319,7 @@ func (q *call) degradedError() error {
 	case d.Undecided:
 		return transport.ErrUndecided
 	case q.script != nil && q.script.deniesByCount:
-		return refusal{"TRYAGAIN", "the node has no majority, and its share of the limit is used up"}
+		return refusal{"TRYAGAIN", "the node has no majority, and may not admit the request on its own"}
 	}
 	return nil
 }
