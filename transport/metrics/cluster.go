@@ -113,13 +113,13 @@ func peersTable() []Metric {
 				put(truth(l.State == "open" || l.State == "idle" || l.State == "opening"), string(l.ID), stream)
 			})
 		}),
-		gauges("noria_peer_silent", "1 while checks end at once because the peer has not answered older ones.", labels, func(m *Moment, put put) {
+		gauges("noria_peer_silent", "1 while the peer is only probed, because it has not answered older asks. Checks of its keys wait, unless on_lost admits them.", labels, func(m *Moment, put put) {
 			each(m, func(l *peer.LinkStats, stream string) { put(truth(l.Silent), string(l.ID), stream) })
 		}),
 		gauges("noria_peer_queue_length", "Asks that wait to be sent to the peer.", labels, func(m *Moment, put put) {
 			each(m, func(l *peer.LinkStats, stream string) { put(float64(l.Queue), string(l.ID), stream) })
 		}),
-		whole("noria_peer_queue_max", "Maximum number of asks that wait to be sent to one peer; further ones are answered degraded at once.", func(m *Moment) int { return m.Peers.MaxQueue }),
+		whole("noria_peer_queue_max", "Maximum number of asks that wait to be sent to one peer; further checks wait for room, unless on_lost admits them.", func(m *Moment) int { return m.Peers.MaxQueue }),
 		histograms("noria_peer_round_trip_seconds", "Time from when a batch of asks was sent to the peer until all of them were answered.", labels, func(m *Moment, put sizes) {
 			each(m, func(l *peer.LinkStats, stream string) { put(l.Trips, string(l.ID), stream) })
 		}),
