@@ -3,6 +3,7 @@ package api
 import (
 	"math/bits"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -66,6 +67,7 @@ const (
 // the first ones and the one that denied.
 //
 // A degraded decision does not describe its bucket. So it has no item in RateLimit, and no X-RateLimit-Remaining or -Reset.
+// If one limit denied, another one may not have been asked. Its decision is allowed, and has no Node and no level. No header lists it.
 //
 // WriteHeaders sets nothing if met is empty. It does not keep met.
 func WriteHeaders(h http.Header, met []Applied) {
@@ -74,6 +76,10 @@ func WriteHeaders(h http.Header, met []Applied) {
 	}
 	main := mainApplied(met)
 	denied := !met[main].Decision.Allowed
+	if denied && slices.ContainsFunc(met, wasSkipped) {
+		met = slices.DeleteFunc(slices.Clone(met), wasSkipped)
+		main = mainApplied(met)
+	}
 	values := make([]string, 7) // one allocation for the values of all headers
 	set := func(name, value string) {
 		values[0] = value
@@ -100,6 +106,8 @@ func WriteHeaders(h http.Header, met []Applied) {
 		}
 	}
 }
+
+func wasSkipped(a Applied) bool { return degraded.WasSkipped(&a.Decision) }
 
 // retryAfter returns the value of Retry-After for a wait of d.
 func retryAfter(d time.Duration) string {

@@ -108,7 +108,7 @@ func TestWriteHeadersMany(t *testing.T) {
 	for _, denied := range []int{0, 8, 9, 10, 999} {
 		met := make([]Applied, 1000)
 		for i := range met {
-			met[i] = Applied{Name: fmt.Sprintf("%0100d", i), Limit: limitOf(t, "1/s"), Decision: bucket.Decision{Allowed: i != denied}}
+			met[i] = Applied{Name: fmt.Sprintf("%0100d", i), Limit: limitOf(t, "1/s"), Decision: bucket.Decision{Allowed: i != denied, Node: "a"}}
 		}
 		met[denied].Name = "culprit"
 		h := http.Header{}

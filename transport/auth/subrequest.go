@@ -3,7 +3,6 @@ package auth
 import (
 	"context"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -30,7 +29,7 @@ type subRequest struct {
 func (q *subRequest) answer(w http.ResponseWriter, r *http.Request) {
 	f := q.refusalOf(r)
 	h := w.Header()
-	api.WriteHeaders(h, q.knownLimits())
+	api.WriteHeaders(h, q.applied)
 	if len(q.shadow) > 0 {
 		h.Set("X-Ratelimit-Shadow", strings.Join(q.shadow, ", "))
 	}
@@ -170,12 +169,4 @@ func (q *subRequest) awaitTurn(ctx context.Context, delay time.Duration) *refusa
 	case <-ctx.Done():
 		return clientGone()
 	}
-}
-
-// knownLimits returns the decisions for the headers. If a cached denial applied, the other limits were not asked, so
-// nothing is known of them.
-func (q *subRequest) knownLimits() []api.Applied {
-	return slices.DeleteFunc(q.applied, func(a api.Applied) bool {
-		return a.Decision.Allowed && a.Decision.Node == "" && !a.Decision.Degraded
-	})
 }

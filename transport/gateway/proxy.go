@@ -141,27 +141,13 @@ func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Reques
 
 // writeHeaders adds the headers about the limits of the request to h.
 func (x *exchange) writeHeaders(h http.Header) {
-	api.WriteHeaders(h, x.reportedDecisions())
+	api.WriteHeaders(h, x.applied)
 	if style, speaks := x.site.speaksLLM(); speaks {
 		llm.WriteHeaders(h, style, time.Now(), x.llmBudgets())
 	}
 	if len(x.shadow) > 0 {
 		h.Set("X-Ratelimit-Shadow", strings.Join(x.shadow, ", "))
 	}
-}
-
-// reportedDecisions returns the decisions to report to the client. It leaves out limits that were not asked because another one had
-// a cached denial.
-func (x *exchange) reportedDecisions() []api.Applied {
-	if !slices.ContainsFunc(x.applied, wasNotAsked) {
-		return x.applied
-	}
-	return slices.DeleteFunc(slices.Clone(x.applied), wasNotAsked)
-}
-
-// wasNotAsked reports whether a limit was skipped. The decision of a skipped limit means only that it has no cached denial.
-func wasNotAsked(a api.Applied) bool {
-	return a.Decision.Allowed && a.Decision.Node == "" && !a.Decision.Degraded
 }
 
 // buffers is a pool of buffers for copying answers.

@@ -21,6 +21,7 @@ import (
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/identity"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // statusClientGone is nginx's status for a request whose client has disconnected. It appears only in logs.
@@ -282,7 +283,7 @@ func (x *exchange) llmBudgets() (b llm.Budgets) {
 	for i := range x.applied {
 		a := &x.applied[i]
 		d := &a.Decision
-		if wasNotAsked(*a) || d.Degraded {
+		if degraded.WasSkipped(d) || d.Degraded {
 			continue
 		}
 		left := &llm.Budget{Limit: a.Limit.Burst, Remaining: d.Remaining, Reset: d.ResetAfter}

@@ -42,9 +42,12 @@ func (it *item) status() *ratelimitpb.RateLimitResponse_DescriptorStatus {
 		CurrentLimit:   it.currentLimit(),
 		LimitRemaining: clampUint32(it.decision.Remaining),
 	}
-	if it.decision.Degraded { // without current_limit, Envoy leaves the status out of its X-RateLimit headers
+	switch { // without current_limit, Envoy leaves the status out of its X-RateLimit headers
+	case it.decision.Degraded:
 		out.CurrentLimit = nil
 		out.LimitRemaining = clampUint32(degraded.Remaining(&bucket.Request{Limit: it.bucket, Cost: it.cost}, &it.decision))
+	case degraded.WasSkipped(&it.decision):
+		out.CurrentLimit, out.LimitRemaining = nil, clampUint32(it.bucket.Burst)
 	}
 	reset := it.decision.ResetAfter
 	if it.over {

@@ -113,7 +113,7 @@ export class Inspector {
   async check() {
     try {
       const d = await ask("console/check", { key: this.key, limit: this.limitInput.value, cost: Number(this.cost.value) });
-      const more = d.allowed ? `${num(d.remaining)} left` : d.retry_ns >= 9e18 ? "waiting does not help" : `again in ${span(d.retry_ns)}`;
+      const more = d.allowed ? (d.degraded ? "level unknown" : `${num(d.remaining)} left`) : d.retry_ns >= 9e18 ? "waiting does not help" : `again in ${span(d.retry_ns)}`;
       this.result.replaceChildren(verdict(d), ` ${more}. Decided by ${d.node} (${sources[d.source] || d.source}) in ${span(d.took_ns)}.`);
       this.wake?.();
     } catch (e) { this.result.replaceChildren(el("span", { class: "err" }, e.message)); }

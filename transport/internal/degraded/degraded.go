@@ -8,6 +8,12 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
+// WasSkipped reports whether no bucket was asked for d, because another limit of the same request denied it. Such a decision
+// is allowed, and has neither a node nor a level.
+func WasSkipped(d *bucket.Decision) bool {
+	return d.Allowed && !d.Degraded && d.Node == "" && d.Remaining == 0 && d.ResetAfter == 0
+}
+
 // Remaining returns the tokens to report as left after d, the decision on r. It is for protocols that cannot leave the number
 // out. A degraded decision does not describe the bucket, so only the tokens that r itself took count as used.
 func Remaining(r *bucket.Request, d *bucket.Decision) int64 {
