@@ -100,33 +100,42 @@ func answerText(c paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAllResp
 		fmt.Fprintln(w, verdict)
 		rows := []string{row("  KEY", "LIMIT", "ALLOWED", "REMAINING", "RETRY AFTER", "NODE", "SOURCE")}
 		for i, one := range a.GetChecks() {
-			allowed, remaining := yes(one.GetAllowed()), count(one.GetRemaining())
-			if one.GetUndecided() {
-				allowed, remaining = "undecided", "unknown"
+			allowed, remaining, source := yes(one.GetAllowed()), "unknown", sourceOf(one)
+			switch {
+			case one.GetUndecided():
+				allowed = "undecided"
+			case hasLevel(one):
+				remaining = count(one.GetRemaining())
+			case one.GetAllowed() && one.GetNode() == "":
+				allowed, source = "not asked", ""
 			}
 			rows = append(rows, row("  "+printable(checks[i].GetKey()), checks[i].GetLimit(), allowed, remaining,
-				lasting(nanos(one.GetRetryAfterNs())), one.GetNode(), sourceOf(one)))
+				lasting(nanos(one.GetRetryAfterNs())), one.GetNode(), source))
 		}
 		table(w, rows...)
 	}
 }
 
+// hasLevel reports whether c describes its bucket. It does not if it is degraded, or if its limit was not asked.
+func hasLevel(c *noriapb.CheckResponse) bool {
+	return c.GetSource() != noriapb.Source_SOURCE_DEGRADED && c.GetNode() != ""
+}
+
 // facts returns the rows that describe one decision.
-func facts(c *noriapb.CheckResponse) []string {
-	if c.GetUndecided() {
-		return []string{row("  retry after", lasting(nanos(c.GetRetryAfterNs()))), row("  node", c.GetNode()), row("  source", sourceOf(c))}
+func facts(c *noriapb.CheckResponse) (rows []string) {
+	if hasLevel(c) {
+		rows = append(rows, row("  remaining", count(c.GetRemaining())))
 	}
-	rows := []string{row("  remaining", count(c.GetRemaining()))}
 	if !c.GetAllowed() {
 		rows = append(rows, row("  retry after", lasting(nanos(c.GetRetryAfterNs()))))
 	}
 	if d := nanos(c.GetDelayNs()); d > 0 {
 		rows = append(rows, row("  wait first", lasting(d)))
 	}
-	return append(rows,
-		row("  full after", lasting(nanos(c.GetResetAfterNs()))),
-		row("  node", c.GetNode()),
-		row("  source", sourceOf(c)))
+	if hasLevel(c) {
+		rows = append(rows, row("  full after", lasting(nanos(c.GetResetAfterNs()))))
+	}
+	return append(rows, row("  node", c.GetNode()), row("  source", sourceOf(c)))
 }
 
 // yes formats b as "yes" or "no".
