@@ -195,6 +195,8 @@ func limitVerdict(c paint, r oracle.Report) string {
 	switch {
 	case r.Nearest == nil:
 		return c.yellow("Nothing was admitted, so no limit was passed.")
+	case r.Kept && r.Refusals.Wrong > 0:
+		return "No limit admitted too much, but callers with tokens were refused."
 	case r.Kept:
 		return c.green("All limits were kept.")
 	}
