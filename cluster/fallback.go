@@ -19,6 +19,8 @@ type fallback struct {
 	decided  atomic.Uint64     // counts all decisions, including those for other nodes
 	outcomes telemetry.Counter // counts the same decisions by outcome
 	charges  chan struct{}     // signaled when shares may have new charges for holders
+
+	undecided undecidedCount
 }
 
 // minLostRetry is the RetryAfter of an undecided request, and the shortest one of a denial that lasts until a holder answers again.
@@ -151,4 +153,5 @@ func (j *jointCheck) refuse(isCutOff bool) {
 	}
 	j.decisions[k] = d
 	j.fallback.markDegraded(&j.decisions[k])
+	j.recordRefusal(k)
 }

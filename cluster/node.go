@@ -172,6 +172,8 @@ func (n *Node) Run(ctx context.Context) error {
 		n.confirmExits,
 		n.readiness.run,
 		n.warnOfMinority,
+		n.logOutages,
+		n.fallback.logUndecided,
 		n.runCore,
 		n.runSweeps,
 		n.charger.run,

@@ -229,7 +229,7 @@ func (d *driver) warnOfMinority(ctx context.Context) error {
 		}
 		if len(missing) > 0 {
 			logged, named = now, missing
-			d.log.Warn("this node decides on nothing: too many members are missing", "missing", missing,
+			d.log.Warn("this node decides on nothing: too many members are missing", "missing", missing, "silent", d.silentHolders(),
 				"help", "start them again or, if they will not come back: "+ForgetCommand(missing))
 		}
 	}

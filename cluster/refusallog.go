@@ -1,0 +1,104 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// undecidedRepeat is the shortest time between two log lines about undecided requests.
+const undecidedRepeat = 10 * time.Second
+
+// An undecidedCount has the undecided requests that are not in the log yet. It is safe for concurrent use.
+type undecidedCount struct {
+	mu     sync.Mutex
+	count  int           // guarded by mu
+	silent []ring.Member // their holders that were silent, at most maxNames; guarded by mu
+}
+
+// take returns the count and the sorted names, and clears both.
+func (u *undecidedCount) take() (count int, silent []ring.Member) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	count, silent, u.count, u.silent = u.count, u.silent, 0, nil
+	slices.Sort(silent)
+	return count, silent
+}
+
+// recordRefusal counts the request with index k for the log, if it is undecided.
+func (j *jointCheck) recordRefusal(k int) {
+	if !j.decisions[k].Undecided {
+		return
+	}
+	u, m := &j.fallback.undecided, j.holderOf(j.partition(k))
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.count++
+	if m != nil && m.lost.Load() != 0 && len(u.silent) < maxNames && !slices.Contains(u.silent, m.ID) {
+		u.silent = append(u.silent, m.ID)
+	}
+}
+
+// logUndecided runs until ctx ends. It logs how many requests were undecided since its last line. So no request waits for the log.
+func (f *fallback) logUndecided(ctx context.Context) error {
+	var logged time.Time
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done(): // the last requests are logged too
+		case <-f.pulse.next():
+			if time.Since(logged) < undecidedRepeat {
+				continue
+			}
+		}
+		if count, silent := f.undecided.take(); count > 0 {
+			logged = time.Now()
+			f.log.Warn("requests were refused as undecided: their holders did not answer in time", "request_count", count, "silent", silent)
+		}
+	}
+	return ctx.Err()
+}
+
+// logOutages runs until ctx ends. It logs once when this node becomes certain of an outage, and once when that outage has ended.
+func (d *driver) logOutages(ctx context.Context) error {
+	var (
+		began    bucket.Instant // of the outage that is in the log
+		isLogged bool
+	)
+	for {
+		woken := d.waiters.next() // first, so that no change is missed
+		start, isOut := d.outage.start()
+		if isLogged && (!isOut || start != began) {
+			isLogged = false
+			d.log.Info("this node has a majority again", "took", d.now().Sub(began))
+		}
+		if !isLogged && isOut && d.outage.isCertain.Load() && !d.leaving.Load() {
+			began, isLogged = start, true
+			d.log.Warn("this node has no majority: on_lost admits or refuses its requests",
+				"silent", d.silentHolders(), "missing", firstNames(d.missingRuns()))
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-woken:
+		case <-d.pulse.next():
+		}
+	}
+}
+
+// silentHolders returns the first names of the holders that are still members, but do not answer.
+func (d *driver) silentHolders() (ids []ring.Member) {
+	v := d.view.Load()
+	if v == nil {
+		return nil
+	}
+	for _, m := range v.holders() {
+		if m.lost.Load() != 0 && len(ids) < maxNames {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
