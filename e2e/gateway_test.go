@@ -124,6 +124,7 @@ routes:
 	for up.sent.Load() < quota/2 && s.wrong() == "" {
 		time.Sleep(10 * time.Millisecond)
 	}
+	waitReplicas(t, fleet) // on a starved machine b may have lost its majority for a moment, and is then still making them anew
 	b := fleet.Node("b")
 	unsettled := s.drop(b)                                      // these streams will break, or end without a settlement
 	unsettled += int64(metric(t, b, "noria_gateway_unsettled")) // these have ended
