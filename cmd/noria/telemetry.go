@@ -20,6 +20,7 @@ type telemetry struct {
 // openTelemetry creates the counters and the tracer. It must be called before anything uses them.
 func (s *server) openTelemetry() (err error) {
 	s.decided, s.requests = metrics.NewDecisions(s.settings.name), metrics.NewRequests()
+	s.decided.LogErrorsTo(s.log)
 	s.running = make(chan struct{})
 	s.registry = metrics.New(s.moment).Registry(s.decided, s.requests)
 	traces.SetErrors(s.log.With("node", s.settings.name))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -15,7 +16,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport"
 )
 
 // Decisions are counted per limit of the policy. Each entry point counts at most MaxLimits limits, because a policy can
@@ -34,6 +34,7 @@ type Decisions struct {
 	self  string // the node's ID
 	took  *prometheus.HistogramVec
 	paths [paths]prometheus.Observer
+	log   atomic.Pointer[slog.Logger] // nil until LogErrorsTo is called
 
 	mu   sync.Mutex
 	ways []*way // guarded by mu
@@ -110,6 +111,7 @@ type way struct {
 	settled [settlements]atomic.Uint64
 	given   atomic.Uint64
 	failed  sync.Map // from codes to *atomic.Uint64
+	logged  sync.Map // has the kinds of errors that were logged
 }
 
 // An outcome is the result for one limit of a request.
@@ -394,14 +396,4 @@ func (w *way) addTally(limit string) *tally {
 		w.tallies.Store(&more)
 	}
 	return t
-}
-
-// countError counts a request that was not decided on.
-func (w *way) countError(err error) {
-	code := transport.FailureOf(err).Code.String()
-	n, ok := w.failed.Load(code)
-	if !ok {
-		n, _ = w.failed.LoadOrStore(code, new(atomic.Uint64))
-	}
-	n.(*atomic.Uint64).Add(1)
 }
