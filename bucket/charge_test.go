@@ -101,7 +101,7 @@ func TestOverdraw(t *testing.T) {
 		{"10/s burst 10", []int64{5, 5, 5}, 600 * time.Millisecond},
 		{"10/s burst 10", []int64{110}, 10100 * time.Millisecond},
 		{"10/s burst 10", []int64{111}, 10100 * time.Millisecond},
-		{"10/s burst 10", []int64{MaxCost, 1}, 10100 * time.Millisecond},
+		{"10/s burst 10", []int64{MaxQuota, 1}, 10100 * time.Millisecond},
 		{"10/s burst 10", []int64{6, 6, 6, 6, 6, 6, 6}, 1100 * time.Millisecond}, // several costs together are limited to a debt of one burst
 		{"10/s burst 10", []int64{45, 6}, 3600 * time.Millisecond},
 		{"1/h burst 3", []int64{4}, 2 * time.Hour},
@@ -196,7 +196,7 @@ func TestOverdrawErrors(t *testing.T) {
 	l := Limit{Burst: 10}
 	for want, r := range map[error]Request{
 		ErrKey:     {Limit: l, Cost: 1},
-		ErrCost:    {Key: "k", Limit: l, Cost: MaxCost + 1},
+		ErrCost:    {Key: "k", Limit: l, Cost: MaxQuota + 1},
 		ErrLimit:   {Key: "k", Limit: Limit{Burst: 10, Window: Concurrency}, Cost: 1},
 		ErrReserve: {Key: "k", Limit: l, Cost: 1, ID: "a", Reserve: time.Second},
 	} {

@@ -153,7 +153,7 @@ func (s *Store) tryDrain(now Instant, part int, number uint16, r *Request, d *De
 }
 
 // Charge takes r's Cost even if the bucket has fewer tokens (see Bucket.Charge). It is for a request that was
-// admitted without the holder. The Cost may be more than Burst and MaxCost. With Reserve, Charge makes a reservation,
+// admitted without the holder. The Cost may be more than Burst and MaxQuota. With Reserve, Charge makes a reservation,
 // and charges only once for its ID. Without Reserve it ignores the ID, and the caller must charge only once. It
 // returns the errors of Take.
 func (s *Store) Charge(now Instant, part int, r *Request) error {

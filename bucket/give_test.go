@@ -31,7 +31,7 @@ func TestGive(t *testing.T) {
 		{"10/s burst 100", 30, 0, 31, 30, 100},
 		{"10/s burst 100", 0, 0, 5, 0, 100},
 		{"10/s burst 100", 0, 150, 60, 60, 10}, // the bucket was overdrawn
-		{"10/s burst 100", 1, 0, MaxCost, 1, 100},
+		{"10/s burst 100", 1, 0, MaxQuota, 1, 100},
 		{"10/s burst 100", 30, 0, 0, 0, 70},
 		{"quota 100", 100, 0, 1, 1, 1},
 		{"quota 100", 10, 0, 50, 10, 100},
@@ -169,7 +169,7 @@ func TestGiveErrors(t *testing.T) {
 		"elsewhere": {2, Request{Key: "k", Limit: l, Cost: 1}, ErrMoved},
 		"no key":    {0, Request{Limit: l, Cost: 1}, ErrKey},
 		"negative":  {0, Request{Key: "k", Limit: l, Cost: -1}, ErrCost},
-		"much":      {0, Request{Key: "k", Limit: l, Cost: MaxCost + 1}, ErrCost},
+		"much":      {0, Request{Key: "k", Limit: l, Cost: MaxQuota + 1}, ErrCost},
 		"slots":     {0, Request{Key: "k", Limit: mustParse(t, "concurrency 5"), Cost: 1}, ErrLimit},
 		"no limit":  {0, Request{Key: "k", Cost: 1}, ErrLimit},
 		"reserves":  {0, Request{Key: "k", Limit: l, Cost: 1, ID: "x", Reserve: time.Second}, ErrReserve},

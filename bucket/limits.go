@@ -29,7 +29,8 @@ const (
 
 // The maximum values of a Limit.
 const (
-	MaxBurst = limit.MaxBurst // tokens that a bucket holds
+	MaxQuota = limit.MaxQuota // tokens in a bucket, and tokens of one request; a rate must also be exact, see Limit.Validate
+	MaxBurst = limit.MaxBurst // slots; also the burst up to which a rate over whole seconds is always exact
 	MaxQueue = limit.MaxQueue // tokens of requests that wait
 )
 
@@ -52,7 +53,7 @@ type Request = limit.Request
 const (
 	MaxKey     = limit.MaxKey     // bytes of a key
 	MaxID      = limit.MaxID      // bytes of a request id
-	MaxCost    = limit.MaxCost    // tokens of one request
+	MaxCost    = limit.MaxCost    // a cost that nodes of all releases accept; the bound of a cost is MaxQuota
 	MaxReserve = limit.MaxReserve // how long a reservation can last without being renewed
 )
 

@@ -164,7 +164,7 @@ func TestReserveErrors(t *testing.T) {
 		{Key: "k"},
 		{ID: "i"},
 		{Key: "k", ID: "i", Cost: -1},
-		{Key: "k", ID: "i", Cost: MaxCost + 1},
+		{Key: "k", ID: "i", Cost: MaxQuota + 1},
 		{Key: "k", ID: "i", Renew: MaxReserve + 1},
 		{Key: "k", ID: "\xff"},
 	} {

@@ -97,7 +97,7 @@ func (s *Store) ImportReserved(now Instant, part int, all []Reserved) error {
 
 // check returns an error if r cannot come from a store.
 func (r *Reserved) check() error {
-	if r.Cost < 1 || r.Cost > MaxCost || r.Charged < 0 || r.Charged > MaxCost || r.Round == 0 || r.Limit.Queue != 0 && !r.isHold() {
+	if r.Cost < 1 || r.Cost > MaxQuota || r.Charged < 0 || r.Charged > MaxQuota || r.Round == 0 || r.Limit.Queue != 0 && !r.isHold() {
 		return fmt.Errorf("%w: cost %d, charged %d, round %d under %q", ErrReserve, r.Cost, r.Charged, r.Round, r.Limit)
 	}
 	return (&Settlement{Key: r.Key, ID: r.ID}).Check()

@@ -133,9 +133,13 @@ func (w Window) IsAsked() bool { return w < kinds && w != DenyAll }
 // supplyFlaw finds mistakes for all kinds that are not refilled steadily. The argument name begins the message, and the
 // argument refill describes how tokens return. hasPer and hasZone are set if the kind uses Per and Zone.
 func supplyFlaw(l Limit, name, refill string, hasPer, hasZone bool) (at field, wrong string) {
+	most := int64(MaxQuota)
+	if l.Window == Concurrency {
+		most = MaxBurst
+	}
 	switch {
-	case l.Burst < 1 || l.Burst > MaxBurst:
-		return fieldBurst, fmt.Sprintf("%s of %d tokens, want 1 to %d", name, l.Burst, MaxBurst)
+	case l.Burst < 1 || l.Burst > most:
+		return fieldBurst, fmt.Sprintf("%s of %d tokens, want 1 to %d", name, l.Burst, most)
 	case l.Tokens != 0:
 		return fieldTokens, fmt.Sprintf("%s with Tokens %d, want 0: %s", name, l.Tokens, refill)
 	case l.Queue != 0:

@@ -29,7 +29,8 @@ type Limit struct {
 	// Per is the period of Tokens, or the length of a Fixed window: at least 1ns. 0 for quotas.
 	Per time.Duration
 
-	// Burst is the size of the bucket, 1 to 1e9 tokens. A full bucket admits this many at once. 0 for DenyAll.
+	// Burst is the size of the bucket, 1 to MaxQuota tokens, or to MaxBurst slots. A full bucket admits this many at
+	// once. 0 for DenyAll.
 	Burst int64
 
 	// Queue is the total cost of the requests that can wait for their turn when the bucket is empty, 0 to 1e9 tokens.
@@ -46,8 +47,9 @@ type Limit struct {
 
 // The maximum values of a Limit.
 const (
-	MaxBurst = 1_000_000_000 // tokens in a bucket
-	MaxQueue = 1_000_000_000 // tokens of requests that wait
+	MaxQuota = 100_000_000_000_000_000 // tokens in a bucket, and tokens of one request
+	MaxBurst = 1_000_000_000           // slots; also the burst up to which a rate over whole seconds is always exact
+	MaxQueue = 1_000_000_000           // tokens of requests that wait
 )
 
 // A field identifies the field of a Limit that has a mistake.
@@ -67,8 +69,9 @@ const (
 // the broken rule. Fields that l's kind does not use must be zero. Time zones must be in the system's time zone
 // database, which Validate may read from a file.
 //
-// The arithmetic of a rate must also be exact in 64 bits. Rates whose period is a whole number of seconds, up to 30
-// years, are always exact.
+// The arithmetic of a rate must also be exact in 64 bits. Rates whose period is a whole number of seconds are
+// exact if the seconds times the burst and queue are at most 2^61. With a burst of up to MaxBurst, that is any period of
+// up to 30 years.
 func (l Limit) Validate() error {
 	if _, wrong := kindOf(&l).flaw(l); wrong != "" {
 		return fmt.Errorf("%w: %s", ErrLimit, wrong)

@@ -139,7 +139,7 @@ func (p *parser) integer() int64 {
 	}
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil {
-		p.fail(start, "number %s is too large: rates are at most %d/s, all else %d", clip(digits, maxFound), maxRate, MaxBurst)
+		p.fail(start, "number %s is too large: rates are at most %d/s, bursts and quotas %d", clip(digits, maxFound), maxRate, int64(MaxQuota))
 	}
 	return n
 }

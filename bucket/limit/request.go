@@ -21,7 +21,7 @@ var (
 const (
 	MaxKey     = 512           // bytes of a key
 	MaxID      = 64            // bytes of a request ID
-	MaxCost    = 1_000_000_000 // tokens of one request
+	MaxCost    = 1_000_000_000 // a cost that nodes of all releases accept; the bound of a cost is MaxQuota
 	MaxReserve = time.Hour     // how long a reservation can last without being renewed
 )
 
@@ -35,7 +35,7 @@ type Request struct {
 	// Limit is the rule for the bucket.
 	Limit Limit
 
-	// Cost is the number of requested tokens, 0 to MaxCost. A request with a Cost of 0 takes nothing, and its
+	// Cost is the number of requested tokens, 0 to MaxQuota. A request with a Cost of 0 takes nothing, and its
 	// Decision has the level.
 	Cost int64
 
@@ -113,8 +113,8 @@ func CheckBesidesLimit(r *Request) error {
 		return fmt.Errorf("%w: not UTF-8", ErrID)
 	case r.Cost < 0:
 		return fmt.Errorf("%w: %d, want 0 or more", ErrCost, r.Cost)
-	case r.Cost > MaxCost:
-		return fmt.Errorf("%w: %d, want at most %d", ErrCost, r.Cost, MaxCost)
+	case r.Cost > MaxQuota:
+		return fmt.Errorf("%w: %d, want at most %d", ErrCost, r.Cost, int64(MaxQuota))
 	case r.Cost > r.Limit.Burst && r.Limit.Window != DenyAll:
 		return fmt.Errorf("%w: %d can never succeed: limit %q has a burst of %d", ErrCost, r.Cost, r.Limit, r.Limit.Burst)
 	}
@@ -176,8 +176,8 @@ func (r *Request) CheckGive() error {
 	}
 	check := *r
 	check.Cost = min(r.Cost, r.Limit.Burst)
-	if r.Cost > MaxCost {
-		return fmt.Errorf("%w: %d, want at most %d", ErrCost, r.Cost, MaxCost)
+	if r.Cost > MaxQuota {
+		return fmt.Errorf("%w: %d, want at most %d", ErrCost, r.Cost, int64(MaxQuota))
 	}
 	return CheckBesidesLimit(&check)
 }
@@ -205,7 +205,7 @@ type Settlement struct {
 	// Key and ID are those of the request that made the reservation.
 	Key, ID string
 
-	// Cost is the final cost, 0 to MaxCost. If it is less than the reserved tokens, the rest is returned, except for
+	// Cost is the final cost, 0 to MaxQuota. If it is less than the reserved tokens, the rest is returned, except for
 	// tokens that refill has replaced already. If it is more, the difference is taken even if the bucket has fewer
 	// tokens (see Bucket.Charge). Under a Concurrency limit, all slots are freed, and Cost does not matter.
 	Cost int64
@@ -231,8 +231,8 @@ func (s *Settlement) Check() error {
 		return err
 	}
 	switch {
-	case s.Cost < 0 || s.Cost > MaxCost:
-		return fmt.Errorf("%w: %d, want 0 to %d", ErrCost, s.Cost, MaxCost)
+	case s.Cost < 0 || s.Cost > MaxQuota:
+		return fmt.Errorf("%w: %d, want 0 to %d", ErrCost, s.Cost, int64(MaxQuota))
 	case s.Renew < 0 || s.Renew > MaxReserve:
 		return fmt.Errorf("%w: renewed for %v, want 0 to %v", ErrReserve, s.Renew, MaxReserve)
 	}

@@ -58,8 +58,8 @@ func (steady) flaw(l Limit) (at field, wrong string) {
 	case l.Tokens > int64(l.Per):
 		return fieldTokens, fmt.Sprintf("rate of %d tokens per %s, want at most %d, which is %d/s",
 			l.Tokens, appendPeriod(nil, l.Per, true), int64(l.Per), maxRate)
-	case l.Burst < 1 || l.Burst > MaxBurst:
-		return fieldBurst, fmt.Sprintf("burst of %d tokens, want 1 to %d", l.Burst, MaxBurst)
+	case l.Burst < 1 || l.Burst > MaxQuota:
+		return fieldBurst, fmt.Sprintf("burst of %d tokens, want 1 to %d", l.Burst, int64(MaxQuota))
 	case l.Queue < 0 || l.Queue > MaxQueue:
 		return fieldQueue, fmt.Sprintf("queue of %d tokens, want 0 to %d", l.Queue, MaxQueue)
 	case l.Zone != "":

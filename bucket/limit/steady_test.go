@@ -25,8 +25,11 @@ func TestLimitValidate(t *testing.T) {
 		{Limit{Burst: 1, Per: 1, Window: Fixed}, ""},
 		{Limit{Burst: 1, Per: math.MaxInt64, Window: Fixed}, ""},
 		{Limit{Burst: MaxBurst, Window: Concurrency}, ""},
+		{Limit{Burst: MaxQuota, Window: Month}, ""},
+		{Limit{Tokens: 1, Per: s, Burst: MaxQuota, Queue: MaxQueue}, ""},
+		{Limit{Burst: MaxBurst + 1, Window: Concurrency}, "concurrency of 1000000001 tokens, want 1 to 1000000000"},
 
-		{Limit{}, "quota of 0 tokens, want 1 to 1000000000"},
+		{Limit{}, "quota of 0 tokens, want 1 to 100000000000000000"},
 		{Limit{Tokens: 1, Burst: 1}, "period of 0ns, want at least 1ns"},
 		{Limit{Tokens: 1, Per: -s, Burst: 1}, "period of -1000000000ns, want at least 1ns"},
 		{Limit{Per: s, Burst: 1}, "rate of 0 tokens, want at least 1"},
@@ -36,8 +39,8 @@ func TestLimitValidate(t *testing.T) {
 			Limit{Tokens: 1, Per: math.MaxInt64, Burst: 1},
 			"rate of 1 tokens per 9223372036854775807ns is too fine to be counted, want a shorter period, or whole seconds",
 		},
-		{Limit{Tokens: 1, Per: s}, "burst of 0 tokens, want 1 to 1000000000"},
-		{Limit{Tokens: 1, Per: s, Burst: MaxBurst + 1}, "burst of 1000000001 tokens, want 1 to 1000000000"},
+		{Limit{Tokens: 1, Per: s}, "burst of 0 tokens, want 1 to 100000000000000000"},
+		{Limit{Tokens: 1, Per: s, Burst: MaxQuota + 1}, "burst of 100000000000000001 tokens, want 1 to 100000000000000000"},
 		{Limit{Tokens: 1, Per: s, Burst: 1, Queue: -1}, "queue of -1 tokens, want 0 to 1000000000"},
 		{Limit{Tokens: 1, Per: s, Burst: 1, Queue: math.MaxInt64}, "queue of 9223372036854775807 tokens, want 0 to 1000000000"},
 		{Limit{Tokens: 1, Per: s, Burst: 1, Zone: "Asia/Tokyo"}, "rate with a time zone, want none: only calendar windows have one"},
@@ -76,7 +79,7 @@ func TestUnitsExact(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := Limit{
 			Per:   time.Duration(rapid.Int64Range(1, math.MaxInt64).Draw(t, "per")),
-			Burst: rapid.Int64Range(1, MaxBurst).Draw(t, "burst"),
+			Burst: rapid.Int64Range(1, MaxQuota).Draw(t, "burst"),
 			Queue: rapid.Int64Range(0, MaxQueue).Draw(t, "queue"),
 		}
 		if rapid.Bool().Draw(t, "whole") {

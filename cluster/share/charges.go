@@ -40,6 +40,9 @@ type chargeID struct{ key, id string }
 // of a key's sum. Requests without a reservation use at most half of that number.
 const maxSingle = 50_000
 
+// maxOwed bounds the sums of a share's charges, so that they cannot overflow. It is more than 20 of the largest buckets.
+const maxOwed = 1 << 61
+
 // AddCost records a charge for req, a cost that has already been incurred, for the next holder. It also takes the cost from this
 // node's share, which then admits less until there is a holder. It returns false if there are too many such costs.
 func (s *Shares) AddCost(now, lost bucket.Instant, members int, p ring.Partition, req *bucket.Request) bool {
@@ -66,7 +69,7 @@ func (s *Shares) recordCharge(now bucket.Instant, p ring.Partition, sh *share, r
 	if req.Reserve == 0 {
 		room /= 2
 	}
-	if req.ID != "" && cost == req.Cost && len(s.byID)-s.sentIDs < room && !isKnown {
+	if req.ID != "" && cost == req.Cost && len(s.byID)-s.sentIDs < room && !isKnown && sh.reserved < maxOwed {
 		c := newIDCharge(now, p, req)
 		c.share, c.req.Served = sh, req.Reserve == 0 // the holder takes all of a served cost, however much the bucket owes
 		s.addCharge(c)
@@ -103,7 +106,7 @@ func (s *Shares) owe(key string, sh *share, cost int64) {
 		s.owing[strings.Clone(key)] = sh
 		s.addDue(sh.part, 1)
 	}
-	sh.owed += cost
+	sh.owed = min(sh.owed+cost, maxOwed)
 }
 
 // reduceDebt subtracts cost from the sum that sh owes for key, down to 0. The caller holds mu.
@@ -165,7 +168,7 @@ func (s *Shares) TakeCharges(limit int, isReachable func(ring.Partition) bool) (
 		if !isReachable(sh.part) {
 			continue
 		}
-		cost := min(sh.owed, bucket.MaxCost)
+		cost := min(sh.owed, max(sh.limit.Burst, bucket.MaxCost))
 		charges = append(charges, Charge{Partition: sh.part, Request: bucket.Request{Key: key, Limit: sh.limit, Cost: cost}, share: sh})
 		s.addDue(sh.part, 1) // the charge counts as due until it is delivered
 		s.reduceDebt(key, sh, cost)

@@ -58,7 +58,7 @@ func (sh *share) take(now, lost bucket.Instant, members int, l *bucket.Limit, co
 	}
 	sh.empty = max(sh.empty, lost, now-bucket.Instant(max(full, sh.saving)))
 
-	price := l.Refill(cost * int64(members))
+	price := priceOf(l, cost, members)
 	d := bucket.Decision{Allowed: cost == 0 || now.Sub(sh.empty) >= price}
 	switch {
 	case !d.Allowed:
@@ -75,6 +75,14 @@ func (sh *share) take(now, lost bucket.Instant, members int, l *bucket.Limit, co
 	return d
 }
 
+// priceOf returns how long a share of the rate l, which is divided among the given number of members, takes to gain cost tokens.
+func priceOf(l *bucket.Limit, cost int64, members int) time.Duration {
+	if cost > math.MaxInt64/int64(members) {
+		return bucket.Never // a rate adds at most one token a nanosecond
+	}
+	return l.Refill(cost * int64(members))
+}
+
 // overdraw takes cost tokens from the share, even if it does not have them. But it takes at most as many as the share can ever
 // hold, so that the share admits requests again even if the holder stays lost.
 func (sh *share) overdraw(now bucket.Instant, members int, l *bucket.Limit, cost int64) {
@@ -86,7 +94,7 @@ func (sh *share) overdraw(now bucket.Instant, members int, l *bucket.Limit, cost
 	if !IsRate(l) || full >= bucket.Never/2 {
 		return
 	}
-	sh.empty = min(sh.empty+bucket.Instant(min(l.Refill(cost*int64(members)), full)), now+bucket.Instant(full))
+	sh.empty = min(sh.empty+bucket.Instant(min(priceOf(l, cost, members), full)), now+bucket.Instant(full))
 }
 
 // timeUntil returns the duration (from + d) - now, or bucket.Never if that overflows a Duration.

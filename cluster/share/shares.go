@@ -118,7 +118,7 @@ func (s *Shares) Refund(req *bucket.Request) {
 		return
 	}
 	if IsRate(&req.Limit) {
-		sh.empty -= bucket.Instant(req.Limit.Refill(req.Cost * int64(sh.members)))
+		sh.empty -= bucket.Instant(priceOf(&req.Limit, req.Cost, int(sh.members)))
 	} else if w := sh.window; w != nil && w.Bucket == w.after { // if another request has taken tokens since, these tokens are lost
 		w.Bucket = w.before
 	}

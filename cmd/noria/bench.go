@@ -96,7 +96,7 @@ func (b *bench) addFlags(s section) {
 	s.add("timeout", "timeout", "maximum `TIME` to wait for an answer", of(&b.timeout, "duration", "5s", duration(time.Millisecond, time.Hour)))
 	addAccess(section{flags: s.flags, name: "client"}, &b.access)
 	s.add("limit", "limit", "`LIMIT` of every key", of(&b.limit, "limit", "100/s burst 200", bucket.ParseLimit))
-	s.add("cost", "cost", "`TOKENS` that each check takes", of(&b.cost, "number", "1", whole(0, bucket.MaxCost)))
+	s.add("cost", "cost", "`TOKENS` that each check takes", of(&b.cost, "number", "1", whole(0, bucket.MaxQuota)))
 	s.add("keys", "keys", "`NUMBER` of different keys", of(&b.keys.number, "number", "10000", whole(1, maxBenchKey)))
 	s.add("dist", "dist", "how often each key is used: uniform, zipf (a few keys often) or hot (one key in nine of ten requests)", of(&b.keys.dist, "word", "uniform", choice("uniform", "zipf", "hot")))
 	s.add("prefix", "prefix", "`TEXT` at the beginning of all keys; a number follows", of(&b.keys.prefix, "text", "bench:", text))

@@ -40,7 +40,7 @@ With --all, which may be repeated and used with or without KEY and LIMIT, tokens
 		RunE: func(cmd *cobra.Command, args []string) error { return c.run(cmd.Context(), p, args) },
 	}
 	own, shared := section{flags: cmd.Flags(), name: "check"}, section{flags: cmd.Flags(), name: "client"}
-	own.add("cost", "cost", "`TOKENS` to take; 0 only shows the level", of(&c.cost, "number", "1", whole(0, bucket.MaxCost)))
+	own.add("cost", "cost", "`TOKENS` to take; 0 only shows the level", of(&c.cost, "number", "1", whole(0, bucket.MaxQuota)))
 	own.add("id", "id", "`ID` that makes the request idempotent: repeating it charges nothing", of(&c.id, "id", "", text))
 	own.add("all", "all", "another `KEY=LIMIT` to take tokens from; all keys are charged or none; may be repeated", &repeated{to: &c.all})
 	own.add("durability", "durability", "how the charge is replicated, which determines the loss if the holder dies: none, async or sync", of(&c.durability, "word", "async", choice("none", "async", "sync")))

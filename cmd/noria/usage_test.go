@@ -109,7 +109,7 @@ func TestBadUsage(t *testing.T) {
 		{line: "check|k|100", want: []string{`"100"`, "bad limit"}},
 		{line: "check|--all|k", want: []string{"want KEY=LIMIT"}},
 		{line: "check|--all|k=9", want: []string{`"9"`, "bad limit"}},
-		{line: "check|k|1/s|--cost|-1", want: []string{"want a whole number from 0 to 1000000000"}},
+		{line: "check|k|1/s|--cost|-1", want: []string{"want a whole number from 0 to 100000000000000000"}},
 		{line: "check|k|1/s|--on-lost|alow", want: []string{`did you mean "allow"?`}},
 		{line: "check|k|1/s|--node|x", want: []string{"want HOST:PORT"}},
 		{line: "status|--output|yaml", want: []string{"want text or json"}},

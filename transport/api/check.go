@@ -64,8 +64,8 @@ func validKey(at place, key string) error {
 
 // validCost returns an error if cost is out of range.
 func validCost(at place, cost int64) error {
-	if cost < 0 || cost > bucket.MaxCost {
-		return fmt.Errorf("%w: %s is %d; want a whole number from 0, which takes nothing, to %d", bucket.ErrCost, at.fieldName("cost"), cost, int64(bucket.MaxCost))
+	if cost < 0 || cost > bucket.MaxQuota {
+		return fmt.Errorf("%w: %s is %d; want a whole number from 0, which takes nothing, to %d", bucket.ErrCost, at.fieldName("cost"), cost, int64(bucket.MaxQuota))
 	}
 	return nil
 }

@@ -39,6 +39,9 @@ const (
 // day is cheap, and a day does not overflow clients' timers. The JSON body has -1 instead.
 const retryNever = 24 * time.Hour
 
+// maxFieldInteger is the largest integer of a structured field (RFC 9651, 3.3.1). A parser drops a field with a larger one.
+const maxFieldInteger = 999_999_999_999_999
+
 // The header names, as http.Header spells them.
 const (
 	headerPolicy     = "Ratelimit-Policy"
@@ -167,7 +170,7 @@ func appendPolicy(b []byte, a *Applied) []byte {
 	q, w := quota(a.Limit)
 	b = appendString(b, a.Name)
 	b = append(b, ";q="...)
-	b = strconv.AppendInt(b, q, 10)
+	b = strconv.AppendInt(b, min(q, maxFieldInteger), 10)
 	if a.Unit != "" {
 		b = appendString(append(b, ";qu="...), a.Unit)
 	}
@@ -183,7 +186,7 @@ func appendState(b []byte, a *Applied) []byte {
 	d := &a.Decision
 	b = appendString(b, a.Name)
 	b = append(b, ";r="...)
-	b = strconv.AppendInt(b, max(0, d.Remaining), 10)
+	b = strconv.AppendInt(b, min(max(0, d.Remaining), maxFieldInteger), 10)
 	t := d.ResetAfter
 	if !d.Allowed {
 		t = d.RetryAfter

@@ -125,11 +125,11 @@ func TestHTTPBadInput(t *testing.T) {
 		"{\"key\":\"a\nb\",\"limit\":\"1/s\"}", `{"key":"k`, `{"key":"k\`, `{"key":"k\u12`,
 		// limit
 		`{"key":"k","limit":""}`, `{"key":"k","limit":100}`, `{"key":"k","limit":null}`, `{"key":"k","limit":"1/fortnight"}`,
-		`{"key":"k","limit":"1/s brust 5"}`, `{"key":"k","limit":"99999999999999999999/s"}`, `{"key":"k","limit":"1/s burst 2000000000"}`,
+		`{"key":"k","limit":"1/s brust 5"}`, `{"key":"k","limit":"99999999999999999999/s"}`, `{"key":"k","limit":"1/s burst 200000000000000000"}`,
 		`{"key":"k","limit":"0/s"}`, `{"key":"k","limit":"-1/s"}`, `{"key":"k","limit":"1.5/s"}`, `{"key":"k","limit":"quota 5 per month in Atlantis/City"}`,
 		`{"key":"k","limit":"` + strings.Repeat("1", 100000) + `/s"}`,
 		// cost
-		check(`"cost":-1`), check(`"cost":1000000001`), check(`"cost":99999999999999999999`), check(`"cost":1.5`), check(`"cost":1e3`),
+		check(`"cost":-1`), check(`"cost":100000000000000001`), check(`"cost":99999999999999999999`), check(`"cost":1.5`), check(`"cost":1e3`),
 		check(`"cost":01`), check(`"cost":"1"`), check(`"cost":null`), check(`"cost":true`), check(`"cost":-`), check(`"cost":{}`),
 		check(`"cost":2`), `{"cost":13,"limit":"1/s burst 5 queue 7","key":"k"}`, `{"checks":[{"key":"k","limit":"quota 5","cost":6}]}`,
 		check(`"cost":-99999999999999999999`),

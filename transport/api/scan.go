@@ -161,7 +161,7 @@ func (s *scanner) readInteger(what string) (int64, error) {
 	n, err := strconv.ParseInt(string(s.data[start:s.at]), 10, 64)
 	if err != nil {
 		s.at = start
-		return 0, s.fail("%s does not fit 64 bits; want a whole number of at most %d", s.in.fieldName(what), bucket.MaxCost)
+		return 0, s.fail("%s does not fit 64 bits; want a whole number of at most %d", s.in.fieldName(what), int64(bucket.MaxQuota))
 	}
 	return n, nil
 }

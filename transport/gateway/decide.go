@@ -32,10 +32,10 @@ func (x *exchange) prepareRequests(r *http.Request) {
 				continue // the call or the model is free
 			}
 			// At least one token: a reservation of nothing could not be settled, and would never be refused.
-			a.req.Cost = min(max(x.weights.Estimate(x.reservedCall()), 1), bucket.MaxCost)
+			a.req.Cost = min(max(x.weights.Estimate(x.reservedCall()), 1), x.maxCost(l.Unit))
 			x.reserve(&a, spendFor)
 		case policy.Bytes: // at least one byte: most requests have no body, but their answers do
-			a.req.Cost = min(max(r.ContentLength, 1), bucket.MaxCost)
+			a.req.Cost = min(max(r.ContentLength, 1), x.maxCost(l.Unit))
 			x.reserve(&a, spendFor)
 		case policy.Concurrency:
 			x.reserve(&a, slotFor)

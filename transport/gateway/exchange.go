@@ -182,6 +182,17 @@ func (x *exchange) finish(ctx context.Context) {
 	x.gateway.free.Put(x)
 }
 
+// maxCost returns the largest cost in the unit u that x is charged. Unless a limit is larger, it is bucket.MaxCost, which empties
+// any of the buckets, and which holders of all releases accept.
+func (x *exchange) maxCost(u policy.Unit) int64 {
+	for i := range x.keys {
+		if x.met.Limit(i).Unit == u && x.met.Bucket(i).Burst > bucket.MaxCost {
+			return bucket.MaxQuota
+		}
+	}
+	return bucket.MaxCost
+}
+
 // actualCost returns the actual cost of the exchange in the unit u, if it ends with o. It is 0 for units without an
 // actual cost.
 func (x *exchange) actualCost(u policy.Unit, o *outcome) int64 {
@@ -190,7 +201,7 @@ func (x *exchange) actualCost(u policy.Unit, o *outcome) int64 {
 		if !o.metered {
 			return 0 // there was no answer that costs tokens
 		}
-		return min(x.weights.Cost(o.usage), bucket.MaxCost)
+		return min(x.weights.Cost(o.usage), x.maxCost(u))
 	case policy.Bytes:
 		sent := o.bytes
 		if x.body != nil {
@@ -199,7 +210,7 @@ func (x *exchange) actualCost(u policy.Unit, o *outcome) int64 {
 		if x.tunnel != nil {
 			sent += x.tunnel.passed.Load()
 		}
-		return min(sent, bucket.MaxCost)
+		return min(sent, x.maxCost(u))
 	case policy.Requests, policy.Concurrency:
 	}
 	return 0

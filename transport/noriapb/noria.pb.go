@@ -488,7 +488,7 @@ type Settlement struct {
 	// The key and the ID of the request that made the reservation.
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Id  string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	// The final cost in tokens, 0 to 1e9. If it is less than the reserved amount, the rest is given back. If it is
+	// The final cost in tokens, 0 to 1e17. If it is less than the reserved amount, the rest is given back. If it is
 	// more, the difference is charged even if the bucket has less.
 	Cost int64 `protobuf:"varint,3,opt,name=cost,proto3" json:"cost,omitempty"`
 	// If more than 0, the reservation is not settled but kept for at least this long from now. At most 3.6e12.
@@ -678,7 +678,7 @@ type LimitSpec struct {
 	Tokens int64 `protobuf:"varint,1,opt,name=tokens,proto3" json:"tokens,omitempty"`
 	// The period for tokens, or the length of a FIXED window. 0 for quotas.
 	PerNs int64 `protobuf:"varint,2,opt,name=per_ns,json=perNs,proto3" json:"per_ns,omitempty"`
-	// The maximum number of tokens in the bucket, 1 to 1e9.
+	// The maximum number of tokens in the bucket, 1 to 1e17; at most 1e9 slots.
 	Burst int64 `protobuf:"varint,3,opt,name=burst,proto3" json:"burst,omitempty"`
 	// The number of tokens for which requests may wait for their turn, 0 to 1e9. Only for steady rates.
 	Queue int64 `protobuf:"varint,4,opt,name=queue,proto3" json:"queue,omitempty"`

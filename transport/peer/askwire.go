@@ -230,8 +230,8 @@ func checkCheck(k *protocol.Check, partition, onLost, durability, coldStart uint
 	switch {
 	case partition > 65535:
 		return fmt.Errorf("partition is %d: want at most 65535", partition)
-	case r.Cost < 0 || r.Cost > bucket.MaxCost:
-		return fmt.Errorf("cost is %d tokens: want 0 to %d", r.Cost, bucket.MaxCost)
+	case r.Cost < 0 || r.Cost > bucket.MaxQuota:
+		return fmt.Errorf("cost is %d tokens: want 0 to %d", r.Cost, int64(bucket.MaxQuota))
 	case r.Reserve < 0 || r.Reserve > bucket.MaxReserve:
 		return fmt.Errorf("reserve is %dns: want 0 to %d", r.Reserve, bucket.MaxReserve)
 	case onLost > uint32(bucket.Allow):

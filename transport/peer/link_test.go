@@ -205,7 +205,7 @@ func TestLargestAsk(t *testing.T) {
 		a.Checks = nil
 		for range cluster.MaxChecks {
 			a.Checks = append(a.Checks, cluster.Check{Partition: 65535, Term: 1 << 63, Request: bucket.Request{
-				Key: strings.Repeat("k", bucket.MaxKey), ID: strings.Repeat("i", bucket.MaxID), Cost: bucket.MaxCost,
+				Key: strings.Repeat("k", bucket.MaxKey), ID: strings.Repeat("i", bucket.MaxID), Cost: bucket.MaxQuota,
 				Limit: bucket.Limit{Tokens: -1, Per: -1, Burst: -1, Queue: -1, Window: bucket.Year, Zone: strings.Repeat("z", maxZone)},
 			}})
 		}

@@ -62,7 +62,7 @@ var anyCheck = rapid.Custom(func(t *rapid.T) cluster.Check {
 				Burst: rapid.Int64().Draw(t, "burst"), Queue: rapid.Int64().Draw(t, "queue"),
 				Window: bucket.Window(rapid.IntRange(0, 7).Draw(t, "window")), Zone: anyText.Draw(t, "zone"),
 			},
-			Cost:       rapid.Int64Range(0, bucket.MaxCost).Draw(t, "cost"),
+			Cost:       rapid.Int64Range(0, bucket.MaxQuota).Draw(t, "cost"),
 			ID:         anyText.Draw(t, "id"),
 			Reserve:    time.Duration(rapid.Int64Range(0, int64(bucket.MaxReserve)).Draw(t, "reserve")),
 			OnLost:     bucket.OnLost(rapid.IntRange(0, 2).Draw(t, "on_lost")),

@@ -829,7 +829,7 @@ type Check struct {
 	// key has 1 to 512 bytes; it may be empty with a Refund or a Collect.
 	Key   string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	Limit *Limit `protobuf:"bytes,4,opt,name=limit,proto3" json:"limit,omitempty"`
-	// cost is 0 to 1e9 tokens.
+	// cost is 0 to 1e17 tokens.
 	Cost int64 `protobuf:"varint,5,opt,name=cost,proto3" json:"cost,omitempty"`
 	// id makes the request idempotent unless it is empty; at most 64 bytes.
 	Id         string     `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`

@@ -104,7 +104,7 @@ export class Inspector {
 
   trial() {
     this.limitInput = el("input", { placeholder: "100/s burst 200", autocomplete: "off", spellcheck: "false", required: true });
-    this.cost = el("input", { type: "number", min: 0, max: 1e9, value: 1, inputmode: "numeric" });
+    this.cost = el("input", { type: "number", min: 0, max: Number.MAX_SAFE_INTEGER, value: 1, inputmode: "numeric" });
     this.result = el("p", { class: "out", role: "status" });
     return el("form", { class: "try", on: { submit: (e) => { e.preventDefault(); this.check(); } } },
       el("label", null, "Limit", this.limitInput), el("label", null, "Cost", this.cost), el("button", { title: "Takes the tokens, as a client's check does" }, "Test check"), this.result);
