@@ -19,10 +19,11 @@ import (
 func (s *Server) answer(ctx context.Context, now time.Time, m *pb.RateLimitReq) *pb.RateLimitResp {
 	switch {
 	case m.GetUniqueKey() == "":
-		return &pb.RateLimitResp{Error: "field 'unique_key' cannot be empty"}
+		return s.refuseEmpty("unique_key")
 	case m.GetName() == "":
-		return &pb.RateLimitResp{Error: "field 'namespace' cannot be empty"}
+		return s.refuseEmpty("namespace")
 	case ctx.Err() != nil:
+		s.unjudged.CountUnjudged("deadline", ctx.Err())
 		return &pb.RateLimitResp{Error: "Error while iterating request items: " + ctx.Err().Error()}
 	}
 	out, err := s.decide(ctx, now, m)
@@ -30,7 +31,9 @@ func (s *Server) answer(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 		return out
 	}
 	reason := err.Error()
-	if !errors.As(err, new(itemError)) {
+	if errors.As(err, new(itemError)) {
+		s.unjudged.CountUnjudged("bad-limit", fmt.Errorf("%w: %w", bucket.ErrLimit, err))
+	} else {
 		told := transport.FailureOf(err)
 		if reason = told.Detail; told.Code == codes.Internal {
 			s.log.ErrorContext(ctx, "request not decided", "err", err)
@@ -39,30 +42,37 @@ func (s *Server) answer(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 	return &pb.RateLimitResp{Error: fmt.Sprintf("Error while apply rate limit for '%s_%s': %s", m.GetName(), m.GetUniqueKey(), reason)}
 }
 
+// refuseEmpty answers a request whose name or key is empty, as Gubernator does.
+func (s *Server) refuseEmpty(field string) *pb.RateLimitResp {
+	reason := "field '" + field + "' cannot be empty"
+	s.unjudged.CountUnjudged("bad-key", fmt.Errorf("%w: %s; send a name and a unique_key", bucket.ErrKey, reason))
+	return &pb.RateLimitResp{Error: reason}
+}
+
 // An itemError is an error whose text is meant for the client.
 type itemError struct{ error }
 
 // decide decides on m, which has a name and a key.
 func (s *Server) decide(ctx context.Context, now time.Time, m *pb.RateLimitReq) (*pb.RateLimitResp, error) {
 	hits := m.GetHits()
-	if m.GetLimit() <= 0 { // nothing is ever allowed, and that needs no bucket
+	if m.GetLimit() <= 0 || sizeOf(m) < 0 { // nothing is ever allowed, and that needs no bucket
 		out := &pb.RateLimitResp{Limit: m.GetLimit(), ResetTime: now.UnixMilli()}
 		if hits > 0 {
 			out.Status = pb.Status_OVER_LIMIT
 		}
 		return out, nil
 	}
-	if m.GetDuration() == 0 && !hasBehavior(m, pb.Behavior_DURATION_IS_GREGORIAN) {
+	if m.GetDuration() <= 0 && !hasBehavior(m, pb.Behavior_DURATION_IS_GREGORIAN) {
 		return decideTimeless(m, now), nil
 	}
 	l, err := limitOf(m, now)
-	if err == nil {
-		err = l.Validate()
-	}
 	if err != nil {
 		return nil, itemError{err}
 	}
 	r := bucket.Request{Key: keyOf(m), Limit: l, Cost: hits}
+	if hits <= sizeOf(m) { // a bucket that was capped has room for these hits if it is full
+		r.Cost = min(hits, l.Burst)
+	}
 	if hasBehavior(m, pb.Behavior_RESET_REMAINING) {
 		if err := s.limiter.Reset(ctx, r.Key); err != nil {
 			return nil, err
@@ -94,12 +104,9 @@ func (s *Server) decide(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 	return responseOf(m, l, &d, now), nil
 }
 
-// decideTimeless decides on m, whose duration is 0. Tokens are back at once, so nothing is counted.
+// decideTimeless decides on m, whose duration is 0 or less. Tokens are back at once, so nothing is counted.
 func decideTimeless(m *pb.RateLimitReq, now time.Time) *pb.RateLimitResp {
-	most := m.GetLimit()
-	if m.GetAlgorithm() == pb.Algorithm_LEAKY_BUCKET && m.GetBurst() > 0 {
-		most = m.GetBurst()
-	}
+	most := sizeOf(m)
 	out := &pb.RateLimitResp{Limit: m.GetLimit(), Remaining: most, ResetTime: now.UnixMilli()}
 	switch hits := m.GetHits(); {
 	case hits > most:
@@ -114,7 +121,7 @@ func decideTimeless(m *pb.RateLimitReq, now time.Time) *pb.RateLimitResp {
 // takes the remainder. empty reports whether it denied r because nothing remained.
 func (s *Server) applyHits(ctx context.Context, r bucket.Request, drain bool) (d bucket.Decision, empty bool, err error) {
 	if r.Cost < 0 {
-		r.Cost = -max(r.Cost, -bucket.MaxCost) // a refund of MaxCost tokens fills any bucket
+		r.Cost = -max(r.Cost, -maxCost(r.Limit))
 		d, err = s.limiter.GiveBack(ctx, r)
 		return d, false, err
 	}
@@ -127,6 +134,9 @@ func (s *Server) applyHits(ctx context.Context, r bucket.Request, drain bool) (d
 	}
 	return d, false, err
 }
+
+// maxCost returns a cost that fills or empties any bucket under l.
+func maxCost(l bucket.Limit) int64 { return max(l.Burst, bucket.MaxCost) }
 
 // check asks the limiter about r, whose cost may exceed the burst of its limit.
 func (s *Server) check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
@@ -145,7 +155,7 @@ func (s *Server) check(ctx context.Context, r bucket.Request) (bucket.Decision, 
 // drainRest uses several checks instead.
 func (s *Server) drainRest(ctx context.Context, r bucket.Request, d bucket.Decision) (bucket.Decision, error) {
 	most := r
-	most.Cost = min(r.Cost, bucket.MaxCost) // no bucket holds more than MaxCost tokens
+	most.Cost = min(r.Cost, maxCost(r.Limit))
 	all, err := s.limiter.Drain(ctx, most)
 	if !errors.Is(err, cluster.ErrOld) {
 		all.Allowed = all.Allowed && most.Cost == r.Cost
@@ -176,6 +186,9 @@ const drainTries = 5
 func responseOf(m *pb.RateLimitReq, l bucket.Limit, d *bucket.Decision, now time.Time) *pb.RateLimitResp {
 	out := &pb.RateLimitResp{
 		Limit: m.GetLimit(), Remaining: d.Remaining, ResetTime: resetTime(l, d, now).UnixMilli(),
+	}
+	if d.Remaining > 0 {
+		out.Remaining += sizeOf(m) - l.Burst // the hits by which the bucket was capped
 	}
 	if !d.Allowed {
 		out.Status = pb.Status_OVER_LIMIT

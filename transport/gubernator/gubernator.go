@@ -15,7 +15,7 @@
 //	                       "quota LIMIT per day" where the duration is one of the calendar
 //	LEAKY_BUCKET           limit hits in duration, refilled evenly, with a burst: "LIMIT/DURATION burst BURST"
 //	hits: 0                returns the remaining hits and takes nothing; a TOKEN_BUCKET that is used up and has refused hits since is OVER_LIMIT
-//	duration: 0            each request is decided on as if it were the first: nothing is counted
+//	duration: 0 or less    each request is decided on as if it were the first: nothing is counted
 //	hits below 0           give back, up to the limit, or the burst of a LEAKY_BUCKET
 //	RESET_REMAINING        the bucket is full again; the hits are then counted by LEAKY_BUCKET, and not by TOKEN_BUCKET
 //	DRAIN_OVER_LIMIT       a request for more hits than remain takes the rest
@@ -42,6 +42,7 @@ package gubernator
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"hash/maphash"
 	"log/slog"
 	"sync"
@@ -52,7 +53,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
+	"github.com/noriahq/noria/transport/internal/unjudged"
 )
 
 // MaxRequests is the maximum number of requests in one call.
@@ -80,21 +83,23 @@ type Limiter interface {
 // A Server implements pb.gubernator.V1. It is safe for concurrent use.
 type Server struct {
 	pb.UnimplementedV1Server
-	limiter Limiter
-	log     *slog.Logger
-	seed    maphash.Seed
+	limiter  Limiter
+	log      *slog.Logger
+	seed     maphash.Seed
+	unjudged unjudged.Counter
 }
 
 // New returns a server over l. Register it with gubernatorpb.RegisterV1Server. Errors that are the node's fault go to
 // log.
 func New(l Limiter, log *slog.Logger) *Server {
-	return &Server{limiter: l, log: log, seed: maphash.MakeSeed()}
+	return &Server{limiter: l, log: log, seed: maphash.MakeSeed(), unjudged: unjudged.CounterOf(l)}
 }
 
 // GetRateLimits implements pb.V1Server.
 func (s *Server) GetRateLimits(ctx context.Context, m *pb.GetRateLimitsReq) (*pb.GetRateLimitsResp, error) {
 	all := m.GetRequests()
 	if len(all) > MaxRequests {
+		s.unjudged.CountUnjudged("too-large", fmt.Errorf("%w: %d requests in one call; send at most %d", transport.ErrTooLarge, len(all), MaxRequests))
 		return nil, status.Errorf(codes.OutOfRange, "Requests.RateLimits list too large; max size is '%d'", MaxRequests)
 	}
 	out := &pb.GetRateLimitsResp{Responses: make([]*pb.RateLimitResp, len(all))}

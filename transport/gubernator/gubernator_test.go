@@ -89,6 +89,9 @@ func TestBehaviors(t *testing.T) {
 	calendar := func(a pb.Algorithm, number int64) *pb.RateLimitReq {
 		return with(take(a, 1, gregorian), func(m *pb.RateLimitReq) { m.Duration = number })
 	}
+	sized := func(a pb.Algorithm, hits, limit int64, flags ...pb.Behavior) *pb.RateLimitReq {
+		return with(take(a, hits, flags...), func(m *pb.RateLimitReq) { m.Limit = limit })
+	}
 	apply := "Error while apply rate limit for 'login_alice': "
 	for name, steps := range map[string][]step{
 		"token": {
@@ -185,9 +188,28 @@ func TestBehaviors(t *testing.T) {
 			{0, calendar(leaky, 3), apply + "`Duration = GregorianWeeks` not yet supported; consider making a PR!`"},
 			{0, calendar(token, 6), apply + "behavior DURATION_IS_GREGORIAN is set; but `Duration` is not a valid gregorian interval"},
 			{0, calendar(leaky, -1), apply + "behavior DURATION_IS_GREGORIAN is set; but `Duration` is not a valid gregorian interval"},
-			{0, with(take(token, 1), func(m *pb.RateLimitReq) { m.Duration = -1 }), apply + "field 'duration' is -1, want 0 to 9223372036854 milliseconds"},
-			{0, with(take(leaky, 1), func(m *pb.RateLimitReq) { m.Duration = 1 << 62 }), apply + "field 'duration' is 4611686018427387904, want 0 to 9223372036854 milliseconds"},
-			{0, with(take(token, 1), func(m *pb.RateLimitReq) { m.Limit = 1 << 40 }), apply + "bad limit: window of 1099511627776 tokens, want 1 to 1000000000"},
+		},
+		"five gigabytes": {
+			{0, sized(token, 3e9, 5e9), "under 2000000000/5000000000 1m0s"},
+			{0, sized(token, 2e9+1, 5e9), "OVER 2000000000/5000000000 1m0s"},
+			{0, sized(token, -3e9, 5e9), "under 5000000000/5000000000 1m0s"},
+			{0, sized(token, 4e9, 5e9), "under 1000000000/5000000000 1m0s"},
+			{0, sized(token, 4e9, 5e9, pb.Behavior_DRAIN_OVER_LIMIT), "OVER 0/5000000000 1m0s"},
+			{0, sized(leaky, 5e9-1, 5e9), "under 1/5000000000 1m0s"},
+			{0, sized(leaky, 2e9, 5e9), "OVER 1/5000000000 1m0s"},
+			{24 * time.Second, sized(leaky, 2e9, 5e9), "under 1/5000000000 1m0s"},
+		},
+		"beyond the largest bucket": {
+			{0, sized(token, 7, math.MaxInt64), "under 9223372036854775800/9223372036854775807 1m0s"},
+			{time.Minute, sized(token, math.MaxInt64, math.MaxInt64), "under 0/9223372036854775807 1m0s"},
+			{0, sized(token, 1, math.MaxInt64), "OVER 0/9223372036854775807 1m0s"},
+			{0, sized(leaky, 7, math.MaxInt64), "under 9223372036854775800/9223372036854775807 0s"},
+		},
+		"odd numbers": {
+			{0, with(take(token, 5), func(m *pb.RateLimitReq) { m.Duration = -1 }), "under 0/5 0s"},
+			{0, with(take(token, 6), func(m *pb.RateLimitReq) { m.Duration = -1 }), "OVER 5/5 0s"},
+			{0, with(take(leaky, 1), func(m *pb.RateLimitReq) { m.Burst = -1 }), "OVER 0/5 0s"},
+			{0, with(take(leaky, 1), func(m *pb.RateLimitReq) { m.Duration = 1 << 62 }), "under 4/5 512409h33m27s"},
 		},
 		"no duration": { // nothing is counted
 			{0, with(take(token, 4), func(m *pb.RateLimitReq) { m.Duration = 0 }), "under 1/5 0s"},

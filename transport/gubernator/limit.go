@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
+	"github.com/noriahq/noria/transport/internal/fit"
 )
 
 // Gubernator's errors for a calendar duration that it does not support.
@@ -59,7 +60,7 @@ func keyAs(kind string, m *pb.RateLimitReq) string {
 	return kind + "#" + base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
-// limitOf returns the limit of m, whose field limit is at least 1. For a LEAKY_BUCKET over a calendar interval, the
+// limitOf returns the limit of m, whose limit and size are at least 1. For a LEAKY_BUCKET over a calendar interval, the
 // period is the length of the interval that contains the time now.
 func limitOf(m *pb.RateLimitReq, now time.Time) (bucket.Limit, error) {
 	gregorian := hasBehavior(m, pb.Behavior_DURATION_IS_GREGORIAN)
@@ -68,35 +69,37 @@ func limitOf(m *pb.RateLimitReq, now time.Time) (bucket.Limit, error) {
 		if gregorian {
 			return calendarLimit(m)
 		}
-		per, err := spanOf(m)
-		return bucket.Limit{Burst: m.GetLimit(), Window: bucket.Fixed, Per: per}, err
+		return bucket.Limit{Burst: min(m.GetLimit(), bucket.MaxQuota), Window: bucket.Fixed, Per: spanOf(m)}, nil
 	case pb.Algorithm_LEAKY_BUCKET:
-		l := bucket.Limit{Tokens: m.GetLimit(), Burst: m.GetBurst()}
-		if l.Burst == 0 {
-			l.Burst = m.GetLimit()
+		per := spanOf(m)
+		if gregorian {
+			var err error
+			if per, err = calendarInterval(m.GetDuration(), now); err != nil {
+				return bucket.Limit{}, err
+			}
 		}
-		var err error
-		if l.Per, err = spanOf(m); gregorian {
-			l.Per, err = calendarInterval(m.GetDuration(), now)
-		}
-		return l, err
+		return fit.Rate(m.GetLimit(), per, sizeOf(m)), nil
 	}
 	//lint:ignore ST1005 Gubernator's words
 	return bucket.Limit{}, fmt.Errorf("Invalid rate limit algorithm '%d'", m.GetAlgorithm()) //nolint:staticcheck // Gubernator's text
 }
 
-// spanOf returns m's duration, which is in milliseconds and must not be 0.
-func spanOf(m *pb.RateLimitReq) (time.Duration, error) {
-	const most = math.MaxInt64 / int64(time.Millisecond)
-	if d := m.GetDuration(); d < 1 || d > most {
-		return 0, fmt.Errorf("field 'duration' is %d, want 0 to %d milliseconds", d, most)
+// sizeOf returns how many hits m's bucket holds. The number may be 0, negative, or more than bucket.MaxQuota.
+func sizeOf(m *pb.RateLimitReq) int64 {
+	if m.GetAlgorithm() == pb.Algorithm_LEAKY_BUCKET && m.GetBurst() != 0 {
+		return m.GetBurst()
 	}
-	return time.Duration(m.GetDuration()) * time.Millisecond, nil
+	return m.GetLimit()
+}
+
+// spanOf returns m's duration, which is in milliseconds. It caps the result at the longest Duration, some 292 years.
+func spanOf(m *pb.RateLimitReq) time.Duration {
+	return time.Duration(min(m.GetDuration(), math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
 }
 
 // calendarLimit returns the limit of a TOKEN_BUCKET over a calendar interval.
 func calendarLimit(m *pb.RateLimitReq) (bucket.Limit, error) {
-	l := bucket.Limit{Burst: m.GetLimit()}
+	l := bucket.Limit{Burst: min(m.GetLimit(), bucket.MaxQuota)}
 	switch m.GetDuration() {
 	case minute:
 		l.Window, l.Per = bucket.Fixed, time.Minute
