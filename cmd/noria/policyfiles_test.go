@@ -27,7 +27,7 @@ func TestCheckReadsFiles(t *testing.T) {
 	for text, want := range map[string]string{
 		"keys: [{sha256: " + identity.HashKey("secret") + ", id: ann}]\n": "",
 		"keys: [{sha256: secret, id: ann}]\n":                             keys + ":1:9: sha256 is not 64 hexadecimal digits",
-		"":                                                                keys + ": keys is missing",
+		"":                                                                "",
 	} {
 		if err := os.WriteFile(keys, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

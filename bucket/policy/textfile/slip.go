@@ -18,6 +18,10 @@ func Slip(line string) (what string, column int) {
 	if strings.HasPrefix(rest, "\t") && strings.TrimSpace(rest) != "" {
 		return "a tab before the text: YAML wants blanks there, so type two for each tab", column
 	}
+	if item, ok := strings.CutPrefix(rest, "-"); ok { // the dash of a list
+		rest = strings.TrimLeft(item, " ")
+		column = len(line) - len(rest) + 1
+	}
 	return SlipOf(rest), column
 }
 

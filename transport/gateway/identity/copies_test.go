@@ -55,17 +55,20 @@ func TestConcealCopies(t *testing.T) {
 	}
 }
 
-// The output of noria config hash-key is a valid key file, also if it was appended to an empty file. A file that may
-// have been cut off is refused, so that the previous keys stay in use.
+// The output of noria config hash-key is a valid key file, also if it was appended to an empty file. A blank file is
+// valid too, and gets a warning.
 func TestKeyFileForms(t *testing.T) {
 	entries := strings.TrimPrefix(keysOf("secret", "kim"), "keys:\n")
-	for text, want := range map[string]string{
-		entries: "", "keys:\n" + entries: "", "keys: []": "", "[]": "",
-		"": "keys is missing", "keys:": "keys is missing", "keys:\n  # - none\n": "keys is missing", "# none\n": "keys is missing",
+	for text, blank := range map[string]bool{
+		entries: false, "keys:\n" + entries: false, "keys: []": false, "[]": false,
+		"": true, "keys:": true, "keys:\n  # - none\n": true, "# none\n": true,
 	} {
-		_, err := identity.New(identity.Config{Identities: policy.Identities{Keys: &policy.Keys{File: file(t, "keys.yaml", []byte(text))}}})
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %q", text, err, want)
+		f := newFinder(t, identity.Config{Identities: policy.Identities{Keys: &policy.Keys{File: file(t, "keys.yaml", []byte(text))}}})
+		if got := strings.Join(f.Doubts(), "\n"); strings.Contains(got, "keys.yaml has no entries") != blank {
+			t.Errorf("%q: the warnings are %q, want one of a blank file: %t", text, got, blank)
+		}
+		if got, want := knows(t, f, "secret"), strings.Contains(text, "kim"); got != want {
+			t.Errorf("%q: the key is known: %t, want %t", text, got, want)
 		}
 	}
 }

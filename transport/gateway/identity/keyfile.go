@@ -22,6 +22,10 @@ const (
 	maxWrong      = 20        // errors reported for a file
 )
 
+// errBlank is returned for a key file with nothing but comments and the name of the list. Either its last entry was
+// deleted, or a program has not written its entries yet.
+var errBlank = errors.New("the key file is blank")
+
 // A keyFile is the state of reading a key file.
 type keyFile struct {
 	path    string
@@ -72,7 +76,7 @@ func newKeyFile(path string, text []byte, before keyRing) *keyFile {
 // result returns the keys, or the errors.
 func (f *keyFile) result() (keyRing, error) {
 	if !f.hasList && len(f.errs) == 0 {
-		return nil, fmt.Errorf("%s: keys is missing, want the output of noria config hash-key, or keys: [] for none", f.path) // or the file was cut off
+		return nil, errBlank
 	}
 	if more := len(f.errs) - maxWrong; more > 0 {
 		last := fmt.Errorf("%s: and %d more", f.path, more)

@@ -67,3 +67,24 @@ func TestKeyFileSlips(t *testing.T) {
 		}
 	}
 }
+
+// A key file that was copied from a web page or a chat gets the messages of a policy, with the line of the cause.
+func TestCopiedKeyFile(t *testing.T) {
+	const fence, space = "this line marks code in Markdown", "a no-break space"
+	for text, want := range map[string]string{
+		"```yaml\nkeys:\n  - sha256: HASH\n    id: kim\n```\n": "1:1: " + fence,
+		"~~~\n- {sha256: HASH, id: kim}\n~~~\n":                "1:1: " + fence,
+		"- sha256: HASH\n  id: kim\n```\n":                     "3:1: " + fence,
+		"keys:\n__- sha256: HASH\n____id: kim\n":               "2:1: " + space,
+		"- sha256: HASH\n__id: kim\n":                          "2:1: " + space,
+		"-_sha256: HASH\n  id: kim\n":                          "1:2: " + space,
+		"- sha256:_HASH\n  id: kim\n":                          "1:3: " + space,
+		"- sha256: HASH\n  id:_kim\n":                          "2:3: " + space,
+		"- {sha256: HASH,_id: kim}\n":                          "1:77: " + space,
+	} {
+		text = strings.NewReplacer("HASH", HashKey("secret"), "_", "\u00a0").Replace(text)
+		if _, err := parseKeys("keys.yaml", []byte(text), nil); err == nil || !strings.HasPrefix(err.Error(), "keys.yaml:"+want) {
+			t.Errorf("%q: %v, want %q", text, err, want)
+		}
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync/atomic"
+	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/watch"
@@ -57,22 +58,35 @@ type keys struct {
 type keysRead struct {
 	ring keyRing
 	ids  map[string]struct{} // IDs of the callers in ring; nil if hasID is not used
+
+	// ends is set if the file is blank. ring and ids are then those from before, and are valid until that time.
+	ends time.Time
 }
+
+// blankGrace is the time for which the previous keys stay valid after a key file was found blank. A program that has
+// truncated the file can write it meanwhile, and no caller is refused.
+const blankGrace = 5 * time.Second
 
 // newKeys reads the key file of a policy. It reuses the callers of the previous keys (the argument others), which may be nil.
 // The method hasID works only if withIDs is set.
 func newKeys(from policy.Keys, others *keys, withIDs bool) (*keys, error) {
 	path := locateFile(from.Dir, from.File)
 	k := &keys{path: path}
-	if others != nil {
+	if others != nil && others.path == path {
 		k.read.Store(others.read.Load()) // parseKeys reuses the callers
+	} else {
+		k.read.Store(&keysRead{})
 	}
 	k.file = watch.New(maxKeyFile, func(contents [][]byte) error {
-		var before keyRing
-		if read := k.read.Load(); read != nil {
-			before = read.ring
+		before := *k.read.Load()
+		ring, err := parseKeys(path, contents[0], before.ring)
+		if errors.Is(err, errBlank) {
+			if before.ends.IsZero() {
+				before.ends = time.Now().Add(blankGrace)
+			}
+			k.read.Store(&before)
+			return nil
 		}
-		ring, err := parseKeys(path, contents[0], before)
 		if err != nil {
 			return err
 		}
@@ -83,7 +97,7 @@ func newKeys(from policy.Keys, others *keys, withIDs bool) (*keys, error) {
 				ids[owner.caller.ID] = struct{}{}
 			}
 		}
-		k.read.Store(&keysRead{ring, ids})
+		k.read.Store(&keysRead{ring: ring, ids: ids})
 		return nil
 	}, path)
 	if err := k.file.Read(); errors.Is(err, fs.ErrNotExist) {
@@ -94,14 +108,23 @@ func newKeys(from policy.Keys, others *keys, withIDs bool) (*keys, error) {
 	return k, nil
 }
 
+// current returns the keys that are valid.
+func (k *keys) current() keysRead {
+	read := k.read.Load()
+	if !read.ends.IsZero() && time.Now().After(read.ends) {
+		return keysRead{}
+	}
+	return *read
+}
+
 // owner returns the caller that has the key with the SHA-256 digest, or nil.
 func (k *keys) owner(digest *[sha256.Size]byte) *policy.Caller {
-	return k.read.Load().ring[*digest].caller
+	return k.current().ring[*digest].caller
 }
 
 // hasID reports whether a caller with an API key has that ID.
 func (k *keys) hasID(id string) bool {
-	_, ok := k.read.Load().ids[id]
+	_, ok := k.current().ids[id]
 	return ok
 }
 

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/MicahParks/jwkset"
 	"github.com/golang-jwt/jwt/v5"
@@ -29,6 +30,8 @@ type keySet struct {
 	byID   map[string][]verifier // keys without an ID are under ""
 	all    []verifier
 	tokens *tokenCache
+
+	dropped []error // the reason for each key that is not in all
 }
 
 // A verifier is a key with the algorithms that it may verify. The token does not choose the kind of key.
@@ -55,45 +58,77 @@ func parseSet(b []byte) (*keySet, error) {
 		return nil, fmt.Errorf("%d keys, want at most %d", len(text.Keys), maxSetKeys)
 	}
 	s := &keySet{digest: sha256.Sum256(b), byID: map[string][]verifier{}, tokens: new(tokenCache)}
-	for _, raw := range text.Keys {
+	for i, raw := range text.Keys {
 		id, v, err := parseKey(raw)
 		if err != nil {
+			s.dropped = append(s.dropped, fmt.Errorf("key %d with kid %q: %w", i+1, clipText(id), err))
 			continue
 		}
 		s.all = append(s.all, v)
 		s.byID[id] = append(s.byID[id], v)
 	}
 	if len(s.all) == 0 {
-		return nil, fmt.Errorf("none of %d keys can verify any of %q", len(text.Keys), policy.Algorithms())
+		none := fmt.Errorf("none of %d keys can verify any of %q", len(text.Keys), policy.Algorithms())
+		return nil, errors.Join(none, errors.Join(s.dropped[:min(len(s.dropped), maxWrong)]...))
 	}
 	return s, nil
 }
 
-// parseKey reads a key of a set. It ignores the private parts of key pairs.
+// webKey has the fields of a JSON web key that verification needs. All others are ignored, so that they cannot spoil a
+// key: older keys of Auth0, for example, have an x5t that does not follow RFC 7517.
+type webKey struct {
+	ID         string     `json:"kid"`
+	Use        string     `json:"use"`
+	Operations []string   `json:"key_ops"`
+	Algorithm  string     `json:"alg"`
+	Type       jwkset.KTY `json:"kty"`
+	Curve      jwkset.CRV `json:"crv"`
+	X          string     `json:"x"`
+	Y          string     `json:"y"`
+	N          string     `json:"n"`
+	E          string     `json:"e"`
+	K          string     `json:"k"`
+}
+
+// errOtherUse is the reason for dropping a key that its issuer has not meant for tokens. Many valid sets have such keys.
+var errOtherUse = errors.New("its use or key_ops is not for verifying tokens")
+
+// ed25519Name is the name that RFC 9864 gives to EdDSA with the only curve that is supported.
+const ed25519Name = "Ed25519"
+
+// parseKey reads a key of a set. It returns the ID with an error too. No error shows a part of the key.
 func parseKey(raw []byte) (id string, v verifier, err error) {
-	var m jwkset.JWKMarshal
-	if err := json.Unmarshal(raw, &m); err != nil {
-		return "", verifier{}, err
+	var w webKey
+	if err := json.Unmarshal(raw, &w); err != nil {
+		return w.ID, verifier{}, errors.New("want an object with a list in key_ops and texts in its other fields")
 	}
-	if m.USE != "" && m.USE != jwkset.UseSig || len(m.KEYOPS) > 0 && !slices.Contains(m.KEYOPS, jwkset.KeyOpsVerify) {
-		return "", verifier{}, errKey
+	signs := w.Use == "" || w.Use == "sig" || w.Use == "jwt-svid" // the last one is SPIFFE's
+	if !signs || len(w.Operations) > 0 && !slices.Contains(w.Operations, "verify") {
+		return w.ID, verifier{}, errOtherUse
 	}
-	k, err := jwkset.NewJWKFromMarshal(m, jwkset.JWKMarshalOptions{Private: m.KTY == jwkset.KtyOct}, jwkset.JWKValidateOptions{})
-	if err != nil {
-		return "", verifier{}, err
+	k, err := jwkset.NewJWKFromMarshal(jwkset.JWKMarshal{KTY: w.Type, CRV: w.Curve, X: w.X, Y: w.Y, N: w.N, E: w.E, K: w.K},
+		jwkset.JWKMarshalOptions{Private: w.Type == jwkset.KtyOct}, jwkset.JWKValidateOptions{})
+	kind := clipText(strings.TrimSpace(string(w.Type) + " " + string(w.Curve)))
+	switch {
+	case errors.Is(err, jwkset.ErrUnsupportedKey):
+		return w.ID, verifier{}, fmt.Errorf("keys of the kind %q are not supported", kind)
+	case err != nil:
+		return w.ID, verifier{}, fmt.Errorf("it is no valid key of the kind %q: want n and e, x and y, or k, in base64url", kind)
 	}
 	v = verifier{algorithmsOf(k.Key()), k.Key()}
-	if m.ALG != "" {
-		only := string(m.ALG)
-		if only == "Ed25519" { // RFC 9864's name
-			only = "EdDSA"
-		}
-		v.algorithms = slices.DeleteFunc(v.algorithms, func(name string) bool { return name != only })
+	if w.Algorithm == ed25519Name {
+		w.Algorithm = "EdDSA"
 	}
-	if len(v.algorithms) == 0 {
-		return "", verifier{}, errKey
+	switch {
+	case len(v.algorithms) == 0:
+		return w.ID, verifier{}, fmt.Errorf("this key of the kind %q cannot verify: want RSA of 2048 to 8192 bits, oct of 32 bytes or more, or a curve for signatures", kind)
+	case w.Algorithm == "":
+	case !slices.Contains(v.algorithms, w.Algorithm):
+		return w.ID, verifier{}, fmt.Errorf("its alg is %q, want one of %q", clipText(w.Algorithm), v.algorithms)
+	default:
+		v.algorithms = []string{w.Algorithm}
 	}
-	return m.KID, v, nil
+	return w.ID, v, nil
 }
 
 // algorithmsOf returns the algorithms that key can verify. There are none if the key is too short (RFC 7518, sections
@@ -124,32 +159,31 @@ func algorithmsOf(key any) []string {
 
 // keyOf returns the keys that may have signed t and fit its algorithm. The candidates are the keys with t's kid or, if no key
 // has that kid, the keys without an ID. If t has no kid, all keys are candidates. It returns errKey if there is none or if s
-// is nil. It is a jwt.Keyfunc.
-func (s *keySet) keyOf(t *jwt.Token) (any, error) {
+// is nil.
+func (s *keySet) keyOf(t *jwt.Token) (fit jwt.VerificationKeySet, err error) {
 	if _, ok := t.Header["crit"]; ok {
-		return nil, errToken // a critical extension, and none is supported: RFC 7515 section 4.1.11
+		return fit, errToken // a critical extension, and none is supported: RFC 7515 section 4.1.11
 	}
 	if s == nil {
-		return nil, errKey
+		return fit, errKey
 	}
 	keys := s.all
 	if kid, ok := t.Header["kid"]; ok && kid != "" {
 		id, ok := kid.(string)
 		if !ok {
-			return nil, errToken
+			return fit, errToken
 		}
 		if keys = s.byID[id]; len(keys) == 0 {
 			keys = s.byID[""]
 		}
 	}
-	var fit jwt.VerificationKeySet
 	for _, k := range keys {
 		if slices.Contains(k.algorithms, t.Method.Alg()) {
 			fit.Keys = append(fit.Keys, k.key)
 		}
 	}
 	if len(fit.Keys) == 0 {
-		return nil, errKey
+		return fit, errKey
 	}
 	return fit, nil
 }

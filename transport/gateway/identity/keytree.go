@@ -21,17 +21,34 @@ import (
 // parseTree parses text with the YAML library. The argument before is the number of lines that precede text in the file.
 func (f *keyFile) parseTree(text []byte, before int) {
 	f.skipped = before
+	defer f.explainBySlip(text, len(f.errs))
 	if err := f.checkSize(text); err != nil {
 		f.stopWith(err)
 		return
 	}
 	file, err := parser.ParseBytes(text, 0)
 	if err != nil {
-		f.stopWith(f.syntaxError(err, text))
+		f.stopWith(f.syntaxError(err))
 		return
 	}
 	for _, doc := range file.Docs {
 		f.readDocument(doc)
+	}
+}
+
+// explainBySlip replaces the errors about text, which begin at the index first, if a line of text has a character that
+// an editor or a web page has inserted. That character is then their likely cause.
+func (f *keyFile) explainBySlip(text []byte, first int) {
+	if len(f.errs) == first {
+		return
+	}
+	number := f.skipped
+	for line := range bytes.Lines(text) {
+		number++
+		if what, column := textfile.Slip(string(line)); what != "" {
+			f.errs = append(f.errs[:first], fmt.Errorf("%s:%d:%d: %s", f.path, number, column, what))
+			return
+		}
 	}
 }
 
@@ -58,13 +75,10 @@ func (f *keyFile) checkSize(b []byte) error {
 	return nil
 }
 
-// syntaxError returns an error for err, which the parser returned for text. It has the position but not the parser's
+// syntaxError returns an error for err, which the parser returned. It has the position but not the parser's
 // message, which may quote a key.
-func (f *keyFile) syntaxError(err error, text []byte) error {
+func (f *keyFile) syntaxError(err error) error {
 	what := "not YAML"
-	if bytes.HasPrefix(text, []byte("\t")) || bytes.Contains(text, []byte("\n\t")) {
-		what = "not YAML, which wants blanks and no tabs before a line's text"
-	}
 	var wrong yaml.Error
 	if !errors.As(err, &wrong) {
 		return fmt.Errorf("%s: %s", f.path, what)
@@ -167,6 +181,10 @@ func (f *keyFile) addKey(n ast.Node, digest [sha256.Size]byte, c *policy.Caller)
 func (f *keyFile) addUnknownField(e *ast.MappingValueNode, name string) {
 	if name == "key" || name == "secret" || name == "token" {
 		f.addError(e.Key, "unknown field %s: keys are not stored, want sha256: and the output of noria config hash-key", name)
+		return
+	}
+	if slip := textfile.SlipOf(name); slip != "" {
+		f.addError(e.Key, "%s", slip)
 		return
 	}
 	if name == "" {

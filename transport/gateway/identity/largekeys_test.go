@@ -23,7 +23,7 @@ func TestLargeKeyFileErrors(t *testing.T) {
 		"unknown field":        {edit("id: user5000\n", "idd: user5000\n"), "keys.yaml:15003:5: unknown field idd, did you mean id?"},
 		"key in clear":         {edit("id: user5000\n", "id: user5000\n    key: secret\n"), "keys.yaml:15004:5: unknown field key: keys are not stored, want sha256: and the output of noria config hash-key"},
 		"open quote":           {edit("id: user5000\n", "id: \"secret\n"), "keys.yaml:15003:9: not YAML"},
-		"tab":                  {edit("    id: user5000\n", "\tid: secret\n"), "keys.yaml:15003:1: not YAML, which wants blanks and no tabs before a line's text"},
+		"tab":                  {edit("    id: user5000\n", "\tid: secret\n"), "keys.yaml:15003:1: a tab before the text: YAML wants blanks there, so type two for each tab"},
 		"twice":                {all + "  - " + appended + "  - " + appended, "keys.yaml:36004:11: the key of line 36002 once more"},
 		"not below the dashes": {all + "- " + appended, "keys.yaml:36002:1: not YAML"},
 		"another field":        {all + "more: 1\n", "keys.yaml:36002:1: unknown field more, want keys"},

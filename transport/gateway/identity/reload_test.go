@@ -82,7 +82,7 @@ func TestKeyFileChanges(t *testing.T) {
 		if knows(t, f, "one") || !knows(t, f, "two") || !knows(t, f, "three") {
 			t.Error("the changed file is not in use")
 		}
-		for i, bad := range []string{"keys: nonsense", "", "keys:\n", keysOf("one", "kim") + "more: 1\n"} {
+		for i, bad := range []string{"keys: nonsense", keysOf("one", "kim") + "more: 1\n"} {
 			rewrite(t, path, bad, 2+i)
 			time.Sleep(30 * time.Second)
 			if knows(t, f, "one") || !knows(t, f, "two") || l.count("refused") != i+1 {

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	maxSecret = 8 << 10 // bytes of an API key or a token
-	maxName   = 256     // bytes of a caller's id, tier or org
+	maxSecret = 256 << 10 // bytes of an API key or a token: the largest header that a gateway accepts
+	maxName   = 256       // bytes of a caller's id, tier or org
 )
 
 // A source is a header, or a parameter of the URL, that may have an API key or a token.

@@ -12,18 +12,31 @@ import (
 // maxTiers is the maximum number of unknown tiers that are reported. It applies separately to the key file and to other callers.
 const maxTiers = 5
 
-// Doubts returns warnings about tiers in the key file that no limit of the policy names. The first few such tiers get a
-// warning each, and the rest get one summary.
+// Doubts returns warnings about a key file without entries, about tiers in the key file that no limit of the policy
+// names, and about keys of the key set that cannot be used.
 func (f *Finder) Doubts() (all []string) {
-	if f.keys == nil {
-		return nil
+	if f.keys != nil {
+		all = f.doubtKeyFile()
+	}
+	if f.tokens != nil {
+		all = append(all, f.tokens.doubts()...)
+	}
+	return all
+}
+
+// doubtKeyFile returns the warnings about the key file. The first few unknown tiers get a warning each, and the rest get
+// one summary.
+func (f *Finder) doubtKeyFile() (all []string) {
+	read := f.keys.read.Load()
+	if !read.ends.IsZero() {
+		return []string{f.keys.path + " has no entries, so every API key is refused; want the output of noria config hash-key, or keys: [] for none"}
 	}
 	type use struct {
 		tier       string
 		keys, line int
 	}
 	used := map[string]*use{}
-	for _, owner := range f.keys.read.Load().ring {
+	for _, owner := range read.ring {
 		u := used[owner.caller.Tier]
 		if u == nil {
 			u = &use{tier: owner.caller.Tier, line: owner.line}
@@ -50,7 +63,7 @@ func (f *Finder) Doubts() (all []string) {
 
 // logDoubts logs the warnings about the key file.
 func (f *Finder) logDoubts() {
-	for _, doubt := range f.Doubts() {
+	for _, doubt := range f.doubtKeyFile() {
 		f.logger.Warn("the key file has a probable mistake", "what", doubt)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"slices"
 	"strings"
@@ -34,7 +35,7 @@ var errKey = errors.New("no such key")
 // tokens checks JSON web tokens.
 type tokens struct {
 	claims  claimNames
-	parser  *jwt.Parser
+	parser  tokenParser
 	leeway  time.Duration
 	now     func() time.Time
 	rules   policy.JWT             // the required issuer and audience
@@ -44,6 +45,7 @@ type tokens struct {
 	fetcher *fetcher               // nil for none
 
 	unknownTiers *unknownTiers
+	logger       *slog.Logger
 }
 
 // newTokens returns a checker for the tokens that c.Identities.JWT describes.
@@ -63,25 +65,8 @@ func newTokens(c Config) (*tokens, error) {
 	if j.Leeway < 0 || j.Refresh < 0 {
 		return nil, fmt.Errorf("leeway %v or refresh %v is less than 0", j.Leeway, j.Refresh)
 	}
-	t := &tokens{claims: claimNamesOf(c.Identities), parser: newParser(j, c.Now), leeway: j.Leeway, now: c.Now, rules: j}
+	t := &tokens{claims: claimNamesOf(c.Identities), parser: newParser(j, c.Now), leeway: j.Leeway, now: c.Now, rules: j, logger: c.Logger}
 	return t, t.openKeySet(j, c)
-}
-
-// newParser returns a parser that checks signatures, times, issuer and audience as j says. It refuses tokens that never
-// expire, because a stolen one would be valid for ever.
-func newParser(j policy.JWT, now func() time.Time) *jwt.Parser {
-	options := []jwt.ParserOption{
-		jwt.WithValidMethods(j.Algorithms), jwt.WithExpirationRequired(), jwt.WithLeeway(j.Leeway), jwt.WithTimeFunc(now),
-		jwt.WithJSONNumber(),     // an ID may be a number with more digits than a float64 holds
-		jwt.WithStrictDecoding(), // a token has one valid encoding
-	}
-	if j.Issuer != "" {
-		options = append(options, jwt.WithIssuer(j.Issuer))
-	}
-	if len(j.Audience) > 0 {
-		options = append(options, jwt.WithAudience(j.Audience...))
-	}
-	return jwt.NewParser(options...)
 }
 
 // openKeySet reads the file of the key set, or prepares the fetcher.
@@ -120,10 +105,30 @@ func (t *tokens) useKeySet(b []byte) error {
 		return nil
 	}
 	set, err := parseSet(b)
-	if err == nil {
-		t.set.Store(set)
+	if err != nil {
+		return err
 	}
-	return err
+	t.set.Store(set)
+	for _, why := range set.dropped {
+		if errors.Is(why, errOtherUse) {
+			t.logger.Info("a key of the key set is for another use", "err", why)
+		} else {
+			t.logger.Warn("a key of the key set is dropped, and its tokens are refused", "err", why)
+		}
+	}
+	return nil
+}
+
+// doubts returns a warning for each key for tokens that was dropped from the key set.
+func (t *tokens) doubts() (all []string) {
+	if set := t.set.Load(); set != nil {
+		for _, why := range set.dropped {
+			if !errors.Is(why, errOtherUse) {
+				all = append(all, fmt.Sprintf("the key set has a key whose tokens are refused: %v", why))
+			}
+		}
+	}
+	return all
 }
 
 // owner returns the caller of a token with the SHA-256 digest.
@@ -165,7 +170,7 @@ func (t *tokens) owner(ctx context.Context, token string, digest *[sha256.Size]b
 func (t *tokens) verify(set *keySet, token string, digest *[sha256.Size]byte) (*policy.Caller, error) {
 	claims := jwt.MapClaims{}
 	tried := false
-	_, err := t.parser.ParseWithClaims(token, claims, func(parsed *jwt.Token) (any, error) {
+	err := t.parser.parse(token, claims, func(parsed *jwt.Token) (jwt.VerificationKeySet, error) {
 		keys, err := set.keyOf(parsed)
 		tried = err == nil
 		return keys, err

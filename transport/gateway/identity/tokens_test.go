@@ -141,7 +141,7 @@ func TestBadTokens(t *testing.T) {
 		"header is null":  {b64([]byte("null")) + "." + parts[1] + "." + parts[2], invalid},
 		"header is text":  {b64([]byte(`"a"`)) + "." + parts[1] + "." + parts[2], invalid},
 		"no token":        {"secret", invalid},
-		"long":            {fine + strings.Repeat("A", 9000), "they have more than 8192 bytes"},
+		"long":            {fine + strings.Repeat("A", 300_000), "they have more than 262144 bytes"},
 	} {
 		got, err := f.Caller(bearer(c.token))
 		checkReason(t, name, got, err, c.want)

@@ -1,0 +1,125 @@
+package identity_test
+
+import (
+	"crypto/rand"
+	"crypto/sha1"
+	"crypto/x509"
+	"encoding/base64"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/gateway/identity"
+)
+
+// finderOf returns a Finder that checks tokens by the rules in j and the keys of signers, at noon.
+func finderOf(t *testing.T, j policy.JWT, signers ...signer) *identity.Finder {
+	t.Helper()
+	j.JWKSFile = file(t, "jwks.json", jwks(signers...))
+	return newFinder(t, identity.Config{Identities: policy.Identities{JWT: &j}, Now: func() time.Time { return noon }})
+}
+
+// having returns s with other fields in its key.
+func (s signer) having(fields object) signer {
+	for name, v := range fields {
+		s.jwk = with(s.jwk, name, v)
+	}
+	return s
+}
+
+// Fields that verification does not need do not spoil a key.
+func TestNeedlessFields(t *testing.T) {
+	template := &x509.Certificate{}
+	der := must(x509.CreateCertificate(rand.Reader, template, template, rsaKey().Public(), rsaKey()))
+	chain := []string{base64.StdEncoding.EncodeToString(der)}
+	for name, fields := range map[string]object{
+		"Auth0's x5t":        {"x5c": chain, "x5t": b64(fmt.Appendf(nil, "%X", sha1.Sum(der)))},
+		"a bad x5t#S256":     {"x5c": chain, "x5t#S256": "+/="},
+		"a bad certificate":  {"x5c": []string{"MIIC"}},
+		"x5c without a list": {"x5c": chain[0]},
+		"x5u without TLS":    {"x5u": "http://login.example.com/cert"},
+		"unknown operations": {"key_ops": []string{"verify", "audit"}},
+		"SPIFFE's use":       {"use": "jwt-svid"},
+		"fields of Entra":    {"issuer": "https://login.example.com/{tenantid}/v2.0", "cloud_instance_name": "example.com"},
+	} {
+		s := newRSA("k").having(fields)
+		if f := finderOf(t, policy.JWT{}, s, newEd("other")); !knows(t, f, s.token(good(), nil)) {
+			t.Errorf("%s: the token is refused: %q", name, f.Doubts())
+		}
+	}
+}
+
+// A token may have as many groups as fit into a header.
+func TestLargeTokens(t *testing.T) {
+	s := newRSA("k")
+	f := finderOf(t, policy.JWT{TierClaim: "groups"}, s)
+	for _, count := range []int{200, 600, 4500} {
+		groups := make([]string, count)
+		for i := range groups {
+			groups[i] = fmt.Sprintf("%08d-1111-2222-3333-444444444444", i)
+		}
+		token := s.token(with(good(), "groups", groups), nil)
+		if c, err := f.Caller(bearer(token)); err != nil || c.Tier != groups[0] {
+			t.Errorf("a token of %d bytes is %+v's, %v", len(token), c, err)
+		}
+	}
+}
+
+// A token with the algorithm Ed25519 is checked like one with EdDSA, whichever name the key has.
+func TestEd25519(t *testing.T) {
+	s, named := newEd("k"), object{"alg": "Ed25519"}
+	claims := with(good(), "iss", "us")
+	for _, fields := range []object{nil, named, {"alg": "EdDSA"}} {
+		f := finderOf(t, policy.JWT{Issuer: "us"}, s.having(fields), newRSA("r"))
+		fine := s.token(claims, named)
+		if !knows(t, f, fine) || !knows(t, f, s.token(claims, nil)) {
+			t.Errorf("a key with %v does not verify both names", fields)
+		}
+		for name, c := range map[string]struct{ token, want string }{
+			"another key":    {newEd("k").token(claims, named), "not valid"},
+			"a key for RSA":  {newRSA("r").token(claims, named), "not valid"},
+			"no signature":   {fine[:strings.LastIndexByte(fine, '.')+1], "not valid"},
+			"bad base64":     {fine + "=", "not valid"},
+			"an extension":   {s.token(claims, with(named, "crit", []string{"x"})), "not valid"},
+			"expired":        {s.token(with(claims, "exp", noon.Add(-time.Hour).Unix()), named), "has expired"},
+			"no end":         {s.token(object{"sub": "kim", "iss": "us"}, named), "no claim exp"},
+			"another issuer": {s.token(with(claims, "iss", "them"), named), "another issuer"},
+		} {
+			if _, err := f.Caller(bearer(c.token)); err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("%s: %v, want %q", name, err, c.want)
+			}
+		}
+	}
+	if knows(t, finderOf(t, policy.JWT{Algorithms: []string{"RS256"}}, s), s.token(claims, named)) {
+		t.Error("the token is accepted by a policy without EdDSA")
+	}
+}
+
+// Each key that is dropped from a fetched set is logged with its reason, once, and without its secret.
+func TestDroppedKeysAreLogged(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var l log
+		set := jwks(
+			newEd("fine"), newRSA("enc").having(object{"use": "enc"}), newEd("curve").having(object{"crv": "Ed448"}),
+			newHMAC("short", []byte("a short secret")), newRSA("alg").having(object{"alg": "ES256"}),
+			newRSA("broken").having(object{"n": "?"}), newRSA("shape").having(object{"e": 65537}),
+		)
+		f := newFinder(t, newIssuer(t, set).config(&l))
+		run(t, f)
+		time.Sleep(time.Hour)
+		for _, want := range []string{
+			`key 2 with kid "enc": its use`, `key 3 with kid "curve": keys of the kind "OKP Ed448" are not supported`,
+			`"short": this key of the kind "oct" cannot verify`, `"alg": its alg is "ES256"`, `"broken": it is no valid key`, `"shape": want an object`,
+		} {
+			if got := l.count(strings.ReplaceAll(want, `"`, `\"`)); got != 1 {
+				t.Errorf("%s is logged %d times, want once", want, got)
+			}
+		}
+		if l.count("level=WARN") != 5 || len(f.Doubts()) != 5 || l.count(b64([]byte("a short secret"))) > 0 {
+			t.Errorf("want 5 warnings without a secret, and the same from Doubts: %q\n%s", f.Doubts(), &l.text)
+		}
+	})
+}
