@@ -43,7 +43,7 @@ func newExample(node *cluster.Node, limit string) *limiter.Limiter {
 	if err != nil {
 		log.Fatal(err)
 	}
-	made, err := limiter.New(limiter.Config{Cluster: node, Limit: l})
+	made, err := limiter.New(limiter.Config{Cluster: node, Name: "example", Limit: l})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func Example_flashSale() {
 	var shops []*limiter.Limiter
 	for _, node := range nodes {
 		l, err := limiter.New(limiter.Config{
-			Cluster: node, Limit: bucket.Limit{Burst: 100}, Keep: 10 * time.Minute,
+			Cluster: node, Name: "tickets", Limit: bucket.Limit{Burst: 100}, Keep: 10 * time.Minute,
 			Durability: bucket.Sync, OnLost: bucket.Deny, ColdStart: bucket.Empty,
 		})
 		if err != nil {

@@ -42,7 +42,13 @@ type Config struct {
 	// Limit is the limit of each key. Required. bucket.ParseLimit reads one from text.
 	Limit bucket.Limit
 
-	// Prefix is put before each key, so that two Limiters of one cluster do not share buckets. Default: none.
+	// Name gives the Limiter buckets of its own, which it shares only with Limiters of the same name, in any process. The
+	// bucket of a key is Key(Name, key), so name and keys may be any bytes, of any length. Default: none, and the
+	// Limiter shares the bucket of a key with all others that have no name. If their limits differ, the stricter one
+	// may not hold.
+	Name string
+
+	// Prefix is put before each key of a Limiter without a Name. Default: none.
 	Prefix string
 
 	// Durability, OnLost and ColdStart apply to all requests, as in bucket.Request.
@@ -83,6 +89,8 @@ func New(c Config) (*Limiter, error) {
 		return nil, fmt.Errorf("%w: no Cluster; want a *cluster.Node or a *client.Client", ErrConfig)
 	case c.Limit == bucket.Limit{}:
 		return nil, fmt.Errorf("%w: no Limit; want one such as bucket.MustParseLimit(%q)", ErrConfig, "100/s burst 200")
+	case c.Name != "" && c.Prefix != "":
+		return nil, fmt.Errorf("%w: both Name and Prefix are set; want only one of them", ErrConfig)
 	case c.Keep < 0 || c.Keep > bucket.MaxReserve:
 		return nil, fmt.Errorf("%w: Keep is %v; want up to %v, or 0 for %v", ErrConfig, c.Keep, bucket.MaxReserve, defaultKeep)
 	case c.MaxWaiting < 0:
@@ -98,7 +106,7 @@ func New(c Config) (*Limiter, error) {
 func (l *Limiter) request(key string, n int64) bucket.Request {
 	c := &l.config
 	return bucket.Request{
-		Key: c.Prefix + key, Limit: c.Limit, Cost: n, Durability: c.Durability, OnLost: c.OnLost, ColdStart: c.ColdStart,
+		Key: l.bucketKey(key), Limit: c.Limit, Cost: n, Durability: c.Durability, OnLost: c.OnLost, ColdStart: c.ColdStart,
 	}
 }
 
@@ -188,5 +196,5 @@ func (l *Limiter) Peek(ctx context.Context, key string) (bucket.Decision, error)
 
 // Reset makes the bucket of key full again.
 func (l *Limiter) Reset(ctx context.Context, key string) error {
-	return l.config.Cluster.Reset(ctx, l.config.Prefix+key)
+	return l.config.Cluster.Reset(ctx, l.bucketKey(key))
 }

@@ -288,6 +288,24 @@ func TestReserveSlots(t *testing.T) {
 	})
 }
 
+// Reservations and Reset of a Limiter with a name use its own bucket, even for a key that is too long for a request.
+func TestName(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, ls, key := t.Context(), start(t, limiter.Config{Name: "login"}, "quota 10"), string(make([]byte, 2*bucket.MaxKey))
+		wantLeft := func(want int64, err error) {
+			t.Helper()
+			if d, wrong := ls[2].Peek(ctx, key); err != nil || wrong != nil || d.Remaining != want {
+				t.Fatalf("%d tokens are left, want %d; errors: %v, %v", d.Remaining, want, err, wrong)
+			}
+		}
+		r, err := ls[0].Reserve(ctx, key, 7)
+		wantLeft(3, err)
+		_, err = r.Settle(ctx, 4)
+		wantLeft(6, err)
+		wantLeft(10, ls[1].Reset(ctx, key))
+	})
+}
+
 // New rejects invalid configurations.
 func TestConfig(t *testing.T) {
 	node := new(cluster.Node)
@@ -295,6 +313,7 @@ func TestConfig(t *testing.T) {
 	for name, c := range map[string]limiter.Config{
 		"no cluster":    {Limit: limit},
 		"no limit":      {Cluster: node},
+		"two prefixes":  {Cluster: node, Limit: limit, Name: "a", Prefix: "b"},
 		"keep too long": {Cluster: node, Limit: limit, Keep: 2 * time.Hour},
 		"keep negative": {Cluster: node, Limit: limit, Keep: -1},
 		"nobody waits":  {Cluster: node, Limit: limit, MaxWaiting: -1},

@@ -27,10 +27,12 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"sync/atomic"
@@ -47,6 +49,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/internal/turns"
 	pb "github.com/noriahq/noria/transport/noriapb"
 	"github.com/noriahq/noria/transport/socket"
 )
@@ -95,6 +98,9 @@ type Config struct {
 
 	// DialOptions are applied after the client's own options. Default: none.
 	DialOptions []grpc.DialOption
+
+	// Logger receives one warning if two limits take turns on a key: see limiter.Config.Name. Default: slog.Default().
+	Logger *slog.Logger
 }
 
 // The defaults and bounds of a client.
@@ -118,6 +124,7 @@ type Client struct {
 	probes   bool          // for checks, timeout applies only while the node is silent
 	fallback *fallback     // nil without Config.Degrade
 	lines    *limiter.Lines
+	turns    *turns.Detector
 	leases   *leases // nil with Config.NoLeases
 }
 
@@ -154,6 +161,7 @@ func New(c Config) (*Client, error) {
 	}
 	own = append(own, c.DialOptions...)
 	client := &Client{inFlight: semaphore.NewWeighted(int64(c.MaxInFlight)), timeout: c.Timeout, probes: probes, lines: limiter.NewLines(maxWaiting)}
+	client.turns = turns.New(cmp.Or(c.Logger, slog.Default()))
 	if c.Degrade {
 		client.fallback = newFallback(c.Clients)
 	}
@@ -210,6 +218,7 @@ func (c *Client) Close() error {
 // are just as busy. If Config.Degrade is set and no node answers, Check returns a Degraded Decision instead of an
 // error. A node may still have taken the cost.
 func (c *Client) Check(ctx context.Context, r bucket.Request) (d bucket.Decision, err error) {
+	c.turns.Observe(&r)
 	if c.leases != nil && c.leases.decide(&r, &d) {
 		return d, nil
 	}
@@ -223,6 +232,7 @@ func (c *Client) Check(ctx context.Context, r bucket.Request) (d bucket.Decision
 // CheckAll takes the costs of all of rs, 1 to 1,000, or of none of them. Its Decisions are in the order of rs. It
 // blocks and fails as Check does.
 func (c *Client) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error) {
+	c.turns.ObserveAll(rs)
 	if c.leases != nil && len(rs) <= messageChecks && c.leases.borrower.Count() > 0 {
 		return c.leases.checkAll(rs, func(rs []bucket.Request) (bucket.Decisions, error) { return c.askAll(ctx, rs) })
 	}

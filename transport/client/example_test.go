@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/client"
 	"github.com/noriahq/noria/transport/peer"
@@ -29,7 +30,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	for range 3 {
-		d, err := c.Check(ctx, bucket.Request{Key: "tenant:42", Limit: limit, Cost: 1})
+		d, err := c.Check(ctx, bucket.Request{Key: limiter.Key("exports", "tenant:42"), Limit: limit, Cost: 1})
 		fmt.Println(d.Allowed, d.Remaining, err)
 	}
 	// Output:

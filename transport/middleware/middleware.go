@@ -2,17 +2,14 @@ package middleware
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
-	"strconv"
 	"time"
-	"unicode/utf8"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/api"
 )
 
@@ -39,7 +36,8 @@ type singleChecker interface {
 
 // Met describes one limit that applies to a request.
 type Met struct {
-	// Name names the limit to callers. It should not contain the key, which may be private. Default: "default".
+	// Name names the limit to callers. It should not contain the key, which may be private. It does not separate
+	// buckets: only Request.Key does, which One builds from the name. Default: "default".
 	Name string
 
 	// Request is the request to the limit. It must not reserve tokens, and its limit must not be a concurrency limit,
@@ -126,30 +124,11 @@ func (c Config) withDefaults(isNil bool) (Config, error) {
 const maxWaiting = 10_000
 
 // One returns the Met for a request that costs 1 under the limit l with that name. Each key has a bucket of its own,
-// and may be any text. The key of the bucket consists of name and key, so two limits never share a bucket. Parts that
-// are long or not UTF-8 are hashed.
+// and may be any text. The key of the bucket is Key(name, key). So limits with different names never share a bucket, and
+// limits with the same name always do, even in different middleware. Give each limit a name of its own.
 func One(name string, l bucket.Limit, key string) Met {
 	return Met{Name: name, Request: bucket.Request{Key: Key(name, key), Limit: l, Cost: 1}}
 }
 
-// Key returns the key of a bucket from parts, which may be any bytes. Each part is preceded by its length, so
-// different parts never make equal keys. A part that is long or not UTF-8 is hashed. The keys of up to five parts fit
-// in bucket.MaxKey.
-func Key(parts ...string) string {
-	b := make([]byte, 0, 64)
-	for _, p := range parts {
-		if len(p) > maxPart || !utf8.ValidString(p) {
-			sum := sha256.Sum256([]byte(p))
-			b = append(b, '#')
-			b = base64.RawURLEncoding.AppendEncode(b, sum[:])
-			continue
-		}
-		b = strconv.AppendInt(b, int64(len(p)), 10)
-		b = append(b, ':')
-		b = append(b, p...)
-	}
-	return string(b)
-}
-
-// maxPart is the length up to which a part of a key is not hashed. Five such parts fit in a key.
-const maxPart = 96
+// Key returns the key of a bucket from parts, which may be any bytes. It is the same as limiter.Key.
+func Key(parts ...string) string { return limiter.Key(parts...) }

@@ -39,6 +39,7 @@ func (f *Fleet) OnDecision(call func(key string, limit bucket.Limit, d bucket.De
 // never ready, these start full. If the node has ended, they start empty at that moment and refill at the limit's rate,
 // so tokens that were spent before are not granted again.
 func (f *Fleet) Check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
+	f.turns.Observe(&r)
 	hooks := f.hooks.Load()
 	if hooks == nil || r.Cost == 0 {
 		return f.check(ctx, r)
@@ -73,6 +74,7 @@ func (f *Fleet) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decis
 	if n == nil {
 		return nil, cluster.ErrNotReady
 	}
+	f.turns.ObserveAll(rs)
 	hooks := f.hooks.Load()
 	if hooks == nil {
 		return n.CheckAll(ctx, rs)

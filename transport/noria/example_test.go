@@ -29,13 +29,31 @@ func Example() {
 	}
 	defer second.Close()
 
-	here, there := first.Limiter("2/h"), second.Limiter("2/h")
+	here, there := first.NamedLimiter("orders", "2/h"), second.NamedLimiter("orders", "2/h")
 	fmt.Println(here.Allow(ctx, "tenant:42"), there.Allow(ctx, "tenant:42"), here.Allow(ctx, "tenant:42"))
 	d := there.Take(ctx, "tenant:42", 1)
 	fmt.Println(d.Allowed, d.Remaining, d.RetryAfter.Round(time.Minute))
 	// Output:
 	// true true false
 	// false 0 30m0s
+}
+
+// A user has two limits. Each has a name, and so a bucket of its own.
+func ExampleFleet_NamedLimiter() {
+	ctx := context.Background()
+	fleet, err := noria.Start(ctx, noria.Config{Listen: "127.0.0.1:0"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer fleet.Close()
+	requests, logins := fleet.NamedLimiter("request", "100/s"), fleet.NamedLimiter("login", "2/h")
+	for range 3 {
+		fmt.Println(requests.Allow(ctx, "ann"), logins.Allow(ctx, "ann"))
+	}
+	// Output:
+	// true true
+	// true true
+	// true false
 }
 
 // A Fleet is the Checker of middleware for HTTP and gRPC.
@@ -72,7 +90,7 @@ func ExampleSlots() {
 		log.Fatal(err)
 	}
 	defer fleet.Close()
-	jobs := fleet.Slots("concurrency 2")
+	jobs := fleet.NamedSlots("jobs", "concurrency 2")
 	job := func(context.Context) error { fmt.Println("works"); return nil }
 	err = jobs.Run(ctx, "tenant:42", func(ctx context.Context) error {
 		return jobs.Run(ctx, "tenant:42", func(ctx context.Context) error {

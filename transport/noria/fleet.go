@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/internal/turns"
 	"github.com/noriahq/noria/transport/peer"
 )
 
@@ -28,11 +29,12 @@ const (
 type Fleet struct {
 	run      atomic.Pointer[run] // nil if Start has failed
 	fallback fallback
+	turns    *turns.Detector
 	hooks    atomic.Pointer[[]hook] // nil if there are none; replaced, never modified
 }
 
-func newFleet() *Fleet {
-	f := new(Fleet)
+func newFleet(log *slog.Logger) *Fleet {
+	f := &Fleet{turns: turns.New(log)}
 	f.fallback.init()
 	return f
 }

@@ -12,28 +12,48 @@ import (
 	"github.com/noriahq/noria/cluster/limiter"
 )
 
-// A Limiter applies one limit to each key, over all nodes of a fleet. Fleet.Limiter and Fleet.NewLimiter return one.
-// Its methods are safe for concurrent use.
+// A Limiter applies one limit to each key, over all nodes of a fleet. Fleet.NamedLimiter, Fleet.Limiter and
+// Fleet.NewLimiter return one. Its methods are safe for concurrent use.
 //
-// A key is any text. A key that is empty, not UTF-8 or longer than 256 bytes is replaced by its hash. All Limiters of
-// a fleet share the bucket of a key. So if a tenant has one limit for searches and one for uploads, it needs two
-// keys, such as "search:42" and "upload:42".
+// A key is any text. With a name, the key of its bucket is limiter.Key(name, key). Without a name it is the key itself,
+// or its hash if it is empty, not UTF-8 or longer than 256 bytes.
 type Limiter struct {
 	limiter *limiter.Limiter
+	named   bool
 	queues  bool // allowed requests may have to wait for their turn
 }
 
-// Limiter returns a Limiter for a limit such as "100/s burst 200"; see bucket.ParseLimit. It panics if limit is not
-// valid, so it is meant for constants. NewLimiter returns an error instead.
+// NamedLimiter returns a Limiter with a name such as "login" and a limit such as "100/s burst 200"; see
+// bucket.ParseLimit. It shares its buckets only with Limiters of the same name, at all nodes. NamedLimiter panics if name is
+// empty or limit is not valid, so it is meant for constants. NewLimiter returns an error instead.
+func (f *Fleet) NamedLimiter(name, limit string) *Limiter {
+	return must(f.NewLimiter(namedConfig(name, limit)))
+}
+
+// Limiter is NamedLimiter without a name. All Limiters and Slots without a name share the bucket of a key. If their
+// limits differ, the stricter one may not hold: "100/s" refills the bucket of "5/h". The Fleet logs one warning when it sees
+// two limits take turns on a key.
 func (f *Fleet) Limiter(limit string) *Limiter {
-	l, err := f.NewLimiter(limiter.Config{Limit: bucket.MustParseLimit(limit)})
+	return must(f.NewLimiter(limiter.Config{Limit: bucket.MustParseLimit(limit)}))
+}
+
+// namedConfig returns the configuration of a named limit. It panics if name is empty or limit is not valid.
+func namedConfig(name, limit string) limiter.Config {
+	if name == "" {
+		panic(fmt.Errorf("%w: the name of limit %q is empty, want one such as %q", limiter.ErrConfig, limit, "login"))
+	}
+	return limiter.Config{Name: name, Limit: bucket.MustParseLimit(limit)}
+}
+
+// must returns v, or panics with err.
+func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
 	}
-	return l
+	return v
 }
 
-// NewLimiter returns a Limiter with the limit, the OnLost rule and the other settings of c. It sets c.Cluster to f.
+// NewLimiter returns a Limiter with the name, the limit, the OnLost rule and the other settings of c. It sets c.Cluster to f.
 // Errors wrap limiter.ErrConfig. A missing limit is an error, and so is a concurrency limit, because its slots have
 // to be given back: NewSlots does that.
 func (f *Fleet) NewLimiter(c limiter.Config) (*Limiter, error) {
@@ -43,9 +63,9 @@ func (f *Fleet) NewLimiter(c limiter.Config) (*Limiter, error) {
 		return nil, err
 	}
 	if c.Limit.Window == bucket.Concurrency {
-		return nil, fmt.Errorf("%w: %q has slots, which have to be given back: use Fleet.Slots(%q).Run, or NewSlots", limiter.ErrConfig, c.Limit, c.Limit)
+		return nil, fmt.Errorf("%w: %q has slots, which have to be given back: use Fleet.NamedSlots(name, %q).Run, or NewSlots", limiter.ErrConfig, c.Limit, c.Limit)
 	}
-	return &Limiter{limiter: l, queues: c.Limit.Queue > 0}, nil
+	return &Limiter{limiter: l, named: c.Name != "", queues: c.Limit.Queue > 0}, nil
 }
 
 // Allow takes one token of key, and reports whether there was one. If the holder of the key is silent, the limit's
@@ -67,7 +87,7 @@ func (l *Limiter) Allow(ctx context.Context, key string) bool {
 // to wait. It takes nothing if n is 0, and does not wait for the Delay of a limit with a queue. If ctx has ended or n
 // is negative, it returns the zero Decision, which denies.
 func (l *Limiter) Take(ctx context.Context, key string, n int64) bucket.Decision {
-	d, err := l.limiter.AllowN(ctx, keyOf(key), n)
+	d, err := l.limiter.AllowN(ctx, keyOf(key, l.named), n)
 	if err != nil {
 		return bucket.Decision{}
 	}
@@ -78,16 +98,16 @@ func (l *Limiter) Take(ctx context.Context, key string, n int64) bucket.Decision
 // before that, it returns at once with an error that wraps cluster.ErrTooLate. Other errors are those of
 // limiter.Limiter.Wait.
 func (l *Limiter) Wait(ctx context.Context, key string) error {
-	_, err := l.limiter.Wait(ctx, keyOf(key), 1)
+	_, err := l.limiter.Wait(ctx, keyOf(key, l.named), 1)
 	return err
 }
 
 // longestKey is the length in bytes up to which a key is not hashed. There is room for a prefix.
 const longestKey = 256
 
-// keyOf returns the key of key's bucket.
-func keyOf(key string) string {
-	if key != "" && len(key) <= longestKey && utf8.ValidString(key) {
+// keyOf returns key in a form that a limiter.Limiter accepts. One that has a name accepts all keys.
+func keyOf(key string, named bool) string {
+	if named || key != "" && len(key) <= longestKey && utf8.ValidString(key) {
 		return key
 	}
 	sum := sha256.Sum256([]byte(key))

@@ -2,7 +2,7 @@
 // instances:
 //
 //	fleet, err := noria.Start(ctx, noria.Config{Name: "orders-1", Join: []string{"dns://orders-gossip:7946"}})
-//	limiter := fleet.Limiter("100/s burst 200")
+//	limiter := fleet.NamedLimiter("orders", "100/s burst 200")
 //	if ok := limiter.Allow(ctx, "tenant:42"); !ok { ... }
 //
 // It combines the packages cluster, transport/peer and cluster/limiter, with defaults for a laptop and for a
@@ -84,11 +84,11 @@ var errSlow = errors.New("Config.StartWait has passed")
 // cluster.ErrNameTaken, and context.Cause(ctx). The Fleet is never nil. After an error its limiters decide in this
 // process alone, so a service may log the error and continue.
 func Start(ctx context.Context, c Config) (*Fleet, error) {
-	f := newFleet()
 	if c.StartWait == 0 {
 		c.StartWait = defaultWait
 	}
 	log := newLog(c.Logger)
+	f := newFleet(log.logger())
 	places, err := c.places()
 	if err != nil {
 		return f, err

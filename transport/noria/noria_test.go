@@ -19,13 +19,15 @@ import (
 	"github.com/noriahq/noria/transport/noria"
 )
 
-// start returns a Fleet that runs until the test ends, and that does not log.
+// start returns a Fleet that runs until the test ends. By default it does not log.
 func start(t *testing.T, c noria.Config) *noria.Fleet {
 	t.Helper()
 	if c.Join == nil && c.Listen == "" {
 		c.Listen = "127.0.0.1:0"
 	}
-	c.Logger = slog.New(slog.DiscardHandler)
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
 	f, err := noria.Start(context.WithoutCancel(t.Context()), c) // t.Context would end all nodes at once; Close ends them one after the other
 	if err != nil {
 		t.Fatal(err)

@@ -26,25 +26,27 @@ func (undecidedError) Error() string { return transport.ErrUndecided.Error() }
 
 func (undecidedError) Unwrap() []error { return []error{transport.ErrUndecided, ErrBusy} }
 
-// Slots limit how many functions run at the same time for each key, over all nodes of a fleet. Fleet.Slots and
-// Fleet.NewSlots return one. Its methods are safe for concurrent use. Keys follow the same rules as those of a
-// Limiter.
+// Slots limit how many functions run at the same time for each key, over all nodes of a fleet. Fleet.NamedSlots,
+// Fleet.Slots and Fleet.NewSlots return one. Its methods are safe for concurrent use. Names and keys follow the same
+// rules as those of a Limiter, and a Limiter should not have the same name.
 type Slots struct {
 	limiter *limiter.Limiter
+	named   bool
 	keep    time.Duration
 }
 
-// Slots returns the Slots of a limit such as "concurrency 20". It panics if limit is not valid or of another kind, so it
-// is meant for constants. NewSlots returns an error instead.
-func (f *Fleet) Slots(limit string) *Slots {
-	s, err := f.NewSlots(limiter.Config{Limit: bucket.MustParseLimit(limit)})
-	if err != nil {
-		panic(err)
-	}
-	return s
+// NamedSlots returns Slots with a name such as "exports" and a limit such as "concurrency 20". It panics if name is empty,
+// or if limit is not valid or of another kind, so it is meant for constants. NewSlots returns an error instead.
+func (f *Fleet) NamedSlots(name, limit string) *Slots {
+	return must(f.NewSlots(namedConfig(name, limit)))
 }
 
-// NewSlots returns Slots with the limit, the OnLost rule and the other settings of c. It sets c.Cluster to f. Errors wrap
+// Slots is NamedSlots without a name. Such Slots share the bucket of a key as Fleet.Limiter describes.
+func (f *Fleet) Slots(limit string) *Slots {
+	return must(f.NewSlots(limiter.Config{Limit: bucket.MustParseLimit(limit)}))
+}
+
+// NewSlots returns Slots with the name, the limit, the OnLost rule and the other settings of c. It sets c.Cluster to f. Errors wrap
 // limiter.ErrConfig. c.Keep, by default a minute, is how long the slots of a process that has crashed stay taken.
 // Functions may take longer.
 func (f *Fleet) NewSlots(c limiter.Config) (*Slots, error) {
@@ -59,7 +61,7 @@ func (f *Fleet) NewSlots(c limiter.Config) (*Slots, error) {
 	if c.Limit.Window != bucket.Concurrency {
 		return nil, fmt.Errorf("%w: %q has no slots, want a limit such as %q", limiter.ErrConfig, c.Limit, "concurrency 20")
 	}
-	return &Slots{limiter: l, keep: c.Keep}, nil
+	return &Slots{limiter: l, named: c.Name != "", keep: c.Keep}, nil
 }
 
 const (
@@ -82,7 +84,7 @@ const (
 // The slot is free at all nodes when Run returns. But Run waits only a second for a silent holder. Further attempts follow in
 // the background, until the slot expires after limiter.Config.Keep or the node ends.
 func (s *Slots) Run(ctx context.Context, key string, work func(ctx context.Context) error) error {
-	slot, err := s.limiter.Reserve(ctx, keyOf(key), 1)
+	slot, err := s.limiter.Reserve(ctx, keyOf(key, s.named), 1)
 	if err != nil {
 		return err
 	}

@@ -104,7 +104,7 @@ func TestSlotsAreNoTokens(t *testing.T) {
 	if _, err := f.NewSlots(limiter.Config{Limit: bucket.MustParseLimit("100/s")}); !errors.Is(err, limiter.ErrConfig) || !strings.Contains(err.Error(), `"concurrency 20"`) {
 		t.Errorf("NewSlots of a rate: %v", err)
 	}
-	if _, err := f.NewLimiter(limiter.Config{Limit: bucket.MustParseLimit("concurrency 2")}); !errors.Is(err, limiter.ErrConfig) || !strings.Contains(err.Error(), `Fleet.Slots("concurrency 2").Run`) {
+	if _, err := f.NewLimiter(limiter.Config{Limit: bucket.MustParseLimit("concurrency 2")}); !errors.Is(err, limiter.ErrConfig) || !strings.Contains(err.Error(), `Fleet.NamedSlots(name, "concurrency 2").Run`) {
 		t.Errorf("NewLimiter of slots: %v", err)
 	}
 }

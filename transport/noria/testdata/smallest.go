@@ -10,5 +10,5 @@ import (
 func main() {
 	fleet, err := noria.Start(context.Background(), noria.Config{Join: []string{"127.0.0.1:7946"}})
 	defer fleet.Close()
-	fmt.Println(fleet.Limiter("2/h").Allow(context.Background(), "tenant:42"), err)
+	fmt.Println(fleet.NamedLimiter("signup", "2/h").Allow(context.Background(), "tenant:42"), err)
 }

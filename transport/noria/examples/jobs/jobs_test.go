@@ -62,7 +62,7 @@ func newSite(t *testing.T) *site {
 			}
 		})
 		s.slots = append(s.slots, &jobs.Slots{
-			Fleet: fleet, Limit: bucket.Limit{Window: bucket.Concurrency, Burst: slots}, Starts: fleet.Limiter("100000/s"),
+			Fleet: fleet, Limit: bucket.Limit{Window: bucket.Concurrency, Burst: slots}, Starts: fleet.NamedLimiter("starts", "100000/s"),
 			Keep: time.Minute, Pause: 20 * time.Millisecond,
 		})
 	}

@@ -16,7 +16,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/limiter"
-	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
 )
 
@@ -31,7 +30,7 @@ type Slots struct {
 	// Limit is how many jobs a tenant may have at once, such as "concurrency 5".
 	Limit bucket.Limit
 
-	// Starts limits how often a tenant's jobs may start, unless it is nil.
+	// Starts limits how often a tenant's jobs may start, unless it is nil. Fleet.NamedLimiter returns one.
 	Starts *noria.Limiter
 
 	// Keep is how long the slots of a worker that has crashed stay taken, at most bucket.MaxReserve. Jobs may take longer.
@@ -44,7 +43,7 @@ type Slots struct {
 
 // Run calls work while it has one of tenant's slots, and returns work's error, or ErrBusy if there is no slot.
 func (s *Slots) Run(ctx context.Context, tenant string, work func(context.Context) error) error {
-	slot := bucket.Settlement{Key: middleware.Key("jobs", tenant), ID: rand.Text()}
+	slot := bucket.Settlement{Key: limiter.Key("jobs", tenant), ID: rand.Text()}
 	d, err := s.Fleet.Check(ctx, bucket.Request{
 		Key: slot.Key, ID: slot.ID, Limit: s.Limit, Cost: 1, Reserve: s.Keep,
 		OnLost:     bucket.Deny, // while nobody knows how many slots are taken, jobs wait
@@ -59,7 +58,7 @@ func (s *Slots) Run(ctx context.Context, tenant string, work func(context.Contex
 	if !d.Allowed {
 		return ErrBusy
 	}
-	if s.Starts != nil && !s.Starts.Allow(ctx, middleware.Key("starts", tenant)) {
+	if s.Starts != nil && !s.Starts.Allow(ctx, tenant) {
 		return ErrBusy
 	}
 	ctx, lose := context.WithCancelCause(ctx)

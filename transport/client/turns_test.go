@@ -1,0 +1,41 @@
+package client_test
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/limiter"
+	"github.com/noriahq/noria/transport/client"
+)
+
+// A client warns once if two limits take turns on a key, in Check and CheckAll. With names they do not.
+func TestWarnsOfTurns(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		c, err := client.New(client.Config{
+			Targets: []string{"a:1"}, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+			DialOptions: []grpc.DialOption{grpc.WithContextDialer(newFleet(t, "a:1").dial)},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		for want, keys := range [][2]string{{limiter.Key("request", "ann"), limiter.Key("login", "ann")}, {"ann", "ann"}} {
+			for range 10 {
+				_, err1 := c.Check(t.Context(), bucket.Request{Key: keys[0], Limit: limit(t, "100/s"), Cost: 1})
+				_, err2 := c.CheckAll(t.Context(), []bucket.Request{{Key: keys[1], Limit: limit(t, "5/h"), Cost: 1}})
+				if err1 != nil || err2 != nil {
+					t.Fatal(err1, err2)
+				}
+			}
+			if got := strings.Count(log.String(), "two limits take turns"); got != want {
+				t.Errorf("keys %q: %d warnings, want %d", keys, got, want)
+			}
+		}
+	})
+}

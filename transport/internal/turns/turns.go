@@ -1,0 +1,114 @@
+// Package turns warns when the requests of one program alternate between limits on one key. Such requests share a
+// bucket, so the faster limit refills the slower one, which then does not hold.
+//
+// It is not for servers: their callers also alternate while a changed limit is deployed.
+package turns
+
+import (
+	"hash/maphash"
+	"log/slog"
+	"math/bits"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+const (
+	// sampleSize is the number of keys that a Detector watches.
+	sampleSize = 4096
+
+	// evictOneIn is how many requests for other keys it takes, on average, to replace a watched key. So a key stays
+	// for many of its own requests even among 100,000 others, and nearly all requests only read the sample.
+	evictOneIn = 1024
+
+	// warnAfter is how often a key has to change to each of two limits. Requests that are under way while a limit is
+	// replaced may change it back once or twice.
+	warnAfter = 3
+
+	// maxChanges bounds Detector.changes, which is cleared when it is full. It has room for all watched keys under
+	// two limits, and for some that were replaced.
+	maxChanges = 3 * sampleSize
+)
+
+// A Detector watches a sample of keys, and logs one warning in its life. It keeps no keys, only their hashes. It is safe
+// for concurrent use.
+type Detector struct {
+	log    *slog.Logger
+	seed   maphash.Seed
+	warned atomic.Bool
+	sample [sampleSize]atomic.Uint64 // the last use of each watched key, or 0
+
+	mu      sync.Mutex
+	changes map[use]change // guarded by mu
+}
+
+// A use is a key under a limit. Its upper half is a hash of the key, and its lower half one of the limit.
+type use = uint64
+
+// A change counts how often a key has changed to a limit.
+type change struct {
+	to    bucket.Limit
+	count int
+}
+
+// New returns a Detector that writes its warning to log.
+func New(log *slog.Logger) *Detector {
+	return &Detector{log: log, seed: maphash.MakeSeed(), changes: map[use]change{}}
+}
+
+// Observe records r. It ignores requests without a cost, which do not change the limit of their bucket.
+func (d *Detector) Observe(r *bucket.Request) {
+	if r.Cost == 0 || d.warned.Load() {
+		return
+	}
+	key := maphash.String(d.seed, r.Key)
+	slot := &d.sample[key%sampleSize]
+	last := slot.Load()
+	isWatched := last>>32 == key>>32
+	if !isWatched && last != 0 && rand.Uint32N(evictOneIn) != 0 {
+		return
+	}
+	this := key>>32<<32 | d.hashLimit(&r.Limit)>>32
+	if this == last || !slot.CompareAndSwap(last, this) || !isWatched {
+		return
+	}
+	if other, alternates := d.countChange(last, this, &r.Limit); alternates && !d.warned.Swap(true) {
+		d.log.Warn("two limits take turns on one key and share its bucket, so the stricter one may not hold",
+			"limit", r.Limit.String(), "other_limit", other.String(),
+			"help", "give each limit a name of its own: Fleet.NamedLimiter, Fleet.NamedSlots, limiter.Config.Name or middleware.One")
+	}
+}
+
+// ObserveAll records each of rs.
+func (d *Detector) ObserveAll(rs []bucket.Request) {
+	for i := range rs {
+		d.Observe(&rs[i])
+	}
+}
+
+// hashLimit returns a hash of l, whose upper bits are the best ones.
+func (d *Detector) hashLimit(l *bucket.Limit) uint64 {
+	h := uint64(l.Window)
+	if l.Zone != "" {
+		h ^= maphash.String(d.seed, l.Zone)
+	}
+	for _, field := range [...]int64{l.Tokens, int64(l.Per), l.Burst, l.Queue} {
+		h = (bits.RotateLeft64(h, 32) ^ uint64(field)) * 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio
+	}
+	return h
+}
+
+// countChange records that a key has changed from one use to another, whose limit is l. It returns the limit of the
+// first use, and reports whether the key alternates between the two.
+func (d *Detector) countChange(from, to use, l *bucket.Limit) (other bucket.Limit, alternates bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.changes) >= maxChanges {
+		clear(d.changes)
+	}
+	here, there := change{*l, d.changes[to].count + 1}, d.changes[from]
+	d.changes[to] = here
+	return there.to, min(here.count, there.count) >= warnAfter
+}

@@ -1,0 +1,174 @@
+package noria_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/limiter"
+	"github.com/noriahq/noria/transport/middleware"
+	"github.com/noriahq/noria/transport/noria"
+)
+
+// turnWarnings is a log that counts the warnings about limits that take turns.
+type turnWarnings struct{ atomic.Int64 }
+
+func (w *turnWarnings) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), "two limits take turns on one key") {
+		w.Add(1)
+	}
+	return len(line), nil
+}
+
+// A wayToAsk returns a function that asks f for one token of the key "ann". An empty name stands for none.
+type wayToAsk func(t *testing.T, f *noria.Fleet, name, limit string) func() bool
+
+func byLimiter(t *testing.T, f *noria.Fleet, name, limit string) func() bool {
+	l := f.Limiter(limit)
+	if name != "" {
+		l = f.NamedLimiter(name, limit)
+	}
+	return func() bool { return l.Allow(t.Context(), "ann") }
+}
+
+func byPackageLimiter(t *testing.T, f *noria.Fleet, name, limit string) func() bool {
+	l, err := limiter.New(limiter.Config{Cluster: f, Name: name, Limit: bucket.MustParseLimit(limit)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return func() bool {
+		d, err := l.Allow(t.Context(), "ann")
+		return err == nil && d.Allowed
+	}
+}
+
+// byMiddleware also checks the other limits with each request.
+func byMiddleware(others ...middleware.Met) wayToAsk {
+	return func(t *testing.T, f *noria.Fleet, name, limit string) func() bool {
+		limited, err := middleware.HTTP(middleware.Config{Checker: f}, func(*http.Request) ([]middleware.Met, error) {
+			return append([]middleware.Met{middleware.One(name, bucket.MustParseLimit(limit), "ann")}, others...), nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return func() bool {
+			w := httptest.NewRecorder()
+			limited(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+			return w.Code == http.StatusNotFound
+		}
+	}
+}
+
+// startWatched returns a Fleet and the count of its warnings about limits that take turns.
+func startWatched(t *testing.T) (*noria.Fleet, *turnWarnings) {
+	t.Helper()
+	warnings := new(turnWarnings)
+	return start(t, noria.Config{Logger: slog.New(slog.NewTextHandler(warnings, nil))}), warnings
+}
+
+// A limit with a name holds beside a faster one. Without names the two share a bucket, and the Fleet warns once.
+func TestTwoLimitsOnOneKey(t *testing.T) {
+	for name, way := range map[string]wayToAsk{
+		"Limiter": byLimiter, "package limiter": byPackageLimiter, "middleware": byMiddleware(),
+		"middleware with two limits": byMiddleware(middleware.One("all", bucket.MustParseLimit("1000/s"), "")),
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, warnings := startWatched(t)
+			logIn := func(fastName, slowName string) (passed int) {
+				fast, slow := way(t, f, fastName, "1000000000/s"), way(t, f, slowName, "5/h")
+				for range 50 {
+					if fast() && slow() {
+						passed++
+					}
+				}
+				return passed
+			}
+			if passed := logIn("request", "login"); passed != 5 || warnings.Load() != 0 {
+				t.Errorf("with names: %d logins and %d warnings, want 5 and 0", passed, warnings.Load())
+			}
+			if passed := logIn("", ""); passed <= 5 || warnings.Load() != 1 {
+				t.Errorf("without names: %d logins and %d warnings, want more than 5 and 1", passed, warnings.Load())
+			}
+		})
+	}
+}
+
+// All ways to name a limit lead to the bucket that docs/embedding.md shows.
+func TestOneNameOneBucket(t *testing.T) {
+	f, warnings := startWatched(t)
+	ways := []wayToAsk{byLimiter, byPackageLimiter, byMiddleware()}
+	for _, want := range []bool{true, false} {
+		for i, way := range ways {
+			if got := way(t, f, "login", "3/h")(); got != want {
+				t.Errorf("way %d is allowed: %v, want %v", i, got, want)
+			}
+		}
+	}
+	if err := f.Reset(t.Context(), "5:login3:ann"); err != nil || !byLimiter(t, f, "login", "3/h")() || warnings.Load() != 0 {
+		t.Errorf("Reset: %v, with %d warnings; want a full bucket and none", err, warnings.Load())
+	}
+}
+
+// A request without a cost does not change the limit of its bucket, so it causes no warning.
+func TestPeekUnderAnotherLimit(t *testing.T) {
+	f, warnings := startWatched(t)
+	passed := 0
+	for range 20 {
+		f.Limiter("1000000000/s").Take(t.Context(), "ann", 0)
+		passed += allowed(t, f.Limiter("5/h"), "ann", 1)
+	}
+	if passed != 5 || warnings.Load() != 0 {
+		t.Errorf("%d requests passed, with %d warnings; want 5 and 0", passed, warnings.Load())
+	}
+}
+
+// Each pair of a name and a key has a bucket of its own, whatever their bytes and lengths.
+func TestNamesAndKeysDoNotCollide(t *testing.T) {
+	f, long := start(t, noria.Config{}), strings.Repeat("k", 10_000)
+	texts := []string{"a", "b", "ab", "a:", ":b", "a:b", "1:a", "1:a1:b", "\x00", "\xff", "\xfe", long, long + "k", long[:96], long[:97], limiter.Key(long)}
+	for _, name := range texts {
+		for _, key := range append(texts, "") {
+			if got := allowed(t, f.NamedLimiter(name, "quota 1"), key, 2); got != 1 {
+				t.Errorf("name %.20q, key %.20q: %d allowed, want 1", name, key, got)
+			}
+		}
+	}
+}
+
+// Slots with different names do not take each other's slots. Slots and a Limiter without names cause the warning.
+func TestNamedSlots(t *testing.T) {
+	f, warnings := startWatched(t)
+	nothing, key := func(context.Context) error { return nil }, strings.Repeat("k", 1000)
+	err := f.NamedSlots("exports", "concurrency 1").Run(t.Context(), key, func(ctx context.Context) error {
+		if err := f.NamedSlots("exports", "concurrency 1").Run(ctx, key, nothing); !errors.Is(err, noria.ErrBusy) {
+			t.Errorf("the same name: %v, want ErrBusy", err)
+		}
+		return f.NamedSlots("imports", "concurrency 1").Run(ctx, key, nothing)
+	})
+	if err != nil || warnings.Load() != 0 {
+		t.Errorf("another name: %v, with %d warnings", err, warnings.Load())
+	}
+	for range 4 {
+		f.Limiter("5/h").Allow(t.Context(), key)
+		_ = f.Slots("concurrency 1").Run(t.Context(), key, nothing) // only the warning matters
+	}
+	if warnings.Load() != 1 {
+		t.Errorf("%d warnings without names, want 1", warnings.Load())
+	}
+}
+
+// An empty name is refused, because the limit would share its buckets.
+func TestEmptyName(t *testing.T) {
+	defer func() {
+		if err, _ := recover().(error); !errors.Is(err, limiter.ErrConfig) {
+			t.Errorf("NamedLimiter panics with %v, want ErrConfig", err)
+		}
+	}()
+	start(t, noria.Config{}).NamedLimiter("", "5/h")
+}
