@@ -340,3 +340,19 @@ func TestSharesAreBounded(t *testing.T) {
 		t.Errorf("%d full shares were not swept, want none", len(s.byKey))
 	}
 }
+
+// A cost times the number of members may exceed 64 bits. Such a request is not admitted, and a late cost empties the share.
+func TestShareOfLargeRate(t *testing.T) {
+	const members = 200
+	s, l := newShares(), limitOf(t, "1000000000/s burst 100000000000000000")
+	if d := s.Take(20*second, 0, members, 7, &bucket.Request{Key: "k", Limit: l, Cost: bucket.MaxQuota / 2}); d.Allowed {
+		t.Errorf("half of the burst: %+v, want a denial", d)
+	}
+	if d := s.Take(20*second, 0, members, 7, &bucket.Request{Key: "k", Limit: l, Cost: 1e8}); !d.Allowed {
+		t.Errorf("the share of 20 s: %+v, want an admission", d)
+	}
+	s.AddCost(30*second, 0, members, 7, &bucket.Request{Key: "k", Limit: l, Cost: bucket.MaxQuota / 2, ID: "late"})
+	if d := s.Take(30*second, 0, members, 7, &bucket.Request{Key: "k", Limit: l, Cost: 1}); d.Allowed {
+		t.Errorf("after a late cost: %+v, want a denial", d)
+	}
+}

@@ -218,3 +218,18 @@ func readString(s string) (string, bool) {
 	}
 	return string(out), true
 }
+
+// A structured field has integers of at most 15 digits. The older headers have no such bound.
+func TestHeadersOfLargeQuota(t *testing.T) {
+	h := http.Header{}
+	WriteHeaders(h, []Applied{{Name: "usd", Limit: bucket.Limit{Burst: bucket.MaxQuota}, Decision: bucket.Decision{
+		Allowed: true, Node: "a", Remaining: bucket.MaxQuota - 1, ResetAfter: bucket.Never,
+	}}})
+	want := http.Header{
+		headerPolicy: {`"usd";q=999999999999999`}, headerRateLimit: {`"usd";r=999999999999999`},
+		headerLimit: {"100000000000000000"}, headerRemaining: {"99999999999999999"},
+	}
+	if diff := cmp.Diff(want, h); diff != "" {
+		t.Error(diff)
+	}
+}
