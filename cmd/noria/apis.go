@@ -21,7 +21,8 @@ const holding = 30 * time.Second
 
 // openAPI returns the door of --api.
 func (s *server) openAPI(l *limiter, c api.Config) (door, error) {
-	return s.clientDoor(s.rules.withHealth(s.locks.guardAPI(api.NewServer(s.newAPI(l, c), holding, s.log)), l)), nil
+	guarded := s.locks.guardAPI(api.NewServer(s.newAPI(l, c), holding, s.log), s.decided.ErrorCounter("http", l))
+	return s.clientDoor(s.rules.withHealth(guarded, l)), nil
 }
 
 // openGRPC returns the door of --grpc.
@@ -75,7 +76,8 @@ func (s *server) newGRPC(l *limiter, c api.Config) *grpc.Server {
 		c.HealthNames = append(c.HealthNames, rls.HealthName)
 	}
 	c.Lender = l // counted would hide it
-	g := api.NewGRPC(s.counted("grpc", l), c, slices.Concat(s.traces.GRPC(), s.requests.GRPC(), s.locks.grpcOptions(s.asker), s.grpcOptions())...)
+	guards := s.locks.grpcOptions(s.asker, s.decided.ErrorCounter("grpc", l))
+	g := api.NewGRPC(s.counted("grpc", l), c, slices.Concat(s.traces.GRPC(), s.requests.GRPC(), guards, s.grpcOptions())...)
 	gubernatorpb.RegisterV1Server(g, gubernator.New(s.counted("gubernator", l), s.log))
 	if s.rules != nil {
 		s.rules.service.Register(g)

@@ -138,10 +138,11 @@ func (k *locks) apiGuard() (g bearer.Guard, closed bool) {
 	return g, k.apiTokens != nil || k.apiClients != nil
 }
 
-// guardAPI adds the guards of the API to its server s.
-func (k *locks) guardAPI(s *http.Server) *http.Server {
+// guardAPI adds the guards of the API to its server s. They call onRefused for each request that they refuse.
+func (k *locks) guardAPI(s *http.Server, onRefused func(error)) *http.Server {
 	s.Handler = ownPages(s.Handler)
 	if g, closed := k.apiGuard(); closed {
+		g.OnRefused = onRefused
 		s.Handler = g.Wrap(s.Handler)
 	}
 	if k.apiPair != nil {
@@ -153,7 +154,7 @@ func (k *locks) guardAPI(s *http.Server) *http.Server {
 }
 
 // grpcOptions returns options that add the guards of the API to a gRPC server. Health checks need no authentication.
-func (k *locks) grpcOptions(a *reconnect.Asker) []grpc.ServerOption {
+func (k *locks) grpcOptions(a *reconnect.Asker, onRefused func(error)) []grpc.ServerOption {
 	creds := insecure.NewCredentials()
 	if k.apiPair != nil {
 		config := k.apiPair.Config()
@@ -162,6 +163,7 @@ func (k *locks) grpcOptions(a *reconnect.Asker) []grpc.ServerOption {
 	}
 	options := []grpc.ServerOption{grpc.Creds(a.Credentials(creds))}
 	if g, closed := k.apiGuard(); closed {
+		g.OnRefused = onRefused
 		options = append(options, g.ServerOptions("/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch", "/grpc.health.v1.Health/List", "/pb.gubernator.V1/LiveCheck")...)
 	}
 	return options

@@ -118,15 +118,15 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 func (h *handler) servePost(w http.ResponseWriter, r *http.Request, serve func(*handler, http.ResponseWriter, *http.Request, *buffers) error) error {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
-		return fmt.Errorf("%w: %s %s; want POST", transport.ErrMethod, clipText(r.Method), r.URL.Path)
+		return notJudged(h.limiter, fmt.Errorf("%w: %s %s; want POST", transport.ErrMethod, clipText(r.Method), r.URL.Path))
 	}
 	if err := isJSON(r.Header); err != nil {
-		return err
+		return notJudged(h.limiter, err)
 	}
 	k := h.buffers.Get().(*buffers)
 	defer h.recycle(k)
 	if err := k.readBody(w, r); err != nil {
-		return err
+		return notJudged(h.limiter, err)
 	}
 	return serve(h, w, r, k)
 }
@@ -218,7 +218,7 @@ func (h *handler) serveCheck(w http.ResponseWriter, r *http.Request, k *buffers)
 	d := &k.decoder
 	*d = decoder{scanner: scanner{data: k.body}, limits: h.limits, checks: d.checks[:0]}
 	if err := d.decode(); err != nil {
-		return err
+		return notJudged(h.limiter, err)
 	}
 	return h.answerChecks(w, r, k)
 }

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/internal/unjudged"
 )
 
 // WriteProblem answers r with err, which is not nil, as an RFC 9457 problem. It returns the Failure that it sent. If
@@ -36,6 +37,9 @@ func WriteProblem(w http.ResponseWriter, r *http.Request, err error) transport.F
 	}
 	return told
 }
+
+// notJudged counts a request that is answered with err before l is asked. It returns err.
+func notJudged(l Limiter, err error) error { return unjudged.Count(unjudged.CounterOf(l), err) }
 
 // writeProblem answers r with err and logs it if it is the node's fault.
 func (h *handler) writeProblem(w http.ResponseWriter, r *http.Request, err error) {

@@ -34,7 +34,7 @@ func (h *handler) serveReservation(w http.ResponseWriter, r *http.Request, k *bu
 	d := &k.decoder
 	*d = decoder{scanner: scanner{data: k.body}, limits: h.limits, checks: d.checks[:0], reserve: ttl, slots: ttl == acquireFor}
 	if err := d.decode(); err != nil {
-		return err
+		return notJudged(h.limiter, err)
 	}
 	return h.answerChecks(w, r, k)
 }
@@ -69,7 +69,7 @@ func (h *handler) serveSettlement(w http.ResponseWriter, r *http.Request, k *buf
 	*d = decoder{scanner: scanner{data: k.body, in: single}, limits: h.limits, checks: d.checks[:0]}
 	s, err := d.readSettlement(costs)
 	if err != nil {
-		return err
+		return notJudged(h.limiter, err)
 	}
 	said, err := h.limiter.Settle(r.Context(), s)
 	if err != nil {

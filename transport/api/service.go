@@ -31,7 +31,7 @@ type service struct {
 func (s *service) Check(ctx context.Context, m *pb.CheckRequest) (*pb.CheckResponse, error) {
 	c, err := s.limits.readCheck(single, m)
 	if err != nil {
-		return nil, transport.GRPC(err)
+		return nil, transport.GRPC(notJudged(s.limiter, err))
 	}
 	d, err := s.limiter.Check(ctx, c.req)
 	if err != nil {
@@ -63,7 +63,7 @@ func (s *service) CheckAll(ctx context.Context, m *pb.CheckAllRequest) (*pb.Chec
 func (s *service) checkAll(ctx context.Context, ms []*pb.CheckRequest) (verdict, error) {
 	checks, err := s.limits.readChecks(ms)
 	if err != nil {
-		return verdict{}, err
+		return verdict{}, notJudged(s.limiter, err)
 	}
 	return decideAll(ctx, s.limiter, checks)
 }
@@ -75,7 +75,7 @@ func (s *service) Peek(ctx context.Context, m *pb.PeekRequest) (*pb.PeekResponse
 		Key: m.GetKey(), Limit: m.GetLimit(), LimitSpec: m.GetLimitSpec(), OnLost: m.GetOnLost(), Cost: &none,
 	})
 	if err != nil {
-		return nil, transport.GRPC(err)
+		return nil, transport.GRPC(notJudged(s.limiter, err))
 	}
 	d, err := s.limiter.Check(ctx, c.req)
 	if err != nil {
@@ -93,7 +93,7 @@ func (s *service) Peek(ctx context.Context, m *pb.PeekRequest) (*pb.PeekResponse
 func (s *service) Settle(ctx context.Context, m *pb.SettleRequest) (*pb.SettleResponse, error) {
 	all, err := readSettlements(m.GetSettlements())
 	if err != nil {
-		return nil, transport.GRPC(err)
+		return nil, transport.GRPC(notJudged(s.limiter, err))
 	}
 	said, err := s.limiter.Settle(ctx, all...)
 	if err != nil {

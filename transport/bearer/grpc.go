@@ -2,6 +2,7 @@ package bearer
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"google.golang.org/grpc"
@@ -13,7 +14,7 @@ import (
 )
 
 // ServerOptions returns options with which a gRPC server admits only calls that g admits. The server also admits all calls of
-// the methods given as arguments, such as /grpc.health.v1.Health/Check. Only g.Tokens, g.Admin and g.Certificates are used. A
+// the methods given as arguments, such as /grpc.health.v1.Health/Check. It ignores g.Open, g.Basic and g.Refuse. A
 // stream ends with the status UNAUTHENTICATED within seconds after its token was removed; see Revoked.
 func (g Guard) ServerOptions(open ...string) []grpc.ServerOption {
 	return []grpc.ServerOption{
@@ -41,7 +42,7 @@ func (g Guard) admit(ctx context.Context, method string, open []string) error {
 	if _, ok := g.Admin.Name(shown); ok {
 		return nil
 	}
-	if shown == "" {
+	if errors.Is(g.refusal(shown), errNoToken) {
 		return status.Error(codes.Unauthenticated, "no token: want the metadata authorization: Bearer TOKEN, or x-noria-token: TOKEN")
 	}
 	return status.Error(codes.Unauthenticated, "the token is not known here")

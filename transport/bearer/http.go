@@ -27,6 +27,22 @@ type Guard struct {
 
 	// Refuse answers a request that is not admitted. err wraps transport.ErrUnauthenticated.
 	Refuse func(w http.ResponseWriter, r *http.Request, err error)
+
+	// OnRefused is called for each request or gRPC call that is not admitted, to count it. err wraps
+	// transport.ErrUnauthenticated. Default: nil, nothing is called.
+	OnRefused func(err error)
+}
+
+// refusal returns the error for a request that showed an unknown token, or "" for none. It passes the error to OnRefused.
+func (g Guard) refusal(shown string) error {
+	err := errBadToken
+	if shown == "" {
+		err = errNoToken
+	}
+	if g.OnRefused != nil {
+		g.OnRefused(err)
+	}
+	return err
 }
 
 // Errors of requests that are not admitted.
@@ -55,11 +71,7 @@ func (g Guard) Wrap(next http.Handler) http.Handler {
 		if g.Basic {
 			w.Header().Add("WWW-Authenticate", `Basic realm="noria", charset="UTF-8"`)
 		}
-		err := errBadToken
-		if shown == "" {
-			err = errNoToken
-		}
-		g.Refuse(w, r, err)
+		g.Refuse(w, r, g.refusal(shown))
 	})
 }
 

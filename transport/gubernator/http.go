@@ -3,6 +3,7 @@ package gubernator
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/api"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
 )
@@ -72,6 +74,19 @@ var errSlow = status.Error(codes.DeadlineExceeded, "the body did not come in tim
 
 // readAndDecide answers POST /v1/GetRateLimits.
 func (s *Server) readAndDecide(w http.ResponseWriter, r *http.Request) (*pb.GetRateLimitsResp, error) {
+	in, err := readRequests(w, r)
+	if err != nil {
+		s.unjudged.CountUnjudged("bad-request", errBadBody)
+		return nil, err
+	}
+	return s.GetRateLimits(r.Context(), in)
+}
+
+// errBadBody is logged in the place of a decoder's error, which may quote a key.
+var errBadBody = fmt.Errorf("%w: the body of %s is too large, late or not valid; the answer has the details", transport.ErrRequest, PathGetRateLimits)
+
+// readRequests reads the body of POST /v1/GetRateLimits.
+func readRequests(w http.ResponseWriter, r *http.Request) (*pb.GetRateLimitsReq, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, api.MaxBody))
 	var large *http.MaxBytesError
 	switch {
@@ -86,7 +101,7 @@ func (s *Server) readAndDecide(w http.ResponseWriter, r *http.Request) (*pb.GetR
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(body, &in); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	return s.GetRateLimits(r.Context(), &in)
+	return &in, nil
 }
 
 // httpStatus returns the HTTP status for the codes that this package uses.

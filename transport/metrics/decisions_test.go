@@ -207,7 +207,7 @@ noria_decisions_total{limit="user",outcome="allowed",source="lease",way="gateway
 noria_decisions_total{limit="user",outcome="allowed",source="degraded",way="gateway"} 2
 noria_decisions_total{limit="user",outcome="denied",source="denial",way="gateway"} 2
 noria_decisions_total{limit="user",outcome="denied",source="holder",way="gateway"} 0
-# HELP noria_check_errors_total Requests that were not decided, by way in and gRPC code: Canceled if the client went away, Unavailable if the node is not ready.
+# HELP noria_check_errors_total Requests that were not decided, by way in and gRPC code: Canceled if the client went away, Unavailable if the node is not ready, others mostly if the request or its token is wrong. Many clients admit such a request.
 # TYPE noria_check_errors_total counter
 noria_check_errors_total{code="Unavailable",way="gateway"} 1
 # HELP noria_settlements_total Settlements of reservations, by way in and result: settled, renewed, or unknown if the reservation did not exist or had expired.

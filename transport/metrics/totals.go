@@ -93,7 +93,7 @@ func decisionsTable() []Metric {
 					m.Decisions.each(func(way, limit string, t *tally) { put(float64(t.undecided.Load()), way, limit) })
 				}
 			}),
-		counters("noria_check_errors_total", "Requests that were not decided, by way in and gRPC code: Canceled if the client went away, Unavailable if the node is not ready.", []string{"way", "code"}, func(m *Moment, put put) {
+		counters("noria_check_errors_total", "Requests that were not decided, by way in and gRPC code: Canceled if the client went away, Unavailable if the node is not ready, others mostly if the request or its token is wrong. Many clients admit such a request.", []string{"way", "code"}, func(m *Moment, put put) {
 			if m.Decisions == nil {
 				return
 			}

@@ -1,31 +1,42 @@
 package metrics
 
 import (
+	"errors"
+	"fmt"
 	"log/slog"
-	"strings"
 	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/internal/unjudged"
 )
 
 // LogErrorsTo makes d log the first request of each entry point and kind that ends with an error instead of a decision.
 func (d *Decisions) LogErrorsTo(log *slog.Logger) { d.log.Store(log) }
 
-// countError counts a request for which the limiter returned err.
+// ErrorCounter returns a function that counts a request that the named entry point answers with an error before it asks l. The
+// arguments are those of Limiter, for an entry point whose limits come with its requests.
+func (d *Decisions) ErrorCounter(name string, l Limiter) func(error) {
+	return d.wayIn(name, l, nil).countError
+}
+
+// countError counts a request that ended with err.
 func (w *way) countError(err error) {
-	failure := transport.FailureOf(err)
-	w.countFailure(failure.Type[strings.LastIndexByte(failure.Type, ':')+1:], failure.Code, err)
+	if errors.Is(err, bucket.ErrConflict) {
+		err = errConflict
+	}
+	w.CountUnjudged(unjudged.KindOf(err), err)
 }
 
-// CountUnjudged counts a request that the entry point answered with err before it asked the limiter. The first one of each kind
-// is logged, so kind must be one of a few constants.
+// errConflict is logged in the place of the limiter's error, which has the key.
+var errConflict = fmt.Errorf("%w: one call has too many checks, or two limits for one key; give each limit a key of its own", bucket.ErrConflict)
+
+// CountUnjudged counts a request that the entry point answered with err. The first one of each kind is logged, so kind must be
+// one of a few constants.
 func (w *way) CountUnjudged(kind string, err error) {
-	w.countFailure(kind, transport.FailureOf(err).Code, err)
-}
-
-func (w *way) countFailure(kind string, code codes.Code, err error) {
+	code := transport.FailureOf(err).Code
 	n, ok := w.failed.Load(code.String())
 	if !ok {
 		n, _ = w.failed.LoadOrStore(code.String(), new(atomic.Uint64))

@@ -27,6 +27,7 @@ tests:
       - {series: 'noria_decisions_total{job="noria",instance="a",source="degraded",outcome="allowed"}', values: 0+1x80}
       - {series: 'noria_check_errors_total{job="noria",instance="a",code="Canceled"}', values: 0+500x80}
       - {series: 'noria_check_errors_total{job="noria",instance="a",code="Unavailable"}', values: 0x40 0+3x40}
+      - {series: 'noria_check_errors_total{job="noria",instance="a",way="http",code="InvalidArgument"}', values: 0x4 2x76}
       - {series: 'noria_check_duration_seconds_bucket{job="noria",instance="a",path="forwarded",le="0.005"}', values: 0+1000x80}
       - {series: 'noria_check_duration_seconds_bucket{job="noria",instance="a",path="forwarded",le="+Inf"}', values: 0+1000x80}
       - {series: 'noria_peer_up{job="noria",instance="a",peer="c",stream="checks"}', values: 1x40 0 0 1x38}
@@ -72,6 +73,7 @@ tests:
       - {series: 'noria_decisions_total{job="noria",instance="c",source="degraded",outcome="denied"}', values: 0+50x80}
       - {series: 'noria_decisions_undecided_total{job="noria",instance="c"}', values: 0+5x80}
       - {series: 'noria_check_errors_total{job="noria",instance="c",code="Unavailable"}', values: 0+100x80}
+      - {series: 'noria_check_errors_total{job="noria",instance="c",way="redis",code="Unimplemented"}', values: 0+1x80}
       - {series: 'noria_check_duration_seconds_bucket{job="noria",instance="c",path="forwarded",le="0.02"}', values: 0+900x80}
       - {series: 'noria_check_duration_seconds_bucket{job="noria",instance="c",path="forwarded",le="0.05"}', values: 0+1000x80}
       - {series: 'noria_check_duration_seconds_bucket{job="noria",instance="c",path="forwarded",le="+Inf"}', values: 0+1000x80}
@@ -115,6 +117,7 @@ tests:
           - {labels: '{alertname="NoriaDegradedAnswers", severity="critical"}', value: 1}
           - {labels: '{alertname="NoriaUndecidedAnswers", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaChecksFail", severity="warning"}', value: 1}
+          - {labels: '{alertname="NoriaRequestsNotJudged", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaChecksSlow", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaPeerUnreachable", severity="critical"}', value: 1}
           - {labels: '{alertname="NoriaPeerQueueFull", severity="critical"}', value: 1}

@@ -4,6 +4,12 @@
 // Errors of the limiter need no report: the limiter that counts decisions counts those too.
 package unjudged
 
+import (
+	"strings"
+
+	"github.com/noriahq/noria/transport"
+)
+
 // A Counter counts requests that were not judged. The limiters of package metrics are Counters.
 type Counter interface {
 	// CountUnjudged counts one request under the gRPC code of err, and logs err if it is the first of its kind. The kind is a
@@ -18,6 +24,18 @@ func CounterOf(limiter any) Counter {
 		return c
 	}
 	return discard{}
+}
+
+// Count counts a request with c, under the kind of err. It returns err.
+func Count(c Counter, err error) error {
+	c.CountUnjudged(KindOf(err), err)
+	return err
+}
+
+// KindOf returns the last part of the problem type of err, such as "bad-limit".
+func KindOf(err error) string {
+	problem := transport.FailureOf(err).Type
+	return problem[strings.LastIndexByte(problem, ':')+1:]
 }
 
 type discard struct{}

@@ -76,6 +76,14 @@ groups:
           summary: "More than 1 % of the checks of {{ $labels.job }} end with an error"
           description: "Not denials: requests on which nothing was decided."
           runbook: "Group noria_check_errors_total by code. Unavailable: a node that is not ready gets traffic, so look at the load balancer's health check. ResourceExhausted: it sheds load, or a store is full. InvalidArgument: a client sends what is no limit."
+      - alert: NoriaRequestsNotJudged
+        expr: sum by (job, way, code) (rate(noria_check_errors_total{code=~"InvalidArgument|Unimplemented|Unauthenticated|NotFound"}[10m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A client of {{ $labels.job }} keeps getting the error {{ $labels.code }} at {{ $labels.way }}"
+          description: "A retry does not mend this error, and many clients admit their request after it. So a limit may be off, however few its requests are."
+          runbook: "Search the nodes' logs for: request not judged. Each node logs the first error of a kind, with the way out."
       - alert: NoriaChecksSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(noria_check_duration_seconds_bucket{path="forwarded"}[5m]))) > 0.025
         for: 10m

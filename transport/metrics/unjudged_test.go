@@ -1,0 +1,40 @@
+package metrics_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/internal/unjudged"
+	"github.com/noriahq/noria/transport/metrics"
+)
+
+// The log has the first error of each entry point and kind, with a hint. It has no key, and no caller that went away.
+func TestFirstErrorsAreLogged(t *testing.T) {
+	var log strings.Builder
+	d := metrics.NewDecisions("a")
+	d.LogErrorsTo(slog.New(slog.NewTextHandler(&log, nil)))
+	redis := d.Limiter("redis", scripted{}, nil)
+	for range 3 {
+		_, _ = redis.Check(context.Background(), bucket.Request{Key: "fails"})
+		unjudged.CounterOf(redis).CountUnjudged("unknown-script", transport.ErrUnsupported)
+		unjudged.CounterOf(redis).CountUnjudged("unknown-command", transport.ErrUnsupported)
+		count := d.ErrorCounter("http", scripted{})
+		count(context.Canceled)
+		count(fmt.Errorf("%w: key %q", bucket.ErrConflict, "ann@example.org"))
+	}
+	lines := strings.Split(strings.TrimSpace(log.String()), "\n")
+	want := []string{"way=redis kind=not-ready", "way=redis kind=unknown-script", "way=redis kind=unknown-command", "way=http kind=conflict"}
+	if len(lines) != len(want) || strings.Contains(log.String(), "ann@") {
+		t.Fatalf("the log has\n%s\nwant %d lines without a key", log.String(), len(want))
+	}
+	for i, line := range lines {
+		if !strings.Contains(line, want[i]) || !strings.Contains(line, "hint=") {
+			t.Errorf("line %d is %s, want %s and a hint", i+1, line, want[i])
+		}
+	}
+}
