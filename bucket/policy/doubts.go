@@ -19,6 +19,8 @@ func (p *Policy) Doubts() []string {
 	if doubt := p.doubtProxies(); doubt != "" {
 		all = append(all, doubt)
 	}
+	all = append(all, p.doubtAnonymous()...)
+	all = append(all, p.doubtPlaceholders()...)
 	if tier := p.Identities.AnonymousTier; tier != anonymousTier && !p.Identities.NamesTier(tier) {
 		all = append(all, "identities.anonymous_tier: "+p.Identities.DoubtTier(tier))
 	}

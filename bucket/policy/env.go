@@ -62,6 +62,51 @@ func (d *decoder) fromEnvironment(path []string) (v value, ok bool) {
 	return v, true
 }
 
+// secret returns the value of the variable called name, which the policy names as the source of a key.
+func (d *decoder) secret(name string) string {
+	if d.env[name] != "" && d.known[name] == "" {
+		d.known[name] = "upstream_key.env"
+	}
+	return d.environ[name]
+}
+
+// addEntries appends to have, the entries of the mapping f at path in the file, those that only variables set. These
+// have no Value. Variables add no limits and no routes.
+func (d *decoder) addEntries(have []strict.Field, f field, path []string) []strict.Field {
+	if len(path) == 1 || !d.hasOverride(path) {
+		return have
+	}
+	all, prefix := have, variableName(path)+"_"
+	for _, variable := range slices.Sorted(maps.Keys(d.env)) {
+		rest, ok := strings.CutPrefix(variable, prefix)
+		if !ok || slices.Contains(d.fileVariables(), variable) {
+			continue
+		}
+		name := entryName(f, rest)
+		misspelled := func(e strict.Field) bool {
+			return nearest.Distance(variableName([]string{e.Name}), variableName([]string{name})) <= 1
+		}
+		added := func(e strict.Field) bool { return e.Name == name }
+		if f.goodName(name) == nil && !slices.ContainsFunc(have, misspelled) && !slices.ContainsFunc(all, added) {
+			all = append(all, strict.Field{Name: name})
+		}
+	}
+	return all
+}
+
+// entryName returns the name of the entry of f that a variable stands for. rest is the variable's name after that of f.
+// It returns "" if the spelling is uncertain: in a tier or a model, _ may stand for many characters.
+func entryName(f field, rest string) string {
+	first, _, several := strings.Cut(rest, "_")
+	switch {
+	case f.names == "HEADER":
+		return strings.ReplaceAll(rest, "_", "-")
+	case several != (f.entry != nil): // the name of a field follows that of an entry
+		return ""
+	}
+	return strings.ToLower(first)
+}
+
 // hasOverride reports whether the environment may set a field of the section at path.
 func (d *decoder) hasOverride(path []string) bool {
 	if len(d.env) == 0 {
@@ -94,31 +139,41 @@ func (d *decoder) addNames(table []field, path []string) {
 }
 
 // reportUnknown reports variables that seem to belong to the policy but set no field. It ignores the variables that the
-// first argument lists. root is the file.
-func (d *decoder) reportUnknown(others []string, root *strict.Node) {
+// argument lists.
+func (d *decoder) reportUnknown(others []string) {
 	var known []string // all possible names, without the common prefix, which would make every two names similar
 	for _, name := range slices.Sorted(maps.Keys(d.env)) {
 		if d.known[name] != "" || slices.Contains(others, name) || isServiceLink(name) {
 			continue
 		}
 		if known == nil {
-			known = trimPrefixes(namesIn(root))
+			known = trimPrefixes(d.fileVariables())
 		}
 		near := nearest.To(strings.TrimPrefix(name, envPrefix), known, 3)
+		hint := ""
+		if inMapping.MatchString(name) {
+			hint = " (a new name must be in the file first if it resembles another, or if it is a tier or a model of several words)"
+		}
 		switch ours := isOurs(name); {
 		case near != "" && (ours || nearest.Distance(strings.TrimPrefix(name, envPrefix), near) <= 2):
-			d.addErrorf(place{variable: name}, "names no field, did you mean %s%s?", envPrefix, near)
+			d.addErrorf(place{variable: name}, "names no field, did you mean %s%s?%s", envPrefix, near, hint)
 		case ours:
-			d.addErrorf(place{variable: name}, "names no field of this policy")
+			d.addErrorf(place{variable: name}, "names no field of this policy%s", hint)
 		}
 	}
 }
 
-// namesIn returns the names of all variables that can set a field of the policy in root, sorted.
-func namesIn(root *strict.Node) []string {
-	d := &decoder{files: strict.Files{{}}, names: map[string]struct{}{}}
-	d.readFields((&draft{decoder: d, policy: &Policy{}}).topFields(), root, nil)
-	return slices.Sorted(maps.Keys(d.names))
+// inMapping matches the variables of mappings to which addEntries adds.
+var inMapping = regexp.MustCompile(`_(HEADERS|TIERS|WEIGHTS)_`)
+
+// fileVariables returns the names of all variables that can set a field without adding an entry to the file, sorted.
+func (d *decoder) fileVariables() []string {
+	if d.inFile == nil {
+		names := &decoder{files: strict.Files{{}}, names: map[string]struct{}{}}
+		names.readFields((&draft{decoder: names, policy: &Policy{}}).topFields(), d.root, nil)
+		d.inFile = slices.Sorted(maps.Keys(names.names))
+	}
+	return d.inFile
 }
 
 // trimPrefixes returns names without the prefix.

@@ -27,6 +27,7 @@ func others() map[string][2]string {
 		"routes.NAME.upstreams": {"http://a, http://b"}, "routes.NAME.limits": {"ip"}, "routes.NAME.headers.HEADER": {"Bearer other"}, "routes.NAME.retries": {"2"},
 		"routes.NAME.upstream_host": {"x.com"}, "routes.NAME.upstream_path": {"/x"}, "routes.NAME.upstream_idle": {"2s"},
 		"routes.NAME.upstream_tls.ca": {"/x"}, "routes.NAME.upstream_tls.cert": {"/x"}, "routes.NAME.upstream_tls.key": {"/x"}, "routes.NAME.upstream_tls.name": {"x"},
+		"routes.NAME.upstream_key.env": {"OTHER"}, "routes.NAME.upstream_key.file": {"/x"}, "routes.NAME.upstream_key.header": {"X-X"},
 		"routes.NAME.timeout":      {"2s"},
 		"routes.NAME.read_timeout": {"2s"}, "routes.NAME.idle_timeout": {"2s"}, "routes.NAME.max_header": {"16KiB"}, "routes.NAME.max_body": {"1MiB"},
 		"routes.NAME.health.path": {"/x"}, "routes.NAME.health.interval": {"3s"}, "routes.NAME.health.timeout": {"3s"},
@@ -74,6 +75,11 @@ func TestEveryFieldHasAVariable(t *testing.T) {
 		text := full
 		if f.Path == "identities.jwt.jwks_file" {
 			text = strings.Replace(text, "jwks_url:", "#", 1)
+		}
+		if field, ok := strings.CutPrefix(f.Path, "routes.NAME.upstream_key."); ok {
+			source := map[string]string{"env": "env: KEY", "file": "file: key", "header": "env: KEY"}[field]
+			text = strings.Replace(text, "headers: {Authorization", "upstream_key: {"+source+"}\n    headers: {X-Other", 1)
+			hashes[parsed(t, text, nil).Hash] = "the file with upstream_key"
 		}
 		p, err := Parse("noria.yaml", []byte(text), map[string]string{name: v[0]})
 		if err != nil {
@@ -210,7 +216,8 @@ func TestDocumentation(t *testing.T) {
 	}
 	there := paths(root, nil)
 	for _, f := range Fields() {
-		if !slices.ContainsFunc(there, func(path []string) bool { return fits(f.Path, path) }) && f.Path != "identities.jwt.jwks_file" {
+		alternative := f.Path == "identities.jwt.jwks_file" || strings.HasPrefix(f.Path, "routes.NAME.upstream_key.") // to jwks_url, and to a key in headers
+		if !slices.ContainsFunc(there, func(path []string) bool { return fits(f.Path, path) }) && !alternative {
 			t.Errorf("testdata/full.yaml has no %s", f.Path)
 		}
 	}

@@ -15,6 +15,10 @@ type Identities struct {
 	// DenyAnonymous refuses callers without identity.
 	DenyAnonymous bool
 
+	// AllowAnonymous is set if the policy says anonymous: allow. That is also the default, but Policy.Doubts warns of
+	// credentials that such callers can use unless it is written out. Policy.Hash does not depend on it.
+	AllowAnonymous bool
+
 	// SharedIDs makes tokens and Header use the buckets of an API key with the same ID. Without it, Caller.Namesake
 	// distinguishes the two callers.
 	SharedIDs bool
@@ -87,7 +91,7 @@ type TrustedHeader struct {
 	Tier, Org string // canonical names, "" for none
 }
 
-// Algorithms returns all supported algorithms for signing tokens.
+// Algorithms returns all supported algorithms for signing tokens. EdDSA includes tokens that call it Ed25519.
 func Algorithms() []string {
 	return []string{"HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"}
 }

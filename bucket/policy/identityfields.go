@@ -22,12 +22,24 @@ func (a *draft) identityFields(to *Identities) []field {
 		{name: "keys", usage: "API keys in a file", optional: true, section: func() ([]field, func(place)) { return a.keyFields(to) }},
 		{name: "jwt", usage: "JSON web tokens", optional: true, section: func() ([]field, func(place)) { return a.jwtFields(to) }},
 		{name: "header", usage: "headers of a trusted proxy", optional: true, section: func() ([]field, func(place)) { return a.trustedFields(to) }},
-		newerField(scalarField("anonymous", "whether callers without identity may come in", form{kind: "word", words: []string{"allow", "deny"}},
-			&to.DenyAnonymous, "allow", allowOrDeny), "false"),
+		anonymousField(to),
 		newerField(scalarField("shared_ids", "whether a token or trusted header with the id of an API key shares that key's buckets", form{kind: "bool", boolean: true},
 			&to.SharedIDs, "false", strict.YesNo), "false"),
 		scalarField("anonymous_tier", "tier of callers without identity", form{kind: "tier"}, &to.AnonymousTier, anonymousTier, parseLabel),
 	}
+}
+
+// anonymousField returns the field identities.anonymous, which also records whether allow was written out.
+func anonymousField(to *Identities) field {
+	f := scalarField("anonymous", "whether callers without identity may come in, and use the credentials of routes", form{kind: "word", words: []string{"allow", "deny"}},
+		&to.DenyAnonymous, "allow", allowOrDeny)
+	set := f.one
+	f.one = func(v value) error {
+		err := set(v)
+		to.AllowAnonymous = !to.DenyAnonymous
+		return err
+	}
+	return newerField(f, "false")
 }
 
 // allowOrDeny parses allow or deny, and reports whether it is deny.

@@ -12,7 +12,7 @@ func Sections() []string { return fieldNames((&draft{policy: &Policy{}}).topFiel
 
 // Parse reads a policy from the YAML in text. name is the name of the file in errors. Variables in env, the environment
 // of a process, take precedence over the file. The remaining arguments name variables with the prefix NORIA_ that do
-// not belong to the policy.
+// not belong to the policy. Routes take their keys from env too; see UpstreamKey.
 //
 // The error joins up to 20 errors, each of which is an *Error.
 func Parse(name string, text []byte, env map[string]string, others ...string) (*Policy, error) {
@@ -31,10 +31,10 @@ func Read(name string, root *strict.Node, env map[string]string, others ...strin
 
 // ReadFiles is Read for several files that strict.Join has merged.
 func ReadFiles(files strict.Files, root *strict.Node, env map[string]string, others ...string) (*Policy, error) {
-	d := &decoder{files: files, env: policyVariables(env), known: map[string]string{}}
+	d := &decoder{files: files, root: root, environ: env, env: policyVariables(env), known: map[string]string{}}
 	all := &draft{decoder: d, policy: &Policy{}}
 	d.readFields(all.topFields(), root, nil)
-	d.reportUnknown(others, root)
+	d.reportUnknown(others)
 	all.checkSections()
 	if err := d.joinErrors(); err != nil {
 		return nil, err

@@ -43,9 +43,12 @@ type Route struct {
 	Path    string   // matches the path itself and all paths below it; "/" for all
 	Methods []string // in capitals; empty for all
 
-	// Headers are set in requests to upstreams, and replace those of the client. They have canonical names. An upstream
-	// can get its own key in this way, which clients never see.
+	// Headers are set in requests to upstreams, and replace those of the client. They have canonical names.
+	// Their values are sent as they are written, and are part of Policy.Hash.
 	Headers map[string]string
+
+	// UpstreamKey is the source of the key that upstreams get, or nil.
+	UpstreamKey *UpstreamKey
 
 	// CORS are the origins whose scripts may call the route in browsers, even if the upstreams do not allow them. "*"
 	// means all.

@@ -27,10 +27,11 @@ func (a *draft) routeFields(r *Route) ([]field, func(place)) {
 		a.limitsField(r),
 		newerField(listField("cors", "origins whose scripts may call it in browsers, such as https://app.example.com, or * for all; the gateway answers their preflights. For other origins, the upstream decides", form{kind: "origin"}, &r.CORS, "", parseOrigin), "[]"),
 		{
-			name: "headers", usage: "headers of requests to upstreams, such as Authorization, which replace those of the client",
+			name: "headers", usage: "headers of requests to upstreams, which replace those of the client; for a key see upstream_key",
 			names: "HEADER", goodName: isSent, form: form{kind: "text"}, put: r.setHeader,
 			canon: func() string { return fmt.Sprintf("%q", r.Headers) },
 		},
+		{name: "upstream_key", usage: "where the key for upstreams comes from", optional: true, section: func() ([]field, func(place)) { return a.upstreamKey(r) }},
 		newerField(scalarField("upstream_host", "Host of requests to upstreams: a name, or keep for that of the client; the upstream's own without this",
 			form{kind: "host"}, &r.UpstreamHost, "", upstreamHost), ""),
 		newerField(scalarField("upstream_path", "replacement for path in requests to upstreams; / removes it", form{kind: "path"}, &r.UpstreamPath, "", pathPrefix), ""),
@@ -91,17 +92,24 @@ func isSent(name string) error {
 	return err
 }
 
+// parseSentHeader parses the name of a header that a policy sets for upstreams.
+func parseSentHeader(s string) (string, error) {
+	name, err := parseHeaderName(s)
+	if name == "Content-Length" || name == "Connection" || name == "Transfer-Encoding" {
+		return "", fmt.Errorf("want another header: %s is the gateway's own", name)
+	}
+	return name, err
+}
+
 // setHeader sets a header for upstreams.
 func (r *Route) setHeader(name string, v value) error {
 	if v.at.variable != "" {
 		v.text = strings.TrimRight(v.text, "\r\n") // shells may leave line breaks at the end of a secret
 	}
-	name, err := parseHeaderName(name)
+	name, err := parseSentHeader(name)
 	switch {
 	case err != nil:
 		return err
-	case name == "Content-Length", name == "Connection", name == "Transfer-Encoding":
-		return fmt.Errorf("want another header: %s is the gateway's own", name)
 	case !httpguts.ValidHeaderFieldValue(v.text):
 		return errors.New("want text without line ends")
 	}

@@ -38,8 +38,9 @@ func newConfig(p *process) *cobra.Command {
 // newConfigCheck returns the command config check.
 func newConfigCheck(p *process) *cobra.Command {
 	var (
-		out   output
-		rules rulesFolder
+		out       output
+		rules     rulesFolder
+		skipFiles bool
 	)
 	cmd := &cobra.Command{
 		Use:   "check FILE",
@@ -48,12 +49,14 @@ func newConfigCheck(p *process) *cobra.Command {
 mistakes with line and column. It also checks the files that the configuration names: API keys, tokens, certificates, and
 the rules of rls.config. Exit status 2 means that there are mistakes, and that serve would not start.
 
+A pipeline that lacks these files, or the variables of upstream_key, checks everything else with --skip-files.
+
 If the files of a folder have a field "domain:", the folder is checked like that of --rls-config, with the same
 --rls-ignore. The output lists the contents of each file, and the ignored files.
 
 If all users of the machine can read private keys, tokens or passwords of the node, it prints a command that prevents
 this. The node's user must then own these files, or be in their group.`,
-		Example: "  noria config check noria.yaml\n  noria config check ratelimit/config",
+		Example: "  noria config check noria.yaml\n  noria config check --skip-files noria.yaml\n  noria config check ratelimit/config",
 		Args:    exactly("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if info, err := os.Stat(args[0]); err == nil && info.IsDir() && !isConfigDir(args[0]) {
@@ -64,10 +67,7 @@ this. The node's user must then own these files, or be in their group.`,
 			if err != nil {
 				return err
 			}
-			s, in, err := checkSettings(text, p.env)
-			if err == nil {
-				err = s.checkNamed(p.env)
-			}
+			s, in, err := checkConfig(text, p.env, skipFiles)
 			if err != nil {
 				return err
 			}
@@ -79,6 +79,7 @@ this. The node's user must then own these files, or be in their group.`,
 			return out.print(p.stdout, data, data.text)
 		},
 	}
+	section{flags: cmd.Flags(), name: "config"}.toggle("skip-files", "skip_files", "do not read the files that the configuration names, nor the variables of upstream_key", &skipFiles)
 	addRLSIgnore(section{flags: cmd.Flags(), name: "rls"}, &rules)
 	addOutput(section{flags: cmd.Flags(), name: "client"}, &out)
 	return cmd
@@ -146,18 +147,19 @@ func checkFile(path string, b []byte, env map[string]string) (contents, error) {
 	if err != nil {
 		return contents{}, err
 	}
-	_, in, err := checkSettings(c, env)
+	_, in, err := checkSettings(c, env, false)
 	return in, err
 }
 
 // checkSettings returns the settings of a node with the configuration c, and a summary of c. The error lists
-// everything that is wrong with c. Of the files that c names, checkSettings reads only those of the policy.
-func checkSettings(c configText, env map[string]string) (s settings, in contents, err error) {
+// everything that is wrong with c. Of the files that c names, checkSettings reads only those of the policy's identities,
+// and none if skipFiles is set.
+func checkSettings(c configText, env map[string]string, skipFiles bool) (s settings, in contents, err error) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	addSettings(flags, &s)
 	in, err = fromText(flags, c, env)
-	if err == nil {
-		err = in.misplaced(flags, c.path)
+	if err == nil && !skipFiles {
+		err = in.checkPaths(flags, c.path)
 	}
 	if err != nil {
 		return s, contents{}, err
@@ -177,6 +179,8 @@ func checkSettings(c configText, env map[string]string) (s settings, in contents
 		if i := slices.IndexFunc(in.policy.Routes, func(r *policy.Route) bool { return len(r.Upstreams) == 0 }); i >= 0 && proxies(in.policy) {
 			return s, contents{}, usagef("%s: route %s has no upstreams, and others have: want some for each", c.path, in.policy.Routes[i].Name)
 		}
+	}
+	if in.policy != nil && !skipFiles {
 		callers, err := identity.New(identity.Config{Identities: in.policy.Identities}) // this reads the files of keys
 		if err != nil {
 			return s, contents{}, usagef("%s: %w", c.path, err)

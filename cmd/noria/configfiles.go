@@ -4,10 +4,49 @@ import (
 	"errors"
 	"log/slog"
 
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/gateway"
 )
+
+// checkConfig checks c as serve would, and returns its settings and its contents. If skipFiles is set, it reads nothing that c
+// names. If only such files or variables are wrong, the error names the flag that skips them.
+func checkConfig(c configText, env map[string]string, skipFiles bool) (s settings, in contents, err error) {
+	s, in, err = checkSettings(c, env, skipFiles)
+	if skipFiles {
+		if err == nil {
+			bare := s
+			bare.policy = withoutFiles(s.policy)
+			err = bare.checkGateway(slog.New(slog.DiscardHandler))
+		}
+		return s, in, err
+	}
+	if err == nil {
+		err = s.checkNamed(env)
+	}
+	if err != nil {
+		if _, _, other := checkConfig(c, env, true); other == nil {
+			err = usagef("%w\nto check %s without the files and variables that it names, add --skip-files", err, c.path)
+		}
+	}
+	return s, in, err
+}
+
+// withoutFiles returns a copy of p that names no file and no variable, for gateway.New. p may be nil.
+func withoutFiles(p *policy.Policy) *policy.Policy {
+	if p == nil {
+		return nil
+	}
+	bare := *p
+	bare.Identities.Keys, bare.Identities.JWT, bare.Routes = nil, nil, nil
+	for _, r := range p.Routes {
+		route := *r
+		route.UpstreamKey, route.UpstreamTLS = nil, policy.UpstreamTLS{}
+		bare.Routes = append(bare.Routes, &route)
+	}
+	return &bare
+}
 
 // checkNamed reads the files that a node with the settings s opens when it starts: certificates, keys, tokens and
 // rules. The error joins everything that is wrong with them. checkNamed opens no port and writes nothing.

@@ -1,9 +1,12 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+
+	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
@@ -54,6 +57,20 @@ func elsewhere(i policy.Identities) (doubts []string) {
 // file should be. The caller puts the name of the field before the text.
 func misplacedFile(path, want string) string {
 	return fmt.Sprintf(" is %s in the folder in which noria was started, want it beside the file that names it: %s", strict.Shown(path), strict.Shown(want))
+}
+
+// checkPaths returns an error for each path in c and in flags that may be a secret, because opening it would show it. path is
+// that of the configuration.
+func (c contents) checkPaths(flags *pflag.FlagSet, path string) error {
+	wrong := []error{c.misplaced(flags, path)}
+	if c.policy != nil {
+		for _, r := range c.policy.Routes {
+			if k := r.UpstreamKey; k != nil && mayBeSecret(k.File, configDir(path)) {
+				wrong = append(wrong, usagef("%s: routes.%s.upstream_key.file %w", path, r.Name, errMisplaced))
+			}
+		}
+	}
+	return errors.Join(wrong...)
 }
 
 // exists reports whether path exists.

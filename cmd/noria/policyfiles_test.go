@@ -43,7 +43,7 @@ func TestCheckReadsFiles(t *testing.T) {
 	check(keys + ": not a file")
 }
 
-// The policy on the page of the gateway works without changes, if there is a key file beside it.
+// The policy on the page of the gateway works without changes, if there is a key file beside it and the upstream's key is set.
 func TestPagePolicy(t *testing.T) {
 	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(page(t, "docs/gateway.md"), -1)
 	if len(blocks) == 0 {
@@ -55,7 +55,7 @@ func TestPagePolicy(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(filepath.Dir(path), "keys.yaml"), []byte(keys), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if status, out, errs := once(t, nil, "config", "check", path); status != statusFine {
+		if status, out, errs := once(t, []string{"UPSTREAM_KEY=k"}, "config", "check", path); status != statusFine || !strings.Contains(out, "is fine") {
 			t.Errorf("%s\nconfig check ends with %d, %q, %q", b[1], status, out, errs)
 		}
 	}

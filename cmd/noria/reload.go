@@ -68,7 +68,7 @@ func (r *reloader) use(s *server, c configText) error {
 	addSettings(flags, new(settings))
 	in, err := fromText(flags, c, r.env)
 	if err == nil {
-		err = in.misplaced(flags, r.path)
+		err = in.checkPaths(flags, r.path)
 	}
 	if err != nil {
 		return err

@@ -6,6 +6,7 @@ identities:
     id: X-User
     tier: X-Tier
   anonymous_tier: free
+  # anonymous: deny # refuses callers without identity; set it as soon as a route has an upstream_key
 
 trusted_proxies: [127.0.0.0/8, ::1]
 
@@ -38,6 +39,7 @@ routes:
     kind: openai
     path: /v1
     upstreams: http://127.0.0.1:9000
+    # upstream_key: {env: OPENAI_API_KEY} # or {file: PATH}; clients never see it
     limits: [ip, user, global, tokens]
     llm:
       reserve_at_most: 256 # tokens of an answer, while it is under way; all that it comes to is charged afterwards

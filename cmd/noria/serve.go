@@ -94,7 +94,7 @@ func (p *process) readConfig(flags *pflag.FlagSet, file string) (contents, error
 	if err != nil {
 		return contents{}, err
 	}
-	return in, in.misplaced(flags, file)
+	return in, in.checkPaths(flags, file)
 }
 
 // serve runs the node until ctx ends. It logs when the node is ready.

@@ -44,6 +44,9 @@ func newProxy(c Config, s *site) *httputil.ReverseProxy {
 			for name, value := range s.route.Headers {
 				r.Out.Header[name] = []string{value}
 			}
+			if s.key != nil && !isPreflight(r.In) { // anybody may send a preflight, and no limit applies to it
+				s.key.setIn(r.Out.Header, s.route.UpstreamKey.Header)
+			}
 			if speaks {
 				r.Out.Header.Set("Accept-Encoding", "identity") // tokens in a compressed answer cannot be counted
 			}
@@ -64,7 +67,7 @@ func newProxy(c Config, s *site) *httputil.ReverseProxy {
 
 // hasOwnKey reports whether the policy sets a credential for the upstreams of s.
 func (s *site) hasOwnKey() bool {
-	return slices.ContainsFunc(policy.KeyHeaders(), func(name string) bool { return s.route.Headers[name] != "" })
+	return s.key != nil || slices.ContainsFunc(policy.KeyHeaders(), func(name string) bool { return s.route.Headers[name] != "" })
 }
 
 // onAnswer records the upstream's answer, and changes its headers and body for the client.

@@ -22,12 +22,15 @@ type rules struct {
 	callers *identity.Finder
 	logger  *slog.Logger
 	sites   map[*policy.Route]*site
+
+	keyFiles map[string]*upstreamKey // keys for upstreams, by the paths of their files
 }
 
 // A site is a route together with its runtime state.
 type site struct {
 	route   *policy.Route
 	pool    *pool
+	key     *upstreamKey // nil for none
 	proxy   *httputil.ReverseProxy
 	options llm.Options
 	waiting chan struct{} // has an element for each request in the queue
@@ -64,7 +67,7 @@ func newRules(g *Gateway, p *policy.Policy) (*rules, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: identities: %w", ErrConfig, err)
 	}
-	r := &rules{policy: p, callers: callers, logger: g.config.Logger, sites: make(map[*policy.Route]*site, len(p.Routes))}
+	r := &rules{policy: p, callers: callers, logger: g.config.Logger, sites: make(map[*policy.Route]*site, len(p.Routes)), keyFiles: map[string]*upstreamKey{}}
 	for _, route := range p.Routes {
 		if len(route.Upstreams) == 0 {
 			return nil, fmt.Errorf("%w: route %s has no upstreams", ErrConfig, route.Name)
@@ -74,6 +77,9 @@ func newRules(g *Gateway, p *policy.Policy) (*rules, error) {
 		}
 		if r.sites[route], err = newSite(g.config, route); err != nil {
 			return nil, err
+		}
+		if r.sites[route].key, err = r.openKey(route.UpstreamKey); err != nil {
+			return nil, fmt.Errorf("%w: route %s: upstream_key: %w", ErrConfig, route.Name, err)
 		}
 	}
 	return r, nil
@@ -123,6 +129,9 @@ func tokenizerOf(name string) llm.Tokenizer {
 func (r *rules) run(ctx context.Context) {
 	var children sync.WaitGroup
 	children.Go(func() { _ = r.callers.Run(ctx) }) // it ends with ctx, and logs its own errors
+	for path, k := range r.keyFiles {
+		children.Go(func() { k.run(ctx, path, r.logger) })
+	}
 	for _, s := range r.sites {
 		if s.route.Health.Path != "" {
 			children.Go(func() { s.pool.watchHealth(ctx, s, r.logger) })

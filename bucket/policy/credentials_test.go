@@ -1,0 +1,175 @@
+package policy
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// doubtsWith returns those warnings about the policy in text that contain part.
+func doubtsWith(t *testing.T, part, text string, env map[string]string) string {
+	t.Helper()
+	found := ""
+	for _, doubt := range parsed(t, text, env).Doubts() {
+		if strings.Contains(doubt, part) {
+			found += doubt + "\n"
+		}
+	}
+	return found
+}
+
+// Every kind of credential gets a warning under every kind of identities, unless the policy says what anonymous callers
+// may do. The warning does not show the credential.
+func TestDoubtAnonymous(t *testing.T) {
+	const hex = "9f86d081884c7d659a2feaa0c55ad015"
+	routes := map[string]string{
+		"upstream_key: {env: KEY}":                     "upstream_key",
+		"upstream_key: {file: key}":                    "upstream_key",
+		"upstream_tls: {cert: a.pem, key: a.key}":      "upstream_tls.cert",
+		"headers: {X-Upstream: Basic s3cret}":          "header X-Upstream",
+		"headers: {X-Upstream: " + hex + "}":           "header X-Upstream",
+		"upstream_path: /v3/" + hex:                    "the path",
+		"upstreams: 'http://up/bot1:" + hex + "'":      "the path",
+		"headers: {X-Max-Tokens: 5, X-Author: kim}":    "",
+		"headers: {Anthropic-Version: '2023-06-01'}":   "",
+		"headers: {Authorization: ''}":                 "",
+		"upstream_tls: {ca: ca.pem}":                   "",
+		"upstreams: 'http://up/deployments/gpt-4o/v1'": "",
+	}
+	for _, name := range strings.Fields(`Authorization Proxy-Authorization X-Api-Key Api-Key Apikey X-Goog-Api-Key Ocp-Apim-Subscription-Key
+		Cookie X-Auth-Token Private-Token Helicone-Auth Cf-Access-Client-Secret X-Amz-Security-Token X-Password X_api_key`) {
+		routes["headers: {"+name+": s3cret}"] = "header " + name
+	}
+	for route, what := range routes {
+		if !strings.HasPrefix(route, "upstreams") {
+			route += ", upstreams: 'http://up'"
+		}
+		for identities, want := range map[string]string{
+			"":                                  "want identities with keys, jwt or header, and anonymous: deny",
+			"keys: {file: k}":                   "want identities.anonymous: deny",
+			"jwt: {jwks_file: k}":               "want identities.anonymous: deny",
+			"header: {id: X-User}":              "want identities.anonymous: deny",
+			"keys: {file: k}, anonymous: deny":  "",
+			"keys: {file: k}, anonymous: allow": "",
+			"anonymous: allow":                  "",
+		} {
+			text := fmt.Sprintf("trusted_proxies: ['::1']\nidentities: {%s}\nroutes: {r: {%s}}\n", identities, route)
+			got := doubtsWith(t, "credential", text, nil)
+			if warned := what != "" && want != ""; (got != "") != warned || warned && !(strings.Contains(got, "route r ("+what) && strings.Contains(got, want)) {
+				t.Errorf("%s: %q, want %q and %q", text, got, what, want)
+			}
+			if strings.Contains(got, "s3cret") || strings.Contains(got, hex) {
+				t.Errorf("%q shows the credential", got)
+			}
+		}
+	}
+}
+
+// A limit that refuses all anonymous requests of a route closes it, and one that refuses only some does not.
+func TestDoubtAnonymousBehindLimit(t *testing.T) {
+	for limit, closed := range map[string]bool{
+		"tiers: {anonymous: deny, default: 1/s}":                          true,
+		"tiers: {pro: 1/s, default: deny}":                                true,
+		"limit: deny, when: identity.anonymous":                           true,
+		"tiers: {anonymous: 1/h, default: deny}":                          false,
+		"tiers: {anonymous: deny, default: 1/s}, shadow: true":            false,
+		"tiers: {anonymous: deny, default: 1/s}, unit: llm_tokens":        false,
+		`tiers: {anonymous: deny, default: 1/s}, when: 'method == "GET"'`: false,
+	} {
+		text := "identities: {keys: {file: k}}\nlimits: {l: {" + limit + "}}\nroutes: {r: {kind: openai, upstreams: 'http://up', upstream_key: {env: K}, limits: l}}\n"
+		if got := doubtsWith(t, "credential", text, nil); (got == "") != closed {
+			t.Errorf("%s: the warning is %q, want none: %t", limit, got, closed)
+		}
+	}
+}
+
+// The hash depends neither on anonymous: allow nor on the key in a variable, and printing a route does not show that key.
+func TestUpstreamKeyStaysSecret(t *testing.T) {
+	const text = "routes: {r: {upstreams: 'http://up', upstream_key: {env: NORIA_ROUTES_R_KEY}}}\n"
+	a, b := parsed(t, text, map[string]string{"NORIA_ROUTES_R_KEY": "s3cret"}), parsed(t, "identities: {anonymous: allow}\n"+text, nil)
+	k := a.Routes[0].UpstreamKey
+	if shown := fmt.Sprintf("%+v %#v", *a.Routes[0], *k); a.Hash != b.Hash || k.Value() != "s3cret" || strings.Contains(shown, "s3cret") {
+		t.Errorf("the hashes are %x and %x, the key is %q, and the route is %s", a.Hash, b.Hash, k.Value(), shown)
+	}
+}
+
+// Mistakes in upstream_key name the way out, and show no key that stands in the wrong place.
+func TestUpstreamKeyErrors(t *testing.T) {
+	for route, want := range map[string]string{
+		"upstream_key: s3cret":                                     "want a mapping such as {env: NAME} or {file: PATH}",
+		"upstream_key: {env: s3cret}":                              "want the name of a variable",
+		"upstream_key: {env: '${KEY}'}":                            "without $",
+		"upstream_key: {}":                                         "wants either env or file",
+		"upstream_key: {env: K, file: k}":                          "wants either env or file",
+		"upstream_key: {env: K, header: Connection}":               "is the gateway's own",
+		"upstream_key: {env: K}, headers: {authorization: s3cret}": "sets Authorization by upstream_key and by headers",
+	} {
+		_, err := Parse("a.yaml", []byte("routes: {r: {"+route+"}}\n"), nil)
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret") {
+			t.Errorf("%s: %v, want %q", route, err, want)
+		}
+	}
+}
+
+// A reference to a variable gets a warning or an error that names the variable of its field.
+func TestPlaceholders(t *testing.T) {
+	const variable = "NORIA_ROUTES_R_HEADERS_AUTHORIZATION"
+	header := func(v string) string { return "routes: {r: {headers: {Authorization: '" + v + "'}}}" }
+	all := map[string]string{
+		"routes: {r: {upstreams: 'http://up/${KEY}'}}":                  "NORIA_ROUTES_R_UPSTREAMS",
+		"routes: {r: {upstreams: 'http://$HOST:8000'}}":                 "NORIA_ROUTES_R_UPSTREAMS",
+		"routes: {r: {upstreams: 'http://${HOST}'}}":                    "NORIA_ROUTES_R_UPSTREAMS",
+		"routes: {r: {hosts: $HOST}}":                                   "NORIA_ROUTES_R_HOSTS",
+		"routes: {r: {path: /$PREFIX/v1}}":                              "NORIA_ROUTES_R_PATH",
+		"routes: {r: {health: {path: '/?key=$KEY'}}}":                   "NORIA_ROUTES_R_HEALTH_PATH",
+		"identities: {jwt: {jwks_url: 'http://up/${TENANT}/keys'}}":     "NORIA_IDENTITIES_JWT_JWKS_URL",
+		"identities: {jwt: {jwks_file: k, audience: [a, '${CLIENT}']}}": "NORIA_IDENTITIES_JWT_AUDIENCE",
+		"limits: {l: {limit: '${RATE}/s'}}":                             "NORIA_LIMITS_L_LIMIT",
+		`limits: {l: {limit: 1/s, when: 'identity.id != "${ADMIN}"'}}`:  "NORIA_LIMITS_L_WHEN",
+		`limits: {l: {limit: 1/s, when: 'path.matches("^/a{2}$")'}}`:    "",
+		"routes: {r: {path: /odata/$metadata}}":                         "",
+		header("Bearer a$BC%41%42"):                                     "",
+		header(`{"a":{"b":1}}`):                                         "",
+	}
+	for _, v := range []string{"${KEY}", "${key:-x}", "$KEY", "$(KEY)", "{{ .Values.key }}", "{env.KEY}", "{$KEY}", "%KEY%", "$env:KEY", "os.environ/KEY"} {
+		all[header(v)], all[header("Bearer "+v)] = variable, variable
+	}
+	for text, want := range all {
+		p, err := Parse("a.yaml", []byte(text), nil)
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = strings.Join(p.Doubts(), "\n")
+		}
+		if strings.Contains(got, "not replaced") != (want != "") || !strings.Contains(got, want) {
+			t.Errorf("%s: %q, want %q", text, got, want)
+		}
+	}
+	if got := doubtsWith(t, "not replaced", header("${KEY}"), map[string]string{variable: "Bearer s3cret"}); got != "" {
+		t.Errorf("a placeholder that the field's variable overrides gets %q", got)
+	}
+}
+
+// A variable adds a header, a tier or a model as the file would, unless the spelling is uncertain.
+func TestVariablesAddEntries(t *testing.T) {
+	const text = "limits: {l: {tiers: {free: 1/s%s}}}\nroutes: {r: {kind: openai%s}, r-headers: {path: /a%s}}\n"
+	for variable, like := range map[string][3]any{
+		"NORIA_ROUTES_R_HEADERS_AUTHORIZATION=Bearer k": {"", ", headers: {Authorization: Bearer k}", ""},
+		"NORIA_ROUTES_R_HEADERS_X_API_KEY=k":            {"", ", headers: {x-api-key: k}", ""},
+		"NORIA_ROUTES_R_HEADERS_X_FORWARDED_PORT=443":   {"", ", headers: {X-Forwarded-Port: 443}", ""},
+		"NORIA_ROUTES_R_LLM_WEIGHTS_DEFAULT_OUTPUT=4":   {"", ", llm: {weights: {default: {output: 4}}}", ""},
+		"NORIA_LIMITS_L_TIERS_GOLD=9/s":                 {", gold: 9/s", "", ""},
+		"NORIA_ROUTES_R_HEADERS_RETRIES=3":              {"", "", ", retries: 3"}, // a field of the other route
+	} {
+		name, v, _ := strings.Cut(variable, "=")
+		got, want := parsed(t, fmt.Sprintf(text, "", "", ""), map[string]string{name: v}), parsed(t, fmt.Sprintf(text, like[:]...), nil)
+		if got.Hash != want.Hash {
+			t.Errorf("%s differs from the file with %q", variable, like)
+		}
+	}
+	for _, name := range []string{"NORIA_LIMITS_L_TIERS_FRE", "NORIA_LIMITS_L_TIERS_FREE_TRIAL", "NORIA_ROUTES_R_LLM_WEIGHTS_GPT_4O_INPUT"} {
+		_, err := Parse("a.yaml", fmt.Appendf(nil, text, "", "", ""), map[string]string{name: "2"})
+		if err == nil || !strings.Contains(err.Error(), name+": names no field") || !strings.Contains(err.Error(), "in the file first") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

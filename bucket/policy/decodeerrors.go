@@ -1,0 +1,138 @@
+package policy
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/bucket/policy/textfile"
+)
+
+// addError records an error at its place.
+func (d *decoder) addError(at place, err error) {
+	if d.quiet {
+		return
+	}
+	file, line := d.files.At(at.line)
+	d.wrong = append(d.wrong, &Error{File: file, Line: line, Column: at.column, Variable: at.variable, Err: err})
+}
+
+// addErrorf records an error with a formatted text.
+func (d *decoder) addErrorf(at place, format string, args ...any) {
+	d.addError(at, fmt.Errorf(format, args...))
+}
+
+// hiddenField is the error for a mapping with a field that may be part of a secret value.
+const hiddenField = "%s has a field that is not shown: want NAME: VALUE, and quotes around a value with a comma"
+
+// unknownField reports the field f, which is not in the table of the mapping at path. It does not show a name that may
+// be part of a secret value, such as b in {url: a,b}. A name is treated that way if it is invalid, or if it has no
+// value and resembles no field.
+func (d *decoder) unknownField(f strict.Field, table []field, path []string) {
+	near := strict.DidYouMean(f.Name, fieldNames(table), "%s")
+	switch meant := plainName(f.Name); {
+	case meant != f.Name && hasField(table, meant):
+		d.addErrorf(nameOf(f), "%s has a field with a blank, or a dash of a word processor, in its name%s", pathName(path), strict.DidYouMean(meant, fieldNames(table), "%s"))
+		return
+	case textfile.ColonSlip(f.Name) != "":
+		d.addErrorf(nameOf(f), "%s has a field that is not shown: %s", pathName(path), textfile.ColonSlip(f.Name))
+		return
+	case !strict.IsName(f.Name) || f.Value.Kind == strict.Empty && near == "":
+		d.addErrorf(nameOf(f), hiddenField, pathName(path))
+		return
+	case near == "" && !strict.IsWord(f.Name): // the name may be an API key that was put in the wrong place
+		d.addErrorf(nameOf(f), "%s has an unknown field, which is not shown, want %s", pathName(path), strings.Join(fieldNames(table), ", "))
+		return
+	}
+	d.addErrorf(nameOf(f), "unknown field %s%s", pathName(append(path, f.Name)), near)
+}
+
+// plainName returns name with an underscore for each space and for each dash that a word processor inserts.
+func plainName(name string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsSpace(r) || r > unicode.MaxASCII && unicode.Is(unicode.Pd, r) || r == '\u2212' {
+			return '_'
+		}
+		return r
+	}, name)
+}
+
+// colonHint returns the end of an error about n, which should be a mapping. It is not empty if n seems to lack a space or
+// a colon.
+func colonHint(n *strict.Node) string {
+	if what := textfile.ColonSlip(n.Text); what != "" {
+		return "; " + what
+	}
+	return ""
+}
+
+// reportValue reports err, the error about the value v of f. It does nothing if err is nil.
+func (d *decoder) reportValue(f field, v value, path []string, err error) {
+	shown := strict.Shown
+	if f.form.kind == "url" {
+		shown = strict.ShownURL
+	}
+	if err != nil {
+		if text := err.Error(); strict.HideKeys(text) != text { // the error quotes the value
+			err = errors.New(strict.HideKeys(text))
+		}
+	}
+	if _, next, ok := strings.Cut(v.text, ": "); err != nil && ok && next != "" && f.form.kind != "condition" {
+		err = fmt.Errorf("%w; a comma is missing before the name of the next field, or quotes around the whole", err)
+	}
+	if err != nil && !isSecret(path) && placeholder.MatchString(v.text) {
+		err = fmt.Errorf("%w; variables in a value are not replaced, but %s sets the field", err, strict.Cut(variableName(path)))
+	}
+	switch {
+	case err == nil:
+	case isSecret(path) && v.at.variable != "":
+		d.addErrorf(v.at, "has %d bytes, which are not shown: %w", len(v.text), err)
+	case isSecret(path):
+		d.addErrorf(v.at, "%s has %d bytes, which are not shown: %w", pathName(path), len(v.text), err)
+	case v.at.variable != "":
+		d.addErrorf(v.at, "is %q: %w", shown(v.text), err)
+	default:
+		d.addErrorf(v.at, "%s is %q: %w", pathName(path), shown(v.text), err)
+	}
+}
+
+// describeNode describes n in an error. n is at path, where a mapping is expected.
+func describeNode(n *strict.Node, path []string) string {
+	if n.Kind == strict.Scalar && len(path) > 0 && (path[0] == "identities" || isSecret(append(slices.Clone(path), ""))) {
+		return "text, which is not shown"
+	}
+	return n.Is()
+}
+
+// isSecret reports whether the field at path may contain a credential. No error shows the value of such a field.
+func isSecret(path []string) bool {
+	return len(path) == 4 && path[0] == "routes" && (path[2] == "headers" || path[2] == "upstream_key")
+}
+
+// joinErrors returns all errors in the order of the file, followed by those without a place in it.
+func (d *decoder) joinErrors() error {
+	slices.SortStableFunc(d.wrong, func(a, b *Error) int {
+		return cmp.Or(cmp.Compare(min(b.Line, 1), min(a.Line, 1)), cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Column, b.Column))
+	})
+	if more := len(d.wrong) - maxWrong; more > 0 {
+		file, _ := d.files.At(0)
+		d.wrong = append(d.wrong[:maxWrong:maxWrong], &Error{File: file, Err: fmt.Errorf("and %d more", more)})
+	}
+	all := make([]error, len(d.wrong))
+	for i, err := range d.wrong {
+		all[i] = err
+	}
+	return errors.Join(all...)
+}
+
+// pathName returns the name of the field at path in errors.
+func pathName(path []string) string {
+	if len(path) == 0 {
+		return "the file"
+	}
+	return strict.Cut(strings.Join(path, "."))
+}

@@ -1,0 +1,69 @@
+package policy
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
+)
+
+// placeholder matches the ways in which shells, templates and other gateways refer to a variable within a value.
+var placeholder = regexp.MustCompile(strings.Join([]string{
+	`\$[{(]\w`,                        // ${KEY}, $(KEY)
+	`(^| )\$[A-Za-z_]\w*($|[ /.])`,    // $key
+	`[/=:]\$[A-Z_][A-Z0-9_]+($|\W)`,   // /$KEY, but not /$metadata
+	`\$env[:.]`,                       // $env:KEY
+	`\{\{.*\}\}`,                      // {{ .Values.key }}
+	`\{(\$|env[.:])\w`,                // {$KEY}, {env.KEY}
+	`(^| )%[A-Z_][A-Z0-9_]{2,}%($| )`, // %KEY%
+	`os\.environ/`,                    // os.environ/KEY
+}, "|"))
+
+// doubtPlaceholders returns warnings about values that seem to refer to a variable, because they are used as they are
+// written. It checks the fields that accept any text. It shows no value, because that may be a secret after all.
+func (p *Policy) doubtPlaceholders() (all []string) {
+	check := func(section []string, field string, values ...string) {
+		if len(all) == maxWrong || !slices.ContainsFunc(values, placeholder.MatchString) {
+			return
+		}
+		path := append(slices.Clone(section), field)
+		want := "the whole value in " + strict.Cut(variableName(path))
+		if isSecret(path) {
+			want = "upstream_key: {env: NAME} for a key, or " + want
+		}
+		all = append(all, fmt.Sprintf("%s seems to name a variable, which is not replaced: the text is used as it is; want %s", pathName(path), want))
+	}
+	check([]string{"identities"}, "anonymous_tier", p.Identities.AnonymousTier)
+	if j := p.Identities.JWT; j != nil {
+		at := []string{"identities", "jwt"}
+		check(at, "jwks_url", strings.NewReplacer("%7B", "{", "%7D", "}").Replace(j.JWKSURL))
+		check(at, "issuer", j.Issuer)
+		check(at, "audience", j.Audience...)
+		check(at, "id_claim", j.IDClaim)
+		check(at, "tier_claim", j.TierClaim)
+		check(at, "org_claim", j.OrgClaim)
+	}
+	for _, l := range p.Limits {
+		check([]string{"limits", l.Name}, "when", l.when.String())
+	}
+	for _, r := range p.Routes {
+		at := []string{"routes", r.Name}
+		check(at, "hosts", r.Hosts...)
+		check(at, "path", r.Path)
+		check(at, "cors", r.CORS...)
+		for _, u := range r.Upstreams {
+			check(at, "upstreams", u.Hostname(), u.Path)
+		}
+		check(at, "upstream_host", r.UpstreamHost)
+		check(at, "upstream_path", r.UpstreamPath)
+		check(append(at, "upstream_tls"), "name", r.UpstreamTLS.Name)
+		check(append(at, "health"), "path", r.Health.Path)
+		for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
+			check(append(at, "headers"), name, r.Headers[name])
+		}
+	}
+	return slices.Compact(all)
+}
