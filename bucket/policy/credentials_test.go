@@ -144,6 +144,9 @@ func TestPlaceholders(t *testing.T) {
 			t.Errorf("%s: %q, want %q", text, got, want)
 		}
 	}
+	if _, err := Parse("a.yaml", []byte("routes: {r: {upstream_key: {env: ${KEY}}}}"), nil); err == nil || !strings.Contains(err.Error(), "not replaced") {
+		t.Errorf("a variable without quotes in brackets gives %v", err)
+	}
 	if got := doubtsWith(t, "not replaced", header("${KEY}"), map[string]string{variable: "Bearer s3cret"}); got != "" {
 		t.Errorf("a placeholder that the field's variable overrides gets %q", got)
 	}

@@ -2,7 +2,9 @@ package main
 
 import (
 	"errors"
+	"io/fs"
 	"log/slog"
+	"slices"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
@@ -11,7 +13,7 @@ import (
 )
 
 // checkConfig checks c as serve would, and returns its settings and its contents. If skipFiles is set, it reads nothing that c
-// names. If only such files or variables are wrong, the error names the flag that skips them.
+// names. If such files or variables are missing and the rest is valid, the error names the flag that skips them.
 func checkConfig(c configText, env map[string]string, skipFiles bool) (s settings, in contents, err error) {
 	s, in, err = checkSettings(c, env, skipFiles)
 	if skipFiles {
@@ -25,12 +27,22 @@ func checkConfig(c configText, env map[string]string, skipFiles bool) (s setting
 	if err == nil {
 		err = s.checkNamed(env)
 	}
-	if err != nil {
+	if lacksSecrets(err, s.policy) {
 		if _, _, other := checkConfig(c, env, true); other == nil {
 			err = usagef("%w\nto check %s without the files and variables that it names, add --skip-files", err, c.path)
 		}
 	}
 	return s, in, err
+}
+
+// lacksSecrets reports whether err may be due to a file that cannot be opened, or to a variable of p that is not set. p may be
+// nil.
+func lacksSecrets(err error, p *policy.Policy) bool {
+	unset := func(r *policy.Route) bool {
+		return r.UpstreamKey != nil && r.UpstreamKey.Env != "" && r.UpstreamKey.Value() == ""
+	}
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, errMisplaced) ||
+		err != nil && p != nil && slices.ContainsFunc(p.Routes, unset)
 }
 
 // withoutFiles returns a copy of p that names no file and no variable, for gateway.New. p may be nil.

@@ -105,6 +105,8 @@ func TestSkipFiles(t *testing.T) {
 		"identities: {keys: {file: keys.yaml}}":                              true,
 		"identities: {keys: {file: apikeysoftheproduction}}":                 true,
 		"identities: {jwt: {jwks_file: jwks.json}}":                          true,
+		"gossip: {keyring: a.gossip}":                                        true,
+		"gateway: {tls_cert: a.crt, tls_key: a.key}":                         true,
 		"api: {token_file: api.tokens}":                                      true,
 		"rls: {config: rules}":                                               true,
 		fmt.Sprintf(route, "upstream_key: {env: KEY}"):                       true,
@@ -122,6 +124,9 @@ func TestSkipFiles(t *testing.T) {
 		}
 	}
 	path := written(t, fmt.Sprintf(route, "upstream_key: {env: KEY}"))
+	if status, _, errs := once(t, []string{"KEY='k'"}, "config", "check", path); status != statusUsage || strings.Contains(errs, "--skip-files") {
+		t.Errorf("a malformed key gives %d, %q, want an error without the flag", status, errs)
+	}
 	_, whole, _ := once(t, []string{"KEY=k"}, "config", "check", path)
 	if _, skipped, _ := once(t, nil, "config", "check", "--skip-files", path); skipped != whole || !strings.Contains(whole, "with the hash") {
 		t.Errorf("with --skip-files the output is %q, want %q", skipped, whole)

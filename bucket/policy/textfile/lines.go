@@ -21,6 +21,8 @@ func LineSlip(lines []string, at int) (what string, column int) {
 		return "", 0
 	case ColonSlip(text) != "":
 		return ColonSlip(text), column
+	case bareVariable.MatchString(text):
+		return "${NAME} is not replaced by a variable here, and its braces need quotes within { } or [ ]", column
 	case bareName.MatchString(text) && below >= 0 && indentOf(lines[below]) > indentOf(line):
 		return "a colon is missing behind this name", column
 	case above >= 0 && field.MatchString(text) && isAskew(lines[:above+1], indentOf(line)):
@@ -32,6 +34,9 @@ func LineSlip(lines []string, at int) (what string, column int) {
 var (
 	// glued matches a name with a value directly after its colon, or with another character in place of the colon.
 	glued = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_-]*(:[^\s:/]|\s*：|\s*=)`)
+
+	// bareVariable matches ${ without quotes within brackets.
+	bareVariable = regexp.MustCompile(`[{\[][^"'#]*\$\{`)
 
 	// bareName matches a name alone.
 	bareName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_-]*$`)
