@@ -3,13 +3,16 @@ package policy
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
-	"strings"
+	"sync/atomic"
 
 	"github.com/google/cel-go/cel"
+	"github.com/google/cel-go/common/ast"
+	"github.com/google/cel-go/common/operators"
 	"github.com/google/cel-go/common/types"
-	"github.com/google/cel-go/common/types/ref"
-	"github.com/google/cel-go/common/types/traits"
+	"github.com/google/cel-go/ext"
+	"github.com/google/cel-go/interpreter"
 )
 
 // maxCost is the maximum cost of evaluating a condition once, in CEL's units.
@@ -18,8 +21,11 @@ const maxCost = 10_000
 // A condition selects the requests to which a limit applies.
 type condition struct {
 	text    string
+	env     *cel.Env
+	tree    *ast.AST // checked
 	program cel.Program
-	uses    []string // names of the attributes in the condition that come from the body
+	uses    []string            // names of the attributes in the condition that come from the body
+	logged  [causes]atomic.Bool // by cause: LogLevel has seen such a failure
 }
 
 // usesAttribute reports whether c uses the attribute called name, which comes from the body.
@@ -33,26 +39,46 @@ func (c *condition) String() string {
 	return c.text
 }
 
-// newEnvironment returns the environment of conditions: the attributes of a request, and CEL's own functions.
+// newEnvironment returns the environment of conditions: the attributes of a request, CEL's own functions, and its library
+// for networks.
 func newEnvironment() (*cel.Env, error) {
-	texts := cel.MapType(cel.StringType, cel.StringType)
-	return cel.NewEnv(
-		cel.Variable("client.ip", cel.StringType),
-		cel.Variable("identity.id", cel.StringType),
-		cel.Variable("identity.tier", cel.StringType),
-		cel.Variable("identity.org", cel.StringType),
-		cel.Variable("identity.anonymous", cel.BoolType),
-		cel.Variable("identity.attributes", texts),
-		cel.Variable("header", texts),
-		cel.Variable("host", cel.StringType),
-		cel.Variable("method", cel.StringType),
-		cel.Variable("path", cel.StringType),
-		cel.Variable("route", cel.StringType),
-		cel.Variable("model", cel.StringType),
-		cel.Variable(mcpToolName, cel.StringType),
-		cel.Variable(mcpMethodName, cel.StringType),
+	options := []cel.EnvOption{
 		cel.ParserExpressionSizeLimit(maxValue),
-	)
+		ext.Network(ext.NetworkVersion(ext.Version1)),
+		cel.Variable(fullAddress, cel.StringType),
+		cel.Macros(
+			cel.GlobalMacro(operators.Has, 1, hasAsIn),
+			cel.GlobalMacro("ip", 1, withFullAddress("ip")),
+			cel.ReceiverMacro("containsIP", 1, withFullAddress("containsIP")),
+		),
+	}
+	for _, v := range variables() {
+		options = append(options, cel.Variable(v.name, v.kind))
+	}
+	return cel.NewEnv(options...)
+}
+
+// hasAsIn expands has(m.name) to "name" in m. CEL's own has would always be true, because a textMap finds every key.
+func hasAsIn(f cel.MacroExprFactory, _ ast.Expr, args []ast.Expr) (ast.Expr, *cel.Error) {
+	if args[0].Kind() != ast.SelectKind {
+		return nil, f.NewError(args[0].ID(), `invalid argument to has(), want has(header.NAME) or "NAME" in header`)
+	}
+	s := args[0].AsSelect()
+	return f.NewCall(operators.In, f.NewLiteral(types.String(s.FieldName())), s.Operand()), nil
+}
+
+// withFullAddress returns a macro that passes the client's whole address to function in place of client.ip, which is cut to
+// Policy.IPv6Bits.
+func withFullAddress(function string) cel.MacroFactory {
+	return func(f cel.MacroExprFactory, target ast.Expr, args []ast.Expr) (ast.Expr, *cel.Error) {
+		switch {
+		case dottedName(args[0]) != "client.ip":
+			return nil, nil // leaves the call as it is
+		case target == nil:
+			return f.NewCall(function, f.NewIdent(fullAddress)), nil
+		}
+		return f.NewMemberCall(function, target, f.NewIdent(fullAddress)), nil
+	}
 }
 
 // compileCondition compiles the condition s.
@@ -64,9 +90,9 @@ func (a *draft) compileCondition(s string) (*condition, error) {
 		}
 		a.words = env
 	}
-	tree, issues := a.words.Compile(s)
-	if err := issues.Err(); err != nil {
-		return nil, fmt.Errorf("want a condition in CEL: %s", firstIssue(issues))
+	tree, err := checkCondition(a.words, s)
+	if err != nil {
+		return nil, fmt.Errorf("want a condition in CEL: %w", err)
 	}
 	if tree.OutputType() != cel.BoolType {
 		return nil, fmt.Errorf("want a condition in CEL that is true or false, found one of type %s", tree.OutputType())
@@ -75,8 +101,8 @@ func (a *draft) compileCondition(s string) (*condition, error) {
 	if err != nil {
 		return nil, fmt.Errorf("want a condition in CEL: %w", err)
 	}
-	c := &condition{text: s, program: program}
-	for _, ref := range tree.NativeRep().ReferenceMap() {
+	c := &condition{text: s, env: a.words, tree: tree.NativeRep(), program: program}
+	for _, ref := range c.tree.ReferenceMap() {
 		if ref.Name == attributes()[partModel] || ref.Name == mcpToolName || ref.Name == mcpMethodName {
 			c.uses = append(c.uses, ref.Name)
 		}
@@ -84,111 +110,55 @@ func (a *draft) compileCondition(s string) (*condition, error) {
 	return c, nil
 }
 
-// firstIssue returns the compiler's first error in one line, with its column in the condition.
-func firstIssue(issues *cel.Issues) string {
-	all := issues.Errors()
-	if len(all) == 0 {
-		return "it does not compile"
+// holdsFor reports whether l's condition is true for q. q is a copy, so that requests without conditions are not allocated
+// on the heap.
+func (l *Limit) holdsFor(q request) (bool, error) {
+	got, _, err := l.when.program.Eval(&q)
+	if is, ok := got.(types.Bool); ok && err == nil {
+		return bool(is), nil
 	}
-	text, _, _ := strings.Cut(all[0].Message, "\n")
-	text, _, _ = strings.Cut(text, " expecting {") // the rest is a list of all tokens in the grammar
-	return fmt.Sprintf("at %d: %s", max(all[0].Location.Column()+1, 1), text)
+	f := &failure{limit: l, cause: badValue}
+	if errors.Is(err, errAmbiguous) {
+		f.cause = ambiguousValue
+	} else if errors.As(err, new(interpreter.EvalCancelledError)) {
+		f.cause = tooCostly
+	}
+	return false, f
 }
 
-// holdsFor reports whether c is true for q. q is a copy, so that requests without conditions are not allocated on the
-// heap.
-func (c *condition) holdsFor(q request) (bool, error) {
-	got, _, err := c.program.Eval(&q)
-	if err != nil {
-		return false, fmt.Errorf("condition %q: %w", c.text, err)
-	}
-	is, ok := got.Value().(bool)
-	if !ok {
-		return false, fmt.Errorf("condition %q: %w", c.text, errors.New("neither true nor false"))
-	}
-	return is, nil
+// A failure is the error of a condition that cannot be evaluated. It omits CEL's error, which may quote a secret in the request.
+type failure struct {
+	limit *Limit
+	cause int
 }
 
-// Parent implements cel.Activation.
-func (*request) Parent() cel.Activation { return nil }
+// The causes of failures.
+const (
+	badValue = iota
+	ambiguousValue
+	tooCostly
+	causes // their number
+)
 
-// ResolveName implements cel.Activation.
-func (q *request) ResolveName(name string) (any, bool) {
-	a := q.Attributes
-	switch name {
-	case "client.ip":
-		if !a.ClientIP.IsValid() {
-			return "", true
+// Error implements error.
+func (f *failure) Error() string {
+	return fmt.Sprintf("condition of limit %s: %s", f.limit.Name, [causes]string{
+		badValue:       `an operation has no result for a value of the request, as int("") has none; want a test of the value before it`,
+		ambiguousValue: errAmbiguous.Error(),
+		tooCostly:      fmt.Sprintf("it takes more than %d steps; want a simpler one, or a test of size() before it", maxCost),
+	}[f.cause])
+}
+
+// LogLevel returns the level at which to log err, an error of Meet. It returns slog.LevelWarn once for each condition of a
+// Policy and each cause, and slog.LevelDebug afterwards, so that clients cannot fill the log. It is safe for concurrent use.
+func LogLevel(err error) slog.Level {
+	level := slog.LevelDebug
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		for _, one := range joined.Unwrap() {
+			level = max(level, LogLevel(one))
 		}
-		return a.ClientIP.String(), true
-	case "header":
-		return textsOf(lowerNames(a.Header)), true
-	case "host":
-		return plainHost(a.Host), true
-	case "method":
-		return a.Method, true
-	case "path":
-		return plainPath(a.Path), true
-	case "route":
-		return q.route.Name, true
-	case "model":
-		return a.Model, true
-	case mcpToolName:
-		return a.message().Tool, true
-	case mcpMethodName:
-		return a.message().Method, true
+	} else if f := (*failure)(nil); errors.As(err, &f) && !f.limit.when.logged[f.cause].Swap(true) {
+		level = slog.LevelWarn
 	}
-	return q.resolveCaller(name)
-}
-
-// resolveCaller is ResolveName for the attributes of the caller.
-func (q *request) resolveCaller(name string) (any, bool) {
-	c := q.Caller
-	if c == nil {
-		c = &Caller{Anonymous: true}
-	}
-	switch name {
-	case "identity.id":
-		return c.ID, true
-	case "identity.tier":
-		return q.tier, true
-	case "identity.org":
-		return c.Org, true
-	case "identity.anonymous":
-		return c.Anonymous, true
-	case "identity.attributes":
-		return textsOf(c.Attributes), true
-	}
-	return nil, false
-}
-
-// lowerNames returns headers by their names in lower case.
-func lowerNames(all map[string][]string) map[string]string {
-	texts := make(map[string]string, len(all))
-	for name, values := range all {
-		texts[strings.ToLower(name)] = strings.Join(values, ", ")
-	}
-	return texts
-}
-
-// textMap is a map that returns "" for missing keys, so that conditions need not check for them.
-type textMap struct{ traits.Mapper }
-
-// textsOf returns m as a map for conditions.
-func textsOf(m map[string]string) textMap {
-	return textMap{types.NewStringStringMap(types.DefaultTypeAdapter, m)}
-}
-
-// Find implements traits.Mapper.
-func (t textMap) Find(key ref.Val) (ref.Val, bool) {
-	if v, ok := t.Mapper.Find(key); ok {
-		return v, true
-	}
-	return types.String(""), true
-}
-
-// Get implements traits.Indexer.
-func (t textMap) Get(key ref.Val) ref.Val {
-	v, _ := t.Find(key)
-	return v
+	return level
 }

@@ -2,20 +2,132 @@ package policy
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
-	"github.com/google/cel-go/cel"
-	"github.com/google/cel-go/common/types"
+	"github.com/noriahq/noria/bucket"
 )
 
-// doubtConditions returns warnings about conditions that cannot be true, and so switch their limit off.
+// doubtConditions returns warnings about conditions that cannot be true as they are meant, and so switch their limit off.
 func (p *Policy) doubtConditions() (all []string) {
+	routes, names := map[*Limit][]*Route{}, map[string]bool{}
+	for _, r := range p.Routes {
+		names[r.Name] = true
+		for _, l := range r.Limits {
+			routes[l] = append(routes[l], r)
+		}
+	}
 	for _, l := range p.Limits {
 		if l.when == nil {
 			continue
 		}
-		if got, _, _ := l.when.program.Eval(cel.NoVars()); got == types.False {
-			all = append(all, fmt.Sprintf("the condition of limit %s is never true, so the limit applies to no request", l.Name))
+		doubts := p.doubtLiterals(l.when)
+		if f := l.when.formulaOf(l.when.tree.Expr(), false); len(doubts) == 0 && !f.asksForOtherRoute(names) {
+			doubts = p.doubtFormula(f, l, routes[l])
+		}
+		for _, doubt := range doubts {
+			all = append(all, fmt.Sprintf("the condition of limit %s %s", l.Name, doubt))
 		}
 	}
 	return all
+}
+
+// asksForOtherRoute reports whether f names a route that is not in names. doubtNames has a better warning for that.
+func (f formula) asksForOtherRoute(names map[string]bool) bool {
+	return slices.ContainsFunc(slices.Concat(f...), func(c comparison) bool {
+		return c.variable == "route" && c.test == equals && slices.ContainsFunc(c.texts, func(name string) bool { return !names[name] })
+	})
+}
+
+// doubtFormula returns a warning if f, the formula of l's condition, is true for no request on l's routes.
+func (p *Policy) doubtFormula(f formula, l *Limit, routes []*Route) []string {
+	const off = ", so the limit applies to no request"
+	if f.isNeverTrue() {
+		return []string{"is never true" + off}
+	}
+	if f = f.and(p.Identities.callerFormula()); f.isNeverTrue() {
+		return []string{"is true for no caller that the section identities allows" + off}
+	}
+	if f = f.and(l.tierFormula()); f.isNeverTrue() {
+		return []string{"is true only for tiers that are unlimited" + off}
+	}
+	if l.usesAttribute(mcpTool) && f.and(allOf(compare(mcpMethodName, equals, "tools/call"))).isNeverTrue() {
+		return []string{"is not true for tools/call, and a limit with mcp.tool is only for that method" + off}
+	}
+	var names []string
+	for _, r := range routes {
+		if !f.and(p.routeFormula(r)).isNeverTrue() {
+			return nil
+		}
+		names = append(names, r.Name)
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("is true only for requests that do not take a route with the limit (%s)%s", firstNames(names), off)}
+}
+
+// callerFormula returns a formula that is true for every caller.
+func (i *Identities) callerFormula() (f formula) {
+	noID, noOrg := compare("identity.id", equals, ""), compare("identity.org", equals, "")
+	if !i.DenyAnonymous {
+		f = allOf(isAnonymous(), noID, noOrg, compare("identity.tier", equals, i.AnonymousTier))
+	}
+	known := []comparison{isAnonymous().not(), noID.not()}
+	if i.Keys != nil || i.JWT != nil {
+		return append(f, known)
+	}
+	if i.Header == nil {
+		return f
+	}
+	if i.Header.Org == "" {
+		known = append(known, noOrg)
+	}
+	if i.Header.Tier == "" {
+		known = append(known, compare("identity.tier", equals, ""))
+	}
+	return append(f, known)
+}
+
+// tierFormula returns a formula that is true for the tiers to which l applies.
+func (l *Limit) tierFormula() formula {
+	var free []string
+	for tier, amount := range l.tiers {
+		if amount == (bucket.Limit{}) {
+			free = append(free, tier)
+		}
+	}
+	return allOf(compare("identity.tier", equals, free...).not())
+}
+
+// routeFormula returns a formula that is true for every request on r.
+func (p *Policy) routeFormula(r *Route) formula {
+	f := allOf(compare("route", equals, r.Name))
+	if len(r.Upstreams) == 0 {
+		return f // a sub-request names its route, and may be for any host, path and method
+	}
+	if len(r.Methods) > 0 {
+		f = f.and(allOf(compare("method", equals, r.Methods...)))
+	}
+	if r.Path != "/" {
+		f = f.and(formula{{compare("path", equals, r.Path)}, {compare("path", startsWith, r.Path+"/")}})
+	}
+	taken, takenBelow := compare("path", equals).not(), compare("path", startsWith).not()
+	for _, o := range p.Routes {
+		if len(o.Path) > len(r.Path) && len(o.Methods) == 0 && slices.Equal(o.Hosts, r.Hosts) { // o takes precedence
+			taken.texts, takenBelow.texts = append(taken.texts, o.Path), append(takenBelow.texts, o.Path+"/")
+		}
+	}
+	if f = f.and(allOf(taken, takenBelow)); len(r.Hosts) == 0 {
+		return f
+	}
+	exact, below := compare("host", equals), compare("host", endsWith)
+	for _, host := range r.Hosts {
+		if domain, ok := strings.CutPrefix(host, "*"); ok {
+			below.texts = append(below.texts, domain)
+		} else {
+			exact.texts = append(exact.texts, host)
+		}
+	}
+	return f.and(formula{{exact}, {below}})
 }

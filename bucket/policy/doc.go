@@ -157,48 +157,16 @@
 //
 // A limit with shadow: true decides, counts and reports, but refuses nothing.
 //
-// # Keys
+// # Keys and conditions
 //
-// A limit has one bucket for each key. The key consists of up to 8 of these parts. Without a key there is one bucket
-// for all requests:
-//
-//	client.ip                 the client's address; for IPv6 the first ipv6_bits
-//	identity.id               the caller's ID
-//	identity.tier             the caller's tier
-//	identity.org              the caller's organization
-//	identity.attributes.NAME  a free attribute of the caller's key
-//	header.NAME               the hash of a header, because values are often secrets
-//	host, method, path        of the request: without the port, and without . and .. and //
-//	route                     the route's name
-//	model                     the model that the request asks for
-//	mcp.tool, mcp.method      of a message to an MCP server, on routes of kind mcp
-//	const.TEXT                TEXT
-//
-// If a request has no value for a part, the client's address takes its place, so that such a caller never shares
-// another caller's bucket. Examples are the ID of an anonymous caller, and a header that is missing, empty or repeated.
-// Only a tier, a model, a tool and mcp.method may be empty.
+// A limit has one bucket for each key. The field key lists up to 8 parts of a request, such as client.ip, identity.id or
+// query.NAME. Without a key there is one bucket for all requests. The field when is a condition in CEL (https://cel.dev)
+// that selects the requests to which the limit applies. docs/conditions.md lists all parts, variables and functions.
 //
 // A key consists of the limit's name and its parts. Each of them is preceded by its length and a character that marks
 // its kind: the value (:), its hash if the value is longer than 48 bytes or not UTF-8 (#), the client's address in
 // place of a missing value (@), or nothing (-). So two different lists of values never have the same key. If a token
 // has the ID of an API key, 0! precedes the ID.
-//
-// If a limit has tiers and its key has neither identity.id nor identity.tier, the tier whose amount applies becomes the
-// last part of the key, because one bucket cannot have two limits. With identity.id in the key, the tier is not added,
-// so that a caller who changes tiers keeps the spent amount.
-//
-// # Conditions
-//
-// The field when is a condition in CEL (https://cel.dev). It can use client.ip, identity.id, identity.tier,
-// identity.org, identity.anonymous, identity.attributes, header, host, method, path, route, model, mcp.tool and
-// mcp.method. These are strings, with three exceptions: identity.anonymous is true or false, and identity.attributes
-// and header are maps from strings to strings. The names of headers are in lower case. A map returns "" for a missing
-// name, so
-//
-//	when: identity.attributes["beta"] == "yes" || header["x-priority"] != "batch"
-//
-// needs no check before it. A condition is compiled once, and takes at most 10,000 steps. A condition that cannot be
-// evaluated counts as true.
 //
 // # Routes
 //

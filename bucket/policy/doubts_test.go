@@ -54,7 +54,7 @@ func TestDoubtNames(t *testing.T) {
 		{"{a: {limit: 1/s}}", "{}", ""},
 		{`{a: {limit: 1/s, when: 'route == "chta"'}}`, "{chat: {limits: [a]}}", `the condition of limit a asks for the route "chta", and there is none of that name, did you mean chat?`},
 		{`{a: {limit: 1/s, when: "route in ['chat', 'x']"}}`, "{chat: {limits: [a]}}", `the condition of limit a asks for the route "x", and there is none of that name`},
-		{`{a: {limit: 1/s, when: "route == 'chat' && path != 'x' && identity.attributes.route == 'y'"}}`, "{chat: {limits: [a]}}", ""},
+		{`{a: {limit: 1/s, when: "route == 'chat' && path != '/x' && header.route == 'y'"}}`, "{chat: {limits: [a]}}", ""},
 		{"{a: {limit: 1/s, key: model}}", "{r: {limits: [a]}}", "the key or the condition of limit a has model, which is empty on all routes with that limit: only those of kind openai or anthropic have models"},
 		{"{a: {limit: 1/s, when: model == 'x'}}", "{r: {kind: mcp, limits: [a]}}", "the key or the condition of limit a has model, which is empty on all routes with that limit: only those of kind openai or anthropic have models"},
 		{"{a: {limit: 1/s, when: model == 'x'}}", "{r: {path: /a, limits: [a]}, s: {kind: openai, path: /b, limits: [a]}}", ""},

@@ -20,7 +20,7 @@ func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 	table := []field{
 		wordField("unit", "what it counts", &l.Unit, Requests, LLMTokens, Concurrency, Bytes),
 		listField("key", "parts of the key that has a bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
-			"header.NAME, host, method, path, route, model, mcp.tool, mcp.method, const.TEXT; one bucket for all without this", form{kind: "part"}, &l.parts, "", parsePart),
+			"header.NAME, query.NAME, cookie.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT; one bucket for all without this", form{kind: "part"}, &l.parts, "", parsePart),
 		scalarField("limit", "how much there is: 100/s burst 200, quota 10000 per month, window 100 per 1m, deny for nothing; for the unit concurrency a number",
 			amount, &l.single, "", l.parseAmount),
 		{

@@ -15,9 +15,10 @@ import (
 func (p *Policy) Route(host, method, path string) *Route { return p.table.find(host, method, path) }
 
 // Meet appends to m the limits that apply to a request on r with the attributes a, and the keys of their buckets. It
-// allocates nothing for limits without conditions if m is reused.
+// allocates nothing for limits without conditions if m is reused, except to decode or clean a value for a key.
 //
-// A condition that cannot be evaluated counts as true. In this case Meet returns an error, and m is still complete.
+// A condition that cannot be evaluated counts as true. In this case Meet returns an error, and m is still complete. The
+// error has no text from the request. LogLevel returns the level at which to log it.
 func (r *Route) Meet(a *Attributes, m *Met) error { return r.collectLimits(a, m, false) }
 
 // MeetEarly is Meet for a request whose body was not read. It leaves out the limits that depend on the body: those
@@ -35,7 +36,7 @@ func (r *Route) collectLimits(a *Attributes, m *Met, early bool) error {
 			continue
 		}
 		if l.when != nil {
-			is, err := l.when.holdsFor(q)
+			is, err := l.holdsFor(q)
 			if err != nil {
 				undecided = errors.Join(undecided, err)
 			} else if !is {

@@ -170,7 +170,7 @@ func TestWhen(t *testing.T) {
 		`client.ip == "10.1.2.3"`: true, `identity.id == "ann"`: true, `identity.tier in ["pro", "max"]`: true,
 		`identity.org != "acme"`: false, `identity.anonymous`: false, `identity.attributes["beta"] == "yes"`: true,
 		`identity.attributes.beta == "yes"`: true, `identity.attributes["gamma"] == ""`: true, `"gamma" in identity.attributes`: false,
-		`header["x-priority"] == "low, high"`: true, `header["X-Priority"] == ""`: true, `header["none"] != ""`: false, `"x-priority" in header`: true,
+		`header["x-priority"] == "low, high"`: true, `header["X-Priority"] == ""`: false, `header["none"] != ""`: false, `"x-priority" in header`: true,
 		`host == "a"`: true, `method == "POST"`: true, `path == "/v1/x"`: true, `route == "r"`: true, `model.startsWith("gpt-")`: true,
 		`model.matches("^gpt-[0-9]+o$")`: true, `size(path) > 100`: false, `true`: true, `false`: false,
 	} {

@@ -3,6 +3,7 @@ package policy
 import (
 	"crypto/sha256"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -13,8 +14,9 @@ import (
 
 // A part is a part of a key.
 type part struct {
-	what attribute
-	name string // canonical name of a header, name of a custom attribute, or text of a constant
+	what   attribute
+	name   string // canonical name of a header; name of a parameter, cookie or custom attribute; or text of a constant
+	number int    // of a segment, from 1
 }
 
 // An attribute is the source of a key's part.
@@ -29,6 +31,9 @@ const (
 	identityOrg
 	identityAttribute
 	partHeader
+	partQuery
+	partCookie
+	partSegment
 	requestHost
 	requestMethod
 	requestPath
@@ -52,13 +57,26 @@ func attributes() []string {
 func parsePart(s string) (part, error) {
 	if name, ok := strings.CutPrefix(s, "header."); ok {
 		name, err := parseHeaderName(name)
-		return part{partHeader, name}, err
+		return part{what: partHeader, name: name}, err
+	}
+	if name, ok := strings.CutPrefix(s, "query."); ok {
+		return part{what: partQuery, name: name}, isPairName(name)
+	}
+	if name, ok := strings.CutPrefix(s, "cookie."); ok {
+		return part{what: partCookie, name: name}, isPairName(name)
+	}
+	if digits, ok := strings.CutPrefix(s, "segment."); ok {
+		number, err := strconv.Atoi(digits)
+		if err != nil || number < 1 || number > maxSegments {
+			return part{}, fmt.Errorf("want segment.1 for the first segment of the path, up to segment.%d", maxSegments)
+		}
+		return part{what: partSegment, number: number}, nil
 	}
 	if name, ok := strings.CutPrefix(s, "identity.attributes."); ok {
-		return part{identityAttribute, name}, isLabel(name)
+		return part{what: identityAttribute, name: name}, isLabel(name)
 	}
 	if text, ok := strings.CutPrefix(s, "const."); ok {
-		return part{partConstant, text}, isLabel(text)
+		return part{what: partConstant, name: text}, isLabel(text)
 	}
 	if strings.Contains(s, ",") {
 		return part{}, fmt.Errorf("want one part, or several as a list: [%s]", s)
@@ -73,7 +91,19 @@ func parsePart(s string) (part, error) {
 			known = append(known, name)
 		}
 	}
-	return part{}, fmt.Errorf("want %s, header.NAME, identity.attributes.NAME or const.TEXT%s", strings.Join(known, ", "), strict.DidYouMean(s, known, "%s"))
+	hint := strict.DidYouMean(s, known, "%s")
+	if end := strings.IndexAny(s+".", ".["); hint == "" {
+		hint = strict.DidYouMean(s[:end], []string{"header", "query", "cookie"}, "%s.NAME")
+	}
+	return part{}, fmt.Errorf("want %s, header.NAME, query.NAME, cookie.NAME, segment.NUMBER, identity.attributes.NAME or const.TEXT%s", strings.Join(known, ", "), hint)
+}
+
+// isPairName returns an error if s cannot be the name of a parameter or a cookie.
+func isPairName(s string) error {
+	if isLabel(s) != nil || strings.ContainsAny(s, "?&=;,#%") || strings.TrimSpace(s) != s {
+		return errors.New("want only the name of one parameter or cookie, without escapes")
+	}
+	return nil
 }
 
 // String returns p in the form that parsePart accepts.
@@ -81,6 +111,12 @@ func (p part) String() string {
 	switch p.what {
 	case partHeader:
 		return "header." + p.name
+	case partQuery:
+		return "query." + p.name
+	case partCookie:
+		return "cookie." + p.name
+	case partSegment:
+		return "segment." + strconv.Itoa(p.number)
 	case identityAttribute:
 		return "identity.attributes." + p.name
 	case partConstant:
@@ -136,6 +172,10 @@ func (p part) appendTo(dst []byte, q *request) []byte {
 		return appendPart(dst, markValue, q.tier)
 	case partHeader:
 		return q.appendHeader(dst, p.name)
+	case partQuery, partCookie:
+		return q.appendPair(dst, p)
+	case partSegment:
+		return q.appendSegment(dst, p.number)
 	case requestHost:
 		return appendPart(dst, markValue, plainHost(q.Host))
 	case requestMethod:
@@ -162,6 +202,29 @@ func (p part) appendTo(dst []byte, q *request) []byte {
 func (a *Attributes) appendHeader(dst []byte, name string) []byte {
 	if v := a.Header[name]; len(v) == 1 && v[0] != "" {
 		return appendHash(dst, v[0])
+	}
+	return a.appendAddress(dst, markAddress)
+}
+
+// appendPair appends the hash of a parameter or cookie, because values are often secrets. If it is missing, empty or
+// ambiguous, it appends the client's address.
+func (a *Attributes) appendPair(dst []byte, p part) []byte {
+	all := make([]pair, 0, 32) // on the stack
+	if p.what == partQuery {
+		all = a.appendParameters(all)
+	} else {
+		all = a.appendCookies(all)
+	}
+	if value, _, err := findPair(all, p.name); err == nil && value != "" {
+		return appendHash(dst, value)
+	}
+	return a.appendAddress(dst, markAddress)
+}
+
+// appendSegment appends a segment of the path, or the client's address if the segment is missing.
+func (a *Attributes) appendSegment(dst []byte, number int) []byte {
+	if all := a.appendSegments(make([]string, 0, maxSegments)); number <= len(all) && all[number-1] != "" {
+		return appendPart(dst, markValue, all[number-1])
 	}
 	return a.appendAddress(dst, markAddress)
 }

@@ -54,6 +54,9 @@ type Attributes struct {
 	// ClientIP is the client's address, cut to a prefix of Policy.IPv6Bits.
 	ClientIP netip.Addr
 
+	// FullIP is the client's whole address, for the functions ip and containsIP in conditions. Default: ClientIP.
+	FullIP netip.Addr
+
 	// Caller is the sender of the request. nil means a caller without identity.
 	Caller *Caller
 
@@ -62,6 +65,9 @@ type Attributes struct {
 
 	// Host, Method and Path are those of the request. Model is the model that it asks for, or "".
 	Host, Method, Path, Model string
+
+	// Query is the query of the request's URL, without the question mark and not decoded.
+	Query string
 
 	// Message is the message in a request on a route of kind MCP. It is nil on other routes, and if the message was not
 	// read. If a request has several messages, Meet is called for each.

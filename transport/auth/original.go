@@ -22,8 +22,8 @@ var errOriginal = errors.New("bad sub-request")
 // original is the request for which the proxy asks permission.
 type original struct {
 	method, host, path string
-	query              string // undecoded
-	client             netip.Addr
+	query              string     // undecoded
+	client, fullClient netip.Addr // cut to its network, and whole
 }
 
 // request returns r with the query of the original request, because API keys may be in it.
@@ -39,7 +39,8 @@ func (a original) request(r *http.Request) *http.Request {
 // readOriginal returns the original request. It uses the headers of r if the proxy is trusted. The error wraps
 // errOriginal.
 func (rs *rules) readOriginal(r *http.Request) (a original, err error) {
-	a = original{method: r.Method, host: r.Host, path: "/", client: rs.callers.ClientIP(r)}
+	a = original{method: r.Method, host: r.Host, path: "/"}
+	a.client, a.fullClient = rs.callers.ClientIPs(r)
 	if !rs.callers.Trusts(r) {
 		return a, nil
 	}
@@ -56,23 +57,20 @@ func (rs *rules) readOriginal(r *http.Request) (a original, err error) {
 	if a.path, a.query, err = cutTarget(target); err != nil {
 		return a, err
 	}
-	a.client, err = rs.clientAddr(r, a.client)
-	return a, err
+	return a, rs.readRealIP(r, &a)
 }
 
-// clientAddr returns the client's address for r, a request from a trusted proxy. That is normally the argument forwarded,
-// which comes from the policy's client_header. If that header is X-Forwarded-For (the default) and r lacks it, X-Real-IP is
-// used.
-func (rs *rules) clientAddr(r *http.Request, forwarded netip.Addr) (netip.Addr, error) {
+// readRealIP replaces the client in a by the one in X-Real-IP, if the policy's client_header is X-Forwarded-For (the default)
+// and r lacks it. r comes from a trusted proxy.
+func (rs *rules) readRealIP(r *http.Request, a *original) error {
 	if len(r.Header[forwardedFor]) > 0 || rs.callers.ClientHeader() != forwardedFor {
-		return forwarded, nil
+		return nil
 	}
 	one, err := headerValue(r.Header, "", realIP)
-	if err != nil || one == "" {
-		return forwarded, err
+	if one != "" {
+		a.client, a.fullClient = rs.callers.ClientIPs(&http.Request{RemoteAddr: r.RemoteAddr, Header: http.Header{forwardedFor: {one}}})
 	}
-	alone := http.Request{RemoteAddr: r.RemoteAddr, Header: http.Header{forwardedFor: {one}}}
-	return rs.callers.ClientIP(&alone), nil
+	return err
 }
 
 // headerValue returns the value of whichever of the named headers is in h. If none is, it returns the argument other. It
@@ -101,6 +99,9 @@ func cutTarget(target string) (path, query string, err error) {
 	}
 	if strings.HasPrefix(target, "//") {
 		target = "/" + strings.TrimLeft(target, "/") // the target is a path, and does not begin with a host
+	}
+	if end := strings.IndexAny(target, "?#"); end >= 0 && target[end] == '#' {
+		target = target[:end] // proxies pass a fragment on, and most servers read /login#1 as /login
 	}
 	u, err := url.ParseRequestURI(target)
 	if err != nil {

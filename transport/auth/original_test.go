@@ -34,6 +34,7 @@ func TestAsked(t *testing.T) {
 		{"a chain of proxies", "127.0.0.1", "X-Forwarded-For=203.0.113.9, 198.51.100.1, 192.0.2.5", "GET example.com / 198.51.100.1", ""},
 		{"a whole URL", "127.0.0.1", "X-Forwarded-Uri=http://shop.example/a?b", "GET example.com /a 127.0.0.1", ""},
 		{"two slashes are no host", "127.0.0.1", "X-Forwarded-Uri=//evil.example/a", "GET example.com /evil.example/a 127.0.0.1", ""},
+		{"a fragment", "127.0.0.1", "X-Forwarded-Uri=/a%23b#c?d", "GET example.com /a#b 127.0.0.1", ""},
 		{"OPTIONS *", "127.0.0.1", "X-Forwarded-Uri=*|X-Forwarded-Method=OPTIONS", "OPTIONS example.com / 127.0.0.1", ""},
 		{"both words, the same", "127.0.0.1", "X-Forwarded-Uri=/a|X-Original-URI=/a", "GET example.com /a 127.0.0.1", ""},
 		{"both words", "127.0.0.1", "X-Forwarded-Uri=/a|X-Original-URI=/b", "", "X-Forwarded-Uri and X-Original-Uri differ"},
@@ -58,6 +59,9 @@ func TestAsked(t *testing.T) {
 				t.Errorf("%s: error is %v, want one with %q", c.name, err, c.wrong)
 			}
 			continue
+		}
+		if strings.Contains(c.header, "X-Real-IP=2001") && a.fullClient.String() != "2001:db8::1:2:3:4" {
+			t.Errorf("%s: the whole address is %v", c.name, a.fullClient)
 		}
 		if got := a.method + " " + a.host + " " + a.path + " " + a.client.String(); got != c.want || err != nil {
 			t.Errorf("%s: asked for %q, %v, want %q", c.name, got, err, c.want)

@@ -65,10 +65,11 @@ func (q *subRequest) refusalOf(r *http.Request) *refusal {
 	}
 	var met policy.Met
 	err = q.site.route.Meet(&policy.Attributes{
-		ClientIP: asked.client, Caller: caller, Header: r.Header, Host: asked.host, Method: asked.method, Path: asked.path,
+		ClientIP: asked.client, FullIP: asked.fullClient, Caller: caller, Header: r.Header,
+		Host: asked.host, Method: asked.method, Path: asked.path, Query: asked.query,
 	}, &met)
 	if err != nil {
-		q.handler.config.Logger.Debug("a condition could not be decided and counts as true", "route", q.site.route.Name, "err", err)
+		q.handler.config.Logger.Log(r.Context(), policy.LogLevel(err), "a condition could not be decided and counts as true", "route", q.site.route.Name, "err", err)
 	}
 	if err := q.rules.callers.Admit(caller, &met); err != nil {
 		return unknownCaller(err)

@@ -46,6 +46,7 @@ type exchange struct {
 	// Fields for the access log and metrics.
 	caller      *policy.Caller // nil until it is known
 	client      netip.Addr     // cut to its network; the zero Addr until it is known
+	fullClient  netip.Addr     // client before the cut, for conditions
 	deniedBy    string         // name of the limit that refused the request
 	reason      string         // why the gateway answered the request itself
 	queued      time.Duration
@@ -132,13 +133,14 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 		x.refuse(w, r, unknownCaller(err))
 		return nil
 	}
-	x.caller, x.client = caller, x.rules.callers.ClientIP(r)
+	x.caller = caller
+	x.client, x.fullClient = x.rules.callers.ClientIPs(r)
 	if !x.readCall(w, r) || !x.readMessages(w, r) {
 		return nil
 	}
 	a := x.limitAttributes(r)
 	if err := x.meetLimits(&a); err != nil {
-		x.gateway.config.Logger.Debug("a condition could not be decided and counts as true", "route", x.site.route.Name, "err", err)
+		x.gateway.config.Logger.Log(ctx, policy.LogLevel(err), "a condition could not be decided and counts as true", "route", x.site.route.Name, "err", err)
 	}
 	if err := x.rules.callers.Admit(caller, &x.met); err != nil {
 		x.refuse(w, r, unknownCaller(err))
@@ -157,8 +159,8 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 // limitAttributes returns the attributes by which limits are chosen, as far as they are known.
 func (x *exchange) limitAttributes(r *http.Request) policy.Attributes {
 	return policy.Attributes{
-		ClientIP: x.client, Caller: x.caller, Header: r.Header,
-		Host: r.Host, Method: r.Method, Path: r.URL.Path, Model: x.call.Model,
+		ClientIP: x.client, FullIP: x.fullClient, Caller: x.caller, Header: r.Header,
+		Host: r.Host, Method: r.Method, Path: r.URL.Path, Query: r.URL.RawQuery, Model: x.call.Model,
 	}
 }
 

@@ -125,6 +125,12 @@ func cutLast(s string, separator byte) (before, after string, found bool) {
 	return "", s, false
 }
 
+// ClientIPs returns the result of ClientIP, and the same address without the cut to its network.
+func (f *Finder) ClientIPs(r *http.Request) (network, full netip.Addr) {
+	full = f.proxies.clientAddr(peerAddr(r.RemoteAddr), r.Header)
+	return f.proxies.clientNetwork(full), full
+}
+
 // clientNetwork truncates an address to the network that counts as one client.
 func (p proxies) clientNetwork(a netip.Addr) netip.Addr {
 	if !a.Is6() {

@@ -90,11 +90,10 @@ func (r *Rules) Limits(q *http.Request) ([]middleware.Met, error) {
 		return nil, fmt.Errorf("%w: %w", middleware.ErrCaller, err)
 	}
 	var met policy.Met
-	err = route.Meet(&policy.Attributes{
-		ClientIP: s.callers.ClientIP(q), Caller: caller, Header: q.Header, Host: q.Host, Method: q.Method, Path: q.URL.Path,
-	}, &met)
-	if err != nil {
-		r.log.DebugContext(q.Context(), "a condition could not be decided and counts as true", "route", route.Name, "err", err)
+	a := policy.Attributes{Caller: caller, Header: q.Header, Host: q.Host, Method: q.Method, Path: q.URL.Path, Query: q.URL.RawQuery}
+	a.ClientIP, a.FullIP = s.callers.ClientIPs(q)
+	if err := route.Meet(&a, &met); err != nil {
+		r.log.Log(q.Context(), policy.LogLevel(err), "a condition could not be decided and counts as true", "route", route.Name, "err", err)
 	}
 	if err := s.callers.Admit(caller, &met); err != nil {
 		return nil, fmt.Errorf("%w: %w", middleware.ErrCaller, err)

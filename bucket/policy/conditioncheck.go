@@ -1,0 +1,136 @@
+package policy
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/google/cel-go/cel"
+	"github.com/google/cel-go/common/ast"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
+)
+
+// checkCondition parses and checks the condition s. The error has one line, and begins with a column in s.
+func checkCondition(env *cel.Env, s string) (*cel.Ast, error) {
+	parsed, issues := env.Parse(s)
+	if issues.Err() != nil {
+		return nil, issueError(issues.Errors()[0], "")
+	}
+	if err := checkNetworks(parsed.NativeRep()); err != nil {
+		return nil, err
+	}
+	checked, issues := env.Check(parsed)
+	if issues.Err() == nil {
+		return checked, nil
+	}
+	all := issues.Errors()
+	for _, issue := range all {
+		if strings.HasPrefix(issue.Message, "undeclared reference") { // other errors may follow from it
+			return nil, issueError(issue, unknownName(env, parsed.NativeRep(), issue.ExprID))
+		}
+	}
+	if strings.Contains(all[0].Message, "net.CIDR") {
+		return nil, fmt.Errorf(`%w; want cidr("10.0.0.0/8").containsIP(client.ip)`, issueError(all[0], ""))
+	}
+	return nil, issueError(all[0], "")
+}
+
+// issueError returns an error of the compiler with its column. If text is not "", it replaces the compiler's.
+func issueError(issue *cel.Error, text string) error {
+	own, _, _ := strings.Cut(issue.Message, "\n")
+	own, _, _ = strings.Cut(own, " expecting {") // the rest is a list of all tokens in the grammar
+	return fmt.Errorf("at %d: %s", max(issue.Location.Column()+1, 1), cmp.Or(text, own))
+}
+
+// unknownName describes the unknown variable or function at the node id, and lists the known ones.
+func unknownName(env *cel.Env, tree *ast.AST, id int64) string {
+	found := ast.MatchDescendants(ast.NavigateAST(tree), func(e ast.NavigableExpr) bool { return e.ID() == id })
+	if len(found) == 0 {
+		return ""
+	}
+	e := found[0]
+	if e.Kind() == ast.CallKind {
+		name, known := e.AsCall().FunctionName(), functionNames(env)
+		if slices.Contains(known, name) { // a macro in another form
+			return fmt.Sprintf("%s has the wrong arguments", name)
+		}
+		return fmt.Sprintf("there is no function %s: want %s%s", strict.Clip(name), strings.Join(known, ", "), strict.DidYouMean(name, known, "%s"))
+	}
+	for parent, ok := e.Parent(); ok && parent.Kind() == ast.SelectKind; parent, ok = e.Parent() {
+		e = parent
+	}
+	var names, shown []string
+	for _, v := range variables() {
+		names, shown = append(names, v.name), append(shown, v.name+v.index)
+	}
+	name := dottedName(e)
+	first, _, _ := strings.Cut(name, ".")
+	hint := cmp.Or(strict.DidYouMean(name, names, "%s"), strict.DidYouMean(strings.TrimPrefix(name, "request."), names, "%s"), strict.DidYouMean(first, names, "%s"))
+	return fmt.Sprintf("there is no variable %s: want text in quotes, or %s%s", strict.Clip(name), strings.Join(shown, ", "), hint)
+}
+
+// functionNames returns the sorted names of env's functions and macros, without operators.
+func functionNames(env *cel.Env) []string {
+	all := slices.Collect(maps.Keys(env.Functions()))
+	for _, m := range env.Macros() {
+		all = append(all, m.Function())
+	}
+	all = slices.DeleteFunc(all, func(name string) bool { return name == "in" || !unicode.IsLetter(rune(name[0])) })
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// dottedName returns e's text if it has the form a.b.c, and "" otherwise.
+func dottedName(e ast.Expr) string {
+	if e.Kind() != ast.SelectKind {
+		return e.AsIdent()
+	}
+	if operand := dottedName(e.AsSelect().Operand()); operand != "" {
+		return operand + "." + e.AsSelect().FieldName()
+	}
+	return ""
+}
+
+// checkNetworks returns an error if a function for networks has a bad literal. CEL's library checks only the direct
+// arguments of ip and cidr, and not a list as in ["10.0.0.0/8"].exists(n, cidr(n).containsIP(client.ip)).
+func checkNetworks(tree *ast.AST) (err error) {
+	scope{}.walk(tree.Expr(), func(e ast.Expr, s scope) {
+		call := e.AsCall()
+		if err != nil || len(call.Args()) != 1 {
+			return
+		}
+		texts, _ := s.literals(call.Args()[0])
+		for _, text := range texts {
+			if wrong := checkNetworkArgument(call.FunctionName(), text); wrong != nil && err == nil {
+				column := max(tree.SourceInfo().GetStartLocation(e.ID()).Column()+1, 1)
+				err = fmt.Errorf("at %d: the argument of %s is %q: %w", column, call.FunctionName(), strict.Shown(text), wrong)
+			}
+		}
+	})
+	return err
+}
+
+// checkNetworkArgument returns an error if function is one for networks, and fails for text.
+func checkNetworkArgument(function, text string) error {
+	ip, ipErr := netip.ParseAddr(text)
+	switch function {
+	case "ip", "containsIP":
+		if ipErr != nil || ip.Zone() != "" || ip.Is4In6() {
+			return errors.New("want an address such as 192.0.2.7 or 2001:db8::1")
+		}
+	case "cidr", "containsCIDR":
+		if ipErr == nil {
+			return fmt.Errorf("want a network such as %s", netip.PrefixFrom(ip.Unmap(), ip.Unmap().BitLen()))
+		}
+		if n, err := netip.ParsePrefix(text); err != nil || n.Addr().Is4In6() {
+			return errors.New("want a network such as 10.0.0.0/8 or fd00::/8")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,156 @@
+package policy
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+// A condition that cannot be true as it is meant draws one warning, which names the cause.
+func TestDoubtConditions(t *testing.T) {
+	for want, conditions := range map[string][]string{
+		`want "POST"`: {
+			`"post" == method`, `method != "Post"`, `method in ["GET", "post"]`, `method in {"post": 1}`, `["post"].exists(m, method == m)`,
+			`path == "/" ? method == "post" : false`,
+		},
+		"methods are in capitals":        {`method.startsWith("p")`, `method.matches("^(post|put)$")`, `matches(method, "get")`},
+		"a method is one word":           {`method == "GET,POST"`, `method == "GET|POST"`, `method == "*"`},
+		"did you mean POST?":             {`method == "PSOT"`},
+		`want cidr("10.0.0.0/8")`:        {`client.ip != "10.0.0.0/8"`, `client.ip.startsWith("10.0.0.1/8")`, `!(client.ip in ["::ffff:10.0.0.0/104"])`},
+		`want cidr("2001:db8::1/128")`:   {`client.ip == "2001:DB8:0::1"`, `client.ip.startsWith("2001:db8::1")`},
+		`want cidr("::1/128")`:           {`client.ip in ["127.0.0.1", "::1"]`},
+		`want "2001:db8::"`:              {`client.ip == "2001:0db8:0:0::"`, `client.ip == "2001:DB8::"`},
+		`want "192.0.2.7"`:               {`client.ip == "::ffff:192.0.2.7"`},
+		"client.ip is an address":        {`client.ip == "localhost"`, `client.ip == "192.0.2.7:80"`, `client.ip == "10.*"`, `client.ip.startsWith("2001:DB8")`, `client.ip.startsWith("2001:0db8:")`},
+		"host is in lower case":          {`host.endsWith(".Example.com")`, `host.endsWith(":8080")`, `host == "https://a.example"`, `host == "a.example."`, `host == "[::1]"`, `host.matches("^API")`},
+		"only a star":                    {`host == "*.example.com"`, `path.startsWith("/v1/*")`, `mcp.tool == "delete_*"`, `identity.id.endsWith("*@a.example")`},
+		"path begins with a slash":       {`path == "login"`, `path == ""`, `path.matches("^v1/")`, `path.startsWith("^/v1")`},
+		"path has no query":              {`path.contains("?debug")`, `path.matches("/a\\?b")`},
+		"path has no scheme":             {`path.startsWith("https://a.example/")`},
+		"path has no placeholders":       {`path == "/users/{id}"`},
+		"path is cleaned":                {`path == "/login/"`, `path.endsWith("/a/")`, `path.startsWith("/a//b")`, `path.contains("../")`, `path.matches("^/a/$")`},
+		"are decoded":                    {`path == "/a%20b"`, `query.q == "a%20b"`, `cookie.c.contains("%3D")`, `segment[1] == "a%20b"`},
+		"a segment has no slash":         {`segment[1] == "/v1"`},
+		"want a number from 1 to 32":     {`segment[0] == "v1"`, `segment[-1] == "a"`, `33 in segment`},
+		"want the variable host":         {`header["Host"] == "a"`, `has(header.host)`, `header[":path"] == "/"`},
+		"want a header's name":           {`header["X Plan"] == "a"`, `"X-Plan: free" in header`},
+		"the server removes":             {`header["Transfer-Encoding"] == "chunked"`},
+		"want only the name":             {`query["?a"] == "b"`, `"a=b" in cookie`},
+		"did you mean pro?":              {`identity.tier == "Pro"`, `identity.tier != "pr0"`},
+		"want one of pro, free":          {`identity.tier in ["free", "gold"]`},
+		"default stands for other tiers": {`identity.tier == "default"`},
+		"did you mean tools/call?":       {`mcp.method == "tool/call"`},
+		"do not apply to notifications":  {`mcp.method.startsWith("notifications/")`},
+		"is not true for tools/call":     {`mcp.method == "tools/list" && mcp.tool != "a"`},
+		"for no caller":                  {`identity.anonymous && identity.tier == "pro"`, `identity.anonymous == false && identity.id == ""`},
+		"is never true": {
+			`false`, `1 > 2`, `!true || "a" == "b"`, `path == "/a" && false`, `method in []`, `identity.anonymous && !identity.anonymous`,
+			`header["A"] == "x" && header.a == "y"`, `!(method != "GET" || method != "PUT")`, `path.startsWith("/a") && path.startsWith("/b")`,
+			`path.startsWith("/a/b") && !path.startsWith("/a")`, `path == "/a" && path.matches("b")`, `host.endsWith(".a") && host.endsWith(".b")`,
+			`cidr("10.0.0.0/8").containsIP("192.0.2.7")`,
+		},
+	} {
+		for _, when := range conditions {
+			got := withLimit(t, "when", when).doubtConditions()
+			if len(got) != 1 || !strings.HasPrefix(got[0], "the condition of limit l ") || !strings.Contains(got[0], want) {
+				t.Errorf("%s: %q, want one warning with %q", when, got, want)
+			}
+		}
+	}
+}
+
+// Conditions that work draw no warning.
+func TestNoDoubtConditions(t *testing.T) {
+	for _, when := range []string{
+		`true`, `method in ["PROPFIND", "M-SEARCH", "PURGE"]`, `method.matches("(?i)^post$")`, `method.matches("^(POST|PUT|PATCH)$")`,
+		`client.ip == "2001:db8:1:2::"`, `client.ip.startsWith("2001:db8:0:")`, `client.ip.startsWith("10.0.")`, `client.ip.contains(":")`, `client.ip == ""`,
+		`host.startsWith("api.")`, `host == "::1"`, `host.matches("^[a-z]+\\.example\\.com$")`, `path == "/"`, `path.startsWith("/v1/")`,
+		`path.endsWith(".php")`, `path.contains("/.git/")`, `path.contains("100%")`, `path.matches("^/v[12]/users/[^/]+/?$")`, `path.matches("^/a(/|$)")`,
+		`header["Accept"] == "*/*"`, `identity.tier != "staff"`, `!(identity.tier in ["staff"])`, `identity.tier == "anonymous"`, `identity.tier == ""`,
+		`["x"].exists(method, method == "x")`, `method == "GET" || method == "PUT"`, `path.startsWith("/a") && !path.startsWith("/a/b")`,
+		`header.a == "x" && header.b == "y"`, `mcp.method.startsWith("resources/")`, `size(path) > 5 && size(path) < 9`,
+		strings.Repeat(`(query.a == "1" || query.b == "2") && `, 20) + "true",
+	} {
+		if got := withLimit(t, "when", when).doubtConditions(); len(got) > 0 {
+			t.Errorf("%s: %q, want no warning", when, got)
+		}
+	}
+}
+
+// A condition is compared with the callers, tiers and routes of its policy.
+func TestDoubtConditionsInPolicy(t *testing.T) {
+	const (
+		routes = `
+routes:
+  api: {hosts: [a.example, "*.b.example"], path: /v1, methods: [GET], upstreams: "http://up", limits: [l]}
+  admin: {hosts: [a.example, "*.b.example"], path: /v1/admin, upstreams: "http://up"}`
+		elsewhere = "do not take a route with the limit (api)"
+		keys      = "identities: {keys: {file: k}}"
+	)
+	for _, c := range []struct{ rest, when, want string }{
+		{routes, `method == "POST"`, elsewhere},
+		{routes, `path.startsWith("/v2")`, elsewhere},
+		{routes, `path == "/chat"`, elsewhere},
+		{routes, `path.startsWith("/v1/admin/")`, elsewhere},
+		{routes, `host == "b.example"`, elsewhere},
+		{routes, `route == "admin"`, elsewhere},
+		{routes, `host == "c.b.example" && path.startsWith("/v") && method != "POST"`, ""},
+		{routes + "\n  rest: {upstreams: 'http://up', limits: [l]}", `path == "/chat"`, ""},
+		{"routes: {auth: {path: /a, limits: [l]}}", `path == "/b"`, ""},
+		{"", `identity.id == "ann"`, "for no caller"},
+		{"", `identity.attributes.a == "b"`, "identities has no keys"},
+		{"identities: {keys: {file: k}, anonymous: deny}", `identity.anonymous`, "for no caller"},
+		{"identities: {header: {id: X-User}}\ntrusted_proxies: [10.0.0.0/8]", `identity.org == "acme"`, "for no caller"},
+		{"identities: {header: {id: X-User, org: X-Org}}\ntrusted_proxies: [10.0.0.0/8]", `identity.org == "acme"`, ""},
+		{keys, `identity.tier == "vip"`, "only for tiers that are unlimited"},
+		{keys, `identity.tier in ["vip", "free"]`, ""},
+		{"ipv6_bits: 128", `client.ip == "2001:db8::1"`, ""},
+		{"ipv6_bits: 48", `client.ip == "2001:db8:1:2::"`, "first 48 bits"},
+	} {
+		p := parsed(t, fmt.Sprintf("limits: {l: {tiers: {free: 1/s, vip: unlimited}, when: %q}}\n%s", c.when, c.rest), nil)
+		if got := strings.Join(p.doubtConditions(), "\n"); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%s with %s: %q, want %q", c.when, c.rest, got, c.want)
+		}
+	}
+}
+
+// Warnings do not show values that may be secrets.
+func TestDoubtsHideSecrets(t *testing.T) {
+	for _, when := range []string{`cookie.s == "hunter2%3D"`, `path == "/a?key=hunter2"`, `"s=hunter2" in cookie`, `"Authorization: hunter2" in header`} {
+		if got := withLimit(t, "when", when).doubtConditions(); len(got) != 1 || strings.Contains(got[0], "hunter2") {
+			t.Errorf("%s: %q, want one warning without the secret", when, got)
+		}
+	}
+}
+
+// The formula of a condition is true for every request for which the condition is, and then has no contradiction.
+func TestFormulaIsSound(t *testing.T) {
+	paths := []string{"/", "/a", "/ab", "/a/b", "/b", "/b/a"}
+	leaves := []string{
+		`path == %q`, `path != %q`, `%q == path`, `path in [%q, "/b"]`, `path.startsWith(%q)`, `path.endsWith(%q)`, `path.contains(%q)`,
+		`path.matches(%q)`, `size(path) > size(%q)`, `%q == "/a"`,
+	}
+	var draw func(t *rapid.T, depth int) string
+	draw = func(t *rapid.T, depth int) string {
+		if depth == 0 {
+			return fmt.Sprintf(rapid.SampledFrom(leaves).Draw(t, "leaf"), rapid.SampledFrom(paths).Draw(t, "path"))
+		}
+		form := rapid.SampledFrom([]string{"(A && A)", "(A && A)", "(A || A)", "!(A)", "((A) == false)", "((A) != false)", "(A ? A : A)"}).Draw(t, "form")
+		for strings.Contains(form, "A") {
+			form = strings.Replace(form, "A", draw(t, rapid.IntRange(0, depth-1).Draw(t, "depth")), 1)
+		}
+		return form
+	}
+	rapid.Check(t, func(r *rapid.T) {
+		p := withLimit(t, "when", draw(r, 3))
+		c := p.Limits[0].when
+		f := c.formulaOf(c.tree.Expr(), false)
+		for _, path := range paths {
+			if is, _ := applies(p, Attributes{Path: path}); is && f.and(allOf(compare("path", equals, path))).isNeverTrue() {
+				r.Fatalf("%s is true for %s, and its formula is not", c, path)
+			}
+		}
+	})
+}

@@ -1,0 +1,124 @@
+package policy
+
+import (
+	"slices"
+
+	"github.com/google/cel-go/cel"
+	"github.com/google/cel-go/common/ast"
+	"github.com/google/cel-go/common/operators"
+	"github.com/google/cel-go/common/types"
+)
+
+// A formula is true if all comparisons of one of its alternatives are true. The formula of a condition leaves out the parts
+// that are no comparisons. So it is true whenever the condition is, and maybe more often.
+type formula [][]comparison
+
+// maxAlternatives bounds the work on a formula. A product with more alternatives is not formed.
+const maxAlternatives = 256
+
+// allOf returns the formula that is true if all comparisons are.
+func allOf(all ...comparison) formula { return formula{all} }
+
+// compare returns the comparison of a variable with texts.
+func compare(variable, test string, texts ...string) comparison {
+	return comparison{subject: subject{variable: variable}, test: test, texts: texts}
+}
+
+// not returns the opposite of c.
+func (c comparison) not() comparison {
+	c.negated = !c.negated
+	return c
+}
+
+// isAnonymous returns the comparison that stands for identity.anonymous.
+func isAnonymous() comparison { return compare("identity.anonymous", equals, "true") }
+
+// and returns a formula that is true whenever f and g are.
+func (f formula) and(g formula) (both formula) {
+	if len(f)*len(g) > maxAlternatives {
+		return f
+	}
+	for _, a := range f {
+		for _, b := range g {
+			both = append(both, slices.Concat(a, b))
+		}
+	}
+	return both
+}
+
+// formulaOf returns the formula of e, a node of c's tree, or the formula of its opposite.
+func (c *condition) formulaOf(e ast.Expr, opposite bool) formula {
+	args := e.AsCall().Args()
+	switch name := e.AsCall().FunctionName(); name {
+	case operators.LogicalNot:
+		return c.formulaOf(args[0], !opposite)
+	case operators.LogicalAnd, operators.LogicalOr:
+		left, right := c.formulaOf(args[0], opposite), c.formulaOf(args[1], opposite)
+		if (name == operators.LogicalAnd) != opposite {
+			return left.and(right)
+		}
+		return slices.Concat(left, right)
+	case operators.Conditional:
+		return slices.Concat(c.formulaOf(args[0], false).and(c.formulaOf(args[1], opposite)), c.formulaOf(args[0], true).and(c.formulaOf(args[2], opposite)))
+	case operators.Equals, operators.NotEquals:
+		if literal, ok := args[1].AsLiteral().(types.Bool); ok && c.tree.GetType(args[0].ID()) == cel.BoolType {
+			return c.formulaOf(args[0], opposite != (bool(literal) != (name == operators.Equals)))
+		}
+	}
+	if one, ok := (scope{negated: opposite}).comparison(e); ok {
+		return allOf(one)
+	}
+	if one := isAnonymous(); e.AsIdent() == one.variable {
+		one.negated = opposite
+		return allOf(one)
+	}
+	if c.isConstant(e, opposite) {
+		return nil
+	}
+	return allOf()
+}
+
+// isConstant reports whether e, a node of c's tree, has the given value without any variable.
+func (c *condition) isConstant(e ast.Expr, value bool) bool {
+	tree := ast.NewCheckedAST(ast.NewAST(e, c.tree.SourceInfo()), c.tree.TypeMap(), c.tree.ReferenceMap())
+	program, err := c.env.PlanProgram(tree, cel.CostLimit(maxCost))
+	if err != nil {
+		return false
+	}
+	got, _, _ := program.Eval(cel.NoVars()) // the use of a variable is an error
+	return got == types.Bool(value)
+}
+
+// isNeverTrue reports whether each alternative of f contradicts itself. It may overlook a contradiction, but invents none.
+func (f formula) isNeverTrue() bool {
+	for _, all := range f {
+		if !slices.ContainsFunc(all, func(c comparison) bool { return c.contradicts(all) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// contradicts reports whether c and all comparisons cannot be true together.
+func (c comparison) contradicts(all []comparison) bool {
+	if c.negated || c.test == matches {
+		return false
+	}
+	for _, text := range c.texts {
+		if !slices.ContainsFunc(all, func(o comparison) bool { return o.subject == c.subject && o.excludes(c.test, text) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// excludes reports whether c is false for all values that pass the test against text. The test is not matches.
+func (c comparison) excludes(test, text string) bool {
+	switch {
+	case test == equals, test == c.test && c.negated:
+		return !c.holdsFor(text)
+	case test == c.test && test != contains: // of two prefixes or suffixes, one has to extend the other
+		return !c.holdsFor(text) && !slices.ContainsFunc(c.texts, compare("", test, text).holdsFor)
+	}
+	return false
+}

@@ -1,0 +1,274 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"regexp/syntax"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/google/cel-go/common/ast"
+	"github.com/google/cel-go/common/operators"
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
+)
+
+// doubtLiterals returns warnings about literals in c that requests do not have in that spelling.
+func (p *Policy) doubtLiterals(c *condition) (all []string) {
+	add := func(doubt string) {
+		if doubt != "" && !slices.Contains(all, doubt) {
+			all = append(all, doubt)
+		}
+	}
+	scope{}.walk(c.tree.Expr(), func(e ast.Expr, s scope) {
+		if read, ok := s.subject(e); ok {
+			add(p.doubtSubject(read))
+		} else if call := e.AsCall(); call.FunctionName() == operators.In {
+			add(p.doubtSubject(s.entry(call.Args()[1], call.Args()[0])))
+		}
+		if one, ok := s.comparison(e); ok {
+			add(p.doubtComparison(one))
+		}
+	})
+	return all
+}
+
+// doubtSubject returns a warning if no request has s, and "" otherwise.
+func (p *Policy) doubtSubject(s subject) string {
+	why := ""
+	switch n, _ := strconv.Atoi(s.entry); {
+	case s.variable == "identity.attributes" && p.Identities.Keys == nil:
+		return "reads identity.attributes, which is always empty: only API keys have attributes, and identities has no keys"
+	case s.entry == "":
+	case s.variable == "segment" && (n < 1 || n > maxSegments):
+		return fmt.Sprintf("reads segment[%d], which is always empty: want a number from 1 to %d", n, maxSegments)
+	case s.variable == "header" && (strings.EqualFold(s.entry, "host") || strings.HasPrefix(s.entry, ":")):
+		why = "want the variable host, method or path"
+	case s.variable == "header" && strings.EqualFold(s.entry, "transfer-encoding"):
+		why = "the server removes that header"
+	case s.variable == "header" && !httpguts.ValidHeaderFieldName(s.entry):
+		why = "want a header's name such as X-Api-Key"
+	case (s.variable == "query" || s.variable == "cookie") && isPairName(s.entry) != nil:
+		why = isPairName(s.entry).Error()
+	}
+	if why == "" {
+		return ""
+	}
+	name := s.entry
+	if at := strings.IndexAny(name, ":="); at > 0 && at+1 < len(name) { // a value follows, which may be a secret
+		name = name[:at+1] + "..."
+	}
+	return fmt.Sprintf("reads %s[%q], which is always empty: %s", s.variable, strict.Clip(name), why)
+}
+
+// doubtComparison returns a warning about the first text of c that its subject never matches, or "".
+func (p *Policy) doubtComparison(c comparison) string {
+	for _, text := range c.texts {
+		why := ""
+		if c.test != matches {
+			why = p.whyNoMatch(c, text)
+		} else if pattern, err := syntax.Parse(text, syntax.Perl); err == nil {
+			eachLiteral(pattern, false, false, func(test, literal string) {
+				part := c
+				part.test = test
+				reason, _, _ := strings.Cut(p.whyNoMatch(part, literal), "; want ") // the correction is not one of the pattern
+				why = cmp.Or(why, reason)
+			})
+		}
+		switch {
+		case why == "":
+		case c.variable == "query", c.variable == "cookie": // the text may be a secret
+			return fmt.Sprintf("compares %s[%q] with a text that it does not have: %s", c.variable, strict.Clip(c.entry), why)
+		default:
+			return fmt.Sprintf("compares %s with %q: %s", c.variable, strict.Shown(text), why)
+		}
+	}
+	return ""
+}
+
+// eachLiteral calls visit for the case-sensitive literals in pattern that are not optional, each with the test that it stands
+// for. The arguments first and last report whether pattern is anchored at the start and at the end of the text.
+func eachLiteral(pattern *syntax.Regexp, first, last bool, visit func(test, literal string)) {
+	switch subs := pattern.Sub; pattern.Op {
+	case syntax.OpLiteral:
+		test := contains
+		switch {
+		case first && last:
+			test = equals
+		case first:
+			test = startsWith
+		case last:
+			test = endsWith
+		}
+		if pattern.Flags&syntax.FoldCase == 0 {
+			visit(test, string(pattern.Rune))
+		}
+	case syntax.OpCapture, syntax.OpAlternate:
+		for _, sub := range subs {
+			eachLiteral(sub, first, last, visit)
+		}
+	case syntax.OpConcat:
+		for i, sub := range subs {
+			end := len(subs) - 1
+			eachLiteral(sub, i == 0 && first || i > 0 && subs[i-1].Op == syntax.OpBeginText, i == end && last || i < end && subs[i+1].Op == syntax.OpEndText, visit)
+		}
+	default:
+	}
+}
+
+// whyNoMatch returns the reason why c's subject does not pass c's test against text, or "" if it may. The test is not matches.
+func (p *Policy) whyNoMatch(c comparison, text string) string {
+	switch c.variable {
+	case "client.ip":
+		return whyNoAddress(c.test, text, p.IPv6Bits)
+	case "method":
+		return whyNoMethod(c.test, text)
+	case "host":
+		return cmp.Or(whyNoStar(c.test, text), whyNoHost(c.test, text))
+	case "path":
+		return cmp.Or(whyNoStar(c.test, text), whyNoPath(c.test, text), whyNoEscape(text))
+	case "segment":
+		if strings.ContainsAny(text, "/;") {
+			return "a segment has no slash and no semicolon"
+		}
+		return cmp.Or(whyNoStar(c.test, text), whyNoEscape(text))
+	case "query", "cookie":
+		return whyNoEscape(text)
+	case "identity.tier":
+		return cmp.Or(whyNoStar(c.test, text), p.Identities.whyNoTier(c, text))
+	case mcpMethodName:
+		return whyNoMCPMethod(c, text)
+	case "identity.id", "identity.org", "model", mcpToolName:
+		return whyNoStar(c.test, text)
+	}
+	return ""
+}
+
+// wantText returns the reason with the text that corrects the mistake.
+func wantText(reason, text string) string {
+	return fmt.Sprintf("%s; want %q", reason, strict.Shown(text))
+}
+
+func whyNoStar(test, text string) string {
+	if test == contains || !strings.Contains(text, "*") {
+		return ""
+	}
+	return "only a star matches a star; want startsWith, endsWith or matches, with no star as a wildcard"
+}
+
+func whyNoEscape(text string) string {
+	if plain, err := url.PathUnescape(text); err != nil || plain == text {
+		return ""
+	}
+	return "escapes such as %20 are decoded before the comparison"
+}
+
+func whyNoAddress(test, text string, bits int) string {
+	const inNetwork = "%s; want cidr(%q).containsIP(client.ip)"
+	if n, err := netip.ParsePrefix(text); err == nil {
+		return fmt.Sprintf(inNetwork, "an address is never the text of a network", plainNetwork(n).Masked())
+	}
+	ip, err := netip.ParseAddr(text)
+	if ip = ip.Unmap().WithZone(""); err == nil {
+		if n, _ := ip.Prefix(bits); ip.Is6() && n.Addr() != ip {
+			return fmt.Sprintf(inNetwork, fmt.Sprintf("client.ip has only the first %d bits of an IPv6 address", bits), netip.PrefixFrom(ip, ip.BitLen()))
+		}
+		if ip.String() != text {
+			return wantText("client.ip is in the shortest form, in lower case", ip.String())
+		}
+		return ""
+	}
+	padded := func(group string) bool { return len(group) > 1 && group[0] == '0' && !strings.Contains(group, ".") }
+	if test == equals && text != "" || strings.Trim(text, "0123456789abcdef.:") != "" || slices.ContainsFunc(strings.Split(text, ":")[1:], padded) {
+		return fmt.Sprintf(inNetwork, "client.ip is an address such as 192.0.2.7 or 2001:db8::, without a port, capitals or leading zeros", "NETWORK")
+	}
+	return ""
+}
+
+func whyNoMethod(test, text string) string {
+	known := []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "CONNECT", "TRACE", "QUERY"}
+	upper := strings.ToUpper(text)
+	switch {
+	case strings.Trim(upper, "ABCDEFGHIJKLMNOPQRSTUVWXYZ-_") != "":
+		return `a method is one word; want several as method in ["GET", "HEAD"]`
+	case upper != text:
+		return wantText("methods are in capitals", upper)
+	case test != equals || slices.Contains(known, text):
+	case strict.DidYouMean(text, known, "%s") != "":
+		return "HTTP has no such method" + strict.DidYouMean(text, known, "%s")
+	}
+	return ""
+}
+
+func whyNoHost(test, text string) string {
+	plain := plainHost(text)
+	if strings.HasSuffix(text, ".") && (test == startsWith || test == contains) {
+		plain += "."
+	}
+	const reason = "host is in lower case, without a scheme, a port, a path or a final dot"
+	switch {
+	case strings.ContainsAny(text, "/ ") || plain == "" && text != "":
+		return reason
+	case plain != text:
+		return wantText(reason, plain)
+	}
+	return ""
+}
+
+func whyNoPath(test, text string) string {
+	const reason = "path is cleaned: it has no //, no . or .. and no final slash"
+	switch {
+	case strings.Contains(text, "?"):
+		return `path has no query; want query["NAME"]`
+	case strings.Contains(text, "://"):
+		return "path has no scheme and no host"
+	case !strings.HasPrefix(text, "/") && (test == equals || test == startsWith && text != ""):
+		return wantText("path begins with a slash", "/"+strings.TrimPrefix(text, "^/"))
+	case test == equals && strings.ContainsAny(text, "{}"):
+		return "path has no placeholders; want segment[NUMBER] or matches"
+	case test == equals && plainPath(text) != text:
+		return wantText(reason, plainPath(text))
+	case test == endsWith && strings.HasSuffix(text, "/"), text == "..",
+		strings.Contains(text, "//"), strings.Contains(text, "/./"), strings.Contains("/"+text, "/../"):
+		return reason
+	}
+	return ""
+}
+
+// whyNoTier doubts a tier that is missing in the tiers of all limits. A condition may exempt such a tier, unless it looks like a
+// misspelling.
+func (i *Identities) whyNoTier(c comparison, text string) string {
+	known := append(slices.Clip(i.Tiers), i.AnonymousTier)
+	if c.test != equals || text == "" || slices.Contains(known, text) {
+		return ""
+	}
+	if text == defaultTier {
+		return "default stands for other tiers only in the field tiers, and a condition sees the caller's own tier"
+	}
+	hint := strict.DidYouMean(text, known, "%s")
+	if hint == "" && (c.negated || len(i.Tiers) == 0) {
+		return ""
+	}
+	return fmt.Sprintf("no limit has that tier in its tiers; want one of %s%s", firstNames(known), hint)
+}
+
+func whyNoMCPMethod(c comparison, text string) string {
+	known := []string{ // the requests of clients
+		"tools/call", "tools/list", "prompts/get", "prompts/list", "completion/complete", "resources/read", "resources/list",
+		"resources/templates/list", "resources/subscribe", "resources/unsubscribe", "subscriptions/listen",
+		"tasks/get", "tasks/result", "tasks/list", "tasks/cancel", "initialize", "server/discover", "ping", "logging/setLevel",
+	}
+	switch {
+	case text == "" || slices.ContainsFunc(known, compare("", c.test, text).holdsFor):
+		return ""
+	case !strings.HasPrefix(text, "notifications"):
+		return "Noria knows no such request of MCP" + strict.DidYouMean(text, known, "%s")
+	case !c.negated:
+		return "limits do not apply to notifications"
+	}
+	return ""
+}

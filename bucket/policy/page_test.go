@@ -1,0 +1,177 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// manual returns the text of the reference of keys and conditions.
+func manual(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile("../../docs/conditions.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// rowsOf returns the table below a heading of the manual: for each row and cell, the texts in backticks.
+func rowsOf(t *testing.T, heading string) (rows [][][]string) {
+	t.Helper()
+	_, section, _ := strings.Cut(manual(t), "# "+heading+"\n")
+	_, table, _ := strings.Cut(section, "---|\n")
+	table, _, _ = strings.Cut(table, "\n\n")
+	code := regexp.MustCompile("`([^`]+)`")
+	for line := range strings.Lines(table) {
+		var row [][]string
+		for cell := range strings.SplitSeq(line, " | ") {
+			var texts []string
+			for _, found := range code.FindAllStringSubmatch(cell, -1) {
+				texts = append(texts, found[1])
+			}
+			row = append(row, texts)
+		}
+		rows = append(rows, row)
+	}
+	if len(rows) < 4 {
+		t.Fatalf("the table of %q has %d rows", heading, len(rows))
+	}
+	return rows
+}
+
+// requestOf returns the attributes of a request in the notation of the manual.
+func requestOf(t testing.TB, lines ...string) Attributes {
+	t.Helper()
+	a := Attributes{ClientIP: netip.MustParseAddr("203.0.113.9"), Header: http.Header{}, Method: "GET", Path: "/"}
+	for _, line := range lines {
+		switch word, rest, _ := strings.Cut(line, " "); word {
+		case "from":
+			a.FullIP = netip.MustParseAddr(rest)
+			a.ClientIP = netip.PrefixFrom(a.FullIP, min(64, a.FullIP.BitLen())).Masked().Addr()
+		case "id":
+			a.Caller = &Caller{ID: rest}
+		case "tier":
+			a.Caller = &Caller{ID: "ann", Tier: rest}
+		case "org":
+			a.Caller = &Caller{ID: "ann", Org: rest}
+		case "attribute":
+			name, value, _ := strings.Cut(rest, "=")
+			a.Caller = &Caller{ID: "ann", Attributes: map[string]string{name: value}}
+		case "model":
+			a.Model = rest
+		case "tool":
+			a.Message = &Message{Method: "tools/call", Tool: rest}
+		case "Host:":
+			a.Host = rest
+		case "GET", "POST":
+			u, err := url.ParseRequestURI(rest)
+			if err != nil {
+				t.Fatal(err)
+			}
+			a.Method, a.Path, a.Query = word, u.Path, u.RawQuery
+		default:
+			http.Header(a.Header).Add(strings.TrimSuffix(word, ":"), rest)
+		}
+	}
+	return a
+}
+
+// withLimit returns a policy whose only route has the limit l, with the given field. Another limit names the tiers free and pro.
+func withLimit(t testing.TB, field, value string) *Policy {
+	t.Helper()
+	kind := "openai"
+	if strings.Contains(value, "mcp.") {
+		kind = "mcp"
+	}
+	return parsed(t, fmt.Sprintf(`
+identities: {keys: {file: keys.yaml}}
+limits: {l: {limit: 1/s, %s: %q}, other: {tiers: {free: 1/s, pro: 2/s}}}
+routes: {web: {kind: %s, limits: [l]}}`, field, value, kind), nil)
+}
+
+// applies reports whether a limit of p's first route applies to a, and returns the error of Meet.
+func applies(p *Policy, a Attributes) (bool, error) {
+	var m Met
+	err := p.Routes[0].Meet(&a, &m)
+	return m.Len() > 0, err
+}
+
+// The manual's policy is valid and draws no warning.
+func TestManualPolicy(t *testing.T) {
+	_, text, _ := strings.Cut(manual(t), "```yaml\n")
+	text, _, _ = strings.Cut(text, "```")
+	p := parsed(t, text, nil)
+	got := meets(t, p, requestOf(t, "GET /tenants/acme?format=csv"))
+	if doubts := p.Doubts(); len(doubts) > 0 || len(got) != len(p.Limits) {
+		t.Errorf("doubts are %q, and the request meets %q; want none and all limits", doubts, got)
+	}
+}
+
+// The manual has every kind of part, and each has the value that the manual shows.
+func TestManualParts(t *testing.T) {
+	seen := map[attribute]bool{}
+	for _, row := range rowsOf(t, "Parts of keys") {
+		p := withLimit(t, "key", row[0][0])
+		what := p.Limits[0].parts[0].what
+		seen[what] = true
+		want := appendPart([]byte("l 1/s 1:l"), markValue, row[3][0])
+		if what == partHeader || what == partQuery || what == partCookie {
+			want = appendHash([]byte("l 1/s 1:l"), row[3][0])
+		}
+		if got := meets(t, p, requestOf(t, row[2]...)); got[0] != string(want) {
+			t.Errorf("%s of %q: %q, want %q", row[0][0], row[2], got, want)
+		}
+	}
+	if len(seen) != int(grantedTier) {
+		t.Errorf("the manual has %d kinds of parts, want %d", len(seen), grantedTier)
+	}
+}
+
+// The manual has exactly the variables and functions of conditions, and its examples are right and draw no warning.
+func TestManualConditions(t *testing.T) {
+	env, err := newEnvironment()
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := map[string][]string{"Functions": append(functionNames(env), "in"), "Ambiguous parameters and cookies": {"[", ";", "#"}}
+	for _, v := range variables() {
+		want["Variables"] = append(want["Variables"], v.name)
+	}
+	for heading, names := range want {
+		var shown []string
+		for _, row := range rowsOf(t, heading) {
+			shown = append(shown, row[0]...)
+			p := withLimit(t, "when", row[1][0])
+			yes, failed := applies(p, requestOf(t, row[2]...))
+			no, err := applies(p, requestOf(t, row[3]...))
+			if !yes || no || err != nil || (failed != nil) != strings.HasPrefix(heading, "Ambiguous") {
+				t.Errorf("%s is %v for %q and %v for %q: %v", row[1][0], yes, row[2], no, row[3], cmp.Or(err, failed))
+			}
+			if doubts := p.doubtConditions(); len(doubts) > 0 {
+				t.Errorf("%s: %q", row[1][0], doubts)
+			}
+		}
+		slices.Sort(shown)
+		slices.Sort(names)
+		if shown = slices.Compact(shown); !slices.Equal(shown, names) {
+			t.Errorf("%s are %q, want %q", heading, shown, names)
+		}
+	}
+}
+
+// Each mistake in the manual draws the warning that the manual shows.
+func TestManualWarnings(t *testing.T) {
+	for _, row := range rowsOf(t, "Warnings") {
+		if got := withLimit(t, "when", row[0][0]).doubtConditions(); len(got) != 1 || !strings.Contains(got[0], row[1][0]) {
+			t.Errorf("%s: %q, want one warning with %q", row[0][0], got, row[1][0])
+		}
+	}
+}
