@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -27,6 +28,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/dynamic"
 	"sigs.k8s.io/yaml"
 )
@@ -165,6 +167,40 @@ func TestBadValues(t *testing.T) {
 	} {
 		if _, err := render(t, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("values %s: %v, want an error that names %s", values, err, want)
+		}
+	}
+}
+
+// Kubernetes accepts the version label of each object and of the pods, whatever the image's tag is. The image keeps the whole tag.
+func TestVersionLabel(t *testing.T) {
+	hash, long := strings.Repeat("0f", 32), strings.Repeat("v", 62)
+	for tag, want := range map[string]string{
+		"1.20":                     "1.20",
+		"v1.2.3-rc.1":              "v1.2.3-rc.1",
+		"0.1.0@sha256:" + hash:     "0.1.0",
+		"0.1.0+build.7":            "0.1.0_build.7",
+		"_nightly-":                "nightly",
+		hash:                       hash[:63], // for a repository that ends with @sha256
+		long + "-x":                long,
+		long + "+x@sha256:" + hash: long,
+	} {
+		files, err := render(t, fmt.Sprintf(`{image: {tag: %q}, gateway: {enabled: true}, serviceMonitor: {enabled: true}}`, tag))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(files["statefulset.yaml"], ":"+tag+`"`) {
+			t.Errorf("tag %s: the image has another one", tag)
+		}
+		for name, text := range files {
+			found := regexp.MustCompile(`app.kubernetes.io/version: "(.*)"`).FindAllStringSubmatch(text, -1)
+			if len(found) == 0 {
+				t.Errorf("tag %s: %s has no version label", tag, name)
+			}
+			for _, label := range found {
+				if wrong := validation.IsValidLabelValue(label[1]); label[1] != want || len(wrong) > 0 {
+					t.Errorf("tag %s: %s has the version %q, want %q: %q", tag, name, label[1], want, wrong)
+				}
+			}
 		}
 	}
 }

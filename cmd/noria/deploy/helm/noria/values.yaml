@@ -1,6 +1,6 @@
 # Values of the chart. Each is checked by values.schema.json.
 
-# The image that docker/Dockerfile makes. An empty tag is the chart's appVersion.
+# The image that docker/Dockerfile makes. An empty tag is the chart's appVersion. A tag may end with a digest: 0.1.0@sha256:...
 image:
   repository: ghcr.io/noriahq/noria
   tag: ""

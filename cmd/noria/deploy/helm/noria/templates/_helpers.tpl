@@ -16,7 +16,13 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- define "noria.labels" -}}
 {{ include "noria.selector" . }}
 app.kubernetes.io/part-of: noria
-app.kubernetes.io/version: {{ .Values.image.tag | default .Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ include "noria.version" . | quote }}
+{{- end -}}
+
+{{/* The image's tag as the value of a label: without a digest, at most 63 characters, and a letter or digit at both ends. */}}
+{{- define "noria.version" -}}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion | splitList "@" | first -}}
+{{- regexReplaceAll "[^A-Za-z0-9._-]" $tag "_" | trunc 63 | trimAll "._-" -}}
 {{- end -}}
 
 {{/*
