@@ -35,9 +35,10 @@ compressed by gzip. - is standard input:
   {"key":"user:42","limit":"100/s burst 200","cost":1,"began":12.5,"ended":12.503,"admitted":true}
 
   key, limit   the key, and its limit as in "noria check"; if a key has several limits, each one is a bucket
-  cost         tokens, 1 if left out
+  cost         tokens, a whole number such as 3 or 3.0; 1 if left out
   began, ended when the call was sent, and when its answer arrived or, with a queue, its turn came. Both are read from one
-               clock: a text as in RFC 3339 with up to nine decimals, or a number, which is always seconds
+               clock: a number, which is always seconds, or a text with up to nine decimals, as in RFC 3339 or such as
+               "2026-03-04 10:00:00.5+01". A text without an offset counts as UTC
   admitted     true, false, or null for a call without an answer
   id           lines with the same key and id are one call that was repeated, and is charged once
   exempt       true for a call that the limit did not decide; its answer is not judged

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 
 	"github.com/noriahq/noria/bucket"
@@ -61,7 +62,7 @@ func (o Outcome) json() json.RawMessage {
 type line struct {
 	Key      string          `json:"key"`
 	Limit    string          `json:"limit"`
-	Cost     *int64          `json:"cost,omitempty"`
+	Cost     json.RawMessage `json:"cost,omitempty"`
 	Began    json.RawMessage `json:"began,omitempty"`
 	Ended    json.RawMessage `json:"ended,omitempty"`
 	Admitted json.RawMessage `json:"admitted"`
@@ -73,7 +74,7 @@ type line struct {
 
 // AppendLine appends c to b as a line of a history.
 func (c *Call) AppendLine(b []byte) ([]byte, error) {
-	l := line{Key: c.Key, Limit: c.Limit, Cost: &c.Cost, ID: c.ID, Exempt: c.Exempt, Admitted: c.Outcome.json()}
+	l := line{Key: c.Key, Limit: c.Limit, Cost: strconv.AppendInt(nil, c.Cost, 10), ID: c.ID, Exempt: c.Exempt, Admitted: c.Outcome.json()}
 	l.Began, _ = c.Began.MarshalJSON() // never fails
 	if c.Outcome != Unanswered {
 		l.Ended, _ = c.Ended.MarshalJSON()
@@ -108,13 +109,11 @@ func parseCall(text []byte) (*Call, error) {
 	case len(l.Began) == 0:
 		return nil, missing("began", "when the call went out")
 	}
-	c := &Call{Key: l.Key, Limit: l.Limit, Cost: 1, ID: l.ID, Exempt: l.Exempt}
-	if l.Cost != nil {
-		c.Cost = *l.Cost
+	cost, ok := parseCost(string(l.Cost))
+	if !ok || cost < 0 || cost > bucket.MaxCost {
+		return nil, fmt.Errorf("cost is %s, want a whole number from 0 to %d", clip(l.Cost), int64(bucket.MaxCost))
 	}
-	if c.Cost < 0 || c.Cost > bucket.MaxCost {
-		return nil, fmt.Errorf("cost is %d, want a whole number from 0 to %d", c.Cost, int64(bucket.MaxCost))
-	}
+	c := &Call{Key: l.Key, Limit: l.Limit, Cost: cost, ID: l.ID, Exempt: l.Exempt}
 	switch string(l.Admitted) {
 	case "true":
 		c.Outcome = Admitted
@@ -128,6 +127,21 @@ func parseCall(text []byte) (*Call, error) {
 		return nil, fmt.Errorf("admitted is %s, want true, false, or null for a call without an answer", clip(l.Admitted))
 	}
 	return c, c.parseTimes(&l)
+}
+
+// parseCost parses a JSON number that is whole, such as 1, 1.0 or 1e3, and reports whether it is one. A missing cost is 1.
+func parseCost(text string) (int64, bool) {
+	if text == "" || text == "null" {
+		return 1, true
+	}
+	if cost, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return cost, true
+	}
+	cost, ok := parseExact(text)
+	if !ok || !cost.IsInt() || !cost.Num().IsInt64() {
+		return 0, false
+	}
+	return cost.Num().Int64(), true
 }
 
 // parseTimes parses the times of l.
@@ -172,9 +186,9 @@ func missing(field, what string) error {
 func jsonError(err error) error {
 	var kind *json.UnmarshalTypeError
 	if errors.As(err, &kind) && kind.Field != "" {
-		want := map[string]string{"cost": "a whole number", "exempt": "true or false"}[kind.Field]
-		if want == "" {
-			want = "a text"
+		want := "a text"
+		if kind.Field == "exempt" {
+			want = "true or false"
 		}
 		return fmt.Errorf("%s is a JSON %s, want %s", kind.Field, kind.Value, want)
 	}

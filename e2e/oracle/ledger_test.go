@@ -117,7 +117,7 @@ func TestBadLines(t *testing.T) {
 		{`{"key":"k","limit":"1/s","began":1,"admitted":true}`, "ended is missing"},
 		{`{"key":"k","limit":"1/s","began":1,"ended":2}`, "admitted is missing: true, false, or null"},
 		{call("1/s", 1, 2, `,"admitted":"yes"`), `admitted is "yes", want true, false`},
-		{call("1/s", 1, 2, `,"cost":1.5`), "cost is a JSON number 1.5, want a whole number"},
+		{call("1/s", 1, 2, `,"cost":1.5`), "cost is 1.5, want a whole number"},
 		{call("1/s", 1, 2, `,"cost":-1`), "cost is -1, want a whole number from 0"},
 		{call("1/fortnight", 1, 2, ""), "fortnight"},
 		{call("1/s", 2, 1, ""), "ended 1 is before began 2: take both from one clock"},

@@ -1,16 +1,20 @@
 package oracle
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/big"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
 )
 
-// A Moment is a time in a history. It is either a text in the format of RFC 3339, with up to nine decimals, or a number
-// of seconds since an arbitrary moment. If windows begin by the limiter's clock, that moment must be the Unix epoch.
+// A Moment is a time in a history. It is either a text in the format of RFC 3339 or a similar one, with up to nine
+// decimals, or a number of seconds since an arbitrary moment. If windows begin by the limiter's clock, that moment
+// must be the Unix epoch.
 type Moment struct {
 	Unix   time.Duration // time since the epoch or that moment
 	Number bool          // the history has a number and not a text
@@ -51,6 +55,9 @@ func parseMoment(raw []byte, up bool) (Moment, error) {
 	text := string(raw)
 	if inner, ok := strings.CutPrefix(text, `"`); ok {
 		t, err := time.Parse(time.RFC3339Nano, strings.TrimSuffix(inner, `"`))
+		if err != nil {
+			t, err = parseLooseTime(raw)
+		}
 		switch {
 		case err != nil:
 			return Moment{}, errMoment
@@ -65,6 +72,34 @@ func parseMoment(raw []byte, up bool) (Moment, error) {
 	return parseSeconds(text, up)
 }
 
+// looseTime matches the times that programs and databases write instead of RFC 3339. The year has to come first, because
+// other orders are ambiguous. The seconds are required, because a time without them may be off by a minute.
+var looseTime = regexp.MustCompile(`^(\d{4})[-/](\d\d?)[-/](\d\d?)[Tt ](\d\d?:\d\d:\d\d(?:[.,]\d+)?) ?(?:[Zz]|UTC|GMT|([+-]\d\d)(?::?(\d\d))?(?: [A-Z]+)?)?$`)
+
+// parseLooseTime parses a JSON string that matches looseTime. A time without an offset is in UTC.
+func parseLooseTime(raw []byte) (time.Time, error) {
+	var text string
+	if err := json.Unmarshal(raw, &text); err != nil {
+		return time.Time{}, err
+	}
+	m := looseTime.FindStringSubmatch(text)
+	if m == nil {
+		return time.Time{}, errMoment
+	}
+	return time.Parse("2006 1 2 15:04:05 -0700", strings.Join(m[1:5], " ")+" "+cmp.Or(m[5], "+00")+cmp.Or(m[6], "00"))
+}
+
+// parseExact parses a JSON number without rounding. It reports false for other values, and for exponents that would
+// lead to a number with a billion digits.
+func parseExact(text string) (*big.Rat, bool) {
+	if at := strings.IndexAny(text, "eE"); at >= 0 {
+		if power, err := strconv.Atoi(text[at+1:]); err != nil || power < -30 || power > 30 {
+			return nil, false
+		}
+	}
+	return new(big.Rat).SetString(text)
+}
+
 // parseSeconds parses a JSON number.
 func parseSeconds(text string, up bool) (Moment, error) {
 	// Nearly all numbers have this simple form. Parsing them as rational numbers would take ten times as long.
@@ -73,12 +108,7 @@ func parseSeconds(text string, up bool) (Moment, error) {
 			return Moment{Unix: time.Duration(ns), Number: true}, nil
 		}
 	}
-	if at := strings.IndexAny(text, "eE"); at >= 0 {
-		if power, err := strconv.Atoi(text[at+1:]); err != nil || power < -30 || power > 30 {
-			return Moment{}, errMoment // reject exponents that would lead to a number with a billion digits
-		}
-	}
-	seconds, ok := new(big.Rat).SetString(text)
+	seconds, ok := parseExact(text)
 	if !ok {
 		return Moment{}, errMoment
 	}
