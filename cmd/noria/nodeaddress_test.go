@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -70,6 +71,65 @@ func TestNodeBeforeEnvironment(t *testing.T) {
 		if status, _, errs := once(t, []string{c.env}, line...); status != statusFine {
 			t.Errorf("%s noria %q ends with %d, %q", c.env, line, status, errs)
 		}
+	}
+}
+
+// Each command that asks a node by --admin needs no other address, and ignores a node in the environment.
+func TestAdminAlone(t *testing.T) {
+	flags, _ := keyringFlags(t, "--name", "a")
+	_, ready := serveNode(t, flags...)
+	key := filepath.Join(t.TempDir(), "key")
+	if err := os.WriteFile(key, []byte("ZmVkY2JhOTg3NjU0MzIxMA==\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	needs := map[string]struct {
+		args   []string
+		answer string // part of the node's refusal; empty if the command succeeds
+	}{
+		"noria keys install":   {args: []string{"--key-file", key}},
+		"noria keys use":       {[]string{"0123"}, "a has no key"},
+		"noria keys remove":    {[]string{"0123"}, "nobody has a key"},
+		"noria members forget": {[]string{"b", "--yes"}, "no such member"},
+		"noria events":         {args: []string{"--list"}},
+		"noria top":            {args: []string{"--output", "json"}},
+	}
+	var asked []string
+	for _, c := range all(newRoot(&process{})) {
+		if c.Flags().Lookup("admin") == nil || c.Flags().Lookup("node") == nil { // without --node, it opens that port
+			continue
+		}
+		asked = append(asked, c.Name())
+		need := needs[c.CommandPath()]
+		line := slices.Concat(strings.Fields(c.CommandPath())[1:], need.args, []string{"--admin", ready.Admin, "--token-file", flags[3]})
+		for _, env := range [][]string{nil, {"NORIA_CLIENT_NODE=" + ready.Peer}} {
+			r := start(t, env, line...)
+			if c.Name() == "top" { // it runs until it is stopped
+				r.line(r.out, `"node":"a"`)
+				r.stop()
+			}
+			status, out, errs := r.wait(), r.out.String(), r.err.String()
+			if need.answer == "" && (status != statusFine || out == "") || !strings.Contains(errs, need.answer) {
+				t.Errorf("%q noria %q ends with %d, %q, %q", env, line, status, out, errs)
+			}
+		}
+	}
+	if !slices.Contains(asked, "status") {
+		t.Errorf("only %q have --admin", asked)
+	}
+}
+
+// status shows the same with --admin alone as with both addresses, and refuses the addresses of two nodes.
+func TestStatusByAdmin(t *testing.T) {
+	_, a := serveNode(t, "--name", "a")
+	_, b := serveNode(t, "--name", "b")
+	for _, where := range [][]string{{"--admin", a.Admin}, {"--admin", a.Admin, "--node", a.GRPC}} {
+		status, out, errs := once(t, nil, append([]string{"status"}, where...)...)
+		if status != statusFine || !strings.HasPrefix(out, "a ready, one of 1") || !strings.Contains(out, a.Gossip) || !strings.Contains(out, "VERSION") {
+			t.Errorf("status %q ends with %d, %q, %q", where, status, out, errs)
+		}
+	}
+	if status, _, errs := once(t, nil, "status", "--admin", a.Admin, "--node", b.GRPC); status != statusUsage || !strings.Contains(errs, "want addresses of one") {
+		t.Errorf("status of two nodes ends with %d, %q", status, errs)
 	}
 }
 

@@ -26,12 +26,7 @@ func newStatus(p *process) *cobra.Command {
   noria status --node 127.0.0.1:8091 --output json`,
 		Args: exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s cluster.Status
-			err := c.ask(cmd.Context(), func(ctx context.Context, node noriapb.NoriaClient) error {
-				r, err := node.Status(ctx, &noriapb.StatusRequest{})
-				s = statusOf(r)
-				return err
-			})
+			s, err := c.status(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -50,10 +45,23 @@ func newStatus(p *process) *cobra.Command {
 		},
 	}
 	shared := section{flags: cmd.Flags(), name: "client"}
-	c.addNode(shared)
-	c.addSameAdmin(shared)
+	c.addEitherPort(shared)
 	c.addCommon(shared)
 	return cmd
+}
+
+// status returns the status of c's node. If only its admin address is given, status needs no other port.
+func (c *client) status(ctx context.Context) (s cluster.Status, err error) {
+	if c.node == "" {
+		err = c.get(ctx, "/status", &s)
+		return s, err
+	}
+	err = c.ask(ctx, func(ctx context.Context, node noriapb.NoriaClient) error {
+		r, err := node.Status(ctx, &noriapb.StatusRequest{})
+		s = statusOf(r)
+		return err
+	})
+	return s, err
 }
 
 // statusOf converts r to the type that the admin port returns.

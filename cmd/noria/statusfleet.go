@@ -16,9 +16,17 @@ type fleetStatus struct {
 	Fleet *console.State `json:"fleet,omitempty"`
 }
 
-// addSameAdmin defines --admin for a command that asks the gRPC API too.
-func (c *client) addSameAdmin(s section) {
-	s.add("admin", "admin", "admin address `HOST:PORT` of the same node, which also has the members' versions, load and health", of(&c.admin, "address", "", remote))
+// addEitherPort defines --node and --admin for a command that can ask the gRPC port, the admin port, or both. With
+// --admin alone, c.node stays empty.
+func (c *client) addEitherPort(s section) {
+	c.addNodeFlag(s, defaultGRPC, func(ctx context.Context) error {
+		if c.node == "" && c.admin != "" {
+			return nil
+		}
+		return c.completeNode(ctx)
+	})
+	s.flags.Lookup("node").Annotations[inPlaceOf] = []string{"admin"}
+	s.add("admin", "admin", "admin address `HOST:PORT` of the node to ask, instead of --node or with it; adds the members' versions, load and health", of(&c.admin, "address", "", remote))
 }
 
 // fleet returns the state of all members, from the admin port of the node with the status s.
@@ -27,7 +35,7 @@ func (c *client) fleet(ctx context.Context, s cluster.Status) (*console.State, e
 	if err := c.get(ctx, "/console/state?rates=1", &state); err != nil {
 		return nil, err
 	}
-	if state.Node != s.Node {
+	if c.node != "" && state.Node != s.Node {
 		return nil, usagef("--admin %s is of node %s, and --node %s of node %s: want addresses of one", c.admin, state.Node, c.node, s.Node)
 	}
 	state.Hot = nil // keys are shown only on request
