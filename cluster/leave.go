@@ -50,7 +50,8 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	if err := n.poll(ctx, n.hasNothingToHandOver); err != nil {
 		n.log.Warn("leaving before all is handed over", "err", err)
 	} else if err := n.awaitReplicas(ctx); err != nil {
-		n.log.Warn("leaving before the others have made all replicas anew", "replica_count", withCore(&n.driver, (*core.Core).Kept))
+		kept := withCore(&n.driver, (*core.Core).Kept)
+		n.log.Warn("leaving before the others have made all replicas anew", "replica_count", kept, "replicas", kept)
 	}
 	return nil
 }

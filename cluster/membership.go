@@ -214,7 +214,7 @@ func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) e
 	m.followed.Store(v)
 	closeUnused(old, v)
 	m.waiters.wake()
-	m.log.Info("members changed", append([]any{"member_count", len(v.members), "took", time.Since(began)}, old.changes(v)...)...)
+	m.log.Info("members changed", append([]any{"members", len(v.members), "member_count", len(v.members), "took", time.Since(began)}, old.changes(v)...)...)
 	return nil
 }
 

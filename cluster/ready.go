@@ -50,17 +50,17 @@ func (r *readiness) run(ctx context.Context) error {
 		}
 	}
 	close(r.ready)
-	r.log.Info("serving", "member_count", r.countMembers())
+	r.log.Info("serving", r.memberAttrs()...)
 	return r.logProblems(ctx)
 }
 
-// countMembers returns the number of members, which is 0 before the node has joined.
-func (r *readiness) countMembers() int {
-	v := r.view.Load()
-	if v == nil {
-		return 0
+// memberAttrs returns the number of members as log attributes. It is 0 before the node has joined.
+func (r *readiness) memberAttrs() []any {
+	count := 0
+	if v := r.view.Load(); v != nil {
+		count = len(v.members)
 	}
-	return len(v.members)
+	return []any{"members", count, "member_count", count}
 }
 
 // awaitMembers returns when the core's view has all members that gossip knows. Before that, the core may believe that this node
@@ -98,7 +98,7 @@ func (r *readiness) awaitHolder(ctx context.Context) error {
 		}
 		if time.Since(logged) >= problemsTick {
 			logged = time.Now()
-			r.log.Warn("not ready: this node is a gateway and knows no holder", "member_count", r.countMembers())
+			r.log.Warn("not ready: this node is a gateway and knows no holder", r.memberAttrs()...)
 		}
 		return false
 	})
@@ -111,7 +111,7 @@ func (r *readiness) awaitAgreement(ctx context.Context) error {
 	defer cancel()
 	err := r.poll(soon, func() bool { return r.haveSameRing(soon) })
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		r.log.Warn("other members have another ring, serving in spite of that", "waited", agreeWait)
+		r.log.Warn("other members have another ring, serving in spite of that", "waited", agreeWait, "took", agreeWait)
 		return nil
 	}
 	return err
@@ -159,7 +159,7 @@ func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err erro
 		return !isSound || withCore(&r.driver, func(c *core.Core) bool { return !c.Lacks() && c.Unsaved() == 0 })
 	})
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		r.log.Warn("not all partitions have come, serving in spite of that", "waited", wait)
+		r.log.Warn("not all partitions have come, serving in spite of that", "waited", wait, "took", wait)
 		return isSound, nil
 	}
 	return isSound, err

@@ -103,7 +103,7 @@ func (s *saver) load(ctx context.Context) {
 	}
 	s.statusMu.Unlock()
 	if info.Node != "" {
-		s.log.Info("loaded the saved buckets", "partition_count", loaded, "took", time.Since(began))
+		s.log.Info("loaded the saved buckets", "partition_count", loaded, "partition", loaded, "took", time.Since(began))
 	}
 }
 
@@ -212,7 +212,7 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 	switch {
 	case err == nil:
 		status.Saved, status.Took, status.Partitions, status.Bytes = s.wallTime(), s.took, info.Partitions, info.Bytes
-		s.log.Debug("saved", "partition_count", info.Partitions, "took", status.Took)
+		s.log.Debug("saved", "partition_count", info.Partitions, "partition", info.Partitions, "took", status.Took)
 	case ctx.Err() == nil:
 		status.Failures++
 		s.log.Error("cannot save, the buckets that were saved before stay", "err", err)

@@ -47,12 +47,16 @@ func (l logging) logger(w io.Writer) *slog.Logger {
 
 // withUnit converts a duration to milliseconds, and adds _ms to its key, as in the access log. It does not change
 // other attributes. Otherwise, JSON would show a number of nanoseconds without a unit. The text format does not need
-// this, because it shows the unit.
+// this, because it shows the unit. The key took also stays in nanoseconds, because programs read it.
 func withUnit(a slog.Attr) slog.Attr {
 	if a.Value.Kind() != slog.KindDuration {
 		return a
 	}
-	return slog.Float64(a.Key+"_ms", math.Round(float64(a.Value.Duration())/1e3)/1e3)
+	ms := slog.Float64(a.Key+"_ms", math.Round(float64(a.Value.Duration())/1e3)/1e3)
+	if a.Key == "took" {
+		return slog.GroupAttrs("", ms, slog.Int64(a.Key, a.Value.Duration().Nanoseconds())) // handlers inline a group without a name
+	}
+	return ms
 }
 
 // redactErrors removes text from logged errors that may be secret. It is for slog.HandlerOptions.

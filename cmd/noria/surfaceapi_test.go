@@ -47,32 +47,50 @@ func TestAPIStays(t *testing.T) {
 	onlyGrows(t, "api", a.lines)
 }
 
-// loadPackages returns all packages of module that programs can import, with type information.
-func loadPackages(t *testing.T, module string) map[string]*types.Package {
+// A listedPackage is a package as go list describes it.
+type listedPackage struct {
+	ImportPath, Export, Name, Dir string
+	GoFiles                       []string
+}
+
+// listPackages returns the packages of module's libraries, those that match the further patterns, and all that they
+// import from module. The importer has their types and those of their dependencies.
+func listPackages(t *testing.T, module string, patterns ...string) (own []listedPackage, compiled types.Importer) {
 	t.Helper()
-	list := exec.Command("go", "list", "-export", "-deps", "-json=ImportPath,Export,Name", "./bucket/...", "./cluster/...", "./ring/...", "./transport/...")
+	patterns = append(patterns, "./bucket/...", "./cluster/...", "./ring/...", "./transport/...")
+	list := exec.Command("go", append([]string{"list", "-export", "-deps", "-json=ImportPath,Export,Name,Dir,GoFiles"}, patterns...)...)
 	list.Dir, list.Stderr = "../..", os.Stderr
 	out, err := list.Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	exports, own := map[string]string{}, []string{}
+	exports := map[string]string{}
 	for decoder := json.NewDecoder(bytes.NewReader(out)); ; {
-		var p struct{ ImportPath, Export, Name string }
+		var p listedPackage
 		if err := decoder.Decode(&p); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
 			t.Fatal(err)
 		}
 		exports[p.ImportPath] = p.Export
-		if strings.HasPrefix(p.ImportPath, module+"/") && p.Name != "main" {
-			own = append(own, p.ImportPath)
+		if strings.HasPrefix(p.ImportPath, module+"/") {
+			own = append(own, p)
 		}
 	}
-	compiled := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
+	return own, importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
+}
+
+// loadPackages returns all packages of module that programs can import, with type information.
+func loadPackages(t *testing.T, module string) map[string]*types.Package {
+	t.Helper()
+	own, compiled := listPackages(t, module)
 	packages := map[string]*types.Package{}
-	for _, path := range own {
-		if packages[path], err = compiled.Import(path); err != nil {
+	for _, p := range own {
+		if p.Name == "main" {
+			continue
+		}
+		var err error
+		if packages[p.ImportPath], err = compiled.Import(p.ImportPath); err != nil {
 			t.Fatal(err)
 		}
 	}
