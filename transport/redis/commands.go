@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -9,13 +8,14 @@ import (
 
 // A command is a command that clients can send.
 type command struct {
-	name   string
-	usage  string
-	least  int  // minimum number of words, including the name
-	most   int  // maximum number of words; 0 for any number
-	keys   keys // where its keys are
-	open   bool // clients may send it before they are authenticated
-	atOnce bool // whether it runs after MULTI too, instead of being queued
+	name     string
+	usage    string
+	least    int  // minimum number of words, including the name
+	most     int  // maximum number of words; 0 for any number
+	keys     keys // where its keys are
+	open     bool // clients may send it before they are authenticated
+	atOnce   bool // whether it runs after MULTI too, instead of being queued
+	isNeeded bool // after an error of this command, a request of the client is not judged
 
 	// A command about one bucket sets two functions: ask parses the command, and reply appends the answer. Any other
 	// command sets the function run.
@@ -45,7 +45,11 @@ func (k *command) arity() int64 {
 // newCommands returns all commands by name, in lower case.
 func newCommands() map[string]*command {
 	all := map[string]*command{}
-	for _, k := range slices.Concat(sessionCommands(), limitCommands(), scriptCommands(), queueCommands()) {
+	for _, k := range slices.Concat(sessionCommands(), queueCommands()) {
+		all[k.name] = &k
+	}
+	for _, k := range slices.Concat(limitCommands(), scriptCommands()) {
+		k.isNeeded = true
 		all[k.name] = &k
 	}
 	return all
@@ -104,18 +108,6 @@ func lowerOf(b byte) byte {
 	}
 	return b
 }
-
-// replyUnknown answers an unknown command with an error.
-func (c *conn) replyUnknown(words [][]byte) {
-	if !c.admitted {
-		c.writer.problem("NOAUTH", "Authentication required.")
-		return
-	}
-	c.writer.problem("ERR", fmt.Sprintf("unknown command '%s': this is Noria, which limits and is no database; COMMAND LIST has what it answers", nameForError(words)))
-}
-
-// nameForError returns the name of an unknown command, which may have any length.
-func nameForError(words [][]byte) string { return string(words[0][:min(len(words[0]), longestName)]) }
 
 // onCommand answers COMMAND and its subcommands, which clients send when they connect.
 func onCommand(c *conn, words [][]byte) error {

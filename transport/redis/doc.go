@@ -15,7 +15,9 @@
 //	NORIA.PEEK key limit
 //	NORIA.RESET key
 //
-// It is not a database: GET, SET and other scripts are refused with an error that explains this.
+// It is not a database: GET, SET and other scripts are refused with an error that explains this. Many clients admit a request
+// after an error. So the scripts and CL.THROTTLE accept any key and any limit, and a limiter of package metrics counts each
+// error that leaves a request unjudged.
 //
 // # Pipelines
 //

@@ -37,7 +37,7 @@ func (c *conn) decide(qs []call) {
 // areSingle reports whether each of qs is a single check.
 func areSingle(qs []call) bool {
 	for i := range qs {
-		if qs[i].ask.method != take {
+		if qs[i].ask.decide != nil {
 			return false
 		}
 	}
@@ -56,6 +56,7 @@ func (c *conn) decideEach(qs []call) {
 		case err != nil:
 			a.Err = err
 		default:
+			a.isAsked = true
 			a.hideExcess()
 			c.checks = append(c.checks, &a.SingleCheck)
 		}

@@ -2,17 +2,12 @@ package redis
 
 import (
 	"bytes"
-	"context"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/api"
-	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // limitCommands returns the commands about limits.
@@ -36,115 +31,6 @@ func limitCommands() []command {
 		{name: "del", usage: "DEL key [key ...]", least: 2, keys: keys{1, -1, 1}, run: onDelete},
 		{name: "unlink", usage: "UNLINK key [key ...]", least: 2, keys: keys{1, -1, 1}, run: onDelete},
 	}
-}
-
-// longestPeriod is the longest period of a limit in seconds, a hundred years.
-const longestPeriod = 100 * 365 * 24 * 3600
-
-// readThrottle reads the command of redis-cell. Its max_burst does not include the first request. A negative quantity
-// gives tokens back.
-func readThrottle(_ *conn, q *call) error {
-	var numbers [4]int64
-	numbers[3] = 1
-	for i, w := range q.words[2:] {
-		n, err := parseNumber(w)
-		if err != nil {
-			return err
-		}
-		numbers[i] = n
-	}
-	burst, count, period, quantity := numbers[0], numbers[1], numbers[2], numbers[3]
-	switch {
-	case burst < 0 || burst >= bucket.MaxCost:
-		return refusal{"ERR", fmt.Sprintf("max_burst is %d, want 0 to %d", burst, int64(bucket.MaxCost-1))}
-	case count < 1 || period < 1 || period > longestPeriod:
-		return refusal{"ERR", fmt.Sprintf("%d in %d seconds is no rate, want a count from 1 on and a period of 1 to %d seconds", count, period, longestPeriod)}
-	}
-	return q.ask.setRequest(q.words[1], bucket.Limit{Tokens: count, Per: time.Duration(period) * time.Second, Burst: burst + 1}, quantity)
-}
-
-// setRequest sets the request of a, which asks for cost tokens of key. A negative cost gives tokens back.
-func (a *ask) setRequest(key []byte, l bucket.Limit, cost int64) error {
-	if !utf8.Valid(key) {
-		return fmt.Errorf("%w: it is not valid UTF-8; encode other bytes, in base64 for example", bucket.ErrKey)
-	}
-	a.Request.Key, a.Request.Limit, a.Request.Cost = a.keys.of(key), l, cost
-	if cost < 0 {
-		a.method, a.Request.Cost = giveBack, -max(cost, -bucket.MaxCost)
-	}
-	return nil
-}
-
-// A keyText converts keys to strings, and packs several into one allocation. Code that keeps a key beyond the end of
-// its request must copy it, as everywhere else. A nil keyText allocates each string separately.
-type keyText struct{ text strings.Builder }
-
-const (
-	// keyPiece is the size of a piece of memory for several keys. A key of more than longKey bytes gets memory of its
-	// own.
-	keyPiece = 256
-	longKey  = 64
-)
-
-// of returns key as a string.
-func (k *keyText) of(key []byte) string {
-	if k == nil || len(key) > longKey {
-		return string(key)
-	}
-	if k.text.Cap()-k.text.Len() < len(key) {
-		k.text.Reset()
-		k.text.Grow(keyPiece)
-	}
-	was := k.text.Len()
-	k.text.Write(key)
-	return k.text.String()[was:]
-}
-
-// replyThrottle appends the answer of redis-cell: whether the request is denied, the burst, the remaining tokens, the
-// seconds until a retry may succeed, and the seconds until the bucket is full.
-func replyThrottle(w *writer, q *call) {
-	d := &q.ask.Decision
-	out := append(w.out, "*5\r\n:0\r\n"...)
-	retry := int64(-1)
-	if !d.Allowed {
-		out[len(out)-len("0\r\n")] = '1'
-		retry = cellSeconds(d.RetryAfter)
-	}
-	for _, n := range [...]int64{q.ask.Request.Limit.Burst, degraded.Remaining(&q.ask.Request, d), retry, cellSeconds(d.ResetAfter)} {
-		out = appendHead(out, ':', n)
-	}
-	w.out = out
-}
-
-// cellSeconds returns d in seconds with the rounding of redis-cell: up, except for fractions of a millisecond. It is
-// -1 for bucket.Never.
-func cellSeconds(d time.Duration) int64 {
-	if d == bucket.Never {
-		return -1
-	}
-	return (d.Milliseconds() + 999) / 1000
-}
-
-// parseNumber reads a whole number.
-func parseNumber(w []byte) (int64, error) {
-	if len(w) > 0 && len(w) < 10 { // avoids the allocation of a string in the common case
-		n := int64(0)
-		for _, b := range w {
-			if b < '0' || b > '9' {
-				n = -1
-				break
-			}
-			n = 10*n + int64(b-'0')
-		}
-		if n >= 0 {
-			return n, nil
-		}
-	}
-	n, err := strconv.ParseInt(string(w), 10, 64)
-	if err != nil {
-		return 0, refusal{"ERR", fmt.Sprintf("%.40q is no whole number of 64 bits", w)}
-	}
-	return n, nil
 }
 
 // maxLimits is the number of parsed limits that a connection keeps.
@@ -175,9 +61,7 @@ func readCheck(c *conn, q *call) error {
 	if err != nil {
 		return err
 	}
-	if err := q.ask.setRequest(q.words[1], l, 1); err != nil {
-		return err
-	}
+	q.ask.setRequest(q.words[1], l, 1)
 	rest := q.words[3:]
 	if len(rest)%2 != 0 {
 		return refusal{"ERR", fmt.Sprintf("%.40q has no value behind it; want %s", rest[len(rest)-1], q.command.usage)}
@@ -226,7 +110,7 @@ func refuseSlot(r *bucket.Request) error {
 // readCost reads the cost of r, which must not be negative.
 func readCost(r *bucket.Request, w []byte) (err error) {
 	if r.Cost, err = parseNumber(w); err == nil && r.Cost < 0 {
-		err = fmt.Errorf("%w: it is %d; want 0, which takes nothing, to %d", bucket.ErrCost, r.Cost, int64(bucket.MaxCost))
+		err = fmt.Errorf("%w: it is %d; want 0, which takes nothing, to %d", bucket.ErrCost, r.Cost, int64(bucket.MaxQuota))
 	}
 	return err
 }
@@ -245,7 +129,8 @@ func readPeek(c *conn, q *call) error {
 	if err != nil {
 		return err
 	}
-	return q.ask.setRequest(q.words[1], l, 0)
+	q.ask.setRequest(q.words[1], l, 0)
+	return nil
 }
 
 // How long a reservation without TTL is kept.
@@ -329,116 +214,9 @@ func writeDecision(w *writer, d *bucket.Decision) {
 	w.text(d.Source.String())
 }
 
-// checkAllUsage is the usage of NORIA.CHECKALL. Its options apply to all checks.
-const checkAllUsage = "NORIA.CHECKALL number key limit cost [key limit cost ...] [ID id] [DURABILITY rule] [ONLOST rule] [COLDSTART rule]"
-
-// onCheckAll answers NORIA.CHECKALL, whose checks are charged all or not at all.
-func onCheckAll(c *conn, words [][]byte) error {
-	asks, err := c.readCheckAll(words[1:])
-	if err != nil {
-		return err
-	}
-	if err := c.passGate(); err != nil {
-		return err
-	}
-	if err := takeAll(c.client, c.server.limiter, asks); err != nil {
-		return err
-	}
-	c.writer.array(len(asks))
-	for i := range asks {
-		replyCheck(&c.writer, &call{ask: asks[i]})
-	}
-	return nil
-}
-
-// readCheckAll reads the words of NORIA.CHECKALL after its name.
-func (c *conn) readCheckAll(words [][]byte) ([]ask, error) {
-	number, err := parseNumber(words[0])
-	if err != nil {
-		return nil, err
-	}
-	if number < 1 || number > api.MaxChecks {
-		return nil, fmt.Errorf("%w: %d checks; want 1 to %d", transport.ErrRequest, number, api.MaxChecks)
-	}
-	rest := words[1:]
-	if options := int64(len(rest)) - 3*number; options < 0 || options%2 != 0 {
-		return nil, fmt.Errorf("%w: %d words follow the number %d; want a key, a limit and a cost for each check, and options with a value each", transport.ErrRequest, len(rest), number)
-	}
-	var common bucket.Request
-	for options := rest[3*number:]; len(options) > 0; options = options[2:] {
-		if err := setOption(&common, options[0], options[1], checkAllUsage); err != nil {
-			return nil, err
-		}
-	}
-	asks := make([]ask, number)
-	for i := range asks {
-		asks[i].Request = common
-		if err := c.readOneOfAll(&asks[i], rest[3*i:]); err != nil {
-			return nil, fmt.Errorf("check %d: %w", i+1, err)
-		}
-	}
-	if common.ID != "" {
-		numberRepeats(asks)
-	}
-	return asks, nil
-}
-
-// numberRepeats gives each further ask of a key an ID of its own. With the same key and ID, it would count as a repetition of the
-// first ask, and take nothing.
-func numberRepeats(asks []ask) {
-	seen := make(map[string]int, len(asks))
-	for i := range asks {
-		r := &asks[i].Request
-		if seen[r.Key]++; seen[r.Key] > 1 {
-			r.ID = fmt.Sprintf("%s\x1f%d", r.ID, seen[r.Key])
-		}
-	}
-}
-
-// readOneOfAll reads one check of NORIA.CHECKALL: a key, a limit and a cost.
-func (c *conn) readOneOfAll(a *ask, words [][]byte) error {
-	l, err := c.parseLimit(words[1])
-	if err != nil {
-		return err
-	}
-	if err := a.setRequest(words[0], l, 0); err != nil {
-		return err
-	}
-	if err := readCost(&a.Request, words[2]); err != nil {
-		return err
-	}
-	return refuseSlot(&a.Request)
-}
-
-// takeAll takes the costs of all asks or none. If a cost exceeds its limit's burst, that ask is denied permanently, as
-// with NORIA.CHECK. The decisions on the other asks then show the levels of their buckets.
-func takeAll(ctx context.Context, l Limiter, asks []ask) error {
-	isDenied := false
-	for i := range asks {
-		asks[i].hideExcess()
-		isDenied = isDenied || asks[i].excess > 0
-	}
-	requests := make([]bucket.Request, len(asks))
-	for i := range asks {
-		requests[i] = asks[i].Request
-		if isDenied {
-			requests[i].Cost = 0
-		}
-	}
-	ds, err := l.CheckAll(ctx, requests)
-	if err != nil {
-		return err
-	}
-	for i := range asks {
-		asks[i].Decision = ds[i]
-		asks[i].denyExcess()
-	}
-	return nil
-}
-
 // onSettle answers NORIA.SETTLE. It also answers NORIA.CANCEL and NORIA.RELEASE, which settle at a cost of 0.
 func onSettle(c *conn, words [][]byte) error {
-	s := bucket.Settlement{Key: string(words[1]), ID: string(words[2])}
+	s := bucket.Settlement{Key: c.keys.bucketOf(words[1]), ID: string(words[2])}
 	if len(words) == 4 {
 		var err error
 		if s.Cost, err = parseNumber(words[3]); err != nil {
@@ -450,7 +228,7 @@ func onSettle(c *conn, words [][]byte) error {
 	}
 	settled, err := c.server.limiter.Settle(c.client, s)
 	if err != nil {
-		return err
+		return countedError{err}
 	}
 	w := &c.writer
 	w.object(3)
@@ -475,7 +253,7 @@ func onDelete(c *conn, words [][]byte) error {
 // resetKeys makes the buckets of keys full.
 func resetKeys(c *conn, keys [][]byte) error {
 	for _, key := range keys {
-		if err := c.server.limiter.Reset(c.client, string(key)); err != nil {
+		if err := c.server.limiter.Reset(c.client, c.keys.bucketOf(key)); err != nil {
 			return err
 		}
 	}

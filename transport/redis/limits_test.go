@@ -69,7 +69,6 @@ func TestCommands(t *testing.T) {
 			{"NORIA.CHECK ann 10/s ONLOST never", "-ERR ONLOST is \"never\"; want allow, deny or share"},
 			{"NORIA.CHECK ann 10/s PRICE 3", "-ERR \"PRICE\" is no option"},
 			{"NORIA.ACQUIRE ann 10/s id", "-ERR bad reservation"},
-			{"NORIA.CHECK \xff 10/s", "-ERR bad key"},
 		} {
 			if got, is := c.do(wrong[0]).(string); !is || !strings.HasPrefix(got, wrong[1]) {
 				t.Errorf("%s is answered %v, want %s", wrong[0], got, wrong[1])

@@ -1,6 +1,11 @@
 package redis
 
-import "bytes"
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/noriahq/noria/transport"
+)
 
 // A queue has the commands that a client sends between MULTI and EXEC. Many clients wrap pipelines in MULTI and EXEC. EXEC runs the
 // commands one after the other, as a pipeline: other clients may take tokens in between.
@@ -32,31 +37,33 @@ func beginQueue(c *conn, _ [][]byte) error {
 // wordBytes is the memory that a word needs besides its text.
 const wordBytes = 24
 
-// add queues a command, whose words are valid until the next read only.
-func (q *queue) add(w *writer, words [][]byte) {
+// enqueue queues a command, whose words are valid until the next read only.
+func (c *conn) enqueue(words [][]byte) {
+	q := c.queue
 	for _, word := range words {
 		q.bytes += wordBytes + len(word)
 	}
 	switch {
 	case len(q.calls) == maxBatch || q.bytes > maxCommand:
-		q.abort(w, "too many commands after MULTI; send a pipeline without it")
+		c.abortQueue("too many commands after MULTI; send a pipeline without it")
 	case !q.claim.resize(q.bytes):
-		q.abort(w, errCrowded.Error())
+		c.abortQueue(errCrowded.Error())
 	default:
 		copied := make([][]byte, len(words))
 		for i, word := range words {
 			copied[i] = bytes.Clone(word)
 		}
 		q.calls = append(q.calls, call{words: copied})
-		w.simple("QUEUED")
+		c.writer.simple("QUEUED")
 	}
 }
 
-// abort drops the queued commands, makes EXEC refuse all, and appends the reason as an error.
-func (q *queue) abort(w *writer, reason string) {
-	q.calls, q.isAborted = nil, true
-	q.claim.resize(0)
-	w.problem("ERR", reason)
+// abortQueue drops the queued commands, makes EXEC refuse all, and appends the reason as an error.
+func (c *conn) abortQueue(reason string) {
+	c.queue.calls, c.queue.isAborted = nil, true
+	c.queue.claim.resize(0)
+	c.server.unjudged.CountUnjudged("large-transaction", fmt.Errorf("%w: %s", transport.ErrTooLarge, reason))
+	c.writer.problem("ERR", reason)
 }
 
 // dropQueue ends the queue of c, and reports whether there was one.

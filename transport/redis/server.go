@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/internal/unjudged"
 	"github.com/noriahq/noria/transport/shed"
 )
 
@@ -67,7 +68,8 @@ type Server struct {
 	Config
 	limiter  Limiter
 	together togetherLimiter // the limiter as a togetherLimiter, or nil if it does not implement that interface
-	self     string          // the node's ID
+	unjudged unjudged.Counter
+	self     string // the node's ID
 	commands map[string]*command
 	scripts  map[string]*script
 	ids      atomic.Int64
@@ -93,6 +95,7 @@ func New(l Limiter, c Config) *Server {
 		serving: map[net.Listener]struct{}{}, conns: map[*conn]struct{}{}, workers: workers{lanes: make(chan lane)},
 	}
 	s.together, _ = l.(togetherLimiter)
+	s.unjudged = unjudged.CounterOf(l)
 	s.stopWork = sync.OnceFunc(s.workers.stop)
 	return s
 }

@@ -3,6 +3,7 @@ package redis
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"os"
 	"runtime"
 	"strconv"
@@ -22,7 +23,7 @@ func sessionCommands() []command {
 		{name: "hello", usage: "HELLO [2 or 3] [AUTH name token] [SETNAME name]", least: 1, open: true, run: onHello},
 		{name: "quit", usage: "QUIT", least: 1, open: true, atOnce: true, run: func(c *conn, _ [][]byte) error { c.quit = true; return replyOK(c) }},
 		{name: "reset", usage: "RESET", least: 1, most: 1, open: true, atOnce: true, run: onReset},
-		{name: "select", usage: "SELECT 0", least: 2, most: 2, run: onSelect},
+		{name: "select", usage: "SELECT database", least: 2, most: 2, isNeeded: true, run: onSelect},
 		{name: "client", usage: "CLIENT ID, GETNAME, SETNAME name, SETINFO field value, INFO", least: 2, run: onClient},
 		{name: "command", usage: "COMMAND [COUNT, DOCS, INFO or LIST]", least: 1, run: onCommand},
 		{name: "info", usage: "INFO [section ...]", least: 1, run: onInfo},
@@ -32,36 +33,16 @@ func sessionCommands() []command {
 
 func replyOK(c *conn) error { c.writer.simple("OK"); return nil }
 
+// onPing answers PING, with which load balancers ask whether they may send clients to this node.
 func onPing(c *conn, words [][]byte) error {
+	if !c.server.limiter.Status().Ready {
+		return refusal{"LOADING", "the node is not ready: it has not joined yet, or is stopping"}
+	}
 	if len(words) == 2 {
 		c.writer.text(string(words[1]))
 		return nil
 	}
 	c.writer.simple("PONG")
-	return nil
-}
-
-func onAuth(c *conn, words [][]byte) error {
-	name := ""
-	if len(words) == 3 {
-		name = string(words[1])
-	}
-	if err := c.admit(name, string(words[len(words)-1])); err != nil {
-		return err
-	}
-	return replyOK(c)
-}
-
-// admit authenticates the client by token. name has to be "", "default", or the token's name.
-func (c *conn) admit(name, token string) error {
-	if c.server.Tokens == nil && c.server.Admin == nil {
-		return refusal{"ERR", "Client sent AUTH, but no password is set: this port wants no token"}
-	}
-	owner, known := c.server.nameOf(token)
-	if !known || name != "" && name != "default" && name != owner {
-		return refusal{"WRONGPASS", "invalid username-password pair or user is disabled: the password is a token of the node, the user its name or default"}
-	}
-	c.token, c.admitted, c.checked = token, true, time.Now()
 	return nil
 }
 
@@ -142,7 +123,7 @@ func (c *conn) describeServer() {
 }
 
 func onReset(c *conn, _ [][]byte) error {
-	c.writer.three, c.name = false, ""
+	c.writer.three, c.name, c.keys.database = false, "", 0
 	c.dropQueue()
 	if c.token != "" {
 		c.token, c.admitted = "", false
@@ -152,9 +133,11 @@ func onReset(c *conn, _ [][]byte) error {
 }
 
 func onSelect(c *conn, words [][]byte) error {
-	if string(words[1]) != "0" {
-		return refusal{"ERR", "DB index is out of range: there is only database 0"}
+	n, err := strconv.ParseUint(string(words[1]), 10, 31)
+	if err != nil {
+		return refusal{"ERR", fmt.Sprintf("DB index is out of range: want 0 to %d", math.MaxInt32)}
 	}
+	c.keys.database = n
 	return replyOK(c)
 }
 
@@ -187,7 +170,7 @@ func onClient(c *conn, words [][]byte) error {
 	case part == "setinfo" && len(words) == 4, part == "no-evict" && len(words) == 3, part == "no-touch" && len(words) == 3:
 		return replyOK(c)
 	case part == "info" && len(words) == 2:
-		c.writer.text(fmt.Sprintf("id=%d addr=%v laddr=%v name=%s db=0 resp=%d\n", c.id, c.net.RemoteAddr(), c.net.LocalAddr(), c.name, map[bool]int{false: 2, true: 3}[c.writer.three]))
+		c.writer.text(fmt.Sprintf("id=%d addr=%v laddr=%v name=%s db=%d resp=%d\n", c.id, c.net.RemoteAddr(), c.net.LocalAddr(), c.name, c.keys.database, map[bool]int{false: 2, true: 3}[c.writer.three]))
 	default:
 		return refusal{"ERR", "unknown subcommand or wrong number of arguments for 'client|" + part[:min(len(part), longestName)] + "'"}
 	}
@@ -197,9 +180,13 @@ func onClient(c *conn, words [][]byte) error {
 // onInfo answers INFO with the lines that clients need before they start.
 func onInfo(c *conn, _ [][]byte) error {
 	status := c.server.limiter.Status()
+	loading := "loading:1"
+	if status.Ready {
+		loading = "loading:0"
+	}
 	lines := []string{
 		"# Server", "redis_version:" + redisVersion, "redis_mode:standalone", "server_name:noria", "os:" + runtime.GOOS, "process_id:" + strconv.Itoa(os.Getpid()),
-		"", "# Persistence", "loading:0",
+		"", "# Persistence", loading,
 		"", "# Replication", "role:master", "connected_slaves:0",
 		"", "# Cluster", "cluster_enabled:0",
 		"", "# Noria", "node:" + c.server.self, "members:" + strconv.Itoa(len(status.Members)),

@@ -3,6 +3,7 @@ package redis_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -13,9 +14,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/peer"
 	"github.com/noriahq/noria/transport/redis"
 )
 
@@ -31,7 +34,8 @@ func TestSession(t *testing.T) {
 			{"ping hello", "hello"},
 			{"ECHO hello", "hello"},
 			{"SELECT 0", "OK"},
-			{"SELECT 1", "-ERR DB index is out of range: there is only database 0"},
+			{"SELECT 1", "OK"},
+			{"SELECT -1", "-ERR DB index is out of range: want 0 to 2147483647"},
 			{"CLIENT GETNAME", nil},
 			{"CLIENT SETNAME shop", "OK"},
 			{"CLIENT GETNAME", "shop"},
@@ -39,12 +43,13 @@ func TestSession(t *testing.T) {
 			{"CLIENT SETINFO LIB-NAME mine", "OK"},
 			{"COMMAND COUNT", int64(31)},
 			{"COMMAND INFO cl.throttle nothing", []any{[]any{"cl.throttle", int64(-5), []any{"fast"}, int64(1), int64(1), int64(1)}, nil}},
-			{"GET a", "-ERR unknown command 'GET': this is Noria, which limits and is no database; COMMAND LIST has what it answers"},
+			{"GET a", "-UNSUPPORTED unknown command 'GET': this is Noria, which limits and is no database; COMMAND LIST has what it answers"},
 			{"CL.THROTTLE a", "-ERR wrong number of arguments for 'cl.throttle' command; want CL.THROTTLE key max_burst count period [quantity]"},
 			{"CL.THROTTLE a 1 x 1", `-ERR "x" is no whole number of 64 bits`},
-			{"AUTH secret", "-ERR Client sent AUTH, but no password is set: this port wants no token"},
+			{"AUTH secret", "OK"},
+			{"AUTH ann secret", "OK"},
 			{"HELLO 4", "-NOPROTO unsupported protocol version"},
-			{"HELLO 3", []any{"server", "redis", "version", "7.4.0", "proto", int64(3), "id", int64(1), "mode", "standalone", "role", "master", "modules", []any{}}},
+			{"HELLO 3 AUTH ann secret", []any{"server", "redis", "version", "7.4.0", "proto", int64(3), "id", int64(1), "mode", "standalone", "role", "master", "modules", []any{}}},
 			{"NORIA.RELEASE a b", []any{"known", false, "reserved", int64(0), "charged", int64(0)}},
 			{"CLIENT GETNAME", "shop"},
 			{"RESET", "RESET"},
@@ -57,6 +62,69 @@ func TestSession(t *testing.T) {
 		}
 		if got := c.read(); !errors.Is(got.(error), io.EOF) {
 			t.Errorf("after QUIT comes %v", got)
+		}
+	})
+}
+
+// A stopping node reports that it is not ready, and still decides.
+type stopping struct{ redis.Limiter }
+
+func (s stopping) Status() cluster.Status {
+	status := s.Limiter.Status()
+	status.Ready = false
+	return status
+}
+
+// Load balancers and clients can see whether a node is ready. A node that is stopping still answers checks.
+func TestLoading(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ready := clustertest.Start(t, "a").Node("a")
+		for name, tt := range map[string]struct {
+			node              redis.Limiter
+			ping, info, check string
+		}{
+			"ready":      {ready, "PONG", "loading:0", "[0 "},
+			"stopping":   {stopping{ready}, "-LOADING ", "loading:1", "[0 "},
+			"not joined": {unstarted(t), "-LOADING ", "loading:1", "-LOADING "},
+		} {
+			c := serve(t, tt.node, redis.Config{})()
+			for line, want := range map[string]string{"PING": tt.ping, "INFO": tt.info, "CL.THROTTLE k 9 1 1": tt.check, "SELECT 2": "OK", "HELLO 2": "[server"} {
+				if got := fmt.Sprint(c.do(line)); !strings.Contains(got, want) {
+					t.Errorf("%s: %s is answered %q, want %q", name, line, got, want)
+				}
+			}
+		}
+	})
+}
+
+// unstarted returns a node that has not joined.
+func unstarted(t *testing.T) *cluster.Node {
+	t.Helper()
+	peers, err := peer.New(peer.Config{Listen: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, err := cluster.New(cluster.Config{Name: "late", Transport: peers, Gossip: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+// No line of an HTTP request's body runs as a command.
+func TestHTTPEndsTheConnection(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		connect := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})
+		connect().do("CL.THROTTLE k 0 1 3600")
+		for _, head := range []string{"POST / HTTP/1.1", "post", "GET /?x HTTP/1.0", "OPTIONS * HTTP/1.1", "PRI * HTTP/2.0", "host: localhost", "POST / HTTP/1.1\r\nX: \"open"} {
+			c := connect()
+			c.write(head + "\r\n\r\nDEL k\r\n")
+			if got, _ := c.read().(error); !errors.Is(got, io.EOF) {
+				t.Errorf("%q is answered, want the end of the connection", head)
+			}
+			if got := connect().do("CL.THROTTLE k 0 1 3600").([]any); got[0] != int64(1) {
+				t.Errorf("after %q the bucket is full again", head)
+			}
 		}
 	})
 }
@@ -169,7 +237,13 @@ func TestGreet(t *testing.T) {
 		if got := connect().do("PING"); got != "PONG" {
 			t.Errorf("with a certificate PING is answered %v", got)
 		}
+		if got := connect().do("AUTH leftover"); got != "OK" {
+			t.Errorf("with a certificate any password is answered %v", got)
+		}
 		shown = false
+		if got := connect().do("AUTH leftover"); got == "OK" {
+			t.Error("without a certificate any password is accepted")
+		}
 		if got := connect().do("PING"); got == "PONG" {
 			t.Error("without a certificate and a token PING is answered")
 		}

@@ -1,0 +1,141 @@
+package redis
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport"
+)
+
+// A refusal is an error in the form of Redis: a code and a text.
+type refusal struct{ code, text string }
+
+func (r refusal) Error() string { return r.code + " " + r.text }
+
+// codeUnsupported is the code for unknown commands and scripts. For the code ERR, phpredis returns false instead of throwing
+// an exception, and limiters read that as a count of 0.
+const codeUnsupported = "UNSUPPORTED"
+
+// errNoMajority replaces a degraded denial that the answer cannot express.
+var errNoMajority = refusal{"TRYAGAIN", "the node has no majority, and may not admit the request on its own"}
+
+// A countedError is an error of a decision or a settlement, which the limiter has counted already.
+type countedError struct{ error }
+
+func (e countedError) Unwrap() error { return e.error }
+
+// replyError appends err as the answer to q, and counts it if it leaves a request unjudged.
+func (c *conn) replyError(q *call, err error) {
+	if kind, cause := unjudgedBy(q, err); cause != nil {
+		c.server.unjudged.CountUnjudged(kind, cause)
+	}
+	if r, ok := errors.AsType[refusal](err); ok {
+		c.writer.problem(r.code, r.text)
+		return
+	}
+	told := transport.FailureOf(err)
+	code := "ERR"
+	switch {
+	case told.Code == codes.Internal && c.client.Err() == nil:
+		c.server.Log.Error("command not answered", "err", err)
+	case errors.Is(err, cluster.ErrNotReady):
+		code = "LOADING"
+	case told.RetryAfter > 0:
+		code = "TRYAGAIN" // clients repeat a command after this code
+	}
+	c.writer.problem(code, told.Detail)
+}
+
+// unjudgedBy returns the kind and the cause under which err, the answer to q, is counted and logged. The cause is nil if
+// err must not be counted. It quotes no argument, because any argument may be a key or a secret.
+func unjudgedBy(q *call, err error) (kind string, cause error) {
+	_, isCounted := errors.AsType[countedError](err)
+	r, isRefusal := errors.AsType[refusal](err)
+	switch {
+	case r == errWrongPass, r == errNoAuth && q.command.isNeeded:
+		return "unauthenticated", fmt.Errorf("%w: a client sent %s without a valid token as its password", transport.ErrUnauthenticated, strings.ToUpper(q.command.name))
+	case isCounted, r == errNoScript, !q.command.isNeeded:
+		return "", nil
+	case r == errNoMajority:
+		return "undecided", fmt.Errorf("%w: %s", transport.ErrUndecided, r.text)
+	case r.code == codeUnsupported:
+		return "unknown-script", fmt.Errorf("%w: %s; docs/redis.md has the libraries that work", transport.ErrUnsupported, r.text)
+	}
+	if told := transport.FailureOf(err); !isRefusal && told.Code != codes.InvalidArgument {
+		return told.Type[strings.LastIndexByte(told.Type, ':')+1:], err
+	}
+	if q.script != nil {
+		return "bad-script-arguments", fmt.Errorf("%w: wrong arguments for the script of %s; the client's error has the details", transport.ErrRequest, q.script.library)
+	}
+	return "bad-arguments", fmt.Errorf("%w: wrong arguments for %s; the client's error has the details", transport.ErrRequest, q.command.usage)
+}
+
+// replyBroken answers input that cannot be read, and ends the connection.
+func (c *conn) replyBroken(err error) {
+	if errors.Is(err, errCrowded) {
+		c.server.unjudged.CountUnjudged("large-commands", fmt.Errorf("%w: %w", transport.ErrTooLarge, err))
+	} else {
+		c.server.unjudged.CountUnjudged("bad-protocol", fmt.Errorf("%w: %w", transport.ErrRequest, err))
+	}
+	c.writer.problem("ERR", err.Error())
+	c.quit = true
+}
+
+// replyUnknown answers an unknown command with an error. A line of HTTP ends the connection instead.
+func (c *conn) replyUnknown(words [][]byte) {
+	name, count := nameForError(words), c.server.unjudged.CountUnjudged
+	code := "ERR"
+	switch {
+	case isHTTP(words):
+		count("http", fmt.Errorf("%w: a client sent HTTP to the port for Redis; send it to the port of the API", transport.ErrRequest))
+		c.quit = true
+		return
+	case isProbe(name):
+	case !c.admitted:
+		count("unauthenticated", fmt.Errorf("%w: a client sent %s without a valid token as its password", transport.ErrUnauthenticated, nameForLog(name)))
+	default:
+		count("unknown-command", fmt.Errorf("%w: a client sent %s, but Noria is no database; docs/redis.md has the libraries that work", transport.ErrUnsupported, nameForLog(name)))
+		code = codeUnsupported
+	}
+	if !c.admitted {
+		c.writer.problem(errNoAuth.code, errNoAuth.text)
+		return
+	}
+	c.writer.problem(code, fmt.Sprintf("unknown command '%s': this is Noria, which limits and is no database; COMMAND LIST has what it answers", name))
+}
+
+// isHTTP reports whether the words of an unknown command are a line of an HTTP request. Any web page can make a browser send
+// one to a port of its machine, and the lines of the body would run as commands.
+func isHTTP(words [][]byte) bool {
+	return bytes.EqualFold(words[0], []byte("POST")) || bytes.EqualFold(words[0], []byte("Host:")) ||
+		len(words) == 3 && bytes.HasPrefix(words[2], []byte("HTTP/"))
+}
+
+// isProbe reports whether name is a command that clients and monitors send to learn about a server or to prepare a
+// connection. They go on without it if the error is the one of Redis, and no limiter counts with it.
+func isProbe(name string) bool {
+	switch strings.ToLower(name) {
+	case "acl", "asking", "cluster", "config", "dbsize", "latency", "memory", "module", "psubscribe", "punsubscribe",
+		"readonly", "readwrite", "role", "sentinel", "slowlog", "subscribe", "unsubscribe", "unwatch":
+		return true
+	}
+	return false
+}
+
+// nameForError returns the name of an unknown command, which may have any length.
+func nameForError(words [][]byte) string { return string(words[0][:min(len(words[0]), longestName)]) }
+
+// nameForLog returns name if it looks like that of a command. Other text may be a secret that went to the wrong place.
+func nameForLog(name string) string {
+	const longest = len("ZREVRANGEBYSCORE")
+	name = strings.ToUpper(name)
+	if name == "" || len(name) > longest || strings.ContainsFunc(name, func(r rune) bool { return (r < 'A' || r > 'Z') && r != '.' && r != '_' }) {
+		return "an unknown command"
+	}
+	return name
+}

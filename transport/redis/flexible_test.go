@@ -1,0 +1,154 @@
+package redis_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/redis"
+)
+
+// flexibleAbout returns the command that adds points to key for a minute. limit is the rest of the arguments.
+func flexibleAbout(key string, points int64, limit string) string {
+	return strings.Replace(flexible, "rlflx:ann", key, 1) + fmt.Sprint(points, " 60 ", limit)
+}
+
+// awaitMinute waits until a window of a minute begins.
+func awaitMinute() { time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute))) }
+
+// For any limit and any pipeline of points, the script answers like a plain counter that ends with its window.
+func TestFlexibleIsACounter(t *testing.T) {
+	limits := []string{"5 60", "1 60", "0 60", "-3 60", "2.5 1.5", "1000000000 60", "5000000000 60", "1e+21 60", "undefined undefined", ""}
+	amounts := []int64{0, 1, 1, 1, 1, 2, 3, 10, -1, -2, -10, 400_000_000, 1_000_000_000, -1_000_000_000, 7_000_000_000, -7_000_000_000}
+	bubble.Test(t, func(t *testing.T) {
+		fleet := clustertest.Start(t, "a", "b", "c")
+		var clients []*client
+		for _, name := range fleet.Names() {
+			clients = append(clients, serve(t, fleet.Node(name), redis.Config{})())
+		}
+		random := rand.New(rand.NewPCG(3, 4))
+		for window := range 4 {
+			awaitMinute()
+			counts, end := make([]int64, len(limits)), time.Now().Add(time.Minute)
+			for range 15 {
+				time.Sleep(time.Duration(random.IntN(1500)) * time.Millisecond)
+				pipeline, wants := "", []int64{}
+				for range 1 + random.IntN(30) {
+					i, points := random.IntN(len(limits)), amounts[random.IntN(len(amounts)-window%2*5)]
+					counts[i] = max(counts[i]+points, 0)
+					pipeline, wants = pipeline+flexibleAbout(fmt.Sprint("user", i), points, limits[i])+"\r\n", append(wants, counts[i])
+				}
+				c, left := clients[random.IntN(len(clients))], time.Until(end).Milliseconds()
+				go c.write(pipeline)
+				for i, want := range wants {
+					answer := c.read()
+					got, _ := answer.([]any)
+					if len(got) != 2 || got[0] != want || got[1].(int64) > left || got[1].(int64) < left-100 {
+						t.Fatalf("answer %d is %v, want %d and some %d ms, to\n%s", i, answer, want, left, pipeline)
+					}
+				}
+			}
+		}
+	})
+}
+
+// Concurrent requests at all nodes get each count once, within the limit and beyond it.
+func TestFlexibleCountsEachPointOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fleet := clustertest.Start(t, "a", "b", "c")
+		awaitMinute()
+		var (
+			asking sync.WaitGroup
+			seen   sync.Map
+		)
+		for i := range 6 {
+			c := serve(t, fleet.Node(fleet.Names()[i%3]), redis.Config{})()
+			asking.Go(func() {
+				for range 20 {
+					count := c.do(flexibleAbout("ann", 1, "30 60")).([]any)[0].(int64)
+					if _, twice := seen.LoadOrStore(count, true); twice || count < 1 || count > 120 {
+						t.Errorf("the count %d comes twice, or is not from 1 to 120", count)
+					}
+				}
+			})
+		}
+		asking.Wait()
+	})
+}
+
+// A penalty survives the loss of the key's holder.
+func TestFlexiblePenaltyIsReplicated(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fleet := clustertest.Start(t, "a", "b", "c")
+		c, key := serve(t, fleet.Node("a"), redis.Config{})(), fleet.KeyAt("c", "user")
+		awaitMinute()
+		c.do(flexibleAbout(key, 1, "5 60"))
+		time.Sleep(time.Second)
+		c.do(flexibleAbout(key, 10, "5 60"))
+		time.Sleep(time.Second)
+		fleet.Kill("c")
+		time.Sleep(10 * time.Second)
+		if got := c.do(flexibleAbout(key, 1, "5 60")).([]any)[0]; got != int64(12) {
+			t.Errorf("the count is %v, want 12", got)
+		}
+	})
+}
+
+// A node without a majority admits only its share of the real limit. It admits nothing if the command has no limit.
+func TestFlexibleWithoutMajority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fleet := clustertest.Start(t, "a", "b", "c")
+		c := serve(t, fleet.Node("a"), redis.Config{})()
+		fleet.Cut("a")
+		time.Sleep(10 * time.Second)
+		awaitMinute()
+		for i, step := range []struct{ key, limit, want string }{
+			{"ann", "6 60", "[1 "}, {"ann", "6 60", "[1 "}, {"ann", "6 60", "-TRYAGAIN "}, {"bob", "", "-TRYAGAIN "}, {"eve", "0 60", "[1 "},
+		} {
+			if got := fmt.Sprint(c.do(flexibleAbout(step.key, 1, step.limit))); !strings.HasPrefix(got, step.want) {
+				t.Errorf("step %d is answered %s, want %s", i, got, step.want)
+			}
+		}
+	})
+}
+
+// A key beyond LimitKeys does not get a bucket of its own by being denied.
+func TestFlexibleKeepsKeysInTheSharedBucket(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fleet := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) { c.LimitKeys = 2 }}, "a")
+		c := serve(t, fleet.Node("a"), redis.Config{})()
+		awaitMinute()
+		admitted := 0
+		for i := range 200 {
+			if c.do(flexibleAbout(fmt.Sprint("user", i/10), 1, "3 60")).([]any)[0].(int64) <= 3 {
+				admitted++
+			}
+		}
+		if admitted != 9 {
+			t.Errorf("%d requests are admitted, want 3 for each of two keys and 3 for all others", admitted)
+		}
+	})
+}
+
+// Metrics have one decision for each request, with its real outcome.
+func TestFlexibleMetrics(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := watch(clustertest.Start(t, "a").Node("a"))
+		c := serve(t, w.limiter, redis.Config{})()
+		awaitMinute()
+		for _, points := range []int64{1, 1, 1, 1, 10} {
+			c.do(flexibleAbout("ann", points, "2 60"))
+		}
+		if diff := cmp.Diff(map[string]int{"allowed": 2, "denied": 3}, w.sums(t, "noria_decisions_total", "outcome")); diff != "" {
+			t.Errorf("decisions (-want +got):\n%s", diff)
+		}
+	})
+}

@@ -1,0 +1,69 @@
+package redis
+
+import (
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// parseNumber reads a whole number.
+func parseNumber(w []byte) (int64, error) {
+	if len(w) > 0 && len(w) < 10 { // avoids the allocation of a string in the common case
+		n := int64(0)
+		for _, b := range w {
+			if b < '0' || b > '9' {
+				n = -1
+				break
+			}
+			n = 10*n + int64(b-'0')
+		}
+		if n >= 0 {
+			return n, nil
+		}
+	}
+	n, err := strconv.ParseInt(string(w), 10, 64)
+	if err != nil {
+		return 0, refusal{"ERR", fmt.Sprintf("%.40q is no whole number of 64 bits", w)}
+	}
+	return n, nil
+}
+
+// parseNumbers reads each of words into the same index of numbers.
+func parseNumbers(numbers []int64, words ...[]byte) (err error) {
+	for i, w := range words {
+		if numbers[i], err = parseNumber(w); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+const (
+	// longestPeriod is the longest period of a limit in seconds, a hundred years.
+	longestPeriod = 100 * 365 * 24 * 3600
+
+	// exactPeriod is the longest period of whole seconds over which every rate with a burst of up to bucket.MaxBurst is exact.
+	exactPeriod = 30 * 365 * 24 * time.Hour
+)
+
+// rateOf returns the limit of a bucket that holds burst tokens and gains the given tokens in each period, which must be
+// positive. Other limiters accept any numbers, so it caps those that a limit cannot have. The result does not depend on the
+// cost of a request, so costs stay exact.
+func rateOf(tokens int64, per time.Duration, burst int64) bucket.Limit {
+	burst = min(burst, bucket.MaxQuota)
+	switch {
+	case burst < 1:
+		return bucket.Limit{Window: bucket.DenyAll}
+	case tokens < 1:
+		return bucket.Limit{Burst: burst}
+	}
+	l := bucket.Limit{Tokens: min(tokens, int64(per)), Per: per, Burst: burst}
+	if burst > bucket.MaxBurst || per > exactPeriod || per%time.Second != 0 {
+		for l.Burst > 1 && l.Validate() != nil {
+			l.Burst /= 2
+		}
+	}
+	return l
+}
