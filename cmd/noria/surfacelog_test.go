@@ -206,7 +206,7 @@ func (s *logSource) inJSON(key string, of types.Type) (all []string) {
 		return []string{key + " " + jsonType(of)}
 	}
 	var text bytes.Buffer
-	logging{format: "json"}.logger(&text).Info("", key, time.Second) //nolint:sloglint // the key is that of another call
+	logging{format: "json"}.logger(&text).Info("", key, time.Second)
 	var line map[string]any
 	if err := json.Unmarshal(text.Bytes(), &line); err != nil {
 		s.t.Fatal(err)
