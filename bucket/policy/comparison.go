@@ -57,6 +57,7 @@ func (c comparison) holdsFor(value string) bool {
 // A scope is the context of a node in a condition's tree.
 type scope struct {
 	loops   map[string][]string // variables of enclosing macros such as exists, with their values if these are literal texts
+	header  string              // the variable in loops that has the names of headers, or ""
 	negated bool                // an odd number of ! encloses the node
 }
 
@@ -76,6 +77,11 @@ func (s scope) walk(e ast.Expr, visit func(ast.Expr, scope)) {
 	case ast.ComprehensionKind:
 		loop := e.AsComprehension()
 		s.walk(loop.IterRange(), visit)
+		if s.variable(loop.IterRange()) == "header" {
+			s.header = loop.IterVar()
+		} else if s.header == loop.IterVar() {
+			s.header = ""
+		}
 		loops := map[string][]string{}
 		maps.Copy(loops, s.loops)
 		loops[loop.IterVar()], _ = s.members(loop.IterRange())
@@ -120,8 +126,14 @@ func (s scope) members(e ast.Expr) (all []string, ok bool) {
 	return all, e.Kind() == ast.ListKind || e.Kind() == ast.MapKind
 }
 
-// variable returns the name of the request's variable that e is, or "". e is a node of a checked tree.
+// headerName stands for the variable of a macro such as header.exists.
+const headerName = "a header's name"
+
+// variable returns the name of the request's variable that e is, or headerName, or "". e is a node of a checked tree.
 func (s scope) variable(e ast.Expr) string {
+	if s.header != "" && e.AsIdent() == s.header {
+		return headerName
+	}
 	if _, isLoop := s.loops[e.AsIdent()]; isLoop {
 		return ""
 	}

@@ -58,7 +58,7 @@ func unknownName(env *cel.Env, tree *ast.AST, id int64) string {
 	if e.Kind() == ast.CallKind {
 		name, known := e.AsCall().FunctionName(), functionNames(env)
 		if slices.Contains(known, name) { // a macro in another form
-			return fmt.Sprintf("%s has the wrong arguments", name)
+			return name + " has the wrong arguments"
 		}
 		return fmt.Sprintf("there is no function %s: want %s%s", strict.Clip(name), strings.Join(known, ", "), strict.DidYouMean(name, known, "%s"))
 	}

@@ -36,6 +36,9 @@ func TestDoubtConditions(t *testing.T) {
 		"want a number from 1 to 32":     {`segment[0] == "v1"`, `segment[-1] == "a"`, `33 in segment`},
 		"want the variable host":         {`header["Host"] == "a"`, `has(header.host)`, `header[":path"] == "/"`},
 		"want a header's name":           {`header["X Plan"] == "a"`, `"X-Plan: free" in header`},
+		"names in lower case":            {`header.exists(k, k.startsWith("X-"))`},
+		"ends with a blank":              {`header["X-Plan"] == "free "`},
+		`want cidr("fd00::/8")`:          {`"fd00::/8".contains(client.ip)`, `["fd00::/8"].exists(n, n.contains(client.ip))`},
 		"the server removes":             {`header["Transfer-Encoding"] == "chunked"`},
 		"want only the name":             {`query["?a"] == "b"`, `"a=b" in cookie`},
 		"did you mean pro?":              {`identity.tier == "Pro"`, `identity.tier != "pr0"`},
@@ -70,6 +73,7 @@ func TestNoDoubtConditions(t *testing.T) {
 		`path.endsWith(".php")`, `path.contains("/.git/")`, `path.contains("100%")`, `path.matches("^/v[12]/users/[^/]+/?$")`, `path.matches("^/a(/|$)")`,
 		`header["Accept"] == "*/*"`, `identity.tier != "staff"`, `!(identity.tier in ["staff"])`, `identity.tier == "anonymous"`, `identity.tier == ""`,
 		`["x"].exists(method, method == "x")`, `method == "GET" || method == "PUT"`, `path.startsWith("/a") && !path.startsWith("/a/b")`,
+		`header.exists(k, k.startsWith("x-") && header[k] == "A" && query.exists(k, k == "A"))`, `header.a.startsWith("Bearer ")`,
 		`header.a == "x" && header.b == "y"`, `mcp.method.startsWith("resources/")`, `size(path) > 5 && size(path) < 9`,
 		strings.Repeat(`(query.a == "1" || query.b == "2") && `, 20) + "true",
 	} {

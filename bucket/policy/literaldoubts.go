@@ -32,6 +32,10 @@ func (p *Policy) doubtLiterals(c *condition) (all []string) {
 		}
 		if one, ok := s.comparison(e); ok {
 			add(p.doubtComparison(one))
+		} else if call := e.AsCall(); call.FunctionName() == contains && s.variable(call.Args()[0]) == "client.ip" {
+			if texts, _ := s.literals(call.Target()); strings.Contains(strings.Join(texts, ""), "/") { // "10.0.0.0/8".contains(client.ip)
+				add(p.doubtComparison(compare("client.ip", equals, texts...)))
+			}
 		}
 	})
 	return all
@@ -81,7 +85,7 @@ func (p *Policy) doubtComparison(c comparison) string {
 		}
 		switch {
 		case why == "":
-		case c.variable == "query", c.variable == "cookie": // the text may be a secret
+		case c.variable == "header", c.variable == "query", c.variable == "cookie": // the text may be a secret
 			return fmt.Sprintf("compares %s[%q] with a text that it does not have: %s", c.variable, strict.Clip(c.entry), why)
 		default:
 			return fmt.Sprintf("compares %s with %q: %s", c.variable, strict.Shown(text), why)
@@ -136,6 +140,14 @@ func (p *Policy) whyNoMatch(c comparison, text string) string {
 			return "a segment has no slash and no semicolon"
 		}
 		return cmp.Or(whyNoStar(c.test, text), whyNoEscape(text))
+	case headerName:
+		if lower := strings.ToLower(text); lower != text {
+			return wantText("macros get the names in lower case", lower)
+		}
+	case "header":
+		if c.test == equals && strings.TrimSpace(text) != text {
+			return "a value neither begins nor ends with a blank"
+		}
 	case "query", "cookie":
 		return whyNoEscape(text)
 	case "identity.tier":
