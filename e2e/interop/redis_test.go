@@ -5,9 +5,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/noriahq/noria/e2e/harness"
 )
@@ -16,6 +18,7 @@ import (
 const redisToken = "0123456789abcdef"
 
 // Programs that use redis-cell, or a library with a script, can keep their client and use the address of a node instead.
+// The manual names exactly the versions that run here.
 func TestRedisClients(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens")
@@ -29,45 +32,72 @@ func TestRedisClients(t *testing.T) {
 	addr := asked.Addr.Redis
 	for name, client := range map[string]struct {
 		ask     func(t *testing.T) []byte
-		library []int // whether each of four requests was allowed
+		library []int             // whether each of four requests was allowed
+		name    string            // of the library whose versions the client runs
+		unusual map[string]string // the answers of each version, which are those of Redis
 	}{
 		"go": {func(t *testing.T) []byte {
 			if testing.Short() {
 				t.Skip("the client has to be built")
 			}
 			return run(t, build(t, "redis", "."), addr, redisToken)
-		}, []int{1, 1, 1, 0}},
+		}, []int{1, 1, 1, 0}, "redis_rate", map[string]string{
+			"look": "0 10 -1ns", "some": "10 0 -1ns", "aboveBurst": "0 0 16m30s", "negative": "-1 11 -1ns", "none": "0 0 1m0s",
+			"gigabytes": "900000000 4100000000 -1ns", "longKey": "1 9 -1ns",
+		}},
 		"node": {func(t *testing.T) []byte {
 			n := findNode(t)
 			return run(t, n.program, "redis.cjs", n.folder, addr, redisToken)
-		}, []int{1, 1, 1, 0}},
+		}, []int{1, 1, 1, 0}, "rate-limiter-flexible", map[string]string{
+			"penalty": "10 x11", "reward": "4 5 x6", "delete": "true 1", "waits": "true", "blocks": "1 x2 x3 x4 x0", "none": "x1 x2",
+			"gigabytes": "4000000000 5000000000 x5000000001", "fractions": "1 x2", "longKey": "5 x6",
+		}},
 		"python": {func(t *testing.T) []byte {
 			program, folder := findPython(t)
 			return run(t, program, "askredis.py", folder, addr, redisToken)
-		}, []int{1, 1, 1, 0}},
+		}, []int{1, 1, 1, 0}, "", nil},
 		"java": {func(t *testing.T) []byte {
-			return run(t, "java", "-cp", findJava(t), "AskRedis.java", addr, redisToken)
-		}, []int{1, 0, 0, 0}},
+			jars := findJava(t)
+			return run(t, "java", "-cp", filepath.Join(jars, "*"), "AskRedis.java", addr, redisToken, jars)
+		}, []int{1, 0, 0, 0}, "Spring Cloud Gateway", map[string]string{"none": "0 0", "large": "1 1 0", "longKey": "1 1 0"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			type outcome struct {
 				Throttle [][]int
 				Library  []int
+				Versions map[string]map[string]string
 			}
 			var got outcome
 			if out := client.ask(t); json.Unmarshal(out, &got) != nil {
 				t.Fatalf("printed %q", out)
 			}
-			want := outcome{[][]int{{0, 3, 2}, {0, 3, 1}, {0, 3, 0}, {1, 3, 0}}, client.library}
-			if diff := cmp.Diff(want, got); diff != "" {
+			want := outcome{[][]int{{0, 3, 2}, {0, 3, 1}, {0, 3, 0}, {1, 3, 0}}, client.library, map[string]map[string]string{}}
+			for _, version := range documentedVersions(t, client.name) {
+				want.Versions[version] = client.unusual
+			}
+			if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); diff != "" {
 				t.Errorf("the outcome differs (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-// findJava returns the class path of the clients in pom.xml. It downloads them if they are missing. It skips the test if
+// documentedVersions returns the versions in a library's row of docs/redis.md. It returns none for "".
+func documentedVersions(t *testing.T, library string) []string {
+	t.Helper()
+	if library == "" {
+		return nil
+	}
+	page, err := os.ReadFile("../../docs/redis.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	row := regexp.MustCompile(`(?m)^\| ` + library + ` \(.*`).Find(page)
+	return regexp.MustCompile(`\d+\.\d+\.\d+`).FindAllString(string(row), -1)
+}
+
+// findJava returns the folder of the jars in pom.xml. It downloads them if they are missing. It skips the test if
 // there is no Java or no Maven.
 func findJava(t *testing.T) string {
 	t.Helper()
@@ -78,7 +108,7 @@ func findJava(t *testing.T) string {
 	}
 	const list = "pom.xml"
 	folder := install(t, "jars", []string{list}, func(folder string) {
-		run(t, "mvn", "--batch-mode", "--quiet", "--file", filepath.Join(folder, list), "dependency:copy-dependencies", "-DoutputDirectory="+filepath.Join(folder, "jars"))
+		run(t, "mvn", "--batch-mode", "--quiet", "--file", filepath.Join(folder, list), "dependency:copy-dependencies", "dependency:copy", "-DoutputDirectory="+filepath.Join(folder, "jars"))
 	})
-	return filepath.Join(folder, "jars", "*")
+	return filepath.Join(folder, "jars")
 }

@@ -2,8 +2,8 @@
 //
 //	redis 127.0.0.1:6379 TOKEN
 //
-// It prints the results of four requests under a limit of three, as JSON. It is a module of its own, so that Noria does not need these
-// dependencies.
+// It prints as JSON the results of four requests under a limit of three, and for each version of redis_rate those of unusual
+// calls. It is a module of its own, so that Noria does not need these dependencies.
 package main
 
 import (
@@ -13,7 +13,9 @@ import (
 	"os"
 	"time"
 
+	redis8 "github.com/go-redis/redis/v8"
 	"github.com/go-redis/redis_rate/v10"
+	rate9 "github.com/go-redis/redis_rate/v9"
 	"github.com/redis/go-redis/v9"
 )
 
@@ -27,11 +29,12 @@ func main() {
 func ask(addr, token string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	client := redis.NewClient(&redis.Options{Addr: addr, Password: token})
+	client := redis.NewClient(&redis.Options{Addr: addr, Password: token, DB: 2})
 	defer client.Close()
 	outcome := struct {
-		Throttle [][]int64 `json:"throttle"`
-		Library  []int     `json:"library"`
+		Throttle [][]int64                    `json:"throttle"`
+		Library  []int                        `json:"library"`
+		Versions map[string]map[string]string `json:"versions"`
 	}{}
 	answers, err := client.Pipelined(ctx, func(p redis.Pipeliner) error {
 		for range 4 {
@@ -56,6 +59,13 @@ func ask(addr, token string) error {
 			return err
 		}
 		outcome.Library = append(outcome.Library, result.Allowed)
+	}
+	oldClient := redis8.NewClient(&redis8.Options{Addr: addr, Password: token})
+	defer oldClient.Close()
+	old := rate9.NewLimiter(oldClient)
+	outcome.Versions = map[string]map[string]string{
+		versionOf("v9"):  unusual(ctx, "v9", fromVersion9(old.AllowN), fromVersion9(old.AllowAtMost)),
+		versionOf("v10"): unusual(ctx, "v10", limiter.AllowN, limiter.AllowAtMost),
 	}
 	return json.NewEncoder(os.Stdout).Encode(outcome)
 }
