@@ -181,7 +181,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name, _ := strings.CutPrefix(r.URL.Path, Path)
 	site := rules.sites[name]
 	if site == nil {
-		writeRefusal(w, r, noRoute(rules.unfit[name]))
+		h.refuse(w, r, noRoute(rules.unfit[name]))
 		return
 	}
 	q := subRequest{handler: h, rules: rules, site: site}

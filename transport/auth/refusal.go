@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport/internal/unjudged"
 )
 
 // A refusal is any answer but 200. It is an RFC 9457 problem, which some proxies forward to the client.
@@ -28,8 +30,9 @@ type refusal struct {
 	DeniedBy     string `json:"denied_by,omitempty"`      // set in denials: the name of the limit, never the key
 	RetryAfterMS *int64 `json:"retry_after_ms,omitempty"` // set in denials; -1 if waiting does not help
 
-	after time.Duration // for Retry-After; there is none if this is 0 or bucket.Never
-	auth  string        // value of WWW-Authenticate; "" for none
+	after   time.Duration // for Retry-After; there is none if this is 0 or bucket.Never
+	auth    string        // value of WWW-Authenticate; "" for none
+	mistake error         // wrapped by the error that is counted if the proxy is set up wrongly; nil for other refusals
 }
 
 // problemPrefix is the prefix of all types of problems.
@@ -37,7 +40,7 @@ const problemPrefix = "urn:noria:problem:"
 
 // noRoute returns the answer for an unknown route or, if a reason is given, for a route that does not work for sub-requests.
 func noRoute(why string) refusal {
-	f := refusal{Type: problemPrefix + "no-route", Title: "There is nothing here", Status: http.StatusNotFound, Detail: why}
+	f := refusal{Type: problemPrefix + "no-route", Title: "There is nothing here", Status: http.StatusNotFound, Detail: why, mistake: transport.ErrNotFound}
 	if why == "" {
 		f.Detail = "the policy has no route of that name; want " + Path + "ROUTE"
 	}
@@ -56,7 +59,10 @@ func badDeny(deny string) *refusal {
 func badOriginal(err error) *refusal { return badRequest(err.Error()) }
 
 func badRequest(detail string) *refusal {
-	return &refusal{Type: problemPrefix + "bad-request", Title: "The request is not valid", Status: http.StatusBadRequest, Detail: detail}
+	return &refusal{
+		Type: problemPrefix + "bad-request", Title: "The request is not valid", Status: http.StatusBadRequest, Detail: detail,
+		mistake: transport.ErrRequest,
+	}
 }
 
 // clientGone returns the answer for a client that has disconnected. Only logs show it.
@@ -110,6 +116,14 @@ func (q *subRequest) denial() *refusal {
 		f.Type, f.Title, f.Status = problemPrefix+"undecided", "The limit cannot be decided on", http.StatusServiceUnavailable
 	}
 	return &f
+}
+
+// refuse sends f. It counts a sub-request that no limit has judged, because some proxies then admit the request.
+func (h *Handler) refuse(w http.ResponseWriter, r *http.Request, f refusal) {
+	if f.mistake != nil {
+		unjudged.CounterOf(h.config.Limiter).CountUnjudged(unjudged.KindOf(f.mistake), fmt.Errorf("%w: %s", f.mistake, f.Detail))
+	}
+	writeRefusal(w, r, f)
 }
 
 // writeRefusal sends f as a problem.

@@ -35,7 +35,7 @@ func (q *subRequest) answer(w http.ResponseWriter, r *http.Request) {
 	}
 	h.Set("Cache-Control", "no-store")
 	if f != nil {
-		writeRefusal(w, r, *f)
+		q.handler.refuse(w, r, *f)
 		return
 	}
 	h.Set("Content-Length", "0")
