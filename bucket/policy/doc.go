@@ -30,7 +30,7 @@
 //	    id: X-User
 //	    tier: X-Tier
 //	    org: X-Org
-//	  anonymous: allow         # or deny
+//	  anonymous: deny          # or allow
 //	  shared_ids: false        # with true a token for kim uses the buckets of kim's API key
 //	  anonymous_tier: anonymous
 //
@@ -261,8 +261,8 @@
 //	NORIA_ROUTES_CHAT_LLM_WEIGHTS_GPT_4__OUTPUT=20
 //	NORIA_IPV6_BITS=56
 //
-// The values of a list are separated by commas, and replace those in the file. An empty variable is ignored. Limits,
-// routes, tiers and models must exist in the file. A variable cannot add one, because the variable's name does not
-// preserve the exact spelling. It is an error if a variable belongs to no field or to two fields. An invalid value in
-// the file is an error even if a variable replaces it.
+// The values of a list are separated by commas, and replace those in the file. An empty variable is ignored. Limits
+// and routes must exist in the file. A variable can add a header, or a tier or a model whose name is one word in small
+// letters, because the variable's name does not preserve any other spelling. It is an error if a variable belongs to no
+// field or to two fields. An invalid value in the file is an error even if a variable replaces it.
 package policy

@@ -27,7 +27,7 @@ func TestParse(t *testing.T) {
 			IDClaim: "sub", TierClaim: "plan.name", OrgClaim: "org", Leeway: 30 * time.Second,
 		},
 		Header:         &TrustedHeader{ID: "X-User", Tier: "X-Tier", Org: "X-Org"},
-		AllowAnonymous: true, AnonymousTier: "anonymous", Tiers: []string{"enterprise", "pro", "free"}, OtherTiers: []string{"default"},
+		DenyAnonymous: true, AnonymousTier: "anonymous", Tiers: []string{"enterprise", "pro", "free"}, OtherTiers: []string{"default"},
 	}
 	if diff := cmp.Diff(wantIdentities, p.Identities); diff != "" {
 		t.Errorf("identities (-want +got):\n%s", diff)

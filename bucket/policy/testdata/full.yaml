@@ -21,7 +21,7 @@ identities:                # in this order; the first valid one counts
     id: X-User
     tier: X-Tier
     org: X-Org
-  anonymous: allow         # or deny
+  anonymous: deny          # or allow
   shared_ids: false        # with true a token for kim uses the buckets of kim's API key
   anonymous_tier: anonymous
 
