@@ -12,7 +12,7 @@ const (
 	readHeaderTimeout = 5 * time.Second
 	readTimeout       = 15 * time.Second // for a whole request
 	idleTimeout       = 2 * time.Minute
-	maxHeader         = 16 << 10 // bytes
+	maxHeader         = 32 << 10 // bytes; as at the gateway, because a sub-request carries its client's token
 	writeMargin       = 15 * time.Second
 )
 
