@@ -57,6 +57,12 @@ type Config struct {
 	// no address but its own for 3 s is the first of a new cluster. Default: none, so the node uses only Seeds.
 	FindSeeds func(ctx context.Context) ([]string, error)
 
+	// SkipRefusing makes an address from FindSeeds count as no member if it refuses connections. It is for lists that also have
+	// other programs, such as those that the nodes are about to replace. The node still waits for Seeds, for addresses that do
+	// not answer at all, and until it finds its own address. Do not set it together with State: the node could serve before the
+	// nodes with the other saved buckets have started. Default: false, so a node waits until one address answers.
+	SkipRefusing bool
+
 	// Alone makes a node ready even if none of its Seeds answers. If two halves of a cluster start apart, each admits the full
 	// limits until they meet.
 	Alone bool

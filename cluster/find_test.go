@@ -3,7 +3,9 @@ package cluster_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -110,4 +112,110 @@ func TestFindLater(t *testing.T) {
 		}
 		c.Settle()
 	})
+}
+
+// skipping is like finding, with Config.SkipRefusing.
+func skipping(of func(name string) *directory, gossip map[string]string) clustertest.Setup {
+	found := finding(of, gossip)
+	return clustertest.Setup{Config: func(c *cluster.Config) {
+		found.Config(c)
+		c.SkipRefusing = true
+	}}
+}
+
+// closedPorts returns count addresses that refuse connections, on the host of addr.
+func closedPorts(addr string, count int) (addrs []string) {
+	host, _, _ := strings.Cut(addr, ":")
+	for i := range count {
+		addrs = append(addrs, fmt.Sprintf("%s:%d", host, 1+i))
+	}
+	return addrs
+}
+
+// With SkipRefusing, nodes become one cluster beside any number of addresses that refuse connections, and none of them is
+// ever ready by itself while another one runs.
+func TestSkipRefusing(t *testing.T) {
+	for _, others := range []int{1, 3, 200} {
+		for _, apart := range []time.Duration{0, time.Millisecond, 3500 * time.Millisecond, time.Minute} {
+			bubble.Test(t, func(t *testing.T) {
+				var all directory
+				gossip := map[string]string{}
+				c := clustertest.StartWith(t, skipping(func(string) *directory { return &all }, gossip))
+				c.Launch("a")
+				listed := append(closedPorts(gossip["a"], others), gossip["a"])
+				all.set(nil, listed...)
+				time.Sleep(apart)
+				c.Launch("b")
+				all.set(nil, append(listed, gossip["b"])...)
+				select {
+				case <-c.Node("b").Ready():
+				case <-time.After(10 * time.Second):
+				}
+				if s := c.Node("b").Status(); !s.Ready || len(s.Members) != 2 {
+					t.Errorf("beside %d others, %v after a: b is %+v, want it ready with two members", others, apart, s)
+				}
+				c.Settle()
+			})
+		}
+	}
+}
+
+// Two nodes whose first lists lacked each other become one cluster with the next search, however many addresses refuse.
+func TestSkipRefusingMerges(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		dirs := map[string]*directory{"a": {}, "b": {}}
+		gossip := map[string]string{}
+		c := clustertest.StartWith(t, skipping(func(name string) *directory { return dirs[name] }, gossip))
+		for _, name := range []string{"a", "b"} {
+			c.Launch(name)
+			dirs[name].set(nil, append(closedPorts(gossip["a"], 100), gossip[name])...)
+		}
+		time.Sleep(30 * time.Second)
+		if s := c.Node("a").Status(); !s.Ready || len(s.Members) != 1 {
+			t.Fatalf("a is %+v, want it ready and alone", s)
+		}
+		dirs["b"].set(nil, append(closedPorts(gossip["a"], 100), gossip["a"], gossip["b"])...)
+		time.Sleep(12 * time.Second)
+		if s := c.Node("a").Status(); len(s.Members) != 2 {
+			t.Errorf("a is %+v after 12 s, want two members", s)
+		}
+		c.Settle()
+	})
+}
+
+// A node keeps waiting wherever another node may exist.
+func TestSkipRefusingWaits(t *testing.T) {
+	for name, change := range map[string]func(c *cluster.Config, silent string) (found []string){
+		"without SkipRefusing": func(c *cluster.Config, _ string) []string {
+			c.SkipRefusing = false
+			return append(closedPorts(c.Gossip, 1), c.Gossip)
+		},
+		"for a fixed seed": func(c *cluster.Config, _ string) []string {
+			c.Seeds = closedPorts(c.Gossip, 1)
+			return []string{c.Gossip}
+		},
+		"until it finds itself": func(c *cluster.Config, _ string) []string { return closedPorts(c.Gossip, 1) },
+		"for a silent address": func(c *cluster.Config, silent string) []string {
+			return append(closedPorts(c.Gossip, 1), c.Gossip, silent+":7946")
+		},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			var (
+				all          directory
+				host, silent string
+			)
+			c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+				host, _, _ = strings.Cut(c.Gossip, ":")
+				c.Seeds, c.FindSeeds, c.SkipRefusing = nil, all.find, true
+				all.set(nil, change(c, silent)...)
+			}})
+			silent = c.Net.Host()
+			c.Launch("a")
+			c.Net.Cut([]string{host}, []string{silent})
+			time.Sleep(time.Minute)
+			if c.Node("a").Status().Ready {
+				t.Errorf("a node does not wait %s", name)
+			}
+		})
+	}
 }

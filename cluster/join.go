@@ -95,6 +95,9 @@ func (j *joiner) seekOnce(ctx context.Context, g *gossip.Gossip, mayBeFirst bool
 		return fmt.Errorf("%w: %w", ErrNoSeed, findErr)
 	}
 	met, err := joinSeeds(ctx, g, seeds)
+	if met == 0 && j.config.SkipRefusing && len(found) > maxFound { // the only member may be among the others
+		met, err = joinSeeds(ctx, g, slices.Concat(j.config.Seeds, found))
+	}
 	if errors.Is(err, ErrNoSeed) {
 		if hasMet, taken := j.joinKnown(ctx, g); hasMet || taken != nil {
 			met, err = 1, taken

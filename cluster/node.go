@@ -138,7 +138,7 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 		ID: n.name, Boot: n.boot, Gateway: n.isGateway(), Bind: c.Gossip, Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
 		RefuseTakenID: true,
 		RingParams:    n.hello().Ring, Protocol: OldestProtocol, Newest: Protocol, Transport: c.GossipTransport, Settle: c.Settle,
-		ClientAddr: n.clients, Near: c.Seeds, Find: c.FindSeeds, Keyring: c.GossipKeyring, Logger: n.log,
+		ClientAddr: n.clients, Near: c.Seeds, Find: c.FindSeeds, SkipRefusing: c.SkipRefusing, Keyring: c.GossipKeyring, Logger: n.log,
 	}
 }
 

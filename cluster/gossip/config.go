@@ -115,6 +115,11 @@ type Config struct {
 	// Default: none.
 	Find func(ctx context.Context) ([]string, error)
 
+	// SkipRefusing means that Find also returns addresses of other programs, which refuse connections. Join then ignores such
+	// an address if one of its seeds is this node itself, and the search for missing nodes goes on to the next address at once.
+	// Default: false, so a node may be about to start at each address.
+	SkipRefusing bool
+
 	// SecretKey, 16, 24 or 32 bytes, encrypts all gossip with AES-GCM and keeps out nodes without the key. Default:
 	// none, so every host that reaches the port can take part.
 	SecretKey []byte

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -27,7 +28,7 @@ const (
 //
 // The error is nil if one seed succeeded, or if all seeds are this node itself. Otherwise it wraps ErrNoSeed and the reason for
 // each seed: ErrMismatch, ErrIDTaken, syscall.ECONNREFUSED, a net.Error whose Timeout is true, and so on. It is ErrClosed if Run has ended,
-// and ctx's error if ctx has ended.
+// and ctx's error if ctx has ended. Config.SkipRefusing leaves some seeds out.
 //
 // After Join, the Conflicts of View show whether another node has the same ID.
 func (g *Gossip) Join(ctx context.Context, seeds []string) (n int, err error) {
@@ -76,10 +77,14 @@ func (g *Gossip) waitStarted(ctx context.Context) error {
 // the reason for each seed.
 func (g *Gossip) summarizeJoin(seeds []string, errs []error) (n int, err error) {
 	var failed seedErrors
+	// A list that lacks this node is out of date, and may lack others too.
+	listsSelf := slices.ContainsFunc(errs, func(err error) bool { return errors.Is(err, errSelf) })
 	for i, err := range errs {
 		switch {
 		case err == nil:
 			n++
+		case listsSelf && g.isForeign(seeds[i], err):
+			g.config.Logger.Info("an address refuses connections, and counts as no member", "address", seeds[i])
 		case !errors.Is(err, errSelf):
 			failed = append(failed, fmt.Errorf("seed %s: %w", seeds[i], err))
 		}
@@ -91,6 +96,11 @@ func (g *Gossip) summarizeJoin(seeds []string, errs []error) (n int, err error) 
 		return n, nil
 	}
 	return 0, fmt.Errorf("%w: %w", ErrNoSeed, failed)
+}
+
+// isForeign reports whether err, the result of an attempt to join through addr, shows that no node is at addr.
+func (g *Gossip) isForeign(addr string, err error) bool {
+	return g.config.SkipRefusing && errors.Is(err, syscall.ECONNREFUSED) && g.seeds.wasFound(addr)
 }
 
 // seedErrors has the errors of several seeds.

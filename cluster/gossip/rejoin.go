@@ -41,6 +41,13 @@ func (s *seeds) all() []string {
 	return all
 }
 
+// wasFound reports whether addr is in the last result of Find, and was not passed to Join as a fixed seed.
+func (s *seeds) wasFound(addr string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Contains(s.found, addr) && !slices.Contains(s.list, addr)
+}
+
 // recordFound stores the result of Find. It reports whether err differs from the previous error.
 func (s *seeds) recordFound(found []string, err error) (news bool) {
 	s.mu.Lock()
@@ -101,8 +108,12 @@ func (g *Gossip) rejoin(ctx context.Context) {
 		}
 		wait = interval
 		g.refreshFound(ctx)
-		if addrs := g.missingAddrs(); len(addrs) > 0 {
-			g.retryAddr(ctx, addrs[turn%len(addrs)])
+		addrs := g.missingAddrs()
+		for range addrs {
+			if addr := addrs[turn%len(addrs)]; !g.isForeign(addr, g.retryAddr(ctx, addr)) {
+				break
+			}
+			turn++
 		}
 	}
 }
@@ -125,27 +136,28 @@ func (g *Gossip) missingAddrs() []string {
 	return addrs
 }
 
-// retryAddr tries to join through a missing address again.
-func (g *Gossip) retryAddr(ctx context.Context, addr string) {
+// retryAddr tries to join through a missing address again. It returns the error of its last attempt.
+func (g *Gossip) retryAddr(ctx context.Context, addr string) error {
 	ips, err := resolveSeed(ctx, addr)
 	if err != nil {
 		g.config.Logger.Debug("cannot resolve seed", "peer", addr, "err", err)
-		return
+		return err
 	}
 	for _, ip := range ips {
 		if ip == g.Addr() || g.roster.hasAddr(ip) || !g.mayRejoin(ctx, addr, ip) {
 			continue
 		}
-		switch err := g.joinAddr(ctx, ip); {
+		switch err = g.joinAddr(ctx, ip); {
 		case err == nil:
 			g.config.Logger.Info("joined a missing node again", "peer", ip)
-			return
+			return nil
 		case ctx.Err() != nil:
-			return
+			return err
 		default:
 			g.config.Logger.Debug("node is still missing", "peer", ip, "err", err)
 		}
 	}
+	return err
 }
 
 // mayRejoin reports whether this node may join the node at ip, an address of addr. It may always join through a seed,

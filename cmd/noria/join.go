@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/noriahq/noria/cluster/discover"
@@ -32,4 +33,12 @@ func (s *settings) seeds() (fixed []string, find func(context.Context) ([]string
 		return fixed, nil
 	}
 	return fixed, discover.New(s.dns, others...).Find
+}
+
+// skipsRefusing reports whether an address from DNS that refuses connections counts as no member. The Service by which
+// stand-ins find each other also lists the pods that they replace, and those stop only after a stand-in is ready. A node
+// with saved buckets waits in any case, because the nodes that have the other buckets may be about to start.
+func (s *settings) skipsRefusing() bool {
+	inFile := func(source string) bool { return strings.HasPrefix(source, "file://") }
+	return s.standIn != nil && s.saves.dir == "" && !slices.ContainsFunc(s.join, inFile)
 }

@@ -122,6 +122,7 @@ func newNode(s settings, guard func(*peer.Config, *cluster.Config), log *slog.Lo
 		GossipAdvertise: s.advertise.gossip,
 		Seeds:           seeds,
 		FindSeeds:       find,
+		SkipRefusing:    s.skipsRefusing(),
 		Alone:           s.alone,
 		MaxKeys:         s.maxKeys,
 		LimitKeys:       s.bounds.limitKeys,
