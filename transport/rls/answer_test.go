@@ -169,7 +169,9 @@ descriptors:
   - {key: pool, value: large, quota_mode: true, metadata: {cluster: large, hosts: {a: 2, b: 3}, weights: [1, 2]}, rate_limit: {unit: hour, requests_per_unit: 9}}
   - {key: user, rate_limit: {unit: hour, requests_per_unit: 9}}
   - key: backend_name
-    descriptors: [{key: model_name_override, quota_mode: true, rate_limit: {unit: hour, requests_per_unit: 1}}]
+    descriptors:
+      - {key: model_name_override, quota_mode: true, rate_limit: {unit: hour, requests_per_unit: 1},
+         descriptors: [{key: tenant, quota_mode: true, rate_limit: {unit: hour, requests_per_unit: 1}}]}
 `
 	inBubble(t, quotas, func(t *testing.T, r *rig) {
 		q := ask(of("pool=small"), of("pool=large"), of("user=1", "x=y"))
@@ -205,6 +207,11 @@ descriptors:
 		}
 		if diff := cmp.Diff(map[string]any{"entries": []any{"x=y"}, "hitsAddend": 1.0, "limit": "requests_per_unit:5 unit:DAY"}, got["descriptors"].([]any)[1]); diff != "" {
 			t.Errorf("a descriptor with a limit of its own (-want +got):\n%s", diff)
+		}
+		shared := r.full(ask(of("backend_name=a", "model_name_override=m"), of("backend_name=a", "model_name_override=m", "tenant=t")))
+		passed = []any{map[string]any{"backend_name": "a", "model_name_override": "m"}}
+		if diff := cmp.Diff(passed, shared.GetDynamicMetadata().AsMap()["passedBackends"]); diff != "" {
+			t.Errorf("passedBackends while one of a model's two quotas has room (-want +got):\n%s", diff)
 		}
 		if m := r.full(in("other", of("a=1"))); m.GetDynamicMetadata() != nil {
 			t.Errorf("an unknown domain has the metadata %v", m.GetDynamicMetadata())

@@ -234,10 +234,18 @@ func quotas() []userCase {
 			{ask: ask(of("tried=1")), want: "OK: OK 1/HOUR left 0", times: 3},
 			{ask: hits(3, of("tried=1"), of("pool=small")), want: "OK: OK 1/HOUR left 0 | OVER 1/HOUR left 1"},
 		}},
-		{"quotas of one model are used up with the first of them, and another model lets the request through", models, []step{
+		{"a tenant passes while one quota of its model has room, or another model has", models, []step{
 			{ask: ask(model("a"), model("a", "tenant=t")), want: "OK: OK 3/HOUR left 2 | OK 1/HOUR left 0"},
-			{ask: ask(model("a"), model("a", "tenant=t")), want: "OVER: OK 3/HOUR left 2 | OVER 1/HOUR left 0", times: 2},
-			{ask: ask(model("a"), model("a", "tenant=t"), model("b")), want: "OK: OK 3/HOUR left 1 | OVER 1/HOUR left 0 | OK 3/HOUR left 2"},
+			{ask: hits(2, model("a"), model("a", "tenant=t")), want: "OK: OK 3/HOUR left 0 | OVER 1/HOUR left 0"},
+			{ask: ask(model("a"), model("a", "tenant=t")), want: "OVER: OVER 3/HOUR left 0 | OVER 1/HOUR left 0", times: 2},
+			{ask: ask(model("a"), model("a", "tenant=u")), want: "OK: OVER 3/HOUR left 0 | OK 1/HOUR left 0"},
+			{ask: ask(model("a"), model("a", "tenant=t"), model("b")), want: "OK: OVER 3/HOUR left 0 | OVER 1/HOUR left 0 | OK 3/HOUR left 2"},
+		}},
+		{"a cost after the answer is charged to all quotas of a model, also to one that is used up", models, []step{
+			{ask: ask(own(2, model("a")), own(2, model("a", "tenant=t"))), want: "OK: OK 3/HOUR left 1 | OVER 1/HOUR left 0"},
+			{ask: ask(own(0, model("a")), own(0, model("a", "tenant=t"))), want: "OK: OK 3/HOUR left 1 | OVER 1/HOUR left 0"},
+			{ask: ask(own(1, model("a")), own(1, model("a", "tenant=t"))), want: "OK: OK 3/HOUR left 0 | OVER 1/HOUR left 0"},
+			{ask: ask(own(0, model("a")), own(0, model("a", "tenant=t"))), want: "OVER: OVER 3/HOUR left 0 | OVER 1/HOUR left 0"},
 		}},
 	}
 }

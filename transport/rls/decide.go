@@ -216,18 +216,17 @@ func (it *item) wait() time.Duration {
 
 // denied reports whether the request is denied: either a hard limit is exceeded, or all quotas are used up.
 func (q *evaluation) denied() bool {
+	hasQuota, hasRoom := false, false
 	for i := range q.items {
-		if q.items[i].kind == hard && q.items[i].over {
+		it := &q.items[i]
+		if it.kind == hard && it.over {
 			return true
 		}
-	}
-	groups := q.quotas()
-	for _, over := range groups {
-		if !over {
-			return false
+		if it.isQuota() {
+			hasQuota, hasRoom = true, hasRoom || !it.refuses()
 		}
 	}
-	return len(groups) > 0
+	return hasQuota && !hasRoom
 }
 
 // dropUndecided forgets the decisions that are undecided, so that their limits do not count as exceeded. It reports whether the
@@ -243,20 +242,4 @@ func (q *evaluation) dropUndecided() bool {
 		}
 	}
 	return wasDenied && !q.denied()
-}
-
-// quotas returns the groups of the request's quotas, and whether each is used up. A group is used up if one of its
-// limits is exceeded. The result is nil if the request has no quotas.
-func (q *evaluation) quotas() (groups map[string]bool) {
-	for i := range q.items {
-		it := &q.items[i]
-		if it.group == "" {
-			continue
-		}
-		if groups == nil {
-			groups = map[string]bool{}
-		}
-		groups[it.group] = groups[it.group] || it.over && it.kind == quota
-	}
-	return groups
 }

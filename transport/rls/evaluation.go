@@ -3,7 +3,6 @@ package rls
 import (
 	"fmt"
 	"math"
-	"strings"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
@@ -36,8 +35,6 @@ type item struct {
 	cost   int64  // tokens to take in the next call; 0 takes none
 	id     string // ID of a cost that was already incurred, so that a slow holder does not charge it twice
 
-	group string // quotas of one group are used up together; "" if the limit is not a quota
-
 	over     bool // the limit is exceeded
 	charged  bool // the hits were taken
 	answered bool // the bucket has answered, so decision has the remaining tokens
@@ -57,6 +54,9 @@ const (
 
 // isImpossible reports whether the limit can never allow so many hits.
 func (it *item) isImpossible() bool { return max(it.hits, 1) > uint64(it.bucket.Burst) && !it.back }
+
+// isQuota reports whether the limit has quota_mode. A quota that also has shadow_mode is never used up.
+func (it *item) isQuota() bool { return it.kind >= shadow && it.rule != nil && it.rule.Quota }
 
 // newEvaluation reads m and finds its limits in rules.
 func newEvaluation(rules *descriptors.Rules, m *ratelimitpb.RateLimitRequest) (*evaluation, error) {
@@ -119,43 +119,8 @@ func (it *item) findLimit(domain *descriptors.Domain, one *commonpb.RateLimitDes
 	default:
 		it.kind = hard
 	}
-	if r.Quota {
-		it.group = groupOf(one.GetEntries())
-	}
 	it.key = r.Key(entries)
 	return nil
-}
-
-// The keys of the descriptors with which Envoy AI Gateway identifies the model of a quota.
-const (
-	backendKey = "backend_name"
-	modelKey   = "model_name_override"
-)
-
-// modelOf returns the backend and the model in the entries of a descriptor, or "" if they are missing.
-func modelOf(entries []*commonpb.RateLimitDescriptor_Entry) (backend, model string) {
-	for _, e := range entries {
-		switch e.GetKey() {
-		case backendKey:
-			backend = e.GetValue()
-		case modelKey:
-			model = e.GetValue()
-		}
-	}
-	return backend, model
-}
-
-// groupOf returns the group of a quota with these entries. All quotas of one model are a group, and any other quota
-// is a group by itself.
-func groupOf(entries []*commonpb.RateLimitDescriptor_Entry) string {
-	if backend, model := modelOf(entries); backend != "" || model != "" {
-		return fmt.Sprintf("%q of %q", model, backend)
-	}
-	var b strings.Builder
-	for _, e := range entries {
-		fmt.Fprintf(&b, "%q=%q ", e.GetKey(), e.GetValue())
-	}
-	return b.String()
 }
 
 // setOverride sets the item's limit to the override that came with the request.

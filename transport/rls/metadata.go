@@ -53,25 +53,26 @@ func descriptorValue(one *commonpb.RateLimitDescriptor) *structpb.Value {
 // addQuotas sets the fields about quotas, and the metadata of the limits that are not exceeded.
 func (q *evaluation) addQuotas(fields map[string]*structpb.Value, m *ratelimitpb.RateLimitRequest) {
 	var (
-		groups   = q.quotas()
+		enabled  bool
 		metadata = map[string]any{}
 		over     []*structpb.Value
 	)
 	for i := range q.items {
 		it := &q.items[i]
+		enabled = enabled || it.isQuota()
 		if it.over && it.kind == quota {
 			over = append(over, structpb.NewNumberValue(float64(i)))
 		}
-		if it.rule != nil && !it.refuses() && !groups[it.group] {
+		if it.rule != nil && !it.refuses() {
 			mergeMissing(metadata, it.rule.Metadata)
 		}
 	}
-	fields["quotaModeEnabled"] = structpb.NewBoolValue(groups != nil)
+	fields["quotaModeEnabled"] = structpb.NewBoolValue(enabled)
 	if over != nil {
 		fields["quotaModeViolations"] = listValue(over)
 	}
-	if groups != nil {
-		fields["passedBackends"] = listValue(q.backends(m, groups))
+	if enabled {
+		fields["passedBackends"] = listValue(q.backends(m))
 	}
 	if own, err := structpb.NewStruct(metadata); err == nil && len(metadata) > 0 { // package descriptors reads only values that fit into a Struct
 		fields["metadata"] = structpb.NewStructValue(own)
@@ -81,19 +82,45 @@ func (q *evaluation) addQuotas(fields map[string]*structpb.Value, m *ratelimitpb
 // refuses reports whether the limit is exceeded and is of a kind that may deny.
 func (it *item) refuses() bool { return it.over && it.kind != shadow }
 
+// The keys of the descriptors with which Envoy AI Gateway identifies the model of a quota.
+const (
+	backendKey = "backend_name"
+	modelKey   = "model_name_override"
+)
+
+// A model is a model at a backend.
+type model struct{ backend, name string }
+
+// modelOf returns the model in the entries of a descriptor. Missing entries leave its fields empty.
+func modelOf(one *commonpb.RateLimitDescriptor) (m model) {
+	for _, e := range one.GetEntries() {
+		switch e.GetKey() {
+		case backendKey:
+			m.backend = e.GetValue()
+		case modelKey:
+			m.name = e.GetValue()
+		}
+	}
+	return m
+}
+
 // backends returns the backends and models of m's descriptors that may be used, without duplicates. A model may be
-// used if it has no limit, or if the limit of its group has tokens left.
-func (q *evaluation) backends(m *ratelimitpb.RateLimitRequest, groups map[string]bool) (all []*structpb.Value) {
-	listed := map[string]bool{}
+// used if it has no quota, or if one of its quotas has tokens left.
+func (q *evaluation) backends(m *ratelimitpb.RateLimitRequest) (all []*structpb.Value) {
+	hasQuota, listed := map[model]bool{}, map[model]bool{{}: true}
 	for i, one := range m.GetDescriptors() {
-		backend, model := modelOf(one.GetEntries())
-		group := groupOf(one.GetEntries())
-		if backend == "" && model == "" || q.items[i].refuses() || groups[group] || listed[group] {
+		if q.items[i].isQuota() {
+			hasQuota[modelOf(one)] = true
+		}
+	}
+	for i, one := range m.GetDescriptors() {
+		it, of := &q.items[i], modelOf(one)
+		if listed[of] || it.refuses() || hasQuota[of] && !it.isQuota() {
 			continue
 		}
-		listed[group] = true
+		listed[of] = true
 		all = append(all, structValue(map[string]*structpb.Value{
-			backendKey: structpb.NewStringValue(backend), modelKey: structpb.NewStringValue(model),
+			backendKey: structpb.NewStringValue(of.backend), modelKey: structpb.NewStringValue(of.name),
 		}))
 	}
 	return all
