@@ -72,12 +72,14 @@ func (s *server) apiRoutes(l *limiter, c api.Config) []apiRoute {
 
 // newGRPC returns the server of --grpc.
 func (s *server) newGRPC(l *limiter, c api.Config) *grpc.Server {
+	guards := s.locks.grpcOptions(s.asker, s.decided.ErrorCounter("grpc", l))
+	options := slices.Concat(s.traces.GRPC(), s.requests.GRPC(), guards, s.grpcOptions())
 	if s.rules != nil {
 		c.HealthNames = append(c.HealthNames, rls.HealthName)
+		options = append(options, grpc.MaxRecvMsgSize(4<<20)) // as in Envoy's ratelimit service
 	}
 	c.Lender = l // counted would hide it
-	guards := s.locks.grpcOptions(s.asker, s.decided.ErrorCounter("grpc", l))
-	g := api.NewGRPC(s.counted("grpc", l), c, slices.Concat(s.traces.GRPC(), s.requests.GRPC(), guards, s.grpcOptions())...)
+	g := api.NewGRPC(s.counted("grpc", l), c, options...)
 	gubernatorpb.RegisterV1Server(g, gubernator.New(s.counted("gubernator", l), s.log))
 	if s.rules != nil {
 		s.rules.service.Register(g)

@@ -120,6 +120,7 @@ func TestHeaderNames(t *testing.T) {
 	for want, names := range map[string]rls.Headers{
 		"RateLimit-Policy RateLimit X-RateLimit-Limit X-RateLimit-Remaining X-RateLimit-Reset": {Limit: "X-RateLimit-Limit", Remaining: "X-RateLimit-Remaining", Reset: "X-RateLimit-Reset"},
 		"RateLimit-Policy RateLimit Quota RateLimit-Remaining RateLimit-Reset":                 {Limit: "Quota"},
+		"RateLimit-Limit RateLimit-Remaining RateLimit-Reset":                                  {Brief: true},
 		"": {Off: true},
 	} {
 		buckets, err := bucket.NewStore(bucket.StoreConfig{})

@@ -165,7 +165,7 @@ func (q *evaluation) giveBack(ctx context.Context, l Limiter) (err error) {
 		}
 		r := bucket.Request{Key: it.key, Limit: it.bucket}
 		if gives && it.hits > 0 {
-			r.Cost = int64(min(it.hits, bucket.MaxCost))
+			r.Cost = int64(min(it.hits, uint64(max(it.bucket.Burst, bucket.MaxCost))))
 			it.decision, err = l.GiveBack(ctx, r)
 		} else {
 			it.decision, err = l.Check(ctx, r)

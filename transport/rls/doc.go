@@ -44,6 +44,7 @@
 //   - A bucket holds requests_per_unit tokens and refills steadily. With "algorithm: fixed_window" beside domain, a bucket
 //     counts by the clock, as in that service. After a denial, duration_until_reset is the time until a retry may succeed,
 //     and not the time until the bucket is full.
+//   - Values that are not UTF-8 get a decision. In that service they get an error.
 //   - Answers always have dynamic metadata, and have response headers unless Headers.Off is set.
 //   - is_negative_hits gives tokens back until the bucket is full, and only if no other descriptor of the request is
 //     denied. Every client that may send requests may also give tokens back.

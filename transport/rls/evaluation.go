@@ -3,6 +3,7 @@ package rls
 import (
 	"fmt"
 	"math"
+	"strings"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
@@ -125,24 +126,25 @@ func (it *item) findLimit(domain *descriptors.Domain, one *commonpb.RateLimitDes
 
 // setOverride sets the item's limit to the override that came with the request.
 func (it *item) setOverride(domain *descriptors.Domain, entries []descriptors.Entry, own *commonpb.RateLimitDescriptor_RateLimitOverride) error {
-	it.limit = descriptors.Limit{Requests: own.GetRequestsPerUnit(), Unit: unitOf(own.GetUnit())}
-	if many := own.GetUnitMultiplier(); many != nil {
-		it.limit.Units = many.GetValue()
-		if many.GetValue() == 0 {
-			return fmt.Errorf("%w: unit_multiplier is 0; want at least 1", bucket.ErrLimit)
-		}
-	}
+	it.limit = descriptors.Limit{Requests: own.GetRequestsPerUnit(), Unit: unitOf(own.GetUnit()), Units: own.GetUnitMultiplier().GetValue()}
 	var err error
 	if it.bucket, err = it.limit.Bucket(domain.Algorithm); err != nil {
 		return err
 	}
 	it.kind, it.key = hard, domain.Key(entries, it.limit)
-	it.label = domain.Name
-	for _, e := range entries {
-		it.label += "." + e.Key
-	}
+	it.label = overrideLabel(domain.Name, entries)
 	it.metric = it.label
 	return nil
+}
+
+// overrideLabel returns the name of a limit that came with a request, for headers and metrics.
+func overrideLabel(domain string, entries []descriptors.Entry) string {
+	const most = 200 // bytes, as for the limits of files
+	label := []byte(domain)
+	for _, e := range entries {
+		label = append(append(label, '.'), e.Key...)
+	}
+	return strings.ToValidUTF8(string(label[:min(len(label), most)]), "")
 }
 
 // unitOf converts u. It returns NoUnit if u is unknown.
@@ -160,6 +162,8 @@ func unitOf(u typepb.RateLimitUnit) descriptors.Unit {
 		return descriptors.Month
 	case typepb.RateLimitUnit_YEAR:
 		return descriptors.Year
+	case typepb.RateLimitUnit(ratelimitpb.RateLimitResponse_RateLimit_WEEK): // Envoy's ratelimit service reads the units of answers
+		return descriptors.Week
 	default:
 		return descriptors.NoUnit
 	}

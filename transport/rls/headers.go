@@ -16,6 +16,10 @@ type Headers struct {
 	Remaining string // tokens that are left; default: RateLimit-Remaining
 	Reset     string // seconds until the bucket is full; default: RateLimit-Reset
 
+	// Brief leaves out all headers but these three, as Envoy's ratelimit service does. RateLimit-Policy, RateLimit and
+	// X-RateLimit-Type show the names of limits, which a gateway makes of the names of its namespaces and routes.
+	Brief bool
+
 	// Off turns all response headers off, including RateLimit-Policy, RateLimit, X-RateLimit-Type and Retry-After.
 	Off bool
 }
@@ -41,7 +45,7 @@ func (q *evaluation) headers(names *Headers) (all []*corepb.HeaderValue) {
 	}
 	h := http.Header{}
 	q.writeHeaders(h)
-	for _, one := range [][2]string{
+	renamed := [][2]string{
 		{"RateLimit-Policy", "RateLimit-Policy"},
 		{"RateLimit", "RateLimit"},
 		{"X-RateLimit-Limit", names.Limit},
@@ -49,7 +53,11 @@ func (q *evaluation) headers(names *Headers) (all []*corepb.HeaderValue) {
 		{"X-RateLimit-Reset", names.Reset},
 		{"X-RateLimit-Type", "X-RateLimit-Type"},
 		{"Retry-After", "Retry-After"},
-	} {
+	}
+	if names.Brief {
+		renamed = renamed[2:5]
+	}
+	for _, one := range renamed {
 		if text := h.Get(one[0]); text != "" {
 			all = append(all, &corepb.HeaderValue{Key: one[1], Value: text})
 		}

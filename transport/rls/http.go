@@ -27,11 +27,11 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // servePost answers r, unless it returns an error.
 func (s *Service) servePost(w http.ResponseWriter, r *http.Request) error {
-	if r.Method != http.MethodPost {
+	if r.Method != http.MethodPost && r.ContentLength == 0 { // Envoy's ratelimit service reads the body of any method
 		w.Header().Set("Allow", http.MethodPost)
-		return fmt.Errorf("%w: want POST %s", transport.ErrMethod, Path)
+		return s.countError("bad-method", fmt.Errorf("%w: want POST %s", transport.ErrMethod, Path))
 	}
-	m, err := readJSON(w, r)
+	m, err := s.readJSON(w, r)
 	if err != nil {
 		return err
 	}
@@ -57,13 +57,14 @@ func (s *Service) servePost(w http.ResponseWriter, r *http.Request) error {
 }
 
 // readJSON reads the body of r. It ignores the Content-Type, because curl -d sends that of a form.
-func readJSON(w http.ResponseWriter, r *http.Request) (*ratelimitpb.RateLimitRequest, error) {
+func (s *Service) readJSON(w http.ResponseWriter, r *http.Request) (*ratelimitpb.RateLimitRequest, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, api.MaxBody))
 	if err != nil {
-		return nil, api.BodyError(err, len(body))
+		return nil, s.countError("bad-body", api.BodyError(err, len(body)))
 	}
 	m := &ratelimitpb.RateLimitRequest{}
-	if err := protojson.Unmarshal(body, m); err != nil {
+	if err := protojson.Unmarshal(escapeBytes(body), m); err != nil {
+		s.unjudged.CountUnjudged("unreadable", errUnreadable)
 		return nil, fmt.Errorf("%w: want a RateLimitRequest in JSON: %w", transport.ErrRequest, err)
 	}
 	return m, nil

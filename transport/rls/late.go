@@ -113,7 +113,7 @@ func (q *evaluation) chargeLate(ctx context.Context, c Charger) error {
 		if it.kind < shadow || it.back || it.charged || it.hits == 0 || it.bucket == (bucket.Limit{}) {
 			continue
 		}
-		r := bucket.Request{Key: it.key, Limit: it.bucket, Cost: int64(min(it.hits, bucket.MaxCost)), Served: q.served}
+		r := bucket.Request{Key: it.key, Limit: it.bucket, Cost: int64(min(it.hits, bucket.MaxQuota)), Served: q.served}
 		if it.decision.Degraded || !it.answered { // the holder may have charged it, and answered too late
 			r.ID = it.id
 		}

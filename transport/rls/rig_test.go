@@ -35,7 +35,13 @@ type rig struct {
 // newRig returns the service of n with the configuration text.
 func newRig(t *testing.T, n *cluster.Node, text string) *rig {
 	t.Helper()
-	s, err := rls.New(rls.Config{Limiter: n, Rules: rules(t, text)})
+	return newRigWith(t, n, rls.Config{Limiter: n, Rules: rules(t, text)})
+}
+
+// newRigWith returns the service that c describes, on a server of n.
+func newRigWith(t *testing.T, n *cluster.Node, c rls.Config) *rig {
+	t.Helper()
+	s, err := rls.New(c)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/unjudged"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
@@ -76,6 +76,8 @@ type Service struct {
 	awaited bool // Config.Awaited
 	rules   atomic.Pointer[descriptors.Rules]
 	counts  counts
+
+	unjudged unjudged.Counter
 }
 
 // New returns a Service. Its error wraps ErrConfig.
@@ -91,6 +93,7 @@ func New(c Config) (*Service, error) {
 	}
 	s := &Service{limiter: c.Limiter, headers: c.Headers.withDefaults(), costs: c.Costs, log: c.Logger, awaited: c.Awaited}
 	s.charger, _ = c.Limiter.(Charger)
+	s.unjudged = unjudged.CounterOf(c.Limiter)
 	s.Use(c.Rules)
 	return s, nil
 }
@@ -98,9 +101,6 @@ func New(c Config) (*Service, error) {
 // Use puts r into use for all later requests; nil means no rules. Requests under way keep their rules. Buckets keep
 // their debts.
 func (s *Service) Use(r *descriptors.Rules) { s.rules.Store(r) }
-
-// Register adds s to g. Call it before g serves.
-func (s *Service) Register(g grpc.ServiceRegistrar) { ratelimitpb.RegisterRateLimitServiceServer(g, s) }
 
 // ShouldRateLimit implements ratelimitpb.RateLimitServiceServer.
 func (s *Service) ShouldRateLimit(ctx context.Context, m *ratelimitpb.RateLimitRequest) (*ratelimitpb.RateLimitResponse, error) {
@@ -120,15 +120,18 @@ func (s *Service) ShouldRateLimit(ctx context.Context, m *ratelimitpb.RateLimitR
 func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, costs string) (*evaluation, error) {
 	rules := s.rules.Load()
 	if rules == nil && s.awaited {
-		return nil, fmt.Errorf("%w: no rate limits have arrived yet", cluster.ErrNotReady)
+		return nil, s.countError("no-rules", fmt.Errorf("%w: no rate limits have arrived yet; check that the node reaches its control plane", cluster.ErrNotReady))
 	}
 	q, err := newEvaluation(rules, m)
+	if errors.Is(err, bucket.ErrLimit) {
+		return nil, s.countError("bad-override", err)
+	}
 	if err != nil {
-		return nil, err
+		return nil, s.countError("bad-descriptors", err)
 	}
 	when, err := timingOf(m, cmp.Or(costs, s.costs))
 	if err != nil {
-		return nil, err
+		return nil, s.countError("bad-costs", err)
 	}
 	if when == costVoid {
 		return &evaluation{items: make([]item, len(q.items))}, nil
@@ -149,10 +152,16 @@ func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, c
 		return nil, err
 	}
 	if q.dropUndecided() && !q.served { // Envoy's failure_mode_deny decides
-		return nil, transport.ErrUndecided
+		return nil, s.countError("undecided", transport.ErrUndecided)
 	}
 	s.counts.add(q)
 	return q, nil
+}
+
+// countError reports a request that fails with err although the limiter has returned no error. It returns err.
+func (s *Service) countError(kind string, err error) error {
+	s.unjudged.CountUnjudged(kind, err)
+	return err
 }
 
 // logFault logs err if it is the node's fault.

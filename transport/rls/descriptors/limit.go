@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/fit"
 )
 
 // A Unit is the period of a limit.
@@ -61,11 +62,15 @@ func (u Unit) Length() time.Duration {
 
 // Maximum values of a Limit.
 const (
-	MaxRequests   = math.MaxUint32
-	MaxMultiplier = 1000 // of a unit
-	maxLarge      = 1_000_000_000_000_000
-	maxPer        = 100 * 365 * 24 * time.Hour
+	MaxRequests = math.MaxUint32
+	maxLarge    = 1_000_000_000_000_000
+	maxPer      = 100 * 365 * 24 * time.Hour
 )
+
+// MaxMultiplier is not enforced: a Limit may have any number of Units.
+//
+// Deprecated: It has no use.
+const MaxMultiplier = 1000
 
 // A Limit is a number of requests in a period.
 type Limit struct {
@@ -75,24 +80,21 @@ type Limit struct {
 	Large    int64  // number of requests if it exceeds MaxRequests, else 0
 }
 
-// Bucket converts l for the algorithm a. It returns the zero value if l allows nothing. A bucket holds at most
-// bucket.MaxBurst tokens. A larger limit keeps its rate, up to one token per nanosecond.
+// Bucket converts l for the algorithm a. It returns the zero value if l allows nothing. A bucket that refills steadily holds
+// at most bucket.MaxBurst tokens. A larger limit keeps its rate, up to one token per nanosecond. A period of more than a
+// hundred years counts as a hundred years.
 func (l Limit) Bucket(a Algorithm) (bucket.Limit, error) {
 	unit, many, requests := l.Unit.Length(), int64(max(1, l.Units)), max(int64(l.Requests), l.Large)
 	switch {
 	case unit == 0:
 		return bucket.Limit{}, fmt.Errorf("%w: the unit of the rate limit is unknown; want second, minute, hour, day, week, month or year", bucket.ErrLimit)
-	case requests > bucket.MaxBurst && a == FixedWindow:
-		return bucket.Limit{}, fmt.Errorf("%w: %d requests per unit; want at most %d with fixed_window", bucket.ErrLimit, requests, bucket.MaxBurst)
-	case many > MaxMultiplier || unit > maxPer/time.Duration(many):
-		return bucket.Limit{}, fmt.Errorf("%w: %d times %s; want at most %d, and a hundred years", bucket.ErrLimit, l.Units, l.Unit, MaxMultiplier)
 	case requests == 0:
 		return bucket.Limit{}, nil
 	}
-	per := unit * time.Duration(many)
-	made := bucket.Limit{Tokens: min(requests, int64(per)), Per: per, Burst: min(requests, bucket.MaxBurst)}
+	per := unit * min(time.Duration(many), maxPer/unit)
+	made := fit.Rate(requests, per, min(requests, bucket.MaxBurst))
 	if a == FixedWindow {
-		made.Tokens, made.Window = 0, bucket.Fixed
+		made = bucket.Limit{Per: per, Burst: requests, Window: bucket.Fixed}
 	}
 	return made, made.Validate()
 }

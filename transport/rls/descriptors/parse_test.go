@@ -167,7 +167,6 @@ func TestParseErrors(t *testing.T) {
 			},
 		},
 		"too many requests": {[]string{"domain: a\ndescriptors:\n- {key: b, rate_limit: {unit: day, requests_per_unit: 1000000000000001}}\n"}, []string{`requests_per_unit is "1000000000000001": want a whole number from 0`}},
-		"a large window":    {[]string{"domain: a\nalgorithm: fixed_window\ndescriptors:\n- {key: b, rate_limit: {unit: day, requests_per_unit: 4294967295}}\n"}, []string{"want at most 1000000000 with fixed_window"}},
 		"no unit":           {[]string{"domain: a\ndescriptors:\n- {key: b, rate_limit: {requests_per_unit: 1}}\n"}, []string{"rate_limit has no unit"}},
 		"no limit":          {[]string{"domain: a\ndescriptors:\n- {key: b, rate_limit: {}}\n"}, []string{"rate_limit has no unit"}},
 		"unknown unit":      {[]string{"domain: a\ndescriptors:\n- {key: b, rate_limit: {unit: UNKNOWN, requests_per_unit: 1}}\n"}, []string{"rate_limit has no unit"}},

@@ -1,0 +1,231 @@
+package rls_test
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
+	typepb "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/rls"
+	"github.com/noriahq/noria/transport/rls/descriptors"
+)
+
+// askWire sends the bytes of a request, which need not be valid.
+func (r *rig) askWire(wire []byte) (*ratelimitpb.RateLimitResponse, error) {
+	raw, answer := &emptypb.Empty{}, &ratelimitpb.RateLimitResponse{}
+	raw.ProtoReflect().SetUnknown(wire)
+	return answer, r.conn.Invoke(r.t.Context(), ratelimitpb.RateLimitService_ShouldRateLimit_FullMethodName, raw, answer)
+}
+
+// wireOf returns the bytes of a request with one entry, whose value may have any bytes.
+func wireOf(t testing.TB, key, value string) []byte {
+	t.Helper()
+	place := strings.Repeat("#", len(value))
+	wire, err := proto.Marshal(ask(of(key + "=" + place)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return append(wire[:len(wire)-len(place)], value...)
+}
+
+// post sends body to /json, and returns the status.
+func (r *rig) post(method, body string) int {
+	w := httptest.NewRecorder()
+	r.ServeHTTP(w, httptest.NewRequest(method, rls.Path, strings.NewReader(body)))
+	return w.Code
+}
+
+const oneEach = "domain: d\ndescriptors:\n- {key: user, detailed_metric: true, rate_limit: {unit: hour, requests_per_unit: 1}}\n" +
+	"- {key: path, value: /files/*, rate_limit: {unit: hour, requests_per_unit: 0}}\n"
+
+// A value of any length and with any bytes has a bucket of its own, over gRPC and at /json.
+func TestAnyValue(t *testing.T) {
+	long := strings.Repeat("x", 100_000)
+	inBubble(t, oneEach, func(t *testing.T, r *rig) {
+		for _, value := range []string{"", " ", "\x00", "\r\n", "*", "ö", "\xf6", "\xf7", "\ufffd", "a\xff\xfeb", "\xed\xa0\x80", long + "a", long + "b", long + "\xff"} {
+			for _, want := range []string{"OK: OK 1/HOUR left 0", "OVER: OVER 1/HOUR left 0"} {
+				if m, err := r.askWire(wireOf(t, "user", value)); err != nil || short(m) != want {
+					t.Errorf("%.20q is answered %s, %v, want %s", value, short(m), err, want)
+				}
+			}
+		}
+		if m, err := r.askWire(wireOf(t, "path", "/files/\xff")); err != nil || short(m) != "OVER: OVER 0/HOUR left 0" {
+			t.Errorf("a path that is not UTF-8 is answered %s, %v, want the limit of /files/*", short(m), err)
+		}
+		for i, c := range []struct {
+			method, value string
+			want          int
+		}{{"POST", "\xf6", 429}, {"POST", "\xf8", 200}, {"POST", "\xf8", 429}, {"PUT", "kim", 200}, {"GET", "kim", 429}} {
+			if got := r.post(c.method, `{"domain":"d","descriptors":[{"entries":[{"key":"user","value":"`+c.value+`"}]}]}`); got != c.want {
+				t.Errorf("request %d at /json is answered %d, want %d", i, got, c.want)
+			}
+		}
+	})
+}
+
+// Descriptors of any shape get a decision.
+func TestAnyShape(t *testing.T) {
+	inBubble(t, oneEach, func(t *testing.T, r *rig) {
+		deep := make([]string, 5000)
+		for i := range deep {
+			deep[i] = fmt.Sprintf("key-%d=", i)
+		}
+		r.run([]step{
+			{ask: ask(of()), want: "OK: OK"},
+			{ask: ask(of("=")), want: "OK: OK"},
+			{ask: in(strings.Repeat("d", 10_000), of("user=1")), want: "OK: OK"},
+			{ask: ask(of("user=twice"), of("user=twice")), want: "OVER: OK 1/HOUR left 1 | OVER 1/HOUR left 0"},
+			{ask: ask(over(1, typepb.RateLimitUnit_DAY, of())), want: "OK: OK 1/DAY left 0"},
+			{ask: ask(over(1, typepb.RateLimitUnit_DAY, of(deep...))), want: "OK: OK 1/DAY left 0"},
+			{ask: ask(over(1, typepb.RateLimitUnit_DAY, of(deep...))), want: "OVER: OVER 1/DAY left 0"},
+			{ask: ask(over(1, 7, of("week=1"))), want: "OK: OK 1/WEEK left 0"},
+		})
+		for _, c := range r.Counts() {
+			if len(c.Rule) > 200 {
+				t.Errorf("a label of a metric has %d bytes", len(c.Rule))
+			}
+		}
+	})
+}
+
+// Every override with a unit gets a decision at every node, with any hits, whenever they are sent.
+func TestAnyNumbers(t *testing.T) {
+	for _, algorithm := range []string{"token_bucket", "fixed_window"} {
+		bubble.Test(t, func(t *testing.T) {
+			r := newRig(t, clustertest.Start(t, "a", "b").Node("a"), "domain: d\nalgorithm: "+algorithm+"\n")
+			keys := 0
+			for _, requests := range []uint32{0, 1, 999_999_937, math.MaxUint32} {
+				for _, unit := range []typepb.RateLimitUnit{typepb.RateLimitUnit_SECOND, typepb.RateLimitUnit_YEAR} {
+					for _, units := range []uint32{0, 1001, math.MaxUint32} {
+						for _, n := range []uint64{0, 1, 1e9 + 1, math.MaxUint32, math.MaxInt64, math.MaxUint64} {
+							keys++
+							size := uint64(requests)
+							if algorithm == "token_bucket" {
+								size = min(size, 1e9)
+							}
+							one := own(n, every(units, over(requests, unit, of(fmt.Sprint("k=", keys)))))
+							before := metadata.AppendToOutgoingContext(t.Context(), rls.CostsHeader, "before")
+							m, err := r.client.ShouldRateLimit(before, ask(one))
+							if ok := m.GetOverallCode() == ratelimitpb.RateLimitResponse_OK; err != nil || ok != (max(n, 1) <= size) {
+								t.Fatalf("%s: %v is answered %s, %v", algorithm, one, short(m), err)
+							}
+							r.full(ask(one))
+							r.full(ask(refund(one)))
+						}
+					}
+				}
+			}
+		})
+	}
+}
+
+// A window of more than a billion counts exactly, and a cost after the answer that is beyond all bounds empties it.
+func TestLargeWindow(t *testing.T) {
+	inBubble(t, "domain: d\nalgorithm: fixed_window\ndescriptors:\n- {key: a, rate_limit: {unit: day, requests_per_unit: 4294967295}}\n", func(_ *testing.T, r *rig) {
+		r.run([]step{
+			{ask: hits(4e9, of("a=1")), want: "OK: OK 4294967295/DAY left 294967295"},
+			{ask: hits(3e8, of("a=1")), want: "OVER: OVER 4294967295/DAY left 294967295"},
+			{ask: hits(3e9, refund(of("a=1"))), want: "OK: OK 4294967295/DAY left 3294967295"},
+			{ask: ask(own(math.MaxUint64, of("a=1"))), want: "OVER: OVER 4294967295/DAY left 0"},
+			{ask: ask(of("a=1")), want: "OVER: OVER 4294967295/DAY left 0"},
+		})
+	})
+}
+
+// A reporter is a node that records the requests that its port reports as not judged.
+type reporter struct {
+	*cluster.Node
+	mu      sync.Mutex
+	reports []string // guarded by mu
+}
+
+func (r *reporter) CountUnjudged(kind string, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.reports = append(r.reports, kind+": "+err.Error())
+}
+
+// wantOne checks that one request of the given kind was reported since the last call, without the value "secret".
+func (r *reporter) wantOne(t *testing.T, kind string) {
+	t.Helper()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.reports) != 1 || !strings.HasPrefix(r.reports[0], kind+": ") || strings.Contains(r.reports[0], "secret") {
+		t.Errorf("the reports are %q, want one of the kind %s", r.reports, kind)
+	}
+	r.reports = nil
+}
+
+// Each request that gets an error is reported once.
+func TestErrorsAreReported(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b")
+		n := &reporter{Node: c.Node("a")}
+		r := newRigWith(t, n.Node, rls.Config{Limiter: n, Awaited: true})
+		fails := func(ctx context.Context, kind string, q *ratelimitpb.RateLimitRequest) {
+			t.Helper()
+			if m, err := r.client.ShouldRateLimit(ctx, q); err == nil {
+				t.Errorf("%s: the answer is %s, want an error", kind, short(m))
+			}
+			time.Sleep(time.Second) // gRPC sends some errors before the service sees them
+			n.wantOne(t, kind)
+		}
+		ctx, user := t.Context(), of("user=secret")
+		fails(ctx, "no-rules", ask(user))
+		r.Use(rules(t, oneEach))
+		fails(ctx, "bad-descriptors", in("", user))
+		fails(ctx, "bad-descriptors", ask())
+		fails(ctx, "bad-override", ask(over(1, typepb.RateLimitUnit_UNKNOWN, of("user=secret"))))
+		fails(ctx, "too-large", ask(of("user="+strings.Repeat("secret", 1<<20))))
+		fails(metadata.AppendToOutgoingContext(ctx, rls.CostsHeader, "sometimes"), "bad-costs", ask(user))
+		for _, wire := range [][]byte{{0x12, 0x05, 0x00}, {0x12, 0x02, 0x0a, 0x05}} {
+			if _, err := r.askWire(wire); err == nil {
+				t.Errorf("% x is answered without an error", wire)
+			}
+			time.Sleep(time.Second)
+			n.wantOne(t, "unreadable")
+		}
+		for kind, q := range map[string][2]string{
+			"bad-method":      {http.MethodGet, ""},
+			"bad-body":        {http.MethodPost, strings.Repeat(" ", 2<<20)},
+			"unreadable":      {http.MethodPost, `{"hitsAddend": "secret"}`},
+			"bad-descriptors": {http.MethodPost, `{"domain": "d"}`},
+		} {
+			if status := r.post(q[0], q[1]); status < 400 || status == http.StatusTooManyRequests {
+				t.Errorf("%s is answered %d at /json", kind, status)
+			}
+			n.wantOne(t, kind)
+		}
+
+		silent := 0
+		for c.Holder(keyOf(t, oneEach, "user", fmt.Sprint(silent))) != "b" {
+			silent++
+		}
+		c.Freeze("b")
+		soon, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+		defer cancel()
+		fails(soon, "undecided", ask(of(fmt.Sprint("user=", silent))))
+		c.Thaw("b")
+	})
+}
+
+// keyOf returns the bucket's key for one entry in the domain d of a configuration.
+func keyOf(t *testing.T, text, key, value string) string {
+	t.Helper()
+	entries := []descriptors.Entry{{Key: key, Value: value}}
+	return rules(t, text).Domain("d").Match(entries).Key(entries)
+}
