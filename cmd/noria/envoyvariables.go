@@ -2,22 +2,17 @@ package main
 
 import (
 	"cmp"
-	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
-	"google.golang.org/grpc/credentials"
 
-	"github.com/noriahq/noria/transport/certs"
-	"github.com/noriahq/noria/transport/rls/xds"
+	"github.com/noriahq/noria/transport/rls"
 )
 
 // envoyVariables reads the variables of Envoy's ratelimit service. Unset variables have that service's defaults.
@@ -37,6 +32,7 @@ func (v *envoyVariables) apply(flags *pflag.FlagSet, s *settings) error {
 		http:        v.address("HOST", "PORT", "8080"),
 		metricsPath: v.text("PROMETHEUS_PATH", "/metrics"),
 		eager:       v.yes("FORCE_START_WITHOUT_INITIAL_CONFIG") && !v.yes("HEALTHY_WITH_AT_LEAST_ONE_CONFIG_LOADED"),
+		traces:      v.tracing(),
 	}
 	if v.yes("USE_PROMETHEUS") {
 		s.standIn.metrics = v.text("PROMETHEUS_ADDR", ":9090")
@@ -44,7 +40,7 @@ func (v *envoyVariables) apply(flags *pflag.FlagSet, s *settings) error {
 	values := v.flags()
 	switch kind := v.text("CONFIG_TYPE", "FILE"); kind {
 	case "FILE":
-		values = append(values, flagValue{"rls-config", "RUNTIME_ROOT", filepath.Join(v.text("RUNTIME_ROOT", "/srv/runtime_data/current"), v.env["RUNTIME_SUBDIRECTORY"], v.text("RUNTIME_APPDIRECTORY", "config"))})
+		values = append(values, flagValue{"rls-config", "RUNTIME_ROOT", v.folder()})
 		if v.yes("RUNTIME_IGNOREDOTFILES") {
 			values = append(values, flagValue{"rls-ignore", "RUNTIME_IGNOREDOTFILES", ".*"})
 		}
@@ -68,7 +64,32 @@ func (v *envoyVariables) apply(flags *pflag.FlagSet, s *settings) error {
 			v.failf("%s is %q: %w", one.from, one.value, want(err))
 		}
 	}
+	v.headers(&s.rls)
 	return errors.Join(v.wrong...)
+}
+
+// headers sets the headers that Envoy adds to responses, unless a setting of the node has named them. Like Envoy's service, a
+// node adds none by default, and else only the three that the variables name.
+func (v *envoyVariables) headers(f *rulesFolder) {
+	if f.headers != (rls.Headers{}) {
+		return
+	}
+	if err := f.readHeaders(v.env); err != nil {
+		v.wrong = append(v.wrong, err)
+	}
+	f.headers.Brief = true
+	f.headers.Off = f.headers.Off || v.env[headersEnabled] == ""
+}
+
+// folder returns the folder with the rules.
+func (v *envoyVariables) folder() string {
+	dir := filepath.Join(v.text("RUNTIME_ROOT", "/srv/runtime_data/current"), v.env["RUNTIME_SUBDIRECTORY"], v.text("RUNTIME_APPDIRECTORY", "config"))
+	if _, err := os.Stat(dir); err != nil { // a part may have any name if the folder exists
+		for _, name := range []string{"RUNTIME_ROOT", "RUNTIME_SUBDIRECTORY", "RUNTIME_APPDIRECTORY"} {
+			v.path(name)
+		}
+	}
+	return dir
 }
 
 // flags returns the flags that the variables set, whether the rules come from files or from a control plane.
@@ -88,7 +109,7 @@ func (v *envoyVariables) flags() []flagValue {
 			all,
 			flagValue{"api-tls-cert", "GRPC_SERVER_TLS_CERT", v.needed("GRPC_SERVER_TLS_CERT", "GRPC_SERVER_USE_TLS")},
 			flagValue{"api-tls-key", "GRPC_SERVER_TLS_KEY", v.needed("GRPC_SERVER_TLS_KEY", "GRPC_SERVER_USE_TLS")},
-			flagValue{"api-client-ca", "GRPC_CLIENT_TLS_CACERT", v.env["GRPC_CLIENT_TLS_CACERT"]},
+			flagValue{"api-client-ca", "GRPC_CLIENT_TLS_CACERT", v.path("GRPC_CLIENT_TLS_CACERT")},
 		)
 	}
 	return all
@@ -104,58 +125,9 @@ func (v *envoyVariables) refuse() {
 	if san := v.env["GRPC_CLIENT_TLS_SAN"]; san != "" {
 		v.failf("GRPC_CLIENT_TLS_SAN is %q, which is not supported: all clients with a certificate of GRPC_CLIENT_TLS_CACERT may ask", san)
 	}
-	if path := v.env["GRPC_UDS"]; path != "" {
+	if path := v.path("GRPC_UDS"); path != "" {
 		v.failf("GRPC_UDS is %q, which is not supported: want GRPC_PORT", path)
 	}
-}
-
-// plane returns the configuration for the control plane.
-func (v *envoyVariables) plane() *xds.Config {
-	return &xds.Config{
-		Server:      v.text("CONFIG_GRPC_XDS_SERVER_URL", "localhost:18000"),
-		Node:        v.text("CONFIG_GRPC_XDS_NODE_ID", "default"),
-		Metadata:    v.pairs("CONFIG_GRPC_XDS_NODE_METADATA", "="),
-		Headers:     v.pairs("CONFIG_GRPC_XDS_CLIENT_ADDITIONAL_HEADERS", ":"),
-		MinWait:     v.duration("XDS_CLIENT_BACKOFF_INITIAL_INTERVAL"),
-		MaxWait:     v.duration("XDS_CLIENT_BACKOFF_MAX_INTERVAL"),
-		MaxMessage:  v.size("XDS_CLIENT_MAX_MSG_SIZE_IN_BYTES"),
-		Credentials: v.credentials(),
-	}
-}
-
-// credentials returns a function that creates the credentials for the control plane, or nil if TLS is off. The
-// function reads the files at each call, because they are renewed.
-func (v *envoyVariables) credentials() func() (credentials.TransportCredentials, error) {
-	const use = "CONFIG_GRPC_XDS_SERVER_USE_TLS"
-	if !v.yes(use) {
-		return nil
-	}
-	ca, name := v.env["CONFIG_GRPC_XDS_SERVER_TLS_CACERT"], v.env["CONFIG_GRPC_XDS_SERVER_TLS_SAN"]
-	cert, key := v.env["CONFIG_GRPC_XDS_CLIENT_TLS_CERT"], v.env["CONFIG_GRPC_XDS_CLIENT_TLS_KEY"]
-	read := func() (credentials.TransportCredentials, error) {
-		c := &tls.Config{ServerName: name, MinVersion: tls.VersionTLS12}
-		if ca != "" {
-			b, err := os.ReadFile(ca)
-			if err != nil {
-				return nil, err
-			}
-			if c.RootCAs, err = certs.Pool(b); err != nil {
-				return nil, fmt.Errorf("%s: %w", ca, err)
-			}
-		}
-		if cert != "" || key != "" {
-			pair, err := tls.LoadX509KeyPair(cert, key)
-			if err != nil {
-				return nil, err
-			}
-			c.Certificates = []tls.Certificate{pair}
-		}
-		return credentials.NewTLS(c), nil
-	}
-	if _, err := read(); err != nil {
-		v.failf("%s is true: %w", use, err)
-	}
-	return read
 }
 
 // reachable returns the flags by which other nodes reach this one.
@@ -179,25 +151,6 @@ func (v *envoyVariables) reachable() []flagValue {
 	return []flagValue{{"gossip", "POD_IP", net.JoinHostPort(ip, "7946")}, {"peer", "POD_IP", net.JoinHostPort(ip, "7947")}}
 }
 
-// ignored returns the variables that are set and that Envoy's service uses, but a node does not.
-func (v *envoyVariables) ignored() []string {
-	useless := []string{
-		"BACKEND_TYPE", "CACHE_KEY_PREFIX", "DEBUG_HOST", "DEBUG_PORT", "DISABLE_STATS", "EXPIRATION_JITTER_MAX_SECONDS", "EXTRA_TAGS",
-		"GRPC_SERVER_TLS_CA_CERT", "LOCAL_CACHE_SIZE_IN_BYTES", "NEAR_LIMIT_RATIO", "PROMETHEUS_MAPPER_YAML", "STATS_FLUSH_INTERVAL",
-		"STOP_CACHE_KEY_INCREMENT_WHEN_OVERLIMIT", "USE_DOG_STATSD", "USE_STATSD",
-	}
-	var names []string
-	for name := range v.env {
-		store := strings.HasPrefix(name, "REDIS_") || strings.HasPrefix(name, "MEMCACHE_") || strings.HasPrefix(name, "STATSD_")
-		link := strings.Contains(name, "_SERVICE_") || strings.Contains(name, "_PORT") // Kubernetes sets REDIS_PORT for a service redis
-		if store && !link || slices.Contains(useless, name) {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
 // failf records what is wrong with a variable.
 func (v *envoyVariables) failf(format string, args ...any) {
 	v.wrong = append(v.wrong, usagef(format, args...))
@@ -206,13 +159,23 @@ func (v *envoyVariables) failf(format string, args ...any) {
 // text returns the value of the named variable, or byDefault if it is not set.
 func (v *envoyVariables) text(name, byDefault string) string { return cmp.Or(v.env[name], byDefault) }
 
-// needed returns the value of the variable called name. If it is not set, needed records an error. The last argument is the name
+// path returns the path in the named variable. If the value may be a secret instead, path records an error and returns "", so
+// that no other error shows it.
+func (v *envoyVariables) path(name string) string {
+	if mayBeSecret(v.env[name], "") {
+		v.failf("%s %w", name, errMisplaced)
+		return ""
+	}
+	return v.env[name]
+}
+
+// needed returns the path in the variable called name. If it is not set, needed records an error. The last argument is the name
 // of the variable that requires this one, for the error message.
 func (v *envoyVariables) needed(name, because string) string {
 	if v.env[name] == "" {
 		v.failf("%s is true and %s is missing", because, name)
 	}
-	return v.env[name]
+	return v.path(name)
 }
 
 // yes reports whether the variable is true.

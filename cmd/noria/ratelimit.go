@@ -42,11 +42,15 @@ and Envoy AI Gateway. A program called ratelimit, such as a link to this one, ru
                                     GRPC_SERVER_TLS_KEY and GRPC_CLIENT_TLS_CACERT as there
   HOST, PORT                        /healthcheck and /json, without TLS (0.0.0.0:8080)
   USE_PROMETHEUS, PROMETHEUS_ADDR   /metrics, without a token (:9090)
+  LIMIT_RESPONSE_HEADERS_ENABLED    true adds the headers of LIMIT_LIMIT_HEADER, LIMIT_REMAINING_HEADER and LIMIT_RESET_HEADER
+  TRACING_*                         spans by OTLP: ENABLED, EXPORTER_PROTOCOL, SAMPLING_RATE, SERVICE_NAME, SERVICE_NAMESPACE,
+                                    SERVICE_INSTANCE_ID
   LOG_LEVEL, LOG_FORMAT             info and json if they are not set
 
-Variables of Redis, memcached and statsd are ignored. The variables of "noria serve" work too, and override those above. Several
-nodes share their limits if NORIA_CLUSTER_JOIN has the address at which they find each other, such as dns://NAME:7946 of a
-headless service. They then use no TLS between each other unless NORIA_PEER_* and NORIA_GOSSIP_KEYRING are set.`,
+The log names the variables that are ignored, such as those of Redis, memcached and statsd. The variables of "noria serve" work
+too, and override those above. Several nodes share their limits if NORIA_CLUSTER_JOIN has the address at which they find each
+other, such as dns://NAME:7946 of a headless service. Without NORIA_STATE_DIR, an address from DNS that refuses connections is no
+member. Nodes use no TLS between each other unless NORIA_PEER_* and NORIA_GOSSIP_KEYRING are set.`,
 		Example: `  noria ratelimit
   CONFIG_TYPE=GRPC_XDS_SOTW CONFIG_GRPC_XDS_SERVER_URL=envoy-gateway:18001 noria ratelimit`,
 		Args:        cobra.ArbitraryArgs,
@@ -66,15 +70,10 @@ func (p *process) runRatelimit(cmd *cobra.Command, s *settings, ignored int) err
 	if err := v.apply(cmd.Flags(), s); err != nil {
 		return err
 	}
-	if err := s.rls.readHeaders(p.env); err != nil {
-		return err
-	}
 	s.telemetry = telemetry{p.env, p.stderr}
 	log := s.logging.logger(p.stderr)
 	p.warnOfSlips(log, cmd.Flags())
-	if names := v.ignored(); len(names) > 0 {
-		log.Info("variables of Envoy's ratelimit service that mean nothing here are ignored", "names", names)
-	}
+	v.logIgnored(log)
 	if ignored > 0 {
 		log.Warn("arguments are ignored: settings are variables", "ignored", ignored) // the text may have a secret, so it is not logged
 	}

@@ -35,6 +35,9 @@ func parseHeader(s string) (string, error) {
 	return s, nil
 }
 
+// headersEnabled is the variable by which Envoy's ratelimit service turns its headers on.
+const headersEnabled = "LIMIT_RESPONSE_HEADERS_ENABLED"
+
 // readHeaders sets f's headers from the variables of Envoy's ratelimit service in env, unless a setting of the node has named them.
 func (f *rulesFolder) readHeaders(env map[string]string) error {
 	if f.headers != (rls.Headers{}) {
@@ -57,11 +60,10 @@ func (f *rulesFolder) readHeaders(env map[string]string) error {
 			return usagef("%s is %q: %w", one.variable, text, err)
 		}
 	}
-	const enabled = "LIMIT_RESPONSE_HEADERS_ENABLED"
-	if text := env[enabled]; text != "" {
+	if text := env[headersEnabled]; text != "" {
 		on, err := strconv.ParseBool(text)
 		if err != nil {
-			return usagef("%s is %q: want true or false", enabled, text)
+			return usagef("%s is %q: want true or false", headersEnabled, text)
 		}
 		f.headers.Off = !on
 	}

@@ -66,14 +66,14 @@ const asItShouldBe = "as it should be"
 // No command shows a secret, whatever mistake a user makes with it.
 func TestSecretSlips(t *testing.T) {
 	w := newSecretWorld(t)
-	for _, s := range w.secrets() {
+	for _, s := range slices.Concat(w.secrets(), w.envoySecrets()) {
 		t.Run(s.name, func(t *testing.T) {
 			w.t = t
 			slips := s.slips()
 			for _, slip := range slices.Sorted(maps.Keys(slips)) {
 				for _, r := range s.runs(slips[slip]) {
 					out := r.run(t)
-					if slip == asItShouldBe && !s.refused && r.args[0] == "serve" && !strings.Contains(out, errTaken.Error()) {
+					if slip == asItShouldBe && !s.refused && (r.args[0] == "serve" || r.args[0] == ratelimit) && !strings.Contains(out, errTaken.Error()) {
 						t.Errorf("%.60q: %q, want a node that opens all but a port that is taken", r.args, out)
 					}
 					s.mustHide(t, slip, r, out)

@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/transport/rls/xds"
 	"github.com/noriahq/noria/transport/shed"
 	"github.com/noriahq/noria/transport/socket"
+	"github.com/noriahq/noria/transport/traces"
 )
 
 // A standIn has the further settings of a node that replaces Envoy's ratelimit service. No flags set them.
@@ -18,8 +19,9 @@ type standIn struct {
 	http        string // address of /healthcheck and /json, without TLS
 	metrics     string // address of the page for Prometheus, "" for none
 	metricsPath string
-	plane       *xds.Config // control plane that pushes rules; nil if they are in a folder
-	eager       bool        // whether the node is ready before it has rules
+	plane       *xds.Config   // control plane that pushes rules; nil if they are in a folder
+	eager       bool          // whether the node is ready before it has rules
+	traces      traces.Config // has only the fields that the variables set
 }
 
 // followPlane creates a rate limit service that applies the rules of the control plane. Without a control plane, it

@@ -24,10 +24,13 @@ func (s *server) openTelemetry() (err error) {
 	s.running = make(chan struct{})
 	s.registry = metrics.New(s.moment).Registry(s.decided, s.requests)
 	traces.SetErrors(s.log.With("node", s.settings.name))
-	s.traces, err = traces.New(context.Background(), traces.Config{
-		Env: s.settings.telemetry.env, Stderr: s.settings.telemetry.stderr, Node: s.settings.name, Cluster: s.settings.label, Version: ownVersion().short(), Metrics: prometheus.GathererFunc(s.gather),
-		Logger: s.log,
-	})
+	c := traces.Config{Env: s.settings.telemetry.env}
+	if in := s.settings.standIn; in != nil {
+		c = in.traces
+	}
+	c.Node, c.Cluster, c.Version = s.settings.name, s.settings.label, ownVersion().short()
+	c.Metrics, c.Stderr, c.Logger = prometheus.GathererFunc(s.gather), s.settings.telemetry.stderr, s.log
+	s.traces, err = traces.New(context.Background(), c)
 	if err != nil {
 		return &exit{status: statusUsage, err: err}
 	}

@@ -53,6 +53,13 @@ type Config struct {
 	// Node is the node's ID, Cluster the label of its cluster, and Version the version of the binary.
 	Node, Cluster, Version string
 
+	// Attributes describe the sender, such as service.name. They replace the defaults, and the variables of the environment
+	// replace them. Default: none.
+	Attributes []attribute.KeyValue
+
+	// Sampler selects the traces that are sent. Default: the one that OTEL_TRACES_SAMPLER names.
+	Sampler sdk.Sampler
+
 	// Metrics are sent besides traces. Default: nil, none.
 	Metrics prometheus.Gatherer
 
@@ -96,7 +103,7 @@ func New(ctx context.Context, c Config) (*Sender, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: traces: %w", ErrConfig, err)
 		}
-		s.traces = sdk.NewTracerProvider(sdk.WithBatcher(redactor{to}), sdk.WithResource(of))
+		s.traces = sdk.NewTracerProvider(sdk.WithBatcher(redactor{to}), sdk.WithResource(of), sdk.WithSampler(c.Sampler))
 		s.tracer = s.traces.Tracer("github.com/noriahq/noria")
 	}
 	if w.metrics != "" && c.Metrics != nil {
@@ -121,6 +128,7 @@ func resourceOf(ctx context.Context, c Config) (*resource.Resource, error) {
 			attribute.String("service.instance.id", c.Node),
 			attribute.String("noria.cluster", c.Cluster),
 		),
+		resource.WithAttributes(c.Attributes...),
 		resource.WithTelemetrySDK(),
 		resource.WithFromEnv(),
 	)
