@@ -43,9 +43,11 @@ static_resources:
                       domains: ["*"]
                       routes:
                         - match: {prefix: /}
-                          route:
-                            cluster: app
-                            rate_limits: {{$.RateLimits}}
+                          route: {cluster: app}
+                          typed_per_filter_config: # as in Envoy Gateway; Envoy ignores hits_addend in the rate_limits of a route
+                            envoy.filters.http.ratelimit:
+                              "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimitPerRoute
+                              rate_limits: {{$.RateLimits}}
                 http_filters:
                   - name: envoy.filters.http.ratelimit
                     typed_config:
@@ -137,7 +139,10 @@ func findEnvoy(t *testing.T) string {
 func startEnvoy(t *testing.T, e *envoy, nodes ...string) *envoy {
 	t.Helper()
 	path := findEnvoy(t)
-	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "app") }))
+	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("X-Tokens", "6000") // a cost that is known only from the answer
+		fmt.Fprint(w, "app")
+	}))
 	t.Cleanup(app.Close)
 	e.dir = t.TempDir()
 	e.App, e.Admin = endpointOf(t, app.Listener.Addr().String()), endpointOf(t, harness.FreeAddr(t))
@@ -200,6 +205,31 @@ func (e *envoy) awaitHealthy(t *testing.T, nodes ...string) {
 		}
 		if time.Now().After(deadline) {
 			t.Fatalf("Envoy does not find the nodes %q healthy, and no others:\n%s", nodes, page)
+		}
+	}
+}
+
+// awaitDropped blocks until Envoy has forgotten a node. It keeps asking a node that follow has removed until a health check fails.
+func (e *envoy) awaitDropped(t *testing.T, addr string) {
+	t.Helper()
+	for deadline := time.Now().Add(hang); strings.Contains(e.page(t, "/clusters"), "ratelimit::"+addr+"::"); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("Envoy still has the node %s", addr)
+		}
+	}
+}
+
+// awaitAnswers blocks until the fleet has answered that many of Envoy's requests.
+func (e *envoy) awaitAnswers(t *testing.T, count int) {
+	t.Helper()
+	want := fmt.Sprintf("cluster.ratelimit.upstream_rq_completed: %d\n", count)
+	for deadline := time.Now().Add(hang); ; time.Sleep(5 * time.Millisecond) {
+		page := e.page(t, "/stats?filter=^cluster.ratelimit.upstream_rq_completed")
+		if page == want {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("Envoy has %q, want %q", page, want)
 		}
 	}
 }

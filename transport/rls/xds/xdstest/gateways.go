@@ -57,18 +57,38 @@ func GatewayLimits(requests uint32) []*configpb.RateLimitConfig {
 // model, a tenth of that for each user of another model, and a service quota for all other models. All have
 // quota_mode.
 func QuotaLimits(tokens uint32) []*configpb.RateLimitConfig {
-	leaf := func(d *configpb.RateLimitDescriptor, tokens uint32) *configpb.RateLimitDescriptor {
-		d.RateLimit = perHour(tokens)
-		d.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 7, protowire.VarintType), 1)) // quota_mode
-		return d
-	}
 	return []*configpb.RateLimitConfig{{Name: Quota, Domain: Quota, Descriptors: []*configpb.RateLimitDescriptor{{
 		Key: "backend_name", Value: "default/openai", Descriptors: []*configpb.RateLimitDescriptor{
-			leaf(&configpb.RateLimitDescriptor{Key: "model_name_override", Value: "large"}, tokens),
+			withQuota(&configpb.RateLimitDescriptor{Key: "model_name_override", Value: "large"}, tokens),
 			{Key: "model_name_override", Value: "small", Descriptors: []*configpb.RateLimitDescriptor{
-				leaf(&configpb.RateLimitDescriptor{Key: "rule-0-x-user-id-match-0"}, tokens/10),
+				withQuota(&configpb.RateLimitDescriptor{Key: "rule-0-x-user-id-match-0"}, tokens/10),
 			}},
-			leaf(&configpb.RateLimitDescriptor{Key: "model_name_override"}, 10*tokens),
+			withQuota(&configpb.RateLimitDescriptor{Key: "model_name_override"}, 10*tokens),
 		},
 	}}}}
+}
+
+// The descriptors of the two buckets in SharedQuota.
+const (
+	PremiumBucket = "rule-0-x-tenant-id|premium-match-0"
+	DefaultBucket = "rule-1-match--1"
+)
+
+// SharedQuota returns the configuration that Envoy AI Gateway generates for a model in the mode Shared: tokens an hour for one
+// tenant, beside a default bucket for all.
+func SharedQuota(premium, all uint32) []*configpb.RateLimitConfig {
+	return []*configpb.RateLimitConfig{{Name: Quota, Domain: Quota, Descriptors: []*configpb.RateLimitDescriptor{{
+		Key: "backend_name", Value: "default/openai", Descriptors: []*configpb.RateLimitDescriptor{{
+			Key: "model_name_override", Value: "large", Descriptors: []*configpb.RateLimitDescriptor{
+				withQuota(match(PremiumBucket, nil), premium), withQuota(match(DefaultBucket, nil), all),
+			},
+		}},
+	}}}}
+}
+
+// withQuota gives d a limit of tokens an hour with quota_mode, and returns d.
+func withQuota(d *configpb.RateLimitDescriptor, tokens uint32) *configpb.RateLimitDescriptor {
+	d.RateLimit = perHour(tokens)
+	d.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 7, protowire.VarintType), 1)) // quota_mode
+	return d
 }
