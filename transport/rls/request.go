@@ -23,7 +23,7 @@ func (s *Service) Register(g grpc.ServiceRegistrar) {
 	method := service.Methods[0]
 	service.Methods = []grpc.MethodDesc{{
 		MethodName: method.MethodName,
-		Handler: func(server any, ctx context.Context, receive func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) { //nolint:revive // gRPC defines the order
+		Handler: func(server any, ctx context.Context, receive func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
 			return method.Handler(server, ctx, func(m any) error { return s.readRequest(receive, m.(proto.Message)) }, intercept)
 		},
 	}}

@@ -91,7 +91,7 @@ func (l Limit) Bucket(a Algorithm) (bucket.Limit, error) {
 	case requests == 0:
 		return bucket.Limit{}, nil
 	}
-	per := unit * min(time.Duration(many), maxPer/unit)
+	per := unit * time.Duration(min(many, int64(maxPer/unit)))
 	made := fit.Rate(requests, per, min(requests, bucket.MaxBurst))
 	if a == FixedWindow {
 		made = bucket.Limit{Per: per, Burst: requests, Window: bucket.Fixed}
