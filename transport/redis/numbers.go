@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/fit"
 )
 
 // parseNumber reads a whole number.
@@ -40,30 +41,18 @@ func parseNumbers(numbers []int64, words ...[]byte) (err error) {
 	return nil
 }
 
-const (
-	// longestPeriod is the longest period of a limit in seconds, a hundred years.
-	longestPeriod = 100 * 365 * 24 * 3600
-
-	// exactPeriod is the longest period of whole seconds over which every rate with a burst of up to bucket.MaxBurst is exact.
-	exactPeriod = 30 * 365 * 24 * time.Hour
-)
+// longestPeriod is the longest period of a limit in seconds, a hundred years.
+const longestPeriod = 100 * 365 * 24 * 3600
 
 // rateOf returns the limit of a bucket that holds burst tokens and gains the given tokens in each period, which must be
-// positive. Other limiters accept any numbers, so it caps those that a limit cannot have. The result does not depend on the
+// positive. Other limiters accept any numbers, so it returns the nearest valid limit. The result does not depend on the
 // cost of a request, so costs stay exact.
 func rateOf(tokens int64, per time.Duration, burst int64) bucket.Limit {
-	burst = min(burst, bucket.MaxQuota)
 	switch {
 	case burst < 1:
 		return bucket.Limit{Window: bucket.DenyAll}
 	case tokens < 1:
-		return bucket.Limit{Burst: burst}
+		return bucket.Limit{Burst: min(burst, bucket.MaxQuota)}
 	}
-	l := bucket.Limit{Tokens: min(tokens, int64(per)), Per: per, Burst: burst}
-	if burst > bucket.MaxBurst || per > exactPeriod || per%time.Second != 0 {
-		for l.Burst > 1 && l.Validate() != nil {
-			l.Burst /= 2
-		}
-	}
-	return l
+	return fit.Rate(tokens, per, burst)
 }

@@ -91,7 +91,7 @@ func TestUnusualRates(t *testing.T) {
 			"Spring, the largest numbers":          {{spring + most + " " + most + " 0 1", "[1 99999999999999999]"}, {spring + most + " " + most + " 0 " + most, "[0 99999999999999999]"}},
 			"CL.THROTTLE, limit 0":                 {{"CL.THROTTLE k -1 1 1", "[1 0 0 -1 0]"}, {"CL.THROTTLE k -1 1 1 0", "[0 0 0 -1 0]"}, {"CL.THROTTLE k 0 0 1", "[0 1 0 -1 -1]"}, {"CL.THROTTLE k 0 0 1", "[1 1 0 -1 -1]"}},
 			"CL.THROTTLE, 5 GB a day":              {{"CL.THROTTLE k 4999999999 5000000000 86400 4500000000", "[0 5000000000 500000000 -1 77760]"}, {"CL.THROTTLE k 4999999999 5000000000 86400 1000000000", "[1 5000000000 500000000 8640 77760]"}},
-			"CL.THROTTLE, a burst that is capped":  {{"CL.THROTTLE k " + most + " 1 32 0", "[0 50000000000000000 50000000000000000 -1 0]"}},
+			"CL.THROTTLE, a burst that is capped":  {{"CL.THROTTLE k " + most + " 1 32 0", "[0 100000000000000000 100000000000000000 -1 0]"}},
 			"CL.THROTTLE, a period that is capped": {{"CL.THROTTLE k 0 1 " + most, "[0 1 0 -1 3153600000]"}},
 		} {
 			c := serve(t, fleet.Node("a"), redis.Config{})()

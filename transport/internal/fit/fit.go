@@ -23,7 +23,9 @@ const (
 // nanosecond. It rounds a rate that is not exact in 64 bits, by at most one token in a period of at least 23 seconds.
 func Rate(tokens int64, period time.Duration, burst int64) bucket.Limit {
 	l := bucket.Limit{Tokens: min(tokens, int64(period)), Per: period, Burst: min(burst, bucket.MaxQuota)}
-	if l.Validate() == nil {
+	seconds := int64(period / time.Second)
+	isOrdinary := period%time.Second == 0 && seconds <= longestSeconds && burst <= bucket.MaxBurst // saves the time of Validate
+	if isOrdinary || l.Validate() == nil {
 		return l
 	}
 	l.Per = time.Duration(min(exactUnits/l.Burst, longestSeconds)) * time.Second
