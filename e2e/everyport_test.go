@@ -1,0 +1,199 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	descriptorpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
+	envoypb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
+	typepb "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/transport/gubernatorpb"
+)
+
+// A takeFunc asks for cost tokens of key's bucket, which holds size tokens and refills slowly. It returns an error unless it gets a decision.
+type takeFunc func(ctx context.Context, key string, size, cost int64) (allowed bool, err error)
+
+// A clientPort is one protocol in which a node decides on requests.
+type clientPort struct {
+	name     string
+	take     takeFunc
+	maxKey   int   // bytes of a key; 0 for any length
+	textOnly bool  // keys are UTF-8, and not empty
+	maxSize  int64 // 0 for any size
+	costOne  bool  // every request costs one token
+}
+
+// everyPort returns all protocols of n, whose gRPC port conn is connected to. Its policy must have a route /SIZE for each size,
+// with the query parameter "key" as the key, and its rules for Envoy the domain d.
+func everyPort(n *harness.Node, conn *grpc.ClientConn) []clientPort {
+	envoy := func(ctx context.Context, key string, size, cost int64) (bool, error) {
+		answer, err := envoypb.NewRateLimitServiceClient(conn).ShouldRateLimit(ctx, envoyRequest(key, size, cost))
+		return answer.GetOverallCode() == envoypb.RateLimitResponse_OK, err
+	}
+	envoyJSON := func(ctx context.Context, key string, size, cost int64) (bool, error) {
+		body, err := protojson.Marshal(envoyRequest(key+"j", size, cost))
+		if err != nil {
+			return false, err
+		}
+		return askByStatus(ctx, "http://"+n.Addr.API+"/json", string(body), "")
+	}
+	gateway := func(ctx context.Context, key string, size, _ int64) (bool, error) {
+		return askByStatus(ctx, fmt.Sprintf("http://%s/%d?key=%s", n.Addr.HTTP, size, url.QueryEscape(key)), "", "")
+	}
+	auth := func(ctx context.Context, key string, size, _ int64) (bool, error) {
+		return askByStatus(ctx, fmt.Sprintf("http://%s/v1/auth/size%d", n.Addr.API, size), "", "/?key=a"+url.QueryEscape(key))
+	}
+	return []clientPort{
+		{name: "HTTP", take: takeByAPI(n.HTTP()), textOnly: true, maxKey: 512},
+		{name: "gRPC", take: takeByAPI(n.GRPC()), textOnly: true, maxKey: 512},
+		{name: "gateway", take: gateway, costOne: true},
+		{name: "auth", take: auth, costOne: true},
+		{name: "Envoy", take: envoy, textOnly: true, maxSize: 1<<32 - 1},
+		{name: "Envoy in JSON", take: envoyJSON, textOnly: true, maxSize: 1<<32 - 1},
+		{name: "Gubernator's token bucket", take: takeByGubernator(conn, gubernatorpb.Algorithm_TOKEN_BUCKET), textOnly: true},
+		{name: "Gubernator's leaky bucket", take: takeByGubernator(conn, gubernatorpb.Algorithm_LEAKY_BUCKET), textOnly: true},
+		{name: "NORIA.CHECK", take: takeByRedis(n, 1, 1, func(key string, size, cost int64) []any {
+			return []any{"NORIA.CHECK", key, quotaOf(size), "COST", cost}
+		})},
+		{name: "CL.THROTTLE", take: takeByRedis(n, 0, 0, func(key string, size, cost int64) []any {
+			return []any{"CL.THROTTLE", key, size - 1, 1, 86400, cost}
+		})},
+		{name: "Spring", maxSize: 1e12, take: takeByRedis(n, 0, 1, func(key string, size, cost int64) []any {
+			return []any{"EVALSHA", springScript, 2, key, "time", 1, size * 86400, "", cost * 86400}
+		})},
+		{name: "redis_rate", take: func(ctx context.Context, key string, size, cost int64) (bool, error) {
+			answer, err := askRedis(ctx, n.Addr.Redis, "EVALSHA", redisRateScript, 1, key, size, 1, 86400, cost)
+			return err == nil && answer[0] != "0", err
+		}},
+		{name: "rate-limiter-flexible", take: func(ctx context.Context, key string, size, cost int64) (bool, error) {
+			answer, err := askRedis(ctx, n.Addr.Redis, "EVALSHA", flexibleScript, 1, key, cost, century, size, century)
+			if err != nil {
+				return false, err
+			}
+			consumed, err := strconv.ParseInt(answer[0], 10, 64)
+			return consumed <= size, err
+		}},
+	}
+}
+
+// The SHA-1 sums of the libraries' scripts.
+const (
+	springScript    = "0ad5736ed1c04aae6ec194376c784b89b8c08a7a"
+	redisRateScript = "f52a5b566060d79fd321d695df55bc918339c4aa"
+	flexibleScript  = "a1de965f42e177aa339706bd580f049065eca79a"
+)
+
+// century is the length of windows in seconds. None of them ends during a test.
+const century int64 = 100 * 365 * 86400
+
+// quotaOf returns the limit that admits size tokens.
+func quotaOf(size int64) string {
+	if size == 0 {
+		return "deny"
+	}
+	return fmt.Sprintf("quota %d", size)
+}
+
+func takeByAPI(c harness.Client) takeFunc {
+	return func(ctx context.Context, key string, size, cost int64) (bool, error) {
+		answer, err := c.Check(ctx, harness.Check{Key: key, Limit: quotaOf(size), Cost: &cost})
+		return answer.Allowed, err
+	}
+}
+
+func envoyRequest(key string, size, cost int64) *envoypb.RateLimitRequest {
+	return &envoypb.RateLimitRequest{Domain: "d", HitsAddend: uint32(cost), Descriptors: []*descriptorpb.RateLimitDescriptor{{
+		Entries: []*descriptorpb.RateLimitDescriptor_Entry{{Key: "user", Value: key}},
+		Limit:   &descriptorpb.RateLimitDescriptor_RateLimitOverride{RequestsPerUnit: uint32(size), Unit: typepb.RateLimitUnit_YEAR},
+	}}}
+}
+
+func takeByGubernator(conn *grpc.ClientConn, a gubernatorpb.Algorithm) takeFunc {
+	return func(ctx context.Context, key string, size, cost int64) (bool, error) {
+		answer, err := gubernatorpb.NewV1Client(conn).GetRateLimits(ctx, &gubernatorpb.GetRateLimitsReq{Requests: []*gubernatorpb.RateLimitReq{{
+			Name: "n", UniqueKey: key, Hits: cost, Limit: size, Duration: century * 1000, Algorithm: a,
+		}}})
+		if err != nil {
+			return false, err
+		}
+		if first := answer.GetResponses()[0]; first.GetError() == "" {
+			return first.GetStatus() == gubernatorpb.Status_UNDER_LIMIT, nil
+		}
+		return false, errors.New(answer.GetResponses()[0].GetError())
+	}
+}
+
+// askByStatus posts body to target, and reads the decision from the status. The argument uri is that of a proxy's request, if any.
+func askByStatus(ctx context.Context, target, body, uri string) (bool, error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, target, strings.NewReader(body))
+	if err != nil {
+		return false, err
+	}
+	if uri != "" {
+		r.Header.Set("X-Forwarded-Uri", uri)
+	}
+	answer, err := http.DefaultClient.Do(r)
+	if err != nil {
+		return false, err
+	}
+	defer answer.Body.Close()
+	text, err := io.ReadAll(answer.Body)
+	if s := answer.StatusCode; s != http.StatusOK && s != http.StatusTooManyRequests && s != http.StatusForbidden { // 403 for the limit deny
+		err = fmt.Errorf("status %d: %s", answer.StatusCode, text)
+	}
+	return answer.StatusCode == http.StatusOK, err
+}
+
+// takeByRedis returns a takeFunc for a command whose answer has the value admitted at the given index.
+func takeByRedis(n *harness.Node, index, admitted int, command func(key string, size, cost int64) []any) takeFunc {
+	return func(ctx context.Context, key string, size, cost int64) (bool, error) {
+		answer, err := askRedis(ctx, n.Addr.Redis, command(key, size, cost)...)
+		return err == nil && answer[index] == strconv.Itoa(admitted), err
+	}
+}
+
+// askRedis sends one command, and returns the elements of the array that answers it. They have no line breaks.
+func askRedis(ctx context.Context, addr string, words ...any) ([]string, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	command := fmt.Appendf(nil, "*%d\r\n", len(words))
+	for _, word := range words {
+		text := fmt.Sprint(word)
+		command = fmt.Appendf(command, "$%d\r\n%s\r\n", len(text), text)
+	}
+	if _, err := conn.Write(command); err != nil {
+		return nil, err
+	}
+	lines := bufio.NewScanner(conn)
+	lines.Scan()
+	count, err := strconv.Atoi(strings.TrimPrefix(lines.Text(), "*"))
+	if err != nil {
+		return nil, fmt.Errorf("the answer is %q", lines.Text())
+	}
+	var elements []string
+	for len(elements) < count && lines.Scan() {
+		if !strings.HasPrefix(lines.Text(), "$") {
+			elements = append(elements, strings.TrimPrefix(lines.Text(), ":"))
+		}
+	}
+	if len(elements) < count {
+		return nil, errors.Join(io.ErrUnexpectedEOF, lines.Err())
+	}
+	return elements, nil
+}
