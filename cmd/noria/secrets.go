@@ -39,6 +39,9 @@ func secretFiles(s *settings, config string) []string {
 	if s.policy != nil {
 		for _, r := range s.policy.Routes {
 			all = append(all, r.UpstreamTLS.Key)
+			if r.UpstreamKey != nil {
+				all = append(all, r.UpstreamKey.File)
+			}
 		}
 		files, _ := configFiles(config)
 		for _, path := range files {

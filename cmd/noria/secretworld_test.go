@@ -188,6 +188,7 @@ func (w *secretWorld) secrets() []secret {
 		w.besidePolicy("identities.keys.file", "identities: {keys: {file: %s}}\n"+fmt.Sprintf(route, "path: /"), "keys:\n  - {key: "+marked+", id: kim}\n", true),
 		w.besidePolicy("identities.jwt.jwks_file", "identities: {jwt: {jwks_file: %s, algorithms: HS256}}\n"+fmt.Sprintf(route, "path: /"),
 			`{"keys":[{"kty":"oct","k":"`+base64.RawURLEncoding.EncodeToString([]byte(marked+strings.Repeat("x", 32)))+`"}]}`, false),
+		w.besidePolicy("routes.NAME.upstream_key.file", fmt.Sprintf(route, "upstream_key: {file: %s}"), marked+"0123456789\n", false),
 		w.privateKey("routes.NAME.upstream_tls.key", func(text string) []secretRun {
 			return w.config(fmt.Sprintf("routes: {r: {upstreams: 'https://127.0.0.1:1', upstream_tls: {cert: %s, key: %s}}}\n", w.lock("a.crt"), strconv.Quote(w.secretFile(text))))
 		}),
