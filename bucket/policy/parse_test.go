@@ -26,7 +26,7 @@ func TestParse(t *testing.T) {
 			Issuer: "https://login.example.com/", Audience: []string{"api", "chat"}, Algorithms: []string{"ES256", "EdDSA", "RS256"},
 			IDClaim: "sub", TierClaim: "plan.name", OrgClaim: "org", Leeway: 30 * time.Second,
 		},
-		Header:         &TrustedHeader{ID: "X-User", Tier: "X-Tier", Org: "X-Org"},
+		Header:        &TrustedHeader{ID: "X-User", Tier: "X-Tier", Org: "X-Org"},
 		DenyAnonymous: true, AnonymousTier: "anonymous", Tiers: []string{"enterprise", "pro", "free"}, OtherTiers: []string{"default"},
 	}
 	if diff := cmp.Diff(wantIdentities, p.Identities); diff != "" {

@@ -63,13 +63,13 @@ func TestBadAsk(t *testing.T) {
 		"check 0: key has 513 bytes: want at most 512": func(a *peerpb.Ask) {
 			a.Checks[0].Key = strings.Repeat("k", 513)
 		},
-		"check 0: id: want at most 64 bytes of UTF-8":      func(a *peerpb.Ask) { a.Checks[0].Id = strings.Repeat("i", 65) },
-		"check 0: partition is 65536: want at most 65535":  func(a *peerpb.Ask) { a.Checks[0].Partition = 65536 },
+		"check 0: id: want at most 64 bytes of UTF-8":              func(a *peerpb.Ask) { a.Checks[0].Id = strings.Repeat("i", 65) },
+		"check 0: partition is 65536: want at most 65535":          func(a *peerpb.Ask) { a.Checks[0].Partition = 65536 },
 		"check 0: cost is -1 tokens: want 0 to 100000000000000000": func(a *peerpb.Ask) { a.Checks[0].Cost = -1 },
-		"check 0: on_lost is 9, which is unknown":          func(a *peerpb.Ask) { a.Checks[0].OnLost = 9 },
-		"check 0: durability is 9, which is unknown":       func(a *peerpb.Ask) { a.Checks[0].Durability = 9 },
-		"check 0: cold_start is 9, which is unknown":       func(a *peerpb.Ask) { a.Checks[0].ColdStart = 9 },
-		"check 0: limit: window is 9, which is unknown":    func(a *peerpb.Ask) { a.Checks[0].Limit.Window = 9 },
+		"check 0: on_lost is 9, which is unknown":                  func(a *peerpb.Ask) { a.Checks[0].OnLost = 9 },
+		"check 0: durability is 9, which is unknown":               func(a *peerpb.Ask) { a.Checks[0].Durability = 9 },
+		"check 0: cold_start is 9, which is unknown":               func(a *peerpb.Ask) { a.Checks[0].ColdStart = 9 },
+		"check 0: limit: window is 9, which is unknown":            func(a *peerpb.Ask) { a.Checks[0].Limit.Window = 9 },
 		"check 0: zone: want at most 64 bytes of UTF-8": func(a *peerpb.Ask) {
 			a.Checks[0].Limit.Zone = strings.Repeat("z", 65)
 		},
