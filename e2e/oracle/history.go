@@ -110,8 +110,8 @@ func parseCall(text []byte) (*Call, error) {
 		return nil, missing("began", "when the call went out")
 	}
 	cost, ok := parseCost(string(l.Cost))
-	if !ok || cost < 0 || cost > bucket.MaxCost {
-		return nil, fmt.Errorf("cost is %s, want a whole number from 0 to %d", clip(l.Cost), int64(bucket.MaxCost))
+	if !ok || cost < 0 || cost > bucket.MaxQuota {
+		return nil, fmt.Errorf("cost is %s, want a whole number from 0 to %d", clip(l.Cost), int64(bucket.MaxQuota))
 	}
 	c := &Call{Key: l.Key, Limit: l.Limit, Cost: cost, ID: l.ID, Exempt: l.Exempt}
 	switch string(l.Admitted) {

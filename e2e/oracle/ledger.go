@@ -30,8 +30,9 @@ type Ledger struct {
 	limits map[string]bucket.Limit // by text
 	books  map[account]*refusalBook
 	kept   int
-	others int  // calls that were not admitted, or are exempt
-	number bool // times in the history are numbers
+	costs  int64 // of all calls
+	others int   // calls that were not admitted, or are exempt
+	number bool  // times in the history are numbers
 	report Report
 }
 
@@ -73,12 +74,18 @@ type Finding struct {
 // MaxLines is the largest number of lines in a Finding.
 const MaxLines = 100
 
+// maxCosts bounds the sum of the costs of a history, so that no sum overflows.
+const maxCosts = 1 << 62
+
 // Add adds a call, which is on the given line of the history. It returns an error if the limit cannot be parsed, or if
-// there are too many calls to keep.
+// there are too many calls or tokens to keep.
 func (l *Ledger) Add(line int, c *Call) error {
 	limit, err := l.parseLimit(c.Limit)
 	if err != nil {
 		return err
+	}
+	if l.costs += c.Cost; l.costs > maxCosts {
+		return fmt.Errorf("the costs add up to more than %d, which is all that is counted at once: judge the history in parts, or in a larger unit", int64(maxCosts))
 	}
 	l.countOutcome(c)
 	if l.series == nil {

@@ -50,6 +50,8 @@ func TestLedgerKinds(t *testing.T) {
 	}{
 		{"quota", call("quota 2", 1, 2, "") + call("quota 2", 3, 4, ""), 0, 2},
 		{"quota passed", call("quota 2", 1, 2, `,"cost":2`) + call("quota 2", 1e8, 2e8, ""), 1, 2},
+		{"gigabytes", call("quota 5000000000", 1, 2, `,"cost":2000000000`) + call("quota 5000000000", 3, 4, `,"cost":3000000001`), 1, 2},
+		{"largest quota", call("quota 100000000000000000 per year", 1, 2, `,"cost":100000000000000000`) + call("quota 100000000000000000 per year", 3, 4, ""), 1, 2},
 		{"rate", call("1/s", 0, 0.1, "") + call("1/s", 1, 1.1, ""), 0, 1},
 		{"rate passed by a nanosecond", call("1/s", 0.1, 0.2, "") + call("1/s", 1, "1970-01-01T00:00:01.099999999Z", ""), 1, 2},
 		{"rate just kept", call("1/s", 0.1, 0.2, "") + call("1/s", 1, "1970-01-01T00:00:01.1Z", ""), 0, 0},
@@ -217,4 +219,12 @@ func FuzzReadHistory(f *testing.F) {
 			t.Errorf("%q is read as %+v, written as %s and read as %+v, %v", b, calls, text, again, err)
 		}
 	})
+}
+
+// A sum that overflowed would look like a limit that was kept.
+func TestTooManyTokens(t *testing.T) {
+	history := strings.Repeat(call("quota 100000000000000000", 1, 2, `,"cost":100000000000000000`), 100)
+	if err := ReadHistory(strings.NewReader(history), new(Ledger).Add); err == nil || !strings.Contains(err.Error(), "line 47: the costs add up") {
+		t.Errorf("error %v, want one about the sum at line 47", err)
+	}
 }
