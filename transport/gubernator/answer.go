@@ -32,7 +32,7 @@ func (s *Server) answer(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 	}
 	reason := err.Error()
 	if errors.As(err, new(itemError)) {
-		s.unjudged.CountUnjudged("bad-limit", fmt.Errorf("%w: %w", bucket.ErrLimit, err))
+		s.unjudged.CountUnjudged("bad-limit", errBadLimit)
 	} else {
 		told := transport.FailureOf(err)
 		if reason = told.Detail; told.Code == codes.Internal {
@@ -48,6 +48,9 @@ func (s *Server) refuseEmpty(field string) *pb.RateLimitResp {
 	s.unjudged.CountUnjudged("bad-key", fmt.Errorf("%w: %s; send a name and a unique_key", bucket.ErrKey, reason))
 	return &pb.RateLimitResp{Error: reason}
 }
+
+// errBadLimit is logged in the place of Gubernator's texts, which do not name the way out.
+var errBadLimit = fmt.Errorf("%w: want TOKEN_BUCKET or LEAKY_BUCKET, and as a calendar duration a minute, hour, day, month or year", bucket.ErrLimit)
 
 // An itemError is an error whose text is meant for the client.
 type itemError struct{ error }
@@ -186,9 +189,6 @@ const drainTries = 5
 func responseOf(m *pb.RateLimitReq, l bucket.Limit, d *bucket.Decision, now time.Time) *pb.RateLimitResp {
 	out := &pb.RateLimitResp{
 		Limit: m.GetLimit(), Remaining: d.Remaining, ResetTime: resetTime(l, d, now).UnixMilli(),
-	}
-	if d.Remaining > 0 {
-		out.Remaining += sizeOf(m) - l.Burst // the hits by which the bucket was capped
 	}
 	if !d.Allowed {
 		out.Status = pb.Status_OVER_LIMIT

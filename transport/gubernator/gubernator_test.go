@@ -200,10 +200,10 @@ func TestBehaviors(t *testing.T) {
 			{24 * time.Second, sized(leaky, 2e9, 5e9), "under 1/5000000000 1m0s"},
 		},
 		"beyond the largest bucket": {
-			{0, sized(token, 7, math.MaxInt64), "under 9223372036854775800/9223372036854775807 1m0s"},
+			{0, sized(token, 7, math.MaxInt64), "under 99999999999999993/9223372036854775807 1m0s"},
 			{time.Minute, sized(token, math.MaxInt64, math.MaxInt64), "under 0/9223372036854775807 1m0s"},
 			{0, sized(token, 1, math.MaxInt64), "OVER 0/9223372036854775807 1m0s"},
-			{0, sized(leaky, 7, math.MaxInt64), "under 9223372036854775800/9223372036854775807 0s"},
+			{0, sized(leaky, 7, math.MaxInt64), "under 99999999999999993/9223372036854775807 0s"},
 		},
 		"odd numbers": {
 			{0, with(take(token, 5), func(m *pb.RateLimitReq) { m.Duration = -1 }), "under 0/5 0s"},

@@ -48,18 +48,20 @@ func (w *way) CountUnjudged(kind string, err error) {
 		return
 	}
 	if _, seen := w.logged.LoadOrStore(kind, true); !seen {
-		log.Warn("request not judged", "way", w.name, "kind", kind, "err", err, "hint", hintFor(code))
+		log.Warn("request not judged", "way", w.name, "kind", kind, "err", err, "hint", hintFor(err, code))
 	}
 }
 
-// hintFor returns the way out for errors with code.
-func hintFor(code codes.Code) string {
+// hintFor returns the way out for err, which has the given code.
+func hintFor(err error, code codes.Code) string {
 	const more = ". Its client may have admitted the request. noria_check_errors_total counts further ones"
 	switch code {
 	case codes.Unavailable:
 		return "send requests only to nodes that pass /readyz, and look at noria status" + more
 	case codes.ResourceExhausted:
-		return "send less at once, or add nodes" + more
+		if !errors.Is(err, transport.ErrTooLarge) {
+			return "send less at once, or add nodes" + more
+		}
 	case codes.DeadlineExceeded:
 		return "give the client a longer timeout" + more
 	case codes.Unauthenticated, codes.PermissionDenied:
