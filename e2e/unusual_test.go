@@ -34,7 +34,7 @@ func unusualKeys(tag string) (keys []string) {
 	return keys
 }
 
-// startAllPorts starts nodes that have every port open, with what everyPort needs. It returns the first, and a gRPC connection to it.
+// startAllPorts starts nodes that have every port open, and the rules for everyPort. It returns the first, and a gRPC connection to it.
 func startAllPorts(t *testing.T, nodes int, args ...string) (*harness.Node, *grpc.ClientConn) {
 	t.Helper()
 	rules := t.TempDir()

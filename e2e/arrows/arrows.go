@@ -59,7 +59,7 @@ func rooms() []room {
 		{dir: "transport/noriapb", own: []string{"transport/noriapb"}, never: []string{memberlist, envoy}},
 		{dir: "transport/gubernatorpb", own: []string{"transport/gubernatorpb"}, never: []string{memberlist, envoy}},
 		{dir: "transport/peerpb", own: []string{"transport/peerpb"}, never: []string{memberlist, envoy}},
-		{dir: "transport/rls/descriptors", own: []string{"transport/rls/descriptors", "bucket"}, never: []string{grpc, protobuf, memberlist, envoy, "net/http"}},
+		{dir: "transport/rls/descriptors", own: []string{"transport/rls/descriptors", "transport/internal/fit", "bucket"}, never: []string{grpc, protobuf, memberlist, envoy, "net/http"}},
 		{dir: "transport/rls", own: []string{"transport", "cluster", "bucket", "ring"}, never: []string{memberlist}}, // except for cmd, only this package uses Envoy's messages
 		{dir: "transport", own: []string{"transport", "cluster", "bucket", "ring"}, never: []string{memberlist, envoy}},
 		// e2e/chaos and e2e/oracle are part of the product, because the commands noria chaos and noria judge use them.
