@@ -54,20 +54,18 @@ func (w *way) CountUnjudged(kind string, err error) {
 
 // hintFor returns the way out for err, which has the given code.
 func hintFor(err error, code codes.Code) string {
-	const more = ". Its client may have admitted the request. noria_check_errors_total counts further ones"
-	switch code {
-	case codes.Unavailable:
-		return "send requests only to nodes that pass /readyz, and look at noria status" + more
-	case codes.ResourceExhausted:
-		if !errors.Is(err, transport.ErrTooLarge) {
-			return "send less at once, or add nodes" + more
-		}
-	case codes.DeadlineExceeded:
-		return "give the client a longer timeout" + more
-	case codes.Unauthenticated, codes.PermissionDenied:
-		return "give the client a token that this node accepts" + more
-	case codes.Internal:
-		return "report this error as a bug" + more
+	hint := "correct the client as the error says"
+	switch {
+	case code == codes.Unavailable:
+		hint = "send requests only to nodes that pass /readyz, and look at noria status"
+	case code == codes.ResourceExhausted && !errors.Is(err, transport.ErrTooLarge):
+		hint = "send less at once, or add nodes"
+	case code == codes.DeadlineExceeded:
+		hint = "give the client a longer timeout"
+	case code == codes.Unauthenticated || code == codes.PermissionDenied:
+		hint = "give the client a token that this node accepts"
+	case code == codes.Internal:
+		hint = "report this error as a bug"
 	}
-	return "correct the client as the error says" + more
+	return hint + ". Its client may have admitted the request. noria_check_errors_total counts further ones"
 }
