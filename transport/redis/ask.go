@@ -32,6 +32,8 @@ type ask struct {
 	excess    int64   // the command's cost if it exceeds the limit's burst; Request.Cost is 0 meanwhile
 	points    int64   // the number that a script's answer begins with, if decide computes it
 	tokenTime float64 // for redis_rate, the seconds in which the bucket gains one token
+
+	hasCustomDuration bool // for rate-limiter-flexible, the command's duration is not that of its limiter
 }
 
 // setRequest sets the request of a, which asks for cost tokens of key. A negative cost gives tokens back.
@@ -39,6 +41,18 @@ func (a *ask) setRequest(key []byte, l bucket.Limit, cost int64) {
 	a.Request.Key, a.Request.Limit, a.Request.Cost = a.keys.bucketOf(key), l, max(cost, 0)
 	if cost < 0 && l.Window != bucket.DenyAll {
 		a.decide, a.Request.Cost = (*ask).giveBack, -max(cost, -bucket.MaxQuota)
+	}
+}
+
+// watchLimit logs once that a key has more than one limit. Its bucket follows the latest limit, whereas a counter in Redis keeps its
+// first expiry.
+func (s *Server) watchLimit(a *ask) {
+	if a.Request.Limit.Window != bucket.DenyAll { // such a limit leaves the bucket alone
+		s.turns.Observe(&a.Request)
+	}
+	if a.hasCustomDuration && !s.sawCustomDuration.Swap(true) {
+		s.Log.Warn("a customDuration of rate-limiter-flexible lasts only until the key's next command with another duration",
+			"help", "use a second limiter with that duration and its own keyPrefix, and ask both")
 	}
 }
 

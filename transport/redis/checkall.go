@@ -18,6 +18,9 @@ func onCheckAll(c *conn, words [][]byte) error {
 	if err != nil {
 		return err
 	}
+	for i := range asks {
+		c.server.watchLimit(&asks[i])
+	}
 	if err := c.passGate(); err != nil {
 		return err
 	}

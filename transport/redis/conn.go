@@ -185,7 +185,9 @@ func (c *conn) prepare(q *call) bool {
 		return false
 	}
 	q.ask.keys = &c.keys
-	q.ask.Err = q.command.ask(c, q)
+	if q.ask.Err = q.command.ask(c, q); q.ask.Err == nil {
+		c.server.watchLimit(&q.ask)
+	}
 	return true
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -95,11 +96,11 @@ func (c *conn) replyUnknown(words [][]byte) {
 		count("http", fmt.Errorf("%w: a client sent HTTP to the port for Redis; send it to the port of the API", transport.ErrRequest))
 		c.quit = true
 		return
-	case isProbe(name):
+	case isProbe(words):
 	case !c.admitted:
 		count("unauthenticated", fmt.Errorf("%w: a client sent %s without a valid token as its password", transport.ErrUnauthenticated, nameForLog(name)))
 	default:
-		count("unknown-command", fmt.Errorf("%w: a client sent %s, but Noria is no database; docs/redis.md has the libraries that work", transport.ErrUnsupported, nameForLog(name)))
+		count(unsupported(name))
 		code = codeUnsupported
 	}
 	if !c.admitted {
@@ -116,15 +117,34 @@ func isHTTP(words [][]byte) bool {
 		len(words) == 3 && bytes.HasPrefix(words[2], []byte("HTTP/"))
 }
 
-// isProbe reports whether name is a command that clients and monitors send to learn about a server or to prepare a
+// isProbe reports whether words are a command that clients and monitors send to learn about a server or to prepare a
 // connection. They go on without it if the error is the one of Redis, and no limiter counts with it.
-func isProbe(name string) bool {
-	switch strings.ToLower(name) {
-	case "acl", "asking", "cluster", "config", "dbsize", "latency", "memory", "module", "psubscribe", "punsubscribe",
-		"readonly", "readwrite", "role", "sentinel", "slowlog", "subscribe", "unsubscribe", "unwatch":
+func isProbe(words [][]byte) bool {
+	switch strings.ToLower(nameForError(words)) {
+	case "acl", "asking", "cluster", "commandlog", "config", "dbsize", "debug", "keys", "lastsave", "latency", "lolwut", "memory",
+		"module", "monitor", "object", "psubscribe", "pubsub", "punsubscribe", "randomkey", "readonly", "readwrite", "role", "scan",
+		"sentinel", "slowlog", "ssubscribe", "subscribe", "sunsubscribe", "type", "unsubscribe", "unwatch", "wait", "waitaof":
 		return true
+	case "function": // a limiter may load one
+		return len(words) > 1 && slices.Contains([]string{"dump", "help", "list", "stats"}, strings.ToLower(nameForError(words[1:])))
 	}
 	return false
+}
+
+// unsupported returns the kind and the cause under which the unknown command with that name is counted. Each command with which
+// limiters keep their data has a kind of its own, so that the log shows each of them once.
+func unsupported(name string) (kind string, cause error) {
+	kind, help := "unknown-command", "docs/redis.md has the libraries that work"
+	switch lower := strings.ToLower(name); lower {
+	case "get", "set":
+		help = "the option blockDuration and the methods get, set and block of rate-limiter-flexible need one; " + help
+		fallthrough
+	case "decr", "decrby", "exists", "expire", "expireat", "fcall", "hget", "hgetall", "hincrby", "hmget", "hmset", "hset", "incr",
+		"incrby", "incrbyfloat", "lpush", "mget", "mset", "pexpire", "pexpireat", "psetex", "pttl", "rpush", "setex", "setnx", "ttl",
+		"watch", "zadd", "zcard", "zcount", "zrange", "zremrangebyscore":
+		kind += "-" + lower
+	}
+	return kind, fmt.Errorf("%w: a client sent %s, but Noria is no database; %s", transport.ErrUnsupported, nameForLog(name), help)
 }
 
 // nameForError returns the name of an unknown command, which may have any length.

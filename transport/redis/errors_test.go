@@ -3,6 +3,7 @@ package redis_test
 import (
 	"fmt"
 	"log/slog"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -68,6 +69,9 @@ func TestErrorsAreCounted(t *testing.T) {
 		}{
 			{ready, redis.Config{}, "INCRBY s3cret 1", "-UNSUPPORTED unknown command 'INCRBY'", "Unimplemented", "sent INCRBY"},
 			{ready, redis.Config{}, "s3cret", "-UNSUPPORTED unknown command", "Unimplemented", "sent an unknown command"},
+			{ready, redis.Config{}, "SET s3cret 1", "-UNSUPPORTED unknown command", "Unimplemented", "blockDuration and the methods get, set and block"},
+			{ready, redis.Config{}, "get s3cret", "-UNSUPPORTED unknown command", "Unimplemented", "blockDuration and the methods get, set and block"},
+			{ready, redis.Config{}, "FUNCTION LOAD s3cret", "-UNSUPPORTED unknown command", "Unimplemented", "sent FUNCTION"},
 			{ready, redis.Config{}, "FCALL f 1 s3cret", "-UNSUPPORTED unknown command", "Unimplemented", "docs/redis.md"},
 			{ready, redis.Config{}, "EVAL s3cret 0", "-UNSUPPORTED Noria runs no scripts", "Unimplemented", "kind=unknown-script"},
 			{ready, redis.Config{}, "SCRIPT LOAD s3cret", "-UNSUPPORTED Noria runs no scripts", "Unimplemented", "kind=unknown-script"},
@@ -93,6 +97,11 @@ func TestErrorsAreCounted(t *testing.T) {
 
 			{ready, redis.Config{}, "EVALSHA 0000000000000000000000000000000000000000 0", "-NOSCRIPT ", "", ""},
 			{ready, redis.Config{}, "CONFIG GET databases", "-ERR unknown command 'CONFIG'", "", ""},
+			{ready, redis.Config{}, "SCAN 0", "-ERR unknown command", "", ""},
+			{ready, redis.Config{}, "LASTSAVE", "-ERR unknown command", "", ""},
+			{ready, redis.Config{}, "PUBSUB CHANNELS", "-ERR unknown command", "", ""},
+			{ready, redis.Config{}, "FUNCTION list", "-ERR unknown command", "", ""},
+			{ready, redis.Config{}, "WAIT 0 0", "-ERR unknown command", "", ""},
 			{ready, redis.Config{}, "cluster slots", "-ERR unknown command 'cluster'", "", ""},
 			{ready, redis.Config{}, "CLIENT MAINT_NOTIFICATIONS ON", "-ERR unknown subcommand", "", ""},
 			{ready, redis.Config{}, "HELLO 4", "-NOPROTO ", "", ""},
@@ -136,6 +145,54 @@ func TestErrorsOfAPipelineAreCounted(t *testing.T) {
 		want := map[string]int{"Unavailable": 2, "InvalidArgument": 1, "Unimplemented": 1}
 		if diff := cmp.Diff(want, w.sums(t, "noria_check_errors_total", "code")); diff != "" {
 			t.Errorf("errors (-want +got):\n%s", diff)
+		}
+	})
+}
+
+// Each command for data gets one line in the log, whatever came before it. All other unknown commands share one.
+func TestEachDataCommandIsLogged(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := watch(unstarted(t))
+		c := serve(t, w.limiter, redis.Config{})()
+		for _, line := range []string{"FOO", "BAR", "SET k 1", "set k 2", "GET k", "INCRBY k 1", "GET k"} {
+			c.do(line)
+		}
+		synctest.Wait()
+		want := []string{"kind=unknown-command", "kind=unknown-command-set", "kind=unknown-command-get", "kind=unknown-command-incrby"}
+		if diff := cmp.Diff(want, regexp.MustCompile(`kind=\S+`).FindAllString(w.log.String(), -1)); diff != "" {
+			t.Errorf("the log (-want +got):\n%s", diff)
+		}
+	})
+}
+
+// The port warns once if a key has two limits, whichever command brings them.
+func TestTwoLimitsOnAKeyAreLogged(t *testing.T) {
+	const turns, custom = "two limits take turns", "a customDuration"
+	bubble.Test(t, func(t *testing.T) {
+		node := clustertest.Start(t, "a").Node("a")
+		for _, tt := range []struct{ one, other, logs string }{
+			{flexible + "1 3600 3 3600", flexible + "1 1 100 1", turns},
+			{flexible + "1 3600", flexible + "1 1", turns},
+			{"CL.THROTTLE k 2 3 3600", "CL.THROTTLE k 99 100 1", turns},
+			{"NORIA.CHECK k 3/h", "NORIA.CHECKALL 1 k 100/s 1", turns},
+			{flexible + "5 3600 2 1", "PING", custom},
+			{flexible + "1 60 2 60", flexible + "5 60 2 60", ""},
+			{flexible + "1 1 2 1.5", "PING", ""},
+			{"NORIA.CHECK k 3/h", "NORIA.CHECK other 100/s", ""},
+			{"NORIA.CHECK k 3/h", "NORIA.PEEK k 100/s", ""},
+			{"NORIA.CHECK k 3/h", "NORIA.CHECK k deny", ""},
+		} {
+			var log strings.Builder
+			c := serve(t, node, redis.Config{Log: slog.New(slog.NewTextHandler(&log, nil))})()
+			for range 10 {
+				c.do(tt.one)
+				c.do(tt.other)
+			}
+			synctest.Wait()
+			got, lines := log.String(), min(len(tt.logs), 1)
+			if strings.Count(got, "\n") != lines || strings.Count(got, "keyPrefix") != lines || !strings.Contains(got, tt.logs) {
+				t.Errorf("%s and %s log %q, want %d lines with %q and keyPrefix", tt.one, tt.other, got, lines, tt.logs)
+			}
 		}
 	})
 }

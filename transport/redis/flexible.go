@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math"
@@ -25,8 +26,8 @@ func flexibleScripts() map[string]*script {
 }
 
 // readFlexible reads the arguments of rate-limiter-flexible: the points to add, the seconds for which they count, and, after
-// version 5.0.0, the points of the limit. The script ignores the limit, so that may be any text. readFlexible sets a.points to
-// the points to add. If the limit is unknown or less than a point, it leaves the Burst 0.
+// version 5.0.0, the points and seconds of the limit. The script ignores the limit, so that may be any text. readFlexible sets
+// a.points to the points to add. If the limit is unknown or less than a point, it leaves the Burst 0.
 func readFlexible(a *ask, key []byte, args [][]byte) error {
 	var numbers [2]int64
 	if err := parseNumbers(numbers[:], args[:2]...); err != nil {
@@ -39,12 +40,19 @@ func readFlexible(a *ask, key []byte, args [][]byte) error {
 	l := bucket.Limit{Window: bucket.Fixed, Per: time.Duration(min(seconds, longestPeriod)) * time.Second}
 	a.setRequest(key, l, points)
 	a.points, a.decide = points, (*ask).countAlone
+	a.hasCustomDuration = len(args) > 3 && !bytes.Equal(args[1], args[3]) && isOtherDuration(seconds, args[3])
 	if len(args) > 2 {
 		if most, err := strconv.ParseFloat(string(args[2]), 64); err == nil && !math.IsNaN(most) {
 			a.Request.Limit.Burst, a.decide = int64(min(max(most, 0), bucket.MaxQuota)), (*ask).countUnderLimit
 		}
 	}
 	return nil
+}
+
+// isOtherDuration reports whether seconds differ from the duration of a limiter by more than the library's rounding.
+func isOtherDuration(seconds int64, duration []byte) bool {
+	exact, err := strconv.ParseFloat(string(duration), 64)
+	return err == nil && math.Abs(exact-float64(seconds)) >= 1
 }
 
 // countUnderLimit adds a.points to the counter, and replaces them with the count. The limiter sees the real limit first, so its

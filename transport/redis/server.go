@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/internal/turns"
 	"github.com/noriahq/noria/transport/internal/unjudged"
 	"github.com/noriahq/noria/transport/shed"
 )
@@ -59,7 +60,8 @@ type Config struct {
 	// Gate decides which commands are refused when the node is overloaded. Default: nil, none is refused.
 	Gate *shed.Gate
 
-	// Log receives errors that are the node's fault. Default: none are logged.
+	// Log receives errors that are the node's fault, and warnings about keys that have more than one limit.
+	// Default: none are logged.
 	Log *slog.Logger
 }
 
@@ -77,6 +79,9 @@ type Server struct {
 	seed     maphash.Seed // of the hashes that spread a pipeline over lanes
 	workers  workers
 	stopWork func() // ends workers
+
+	turns             *turns.Detector
+	sawCustomDuration atomic.Bool
 
 	mu      sync.Mutex
 	closed  bool                      // guarded by mu
@@ -96,6 +101,9 @@ func New(l Limiter, c Config) *Server {
 	}
 	s.together, _ = l.(togetherLimiter)
 	s.unjudged = unjudged.CounterOf(l)
+	s.turns = turns.New(c.Log)
+	s.turns.Help = "give each limit keys of its own at the port for Redis: in rate-limiter-flexible, give each limiter its own keyPrefix. " +
+		"The warning is harmless while a changed limit is being deployed"
 	s.stopWork = sync.OnceFunc(s.workers.stop)
 	return s
 }

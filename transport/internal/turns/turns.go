@@ -1,7 +1,7 @@
-// Package turns warns when the requests of one program alternate between limits on one key. Such requests share a
+// Package turns warns when requests alternate between limits on one key. Such requests share a
 // bucket, so the faster limit refills the slower one, which then does not hold.
 //
-// It is not for servers: their callers also alternate while a changed limit is deployed.
+// The callers of a server also alternate while a changed limit is deployed, so a server has to say that in its Help.
 package turns
 
 import (
@@ -35,6 +35,9 @@ const (
 // A Detector watches a sample of keys, and logs one warning in its life. It keeps no keys, only their hashes. It is safe
 // for concurrent use.
 type Detector struct {
+	// Help is the way out that the warning names. New sets the one for Go programs. Change it before the first request.
+	Help string
+
 	log    *slog.Logger
 	seed   maphash.Seed
 	warned atomic.Bool
@@ -55,7 +58,8 @@ type change struct {
 
 // New returns a Detector that writes its warning to log.
 func New(log *slog.Logger) *Detector {
-	return &Detector{log: log, seed: maphash.MakeSeed(), changes: map[use]change{}}
+	const help = "give each limit a name of its own: Fleet.NamedLimiter, Fleet.NamedSlots, limiter.Config.Name or middleware.One"
+	return &Detector{Help: help, log: log, seed: maphash.MakeSeed(), changes: map[use]change{}}
 }
 
 // Observe records r. It ignores requests without a cost, which do not change the limit of their bucket.
@@ -76,8 +80,7 @@ func (d *Detector) Observe(r *bucket.Request) {
 	}
 	if other, alternates := d.countChange(last, this, &r.Limit); alternates && !d.warned.Swap(true) {
 		d.log.Warn("two limits take turns on one key and share its bucket, so the stricter one may not hold",
-			"limit", r.Limit.String(), "other_limit", other.String(),
-			"help", "give each limit a name of its own: Fleet.NamedLimiter, Fleet.NamedSlots, limiter.Config.Name or middleware.One")
+			"limit", r.Limit.String(), "other_limit", other.String(), "help", d.Help)
 	}
 }
 
