@@ -1,8 +1,10 @@
 package rls
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
@@ -59,6 +61,9 @@ func (it *item) isImpossible() bool { return max(it.hits, 1) > uint64(it.bucket.
 // isQuota reports whether the limit has quota_mode. A quota that also has shadow_mode is never used up.
 func (it *item) isQuota() bool { return it.kind >= shadow && it.rule != nil && it.rule.Quota }
 
+// isOverride reports whether the limit came with the request.
+func (it *item) isOverride() bool { return it.kind == hard && it.rule == nil }
+
 // newEvaluation reads m and finds its limits in rules.
 func newEvaluation(rules *descriptors.Rules, m *ratelimitpb.RateLimitRequest) (*evaluation, error) {
 	all := m.GetDescriptors()
@@ -83,6 +88,7 @@ func newEvaluation(rules *descriptors.Rules, m *ratelimitpb.RateLimitRequest) (*
 		}
 	}
 	q.dropReplaced()
+	q.reconcileOverrides(domain, all)
 	return q, nil
 }
 
@@ -94,12 +100,18 @@ func hitsOf(m *ratelimitpb.RateLimitRequest, one *commonpb.RateLimitDescriptor) 
 	return uint64(max(1, m.GetHitsAddend()))
 }
 
-// findLimit sets the item's limit to that of the given descriptor in the domain.
-func (it *item) findLimit(domain *descriptors.Domain, one *commonpb.RateLimitDescriptor) error {
+// entriesOf converts the entries of a descriptor.
+func entriesOf(one *commonpb.RateLimitDescriptor) []descriptors.Entry {
 	entries := make([]descriptors.Entry, len(one.GetEntries()))
 	for i, e := range one.GetEntries() {
 		entries[i] = descriptors.Entry{Key: e.GetKey(), Value: e.GetValue()}
 	}
+	return entries
+}
+
+// findLimit sets the item's limit to that of the given descriptor in the domain.
+func (it *item) findLimit(domain *descriptors.Domain, one *commonpb.RateLimitDescriptor) error {
+	entries := entriesOf(one)
 	if own := one.GetLimit(); own != nil {
 		return it.setOverride(domain, entries, own)
 	}
@@ -124,7 +136,8 @@ func (it *item) findLimit(domain *descriptors.Domain, one *commonpb.RateLimitDes
 	return nil
 }
 
-// setOverride sets the item's limit to the override that came with the request.
+// setOverride sets the item's limit to the override that came with the request. As in Envoy's ratelimit service, nothing of a
+// matching rule applies, not even its mode.
 func (it *item) setOverride(domain *descriptors.Domain, entries []descriptors.Entry, own *commonpb.RateLimitDescriptor_RateLimitOverride) error {
 	it.limit = descriptors.Limit{Requests: own.GetRequestsPerUnit(), Unit: unitOf(own.GetUnit()), Units: own.GetUnitMultiplier().GetValue()}
 	var err error
@@ -135,6 +148,37 @@ func (it *item) setOverride(domain *descriptors.Domain, entries []descriptors.En
 	it.label = overrideLabel(domain.Name, entries)
 	it.metric = it.label
 	return nil
+}
+
+// reconcileOverrides gives each key of the request one limit, which the limiter requires. Overrides with the same entries and unit
+// have the same key. The shortest period keeps that key, and each longer one gets its own. Within a period, the smallest limit counts.
+func (q *evaluation) reconcileOverrides(domain *descriptors.Domain, all []*commonpb.RateLimitDescriptor) {
+	if len(q.items) < 2 || !slices.ContainsFunc(q.items, func(it item) bool { return it.isOverride() }) {
+		return
+	}
+	var order []int
+	for i := range q.items {
+		if it := &q.items[i]; it.isOverride() && it.limit.Requests > 0 {
+			order = append(order, i)
+		}
+	}
+	slices.SortFunc(order, func(i, j int) int {
+		a, b := &q.items[i].limit, &q.items[j].limit
+		return cmp.Or(cmp.Compare(max(a.Units, 1), max(b.Units, 1)), cmp.Compare(a.Requests, b.Requests))
+	})
+	first := map[string]*item{}
+	for _, i := range order {
+		it := &q.items[i]
+		if other := first[it.key]; other != nil && it.limit.Units > max(other.limit.Units, 1) {
+			period := descriptors.Entry{Value: fmt.Sprint(it.limit.Units)} // Envoy sends no entry without a key
+			it.key = domain.Key(append(entriesOf(all[i]), period), it.limit)
+		}
+		if other := first[it.key]; other != nil {
+			it.limit, it.bucket = other.limit, other.bucket
+			continue
+		}
+		first[it.key] = it
+	}
 }
 
 // overrideLabel returns the name of a limit that came with a request, for headers and metrics.

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	typepb "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/grpc/metadata"
@@ -228,4 +229,68 @@ func keyOf(t *testing.T, text, key, value string) string {
 	t.Helper()
 	entries := []descriptors.Entry{{Key: key, Value: value}}
 	return rules(t, text).Domain("d").Match(entries).Key(entries)
+}
+
+// A request for a domain without rules is admitted, and reported with the domains that have rules.
+func TestUnknownDomainIsReported(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := &reporter{Node: clustertest.Start(t, "a").Node("a")}
+		r := newRigWith(t, n.Node, rls.Config{Limiter: n, Rules: rules(t, "domain: e\n---\ndomain: d\n")})
+		r.run([]step{
+			{ask: ask(of("user=secret")), want: "OK: OK"},
+			{ask: in("typo"+strings.Repeat("o", 10_000), of("user=secret")), want: "OK: OK"},
+		})
+		if got := fmt.Sprint(n.reports); !strings.Contains(got, `domain "typo`) || !strings.Contains(got, `["d" "e"]`) || len(got) > 400 {
+			t.Errorf("the reports are %s, want a short one with the domain and the known ones", got)
+		}
+		n.wantOne(t, "unknown-domain")
+	})
+}
+
+// Overrides with the same entries get a decision in any order, and each of them holds.
+func TestOverridesOfOneKey(t *testing.T) {
+	hourly := func(n uint32, entry string) *commonpb.RateLimitDescriptor {
+		return over(n, typepb.RateLimitUnit_HOUR, of(entry))
+	}
+	for _, algorithm := range []string{"token_bucket", "fixed_window"} {
+		inBubble(t, "domain: d\nalgorithm: "+algorithm+"\n", func(t *testing.T, r *rig) {
+			for i, tt := range []struct {
+				ask      *ratelimitpb.RateLimitRequest
+				admitted int
+			}{
+				{ask(hourly(5, "k=a"), hourly(2, "k=a")), 1}, // each descriptor is charged, as in Envoy's service
+				{ask(hourly(4, "k=b"), every(1, hourly(50, "k=b"))), 2},
+				{ask(hourly(5, "k=c"), hourly(0, "k=c")), 0},
+				{ask(every(24, hourly(3, "k=d")), hourly(5, "k=d")), 3},
+				{ask(every(24, hourly(100, "k=e")), hourly(5, "k=e")), 5},
+				{ask(every(24, hourly(100, "k=f")), hourly(5, "k=f"), every(24, hourly(4, "k=f"))), 2},
+				{ask(hourly(2, "k=g"), hourly(1, "k=h"), hourly(9, "k=g")), 1},
+			} {
+				for n := range tt.admitted + 1 {
+					want := "OK: "
+					if n == tt.admitted {
+						want = "OVER: "
+					}
+					if got := r.ask(tt.ask); !strings.HasPrefix(got, want) {
+						t.Errorf("%s, case %d: request %d is answered %s, want %s", algorithm, i, n+1, got, want)
+					}
+				}
+			}
+		})
+	}
+}
+
+// An override replaces the whole rule. So it denies although the rule is a shadow, or a quota beside one with room.
+func TestOverrideHasNoMode(t *testing.T) {
+	const text = `domain: d
+descriptors:
+- {key: quota, quota_mode: true, rate_limit: {unit: hour, requests_per_unit: 9}}
+- {key: shadow, shadow_mode: true, rate_limit: {unit: hour, requests_per_unit: 9}}
+`
+	inBubble(t, text, func(_ *testing.T, r *rig) {
+		r.run([]step{
+			{ask: ask(over(0, typepb.RateLimitUnit_HOUR, of("quota=1")), of("quota=2")), want: "OVER: OVER 0/HOUR left 0 | OK 9/HOUR left 9"},
+			{ask: ask(over(0, typepb.RateLimitUnit_HOUR, of("shadow=1"))), want: "OVER: OVER 0/HOUR left 0"},
+		})
+	})
 }

@@ -75,6 +75,7 @@ type Service struct {
 	log     *slog.Logger
 	awaited bool // Config.Awaited
 	rules   atomic.Pointer[descriptors.Rules]
+	domains atomic.Pointer[string] // the domains of rules, for the log
 	counts  counts
 
 	unjudged unjudged.Counter
@@ -100,7 +101,16 @@ func New(c Config) (*Service, error) {
 
 // Use puts r into use for all later requests; nil means no rules. Requests under way keep their rules. Buckets keep
 // their debts.
-func (s *Service) Use(r *descriptors.Rules) { s.rules.Store(r) }
+func (s *Service) Use(r *descriptors.Rules) {
+	const most = 50
+	names := r.Domains()
+	text := fmt.Sprintf("%.200q", names[:min(len(names), most)])
+	if len(names) > most {
+		text += fmt.Sprintf(" and %d more", len(names)-most)
+	}
+	s.domains.Store(&text)
+	s.rules.Store(r)
+}
 
 // ShouldRateLimit implements ratelimitpb.RateLimitServiceServer.
 func (s *Service) ShouldRateLimit(ctx context.Context, m *ratelimitpb.RateLimitRequest) (*ratelimitpb.RateLimitResponse, error) {
@@ -135,6 +145,10 @@ func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, c
 	}
 	if when == costVoid {
 		return &evaluation{items: make([]item, len(q.items))}, nil
+	}
+	if !q.known { // Envoy's ratelimit service admits such a request too
+		s.unjudged.CountUnjudged("unknown-domain", fmt.Errorf("%w: the domain %.200q has no rules, so its requests are admitted; want one of %s",
+			transport.ErrRequest, m.GetDomain(), *s.domains.Load()))
 	}
 	q.late, q.served = when == costGuessed || when == costAfter, when == costAfter
 	if q.late {

@@ -1,6 +1,8 @@
 package descriptors
 
 import (
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/noriahq/noria/bucket"
@@ -27,6 +29,14 @@ func (r *Rules) Domain(name string) *Domain {
 		return nil
 	}
 	return r.domains[name]
+}
+
+// Domains returns the sorted names of all domains. Nil Rules have none.
+func (r *Rules) Domains() []string {
+	if r == nil {
+		return nil
+	}
+	return slices.Sorted(maps.Keys(r.domains))
 }
 
 // Count returns the number of domains, and of their limits together.
