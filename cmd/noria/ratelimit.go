@@ -37,11 +37,12 @@ and Envoy AI Gateway. A program called ratelimit, such as a link to this one, ru
   CONFIG_GRPC_XDS_*                 the control plane: SERVER_URL, NODE_ID, NODE_METADATA, CLIENT_ADDITIONAL_HEADERS, and with
                                     SERVER_USE_TLS=true SERVER_TLS_CACERT, SERVER_TLS_SAN, CLIENT_TLS_CERT, CLIENT_TLS_KEY
   FORCE_START_WITHOUT_INITIAL_CONFIG  be healthy before the control plane has sent limits; until then, requests fail
-  RUNTIME_ROOT, _SUBDIRECTORY, _APPDIRECTORY, _IGNOREDOTFILES  the folder of limits with CONFIG_TYPE=FILE
+  HEALTHY_WITH_AT_LEAST_ONE_CONFIG_LOADED  true overrides FORCE_START_WITHOUT_INITIAL_CONFIG
+  RUNTIME_ROOT, _SUBDIRECTORY, _APPDIRECTORY, _IGNOREDOTFILES  the folder of limits with CONFIG_TYPE=FILE; it must have rules
   GRPC_HOST, GRPC_PORT              where Envoy asks (0.0.0.0:8081); GRPC_SERVER_USE_TLS, GRPC_SERVER_TLS_CERT,
                                     GRPC_SERVER_TLS_KEY and GRPC_CLIENT_TLS_CACERT as there
   HOST, PORT                        /healthcheck and /json, without TLS (0.0.0.0:8080)
-  USE_PROMETHEUS, PROMETHEUS_ADDR   /metrics, without a token (:9090)
+  USE_PROMETHEUS, PROMETHEUS_ADDR   metrics, without a token (:9090), at PROMETHEUS_PATH (/metrics)
   LIMIT_RESPONSE_HEADERS_ENABLED    true adds the headers of LIMIT_LIMIT_HEADER, LIMIT_REMAINING_HEADER and LIMIT_RESET_HEADER
   TRACING_*                         spans by OTLP: ENABLED, EXPORTER_PROTOCOL, SAMPLING_RATE, SERVICE_NAME, SERVICE_NAMESPACE,
                                     SERVICE_INSTANCE_ID

@@ -61,6 +61,7 @@ type rules struct {
 
 	good, bad atomic.Uint64 // numbers of changes that were applied and refused
 	stale     atomic.Bool   // whether the last change was refused
+	inUse     atomic.Pointer[descriptors.Rules]
 }
 
 // files returns the files of f. The function use is called with the rules in these files and their hash. A folder without rules is
@@ -119,6 +120,7 @@ func openRules(f rulesFolder, l rls.Limiter, noted func(hash uint64), log *slog.
 	if err := r.files.Read(); err != nil {
 		return nil, &exit{status: statusUsage, err: hinted(err)}
 	}
+	log.Info("starting with rate limit rules", "domains", r.inUse.Load().Domains())
 	return r, nil
 }
 
@@ -128,6 +130,7 @@ func (r *rules) use(read *descriptors.Rules, hash uint64) {
 		r.log.Warn("a file without rate limits is left out", "err", why)
 	}
 	r.service.Use(read)
+	r.inUse.Store(read)
 	r.noted(hash)
 }
 
@@ -180,5 +183,5 @@ func (r *rules) told(err error) {
 		return
 	}
 	r.good.Add(1)
-	r.log.Info("rate limit rules read")
+	r.log.Info("rate limit rules read", "domains", r.inUse.Load().Domains())
 }

@@ -100,7 +100,9 @@ func TestRLS(t *testing.T) {
 		t.Errorf("after a bad file the policy is %s, want %s as before", now, before)
 	}
 	change(strings.ReplaceAll(rlsRules, "unit: 1}", "unit: 2}"))
-	r.line(r.err, "rate limit rules read")
+	if line := r.line(r.err, "rate limit rules read"); !strings.Contains(line, `"domains":["d"]`) {
+		t.Errorf("the new rules are logged as %s, want their domains", line)
+	}
 	if status, _ := askJSON(t, ready.API, "1"); status != http.StatusOK {
 		t.Errorf("by the new rules the answer is %d", status)
 	}
@@ -224,6 +226,9 @@ web               web      1
 	}
 	r, ready := serveNode(t, "--rls-config", dir, "--rls-ignore", "logo")
 	r.line(r.err, "a file without rate limits is left out")
+	if line := r.line(r.err, "starting with rate limit rules"); !strings.Contains(line, `"domains":["d","web"]`) {
+		t.Errorf("the first rules are logged as %s, want their domains", line)
+	}
 	if status, _ := askJSON(t, ready.API, "1"); status != http.StatusOK {
 		t.Errorf("the first request is answered %d", status)
 	}
