@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
@@ -170,7 +171,7 @@ func (q *evaluation) reconcileOverrides(domain *descriptors.Domain, all []*commo
 	for _, i := range order {
 		it := &q.items[i]
 		if other := first[it.key]; other != nil && it.limit.Units > max(other.limit.Units, 1) {
-			period := descriptors.Entry{Value: fmt.Sprint(it.limit.Units)} // Envoy sends no entry without a key
+			period := descriptors.Entry{Value: strconv.FormatUint(uint64(it.limit.Units), 10)} // Envoy sends no entry without a key
 			it.key = domain.Key(append(entriesOf(all[i]), period), it.limit)
 		}
 		if other := first[it.key]; other != nil {
