@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -45,7 +46,23 @@ func checkCondition(env *cel.Env, s string) (*cel.Ast, error) {
 func issueError(issue *cel.Error, text string) error {
 	own, _, _ := strings.Cut(issue.Message, "\n")
 	own, _, _ = strings.Cut(own, " expecting {") // the rest is a list of all tokens in the grammar
+	if before, token, ok := strings.Cut(own, " '"); ok && strings.HasPrefix(own, "Syntax error") && strings.ContainsAny(strings.TrimSuffix(token, "'"), `"'`) {
+		own = strings.TrimSuffix(before, ":") + " " + hideLiterals(strings.TrimSuffix(token, "'"))
+	}
 	return fmt.Errorf("at %d: %s", max(issue.Location.Column()+1, 1), cmp.Or(text, own))
+}
+
+// literal matches a text in quotes, whose closing quote may be missing.
+var literal = regexp.MustCompile(`(?s)"(\\.|[^"\\])*"?|'(\\.|[^'\\])*'?`)
+
+// hideLiterals returns a part of a condition with dots for each text in quotes, which may be a secret.
+func hideLiterals(s string) string {
+	return literal.ReplaceAllStringFunc(s, func(text string) string {
+		if quote := text[:1]; len(text) == 1 || !strings.HasSuffix(text, quote) {
+			return quote + "..."
+		}
+		return text[:1] + "..." + text[:1]
+	})
 }
 
 // unknownName describes the unknown variable or function at the node id, and lists the known ones.

@@ -3,6 +3,7 @@ package policy
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/noriahq/noria/bucket"
@@ -111,6 +112,9 @@ func (p *Policy) routeFormula(r *Route) formula {
 	}
 	if r.Path != "/" {
 		f = f.and(formula{{compare("path", equals, r.Path)}, {compare("path", startsWith, r.Path+"/")}})
+		for i, text := range (&Attributes{Path: r.Path}).appendSegments(nil) {
+			f = f.and(allOf(comparison{subject: subject{"segment", strconv.Itoa(i + 1)}, test: equals, texts: []string{text}}))
+		}
 	}
 	taken, takenBelow := compare("path", equals).not(), compare("path", startsWith).not()
 	for _, o := range p.Routes {

@@ -35,6 +35,20 @@ func (p *Policy) doubtAnonymous() []string {
 	return []string{fmt.Sprintf("%s can use the credential of route %s; want %s, or identities.anonymous: allow if that is meant", who, firstNames(open), want)}
 }
 
+// doubtUnlimited returns a warning about routes that have a credential and lack the field limits.
+func (p *Policy) doubtUnlimited() []string {
+	var open []string
+	for _, r := range p.Routes {
+		if what := r.credential(); what != "" && r.Limits == nil {
+			open = append(open, fmt.Sprintf("%s (%s)", r.Name, what))
+		}
+	}
+	if len(open) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("route %s has no limits, so callers can use its upstreams without bound; want limits, or limits: [] if that is meant", firstNames(open))}
+}
+
 // deniesAnonymous reports whether l certainly refuses every request of a caller without identity.
 func (l *Limit) deniesAnonymous() bool {
 	amount, _ := l.amountFor(l.anonymous)

@@ -176,3 +176,25 @@ func TestVariablesAddEntries(t *testing.T) {
 		}
 	}
 }
+
+// A route with a credential gets a warning unless it has the field limits, which may be empty.
+func TestDoubtUnlimited(t *testing.T) {
+	for fields, want := range map[string]bool{
+		"upstream_key: {env: KEY}": true, "headers: {X-Api-Key: k}": true, "headers: {X-Team: a}": false,
+		"upstream_key: {env: KEY}, limits: []": false, "upstream_key: {env: KEY}, limits: [l]": false,
+	} {
+		got := doubtsWith(t, "has no limits", "limits: {l: {limit: 1/s}}\nroutes: {r: {upstreams: 'http://up', "+fields+"}}", nil)
+		if (got != "") != want {
+			t.Errorf("%s: %q, want a warning: %v", fields, got, want)
+		}
+	}
+}
+
+// Tokens need an issuer or an audience.
+func TestDoubtAnyToken(t *testing.T) {
+	for fields, want := range map[string]bool{"": true, ", issuer: a": false, ", audience: a": false} {
+		if got := doubtsWith(t, "neither issuer nor audience", "identities: {jwt: {jwks_file: k"+fields+"}}", nil); (got != "") != want {
+			t.Errorf("%s: %q, want a warning: %v", fields, got, want)
+		}
+	}
+}

@@ -75,6 +75,8 @@ func (d *decoder) reportValue(f field, v value, path []string, err error) {
 	shown := strict.Shown
 	if f.form.kind == "url" {
 		shown = strict.ShownURL
+	} else if f.form.kind == "condition" {
+		shown = func(s string) string { return strict.Shown(hideLiterals(s)) }
 	}
 	if err != nil {
 		if text := err.Error(); strict.HideKeys(text) != text { // the error quotes the value

@@ -110,7 +110,8 @@
 //
 // The tier and the organization in a token may be lists, such as groups. If there are several tiers, the one with the
 // highest limits applies. A suspended tier takes precedence, however. A tier is suspended if a limit without a
-// condition denies all its requests. If there are several organizations, the first in alphabetical order applies.
+// condition denies all its requests. If the tiers of no limit have any of them, one that a condition tests for applies.
+// If there are several organizations, the first in alphabetical order applies.
 //
 // client_header is trusted only if the request comes from trusted_proxies. The proxy has to set it, and has to remove
 // any header of that name that the client sends. X-Forwarded-For and Forwarded are lists to which each proxy adds an

@@ -20,6 +20,10 @@ func (p *Policy) Doubts() []string {
 		all = append(all, doubt)
 	}
 	all = append(all, p.doubtAnonymous()...)
+	all = append(all, p.doubtUnlimited()...)
+	if j := p.Identities.JWT; j != nil && j.Issuer == "" && len(j.Audience) == 0 {
+		all = append(all, "identities.jwt has neither issuer nor audience, so tokens that its keys signed for other services are valid too; want both")
+	}
 	all = append(all, p.doubtPlaceholders()...)
 	if tier := p.Identities.AnonymousTier; tier != anonymousTier && !p.Identities.NamesTier(tier) {
 		all = append(all, "identities.anonymous_tier: "+p.Identities.DoubtTier(tier))

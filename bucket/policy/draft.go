@@ -93,6 +93,7 @@ func (a *draft) checkSections() {
 		a.addErrorf(place{}, "identities.anonymous is deny, and no caller can have an identity: want keys, jwt or header beside it")
 	}
 	p.Identities.Tiers, p.Identities.OtherTiers, p.Identities.TierWords = tiersOf(p.Limits), otherTiers(p.Limits), tierWords(p.Limits)
+	p.Identities.tierTests = tierTestsOf(p.Limits)
 	if p.Identities.AnonymousTier == "" {
 		p.Identities.AnonymousTier = anonymousTier
 	}

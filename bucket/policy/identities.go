@@ -23,8 +23,8 @@ type Identities struct {
 	// distinguishes the two callers.
 	SharedIDs bool
 
-	// Tiers are the tiers that limits name. Parse sets them. If a token has several tiers, the first one in this list
-	// counts. Suspended tiers come first, and then those with the highest limits.
+	// Tiers are the tiers that limits name. Parse sets them. Suspended tiers come first, and then those with the
+	// highest limits. ChooseTier uses this order.
 	Tiers []string
 
 	// OtherTiers are the fallback tiers, whose limits apply to callers of any tier that is not in Tiers. For each
@@ -34,6 +34,8 @@ type Identities struct {
 	// TierWords are the quoted strings in conditions that use identity.tier. A tier that occurs there counts as named,
 	// like a tier in a limit. Parse sets them.
 	TierWords []string
+
+	tierTests []tierTest // of all conditions
 }
 
 // Keys are API keys in a file.
@@ -76,7 +78,7 @@ type JWT struct {
 	Algorithms []string // accepted algorithms, from Algorithms; by default all except those that begin with HS
 
 	// IDClaim, TierClaim and OrgClaim are names of claims. A dot leads into a nested claim. Defaults: sub, tier, org.
-	// The tier and the organization may be lists, such as groups. Identities.Tiers determines which tier counts. If
+	// The tier and the organization may be lists, such as groups. Identities.ChooseTier determines which tier counts. If
 	// there are several organizations, the first in alphabetical order applies.
 	IDClaim, TierClaim, OrgClaim string
 

@@ -1,6 +1,9 @@
 package policy
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/noriahq/noria/bucket"
 )
 
@@ -50,4 +53,16 @@ type Limit struct {
 	when     *condition              // nil if the limit always applies
 
 	anonymous string // tier of callers without identity
+}
+
+// Uses reports whether l's key or condition reads the variable with the given name, such as client.ip, path or query.
+func (l *Limit) Uses(variable string) bool {
+	if l.when != nil {
+		for _, ref := range l.when.tree.ReferenceMap() {
+			if ref.Name == variable || ref.Name == fullAddress && variable == "client.ip" {
+				return true
+			}
+		}
+	}
+	return slices.ContainsFunc(l.parts, func(p part) bool { return strings.HasPrefix(p.String()+".", variable+".") })
 }

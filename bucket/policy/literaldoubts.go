@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"regexp/syntax"
 	"slices"
 	"strconv"
@@ -75,6 +76,8 @@ func (p *Policy) doubtComparison(c comparison) string {
 		why := ""
 		if c.test != matches {
 			why = p.whyNoMatch(c, text)
+		} else if c.variable == "path" && starSegment.MatchString(text) {
+			why = "in a pattern, /* repeats the slash; want /[^/]+ for any segment"
 		} else if pattern, err := syntax.Parse(text, syntax.Perl); err == nil {
 			eachLiteral(pattern, false, false, func(test, literal string) {
 				part := c
@@ -151,7 +154,7 @@ func (p *Policy) whyNoMatch(c comparison, text string) string {
 	case "query", "cookie":
 		return whyNoEscape(text)
 	case "identity.tier":
-		return cmp.Or(whyNoStar(c.test, text), p.Identities.whyNoTier(c, text))
+		return cmp.Or(whyNoStar(c.test, text), p.Identities.whyNoTier(c.test, text))
 	case mcpMethodName:
 		return whyNoMCPMethod(c, text)
 	case "identity.id", "identity.org", "model", mcpToolName:
@@ -231,6 +234,12 @@ func whyNoHost(test, text string) string {
 	return ""
 }
 
+// placeholderSegment matches a segment such as :id or {id}, as routers write them.
+var placeholderSegment = regexp.MustCompile(`/(:[a-zA-Z_]\w*|\{\w+\})(/|$)`)
+
+// starSegment matches a pattern with /*/ before any character class. No path has the repeated slashes that it stands for.
+var starSegment = regexp.MustCompile(`^[^[]*/\*/`)
+
 func whyNoPath(test, text string) string {
 	const reason = "path is cleaned: it has no //, no . or .. and no final slash"
 	switch {
@@ -240,7 +249,7 @@ func whyNoPath(test, text string) string {
 		return "path has no scheme and no host"
 	case !strings.HasPrefix(text, "/") && (test == equals || test == startsWith && text != ""):
 		return wantText("path begins with a slash", "/"+strings.TrimPrefix(text, "^/"))
-	case test == equals && strings.ContainsAny(text, "{}"):
+	case test == equals && strings.ContainsAny(text, "{}"), placeholderSegment.MatchString(text):
 		return "path has no placeholders; want segment[NUMBER] or matches"
 	case test == equals && plainPath(text) != text:
 		return wantText(reason, plainPath(text))
@@ -251,21 +260,19 @@ func whyNoPath(test, text string) string {
 	return ""
 }
 
-// whyNoTier doubts a tier that is missing in the tiers of all limits. A condition may exempt such a tier, unless it looks like a
-// misspelling.
-func (i *Identities) whyNoTier(c comparison, text string) string {
+// whyNoTier doubts a tier that looks like a misspelling of one in the tiers of a limit. Callers may have any other tier.
+func (i *Identities) whyNoTier(test, text string) string {
 	known := append(slices.Clip(i.Tiers), i.AnonymousTier)
-	if c.test != equals || text == "" || slices.Contains(known, text) {
+	if test != equals || text == "" || slices.Contains(known, text) {
 		return ""
 	}
 	if text == defaultTier {
 		return "default stands for other tiers only in the field tiers, and a condition sees the caller's own tier"
 	}
-	hint := strict.DidYouMean(text, known, "%s")
-	if hint == "" && (c.negated || len(i.Tiers) == 0) {
-		return ""
+	if hint := strict.DidYouMean(text, known, "%s"); hint != "" {
+		return "no limit has that tier in its tiers" + hint
 	}
-	return fmt.Sprintf("no limit has that tier in its tiers; want one of %s%s", firstNames(known), hint)
+	return ""
 }
 
 func whyNoMCPMethod(c comparison, text string) string {

@@ -29,7 +29,7 @@ func TestParse(t *testing.T) {
 		Header:        &TrustedHeader{ID: "X-User", Tier: "X-Tier", Org: "X-Org"},
 		DenyAnonymous: true, AnonymousTier: "anonymous", Tiers: []string{"enterprise", "pro", "free"}, OtherTiers: []string{"default"},
 	}
-	if diff := cmp.Diff(wantIdentities, p.Identities); diff != "" {
+	if diff := cmp.Diff(wantIdentities, p.Identities, cmp.AllowUnexported(Identities{})); diff != "" {
 		t.Errorf("identities (-want +got):\n%s", diff)
 	}
 	wantProxies := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("fd00::/8")}

@@ -72,7 +72,7 @@ type Route struct {
 	// Default: 1.
 	Retries int
 
-	// Limits are the limits of the route's requests, in the order of the file.
+	// Limits are the limits of the route's requests, in the order of the file. It is nil if the route lacks the field.
 	Limits []*Limit
 
 	Timeout     time.Duration // until the answer begins; default 1m, or 10m if Kind is not HTTP

@@ -57,6 +57,7 @@ func (a *draft) limitsField(r *Route) field {
 		name: "limits", usage: "names of the limits that its requests meet, all or nothing", form: form{kind: "name"},
 		many: func(vs []value) []error {
 			a.recordLimits(r, vs)
+			r.Limits = []*Limit{}
 			limits = wordsOf(vs)
 			return nil
 		},

@@ -97,7 +97,8 @@ func tierWords(limits []*Limit) (all []string) {
 // NamesTier reports whether a limit or a condition of the policy names tier. It returns true for "", and for every tier
 // if no limit has tiers.
 func (i *Identities) NamesTier(tier string) bool {
-	return tier == "" || len(i.Tiers) == 0 || slices.Contains(i.Tiers, tier) || slices.Contains(i.OtherTiers, tier) || slices.Contains(i.TierWords, tier)
+	return tier == "" || len(i.Tiers) == 0 || slices.Contains(i.Tiers, tier) || slices.Contains(i.OtherTiers, tier) ||
+		slices.Contains(i.TierWords, tier) || i.conditionNames(tier)
 }
 
 // DoubtTier returns a warning if the policy does not name the tier, and "" otherwise. The warning states which tier's

@@ -8,6 +8,7 @@ package strict
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -215,12 +216,22 @@ func (t *tree) convertScalar(made *Node, n ast.Node) {
 		made.Text = n.GetToken().Value
 	case *ast.AnchorNode, *ast.AliasNode, *ast.TagNode, *ast.MergeKeyNode:
 		made.Kind = Empty
-		t.addError(t.errorAtNode(n, "an anchor, alias or tag, which are not read here"))
+		hint := ""
+		if _, isTag := n.(*ast.TagNode); isTag {
+			hint = quoteHint
+		}
+		t.addError(t.errorAtNode(n, "an anchor, alias or tag, which are not read here%s", hint))
 	default:
 		made.Kind = Empty
 		t.addError(t.errorAtNode(n, "%q is neither a value nor a list nor a mapping", Shown(t.colons.restore(n.String()))))
 	}
 }
+
+// quoteHint ends an error about a value that YAML reads as a tag, such as a negated condition.
+const quoteHint = "; want quotes around a value that begins with !"
+
+// tagValue matches a line in which a value begins with !, before any quote.
+var tagValue = regexp.MustCompile(`^[^"'#]*: +!`)
 
 // slipOf returns the result of textfile.SlipOf for a name or value without quotes.
 func slipOf(n *ast.StringNode) string {
@@ -235,6 +246,7 @@ func slipOf(n *ast.StringNode) string {
 func (t *tree) syntaxError(err error, text []byte) error {
 	var wrong yaml.Error
 	if errors.As(err, &wrong) {
+		hint := ""
 		if at := wrong.GetToken(); at != nil && at.Position != nil {
 			lines := strings.SplitN(string(text), "\n", at.Position.Line+2)
 			for i := max(0, at.Position.Line-1); i < min(len(lines), at.Position.Line+1); i++ {
@@ -242,8 +254,11 @@ func (t *tree) syntaxError(err error, text []byte) error {
 					return errorAt(t.above+i+1, column, "%s", what)
 				}
 			}
+			if i := at.Position.Line - 1; i >= 0 && i < len(lines) && tagValue.MatchString(lines[i]) {
+				hint = quoteHint
+			}
 		}
-		return t.errorAtToken(wrong.GetToken(), errors.New(t.shiftMessage(t.colons.restore(wrong.GetMessage()))))
+		return t.errorAtToken(wrong.GetToken(), errors.New(t.shiftMessage(t.colons.restore(wrong.GetMessage()))+hint))
 	}
 	first, _, _ := strings.Cut(err.Error(), "\n")
 	return &Error{Err: errors.New(t.colons.restore(first))}

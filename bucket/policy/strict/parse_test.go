@@ -63,7 +63,7 @@ func TestParse(t *testing.T) {
 func TestParseErrors(t *testing.T) {
 	for file, want := range map[string]string{
 		"a: &x b\nc: *x\n":                "1:4 an anchor, alias or tag, which are not read here; 2:4 an anchor, alias or tag, which are not read here",
-		"a: !!str b\n":                    "1:4 an anchor, alias or tag, which are not read here",
+		"a: !!str b\n":                    "1:4 an anchor, alias or tag, which are not read here; want quotes around a value that begins with !",
 		"a: b\n---\nc: d\n":               "3:2 a second document begins here, want one",
 		"5: a\n":                          `1:1 "5" is no name`,
 		"a:\n\tb: c\n":                    "2:1 a tab before the text: YAML wants blanks there, so type two for each tab",
