@@ -39,7 +39,7 @@
 // or in X-Original-Method and -URI. X-Real-IP is used if there is no X-Forwarded-For. These headers count only if the
 // proxy's address is in trusted_proxies. Otherwise the proxy itself counts as the client, for all requests. A proxy
 // that sets one of two alternative headers has to remove the other. If both are there and differ, one of them came
-// from the client, and the answer is 400.
+// from the client, and the answer is 400. If a limit reads a part whose header is missing, the handler logs that once.
 //
 // Limits on llm_tokens, bytes and concurrency need the original request and its answer, and the handler sees neither. A route
 // without upstreams serves only sub-requests, so a policy is invalid if it gives such a route one of these limits. If a
@@ -90,8 +90,8 @@ type Config struct {
 	// queue. A route may set a shorter time. Default: 30s. With a higher value, more requests stay open.
 	MaxHold time.Duration
 
-	// Logger receives warnings about untrusted proxies, and errors that are the node's fault. Default: none are
-	// logged.
+	// Logger receives warnings about untrusted proxies and missing headers, and errors that are the node's fault.
+	// Default: none are logged.
 	Logger *slog.Logger
 
 	// FileLogger logs reloads of credential files, and warnings about their content. Default: Logger. It should discard

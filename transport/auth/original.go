@@ -10,10 +10,15 @@ import (
 	"strings"
 )
 
-// The headers in which a proxy sends the client's address, as http.Header spells them.
+// The headers in which a proxy describes the original request, as http.Header spells them.
 const (
-	forwardedFor = "X-Forwarded-For"
-	realIP       = "X-Real-Ip"
+	forwardedFor    = "X-Forwarded-For"
+	realIP          = "X-Real-Ip"
+	forwardedURI    = "X-Forwarded-Uri"
+	originalURI     = "X-Original-Uri"
+	forwardedMethod = "X-Forwarded-Method"
+	originalMethod  = "X-Original-Method"
+	forwardedHost   = "X-Forwarded-Host"
 )
 
 // errOriginal is wrapped by errors about headers that describe the original request.
@@ -44,13 +49,13 @@ func (rs *rules) readOriginal(r *http.Request) (a original, err error) {
 	if !rs.callers.Trusts(r) {
 		return a, nil
 	}
-	if a.method, err = headerValue(r.Header, a.method, "X-Forwarded-Method", "X-Original-Method"); err != nil {
+	if a.method, err = headerValue(r.Header, a.method, forwardedMethod, originalMethod); err != nil {
 		return a, err
 	}
-	if a.host, err = headerValue(r.Header, a.host, "X-Forwarded-Host"); err != nil {
+	if a.host, err = headerValue(r.Header, a.host, forwardedHost); err != nil {
 		return a, err
 	}
-	target, err := headerValue(r.Header, a.path, "X-Forwarded-Uri", "X-Original-Uri")
+	target, err := headerValue(r.Header, a.path, forwardedURI, originalURI)
 	if err != nil {
 		return a, err
 	}

@@ -3,7 +3,6 @@ package auth
 import (
 	"fmt"
 	"log/slog"
-	"net/http"
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket/policy"
@@ -15,6 +14,7 @@ type rules struct {
 	callers *identity.Finder
 	sites   map[string]*site  // by the route's name
 	unfit   map[string]string // by a gateway route's name: the reason why it does not work for sub-requests
+	needs   []*need           // all parts, whether limits read them or not
 	warned  atomic.Bool       // an untrusted proxy was logged
 }
 
@@ -22,6 +22,7 @@ type rules struct {
 type site struct {
 	route   *policy.Route
 	waiting chan struct{} // has an element for each request that waits for its turn
+	needs   []*need
 }
 
 // newRules returns the rules of p, which may be nil. The argument before is the Finder of the previous rules.
@@ -38,13 +39,13 @@ func newRules(p *policy.Policy, before *identity.Finder, logger *slog.Logger) (*
 	if err != nil {
 		return nil, fmt.Errorf("%w: identities: %w", ErrConfig, err)
 	}
-	r := &rules{callers: callers, sites: map[string]*site{}, unfit: map[string]string{}}
+	r := &rules{callers: callers, sites: map[string]*site{}, unfit: map[string]string{}, needs: allNeeds(callers.ClientHeader())}
 	for _, route := range p.Routes {
 		if why := whyUnfit(route); why != "" {
 			r.unfit[route.Name] = why
 			continue
 		}
-		r.sites[route.Name] = &site{route: route, waiting: make(chan struct{}, max(1, route.Queue.Requests))}
+		r.sites[route.Name] = &site{route: route, waiting: make(chan struct{}, max(1, route.Queue.Requests)), needs: needsOf(route, callers.ClientHeader())}
 	}
 	return r, nil
 }
@@ -68,15 +69,4 @@ func whyUnfit(route *policy.Route) string {
 		}
 	}
 	return ""
-}
-
-// warnUntrusted logs, once, that r describes an original request but did not come from a trusted proxy.
-func (rs *rules) warnUntrusted(r *http.Request, logger *slog.Logger) {
-	for _, name := range []string{forwardedFor, "X-Forwarded-Uri", "X-Original-Uri", realIP} {
-		if len(r.Header[name]) > 0 && !rs.warned.Swap(true) {
-			logger.Warn("a sub-request's headers about its origin are ignored", "peer", r.RemoteAddr,
-				"err", name+" came from an address that trusted_proxies does not have, so all its clients count as one")
-			return
-		}
-	}
 }

@@ -52,9 +52,11 @@ func (q *subRequest) refusalOf(r *http.Request) *refusal {
 	default:
 		return badDeny(deny)
 	}
-	if !q.rules.callers.Trusts(r) {
+	trusted := q.rules.callers.Trusts(r)
+	if !trusted {
 		q.rules.warnUntrusted(r, q.handler.config.Logger)
 	}
+	q.site.warnMissing(r, trusted, q.handler.config.Logger)
 	asked, err := q.rules.readOriginal(r)
 	if err != nil {
 		return badOriginal(err)

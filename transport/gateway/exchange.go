@@ -135,6 +135,9 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 	}
 	x.caller = caller
 	x.client, x.fullClient = x.rules.callers.ClientIPs(r)
+	if x.site.usesAddress {
+		x.rules.callers.WarnUntrusted(r)
+	}
 	if !x.readCall(w, r) || !x.readMessages(w, r) {
 		return nil
 	}

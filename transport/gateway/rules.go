@@ -35,6 +35,8 @@ type site struct {
 	options llm.Options
 	waiting chan struct{} // has an element for each request in the queue
 
+	usesAddress bool // a limit of the route reads client.ip
+
 	refusesOptions atomic.Bool // an upstream refused a call with stream_options, and accepted it without them
 
 	longest atomic.Int64 // approximate maximum time for which recent requests have held reservations, in nanoseconds
@@ -89,7 +91,7 @@ func newRules(g *Gateway, p *policy.Policy) (*rules, error) {
 func newSite(c Config, route *policy.Route) (_ *site, err error) {
 	s := &site{
 		route: route, pool: newPool(route.Upstreams), waiting: make(chan struct{}, max(1, route.Queue.Requests)),
-		options: llmOptions(route),
+		options: llmOptions(route), usesAddress: slices.ContainsFunc(route.Limits, func(l *policy.Limit) bool { return l.Uses("client.ip") }),
 	}
 	if s.pool.transport, err = newConnections(c, route); err != nil {
 		return nil, err

@@ -11,21 +11,18 @@ import (
 )
 
 // claimNames are the names of the claims that describe a token's sender.
-type claimNames struct {
-	id, tier, org string
-	tiers         []string // tiers by priority: if a caller has several, the first of them counts
-}
+type claimNames struct{ id, tier, org string }
 
 // claimNamesOf returns the names in ids.JWT.
 func claimNamesOf(ids policy.Identities) claimNames {
 	j := ids.JWT
-	return claimNames{cmp.Or(j.IDClaim, "sub"), cmp.Or(j.TierClaim, "tier"), cmp.Or(j.OrgClaim, "org"), ids.Tiers}
+	return claimNames{cmp.Or(j.IDClaim, "sub"), cmp.Or(j.TierClaim, "tier"), cmp.Or(j.OrgClaim, "org")}
 }
 
 // caller returns the caller that claims describe. The claim of the ID is required and has to be a single name. The
 // claims of the tier and the organization may be missing, and may be lists. The error names the claim that is missing
-// or has another form.
-func (n claimNames) caller(claims map[string]any) (*policy.Caller, error) {
+// or has another form. The function choose returns the tier that counts.
+func (n claimNames) caller(claims map[string]any, choose func(tiers []string) string) (*policy.Caller, error) {
 	ids, idOK := claimedNames(claims, n.id)
 	tiers, tierOK := claimedNames(claims, n.tier)
 	orgs, orgOK := claimedNames(claims, n.org)
@@ -40,18 +37,7 @@ func (n claimNames) caller(claims map[string]any) (*policy.Caller, error) {
 	case !orgOK:
 		return nil, errBadClaim(n.org)
 	}
-	return &policy.Caller{ID: ids[0], Tier: n.tierOf(tiers), Org: firstName(orgs)}, nil
-}
-
-// tierOf chooses one of a caller's tiers: the one that comes first in n.tiers or, if n.tiers has none of them, the first in
-// alphabetical order.
-func (n claimNames) tierOf(all []string) string {
-	for _, known := range n.tiers {
-		if slices.Contains(all, known) {
-			return known
-		}
-	}
-	return firstName(all)
+	return &policy.Caller{ID: ids[0], Tier: choose(tiers), Org: firstName(orgs)}, nil
 }
 
 // firstName returns the alphabetically first element of the list, or "" if the list is empty. The order in the list has no

@@ -187,3 +187,15 @@ func isPort(s string) bool {
 	}
 	return true
 }
+
+// WarnUntrusted logs, once, that r has Config.ClientHeader and comes from a private address that is not a trusted proxy. Such
+// a sender is probably a proxy. Call it if limits use the client's address.
+func (f *Finder) WarnUntrusted(r *http.Request) {
+	if len(r.Header[f.proxies.header]) == 0 || f.warnedUntrusted.Load() {
+		return
+	}
+	if a := peerAddr(r.RemoteAddr); (a.IsPrivate() || a.IsLoopback()) && !f.proxies.trusts(a) && !f.warnedUntrusted.Swap(true) {
+		f.logger.Warn("a request's header with its client's address is ignored", "peer", r.RemoteAddr,
+			"err", f.proxies.header+" came from an address that trusted_proxies does not have, so all its clients have that address as client.ip")
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -98,6 +99,8 @@ type Finder struct {
 
 	identities   policy.Identities
 	unknownTiers unknownTiers
+
+	warnedUntrusted atomic.Bool
 }
 
 // New returns a Finder for c. It reads the key files that c names, and returns an error if one is bad. It does not
@@ -238,6 +241,9 @@ func (f *Finder) Caller(r *http.Request) (*policy.Caller, error) {
 		c, err := callerFromHeader(f.header, r.Header)
 		if c != nil {
 			f.unknownTiers.logTier(c.Tier, "header")
+			if c.Tier == "" && f.header.Tier != "" {
+				f.unknownTiers.logMissing("header", f.header.Tier)
+			}
 			return f.tellApart(c), nil
 		}
 		bad = cmp.Or(bad, err)

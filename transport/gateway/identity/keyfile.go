@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 
 	"github.com/noriahq/noria/bucket/policy"
@@ -64,8 +65,14 @@ func parseKeys(path string, b []byte, before keyRing) (keyRing, error) {
 	}
 	f := newKeyFile(path, text, before)
 	f.parseTree(text, 0)
+	if at := closedList.FindIndex(text[:min(len(text), maxKeyEntry)]); at != nil && len(f.errs) > 0 {
+		return nil, fmt.Errorf("%s:%d: entries follow [], which is a complete list; delete the []", path, 1+bytes.Count(text[:at[0]], []byte("\n")))
+	}
 	return f.result()
 }
+
+// closedList matches an empty list to which an entry was appended.
+var closedList = regexp.MustCompile(`(?m)^(keys: *)?\[ *\](\s|#.*)*- `)
 
 // newKeyFile returns a keyFile for text, before anything is read.
 func newKeyFile(path string, text []byte, before keyRing) *keyFile {

@@ -3,6 +3,7 @@ package identity
 import (
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 
@@ -29,7 +30,7 @@ func (f *Finder) Doubts() (all []string) {
 func (f *Finder) doubtKeyFile() (all []string) {
 	read := f.keys.read.Load()
 	if !read.ends.IsZero() {
-		return []string{f.keys.path + " has no entries, so every API key is refused; want the output of noria config hash-key, or keys: [] for none"}
+		return []string{f.keys.path + " has no entries, so every API key is refused; want the output of noria config hash-key"}
 	}
 	type use struct {
 		tier       string
@@ -51,6 +52,7 @@ func (f *Finder) doubtKeyFile() (all []string) {
 			unknown = append(unknown, u)
 		}
 	}
+	all = f.identities.DoubtTestedTiers(slices.Sorted(maps.Keys(used)))
 	slices.SortFunc(unknown, func(a, b *use) int { return a.line - b.line })
 	for i, u := range unknown {
 		if i == maxTiers {
@@ -74,6 +76,8 @@ type unknownTiers struct {
 	identities *policy.Identities
 	logger     *slog.Logger
 
+	missing, hidden sync.Once // for the warnings of logMissing and chooseTier
+
 	mu   sync.Mutex
 	seen []string // guarded by mu
 }
@@ -95,4 +99,33 @@ func (s *unknownTiers) isNew(tier string) bool {
 	}
 	s.seen = append(s.seen, tier)
 	return true
+}
+
+// logMissing logs once that a caller has no tier in the claim or header called name, if the policy distinguishes the tiers of
+// callers with an identity.
+func (s *unknownTiers) logMissing(source, name string) {
+	s.missing.Do(func() {
+		ids := s.identities
+		if slices.ContainsFunc(slices.Concat(ids.Tiers, ids.TierWords), func(tier string) bool { return tier != "" && tier != ids.AnonymousTier }) {
+			s.logger.Warn("a caller has no tier", "from", source,
+				"what", name+` is missing or empty, so conditions see the tier "", and limits with tiers give their default or strictest amount`)
+		}
+	})
+}
+
+// chooseTier returns the tier that counts among those of a token. It logs tiers that the policy probably does not expect.
+func (t *tokens) chooseTier(all []string) string {
+	s := t.unknownTiers
+	tier, hidden := s.identities.ChooseTier(all)
+	s.logTier(tier, "token")
+	if tier == "" {
+		s.logMissing("token", "the claim "+clipText(t.claims.tier))
+	}
+	if hidden != "" {
+		s.hidden.Do(func() {
+			s.logger.Warn("a caller has several tiers, and conditions see only one", "from", "token",
+				"what", fmt.Sprintf("%q counts, and not %q; want both in the tiers of a limit, where the higher amount wins", clipText(tier), clipText(hidden)))
+		})
+	}
+	return tier
 }

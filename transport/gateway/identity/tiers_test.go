@@ -67,3 +67,64 @@ func TestUnknownTiersLogged(t *testing.T) {
 		}
 	})
 }
+
+// identitiesOf returns the identities of a policy with the given sources and limits.
+func identitiesOf(sources, limits string) policy.Identities {
+	return must(policy.Parse("noria.yaml", fmt.Appendf(nil, "identities: {%s}\nlimits: {%s}\n", sources, limits), nil)).Identities
+}
+
+// A tier that a condition tests for is chosen from a token's list, after those in the tiers of limits. A tier that the
+// condition cannot see, and a missing claim, are logged once.
+func TestTiersOfConditions(t *testing.T) {
+	const (
+		trial  = `a: {limit: 1/s, when: 'segment[1] == "admin" && identity.tier == "trial"'}`
+		tiers  = ", b: {tiers: {free: 1/s, default: 2/s}}"
+		hidden = "conditions see only one"
+	)
+	signer := newEd("k")
+	sources := fmt.Sprintf("jwt: {jwks_file: %q, tier_claim: groups}", file(t, "jwks.json", jwks(signer)))
+	for _, c := range []struct{ limits, groups, want, logged string }{
+		{trial, "Everyone admin trial", "trial", ""},
+		{trial, "b a", "a", ""},
+		{trial + tiers, "Everyone trial trial", "trial", ""},
+		{trial + tiers, "free trial", "free", hidden},
+		{`a: {limit: 1/s, when: '!(identity.tier in ["staff", "ops"])'}`, "Everyone staff ops", "ops", hidden},
+		{`a: {limit: 1/s, when: 'identity.tier.startsWith("trial.")'}` + tiers, "Everyone trial-1 trial.2", "trial.2", ""},
+		{`a: {limit: 1/s, when: 'identity.tier.matches("(?i)^trial$")'}`, "Everyone Trial", "Trial", ""},
+		{trial, "", "", "the claim groups is missing"},
+		{tiers[2:], "", "", "the claim groups is missing"},
+		{"a: {tiers: {anonymous: deny, default: 1/s}}", "", "", ""},
+	} {
+		var l log
+		f := newFinder(t, identity.Config{Identities: identitiesOf(sources, c.limits), Logger: l.logger(), Now: func() time.Time { return noon }})
+		for _, id := range []string{"ann", "bob"} {
+			claims := with(good(), "sub", id)
+			if c.groups != "" {
+				claims["groups"] = strings.Fields(c.groups)
+			}
+			if got, err := f.Caller(bearer(signer.token(claims, nil))); err != nil || got.Tier != c.want {
+				t.Errorf("%s with %s: %+v, %v, want the tier %q", c.groups, c.limits, got, err, c.want)
+			}
+		}
+		if l.count("level=WARN") != min(len(c.logged), 1) || !strings.Contains(l.text.String(), c.logged) {
+			t.Errorf("%s with %s: the log is %q, want %q once", c.groups, c.limits, &l.text, c.logged)
+		}
+	}
+}
+
+// A tier that only a condition names draws a warning only if no caller can have it.
+func TestDoubtTestedTiers(t *testing.T) {
+	keys := fmt.Sprintf("keys: {file: %q}", file(t, "keys.yaml", []byte(tiered("pro", "free"))))
+	for _, c := range []struct{ sources, when, want string }{
+		{keys, `identity.tier == "pro"`, ""},
+		{keys, `identity.tier.startsWith("pr")`, ""},
+		{keys, `identity.tier == "pro" || identity.tier != "staff"`, ""},
+		{keys, `identity.tier in ["pro", "gold"]`, `asks for the tier "gold", which no API key has`},
+		{keys + ", jwt: {jwks_url: 'http://127.0.0.1/'}", `identity.tier in ["pro", "gold"]`, ""},
+	} {
+		ids := identitiesOf(c.sources, fmt.Sprintf("a: {limit: 1/s, when: %q}, b: {tiers: {free: 1/s, default: 2/s}}", c.when))
+		if got := newFinder(t, identity.Config{Identities: ids}).Doubts(); len(got) != min(len(c.want), 1) || !strings.Contains(strings.Join(got, ""), c.want) {
+			t.Errorf("%s: %q, want %q", c.when, got, c.want)
+		}
+	}
+}

@@ -192,11 +192,10 @@ func (t *tokens) verify(set *keySet, token string, digest *[sha256.Size]byte) (*
 	default:
 		return nil, t.claimError(claims)
 	}
-	c, err := t.claims.caller(claims)
+	c, err := t.claims.caller(claims, t.chooseTier)
 	if err != nil {
 		return nil, err
 	}
-	t.unknownTiers.logTier(c.Tier, "token")
 	if ends, err := claims.GetExpirationTime(); err == nil && ends != nil {
 		set.tokens.add(digest, c, ends.Add(t.leeway))
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
@@ -30,6 +31,8 @@ type Rules struct {
 type set struct {
 	policy  *policy.Policy
 	callers *identity.Finder
+
+	usesAddress bool // a limit reads client.ip
 }
 
 // New returns Rules for p, which comes from policy.Parse. The routes of p need no upstreams. All its limits have to
@@ -66,7 +69,8 @@ func (r *Rules) Replace(p *policy.Policy) error {
 	if err != nil {
 		return fmt.Errorf("%w: identities: %w", middleware.ErrConfig, err)
 	}
-	r.set.Store(&set{policy: p, callers: callers})
+	usesAddress := slices.ContainsFunc(p.Limits, func(l *policy.Limit) bool { return l.Uses("client.ip") })
+	r.set.Store(&set{policy: p, callers: callers, usesAddress: usesAddress})
 	return nil
 }
 
@@ -92,6 +96,9 @@ func (r *Rules) Limits(q *http.Request) ([]middleware.Met, error) {
 	var met policy.Met
 	a := policy.Attributes{Caller: caller, Header: q.Header, Host: q.Host, Method: q.Method, Path: q.URL.Path, Query: q.URL.RawQuery}
 	a.ClientIP, a.FullIP = s.callers.ClientIPs(q)
+	if s.usesAddress {
+		s.callers.WarnUntrusted(q)
+	}
 	if err := route.Meet(&a, &met); err != nil {
 		r.log.Log(q.Context(), policy.LogLevel(err), "a condition could not be decided and counts as true", "route", route.Name, "err", err)
 	}
