@@ -41,6 +41,7 @@ func newConfigCheck(p *process) *cobra.Command {
 		out       output
 		rules     rulesFolder
 		skipFiles bool
+		noDoubts  bool
 	)
 	cmd := &cobra.Command{
 		Use:   "check FILE",
@@ -48,6 +49,7 @@ func newConfigCheck(p *process) *cobra.Command {
 		Long: `Reads a configuration file, or a folder of them, as serve would, with its policy and the environment, and reports all
 mistakes with line and column. It also checks the files that the configuration names: API keys, tokens, certificates, and
 the rules of rls.config. Exit status 2 means that there are mistakes, and that serve would not start.
+Probable mistakes are warnings: serve would start, and the status is 0, or 1 with --strict.
 
 A pipeline that lacks these files, or the variables of upstream_key, checks everything else with --skip-files.
 
@@ -76,10 +78,14 @@ this. The node's user must then own these files, or be in their group.`,
 				data.Doubts = append(data.Doubts, in.policy.Doubts()...)
 				data.Limits, data.Routes, data.Hash = len(in.policy.Limits), len(in.policy.Routes), fmt.Sprintf("%016x", in.policy.Hash)
 			}
-			return out.print(p.stdout, data, data.text)
+			if err := out.print(p.stdout, data, data.text); err != nil || !noDoubts || len(data.Doubts) == 0 {
+				return err
+			}
+			return &exit{status: statusFailed, err: fmt.Errorf("%s has probable mistakes, and --strict allows none", args[0])}
 		},
 	}
 	section{flags: cmd.Flags(), name: "config"}.toggle("skip-files", "skip_files", "do not read the files that the configuration names, nor the variables of upstream_key", &skipFiles)
+	section{flags: cmd.Flags(), name: "config"}.toggle("strict", "strict", "end with status 1 if the configuration has probable mistakes", &noDoubts)
 	addRLSIgnore(section{flags: cmd.Flags(), name: "rls"}, &rules)
 	addOutput(section{flags: cmd.Flags(), name: "client"}, &out)
 	return cmd

@@ -103,3 +103,16 @@ func TestHashKeyMakesKeyFiles(t *testing.T) {
 		}
 	}
 }
+
+// An entry can be appended to a key file without entries. If the file has an empty list, the error names the way out.
+func TestHashKeyAppends(t *testing.T) {
+	_, text, _ := hashKey(drawn, nil, "--id", "alice")
+	for before, want := range map[string]string{
+		"": "", "keys:\n": "", "keys: []\n": ":1: entries follow []", "keys: []": ":1: entries follow []", "# none\n[] # yet\n\n": ":2: entries follow []",
+	} {
+		dir := plantFiles(t, map[string]string{"keys.yaml": before + text, "noria.yaml": "identities: {keys: {file: keys.yaml}}\n"})
+		if status, _, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml")); (status == statusFine) != (want == "") || !strings.Contains(errs, want) {
+			t.Errorf("after %q: config check ends with %d, %q, want %q", before, status, errs, want)
+		}
+	}
+}
