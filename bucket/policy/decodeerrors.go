@@ -73,9 +73,10 @@ func colonHint(n *strict.Node) string {
 // reportValue reports err, the error about the value v of f. It does nothing if err is nil.
 func (d *decoder) reportValue(f field, v value, path []string, err error) {
 	shown := strict.Shown
-	if f.form.kind == "url" {
+	switch f.form.kind {
+	case "url":
 		shown = strict.ShownURL
-	} else if f.form.kind == "condition" {
+	case "condition":
 		shown = func(s string) string { return strict.Shown(hideLiterals(s)) }
 	}
 	if err != nil {
