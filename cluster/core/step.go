@@ -2,7 +2,6 @@ package core
 
 import (
 	"maps"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
@@ -41,39 +40,12 @@ func (n *Core) Tick(now bucket.Instant) {
 	each(n.sendReleases)
 }
 
-// sendBeats sends a beat to each member whose last beat from this node is at least the given interval old.
-func (n *Core) sendBeats(now bucket.Instant, interval time.Duration) {
-	for _, m := range n.order {
-		if now-m.beatAt >= bucket.Instant(interval) && m.inflight < maxInflight {
-			n.sendBeat(now, m)
-		}
-	}
-}
-
-// togetherMost is the largest number of other members for which the nodes synchronize their beats. In a larger fleet, each node
-// would have to answer too many others at once.
-const togetherMost = 16
-
-// beatInterval returns the interval at which this node sends beats.
-func (n *Core) beatInterval() time.Duration {
-	switch {
-	case n.Gateway && !n.leaving:
-		return n.Call
-	case n.Gateway, n.quiet: // holders tell from the beats of a leaving gateway whether it has left or is cut off
-		return max(n.Fence/5, n.Beat)
-	}
-	return n.Beat
-}
-
 // expireAbsent removes members that have been absent for longer than Config.Forget.
 func (n *Core) expireAbsent(now bucket.Instant, absent map[ring.Member]absence) {
 	if len(absent) > 0 {
 		maps.DeleteFunc(absent, func(_ ring.Member, a absence) bool { return now.Sub(a.since) > n.Forget })
 	}
 }
-
-// maxInflight bounds the cost of a silent member: if that many messages to it have no answer, this node sends it no more beats.
-const maxInflight = 16
 
 // sendQueued sends m as much of its queues as the limits allow.
 func (n *Core) sendQueued(now bucket.Instant, m *member) {
@@ -82,138 +54,3 @@ func (n *Core) sendQueued(now bucket.Instant, m *member) {
 	n.sendSaved(now, m)
 	n.sendReplicas(now, m)
 }
-
-// Tell handles a message and returns the reply. It ignores a message that is not valid.
-func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
-	n.checkFence(now)
-	r := &Reply{Boot: n.Boot, Epoch: n.epoch, Founded: n.founded}
-	m := n.members[from]
-	if m == nil || m.boot < msg.Boot {
-		if n.onGatewayBeat(now, from, msg, r); !r.Known {
-			n.onStranger(now, from, msg, r)
-		}
-		return r
-	}
-	if m.boot != msg.Boot || !n.isValid(msg) || n.Gateway && msg.Kind != Beat {
-		return r
-	}
-	r.Known = true
-	m.answeredAt, m.epoch = now, msg.Epoch
-	defer n.endRestAfter(msg.Kind)
-	switch msg.Kind {
-	case Beat:
-		n.learnAbsent(now, msg.Missed, msg.Gone)
-		n.learnGateways(now, msg.Gates)
-		r.Missed, r.Gone = absentRuns(now, n.settled), absentRuns(now, n.gone)
-		if len(n.order) <= togetherMost { // if there is no other work, all nodes then wake up at the same moments, and less often
-			n.sendBeats(now, n.beatInterval()/2)
-		}
-	case Claim:
-		r.Places, r.Over = n.onClaim(m, msg), n.reportReplicas(msg.Wanted)
-		if n.othersMayDecide(now) {
-			r.Epoch = 0 // with the epoch 0 the claimer does not start orphans yet
-		}
-		n.sendQueued(now, m)
-	case Handoff:
-		n.onHandoff(now, m, msg, r)
-	case Fetch:
-		n.onFetch(m, msg)
-		n.sendQueued(now, m)
-	case Replicate:
-		r.Over = n.onReplicate(now, m, msg)
-	case Release:
-		n.onRelease(m, msg)
-	case Merge:
-		n.onMerge(now, msg, r)
-	}
-	n.announceLeaving(r)
-	return r
-}
-
-// onStranger replies to a node that is not in this node's view, or not yet. That node gets no partitions. But it learns the
-// holders of the partitions that it claims, because other new nodes already send it requests for them.
-func (n *Core) onStranger(now bucket.Instant, from ring.Member, msg *Message, r *Reply) {
-	n.strangerAt = now
-	if msg.Kind == Claim && n.isValid(msg) && !n.Gateway {
-		r.Places = n.onClaim(&member{id: from}, msg)
-	}
-}
-
-// isValid reports whether the partitions, terms and chunk numbers of msg are in range.
-func (n *Core) isValid(msg *Message) bool {
-	for _, p := range msg.Wanted {
-		if int(p) >= len(n.parts) {
-			return false
-		}
-	}
-	for i := range msg.Parts {
-		pl := &msg.Parts[i]
-		if int(pl.Partition) >= len(n.parts) || pl.Term > maxTerm || pl.Chunks < 0 || pl.Chunks > maxChunks || pl.Chunk < 0 || pl.Chunks > 0 && pl.Chunk >= pl.Chunks {
-			return false
-		}
-		if msg.Kind == Handoff && pl.Chunks == 0 {
-			return false
-		}
-	}
-	return true
-}
-
-// Done records the result of a message from Outbox. r is the reply, nil if there was none.
-func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
-	n.checkFence(now)
-	if o.Msg != nil && o.Msg.Kind == Replicate && !o.uncounted { // an Out from Copy may have no message
-		n.replicating--
-	}
-	if o.Msg != nil && o.Msg.Kind == Replicate {
-		n.onChangesDone(o.Msg, r)
-	}
-	m := n.members[o.To]
-	if m == nil || m.boot != o.Boot {
-		return
-	}
-	defer n.endRestAfter(o.Msg.Kind)
-	if !o.uncounted {
-		m.inflight--
-		if isBulky(o.Msg.Kind) {
-			m.bulk--
-		}
-	}
-	if r != nil && r.Boot != m.boot {
-		r = nil // the reply comes from another run of the member
-	}
-	if r != nil && r.Known {
-		m.heardAt, m.epoch, m.saysLeaving = max(m.heardAt, o.Sent), r.Epoch, r.isFromLeaving(m)
-		n.learnAbsent(now, r.Missed, r.Gone)
-		n.learnGateways(now, r.Gates)
-		n.founded = n.founded || r.Founded
-	}
-	known := r
-	if r != nil && !r.Known {
-		known = nil // the member ignored the message
-	}
-	switch o.Msg.Kind {
-	case Claim:
-		n.onClaimReply(now, m, o.Msg, r)
-	case Handoff:
-		if known == nil {
-			m.resumeAt = now + bucket.Instant(n.Retry) // so that a member that does not answer does not use up the pace
-		}
-		n.onHandoffReply(now, m, o.Msg, known)
-	case Replicate:
-		m.recordAck(now, o.Sent, known != nil)
-		n.onReplicateReply(m, o.Msg, known, o.formerOnly)
-	case Release:
-		if known == nil {
-			m.resumeAt = now + bucket.Instant(n.Retry)
-			m.requeueReleases(o.Msg)
-		}
-	case Merge:
-		n.onMergeReply(now, m, o.Msg, known)
-	default: // beats and fetches need nothing more
-	}
-	if known != nil { // if the member has refused the message, it gets more only at the next Tick
-		n.sendQueued(now, m)
-	}
-}
-
-func isBulky(k Kind) bool { return k == Handoff || k == Replicate || k == Merge }
