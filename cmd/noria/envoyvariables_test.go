@@ -93,7 +93,7 @@ func TestEnvoysSettings(t *testing.T) {
 			setting += "=true"
 		}
 		changes := func(env []string) bool { return effectOf(env...) != effectOf(append(slices.Clip(env), setting)...) }
-		honoured := changes(files) || changes(plane) || name == "RUNTIME_WATCH_ROOT" // a node notices changes of both kinds
+		honoured := changes(files) || changes(plane)
 		_, _, log, _ := readVariables(setting)
 		if named := strings.Contains(log, `"`+name+`"`); named == honoured {
 			t.Errorf("%s has an effect: %v; the log names it: %v; want one of the two", name, honoured, named)
@@ -192,12 +192,12 @@ func TestRatelimitUnjudged(t *testing.T) {
 	}
 	waitFor(t, func() bool {
 		_, page := fetch(t, "http://"+ready.Admin+"/metrics")
-		return strings.Contains(page, `noria_check_errors_total{code="InvalidArgument",way="rls"} 2`) &&
+		return strings.Contains(page, `noria_check_errors_total{code="InvalidArgument",way="rls"} 3`) && // the first one's domain has no rules
 			strings.Contains(page, `noria_check_errors_total{code="ResourceExhausted",way="rls"} 2`)
 	})
 	r.stop()
 	r.wait()
-	if got := strings.Count(r.err.String(), "request not judged"); got != 2 {
+	if got := strings.Count(r.err.String(), "request not judged"); got != 3 {
 		t.Errorf("the log has %d lines about two kinds of errors:\n%s", got, r.err)
 	}
 }

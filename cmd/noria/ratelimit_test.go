@@ -131,7 +131,7 @@ func TestRatelimit(t *testing.T) {
 	)
 	var said struct{ Names []string }
 	if err := json.Unmarshal([]byte(r.line(r.err, "mean nothing here are ignored")), &said); err != nil || !slices.Equal(said.Names, []string{
-		"GRPC_SERVER_TLS_CA_CERT", "PROMETHEUS_MAPPER_YAML", "REDIS_SOCKET_TYPE", "REDIS_URL", "USE_STATSD",
+		"GRPC_SERVER_TLS_CA_CERT", "PROMETHEUS_MAPPER_YAML", "REDIS_SOCKET_TYPE", "REDIS_URL", "RUNTIME_WATCH_ROOT", "USE_STATSD",
 	}) {
 		t.Errorf("the log says that %q are ignored, %v", said.Names, err)
 	}
