@@ -355,4 +355,4 @@ func (s *Store) isCold(now Instant, i int, r *record) bool {
 func (s *Store) Most() (keys, reservations int) { return int(s.maxKeys), int(s.counts.most) }
 
 // partitionOf returns the partition of r, in shard i.
-func (s *Store) partitionOf(i int, r *record) int { return i<<s.width | int(r.tag>>(32-s.width)) }
+func (s *Store) partitionOf(i int, r *record) int { return i<<s.width | int(numberIn(r.tag, s.width)) }
