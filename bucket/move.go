@@ -82,6 +82,18 @@ func (s *Store) Held(part int) bool {
 	return !sh.isFrozen(s.numberOf(part))
 }
 
+// Len returns how many buckets of partition part are in memory. The time that Export and Drop take grows with it. The
+// partition may be frozen.
+func (s *Store) Len(part int) int {
+	if !s.hasPartition(part) {
+		return 0
+	}
+	sh := s.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	return sh.count(s.numberOf(part), s.width)
+}
+
 // Drop removes everything in partition part: buckets, request IDs, reservations, and the mark of SetCold. It returns
 // the number of buckets. Their memory is released by a Sweep.
 func (s *Store) Drop(part int) int {

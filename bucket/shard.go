@@ -191,6 +191,16 @@ func (sh *shard) rebuild(size int, keep func(*record) bool) {
 	}
 }
 
+// count returns how many records the partition with that number has. It reads the whole index.
+func (sh *shard) count(partition uint32, width int) (records int) {
+	for _, e := range sh.index {
+		if numberIn(e.tag, width) == partition && e.tag != 0 {
+			records++
+		}
+	}
+	return records
+}
+
 // recordsOf returns the records of the partition with that number. It reads the whole index.
 func (sh *shard) recordsOf(partition uint32, width int) []*record {
 	var records []*record

@@ -281,7 +281,7 @@ func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
 	n.borrower.RenewDue()
 	isFlushed := n.events.Flush(n.isGateway() || n.core.IsDeciding(n.now()))
 	if !isFlushed || n.borrower.Count() > 0 || !*hasTold && !n.isGateway() {
-		return coreTick
+		return min(rest, coreTick)
 	}
 	return rest
 }

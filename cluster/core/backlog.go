@@ -1,0 +1,66 @@
+package core
+
+import (
+	"sync/atomic"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// Beats wait while the owner of a Core is in another step. A round can find thousands of orphans, and a message can release
+// thousands of replicas. So a step copies or removes only some of their buckets, and the next Ticks do the rest.
+
+// maxStepBuckets is the number of copied or removed buckets after which a step begins no further partition. That many take a few
+// milliseconds.
+const maxStepBuckets = 1 << 14
+
+// orphanSteps is how many Ticks the Core asks for in one Config.Tick while orphans wait, because no node decides on them.
+const orphanSteps = 20
+
+// A backlog is the state of the work that is spread over several steps.
+type backlog struct {
+	touched   int          // buckets that were copied or removed since startOrphans began
+	discarded int          // the number of partitions with isDiscarded
+	awaited   partitionSet // partitions for which requests have waited since the last view
+}
+
+// Await records that a request waits for this node to decide on p. If p is one of many orphans, it starts before the others. Await
+// is safe for concurrent use, and does not block.
+func (n *Core) Await(p ring.Partition) { n.backlog.awaited.add(int(p)) }
+
+// workOffBacklog does one step's share of the waiting work. Orphans come before the removal of dropped replicas.
+func (n *Core) workOffBacklog(now bucket.Instant) {
+	b := &n.backlog
+	if b.touched = 0; len(n.claim.orphans) > 0 {
+		n.startOrphans(now)
+	}
+	for p := 0; b.discarded > 0 && b.touched < maxStepBuckets; p++ {
+		n.purgeReplica(p)
+	}
+}
+
+// purgeReplica removes the buckets that dropReplica has left in Replicas. It must precede every import into the replica of p.
+func (n *Core) purgeReplica(p int) {
+	if q := &n.parts[p]; q.isDiscarded {
+		q.isDiscarded = false
+		n.backlog.discarded--
+		n.backlog.touched += n.Replicas.Drop(p)
+	}
+}
+
+// A partitionSet has a bit for each possible partition. It is safe for concurrent use.
+type partitionSet [1 << 16 / 64]atomic.Uint64
+
+func (s *partitionSet) has(p int) bool { return s[p/64].Load()&(1<<(p%64)) != 0 }
+
+func (s *partitionSet) add(p int) {
+	if !s.has(p) { // a write for each request would take the cache line from the other processors
+		s[p/64].Or(1 << (p % 64))
+	}
+}
+
+func (s *partitionSet) clear() {
+	for i := range s {
+		s[i].Store(0)
+	}
+}
