@@ -10,16 +10,19 @@ import (
 // Beats wait while the owner of a Core is in another step. A round can find thousands of orphans, and a message can release
 // thousands of replicas. So a step copies or removes only some of their buckets, and the next Ticks do the rest.
 
-// maxStepBuckets is the number of copied or removed buckets after which a step begins no further partition. That many take a few
-// milliseconds.
-const maxStepBuckets = 1 << 14
+// A step begins no further partition after it has copied or removed this many buckets. Either takes some 2 ms. A request for an
+// orphan waits for about ten steps, on this node and on others, because each message of a takeover waits for the running step.
+const (
+	maxStepCopies   = 1 << 12
+	maxStepRemovals = 1 << 14
+)
 
 // orphanSteps is how many Ticks the Core asks for in one Config.Tick while orphans wait, because no node decides on them.
 const orphanSteps = 20
 
 // A backlog is the state of the work that is spread over several steps.
 type backlog struct {
-	touched   int          // buckets that were copied or removed since startOrphans began
+	touched   int          // buckets that were copied or removed in this step
 	discarded int          // the number of partitions with isDiscarded
 	awaited   partitionSet // partitions for which requests have waited since the last view
 }
@@ -31,10 +34,12 @@ func (n *Core) Await(p ring.Partition) { n.backlog.awaited.add(int(p)) }
 // workOffBacklog does one step's share of the waiting work. Orphans come before the removal of dropped replicas.
 func (n *Core) workOffBacklog(now bucket.Instant) {
 	b := &n.backlog
-	if b.touched = 0; len(n.claim.orphans) > 0 {
+	if len(n.claim.orphans) > 0 {
 		n.startOrphans(now)
+		return
 	}
-	for p := 0; b.discarded > 0 && b.touched < maxStepBuckets; p++ {
+	b.touched = 0
+	for p := 0; b.discarded > 0 && b.touched < maxStepRemovals; p++ {
 		n.purgeReplica(p)
 	}
 }

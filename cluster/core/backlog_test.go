@@ -13,7 +13,7 @@ import (
 
 const (
 	crowdedPartitions = 256
-	crowdedKeys       = 16 * maxStepBuckets
+	crowdedKeys       = 6 * maxStepRemovals
 )
 
 // A crowdedLab is a lab with many spent quotas. It fails the test if one step of a core adds or removes too many buckets.
@@ -92,10 +92,10 @@ func (l *crowdedLab) step(do func()) {
 		}
 	}
 	do()
-	most := maxStepBuckets + slices.Max(l.keys[:])
+	largest := slices.Max(l.keys[:])
 	for s, had := range before {
-		if has := s.Stats().Keys; max(has-had, had-has) > most {
-			l.t.Fatalf("one step took a store from %d to %d buckets, want a difference of at most %d", had, has, most)
+		if has := s.Stats().Keys; has-had > maxStepCopies+largest || had-has > maxStepRemovals+largest {
+			l.t.Fatalf("one step took a store from %d to %d buckets", had, has)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (n *Core) startOrphans(now bucket.Instant) {
 	for _, onlyAwaited := range [...]bool{true, false} {
 		c.orphans = slices.DeleteFunc(c.orphans, func(i int) bool {
 			p := c.wanted[i]
-			if b.touched >= maxStepBuckets || onlyAwaited && !b.awaited.has(p) {
+			if b.touched >= maxStepCopies || onlyAwaited && !b.awaited.has(p) {
 				return false
 			}
 			if n.wantsPartition(p) && n.nextReplica(p, c.replicas[i]) == nil {
