@@ -27,9 +27,22 @@ type backlog struct {
 	awaited   partitionSet // partitions for which requests have waited since the last view
 }
 
-// Await records that a request waits for this node to decide on p. If p is one of many orphans, it starts before the others. Await
-// is safe for concurrent use, and does not block.
+// Await records that a request waits for this node to decide on p. If p is one of many partitions on which no node decides, it
+// starts or is handed over before the others. Await is safe for concurrent use, and does not block.
 func (n *Core) Await(p ring.Partition) { n.backlog.awaited.add(int(p)) }
+
+// moveAwaitedFirst moves to the front of a queue those partitions for which requests wait, and on which this node does not decide.
+// If a node stops deciding while it leaves, all its partitions are like that, and their handoff may take many seconds.
+func (n *Core) moveAwaitedFirst(queue []int) {
+	moved := 0
+	for i, p := range queue {
+		if n.backlog.awaited.has(p) && n.parts[p].state != holding {
+			copy(queue[moved+1:], queue[moved:i])
+			queue[moved] = p
+			moved++
+		}
+	}
+}
 
 // workOffBacklog does one step's share of the waiting work. Orphans come before the removal of dropped replicas.
 func (n *Core) workOffBacklog(now bucket.Instant) {

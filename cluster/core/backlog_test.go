@@ -73,7 +73,7 @@ func (l *crowdedLab) start(id ring.Member, founder bool) *Core {
 // holderOf returns the core that holds p, or nil.
 func (l *crowdedLab) holderOf(p int) *Core {
 	for _, c := range l.cores {
-		if c.Holds(ring.Partition(p)) {
+		if c.parts[p].state == holding {
 			return c
 		}
 	}
@@ -220,6 +220,49 @@ func TestReplicasGoInSteps(t *testing.T) {
 	l.drop = nil
 	l.run()
 	l.checkWhole()
+}
+
+// If a node stops deciding while it leaves, it first hands over the partitions for which requests wait.
+func TestAwaitedIsHandedOverFirst(t *testing.T) {
+	l := newCrowdedLab(t, 5, "a", "b", "c")
+	l.setMembers("a", "b", "-c")
+	c := l.cores["c"]
+	for _, o := range l.cores["a"].Outbox() {
+		l.deliver("a", o)
+	}
+	c.stopDeciding(l.now)
+	toA := c.members["a"]
+	if len(toA.handoffs) < 10 {
+		t.Fatalf("%d partitions wait for their handoff, want at least 10", len(toA.handoffs))
+	}
+	last := toA.handoffs[len(toA.handoffs)-1]
+	c.Await(ring.Partition(last))
+	for _, o := range c.Outbox() {
+		l.deliver("c", o)
+	}
+	if slices.Contains(toA.handoffs, last) || len(toA.handoffs) == 0 {
+		t.Errorf("the partitions %v still wait, want some, and not %d", toA.handoffs, last)
+	}
+	l.run()
+	l.checkWhole()
+}
+
+// One step packs only a few messages of a queue, whatever the size of its partitions, even without a pace.
+func TestQueuesAreSentInSteps(t *testing.T) {
+	for keys := 100; keys <= 3000; keys += 50 {
+		m, queue := &member{}, make([]int, 100)
+		k := &packer{send: func([]Parcel) { m.bulk++ }}
+		states := make([]bucket.State, keys)
+		drainQueue(m, &queue, k, func(int) {
+			for some := range chunkBySize(states, stateSize) {
+				k.add(Parcel{States: some})
+			}
+		})
+		const perMessage = (maxMessageBytes + maxParcelEntries*entryBytes) / entryBytes
+		if packed, most := (100-len(queue))*keys, (maxBulk+1)*perMessage+keys; packed == 0 || packed > most {
+			t.Errorf("one step packed %d buckets of partitions with %d each, want 1 to %d", packed, keys, most)
+		}
+	}
 }
 
 // A new replica has nothing of a dropped one whose buckets were not removed yet.
