@@ -49,6 +49,8 @@ func (n *Core) restFor(now bucket.Instant) time.Duration {
 
 // IsQuiet reports whether nothing happens, there are other members, and each has answered its last beat. It is false if there
 // are gateways, because these get no beats. Call it after Rest.
+//
+// Deprecated: Nodes probe at the same rate whether or not the fleet is quiet.
 func (n *Core) IsQuiet(now bucket.Instant) bool {
 	if !n.quiet || n.Gateway || len(n.order) == 0 || len(n.gateways.seen) > 0 {
 		return false
