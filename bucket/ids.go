@@ -71,7 +71,6 @@ func (s *Store) ImportIDs(now Instant, part int, ids []Remembered) error {
 			first = err
 		}
 	}
-	s.markModified()
 	return first
 }
 

@@ -262,7 +262,7 @@ func (n *Node) runCore(ctx context.Context) error {
 // tickCore does the core's periodic work, and returns the time until the next call. hasTold records whether this node has told
 // the others that each partition has had a holder.
 func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
-	isAllHeld := false
+	isAllHeld, isQuiet := false, false
 	n.stepCore(func(c *core.Core, now bucket.Instant) {
 		if c.IsLate(now) {
 			n.denials.onPause(now)
@@ -271,17 +271,21 @@ func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
 		n.updateOutage(c, now)
 		isAllHeld = !n.isGateway() && c.AllHeld()
 		rest = c.Rest(now)
+		isQuiet = c.IsQuiet(now)
 	})
+	g := n.openGossip()
+	if g != nil {
+		g.SetHeard(isQuiet)
+	}
 	if isAllHeld && !*hasTold {
-		*hasTold = true
-		if g := n.openGossip(); g != nil {
+		if *hasTold = true; g != nil {
 			g.SetAllHeld() // gossip passes it on to members that join later
 		}
 	}
 	n.borrower.RenewDue()
 	isFlushed := n.events.Flush(n.isGateway() || n.core.IsDeciding(n.now()))
 	if !isFlushed || n.borrower.Count() > 0 || !*hasTold && !n.isGateway() {
-		return min(rest, coreTick)
+		return coreTick
 	}
 	return rest
 }
@@ -345,7 +349,7 @@ func (n *Node) followWallClock(epoch time.Time) time.Time {
 	n.store.SetEpoch(is)
 	n.replicas.SetEpoch(is)
 	n.fallback.shares.SetEpoch(is)
-	n.log.Info("wall clock was set", "step", step, "took", step)
+	n.log.Info("wall clock was set", "step", step)
 	return is
 }
 

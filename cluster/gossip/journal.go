@@ -21,14 +21,15 @@ const (
 type journal struct {
 	logger *slog.Logger
 	lines  chan slog.Record
+	onNews func() // called when this node suspects another, or refutes a suspicion
 	troubles
 
 	mu   sync.Mutex
 	said map[string]time.Time // guarded by mu
 }
 
-func newJournal(logger *slog.Logger) *journal {
-	return &journal{logger: logger, lines: make(chan slog.Record, journalLines), said: map[string]time.Time{}}
+func newJournal(logger *slog.Logger, onNews func()) *journal {
+	return &journal{logger: logger, onNews: onNews, lines: make(chan slog.Record, journalLines), said: map[string]time.Time{}}
 }
 
 // run writes queued lines until ctx ends, and then the rest of the queue.
@@ -86,7 +87,9 @@ func (j *journal) Write(line []byte) (int, error) {
 	if _, after, ok := strings.Cut(text, "memberlist: "); ok {
 		text = after
 	}
-	j.countEvent(text)
+	if j.countEvent(text) {
+		j.onNews()
+	}
 	for _, w := range warningRules() {
 		if strings.Contains(text, w.part) {
 			j.warn(w.part, w.message, slog.String("err", text))
@@ -147,8 +150,9 @@ func (g *Gossip) Health() Health {
 	return h
 }
 
-// countEvent counts the event in a log line of memberlist, if it has one. memberlist offers no other way to count its events.
-func (t *troubles) countEvent(text string) {
+// countEvent counts the event in a log line of memberlist, and reports whether the line had one. memberlist offers no other way to
+// count its events.
+func (t *troubles) countEvent(text string) bool {
 	switch {
 	case strings.HasPrefix(text, "Suspect "):
 		t.suspicions.Add(1)
@@ -156,5 +160,8 @@ func (t *troubles) countEvent(text string) {
 		t.refuted.Add(1)
 	case strings.HasPrefix(text, "Marking "):
 		t.deaths.Add(1)
+	default:
+		return false
 	}
+	return true
 }
