@@ -198,7 +198,7 @@ func TestRatelimitUnjudged(t *testing.T) {
 	r.stop()
 	r.wait()
 	if got := strings.Count(r.err.String(), "request not judged"); got != 3 {
-		t.Errorf("the log has %d lines about two kinds of errors:\n%s", got, r.err)
+		t.Errorf("the log has %d lines about three kinds of errors:\n%s", got, r.err)
 	}
 }
 
