@@ -67,9 +67,9 @@ func (j *joiner) seekMembers(ctx context.Context, g *gossip.Gossip) error {
 			return err
 		}
 		if errors.Is(err, errNobodyElse) {
-			j.log.Info("no other node is found yet, looking again", "pause", pause)
+			j.log.Info("no other node is found yet, looking again", "pause", pause, "took", pause)
 		} else {
-			j.log.Warn("no seed answers, trying again", "err", err, "pause", pause)
+			j.log.Warn("no seed answers, trying again", "err", err, "pause", pause, "took", pause)
 		}
 		select {
 		case <-ctx.Done():

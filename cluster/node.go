@@ -349,7 +349,7 @@ func (n *Node) followWallClock(epoch time.Time) time.Time {
 	n.store.SetEpoch(is)
 	n.replicas.SetEpoch(is)
 	n.fallback.shares.SetEpoch(is)
-	n.log.Info("wall clock was set", "step", step)
+	n.log.Info("wall clock was set", "step", step, "took", step)
 	return is
 }
 

@@ -87,7 +87,7 @@ func (g *Gossip) refreshFound(ctx context.Context) {
 		return
 	}
 	if news := g.seeds.recordFound(found, err); news && err != nil {
-		g.config.Logger.Warn("cannot look for nodes in all places, trying again", "err", err, "retry_in", g.config.RejoinInterval)
+		g.config.Logger.Warn("cannot look for nodes in all places, trying again", "err", err, "retry_in", g.config.RejoinInterval, "took", g.config.RejoinInterval)
 	}
 }
 
