@@ -13,6 +13,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	envoypb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
@@ -147,6 +148,7 @@ func TestErrorsAreSeenAtEveryPort(t *testing.T) {
 		{"http", post("/v1/check", `{"key":"k","limit":"1/fortnight"}`)},
 		{"http", post("/v1/reserve", `{"key":"k"`)},
 		{"http", post("/v1/check", `{"checks":[{"key":"k","limit":"1/s"},{"key":"k","limit":"2/s"}]}`)},
+		{"http", post("/v1/chek", `{"key":"k","limit":"1/s"}`)},
 		{"grpc", take(takeByAPI(n.GRPC()), "")},
 		{"auth", post("/v1/auth/misspelled", "")},
 		{"auth", post("/v1/auth/size3?deny=500", "")},
@@ -185,6 +187,23 @@ func TestWrongTokensAreSeen(t *testing.T) {
 		_, err := askRedis(ctx, n.Addr.Redis, "CL.THROTTLE", "k", 2, 1, 60)
 		return err
 	})
+}
+
+// Envoy admits every request if it asks a node that was started without rules. That node shows it.
+func TestEnvoyWithoutRulesIsSeen(t *testing.T) {
+	t.Parallel()
+	n := harness.Serve(t, "a", nil, nil)
+	n.WaitReady()
+	conn, err := grpc.NewClient("passthrough:///"+n.Addr.GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	expectSeen(t, n, "grpc", func(ctx context.Context) error {
+		_, err := envoypb.NewRateLimitServiceClient(conn).ShouldRateLimit(ctx, envoyRequest("k", 3, 1))
+		return err
+	})
+	n.FindLine(1, "request not judged", "--rls-config")
 }
 
 // expectSeen calls ask twice. Both calls must fail and be counted, and n must log one of them under the given way.

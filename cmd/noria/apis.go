@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/transport/api"
@@ -83,6 +84,8 @@ func (s *server) newGRPC(l *limiter, c api.Config) *grpc.Server {
 	gubernatorpb.RegisterV1Server(g, gubernator.New(s.counted("gubernator", l), s.log))
 	if s.rules != nil {
 		s.rules.service.Register(g)
+	} else {
+		ratelimitpb.RegisterRateLimitServiceServer(g, noRules{count: s.decided.ErrorCounter("grpc", l)})
 	}
 	return g
 }

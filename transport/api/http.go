@@ -111,7 +111,11 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 			return h.servePost(w, r, at.post)
 		}
 	}
-	return fmt.Errorf("%w: %s; want POST %s, POST %s or GET %s", transport.ErrNotFound, clipText(r.URL.Path), PathCheck, PathReset, PathStatus)
+	err := fmt.Errorf("%w: %s; want POST %s, POST %s or GET %s", transport.ErrNotFound, clipText(r.URL.Path), PathCheck, PathReset, PathStatus)
+	if r.Method == http.MethodPost { // probably a check; browsers and probes send GET
+		return notJudged(h.limiter, err)
+	}
+	return err
 }
 
 // servePost reads the body of a POST request and passes it to serve. If it returns an error it has not answered yet.
