@@ -5,6 +5,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
@@ -18,10 +19,19 @@ import (
 	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
+// startAtRest returns two nodes that have finished forming their fleet. Until then a node may ask the holder again
+// instead of repeating its denial.
+func startAtRest(t *testing.T) *clustertest.Cluster {
+	t.Helper()
+	c := clustertest.Start(t, "a", "b")
+	time.Sleep(5 * time.Second)
+	return c
+}
+
 // A limit that was not asked, because another one has a cached denial, is in no header.
 func TestSkippedLimitHasNoHeader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b")
+		c := startAtRest(t)
 		n, spent, once := c.Node("a"), c.KeyAt("b", "spent"), bucket.MustParseLimit("1/d")
 		limit := must(middleware.HTTP(middleware.Config{Checker: n}, func(*http.Request) ([]middleware.Met, error) {
 			return []middleware.Met{
@@ -51,7 +61,7 @@ func TestSkippedLimitIsNotEmptyForEnvoy(t *testing.T) {
 	const text = `{domain: d, descriptors: [{key: fresh, rate_limit: {unit: day, requests_per_unit: 10}},
   {key: spent, rate_limit: {unit: day, requests_per_unit: 1}}]}`
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b")
+		c := startAtRest(t)
 		rules := must(descriptors.Parse(descriptors.File{Name: "d.yaml", Text: []byte(text)}))
 		of := func(key string) *commonpb.RateLimitDescriptor {
 			return &commonpb.RateLimitDescriptor{Entries: []*commonpb.RateLimitDescriptor_Entry{{Key: key, Value: "v"}}}
