@@ -23,18 +23,18 @@ import (
 func TestOverload(t *testing.T) {
 	node := harness.Serve(t, "a", nil, []string{"GOMAXPROCS=1"}, "--shed-after", "5ms")
 	node.WaitReady()
-	for name, ask := range map[string]func(context.Context) flood.Tally{
-		"http": func(ctx context.Context) flood.Tally {
-			return flood.HTTP(ctx, flood.Load{Addr: node.Addr.API, Conns: 200, For: 2 * time.Second, Wait: 20 * time.Second, Items: 10})
+	for name, ask := range map[string]func(ctx context.Context, items int) flood.Tally{
+		"http": func(ctx context.Context, items int) flood.Tally {
+			return flood.HTTP(ctx, flood.Load{Addr: node.Addr.API, Conns: 200, For: 2 * time.Second, Wait: 20 * time.Second, Items: items})
 		},
-		"grpc": func(ctx context.Context) flood.Tally {
-			return flood.GRPC(ctx, flood.Load{Addr: node.Addr.GRPC, Conns: 4, Each: 250, For: 2 * time.Second, Wait: 20 * time.Second, Items: 10})
+		"grpc": func(ctx context.Context, items int) flood.Tally {
+			return flood.GRPC(ctx, flood.Load{Addr: node.Addr.GRPC, Conns: 4, Each: 250, For: 2 * time.Second, Wait: 20 * time.Second, Items: items})
 		},
 	} {
 		meanwhile := make(chan error, 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() { meanwhile <- vital(ctx, node) }()
-		got := ask(t.Context())
+		got := overload(t, ask)
 		cancel()
 		if err := <-meanwhile; err != nil {
 			t.Errorf("%s: meanwhile %v", name, err)
@@ -58,6 +58,19 @@ func TestOverload(t *testing.T) {
 		t.Errorf("%v bytes in memory, want less than %d MiB", rss, most)
 	}
 	waitAnswer(t, node)
+}
+
+// overload sends ever larger requests until the node refuses some, and returns the result of the last load. A fast machine
+// handles the first load without long waits, and is right to refuse nothing.
+func overload(t *testing.T, ask func(ctx context.Context, items int) flood.Tally) (got flood.Tally) {
+	t.Helper()
+	for _, items := range []int{10, 30, 100} {
+		if got = ask(t.Context(), items); got.Shed > 0 || got.Late > 0 || got.Broken > 0 {
+			break
+		}
+		t.Logf("%d checks in a request are no overload: %v", items, got)
+	}
+	return got
 }
 
 // vital sends requests that a node must never refuse, until ctx ends. It returns an error if one is refused.
