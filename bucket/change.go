@@ -340,7 +340,7 @@ func (s *Store) unlistChanged(part int) {
 	sh, number := s.shardOf(part), s.numberOf(part)
 	s.changed[part>>s.width] = slices.DeleteFunc(s.changed[part>>s.width], func(at uint32) bool {
 		r := sh.record(at)
-		if r.tag != 0 && r.tag>>(32-s.width) != number {
+		if r.tag != 0 && numberIn(r.tag, s.width) != number {
 			return false
 		}
 		r.clearMarks()

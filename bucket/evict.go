@@ -31,7 +31,7 @@ func (s *Store) evictOne(now Instant) bool {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	r := sh.find(victim.tag, victim.key)
-	if r == nil || sh.isFrozen(r.tag>>(32-s.width)) {
+	if r == nil || sh.isFrozen(numberIn(r.tag, s.width)) {
 		return true // another call has dropped it
 	}
 	plan := s.plans.at(r.plan())
@@ -93,7 +93,7 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, best **candidate) 
 	from := startOf(uint32(turn*0x9E3779B97F4A7C15>>32), n)
 	for k := 0; k < n && seen < evictKeys; k++ {
 		e := sh.index[(from+k)%n]
-		if e.tag == 0 || sh.isFrozen(e.tag>>(32-s.width)) {
+		if e.tag == 0 || sh.isFrozen(numberIn(e.tag, s.width)) {
 			continue
 		}
 		r := sh.record(e.at)

@@ -27,6 +27,9 @@ func (g *group) try() (done bool, err error) {
 		if part := g.items[i].Partition; g.s.shardOf(part).isFrozen(g.s.numberOf(part)) {
 			return false, ErrMoved
 		}
+		if r := g.items[i].Request; r.Cost > 0 || r.Reserve > 0 { // even a denied request may give its key another limit
+			g.s.markModified()
+		}
 	}
 	if err := g.loadBuckets(); err != nil {
 		return false, err

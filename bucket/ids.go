@@ -71,6 +71,7 @@ func (s *Store) ImportIDs(now Instant, part int, ids []Remembered) error {
 			first = err
 		}
 	}
+	s.markModified()
 	return first
 }
 

@@ -48,6 +48,7 @@ func (s *Store) setFrozen(part int, frozen bool) (hadChanges bool) {
 	sh := s.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	s.markModified()
 	bit := uint16(1) << s.numberOf(part)
 	if !frozen {
 		sh.frozen &^= bit
@@ -82,6 +83,30 @@ func (s *Store) Held(part int) bool {
 	return !sh.isFrozen(s.numberOf(part))
 }
 
+// Modified reports whether s may have been modified since the last call. If it returns false, exports that began after the
+// last call are still valid: only time has passed since. Requests that take no tokens and reserve none modify nothing.
+func (s *Store) Modified() bool { return s.modified.Swap(false) }
+
+// markModified makes the next call of Modified return true. The caller has made its change, or holds the lock of the shard
+// that it changes. So an export that follows Modified either has the change, or the mark stays.
+func (s *Store) markModified() {
+	if !s.modified.Load() { // a write at each change would take the cache line from the other processors
+		s.modified.Store(true)
+	}
+}
+
+// Len returns how many buckets of partition part are in memory. The time that Export and Drop take grows with it. The
+// partition may be frozen.
+func (s *Store) Len(part int) int {
+	if !s.hasPartition(part) {
+		return 0
+	}
+	sh := s.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	return sh.count(s.numberOf(part), s.width)
+}
+
 // Drop removes everything in partition part: buckets, request IDs, reservations, and the mark of SetCold. It returns
 // the number of buckets. Their memory is released by a Sweep.
 func (s *Store) Drop(part int) int {
@@ -93,6 +118,7 @@ func (s *Store) Drop(part int) int {
 	i, sh := part>>s.width, s.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	s.markModified()
 	records := sh.recordsOf(s.numberOf(part), s.width)
 	for _, r := range records {
 		s.removeRecord(i, r)
@@ -203,6 +229,7 @@ func (s *Store) importAll(now Instant, part int, states []State, do stateImporte
 			first = err
 		}
 	}
+	s.markModified()
 	return first
 }
 

@@ -212,7 +212,7 @@ func (s *Store) beginMerge(part int) {
 	if all.merging == nil {
 		all.merging = make(map[uint32]*merging)
 	}
-	all.merging[number] = &merging{isRepeated: len(sh.recordsOf(number, s.width)) == 0, owed: make(map[shardKey]int64)}
+	all.merging[number] = &merging{isRepeated: sh.count(number, s.width) == 0, owed: make(map[shardKey]int64)}
 }
 
 // endMerge records that all holds in the copy of partition part have been imported.

@@ -88,6 +88,7 @@ func (s *Store) ImportReserved(now Instant, part int, all []Reserved) error {
 			first = err
 		}
 	}
+	s.markModified()
 	sh := s.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()

@@ -31,7 +31,7 @@ const maxWidth = 4
 
 // An entry of the index has the place of a key's record in the log. It is free if its tag is 0.
 type entry struct {
-	tag uint32 // number of the partition in the shard, followed by bits of the key's hash
+	tag uint32 // bits of the key's hash, followed by the number of the partition in the shard
 	at  uint32
 }
 
@@ -191,21 +191,21 @@ func (sh *shard) rebuild(size int, keep func(*record) bool) {
 	}
 }
 
-// recordsOf returns the records of the partition with that number.
+// count returns how many records the partition with that number has. It reads the whole index.
+func (sh *shard) count(partition uint32, width int) (records int) {
+	for _, e := range sh.index {
+		if numberIn(e.tag, width) == partition && e.tag != 0 {
+			records++
+		}
+	}
+	return records
+}
+
+// recordsOf returns the records of the partition with that number. It reads the whole index.
 func (sh *shard) recordsOf(partition uint32, width int) []*record {
 	var records []*record
-	n := len(sh.index)
-	if n == 0 {
-		return nil
-	}
-	first := startOf(partition<<(32-width), n)
-	last := startOf(partition<<(32-width)|(1<<32-1)>>width, n)
-	for i := range n { // entries that overflowed the range are stored after it, up to the first free entry
-		e := sh.index[(first+i)%n]
-		switch {
-		case e.tag == 0 && first+i >= last:
-			return records
-		case e.tag != 0 && e.tag>>(32-width) == partition:
+	for _, e := range sh.index {
+		if numberIn(e.tag, width) == partition && e.tag != 0 {
 			records = append(records, sh.record(e.at))
 		}
 	}
@@ -216,15 +216,17 @@ func (sh *shard) recordsOf(partition uint32, width int) []*record {
 // one probe. If 7 of 8 were used, a decision would take 10% longer, and each key would need 5 bytes less.
 const firstIndex = 8
 
-// tagOf returns the tag of a key's entry. It consists of the partition's number in the shard, in width bits, and of
-// bits of the key's hash.
+// tagOf returns the tag of a key's entry. It consists of bits of the key's hash, and of the partition's number in the
+// shard, in width bits.
+//
+// The hash comes first, because the upper bits choose the entry. A node of a fleet has only some partitions of a shard.
+// If each partition had its own range of the index, these ranges would overflow, and a search would take hundreds of probes.
 func tagOf(partition uint32, width int, hash uint64) uint32 {
-	tag := partition<<(32-width) | uint32(hash>>32)>>width
-	if tag == 0 {
-		return 1
-	}
-	return tag
+	return max(uint32(hash>>32)>>width, 1)<<width | partition
 }
+
+// numberIn returns the number of the partition in a tag.
+func numberIn(tag uint32, width int) uint32 { return tag & (1<<width - 1) }
 
 // isFrozen reports whether the partition with that number is not held here.
 func (sh *shard) isFrozen(partition uint32) bool {
@@ -232,7 +234,7 @@ func (sh *shard) isFrozen(partition uint32) bool {
 }
 
 // startOf returns the index at which the search for tag begins, among n entries (multiply-shift, Lemire,
-// arXiv:1805.10941). It rises with tag, so the entries of one partition are next to each other.
+// arXiv:1805.10941).
 func startOf(tag uint32, n int) int { return int(uint64(tag) * uint64(n) >> 32) }
 
 // addEntry stores the place of a record in the first free entry for its tag.
@@ -323,4 +325,4 @@ type shardKey struct {
 }
 
 // shardKey returns the shardKey of r. It is valid as long as r.
-func (s *Store) shardKey(r *record) shardKey { return shardKey{r.tag >> (32 - s.width), r.key()} }
+func (s *Store) shardKey(r *record) shardKey { return shardKey{numberIn(r.tag, s.width), r.key()} }

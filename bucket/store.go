@@ -62,6 +62,7 @@ type Store struct {
 	seen   []Instant   // when each shard last dropped a full bucket; guarded by the shard's mu
 
 	mayHaveChanges atomic.Bool // if it is false, no shard has listed a change, and an idle node need not lock them all
+	modified       atomic.Bool // see Modified
 
 	guides       []atomic.Pointer[guide] // of each shard; written with the shard's mu locked
 	changed      []places                // the records of each shard that are marked as changed; guarded by the shard's mu
@@ -162,7 +163,10 @@ func widthFor(partitions, maxKeys int) int {
 }
 
 // SetEpoch changes the wall time of Instant 0. Call it after the wall clock was set. Only limits with windows use it.
-func (s *Store) SetEpoch(epoch time.Time) { s.plans.setEpoch(epoch) }
+func (s *Store) SetEpoch(epoch time.Time) {
+	s.plans.setEpoch(epoch)
+	s.markModified()
+}
 
 // hasPartition reports whether the number part is in range.
 func (s *Store) hasPartition(part int) bool { return uint(part) < uint(s.parts) }
@@ -195,7 +199,7 @@ func (s *Store) eachShard(do func(i int, sh *shard)) {
 	}
 }
 
-// lockHeld locks the shard of partition part. It returns the shard and the time to use for the decision. If the
+// lockHeld locks the shard of partition part for a change. It returns the shard and the time to use for the decision. If the
 // partition is not held here, it returns ErrMoved and locks nothing.
 func (s *Store) lockHeld(now Instant, part int) (*shard, Instant, error) {
 	sh := s.shardOf(part)
@@ -204,6 +208,7 @@ func (s *Store) lockHeld(now Instant, part int) (*shard, Instant, error) {
 		sh.mu.Unlock()
 		return nil, 0, ErrMoved
 	}
+	s.markModified()
 	return sh, max(now, s.seen[part>>s.width]), nil
 }
 
@@ -234,6 +239,7 @@ func (s *Store) Reset(part int, key string) error {
 	if sh.isFrozen(s.numberOf(part)) {
 		return ErrMoved
 	}
+	s.markModified()
 	s.freeSlots(part, key)
 	r := s.find(part, key)
 	switch {
@@ -278,81 +284,8 @@ var (
 	ErrFull  = errors.New("store is full")
 )
 
-// coldMarks has the partitions whose buckets were lost with their former holders.
-type coldMarks struct {
-	some  atomic.Bool // whether any partition is cold; read without the lock
-	mu    sync.Mutex
-	since map[int]Instant // guarded by mu
-}
-
-func (c *coldMarks) init() { c.since = make(map[int]Instant) }
-
-func (c *coldMarks) set(part int, since Instant, cold bool) {
-	if !cold && !c.some.Load() {
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if cold {
-		c.since[part] = since
-	} else {
-		delete(c.since, part)
-	}
-	c.some.Store(len(c.since) > 0)
-}
-
-func (c *coldMarks) get(part int) (since Instant, cold bool) {
-	if !c.some.Load() {
-		return 0, false
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	since, cold = c.since[part]
-	return since, cold
-}
-
-func (c *coldMarks) has(part int) bool {
-	_, cold := c.get(part)
-	return cold
-}
-
-// SetCold sets whether partition part is cold, which means that its buckets were lost. The argument since is the latest
-// time at which that can have happened. If a key in a cold partition has no bucket, and is requested with the ColdStart
-// Empty, it gets a bucket that was empty at that time. That bucket has been refilling from then on, unless it is a
-// quota without refill. After a limit has had time to refill, the mark has no effect on it. The time may be negative,
-// which means before the start of the clock. Drop clears the mark.
-func (s *Store) SetCold(part int, since Instant, cold bool) {
-	if s.hasPartition(part) {
-		s.cold.set(part, since, cold)
-	}
-}
-
-// Cold reports whether partition part is marked by SetCold, and since when. During a handoff, pass the mark on before
-// Import.
-func (s *Store) Cold(part int) (since Instant, cold bool) { return s.cold.get(part) }
-
-// newBucket returns the initial bucket of a key in partition part.
-func (s *Store) newBucket(now Instant, part int, p *limit.Plan, start ColdStart) limit.Bucket {
-	if start != Empty {
-		return limit.Bucket{}
-	}
-	since, cold := s.cold.get(part)
-	if !cold {
-		return limit.Bucket{}
-	}
-	return p.EmptyAt(now, since)
-}
-
-// isCold reports whether the key of r, in shard i, could begin empty if it had no record.
-func (s *Store) isCold(now Instant, i int, r *record) bool {
-	if !s.cold.some.Load() {
-		return false
-	}
-	return s.newBucket(now, s.partitionOf(i, r), s.plans.at(r.plan()), Empty) != (limit.Bucket{})
-}
-
 // Most returns the maximum numbers of buckets and of living reservations in s.
 func (s *Store) Most() (keys, reservations int) { return int(s.maxKeys), int(s.counts.most) }
 
 // partitionOf returns the partition of r, in shard i.
-func (s *Store) partitionOf(i int, r *record) int { return i<<s.width | int(r.tag>>(32-s.width)) }
+func (s *Store) partitionOf(i int, r *record) int { return i<<s.width | int(numberIn(r.tag, s.width)) }

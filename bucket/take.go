@@ -46,8 +46,11 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 			} else {
 				s.takeWithExtras(now, part>>s.width, rec, r.Cost, d)
 			}
-			if s.tracks.Load() && rec.bits&changed == 0 && d.Allowed && r.Cost > 0 && r.Durability != Ephemeral {
-				s.listChanged(part>>s.width, rec)
+			if d.Allowed && r.Cost > 0 {
+				s.markModified()
+				if s.tracks.Load() && rec.bits&changed == 0 && r.Durability != Ephemeral {
+					s.listChanged(part>>s.width, rec)
+				}
 			}
 			weight := sh.sample()
 			isLocked = false

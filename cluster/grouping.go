@@ -86,6 +86,7 @@ func (j *jointCheck) place(i int, previous ring.Member) {
 	switch {
 	case want.m == nil || want.m.peer == nil && !j.core.Holds(p):
 		want.m, want.state = nil, stateOpen
+		j.core.Await(p)
 	case want.m.peer != nil && j.isApart:
 		want.only = int(p)
 	}

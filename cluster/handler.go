@@ -263,6 +263,7 @@ func (h *holder) firstNotHeld(now bucket.Instant, a *Ask) (ring.Partition, bool)
 	for i := range a.Checks {
 		p := a.Checks[i].Partition
 		if !decides || !h.core.Holds(p) && !(a.Op == OpCharge && h.isHolder(p)) {
+			h.core.Await(p)
 			return p, true
 		}
 	}

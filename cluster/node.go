@@ -262,7 +262,7 @@ func (n *Node) runCore(ctx context.Context) error {
 // tickCore does the core's periodic work, and returns the time until the next call. hasTold records whether this node has told
 // the others that each partition has had a holder.
 func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
-	isAllHeld, isQuiet := false, false
+	isAllHeld := false
 	n.stepCore(func(c *core.Core, now bucket.Instant) {
 		if c.IsLate(now) {
 			n.denials.onPause(now)
@@ -271,21 +271,17 @@ func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
 		n.updateOutage(c, now)
 		isAllHeld = !n.isGateway() && c.AllHeld()
 		rest = c.Rest(now)
-		isQuiet = c.IsQuiet(now)
 	})
-	g := n.openGossip()
-	if g != nil {
-		g.SetHeard(isQuiet)
-	}
 	if isAllHeld && !*hasTold {
-		if *hasTold = true; g != nil {
+		*hasTold = true
+		if g := n.openGossip(); g != nil {
 			g.SetAllHeld() // gossip passes it on to members that join later
 		}
 	}
 	n.borrower.RenewDue()
 	isFlushed := n.events.Flush(n.isGateway() || n.core.IsDeciding(n.now()))
 	if !isFlushed || n.borrower.Count() > 0 || !*hasTold && !n.isGateway() {
-		return coreTick
+		return min(rest, coreTick)
 	}
 	return rest
 }

@@ -19,10 +19,11 @@ type saver struct {
 	dir      *snapshot.Dir // nil for a node that saves nothing
 	wallTime func() time.Time
 
-	writing sync.Mutex       // held during a save; guards the next three fields
+	writing sync.Mutex       // held during a save; guards the next four fields
 	had     []bucket.Instant // by partition: when a save last found its buckets here, or still unmerged
 	isFinal bool             // saveLast has run
 	took    time.Duration    // how long the last save took
+	fresh   int              // how many of the files have the node's present buckets and no others
 
 	statusMu sync.Mutex
 	status   StateStatus // guarded by statusMu
@@ -31,7 +32,7 @@ type saver struct {
 // StateStatus describes what a node with Config.State has saved.
 type StateStatus struct {
 	Dir        string        `json:"dir"`
-	Saved      time.Time     `json:"saved,omitzero"` // when the last save ended; zero before the first
+	Saved      time.Time     `json:"saved,omitzero"` // when the last save ended, or found nothing new; zero before the first
 	Took       time.Duration `json:"took_ns"`        // how long the last save took
 	Partitions int           `json:"partitions"`     // the number of partitions in the last save
 	Bytes      int64         `json:"bytes"`          // the size of the last save
@@ -48,6 +49,9 @@ const (
 	// keepFor is how long a partition stays in the files after it has moved, in units of Config.StateEvery. By then its new
 	// holder has saved it too.
 	keepFor = 3
+
+	// freshFiles is how many saves a node makes after its last change. With two, the previous file can replace a corrupted one.
+	freshFiles = 2
 
 	// savePauses is how many pauses a save has, so that it leaves time for checks.
 	savePauses = 256
@@ -192,7 +196,8 @@ func (s *saver) saveLast() error {
 
 // save writes the node's buckets. If a partition has moved to another node, its last saved buckets stay in the files for a while,
 // or for good if this is the last save. The argument spread is the total time for which the save pauses, to leave the processors
-// to checks. save logs and counts an error, which wraps ErrNotSaved. If ctx ends, save stops without an error.
+// to checks. save logs and counts an error, which wraps ErrNotSaved. If ctx ends, save stops without an error. It writes nothing
+// if the files are up to date, unless this is the last save.
 func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) error {
 	if s.dir == nil {
 		return nil
@@ -203,9 +208,19 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 		return nil
 	}
 	s.isFinal = isLast
-	began := time.Now()
-	info, err := s.dir.Write(s.head(isLast), func(w *snapshot.Writer) error { return s.writePartitions(ctx, w, spread, isLast) })
-	s.took = time.Since(began)
+	began, head := time.Now(), s.head(isLast)
+	if s.store.Modified() || head.Members != s.dir.Info().Members {
+		s.fresh = 0
+	}
+	if s.fresh >= freshFiles && !isLast {
+		s.skipSave()
+		return nil
+	}
+	s.fresh++
+	info, err := s.dir.Write(head, func(w *snapshot.Writer) error { return s.writePartitions(ctx, w, spread, isLast) })
+	if s.took = time.Since(began); err != nil {
+		s.fresh = 0
+	}
 	s.statusMu.Lock()
 	defer s.statusMu.Unlock()
 	status := &s.status
@@ -219,6 +234,20 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 		return fmt.Errorf("%w: %w", ErrNotSaved, err)
 	}
 	return nil
+}
+
+// skipSave records that the files are up to date, as if a save had just written them. The caller holds s.writing.
+func (s *saver) skipSave() {
+	now := s.now()
+	for p := range s.had {
+		if s.isHolder(ring.Partition(p)) {
+			s.had[p] = now
+		}
+	}
+	s.took = 0
+	s.statusMu.Lock()
+	defer s.statusMu.Unlock()
+	s.status.Saved = s.wallTime()
 }
 
 // head returns the header of a save.
@@ -257,10 +286,12 @@ func (s *saver) writePartition(w *snapshot.Writer, p int, isLast bool) error {
 		wall       time.Time
 		parcels    []core.Parcel
 		isUnmerged bool
+		holds      bool
 	)
 	hasPartition := withCore(s.driver, func(c *core.Core) (has bool) {
 		now, wall, isUnmerged = s.now(), s.wallTime(), c.IsUnsaved(ring.Partition(p))
 		parcels, has = c.Save(now, ring.Partition(p))
+		holds = c.Holds(ring.Partition(p))
 		return has
 	})
 	if first := s.panicked.Load(); first != nil { // the buckets may be wrong, so the last save stays
@@ -269,7 +300,11 @@ func (s *saver) writePartition(w *snapshot.Writer, p int, isLast bool) error {
 	if hasPartition || isUnmerged {
 		s.had[p] = now
 	}
-	if !hasPartition && (isLast || isUnmerged || now.Sub(s.had[p]) <= keepFor*s.config.StateEvery) {
+	keeps := !hasPartition && (isLast || isUnmerged || now.Sub(s.had[p]) <= keepFor*s.config.StateEvery)
+	if keeps || hasPartition && !holds { // the next save may differ although the store stays as it is
+		s.fresh = 0
+	}
+	if keeps {
 		return w.Keep(p)
 	}
 	for _, msg := range core.Messages(parcels) {

@@ -6,13 +6,35 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// sendBeats sends a beat to each member whose last beat from this node is at least the given interval old.
+// sendBeats sends a beat to each member whose last beat from this node is at least the given interval old, unless other messages
+// have taken its place.
 func (n *Core) sendBeats(now bucket.Instant, interval time.Duration) {
 	for _, m := range n.order {
-		if now-m.beatAt >= bucket.Instant(interval) && m.inflight < maxInflight {
+		if now.Sub(m.beatAt) >= interval && m.inflight < maxInflight && !n.canSkipBeat(now, m) {
 			n.sendBeat(now, m)
 		}
 	}
+}
+
+// canSkipBeat reports whether m has answered another message since its last beat, as recently as it would answer beats at rest.
+// Any answer moves the fence. But only beats report missing members, so one is sent in each Config.Call, and all are sent while
+// there is news.
+func (n *Core) canSkipBeat(now bucket.Instant, m *member) bool {
+	return m.heardAt > m.beatAt && now.Sub(m.heardAt) < n.Fence/5 && now.Sub(m.beatAt) < n.Call && m.epoch == n.epoch && !n.hasNews(now)
+}
+
+// hasNews reports whether a member is missing, or the members have changed within the last two fences.
+func (n *Core) hasNews(now bucket.Instant) bool {
+	recent := now - bucket.Instant(2*n.Fence)
+	if n.viewAt > recent || len(n.settled) > 0 {
+		return true
+	}
+	for _, a := range n.gone {
+		if a.since > recent {
+			return true
+		}
+	}
+	return false
 }
 
 // togetherMost is the largest number of other members for which the nodes synchronize their beats. In a larger fleet, each node

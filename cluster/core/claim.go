@@ -22,6 +22,7 @@ type claim struct {
 	recheckAt    bucket.Instant // when to recheck partitions that this node holds
 	recheckFrom  int            // the partition at which the next recheck begins
 	doubted      []int          // buffer of beginRound
+	orphans      []int          // the indexes in wanted of the orphans that the ended round has found, and that wait for their start
 }
 
 // claimAll starts the claims again after a change of the view. The partitions that this node holds have to be rechecked if there
@@ -35,6 +36,7 @@ func (n *Core) claimAll(now bucket.Instant) {
 		q.othersMayHave = q.state != away && (q.othersMayHave || unasked)
 	}
 	n.claim.claimAt, n.claim.recheckAt, n.claim.recheckFrom = now, now, 0
+	n.backlog.awaited.clear() // requests that still wait ask again
 	n.beginRound(now)
 }
 

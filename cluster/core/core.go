@@ -94,6 +94,7 @@ type Core struct {
 
 	goneIDs     goneIDs
 	claim       claim
+	backlog     backlog
 	counts      Counts
 	pace        pace
 	leavingPace pace   // limits the handoffs of this node while it leaves

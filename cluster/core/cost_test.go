@@ -30,13 +30,15 @@ func TestCostSteady(t *testing.T) {
 			const long = 4
 			l.advance(long * time.Second)
 			each := float64(f.Holders * long)
-			near(t, "beats a holder and second", l.sent[Beat]/each, f.Beats()+f.Calls()*float64(f.Gateways)/float64(f.Holders))
+			calls := f.Calls() * float64(f.Gateways) / float64(f.Holders)
+			if beats := l.sent[Beat]/each - calls; beats > f.Beats() {
+				t.Errorf("%.1f beats a holder and second, want at most %.1f", beats, f.Beats())
+			}
 			near(t, "changed keys a holder and tick", l.changes/each*cost.Tick.Seconds(), f.Changed())
 			near(t, "replicas a holder and second", l.sent[Replicate]/each, f.Replicas())
 			framed := l.bytes[Replicate]/each + l.sent[Replicate]/each*cost.WrapBytes
 			near(t, "bytes of replicas a holder and second", framed, f.ReplicaBytes())
-			beats := l.bytes[Beat]/each + l.sent[Beat]/each*cost.WrapBytes
-			near(t, "bytes of beats a holder and second", beats, (f.BeatBytes()+f.Calls()*float64(f.Gateways)/float64(f.Holders)*(cost.TellBytes+cost.AnsweredBytes))/2)
+			near(t, "bytes of a beat", l.bytes[Beat]/l.sent[Beat]+cost.WrapBytes, f.BeatBytes()/(f.Beats()+f.Heard()))
 			for _, k := range []Kind{Claim, Handoff, Fetch, Release} {
 				if l.sent[k] > 0 {
 					t.Errorf("%v messages of kind %d while nothing changes", l.sent[k], k)

@@ -72,6 +72,7 @@ func (n *Core) sendHandoffs(now bucket.Instant, m *member) {
 	k := n.handoffPacker(now, m)
 	switch urgent := n.parts[m.handoffs[0]].state != holding; {
 	case urgent: // no pace, because no node decides on the partition and requests wait
+		n.moveAwaitedFirst(m.handoffs)
 	case n.self == noIndex:
 		k.pace, k.light = &n.leavingPace, true
 	default:

@@ -1,6 +1,8 @@
 package core
 
 import (
+	"slices"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
@@ -20,7 +22,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 			q.othersMayHave = false
 		}
 	}
-	if c.inconclusive || n.othersMayDecide(now) || !n.hasMajority() || !n.IsDeciding(now) {
+	if c.inconclusive || !n.mayStartOrphans(now) {
 		return
 	}
 	var fetch map[*member][]ring.Partition
@@ -31,7 +33,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		}
 		m := n.nextReplica(p, c.replicas[i])
 		if m == nil {
-			n.startOrphan(now, p)
+			c.orphans = append(c.orphans, i)
 			continue
 		}
 		if fetch == nil {
@@ -44,6 +46,35 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		if ps := fetch[m]; len(ps) > 0 {
 			n.queueMessage(now, m, &Message{Kind: Fetch, Round: round, Wanted: ps})
 		}
+	}
+	n.startOrphans(now)
+}
+
+// mayStartOrphans reports whether this node decides, and no member that it does not see may do so.
+func (n *Core) mayStartOrphans(now bucket.Instant) bool {
+	return !n.othersMayDecide(now) && n.hasMajority() && n.IsDeciding(now)
+}
+
+// startOrphans starts as many orphans of the last round as one step may, first those for which requests wait. The others start in
+// later steps, as if the last answer had arrived only then. That is safe: no member starts a partition while its target answers
+// claims, and the list is cleared when the view changes or this node stops deciding.
+func (n *Core) startOrphans(now bucket.Instant) {
+	c, b := &n.claim, &n.backlog
+	if !n.mayStartOrphans(now) {
+		c.orphans = nil
+	}
+	b.touched = 0
+	for _, onlyAwaited := range [...]bool{true, false} {
+		c.orphans = slices.DeleteFunc(c.orphans, func(i int) bool {
+			p := c.wanted[i]
+			if b.touched >= maxStepCopies || onlyAwaited && !b.awaited.has(p) {
+				return false
+			}
+			if n.wantsPartition(p) && n.nextReplica(p, c.replicas[i]) == nil {
+				n.startOrphan(now, p)
+			}
+			return true
+		})
 	}
 }
 
@@ -191,6 +222,7 @@ func (n *Core) mergeReplica(now bucket.Instant, p int) bool {
 	if n.hasAllOf(p, q.replicaTerm) {
 		return true
 	}
+	n.backlog.touched += n.Replicas.Len(p)
 	_ = n.Store.Import(now, p, n.Replicas.Export(now, p)) // if the store is full, the buckets that do not fit start cold
 	_ = n.Store.ImportIDs(now, p, n.Replicas.ExportIDs(now, p))
 	n.importReserved(now, n.Store, p, n.Replicas.ExportReserved(now, p))
@@ -204,9 +236,13 @@ func (n *Core) mergeReplica(now bucket.Instant, p int) bool {
 	return true
 }
 
-// dropReplica drops the replica of p.
+// dropReplica drops the replica of p. Its buckets stay in Replicas until purgeReplica, because one step may drop thousands of
+// replicas. Nothing reads them meanwhile.
 func (n *Core) dropReplica(p int) {
-	n.Replicas.Drop(p)
 	q := &n.parts[p]
+	if !q.isDiscarded {
+		q.isDiscarded = true
+		n.backlog.discarded++
+	}
 	q.replicaTerm, q.replicaSeq, q.replicaWhole, q.replicaComing, q.replicaFrom, q.maybeLastCopy = 0, 0, 0, nil, nil, false
 }

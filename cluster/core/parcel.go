@@ -221,7 +221,8 @@ func (k *packer) flush() {
 // way, or when the pace is used up.
 func drainQueue[T any](m *member, queue *[]T, k *packer, pack func(T)) {
 	for m.bulk < maxBulk && len(*queue) > 0 && k.pace.allows(0) {
-		for len(*queue) > 0 && !k.full() && k.pace.allows(k.cost()) {
+		// A large partition fills several messages and leaves the last one partly empty, so full alone might never end this loop.
+		for m.bulk < maxBulk && len(*queue) > 0 && !k.full() && k.pace.allows(k.cost()) {
 			next := (*queue)[0]
 			*queue = (*queue)[1:]
 			pack(next)

@@ -17,6 +17,7 @@ type partition struct {
 	isClosed       bool    // this node has taken the partition over, and does not decide yet: see Takeovers
 	maybeLastCopy  bool    // the replica here may be the only one, because its holder is gone
 	wasHandedOver  bool    // this node decided on the partition until its handoff, and the receiver has confirmed that
+	isDiscarded    bool    // Replicas still has the buckets of a replica that was dropped: see dropReplica
 	term           Term    // the highest term of which this node has heard; its own term while it holds the partition
 	holder         *member // the member that this node believes to be the holder, nil if unknown
 	formerHeir     *member // while heir is nil: the last heir or last holder, if it still has a whole replica; otherwise nil
@@ -201,6 +202,9 @@ func (n *Core) stopHolding(p int, to state) {
 	if q.state == holding {
 		n.held--
 		n.nothingToClaim = false
+		if to == stale { // other nodes may have gone on without this one, so their last answers do not count any more
+			n.claim.orphans = nil
+		}
 		q.heirHadAll = !n.Store.FreezeChanged(p) && q.heir != nil && to == stale
 		q.completeTerm, q.heldTerm, q.wasHandedOver = q.ownTerm, q.ownTerm, false
 	}
@@ -220,6 +224,7 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 	q := &n.parts[p]
 	n.stopHolding(p, away)
 	if q.releasedTerm < term {
+		n.purgeReplica(p)
 		_ = n.Replicas.Import(now, p, n.Store.Export(now, p)) // an error means that the store is full, and a replica must not displace other buckets
 		_ = n.Replicas.ImportIDs(now, p, n.Store.ExportIDs(now, p))
 		n.importReserved(now, n.Replicas, p, n.Store.ExportReserved(now, p))

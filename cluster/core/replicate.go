@@ -257,6 +257,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 // full, or a state is invalid, the other states are still imported. It reports whether the store had room for all buckets and
 // reservations.
 func (n *Core) applyReplica(now bucket.Instant, p int, pl *Parcel, round uint64, ordered bool) (hadRoom bool) {
+	n.purgeReplica(p)
 	hadRoom = true
 	check := func(err error) { hadRoom = hadRoom && !errors.Is(err, bucket.ErrFull) }
 	if pl.Chunks > 0 && pl.Chunk == 0 {

@@ -10,9 +10,14 @@ import (
 // Rest returns how long the owner may wait before the next Tick. While there is work, that is Config.Tick. Otherwise it is the
 // time until the next beat is due, at most Config.Call. Call it right after Tick. If there is work sooner, the Core calls
 // Config.Wake once. The owner then has to call Tick within Config.Tick.
+//
+// While orphans wait for their start, the result is only a fraction of Config.Tick.
 func (n *Core) Rest(now bucket.Instant) time.Duration {
 	rest := n.restFor(now)
 	n.expectTick(now, rest)
+	if len(n.claim.orphans) > 0 {
+		return rest / orphanSteps
+	}
 	return rest
 }
 
@@ -44,6 +49,8 @@ func (n *Core) restFor(now bucket.Instant) time.Duration {
 
 // IsQuiet reports whether nothing happens, there are other members, and each has answered its last beat. It is false if there
 // are gateways, because these get no beats. Call it after Rest.
+//
+// Deprecated: Nodes probe at the same rate whether or not the fleet is quiet.
 func (n *Core) IsQuiet(now bucket.Instant) bool {
 	if !n.quiet || n.Gateway || len(n.order) == 0 || len(n.gateways.seen) > 0 {
 		return false
@@ -61,7 +68,7 @@ func (n *Core) seesOneView() bool {
 // hasWork reports whether the next Tick may have work other than sending beats.
 func (n *Core) hasWork(now bucket.Instant) bool {
 	c := &n.claim
-	if n.table == nil || c.round != 0 || !n.nothingToClaim || len(n.changes) > 0 || n.unsaved > 0 {
+	if n.table == nil || c.round != 0 || !n.nothingToClaim || len(n.changes) > 0 || n.unsaved > 0 || n.backlog.discarded > 0 {
 		return true
 	}
 	if !n.Gateway && (n.self == noIndex || !n.IsDeciding(now)) {

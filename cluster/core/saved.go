@@ -117,6 +117,7 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 		return
 	}
 	if !isOutdated(q.savedTerm, term) {
+		n.backlog.touched += n.Saved.Len(p)
 		_ = n.Store.Import(now, p, n.Saved.Export(now, p)) // if the store is full, the other buckets are still imported
 		_ = n.Store.ImportIDs(now, p, n.Saved.ExportIDs(now, p))
 		n.importReserved(now, n.Store, p, n.Saved.ExportReserved(now, p))
@@ -124,10 +125,10 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 	n.dropSaved(p)
 }
 
-// dropSaved drops the saved buckets of p. If there are no others, it also drops their store.
+// dropSaved records that the saved buckets of p are not needed any more. Their memory is released with the whole store, when no
+// others are left.
 func (n *Core) dropSaved(p int) {
 	q := &n.parts[p]
-	n.Saved.Drop(p)
 	q.savedTerm, q.savedFor, q.savedRound, q.savedLeft = 0, nil, 0, 0
 	if n.unsaved--; n.unsaved == 0 {
 		n.Saved = nil

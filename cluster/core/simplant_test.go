@@ -38,9 +38,9 @@ const leaveBug = "leavers-vote"
 var foundBy = map[string]uint64{
 	"accept-any-handoff": 3391, "changes-lose-request-ids": 2, "decide-during-handoff": 6, "gateways-not-counted": 10, "gateways-vote": 10,
 	"gossip-is-believed": 18, "handoff-adds-debts": 34, "handoff-by-sender-clock": 10, "handoff-halves-debt": 2, "handoff-loses-buckets": 2,
-	"handoff-loses-loans": 690, "handoff-loses-request-ids": 1, "handoff-loses-reservations": 9, "handoff-replaces": 1,
-	"held-partitions-unchecked": 695, "late-change-replaces": 84, "no-fence": 19, "no-replicas": 2, "orphan-from-any-replica": 462,
-	"orphan-without-all": 4, "replicas-not-repeated": 1902, "replicas-stay": 320, "resume-without-answer": 11, "settled-twice": 20,
+	"handoff-loses-loans": 783, "handoff-loses-request-ids": 1, "handoff-loses-reservations": 9, "handoff-replaces": 1,
+	"held-partitions-unchecked": 935, "late-change-replaces": 134, "no-fence": 19, "no-replicas": 2, "orphan-from-any-replica": 462,
+	"orphan-without-all": 4, "replicas-not-repeated": 2072, "replicas-stay": 395, "resume-without-answer": 11, "settled-twice": 20,
 	"slots-never-expire": 3,
 
 	"redirect-without-end": 81, "lease-after-deadline": 76, "given-back-and-spent": 4, "returned-after-report": 56, "given-twice": 1,
@@ -48,11 +48,11 @@ var foundBy = map[string]uint64{
 
 	"refuse-early": 8, "replica-misses-refill": 13,
 
-	"saved-replaces": 7, "saved-not-offered": 23, "saved-ages-twice": 4,
+	"saved-replaces": 17, "saved-not-offered": 23, "saved-ages-twice": 4,
 
-	"leaves-with-last-replica": 118, "lost-is-never-held": 1298, "old-replica-trusted": 881, "last-replica-forgotten": 2572, "newcomers-found-anew": 152,
+	"leaves-with-last-replica": 118, "lost-is-never-held": 1333, "old-replica-trusted": 954, "last-replica-forgotten": 2989, "newcomers-found-anew": 152,
 
-	leaveBug: 81,
+	leaveBug: 126,
 }
 
 // findBug tries up to plantedMost seeds. It looks for one whose story breaks a promise with the planted bug, and keeps all

@@ -21,7 +21,8 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.updateFence(now)
 	n.closeAfterPause(now)
 	n.recheckLeaving(now)
-	if c := &n.claim; c.round == 0 && now >= min(c.claimAt, c.recheckAt) && !n.nothingToClaim {
+	n.workOffBacklog(now)
+	if c := &n.claim; c.round == 0 && len(c.orphans) == 0 && now >= min(c.claimAt, c.recheckAt) && !n.nothingToClaim {
 		n.beginRound(now)
 	}
 	n.replicateChanges(now)

@@ -121,7 +121,7 @@ func (q *partition) recordWhole(pl *Parcel, from *member) {
 func (n *Core) markLost(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	if q.state != away && q.completeTerm < q.namedVersion.term { // there were later holders, whose admissions are unknown here
-		n.Store.Drop(p)
+		n.backlog.touched += n.Store.Drop(p)
 	}
 	q.lostTerm = max(q.term, q.namedVersion.term, 1)
 	n.Store.SetCold(p, now, true)

@@ -16,7 +16,8 @@ const (
 	RestingBeat = 250 * time.Millisecond
 )
 
-// Beats returns the number of beats a second that a holder sends. It gets the same number of answers. For gateways see Calls.
+// Beats returns the most beats a second that a holder sends; other messages take the place of some.
+// It gets the same number of answers. For gateways see Calls.
 func (f Fleet) Beats() float64 { return perSecond(Beat) * float64(f.Holders-1) }
 
 // Heard returns the number of beats a second that a holder answers: those of other holders and of gateways.

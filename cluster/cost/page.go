@@ -122,7 +122,7 @@ func memoryTable() table {
 const beatTime = 20e-6
 
 func meshTable() table {
-	t := table{name: "mesh", head: []string{"fleet", "beats, of a core of a holder", "memory for its streams", "claims at each join, over all"}}
+	t := table{name: "mesh", head: []string{"fleet", "beats, of a core of a holder", "live memory of its streams", "claims at each join, over all"}}
 	for _, s := range sizes() {
 		f := pageFleet(s[0], s[1], 1e6)
 		t.addRow(fleetName(s), percent(f.RestingBeats()*beatTime/2), size(float64(f.HolderStreams())*EndBytes), size(f.Join().Wire))

@@ -38,15 +38,30 @@ const (
 	TableBytes  = 2_000_000 // the part of NodeBytes for leases and cached denials, which a node takes when it first needs it
 )
 
-// HolderMemory returns the bytes that a holder needs for its buckets, for the replicas that it keeps for others, and
+// The sizes above are live memory. A process takes more from the system.
+const (
+	// headroom is the size that Go's heap reaches before each garbage collection, as a multiple of the live memory. It holds for
+	// the default GOGC of 100, without GOMEMLIMIT. The process keeps that memory between collections.
+	headroom = 2
+
+	// processBytes is the memory beside the heap: the runtime's own tables and the variables of the program.
+	processBytes = 7_000_000
+)
+
+// resident returns the bytes that a process with the given live memory takes from the system, without the pages of its binary.
+func resident(live float64) float64 { return headroom*live + processBytes }
+
+// HolderMemory returns the resident bytes of a holder under load: for its buckets, for the replicas that it keeps for others, and
 // for its ends of streams.
 func (f Fleet) HolderMemory() float64 {
 	keys := f.Keys / float64(f.Holders)
 	if f.Holders > 1 {
 		keys *= 2
 	}
-	return keys*(BucketBytes+float64(f.KeyLen)) + float64(f.HolderStreams())*EndBytes + NodeBytes
+	return resident(keys*(BucketBytes+float64(f.KeyLen)) + float64(f.HolderStreams())*EndBytes + NodeBytes)
 }
 
-// GatewayMemory returns the bytes that a gateway needs.
-func (f Fleet) GatewayMemory() float64 { return float64(f.GatewayStreams())*EndBytes + NodeBytes }
+// GatewayMemory returns the resident bytes of a gateway under load.
+func (f Fleet) GatewayMemory() float64 {
+	return resident(float64(f.GatewayStreams())*EndBytes + NodeBytes)
+}

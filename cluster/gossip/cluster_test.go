@@ -469,7 +469,7 @@ func TestSlowReceiver(t *testing.T) {
 	})
 }
 
-// After a quiet minute, a fleet still spreads news at once, and notices a death as quickly as before.
+// After a quiet minute, a fleet still spreads news at once, and notices a death within 3.5 s.
 func TestNewsAfterRest(t *testing.T) {
 	for _, key := range []string{"", "0123456789abcdef"} {
 		bubble.Test(t, func(t *testing.T) {

@@ -70,7 +70,6 @@ func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 func (d delegate) NotifyJoin(n *memberlist.Node) {
 	if m, err := d.member(n); err == nil { // cannot fail: NotifyAlive has accepted the node
 		d.roster.put(n.Name, m)
-		d.pacer.onNews()
 	}
 }
 
@@ -78,10 +77,7 @@ func (d delegate) NotifyJoin(n *memberlist.Node) {
 func (d delegate) NotifyUpdate(n *memberlist.Node) { d.NotifyJoin(n) }
 
 // NotifyLeave records that n left or died.
-func (d delegate) NotifyLeave(n *memberlist.Node) {
-	d.roster.drop(n.Name, time.Now())
-	d.pacer.onNews()
-}
+func (d delegate) NotifyLeave(n *memberlist.Node) { d.roster.drop(n.Name, time.Now()) }
 
 // NotifyConflict logs that two nodes have the same ID and the same boot, which happens only with a fixed Config.Boot.
 func (d delegate) NotifyConflict(known, other *memberlist.Node) {

@@ -37,7 +37,6 @@ type Gossip struct {
 	config      Config
 	roster      *roster
 	journal     *journal
-	pacer       *pacer
 	twins       *twins
 	seeds       *seeds
 	updates     chan []Member
@@ -81,8 +80,7 @@ func New(config Config) (*Gossip, error) {
 		stop:        make(chan struct{}),
 		done:        make(chan struct{}),
 	}
-	g.pacer = &pacer{interval: config.GossipInterval, probeInterval: config.ProbeInterval, isAlone: g.roster.isAlone}
-	g.journal = newJournal(config.Logger, g.pacer.onNews)
+	g.journal = newJournal(config.Logger)
 	g.twins = newTwins(g.warnOfTwin)
 	return g, nil
 }
@@ -152,15 +150,12 @@ func (g *Gossip) Run(ctx context.Context) error {
 	defer children.Wait()
 	defer cancel()
 	crash.Go(ctx, &children, func() { w.routeStreams(ctx, func(r io.Reader, c net.Conn) { g.answerIntroduction(w, r, c) }) })
-	crash.Go(ctx, &children, func() { w.routePackets(ctx, g.config.carriesNews, g.pacer.onNews) })
 	list, err := memberlist.Create(config)
 	if err != nil {
 		return errors.Join(fmt.Errorf("gossip at %s: %w", w.addr(), err), w.Shutdown())
 	}
 	g.list = list
 	close(g.ready)
-	g.pacer.start(tickersOf(list))
-	defer g.pacer.stop()
 
 	crash.Go(ctx, &children, func() { g.journal.run(ctx) })
 	crash.Go(ctx, &children, func() { g.publishSets(ctx) })
@@ -230,10 +225,10 @@ func (g *Gossip) SetAllHeld() {
 	}
 }
 
-// SetHeard records whether the caller has just heard from all other members in another way. While it keeps doing so, this node
-// rarely probes them. After a call with true, the caller must call SetHeard(false) as soon as a member is silent: otherwise this
-// node may notice its failure only after many seconds. SetHeard does not block.
-func (g *Gossip) SetHeard(all bool) { g.pacer.setHeard(all) }
+// SetHeard does nothing.
+//
+// Deprecated: a node probes every Config.ProbeInterval, whatever else it hears from the members.
+func (g *Gossip) SetHeard(bool) {}
 
 // queueUpdate makes Run send this node's changed metadata.
 func (g *Gossip) queueUpdate() {

@@ -21,15 +21,14 @@ const (
 type journal struct {
 	logger *slog.Logger
 	lines  chan slog.Record
-	onNews func() // called when this node suspects another, or refutes a suspicion
 	troubles
 
 	mu   sync.Mutex
 	said map[string]time.Time // guarded by mu
 }
 
-func newJournal(logger *slog.Logger, onNews func()) *journal {
-	return &journal{logger: logger, onNews: onNews, lines: make(chan slog.Record, journalLines), said: map[string]time.Time{}}
+func newJournal(logger *slog.Logger) *journal {
+	return &journal{logger: logger, lines: make(chan slog.Record, journalLines), said: map[string]time.Time{}}
 }
 
 // run writes queued lines until ctx ends, and then the rest of the queue.
@@ -87,9 +86,7 @@ func (j *journal) Write(line []byte) (int, error) {
 	if _, after, ok := strings.Cut(text, "memberlist: "); ok {
 		text = after
 	}
-	if j.countEvent(text) {
-		j.onNews()
-	}
+	j.countEvent(text)
 	for _, w := range warningRules() {
 		if strings.Contains(text, w.part) {
 			j.warn(w.part, w.message, slog.String("err", text))
@@ -150,9 +147,8 @@ func (g *Gossip) Health() Health {
 	return h
 }
 
-// countEvent counts the event in a log line of memberlist, and reports whether the line had one. memberlist offers no other way to
-// count its events.
-func (t *troubles) countEvent(text string) bool {
+// countEvent counts the event in a log line of memberlist, if it has one. memberlist offers no other way to count its events.
+func (t *troubles) countEvent(text string) {
 	switch {
 	case strings.HasPrefix(text, "Suspect "):
 		t.suspicions.Add(1)
@@ -160,8 +156,5 @@ func (t *troubles) countEvent(text string) bool {
 		t.refuted.Add(1)
 	case strings.HasPrefix(text, "Marking "):
 		t.deaths.Add(1)
-	default:
-		return false
 	}
-	return true
 }

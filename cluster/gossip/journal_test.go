@@ -15,7 +15,7 @@ import (
 func TestJournal(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var text strings.Builder
-		j := newJournal(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: slog.LevelDebug})), func() {})
+		j := newJournal(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: slog.LevelDebug})))
 		for range 2 {
 			for range 3 {
 				j.Write([]byte("[ERR] memberlist: Decrypt packet failed: no installed keys could decrypt the message\n"))

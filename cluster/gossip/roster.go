@@ -60,13 +60,6 @@ func (r *roster) drop(name string, now time.Time) {
 	}
 }
 
-// isAlone reports whether this node is the only living member.
-func (r *roster) isAlone() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return len(r.alive) <= 1
-}
-
 func (r *roster) hasID(id ring.Member) bool {
 	for _, m := range r.alive {
 		if m.ID == id {

@@ -21,8 +21,7 @@ type wire struct {
 	memberlist.NodeAwareTransport
 	ip      net.IP // advertised
 	port    int
-	packets chan *memberlist.Packet // for memberlist; routePackets sends to it
-	streams chan net.Conn           // for memberlist; routeStreams sends to it
+	streams chan net.Conn // for memberlist; routeStreams sends to it
 
 	mu     sync.Mutex
 	closed bool                // guarded by mu
@@ -55,7 +54,7 @@ func (c Config) newWire() (*wire, error) {
 		}
 	}
 	w := &wire{
-		NodeAwareTransport: inner, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), tries: map[string]*attempt{},
+		NodeAwareTransport: inner, streams: make(chan net.Conn), tries: map[string]*attempt{},
 		dial: dialerOf(inner),
 	}
 	if err := w.setAdvertised(c); err != nil {
@@ -91,28 +90,6 @@ func dialerOf(inner memberlist.NodeAwareTransport) func(context.Context, string)
 	}
 	return func(ctx context.Context, addr string) (net.Conn, error) { return d.DialContext(ctx, "tcp", addr) }
 }
-
-// routePackets passes incoming packets to memberlist until ctx ends. It calls onNews for those that may have news.
-func (w *wire) routePackets(ctx context.Context, carriesNews func([]byte) bool, onNews func()) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case p := <-w.NodeAwareTransport.PacketCh():
-			if carriesNews(p.Buf) {
-				onNews()
-			}
-			select {
-			case w.packets <- p:
-			case <-ctx.Done():
-				return
-			}
-		}
-	}
-}
-
-// PacketCh returns the channel from which memberlist takes its packets.
-func (w *wire) PacketCh() <-chan *memberlist.Packet { return w.packets }
 
 // FinalAdvertiseAddr returns the advertised address.
 func (w *wire) FinalAdvertiseAddr(string, int) (net.IP, int, error) { return w.ip, w.port, nil }
@@ -213,7 +190,7 @@ func (w *wire) Shutdown() error {
 func (w *wire) drop(ended <-chan struct{}) {
 	for {
 		select {
-		case <-w.NodeAwareTransport.PacketCh():
+		case <-w.PacketCh():
 		case conn := <-w.NodeAwareTransport.StreamCh():
 			conn.Close()
 		case <-ended:

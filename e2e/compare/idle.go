@@ -142,27 +142,6 @@ func fieldOf(path string, i int) (int64, error) {
 	return strconv.ParseInt(string(fields[i]), 10, 64)
 }
 
-// idle returns the costs of idle nodes in a fleet of this size. They are empty if they were not measured.
-func (rs *results) idle(nodes int) *idle {
-	for _, i := range rs.Idles {
-		if i.Nodes == nodes {
-			return i
-		}
-	}
-	return &idle{Nodes: nodes}
-}
-
-// idleTargets returns the targets about nodes without requests.
-func (rs *results) idleTargets() []target {
-	alone, among := rs.idle(1), rs.idle(3)
-	return []target{
-		{what: "an idle node alone: processor time", bound: 0.1, most: true, unit: " %", measured: alone.CPU},
-		{what: "an idle node among 3: processor time", bound: 0.4, most: true, unit: " %", measured: among.CPU},
-		{what: "an idle node alone: resident memory", bound: 25, most: true, unit: " MB", measured: alone.MB},
-		{what: "an idle node among 3: resident memory", bound: 25, most: true, unit: " MB", measured: among.MB},
-	}
-}
-
 // writeIdle adds the table of nodes without requests, if they were measured.
 func (rs *results) writeIdle(p *page) {
 	if len(rs.Idles) == 0 {

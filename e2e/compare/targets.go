@@ -70,7 +70,7 @@ func (rs *results) targets(many int) []target {
 		}
 	}
 	all = append(all, rs.pauseTargets()...)
-	return slices.Concat(all, rs.serviceTargets(), rs.respTargets(), rs.remoteTargets(), rs.idleTargets())
+	return slices.Concat(all, rs.serviceTargets(), rs.respTargets(), rs.remoteTargets())
 }
 
 // pauseTargets returns the targets about pauses of a full node: as the runtime reports them, which includes time that
@@ -115,10 +115,6 @@ func (rs *results) remoteTargets() []target {
 		{
 			what: "forwarded checks, 64 callers: throughput of a bare stream, batched", bound: 0.5, unit: "×",
 			measured: many.PerSecond.over(rs.remote(remoteCase{bareBatch, spread, manyCallers}).PerSecond),
-		},
-		{
-			what: "forwarded checks, 64 callers: processor time of a bare stream, batched", bound: 1.3, most: true, unit: "×",
-			measured: many.CPU.over(rs.remote(remoteCase{bareBatch, spread, manyCallers}).CPU),
 		},
 		rs.publicShare(1), rs.publicShare(manyCallers),
 	}

@@ -76,11 +76,11 @@ type Config struct {
 	ConnectTimeout time.Duration
 
 	// MaxConns is the maximum number of connections that peers may have open to this node. Further ones are closed at once.
-	// Default: 512.
+	// Default: four for each other member, and at least 4,096. A member keeps two open. Each takes a file descriptor.
 	MaxConns int
 
 	// MaxStreams is the maximum number of streams that this node serves at a time, over all connections. Further ones
-	// are refused. Default: 1024.
+	// are refused. Default: four for each other member, and at least 4,096.
 	MaxStreams int
 
 	// Logger receives the events of streams: opened, broken, refused. Default: none.
@@ -105,8 +105,6 @@ func (c Config) withDefaults() Config {
 	c.MaxTold = cmp.Or(c.MaxTold, 16<<20)
 	c.MaxBatch = cmp.Or(c.MaxBatch, maxItems)
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, 2*time.Second)
-	c.MaxConns = cmp.Or(c.MaxConns, 512)
-	c.MaxStreams = cmp.Or(c.MaxStreams, 1024)
 	if c.Dialer == nil {
 		c.Dialer = dialTCP
 	}
@@ -132,9 +130,9 @@ func (c Config) check() error {
 		return fmt.Errorf("MaxBatch is %d checks: want %d to %d", c.MaxBatch, protocol.MaxChecks, maxItems)
 	case c.ConnectTimeout < 0:
 		return fmt.Errorf("ConnectTimeout is %v: want more than 0", c.ConnectTimeout)
-	case c.MaxConns < 1:
+	case c.MaxConns < 0:
 		return fmt.Errorf("MaxConns is %d connections: want at least 1", c.MaxConns)
-	case c.MaxStreams < 1:
+	case c.MaxStreams < 0:
 		return fmt.Errorf("MaxStreams is %d streams: want at least 1", c.MaxStreams)
 	}
 	if c.Mount != nil {

@@ -1,9 +1,23 @@
 package peer
 
 import (
+	"cmp"
+	"fmt"
 	"net"
 	"sync"
 )
+
+// minCapacity is the lowest default of Config.MaxConns and Config.MaxStreams. It has room for members that connect before this
+// node has learned of them.
+const minCapacity = 4096
+
+// capacity returns how many connections, or streams, peers may have open. The argument is their limit in Config, or 0.
+//
+// A member opens as many streams to this node as this node has links to it, each on a connection of its own. The default is twice
+// that, for single calls such as Greet, and for streams that replace broken ones whose end this node has not noticed yet.
+func (t *Transport) capacity(configured int) int {
+	return cmp.Or(configured, max(minCapacity, 2*len(*t.links.Load())))
+}
 
 // door is a listener that limits the number of open connections. It closes further ones at once, so that idle clients cannot
 // make others wait forever. Close closes all connections, because gRPC's server would wait for clients that have not sent
@@ -27,20 +41,21 @@ func (d *door) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if g := d.letIn(conn); g != nil {
+		most := d.t.capacity(d.t.cfg.MaxConns)
+		if g := d.letIn(conn, most); g != nil {
 			return g, nil
 		}
 		d.t.count.refused.Add(1)
-		d.t.complain("connection of a peer refused", conn.RemoteAddr().String(), errConns)
+		d.t.complain("connection of a peer refused", conn.RemoteAddr().String(), fmt.Errorf("too many connections: at most %d may be open", most))
 		conn.Close()
 	}
 }
 
-// letIn returns conn as a guest, or nil if the limit is reached or the door is closed.
-func (d *door) letIn(conn net.Conn) *guest {
+// letIn returns conn as a guest, or nil if the door is closed or has the given number of guests already.
+func (d *door) letIn(conn net.Conn, most int) *guest {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.guests == nil || len(d.guests) >= d.t.cfg.MaxConns {
+	if d.guests == nil || len(d.guests) >= most {
 		return nil
 	}
 	g := &guest{Conn: direct(conn), d: d}

@@ -21,11 +21,7 @@ type service struct {
 	me *identity
 }
 
-var (
-	errConns   = errors.New("too many connections")
-	errStreams = errors.New("too many streams")
-	errLate    = status.Errorf(codes.DeadlineExceeded, "no hello within %v", helloWait)
-)
+var errLate = status.Errorf(codes.DeadlineExceeded, "no hello within %v", helloWait)
 
 // Greet implements peerpb.PeerServer.
 func (s *service) Greet(context.Context, *peerpb.GreetRequest) (*peerpb.GreetResponse, error) {
@@ -43,8 +39,8 @@ type talker interface {
 func (s *service) talk(who talker, p *peer.Peer) error {
 	count := &s.t.count
 	defer count.streams.Add(-1)
-	if count.streams.Add(1) > int64(s.t.cfg.MaxStreams) {
-		return s.t.refuse(p, status.Error(codes.ResourceExhausted, errStreams.Error()))
+	if most := s.t.capacity(s.t.cfg.MaxStreams); count.streams.Add(1) > int64(most) {
+		return s.t.refuse(p, status.Errorf(codes.ResourceExhausted, "too many streams: at most %d may be open", most))
 	}
 	hello, err := s.exchangeHello(who, p)
 	if err != nil {

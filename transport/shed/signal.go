@@ -93,13 +93,11 @@ func (m *memoryMeter) used() float64 {
 const releaseMost = 64 << 20
 
 // releaseMemory returns to the system the memory that the process does not need. Go retains memory up to the heap size
-// at which the next collection starts. For a small heap that is most of the memory of the process. Most of the rest are
-// pages of the program that were needed only at its start.
+// at which the next collection starts. For a small heap that is most of the memory of the process.
 func releaseMemory() {
 	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 	metrics.Read(heap)
 	if heap[0].Value.Kind() == metrics.KindUint64 && heap[0].Value.Uint64() <= releaseMost {
 		debug.FreeOSMemory()
-		releaseProgram() // after the collection, which reads many pages of the program
 	}
 }

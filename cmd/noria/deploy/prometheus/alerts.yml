@@ -185,7 +185,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} drops buckets because it has as many as it may"
           description: "The fullest go first; noria_tokens_forgotten_total is what they owed, which may be admitted a second time."
-          runbook: "Raise --max-keys (some 64 bytes each beyond the key), or add holders. If somebody makes keys up, bound the keys of that limit or key it by what callers cannot choose."
+          runbook: "Raise --max-keys (some 150 bytes of memory each, with short keys), or add holders. If somebody makes keys up, bound the keys of that limit or key it by what callers cannot choose."
       - alert: NoriaKeysNearMost
         expr: noria_keys / noria_keys_max > 0.9
         for: 10m

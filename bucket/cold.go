@@ -1,0 +1,82 @@
+package bucket
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/noriahq/noria/bucket/limit"
+)
+
+// coldMarks has the partitions whose buckets were lost with their former holders.
+type coldMarks struct {
+	some  atomic.Bool // whether any partition is cold; read without the lock
+	mu    sync.Mutex
+	since map[int]Instant // guarded by mu
+}
+
+func (c *coldMarks) init() { c.since = make(map[int]Instant) }
+
+func (c *coldMarks) set(part int, since Instant, cold bool) {
+	if !cold && !c.some.Load() {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if cold {
+		c.since[part] = since
+	} else {
+		delete(c.since, part)
+	}
+	c.some.Store(len(c.since) > 0)
+}
+
+func (c *coldMarks) get(part int) (since Instant, cold bool) {
+	if !c.some.Load() {
+		return 0, false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	since, cold = c.since[part]
+	return since, cold
+}
+
+func (c *coldMarks) has(part int) bool {
+	_, cold := c.get(part)
+	return cold
+}
+
+// SetCold sets whether partition part is cold, which means that its buckets were lost. The argument since is the latest
+// time at which that can have happened. If a key in a cold partition has no bucket, and is requested with the ColdStart
+// Empty, it gets a bucket that was empty at that time. That bucket has been refilling from then on, unless it is a
+// quota without refill. After a limit has had time to refill, the mark has no effect on it. The time may be negative,
+// which means before the start of the clock. Drop clears the mark.
+func (s *Store) SetCold(part int, since Instant, cold bool) {
+	if s.hasPartition(part) {
+		s.cold.set(part, since, cold)
+		s.markModified()
+	}
+}
+
+// Cold reports whether partition part is marked by SetCold, and since when. During a handoff, pass the mark on before
+// Import.
+func (s *Store) Cold(part int) (since Instant, cold bool) { return s.cold.get(part) }
+
+// newBucket returns the initial bucket of a key in partition part.
+func (s *Store) newBucket(now Instant, part int, p *limit.Plan, start ColdStart) limit.Bucket {
+	if start != Empty {
+		return limit.Bucket{}
+	}
+	since, cold := s.cold.get(part)
+	if !cold {
+		return limit.Bucket{}
+	}
+	return p.EmptyAt(now, since)
+}
+
+// isCold reports whether the key of r, in shard i, could begin empty if it had no record.
+func (s *Store) isCold(now Instant, i int, r *record) bool {
+	if !s.cold.some.Load() {
+		return false
+	}
+	return s.newBucket(now, s.partitionOf(i, r), s.plans.at(r.plan()), Empty) != (limit.Bucket{})
+}

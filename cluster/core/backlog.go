@@ -1,0 +1,84 @@
+package core
+
+import (
+	"sync/atomic"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// Beats wait while the owner of a Core is in another step. A round can find thousands of orphans, and a message can release
+// thousands of replicas. So a step copies or removes only some of their buckets, and the next Ticks do the rest.
+
+// A step begins no further partition after it has copied or removed this many buckets. Either takes some 2 ms. A request for an
+// orphan waits for about ten steps, on this node and on others, because each message of a takeover waits for the running step.
+const (
+	maxStepCopies   = 1 << 12
+	maxStepRemovals = 1 << 14
+)
+
+// orphanSteps is how many Ticks the Core asks for in one Config.Tick while orphans wait, because no node decides on them.
+const orphanSteps = 20
+
+// A backlog is the state of the work that is spread over several steps.
+type backlog struct {
+	touched   int          // buckets that were copied or removed in this step
+	discarded int          // the number of partitions with isDiscarded
+	awaited   partitionSet // partitions for which requests have waited since the last view
+}
+
+// Await records that a request waits for this node to decide on p. If p is one of many partitions on which no node decides, it
+// starts or is handed over before the others. Await is safe for concurrent use, and does not block.
+func (n *Core) Await(p ring.Partition) { n.backlog.awaited.add(int(p)) }
+
+// moveAwaitedFirst moves to the front of a queue those partitions for which requests wait, and on which this node does not decide.
+// If a node stops deciding while it leaves, all its partitions are like that, and their handoff may take many seconds.
+func (n *Core) moveAwaitedFirst(queue []int) {
+	moved := 0
+	for i, p := range queue {
+		if n.backlog.awaited.has(p) && n.parts[p].state != holding {
+			copy(queue[moved+1:], queue[moved:i])
+			queue[moved] = p
+			moved++
+		}
+	}
+}
+
+// workOffBacklog does one step's share of the waiting work. Orphans come before the removal of dropped replicas.
+func (n *Core) workOffBacklog(now bucket.Instant) {
+	b := &n.backlog
+	if len(n.claim.orphans) > 0 {
+		n.startOrphans(now)
+		return
+	}
+	b.touched = 0
+	for p := 0; b.discarded > 0 && b.touched < maxStepRemovals; p++ {
+		n.purgeReplica(p)
+	}
+}
+
+// purgeReplica removes the buckets that dropReplica has left in Replicas. It must precede every import into the replica of p.
+func (n *Core) purgeReplica(p int) {
+	if q := &n.parts[p]; q.isDiscarded {
+		q.isDiscarded = false
+		n.backlog.discarded--
+		n.backlog.touched += n.Replicas.Drop(p)
+	}
+}
+
+// A partitionSet has a bit for each possible partition. It is safe for concurrent use.
+type partitionSet [1 << 16 / 64]atomic.Uint64
+
+func (s *partitionSet) has(p int) bool { return s[p/64].Load()&(1<<(p%64)) != 0 }
+
+func (s *partitionSet) add(p int) {
+	if !s.has(p) { // a write for each request would take the cache line from the other processors
+		s[p/64].Or(1 << (p % 64))
+	}
+}
+
+func (s *partitionSet) clear() {
+	for i := range s {
+		s[i].Store(0)
+	}
+}

@@ -1,0 +1,310 @@
+package core
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+const (
+	crowdedPartitions = 256
+	crowdedKeys       = 6 * maxStepRemovals
+)
+
+// A crowdedLab is a lab with many spent quotas. It fails the test if one step of a core adds or removes too many buckets.
+type crowdedLab struct {
+	*lab
+	keys [crowdedPartitions]int // how many keys each partition has
+}
+
+// newCrowdedLab starts nodes, and spends the quotas of keys in partitions that the seed chooses.
+func newCrowdedLab(t *testing.T, seed uint64, ids ...ring.Member) *crowdedLab {
+	t.Helper()
+	if plantedMost == 0 {
+		t.Skip("a lab has one goroutine, and the race detector makes so many keys slow")
+	}
+	l := &crowdedLab{lab: newLab(t)}
+	build, err := ring.NewBuilder(ring.Params{Partitions: crowdedPartitions})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.tables.build, l.tables.made = build, map[string]*ring.Table{}
+	for i, id := range ids {
+		l.start(id, i == 0)
+	}
+	l.setMembers(ids...)
+	l.settle()
+	rng := rand.New(rand.NewPCG(seed, 0))
+	for i := range crowdedKeys {
+		p := rng.IntN(crowdedPartitions)
+		l.keys[p]++
+		if _, err := l.holderOf(p).Store.Take(l.now, p, &bucket.Request{Key: fmt.Sprint(i), Limit: bucket.Limit{Burst: 5}, Cost: 5}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	l.settle()
+	return l
+}
+
+func (l *crowdedLab) start(id ring.Member, founder bool) *Core {
+	l.t.Helper()
+	newStore := func() *bucket.Store {
+		s, err := bucket.NewStore(bucket.StoreConfig{Partitions: crowdedPartitions})
+		if err != nil {
+			l.t.Fatal(err)
+		}
+		return s
+	}
+	c, err := New(Config{
+		Founder: founder, Self: id, Boot: 1, Store: newStore(), Replicas: newStore(), Saved: newStore(), Partitions: crowdedPartitions, Pace: 1 << 30,
+	})
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	l.cores[id] = c
+	return c
+}
+
+// holderOf returns the core that holds p, or nil.
+func (l *crowdedLab) holderOf(p int) *Core {
+	for _, c := range l.cores {
+		if c.parts[p].state == holding {
+			return c
+		}
+	}
+	return nil
+}
+
+// step calls the given function, which makes one step of each core at most, and counts the buckets that come and go.
+func (l *crowdedLab) step(do func()) {
+	l.t.Helper()
+	before := map[*bucket.Store]int{}
+	for _, c := range l.cores {
+		for _, s := range []*bucket.Store{c.Store, c.Replicas, c.Saved} {
+			if s != nil {
+				before[s] = s.Stats().Keys
+			}
+		}
+	}
+	do()
+	largest := slices.Max(l.keys[:])
+	for s, had := range before {
+		if has := s.Stats().Keys; has-had > maxStepCopies+largest || had-has > maxStepRemovals+largest {
+			l.t.Fatalf("one step took a store from %d to %d buckets", had, has)
+		}
+	}
+}
+
+// tick is one tick of lab.advance, in counted steps.
+func (l *crowdedLab) tick() {
+	l.t.Helper()
+	for _, id := range keysOf(l.cores) {
+		l.step(func() { l.cores[id].Tick(l.now) })
+	}
+	for more := true; more; {
+		more = false
+		for _, id := range keysOf(l.cores) {
+			for _, o := range l.cores[id].Outbox() {
+				more = true
+				l.step(func() { l.deliver(id, o) })
+			}
+		}
+	}
+	l.now += bucket.Instant(20 * time.Millisecond)
+}
+
+// run is lab.settle in counted steps.
+func (l *crowdedLab) run() {
+	l.t.Helper()
+	for range 150 {
+		l.tick()
+	}
+}
+
+// checkWhole checks that the holders have all keys, that the heirs have them too, and that no other copies are left.
+func (l *crowdedLab) checkWhole() {
+	l.t.Helper()
+	for p, want := range l.keys {
+		c := l.holderOf(p)
+		if c == nil {
+			l.t.Fatalf("no node holds partition %d", p)
+		}
+		if _, cold := c.Store.Cold(p); cold || c.Store.Len(p) != want {
+			l.t.Fatalf("partition %d has %d buckets, want %d; cold: %v", p, c.Store.Len(p), want, cold)
+		}
+		for id, o := range l.cores {
+			if got, isHeir := o.Replicas.Len(p), c.heirOf(p).name() == id; isHeir && got != want || !isHeir && got != 0 {
+				l.t.Fatalf("%s has %d replicas of the %d buckets of partition %d; it is the heir: %v", id, got, want, p, isHeir)
+			}
+		}
+	}
+}
+
+// crashThird ends the node c, and ticks until a has started its first orphans. It returns those that still wait.
+func (l *crowdedLab) crashThird() (waiting []int) {
+	l.t.Helper()
+	delete(l.cores, "c")
+	l.setMembers("a", "b")
+	a := l.cores["a"]
+	for held, ticks := a.Held(), 0; a.Held() == held && ticks < 150; ticks++ {
+		l.tick()
+	}
+	for p := range crowdedPartitions {
+		if a.wantsPartition(p) {
+			waiting = append(waiting, p)
+		}
+	}
+	if len(waiting) == 0 {
+		l.t.Fatal("a has started all orphans in one step")
+	}
+	return waiting
+}
+
+// After a crash, the heirs start the orphans in many small steps without a pause. An orphan for which a request waits goes first.
+func TestOrphansStartInSteps(t *testing.T) {
+	l := newCrowdedLab(t, 1, "a", "b", "c")
+	a, waiting := l.cores["a"], l.crashThird()
+	if rest := a.Rest(l.now); rest > time.Millisecond {
+		t.Errorf("a rests for %v while orphans wait, want at most 1ms", rest)
+	}
+	last := ring.Partition(waiting[len(waiting)-1])
+	a.Await(last)
+	if l.step(func() { a.Tick(l.now) }); !a.Holds(last) || a.Wants() == 0 {
+		t.Errorf("one step later, a holds the awaited partition: %v; it lacks %d others, want some", a.Holds(last), a.Wants())
+	}
+	l.run()
+	l.checkWhole()
+}
+
+// A node that has stopped deciding, or has another view, starts no orphan that an earlier round has found.
+func TestWaitingOrphansExpire(t *testing.T) {
+	for name, change := range map[string]func(l *crowdedLab, a *Core){
+		"fence": func(l *crowdedLab, a *Core) {
+			a.stopDeciding(l.now)
+			a.updateFence(l.now)
+		},
+		"view": func(l *crowdedLab, _ *Core) {
+			l.start("d", false)
+			l.setMembers("a", "b", "d")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newCrowdedLab(t, 2, "a", "b", "c")
+			l.crashThird()
+			a := l.cores["a"]
+			change(l, a)
+			held := a.Held()
+			if a.Tick(l.now); a.Held() != held || !a.IsDeciding(l.now) {
+				t.Errorf("a went from %d to %d partitions without a new round; it decides: %v", held, a.Held(), a.IsDeciding(l.now))
+			}
+			l.run()
+			l.checkWhole()
+		})
+	}
+}
+
+// A node that leaves drops its buckets in small steps, even if one message releases all its replicas.
+func TestReplicasGoInSteps(t *testing.T) {
+	l := newCrowdedLab(t, 3, "a", "b", "c")
+	l.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Release }
+	l.setMembers("a", "b", "-c")
+	l.run()
+	if kept := l.cores["c"].Replicas.Stats().Keys; kept < crowdedKeys/2 {
+		t.Fatalf("c keeps %d replicas before the releases, want at least %d", kept, crowdedKeys/2)
+	}
+	l.drop = nil
+	l.run()
+	l.checkWhole()
+}
+
+// If a node stops deciding while it leaves, it first hands over the partitions for which requests wait.
+func TestAwaitedIsHandedOverFirst(t *testing.T) {
+	l := newCrowdedLab(t, 5, "a", "b", "c")
+	l.setMembers("a", "b", "-c")
+	c := l.cores["c"]
+	for _, o := range l.cores["a"].Outbox() {
+		l.deliver("a", o)
+	}
+	c.stopDeciding(l.now)
+	toA := c.members["a"]
+	if len(toA.handoffs) < 10 {
+		t.Fatalf("%d partitions wait for their handoff, want at least 10", len(toA.handoffs))
+	}
+	last := toA.handoffs[len(toA.handoffs)-1]
+	c.Await(ring.Partition(last))
+	for _, o := range c.Outbox() {
+		l.deliver("c", o)
+	}
+	if slices.Contains(toA.handoffs, last) || len(toA.handoffs) == 0 {
+		t.Errorf("the partitions %v still wait, want some, and not %d", toA.handoffs, last)
+	}
+	l.run()
+	l.checkWhole()
+}
+
+// One step packs only a few messages of a queue, whatever the size of its partitions, even without a pace.
+func TestQueuesAreSentInSteps(t *testing.T) {
+	for keys := 100; keys <= 3000; keys += 50 {
+		m, queue := &member{}, make([]int, 100)
+		k := &packer{send: func([]Parcel) { m.bulk++ }}
+		states := make([]bucket.State, keys)
+		drainQueue(m, &queue, k, func(int) {
+			for some := range chunkBySize(states, stateSize) {
+				k.add(Parcel{States: some})
+			}
+		})
+		const perMessage = (maxMessageBytes + maxParcelEntries*entryBytes) / entryBytes
+		if packed, most := (100-len(queue))*keys, (maxBulk+1)*perMessage+keys; packed == 0 || packed > most {
+			t.Errorf("one step packed %d buckets of partitions with %d each, want 1 to %d", packed, keys, most)
+		}
+	}
+}
+
+// A new replica has nothing of a dropped one whose buckets were not removed yet.
+func TestDroppedReplicaDoesNotReturn(t *testing.T) {
+	for name, fill := range map[string]func(l *lab, c *Core, p int){
+		"from the holder": func(l *lab, c *Core, p int) { c.applyReplica(l.now, p, &Parcel{}, 1, true) },
+		"after a handoff": func(l *lab, c *Core, p int) { c.keepAsReplica(l.now, p, nil, c.parts[p].term+1) },
+	} {
+		l := newLab(t, "a", "b")
+		p := slices.IndexFunc(l.cores["a"].parts, func(q partition) bool { return q.state == holding })
+		l.takeTokens(p, "old", 10)
+		l.settle()
+		b := l.cores["b"]
+		b.Replicas.SetCold(p, l.now, true)
+		if b.dropReplica(p); b.Replicas.Len(p) != 1 {
+			t.Fatalf("%d buckets wait for their removal, want 1", b.Replicas.Len(p))
+		}
+		fill(l, b, p)
+		if _, cold := b.Replicas.Cold(p); cold || b.Replicas.Len(p) > 0 {
+			t.Errorf("a new replica %s has %d old buckets; it has the old cold mark: %v", name, b.Replicas.Len(p), cold)
+		}
+	}
+}
+
+// Nodes start from saved buckets in small steps, in a fleet and alone.
+func TestSavedStartsInSteps(t *testing.T) {
+	for _, ids := range [][]ring.Member{{"a", "b", "c"}, {"a"}} {
+		l := newCrowdedLab(t, 4, ids...)
+		for i, id := range ids {
+			was := l.cores[id]
+			c := l.start(id, i == 0)
+			for p := range ring.Partition(crowdedPartitions) {
+				parcels, _ := was.Save(l.now, p)
+				for _, msg := range Messages(parcels) {
+					if err := c.Load(l.now, l.now, msg); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+		}
+		l.step(func() { l.setMembers(ids...) })
+		l.run()
+		l.checkWhole()
+	}
+}

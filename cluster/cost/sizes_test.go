@@ -1,0 +1,61 @@
+//go:build !race
+
+package cost
+
+import (
+	"fmt"
+	"runtime"
+	"runtime/debug"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// The model agrees with the processes of which docs/costs.md has the measured memory.
+func TestMemoryOfMeasuredFleets(t *testing.T) {
+	for keys, measured := range map[float64]float64{1e6: 128e6, 1e7: 880e6} {
+		if err := Near(fmt.Sprintf("memory with %.0f keys", keys), measured, pageFleet(3, 0, keys).HolderMemory()); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// A process that keeps buckets and makes garbage takes as much memory from the system as the model predicts.
+func TestMemoryBetweenCollections(t *testing.T) {
+	const keys = 600_000
+	defer debug.SetGCPercent(debug.SetGCPercent(100))
+	s, err := bucket.NewStore(bucket.StoreConfig{Partitions: Ring})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for p := range Ring {
+		s.Hold(p)
+	}
+	debug.FreeOSMemory()
+	empty := peakMemory()
+	for i := range keys {
+		r := bucket.Request{Key: fmt.Sprintf("user:%011d", i), Limit: bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 10}, Cost: 1}
+		if _, err := s.Take(0, i%Ring, &r); err != nil {
+			t.Fatal(err)
+		}
+	}
+	got, want := peakMemory()-empty, pageFleet(1, 0, keys).HolderMemory()-pageFleet(1, 0, 0).HolderMemory()
+	runtime.KeepAlive(s)
+	t.Logf("%d keys take %.0f bytes, the model says %.0f", keys, got, want)
+	if err := Near("memory of the keys", got, want); err != nil {
+		t.Error(err)
+	}
+}
+
+// peakMemory makes garbage until it has been collected twice. It returns the most memory that the process had from the system.
+func peakMemory() (peak float64) {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	for last := m.NumGC + 2; m.NumGC < last; runtime.ReadMemStats(&m) {
+		garbage := make([]byte, 128<<10) // too large for the stack
+		runtime.KeepAlive(garbage)
+		peak = max(peak, float64(m.Sys-m.HeapReleased))
+	}
+	return peak
+}

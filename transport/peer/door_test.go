@@ -1,0 +1,53 @@
+package peer
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// addMembers gives tr that many peers, as a node does for the members of its view.
+func addMembers(tr *Transport, members int) (peers []protocol.Peer) {
+	for i := range members {
+		peers = append(peers, tr.Peer(ring.Member(fmt.Sprint("member-", i)), "nowhere"))
+	}
+	return peers
+}
+
+// By default a node serves 4,096 streams with a connection each, or four for each member if that is more. A limit in Config
+// holds for any number of members.
+func TestCapacity(t *testing.T) {
+	for _, test := range []struct {
+		name                string
+		config              Config
+		members, left, want int
+	}{
+		{name: "no member is known yet", want: 4096},
+		{name: "many members, of which some have left", members: 1100, left: 75, want: 4100},
+		{name: "MaxConns", config: Config{MaxConns: 5}, members: 1030, want: 5},
+		{name: "MaxStreams", config: Config{MaxStreams: 7}, members: 1030, want: 7},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				f := &fleet{t: t, net: newNetwork()}
+				test.config.Listener = f.net.listen("b", 1<<10)
+				tr := mustNew(t, test.config)
+				defer tr.Close()
+				serve(t, tr, "b", everyone{})
+				for _, p := range addMembers(tr, test.members)[:test.left] {
+					p.Close()
+				}
+				for i := range test.want + 1 {
+					s, leave := f.rawAlone()
+					defer leave()
+					if err := exchangeHellos(s); (err == nil) != (i < test.want) {
+						t.Fatalf("stream %d: error %v, want %d served and the next refused", i+1, err, test.want)
+					}
+				}
+			})
+		})
+	}
+}
