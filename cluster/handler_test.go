@@ -25,11 +25,11 @@ func TestHelloRefused(t *testing.T) {
 		}
 	}
 	err := say(OldestProtocol-1, 0)
-	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b speaks protocol 3, a speaks 4 to 6") {
+	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b speaks protocol 3, a speaks 4 to 7") {
 		t.Errorf("Hello of one that is too old: %v", err)
 	}
 	err = say(Protocol+1, Protocol+2)
-	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b speaks protocol 7 to 8, a speaks 4 to 6") {
+	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b speaks protocol 8 to 9, a speaks 4 to 7") {
 		t.Errorf("Hello of one that is too new: %v", err)
 	}
 }
@@ -51,7 +51,7 @@ func TestUnknownIsRefused(t *testing.T) {
 	check := Check{Request: bucket.Request{Key: "quota", Limit: bucket.Limit{Burst: 100}, Cost: 1}}
 	asks := []Ask{
 		{Op: OpTell, Body: msg},
-		{Op: OpTell, Body: append((&core.Message{Kind: core.Beat}).Append(nil), 1, 2, 3)},
+		{Op: OpTell, Body: append((&core.Message{Kind: core.Beat}).Append(nil), 0, 0, 1, 2, 3)},
 		{Op: 99, Checks: []Check{check}},
 	}
 	n.Answer("b", asks)

@@ -97,7 +97,7 @@ func (v *view) gossipMembers() []gossip.Member {
 func (v *view) forCore() core.View {
 	w := core.View{Table: v.table, Heirs: v.heirs}
 	for _, m := range v.members {
-		w.Members = append(w.Members, core.Member{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway})
+		w.Members = append(w.Members, core.Member{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway, Legacy: !m.speaks(7)})
 	}
 	return w
 }

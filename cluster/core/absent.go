@@ -35,6 +35,7 @@ func (n *Core) addAbsent(now bucket.Instant, r Run) {
 		return
 	}
 	recordAbsent(n.settled, now, r, maxAbsent)
+	n.gateways.remove(r) // it may have been a stray
 }
 
 // recordAbsent adds r to the map, unless the map already has the given maximum of entries. A later run of a member replaces an
@@ -55,17 +56,26 @@ func recordAbsent(of map[ring.Member]absence, now bucket.Instant, r Run, most in
 // names, that many fit into one message.
 const maxAbsent = 800
 
-// learnAbsent records the absent members that another member reported.
+// learnAbsent records the absent members that another member reported. The missed ones come first, because Gone computes the
+// fence.
 func (n *Core) learnAbsent(now bucket.Instant, missed, gone []Run) {
+	for _, r := range missed {
+		if r.For < n.Forget {
+			n.learnMissed(now, r)
+		}
+	}
 	for _, r := range gone {
 		if r.For < n.Forget {
 			n.Gone(now, r)
 		}
 	}
-	for _, r := range missed {
-		if r.For < n.Forget {
-			n.addAbsent(now, r)
-		}
+}
+
+// learnMissed is addAbsent for a run that another member reported.
+func (n *Core) learnMissed(now bucket.Instant, r Run) {
+	before := len(n.settled)
+	if n.addAbsent(now, r); len(n.settled) > before {
+		n.keepFence()
 	}
 }
 

@@ -36,6 +36,13 @@
 //     changes has nothing to add, and drops its copy.
 //  12. A gateway holds no partition, keeps no replica and does not count for the majority. It asks the holders which members
 //     are missing. If a holder is lost, several nodes answer in its place, and each must know how many do so.
+//  13. A node that joins votes only after a majority has admitted it. Once a majority hears it, it may decide, and it applies. A
+//     member counts it among all members from its application on, and names it in its replies to members that may not count it
+//     yet. The node is admitted when a majority has answered the application. Until then its answers are abstentions: it counts
+//     neither for a member that it answers nor against it. So joins give no majority to a side that has none.
+//  14. The founders of a fleet need no admission: they have not heard that every partition has had a holder. Nor does a run that
+//     replaces one of the same name that still counts, here or for the missing members. Nor does a node of an older release. If
+//     no member that votes is left, the nodes that join admit each other, and all of them must agree.
 //
 // # Simulator
 //
@@ -79,6 +86,8 @@ type Core struct {
 	leavers  leaverSet
 	gateways gatewaySet
 	parts    []partition
+
+	admission admissionState
 
 	// Members that have disappeared from the view and may still decide, because this node answered them a short time
 	// ago.
@@ -149,6 +158,9 @@ type Out struct {
 
 	uncounted  bool // the message does not count in the member's inflight
 	formerOnly bool // the message goes to the former heir only; the next heir still needs these changes
+
+	isApplication bool   // this node was applying when it sent the message
+	askedRound    uint64 // the round of a claim that was sent as a question: see queueMessage
 }
 
 // New returns the core of a node without members. Before the first View it holds no partitions. The error names the field of c
@@ -165,6 +177,7 @@ func New(c Config) (*Core, error) {
 	}
 	n.routes, n.routeNumbers = make([]atomic.Uint64, c.Partitions), map[ring.Member]int{c.Self: routeSelf}
 	n.routeNames.Store(&[]ring.Member{c.Self, c.Self}) // for routeSelf and routeClosed
+	n.admission.strays, n.admission.former = map[ring.Member]absence{}, map[ring.Member]absence{}
 	n.tickBy.Store(math.MaxInt64)
 	n.setFence(math.MaxInt64)
 	if c.Gateway {
@@ -183,11 +196,19 @@ func New(c Config) (*Core, error) {
 }
 
 // queueMessage adds a message for m to the outbox.
+//
+// A node that joins must get no partition before a majority hears it, because it could not decide. Until then it sends its claims
+// with the round 0. Nodes of all releases answer such a claim, and hand nothing over.
 func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 	msg.Boot = n.Boot
 	msg.Epoch = n.epoch
 	m.inflight++
-	n.out = append(n.out, Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now})
+	n.describeAdmission(m, msg)
+	o := Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, isApplication: n.admission.stage == Applying && msg.hasStage()}
+	if msg.Kind == Claim && !n.IsAdmitted() && n.stopped {
+		o.askedRound, msg.Round = msg.Round, 0
+	}
+	n.out = append(n.out, o)
 }
 
 // Outbox returns the messages to send, and clears them. The caller must call Done for each.

@@ -45,13 +45,17 @@ func (n *Core) updateFence(now bucket.Instant) {
 		n.stopDeciding(now)
 		return
 	}
-	until := n.majorityUntil()
+	until := max(n.majorityUntil(), int64(n.admission.graceUntil))
 	if until <= int64(now) {
 		n.stopDeciding(now)
 		return
 	}
 	n.setFence(until)
+	wasStopped := n.stopped
 	n.stopped = false
+	if !n.IsAdmitted() {
+		n.advanceAdmission(now, wasStopped)
+	}
 }
 
 // setFence sets the Instant at which this node stops deciding.

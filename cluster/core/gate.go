@@ -13,7 +13,7 @@ import (
 type gatewaySet struct {
 	seen     map[ring.Member]Member         // without this node
 	heardAt  map[ring.Member]bucket.Instant // when each of seen last sent a beat to this node, or else when it joined
-	missed   map[ring.Member]absence        // gateways that disappeared, and may still live behind a network cut
+	missed   map[ring.Member]absence        // gateways and joining members that disappeared, and may still live behind a network cut
 	nextSent int                            // the index of the first missed gateway in the next message
 }
 
@@ -79,7 +79,7 @@ func (n *Core) mayBeCutOff(now bucket.Instant, gateway ring.Member) bool {
 func (n *Core) addMissedGateway(now bucket.Instant, r Run) {
 	g := &n.gateways
 	m := n.members[r.ID]
-	if _, ok := g.seen[r.ID]; ok || r.ID == n.Self || m != nil && m.boot > r.Boot || n.gone[r.ID].boot >= r.Boot {
+	if _, ok := g.seen[r.ID]; ok || r.ID == n.Self || m != nil && m.boot >= r.Boot || max(n.gone[r.ID].boot, n.settled[r.ID].boot) >= r.Boot {
 		return
 	}
 	recordAbsent(g.missed, now, r, maxMissedGateways)
@@ -166,6 +166,9 @@ func (n *Core) onGatewayBeat(now bucket.Instant, from ring.Member, msg *Message,
 		return
 	}
 	r.Known = true
+	if !m.Legacy {
+		r.Stage = n.admission.stage
+	}
 	n.gateways.heardAt[from] = now
 	n.learnAbsent(now, msg.Missed, msg.Gone)
 	n.learnGateways(now, msg.Gates)

@@ -21,6 +21,15 @@ func (t *tally) add(isLeaving bool) {
 	}
 }
 
+// remove counts one member less.
+func (t *tally) remove(isLeaving bool) {
+	if isLeaving {
+		t.leaving--
+	} else {
+		t.staying--
+	}
+}
+
 // isMajorityOf reports whether t is a majority of all. Members that leave only break a tie, because the other side of a network
 // cut takes them for gone and does not count them among those that stay.
 func (t *tally) isMajorityOf(all tally) bool {
@@ -35,6 +44,11 @@ type leaverSet struct {
 
 func newLeaverSet() leaverSet {
 	return leaverSet{answering: map[ring.Member]absence{}, silent: map[ring.Member]absence{}}
+}
+
+// has reports whether l has the run r.
+func (l *leaverSet) has(r Run) bool {
+	return r.Boot > 0 && (l.answering[r.ID].boot == r.Boot || l.silent[r.ID].boot == r.Boot)
 }
 
 // remove drops r and all earlier runs of its member.
@@ -71,17 +85,26 @@ func (r *Reply) isFromLeaving(m *member) bool {
 // isLeaving reports whether m leaves, by gossip or by its own word.
 func (m *member) isLeaving() bool { return m.draining || m.saysLeaving }
 
-// tallies returns the members that this node sees, itself included, and all members that count.
+// tallies returns the members that count and that this node sees, itself included, and all members that count.
 func (n *Core) tallies() (seen, all tally) {
-	seen.add(n.leaving)
-	for _, m := range n.order {
-		seen.add(m.isLeaving())
+	if n.IsAdmitted() {
+		seen.add(n.leaving)
 	}
-	all = tally{seen.staying + len(n.settled), seen.leaving + len(n.leavers.silent)}
+	for _, m := range n.order {
+		if m.counts() {
+			seen.add(m.isLeaving())
+		}
+	}
+	return seen, n.withAbsent(seen)
+}
+
+// withAbsent returns the given members of the view together with the absent members that count.
+func (n *Core) withAbsent(seen tally) tally {
+	all := tally{seen.staying + len(n.settled), seen.leaving + len(n.leavers.silent)}
 	if all.staying > 0 { // otherwise the whole fleet stops, and its last nodes go on deciding until they end
 		all.leaving += len(n.leavers.answering)
 	}
-	return seen, all
+	return all
 }
 
 // hasMajority reports whether the members that this node sees are a majority. It must not be a gateway.
@@ -90,20 +113,44 @@ func (n *Core) hasMajority() bool {
 	return seen.isMajorityOf(all)
 }
 
-// majorityUntil returns the Instant that is Config.Fence after the last moment at which a majority certainly heard this node. The
-// node counts itself. It returns math.MinInt64 if the members of the view are no majority.
+// majorityUntil returns the Instant that is Config.Fence after the last moment at which a majority certainly heard this node. It
+// returns math.MinInt64 if the members of the view are no majority.
 func (n *Core) majorityUntil() int64 {
-	_, all := n.tallies()
+	at := int64(n.lastMajority(func(m *member) bucket.Instant { return m.heardAt }))
+	if at == math.MinInt64 || at == math.MaxInt64 {
+		return at
+	}
+	return at + int64(n.Fence)
+}
+
+// lastMajority returns the last Instant since which a majority has answered, or math.MinInt64 if there is none. It returns
+// math.MaxInt64 if this node needs no answers. The argument returns when a member answered, or math.MinInt64.
+func (n *Core) lastMajority(answeredAt func(*member) bucket.Instant) bucket.Instant {
+	voters, _ := n.tallies() // the loop removes those that abstain
 	var heard tally
-	if heard.add(n.leaving); heard.isMajorityOf(all) {
+	if n.IsAdmitted() {
+		heard.add(n.leaving)
+	}
+	isEnough := func(unheard int) bool {
+		all := n.withAbsent(voters)
+		return heard.isMajorityOf(all) || all == tally{} && unheard == 0 && !n.hasStrays()
+	}
+	if isEnough(len(n.order)) {
 		return math.MaxInt64
 	}
 	n.byHeard = append(n.byHeard[:0], n.order...)
 	defer clear(n.byHeard)
-	slices.SortFunc(n.byHeard, func(a, b *member) int { return cmp.Compare(b.heardAt, a.heardAt) })
-	for _, m := range n.byHeard {
-		if heard.add(m.isLeaving()); heard.isMajorityOf(all) {
-			return int64(m.heardAt) + int64(n.Fence)
+	slices.SortFunc(n.byHeard, func(a, b *member) int { return cmp.Compare(answeredAt(b), answeredAt(a)) })
+	for i, m := range n.byHeard {
+		switch {
+		case !m.counts():
+		case m.votes:
+			heard.add(m.isLeaving())
+		default:
+			voters.remove(m.isLeaving())
+		}
+		if isEnough(len(n.order) - i - 1) {
+			return answeredAt(m)
 		}
 	}
 	return math.MinInt64
@@ -117,21 +164,33 @@ func (n *Core) Halved(now bucket.Instant) bool {
 	}
 	seen, all := n.tallies()
 	mayBreakTie := seen.leaving+len(n.leavers.silent) > 0
-	return 2*seen.staying == all.staying && !mayBreakTie && !n.othersMayDecide(now)
+	return all.staying > 0 && 2*seen.staying == all.staying && !mayBreakTie && !n.othersMayDecide(now)
 }
 
-// Size returns how many members count for the majority: those of the view, and those that disappeared without leaving.
+// Size returns how many members count for the majority: those of the view that are not joining, and those that disappeared
+// without leaving.
 func (n *Core) Size() int {
-	size := len(n.members) + len(n.settled)
-	if !n.Gateway {
+	size := len(n.settled)
+	for _, m := range n.order {
+		if m.counts() {
+			size++
+		}
+	}
+	if !n.Gateway && n.IsAdmitted() {
 		size++
 	}
 	return size
 }
 
 // Counted returns how many nodes may answer while a holder is missing. These are the members that count for the majority, those
-// that fell silent while they were leaving, and the gateways. It is safe for concurrent use.
+// that are joining, those that fell silent while they were leaving, and the gateways. It is safe for concurrent use.
 func (n *Core) Counted() int { return int(n.counted.Load()) }
 
 // countAnswering computes the value of Counted.
-func (n *Core) countAnswering() int { return n.Size() + len(n.leavers.silent) + n.countGateways() }
+func (n *Core) countAnswering() int {
+	count := len(n.members) + len(n.settled) + len(n.leavers.silent) + n.countGateways()
+	if !n.Gateway {
+		count++
+	}
+	return count
+}

@@ -34,6 +34,10 @@ type Message struct {
 	Gone   []Run            // in a beat: members that have left, or whose processes have ended
 	Gates  []Run            // in a beat: gateways that disappeared without leaving
 	Parts  []Parcel         // the buckets; in a release, and in a merge that only offers buckets, the parcels have none
+
+	// Since protocol 7.
+	Stage       Stage // of the sender's admission
+	SeesJoining bool  // the sender's view has members that it does not count
 }
 
 // A Run is one run of a member that is missing or gone.
@@ -76,6 +80,11 @@ type Reply struct {
 	Partly []ring.Partition // after a handoff: partitions that still lack parcels; after a merge: partitions whose saved buckets have to be sent
 	Never  []ring.Partition // after a handoff: partitions that the receiver refuses, and has never had at that term
 	Over   []Place          // after replicas: partitions with a holder at a higher term, or with the term 0 if there was no room; after a handoff: see onHandoff; after a merge: partitions not held here; after a claim: see reportReplicas
+
+	// Since protocol 7.
+	Stage    Stage // of the receiver's admission
+	Inherits bool  // the sender replaces a run that counted, so it needs no admission
+	Seated   []Run // members of the receiver's view that count there, and perhaps not yet at the sender
 }
 
 // A Place describes what a node knows about one partition.

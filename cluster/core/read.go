@@ -100,6 +100,8 @@ func (r *reader) term() Term {
 	return Term(v)
 }
 
+func (r *reader) stage() Stage { return Stage(r.uintUpTo(uint64(stages - 1))) }
+
 // maxTerm is larger than the number of holders that a partition can have in a century. It is small enough for a route.
 const maxTerm = 1 << 47
 

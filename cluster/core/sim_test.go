@@ -47,6 +47,7 @@ type sim struct {
 	charged                                  map[string]int64 // the tokens left after each allowed request, by its ID
 
 	dead       int           // hosts that died
+	waiting    int           // nodes that waited for their admission until a cut healed
 	faultsOver bool          // there will be no more faults
 	openFaults int           // the number of faults that are not over
 	renewFirst bool          // the first fault is renewAndKill

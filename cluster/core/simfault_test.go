@@ -26,10 +26,11 @@ const (
 	blackouts    = scenarios     // all nodes stop, and start again from saved state; only in TestSimSaved
 	pairs        = scenarios + 1 // two faults at once; only in TestSimPairs
 	leavesInCuts = scenarios + 2 // several nodes leave while the network is cut; only in TestSimLeaves
+	joinsInCuts  = scenarios + 3 // nodes join on both sides of a cut; only in TestSimJoins
 )
 
 func (k scenario) String() string {
-	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "everything", "blackouts", "pairs", "leaves in cuts"}[k]
+	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "everything", "blackouts", "pairs", "leaves in cuts", "joins in cuts"}[k]
 }
 
 // onlyMoves reports whether nodes only join and leave.
@@ -54,6 +55,7 @@ func (s *sim) nextFault(until time.Duration) {
 		blackouts:    {s.join, s.leave, s.blackout, s.blackout},
 		pairs:        {s.killBoth, s.joinAndKillBoth, s.tearAndKillBoth, s.killBothHosts, s.leaveAndKill, s.leaveAndKill, s.thawAndKillBoth, s.thawAndKillBoth, s.refillFleet},
 		leavesInCuts: {s.leaveTogetherAndCut},
+		joinsInCuts:  {s.joinAroundCut},
 		everything:   {s.join, s.leave, s.kill, s.killHost, s.pause, s.cut, s.cutOneWay, s.restart, s.mistakeBySome, s.mistakeByAll, s.cutAndLeave},
 	}[s.kind]
 	next := kinds[s.rng.IntN(len(kinds))]

@@ -20,6 +20,11 @@ func (s *sim) sendOutbox(n *simNode) {
 	for _, o := range n.core.Outbox() {
 		s.deliver(n, o)
 	}
+	if stage := n.core.admission.stage; stage != n.stage && n.core.table != nil {
+		n.stage = stage
+		s.note("%s is at the stage %d of its admission", n.id, stage)
+		s.updateFaults()
+	}
 	s.checkHolds(n)
 }
 

@@ -26,9 +26,10 @@ type simNode struct {
 	born          time.Duration
 	drift         float64
 	sees          map[ring.Member]Member
-	dirty         bool // the core has to get a new view
-	ready         bool // the node has held all its partitions at some time
-	joined        bool // the node has met others, or is the first
+	dirty         bool  // the core has to get a new view
+	ready         bool  // the node has held all its partitions at some time
+	joined        bool  // the node has met others, or is the first
+	stage         Stage // of its admission; Joining before its first view
 	deferred      []func()
 	leases        map[*simKey]*simLease
 	tickAt        time.Duration // when the next tick is due
@@ -49,7 +50,7 @@ func (s *sim) start(id ring.Member) *simNode { return s.startAs(id, false) }
 func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 	first := len(s.nodes) == 0
 	n := &simNode{
-		id: id, boot: 1, gateway: gateway, met: map[ring.Member]uint64{}, alive: true, joined: first, born: s.now, unheardSince: open,
+		id: id, boot: 1, gateway: gateway, met: map[ring.Member]uint64{}, alive: true, joined: first, stage: Joining, born: s.now, unheardSince: open,
 		drift: (2*s.rng.Float64() - 1) * maxDrift, sees: map[ring.Member]Member{},
 		leases: map[*simKey]*simLease{},
 	}

@@ -52,7 +52,9 @@ var foundBy = map[string]uint64{
 
 	"leaves-with-last-replica": 118, "lost-is-never-held": 1333, "old-replica-trusted": 954, "last-replica-forgotten": 2989, "newcomers-found-anew": 152,
 
-	leaveBug: 126,
+	"joiners-vote": 1, "joiners-count": 3,
+
+	leaveBug: 317,
 }
 
 // findBug tries up to plantedMost seeds. It looks for one whose story breaks a promise with the planted bug, and keeps all
@@ -74,7 +76,7 @@ func findBug(t *testing.T, bug string, story func(seed uint64, bug string) error
 }
 
 // For each planted bug, one of a few hundred clusters breaks a promise. Other tests look for the staged bugs, savedBugs,
-// pairBugs and leaveBug.
+// pairBugs, joinBugs and leaveBug.
 func TestPlanted(t *testing.T) {
 	if plantedMost == 0 {
 		t.Skip("under the race detector it would take minutes, and finds the same without")
@@ -84,7 +86,7 @@ func TestPlanted(t *testing.T) {
 	}
 	tables := newTables()
 	for _, bug := range slices.Concat(planted.Names(), clientBugs) {
-		if scenes()[bug] != nil || slices.Contains(pairBugs, bug) || slices.Contains(savedBugs, bug) || bug == leaveBug {
+		if scenes()[bug] != nil || slices.Contains(slices.Concat(pairBugs, savedBugs, joinBugs), bug) || bug == leaveBug {
 			continue
 		}
 		findBug(t, bug, func(seed uint64, bug string) error { return newSim(seed, bug, tables).runStory() })

@@ -98,14 +98,14 @@ func (s *sim) updateFaults() {
 	holders := s.voters()
 	agree := len(s.cuts) == 0 && len(holders) > 0
 	for _, n := range holders {
-		reach, stayingLead := 0, -s.dead // the lead is that of the staying nodes that hear n over those that do not
+		reach, lead, stayingLead := 0, -s.dead, -s.dead // a lead is that of the nodes that vote for n over those that count and do not
 		for _, o := range holders {
-			lead := -1
-			if o == n || s.hears(n, o) {
-				reach, lead = reach+1, 1
+			hears := o == n || s.hears(n, o)
+			if hears {
+				reach++
 			}
-			if !o.draining {
-				stayingLead += lead
+			if lead += o.weight(hears); !o.draining {
+				stayingLead += o.weight(hears)
 			}
 		}
 		switch {
@@ -114,7 +114,7 @@ func (s *sim) updateFaults() {
 		case n.unheardSince == open:
 			n.unheardSince = s.now
 		}
-		if s.now < n.paused || 2*reach <= len(holders)+s.dead || stayingLead <= 0 && len(holders)-s.countStaying() > 1 {
+		if s.now < n.paused || lead <= 0 || stayingLead <= 0 && len(holders)-s.countStaying() > 1 {
 			s.beginFault(n)
 		} else {
 			s.endFault(n)
@@ -128,7 +128,19 @@ func (s *sim) updateFaults() {
 	}
 }
 
-// voters returns the live nodes that are not gateways. They count for the majority.
+// weight returns 1 if n votes for a node, -1 if it may count against that node, and otherwise 0. The argument is true if n hears
+// that node.
+func (n *simNode) weight(hears bool) int {
+	switch {
+	case n.stage == Joining, n.stage == Applying && hears:
+		return 0
+	case hears:
+		return 1
+	}
+	return -1
+}
+
+// voters returns the live nodes that are not gateways. They count for the majority once they have applied.
 func (s *sim) voters() (holders []*simNode) {
 	for _, n := range s.alive {
 		if !n.gateway {
@@ -283,6 +295,9 @@ func (s *sim) findStuck() error {
 		}
 	}
 	for _, n := range s.alive {
+		if !n.core.IsAdmitted() {
+			return fmt.Errorf("%s is not admitted", n.id)
+		}
 		if w := n.core.Wants(); w > 0 {
 			return fmt.Errorf("%s still wants %d partitions", n.id, w)
 		}

@@ -22,11 +22,14 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	r.Known = true
 	m.answeredAt, m.epoch = now, msg.Epoch
 	defer n.endRestAfter(msg.Kind)
+	if msg.Kind == Beat {
+		n.learnAbsent(now, msg.Missed, msg.Gone)
+	}
+	n.answerAdmission(now, m, msg, r)
 	switch msg.Kind {
 	case Beat:
-		n.learnAbsent(now, msg.Missed, msg.Gone)
 		n.learnGateways(now, msg.Gates)
-		r.Missed, r.Gone = absentRuns(now, n.settled), absentRuns(now, n.gone)
+		r.Gone = absentRuns(now, n.gone)
 		if len(n.order) <= togetherMost { // if there is no other work, all nodes then wake up at the same moments, and less often
 			n.sendBeats(now, n.beatInterval()/2)
 		}
@@ -104,10 +107,15 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 		r = nil // the reply comes from another run of the member
 	}
 	if r != nil && r.Known {
+		wasAdmitted, seats := n.IsAdmitted(), n.admission.lastSeat
+		n.learnAdmission(now, m, o, r)
 		m.heardAt, m.epoch, m.saysLeaving = max(m.heardAt, o.Sent), r.Epoch, r.isFromLeaving(m)
 		n.learnAbsent(now, r.Missed, r.Gone)
 		n.learnGateways(now, r.Gates)
 		n.founded = n.founded || r.Founded
+		if !wasAdmitted || seats != n.admission.lastSeat {
+			n.updateFence(now)
+		}
 	}
 	known := r
 	if r != nil && !r.Known {
@@ -115,7 +123,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	}
 	switch o.Msg.Kind {
 	case Claim:
-		n.onClaimReply(now, m, o.Msg, r)
+		n.onClaimReply(now, m, &Message{Round: max(o.Msg.Round, o.askedRound), Wanted: o.Msg.Wanted}, r)
 	case Handoff:
 		if known == nil {
 			m.resumeAt = now + bucket.Instant(n.Retry) // so that a member that does not answer does not use up the pace

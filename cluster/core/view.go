@@ -42,6 +42,7 @@ type Member struct {
 	Boot     uint64
 	Draining bool // it leaves as soon as it has no partitions
 	Gateway  bool // it never holds partitions
+	Legacy   bool // it speaks a protocol before 7, which has no admission
 }
 
 // A member is the state that a Core keeps for another node that is not a gateway.
@@ -53,7 +54,15 @@ type member struct {
 	saysLeaving bool // its last reply said that it leaves, which gossip may not have told yet
 	gone        bool // it has disappeared from the view, or another run has replaced it
 
+	isLegacy   bool   // see Member.Legacy
+	seat       uint64 // numbers the members in the order in which they began to count for the majority; 0 if it does not count
+	knownSeats uint64 // it counts the members up to this seat
+	votes      bool   // its answers are votes; otherwise they are abstentions
+	inherits   bool   // it has replaced a run that counted
+	countsMe   bool   // it has answered this node's application
+
 	heardAt    bucket.Instant // the last time at which it certainly heard this node: the time at which its last answered message was sent
+	stayedAt   bucket.Instant // the last change of the view before which it was not leaving
 	answeredAt bucket.Instant // when this node last answered it
 	epoch      uint64         // the epoch of its view, as far as this node knows
 	beatAt     bucket.Instant // when the last beat was sent
@@ -90,11 +99,18 @@ func (m *member) name() ring.Member {
 const noIndex = -2
 
 // View replaces this node's view of the membership by v. If a member is not in v any more, it has left if it was draining, and
-// counts only in a tie. Otherwise it is treated as dead, and still counts for the majority.
+// counts only in a tie. Otherwise it is treated as dead, and still counts for the majority if it did before.
 func (n *Core) View(now bucket.Instant, v View) {
 	n.endRest()
+	if n.table == nil {
+		n.beginAdmission()
+	}
 	n.checkFence(now)
+	var returned []ring.Member // members that disappeared while they were leaving, and are back
 	for _, m := range v.Members {
+		if n.leavers.has(Run{ID: m.ID, Boot: m.Boot}) {
+			returned = append(returned, m.ID)
+		}
 		n.leavers.remove(Run{ID: m.ID, Boot: m.Boot})
 		if m.ID == n.Self {
 			n.leaving = m.Draining
@@ -106,7 +122,13 @@ func (n *Core) View(now bucket.Instant, v View) {
 	}
 	// A new member has not answered this node yet. Its heardAt gets a value that does not change the fence of this node.
 	met := min(now, bucket.Instant(n.fence.Load()-int64(n.Fence)))
+	if len(n.settled) == 0 {
+		clear(n.admission.former)
+	}
 	for id, m := range n.members {
+		if !m.draining {
+			m.stayedAt = now
+		}
 		i := slices.IndexFunc(v.Members, func(o Member) bool { return o.ID == id })
 		if i >= 0 && v.Members[i].Boot == m.boot && !v.Members[i].Gateway {
 			m.rechecked = m.rechecked && m.draining == v.Members[i].Draining
@@ -116,8 +138,11 @@ func (n *Core) View(now bucket.Instant, v View) {
 		delete(n.members, id)
 		m.gone = true
 		n.awaitFence(now, m)
+		n.addFormer(m)
 		switch {
-		case i >= 0: // another run has replaced it
+		case i >= 0 && (v.Members[i].Gateway || m.isLeaving() || !m.counts()): // another run has replaced it, and inherits nothing
+		case !m.counts():
+			n.addStray(now, m)
 		case m.isLeaving():
 			n.addLeaver(now, m)
 		default:
@@ -132,6 +157,8 @@ func (n *Core) View(now bucket.Instant, v View) {
 				id: o.ID, boot: o.Boot, draining: o.Draining, heardAt: met, answeredAt: now, route: uint64(n.routeNumber(o.ID)), beatAt: math.MinInt64 / 2, gatewaysAt: math.MinInt64 / 2,
 			}
 			n.members[o.ID], fresh = m, append(fresh, m)
+			m.isLegacy = o.Legacy
+			n.seatFresh(m, v, slices.Contains(returned, o.ID))
 			delete(n.settled, o.ID)
 			if n.gone[o.ID].boot >= o.Boot {
 				delete(n.gone, o.ID)

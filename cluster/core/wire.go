@@ -10,7 +10,8 @@ import (
 )
 
 // The encoding of messages. Numbers are varints, strings and lists follow their length, and fields are in a fixed order.
-// cluster.Protocol is the number of the format. Nodes with different formats do not exchange messages.
+// cluster.Protocol is the number of the format. Nodes with different formats do not exchange messages. The fields of
+// protocol 7 come last, and are left out if all are zero, as they are for a member with Member.Legacy.
 //
 // Generated protobuf code would need a quarter more time for the changes to 1,000 buckets. It would also have to copy each change
 // between its own structs and those of package bucket. See BenchmarkReplicaMessage in e2e/compare.
@@ -41,6 +42,9 @@ func (m *Message) Append(b []byte) []byte {
 	for i := range m.Parts {
 		b = m.Parts[i].append(b, &limits)
 	}
+	if m.Stage != Admitted || m.SeesJoining {
+		b = appendBool(append(b, byte(m.Stage)), m.SeesJoining)
+	}
 	return b
 }
 
@@ -63,6 +67,9 @@ func (d *Decoder) ReadMessage(b []byte) (*Message, error) {
 	for i := range m.Parts {
 		r.parcel(&m.Parts[i])
 	}
+	if r.left() > 0 {
+		m.Stage, m.SeesJoining = r.stage(), r.bool()
+	}
 	if m.Kind >= kinds {
 		r.fail("kind %d is unknown", m.Kind)
 	}
@@ -82,7 +89,11 @@ func (r *Reply) Append(b []byte) []byte {
 	b = appendPlaces(b, r.Over)
 	b = appendPartitions(b, r.Taken)
 	b = appendPartitions(b, r.Partly)
-	return appendPartitions(b, r.Never)
+	b = appendPartitions(b, r.Never)
+	if r.Stage != Admitted || r.Inherits || len(r.Seated) > 0 {
+		b = appendRuns(appendBool(append(b, byte(r.Stage)), r.Inherits), r.Seated)
+	}
+	return b
 }
 
 // ReadReply decodes a reply that Append encoded. The error wraps ErrMessage.
@@ -92,6 +103,9 @@ func ReadReply(b []byte) (*Reply, error) {
 	m.Missed, m.Gone, m.Gates = r.runs(), r.runs(), r.runs()
 	m.Places, m.Over = r.places(), r.places()
 	m.Taken, m.Partly, m.Never = r.partitions(), r.partitions(), r.partitions()
+	if r.left() > 0 {
+		m.Stage, m.Inherits, m.Seated = r.stage(), r.bool(), r.runs()
+	}
 	return m, r.finish()
 }
 

@@ -97,8 +97,11 @@ func drawMessage(t *rapid.T) *Message {
 		Kind: Kind(rapid.IntRange(0, int(kinds)-1).Draw(t, "kind")), Boot: rapid.Uint64().Draw(t, "boot"),
 		Epoch: rapid.Uint64().Draw(t, "epoch"), Round: rapid.Uint64().Draw(t, "round"), Wanted: drawPartitions(t, "wanted"),
 		Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"), Parts: rapid.SliceOfN(rapid.Custom(drawParcel), 0, 4).Draw(t, "parts"),
+		Stage: drawStage(t), SeesJoining: rapid.Bool().Draw(t, "sees joining"),
 	}
 }
+
+func drawStage(t *rapid.T) Stage { return Stage(rapid.IntRange(0, int(stages)-1).Draw(t, "stage")) }
 
 // ReadMessage returns what Append encoded.
 func TestMessageRoundTrip(t *testing.T) {
@@ -122,6 +125,7 @@ func TestReplyRoundTrip(t *testing.T) {
 			Epoch: rapid.Uint64().Draw(t, "epoch"), Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"),
 			Places: drawPlaces(t, "places"), Over: drawPlaces(t, "over"), Taken: drawPartitions(t, "taken"),
 			Partly: drawPartitions(t, "partly"), Never: drawPartitions(t, "never"),
+			Stage: drawStage(t), Inherits: rapid.Bool().Draw(t, "inherits"), Seated: drawRuns(t, "seated"),
 		}
 		got, err := ReadReply(want.Append(nil))
 		if err != nil {
@@ -138,7 +142,7 @@ func TestReadBad(t *testing.T) {
 	whole := (&Message{Kind: Claim, Boot: 3, Wanted: []ring.Partition{1, 2}}).Append(nil)
 	for name, b := range map[string][]byte{
 		"nothing": {}, "a kind that is not": {byte(kinds), 0, 0, 0, 0, 0, 0, 0}, "less": whole[:len(whole)-1], "more": append(whole, 0),
-		"a long list": {byte(Claim), 0, 0, 0, 0xff, 0xff, 0xff, 0x7f},
+		"a long list": {byte(Claim), 0, 0, 0, 0xff, 0xff, 0xff, 0x7f}, "a stage that is not": append(whole[:len(whole):len(whole)], byte(stages), 0),
 	} {
 		if m, err := ReadMessage(b); !errors.Is(err, ErrMessage) {
 			t.Errorf("ReadMessage of %s = %+v, %v; want ErrMessage", name, m, err)

@@ -14,8 +14,9 @@ import (
 //	4  the first version
 //	5  a restarted node brings the buckets that it had saved
 //	6  an OpCharge with an ID charges once
+//	7  a holder that joins is admitted by a majority
 const (
-	Newest = 6
+	Newest = 7
 	Oldest = 4
 )
 

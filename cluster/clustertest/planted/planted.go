@@ -106,10 +106,17 @@ func bugs() map[string][]edit {
 
 		// This bug shows only when several nodes leave at once.
 		"leavers-vote": {
-			{"majority.go", "if all.staying > 0", "if BUG { return tally{staying: len(n.order) + 1}, tally{staying: n.Size()} }\nOLD"},
+			{"majority.go", "if all.staying > 0", "if BUG { return tally{staying: all.staying} }\nOLD"},
+			{"majority.go", "seen.add(n.leaving", "OLD && !BUG"},
+			{"majority.go", "seen.add(m.isLeaving()", "OLD && !BUG"},
 			{"majority.go", "heard.add(n.leaving", "OLD && !BUG"},
 			{"majority.go", "heard.add(m.isLeaving()", "OLD && !BUG"},
+			{"majority.go", "voters.remove(m.isLeaving()", "OLD && !BUG"},
 		},
+
+		// These bugs show only when nodes join around a network cut.
+		"joiners-vote":  {{"admit.go", "if n.allHeld && !n.Gateway", "OLD && !BUG"}},
+		"joiners-count": {{"admit.go", "if isBack ||", "OLD BUG ||"}},
 
 		// Saved state.
 		"saved-replaces": {

@@ -1,0 +1,207 @@
+package core
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/ring"
+)
+
+// startJoining starts nodes that have heard that the fleet has had holders.
+func (l *lab) startJoining(ids ...ring.Member) {
+	for _, id := range ids {
+		l.start(id, false).HearAllHeld()
+	}
+}
+
+// newOldLab is newLab with nodes that know that every partition has had a holder.
+func newOldLab(t *testing.T, ids ...ring.Member) *lab {
+	t.Helper()
+	l := newLab(t, ids...)
+	for _, c := range l.cores {
+		c.HearAllHeld()
+	}
+	return l
+}
+
+// wantAllHeldBy checks that the given nodes are admitted and decide on all partitions, and that no other node decides.
+func (l *lab) wantAllHeldBy(ids ...ring.Member) {
+	l.t.Helper()
+	held := 0
+	for id, c := range l.cores {
+		isWanted := slices.Contains(ids, id)
+		if c.IsDeciding(l.now) != isWanted || isWanted && !c.IsAdmitted() {
+			l.t.Errorf("%s decides: %t, is admitted: %t; want only %v to decide", id, c.IsDeciding(l.now), c.IsAdmitted(), ids)
+		}
+		held += c.Held()
+	}
+	if held != simPartitions*min(len(ids), 1) {
+		l.t.Errorf("%v hold %s", ids, l.countHeld())
+	}
+}
+
+// Any number of nodes join a fleet of any size within one tick, and no node stops deciding for that.
+func TestAdmissionStopsNobody(t *testing.T) {
+	all := []ring.Member{"a", "b", "c", "d", "e", "f", "g"}
+	for old := 1; old < 4; old++ {
+		for size := old + 1; size <= len(all); size++ {
+			l := newOldLab(t, all[:old]...)
+			l.startJoining(all[old:size]...)
+			l.setMembers(all[:size]...)
+			l.advance(20 * time.Millisecond)
+			for id, c := range l.cores {
+				if c.Size() != size || c.counts.Fenced > 0 {
+					t.Errorf("%d join %d: %s counts %d, and stopped %d times", size-old, old, id, c.Size(), c.counts.Fenced)
+				}
+			}
+			l.settle()
+			l.wantAllHeldBy(all[:size]...)
+		}
+	}
+}
+
+// Nodes that reach only one of three members never count, whether they live or die.
+func TestUnadmittedTakeNoMajority(t *testing.T) {
+	l := newOldLab(t, "a", "b", "c")
+	l.startJoining("d", "e", "f")
+	l.drop = func(from, to ring.Member, _ *Message) bool { return min(from, to) < "c" && max(from, to) > "c" }
+	l.setMembers("a", "b", "c", "d", "e", "f")
+	l.settle()
+	l.wantAllHeldBy("a", "b", "c")
+	for _, id := range []ring.Member{"d", "e", "f"} {
+		delete(l.cores, id)
+	}
+	l.setMembers("a", "b", "c")
+	l.settle()
+	l.wantAllHeldBy("a", "b", "c")
+	if a := l.cores["a"]; a.Size() != 3 || a.Counted() != 6 {
+		t.Errorf("Size = %d, Counted = %d; want 3, and 6 nodes that may answer by their shares", a.Size(), a.Counted())
+	}
+}
+
+// A member that has never seen the admitted nodes learns of them with the vote of one that has. So these two are no majority.
+func TestAdmissionIsPassedOn(t *testing.T) {
+	l := newOldLab(t, "a", "b", "c")
+	l.startJoining("d", "e")
+	for _, id := range []ring.Member{"b", "c", "d", "e"} {
+		l.sees[id] = append(slices.Clone(l.sees["a"]), Member{ID: "d", Boot: 1}, Member{ID: "e", Boot: 1})
+		l.updateView(id)
+	}
+	l.settle()
+	if got := l.cores["a"].Size(); got != 5 {
+		t.Errorf("a counts %d members, want 5", got)
+	}
+	l.cut([]ring.Member{"a", "b"}, []ring.Member{"c", "d", "e"})
+	l.setMembers("c", "d", "e")
+	l.settle()
+	l.wantAllHeldBy("c", "d", "e")
+}
+
+// One of two nodes is lost. A new node does not give the other one a majority, but the next run of the lost one does.
+func TestNextRunInherits(t *testing.T) {
+	l := newOldLab(t, "a", "b")
+	delete(l.cores, "b")
+	l.setMembers("a")
+	l.settle()
+	l.cores["a"].Gone(l.now, Run{ID: "z", Boot: 1}) // c hears of z and b in its first reply
+	l.drop = func(from, _ ring.Member, m *Message) bool { return from == "a" || m.Kind != Beat }
+	l.startJoining("c")
+	l.setMembers("a", "c")
+	l.settle()
+	if l.wantAllHeldBy(); l.cores["a"].Size() != 2 {
+		t.Errorf("a counts %d members, want 2", l.cores["a"].Size())
+	}
+	l.drop = nil
+	l.startJoining("b")
+	l.cores["b"].Boot = 2
+	for id := range l.cores {
+		l.sees[id] = []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 2}, {ID: "c", Boot: 1}}
+		l.updateView(id)
+	}
+	l.settle()
+	l.wantAllHeldBy("a", "b", "c")
+}
+
+// If the only member that votes has ended, the nodes that join admit each other. They do not while they are cut off from each
+// other, nor while that member is only missing.
+func TestAdmissionWithoutVoters(t *testing.T) {
+	for _, c := range []struct{ isGone, isCut bool }{{true, false}, {true, true}, {false, false}} {
+		l := newOldLab(t, "a")
+		l.startJoining("b", "c")
+		l.setMembers("a", "b", "c")
+		delete(l.cores, "a")
+		if l.setMembers("b", "c"); c.isCut {
+			l.setMembers("b")
+			l.setMembers("c")
+		}
+		for _, n := range l.cores {
+			if c.isGone {
+				n.Gone(l.now, Run{ID: "a", Boot: 1})
+			}
+		}
+		if l.settle(); c.isGone && !c.isCut {
+			l.wantAllHeldBy("b", "c")
+		} else {
+			l.wantAllHeldBy()
+		}
+	}
+}
+
+// A node of an older release gets none of the fields that it could not read, and admits a node that joins.
+func TestAdmissionByLegacy(t *testing.T) {
+	l := newOldLab(t, "a")
+	l.startJoining("b")
+	l.sees["a"] = []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1, Legacy: true}} // so a sends what an older node would
+	l.sees["b"] = []Member{{ID: "a", Boot: 1, Legacy: true}, {ID: "b", Boot: 1}}
+	l.updateView("a")
+	l.updateView("b")
+	if r := l.cores["b"].Tell(l.now, "a", &Message{Boot: 1}); r.Stage != Admitted || r.Inherits || r.Seated != nil {
+		t.Errorf("b replies %+v", r)
+	}
+	l.drop = func(from, _ ring.Member, m *Message) bool {
+		if m.Stage != Admitted || m.SeesJoining {
+			t.Errorf("%s sends %+v", from, m)
+		}
+		return false
+	}
+	l.settle()
+	l.wantAllHeldBy("a", "b")
+}
+
+// One of three nodes is missing, and another one restarts. Its next run gets its place back, because the missing node still counts
+// it. It does not if it had ended before, because the missing node may know that.
+func TestRestartBesideMissing(t *testing.T) {
+	for _, c := range []struct{ isGraceful, isEarly bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
+		l := newOldLab(t, "a", "b", "c")
+		rest := []ring.Member{"a", "c"}
+		if !c.isEarly {
+			rest = rest[:1]
+			delete(l.cores, "c")
+			l.setMembers("a", "b")
+			l.settle()
+		}
+		if c.isGraceful {
+			l.setMembers(append([]ring.Member{"-b"}, rest...)...)
+			l.settle()
+		}
+		delete(l.cores, "b")
+		l.setMembers(rest...)
+		l.cores["a"].Gone(l.now, Run{ID: "b", Boot: 1})
+		l.settle()
+		delete(l.cores, "c")
+		l.setMembers("a")
+		l.settle()
+		l.startJoining("b")
+		l.cores["b"].Boot = 2
+		for id := range l.cores {
+			l.sees[id] = []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 2}}
+			l.updateView(id)
+		}
+		if l.settle(); c.isEarly {
+			l.wantAllHeldBy()
+		} else {
+			l.wantAllHeldBy("a", "b")
+		}
+	}
+}
