@@ -279,7 +279,7 @@ func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
 		}
 	}
 	n.borrower.RenewDue()
-	isFlushed := n.events.Flush(n.isGateway() || n.core.IsDeciding(n.now()))
+	isFlushed := n.events.Flush(n.isGateway() || n.outage.isJoining.Load() || n.core.IsDeciding(n.now()))
 	if !isFlushed || n.borrower.Count() > 0 || !*hasTold && !n.isGateway() {
 		return min(rest, coreTick)
 	}

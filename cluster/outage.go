@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -11,9 +12,10 @@ import (
 // An outage is a time in which a node has no holder for any key. At a holder it lasts until more than half of the holders hear
 // the node. At a gateway it lasts until the node sees more than half of them.
 type outage struct {
-	since    atomic.Int64 // the Instant at which the outage began, plus 1; 0 if there is none
-	majority atomic.Int64 // the number of holders that count; more than half of them are needed
-	isHalved atomic.Bool  // this node sees exactly half of the holders, so the other half beyond the cut does not decide either
+	since     atomic.Int64 // the Instant at which the outage began, plus 1; 0 if there is none
+	majority  atomic.Int64 // the number of holders that count; more than half of them are needed
+	isJoining atomic.Bool  // this node waits for its admission
+	isHalved  atomic.Bool  // this node sees exactly half of the holders, so the other half beyond the cut does not decide either
 
 	// isCertain is true if this node knows that it has no majority, so that checks need not wait. It is false at a node that stood
 	// still and is about to get its majority back.
@@ -34,8 +36,9 @@ func (d *driver) updateOutage(c *core.Core, now bucket.Instant) {
 	o, v := &d.outage, d.view.Load()
 	decides := c.IsDeciding(now)
 	if d.isGateway() {
-		decides = v == nil || 2*len(v.holders()) > c.Size()
+		decides = v == nil || 2*len(v.voters(c)) > c.Size() || c.Size() == 0 && len(v.holders()) > 0
 	}
+	o.isJoining.Store(!c.IsAdmitted())
 	o.majority.Store(int64(c.Size()))
 	o.isHalved.Store(!decides && c.Halved(now))
 	if decides {
@@ -44,15 +47,28 @@ func (d *driver) updateOutage(c *core.Core, now bucket.Instant) {
 		o.since.CompareAndSwap(0, int64(now)+1)
 	}
 	start, isOut := o.start()
-	isCertain := isOut && v != nil && (d.isGateway() || now.Sub(start) >= certainAfter) && 2*v.countReachable(now) <= c.Size()
+	isCertain := isOut && v != nil && (d.isGateway() || now.Sub(start) >= certainAfter) && v.lacksMajority(c, now)
 	if o.isCertain.Swap(isCertain) != isCertain {
 		d.waiters.wake()
 	}
 }
 
-// countReachable returns the number of holders that have not been silent for silentFor, this node included.
-func (v *view) countReachable(now bucket.Instant) (count int) {
-	for _, m := range v.holders() {
+// lacksMajority reports whether at most half of the members that count are reachable.
+func (v *view) lacksMajority(c *core.Core, now bucket.Instant) bool {
+	if c.Size() == 0 && !c.IsAdmitted() { // no member has answered this node yet
+		return countReachable(v.holders(), now) <= 1
+	}
+	return 2*countReachable(v.voters(c), now) <= c.Size()
+}
+
+// voters returns the holders that count for the majority at c.
+func (v *view) voters(c *core.Core) []*member {
+	return slices.DeleteFunc(v.holders(), func(m *member) bool { return c.IsJoining(m.ID) })
+}
+
+// countReachable returns how many of the members have not been silent for silentFor.
+func countReachable(members []*member, now bucket.Instant) (count int) {
+	for _, m := range members {
 		if now.Sub(m.lostSince(now)) < silentFor {
 			count++
 		}

@@ -227,10 +227,15 @@ func (d *driver) warnOfMinority(ctx context.Context) error {
 		if now.Sub(since) < minorityWait || now.Sub(logged) < minorityRepeat && slices.Equal(missing, named) {
 			continue
 		}
-		if len(missing) > 0 {
-			logged, named = now, missing
-			d.log.Warn("this node decides on nothing: too many members are missing", "missing", missing, "silent", d.silentHolders(),
-				"help", "start them again or, if they will not come back: "+ForgetCommand(missing))
+		if len(missing) == 0 {
+			continue
+		}
+		logged, named = now, missing
+		attrs := []any{"missing", missing, "silent", d.silentHolders(), "help", "start them again or, if they will not come back: " + ForgetCommand(missing)}
+		if d.outage.isJoining.Load() {
+			d.log.Warn("this node waits to be admitted: too many members are missing", attrs...)
+		} else {
+			d.log.Warn("this node decides on nothing: too many members are missing", attrs...)
 		}
 	}
 }

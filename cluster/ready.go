@@ -147,16 +147,16 @@ func (r *readiness) haveSameRing(ctx context.Context) bool {
 	return isSame
 }
 
-// awaitPartitions returns when this node has all partitions that it should hold, and its saved buckets are merged. It waits for
-// some seconds at most, and other nodes decide on the missing partitions in the meantime. If there are problems, it returns false
-// at once.
+// awaitPartitions returns when this node is admitted, has all partitions that it should hold, and its saved buckets are merged. It
+// waits for some seconds at most, and other nodes decide on the missing partitions in the meantime. If there are problems, it
+// returns false at once.
 func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err error) {
 	const wait = 2 * agreeWait
 	soon, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	err = r.poll(soon, func() bool {
 		isSound = len(r.problems()) == 0
-		return !isSound || withCore(&r.driver, func(c *core.Core) bool { return !c.Lacks() && c.Unsaved() == 0 })
+		return !isSound || withCore(&r.driver, func(c *core.Core) bool { return c.IsAdmitted() && !c.Lacks() && c.Unsaved() == 0 })
 	})
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		r.log.Warn("not all partitions have come, serving in spite of that", "waited", wait, "took", wait)

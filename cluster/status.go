@@ -29,6 +29,7 @@ type Status struct {
 	Deciding     bool           `json:"deciding"`           // true while more than half of the holders hear this node; always false at a gateway
 	Outage       time.Duration  `json:"outage_ns"`          // how long it has been without a majority, so that on_lost answers all checks; or 0
 	Holders      int            `json:"holders"`            // holders that count for the majority, including missing ones
+	Joining      bool           `json:"joining,omitempty"`  // the node waits until a majority of the holders admits it
 	Keys         int            `json:"keys"`               // buckets in memory
 	Reservations int            `json:"reservations"`       // outstanding reservations for the keys that this node holds
 	Evicted      uint64         `json:"evicted"`            // buckets dropped because MaxKeys was reached
@@ -74,6 +75,10 @@ func (s Status) Trouble() string {
 	if s.Outage == 0 {
 		return ""
 	}
+	if s.Joining {
+		return fmt.Sprintf("on_lost answers all checks, as for %s it has waited for more than half of the holders (%d) to admit it; "+
+			"bring back those that `noria members` shows as missing or, if they are lost forever, use `noria members forget`", s.Outage.Round(time.Second), s.Holders)
+	}
 	hear := "hear it"
 	if s.Role == RoleGateway {
 		hear = "are seen"
@@ -109,7 +114,7 @@ func (n *Node) Status() Status {
 	s.Partitions, s.Wanted = held[0], held[1]
 	now := n.now()
 	s.Deciding = n.core.IsDeciding(now)
-	s.Holders = int(n.outage.majority.Load())
+	s.Holders, s.Joining = int(n.outage.majority.Load()), n.outage.isJoining.Load()
 	if start, ok := n.outage.start(); ok {
 		s.Outage = max(now.Sub(start), 1)
 	}

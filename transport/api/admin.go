@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/pprof"
 	"strings"
+	"time"
 
 	"github.com/noriahq/noria/cluster"
 )
@@ -41,7 +42,7 @@ func writeReadyz(w http.ResponseWriter, s cluster.Status, strict bool) {
 	if !s.Ready || strict && trouble != "" {
 		why := cluster.ErrNotReady.Error()
 		switch {
-		case s.Ready:
+		case s.Ready, s.Joining && s.Outage > time.Second: // a join usually takes less
 			why = trouble
 		case len(s.Problems) > 0:
 			why = strings.Join(s.Problems, "\n")
