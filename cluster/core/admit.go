@@ -57,8 +57,8 @@ func (n *Core) beginAdmission() {
 	}
 }
 
-// keepFence keeps the present fence from shrinking, because this node is about to count one more member. If gossip is late, that
-// member does not hear this node yet. The fence stays valid: the members that gave it wait for its end.
+// keepFence keeps the present fence from shrinking when a majority needs one more member. If gossip is late, that member does not
+// hear this node yet. The fence stays valid: the members that gave it wait for its end.
 func (n *Core) keepFence() {
 	if fence := n.fence.Load(); fence < math.MaxInt64 {
 		n.admission.graceUntil = bucket.Instant(fence)

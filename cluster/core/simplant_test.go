@@ -52,7 +52,7 @@ var foundBy = map[string]uint64{
 
 	"leaves-with-last-replica": 118, "lost-is-never-held": 1333, "old-replica-trusted": 954, "last-replica-forgotten": 2989, "newcomers-found-anew": 152,
 
-	"joiners-vote": 1, "joiners-count": 3,
+	"joiners-vote": 4, "joiners-count": 9,
 
 	leaveBug: 317,
 }
