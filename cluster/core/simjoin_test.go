@@ -40,7 +40,7 @@ type split struct {
 
 // joinAroundCut cuts the fleet, and starts up to four nodes from 0.8 s before the cut on. Most of them are on one side.
 func (s *sim) joinAroundCut() {
-	if len(s.cuts) > 0 || len(s.alive) > 6 {
+	if s.openFaults > 0 || len(s.alive) > 6 { // the end of an earlier cut would heal this one
 		return
 	}
 	const before = 800 * time.Millisecond
