@@ -36,21 +36,21 @@ const leaveBug = "leavers-vote"
 // foundBy has, for each planted bug, a seed whose story shows the bug. The search begins with that seed. If the simulator has
 // changed and the seed has another story, the search takes longer, but still finds the bug and logs the new seed.
 var foundBy = map[string]uint64{
-	"accept-any-handoff": 3391, "changes-lose-request-ids": 2, "decide-during-handoff": 6, "gateways-not-counted": 10, "gateways-vote": 10,
-	"gossip-is-believed": 18, "handoff-adds-debts": 34, "handoff-by-sender-clock": 10, "handoff-halves-debt": 2, "handoff-loses-buckets": 2,
-	"handoff-loses-loans": 783, "handoff-loses-request-ids": 1, "handoff-loses-reservations": 9, "handoff-replaces": 1,
-	"held-partitions-unchecked": 935, "late-change-replaces": 134, "no-fence": 19, "no-replicas": 2, "orphan-from-any-replica": 462,
-	"orphan-without-all": 4, "replicas-not-repeated": 2072, "replicas-stay": 395, "resume-without-answer": 11, "settled-twice": 20,
+	"accept-any-handoff": 4019, "changes-lose-request-ids": 2, "decide-during-handoff": 6, "gateways-not-counted": 11, "gateways-vote": 10,
+	"gossip-is-believed": 48, "handoff-adds-debts": 35, "handoff-by-sender-clock": 11, "handoff-halves-debt": 2, "handoff-loses-buckets": 2,
+	"handoff-loses-loans": 850, "handoff-loses-request-ids": 1, "handoff-loses-reservations": 10, "handoff-replaces": 3,
+	"held-partitions-unchecked": 1215, "late-change-replaces": 185, "no-fence": 26, "no-replicas": 3, "orphan-from-any-replica": 519,
+	"orphan-without-all": 4, "replicas-not-repeated": 2497, "replicas-stay": 464, "resume-without-answer": 12, "settled-twice": 21,
 	"slots-never-expire": 3,
 
-	"redirect-without-end": 81, "lease-after-deadline": 76, "given-back-and-spent": 4, "returned-after-report": 56, "given-twice": 1,
+	"redirect-without-end": 105, "lease-after-deadline": 82, "given-back-and-spent": 4, "returned-after-report": 63, "given-twice": 1,
 	"gift-forgets-loans": 1,
 
-	"refuse-early": 8, "replica-misses-refill": 13,
+	"refuse-early": 9, "replica-misses-refill": 17,
 
-	"saved-replaces": 17, "saved-not-offered": 23, "saved-ages-twice": 4,
+	"saved-replaces": 21, "saved-not-offered": 23, "saved-ages-twice": 4,
 
-	"leaves-with-last-replica": 118, "lost-is-never-held": 1333, "old-replica-trusted": 954, "last-replica-forgotten": 2989, "newcomers-found-anew": 152,
+	"leaves-with-last-replica": 119, "lost-is-never-held": 1549, "old-replica-trusted": 1368, "last-replica-forgotten": 2989, "newcomers-found-anew": 152,
 
 	"joiners-vote": 4, "joiners-count": 9,
 
