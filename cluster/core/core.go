@@ -43,6 +43,8 @@
 //  14. The founders of a fleet need no admission: they have not heard that every partition has had a holder. Nor does a run that
 //     replaces one of the same name that still counts, here or for the missing members. Nor does a node of an older release. If
 //     no member that votes is left, the nodes that join admit each other, and all of them must agree.
+//  15. A gateway becomes a holder when its view names it as one. It then joins like a node that has just started. A holder never
+//     becomes a gateway in the same run.
 //
 // # Simulator
 //
@@ -159,6 +161,7 @@ type Out struct {
 	uncounted  bool // the message does not count in the member's inflight
 	formerOnly bool // the message goes to the former heir only; the next heir still needs these changes
 
+	asGateway     bool   // this node was a gateway when it sent the message
 	isApplication bool   // this node was applying when it sent the message
 	askedRound    uint64 // the round of a claim that was sent as a question: see queueMessage
 }
@@ -204,7 +207,7 @@ func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 	msg.Epoch = n.epoch
 	m.inflight++
 	n.describeAdmission(m, msg)
-	o := Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, isApplication: n.admission.stage == Applying && msg.hasStage()}
+	o := Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, asGateway: n.Gateway, isApplication: n.admission.stage == Applying && msg.hasStage()}
 	if msg.Kind == Claim && !n.IsAdmitted() && n.stopped {
 		o.askedRound, msg.Round = msg.Round, 0
 	}

@@ -93,7 +93,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 		n.onChangesDone(o.Msg, r)
 	}
 	m := n.members[o.To]
-	if m == nil || m.boot != o.Boot {
+	if m == nil || m.boot != o.Boot || o.asGateway != n.Gateway {
 		return
 	}
 	defer n.endRestAfter(o.Msg.Kind)

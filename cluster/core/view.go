@@ -41,7 +41,7 @@ type Member struct {
 	ID       ring.Member
 	Boot     uint64
 	Draining bool // it leaves as soon as it has no partitions
-	Gateway  bool // it never holds partitions
+	Gateway  bool // it holds no partitions; a later view may name the same run as a holder
 	Legacy   bool // it speaks a protocol before 7, which has no admission
 }
 
@@ -102,6 +102,9 @@ const noIndex = -2
 // counts only in a tie. Otherwise it is treated as dead, and still counts for the majority if it did before.
 func (n *Core) View(now bucket.Instant, v View) {
 	n.endRest()
+	if n.isPromotedBy(v) {
+		n.promote()
+	}
 	if n.table == nil {
 		n.beginAdmission()
 	}
