@@ -75,7 +75,7 @@ func (n *Core) learnAbsent(now bucket.Instant, missed, gone []Run) {
 func (n *Core) learnMissed(now bucket.Instant, r Run) {
 	before := len(n.settled)
 	if n.addAbsent(now, r); len(n.settled) > before {
-		n.keepFence()
+		n.keepFence(now)
 	}
 }
 

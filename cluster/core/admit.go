@@ -59,18 +59,28 @@ func (n *Core) beginAdmission() {
 
 // keepFence keeps the present fence from shrinking when a majority needs one more member. If gossip is late, that member does not
 // hear this node yet. The fence stays valid: the members that gave it wait for its end.
-func (n *Core) keepFence() {
-	if fence := n.fence.Load(); fence < math.MaxInt64 {
-		n.admission.graceUntil = bucket.Instant(fence)
+//
+// A node that was a majority by itself has a fence without an end. It keeps as much of it as all members that count wait for.
+func (n *Core) keepFence(now bucket.Instant) {
+	until := bucket.Instant(n.fence.Load())
+	if until == math.MaxInt64 {
+		heardAt := now
+		for _, m := range n.order {
+			if m.counts() {
+				heardAt = min(heardAt, m.heardAt)
+			}
+		}
+		until = heardAt + bucket.Instant(n.Fence)
 	}
+	n.admission.graceUntil = until
 }
 
 // seat makes m count for the majority.
-func (n *Core) seat(m *member) {
+func (n *Core) seat(now bucket.Instant, m *member) {
 	if !m.counts() {
-		n.keepFence()
 		n.admission.lastSeat++
 		m.seat = n.admission.lastSeat
+		n.keepFence(now)
 	}
 }
 
@@ -146,7 +156,7 @@ func (n *Core) describeAdmission(m *member, msg *Message) {
 // because r is this node's vote for m.
 func (n *Core) answerAdmission(now bucket.Instant, m *member, msg *Message, r *Reply) {
 	if msg.hasStage() && msg.Stage != Joining && !m.counts() {
-		n.seat(m)
+		n.seat(now, m)
 		n.updateFence(now)
 	}
 	r.Missed = absentRuns(now, n.settled)
@@ -170,7 +180,7 @@ func (n *Core) answerAdmission(now bucket.Instant, m *member, msg *Message, r *R
 // learnAdmission records what m's reply r to o says about admissions. It must run before the reply counts as a vote.
 func (n *Core) learnAdmission(now bucket.Instant, m *member, o Out, r *Reply) {
 	if r.Stage != Joining {
-		n.seat(m)
+		n.seat(now, m)
 	}
 	if o.Sent >= m.heardAt {
 		m.votes = r.Stage == Admitted || m.inherits
@@ -190,7 +200,7 @@ func (n *Core) learnSeated(now bucket.Instant, r Run) {
 	case m == nil:
 		n.learnMissed(now, r)
 	case m.boot == r.Boot:
-		n.seat(m)
+		n.seat(now, m)
 	}
 }
 

@@ -205,3 +205,15 @@ func TestRestartBesideMissing(t *testing.T) {
 		}
 	}
 }
+
+// A founder that was alone hears of a second one before gossip reports it. It keeps deciding for a fence, and no longer.
+func TestLoneFounderHearsOfAnother(t *testing.T) {
+	l := newLab(t, "a")
+	a := l.cores["a"]
+	a.learnMissed(l.now, Run{ID: "b", Boot: 1})
+	if l.advance(a.Fence - a.Config.Tick); a.counts.Fenced > 0 {
+		t.Error("a has stopped deciding before gossip could report b")
+	}
+	l.advance(2 * a.Config.Tick)
+	l.wantAllHeldBy()
+}

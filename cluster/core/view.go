@@ -143,7 +143,7 @@ func (n *Core) View(now bucket.Instant, v View) {
 		n.awaitFence(now, m)
 		n.addFormer(m)
 		if m.isLeaving() && !n.IsAdmitted() { // m may have broken a tie, which this node's own vote cannot do yet
-			n.keepFence()
+			n.keepFence(now)
 		}
 		switch {
 		case i >= 0 && (v.Members[i].Gateway || m.isLeaving() || !m.counts()): // another run has replaced it, and inherits nothing
