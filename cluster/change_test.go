@@ -142,7 +142,7 @@ func TestCutAndHeal(t *testing.T) {
 		c := clustertest.Start(t, names(5)...)
 		quota := limit(t, "quota 100")
 		small, large := c.Node("n00"), c.Node("n04")
-		keys := []string{c.KeyAt("n00", "small"), c.KeyAt("n03", "large")}
+		keys := []string{c.KeyAt("n01", "small"), c.KeyAt("n03", "large")} // the heir of n01 is on the larger side
 		ask := func(n *cluster.Node, key string, times int) (allowed, degraded int) {
 			for range times {
 				d, err := n.Check(context.Background(), bucket.Request{Key: key, Limit: quota, Cost: 1, OnLost: bucket.Deny})

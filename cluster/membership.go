@@ -20,6 +20,7 @@ import (
 type membership struct {
 	*joiner
 	rings     rings
+	heirRings rings
 	isAllHeld bool // the core knows that each partition has had a holder; only watchMembers uses it
 
 	hasNewView chan struct{} // wakes knockWhileGone when the view has changed
@@ -249,15 +250,15 @@ func (m *membership) newView(old *view, members []gossip.Member) (*view, error) 
 		return nil, fmt.Errorf("ring of %d members: %w", len(targets), err)
 	}
 	v := &view{table: table, self: -1, since: m.now()}
-	if v.heirs, err = m.rings.without(table, m.name); err != nil {
-		return nil, err
-	}
 	for i := range members {
 		v.members = append(v.members, m.connectMember(old, members[i]))
 	}
 	slices.SortFunc(v.members, func(a, b *member) int { return cmp.Compare(a.ID, b.ID) })
 	if v.self = v.index(m.name); v.self < 0 {
 		return nil, fmt.Errorf("%w: this node is not a member of its own set", ErrMismatch)
+	}
+	if v.heirs, err = m.heirRings.heirsOf(v, v.members[v.self]); err != nil {
+		return nil, err
 	}
 	return v, nil
 }

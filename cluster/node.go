@@ -106,6 +106,9 @@ func New(c Config) (*Node, error) {
 	if err := n.openCore(partitions, n.saver.dir != nil); err != nil {
 		return nil, err
 	}
+	if n.membership.heirRings.builder, err = ring.NewBuilder(empty.Params()); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+	}
 	n.connectParts(builder)
 	if _, err := gossip.New(n.gossipConfig("127.0.0.1:0")); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)

@@ -182,7 +182,7 @@ type Place struct {
 	Partition ring.Partition `json:"partition"`
 	Target    ring.Member    `json:"target"` // the member that should hold the key
 	Holder    ring.Member    `json:"holder"` // the member that holds the key, as far as this node knows; "" if it knows none
-	Heir      ring.Member    `json:"heir"`   // the member that would be the target if the target were gone; "" if there is none
+	Heir      ring.Member    `json:"heir"`   // the member that keeps the target's replica; "" if there is none
 	Term      Term           `json:"term"`   // the holder's term, as far as this node knows
 }
 
@@ -201,7 +201,7 @@ func (n *Node) Where(key string) (_ Place, err error) {
 	target := v.table.Target(p)
 	place := Place{Partition: p, Target: target}
 	place.Holder, place.Term = n.core.Route(p)
-	heirs, err := n.membership.rings.without(v.table, target)
+	heirs, err := n.membership.heirRings.heirsOf(v, v.member(target))
 	if err != nil {
 		return Place{}, err
 	}

@@ -17,7 +17,7 @@ import (
 // the membership changes, there is a new view.
 type view struct {
 	table   *ring.Table    // the ring of the holders that are not leaving; if all are leaving, of all holders
-	heirs   *ring.Table    // the ring without this node, which names its heirs; nil if no other member is left
+	heirs   *ring.Table    // the ring of this node's heirs; nil if it has none
 	members []*member      // all living members, in order of their ids
 	self    int            // index of this node in members
 	since   bucket.Instant // when this node made it
@@ -182,15 +182,4 @@ func (r *rings) table(ids []ring.Member) (*ring.Table, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.builder.Table(ids)
-}
-
-// without returns the ring table of t's members except id, or nil if no member is left.
-func (r *rings) without(t *ring.Table, id ring.Member) (*ring.Table, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	rest, err := r.builder.Without(t, id)
-	if err != nil || len(rest.Members()) == 0 {
-		return nil, err
-	}
-	return rest, nil
 }

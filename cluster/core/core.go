@@ -70,7 +70,7 @@ type Core struct {
 	Config
 	table        *ring.Table    // the ring, which names the target of each partition; nil before the first view
 	self         int            // this node's index in table, noIndex while it leaves
-	heirs        *ring.Table    // the ring without this node, which names the heirs
+	heirs        *ring.Table    // the ring that names the heir of each partition
 	me           *member        // this node, for fields that name a member; marked as gone, because it is not in n.members
 	tableMembers []*member      // the members of table; nil for one that this node does not see
 	heirMembers  []*member      // the same for the table n.heirs

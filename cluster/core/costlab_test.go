@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
 
@@ -112,7 +111,7 @@ func (l *costLab) updateViews() {
 	for _, n := range l.nodes {
 		own := v
 		own.Table = table
-		if own.Heirs, err = l.build.Table(slices.DeleteFunc(slices.Clone(ids), func(id ring.Member) bool { return id == n.id })); err != nil {
+		if own.Heirs, err = l.build.Table(heirsAmong(ids, n.id)); err != nil {
 			l.t.Fatal(err)
 		}
 		n.core.View(l.now, own)

@@ -217,7 +217,7 @@ func (s *sim) updateView(n *simNode) {
 		return
 	}
 	var v View
-	var names, others []ring.Member
+	var names []ring.Member
 	for _, id := range keysOf(n.sees) {
 		m := n.sees[id]
 		v.Members = append(v.Members, m)
@@ -226,12 +226,9 @@ func (s *sim) updateView(n *simNode) {
 			continue
 		}
 		names = append(names, id)
-		if id != n.id {
-			others = append(others, id)
-		}
 	}
 	v.Table = s.tables.table(names)
-	if len(others) > 0 {
+	if others := heirsAmong(names, n.id); len(others) > 0 {
 		v.Heirs = s.tables.table(others)
 	}
 	n.core.View(s.clock(n), v)

@@ -17,7 +17,7 @@ import (
 type View struct {
 	Members []Member    // all live members, this node among them
 	Table   *ring.Table // the ring of the members that should hold partitions, which excludes gateways and leaving nodes
-	Heirs   *ring.Table // the same ring without this node; nil if no member is left
+	Heirs   *ring.Table // a ring of the members that should keep this node's replicas; nil if there is none
 }
 
 // epoch returns a hash of the table and of all members and their runs, without gateways.

@@ -43,7 +43,12 @@ func (f Fleet) Changed() float64 {
 }
 
 // Heirs returns the number of nodes that keep replicas of one holder.
-func (f Fleet) Heirs() float64 { return drawn(float64(f.Holders-1), f.PartitionsOf()) }
+func (f Fleet) Heirs() float64 {
+	if f.Holders > 3 {
+		return 1
+	}
+	return drawn(float64(f.Holders-1), f.PartitionsOf())
+}
 
 // drawn returns the expected number of distinct elements after random draws with replacement. The first argument is the size of
 // the set, and the second the number of draws.

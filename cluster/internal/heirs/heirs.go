@@ -1,0 +1,122 @@
+// Package heirs chooses the holders that keep the replicas of a holder.
+//
+// Each heir gets a message in every tick in which one of its keys has changed, so a holder has as few heirs as possible. In a
+// fleet of more than three holders it has one. In a smaller fleet it has up to two, and a ring of these divides its partitions.
+// The heir of a partition is then also its next target, which takes over without fetching the replica.
+//
+// Safety does not depend on the choice, and nodes need not agree on it: a target asks all holders for replicas.
+package heirs
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/noriahq/noria/ring"
+)
+
+// A Holder is a node that may hold partitions.
+type Holder struct {
+	ID     ring.Member
+	Seat   ring.Member // its name on the ring, which a successor inherits
+	Domain string      // its failure domain; "" is a domain of its own
+}
+
+// smallFleet is the largest number of holders among which a holder has several heirs.
+const smallFleet = 3
+
+// Of returns the heirs of self among the holders of the ring, in the order of their seats. It returns none only if the ring has
+// no other holder. The order of the argument does not matter.
+//
+// The heirs are in another domain than self if any holder is. Each holder keeps the replicas of one other, unless more than half
+// of the holders share a domain. Then the remaining holders divide the replicas of that domain evenly.
+//
+// If self is not on the ring, as when it leaves, it gets the heirs that it would have there in place of its successor. So it need
+// not copy the partitions that it is about to hand over.
+func Of(self Holder, onRing []Holder) []Holder {
+	all := slices.DeleteFunc(slices.Clone(onRing), func(h Holder) bool { return h.ID == self.ID })
+	if rest := slices.DeleteFunc(slices.Clone(all), func(h Holder) bool { return h.Seat == self.Seat }); hasChoice(self, rest, all) {
+		all = rest
+	}
+	all = append(all, self)
+	slices.SortFunc(all, func(a, b Holder) int { return cmp.Or(cmp.Compare(a.Seat, b.Seat), cmp.Compare(a.ID, b.ID)) })
+	c := circle{holders: all, hasDomains: slices.ContainsFunc(all, func(h Holder) bool { return h.Domain != self.Domain })}
+	at := slices.Index(all, self)
+	if len(all) > smallFleet {
+		return []Holder{all[c.match()[at]]}
+	}
+	var heirs []Holder
+	for i, h := range all {
+		if c.mayKeep(i, at) {
+			heirs = append(heirs, h)
+		}
+	}
+	return heirs
+}
+
+// hasChoice reports whether some of the other holders offer self as safe an heir as all of them do.
+func hasChoice(self Holder, some, all []Holder) bool {
+	isApart := func(h Holder) bool { return !sharesDomain(self, h) }
+	return len(some) > 0 && slices.ContainsFunc(some, isApart) == slices.ContainsFunc(all, isApart)
+}
+
+func sharesDomain(a, b Holder) bool { return a.Domain != "" && a.Domain == b.Domain }
+
+// A circle has holders in the order of their seats. Its methods name them by their indexes.
+type circle struct {
+	holders    []Holder
+	hasDomains bool // not all holders are in one domain
+}
+
+// mayKeep reports whether the first holder may be an heir of the second.
+func (c circle) mayKeep(heir, of int) bool {
+	return heir != of && (!c.hasDomains || !sharesDomain(c.holders[heir], c.holders[of]))
+}
+
+// match returns the heir of each holder. It matches near neighbors first, so that a join or a leave changes little elsewhere.
+// Without domains, the heir of each holder is the next one.
+func (c circle) match() []int {
+	n := len(c.holders)
+	heirOf, load, waiting := make([]int, n), make([]int, n), make([]int, n)
+	for i := range n {
+		heirOf[i], waiting[i] = -1, i
+	}
+	for distance := 1; distance < n && len(waiting) > 0; distance++ {
+		waiting = slices.DeleteFunc(waiting, func(i int) bool {
+			if next := (i + distance) % n; load[next] == 0 && c.mayKeep(next, i) {
+				heirOf[i], load[next] = next, 1
+			}
+			return heirOf[i] >= 0
+		})
+	}
+	for _, i := range waiting { // these share a domain with all holders that keep no replicas yet
+		if !c.trade(i, heirOf, load) {
+			heirOf[i] = c.leastLoaded(i, load)
+			load[heirOf[i]]++
+		}
+	}
+	return heirOf
+}
+
+// trade gives holder i the heir of another holder, which gets an heir without load in return. It reports whether there is such a
+// holder.
+func (c circle) trade(i int, heirOf, load []int) bool {
+	free := slices.Index(load, 0)
+	for distance := 1; distance < len(load); distance++ {
+		if o := (i + distance) % len(load); heirOf[o] >= 0 && c.mayKeep(heirOf[o], i) && c.mayKeep(free, o) {
+			heirOf[i], heirOf[o], load[free] = heirOf[o], free, 1
+			return true
+		}
+	}
+	return false
+}
+
+// leastLoaded returns the nearest of the possible heirs of holder i that keep the fewest replicas.
+func (c circle) leastLoaded(i int, load []int) int {
+	best := -1
+	for distance := 1; distance < len(load); distance++ {
+		if o := (i + distance) % len(load); c.mayKeep(o, i) && (best < 0 || load[o] < load[best]) {
+			best = o
+		}
+	}
+	return best
+}
