@@ -236,6 +236,9 @@ func (d *driver) expectImports() { d.importsUntil.Store(int64(d.now()) + int64(b
 // whether its process has exited.
 func (d *driver) onPeerError(m *member, err error) {
 	now := d.now()
+	if v := d.view.Load(); v != nil && m.lost.Load() == 0 {
+		m.lostIn.Store(v.table)
+	}
 	m.lost.CompareAndSwap(0, int64(now)+1)
 	d.silence.Store(int64(now))
 	if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, ErrPeerLost) || m.suspected.Swap(true) {
@@ -321,12 +324,16 @@ func (d *driver) lostSince(now bucket.Instant, p ring.Partition) bucket.Instant 
 		return min(now, start)
 	}
 	holder, _ := d.core.Route(p)
-	if v := d.view.Load(); v != nil {
-		if m := v.member(holder); m != nil {
-			return min(now, m.lostSince(now))
-		}
+	v := d.view.Load()
+	if v == nil || v.member(holder) == nil {
+		return now
 	}
-	return now
+	m := v.member(holder)
+	since := m.lostSince(now)
+	if was := m.lostIn.Load(); was != nil && was.Target(p) != m.ID { // another member may have decided on p until the ring changed
+		since = max(since, v.since)
+	}
+	return min(now, since)
 }
 
 // holderOf returns the member that this node believes to hold p, or nil if it knows none.

@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/ring"
 )
 
 var (
@@ -83,7 +84,7 @@ func loseAtRandom(t *testing.T, seed uint64) {
 // askAtRandom asks n for one or two of keys at a time, until ctx ends. With these rules, no loss excuses a token.
 func askAtRandom(ctx context.Context, n *cluster.Node, keys []*judgedKey, rng *rand.Rand) {
 	for ; ctx.Err() == nil; time.Sleep(time.Duration(rng.IntN(40)) * time.Millisecond) {
-		picked := rng.Perm(len(keys))[:1+rng.IntN(2)]
+		picked := rng.Perm(len(keys))[:min(1+rng.IntN(2), len(keys))]
 		var reqs []bucket.Request
 		for _, i := range picked {
 			reqs = append(reqs, bucket.Request{
@@ -139,4 +140,45 @@ func (k *judgedKey) excess() (worst float64) {
 		}
 	}
 	return worst
+}
+
+// A holder may die while the next target of its key is silent. The shares then begin at the death of the holder, which has given
+// out the refill until then, and not at the earlier silence.
+func TestSharesBeginAtLossOfLastHolder(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b", "c", "d", "e")
+		builder, err := ring.NewBuilder(ring.Params{Partitions: partitionsAt(c.Node("a"))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		next, err := builder.Table([]ring.Member{"a", "b", "c", "e"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		k := &judgedKey{limit: limit(t, "100/s burst 100")}
+		for i := 0; k.name == "" || next.Target(next.Partition(ring.Hash(k.name))) != "b"; i++ {
+			k.name = c.KeyAt("d", fmt.Sprint("key", i))
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		for i := range uint64(12) {
+			n := c.Node([]string{"a", "c", "e"}[i%3])
+			running.Go(func() { askAtRandom(ctx, n, []*judgedKey{k}, rand.New(rand.NewPCG(1, i))) })
+		}
+		time.Sleep(time.Second)
+		c.Freeze("b")
+		time.Sleep(1200 * time.Millisecond)
+		c.Kill("d")
+		time.Sleep(time.Second)
+		stop()
+		running.Wait()
+		if excess := k.excess(); excess > 0.001 || len(k.admitted) == 0 {
+			t.Errorf("%d calls were admitted, %.2f tokens too many", len(k.admitted), excess)
+		}
+	})
+}
+
+func partitionsAt(n *cluster.Node) int {
+	_, targets := n.Targets()
+	return len(targets)
 }

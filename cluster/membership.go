@@ -276,6 +276,7 @@ func (m *membership) connectMember(old *view, is gossip.Member) *member {
 			if l, ok := made.peer.(interface{ Leaving() }); ok && is.Draining {
 				l.Leaving()
 			}
+			made.lostIn.Store(was.lostIn.Load())
 			made.lost.Store(was.lost.Load())
 			made.backFrom.Store(was.backFrom.Load())
 			return made

@@ -32,6 +32,8 @@ type member struct {
 	backFrom  atomic.Int64 // the Instant at which the member's last silence began; set when it answers again
 	lost      atomic.Int64 // the Instant since which the member has not answered, plus 1; 0 while it answers
 	suspected atomic.Bool  // confirmExits is finding out whether the member's process has exited
+
+	lostIn atomic.Pointer[ring.Table] // the ring at the time at which the member fell silent
 }
 
 // member returns the member with the given id, or nil if there is none.
