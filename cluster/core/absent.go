@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -31,7 +32,7 @@ func (n *Core) Gone(now bucket.Instant, r Run) {
 // time at which a member missed the run. Otherwise the record would never expire, because the members keep reporting it to each
 // other.
 func (n *Core) addAbsent(now bucket.Instant, r Run) {
-	if was, ok := n.gone[r.ID]; ok && was.boot >= r.Boot || n.members[r.ID] != nil || r.ID == n.Self || n.gateways.hasLaterRun(r) {
+	if was, ok := n.gone[r.ID]; ok && was.boot >= r.Boot || n.members[r.ID] != nil || r.ID == n.Self {
 		return
 	}
 	recordAbsent(n.settled, now, r, maxAbsent)
@@ -93,9 +94,9 @@ func absentRuns(now bucket.Instant, absent map[ring.Member]absence) []Run {
 }
 
 // Absent returns the members that disappeared without leaving and still count. First come those that count for the majority, and
-// then gateways.
+// then gateways. A holder is left out if a later run of its name is a gateway.
 func (n *Core) Absent(now bucket.Instant) []Run {
-	return append(absentRuns(now, n.settled), absentRuns(now, n.gateways.missed)...)
+	return append(slices.DeleteFunc(absentRuns(now, n.settled), n.gateways.hasLaterRun), absentRuns(now, n.gateways.missed)...)
 }
 
 // ForgetMember makes an absent member stop counting: here at once, and at all other members with the next beats. It is for an

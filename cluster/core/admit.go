@@ -89,13 +89,16 @@ func (n *Core) seat(now bucket.Instant, m *member) {
 func (n *Core) seatFresh(m *member, v View, wasLeaver bool) {
 	was, isBack := n.settled[m.id]
 	m.inherits = isBack && was.boot < m.boot || n.isMissedByAbsent(m)
-	if isBack || m.inherits || wasLeaver || !n.allHeld || slices.ContainsFunc(v.Members, func(o Member) bool { return o.Legacy && !o.Gateway }) {
+	if isBack || m.inherits || wasLeaver || n.isFounder() || slices.ContainsFunc(v.Members, func(o Member) bool { return o.Legacy && !o.Gateway }) {
 		n.admission.lastSeat++
 		m.seat, m.votes = n.admission.lastSeat, true // it votes until its first reply
 	}
 	delete(n.admission.strays, m.id)
 	delete(n.admission.former, m.id)
 }
+
+// isFounder reports whether this node votes in a fleet that it takes to be new.
+func (n *Core) isFounder() bool { return !n.allHeld && !n.Gateway && !n.promotion.isDone }
 
 // isMissedByAbsent reports whether members are missing, and an earlier run of m ended or began to leave only after all of them
 // had disappeared. If they are alive behind a cut, they still count that run. So m can take its place.
@@ -126,7 +129,7 @@ func (n *Core) addStray(now bucket.Instant, m *member) {
 	}
 	r := Run{ID: m.id, Boot: m.boot}
 	n.addMissedGateway(now, r)
-	if !n.IsAdmitted() {
+	if !n.IsAdmitted() || n.Gateway {
 		recordAbsent(n.admission.strays, now, r, maxAbsent)
 	}
 }
@@ -134,7 +137,7 @@ func (n *Core) addStray(now bucket.Instant, m *member) {
 // hasStrays reports whether a stray has been neither forgotten nor found to have ended.
 func (n *Core) hasStrays() bool {
 	for id, a := range n.admission.strays {
-		if n.gateways.missed[id].boot == a.boot {
+		if n.gateways.missed[id].boot == a.boot || n.gateways.seen[id].Boot == a.boot {
 			return true
 		}
 	}
@@ -146,7 +149,11 @@ func (m *Message) hasStage() bool { return m.Kind != Replicate }
 
 // describeAdmission adds the state of admissions to msg, a message for m.
 func (n *Core) describeAdmission(m *member, msg *Message) {
-	if !m.isLegacy && msg.hasStage() {
+	switch {
+	case m.isLegacy || !msg.hasStage():
+	case n.Gateway: // m may see this node as a holder already, and must not count it
+		msg.Stage, msg.SeesJoining, msg.Inherits = Joining, true, m.inherits
+	default:
 		msg.Stage = n.admission.stage
 		msg.SeesJoining = slices.ContainsFunc(n.order, func(o *member) bool { return !o.counts() })
 	}

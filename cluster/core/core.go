@@ -43,8 +43,11 @@
 //  14. The founders of a fleet need no admission: they have not heard that every partition has had a holder. Nor does a run that
 //     replaces one of the same name that still counts, here or for the missing members. Nor does a node of an older release. If
 //     no member that votes is left, the nodes that join admit each other, and all of them must agree.
-//  15. A gateway becomes a holder when its view names it as one. It then joins like a node that has just started. A holder never
-//     becomes a gateway in the same run.
+//  15. A gateway becomes a holder when its view names it as one. It then needs an admission, also in a new fleet. Answers that it
+//     gave or got as a gateway are no votes. It takes the fleet to be without voters only after the gateways have reported which
+//     members they miss. A holder never becomes a gateway in the same run: in a view that says so, it is missing.
+//  16. A missing holder still counts while a later run of its name is a gateway, because that run may become a holder and take its
+//     place by rule 14. It stops counting once that run has been heard as a gateway for four fences.
 //
 // # Simulator
 //
@@ -90,6 +93,7 @@ type Core struct {
 	parts    []partition
 
 	admission admissionState
+	promotion promotion
 
 	// Members that have disappeared from the view and may still decide, because this node answered them a short time
 	// ago.
@@ -161,7 +165,6 @@ type Out struct {
 	uncounted  bool // the message does not count in the member's inflight
 	formerOnly bool // the message goes to the former heir only; the next heir still needs these changes
 
-	asGateway     bool   // this node was a gateway when it sent the message
 	isApplication bool   // this node was applying when it sent the message
 	askedRound    uint64 // the round of a claim that was sent as a question: see queueMessage
 }
@@ -207,7 +210,7 @@ func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 	msg.Epoch = n.epoch
 	m.inflight++
 	n.describeAdmission(m, msg)
-	o := Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, asGateway: n.Gateway, isApplication: n.admission.stage == Applying && msg.hasStage()}
+	o := Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, isApplication: n.admission.stage == Applying && msg.hasStage()}
 	if msg.Kind == Claim && !n.IsAdmitted() && n.stopped {
 		o.askedRound, msg.Round = msg.Round, 0
 	}

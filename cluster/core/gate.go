@@ -11,14 +11,17 @@ import (
 // A gatewaySet has the gateways: members that hold no partitions. They count only where a node computes how many nodes may answer
 // for a missing holder.
 type gatewaySet struct {
-	seen     map[ring.Member]Member         // without this node
-	heardAt  map[ring.Member]bucket.Instant // when each of seen last sent a beat to this node, or else when it joined
-	missed   map[ring.Member]absence        // gateways and joining members that disappeared, and may still live behind a network cut
-	nextSent int                            // the index of the first missed gateway in the next message
+	seen     map[ring.Member]Member  // without this node
+	contacts map[ring.Member]contact // for each of seen
+	missed   map[ring.Member]absence // gateways and joining members that disappeared, and may still live behind a network cut
+	nextSent int                     // the index of the first missed gateway in the next message
 }
 
+// A contact has the times at which a gateway joined the view, and at which it last sent a beat to this node or else joined.
+type contact struct{ joinedAt, heardAt bucket.Instant }
+
 func newGatewaySet() gatewaySet {
-	return gatewaySet{seen: map[ring.Member]Member{}, heardAt: map[ring.Member]bucket.Instant{}, missed: map[ring.Member]absence{}}
+	return gatewaySet{seen: map[ring.Member]Member{}, contacts: map[ring.Member]contact{}, missed: map[ring.Member]absence{}}
 }
 
 const (
@@ -42,17 +45,14 @@ func (n *Core) updateGateways(now bucket.Instant, members []Member) (changed boo
 		}
 		seen[m.ID] = m
 		if was, ok := n.gateways.seen[m.ID]; !ok || was.Boot != m.Boot {
-			n.gateways.heardAt[m.ID] = now
-		}
-		if n.settled[m.ID].boot < m.Boot { // an earlier run of the gateway was a holder, and does not count any more
-			delete(n.settled, m.ID)
+			n.gateways.contacts[m.ID] = contact{now, now}
 		}
 		changed = changed || n.gateways.seen[m.ID] != m
 	}
 	was := n.gateways.seen
 	n.gateways.seen = seen
 	for id, m := range was {
-		if slices.ContainsFunc(members, func(o Member) bool { return o.ID == id }) {
+		if _, ok := seen[id]; ok || slices.ContainsFunc(members, func(o Member) bool { return o.ID == id }) {
 			continue
 		}
 		changed = true
@@ -60,7 +60,7 @@ func (n *Core) updateGateways(now bucket.Instant, members []Member) (changed boo
 			n.addMissedGateway(now, Run{ID: id, Boot: m.Boot})
 		}
 	}
-	maps.DeleteFunc(n.gateways.heardAt, func(id ring.Member, _ bucket.Instant) bool { return seen[id].ID == "" })
+	maps.DeleteFunc(n.gateways.contacts, func(id ring.Member, _ contact) bool { return seen[id].ID == "" })
 	return changed || len(seen) != len(was)
 }
 
@@ -71,7 +71,7 @@ func (n *Core) mayBeCutOff(now bucket.Instant, gateway ring.Member) bool {
 	if n.Gateway {
 		return !slices.ContainsFunc(n.order, func(m *member) bool { return m.heardAt > since })
 	}
-	return n.gateways.heardAt[gateway] <= since
+	return n.gateways.contacts[gateway].heardAt <= since
 }
 
 // addMissedGateway records that a gateway has disappeared and still counts, from the time when the first member missed
@@ -169,8 +169,10 @@ func (n *Core) onGatewayBeat(now bucket.Instant, from ring.Member, msg *Message,
 	if !m.Legacy {
 		r.Stage = n.admission.stage
 	}
-	n.gateways.heardAt[from] = now
+	n.gateways.contacts[from] = contact{n.gateways.contacts[from].joinedAt, now}
 	n.learnAbsent(now, msg.Missed, msg.Gone)
+	n.retireEarlierRun(now, m)
 	n.learnGateways(now, msg.Gates)
+	n.hearGateway(now, from, msg)
 	r.Missed, r.Gone, r.Gates = absentRuns(now, n.settled), absentRuns(now, n.gone), n.nextGateways(now)
 }

@@ -95,8 +95,8 @@ func TestMissedGatesSpread(t *testing.T) {
 	}
 }
 
-// If a node comes back in another role, it counts once, in its new role. If a holder has become a gateway, it does not count as a
-// missing holder.
+// If a node comes back in another role, it counts once, in its new role. If a holder has come back as a gateway and stays one, it
+// does not count as a missing holder.
 func TestGateTakesAName(t *testing.T) {
 	l := newLab(t, "a", "b", "c", "A")
 	delete(l.cores, "c")
@@ -117,6 +117,7 @@ func TestGateTakesAName(t *testing.T) {
 	for id, c := range l.cores {
 		c.View(l.now, View{Members: members, Table: table, Heirs: heirs[id]})
 	}
+	l.advance(promotionFences * l.cores["a"].Fence)
 	l.settle()
 	for id, c := range l.cores {
 		if got, all := c.Size(), c.Counted(); got != 3 || all != 4 {

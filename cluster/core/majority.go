@@ -133,7 +133,7 @@ func (n *Core) lastMajority(answeredAt func(*member) bucket.Instant) bucket.Inst
 	}
 	isEnough := func(unheard int) bool {
 		all := n.withAbsent(voters)
-		return heard.isMajorityOf(all) || all == tally{} && unheard == 0 && !n.hasStrays()
+		return heard.isMajorityOf(all) || all == tally{} && unheard == 0 && !n.hasStrays() && !n.awaitsGateways()
 	}
 	if isEnough(len(n.order)) {
 		return math.MaxInt64

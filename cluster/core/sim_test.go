@@ -48,6 +48,7 @@ type sim struct {
 
 	dead       int           // hosts that died
 	waiting    int           // nodes that waited for their admission until a cut healed
+	promoted   int           // gateways that became holders
 	faultsOver bool          // there will be no more faults
 	openFaults int           // the number of faults that are not over
 	renewFirst bool          // the first fault is renewAndKill

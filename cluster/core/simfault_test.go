@@ -27,10 +27,11 @@ const (
 	pairs        = scenarios + 1 // two faults at once; only in TestSimPairs
 	leavesInCuts = scenarios + 2 // several nodes leave while the network is cut; only in TestSimLeaves
 	joinsInCuts  = scenarios + 3 // nodes join on both sides of a cut; only in TestSimJoins
+	promotions   = scenarios + 4 // gateways become holders; only in TestSimPromotions
 )
 
 func (k scenario) String() string {
-	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "everything", "blackouts", "pairs", "leaves in cuts", "joins in cuts"}[k]
+	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "everything", "blackouts", "pairs", "leaves in cuts", "joins in cuts", "promotions"}[k]
 }
 
 // onlyMoves reports whether nodes only join and leave.
@@ -56,6 +57,7 @@ func (s *sim) nextFault(until time.Duration) {
 		pairs:        {s.killBoth, s.joinAndKillBoth, s.tearAndKillBoth, s.killBothHosts, s.leaveAndKill, s.leaveAndKill, s.thawAndKillBoth, s.thawAndKillBoth, s.refillFleet},
 		leavesInCuts: {s.leaveTogetherAndCut},
 		joinsInCuts:  {s.joinAroundCut},
+		promotions:   s.promotionFaults(),
 		everything:   {s.join, s.leave, s.kill, s.killHost, s.pause, s.cut, s.cutOneWay, s.restart, s.mistakeBySome, s.mistakeByAll, s.cutAndLeave},
 	}[s.kind]
 	next := kinds[s.rng.IntN(len(kinds))]
@@ -226,10 +228,15 @@ func (s *sim) killHost() {
 	if few && !n.gateway {
 		return
 	}
-	s.note("%s dies with its host", n.id)
 	if !n.gateway {
 		s.dead++
 	}
+	s.endHost(n)
+}
+
+// endHost ends n without a sign to the others.
+func (s *sim) endHost(n *simNode) {
+	s.note("%s dies with its host", n.id)
 	s.beginFault(n)
 	s.endNode(n, false)
 	for _, o := range s.alive {

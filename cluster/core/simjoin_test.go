@@ -40,7 +40,7 @@ type split struct {
 
 // joinAroundCut cuts the fleet, and starts up to four nodes from 0.8 s before the cut on. Most of them are on one side.
 func (s *sim) joinAroundCut() {
-	if s.openFaults > 0 || len(s.alive) > 6 { // the end of an earlier cut would heal this one
+	if s.openFaults > 0 || len(s.voters()) > 6 { // the end of an earlier cut would heal this one
 		return
 	}
 	const before = 800 * time.Millisecond
@@ -72,7 +72,7 @@ func (s *sim) joinSide(c *split, side bool) {
 	}
 	s.note("%s joins on side %v", id, side)
 	c.side[id] = side
-	n := s.start(id)
+	n := s.startCandidate(id)
 	if c.isOpen {
 		c.late = append(c.late, n)
 		s.separate(c, n)
@@ -84,7 +84,10 @@ func (s *sim) beginSplit(c *split) {
 	s.note("the network is cut: %v", c.side)
 	c.isOpen, c.isKnown = true, true
 	for _, n := range s.alive {
-		s.separate(c, n)
+		if s.separate(c, n); n.gateway {
+			c.isKnown = c.isKnown && !n.isCalled
+			continue
+		}
 		c.isKnown = c.isKnown && n.joined && n.core.IsAdmitted()
 		if c.lead--; c.side[n.id] {
 			c.lead += 2
@@ -114,19 +117,14 @@ func (s *sim) killWaiting(c *split) {
 		if !c.isKnown || c.hasMajority(n) {
 			continue
 		}
-		s.note("%s dies with its host", n.id)
-		s.beginFault(n)
-		s.endNode(n, false)
-		for _, o := range s.alive {
-			s.forgetLater(o, n, s.detectionDelay(), false)
-		}
+		s.endHost(n)
 	}
 }
 
 // endSplit checks that only the side with the majority has admitted nodes, and heals the cut.
 func (s *sim) endSplit(c *split) {
 	for _, n := range c.late {
-		isAdmitted := n.core.table != nil && n.core.IsAdmitted()
+		isAdmitted := n.core.table != nil && !n.core.Gateway && n.core.IsAdmitted()
 		switch {
 		case !c.isKnown:
 		case isAdmitted && !c.hasMajority(n):

@@ -22,6 +22,8 @@ type simNode struct {
 	paused        time.Duration
 	draining      bool
 	gateway       bool
+	isCalled      bool          // it is a gateway that is about to become a holder
+	successor     *simNode      // the node that takes its place in the table
 	drainingSince time.Duration // when it began to leave
 	born          time.Duration
 	drift         float64
@@ -222,7 +224,7 @@ func (s *sim) updateView(n *simNode) {
 		m := n.sees[id]
 		v.Members = append(v.Members, m)
 		n.met[id] = m.Boot
-		if m.Draining || m.Gateway {
+		if m.Draining || m.Gateway || s.isSucceeded(n, m) {
 			continue
 		}
 		names = append(names, id)

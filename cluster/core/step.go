@@ -18,6 +18,7 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.expireAbsent(now, n.leavers.answering)
 	n.expireAbsent(now, n.leavers.silent)
 	n.expireAbsent(now, n.gateways.missed)
+	n.expireAbsent(now, n.admission.strays)
 	n.updateFence(now)
 	n.closeAfterPause(now)
 	n.recheckLeaving(now)

@@ -16,7 +16,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		}
 		return r
 	}
-	if m.boot != msg.Boot || !n.isValid(msg) || n.Gateway && msg.Kind != Beat {
+	if m.boot != msg.Boot || !n.isValid(msg) || n.Gateway { // a gateway does not vote, even if m sees it as a holder already
 		return r
 	}
 	r.Known = true
@@ -35,7 +35,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		}
 	case Claim:
 		r.Places, r.Over = n.onClaim(m, msg), n.reportReplicas(msg.Wanted)
-		if n.othersMayDecide(now) {
+		if n.othersMayDecide(now) && len(msg.Wanted) > 0 {
 			r.Epoch = 0 // with the epoch 0 the claimer does not start orphans yet
 		}
 		n.sendQueued(now, m)
@@ -93,7 +93,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 		n.onChangesDone(o.Msg, r)
 	}
 	m := n.members[o.To]
-	if m == nil || m.boot != o.Boot || o.asGateway != n.Gateway {
+	if m == nil || m.boot != o.Boot {
 		return
 	}
 	defer n.endRestAfter(o.Msg.Kind)
@@ -107,15 +107,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 		r = nil // the reply comes from another run of the member
 	}
 	if r != nil && r.Known {
-		wasAdmitted, seats := n.IsAdmitted(), n.admission.lastSeat
-		n.learnAdmission(now, m, o, r)
-		m.heardAt, m.epoch, m.saysLeaving = max(m.heardAt, o.Sent), r.Epoch, r.isFromLeaving(m)
-		n.learnAbsent(now, r.Missed, r.Gone)
-		n.learnGateways(now, r.Gates)
-		n.founded = n.founded || r.Founded
-		if !wasAdmitted || seats != n.admission.lastSeat {
-			n.updateFence(now)
-		}
+		n.learnReply(now, m, o, r)
 	}
 	known := r
 	if r != nil && !r.Known {
@@ -143,6 +135,24 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	}
 	if known != nil { // if the member has refused the message, it gets more only at the next Tick
 		n.sendQueued(now, m)
+	}
+}
+
+// learnReply records that m has answered o, and what its reply r says about the members.
+func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
+	wasAdmitted, seats := n.IsAdmitted(), n.admission.lastSeat
+	if n.mayAnswerGateway(o, r) {
+		n.askForVote(now, m)
+	} else {
+		n.learnAdmission(now, m, o, r)
+		m.heardAt, m.saysLeaving = max(m.heardAt, o.Sent), r.isFromLeaving(m)
+	}
+	m.epoch = r.Epoch
+	n.learnAbsent(now, r.Missed, r.Gone)
+	n.learnGateways(now, r.Gates)
+	n.founded = n.founded || r.Founded
+	if !wasAdmitted || seats != n.admission.lastSeat {
+		n.updateFence(now)
 	}
 }
 

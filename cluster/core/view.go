@@ -103,7 +103,7 @@ const noIndex = -2
 func (n *Core) View(now bucket.Instant, v View) {
 	n.endRest()
 	if n.isPromotedBy(v) {
-		n.promote()
+		n.promote(now, v)
 	}
 	if n.table == nil {
 		n.beginAdmission()
@@ -145,8 +145,12 @@ func (n *Core) View(now bucket.Instant, v View) {
 		if m.isLeaving() && !n.IsAdmitted() { // m may have broken a tie, which this node's own vote cannot do yet
 			n.keepFence(now)
 		}
+		isReplaced := i >= 0 && v.Members[i].Boot > m.boot
 		switch {
-		case i >= 0 && (v.Members[i].Gateway || m.isLeaving() || !m.counts()): // another run has replaced it, and inherits nothing
+		case isReplaced && (m.isLeaving() || !m.counts()): // the later run inherits nothing
+		case isReplaced && v.Members[i].Gateway: // the later run may be about to vote in its place: see rule 16
+			n.keepFence(now)
+			n.addAbsent(now, Run{ID: id, Boot: m.boot})
 		case !m.counts():
 			n.addStray(now, m)
 		case m.isLeaving():

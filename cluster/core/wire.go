@@ -42,8 +42,8 @@ func (m *Message) Append(b []byte) []byte {
 	for i := range m.Parts {
 		b = m.Parts[i].append(b, &limits)
 	}
-	if m.Stage != Admitted || m.SeesJoining {
-		b = appendBool(append(b, byte(m.Stage)), m.SeesJoining)
+	if m.Stage != Admitted || m.SeesJoining || m.Inherits {
+		b = appendBool(appendBool(append(b, byte(m.Stage)), m.SeesJoining), m.Inherits)
 	}
 	return b
 }
@@ -68,7 +68,7 @@ func (d *Decoder) ReadMessage(b []byte) (*Message, error) {
 		r.parcel(&m.Parts[i])
 	}
 	if r.left() > 0 {
-		m.Stage, m.SeesJoining = r.stage(), r.bool()
+		m.Stage, m.SeesJoining, m.Inherits = r.stage(), r.bool(), r.bool()
 	}
 	if m.Kind >= kinds {
 		r.fail("kind %d is unknown", m.Kind)

@@ -97,7 +97,7 @@ func drawMessage(t *rapid.T) *Message {
 		Kind: Kind(rapid.IntRange(0, int(kinds)-1).Draw(t, "kind")), Boot: rapid.Uint64().Draw(t, "boot"),
 		Epoch: rapid.Uint64().Draw(t, "epoch"), Round: rapid.Uint64().Draw(t, "round"), Wanted: drawPartitions(t, "wanted"),
 		Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"), Parts: rapid.SliceOfN(rapid.Custom(drawParcel), 0, 4).Draw(t, "parts"),
-		Stage: drawStage(t), SeesJoining: rapid.Bool().Draw(t, "sees joining"),
+		Stage: drawStage(t), SeesJoining: rapid.Bool().Draw(t, "sees joining"), Inherits: rapid.Bool().Draw(t, "inherits"),
 	}
 }
 
