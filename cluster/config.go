@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -22,9 +23,19 @@ type Config struct {
 	// Transport carries checks to the other nodes. transport/peer has an implementation over gRPC.
 	Transport Transport
 
-	// Role determines whether the node holds keys, or only asks holders. Default: RoleHolder. A large cluster costs less if only
-	// a few nodes are holders, because a holder has a connection to every node, and a gateway only to holders.
+	// Role determines whether the node holds keys, or only asks holders. Default: RoleHolder; noria.Start has the default RoleAuto.
+	// A large cluster costs less if only a few nodes are holders, because a holder has a connection to every node, and a gateway
+	// only to holders.
 	Role Role
+
+	// Holders is how many holders the nodes with RoleAuto keep in the cluster. It should be the same on all of them. Default: 0,
+	// which means all of up to seven nodes, and the square root of a larger number but at least seven. More are then called if the
+	// holders run short of room for keys, or if one failure domain has half of them.
+	Holders int
+
+	// FailureDomain names the nodes that fail together with this one, such as its host or its zone. Holders are chosen from
+	// different domains, and a holder's heirs are in another domain if there is one. Default: none, so the node fails alone.
+	FailureDomain string
 
 	// Version is the program's version, which appears in reports. Default: none.
 	Version string
@@ -152,7 +163,7 @@ func (c Config) withDefaults() Config {
 	if c.Label == "" {
 		c.Label = "noria"
 	}
-	if c.Role == "" {
+	if c.Role == "" || c.Role == RoleAuto && c.State != nil { // the files must be read
 		c.Role = RoleHolder
 	}
 	if c.Gossip == "" {
@@ -204,6 +215,8 @@ func (c Config) check() error {
 		return fmt.Errorf("%w: MaxReservations is %d, want 1 or more", ErrConfig, c.MaxReservations)
 	case c.LimitKeys < 0:
 		return fmt.Errorf("%w: LimitKeys is %d, want 1 or more, or 0 for no bound", ErrConfig, c.LimitKeys)
+	case c.Holders < 0:
+		return fmt.Errorf("%w: Holders is %d, want 1 or more, or 0 to let the cluster choose", ErrConfig, c.Holders)
 	case c.MaxKeys < 0:
 		return fmt.Errorf("%w: MaxKeys is %d, want 1 or more", ErrConfig, c.MaxKeys)
 	}
@@ -214,20 +227,33 @@ func (c Config) check() error {
 //
 // Holders share the partitions, and have a connection to each other. Gateways have no partitions: they ask holders, have leases,
 // and cache denials. So a gateway costs a cluster one connection to each holder, and receives only answers and gossip.
+//
+// A node with RoleAuto is a gateway until the cluster needs another holder, and a holder from then on. Before such a holder leaves,
+// it makes the youngest such gateway its successor. With Config.State it is always a holder. Reports name what a node is at the
+// moment, and so never RoleAuto.
 type Role string
 
 // The roles.
 const (
 	RoleHolder  Role = "holder"
 	RoleGateway Role = "gateway"
+	RoleAuto    Role = "auto"
 )
 
 // check returns an error that wraps ErrConfig if r is none of the roles.
 func (r Role) check() error {
-	if r != RoleHolder && r != RoleGateway {
-		return fmt.Errorf("%w: Role is %q, want %s or %s", ErrConfig, string(r), RoleHolder, RoleGateway)
+	if r != RoleHolder && r != RoleGateway && r != RoleAuto {
+		return fmt.Errorf("%w: Role is %q, want %s, %s or %s", ErrConfig, string(r), RoleAuto, RoleHolder, RoleGateway)
 	}
 	return nil
+}
+
+// domain returns FailureDomain as gossip carries it. A longer name ends in its hash, so that different names stay different.
+func (c Config) domain() string {
+	if len(c.FailureDomain) <= gossip.MaxDomain {
+		return c.FailureDomain
+	}
+	return fmt.Sprintf("%s~%016x", strings.ToValidUTF8(c.FailureDomain[:gossip.MaxDomain-17], ""), ring.Hash(c.FailureDomain))
 }
 
 // roleOf returns the role of m.

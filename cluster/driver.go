@@ -365,7 +365,7 @@ func (d *driver) holderIndex(v *view, p ring.Partition) int {
 // isTooEarly reports whether dec denies a key of p only because this node is starting and no member has held p yet. In that case
 // no token of the key has been taken, so the caller gets ErrNotReady instead of a denial.
 func (d *driver) isTooEarly(p ring.Partition, dec *bucket.Decision) bool {
-	if dec.Allowed || d.isGateway() || d.hasServed() { // a gateway without holders follows the limits' rules
+	if dec.Allowed || d.config.Role == RoleGateway || d.hasServed() { // a gateway without holders follows the limits' rules
 		return false
 	}
 	_, term := d.core.Route(p)

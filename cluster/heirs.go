@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/noriahq/noria/cluster/internal/heirs"
@@ -15,20 +16,20 @@ func (r *rings) heirsOf(v *view, m *member) (*ring.Table, error) {
 	var others []heirs.Holder
 	for _, id := range v.table.Members() {
 		if id != m.ID {
-			others = append(others, v.member(id).asHolder())
+			others = append(others, v.asHolder(v.member(id)))
 		}
 	}
 	if m.speaks(7) { // a node of an older release replicates to all others
-		others = heirs.Of(m.asHolder(), others)
+		others = heirs.Of(v.asHolder(m), others)
 	}
 	if len(others) == 0 {
 		return nil, nil
 	}
-	ids := make([]ring.Member, len(others))
-	for i := range others {
-		ids[i] = others[i].ID
+	seats := map[ring.Member]ring.Member{}
+	for _, h := range others {
+		seats[h.ID] = h.Seat
 	}
-	table, err := r.table(ids)
+	table, err := r.table(seats)
 	if err != nil {
 		return nil, fmt.Errorf("ring of the heirs of %s: %w", m.ID, err)
 	}
@@ -36,4 +37,6 @@ func (r *rings) heirsOf(v *view, m *member) (*ring.Table, error) {
 }
 
 // asHolder describes m for the choice of heirs.
-func (m *member) asHolder() heirs.Holder { return heirs.Holder{ID: m.ID, Seat: m.ID} }
+func (v *view) asHolder(m *member) heirs.Holder {
+	return heirs.Holder{ID: m.ID, Seat: cmp.Or(v.seats[m.ID], m.Seat, m.ID), Domain: m.Domain}
+}

@@ -46,6 +46,7 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 		n.saver.saveFirst(ctx)
 	}
 	n.borrower.ReturnAll(n.catching(ctx))
+	n.membership.election.awaitSuccessor(ctx)
 	g.SetDraining(true) // so that the others claim its partitions, and do not count it as missing later
 	if err := n.poll(ctx, n.hasNothingToHandOver); err != nil {
 		n.log.Warn("leaving before all is handed over", "err", err)
@@ -80,8 +81,8 @@ func (d *driver) hasNothingToHandOver() bool {
 	return !d.hasOtherHolder()
 }
 
-// hasOtherHolder reports whether another member is a holder and is not leaving.
+// hasOtherHolder reports whether another member is a holder or can become one, and is not leaving.
 func (d *driver) hasOtherHolder() bool {
 	v := d.view.Load()
-	return v != nil && slices.ContainsFunc(v.members, func(m *member) bool { return m.peer != nil && !m.Draining && !m.Gateway })
+	return v != nil && slices.ContainsFunc(v.members, func(m *member) bool { return m.peer != nil && !m.Draining && (!m.Gateway || m.Candidate) })
 }

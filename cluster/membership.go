@@ -13,12 +13,13 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
-	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/cluster/internal/roles"
 )
 
 // A membership makes a view of the members that gossip reports, and connects to them.
 type membership struct {
 	*joiner
+	election  election
 	rings     rings
 	heirRings rings
 	isAllHeld bool // the core knows that each partition has had a holder; only watchMembers uses it
@@ -48,12 +49,14 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		case members = <-g.Updates():
 		case run := <-m.exits:
 			exited.add(run)
+		case <-m.election.due:
 		case <-turn.come:
 			turn.hasCome = true
 		case <-m.pulse.next(): // a node with the same name may have started, or may answer again
 			if err := m.contestName(ctx, g.View().Conflicts); err != nil {
 				return err
 			}
+			m.election.review(g)
 			continue
 		}
 		if err := m.contestName(ctx, g.View().Conflicts); err != nil {
@@ -68,7 +71,9 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		}
 		if m.view.Load() == nil {
 			members = g.AllMet()
+			m.election.begin(g, members)
 		}
+		m.election.withOwnStanding(g, members)
 		if !turn.await(m.turnAfter(members, exited)) {
 			continue
 		}
@@ -77,6 +82,7 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 			return err
 		}
 		m.reportExits(exited)
+		m.election.review(g)
 		exited.keep(members)
 	}
 }
@@ -211,7 +217,10 @@ func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) e
 	m.known.update(v, time.Now())
 	signal(m.hasNewView)
 	m.events.AddMembers(old.gossipMembers(), v.gossipMembers())
-	m.stepCore(func(c *core.Core, now bucket.Instant) { c.View(now, v.forCore()) })
+	m.stepCore(func(c *core.Core, now bucket.Instant) {
+		c.View(now, v.forCore())
+		m.isPromoted.Store(m.config.Role == RoleAuto && !v.members[v.self].Gateway)
+	})
 	m.followed.Store(v)
 	closeUnused(old, v)
 	m.waiters.wake()
@@ -236,20 +245,12 @@ func (m *membership) hearAllHeld(members []gossip.Member) {
 
 // newView returns a view of the given members. Those that are also in the old view keep their connections.
 func (m *membership) newView(old *view, members []gossip.Member) (*view, error) {
-	holders := slices.DeleteFunc(slices.Clone(members), func(m gossip.Member) bool { return m.Gateway })
-	targets := slices.DeleteFunc(slices.Clone(holders), func(m gossip.Member) bool { return m.Draining })
-	if len(targets) == 0 {
-		targets = holders
-	}
-	ids := make([]ring.Member, len(targets))
-	for i := range targets {
-		ids[i] = targets[i].ID
-	}
-	table, err := m.rings.table(ids)
+	seats := roles.Seats(members)
+	table, err := m.rings.table(seats)
 	if err != nil {
-		return nil, fmt.Errorf("ring of %d members: %w", len(targets), err)
+		return nil, fmt.Errorf("ring of %d members: %w", len(seats), err)
 	}
-	v := &view{table: table, self: -1, since: m.now()}
+	v := &view{table: table, seats: seats, self: -1, since: m.now()}
 	for i := range members {
 		v.members = append(v.members, m.connectMember(old, members[i]))
 	}

@@ -4,8 +4,8 @@
 // If a Node holds the partition of a key, it decides on the key in its own memory. For all other keys it asks the holder. If the
 // holder is late, the request's OnLost rule may admit it, and otherwise it waits. A node repeats the denials of a holder until
 // they expire, and spends tokens that holders lend to it, so that a hot key costs its holder almost nothing. Nodes with
-// RoleGateway hold nothing and ask for all keys. Partitions move with their buckets when nodes join and leave; package core has
-// the rules.
+// RoleGateway hold nothing and ask for all keys, and nodes with RoleAuto do so until the cluster needs them as holders.
+// Partitions move with their buckets when nodes join and leave; package core has the rules.
 //
 // # Where things are
 //
@@ -131,16 +131,17 @@ func (n *Node) connectParts(builder *ring.Builder) {
 	n.joiner.asker, n.joiner.joined = &n.asker, make(chan struct{})
 	n.joiner.known.init()
 	n.membership.joiner, n.membership.rings.builder, n.membership.hasNewView = &n.joiner, builder, make(chan struct{}, 1)
-	n.readiness.asker = &n.asker
+	n.membership.election.driver, n.membership.election.due = &n.driver, make(chan struct{}, 1)
+	n.readiness.asker, n.readiness.election = &n.asker, &n.membership.election
 }
 
 // gossipConfig returns the configuration of the node's gossip. The argument peer is the address of the node's transport.
 func (n *Node) gossipConfig(peer string) gossip.Config {
 	c := n.config
 	return gossip.Config{
-		ID: n.name, Boot: n.boot, Gateway: n.isGateway(), Bind: c.Gossip, Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
-		RefuseTakenID: true,
-		RingParams:    n.hello().Ring, Protocol: OldestProtocol, Newest: Protocol, Transport: c.GossipTransport, Settle: c.Settle,
+		ID: n.name, Boot: n.boot, Gateway: c.Role == RoleGateway, Bind: c.Gossip, Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
+		RefuseTakenID: true, Candidate: c.Role == RoleAuto, Domain: c.domain(),
+		RingParams: n.hello().Ring, Protocol: OldestProtocol, Newest: Protocol, Transport: c.GossipTransport, Settle: c.Settle,
 		ClientAddr: n.clients, Near: c.Seeds, Find: c.FindSeeds, SkipRefusing: c.SkipRefusing, Keyring: c.GossipKeyring, Logger: n.log,
 	}
 }

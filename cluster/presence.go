@@ -126,18 +126,19 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 	if len(unsure) > 0 && !sure {
 		return fmt.Errorf("%w: %s", ErrUnsure, strings.Join(unsure, ", "))
 	}
-	n.stepCore(func(c *core.Core, now bucket.Instant) {
-		for _, id := range ids {
-			c.ForgetMember(now, id)
-		}
-	})
+	n.joiner.forgetMembers(ids)
 	_, _ = n.Reports(ctx, func(ring.Member) Question { return Question{Forget: ids} }) // if this is lost, a member keeps looking
 	n.log.Warn("members are forgotten, buckets that only they had are lost", "peer", ids)
 	return nil
 }
 
-// forgetMembers makes this node stop looking for the gone members among ids. It has no effect on living members.
+// forgetMembers makes this node stop counting and looking for the gone members among ids. It has no effect on living members.
 func (j *joiner) forgetMembers(ids []ring.Member) {
+	j.stepCore(func(c *core.Core, now bucket.Instant) {
+		for _, id := range ids {
+			c.ForgetMember(now, id)
+		}
+	})
 	g := j.openGossip()
 	for _, id := range ids {
 		j.known.forget(id)
@@ -202,7 +203,7 @@ const (
 // warnOfMinority runs until ctx ends. If this node does not decide because too many members are missing, it logs that with the
 // command that helps.
 func (d *driver) warnOfMinority(ctx context.Context) error {
-	if d.isGateway() {
+	if d.config.Role == RoleGateway {
 		return nil
 	}
 	var (
@@ -216,7 +217,7 @@ func (d *driver) warnOfMinority(ctx context.Context) error {
 		case <-d.pulse.next():
 		}
 		now := time.Now()
-		if d.view.Load() == nil || d.leaving.Load() || d.core.IsDeciding(d.now()) {
+		if d.view.Load() == nil || d.isGateway() || d.leaving.Load() || d.core.IsDeciding(d.now()) {
 			since, logged = time.Time{}, time.Time{}
 			continue
 		}

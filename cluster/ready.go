@@ -14,7 +14,10 @@ import (
 )
 
 // readiness decides when a new node is ready, and finds the problems that keep it from being ready.
-type readiness struct{ *asker }
+type readiness struct {
+	*asker
+	election *election
+}
 
 const (
 	// agreeWait is how long a new node waits until the other members use the same ring. After that it serves even if they do not.
@@ -86,8 +89,27 @@ func (r *readiness) followsAll(members []gossip.Member) bool {
 	return v != nil && v.hasAll(members)
 }
 
-// awaitHolder makes a gateway wait until it knows a holder. At other nodes it returns at once.
+// awaitRole makes a node with RoleAuto wait until it is a holder, or until other nodes hold all partitions and it is not needed.
+// After some seconds it goes on regardless, as a holder without a majority does.
+func (r *readiness) awaitRole(ctx context.Context) error {
+	const wait = 2 * agreeWait
+	soon, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	err := r.poll(soon, func() bool {
+		return !r.isGateway() || !r.election.isCalled.Load() && withCore(&r.driver, (*core.Core).AllHeld)
+	})
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		r.log.Warn("the fleet has no holders for all keys, serving in spite of that", "waited", wait, "took", wait)
+		return nil
+	}
+	return err
+}
+
+// awaitHolder makes a gateway wait until it knows a holder. At a holder it returns at once.
 func (r *readiness) awaitHolder(ctx context.Context) error {
+	if r.config.Role == RoleAuto {
+		return r.awaitRole(ctx)
+	}
 	if !r.isGateway() {
 		return nil
 	}

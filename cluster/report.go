@@ -29,7 +29,7 @@ type Question struct {
 	After  uint64 `json:"after,omitempty"`
 	Boot   uint64 `json:"boot,omitempty"`
 
-	// Forget names members that Node.Forget has removed. The node does not look for them any more.
+	// Forget names members that Node.Forget has removed. The node neither counts them nor looks for them any more.
 	Forget []ring.Member `json:"forget,omitempty"`
 
 	// Key, where not empty, asks for a KeyReport, and makes the node keep the key's decisions for 15 s. Seen is the Seq of the

@@ -42,7 +42,7 @@ func stateNode(t *testing.T, dir string, wall time.Time) (n *Node, end func()) {
 	}
 	n.saver.wallTime = func() time.Time { return wall }
 	n.saver.load(t.Context())
-	table, err := n.membership.rings.table([]ring.Member{"a"})
+	table, err := n.membership.rings.builder.Table([]ring.Member{"a"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func BenchmarkState(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	table, err := n.membership.rings.table([]ring.Member{"a"})
+	table, err := n.membership.rings.builder.Table([]ring.Member{"a"})
 	if err != nil {
 		b.Fatal(err)
 	}

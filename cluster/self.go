@@ -28,6 +28,8 @@ type self struct {
 	ready   chan struct{} // closed when the node serves and the others know it
 	leaving atomic.Bool
 
+	isPromoted atomic.Bool // the node has RoleAuto, and its core has become a holder
+
 	mu      sync.Mutex
 	gossip  *gossip.Gossip // nil before Run has opened it; guarded by mu
 	started time.Time      // when Run was called; guarded by mu
@@ -36,8 +38,8 @@ type self struct {
 // now reads the node's clock.
 func (s *self) now() bucket.Instant { return bucket.Instant(s.clock.Now()) }
 
-// isGateway reports whether this node never holds anything.
-func (s *self) isGateway() bool { return s.config.Role == RoleGateway }
+// isGateway reports whether this node is a gateway at the moment.
+func (s *self) isGateway() bool { return s.config.Role != RoleHolder && !s.isPromoted.Load() }
 
 // hello returns this node's introduction to peers.
 func (s *self) hello() Hello {

@@ -61,6 +61,7 @@ type MemberStatus struct {
 	Partitions int         `json:"partitions"`         // partitions whose target is this member
 	Policy     string      `json:"policy,omitempty"`   // hash of its policy, in hexadecimal; empty for none
 	Refusal    string      `json:"refusal,omitempty"`  // why this node cannot speak with the member, if one of the two refuses the other
+	Domain     string      `json:"domain,omitempty"`   // its failure domain; empty for none
 	Draining   bool        `json:"draining,omitempty"` // the member leaves as soon as it has handed over all that it holds
 	Self       bool        `json:"self,omitempty"`
 }
@@ -90,9 +91,12 @@ func (s Status) Trouble() string {
 func (n *Node) Status() Status {
 	defer n.catch(nil)
 	s := Status{
-		Node: n.name, Role: n.config.Role, Label: n.config.Label, Ring: n.config.Ring.String(), Degraded: n.fallback.decided.Load(),
+		Node: n.name, Role: RoleHolder, Label: n.config.Label, Ring: n.config.Ring.String(), Degraded: n.fallback.decided.Load(),
 		Policy: telemetry.PolicyHash(n.policy.Load()), Policies: 1,
 		Repeated: n.denials.repeated.Load(), Leased: n.borrower.Checks(),
+	}
+	if n.isGateway() {
+		s.Role = RoleGateway
 	}
 	if first := n.panicked.Load(); first != nil {
 		s.Problems = []string{first.Error()}
@@ -127,7 +131,7 @@ func (n *Node) Status() Status {
 		policies[m.Policy] = true
 		s.Members = append(s.Members, MemberStatus{
 			ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, Clients: m.Clients, Partitions: targets,
-			Policy: telemetry.PolicyHash(m.Policy), Refusal: refusals[m.ID].Why, Draining: m.Draining, Self: i == v.self,
+			Policy: telemetry.PolicyHash(m.Policy), Refusal: refusals[m.ID].Why, Domain: m.Domain, Draining: m.Draining, Self: i == v.self,
 		})
 	}
 	s.Policies = len(policies)

@@ -16,11 +16,12 @@ import (
 // A view is the membership at one time, with the table of the partitions that each member should hold. A view never changes. When
 // the membership changes, there is a new view.
 type view struct {
-	table   *ring.Table    // the ring of the holders that are not leaving; if all are leaving, of all holders
-	heirs   *ring.Table    // the ring of this node's heirs; nil if it has none
-	members []*member      // all living members, in order of their ids
-	self    int            // index of this node in members
-	since   bucket.Instant // when this node made it
+	table   *ring.Table                 // the ring of the holders that should have partitions
+	seats   map[ring.Member]ring.Member // the seat of each member of table
+	heirs   *ring.Table                 // the ring of this node's heirs; nil if it has none
+	members []*member                   // all living members, in order of their ids
+	self    int                         // index of this node in members
+	since   bucket.Instant              // when this node made it
 }
 
 // A member is a node that this one can ask. The value stays in use while that node keeps its boot and addresses.
@@ -126,6 +127,8 @@ func (v *view) changes(next *view) []any {
 			add("restarted", m.ID)
 		case m.Draining && !was.Draining:
 			add("leaving", m.ID)
+		case was.Gateway && !m.Gateway:
+			add("holding", m.ID)
 		}
 	}
 	for _, m := range v.members {
@@ -138,7 +141,7 @@ func (v *view) changes(next *view) []any {
 		}
 	}
 	var attrs []any
-	for _, key := range []string{"joined", "restarted", "leaving", "left", "lost"} {
+	for _, key := range []string{"joined", "restarted", "holding", "leaving", "left", "lost"} {
 		if len(names[key]) > 0 {
 			attrs = append(attrs, key, names[key])
 		}
@@ -179,9 +182,9 @@ type rings struct {
 	builder *ring.Builder // guarded by mu
 }
 
-// table returns the ring table of the members with the given ids.
-func (r *rings) table(ids []ring.Member) (*ring.Table, error) {
+// table returns the ring table of the members with the given seats.
+func (r *rings) table(seats map[ring.Member]ring.Member) (*ring.Table, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.builder.Table(ids)
+	return r.builder.SeatedTable(seats)
 }

@@ -31,6 +31,7 @@ type Builder struct {
 	each   int      // number of points of each member
 	starts []uint32 // buffer of indexCircle
 	last   *Table
+	seated *Table // the last result of SeatedTable
 
 	without struct { // the last result of Without
 		of   *Table
@@ -247,7 +248,7 @@ func (b *Builder) Without(t *Table, m Member) (*Table, error) {
 	if b.without.of == t && b.without.gone == m {
 		return b.without.made, nil
 	}
-	made, err := b.build(slices.Delete(slices.Clone(t.members), i, i+1))
+	made, err := b.buildWithout(t, i)
 	if err != nil {
 		return nil, fmt.Errorf("ring without %q: %w", string(m), err)
 	}

@@ -50,6 +50,7 @@ type Table struct {
 	params  Params // with defaults
 	slots   []uint16
 	members []Member
+	seats   []Member // of each member; nil if each has the seat of its own name
 	counts  []int
 	epoch   uint64
 }
@@ -135,7 +136,7 @@ func (t *Table) Params() Params {
 	return t.params
 }
 
-// Epoch returns a hash of the members and the parameters. Tables with different epochs differ in one of them. Epochs
+// Epoch returns a hash of the members, their seats and the parameters. Tables with different epochs differ in one of them. Epochs
 // have no order: they do not show which table is newer.
 func (t *Table) Epoch() uint64 {
 	return t.epoch

@@ -61,6 +61,12 @@ type Config struct {
 	// Gateway marks a node that never takes partitions. Others read it in Member.Gateway.
 	Gateway bool
 
+	// Candidate marks a node that is a gateway until Gossip.SetStanding makes it a holder. It is not for nodes with Gateway.
+	Candidate bool
+
+	// Domain names the nodes that fail together with this one, in at most MaxDomain bytes. Others read it in Member.Domain.
+	Domain string
+
 	// Label and RingParams must be the same on all nodes of a cluster. A node with other values is refused and gets the
 	// reason. Label separates clusters that could meet by mistake; it is no protection against intruders.
 	Label      string
@@ -144,7 +150,10 @@ func (c Config) validate() (Config, error) {
 	if err := c.checkAddresses(); err != nil {
 		return c, err
 	}
-	if len(c.meta(false, 1).encode())+addressGrowth > memberlist.MetaMaxSize {
+	if len(c.Domain) > MaxDomain {
+		return c, fmt.Errorf("domain of %d bytes: want at most %d", len(c.Domain), MaxDomain)
+	}
+	if c.meta(false, 1).largestSize()+addressGrowth > memberlist.MetaMaxSize {
 		c.ClientAddr = ""
 	}
 	if err := c.meta(false, 0).checkSize(); err != nil {
@@ -236,7 +245,10 @@ func (c Config) checkAddresses() error {
 
 // meta returns the metadata that the node sends about itself.
 func (c Config) meta(draining bool, policy uint64) meta {
-	return meta{draining: draining, policy: policy, gateway: c.Gateway, protocol: c.Protocol, newest: c.Newest, label: c.Label, ring: c.RingParams, peer: c.PeerAddr, clients: c.clientAddr()}
+	return meta{
+		draining: draining, policy: policy, gateway: c.Gateway || c.Candidate, protocol: c.Protocol, newest: c.Newest, label: c.Label,
+		ring: c.RingParams, peer: c.PeerAddr, clients: c.clientAddr(), standing: Standing{Candidate: c.Candidate}, domain: c.Domain,
+	}
 }
 
 // clientAddr returns ClientAddr. If its IP is 0.0.0.0 or ::, clientAddr replaces it by the host of PeerAddr.

@@ -19,7 +19,8 @@ type delegate struct {
 // NodeMeta returns this node's encoded metadata.
 func (d delegate) NodeMeta(int) []byte {
 	m := d.config.meta(d.draining.Load(), d.policy.Load())
-	m.allHeld = d.allHeld.Load()
+	m.allHeld, m.standing = d.allHeld.Load(), d.Standing()
+	m.gateway = d.config.Gateway || m.standing.Candidate
 	return m.encode()
 }
 
@@ -99,7 +100,10 @@ func (d delegate) member(n *memberlist.Node) (Member, error) {
 	if err != nil {
 		return Member{}, fmt.Errorf("%w: %w at %s", ErrMismatch, err, at)
 	}
-	return Member{ID: id, Boot: boot, Peer: m.peer, Clients: m.clients, Gossip: at, Draining: m.draining, Gateway: m.gateway, Policy: m.policy, AllHeld: m.allHeld, Protocol: m.newestProtocol()}, nil
+	return Member{
+		ID: id, Boot: boot, Peer: m.peer, Clients: m.clients, Gossip: at, Draining: m.draining, Gateway: m.gateway, Policy: m.policy,
+		AllHeld: m.allHeld, Protocol: m.newestProtocol(), Domain: m.domain, Standing: m.standing,
+	}, nil
 }
 
 // refuse counts and logs that this node refuses the node at addr because of err.

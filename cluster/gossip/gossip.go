@@ -43,6 +43,7 @@ type Gossip struct {
 	draining    atomic.Bool
 	allHeld     atomic.Bool
 	policy      atomic.Uint64
+	standing    atomic.Pointer[Standing]
 	metaChanged chan struct{} // has an element when this node's metadata changed and was not sent yet
 	ready       chan struct{} // closed when list is set
 	list        *memberlist.Memberlist
@@ -80,6 +81,7 @@ func New(config Config) (*Gossip, error) {
 		stop:        make(chan struct{}),
 		done:        make(chan struct{}),
 	}
+	g.standing.Store(&Standing{Candidate: config.Candidate})
 	g.journal = newJournal(config.Logger)
 	g.twins = newTwins(g.warnOfTwin)
 	return g, nil
@@ -116,7 +118,7 @@ func (g *Gossip) openWire() (*wire, error) {
 	}
 	g.roster.put(g.roster.self, Member{
 		ID: g.config.ID, Boot: g.config.Boot, Peer: g.config.PeerAddr, Clients: g.config.clientAddr(), Gossip: w.addr(), Draining: g.draining.Load(),
-		Gateway: g.config.Gateway, Policy: g.policy.Load(),
+		Gateway: g.config.Gateway || g.config.Candidate, Policy: g.policy.Load(), Domain: g.config.Domain, Standing: g.Standing(),
 	})
 	return w, nil
 }

@@ -33,8 +33,13 @@ type Member struct {
 	// Draining marks a node that is about to leave and takes no more partitions.
 	Draining bool
 
-	// Gateway marks a node that never takes partitions. It does not change during a run.
+	// Gateway marks a node that takes no partitions. It changes only at a candidate, once, when that becomes a holder.
 	Gateway bool
+
+	// Domain names the nodes that fail together with this one, or is "" if the node has none.
+	Domain string
+
+	Standing
 
 	// Protocol is the newest protocol that the node speaks.
 	Protocol uint32

@@ -4,17 +4,21 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
+	"strings"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/noriahq/noria/ring"
 )
 
 // meta is the metadata that a node sends in each message about itself, besides its name and its gossip address.
 //
 // The format begins with the magic byte, the version of the format, the flags, and the protocol as a varint. Then follow the
-// label, the ring parameters and the peer address, each after its length as a varint. Up to three optional fields follow, each of
-// which has a flag: eight bytes of the policy hash, the newest protocol as a varint, and the address for clients after its
-// length. Readers ignore any further bytes, so that later versions can add fields.
+// label, the ring parameters and the peer address, each after its length as a varint. Up to four optional fields follow, each of
+// which has a flag: eight bytes of the policy hash, the newest protocol as a varint, the address for clients after its length, and
+// the bytes of appendStanding. Readers ignore any further bytes, so that later versions can add fields.
 type meta struct {
 	draining bool
 	gateway  bool
@@ -26,6 +30,8 @@ type meta struct {
 	policy   uint64
 	allHeld  bool
 	clients  string // address at which the node answers clients, or "" if it does not announce one
+	standing Standing
+	domain   string
 }
 
 const (
@@ -37,6 +43,7 @@ const (
 	flagNewest   = 1 << 3
 	flagAllHeld  = 1 << 4
 	flagClients  = 1 << 5
+	flagStanding = 1 << 6
 )
 
 var (
@@ -64,11 +71,13 @@ func (m meta) encode() []byte {
 	if m.clients != "" {
 		flags |= flagClients
 	}
+	if m.standing != (Standing{}) || m.domain != "" {
+		flags |= flagStanding
+	}
 	b := []byte{metaMagic, metaForm, flags}
 	b = binary.AppendUvarint(b, uint64(m.protocol))
 	for _, s := range []string{m.label, m.ring, m.peer} {
-		b = binary.AppendUvarint(b, uint64(len(s)))
-		b = append(b, s...)
+		b = appendText(b, s)
 	}
 	if m.policy != 0 {
 		b = binary.BigEndian.AppendUint64(b, m.policy)
@@ -77,10 +86,27 @@ func (m meta) encode() []byte {
 		b = binary.AppendUvarint(b, uint64(m.newest))
 	}
 	if m.clients != "" {
-		b = binary.AppendUvarint(b, uint64(len(m.clients)))
-		b = append(b, m.clients...)
+		b = appendText(b, m.clients)
+	}
+	if flags&flagStanding != 0 {
+		b = appendStanding(b, m.standing, m.domain)
 	}
 	return b
+}
+
+// appendText appends the length of s as a varint, and s.
+func appendText(b []byte, s string) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
+}
+
+// cutText removes the bytes of appendText from the front of *b, and stores the text in *s. It reports whether they were complete.
+func cutText(b *[]byte, s *string) bool {
+	size, k := binary.Uvarint(*b)
+	if k <= 0 || size > uint64(len(*b)-k) {
+		return false
+	}
+	*s, *b = string((*b)[k:k+int(size)]), (*b)[k+int(size):]
+	return true
 }
 
 // newestProtocol returns the newest protocol that the node speaks.
@@ -94,10 +120,18 @@ func (m meta) protocolRange() string {
 	return fmt.Sprintf("%d to %d", m.protocol, m.newest)
 }
 
-// checkSize returns an error if m is longer than memberlist allows. Otherwise memberlist would panic.
+// largestSize returns the size of m after the changes that a run may make.
+func (m meta) largestSize() int {
+	m.policy, m.standing.Needs = 1, math.MaxUint16
+	if m.standing.Candidate {
+		m.standing.Successor, m.standing.Seat = 1, ring.Member(strings.Repeat("x", ring.MaxMember))
+	}
+	return len(m.encode())
+}
+
+// checkSize returns an error if m may become longer than memberlist allows. Otherwise memberlist would panic.
 func (m meta) checkSize() error {
-	m.policy = 1 // reserve room for a policy that is set later
-	if size := len(m.encode()); size > memberlist.MetaMaxSize {
+	if size := m.largestSize(); size > memberlist.MetaMaxSize {
 		return fmt.Errorf("label (%d bytes), ring parameters (%d) and peer address (%d) take %d bytes of metadata: want at most %d",
 			len(m.label), len(m.ring), len(m.peer), size, memberlist.MetaMaxSize)
 	}
@@ -119,15 +153,7 @@ func parseMeta(b []byte) (meta, error) {
 	}
 	m.protocol = uint32(protocol)
 	b = b[3+k:]
-	text := func(s *string) bool {
-		size, k := binary.Uvarint(b)
-		if k <= 0 || size > uint64(len(b)-k) {
-			return false
-		}
-		*s, b = string(b[k:k+int(size)]), b[k+int(size):]
-		return true
-	}
-	if !text(&m.label) || !text(&m.ring) || !text(&m.peer) {
+	if !cutText(&b, &m.label) || !cutText(&b, &m.ring) || !cutText(&b, &m.peer) {
 		return meta{}, errShortMeta
 	}
 	if flags&flagPolicy != 0 {
@@ -146,10 +172,14 @@ func parseMeta(b []byte) (meta, error) {
 		}
 		b = b[k:]
 	}
-	if flags&flagClients != 0 && !text(&m.clients) {
+	if flags&flagClients != 0 && !cutText(&b, &m.clients) {
 		return meta{}, errShortMeta
 	}
-	return m, nil
+	var err error
+	if flags&flagStanding != 0 {
+		m.standing, m.domain, err = parseStanding(b)
+	}
+	return m, err
 }
 
 // checkFits returns an error if nodes with the metadata m and o may not be in one cluster. The argument at is the address of o's

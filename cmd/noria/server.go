@@ -117,6 +117,8 @@ func newNode(s settings, guard func(*peer.Config, *cluster.Config), log *slog.Lo
 		Name:            s.name,
 		Version:         ownVersion().short(),
 		Role:            s.role,
+		Holders:         s.holders,
+		FailureDomain:   s.domain,
 		Label:           s.label,
 		Gossip:          s.listen[portGossip],
 		GossipAdvertise: s.advertise.gossip,

@@ -17,6 +17,8 @@ import (
 type settings struct {
 	name       string
 	role       cluster.Role
+	holders    int
+	domain     string
 	maxKeys    int
 	peerWait   time.Duration
 	holderWait time.Duration
@@ -58,7 +60,8 @@ func addSettings(flags *pflag.FlagSet, s *settings) {
 	node := in("node")
 	name := node.add("name", "name", "`NAME` of the node, the same after a restart (default: the host's)", of(&s.name, "name", hostName(), text))
 	name.DefValue = "" // the default depends on the host, and the usage describes it
-	node.add("role", "role", "`ROLE` of the node: holder, or gateway, which asks holders and holds no keys itself", of(&s.role, "role", "holder", role))
+	node.add("role", "role", "`ROLE` of the node: holder; gateway, which asks holders and holds no keys itself; or auto, which holds if the fleet needs it or the node has --state", of(&s.role, "role", "auto", role))
+	node.add("failure-domain", "failure_domain", "`NAME` of the host or zone whose nodes fail together; holders and their replicas are spread over these (default: the node fails alone)", of(&s.domain, "name", "", text))
 	node.add("max-keys", "max_keys", "maximum number of `KEYS` in memory; beyond that, a new key replaces the fullest bucket", of(&s.maxKeys, "number", "10000000", whole(1, math.MaxInt)))
 	node.add("peer-wait", "peer_wait", "`TIME`, beyond the measured round trips, that a check waits for a silent node before the limit's on_lost rule may admit it", of(&s.peerWait, "duration", "50ms", duration(time.Millisecond, time.Minute)))
 	node.add("holder-wait", "holder_wait", "longest `TIME` that a check waits for its holder or a successor, before it is refused as undecided", of(&s.holderWait, "duration", "5s", duration(time.Millisecond, time.Minute)))
@@ -68,6 +71,7 @@ func addSettings(flags *pflag.FlagSet, s *settings) {
 	group.add(flagJoin, "join", "gossip address `HOST:PORT` of a node to join, or where addresses are found: dns://NAME:PORT, srv://NAME, file://PATH; several with commas or repeated", &list{to: &s.join, parse: seed, kind: "addresses"})
 	group.add("dns", "dns", "`HOST:PORT` of the name server to ask for dns:// and srv:// (default: the system's)", of(&s.dns, "address", "", remote))
 	group.add("label", "label", "`LABEL` of the cluster; nodes with another label are refused", of(&s.label, "label", defaultLabel, text))
+	group.add("holders", "holders", "`NUMBER` of holders that nodes with the role auto keep in the fleet; with 0 all of up to 7 nodes hold, and of more their square root, at least 7", of(&s.holders, "number", "0", whole(0, math.MaxUint16)))
 	group.toggle("serve-alone", "serve_alone", "serve even if none of the nodes to join answers", &s.alone)
 	group.add("fence", "fence", "`TIME` for which a node goes on deciding while more than half of the members do not hear it; with more than 1.35s, a key may have two holders during a network partition", of(&s.fence, "duration", "1.25s", duration(100*time.Millisecond, time.Minute)))
 	group.add("move-rate", "move_rate", "maximum `BYTES` per second that are sent to joining nodes; a leaving node has no maximum", of(&s.moveRate, "number", "4194304", whole(1<<20, math.MaxInt)))

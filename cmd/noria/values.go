@@ -126,7 +126,7 @@ func choice(known ...string) func(string) (string, error) {
 
 // role parses the role of a node in its cluster.
 func role(s string) (cluster.Role, error) {
-	word, err := choice(string(cluster.RoleHolder), string(cluster.RoleGateway))(s)
+	word, err := choice(string(cluster.RoleAuto), string(cluster.RoleHolder), string(cluster.RoleGateway))(s)
 	return cluster.Role(word), err
 }
 

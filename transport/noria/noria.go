@@ -27,6 +27,7 @@
 package noria
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,7 +64,7 @@ type Config struct {
 	Logger *slog.Logger
 
 	// Node has all other settings of the node, such as GossipKeyring and State. Start sets Name, Gossip, Seeds, FindSeeds, Transport and
-	// Logger.
+	// Logger. The default of Role is cluster.RoleAuto, with which a fleet of more than seven nodes chooses some as its holders.
 	Node cluster.Config
 
 	// Peers has the settings for requests between nodes, such as credentials, or a Mount on a server that the service
@@ -114,7 +115,7 @@ func (f *Fleet) start(ctx context.Context, c Config, log *warningLog) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", cluster.ErrConfig, err)
 	}
-	c.Node.Transport = transport
+	c.Node.Transport, c.Node.Role = transport, cmp.Or(c.Node.Role, cluster.RoleAuto)
 	node, err := cluster.New(c.Node)
 	if err != nil {
 		return err

@@ -1,0 +1,314 @@
+package cluster_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/ring"
+)
+
+// autoFleet starts nodes with RoleAuto and the given names, one after the other. The function change may be nil.
+func autoFleet(t *testing.T, names []string, change func(*cluster.Config)) *clustertest.Cluster {
+	t.Helper()
+	c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+		if c.Role = cluster.RoleAuto; change != nil {
+			change(c)
+		}
+	}}, names[0])
+	for _, name := range names[1:] {
+		c.Launch(name)
+		time.Sleep(50 * time.Millisecond)
+	}
+	settleRoles(c)
+	return c
+}
+
+// settleRoles returns when candidates that are called have become holders, and have their partitions.
+func settleRoles(c *clustertest.Cluster) {
+	c.Settle()
+	time.Sleep(3 * time.Second)
+	c.Settle()
+}
+
+// numbered returns the given number of names that begin with prefix.
+func numbered(prefix string, count int) (names []string) {
+	for i := range count {
+		names = append(names, fmt.Sprintf("%s%02d", prefix, i))
+	}
+	return names
+}
+
+// withRole returns the living nodes that have the role at the moment.
+func withRole(c *clustertest.Cluster, role cluster.Role) []string {
+	return slices.DeleteFunc(c.Names(), func(name string) bool { return c.Node(name).Status().Role != role })
+}
+
+// leaveAtOnce makes the named nodes leave at the same time, and ends them.
+func leaveAtOnce(t *testing.T, c *clustertest.Cluster, names ...string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), 25*time.Second)
+	defer cancel()
+	var leaving sync.WaitGroup
+	for _, name := range names {
+		n := c.Node(name)
+		leaving.Go(func() {
+			if err := n.Leave(ctx); err != nil {
+				t.Errorf("%s.Leave: %v", name, err)
+			}
+		})
+	}
+	leaving.Wait()
+	for _, name := range names {
+		c.Kill(name)
+	}
+}
+
+// targetsAt returns the target of each partition, as the named node sees it.
+func targetsAt(c *clustertest.Cluster, name string) (targets []ring.Member) {
+	members, indices := c.Node(name).Targets()
+	for _, i := range indices {
+		targets = append(targets, members[i])
+	}
+	return targets
+}
+
+func TestFleetChoosesHolders(t *testing.T) {
+	for _, tc := range []struct{ nodes, fixed, want int }{{1, 0, 1}, {3, 0, 3}, {7, 0, 7}, {12, 0, 7}, {6, 3, 3}, {12, 9, 9}} {
+		t.Run(fmt.Sprintf("%d nodes, Holders %d", tc.nodes, tc.fixed), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				c := autoFleet(t, numbered("n", tc.nodes), func(c *cluster.Config) { c.Holders = tc.fixed })
+				if got := withRole(c, cluster.RoleHolder); len(got) != tc.want {
+					t.Errorf("the holders are %v, want %d", got, tc.want)
+				}
+				if got := spendQuotas(t, c, c.Names()...); got != 60 {
+					t.Errorf("%d requests are allowed, want 60", got)
+				}
+			})
+		})
+	}
+}
+
+// Nodes that start at the same moment, none of them as the first, also end up with seven holders.
+func TestNodesThatStartTogetherChooseSeven(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var seeds []string
+		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+			seeds = append(seeds, c.Gossip)
+			c.Role, c.Seeds = cluster.RoleAuto, nil
+			c.FindSeeds = func(context.Context) ([]string, error) { time.Sleep(time.Millisecond); return slices.Clone(seeds), nil }
+		}}, numbered("n", 15)...)
+		settleRoles(c)
+		if got := withRole(c, cluster.RoleHolder); len(got) != 7 {
+			t.Errorf("the holders are %v, want 7", got)
+		}
+	})
+}
+
+// All holders leave at once, after new nodes have started. Each hands all its partitions to one new node, and no quota is forgotten.
+func TestSuccessorsTakeSeats(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := autoFleet(t, numbered("old", 10), nil)
+		spendQuotas(t, c, "old09")
+		holders, before := withRole(c, cluster.RoleHolder), targetsAt(c, "old09")
+		fresh := numbered("new", 7)
+		c.Add(fresh...)
+		began := time.Now()
+		leaveAtOnce(t, c, holders...)
+		if took := time.Since(began); took > 4*time.Second {
+			t.Errorf("leaving takes %v", took)
+		}
+		settleRoles(c)
+		if got := withRole(c, cluster.RoleHolder); !slices.Equal(got, fresh) {
+			t.Errorf("the holders are %v, want %v", got, fresh)
+		}
+		successors := map[ring.Member]ring.Member{}
+		for p, is := range targetsAt(c, "old09") {
+			if other, ok := successors[before[p]]; ok && other != is {
+				t.Fatalf("partitions of %s went to %s and %s, want one successor", before[p], other, is)
+			}
+			successors[before[p]] = is
+		}
+		if got := spendQuotas(t, c, "old09", "new00"); got != 0 {
+			t.Errorf("%d spent tokens are given out again", got)
+		}
+	})
+}
+
+// The nodes of a StatefulSet come back under their names, which their successors use as seats.
+func TestRestartsUnderSameNames(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		names := numbered("n", 9)
+		c := autoFleet(t, names, nil)
+		spendQuotas(t, c, "n08")
+		for _, name := range names {
+			c.Leave(name)
+			c.Add(name)
+		}
+		settleRoles(c)
+		if got := withRole(c, cluster.RoleHolder); len(got) != 7 {
+			t.Errorf("the holders are %v, want 7", got)
+		}
+		if got := spendQuotas(t, c, names...); got != 0 {
+			t.Errorf("%d spent tokens are given out again", got)
+		}
+	})
+}
+
+// Holders with a fixed role name no successor. If all leave, they wait for the candidates that are called.
+func TestLastHoldersWaitForCandidates(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fixed := numbered("a", 7)
+		c := autoFleet(t, append(slices.Clone(fixed), "x", "y"), func(c *cluster.Config) {
+			if slices.Contains(fixed, c.Name) {
+				c.Role = cluster.RoleHolder
+			}
+		})
+		spendQuotas(t, c, "x")
+		leaveAtOnce(t, c, fixed...)
+		settleRoles(c)
+		if got := spendQuotas(t, c, "x", "y"); got != 0 {
+			t.Errorf("%d spent tokens are given out again", got)
+		}
+	})
+}
+
+func TestLostHolderIsReplaced(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := autoFleet(t, numbered("n", 10), nil)
+		spendQuotas(t, c, "n09")
+		c.Kill("n03")
+		settleRoles(c)
+		if got := withRole(c, cluster.RoleHolder); len(got) != 7 {
+			t.Errorf("the holders are %v, want 7", got)
+		}
+		if got := spendQuotas(t, c, "n09"); got != 0 {
+			t.Errorf("%d spent tokens are given out again", got)
+		}
+	})
+}
+
+// The side of a cut without a majority calls no holders, whether it has some holders or none, and also if nodes join it.
+func TestSmallerSideCallsNoHolders(t *testing.T) {
+	for _, holders := range []int{0, 2} {
+		t.Run(fmt.Sprint(holders, " holders"), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				seed := ""
+				c := autoFleet(t, numbered("n", 16), func(c *cluster.Config) {
+					if c.Name == "n15" {
+						seed = c.Gossip
+					} else if seed != "" {
+						c.Seeds = []string{seed}
+					}
+				})
+				side := append(withRole(c, cluster.RoleHolder)[:holders], withRole(c, cluster.RoleGateway)...)
+				spendQuotas(t, c, "n00")
+				c.Cut(side...)
+				time.Sleep(10 * time.Second)
+				c.Launch("x")
+				c.Launch("y")
+				side = append(side, "x", "y")
+				c.Cut(side...)
+				time.Sleep(20 * time.Second)
+				if got := withRole(c, cluster.RoleHolder); len(got) != 7 {
+					t.Errorf("the holders are %v, want the 7 from before", got)
+				}
+				if got := spendQuotas(t, c, "n15", "x"); got != 0 {
+					t.Errorf("the smaller side allows %d requests", got)
+				}
+			})
+		})
+	}
+}
+
+// If all holders are lost with their hosts, the others found a new fleet once an operator has forgotten them.
+func TestForgetFreesStrandedCandidates(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := autoFleet(t, numbered("n", 10), nil)
+		var lost []ring.Member
+		holders := withRole(c, cluster.RoleHolder)
+		c.Cut(holders...)
+		for _, name := range holders {
+			c.Kill(name)
+			lost = append(lost, ring.Member(name))
+		}
+		time.Sleep(20 * time.Second)
+		if got := withRole(c, cluster.RoleHolder); len(got) != 0 {
+			t.Fatalf("%v hold, though the others may be alive", got)
+		}
+		if err := c.Node("n09").Forget(context.Background(), lost, true); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		for _, name := range c.Names() {
+			if s := c.Node(name).Status(); !s.Deciding || s.Holders != 3 || s.Wanted > 0 {
+				t.Errorf("%s: %+v", name, s)
+			}
+		}
+	})
+}
+
+// If the processes of all holders have certainly ended, the others take over without an operator.
+func TestCandidatesReplaceEndedHolders(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := autoFleet(t, numbered("n", 10), nil)
+		for _, name := range withRole(c, cluster.RoleHolder) {
+			c.Kill(name)
+		}
+		time.Sleep(15 * time.Second)
+		for _, name := range c.Names() {
+			if s := c.Node(name).Status(); !s.Deciding || s.Holders != 3 || s.Wanted > 0 {
+				t.Errorf("%s: %+v", name, s)
+			}
+		}
+	})
+}
+
+// The first nodes are all on one host. More holders are called from other hosts, until the loss of that host leaves a majority.
+func TestLostHostLeavesMajority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		first := numbered("a", 5)
+		c := autoFleet(t, first, func(c *cluster.Config) { c.FailureDomain = c.Name[:1] })
+		c.Add(slices.Concat(numbered("b", 4), numbered("c", 4))...)
+		settleRoles(c)
+		spendQuotas(t, c, "c03")
+		if got := withRole(c, cluster.RoleHolder); len(got) != 11 {
+			t.Errorf("the holders are %v, want the first 5 and 6 others", got)
+		}
+		c.Cut(first...)
+		time.Sleep(15 * time.Second)
+		if s := c.Node("b00").Status(); !s.Deciding || s.Wanted > 0 {
+			t.Errorf("without the first host: %+v", s)
+		}
+	})
+}
+
+func TestMoreHoldWhenRoomIsShort(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := autoFleet(t, numbered("n", 14), func(c *cluster.Config) { c.MaxKeys = 1000 })
+		for i := range 5800 {
+			r := bucket.Request{Key: fmt.Sprint("k", i), Limit: limit(t, "quota 3"), Cost: 1}
+			if _, err := c.Node("n00").Check(context.Background(), r); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(20 * time.Second)
+		c.Settle()
+		holders := withRole(c, cluster.RoleHolder)
+		if len(holders) < 9 || len(holders) > 10 {
+			t.Errorf("the holders are %v, want 9 or 10", holders)
+		}
+		for _, name := range holders {
+			if s := c.Node(name).Status(); s.Keys > 800 || s.Evicted > 0 {
+				t.Errorf("%s has %d keys, and has evicted %d", name, s.Keys, s.Evicted)
+			}
+		}
+	})
+}

@@ -1,0 +1,98 @@
+package gossip
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/noriahq/noria/ring"
+)
+
+// A Standing is a node's part in the choice of holders. The zero value is that of a node with a fixed role. It changes during a
+// run, by Gossip.SetStanding.
+type Standing struct {
+	// Candidate marks a gateway that becomes a holder when the fleet needs one.
+	Candidate bool
+
+	// Stranded marks a candidate that sees no holder, and knows of holders that may be alive behind a network cut.
+	Stranded bool
+
+	// Seat is the holder's name on the ring, or "" if that is its ID.
+	Seat ring.Member
+
+	// Successor is the Member.RunID of the candidate that this holder asks to take its seat, or 0 for none.
+	Successor uint64
+
+	// Needs is how many holders the fleet's keys need, by this holder's estimate. It is 0 if the usual number has room for them.
+	Needs uint16
+}
+
+// MaxDomain is the largest length of a failure domain, in bytes.
+const MaxDomain = 64
+
+// RunID returns a number other than 0 that identifies this run of the member.
+func (m Member) RunID() uint64 { return xxhash.Sum64String(nameOf(m.ID, m.Boot)) | 1 }
+
+// Standing returns this node's standing.
+func (g *Gossip) Standing() Standing { return *g.standing.Load() }
+
+// SetStanding announces this node's standing to all members. Like SetDraining it returns at once. A node that is no longer a
+// candidate is a holder, and cannot become a candidate again.
+func (g *Gossip) SetStanding(s Standing) {
+	if *g.standing.Swap(&s) != s {
+		g.queueUpdate()
+	}
+}
+
+const (
+	standingCandidate = 1 << 0
+	standingStranded  = 1 << 1
+	standingSuccessor = 1 << 2
+)
+
+// appendStanding appends a byte of flags, the needs as a varint, and eight bytes of the successor if its flag is set. Then follow
+// the seat and the domain, each after its length.
+func appendStanding(b []byte, s Standing, domain string) []byte {
+	var flags byte
+	if s.Candidate {
+		flags |= standingCandidate
+	}
+	if s.Stranded {
+		flags |= standingStranded
+	}
+	if s.Successor != 0 {
+		flags |= standingSuccessor
+	}
+	b = binary.AppendUvarint(append(b, flags), uint64(s.Needs))
+	if s.Successor != 0 {
+		b = binary.BigEndian.AppendUint64(b, s.Successor)
+	}
+	return appendText(appendText(b, string(s.Seat)), domain)
+}
+
+// parseStanding reads the bytes of appendStanding, and ignores any that follow.
+func parseStanding(b []byte) (s Standing, domain string, err error) {
+	if len(b) == 0 {
+		return Standing{}, "", errShortMeta
+	}
+	flags := b[0]
+	needs, k := binary.Uvarint(b[1:])
+	if k <= 0 || needs > math.MaxUint16 {
+		return Standing{}, "", errShortMeta
+	}
+	b = b[1+k:]
+	s = Standing{Candidate: flags&standingCandidate != 0, Stranded: flags&standingStranded != 0, Needs: uint16(needs)}
+	if flags&standingSuccessor != 0 {
+		if len(b) < 8 {
+			return Standing{}, "", errShortMeta
+		}
+		s.Successor, b = binary.BigEndian.Uint64(b), b[8:]
+	}
+	var seat string
+	if !cutText(&b, &seat) || !cutText(&b, &domain) || len(seat) > ring.MaxMember {
+		return Standing{}, "", errShortMeta
+	}
+	s.Seat = ring.Member(seat)
+	return s, domain, nil
+}

@@ -1,0 +1,133 @@
+package roles
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/ring"
+)
+
+// Seats returns the seat of each holder that should have partitions. These are the holders that neither leave nor have been
+// succeeded. If all leave, it returns all holders.
+//
+// Beside a node of an older release each seat is the holder's ID, because that node computes the ring so.
+func Seats(members []gossip.Member) map[ring.Member]ring.Member {
+	hasSeats := knowSeats(members)
+	var holders, targets []gossip.Member
+	for _, m := range members {
+		if m.Gateway {
+			continue
+		}
+		holders = append(holders, m)
+		if !m.Draining && (!hasSeats || !isSucceeded(members, m)) {
+			targets = append(targets, m)
+		}
+	}
+	if len(targets) == 0 {
+		targets = holders
+	}
+	slices.SortFunc(targets, byAge)
+	seats, taken := map[ring.Member]ring.Member{}, map[ring.Member]bool{}
+	for _, m := range targets {
+		seat := m.ID
+		if hasSeats {
+			seat = seatOf(m)
+		}
+		if taken[seat] { // for example, a node is back under its name, and its successor has that seat
+			seat = spareSeat(m)
+		}
+		seats[m.ID], taken[seat] = seat, true
+	}
+	return seats
+}
+
+// knowSeats reports whether all members know of seats.
+func knowSeats(members []gossip.Member) bool {
+	return !slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Protocol < seatProtocol })
+}
+
+// seatOf returns the seat that the holder m announces.
+func seatOf(m gossip.Member) ring.Member { return cmp.Or(m.Seat, m.ID) }
+
+// spareSeat returns a seat that only this run of m can have. No ID has a line break.
+func spareSeat(m gossip.Member) ring.Member {
+	return ring.Member("\n" + strconv.FormatUint(m.RunID(), 36))
+}
+
+// NewSeat returns the value of Standing.Seat for a candidate that is called.
+func NewSeat(members []gossip.Member, self gossip.Member) ring.Member {
+	if slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Seat == self.ID }) {
+		return spareSeat(self)
+	}
+	return ""
+}
+
+// Offered returns the seat of a holder that names self as its successor, and whether there is one.
+func Offered(members []gossip.Member, self gossip.Member) (ring.Member, bool) {
+	run := self.RunID()
+	for _, m := range members {
+		if m.Successor == run && !m.Gateway {
+			return seatOf(m), true
+		}
+	}
+	return "", false
+}
+
+// successorOf returns the member that m names as its successor, if that member has taken m's seat or still can.
+func successorOf(members []gossip.Member, m gossip.Member) (gossip.Member, bool) {
+	if m.Successor == 0 {
+		return gossip.Member{}, false
+	}
+	for _, o := range members {
+		if !o.Draining && (o.Candidate || !o.Gateway && seatOf(o) == seatOf(m)) && o.RunID() == m.Successor {
+			return o, true
+		}
+	}
+	return gossip.Member{}, false
+}
+
+// isSucceeded reports whether the successor of the holder m has taken its seat.
+func isSucceeded(members []gossip.Member, m gossip.Member) bool {
+	next, ok := successorOf(members, m)
+	return ok && !next.Candidate
+}
+
+// Successor returns the member that should take the seat of self, a holder that is about to leave. It returns false if there is
+// no candidate, or the fleet has a holder too many. The argument fixed is that of Wanted.
+//
+// Holders that leave at the same moment may name the same candidate. It takes one seat. The others then see each other, and choose
+// different candidates. A holder never withdraws a name that can still be accepted, so two nodes never take one seat.
+func Successor(members []gossip.Member, self gossip.Member, fixed int) (gossip.Member, bool) {
+	if next, ok := successorOf(members, self); ok {
+		return next, true
+	}
+	holders := staying(members)
+	slices.SortFunc(holders, byAge)
+	surplus := holders[:max(0, len(holders)-Wanted(members, fixed))]
+	if !knowSeats(members) || self.Successor == 0 && slices.ContainsFunc(surplus, func(m gossip.Member) bool { return m.ID == self.ID }) {
+		return gossip.Member{}, false
+	}
+	spread, ahead := domainCounts{}, 0
+	for _, m := range holders {
+		switch next, ok := successorOf(members, m); {
+		case m.ID == self.ID:
+		case ok:
+			spread.add(next.Domain)
+		case m.Successor == 0:
+			spread.add(m.Domain)
+		case m.ID < self.ID: // it chooses again too
+			ahead++
+		}
+	}
+	pool := free(members)
+	if len(pool) <= ahead {
+		return gossip.Member{}, false
+	}
+	slices.SortFunc(pool, func(a, b gossip.Member) int { return byAge(b, a) })
+	for range ahead {
+		spread.pick(&pool)
+	}
+	return spread.pick(&pool), true
+}
