@@ -21,6 +21,9 @@ func (d delegate) NodeMeta(int) []byte {
 	m := d.config.meta(d.draining.Load(), d.policy.Load())
 	m.allHeld, m.standing = d.allHeld.Load(), d.Standing()
 	m.gateway = d.config.Gateway || m.standing.Candidate
+	if m.largestSize() > memberlist.MetaMaxSize { // only candidates reserve room for a standing
+		m.standing = Standing{}
+	}
 	return m.encode()
 }
 

@@ -122,9 +122,9 @@ func (m meta) protocolRange() string {
 
 // largestSize returns the size of m after the changes that a run may make.
 func (m meta) largestSize() int {
-	m.policy, m.standing.Needs = 1, math.MaxUint16
+	m.policy = 1
 	if m.standing.Candidate {
-		m.standing.Successor, m.standing.Seat = 1, ring.Member(strings.Repeat("x", ring.MaxMember))
+		m.standing = Standing{Needs: math.MaxUint16, Successor: 1, Seat: ring.Member(strings.Repeat("x", ring.MaxMember))}
 	}
 	return len(m.encode())
 }
