@@ -14,7 +14,7 @@ const (
 	maxParcelBytes    = 64 << 10 // a parcel that has reached this size gets no more entries
 	maxMessageParcels = 256      // parcels in a message
 	maxMessageBytes   = 48 << 10 // a message that has reached this size gets no more parcels
-	maxBulk           = 4        // handoffs, replicas and merges under way to one member
+	maxBulk           = 4        // handoffs, whole replicas and merges under way to one member
 )
 
 // chunks records which parcels of a partition have arrived.
@@ -127,9 +127,12 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	k.add(parcels...)
 }
 
-// queueBulk queues a message that counts against maxBulk.
+// queueBulk queues a handoff, a merge, or a message with replicas or changes.
 func (n *Core) queueBulk(now bucket.Instant, m *member, msg *Message) {
 	m.bulk++
+	if msg.hasChanges() {
+		m.changing++
+	}
 	n.queueMessage(now, m, msg)
 }
 

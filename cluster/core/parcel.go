@@ -217,12 +217,21 @@ func (k *packer) flush() {
 	k.parts, k.size = nil, 0
 }
 
+// hasRoom reports whether this node may send m another message from a queue. Changes do not count, because each Tick sends some.
+// If m took maxBulk Ticks to answer, they would never leave room.
+func (m *member) hasRoom() bool { return m.bulk-m.changing < maxBulk }
+
+// hasChanges reports whether m brings changes to an heir. Such a message has no whole replica.
+func (m *Message) hasChanges() bool {
+	return m.Kind == Replicate && len(m.Parts) > 0 && m.Parts[0].Chunks == 0
+}
+
 // drainQueue removes entries from a queue of m and calls the function pack for each. It stops when too many messages are under
 // way, or when the pace is used up.
 func drainQueue[T any](m *member, queue *[]T, k *packer, pack func(T)) {
-	for m.bulk < maxBulk && len(*queue) > 0 && k.pace.allows(0) {
+	for m.hasRoom() && len(*queue) > 0 && k.pace.allows(0) {
 		// A large partition fills several messages and leaves the last one partly empty, so full alone might never end this loop.
-		for m.bulk < maxBulk && len(*queue) > 0 && !k.full() && k.pace.allows(k.cost()) {
+		for m.hasRoom() && len(*queue) > 0 && !k.full() && k.pace.allows(k.cost()) {
 			next := (*queue)[0]
 			*queue = (*queue)[1:]
 			pack(next)

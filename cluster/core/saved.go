@@ -170,7 +170,7 @@ func (n *Core) offerSaved(now bucket.Instant) {
 
 // sendOffers sends m its queued offers.
 func (n *Core) sendOffers(now bucket.Instant, m *member) {
-	for m.bulk < maxBulk && len(m.offers) > 0 {
+	for m.hasRoom() && len(m.offers) > 0 {
 		next := m.offers[:min(len(m.offers), maxOffers)]
 		m.offers = m.offers[len(next):]
 		msg := &Message{Kind: Merge}

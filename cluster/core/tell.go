@@ -102,6 +102,9 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 		if isBulky(o.Msg.Kind) {
 			m.bulk--
 		}
+		if o.Msg.hasChanges() {
+			m.changing--
+		}
 	}
 	if r != nil && r.Boot != m.boot {
 		r = nil // the reply comes from another run of the member

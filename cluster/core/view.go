@@ -71,6 +71,7 @@ type member struct {
 	recheckAt  bucket.Instant // when this node asks it once more if it is still leaving
 	inflight   int            // the number of messages to it that have no answer yet
 	bulk       int            // the number of handoffs, replicas and merges among these messages
+	changing   int            // the number of messages with changes among those that bulk counts
 
 	handoffs []int            // partitions to hand over to it; first come those on which no node decides, then the others in the order of its claims
 	replicas []int            // partitions of which it has to get a whole replica

@@ -1,0 +1,75 @@
+package cluster_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// checkSteadily makes a check of another key at the given interval, at the given nodes in turn. No key reaches its limit. The
+// returned function ends that, and returns the longest wait of a check and the number of degraded answers.
+func checkSteadily(t *testing.T, every time.Duration, nodes ...*cluster.Node) (stop func() (longest time.Duration, degraded int)) {
+	t.Helper()
+	var (
+		checks   sync.WaitGroup
+		mu       sync.Mutex
+		longest  time.Duration // guarded by mu
+		degraded int           // guarded by mu
+	)
+	quota := limit(t, "quota 100")
+	ctx, cancel := context.WithCancel(t.Context())
+	checks.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			checks.Go(func() {
+				began := time.Now()
+				d, err := nodes[i%len(nodes)].Check(t.Context(), bucket.Request{Key: fmt.Sprint("user", i), Limit: quota, Cost: 1})
+				mu.Lock()
+				defer mu.Unlock()
+				if longest = max(longest, time.Since(began)); err != nil || d.Degraded {
+					degraded++
+				}
+			})
+			time.Sleep(every)
+		}
+	})
+	return func() (time.Duration, int) {
+		cancel()
+		checks.Wait()
+		return longest, degraded
+	}
+}
+
+// A node is killed and started again at once, while answers are slow and buckets change all the time. The changes that are on
+// their way to the new run do not keep its partitions from it.
+func TestQuickRestartWithSlowAnswers(t *testing.T) {
+	for _, down := range []time.Duration{0, 300 * time.Millisecond, time.Second} {
+		t.Run(down.String(), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				patient := func(c *cluster.Config) { c.PeerWait = time.Second }
+				c := clustertest.StartWith(t, clustertest.Setup{Config: patient}, "c", "d", "a", "b")
+				stop := checkSteadily(t, 2*time.Millisecond, c.Node("c"), c.Node("d"))
+				if err := c.Node("b").Leave(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				c.Kill("b")
+				c.Kill("a")
+				c.Net.SetLatency(60 * time.Millisecond)
+				time.Sleep(down)
+				c.Launch("a")
+				time.Sleep(8 * time.Second)
+				s := c.Node("a").Status()
+				longest, _ := stop()
+				if !s.Ready || s.Wanted > 0 || longest > 3*time.Second {
+					t.Errorf("after 8 s a lacks %d partitions, and a check has waited for %v; want none, and at most 3 s", s.Wanted, longest)
+				}
+			})
+		})
+	}
+}
