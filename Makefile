@@ -156,8 +156,12 @@ bench: tool-benchstat ## Benchmarks that match BENCH, BENCH_COUNT times, summed 
 	@cd $(BIN) && ../$(TOOLS)/benchstat $$(ls bench-old.txt 2>/dev/null) bench-new.txt
 
 .PHONY: compare
-compare: ## Noria beside the limiters that people would pick instead, in one run of a quarter of an hour.
-	cd e2e/compare && GOWORK=off $(GO) run .
+compare: ## Noria beside the limiters that people would pick instead, in one run of half an hour.
+	cd e2e/compare && GOWORK=off $(GO) run . -readme ../../README.md
+
+.PHONY: compare-users
+compare-users: ## Only its first section, which the README shows: 100,000 users beside Redis, within 8 minutes.
+	cd e2e/compare && GOWORK=off $(GO) run . -readme ../../README.md -only Users -keep -rounds 5 -budget 8m
 
 ##@ Code
 

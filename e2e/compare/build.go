@@ -42,6 +42,19 @@ func buildNoria(ctx context.Context, dir string) (string, error) {
 	return binary, goBuild(ctx, root, binary, "./cmd/noria")
 }
 
+// noria returns the path of the binary noria. The first call builds it in dir.
+func (r *run) noria(ctx context.Context, dir string) (string, error) {
+	if r.binary == "" {
+		r.say("building noria")
+		binary, err := buildNoria(ctx, dir)
+		if err != nil {
+			return "", err
+		}
+		r.binary = binary
+	}
+	return r.binary, nil
+}
+
 // buildGubernator builds the daemon in the module gubernator, and returns the path of the binary in dir.
 func buildGubernator(ctx context.Context, dir string) (string, error) {
 	here, err := moduleDir(ctx, "github.com/noriahq/noria/e2e/compare")

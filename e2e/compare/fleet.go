@@ -6,71 +6,106 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
+	"golang.org/x/sync/errgroup"
 )
 
 // latencyCoding is the encoding of histograms that are sent between processes.
 const latencyCoding = hdrhistogram.V2CompressedEncodingCookieBase
 
-// A fleet is a set of nodes whose callers run in the nodes' own processes.
+// A fleet is a set of processes with callers, like the instances of a service.
 type fleet []*process
 
-// startFleet starts n nodes, and returns when they agree and hold their partitions.
-func startFleet(ctx context.Context, n int) (fleet, error) {
-	var f fleet
-	for range n {
-		if err := f.grow(ctx); err != nil {
-			f.end()
-			return nil, err
+// startFleet starts n processes that call the limiter of the named setup, the i-th of them at addrs[i] if the setup has servers.
+// If they embed nodes, it returns when these agree and hold their partitions.
+func startFleet(ctx context.Context, n int, setup string, addrs []string) (fleet, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	f, seed := make(fleet, n), ""
+	err = firstThenAll(n, func(i int) (err error) {
+		addr := seed
+		if addrs != nil {
+			addr = addrs[i]
 		}
+		if f[i], err = startProcess(self, instanceCommand, setup, addr); err != nil {
+			return err
+		}
+		r, err := tellNode(ctx, f[i], order{Do: "status"})
+		if i == 0 {
+			seed = r.Gossip
+		}
+		return err
+	})
+	if err == nil && setup == embedded {
+		err = awaitAgreed(ctx, n, func(ctx context.Context, i int) (view, error) {
+			r, err := tellNode(ctx, f[i], order{Do: "status"})
+			return r.View, err
+		})
+	}
+	if err != nil {
+		f.end()
+		return nil, err
 	}
 	return f, nil
 }
 
-// grow adds a node to f, and returns when all nodes agree and hold their partitions.
-func (f *fleet) grow(ctx context.Context) error {
-	self, err := os.Executable()
-	if err != nil {
+// firstThenAll calls start with 0, and then with all other numbers below n in parallel.
+func firstThenAll(n int, start func(i int) error) error {
+	if err := start(0); err != nil {
 		return err
 	}
-	seed := ""
-	if len(*f) > 0 {
-		r, err := tellNode(ctx, (*f)[0], order{Do: "status"})
-		if err != nil {
-			return err
-		}
-		seed = r.Gossip
+	var others errgroup.Group
+	for i := 1; i < n; i++ {
+		others.Go(func() error { return start(i) })
 	}
-	p, err := startProcess(self, nodeCommand, fmt.Sprintf("inside-%d", len(*f)+1), seed)
-	if err != nil {
-		return err
-	}
-	*f = append(*f, p)
-	return f.waitAgreed(ctx)
+	return others.Wait()
 }
 
-// waitAgreed waits until all nodes of f have the same ring and hold their partitions.
-func (f fleet) waitAgreed(ctx context.Context) error {
+// A view is what a node knows of its fleet.
+type view struct {
+	Epoch  string `json:"epoch"`
+	Shares []int  `json:"shares"` // for each member, the partitions that it should hold
+	Held   int    `json:"held"`   // partitions that the node holds
+}
+
+// leastHolders is the number of holders that a fleet with the default settings has at least, if it has as many nodes.
+const leastHolders = 7
+
+// awaitAgreed waits until n nodes know each other, have chosen their holders, and hold the partitions of one ring.
+func awaitAgreed(ctx context.Context, n int, viewOf func(context.Context, int) (view, error)) error {
 	return retry(ctx, func() error {
-		epochs := map[string]bool{}
-		for _, p := range f {
-			r, err := tellNode(ctx, p, order{Do: "status"})
+		var (
+			first view
+			held  []int
+		)
+		for i := range n {
+			v, err := viewOf(ctx, i)
 			if err != nil {
 				return errors.Join(errGiveUp, err)
 			}
-			epochs[r.Epoch] = true
-			if r.Members != len(f) || r.Wanted > 0 || len(epochs) > 1 {
-				return fmt.Errorf("%d nodes do not agree: one knows %d and waits for %d partitions", len(f), r.Members, r.Wanted)
+			if i == 0 {
+				first = v
 			}
+			if len(v.Shares) != n || v.Epoch != first.Epoch {
+				return fmt.Errorf("%d nodes do not agree: one knows %d, and has the ring %s where another has %s", n, len(v.Shares), v.Epoch, first.Epoch)
+			}
+			held = append(held, v.Held)
+		}
+		slices.Sort(held)
+		if !slices.Equal(held, slices.Sorted(slices.Values(first.Shares))) || held[n-min(n, leastHolders)] == 0 {
+			return fmt.Errorf("the nodes hold %v partitions, and should hold %v", held, first.Shares)
 		}
 		return nil
 	})
 }
 
-// errGiveUp makes until stop.
+// errGiveUp makes retry stop.
 var errGiveUp = errors.New("given up")
 
 // retry calls the given function until it returns nil or an error that wraps errGiveUp. The constant patience limits the
@@ -140,15 +175,15 @@ func (f fleet) prime(ctx context.Context, keys int) error {
 
 // load runs the job j on all nodes together. All callers make the same number of checks, and the load lasts until the last
 // caller has finished. A load balancer has the same effect: it sends the same number of requests to each node, however fast
-// the node is.
-func (f fleet) load(ctx context.Context, j job) (loaded, error) {
+// the node is. A job with a rate runs for its duration instead. The processor time of the processes in others counts too.
+func (f fleet) load(ctx context.Context, j job, others []int) (loaded, error) {
 	began := time.Now()
 	if _, err := f.tellAll(ctx, order{Do: "warm", Job: j}); err != nil {
 		return loaded{}, err
 	}
 	j.Each = 20
 	for {
-		l, err := f.run(ctx, j)
+		l, err := f.run(ctx, j, append(f.pids(), others...))
 		if err != nil || l.took >= j.For*3/4 {
 			l.whole = time.Since(began)
 			return l, err
@@ -157,16 +192,16 @@ func (f fleet) load(ctx context.Context, j job) (loaded, error) {
 	}
 }
 
-// run makes each caller of j send j.Each checks.
-func (f fleet) run(ctx context.Context, j job) (loaded, error) {
-	before, err := processorTime(f.pids())
+// run makes each caller of j send j.Each checks, or checks at j.Rate. It measures the processor time of the processes in pids.
+func (f fleet) run(ctx context.Context, j job, pids []int) (loaded, error) {
+	before, err := processorTime(pids)
 	if err != nil {
 		return loaded{}, err
 	}
 	if _, err := f.tellAll(ctx, order{Do: "run", Job: j}); err != nil {
 		return loaded{}, err
 	}
-	after, err := processorTime(f.pids())
+	after, err := processorTime(pids)
 	if err != nil {
 		return loaded{}, err
 	}
@@ -189,7 +224,7 @@ func (f fleet) run(ctx context.Context, j job) (loaded, error) {
 // loaded extracts the result of a load from r.
 func (r report) loaded() (loaded, error) {
 	latency, err := hdrhistogram.Decode(r.Latency)
-	l := loaded{asked: r.Asked, failed: r.Failed, admitted: r.Admitted, latency: latency}
+	l := loaded{asked: r.Asked, failed: r.Failed, refused: r.Refused, degraded: r.Degraded, admitted: r.Admitted, latency: latency}
 	if r.Failure != "" {
 		l.failure = errors.New(r.Failure)
 	}
@@ -211,9 +246,11 @@ func pidsOf(ps []*process) []int {
 	return pids
 }
 
-// endAll kills processes that need no graceful end.
+// endAll kills processes that need no graceful end. It skips nil, which stands for one that did not start.
 func endAll(ps []*process) {
 	for _, p := range ps {
-		p.kill()
+		if p != nil {
+			p.kill()
+		}
 	}
 }

@@ -140,8 +140,23 @@ func (g *gubernators) end() {
 	endAll(g.nodes)
 }
 
-// kept is a codec like raw, except that it keeps the bytes of received messages.
-type kept struct{ raw }
+// frames is an encoded message.
+type frames []byte
+
+// kept is a codec that sends and receives frames unchanged.
+type kept struct{}
+
+// Name implements encoding.CodecV2.
+func (kept) Name() string { return "proto" }
+
+// Marshal implements encoding.CodecV2.
+func (kept) Marshal(v any) (mem.BufferSlice, error) {
+	f, ok := v.(frames)
+	if !ok {
+		return nil, fmt.Errorf("message is a %T, want frames", v)
+	}
+	return mem.BufferSlice{mem.SliceBuffer(f)}, nil
+}
 
 // Unmarshal implements encoding.CodecV2.
 func (kept) Unmarshal(data mem.BufferSlice, v any) error {

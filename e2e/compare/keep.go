@@ -34,8 +34,10 @@ func readResults(path string) (*results, error) {
 func (rs *results) replace(run *results, only string) {
 	rs.Later = slices.DeleteFunc(rs.Later, func(l later) bool { return l.Only == only })
 	rs.Later = append(rs.Later, later{run.Machine.Date, only, run.Rounds, run.Redis, run.Throttlecrab})
+	// A service that fails in the later run must not keep its earlier figures under the later date.
+	rs.Remotes = slices.DeleteFunc(rs.Remotes, func(r *remote) bool { return selects(only, r.Who) })
+	rs.Skipped = slices.DeleteFunc(rs.Skipped, func(why string) bool { return selects(only, why) })
 	rs.Remotes = replaceEach(rs.Remotes, run.Remotes, func(a, b *remote) bool { return a.remoteCase == b.remoteCase })
-	rs.Idles = replaceEach(rs.Idles, run.Idles, func(a, b *idle) bool { return a.Nodes == b.Nodes })
 	rs.Targets = replaceEach(rs.Targets, run.Targets, func(a, b verdict) bool { return a.Target == b.Target })
 	rs.Skipped = replaceEach(rs.Skipped, run.Skipped, func(a, b string) bool { return a == b })
 }

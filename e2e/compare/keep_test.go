@@ -29,8 +29,9 @@ func TestKeep(t *testing.T) {
 	if got := kept.remote(at).PerSecond; len(got) != 1 || got[0] != 7 {
 		t.Errorf("the service that was measured again has %v, want 7", got)
 	}
-	if len(kept.Remotes) != len(before.Remotes) || len(kept.Targets) != len(before.Targets)+1 || kept.Targets[0].Verdict != "met" || len(kept.Later) != 1 {
-		t.Errorf("%d services, %d targets, %d later runs; want %d, %d and 1", len(kept.Remotes), len(kept.Targets), len(kept.Later), len(before.Remotes), len(before.Targets)+1)
+	want := len(before.Remotes) - len(respOrder())*len(respTables()) + 1 // the others that it selects have failed
+	if len(kept.Remotes) != want || len(kept.Targets) != len(before.Targets)+1 || kept.Targets[0].Verdict != "met" || len(kept.Later) != 1 {
+		t.Errorf("%d services, %d targets, %d later runs; want %d, %d and 1", len(kept.Remotes), len(kept.Targets), len(kept.Later), want, len(before.Targets)+1)
 	}
 	if diff := cmp.Diff(before.Heaps, kept.Heaps); diff != "" {
 		t.Errorf("other results (-before +after):\n%s", diff)

@@ -23,6 +23,8 @@ type asker func(caller int, l limit) ask
 // loaded is the result of a load.
 type loaded struct {
 	asked, failed int64
+	refused       int64 // failed checks that were not admitted
+	degraded      int64 // failed checks that were answered without their holder
 	failure       error // the first error
 	took          time.Duration
 	latency       *hdrhistogram.Histogram // nanoseconds
@@ -118,11 +120,44 @@ func (cs callers) ask(ctx context.Context, d time.Duration, most int64) time.Dur
 	return time.Since(began)
 }
 
+// arrive makes the checks of j for the duration d, and waits for all answers. The checks are due at random times, whether or not
+// earlier ones are answered, and their latency counts from these times.
+func (cs callers) arrive(ctx context.Context, j job, d time.Duration) error {
+	alarm, err := newAlarm()
+	if err != nil {
+		return err
+	}
+	defer alarm.Close()
+	var running sync.WaitGroup
+	defer running.Wait()
+	dues := make(chan time.Time)
+	defer close(dues)
+	for _, c := range cs {
+		running.Go(func() {
+			for due := range dues {
+				c.count(c.next(ctx, c.pickKey()))
+				c.record(time.Since(due))
+			}
+		})
+	}
+	chance, rate := rand.New(rand.NewPCG(uint64(j.First), 1)), j.Rate*float64(j.Callers)/float64(j.Of)
+	for began, at := time.Now(), time.Duration(0); ctx.Err() == nil; {
+		if at += time.Duration(chance.ExpFloat64() / rate * float64(time.Second)); at > d {
+			return alarm.sleepUntil(began.Add(d))
+		}
+		if err := alarm.sleepUntil(began.Add(at)); err != nil {
+			return err
+		}
+		dues <- began.Add(at)
+	}
+	return ctx.Err()
+}
+
 // forget resets the results of all callers, except for the number of admitted checks.
 func (cs callers) forget() {
 	for _, c := range cs {
 		c.latency.Reset()
-		c.asked, c.failed, c.failure = 0, 0, nil
+		c.asked, c.failed, c.refused, c.degraded, c.failure = 0, 0, 0, 0, nil
 	}
 }
 
@@ -130,7 +165,7 @@ func (cs callers) forget() {
 func (cs callers) sum() loaded {
 	l := loaded{latency: newHistogram()}
 	for _, c := range cs {
-		l.add(loaded{asked: c.asked, failed: c.failed, failure: c.failure, admitted: c.admitted, latency: c.latency})
+		l.add(loaded{asked: c.asked, failed: c.failed, refused: c.refused, degraded: c.degraded, failure: c.failure, admitted: c.admitted, latency: c.latency})
 	}
 	return l
 }
@@ -139,6 +174,8 @@ func (cs callers) sum() loaded {
 func (l *loaded) add(o loaded) {
 	l.asked += o.asked
 	l.failed += o.failed
+	l.refused += o.refused
+	l.degraded += o.degraded
 	l.admitted += o.admitted
 	if l.failure == nil {
 		l.failure = o.failure
@@ -155,6 +192,7 @@ type caller struct {
 	chance                  *rand.Rand
 	denies                  bool // a denial is a correct answer
 	asked, failed, admitted int64
+	refused, degraded       int64
 	failure                 error
 	latency                 *hdrhistogram.Histogram
 }
@@ -179,13 +217,18 @@ func (c *caller) ask(ctx context.Context, d time.Duration, most int64) {
 			c.count(c.next(ctx, c.pickKey()))
 		}
 		now := time.Now()
-		_ = c.latency.RecordValue(min(int64(now.Sub(began)), int64(10*time.Second))) // the value is in range
+		c.record(now.Sub(began))
 		began = now
 		if c.pipe == nil && c.asked%restEvery == 0 { // a caller yields while it waits for its pipe
 			runtime.Gosched()
 			began = time.Now()
 		}
 	}
+}
+
+// record records the latency of a check.
+func (c *caller) record(took time.Duration) {
+	_ = c.latency.RecordValue(int64(min(took, 10*time.Second))) // the value is in range
 }
 
 // pickKey returns a random key.
@@ -199,10 +242,17 @@ func (c *caller) count(allowed bool, err error) {
 	} else if err == nil && !c.denies {
 		err = errDenied
 	}
-	if err != nil {
-		c.failed++
-		if c.failure == nil {
-			c.failure = err
-		}
+	if err == nil {
+		return
+	}
+	c.failed++
+	if !allowed {
+		c.refused++
+	}
+	if errors.Is(err, errDegraded) {
+		c.degraded++
+	}
+	if c.failure == nil {
+		c.failure = err
 	}
 }

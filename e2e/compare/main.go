@@ -44,11 +44,12 @@ func command(ctx context.Context, args []string, stdin io.Reader, stdout, stderr
 	if err := r.measure(ctx); err != nil {
 		return exitStatus(stderr, err)
 	}
-	if before == nil {
-		return exitStatus(stderr, r.results.write(o.out))
+	rs := &r.results
+	if before != nil {
+		before.replace(rs, o.only)
+		rs = before
 	}
-	before.replace(&r.results, o.only)
-	return exitStatus(stderr, before.write(o.out))
+	return exitStatus(stderr, errors.Join(rs.write(o.out), rs.writeHeadline(o.readme)))
 }
 
 // exitStatus prints err, if it is not nil, and returns the exit status.
@@ -63,12 +64,13 @@ func exitStatus(stderr io.Writer, err error) int {
 // options configure a run.
 type options struct {
 	out    string        // path of the results
+	readme string        // if not empty, path of a page that shows the headline
 	quick  bool          // one short round
 	rounds int           // largest number of rounds
 	budget time.Duration // no round starts that would end later
 	redis  string        // auto, none or the path of a redis-server
 	local  bool          // only within the process
-	scale  bool          // also measure growth with keys and nodes
+	scale  bool          // also measure growth with keys
 	only   string        // if not empty, measure only services whose names contain one of its texts, which | separates
 	keep   bool          // with -only: keep the earlier results of the other services
 
@@ -76,10 +78,8 @@ type options struct {
 	benchTime  time.Duration // duration of one benchmark within the process
 	remoteKeys int           // number of keys for services
 	loadTime   time.Duration // duration of one load on a service
+	instances  []int         // numbers of instances of the service with users
 	growKeys   []int         // growing numbers of keys
-	growNodes  []int         // growing numbers of nodes
-	settleTime time.Duration // time that nodes run before they are measured without requests
-	idleTime   time.Duration // duration of that measurement
 }
 
 // readOptions parses the arguments. It prints errors to stderr.
@@ -88,12 +88,13 @@ func readOptions(args []string, stderr io.Writer) (options, error) {
 	flags := flag.NewFlagSet("compare", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.StringVar(&o.out, "out", "results.md", "write results to `FILE`, which ends in .md, and to the .json beside it")
+	flags.StringVar(&o.readme, "readme", "", "replace the table about users in the page `FILE` too")
 	flags.BoolVar(&o.quick, "quick", false, "measure once and briefly, to see that everything runs")
 	flags.IntVar(&o.rounds, "rounds", 8, "measure everything at most `N` times; 6 to 8 give an interval of 95 %")
-	flags.DurationVar(&o.budget, "budget", 15*time.Minute, "begin no round that would end later than `TIME` after the start")
+	flags.DurationVar(&o.budget, "budget", 30*time.Minute, "begin no round that would end later than `TIME` after the start")
 	flags.StringVar(&o.redis, "redis", "auto", "`PATH` of a redis-server; auto finds or installs one, none does without")
 	flags.BoolVar(&o.local, "local", false, "measure checks inside the process only")
-	flags.BoolVar(&o.scale, "scale", true, "measure too what grows with keys and nodes")
+	flags.BoolVar(&o.scale, "scale", true, "measure too what grows with keys")
 	flags.StringVar(&o.only, "only", "", "measure nothing but services whose names contain `TEXT`, or one of several texts with | between them")
 	flags.BoolVar(&o.keep, "keep", false, "with -only, keep what -out has of all other services")
 	if err := flags.Parse(args); err != nil {
@@ -111,14 +112,12 @@ func (o options) sized() options {
 	if o.quick {
 		o.rounds, o.keys, o.benchTime = 1, []int{1, fewKeys, 50_000}, 2*time.Millisecond
 		o.remoteKeys, o.loadTime = 500, 50*time.Millisecond
-		o.growKeys, o.growNodes = []int{1000, 10_000, 50_000}, []int{1, 2}
-		o.settleTime, o.idleTime = time.Millisecond, 50*time.Millisecond
+		o.growKeys, o.instances = []int{1000, 10_000, 50_000}, []int{3}
 		return o
 	}
 	o.keys, o.benchTime = []int{1, fewKeys, 1_000_000}, 100*time.Millisecond
 	o.remoteKeys, o.loadTime = 20_000, time.Second
-	o.growKeys, o.growNodes = []int{1000, 10_000, 100_000, 1_000_000, 10_000_000}, []int{1, 2, 3, 5, 7, 9}
-	o.settleTime, o.idleTime = 40*time.Second, 30*time.Second
+	o.growKeys, o.instances = []int{1000, 10_000, 100_000, 1_000_000, 10_000_000}, []int{3, 10, 30}
 	return o
 }
 

@@ -27,8 +27,6 @@ const (
 	plotOver      = "over.svg"
 	plotKeysTime  = "keys-time.svg"
 	plotKeysBytes = "keys-bytes.svg"
-	plotNodesRate = "nodes-checks.svg"
-	plotNodesCPU  = "nodes-cpu.svg"
 )
 
 // plots returns the pictures of all measured results.
@@ -55,17 +53,13 @@ func (rs *results) servicePlots() []plot {
 	}
 }
 
-// grownPlots returns the pictures about growing numbers of keys and nodes.
+// grownPlots returns the pictures about growing numbers of keys.
 func (rs *results) grownPlots() []plot {
 	return []plot{
 		rs.keyLines(plotKeysTime, lineChart{title: "A check as keys grow", note: "Inside the process, one goroutine, random keys that exist.", unit: " ns"},
 			func(g *grownKeys) float64 { return g.NS.median() }),
 		rs.keyLines(plotKeysBytes, lineChart{title: "Memory of a key as keys grow", note: "Heap beyond the key's own 24 bytes.", unit: " B"},
 			func(g *grownKeys) float64 { return g.Bytes }),
-		rs.nodeLines(plotNodesRate, lineChart{title: "Checks a second as nodes grow", note: "Random keys that are never lent, 64 callers in all; all nodes share the cores of one machine."},
-			func(g *grownNodes) float64 { return g.PerSecond.median() }),
-		rs.nodeLines(plotNodesCPU, lineChart{title: "Processor time of a check as nodes grow", note: "Random keys that are never lent, 64 callers in all; all processes together.", unit: " µs"},
-			func(g *grownNodes) float64 { return g.CPU.median() }),
 	}
 }
 
@@ -101,26 +95,6 @@ func (rs *results) keyLines(file string, c lineChart, of func(*grownKeys) float6
 		c.lines = append(c.lines, l)
 	}
 	if len(rs.GrownKeys) == 0 {
-		return plot{}
-	}
-	return plot{file, c.title, c.draw}
-}
-
-// nodeLines returns a plot of c with a line for each way over the number of nodes.
-func (rs *results) nodeLines(file string, c lineChart, of func(*grownNodes) float64) plot {
-	c.xName = "nodes"
-	for _, way := range []string{nodeWay, apiWay} {
-		l := lineSeries{name: way}
-		for _, g := range rs.GrownNodes {
-			if g.Way == way {
-				l.points = append(l.points, point{float64(g.Nodes), of(g)})
-			}
-		}
-		if len(l.points) > 0 {
-			c.lines = append(c.lines, l)
-		}
-	}
-	if len(c.lines) == 0 {
 		return plot{}
 	}
 	return plot{file, c.title, c.draw}

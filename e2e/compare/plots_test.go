@@ -52,7 +52,7 @@ func wellFormed(t *testing.T, file string, picture []byte) {
 func TestPlots(t *testing.T) {
 	rs := sampleRun().results
 	page := rs.markdown()
-	if len(rs.plots()) < 8 {
+	if len(rs.plots()) < 7 {
 		t.Errorf("%d pictures", len(rs.plots()))
 	}
 	for _, p := range rs.plots() {

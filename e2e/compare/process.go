@@ -2,15 +2,12 @@ package main
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
-	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -139,40 +136,12 @@ func processorTime(others []int) (time.Duration, error) {
 		return 0, fmt.Errorf("getrusage: %w", err)
 	}
 	sum := time.Duration(u.Utime.Nano() + u.Stime.Nano())
-	if runtime.GOOS != "linux" {
-		return sum, nil
-	}
 	for _, pid := range others {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		t, err := processorTimeOf(pid)
 		if err != nil {
 			return 0, err
-		}
-		t, err := statTime(stat)
-		if err != nil {
-			return 0, fmt.Errorf("/proc/%d/stat: %w", pid, err)
 		}
 		sum += t
 	}
 	return sum, nil
-}
-
-// tick is the unit of times in /proc: USER_HZ is 100 on every platform that Go supports.
-const tick = time.Second / 100
-
-// statTime returns the sum of the user and the system time in a /proc/PID/stat file, fields 14 and 15. Field 2 is a
-// name in parentheses that may contain any characters.
-func statTime(stat []byte) (time.Duration, error) {
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-	if len(fields) < 13 {
-		return 0, fmt.Errorf("%d fields after the name, want 13 or more", len(fields))
-	}
-	var ticks int64
-	for _, f := range fields[11:13] {
-		n, err := strconv.ParseInt(string(f), 10, 64)
-		if err != nil {
-			return 0, err
-		}
-		ticks += n
-	}
-	return time.Duration(ticks) * tick, nil
 }

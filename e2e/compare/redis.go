@@ -22,15 +22,16 @@ type redisServer struct {
 	client *redis.Client
 }
 
-// startRedis starts the redis-server at path.
-func startRedis(ctx context.Context, path string) (*redisServer, error) {
+// startRedis starts the redis-server at path, with further arguments.
+func startRedis(ctx context.Context, path string, more ...string) (*redisServer, error) {
 	addrs, err := freeAddrs(1)
 	if err != nil {
 		return nil, err
 	}
 	addr := addrs[0]
 	_, port, _ := net.SplitHostPort(addr) // the address of a listener always has a port
-	p, err := startProcess(path, "--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", os.TempDir())
+	args := []string{"--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", os.TempDir()}
+	p, err := startProcess(path, append(args, more...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -124,17 +125,28 @@ func findRedis(ctx context.Context, flag string, say func(string, ...any)) (stri
 	return exec.LookPath("redis-server")
 }
 
-// gcra is the generic cell rate algorithm as it is usually written for Redis: one key, one round trip, and Redis'
+// gcra is the generic cell rate algorithm as it is usually written for Redis: one round trip for all keys, and Redis'
 // clock.
 //
 //go:embed gcra.lua
 var gcra string
 
-// scriptAsk is an asker that runs the script gcra, with EVALSHA.
-func (s *redisServer) scriptAsk(_ int, l limit) ask {
+// scriptAsk is an asker that runs the script gcra.
+func (s *redisServer) scriptAsk(_ int, l limit) ask { return gcraAsk(s.client, alone(l)) }
+
+// gcraAsk returns an ask function that runs the script gcra once for all rules, with EVALSHA.
+func gcraAsk(client *redis.Client, rules []rule) ask {
 	script := redis.NewScript(gcra)
+	var args []any
+	for _, r := range rules {
+		args = append(args, r.limit.every.Microseconds(), r.limit.burst, 1)
+	}
 	return func(ctx context.Context, key string) (bool, error) {
-		answer, err := script.Run(ctx, s.client, []string{"gcra:" + key}, l.every.Microseconds(), l.burst, 1).Int64Slice()
+		keys := make([]string, len(rules))
+		for i, r := range rules {
+			keys[i] = "gcra:" + r.key(key)
+		}
+		answer, err := script.Run(ctx, client, keys, args...).Int64Slice()
 		switch {
 		case err != nil:
 			return false, err

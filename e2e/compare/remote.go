@@ -27,10 +27,12 @@ type remote struct {
 	PerSecond samples `json:"per_second"`
 	P50       samples `json:"p50_us"`
 	P99       samples `json:"p99_us"`
-	CPU       samples `json:"cpu_us"`            // processor time of a check, over all processes
-	Asked     int64   `json:"asked"`             // number of checks in all rounds
-	Failed    int64   `json:"failed,omitempty"`  // checks that were not decided as expected
-	Failure   string  `json:"failure,omitempty"` // the first error
+	CPU       samples `json:"cpu_us"`             // processor time of a check, over all processes
+	Asked     int64   `json:"asked"`              // number of checks in all rounds
+	Failed    int64   `json:"failed,omitempty"`   // checks that were not decided as expected
+	Refused   int64   `json:"refused,omitempty"`  // those of them that were not admitted
+	Degraded  int64   `json:"degraded,omitempty"` // those of them that were answered without their holder
+	Failure   string  `json:"failure,omitempty"`  // the first error
 
 	// These fields are set only for the workload "over": the number of admitted checks, the number that the limit allows
 	// in the same time, and their ratio.
@@ -83,8 +85,8 @@ func (r *run) openRemotes(ctx context.Context) (*remotes, error) {
 		return rs, err
 	}
 	rs.ends = append(rs.ends, func() { _ = os.RemoveAll(dir) }) // if this fails, the system removes the folder later
+	rs.addUsers(ctx, r, dir)
 	rs.addFleets(r)
-	rs.addBare()
 	rs.addServed(ctx, r, dir)
 	rs.addRedis(ctx, r)
 	rs.addGubernator(ctx, r, dir)
@@ -94,8 +96,11 @@ func (r *run) openRemotes(ctx context.Context) (*remotes, error) {
 }
 
 // wanted reports whether something with one of these names is to be measured.
-func (r *run) wanted(names ...string) bool {
-	for text := range strings.SplitSeq(r.options.only, "|") {
+func (r *run) wanted(names ...string) bool { return selects(r.options.only, names...) }
+
+// selects reports whether a value of the flag -only selects one of the names.
+func selects(only string, names ...string) bool {
+	for text := range strings.SplitSeq(only, "|") {
 		if slices.ContainsFunc(names, func(n string) bool { return strings.Contains(n, text) }) {
 			return true
 		}
@@ -143,9 +148,9 @@ func (r *run) measureService(ctx context.Context, s service) error {
 			r.loads++
 			l, err := w.load(ctx, j.sized(r.options, r.loads))
 			if err != nil {
-				return fmt.Errorf("%s, %s with %d callers: %w", w.name, j.Load, j.Callers, err)
+				return fmt.Errorf("%s, %s with %d callers: %w", w.name, j.name(), j.Callers, err)
 			}
-			r.results.addRemote(remoteCase{Who: w.name, Load: j.Load, Callers: j.Callers}, j.limit(), l)
+			r.results.addRemote(remoteCase{Who: w.name, Load: j.name(), Callers: j.Callers}, j.limit(), l)
 		}
 	}
 	return nil

@@ -1,51 +1,14 @@
 package main
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
 	"os"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 )
-
-// The bare services answer the requests that are made for them.
-func TestBare(t *testing.T) {
-	stdin, end := io.Pipe()
-	out, stdout := io.Pipe()
-	served := make(chan error, 1)
-	go func() { served <- serveBare(stdin, stdout) }()
-	line, err := bufio.NewReader(out).ReadBytes('\n')
-	if err != nil {
-		t.Fatal(err)
-	}
-	var addrs bareAddrs
-	if err := json.Unmarshal(line, &addrs); err != nil {
-		t.Fatal(err)
-	}
-	ways, err := addrs.ways(t.Context(), []string{key(1)}, os.Getpid())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, w := range ways {
-		for _, j := range slices.Repeat(w.jobs, 3) {
-			j.For = time.Millisecond
-			l, err := w.load(t.Context(), j)
-			if err != nil || l.asked == 0 || l.failed > 0 {
-				t.Errorf("%s, %d callers: %v, %d asked and %d failed, the first with %v", w.name, j.Callers, err, l.asked, l.failed, l.failure)
-			}
-		}
-	}
-	end.Close()
-	if err := <-served; err != nil {
-		t.Errorf("serveBare: %v, want nil once stdin ends", err)
-	}
-}
 
 // Every check is counted, including failed ones, and so is the processor time of all processes.
 func TestLoad(t *testing.T) {
@@ -81,26 +44,6 @@ func TestLoad(t *testing.T) {
 	j.Load = over
 	if l, err := load(t.Context(), j, every, []string{key(1)}, nil); err != nil || l.failed > l.asked/9+1 {
 		t.Errorf("%d of %d checks failed, %v; want a tenth: over the limit a denial is no failure", l.failed, l.asked, err)
-	}
-}
-
-// The name of a process may look like the fields that follow it.
-func TestStatTime(t *testing.T) {
-	for _, c := range []struct {
-		stat string
-		want time.Duration
-		bad  bool
-	}{
-		{stat: "7 (redis-server) S 1 2 3 4 5 6 7 8 9 10 150 25 0 0", want: 1750 * time.Millisecond},
-		{stat: "7 (a) S 9 (b)) S 1 2 3 4 5 6 7 8 9 10 1 2 0 0", want: 30 * time.Millisecond},
-		{stat: "7 (a) S 1 2 3", bad: true},
-		{stat: "", bad: true},
-		{stat: "7 (a) S 1 2 3 4 5 6 7 8 9 10 x 2", bad: true},
-	} {
-		got, err := statTime([]byte(c.stat))
-		if got != c.want || (err != nil) != c.bad {
-			t.Errorf("statTime(%q) = %v, %v; want %v, an error: %v", c.stat, got, err, c.want, c.bad)
-		}
 	}
 }
 

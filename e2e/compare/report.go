@@ -64,17 +64,19 @@ func (rs *results) markdown() []byte {
 	for _, l := range rs.Later {
 		p.para("Services with “%s” in their names were measured by themselves, on %s. Rounds: %d.", l.Only, l.Date.Format("2006-01-02 15:04 MST"), l.Rounds)
 	}
+	rs.writeUsers(&p)
 	rs.writeTargets(&p)
 	if len(rs.Remotes) > 0 {
 		rs.writeServices(&p)
 		rs.writeRESP(&p)
-		rs.writeRemotes(&p)
 	}
-	rs.writeIdle(&p)
 	if len(rs.Locals) > 0 {
 		rs.writeLocals(&p)
 	}
-	rs.writeGrown(&p)
+	if len(rs.GrownKeys) > 0 {
+		rs.writeGrownKeys(&p)
+	}
+	rs.writeFailures(&p)
 	rs.writeMachine(&p)
 	return append(bytes.TrimRight(p.Bytes(), "\n"), '\n')
 }

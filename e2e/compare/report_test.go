@@ -39,12 +39,13 @@ func sampleRun() *run {
 	}
 	r.results.Heaps = []*weight{{Who: storeTake, Keys: 1_000_000, Bytes: samples{40.4, 40.5, 40.6}}}
 	r.results.Remotes = []*remote{
-		{remoteCase: remoteCase{forwarded, spread, 1}, PerSecond: samples{20000, 21000, 22000}, P50: samples{45, 44, 43}, P99: samples{99, 98, 97}, CPU: samples{60, 61, 62}},
+		{remoteCase: remoteCase{noriaGateways, spread, 1}, Limit: "5000/h", PerSecond: samples{20000, 21000, 22000}, P50: samples{45, 44, 43}, P99: samples{99, 98, 97}, CPU: samples{60, 61, 62}},
 		{
-			remoteCase: remoteCase{forwarded, spread, manyCallers}, PerSecond: samples{300000}, P50: samples{200}, P99: samples{700}, CPU: samples{3.5},
+			remoteCase: remoteCase{noriaGateways, spread, manyCallers}, Limit: "5000/h", PerSecond: samples{300000}, P50: samples{200}, P99: samples{700}, CPU: samples{3.5},
 			Asked: 900, Failed: 1, Failure: "peer\ndid not answer in time",
 		},
 	}
+	sampleUsers(&r.results)
 	sampleServices(&r.results)
 	r.skip(envoyShape, errors.New("there is no\nredis-server"))
 	r.judge()
@@ -55,7 +56,7 @@ func sampleRun() *run {
 func sampleServices(rs *results) {
 	rs.Keys = 20_000
 	for i, who := range []string{noriaInside(3), noriaPublic(3), redisRate, gubernatorBatching(3), gubernatorGlobal(3)} {
-		for k, load := range []string{spread, hot, over, heldHere, hotLent} {
+		for k, load := range []string{spread, hot, over} {
 			f := float64(1 + i*i + k)
 			at := &remote{
 				remoteCase: remoteCase{who, load, manyCallers}, Limit: job{Load: load}.limit().bucket().String(),
@@ -99,15 +100,7 @@ func sampleServices(rs *results) {
 			},
 		},
 	}
-	rs.Idles = []*idle{{Nodes: 1, CPU: samples{0.08}, MB: samples{22}, OwnMB: samples{15}}, {Nodes: 3, CPU: samples{0.5, 0.4, 0.6}, MB: samples{32, 31, 33}, OwnMB: samples{16, 17, 16}}}
 	rs.Replicas = []replicaCost{{Keys: 1000, Holder: 61, Replica: 52}}
-	for _, way := range []string{nodeWay, apiWay} {
-		for _, n := range []int{1, 3} {
-			g := &grownNodes{Way: way, Nodes: n}
-			g.PerSecond, g.P50, g.P99, g.CPU, g.Asked = samples{9000, 9100}, samples{60}, samples{900}, samples{12}, 100
-			rs.GrownNodes = append(rs.GrownNodes, g)
-		}
-	}
 }
 
 // golden compares got with a file in testdata.

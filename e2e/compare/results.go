@@ -24,8 +24,6 @@ type results struct {
 	GrownKeys    []*grownKeys  `json:"as_keys_grow,omitempty"`
 	Replicas     []replicaCost `json:"replicas,omitempty"`
 	Full         *full         `json:"full,omitempty"`
-	GrownNodes   []*grownNodes `json:"as_nodes_grow,omitempty"`
-	Idles        []*idle       `json:"idle,omitempty"`
 	Skipped      []string      `json:"not_measured,omitempty"`
 	Later        []later       `json:"measured_later,omitempty"`
 }
@@ -110,6 +108,8 @@ func (r *remote) add(l loaded) {
 	r.CPU = append(r.CPU, micros(int64(l.cpu))/float64(max(l.asked, 1)))
 	r.Asked += l.asked
 	r.Failed += l.failed
+	r.Refused += l.refused
+	r.Degraded += l.degraded
 	if r.Failure == "" && l.failure != nil {
 		r.Failure = l.failure.Error()
 	}
@@ -165,4 +165,13 @@ func (s samples) over(o samples) samples {
 		ratios[i] = s[i] / o[i]
 	}
 	return ratios
+}
+
+// minus returns s less o, round by round. The result is empty if s or o is.
+func (s samples) minus(o samples) samples {
+	rest := make(samples, min(len(s), len(o)))
+	for i := range rest {
+		rest[i] = s[i] - o[i]
+	}
+	return rest
 }

@@ -41,7 +41,6 @@ func (r *run) measure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.skip(idleNodes, r.measureIdle(ctx))
 	if err := r.grow(ctx); err != nil {
 		return err
 	}
@@ -67,15 +66,12 @@ func (r *run) measure(ctx context.Context) error {
 	return nil
 }
 
-// grow measures growth with keys and nodes. It leaves out measurements that fail.
+// grow measures growth with keys. It leaves out measurements that fail.
 func (r *run) grow(ctx context.Context) error {
 	if !r.options.scale || r.options.only != "" {
 		return nil
 	}
 	r.skip("what grows with keys", r.growKeys(ctx))
-	if !r.options.local {
-		r.skip("what grows with nodes", r.growNodes(ctx))
-	}
 	return ctx.Err()
 }
 

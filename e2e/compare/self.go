@@ -15,12 +15,10 @@ import (
 // runHidden runs the hidden command in args. The second result is false if args have no hidden command.
 func runHidden(ctx context.Context, args []string, stdin io.Reader, stdout io.Writer) (err error, is bool) {
 	switch {
-	case len(args) == 1 && args[0] == bareCommand:
-		return serveBare(stdin, stdout), true
 	case len(args) == 2 && args[0] == envoyCommand:
 		return serveEnvoy(args[1], stdin, stdout), true
-	case len(args) > 0 && args[0] == nodeCommand:
-		return serveNode(ctx, args[1:], stdin, stdout), true
+	case len(args) > 0 && args[0] == instanceCommand:
+		return serveInstance(ctx, args[1:], stdin, stdout), true
 	case len(args) == 1 && args[0] == lookoutCommand:
 		return serveLookout(stdin, stdout, os.Stderr), true
 	case len(args) > 0 && args[0] == fullCommand:

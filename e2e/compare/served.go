@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 
 	"google.golang.org/grpc"
@@ -17,34 +16,41 @@ import (
 
 // served is a set of nodes that run as noria serve, each in its own process, with a connection to each.
 type served struct {
-	binary string
-	nodes  []*process
-	addrs  []servedAddrs
-	conns  []*grpc.ClientConn
+	nodes []*process
+	addrs []servedAddrs
+	conns []*grpc.ClientConn
 }
 
 // servedAddrs are the addresses in the log line "ready" of noria serve.
 type servedAddrs struct {
+	HTTP   string `json:"http"`
 	GRPC   string `json:"grpc"`
 	Gossip string `json:"gossip"`
 	Redis  string `json:"redis"`
 }
 
-// startServed starts n nodes, and returns when they agree and hold their partitions.
-func startServed(ctx context.Context, binary string, n int) (*served, error) {
-	s := &served{binary: binary}
-	for range n {
-		if err := s.grow(ctx); err != nil {
-			s.end()
-			return nil, err
+// startServed starts n nodes with further arguments, and returns when they agree and hold their partitions.
+func startServed(ctx context.Context, binary string, n int, more ...string) (*served, error) {
+	s := &served{nodes: make([]*process, n), addrs: make([]servedAddrs, n), conns: make([]*grpc.ClientConn, n)}
+	err := firstThenAll(n, func(i int) (err error) {
+		if s.nodes[i], s.addrs[i], err = serveNoria(ctx, binary, fmt.Sprintf("served-%d", i+1), s.addrs[0].Gossip, more...); err == nil {
+			s.conns[i], err = grpc.NewClient(s.addrs[i].GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
 		}
+		return err
+	})
+	if err == nil {
+		err = awaitAgreed(ctx, n, s.view)
+	}
+	if err != nil {
+		s.end()
+		return nil, err
 	}
 	return s, nil
 }
 
-// serveNoria runs the binary as a node, which joins a gossip address unless that is empty.
-func serveNoria(ctx context.Context, binary, name, seed string) (*process, servedAddrs, error) {
-	args := []string{"serve", "--name", name, "--label", label}
+// serveNoria runs the binary as a node with further arguments. The node joins a gossip address unless that is empty.
+func serveNoria(ctx context.Context, binary, name, seed string, more ...string) (*process, servedAddrs, error) {
+	args := append([]string{"serve", "--name", name, "--label", label}, more...)
 	for _, port := range []string{"http", "api", "grpc", "admin", "peer", "gossip", "redis"} {
 		args = append(args, "--"+port, "127.0.0.1:0")
 	}
@@ -67,43 +73,14 @@ func serveNoria(ctx context.Context, binary, name, seed string) (*process, serve
 	return p, addrs, nil
 }
 
-// grow adds a node to s, and returns when all nodes agree and hold their partitions.
-func (s *served) grow(ctx context.Context) error {
-	seed := ""
-	if len(s.addrs) > 0 {
-		seed = s.addrs[0].Gossip
+// view returns the view of the i-th node.
+func (s *served) view(ctx context.Context, i int) (view, error) {
+	r, err := noriapb.NewNoriaClient(s.conns[i]).Status(ctx, &noriapb.StatusRequest{})
+	v := view{Epoch: r.GetEpoch(), Held: int(r.GetPartitions())}
+	for _, m := range r.GetMembers() {
+		v.Shares = append(v.Shares, int(m.GetPartitions()))
 	}
-	p, addrs, err := serveNoria(ctx, s.binary, fmt.Sprintf("served-%d", len(s.nodes)+1), seed)
-	if err != nil {
-		return err
-	}
-	s.nodes, s.addrs = append(s.nodes, p), append(s.addrs, addrs)
-	conn, err := grpc.NewClient(addrs.GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		return err
-	}
-	s.conns = append(s.conns, conn)
-	return retry(ctx, func() error { return s.checkAgreed(ctx) })
-}
-
-// checkAgreed returns an error unless all nodes have the same ring and together hold all partitions.
-func (s *served) checkAgreed(ctx context.Context) error {
-	epochs, held := map[string]bool{}, int64(0)
-	for _, conn := range s.conns {
-		r, err := noriapb.NewNoriaClient(conn).Status(ctx, &noriapb.StatusRequest{})
-		if err != nil {
-			return errors.Join(errGiveUp, err)
-		}
-		if len(r.GetMembers()) != len(s.nodes) {
-			return fmt.Errorf("%d nodes: one knows %d", len(s.nodes), len(r.GetMembers()))
-		}
-		epochs[r.GetEpoch()] = true
-		held += r.GetPartitions()
-	}
-	if len(epochs) > 1 || held != partitions {
-		return fmt.Errorf("%d nodes do not agree: they have %d rings and hold %d partitions", len(s.nodes), len(epochs), held)
-	}
-	return nil
+	return v, err
 }
 
 // ask is an asker. Its callers are spread over all nodes and use unary gRPC.
@@ -168,16 +145,23 @@ func (s *served) gateways(ctx context.Context) (asker, func(), error) {
 		}
 		all = append(all, n)
 	}
-	return func(caller int, l limit) ask { return insideAsk(all[caller%len(all)], l) }, end, nil
+	return func(caller int, l limit) ask { return insideAsk(all[caller%len(all)], alone(l)) }, end, nil
 }
 
 // pids returns the IDs of s's processes.
 func (s *served) pids() []int { return pidsOf(s.nodes) }
 
+// disconnect closes the connections to the nodes.
+func (s *served) disconnect() {
+	for _, c := range s.conns {
+		if c != nil {
+			_ = c.Close() // no requests are in flight
+		}
+	}
+}
+
 // end ends all nodes.
 func (s *served) end() {
-	for _, c := range s.conns {
-		_ = c.Close() // no requests are in flight
-	}
+	s.disconnect()
 	endAll(s.nodes)
 }

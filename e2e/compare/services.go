@@ -10,13 +10,6 @@ const (
 	redisRate  = "go-redis/redis_rate on Redis"
 	redisGCRA  = "GCRA in Lua on Redis"
 	envoyShape = "Go service shaped like Envoy's ratelimit, on Redis"
-	forwarded  = "Noria: Node.Check, key held by another node"
-	uncopied   = "Noria: the same with durability none"
-	publicGRPC = "Noria: public gRPC API, key held there"
-	bareUnary  = "gRPC alone: empty unary service"
-	bareTalk   = "gRPC alone: bare stream, message by message"
-	bareBatch  = "gRPC alone: bare stream, batched"
-	bareStores = "gRPC and two stores: the batched stream, with a take and a replica for each key"
 )
 
 // noriaInside returns the name of the way with callers in the nodes' processes.
@@ -65,7 +58,7 @@ func fleets() []int { return []int{1, 3} }
 func (rs *remotes) addFleets(r *run) {
 	for _, n := range fleets() {
 		rs.add(func(ctx context.Context) ([]way, func(), error) {
-			f, err := startFleet(ctx, n)
+			f, err := startFleet(ctx, n, embedded, nil)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -73,52 +66,39 @@ func (rs *remotes) addFleets(r *run) {
 				f.end()
 				return nil, nil, err
 			}
-			js := usualJobs()
-			if n > 1 {
-				js = append(borrowerJobs(), jobs(heldHere, manyCallers)...)
-			}
-			return []way{{name: noriaInside(n), jobs: js, load: f.load}}, f.end, nil
+			load := func(ctx context.Context, j job) (loaded, error) { return f.load(ctx, j, nil) }
+			return []way{{name: noriaInside(n), jobs: usualJobs(), load: load}}, f.end, nil
 		}, noriaInside(n))
 	}
 }
 
 // addServed adds fleets of Noria that are called over gRPC.
 func (rs *remotes) addServed(ctx context.Context, r *run, dir string) {
-	if !r.wanted(noriaPublic(1), noriaPublic(3), noriaGateways, noriaClient(3), idleNodes, forwarded, uncopied, publicGRPC,
-		respNoria(1), respNoria(3)) {
+	if !r.wanted(noriaPublic(1), noriaPublic(3), noriaGateways, noriaClient(3), respNoria(1), respNoria(3)) {
 		return
 	}
-	r.say("building noria")
-	binary, err := buildNoria(ctx, dir)
+	binary, err := r.noria(ctx, dir)
 	r.skip("all of Noria that is asked over the network", err)
 	if err != nil {
 		return
 	}
-	r.binary = binary
 	rs.addServedRESP(binary)
-	rs.add(func(ctx context.Context) ([]way, func(), error) {
-		p, err := startPair(ctx, binary, r.options.remoteKeys)
-		if err != nil {
-			return nil, nil, err
-		}
-		return p.ways(), p.end, nil
-	}, forwarded, uncopied, publicGRPC)
 	for _, n := range fleets() {
-		rs.addAsked(binary, n, noriaPublic(n), usualJobs(), func(_ context.Context, s *served) (asker, func(), error) {
+		rs.addAsked(binary, n, noriaPublic(n), func(_ context.Context, s *served) (asker, func(), error) {
 			return s.ask, func() {}, nil
 		})
 	}
-	rs.addAsked(binary, 3, noriaClient(3), borrowerJobs(), func(_ context.Context, s *served) (asker, func(), error) {
+	rs.addAsked(binary, 3, noriaClient(3), func(_ context.Context, s *served) (asker, func(), error) {
 		return s.clients() //nolint:contextcheck // a client gives its tokens back even after an interruption
 	})
-	rs.addAsked(binary, 3, noriaGateways, borrowerJobs(), func(ctx context.Context, s *served) (asker, func(), error) { return s.gateways(ctx) })
+	rs.addAsked(binary, 3, noriaGateways, func(ctx context.Context, s *served) (asker, func(), error) { return s.gateways(ctx) })
 }
 
 // A connector returns an asker for a fleet, and a function that ends that asker.
 type connector func(context.Context, *served) (asker, func(), error)
 
 // addAsked adds a fleet of n nodes with one way, whose callers run in this process.
-func (rs *remotes) addAsked(binary string, n int, name string, js []job, connect connector) {
+func (rs *remotes) addAsked(binary string, n int, name string, connect connector) {
 	rs.add(func(ctx context.Context) ([]way, func(), error) {
 		s, err := startServed(ctx, binary, n)
 		if err != nil {
@@ -133,7 +113,7 @@ func (rs *remotes) addAsked(binary string, n int, name string, js []job, connect
 			s.end()
 			return nil, nil, err
 		}
-		return []way{wayFrom(name, js, ask, rs.keys, s.pids()...)}, func() { disconnect(); s.end() }, nil
+		return []way{wayFrom(name, usualJobs(), ask, rs.keys, s.pids()...)}, func() { disconnect(); s.end() }, nil
 	}, name)
 }
 
@@ -206,18 +186,6 @@ func (g *gubernators) ways(n int, keys []string) []way {
 		ways = append(ways, wayFrom(gubernatorGlobal(n), js, g.asker(global), keys, g.pids()...))
 	}
 	return ways
-}
-
-// addBare adds the bare services, which measure the cost of gRPC alone.
-func (rs *remotes) addBare() {
-	rs.add(func(ctx context.Context) ([]way, func(), error) {
-		b, err := startBare(ctx)
-		if err != nil {
-			return nil, nil, err
-		}
-		ways, err := b.addrs.ways(ctx, rs.keys, b.pid())
-		return ways, b.kill, err
-	}, bareUnary, bareTalk, bareBatch, bareStores)
 }
 
 // add adds a service with the names of its ways.

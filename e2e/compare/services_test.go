@@ -26,8 +26,8 @@ func TestQuickServices(t *testing.T) {
 		want []string
 		jobs int // number of jobs of each service
 	}{
-		{"nodes: Node.Check", []string{noriaInside(3)}, len(borrowerJobs()) + 1},
-		{"gateway nodes|transport/client", []string{noriaGateways, noriaClient(3)}, len(borrowerJobs())},
+		{"nodes: Node.Check", []string{noriaInside(3)}, len(usualJobs())},
+		{"gateway nodes|transport/client", []string{noriaGateways, noriaClient(3)}, len(usualJobs())},
 		{"Redis", []string{redisRate, redisGCRA, envoyShape, respRedis}, len(usualJobs())},
 	} {
 		t.Run(c.only, func(t *testing.T) {
@@ -48,9 +48,11 @@ func TestQuickServices(t *testing.T) {
 
 // Noria lends tokens only in the workload whose name says so.
 func TestOnlyOneWorkloadIsLent(t *testing.T) {
-	for _, load := range []string{spread, heldHere, hot, piped, hotLent} {
-		if l := (job{Load: load}).limit().bucket(); l.Validate() != nil || l.Lendable() != (load == hotLent) {
-			t.Errorf("%s has the limit %v; Lendable = %v, %v", load, l, l.Lendable(), l.Validate())
+	for _, load := range []string{spread, hot, piped, hotLent, oneLimit, threeLimits} {
+		for _, r := range (job{Load: load}).rules() {
+			if l := r.limit.bucket(); l.Validate() != nil || l.Lendable() != (load == hotLent) {
+				t.Errorf("%s has the limit %v; Lendable = %v, %v", load, l, l.Lendable(), l.Validate())
+			}
 		}
 	}
 }

@@ -2,16 +2,7 @@ package main
 
 import "strconv"
 
-// writeGrown adds the tables about growing numbers of keys and nodes.
-func (rs *results) writeGrown(p *page) {
-	if len(rs.GrownKeys) > 0 {
-		rs.writeGrownKeys(p)
-	}
-	if len(rs.GrownNodes) > 0 {
-		rs.writeGrownNodes(p)
-	}
-}
-
+// writeGrownKeys adds the tables about growing numbers of keys.
 func (rs *results) writeGrownKeys(p *page) {
 	p.para("## As keys grow")
 	p.para("One goroutine asks about random keys that exist, inside the process: ns of a check, and bytes of heap that a key takes beyond " +
@@ -97,21 +88,6 @@ func (f *full) writeGC(p *page) {
 		s := g.Stood
 		p.row(g.Load, formatNumber(100*s.Withheld), strconv.Itoa(s.Pauses), formatNumber(s.P999), strconv.Itoa(s.Over),
 			formatNumber(s.Left50), formatNumber(s.Left99), formatNumber(s.Left999), formatNumber(s.LeftMost), strconv.Itoa(s.LeftOver))
-	}
-	p.gap()
-}
-
-func (rs *results) writeGrownNodes(p *page) {
-	p.para("## As nodes grow")
-	p.para("Random keys out of %s, of which nothing is lent, 64 callers in all, spread over the nodes. All nodes share the cores of one machine, so more nodes do not "+
-		"make more checks here: what shows is what a check costs as more of them go to another node, and fewer to the same one at once, which "+
-		"would share a message. A fleet grows by joins, which are "+
-		"over when it is measured; ± is over three tries.", grouped(strconv.Itoa(rs.Keys)))
-	rs.show(p, plotNodesRate)
-	rs.show(p, plotNodesCPU)
-	p.head("how", "nodes", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
-	for _, g := range rs.GrownNodes {
-		p.row(append([]string{g.Way, strconv.Itoa(g.Nodes)}, g.cells()[1:]...)...)
 	}
 	p.gap()
 }

@@ -21,7 +21,6 @@ func workloads() []struct {
 		{spread, manyCallers, "Random keys, 64 callers"},
 		{spread, 1, "Random keys, 1 caller"},
 		{hot, manyCallers, "One hot key that is never lent, 64 callers, nobody is denied"},
-		{hotLent, manyCallers, "One hot key with a fast rate, which is lent, 64 callers"},
 		{over, manyCallers, "One key far over its limit of 100 a second, 64 callers"},
 	}
 }
@@ -31,8 +30,8 @@ func (rs *results) writeServices(p *page) {
 	p.para("## Whole services, over loopback")
 	p.para("Each caller asks for the next check when it has the answer to the one before; all callers are the same code. "+
 		"Random keys are out of %s. Each service runs in processes of its own on the same cores, is started for its part of each "+
-		"round, asked about every key once, measured and ended. Callers stay within the limit of each row, and Noria lends no "+
-		"tokens, unless the heading says otherwise. "+
+		"round, asked about every key once, measured and ended. Noria lends no tokens, and callers stay within "+
+		"the limit of each row, unless the heading says otherwise. "+
 		"Callers are spread over the nodes of a fleet. **Node.Check** is "+
 		"called in the processes of the nodes themselves, as in services that embed Noria; all others are asked "+
 		"by a load generator. It has three clients, or three **gateway nodes**, which hold no keys and whose Node.Check it calls. CPU is the processor time of a check in all processes together, the load generator's and Redis' "+
@@ -43,8 +42,6 @@ func (rs *results) writeServices(p *page) {
 	p.para("The service in the shape of Envoy's ratelimit was written for this comparison. It speaks Envoy's protocol and uses Redis "+
 		"as envoyproxy/ratelimit does by default: fixed windows by INCRBY and EXPIRE in one pipeline. It is not that program. "+
 		"Gubernator %s has its default settings. %s", gubernatorVersion, gubernatorElsewhere)
-	rs.writeHot(p)
-	rs.writeFailures(p)
 }
 
 // gubernatorElsewhere has results of a newer version of Gubernator, which this tool cannot download.
@@ -110,60 +107,11 @@ func (r *remote) wrong() string {
 	return fmt.Sprintf("%.2g %%", 100*float64(r.Failed)/float64(r.Asked))
 }
 
-// writeHot compares a hot key with keys that the called node holds.
-func (rs *results) writeHot(p *page) {
-	who := noriaInside(3)
-	local := rs.remote(remoteCase{who, heldHere, manyCallers})
-	alone := rs.remote(remoteCase{who, hot, manyCallers})
-	if len(local.PerSecond) == 0 || len(alone.PerSecond) == 0 {
-		return
-	}
-	p.para("### What leases do")
-	p.para("%s, 64 callers. Local are keys that the asked node holds itself; a key with a slow rate is never lent, so that the "+
-		"holder decides on each check. Each caller makes as many checks as any other, as behind a load balancer.", who)
-	p.head("what is asked", "limit", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
-	for _, of := range []struct{ load, title string }{
-		{heldHere, "local keys"},
-		{hotLent, "one hot key, lent"},
-		{hot, "one hot key, never lent"},
-		{spread, "random keys, never lent"},
-	} {
-		r := rs.remote(remoteCase{who, of.load, manyCallers})
-		if len(r.PerSecond) > 0 {
-			cells := r.cellsWithLimit()
-			cells[0] = of.title
-			p.row(cells...)
-		}
-	}
-	p.gap()
-	if lent := rs.remote(remoteCase{who, hotLent, manyCallers}); len(lent.PerSecond) > 0 {
-		p.para("With leases one hot key is asked for %s as often, and %s as often as local keys.",
-			figure(lent.PerSecond.over(alone.PerSecond), "×"), figure(lent.PerSecond.over(local.PerSecond), "×"))
-	}
-}
-
-// writeRemotes adds the table of the network's costs.
-func (rs *results) writeRemotes(p *page) {
-	p.para("## What the network costs")
-	p.para("Two nodes, one of which holds all keys that are asked about, beside gRPC by itself. The node of Node.Check is in the " +
-		"load generator's process. Batched is the floor of such a node between two processes: callers share one stream and its messages as " +
-		"those of Node.Check do, and nothing is decoded, decided, replicated or late. With durability none the holder sends no " +
-		"replicas; otherwise it sends one for almost each check, because few of these keys are asked for twice in 20 ms. " +
-		"The last row adds to the batched stream only the work that no such check can leave out: the callers send their keys, the " +
-		"service takes a token of each from a bucket.Store, and it copies the changed buckets to a second store in its own process.")
-	p.head("who", "callers", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
-	for _, who := range []string{forwarded, uncopied, publicGRPC, bareUnary, bareTalk, bareBatch, bareStores} {
-		for _, r := range rs.Remotes {
-			if r.Who == who && len(r.PerSecond) > 0 {
-				p.row(append([]string{who, strconv.Itoa(r.Callers)}, r.cells()[1:]...)...)
-			}
-		}
-	}
-	p.gap()
-}
-
 // writeFailures adds the first error of each way that had errors.
 func (rs *results) writeFailures(p *page) {
+	if slices.ContainsFunc(rs.Remotes, func(r *remote) bool { return r.Failed > 0 }) {
+		p.para("## Wrong answers")
+	}
 	for _, r := range rs.Remotes {
 		if r.Failed > 0 {
 			p.para("%s, %s with %d callers: %d of %d checks were not decided as they should be, the first: %s.", r.Who, r.Load, r.Callers,

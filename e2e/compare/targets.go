@@ -70,7 +70,7 @@ func (rs *results) targets(many int) []target {
 		}
 	}
 	all = append(all, rs.pauseTargets()...)
-	return slices.Concat(all, rs.serviceTargets(), rs.respTargets(), rs.remoteTargets())
+	return slices.Concat(all, rs.serviceTargets(), rs.respTargets())
 }
 
 // pauseTargets returns the targets about pauses of a full node: as the runtime reports them, which includes time that
@@ -95,38 +95,6 @@ func (rs *results) pauseTargets() []target {
 // fewKeys is a number of keys that fits into the processor's caches, and for which a single lock would still cost
 // noticeable time.
 const fewKeys = 10_000
-
-// remoteTargets returns the targets about checks over the network.
-func (rs *results) remoteTargets() []target {
-	many := rs.remote(remoteCase{forwarded, spread, manyCallers})
-	return []target{
-		{
-			what: "forwarded check, 1 caller: round trip of a bare stream with the same message", bound: 1.5, most: true, unit: "×",
-			measured: rs.remote(remoteCase{bareTalk, spread, 1}).PerSecond.over(rs.remote(remoteCase{forwarded, spread, 1}).PerSecond),
-		},
-		{
-			what: "forwarded checks, 64 callers: throughput of unary gRPC with one item", bound: 12, unit: "×",
-			measured: many.PerSecond.over(rs.remote(remoteCase{bareUnary, spread, manyCallers}).PerSecond),
-		},
-		{
-			what: "forwarded checks, 64 callers: processor time of both nodes, the callers' included", bound: 4, most: true, unit: " µs",
-			measured: many.CPU,
-		},
-		{
-			what: "forwarded checks, 64 callers: throughput of a bare stream, batched", bound: 0.5, unit: "×",
-			measured: many.PerSecond.over(rs.remote(remoteCase{bareBatch, spread, manyCallers}).PerSecond),
-		},
-		rs.publicShare(1), rs.publicShare(manyCallers),
-	}
-}
-
-// publicShare returns the target that the public API costs little more than gRPC itself.
-func (rs *results) publicShare(callers int) target {
-	return target{
-		what: fmt.Sprintf("public gRPC, %d at a time: throughput of an empty unary service", callers), bound: 0.85, unit: "×",
-		measured: rs.remote(remoteCase{publicGRPC, spread, callers}).PerSecond.over(rs.remote(remoteCase{bareUnary, spread, callers}).PerSecond),
-	}
-}
 
 // faster returns the target that Store.Take is faster than the named candidate by at least the given factor.
 func (rs *results) faster(who string, keys int, times float64) target {
@@ -217,9 +185,6 @@ func (s samples) whole() samples {
 func (rs *results) serviceTargets() []target {
 	inside, redis := rs.many(noriaInside(3)), rs.many(redisRate)
 	public, other := rs.many(noriaPublic(3)), rs.many(gubernatorBatching(3))
-	local := rs.remote(remoteCase{noriaInside(3), heldHere, manyCallers})
-	leased := rs.remote(remoteCase{noriaInside(3), hotLent, manyCallers})
-	alone := rs.remote(remoteCase{noriaInside(3), hot, manyCallers})
 	at := "3 nodes, random keys, 64 callers: "
 	all := []target{
 		{what: "Node.Check, " + at + "throughput of redis_rate", bound: 5, unit: "×", measured: inside.PerSecond.over(redis.PerSecond)},
@@ -228,20 +193,9 @@ func (rs *results) serviceTargets() []target {
 		{what: "public gRPC, " + at + "throughput of Gubernator", bound: 2, unit: "×", measured: public.PerSecond.over(other.PerSecond)},
 		{what: "public gRPC, " + at + "processor time of Gubernator", bound: 0.5, most: true, unit: "×", measured: public.CPU.over(other.CPU)},
 		{
-			what:  "Node.Check, 3 nodes, one hot key that is lent, 64 callers: throughput of local keys",
-			bound: 0.5, unit: "×", measured: leased.PerSecond.over(local.PerSecond),
+			what:  "transport/client, " + at + "throughput of Node.Check in gateway nodes",
+			bound: 0.5, unit: "×", measured: rs.many(noriaClient(3)).PerSecond.over(rs.many(noriaGateways).PerSecond),
 		},
-		{
-			what:  "Node.Check, 3 nodes, one hot key that is lent, 64 callers: throughput of one that is never lent",
-			bound: 20, unit: "×", measured: leased.PerSecond.over(alone.PerSecond),
-		},
-	}
-	for _, of := range []struct{ load, keys string }{{hotLent, "one hot key that is lent"}, {spread, "random keys"}} {
-		rate := func(who string) samples { return rs.remote(remoteCase{who, of.load, manyCallers}).PerSecond }
-		all = append(all, target{
-			what:  fmt.Sprintf("transport/client, 3 nodes, %s, 64 callers: throughput of Node.Check in gateway nodes", of.keys),
-			bound: 0.5, unit: "×", measured: rate(noriaClient(3)).over(rate(noriaGateways)),
-		})
 	}
 	for _, who := range []string{noriaInside(1), noriaInside(3), noriaPublic(3)} {
 		all = append(all, target{

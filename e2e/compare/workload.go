@@ -10,13 +10,20 @@ import (
 
 // Workloads.
 const (
-	spread   = "spread" // keys picked at random from a large set, within an ordinary limit whose tokens Noria never lends
-	heldHere = "local"  // the keys of "spread" that the called node holds; only with callers in the nodes' processes
-	hot      = "hot"    // one key, with a burst far above demand and a rate so slow that Noria never lends its tokens
-	hotLent  = "lent"   // one key, with a rate far above demand; only for callers that borrow tokens
-	piped    = "piped"  // the keys of "spread", in pipelines; only over Redis' protocol
-	over     = "over"   // one key that gets many more checks than its limit allows
+	spread  = "spread" // keys picked at random from a large set, within an ordinary limit whose tokens Noria never lends
+	hot     = "hot"    // one key, with a burst far above demand and a rate so slow that Noria never lends its tokens
+	hotLent = "lent"   // one key, with a rate far above demand; only for callers that borrow tokens
+	piped   = "piped"  // the keys of "spread", in pipelines; only over Redis' protocol
+	over    = "over"   // one key that gets many more checks than its limit allows
+
+	// Requests of users who are picked at random, with none, the first or all of userRules.
+	noLimit     = "no limit"
+	oneLimit    = "one limit"
+	threeLimits = "three limits"
 )
+
+// atFixedRate follows the name of a workload in the results of a job with a Rate.
+const atFixedRate = ", fixed rate"
 
 // A job describes the callers and their checks.
 type job struct {
@@ -28,9 +35,34 @@ type job struct {
 	Number  int           `json:"number"` // number of the load in the run; workloads with one key use another key for each load
 	For     time.Duration `json:"for"`
 	Each    int64         `json:"each"` // number of checks per caller; replaces the field For if callers run in the nodes' processes
+	Rate    float64       `json:"rate"` // checks a second of all callers in all processes; with 0 they ask without a pause
 }
 
-// limit returns the limit of j.
+// name returns the name of j's workload in the results.
+func (j job) name() string {
+	if j.Rate > 0 {
+		return j.Load + atFixedRate
+	}
+	return j.Load
+}
+
+// rules returns the limits of each request of j.
+func (j job) rules() []rule {
+	switch j.Load {
+	case noLimit:
+		return nil
+	case oneLimit:
+		return userRules()[:1]
+	case threeLimits:
+		return userRules()
+	}
+	return alone(j.limit())
+}
+
+// ofUsers reports whether the keys of j are users.
+func (j job) ofUsers() bool { return j.Load == noLimit || j.Load == oneLimit || j.Load == threeLimits }
+
+// limit returns the limit of j, or the first of several.
 func (j job) limit() limit {
 	switch j.Load {
 	case over:
@@ -39,6 +71,8 @@ func (j job) limit() limit {
 		return plenty()
 	case hotLent:
 		return fast()
+	case oneLimit, threeLimits:
+		return userRules()[0].limit
 	}
 	return ordinary()
 }
@@ -70,9 +104,6 @@ func (j job) warmup() time.Duration {
 	return j.For / 10
 }
 
-// borrowerJobs returns the jobs of a service whose callers borrow tokens.
-func borrowerJobs() []job { return append(usualJobs(), jobs(hotLent, manyCallers)...) }
-
 // spreadSeed determines the order of the keys in the workload "spread". The order is the same for all services.
 const spreadSeed = 7
 
@@ -102,6 +133,12 @@ func usualJobs() []job {
 // sized returns j as the n-th load of a run with options o.
 func (j job) sized(o options, n int) job {
 	j.Keys, j.Number, j.For = o.remoteKeys, n, o.loadTime
+	if j.ofUsers() {
+		j.Keys = userCount
+	}
+	if j.Rate > 0 {
+		j.For *= 2 // it has few checks
+	}
 	return j
 }
 
@@ -129,9 +166,9 @@ func spent() limit { return limit{name: "spent", every: time.Hour, burst: 1} }
 // scarce is 100 a second. Callers that ask without a pause send some hundred times as many checks.
 func scarce() limit { return limit{name: "scarce", every: 10 * time.Millisecond, burst: 100} }
 
-// bucket converts l to a limit of Noria. A limit whose burst is refilled in a second or an hour is written as people write it.
+// bucket converts l to a limit of Noria. A limit whose burst is refilled in a second, a minute or an hour is written as people write it.
 func (l limit) bucket() bucket.Limit {
-	if full := l.every * time.Duration(l.burst); full == time.Second || full == time.Hour {
+	if full := l.every * time.Duration(l.burst); full == time.Second || full == time.Minute || full == time.Hour {
 		return bucket.Limit{Tokens: int64(l.burst), Per: full, Burst: int64(l.burst)}
 	}
 	return bucket.Limit{Tokens: 1, Per: l.every, Burst: int64(l.burst)}
