@@ -8,31 +8,11 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Gone records that a run of a member has left, or that its process has certainly ended, because its address refuses
-// connections. Neither that run nor an older one counts for the majority afterwards. But if the view still has one of these runs
-// as a member, Gone does nothing: the process that ended may have used the name of a living member.
-func (n *Core) Gone(now bucket.Instant, r Run) {
-	m, was := n.members[r.ID], n.gone[r.ID]
-	if r.ID == n.Self || m != nil && m.boot <= r.Boot || was.boot >= r.Boot || len(n.gone) >= maxAbsent {
-		return
-	}
-	n.gone[r.ID] = absence{r.Boot, now - bucket.Instant(r.For)}
-	if l, ok := n.lingering[r.ID]; ok && l.boot <= r.Boot && !l.sawOthers {
-		delete(n.lingering, r.ID)
-	}
-	if was, ok := n.settled[r.ID]; ok && was.boot <= r.Boot {
-		delete(n.settled, r.ID)
-	}
-	n.leavers.remove(r)
-	n.gateways.remove(r)
-	n.updateFence(now)
-}
-
 // addAbsent records a run that is dead but still counts for the majority, as other members have reported. It keeps the earliest
 // time at which a member missed the run. Otherwise the record would never expire, because the members keep reporting it to each
 // other.
 func (n *Core) addAbsent(now bucket.Instant, r Run) {
-	if was, ok := n.gone[r.ID]; ok && was.boot >= r.Boot || n.members[r.ID] != nil || r.ID == n.Self {
+	if was := n.lastGone(r.ID); was.boot > 0 && was.boot >= r.Boot || n.members[r.ID] != nil || r.ID == n.Self {
 		return
 	}
 	recordAbsent(n.settled, now, r, maxAbsent)
@@ -53,8 +33,8 @@ func recordAbsent(of map[ring.Member]absence, now bucket.Instant, r Run, most in
 	}
 }
 
-// maxAbsent limits both the dead members that count for the majority and the members known to be gone. Even with the longest
-// names, that many fit into one message.
+// maxAbsent limits each record of absent holders, and the lists Missed and Gone of a message. Even with the longest names, both
+// lists fit into one message.
 const maxAbsent = 800
 
 // learnAbsent records the absent members that another member reported. The missed ones come first, because Gone computes the
@@ -80,17 +60,21 @@ func (n *Core) learnMissed(now bucket.Instant, r Run) {
 	}
 }
 
-// absentRuns returns the runs in the given map, sorted by ID. It rounds their durations up, so that these do not shrink when
-// members pass them on.
+// absentRuns returns the runs in the given map, sorted by ID.
 func absentRuns(now bucket.Instant, absent map[ring.Member]absence) []Run {
 	if len(absent) == 0 {
 		return nil
 	}
 	list := make([]Run, 0, len(absent))
 	for _, id := range keysOf(absent) {
-		list = append(list, Run{id, absent[id].boot, now.Sub(absent[id].since).Truncate(time.Millisecond) + time.Millisecond})
+		list = append(list, absent[id].run(now, id))
 	}
 	return list
+}
+
+// run returns a as a Run of id. It rounds the duration up, so that it does not shrink when members pass it on.
+func (a absence) run(now bucket.Instant, id ring.Member) Run {
+	return Run{id, a.boot, now.Sub(a.since).Truncate(time.Millisecond) + time.Millisecond}
 }
 
 // Absent returns the members that disappeared without leaving and still count. First come those that count for the majority, and
@@ -111,5 +95,10 @@ func (n *Core) ForgetMember(now bucket.Instant, id ring.Member) bool {
 		return false
 	}
 	n.Gone(now, Run{ID: id, Boot: was.boot})
-	return n.gone[id].boot >= was.boot
+	a := n.lastGone(id)
+	if a.boot < was.boot {
+		return false
+	}
+	n.recordGone(id, a, true) // also of a gateway, because the operator waits for the effect
+	return true
 }

@@ -27,6 +27,9 @@ func TestChangesCountAsBeats(t *testing.T) {
 		t.Errorf("without changes a node sends another %.1f beats a second, want 10", got)
 	}
 	l.load = 200
+	for _, n := range l.nodes {
+		n.core.addAbsent(l.now, Run{ID: "ended", Boot: 1})
+	}
 	l.nodes[0].core.Gone(l.now, Run{ID: "ended", Boot: 1})
 	if got := beatsIn(time.Second); got < 8 {
 		t.Errorf("after the end of a member a node sends another %.1f beats a second, want 10", got)

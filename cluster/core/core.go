@@ -87,10 +87,12 @@ type Core struct {
 	members  map[ring.Member]*member // the other live members
 	order    []*member               // the members, sorted by ID
 	settled  map[ring.Member]absence // members that are missing and still count for the majority
-	gone     map[ring.Member]absence // members that left, or whose processes are known to have ended
+	gone     map[ring.Member]absence // the last holders that left, or whose processes are known to have ended
 	leavers  leaverSet
 	gateways gatewaySet
 	parts    []partition
+
+	goneQuietly map[ring.Member]absence // the other members that are gone, which beats leave out
 
 	admission admissionState
 	promotion promotion
@@ -177,7 +179,7 @@ func New(c Config) (*Core, error) {
 	}
 	n := &Core{
 		Config: c.withDefaults(), members: map[ring.Member]*member{}, settled: map[ring.Member]absence{},
-		gone: map[ring.Member]absence{}, lingering: map[ring.Member]lingerer{},
+		gone: map[ring.Member]absence{}, goneQuietly: map[ring.Member]absence{}, lingering: map[ring.Member]lingerer{},
 		leavers: newLeaverSet(), gateways: newGatewaySet(), me: &member{id: c.Self, route: routeSelf, gone: true},
 		parts: make([]partition, c.Partitions),
 	}

@@ -79,7 +79,7 @@ func (n *Core) mayBeCutOff(now bucket.Instant, gateway ring.Member) bool {
 func (n *Core) addMissedGateway(now bucket.Instant, r Run) {
 	g := &n.gateways
 	m := n.members[r.ID]
-	if _, ok := g.seen[r.ID]; ok || r.ID == n.Self || m != nil && m.boot >= r.Boot || max(n.gone[r.ID].boot, n.settled[r.ID].boot) >= r.Boot {
+	if _, ok := g.seen[r.ID]; ok || r.ID == n.Self || m != nil && m.boot >= r.Boot || max(n.lastGone(r.ID).boot, n.settled[r.ID].boot) >= r.Boot {
 		return
 	}
 	recordAbsent(g.missed, now, r, maxMissedGateways)
@@ -130,7 +130,8 @@ func (n *Core) hasSameHolders(v View) bool {
 // missing gateways.
 func (n *Core) sendBeat(now bucket.Instant, m *member) {
 	m.beatAt = now
-	msg := &Message{Kind: Beat, Missed: absentRuns(now, n.settled), Gone: absentRuns(now, n.gone)}
+	msg := &Message{Kind: Beat, Missed: absentRuns(now, n.settled), Gone: n.goneRuns(now, m.missesGone)}
+	m.missesGone = nil
 	if now-m.gatewaysAt >= bucket.Instant(n.Call) {
 		m.gatewaysAt = now
 		msg.Gates = n.nextGateways(now)
@@ -174,5 +175,6 @@ func (n *Core) onGatewayBeat(now bucket.Instant, from ring.Member, msg *Message,
 	n.retireEarlierRun(now, m)
 	n.learnGateways(now, msg.Gates)
 	n.hearGateway(now, from, msg)
-	r.Missed, r.Gone, r.Gates = absentRuns(now, n.settled), absentRuns(now, n.gone), n.nextGateways(now)
+	r.Missed, r.Gates = absentRuns(now, n.settled), n.nextGateways(now)
+	r.Gone = n.goneRuns(now, n.quietlyGoneAmong(msg.Missed, msg.Gates))
 }

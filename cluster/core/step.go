@@ -15,6 +15,7 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.checkFence(now)
 	n.expireAbsent(now, n.settled)
 	n.expireAbsent(now, n.gone)
+	n.expireAbsent(now, n.goneQuietly)
 	n.expireAbsent(now, n.leavers.answering)
 	n.expireAbsent(now, n.leavers.silent)
 	n.expireAbsent(now, n.gateways.missed)

@@ -29,7 +29,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	switch msg.Kind {
 	case Beat:
 		n.learnGateways(now, msg.Gates)
-		r.Gone = absentRuns(now, n.gone)
+		r.Gone = n.goneRuns(now, n.quietlyGoneAmong(msg.Missed, msg.Gates))
 		if len(n.order) <= togetherMost { // if there is no other work, all nodes then wake up at the same moments, and less often
 			n.sendBeats(now, n.beatInterval()/2)
 		}
@@ -141,7 +141,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	}
 }
 
-// learnReply records that m has answered o, and what its reply r says about the members.
+// learnReply records that m has answered o. It also records the members that the reply r reports.
 func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 	wasAdmitted, seats := n.IsAdmitted(), n.admission.lastSeat
 	if n.mayAnswerGateway(o, r) {
@@ -153,6 +153,7 @@ func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 	m.epoch = r.Epoch
 	n.learnAbsent(now, r.Missed, r.Gone)
 	n.learnGateways(now, r.Gates)
+	m.missesGone = n.quietlyGoneAmong(r.Missed, r.Gates)
 	n.founded = n.founded || r.Founded
 	if !wasAdmitted || seats != n.admission.lastSeat {
 		n.updateFence(now)

@@ -68,7 +68,7 @@ func FuzzTell(f *testing.F) {
 
 // checkBounds returns an error if n keeps more than it should.
 func (n *Core) checkBounds() error {
-	if got := len(n.settled) + len(n.gone) + len(n.lingering); got > 3*maxAbsent {
+	if got := len(n.settled) + len(n.gone) + len(n.lingering); got > 2*maxAbsent+maxGoneInBeats || len(n.goneQuietly) > maxGoneQuietly {
 		return fmt.Errorf("%d absent members are kept", got)
 	}
 	for id, m := range n.members {

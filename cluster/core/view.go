@@ -61,6 +61,8 @@ type member struct {
 	inherits   bool   // it has replaced a run that counted
 	countsMe   bool   // it has answered this node's application
 
+	missesGone []ring.Member // members that its last reply reported as missing, and that are gone
+
 	heardAt    bucket.Instant // the last time at which it certainly heard this node: the time at which its last answered message was sent
 	stayedAt   bucket.Instant // the last change of the view before which it was not leaving
 	answeredAt bucket.Instant // when this node last answered it
@@ -171,8 +173,8 @@ func (n *Core) View(now bucket.Instant, v View) {
 			m.isLegacy = o.Legacy
 			n.seatFresh(m, v, slices.Contains(returned, o.ID))
 			delete(n.settled, o.ID)
-			if n.gone[o.ID].boot >= o.Boot {
-				delete(n.gone, o.ID)
+			if n.lastGone(o.ID).boot >= o.Boot {
+				n.dropGone(o.ID)
 			}
 		}
 	}

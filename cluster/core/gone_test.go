@@ -1,0 +1,71 @@
+package core
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// manyRuns returns count runs with names as long as those of pods.
+func manyRuns(count int) (runs []Run) {
+	for i := range count {
+		runs = append(runs, Run{ID: ring.Member(fmt.Sprintf("checkout-7d9f8c6b5d-%05d", i)), Boot: 1})
+	}
+	return runs
+}
+
+// However many members are gone, beats stay small, and a node still records an ended process and a forgotten member.
+func TestManyGone(t *testing.T) {
+	l := newLab(t, "a", "b", "c", "d", "e", "A")
+	for i, r := range manyRuns(maxGoneQuietly + 100) {
+		l.now += bucket.Instant(time.Microsecond)
+		for _, c := range l.cores {
+			if i%100 == 0 {
+				c.addAbsent(l.now, r) // a holder
+			}
+			c.Gone(l.now, r)
+		}
+	}
+	delete(l.cores, "d")
+	delete(l.cores, "e")
+	l.setMembers("a", "b", "c", "A")
+	l.cores["a"].Gone(l.now, Run{ID: "d", Boot: 1})
+	if !l.cores["A"].ForgetMember(l.now, "e") {
+		t.Error("ForgetMember = false, want true")
+	}
+	l.settle()
+	l.most = 0
+	l.advance(time.Second)
+	for id, c := range l.cores {
+		if err := c.checkBounds(); err != nil || c.Size() != 3 || c.Counted() != 4 {
+			t.Errorf("%s counts %d and %d, want 3 holders and 4 nodes; %v", id, c.Size(), c.Counted(), err)
+		}
+	}
+	if l.most > 600 {
+		t.Errorf("a message of an idle fleet has %d bytes", l.most)
+	}
+}
+
+// Only one node knows that hundreds of missing members have ended. All others learn it, whether that node is a holder or a gateway.
+func TestGoneReachesThoseThatMiss(t *testing.T) {
+	for _, witness := range []ring.Member{"a", "A"} {
+		l := newLab(t, "a", "b", "A", "B")
+		runs := manyRuns(1000)
+		for _, c := range l.cores {
+			c.learnAbsent(l.now, runs[:100], nil)
+			c.learnGateways(l.now, runs[100:])
+		}
+		for _, r := range runs {
+			l.cores[witness].Gone(l.now, r)
+		}
+		l.advance(8 * time.Second)
+		for id, c := range l.cores {
+			if absent := c.Absent(l.now); len(absent) > 0 {
+				t.Errorf("%s knew of the ends, and %s still misses %d members", witness, id, len(absent))
+			}
+		}
+	}
+}
