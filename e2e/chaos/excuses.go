@@ -77,7 +77,9 @@ func (h *History) lacksMajority(node string, s oracle.Span) bool {
 		if !h.isDuring(f, s) {
 			continue
 		}
-		holders = max(holders, f.Holders)
+		if f.Kind != Join { // nodes that join give no majority to a fleet that has lost it
+			holders = max(holders, f.Holders)
+		}
 		switch {
 		case isGraceful(f.Kind) && f.Kind != Join:
 			leaving += either(f.Kind == Deploy, f.Holders, 1)

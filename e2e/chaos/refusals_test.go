@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/e2e/oracle"
 )
 
 // roomy returns a plan whose callers all stay within their limits.
@@ -39,6 +40,18 @@ func TestRefusalsWithoutMajority(t *testing.T) {
 		if r.All == 0 || r.Outside[noMajority] != either(c.outside, r.All, 0) || r.Wrong != either(c.outside, 0, r.All) || v.Halves[1].Kept != c.outside {
 			t.Errorf("%s: %+v, want all refusals outside the promise: %v", c.name, r, c.outside)
 		}
+	}
+}
+
+// Nodes that join while one of two holders stands still do not end the excuse of the other one.
+func TestJoinsRestoreNoMajority(t *testing.T) {
+	h := History{Faults: []Fault{
+		{Kind: Pause, Node: "b", Began: 10 * second, Down: 10 * second, Over: 30 * second, Holders: 2},
+		{Kind: Join, Node: "c", Began: 14 * second, Over: 20 * second, Holders: 2},
+		{Kind: Join, Node: "d", Began: 15 * second, Over: 20 * second, Holders: 3},
+	}}
+	if !h.lacksMajority("a", oracle.Span{From: 16 * second, To: 17 * second}) {
+		t.Error("the judge expects a to have a majority with c and d")
 	}
 }
 
