@@ -116,7 +116,8 @@ deploy-check: ## Manifests, chart, image, Compose file and systemd unit, as far 
 .PHONY: sim
 sim: ## Simulated clusters, SEEDS of them from FROM on, through crashes, cuts and moves: without the race detector many more.
 	GOGC=$(TEST_GOGC) $(GO) test -count=1 -timeout 0 ./cluster/core -run 'TestSim|TestPlanted|TestSameStory|TestCost|Missed|TestForget' \
-		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 33)) -from $(FROM)
+		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 33)) \
+		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -from $(FROM)
 	GOGC=$(TEST_GOGC) $(GO) test -count=1 -timeout 10m ./cluster -run 'TestCost|TestExact|TestChangesForgetNothing|TestDenialNeverWrong|TestJoinsLeakNothing'
 	GOGC=$(TEST_GOGC) $(GO) test -count=1 -timeout 10m ./transport/peer -run TestClusterExact
 

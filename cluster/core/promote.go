@@ -45,7 +45,7 @@ func (n *Core) awaitsGateways() bool {
 	return len(n.promotion.unheard) > 0
 }
 
-// hearGateway records what msg, a beat of the given gateway, means for this node's admission.
+// hearGateway advances this node's admission with msg, a beat of the given gateway.
 func (n *Core) hearGateway(now bucket.Instant, from ring.Member, msg *Message) {
 	if n.IsAdmitted() {
 		return

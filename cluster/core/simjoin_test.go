@@ -13,7 +13,7 @@ import (
 // These tests let nodes join on both sides of a network cut, just before it and while it lasts.
 
 // joinBugs show only when nodes join around a cut.
-var joinBugs = []string{"joiners-vote", "joiners-count"}
+var joinBugs = []string{"joiners-vote"}
 
 // newJoinSim returns the fleet of a seed, in which nodes join around cuts.
 func newJoinSim(seed uint64, bug string, tables *simTables) *sim {
@@ -153,7 +153,7 @@ func TestSimJoins(t *testing.T) {
 	}
 }
 
-// If nodes that join vote at once, or count before they apply, one of a few hundred fleets breaks a promise.
+// If nodes that join vote at once, one of a few hundred fleets breaks a promise.
 func TestSimJoinsPlanted(t *testing.T) {
 	if plantedMost == 0 {
 		t.Skip("under the race detector it would take long, and finds the same without")

@@ -23,8 +23,10 @@ type simNode struct {
 	draining      bool
 	gateway       bool
 	isCalled      bool          // it is a gateway that is about to become a holder
+	seat          ring.Member   // its name on the ring, if it has succeeded a holder
 	successor     *simNode      // the node that takes its place in the table
 	drainingSince time.Duration // when it began to leave
+	endedAt       time.Duration
 	born          time.Duration
 	drift         float64
 	sees          map[ring.Member]Member
@@ -57,7 +59,7 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 		leases: map[*simKey]*simLease{},
 	}
 	if was := s.nodes[id]; was != nil {
-		n.boot = was.boot + 1
+		n.boot, n.seat = was.boot+1, was.seat
 	}
 	n.store, n.replicas = simStore(), simStore()
 	saved, epoch := s.savedConfig(n)
@@ -115,7 +117,7 @@ func (n *simNode) member() Member {
 
 // endNode ends n.
 func (s *sim) endNode(n *simNode, refuses bool) {
-	n.alive, n.refuses = false, refuses
+	n.alive, n.refuses, n.endedAt = false, refuses, s.now
 	s.alive = slices.DeleteFunc(s.alive, func(o *simNode) bool { return o == n })
 	s.updateFaults()
 }
@@ -229,9 +231,9 @@ func (s *sim) updateView(n *simNode) {
 		}
 		names = append(names, id)
 	}
-	v.Table = s.tables.table(names)
+	v.Table = s.seatedTable(names)
 	if others := heirsAmong(names, n.id); len(others) > 0 {
-		v.Heirs = s.tables.table(others)
+		v.Heirs = s.seatedTable(others)
 	}
 	n.core.View(s.clock(n), v)
 	s.updateFaults()

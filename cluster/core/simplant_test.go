@@ -2,6 +2,7 @@ package core
 
 import (
 	"flag"
+	"fmt"
 	"os/exec"
 	"slices"
 	"sync/atomic"
@@ -28,19 +29,20 @@ var clientBugs = []string{
 var savedBugs = []string{"saved-replaces", "saved-not-offered", "saved-ages-twice"}
 
 // pairBugs show only when two faults happen at once.
-var pairBugs = []string{"leaves-with-last-replica", "lost-is-never-held", "old-replica-trusted", "last-replica-forgotten", "newcomers-found-anew"}
+var pairBugs = []string{"leaves-with-last-replica", "newcomers-found-anew"}
 
 // leaveBug shows only when several nodes leave at once.
 const leaveBug = "leavers-vote"
 
 // foundBy has, for each planted bug, a seed whose story shows the bug. The search begins with that seed. If the simulator has
-// changed and the seed has another story, the search takes longer, but still finds the bug and logs the new seed.
+// changed and the seed has another story, the search takes longer, but still finds the bug and logs the new seed. A bug
+// that few seeds show has a scene in TestStaged instead.
 var foundBy = map[string]uint64{
-	"accept-any-handoff": 4019, "changes-lose-request-ids": 2, "decide-during-handoff": 6, "gateways-not-counted": 11, "gateways-vote": 10,
+	"changes-lose-request-ids": 2, "decide-during-handoff": 6, "gateways-not-counted": 11, "gateways-vote": 10,
 	"gossip-is-believed": 48, "handoff-adds-debts": 35, "handoff-by-sender-clock": 11, "handoff-halves-debt": 2, "handoff-loses-buckets": 2,
-	"handoff-loses-loans": 850, "handoff-loses-request-ids": 1, "handoff-loses-reservations": 10, "handoff-replaces": 3,
-	"held-partitions-unchecked": 1215, "late-change-replaces": 185, "no-fence": 26, "no-replicas": 3, "orphan-from-any-replica": 519,
-	"orphan-without-all": 4, "replicas-not-repeated": 2497, "replicas-stay": 464, "resume-without-answer": 12, "settled-twice": 21,
+	"handoff-loses-request-ids": 1, "handoff-loses-reservations": 10, "handoff-replaces": 3,
+	"late-change-replaces": 185, "no-fence": 26, "no-replicas": 3,
+	"orphan-without-all": 4, "resume-without-answer": 12, "settled-twice": 21,
 	"slots-never-expire": 3,
 
 	"redirect-without-end": 105, "lease-after-deadline": 82, "given-back-and-spent": 4, "returned-after-report": 63, "given-twice": 1,
@@ -50,19 +52,21 @@ var foundBy = map[string]uint64{
 
 	"saved-replaces": 21, "saved-not-offered": 23, "saved-ages-twice": 4,
 
-	"leaves-with-last-replica": 119, "lost-is-never-held": 1549, "old-replica-trusted": 1368, "last-replica-forgotten": 2989, "newcomers-found-anew": 152,
+	"leaves-with-last-replica": 119, "newcomers-found-anew": 152,
 
-	"joiners-vote": 4, "joiners-count": 9,
+	"joiners-vote": 4,
 
 	leaveBug: 317,
 }
 
-// findBug tries up to plantedMost seeds. It looks for one whose story breaks a promise with the planted bug, and keeps all
+var plantedSeeds = flag.Uint64("planted-seeds", plantedMost, "how many seeds are tried for each planted bug")
+
+// findBug tries up to plantedSeeds seeds. It looks for one whose story breaks a promise with the planted bug, and keeps all
 // promises without it. The given function runs the story of a seed.
 func findBug(t *testing.T, bug string, story func(seed uint64, bug string) error) {
 	t.Helper()
 	var tried, found atomic.Uint64
-	eachSeed(max(foundBy[bug], 1), plantedMost, func(i uint64) bool {
+	eachSeed(max(foundBy[bug], 1), *plantedSeeds, func(i uint64) bool {
 		tried.Add(1)
 		err := story(i, bug)
 		if err != nil && story(i, noBug) == nil && found.CompareAndSwap(0, i) { // if the story also fails without the bug, TestSim reports that
@@ -71,7 +75,7 @@ func findBug(t *testing.T, bug string, story func(seed uint64, bug string) error
 		return found.Load() == 0
 	})
 	if found.Load() == 0 {
-		t.Errorf("%d seeds do not find %s", plantedMost, bug)
+		t.Errorf("%d seeds do not find %s", *plantedSeeds, bug)
 	}
 }
 
@@ -106,7 +110,8 @@ func hasBugs(t *testing.T) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-vet=off", "-timeout=0", "-overlay", overlay, "-run", "^"+t.Name()+"$", "-v", ".", "-planted")
+	again := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-vet=off", "-timeout=0", "-overlay", overlay, "-run", "^"+t.Name()+"$", "-v", ".",
+		"-planted", fmt.Sprint("-planted-seeds=", *plantedSeeds))
 	out, err := again.CombinedOutput()
 	t.Logf("%s", out)
 	if err != nil {

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"flag"
 	"slices"
 	"sync/atomic"
@@ -216,6 +217,7 @@ func (s *sim) succeedHolders() {
 		if id := s.spareName(); id != "" && (isAll || s.rng.IntN(2) == 0) {
 			s.note("%s succeeds %s", id, n.id)
 			n.successor = s.startCandidate(id)
+			n.successor.seat = cmp.Or(n.seat, n.id)
 			s.awaitSuccessor(n)
 		}
 	}
@@ -242,6 +244,28 @@ func (s *sim) isSucceeded(o *simNode, m Member) bool {
 	}
 	next, ok := o.sees[n.successor.id]
 	return ok && !next.Gateway
+}
+
+// seatedTable returns the ring of the named nodes, in which a successor has exactly the partitions of its predecessor.
+func (s *sim) seatedTable(names []ring.Member) *ring.Table {
+	if s.kind != promotions {
+		return s.tables.table(names)
+	}
+	seats, isTaken := map[ring.Member]ring.Member{}, map[ring.Member]bool{}
+	for _, id := range names {
+		seat := cmp.Or(s.nodes[id].seat, id)
+		for isTaken[seat] { // a predecessor has restarted
+			seat += "'"
+		}
+		seats[id], isTaken[seat] = seat, true
+	}
+	s.tables.mu.Lock()
+	defer s.tables.mu.Unlock()
+	table, err := s.tables.build.SeatedTable(seats)
+	if err != nil {
+		panic(err)
+	}
+	return table
 }
 
 var promotionSeeds = flag.Uint64("promotion-seeds", pairsMost, "how many seeds TestSimPromotions tries")

@@ -78,6 +78,7 @@ func (s *sim) awaitHolder(r *request) {
 // lastFaultChange returns when a fault of a node last began or ended.
 func (s *sim) lastFaultChange() (last time.Duration) {
 	for _, n := range s.nodes {
+		last = max(last, n.endedAt) // its fault counts from an earlier cut, if there was one
 		for _, f := range n.faults {
 			if last = max(last, f.from); f.to != open {
 				last = max(last, f.to)

@@ -90,7 +90,8 @@ func (s *sim) wereBothLost(p int) bool {
 			}
 		}
 	}
-	return s.wasLostLately(keeper) || h.alive && (keeper == nil || !keeper.alive)
+	hasRestarted := keeper != nil && keeper.born > h.faults[len(h.faults)-1].from && keeper.boot > 1 && !h.alive
+	return s.wasLostLately(keeper) || hasRestarted || h.alive && (keeper == nil || !keeper.alive)
 }
 
 // updateFaults updates the faults of all nodes, and records whether all views are the same.

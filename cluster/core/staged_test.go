@@ -25,7 +25,13 @@ func TestStaged(t *testing.T) {
 func scenes() map[string]func(t *testing.T, bug string) (shows bool) {
 	return map[string]func(t *testing.T, bug string) (shows bool){
 		"stale-handoff-counts": stageStale, "release-early": stageRelease, "accept-handoff-again": stageRepeat,
-		"former-heir-forgotten": stagePassOver,
+		"former-heir-forgotten": stagePassOver, "joiners-count": stageUnadmitted,
+		"last-replica-forgotten": stageLastReplica,
+		"replicas-not-repeated":  stageLostChange, "replicas-stay": stageSpareReplicas, "handoff-loses-loans": stageLoan,
+		"accept-any-handoff": stageLateHandoff, "held-partitions-unchecked": stageTwoFleets,
+		"orphan-from-any-replica": stageTornReplica, "old-replica-trusted": stageOldReplica, "lost-is-never-held": stageBothLost,
+		"gateway-answer-is-vote": stageGatewayAnswer, "gateway-answers-beats": stageEarlyHolder, "gateways-found-anew": stageGatewaysAlone,
+		"stale-gateway-is-gone": stageStaleGateway, "restart-ends-at-once": stageRestartInCut,
 	}
 }
 
@@ -132,6 +138,63 @@ func stageRepeat(t *testing.T, bug string) (shows bool) {
 		shows = shows || l.hasTwoHolders()
 	}
 	return shows
+}
+
+// stageLateHandoff delivers a handoff a second time, after the new holder has reset its keys. With the bug, the debts come back.
+func stageLateHandoff(t *testing.T, bug string) (shows bool) {
+	t.Helper()
+	l := newSpentLab(t, bug, "a")
+	b := l.start("b", false)
+	l.plantBug(bug)
+	var late []byte
+	l.lose = func(_, _ ring.Member, m *Message) bool {
+		if m.Kind == Handoff {
+			late = m.Append(nil)
+		}
+		return false
+	}
+	l.setMembers("a", "b")
+	l.settle()
+	msg, err := ReadMessage(late)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := int(msg.Parts[0].Partition)
+	if err := b.Store.Reset(p, "k"); err != nil {
+		t.Fatal(err)
+	}
+	b.Tell(l.now, "a", msg)
+	return !l.takeTokens(p, "k", 1)
+}
+
+// stageTwoFleets lets two nodes meet that have each founded a fleet. With the bug, a node forgets what the other one has admitted.
+func stageTwoFleets(t *testing.T, bug string) (shows bool) {
+	t.Helper()
+	l := newLab(t, "a")
+	l.spendAll("k")
+	l.start("b", true)
+	l.setMembers("b")
+	l.settle()
+	l.plantBug(bug)
+	l.setMembers("a", "b")
+	l.settle()
+	return l.hasTwoHolders() || len(l.lostPartitions("k")) > 0
+}
+
+// stageUnadmitted lets three nodes join that reach only one of three members, and ends their hosts. With the bug, they take the
+// majority from the members.
+func stageUnadmitted(t *testing.T, bug string) (shows bool) {
+	t.Helper()
+	l := newOldLab(t, "a", "b", "c")
+	l.startJoining("d", "e", "f")
+	l.plantBug(bug)
+	l.drop = func(from, to ring.Member, _ *Message) bool { return min(from, to) < "c" && max(from, to) > "c" }
+	l.setMembers("a", "b", "c", "d", "e", "f")
+	l.settle()
+	l.endHosts("d", "e", "f")
+	l.setMembers("a", "b", "c")
+	l.settle()
+	return l.deciders() != "abc"
 }
 
 // hasTwoHolders reports whether two nodes decide on one partition.

@@ -118,6 +118,13 @@ func bugs() map[string][]edit {
 		"joiners-vote":  {{"admit.go", "if n.allHeld && !n.Gateway", "OLD && !BUG"}},
 		"joiners-count": {{"admit.go", "if isBack ||", "OLD BUG ||"}},
 
+		// These bugs show only when gateways become holders.
+		"gateway-answer-is-vote": {{"promote.go", "o.Msg.Kind == Beat", "OLD && !BUG"}},
+		"gateway-answers-beats":  {{"tell.go", "!n.isValid(msg) || n.Gateway", "OLD && !BUG"}},
+		"gateways-found-anew":    {{"promote.go", "len(n.promotion.unheard) > 0", "OLD && !BUG"}},
+		"stale-gateway-is-gone":  {{"view.go", "isReplaced && (m.isLeaving() || !m.counts())", "OLD || BUG && i >= 0"}},
+		"restart-ends-at-once":   {{"promote.go", "ok && was.boot < m.Boot", "OLD && BUG || OLD"}},
+
 		// Saved state.
 		"saved-replaces": {
 			{"saved.go", "_ = n.Store.Import(now, p, n.Saved.Export(now, p))", "if BUG { n.Store.Drop(p) }\nOLD"},
