@@ -79,3 +79,24 @@ func (l *lab) lostPartitions(key string) (lost []string) {
 	}
 	return lost
 }
+
+// A handoff just after a cut gives a partition the same term on both sides. Afterwards no copy of the smaller side passes for the
+// last buckets of the present holder, so its nodes can drop theirs and leave.
+func TestSameTermOnBothSides(t *testing.T) {
+	l := newSpentLab(t, noBug, "a", "b", "c", "d", "e")
+	l.cut([]ring.Member{"a", "b"}, []ring.Member{"c", "d", "e"})
+	for _, id := range []ring.Member{"a", "b"} { // only b is in the table, so a hands everything over to it
+		l.cores[id].View(l.now, View{Members: l.sees[id], Table: l.tables.table([]ring.Member{"b"})})
+	}
+	l.advance(1500 * time.Millisecond)
+	l.setMembers("c", "d", "e")
+	l.settle()
+	l.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Release }
+	l.setMembers("-a", "-b", "c", "d", "e")
+	l.advance(time.Second)
+	l.drop = nil
+	l.settle()
+	if got := l.countReplicas(); got != simPartitions || l.cores["b"].Keeps() {
+		t.Errorf("%d replicas, want %d; b keeps %d", got, simPartitions, l.cores["b"].Kept())
+	}
+}

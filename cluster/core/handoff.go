@@ -233,6 +233,9 @@ func (n *Core) takeStale(from *member, pl *Parcel) {
 	}
 	q.promisedBy, q.incoming, q.partialFrom, q.heirHadAll = nil, nil, nil, false
 	if q.state == holding {
+		if pl.Stale && held >= q.term && !q.isClosed { // the other side of a cut has used this term too, and its copies would pass for newer
+			n.becomeHolder(p, held.next())
+		}
 		return
 	}
 	if whole {
