@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/memberlist"
-
 	"github.com/noriahq/noria/cluster/internal/crash"
 )
 
@@ -18,7 +16,7 @@ import (
 const directPeers = 3
 
 // announceChanges sends changes of this node's metadata to the others until ctx ends.
-func (g *Gossip) announceChanges(ctx context.Context, list *memberlist.Memberlist) {
+func (g *Gossip) announceChanges(ctx context.Context, list memberList) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -26,8 +24,9 @@ func (g *Gossip) announceChanges(ctx context.Context, list *memberlist.Memberlis
 		case <-g.metaChanged:
 			draining := g.draining.Load()
 			_ = g.broadcast(ctx, list.UpdateNode, drainIntervals) // if this fails, the next push-pull informs the others
-			if draining {
-				g.drainSent.Store(true)
+			if draining && g.drainSentAt.IsZero() {
+				g.drainSentAt = time.Now()
+				close(g.drainSent)
 			}
 		}
 	}
@@ -94,16 +93,13 @@ func (g *Gossip) Leave(ctx context.Context) error {
 	}
 }
 
-// leaveCluster announces to the others that this node leaves. If they do not know yet that it drains, it announces that first and
-// waits until their member sets have settled. Otherwise they would treat the node as missing.
-func (g *Gossip) leaveCluster(ctx context.Context, list *memberlist.Memberlist) error {
-	g.draining.Store(true)
-	if !g.drainSent.Load() && len(g.View().Members) > 1 {
-		_ = g.broadcast(ctx, list.UpdateNode, drainIntervals) // the node leaves even if this fails
-		seen := time.NewTimer(2 * g.config.Settle)
-		defer seen.Stop()
+// leaveCluster announces to the others that this node leaves. If they do not know yet that it drains, it announces that first. It
+// waits until their member sets have that flag. Otherwise they would treat the node as missing.
+func (g *Gossip) leaveCluster(ctx context.Context, list memberList) error {
+	if g.SetDraining(true); len(g.View().Members) > 1 {
 		select {
-		case <-seen.C:
+		case <-g.drainSent:
+			g.awaitSettledElsewhere(ctx, g.drainSentAt)
 		case <-g.stop:
 		case <-ctx.Done():
 		}
@@ -112,4 +108,23 @@ func (g *Gossip) leaveCluster(ctx context.Context, list *memberlist.Memberlist) 
 		return fmt.Errorf("the others may not know that this node left: %w", err)
 	}
 	return nil
+}
+
+// awaitSettledElsewhere returns when the others have published news that reached them at the given time. They hear of the same
+// changes as this node, and hold their sets back while these go on.
+func (g *Gossip) awaitSettledElsewhere(ctx context.Context, sent time.Time) {
+	for {
+		heldFor := min(max(g.roster.lastChange().Sub(sent), 0), settleMost)
+		left := time.Until(sent.Add(heldFor + 2*g.config.Settle))
+		if left <= 0 {
+			return
+		}
+		select {
+		case <-time.After(left):
+		case <-g.stop:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
 }

@@ -494,3 +494,33 @@ func TestNewsAfterRest(t *testing.T) {
 		})
 	}
 }
+
+// While other members change all the time, sets are held back. Each node still reports a member as draining before it is gone.
+func TestLeaveAmidChanges(t *testing.T) {
+	for delay := time.Duration(0); delay < 500*time.Millisecond; delay += 100 * time.Millisecond {
+		bubble.Test(t, func(t *testing.T) {
+			f := newFleet(t)
+			nodes := f.many(6)
+			var changing sync.WaitGroup
+			for i, n := range nodes[2:] {
+				changing.Go(func() {
+					time.Sleep(time.Duration(i) * 50 * time.Millisecond)
+					for policy := range uint64(20) {
+						n.SetPolicy(policy + 1)
+						time.Sleep(200 * time.Millisecond)
+					}
+				})
+			}
+			time.Sleep(time.Second + delay)
+			if err := nodes[1].Leave(t.Context()); err != nil {
+				t.Errorf("Leave: %v", err)
+			}
+			changing.Wait()
+			for _, n := range without(nodes, nodes[1]) {
+				if !slices.ContainsFunc(slices.Concat(n.all()...), func(m gossip.Member) bool { return m.Draining }) {
+					t.Errorf("after a delay of %v, %s has not reported that the member drains", delay, n.id())
+				}
+			}
+		})
+	}
+}

@@ -46,13 +46,14 @@ type Gossip struct {
 	standing    atomic.Pointer[Standing]
 	metaChanged chan struct{} // has an element when this node's metadata changed and was not sent yet
 	ready       chan struct{} // closed when list is set
-	list        *memberlist.Memberlist
+	list        memberList
 	leave       chan struct{} // closed by Leave
 	stop        chan struct{} // closed by Close
 	done        chan struct{} // closed at the end of Run
 	left        error         // what Leave returns; valid once done is closed
 
-	drainSent atomic.Bool // others have received this node's draining flag
+	drainSent   chan struct{} // closed when others have received this node's draining flag
+	drainSentAt time.Time     // when that was; valid once drainSent is closed
 
 	publishing sync.Mutex
 	published  View // the source of the last set for Updates; guarded by publishing
@@ -77,6 +78,7 @@ func New(config Config) (*Gossip, error) {
 		updates:     make(chan []Member, 1),
 		metaChanged: make(chan struct{}, 1),
 		ready:       make(chan struct{}),
+		drainSent:   make(chan struct{}),
 		leave:       make(chan struct{}),
 		stop:        make(chan struct{}),
 		done:        make(chan struct{}),
@@ -152,7 +154,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	defer children.Wait()
 	defer cancel()
 	crash.Go(ctx, &children, func() { w.routeStreams(ctx, func(r io.Reader, c net.Conn) { g.answerIntroduction(w, r, c) }) })
-	list, err := memberlist.Create(config)
+	list, err := g.createList(config)
 	if err != nil {
 		return errors.Join(fmt.Errorf("gossip at %s: %w", w.addr(), err), w.Shutdown())
 	}
@@ -168,6 +170,26 @@ func (g *Gossip) Run(ctx context.Context) error {
 	_ = list.Shutdown() // fails only if the transport's Shutdown does, which no longer matters
 	children.Wait()
 	return nil
+}
+
+// A memberList is the part of memberlist.Memberlist that a Gossip uses.
+type memberList = interface {
+	Join(addrs []string) (int, error)
+	UpdateNode(timeout time.Duration) error
+	Leave(timeout time.Duration) error
+	GetHealthScore() int
+	Shutdown() error
+}
+
+// createList starts memberlist. A test's Config.Transport may supply a model of it instead, because one process cannot run the
+// gossip of a thousand nodes.
+func (g *Gossip) createList(config *memberlist.Config) (memberList, error) {
+	if t, ok := g.config.Transport.(interface {
+		ModelList(config *memberlist.Config) memberList
+	}); ok {
+		return t.ModelList(config), nil
+	}
+	return memberlist.Create(config)
 }
 
 // beginRun opens the wire and makes sure that Run is called only once.
@@ -190,7 +212,7 @@ func (g *Gossip) beginRun() (*wire, error) {
 
 // waitForEnd waits until ctx ends, Close is called or Leave is called. After a call of Leave, it leaves the cluster and returns
 // any error. In the other cases it returns ErrClosed.
-func (g *Gossip) waitForEnd(ctx context.Context, list *memberlist.Memberlist) error {
+func (g *Gossip) waitForEnd(ctx context.Context, list memberList) error {
 	for {
 		select {
 		case <-ctx.Done():

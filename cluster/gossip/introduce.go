@@ -95,7 +95,7 @@ func (r *roster) knowsRun(name string) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	_, alive := r.alive[name]
+	_, alive := r.findRun(id, boot)
 	gone, ok := r.gone[id]
 	return alive || ok && gone.Boot == boot
 }

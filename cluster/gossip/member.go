@@ -1,9 +1,7 @@
 package gossip
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -119,22 +117,19 @@ func parseName(name string) (id ring.Member, boot uint64, err error) {
 	return id, boot, nil
 }
 
-// newest returns the newest member of each ID, sorted by ID, and the IDs that are in use at several addresses. It sorts
-// members.
-func newest(members []Member) (set []Member, conflicts []Conflict) {
-	slices.SortFunc(members, func(a, b Member) int {
-		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(b.Boot, a.Boot))
-	})
+// newest returns the newest member of each ID, sorted by ID, and the IDs that are in use at several addresses. The members are
+// in the order of roster.alive.
+func newest(members []*Member) (set []Member, conflicts []Conflict) {
 	set = make([]Member, 0, len(members))
 	for _, m := range members {
 		last := len(set) - 1
 		if last < 0 || set[last].ID != m.ID {
-			set = append(set, m)
+			set = append(set, *m)
 			continue
 		}
 		known := len(conflicts) > 0 && conflicts[len(conflicts)-1].Newer.ID == m.ID
 		if set[last].Gossip != m.Gossip && !known {
-			conflicts = append(conflicts, Conflict{Newer: set[last], Older: m})
+			conflicts = append(conflicts, Conflict{Newer: set[last], Older: *m})
 		}
 	}
 	return set, conflicts

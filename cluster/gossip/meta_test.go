@@ -136,7 +136,11 @@ func TestNewest(t *testing.T) {
 		{[]Member{b1, a, b2}, []Member{a, b2}, nil},
 		{[]Member{b3, b1, a, b2}, []Member{a, b3}, []Conflict{{Newer: b3, Older: b2}}},
 	} {
-		set, conflicts := newest(append([]Member(nil), c.in...))
+		r := newRoster("")
+		for _, m := range c.in {
+			r.put(nameOf(m.ID, m.Boot), m)
+		}
+		set, conflicts := newest(r.alive)
 		if diff := cmp.Diff(set, c.set) + cmp.Diff(conflicts, c.conflicts); diff != "" {
 			t.Errorf("newest(%v) differs:\n%s", c.in, diff)
 		}

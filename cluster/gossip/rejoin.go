@@ -34,7 +34,7 @@ func (s *seeds) all() []string {
 	defer s.mu.Unlock()
 	all := slices.Clone(s.list)
 	for _, addr := range s.found {
-		if !slices.Contains(all, addr) {
+		if !slices.Contains(s.list, addr) {
 			all = append(all, addr)
 		}
 	}
@@ -121,16 +121,15 @@ func (g *Gossip) rejoin(ctx context.Context) {
 // missingAddrs returns the addresses at which a member should be but is not: IP:port for members, and seeds as they
 // were given.
 func (g *Gossip) missingAddrs() []string {
-	own := g.Addr()
-	var addrs []string
-	for _, seed := range g.seeds.all() {
-		if seed != own && !g.roster.hasAddr(seed) {
-			addrs = append(addrs, seed)
-		}
-	}
+	all := g.seeds.all()
 	for _, m := range g.View().Missing {
-		if !slices.Contains(addrs, m.Gossip) && !g.roster.hasAddr(m.Gossip) {
-			addrs = append(addrs, m.Gossip)
+		all = append(all, m.Gossip)
+	}
+	var addrs []string
+	skip := g.roster.addrs() // this node's own is among them
+	for _, addr := range all {
+		if !skip[addr] {
+			addrs, skip[addr] = append(addrs, addr), true
 		}
 	}
 	return addrs
@@ -144,7 +143,7 @@ func (g *Gossip) retryAddr(ctx context.Context, addr string) error {
 		return err
 	}
 	for _, ip := range ips {
-		if ip == g.Addr() || g.roster.hasAddr(ip) || !g.mayRejoin(ctx, addr, ip) {
+		if ip == g.Addr() || g.roster.addrs()[ip] || !g.mayRejoin(ctx, addr, ip) {
 			continue
 		}
 		switch err = g.joinAddr(ctx, ip); {

@@ -3,6 +3,7 @@ package gossip
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -16,24 +17,34 @@ type roster struct {
 	self    string        // name of this node
 	changed chan struct{} // has an element if something has changed since the last receive
 
-	mu    sync.Mutex
-	alive map[string]Member       // by name; guarded by mu
-	gone  map[ring.Member]Missing // guarded by mu
-	met   bool                    // another node has been alive at some time; guarded by mu
+	mu        sync.Mutex
+	alive     []*Member               // sorted by ID, and the newest run of each ID first; guarded by mu
+	gone      map[ring.Member]Missing // guarded by mu
+	changedAt time.Time               // when alive changed last; guarded by mu
+	met       bool                    // another node has been alive at some time; guarded by mu
 }
 
 func newRoster(self string) *roster {
-	return &roster{
-		self: self, changed: make(chan struct{}, 1),
-		alive: map[string]Member{}, gone: map[ring.Member]Missing{},
-	}
+	return &roster{self: self, changed: make(chan struct{}, 1), gone: map[ring.Member]Missing{}}
+}
+
+// findRun returns the index in r.alive at which the given run is, or would be. The caller holds mu.
+func (r *roster) findRun(id ring.Member, boot uint64) (i int, ok bool) {
+	return slices.BinarySearchFunc(r.alive, id, func(m *Member, id ring.Member) int {
+		return cmp.Or(cmp.Compare(m.ID, id), cmp.Compare(boot, m.Boot))
+	})
 }
 
 // put records that a node is alive, or replaces its record.
 func (r *roster) put(name string, m Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.alive[name] = m
+	if i, ok := r.findRun(m.ID, m.Boot); ok {
+		r.alive[i] = &m
+	} else {
+		r.alive = slices.Insert(r.alive, i, &m)
+	}
+	r.changedAt = time.Now()
 	r.met = r.met || name != r.self
 	delete(r.gone, m.ID)
 	r.signalChange()
@@ -43,13 +54,18 @@ func (r *roster) put(name string, m Member) {
 //
 // memberlist does not report whether a node left or died. A node that leaves drains first.
 func (r *roster) drop(name string, now time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	m, ok := r.alive[name]
-	if !ok || name == r.self {
+	id, boot, err := parseName(name)
+	if err != nil || name == r.self {
 		return
 	}
-	delete(r.alive, name)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	i, ok := r.findRun(id, boot)
+	if !ok {
+		return
+	}
+	m := *r.alive[i]
+	r.alive, r.changedAt = slices.Delete(r.alive, i, i+1), now
 	r.signalChange()
 	if m.Draining || r.hasID(m.ID) {
 		return
@@ -61,12 +77,8 @@ func (r *roster) drop(name string, now time.Time) {
 }
 
 func (r *roster) hasID(id ring.Member) bool {
-	for _, m := range r.alive {
-		if m.ID == id {
-			return true
-		}
-	}
-	return false
+	i, _ := r.findRun(id, math.MaxUint64)
+	return i < len(r.alive) && r.alive[i].ID == id
 }
 
 // forget removes id from the missing members.
@@ -97,10 +109,7 @@ func (r *roster) signalChange() {
 // view returns the members and the missing ones as of now.
 func (r *roster) view(now time.Time) View {
 	r.mu.Lock()
-	members := make([]Member, 0, len(r.alive))
-	for _, m := range r.alive {
-		members = append(members, m)
-	}
+	set, conflicts := newest(r.alive)
 	var missing []Missing
 	for id, m := range r.gone {
 		if now.Sub(m.Since) > seenFor {
@@ -111,20 +120,37 @@ func (r *roster) view(now time.Time) View {
 	}
 	r.mu.Unlock()
 	slices.SortFunc(missing, func(a, b Missing) int { return cmp.Compare(a.ID, b.ID) })
-	set, conflicts := newest(members)
 	return View{Members: set, Missing: missing, Conflicts: conflicts}
 }
 
-// hasAddr reports whether a living member has the given gossip address.
-func (r *roster) hasAddr(addr string) bool {
+// addrs returns the gossip addresses of the living members.
+func (r *roster) addrs() map[string]bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	addrs := make(map[string]bool, len(r.alive))
 	for _, m := range r.alive {
-		if m.Gossip == addr {
-			return true
+		addrs[m.Gossip] = true
+	}
+	return addrs
+}
+
+// membersAt returns the living members that advertise the given gossip address or the given peer address.
+func (r *roster) membersAt(gossip, peer string) (members []Member) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, m := range r.alive {
+		if isNewest := i == 0 || r.alive[i-1].ID != m.ID; isNewest && (m.Gossip == gossip || m.Peer == peer) {
+			members = append(members, *m)
 		}
 	}
-	return false
+	return members
+}
+
+// lastChange returns when a living member came, changed or went for the last time.
+func (r *roster) lastChange() time.Time {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.changedAt
 }
 
 // metNobody reports whether no other node has ever been alive.

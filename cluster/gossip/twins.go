@@ -103,7 +103,7 @@ func (g *Gossip) Twins() []Twin {
 		return nil
 	}
 	now := time.Now()
-	for _, m := range g.roster.view(now).Members {
+	for _, m := range g.roster.membersAt(w.addr(), g.config.PeerAddr) {
 		_ = g.checkTwin(w, m, now) // memberlist does not report unchanged members again
 	}
 	return g.twins.confirmed(now)
