@@ -68,7 +68,7 @@ func (e *election) review(g *gossip.Gossip) {
 	if v == nil || e.config.Role == RoleGateway {
 		return
 	}
-	members := v.gossipMembers()
+	members := slices.Clone(v.gossiped)
 	self := e.withOwnStanding(g, members)
 	switch {
 	case self.Candidate:

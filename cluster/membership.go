@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/pairs"
 	"github.com/noriahq/noria/cluster/internal/roles"
 )
 
@@ -156,9 +157,7 @@ func (m *membership) knockWhileGone(ctx context.Context, g *gossip.Gossip) error
 }
 
 // hasGone reports whether there is a gone member that knockForGone still tries to reach.
-func (m *membership) hasGone() bool {
-	return slices.ContainsFunc(m.known.all(), func(k knownMember) bool { return k.isGone && time.Since(k.since) < knockMost })
-}
+func (m *membership) hasGone() bool { return m.known.seeksAny(time.Now()) }
 
 // contestName returns an error that wraps ErrNameTaken if another living node has this one's name and this node has to end.
 // Exactly one of the two keeps running. If the newer run has not served yet, it ends, because its name is not free. If the newer
@@ -203,28 +202,29 @@ func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) e
 		return other.ID != m.name && exited.has(other)
 	})
 	m.hearAllHeld(members)
-	old := m.view.Load()
+	old := cmp.Or(m.view.Load(), &view{})
+	if slices.Equal(old.gossiped, members) {
+		return nil
+	}
 	v, err := m.newView(old, members)
 	if err != nil {
 		return err
 	}
-	if old != nil && slices.Equal(old.members, v.members) {
-		return nil
-	}
+	changes := old.changesTo(v)
 	if m.view.Store(v); m.panicked.Load() != nil { // onPanic may have cleared the view just before
 		m.view.Store(nil)
 	}
-	m.known.update(v, time.Now())
+	m.known.update(v, changes, time.Now())
 	signal(m.hasNewView)
-	m.events.AddMembers(old.gossipMembers(), v.gossipMembers())
+	m.events.AddMembers(old.gossiped, v.gossiped)
 	m.stepCore(func(c *core.Core, now bucket.Instant) {
 		c.View(now, v.forCore())
 		m.isPromoted.Store(m.config.Role == RoleAuto && !v.members[v.self].Gateway)
 	})
 	m.followed.Store(v)
-	closeUnused(old, v)
+	changes.closeUnused()
 	m.waiters.wake()
-	m.log.Info("members changed", append([]any{"members", len(v.members), "member_count", len(v.members), "took", time.Since(began)}, old.changes(v)...)...)
+	m.log.Info("members changed", append([]any{"members", len(v.members), "member_count", len(v.members), "took", time.Since(began)}, changes.logAttrs()...)...)
 	return nil
 }
 
@@ -243,7 +243,7 @@ func (m *membership) hearAllHeld(members []gossip.Member) {
 	}
 }
 
-// newView returns a view of the given members. Those that are also in the old view keep their connections.
+// newView returns a view of the given members, which are sorted by ID. Those that are also in the old view keep their connections.
 func (m *membership) newView(old *view, members []gossip.Member) (*view, error) {
 	seats := roles.Seats(members)
 	table, err := m.rings.table(seats)
@@ -251,10 +251,18 @@ func (m *membership) newView(old *view, members []gossip.Member) (*view, error) 
 		return nil, fmt.Errorf("ring of %d members: %w", len(seats), err)
 	}
 	v := &view{table: table, seats: seats, self: -1, since: m.now()}
-	for i := range members {
-		v.members = append(v.members, m.connectMember(old, members[i]))
+	v.members, v.gossiped = make([]*member, 0, len(members)), make([]gossip.Member, 0, len(members))
+	for was, is := range pairs.ByID(old.gossiped, members) {
+		switch {
+		case is < 0:
+		case was < 0:
+			v.add(m.connectMember(nil, &members[is]), &members[is])
+		case old.gossiped[was] != members[is]:
+			v.add(m.connectMember(old.members[was], &members[is]), &members[is])
+		default:
+			v.add(old.members[was], &members[is])
+		}
 	}
-	slices.SortFunc(v.members, func(a, b *member) int { return cmp.Compare(a.ID, b.ID) })
 	if v.self = v.index(m.name); v.self < 0 {
 		return nil, fmt.Errorf("%w: this node is not a member of its own set", ErrMismatch)
 	}
@@ -264,45 +272,30 @@ func (m *membership) newView(old *view, members []gossip.Member) (*view, error) 
 	return v, nil
 }
 
-// connectMember returns the member for a description from gossip. It reuses the old view's connection if that leads to the same
-// run, and makes a new one otherwise.
-func (m *membership) connectMember(old *view, is gossip.Member) *member {
-	made := &member{Member: is, driver: &m.driver}
-	if old != nil {
-		if was := old.member(is.ID); was != nil && was.Boot == is.Boot && was.Member.Peer == is.Peer {
-			if was.Member == is {
-				return was
-			}
-			made.peer = was.peer
-			if l, ok := made.peer.(interface{ Leaving() }); ok && is.Draining {
-				l.Leaving()
-			}
-			made.lostIn.Store(was.lostIn.Load())
-			made.lost.Store(was.lost.Load())
-			made.backFrom.Store(was.backFrom.Load())
-			return made
+// connectMember returns the member for a description from gossip. The argument was is the member of that ID in the old view, or
+// nil. Its connection is reused if it leads to the same run.
+func (m *membership) connectMember(was *member, is *gossip.Member) *member {
+	made := &member{Member: *is, driver: &m.driver}
+	if was != nil && was.Boot == is.Boot && was.Member.Peer == is.Peer {
+		made.peer = was.peer
+		if l, ok := made.peer.(interface{ Leaving() }); ok && is.Draining {
+			l.Leaving()
 		}
-	}
-	if is.ID != m.name {
+		made.lostIn.Store(was.lostIn.Load())
+		made.lost.Store(was.lost.Load())
+		made.backFrom.Store(was.backFrom.Load())
+	} else if is.ID != m.name {
 		made.peer = m.config.Transport.Peer(is.ID, is.Peer)
 	}
 	return made
 }
 
-// closeUnused closes those connections of the old view that v does not use. The old view may be nil.
-func closeUnused(old, v *view) {
-	if old == nil {
-		return
-	}
-	for _, m := range old.members {
-		uses := func(o *member) bool { return o.peer == m.peer }
-		if m.peer != nil && !slices.ContainsFunc(v.members, uses) {
-			m.peer.Close()
-		}
+// closePeers closes the connections of the last view.
+func (m *membership) closePeers() {
+	if v := m.followed.Load(); v != nil {
+		v.changesTo(&view{}).closeUnused()
 	}
 }
-
-func (m *membership) closePeers() { closeUnused(m.followed.Load(), &view{}) }
 
 // All nodes learn of a new member at the same time, and a new ring takes each of them some milliseconds. The nodes switch to the
 // new ring in turns, so that callers do not meet several busy nodes at once. That matters most if they share one machine. The new
@@ -325,7 +318,7 @@ func (m *membership) turnAfter(members []gossip.Member, exited exitedRuns) time.
 		return 0
 	case v == nil && len(members) > 1:
 		return turns * turnTime
-	case v == nil, slices.ContainsFunc(v.members, func(m *member) bool { return !slices.Contains(members, m.Member) }):
+	case v == nil, !v.isPartOf(members):
 		return 0
 	}
 	return time.Duration(v.self%turns) * turnTime

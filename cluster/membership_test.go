@@ -46,7 +46,7 @@ func TestTurnAfter(t *testing.T) {
 			if test.known != nil {
 				v := &view{self: test.self}
 				for _, m := range test.known {
-					v.members = append(v.members, &member{Member: m})
+					v.add(&member{Member: m}, &m)
 				}
 				n.view.Store(v)
 			}

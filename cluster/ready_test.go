@@ -22,7 +22,7 @@ func viewOf(self string, names string) (*Node, *view) {
 		if string(r) != self {
 			m.peer = noPeer{}
 		}
-		v.members = append(v.members, m)
+		v.add(m, &m.Member)
 	}
 	n := bareNode()
 	n.name, n.boot = ring.Member(self), uint64(self[0]-'a')+1

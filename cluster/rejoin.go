@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -21,6 +22,7 @@ import (
 type knownMembers struct {
 	mu   sync.Mutex
 	byID map[ring.Member]*knownMember // guarded by mu
+	gone []*knownMember               // those of byID that are gone; guarded by mu
 
 	changed chan struct{} // signaled when there is something to save
 
@@ -37,6 +39,7 @@ type knownMember struct {
 	isGone     bool
 	since      time.Time // when the member joined, began to leave, or disappeared
 
+	isMine   bool      // it is gone, and this node is among the few that try to reach it
 	isAsked  bool      // knockForGone is trying to reach it
 	askAgain time.Time // when knockForGone tries again
 }
@@ -74,72 +77,76 @@ func (k *knownMembers) addSaved(members []known.Member, now time.Time) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, m := range members {
-		if now.Sub(m.Seen) < maxKnownAge {
+		if now.Sub(m.Seen) < maxKnownAge && k.byID[m.ID] == nil {
 			k.byID[m.ID] = &knownMember{Member: m, isGone: true, since: now}
+			k.gone = append(k.gone, k.byID[m.ID])
 		}
 	}
 }
 
-// update records the members of v.
-func (k *knownMembers) update(v *view, now time.Time) {
+// update records the changes that have led to v.
+func (k *knownMembers) update(v *view, all changes, now time.Time) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, m := range k.byID {
-		if !m.isGone && v.member(m.ID) == nil {
-			m.isGone, m.since, m.Seen = true, now, now
-		}
+	for _, c := range all {
+		k.record(c, now)
 	}
-	for _, is := range v.members {
-		if is.peer == nil {
-			continue
+	k.gone = slices.DeleteFunc(k.gone, func(m *knownMember) bool { return !m.isGone })
+	if len(k.gone) > maxGone {
+		slices.SortFunc(k.gone, byLatestChange)
+		for _, m := range k.gone[maxGone:] {
+			delete(k.byID, m.ID)
 		}
-		m := k.byID[is.ID]
-		if m == nil {
-			m = &knownMember{isGone: true}
-			k.byID[is.ID] = m
-		}
-		if m.isGone || m.boot != is.Boot || m.isDraining != is.Draining {
-			m.since = now
-		}
-		m.Member = known.Member{ID: is.ID, Gossip: is.Gossip, Peer: is.Member.Peer, Seen: now}
-		m.boot, m.isGateway, m.isDraining, m.isGone = is.Boot, is.Gateway, is.Draining, false
+		k.gone = slices.Delete(k.gone, maxGone, len(k.gone))
 	}
-	gone := k.filter(func(m *knownMember) bool { return m.isGone })
-	for _, m := range gone[min(len(gone), maxGone):] {
-		delete(k.byID, m.ID)
+	for _, m := range k.gone {
+		m.isMine = now.Sub(m.since) < knockMost && v.knocksFor(m.ID)
 	}
-	select {
-	case k.changed <- struct{}{}:
-	default:
-	}
+	signal(k.changed)
 }
 
-// filter returns copies of the members for which the function match returns true. Living members come before gone ones, and in
-// both groups the member with the latest change comes first. The caller holds mu.
-func (k *knownMembers) filter(match func(*knownMember) bool) []knownMember {
-	var list []knownMember
-	for _, m := range k.byID {
-		if match(m) {
-			list = append(list, *m)
-		}
+// record records one change. The caller holds mu.
+func (k *knownMembers) record(c change, now time.Time) {
+	is := c.is
+	if is == nil {
+		m := k.byID[c.was.ID]
+		m.isGone, m.since, m.Seen = true, now, now
+		k.gone = append(k.gone, m)
+		return
 	}
-	slices.SortFunc(list, func(a, b knownMember) int {
-		if a.isGone != b.isGone {
-			if a.isGone {
-				return 1
-			}
-			return -1
-		}
-		return cmp.Or(b.since.Compare(a.since), cmp.Compare(a.ID, b.ID))
-	})
-	return list
+	if is.peer == nil {
+		return
+	}
+	m := k.byID[is.ID]
+	if m == nil {
+		m = &knownMember{isGone: true}
+		k.byID[is.ID] = m
+	}
+	if m.isGone || m.boot != is.Boot || m.isDraining != is.Draining {
+		m.since = now
+	}
+	m.Member = known.Member{ID: is.ID, Gossip: is.Gossip, Peer: is.Member.Peer, Seen: now}
+	m.boot, m.isGateway, m.isDraining, m.isGone = is.Boot, is.Gateway, is.Draining, false
 }
 
-// all returns copies of all members, in the order of filter.
+// byLatestChange orders members by the time of their last change, the latest first.
+func byLatestChange(a, b *knownMember) int {
+	return cmp.Or(b.since.Compare(a.since), cmp.Compare(a.ID, b.ID))
+}
+
+// all returns copies of all members. Living members come before gone ones, and both groups are in the order of byLatestChange.
 func (k *knownMembers) all() []knownMember {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.filter(func(*knownMember) bool { return true })
+	var living, gone []knownMember
+	for _, m := range slices.SortedFunc(maps.Values(k.byID), byLatestChange) {
+		if m.isGone {
+			gone = append(gone, *m)
+		} else {
+			living = append(living, *m)
+		}
+	}
+	return append(living, gone...)
 }
 
 // forget drops id if it is gone, so that this node does not look for it any more.
@@ -148,18 +155,29 @@ func (k *knownMembers) forget(id ring.Member) {
 	defer k.mu.Unlock()
 	if m := k.byID[id]; m != nil && m.isGone {
 		delete(k.byID, id)
+		k.gone = slices.DeleteFunc(k.gone, func(o *knownMember) bool { return o == m })
 	}
 }
 
-// takeDue returns the gone members that this node has to try to reach now. The caller then passes each of them to onAsked.
-func (k *knownMembers) takeDue(v *view, self ring.Member, now time.Time) []knownMember {
+// isSought reports whether this node still tries to reach m, which is gone.
+func (m *knownMember) isSought(now time.Time) bool { return m.isMine && now.Sub(m.since) < knockMost }
+
+// seeksAny reports whether this node still tries to reach some gone member.
+func (k *knownMembers) seeksAny(now time.Time) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	due := k.filter(func(m *knownMember) bool {
-		return m.isGone && !m.isAsked && !now.Before(m.askAgain) && now.Sub(m.since) < knockMost && v.knocksFor(m.ID, self)
-	})
-	for _, m := range due {
-		k.byID[m.ID].isAsked = true
+	return slices.ContainsFunc(k.gone, func(m *knownMember) bool { return m.isSought(now) })
+}
+
+// takeDue returns the gone members that this node has to try to reach now. The caller then passes each of them to onAsked.
+func (k *knownMembers) takeDue(now time.Time) (due []knownMember) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, m := range k.gone {
+		if m.isSought(now) && !m.isAsked && !now.Before(m.askAgain) {
+			m.isAsked = true
+			due = append(due, *m)
+		}
 	}
 	return due
 }
@@ -172,31 +190,24 @@ func (k *knownMembers) onAsked(id ring.Member, now time.Time) {
 	if asked == nil {
 		return
 	}
-	gone := 0
-	for _, m := range k.byID {
-		if m.isGone {
-			gone++
-		}
-	}
-	asked.isAsked, asked.askAgain = false, now.Add(time.Duration(gone/knockAtOnce)*knockTick)
+	asked.isAsked, asked.askAgain = false, now.Add(time.Duration(len(k.gone)/knockAtOnce)*knockTick)
 	if now.Sub(asked.since) > knockSoon {
 		asked.askAgain = now.Add(time.Second)
 	}
 }
 
 // knocksFor reports whether this node is among the few members of v that try to reach the given gone member.
-func (v *view) knocksFor(gone, self ring.Member) bool {
-	if len(v.members) <= knockers {
-		return true
-	}
-	rank := func(id ring.Member) uint64 { return ring.Hash(string(gone) + "/" + string(id)) }
-	mine, before := rank(self), 0
+func (v *view) knocksFor(gone ring.Member) bool {
+	rank := func(m *member) uint64 { return ring.Hash(string(gone) + "/" + string(m.ID)) }
+	mine, before := rank(v.members[v.self]), 0
 	for _, m := range v.members {
-		if rank(m.ID) < mine {
-			before++
+		if rank(m) < mine {
+			if before++; before == knockers {
+				return false
+			}
 		}
 	}
-	return before < knockers
+	return true
 }
 
 // loadKnown reads Config.Known. If the file cannot be read, the node starts without it.
@@ -295,11 +306,10 @@ func (j *joiner) knockForGone(ctx context.Context, g *gossip.Gossip) error {
 			return ctx.Err()
 		case <-tick.C:
 		}
-		v := j.view.Load()
-		if v == nil || j.leaving.Load() {
+		if j.view.Load() == nil || j.leaving.Load() {
 			continue
 		}
-		for _, m := range j.known.takeDue(v, j.name, time.Now()) {
+		for _, m := range j.known.takeDue(time.Now()) {
 			crash.Go(ctx, &asking, func() {
 				j.joinRestarted(ctx, g, &m)
 				j.known.onAsked(m.ID, time.Now())

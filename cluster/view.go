@@ -16,12 +16,14 @@ import (
 // A view is the membership at one time, with the table of the partitions that each member should hold. A view never changes. When
 // the membership changes, there is a new view.
 type view struct {
-	table   *ring.Table                 // the ring of the holders that should have partitions
-	seats   map[ring.Member]ring.Member // the seat of each member of table
-	heirs   *ring.Table                 // the ring of this node's heirs; nil if it has none
-	members []*member                   // all living members, in order of their ids
-	self    int                         // index of this node in members
-	since   bucket.Instant              // when this node made it
+	table    *ring.Table                 // the ring of the holders that should have partitions
+	seats    map[ring.Member]ring.Member // the seat of each member of table
+	heirs    *ring.Table                 // the ring of this node's heirs; nil if it has none
+	members  []*member                   // all living members, in order of their ids
+	gossiped []gossip.Member             // the same as gossip describes them; comparing two of these lists follows no pointers
+	holding  []*member                   // those of members that are not gateways
+	self     int                         // index of this node in members
+	since    bucket.Instant              // when this node made it
 }
 
 // A member is a node that this one can ask. The value stays in use while that node keeps its boot and addresses.
@@ -55,15 +57,16 @@ func (v *view) index(id ring.Member) int {
 	return i
 }
 
-// holders returns the members that may hold partitions.
-func (v *view) holders() (holders []*member) {
-	for _, m := range v.members {
-		if !m.Gateway {
-			holders = append(holders, m)
-		}
+// add appends m, whose ID is larger than those of the other members, while v is being made.
+func (v *view) add(m *member, is *gossip.Member) {
+	v.members, v.gossiped = append(v.members, m), append(v.gossiped, *is)
+	if !is.Gateway {
+		v.holding = append(v.holding, m)
 	}
-	return holders
 }
+
+// holders returns the members that may hold partitions. The caller owns the result.
+func (v *view) holders() []*member { return slices.Clone(v.holding) }
 
 // longestLag returns the longest time that the transport allows a member for round trips, or 0 if it does not measure them. v may
 // be nil.
@@ -84,69 +87,14 @@ func (v *view) hasAll(members []gossip.Member) bool {
 	return !slices.ContainsFunc(members, func(m gossip.Member) bool { return v.member(m.ID) == nil })
 }
 
-// gossipMembers returns the members of v as gossip describes them, for use in events. It returns nil if v is nil.
-func (v *view) gossipMembers() []gossip.Member {
-	if v == nil {
-		return nil
-	}
-	members := make([]gossip.Member, len(v.members))
-	for i, m := range v.members {
-		members[i] = m.Member
-	}
-	return members
-}
-
 // forCore returns v in the form that a core takes.
 func (v *view) forCore() core.View {
-	w := core.View{Table: v.table, Heirs: v.heirs}
-	for _, m := range v.members {
-		w.Members = append(w.Members, core.Member{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway, Legacy: !m.speaks(7)})
+	w := core.View{Table: v.table, Heirs: v.heirs, Members: make([]core.Member, len(v.gossiped))}
+	for i := range v.gossiped {
+		m := &v.gossiped[i]
+		w.Members[i] = core.Member{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway, Legacy: m.Protocol < 7}
 	}
 	return w
-}
-
-// maxNames is how many members one line of the log names.
-const maxNames = 20
-
-// changes returns log attributes that describe how the next view differs from v. v may be nil.
-func (v *view) changes(next *view) []any {
-	names := map[string][]ring.Member{}
-	add := func(key string, id ring.Member) {
-		if len(names[key]) < maxNames {
-			names[key] = append(names[key], id)
-		}
-	}
-	if v == nil {
-		v = &view{}
-	}
-	for _, m := range next.members {
-		switch was := v.member(m.ID); {
-		case was == nil:
-			add("joined", m.ID)
-		case was.Boot != m.Boot:
-			add("restarted", m.ID)
-		case m.Draining && !was.Draining:
-			add("leaving", m.ID)
-		case was.Gateway && !m.Gateway:
-			add("holding", m.ID)
-		}
-	}
-	for _, m := range v.members {
-		switch {
-		case next.member(m.ID) != nil:
-		case m.Draining:
-			add("left", m.ID)
-		default:
-			add("lost", m.ID)
-		}
-	}
-	var attrs []any
-	for _, key := range []string{"joined", "restarted", "holding", "leaving", "left", "lost"} {
-		if len(names[key]) > 0 {
-			attrs = append(attrs, key, names[key])
-		}
-	}
-	return attrs
 }
 
 // isHealthyPeer reports whether m is another node that has answered its last ask. m may be nil.

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
@@ -35,33 +34,46 @@ const (
 // updateGateways records the gateways among the given members, and reports whether they have changed. A gateway that has
 // disappeared still counts, unless it was draining and could be heard until then.
 func (n *Core) updateGateways(now bucket.Instant, members []Member) (changed bool) {
-	seen := map[ring.Member]Member{}
+	g, count := &n.gateways, 0
 	for _, m := range members {
-		if n.gateways.missed[m.ID].boot <= m.Boot {
-			delete(n.gateways.missed, m.ID)
+		if g.missed[m.ID].boot <= m.Boot {
+			delete(g.missed, m.ID)
 		}
 		if !m.Gateway || m.ID == n.Self {
 			continue
 		}
-		seen[m.ID] = m
-		if was, ok := n.gateways.seen[m.ID]; !ok || was.Boot != m.Boot {
-			n.gateways.contacts[m.ID] = contact{now, now}
+		count++
+		if was := g.seen[m.ID]; was != m {
+			if was.ID == "" || was.Boot != m.Boot {
+				g.contacts[m.ID] = contact{now, now}
+			}
+			g.seen[m.ID], changed = m, true
 		}
-		changed = changed || n.gateways.seen[m.ID] != m
 	}
-	was := n.gateways.seen
-	n.gateways.seen = seen
-	for id, m := range was {
-		if _, ok := seen[id]; ok || slices.ContainsFunc(members, func(o Member) bool { return o.ID == id }) {
+	if len(g.seen) == count {
+		return changed
+	}
+	n.dropGateways(now, members)
+	return true
+}
+
+// dropGateways removes the gateways that are not among the given members, or have become holders.
+func (n *Core) dropGateways(now bucket.Instant, members []Member) {
+	isGateway := make(map[ring.Member]bool, len(members))
+	for _, m := range members {
+		isGateway[m.ID] = m.Gateway
+	}
+	for id, m := range n.gateways.seen {
+		stays, isMember := isGateway[id]
+		if stays {
 			continue
 		}
-		changed = true
-		if !m.Draining || n.mayBeCutOff(now, id) {
+		delete(n.gateways.seen, id)
+		if !isMember && (!m.Draining || n.mayBeCutOff(now, id)) {
 			n.addMissedGateway(now, Run{ID: id, Boot: m.Boot})
 		}
+		delete(n.gateways.contacts, id)
 	}
-	maps.DeleteFunc(n.gateways.contacts, func(id ring.Member, _ contact) bool { return seen[id].ID == "" })
-	return changed || len(seen) != len(was)
 }
 
 // mayBeCutOff reports whether a network cut may separate this node from the given gateway, because it has sent no beat for

@@ -37,6 +37,9 @@ func (n *Core) promote(now bucket.Instant, v View) {
 		m.heardAt, m.answeredAt, m.beatAt = -bucket.Instant(n.Fence), now, math.MinInt64/2
 		m.epoch, m.rechecked = 0, false
 	}
+	for id, c := range n.gateways.contacts { // a gateway gets no beats, so their silence so far shows no cut
+		n.gateways.contacts[id] = contact{c.joinedAt, now}
+	}
 }
 
 // awaitsGateways reports whether a gateway may still report missing holders to this promoted node.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/pairs"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -218,41 +219,42 @@ func (e *Events) AddMembers(old, members []gossip.Member) {
 		}
 		return
 	}
-	for _, was := range old {
-		if findMember(members, was.ID) == nil {
-			kind := EventDead
-			if was.Draining {
-				kind = EventLeft
-			}
-			e.addLocked(Event{Kind: kind, Member: was.ID, Members: size})
+	for was, is := range pairs.ByID(old, members) {
+		switch {
+		case is >= 0:
+		case old[was].Draining:
+			e.addLocked(Event{Kind: EventLeft, Member: old[was].ID, Members: size})
+		default:
+			e.addLocked(Event{Kind: EventDead, Member: old[was].ID, Members: size})
 		}
 	}
-	for _, m := range members {
-		was := findMember(old, m.ID)
-		_, known := e.known[m.ID]
+	for was, is := range pairs.ByID(old, members) {
 		switch {
-		case was == nil && !known:
-			e.addLocked(Event{Kind: EventJoined, Member: m.ID, Members: size})
-		case was == nil || was.Boot != m.Boot:
-			e.addLocked(Event{Kind: EventBack, Member: m.ID, Members: size})
+		case is < 0:
+		case was < 0:
+			e.addChange(nil, &members[is], size)
+		default:
+			e.addChange(&old[was], &members[is], size)
 		}
-		if m.Draining && (was == nil || !was.Draining) {
-			e.addLocked(Event{Kind: EventDraining, Member: m.ID, Members: size})
-		}
-		if was != nil && was.Policy != m.Policy {
-			e.addLocked(Event{Kind: EventPolicy, Member: m.ID, Members: size, Policy: PolicyHash(m.Policy)})
-		}
-		e.remember(m.ID)
 	}
 }
 
-// findMember returns the member with the given ID, or nil if there is none. The list must be sorted by ID.
-func findMember(members []gossip.Member, id ring.Member) *gossip.Member {
-	i, ok := slices.BinarySearchFunc(members, id, func(m gossip.Member, id ring.Member) int { return cmp.Compare(m.ID, id) })
-	if !ok {
-		return nil
+// addChange adds the events for the living member m. The argument was is its previous state, or nil. The caller holds mu.
+func (e *Events) addChange(was, m *gossip.Member, size int) {
+	if was == nil || was.Boot != m.Boot {
+		kind := EventBack
+		if _, known := e.known[m.ID]; was == nil && !known {
+			kind = EventJoined
+		}
+		e.addLocked(Event{Kind: kind, Member: m.ID, Members: size})
+		e.remember(m.ID)
 	}
-	return &members[i]
+	if m.Draining && (was == nil || !was.Draining) {
+		e.addLocked(Event{Kind: EventDraining, Member: m.ID, Members: size})
+	}
+	if was != nil && was.Policy != m.Policy {
+		e.addLocked(Event{Kind: EventPolicy, Member: m.ID, Members: size, Policy: PolicyHash(m.Policy)})
+	}
 }
 
 // remember records that id was a member, if there is room for it.
