@@ -1,0 +1,191 @@
+package deployment
+
+import (
+	"context"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/ring"
+)
+
+// A counter is one of the things that the test counts for each node.
+type counter int
+
+const (
+	seconds     counter = iota // the time for which the node has run
+	packets                    // gossip packets that the node sends
+	gossipBytes                // their bytes, and those of the full states that it exchanges
+	beats                      // beats that it sends or answers
+	replicas                   // messages to heirs that it sends or answers
+	moves                      // other messages about partitions that it sends or answers
+	coreBytes                  // the bodies of the messages of these three kinds that it sends, and of its answers
+	checks                     // asks about keys that it sends or answers
+	greetings                  // connections that it opens to learn whether a member is alive
+	counters
+)
+
+// counterNames returns the names of the counters from packets on.
+func counterNames() []string {
+	return []string{"gossip packets", "bytes of gossip", "beats", "replicas", "moves", "bytes of these three", "checks", "greetings"}
+}
+
+// counts has a value for each counter.
+type counts [counters]float64
+
+func (c *counts) add(o counts) {
+	for i := range c {
+		c[i] += o[i]
+	}
+}
+
+// A meter counts the traffic of one node, apart for its time as a gateway and as a holder. It is safe for concurrent use.
+type meter struct {
+	mu       sync.Mutex
+	since    time.Time // the time up to which the seconds are counted; guarded by mu, like all fields below
+	isHolder bool
+	counts   roleCounts
+}
+
+// roleCounts has the counts of gateways and of holders.
+type roleCounts struct{ gateway, holder counts }
+
+// current returns the counts of the node's role. The caller holds mu.
+func (m *meter) current() *counts {
+	if m.isHolder {
+		return &m.counts.holder
+	}
+	return &m.counts.gateway
+}
+
+func (m *meter) count(c counter, n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.current()[c] += float64(n)
+}
+
+// countTime counts the seconds up to now. The caller holds mu.
+func (m *meter) countTime() {
+	now := time.Now()
+	m.current()[seconds] += now.Sub(m.since).Seconds()
+	m.since = now
+}
+
+// setHolder records that the node is a holder.
+func (m *meter) setHolder() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.countTime()
+	m.isHolder = true
+}
+
+// take returns the counts since its last call.
+func (m *meter) take() roleCounts {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.countTime()
+	c := m.counts
+	m.counts = roleCounts{}
+	return c
+}
+
+// countAsk counts a by its kind. The first byte of a core's message is its kind.
+func (m *meter) countAsk(a *cluster.Ask) {
+	switch {
+	case a.Op != cluster.OpTell:
+		m.count(checks, 1)
+	case core.Kind(a.Body[0]) == core.Beat:
+		m.count(beats, 1)
+	case core.Kind(a.Body[0]) == core.Replicate:
+		m.count(replicas, 1)
+	default:
+		m.count(moves, 1)
+	}
+}
+
+// A meteredTransport counts the asks that a node sends and answers.
+type meteredTransport struct {
+	cluster.Transport
+	*meter
+}
+
+func (t meteredTransport) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
+	return t.Transport.Serve(ctx, self, meteredHandler{h, t.meter})
+}
+
+func (t meteredTransport) Peer(id ring.Member, addr string) cluster.Peer {
+	return meteredPeer{t.Transport.Peer(id, addr), t.meter}
+}
+
+func (t meteredTransport) Greet(ctx context.Context, addr string) (cluster.Hello, error) {
+	t.count(greetings, 1)
+	return t.Transport.Greet(ctx, addr)
+}
+
+type meteredPeer struct {
+	cluster.Peer
+	*meter
+}
+
+func (p meteredPeer) Ask(a *cluster.Ask) {
+	p.countAsk(a)
+	p.count(coreBytes, len(a.Body))
+	p.Peer.Ask(a)
+}
+
+type meteredHandler struct {
+	cluster.Handler
+	*meter
+}
+
+func (h meteredHandler) Answer(from ring.Member, asks []cluster.Ask) {
+	h.Handler.Answer(from, asks)
+	for i := range asks {
+		if asks[i].Op == cluster.OpTell { // only holders get such messages
+			h.setHolder()
+		}
+		h.countAsk(&asks[i])
+		h.count(coreBytes, len(asks[i].Answer.Body))
+	}
+}
+
+// A meteredGossip counts a node's packets, and the bytes in both directions of the streams that it opens.
+type meteredGossip struct {
+	memberlist.NodeAwareTransport
+	*meter
+}
+
+func (g meteredGossip) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
+	g.count(packets, 1)
+	g.count(gossipBytes, len(b))
+	return g.NodeAwareTransport.WriteToAddress(b, to)
+}
+
+func (g meteredGossip) DialAddressTimeout(to memberlist.Address, wait time.Duration) (net.Conn, error) {
+	conn, err := g.NodeAwareTransport.DialAddressTimeout(to, wait)
+	if err != nil {
+		return nil, err
+	}
+	return meteredConn{conn, g.meter}, nil
+}
+
+type meteredConn struct {
+	net.Conn
+	*meter
+}
+
+func (c meteredConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.count(gossipBytes, n)
+	return n, err
+}
+
+func (c meteredConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	c.count(gossipBytes, n)
+	return n, err
+}
