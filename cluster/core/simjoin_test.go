@@ -34,7 +34,7 @@ type split struct {
 	side    map[ring.Member]bool
 	late    []*simNode // the nodes that started during the cut
 	isOpen  bool
-	isKnown bool // all nodes were admitted when the cut began, so the side with the majority is known
+	isKnown bool // all nodes were alive and admitted when the cut began, so the side with the majority is known
 	lead    int  // the lead of the side true over the other one, in nodes, when the cut began
 }
 
@@ -82,7 +82,7 @@ func (s *sim) joinSide(c *split, side bool) {
 
 func (s *sim) beginSplit(c *split) {
 	s.note("the network is cut: %v", c.side)
-	c.isOpen, c.isKnown = true, true
+	c.isOpen, c.isKnown = true, s.dead == 0
 	for _, n := range s.alive {
 		if s.separate(c, n); n.gateway {
 			c.isKnown = c.isKnown && !n.isCalled

@@ -26,7 +26,6 @@ type simNode struct {
 	seat          ring.Member   // its name on the ring, if it has succeeded a holder
 	successor     *simNode      // the node that takes its place in the table
 	drainingSince time.Duration // when it began to leave
-	endedAt       time.Duration
 	born          time.Duration
 	drift         float64
 	sees          map[ring.Member]Member
@@ -117,7 +116,7 @@ func (n *simNode) member() Member {
 
 // endNode ends n.
 func (s *sim) endNode(n *simNode, refuses bool) {
-	n.alive, n.refuses, n.endedAt = false, refuses, s.now
+	n.alive, n.refuses, s.refusals.lastEnd = false, refuses, s.now
 	s.alive = slices.DeleteFunc(s.alive, func(o *simNode) bool { return o == n })
 	s.updateFaults()
 }

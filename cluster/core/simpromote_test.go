@@ -158,14 +158,28 @@ func (s *sim) mistakeForGateway(n *simNode) {
 // crashAndReturn ends n's process or its host, and starts its next run after the time d.
 func (s *sim) crashAndReturn(n *simNode, isHost bool, d time.Duration, started func(next *simNode)) {
 	if isHost {
+		s.dead++
 		s.endHost(n)
 	} else {
 		s.killNode(n)
 	}
 	s.faultAfter(d, func() {
 		s.note("%s comes back", n.id)
-		started(s.startCandidate(n.id))
+		next := s.startCandidate(n.id)
+		if started(next); isHost {
+			s.awaitPlace(next)
+		}
 	})
+}
+
+// awaitPlace counts the earlier run of n among the dead hosts until n has taken its place.
+func (s *sim) awaitPlace(n *simNode) {
+	if n.stage != Admitted {
+		s.after(10*time.Millisecond, func() { s.awaitPlace(n) })
+		return
+	}
+	s.dead--
+	s.updateFaults()
 }
 
 // restartHosts restarts up to all holders but one under their names. In half of the cases the fleet is cut while the next runs

@@ -20,6 +20,8 @@ type simRefusals struct {
 	outside int // refusals outside the promise
 	waited  int // requests that had to wait for a holder, and got one in time
 
+	lastEnd time.Duration // when a node last ended
+
 	doubts int           // gossip's mistakes and one-way cuts that are not over
 	doubt  time.Duration // when the last of these ended
 }
@@ -77,8 +79,8 @@ func (s *sim) awaitHolder(r *request) {
 
 // lastFaultChange returns when a fault of a node last began or ended.
 func (s *sim) lastFaultChange() (last time.Duration) {
+	last = s.refusals.lastEnd // the fault of that node counts from an earlier cut, if there was one
 	for _, n := range s.nodes {
-		last = max(last, n.endedAt) // its fault counts from an earlier cut, if there was one
 		for _, f := range n.faults {
 			if last = max(last, f.from); f.to != open {
 				last = max(last, f.to)
