@@ -1,6 +1,8 @@
 package core
 
 import (
+	"iter"
+	"math/bits"
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
@@ -28,7 +30,7 @@ type backlog struct {
 }
 
 // Await records that a request waits for this node to decide on p. If p is one of many partitions on which no node decides, it
-// starts or is handed over before the others. Await is safe for concurrent use, and does not block.
+// is fetched, started or handed over before the others. Await is safe for concurrent use, and does not block.
 func (n *Core) Await(p ring.Partition) { n.backlog.awaited.add(int(p)) }
 
 // moveAwaitedFirst moves to the front of a queue those partitions for which requests wait, and on which this node does not decide.
@@ -74,6 +76,19 @@ func (s *partitionSet) has(p int) bool { return s[p/64].Load()&(1<<(p%64)) != 0 
 func (s *partitionSet) add(p int) {
 	if !s.has(p) { // a write for each request would take the cache line from the other processors
 		s[p/64].Or(1 << (p % 64))
+	}
+}
+
+// below returns the partitions of s that are less than end, in ascending order.
+func (s *partitionSet) below(end int) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for i := range (end + 63) / 64 {
+			for word := s[i].Load(); word != 0; word &= word - 1 {
+				if p := i*64 + bits.TrailingZeros64(word); p >= end || !yield(p) {
+					return
+				}
+			}
+		}
 	}
 }
 

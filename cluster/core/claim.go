@@ -23,6 +23,8 @@ type claim struct {
 	recheckFrom  int            // the partition at which the next recheck begins
 	doubted      []int          // buffer of beginRound
 	orphans      []int          // the indexes in wanted of the orphans that the ended round has found, and that wait for their start
+	arrived      []int          // partitions whose stale buckets have arrived since the round began
+	agreedEpoch  uint64         // the last view in which claimEarly began a round because all members had that view
 }
 
 // claimAll starts the claims again after a change of the view. The partitions that this node holds have to be rechecked if there
@@ -62,7 +64,9 @@ const recheckShare = 16
 func (n *Core) beginRound(now bucket.Instant) {
 	n.seq++
 	c := &n.claim
-	*c = claim{claimAt: c.claimAt, recheckAt: c.recheckAt, recheckFrom: c.recheckFrom, wanted: c.wanted[:0], doubted: c.doubted}
+	*c = claim{
+		claimAt: c.claimAt, recheckAt: c.recheckAt, recheckFrom: c.recheckFrom, agreedEpoch: c.agreedEpoch, wanted: c.wanted[:0], doubted: c.doubted,
+	}
 	may, more := now >= c.claimAt, false
 	doubted := c.doubted[:0]
 	sure := true
@@ -177,6 +181,7 @@ func (n *Core) onClaim(m *member, msg *Message) []Place {
 		if q.state == away && q.term > 0 && q.holder != m { // otherwise q.holder is only a guess
 			places[i].Holder = q.holder.name()
 		}
+		m.fetches.expire(p, msg.Round)
 		if places[i].Status == Sends {
 			n.promiseHandoff(m, p, msg.Round)
 		}
@@ -244,6 +249,7 @@ func (n *Core) onClaimReply(now bucket.Instant, m *member, msg *Message, r *Repl
 		}
 	}
 	n.concludeRound(now)
+	n.claimEarly(now)
 }
 
 // recordPlace records m's answer about the i-th wanted partition. The map own has the versions that m reported for its own

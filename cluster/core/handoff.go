@@ -58,12 +58,6 @@ func (c *chunks) heldTerm(pl *Parcel) Term {
 	return 0
 }
 
-// A fetchRequest is a replica that a member asked for in a round.
-type fetchRequest struct {
-	p     int
-	round uint64
-}
-
 // sendHandoffs sends m the next partitions that were promised to it, within the limits.
 func (n *Core) sendHandoffs(now bucket.Instant, m *member) {
 	if now < m.resumeAt || len(m.handoffs) == 0 {
@@ -156,6 +150,8 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 			r.Never = append(r.Never, pl.Partition)
 		}
 	}
+	r.Places = n.listAwaited(from)
+	n.claimEarly(now)
 }
 
 // takeParcel merges a parcel into the buckets of this node. It refuses a parcel that does not answer this node's last claim,
@@ -203,7 +199,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	repeated := pl.Term <= q.ownTerm
 	if pl.Stale || repeated || !n.IsDeciding(now) {
 		n.takeStale(from, pl)
-		n.claim.claimAt = now
+		n.recordArrival(now, p)
 		return true, true
 	}
 	if q.replicaTerm > 0 {
@@ -256,6 +252,9 @@ func (n *Core) takeStale(from *member, pl *Parcel) {
 
 // onHandoffReply records m's reply to a handoff. r is nil if there was none.
 func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Reply) {
+	if r != nil {
+		n.learnAwaited(r.Places)
+	}
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
@@ -289,42 +288,4 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 			n.makeStale(p)
 		}
 	}
-}
-
-// onFetch queues the replicas that m asks for, if this node has them.
-func (n *Core) onFetch(m *member, msg *Message) {
-	for _, part := range msg.Wanted {
-		p := int(part)
-		if (n.parts[p].replicaTerm > 0 || n.parts[p].savedTerm > 0) && n.targetOf(p) == m && len(m.fetches) < len(n.parts) {
-			m.fetches = append(m.fetches, fetchRequest{p, msg.Round})
-		}
-	}
-}
-
-// sendFetched sends m the next replicas for which it has asked, within the limits.
-func (n *Core) sendFetched(now bucket.Instant, m *member) {
-	if len(m.fetches) == 0 {
-		return
-	}
-	k := n.handoffPacker(now, m)
-	drainQueue(m, &m.fetches, k, func(f fetchRequest) {
-		q := &n.parts[f.p]
-		first := Parcel{Partition: ring.Partition(f.p), Round: f.round, Stale: true}
-		switch {
-		case q.state != away:
-		case q.replicaTerm > 0:
-			first.Term = q.replicaTerm
-			parcels := n.cutParcels(now, f.p, n.Replicas, first)
-			parcels[0].markCold(now, n.Replicas)
-			if q.replicaWhole == lastWhole {
-				parcels = markLastOfHolder(parcels, first)
-			}
-			k.add(parcels...)
-		case q.savedTerm > 0:
-			first.Term = q.savedTerm
-			parcels := n.cutParcels(now, f.p, n.Saved, first)
-			parcels[0].markCold(now, n.Saved)
-			k.add(parcels...)
-		}
-	})
 }

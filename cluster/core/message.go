@@ -29,7 +29,7 @@ type Message struct {
 	Epoch uint64 // the epoch of the sender's view
 	Round uint64 // the number of the sender's round in a claim or a fetch; the number of the message if it is about replicas
 
-	Wanted []ring.Partition // in a claim or a fetch: the partitions asked for, in ascending order
+	Wanted []ring.Partition // in a claim or a fetch: the partitions asked for; in a fetch the most urgent come first
 	Missed []Run            // in a beat: dead members that still count for the majority
 	Gone   []Run            // in a beat: members that have left, or whose processes have ended
 	Gates  []Run            // in a beat: gateways that disappeared without leaving
@@ -76,7 +76,7 @@ type Reply struct {
 	Missed []Run // Missed, Gone and Gates are the same lists as in a Message
 	Gone   []Run
 	Gates  []Run
-	Places []Place          // after a claim: the answer for each partition in Wanted, in the same order
+	Places []Place          // after a claim: the answer for each partition in Wanted, in the same order; after a handoff: see listAwaited
 	Taken  []ring.Partition // after a handoff: partitions that have arrived; after a merge: partitions whose saved buckets are merged or outdated
 	Partly []ring.Partition // after a handoff: partitions that still lack parcels; after a merge: partitions whose saved buckets have to be sent
 	Never  []ring.Partition // after a handoff: partitions that the receiver refuses, and has never had at that term

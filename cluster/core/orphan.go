@@ -25,7 +25,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 	if c.inconclusive || !n.mayStartOrphans(now) {
 		return
 	}
-	var fetch map[*member][]ring.Partition
+	var fetch map[*member][]int
 	for i, p := range c.wanted {
 		q := &n.parts[p]
 		if c.elsewhere[i] || !n.wantsPartition(p) || q.claimRound != round || q.term == 0 && !n.mayFound(now) {
@@ -37,14 +37,14 @@ func (n *Core) concludeRound(now bucket.Instant) {
 			continue
 		}
 		if fetch == nil {
-			fetch = map[*member][]ring.Partition{}
+			fetch = map[*member][]int{}
 		}
-		fetch[m] = append(fetch[m], ring.Partition(p))
+		fetch[m] = append(fetch[m], p)
 		q.promisedBy, q.promisedUntil = m, now+bucket.Instant(promiseRetries*n.Retry)
 	}
 	for _, m := range n.order {
 		if ps := fetch[m]; len(ps) > 0 {
-			n.queueMessage(now, m, &Message{Kind: Fetch, Round: round, Wanted: ps})
+			n.sendFetch(now, m, round, ps)
 		}
 	}
 	n.startOrphans(now)

@@ -84,7 +84,7 @@ func (n *Core) hasWork(now bucket.Instant) bool {
 
 // isAwaitingMessages reports whether messages other than beats wait for m, or are under way to it.
 func (m *member) isAwaitingMessages() bool {
-	return m.bulk+len(m.handoffs)+len(m.replicas)+len(m.fetches)+len(m.offers)+len(m.saved)+len(m.releases)+len(m.changes) > 0
+	return m.bulk+len(m.handoffs)+len(m.replicas)+len(m.fetches.order)+len(m.offers)+len(m.saved)+len(m.releases)+len(m.changes) > 0
 }
 
 // Stir makes the owner call Tick soon if the Core rests. The caller is about to change a bucket, or to ask another node. It is

@@ -24,6 +24,7 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.closeAfterPause(now)
 	n.recheckLeaving(now)
 	n.workOffBacklog(now)
+	n.claimEarly(now)
 	if c := &n.claim; c.round == 0 && len(c.orphans) == 0 && now >= min(c.claimAt, c.recheckAt) && !n.nothingToClaim {
 		n.beginRound(now)
 	}

@@ -39,6 +39,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 			r.Epoch = 0 // with the epoch 0 the claimer does not start orphans yet
 		}
 		n.sendQueued(now, m)
+		n.claimEarly(now)
 	case Handoff:
 		n.onHandoff(now, m, msg, r)
 	case Fetch:

@@ -72,8 +72,8 @@ func (n *Core) checkBounds() error {
 		return fmt.Errorf("%d absent members are kept", got)
 	}
 	for id, m := range n.members {
-		if len(m.handoffs) > 2*len(n.parts) || len(m.replicas) > 2*len(n.parts) || len(m.fetches) > len(n.parts) || len(m.releases) > 2*len(n.parts) {
-			return fmt.Errorf("%d, %d, %d and %d partitions wait for %s", len(m.handoffs), len(m.replicas), len(m.fetches), len(m.releases), id)
+		if len(m.handoffs) > 2*len(n.parts) || len(m.replicas) > 2*len(n.parts) || len(m.fetches.order) > len(n.parts) || len(m.releases) > 2*len(n.parts) {
+			return fmt.Errorf("%d, %d, %d and %d partitions wait for %s", len(m.handoffs), len(m.replicas), len(m.fetches.order), len(m.releases), id)
 		}
 	}
 	for p := range n.parts {

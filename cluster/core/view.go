@@ -77,7 +77,7 @@ type member struct {
 
 	handoffs []int            // partitions to hand over to it; first come those on which no node decides, then the others in the order of its claims
 	replicas []int            // partitions of which it has to get a whole replica
-	fetches  []fetchRequest   // replicas that it asked for
+	fetches  fetchQueue       // replicas that it asked for
 	offers   []int            // partitions whose saved buckets this node has to offer to it
 	saved    []int            // partitions whose saved buckets it has asked for
 	releases []ring.Partition // partitions whose replicas it may drop
