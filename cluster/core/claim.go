@@ -210,7 +210,7 @@ func (n *Core) promiseHandoff(m *member, p int, round uint64) {
 	if q.state == sending && q.receiverRound >= round {
 		return // the partition is under way, and this claim is not newer
 	}
-	q.receiverRound = round
+	q.receiverRound, q.parcelsSent = round, 0
 	if q.state == sending {
 		q.parcelsOut = 0 // the parcels under way answer an older claim, so m will refuse them
 	}

@@ -117,8 +117,26 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	if q.sentStale && n.hasAllOf(p, q.ownTerm) {
 		parcels = markLastOfHolder(parcels, first)
 	}
-	q.parcelsOut = int32(len(parcels))
+	parcels = padRepeated(parcels, first, int(q.parcelsSent))
+	q.parcelsOut, q.parcelsSent = int32(len(parcels)), int32(len(parcels))
 	k.add(parcels...)
+}
+
+// maxPadding is the largest number of empty parcels that padRepeated adds. The numbers repeat after so many tries, which the
+// receiver can confuse only if it has got no parcel of any of them.
+const maxPadding = 64
+
+// padRepeated adds empty parcels to a repeated handoff until it has more than the last try, which had the given number. Buckets
+// that have refilled since are left out, so others have moved to earlier parcels. The receiver must not complete one try with
+// parcels of another, and it tells tries apart by their numbers of parcels. The argument first is their template.
+func padRepeated(parcels []Parcel, first Parcel, last int) []Parcel {
+	if len(parcels) == 1 || last >= len(parcels)+maxPadding {
+		return parcels
+	}
+	for len(parcels) <= last {
+		parcels = appendParcel(parcels, first)
+	}
+	return parcels
 }
 
 // queueBulk queues a handoff, a merge, or a message with replicas or changes.
@@ -266,6 +284,7 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 			continue
 		}
 		switch {
+		case pl.Chunks != int(q.parcelsSent) && (r == nil || slices.Contains(r.Partly, pl.Partition)): // a later try is under way
 		case r == nil: // send the parcels again, although they may have arrived
 			q.parcelsOut = 0
 			n.queueHandoff(m, p)
@@ -280,7 +299,9 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 			}
 			n.keepAsReplica(now, p, m, term)
 		case slices.Contains(r.Partly, pl.Partition):
-			q.parcelsOut--
+			if q.parcelsOut--; q.parcelsOut == 0 { // a late parcel of an earlier try has made m drop some of this one
+				n.queueHandoff(m, p)
+			}
 		case slices.Contains(r.Never, pl.Partition) && q.tries == 1 && !q.sentStale && q.term == q.ownTerm:
 			n.becomeHolder(p, q.receiverTerm) // other nodes may have heard of this term, and would not accept a holder with an older one
 		default: // the partition may have arrived, and may even have moved on

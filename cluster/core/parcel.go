@@ -50,8 +50,14 @@ const lastOfHolder = -2
 // markLastOfHolder adds a parcel with the mark lastOfHolder to the given ones. The argument first is their template. The mark
 // needs a parcel of its own, because the first one may have to say that the partition is cold.
 func markLastOfHolder(parcels []Parcel, first Parcel) []Parcel {
-	first.Chunk, first.ColdFor = len(parcels), lastOfHolder
-	parcels = append(parcels, first)
+	first.ColdFor = lastOfHolder
+	return appendParcel(parcels, first)
+}
+
+// appendParcel adds pl to the parcels of a partition, and corrects their numbers.
+func appendParcel(parcels []Parcel, pl Parcel) []Parcel {
+	pl.Chunk = len(parcels)
+	parcels = append(parcels, pl)
 	for i := range parcels {
 		parcels[i].Chunks = len(parcels)
 	}

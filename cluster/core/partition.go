@@ -51,6 +51,7 @@ type partition struct {
 	queuedFor     *member // the member whose handoff queue has the partition
 	tries         int32   // how often this node has sent the partition
 	parcelsOut    int32   // the number of sent parcels that are not acknowledged
+	parcelsSent   int32   // the number of parcels of the last try in receiverRound; 0 before the first
 
 	// These fields are for the replica that this node keeps, and for the replica at its heir.
 	replicaWhole  uint64  // the number of the last whole replica at replicaTerm that has arrived completely, 0 if none has
