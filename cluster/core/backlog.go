@@ -26,6 +26,7 @@ const orphanSteps = 20
 type backlog struct {
 	touched   int          // buckets that were copied or removed in this step
 	discarded int          // the number of partitions with isDiscarded
+	hasMerges bool         // the last Tick has left saved buckets of held partitions for the next one
 	awaited   partitionSet // partitions for which requests have waited since the last view
 }
 

@@ -291,20 +291,46 @@ func TestDroppedReplicaDoesNotReturn(t *testing.T) {
 func TestSavedStartsInSteps(t *testing.T) {
 	for _, ids := range [][]ring.Member{{"a", "b", "c"}, {"a"}} {
 		l := newCrowdedLab(t, 4, ids...)
-		for i, id := range ids {
-			was := l.cores[id]
-			c := l.start(id, i == 0)
-			for p := range ring.Partition(crowdedPartitions) {
-				parcels, _ := was.Save(l.now, p)
-				for _, msg := range Messages(parcels) {
-					if err := c.Load(l.now, l.now, msg); err != nil {
-						t.Fatal(err)
-					}
-				}
-			}
+		for _, id := range ids {
+			l.restart(id)
 		}
 		l.step(func() { l.setMembers(ids...) })
 		l.run()
 		l.checkWhole()
 	}
+}
+
+// A node that comes late with its saved buckets gets many empty partitions in one message. It merges its buckets in small steps.
+func TestSavedMergesInSteps(t *testing.T) {
+	l := newCrowdedLab(t, 7, "a", "b")
+	saved := l.restart("b")
+	delete(l.cores, "b")
+	l.restart("a").Epoch = time.Unix(2*eraZero, 0) // so that its terms show that it never had the buckets of b
+	l.cores["a"].HearAllHeld()
+	l.setMembers("a")
+	l.run()
+	l.cores["b"] = saved
+	l.step(func() { l.setMembers("a", "b") })
+	l.run()
+	for p, want := range l.keys {
+		if c := l.holderOf(p); c.Store.Len(p) != want || l.cores[c.heirOf(p).id].Replicas.Len(p) != want {
+			t.Fatalf("partition %d has %d buckets, and its replica %d; want %d", p, c.Store.Len(p), l.cores[c.heirOf(p).id].Replicas.Len(p), want)
+		}
+	}
+}
+
+// restart replaces the core of a node by a new one that has loaded its buckets.
+func (l *crowdedLab) restart(id ring.Member) *Core {
+	l.t.Helper()
+	was := l.cores[id]
+	c := l.start(id, was.Founder)
+	for p := range ring.Partition(crowdedPartitions) {
+		parcels, _ := was.Save(l.now, p)
+		for _, msg := range Messages(parcels) {
+			if err := c.Load(l.now, l.now, msg); err != nil {
+				l.t.Fatal(err)
+			}
+		}
+	}
+	return c
 }

@@ -153,6 +153,7 @@ func (n *Core) queueBulk(now bucket.Instant, m *member, msg *Message) {
 // for an outdated replica.
 func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Reply) {
 	from.handedAt = now
+	n.backlog.touched = 0
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		n.dropSuperseded(msg.Parts[i:])
@@ -223,7 +224,9 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	if q.replicaTerm > 0 {
 		n.dropReplica(p) // the buckets that have arrived are newer
 	}
-	n.mergeSaved(now, p, pl.Term)
+	if n.backlog.touched < maxStepCopies { // otherwise mergeHeld does it; the last holder has decided without them too
+		n.mergeSaved(now, p, pl.Term)
+	}
 	q.lostTerm = 0
 	n.becomeHolder(p, max(pl.Term, q.term.next()))
 	q.formerHeir, q.heirRound = from, firstWhole // the sender keeps its buckets as a replica until the heir has one

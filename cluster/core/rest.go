@@ -11,11 +11,11 @@ import (
 // time until the next beat is due, at most Config.Call. Call it right after Tick. If there is work sooner, the Core calls
 // Config.Wake once. The owner then has to call Tick within Config.Tick.
 //
-// While orphans wait for their start, the result is only a fraction of Config.Tick.
+// While orphans wait for their start, or saved buckets for their merge, the result is only a fraction of Config.Tick.
 func (n *Core) Rest(now bucket.Instant) time.Duration {
 	rest := n.restFor(now)
 	n.expectTick(now, rest)
-	if len(n.claim.orphans) > 0 {
+	if len(n.claim.orphans) > 0 || n.backlog.hasMerges {
 		return rest / orphanSteps
 	}
 	return rest

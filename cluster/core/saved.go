@@ -125,6 +125,19 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 	n.dropSaved(p)
 }
 
+// mergeHeld merges the saved buckets of p, which this node holds already, unless the step has copied enough buckets.
+func (n *Core) mergeHeld(now bucket.Instant, p int) {
+	q := &n.parts[p]
+	if n.backlog.touched >= maxStepCopies {
+		n.backlog.hasMerges = true
+		return
+	}
+	if !isOutdated(q.savedTerm, q.term) {
+		n.queueReplica(p) // the heir gets imported request IDs only with a whole replica
+	}
+	n.mergeSaved(now, p, q.term)
+}
+
 // dropSaved records that the saved buckets of p are not needed any more. Their memory is released with the whole store, when no
 // others are left.
 func (n *Core) dropSaved(p int) {
@@ -145,6 +158,7 @@ const offerRetries = 2
 // offerSaved offers saved buckets to the holders of their partitions. This node sends the buckets only if the holder asks for
 // them, because many are outdated.
 func (n *Core) offerSaved(now bucket.Instant) {
+	n.backlog.hasMerges = false
 	if n.unsaved == 0 {
 		return
 	}
@@ -153,7 +167,7 @@ func (n *Core) offerSaved(now bucket.Instant) {
 		switch {
 		case q.savedTerm == 0 || q.savedFor != nil:
 		case q.state == holding:
-			n.mergeSaved(now, p, q.term)
+			n.mergeHeld(now, p)
 		case q.state == away && !n.isTarget(p):
 			m, _ := n.holderOf(p)
 			if m != nil && !m.gone && now >= m.offerAt {
