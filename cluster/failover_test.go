@@ -73,3 +73,37 @@ func TestQuickRestartWithSlowAnswers(t *testing.T) {
 		})
 	}
 }
+
+// A new node is not ready while its partitions keep coming, however long that takes.
+func TestReadyWaitsWhilePartitionsCome(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		slow := func(c *cluster.Config) { c.MoveRate, c.Ring.Partitions = 1<<20, 1<<15 } // 1,024 partitions a second
+		c := clustertest.StartWith(t, clustertest.Setup{Config: slow}, "a")
+		began := time.Now()
+		c.Launch("b")
+		<-c.Node("b").Ready()
+		if took, s := time.Since(began), c.Node("b").Status(); s.Wanted > 0 || took < 12*time.Second {
+			t.Errorf("b is ready after %v and lacks %d partitions, want at least 12 s and none", took, s.Wanted)
+		}
+	})
+}
+
+// If one of seven holders crashes, most targets fetch its partitions from an heir. No check waits for longer than promised.
+func TestCrashOfOneInSeven(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, names(7)...)
+		c.Net.SetLatency(time.Millisecond)
+		var living []*cluster.Node
+		for _, name := range names(6) {
+			living = append(living, c.Node(name))
+		}
+		stop := checkSteadily(t, time.Millisecond, living...)
+		time.Sleep(2 * time.Second)
+		c.Kill("n06")
+		time.Sleep(300 * time.Millisecond)
+		longest, degraded := stop()
+		if longest > 200*time.Millisecond || degraded > 0 {
+			t.Errorf("a check waited for %v, and %d were degraded; want at most 200ms, and none", longest, degraded)
+		}
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -170,21 +171,28 @@ func (r *readiness) haveSameRing(ctx context.Context) bool {
 }
 
 // awaitPartitions returns when this node is admitted, has all partitions that it should hold, and its saved buckets are merged. It
-// waits for some seconds at most, and other nodes decide on the missing partitions in the meantime. If there are problems, it
-// returns false at once.
+// gives up if the number of missing partitions has not fallen for some seconds. If there are problems, it returns false at once.
 func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err error) {
 	const wait = 2 * agreeWait
-	soon, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	err = r.poll(soon, func() bool {
-		isSound = len(r.problems()) == 0
-		return !isSound || withCore(&r.driver, func(c *core.Core) bool { return c.IsAdmitted() && !c.Lacks() && c.Unsaved() == 0 })
-	})
-	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		r.log.Warn("not all partitions have come, serving in spite of that", "waited", wait, "took", wait)
-		return isSound, nil
+	began := time.Now()
+	for fewest := math.MaxInt; ; {
+		missing := withCore(&r.driver, (*core.Core).Wants)
+		if missing >= fewest {
+			took := time.Since(began)
+			r.log.Warn("not all partitions have come, serving in spite of that", "waited", took, "took", took)
+			return isSound, nil
+		}
+		fewest = missing
+		soon, cancel := context.WithTimeout(ctx, wait)
+		err = r.poll(soon, func() bool {
+			isSound = len(r.problems()) == 0
+			return !isSound || withCore(&r.driver, func(c *core.Core) bool { return c.IsAdmitted() && !c.Lacks() && c.Unsaved() == 0 })
+		})
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+			return isSound, err
+		}
 	}
-	return isSound, err
 }
 
 // awaitNoProblems returns when there are no problems. It logs them every problemsTick. It keeps the time of the last such log
