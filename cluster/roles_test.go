@@ -225,3 +225,26 @@ func TestRoleChanges(t *testing.T) {
 		}
 	})
 }
+
+// A gateway seldom asks each of many holders. If it leaves, none of them takes it for cut off, whenever that happens.
+func TestGatewayLeavesManyHolders(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		holders, gateways := names(7), []string{"g1", "g2", "g3"}
+		c := clustertest.StartWith(t, roles(), append(names(7), gateways...)...)
+		for _, g := range gateways {
+			time.Sleep(2300 * time.Millisecond)
+			if g == "g3" {
+				if err := c.Node(g).HandOver(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(60 * time.Millisecond)
+			}
+			c.Leave(g)
+			for _, h := range holders {
+				if missing := c.Node(h).Missing(); len(missing) > 0 {
+					t.Errorf("after %s has left, %s misses %v", g, h, missing)
+				}
+			}
+		}
+	})
+}

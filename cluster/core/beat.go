@@ -9,11 +9,36 @@ import (
 // sendBeats sends a beat to each member whose last beat from this node is at least the given interval old, unless other messages
 // have taken its place.
 func (n *Core) sendBeats(now bucket.Instant, interval time.Duration) {
+	if n.isPolling() {
+		n.pollHolders(now)
+		return
+	}
 	for _, m := range n.order {
-		if now.Sub(m.beatAt) >= interval && m.inflight < maxInflight && !n.canSkipBeat(now, m) {
+		if now >= n.beatDue(m, interval) && m.inflight < maxInflight && !n.canSkipBeat(now, m) {
 			n.sendBeat(now, m)
 		}
 	}
+}
+
+// beatDue returns when m gets its next beat at the given interval; 0 means at once. A member that has the same view and has not
+// answered its last beat is slow or lost, and gets no more beats than at rest.
+func (n *Core) beatDue(m *member, interval time.Duration) bucket.Instant {
+	if interval > 0 && m.heardAt < m.beatAt && m.epoch == n.epoch {
+		interval = max(interval, n.steadyBeat())
+	}
+	return m.beatAt + bucket.Instant(interval)
+}
+
+// nextBeat returns when the next beat is due, or the given Instant if that is earlier.
+func (n *Core) nextBeat(now, latest bucket.Instant) bucket.Instant {
+	if n.isPolling() {
+		return min(latest, n.poll.dueAt)
+	}
+	interval := n.beatInterval(now)
+	for _, m := range n.order {
+		latest = min(latest, n.beatDue(m, interval))
+	}
+	return latest
 }
 
 // canSkipBeat reports whether m has answered another message since its last beat, as recently as it would answer beats at rest.
@@ -41,16 +66,17 @@ func (n *Core) hasNews(now bucket.Instant) bool {
 // would have to answer too many others at once.
 const togetherMost = 16
 
-// beatInterval returns the interval at which this node sends beats.
-func (n *Core) beatInterval() time.Duration {
-	switch {
-	case n.Gateway && !n.leaving:
-		return n.Call
-	case n.Gateway, n.quiet: // holders tell from the beats of a leaving gateway whether it has left or is cut off
-		return max(n.Fence/5, n.Beat)
+// beatInterval returns the interval at which this node sends beats. Load alone does not shorten it. Holders tell from the beats of
+// a leaving gateway whether it has left or is cut off.
+func (n *Core) beatInterval(now bucket.Instant) time.Duration {
+	if n.Gateway || n.quiet || n.IsAdmitted() && n.seesOneView() && !n.hasNews(now) {
+		return n.steadyBeat()
 	}
 	return n.Beat
 }
+
+// steadyBeat returns the interval of beats while the members do not change. The fence outlasts three lost beats in a row.
+func (n *Core) steadyBeat() time.Duration { return max(n.Fence/5, n.Beat) }
 
 // maxInflight bounds the cost of a silent member: if that many messages to it have no answer, this node sends it no more beats.
 const maxInflight = 16

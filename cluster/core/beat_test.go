@@ -7,8 +7,8 @@ import (
 	"github.com/noriahq/noria/cluster/cost"
 )
 
-// While changes flow to a member, they take the place of nine in ten beats, and no node stops deciding. When the changes end,
-// or a member does, all beats are sent again.
+// While changes flow to a member, they take the place of three in four beats, and no node stops deciding. When the changes end,
+// all beats are sent again. When a member ends, they are frequent.
 func TestChangesCountAsBeats(t *testing.T) {
 	l := newCostLab(t, cost.Fleet{Holders: 3, Keys: 300, Active: 300, Partitions: 64, KeyLen: len("user:00000000"), NameLen: len("node-000")})
 	beatsIn := func(d time.Duration) float64 {
@@ -23,8 +23,8 @@ func TestChangesCountAsBeats(t *testing.T) {
 	}
 	l.load = 0
 	l.advance(time.Second)
-	if got := beatsIn(time.Second); got < 9 {
-		t.Errorf("without changes a node sends another %.1f beats a second, want 10", got)
+	if got := beatsIn(time.Second); got < 3 || got > 5 {
+		t.Errorf("without changes a node sends another %.1f beats a second, want 4", got)
 	}
 	l.load = 200
 	for _, n := range l.nodes {
@@ -38,5 +38,17 @@ func TestChangesCountAsBeats(t *testing.T) {
 		if n.core.counts.Fenced > 0 {
 			t.Errorf("%s has stopped deciding", n.id)
 		}
+	}
+}
+
+// Among seven holders under load, all messages of the cores together are fewer than 0.6 for each of 1,000 checks a second.
+func TestMessagesForEachCheck(t *testing.T) {
+	l := newCostLab(t, cost.Fleet{Holders: 7, Gateways: 3, Keys: 5000, Partitions: 256})
+	l.load = 1000.0 / 7
+	l.advance(time.Second)
+	l.resetCounts()
+	l.advance(4 * time.Second)
+	if got := (l.sent[Beat] + l.sent[Replicate]) / 4000; got > 0.6 || l.changes < 3500 {
+		t.Errorf("%.2f messages for each check, with %v of 4000 changes; want at most 0.6", got, l.changes)
 	}
 }

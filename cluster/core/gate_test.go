@@ -54,14 +54,14 @@ func TestGatesAskSeldom(t *testing.T) {
 	l.advance(10 * time.Second)
 	for _, from := range []ring.Member{"a", "b", "c", "A", "B"} {
 		for _, to := range []ring.Member{"a", "b", "c", "A", "B"} {
-			want := 100
+			want := 39 // the first tick after 250 ms
 			switch {
 			case from == to || isGate(to):
 				want = 0
 			case isGate(from):
 				want = 10
 			}
-			if got := beats[fmt.Sprintf("%s %s", from, to)]; got != want {
+			if got := beats[fmt.Sprintf("%s %s", from, to)]; got != want && (want <= 10 || got != want-1) {
 				t.Errorf("%s asks %s %d times in 10 s, want %d", from, to, got, want)
 			}
 		}

@@ -41,10 +41,7 @@ func (n *Core) restFor(now bucket.Instant) time.Duration {
 	if !n.Gateway {
 		next = min(next, bucket.Instant(n.fence.Load()))
 	}
-	for _, m := range n.order {
-		next = min(next, m.beatAt+bucket.Instant(n.beatInterval()))
-	}
-	return max(next.Sub(now), n.Config.Tick)
+	return max(n.nextBeat(now, next).Sub(now), n.Config.Tick)
 }
 
 // IsQuiet reports whether nothing happens, there are other members, and each has answered its last beat. It is false if there
@@ -55,7 +52,7 @@ func (n *Core) IsQuiet(now bucket.Instant) bool {
 	if !n.quiet || n.Gateway || len(n.order) == 0 || len(n.gateways.seen) > 0 {
 		return false
 	}
-	since := now - bucket.Instant(n.beatInterval()*3/2)
+	since := now - bucket.Instant(n.steadyBeat()*3/2)
 	return !slices.ContainsFunc(n.order, func(m *member) bool { return m.heardAt < since })
 }
 

@@ -30,7 +30,7 @@ func (n *Core) Tick(now bucket.Instant) {
 	}
 	n.replicateChanges(now)
 	n.refillPaces(now)
-	n.sendBeats(now, n.beatInterval())
+	n.sendBeats(now, n.beatInterval(now))
 	n.turn++
 	each := func(do func(now bucket.Instant, m *member)) {
 		for i := range n.order { // begin with another member at each Tick

@@ -31,7 +31,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		n.learnGateways(now, msg.Gates)
 		r.Gone = n.goneRuns(now, n.quietlyGoneAmong(msg.Missed, msg.Gates))
 		if len(n.order) <= togetherMost { // if there is no other work, all nodes then wake up at the same moments, and less often
-			n.sendBeats(now, n.beatInterval()/2)
+			n.sendBeats(now, n.beatInterval(now)/2)
 		}
 	case Claim:
 		r.Places, r.Over = n.onClaim(m, msg), n.reportReplicas(msg.Wanted)

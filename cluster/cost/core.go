@@ -16,20 +16,26 @@ const (
 	RestingBeat = 250 * time.Millisecond
 )
 
+// Polled is the number of holders that a gateway asks in each Call.
+const Polled = 3
+
 // Beats returns the most beats a second that a holder sends; other messages take the place of some.
 // It gets the same number of answers. For gateways see Calls.
 func (f Fleet) Beats() float64 { return perSecond(Beat) * float64(f.Holders-1) }
 
 // Heard returns the number of beats a second that a holder answers: those of other holders and of gateways.
-func (f Fleet) Heard() float64 { return f.Beats() + perSecond(Call)*float64(f.Gateways) }
+func (f Fleet) Heard() float64 { return f.Beats() + f.called() }
 
 // RestingBeats returns the number of beats a second that a holder sends and answers while nothing happens.
 func (f Fleet) RestingBeats() float64 {
-	return 2*perSecond(RestingBeat)*float64(f.Holders-1) + perSecond(Call)*float64(f.Gateways)
+	return 2*perSecond(RestingBeat)*float64(f.Holders-1) + f.called()
 }
 
 // Calls returns the number of beats a second that a gateway sends.
-func (f Fleet) Calls() float64 { return perSecond(Call) * float64(f.Holders) }
+func (f Fleet) Calls() float64 { return perSecond(Call) * float64(min(f.Holders, Polled)) }
+
+// called returns the number of beats a second that a holder gets from gateways.
+func (f Fleet) called() float64 { return f.Calls() * float64(f.Gateways) / float64(f.Holders) }
 
 // Changed returns the number of a holder's keys that change between two ticks, if all active keys are checked equally
 // often.
