@@ -38,6 +38,7 @@ func (n *Core) claimAll(now bucket.Instant) {
 		q.othersMayHave = q.state != away && (q.othersMayHave || unasked)
 	}
 	n.claim.claimAt, n.claim.recheckAt, n.claim.recheckFrom = now, now, 0
+	n.stall = stall{}
 	n.backlog.awaited.clear() // requests that still wait ask again
 	n.beginRound(now)
 }
@@ -46,7 +47,7 @@ func (n *Core) claimAll(now bucket.Instant) {
 func (n *Core) isPromised(now bucket.Instant, p int) bool {
 	q := &n.parts[p]
 	m := q.promisedBy
-	return m != nil && now < max(q.promisedUntil, m.handedAt+bucket.Instant(promiseRetries*n.Retry))
+	return m != nil && now < max(q.promisedUntil, m.handedAt+bucket.Instant(promiseRetries*n.Retry))+m.backoff.lateness()
 }
 
 // promiseRetries is how long this node waits for a promised handoff, in units of Config.Retry.
@@ -154,6 +155,7 @@ func (n *Core) nextDoubted(now bucket.Instant, doubted []int) []int {
 func (n *Core) sendClaims(now bucket.Instant, ask func(m *member) bool) {
 	c := &n.claim
 	n.counts.Claims++
+	n.stall.sentAt = now
 	c.round, c.elsewhere, c.replicas = n.seq, make([]bool, len(c.wanted)), make([]replica, len(c.wanted))
 	wanted := make([]ring.Partition, len(c.wanted))
 	for i, p := range c.wanted {

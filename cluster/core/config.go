@@ -73,7 +73,8 @@ type Config struct {
 	// must be shorter than the time in which the membership detects a dead node.
 	Fence time.Duration
 
-	// Retry is how long a node waits before it claims a partition again. Default: 50ms.
+	// Retry is how long a node waits before it claims a partition again, or repeats a message without an answer. The wait grows
+	// while members are slow or silent. Default: 50ms.
 	Retry time.Duration
 
 	// Founder lets this node skip the wait of Config.Found before it starts partitions that have never had a holder. The other

@@ -112,6 +112,7 @@ type Core struct {
 	goneIDs     goneIDs
 	poll        poll
 	claim       claim
+	stall       stall
 	backlog     backlog
 	counts      Counts
 	pace        pace

@@ -32,6 +32,8 @@ type costLab struct {
 	keys    []string
 	load    float64 // requests a second at each holder
 	pace    int     // of all nodes
+
+	late map[ring.Member]time.Duration // how long a member takes to answer; a sender waits for costWait at most
 }
 
 type costNode struct {
@@ -43,7 +45,10 @@ type costNode struct {
 	heldKeys []string // the keys that it holds
 }
 
-const costLimit = time.Millisecond
+const (
+	costLimit = time.Millisecond
+	costWait  = 500 * time.Millisecond
+)
 
 func newCostLab(t *testing.T, f cost.Fleet) *costLab {
 	t.Helper()
@@ -205,7 +210,12 @@ func (l *costLab) sendOutbox(n *costNode) {
 			r := to.core.Tell(l.now, n.id, o.Msg)
 			l.sendOutbox(to)
 			l.bytes[o.Msg.Kind] += float64(len(r.Append(nil)))
-			l.afterDelay(func() { l.finish(n, o, r) })
+			late := l.late[o.To]
+			if late > costWait {
+				late, r = costWait, nil
+			}
+			at := l.now + bucket.Instant(costLimit+late)
+			l.due[at] = append(l.due[at], func() { l.finish(n, o, r) })
 		})
 	}
 }

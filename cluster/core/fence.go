@@ -53,6 +53,9 @@ func (n *Core) updateFence(now bucket.Instant) {
 	n.setFence(until)
 	wasStopped := n.stopped
 	n.stopped = false
+	if wasStopped { // the partitions are stale, and no node may decide on them
+		n.stall, n.claim.claimAt = stall{}, min(n.claim.claimAt, now)
+	}
 	if !n.IsAdmitted() {
 		n.advanceAdmission(now, wasStopped)
 	}

@@ -23,8 +23,10 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		}
 	}
 	if c.inconclusive || !n.mayStartOrphans(now) {
+		n.delayClaims(now)
 		return
 	}
+	n.stall = stall{}
 	var fetch map[*member][]int
 	for i, p := range c.wanted {
 		q := &n.parts[p]

@@ -42,9 +42,8 @@ func TestReplicasOfLostHolder(t *testing.T) {
 		l.takeTokens(p, "old", 5)
 		l.advance(100 * time.Millisecond)
 		l.setMembers(ids(true)...)
-		l.advance(100 * time.Millisecond)
-		l.takeTokens(p, "new", 3) // the next heir gets only this change
-		l.advance(100 * time.Millisecond)
+		l.takeTokens(p, "new", 3) // the next heir gets only this change, before it counts as failing
+		l.advance(200 * time.Millisecond)
 		next := a.heirOf(p).name()
 		if next == leaver || l.cores[next].parts[p].replicaTerm == 0 || l.cores[leaver].parts[p].replicaTerm == 0 {
 			t.Fatalf("partition %d: the heirs %s and %s have replicas of terms %d and %d", p, leaver, next, l.cores[leaver].parts[p].replicaTerm, l.cores[next].parts[p].replicaTerm)

@@ -33,13 +33,13 @@ func (n *Core) queueReplica(p int) {
 // replicaKeeper returns the member that has to confirm a change of p before the change counts as replicated, or nil if there is
 // none. Usually that is the heir. Until the heir has a whole replica, the former heir or the former holder confirms, and the heir
 // gets the changes too. Two kinds of heir get another whole replica later instead of the changes: one that does not know this
-// node yet and would drop them, and one that has a backlog of unconfirmed messages.
+// node yet and would drop them, and one that has a backlog of unconfirmed or lost messages.
 func (n *Core) replicaKeeper(p int) *member {
 	q, m := &n.parts[p], n.heirOf(p)
 	if m == nil || q.formerHeir == nil {
 		return m
 	}
-	if m.epoch == 0 || m.isBusy() {
+	if m.epoch == 0 || m.isBusy() || m.isFailing() {
 		n.queueReplica(p)
 	}
 	return q.formerHeir
@@ -48,7 +48,7 @@ func (n *Core) replicaKeeper(p int) *member {
 // replicateChanges sends the changes of all buckets to the members that keep their replicas.
 func (n *Core) replicateChanges(now bucket.Instant) {
 	n.renewScratch()
-	n.changes = n.Store.Changes(now, maxChanges, n.changes[:0])
+	n.changes = n.Store.Changes(now, n.changesToTake(), n.changes[:0])
 	if len(n.changes) == 0 {
 		n.changes, n.sorting, n.scratch = nil, nil, scratch{} // an idle node keeps no buffers
 		return
@@ -65,13 +65,13 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 		case m == nil:
 			n.confirmChanges(changes)
 		case n.parts[changes[0].Partition].state != holding:
-		case m.isBusy():
+		case m.isBusy(), m.isFailing() && len(m.changes) > 0: // one partition is enough to find out when m is back
 			n.retryChanges(changes)
 		default:
 			m.changes = append(m.changes, changes)
 			switch { // the heir may be another member, which is still getting the whole replica
 			case heir == m:
-			case heir.epoch != 0 && !heir.isBusy():
+			case heir.epoch != 0 && !heir.isBusy() && !heir.isFailing():
 				heir.changes = append(heir.changes, changes)
 			default:
 				n.parts[changes[0].Partition].heirMissedSome = true
@@ -172,7 +172,7 @@ func keysOf[K cmp.Ordered, V any](of map[K]V) []K { return slices.Sorted(maps.Ke
 
 // sendReplicas sends m the next whole replicas, within the limits.
 func (n *Core) sendReplicas(now bucket.Instant, m *member) {
-	if len(m.replicas) == 0 {
+	if len(m.replicas) == 0 || now < m.resumeAt {
 		return
 	}
 	k := n.replicaPacker(now, m)

@@ -117,20 +117,17 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	if r != nil && !r.Known {
 		known = nil // the member ignored the message
 	}
+	n.backOff(now, m, o, known != nil)
 	switch o.Msg.Kind {
 	case Claim:
 		n.onClaimReply(now, m, &Message{Round: max(o.Msg.Round, o.askedRound), Wanted: o.Msg.Wanted}, r)
 	case Handoff:
-		if known == nil {
-			m.resumeAt = now + bucket.Instant(n.Retry) // so that a member that does not answer does not use up the pace
-		}
 		n.onHandoffReply(now, m, o.Msg, known)
 	case Replicate:
 		m.recordAck(now, o.Sent, known != nil)
 		n.onReplicateReply(m, o.Msg, known, o.formerOnly)
 	case Release:
 		if known == nil {
-			m.resumeAt = now + bucket.Instant(n.Retry)
 			m.requeueReleases(o.Msg)
 		}
 	case Merge:

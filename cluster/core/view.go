@@ -82,8 +82,10 @@ type member struct {
 	saved    []int            // partitions whose saved buckets it has asked for
 	releases []ring.Partition // partitions whose replicas it may drop
 	handedAt bucket.Instant   // when it last handed over a partition to this node
-	resumeAt bucket.Instant   // when the next handoff or release may be sent to it
+	resumeAt bucket.Instant   // when the next handoff, whole replica or release may be sent to it
 	offerAt  bucket.Instant   // when the next offer may be made to it
+
+	backoff backoff
 
 	changes     [][]bucket.Change // changes to send to it, by partition
 	behindSince bucket.Instant    // when the oldest unacknowledged changes were sent, 0 if there are none

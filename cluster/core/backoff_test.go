@@ -1,0 +1,91 @@
+package core
+
+import (
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster/cost"
+	"github.com/noriahq/noria/ring"
+)
+
+// trafficIn lets the given time pass, and returns the messages and their bytes a second.
+func (l *costLab) trafficIn(d time.Duration) (messages, bytes float64) {
+	l.resetCounts()
+	l.advance(d)
+	for k := range kinds {
+		messages, bytes = messages+l.sent[k], bytes+l.bytes[k]
+	}
+	return messages / d.Seconds(), bytes / d.Seconds()
+}
+
+// However late a member answers, the fleet sends no more than before. When the member has recovered, so do its replicas.
+func TestSlowMemberAddsNoTraffic(t *testing.T) {
+	for _, late := range []time.Duration{100 * time.Millisecond, 400 * time.Millisecond, time.Second} {
+		l := newCostLab(t, cost.Fleet{Holders: 5, Keys: 20_000, Partitions: 256})
+		l.load = 500
+		l.advance(time.Second)
+		messages, bytes := l.trafficIn(2 * time.Second)
+		l.late = map[ring.Member]time.Duration{l.nodes[1].id: late}
+		l.advance(2 * time.Second)
+		if m, b := l.trafficIn(4 * time.Second); m > 1.05*messages || b > 1.05*bytes {
+			t.Errorf("%v late: %.0f messages and %.0f bytes a second, after %.0f and %.0f", late, m, b, messages, bytes)
+		}
+		l.late = nil
+		l.advance(time.Second)
+		l.load = 0
+		l.advance(100 * time.Millisecond)
+		if held, kept := l.nodes[0].store.Stats().Keys, l.nodes[1].core.Replicas.Stats().Keys; kept != held {
+			t.Errorf("%v late: the heir keeps %d of %d keys a second after its recovery", late, kept, held)
+		}
+	}
+}
+
+// A join that cannot end, because the new member answers too late, sends less and less. It ends soon after the member has recovered.
+func TestSlowJoinBacksOff(t *testing.T) {
+	join := func(late time.Duration) (*costLab, *costNode) {
+		l := newCostLab(t, cost.Fleet{Holders: 5, Keys: 20_000, Partitions: 1024})
+		l.load = 4000
+		l.advance(time.Second)
+		l.load = 0
+		l.advance(100 * time.Millisecond)
+		n := l.addNode(false)
+		l.late = map[ring.Member]time.Duration{n.id: late}
+		l.updateViews()
+		return l, n
+	}
+	l, _ := join(0)
+	messages, bytes := l.trafficIn(time.Second)
+	l, n := join(time.Second)
+	l.advance(3 * time.Second)
+	if m, b := l.trafficIn(5 * time.Second); m > messages || b > bytes/2 {
+		t.Errorf("%.0f messages and %.0f bytes a second, and %.0f and %.0f in a quick join", m, b, messages, bytes)
+	}
+	l.late = nil
+	if l.advance(1500 * time.Millisecond); n.core.Wants() > 0 {
+		t.Errorf("the new member lacks %d partitions", n.core.Wants())
+	}
+}
+
+// Claims that find no agreement are repeated quickly for two fences, and seldom after that. A new view ends the wait.
+func TestClaimsBackOff(t *testing.T) {
+	l := newLab(t, "a", "b", "c")
+	delete(l.cores, "c")
+	l.sees["a"] = l.sees["a"][:2]
+	l.updateView("a")
+	roundsIn := func(d time.Duration) uint64 {
+		before := l.cores["a"].counts.Claims
+		l.advance(d)
+		return l.cores["a"].counts.Claims - before
+	}
+	if got := roundsIn(2400 * time.Millisecond); got < 39 {
+		t.Errorf("%d rounds in the first 2.4 s, want one in each 60 ms", got)
+	}
+	l.advance(2 * time.Second)
+	if got := roundsIn(4 * time.Second); got > 10 {
+		t.Errorf("%d rounds in 4 s of disagreement, want at most 10", got)
+	}
+	l.setMembers("a", "b")
+	if l.advance(100 * time.Millisecond); l.cores["a"].Wants() > 0 {
+		t.Errorf("a lacks %d partitions after the views agree", l.cores["a"].Wants())
+	}
+}
