@@ -86,7 +86,6 @@ func (c *checker) checkElsewhere(ctx context.Context, h uint64, p ring.Partition
 	if !k.to.isHealthyPeer() {
 		return onlyDecision(d)(c.decideJointly(ctx, c.newJointCheck([]bucket.Request{*req}, s), turn))
 	}
-	c.core.Stir() // the answer may bring a lease, which has to be renewed
 	c.prepareAsk(ctx, &k, req, s)
 	k.to.peer.Ask(k.ask)
 	if k.isFinished, err = awaitAskOrLate(ctx, k.ask); err != nil {
@@ -221,6 +220,9 @@ func (c *checker) searchOn(ctx context.Context, k *askedCheck, req *bucket.Reque
 func (c *checker) recordDemand(now bucket.Instant, h uint64, p ring.Partition, r *bucket.Request, d *bucket.Decision) {
 	if !c.leaving.Load() {
 		c.borrower.Record(now, h, p, r, d)
+	}
+	if c.borrower.Count() > 0 || !d.Allowed { // ticks renew leases, and reveal a pause that outdates cached denials
+		c.core.Stir()
 	}
 }
 

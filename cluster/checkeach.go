@@ -155,7 +155,6 @@ func (r *round) send() {
 	if len(r.asked) == 0 {
 		return
 	}
-	r.core.Stir() // as checkElsewhere does
 	for i := range r.asked {
 		k := &r.asked[i]
 		k.to.peer.Ask(k.ask)

@@ -241,6 +241,7 @@ func (d *driver) onPeerError(m *member, err error) {
 	}
 	m.lost.CompareAndSwap(0, int64(now)+1)
 	d.silence.Store(int64(now))
+	d.core.Stir() // the next tick finds out whether this is an outage
 	if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, ErrPeerLost) || m.suspected.Swap(true) {
 		return
 	}

@@ -84,7 +84,7 @@ func (m *member) isAwaitingMessages() bool {
 	return m.bulk+len(m.handoffs)+len(m.replicas)+len(m.fetches.order)+len(m.offers)+len(m.saved)+len(m.releases)+len(m.changes) > 0
 }
 
-// Stir makes the owner call Tick soon if the Core rests. The caller is about to change a bucket, or to ask another node. It is
+// Stir makes the owner call Tick soon if the Core rests. The caller is about to change a bucket, or has other work for ticks. It is
 // safe for concurrent use, and cheap.
 func (n *Core) Stir() {
 	if n.watches.Load() {
