@@ -19,8 +19,8 @@ import (
 const collectMost = moveWait * 4 / 5
 
 // onTakeovers collects the charges of all members for partitions that this node has taken over. Then it makes this node decide on
-// them.
-func (c *charger) onTakeovers(all []core.Takeover) {
+// them. If isPause is true, this node has only stood still, and the members already know it as the holder.
+func (c *charger) onTakeovers(all []core.Takeover, isPause bool) {
 	c.spawn(func() {
 		end := c.now() + bucket.Instant(collectMost)
 		if v := c.view.Load(); v != nil {
@@ -28,7 +28,9 @@ func (c *charger) onTakeovers(all []core.Takeover) {
 			for _, m := range v.members {
 				members.Go(func() {
 					defer c.catch(nil)
-					c.collectFrom(m, all, end)
+					if !isPause || c.mayHaveCharges(m, end) {
+						c.collectFrom(m, all, end)
+					}
 				})
 			}
 			members.Wait()
@@ -36,6 +38,12 @@ func (c *charger) onTakeovers(all []core.Takeover) {
 		c.stepCore(func(n *core.Core, _ bucket.Instant) { n.Open(all) })
 		c.waiters.wake()
 	})
+}
+
+// mayHaveCharges reports whether m has charges for any partition, or cannot be asked that. A node that is short of processor time
+// stands still often, and this ask spares it and m the list of its partitions.
+func (c *charger) mayHaveCharges(m *member, end bucket.Instant) bool {
+	return m.peer == nil || !m.speaks(7) || c.askForCharges(m, []core.Takeover{{}}, end) > 0
 }
 
 // collectFrom waits until m has delivered its charges for the partitions that were taken over, or until the deadline. It does not
@@ -76,6 +84,10 @@ func (c *charger) askForCharges(m *member, some []core.Takeover, end bucket.Inst
 
 // onCollect answers the ask of a node that has taken over partitions.
 func (h *holder) onCollect(from ring.Member, a *Ask) {
+	if len(a.Checks) == 1 && a.Checks[0].Term == 0 { // see mayHaveCharges
+		a.Answer.Status, a.Answer.Holder, a.Answer.Held = Decided, h.name, h.hurryCharges(nil)
+		return
+	}
 	all := make([]core.Takeover, len(a.Checks))
 	h.stepCore(func(c *core.Core, _ bucket.Instant) {
 		for i := range a.Checks {
@@ -88,7 +100,7 @@ func (h *holder) onCollect(from ring.Member, a *Ask) {
 }
 
 // hurryCharges makes this node deliver its charges for the given partitions at once, and returns how many there are. A member has
-// just taken over these partitions.
+// just taken over these partitions. No partitions stand for all.
 func (h *holder) hurryCharges(partitions []ring.Partition) int64 {
 	count := h.fallback.shares.Pending(partitions...)
 	if count > 0 {

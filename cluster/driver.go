@@ -44,8 +44,8 @@ type driver struct {
 
 	chargeNow chan struct{} // signaled when a silent holder answers again, or a new one asks for its charges
 
-	onTakeovers func([]core.Takeover) // is called when this node has taken over partitions; it must not block
-	ended       atomic.Bool           // Run has returned
+	onTakeovers func(all []core.Takeover, isPause bool) // is called when this node has taken over partitions; it must not block
+	ended       atomic.Bool                             // Run has returned
 
 	panicked atomic.Pointer[panicError] // the first panic in the node; nil if there was none
 	crashed  chan struct{}              // closed after that panic
@@ -137,7 +137,7 @@ func (d *driver) stepCore(do func(c *core.Core, now bucket.Instant)) {
 	out, moves, takeovers := d.stepLocked(do)
 	if len(takeovers) > 0 {
 		d.expectImports()
-		d.onTakeovers(takeovers)
+		d.onTakeovers(takeovers, moves[core.Move{How: core.Promoted}]+moves[core.Move{How: core.Cold}] == 0)
 	}
 	d.events.AddMoves(moves)
 	if lost := moves[core.Move{How: core.Cold}]; lost > 0 {

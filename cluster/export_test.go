@@ -26,7 +26,7 @@ func (n *Node) AddEvent(ev Event) { n.events.Add(ev) }
 func (n *Node) PlantEarlyDecisions() {
 	n.coreMu.Lock()
 	defer n.coreMu.Unlock()
-	n.onTakeovers = func(all []core.Takeover) {
+	n.onTakeovers = func(all []core.Takeover, _ bool) {
 		n.stepCore(func(c *core.Core, _ bucket.Instant) { c.Open(all) })
 	}
 }

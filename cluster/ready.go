@@ -132,7 +132,10 @@ func (r *readiness) awaitHolder(ctx context.Context) error {
 func (r *readiness) awaitAgreement(ctx context.Context) error {
 	soon, cancel := context.WithTimeout(ctx, agreeWait)
 	defer cancel()
-	err := r.poll(soon, func() bool { return r.haveSameRing(soon) })
+	var err error
+	for began := time.Now(); err == nil && !r.haveSameRing(soon); { // each try asks all holders, so the tries become rarer
+		err = r.sleep(soon, max(pollTick, time.Since(began)/4))
+	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		r.log.Warn("other members have another ring, serving in spite of that", "waited", agreeWait, "took", agreeWait)
 		return nil

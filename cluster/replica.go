@@ -25,8 +25,11 @@ type replica struct {
 	ask *Ask // nil if the replica could not be sent
 }
 
-// replicaPause is the shortest pause before a replica is sent again.
-const replicaPause = 5 * time.Millisecond
+// The pause before a replica is sent again grows from replicaPause to maxReplicaPause.
+const (
+	replicaPause    = 5 * time.Millisecond
+	maxReplicaPause = 25 * time.Millisecond
+)
 
 // requestID returns the ID under which the heir remembers the request.
 func (c *replica) requestID() string {
@@ -58,7 +61,7 @@ func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlemen
 // the given slice.
 func (h *holder) replicateAll(ctx context.Context, all []replica) {
 	fresh := h.now() + bucket.Instant(h.slowWait())
-	for {
+	for pause := replicaPause; ; pause = min(pause+pause/4, maxReplicaPause) {
 		sent := all[:0]
 		for _, c := range all {
 			if h.sendReplica(&c) {
@@ -80,7 +83,7 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 		if len(all) == 0 {
 			return
 		}
-		if !h.pauseFor(ctx, end, replicaPause) {
+		if !h.pauseFor(ctx, end, pause) {
 			break
 		}
 	}

@@ -29,7 +29,7 @@ const (
 	OpReport            // answer the question in Body with a report; there are no checks. Older nodes reject it
 	OpGive              // add the Cost of the only check to its bucket, up to a full bucket. Older nodes reject it
 	OpDrain             // take the Cost of the only check, or all tokens if there are fewer. Older nodes reject it
-	OpCollect           // send undelivered charges to the asker, the new holder of the checks' Partitions. Older nodes reject it
+	OpCollect           // send undelivered charges to the asker, the new holder of the checks' Partitions; one check without a Term stands for all. Older nodes reject it
 	OpInquire           // report whether a check of the asked node may still refund tokens of the only check's key. Older nodes reject it
 )
 
