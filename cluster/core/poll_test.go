@@ -49,3 +49,24 @@ func TestPollingGatewayLearnsOfMissing(t *testing.T) {
 		}
 	}
 }
+
+// Soon after holders have joined, a gateway knows the holders of all partitions without having asked for any.
+func TestGatewayFollowsMoves(t *testing.T) {
+	l := newLab(t, "a", "G")
+	l.start("b", false)
+	l.start("c", false)
+	l.setMembers("a", "b", "c", "G")
+	routes := func() (all string) {
+		for p := range ring.Partition(simPartitions) {
+			holder, _ := l.cores["G"].Route(p)
+			all += string(holder)
+		}
+		return all
+	}
+	if got, want := routes(), l.holders(); got != want {
+		t.Errorf("before the moves G asks %s, want %s", got, want)
+	}
+	if l.settle(); routes() != l.holders() {
+		t.Errorf("after the moves G asks %s, want %s", routes(), l.holders())
+	}
+}

@@ -22,6 +22,7 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.expireAbsent(now, n.admission.strays)
 	n.updateFence(now)
 	n.closeAfterPause(now)
+	n.followTargets(now)
 	n.recheckLeaving(now)
 	n.workOffBacklog(now)
 	n.claimEarly(now)
