@@ -1,0 +1,191 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/noriahq/noria/transport/noriapb"
+)
+
+// faultsCommand measures how long checks wait when a fleet with many keys loses a node or starts from its saved state:
+//
+//	cd e2e/compare && go run . faults -keys 10000000
+const faultsCommand = "faults"
+
+// A fault is a change of a fleet of three nodes that is full of spent quotas.
+type fault struct {
+	name    string
+	isSaved bool // the nodes run with --state
+
+	// begin makes the change. It passes the nodes that stay or start to watch, as soon as clients would send them checks.
+	begin func(ctx context.Context, f *crowd, watch func(*crowdNode)) error
+}
+
+// faults returns the faults that faultsCommand measures.
+func faults() []fault {
+	return []fault{
+		{name: "kill", begin: signalThird(syscall.SIGKILL)},
+		{name: "SIGTERM", begin: signalThird(syscall.SIGTERM)},
+		{name: "start", isSaved: true, begin: restartAs(3)},
+		{name: "start-as-four", isSaved: true, begin: restartAs(4)},
+	}
+}
+
+// signalThird returns a fault's function begin that sends the third node a signal, and waits for the end of its process.
+func signalThird(s syscall.Signal) func(context.Context, *crowd, func(*crowdNode)) error {
+	return func(ctx context.Context, f *crowd, watch func(*crowdNode)) error {
+		watch(f.nodes[0])
+		watch(f.nodes[1])
+		return f.stop(ctx, 2, s)
+	}
+}
+
+// restartAs returns a fault's function begin that stops all nodes at once, and starts the given number.
+func restartAs(nodes int) func(context.Context, *crowd, func(*crowdNode)) error {
+	return func(ctx context.Context, f *crowd, watch func(*crowdNode)) error {
+		if err := f.stop(ctx, 0, syscall.SIGTERM); err != nil {
+			return err
+		}
+		return f.start(ctx, nodes, watch)
+	}
+}
+
+// measureFaults is faultsCommand. It prints a table with a row for each fault.
+func measureFaults(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	flags := flag.NewFlagSet(faultsCommand, flag.ContinueOnError)
+	flags.SetOutput(stderr)
+	keys := flags.Int("keys", 200_000, "spend the quotas of `N` keys before each fault")
+	only := flags.String("only", "", "measure only the fault with this `NAME`: kill, SIGTERM, start or start-as-four")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	var chosen []fault
+	for _, f := range faults() {
+		if *only == "" || strings.EqualFold(*only, f.name) {
+			chosen = append(chosen, f)
+		}
+	}
+	if len(chosen) == 0 || *keys < 1 || flags.NArg() > 0 {
+		return fmt.Errorf("arguments are %q, want -keys with 1 or more, and -only with the name of a fault", args)
+	}
+	dir, err := os.MkdirTemp("", "noria-faults")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	binary, err := buildNoria(ctx, dir)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(stdout, "| %s | checks | longest wait | refused | degraded | forgotten | ended or ready after | replicas whole after |\n", countedKeys(*keys))
+	fmt.Fprintln(stdout, "|---|---:|---:|---:|---:|---:|---:|---:|")
+	for _, f := range chosen {
+		e, err := f.measure(ctx, binary, dir, *keys)
+		if err != nil {
+			return fmt.Errorf("%s: %w", f.name, err)
+		}
+		fmt.Fprintf(stdout, "| %s | %d | %.3f s | %d | %d | %d of %d | %.1f s | %.1f s |\n",
+			f.name, e.checks, e.longest.Seconds(), e.refused, e.degraded, e.forgotten, e.sampled, e.changed.Seconds(), e.whole.Seconds())
+	}
+	return nil
+}
+
+// An effect is what clients saw of a fault, from its beginning until all replicas were whole again.
+type effect struct {
+	mu       sync.Mutex
+	checks   int           // guarded by mu
+	longest  time.Duration // guarded by mu
+	refused  int           // checks that were denied or got an error; guarded by mu
+	degraded int           // guarded by mu
+
+	sampled, forgotten int           // spent quotas that were checked at the end, and those that had tokens again
+	changed, whole     time.Duration // from the signal or the start
+}
+
+// measure starts and fills a fleet, and returns the effect of f on it. The nodes keep their files in a subfolder of dir.
+func (f fault) measure(ctx context.Context, binary, dir string, keys int) (*effect, error) {
+	ctx, cancel := context.WithTimeout(ctx, 4*patience+time.Duration(keys)*time.Minute/1_000_000)
+	defer cancel()
+	c, err := newCrowd(binary, dir, f.isSaved)
+	if err != nil {
+		return nil, err
+	}
+	defer c.end()
+	if err := c.fill(ctx, keys); err != nil {
+		return nil, err
+	}
+	e := &effect{}
+	var checks sync.WaitGroup
+	watching, stop := context.WithCancel(ctx)
+	err = f.begin(ctx, c, func(n *crowdNode) { checks.Go(func() { e.watch(ctx, watching.Done(), n) }) })
+	if e.changed = time.Since(c.changedAt); err == nil {
+		err = c.awaitWhole(ctx)
+	}
+	e.whole = time.Since(c.changedAt)
+	stop()
+	checks.Wait()
+	if err != nil {
+		return nil, err
+	}
+	return e, e.countForgotten(ctx, c.nodes[0], keys)
+}
+
+// watchEvery is the interval between the checks that one node gets during a fault.
+const watchEvery = 5 * time.Millisecond
+
+// watch sends n checks of users who are far below their limit, until the channel done is closed. A check does not wait for the
+// answers to earlier ones.
+func (e *effect) watch(ctx context.Context, done <-chan struct{}, n *crowdNode) {
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	tick := time.NewTicker(watchEvery)
+	defer tick.Stop()
+	for i := 0; ; i++ {
+		checks.Go(func() {
+			began := time.Now()
+			answer, err := n.client.Check(ctx, &noriapb.CheckRequest{Key: fmt.Sprintf("user:%s:%d", n.name, i), Limit: "100/m"})
+			e.record(time.Since(began), answer, err)
+		})
+		select {
+		case <-done:
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+// record counts the result of one check.
+func (e *effect) record(took time.Duration, answer *noriapb.CheckResponse, err error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.checks++
+	e.longest = max(e.longest, took)
+	if err != nil || !answer.GetAllowed() {
+		e.refused++
+	}
+	if answer.GetSource() == noriapb.Source_SOURCE_DEGRADED {
+		e.degraded++
+	}
+}
+
+// countForgotten asks n about some 2,000 of the spent quotas.
+func (e *effect) countForgotten(ctx context.Context, n *crowdNode, keys int) error {
+	for i := 0; i < keys; i += max(1, keys/2000) {
+		answer, err := n.client.Check(ctx, &noriapb.CheckRequest{Key: spentKey(i), Limit: spentLimit})
+		if err != nil || answer.GetSource() == noriapb.Source_SOURCE_DEGRADED {
+			return fmt.Errorf("check %s at the end: %w", spentKey(i), errors.Join(err, errDegraded))
+		}
+		if e.sampled++; answer.GetAllowed() {
+			e.forgotten++
+		}
+	}
+	return nil
+}
