@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // A Change is the state of a bucket that changed, to be sent to the replica of its partition.
@@ -106,8 +107,12 @@ func (s *Store) Changes(now Instant, most int, to []Change) []Change {
 	first := len(to)
 	for seen := range s.shards {
 		if most <= 0 {
-			s.announceChange() // the remaining shards may have some
+			s.mayHaveChanges.Store(true) // the remaining shards may have some
 			break
+		}
+		if !s.changedShards.has(t.shard) { // locking all shards would cost more than a few changes do
+			t.shard = (t.shard + 1) % len(s.shards)
+			continue
 		}
 		if len(to)-first > seen/2 { // with few changes, the second lock would cost more than it saves
 			s.prefetchChanged((t.shard + shardsAhead) % len(s.shards))
@@ -125,6 +130,7 @@ func (s *Store) shardChanges(now Instant, i, most int, to []Change) []Change {
 	sh := &s.shards[i]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	s.changedShards.remove(i)
 	listed := s.changed[i]
 	seen, before := 0, len(to)
 	for ; seen < len(listed) && len(to)-before < most; seen++ {
@@ -137,11 +143,11 @@ func (s *Store) shardChanges(now Instant, i, most int, to []Change) []Change {
 	s.changed[i] = slices.Delete(listed, 0, seen)
 	if all := s.reservations[i]; all != nil && len(all.changed) > 0 {
 		if to = s.appendReservationChanges(now, i, most, to, before); len(all.changed) > 0 {
-			s.announceChange()
+			s.announceChange(i)
 		}
 	}
 	if len(s.changed[i]) > 0 {
-		s.announceChange()
+		s.announceChange(i)
 	}
 	if s.reservations[i] != nil {
 		for c := before; c < len(to); c++ {
@@ -151,11 +157,25 @@ func (s *Store) shardChanges(now Instant, i, most int, to []Change) []Change {
 	return to
 }
 
-// announceChange makes the next call of Changes look at the shards. A caller that lists a change holds the lock of its
+// announceChange makes the next call of Changes look at shard i. A caller that lists a change holds the lock of its
 // shard. So if a running call of Changes has passed that shard, it has cleared the flag before.
-func (s *Store) announceChange() {
+func (s *Store) announceChange(i int) {
+	s.changedShards.add(i)
 	if !s.mayHaveChanges.Load() { // a write at each change would take the cache line from the other processors
 		s.mayHaveChanges.Store(true)
+	}
+}
+
+// A shardSet has a bit for each shard. It is safe for concurrent use.
+type shardSet []atomic.Uint64
+
+func (b shardSet) has(i int) bool { return b[i/64].Load()&(1<<(i%64)) != 0 }
+
+func (b shardSet) remove(i int) { b[i/64].And(^(uint64(1) << (i % 64))) }
+
+func (b shardSet) add(i int) {
+	if !b.has(i) {
+		b[i/64].Or(1 << (i % 64))
 	}
 }
 
@@ -315,7 +335,7 @@ func (s *Store) markChanged(part int, r *record, marks uint16) {
 func (s *Store) listChanged(i int, r *record) {
 	r.bits |= changed
 	s.changed[i] = append(s.changed[i], s.shards[i].placeOf(r))
-	s.announceChange()
+	s.announceChange(i)
 }
 
 // relistChanged lists the records of shard i that are marked as changed, after they moved in the log.

@@ -112,7 +112,7 @@ func TestChangesMissNone(t *testing.T) {
 	for i := range keys {
 		key, charged := fmt.Sprint("key ", i), make(chan error, 1)
 		go func() { charged <- s.Charge(0, i%parts, &Request{Key: key, Limit: Limit{Burst: 100}, Cost: 1}) }()
-		s.announceChange() // so that the call goes through all shards
+		s.announceChange(i % len(s.shards)) // so that the call locks the shard
 		found := changedKeys(s, 10)[key]
 		if err := <-charged; err != nil {
 			t.Fatal(err)

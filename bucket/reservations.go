@@ -301,7 +301,7 @@ func (s *Store) queueReservation(i int, res *reservation) {
 	}
 	res.changed = true
 	s.reservations[i].changed = append(s.reservations[i].changed, res)
-	s.announceChange()
+	s.announceChange(i)
 }
 
 // clearReservationChanges clears the queue of the partition with that number in shard i.

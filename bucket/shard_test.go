@@ -95,7 +95,7 @@ func (s *Store) intact() error {
 // records in the list are dead.
 func (s *Store) listed(i int) error {
 	sh, times := &s.shards[i], make(map[uint32]int)
-	if all := s.reservations[i]; !s.mayHaveChanges.Load() && (len(s.changed[i]) > 0 || all != nil && len(all.changed) > 0) {
+	if all := s.reservations[i]; (!s.mayHaveChanges.Load() || !s.changedShards.has(i)) && (len(s.changed[i]) > 0 || all != nil && len(all.changed) > 0) {
 		return errors.New("it lists changes that Changes would not look for")
 	}
 	for _, at := range s.changed[i] {

@@ -62,6 +62,7 @@ type Store struct {
 	seen   []Instant   // when each shard last dropped a full bucket; guarded by the shard's mu
 
 	mayHaveChanges atomic.Bool // if it is false, no shard has listed a change, and an idle node need not lock them all
+	changedShards  shardSet    // the shards that may have listed a change; a bit is written under the lock of its shard
 	modified       atomic.Bool // see Modified
 
 	guides       []atomic.Pointer[guide] // of each shard; written with the shard's mu locked
@@ -143,6 +144,7 @@ func NewStore(c StoreConfig) (*Store, error) {
 	s.seen = make([]Instant, len(s.shards))
 	s.guides = make([]atomic.Pointer[guide], len(s.shards))
 	s.changed = make([]places, len(s.shards))
+	s.changedShards = make(shardSet, (len(s.shards)+63)/64)
 	s.extras = make([]map[shardKey]*extras, len(s.shards))
 	s.reservations = make([]*shardReservations, len(s.shards))
 	s.charges = make([]*shardCharges, len(s.shards))
