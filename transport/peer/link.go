@@ -62,6 +62,7 @@ type link struct {
 
 	leaving  atomic.Bool  // the peer has announced that it leaves
 	renewing atomic.Bool  // the stream is to be replaced
+	hasSent  atomic.Bool  // a batch may be unanswered; written under flightMu
 	pace     atomic.Int64 // how long the peer recently took to answer; rises at once and falls slowly
 	expected atomic.Int64 // number of asks that the next batch will probably have
 	trips    *sizes       // round trips of batches
@@ -223,10 +224,14 @@ func (l *link) hasAsks() bool {
 // returns the time of the next nudge. It goes on after the caller has stopped waiting, because the next ask would be
 // delayed by the lost packet too.
 func (l *link) nudge(now instant) (next instant) {
+	if !l.hasSent.Load() { // the alarm visits all links, and most are idle
+		return never
+	}
 	late := nudging + instant(l.pace.Load())
 	l.flightMu.Lock()
 	conn, sent := l.conn, l.flight.oldest()
 	if conn == nil || sent == never || l.nudges == nudgesMost {
+		l.hasSent.Store(sent != never)
 		l.flightMu.Unlock()
 		return never
 	}

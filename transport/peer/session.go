@@ -132,6 +132,7 @@ func (l *link) fillBatch(buf []byte) ([]byte, int) {
 	if len(b.entries) > 0 {
 		buf = b.encode(buf, m)
 		l.flight.markSent(b, m)
+		l.hasSent.Store(true)
 	}
 	n := len(b.entries)
 	l.flightMu.Unlock()
