@@ -88,7 +88,7 @@ type Config struct {
 	Ring ring.Params
 
 	// MaxKeys is the largest number of buckets that this node keeps. Default: 10,000,000. A bucket takes some 64 bytes and its
-	// key.
+	// key. The node also keeps replicas: usually as many as it has buckets, and at most twice MaxKeys.
 	MaxKeys int
 
 	// LimitKeys is the largest number of buckets of one limit among the keys that this node holds. Further keys of the limit

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -63,9 +64,9 @@ const (
 // openCore makes the stores and the core. isSaving is true if the node saves its buckets.
 func (d *driver) openCore(partitions int, isSaving bool) error {
 	c := d.config
-	newStore := func(limitKeys int) (*bucket.Store, error) {
+	newStore := func(maxKeys, limitKeys int) (*bucket.Store, error) {
 		store, err := bucket.NewStore(bucket.StoreConfig{
-			Partitions: partitions, MaxKeys: c.MaxKeys, LimitKeys: limitKeys, MaxReservations: c.MaxReservations, Epoch: d.base,
+			Partitions: partitions, MaxKeys: maxKeys, LimitKeys: limitKeys, MaxReservations: c.MaxReservations, Epoch: d.base,
 		})
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -77,15 +78,17 @@ func (d *driver) openCore(partitions int, isSaving bool) error {
 		epoch time.Time
 		err   error
 	)
-	if d.store, err = newStore(c.LimitKeys); err != nil {
+	if d.store, err = newStore(c.MaxKeys, c.LimitKeys); err != nil {
 		return err
 	}
-	if d.replicas, err = newStore(0); err != nil {
+	// While heirs change, or if failure domains are uneven, a node is the heir of two holders.
+	maxKeys, _ := d.store.Most()
+	if d.replicas, err = newStore(2*min(maxKeys, math.MaxInt/2), 0); err != nil {
 		return err
 	}
 	if isSaving {
 		epoch = d.base
-		if saved, err = newStore(0); err != nil {
+		if saved, err = newStore(maxKeys, 0); err != nil {
 			return err
 		}
 	}

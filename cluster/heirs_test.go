@@ -1,0 +1,37 @@
+package cluster_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// The only holder outside of a failure domain keeps the replicas of both holders in it, although these are more than MaxKeys.
+func TestHeirOfTwoHolders(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		setup := clustertest.Setup{Config: func(c *cluster.Config) { c.FailureDomain, c.MaxKeys = c.Name[:1], 500 }}
+		c := clustertest.StartWith(t, setup, "a1", "a2", "b1")
+		quota := limit(t, "quota 1")
+		spend := func() (allowed int) {
+			for i := range 840 {
+				allowed += c.Spend(fmt.Sprint("key ", i), quota, 1)
+			}
+			return allowed
+		}
+		spend()
+		time.Sleep(time.Second)
+		held := c.Node("a1").Stats().Buckets.Keys + c.Node("a2").Stats().Buckets.Keys
+		if kept := c.Node("b1").Stats().Replicas.Keys; kept != held || held <= 500 {
+			t.Errorf("b1 keeps %d of %d replicas, want all, and more than 500", kept, held)
+		}
+		c.Kill("a1")
+		time.Sleep(5 * time.Second)
+		if allowed := spend(); allowed != 0 {
+			t.Errorf("%d spent quotas are forgotten", allowed)
+		}
+	})
+}
