@@ -223,7 +223,9 @@ func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) e
 	})
 	m.followed.Store(v)
 	changes.closeUnused()
-	m.waiters.wake()
+	if old == nil || !slices.Equal(old.holders(), v.holders()) { // a gateway helps no request that waits
+		m.waiters.wake()
+	}
 	m.log.Info("members changed", append([]any{"members", len(v.members), "member_count", len(v.members), "took", time.Since(began)}, changes.logAttrs()...)...)
 	return nil
 }

@@ -23,6 +23,10 @@ const (
 	// wokenAge is the time that a woken request counts as having waited. Many are woken at once, so their pauses are not the shortest.
 	wokenAge = 20 * time.Millisecond
 
+	// maxWakes is how often a request is woken. In a deployment the holders change all the time, and each change would end the
+	// back-off of all requests that wait.
+	maxWakes = 4
+
 	// moveWait is how long a check waits for a partition that moves, or for a slow holder, before OnLost may admit it.
 	moveWait = 500 * time.Millisecond
 
@@ -42,6 +46,7 @@ type search struct {
 
 	since   bucket.Instant         // when the search began, or was last woken
 	woken   <-chan struct{}        // from waiters.next, after the last pause
+	wakes   int                    // how often the search was woken
 	tickets map[ring.Member]uint64 // the last Answer.Ticket of each holder
 	risk    chargeRisk             // for Node.Charge: whether a retry could charge the cost twice; otherwise riskNone
 }
@@ -91,7 +96,9 @@ func (a *asker) pause(ctx context.Context, s *search, done <-chan struct{}) (goe
 		a.warnOfWaiters(now)
 		return false, false
 	}
-	if s.woken == nil {
+	if s.wakes == maxWakes {
+		s.woken = nil
+	} else if s.woken == nil {
 		s.woken = a.waiters.next()
 	}
 	least := min(max(now.Sub(s.since)/4, pauseMin), pauseMax)
@@ -106,6 +113,7 @@ func (a *asker) pause(ctx context.Context, s *search, done <-chan struct{}) (goe
 	case <-done:
 		s.since, isDone = a.now(), true
 	case <-s.woken:
+		s.wakes++
 		s.since, s.woken = max(s.since, a.now()-bucket.Instant(wokenAge)), a.waiters.next()
 	case <-ctx.Done():
 		return false, false

@@ -193,6 +193,7 @@ func New(c Config) (*Core, error) {
 	n.tickBy.Store(math.MaxInt64)
 	n.setFence(math.MaxInt64)
 	if c.Gateway {
+		n.stopped = true // it has never decided, so it does not count as fenced
 		n.setFence(0)
 	}
 	for p := range n.parts {

@@ -31,9 +31,9 @@ const (
 	maxGatewayBytes = 16 << 10
 )
 
-// updateGateways records the gateways among the given members, and reports whether they have changed. A gateway that has
-// disappeared still counts, unless it was draining and could be heard until then.
-func (n *Core) updateGateways(now bucket.Instant, members []Member) (changed bool) {
+// updateGateways records the gateways among the given members. A gateway that has disappeared still counts, unless it was
+// draining and could be heard until then.
+func (n *Core) updateGateways(now bucket.Instant, members []Member) {
 	g, count := &n.gateways, 0
 	for _, m := range members {
 		if g.missed[m.ID].boot <= m.Boot {
@@ -47,14 +47,12 @@ func (n *Core) updateGateways(now bucket.Instant, members []Member) (changed boo
 			if was.ID == "" || was.Boot != m.Boot {
 				g.contacts[m.ID] = contact{now, now}
 			}
-			g.seen[m.ID], changed = m, true
+			g.seen[m.ID] = m
 		}
 	}
-	if len(g.seen) == count {
-		return changed
+	if len(g.seen) != count {
+		n.dropGateways(now, members)
 	}
-	n.dropGateways(now, members)
-	return true
 }
 
 // dropGateways removes the gateways that are not among the given members, or have become holders.

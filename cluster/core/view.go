@@ -124,7 +124,7 @@ func (n *Core) View(now bucket.Instant, v View) {
 			n.leaving = m.Draining
 		}
 	}
-	if n.updateGateways(now, v.Members) && n.hasSameHolders(v) { // only gateways have joined or left, so no partition moves
+	if n.updateGateways(now, v.Members); n.hasSameHolders(v) { // no partition moves, and handoffs under way stay valid
 		n.updateFence(now)
 		return
 	}
