@@ -16,7 +16,29 @@ import (
 
 // collectMost is the longest time that a node waits for charges after it has taken over partitions. Checks wait a little longer.
 // For a member that did not answer the last time, the node waits only Config.PeerWait.
-const collectMost = moveWait * 4 / 5
+const collectMost = core.DoubtFor
+
+// mayTake reports whether this node holds p, and knows all tokens that requests under the limit l have taken there. After a pause
+// that is not so for a limit whose shares fill quickly. Then mayTake makes this node collect their charges.
+func (f *fallback) mayTake(now bucket.Instant, p ring.Partition, l *bucket.Limit) bool {
+	if f.core.Holds(p) {
+		return true
+	}
+	since, isInDoubt := f.core.DoubtsSince(p)
+	if isInDoubt && !f.shares.MayAdmit(now, since, max(f.core.Counted()/2, 1), l) { // other nodes may count fewer members
+		return true
+	}
+	f.awaitPartition(p)
+	return false
+}
+
+// awaitPartition records that a request waits for this node to decide on p.
+func (d *driver) awaitPartition(p ring.Partition) {
+	d.core.Await(p)
+	if _, isInDoubt := d.core.DoubtsSince(p); isInDoubt && !d.core.IsDoubtReported() {
+		d.stepCore(func(c *core.Core, _ bucket.Instant) { c.ReportDoubt() })
+	}
+}
 
 // onTakeovers collects the charges of all members for partitions that this node has taken over. Then it makes this node decide on
 // them. If isPause is true, this node has only stood still, and the members already know it as the holder.

@@ -84,7 +84,7 @@ func (j *jointCheck) place(i int, previous ring.Member) {
 	holder, _ := j.core.Route(p)
 	want := group{m: j.v.member(holder), previous: previous, only: anyPartition}
 	switch {
-	case want.m == nil || want.m.peer == nil && !j.core.Holds(p):
+	case want.m == nil || want.m.peer == nil && !j.fallback.mayTake(j.now(), p, &j.reqs[i].Limit):
 		want.m, want.state = nil, stateOpen
 		j.core.Await(p)
 	case want.m.peer != nil && j.isApart:

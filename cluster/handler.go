@@ -261,11 +261,22 @@ func (h *holder) checkAsk(a *Ask) string {
 func (h *holder) firstNotHeld(now bucket.Instant, a *Ask) (ring.Partition, bool) {
 	decides := h.core.Decides(now)
 	for i := range a.Checks {
-		p := a.Checks[i].Partition
-		if !decides || !h.core.Holds(p) && !(a.Op == OpCharge && h.isHolder(p)) {
-			h.core.Await(p)
-			return p, true
+		if c := &a.Checks[i]; !decides || !h.core.Holds(c.Partition) && !h.mayAnswerEarly(now, a.Op, c) {
+			h.awaitPartition(c.Partition)
+			return c.Partition, true
 		}
 	}
 	return 0, false
+}
+
+// mayAnswerEarly reports whether this node holds c's partition, and need not wait for the charges of shares to carry out op.
+func (h *holder) mayAnswerEarly(now bucket.Instant, op Op, c *Check) bool {
+	switch op {
+	case OpCharge:
+		return h.isHolder(c.Partition)
+	case OpTake, OpRefund:
+		return h.fallback.mayTake(now, c.Partition, &c.Request.Limit)
+	default:
+		return false
+	}
 }

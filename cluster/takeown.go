@@ -21,7 +21,8 @@ func (j *jointCheck) needsReplica(g *group) bool {
 // replicas, takeOwn sends them and does not wait. awaitAnswers then waits for g.replicated and records the decisions.
 func (j *jointCheck) takeOwn(g *group) error {
 	now := j.now()
-	if g.state = stateOpen; !j.core.Decides(now) || slices.ContainsFunc(g.reqs, func(i int) bool { return !j.core.Holds(j.partition(i)) }) {
+	mustWait := func(i int) bool { return !j.fallback.mayTake(now, j.partition(i), &j.reqs[i].Limit) }
+	if g.state = stateOpen; !j.core.Decides(now) || slices.ContainsFunc(g.reqs, mustWait) {
 		return nil
 	}
 	if j.needsReplica(g) || j.hasUndecided(g) {

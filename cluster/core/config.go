@@ -49,8 +49,8 @@ type Config struct {
 	Encodes bool
 
 	// Pause is how late a Tick may be; 0 means no limit. If a Tick is later, the process probably stood still, and other nodes
-	// may have answered in its place. So this node stops deciding until the next Tick, and then its partitions are closed: see
-	// Takeovers.
+	// may have answered in its place. So this node stops deciding until the next Tick, and then its partitions are in doubt: see
+	// DoubtsSince.
 	Pause time.Duration
 
 	// Wake is called by a Core that rests, when its owner has to call Tick soon: see Rest. It must not block, nor call the Core.

@@ -114,6 +114,7 @@ type Core struct {
 	claim       claim
 	stall       stall
 	backlog     backlog
+	doubt       doubt
 	counts      Counts
 	pace        pace
 	leavingPace pace   // limits the handoffs of this node while it leaves
@@ -188,7 +189,7 @@ func New(c Config) (*Core, error) {
 		parts: make([]partition, c.Partitions),
 	}
 	n.routes, n.routeNumbers = make([]atomic.Uint64, c.Partitions), map[ring.Member]int{c.Self: routeSelf}
-	n.routeNames.Store(&[]ring.Member{c.Self, c.Self}) // for routeSelf and routeClosed
+	n.routeNames.Store(&[]ring.Member{c.Self, c.Self, c.Self}) // for routeSelf, routeClosed and routeInDoubt
 	n.admission.strays, n.admission.former = map[ring.Member]absence{}, map[ring.Member]absence{}
 	n.tickBy.Store(math.MaxInt64)
 	n.setFence(math.MaxInt64)

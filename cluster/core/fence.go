@@ -1,8 +1,6 @@
 package core
 
 import (
-	"time"
-
 	"github.com/noriahq/noria/bucket"
 )
 
@@ -68,26 +66,6 @@ func (n *Core) setFence(until int64) {
 		until = 0
 	}
 	n.quickFence.Store(min(until, n.tickBy.Load()))
-}
-
-// expectTick records that the owner will call Tick after the given time.
-func (n *Core) expectTick(now bucket.Instant, rest time.Duration) {
-	if n.Pause > 0 {
-		n.tickBy.Store(int64(now) + int64(rest+n.Pause))
-		n.setFence(n.fence.Load())
-	}
-}
-
-// closeAfterPause closes all partitions of this node if its process was paused: see Takeovers.
-func (n *Core) closeAfterPause(now bucket.Instant) {
-	if !n.IsLate(now) || len(n.order) == 0 {
-		return
-	}
-	for p := range n.parts {
-		if q := &n.parts[p]; q.state == holding && !q.isClosed {
-			n.closePartition(p, q.term)
-		}
-	}
 }
 
 // checkFence makes this node stop deciding if its fence has ended. It must run before this node handles a message or a change of

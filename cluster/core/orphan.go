@@ -188,7 +188,7 @@ func (n *Core) closePartition(p int, term Term) {
 }
 
 // A Takeover is a partition that this node holds at Term but does not decide on yet. Either it has taken the partition over from
-// a lost holder, or it had stood still.
+// a lost holder, or it had stood still: see ReportDoubt.
 type Takeover struct {
 	Partition ring.Partition
 	Term      Term
@@ -207,9 +207,13 @@ func (n *Core) Takeovers() []Takeover {
 // hold any more.
 func (n *Core) Open(all []Takeover) {
 	for _, t := range all {
-		if q := &n.parts[t.Partition]; q.isClosed && q.term == t.Term {
+		switch q := &n.parts[t.Partition]; {
+		case q.term != t.Term:
+		case q.isClosed:
 			q.isClosed = false
 			n.publishRoute(int(t.Partition))
+		case q.isInDoubt && n.IsDoubtReported():
+			n.endDoubt()
 		}
 	}
 }

@@ -15,6 +15,7 @@ type partition struct {
 	sentStale      bool    // the buckets that are on their way were stale before they were sent
 	heirMissedSome bool    // the next heir has missed some changes that the former heir got
 	isClosed       bool    // this node has taken the partition over, and does not decide yet: see Takeovers
+	isInDoubt      bool    // this node has stood still while it held the partition: see DoubtsSince
 	maybeLastCopy  bool    // the replica here may be the only one, because its holder is gone
 	wasHandedOver  bool    // this node decided on the partition until its handoff, and the receiver has confirmed that
 	isDiscarded    bool    // Replicas still has the buckets of a replica that was dropped: see dropReplica
@@ -209,7 +210,7 @@ func (n *Core) stopHolding(p int, to state) {
 		q.heirHadAll = !n.Store.FreezeChanged(p) && q.heir != nil && to == stale
 		q.completeTerm, q.heldTerm, q.wasHandedOver = q.ownTerm, q.ownTerm, false
 	}
-	q.state, q.isClosed = to, false
+	q.state, q.isClosed, q.isInDoubt = to, false, false
 	if to == away && q.othersMayHave {
 		q.othersMayHave, n.nothingToClaim = false, false
 	}

@@ -101,6 +101,10 @@ func TestPause(t *testing.T) {
 			t.Errorf("after a pause of %v, a decides: %v", pause, !isLate)
 		}
 		l.advance(30 * time.Millisecond)
+		if pause < frozen.Fence && len(frozen.takeovers) > 0 {
+			t.Errorf("after a pause of %v, charges are collected though no request needs them", pause)
+		}
+		frozen.ReportDoubt()
 		closed := frozen.Takeovers()
 		if pause < frozen.Fence && (isLate != (len(closed) == held) || !isLate && len(closed) > 0) {
 			t.Errorf("after a pause of %v, %d of %d partitions are closed", pause, len(closed), held)

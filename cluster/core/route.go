@@ -11,9 +11,10 @@ import (
 // upper bits are the highest known term. The lower 16 bits are the number of the holder in routeNames, counted from 1, or 0 if it
 // is unknown.
 const (
-	routeBits   = 16
-	routeSelf   = 1
-	routeClosed = 2 // also this node, but the partition is closed
+	routeBits    = 16
+	routeSelf    = 1
+	routeClosed  = 2 // also this node, but the partition is closed
+	routeInDoubt = 3 // also this node, but the partition is in doubt
 )
 
 // Route returns the member that this node believes to hold p, "" if it does not know, and the highest term that it has
@@ -40,6 +41,8 @@ func (n *Core) publishRoute(p int) {
 	switch {
 	case n.parts[p].isClosed:
 		route |= routeClosed
+	case n.parts[p].isInDoubt:
+		route |= routeInDoubt
 	case m != nil:
 		route |= m.route
 	}

@@ -21,7 +21,7 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.expireAbsent(now, n.gateways.missed)
 	n.expireAbsent(now, n.admission.strays)
 	n.updateFence(now)
-	n.closeAfterPause(now)
+	n.updateDoubt(now)
 	n.followTargets(now)
 	n.recheckLeaving(now)
 	n.workOffBacklog(now)

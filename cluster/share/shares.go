@@ -108,6 +108,22 @@ func (s *Shares) Take(now, lost bucket.Instant, members int, p ring.Partition, r
 	return d
 }
 
+// MayAdmit reports whether a node's share of the limit l can have a token at now, if the holder was lost no earlier than the given
+// Instant. The argument members is the number of nodes that share the limit.
+func (s *Shares) MayAdmit(now, lost bucket.Instant, members int, l *bucket.Limit) bool {
+	if IsRate(l) {
+		return priceOf(l, 1, members) <= now.Sub(lost)
+	}
+	if l.Window == bucket.Concurrency {
+		return false
+	}
+	s.mu.Lock()
+	epoch := s.epoch
+	s.mu.Unlock()
+	w := newWindow(lost, epoch, members, *l)
+	return w != nil && w.Take(now, w.plan, 1).Allowed
+}
+
 // Refund gives the cost of req back to the share that has just admitted it. It is for a check that was denied because of another
 // request.
 func (s *Shares) Refund(req *bucket.Request) {
