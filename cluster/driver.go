@@ -53,8 +53,8 @@ type driver struct {
 }
 
 const (
-	// messageWait is how long the core of another node may take to answer. A step that needs the answers of all nodes waits that
-	// long for a silent one.
+	// messageWait is how long the core of another node may take to answer before it counts as silent. A later answer still counts
+	// within Config.Fence. So a fleet that is short of processor time keeps its majority, and repeats no messages.
 	messageWait = 500 * time.Millisecond
 
 	// coreTick is how often the core ticks while it has work. A change waits at most that long before it is sent to the heir.
@@ -175,9 +175,12 @@ func (d *driver) sendMessage(o core.Out) {
 		return
 	}
 	a := d.newAsk(OpTell)
-	a.Body, a.Wait = o.Msg.Append(nil), messageWait
+	a.Body, a.Wait, a.Patience = o.Msg.Append(nil), messageWait, d.core.Fence
 	if d.spawn(func() {
-		<-a.Finished()
+		if isFinished, _ := awaitAskOrLate(context.Background(), a); !isFinished { // the context does not end
+			d.onPeerError(m, ErrPeerSilent)
+			<-a.Finished()
+		}
 		d.onReply(o, d.readReply(m, a))
 	}) {
 		m.peer.Ask(a) // outside the goroutine, so that messages keep their order

@@ -284,6 +284,9 @@ func (n *Core) Learn(p ring.Partition, holder ring.Member, term Term) {
 	if q.state != away || term < q.term || term > maxTerm {
 		return
 	}
+	if to := n.members[holder]; n.Gateway && q.holder != nil && q.holder != to && to != nil && to == n.targetOf(int(p)) {
+		n.assumeMoved(q.holder, to)
+	}
 	q.holder = n.members[holder] // nil if that member has left; then Holder returns the target
 	n.recordTerm(int(p), term)
 	n.publishRoute(int(p))

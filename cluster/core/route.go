@@ -85,3 +85,14 @@ func (n *Core) routeNumber(id ring.Member) int {
 	n.routeNumbers[id] = len(names)
 	return len(names)
 }
+
+// assumeMoved makes this gateway assume that a holder has handed over all partitions of one target, because it has handed over one.
+// A gateway gets no news of moves. It would otherwise ask the former holder once for each partition, long after the move.
+func (n *Core) assumeMoved(from, to *member) {
+	for p := range n.parts {
+		if q := &n.parts[p]; q.holder == from && n.targetOf(p) == to {
+			q.holder = nil
+			n.publishRoute(p)
+		}
+	}
+}
