@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -22,8 +21,9 @@ type election struct {
 	calledSince time.Time   // since when this candidate has been called without a break; zero if it is not
 	needsAt     time.Time   // when this holder last estimated how many holders are needed
 
-	isCalled  atomic.Bool // this node is a holder, or will soon be one
-	isRetired atomic.Bool // this node leaves, and has a successor or needs none
+	retirement retirement
+
+	isCalled atomic.Bool // this node is a holder, or will soon be one
 }
 
 const (
@@ -33,9 +33,6 @@ const (
 
 	// foundWait replaces callWait while the fleet has no holder. By then stranded candidates have announced that they are.
 	foundWait = time.Second
-
-	// successorWait is how long a holder that leaves waits for its successor. After that the other holders get its partitions.
-	successorWait = 5 * time.Second
 
 	// needsTick is how often a holder estimates how many holders the keys need.
 	needsTick = 5 * time.Second
@@ -128,30 +125,6 @@ func (e *election) promote(g *gossip.Gossip, seat ring.Member) {
 	g.SetStanding(gossip.Standing{Seat: seat})
 }
 
-// reviewRetirement names the successor of this holder, which is about to leave. It sets isRetired once the successor counts for
-// the majority, or there will be none.
-func (e *election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, self gossip.Member) {
-	if e.isRetired.Load() || self.Draining {
-		return
-	}
-	next, ok := roles.Successor(members, self, e.config.Holders)
-	if !ok || e.config.Role != RoleAuto {
-		e.isRetired.Store(true)
-		return
-	}
-	self.Successor = next.RunID()
-	g.SetStanding(self.Standing)
-	if next.Candidate {
-		return
-	}
-	if withCore(e.driver, func(c *core.Core) bool { return c.IsJoining(next.ID) }) {
-		e.wakeAfter(coreTick)
-		return
-	}
-	e.log.Info("a successor takes over", "peer", next.ID)
-	e.isRetired.Store(true)
-}
-
 // reviewNeeds announces how many holders the keys need. It skips the estimate while this node's partitions move. The number falls
 // only in steps of two, so that it does not change back and forth.
 func (e *election) reviewNeeds(g *gossip.Gossip, v *view, s gossip.Standing) {
@@ -170,33 +143,6 @@ func (e *election) reviewNeeds(g *gossip.Gossip, v *view, s gossip.Standing) {
 		s.Needs = needs
 		g.SetStanding(s)
 	}
-}
-
-// awaitSuccessor returns when this node, which is about to leave, has a successor or needs none. It waits at most successorWait,
-// and at most a quarter of the time until ctx ends. Any goroutine may call it.
-func (e *election) awaitSuccessor(ctx context.Context) {
-	if e.config.Role != RoleAuto || e.followed.Load() == nil {
-		return
-	}
-	wait := successorWait
-	if end, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(end)/4)
-	}
-	ctx, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	signal(e.due)
-	if e.poll(ctx, func() bool {
-		return e.isRetired.Load() || e.isGateway() || !e.hasCandidate() && e.openGossip().Standing().Successor == 0
-	}) != nil {
-		e.log.Warn("no successor has taken over, so the other holders get this node's keys", "waited", wait, "took", wait)
-	}
-	e.isRetired.Store(true)
-}
-
-// hasCandidate reports whether another member can become a holder. Any goroutine may call it.
-func (d *driver) hasCandidate() bool {
-	v := d.view.Load()
-	return v != nil && slices.ContainsFunc(v.members, func(m *member) bool { return m.peer != nil && m.Candidate && !m.Draining })
 }
 
 // hasHolder reports whether one of the members is a holder.

@@ -48,7 +48,8 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	n.borrower.ReturnAll(n.catching(ctx))
 	n.membership.election.awaitSuccessor(ctx)
 	g.SetDraining(true) // so that the others claim its partitions, and do not count it as missing later
-	if err := n.poll(ctx, n.hasNothingToHandOver); err != nil {
+	err = n.poll(ctx, n.hasNothingToHandOver)
+	if n.membership.election.endRetirement(); err != nil {
 		n.log.Warn("leaving before all is handed over", "err", err)
 	} else if err := n.awaitReplicas(ctx); err != nil {
 		kept := withCore(&n.driver, (*core.Core).Kept)

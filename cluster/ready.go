@@ -40,6 +40,9 @@ func (r *readiness) run(ctx context.Context) error {
 	if err := r.awaitHolder(ctx); err != nil {
 		return err
 	}
+	if err := r.awaitSuccessions(ctx); err != nil {
+		return err
+	}
 	if err := r.awaitAgreement(ctx); err != nil {
 		return err
 	}

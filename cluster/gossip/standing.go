@@ -18,6 +18,9 @@ type Standing struct {
 	// Stranded marks a candidate that sees no holder, and knows of holders that may be alive behind a network cut.
 	Stranded bool
 
+	// Retiring marks a holder that is about to leave, and looks for a successor or hands its partitions over to one.
+	Retiring bool
+
 	// Seat is the holder's name on the ring, or "" if that is its ID.
 	Seat ring.Member
 
@@ -49,6 +52,7 @@ const (
 	standingCandidate = 1 << 0
 	standingStranded  = 1 << 1
 	standingSuccessor = 1 << 2
+	standingRetiring  = 1 << 3
 )
 
 // appendStanding appends a byte of flags, the needs as a varint, and eight bytes of the successor if its flag is set. Then follow
@@ -63,6 +67,9 @@ func appendStanding(b []byte, s Standing, domain string) []byte {
 	}
 	if s.Successor != 0 {
 		flags |= standingSuccessor
+	}
+	if s.Retiring {
+		flags |= standingRetiring
 	}
 	b = binary.AppendUvarint(append(b, flags), uint64(s.Needs))
 	if s.Successor != 0 {
@@ -82,7 +89,9 @@ func parseStanding(b []byte) (s Standing, domain string, err error) {
 		return Standing{}, "", errShortMeta
 	}
 	b = b[1+k:]
-	s = Standing{Candidate: flags&standingCandidate != 0, Stranded: flags&standingStranded != 0, Needs: uint16(needs)}
+	s = Standing{
+		Candidate: flags&standingCandidate != 0, Stranded: flags&standingStranded != 0, Retiring: flags&standingRetiring != 0, Needs: uint16(needs),
+	}
 	if flags&standingSuccessor != 0 {
 		if len(b) < 8 {
 			return Standing{}, "", errShortMeta

@@ -97,8 +97,8 @@ func isSucceeded(members []gossip.Member, m gossip.Member) bool {
 // Successor returns the member that should take the seat of self, a holder that is about to leave. It returns false if there is
 // no candidate, or the fleet has a holder too many. The argument fixed is that of Wanted.
 //
-// Holders that leave at the same moment may name the same candidate. It takes one seat. The others then see each other, and choose
-// different candidates. A holder never withdraws a name that can still be accepted, so two nodes never take one seat.
+// Retiring holders that see each other choose different candidates. If two name the same one, it takes one seat, and the other
+// holder chooses again. A holder never withdraws a name that can still be accepted, so two nodes never take one seat.
 func Successor(members []gossip.Member, self gossip.Member, fixed int) (gossip.Member, bool) {
 	if next, ok := successorOf(members, self); ok {
 		return next, true
@@ -115,9 +115,9 @@ func Successor(members []gossip.Member, self gossip.Member, fixed int) (gossip.M
 		case m.ID == self.ID:
 		case ok:
 			spread.add(next.Domain)
-		case m.Successor == 0:
+		case !m.Retiring:
 			spread.add(m.Domain)
-		case m.ID < self.ID: // it chooses again too
+		case m.ID < self.ID: // it chooses too
 			ahead++
 		}
 	}

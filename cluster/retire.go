@@ -1,0 +1,130 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/roles"
+)
+
+// A holder with RoleAuto retires before it leaves: it finds a successor, which takes its seat on the ring.
+//
+// A deployment starts and stops many nodes at once, and each such wave takes processor time from the holders. So waves and moves
+// take turns. A holder names its successor only after the wave, which has also brought the best successors. And the wave's nodes
+// turn ready only after the moves, so that the next wave waits.
+
+const (
+	// calmAfter is how long no node must have joined or left before a holder names its successor. calmWait bounds that wait.
+	calmAfter = 400 * time.Millisecond
+	calmWait  = 3 * time.Second
+
+	// successorWait is how long a holder waits for a successor in all. After that the other holders get its partitions.
+	successorWait = 8 * time.Second
+)
+
+// A retirement is the state of this node's retirement. The fields that are not atomic belong to membership.watchMembers.
+type retirement struct {
+	began     time.Time
+	changedAt time.Time // when a node last joined or left
+	runs      uint64    // a hash of the members at that time
+
+	isSettled atomic.Bool // this node has a successor, or goes without one
+	isOver    atomic.Bool // this node has handed over its partitions
+}
+
+// untilCalm returns how long this node still waits for a pause in the joins and leaves.
+func (r *retirement) untilCalm(members []gossip.Member) time.Duration {
+	now, runs := time.Now(), uint64(0)
+	for _, m := range members {
+		runs += m.RunID()
+	}
+	if r.began.IsZero() {
+		r.began = now
+	}
+	if runs != r.runs {
+		r.runs, r.changedAt = runs, now
+	}
+	return min(calmAfter-now.Sub(r.changedAt), calmWait-now.Sub(r.began))
+}
+
+// reviewRetirement names the successor of this holder, which is about to leave. The retirement is settled once the successor counts
+// for the majority, or there will be none.
+func (e *election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, self gossip.Member) {
+	r := &e.retirement
+	if r.isSettled.Load() {
+		self.Retiring = self.Retiring && !r.isOver.Load()
+		g.SetStanding(self.Standing)
+		return
+	}
+	next, ok := roles.Successor(members, self, e.config.Holders)
+	if !ok || e.config.Role != RoleAuto {
+		r.isSettled.Store(true)
+		return
+	}
+	wait := r.untilCalm(members)
+	if self.Retiring = true; wait <= 0 || self.Successor != 0 {
+		self.Successor = next.RunID()
+	}
+	g.SetStanding(self.Standing)
+	switch {
+	case self.Successor == 0:
+		e.wakeAfter(wait)
+	case next.Candidate:
+	case withCore(e.driver, func(c *core.Core) bool { return c.IsJoining(next.ID) }):
+		e.wakeAfter(coreTick)
+	default:
+		e.log.Info("a successor takes over", "peer", next.ID)
+		r.isSettled.Store(true)
+	}
+}
+
+// awaitSuccessor returns when this node, which is about to leave, has a successor or needs none. It waits at most successorWait,
+// and at most two fifths of the time until ctx ends. Any goroutine may call it.
+func (e *election) awaitSuccessor(ctx context.Context) {
+	r := &e.retirement
+	defer r.isSettled.Store(true)
+	if e.config.Role != RoleAuto || e.isGateway() || !e.hasCandidate() {
+		return
+	}
+	wait := successorWait
+	if end, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(end)*2/5)
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	signal(e.due)
+	if e.poll(ctx, r.isSettled.Load) != nil {
+		e.log.Warn("no successor has taken over, so the other holders get this node's keys", "waited", wait, "took", wait)
+	}
+}
+
+// endRetirement announces that this node has handed over its partitions. Any goroutine may call it.
+func (e *election) endRetirement() {
+	e.retirement.isOver.Store(true)
+	signal(e.due)
+}
+
+// hasCandidate reports whether another member can become a holder.
+func (d *driver) hasCandidate() bool {
+	v := d.view.Load()
+	return v != nil && slices.ContainsFunc(v.members, func(m *member) bool { return m.peer != nil && m.Candidate && !m.Draining })
+}
+
+// awaitSuccessions makes a new node with RoleAuto wait while holders retire, for successorWait at most. It returns an error only if
+// ctx has ended.
+func (r *readiness) awaitSuccessions(ctx context.Context) error {
+	if r.config.Role != RoleAuto {
+		return nil
+	}
+	soon, cancel := context.WithTimeout(ctx, successorWait)
+	defer cancel()
+	_ = r.poll(soon, func() bool { // after that time the node serves anyway
+		v := r.view.Load()
+		return v == nil || !slices.ContainsFunc(v.holding, func(m *member) bool { return m.Retiring })
+	})
+	return ctx.Err()
+}
