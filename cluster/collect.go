@@ -28,13 +28,12 @@ func (f *fallback) mayTake(now bucket.Instant, p ring.Partition, l *bucket.Limit
 	if isInDoubt && !f.shares.MayAdmit(now, since, max(f.core.Counted()/2, 1), l) { // other nodes may count fewer members
 		return true
 	}
-	f.awaitPartition(p)
+	f.resolveDoubt(p)
 	return false
 }
 
-// awaitPartition records that a request waits for this node to decide on p.
-func (d *driver) awaitPartition(p ring.Partition) {
-	d.core.Await(p)
+// resolveDoubt makes this node collect the charges of all members if p is in doubt after a pause.
+func (d *driver) resolveDoubt(p ring.Partition) {
 	if _, isInDoubt := d.core.DoubtsSince(p); isInDoubt && !d.core.IsDoubtReported() {
 		d.stepCore(func(c *core.Core, _ bucket.Instant) { c.ReportDoubt() })
 	}

@@ -262,7 +262,7 @@ func (h *holder) firstNotHeld(now bucket.Instant, a *Ask) (ring.Partition, bool)
 	decides := h.core.Decides(now)
 	for i := range a.Checks {
 		if c := &a.Checks[i]; !decides || !h.core.Holds(c.Partition) && !h.mayAnswerEarly(now, a.Op, c) {
-			h.awaitPartition(c.Partition)
+			h.core.Await(c.Partition)
 			return c.Partition, true
 		}
 	}
@@ -277,6 +277,7 @@ func (h *holder) mayAnswerEarly(now bucket.Instant, op Op, c *Check) bool {
 	case OpTake, OpRefund:
 		return h.fallback.mayTake(now, c.Partition, &c.Request.Limit)
 	default:
+		h.resolveDoubt(c.Partition)
 		return false
 	}
 }

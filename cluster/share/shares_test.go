@@ -356,3 +356,23 @@ func TestShareOfLargeRate(t *testing.T) {
 		t.Errorf("after a late cost: %+v, want a denial", d)
 	}
 }
+
+// MayAdmit is true exactly if a share that began with the loss admits a request.
+func TestMayAdmit(t *testing.T) {
+	const lost, members = 9 * second, 3
+	for _, text := range []string{"100/m", "50000/s", "1/d", "window 30 per 10s", "quota 10000 per day", "quota 3", "concurrency 9"} {
+		for _, after := range []time.Duration{0, 50 * time.Millisecond, time.Second, 2 * time.Second, 11 * time.Second, 25 * time.Hour} {
+			s, req, now := newShares(), &bucket.Request{Key: "k", Limit: limitOf(t, text), Cost: 1}, lost+bucket.Instant(after)
+			got := s.MayAdmit(now, lost, members, &req.Limit)
+			var d bucket.Decision
+			if IsRate(&req.Limit) {
+				d = s.Take(now, lost, members, 0, req)
+			} else {
+				d = s.TakeWindow(now, lost, members, 0, 0, req)
+			}
+			if got != d.Allowed {
+				t.Errorf("%s after %v: MayAdmit = %v, but the share decides %+v", text, after, got, d)
+			}
+		}
+	}
+}

@@ -1,0 +1,51 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// After a pause a holder decides on ordinary limits at once, and asks nobody. For a limit whose shares may have admitted requests
+// meanwhile, it first collects the charges of all members.
+func TestPauseDelaysOnlyFastLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var collects atomic.Int64
+		n, _, r := scriptedNode(t, func(_ ring.Member, a *Ask) error {
+			if a.Op == OpCollect {
+				collects.Add(1)
+			}
+			a.Answer = Answer{Status: Decided}
+			return nil
+		})
+		hasTold := true
+		for range 5 {
+			n.tickCore(&hasTold)
+			time.Sleep(coreTick)
+		}
+		for i := 0; !n.core.Holds(n.view.Load().table.Partition(ring.Hash(r.Key))); i++ {
+			r.Key = fmt.Sprint("own/", i)
+		}
+		collects.Store(0)
+		time.Sleep(n.tickCore(&hasTold) + 100*time.Millisecond)
+		n.tickCore(&hasTold)
+		for _, c := range []struct {
+			limit    string
+			collects bool
+		}{{"100/m", false}, {"quota 10000 per day", false}, {"1000/s", true}} {
+			d, err := n.Check(context.Background(), bucket.Request{Key: r.Key, Limit: limitOf(t, c.limit), Cost: 1})
+			if err != nil || !d.Allowed || d.Degraded {
+				t.Errorf("%s: %+v, %v; want it allowed by its holder", c.limit, d, err)
+			}
+			if got := collects.Load(); got > 0 != c.collects {
+				t.Errorf("%s: %d asks for charges, want some: %v", c.limit, got, c.collects)
+			}
+		}
+	})
+}
