@@ -33,7 +33,7 @@ func TestPauseDelaysOnlyFastLimits(t *testing.T) {
 			r.Key = fmt.Sprint("own/", i)
 		}
 		collects.Store(0)
-		time.Sleep(n.tickCore(&hasTold) + 100*time.Millisecond)
+		time.Sleep(400 * time.Millisecond) // longer than the core rests
 		n.tickCore(&hasTold)
 		for _, c := range []struct {
 			limit    string

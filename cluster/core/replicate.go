@@ -208,6 +208,9 @@ func (n *Core) queueNumbered(now bucket.Instant, m *member, msg *Message) {
 		return
 	}
 	n.replicating++
+	if m.behindSince == 0 {
+		m.behindSince = max(now, 1)
+	}
 	n.countUnconfirmed(msg)
 	n.queueBulk(now, m, msg)
 }
