@@ -128,8 +128,6 @@ type Core struct {
 	routeNames   atomic.Pointer[[]ring.Member]
 	routeNumbers map[ring.Member]int // by member: its number in routeNames, counted from 1
 
-	followsTargets bool // followTargets has run since the last view
-
 	changes    []bucket.Change // buffer of replicateChanges
 	scratch    scratch         // memory of the messages with changes
 	sorting    []uint64        // buffer of sortByPartition

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -50,7 +51,7 @@ func TestPollingGatewayLearnsOfMissing(t *testing.T) {
 	}
 }
 
-// Soon after holders have joined, a gateway knows the holders of all partitions without having asked for any.
+// After holders have joined, one redirect for each of them shows a gateway the holders of all partitions.
 func TestGatewayFollowsMoves(t *testing.T) {
 	l := newLab(t, "a", "G")
 	l.start("b", false)
@@ -66,7 +67,13 @@ func TestGatewayFollowsMoves(t *testing.T) {
 	if got, want := routes(), l.holders(); got != want {
 		t.Errorf("before the moves G asks %s, want %s", got, want)
 	}
-	if l.settle(); routes() != l.holders() {
+	l.settle()
+	for _, joined := range []ring.Member{"b", "c"} {
+		p := ring.Partition(strings.Index(l.holders(), string(joined)))
+		_, term := l.cores[joined].Route(p)
+		l.cores["G"].Learn(p, joined, term)
+	}
+	if routes() != l.holders() {
 		t.Errorf("after the moves G asks %s, want %s", routes(), l.holders())
 	}
 }

@@ -3,7 +3,6 @@ package core
 import (
 	"slices"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -53,18 +52,6 @@ func (n *Core) publishRoute(p int) {
 func (n *Core) publishRoutes() {
 	for p := range n.parts {
 		n.publishRoute(p)
-	}
-}
-
-// followTargets makes a gateway send its requests to the targets, once its view is Config.Fence old. Most partitions have moved by
-// then. Holders learn that from releases. A gateway gets none, and would pay for each partition with a redirected request.
-func (n *Core) followTargets(now bucket.Instant) {
-	if !n.Gateway || n.followsTargets || now.Sub(n.viewAt) < n.Fence {
-		return
-	}
-	n.followsTargets = true
-	for p := range n.parts {
-		n.Unlearn(ring.Partition(p))
 	}
 }
 

@@ -22,7 +22,6 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.expireAbsent(now, n.admission.strays)
 	n.updateFence(now)
 	n.updateDoubt(now)
-	n.followTargets(now)
 	n.recheckLeaving(now)
 	n.workOffBacklog(now)
 	n.claimEarly(now)

@@ -186,7 +186,6 @@ func (n *Core) View(now bucket.Instant, v View) {
 	}
 	n.Store.Track(len(n.order) > 0) // must precede the queuing of replicas; a node alone need not track changes
 	n.assumeTargets()
-	n.followsTargets = false
 	n.table, n.heirs, n.epoch, n.viewAt = v.Table, v.Heirs, v.epoch(), now
 	n.tableMembers, n.heirMembers = n.membersOf(n.table), n.membersOf(n.heirs)
 	if i, ok := n.table.Index(n.Self); ok {
