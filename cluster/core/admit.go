@@ -75,6 +75,14 @@ func (n *Core) keepFence(now bucket.Instant) {
 	n.admission.graceUntil = until
 }
 
+// outlastLeaver keeps the fence of a node that joins if m is leaving or has left. The few members that hear this node may be no
+// majority without m, and this node's own vote does not count yet.
+func (n *Core) outlastLeaver(now bucket.Instant, m *member) {
+	if m.isLeaving() && !n.IsAdmitted() {
+		n.keepFence(now)
+	}
+}
+
 // seat makes m count for the majority.
 func (n *Core) seat(now bucket.Instant, m *member) {
 	if !m.counts() {

@@ -217,3 +217,26 @@ func TestLoneFounderHearsOfAnother(t *testing.T) {
 	l.advance(2 * a.Config.Tick)
 	l.wantAllHeldBy()
 }
+
+// Three of five members that stay hear a node that joins, and one of them begins to leave. The node keeps deciding until the others
+// see it.
+func TestJoiningOutlastsLeavingVoter(t *testing.T) {
+	for _, told := range []string{"a", "a f"} { // f hears of it in a's replies, or by gossip
+		l := newOldLab(t, "a", "b", "c", "d", "e", "g")
+		l.setMembers("a", "b", "c", "d", "e", "-g")
+		l.startJoining("f")
+		for _, id := range []ring.Member{"a", "b", "c", "f"} {
+			l.sees[id] = append(slices.Clone(l.sees["g"]), Member{ID: "f", Boot: 1})
+			l.updateView(id)
+		}
+		l.advance(200 * time.Millisecond)
+		for _, m := range membersNamed(told) {
+			l.sees[m.ID][0].Draining = true
+			l.updateView(m.ID)
+		}
+		l.advance(300 * time.Millisecond)
+		if f := l.cores["f"]; !f.IsDeciding(l.now) || f.counts.Fenced > 0 {
+			t.Errorf("%s see that a leaves, and f has stopped deciding", told)
+		}
+	}
+}

@@ -147,6 +147,7 @@ func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 	} else {
 		n.learnAdmission(now, m, o, r)
 		m.heardAt, m.saysLeaving = max(m.heardAt, o.Sent), r.isFromLeaving(m)
+		n.outlastLeaver(now, m)
 	}
 	m.epoch = r.Epoch
 	n.learnAbsent(now, r.Missed, r.Gone)

@@ -141,15 +141,14 @@ func (n *Core) View(now bucket.Instant, v View) {
 		if i >= 0 && v.Members[i].Boot == m.boot && !v.Members[i].Gateway {
 			m.rechecked = m.rechecked && m.draining == v.Members[i].Draining
 			m.draining = v.Members[i].Draining
+			n.outlastLeaver(now, m)
 			continue
 		}
 		delete(n.members, id)
 		m.gone = true
 		n.awaitFence(now, m)
 		n.addFormer(m)
-		if m.isLeaving() && !n.IsAdmitted() { // m may have broken a tie, which this node's own vote cannot do yet
-			n.keepFence(now)
-		}
+		n.outlastLeaver(now, m)
 		isReplaced := i >= 0 && v.Members[i].Boot > m.boot
 		switch {
 		case isReplaced && (m.isLeaving() || !m.counts()): // the later run inherits nothing
