@@ -22,6 +22,7 @@ type Presence struct {
 	Role   Role          `json:"role,omitempty"` // "" if the node has never seen the member itself
 	Peer   string        `json:"peer,omitempty"`
 	Gossip string        `json:"gossip,omitempty"`
+	Domain string        `json:"domain,omitempty"` // its failure domain; "" for none, and for a missing member
 	State  PresenceState `json:"state"`
 	Since  time.Time     `json:"since,omitzero"` // when the node saw the member enter State
 	Self   bool          `json:"self,omitempty"`
@@ -48,7 +49,7 @@ func (n *Node) Presences() []Presence {
 	seen := n.joiner.knownByID()
 	var all []Presence
 	for i, m := range v.members {
-		p := Presence{ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, State: PresenceAlive, Since: seen[m.ID].since, Self: i == v.self}
+		p := Presence{ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, Domain: m.Domain, State: PresenceAlive, Since: seen[m.ID].since, Self: i == v.self}
 		if p.Self {
 			p.Since = n.startTime()
 		}

@@ -31,16 +31,39 @@ func TestRollingUpgrade(t *testing.T) {
 				t.Skip("one older binary was tested already; -soak tests both")
 			}
 			tried = true
-			upgrade(t, harness.BuildCommit(t, old.hash))
+			upgrade(t, harness.BuildCommit(t, old.hash), 3)
 		})
 	}
 }
 
-func upgrade(t *testing.T, old string) {
+// released is a commit whose nodes know neither candidates nor the admission of holders.
+const released = "2ec3bfc93f7802847ccfab5f3b0ef34d7b1221af"
+
+// Ten holders of a released build are replaced by nodes that choose their holders. No check fails and no bucket is forgotten:
+//
+//	go test ./e2e -run TestRollingUpgradeOfTen -soak
+func TestRollingUpgradeOfTen(t *testing.T) {
+	hash := harness.Commit(released)
+	if !*soak || hash == "" {
+		t.Skip("builds an older commit, which takes minutes; -soak runs it in a clone with its history")
+	}
+	fleet, holders := upgrade(t, harness.BuildCommit(t, hash), 10), 0
+	for _, n := range fleet.Alive() {
+		if metric(t, n, "noria_partitions ") > 0 {
+			holders++
+		}
+	}
+	if holders != 7 {
+		t.Errorf("%d nodes hold after the upgrade, want 7", holders)
+	}
+}
+
+// upgrade replaces a fleet of the binary old node by node, and returns it.
+func upgrade(t *testing.T, old string, nodes int) *harness.Fleet {
 	t.Helper()
 	options := patient()
 	options.Binary = old
-	fleet := harness.Start(t, 3, options)
+	fleet := harness.Start(t, nodes, options)
 	d := drain(t, fleet, 200)
 	l := startLoad(t, fleet)
 	fleet.Use(harness.Build(t))
@@ -51,6 +74,7 @@ func upgrade(t *testing.T, old string) {
 		d.judge(t, fleet, "a new binary at "+n.Name)
 	}
 	l.end(t)
+	return fleet
 }
 
 // A rollingLoad sends checks to some nodes all the time.

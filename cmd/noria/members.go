@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -52,7 +53,12 @@ forgotten, or --forget-after has passed.`,
 // membersText returns a function that prints a for people.
 func membersText(c paint, a membersAnswer) func(io.Writer) {
 	return func(w io.Writer) {
-		rows := []string{row("MEMBER", "ROLE", "PEER", "GOSSIP", "STATE", "FOR", "")}
+		head := row("MEMBER", "ROLE", "PEER", "GOSSIP", "STATE", "FOR")
+		hasDomains := slices.ContainsFunc(a.Members, func(m cluster.Presence) bool { return m.Domain != "" })
+		if hasDomains {
+			head = row(head, "DOMAIN")
+		}
+		rows := []string{row(head, "")}
 		var missing []ring.Member
 		for _, m := range a.Members {
 			state, self := string(m.State), ""
@@ -63,7 +69,11 @@ func membersText(c paint, a membersAnswer) func(io.Writer) {
 			if m.Self {
 				self = "(asked)"
 			}
-			rows = append(rows, row(m.ID, orDash(string(m.Role)), orDash(m.Peer), orDash(m.Gossip), state, lasting(time.Since(m.Since).Round(time.Second)), self))
+			cells := row(m.ID, orDash(string(m.Role)), orDash(m.Peer), orDash(m.Gossip), state, lasting(time.Since(m.Since).Round(time.Second)))
+			if hasDomains {
+				cells = row(cells, orDash(printable(m.Domain)))
+			}
+			rows = append(rows, row(cells, self))
 		}
 		table(w, rows...)
 		if len(missing) > 0 {

@@ -88,6 +88,8 @@ func (f *fleet) Start(ctx context.Context, name string) error {
 	}
 	if slices.Contains(f.config.Gateways, name) {
 		args = append(args, "--role", "gateway")
+	} else {
+		args = append(args, "--holders", "65535") // a plan knows which nodes hold, so all others do
 	}
 	if f.config.PeerWait != 0 {
 		args = append(args, "--peer-wait", f.config.PeerWait.String())

@@ -78,7 +78,7 @@ func Called(members []gossip.Member, fixed int) []gossip.Member {
 		return called
 	}
 	enough := len(called)
-	for most := enough + spread.total; !spread.survivesLoss() && len(pool) > 0 && len(called) < most; {
+	for most := enough + spread.total + 1; !spread.survivesLoss() && len(pool) > 0 && len(called) < most; {
 		called = append(called, spread.pick(&pool))
 	}
 	if !spread.survivesLoss() { // with two domains no number of holders helps

@@ -26,6 +26,8 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: HOST_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - {name: GOMEMLIMIT, value: 230MiB}
           ports:
             - {name: http, containerPort: 8080}

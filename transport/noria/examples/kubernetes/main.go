@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/peer"
@@ -46,6 +47,7 @@ func config() noria.Config {
 		Name:  os.Getenv("POD_NAME"),
 		Join:  []string{"dns://orders-gossip:7946"},
 		Peers: peer.Config{Listen: ":7947"}, // a fixed port, for the NetworkPolicy
+		Node:  cluster.Config{FailureDomain: os.Getenv("HOST_NAME")},
 	}
 }
 

@@ -125,6 +125,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: NORIA_NODE_FAILURE_DOMAIN
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - {name: TMPDIR, value: /tmp} # for large bodies
             - name: GOMEMLIMIT
               value: {{ .Values.goMemLimit | quote }}

@@ -1,0 +1,42 @@
+package gossip
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/noriahq/noria/ring"
+)
+
+// Each standing arrives whole, and metadata that is cut short is refused.
+func TestStandingIsSent(t *testing.T) {
+	for _, s := range []Standing{{Candidate: true}, {Candidate: true, Stranded: true}, {Retiring: true, Seat: "pod-1", Successor: 1<<63 | 1, Needs: 300}} {
+		sent := meta{label: "l", ring: "r", peer: "p:1", clients: "c:1", standing: s, domain: "host-1"}
+		b := sent.encode()
+		if got, err := parseMeta(append(b, "later fields"...)); err != nil || got != sent {
+			t.Errorf("%+v arrives as %+v, %v", sent, got, err)
+		}
+		for size := range len(b) {
+			if got, err := parseMeta(b[:size]); err == nil {
+				t.Errorf("%d of %d bytes are read as %+v", size, len(b), got)
+			}
+		}
+	}
+}
+
+// A candidate that starts has room for any seat, because memberlist panics if metadata grows too large.
+func TestCandidateHasRoomForSeat(t *testing.T) {
+	for size := range 300 {
+		c, err := Config{ID: "a", Candidate: true, Label: strings.Repeat("l", size), PeerAddr: "10.0.0.1:1", Domain: strings.Repeat("d", MaxDomain)}.validate()
+		if err != nil {
+			return
+		}
+		m := c.meta(true, 1)
+		m.standing = Standing{Retiring: true, Seat: ring.Member(strings.Repeat("s", ring.MaxMember)), Successor: 1, Needs: 1<<16 - 1}
+		if got := len(m.encode()); got > memberlist.MetaMaxSize {
+			t.Fatalf("with a label of %d bytes the metadata grows to %d", size, got)
+		}
+	}
+	t.Error("no label is too long")
+}

@@ -1,0 +1,44 @@
+package ring_test
+
+import (
+	"testing"
+
+	"github.com/noriahq/noria/ring"
+)
+
+// A member that takes a seat gets exactly the partitions of that seat, also in the table without another member.
+func TestSeatedTable(t *testing.T) {
+	b, err := ring.NewBuilder(ring.Params{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	must := func(table *ring.Table, err error) *ring.Table {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return table
+	}
+	plain := must(b.Table([]ring.Member{"a", "b", "c"}))
+	if own := must(b.SeatedTable(map[ring.Member]ring.Member{"a": "a", "b": "b", "c": "c"})); own.Epoch() != plain.Epoch() {
+		t.Error("members in their own seats have another epoch than without seats")
+	}
+	seated := must(b.SeatedTable(map[ring.Member]ring.Member{"z": "a", "b": "b", "c": "c"}))
+	for _, pair := range [][2]*ring.Table{{plain, seated}, {must(b.Without(plain, "b")), must(b.Without(seated, "b"))}} {
+		moves := ring.Moves(pair[0], pair[1])
+		if len(moves) != pair[0].Count(0) || pair[0].Epoch() == pair[1].Epoch() {
+			t.Errorf("%d partitions move, want the %d of a, and another epoch", len(moves), pair[0].Count(0))
+		}
+		for _, m := range moves {
+			if m.From != "a" || m.To != "z" {
+				t.Fatalf("%+v, want a move from a to z", m)
+			}
+		}
+	}
+	if swapped := must(b.SeatedTable(map[ring.Member]ring.Member{"a": "b", "b": "a", "c": "c"})); swapped.Epoch() == plain.Epoch() {
+		t.Error("members that have swapped their seats have the same epoch")
+	}
+	if _, err := b.SeatedTable(map[ring.Member]ring.Member{"a": "a", "b": "a"}); err == nil {
+		t.Error("two members in one seat are accepted")
+	}
+}
