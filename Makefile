@@ -161,8 +161,8 @@ compare: ## Noria beside the limiters that people would pick instead, in one run
 	cd e2e/compare && GOWORK=off $(GO) run . -readme ../../README.md
 
 .PHONY: compare-users
-compare-users: ## Only its first section, which the README shows: 100,000 users beside Redis, within 8 minutes.
-	cd e2e/compare && GOWORK=off $(GO) run . -readme ../../README.md -only Users -keep -rounds 5 -budget 8m
+compare-users: ## Only its first section, which the README shows: 100,000 users beside Redis, within 9 minutes.
+	cd e2e/compare && GOWORK=off $(GO) run . -readme ../../README.md -only Users -keep -rounds 5 -budget 8m30s
 
 ##@ Code
 

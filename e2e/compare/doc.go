@@ -1,7 +1,7 @@
 // Command compare measures Noria and the rate limiters that are its usual alternatives, all in the same run:
 //
 //	make compare                                  # half an hour; writes results.md, results.json, plots and the README's table
-//	make compare-users                            # only the first section and the README's table, within 8 minutes
+//	make compare-users                            # only the first section and the README's table, within 9 minutes
 //	cd e2e/compare && go run . -quick             # does it still run? its figures mean nothing
 //	cd e2e/compare && go run . -only Redis        # some services alone
 //	cd e2e/compare && go run . -only RESP -keep   # those over Redis' protocol, beside the other results of before

@@ -188,7 +188,7 @@ func (f fleet) load(ctx context.Context, j job, others []int) (loaded, error) {
 			l.whole = time.Since(began)
 			return l, err
 		}
-		j.Each *= int64(min(max(2, j.For/max(l.took, 1)), 20))
+		j.Each = int64(float64(j.Each) * min(j.For.Seconds()/l.took.Seconds(), 20))
 	}
 }
 

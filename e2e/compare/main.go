@@ -67,7 +67,7 @@ type options struct {
 	readme string        // if not empty, path of a page that shows the headline
 	quick  bool          // one short round
 	rounds int           // largest number of rounds
-	budget time.Duration // no round starts that would end later
+	budget time.Duration // only the first round may end later
 	redis  string        // auto, none or the path of a redis-server
 	local  bool          // only within the process
 	scale  bool          // also measure growth with keys
@@ -91,7 +91,7 @@ func readOptions(args []string, stderr io.Writer) (options, error) {
 	flags.StringVar(&o.readme, "readme", "", "replace the table about users in the page `FILE` too")
 	flags.BoolVar(&o.quick, "quick", false, "measure once and briefly, to see that everything runs")
 	flags.IntVar(&o.rounds, "rounds", 8, "measure everything at most `N` times; 6 to 8 give an interval of 95 %")
-	flags.DurationVar(&o.budget, "budget", 30*time.Minute, "begin no round that would end later than `TIME` after the start")
+	flags.DurationVar(&o.budget, "budget", 30*time.Minute, "end within `TIME`, unless the first round takes longer")
 	flags.StringVar(&o.redis, "redis", "auto", "`PATH` of a redis-server; auto finds or installs one, none does without")
 	flags.BoolVar(&o.local, "local", false, "measure checks inside the process only")
 	flags.BoolVar(&o.scale, "scale", true, "measure too what grows with keys")

@@ -141,7 +141,9 @@ func (r *run) measureService(ctx context.Context, s service) error {
 		return err
 	}
 	defer end()
-	r.opening += time.Since(began)
+	opening := time.Since(began)
+	r.opening += opening
+	defer func() { r.say("%s: %.0f s, %.0f of them to start", s.names[0], time.Since(began).Seconds(), opening.Seconds()) }()
 	rand.Shuffle(len(ways), func(i, j int) { ways[i], ways[j] = ways[j], ways[i] })
 	for _, w := range ways {
 		for _, j := range w.jobs {

@@ -28,7 +28,7 @@ func newRun(o options, say func(string, ...any)) *run {
 func (r *run) mostKeys() int { return r.keys[len(r.keys)-1].n }
 
 // measure runs at least one round, and more as long as there is time, and then judges the targets. An interruption
-// after the first round ends it early, without an error.
+// or the end of the budget after the first round ends it early, without an error.
 func (r *run) measure(ctx context.Context) error {
 	began := time.Now()
 	if err := setBenchTime(r.options.benchTime); err != nil {
@@ -44,6 +44,8 @@ func (r *run) measure(ctx context.Context) error {
 	if err := r.grow(ctx); err != nil {
 		return err
 	}
+	inBudget, cancel := context.WithDeadline(ctx, began.Add(r.options.budget))
+	defer cancel()
 	var longest time.Duration
 	first, firstTicks := time.Now(), readTicks()
 	for r.results.Rounds < r.options.rounds {
@@ -51,9 +53,12 @@ func (r *run) measure(ctx context.Context) error {
 			r.say("no time for more than %d rounds", r.results.Rounds)
 			break
 		}
+		if r.results.Rounds == 1 {
+			ctx = inBudget
+		}
 		took, err := r.round(ctx, rs)
 		if err != nil && ctx.Err() != nil && r.results.Rounds > 0 {
-			r.say("interrupted: what is known comes of the rounds before")
+			r.say("interrupted, or out of time: round %d is incomplete", r.results.Rounds+1)
 			break
 		}
 		if err != nil {
