@@ -28,7 +28,7 @@ func startFleet(ctx context.Context, n int, setup string, addrs []string) (fleet
 		return nil, err
 	}
 	f, seed := make(fleet, n), ""
-	err = firstThenAll(n, func(i int) (err error) {
+	err = firstThenAll(ctx, n, func(i int) (err error) {
 		addr := seed
 		if addrs != nil {
 			addr = addrs[i]
@@ -55,16 +55,18 @@ func startFleet(ctx context.Context, n int, setup string, addrs []string) (fleet
 	return f, nil
 }
 
-// firstThenAll calls start with 0, and then with all other numbers below n in parallel.
-func firstThenAll(n int, start func(i int) error) error {
+// firstThenAll calls start with 0, and then with all other numbers below n, some in parallel. A machine that is busy with the
+// start of 30 processes at once keeps their nodes from answering each other.
+func firstThenAll(ctx context.Context, n int, start func(i int) error) error {
 	if err := start(0); err != nil {
 		return err
 	}
-	var others errgroup.Group
-	for i := 1; i < n; i++ {
+	others, failed := errgroup.WithContext(ctx)
+	others.SetLimit(leastHolders - 1)
+	for i := 1; i < n && failed.Err() == nil; i++ {
 		others.Go(func() error { return start(i) })
 	}
-	return others.Wait()
+	return errors.Join(others.Wait(), ctx.Err())
 }
 
 // A view is what a node knows of its fleet.

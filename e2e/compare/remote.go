@@ -143,7 +143,9 @@ func (r *run) measureService(ctx context.Context, s service) error {
 	defer end()
 	opening := time.Since(began)
 	r.opening += opening
-	defer func() { r.say("%s: %.0f s, %.0f of them to start", s.names[0], time.Since(began).Seconds(), opening.Seconds()) }()
+	defer func() {
+		r.say("%s: %.0f s, %.0f of them to start", s.names[0], time.Since(began).Seconds(), opening.Seconds())
+	}()
 	rand.Shuffle(len(ways), func(i, j int) { ways[i], ways[j] = ways[j], ways[i] })
 	for _, w := range ways {
 		for _, j := range w.jobs {

@@ -32,7 +32,7 @@ type servedAddrs struct {
 // startServed starts n nodes with further arguments, and returns when they agree and hold their partitions.
 func startServed(ctx context.Context, binary string, n int, more ...string) (*served, error) {
 	s := &served{nodes: make([]*process, n), addrs: make([]servedAddrs, n), conns: make([]*grpc.ClientConn, n)}
-	err := firstThenAll(n, func(i int) (err error) {
+	err := firstThenAll(ctx, n, func(i int) (err error) {
 		if s.nodes[i], s.addrs[i], err = serveNoria(ctx, binary, fmt.Sprintf("served-%d", i+1), s.addrs[0].Gossip, more...); err == nil {
 			s.conns[i], err = grpc.NewClient(s.addrs[i].GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
 		}
