@@ -24,6 +24,12 @@ type Fleet struct {
 	Pace       int     // core.Config.Pace; 0 for its default
 }
 
+// Auto returns a fleet of the given size whose nodes have the role auto, and have room for their keys.
+func Auto(nodes int) Fleet {
+	holders := min(nodes, max(7, int(math.Sqrt(float64(nodes)))))
+	return Fleet{Holders: holders, Gateways: nodes - holders}
+}
+
 // Ring is the default number of partitions.
 const Ring = 16_384
 

@@ -40,15 +40,19 @@ func pageFleet(holders, gateways int, keys float64) Fleet {
 	}
 }
 
-// sizes returns the holders and gateways of the page's fleets.
-func sizes() [][2]int {
-	return [][2]int{{3, 0}, {10, 0}, {30, 0}, {100, 0}, {300, 0}, {1000, 0}, {3, 7}, {5, 25}, {10, 90}, {20, 280}, {30, 970}}
+// sizes returns the holders and gateways of the page's fleets: those of the role auto, and one in which all nodes hold.
+func sizes() (all [][2]int) {
+	for _, nodes := range []int{3, 7, 10, 30, 200, 1000} {
+		f := Auto(nodes)
+		all = append(all, [2]int{f.Holders, f.Gateways})
+	}
+	return append(all, [2]int{200, 0})
 }
 
 // Tables returns the tables of docs/costs.md by name.
 func Tables() map[string]string {
 	all := map[string]string{}
-	for _, t := range []table{checksTable(), quietTable(), loadTable(), movesTable(), memoryTable(), meshTable()} {
+	for _, t := range []table{checksTable(), quietTable(), loadTable(), movesTable(), memoryTable()} {
 		all[t.name] = t.String()
 	}
 	return all
@@ -57,9 +61,9 @@ func Tables() map[string]string {
 // fleetName describes a fleet of s[0] holders and s[1] gateways.
 func fleetName(s [2]int) string {
 	if s[1] == 0 {
-		return fmt.Sprint(s[0], " holders")
+		return fmt.Sprint(s[0], " nodes, all hold")
 	}
-	return fmt.Sprint(s[0], " holders, ", s[1], " gateways")
+	return fmt.Sprint(figure(float64(s[0]+s[1])), " nodes, ", s[0], " hold")
 }
 
 func checksTable() table {
@@ -95,7 +99,7 @@ func loadTable() table {
 func movesTable() table {
 	t := table{name: "moves", head: []string{"fleet", "keys", "partitions a holder", "partitions that move at a join", "buckets that move", "bytes, with replicas", "moved within", "replicas whole within", "claims", "bytes of claims"}}
 	for _, s := range sizes() {
-		for _, keys := range []float64{1e6, 1e9} {
+		for _, keys := range []float64{1e6, 1e8} {
 			f := pageFleet(s[0], s[1], keys)
 			c := f.Join()
 			t.addRow(fleetName(s), figure(keys), figure(f.PartitionsOf()), figure(c.Moved), figure(c.MovedKeys), size(c.Bytes), lasting(c.Within), lasting(c.Whole), figure(c.Claims), size(c.Wire))
@@ -113,19 +117,6 @@ func memoryTable() table {
 		}
 		f := pageFleet(s[0], s[1], 1e6)
 		t.addRow(append(cells, gatewayOnly(f, size(f.GatewayMemory())))...)
-	}
-	return t
-}
-
-// beatTime is the processor time in seconds of a beat and its answer, at both ends together. It was measured once; no
-// test checks it.
-const beatTime = 20e-6
-
-func meshTable() table {
-	t := table{name: "mesh", head: []string{"fleet", "beats, of a core of a holder", "live memory of its streams", "claims at each join, over all"}}
-	for _, s := range sizes() {
-		f := pageFleet(s[0], s[1], 1e6)
-		t.addRow(fleetName(s), percent(f.RestingBeats()*beatTime/2), size(float64(f.HolderStreams())*EndBytes), size(f.Join().Wire))
 	}
 	return t
 }
