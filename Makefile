@@ -20,9 +20,9 @@ SIDE_BY_SIDE ?= 8
 # Tests with real processes that `make e2e` repeats under the race detector: those with many callers while nodes change.
 RACED ?= TestSteady|TestChaosFaults|TestCheckAll|TestClient|TestJoinAndLeave|TestReload|TestRollingUpgrade|TestSecureFleet|TestTokensThrough
 
-# Packages that `make race` leaves out because their tests have one goroutine, and tests that take long there and have one
+# Packages that `make race` leaves out because their tests have one goroutine or dozens of nodes, and tests that take long there and have one
 # caller at a time: fleets step by step, searches for planted bugs, tables of all flags.
-UNRACED_PACKAGES ?= /e2e(/interop)?|/cluster/core|/bucket/(limit|policy|nearest)
+UNRACED_PACKAGES ?= /e2e(/interop)?|/cluster/(core|internal/deployment)|/bucket/(limit|policy|nearest)
 UNRACED ?= FindsBugs|TestNextHolder|TestFleetScreen|TestPromtool|TestNodeForEvery|TestBench$$|TestCheckEachIsCheck|TestLeaseShared|NeverTooMuch|ToAndFro|IsTheReference|AmongNoise|PlantedBugs|TestPortTable|TestSecretSlips|TestSecretsUnderWay|TestCertificatesEnd|TestHistoryOfHangUps|TestCost|TestLongLease|TestForget|TestChangesForgetNothing|TestShares|TestLeaseMoves|TestLeaseReplaces|TestLeaseUnknown|TestLeaseFaults|TestFlashSale
 
 # What `make sim` runs with: its heaps are a few MB, and the collector took a third of the time.
@@ -120,6 +120,11 @@ sim: ## Simulated clusters, SEEDS of them from FROM on, through crashes, cuts an
 		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -from $(FROM)
 	GOGC=$(TEST_GOGC) $(GO) test -count=1 -timeout 10m ./cluster -run 'TestCost|TestExact|TestChangesForgetNothing|TestDenialNeverWrong|TestJoinsLeakNothing'
 	GOGC=$(TEST_GOGC) $(GO) test -count=1 -timeout 10m ./transport/peer -run TestClusterExact
+
+.PHONY: sim-large
+sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their messages. It takes many minutes, and 8 GB.
+	GOGC=200 $(GO) test -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 200
+	GOGC=150 GOMEMLIMIT=7GiB $(GO) test -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 1000 -quarter 250ms -model-gossip
 
 .PHONY: e2e
 e2e: ## Real processes under the race detector, in those tests that match RACED.

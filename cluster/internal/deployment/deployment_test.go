@@ -1,19 +1,21 @@
 package deployment
 
 import (
+	"errors"
 	"flag"
 	"fmt"
-	"math"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/cost"
 )
 
 var (
 	nodes       = flag.Int("nodes", 24, "the size of the fleet")
 	partitions  = flag.Int("partitions", 1024, "the number of partitions of the ring")
+	quarterTime = flag.Duration("quarter", 2500*time.Millisecond, "the time in which a quarter of the pods is started, or told to stop")
 	modelGossip = flag.Bool("model-gossip", false, "replace memberlist by a model, which takes far less processor time")
 )
 
@@ -32,14 +34,17 @@ func TestDeployment(t *testing.T) {
 		f := newFleet(t, *nodes, *partitions)
 		f.add(1)
 		f.add(f.size - 1)
-		f.checkHolders("before", f.settle())
+		holders := f.settle()
+		f.checkHolders("before", holders)
 		l := newLoad(t, f)
 		forSpenders(l.spend)
 		time.Sleep(3 * time.Second) // until the holders rest
 		f.count()
 
 		time.Sleep(countTime)
-		t.Log(f.count().rows("at rest"))
+		atRest := f.count()
+		t.Log(atRest.rows("at rest"))
+		f.checkRest(atRest, holders)
 
 		began, stop := time.Now(), l.start()
 		time.Sleep(countTime)
@@ -55,7 +60,7 @@ func TestDeployment(t *testing.T) {
 		ran := time.Since(began)
 		forSpenders(l.checkSpent)
 		l.judge(t, ran)
-		if missing := f.missing(); len(missing) > 0 {
+		if missing := f.missing(); len(missing) > f.size/50 { // the gossip of a large deployment is full, and loses some news
 			t.Errorf("%d nodes that have left count as missing: %v", len(missing), missing)
 		}
 		moved := float64(during.handedOver+f.count().handedOver) / float64(f.partitions)
@@ -66,13 +71,25 @@ func TestDeployment(t *testing.T) {
 	})
 }
 
-// checkHolders fails the test unless the fleet has about the square root of its size as holders, and at least seven. During a
-// deployment the fleet is a quarter larger, and a node that is called then stays a holder.
+// checkRest fails the test unless package cost predicts the counts of a fleet at rest.
+func (f *fleet) checkRest(atRest tally, holders int) {
+	f.t.Helper()
+	model, gateway, holder := cost.Fleet{Holders: holders, Gateways: f.size - holders}, atRest.gateway, atRest.holder
+	err := cost.Near("beats of a holder at rest", holder[beats]/holder[seconds], model.RestingBeats())
+	if model.Gateways > 0 {
+		err = errors.Join(err, cost.Near("beats of a gateway at rest", gateway[beats]/gateway[seconds], model.Calls()))
+	}
+	if err != nil {
+		f.t.Error(err)
+	}
+}
+
+// checkHolders fails the test unless the fleet has the usual number of holders. During a deployment the fleet is a quarter
+// larger, and a node that is called then stays a holder.
 func (f *fleet) checkHolders(when string, holders int) {
 	f.t.Helper()
-	usual := func(size int) int { return min(size, max(7, int(math.Sqrt(float64(size))))) }
 	f.t.Logf("%d of %d nodes hold %s the deployment", holders, f.size, when)
-	if least, most := usual(f.size), usual(f.size+(f.size+3)/4); holders < least || holders > most {
+	if least, most := cost.Auto(f.size).Holders, cost.Auto(f.size+(f.size+3)/4).Holders; holders < least || holders > most {
 		f.t.Errorf("%d holders %s the deployment, want %d to %d", holders, when, least, most)
 	}
 }

@@ -1,7 +1,8 @@
 // Package deployment has only tests. They replace all nodes of a large fleet in simulated time, under a load of ordinary limits,
-// and count the messages of each node. The nodes and their gossip are real, and the network is that of package clustertest.
+// and count the messages of each node. The nodes are real, and the network is that of package clustertest. Gossip is real
+// too, unless -model-gossip is set.
 //
-// docs/costs.md has the counts. For a fleet of another size:
+// `make sim-large` runs the fleets whose counts stand in docs/costs.md. For a fleet of another size:
 //
-//	go test ./cluster/internal/deployment -v -nodes 200
+//	go test ./cluster/internal/deployment -v -nodes 60
 package deployment

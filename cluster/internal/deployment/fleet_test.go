@@ -13,15 +13,12 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/cost"
 	"github.com/noriahq/noria/ring"
 )
 
 const (
 	latency = 250 * time.Microsecond // one way
-
-	// quarterTime is the time in which a quarter of the pods is started, or told to stop. With 200 pods these are 20 a second, the
-	// default rate of Kubernetes' controllers.
-	quarterTime = 2500 * time.Millisecond
 
 	// drainTimeout is the default of `noria serve`.
 	drainTimeout = 25 * time.Second
@@ -147,7 +144,7 @@ func (f *fleet) add(n int) {
 			defer f.mu.Unlock()
 			f.serving = append(f.serving, p)
 		})
-		time.Sleep(4 * quarterTime / time.Duration(f.size))
+		time.Sleep(4 * *quarterTime / time.Duration(f.size))
 	}
 	starting.Wait()
 }
@@ -157,7 +154,7 @@ func (f *fleet) remove(pods []*pod) {
 	var leaving sync.WaitGroup
 	for _, p := range pods {
 		leaving.Go(func() { f.terminate(p) })
-		time.Sleep(4 * quarterTime / time.Duration(f.size))
+		time.Sleep(4 * *quarterTime / time.Duration(f.size))
 	}
 	leaving.Wait()
 }
@@ -221,20 +218,21 @@ func (f *fleet) count() tally {
 	return t
 }
 
-// settle waits until all pods have the same members and their partitions, and gossip has no news. It returns the number of holders.
+// settle waits until all pods have the same members and their partitions, gossip has no news, and no further holder is called.
+// It returns the number of holders.
 func (f *fleet) settle() (holders int) {
 	f.t.Helper()
-	for range 300 {
+	for range 60 {
 		before := f.net.Stats().Packets
 		time.Sleep(time.Second)
 		if f.net.Stats().Packets-before > 7*f.size { // probes and their answers are 5.7 packets of each node
 			continue
 		}
-		if holders, ok := f.isSettled(); ok {
+		if holders, ok := f.isSettled(); ok && holders >= cost.Auto(f.size).Holders {
 			return holders
 		}
 	}
-	f.t.Fatal("the nodes do not agree after five minutes")
+	f.t.Fatal("the nodes do not agree after a minute, or too few of them hold")
 	return 0
 }
 
