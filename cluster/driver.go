@@ -97,7 +97,7 @@ func (d *driver) openCore(partitions int, isSaving bool) error {
 		Saved: saved, Epoch: epoch,
 		Self: d.name, Boot: d.boot, Gateway: d.isGateway(), Store: d.store, Replicas: d.replicas, Partitions: partitions, Tick: coreTick,
 		Founder: !c.hasSeeds() || c.Alone, Fence: c.Fence, Forget: c.ForgetAfter, Pace: c.MoveRate,
-		Wake: func() { signal(d.woken) }, AwaitCharges: true, Encodes: true, Pause: c.PeerWait, IsSilent: d.isSilent,
+		Wake: func() { signal(d.woken) }, AwaitCharges: true, Encodes: true, Pause: c.PeerWait,
 	})
 	return err
 }
@@ -256,12 +256,6 @@ func (d *driver) onPeerError(m *member, err error) {
 	default: // the queue is full; the next error of m queues it again
 		m.suspected.Store(false)
 	}
-}
-
-// isSilent reports whether the given member has not answered its last ask.
-func (d *driver) isSilent(id ring.Member) bool {
-	v := d.view.Load()
-	return v != nil && v.member(id) != nil && v.member(id).lost.Load() != 0
 }
 
 // confirmExits finds out whether the processes of the members from d.suspects have exited, until ctx ends.

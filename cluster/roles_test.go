@@ -226,7 +226,7 @@ func TestRoleChanges(t *testing.T) {
 	})
 }
 
-// A gateway seldom asks each of many holders. If it leaves, none of them takes it for cut off, whenever that happens.
+// If a gateway leaves, none of many holders takes it for cut off, whenever that happens.
 func TestGatewayLeavesManyHolders(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		holders, gateways := names(7), []string{"g1", "g2", "g3"}

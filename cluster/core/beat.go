@@ -9,10 +9,6 @@ import (
 // sendBeats sends a beat to each member whose last beat from this node is at least the given interval old, unless other messages
 // have taken its place.
 func (n *Core) sendBeats(now bucket.Instant, interval time.Duration) {
-	if n.isPolling() {
-		n.pollHolders(now)
-		return
-	}
 	for _, m := range n.order {
 		if now >= n.beatDue(m, interval) && m.inflight < maxInflight && !n.canSkipBeat(now, m) {
 			n.sendBeat(now, m)
@@ -31,9 +27,6 @@ func (n *Core) beatDue(m *member, interval time.Duration) bucket.Instant {
 
 // nextBeat returns when the next beat is due, or the given Instant if that is earlier.
 func (n *Core) nextBeat(now, latest bucket.Instant) bucket.Instant {
-	if n.isPolling() {
-		return min(latest, n.poll.dueAt)
-	}
 	interval := n.beatInterval(now)
 	for _, m := range n.order {
 		latest = min(latest, n.beatDue(m, interval))
@@ -69,6 +62,9 @@ const togetherMost = 16
 // beatInterval returns the interval at which this node sends beats. Load alone does not shorten it. Holders tell from the beats of
 // a leaving gateway whether it has left or is cut off.
 func (n *Core) beatInterval(now bucket.Instant) time.Duration {
+	if n.Gateway && !n.leaving {
+		return n.Call
+	}
 	if n.Gateway || n.quiet || n.IsAdmitted() && n.seesOneView() && !n.hasNews(now) {
 		return n.steadyBeat()
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Config configures a Core. All fields but the durations, Gateway, Saved, Epoch, Encodes, Wake, IsSilent, Founder and Pace are required.
+// Config configures a Core. All fields but the durations, Gateway, Saved, Epoch, Encodes, Wake, Founder and Pace are required.
 type Config struct {
 	// Self and Boot identify this node and its run. A newer run has a larger Boot.
 	Self ring.Member
@@ -57,15 +57,11 @@ type Config struct {
 	// Default: Rest always returns Tick.
 	Wake func()
 
-	// IsSilent reports whether a member has failed to answer a request of the owner, and has answered nothing since. A gateway
-	// sends such a member a beat in each Call. It must not block, nor call the Core. Default: no member is silent.
-	IsSilent func(ring.Member) bool
-
 	// Beat is the interval at which this node sends each member a beat, which asks whether the member hears it, while the
 	// members change. Default: 100ms. At other times the interval is a fifth of Fence.
 	Beat time.Duration
 
-	// Call is the interval at which a gateway sends beats to a few holders. It is also the interval at which members tell each
+	// Call is the interval at which a gateway sends beats to each holder. It is also the interval at which members tell each
 	// other about missing gateways. Default: 1s.
 	Call time.Duration
 

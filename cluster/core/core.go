@@ -110,7 +110,6 @@ type Core struct {
 	nothingToClaim bool // at the last call of beginRound no partition was missing or had to be rechecked, and nothing has changed since
 
 	goneIDs     goneIDs
-	poll        poll
 	claim       claim
 	stall       stall
 	backlog     backlog

@@ -2,6 +2,7 @@ package core
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -148,5 +149,32 @@ func TestManyMissedGates(t *testing.T) {
 	}
 	if l.most > maxGatewayBytes+1000 {
 		t.Errorf("a message of %d bytes", l.most)
+	}
+}
+
+// After holders have joined, one redirect for each of them shows a gateway the holders of all partitions.
+func TestGatewayFollowsMoves(t *testing.T) {
+	l := newLab(t, "a", "G")
+	l.start("b", false)
+	l.start("c", false)
+	l.setMembers("a", "b", "c", "G")
+	routes := func() (all string) {
+		for p := range ring.Partition(simPartitions) {
+			holder, _ := l.cores["G"].Route(p)
+			all += string(holder)
+		}
+		return all
+	}
+	if got, want := routes(), l.holders(); got != want {
+		t.Errorf("before the moves G asks %s, want %s", got, want)
+	}
+	l.settle()
+	for _, joined := range []ring.Member{"b", "c"} {
+		p := ring.Partition(strings.Index(l.holders(), string(joined)))
+		_, term := l.cores[joined].Route(p)
+		l.cores["G"].Learn(p, joined, term)
+	}
+	if routes() != l.holders() {
+		t.Errorf("after the moves G asks %s, want %s", routes(), l.holders())
 	}
 }

@@ -16,9 +16,6 @@ const (
 	RestingBeat = 250 * time.Millisecond
 )
 
-// Polled is the number of holders that a gateway asks in each Call.
-const Polled = 3
-
 // Beats returns the most beats a second that a holder sends; other messages take the place of some.
 // It gets the same number of answers. For gateways see Calls.
 func (f Fleet) Beats() float64 { return perSecond(Beat) * float64(f.Holders-1) }
@@ -32,7 +29,7 @@ func (f Fleet) RestingBeats() float64 {
 }
 
 // Calls returns the number of beats a second that a gateway sends.
-func (f Fleet) Calls() float64 { return perSecond(Call) * float64(min(f.Holders, Polled)) }
+func (f Fleet) Calls() float64 { return perSecond(Call) * float64(f.Holders) }
 
 // called returns the number of beats a second that a holder gets from gateways.
 func (f Fleet) called() float64 { return f.Calls() * float64(f.Gateways) / float64(f.Holders) }
