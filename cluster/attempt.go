@@ -318,9 +318,10 @@ func (j *jointCheck) awaitsOtherDenials(ctx context.Context) bool {
 	return j.hasDoubt() && j.now() < j.search.movingUntil && j.awaitNextRound(ctx)
 }
 
-// followsRedirect reports whether the next round begins at once, because this node has learned of another holder.
+// followsRedirect reports whether the next round begins at once, because this node has learned of another holder. A check that has
+// waited for long follows only one redirect, because then the members probably name each other.
 func (j *jointCheck) followsRedirect() bool {
-	if j.redirects == maxRedirects || !slices.ContainsFunc(j.groups, func(g group) bool { return g.isRedirected }) {
+	if j.redirects == maxRedirects || j.redirects > 0 && j.now() >= j.search.movingUntil || !slices.ContainsFunc(j.groups, func(g group) bool { return g.isRedirected }) {
 		return false
 	}
 	j.redirects++

@@ -20,10 +20,13 @@ import (
 const (
 	// calmAfter is how long no node must have joined or left before a holder names its successor. calmWait bounds that wait.
 	calmAfter = 400 * time.Millisecond
-	calmWait  = 3 * time.Second
+	calmWait  = 8 * time.Second
+
+	// fewAtOnce is how many holders hand over to successors at the same time, if they are short of processor time.
+	fewAtOnce = 2
 
 	// successorWait is how long a holder waits for a successor in all. After that the other holders get its partitions.
-	successorWait = 8 * time.Second
+	successorWait = 12 * time.Second
 )
 
 // A retirement is the state of this node's retirement. The fields that are not atomic belong to membership.watchMembers.
@@ -31,16 +34,20 @@ type retirement struct {
 	began     time.Time
 	changedAt time.Time // when a node last joined or left
 	runs      uint64    // a hash of the members at that time
+	wasLate   bool      // this node has been short of processor time since it began
 
 	isSettled atomic.Bool // this node has a successor, or goes without one
 	isOver    atomic.Bool // this node has handed over its partitions
 }
 
-// untilCalm returns how long this node still waits for a pause in the joins and leaves.
-func (r *retirement) untilCalm(members []gossip.Member) time.Duration {
-	now, runs := time.Now(), uint64(0)
+// mayName reports whether this holder may name its successor. The argument isLate is true if it is short of processor time.
+func (r *retirement) mayName(members []gossip.Member, self gossip.Member, isLate bool) bool {
+	now, runs, ahead := time.Now(), uint64(0), 0
 	for _, m := range members {
 		runs += m.RunID()
+		if m.Retiring && (m.Successor != 0 || m.ID < self.ID) {
+			ahead++
+		}
 	}
 	if r.began.IsZero() {
 		r.began = now
@@ -48,7 +55,9 @@ func (r *retirement) untilCalm(members []gossip.Member) time.Duration {
 	if runs != r.runs {
 		r.runs, r.changedAt = runs, now
 	}
-	return min(calmAfter-now.Sub(r.changedAt), calmWait-now.Sub(r.began))
+	r.wasLate = r.wasLate || isLate
+	isCalm := now.Sub(r.changedAt) >= calmAfter && !isLate && (!r.wasLate || ahead < fewAtOnce)
+	return isCalm || now.Sub(r.began) >= calmWait
 }
 
 // reviewRetirement names the successor of this holder, which is about to leave. The retirement is settled once the successor counts
@@ -65,14 +74,13 @@ func (e *election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 		r.isSettled.Store(true)
 		return
 	}
-	wait := r.untilCalm(members)
-	if self.Retiring = true; wait <= 0 || self.Successor != 0 {
+	if self.Retiring = true; self.Successor != 0 || r.mayName(members, self, withCore(e.driver, (*core.Core).WasLate)) {
 		self.Successor = next.RunID()
 	}
 	g.SetStanding(self.Standing)
 	switch {
 	case self.Successor == 0:
-		e.wakeAfter(wait)
+		e.wakeAfter(calmAfter / 4)
 	case next.Candidate:
 	case withCore(e.driver, func(c *core.Core) bool { return c.IsJoining(next.ID) }):
 		e.wakeAfter(coreTick)
@@ -83,7 +91,7 @@ func (e *election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 }
 
 // awaitSuccessor returns when this node, which is about to leave, has a successor or needs none. It waits at most successorWait,
-// and at most two fifths of the time until ctx ends. Any goroutine may call it.
+// and at most three fifths of the time until ctx ends. Any goroutine may call it.
 func (e *election) awaitSuccessor(ctx context.Context) {
 	r := &e.retirement
 	defer r.isSettled.Store(true)
@@ -92,7 +100,7 @@ func (e *election) awaitSuccessor(ctx context.Context) {
 	}
 	wait := successorWait
 	if end, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(end)*2/5)
+		wait = min(wait, time.Until(end)*3/5)
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()

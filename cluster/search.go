@@ -18,7 +18,7 @@ const (
 	// A pause between two asks of a request lasts one to two quarters of the time that the request has waited, so that waiting
 	// requests do not starve the nodes that they wait for. pauseMin and pauseMax bound such a quarter.
 	pauseMin = 500 * time.Microsecond
-	pauseMax = 128 * time.Millisecond
+	pauseMax = 384 * time.Millisecond
 
 	// wokenAge is the time that a woken request counts as having waited. Many are woken at once, so their pauses are not the shortest.
 	wokenAge = 20 * time.Millisecond

@@ -17,9 +17,10 @@ func (n *Core) sendBeats(now bucket.Instant, interval time.Duration) {
 }
 
 // beatDue returns when m gets its next beat at the given interval; 0 means at once. A member that has the same view and has not
-// answered its last beat is slow or lost, and gets no more beats than at rest.
+// answered its last beat is slow or lost, and gets no more beats than at rest. Nor does any member that knows this node, while this
+// node is short of processor time.
 func (n *Core) beatDue(m *member, interval time.Duration) bucket.Instant {
-	if interval > 0 && m.heardAt < m.beatAt && m.epoch == n.epoch {
+	if interval > 0 && (m.heardAt < m.beatAt && m.epoch == n.epoch || n.WasLate() && m.epoch != 0) {
 		interval = max(interval, n.steadyBeat())
 	}
 	return m.beatAt + bucket.Instant(interval)

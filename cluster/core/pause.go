@@ -68,6 +68,9 @@ func (n *Core) endDoubt() {
 	}
 }
 
+// WasLate reports whether a Tick was late within the last DoubtFor. Then this node is probably short of processor time.
+func (n *Core) WasLate() bool { return n.doubt.until != 0 }
+
 // DoubtsSince reports whether this node holds p, and p is in doubt after a pause. Holds then returns false. The owner may still
 // decide on a request if no share of its limit can have gained a token since the returned Instant. It is safe for concurrent use.
 func (n *Core) DoubtsSince(p ring.Partition) (bucket.Instant, bool) {
