@@ -179,6 +179,7 @@ func (n *Core) answerAdmission(now bucket.Instant, m *member, msg *Message, r *R
 		return
 	}
 	r.Stage, r.Inherits = n.admission.stage, m.inherits && msg.Stage != Admitted
+	r.Meeting = m.ownMeeting
 	if msg.hasStage() && msg.Epoch == n.epoch && !msg.SeesJoining {
 		m.knownSeats = n.admission.lastSeat
 	}

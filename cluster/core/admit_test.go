@@ -34,7 +34,9 @@ func (l *lab) wantAllHeldBy(ids ...ring.Member) {
 		if c.IsDeciding(l.now) != isWanted || isWanted && !c.IsAdmitted() {
 			l.t.Errorf("%s decides: %t, is admitted: %t; want only %v to decide", id, c.IsDeciding(l.now), c.IsAdmitted(), ids)
 		}
-		held += c.Held()
+		if c.IsDeciding(l.now) {
+			held += c.Held()
+		}
 	}
 	if held != simPartitions*min(len(ids), 1) {
 		l.t.Errorf("%v hold %s", ids, l.countHeld())

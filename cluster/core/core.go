@@ -25,8 +25,8 @@
 //  7. If no replica is new enough, the partition is lost: its keys follow their cold start rule. It is also lost if no member
 //     knows a holder of it although every partition has had one. Members learn by gossip that every partition has had one.
 //  8. A node that leaves stays until another member has the replicas that it keeps.
-//  9. A node stops deciding [Config].Fence after the last moment at which a majority heard it. From then on its buckets are
-//     stale: a node that claims them merges them, but does not become the holder that way. A majority is more than half of the
+//  9. A node stops deciding [Config].Fence after the last moment at which a majority heard it. Unless it resumes by rule 17,
+//     its buckets are stale: a node that claims them merges them, but does not become the holder that way. A majority is more than half of the
 //     members that stay, or exactly half of them and more than half of those that leave. A member that disappears while it
 //     leaves may be behind a cut, so it still counts among those that leave.
 //  10. A member that disappears may decide until its fence ends. Until then the others start no orphan, unless the member's
@@ -48,6 +48,9 @@
 //     members they miss. A holder never becomes a gateway in the same run: in a view that says so, it is missing.
 //  16. A missing holder still counts while a later run of its name is a gateway, because that run may become a holder and take its
 //     place by rule 14. It stops counting once that run has been heard as a gateway for four fences.
+//  17. The end of a fence is first only a lapse, in which the node neither decides nor sends buckets. It resumes with its partitions if
+//     a majority answers that has had it in every view since before the lapse. No orphan can have been started then, because that
+//     takes a majority whose views lack the node. Otherwise, and beside nodes of an older release, its buckets become stale.
 //
 // # Simulator
 //
@@ -114,6 +117,8 @@ type Core struct {
 	stall       stall
 	backlog     backlog
 	doubt       doubt
+	lapse       lapse
+	meetings    uint64 // the last member.ownMeeting
 	counts      Counts
 	pace        pace
 	leavingPace pace   // limits the handoffs of this node while it leaves

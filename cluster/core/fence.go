@@ -45,13 +45,16 @@ func (n *Core) updateFence(now bucket.Instant) {
 	}
 	until := max(n.majorityUntil(), int64(n.admission.graceUntil))
 	if until <= int64(now) {
-		n.stopDeciding(now)
+		n.endFence(now)
+		return
+	}
+	if !n.resumeFromLapse(now) {
 		return
 	}
 	n.setFence(until)
 	wasStopped := n.stopped
 	n.stopped = false
-	if wasStopped { // the partitions are stale, and no node may decide on them
+	if wasStopped { // partitions may be stale, and then no node decides on them
 		n.stall, n.claim.claimAt = stall{}, min(n.claim.claimAt, now)
 	}
 	if !n.IsAdmitted() {
@@ -72,16 +75,17 @@ func (n *Core) setFence(until int64) {
 // the view.
 func (n *Core) checkFence(now bucket.Instant) {
 	if !n.IsDeciding(now) {
-		n.stopDeciding(now)
+		n.endFence(now)
 	}
 }
 
 // stopDeciding makes this node stop deciding. Other nodes may hold its partitions from then on.
 func (n *Core) stopDeciding(now bucket.Instant) {
 	n.setFence(min(int64(now), n.fence.Load()))
-	if n.held == 0 && n.stopped {
+	if n.held == 0 && n.stopped && !n.lapse.isOn {
 		return
 	}
+	n.lapse.isOn = false
 	if !n.stopped {
 		n.counts.Fenced++
 	}

@@ -123,9 +123,12 @@ func (n *Core) countGateways() int {
 	return count
 }
 
-// hasSameHolders reports whether v has the same members as this node's view, apart from gateways.
+// hasSameHolders reports whether v has the same members and rings as this node's view, apart from gateways.
 func (n *Core) hasSameHolders(v View) bool {
 	if n.table == nil || n.table.Epoch() != v.Table.Epoch() || n.epoch != v.epoch() {
+		return false
+	}
+	if (n.heirs == nil) != (v.Heirs == nil) || n.heirs != nil && n.heirs.Epoch() != v.Heirs.Epoch() {
 		return false
 	}
 	for _, m := range v.Members {

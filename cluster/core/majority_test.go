@@ -16,8 +16,8 @@ func TestMajority(t *testing.T) {
 	three, two := []ring.Member{"a", "b", "c"}, []ring.Member{"d", "e"}
 	l.cut(three, two)
 	l.advance(2 * time.Second) // the fence of the two ends before the others notice that they are missing
-	if got := l.cores["d"].Held() + l.cores["e"].Held(); got != 0 {
-		t.Errorf("a minority of two holds %d partitions after its fence, want 0", got)
+	if l.cores["d"].Decides(l.now) || l.cores["e"].Decides(l.now) {
+		t.Error("a minority of two decides after its fence")
 	}
 	l.setMembers(three...)
 	l.setMembers(two...)

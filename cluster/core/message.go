@@ -83,9 +83,10 @@ type Reply struct {
 	Over   []Place          // after replicas: partitions with a holder at a higher term, or with the term 0 if there was no room; after a handoff: see onHandoff; after a merge: partitions not held here; after a claim: see reportReplicas
 
 	// Since protocol 7.
-	Stage    Stage // of the receiver's admission
-	Inherits bool  // the sender replaces a run that counted, so it needs no admission
-	Seated   []Run // members of the receiver's view that count there, and perhaps not yet at the sender
+	Stage    Stage  // of the receiver's admission
+	Inherits bool   // the sender replaces a run that counted, so it needs no admission
+	Meeting  uint64 // changes whenever the receiver has had a view without the sender; 0 if it has one, or is of an older release
+	Seated   []Run  // members of the receiver's view that count there, and perhaps not yet at the sender
 }
 
 // A Place describes what a node knows about one partition.

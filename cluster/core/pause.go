@@ -37,15 +37,18 @@ func (n *Core) expectTick(now bucket.Instant, rest time.Duration) {
 
 // updateDoubt puts all partitions of this node in doubt if its process was paused, and ends a doubt that has lasted long enough.
 func (n *Core) updateDoubt(now bucket.Instant) {
-	d := &n.doubt
-	if !n.IsLate(now) || len(n.order) == 0 {
-		if d.until != 0 && now >= d.until {
-			n.endDoubt()
-		}
-		return
+	if d := &n.doubt; n.IsLate(now) && len(n.order) > 0 {
+		n.beginDoubt(now, d.tickedAt)
+	} else if d.until != 0 && now >= d.until {
+		n.endDoubt()
 	}
-	if d.until == 0 {
-		d.since.Store(int64(d.tickedAt))
+}
+
+// beginDoubt puts all partitions of this node in doubt. Other nodes may have taken it for lost since the given Instant.
+func (n *Core) beginDoubt(now, since bucket.Instant) {
+	d := &n.doubt
+	if d.until == 0 || int64(since) < d.since.Load() {
+		d.since.Store(int64(since))
 	}
 	d.until = now + bucket.Instant(DoubtFor)
 	for p := range n.parts {

@@ -375,7 +375,7 @@ func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers
 	switch q := &n.parts[p]; {
 	case q.state == away:
 		return Out{}, !q.wasHandedOver
-	case q.state == stale, q.state == sending && q.sentStale:
+	case q.state == stale, q.state == sending && q.sentStale, n.lapse.isOn:
 		return Out{}, true
 	}
 	m := n.replicaKeeper(int(p))

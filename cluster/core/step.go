@@ -28,6 +28,10 @@ func (n *Core) Tick(now bucket.Instant) {
 	if c := &n.claim; c.round == 0 && len(c.orphans) == 0 && now >= min(c.claimAt, c.recheckAt) && !n.nothingToClaim {
 		n.beginRound(now)
 	}
+	if n.lapse.isOn { // no buckets leave this node until it knows whether they are stale
+		n.sendBeats(now, n.beatInterval(now))
+		return
+	}
 	n.replicateChanges(now)
 	n.refillPaces(now)
 	n.sendBeats(now, n.beatInterval(now))
@@ -53,6 +57,9 @@ func (n *Core) expireAbsent(now bucket.Instant, absent map[ring.Member]absence) 
 
 // sendQueued sends m as much of its queues as the limits allow.
 func (n *Core) sendQueued(now bucket.Instant, m *member) {
+	if n.lapse.isOn {
+		return
+	}
 	n.sendFetched(now, m)
 	n.sendHandoffs(now, m)
 	n.sendSaved(now, m)

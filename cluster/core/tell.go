@@ -110,6 +110,9 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	if r != nil && r.Boot != m.boot {
 		r = nil // the reply comes from another run of the member
 	}
+	if r != nil {
+		n.learnMeeting(now, m, r)
+	}
 	if r != nil && r.Known {
 		n.learnReply(now, m, o, r)
 	}

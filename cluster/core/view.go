@@ -63,6 +63,10 @@ type member struct {
 
 	missesGone []ring.Member // members that its last reply reported as missing, and that are gone
 
+	ownMeeting uint64 // numbers this node's meetings with members; the member gets it in Reply.Meeting
+	meeting    uint64 // the last Reply.Meeting of the member
+	isWitness  bool   // the member had answered with a meeting when the lapse began
+
 	heardAt    bucket.Instant // the last time at which it certainly heard this node: the time at which its last answered message was sent
 	stayedAt   bucket.Instant // the last change of the view before which it was not leaving
 	answeredAt bucket.Instant // when this node last answered it
@@ -171,7 +175,8 @@ func (n *Core) View(now bucket.Instant, v View) {
 				id: o.ID, boot: o.Boot, draining: o.Draining, heardAt: met, answeredAt: now, route: uint64(n.routeNumber(o.ID)), beatAt: math.MinInt64 / 2, gatewaysAt: math.MinInt64 / 2,
 			}
 			n.members[o.ID], fresh = m, append(fresh, m)
-			m.isLegacy = o.Legacy
+			n.meetings++
+			m.isLegacy, m.ownMeeting = o.Legacy, n.meetings
 			n.seatFresh(m, v, slices.Contains(returned, o.ID))
 			delete(n.settled, o.ID)
 			if n.lastGone(o.ID).boot >= o.Boot {

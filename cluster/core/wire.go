@@ -90,8 +90,9 @@ func (r *Reply) Append(b []byte) []byte {
 	b = appendPartitions(b, r.Taken)
 	b = appendPartitions(b, r.Partly)
 	b = appendPartitions(b, r.Never)
-	if r.Stage != Admitted || r.Inherits || len(r.Seated) > 0 {
+	if r.Stage != Admitted || r.Inherits || len(r.Seated) > 0 || r.Meeting != 0 {
 		b = appendRuns(appendBool(append(b, byte(r.Stage)), r.Inherits), r.Seated)
+		b = binary.AppendUvarint(b, r.Meeting)
 	}
 	return b
 }
@@ -104,7 +105,7 @@ func ReadReply(b []byte) (*Reply, error) {
 	m.Places, m.Over = r.places(), r.places()
 	m.Taken, m.Partly, m.Never = r.partitions(), r.partitions(), r.partitions()
 	if r.left() > 0 {
-		m.Stage, m.Inherits, m.Seated = r.stage(), r.bool(), r.runs()
+		m.Stage, m.Inherits, m.Seated, m.Meeting = r.stage(), r.bool(), r.runs(), r.uint()
 	}
 	return m, r.finish()
 }

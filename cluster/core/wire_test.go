@@ -125,7 +125,7 @@ func TestReplyRoundTrip(t *testing.T) {
 			Epoch: rapid.Uint64().Draw(t, "epoch"), Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"),
 			Places: drawPlaces(t, "places"), Over: drawPlaces(t, "over"), Taken: drawPartitions(t, "taken"),
 			Partly: drawPartitions(t, "partly"), Never: drawPartitions(t, "never"),
-			Stage: drawStage(t), Inherits: rapid.Bool().Draw(t, "inherits"), Seated: drawRuns(t, "seated"),
+			Stage: drawStage(t), Inherits: rapid.Bool().Draw(t, "inherits"), Seated: drawRuns(t, "seated"), Meeting: rapid.Uint64().Draw(t, "meeting"),
 		}
 		got, err := ReadReply(want.Append(nil))
 		if err != nil {
