@@ -23,7 +23,7 @@ const maxLapse = 4
 // endFence makes this node stop deciding, because its fence has ended. It begins a lapse if it can.
 func (n *Core) endFence(now bucket.Instant) {
 	l := &n.lapse
-	if !n.stopped && n.held > 0 && n.IsAdmitted() && !slices.ContainsFunc(n.order, func(m *member) bool { return m.isLegacy }) {
+	if !n.stopped && n.held > 0 && !slices.ContainsFunc(n.order, func(m *member) bool { return m.isLegacy }) {
 		*l = lapse{isOn: true, since: min(now, bucket.Instant(n.fence.Load())), size: n.Size()}
 		n.stopped = true
 		n.counts.Fenced++
