@@ -91,7 +91,7 @@ func (e *election) reviewCandidate(g *gossip.Gossip, v *view, members []gossip.M
 		e.log.Info("this node holds keys from now on, as the successor of a node that leaves")
 		return
 	}
-	isBlocked := withCore(e.driver, func(c *core.Core) bool { return c.Size() > 0 && 2*len(v.voters(c)) <= c.Size() })
+	isBlocked := withCore(e.driver, func(c *core.Core) bool { return c.Size() > 0 && v.lacksMajority(c, e.now()) })
 	wait := callWait
 	if self.Stranded = isBlocked && !hasHolder(members); !hasHolder(members) {
 		wait = foundWait

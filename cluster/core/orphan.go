@@ -169,9 +169,12 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 		n.Store.SetCold(p, since, true)
 	}
 	n.countMove(how, "")
-	if !replica || how == Cold {
+	switch {
+	case how == Cold && n.Epoch.IsZero(): // a node behind a cut may know a later term, and its old buckets must not replace the new ones
+		term = max(min((term.era()+1)<<eraBits, maxTerm), term.next())
+	case how == Cold, !replica:
 		term = n.newEra(now, term)
-	} else {
+	default:
 		term = term.next()
 	}
 	if n.AwaitCharges && how != Founded {

@@ -64,6 +64,7 @@ func (s *sim) cutLinks(are func(a, b ring.Member) bool) time.Duration {
 			s.refusals.doubt = s.now
 		}
 		s.openFaults--
+		s.refusals.lastEnd = s.now // a cut of gateways alone is in no node's faults
 		for _, way := range cut {
 			delete(s.cuts, way)
 		}

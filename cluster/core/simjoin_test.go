@@ -88,7 +88,7 @@ func (s *sim) beginSplit(c *split) {
 			c.isKnown = c.isKnown && !n.isCalled
 			continue
 		}
-		c.isKnown = c.isKnown && n.joined && n.core.IsAdmitted()
+		c.isKnown = c.isKnown && n.joined && !n.core.Gateway && n.core.IsAdmitted()
 		if c.lead--; c.side[n.id] {
 			c.lead += 2
 		}

@@ -20,7 +20,7 @@ type simRefusals struct {
 	outside int // refusals outside the promise
 	waited  int // requests that had to wait for a holder, and got one in time
 
-	lastEnd time.Duration // when a node last ended
+	lastEnd time.Duration // when a node or a cut last ended
 
 	doubts int           // gossip's mistakes and one-way cuts that are not over
 	doubt  time.Duration // when the last of these ended

@@ -112,6 +112,10 @@ func (f Fleet) pace() int { return cmp.Or(f.Pace, 4<<20) }
 // partitions.
 const claimedShare = 16
 
+// firstWithOneHeir is the smallest number of holders at which each has one heir. When a fleet reaches that size or falls below it,
+// replicas of partitions that do not move get another heir too.
+const firstWithOneHeir = 4
+
 // claimsForAll returns how many claims a holder needs for all partitions that it already has, if there are n holders.
 func claimsForAll(n float64) float64 { return max(1, claimedShare/n+0.5) }
 
@@ -124,6 +128,9 @@ func (f Fleet) Join() Change {
 	each := max(parcelLeast, parcelReserve+f.Keys/float64(f.Partitions)*(entryReserve+float64(f.KeyLen)))
 	c.Whole = c.Moved * each / float64(f.pace())
 	c.Within = c.Whole / float64(f.Holders) // all others send at the same time
+	if n == firstWithOneHeir {
+		c.Whole += c.Within // the others send their replicas after their handoffs
+	}
 	return c
 }
 
@@ -139,7 +146,10 @@ func (f Fleet) Leave() Change {
 func (f Fleet) change(claims, n, sparse float64) Change {
 	p := float64(f.Partitions)
 	c := Change{Claims: claims, Moved: p / n, Filled: 2 * p / n, MovedKeys: f.Keys / n}
-	c.Bytes = (c.MovedKeys + 2*c.MovedKeys) * (StateBytes + float64(f.KeyLen))
+	if n == firstWithOneHeir {
+		c.Filled += p / n
+	}
+	c.Bytes = (c.MovedKeys + f.Keys*c.Filled/p) * (StateBytes + float64(f.KeyLen))
 	moved, held := float64(ClaimedBytes+PlaceBytes), float64(ClaimedBytes+PlaceBytes)
 	if sparse >= 64 {
 		moved++
