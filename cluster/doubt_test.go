@@ -5,17 +5,17 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
 )
 
 // After a pause a holder decides on ordinary limits at once, and asks nobody. For a limit whose shares may have admitted requests
 // meanwhile, it first collects the charges of all members.
 func TestPauseDelaysOnlyFastLimits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var collects atomic.Int64
 		n, _, r := scriptedNode(t, func(_ ring.Member, a *Ask) error {
 			if a.Op == OpCollect {

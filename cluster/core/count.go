@@ -62,6 +62,9 @@ func (n *Core) Standing(now bucket.Instant) Standing {
 	for _, m := range n.order {
 		s.Lag = max(s.Lag, m.replicaLag(now))
 	}
+	if n.lapse.isOn { // for others a lapse looks like any time without a majority
+		s.Held, s.Stale, s.Exposed = 0, s.Stale+s.Held, 0
+	}
 	return s
 }
 

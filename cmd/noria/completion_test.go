@@ -31,7 +31,7 @@ func TestCompleteValues(t *testing.T) {
 		{[]string{"check", "--on-lost", ""}, []string{"share", "deny", "allow"}, none},
 		{[]string{"check", "--output", ""}, []string{"text", "json"}, none},
 		{[]string{"serve", "--log-level", ""}, []string{"debug", "info", "warn", "error"}, none},
-		{[]string{"serve", "--role", ""}, []string{"holder", "gateway"}, none},
+		{[]string{"serve", "--role", ""}, []string{"auto", "holder", "gateway"}, none},
 		{[]string{"serve", "--insecure="}, []string{"true", "false"}, none},
 		{[]string{"serve", "--api", ""}, nil, none},
 		{[]string{"serve", "--peer-ca", ""}, nil, files},

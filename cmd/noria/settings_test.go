@@ -51,6 +51,8 @@ func samples() map[string][3]string {
 		"join":             {"a:1,dns://b:2", "srv://_c._tcp.d", "file:///d"},
 		"dns":              {"a:53", "b:53", "c:53"},
 		"label":            {"x", "y", "z"},
+		"failure-domain":   {"x", "y", "z"},
+		"holders":          {"3", "5", "9"},
 		"serve-alone":      {"true", "false", "true"},
 		"fence":            {"1s", "2s", "3s"},
 		"move-rate":        {"2000000", "3000000", "4000000"},
