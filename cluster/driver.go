@@ -177,9 +177,13 @@ func (d *driver) sendMessage(o core.Out) {
 	a := d.newAsk(OpTell)
 	a.Body, a.Wait, a.Patience = o.Msg.Append(nil), messageWait, d.core.Fence
 	if d.spawn(func() {
-		if isFinished, _ := awaitAskOrLate(context.Background(), a); !isFinished { // the context does not end
-			d.onPeerError(m, ErrPeerSilent)
-			<-a.Finished()
+		select {
+		case <-a.Finished():
+		case <-a.Overdue():
+			if !isFinished(a) {
+				d.onPeerError(m, ErrPeerSilent)
+				<-a.Finished()
+			}
 		}
 		d.onReply(o, d.readReply(m, a))
 	}) {

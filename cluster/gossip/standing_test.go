@@ -17,7 +17,7 @@ func TestStandingIsSent(t *testing.T) {
 		if got, err := parseMeta(append(b, "later fields"...)); err != nil || got != sent {
 			t.Errorf("%+v arrives as %+v, %v", sent, got, err)
 		}
-		for size := range len(b) {
+		for size := range b {
 			if got, err := parseMeta(b[:size]); err == nil {
 				t.Errorf("%d of %d bytes are read as %+v", size, len(b), got)
 			}

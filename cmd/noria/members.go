@@ -77,7 +77,7 @@ func membersText(c paint, a membersAnswer) func(io.Writer) {
 		}
 		table(w, rows...)
 		if len(missing) > 0 {
-			fmt.Fprintf(w, "\n%s\nIf they will not come back: %s\n", c.yellow(fmt.Sprintf("%d of %d members are missing and count.", len(missing), len(a.Members))),
+			fmt.Fprintf(w, "\n%s\nIf they will not come back: %s\n", c.yellow(missingText(a.Members)),
 				cluster.ForgetCommand(missing))
 		}
 	}
@@ -183,4 +183,26 @@ func (c *client) forget(ctx context.Context, q forgetRequest) (a forgetAnswer, e
 		return forgetAnswer{}, c.refused(res, text)
 	}
 	return a, nil
+}
+
+// missingText says how many members are missing. If there are gateways, it counts the holders too, because only these make a majority.
+func missingText(members []cluster.Presence) string {
+	missing, holders, missingHolders := 0, 0, 0
+	for _, m := range members {
+		isMissing := m.State == cluster.PresenceMissing
+		if isMissing {
+			missing++
+		}
+		if m.Role == cluster.RoleGateway {
+			continue
+		}
+		if holders++; isMissing {
+			missingHolders++
+		}
+	}
+	text := fmt.Sprintf("%d of %d members are missing and count.", missing, len(members))
+	if holders < len(members) {
+		text += fmt.Sprintf(" That is %d of %d holders, of which more than half must be left.", missingHolders, holders)
+	}
+	return text
 }

@@ -167,3 +167,22 @@ func TestForgetIsGuarded(t *testing.T) {
 		}
 	}
 }
+
+// Four of eleven members sound like a minority. If they are four of seven holders, the text has to say so.
+func TestMissingHoldersAreCounted(t *testing.T) {
+	members := make([]cluster.Presence, 11)
+	for i := range members {
+		members[i] = cluster.Presence{Role: cluster.RoleHolder, State: cluster.PresenceAlive}
+		if i < 4 {
+			members[i].State = cluster.PresenceMissing
+		} else if i >= 7 {
+			members[i].Role = cluster.RoleGateway
+		}
+	}
+	if got := missingText(members); !strings.Contains(got, "4 of 11 members") || !strings.Contains(got, "4 of 7 holders") {
+		t.Errorf("the text is %q", got)
+	}
+	if got, want := missingText(members[:7]), "4 of 7 members are missing and count."; got != want {
+		t.Errorf("without gateways the text is %q, want %q", got, want)
+	}
+}

@@ -73,7 +73,7 @@ func addSettings(flags *pflag.FlagSet, s *settings) {
 	group.add("label", "label", "`LABEL` of the cluster; nodes with another label are refused", of(&s.label, "label", defaultLabel, text))
 	group.add("holders", "holders", "`NUMBER` of holders that nodes with the role auto keep in the fleet; with 0 all of up to 7 nodes hold, and of more their square root, at least 7", of(&s.holders, "number", "0", whole(0, math.MaxUint16)))
 	group.toggle("serve-alone", "serve_alone", "serve even if none of the nodes to join answers", &s.alone)
-	group.add("fence", "fence", "`TIME` for which a node goes on deciding while more than half of the members do not hear it; with more than 1.35s, a key may have two holders during a network partition", of(&s.fence, "duration", "1.25s", duration(100*time.Millisecond, time.Minute)))
+	group.add("fence", "fence", "`TIME` for which a node goes on deciding while more than half of the holders do not hear it; with more than 1.35s, a key may have two holders during a network partition", of(&s.fence, "duration", "1.25s", duration(100*time.Millisecond, time.Minute)))
 	group.add("move-rate", "move_rate", "maximum `BYTES` per second that are sent to joining nodes; a leaving node has no maximum", of(&s.moveRate, "number", "4194304", whole(1<<20, math.MaxInt)))
 	group.add("forget-after", "forget_after", "`TIME` for which a member that has disappeared still counts when nodes check whether they are the majority", of(&s.forget, "duration", "10m", duration(time.Second, 24*time.Hour)))
 

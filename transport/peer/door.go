@@ -45,10 +45,21 @@ func (d *door) Accept() (net.Conn, error) {
 		if g := d.letIn(conn, most); g != nil {
 			return g, nil
 		}
+		if d.isClosed() {
+			conn.Close()
+			return nil, net.ErrClosed
+		}
 		d.t.count.refused.Add(1)
 		d.t.complain("connection of a peer refused", conn.RemoteAddr().String(), fmt.Errorf("too many connections: at most %d may be open", most))
 		conn.Close()
 	}
+}
+
+// isClosed reports whether Close was called.
+func (d *door) isClosed() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.guests == nil
 }
 
 // letIn returns conn as a guest, or nil if the door is closed or has the given number of guests already.
