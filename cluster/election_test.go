@@ -99,11 +99,21 @@ func TestFleetChoosesHolders(t *testing.T) {
 // Nodes that start at the same moment, none of them as the first, also end up with seven holders.
 func TestNodesThatStartTogetherChooseSeven(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var seeds []string
+		var (
+			mu    sync.Mutex
+			seeds []string // guarded by mu
+		)
+		find := func(context.Context) ([]string, error) {
+			time.Sleep(time.Millisecond) // until all nodes are listed
+			mu.Lock()
+			defer mu.Unlock()
+			return slices.Clone(seeds), nil
+		}
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+			mu.Lock()
+			defer mu.Unlock()
 			seeds = append(seeds, c.Gossip)
-			c.Role, c.Seeds = cluster.RoleAuto, nil
-			c.FindSeeds = func(context.Context) ([]string, error) { time.Sleep(time.Millisecond); return slices.Clone(seeds), nil }
+			c.Role, c.Seeds, c.FindSeeds = cluster.RoleAuto, nil, find
 		}}, numbered("n", 15)...)
 		settleRoles(c)
 		if got := withRole(c, cluster.RoleHolder); len(got) != 7 {
