@@ -392,6 +392,7 @@ func FuzzAnswers(f *testing.F) {
 		{},
 		{Status: 1, Holder: "c"},
 		{Status: 2, Reason: "bad"},
+		{Status: 2, Flaw: 1000},
 		{Decisions: []*peerpb.Decision{{Allowed: true}, {Remaining: 3, Node: "c"}}},
 		{Body: []byte("told")},
 		{Settled: []*peerpb.Settled{{Known: true, Reserved: 7}, {Charged: 1}}},
@@ -419,6 +420,7 @@ func FuzzAnswers(f *testing.F) {
 			t.Fatalf("the generated code rejects an answer that decodeAnswer accepts: %v", err)
 		}
 		got := answerToProto(a)
+		want.Flaw = min(want.Flaw, 255) // a flaw is one byte, and an unknown one must not turn into a known one
 		if want.Status == 0 && want.Holder == "b" {
 			want.Holder = ""
 		}
