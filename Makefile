@@ -122,9 +122,9 @@ sim: ## Simulated clusters, SEEDS of them from FROM on, through crashes, cuts an
 	GOGC=$(TEST_GOGC) $(GO) test -count=1 -timeout 10m ./transport/peer -run TestClusterExact
 
 .PHONY: sim-large
-sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their messages. It takes many minutes, and 8 GB.
+sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their messages. It takes half an hour, and 12 GB.
 	GOGC=200 $(GO) test -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 200
-	GOGC=150 GOMEMLIMIT=7GiB $(GO) test -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 1000 -quarter 250ms -model-gossip
+	GOGC=150 GOMEMLIMIT=12GiB $(GO) test -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 1000 -quarter 250ms -model-gossip
 
 .PHONY: e2e
 e2e: ## Real processes under the race detector, in those tests that match RACED.
