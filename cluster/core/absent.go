@@ -52,8 +52,11 @@ func (n *Core) learnAbsent(now bucket.Instant, missed, gone []Run) {
 	}
 }
 
-// learnMissed is addAbsent for a run that another member reported.
+// learnMissed is addAbsent for a run that another member reported. If this node saw the run leave, it knows better.
 func (n *Core) learnMissed(now bucket.Instant, r Run) {
+	if n.leavers.sawLeave(r) {
+		return
+	}
 	before := len(n.settled)
 	if n.addAbsent(now, r); len(n.settled) > before {
 		n.keepFence(now)

@@ -168,7 +168,7 @@ func (n *Core) describeAdmission(m *member, msg *Message) {
 }
 
 // answerAdmission counts m if its message asks for that. It adds to r all members that count here and that m may not count yet,
-// because r is this node's vote for m.
+// because r is this node's vote for m. It leaves out those that leave: m would take one that has just left for missing.
 func (n *Core) answerAdmission(now bucket.Instant, m *member, msg *Message, r *Reply) {
 	if msg.hasStage() && msg.Stage != Joining && !m.counts() {
 		n.seat(now, m)
@@ -187,7 +187,7 @@ func (n *Core) answerAdmission(now bucket.Instant, m *member, msg *Message, r *R
 		return
 	}
 	for _, o := range n.order {
-		if o.seat > m.knownSeats && o != m {
+		if o.seat > m.knownSeats && o != m && !o.isLeaving() {
 			r.Seated = append(r.Seated, Run{ID: o.id, Boot: o.boot})
 		}
 	}

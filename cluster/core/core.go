@@ -28,7 +28,8 @@
 //  9. A node stops deciding [Config].Fence after the last moment at which a majority heard it. Unless it resumes by rule 17,
 //     its buckets are stale: a node that claims them merges them, but does not become the holder that way. A majority is more than half of the
 //     members that stay, or exactly half of them and more than half of those that leave. A member that disappears while it
-//     leaves may be behind a cut, so it still counts among those that leave.
+//     leaves may be behind a cut, so it still counts among those that leave. A node that saw it leave corrects the nodes
+//     that miss it.
 //  10. A member that disappears may decide until its fence ends. Until then the others start no orphan, unless the member's
 //     process has certainly ended.
 //  11. Two copies of a bucket are merged by taking the larger debt, so messages may arrive late, twice and in any order.

@@ -189,5 +189,5 @@ func (n *Core) onGatewayBeat(now bucket.Instant, from ring.Member, msg *Message,
 	n.learnGateways(now, msg.Gates)
 	n.hearGateway(now, from, msg)
 	r.Missed, r.Gates = absentRuns(now, n.settled), n.nextGateways(now)
-	r.Gone = n.goneRuns(now, n.quietlyGoneAmong(msg.Missed, msg.Gates))
+	r.Gone, r.Left = n.goneRuns(now, n.quietlyGoneAmong(msg.Missed, msg.Gates)), n.leftAmong(msg.Missed, m.Legacy)
 }

@@ -274,3 +274,40 @@ func TestGatewayLeavesAfterCut(t *testing.T) {
 		}
 	}
 }
+
+// A member that leaves is missed by nobody afterwards, in whatever order the nodes learn of it. The new node x never sees c.
+func TestLeaverIsNotMissed(t *testing.T) {
+	for name, before := range map[string][]ring.Member{"c is known to leave": {"a", "b", "-c"}, "c leaves later": {"a", "b", "c"}} {
+		t.Run(name, func(t *testing.T) {
+			l := newOldLab(t, "a", "b", "c")
+			l.start("G", false)
+			l.startJoining("x")
+			l.setMembers(append(slices.Clone(before), "G", "x")...)
+			for _, id := range []ring.Member{"x", "G"} {
+				l.sees[id] = slices.DeleteFunc(slices.Clone(l.sees[id]), func(m Member) bool { return m.ID == "c" })
+			}
+			l.start("G", false)
+			l.startJoining("x")
+			l.updateView("x")
+			l.updateView("G")
+			l.settle()
+			if got := l.cores["x"].Absent(l.now); (len(got) > 0) != (before[2] == "c") {
+				t.Errorf("x misses %v, want c only while c stays", got)
+			}
+			for _, id := range []ring.Member{"a", "b", "c"} {
+				l.sees[id] = append(slices.Clone(l.sees["x"]), Member{ID: "c", Boot: 1, Draining: true})
+				l.updateView(id)
+			}
+			l.settle()
+			delete(l.cores, "c")
+			l.setMembers("a", "b", "G", "x")
+			l.settle()
+			for id, c := range l.cores {
+				if got := c.Absent(l.now); len(got) > 0 || c.Size() != 3 {
+					t.Errorf("%s misses %v and counts %d members, want none and 3", id, got, c.Size())
+				}
+			}
+			l.wantAllHeldBy("a", "b", "x")
+		})
+	}
+}

@@ -51,6 +51,9 @@ func (l *leaverSet) has(r Run) bool {
 	return r.Boot > 0 && (l.answering[r.ID].boot == r.Boot || l.silent[r.ID].boot == r.Boot)
 }
 
+// sawLeave reports whether the run r was leaving, and answered until it disappeared.
+func (l *leaverSet) sawLeave(r Run) bool { return r.Boot > 0 && l.answering[r.ID].boot == r.Boot }
+
 // remove drops r and all earlier runs of its member.
 func (l *leaverSet) remove(r Run) {
 	for _, of := range [...]map[ring.Member]absence{l.answering, l.silent} {
@@ -67,6 +70,29 @@ func (n *Core) addLeaver(now bucket.Instant, m *member) {
 		of = n.leavers.silent
 	}
 	recordAbsent(of, now, Run{ID: m.id, Boot: m.boot}, maxAbsent)
+}
+
+// leftAmong returns the field Left of the reply to a beat that reports the given runs as missing. A sender of an older release
+// could not read it.
+func (n *Core) leftAmong(missed []Run, isLegacy bool) (left []Run) {
+	for _, r := range missed {
+		if !isLegacy && n.leavers.sawLeave(r) {
+			left = append(left, r)
+		}
+	}
+	return left
+}
+
+// learnLeft makes runs that this node misses count as leavers, because another member saw them leave. Gossip does not tell a node
+// that a member leaves if the node has never seen that member.
+func (n *Core) learnLeft(now bucket.Instant, left []Run) {
+	for _, r := range left {
+		if was, ok := n.settled[r.ID]; ok && was.boot == r.Boot {
+			delete(n.settled, r.ID)
+			recordAbsent(n.leavers.answering, now, r, maxAbsent)
+			n.updateFence(now)
+		}
+	}
 }
 
 // announceLeaving marks r as the reply of a node that leaves, because gossip may tell one side of a cut and not the other. The

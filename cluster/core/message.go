@@ -86,7 +86,8 @@ type Reply struct {
 	Stage    Stage  // of the receiver's admission
 	Inherits bool   // the sender replaces a run that counted, so it needs no admission
 	Meeting  uint64 // changes whenever the receiver has had a view without the sender; 0 if it has one, or is of an older release
-	Seated   []Run  // members of the receiver's view that count there, and perhaps not yet at the sender
+	Seated   []Run  // members of the receiver's view that stay and count there, and perhaps not yet at the sender
+	Left     []Run  // after a beat: the runs of its list Missed that the receiver saw leave
 }
 
 // A Place describes what a node knows about one partition.

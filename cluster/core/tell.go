@@ -29,7 +29,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	switch msg.Kind {
 	case Beat:
 		n.learnGateways(now, msg.Gates)
-		r.Gone = n.goneRuns(now, n.quietlyGoneAmong(msg.Missed, msg.Gates))
+		r.Gone, r.Left = n.goneRuns(now, n.quietlyGoneAmong(msg.Missed, msg.Gates)), n.leftAmong(msg.Missed, m.isLegacy)
 		if len(n.order) <= togetherMost { // if there is no other work, all nodes then wake up at the same moments, and less often
 			n.sendBeats(now, n.beatInterval(now)/2)
 		}
@@ -154,6 +154,7 @@ func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 	}
 	m.epoch = r.Epoch
 	n.learnAbsent(now, r.Missed, r.Gone)
+	n.learnLeft(now, r.Left)
 	n.learnGateways(now, r.Gates)
 	m.missesGone = n.quietlyGoneAmong(r.Missed, r.Gates)
 	n.founded = n.founded || r.Founded
