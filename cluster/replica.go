@@ -69,13 +69,13 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 			}
 		}
 		all = sent[:0]
-		var end bucket.Instant
+		var end, last bucket.Instant
 		for _, c := range sent {
-			hasArrived, again := h.awaitReplica(ctx, &c, fresh)
+			hasArrived, until := h.awaitReplica(ctx, &c, fresh)
 			switch {
 			case hasArrived:
-			case again && h.now() < c.end:
-				all, end = append(all, c), max(end, c.end)
+			case h.now() < min(until, c.end):
+				all, end, last = append(all, c), max(end, c.end), max(last, until)
 			default:
 				h.onNoReplica(&c)
 			}
@@ -83,7 +83,7 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 		if len(all) == 0 {
 			return
 		}
-		if !h.pauseFor(ctx, end, pause) {
+		if !h.pauseFor(ctx, end, max(replicaPause, min(pause, last.Sub(h.now())/2))) { // the last retry must not be late
 			break
 		}
 	}
@@ -119,12 +119,15 @@ func (h *holder) sendReplica(c *replica) (hasHeir bool) {
 }
 
 // awaitReplica waits until the heir has the replica or is late, and reports whether it has. The second result
-// is true if a retry in a moment may succeed. That is the case if the heir's process has just exited. Until the given Instant,
+// is the Instant until which a retry may succeed, or 0. One may if the heir's process has just exited. Until the given Instant,
 // two more cases count: the heir has just joined and does not know this node yet, or the partition has moved and the heir knows
 // another holder.
-func (h *holder) awaitReplica(ctx context.Context, c *replica, fresh bucket.Instant) (hasArrived, again bool) {
+func (h *holder) awaitReplica(ctx context.Context, c *replica, fresh bucket.Instant) (hasArrived bool, until bucket.Instant) {
+	if c.out.To == "" { // another node holds the partition
+		return false, 0
+	}
 	if c.ask == nil {
-		return false, c.out.To != "" && h.now() < fresh // if there is no receiver, another node holds the partition
+		return false, fresh
 	}
 	select {
 	case <-c.ask.Finished():
@@ -134,20 +137,18 @@ func (h *holder) awaitReplica(ctx context.Context, c *replica, fresh bucket.Inst
 			<-sent.ask.Finished()
 			h.onReply(sent.out, h.readReply(sent.m, sent.ask))
 		})
-		return false, false
+		return false, 0
 	}
 	err := c.ask.Err
 	r := h.readReply(c.m, c.ask)
 	h.onReply(c.out, r)
-	now := h.now()
 	switch {
 	case errors.Is(err, ErrPeerLost):
-		return false, now.Sub(c.m.lostSince(now)) < heirWait
+		return false, c.m.lostSince(h.now()) + bucket.Instant(heirWait)
 	case r == nil:
-		return false, false
+		return false, 0
 	}
-	hasArrived = r.Known && len(r.Over) == 0
-	return hasArrived, !hasArrived && now < fresh
+	return r.Known && len(r.Over) == 0, fresh
 }
 
 // onNoReplica marks the answer of c as degraded, because its replica did not arrive. The bucket keeps the change. A take is denied

@@ -126,7 +126,7 @@ func TestAnswerDoesNotWait(t *testing.T) {
 		wait        time.Duration // how long the peer waits
 		first, then time.Duration // the longest time that the first answer may take, and a later one
 	}{
-		{"lost", failing(ErrPeerLost), time.Second, heirWait + 2*maxReplicaPause, 0},
+		{"lost", failing(ErrPeerLost), time.Second, heirWait + 2*replicaPause, 0},
 		{"lost, short", failing(ErrPeerLost), 40 * time.Millisecond, 40 * time.Millisecond, 0},
 		{"stranger", stranger, time.Second, moveWait, moveWait},
 		{"stranger, short", stranger, 40 * time.Millisecond, 40 * time.Millisecond, 40 * time.Millisecond},
