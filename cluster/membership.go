@@ -21,6 +21,7 @@ import (
 type membership struct {
 	*joiner
 	election  election
+	reprieves reprieves
 	rings     rings
 	heirRings rings
 	isAllHeld bool // the core knows that each partition has had a holder; only watchMembers uses it
@@ -51,6 +52,7 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		case run := <-m.exits:
 			exited.add(run)
 		case <-m.election.due:
+		case <-m.reprieves.due:
 		case <-turn.come:
 			turn.hasCome = true
 		case <-m.pulse.next(): // a node with the same name may have started, or may answer again
@@ -75,16 +77,17 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 			m.election.begin(g, members)
 		}
 		m.election.withOwnStanding(g, members)
-		if !turn.await(m.turnAfter(members, exited)) {
+		alive := m.withReprieved(members)
+		if !turn.await(m.turnAfter(alive, exited)) {
 			continue
 		}
 		turn.end()
-		if err := m.followMembers(members, exited); err != nil {
+		if err := m.followMembers(alive, exited); err != nil {
 			return err
 		}
 		m.reportExits(exited)
 		m.election.review(g)
-		exited.keep(members)
+		exited.keep(alive)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
 )
 
 // sendBeats sends a beat to each member whose last beat from this node is at least the given interval old, unless other messages
@@ -77,3 +78,21 @@ func (n *Core) steadyBeat() time.Duration { return max(n.Fence/5, n.Beat) }
 
 // maxInflight bounds the cost of a silent member: if that many messages to it have no answer, this node sends it no more beats.
 const maxInflight = 16
+
+// Hears reports whether the member id has sent or answered a message recently: its next beat is less than Config.Fence
+// overdue. Gateways do not hear each other.
+func (n *Core) Hears(now bucket.Instant, id ring.Member) bool {
+	var at bucket.Instant
+	interval := n.Call
+	switch m, c := n.members[id], n.gateways.contacts[id]; {
+	case m != nil && m.epoch != 0 && n.Gateway:
+		at = m.heardAt
+	case m != nil && m.epoch != 0:
+		at, interval = max(m.heardAt, m.answeredAt), n.steadyBeat()
+	case c.heardAt > c.joinedAt:
+		at = c.heardAt
+	default:
+		return false
+	}
+	return now.Sub(at) < interval+n.Fence
+}
