@@ -47,6 +47,9 @@ func (n *Core) updateGateways(now bucket.Instant, members []Member) {
 			if was.ID == "" || was.Boot != m.Boot {
 				g.contacts[m.ID] = contact{now, now}
 			}
+			if was.ID == "" && n.lastGone(m.ID).boot == m.Boot { // it had not left after all
+				n.dropGone(m.ID)
+			}
 			g.seen[m.ID] = m
 		}
 	}
@@ -67,8 +70,12 @@ func (n *Core) dropGateways(now bucket.Instant, members []Member) {
 			continue
 		}
 		delete(n.gateways.seen, id)
-		if !isMember && (!m.Draining || n.mayBeCutOff(now, id)) {
+		switch {
+		case isMember:
+		case !m.Draining || n.mayBeCutOff(now, id):
 			n.addMissedGateway(now, Run{ID: id, Boot: m.Boot})
+		case !n.Gateway: // a node that has just started, or has missed some gossip, may report it as missing
+			n.recordGone(id, absence{m.Boot, now}, false)
 		}
 		delete(n.gateways.contacts, id)
 	}

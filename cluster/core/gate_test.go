@@ -178,3 +178,24 @@ func TestGatewayFollowsMoves(t *testing.T) {
 		t.Errorf("after the moves G asks %s, want %s", routes(), l.holders())
 	}
 }
+
+// A gateway that has just started has heard no holder yet, so it cannot tell whether another gateway has left or is cut off. The
+// holders know, and correct it.
+func TestLeftGatewayIsNotMissed(t *testing.T) {
+	l := newLab(t, "a", "b", "c", "A")
+	l.setMembers("a", "b", "c", "-A")
+	l.advance(time.Second)
+	l.start("B", false)
+	l.setMembers("a", "b", "c", "-A", "B")
+	delete(l.cores, "A")
+	l.setMembers("a", "b", "c", "B")
+	if got := l.cores["B"].Absent(l.now); len(got) != 1 {
+		t.Fatalf("at first B misses %v, want A", got)
+	}
+	l.settle()
+	for id, c := range l.cores {
+		if got := c.Absent(l.now); len(got) > 0 || c.Counted() != 4 {
+			t.Errorf("%s misses %v and counts %d nodes, want none and 4", id, got, c.Counted())
+		}
+	}
+}
