@@ -31,6 +31,9 @@ type claim struct {
 // are members that it has not asked about them. Such a member may hold a partition too, if it was behind a network cut. Or it may
 // still have buckets of it, if it is leaving.
 func (n *Core) claimAll(now bucket.Instant) {
+	if n.Gateway {
+		return
+	}
 	unasked := slices.ContainsFunc(n.order, func(m *member) bool { return !m.rechecked })
 	for p := range n.parts {
 		q := &n.parts[p]

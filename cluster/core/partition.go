@@ -111,11 +111,11 @@ func (n *Core) Kept() (count int) {
 	return count
 }
 
-// Keeps reports whether a leaving node should stay. It should if Kept returns more than 0, or if other members have not confirmed
+// Keeps reports whether a leaving holder should stay. It should if Kept returns more than 0, or if other members have not confirmed
 // the same view yet. Keeps is cheap enough to poll, because it starts with the partition at which it last found a replica.
 func (n *Core) Keeps() bool {
 	others := n.countStaying()
-	if others == 0 {
+	if others == 0 || n.Gateway {
 		return false
 	}
 	if others > 1 && slices.ContainsFunc(n.order, func(m *member) bool { return m.epoch != n.epoch }) {

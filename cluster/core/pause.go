@@ -22,6 +22,7 @@ const DoubtFor = 400 * time.Millisecond
 type doubt struct {
 	tickedAt   bucket.Instant // when the owner last announced its next Tick
 	until      bucket.Instant // when the doubt ends; 0 if there is none
+	hasParts   bool           // this node has held partitions during the doubt
 	since      atomic.Int64   // the earliest Instant at which the first of the pauses may have begun
 	isReported atomic.Bool    // Takeovers has had the partitions
 }
@@ -50,7 +51,10 @@ func (n *Core) beginDoubt(now, since bucket.Instant) {
 	if d.until == 0 || int64(since) < d.since.Load() {
 		d.since.Store(int64(since))
 	}
-	d.until = now + bucket.Instant(DoubtFor)
+	if d.until = now + bucket.Instant(DoubtFor); n.held == 0 {
+		return
+	}
+	d.hasParts = true
 	for p := range n.parts {
 		if q := &n.parts[p]; q.state == holding && !q.isClosed && !q.isInDoubt {
 			q.isInDoubt = true
@@ -63,6 +67,10 @@ func (n *Core) beginDoubt(now, since bucket.Instant) {
 func (n *Core) endDoubt() {
 	n.doubt.until = 0
 	n.doubt.isReported.Store(false)
+	if !n.doubt.hasParts {
+		return
+	}
+	n.doubt.hasParts = false
 	for p := range n.parts {
 		if q := &n.parts[p]; q.isInDoubt {
 			q.isInDoubt = false

@@ -64,11 +64,14 @@ func (n *Core) seesOneView() bool {
 
 // hasWork reports whether the next Tick may have work other than sending beats.
 func (n *Core) hasWork(now bucket.Instant) bool {
+	if n.Gateway {
+		return n.table == nil
+	}
 	c := &n.claim
 	if n.table == nil || c.round != 0 || !n.nothingToClaim || len(n.changes) > 0 || n.unsaved > 0 || n.backlog.discarded > 0 || n.doubt.until != 0 {
 		return true
 	}
-	if !n.Gateway && (n.self == noIndex || !n.IsDeciding(now)) {
+	if n.self == noIndex || !n.IsDeciding(now) {
 		return true
 	}
 	for _, m := range n.order {

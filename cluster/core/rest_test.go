@@ -153,3 +153,23 @@ func TestIsQuiet(t *testing.T) {
 		}
 	}
 }
+
+// A gateway has no part in a move, so it rests on while a holder leaves.
+func TestGatewayRestsDuringMoves(t *testing.T) {
+	l := newRestLab(t, "a", "b", "c", "G")
+	l.setMembers("a", "b", "-c", "G")
+	l.advance(time.Second)
+	clear(l.ticks)
+	if l.advance(10 * time.Second); l.ticks["G"] > 10 {
+		t.Errorf("the gateway ticked %d times in 10 s, want at most 10", l.ticks["G"])
+	}
+}
+
+// A gateway that leaves keeps no replicas, so it need not wait until the holders agree.
+func TestGatewayKeepsNothing(t *testing.T) {
+	l := newLab(t, "a", "b", "c", "G")
+	l.sees["G"] = l.sees["G"][1:]
+	if l.updateView("G"); l.cores["G"].Keeps() {
+		t.Error("Keeps = true, want false")
+	}
+}

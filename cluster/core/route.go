@@ -74,8 +74,13 @@ func (n *Core) routeNumber(id ring.Member) int {
 }
 
 // assumeMoved makes this gateway assume that a holder has handed over all partitions of one target, because it has handed over one.
-// A gateway gets no news of moves. It would otherwise ask the former holder once for each partition, long after the move.
+// A gateway gets no news of moves. It would otherwise ask the former holder once for each partition, long after the move. It
+// assumes that once in each view: the partitions of which it has learned since that they have not moved yet are few.
 func (n *Core) assumeMoved(from, to *member) {
+	if slices.Contains(from.movedTo, to) {
+		return
+	}
+	from.movedTo = append(from.movedTo, to)
 	for p := range n.parts {
 		if q := &n.parts[p]; q.holder == from && n.targetOf(p) == to {
 			q.holder = nil

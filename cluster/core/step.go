@@ -22,6 +22,10 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.expireAbsent(now, n.admission.strays)
 	n.updateFence(now)
 	n.updateDoubt(now)
+	if n.Gateway { // it has no partitions, and so no work but beats
+		n.sendBeats(now, n.beatInterval(now))
+		return
+	}
 	n.recheckLeaving(now)
 	n.workOffBacklog(now)
 	n.claimEarly(now)

@@ -62,6 +62,7 @@ type member struct {
 	countsMe   bool   // it has answered this node's application
 
 	missesGone []ring.Member // members that its last reply reported as missing, and that are gone
+	movedTo    []*member     // the arguments of assumeMoved for it in the present view
 
 	ownMeeting uint64 // numbers this node's meetings with members; the member gets it in Reply.Meeting
 	meeting    uint64 // the last Reply.Meeting of the member
@@ -138,7 +139,7 @@ func (n *Core) View(now bucket.Instant, v View) {
 		clear(n.admission.former)
 	}
 	for id, m := range n.members {
-		if !m.draining {
+		if m.movedTo = nil; !m.draining {
 			m.stayedAt = now
 		}
 		i := slices.IndexFunc(v.Members, func(o Member) bool { return o.ID == id })
