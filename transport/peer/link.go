@@ -42,10 +42,12 @@ const (
 
 // If an answer is late compared with the peer's recent answers, this node sends the peer a few bytes: a nudge. It
 // repeats the nudge until the peer answers, because a nudge may get lost too. The constant nudging is both how late the
-// answer must be and the interval between nudges. nudgesMost limits their number.
+// answer must be and the interval between the first quickNudges nudges. After those the peer is probably slow, so the interval
+// doubles with each nudge. nudgesMost limits their number.
 const (
-	nudging    = 8 * time.Millisecond
-	nudgesMost = 32
+	nudging     = 8 * time.Millisecond
+	quickNudges = 4
+	nudgesMost  = 8
 )
 
 // link is one stream to one member, with the queue for it. It carries either checks or asks with a Body.
@@ -186,7 +188,7 @@ func (l *link) start() error {
 // ask is due, provided that the clock does not stop. The argument stalled is true if the clock has stopped since the last
 // call, which makes asks due sooner.
 func (l *link) expire(m moment, stalled bool) instant {
-	again := l.nudge(m.now)
+	again := l.nudge(m.now, stalled)
 	if due := instant(l.due.Load()); due == never || due > m.now && !stalled && l.hasAsks() {
 		return min(due, again)
 	}
@@ -222,8 +224,9 @@ func (l *link) hasAsks() bool {
 
 // nudge sends the peer a few bytes if it takes longer to answer than it recently did, so that TCP detects lost packets. It
 // returns the time of the next nudge. It goes on after the caller has stopped waiting, because the next ask would be
-// delayed by the lost packet too.
-func (l *link) nudge(now instant) (next instant) {
+// delayed by the lost packet too. If this process has stalled, it skips the nudges that are due: the answer may be unread in the
+// socket, and a busy machine must not get more work.
+func (l *link) nudge(now instant, stalled bool) (next instant) {
 	if !l.hasSent.Load() { // the alarm visits all links, and most are idle
 		return never
 	}
@@ -235,17 +238,25 @@ func (l *link) nudge(now instant) (next instant) {
 		l.flightMu.Unlock()
 		return never
 	}
-	next = sent + late + nudging*instant(l.nudges)
+	next = sent + late + nudgeAfter(l.nudges)
 	due := next <= now
 	if due {
 		l.nudges++
-		next = now + nudging
+		next = now + nudgeAfter(l.nudges) - nudgeAfter(l.nudges-1)
 	}
 	l.flightMu.Unlock()
-	if due {
+	if due && !stalled {
 		conn.Nudge()
 	}
 	return next
+}
+
+// nudgeAfter returns the time from the first nudge until the one that follows the given number of nudges.
+func nudgeAfter(nudges int) instant {
+	if nudges <= quickNudges {
+		return nudging * instant(nudges)
+	}
+	return nudging * (quickNudges - 2 + 2<<(nudges-quickNudges))
 }
 
 // markSilent marks the peer as silent if one of the given expired asks shows that it is. The caller holds mu.

@@ -10,7 +10,7 @@ import (
 )
 
 // A peer that takes longer to answer than before is nudged every few milliseconds, so that lost packets are sent again at
-// once. A peer that answers as usual is not nudged, and the number of nudges is limited.
+// once. A peer that answers as usual is not nudged, and nudges become rarer and end.
 func TestNudge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		takes := time.Millisecond
@@ -37,7 +37,11 @@ func TestNudge(t *testing.T) {
 		if got := nudges(); got < 2 || got > 4 {
 			t.Errorf("%d nudges after %v, want some 3", got, 5*nudging)
 		}
-		time.Sleep(500 * time.Millisecond)
+		time.Sleep(100 * time.Millisecond)
+		if got := nudges(); got <= quickNudges || got >= nudgesMost {
+			t.Errorf("%d nudges after 0.14 s, want more than %d, at growing intervals", got, quickNudges)
+		}
+		time.Sleep(400 * time.Millisecond)
 		if got := nudges(); got != nudgesMost {
 			t.Errorf("%d nudges after half a second, want %d", got, nudgesMost)
 		}
