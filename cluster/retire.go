@@ -22,6 +22,9 @@ const (
 	calmAfter = 400 * time.Millisecond
 	calmWait  = 8 * time.Second
 
+	// lateWait is how long a holder waits for its shortage of processor time to end. If it lasts, the moves need the remaining time.
+	lateWait = 2 * time.Second
+
 	// fewAtOnce is how many holders hand over to successors at the same time, if they are short of processor time.
 	fewAtOnce = 2
 
@@ -56,7 +59,7 @@ func (r *retirement) mayName(members []gossip.Member, self gossip.Member, isLate
 		r.runs, r.changedAt = runs, now
 	}
 	r.wasLate = r.wasLate || isLate
-	isCalm := now.Sub(r.changedAt) >= calmAfter && !isLate && (!r.wasLate || ahead < fewAtOnce)
+	isCalm := now.Sub(r.changedAt) >= calmAfter && (!isLate || now.Sub(r.began) >= lateWait) && (!r.wasLate || ahead < fewAtOnce)
 	return isCalm || now.Sub(r.began) >= calmWait
 }
 

@@ -85,17 +85,17 @@ func (s *self) sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-const pollTick = 10 * time.Millisecond
+// The pauses of poll are a tenth of the time that it has waited, within these bounds. In a deployment many nodes wait at once.
+const (
+	pollTick    = 10 * time.Millisecond
+	maxPollTick = 100 * time.Millisecond
+)
 
-// poll calls the function isDone every few milliseconds until it returns true, or ctx ends.
+// poll calls the function isDone again and again until it returns true, or ctx ends.
 func (s *self) poll(ctx context.Context, isDone func() bool) error {
-	tick := time.NewTicker(pollTick)
-	defer tick.Stop()
-	for !isDone() {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
+	for began := time.Now(); !isDone(); {
+		if err := s.sleep(ctx, min(max(time.Since(began)/10, pollTick), maxPollTick)); err != nil {
+			return err
 		}
 	}
 	return nil
