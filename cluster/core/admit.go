@@ -168,7 +168,8 @@ func (n *Core) describeAdmission(m *member, msg *Message) {
 }
 
 // answerAdmission counts m if its message asks for that. It adds to r all members that count here and that m may not count yet,
-// because r is this node's vote for m. It leaves out those that leave: m would take one that has just left for missing.
+// because r is this node's vote for m. Those that leave are in a list of their own, so that m does not take one that has just left
+// for missing.
 func (n *Core) answerAdmission(now bucket.Instant, m *member, msg *Message, r *Reply) {
 	if msg.hasStage() && msg.Stage != Joining && !m.counts() {
 		n.seat(now, m)
@@ -183,11 +184,19 @@ func (n *Core) answerAdmission(now bucket.Instant, m *member, msg *Message, r *R
 	if msg.hasStage() && msg.Epoch == n.epoch && !msg.SeesJoining {
 		m.knownSeats = n.admission.lastSeat
 	}
+	if msg.Stage != Admitted {
+		r.Leaving = absentRuns(now, n.leavers.silent)
+		r.Leaving = r.Leaving[:min(len(r.Leaving), maxAbsent-len(r.Missed))] // so that the reply fits into a message
+	}
 	if m.knownSeats == n.admission.lastSeat {
 		return
 	}
 	for _, o := range n.order {
-		if o.seat > m.knownSeats && o != m && !o.isLeaving() {
+		switch {
+		case o.seat <= m.knownSeats || o == m:
+		case o.isLeaving():
+			r.Leaving = append(r.Leaving, Run{ID: o.id, Boot: o.boot})
+		default:
 			r.Seated = append(r.Seated, Run{ID: o.id, Boot: o.boot})
 		}
 	}
@@ -205,8 +214,23 @@ func (n *Core) learnAdmission(now bucket.Instant, m *member, o Out, r *Reply) {
 	for _, run := range r.Seated {
 		n.learnSeated(now, run)
 	}
+	for _, run := range r.Leaving {
+		n.learnLeaving(now, run)
+	}
 	if r.Inherits {
 		n.admission.stage = Admitted
+	}
+}
+
+// learnLeaving is learnSeated for a run that leaves. If this node has not seen r, it counts among the silent leavers.
+func (n *Core) learnLeaving(now bucket.Instant, r Run) {
+	switch m := n.members[r.ID]; {
+	case m != nil && m.boot == r.Boot:
+		n.seat(now, m)
+	case m == nil && r.ID != n.Self && r.For < n.Forget && !n.leavers.has(r) && max(n.lastGone(r.ID).boot, n.settled[r.ID].boot) < r.Boot:
+		n.keepFence(now)
+		recordAbsent(n.leavers.silent, now, r, maxAbsent)
+		n.gateways.remove(r) // it may have been a stray
 	}
 }
 

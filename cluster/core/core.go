@@ -39,7 +39,7 @@
 //     are missing. If a holder is lost, several nodes answer in its place, and each must know how many do so.
 //  13. A node that joins votes only after a majority has admitted it. Once a majority hears it, it may decide, and it applies. A
 //     member counts it among all members from its application on, and names it in its replies to members that may not count it
-//     yet. The node is admitted when a majority has answered the application. Until then its answers are abstentions: it counts
+//     yet, also while it leaves. The node is admitted when a majority has answered the application. Until then its answers are abstentions: it counts
 //     neither for a member that it answers nor against it. So joins give no majority to a side that has none.
 //  14. The founders of a fleet need no admission: they have not heard that every partition has had a holder. Nor does a run that
 //     replaces one of the same name that still counts, here or for the missing members. Nor does a node of an older release. If

@@ -311,3 +311,32 @@ func TestLeaverIsNotMissed(t *testing.T) {
 		})
 	}
 }
+
+// A node that joins one side of a cut counts the leavers on the other side too, before and after gossip has dropped them. So it
+// does not win a tie for its side.
+func TestJoinWhileLeavingAndCut(t *testing.T) {
+	for _, c := range []struct{ left, right []ring.Member }{
+		{[]ring.Member{"a", "-c"}, []ring.Member{"b", "-d", "-e"}},
+		{[]ring.Member{"a", "-c"}, []ring.Member{"b", "-d"}},
+		{[]ring.Member{"-c"}, []ring.Member{"-d", "-e"}},
+	} {
+		for _, isNoticed := range []bool{false, true} {
+			all, side := slices.Concat(c.left, c.right), append(slices.Clone(c.left), "x")
+			l := newOldLab(t, namesOf(all)...)
+			l.setMembers(all...)
+			l.cut(namesOf(side), namesOf(c.right))
+			l.advance(1500 * time.Millisecond)
+			l.startJoining("x")
+			if !isNoticed {
+				l.setMembers(append(all, "x")...)
+				l.settle()
+			}
+			l.setMembers(side...)
+			l.setMembers(c.right...)
+			l.settle()
+			if got := l.deciders(); strings.ContainsAny(got, "acx") || l.hasTwoHolders() {
+				t.Errorf("%v | %v, noticed %v: %q decide and hold %s", side, c.right, isNoticed, got, l.countHeld())
+			}
+		}
+	}
+}

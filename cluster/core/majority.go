@@ -89,6 +89,7 @@ func (n *Core) learnLeft(now bucket.Instant, left []Run) {
 	for _, r := range left {
 		if was, ok := n.settled[r.ID]; ok && was.boot == r.Boot {
 			delete(n.settled, r.ID)
+			n.leavers.remove(r)
 			recordAbsent(n.leavers.answering, now, r, maxAbsent)
 			n.updateFence(now)
 		}

@@ -87,6 +87,7 @@ type Reply struct {
 	Inherits bool   // the sender replaces a run that counted, so it needs no admission
 	Meeting  uint64 // changes whenever the receiver has had a view without the sender; 0 if it has one, or is of an older release
 	Seated   []Run  // members of the receiver's view that stay and count there, and perhaps not yet at the sender
+	Leaving  []Run  // the same for members that leave; for a sender that is not admitted, also those that fell silent meanwhile
 	Left     []Run  // after a beat: the runs of its list Missed that the receiver saw leave
 }
 

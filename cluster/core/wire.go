@@ -90,9 +90,9 @@ func (r *Reply) Append(b []byte) []byte {
 	b = appendPartitions(b, r.Taken)
 	b = appendPartitions(b, r.Partly)
 	b = appendPartitions(b, r.Never)
-	if r.Stage != Admitted || r.Inherits || len(r.Seated) > 0 || r.Meeting != 0 || len(r.Left) > 0 {
+	if r.Stage != Admitted || r.Inherits || r.Meeting != 0 || len(r.Seated)+len(r.Leaving)+len(r.Left) > 0 {
 		b = appendRuns(appendBool(append(b, byte(r.Stage)), r.Inherits), r.Seated)
-		b = appendRuns(binary.AppendUvarint(b, r.Meeting), r.Left)
+		b = appendRuns(appendRuns(binary.AppendUvarint(b, r.Meeting), r.Leaving), r.Left)
 	}
 	return b
 }
@@ -105,7 +105,8 @@ func ReadReply(b []byte) (*Reply, error) {
 	m.Places, m.Over = r.places(), r.places()
 	m.Taken, m.Partly, m.Never = r.partitions(), r.partitions(), r.partitions()
 	if r.left() > 0 {
-		m.Stage, m.Inherits, m.Seated, m.Meeting, m.Left = r.stage(), r.bool(), r.runs(), r.uint(), r.runs()
+		m.Stage, m.Inherits, m.Seated, m.Meeting = r.stage(), r.bool(), r.runs(), r.uint()
+		m.Leaving, m.Left = r.runs(), r.runs()
 	}
 	return m, r.finish()
 }

@@ -126,7 +126,7 @@ func TestReplyRoundTrip(t *testing.T) {
 			Places: drawPlaces(t, "places"), Over: drawPlaces(t, "over"), Taken: drawPartitions(t, "taken"),
 			Partly: drawPartitions(t, "partly"), Never: drawPartitions(t, "never"),
 			Stage: drawStage(t), Inherits: rapid.Bool().Draw(t, "inherits"), Seated: drawRuns(t, "seated"), Meeting: rapid.Uint64().Draw(t, "meeting"),
-			Left: drawRuns(t, "left"),
+			Leaving: drawRuns(t, "leaving"), Left: drawRuns(t, "left"),
 		}
 		got, err := ReadReply(want.Append(nil))
 		if err != nil {
