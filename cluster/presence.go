@@ -75,8 +75,8 @@ func (n *Node) Presences() []Presence {
 	return all
 }
 
-// Missing returns the ids of members that disappeared in the last 24 hours without leaving: they are dead or cut off, and may
-// come back. Before Run has opened the node's ports there are none.
+// Missing returns the ids of members that disappeared from gossip in the last 24 hours without leaving: they are dead, cut off or
+// slow, and may come back. Before Run has opened the node's ports there are none.
 func (n *Node) Missing() []ring.Member {
 	defer n.catch(nil)
 	g := n.openGossip()

@@ -28,7 +28,7 @@ type reprieves struct {
 }
 
 // withReprieved returns the given members of gossip, and those others of the present view that are still heard. Both lists are
-// sorted by ID. A member that leaves gets no reprieve once it has handed over.
+// sorted by ID. A member that leaves gets no reprieve, because gossip reports its end in the same way as a death.
 func (m *membership) withReprieved(members []gossip.Member) []gossip.Member {
 	v, before := m.view.Load(), m.reprieves.since
 	if m.reprieves = (reprieves{}); v == nil {
@@ -42,7 +42,7 @@ func (m *membership) withReprieved(members []gossip.Member) []gossip.Member {
 		dropped := v.gossiped[was]
 		run := core.Run{ID: dropped.ID, Boot: dropped.Boot}
 		since := cmp.Or(before[run], now)
-		if dropped.Draining && !dropped.Retiring || now.Sub(since) >= maxReprieve ||
+		if dropped.Draining || now.Sub(since) >= maxReprieve ||
 			!withCore(&m.driver, func(c *core.Core) bool { return c.Hears(m.now(), run.ID) }) {
 			continue
 		}

@@ -85,11 +85,11 @@ func (n *Core) Hears(now bucket.Instant, id ring.Member) bool {
 	var at bucket.Instant
 	interval := n.Call
 	switch m, c := n.members[id], n.gateways.contacts[id]; {
-	case m != nil && m.epoch != 0 && n.Gateway:
+	case m != nil && m.hasSpoken && n.Gateway:
 		at = m.heardAt
-	case m != nil && m.epoch != 0:
+	case m != nil && m.hasSpoken:
 		at, interval = max(m.heardAt, m.answeredAt), n.steadyBeat()
-	case c.heardAt > c.joinedAt:
+	case c.hasSpoken:
 		at = c.heardAt
 	default:
 		return false

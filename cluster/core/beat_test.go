@@ -4,7 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/cost"
+	"github.com/noriahq/noria/ring"
 )
 
 // While changes flow to a member, they take the place of three in four beats, and no node stops deciding. When the changes end,
@@ -50,5 +52,24 @@ func TestMessagesForEachCheck(t *testing.T) {
 	l.advance(4 * time.Second)
 	if got := (l.sent[Beat] + l.sent[Replicate]) / 4000; got > 0.6 || l.changes < 3500 {
 		t.Errorf("%.2f messages for each check, with %v of 4000 changes; want at most 0.6", got, l.changes)
+	}
+}
+
+// A member is heard for a fence beyond its next beat, also if its last answer had no epoch. One that has never spoken is not heard.
+func TestHears(t *testing.T) {
+	l := newLab(t, "a", "b", "G")
+	l.start("x", false)
+	l.cut([]ring.Member{"a"}, []ring.Member{"b", "G", "x"})
+	l.setMembers("a", "b", "G", "x")
+	a := l.cores["a"]
+	a.members["b"].epoch = 0
+	for _, want := range []struct {
+		after   time.Duration
+		b, gate bool
+	}{{time.Second, true, true}, {2300 * time.Millisecond, false, false}} {
+		now := l.now + bucket.Instant(want.after)
+		if b, gate, x := a.Hears(now, "b"), a.Hears(now, "G"), a.Hears(now, "x"); b != want.b || gate != want.gate || x {
+			t.Errorf("after %v a hears b: %v, G: %v, x: %v; want %v, %v and false", want.after, b, gate, x, want.b, want.gate)
+		}
 	}
 }

@@ -17,7 +17,10 @@ type gatewaySet struct {
 }
 
 // A contact has the times at which a gateway joined the view, and at which it last sent a beat to this node or else joined.
-type contact struct{ joinedAt, heardAt bucket.Instant }
+type contact struct {
+	joinedAt, heardAt bucket.Instant
+	hasSpoken         bool // it has sent a beat
+}
 
 func newGatewaySet() gatewaySet {
 	return gatewaySet{seen: map[ring.Member]Member{}, contacts: map[ring.Member]contact{}, missed: map[ring.Member]absence{}}
@@ -45,7 +48,7 @@ func (n *Core) updateGateways(now bucket.Instant, members []Member) {
 		count++
 		if was := g.seen[m.ID]; was != m {
 			if was.ID == "" || was.Boot != m.Boot {
-				g.contacts[m.ID] = contact{now, now}
+				g.contacts[m.ID] = contact{joinedAt: now, heardAt: now}
 			}
 			if was.ID == "" && n.lastGone(m.ID).boot == m.Boot { // it had not left after all
 				n.dropGone(m.ID)
@@ -74,7 +77,7 @@ func (n *Core) dropGateways(now bucket.Instant, members []Member) {
 		case isMember:
 		case !m.Draining || n.mayBeCutOff(now, id):
 			n.addMissedGateway(now, Run{ID: id, Boot: m.Boot})
-		case !n.Gateway: // a node that has just started, or has missed some gossip, may report it as missing
+		case n.gateways.contacts[id].hasSpoken: // a node that has just started, or has missed some gossip, may report it as missing
 			n.recordGone(id, absence{m.Boot, now}, false)
 		}
 		delete(n.gateways.contacts, id)
@@ -190,7 +193,7 @@ func (n *Core) onGatewayBeat(now bucket.Instant, from ring.Member, msg *Message,
 	if !m.Legacy {
 		r.Stage = n.admission.stage
 	}
-	n.gateways.contacts[from] = contact{n.gateways.contacts[from].joinedAt, now}
+	n.gateways.contacts[from] = contact{n.gateways.contacts[from].joinedAt, now, true}
 	n.learnAbsent(now, msg.Missed, msg.Gone)
 	n.retireEarlierRun(now, m)
 	n.learnGateways(now, msg.Gates)

@@ -38,7 +38,7 @@ func (n *Core) promote(now bucket.Instant, v View) {
 		m.epoch, m.rechecked = 0, false
 	}
 	for id, c := range n.gateways.contacts { // a gateway gets no beats, so their silence so far shows no cut
-		n.gateways.contacts[id] = contact{c.joinedAt, now}
+		n.gateways.contacts[id] = contact{joinedAt: c.joinedAt, heardAt: now}
 	}
 }
 

@@ -20,7 +20,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		return r
 	}
 	r.Known = true
-	m.answeredAt, m.epoch = now, msg.Epoch
+	m.answeredAt, m.epoch, m.hasSpoken = now, msg.Epoch, true
 	defer n.endRestAfter(msg.Kind)
 	if msg.Kind == Beat {
 		n.learnAbsent(now, msg.Missed, msg.Gone)
@@ -152,7 +152,7 @@ func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 		m.heardAt, m.saysLeaving = max(m.heardAt, o.Sent), r.isFromLeaving(m)
 		n.outlastLeaver(now, m)
 	}
-	m.epoch = r.Epoch
+	m.epoch, m.hasSpoken = r.Epoch, true
 	n.learnAbsent(now, r.Missed, r.Gone)
 	n.learnLeft(now, r.Left)
 	n.learnGateways(now, r.Gates)

@@ -52,6 +52,7 @@ type member struct {
 	route       uint64 // its number in Core.routeNames
 	draining    bool
 	saysLeaving bool // its last reply said that it leaves, which gossip may not have told yet
+	hasSpoken   bool // it has sent this node a message, or answered one
 	gone        bool // it has disappeared from the view, or another run has replaced it
 
 	isLegacy   bool   // see Member.Legacy

@@ -47,7 +47,7 @@ const (
 const (
 	nudging     = 8 * time.Millisecond
 	quickNudges = 4
-	nudgesMost  = 8
+	nudgesMost  = 9
 )
 
 // link is one stream to one member, with the queue for it. It carries either checks or asks with a Body.
