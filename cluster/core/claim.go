@@ -16,6 +16,7 @@ type claim struct {
 	elsewhere    []bool         // for each wanted partition: another member has it, or may have it
 	replicas     []replica      // for each wanted partition: the newest replica at another member that this node has not merged
 	waiting      []*member      // members that have not answered yet
+	repeated     []*member      // members that were asked a second time
 	unanswered   bool           // a member could not be asked
 	inconclusive bool           // a member could not be asked, or has another view
 	claimAt      bucket.Instant // when to claim again
@@ -234,11 +235,17 @@ func (n *Core) queueHandoff(m *member, p int) {
 	}
 }
 
-// onClaimReply records m's reply to the current claim; r is nil if there was none.
+// onClaimReply records m's reply to the current claim; r is nil if there was none. Then m is asked once more if it is
+// alive.
 func (n *Core) onClaimReply(now bucket.Instant, m *member, msg *Message, r *Reply) {
 	c := &n.claim
 	at := slices.Index(c.waiting, m)
 	if msg.Round != c.round || at < 0 {
+		return
+	}
+	if r == nil && n.Hears(now, m.id) && !slices.Contains(c.repeated, m) { // with many members, few rounds would get all replies
+		c.repeated = append(c.repeated, m)
+		n.queueMessage(now, m, &Message{Kind: Claim, Round: c.round, Wanted: msg.Wanted})
 		return
 	}
 	c.waiting = slices.Delete(c.waiting, at, at+1)

@@ -188,3 +188,21 @@ func TestRefusedHandoff(t *testing.T) {
 		}
 	}
 }
+
+// A round of claims needs the replies of all members. It also ends with a result if every second claim to each of them is lost, at
+// times that differ between the members.
+func TestLostClaimIsRepeated(t *testing.T) {
+	l := newLab(t, "a", "b", "c", "d")
+	lost := map[[2]ring.Member]bool{{"a", "b"}: true, {"b", "c"}: true, {"c", "a"}: true}
+	l.drop = func(from, to ring.Member, m *Message) bool {
+		way := [2]ring.Member{from, to}
+		if m.Kind == Claim {
+			lost[way] = !lost[way]
+		}
+		return m.Kind == Claim && lost[way]
+	}
+	delete(l.cores, "d")
+	l.setMembers("a", "b", "c")
+	l.settle()
+	l.wantAllHeldBy("a", "b", "c")
+}
