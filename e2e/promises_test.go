@@ -19,7 +19,7 @@ func promises(t *testing.T) (page, root string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := os.ReadFile(filepath.Join(root, "docs", "promises.md"))
+	b, err := os.ReadFile(filepath.Join(root, "docs", "background", "promises.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

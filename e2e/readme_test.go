@@ -51,7 +51,7 @@ func TestPages(t *testing.T) {
 		t.Fatal(err)
 	}
 	curl(t)
-	all, err := filepath.Glob(filepath.Join(root, "docs", "*.md"))
+	all, err := filepath.Glob(filepath.Join(root, "docs", "*", "*.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -162,7 +162,7 @@
 //
 // A limit has one bucket for each key. The field key lists up to 8 parts of a request, such as client.ip, identity.id or
 // query.NAME. Without a key there is one bucket for all requests. The field when is a condition in CEL (https://cel.dev)
-// that selects the requests to which the limit applies. docs/conditions.md lists all parts, variables and functions.
+// that selects the requests to which the limit applies. docs/reference/conditions.md lists all parts, variables and functions.
 //
 // A key consists of the limit's name and its parts. Each of them is preceded by its length and a character that marks
 // its kind: the value (:), its hash if the value is longer than 48 bytes or not UTF-8 (#), the client's address in

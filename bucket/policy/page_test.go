@@ -16,7 +16,7 @@ import (
 // manual returns the text of the reference of keys and conditions.
 func manual(t *testing.T) string {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/conditions.md")
+	text, err := os.ReadFile("../../docs/reference/conditions.md")
 	if err != nil {
 		t.Fatal(err)
 	}

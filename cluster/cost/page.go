@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// A table is one table of docs/costs.md.
+// A table is one table of docs/background/costs.md.
 type table struct {
 	name string
 	head []string
@@ -49,7 +49,7 @@ func sizes() (all [][2]int) {
 	return append(all, [2]int{200, 0})
 }
 
-// Tables returns the tables of docs/costs.md by name.
+// Tables returns the tables of docs/background/costs.md by name.
 func Tables() map[string]string {
 	all := map[string]string{}
 	for _, t := range []table{checksTable(), quietTable(), loadTable(), movesTable(), memoryTable()} {

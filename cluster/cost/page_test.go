@@ -9,9 +9,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-var update = flag.Bool("update", false, "rewrite the tables of docs/costs.md")
+var update = flag.Bool("update", false, "rewrite the tables of docs/background/costs.md")
 
-const page = "../../docs/costs.md"
+const page = "../../docs/background/costs.md"
 
 // The page contains exactly the tables that this package generates.
 func TestPage(t *testing.T) {
@@ -40,6 +40,6 @@ func TestPage(t *testing.T) {
 		return
 	}
 	if diff := cmp.Diff(string(b), want); diff != "" {
-		t.Errorf("docs/costs.md is not what the model says; -update rewrites it (-page +model):\n%s", diff)
+		t.Errorf("docs/background/costs.md is not what the model says; -update rewrites it (-page +model):\n%s", diff)
 	}
 }

@@ -78,7 +78,7 @@ func TestPlaneSecretsAreRefused(t *testing.T) {
 // The page about the gateways names each secret.
 func TestGatewaysPageNamesSecrets(t *testing.T) {
 	for _, s := range newSecretWorld(t).envoySecrets() {
-		if !strings.Contains(page(t, "docs/envoy-gateway.md"), "`"+s.name+"`") {
+		if !strings.Contains(page(t, "docs/tasks/envoy-gateway.md"), "`"+s.name+"`") {
 			t.Errorf("envoy-gateway.md does not name %s", s.name)
 		}
 	}

@@ -182,7 +182,7 @@ func TestKeysGenerate(t *testing.T) {
 
 // Every command on the page security.md is a command of this binary, with flags that exist.
 func TestSecurityPage(t *testing.T) {
-	page, err := os.ReadFile("../../docs/security.md")
+	page, err := os.ReadFile("../../docs/reference/security.md")
 	if err != nil {
 		t.Fatal(err)
 	}

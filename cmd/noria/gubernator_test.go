@@ -19,7 +19,7 @@ import (
 // migrated returns the arguments of noria serve on the page about Gubernator.
 func migrated(t *testing.T) []string {
 	t.Helper()
-	m := regexp.MustCompile(`(?s)# after.*?\nnoria serve (.*?)\n` + "```").FindStringSubmatch(page(t, "docs/from-gubernator.md"))
+	m := regexp.MustCompile(`(?s)# after.*?\nnoria serve (.*?)\n` + "```").FindStringSubmatch(page(t, "docs/tasks/from-gubernator.md"))
 	if m == nil {
 		t.Fatal("from-gubernator.md does not say how to start a node")
 	}

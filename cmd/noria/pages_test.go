@@ -14,7 +14,7 @@ import (
 // pages returns the paths of all pages of the manual, relative to the top of the repository.
 func pages(t *testing.T) []string {
 	t.Helper()
-	all, err := filepath.Glob("../../docs/*.md")
+	all, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil || len(all) < 10 {
 		t.Fatalf("docs has the pages %q: %v", all, err)
 	}
@@ -36,7 +36,7 @@ func page(t *testing.T, path string) string {
 
 // tuning.md explains every setting of serve.
 func TestTuningHasAll(t *testing.T) {
-	text := page(t, "docs/tuning.md")
+	text := page(t, "docs/tasks/tuning.md")
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	addSettings(flags, new(settings))
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -59,7 +59,7 @@ func TestTuningHasAll(t *testing.T) {
 
 // The first table of security.md has the lock of every port.
 func TestSecurityHasLocks(t *testing.T) {
-	_, table, _ := strings.Cut(page(t, "docs/security.md"), "\n| port | lock | flags |")
+	_, table, _ := strings.Cut(page(t, "docs/reference/security.md"), "\n| port | lock | flags |")
 	table, _, _ = strings.Cut(table, "\n\n")
 	for _, p := range portTable() {
 		if !strings.Contains(table, "`--"+p.name+"`") {
@@ -75,7 +75,7 @@ func TestPagesNameWhatThereIs(t *testing.T) {
 	for _, c := range all(newRoot(&process{})) {
 		c.Flags().VisitAll(func(f *pflag.Flag) { flags[f.Name] = true })
 	}
-	metrics, alerts := page(t, "docs/metrics.md"), page(t, "cmd/noria/deploy/prometheus/alerts.yml")
+	metrics, alerts := page(t, "docs/reference/metrics.md"), page(t, "cmd/noria/deploy/prometheus/alerts.yml")
 	for _, path := range pages(t) {
 		text := page(t, path)
 		for _, m := range regexp.MustCompile("(?:`|noria [a-z]+ (?:[^\\n`]* )?)--([a-z][a-z-]*)").FindAllStringSubmatch(text, -1) {

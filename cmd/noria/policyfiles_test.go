@@ -45,9 +45,9 @@ func TestCheckReadsFiles(t *testing.T) {
 
 // The policy on the page of the gateway works without changes, if there is a key file beside it and the upstream's key is set.
 func TestPagePolicy(t *testing.T) {
-	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(page(t, "docs/gateway.md"), -1)
+	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(page(t, "docs/reference/gateway.md"), -1)
 	if len(blocks) == 0 {
-		t.Fatal("docs/gateway.md shows no YAML")
+		t.Fatal("docs/reference/gateway.md shows no YAML")
 	}
 	for _, b := range blocks {
 		path := written(t, b[1])

@@ -12,7 +12,7 @@ import (
 type portID int
 
 // The ports, in the order in which they are printed. To add a port, add a line here, a row to portTable, and its open method in a
-// file of its own. Then explain its flag in docs/tuning.md, and its lock in docs/security.md.
+// file of its own. Then explain its flag in docs/tasks/tuning.md, and its lock in docs/reference/security.md.
 const (
 	portHTTP portID = iota
 	portAPI

@@ -68,7 +68,7 @@ func TestPortTable(t *testing.T) {
 // portRows returns the callers that the table names for each route, by its port and name, in the order of lockFiles.ways.
 func portRows(t *testing.T) map[string][]string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/security.md")
+	page, err := os.ReadFile("../../docs/reference/security.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -247,7 +247,7 @@ func TestGatewaysPage(t *testing.T) {
 		"envoy-ratelimit-peers":            {"app.kubernetes.io/name": "envoy-ratelimit", "app.kubernetes.io/component": "ratelimit", "app.kubernetes.io/managed-by": "envoy-gateway"},
 		"envoy-ai-gateway-ratelimit-peers": {"app": "envoy-ai-gateway-ratelimit"},
 	}
-	text := page(t, "docs/envoy-gateway.md")
+	text := page(t, "docs/tasks/envoy-gateway.md")
 	for _, block := range regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(text, -1) {
 		var m struct {
 			Kind     string

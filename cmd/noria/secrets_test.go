@@ -285,7 +285,7 @@ func TestSecretsAreKnown(t *testing.T) {
 
 // The table of secrets in security.md has every secret and nothing else.
 func TestSecurityPageNamesSecrets(t *testing.T) {
-	_, table, ok := strings.Cut(page(t, "docs/security.md"), "\n| secret |")
+	_, table, ok := strings.Cut(page(t, "docs/reference/security.md"), "\n| secret |")
 	if !ok {
 		t.Fatal("security.md has no table of secrets")
 	}

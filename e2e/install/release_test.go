@@ -33,7 +33,7 @@ func TestReleaseArchive(t *testing.T) {
 	if readme := files["README.md"]; !regexp.MustCompile("^# Noria\n[^#]*```sh\n\\./noria fleet --demo\n").MatchString(readme) || strings.Contains(readme, "make ") {
 		t.Errorf("the archive's README does not begin with its binary:\n%s", readme)
 	}
-	for name, want := range map[string]string{"README.md": "docs/operating.md", "CHANGELOG.md": "docs/limits.md"} {
+	for name, want := range map[string]string{"README.md": "docs/tasks/operating.md", "CHANGELOG.md": "docs/reference/limits.md"} {
 		if !strings.Contains(files[name], "](https://github.com/noriahq/noria/blob/0123456789abcdef/"+want+")") {
 			t.Errorf("%s does not link to %s at its commit:\n%s", name, want, files[name])
 		}

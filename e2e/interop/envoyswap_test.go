@@ -115,7 +115,7 @@ func grpcAddrsOf(pods []*pod) (addrs []string) {
 	return addrs
 }
 
-// The swap of docs/envoy-gateway.md ends, in the order of a Deployment: new pods start, become ready, and only then do old ones
+// The swap of docs/tasks/envoy-gateway.md ends, in the order of a Deployment: new pods start, become ready, and only then do old ones
 // stop. Envoy gets answers after each step, and the new pods end as one fleet, even if they start at the same moment.
 //
 // An old pod is a node that takes no part in the fleet. Like Envoy's service, it answers Envoy and refuses connections at the

@@ -83,13 +83,13 @@ func TestRedisClients(t *testing.T) {
 	}
 }
 
-// documentedVersions returns the versions in a library's row of docs/redis.md. It returns none for "".
+// documentedVersions returns the versions in a library's row of docs/reference/redis.md. It returns none for "".
 func documentedVersions(t *testing.T, library string) []string {
 	t.Helper()
 	if library == "" {
 		return nil
 	}
-	page, err := os.ReadFile("../../docs/redis.md")
+	page, err := os.ReadFile("../../docs/reference/redis.md")
 	if err != nil {
 		t.Fatal(err)
 	}

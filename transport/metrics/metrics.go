@@ -2,7 +2,7 @@
 //
 // A metric is one line of a table: its name, its meaning, and a function that reads it from a Moment. A Moment is a
 // snapshot of a node. To add a metric, add a field to Moment, which cmd fills in, and a line to one of the tables
-// that the function tables lists. docs/metrics.md lists all metrics, and a test compares it with the tables.
+// that the function tables lists. docs/reference/metrics.md lists all metrics, and a test compares it with the tables.
 package metrics
 
 import (

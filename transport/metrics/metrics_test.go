@@ -25,7 +25,7 @@ import (
 	"github.com/noriahq/noria/transport/shed"
 )
 
-var update = flag.Bool("update", false, "rewrite docs/metrics.md")
+var update = flag.Bool("update", false, "rewrite docs/reference/metrics.md")
 
 // everything returns a Moment of a node that has all optional parts.
 func everything() *metrics.Moment {
@@ -70,7 +70,7 @@ func TestLint(t *testing.T) {
 	}
 }
 
-// docs/metrics.md lists exactly the metrics that the code exports, each with its type, labels and help text. Run the
+// docs/reference/metrics.md lists exactly the metrics that the code exports, each with its type, labels and help text. Run the
 // test with -update to write it.
 func TestPage(t *testing.T) {
 	exported := map[string]*dto.MetricFamily{}
@@ -109,16 +109,16 @@ func TestPage(t *testing.T) {
 	}
 	want := []byte(page + rows.String() + "\n" + after)
 	if *update {
-		if err := os.WriteFile("../../docs/metrics.md", want, 0o644); err != nil {
+		if err := os.WriteFile("../../docs/reference/metrics.md", want, 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got, err := os.ReadFile("../../docs/metrics.md")
+	got, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, want) {
-		t.Errorf("docs/metrics.md is not what the code exports: run go test ./transport/metrics -run TestPage -update\n%s", cmp.Diff(string(want), string(got)))
+		t.Errorf("docs/reference/metrics.md is not what the code exports: run go test ./transport/metrics -run TestPage -update\n%s", cmp.Diff(string(want), string(got)))
 	}
 }
 

@@ -99,7 +99,7 @@ func TestTwoLimitsOnOneKey(t *testing.T) {
 	}
 }
 
-// All ways to name a limit lead to the bucket that docs/embedding.md shows.
+// All ways to name a limit lead to the bucket that docs/start/embedding.md shows.
 func TestOneNameOneBucket(t *testing.T) {
 	f, warnings := startWatched(t)
 	ways := []wayToAsk{byLimiter, byPackageLimiter, byMiddleware()}

@@ -65,7 +65,7 @@ func unjudgedBy(q *call, err error) (kind string, cause error) {
 	case r == errNoMajority:
 		return "undecided", fmt.Errorf("%w: %s", transport.ErrUndecided, r.text)
 	case r.code == codeUnsupported:
-		return "unknown-script", fmt.Errorf("%w: %s; docs/redis.md has the libraries that work", transport.ErrUnsupported, r.text)
+		return "unknown-script", fmt.Errorf("%w: %s; docs/reference/redis.md has the libraries that work", transport.ErrUnsupported, r.text)
 	}
 	if told := transport.FailureOf(err); !isRefusal && told.Code != codes.InvalidArgument {
 		return told.Type[strings.LastIndexByte(told.Type, ':')+1:], err
@@ -134,7 +134,7 @@ func isProbe(words [][]byte) bool {
 // unsupported returns the kind and the cause under which the unknown command with that name is counted. Each command with which
 // limiters keep their data has a kind of its own, so that the log shows each of them once.
 func unsupported(name string) (kind string, cause error) {
-	kind, help := "unknown-command", "docs/redis.md has the libraries that work"
+	kind, help := "unknown-command", "docs/reference/redis.md has the libraries that work"
 	switch lower := strings.ToLower(name); lower {
 	case "get", "set":
 		help = "the option blockDuration and the methods get, set and block of rate-limiter-flexible need one; " + help

@@ -72,7 +72,7 @@ func TestErrorsAreCounted(t *testing.T) {
 			{ready, redis.Config{}, "SET s3cret 1", "-UNSUPPORTED unknown command", "Unimplemented", "blockDuration and the methods get, set and block"},
 			{ready, redis.Config{}, "get s3cret", "-UNSUPPORTED unknown command", "Unimplemented", "blockDuration and the methods get, set and block"},
 			{ready, redis.Config{}, "FUNCTION LOAD s3cret", "-UNSUPPORTED unknown command", "Unimplemented", "sent FUNCTION"},
-			{ready, redis.Config{}, "FCALL f 1 s3cret", "-UNSUPPORTED unknown command", "Unimplemented", "docs/redis.md"},
+			{ready, redis.Config{}, "FCALL f 1 s3cret", "-UNSUPPORTED unknown command", "Unimplemented", "docs/reference/redis.md"},
 			{ready, redis.Config{}, "EVAL s3cret 0", "-UNSUPPORTED Noria runs no scripts", "Unimplemented", "kind=unknown-script"},
 			{ready, redis.Config{}, "SCRIPT LOAD s3cret", "-UNSUPPORTED Noria runs no scripts", "Unimplemented", "kind=unknown-script"},
 			{ready, redis.Config{}, spring + "1", "-ERR the script", "InvalidArgument", "Spring Cloud Gateway"},

@@ -2,7 +2,7 @@
 // and count the messages of each node. The nodes are real, and the network is that of package clustertest. Gossip is real
 // too, unless -model-gossip is set.
 //
-// `make sim-large` runs the fleets whose counts stand in docs/costs.md. For a fleet of another size:
+// `make sim-large` runs the fleets whose counts stand in docs/background/costs.md. For a fleet of another size:
 //
 //	go test ./cluster/internal/deployment -v -nodes 60
 package deployment

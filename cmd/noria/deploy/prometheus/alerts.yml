@@ -1,5 +1,5 @@
 # What a person wants to be woken for, and what can wait until the morning: severity critical and warning. Every alert says in
-# runbook what to do first. What each metric means is in docs/metrics.md.
+# runbook what to do first. What each metric means is in docs/reference/metrics.md.
 groups:
   - name: noria-nodes
     rules:

@@ -64,7 +64,7 @@ logLevel: info
 extraArgs: []
 extraEnv: []
 
-# docs/costs.md has the memory for a number of keys. goMemLimit is some 90 % of the memory limit.
+# docs/background/costs.md has the memory for a number of keys. goMemLimit is some 90 % of the memory limit.
 resources:
   requests: {cpu: 500m, memory: 256Mi}
   limits: {memory: 1Gi}
