@@ -123,8 +123,8 @@ export class Inspector {
     const rows = this.history.map((s) => el("tr", null, el("td", null, clock(s.t)), el("td", null, verdict({ ...s, degraded: s.source === "degraded" })),
       el("td", { class: "n" }, num(s.cost)), el("td", { class: "n" }, num(s.remaining)), el("td", null, sources[s.source] || s.source),
       el("td", null, el("span", { class: "who" }, color(el("span", { class: "dot" }), hue(s.node)), s.node))));
-    if (!rows.length) return el("p", { class: "empty" }, "No decision on ", el("span", { class: "mono" }, visible(this.key)), " since you look.");
-    return el("div", { class: "seen", tabindex: "0", role: "region", "aria-label": "Decisions since you look" }, el("table", null,
+    if (!rows.length) return el("p", { class: "empty" }, "No decision on ", el("span", { class: "mono" }, visible(this.key)), " since you began to watch it.");
+    return el("div", { class: "seen", tabindex: "0", role: "region", "aria-label": "Decisions since you began to watch" }, el("table", null,
       el("thead", null, el("tr", null, ["Time", "Decision", "Cost", "Left", "By", "Asked at"].map((h, i) => el("th", { scope: "col", class: i === 2 || i === 3 ? "n" : null }, h)))), el("tbody", null, rows)));
   }
 }
