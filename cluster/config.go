@@ -87,7 +87,7 @@ type Config struct {
 	// Ring is the shape of the ring. It must be the same on all nodes. Default: see ring.Params.
 	Ring ring.Params
 
-	// MaxKeys is the largest number of buckets that this node keeps. Default: 10,000,000. A bucket takes some 64 bytes and its
+	// MaxKeys is the largest number of buckets that this node keeps. Default: 10,000,000. A bucket takes some 57 bytes and its
 	// key. The node also keeps replicas: usually as many as it has buckets, and at most twice MaxKeys.
 	MaxKeys int
 

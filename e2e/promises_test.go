@@ -26,19 +26,25 @@ func promises(t *testing.T) (page, root string) {
 	return string(b), root
 }
 
-// Each promise has tests, and every test that the page names exists.
+// Each promise has a formula and tests. Every test that the page or testdata/promise-tests.txt names exists.
 func TestPromisesHaveTests(t *testing.T) {
 	page, root := promises(t)
 	named := regexp.MustCompile("`([a-z0-9/]+)\\.(Test\\w+)`")
 	for n := 1; n <= 15; n++ {
-		row := regexp.MustCompile(fmt.Sprintf(`(?m)^\| %d \| [^|]+\| [^|]+\|([^|]+)\|$`, n)).FindStringSubmatch(page)
-		if row == nil || !named.MatchString(row[1]) {
-			t.Errorf("promise %d has no row with a test", n)
+		if !regexp.MustCompile(fmt.Sprintf(`(?m)^\| %d \| [^|]+\| [^|]+\|$`, n)).MatchString(page) {
+			t.Errorf("promise %d has no row with a formula", n)
+		}
+		if !regexp.MustCompile(fmt.Sprintf(`(?m)^%d\. %s`, n, named)).MatchString(page) {
+			t.Errorf("promise %d has no test", n)
 		}
 	}
-	for _, m := range named.FindAllStringSubmatch(page, -1) {
+	further, err := os.ReadFile(filepath.Join("testdata", "promise-tests.txt"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range named.FindAllStringSubmatch(page+string(further), -1) {
 		if !hasTest(t, filepath.Join(root, m[1]), m[2]) {
-			t.Errorf("the page names %s, which is not in %s", m[2], m[1])
+			t.Errorf("%s guards a promise, and is not in %s", m[2], m[1])
 		}
 	}
 	if hasTest(t, filepath.Join(root, "e2e"), "TestNoSuchThing") {

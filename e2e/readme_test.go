@@ -92,7 +92,11 @@ func play(t *testing.T, root, page string, commands []transcript.Command) {
 				f.Stop()
 			}
 			f = startFleet(t, nodesOf(c.Text), furtherOf(c.Text, dir)...)
-			if got := strings.ReplaceAll(f.usual(f.Log.String()), dir+"/", ""); !c.Match(got) {
+			got := strings.ReplaceAll(f.usual(f.Log.String()), dir+"/", "")
+			if strings.HasPrefix(c.Text, "noria ") {
+				got = strings.ReplaceAll(got, "bin/noria", "noria") // the program names itself as it was called
+			}
+			if !c.Match(got) {
 				t.Errorf("%s, %v: prints\n%s\nwant\n%s", page, c, got, strings.Join(c.Output, "\n"))
 			}
 			continue
