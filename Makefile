@@ -43,7 +43,7 @@ BENCH_COUNT ?= 6
 BENCH ?= .
 
 # What binaries say of themselves. VERSION is a version such as v0.1.0, or what git says of the last tag before the commit:
-# cmd/noria/version.go makes the version of it that Go gives the commit. Git is not asked in the sources of an archive, which
+# The command version makes the version of it that Go gives the commit. Git is not asked in the sources of an archive, which
 # know their commit and may lie in somebody else's repository. IMAGE is the name of the image.
 GIT := $(if $(wildcard .git),git,false)
 VERSION ?= $(shell $(GIT) describe --tags --match 'v[0-9]*.[0-9]*.[0-9]*' 2>/dev/null)

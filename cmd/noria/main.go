@@ -5,8 +5,11 @@ package main
 import (
 	"os"
 	_ "time/tzdata" // calendar quotas need time zones, also on machines that have none installed
+
+	"github.com/noriahq/noria/cmd/noria/internal/commands"
 )
 
 func main() {
-	os.Exit(run(os.Args, os.Stdin, os.Stdout, os.Stderr, os.Environ()))
+	stamps := commands.Stamps{Version: stampVersion, Commit: stampCommit, Date: stampDate, Archived: archived}
+	os.Exit(commands.Run(os.Args, os.Stdin, os.Stdout, os.Stderr, os.Environ(), stamps))
 }

@@ -1,0 +1,130 @@
+package commands
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/api"
+)
+
+// A limiter is a node that counts as ready only while it has its limits and has not begun to stop.
+type limiter struct {
+	*cluster.Node
+	stopping   <-chan struct{}
+	nextEnd    func() *cluster.CertificateStatus // of the node's certificates
+	admin      func() string                     // address of the admin port
+	configured <-chan struct{}                   // closed once the node has the limits that it needs to be ready; nil if it needs none
+}
+
+// Status implements api.Limiter.
+func (l *limiter) Status() cluster.Status {
+	s := l.Node.Status()
+	s.Certificate, s.Admin = l.nextEnd(), l.admin()
+	select {
+	case <-l.stopping:
+		s.Ready = false
+	default:
+	}
+	if l.configured != nil {
+		select {
+		case <-l.configured:
+		default:
+			s.Ready = false
+		}
+	}
+	return s
+}
+
+// A place is the location of a key, as one node knows it.
+type place struct {
+	Key       string         `json:"key"`
+	Partition ring.Partition `json:"partition"`
+	Target    ring.Member    `json:"target"`
+	Holder    ring.Member    `json:"holder"`
+	Heir      ring.Member    `json:"heir"`
+	Term      cluster.Term   `json:"term"`
+}
+
+// A ringAnswer is the answer to GET /ring: where the requested keys are, and how the ring distributes its partitions.
+type ringAnswer struct {
+	Node    ring.Member `json:"node"`
+	Epoch   string      `json:"epoch"`
+	Ring    string      `json:"ring"`
+	Keys    []place     `json:"keys,omitempty"`
+	Members []share     `json:"members"`
+}
+
+// A share is the number of partitions that the ring assigns to a member.
+type share struct {
+	ID         ring.Member `json:"id"`
+	Partitions int         `json:"partitions"`
+}
+
+// maxRingKeys is the maximum number of keys in one GET /ring.
+const maxRingKeys = 100
+
+// adminPages returns the handler of --admin.
+func (s *server) adminPages(l *limiter) http.Handler {
+	return s.withMembers(s.withKeys(newAdmin(l, s.metricsPage(), s.console)))
+}
+
+// newAdmin returns the admin pages of l with /ring and /metrics beside them:
+//
+//	GET /ring               how the ring shares out its partitions
+//	GET /ring?key=K&key=L   and where those keys live
+//	GET /metrics            numbers for Prometheus
+//	GET /console            the fleet on a page, and the data behind it
+func newAdmin(l *limiter, numbers, console http.Handler) http.Handler {
+	mux := api.NewAdmin(l)
+	mux.Handle("GET /metrics", numbers)
+	mux.Handle("/console", console)
+	mux.Handle("/console/", console)
+	mux.Handle("GET /{$}", http.RedirectHandler("console", http.StatusFound))
+	mux.HandleFunc("GET /ring", func(w http.ResponseWriter, r *http.Request) {
+		a, err := l.ring(r.URL.Query()["key"])
+		if err != nil {
+			api.WriteProblem(w, r, err)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("Cache-Control", "no-store")
+		_ = json.NewEncoder(w).Encode(a) // an error means that nobody reads the answer
+	})
+	return mux
+}
+
+// ring returns the distribution of partitions as l knows it, and the places of keys.
+func (l *limiter) ring(keys []string) (ringAnswer, error) {
+	if len(keys) > maxRingKeys {
+		return ringAnswer{}, fmt.Errorf("%w: %d keys, want at most %d", bucket.ErrKey, len(keys), maxRingKeys)
+	}
+	s := l.Node.Status()
+	a := ringAnswer{Node: s.Node, Epoch: s.Epoch, Ring: s.Ring}
+	for _, m := range s.Members {
+		a.Members = append(a.Members, share{m.ID, m.Partitions})
+	}
+	for _, k := range keys {
+		if k == "" || len(k) > bucket.MaxKey {
+			return ringAnswer{}, fmt.Errorf("%w: key has %d bytes, want 1 to %d", bucket.ErrKey, len(k), bucket.MaxKey)
+		}
+		at, err := l.Where(k)
+		if err != nil {
+			return ringAnswer{}, err
+		}
+		a.Keys = append(a.Keys, place{k, at.Partition, at.Target, at.Holder, at.Heir, at.Term})
+	}
+	return a, nil
+}
+
+// profiling is the time limit of an answer on the admin port. A client may request a profile of some minutes.
+const profiling = 5 * time.Minute
+
+// openAdmin returns the door of --admin.
+func (s *server) openAdmin(l *limiter, _ api.Config) (door, error) {
+	return s.clientDoor(s.locks.guardAdmin(api.NewServer(s.adminPages(l), profiling, s.log))), nil
+}

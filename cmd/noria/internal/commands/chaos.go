@@ -1,0 +1,274 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"runtime"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/e2e/chaos"
+)
+
+// chaosRun has the settings of the command chaos.
+type chaosRun struct {
+	file   string
+	random bool
+	seed   int
+	sizes  struct {
+		nodes, gateways, clients, keys, rate int
+		duration                             time.Duration
+	}
+
+	binary    string
+	netns     bool
+	printPlan bool
+	report    string
+	history   string
+	out       output
+}
+
+// newChaos returns the command chaos.
+func newChaos(p *process) *cobra.Command {
+	var c chaosRun
+	cmd := &cobra.Command{
+		Use:   "chaos",
+		Short: "Break a fleet under load and see that no promise was broken",
+		Long: `Starts a fleet of nodes on this machine and requests tokens of thousands of keys, while a plan of faults is carried out:
+nodes join, leave, are killed, restarted, frozen, throttled, deployed in waves and cut off. At the end, it prints the
+worst observed value for each promise, and a verdict on both halves of a limit:
+
+  never too much     It counts only tokens that were certainly admitted in a period of time.
+  never too little   It counts the refusals for which one ideal bucket had the tokens at every moment of the request,
+                     degraded ones too. Outside of the promise are nodes without a majority, callers whose deadline comes
+                     while a holder is silent, and state that a limit's durability allows to be lost.
+
+A plan is a YAML file, or it is random with --random. --print-plan prints it, which is also a good example. Flags for
+sizes override the file. Cuts between nodes, delay and loss need --netns, which gives every node a network namespace of
+its own. That needs Linux and root, and does not change the machine's own network.
+
+With --history, it writes all calls to a file for "noria judge". That command does not know the faults, so it also reports
+tokens that a limit's durability allows a crash to cost, and refusals for tokens that a fault took.
+
+Exit status: 0 all promises kept, 1 one broken or stopped before the end, 2 wrong usage or plan, 3 the fleet did not
+start. In every case, all nodes are stopped and all namespaces are removed.`,
+		Example: `  noria chaos --random --duration 60s
+  noria chaos --random --seed 7 --print-plan > plan.yaml
+  noria chaos --plan plan.yaml --report chaos.html --history calls.jsonl
+  sudo noria chaos --random --netns --duration 2m --output json`,
+		Args: exactly(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			plan, err := c.plan(cmd)
+			if err != nil {
+				return err
+			}
+			if c.printPlan {
+				b, err := plan.YAML()
+				if err != nil {
+					return &exit{status: statusFailed, err: err}
+				}
+				_, err = p.stdout.Write(b)
+				return err
+			}
+			return c.run(cmd.Context(), p, plan)
+		},
+	}
+	c.addFlags(section{flags: cmd.Flags(), name: "chaos"})
+	_ = cmd.MarkFlagFilename("plan", "yaml", "yml") // fails only if the flag does not exist
+	addOutput(section{flags: cmd.Flags(), name: "client"}, &c.out)
+	return cmd
+}
+
+// addFlags defines the flags of c.
+func (c *chaosRun) addFlags(s section) {
+	s.add("plan", "plan", "YAML `FILE` with the plan", of(&c.file, "file", "", text))
+	s.toggle("random", "random", "choose the faults at random", &c.random)
+	s.add("seed", "seed", "`NUMBER` that determines all random choices; 0 takes another one each time", of(&c.seed, "number", "0", whole(0, math.MaxInt)))
+	s.add("duration", "duration", "`TIME` for which requests are sent (default 30s or the plan's)", of(&c.sizes.duration, "duration", "", duration(time.Second, chaos.MaxDuration)))
+	s.add("nodes", "nodes", "`NUMBER` of nodes at the start (default 3 or the plan's)", of(&c.sizes.nodes, "number", "", whole(1, chaos.MaxNodes)))
+	s.add("gateways", "gateways", "`NUMBER` of additional nodes that hold no keys; clients ask them too (default 0 or the plan's)", of(&c.sizes.gateways, "number", "", whole(1, chaos.MaxNodes-1)))
+	s.add("clients", "clients", "`NUMBER` of clients that ask (default 4 or the plan's)", of(&c.sizes.clients, "number", "", whole(1, chaos.MaxClients)))
+	s.add("keys", "keys", "`NUMBER` of different keys (default 2000 or the plan's; with --random twice the rate if that is less)", of(&c.sizes.keys, "number", "", whole(1, chaos.MaxKeys)))
+	s.add("rate", "rate", "`REQUESTS` to send per second (default 1000 or the plan's; with --random 250 for each processor if that is less)", of(&c.sizes.rate, "number", "", whole(1, chaos.MaxRate)))
+	s.add("binary", "binary", "`PATH` of the noria binary to run (default: this one)", of(&c.binary, "path", "", text))
+	s.toggle("netns", "netns", "give every node a network namespace of its own, so that nodes can be cut off; Linux, as root", &c.netns)
+	s.toggle("print-plan", "print_plan", "print the plan as YAML and do nothing else", &c.printPlan)
+	s.add("history", "history", "`FILE` for all calls, one per line, which noria judge can read", of(&c.history, "file", "", text))
+	s.add("report", "report", "HTML `FILE` for a page with charts of the run", of(&c.report, "file", "", text))
+}
+
+// plan returns the plan that the flags ask for.
+func (c *chaosRun) plan(cmd *cobra.Command) (chaos.Plan, error) {
+	switch {
+	case c.file != "" && c.random:
+		return chaos.Plan{}, usagef("--plan and --random exclude each other: a plan has its faults\n%s", seeHelp(cmd))
+	case c.file == "" && !c.random:
+		return chaos.Plan{}, usagef("which faults? Want --plan FILE or --random\n%s", seeHelp(cmd))
+	}
+	plan := chaos.New()
+	if c.file != "" {
+		b, err := readPlan(c.file)
+		if err != nil {
+			return plan, err
+		}
+		if plan, err = chaos.Parse(b, c.netns); err != nil {
+			return plan, usagef("plan %s:\n%w", c.file, err)
+		}
+	}
+	if c.random && c.file == "" {
+		plan.Rate = min(plan.Rate, 250*runtime.NumCPU()) // a higher load alone would starve the nodes
+		plan.Keys = min(plan.Keys, 2*plan.Rate)          // with more keys, few quotas would be spent, and a lost bucket would not show
+	}
+	c.resize(&plan)
+	if c.random {
+		for plan.Seed = uint64(c.seed); plan.Seed == 0; {
+			plan.Seed = uint64(time.Now().UnixNano()) % 1_000_000
+		}
+		plan = chaos.Random(plan, c.netns)
+	} else if c.seed != 0 {
+		plan.Seed = uint64(c.seed)
+	}
+	if err := plan.Check(c.netns); err != nil {
+		return plan, usagef("plan with the flags' sizes:\n%w", err)
+	}
+	return plan, nil
+}
+
+// resize replaces the plan's sizes by those that flags set.
+func (c *chaosRun) resize(plan *chaos.Plan) {
+	for from, to := range map[*int]*int{
+		&c.sizes.nodes: &plan.Nodes, &c.sizes.gateways: &plan.Gateways, &c.sizes.clients: &plan.Clients, &c.sizes.keys: &plan.Keys, &c.sizes.rate: &plan.Rate,
+	} {
+		if *from != 0 {
+			*to = *from
+		}
+	}
+	if c.sizes.duration != 0 {
+		plan.Duration = c.sizes.duration
+	}
+}
+
+// maxPlan is the maximum size of a plan's file in bytes.
+const maxPlan = 1 << 20
+
+// readPlan reads the plan's file at path.
+func readPlan(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, usagef("plan: %w", err)
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, maxPlan+1))
+	if err != nil {
+		return nil, usagef("plan: %w", err)
+	}
+	return b, nil
+}
+
+// run carries out the plan and prints the verdict.
+func (c *chaosRun) run(ctx context.Context, p *process, plan chaos.Plan) error {
+	fleet, files, err := c.prepare(ctx, plan)
+	if err != nil {
+		return err
+	}
+	defer files.close()
+	h, err := chaos.Run(ctx, chaos.Config{Plan: plan, Fleet: fleet, Watch: watchChaos(p)})
+	if isTerminal(p.stderr) {
+		fmt.Fprint(p.stderr, "\r\x1b[K")
+	}
+	var start *chaos.StartError
+	switch {
+	case errors.As(err, &start) && ctx.Err() != nil:
+		return &exit{status: statusFailed, err: errors.New("stopped before the fleet was ready")}
+	case errors.As(err, &start):
+		return &exit{status: statusUnreachable, err: err}
+	case err != nil:
+		return &exit{status: statusFailed, err: err}
+	}
+	v := chaos.Judge(h)
+	if err := files.write(h, v); err != nil {
+		return &exit{status: statusFailed, err: err}
+	}
+	if err := c.out.print(p.stdout, v, chaosText(p.paint(p.stdout), v)); err != nil {
+		return err
+	}
+	switch {
+	case !v.Kept:
+		return denied()
+	case v.Stopped:
+		return &exit{status: statusFailed, err: errors.New("stopped before the end of the plan")}
+	}
+	return nil
+}
+
+// chaosFiles are the open files that a run is written to. A file that was not requested is nil.
+type chaosFiles struct{ report, history *os.File }
+
+// open creates the files that flags name. It is called before the run, so that a bad path does not waste the run.
+func (c *chaosRun) open() (files chaosFiles, err error) {
+	for _, f := range []struct {
+		flag, path string
+		to         **os.File
+	}{{"--report", c.report, &files.report}, {"--history", c.history, &files.history}} {
+		if f.path == "" {
+			continue
+		}
+		if *f.to, err = os.Create(f.path); err != nil {
+			files.close()
+			return chaosFiles{}, usagef("%s: %w", f.flag, err)
+		}
+	}
+	return files, nil
+}
+
+// write writes the report and the history of the run, and closes the files.
+func (f *chaosFiles) write(h *chaos.History, v chaos.Verdict) error {
+	if f.report != nil {
+		if err := errors.Join(chaos.WriteReport(f.report, h, v), f.report.Close()); err != nil {
+			return fmt.Errorf("write the report: %w", err)
+		}
+	}
+	if f.history != nil {
+		if err := errors.Join(chaos.WriteHistory(f.history, h), f.history.Close()); err != nil {
+			return fmt.Errorf("write the history: %w", err)
+		}
+	}
+	return nil
+}
+
+// close closes the files that write has not closed.
+func (f *chaosFiles) close() {
+	for _, file := range []*os.File{f.report, f.history} {
+		if file != nil {
+			_ = file.Close() // nothing is lost: write has closed the complete files
+		}
+	}
+}
+
+// prepare returns the fleet, which is not started yet, and the files to write.
+func (c *chaosRun) prepare(ctx context.Context, plan chaos.Plan) (fleet chaos.Fleet, files chaosFiles, err error) {
+	binary := c.binary
+	if binary == "" {
+		if binary, err = os.Executable(); err != nil {
+			return nil, files, usagef("this binary's path is not known, say it with --binary: %w", err)
+		}
+	} else if info, err := os.Stat(binary); err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
+		return nil, files, usagef("--binary is %q, want the path of an executable file", binary)
+	}
+	if files, err = c.open(); err != nil {
+		return nil, files, err
+	}
+	config := chaos.ServeConfig{Binary: binary, PeerWait: plan.PeerWait, Gateways: plan.GatewayNames()}
+	if c.netns {
+		if config.Networks, err = chaos.NewNetworks(ctx, plan.Delay, plan.Loss); err != nil {
+			files.close()
+			return nil, files, &exit{status: statusUnreachable, err: fmt.Errorf("--netns: %w", err)}
+		}
+	}
+	return chaos.Serve(config), files, nil
+}

@@ -1,0 +1,78 @@
+package commands
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/transport/rls/descriptors"
+	"github.com/noriahq/noria/transport/watch"
+)
+
+// checkRules checks the rules in f. If they are valid, it prints the domain and the number of limits of each file.
+func checkRules(p *process, f rulesFolder, out *output) error {
+	read, err := f.read()
+	if err != nil {
+		return err
+	}
+	_, left, err := watch.List(f.dir, f.ignore...)
+	if err != nil {
+		return err
+	}
+	data := checkedRules{Folder: f.dir}
+	data.Domains, data.Limits = read.Count()
+	for _, part := range read.Parts() {
+		data.Files = append(data.Files, checkedFile{File: f.inside(part.File), Domain: part.Domain, Limits: part.Limits})
+	}
+	for _, path := range left {
+		data.Left = append(data.Left, f.inside(path))
+	}
+	for _, why := range read.LeftOut() {
+		var foreign *descriptors.Error
+		if errors.As(why, &foreign) {
+			data.Left = append(data.Left, f.inside(foreign.File))
+		}
+	}
+	slices.Sort(data.Left)
+	return out.print(p.stdout, data, data.text)
+}
+
+// inside returns path relative to the folder f.
+func (f *rulesFolder) inside(path string) string {
+	if from, err := filepath.Rel(f.dir, path); err == nil {
+		return from
+	}
+	return path
+}
+
+// checkedRules is the output of config check for a folder of valid rules.
+type checkedRules struct {
+	Folder  string        `json:"folder"`
+	Domains int           `json:"domains"`
+	Limits  int           `json:"limits"`
+	Files   []checkedFile `json:"files"`
+	Left    []string      `json:"left_out,omitempty"`
+}
+
+// checkedFile describes one file of valid rules.
+type checkedFile struct {
+	File   string `json:"file"`
+	Domain string `json:"domain"`
+	Limits int    `json:"limits"`
+}
+
+// text writes c for people.
+func (c checkedRules) text(w io.Writer) {
+	fmt.Fprintf(w, "%s is fine: %d domains with %d limits\n", c.Folder, c.Domains, c.Limits)
+	rows := []string{row("FILE", "DOMAIN", "LIMITS")}
+	for _, f := range c.Files {
+		rows = append(rows, row(printable(f.File), printable(f.Domain), f.Limits))
+	}
+	table(w, rows...)
+	if len(c.Left) > 0 {
+		fmt.Fprintf(w, "left out: %s\n", printable(strings.Join(c.Left, ", ")))
+	}
+}

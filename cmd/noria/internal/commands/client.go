@@ -1,0 +1,157 @@
+package commands
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/noriahq/noria/transport/noriapb"
+)
+
+// A client has the settings by which a command connects to a node.
+type client struct {
+	node    string // value of --node; completeNode replaces it by the gRPC address if the command needs that
+	given   bool   // the user typed the value of node, so it may be the address of the admin port
+	admin   string // address of the admin port; completeAdmin finds it if the flag is not set
+	timeout time.Duration
+	access  access
+	out     output
+}
+
+// The flags of a client have the same variables in all commands, so that NORIA_CLIENT_NODE has to be set only once.
+
+// addNode defines --node for a command that asks the gRPC port.
+func (c *client) addNode(s section) { c.addNodeFlag(s, defaultGRPC, c.completeNode) }
+
+// addAdmin defines --node and --admin for a command that asks the admin port.
+func (c *client) addAdmin(s section) {
+	c.addNodeFlag(s, defaultAdmin, c.completeAdmin)
+	f := s.add("admin", "admin", "admin address `HOST:PORT` of the node to ask, instead of --node", of(&c.admin, "address", "", remote))
+	f.Annotations[inPlaceOf] = []string{"node"}
+}
+
+// addCommon defines the flags of every client.
+func (c *client) addCommon(s section) {
+	s.add("timeout", "timeout", "maximum `TIME` to wait for the answer", of(&c.timeout, "duration", "5s", duration(time.Millisecond, time.Hour)))
+	addAccess(s, &c.access)
+	addOutput(s, &c.out)
+}
+
+// ask calls f with the API of c's node. The error shows whether the node could be reached. If the first call reached
+// the node's admin port, which does not serve the API, ask finds the gRPC port and calls f again.
+func (c *client) ask(ctx context.Context, f func(context.Context, noriapb.NoriaClient) error) error {
+	err := c.askAt(ctx, c.node, f)
+	var e *exit
+	if !c.given || !errors.As(err, &e) || e.status != statusUnreachable || errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	addr, wrong := c.grpcOf(ctx, c.node)
+	switch {
+	case wrong != nil:
+		return wrong
+	case addr == "":
+		return err
+	}
+	return c.askAt(ctx, addr, f)
+}
+
+// askAt calls f with the API at addr.
+func (c *client) askAt(ctx context.Context, addr string, f func(context.Context, noriapb.NoriaClient) error) error {
+	conn, err := dial(addr, c.access)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	if err := f(ctx, noriapb.NewNoriaClient(conn)); err != nil {
+		return unreachable(addr, err)
+	}
+	return nil
+}
+
+// dial returns a connection to the node at addr. The connection is opened by its first RPC.
+func dial(addr string, a access) (*grpc.ClientConn, error) {
+	options, err := a.dialOptions()
+	if err != nil {
+		return nil, err
+	}
+	options = append(options,
+		grpc.WithNoProxy(), // proxies in the environment are for distant hosts, and a node is near
+		grpc.WithUserAgent("noria"))
+	conn, err := grpc.NewClient("passthrough:///"+addr, options...)
+	if err != nil {
+		return nil, usagef("address %q: %w", addr, err)
+	}
+	return conn, nil
+}
+
+// page returns a request for path at c's admin address, and the client to send it with.
+func (c *client) page(ctx context.Context, path string) (*http.Client, *http.Request, error) {
+	web, scheme, err := c.access.web(&http.Transport{Proxy: nil, DisableKeepAlives: true})
+	if err != nil {
+		return nil, nil, err
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://"+c.admin+path, nil)
+	if err != nil {
+		return nil, nil, usagef("--admin is %q: %w", c.admin, err)
+	}
+	return web, r, nil
+}
+
+// get requests path from c's admin address, and decodes the JSON answer into the last argument.
+func (c *client) get(ctx context.Context, path string, to any) error {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	client, r, err := c.page(ctx, path)
+	if err != nil {
+		return err
+	}
+	res, err := client.Do(r)
+	if err != nil {
+		if errors.Is(err, context.Canceled) {
+			return unreachable(c.admin, err)
+		}
+		return unasked(c.admin, errors.Unwrap(err))
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(res.Body, 16<<20))
+	if err != nil {
+		return &exit{status: statusUnreachable, err: fmt.Errorf("node at %s: %w", c.admin, err)}
+	}
+	if res.StatusCode != http.StatusOK {
+		return c.refused(res, body)
+	}
+	if err := json.Unmarshal(body, to); err != nil {
+		return &exit{status: statusUnreachable, err: fmt.Errorf("what listens at %s is not a node's admin port: %w", c.admin, err)}
+	}
+	return nil
+}
+
+// refused returns the error for an answer whose status is not 200.
+func (c *client) refused(res *http.Response, body []byte) error {
+	var problem struct {
+		Detail string `json:"detail"`
+	}
+	if res.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte("HTTPS")) {
+		return usagef("node at %s speaks TLS: want --tls-ca FILE, or --secure DIR", c.admin)
+	}
+	e := &exit{status: statusUnreachable, err: fmt.Errorf("what listens at %s is not a node's admin port: %s", c.admin, res.Status)}
+	if json.Unmarshal(body, &problem) == nil && problem.Detail != "" {
+		e.err = fmt.Errorf("node at %s: %s", c.admin, problem.Detail)
+		if res.StatusCode == http.StatusBadRequest || res.StatusCode == http.StatusUnauthorized {
+			e.status = statusUsage
+		}
+		if res.StatusCode == http.StatusUnauthorized {
+			e.err = fmt.Errorf("%w; give it by --token-file FILE or --secure DIR", e.err)
+		}
+	}
+	return e
+}

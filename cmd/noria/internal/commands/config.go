@@ -1,0 +1,252 @@
+package commands
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/bucket/policy/textfile"
+	"github.com/noriahq/noria/transport/auth"
+	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport/watch"
+)
+
+// newConfig returns the command config.
+func newConfig(p *process) *cobra.Command {
+	cmd := p.group(&cobra.Command{
+		Use:   "config",
+		Short: "Make or check a configuration file, list what it may have, hash API keys",
+		Example: `  noria config init --tls && noria fleet --secure secure
+  noria config check noria.yaml
+  noria config fields
+  noria config sample > noria.yaml
+  noria config hash-key --id alice`,
+	})
+	cmd.AddCommand(newConfigInit(p), newConfigRenew(p), newConfigCheck(p), newConfigFields(p), newConfigSample(p), newConfigHashKey(p))
+	return cmd
+}
+
+// newConfigCheck returns the command config check.
+func newConfigCheck(p *process) *cobra.Command {
+	var (
+		out       output
+		rules     rulesFolder
+		skipFiles bool
+		noDoubts  bool
+	)
+	cmd := &cobra.Command{
+		Use:   "check FILE",
+		Short: "Check a configuration and report all mistakes",
+		Long: `Reads a configuration file, or a folder of them, as serve would, with its policy and the environment, and reports all
+mistakes with line and column. It also checks the files that the configuration names: API keys, tokens, certificates, and
+the rules of rls.config. Exit status 2 means that there are mistakes, and that serve would not start.
+Probable mistakes are warnings: serve would start, and the status is 0, or 1 with --strict.
+
+A pipeline that lacks these files, or the variables of upstream_key, checks everything else with --skip-files.
+
+If the files of a folder have a field "domain:", the folder is checked like that of --rls-config, with the same
+--rls-ignore. The output lists the contents of each file, and the ignored files.
+
+If all users of the machine can read private keys, tokens or passwords of the node, it prints a command that prevents
+this. The node's user must then own these files, or be in their group.`,
+		Example: "  noria config check noria.yaml\n  noria config check --skip-files noria.yaml\n  noria config check ratelimit/config",
+		Args:    exactly("FILE"),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if info, err := os.Stat(args[0]); err == nil && info.IsDir() && !isConfigDir(args[0]) {
+				rules.dir = args[0]
+				return checkRules(p, rules, &out)
+			}
+			text, err := readConfig(args[0])
+			if err != nil {
+				return err
+			}
+			s, in, err := checkConfig(text, p.env, skipFiles)
+			if err != nil {
+				return err
+			}
+			data := checked{File: args[0], Fields: len(in.settings), Close: closing(secretFiles(&s, args[0]), false), Doubts: in.doubts}
+			if in.policy != nil {
+				data.Doubts = append(data.Doubts, in.policy.Doubts()...)
+				data.Limits, data.Routes, data.Hash = len(in.policy.Limits), len(in.policy.Routes), fmt.Sprintf("%016x", in.policy.Hash)
+			}
+			if err := out.print(p.stdout, data, data.text); err != nil || !noDoubts || len(data.Doubts) == 0 {
+				return err
+			}
+			return &exit{status: statusFailed, err: fmt.Errorf("%s has probable mistakes, and --strict allows none", args[0])}
+		},
+	}
+	section{flags: cmd.Flags(), name: "config"}.toggle("skip-files", "skip_files", "do not read the files that the configuration names, nor the variables of upstream_key", &skipFiles)
+	section{flags: cmd.Flags(), name: "config"}.toggle("strict", "strict", "end with status 1 if the configuration has probable mistakes", &noDoubts)
+	addRLSIgnore(section{flags: cmd.Flags(), name: "rls"}, &rules)
+	addOutput(section{flags: cmd.Flags(), name: "client"}, &out)
+	return cmd
+}
+
+// checked is the output of config check for a valid file.
+type checked struct {
+	File   string `json:"file"`
+	Fields int    `json:"fields"` // number of settings of serve in the file
+	Limits int    `json:"limits"`
+	Routes int    `json:"routes"`
+	Hash   string `json:"policy_hash,omitempty"` // "" without a policy
+
+	Doubts []string `json:"doubts,omitempty"` // valid settings that are probably mistakes
+
+	Close string `json:"close_secrets,omitempty"` // a command that stops other users from reading files with secrets
+}
+
+// text writes c for people.
+func (c checked) text(w io.Writer) {
+	if c.Close != "" {
+		defer fmt.Fprintf(w, "all users of this machine can read secrets of this node; to change that type\n  %s\n", c.Close)
+	}
+	fine, has := "is fine", fmt.Sprintf("%d fields", c.Fields)
+	if len(c.Doubts) > 0 {
+		fine = "is valid, but has probable mistakes"
+	}
+	switch {
+	case c.Hash != "":
+		has += fmt.Sprintf(", and a policy of %d limits and %d routes with the hash %s", c.Limits, c.Routes, c.Hash)
+	case c.Fields == 0:
+		fine, has = "says nothing", "no fields, no limits, no routes"
+	default:
+		has += ", no limits, no routes"
+	}
+	fmt.Fprintf(w, "%s %s: %s\n", c.File, fine, has)
+	for _, doubt := range c.Doubts {
+		fmt.Fprintf(w, "  %s\n", doubt)
+	}
+}
+
+// isConfigDir reports whether the folder dir has configuration files of nodes, and not the rules of --rls-config. It returns true
+// for an empty folder, so that the folder gets the same error as from noria serve.
+func isConfigDir(dir string) bool {
+	c, err := readConfig(dir)
+	if err != nil {
+		all, _, err := watch.List(dir, ".*")
+		return err == nil && len(all) == 0
+	}
+	has := func(names ...string) bool {
+		field := regexp.MustCompile(`(?m)^[ {"']*(` + strings.Join(names, "|") + `)["']?[ \t]*:`)
+		return slices.ContainsFunc(c.texts, func(b []byte) bool { return field.Match(textfile.UTF8(b)) })
+	}
+	var sections []string
+	for _, f := range allFields() {
+		section, _, _ := strings.Cut(f.Field, ".")
+		sections = append(sections, section)
+	}
+	return has(slices.Compact(sections)...) && !has("domain", "descriptors")
+}
+
+// checkFile checks the configuration file b, which was read from path, and returns its contents.
+func checkFile(path string, b []byte, env map[string]string) (contents, error) {
+	c, err := textOf(path, b)
+	if err != nil {
+		return contents{}, err
+	}
+	_, in, err := checkSettings(c, env, false)
+	return in, err
+}
+
+// checkSettings returns the settings of a node with the configuration c, and a summary of c. The error lists
+// everything that is wrong with c. Of the files that c names, checkSettings reads only those of the policy's identities,
+// and none if skipFiles is set.
+func checkSettings(c configText, env map[string]string, skipFiles bool) (s settings, in contents, err error) {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	addSettings(flags, &s)
+	in, err = fromText(flags, c, env)
+	if err == nil && !skipFiles {
+		err = in.checkPaths(flags, c.path)
+	}
+	if err != nil {
+		return s, contents{}, err
+	}
+	s.policy = in.policy
+	whole := strict.Files{{Name: c.path}}
+	if err := s.check(); err != nil {
+		return s, contents{}, inFileError(whole, err)
+	}
+	if _, _, err := newNode(s, nil, slog.New(slog.DiscardHandler)); err != nil { // does not open any port or file
+		return s, contents{}, inFileError(whole, err)
+	}
+	if in.policy != nil {
+		if err := auth.Check(in.policy); err != nil {
+			return s, contents{}, inFileError(whole, err)
+		}
+		if i := slices.IndexFunc(in.policy.Routes, func(r *policy.Route) bool { return len(r.Upstreams) == 0 }); i >= 0 && proxies(in.policy) {
+			return s, contents{}, usagef("%s: route %s has no upstreams, and others have: want some for each", c.path, in.policy.Routes[i].Name)
+		}
+	}
+	if in.policy != nil && !skipFiles {
+		callers, err := identity.New(identity.Config{Identities: in.policy.Identities}) // this reads the files of keys
+		if err != nil {
+			return s, contents{}, usagef("%s: %w", c.path, err)
+		}
+		in.doubts = append(in.doubts, callers.Doubts()...)
+	}
+	return s, in, nil
+}
+
+// A field is a field of the configuration file, with the flag and the variable for the same setting.
+type field struct {
+	Field   string `json:"field"`
+	Flag    string `json:"flag,omitempty"` // "" for fields of policies
+	Env     string `json:"env"`
+	Default string `json:"default"`
+	Usage   string `json:"usage"`
+}
+
+// newConfigFields returns the command config fields.
+func newConfigFields(p *process) *cobra.Command {
+	var out output
+	cmd := &cobra.Command{
+		Use:   "fields",
+		Short: "List all settings of serve and all fields of a policy, with flag, environment variable and default",
+		Long: `Lists all settings of serve, and then all fields of a policy. Names in capitals stand for any name.
+
+The field section.name of the file has the variable NORIA_SECTION_NAME: in capitals, and with _ for everything except
+letters and digits. A flag overrides the variable, and the variable overrides the file. Policies have no flags.`,
+		Example: "  noria config fields --output json",
+		Args:    exactly(),
+		RunE: func(*cobra.Command, []string) error {
+			all := allFields()
+			return out.print(p.stdout, all, func(w io.Writer) {
+				rows := []string{row("FIELD", "FLAG", "VARIABLE", "DEFAULT", "MEANING")}
+				for _, f := range all {
+					rows = append(rows, row(f.Field, f.Flag, f.Env, f.Default, f.Usage))
+				}
+				table(w, rows...)
+			})
+		},
+	}
+	addOutput(section{flags: cmd.Flags(), name: "client"}, &out)
+	return cmd
+}
+
+// allFields returns all fields of a configuration file, in the order of the help.
+func allFields() []field {
+	var all []field
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.SortFlags = false
+	addSettings(flags, new(settings))
+	flags.VisitAll(func(f *pflag.Flag) {
+		_, usage := pflag.UnquoteUsage(f)
+		usage, _, _ = strings.Cut(usage, " [$")
+		all = append(all, field{
+			Field: annotation(f, inFile), Flag: "--" + f.Name, Env: annotation(f, inEnv), Default: f.DefValue, Usage: usage,
+		})
+	})
+	for _, f := range policy.Fields() {
+		all = append(all, field{Field: f.Path, Env: f.Variable, Default: f.Default, Usage: f.Usage})
+	}
+	return all
+}

@@ -1,0 +1,139 @@
+package commands
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/noriahq/noria/transport/gateway/identity"
+)
+
+// plantFiles writes files below a folder of the test, and returns the folder. If a text begins with "-> ", the file is a symbolic
+// link to the path that follows.
+func plantFiles(t *testing.T, files map[string]string) string {
+	t.Helper()
+	dir := t.TempDir()
+	for name, text := range files {
+		path := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		var err error
+		if to, ok := strings.CutPrefix(text, "-> "); ok {
+			err = os.Symlink(to, path)
+		} else {
+			err = os.WriteFile(path, []byte(text), 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// The files of a folder are one configuration, in which paths are relative to the file that names them.
+func TestConfigFolder(t *testing.T) {
+	const upstream = `upstreams: ["http://127.0.0.1:9"]`
+	keys := "keys: [{sha256: " + identity.HashKey("secret") + ", id: ann}]\n"
+	for name, c := range map[string]struct {
+		files map[string]string
+		want  string
+	}{
+		"parts": {map[string]string{
+			"a.yaml": "limits:\n  a: {limit: 1/s}\nlisten: {api: ':0'}\n", "b/c.yml": "limits:\n  b: {limit: 1/s}\nidentities: {keys: {file: ../d/keys}}\n",
+			"d/keys": keys, "e.YAML": "routes:\n  r: {" + upstream + ", limits: [a, b]}\n", "README.md": "# no YAML", ".hidden.yaml": "no: [",
+		}, "is fine: 1 fields, and a policy of 2 limits and 1 routes"},
+		"a volume of Kubernetes": {map[string]string{
+			"..2026/a.yaml": "limits: {a: {limit: 1/s}}\n", "..data": "-> ..2026", "a.yaml": "-> ..data/a.yaml",
+		}, "is fine: 0 fields, and a policy of 1 limits and 0 routes"},
+		"a name twice":           {map[string]string{"a.yaml": "limits: {a: {limit: 1/s}}\n", "b.yaml": "\nlimits:\n  a: {limit: 2/s}\n"}, "DIR/b.yaml:3:3: limits.a is in DIR/a.yaml:1 too"},
+		"a setting twice":        {map[string]string{"a.yaml": "node: {name: a}\n", "b.yaml": "node: {name: b}\n"}, "DIR/b.yaml:1:8: node.name is in DIR/a.yaml:1 too"},
+		"an error":               {map[string]string{"a.yaml": "limits: {a: {limit: 1/s}}\n", "b.yaml": "\nlimits: {b: {limit: no}}\n"}, "DIR/b.yaml:2:21: limits.b.limit is"},
+		"a bad setting":          {map[string]string{"a.yaml": "node: {name: a}\n", "b.yaml": "\nnode: {role: b}\n"}, "DIR/b.yaml:2:14: node.role is"},
+		"no YAML":                {map[string]string{"a.yaml": "a: b\n", "b.yaml": "\nlimits:\n\ta: b\n"}, "DIR/b.yaml:3:1: a tab before the text"},
+		"API keys":               {map[string]string{"keys.yaml": keys, "a.yaml": "limits: {a: {limit: 1/s}}\n"}, "DIR/keys.yaml:1:1: keys is a list, as in a file of API keys"},
+		"an empty folder":        {nil, "configuration file: the folder DIR has no file *.yaml or *.yml"},
+		"an empty file of rules": {map[string]string{"a.yaml": ""}, "domain is missing"},
+		"rules of Envoy":         {map[string]string{"a.yaml": "domain: d\ndescriptors: [{key: a, rate_limit: {unit: second, requests_per_unit: 1}}]\n"}, "is fine: 1 domains with 1 limits"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := plantFiles(t, c.files)
+			_, out, errs := once(t, nil, "config", "check", dir)
+			if want := strings.ReplaceAll(c.want, "DIR", dir); !strings.Contains(out+errs, want) {
+				t.Errorf("config check says\n%s%s\nwant\n%s", out, errs, want)
+			}
+		})
+	}
+}
+
+// A node rereads a changed folder as it does a file, even if Kubernetes replaces the target of its links.
+func TestConfigFolderReload(t *testing.T) {
+	const policy = "limits: {a: {limit: LIMIT}}\nroutes: {r: {limits: a}}\n"
+	dir := plantFiles(t, map[string]string{
+		"..1/a.yaml": strings.ReplaceAll(policy, "LIMIT", "1/h"), "..2/a.yaml": strings.ReplaceAll(policy, "LIMIT", "2/h"),
+		"..3/a.yaml": strings.ReplaceAll(policy, "LIMIT", "many"), "..data": "-> ..1", "a.yaml": "-> ..data/a.yaml",
+	})
+	r, _ := serveNode(t, "--config", dir)
+	for _, c := range []struct{ version, want string }{{"..2", `"msg":"configuration read"`}, {"..3", "a.yaml:1:21: limits.a.limit is"}} {
+		next := filepath.Join(dir, "..next")
+		if err := errors.Join(os.Symlink(c.version, next), os.Rename(next, filepath.Join(dir, "..data"))); err != nil {
+			t.Fatal(err)
+		}
+		r.signals <- syscall.SIGHUP
+		r.line(r.err, c.want)
+	}
+}
+
+// config check reads all files that serve would read, and reports every problem that would stop serve.
+func TestCheckNamedFiles(t *testing.T) {
+	for text, want := range map[string]string{
+		"api: {token_file: tokens}":                                       "--api-token-file: ",
+		"admin: {token_file: bad}":                                        "line 1: want a name and a token",
+		"peer: {ca: ca, cert: cert, key: key}":                            "--peer-ca, --peer-cert, --peer-key: ",
+		"gossip: {keyring: ring}":                                         "--gossip-keyring: ",
+		"api: {tls_cert: cert, tls_key: key}":                             "--api-tls-cert, --api-tls-key: ",
+		"gateway: {tls_cert: cert, tls_key: key}":                         "--tls-cert, --tls-key: ",
+		"rls: {config: none}":                                             "none: no such file",
+		"rls: {config: empty}":                                            "has no file with rules",
+		"node: {role: gateway}\nstate: {dir: x}":                          "--role is gateway",
+		"gateway: {upstream: http://a}\nroutes: {r: {}}":                  "want one of them",
+		"routes: {r: {upstreams: [https://a], upstream_tls: {ca: none}}}": "none: no such file",
+		"":                "says nothing: no fields, no limits, no routes",
+		"# a: b\n":        "says nothing: no fields, no limits, no routes",
+		"node: {name: a}": "is fine: 1 fields, no limits, no routes",
+	} {
+		dir := plantFiles(t, map[string]string{"noria.yaml": text, "bad": "no\n", "empty/.x": ""})
+		t.Chdir(t.TempDir())
+		status, out, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml"))
+		if fine := strings.Contains(want, "no routes"); !strings.Contains(out+errs, want) || (status == statusFine) != fine {
+			t.Errorf("%s: config check ends with %d and says\n%s%s\nwant\n%s", text, status, out, errs, want)
+		}
+	}
+}
+
+// If a file exists only in the working folder, it is used, with a warning that names the right place.
+func TestFilesElsewhere(t *testing.T) {
+	rules := "domain: d\ndescriptors: [{key: a, rate_limit: {unit: second, requests_per_unit: 1}}]\n"
+	keys := "keys: [{sha256: " + identity.HashKey("secret") + ", id: ann}]\n"
+	here := plantFiles(t, map[string]string{"rules/a.yaml": rules, "keys.yaml": keys})
+	text := "cluster: {join: file://keys.yaml}\nrls: {config: rules}\nidentities: {keys: {file: keys.yaml}}\nlimits: {a: {limit: 1/s}}\n"
+	t.Chdir(here)
+	for name, c := range map[string]struct {
+		files map[string]string
+		want  bool
+	}{
+		"elsewhere": {map[string]string{"noria.yaml": text}, true},
+		"beside":    {map[string]string{"noria.yaml": text, "rules/a.yaml": rules, "keys.yaml": keys}, false},
+	} {
+		dir := plantFiles(t, c.files)
+		status, out, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml"))
+		for _, field := range []string{"cluster.join is keys.yaml", "rls.config is rules", "identities.keys.file is keys.yaml"} {
+			if said := strings.Contains(out, field+" in the folder in which noria was started"); status != statusFine || said != c.want {
+				t.Errorf("%s: config check ends with %d and says\n%s%s", name, status, out, errs)
+			}
+		}
+	}
+}

@@ -1,0 +1,44 @@
+package commands
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+// If no admin's token is set, callers on this machine see raw keys and can make changes, unless the node requires a
+// token for that. Everybody can see the pages.
+func TestAdminWithoutToken(t *testing.T) {
+	for _, c := range []struct {
+		flags       []string
+		key, forget int
+	}{
+		{nil, http.StatusOK, http.StatusNotFound}, // no member has that name
+		{[]string{"--admin-needs-token"}, http.StatusForbidden, http.StatusUnauthorized},
+	} {
+		_, node := serveNode(t, c.flags...)
+		ask := func(path, body string) int {
+			res, err := http.Post("http://"+node.Admin+path, "application/json", strings.NewReader(body))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer res.Body.Close()
+			text, err := io.ReadAll(res.Body)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Logf("%v: %s: %d %s", c.flags, path, res.StatusCode, text)
+			return res.StatusCode
+		}
+		if got := ask("/console/key", `{"key":"ann@example.com"}`); got != c.key {
+			t.Errorf("with %v a key gets %d, want %d", c.flags, got, c.key)
+		}
+		if got := ask(pathForget, `{"names":["x"]}`); got != c.forget {
+			t.Errorf("with %v a member to forget gets %d, want %d", c.flags, got, c.forget)
+		}
+		if status, _ := fetch(t, "http://"+node.Admin+"/console/state"); status != http.StatusOK {
+			t.Errorf("with %v the console gets %d, want 200", c.flags, status)
+		}
+	}
+}

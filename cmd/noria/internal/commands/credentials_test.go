@@ -1,0 +1,134 @@
+package commands
+
+import (
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// Every policy with a credential, on a page, in a sample or in the output of config init, refuses anonymous callers.
+func TestSamplesDenyAnonymous(t *testing.T) {
+	texts := map[string]string{"sample.yaml": string(sample)}
+	for _, path := range pages(t) {
+		for i, block := range regexp.MustCompile("(?s)```[a-z]*\n(.*?)```").FindAllStringSubmatch(page(t, path), -1) {
+			texts[fmt.Sprintf("%s, block %d", path, i+1)] = block[1]
+		}
+	}
+	made := t.TempDir()
+	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", made, "a"); status != statusFine {
+		t.Fatal(errs)
+	}
+	for _, dir := range []string{"../../deploy", made} {
+		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+			if ext := filepath.Ext(path); ext == ".yaml" || ext == ".md" {
+				texts[path] = string(readRegular(path))
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	credential, found := regexp.MustCompile(`upstream_key:|upstream_tls:|(?is:headers:.*(authorization|key|token)"?:)|_HEADERS_`), 0
+	for name, text := range texts {
+		if strings.Contains(text, "upstreams:") && credential.MatchString(text) {
+			if found++; !strings.Contains(text, "anonymous: deny") {
+				t.Errorf("%s has a credential, and does not say anonymous: deny", name)
+			}
+		}
+	}
+	if found < 2 {
+		t.Errorf("%d policies have a credential, want those of gateway.md and sample.yaml", found)
+	}
+}
+
+// config check, the start and a reload warn that anonymous callers can use the upstream's key. The key reaches the
+// upstream, and no output.
+func TestOpenCredential(t *testing.T) {
+	t.Parallel()
+	const warning = "can use the credential of route r (upstream_key)"
+	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("Authorization")) }))
+	defer up.Close()
+	path, env := written(t, "routes: {r: {upstreams: '"+up.URL+"', upstream_key: {env: KEY}}}\n"), []string{"KEY=" + marked}
+	status, out, errs := once(t, env, "config", "check", path)
+	if status != statusFine || !strings.Contains(out, warning) {
+		t.Errorf("config check ends with %d, %q, %q", status, out, errs)
+	}
+	r := start(t, env, append([]string{"serve"}, free("--config", path, "--log-level", "debug")...)...)
+	var ready readyLine
+	if err := json.Unmarshal([]byte(r.line(r.err, `"msg":"ready"`)), &ready); err != nil {
+		t.Fatal(err)
+	}
+	if _, got := fetch(t, "http://"+ready.HTTP+"/"); got != "Bearer "+marked {
+		t.Errorf("the upstream gets %q", got)
+	}
+	for _, page := range []string{"/metrics", "/console/state"} {
+		_, body := fetch(t, "http://"+ready.Admin+page)
+		out += body
+	}
+	if err := os.WriteFile(path, []byte("routes: {r: {upstreams: '"+up.URL+"', upstream_key: {env: KEY}, retries: 2}}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r.signals <- syscall.SIGHUP
+	r.line(r.err, "SIGHUP: files read again")
+	if log := r.err.String(); strings.Count(log, warning) < 2 || strings.Contains(out+log, marked) {
+		t.Errorf("want the warning at the start and at the reload, and no key:\n%s", log)
+	}
+}
+
+// No command shows the key in the variable of upstream_key, whatever mistake a user makes with it.
+func TestUpstreamKeySlips(t *testing.T) {
+	w, s := newSecretWorld(t), secret{good: marked, mark: marked}
+	const text = "routes: {r: {upstreams: 'http://127.0.0.1:1', upstream_key: {%s}}}\n"
+	runs := append(w.config(fmt.Sprintf(text, "env: "+marked)), w.config(fmt.Sprintf(text, "file: "+marked+"0123456789"))...)
+	for _, slip := range s.slips() {
+		runs = append(runs, w.config(fmt.Sprintf(text, "env: KEY"), "KEY="+slip)[0])
+	}
+	for _, r := range runs {
+		s.mustHide(t, "upstream_key", r, r.run(t))
+	}
+}
+
+// If files or variables are missing, config check names --skip-files. With that flag it finds all other mistakes, and
+// prints the same hash.
+func TestSkipFiles(t *testing.T) {
+	const route = "routes: {r: {upstreams: 'http://127.0.0.1:1', %s}}\n"
+	for text, fine := range map[string]bool{
+		"identities: {keys: {file: keys.yaml}}":                              true,
+		"identities: {keys: {file: apikeysoftheproduction}}":                 true,
+		"identities: {jwt: {jwks_file: jwks.json}}":                          true,
+		"gossip: {keyring: a.gossip}":                                        true,
+		"gateway: {tls_cert: a.crt, tls_key: a.key}":                         true,
+		"api: {token_file: api.tokens}":                                      true,
+		"rls: {config: rules}":                                               true,
+		fmt.Sprintf(route, "upstream_key: {env: KEY}"):                       true,
+		fmt.Sprintf(route, "upstream_key: {file: up.key}"):                   true,
+		fmt.Sprintf(route, "upstream_tls: {cert: a.crt, key: a.key}"):        true,
+		fmt.Sprintf(route, "upstream_key: {env: KEY}, limits: [none]"):       false,
+		fmt.Sprintf(route, "upstream_key: {file: up.key}, max_header: 1MiB"): false,
+	} {
+		path := written(t, text)
+		if status, _, errs := once(t, nil, "config", "check", path); status != statusUsage || strings.Contains(errs, "add --skip-files") != fine {
+			t.Errorf("%s: config check ends with %d, %q, want the flag in it: %t", text, status, errs, fine)
+		}
+		if status, out, errs := once(t, nil, "config", "check", "--skip-files", path); (status == statusFine) != fine {
+			t.Errorf("%s: config check --skip-files ends with %d, %q, %q", text, status, out, errs)
+		}
+	}
+	path := written(t, fmt.Sprintf(route, "upstream_key: {env: KEY}"))
+	if status, _, errs := once(t, []string{"KEY='k'"}, "config", "check", path); status != statusUsage || strings.Contains(errs, "--skip-files") {
+		t.Errorf("a malformed key gives %d, %q, want an error without the flag", status, errs)
+	}
+	_, whole, _ := once(t, []string{"KEY=k"}, "config", "check", path)
+	if _, skipped, _ := once(t, nil, "config", "check", "--skip-files", path); skipped != whole || !strings.Contains(whole, "with the hash") {
+		t.Errorf("with --skip-files the output is %q, want %q", skipped, whole)
+	}
+}

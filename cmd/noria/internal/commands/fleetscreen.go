@@ -1,0 +1,211 @@
+package commands
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// envMake is the environment variable in which make passes the name of its target, such as run. Users of make cannot type flags.
+const envMake = "NORIA_MAKE"
+
+// taken is a list of ports that are in use.
+type taken []int
+
+// String returns a clause that names the ports.
+func (t taken) String() string {
+	texts := make([]string, len(t))
+	for i, port := range t {
+		texts[i] = strconv.Itoa(port)
+	}
+	if len(t) == 1 {
+		return "port " + texts[0] + " is in use"
+	}
+	return "ports " + strings.Join(texts[:len(t)-1], ", ") + " and " + texts[len(t)-1] + " are in use"
+}
+
+// refuseTaken returns an error if ports of f are in use. The argument target is the make target that started f, or "". The error
+// shows how to choose other ports: with make if there is a target, and otherwise with flags.
+func (f *fleet) refuseTaken(target string) error {
+	free := 9080 // most likely
+	if f.base != 0 && f.base < 60000 {
+		free = f.base + 1000
+	}
+	others := fmt.Sprintf("--free-ports or with others, such as --base-port %d", free)
+	if target != "" {
+		others = fmt.Sprintf("others: make %s BASE_PORT=%d", target, free)
+	}
+	switch t, nodes := f.takenPorts(); {
+	case len(t) == 0:
+		return nil
+	case nodes > 0:
+		who := "a fleet runs"
+		if nodes == 1 {
+			who = "a node runs"
+		}
+		return usagef("%s here already, as ports %d to %d are in use: stop it, with Ctrl-C where it runs, or start with %s", who, t[0], t[len(t)-1], others)
+	default:
+		return usagef("%s: stop what listens there, or start with %s", t, others)
+	}
+}
+
+// takenPorts returns the ports of f that are in use, in order. It also returns the number of f's nodes whose ports are all in use,
+// which is a sign that another fleet is running.
+func (f *fleet) takenPorts() (t taken, nodes int) {
+	isTaken := func(name, addr string) bool {
+		if err := probe(name, addr, name == "gossip"); !errors.Is(err, errTaken) {
+			return false
+		}
+		_, text, _ := net.SplitHostPort(addr)
+		port, _ := strconv.Atoi(text) // cannot fail: addr was made from a number
+		t = append(t, port)
+		return true
+	}
+	for i := range f.nodes + f.gateways {
+		whole := true
+		f.settings(i).listen.each(func(name, addr string) {
+			if name == "http" { // the other fleet may have no gateways
+				_ = f.proxies() && isTaken(name, addr)
+			} else if !isTaken(name, addr) {
+				whole = false
+			}
+		})
+		if whole {
+			nodes++
+		}
+	}
+	if f.demo {
+		isTaken("upstream", f.demoAddr())
+	}
+	slices.Sort(t)
+	return t, nodes
+}
+
+// A fleetNode has the addresses of one node of a fleet.
+type fleetNode struct {
+	Node       string `json:"node"`
+	Role       string `json:"role"`
+	HTTP       string `json:"http,omitempty"`
+	API        string `json:"api"`
+	GRPC       string `json:"grpc"`
+	Admin      string `json:"admin"`
+	Peer       string `json:"peer"`
+	Gossip     string `json:"gossip"`
+	Partitions int    `json:"partitions"`
+	Redis      string `json:"redis,omitempty"`
+}
+
+// fleetData is the output of a fleet as JSON.
+type fleetData struct {
+	Epoch string      `json:"epoch"`
+	Nodes []fleetNode `json:"nodes"`
+}
+
+// data returns the addresses of nodes, with the epoch of their ring.
+func (f *fleet) data(nodes []*server) fleetData {
+	var d fleetData
+	for _, n := range nodes {
+		s, p := n.node.Status(), n.addresses()
+		d.Epoch = s.Epoch
+		d.Nodes = append(d.Nodes, fleetNode{n.settings.name, string(s.Role), p[portHTTP], p[portAPI], p[portGRPC], p[portAdmin], p[portPeer], p[portGossip], s.Partitions, p[portRedis]})
+	}
+	return d
+}
+
+// screen returns a function that prints the nodes' addresses and commands to try.
+func (f *fleet) screen(program string, c paint, nodes []*server) func(io.Writer) {
+	d := f.data(nodes)
+	return func(w io.Writer) {
+		fmt.Fprintf(w, "%s The ring has epoch %s.\n\n", c.green(agreed(len(nodes))), d.Epoch)
+		head := row("NODE", "HTTP API", "GRPC", "ADMIN", "PEERS", "GOSSIP", "PARTITIONS")
+		if f.gateways > 0 {
+			head = row(head, "ROLE")
+		}
+		if f.proxies() {
+			head = row(head, "GATEWAY")
+		}
+		if f.redis {
+			head = row(head, "REDIS")
+		}
+		rows := []string{head}
+		for _, n := range d.Nodes {
+			cells := row(n.Node, n.API, n.GRPC, n.Admin, n.Peer, n.Gossip, count(n.Partitions))
+			if f.gateways > 0 {
+				cells = row(cells, n.Role)
+			}
+			if f.proxies() {
+				cells = row(cells, n.HTTP)
+			}
+			if f.redis {
+				cells = row(cells, n.Redis)
+			}
+			rows = append(rows, cells)
+		}
+		table(w, rows...)
+		say := func(what string, lines []string) {
+			fmt.Fprintf(w, "\n%s\n\n", what)
+			for _, line := range lines {
+				fmt.Fprintln(w, "  "+c.bold(line))
+			}
+		}
+		if f.show != nil {
+			first, last := d.Nodes[0], d.Nodes[len(d.Nodes)-1]
+			say("Ask a gateway as the client of a language model does; \""+program+" config sample\" prints its policy:", f.show.lines(first.HTTP, last.HTTP))
+		}
+		say("Ask any of the limiters, they share every bucket:", f.lines(program, d.Nodes))
+		fmt.Fprintf(w, "\nSee them at work at %s, or with %s.\n", c.bold(f.scheme()+d.Nodes[0].Admin+"/console"), c.bold(f.top(program, d.Nodes[0])))
+		fmt.Fprintln(w, "\nCtrl-C stops all of them.")
+	}
+}
+
+// top returns the command that shows the fleet at work.
+func (f *fleet) top(program string, first fleetNode) string {
+	line := program + " top --admin " + first.Admin
+	if f.secure != "" {
+		line += " --secure " + f.secure
+	}
+	return line
+}
+
+// agreed returns the sentence that n nodes are ready and agree.
+func agreed(n int) string {
+	if n == 1 {
+		return "One node is ready."
+	}
+	return fmt.Sprintf("%d nodes are ready and agree.", n)
+}
+
+// lines returns commands to try. Each of them works unchanged.
+func (f *fleet) lines(program string, nodes []fleetNode) []string {
+	first, last := nodes[0], nodes[len(nodes)-1]
+	lines := []string{
+		check("curl -i"+f.secured(fileAPITokens), f.scheme()+first.API),
+		check("curl"+f.secured(fileAPITokens), f.scheme()+last.API),
+		"curl" + f.secured(fileAdminTokens) + " " + f.scheme() + first.Admin + "/status",
+		program + ` check user:42 "5/m" --node ` + last.GRPC,
+	}
+	if f.secure != "" {
+		lines[3] += " --secure " + f.secure
+		lines = append(lines, program+" keys rotate --admin "+first.Admin+" --secure "+f.secure)
+	}
+	if f.show == nil && f.proxies() {
+		lines = append(lines, "curl -i http://"+first.HTTP+"/")
+	}
+	if f.redis && f.secure == "" {
+		host, port, _ := net.SplitHostPort(last.Redis) // the address of a listener always has a port
+		lines = append(lines, "redis-cli -h "+host+" -p "+port+" CL.THROTTLE user:42 4 5 60")
+	}
+	return lines
+}
+
+// proxies reports whether the nodes are gateways too.
+func (f *fleet) proxies() bool { return f.demo || f.front.upstream != nil || proxies(f.policy) }
+
+// check returns a command that sends a check to the API at url. The argument curl is the beginning of the command.
+func check(curl, url string) string {
+	return curl + ` ` + url + `/v1/check -H 'Content-Type: application/json' -d '{"key":"user:42","limit":"5/m"}'`
+}

@@ -1,0 +1,175 @@
+package commands
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/transport/gateway"
+	"github.com/noriahq/noria/transport/shed"
+)
+
+// front has the settings of the simplest gateway: one upstream, and one limit for each client. Anything else needs a
+// policy.
+type front struct {
+	upstream *url.URL // nil for none
+	limit    bucket.Limit
+	key      string
+
+	balancers []string      // networks of load balancers that speak the PROXY protocol
+	idle      time.Duration // how long a client's connection is kept without a request
+}
+
+// flagBalancers is the flag of front.balancers.
+const flagBalancers = "proxy-protocol-from"
+
+// addFront defines the flags of f.
+func addFront(in section, f *front) {
+	in.add("upstream", "upstream", "`URL` to which the gateway forwards admitted requests, if no policy has routes", of(&f.upstream, "url", "", policy.ParseUpstream))
+	in.add("limit", "limit", "`LIMIT` of --upstream for each client", of(&f.limit, "limit", "100/s burst 200", bucket.ParseLimit))
+	in.add("key", "key", "`KEY` that identifies the clients of --upstream: client.ip or header.NAME", of(&f.key, "key", "client.ip", clientKey))
+	in.add(flagBalancers, "proxy_protocol_from", "`NETWORK` of TCP load balancers whose connections to --http begin with the PROXY protocol (v1 or v2), so that client.ip is their client; several with commas or repeated, such as 10.0.0.0/8; from others it is refused", &list{to: &f.balancers, parse: network, kind: "networks"})
+	in.add("client-idle", "client_idle", "`TIME` for which the gateway keeps an idle connection of a client; must be longer than that of a load balancer in front of it, such as 620s for Google Cloud's", of(&f.idle, "duration", "2m", duration(time.Second, 24*time.Hour)))
+}
+
+// network reads a network or an address.
+func network(s string) (string, error) {
+	if _, err := netip.ParseAddr(s); err == nil {
+		return s, nil
+	}
+	if _, err := netip.ParsePrefix(s); err != nil {
+		return "", errors.New("want a network such as 10.0.0.0/8, or an address")
+	}
+	return s, nil
+}
+
+// clientKey parses the key that distinguishes clients.
+func clientKey(s string) (string, error) {
+	name, ok := strings.CutPrefix(s, "header.")
+	switch {
+	case s == "client.ip":
+	case !ok:
+		return "", errors.New("want client.ip or header.NAME such as header.X-Api-Key")
+	case !httpguts.ValidHeaderFieldName(name):
+		return "", errors.New("want a header's name such as header.X-Api-Key")
+	case strings.EqualFold(name, "Host"):
+		return "", errors.New("want a header that identifies the client: Host names the target of a request")
+	}
+	return s, nil
+}
+
+// policy returns f as a policy.
+func (f front) policy() (*policy.Policy, error) {
+	return policy.Parse("--upstream", fmt.Appendf(nil, `
+limits:
+  client: {key: [%q], limit: %q}
+routes:
+  all: {path: /, upstreams: [%q], limits: [client]}
+`, f.key, f.limit, f.upstream), nil)
+}
+
+// policyOf returns the policy of a node with the settings s, or nil if it has none.
+func policyOf(s settings) (*policy.Policy, error) {
+	if s.front.upstream == nil {
+		return s.policy, nil
+	}
+	if s.policy != nil && len(s.policy.Routes) > 0 {
+		return nil, usagef("--upstream is %s and the policy has routes: want one of them", s.front.upstream.Redacted())
+	}
+	p, err := s.front.policy()
+	if err != nil {
+		return nil, usagef("--upstream: %w", err)
+	}
+	return p, nil
+}
+
+// hashOf returns the hash of p, 0 for none.
+func hashOf(p *policy.Policy) uint64 {
+	if p == nil {
+		return 0
+	}
+	return p.Hash
+}
+
+// goBy publishes the hash of p, the node's new policy, and logs warnings about probable mistakes in it. p may be nil.
+func (s *server) goBy(p *policy.Policy) {
+	s.inForce.usePolicy(hashOf(p))
+	if p == nil {
+		return
+	}
+	for _, doubt := range p.Doubts() {
+		s.log.Warn("the policy has a probable mistake", "node", s.settings.name, "what", doubt)
+	}
+}
+
+// proxies reports whether p has routes with upstreams.
+func proxies(p *policy.Policy) bool {
+	return p != nil && len(p.Routes) > 0 && len(p.Routes[0].Upstreams) > 0
+}
+
+// openHTTP returns the door of --http. It has no server if the policy has nothing to forward.
+func (s *server) openHTTP(l *limiter, _ api.Config) (door, error) {
+	if !proxies(s.policy) {
+		return door{}, nil
+	}
+	return s.openGateway(s.counted("gateway", l), s.policy)
+}
+
+// openGateway returns the door of the gateway that applies p.
+func (s *server) openGateway(l gateway.Limiter, p *policy.Policy) (door, error) {
+	config := gateway.Config{
+		Policy: p, Limiter: l, Wrap: s.traces.Upstream, Logger: s.log, BodyMemory: s.settings.bounds.bodyMemory,
+		Crowded: s.intake.gate.IsCrowded,
+	}
+	config.BodyDir, config.BodyFiles = placeBodies(s.settings.bounds.bodyFiles, s.log.With("node", s.settings.name))
+	if file := s.settings.accessLog; file != "" {
+		var err error
+		if config.AccessLog, err = openLog(file); err != nil {
+			return door{}, usagef("--access-log: %w", err)
+		}
+	}
+	g, err := gateway.New(config)
+	if err != nil {
+		return door{}, err
+	}
+	s.gateway = g
+	server := gateway.NewServer(g.Readable(shed.Handler(s.intake.gate, gatewayKind, s.watched("gateway", g))), s.log)
+	server.IdleTimeout = s.settings.front.idle
+	server.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: s.settings.bounds.streams}
+	if s.settings.tls.cert != "" {
+		pair, err := certs.New(certs.Config{CertFile: s.settings.tls.cert, KeyFile: s.settings.tls.key, Logger: s.log})
+		if err != nil {
+			return door{}, err
+		}
+		s.pair = pair
+		server.TLSConfig = pair.Config()
+	}
+	return s.clientDoor(server), nil
+}
+
+// tlsFiles are the certificate of the gateway.
+type tlsFiles struct{ cert, key string }
+
+// addTLS defines the flags of t.
+func addTLS(in section, t *tlsFiles) {
+	in.path("tls-cert", "tls_cert", "`FILE` with the certificates of the gateway, PEM; it speaks TLS then, and reads the file again when it changes", &t.cert)
+	in.path("tls-key", "tls_key", "`FILE` with the private key of --tls-cert, PEM", &t.key)
+}
+
+// check returns an error if only one of the files is set.
+func (t tlsFiles) check() error {
+	if (t.cert == "") != (t.key == "") {
+		return usagef("want both --tls-cert and --tls-key, or none")
+	}
+	return nil
+}

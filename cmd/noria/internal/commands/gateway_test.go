@@ -1,0 +1,177 @@
+package commands
+
+import (
+	"bufio"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"io"
+	"math/big"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+
+	"github.com/noriahq/noria/transport/gateway/demo"
+)
+
+// selfSigned writes a certificate for this machine and its key. It returns their paths, and a pool with the
+// certificate.
+func selfSigned(t *testing.T) (cert, key string, pool *x509.CertPool) {
+	t.Helper()
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	now := time.Now()
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.Add(time.Hour),
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, IsCA: true, BasicConstraintsValid: true,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, &private.PublicKey, private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	secret, err := x509.MarshalPKCS8PrivateKey(private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	cert, key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
+	for path, block := range map[string]*pem.Block{cert: {Type: "CERTIFICATE", Bytes: der}, key: {Type: "PRIVATE KEY", Bytes: secret}} {
+		if err := os.WriteFile(path, pem.EncodeToMemory(block), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pool = x509.NewCertPool()
+	parsed, err := x509.ParseCertificate(der)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pool.AddCert(parsed)
+	return cert, key, pool
+}
+
+// With a certificate, the gateway speaks TLS and HTTP/2.
+func TestServeTLS(t *testing.T) {
+	up := httptest.NewServer(demo.New(demo.Config{}))
+	defer up.Close()
+	cert, key, pool := selfSigned(t)
+	_, ready := serveNode(t, "--name", "a", "--upstream", up.URL, "--tls-cert", cert, "--tls-key", key)
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}, ForceAttemptHTTP2: true}}
+	res, err := client.Get("https://" + ready.HTTP + "/healthz")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	if res.StatusCode != http.StatusOK || res.ProtoMajor != 2 || res.Header.Get("X-RateLimit-Limit") != "200" {
+		t.Errorf("answer is %s %s %v, want 200 over HTTP/2 with the limit's headers", res.Proto, res.Status, res.Header)
+	}
+}
+
+// Behind a load balancer that uses the PROXY protocol, each client has a bucket of its own.
+func TestServeProxyProtocol(t *testing.T) {
+	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, r.Header.Get("X-Forwarded-For"))
+	}))
+	defer up.Close()
+	_, ready := serveNode(t, "--name", "a", "--upstream", up.URL, "--limit", "1/h", "--proxy-protocol-from", "10.0.0.0/8,127.0.0.1")
+	ask := func(client string) (status int, said string) {
+		t.Helper()
+		c, err := net.Dial("tcp", ready.HTTP)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if _, err := io.WriteString(c, "PROXY TCP4 "+client+" 192.0.2.1 4711 80\r\nGET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"); err != nil {
+			t.Fatal(err)
+		}
+		res, err := http.ReadResponse(bufio.NewReader(c), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer res.Body.Close()
+		body, err := io.ReadAll(res.Body)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return res.StatusCode, string(body)
+	}
+	for _, client := range []string{"198.51.100.7", "198.51.100.8"} {
+		if status, said := ask(client); status != http.StatusOK || said != client {
+			t.Errorf("the first request of %s: %d, and the upstream hears of %q", client, status, said)
+		}
+		if status, _ := ask(client); status != http.StatusTooManyRequests {
+			t.Errorf("the second request of %s: %d, want 429", client, status)
+		}
+	}
+}
+
+// Settings that exclude each other are refused, with advice.
+func TestBadGateways(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "noria.yaml")
+	if err := os.WriteFile(file, sample, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	mixed := filepath.Join(dir, "mixed.yaml")
+	if err := os.WriteFile(mixed, append([]byte("node: {name: a}\n"), sample...), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	unfit := filepath.Join(dir, "unfit.yaml")
+	if err := os.WriteFile(unfit, []byte("limits: {slots: {unit: concurrency, limit: 5}}\nroutes: {web: {limits: [slots]}}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		line, want string
+	}{
+		{"config|check|" + unfit, "routes.web has the limit slots of concurrency, which a sub-request cannot hold"},
+		{"serve|--config|" + unfit, "routes.web has the limit slots of concurrency, which a sub-request cannot hold"},
+		{"serve|--tls-cert|a.pem", "both --tls-cert and --tls-key"},
+		{"serve|--upstream|http://127.0.0.1:1|--tls-cert|a.pem|--tls-key|b.pem", "a.pem"},
+		{"serve|--upstream|http://127.0.0.1:1|--config|" + file, "want one of them"},
+		{"fleet|--demo|--upstream|http://127.0.0.1:1", "want one of --demo, --config and --upstream"},
+		{"fleet|--config|" + mixed, "a fleet takes a policy and nothing else"},
+	} {
+		words := strings.Split(c.line, "|")
+		if words[0] == "serve" {
+			words = append(words, free()...)
+		}
+		status, _, errs := once(t, nil, words...)
+		if status != statusUsage || !strings.Contains(errs, c.want) {
+			t.Errorf("noria %s ends with %d, %s, want %d with %q", strings.Join(words, " "), status, errs, statusUsage, c.want)
+		}
+	}
+}
+
+// Prometheus can parse the metrics, accepts their names, and finds the hash of the policy.
+func TestMetrics(t *testing.T) {
+	_, d := startFleet(t, "--nodes", "1", "--demo")
+	res, err := http.Get("http://" + d.Nodes[0].Admin + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	page, err := io.ReadAll(res.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	problems, err := promlint.New(strings.NewReader(string(page))).Lint()
+	if err != nil || len(problems) > 0 {
+		t.Errorf("problems with /metrics: %v, %v", problems, err)
+	}
+	for _, want := range []string{"noria_ready 1\n", `noria_members{role="holder"} 1`, "noria_policies 1\n", `noria_policy_info{hash="`, "noria_reservations 0\n", "noria_keys 0\n", "go_goroutines "} {
+		if !strings.Contains(string(page), want) {
+			t.Errorf("/metrics has no %q:\n%s", want, page)
+		}
+	}
+}

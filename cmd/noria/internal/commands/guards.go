@@ -1,0 +1,138 @@
+package commands
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/noriahq/noria/transport/certs"
+)
+
+// guards are the settings that protect a node's ports. They name files instead of secrets, because other users can
+// read the command line.
+type guards struct {
+	insecure   bool
+	peer       meshFiles
+	keyring    string // file of the keys of gossip, "" for none
+	openKeys   bool   // allow anybody who reaches the peer port to change these keys if peer.ca is not set
+	api        portFiles
+	admin      portFiles
+	needsAdmin bool // the admin port requires an admin's token for raw keys and changes, even if no token file is set
+}
+
+// meshFiles are the files for TLS between nodes.
+type meshFiles struct {
+	ca, cert, key string
+	names         []string
+}
+
+// portFiles are the files for TLS and authentication on a port.
+type portFiles struct {
+	cert, key, clientCA, tokens string
+}
+
+// addGuards defines the flags of g. Its first argument returns the section with a given name.
+func addGuards(in func(name string) section, g *guards) {
+	in("node").toggle("insecure", "insecure", "let other machines reach ports that have neither TLS nor tokens nor encrypted gossip", &g.insecure)
+
+	peer := in("peer")
+	peer.path("peer-ca", "ca", "`FILE` with the certificates of the CAs that sign nodes' certificates, PEM; nodes then speak TLS 1.3 to each other, and both sides show a certificate", &g.peer.ca)
+	peer.path("peer-cert", "cert", "`FILE` with the certificate that this node shows to others, PEM; all files are read again when they change", &g.peer.cert)
+	peer.path("peer-key", "key", "`FILE` with the private key of --peer-cert, PEM", &g.peer.key)
+	peer.add("peer-names", "names", "`NAME`s, of which a node's certificate must have one: a URI or a DNS name, with {label} for --label, {name} for --name and * for any part; several with commas or repeated",
+		listOf(&g.peer.names, certs.DefaultNames, "names", certs.CheckName))
+	in("gossip").path("gossip-keyring", "keyring", "`FILE` with the keys that encrypt gossip, one a line, in base64, of 16, 24 or 32 bytes; the first is used, all are understood; \"noria keys\" changes it", &g.keyring)
+	in("gossip").toggle("gossip-keyring-open", "keyring_open", "let everybody who reaches --peer change the keys of --gossip-keyring if there is no --peer-ca; without this other nodes must prove that they have one, which older versions cannot", &g.openKeys)
+
+	api := in("api")
+	api.path("api-tls-cert", "tls_cert", "`FILE` with the certificates of --api and --grpc, PEM, which speak TLS then; read again when it changes", &g.api.cert)
+	api.path("api-tls-key", "tls_key", "`FILE` with the private key of --api-tls-cert, PEM", &g.api.key)
+	api.path("api-client-ca", "client_ca", "`FILE` with the certificates of the CAs that sign clients' certificates, PEM; callers of --api and --grpc then must show a certificate, or a token if --api-token-file is set", &g.api.clientCA)
+	api.path("api-token-file", "token_file", "`FILE` of tokens, of which callers of --api and --grpc show one: lines of a name and a token; read again when it changes", &g.api.tokens)
+	admin := in("admin")
+	admin.path("admin-tls-cert", "tls_cert", "`FILE` with the certificates of --admin, PEM, which speaks TLS then; read again when it changes", &g.admin.cert)
+	admin.path("admin-tls-key", "tls_key", "`FILE` with the private key of --admin-tls-cert, PEM", &g.admin.key)
+	admin.path("admin-token-file", "token_file", "`FILE` of admins' tokens, lines of a name and a token; if other machines can reach --admin, all pages except /healthz and /readyz require one", &g.admin.tokens)
+	admin.toggle("admin-needs-token", "needs_token", "require an admin's token at --admin for raw keys and for all changes; without this and --admin-token-file, everybody on this machine may see and change them", &g.needsAdmin)
+}
+
+// check returns an error if g lacks a file that a node with the ports p needs.
+func (g guards) check(p ports) error {
+	wrong := []error{
+		both("--peer-cert", g.peer.cert, "--peer-key", g.peer.key),
+		both("--peer-ca", g.peer.ca, "--peer-cert", g.peer.cert),
+		both("--api-tls-cert", g.api.cert, "--api-tls-key", g.api.key),
+		both("--admin-tls-cert", g.admin.cert, "--admin-tls-key", g.admin.key),
+	}
+	if g.api.clientCA != "" && g.api.cert == "" {
+		wrong = append(wrong, usagef("--api-client-ca wants --api-tls-cert and --api-tls-key: callers show a certificate by TLS alone"))
+	}
+	if err := errors.Join(wrong...); err != nil || g.insecure {
+		return err
+	}
+	return g.exposed(p.beyond())
+}
+
+// both returns an error if only one of two flags is set.
+func both(a, fileA, b, fileB string) error {
+	switch {
+	case fileA != "" && fileB == "":
+		return usagef("%s wants %s too", a, b)
+	case fileA == "" && fileB != "":
+		return usagef("%s wants %s too", b, a)
+	}
+	return nil
+}
+
+// A lock is the protection that a port needs if other machines can reach it.
+type lock struct {
+	isOpen func(g *guards) bool // nil for a port that needs none
+	want   string
+}
+
+// lockNone returns the lock of the gateway, which serves all clients.
+func lockNone() lock { return lock{} }
+
+func lockAPI() lock {
+	return lock{
+		func(g *guards) bool { return g.api.cert == "" && g.api.tokens == "" },
+		"want --api-tls-cert and --api-tls-key, or --api-token-file, or both",
+	}
+}
+
+func lockAdmin() lock {
+	return lock{
+		func(g *guards) bool { return g.admin.tokens == "" },
+		"want --admin-token-file; --admin-tls-cert and --admin-tls-key keep the token from listeners",
+	}
+}
+
+func lockPeer() lock {
+	return lock{
+		func(g *guards) bool { return g.peer.ca == "" },
+		"want --peer-ca, --peer-cert and --peer-key, so that only this fleet's nodes speak to it",
+	}
+}
+
+func lockGossip() lock {
+	return lock{
+		func(g *guards) bool { return g.keyring == "" },
+		"want --gossip-keyring, so that only nodes with the key can join or listen",
+	}
+}
+
+// exposed returns an error if other machines could use ports of a node without authentication. The argument open has the addresses
+// that they can reach.
+func (g guards) exposed(open ports) error {
+	var lines []string
+	for id, one := range portTable() {
+		if open[id] != "" && one.lock.isOpen != nil && one.lock.isOpen(&g) {
+			lines = append(lines, fmt.Sprintf("  --%s is %s: %s", one.name, open[id], one.lock.want))
+		}
+	}
+	if len(lines) == 0 {
+		return nil
+	}
+	return usagef("other machines could reach this node unasked:\n%s\n"+
+		"\"noria config init --tls\" makes all of these files; addresses of 127.0.0.1 need none; --insecure starts it as it is", strings.Join(lines, "\n"))
+}

@@ -1,0 +1,78 @@
+package commands
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+)
+
+// The exit status of health distinguishes a node that is ready, one that is not, a missing one, and another program.
+func TestHealth(t *testing.T) {
+	r, ready := serveNode(t, "--name", "a")
+	for _, c := range []struct {
+		args []string
+		want string
+	}{
+		{nil, "ready: a, one of 1 in noria"},
+		{[]string{"--live"}, "ok"},
+		{[]string{"--output", "json"}, `{"healthy":true,"says":"ready: a, one of 1 in noria"}`},
+	} {
+		args := append([]string{"health", "--admin", ready.Admin}, c.args...)
+		if status, out, errs := once(t, nil, args...); status != statusFine || strings.TrimSpace(out) != c.want {
+			t.Errorf("%q ends with %d, %q, %q, want 0 and %q", args, status, out, errs, c.want)
+		}
+	}
+	if status, _, _ := once(t, []string{"NORIA_CLIENT_ADMIN=" + ready.Admin}, "health"); status != statusFine {
+		t.Errorf("health by the environment's address ends with %d, want 0", status)
+	}
+	if status, _, errs := once(t, nil, "health", "--admin", ready.GRPC); status != statusUnreachable {
+		t.Errorf("health of the gRPC port ends with %d, %q, want %d", status, errs, statusUnreachable)
+	}
+	r.stop()
+	r.wait()
+	if status, _, errs := once(t, nil, "health", "--admin", ready.Admin); status != statusUnreachable || !strings.Contains(errs, "refused") {
+		t.Errorf("health of a node that is gone ends with %d, %q, want %d", status, errs, statusUnreachable)
+	}
+}
+
+// A node without a majority is ready, but not with --strict.
+func TestHealthStrict(t *testing.T) {
+	page := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/readyz" && r.URL.Query().Has("strict") {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}))
+	defer page.Close()
+	addr := page.Listener.Addr().String()
+	for _, c := range []struct {
+		flags []string
+		want  int
+	}{{nil, statusFine}, {[]string{"--strict"}, statusFailed}, {[]string{"--strict", "--live"}, statusUsage}} {
+		if status, _, errs := once(t, nil, append([]string{"health", "--admin", addr}, c.flags...)...); status != c.want {
+			t.Errorf("health %v ends with %d, %q, want %d", c.flags, status, errs, c.want)
+		}
+	}
+}
+
+// health uses TLS for a port that requires it. A node that reports that it is not ready is not healthy.
+func TestHealthTLS(t *testing.T) {
+	notYet := http.NewServeMux()
+	notYet.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "not ready: a: nobody answers", http.StatusServiceUnavailable)
+	})
+	plain, secret := httptest.NewServer(notYet), httptest.NewTLSServer(notYet)
+	defer plain.Close()
+	defer secret.Close()
+	for _, s := range []*httptest.Server{plain, secret} {
+		addr := s.Listener.Addr().String()
+		if status, out, errs := once(t, nil, "health", "--admin", addr); status != statusFailed || out != "not ready: a: nobody answers\n" || errs != "" {
+			t.Errorf("health at %s ends with %d, %q, %q, want %d and what the node says", s.URL, status, out, errs, statusFailed)
+		}
+	}
+	other := httptest.NewServer(http.NotFoundHandler())
+	defer other.Close()
+	if status, _, errs := once(t, nil, "health", "--admin", other.Listener.Addr().String()); status != statusUnreachable || !strings.Contains(errs, "not a node's admin port") {
+		t.Errorf("health of something else ends with %d, %q, want %d", status, errs, statusUnreachable)
+	}
+}

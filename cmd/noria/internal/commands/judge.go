@@ -1,0 +1,237 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/e2e/oracle"
+)
+
+// judging has the settings of the command judge.
+type judging struct {
+	skew     time.Duration
+	refusals bool
+	out      output
+}
+
+// newJudge returns the command judge.
+func newJudge(p *process) *cobra.Command {
+	var j judging
+	cmd := &cobra.Command{
+		Use:   "judge FILE",
+		Short: "Find out from recorded calls whether a limit was passed or a caller wrongly refused",
+		Long: `Reads calls that the clients of any limiter have recorded, and reports for each key whether more was admitted than its limit
+allows, and whether a call was refused although the limit had its tokens. FILE has one JSON object per line, and may be
+compressed by gzip. - is standard input:
+
+  {"key":"user:42","limit":"100/s burst 200","cost":1,"began":12.5,"ended":12.503,"admitted":true}
+
+  key, limit   the key, and its limit as in "noria check"; if a key has several limits, each one is a bucket
+  cost         tokens, a whole number such as 3 or 3.0; 1 if left out
+  began, ended when the call was sent, and when its answer arrived or, with a queue, its turn came. Both are read from one
+               clock: a number, which is always seconds, or a text with up to nine decimals, as in RFC 3339 or such as
+               "2026-03-04 10:00:00.5+01". A text without an offset counts as UTC
+  admitted     true, false, or null for a call without an answer
+  id           lines with the same key and id are one call that was repeated, and is charged once
+  exempt       true for a call that the limit did not decide; its answer is not judged
+  released     when the release of a slot of a limit such as "concurrency 20" was sent
+  freed        when the answer to that release arrived; without it, the slot may be in use for ever
+
+Other fields are ignored. For a limit with the rate r and the burst B, each period of time is checked: calls that began
+and ended within it may have cost at most B + r * time. Other calls do not count in this period, and a call without an
+answer counts as not admitted. So no limit is reported as broken by mistake, but a limit that was exceeded only by such
+calls is not detected. For limits with windows, such as quotas per month, times must be since 1970.
+
+A refusal is wrong if one ideal bucket had its tokens at every moment of the call, however the other calls are ordered.
+Calls without an answer and exempt ones may have been charged at any later time. A rate of 32 a second or more, with a
+burst of 100 or more and without a queue, may be lent. So its bucket must also have had what it refills in a second.
+Denied lines with the same times are one request for several limits, which is wrong only if all of them had the tokens.
+FILE must have all calls of its keys, from a time when their buckets were full.
+
+Up to 20,000,000 admitted calls are kept. With more than 20,000,000 others, refusals are not judged. Each call needs some
+80 bytes, or 230 with an id, and 150 more while its key is judged. Split longer histories by key.
+
+Exit status: 0 all limits kept, 1 one broken or, with --refusals, a call wrongly refused, 2 wrong usage or a line that is
+no call.`,
+		Example: `  noria judge history.jsonl
+  noria judge history.jsonl --refusals
+  noria judge history.jsonl.gz --output json
+  noria chaos --random --history history.jsonl; noria judge history.jsonl
+  jq -c 'select(.key == "user:42")' history.jsonl | noria judge -`,
+		Args: exactly("FILE"),
+		RunE: func(cmd *cobra.Command, args []string) error { return j.run(cmd.Context(), p, args[0]) },
+	}
+	own := section{flags: cmd.Flags(), name: "judge"}
+	own.add("skew", "skew", "`TIME` by which the clocks of callers and limiter may differ; it only matters for limits with windows", of(&j.skew, "duration", "100ms", duration(0, time.Hour)))
+	own.toggle("refusals", "refusals", "end with status 1 also if a call was wrongly refused", &j.refusals)
+	addOutput(section{flags: cmd.Flags(), name: "client"}, &j.out)
+	return cmd
+}
+
+// run judges the history at path and prints the result.
+func (j *judging) run(ctx context.Context, p *process, path string) error {
+	in := p.stdin
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return usagef("history: %w", err)
+		}
+		defer f.Close()
+		in = f
+	}
+	type result struct {
+		report oracle.Report
+		err    error
+	}
+	done := make(chan result, 1)
+	go func() { // a read of standard input can block forever, even after ctx ends
+		r, err := judge(ctx, in, j.skew)
+		done <- result{r, err}
+	}()
+	var r result
+	select {
+	case r = <-done:
+	case <-ctx.Done():
+		return &exit{status: statusFailed, err: errors.New("stopped")}
+	}
+	if r.err != nil {
+		return usagef("%s: %w", path, r.err)
+	}
+	if j.refusals && !r.report.Refusals.Judged {
+		return usagef("%s: %s", path, tooManyRefusals)
+	}
+	if err := j.out.print(p.stdout, r.report, judgeText(p.paint(p.stdout), r.report)); err != nil {
+		return err
+	}
+	if !r.report.Kept || j.refusals && r.report.Refusals.Wrong > 0 {
+		return denied()
+	}
+	return nil
+}
+
+// judge checks a history.
+func judge(ctx context.Context, history io.Reader, skew time.Duration) (oracle.Report, error) {
+	ledger := oracle.Ledger{Skew: skew}
+	err := oracle.ReadHistory(history, func(line int, c *oracle.Call) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		return ledger.Add(line, c)
+	})
+	if err != nil {
+		return oracle.Report{}, err
+	}
+	report, err := ledger.Judge()
+	if err == nil && report.Calls == 0 {
+		err = errors.New("has no calls, want one a line; noria judge --help shows one")
+	}
+	return report, err
+}
+
+// tooManyRefusals is the reason why the refusals of a history were not judged.
+const tooManyRefusals = "too many calls that were not admitted: judge the history in parts, each with all calls of some keys"
+
+// The text of judge has at most mostBroken keys in each table, and at most mostNamed lines for each key. JSON has all
+// of them.
+const (
+	mostBroken = 20
+	mostNamed  = 5
+)
+
+// judgeText returns a function that prints r for people.
+func judgeText(c paint, r oracle.Report) func(io.Writer) {
+	return func(w io.Writer) {
+		fmt.Fprintf(w, "%s for %s: %s admitted, %s denied, %s without an answer", plural(r.Calls, "call"), plural(r.Keys, "key"), count(r.Admitted), count(r.Denied), count(r.Unanswered))
+		if r.Exempt > 0 {
+			fmt.Fprintf(w, ", %s let through uncounted", count(r.Exempt))
+		}
+		fmt.Fprint(w, "\n\n")
+		if r.Nearest != nil {
+			table(w, windowRows(c, r)...)
+			fmt.Fprintln(w)
+		}
+		if r.Refusals.Wrong > 0 {
+			table(w, refusalRows(r.Refusals)...)
+			fmt.Fprintln(w)
+		}
+		if r.Denied > 0 {
+			fmt.Fprintln(w, refusalVerdict(c, r.Refusals))
+		}
+		fmt.Fprintln(w, limitVerdict(c, r))
+	}
+}
+
+// windowRows returns a table of the worst windows of the broken keys, or of the key that came nearest to its limit.
+func windowRows(c paint, r oracle.Report) []string {
+	shown, verdict := r.Broken[:min(len(r.Broken), mostBroken)], c.red("BROKEN")
+	if r.Kept {
+		shown, verdict = []oracle.Finding{*r.Nearest}, c.green("kept")
+	}
+	rows := []string{row("WORST WINDOW OF", "LIMIT", "ADMITTED", "ALLOWED", "IN", "FROM", "CALLS", "LINES", "VERDICT")}
+	for _, f := range shown {
+		rows = append(rows, row(printable(f.Key), f.Limit, count(f.Admitted), count(f.Allowed), f.To.Unix-f.From.Unix, f.From, count(f.Calls), linesOf(f), verdict))
+	}
+	return rows
+}
+
+// refusalRows returns a table of the keys with wrong refusals.
+func refusalRows(r oracle.RefusalReport) []string {
+	rows := []string{row("WRONGLY REFUSED", "LIMIT", "CALLS", "FIRST AT", "LINE", "COST", "SPARE TOKENS")}
+	for _, k := range r.Keys[:min(len(r.Keys), mostBroken)] {
+		rows = append(rows, row(printable(k.Key), k.Limit, count(k.Wrong), k.Began, k.Line, count(k.Cost), count(k.Spare)))
+	}
+	return rows
+}
+
+// limitVerdict returns the sentence about admissions.
+func limitVerdict(c paint, r oracle.Report) string {
+	switch {
+	case r.Nearest == nil:
+		return c.yellow("Nothing was admitted, so no limit was passed.")
+	case r.Kept && r.Refusals.Wrong > 0:
+		return "No limit admitted too much, but callers with tokens were refused."
+	case r.Kept:
+		return c.green("All limits were kept.")
+	}
+	return c.red(plural(len(r.Broken), "limit")+" broken.") + notShown(len(r.Broken))
+}
+
+// refusalVerdict returns the sentence about refusals.
+func refusalVerdict(c paint, r oracle.RefusalReport) string {
+	switch {
+	case !r.Judged:
+		return c.yellow("Refusals were not judged. There are " + tooManyRefusals + ".")
+	case r.Wrong == 0:
+		return c.green("No call was wrongly refused.")
+	}
+	return c.red(plural(r.Wrong, "call")+" wrongly refused.") + notShown(len(r.Keys))
+}
+
+// notShown returns a sentence about the keys that a table leaves out, or "" if it has all of them.
+func notShown(keys int) string {
+	if keys <= mostBroken {
+		return ""
+	}
+	return fmt.Sprintf(" %s more keys are not shown: --output json has all.", count(keys-mostBroken))
+}
+
+// linesOf returns the lines of the calls in f's window, and leaves out the last ones if there are many.
+func linesOf(f oracle.Finding) string {
+	var words []string
+	for _, l := range f.Lines[:min(len(f.Lines), mostNamed)] {
+		words = append(words, strconv.Itoa(l))
+	}
+	text := strings.Join(words, ", ")
+	if f.Calls > mostNamed {
+		text += ", ..."
+	}
+	return text
+}

@@ -1,0 +1,75 @@
+package commands
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	"github.com/noriahq/noria/transport/peerpb"
+)
+
+// keyringFlags returns flags of a node that encrypts gossip, without --peer-ca. All calls use the same key.
+func keyringFlags(t *testing.T, args ...string) (flags []string, keyring string) {
+	t.Helper()
+	dir := t.TempDir()
+	keyring, tokens := filepath.Join(dir, "keyring"), filepath.Join(dir, "tokens")
+	for path, text := range map[string]string{keyring: "MDEyMzQ1Njc4OWFiY2RlZg==\n", tokens: "ops 0123456789abcdef\n"} {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return append([]string{"--gossip-keyring", keyring, "--admin-token-file", tokens}, args...), keyring
+}
+
+// installed tries to install a key at the peer address without credentials, and returns the status code.
+func installed(t *testing.T, peer string) codes.Code {
+	t.Helper()
+	conn, err := grpc.NewClient("passthrough:///"+peer, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	for _, r := range []*peerpb.KeysRequest{
+		{Run: "r", Action: peerpb.KeysAction_KEYS_ACTION_BEGIN},
+		{Run: "r", Action: peerpb.KeysAction_KEYS_ACTION_INSTALL, Key: []byte("kkkkkkkkkkkkkkkk")},
+		{Run: "r", Action: peerpb.KeysAction_KEYS_ACTION_END},
+	} {
+		if _, err := peerpb.NewPeerClient(conn).Keys(t.Context(), r); err != nil {
+			return status.Code(err)
+		}
+	}
+	return codes.OK
+}
+
+// Without TLS between nodes, strangers cannot change the keys of gossip, but the command keys can.
+// --gossip-keyring-open lets everybody change them, with a warning.
+func TestKeysWithoutTLS(t *testing.T) {
+	t.Parallel()
+	flags, keyring := keyringFlags(t, "--name", "a")
+	_, a := serveNode(t, flags...)
+	if got := installed(t, a.Peer); got != codes.PermissionDenied {
+		t.Errorf("a stranger who installs a key gets %v, want %v", got, codes.PermissionDenied)
+	}
+	flags, _ = keyringFlags(t, "--name", "b", "--join", a.Gossip)
+	_, b := serveNode(t, flags...)
+	code, out, errs := once(t, nil, "keys", "rotate", "--admin", b.Admin, "--token-file", flags[3])
+	if code != statusFine || strings.Count(out, "at 2 of 2 members: done") != 3 {
+		t.Errorf("keys rotate ends with %d: %s%s", code, out, errs)
+	}
+	if text, err := os.ReadFile(keyring); err != nil || strings.Count(string(text), "\n") != 1 || strings.HasPrefix(string(text), "MDEy") {
+		t.Errorf("after keys rotate the file of a has %q, %v, want one new key", text, err)
+	}
+
+	flags, _ = keyringFlags(t, "--name", "c", "--gossip-keyring-open")
+	r, c := serveNode(t, flags...)
+	r.line(r.err, "everybody who reaches --peer can change the keys of gossip")
+	if got := installed(t, c.Peer); got != codes.OK {
+		t.Errorf("with --gossip-keyring-open a stranger who installs a key gets %v, want %v", got, codes.OK)
+	}
+}

@@ -1,0 +1,25 @@
+package commands
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// A range of trusted proxies or load balancers that includes strangers causes a warning, in config check and when the
+// node starts.
+func TestWideTrust(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "n.yaml")
+	text := "trusted_proxies: [0.0.0.0/0]\nlimits: {l: {key: client.ip, limit: 1/s}}\nroutes: {r: {path: /, limits: [l], upstreams: ['http://127.0.0.1:1']}}\n"
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	const warning = "trusted_proxies include addresses of strangers"
+	if status, out, errs := once(t, nil, "config", "check", path); status != statusFine || !strings.Contains(out, warning) {
+		t.Errorf("config check ends with %d, %s%s; want %q", status, out, errs, warning)
+	}
+	r, _ := serveNode(t, "--config", path, "--proxy-protocol-from", "0.0.0.0/1,128.0.0.0/1")
+	r.line(r.err, warning)
+	r.line(r.err, "--proxy-protocol-from includes addresses of strangers")
+}

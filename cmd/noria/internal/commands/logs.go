@@ -1,0 +1,73 @@
+package commands
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"math"
+	"strings"
+
+	"github.com/noriahq/noria/transport/redact"
+)
+
+// logging has the settings of a node's log.
+type logging struct {
+	level  slog.Level
+	format string // json or text
+}
+
+// addLogging defines the flags of l.
+func addLogging(s section, l *logging, byDefault, format string) {
+	s.add("log-level", "level", "lowest `LEVEL` that is logged: debug, info, warn or error", of(&l.level, "level", byDefault, level))
+	s.add("log-format", "format", "`FORMAT` of the log: json, with one object per line and durations in milliseconds, or text", of(&l.format, "format", format, choice("json", "text")))
+}
+
+// level parses a log level.
+func level(s string) (slog.Level, error) {
+	word, err := choice("debug", "info", "warn", "error")(s)
+	if err != nil {
+		return 0, err
+	}
+	var l slog.Level
+	if err := l.UnmarshalText([]byte(strings.ToUpper(word))); err != nil {
+		return 0, errors.New("want debug, info, warn or error")
+	}
+	return l, nil
+}
+
+// logger returns a logger to w.
+func (l logging) logger(w io.Writer) *slog.Logger {
+	o := &slog.HandlerOptions{Level: l.level, ReplaceAttr: redactErrors}
+	if l.format == "text" {
+		return slog.New(slog.NewTextHandler(w, o))
+	}
+	o.ReplaceAttr = func(groups []string, a slog.Attr) slog.Attr { return withUnit(redactErrors(groups, a)) }
+	return slog.New(slog.NewJSONHandler(w, o))
+}
+
+// withUnit converts a duration to milliseconds, and adds _ms to its key, as in the access log. It does not change
+// other attributes. Otherwise, JSON would show a number of nanoseconds without a unit. The text format does not need
+// this, because it shows the unit. The key took also stays in nanoseconds, because programs read it.
+func withUnit(a slog.Attr) slog.Attr {
+	if a.Value.Kind() != slog.KindDuration {
+		return a
+	}
+	ms := slog.Float64(a.Key+"_ms", math.Round(float64(a.Value.Duration())/1e3)/1e3)
+	if a.Key == "took" {
+		return slog.GroupAttrs("", ms, slog.Int64(a.Key, a.Value.Duration().Nanoseconds())) // handlers inline a group without a name
+	}
+	return ms
+}
+
+// redactErrors removes text from logged errors that may be secret. It is for slog.HandlerOptions.
+func redactErrors(_ []string, a slog.Attr) slog.Attr {
+	if a.Value.Kind() == slog.KindString && a.Key == "err" {
+		return slog.String(a.Key, redact.Error(a.Value.String()))
+	}
+	if a.Value.Kind() == slog.KindAny {
+		if err, ok := a.Value.Any().(error); ok {
+			return slog.String(a.Key, redact.Error(err.Error()))
+		}
+	}
+	return a
+}

@@ -1,0 +1,22 @@
+package commands
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+)
+
+// The log shows the unit of each duration: JSON in the key, text in the value. JSON also has took in nanoseconds.
+func TestDurationsInLogs(t *testing.T) {
+	for format, want := range map[string]string{
+		"json": `"took_ms":23.011,"took":23010996,"waited_ms":600000,"left":3,"err":"gone"}`,
+		"text": `took=23.010996ms waited=10m0s left=3 err=gone`,
+	} {
+		var b strings.Builder
+		logging{format: format}.logger(&b).Warn("left", "took", 23010996*time.Nanosecond, "waited", 10*time.Minute, "left", 3, "err", errors.New("gone"))
+		if line := strings.TrimSpace(b.String()); !strings.HasSuffix(line, want) {
+			t.Errorf("%s: %s, want the end %s", format, line, want)
+		}
+	}
+}

@@ -1,0 +1,208 @@
+package commands
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/ring"
+)
+
+// newMembers returns the command members.
+func newMembers(p *process) *cobra.Command {
+	var c client
+	cmd := p.group(&cobra.Command{
+		Use:   "members",
+		Short: "List the members, and forget those that will not come back",
+		Long: `Lists the members of the fleet as the asked node knows them, including those that disappeared without leaving. A missing
+member still counts when a node checks whether it sees more than half of the members: until the member is back, is
+forgotten, or --forget-after has passed.`,
+		Example: `  noria members
+  noria members --output json
+  noria members forget web-2 web-3`,
+	})
+	group := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return group(cmd, args)
+		}
+		var a membersAnswer
+		if err := c.get(cmd.Context(), pathMembers, &a); err != nil {
+			return err
+		}
+		return c.out.print(p.stdout, a, membersText(p.paint(p.stdout), a))
+	}
+	shared := section{flags: cmd.Flags(), name: "client"}
+	c.addAdmin(shared)
+	c.addCommon(shared)
+	cmd.AddCommand(newMembersForget(p))
+	return cmd
+}
+
+// membersText returns a function that prints a for people.
+func membersText(c paint, a membersAnswer) func(io.Writer) {
+	return func(w io.Writer) {
+		head := row("MEMBER", "ROLE", "PEER", "GOSSIP", "STATE", "FOR")
+		hasDomains := slices.ContainsFunc(a.Members, func(m cluster.Presence) bool { return m.Domain != "" })
+		if hasDomains {
+			head = row(head, "DOMAIN")
+		}
+		rows := []string{row(head, "")}
+		var missing []ring.Member
+		for _, m := range a.Members {
+			state, self := string(m.State), ""
+			if m.State == cluster.PresenceMissing {
+				missing = append(missing, m.ID)
+				state = c.red(state)
+			}
+			if m.Self {
+				self = "(asked)"
+			}
+			cells := row(m.ID, orDash(string(m.Role)), orDash(m.Peer), orDash(m.Gossip), state, lasting(time.Since(m.Since).Round(time.Second)))
+			if hasDomains {
+				cells = row(cells, orDash(printable(m.Domain)))
+			}
+			rows = append(rows, row(cells, self))
+		}
+		table(w, rows...)
+		if len(missing) > 0 {
+			fmt.Fprintf(w, "\n%s\nIf they will not come back: %s\n", c.yellow(missingText(a.Members)),
+				cluster.ForgetCommand(missing))
+		}
+	}
+}
+
+// forgetCost explains the cost of forgetting members.
+const forgetCost = `The state that only these members had is lost: their keys start with full buckets, or as cold_start says. If one of them is
+alive on the other side of a network partition, both sides admit their full limits.`
+
+// newMembersForget returns the command members forget.
+func newMembersForget(p *process) *cobra.Command {
+	var (
+		c   client
+		yes bool
+	)
+	cmd := &cobra.Command{
+		Use:   "forget NAME...",
+		Short: "Make the fleet go on without members that will not come back",
+		Long: `Makes the fleet treat missing members as if they had left, so that the others decide again. It asks one node, which tells the
+others. Use it for members whose hosts are lost forever.
+
+` + forgetCost + `
+
+A member that answers is never forgotten. If no node can verify that a member is dead, the command asks for confirmation, unless
+--yes is given. A forgotten member can join again. The command requires the admin's token, if there is one.`,
+		Example: `  noria members forget web-2
+  noria members forget web-2 web-3 --yes`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return exactly("NAME")(cmd, args)
+			}
+			return p.forgetMembers(cmd.Context(), &c, args, yes)
+		},
+	}
+	section{flags: cmd.Flags(), name: "members"}.toggle("yes", "yes", "do not ask: the members are known to be gone", &yes)
+	shared := section{flags: cmd.Flags(), name: "client"}
+	c.addAdmin(shared)
+	c.addCommon(shared)
+	return cmd
+}
+
+// forgetMembers makes the fleet forget the members with these names. If no node can verify that they are dead, it asks for
+// confirmation. The argument sure skips that question.
+func (p *process) forgetMembers(ctx context.Context, c *client, names []string, sure bool) error {
+	q := forgetRequest{Sure: sure}
+	for _, name := range names {
+		q.Names = append(q.Names, ring.Member(name))
+	}
+	a, err := c.forget(ctx, q)
+	if err == nil && a.Unsure {
+		fmt.Fprintf(p.stderr, "%s\n%s\n", a.Error, forgetCost)
+		if !p.confirmed("Forget " + strings.Join(names, ", ") + "? Type yes: ") {
+			return &exit{status: statusFailed, err: errors.New("no member was forgotten; if you know that they are gone, add --yes")}
+		}
+		q.Sure = true
+		a, err = c.forget(ctx, q)
+	}
+	switch {
+	case err != nil:
+		return err
+	case a.Error != "":
+		return &exit{status: statusFailed, err: errors.New(a.Error)}
+	}
+	return c.out.print(p.stdout, a, func(w io.Writer) {
+		fmt.Fprintf(w, "forgotten: %s\n", strings.Join(names, ", "))
+	})
+}
+
+// confirmed asks a question, and reports whether the first line of the standard input is yes.
+func (p *process) confirmed(question string) bool {
+	fmt.Fprint(p.stderr, question)
+	if p.stdin == nil {
+		return false
+	}
+	line, _ := bufio.NewReader(io.LimitReader(p.stdin, 100)).ReadString('\n') // without a full line, the answer is no
+	return strings.EqualFold(strings.TrimSpace(line), "yes")
+}
+
+// forget asks c's node to forget members. If err is nil, the answer may still have an Error.
+func (c *client) forget(ctx context.Context, q forgetRequest) (a forgetAnswer, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	web, r, err := c.page(ctx, pathForget)
+	if err != nil {
+		return a, err
+	}
+	body, err := json.Marshal(q)
+	if err != nil {
+		return a, err
+	}
+	r.Method, r.Body, r.ContentLength = http.MethodPost, io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	r.Header.Set("Content-Type", "application/json")
+	res, err := web.Do(r)
+	if err != nil {
+		return a, unasked(c.admin, errors.Unwrap(err))
+	}
+	defer res.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
+	if err != nil {
+		return a, &exit{status: statusUnreachable, err: fmt.Errorf("node at %s: %w", c.admin, err)}
+	}
+	if json.Unmarshal(text, &a) != nil || a.Error == "" && len(a.Forgotten) == 0 {
+		return forgetAnswer{}, c.refused(res, text)
+	}
+	return a, nil
+}
+
+// missingText says how many members are missing. If there are gateways, it counts the holders too, because only these make a majority.
+func missingText(members []cluster.Presence) string {
+	missing, holders, missingHolders := 0, 0, 0
+	for _, m := range members {
+		isMissing := m.State == cluster.PresenceMissing
+		if isMissing {
+			missing++
+		}
+		if m.Role == cluster.RoleGateway {
+			continue
+		}
+		if holders++; isMissing {
+			missingHolders++
+		}
+	}
+	text := fmt.Sprintf("%d of %d members are missing and count.", missing, len(members))
+	if holders < len(members) {
+		text += fmt.Sprintf(" That is %d of %d holders, of which more than half must be left.", missingHolders, holders)
+	}
+	return text
+}

@@ -1,0 +1,48 @@
+package commands
+
+import (
+	"net/http"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/metrics"
+	"github.com/noriahq/noria/transport/rls/descriptors"
+)
+
+// moment returns the current numbers of s, for metrics.
+func (s *server) moment() *metrics.Moment {
+	m := &metrics.Moment{
+		Version: s.settings.version, Node: s.node.Status(), Stats: s.node.Stats(), Peers: s.peers.Stats(), Decisions: s.decided, Requests: s.requests,
+	}
+	m.Shed, m.Ports = s.intake.stats()
+	m.Certificates = s.certificates()
+	if g := s.gateway; g != nil {
+		stats := g.Stats()
+		m.Gateway, m.Tokens = &stats, g.Tokens()
+	}
+	if r := s.reload; r != nil {
+		m.Reloads = &metrics.Reloads{OK: r.good.Load(), Refused: r.bad.Load(), Stale: r.stale.Load()}
+	}
+	if r := s.rules; r != nil {
+		m.RLS = &metrics.RLS{Reloads: metrics.Reloads{OK: r.good.Load(), Refused: r.bad.Load(), Stale: r.stale.Load()}, Counts: r.service.Counts()}
+	}
+	return m
+}
+
+// metricsPage returns the page that Prometheus reads.
+func (s *server) metricsPage() http.Handler { return metrics.Handler(s.registry) }
+
+// watched returns h, with its requests counted and traced under the name of the server.
+func (s *server) watched(name string, h http.Handler) http.Handler {
+	return s.traces.HTTP(name, s.requests.HTTP(name, h))
+}
+
+// counted returns l, with its decisions counted under the name of the API.
+func (s *server) counted(name string, l *limiter) metrics.Limiter {
+	switch name {
+	case "gateway", "auth":
+		return s.decided.Limiter(name, l, policy.LimitOf)
+	case "rls":
+		return s.decided.Limiter(name, l, descriptors.DomainOf)
+	}
+	return s.decided.Limiter(name, l, nil) // the limits come with the requests
+}

@@ -1,0 +1,248 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/noriapb"
+)
+
+// All commands have --node, which accepts a node's gRPC address, its admin address, or its name in the folder of
+// --secure. A command needs only one of these two ports. If --node has the address of the other port, the command asks the
+// node for the right one.
+
+// The default addresses of a node.
+const (
+	defaultGRPC  = "127.0.0.1:8081"
+	defaultAdmin = "127.0.0.1:8082"
+)
+
+// A completer is the value of a flag that depends on other flags. complete is called after all flags are set.
+type completer interface {
+	complete(ctx context.Context) error
+}
+
+// A nodeValue is the value of --node. It fills in the address to which the command connects.
+type nodeValue struct {
+	*value[string]
+	finish func(context.Context) error
+}
+
+func (n nodeValue) complete(ctx context.Context) error { return n.finish(ctx) }
+
+// addNodeFlag defines --node. The flag calls the function finish after all flags are set.
+func (c *client) addNodeFlag(s section, byDefault string, finish func(context.Context) error) {
+	s.add("node", "node", "`NODE` to ask: HOST:PORT of its gRPC or its admin port, or its name in the folder of --secure "+
+		"(default: the node of that folder that is on this machine, or else "+byDefault+")", nodeValue{of(&c.node, "node", "", text), finish})
+}
+
+// completeNode completes the gRPC address of the node to ask.
+func (c *client) completeNode(context.Context) error {
+	home, err := c.home()
+	if err != nil {
+		return err
+	}
+	c.given = c.node != "" && home == nil
+	switch {
+	case home != nil && home.grpc != "":
+		c.node = home.grpc
+	case !c.given:
+		c.node = defaultGRPC
+	}
+	return nil
+}
+
+// completeAdmin completes the admin address of the node to ask. If --node has the gRPC address, it asks the node.
+func (c *client) completeAdmin(ctx context.Context) error {
+	if c.admin != "" {
+		return nil
+	}
+	home, err := c.home()
+	switch {
+	case err != nil:
+		return err
+	case home != nil && home.admin != "":
+		c.admin = home.admin
+	case home != nil || c.node == "":
+		c.admin = defaultAdmin
+	default:
+		c.admin, err = c.adminOf(ctx, c.node)
+	}
+	return err
+}
+
+// adminOf returns the admin address of the node that has a port at addr: addr itself, unless it is the node's gRPC port.
+func (c *client) adminOf(ctx context.Context, addr string) (string, error) {
+	conn, err := dial(addr, c.access)
+	if err != nil {
+		return "", err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	s, err := noriapb.NewNoriaClient(conn).Status(ctx, &noriapb.StatusRequest{})
+	switch code := status.Code(err); {
+	case code == codes.Unauthenticated, code == codes.DeadlineExceeded, code == codes.Canceled:
+		return "", unreachable(addr, err)
+	case err != nil:
+		return addr, nil // it is not a gRPC port, and the command will report other problems
+	case s.GetAdmin() == "":
+		return "", usagef("--node is %s, a gRPC port whose node does not tell its admin address: want --admin HOST:PORT", addr)
+	}
+	return seenFrom(addr, s.GetAdmin(), "admin")
+}
+
+// grpcOf returns the gRPC address of the node whose admin port is at addr, or "" if it cannot find out.
+func (c *client) grpcOf(ctx context.Context, addr string) (string, error) {
+	var s cluster.Status
+	asked := *c
+	asked.admin = addr
+	if err := asked.get(ctx, "/status", &s); err != nil {
+		return "", nil //nolint:nilerr // it is no admin port, or does not tell
+	}
+	for _, m := range s.Members {
+		if m.Self && m.Clients != "" {
+			return seenFrom(addr, m.Clients, "gRPC")
+		}
+	}
+	return "", nil
+}
+
+// seenFrom returns the address at which the caller can reach a port of a node. The argument own is the address on which that port
+// listens. addr is another port of the node, which the caller has reached. The argument kind names the port in errors.
+func seenFrom(addr, own, kind string) (string, error) {
+	host, port, err := net.SplitHostPort(own)
+	if err != nil {
+		return "", usagef("node at %s: its %s address is %q: %w", addr, kind, printable(own), err)
+	}
+	switch asked, _, _ := net.SplitHostPort(addr); {
+	case isUnspecified(own):
+		host = asked
+	case isLoopback(own) && !isLoopback(addr):
+		return "", &exit{status: statusUnreachable, err: errors.New("node at " + addr + ": its " + kind + " port is open to its own machine alone, at " + own)}
+	}
+	return net.JoinHostPort(host, port), nil
+}
+
+// A home has the addresses of a node, from its configuration file.
+type home struct {
+	name        string
+	grpc, admin string // addresses as other nodes reach them; "" if the node chooses the port when it starts
+	all         []string
+	here        bool // whether the node is on this machine, according to the file
+}
+
+// home returns the node that --node names in the folder of --secure. If --node is not set, it returns a node on this
+// machine if there is one, else the first. It returns nil if there is no such folder, or if --node is an address that
+// none of its nodes has.
+func (c *client) home() (*home, error) {
+	homes := homesIn(c.access.secure)
+	if c.node == "" {
+		if at := slices.IndexFunc(homes, func(h home) bool { return h.here }); at >= 0 {
+			return &homes[at], nil
+		}
+		if len(homes) > 0 {
+			return &homes[0], nil
+		}
+		return nil, nil //nolint:nilnil // it is what the doc says
+	}
+	var names []string
+	for i, h := range homes {
+		if h.name == c.node || slices.Contains(h.all, c.node) {
+			return &homes[i], nil
+		}
+		names = append(names, h.name)
+	}
+	addr, err := remote(c.node)
+	if err != nil {
+		if len(names) > 0 {
+			return nil, usagef("--node is %q: %w, or a node of %s: %s", printable(c.node), err, c.access.secure, strings.Join(names, ", "))
+		}
+		return nil, usagef("--node is %q: %w", printable(c.node), err)
+	}
+	c.node = addr
+	return nil, nil //nolint:nilnil // it is what the doc says
+}
+
+// homesIn returns the nodes whose configuration and certificate "config init --tls" has written to dir, in order of
+// their names. It ignores unreadable files, because the command may have been called to find the problem.
+func homesIn(dir string) (homes []home) {
+	if dir == "" {
+		return nil
+	}
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return nil // the command will report that dir has no CA
+	}
+	for _, f := range files {
+		name, isConfig := strings.CutSuffix(f.Name(), ".yaml")
+		if _, err := os.Stat(filepath.Join(dir, name+".crt")); !isConfig || err != nil {
+			continue
+		}
+		if c, err := readConfig(filepath.Join(dir, f.Name())); err == nil {
+			if p, err := parseConfig(c); err == nil {
+				homes = append(homes, homeOf(name, p.settings))
+			}
+		}
+	}
+	return homes
+}
+
+// homeOf returns the addresses of the node called name. The second argument has the settings in its configuration file.
+func homeOf(name string, all []setting) home {
+	var s settings
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	addSettings(flags, &s)
+	known := fileFlags(flags)
+	for _, one := range all {
+		if f := known[one.field]; f != nil {
+			_ = one.set(f) // "noria config check" reports invalid settings
+		}
+	}
+	advertised, _, _ := net.SplitHostPort(s.advertise.peer)
+	reached := func(addr string) string {
+		host, port, err := net.SplitHostPort(addr)
+		switch {
+		case err != nil || port == "0":
+			return ""
+		case isUnspecified(addr) && advertised != "":
+			host = advertised
+		case isUnspecified(addr):
+			host = "127.0.0.1"
+		}
+		return net.JoinHostPort(host, port)
+	}
+	h := home{name: name, grpc: reached(s.listen[portGRPC]), admin: reached(s.listen[portAdmin])}
+	s.listen.each(func(_, addr string) { h.all = append(h.all, reached(addr)) })
+	h.here = onThisMachine(h.grpc)
+	return h
+}
+
+// onThisMachine reports whether the host of addr is an address or the name of this machine. It asks no name server.
+func onThisMachine(addr string) bool {
+	if isLoopback(addr) {
+		return true
+	}
+	host, _, _ := net.SplitHostPort(addr)
+	ip, err := netip.ParseAddr(host)
+	if err != nil {
+		own, err := os.Hostname()
+		return err == nil && (strings.EqualFold(host, own) || strings.HasPrefix(strings.ToLower(host), strings.ToLower(own)+"."))
+	}
+	own, err := net.InterfaceAddrs()
+	return err == nil && slices.ContainsFunc(own, func(a net.Addr) bool {
+		n, err := netip.ParsePrefix(a.String())
+		return err == nil && n.Addr().Unmap() == ip.Unmap()
+	})
+}

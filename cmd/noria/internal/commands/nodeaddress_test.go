@@ -1,0 +1,180 @@
+package commands
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/cluster"
+)
+
+// movedTo writes the addresses of a running node into the configuration of a node of s.
+func (s secured) movedTo(node string, at readyLine) {
+	s.t.Helper()
+	text := s.read(node + ".yaml")
+	for was, is := range map[string]string{defaultGRPC: at.GRPC, defaultAdmin: at.Admin, "127.0.0.1:8083": at.API} {
+		text = bytes.Replace(text, []byte(`"`+was+`"`), []byte(`"`+is+`"`), 1)
+	}
+	if err := os.WriteFile(filepath.Join(s.dir, node+".yaml"), text, 0o600); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// With --secure, a command finds the addresses of a node in the folder. --node selects the node in every command, by
+// its name or by any of its addresses.
+func TestNodeForEveryCommand(t *testing.T) {
+	s := newSecured(t, "a")
+	_, ready := serveNode(t, "--config", filepath.Join(s.dir, "a.yaml"))
+	s.movedTo("a", ready)
+	foreign := t.TempDir() // the folder of an admin on another machine
+	for _, name := range []string{fileCA, fileAdminTokens} {
+		if err := os.WriteFile(filepath.Join(foreign, name), s.read(name), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, where := range [][]string{
+		{"--secure", s.dir},
+		{"--secure", s.dir, "--node", "a"},
+		{"--secure", s.dir, "--node", ready.API},
+		{"--secure", foreign, "--node", ready.GRPC},
+		{"--secure", foreign, "--node", ready.Admin},
+	} {
+		for _, command := range []string{"check k 5/m --cost 0", "status", "health", "ring k", "members", "keys list", "events --list"} {
+			line := append(strings.Fields(command), where...)
+			if status, out, errs := once(t, nil, line...); status != statusFine || out == "" {
+				t.Errorf("%q ends with %d, %q, %q", line, status, out, errs)
+			}
+		}
+	}
+	status, _, errs := once(t, nil, "status", "--secure", s.dir, "--node", "b")
+	if status != statusUsage || !strings.Contains(errs, "want HOST:PORT") || !strings.Contains(errs, "or a node of "+s.dir+": a") {
+		t.Errorf("status of a node that the folder does not have ends with %d, %q", status, errs)
+	}
+}
+
+// --node on the command line overrides the admin address in the environment, and --admin overrides the node in the
+// environment.
+func TestNodeBeforeEnvironment(t *testing.T) {
+	_, ready := serveNode(t, "--name", "a")
+	for _, c := range []struct{ env, flag, addr string }{
+		{"NORIA_CLIENT_ADMIN=127.0.0.1:1", "--node", ready.Admin},
+		{"NORIA_CLIENT_NODE=127.0.0.1:1", "--admin", ready.Admin},
+		{"NORIA_CLIENT_NODE=" + ready.GRPC, "--strict", ""},
+	} {
+		line := []string{"health", c.flag}
+		if c.addr != "" {
+			line = append(line, c.addr)
+		}
+		if status, _, errs := once(t, []string{c.env}, line...); status != statusFine {
+			t.Errorf("%s noria %q ends with %d, %q", c.env, line, status, errs)
+		}
+	}
+}
+
+// Each command that asks a node by --admin needs no other address, and ignores a node in the environment.
+func TestAdminAlone(t *testing.T) {
+	flags, _ := keyringFlags(t, "--name", "a")
+	_, ready := serveNode(t, flags...)
+	key := filepath.Join(t.TempDir(), "key")
+	if err := os.WriteFile(key, []byte("ZmVkY2JhOTg3NjU0MzIxMA==\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	needs := map[string]struct {
+		args   []string
+		answer string // part of the node's refusal; empty if the command succeeds
+	}{
+		"noria keys install":   {args: []string{"--key-file", key}},
+		"noria keys use":       {[]string{"0123"}, "a has no key"},
+		"noria keys remove":    {[]string{"0123"}, "nobody has a key"},
+		"noria members forget": {[]string{"b", "--yes"}, "no such member"},
+		"noria events":         {args: []string{"--list"}},
+		"noria top":            {args: []string{"--output", "json"}},
+	}
+	var asked []string
+	for _, c := range all(newRoot(&process{})) {
+		if c.Flags().Lookup("admin") == nil || c.Flags().Lookup("node") == nil { // without --node, it opens that port
+			continue
+		}
+		asked = append(asked, c.Name())
+		need := needs[c.CommandPath()]
+		line := slices.Concat(strings.Fields(c.CommandPath())[1:], need.args, []string{"--admin", ready.Admin, "--token-file", flags[3]})
+		for _, env := range [][]string{nil, {"NORIA_CLIENT_NODE=" + ready.Peer}} {
+			r := start(t, env, line...)
+			if c.Name() == "top" { // it runs until it is stopped
+				r.line(r.out, `"node":"a"`)
+				r.stop()
+			}
+			status, out, errs := r.wait(), r.out.String(), r.err.String()
+			if need.answer == "" && (status != statusFine || out == "") || !strings.Contains(errs, need.answer) {
+				t.Errorf("%q noria %q ends with %d, %q, %q", env, line, status, out, errs)
+			}
+		}
+	}
+	if !slices.Contains(asked, "status") {
+		t.Errorf("only %q have --admin", asked)
+	}
+}
+
+// status shows the same with --admin alone as with both addresses, and refuses the addresses of two nodes.
+func TestStatusByAdmin(t *testing.T) {
+	_, a := serveNode(t, "--name", "a")
+	_, b := serveNode(t, "--name", "b")
+	for _, where := range [][]string{{"--admin", a.Admin}, {"--admin", a.Admin, "--node", a.GRPC}} {
+		status, out, errs := once(t, nil, append([]string{"status"}, where...)...)
+		if status != statusFine || !strings.HasPrefix(out, "a ready, one of 1") || !strings.Contains(out, a.Gossip) || !strings.Contains(out, "VERSION") {
+			t.Errorf("status %q ends with %d, %q, %q", where, status, out, errs)
+		}
+	}
+	if status, _, errs := once(t, nil, "status", "--admin", a.Admin, "--node", b.GRPC); status != statusUsage || !strings.Contains(errs, "want addresses of one") {
+		t.Errorf("status of two nodes ends with %d, %q", status, errs)
+	}
+}
+
+// If a folder has several nodes, commands ask the one on this machine, at the address in its configuration.
+func TestHomes(t *testing.T) {
+	s := newSecured(t, "a=192.0.2.1", "b=127.0.0.1", "c=node.example")
+	if err := os.WriteFile(filepath.Join(s.dir, "keys.yaml"), []byte("keys: []\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for node, want := range map[string][2]string{
+		"":                  {"127.0.0.1:8081", "127.0.0.1:8082"},
+		"a":                 {"192.0.2.1:8081", "192.0.2.1:8082"},
+		"192.0.2.1:8082":    {"192.0.2.1:8081", "192.0.2.1:8082"},
+		"node.example:8081": {"node.example:8081", "node.example:8082"},
+	} {
+		c := client{node: node, access: access{secure: s.dir}}
+		if h, err := c.home(); err != nil || h == nil || h.grpc != want[0] || h.admin != want[1] {
+			t.Errorf("--node %q: %+v, %v, want %q", node, h, err, want)
+		}
+	}
+	if homes := homesIn(s.dir); len(homes) != 3 || homes[0].here || !homes[1].here || homes[2].here {
+		t.Errorf("%+v, want three of which b is here", homes)
+	}
+}
+
+// A command converts the address that a node reports to one that works from the caller's machine.
+func TestSeenFrom(t *testing.T) {
+	for _, c := range []struct{ addr, own, want string }{
+		{"192.0.2.1:8081", "[::]:8082", "192.0.2.1:8082"},
+		{"127.0.0.1:8081", "0.0.0.0:9", "127.0.0.1:9"},
+		{"127.0.0.1:8081", "127.0.0.1:8082", "127.0.0.1:8082"},
+		{"node.example:8081", "192.0.2.1:8082", "192.0.2.1:8082"},
+		{"192.0.2.1:8081", "127.0.0.1:8082", ""}, // this would be the caller's own machine
+	} {
+		if got, err := seenFrom(c.addr, c.own, "admin"); got != c.want || (err == nil) != (c.want != "") {
+			t.Errorf("%s of a node at %s is %q, %v, want %q", c.own, c.addr, got, err, c.want)
+		}
+	}
+}
+
+// status shows which members cannot be reached, and the reason.
+func TestStatusOfRefusedMember(t *testing.T) {
+	var b strings.Builder
+	statusText(false, cluster.Status{Node: "a", Members: []cluster.MemberStatus{{ID: "a", Self: true}, {ID: "b", Refusal: "it refuses this node: no"}}})(&b)
+	if !strings.Contains(b.String(), "cannot be reached: it refuses this node: no\n") {
+		t.Errorf("status is\n%s", b.String())
+	}
+}

@@ -1,0 +1,158 @@
+//go:build unix
+
+package commands
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// openFolders lets other users into the folders that t writes to. If they cannot enter the folders above, it skips
+// the test.
+func openFolders(t *testing.T) {
+	t.Helper()
+	if err := os.Chmod(filepath.Dir(t.TempDir()), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for dir := filepath.Dir(t.TempDir()); ; dir = filepath.Dir(dir) {
+		if info, err := os.Stat(dir); err != nil || info.Mode()&0o001 == 0 {
+			t.Skipf("others cannot enter %s", dir)
+		}
+		if dir == filepath.Dir(dir) {
+			return
+		}
+	}
+}
+
+// All users can read a file if its mode and the folders above it allow it. The result ignores files that nobody could
+// fix.
+func TestReaders(t *testing.T) {
+	for name, c := range map[string]struct {
+		mode, folder os.FileMode
+		owner        int // 0 for this user
+		mounted      bool
+		want         readership
+	}{
+		"for its owner alone":                 {0o600, 0o755, 0, false, ownRead},
+		"for its group":                       {0o660, 0o755, 0, false, ownRead},
+		"for all":                             {0o644, 0o755, 0, false, allRead},
+		"for all in a closed folder":          {0o644, 0o700, 0, false, ownRead},
+		"for all in a folder of the group":    {0o644, 0o750, 0, false, ownRead},
+		"another's, for all":                  {0o644, 0o755, 12345, false, allRead},
+		"for all, as the kubelet writes it":   {0o644, 0o755, 0, true, ownRead},
+		"another's, as the kubelet writes it": {0o644, 0o755, 12345, true, ownRead},
+	} {
+		t.Run(name, func(t *testing.T) {
+			openFolders(t)
+			folder := filepath.Join(t.TempDir(), "folder")
+			path := filepath.Join(folder, "key")
+			if err := os.Mkdir(folder, 0o700); err != nil {
+				t.Fatal(err)
+			}
+			if err := os.WriteFile(path, []byte("x"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if c.mounted { // key -> ..data/key, ..data -> ..2026
+				if err := os.Mkdir(filepath.Join(folder, "..2026"), 0o755); err != nil {
+					t.Fatal(err)
+				}
+				written := filepath.Join(folder, "..2026", "key")
+				for _, err := range []error{os.Rename(path, written), os.Symlink("..2026", filepath.Join(folder, "..data")), os.Symlink("..data/key", path)} {
+					if err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			if c.owner != 0 {
+				if err := os.Chown(path, c.owner, c.owner); err != nil {
+					t.Skip("only root can give a file away")
+				}
+			}
+			if err := os.Chmod(path, c.mode); err != nil {
+				t.Fatal(err)
+			}
+			if err := os.Chmod(folder, c.folder); err != nil {
+				t.Fatal(err)
+			}
+			if got := readers(path); got != c.want {
+				t.Errorf("readers returns %d, want %d", got, c.want)
+			}
+		})
+	}
+}
+
+// A new certificate or key may have another owner or group than the old one, unless a node could then no longer read
+// it.
+func TestLostOwner(t *testing.T) {
+	for name, c := range map[string]struct {
+		user, group uint32 // IDs of the old file's owner and group; those of the new file are 1
+		mode        os.FileMode
+		want        string // "" for no error
+	}{
+		"a certificate":             {2, 2, 0o644, ""},
+		"a key of this user's":      {1, 2, 0o600, ""},
+		"a key that the group uses": {1, 2, 0o640, "group 2 can read"},
+		"a key of another user's":   {2, 1, 0o600, "belongs to user 2 and group 1"},
+	} {
+		err := lostOwner(&syscall.Stat_t{Uid: c.user, Gid: c.group}, &syscall.Stat_t{Uid: 1, Gid: 1}, c.mode)
+		if (err == nil) != (c.want == "") || err != nil && (!strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), "run this as root")) {
+			t.Errorf("%s: %v, want %q", name, err, c.want)
+		}
+	}
+}
+
+// If everybody can read a file with secrets, a node logs one warning when it starts, and config check prints one.
+// Both show a command that fixes it. Files without secrets are ignored.
+func TestWarnOfReaders(t *testing.T) {
+	openFolders(t)
+	s := newSecured(t, "--nodes", "1")
+	file := func(name string) string { return filepath.Join(s.dir, name) }
+	write := func(name, text string) {
+		if err := os.WriteFile(file(name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("other tokens", "a token-0123456789abcdef")
+	write("digests", "a sha256:"+strings.Repeat("0f", 32))
+	write("open.yaml", `
+node: {name: node-1}
+peer: {ca: ca.crt, cert: node-1.crt, key: node-1.key}
+gossip: {keyring: node-1.gossip}
+admin: {token_file: digests}
+api: {token_file: other tokens}
+limits: {a: {key: [client.ip], limit: 5/s}}
+routes: {all: {path: /, upstreams: ["http://127.0.0.1:1"], limits: [a], headers: {X-Api-Key: sk-of-the-upstream}}}
+`)
+	if err := os.Chmod(s.dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	const warning = "all users of this machine can read secrets"
+	want := "chmod o= " + file("node-1.gossip") + " " + file("node-1.key") + " " + file("open.yaml") + " '" + file("other tokens") + "'"
+	for _, mode := range []os.FileMode{0o640, 0o644} {
+		for _, name := range []string{"other tokens", "node-1.key", "node-1.gossip", "digests", "open.yaml"} {
+			if err := os.Chmod(file(name), mode); err != nil {
+				t.Fatal(err)
+			}
+		}
+		status, out, errs := once(t, nil, "config", "check", file("open.yaml"))
+		if status != statusFine || strings.Contains(out, warning) != (mode == 0o644) || mode == 0o644 && !strings.Contains(out, want+"\n") {
+			t.Errorf("config check of files with mode %o says %s%s, want %s of open ones", mode, out, errs, want)
+		}
+		r := start(t, nil, append([]string{"serve", "--config", file("open.yaml")}, free()...)...)
+		r.line(r.err, `"msg":"ready"`)
+		var line struct{ Command string }
+		switch n := strings.Count(r.err.String(), warning); {
+		case n == 0 && mode == 0o640:
+		case n != 1 || mode != 0o644:
+			t.Errorf("%d warnings of files with mode %o:\n%s", n, mode, r.err)
+		case json.Unmarshal([]byte(r.line(r.err, warning)), &line) != nil || line.Command != want:
+			t.Errorf("it says to type %s, want %s", line.Command, want)
+		}
+		r.stop()
+		r.wait()
+	}
+}

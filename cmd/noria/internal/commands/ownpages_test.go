@@ -1,0 +1,37 @@
+package commands
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+)
+
+// A request from a browser is refused if a page of another site caused it. Requests from the node's own pages,
+// programs and proxies are served.
+func TestOwnPages(t *testing.T) {
+	h := ownPages(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	for _, c := range []struct {
+		method, path string
+		header       []string
+		want         int
+	}{
+		{"POST", "/v1/check", nil, 200},
+		{"POST", "/v1/check", []string{"Sec-Fetch-Site", "same-origin", "Origin", "http://node:8083"}, 200},
+		{"POST", "/v1/check", []string{"Sec-Fetch-Site", "cross-site", "Origin", "https://evil.example"}, 403},
+		{"POST", "/v1/reset", []string{"Origin", "https://evil.example"}, 403},
+		{"POST", "/json", []string{"Sec-Fetch-Site", "same-site"}, 403},
+		{"POST", "/v1/GetRateLimits", []string{"Origin", "null"}, 403},
+		{"GET", "/v1/status", []string{"Sec-Fetch-Site", "cross-site"}, 200},
+		{"POST", "/v1/auth/api", []string{"Sec-Fetch-Site", "cross-site", "Origin", "https://app.example"}, 200}, // from a proxy, about the browser's request
+	} {
+		r := httptest.NewRequest(c.method, "http://node:8083"+c.path, nil)
+		for i := 0; i < len(c.header); i += 2 {
+			r.Header.Set(c.header[i], c.header[i+1])
+		}
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, r)
+		if w.Code != c.want {
+			t.Errorf("%s %s with %v: %d %s, want %d", c.method, c.path, c.header, w.Code, w.Body, c.want)
+		}
+	}
+}

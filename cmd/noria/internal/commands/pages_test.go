@@ -1,0 +1,105 @@
+package commands
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/pflag"
+)
+
+// pages returns the paths of all pages of the manual, relative to the top of the repository.
+func pages(t *testing.T) []string {
+	t.Helper()
+	all, err := filepath.Glob("../../../../docs/*/*.md")
+	if err != nil || len(all) < 10 {
+		t.Fatalf("docs has the pages %q: %v", all, err)
+	}
+	for i := range all {
+		all[i] = strings.TrimPrefix(all[i], "../../../../")
+	}
+	return append(all, "README.md")
+}
+
+// page returns the text of a page.
+func page(t *testing.T, path string) string {
+	t.Helper()
+	b, err := os.ReadFile(filepath.Join("../../../..", path))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(b)
+}
+
+// tuning.md explains every setting of serve.
+func TestTuningHasAll(t *testing.T) {
+	text := page(t, "docs/tasks/tuning.md")
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	addSettings(flags, new(settings))
+	flags.VisitAll(func(f *pflag.Flag) {
+		if f.Hidden {
+			return
+		}
+		row := regexp.MustCompile("(?m)^\\| [^|]*`--" + f.Name + "`[^|]*\\|(.*)$").FindStringSubmatch(text)
+		if row == nil {
+			t.Errorf("tuning.md does not explain --%s", f.Name)
+			return
+		}
+		if value := f.DefValue; slices.Contains([]string{"duration", "number"}, f.Value.Type()) && value != "" {
+			said := strings.ReplaceAll(strings.TrimSpace(strings.SplitN(row[1], "|", 2)[0]), ",", "")
+			if said != value {
+				t.Errorf("tuning.md says that --%s is %s by default, and it is %s", f.Name, said, value)
+			}
+		}
+	})
+}
+
+// The first table of security.md has the lock of every port.
+func TestSecurityHasLocks(t *testing.T) {
+	_, table, _ := strings.Cut(page(t, "docs/reference/security.md"), "\n| port | lock | flags |")
+	table, _, _ = strings.Cut(table, "\n\n")
+	for _, p := range portTable() {
+		if !strings.Contains(table, "`--"+p.name+"`") {
+			t.Errorf("the table of locks in security.md has no --%s", p.name)
+		}
+	}
+}
+
+// Every flag on a page is a flag of some command, every metric is in metrics.md, every alert has a rule, and every
+// link has a target.
+func TestPagesNameWhatThereIs(t *testing.T) {
+	flags := map[string]bool{"help": true, "drain-timeout": true}
+	for _, c := range all(newRoot(&process{})) {
+		c.Flags().VisitAll(func(f *pflag.Flag) { flags[f.Name] = true })
+	}
+	metrics, alerts := page(t, "docs/reference/metrics.md"), page(t, "cmd/noria/deploy/prometheus/alerts.yml")
+	for _, path := range pages(t) {
+		text := page(t, path)
+		for _, m := range regexp.MustCompile("(?:`|noria [a-z]+ (?:[^\\n`]* )?)--([a-z][a-z-]*)").FindAllStringSubmatch(text, -1) {
+			if !flags[m[1]] {
+				t.Errorf("%s names --%s, which no command has", path, m[1])
+			}
+		}
+		for _, m := range regexp.MustCompile(`\bnoria_[a-z_]+[a-z]`).FindAllString(text, -1) {
+			if !strings.Contains(metrics, "`"+m+"`") {
+				t.Errorf("%s names %s, which metrics.md does not have", path, m)
+			}
+		}
+		for _, a := range regexp.MustCompile("`(Noria[A-Z][A-Za-z]+)`").FindAllStringSubmatch(text, -1) {
+			if !strings.Contains(alerts, "alert: "+a[1]+"\n") {
+				t.Errorf("%s names the alert %s, which has no rule", path, a[1])
+			}
+		}
+		for _, m := range regexp.MustCompile(`\]\(([^)#]+)\)`).FindAllStringSubmatch(text, -1) {
+			if strings.Contains(m[1], "://") {
+				continue
+			}
+			if _, err := os.Stat(filepath.Join("../../../..", filepath.Dir(path), m[1])); err != nil {
+				t.Errorf("%s links to %s: %v", path, m[1], err)
+			}
+		}
+	}
+}

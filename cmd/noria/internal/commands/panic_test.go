@@ -1,0 +1,35 @@
+package commands
+
+import (
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/cluster"
+)
+
+// A panic in a call of the node ends serve without a signal, although the caller's goroutine goes on. The status is not 0, the
+// log has the stack, and the buckets are not saved, because they may be wrong.
+func TestPanicEndsServe(t *testing.T) {
+	s, err := told(t, "", nil, free("--name", "a", "--members-dir", "off", "--state", t.TempDir(), "--state-every", "1h")...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	log := newLines()
+	srv, err := newServer(s, slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		<-srv.node.Ready()
+		srv.node.CheckEach(t.Context(), []*cluster.SingleCheck{nil}) // the planted bug
+	}()
+	var end *exit
+	if err := srv.serve(t.Context()); !errors.As(err, &end) || end.status != statusFailed || !errors.Is(end.err, cluster.ErrPanicked) {
+		t.Errorf("serve ends with %v, want ErrPanicked and the status %d", err, statusFailed)
+	}
+	if got := log.String(); !strings.Contains(got, "nil pointer") || !strings.Contains(got, "panic_test.go") || strings.Contains(got, "msg=saved") {
+		t.Errorf("want the panic, its stack and no save in the log:\n%s", got)
+	}
+}

@@ -1,0 +1,100 @@
+package commands
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/transport/gateway/identity"
+)
+
+// config check reads the files that a policy names, from any working folder. Its error shows where it looked for a
+// missing file.
+func TestCheckReadsFiles(t *testing.T) {
+	path := written(t, "identities: {keys: {file: keys.yaml}}\nlimits: {a: {limit: 1/s}}\n")
+	keys := filepath.Join(filepath.Dir(path), "keys.yaml")
+	t.Chdir(t.TempDir())
+	check := func(want string) {
+		t.Helper()
+		status, out, errs := once(t, nil, "config", "check", path)
+		if (status == statusFine) != (want == "") || want != "" && !strings.Contains(errs, want) {
+			t.Errorf("config check ends with %d, %q, %q, want %q", status, out, errs, want)
+		}
+	}
+	check(keys + ": no such file")
+	for text, want := range map[string]string{
+		"keys: [{sha256: " + identity.HashKey("secret") + ", id: ann}]\n": "",
+		"keys: [{sha256: secret, id: ann}]\n":                             keys + ":1:9: sha256 is not 64 hexadecimal digits",
+		"":                                                                "",
+	} {
+		if err := os.WriteFile(keys, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		check(want)
+	}
+	if err := os.Remove(keys); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(keys, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	check(keys + ": not a file")
+}
+
+// The policy on the page of the gateway works without changes, if there is a key file beside it and the upstream's key is set.
+func TestPagePolicy(t *testing.T) {
+	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(page(t, "docs/reference/gateway.md"), -1)
+	if len(blocks) == 0 {
+		t.Fatal("docs/reference/gateway.md shows no YAML")
+	}
+	for _, b := range blocks {
+		path := written(t, b[1])
+		keys := "keys: [{sha256: " + identity.HashKey("secret") + ", id: ann}]\n"
+		if err := os.WriteFile(filepath.Join(filepath.Dir(path), "keys.yaml"), []byte(keys), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if status, out, errs := once(t, []string{"UPSTREAM_KEY=k"}, "config", "check", path); status != statusFine || !strings.Contains(out, "is fine") {
+			t.Errorf("%s\nconfig check ends with %d, %q, %q", b[1], status, out, errs)
+		}
+	}
+}
+
+// If the key file has a tier that no limit names, config check reports it, and serve logs it at its start.
+func TestUnknownTierOfKeys(t *testing.T) {
+	dir := plantFiles(t, map[string]string{
+		"keys.yaml":  "keys: [{sha256: " + identity.HashKey("secret") + ", id: ann, tier: Pro}]\n",
+		"noria.yaml": "identities: {keys: {file: keys.yaml}}\nlimits: {a: {key: identity.id, tiers: {pro: 9/s, default: 1/s}}}\nroutes: {r: {limits: [a]}}\n",
+	})
+	config := filepath.Join(dir, "noria.yaml")
+	const want = "did you mean pro? Its callers get the limits of default (1 keys)"
+	if status, out, errs := once(t, nil, "config", "check", config); status != statusFine || !strings.Contains(out, filepath.Join(dir, "keys.yaml")+":1: no limit names") || !strings.Contains(out, want) {
+		t.Errorf("config check ends with %d, %q, %q, want %q", status, out, errs, want)
+	}
+	r, _ := serveNode(t, "--config", config)
+	r.line(r.err, want)
+}
+
+// A change of the key file is logged only once, although two parts of the node read it: the gateway, and the handler of
+// sub-requests from other gateways.
+func TestKeyFileChangeLog(t *testing.T) {
+	t.Parallel()
+	keys := func(id string) string {
+		return "keys: [{sha256: " + identity.HashKey("secret") + ", id: " + id + "}]\n"
+	}
+	dir := plantFiles(t, map[string]string{
+		"keys.yaml":  keys("ann"),
+		"noria.yaml": "identities: {keys: {file: keys.yaml}}\nlimits: {a: {limit: 1/s}}\nroutes: {r: {upstreams: 'http://127.0.0.1:1', limits: [a]}}\n",
+	})
+	r, _ := serveNode(t, "--config", filepath.Join(dir, "noria.yaml"))
+	if err := os.WriteFile(filepath.Join(dir, "keys.yaml"), []byte(keys("bob")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r.line(r.err, "changed file read")
+	r.stop()
+	r.wait()
+	if got := strings.Count(r.err.String(), `"changed file read","file":"key file","path":"`+dir); got != 1 {
+		t.Errorf("the change is logged %d times, want once:\n%s", got, r.err)
+	}
+}

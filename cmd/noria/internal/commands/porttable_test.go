@@ -1,0 +1,283 @@
+package commands
+
+import (
+	"io"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"reflect"
+	"regexp"
+	"runtime/pprof"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/peerpb"
+	"github.com/noriahq/noria/transport/redis"
+	"github.com/noriahq/noria/transport/rls"
+)
+
+// The table of security.md has a row for every route and method of a node. With each combination of settings, a node serves
+// exactly the callers that the row names. A new route fails this test until it has a row.
+func TestPortTable(t *testing.T) {
+	t.Parallel()
+	rows := portRows(t)
+	files := newLockFiles(t)
+	upstream := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer upstream.Close()
+	rules, _ := rlsFolder(t, rlsRules)
+	if err := pprof.StartCPUProfile(io.Discard); err == nil { // otherwise /debug/pprof/profile would run for a long time
+		defer pprof.StopCPUProfile()
+	}
+	used := map[string]bool{}
+	for i, w := range files.ways() {
+		t.Run(w.name, func(t *testing.T) {
+			n := openNode(t, w, "--rls-config", rules, "--upstream", upstream.URL, "--redis", "127.0.0.1:0")
+			for _, r := range n.routes(t) {
+				name := r.port + " " + r.name
+				row, ok := rows[name]
+				if !ok {
+					t.Errorf("the table of security.md has no %s in a row of --%s", r.name, r.port)
+					continue
+				}
+				used[name] = true
+				for _, c := range files.callers {
+					if w.tls == "" && c.cert != nil {
+						continue // no caller has such credentials
+					}
+					if got, want := n.answers(t, r, c), w.admits(t, row[i], r.port, c); got != want {
+						t.Errorf("%s: a caller with %s is answered: %v; security.md says %q, which is %v", name, c.shows, got, row[i], want)
+					}
+				}
+			}
+		})
+	}
+	for name := range maps.Keys(rows) {
+		if !used[name] {
+			t.Errorf("security.md has a row for --%s, which no node has", name)
+		}
+	}
+}
+
+// portRows returns the callers that the table names for each route, by its port and name, in the order of lockFiles.ways.
+func portRows(t *testing.T) map[string][]string {
+	t.Helper()
+	page, err := os.ReadFile("../../../../docs/reference/security.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, table, ok := strings.Cut(string(page), "\n| port | routes, methods |")
+	if !ok {
+		t.Fatal("security.md has no table of ports")
+	}
+	table, _, _ = strings.Cut(table, "\n\n")
+	rows, port := map[string][]string{}, ""
+	for _, line := range strings.Split(table, "\n")[2:] {
+		cells := strings.Split(strings.Trim(line, "|"), "|")
+		for i := range cells {
+			cells[i] = strings.TrimSpace(cells[i])
+		}
+		if len(cells) != 3+5 {
+			t.Fatalf("%d cells in %s", len(cells), line)
+		}
+		if cells[0] != "" {
+			port = strings.Trim(cells[0], "`-")
+		}
+		for _, route := range regexp.MustCompile("`[^`]+`").FindAllString(cells[1], -1) {
+			name := port + " " + strings.Trim(route, "`")
+			if rows[name] != nil {
+				t.Errorf("security.md has two rows for --%s", name)
+			}
+			rows[name] = cells[3:]
+		}
+	}
+	return rows
+}
+
+// A portRoute is a route or a method of a port.
+type portRoute struct {
+	port   string // the flag of its address
+	name   string // name in the table
+	method string // HTTP method; "" for gRPC
+	target string // request target
+	stream bool   // whether it is a gRPC stream
+}
+
+// routes returns all routes and methods that n's servers report.
+func (n *openedNode) routes(t *testing.T) []portRoute {
+	t.Helper()
+	all := []portRoute{
+		{port: "http", name: "/", method: http.MethodGet, target: "/"},
+		{port: "gossip", name: "UDP"},
+		{port: "api", name: rls.HealthPath, method: http.MethodGet, target: rls.HealthPath}, // see rules.withHealth
+	}
+	l, config := &limiter{Node: n.node, stopping: n.stopping}, api.Config{Gate: n.intake.gate, Log: n.log}
+	for _, r := range n.apiRoutes(l, config) {
+		if r.path != "" { // the route for all other paths has no path
+			all = append(all, portRoute{port: "api", name: r.path, method: http.MethodPost, target: r.path})
+		}
+	}
+	patterns := patternsOf(reflect.ValueOf(n.adminPages(l)))
+	if len(patterns) < 10 {
+		t.Fatalf("http.ServeMux has the patterns %q, want those of the admin port: does Go keep them elsewhere?", patterns)
+	}
+	for _, p := range patterns {
+		method, path, ok := strings.Cut(p, " ")
+		if !ok {
+			method, path = http.MethodGet, p
+		}
+		path = strings.TrimSuffix(path, "{$}")
+		name := path
+		for _, many := range []string{"/debug/pprof/", "/console/static/"} {
+			if strings.HasPrefix(path, many) {
+				name = many + "*"
+			}
+		}
+		all = append(all, portRoute{port: "admin", name: name, method: method, target: path + "?seconds=0.001"})
+	}
+	server := n.newGRPC(l, config)
+	defer server.Stop()
+	for service, info := range server.GetServiceInfo() {
+		for _, m := range info.Methods {
+			all = append(all, grpcRoute("grpc", service, m.Name, m.IsClientStream || m.IsServerStream))
+		}
+	}
+	for _, m := range peerpb.Peer_ServiceDesc.Methods {
+		all = append(all, grpcRoute("peer", peerpb.Peer_ServiceDesc.ServiceName, m.MethodName, false))
+	}
+	for _, s := range peerpb.Peer_ServiceDesc.Streams {
+		all = append(all, grpcRoute("peer", peerpb.Peer_ServiceDesc.ServiceName, s.StreamName, true))
+	}
+	for _, command := range redis.Commands() {
+		all = append(all, portRoute{port: "redis", name: command, target: command})
+	}
+	return all
+}
+
+// grpcRoute returns the route of a gRPC method at a port. The table leaves out the package of the service.
+func grpcRoute(port, service, method string, stream bool) portRoute {
+	short := service[strings.LastIndexByte(service, '.')+1:]
+	return portRoute{port: port, name: short + "/" + method, target: "/" + service + "/" + method, stream: stream}
+}
+
+// patternsOf returns the patterns of the muxes in v, an http.Handler. It uses reflection, because a mux does not
+// export them.
+func patternsOf(v reflect.Value) (all []string) {
+	mux := reflect.TypeFor[*http.ServeMux]()
+	seen := map[uintptr]bool{}
+	var walk func(v reflect.Value)
+	walk = func(v reflect.Value) {
+		switch v.Kind() {
+		case reflect.Pointer:
+			if !v.IsNil() && !seen[v.Pointer()] {
+				seen[v.Pointer()] = true
+				walk(v.Elem())
+			}
+		case reflect.Interface:
+			walk(v.Elem())
+		case reflect.Slice:
+			for i := range v.Len() {
+				walk(v.Index(i))
+			}
+		case reflect.Map:
+			for _, k := range v.MapKeys() {
+				walk(v.MapIndex(k))
+			}
+		case reflect.Struct:
+			own := v.Type().PkgPath() == "net/http"
+			if own && v.Type().Name() == "pattern" {
+				all = append(all, v.FieldByName("str").String())
+				return
+			}
+			for i := range v.NumField() {
+				if f := v.Field(i); own || f.Type() == mux {
+					walk(f)
+				}
+			}
+		default:
+		}
+	}
+	walk(v)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// An openedNode is a running node. Some connections to it appear to come from another machine.
+type openedNode struct {
+	*server
+	way     way
+	far     map[string]string           // addresses whose connections appear to come from another machine, by port
+	clients map[string]*http.Client     // by the credentials of their caller
+	conns   map[string]*grpc.ClientConn // by port and credentials
+}
+
+// openNode starts a node in the way w. The node stops at the end of the test.
+func openNode(t *testing.T, w way, args ...string) *openedNode {
+	t.Helper()
+	s, err := told(t, "", nil, slices.Concat(free("--name", "a", "--members-dir", "off"), w.args, args)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	said := newLines()
+	log := slog.New(slog.NewTextHandler(said, nil))
+	srv, err := newServer(s, log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if w.far {
+		s.listen[portAdmin] = "192.0.2.1:8082" // the address for other machines decides which pages need a token
+		locks, err := openLocks(s, log)
+		if err != nil {
+			t.Fatal(err)
+		}
+		srv.locks.adminOpen = locks.adminOpen
+	}
+	n := &openedNode{server: srv, way: w, far: map[string]string{}, clients: map[string]*http.Client{}, conns: map[string]*grpc.ClientConn{}}
+	ended := make(chan error, 1)
+	go func() { ended <- srv.run(t.Context()) }()
+	t.Cleanup(func() {
+		if err := <-ended; err != nil {
+			t.Errorf("the node ended with %v", err)
+		}
+		if t.Failed() {
+			t.Log(said)
+		}
+	})
+	select {
+	case <-srv.node.Ready():
+	case err := <-ended:
+		t.Fatalf("the node ended with %v: %s", err, said)
+	}
+	for _, d := range append([]door{srv.admin}, srv.front...) {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.far[d.name] = l.Addr().String()
+		go func() { _ = d.serve(farListener{l}) }() // ends with the node
+	}
+	return n
+}
+
+// The connections of a farListener appear to come from another machine.
+type farListener struct{ net.Listener }
+
+// Accept implements net.Listener.
+func (l farListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return farConn{c}, nil
+}
+
+type farConn struct{ net.Conn }
+
+// RemoteAddr implements net.Conn.
+func (farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1024} }

@@ -1,0 +1,250 @@
+package commands
+
+import (
+	"bytes"
+	"errors"
+	"flag"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+// golden compares got with the file testdata/name.
+func golden(t *testing.T, name, got string) {
+	t.Helper()
+	path := filepath.Join("../../testdata", name)
+	if *update {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(got), 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatalf("%v; go test -update writes it", err)
+	}
+	if diff := cmp.Diff(string(want), got); diff != "" {
+		t.Errorf("%s (-want +got, -update rewrites it):\n%s", path, diff)
+	}
+}
+
+// once runs a command until it ends.
+func once(t *testing.T, env []string, args ...string) (status int, stdout, stderr string) {
+	t.Helper()
+	var out, errs bytes.Buffer
+	p := &process{stdin: strings.NewReader(""), stdout: &out, stderr: &errs, env: environ(env)}
+	status = p.run(args)
+	return status, out.String(), errs.String()
+}
+
+// running is the handle of a command that has been started.
+type running struct {
+	t        *testing.T
+	out, err *lines
+	signals  chan os.Signal
+	ended    chan struct{}
+	status   int // valid after ended is closed
+}
+
+// start runs a command. At the end of the test, it is stopped.
+func start(t *testing.T, env []string, args ...string) *running {
+	t.Helper()
+	return launch(t, &process{env: environ(env)}, args...)
+}
+
+// launch is like start, but runs the command in the process p.
+func launch(t *testing.T, p *process, args ...string) *running {
+	t.Helper()
+	r := &running{t: t, out: newLines(), err: newLines(), signals: make(chan os.Signal, 2), ended: make(chan struct{})}
+	p.stdin, p.stdout, p.stderr, p.program, p.signals = strings.NewReader(""), r.out, r.err, "noria", r.signals
+	go func() {
+		defer close(r.ended)
+		r.status = p.run(args)
+	}()
+	t.Cleanup(func() {
+		r.stop()
+		r.wait()
+		if t.Failed() {
+			t.Logf("%s: stdout:\n%s\nstderr:\n%s", args, r.out, r.err)
+		}
+	})
+	return r
+}
+
+// stop sends SIGTERM.
+func (r *running) stop() {
+	select {
+	case r.signals <- syscall.SIGTERM:
+	case <-r.ended:
+	}
+}
+
+// patience is how long a test waits for an event that is expected immediately.
+const patience = 30 * time.Second
+
+// wait blocks until the command has ended and returns its status.
+func (r *running) wait() int {
+	r.t.Helper()
+	select {
+	case <-r.ended:
+	case <-time.After(patience):
+		r.t.Fatalf("the command does not end; stdout:\n%s\nstderr:\n%s", r.out, r.err)
+	}
+	return r.status
+}
+
+// line blocks until l has a line that contains the given text, and returns that line. l is the command's output or its log.
+func (r *running) line(l *lines, text string) string {
+	r.t.Helper()
+	for deadline := time.After(patience); ; {
+		line, changed := l.find(text)
+		if line != "" {
+			return line
+		}
+		select {
+		case <-changed:
+		case <-r.ended:
+			if line, _ := l.find(text); line != "" {
+				return line
+			}
+			r.t.Fatalf("the command ended with %d and no line with %q; stdout:\n%s\nstderr:\n%s", r.status, text, r.out, r.err)
+		case <-deadline:
+			r.t.Fatalf("no line with %q; stdout:\n%s\nstderr:\n%s", text, r.out, r.err)
+		}
+	}
+}
+
+// lines records everything that is written to it. It is safe for concurrent use.
+type lines struct {
+	mu      sync.Mutex
+	text    strings.Builder // guarded by mu
+	changed chan struct{}   // closed and replaced at each write; guarded by mu
+}
+
+func newLines() *lines { return &lines{changed: make(chan struct{})} }
+
+// Write implements io.Writer.
+func (l *lines) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.text.Write(b)
+	close(l.changed)
+	l.changed = make(chan struct{})
+	return len(b), nil
+}
+
+// String returns everything that was written.
+func (l *lines) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+// find returns the first complete line that contains text, or "" if there is none. The channel is closed when more is
+// written.
+func (l *lines) find(text string) (line string, changed <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for s := range strings.Lines(l.text.String()) {
+		if strings.HasSuffix(s, "\n") && strings.Contains(s, text) {
+			return strings.TrimSuffix(s, "\n"), l.changed
+		}
+	}
+	return "", l.changed
+}
+
+// A second signal ends a command that does not stop.
+func TestSecondSignal(t *testing.T) {
+	r, w := io.Pipe() // nobody reads, so printing the help blocks
+	defer r.Close()
+	signals := make(chan os.Signal, 2)
+	signals <- os.Interrupt
+	signals <- os.Interrupt
+	p := &process{stdin: strings.NewReader(""), stdout: w, stderr: io.Discard, signals: signals}
+	if got := p.run([]string{"version"}); got != statusFailed {
+		t.Errorf("two signals end with status %d, want %d", got, statusFailed)
+	}
+}
+
+// SIGHUP makes a node read all its files again. It never ends a node, not even one without files.
+func TestHangupServe(t *testing.T) {
+	r, ready := serveNode(t)
+	r.signals <- syscall.SIGHUP
+	r.line(r.err, "this node has no files to read again, and goes on")
+	if status, _ := fetch(t, "http://"+ready.Admin+"/readyz"); status != 200 {
+		t.Errorf("after SIGHUP /readyz says %d", status)
+	}
+
+	dir := t.TempDir()
+	tokens, policy := filepath.Join(dir, "api.tokens"), filepath.Join(dir, "noria.yaml")
+	write := func(path, text string) {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write(tokens, "app aaaaaaaaaaaaaaaaaaaaaaaa\n")
+	write(policy, "limits:\n  user: {key: client.ip, limit: 5/h}\nroutes:\n  web: {path: /, limits: [user]}\n")
+	r, ready = serveNode(t, "--api-token-file", tokens, "--config", policy)
+	write(tokens, "app short\n")
+	r.signals <- syscall.SIGHUP
+	r.line(r.err, "changed tokens refused, the old ones stay")
+	line := r.line(r.err, "SIGHUP: files read again")
+	if !strings.Contains(line, `"files":["`+tokens+`","`+policy+`"]`) || !strings.Contains(line, `"refused":["`+tokens+`"]`) {
+		t.Errorf("the log names other files: %s", line)
+	}
+	if got, _, errs := once(t, []string{"NORIA_CLIENT_TOKEN=aaaaaaaaaaaaaaaaaaaaaaaa"}, "health", "--admin", ready.Admin); got != statusFine {
+		t.Errorf("health ends with %d, %q", got, errs)
+	}
+}
+
+// Closing a terminal sends SIGHUP, often more than once. The nodes of noria fleet then leave in order, unless nohup
+// started them.
+func TestHangupFleet(t *testing.T) {
+	r := start(t, nil, "fleet", "--free-ports")
+	r.line(r.out, "node-3")
+	r.signals <- syscall.SIGHUP
+	r.signals <- syscall.SIGHUP
+	if got := r.wait(); got != statusFine || !strings.Contains(r.out.String(), "3 nodes have left.") {
+		t.Errorf("fleet ends with %d", got)
+	}
+
+	r = launch(t, &process{nohup: true}, "fleet", "--free-ports")
+	r.line(r.out, "node-3")
+	r.signals <- syscall.SIGHUP
+	r.signals <- syscall.SIGTERM // if this counted as the second signal, the command would end at once
+	if got := r.wait(); got != statusFine {
+		t.Errorf("fleet with nohup ends with %d", got)
+	}
+}
+
+// Commands that users are told to type have a short path if the program is in the working folder, even if a symbolic
+// link leads there.
+func TestTyped(t *testing.T) {
+	folder, err := filepath.EvalSymlinks(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	link := filepath.Join(t.TempDir(), "link")
+	if err := os.Symlink(folder, link); err != nil {
+		t.Fatal(err)
+	}
+	program := filepath.Join(folder, "bin", "noria")
+	for _, here := range []string{folder, link} {
+		t.Chdir(here)
+		if got, want := typed(program), filepath.Join("bin", "noria"); got != want {
+			t.Errorf("in %s one types %q, want %q", here, got, want)
+		}
+	}
+	t.Chdir(t.TempDir())
+	if got := typed(program); got != program {
+		t.Errorf("elsewhere one types %q, want %q", got, program)
+	}
+}

@@ -1,0 +1,105 @@
+package commands
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	memory "github.com/noriahq/noria/cluster/known"
+)
+
+// remembered has the settings that decide where a node saves the list of members, which it reads after a restart.
+type remembered struct {
+	dir  string // "" for the default, "off" for nowhere
+	home string // the default folder, "" for none
+}
+
+// addRemembered defines the flag of r.
+func addRemembered(in section, r *remembered) {
+	in.add("members-dir", "members_dir", "absolute path of the `DIR` in which the node remembers its members, to find them after a restart, or off (default: that of --state, or noria in the user's state directory)",
+		of(&r.dir, "file", "", func(s string) (string, error) {
+			if s != "off" && !filepath.IsAbs(s) {
+				return "", errors.New("want an absolute path, or off")
+			}
+			return s, nil
+		}))
+}
+
+// stateHome returns the folder for state files of the user whose environment is env, or "" if there is none.
+func stateHome(env map[string]string) string {
+	switch {
+	case filepath.IsAbs(env["XDG_STATE_HOME"]):
+		return filepath.Join(env["XDG_STATE_HOME"], "noria")
+	case filepath.IsAbs(env["HOME"]):
+		return filepath.Join(env["HOME"], ".local", "state", "noria")
+	case filepath.IsAbs(env["LocalAppData"]): // Windows
+		return filepath.Join(env["LocalAppData"], "noria")
+	}
+	return ""
+}
+
+// membersFile returns the file in which the node saves the list of members, or nil for none. In a shared folder, the
+// name of the file depends on the node's name, cluster and address. A node without a fixed port has no file there,
+// because the next node with its name may be a different one.
+func (s *settings) membersFile() *memory.File {
+	dir, shared := s.remembered.dir, false
+	switch {
+	case dir == "off":
+		return nil
+	case dir != "":
+	case s.saves.dir != "":
+		dir = s.saves.dir
+	case s.remembered.home == "" || strings.HasSuffix(s.listen[portGossip], ":0"):
+		return nil
+	default:
+		dir, shared = s.remembered.home, true
+	}
+	sum := sha256.Sum256([]byte(s.name + "\x00" + s.label + "\x00" + s.listen[portGossip] + "\x00" + s.advertise.gossip))
+	path := filepath.Join(dir, membersPrefix+hex.EncodeToString(sum[:8])+".json")
+	if shared {
+		pruneMembers(dir, path)
+	}
+	return memory.New(path, s.name, s.label)
+}
+
+const (
+	membersPrefix = "members-"
+
+	// membersMost is the maximum number of files in the user's folder, and membersOld is their maximum age.
+	membersMost = 64
+	membersOld  = 30 * 24 * time.Hour
+)
+
+// pruneMembers removes old files from dir, and the oldest ones if there are too many. It never removes the file named by the
+// argument keep.
+func pruneMembers(dir, keep string) {
+	files, _ := filepath.Glob(filepath.Join(escapeGlob(dir), membersPrefix+"*"))
+	newest := map[string]time.Time{}
+	for _, f := range files {
+		if info, err := os.Lstat(f); err == nil && info.Mode().IsRegular() && f != keep {
+			newest[f] = info.ModTime()
+		}
+	}
+	for len(newest) > 0 {
+		var oldest string
+		for f, at := range newest {
+			if oldest == "" || at.Before(newest[oldest]) {
+				oldest = f
+			}
+		}
+		if len(newest) < membersMost && time.Since(newest[oldest]) < membersOld {
+			return
+		}
+		_ = os.Remove(oldest) // a file that cannot be removed does no harm
+		delete(newest, oldest)
+	}
+}
+
+// escapeGlob returns a pattern that matches only dir.
+func escapeGlob(dir string) string {
+	return strings.NewReplacer(`*`, `[*]`, `?`, `[?]`, `[`, `[[]`).Replace(dir)
+}

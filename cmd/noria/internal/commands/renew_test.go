@@ -1,0 +1,201 @@
+package commands
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/transport/certs"
+)
+
+// A secured value is a folder that was made by config init --tls.
+type secured struct {
+	t   *testing.T
+	dir string
+}
+
+// newSecured creates a folder for the nodes in args.
+func newSecured(t *testing.T, args ...string) secured {
+	t.Helper()
+	s := secured{t, filepath.Join(t.TempDir(), "secure")}
+	if status, _, errs := once(t, nil, append([]string{"config", "init", "--tls", "--dir", s.dir}, args...)...); status != statusFine {
+		t.Fatal(errs)
+	}
+	return s
+}
+
+// renew runs config renew, and returns its output and its errors.
+func (s secured) renew(want int, args ...string) (initialData, string) {
+	s.t.Helper()
+	status, out, errs := once(s.t, nil, append([]string{"config", "renew", "--dir", s.dir, "--output", "json"}, args...)...)
+	var data initialData
+	if status != want || want == statusFine && json.Unmarshal([]byte(out), &data) != nil {
+		s.t.Errorf("config renew %v ends with %d, %s%s", args, status, out, errs)
+	}
+	return data, errs
+}
+
+func (s secured) read(name string) []byte {
+	s.t.Helper()
+	b, err := os.ReadFile(filepath.Join(s.dir, name))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return b
+}
+
+// leaf returns the certificate of a node, after checking that it matches its key and that the folder's CAs have
+// signed it.
+func (s secured) leaf(node string) *x509.Certificate {
+	s.t.Helper()
+	pair, err := tls.X509KeyPair(s.read(node+".crt"), s.read(node+".key"))
+	if err != nil {
+		s.t.Fatalf("%s: %v", node, err)
+	}
+	roots, err := certs.Pool(s.read(fileCA))
+	if err == nil {
+		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: roots})
+	}
+	if err != nil {
+		s.t.Errorf("%s: %v", node, err)
+	}
+	return pair.Leaf
+}
+
+// config renew makes new certificates with the names and the CA of the old ones. It changes no other file, and leaves
+// no temporary ones.
+func TestConfigRenew(t *testing.T) {
+	s := newSecured(t, "--days", "3", "--host", "lb.example.com", "a=10.0.0.1", "b")
+	old, other, ca, tokens := s.leaf("a"), s.leaf("b"), s.read(fileCA), s.read(fileAPITokens)
+	if err := os.Chmod(filepath.Join(s.dir, "a.key"), 0o640); err != nil { // for the group of the node's user
+		t.Fatal(err)
+	}
+	before, err := os.ReadDir(s.dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	data, _ := s.renew(statusFine, "--days", "100", "a")
+	fresh := s.leaf("a")
+	if !slices.Equal(fresh.DNSNames, old.DNSNames) || fresh.URIs[0].String() != old.URIs[0].String() || len(fresh.IPAddresses) != len(old.IPAddresses) || len(fresh.IPAddresses) != 3 {
+		t.Errorf("the new certificate is for %v %v %v, want %v %v %v", fresh.URIs, fresh.DNSNames, fresh.IPAddresses, old.URIs, old.DNSNames, old.IPAddresses)
+	}
+	if left := time.Until(fresh.NotAfter); left < 99*24*time.Hour || left > 100*24*time.Hour || bytes.Equal(fresh.RawSubjectPublicKeyInfo, old.RawSubjectPublicKeyInfo) {
+		t.Errorf("the new certificate is good for %v, want 100 days, and has a key of its own", left)
+	}
+	if !s.leaf("b").Equal(other) || string(s.read(fileCA)) != string(ca) || string(s.read(fileAPITokens)) != string(tokens) {
+		t.Error("something else than the certificate of a has changed")
+	}
+	after, err := os.ReadDir(s.dir)
+	if err != nil || len(after) != len(before) {
+		t.Errorf("%d files, %v, want %d", len(after), err, len(before))
+	}
+	for name, want := range map[string]os.FileMode{"a.key": 0o640, "b.key": 0o600, "a.crt": 0o644} {
+		if info, err := os.Stat(filepath.Join(s.dir, name)); err != nil || info.Mode() != want {
+			t.Errorf("%s has mode %v, %v, want %v", name, info.Mode(), err, want)
+		}
+	}
+	if !slices.Equal(data.Nodes, []string{"a"}) || data.CAEnds.IsZero() {
+		t.Errorf("it says %+v", data)
+	}
+	if data, _ := s.renew(statusFine); !slices.Equal(data.Nodes, []string{"a", "b"}) || s.leaf("b").Equal(other) {
+		t.Errorf("without names it renews %v", data.Nodes)
+	}
+}
+
+// A new CA is trusted beside the old one, so that nodes can replace their certificates one after the other.
+func TestConfigRenewCA(t *testing.T) {
+	s := newSecured(t, "a", "b")
+	old, first := s.leaf("a"), s.read(fileCA)
+	s.renew(statusFine, "--ca")
+	if !s.leaf("a").Equal(old) || !strings.HasSuffix(string(s.read(fileCA)), string(first)) || len(s.read(fileCA)) <= len(first) {
+		t.Error("a certificate has changed with the CA, or the old CA is gone")
+	}
+	s.renew(statusFine)
+	if err := certs.SignedBy(s.read("a.crt"), first); err == nil {
+		t.Error("the old CA has signed the new certificate")
+	}
+	s.leaf("a")
+	s.renew(statusUsage, "--ca", "a")
+}
+
+// config init --renew accepts nodes with hosts, as config init does, and keeps the hosts.
+func TestInitRenew(t *testing.T) {
+	s := newSecured(t, "a=10.0.0.1", "b")
+	old, other := s.leaf("a"), s.leaf("b")
+	if status, _, errs := once(t, nil, "config", "init", "--tls", "--renew", "--dir", s.dir, "a=10.0.0.1"); status != statusFine {
+		t.Fatal(errs)
+	}
+	if fresh := s.leaf("a"); fresh.Equal(old) || len(fresh.IPAddresses) != len(old.IPAddresses) || !s.leaf("b").Equal(other) {
+		t.Error("want a new certificate of a alone, with the names of the old one")
+	}
+}
+
+// If one of several files cannot be replaced, the files after it are left unchanged. So a CA's old key is kept if the new CA could
+// not be written.
+func TestPublishStops(t *testing.T) {
+	s := newSecured(t, "a")
+	folder, err := os.OpenRoot(s.dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer folder.Close()
+	i, key := &initial{dir: s.dir, folder: folder}, s.read(fileCAKey)
+	first, err := i.draft(fileCA, 0o644, []byte("new"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	second, err := i.draft(fileCAKey, 0o600, []byte("new"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer second.discard()
+	if err := folder.Remove(first.temporary); err != nil {
+		t.Fatal(err)
+	}
+	if err := publish(first, second); err == nil || !bytes.Equal(s.read(fileCAKey), key) {
+		t.Errorf("publish returns %v, and the key of the CA is the old one: %v, want an error and true", err, bytes.Equal(s.read(fileCAKey), key))
+	}
+}
+
+// A certificate that cannot be renewed stays as it is. The error says how to fix it.
+func TestConfigRenewErrors(t *testing.T) {
+	s := newSecured(t, "a", "b")
+	old := s.leaf("a")
+	stranger := newSecured(t, "c")
+	for _, c := range []struct {
+		spoil func() error
+		args  []string
+		want  string
+	}{
+		{func() error { return nil }, []string{"nobody"}, "there is no"},
+		{func() error { return nil }, []string{"../x"}, "there is no"},
+		{func() error { return nil }, []string{"a", "ca"}, "--ca makes a new one"},
+		{func() error { return os.WriteFile(filepath.Join(s.dir, "b.crt"), stranger.read("c.crt"), 0o600) }, nil, "b.crt was not signed by the CA in ca.crt"},
+		{func() error { return os.WriteFile(filepath.Join(s.dir, fileCAKey), stranger.read(fileCAKey), 0o600) }, []string{"a"}, "private key does not match"},
+		{func() error { return os.Remove(filepath.Join(s.dir, fileCAKey)) }, []string{"a"}, "has no ca.key, the private key of the CA"},
+		{func() error { return os.Remove(filepath.Join(s.dir, fileCA)) }, nil, "want a folder that \"noria config init --tls\" has made"},
+	} {
+		if err := c.spoil(); err != nil {
+			t.Fatal(err)
+		}
+		if _, errs := s.renew(statusUsage, c.args...); !strings.Contains(errs, c.want) {
+			t.Errorf("config renew %v says %s, want %q", c.args, errs, c.want)
+		}
+	}
+	if b, err := tls.X509KeyPair(s.read("a.crt"), s.read("a.key")); err != nil || !b.Leaf.Equal(old) {
+		t.Error("the certificate of a has changed")
+	}
+	s.dir += "-none"
+	s.renew(statusUsage)
+	if _, err := os.Stat(s.dir); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the folder that was not there is now: %v", err)
+	}
+}

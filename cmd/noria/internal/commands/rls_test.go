@@ -1,0 +1,282 @@
+package commands
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/noriahq/noria/transport/rls"
+)
+
+// rlsRules is the configuration of a rate limit service with one limit.
+const rlsRules = "domain: d\ndescriptors:\n- {key: user, rate_limit: {name: per user, unit: year, requests_per_unit: 1}}\n"
+
+// rlsFolder returns a folder with text as its only file.
+func rlsFolder(t *testing.T, text string) (dir, file string) {
+	t.Helper()
+	dir = t.TempDir()
+	file = filepath.Join(dir, "d.yaml")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return dir, file
+}
+
+// askJSON returns the status and body of a request for a user.
+func askJSON(t *testing.T, api, user string) (status int, body string) {
+	t.Helper()
+	res, err := http.Post("http://"+api+"/json", "application/json", strings.NewReader(`{"domain":"d","descriptors":[{"entries":[{"key":"user","value":"`+user+`"}]}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	b, err := io.ReadAll(res.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return res.StatusCode, string(bytes.ReplaceAll(b, []byte(" "), nil))
+}
+
+// A node answers Envoy according to the files of its ratelimit service, beside its other work. It reads a changed
+// file again. An invalid file is logged and changes nothing.
+func TestRLS(t *testing.T) {
+	t.Parallel()
+	dir, file := rlsFolder(t, rlsRules)
+	r, ready := serveNode(t, "--rls-config", dir)
+	if status, body := askJSON(t, ready.API, "1"); status != http.StatusOK || !strings.Contains(body, `"overallCode":"OK"`) {
+		t.Errorf("the first request is answered %d %s", status, body)
+	}
+	if status, body := askJSON(t, ready.API, "1"); status != http.StatusTooManyRequests || !strings.Contains(body, `"overallCode":"OVER_LIMIT"`) {
+		t.Errorf("the second request is answered %d %s", status, body)
+	}
+	if status, body := fetch(t, "http://"+ready.API+"/v1/status"); status != http.StatusOK || !strings.Contains(body, `"ready":true`) {
+		t.Errorf("/v1/status says %d %s", status, body)
+	}
+	policy := func() string {
+		_, body := fetch(t, "http://"+ready.Admin+"/status")
+		_, hash, _ := strings.Cut(strings.ReplaceAll(body, " ", ""), `"policy":"`)
+		hash, _, _ = strings.Cut(hash, `"`)
+		return hash
+	}
+	before := policy()
+	if before == "" {
+		t.Error("status says that there is no policy")
+	}
+	conn, err := grpc.NewClient(ready.GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	health, err := healthpb.NewHealthClient(conn).Check(t.Context(), &healthpb.HealthCheckRequest{Service: "envoy.service.ratelimit.v3.RateLimitService"})
+	if err != nil || health.GetStatus() != healthpb.HealthCheckResponse_SERVING {
+		t.Errorf("the service's health is %v, %v", health, err)
+	}
+	health, err = healthpb.NewHealthClient(conn).Check(t.Context(), &healthpb.HealthCheckRequest{Service: "ratelimit"})
+	if err != nil || health.GetStatus() != healthpb.HealthCheckResponse_SERVING {
+		t.Errorf("its health by the name that Envoy's service has is %v, %v", health, err)
+	}
+	change := func(text string) {
+		if err := errors.Join(os.WriteFile(file+".new", []byte(text), 0o600), os.Rename(file+".new", file)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	change("domain: d\ndescriptors:\n- {key: user, rate_limit: {unit: moon, requests_per_unit: 2}}\n")
+	if line := r.line(r.err, "rate limit rules refused"); !strings.Contains(line, `d.yaml:3:34: unit is \"moon\"`) {
+		t.Errorf("a bad file is told as %s", line)
+	}
+	if status, _ := askJSON(t, ready.API, "1"); status != http.StatusTooManyRequests {
+		t.Errorf("after a bad file the answer is %d", status)
+	}
+	if now := policy(); now != before {
+		t.Errorf("after a bad file the policy is %s, want %s as before", now, before)
+	}
+	change(strings.ReplaceAll(rlsRules, "unit: 1}", "unit: 2}"))
+	if line := r.line(r.err, "rate limit rules read"); !strings.Contains(line, `"domains":["d"]`) {
+		t.Errorf("the new rules are logged as %s, want their domains", line)
+	}
+	if status, _ := askJSON(t, ready.API, "1"); status != http.StatusOK {
+		t.Errorf("by the new rules the answer is %d", status)
+	}
+	if now := policy(); now == before || now == "" {
+		t.Errorf("by the new rules the policy is %s, want another one than %s", now, before)
+	}
+	_, numbers := fetch(t, "http://"+ready.Admin+"/metrics")
+	for _, want := range []string{
+		`noria_rls_hits_total{result="ok",rule="d.user"} 2`, `noria_rls_hits_total{result="over",rule="d.user"} 2`,
+		`noria_rls_reloads_total{result="refused"} 1`, `noria_rls_reloads_total{result="ok"} 1`,
+	} {
+		if !strings.Contains(numbers, want) {
+			t.Errorf("metrics do not say %s", want)
+		}
+	}
+}
+
+// A health check for Envoy's service over HTTP needs no token. It fails as soon as the node begins to stop.
+func TestRLSHealth(t *testing.T) {
+	dir, _ := rlsFolder(t, rlsRules)
+	tokens := filepath.Join(t.TempDir(), "api.tokens")
+	if err := os.WriteFile(tokens, []byte("app aaaaaaaaaaaaaaaaaaaaaaaa\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r, ready := serveNode(t, "--rls-config", dir, "--api-token-file", tokens, "--drain-delay", "5s", "--drain-timeout", "10s")
+	if status, body := fetch(t, "http://"+ready.API+"/healthcheck"); status != http.StatusOK || body != "OK" {
+		t.Errorf("/healthcheck of a node that is ready says %d %s", status, body)
+	}
+	if status, _ := askJSON(t, ready.API, "1"); status != http.StatusUnauthorized {
+		t.Errorf("/json without a token says %d", status)
+	}
+	r.stop()
+	waitFor(t, func() bool {
+		status, _ := fetch(t, "http://"+ready.API+"/healthcheck")
+		return status == http.StatusInternalServerError
+	})
+	r.stop() // without a graceful stop
+}
+
+// Without --rls-config, the node has neither /json nor the health check of Envoy's service.
+func TestNoRLS(t *testing.T) {
+	_, ready := serveNode(t)
+	if status, body := fetch(t, "http://"+ready.API+"/healthcheck"); status != http.StatusNotFound {
+		t.Errorf("/healthcheck says %d %s", status, body)
+	}
+	if status, body := askJSON(t, ready.API, "1"); status != http.StatusNotFound {
+		t.Errorf("/json says %d %s", status, body)
+	}
+}
+
+// config check and serve report everything that is wrong with a folder.
+func TestRLSCheck(t *testing.T) {
+	good, _ := rlsFolder(t, rlsRules)
+	if status, out, errs := once(t, nil, "config", "check", good); status != statusFine || out != good+" is fine: 1 domains with 1 limits\nFILE     DOMAIN   LIMITS\nd.yaml   d        1\n" {
+		t.Errorf("config check of a good folder ends with %d, %q, %q", status, out, errs)
+	}
+	if status, out, _ := once(t, nil, "config", "check", good, "--output", "json"); status != statusFine || !strings.Contains(out, `"limits": 1`) && !strings.Contains(out, `"limits":1`) {
+		t.Errorf("config check in JSON ends with %d, %q", status, out)
+	}
+	bad, file := rlsFolder(t, "domain: d\ndescriptors:\n- {kye: user}\n- {key: a, rate_limit: {}}\n")
+	for _, args := range [][]string{{"config", "check", bad}, append([]string{"serve"}, free("--rls-config", bad)...)} {
+		status, _, errs := once(t, nil, args...)
+		for _, want := range []string{file + ":3:4: unknown field kye", file + ":4:24: rate_limit has no unit"} {
+			if status != statusUsage || !strings.Contains(errs, want) {
+				t.Errorf("%s ends with %d, %q, want %d and %s", args[0], status, errs, statusUsage, want)
+			}
+		}
+	}
+	for _, dir := range []string{t.TempDir(), filepath.Join(t.TempDir(), "none")} {
+		if status, _, errs := once(t, nil, append([]string{"serve"}, free("--rls-config", dir)...)...); status != statusUsage || !strings.Contains(errs, dir) {
+			t.Errorf("serve without rules ends with %d, %q", status, errs)
+		}
+	}
+}
+
+// The node reads the same files as Envoy's service: every file in the folder and below it, whatever its name. It
+// ignores files without rules, and logs their names. But a YAML file directly in the folder must have rules, and the
+// error says how to exclude it.
+func TestRLSFolder(t *testing.T) {
+	t.Parallel()
+	dir, file := rlsFolder(t, rlsRules)
+	write := func(name, text string) {
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("web", strings.ReplaceAll(rlsRules, "domain: d", "domain: web"))
+	write("teams/.one.conf", strings.ReplaceAll(rlsRules, "key: user", "key: path"))
+	status, out, errs := once(t, nil, "config", "check", dir)
+	want := dir + ` is fine: 2 domains with 3 limits
+FILE              DOMAIN   LIMITS
+d.yaml            d        1
+teams/.one.conf   d        1
+web               web      1
+`
+	if status != statusFine || out != want {
+		t.Errorf("config check ends with %d, %q, and says\n%s\nwant\n%s", status, errs, out, want)
+	}
+	write("README.md", "# Limits\n\nThese are ours.\n")
+	write("logo", "\x89PNG\r\n\x1a\n\x00")
+	if status, out, errs = once(t, nil, "config", "check", dir); status != statusFine || !strings.Contains(out, "left out: README.md, logo\n") {
+		t.Errorf("config check with other files ends with %d, %q, %q", status, out, errs)
+	}
+	write("values.yaml", "replicas: 3\n")
+	status, _, errs = once(t, nil, "config", "check", dir)
+	for _, want := range []string{filepath.Join(dir, "values.yaml") + ":1:1: no configuration of rate limits: ", "name them with --rls-ignore"} {
+		if status != statusUsage || !strings.Contains(errs, want) {
+			t.Errorf("config check with a YAML file of something else ends with %d, %q, want %s", status, errs, want)
+		}
+	}
+	if err := os.Remove(filepath.Join(dir, "values.yaml")); err != nil {
+		t.Fatal(err)
+	}
+	status, out, errs = once(t, []string{"NORIA_RLS_IGNORE=*.md"}, "config", "check", dir, "--rls-ignore", "logo,*.md,.*")
+	if status != statusFine || !strings.Contains(out, "left out: README.md, logo, teams/.one.conf\n") {
+		t.Errorf("config check without them ends with %d, %q, %q", status, out, errs)
+	}
+	if status, _, errs := once(t, nil, "config", "check", dir, "--rls-ignore", "[a"); status != statusUsage || !strings.Contains(errs, "want a name") {
+		t.Errorf("config check with a bad pattern ends with %d, %q", status, errs)
+	}
+	r, ready := serveNode(t, "--rls-config", dir, "--rls-ignore", "logo")
+	r.line(r.err, "a file without rate limits is left out")
+	if line := r.line(r.err, "starting with rate limit rules"); !strings.Contains(line, `"domains":["d","web"]`) {
+		t.Errorf("the first rules are logged as %s, want their domains", line)
+	}
+	if status, _ := askJSON(t, ready.API, "1"); status != http.StatusOK {
+		t.Errorf("the first request is answered %d", status)
+	}
+	if err := errors.Join(os.Remove(file), os.WriteFile(filepath.Join(dir, "teams", "d"), []byte(rlsRules), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	r.line(r.err, "rate limit rules read")
+	if status, _ := askJSON(t, ready.API, "1"); status != http.StatusTooManyRequests {
+		t.Errorf("once its rule is in another file a second request is answered %d", status)
+	}
+}
+
+// Envoy adds headers with the names of its own ratelimit service, or with those that a flag or that service's
+// variables set.
+func TestRLSHeaders(t *testing.T) {
+	dir, _ := rlsFolder(t, rlsRules)
+	r, ready := serveNode(t, "--rls-config", dir, "--rls-costs", "before")
+	if _, body := askJSON(t, ready.API, "1"); !strings.Contains(body, `"key":"RateLimit-Remaining"`) || strings.Contains(body, `"key":"X-RateLimit-Remaining"`) {
+		t.Errorf("by default the answer is %s", body)
+	}
+	r.stop()
+	old := rls.Headers{Limit: "X-RateLimit-Limit", Remaining: "X-RateLimit-Remaining", Reset: "X-RateLimit-Reset"}
+	theirs := map[string]string{"LIMIT_LIMIT_HEADER": "X-Limit", "LIMIT_RESPONSE_HEADERS_ENABLED": "true"}
+	for name, c := range map[string]struct {
+		flag string
+		env  map[string]string
+		want rls.Headers
+		err  string
+	}{
+		"nothing":              {"", nil, rls.Headers{}, ""},
+		"their names":          {"", theirs, rls.Headers{Limit: "X-Limit"}, ""},
+		"theirs turned off":    {"", map[string]string{"LIMIT_RESPONSE_HEADERS_ENABLED": "false"}, rls.Headers{Off: true}, ""},
+		"ours before theirs":   {"X-RateLimit-Limit, X-RateLimit-Remaining, X-RateLimit-Reset", theirs, old, ""},
+		"none":                 {"none", theirs, rls.Headers{Off: true}, ""},
+		"a bad name of ours":   {"A,B C,D", nil, rls.Headers{}, "want a header's name"},
+		"two names":            {"A,B", nil, rls.Headers{}, "want three names"},
+		"a bad name of theirs": {"", map[string]string{"LIMIT_RESET_HEADER": "a b"}, rls.Headers{}, `LIMIT_RESET_HEADER is "a b": want a header's name`},
+		"no switch":            {"", map[string]string{"LIMIT_RESPONSE_HEADERS_ENABLED": "maybe"}, rls.Headers{}, "want true or false"},
+	} {
+		f, err := rulesFolder{dir: dir}, error(nil)
+		if c.flag != "" {
+			f.headers, err = parseHeaders(c.flag)
+		}
+		if err == nil {
+			err = f.readHeaders(c.env)
+		}
+		if c.err == "" && (err != nil || f.headers != c.want) || c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
+			t.Errorf("%s: %+v, %v, want %+v, %q", name, f.headers, err, c.want, c.err)
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package commands
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// With the sample policy, six simultaneous requests of a free user are all answered. The same holds for a coding
+// agent, which sets the maximum length of answers to the most that its model allows.
+func TestSampleAtOnce(t *testing.T) {
+	t.Parallel()
+	_, d := startFleet(t, "--nodes", "2", "--demo")
+	for user, call := range map[string][2]string{
+		"ann": {"/v1/chat/completions", `{"model":"demo","messages":[{"role":"user","content":"Hi"}]}`},
+		"bob": {"/v1/chat/completions", `{"model":"demo","max_tokens":64000,"messages":[{"role":"user","content":"Hi"}]}`},
+		"cyd": {"/v1/messages", `{"model":"demo","max_tokens":64000,"messages":[{"role":"user","content":"Hi"}]}`},
+	} {
+		var calls sync.WaitGroup
+		for i := range 6 {
+			calls.Go(func() {
+				r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+d.Nodes[i%2].HTTP+call[0], strings.NewReader(call[1]))
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				r.Header.Set("X-User", user)
+				res, err := http.DefaultClient.Do(r)
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				defer res.Body.Close()
+				if body, _ := io.ReadAll(res.Body); res.StatusCode != http.StatusOK {
+					t.Errorf("%s of %s: %d %s", call[0], user, res.StatusCode, body)
+				}
+			})
+		}
+		calls.Wait()
+	}
+}

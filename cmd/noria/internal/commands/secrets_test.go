@@ -1,0 +1,305 @@
+package commands
+
+import (
+	"bytes"
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf16"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/bucket/policy"
+)
+
+// slips returns invalid values of s, keyed by the name of their mistake.
+func (s secret) slips() map[string]string {
+	with := func(text string) string { return strings.ReplaceAll(s.good, s.mark, text) }
+	wide := func(text string) string {
+		b := []byte{0xff, 0xfe}
+		for _, u := range utf16.Encode([]rune(text)) {
+			b = append(b, byte(u), byte(u>>8))
+		}
+		return string(b)
+	}
+	all := map[string]string{
+		asItShouldBe:            s.good,
+		"a line end":            with(s.mark + "\n"),
+		"a line end of Windows": with(s.mark + "\r\n"),
+		"a bad %":               with(s.mark + "%zz"),
+		"a quote":               with(`"` + s.mark),
+		"quotes":                with(`"` + s.mark + `"`),
+		"quotes and an escape":  with(`"` + s.mark + `\u0001"`),
+		"a list":                with("[" + s.mark + "]"),
+		"a mapping":             with("{" + s.mark + ": 1}"),
+		"twice":                 s.good + s.good,
+		"two":                   with(s.mark + " " + s.mark),
+		"two with a comma":      with(s.mark + "," + s.mark),
+		"a control character":   with(s.mark + "\x01"),
+		"no UTF-8":              with(s.mark + "\xf6"),
+		"long":                  with(s.mark + strings.Repeat("x", 1200)),
+		"a byte order mark":     "\ufeff" + s.good,
+	}
+	if s.inFile {
+		all["UTF-16"], all["UTF-16 and no end"] = wide(s.good), wide(with(`"`+s.mark))
+		all["nothing else"] = s.mark
+	}
+	if !strings.Contains(s.good, "://") { // nobody makes these mistakes with a URL
+		all["in the place of a name"] = s.mark + ": " + s.good
+		all["no blank after a colon"] = "Authorization:" + s.good
+		all["behind the end"] = s.good + "\n" + s.mark + "\n"
+	}
+	return all
+}
+
+// asItShouldBe is the name of the valid value.
+const asItShouldBe = "as it should be"
+
+// No command shows a secret, whatever mistake a user makes with it.
+func TestSecretSlips(t *testing.T) {
+	w := newSecretWorld(t)
+	for _, s := range slices.Concat(w.secrets(), w.envoySecrets()) {
+		t.Run(s.name, func(t *testing.T) {
+			w.t = t
+			slips := s.slips()
+			for _, slip := range slices.Sorted(maps.Keys(slips)) {
+				for _, r := range s.runs(slips[slip]) {
+					out := r.run(t)
+					if slip == asItShouldBe && !s.refused && (r.args[0] == "serve" || r.args[0] == ratelimit) && !strings.Contains(out, errTaken.Error()) {
+						t.Errorf("%.60q: %q, want a node that opens all but a port that is taken", r.args, out)
+					}
+					s.mustHide(t, slip, r, out)
+				}
+			}
+			if !s.inFile {
+				return
+			}
+			w.bare = true
+			defer func() { w.bare = false }()
+			for _, text := range []string{s.good, s.mark + "0123456789"} {
+				for _, r := range append(s.runs(text), w.misplaced(s, text)...) {
+					s.mustHide(t, "in the place of its file", r, r.run(t))
+				}
+			}
+		})
+	}
+}
+
+// A policy with a mistake shows no key, even if the mistake turns the key into a name, a URL, or a section. The same
+// holds for arguments.
+func TestMistypedKeys(t *testing.T) {
+	w := newSecretWorld(t)
+	route := "routes: {r: {upstreams: 'http://127.0.0.1:1'}}\n"
+	for _, s := range []secret{{name: "of a provider", mark: "sk-live-kimsownsecret"}, {name: "drawn", mark: "8fK2mQ7xW4Tz9bR3"}} {
+		var runs []secretRun
+		for _, text := range []string{
+			"KEY\n", "api_key: KEY\n", "KEY: {a: b}\n", "gateway: {KEY: kim}\n", "gateway: {upstream: KEY}\n", "gateway: {upstream: '127.0.0.1:9/v1?key=KEY'}\n",
+			"identities: KEY\n", "identities: {KEY: kim}\n", "identities: {keys: {KEY: kim}}\n", "identities: {keys: [KEY]}\n", "identities: {keys: {header: '?key=KEY'}}\n",
+			"identities: {jwt: {jwks_url: KEY}}\n", "identities: {jwt: {KEY: 1}}\n", "identities: {jwt: {algorithms: KEY}}\n",
+			"limits: {l: {KEY: 1}}\n", "limits: {l: {limit: KEY}}\n", "limits: KEY\n", "limits: {'KEY!': {limit: 1/s}}\n",
+			"routes: {r: {KEY: 1}}\n", "routes: {r: KEY}\n", "routes: {r: {headers: {KEY: }}}\n", "routes: {r: {limits: KEY}}\n", "routes: {KEY: }\n",
+			"routes: {r: {upstreams: ['127.0.0.1:9/v1?key=KEY']}}\n", "routes: {r: {upstreams: 'http://h/#KEY'}}\n", "routes: {r: {upstreams: 'http://h/%zzKEY'}}\n",
+			"routes: {r: {upstreams: KEY}}\n", "routes: {r: {upstreams: 'KEY@h'}}\n", "routes: {r: {upstreams: '//h?KEY'}}\n", "routes: {r: {upstreams: 'http:/h/KEY'}}\n",
+		} {
+			if !strings.HasPrefix(text, "routes") {
+				text += route
+			}
+			path := w.file(strings.ReplaceAll(text, "KEY", s.mark))
+			runs = append(runs, secretRun{args: []string{"config", "check", path}})
+		}
+		for _, line := range []string{"keys install KEY", "keys list KEY", "keys rotate KEY", "keys generate KEY", "keys use KEY", "keys use a KEY", "serve --upstream KEY", "config hash-key KEY"} {
+			runs = append(runs, secretRun{args: strings.Fields(strings.ReplaceAll(line, "KEY", s.mark))})
+		}
+		for _, r := range runs {
+			out := r.run(t)
+			if out == "" || strings.Contains(out, "is fine") {
+				t.Errorf("%q prints %q, want an error", r.args, out)
+			}
+			s.mustHide(t, s.name, r, out)
+		}
+	}
+}
+
+// The command in the help of config hash-key creates a key file in an empty folder.
+func TestHashKeyBeginsKeyFile(t *testing.T) {
+	w := newSecretWorld(t)
+	entries := ""
+	for _, key := range []string{marked + "-one", marked + "-two"} {
+		_, out, _ := hashKey(key, nil, "--id", key[len(marked)+1:])
+		entries += out
+	}
+	path := w.file("identities: {keys: {file: " + w.file(entries) + "}}\nroutes: {r: {upstreams: 'http://127.0.0.1:1'}}\n")
+	var out bytes.Buffer
+	p := &process{stdin: strings.NewReader(""), stdout: &out, stderr: &out, env: environ(nil), program: "noria"}
+	if status := p.run([]string{"config", "check", path}); status != statusFine {
+		t.Errorf("config check ends with %d: %s", status, &out)
+	}
+}
+
+// misplaced returns commands that get the given text instead of the path of s's file: one in the variable, and one in the
+// configuration file. It returns none if s is not a setting of serve.
+func (w *secretWorld) misplaced(s secret, text string) []secretRun {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	addSettings(flags, new(settings))
+	f := flags.Lookup(strings.TrimPrefix(s.name, "--"))
+	if f == nil {
+		return nil
+	}
+	section, name, _ := strings.Cut(annotation(f, inFile), ".")
+	return append(w.config(fmt.Sprintf("%s: {%s: %q}\n", section, name, text)), w.serve([]string{annotation(f, inEnv) + "=" + text}))
+}
+
+// run runs r until it ends, and returns all its output.
+func (r secretRun) run(t *testing.T) string {
+	t.Helper()
+	for _, e := range r.env {
+		if name, value, _ := strings.Cut(e, "="); strings.HasPrefix(name, "OTEL_") { // the SDK reads these from the process
+			t.Setenv(name, value)
+			defer os.Unsetenv(name)
+		}
+	}
+	var out bytes.Buffer
+	p := &process{stdin: strings.NewReader(r.stdin), stdout: &out, stderr: &out, env: environ(r.env), program: "noria"}
+	p.run(r.args)
+	return out.String()
+}
+
+// mustHide fails the test if out, the output of r, shows the secret s. The argument slip names the mistake that was made.
+func (s secret) mustHide(t *testing.T, slip string, r secretRun, out string) {
+	t.Helper()
+	if form := s.shownIn(out); form != "" {
+		t.Errorf("%s: %.90q %.90q shows it %s:\n%.600s", slip, r.env, r.args, form, out)
+	}
+}
+
+// The file of a secret may have a long name, and may not exist yet when the configuration is written. If it is
+// missing when it is opened, the error shows its path.
+func TestLongPaths(t *testing.T) {
+	s := newSecured(t, "gateway-1-of-the-fleet")
+	file := filepath.Join(s.dir, "elsewhere.yaml")
+	for _, keys := range []string{"gateway-1-of-the-fleet.gone.gossip", "run/secrets/gossip-keys-of-the-fleet", "gossipkeysofthefleet"} {
+		if err := os.WriteFile(file, []byte("gossip: {keyring: "+keys+"}\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		want := filepath.Join(s.dir, keys) + ": no such file"
+		if keys == "gossipkeysofthefleet" { // this may be a secret
+			want = "gossip.keyring in the configuration file, names no file, and is not shown"
+		}
+		for _, args := range [][]string{{"serve", "--config", file}, {"config", "check", file}} {
+			if status, _, errs := once(t, nil, args...); status != statusUsage || !strings.Contains(errs, want) {
+				t.Errorf("%s ends with %d, %s, want %s", args[0], status, errs, want)
+			}
+		}
+	}
+}
+
+// The help of a command does not show the values of variables.
+func TestHelpShowsNoVariables(t *testing.T) {
+	s := secret{mark: marked}
+	for _, c := range all(newRoot(&process{})) {
+		r := secretRun{args: append(strings.Fields(c.CommandPath())[1:], "--help")}
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			if name := annotation(f, inEnv); name != "" {
+				r.env = append(r.env, name+"="+marked)
+			}
+		})
+		s.mustHide(t, "--help", r, r.run(t))
+	}
+}
+
+// shownIn returns the encoding in which text contains the mark of s or a part of it, or "" if it does not.
+func (s secret) shownIn(text string) string {
+	for _, zero := range []string{"\x00", `\x00`, `\u0000`} { // UTF-16 has zero bytes between letters
+		text = strings.ReplaceAll(text, zero, "")
+	}
+	text = strings.ToLower(text)
+	const part = 8
+	for i := range len(s.mark) - part + 1 {
+		if strings.Contains(text, strings.ToLower(s.mark[i:i+part])) {
+			return "as it is"
+		}
+	}
+	if escaped := url.QueryEscape(s.mark); escaped != s.mark && strings.Contains(text, strings.ToLower(escaped)) {
+		return "escaped"
+	}
+	for off := range 3 { // the mark may start at any position in a group of three bytes
+		full := base64.StdEncoding.EncodeToString(append(make([]byte, off), s.mark...))
+		full = strings.ToLower(full[(off+2)/3*4 : (off+len(s.mark))/3*4])
+		if strings.Contains(text, full) || strings.Contains(text, strings.NewReplacer("+", "-", "/", "_").Replace(full)) {
+			return "in base64"
+		}
+	}
+	return ""
+}
+
+// closedKinds are the types of values that cannot be secrets: numbers, words, addresses and names. Flags and fields
+// of these types need no entry.
+var closedKinds = strings.Fields(`address addresses algorithm bool claim condition duration format header host hosts id KEY=LIMIT label level limit
+	method name names network networks number org origin part port role size tier weight word`)
+
+// openNames are the flags and fields of other types that have no secret.
+var openNames = strings.Fields(`--access-log --admin-tls-cert --api-client-ca --api-tls-cert --binary --config --history --members-dir --peer-ca
+	--node --peer-cert --plan --prefix --report --rls-config --state --tls-ca --tls-cert
+	identities.jwt.audience identities.jwt.issuer routes.NAME.health.path routes.NAME.path routes.NAME.upstream_path
+	routes.NAME.upstream_tls.ca routes.NAME.upstream_tls.cert`)
+
+// Every flag and field that could have a secret is in the table of secrets or in openNames. A new flag or field
+// fails this test until it is in one of the two.
+func TestSecretsAreKnown(t *testing.T) {
+	known := map[string]bool{}
+	for _, s := range newSecretWorld(t).secrets() {
+		known[s.name[strings.LastIndexByte(s.name, ' ')+1:]] = true
+	}
+	for _, name := range openNames {
+		if known[name] {
+			t.Errorf("%s is a secret, and in openNames too", name)
+		}
+		known[name] = true
+	}
+	kinds := map[string]string{}
+	for _, c := range all(newRoot(&process{})) {
+		c.Flags().VisitAll(func(f *pflag.Flag) { kinds["--"+f.Name] = f.Value.Type() })
+	}
+	for _, f := range policy.Fields() {
+		kinds[f.Path] = f.Kind
+	}
+	for _, name := range slices.Sorted(maps.Keys(kinds)) {
+		if !slices.Contains(closedKinds, kinds[name]) && !known[name] {
+			t.Errorf("%s, a %s, has room for a secret: add it to secretWorld.secrets, or to openNames if it never has one", name, kinds[name])
+		}
+	}
+	for _, name := range openNames {
+		if kinds[name] == "" {
+			t.Errorf("openNames has %s, which there is not", name)
+		}
+	}
+}
+
+// The table of secrets in security.md has every secret and nothing else.
+func TestSecurityPageNamesSecrets(t *testing.T) {
+	_, table, ok := strings.Cut(page(t, "docs/reference/security.md"), "\n| secret |")
+	if !ok {
+		t.Fatal("security.md has no table of secrets")
+	}
+	table, _, _ = strings.Cut(table, "\n\n")
+	var named, known []string
+	for _, name := range regexp.MustCompile("`[^`]+`").FindAllString(table, -1) {
+		named = append(named, strings.Trim(name, "`"))
+	}
+	for _, s := range newSecretWorld(t).secrets() {
+		known = append(known, s.name[strings.LastIndexByte(s.name, ' ')+1:])
+	}
+	slices.Sort(named)
+	slices.Sort(known)
+	if diff := cmp.Diff(slices.Compact(known), slices.Compact(named)); diff != "" {
+		t.Errorf("the table of secrets in security.md (-want +got):\n%s", diff)
+	}
+}

@@ -1,0 +1,307 @@
+package commands
+
+import (
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/transport/gateway/identity"
+)
+
+// gatewayKey is an API key of a client of the gateway. No upstream may get it.
+const gatewayKey = "gW55.k3yQ8vB~ofKim"
+
+// A liveNode is a node that has every kind of secret. It records everything that the node sends.
+type liveNode struct {
+	t        *testing.T
+	w        *secretWorld
+	dir      string
+	upstream string
+	running  *running
+	ready    readyLine
+	hangups  int
+
+	mu       sync.Mutex
+	received strings.Builder // requests that upstreams received; guarded by mu
+	answers  strings.Builder // answers that clients received
+}
+
+// path returns the path of the file of the secret called name.
+func (n *liveNode) path(name string) string {
+	return filepath.Join(n.dir, strings.NewReplacer("-", "", ".", "").Replace(name))
+}
+
+// policy returns the node's configuration file, in which the given values replace the defaults.
+func (n *liveNode) policy(set map[string]string) string {
+	field := func(name, byDef string) string {
+		if text, ok := set[name]; ok {
+			return text
+		}
+		return byDef
+	}
+	jwt := "jwks_file: " + n.path("identities.jwt.jwks_file")
+	if url, ok := set["identities.jwt.jwks_url"]; ok {
+		jwt = "jwks_url: " + url
+	}
+	return fmt.Sprintf(`identities:
+  keys: %s
+  jwt: {%s, algorithms: HS256}
+limits:
+  l: {key: client.ip, limit: 1000/s}
+routes:
+  r:
+    path: /
+    limits: [l]
+    upstreams: %s
+    headers:
+      Authorization: %s
+  gone: {path: /gone, retries: 0, upstreams: "http://127.0.0.1:1", headers: {Authorization: %[4]s}}
+  locked: {path: /locked, retries: 0, upstreams: "https://127.0.0.1:1", upstream_tls: {cert: %s, key: %s}}
+`, field("identities.keys", "{file: "+n.path("identities.keys.file")+", header: [X-Api-Key, '?key']}"), jwt,
+		field("routes.NAME.upstreams", n.upstream), field("routes.NAME.headers.HEADER", "Bearer "+marked),
+		n.w.lock("a.crt"), n.path("routes.NAME.upstream_tls.key"))
+}
+
+// inConfig returns the names of the secrets that are in the configuration file itself.
+func inConfig() []string {
+	return []string{"identities.keys", "identities.jwt.jwks_url", "routes.NAME.upstreams", "routes.NAME.headers.HEADER"}
+}
+
+// startLive starts the node. Its collector refuses all data, and quotes the credentials that it received.
+func startLive(t *testing.T, w *secretWorld) *liveNode {
+	t.Helper()
+	n := &liveNode{t: t, w: w, dir: t.TempDir()}
+	up := httptest.NewServer(http.HandlerFunc(n.upstreamAnswers))
+	t.Cleanup(up.Close)
+	n.upstream = up.URL
+	collector := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.Error(w, "bad credentials: "+r.Header.Get("Authorization"), http.StatusUnauthorized)
+	}))
+	t.Cleanup(collector.Close)
+	for _, s := range w.secrets() {
+		if text := s.good; s.inFile && !s.refused {
+			n.write(n.path(s.name), text)
+		}
+	}
+	n.write(n.path("identities.keys.file"), "keys:\n  - {sha256: "+identity.HashKey(gatewayKey)+", id: kim}\n")
+	n.write(n.path("config"), n.policy(nil))
+	env := []string{
+		"OTEL_TRACES_EXPORTER=console", "OTEL_BSP_SCHEDULE_DELAY=20", "OTEL_METRIC_EXPORT_INTERVAL=100",
+		"OTEL_METRICS_EXPORTER=otlp", "OTEL_EXPORTER_OTLP_ENDPOINT=" + strings.Replace(collector.URL, "://", "://user:"+strings.ReplaceAll(marked, "/", "")+"@", 1),
+		"OTEL_EXPORTER_OTLP_HEADERS=authorization=Bearer " + marked + ",other=" + marked + "%zz",
+	}
+	for _, e := range env { // the SDK reads these from the process
+		name, value, _ := strings.Cut(e, "=")
+		t.Setenv(name, value)
+	}
+	args := free("--name", "a", "--members-dir", "off", "--log-level", "debug", "--access-log", n.path("access"), "--config", n.path("config"),
+		"--peer-ca", w.lock(fileCA), "--peer-cert", w.lock("a.crt"), "--api-tls-cert", w.lock("a.crt"), "--admin-tls-cert", w.lock("a.crt"), "--tls-cert", w.lock("a.crt"))
+	for _, flag := range []string{"--peer-key", "--api-tls-key", "--admin-tls-key", "--tls-key", "--api-token-file", "--admin-token-file", "--gossip-keyring"} {
+		args = append(args, flag, n.path(flag))
+	}
+	n.running = start(t, env, append([]string{"serve"}, args...)...)
+	if err := json.Unmarshal([]byte(n.running.line(n.running.err, `"msg":"ready"`)), &n.ready); err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+// write writes a file of the node.
+func (n *liveNode) write(path, text string) {
+	n.t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+// upstreamAnswers records the requests to an upstream. On some paths, the upstream quotes its key in an answer that
+// is not valid HTTP.
+func (n *liveNode) upstreamAnswers(w http.ResponseWriter, r *http.Request) {
+	if sent, err := httputil.DumpRequest(r, true); err == nil {
+		n.mu.Lock()
+		n.received.Write(sent)
+		n.mu.Unlock()
+	}
+	key := r.Header.Get("Authorization")
+	answer, ok := map[string]string{
+		"/wrong":  key + "\r\n\r\n",
+		"/status": "HTTP/1.1 " + key + "\r\n\r\n",
+		"/header": "HTTP/1.1 200 OK\r\n" + key + "\r\n\r\n",
+		"/length": "HTTP/1.1 200 OK\r\nContent-Length: " + key + "\r\n\r\n",
+		"/coding": "HTTP/1.1 200 OK\r\nTransfer-Encoding: " + key + "\r\n\r\n",
+		"/more":   "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok" + key,
+	}[r.URL.Path]
+	if !ok {
+		return
+	}
+	conn, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	_, _ = io.WriteString(conn, answer)
+	time.AfterFunc(100*time.Millisecond, func() { _ = conn.Close() }) // after the gateway has read the data behind the answer
+}
+
+// reload makes the node read its files again, and returns what it logged.
+func (n *liveNode) reload() string {
+	n.t.Helper()
+	before := len(n.running.err.String())
+	n.hangups++
+	n.running.signals <- syscall.SIGHUP
+	for deadline := time.After(patience); ; {
+		_, changed := n.running.err.find("\x00") // no line contains this
+		if said := n.running.err.String(); strings.Count(said, `"msg":"SIGHUP: files read again"`) == n.hangups {
+			return said[before:]
+		}
+		select {
+		case <-changed:
+		case <-deadline:
+			n.t.Fatal("the node does not read its files again")
+		}
+	}
+}
+
+// ask sends a request with headers, records the answer and returns its status.
+func (n *liveNode) ask(client *http.Client, method, url, body string, headers ...string) int {
+	n.t.Helper()
+	r, err := http.NewRequestWithContext(n.t.Context(), method, url, strings.NewReader(body))
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	r.Header.Set("Content-Type", "application/json")
+	for i := 0; i < len(headers); i += 2 {
+		r.Header.Set(headers[i], headers[i+1])
+	}
+	res, err := client.Do(r)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	defer res.Body.Close()
+	got, err := httputil.DumpResponse(res, true)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	n.answers.Write(got)
+	return res.StatusCode
+}
+
+// A running node shows no secret in its log, access log, spans, metrics and pages. It sends none to clients, and it
+// sends upstreams only their own. The test requests all kinds of pages, causes errors, and reloads every file with
+// every mistake.
+func TestSecretsUnderWay(t *testing.T) {
+	w := newSecretWorld(t)
+	n := startLive(t, w)
+	secrets := append(w.secrets(), secret{name: "a client's key", mark: gatewayKey})
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: w.locks.roots, MinVersion: tls.VersionTLS12}}, Timeout: patience}
+	defer client.CloseIdleConnections()
+	token := "Bearer " + marked + "0123456789"
+	for _, c := range []struct {
+		method, url, body string
+		headers           []string
+		want              int
+	}{
+		{"POST", n.ready.API + "/v1/check", `{"key":"k","limit":"1/s"}`, []string{"Authorization", token}, 200},
+		{"POST", n.ready.API + "/v1/check", `{"key":"k","limit":"` + marked + `"`, []string{"Authorization", token + "x"}, 401},
+		{"GET", n.ready.API + "/v1/auth/r", "", []string{"X-Noria-Token", marked + "0123456789", "X-Api-Key", gatewayKey}, 200},
+		{"GET", n.ready.HTTP + "/", "", []string{"X-Api-Key", gatewayKey}, 200},
+		{"GET", n.ready.HTTP + "/?alt=sse&key=" + gatewayKey, "", nil, 200},
+		{"GET", n.ready.HTTP + "/?a=1;key=" + gatewayKey, "", nil, 200},
+		{"GET", n.ready.HTTP + "/?key=" + gatewayKey, "", []string{"Referer", "https://h/?key=" + gatewayKey}, 200},
+		{"GET", n.ready.HTTP + "/style.css", "", []string{"Referer", "https://h/?key=" + gatewayKey}, 200},
+		{"GET", n.ready.HTTP + "/", "", []string{"X-Api-Key", gatewayKey, "Cookie", "a=b; key=" + gatewayKey}, 200},
+		{"GET", n.ready.HTTP + "/", "", []string{"Sec-WebSocket-Protocol", "realtime, openai-insecure-api-key." + gatewayKey}, 200},
+		{"GET", n.ready.HTTP + "/wrong", "", []string{"X-Api-Key", gatewayKey}, 502},
+		{"GET", n.ready.HTTP + "/status", "", []string{"X-Api-Key", gatewayKey}, 502},
+		{"GET", n.ready.HTTP + "/header", "", []string{"X-Api-Key", gatewayKey}, 502},
+		{"GET", n.ready.HTTP + "/length", "", []string{"X-Api-Key", gatewayKey}, 502},
+		{"GET", n.ready.HTTP + "/coding", "", []string{"X-Api-Key", gatewayKey}, 502},
+		{"GET", n.ready.HTTP + "/more", "", []string{"X-Api-Key", gatewayKey}, 200},
+		{"TRACE", n.ready.HTTP + "/", "", []string{"X-Api-Key", gatewayKey}, 405},
+		{"GET", n.ready.HTTP + "/gone", "", []string{"X-Api-Key", gatewayKey}, 502},
+		{"GET", n.ready.HTTP + "/locked", "", []string{"X-Api-Key", gatewayKey}, 502},
+		{"GET", n.ready.HTTP + "/", "", []string{"Authorization", "Bearer x." + gatewayKey}, 401},
+		{"GET", n.ready.Admin + "/metrics", "", []string{"Authorization", token}, 200},
+		{"GET", n.ready.Admin + "/status", "", []string{"Authorization", token}, 200},
+		{"GET", n.ready.Admin + "/members", "", []string{"Authorization", token}, 200},
+		{"GET", n.ready.Admin + "/console/state", "", []string{"Authorization", token}, 200},
+		{"GET", n.ready.Admin + "/debug/pprof/cmdline", "", []string{"Authorization", token}, 200},
+		{"GET", n.ready.Admin + "/debug/pprof/goroutine?debug=2", "", []string{"Authorization", token}, 200},
+		{"POST", n.ready.Admin + "/keys", `{"action":"list"}`, []string{"Authorization", token}, 200},
+		{"POST", n.ready.Admin + "/keys", `{"action":"install","key":"` + marked + `"}`, []string{"Authorization", token}, 400},
+	} {
+		if got := n.ask(client, c.method, "https://"+c.url, c.body, c.headers...); got != c.want {
+			t.Errorf("%s %s is answered with %d, want %d", c.method, c.url, got, c.want)
+		}
+	}
+	n.running.line(n.running.err, `"upstream GET"`) // a span
+	n.running.line(n.running.err, "cannot be sent") // because the collector refuses data
+	n.search("at requests", n.running.err.String(), secrets)
+	n.search("in an answer", n.answers.String(), secrets)
+	n.mu.Lock()
+	n.search("in a request to an upstream", n.received.String(), secrets[len(secrets)-1:])
+	if !strings.Contains(n.received.String(), "Authorization: Bearer "+marked+"\r\n") {
+		t.Errorf("the upstream gets no key of its own: %s", &n.received)
+	}
+	n.mu.Unlock()
+
+	for _, s := range w.secrets() {
+		path, text := n.path(s.name), func(slip string) string { return slip }
+		switch {
+		case slices.Contains(inConfig(), s.name):
+			path, text = n.path("config"), func(slip string) string { return n.policy(map[string]string{s.name: slip}) }
+		case !s.inFile || strings.Contains(s.name, " "):
+			continue // nodes do not read this file again
+		}
+		was, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		slips := s.slips()
+		for _, slip := range slices.Sorted(maps.Keys(slips)) {
+			n.write(path, text(slips[slip]))
+			n.search(s.name+": "+slip+", on a reload", n.reload(), []secret{s})
+		}
+		n.write(path, string(was))
+	}
+	n.reload()
+	n.running.stop()
+	n.running.wait()
+	access, err := os.ReadFile(n.path("access"))
+	if err != nil || len(access) == 0 {
+		t.Errorf("the access log has %d bytes, %v", len(access), err)
+	}
+	n.search("in the access log", string(access), secrets)
+	n.search("in the log", n.running.err.String()+n.running.out.String(), secrets)
+}
+
+// search fails the test if text contains the mark of one of the secrets. The first argument names the source of the text.
+func (n *liveNode) search(where, text string, secrets []secret) {
+	n.t.Helper()
+	for _, s := range secrets {
+		form := s.shownIn(text)
+		if form == "" {
+			continue
+		}
+		for line := range strings.Lines(text) {
+			if s.shownIn(line) != "" {
+				text = line
+				break
+			}
+		}
+		n.t.Errorf("%s: %s is shown %s: %.500s", where, s.name, form, text)
+		return
+	}
+}

@@ -1,0 +1,147 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/bucket/nearest"
+)
+
+// newServe returns the command serve.
+func newServe(p *process) *cobra.Command {
+	var (
+		s    settings
+		file string
+	)
+	cmd := &cobra.Command{
+		Use:   "serve",
+		Short: "Run a node",
+		Long: `Runs a node until SIGINT or SIGTERM. The node then leaves the cluster gracefully; a second signal ends it at once. At
+SIGHUP it reads all its files again: policy, tokens, keys and certificates. SIGHUP never ends a node, so it survives its
+terminal.
+
+A setting comes from its flag, else from its environment variable, else from the file of --config, and else it has its
+default. The line "ready" in the log has all addresses.
+
+By default, all ports are open only to this machine. If other machines can reach them, a node starts only with
+certificates between nodes (--peer-ca), a key for gossip (--gossip-keyring), certificates or tokens for callers
+(--api-tls-cert, --api-token-file), and a token for admins (--admin-token-file). "noria config init --tls" makes all of
+these, and --insecure starts the node without them. The gateway, --http, is for all clients, so it may be open without
+TLS, for example behind a load balancer with TLS.`,
+		Example: `  noria serve
+  noria serve --name b --join 127.0.0.1:7946 --gossip :0 --peer :0 --api :0 --grpc :0 --admin :0
+  noria serve --upstream http://127.0.0.1:9000 --limit "100/s burst 200" --key header.X-Api-Key
+  noria serve --name gw-1 --role gateway --join 127.0.0.1:7946 --gossip :0 --peer :0 --api :0 --grpc :0 --admin :0
+  noria serve --config secure/node-1.yaml --peer 10.0.0.1:7947 --gossip 10.0.0.1:7946 --join 10.0.0.2:7946
+  noria serve --rls-config ratelimit/config
+  noria serve --join dns://noria-gossip.default.svc:7946 --gossip 0.0.0.0:7946 --advertise-gossip 10.0.0.7
+  noria serve --config noria.yaml`,
+		Args:        exactly(),
+		Annotations: map[string]string{rereads: "true"},
+		RunE:        func(cmd *cobra.Command, _ []string) error { return p.runServe(cmd, &s, file) },
+	}
+	addSettings(cmd.Flags(), &s)
+	cmd.Flags().SortFlags = false
+	addConfig(cmd, &file)
+	return cmd
+}
+
+// runServe runs serve with the settings s. file is the path of --config, or "".
+func (p *process) runServe(cmd *cobra.Command, s *settings, file string) error {
+	p.surviveReaders()
+	var in contents
+	if file != "" {
+		var err error
+		if in, err = p.readConfig(cmd.Flags(), file); err != nil {
+			return err
+		}
+		s.policy = in.policy
+	}
+	s.version, s.telemetry = p.stamps.version().Version, telemetry{p.env, p.stderr}
+	s.remembered.home = stateHome(p.env)
+	if s.rls.dir != "" {
+		if err := s.rls.readHeaders(p.env); err != nil {
+			return err
+		}
+	}
+	log := s.logging.logger(p.stderr)
+	p.warnOfSlips(log, cmd.Flags())
+	srv, err := newServer(*s, log)
+	if err != nil {
+		return err
+	}
+	srv.systemd, srv.hangup = newNotifier(p.env, os.Getpid(), log), p.hangup
+	if file != "" {
+		srv.reload = &reloader{path: file, env: p.env, log: log, was: in}
+	}
+	return srv.serve(cmd.Context())
+}
+
+// readConfig reads the file of --config into flags, and returns its contents.
+func (p *process) readConfig(flags *pflag.FlagSet, file string) (contents, error) {
+	b, err := readFile(file)
+	if err != nil {
+		return contents{}, err
+	}
+	in, err := fromFile(flags, file, b, p.env)
+	if err != nil {
+		return contents{}, err
+	}
+	return in, in.checkPaths(flags, file)
+}
+
+// serve runs the node until ctx ends. It logs when the node is ready.
+func (s *server) serve(ctx context.Context) error {
+	if open := s.plain().beyond().attrs(); len(open) > 0 {
+		s.log.Warn("other machines can reach this node without TLS", open...)
+	}
+	s.warnOfStrangers()
+	s.warnOfKeys()
+	s.warnOfReaders()
+	ended := make(chan error, 1)
+	go func() { ended <- s.run(ctx) }()
+	select {
+	case <-s.node.Ready():
+		s.systemd.tell("READY=1")
+		s.log.Info("ready", append([]any{"node", s.settings.name}, s.addresses().attrs()...)...)
+		return <-ended
+	case err := <-ended:
+		if err == nil && !errors.Is(ctx.Err(), context.Canceled) {
+			return &exit{status: statusFailed, err: errors.New("the node ended before it was ready")}
+		}
+		return err
+	}
+}
+
+// warnOfSlips warns about unknown environment variables whose names are similar to known ones.
+func (p *process) warnOfSlips(log *slog.Logger, flags *pflag.FlagSet) {
+	known := map[string]bool{}
+	var names []string
+	flags.VisitAll(func(f *pflag.Flag) {
+		if env := annotation(f, inEnv); env != "" {
+			known[env] = true
+			names = append(names, env)
+		}
+	})
+	var set []string
+	for env := range p.env {
+		if strings.HasPrefix(env, "NORIA_") && !known[env] {
+			set = append(set, env)
+		}
+	}
+	slices.Sort(set)
+	for _, env := range set {
+		// A variable with a very different name belongs to another program: Kubernetes sets NORIA_SERVICE_HOST for a
+		// service called noria.
+		if near := nearest.To(env, names, 3); near != "" && nearest.Distance(env, near) <= 2 {
+			log.Warn("an environment variable is not read", "err", env+" is not known, did you mean "+near+"?")
+		}
+	}
+}

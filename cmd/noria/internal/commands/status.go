@@ -1,0 +1,164 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/noriapb"
+)
+
+// newStatus returns the command status.
+func newStatus(p *process) *cobra.Command {
+	var c client
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the state of a node and of the cluster",
+		Example: `  noria status
+  noria status --secure secure
+  noria status --admin 127.0.0.1:8082
+  noria status --node 127.0.0.1:8091 --output json`,
+		Args: exactly(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			s, err := c.status(cmd.Context())
+			if err != nil {
+				return err
+			}
+			all := fleetStatus{Status: s}
+			if c.admin != "" {
+				if all.Fleet, err = c.fleet(cmd.Context(), s); err != nil {
+					return err
+				}
+			}
+			return c.out.print(p.stdout, all, func(w io.Writer) {
+				statusText(p.paint(p.stdout), s)(w)
+				if all.Fleet != nil {
+					fleetText(all.Fleet)(w)
+				}
+			})
+		},
+	}
+	shared := section{flags: cmd.Flags(), name: "client"}
+	c.addEitherPort(shared)
+	c.addCommon(shared)
+	return cmd
+}
+
+// status returns the status of c's node. If only its admin address is given, status needs no other port.
+func (c *client) status(ctx context.Context) (s cluster.Status, err error) {
+	if c.node == "" {
+		err = c.get(ctx, "/status", &s)
+		return s, err
+	}
+	err = c.ask(ctx, func(ctx context.Context, node noriapb.NoriaClient) error {
+		r, err := node.Status(ctx, &noriapb.StatusRequest{})
+		s = statusOf(r)
+		return err
+	})
+	return s, err
+}
+
+// statusOf converts r to the type that the admin port returns.
+func statusOf(r *noriapb.StatusResponse) cluster.Status {
+	s := cluster.Status{
+		Node: ring.Member(r.GetNode()), Role: cluster.Role(r.GetRole()), Ready: r.GetReady(), Label: r.GetLabel(), Epoch: r.GetEpoch(), Ring: r.GetRing(),
+		Partitions: int(r.GetPartitions()), Keys: int(r.GetKeys()), Evicted: r.GetEvicted(), Degraded: r.GetDegraded(),
+		Policy: r.GetPolicy(), Policies: int(r.GetPolicies()), Reservations: int(r.GetReservations()),
+		Uptime: time.Duration(r.GetUptimeNs()), Outage: time.Duration(r.GetOutageNs()), Holders: int(r.GetHolders()), Members: []cluster.MemberStatus{},
+		Problems: r.GetProblems(), Admin: r.GetAdmin(),
+	}
+	if c := r.GetCertificate(); c != nil {
+		s.Certificate = &cluster.CertificateStatus{Setting: c.GetSetting(), Ends: time.Unix(c.GetEnds(), 0).UTC(), Urgent: c.GetUrgent()}
+	}
+	for _, m := range r.GetMembers() {
+		s.Members = append(s.Members, cluster.MemberStatus{
+			ID: ring.Member(m.GetId()), Role: cluster.Role(m.GetRole()), Peer: m.GetPeer(), Gossip: m.GetGossip(), Partitions: int(m.GetPartitions()), Self: m.GetSelf(),
+			Policy: m.GetPolicy(), Refusal: m.GetRefusal(),
+		})
+	}
+	return s
+}
+
+// statusText returns a function that prints s for people.
+func statusText(c paint, s cluster.Status) func(io.Writer) {
+	return func(w io.Writer) {
+		ready := c.green("ready")
+		if !s.Ready {
+			ready = c.yellow("not ready")
+		}
+		fmt.Fprintf(w, "%s %s, one of %d in %q, up %s\n", c.bold(string(s.Node)), ready, len(s.Members), s.Label, lasting(s.Uptime))
+		if trouble := s.Trouble(); trouble != "" {
+			fmt.Fprintln(w, c.yellow("degraded: "+trouble))
+			fmt.Fprintln(w, `  "noria members" lists the missing ones; if they will not come back, "noria members forget NAME..." lets the others go on`)
+		}
+		for _, line := range s.Problems {
+			fmt.Fprintln(w, "  "+c.yellow(printable(line)))
+		}
+		about := []string{
+			row("  role", s.Role),
+			row("  epoch", s.Epoch),
+			row("  ring", s.Ring),
+			row("  policy", policyText(c, s)),
+			row("  partitions", count(s.Partitions)),
+			row("  keys", count(s.Keys)),
+			row("  reserved", count(s.Reservations)),
+			row("  evicted", count(s.Evicted)),
+			row("  degraded", count(s.Degraded)),
+		}
+		if s.Certificate != nil {
+			about = append(about, row("  certificate", certificateText(c, s.Certificate, time.Now())))
+		}
+		table(w, about...)
+		rows := []string{row("MEMBER", "ROLE", "PEER", "GOSSIP", "PARTITIONS", "POLICY", "")}
+		for _, m := range s.Members {
+			note := ""
+			switch {
+			case m.Self:
+				note = "(asked)"
+			case m.Refusal != "":
+				note = c.yellow("cannot be reached: " + printable(m.Refusal))
+			}
+			rows = append(rows, row(m.ID, m.Role, m.Peer, m.Gossip, count(m.Partitions), orNone(m.Policy), note))
+		}
+		fmt.Fprintln(w)
+		table(w, rows...)
+	}
+}
+
+// certificateText describes when the next certificate ends. now is the current time.
+func certificateText(c paint, next *cluster.CertificateStatus, now time.Time) string {
+	name := next.Setting
+	if !strings.HasPrefix(name, "routes.") {
+		name = "--" + name
+	}
+	day := next.Ends.UTC().Format(time.DateOnly)
+	switch {
+	case !now.Before(next.Ends):
+		return c.yellow(fmt.Sprintf("that of %s has ended on %s: renew it", printable(name), day))
+	case next.Urgent:
+		return c.yellow(fmt.Sprintf("that of %s ends in %s, on %s: renew it", printable(name), lasting(next.Ends.Sub(now).Round(time.Minute)), day))
+	}
+	return fmt.Sprintf("%s is the next to end, on %s", printable(name), day)
+}
+
+// policyText returns the hash of the policy of s's node, and a warning if other members have different ones.
+func policyText(c paint, s cluster.Status) string {
+	if s.Policies > 1 {
+		return orNone(s.Policy) + ", " + c.yellow(fmt.Sprintf("and the members go by %d different ones", s.Policies))
+	}
+	return orNone(s.Policy)
+}
+
+// orNone returns hash, or "none" if it is empty.
+func orNone(hash string) string {
+	if hash == "" {
+		return "none"
+	}
+	return hash
+}

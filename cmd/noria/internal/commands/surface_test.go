@@ -1,0 +1,163 @@
+package commands
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/noriahq/noria/transport/metrics"
+)
+
+// onlyGrows compares lines with the record of earlier versions in testdata/surface. The lines have names on which programs and
+// people rely. No recorded line may be removed or changed. A new line fails too until -update adds it, and must then stay.
+func onlyGrows(t *testing.T, name string, lines []string) {
+	t.Helper()
+	slices.Sort(lines)
+	lines = slices.Compact(lines)
+	path := filepath.Join("../../testdata", "surface", name+".txt")
+	text, err := os.ReadFile(path)
+	if err != nil && !(*update && errors.Is(err, os.ErrNotExist)) {
+		t.Fatalf("%v; go test -update writes it", err)
+	}
+	recorded := strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' })
+	for _, line := range recorded {
+		if _, there := slices.BinarySearch(lines, line); !there {
+			t.Errorf("%s has changed or is gone, and something may depend on it: %s", name, line)
+		}
+	}
+	var added []string
+	for _, line := range lines {
+		if !slices.Contains(recorded, line) {
+			added = append(added, line)
+		}
+	}
+	if len(added) == 0 {
+		return
+	}
+	if !*update {
+		t.Errorf("%s has something new, which go test -update records:\n%s", name, strings.Join(added, "\n"))
+		return
+	}
+	all := append(recorded, added...)
+	slices.Sort(all)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(strings.Join(all, "\n")+"\n"), 0o644)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Commands keep their flags. Flags keep their variables and types.
+func TestFlagsStay(t *testing.T) {
+	var lines []string
+	for _, c := range all(newRoot(&process{})) {
+		lines = append(lines, c.CommandPath())
+		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			line := c.CommandPath() + " --" + f.Name
+			if f.Shorthand != "" {
+				line += " -" + f.Shorthand
+			}
+			if env := annotation(f, inEnv); env != "" {
+				line += " " + env
+			}
+			lines = append(lines, line)
+		})
+	}
+	onlyGrows(t, "flags", lines)
+}
+
+// A node keeps its routes, and the methods of its services.
+func TestRoutesStay(t *testing.T) {
+	rules, _ := rlsFolder(t, rlsRules)
+	n := openNode(t, newLockFiles(t).ways()[0], "--rls-config", rules, "--upstream", "http://127.0.0.1:1", "--redis", "127.0.0.1:0")
+	var lines []string
+	for _, r := range n.routes(t) {
+		path, _, _ := strings.Cut(r.target, "?")
+		lines = append(lines, strings.Join(strings.Fields(r.port+" "+r.method+" "+path), " "))
+	}
+	onlyGrows(t, "routes", lines)
+}
+
+// A policy keeps its fields.
+func TestPolicyFieldsStay(t *testing.T) {
+	text, err := os.ReadFile("../../../../bucket/policy/noria.schema.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var schema any
+	if err := json.Unmarshal(text, &schema); err != nil {
+		t.Fatal(err)
+	}
+	onlyGrows(t, "policy", schemaFields(schema, ""))
+}
+
+// schemaFields returns the paths of all properties of schema, which is at path. It writes a star for a name that
+// users choose.
+func schemaFields(schema any, path string) (all []string) {
+	switch s := schema.(type) {
+	case map[string]any:
+		if properties, ok := s["properties"].(map[string]any); ok {
+			for name, of := range properties {
+				at := strings.TrimPrefix(path+"."+name, ".")
+				all = append(append(all, at), schemaFields(of, at)...)
+			}
+		}
+		for _, kind := range []string{"additionalProperties", "patternProperties"} {
+			all = append(all, schemaFields(s[kind], path+".*")...)
+		}
+		for _, same := range []string{"items", "anyOf", "oneOf", "allOf"} {
+			all = append(all, schemaFields(s[same], path)...)
+		}
+	case []any:
+		for _, one := range s {
+			all = append(all, schemaFields(one, path)...)
+		}
+	}
+	return all
+}
+
+// Metrics keep their names, types and labels.
+func TestMetricsStay(t *testing.T) {
+	var lines []string
+	for _, m := range metrics.All() {
+		lines = append(lines, fmt.Sprintf("%s %s {%s}", m.Name, m.Kind, strings.Join(m.Labels, ",")))
+	}
+	onlyGrows(t, "metrics", lines)
+}
+
+// Messages keep the numbers and types of their fields, because they are compiled into programs in other languages.
+func TestMessagesStay(t *testing.T) {
+	var lines []string
+	var walk func(messages protoreflect.MessageDescriptors)
+	walk = func(messages protoreflect.MessageDescriptors) {
+		for i := range messages.Len() {
+			m := messages.Get(i)
+			lines = append(lines, string(m.FullName()))
+			for j := range m.Fields().Len() {
+				f := m.Fields().Get(j)
+				lines = append(lines, fmt.Sprintf("%s = %d %v %v", f.FullName(), f.Number(), f.Cardinality(), f.Kind()))
+			}
+			walk(m.Messages())
+		}
+	}
+	protoregistry.GlobalFiles.RangeFiles(func(file protoreflect.FileDescriptor) bool {
+		if p := file.Package(); p == "noria.v1" || p == "pb.gubernator" {
+			walk(file.Messages())
+			for i := range file.Enums().Len() {
+				values := file.Enums().Get(i).Values()
+				for j := range values.Len() {
+					lines = append(lines, fmt.Sprintf("%s = %d", values.Get(j).FullName(), values.Get(j).Number()))
+				}
+			}
+		}
+		return true
+	})
+	onlyGrows(t, "messages", lines)
+}
