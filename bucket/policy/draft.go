@@ -35,20 +35,20 @@ type namedLimit struct {
 func (a *draft) topFields() []field {
 	p := a.policy
 	return []field{
-		listField("trusted_proxies", "networks whose word on a client's address, and on a caller's identity, is believed: 10.0.0.0/8",
+		listField("trusted_proxies", "proxies that may state a client's address and a caller's identity",
 			form{kind: "network"}, &p.TrustedProxies, "", parseNetwork),
-		newerField(scalarField("client_header", "header in which trusted_proxies name the client: Forwarded, X-Real-IP, CF-Connecting-IP, True-Client-IP",
+		newerField(scalarField("client_header", "header with the client's address, such as Forwarded, X-Real-IP, CF-Connecting-IP or True-Client-IP",
 			form{kind: "header"}, &p.ClientHeader, forwardedFor, parseHeaderName), forwardedFor),
-		scalarField("ipv6_bits", "how many bits of an IPv6 address are one client",
+		scalarField("ipv6_bits", "length of the IPv6 prefix that counts as one client",
 			integerForm(32, 128), &p.IPv6Bits, "64", strict.Whole(32, 128)),
 		{
-			name: "identities", usage: "who a caller is", section: func() ([]field, func(place)) {
+			name: "identities", usage: "sources of a caller's identity", section: func() ([]field, func(place)) {
 				p.Identities = Identities{}
 				return a.identityFields(&p.Identities), func(place) {}
 			},
 		},
 		{
-			name: "limits", usage: "limits by name, which answers tell", names: "NAME", goodName: isName,
+			name: "limits", usage: "limits by name; refusals and headers show the name", names: "NAME", goodName: isName,
 			entry: func(name value) ([]field, func(place)) {
 				l := &Limit{Name: name.text}
 				p.Limits = append(p.Limits, l)

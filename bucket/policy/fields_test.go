@@ -1,8 +1,6 @@
 package policy
 
 import (
-	"go/parser"
-	"go/token"
 	"slices"
 	"strings"
 	"testing"
@@ -194,23 +192,9 @@ func TestDefaultsAreValid(t *testing.T) {
 	visit((&draft{decoder: &decoder{}, policy: &Policy{}}).topFields())
 }
 
-// The package comment shows the full file, which has every field.
-func TestDocumentation(t *testing.T) {
-	file, err := parser.ParseFile(token.NewFileSet(), "doc.go", nil, parser.ParseComments|parser.PackageClauseOnly)
-	if err != nil {
-		t.Fatal(err)
-	}
+// The full file has every field.
+func TestFullFile(t *testing.T) {
 	full := string(testdata(t, "full.yaml"))
-	var shown strings.Builder
-	for line := range strings.Lines(full) {
-		if strings.TrimSpace(line) != "" {
-			line = "\t" + line
-		}
-		shown.WriteString(line)
-	}
-	if !strings.Contains(file.Doc.Text(), shown.String()) {
-		t.Error("doc.go does not show testdata/full.yaml as it is")
-	}
 	root, err := strict.Parse([]byte(full))
 	if err != nil {
 		t.Fatal(err)

@@ -31,7 +31,7 @@ func (a *draft) identityFields(to *Identities) []field {
 
 // anonymousField returns the field identities.anonymous, which also records whether allow was written out.
 func anonymousField(to *Identities) field {
-	f := scalarField("anonymous", "whether callers without identity may come in, and use the credentials of routes", form{kind: "word", words: []string{"allow", "deny"}},
+	f := scalarField("anonymous", "whether callers without identity are admitted, with the credentials of the route", form{kind: "word", words: []string{"allow", "deny"}},
 		&to.DenyAnonymous, "allow", allowOrDeny)
 	set := f.one
 	f.one = func(v value) error {
@@ -52,7 +52,7 @@ func allowOrDeny(s string) (deny bool, err error) {
 func (a *draft) keyFields(to *Identities) ([]field, func(place)) {
 	k := &Keys{}
 	table := []field{
-		a.pathField("file", "YAML file of keys by their SHA-256; \"noria config hash-key\" makes its entries", &k.File, &k.Dir),
+		a.pathField("file", "key file, with the SHA-256 of each API key (required)", &k.File, &k.Dir),
 		keyHeader(listField("header", "headers that may have the key, as a bearer token in Authorization; ?key is a parameter of the URL",
 			form{kind: "header"}, &k.Headers, strings.Join(KeyHeaders(), ", "), headerOrParameter), k),
 	}
@@ -117,18 +117,18 @@ func headerOrParameter(s string) (string, error) {
 func (a *draft) jwtFields(to *Identities) ([]field, func(place)) {
 	j := &JWT{}
 	table := []field{
-		scalarField("header", "header that has the token; Authorization, as a bearer token, without this", form{kind: "header"}, &j.Header, "", parseHeaderName),
-		a.pathField("jwks_file", "file of the keys that tokens are signed with, as a JSON web key set", &j.JWKSFile, &j.Dir),
-		scalarField("jwks_url", "where the key set is asked for instead", form{kind: "url"}, &j.JWKSURL, "", urlText),
+		scalarField("header", "header with the token (default: Authorization, as a bearer token)", form{kind: "header"}, &j.Header, "", parseHeaderName),
+		a.pathField("jwks_file", "file with the JSON web key set that verifies tokens", &j.JWKSFile, &j.Dir),
+		scalarField("jwks_url", "URL of the key set, instead of jwks_file", form{kind: "url"}, &j.JWKSURL, "", urlText),
 		scalarField("refresh", "how often the key set is read again", form{kind: "duration"}, &j.Refresh, "5m", parseDuration(10*time.Second, 24*time.Hour)),
-		scalarField("issuer", "required issuer of a token; without this, any issuer is accepted", form{kind: "text"}, &j.Issuer, "", strict.Text),
-		listField("audience", "whom a token has to be for, one of these; anyone without this", form{kind: "text"}, &j.Audience, "", strict.Text),
-		hashedAs(listField("algorithms", "algorithms that a token may be signed by", form{kind: "algorithm", words: Algorithms()},
+		scalarField("issuer", "issuer that a token must have (default: any)", form{kind: "text"}, &j.Issuer, "", strict.Text),
+		listField("audience", "audiences, of which a token must have one (default: any)", form{kind: "text"}, &j.Audience, "", strict.Text),
+		hashedAs(listField("algorithms", "accepted algorithms of signatures", form{kind: "algorithm", words: Algorithms()},
 			&j.Algorithms, strings.Join(asymmetric(), ", "), strict.Choice(Algorithms()...)), fmt.Sprintf("%q", slices.Sorted(slices.Values(asymmetric()))), `["ES256" "EdDSA" "RS256"]`),
-		scalarField("id_claim", "claim that is the caller's id; dots lead into nested ones", form{kind: "claim"}, &j.IDClaim, "sub", strict.Text),
-		scalarField("tier_claim", "claim that is the caller's tier, or a list that has it, such as groups", form{kind: "claim"}, &j.TierClaim, "tier", strict.Text),
-		scalarField("org_claim", "claim that is the caller's organisation", form{kind: "claim"}, &j.OrgClaim, "org", strict.Text),
-		scalarField("leeway", "by how much clocks may differ", form{kind: "duration"}, &j.Leeway, "30s", parseDuration(0, 5*time.Minute)),
+		scalarField("id_claim", "claim with the caller's ID; dots lead into nested claims", form{kind: "claim"}, &j.IDClaim, "sub", strict.Text),
+		scalarField("tier_claim", "claim with the caller's tier, or with a list that has it, such as groups", form{kind: "claim"}, &j.TierClaim, "tier", strict.Text),
+		scalarField("org_claim", "claim with the caller's organization", form{kind: "claim"}, &j.OrgClaim, "org", strict.Text),
+		scalarField("leeway", "accepted difference between the issuer's clock and the node's", form{kind: "duration"}, &j.Leeway, "30s", parseDuration(0, 5*time.Minute)),
 	}
 	return table, func(at place) {
 		to.JWT = j
@@ -152,9 +152,9 @@ func (a *draft) trustedFields(to *Identities) ([]field, func(place)) {
 	h := &TrustedHeader{}
 	f := form{kind: "header"}
 	table := []field{
-		scalarField("id", "header with the caller's id, believed from trusted_proxies only", f, &h.ID, "", parseHeaderName),
+		scalarField("id", "header with the caller's ID (required)", f, &h.ID, "", parseHeaderName),
 		scalarField("tier", "header with the caller's tier", f, &h.Tier, "", parseHeaderName),
-		scalarField("org", "header with the caller's organisation", f, &h.Org, "", parseHeaderName),
+		scalarField("org", "header with the caller's organization", f, &h.Org, "", parseHeaderName),
 	}
 	return table, func(at place) {
 		to.Header, a.header = h, at

@@ -18,21 +18,21 @@ const unlimited = "unlimited"
 func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 	amount := form{kind: "limit", whole: true, least: 1, most: bucket.MaxBurst}
 	table := []field{
-		wordField("unit", "what it counts", &l.Unit, Requests, LLMTokens, Concurrency, Bytes),
-		listField("key", "parts of the key that has a bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
-			"header.NAME, query.NAME, cookie.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT; one bucket for all without this", form{kind: "part"}, &l.parts, "", parsePart),
-		scalarField("limit", "how much there is: 100/s burst 200, quota 10000 per month, window 100 per 1m, deny for nothing; for the unit concurrency a number",
+		wordField("unit", "the thing that is counted", &l.Unit, Requests, LLMTokens, Concurrency, Bytes),
+		listField("key", "parts of a request that select its bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
+			"header.NAME, query.NAME, cookie.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT (default: one bucket for all)", form{kind: "part"}, &l.parts, "", parsePart),
+		scalarField("limit", "amount for all tiers, such as 100/s burst 200, quota 10000 per month or deny; a number for the unit concurrency",
 			amount, &l.single, "", l.parseAmount),
 		{
-			name: "tiers", usage: "how much there is for each tier, instead of limit; or unlimited, or deny for nothing; default for all other tiers",
+			name: "tiers", usage: "amount for a tier, or unlimited, instead of limit; the tier default stands for all others",
 			names: "TIER", goodName: isLabel, form: amount, put: l.setTier, canon: func() string { return fmt.Sprintf("%q", l.tiers) },
 		},
 		wordField("on_lost", "how requests are answered while the holder of the key cannot be reached", &l.OnLost, bucket.Share, bucket.Deny, bucket.Allow),
-		wordField("durability", "how much is lost if the holder dies: the requests of the last 20 ms, nothing or everything",
+		wordField("durability", "how much a dying holder loses (the last 20 ms, nothing, or the whole bucket)",
 			&l.Durability, bucket.Async, bucket.Sync, bucket.Ephemeral),
 		wordField("cold_start", "initial state of a bucket whose former state is lost", &l.ColdStart, bucket.Full, bucket.Empty),
-		scalarField("shadow", "decide, count and tell, and never refuse", form{kind: "bool", boolean: true}, &l.Shadow, "false", strict.YesNo),
-		scalarField("when", "condition in CEL; without it always", form{kind: "condition"}, &l.when, "", a.compileCondition),
+		scalarField("shadow", "whether the limit only decides, counts and reports, and refuses nothing", form{kind: "bool", boolean: true}, &l.Shadow, "false", strict.YesNo),
+		scalarField("when", "condition in CEL that selects the requests to which the limit applies (default: all requests)", form{kind: "condition"}, &l.when, "", a.compileCondition),
 	}
 	return table, func(at place) {
 		if err := l.checkFields(); err != nil {

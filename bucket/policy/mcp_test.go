@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -46,15 +45,10 @@ routes:
 	}
 }
 
-// The example for MCP servers in the package comment has the documented effect.
+// The example for MCP servers in the manual has the documented effect.
 func TestDocumentedTools(t *testing.T) {
-	text, err := os.ReadFile("doc.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, sample, _ := strings.Cut(string(text), "can distinguish tools:\n//\n")
-	sample, _, _ = strings.Cut(sample, "//\n")
-	p := parsed(t, strings.ReplaceAll(sample, "//\t", ""), nil)
+	_, section, _ := strings.Cut(policyPage(t), "## MCP servers\n")
+	p := parsed(t, examplesIn(section)[0], nil)
 	for tool, want := range map[string]int{"read": 1, "search": 2, "delete_all": 2} {
 		var met Met
 		if err := p.Routes[0].Meet(&Attributes{Caller: &Caller{ID: "ann"}, Message: &Message{Method: "tools/call", Tool: tool}}, &met); err != nil || met.Len() != want {

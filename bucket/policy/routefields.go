@@ -18,33 +18,33 @@ import (
 // routeFields returns the table of a route.
 func (a *draft) routeFields(r *Route) ([]field, func(place)) {
 	return []field{
-		wordField("kind", "kind of its requests; openai and anthropic have tokens of language models, mcp has tools", &r.Kind, HTTP, OpenAI, Anthropic, MCP),
-		listField("hosts", "hosts it is for, without port: api.example.com, *.example.com; all without this", form{kind: "host"}, &r.Hosts, "", parseHost),
-		scalarField("path", "path it is for, with all below it", form{kind: "path"}, &r.Path, "/", pathPrefix),
-		listField("methods", "methods it is for; all without this", form{kind: "method"}, &r.Methods, "", parseMethod),
-		listField("upstreams", "where requests go, the one with the fewest under way first; h2c://HOST:PORT speaks HTTP/2 without TLS, as gRPC servers do",
+		wordField("kind", "protocol of the requests", &r.Kind, HTTP, OpenAI, Anthropic, MCP),
+		listField("hosts", "hosts without a port, such as api.example.com or *.example.com (default: all)", form{kind: "host"}, &r.Hosts, "", parseHost),
+		scalarField("path", "path of the requests, with all paths below it", form{kind: "path"}, &r.Path, "/", pathPrefix),
+		listField("methods", "methods of the requests (default: all)", form{kind: "method"}, &r.Methods, "", parseMethod),
+		listField("upstreams", "servers that get the requests, the least busy first; h2c://HOST:PORT is HTTP/2 without TLS, as for gRPC",
 			form{kind: "url"}, &r.Upstreams, "", ParseUpstream),
 		a.limitsField(r),
-		newerField(listField("cors", "origins whose scripts may call it in browsers, such as https://app.example.com, or * for all; the gateway answers their preflights. For other origins, the upstream decides", form{kind: "origin"}, &r.CORS, "", parseOrigin), "[]"),
+		newerField(listField("cors", "origins whose scripts may call the route, or * for all; the gateway answers their preflights, and the upstream those of others", form{kind: "origin"}, &r.CORS, "", parseOrigin), "[]"),
 		{
 			name: "headers", usage: "headers of requests to upstreams, which replace those of the client; for a key see upstream_key",
 			names: "HEADER", goodName: isSent, form: form{kind: "text"}, put: r.setHeader,
 			canon: func() string { return fmt.Sprintf("%q", r.Headers) },
 		},
-		{name: "upstream_key", usage: "where the key for upstreams comes from", optional: true, section: func() ([]field, func(place)) { return a.upstreamKey(r) }},
-		newerField(scalarField("upstream_host", "Host of requests to upstreams: a name, or keep for that of the client; the upstream's own without this",
+		{name: "upstream_key", usage: "source of the key that upstreams get", optional: true, section: func() ([]field, func(place)) { return a.upstreamKey(r) }},
+		newerField(scalarField("upstream_host", "Host of requests to upstreams: a name, or keep for the client's (default: that of the upstream's URL)",
 			form{kind: "host"}, &r.UpstreamHost, "", upstreamHost), ""),
 		newerField(scalarField("upstream_path", "replacement for path in requests to upstreams; / removes it", form{kind: "path"}, &r.UpstreamPath, "", pathPrefix), ""),
-		newerField(scalarField("upstream_idle", "how long a connection to an upstream is kept without a request; has to be less than the upstream keeps it",
+		newerField(scalarField("upstream_idle", "time for which an idle connection to an upstream is kept",
 			form{kind: "duration"}, &r.UpstreamIdle, "4s", parseDuration(time.Millisecond, time.Hour)), "4s"),
 		{name: "upstream_tls", usage: "certificates of connections to https upstreams", optional: true, section: func() ([]field, func(place)) { return a.upstreamTLS(r) }},
-		scalarField("retries", "how often a request is sent again where that is safe, also to another upstream after 429, 500, 502, 503 or 529", integerForm(0, 5), &r.Retries, "1", strict.Whole(0, 5)),
-		scalarField("timeout", "until the answer begins; 1m without this, 10m where kind is not http", form{kind: "duration"}, &r.Timeout, "", parseDuration(time.Millisecond, time.Hour)),
-		scalarField("read_timeout", "between two pieces of a request's body", form{kind: "duration"}, &r.ReadTimeout, "1m", parseDuration(time.Millisecond, time.Hour)),
-		scalarField("idle_timeout", "between two pieces of an answer's body", form{kind: "duration"}, &r.IdleTimeout, "5m", parseDuration(time.Millisecond, 24*time.Hour)),
-		scalarField("max_header", "bytes of a request's header", form{kind: "size", whole: true, least: 1 << 10, most: 1 << 20}, &r.MaxHeader, "32KiB", parseSize(1<<10, 1<<20)),
-		scalarField("max_body", "bytes of a request's body", form{kind: "size", whole: true, least: 0, most: 1 << 40}, &r.MaxBody, "10MiB", parseSize(0, 1<<40)),
-		{name: "health", usage: "how upstreams are asked whether they are well", section: func() ([]field, func(place)) { return r.healthFields() }},
+		scalarField("retries", "most times that a request is sent again, where that is safe", integerForm(0, 5), &r.Retries, "1", strict.Whole(0, 5)),
+		scalarField("timeout", "longest wait for the beginning of the answer (default: 1m, or 10m if kind is not http)", form{kind: "duration"}, &r.Timeout, "", parseDuration(time.Millisecond, time.Hour)),
+		scalarField("read_timeout", "longest pause in a request's body", form{kind: "duration"}, &r.ReadTimeout, "1m", parseDuration(time.Millisecond, time.Hour)),
+		scalarField("idle_timeout", "longest pause in an answer's body", form{kind: "duration"}, &r.IdleTimeout, "5m", parseDuration(time.Millisecond, 24*time.Hour)),
+		scalarField("max_header", "largest header of a request", form{kind: "size", whole: true, least: 1 << 10, most: 1 << 20}, &r.MaxHeader, "32KiB", parseSize(1<<10, 1<<20)),
+		scalarField("max_body", "largest body of a request; at most 100MiB if kind is not http", form{kind: "size", whole: true, least: 0, most: 1 << 40}, &r.MaxBody, "10MiB", parseSize(0, 1<<40)),
+		{name: "health", usage: "health checks of upstreams", section: func() ([]field, func(place)) { return r.healthFields() }},
 		{name: "queue", usage: "requests that wait for their turn, under limits with a queue", section: func() ([]field, func(place)) { return r.queueFields() }},
 		{name: "llm", usage: "how tokens are counted, where kind is openai or anthropic", section: func() ([]field, func(place)) { return a.llmFields(r) }},
 	}, func(at place) { a.finishRoute(r, at) }
@@ -54,7 +54,7 @@ func (a *draft) routeFields(r *Route) ([]field, func(place)) {
 func (a *draft) limitsField(r *Route) field {
 	limits := []string{}
 	return field{
-		name: "limits", usage: "names of the limits that its requests meet, all or nothing", form: form{kind: "name"},
+		name: "limits", usage: "limits of the requests, which are all charged or none", form: form{kind: "name"},
 		many: func(vs []value) []error {
 			a.recordLimits(r, vs)
 			r.Limits = []*Limit{}
@@ -136,9 +136,9 @@ func (a *draft) recordLimits(r *Route, vs []value) {
 func (r *Route) healthFields() ([]field, func(place)) {
 	h := &r.Health
 	return []field{
-		scalarField("path", "path that is asked for with GET, well if the status is 200 to 299; nothing is asked without this", form{kind: "path"}, &h.Path, "", pathAndQuery),
-		scalarField("interval", "how often", form{kind: "duration"}, &h.Interval, "5s", parseDuration(100*time.Millisecond, time.Hour)),
-		scalarField("timeout", "how long an answer may take", form{kind: "duration"}, &h.Timeout, "2s", parseDuration(10*time.Millisecond, time.Minute)),
+		scalarField("path", "path for a GET, whose status must be 200 to 299 (default: no checks)", form{kind: "path"}, &h.Path, "", pathAndQuery),
+		scalarField("interval", "time between two checks", form{kind: "duration"}, &h.Interval, "5s", parseDuration(100*time.Millisecond, time.Hour)),
+		scalarField("timeout", "longest wait for the answer to a check", form{kind: "duration"}, &h.Timeout, "2s", parseDuration(10*time.Millisecond, time.Minute)),
 	}, func(place) {}
 }
 
@@ -146,7 +146,7 @@ func (r *Route) healthFields() ([]field, func(place)) {
 func (r *Route) queueFields() ([]field, func(place)) {
 	q := &r.Queue
 	return []field{
-		scalarField("wait", "the longest that a request waits", form{kind: "duration"}, &q.Wait, "30s", parseDuration(time.Millisecond, 10*time.Minute)),
+		scalarField("wait", "longest wait of a request for its turn", form{kind: "duration"}, &q.Wait, "30s", parseDuration(time.Millisecond, 10*time.Minute)),
 		scalarField("requests", "most requests that wait at once, at one node", integerForm(0, 1_000_000), &q.Requests, "1000", strict.Whole(0, 1_000_000)),
 	}, func(place) {}
 }
@@ -155,10 +155,10 @@ func (r *Route) queueFields() ([]field, func(place)) {
 func (a *draft) llmFields(r *Route) ([]field, func(place)) {
 	l := &r.LLM
 	table := []field{
-		scalarField("default_max_tokens", "tokens reserved for the answer to a request that names no most", integerForm(0, maxTokens), &l.DefaultMaxTokens, "1024", strict.Whole[int64](0, maxTokens)),
-		newerField(scalarField("reserve_at_most", "maximum of tokens reserved for an answer, even if the request asks for more; further tokens are charged afterwards", integerForm(1, maxTokens), &l.ReserveAtMost, "", strict.Whole[int64](1, maxTokens)), "0"),
+		scalarField("default_max_tokens", "tokens reserved for the answer to a request that sets no maximum", integerForm(0, maxTokens), &l.DefaultMaxTokens, "1024", strict.Whole[int64](0, maxTokens)),
+		newerField(scalarField("reserve_at_most", "most tokens reserved for an answer, even if the request asks for more; further tokens are charged afterwards (default: no bound)", integerForm(1, maxTokens), &l.ReserveAtMost, "", strict.Whole[int64](1, maxTokens)), "0"),
 		scalarField("chars_per_token", "characters of a prompt that count as one token before the upstream has counted", integerForm(1, 100), &l.CharsPerToken, "4", strict.Whole[int64](1, 100)),
-		wordField("tokenizer", "how prompts are counted before: by characters, or by one of OpenAI's tokenizers", &l.Tokenizer, "chars", "o200k", "cl100k"),
+		wordField("tokenizer", "how a prompt is estimated, by characters or by one of OpenAI's tokenizers", &l.Tokenizer, "chars", "o200k", "cl100k"),
 		newerField(wordField("unknown_paths", "calls whose cost cannot be estimated from their path: charge the usage that the answer reports, refuse them, or charge nothing",
 			&l.UnknownPaths, "count", "deny", "allow"), "count"),
 		newerField(scalarField("include_usage", "add stream_options to streams whose tokens are counted, so that the upstream reports usage",
@@ -191,9 +191,9 @@ func (l *LLM) weightFields(model string) ([]field, func(place)) {
 	w := &Weights{Cached: unsetWeight}
 	f := form{kind: "weight", pattern: weightPattern}
 	table := []field{
-		scalarField("input", "limit's tokens for each token of the prompt, three digits after the point at most", f, &w.Input, "1", parseWeight),
+		scalarField("input", "limit's tokens for each token of the prompt", f, &w.Input, "1", parseWeight),
 		scalarField("output", "limit's tokens for each token of the answer", f, &w.Output, "1", parseWeight),
-		scalarField("cached", "limit's tokens for each token of the prompt that the upstream had in its cache; that of input without this", f, &w.Cached, "", parseWeight),
+		scalarField("cached", "limit's tokens for each token of the prompt that the upstream had in its cache (default: as input)", f, &w.Cached, "", parseWeight),
 	}
 	return table, func(place) {
 		if w.Cached == unsetWeight {

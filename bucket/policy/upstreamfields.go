@@ -51,10 +51,10 @@ func serverName(s string) (string, error) {
 func (a *draft) upstreamTLS(r *Route) ([]field, func(place)) {
 	t := &r.UpstreamTLS
 	table := []field{
-		a.fileBeside("ca", "file of the CAs that may have signed upstreams' certificates, PEM; those of the system without this", &t.CA),
-		a.fileBeside("cert", "file of the certificate that upstreams are shown, PEM", &t.Cert),
-		a.fileBeside("key", "file of the private key of cert, PEM", &t.Key),
-		scalarField("name", "name that upstreams' certificates are for; the host of the URL without this", form{kind: "host"}, &t.Name, "", serverName),
+		a.fileBeside("ca", "PEM file of the CAs that may sign upstreams' certificates (default: those of the system)", &t.CA),
+		a.fileBeside("cert", "PEM file of the client certificate that upstreams are shown", &t.Cert),
+		a.fileBeside("key", "PEM file of the private key of cert", &t.Key),
+		scalarField("name", "name in upstreams' certificates (default: the host of the URL)", form{kind: "host"}, &t.Name, "", serverName),
 	}
 	return table, func(at place) {
 		if (t.Cert == "") != (t.Key == "") {

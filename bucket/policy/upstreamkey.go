@@ -41,7 +41,7 @@ func (a *draft) upstreamKey(r *Route) ([]field, func(place)) {
 	table := []field{
 		scalarField("env", "name of the environment variable that has the key", form{kind: "name"}, &k.Env, "", parseVariable),
 		a.fileBeside("file", "file that has the key instead; it is read again when it changes", &k.File),
-		scalarField("header", "header for the key; without this X-Api-Key where kind is anthropic, and otherwise Authorization with Bearer",
+		scalarField("header", "header for the key (default: X-Api-Key if kind is anthropic, otherwise Authorization with Bearer)",
 			form{kind: "header"}, &k.Header, "", parseSentHeader),
 	}
 	return table, func(at place) {

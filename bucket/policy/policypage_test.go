@@ -1,0 +1,150 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
+)
+
+// policyPagePath is the path of the policy's reference.
+const policyPagePath = "../../docs/reference/policy.md"
+
+// policyPage returns the text of the policy's reference.
+func policyPage(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile(policyPagePath)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// examplesIn returns the policies in a page. It leaves out key files.
+func examplesIn(page string) (all []string) {
+	for _, m := range regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(page, -1) {
+		if !strings.HasPrefix(m[1], "keys:") {
+			all = append(all, m[1])
+		}
+	}
+	return all
+}
+
+// fieldTable matches a table of fields. Its groups are the header, and the path of the section, which is "" for the top level.
+var fieldTable = regexp.MustCompile("(?m)^(\\| field of (?:the file|`(.+)`) \\| type .*\n\\|---.*\n)(?:\\|.*\n)*")
+
+// pageTables generates the rows of the page's tables.
+type pageTables struct {
+	anchors map[string]string // heading above the table of each section that has one
+	rows    map[string]string // by section
+}
+
+// add adds the rows of fields to the table of section, with prefix before their names. A nested section is part of that
+// table, unless the page has one for it.
+func (p *pageTables) add(fields []field, section, prefix string) {
+	for _, f := range fields {
+		name, inner := prefix+f.name, []field(nil)
+		if f.names != "" {
+			name += "." + f.names
+		}
+		if f.section != nil {
+			inner, _ = f.section()
+		} else if f.entry != nil {
+			inner, _ = f.entry(value{text: f.names})
+		}
+		path := strings.TrimPrefix(section+"."+name, ".")
+		if anchor, own := p.anchors[path]; own && inner != nil {
+			p.rows[section] += fmt.Sprintf("| `%s` | [section](#%s) | | %s |\n", name, anchor, f.usage)
+			p.add(inner, path, "")
+		} else if inner != nil {
+			p.add(inner, section, name+".")
+		} else {
+			p.rows[section] += fieldRow(name, f)
+		}
+	}
+}
+
+// fieldRow returns the row of a field with values. A default that is no value stands at the end of the field's usage.
+func fieldRow(name string, f field) string {
+	meaning, byDef, _ := strings.Cut(f.usage, " (default: ")
+	byDef = cmp.Or(strings.TrimSuffix(byDef, ")"), "none")
+	if f.byDef != "" {
+		byDef = "`" + f.byDef + "`"
+	} else if rest, required := strings.CutSuffix(meaning, " (required)"); required {
+		meaning, byDef = rest, "required"
+	}
+	return fmt.Sprintf("| `%s` | %s | %s | %s |\n", name, typeOf(f), byDef, strings.ReplaceAll(meaning, "*", `\*`))
+}
+
+// typeOf describes the values of f. It takes their range from the error for a bad value.
+func typeOf(f field) string {
+	kind := f.form.kind
+	if f.form.words != nil {
+		kind = "`" + strings.Join(f.form.words, "`, `") + "`"
+	}
+	if f.many != nil {
+		return "list: " + kind
+	}
+	if slices.Contains([]string{"duration", "number", "size"}, kind) {
+		return kind + ", " + regexp.MustCompile(`from (\w+ to \w+)`).FindStringSubmatch(f.one(value{text: "?"}).Error())[1]
+	}
+	return kind
+}
+
+// The page's tables have exactly the fields that Parse reads, with their types and defaults. -update rewrites their rows.
+func TestPolicyPageTables(t *testing.T) {
+	page := policyPage(t)
+	tables := pageTables{anchors: map[string]string{}, rows: map[string]string{}}
+	for _, at := range fieldTable.FindAllStringIndex(page, -1) {
+		headings := regexp.MustCompile(`(?m)^#+ (.*)`).FindAllStringSubmatch(page[:at[0]], -1)
+		anchor := strings.ReplaceAll(strings.ToLower(headings[len(headings)-1][1]), " ", "-")
+		tables.anchors[fieldTable.FindStringSubmatch(page[at[0]:])[2]] = anchor
+	}
+	tables.add((&draft{decoder: &decoder{}, policy: &Policy{}}).topFields(), "", "")
+	if len(tables.rows) != len(tables.anchors) {
+		t.Errorf("the page has %d tables of fields, and the policy has fields for %d", len(tables.anchors), len(tables.rows))
+	}
+	golden(t, policyPagePath, fieldTable.ReplaceAllStringFunc(page, func(table string) string {
+		m := fieldTable.FindStringSubmatch(table)
+		return m[1] + tables.rows[m[2]]
+	}))
+}
+
+// Every example of the page is valid and draws no warning, and every field is in an example.
+func TestPolicyPageExamples(t *testing.T) {
+	var shown [][]string
+	for _, text := range examplesIn(policyPage(t)) {
+		if doubts := parsed(t, text, nil).Doubts(); len(doubts) > 0 {
+			t.Errorf("%s\ndraws %q", text, doubts)
+		}
+		root, err := strict.Parse([]byte(text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		shown = append(shown, paths(root, nil)...)
+	}
+	for _, f := range Fields() {
+		if !slices.ContainsFunc(shown, func(path []string) bool { return fits(f.Path, path) }) {
+			t.Errorf("no example has %s", f.Path)
+		}
+	}
+}
+
+// Each variable that the page shows changes the policy.
+func TestPolicyPageVariables(t *testing.T) {
+	full := string(testdata(t, "full.yaml"))
+	shown := regexp.MustCompile(`(?m)^(NORIA_\w+)=(.*)`).FindAllStringSubmatch(policyPage(t), -1)
+	if len(shown) == 0 {
+		t.Fatal("the page shows no variable")
+	}
+	for _, m := range shown {
+		if parsed(t, full, map[string]string{m[1]: m[2]}).Hash == parsed(t, full, nil).Hash {
+			t.Errorf("%s changes nothing", m[0])
+		}
+	}
+}
