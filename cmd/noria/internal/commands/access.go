@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/certs"
 )
@@ -28,14 +29,14 @@ type access struct {
 }
 
 // addAccess defines the flags of a.
-func addAccess(s section, a *access) {
-	s.add("secure", "secure", "`DIR` that \"noria config init --tls\" made: its CA and its admin's token are used", of(&a.secure, "folder", "", text))
-	s.toggle("tls", "tls", "speak TLS with a node whose certificate is signed by a CA that this machine trusts", &a.tls)
-	s.path("tls-ca", "tls_ca", "`FILE` with the certificates of CAs that sign nodes' certificates, PEM; the connection then uses TLS", &a.ca)
-	s.path("tls-cert", "tls_cert", "`FILE` with the certificate to show to nodes that want one, PEM", &a.cert)
-	s.path("tls-key", "tls_key", "`FILE` with the private key of --tls-cert, PEM", &a.key)
-	s.add("tls-name", "tls_name", "`NAME` in the node's certificate, if it differs from the address", of(&a.name, "name", "", text))
-	s.path("token-file", "token_file", "`FILE` whose first token is sent; each line has a name and a token", &a.tokens)
+func addAccess(s cli.Section, a *access) {
+	s.Add("secure", "secure", "`DIR` that \"noria config init --tls\" made: its CA and its admin's token are used", cli.Of(&a.secure, "folder", "", cli.Text))
+	s.Toggle("tls", "tls", "speak TLS with a node whose certificate is signed by a CA that this machine trusts", &a.tls)
+	s.Path("tls-ca", "tls_ca", "`FILE` with the certificates of CAs that sign nodes' certificates, PEM; the connection then uses TLS", &a.ca)
+	s.Path("tls-cert", "tls_cert", "`FILE` with the certificate to show to nodes that want one, PEM", &a.cert)
+	s.Path("tls-key", "tls_key", "`FILE` with the private key of --tls-cert, PEM", &a.key)
+	s.Add("tls-name", "tls_name", "`NAME` in the node's certificate, if it differs from the address", cli.Of(&a.name, "name", "", cli.Text))
+	s.Path("token-file", "token_file", "`FILE` whose first token is sent; each line has a name and a token", &a.tokens)
 }
 
 // files returns a copy of a in which unset paths default to the files in the folder of --secure.
@@ -54,8 +55,8 @@ func (a access) files() access {
 
 // config returns the TLS configuration, or nil if a uses no TLS.
 func (a access) config() (*tls.Config, error) {
-	if a.secure != "" && mayBeSecret(a.secure, "") {
-		return nil, usagef("--secure names no folder, and is not shown, because it may be a secret: want the folder of \"noria config init --tls\"")
+	if a.secure != "" && cli.MayBeSecret(a.secure, "") {
+		return nil, cli.Usagef("--secure names no folder, and is not shown, because it may be a secret: want the folder of \"noria config init --tls\"")
 	}
 	a = a.files()
 	if err := both("--tls-cert", a.cert, "--tls-key", a.key); err != nil {
@@ -68,16 +69,16 @@ func (a access) config() (*tls.Config, error) {
 	if a.ca != "" {
 		b, err := readSmall(a.ca)
 		if err != nil {
-			return nil, usagef("--tls-ca: %w", err)
+			return nil, cli.Usagef("--tls-ca: %w", err)
 		}
 		if c.RootCAs, err = certs.Pool(b); err != nil {
-			return nil, usagef("--tls-ca: %s: %w", a.ca, err)
+			return nil, cli.Usagef("--tls-ca: %s: %w", a.ca, err)
 		}
 	}
 	if a.cert != "" {
 		pair, err := tls.LoadX509KeyPair(a.cert, a.key)
 		if err != nil {
-			return nil, usagef("--tls-cert, --tls-key: %w", err)
+			return nil, cli.Usagef("--tls-cert, --tls-key: %w", err)
 		}
 		c.Certificates = []tls.Certificate{pair}
 	}
@@ -92,18 +93,18 @@ func (a access) token() (string, error) {
 	}
 	b, err := readSmall(a.tokens)
 	if err != nil {
-		return "", usagef("--token-file: %w", err)
+		return "", cli.Usagef("--token-file: %w", err)
 	}
 	all, err := bearer.Parse(b)
 	if err != nil {
-		return "", usagef("--token-file: %s: %w", a.tokens, err)
+		return "", cli.Usagef("--token-file: %s: %w", a.tokens, err)
 	}
 	for _, t := range all {
 		if t.Secret != "" {
 			return t.Secret, nil
 		}
 	}
-	return "", usagef("--token-file: %s has the SHA-256 of tokens alone, want a token", a.tokens)
+	return "", cli.Usagef("--token-file: %s has the SHA-256 of tokens alone, want a token", a.tokens)
 }
 
 // dialOptions returns the gRPC options for a's TLS configuration and token.

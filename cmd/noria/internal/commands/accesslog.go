@@ -6,11 +6,13 @@ import (
 	"io/fs"
 	"os"
 	"time"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // addAccessLog defines the flag of the access log's file.
-func addAccessLog(s section, to *string) {
-	s.path("access-log", "access", "`FILE` that gets a line of JSON for each request to the gateway: its caller, its target, its result, and the limit that refused it; /dev/stdout for the output (default: none)", to)
+func addAccessLog(s cli.Section, to *string) {
+	s.Path("access-log", "access", "`FILE` that gets a line of JSON for each request to the gateway: its caller, its target, its result, and the limit that refused it; /dev/stdout for the output (default: none)", to)
 }
 
 // movedEvery is how often a logFile checks whether its file was moved away.

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // If a program such as logrotate moves or removes the log, the node creates a new file. It appends to a file that
@@ -50,7 +52,7 @@ func TestLogFile(t *testing.T) {
 func TestAccessLogNotThere(t *testing.T) {
 	args := append([]string{"serve", "--upstream", "http://127.0.0.1:1", "--access-log", filepath.Join(t.TempDir(), "no", "folder")}, free()...)
 	status, _, errs := once(t, nil, args...)
-	if status != statusUsage || !strings.Contains(errs, "--access-log") || !strings.Contains(errs, "no such file or directory") {
+	if status != cli.StatusUsage || !strings.Contains(errs, "--access-log") || !strings.Contains(errs, "no such file or directory") {
 		t.Errorf("it ends with %d, %s", status, errs)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -75,44 +76,44 @@ func millis(d time.Duration) int64 {
 }
 
 // answerText returns a function that prints the response to the given checks in human-readable form.
-func answerText(c paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) func(io.Writer) {
+func answerText(c cli.Paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) func(io.Writer) {
 	return func(w io.Writer) {
-		verdict := c.green("allowed")
+		verdict := c.Green("allowed")
 		switch {
 		case a.GetUndecided():
-			verdict = c.red("undecided") + ": the holder"
+			verdict = c.Red("undecided") + ": the holder"
 			if len(checks) > 1 {
-				verdict += " of " + printable(a.GetDeniedBy())
+				verdict += " of " + cli.Printable(a.GetDeniedBy())
 			}
 			verdict += " did not answer in time"
 		case !a.GetAllowed():
-			verdict = c.red("denied")
+			verdict = c.Red("denied")
 		}
 		if len(checks) == 1 {
 			one := a.GetChecks()[0]
 			fmt.Fprintln(w, verdict)
-			table(w, facts(one)...)
+			cli.Table(w, facts(one)...)
 			return
 		}
 		if !a.GetAllowed() && !a.GetUndecided() {
 			verdict += " by " + a.GetDeniedBy() + ", nothing was taken"
 		}
 		fmt.Fprintln(w, verdict)
-		rows := []string{row("  KEY", "LIMIT", "ALLOWED", "REMAINING", "RETRY AFTER", "NODE", "SOURCE")}
+		rows := []string{cli.Row("  KEY", "LIMIT", "ALLOWED", "REMAINING", "RETRY AFTER", "NODE", "SOURCE")}
 		for i, one := range a.GetChecks() {
 			allowed, remaining, source := yes(one.GetAllowed()), "unknown", sourceOf(one)
 			switch {
 			case one.GetUndecided():
 				allowed = "undecided"
 			case hasLevel(one):
-				remaining = count(one.GetRemaining())
+				remaining = cli.Count(one.GetRemaining())
 			case one.GetAllowed() && one.GetNode() == "":
 				allowed, source = "not asked", ""
 			}
-			rows = append(rows, row("  "+printable(checks[i].GetKey()), checks[i].GetLimit(), allowed, remaining,
-				lasting(nanos(one.GetRetryAfterNs())), one.GetNode(), source))
+			rows = append(rows, cli.Row("  "+cli.Printable(checks[i].GetKey()), checks[i].GetLimit(), allowed, remaining,
+				cli.Lasting(nanos(one.GetRetryAfterNs())), one.GetNode(), source))
 		}
-		table(w, rows...)
+		cli.Table(w, rows...)
 	}
 }
 
@@ -124,18 +125,18 @@ func hasLevel(c *noriapb.CheckResponse) bool {
 // facts returns the rows that describe one decision.
 func facts(c *noriapb.CheckResponse) (rows []string) {
 	if hasLevel(c) {
-		rows = append(rows, row("  remaining", count(c.GetRemaining())))
+		rows = append(rows, cli.Row("  remaining", cli.Count(c.GetRemaining())))
 	}
 	if !c.GetAllowed() {
-		rows = append(rows, row("  retry after", lasting(nanos(c.GetRetryAfterNs()))))
+		rows = append(rows, cli.Row("  retry after", cli.Lasting(nanos(c.GetRetryAfterNs()))))
 	}
 	if d := nanos(c.GetDelayNs()); d > 0 {
-		rows = append(rows, row("  wait first", lasting(d)))
+		rows = append(rows, cli.Row("  wait first", cli.Lasting(d)))
 	}
 	if hasLevel(c) {
-		rows = append(rows, row("  full after", lasting(nanos(c.GetResetAfterNs()))))
+		rows = append(rows, cli.Row("  full after", cli.Lasting(nanos(c.GetResetAfterNs()))))
 	}
-	return append(rows, row("  node", c.GetNode()), row("  source", sourceOf(c)))
+	return append(rows, cli.Row("  node", c.GetNode()), cli.Row("  source", sourceOf(c)))
 }
 
 // yes formats b as "yes" or "no".

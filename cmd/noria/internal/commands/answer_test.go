@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -14,7 +15,7 @@ func TestUndecidedAnswerIsShown(t *testing.T) {
 	a := &noriapb.CheckAllResponse{Undecided: true, DeniedBy: "k", RetryAfterNs: 1e9, Checks: []*noriapb.CheckResponse{late}}
 	var (
 		text  strings.Builder
-		plain paint
+		plain cli.Paint
 	)
 	answerText(plain, checks, a)(&text)
 	if got := text.String(); !strings.HasPrefix(got, "undecided: the holder did not answer in time\n") || strings.Contains(got, "remaining") {
@@ -30,7 +31,7 @@ func TestUnknownLevelIsNotShown(t *testing.T) {
 	text := func(all ...*noriapb.CheckResponse) string {
 		var (
 			out   strings.Builder
-			plain paint
+			plain cli.Paint
 		)
 		checks := []*noriapb.CheckRequest{{Key: "k", Limit: "10/d"}, {Key: "l", Limit: "10/d"}, {Key: "m", Limit: "10/d"}}
 		answerText(plain, checks[:len(all)], &noriapb.CheckAllResponse{DeniedBy: "k", Checks: all})(&out)

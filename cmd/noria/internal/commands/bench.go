@@ -12,6 +12,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/api"
 )
 
@@ -34,7 +35,7 @@ type bench struct {
 	keys      keySpace
 
 	allowRemote bool
-	out         output
+	out         cli.Output
 }
 
 // A target is a node to ask.
@@ -44,7 +45,7 @@ type target struct {
 }
 
 // newBench returns the command bench.
-func newBench(p *process) *cobra.Command {
+func newBench(p *cli.Process) *cobra.Command {
 	var b bench
 	cmd := &cobra.Command{
 		Use:   "bench [TARGET]...",
@@ -74,8 +75,8 @@ A run ends after --duration, after --requests, or at SIGINT, and then always pri
 			return b.run(cmd.Context(), p)
 		},
 	}
-	b.addFlags(section{flags: cmd.Flags(), name: "bench"})
-	addOutput(section{flags: cmd.Flags(), name: "client"}, &b.out)
+	b.addFlags(cli.Section{Flags: cmd.Flags(), Name: "bench"})
+	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &b.out)
 	return cmd
 }
 
@@ -88,22 +89,22 @@ const (
 )
 
 // addFlags defines the flags of b.
-func (b *bench) addFlags(s section) {
-	s.add("concurrency", "concurrency", "number of `CALLERS` that ask at the same time", of(&b.concurrency, "number", "32", whole(1, maxCallers)))
-	s.add("rate", "rate", "`REQUESTS` to send per second; with 0, each caller sends the next one when it has its answer", of(&b.rate, "number", "0", whole(0, maxRate)))
-	s.add("duration", "duration", "`TIME` for which requests are sent", of(&b.duration, "duration", "10s", duration(time.Millisecond, maxDuration)))
-	s.add("requests", "requests", "maximum number of `REQUESTS`; 0 for no maximum", of(&b.requests, "number", "0", whole(0, math.MaxInt)))
-	s.add("timeout", "timeout", "maximum `TIME` to wait for an answer", of(&b.timeout, "duration", "5s", duration(time.Millisecond, time.Hour)))
-	addAccess(section{flags: s.flags, name: "client"}, &b.access)
-	s.add("limit", "limit", "`LIMIT` of every key", of(&b.limit, "limit", "100/s burst 200", bucket.ParseLimit))
-	s.add("cost", "cost", "`TOKENS` that each check takes", of(&b.cost, "number", "1", whole(0, bucket.MaxQuota)))
-	s.add("keys", "keys", "`NUMBER` of different keys", of(&b.keys.number, "number", "10000", whole(1, maxBenchKey)))
-	s.add("dist", "dist", "how often each key is used: uniform, zipf (a few keys often) or hot (one key in nine of ten requests)", of(&b.keys.dist, "word", "uniform", choice("uniform", "zipf", "hot")))
-	s.add("prefix", "prefix", "`TEXT` at the beginning of all keys; a number follows", of(&b.keys.prefix, "text", "bench:", text))
-	s.add("seed", "seed", "`NUMBER` that determines the order of the keys", of(&b.keys.seed, "number", "1", whole(0, math.MaxInt)))
-	s.add("batch", "batch", "`CHECKS` in each request, which are charged together or not at all", of(&b.batch, "number", "1", whole(1, api.MaxChecks)))
-	s.toggle("stream", "stream", "ask on one stream per target instead of a call for each request; gRPC only", &b.stream)
-	s.toggle("allow-remote", "allow_remote", "ask nodes on other machines, too", &b.allowRemote)
+func (b *bench) addFlags(s cli.Section) {
+	s.Add("concurrency", "concurrency", "number of `CALLERS` that ask at the same time", cli.Of(&b.concurrency, "number", "32", cli.Whole(1, maxCallers)))
+	s.Add("rate", "rate", "`REQUESTS` to send per second; with 0, each caller sends the next one when it has its answer", cli.Of(&b.rate, "number", "0", cli.Whole(0, maxRate)))
+	s.Add("duration", "duration", "`TIME` for which requests are sent", cli.Of(&b.duration, "duration", "10s", cli.Duration(time.Millisecond, maxDuration)))
+	s.Add("requests", "requests", "maximum number of `REQUESTS`; 0 for no maximum", cli.Of(&b.requests, "number", "0", cli.Whole(0, math.MaxInt)))
+	s.Add("timeout", "timeout", "maximum `TIME` to wait for an answer", cli.Of(&b.timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
+	addAccess(cli.Section{Flags: s.Flags, Name: "client"}, &b.access)
+	s.Add("limit", "limit", "`LIMIT` of every key", cli.Of(&b.limit, "limit", "100/s burst 200", bucket.ParseLimit))
+	s.Add("cost", "cost", "`TOKENS` that each check takes", cli.Of(&b.cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
+	s.Add("keys", "keys", "`NUMBER` of different keys", cli.Of(&b.keys.number, "number", "10000", cli.Whole(1, maxBenchKey)))
+	s.Add("dist", "dist", "how often each key is used: uniform, zipf (a few keys often) or hot (one key in nine of ten requests)", cli.Of(&b.keys.dist, "word", "uniform", cli.Choice("uniform", "zipf", "hot")))
+	s.Add("prefix", "prefix", "`TEXT` at the beginning of all keys; a number follows", cli.Of(&b.keys.prefix, "text", "bench:", cli.Text))
+	s.Add("seed", "seed", "`NUMBER` that determines the order of the keys", cli.Of(&b.keys.seed, "number", "1", cli.Whole(0, math.MaxInt)))
+	s.Add("batch", "batch", "`CHECKS` in each request, which are charged together or not at all", cli.Of(&b.batch, "number", "1", cli.Whole(1, api.MaxChecks)))
+	s.Toggle("stream", "stream", "ask on one stream per target instead of a call for each request; gRPC only", &b.stream)
+	s.Toggle("allow-remote", "allow_remote", "ask nodes on other machines, too", &b.allowRemote)
 }
 
 // parseTargets reads the targets on a command line.
@@ -115,9 +116,9 @@ func parseTargets(args []string) ([]target, error) {
 	for i, a := range args {
 		addr, isHTTP := strings.CutPrefix(strings.TrimSuffix(a, "/"), "http://")
 		addr = strings.TrimPrefix(addr, "grpc://")
-		addr, err := remote(addr)
+		addr, err := cli.Remote(addr)
 		if err != nil {
-			return nil, usagef("target %q: want HOST:PORT, grpc://HOST:PORT or http://HOST:PORT", strict.Shown(a))
+			return nil, cli.Usagef("target %q: want HOST:PORT, grpc://HOST:PORT or http://HOST:PORT", strict.Shown(a))
 		}
 		targets[i] = target{addr: addr, http: isHTTP}
 	}
@@ -131,22 +132,22 @@ func (b *bench) check(cmd *cobra.Command) error {
 		b.duration = maxDuration
 	}
 	if b.batch > b.keys.number {
-		return usagef("--batch is %d and --keys %d: want at least as many keys, because a request has each one once", b.batch, b.keys.number)
+		return cli.Usagef("--batch is %d and --keys %d: want at least as many keys, because a request has each one once", b.batch, b.keys.number)
 	}
 	for _, t := range b.targets {
 		if b.stream && t.http {
-			return usagef("--stream goes with gRPC targets only, %s is HTTP", t.addr)
+			return cli.Usagef("--stream goes with gRPC targets only, %s is HTTP", t.addr)
 		}
 		if !b.allowRemote && !isLoopback(t.addr) {
 			host, _, _ := net.SplitHostPort(t.addr)
-			return usagef("%s is not this machine: --allow-remote allows to load it", host)
+			return cli.Usagef("%s is not this machine: --allow-remote allows to load it", host)
 		}
 	}
 	return nil
 }
 
 // run sends the requests and prints the report.
-func (b *bench) run(ctx context.Context, p *process) error {
+func (b *bench) run(ctx context.Context, p *cli.Process) error {
 	callers, err := b.connect(ctx)
 	if err != nil {
 		return err
@@ -157,11 +158,11 @@ func (b *bench) run(ctx context.Context, p *process) error {
 	took := l.run(ctx)
 	stop()
 	r := l.report(took)
-	if err := b.out.print(p.stdout, r, r.text); err != nil {
+	if err := b.out.Print(p.Stdout, r, r.text); err != nil {
 		return err
 	}
 	if r.Requests > 0 && r.Errors == r.Requests {
-		return &exit{status: statusUnreachable, err: fmt.Errorf("no request was answered: %s", r.commonest())}
+		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("no request was answered: %s", r.commonest())}
 	}
 	return nil
 }

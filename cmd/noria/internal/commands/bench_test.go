@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // Each kind of caller counts all requests that it sends, and no limit is exceeded.
@@ -33,7 +34,7 @@ func TestBench(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			status, out, errs := once(t, nil, append([]string{"bench", "--output", "json", "--prefix", name + ":", "--concurrency", "8", "--duration", "1m"}, c.args...)...)
 			var r report
-			if err := json.Unmarshal([]byte(out), &r); status != statusFine || err != nil {
+			if err := json.Unmarshal([]byte(out), &r); status != cli.StatusFine || err != nil {
 				t.Fatalf("bench ends with %d, %q, %q", status, out, errs)
 			}
 			if r.Requests != c.checks || r.Errors != 0 || r.Allowed != c.allowed || r.Denied != c.checks-c.allowed || r.Degraded != 0 {

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // A report is the result of a bench.
@@ -111,29 +113,29 @@ func (r report) commonest() string {
 
 // text prints r for people.
 func (r report) text(w io.Writer) {
-	fmt.Fprintf(w, "%s requests in %.1f s: %s/s", count(r.Requests), r.Seconds, count(int64(r.RequestsPerSec)))
+	fmt.Fprintf(w, "%s requests in %.1f s: %s/s", cli.Count(r.Requests), r.Seconds, cli.Count(int64(r.RequestsPerSec)))
 	if r.Batch > 1 {
-		fmt.Fprintf(w, ", %s checks/s", count(int64(r.ChecksPerSec)))
+		fmt.Fprintf(w, ", %s checks/s", cli.Count(int64(r.ChecksPerSec)))
 	}
 	fmt.Fprintf(w, " (%s loop, %s, %s)\n", r.Loop, plural(r.Concurrency, "caller"), plural(len(r.Targets), "target"))
 	of := func(n int64) string {
 		return fmt.Sprintf("%.1f%%", 100*float64(n)/float64(max(1, r.Requests)))
 	}
-	table(w,
-		row("  allowed", count(r.Allowed), of(r.Allowed)),
-		row("  denied", count(r.Denied), of(r.Denied)),
-		row("  degraded", count(r.Degraded), of(r.Degraded)),
-		row("  errors", count(r.Errors), of(r.Errors)))
+	cli.Table(w,
+		cli.Row("  allowed", cli.Count(r.Allowed), of(r.Allowed)),
+		cli.Row("  denied", cli.Count(r.Denied), of(r.Denied)),
+		cli.Row("  degraded", cli.Count(r.Degraded), of(r.Degraded)),
+		cli.Row("  errors", cli.Count(r.Errors), of(r.Errors)))
 	r.errorsText(w)
 	if r.NotStarted > 0 {
 		fmt.Fprintf(w, "%s requests were due and never started, because every caller waited for an answer. The latencies\n"+
-			"leave them out: take a lower --rate or more --concurrency.\n", count(r.NotStarted))
+			"leave them out: take a lower --rate or more --concurrency.\n", cli.Count(r.NotStarted))
 	}
 	l := r.Latency
 	if r.Allowed+r.Denied > 0 {
 		fmt.Fprintln(w, "latency")
-		table(w, row("  mean", "p50", "p90", "p99", "p99.9", "max"),
-			row("  "+micros(l.Mean), micros(l.P50), micros(l.P90), micros(l.P99), micros(l.P999), micros(l.Max)))
+		cli.Table(w, cli.Row("  mean", "p50", "p90", "p99", "p99.9", "max"),
+			cli.Row("  "+micros(l.Mean), micros(l.P50), micros(l.P90), micros(l.P99), micros(l.P999), micros(l.Max)))
 	}
 }
 
@@ -150,31 +152,31 @@ func (r report) errorsText(w io.Writer) {
 		return slices.Compare([]string{a}, []string{b})
 	})
 	for _, k := range kinds {
-		fmt.Fprintf(w, "    %s %s\n", count(r.ErrorKinds[k]), k)
+		fmt.Fprintf(w, "    %s %s\n", cli.Count(r.ErrorKinds[k]), k)
 	}
 }
 
 // micros formats a number of microseconds for people.
-func micros(us float64) string { return lasting(time.Duration(us * 1e3)) }
+func micros(us float64) string { return cli.Lasting(time.Duration(us * 1e3)) }
 
 // plural returns n and word, with an s unless n is 1.
 func plural(n int, word string) string {
 	if n == 1 {
 		return "1 " + word
 	}
-	return count(n) + " " + word + "s"
+	return cli.Count(n) + " " + word + "s"
 }
 
 // watch prints a line about l's progress to the terminal every second, until stop is called. Without a terminal it
 // prints nothing.
-func (l *load) watch(p *process) (stop func()) {
-	if !isTerminal(p.stderr) {
+func (l *load) watch(p *cli.Process) (stop func()) {
+	if !cli.IsTerminal(p.Stderr) {
 		return func() {}
 	}
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
-		l.tell(p.stderr, done)
+		l.tell(p.Stderr, done)
 	}()
 	return func() {
 		close(done)
@@ -196,7 +198,7 @@ func (l *load) tell(w io.Writer, done <-chan struct{}) {
 			answered, wrong := l.tally.allowed.Load()+l.tally.denied.Load(), l.tally.errors.Load()
 			h := latencyOf(l.tally.latencies())
 			fmt.Fprintf(w, "\r\x1b[K%4.0fs  %s/s  p50 %s  p99 %s  denied %s  errors %s", now.Sub(began).Seconds(),
-				count(answered-before), micros(h.P50), micros(h.P99), count(l.tally.denied.Load()), count(wrong))
+				cli.Count(answered-before), micros(h.P50), micros(h.P99), cli.Count(l.tally.denied.Load()), cli.Count(wrong))
 			before = answered
 		}
 	}

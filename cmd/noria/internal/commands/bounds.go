@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gubernator"
 	"github.com/noriahq/noria/transport/gubernatorpb"
@@ -36,17 +37,17 @@ type bounds struct {
 }
 
 // addBounds defines the flags of b.
-func addBounds(in section, b *bounds) {
-	in.add("max-conns", "conns", "maximum number of open `CONNS` at --http, --api, --grpc and --redis each; further ones are closed at once; each takes a file descriptor and some 20 KB", of(&b.conns, "number", "16384", whole(1, math.MaxInt32)))
-	in.add("max-conns-per-client", "client_conns", "maximum number of `CONNS` from one address (one /64 with IPv6) at each of these ports; raise it if all clients come through one load balancer", of(&b.clientConns, "number", "4096", whole(1, math.MaxInt32)))
-	in.add("max-conn-age", "conn_age", "approximate `TIME` after which clients of --http, --api, --grpc and --admin are asked to reconnect, so that load balancers can spread them again; they are also asked when a node has joined; 0 never asks them", of(&b.connAge, "duration", "10m", zeroOr(duration(time.Second, 30*24*time.Hour))))
-	in.add("max-conn-age-grace", "conn_age_grace", "`TIME` after --max-conn-age until running calls on --grpc are cut off; with 0 they may finish, as answers of --http and --api always may", of(&b.connGrace, "duration", "0s", duration(0, 30*24*time.Hour)))
-	in.add("max-streams", "streams", "maximum number of `CALLS` that run on one HTTP/2 connection to --http or --grpc; further ones wait at the client", of(&b.streams, "number", "250", whole(1, math.MaxInt32)))
-	in.add("max-calls", "calls", "maximum number of `CALLS` that run at once on --http, --api and --grpc together; further ones get 503 or RESOURCE_EXHAUSTED; a call takes 10 to 20 KB and its body of up to 1 MiB; a call through the gateway takes up to 100 KB, and all their bodies together up to twice --max-body-memory", of(&b.calls, "number", "16384", whole(1, math.MaxInt32)))
-	in.add("max-body-memory", "body_memory", "`BYTES` of memory for all request bodies that the gateway reads before it forwards them: those to language models and MCP servers; further bodies are in temporary files", of(&b.bodyMemory, "number", "134217728", strict.Whole[int64](1<<20, math.MaxInt64)))
-	in.add("max-body-files", "body_files", "maximum `BYTES` of these bodies in temporary files, in $TMPDIR, or else /var/tmp or /tmp; beyond that, calls with large bodies get 503; 0 writes no files; if it is not set, a quarter of the space that is free there at the start, up to 10 GiB, and nothing in memory (tmpfs), or in /tmp unless $TMPDIR names it", of(&b.bodyFiles, "number", "", zeroForNone))
-	in.add("max-keys-per-limit", "limit_keys", "maximum number of `KEYS` of one limit, without it that of --max-keys; beyond that, new keys of the limit share one bucket, so that clients gain nothing by inventing keys", of(&b.limitKeys, "number", "", whole(1, math.MaxInt)))
-	in.add("shed-after", "shed_after", "`TIME` that requests may wait for a processor; if they wait longer, the node refuses reads, and delays checks by up to this time before it refuses them too; settlements are never refused; a lower value keeps answers fast and refuses more; 0 refuses nothing", of(&b.shedAfter, "duration", "500ms", duration(0, time.Minute)))
+func addBounds(in cli.Section, b *bounds) {
+	in.Add("max-conns", "conns", "maximum number of open `CONNS` at --http, --api, --grpc and --redis each; further ones are closed at once; each takes a file descriptor and some 20 KB", cli.Of(&b.conns, "number", "16384", cli.Whole(1, math.MaxInt32)))
+	in.Add("max-conns-per-client", "client_conns", "maximum number of `CONNS` from one address (one /64 with IPv6) at each of these ports; raise it if all clients come through one load balancer", cli.Of(&b.clientConns, "number", "4096", cli.Whole(1, math.MaxInt32)))
+	in.Add("max-conn-age", "conn_age", "approximate `TIME` after which clients of --http, --api, --grpc and --admin are asked to reconnect, so that load balancers can spread them again; they are also asked when a node has joined; 0 never asks them", cli.Of(&b.connAge, "duration", "10m", zeroOr(cli.Duration(time.Second, 30*24*time.Hour))))
+	in.Add("max-conn-age-grace", "conn_age_grace", "`TIME` after --max-conn-age until running calls on --grpc are cut off; with 0 they may finish, as answers of --http and --api always may", cli.Of(&b.connGrace, "duration", "0s", cli.Duration(0, 30*24*time.Hour)))
+	in.Add("max-streams", "streams", "maximum number of `CALLS` that run on one HTTP/2 connection to --http or --grpc; further ones wait at the client", cli.Of(&b.streams, "number", "250", cli.Whole(1, math.MaxInt32)))
+	in.Add("max-calls", "calls", "maximum number of `CALLS` that run at once on --http, --api and --grpc together; further ones get 503 or RESOURCE_EXHAUSTED; a call takes 10 to 20 KB and its body of up to 1 MiB; a call through the gateway takes up to 100 KB, and all their bodies together up to twice --max-body-memory", cli.Of(&b.calls, "number", "16384", cli.Whole(1, math.MaxInt32)))
+	in.Add("max-body-memory", "body_memory", "`BYTES` of memory for all request bodies that the gateway reads before it forwards them: those to language models and MCP servers; further bodies are in temporary files", cli.Of(&b.bodyMemory, "number", "134217728", strict.Whole[int64](1<<20, math.MaxInt64)))
+	in.Add("max-body-files", "body_files", "maximum `BYTES` of these bodies in temporary files, in $TMPDIR, or else /var/tmp or /tmp; beyond that, calls with large bodies get 503; 0 writes no files; if it is not set, a quarter of the space that is free there at the start, up to 10 GiB, and nothing in memory (tmpfs), or in /tmp unless $TMPDIR names it", cli.Of(&b.bodyFiles, "number", "", zeroForNone))
+	in.Add("max-keys-per-limit", "limit_keys", "maximum number of `KEYS` of one limit, without it that of --max-keys; beyond that, new keys of the limit share one bucket, so that clients gain nothing by inventing keys", cli.Of(&b.limitKeys, "number", "", cli.Whole(1, math.MaxInt)))
+	in.Add("shed-after", "shed_after", "`TIME` that requests may wait for a processor; if they wait longer, the node refuses reads, and delays checks by up to this time before it refuses them too; settlements are never refused; a lower value keeps answers fast and refuses more; 0 refuses nothing", cli.Of(&b.shedAfter, "duration", "500ms", cli.Duration(0, time.Minute)))
 }
 
 // zeroOr returns a parser that accepts 0, and passes every other text to parse.
@@ -74,7 +75,7 @@ func zeroForNone(s string) (int64, error) {
 
 // usualBounds returns the defaults.
 func usualBounds() (b bounds) {
-	addBounds(section{flags: pflag.NewFlagSet("bounds", pflag.ContinueOnError), name: "bounds"}, &b)
+	addBounds(cli.Section{Flags: pflag.NewFlagSet("bounds", pflag.ContinueOnError), Name: "bounds"}, &b)
 	return b
 }
 

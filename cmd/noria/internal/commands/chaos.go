@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/e2e/chaos"
 )
 
@@ -30,11 +31,11 @@ type chaosRun struct {
 	printPlan bool
 	report    string
 	history   string
-	out       output
+	out       cli.Output
 }
 
 // newChaos returns the command chaos.
-func newChaos(p *process) *cobra.Command {
+func newChaos(p *cli.Process) *cobra.Command {
 	var c chaosRun
 	cmd := &cobra.Command{
 		Use:   "chaos",
@@ -61,7 +62,7 @@ start. In every case, all nodes are stopped and all namespaces are removed.`,
   noria chaos --random --seed 7 --print-plan > plan.yaml
   noria chaos --plan plan.yaml --report chaos.html --history calls.jsonl
   sudo noria chaos --random --netns --duration 2m --output json`,
-		Args: exactly(),
+		Args: cli.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			plan, err := c.plan(cmd)
 			if err != nil {
@@ -70,45 +71,45 @@ start. In every case, all nodes are stopped and all namespaces are removed.`,
 			if c.printPlan {
 				b, err := plan.YAML()
 				if err != nil {
-					return &exit{status: statusFailed, err: err}
+					return &cli.Exit{Status: cli.StatusFailed, Err: err}
 				}
-				_, err = p.stdout.Write(b)
+				_, err = p.Stdout.Write(b)
 				return err
 			}
 			return c.run(cmd.Context(), p, plan)
 		},
 	}
-	c.addFlags(section{flags: cmd.Flags(), name: "chaos"})
+	c.addFlags(cli.Section{Flags: cmd.Flags(), Name: "chaos"})
 	_ = cmd.MarkFlagFilename("plan", "yaml", "yml") // fails only if the flag does not exist
-	addOutput(section{flags: cmd.Flags(), name: "client"}, &c.out)
+	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &c.out)
 	return cmd
 }
 
 // addFlags defines the flags of c.
-func (c *chaosRun) addFlags(s section) {
-	s.add("plan", "plan", "YAML `FILE` with the plan", of(&c.file, "file", "", text))
-	s.toggle("random", "random", "choose the faults at random", &c.random)
-	s.add("seed", "seed", "`NUMBER` that determines all random choices; 0 takes another one each time", of(&c.seed, "number", "0", whole(0, math.MaxInt)))
-	s.add("duration", "duration", "`TIME` for which requests are sent (default 30s or the plan's)", of(&c.sizes.duration, "duration", "", duration(time.Second, chaos.MaxDuration)))
-	s.add("nodes", "nodes", "`NUMBER` of nodes at the start (default 3 or the plan's)", of(&c.sizes.nodes, "number", "", whole(1, chaos.MaxNodes)))
-	s.add("gateways", "gateways", "`NUMBER` of additional nodes that hold no keys; clients ask them too (default 0 or the plan's)", of(&c.sizes.gateways, "number", "", whole(1, chaos.MaxNodes-1)))
-	s.add("clients", "clients", "`NUMBER` of clients that ask (default 4 or the plan's)", of(&c.sizes.clients, "number", "", whole(1, chaos.MaxClients)))
-	s.add("keys", "keys", "`NUMBER` of different keys (default 2000 or the plan's; with --random twice the rate if that is less)", of(&c.sizes.keys, "number", "", whole(1, chaos.MaxKeys)))
-	s.add("rate", "rate", "`REQUESTS` to send per second (default 1000 or the plan's; with --random 250 for each processor if that is less)", of(&c.sizes.rate, "number", "", whole(1, chaos.MaxRate)))
-	s.add("binary", "binary", "`PATH` of the noria binary to run (default: this one)", of(&c.binary, "path", "", text))
-	s.toggle("netns", "netns", "give every node a network namespace of its own, so that nodes can be cut off; Linux, as root", &c.netns)
-	s.toggle("print-plan", "print_plan", "print the plan as YAML and do nothing else", &c.printPlan)
-	s.add("history", "history", "`FILE` for all calls, one per line, which noria judge can read", of(&c.history, "file", "", text))
-	s.add("report", "report", "HTML `FILE` for a page with charts of the run", of(&c.report, "file", "", text))
+func (c *chaosRun) addFlags(s cli.Section) {
+	s.Add("plan", "plan", "YAML `FILE` with the plan", cli.Of(&c.file, "file", "", cli.Text))
+	s.Toggle("random", "random", "choose the faults at random", &c.random)
+	s.Add("seed", "seed", "`NUMBER` that determines all random choices; 0 takes another one each time", cli.Of(&c.seed, "number", "0", cli.Whole(0, math.MaxInt)))
+	s.Add("duration", "duration", "`TIME` for which requests are sent (default 30s or the plan's)", cli.Of(&c.sizes.duration, "duration", "", cli.Duration(time.Second, chaos.MaxDuration)))
+	s.Add("nodes", "nodes", "`NUMBER` of nodes at the start (default 3 or the plan's)", cli.Of(&c.sizes.nodes, "number", "", cli.Whole(1, chaos.MaxNodes)))
+	s.Add("gateways", "gateways", "`NUMBER` of additional nodes that hold no keys; clients ask them too (default 0 or the plan's)", cli.Of(&c.sizes.gateways, "number", "", cli.Whole(1, chaos.MaxNodes-1)))
+	s.Add("clients", "clients", "`NUMBER` of clients that ask (default 4 or the plan's)", cli.Of(&c.sizes.clients, "number", "", cli.Whole(1, chaos.MaxClients)))
+	s.Add("keys", "keys", "`NUMBER` of different keys (default 2000 or the plan's; with --random twice the rate if that is less)", cli.Of(&c.sizes.keys, "number", "", cli.Whole(1, chaos.MaxKeys)))
+	s.Add("rate", "rate", "`REQUESTS` to send per second (default 1000 or the plan's; with --random 250 for each processor if that is less)", cli.Of(&c.sizes.rate, "number", "", cli.Whole(1, chaos.MaxRate)))
+	s.Add("binary", "binary", "`PATH` of the noria binary to run (default: this one)", cli.Of(&c.binary, "path", "", cli.Text))
+	s.Toggle("netns", "netns", "give every node a network namespace of its own, so that nodes can be cut off; Linux, as root", &c.netns)
+	s.Toggle("print-plan", "print_plan", "print the plan as YAML and do nothing else", &c.printPlan)
+	s.Add("history", "history", "`FILE` for all calls, one per line, which noria judge can read", cli.Of(&c.history, "file", "", cli.Text))
+	s.Add("report", "report", "HTML `FILE` for a page with charts of the run", cli.Of(&c.report, "file", "", cli.Text))
 }
 
 // plan returns the plan that the flags ask for.
 func (c *chaosRun) plan(cmd *cobra.Command) (chaos.Plan, error) {
 	switch {
 	case c.file != "" && c.random:
-		return chaos.Plan{}, usagef("--plan and --random exclude each other: a plan has its faults\n%s", seeHelp(cmd))
+		return chaos.Plan{}, cli.Usagef("--plan and --random exclude each other: a plan has its faults\n%s", cli.SeeHelp(cmd))
 	case c.file == "" && !c.random:
-		return chaos.Plan{}, usagef("which faults? Want --plan FILE or --random\n%s", seeHelp(cmd))
+		return chaos.Plan{}, cli.Usagef("which faults? Want --plan FILE or --random\n%s", cli.SeeHelp(cmd))
 	}
 	plan := chaos.New()
 	if c.file != "" {
@@ -117,7 +118,7 @@ func (c *chaosRun) plan(cmd *cobra.Command) (chaos.Plan, error) {
 			return plan, err
 		}
 		if plan, err = chaos.Parse(b, c.netns); err != nil {
-			return plan, usagef("plan %s:\n%w", c.file, err)
+			return plan, cli.Usagef("plan %s:\n%w", c.file, err)
 		}
 	}
 	if c.random && c.file == "" {
@@ -134,7 +135,7 @@ func (c *chaosRun) plan(cmd *cobra.Command) (chaos.Plan, error) {
 		plan.Seed = uint64(c.seed)
 	}
 	if err := plan.Check(c.netns); err != nil {
-		return plan, usagef("plan with the flags' sizes:\n%w", err)
+		return plan, cli.Usagef("plan with the flags' sizes:\n%w", err)
 	}
 	return plan, nil
 }
@@ -160,48 +161,48 @@ const maxPlan = 1 << 20
 func readPlan(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, usagef("plan: %w", err)
+		return nil, cli.Usagef("plan: %w", err)
 	}
 	defer f.Close()
 	b, err := io.ReadAll(io.LimitReader(f, maxPlan+1))
 	if err != nil {
-		return nil, usagef("plan: %w", err)
+		return nil, cli.Usagef("plan: %w", err)
 	}
 	return b, nil
 }
 
 // run carries out the plan and prints the verdict.
-func (c *chaosRun) run(ctx context.Context, p *process, plan chaos.Plan) error {
+func (c *chaosRun) run(ctx context.Context, p *cli.Process, plan chaos.Plan) error {
 	fleet, files, err := c.prepare(ctx, plan)
 	if err != nil {
 		return err
 	}
 	defer files.close()
 	h, err := chaos.Run(ctx, chaos.Config{Plan: plan, Fleet: fleet, Watch: watchChaos(p)})
-	if isTerminal(p.stderr) {
-		fmt.Fprint(p.stderr, "\r\x1b[K")
+	if cli.IsTerminal(p.Stderr) {
+		fmt.Fprint(p.Stderr, "\r\x1b[K")
 	}
 	var start *chaos.StartError
 	switch {
 	case errors.As(err, &start) && ctx.Err() != nil:
-		return &exit{status: statusFailed, err: errors.New("stopped before the fleet was ready")}
+		return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("stopped before the fleet was ready")}
 	case errors.As(err, &start):
-		return &exit{status: statusUnreachable, err: err}
+		return &cli.Exit{Status: cli.StatusUnreachable, Err: err}
 	case err != nil:
-		return &exit{status: statusFailed, err: err}
+		return &cli.Exit{Status: cli.StatusFailed, Err: err}
 	}
 	v := chaos.Judge(h)
 	if err := files.write(h, v); err != nil {
-		return &exit{status: statusFailed, err: err}
+		return &cli.Exit{Status: cli.StatusFailed, Err: err}
 	}
-	if err := c.out.print(p.stdout, v, chaosText(p.paint(p.stdout), v)); err != nil {
+	if err := c.out.Print(p.Stdout, v, chaosText(p.Paint(p.Stdout), v)); err != nil {
 		return err
 	}
 	switch {
 	case !v.Kept:
-		return denied()
+		return cli.Denied()
 	case v.Stopped:
-		return &exit{status: statusFailed, err: errors.New("stopped before the end of the plan")}
+		return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("stopped before the end of the plan")}
 	}
 	return nil
 }
@@ -220,7 +221,7 @@ func (c *chaosRun) open() (files chaosFiles, err error) {
 		}
 		if *f.to, err = os.Create(f.path); err != nil {
 			files.close()
-			return chaosFiles{}, usagef("%s: %w", f.flag, err)
+			return chaosFiles{}, cli.Usagef("%s: %w", f.flag, err)
 		}
 	}
 	return files, nil
@@ -255,10 +256,10 @@ func (c *chaosRun) prepare(ctx context.Context, plan chaos.Plan) (fleet chaos.Fl
 	binary := c.binary
 	if binary == "" {
 		if binary, err = os.Executable(); err != nil {
-			return nil, files, usagef("this binary's path is not known, say it with --binary: %w", err)
+			return nil, files, cli.Usagef("this binary's path is not known, say it with --binary: %w", err)
 		}
 	} else if info, err := os.Stat(binary); err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
-		return nil, files, usagef("--binary is %q, want the path of an executable file", binary)
+		return nil, files, cli.Usagef("--binary is %q, want the path of an executable file", binary)
 	}
 	if files, err = c.open(); err != nil {
 		return nil, files, err
@@ -267,7 +268,7 @@ func (c *chaosRun) prepare(ctx context.Context, plan chaos.Plan) (fleet chaos.Fl
 	if c.netns {
 		if config.Networks, err = chaos.NewNetworks(ctx, plan.Delay, plan.Loss); err != nil {
 			files.close()
-			return nil, files, &exit{status: statusUnreachable, err: fmt.Errorf("--netns: %w", err)}
+			return nil, files, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("--netns: %w", err)}
 		}
 	}
 	return chaos.Serve(config), files, nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/e2e/chaos"
 )
 
@@ -31,8 +32,8 @@ func TestChaosBadUsage(t *testing.T) {
 	} {
 		args := strings.FieldsFunc("chaos|"+c.line, func(r rune) bool { return r == '|' })
 		status, out, errs := once(t, nil, args...)
-		if status != statusUsage || out != "" || !strings.Contains(errs, c.want) {
-			t.Errorf("%q ends with %d, prints %q and says\n%s\nwant %d, nothing and %q", args, status, out, errs, statusUsage, c.want)
+		if status != cli.StatusUsage || out != "" || !strings.Contains(errs, c.want) {
+			t.Errorf("%q ends with %d, prints %q and says\n%s\nwant %d, nothing and %q", args, status, out, errs, cli.StatusUsage, c.want)
 		}
 	}
 }
@@ -40,8 +41,8 @@ func TestChaosBadUsage(t *testing.T) {
 // If the binary is not a node, chaos ends with status 3 and shows the binary's output.
 func TestChaosDoesNotStart(t *testing.T) {
 	status, out, errs := once(t, nil, "chaos", "--random", "--duration", "1s", "--binary", "/bin/false")
-	if status != statusUnreachable || out != "" || !strings.Contains(errs, "ended before it was ready") {
-		t.Errorf("chaos with a binary that fails = %d, %q, %q; want %d", status, out, errs, statusUnreachable)
+	if status != cli.StatusUnreachable || out != "" || !strings.Contains(errs, "ended before it was ready") {
+		t.Errorf("chaos with a binary that fails = %d, %q, %q; want %d", status, out, errs, cli.StatusUnreachable)
 	}
 }
 
@@ -58,7 +59,7 @@ func TestChaosPrintPlan(t *testing.T) {
 		t.Fatal(err)
 	}
 	status, read, errs := once(t, nil, "chaos", "--plan", path, "--print-plan")
-	if status != statusFine || read != first {
+	if status != cli.StatusFine || read != first {
 		t.Errorf("the plan read and printed again = %d, %q\n%s\nwant\n%s", status, errs, read, first)
 	}
 }
@@ -95,7 +96,7 @@ func TestChaosOutput(t *testing.T) {
 	}
 	var text, data bytes.Buffer
 	chaosText(false, v)(&text)
-	if err := (output{format: "json"}).print(&data, v, nil); err != nil {
+	if err := (cli.Output{Format: "json"}).Print(&data, v, nil); err != nil {
 		t.Fatal(err)
 	}
 	golden(t, "output/chaos.txt", text.String())

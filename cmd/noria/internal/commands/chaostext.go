@@ -10,16 +10,17 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/e2e/chaos"
 )
 
 // watchChaos returns a function that shows a run's progress on one line of the terminal, or nil if there is no
 // terminal.
-func watchChaos(p *process) func(chaos.Progress) {
-	if !isTerminal(p.stderr) {
+func watchChaos(p *cli.Process) func(chaos.Progress) {
+	if !cli.IsTerminal(p.Stderr) {
 		return nil
 	}
-	c := p.paint(p.stderr)
+	c := p.Paint(p.Stderr)
 	var before int64
 	var last time.Duration
 	return func(now chaos.Progress) {
@@ -28,34 +29,34 @@ func watchChaos(p *process) func(chaos.Progress) {
 		before, last = answered, now.At
 		doing := ""
 		if now.Doing != "" {
-			doing = "  " + c.yellow(now.Doing)
+			doing = "  " + c.Yellow(now.Doing)
 		}
-		failed := "failed " + count(now.Failed)
+		failed := "failed " + cli.Count(now.Failed)
 		if now.Failed > 0 {
-			failed = c.red(failed)
+			failed = c.Red(failed)
 		}
-		fmt.Fprintf(p.stderr, "\r\x1b[K%4.0fs of %s  %s/s  allowed %s  denied %s  degraded %s  %s%s", now.At.Seconds(), strict.Short(now.Of),
-			count(rate), count(now.Allowed), count(now.Denied), count(now.Degraded), failed, doing)
+		fmt.Fprintf(p.Stderr, "\r\x1b[K%4.0fs of %s  %s/s  allowed %s  denied %s  degraded %s  %s%s", now.At.Seconds(), strict.Short(now.Of),
+			cli.Count(rate), cli.Count(now.Allowed), cli.Count(now.Denied), cli.Count(now.Degraded), failed, doing)
 	}
 }
 
 // chaosText returns a function that prints v for people.
-func chaosText(c paint, v chaos.Verdict) func(io.Writer) {
+func chaosText(c cli.Paint, v chaos.Verdict) func(io.Writer) {
 	return func(w io.Writer) {
 		if v.Overloaded != "" {
-			fmt.Fprintf(w, "%s %s.\nThat may be the reason for long waits, failed requests and degraded answers.\n\n", c.yellow("This machine was overloaded:"), v.Overloaded)
+			fmt.Fprintf(w, "%s %s.\nThat may be the reason for long waits, failed requests and degraded answers.\n\n", c.Yellow("This machine was overloaded:"), v.Overloaded)
 		}
-		fmt.Fprintf(w, "%s requests in %.1f s over %s keys, seed %d: %s allowed, %s of them by leases, %s denied, %s degraded, %s failed\n\n", count(v.Requests.All), v.Seconds,
-			count(v.Plan.Keys), v.Plan.Seed, count(v.Requests.Allowed), count(v.Requests.Leased), count(v.Requests.Denied), count(v.Requests.Degraded), count(v.Requests.Failed))
-		rows := []string{row("PROMISE", "", "BOUND", "WORST SEEN", "KEY", "WINDOW", "VERDICT")}
+		fmt.Fprintf(w, "%s requests in %.1f s over %s keys, seed %d: %s allowed, %s of them by leases, %s denied, %s degraded, %s failed\n\n", cli.Count(v.Requests.All), v.Seconds,
+			cli.Count(v.Plan.Keys), v.Plan.Seed, cli.Count(v.Requests.Allowed), cli.Count(v.Requests.Leased), cli.Count(v.Requests.Denied), cli.Count(v.Requests.Degraded), cli.Count(v.Requests.Failed))
+		rows := []string{cli.Row("PROMISE", "", "BOUND", "WORST SEEN", "KEY", "WINDOW", "VERDICT")}
 		for _, p := range v.Promises {
-			rows = append(rows, row(number(p.Number), p.Name, p.Bound, p.Seen, dash(printable(p.Key)), dash(p.Window), keptOrBroken(c, p.Kept)))
+			rows = append(rows, cli.Row(number(p.Number), p.Name, p.Bound, p.Seen, dash(cli.Printable(p.Key)), dash(p.Window), keptOrBroken(c, p.Kept)))
 		}
-		table(w, rows...)
+		cli.Table(w, rows...)
 		for _, rows := range [][]string{faultRows(v.Faults), wrongRows(v.Refusals.First), undoneRows(v.Undone)} {
 			if len(rows) > 1 { // the first row is the heading
 				fmt.Fprintln(w)
-				table(w, rows...)
+				cli.Table(w, rows...)
 			}
 		}
 		for _, kind := range slices.Sorted(maps.Keys(v.Requests.Errors)) {
@@ -76,48 +77,48 @@ func chaosText(c paint, v chaos.Verdict) func(io.Writer) {
 		fmt.Fprintln(w)
 		switch {
 		case !v.Kept:
-			fmt.Fprintln(w, c.red("A promise was broken."))
+			fmt.Fprintln(w, c.Red("A promise was broken."))
 		case v.Stopped:
-			fmt.Fprintln(w, c.yellow("No promise was broken until the run was stopped."))
+			fmt.Fprintln(w, c.Yellow("No promise was broken until the run was stopped."))
 		default:
-			fmt.Fprintln(w, c.green("All promises were kept."))
+			fmt.Fprintln(w, c.Green("All promises were kept."))
 		}
 	}
 }
 
 // keptOrBroken returns the verdict on a promise.
-func keptOrBroken(c paint, kept bool) string {
+func keptOrBroken(c cli.Paint, kept bool) string {
 	if kept {
-		return c.green("kept")
+		return c.Green("kept")
 	}
-	return c.red("BROKEN")
+	return c.Red("BROKEN")
 }
 
 // wrongRows returns a table of wrong refusals.
 func wrongRows(refusals []chaos.WrongRefusal) []string {
-	rows := []string{row("WRONGLY REFUSED", "LIMIT", "COST", "SPARE TOKENS", "FIRST AT", "TOOK", "ASKED", "DEGRADED", "LAST FAULT")}
+	rows := []string{cli.Row("WRONGLY REFUSED", "LIMIT", "COST", "SPARE TOKENS", "FIRST AT", "TOOK", "ASKED", "DEGRADED", "LAST FAULT")}
 	for _, r := range refusals {
 		degraded := "no"
 		if r.Degraded {
 			degraded = "yes"
 		}
-		rows = append(rows, row(r.Key, r.Limit, count(r.Cost), count(r.Spare), fmt.Sprintf("%.3fs", r.At), fmt.Sprintf("%.3fs", r.Took), r.Node, degraded, dash(r.After)))
+		rows = append(rows, cli.Row(r.Key, r.Limit, cli.Count(r.Cost), cli.Count(r.Spare), fmt.Sprintf("%.3fs", r.At), fmt.Sprintf("%.3fs", r.Took), r.Node, degraded, dash(r.After)))
 	}
 	return rows
 }
 
 // undoneRows returns a table of the steps that did not happen.
 func undoneRows(steps []chaos.Undone) []string {
-	rows := []string{row("DID NOT HAPPEN", "NODE", "PLANNED AT", "WHY")}
+	rows := []string{cli.Row("DID NOT HAPPEN", "NODE", "PLANNED AT", "WHY")}
 	for _, s := range steps {
-		rows = append(rows, row(s.Do, dash(s.Node), fmt.Sprintf("%.1fs", s.At), printable(s.Why)))
+		rows = append(rows, cli.Row(s.Do, dash(s.Node), fmt.Sprintf("%.1fs", s.At), cli.Printable(s.Why)))
 	}
 	return rows
 }
 
 // faultRows returns a table of the effects of faults on clients.
 func faultRows(faults []chaos.FaultReport) []string {
-	rows := []string{row("FAULT", "NODE", "AT", "TOOK", "AGREED AFTER", "DEGRADED", "FROM", "TO", "FAILED", "WRONGLY REFUSED", "P50 BEFORE", "DURING", "P99 BEFORE", "DURING")}
+	rows := []string{cli.Row("FAULT", "NODE", "AT", "TOOK", "AGREED AFTER", "DEGRADED", "FROM", "TO", "FAILED", "WRONGLY REFUSED", "P50 BEFORE", "DURING", "P99 BEFORE", "DURING")}
 	after := func(s *float64) string {
 		if s == nil {
 			return "-"
@@ -131,8 +132,8 @@ func faultRows(faults []chaos.FaultReport) []string {
 		return fmt.Sprintf("%.1fms", value)
 	}
 	for _, f := range faults {
-		rows = append(rows, row(f.Kind, dash(f.Node), fmt.Sprintf("%.1fs", f.At), fmt.Sprintf("%.2fs", f.Took), after(f.Agreed), count(f.Degraded),
-			after(f.First), after(f.Last), count(f.Failed), count(f.Wrong), ms(f.Before, f.Before.P50), ms(f.During, f.During.P50), ms(f.Before, f.Before.P99), ms(f.During, f.During.P99)))
+		rows = append(rows, cli.Row(f.Kind, dash(f.Node), fmt.Sprintf("%.1fs", f.At), fmt.Sprintf("%.2fs", f.Took), after(f.Agreed), cli.Count(f.Degraded),
+			after(f.First), after(f.Last), cli.Count(f.Failed), cli.Count(f.Wrong), ms(f.Before, f.Before.P50), ms(f.During, f.During.P50), ms(f.Before, f.Before.P99), ms(f.During, f.During.P99)))
 	}
 	return rows
 }

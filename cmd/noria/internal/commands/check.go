@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -24,7 +25,7 @@ type checking struct {
 }
 
 // newCheck returns the command check.
-func newCheck(p *process) *cobra.Command {
+func newCheck(p *cli.Process) *cobra.Command {
 	var c checking
 	cmd := &cobra.Command{
 		Use:   "check [KEY LIMIT] [--all KEY=LIMIT]...",
@@ -39,13 +40,13 @@ With --all, which may be repeated and used with or without KEY and LIMIT, tokens
 		Args: c.args,
 		RunE: func(cmd *cobra.Command, args []string) error { return c.run(cmd.Context(), p, args) },
 	}
-	own, shared := section{flags: cmd.Flags(), name: "check"}, section{flags: cmd.Flags(), name: "client"}
-	own.add("cost", "cost", "`TOKENS` to take; 0 only shows the level", of(&c.cost, "number", "1", whole(0, bucket.MaxQuota)))
-	own.add("id", "id", "`ID` that makes the request idempotent: repeating it charges nothing", of(&c.id, "id", "", text))
-	own.add("all", "all", "another `KEY=LIMIT` to take tokens from; all keys are charged or none; may be repeated", &repeated{to: &c.all})
-	own.add("durability", "durability", "how the charge is replicated, which determines the loss if the holder dies: none, async or sync", of(&c.durability, "word", "async", choice("none", "async", "sync")))
-	own.add("on-lost", "on_lost", "the answer while the holder is missing: share, deny or allow", of(&c.onLost, "word", "share", choice("share", "deny", "allow")))
-	own.add("cold-start", "cold_start", "the level of a bucket whose former state is lost: full or empty", of(&c.coldStart, "word", "full", choice("full", "empty")))
+	own, shared := cli.Section{Flags: cmd.Flags(), Name: "check"}, cli.Section{Flags: cmd.Flags(), Name: "client"}
+	own.Add("cost", "cost", "`TOKENS` to take; 0 only shows the level", cli.Of(&c.cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
+	own.Add("id", "id", "`ID` that makes the request idempotent: repeating it charges nothing", cli.Of(&c.id, "id", "", cli.Text))
+	own.Add("all", "all", "another `KEY=LIMIT` to take tokens from; all keys are charged or none; may be repeated", &repeated{to: &c.all})
+	own.Add("durability", "durability", "how the charge is replicated, which determines the loss if the holder dies: none, async or sync", cli.Of(&c.durability, "word", "async", cli.Choice("none", "async", "sync")))
+	own.Add("on-lost", "on_lost", "the answer while the holder is missing: share, deny or allow", cli.Of(&c.onLost, "word", "share", cli.Choice("share", "deny", "allow")))
+	own.Add("cold-start", "cold_start", "the level of a bucket whose former state is lost: full or empty", cli.Of(&c.coldStart, "word", "full", cli.Choice("full", "empty")))
 	c.client.addNode(shared)
 	c.client.addCommon(shared)
 	return cmd
@@ -75,7 +76,7 @@ func (c *checking) args(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 && cmd.Flags().Changed("all") {
 		return nil
 	}
-	return exactly("KEY", "LIMIT")(cmd, args)
+	return cli.Exactly("KEY", "LIMIT")(cmd, args)
 }
 
 // checks returns the requests to send.
@@ -92,10 +93,10 @@ func (c *checking) checks(args []string) ([]*noriapb.CheckRequest, error) {
 	for i, pair := range pairs {
 		l, err := bucket.ParseLimit(pair[1])
 		if err != nil {
-			return nil, usagef("%q: %w", pair[1], err)
+			return nil, cli.Usagef("%q: %w", pair[1], err)
 		}
 		if l.Window == bucket.Concurrency && c.cost > 0 {
-			return nil, usagef("%q has slots, which are taken for some time and given back, and check does neither: "+
+			return nil, cli.Usagef("%q has slots, which are taken for some time and given back, and check does neither: "+
 				"want --cost 0, which tells how many are free, or POST /v1/acquire and /v1/release of the API", pair[1])
 		}
 		cost := int64(c.cost)
@@ -110,7 +111,7 @@ func (c *checking) checks(args []string) ([]*noriapb.CheckRequest, error) {
 }
 
 // run asks and prints the answer.
-func (c *checking) run(ctx context.Context, p *process, args []string) error {
+func (c *checking) run(ctx context.Context, p *cli.Process, args []string) error {
 	checks, err := c.checks(args)
 	if err != nil {
 		return err
@@ -123,11 +124,11 @@ func (c *checking) run(ctx context.Context, p *process, args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := c.client.out.print(p.stdout, answerJSON(checks, answer), answerText(p.paint(p.stdout), checks, answer)); err != nil {
+	if err := c.client.out.Print(p.Stdout, answerJSON(checks, answer), answerText(p.Paint(p.Stdout), checks, answer)); err != nil {
 		return err
 	}
 	if !answer.GetAllowed() {
-		return denied()
+		return cli.Denied()
 	}
 	return nil
 }

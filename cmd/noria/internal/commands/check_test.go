@@ -3,6 +3,8 @@ package commands
 import (
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // check refuses limits of slots, because it could not give the slots back. The error suggests --cost 0, and names no field of
@@ -10,7 +12,7 @@ import (
 func TestCheckTakesNoSlots(t *testing.T) {
 	for _, args := range [][]string{{"k", "concurrency 20"}, {"k", "1/s", "--all", "jobs=concurrency 20"}} {
 		status, _, errs := once(t, nil, append([]string{"check"}, args...)...)
-		if status != statusUsage || !strings.Contains(errs, `"concurrency 20" has slots`) || !strings.Contains(errs, "--cost 0") || strings.Contains(errs, "ttl_ms") {
+		if status != cli.StatusUsage || !strings.Contains(errs, `"concurrency 20" has slots`) || !strings.Contains(errs, "--cost 0") || strings.Contains(errs, "ttl_ms") {
 			t.Errorf("check %q ends with %d, %s", args, status, errs)
 		}
 	}

@@ -8,12 +8,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 	"github.com/noriahq/noria/transport/watch"
 )
 
 // checkRules checks the rules in f. If they are valid, it prints the domain and the number of limits of each file.
-func checkRules(p *process, f rulesFolder, out *output) error {
+func checkRules(p *cli.Process, f rulesFolder, out *cli.Output) error {
 	read, err := f.read()
 	if err != nil {
 		return err
@@ -37,7 +38,7 @@ func checkRules(p *process, f rulesFolder, out *output) error {
 		}
 	}
 	slices.Sort(data.Left)
-	return out.print(p.stdout, data, data.text)
+	return out.Print(p.Stdout, data, data.text)
 }
 
 // inside returns path relative to the folder f.
@@ -67,12 +68,12 @@ type checkedFile struct {
 // text writes c for people.
 func (c checkedRules) text(w io.Writer) {
 	fmt.Fprintf(w, "%s is fine: %d domains with %d limits\n", c.Folder, c.Domains, c.Limits)
-	rows := []string{row("FILE", "DOMAIN", "LIMITS")}
+	rows := []string{cli.Row("FILE", "DOMAIN", "LIMITS")}
 	for _, f := range c.Files {
-		rows = append(rows, row(printable(f.File), printable(f.Domain), f.Limits))
+		rows = append(rows, cli.Row(cli.Printable(f.File), cli.Printable(f.Domain), f.Limits))
 	}
-	table(w, rows...)
+	cli.Table(w, rows...)
 	if len(c.Left) > 0 {
-		fmt.Fprintf(w, "left out: %s\n", printable(strings.Join(c.Left, ", ")))
+		fmt.Fprintf(w, "left out: %s\n", cli.Printable(strings.Join(c.Left, ", ")))
 	}
 }

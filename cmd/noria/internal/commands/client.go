@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -22,34 +23,34 @@ type client struct {
 	admin   string // address of the admin port; completeAdmin finds it if the flag is not set
 	timeout time.Duration
 	access  access
-	out     output
+	out     cli.Output
 }
 
 // The flags of a client have the same variables in all commands, so that NORIA_CLIENT_NODE has to be set only once.
 
 // addNode defines --node for a command that asks the gRPC port.
-func (c *client) addNode(s section) { c.addNodeFlag(s, defaultGRPC, c.completeNode) }
+func (c *client) addNode(s cli.Section) { c.addNodeFlag(s, defaultGRPC, c.completeNode) }
 
 // addAdmin defines --node and --admin for a command that asks the admin port.
-func (c *client) addAdmin(s section) {
+func (c *client) addAdmin(s cli.Section) {
 	c.addNodeFlag(s, defaultAdmin, c.completeAdmin)
-	f := s.add("admin", "admin", "admin address `HOST:PORT` of the node to ask, instead of --node", of(&c.admin, "address", "", remote))
-	f.Annotations[inPlaceOf] = []string{"node"}
+	f := s.Add("admin", "admin", "admin address `HOST:PORT` of the node to ask, instead of --node", cli.Of(&c.admin, "address", "", cli.Remote))
+	f.Annotations[cli.InPlaceOf] = []string{"node"}
 }
 
 // addCommon defines the flags of every client.
-func (c *client) addCommon(s section) {
-	s.add("timeout", "timeout", "maximum `TIME` to wait for the answer", of(&c.timeout, "duration", "5s", duration(time.Millisecond, time.Hour)))
+func (c *client) addCommon(s cli.Section) {
+	s.Add("timeout", "timeout", "maximum `TIME` to wait for the answer", cli.Of(&c.timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
 	addAccess(s, &c.access)
-	addOutput(s, &c.out)
+	cli.AddOutput(s, &c.out)
 }
 
 // ask calls f with the API of c's node. The error shows whether the node could be reached. If the first call reached
 // the node's admin port, which does not serve the API, ask finds the gRPC port and calls f again.
 func (c *client) ask(ctx context.Context, f func(context.Context, noriapb.NoriaClient) error) error {
 	err := c.askAt(ctx, c.node, f)
-	var e *exit
-	if !c.given || !errors.As(err, &e) || e.status != statusUnreachable || errors.Is(err, context.DeadlineExceeded) {
+	var e *cli.Exit
+	if !c.given || !errors.As(err, &e) || e.Status != cli.StatusUnreachable || errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
 	addr, wrong := c.grpcOf(ctx, c.node)
@@ -72,7 +73,7 @@ func (c *client) askAt(ctx context.Context, addr string, f func(context.Context,
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	if err := f(ctx, noriapb.NewNoriaClient(conn)); err != nil {
-		return unreachable(addr, err)
+		return cli.Unreachable(addr, err)
 	}
 	return nil
 }
@@ -88,7 +89,7 @@ func dial(addr string, a access) (*grpc.ClientConn, error) {
 		grpc.WithUserAgent("noria"))
 	conn, err := grpc.NewClient("passthrough:///"+addr, options...)
 	if err != nil {
-		return nil, usagef("address %q: %w", addr, err)
+		return nil, cli.Usagef("address %q: %w", addr, err)
 	}
 	return conn, nil
 }
@@ -101,7 +102,7 @@ func (c *client) page(ctx context.Context, path string) (*http.Client, *http.Req
 	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://"+c.admin+path, nil)
 	if err != nil {
-		return nil, nil, usagef("--admin is %q: %w", c.admin, err)
+		return nil, nil, cli.Usagef("--admin is %q: %w", c.admin, err)
 	}
 	return web, r, nil
 }
@@ -117,20 +118,20 @@ func (c *client) get(ctx context.Context, path string, to any) error {
 	res, err := client.Do(r)
 	if err != nil {
 		if errors.Is(err, context.Canceled) {
-			return unreachable(c.admin, err)
+			return cli.Unreachable(c.admin, err)
 		}
-		return unasked(c.admin, errors.Unwrap(err))
+		return cli.Unasked(c.admin, errors.Unwrap(err))
 	}
 	defer res.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(res.Body, 16<<20))
 	if err != nil {
-		return &exit{status: statusUnreachable, err: fmt.Errorf("node at %s: %w", c.admin, err)}
+		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.admin, err)}
 	}
 	if res.StatusCode != http.StatusOK {
 		return c.refused(res, body)
 	}
 	if err := json.Unmarshal(body, to); err != nil {
-		return &exit{status: statusUnreachable, err: fmt.Errorf("what listens at %s is not a node's admin port: %w", c.admin, err)}
+		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %w", c.admin, err)}
 	}
 	return nil
 }
@@ -141,16 +142,16 @@ func (c *client) refused(res *http.Response, body []byte) error {
 		Detail string `json:"detail"`
 	}
 	if res.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte("HTTPS")) {
-		return usagef("node at %s speaks TLS: want --tls-ca FILE, or --secure DIR", c.admin)
+		return cli.Usagef("node at %s speaks TLS: want --tls-ca FILE, or --secure DIR", c.admin)
 	}
-	e := &exit{status: statusUnreachable, err: fmt.Errorf("what listens at %s is not a node's admin port: %s", c.admin, res.Status)}
+	e := &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %s", c.admin, res.Status)}
 	if json.Unmarshal(body, &problem) == nil && problem.Detail != "" {
-		e.err = fmt.Errorf("node at %s: %s", c.admin, problem.Detail)
+		e.Err = fmt.Errorf("node at %s: %s", c.admin, problem.Detail)
 		if res.StatusCode == http.StatusBadRequest || res.StatusCode == http.StatusUnauthorized {
-			e.status = statusUsage
+			e.Status = cli.StatusUsage
 		}
 		if res.StatusCode == http.StatusUnauthorized {
-			e.err = fmt.Errorf("%w; give it by --token-file FILE or --secure DIR", e.err)
+			e.Err = fmt.Errorf("%w; give it by --token-file FILE or --secure DIR", e.Err)
 		}
 	}
 	return e

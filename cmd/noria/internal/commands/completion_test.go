@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // completed returns the completions that a shell offers for the last of the given words, and the directive after them.
@@ -13,7 +15,7 @@ func completed(t *testing.T, words ...string) (offers []string, directive string
 	t.Helper()
 	status, out, _ := once(t, nil, append([]string{"__complete"}, words...)...)
 	lines := strings.Split(strings.TrimSpace(out), "\n")
-	if status != statusFine {
+	if status != cli.StatusFine {
 		t.Fatalf("completion of %q ends with %d, %s", words, status, out)
 	}
 	return lines[:len(lines)-1], lines[len(lines)-1]
@@ -59,10 +61,10 @@ func TestCompleteNodes(t *testing.T) {
 
 // Every flag whose type has a fixed list completes it. The descriptions lack the marks that --help adds.
 func TestCompleteFlags(t *testing.T) {
-	for _, c := range all(newRoot(&process{})) {
+	for _, c := range all(newRoot(&cli.Process{})) {
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			if slices.Contains([]string{"word", "level", "format", "role", "bool"}, f.Value.Type()) && annotation(f, inEnv) != "" && len(wordsOf(f)) < 2 {
-				t.Errorf("%s --%s offers %q", c.CommandPath(), f.Name, wordsOf(f))
+			if slices.Contains([]string{"word", "level", "format", "role", "bool"}, f.Value.Type()) && cli.Annotation(f, cli.InEnv) != "" && len(cli.WordsOf(f)) < 2 {
+				t.Errorf("%s --%s offers %q", c.CommandPath(), f.Name, cli.WordsOf(f))
 			}
 		})
 	}

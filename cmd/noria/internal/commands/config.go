@@ -15,14 +15,15 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/bucket/policy/textfile"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gateway/identity"
 	"github.com/noriahq/noria/transport/watch"
 )
 
 // newConfig returns the command config.
-func newConfig(p *process) *cobra.Command {
-	cmd := p.group(&cobra.Command{
+func newConfig(p *cli.Process) *cobra.Command {
+	cmd := p.Group(&cobra.Command{
 		Use:   "config",
 		Short: "Make or check a configuration file, list what it may have, hash API keys",
 		Example: `  noria config init --tls && noria fleet --secure secure
@@ -36,9 +37,9 @@ func newConfig(p *process) *cobra.Command {
 }
 
 // newConfigCheck returns the command config check.
-func newConfigCheck(p *process) *cobra.Command {
+func newConfigCheck(p *cli.Process) *cobra.Command {
 	var (
-		out       output
+		out       cli.Output
 		rules     rulesFolder
 		skipFiles bool
 		noDoubts  bool
@@ -59,7 +60,7 @@ If the files of a folder have a field "domain:", the folder is checked like that
 If all users of the machine can read private keys, tokens or passwords of the node, it prints a command that prevents
 this. The node's user must then own these files, or be in their group.`,
 		Example: "  noria config check noria.yaml\n  noria config check --skip-files noria.yaml\n  noria config check ratelimit/config",
-		Args:    exactly("FILE"),
+		Args:    cli.Exactly("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if info, err := os.Stat(args[0]); err == nil && info.IsDir() && !isConfigDir(args[0]) {
 				rules.dir = args[0]
@@ -69,7 +70,7 @@ this. The node's user must then own these files, or be in their group.`,
 			if err != nil {
 				return err
 			}
-			s, in, err := checkConfig(text, p.env, skipFiles)
+			s, in, err := checkConfig(text, p.Env, skipFiles)
 			if err != nil {
 				return err
 			}
@@ -78,16 +79,16 @@ this. The node's user must then own these files, or be in their group.`,
 				data.Doubts = append(data.Doubts, in.policy.Doubts()...)
 				data.Limits, data.Routes, data.Hash = len(in.policy.Limits), len(in.policy.Routes), fmt.Sprintf("%016x", in.policy.Hash)
 			}
-			if err := out.print(p.stdout, data, data.text); err != nil || !noDoubts || len(data.Doubts) == 0 {
+			if err := out.Print(p.Stdout, data, data.text); err != nil || !noDoubts || len(data.Doubts) == 0 {
 				return err
 			}
-			return &exit{status: statusFailed, err: fmt.Errorf("%s has probable mistakes, and --strict allows none", args[0])}
+			return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("%s has probable mistakes, and --strict allows none", args[0])}
 		},
 	}
-	section{flags: cmd.Flags(), name: "config"}.toggle("skip-files", "skip_files", "do not read the files that the configuration names, nor the variables of upstream_key", &skipFiles)
-	section{flags: cmd.Flags(), name: "config"}.toggle("strict", "strict", "end with status 1 if the configuration has probable mistakes", &noDoubts)
-	addRLSIgnore(section{flags: cmd.Flags(), name: "rls"}, &rules)
-	addOutput(section{flags: cmd.Flags(), name: "client"}, &out)
+	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("skip-files", "skip_files", "do not read the files that the configuration names, nor the variables of upstream_key", &skipFiles)
+	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("strict", "strict", "end with status 1 if the configuration has probable mistakes", &noDoubts)
+	addRLSIgnore(cli.Section{Flags: cmd.Flags(), Name: "rls"}, &rules)
+	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &out)
 	return cmd
 }
 
@@ -183,13 +184,13 @@ func checkSettings(c configText, env map[string]string, skipFiles bool) (s setti
 			return s, contents{}, inFileError(whole, err)
 		}
 		if i := slices.IndexFunc(in.policy.Routes, func(r *policy.Route) bool { return len(r.Upstreams) == 0 }); i >= 0 && proxies(in.policy) {
-			return s, contents{}, usagef("%s: route %s has no upstreams, and others have: want some for each", c.path, in.policy.Routes[i].Name)
+			return s, contents{}, cli.Usagef("%s: route %s has no upstreams, and others have: want some for each", c.path, in.policy.Routes[i].Name)
 		}
 	}
 	if in.policy != nil && !skipFiles {
 		callers, err := identity.New(identity.Config{Identities: in.policy.Identities}) // this reads the files of keys
 		if err != nil {
-			return s, contents{}, usagef("%s: %w", c.path, err)
+			return s, contents{}, cli.Usagef("%s: %w", c.path, err)
 		}
 		in.doubts = append(in.doubts, callers.Doubts()...)
 	}
@@ -206,8 +207,8 @@ type field struct {
 }
 
 // newConfigFields returns the command config fields.
-func newConfigFields(p *process) *cobra.Command {
-	var out output
+func newConfigFields(p *cli.Process) *cobra.Command {
+	var out cli.Output
 	cmd := &cobra.Command{
 		Use:   "fields",
 		Short: "List all settings of serve and all fields of a policy, with flag, environment variable and default",
@@ -216,19 +217,19 @@ func newConfigFields(p *process) *cobra.Command {
 The field section.name of the file has the variable NORIA_SECTION_NAME: in capitals, and with _ for everything except
 letters and digits. A flag overrides the variable, and the variable overrides the file. Policies have no flags.`,
 		Example: "  noria config fields --output json",
-		Args:    exactly(),
+		Args:    cli.Exactly(),
 		RunE: func(*cobra.Command, []string) error {
 			all := allFields()
-			return out.print(p.stdout, all, func(w io.Writer) {
-				rows := []string{row("FIELD", "FLAG", "VARIABLE", "DEFAULT", "MEANING")}
+			return out.Print(p.Stdout, all, func(w io.Writer) {
+				rows := []string{cli.Row("FIELD", "FLAG", "VARIABLE", "DEFAULT", "MEANING")}
 				for _, f := range all {
-					rows = append(rows, row(f.Field, f.Flag, f.Env, f.Default, f.Usage))
+					rows = append(rows, cli.Row(f.Field, f.Flag, f.Env, f.Default, f.Usage))
 				}
-				table(w, rows...)
+				cli.Table(w, rows...)
 			})
 		},
 	}
-	addOutput(section{flags: cmd.Flags(), name: "client"}, &out)
+	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &out)
 	return cmd
 }
 
@@ -242,7 +243,7 @@ func allFields() []field {
 		_, usage := pflag.UnquoteUsage(f)
 		usage, _, _ = strings.Cut(usage, " [$")
 		all = append(all, field{
-			Field: annotation(f, inFile), Flag: "--" + f.Name, Env: annotation(f, inEnv), Default: f.DefValue, Usage: usage,
+			Field: cli.Annotation(f, cli.InFile), Flag: "--" + f.Name, Env: cli.Annotation(f, cli.InEnv), Default: f.DefValue, Usage: usage,
 		})
 	})
 	for _, f := range policy.Fields() {

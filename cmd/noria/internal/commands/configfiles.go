@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/gateway"
 )
@@ -29,7 +30,7 @@ func checkConfig(c configText, env map[string]string, skipFiles bool) (s setting
 	}
 	if lacksSecrets(err, s.policy) {
 		if _, _, other := checkConfig(c, env, true); other == nil {
-			err = usagef("%w\nto check %s without the files and variables that it names, add --skip-files", err, c.path)
+			err = cli.Usagef("%w\nto check %s without the files and variables that it names, add --skip-files", err, c.path)
 		}
 	}
 	return s, in, err
@@ -41,7 +42,7 @@ func lacksSecrets(err error, p *policy.Policy) bool {
 	unset := func(r *policy.Route) bool {
 		return r.UpstreamKey != nil && r.UpstreamKey.Env != "" && r.UpstreamKey.Value() == ""
 	}
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, errMisplaced) ||
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, cli.ErrMisplaced) ||
 		err != nil && p != nil && slices.ContainsFunc(p.Routes, unset)
 }
 
@@ -68,7 +69,7 @@ func (s *settings) checkNamed(env map[string]string) error {
 	wrong := []error{err, s.saves.check(s.role)}
 	if s.tls.cert != "" {
 		if _, err := certs.New(certs.Config{CertFile: s.tls.cert, KeyFile: s.tls.key, Logger: quiet}); err != nil {
-			wrong = append(wrong, usagef("--tls-cert, --tls-key: %w", err))
+			wrong = append(wrong, cli.Usagef("--tls-cert, --tls-key: %w", err))
 		}
 	}
 	if s.rls.dir != "" {
@@ -85,7 +86,7 @@ func (s *settings) checkGateway(log *slog.Logger) error {
 		return err
 	}
 	if _, err := gateway.New(gateway.Config{Policy: p, Limiter: new(cluster.Node), Logger: log}); err != nil {
-		return usagef("%w", err)
+		return cli.Usagef("%w", err)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -108,7 +109,7 @@ func TestCheckNamedFiles(t *testing.T) {
 		dir := plantFiles(t, map[string]string{"noria.yaml": text, "bad": "no\n", "empty/.x": ""})
 		t.Chdir(t.TempDir())
 		status, out, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml"))
-		if fine := strings.Contains(want, "no routes"); !strings.Contains(out+errs, want) || (status == statusFine) != fine {
+		if fine := strings.Contains(want, "no routes"); !strings.Contains(out+errs, want) || (status == cli.StatusFine) != fine {
 			t.Errorf("%s: config check ends with %d and says\n%s%s\nwant\n%s", text, status, out, errs, want)
 		}
 	}
@@ -131,7 +132,7 @@ func TestFilesElsewhere(t *testing.T) {
 		dir := plantFiles(t, c.files)
 		status, out, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml"))
 		for _, field := range []string{"cluster.join is keys.yaml", "rls.config is rules", "identities.keys.file is keys.yaml"} {
-			if said := strings.Contains(out, field+" in the folder in which noria was started"); status != statusFine || said != c.want {
+			if said := strings.Contains(out, field+" in the folder in which noria was started"); status != cli.StatusFine || said != c.want {
 				t.Errorf("%s: config check ends with %d and says\n%s%s", name, status, out, errs)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // flagJoin is the flag of settings.join, whose values may name files.
@@ -30,7 +31,7 @@ const wasElsewhere = "noria_was_elsewhere"
 // used is true and the path exists only relative to the working folder, beside falls back to that. It then also returns a warning
 // that names the right place.
 func beside(file, path string, used bool) (found, doubt string) {
-	found = from(filepath.Dir(file), path)
+	found = cli.From(filepath.Dir(file), path)
 	if !used || found == path || exists(found) || !exists(path) {
 		return found, ""
 	}
@@ -40,7 +41,7 @@ func beside(file, path string, used bool) (found, doubt string) {
 // elsewhere returns a warning for each file of i that exists only in the working folder.
 func elsewhere(i policy.Identities) (doubts []string) {
 	try := func(field, dir, file string) {
-		if found := from(dir, file); file != "" && dir != "" && found != file && !exists(found) && exists(file) {
+		if found := cli.From(dir, file); file != "" && dir != "" && found != file && !exists(found) && exists(file) {
 			doubts = append(doubts, field+misplacedFile(file, found))
 		}
 	}
@@ -65,8 +66,8 @@ func (c contents) checkPaths(flags *pflag.FlagSet, path string) error {
 	wrong := []error{c.misplaced(flags, path)}
 	if c.policy != nil {
 		for _, r := range c.policy.Routes {
-			if k := r.UpstreamKey; k != nil && mayBeSecret(k.File, configDir(path)) {
-				wrong = append(wrong, usagef("%s: routes.%s.upstream_key.file %w", path, r.Name, errMisplaced))
+			if k := r.UpstreamKey; k != nil && cli.MayBeSecret(k.File, configDir(path)) {
+				wrong = append(wrong, cli.Usagef("%s: routes.%s.upstream_key.file %w", path, r.Name, cli.ErrMisplaced))
 			}
 		}
 	}

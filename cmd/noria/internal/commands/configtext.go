@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/bucket/policy/textfile"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/watch"
 )
 
@@ -39,7 +40,7 @@ func readConfig(path string) (configText, error) {
 	c := configText{path: path}
 	files, err := configFiles(path)
 	if err != nil {
-		return c, usagef("configuration file: %w", err)
+		return c, cli.Usagef("configuration file: %w", err)
 	}
 	c.files = files
 	for _, file := range files {
@@ -103,15 +104,15 @@ func readFile(path string) ([]byte, error) {
 	}
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, usagef("configuration file: %w", err)
+		return nil, cli.Usagef("configuration file: %w", err)
 	}
 	defer f.Close()
 	b, err := io.ReadAll(io.LimitReader(f, strict.MaxText+1))
 	if err != nil {
-		return nil, usagef("configuration file: %w", err)
+		return nil, cli.Usagef("configuration file: %w", err)
 	}
 	if len(b) > strict.MaxText {
-		return nil, usagef("configuration file %s has more than %d bytes (16 MiB)", path, strict.MaxText)
+		return nil, cli.Usagef("configuration file %s has more than %d bytes (16 MiB)", path, strict.MaxText)
 	}
 	return b, nil
 }

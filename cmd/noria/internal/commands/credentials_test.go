@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // Every policy with a credential, on a page, in a sample or in the output of config init, refuses anonymous callers.
@@ -23,13 +25,13 @@ func TestSamplesDenyAnonymous(t *testing.T) {
 		}
 	}
 	made := t.TempDir()
-	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", made, "a"); status != statusFine {
+	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", made, "a"); status != cli.StatusFine {
 		t.Fatal(errs)
 	}
 	for _, dir := range []string{"../../deploy", made} {
 		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 			if ext := filepath.Ext(path); ext == ".yaml" || ext == ".md" {
-				texts[path] = string(readRegular(path))
+				texts[path] = string(cli.ReadRegular(path))
 			}
 			return err
 		})
@@ -59,7 +61,7 @@ func TestOpenCredential(t *testing.T) {
 	defer up.Close()
 	path, env := written(t, "routes: {r: {upstreams: '"+up.URL+"', upstream_key: {env: KEY}}}\n"), []string{"KEY=" + marked}
 	status, out, errs := once(t, env, "config", "check", path)
-	if status != statusFine || !strings.Contains(out, warning) {
+	if status != cli.StatusFine || !strings.Contains(out, warning) {
 		t.Errorf("config check ends with %d, %q, %q", status, out, errs)
 	}
 	r := start(t, env, append([]string{"serve"}, free("--config", path, "--log-level", "debug")...)...)
@@ -116,15 +118,15 @@ func TestSkipFiles(t *testing.T) {
 		fmt.Sprintf(route, "upstream_key: {file: up.key}, max_header: 1MiB"): false,
 	} {
 		path := written(t, text)
-		if status, _, errs := once(t, nil, "config", "check", path); status != statusUsage || strings.Contains(errs, "add --skip-files") != fine {
+		if status, _, errs := once(t, nil, "config", "check", path); status != cli.StatusUsage || strings.Contains(errs, "add --skip-files") != fine {
 			t.Errorf("%s: config check ends with %d, %q, want the flag in it: %t", text, status, errs, fine)
 		}
-		if status, out, errs := once(t, nil, "config", "check", "--skip-files", path); (status == statusFine) != fine {
+		if status, out, errs := once(t, nil, "config", "check", "--skip-files", path); (status == cli.StatusFine) != fine {
 			t.Errorf("%s: config check --skip-files ends with %d, %q, %q", text, status, out, errs)
 		}
 	}
 	path := written(t, fmt.Sprintf(route, "upstream_key: {env: KEY}"))
-	if status, _, errs := once(t, []string{"KEY='k'"}, "config", "check", path); status != statusUsage || strings.Contains(errs, "--skip-files") {
+	if status, _, errs := once(t, []string{"KEY='k'"}, "config", "check", path); status != cli.StatusUsage || strings.Contains(errs, "--skip-files") {
 		t.Errorf("a malformed key gives %d, %q, want an error without the flag", status, errs)
 	}
 	_, whole, _ := once(t, []string{"KEY=k"}, "config", "check", path)

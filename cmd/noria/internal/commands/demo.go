@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/demo"
 )
@@ -29,7 +30,7 @@ type show struct {
 func newShow(addr string) (*show, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
-		return nil, usagef("the upstream of --demo: %w; choose other ports with --base-port or --free-ports", err)
+		return nil, cli.Usagef("the upstream of --demo: %w; choose other ports with --base-port or --free-ports", err)
 	}
 	url := "http://" + l.Addr().String()
 	p, err := policy.Parse("sample.yaml", sample, map[string]string{

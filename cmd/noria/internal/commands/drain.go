@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // drain has the settings for a graceful stop.
@@ -23,11 +24,11 @@ const (
 )
 
 // addDrain defines the flags of d.
-func addDrain(in section, d *drain) {
-	in.add("drain-timeout", "drain_timeout", "maximum `TIME` of a graceful stop", of(&d.timeout, "duration", "25s", duration(0, time.Hour)))
-	in.add("drain-delay", "drain_delay", "`TIME` at the start of a graceful stop in which the node still takes requests although it is not ready, until load balancers have noticed; a part of --drain-timeout", of(&d.delay, "duration", "0s", duration(0, time.Hour)))
+func addDrain(in cli.Section, d *drain) {
+	in.Add("drain-timeout", "drain_timeout", "maximum `TIME` of a graceful stop", cli.Of(&d.timeout, "duration", "25s", cli.Duration(0, time.Hour)))
+	in.Add("drain-delay", "drain_delay", "`TIME` at the start of a graceful stop in which the node still takes requests although it is not ready, until load balancers have noticed; a part of --drain-timeout", cli.Of(&d.delay, "duration", "0s", cli.Duration(0, time.Hour)))
 	d.old = unsaid
-	old := in.add("stop-wait", "stop_wait", "the same as --drain-timeout, by its old name", of(&d.old, "duration", "", duration(0, time.Hour)))
+	old := in.Add("stop-wait", "stop_wait", "the same as --drain-timeout, by its old name", cli.Of(&d.old, "duration", "", cli.Duration(0, time.Hour)))
 	old.Deprecated, old.Hidden = "say --drain-timeout", true
 }
 
@@ -41,7 +42,7 @@ func (d *drain) within() time.Duration {
 
 func (d *drain) check() error {
 	if d.delay > 0 && d.delay >= d.within() {
-		return usagef("--drain-delay is %v, want less than --drain-timeout, %v, of which it is a part", d.delay, d.within())
+		return cli.Usagef("--drain-delay is %v, want less than --drain-timeout, %v, of which it is a part", d.delay, d.within())
 	}
 	return nil
 }
@@ -73,7 +74,7 @@ func (s *server) leave(ctx context.Context) (unsaved error) {
 	if ctx.Err() == nil || s.state != nil { // the node must save even if no time is left
 		switch err := s.node.Leave(ctx); {
 		case errors.Is(err, cluster.ErrNotSaved):
-			unsaved = &exit{status: statusFailed, err: fmt.Errorf("node %s: %w", s.settings.name, err)}
+			unsaved = &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("node %s: %w", s.settings.name, err)}
 		case err != nil:
 			s.log.Warn("left without handing over everything", "node", s.settings.name, "err", err)
 		default:

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/rls"
 )
 
@@ -61,7 +62,7 @@ func (v *envoyVariables) apply(flags *pflag.FlagSet, s *settings) error {
 			continue
 		}
 		if err := flags.Set(one.flag, one.value); err != nil {
-			v.failf("%s is %q: %w", one.from, one.value, want(err))
+			v.failf("%s is %q: %w", one.from, one.value, cli.FlagProblem(err))
 		}
 	}
 	v.headers(&s.rls)
@@ -153,7 +154,7 @@ func (v *envoyVariables) reachable() []flagValue {
 
 // failf records what is wrong with a variable.
 func (v *envoyVariables) failf(format string, args ...any) {
-	v.wrong = append(v.wrong, usagef(format, args...))
+	v.wrong = append(v.wrong, cli.Usagef(format, args...))
 }
 
 // text returns the value of the named variable, or byDefault if it is not set.
@@ -162,8 +163,8 @@ func (v *envoyVariables) text(name, byDefault string) string { return cmp.Or(v.e
 // path returns the path in the named variable. If the value may be a secret instead, path records an error and returns "", so
 // that no other error shows it.
 func (v *envoyVariables) path(name string) string {
-	if mayBeSecret(v.env[name], "") {
-		v.failf("%s %w", name, errMisplaced)
+	if cli.MayBeSecret(v.env[name], "") {
+		v.failf("%s %w", name, cli.ErrMisplaced)
 		return ""
 	}
 	return v.env[name]

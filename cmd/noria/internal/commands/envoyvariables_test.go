@@ -12,6 +12,8 @@ import (
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // envoysSettings has the variables of src/settings/settings.go in envoyproxy/ratelimit, each with a value that is not its
@@ -56,7 +58,7 @@ var envoysSettings = strings.Fields(`HOST=127.0.0.1 PORT=1 DEBUG_HOST=h DEBUG_PO
 func readVariables(env ...string) (s *settings, flags *pflag.FlagSet, log string, err error) {
 	s, flags = &settings{}, pflag.NewFlagSet("", pflag.ContinueOnError)
 	addSettings(flags, s)
-	v := &envoyVariables{env: environ(env)}
+	v := &envoyVariables{env: cli.Environ(env)}
 	err = v.apply(flags, s)
 	var out bytes.Buffer
 	v.logIgnored(slog.New(slog.NewJSONHandler(&out, nil)))
@@ -157,7 +159,7 @@ func TestRatelimitTracing(t *testing.T) {
 				protocol = "grpc"
 			}
 			all := append(strings.Fields(env), "OTEL_EXPORTER_OTLP_ENDPOINT="+receive(t, c, protocol), "TRACING_SERVICE_INSTANCE_ID=pod-1")
-			for name, value := range environ(all) { // the SDK reads its variables from the process
+			for name, value := range cli.Environ(all) { // the SDK reads its variables from the process
 				t.Setenv(name, value)
 			}
 			r, ready, _ := ratelimitNode(t, append(standInFolder(t), all...)...)

@@ -12,12 +12,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/console"
 )
 
 // newEvents returns the command events.
-func newEvents(p *process) *cobra.Command {
+func newEvents(p *cli.Process) *cobra.Command {
 	var (
 		c    client
 		back int
@@ -31,9 +32,9 @@ holder, until SIGINT. If the connection breaks, it is opened again, and no event
 		Example: `  noria events
   noria events --back 100 --list --output json
   noria events --node 127.0.0.1:8092`,
-		Args: exactly(),
+		Args: cli.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			f := &follower{out: p.stdout, paint: p.paint(p.stdout), json: c.out.format == "json", list: list}
+			f := &follower{out: p.Stdout, paint: p.Paint(p.Stdout), json: c.out.Format == "json", list: list}
 			path := "/console/live?only=events&back=" + strconv.Itoa(back)
 			var err error
 			if list {
@@ -47,10 +48,10 @@ holder, until SIGINT. If the connection breaks, it is opened again, and no event
 			return err
 		},
 	}
-	own := section{flags: cmd.Flags(), name: "events"}
-	own.add("back", "back", "`NUMBER` of earlier events to show first", of(&back, "number", "20", whole(0, 500)))
-	own.toggle("list", "list", "print the earlier events and exit", &list)
-	shared := section{flags: cmd.Flags(), name: "client"}
+	own := cli.Section{Flags: cmd.Flags(), Name: "events"}
+	own.Add("back", "back", "`NUMBER` of earlier events to show first", cli.Of(&back, "number", "20", cli.Whole(0, 500)))
+	own.Toggle("list", "list", "print the earlier events and exit", &list)
+	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
 	c.addAdmin(shared)
 	c.addCommon(shared)
 	return cmd
@@ -69,7 +70,7 @@ type eventID struct {
 // A follower prints events.
 type follower struct {
 	out   io.Writer
-	paint paint
+	paint cli.Paint
 	json  bool
 	list  bool
 	known known
@@ -99,7 +100,7 @@ func (f *follower) take(s said) error {
 	switch s.event {
 	case "lost":
 		if !f.json {
-			fmt.Fprintf(f.out, "%s\n", f.paint.yellow(fmt.Sprintf("%d events came faster than they were read", s.lost)))
+			fmt.Fprintf(f.out, "%s\n", f.paint.Yellow(fmt.Sprintf("%d events came faster than they were read", s.lost)))
 		}
 	case "caught":
 		if f.list {
@@ -125,14 +126,14 @@ func (f *follower) print(e console.Told) error {
 		enc.SetEscapeHTML(false)
 		return enc.Encode(e)
 	}
-	text := printable(e.Text)
+	text := cli.Printable(e.Text)
 	switch e.Kind {
 	case cluster.EventDead, cluster.EventFenced, cluster.EventSilenced, cluster.EventCold:
-		text = f.paint.red(text)
+		text = f.paint.Red(text)
 	case cluster.EventJoined, cluster.EventBack, cluster.EventHeard:
-		text = f.paint.green(text)
+		text = f.paint.Green(text)
 	case cluster.EventDraining, cluster.EventLeft, cluster.EventPromoted, cluster.EventGivenUp, cluster.EventPolicy:
-		text = f.paint.yellow(text)
+		text = f.paint.Yellow(text)
 	case cluster.EventTakenIn, cluster.EventHandedOver, cluster.EventFounded:
 	}
 	_, err := fmt.Fprintf(f.out, "%s  %s\n", e.At.Local().Format("15:04:05.000"), text)

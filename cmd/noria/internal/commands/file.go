@@ -3,7 +3,6 @@ package commands
 import (
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // contents are everything that a configuration file can have.
@@ -40,7 +40,7 @@ func fromText(flags *pflag.FlagSet, c configText, env map[string]string) (conten
 	}
 	read, err := policy.ReadFiles(parsed.files, parsed.rules, env, variables()...)
 	if wrong := errors.Join(try(parsed.files, parsed.settings), err); wrong != nil {
-		return contents{}, &exit{status: statusUsage, err: wrong}
+		return contents{}, &cli.Exit{Status: cli.StatusUsage, Err: wrong}
 	}
 	in, known := contents{settings: parsed.settings, text: c}, fileFlags(flags)
 	for _, s := range parsed.settings {
@@ -58,10 +58,10 @@ func fromText(flags *pflag.FlagSet, c configText, env map[string]string) (conten
 		if err := s.set(f); err != nil {
 			return contents{}, inFileError(parsed.files, err)
 		}
-		if annotation(f, isPath) == "" {
+		if cli.Annotation(f, cli.IsPath) == "" {
 			continue
 		}
-		path, doubt := beside(file, s.values[0], annotation(f, wasElsewhere) != "")
+		path, doubt := beside(file, s.values[0], cli.Annotation(f, wasElsewhere) != "")
 		if err := f.Value.Set(path); err != nil {
 			return contents{}, inFileError(parsed.files, err)
 		}
@@ -80,7 +80,7 @@ func variables() []string {
 	var names []string
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	addSettings(flags, new(settings))
-	flags.VisitAll(func(f *pflag.Flag) { names = append(names, annotation(f, inEnv)) })
+	flags.VisitAll(func(f *pflag.Flag) { names = append(names, cli.Annotation(f, cli.InEnv)) })
 	return names
 }
 
@@ -103,7 +103,7 @@ func try(files strict.Files, all []setting) error {
 		}
 	}
 	if more := len(wrong) - maxWrong; more > 0 {
-		wrong = append(wrong[:maxWrong], usagef("%s: and %d more", files[0].Name, more))
+		wrong = append(wrong[:maxWrong], cli.Usagef("%s: and %d more", files[0].Name, more))
 	}
 	return errors.Join(wrong...)
 }
@@ -112,7 +112,7 @@ func try(files strict.Files, all []setting) error {
 func fileFlags(flags *pflag.FlagSet) map[string]*pflag.Flag {
 	known := map[string]*pflag.Flag{}
 	flags.VisitAll(func(f *pflag.Flag) {
-		if name := annotation(f, inFile); name != "" {
+		if name := cli.Annotation(f, cli.InFile); name != "" {
 			known[name] = f
 		}
 	})
@@ -121,25 +121,17 @@ func fileFlags(flags *pflag.FlagSet) map[string]*pflag.Flag {
 
 // set sets the flag f to the value of s. It does not set f.Changed, which marks flags that override the file.
 func (s setting) set(f *pflag.Flag) error {
-	if l, ok := f.Value.(*list); ok {
-		*l.to, l.set = nil, true
+	if l, ok := f.Value.(*cli.List); ok {
+		l.Clear()
 	} else if len(s.values) != 1 {
 		return fmt.Errorf("%s is a list, want one value", s.field)
 	}
 	for _, v := range s.values {
 		if err := f.Value.Set(v); err != nil {
-			return fmt.Errorf("%s is %s: %w", s.field, shownValue(f, v), err)
+			return fmt.Errorf("%s is %s: %w", s.field, cli.ShownValue(f, v), err)
 		}
 	}
 	return nil
-}
-
-// from returns path joined to dir, unless path is absolute.
-func from(dir, path string) string {
-	if filepath.IsAbs(path) {
-		return path
-	}
-	return filepath.Join(dir, path)
 }
 
 // unknown returns the error for an unknown field, with the most similar known one.
@@ -149,7 +141,7 @@ func (s setting) unknown(known map[string]*pflag.Flag) error {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	return fmt.Errorf("unknown field %s%s", strict.Clip(s.field), didYouMean(s.field, names, "%s"))
+	return fmt.Errorf("unknown field %s%s", strict.Clip(s.field), cli.DidYouMean(s.field, names, "%s"))
 }
 
 // inFileError prefixes err with its file, and with the line if err has one. If err joins several errors, it prefixes
@@ -160,12 +152,12 @@ func inFileError(files strict.Files, err error) error {
 		for _, one := range joined.Unwrap() {
 			all = append(all, inFileError(files, one))
 		}
-		return &exit{status: statusUsage, err: errors.Join(all...)}
+		return &cli.Exit{Status: cli.StatusUsage, Err: errors.Join(all...)}
 	}
 	var place *strict.Error
 	if errors.As(err, &place) && place.Line > 0 {
 		name, line := files.At(place.Line)
-		return usagef("%s:%d:%d: %w", name, line, place.Column, err)
+		return cli.Usagef("%s:%d:%d: %w", name, line, place.Column, err)
 	}
-	return usagef("%s: %w", files[0].Name, err)
+	return cli.Usagef("%s: %w", files[0].Name, err)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // fleet has the settings of the command fleet.
@@ -33,12 +34,12 @@ type fleet struct {
 	show      *show          // nil without demo
 	policy    *policy.Policy // nil for none
 	telemetry telemetry
-	logging   logging
-	out       output
+	logging   cli.Logging
+	out       cli.Output
 }
 
 // newFleet returns the command fleet.
-func newFleet(p *process) *cobra.Command {
+func newFleet(p *cli.Process) *cobra.Command {
 	var f fleet
 	cmd := &cobra.Command{
 		Use:   "fleet",
@@ -55,34 +56,34 @@ The first node has the ports that serve has by default, and each further one por
   noria fleet --config noria.yaml
   noria config init --tls && noria fleet --secure secure
   noria fleet --demo`,
-		Args: exactly(),
+		Args: cli.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), p) },
 	}
-	own := section{flags: cmd.Flags(), name: "fleet"}
-	own.add("nodes", "nodes", "`NUMBER` of nodes", of(&f.nodes, "number", "3", whole(1, 50)))
-	own.add("gateways", "gateways", "`NUMBER` of additional nodes that hold no keys", of(&f.gateways, "number", "0", whole(0, 50)))
-	own.add("base-port", "base_port", "first `PORT` to use instead of the usual ones: +0 gateway, +1 gRPC, +2 admin, +3 HTTP API, +4 Redis, +6 gossip, +7 peers", of(&f.base, "port", "", whole(1, 65535-1000)))
-	own.toggle("free-ports", "free_ports", "use any free ports", &f.freePorts)
-	own.toggle("redis", "redis", "also open ports for clients of Redis, beginning with 6379", &f.redis)
-	own.toggle("demo", "demo", "gateways with a sample policy, in front of a small upstream that speaks as language models do", &f.demo)
-	own.add("config", "config", "YAML `FILE` with the policy of all nodes' gateways", of(&f.file, "file", "", text))
-	own.add("secure", "secure", "`DIR` that \"noria config init --tls\" made, with certificates, keys and tokens of the nodes", of(&f.secure, "folder", "", text))
-	own.add("wait", "wait", "maximum `TIME` to wait until all nodes agree", of(&f.wait, "duration", "30s", duration(time.Second, time.Hour)))
-	node := section{flags: cmd.Flags(), name: "node"}
-	node.add("peer-wait", "peer_wait", "`TIME`, beyond the measured round trips, that a check waits for a silent node before the limit's on_lost rule may admit it", of(&f.peerWait, "duration", "50ms", duration(time.Millisecond, time.Minute)))
-	addFront(section{flags: cmd.Flags(), name: "gateway"}, &f.front)
-	addLogging(section{flags: cmd.Flags(), name: "log"}, &f.logging, "error", "text")
-	addOutput(section{flags: cmd.Flags(), name: "client"}, &f.out)
+	own := cli.Section{Flags: cmd.Flags(), Name: "fleet"}
+	own.Add("nodes", "nodes", "`NUMBER` of nodes", cli.Of(&f.nodes, "number", "3", cli.Whole(1, 50)))
+	own.Add("gateways", "gateways", "`NUMBER` of additional nodes that hold no keys", cli.Of(&f.gateways, "number", "0", cli.Whole(0, 50)))
+	own.Add("base-port", "base_port", "first `PORT` to use instead of the usual ones: +0 gateway, +1 gRPC, +2 admin, +3 HTTP API, +4 Redis, +6 gossip, +7 peers", cli.Of(&f.base, "port", "", cli.Whole(1, 65535-1000)))
+	own.Toggle("free-ports", "free_ports", "use any free ports", &f.freePorts)
+	own.Toggle("redis", "redis", "also open ports for clients of Redis, beginning with 6379", &f.redis)
+	own.Toggle("demo", "demo", "gateways with a sample policy, in front of a small upstream that speaks as language models do", &f.demo)
+	own.Add("config", "config", "YAML `FILE` with the policy of all nodes' gateways", cli.Of(&f.file, "file", "", cli.Text))
+	own.Add("secure", "secure", "`DIR` that \"noria config init --tls\" made, with certificates, keys and tokens of the nodes", cli.Of(&f.secure, "folder", "", cli.Text))
+	own.Add("wait", "wait", "maximum `TIME` to wait until all nodes agree", cli.Of(&f.wait, "duration", "30s", cli.Duration(time.Second, time.Hour)))
+	node := cli.Section{Flags: cmd.Flags(), Name: "node"}
+	node.Add("peer-wait", "peer_wait", "`TIME`, beyond the measured round trips, that a check waits for a silent node before the limit's on_lost rule may admit it", cli.Of(&f.peerWait, "duration", "50ms", cli.Duration(time.Millisecond, time.Minute)))
+	addFront(cli.Section{Flags: cmd.Flags(), Name: "gateway"}, &f.front)
+	cli.AddLogging(cli.Section{Flags: cmd.Flags(), Name: "log"}, &f.logging, "error", "text")
+	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &f.out)
 	return cmd
 }
 
 // run starts the nodes, prints their addresses once they agree, and serves until ctx ends.
-func (f *fleet) run(ctx context.Context, p *process) error {
-	p.surviveReaders()
+func (f *fleet) run(ctx context.Context, p *cli.Process) error {
+	p.SurviveReaders()
 	if err := f.prepare(p); err != nil {
 		return err
 	}
-	if err := f.refuseTaken(p.env[envMake]); err != nil {
+	if err := f.refuseTaken(p.Env[envMake]); err != nil {
 		return err
 	}
 	if f.demo {
@@ -95,13 +96,13 @@ func (f *fleet) run(ctx context.Context, p *process) error {
 	all := make([]settings, f.nodes+f.gateways)
 	for i := range all {
 		all[i] = f.settings(i)
-		all[i].version = p.stamps.version().Version
+		all[i].version = p.Stamps.Resolve().Version
 		if err := f.lock(&all[i]); err != nil {
 			return err
 		}
 	}
 	g, gctx := errgroup.WithContext(ctx)
-	log := f.logging.logger(p.stderr)
+	log := f.logging.Logger(p.Stderr)
 	if f.show != nil {
 		g.Go(func() error { return f.show.run(gctx, log) })
 	}
@@ -113,34 +114,34 @@ func (f *fleet) run(ctx context.Context, p *process) error {
 		if err := f.agree(gctx, nodes); err != nil || gctx.Err() != nil {
 			return err
 		}
-		return f.out.print(p.stdout, f.data(nodes), f.screen(p.program, p.paint(p.stdout), nodes))
+		return f.out.Print(p.Stdout, f.data(nodes), f.screen(p.Program, p.Paint(p.Stdout), nodes))
 	})
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	if f.out.format == "text" {
-		fmt.Fprintf(p.stdout, "\n%d nodes have left.\n", len(all))
+	if f.out.Format == "text" {
+		fmt.Fprintf(p.Stdout, "\n%d nodes have left.\n", len(all))
 	}
 	return nil
 }
 
 // prepare checks which flag sets the policy, and reads the policy from the file of --config.
-func (f *fleet) prepare(p *process) (err error) {
-	f.telemetry = telemetry{p.env, p.stderr}
+func (f *fleet) prepare(p *cli.Process) (err error) {
+	f.telemetry = telemetry{p.Env, p.Stderr}
 	switch {
 	case f.demo && f.front.upstream != nil, f.demo && f.file != "", f.file != "" && f.front.upstream != nil:
-		return usagef("want one of --demo, --config and --upstream")
+		return cli.Usagef("want one of --demo, --config and --upstream")
 	case f.file != "":
 		var b []byte
 		if b, err = readFile(f.file); err != nil {
 			return err
 		}
 		var in contents
-		if in, err = checkFile(f.file, b, p.env); err != nil {
+		if in, err = checkFile(f.file, b, p.Env); err != nil {
 			return err
 		}
 		if len(in.settings) > 0 {
-			return usagef("%s sets %s: a fleet takes a policy and nothing else from a file", f.file, in.settings[0].field)
+			return cli.Usagef("%s sets %s: a fleet takes a policy and nothing else from a file", f.file, in.settings[0].field)
 		}
 		f.policy = in.policy
 		err = in.misplaced(pflag.NewFlagSet("", pflag.ContinueOnError), f.file) // the nodes open the files that it names
@@ -214,7 +215,7 @@ func (f *fleet) agree(ctx context.Context, nodes []*server) error {
 		case <-tick.C:
 		case <-ctx.Done():
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				return &exit{status: statusFailed, err: fmt.Errorf("after %s the nodes do not agree: %s", f.wait, why)}
+				return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("after %s the nodes do not agree: %s", f.wait, why)}
 			}
 			return nil // stopped
 		}

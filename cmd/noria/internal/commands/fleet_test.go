@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // startFleet runs a fleet on free ports until all nodes agree.
@@ -44,7 +45,7 @@ func TestFleet(t *testing.T) {
 	for i := range 30 {
 		n := d.Nodes[i%3]
 		if i%2 == 0 {
-			if status, _, errs := once(t, nil, "check", "user:42", "quota 10", "--node", n.GRPC); status == statusFine {
+			if status, _, errs := once(t, nil, "check", "user:42", "quota 10", "--node", n.GRPC); status == cli.StatusFine {
 				allowed++
 			} else if errs != "" {
 				t.Fatal(errs)
@@ -58,8 +59,8 @@ func TestFleet(t *testing.T) {
 	}
 	sameRing(t, d.Nodes)
 	r.stop()
-	if got := r.wait(); got != statusFine {
-		t.Errorf("fleet ends with %d, want %d", got, statusFine)
+	if got := r.wait(); got != cli.StatusFine {
+		t.Errorf("fleet ends with %d, want %d", got, cli.StatusFine)
 	}
 }
 
@@ -82,7 +83,7 @@ func sameRing(t *testing.T, nodes []fleetNode) {
 	for i, n := range nodes {
 		status, out, errs := once(t, nil, "ring", "user:42", "b", "--admin", n.Admin, "--output", "json")
 		var a ringAnswer
-		if err := json.Unmarshal([]byte(out), &a); status != statusFine || err != nil {
+		if err := json.Unmarshal([]byte(out), &a); status != cli.StatusFine || err != nil {
 			t.Fatalf("ring ends with %d, %q, %q", status, out, errs)
 		}
 		if string(a.Node) != n.Node || len(a.Keys) != 2 || len(a.Members) != len(nodes) {
@@ -99,7 +100,7 @@ func sameRing(t *testing.T, nodes []fleetNode) {
 		}
 		status, out, errs = once(t, nil, "status", "--node", n.GRPC, "--output", "json")
 		var s cluster.Status
-		if err := json.Unmarshal([]byte(out), &s); status != statusFine || err != nil || !s.Ready || s.Epoch != a.Epoch || s.Partitions != n.Partitions {
+		if err := json.Unmarshal([]byte(out), &s); status != cli.StatusFine || err != nil || !s.Ready || s.Epoch != a.Epoch || s.Partitions != n.Partitions {
 			t.Errorf("status of %s ends with %d, %+v, %q", n.Node, status, s, errs)
 		}
 	}
@@ -121,7 +122,7 @@ func TestFleetScreen(t *testing.T) {
 			}
 		case len(words) > 0 && words[0] == "noria":
 			checks++
-			if status, _, errs := once(t, nil, words[1:]...); status != statusFine {
+			if status, _, errs := once(t, nil, words[1:]...); status != cli.StatusFine {
 				t.Errorf("%s ends with %d, %s", line, status, errs)
 			}
 		}
@@ -145,14 +146,14 @@ func TestFleetGateways(t *testing.T) {
 		if n.Role != want || (n.Partitions == 0) != (want == "gateway") {
 			t.Errorf("node %d is %+v, want a %s", i, n, want)
 		}
-		if status, out, errs := once(t, nil, "check", "k", "1/h burst 3", "--node", n.GRPC); status != statusFine {
+		if status, out, errs := once(t, nil, "check", "k", "1/h burst 3", "--node", n.GRPC); status != cli.StatusFine {
 			t.Errorf("check at %s ends with %d, %s%s", n.Node, status, out, errs)
 		}
-		if status, out, errs := once(t, nil, "status", "--node", n.GRPC); status != statusFine || !strings.Contains(out, want) {
+		if status, out, errs := once(t, nil, "status", "--node", n.GRPC); status != cli.StatusFine || !strings.Contains(out, want) {
 			t.Errorf("status of %s ends with %d, %s%s, want its role", n.Node, status, out, errs)
 		}
 	}
-	if status, _, _ := once(t, nil, "check", "k", "1/h burst 3", "--node", d.Nodes[2].GRPC); status != statusFailed {
+	if status, _, _ := once(t, nil, "check", "k", "1/h burst 3", "--node", d.Nodes[2].GRPC); status != cli.StatusFailed {
 		t.Errorf("the fourth check of a burst of 3 ends with %d, want it denied", status)
 	}
 }
@@ -260,8 +261,8 @@ func TestFleetPortsTaken(t *testing.T) {
 		t.Skip("the free port is too high to begin there")
 	}
 	status, out, errs := once(t, nil, "fleet", "--nodes", "1", "--base-port", strconv.Itoa(port-3))
-	if status != statusUsage || out != "" || !strings.Contains(errs, text) || !strings.Contains(errs, "--free-ports") || !strings.Contains(errs, "--base-port") {
-		t.Errorf("fleet ends with %d, %q, %q, want %d and what to do about port %s", status, out, errs, statusUsage, text)
+	if status != cli.StatusUsage || out != "" || !strings.Contains(errs, text) || !strings.Contains(errs, "--free-ports") || !strings.Contains(errs, "--base-port") {
+		t.Errorf("fleet ends with %d, %q, %q, want %d and what to do about port %s", status, out, errs, cli.StatusUsage, text)
 	}
 }
 
@@ -279,8 +280,8 @@ func TestFleetTwice(t *testing.T) {
 		{env: []string{envMake + "=run"}, args: []string{"--demo"}, want: "make run BASE_PORT=" + strconv.Itoa(base+1000), not: "--"},
 	} {
 		status, out, errs := once(t, c.env, append([]string{"fleet", "--base-port", strconv.Itoa(base)}, c.args...)...)
-		if status != statusUsage || out != "" || !strings.Contains(errs, c.want) || strings.Contains(errs, c.not) {
-			t.Errorf("fleet %q ends with %d, %q, %q, want %d, %q and not %q", c.args, status, out, errs, statusUsage, c.want, c.not)
+		if status != cli.StatusUsage || out != "" || !strings.Contains(errs, c.want) || strings.Contains(errs, c.not) {
+			t.Errorf("fleet %q ends with %d, %q, %q, want %d, %q and not %q", c.args, status, out, errs, cli.StatusUsage, c.want, c.not)
 		}
 	}
 }

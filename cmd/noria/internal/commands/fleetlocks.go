@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 
 	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // lock adds the certificates, keys, tokens and label of a node to s. It reads them from the node's configuration file in the
@@ -17,7 +19,7 @@ func (f *fleet) lock(s *settings) error {
 	path := filepath.Join(f.secure, s.name+".yaml")
 	b, err := readFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return usagef("--secure: there is no %s: make it with \"noria config init --tls --dir %s %s\"", path, f.secure, s.name)
+		return cli.Usagef("--secure: there is no %s: make it with \"noria config init --tls --dir %s %s\"", path, f.secure, s.name)
 	}
 	if err != nil {
 		return err

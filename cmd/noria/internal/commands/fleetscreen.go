@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // envMake is the environment variable in which make passes the name of its target, such as run. Users of make cannot type flags.
@@ -47,9 +49,9 @@ func (f *fleet) refuseTaken(target string) error {
 		if nodes == 1 {
 			who = "a node runs"
 		}
-		return usagef("%s here already, as ports %d to %d are in use: stop it, with Ctrl-C where it runs, or start with %s", who, t[0], t[len(t)-1], others)
+		return cli.Usagef("%s here already, as ports %d to %d are in use: stop it, with Ctrl-C where it runs, or start with %s", who, t[0], t[len(t)-1], others)
 	default:
-		return usagef("%s: stop what listens there, or start with %s", t, others)
+		return cli.Usagef("%s: stop what listens there, or start with %s", t, others)
 	}
 }
 
@@ -117,39 +119,39 @@ func (f *fleet) data(nodes []*server) fleetData {
 }
 
 // screen returns a function that prints the nodes' addresses and commands to try.
-func (f *fleet) screen(program string, c paint, nodes []*server) func(io.Writer) {
+func (f *fleet) screen(program string, c cli.Paint, nodes []*server) func(io.Writer) {
 	d := f.data(nodes)
 	return func(w io.Writer) {
-		fmt.Fprintf(w, "%s The ring has epoch %s.\n\n", c.green(agreed(len(nodes))), d.Epoch)
-		head := row("NODE", "HTTP API", "GRPC", "ADMIN", "PEERS", "GOSSIP", "PARTITIONS")
+		fmt.Fprintf(w, "%s The ring has epoch %s.\n\n", c.Green(agreed(len(nodes))), d.Epoch)
+		head := cli.Row("NODE", "HTTP API", "GRPC", "ADMIN", "PEERS", "GOSSIP", "PARTITIONS")
 		if f.gateways > 0 {
-			head = row(head, "ROLE")
+			head = cli.Row(head, "ROLE")
 		}
 		if f.proxies() {
-			head = row(head, "GATEWAY")
+			head = cli.Row(head, "GATEWAY")
 		}
 		if f.redis {
-			head = row(head, "REDIS")
+			head = cli.Row(head, "REDIS")
 		}
 		rows := []string{head}
 		for _, n := range d.Nodes {
-			cells := row(n.Node, n.API, n.GRPC, n.Admin, n.Peer, n.Gossip, count(n.Partitions))
+			cells := cli.Row(n.Node, n.API, n.GRPC, n.Admin, n.Peer, n.Gossip, cli.Count(n.Partitions))
 			if f.gateways > 0 {
-				cells = row(cells, n.Role)
+				cells = cli.Row(cells, n.Role)
 			}
 			if f.proxies() {
-				cells = row(cells, n.HTTP)
+				cells = cli.Row(cells, n.HTTP)
 			}
 			if f.redis {
-				cells = row(cells, n.Redis)
+				cells = cli.Row(cells, n.Redis)
 			}
 			rows = append(rows, cells)
 		}
-		table(w, rows...)
+		cli.Table(w, rows...)
 		say := func(what string, lines []string) {
 			fmt.Fprintf(w, "\n%s\n\n", what)
 			for _, line := range lines {
-				fmt.Fprintln(w, "  "+c.bold(line))
+				fmt.Fprintln(w, "  "+c.Bold(line))
 			}
 		}
 		if f.show != nil {
@@ -157,7 +159,7 @@ func (f *fleet) screen(program string, c paint, nodes []*server) func(io.Writer)
 			say("Ask a gateway as the client of a language model does; \""+program+" config sample\" prints its policy:", f.show.lines(first.HTTP, last.HTTP))
 		}
 		say("Ask any of the limiters, they share every bucket:", f.lines(program, d.Nodes))
-		fmt.Fprintf(w, "\nSee them at work at %s, or with %s.\n", c.bold(f.scheme()+d.Nodes[0].Admin+"/console"), c.bold(f.top(program, d.Nodes[0])))
+		fmt.Fprintf(w, "\nSee them at work at %s, or with %s.\n", c.Bold(f.scheme()+d.Nodes[0].Admin+"/console"), c.Bold(f.top(program, d.Nodes[0])))
 		fmt.Fprintln(w, "\nCtrl-C stops all of them.")
 	}
 }

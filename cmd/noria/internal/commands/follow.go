@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/console"
 )
 
@@ -66,7 +67,7 @@ func (c *client) follow(ctx context.Context, path string, take func(said) error)
 			s = said{event: string(data)}
 		case "data":
 			if err := s.read(data); err != nil {
-				return &exit{status: statusUnreachable, err: fmt.Errorf("what listens at %s is not a node's admin port: %w", c.admin, err)}
+				return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %w", c.admin, err)}
 			}
 			if err := take(s); err != nil {
 				return err
@@ -76,7 +77,7 @@ func (c *client) follow(ctx context.Context, path string, take func(said) error)
 	if err := lines.Err(); err != nil {
 		return c.broken(ctx, err)
 	}
-	return &exit{status: statusUnreachable, err: fmt.Errorf("node at %s: it has ended the stream", c.admin)}
+	return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: it has ended the stream", c.admin)}
 }
 
 // read parses the data of s.
@@ -103,13 +104,13 @@ func (c *client) broken(ctx context.Context, err error) error {
 	if inner := errors.Unwrap(err); inner != nil {
 		err = inner // without the URL, because unasked adds the address
 	}
-	return unasked(c.admin, err)
+	return cli.Unasked(c.admin, err)
 }
 
 // again reports whether another try may help after err.
 func again(err error) bool {
-	var e *exit
-	return errors.As(err, &e) && e.status == statusUnreachable
+	var e *cli.Exit
+	return errors.As(err, &e) && e.Status == cli.StatusUnreachable
 }
 
 // keep calls c.follow again whenever the stream ends. It stops when ctx ends, when the function take fails, or when a retry cannot
@@ -142,11 +143,11 @@ func (c *client) keep(ctx context.Context, path string, take func(said) error, d
 
 // keepTelling wraps c.keep for commands that print lines. It reports on p's stderr when the connection is lost, and when it is
 // back. If the first try fails, it returns the error.
-func (c *client) keepTelling(ctx context.Context, p *process, path string, take func(said) error) error {
+func (c *client) keepTelling(ctx context.Context, p *cli.Process, path string, take func(said) error) error {
 	var reached, lost bool
 	return c.keep(ctx, path, func(s said) error {
 		if lost {
-			fmt.Fprintln(p.stderr, "noria: connected again")
+			fmt.Fprintln(p.Stderr, "noria: connected again")
 		}
 		reached, lost = true, false
 		return take(s)
@@ -155,7 +156,7 @@ func (c *client) keepTelling(ctx context.Context, p *process, path string, take 
 			return err
 		}
 		lost = true
-		fmt.Fprintf(p.stderr, "noria: %v; trying again in %v\n", err, wait)
+		fmt.Fprintf(p.Stderr, "noria: %v; trying again in %v\n", err, wait)
 		return nil
 	})
 }

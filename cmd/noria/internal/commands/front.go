@@ -13,6 +13,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/gateway"
@@ -34,12 +35,12 @@ type front struct {
 const flagBalancers = "proxy-protocol-from"
 
 // addFront defines the flags of f.
-func addFront(in section, f *front) {
-	in.add("upstream", "upstream", "`URL` to which the gateway forwards admitted requests, if no policy has routes", of(&f.upstream, "url", "", policy.ParseUpstream))
-	in.add("limit", "limit", "`LIMIT` of --upstream for each client", of(&f.limit, "limit", "100/s burst 200", bucket.ParseLimit))
-	in.add("key", "key", "`KEY` that identifies the clients of --upstream: client.ip or header.NAME", of(&f.key, "key", "client.ip", clientKey))
-	in.add(flagBalancers, "proxy_protocol_from", "`NETWORK` of TCP load balancers whose connections to --http begin with the PROXY protocol (v1 or v2), so that client.ip is their client; several with commas or repeated, such as 10.0.0.0/8; from others it is refused", &list{to: &f.balancers, parse: network, kind: "networks"})
-	in.add("client-idle", "client_idle", "`TIME` for which the gateway keeps an idle connection of a client; must be longer than that of a load balancer in front of it, such as 620s for Google Cloud's", of(&f.idle, "duration", "2m", duration(time.Second, 24*time.Hour)))
+func addFront(in cli.Section, f *front) {
+	in.Add("upstream", "upstream", "`URL` to which the gateway forwards admitted requests, if no policy has routes", cli.Of(&f.upstream, "url", "", policy.ParseUpstream))
+	in.Add("limit", "limit", "`LIMIT` of --upstream for each client", cli.Of(&f.limit, "limit", "100/s burst 200", bucket.ParseLimit))
+	in.Add("key", "key", "`KEY` that identifies the clients of --upstream: client.ip or header.NAME", cli.Of(&f.key, "key", "client.ip", clientKey))
+	in.Add(flagBalancers, "proxy_protocol_from", "`NETWORK` of TCP load balancers whose connections to --http begin with the PROXY protocol (v1 or v2), so that client.ip is their client; several with commas or repeated, such as 10.0.0.0/8; from others it is refused", &cli.List{To: &f.balancers, Parse: network, Kind: "networks"})
+	in.Add("client-idle", "client_idle", "`TIME` for which the gateway keeps an idle connection of a client; must be longer than that of a load balancer in front of it, such as 620s for Google Cloud's", cli.Of(&f.idle, "duration", "2m", cli.Duration(time.Second, 24*time.Hour)))
 }
 
 // network reads a network or an address.
@@ -84,11 +85,11 @@ func policyOf(s settings) (*policy.Policy, error) {
 		return s.policy, nil
 	}
 	if s.policy != nil && len(s.policy.Routes) > 0 {
-		return nil, usagef("--upstream is %s and the policy has routes: want one of them", s.front.upstream.Redacted())
+		return nil, cli.Usagef("--upstream is %s and the policy has routes: want one of them", s.front.upstream.Redacted())
 	}
 	p, err := s.front.policy()
 	if err != nil {
-		return nil, usagef("--upstream: %w", err)
+		return nil, cli.Usagef("--upstream: %w", err)
 	}
 	return p, nil
 }
@@ -135,7 +136,7 @@ func (s *server) openGateway(l gateway.Limiter, p *policy.Policy) (door, error) 
 	if file := s.settings.accessLog; file != "" {
 		var err error
 		if config.AccessLog, err = openLog(file); err != nil {
-			return door{}, usagef("--access-log: %w", err)
+			return door{}, cli.Usagef("--access-log: %w", err)
 		}
 	}
 	g, err := gateway.New(config)
@@ -161,15 +162,15 @@ func (s *server) openGateway(l gateway.Limiter, p *policy.Policy) (door, error) 
 type tlsFiles struct{ cert, key string }
 
 // addTLS defines the flags of t.
-func addTLS(in section, t *tlsFiles) {
-	in.path("tls-cert", "tls_cert", "`FILE` with the certificates of the gateway, PEM; it speaks TLS then, and reads the file again when it changes", &t.cert)
-	in.path("tls-key", "tls_key", "`FILE` with the private key of --tls-cert, PEM", &t.key)
+func addTLS(in cli.Section, t *tlsFiles) {
+	in.Path("tls-cert", "tls_cert", "`FILE` with the certificates of the gateway, PEM; it speaks TLS then, and reads the file again when it changes", &t.cert)
+	in.Path("tls-key", "tls_key", "`FILE` with the private key of --tls-cert, PEM", &t.key)
 }
 
 // check returns an error if only one of the files is set.
 func (t tlsFiles) check() error {
 	if (t.cert == "") != (t.key == "") {
-		return usagef("want both --tls-cert and --tls-key, or none")
+		return cli.Usagef("want both --tls-cert and --tls-key, or none")
 	}
 	return nil
 }

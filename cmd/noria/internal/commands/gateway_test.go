@@ -21,6 +21,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/gateway/demo"
 )
 
@@ -147,8 +148,8 @@ func TestBadGateways(t *testing.T) {
 			words = append(words, free()...)
 		}
 		status, _, errs := once(t, nil, words...)
-		if status != statusUsage || !strings.Contains(errs, c.want) {
-			t.Errorf("noria %s ends with %d, %s, want %d with %q", strings.Join(words, " "), status, errs, statusUsage, c.want)
+		if status != cli.StatusUsage || !strings.Contains(errs, c.want) {
+			t.Errorf("noria %s ends with %d, %s, want %d with %q", strings.Join(words, " "), status, errs, cli.StatusUsage, c.want)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/certs"
 )
 
@@ -32,28 +33,28 @@ type portFiles struct {
 }
 
 // addGuards defines the flags of g. Its first argument returns the section with a given name.
-func addGuards(in func(name string) section, g *guards) {
-	in("node").toggle("insecure", "insecure", "let other machines reach ports that have neither TLS nor tokens nor encrypted gossip", &g.insecure)
+func addGuards(in func(name string) cli.Section, g *guards) {
+	in("node").Toggle("insecure", "insecure", "let other machines reach ports that have neither TLS nor tokens nor encrypted gossip", &g.insecure)
 
 	peer := in("peer")
-	peer.path("peer-ca", "ca", "`FILE` with the certificates of the CAs that sign nodes' certificates, PEM; nodes then speak TLS 1.3 to each other, and both sides show a certificate", &g.peer.ca)
-	peer.path("peer-cert", "cert", "`FILE` with the certificate that this node shows to others, PEM; all files are read again when they change", &g.peer.cert)
-	peer.path("peer-key", "key", "`FILE` with the private key of --peer-cert, PEM", &g.peer.key)
-	peer.add("peer-names", "names", "`NAME`s, of which a node's certificate must have one: a URI or a DNS name, with {label} for --label, {name} for --name and * for any part; several with commas or repeated",
-		listOf(&g.peer.names, certs.DefaultNames, "names", certs.CheckName))
-	in("gossip").path("gossip-keyring", "keyring", "`FILE` with the keys that encrypt gossip, one a line, in base64, of 16, 24 or 32 bytes; the first is used, all are understood; \"noria keys\" changes it", &g.keyring)
-	in("gossip").toggle("gossip-keyring-open", "keyring_open", "let everybody who reaches --peer change the keys of --gossip-keyring if there is no --peer-ca; without this other nodes must prove that they have one, which older versions cannot", &g.openKeys)
+	peer.Path("peer-ca", "ca", "`FILE` with the certificates of the CAs that sign nodes' certificates, PEM; nodes then speak TLS 1.3 to each other, and both sides show a certificate", &g.peer.ca)
+	peer.Path("peer-cert", "cert", "`FILE` with the certificate that this node shows to others, PEM; all files are read again when they change", &g.peer.cert)
+	peer.Path("peer-key", "key", "`FILE` with the private key of --peer-cert, PEM", &g.peer.key)
+	peer.Add("peer-names", "names", "`NAME`s, of which a node's certificate must have one: a URI or a DNS name, with {label} for --label, {name} for --name and * for any part; several with commas or repeated",
+		cli.ListOf(&g.peer.names, certs.DefaultNames, "names", certs.CheckName))
+	in("gossip").Path("gossip-keyring", "keyring", "`FILE` with the keys that encrypt gossip, one a line, in base64, of 16, 24 or 32 bytes; the first is used, all are understood; \"noria keys\" changes it", &g.keyring)
+	in("gossip").Toggle("gossip-keyring-open", "keyring_open", "let everybody who reaches --peer change the keys of --gossip-keyring if there is no --peer-ca; without this other nodes must prove that they have one, which older versions cannot", &g.openKeys)
 
 	api := in("api")
-	api.path("api-tls-cert", "tls_cert", "`FILE` with the certificates of --api and --grpc, PEM, which speak TLS then; read again when it changes", &g.api.cert)
-	api.path("api-tls-key", "tls_key", "`FILE` with the private key of --api-tls-cert, PEM", &g.api.key)
-	api.path("api-client-ca", "client_ca", "`FILE` with the certificates of the CAs that sign clients' certificates, PEM; callers of --api and --grpc then must show a certificate, or a token if --api-token-file is set", &g.api.clientCA)
-	api.path("api-token-file", "token_file", "`FILE` of tokens, of which callers of --api and --grpc show one: lines of a name and a token; read again when it changes", &g.api.tokens)
+	api.Path("api-tls-cert", "tls_cert", "`FILE` with the certificates of --api and --grpc, PEM, which speak TLS then; read again when it changes", &g.api.cert)
+	api.Path("api-tls-key", "tls_key", "`FILE` with the private key of --api-tls-cert, PEM", &g.api.key)
+	api.Path("api-client-ca", "client_ca", "`FILE` with the certificates of the CAs that sign clients' certificates, PEM; callers of --api and --grpc then must show a certificate, or a token if --api-token-file is set", &g.api.clientCA)
+	api.Path("api-token-file", "token_file", "`FILE` of tokens, of which callers of --api and --grpc show one: lines of a name and a token; read again when it changes", &g.api.tokens)
 	admin := in("admin")
-	admin.path("admin-tls-cert", "tls_cert", "`FILE` with the certificates of --admin, PEM, which speaks TLS then; read again when it changes", &g.admin.cert)
-	admin.path("admin-tls-key", "tls_key", "`FILE` with the private key of --admin-tls-cert, PEM", &g.admin.key)
-	admin.path("admin-token-file", "token_file", "`FILE` of admins' tokens, lines of a name and a token; if other machines can reach --admin, all pages except /healthz and /readyz require one", &g.admin.tokens)
-	admin.toggle("admin-needs-token", "needs_token", "require an admin's token at --admin for raw keys and for all changes; without this and --admin-token-file, everybody on this machine may see and change them", &g.needsAdmin)
+	admin.Path("admin-tls-cert", "tls_cert", "`FILE` with the certificates of --admin, PEM, which speaks TLS then; read again when it changes", &g.admin.cert)
+	admin.Path("admin-tls-key", "tls_key", "`FILE` with the private key of --admin-tls-cert, PEM", &g.admin.key)
+	admin.Path("admin-token-file", "token_file", "`FILE` of admins' tokens, lines of a name and a token; if other machines can reach --admin, all pages except /healthz and /readyz require one", &g.admin.tokens)
+	admin.Toggle("admin-needs-token", "needs_token", "require an admin's token at --admin for raw keys and for all changes; without this and --admin-token-file, everybody on this machine may see and change them", &g.needsAdmin)
 }
 
 // check returns an error if g lacks a file that a node with the ports p needs.
@@ -65,7 +66,7 @@ func (g guards) check(p ports) error {
 		both("--admin-tls-cert", g.admin.cert, "--admin-tls-key", g.admin.key),
 	}
 	if g.api.clientCA != "" && g.api.cert == "" {
-		wrong = append(wrong, usagef("--api-client-ca wants --api-tls-cert and --api-tls-key: callers show a certificate by TLS alone"))
+		wrong = append(wrong, cli.Usagef("--api-client-ca wants --api-tls-cert and --api-tls-key: callers show a certificate by TLS alone"))
 	}
 	if err := errors.Join(wrong...); err != nil || g.insecure {
 		return err
@@ -77,9 +78,9 @@ func (g guards) check(p ports) error {
 func both(a, fileA, b, fileB string) error {
 	switch {
 	case fileA != "" && fileB == "":
-		return usagef("%s wants %s too", a, b)
+		return cli.Usagef("%s wants %s too", a, b)
 	case fileA == "" && fileB != "":
-		return usagef("%s wants %s too", b, a)
+		return cli.Usagef("%s wants %s too", b, a)
 	}
 	return nil
 }
@@ -133,6 +134,6 @@ func (g guards) exposed(open ports) error {
 	if len(lines) == 0 {
 		return nil
 	}
-	return usagef("other machines could reach this node unasked:\n%s\n"+
+	return cli.Usagef("other machines could reach this node unasked:\n%s\n"+
 		"\"noria config init --tls\" makes all of these files; addresses of 127.0.0.1 need none; --insecure starts it as it is", strings.Join(lines, "\n"))
 }

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // A node that other machines can reach requires protection for each port, and names the flags that provide it. With
@@ -65,7 +67,7 @@ func TestConfigInit(t *testing.T) {
 		t.Helper()
 		status, out, errs := once(t, nil, append([]string{"config", "init", "--dir", dir, "--output", "json"}, args...)...)
 		var data initialData
-		if status != want || want == statusFine && json.Unmarshal([]byte(out), &data) != nil {
+		if status != want || want == cli.StatusFine && json.Unmarshal([]byte(out), &data) != nil {
 			t.Errorf("config init %v ends with %d, %s%s", args, status, out, errs)
 		}
 		return data, errs
@@ -78,7 +80,7 @@ func TestConfigInit(t *testing.T) {
 		}
 		return b
 	}
-	do(statusFine, "--tls", "--nodes", "2")
+	do(cli.StatusFine, "--tls", "--nodes", "2")
 	entries, err := os.ReadDir(dir)
 	if err != nil || len(entries) != 4+2*4 {
 		t.Fatalf("%d files, %v", len(entries), err)
@@ -94,25 +96,25 @@ func TestConfigInit(t *testing.T) {
 		t.Error("nodes share a private key, or not the key of gossip")
 	}
 	for _, name := range []string{"node-1.yaml", "node-2.yaml"} {
-		if status, _, errs := once(t, nil, "config", "check", filepath.Join(dir, name)); status != statusFine {
+		if status, _, errs := once(t, nil, "config", "check", filepath.Join(dir, name)); status != cli.StatusFine {
 			t.Errorf("config check %s: %s", name, errs)
 		}
 	}
 	ca, cert := read(fileCA), read("node-1.crt")
-	if _, errs := do(statusUsage, "--tls", "--nodes", "2"); !strings.Contains(errs, "node-1.crt, node-2.crt already") || !strings.Contains(errs, "--renew") {
+	if _, errs := do(cli.StatusUsage, "--tls", "--nodes", "2"); !strings.Contains(errs, "node-1.crt, node-2.crt already") || !strings.Contains(errs, "--renew") {
 		t.Errorf("a second time it says %s", errs)
 	}
-	if data, _ := do(statusFine, "--tls", "node-3", "gw=10.0.0.9"); !slices.Contains(data.Kept, fileCA) || !bytes.Equal(read("node-3.gossip"), read("node-1.gossip")) {
+	if data, _ := do(cli.StatusFine, "--tls", "node-3", "gw=10.0.0.9"); !slices.Contains(data.Kept, fileCA) || !bytes.Equal(read("node-3.gossip"), read("node-1.gossip")) {
 		t.Errorf("for more nodes it makes %+v", data)
 	}
 	if text := string(read("gw.yaml")); !strings.Contains(text, `peer: "10.0.0.9:7947"`) || !strings.Contains(string(read("node-3.yaml")), `grpc: "127.0.0.1:8101"`) {
 		t.Errorf("the file of a node with a host is\n%s", text)
 	}
-	do(statusFine, "--tls", "--renew", "node-1")
+	do(cli.StatusFine, "--tls", "--renew", "node-1")
 	if !bytes.Equal(ca, read(fileCA)) || bytes.Equal(cert, read("node-1.crt")) {
 		t.Error("--renew changes the CA, or not the certificate")
 	}
-	do(statusFine, "--tls", "--force", "node-1")
+	do(cli.StatusFine, "--tls", "--force", "node-1")
 	if bytes.Equal(ca, read(fileCA)) {
 		t.Error("--force keeps the CA")
 	}
@@ -132,30 +134,30 @@ func TestConfigInit(t *testing.T) {
 		{"--tls", "--label", "a\nb", "x"},
 	} {
 		before, _ := os.ReadDir(dir)
-		do(statusUsage, bad...)
+		do(cli.StatusUsage, bad...)
 		if after, err := os.ReadDir(dir); err != nil || len(after) != len(before) {
 			t.Errorf("config init %q leaves %d files where %d were, %v", bad, len(after), len(before), err)
 		}
 	}
 	kept := dir
 	dir = t.TempDir()
-	do(statusUsage, "--tls", "--host", "a\nb")
+	do(cli.StatusUsage, "--tls", "--host", "a\nb")
 	if made, err := os.ReadDir(dir); err != nil || len(made) > 0 {
 		t.Errorf("config init for a host that there cannot be leaves %v, %v", made, err)
 	}
 	dir = kept
 	for _, odd := range []string{"node 4", "käse", "a'b\"c#d", "{x}: y", "-"} {
-		do(statusFine, "--tls", "--", odd)
-		if status, _, errs := once(t, nil, "config", "check", filepath.Join(dir, odd+".yaml")); status != statusFine {
+		do(cli.StatusFine, "--tls", "--", odd)
+		if status, _, errs := once(t, nil, "config", "check", filepath.Join(dir, odd+".yaml")); status != cli.StatusFine {
 			t.Errorf("config check of the node %q: %s", odd, errs)
 		}
 	}
 	dir = t.TempDir()
-	do(statusFine)
-	if status, _, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml")); status != statusFine {
+	do(cli.StatusFine)
+	if status, _, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml")); status != cli.StatusFine {
 		t.Errorf("config check: %s", errs)
 	}
-	do(statusUsage)
+	do(cli.StatusUsage)
 }
 
 // keys generate prints a key that a file of keys may have.
@@ -164,7 +166,7 @@ func TestKeysGenerate(t *testing.T) {
 	var all string
 	for _, size := range []string{"16", "24", "32"} {
 		status, out, errs := once(t, nil, "keys", "generate", "--bytes", size)
-		if status != statusFine {
+		if status != cli.StatusFine {
 			t.Errorf("keys generate ends with %d, %s", status, errs)
 		}
 		all += out
@@ -175,7 +177,7 @@ func TestKeysGenerate(t *testing.T) {
 	if f, err := openKeyFile(path, nil); err != nil || len(f.ring.IDs()) != 3 {
 		t.Errorf("openKeyFile: %v", err)
 	}
-	if status, _, errs := once(t, nil, "keys", "generate", "--bytes", "17"); status != statusUsage || !strings.Contains(errs, "want 16, 24 or 32") {
+	if status, _, errs := once(t, nil, "keys", "generate", "--bytes", "17"); status != cli.StatusUsage || !strings.Contains(errs, "want 16, 24 or 32") {
 		t.Errorf("17 bytes: %d, %s", status, errs)
 	}
 }
@@ -195,7 +197,7 @@ func TestSecurityPage(t *testing.T) {
 			text, _, _ := strings.Cut(part, " #")
 			text, _, _ = strings.Cut(text, " < ")
 			words := strings.Fields(strings.TrimSuffix(strings.TrimSpace(text), "&"))
-			root := newRoot(&process{})
+			root := newRoot(&cli.Process{})
 			cmd, rest, err := root.Find(words)
 			if err != nil || cmd == root {
 				t.Errorf("noria %s: %v", part, err)
@@ -214,7 +216,7 @@ func TestSecurityPage(t *testing.T) {
 		}
 	}
 	known := map[string]bool{}
-	for _, c := range all(newRoot(&process{})) {
+	for _, c := range all(newRoot(&cli.Process{})) {
 		c.Flags().VisitAll(func(f *pflag.Flag) { known["--"+f.Name] = true })
 	}
 	for _, flag := range regexp.MustCompile("--[a-z][a-z-]+").FindAllString(string(page), -1) {
@@ -227,7 +229,7 @@ func TestSecurityPage(t *testing.T) {
 // A fleet with --secure requires TLS and a token from all callers. The commands use both.
 func TestSecureFleet(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "secure")
-	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", dir, "--nodes", "2"); status != statusFine {
+	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", dir, "--nodes", "2"); status != cli.StatusFine {
 		t.Fatal(errs)
 	}
 	_, d := startFleet(t, "--nodes", "2", "--secure", dir)
@@ -238,26 +240,26 @@ func TestSecureFleet(t *testing.T) {
 		want int
 		says string
 	}{
-		{env, []string{"check", "k", "5/m", "--node", n.GRPC}, statusFine, "allowed"},
-		{env, []string{"status", "--node", n.GRPC}, statusFine, "one of 2"},
-		{env, []string{"ring", "k", "--admin", n.Admin}, statusFine, "PARTITION"},
-		{env, []string{"keys", "list", "--admin", n.Admin}, statusFine, "All members have the same keys"},
-		{env, []string{"keys", "rotate", "--admin", n.Admin}, statusFine, "remove"},
-		{env, []string{"keys", "use", "0123", "--admin", n.Admin}, statusUsage, "install it first"},
-		{env, []string{"bench", "--duration", "100ms", n.GRPC}, statusFine, ""},
-		{nil, []string{"health", "--admin", n.Admin}, statusFine, "ready"},
-		{nil, []string{"check", "k", "5/m", "--node", n.GRPC}, statusUnreachable, "--tls-ca"},
-		{nil, []string{"check", "k", "5/m", "--node", n.GRPC, "--tls-ca", filepath.Join(dir, fileCA)}, statusUsage, "--token-file"},
-		{nil, []string{"check", "k", "5/m", "--node", n.GRPC, "--tls", "--tls-name", "nobody"}, statusUnreachable, "certificate"},
-		{nil, []string{"keys", "list", "--admin", n.Admin, "--tls-ca", filepath.Join(dir, fileCA), "--token-file", filepath.Join(dir, fileAPITokens)}, statusUsage, "not known here"},
-		{nil, []string{"ring", "--admin", n.Admin}, statusUsage, "--secure DIR"},
+		{env, []string{"check", "k", "5/m", "--node", n.GRPC}, cli.StatusFine, "allowed"},
+		{env, []string{"status", "--node", n.GRPC}, cli.StatusFine, "one of 2"},
+		{env, []string{"ring", "k", "--admin", n.Admin}, cli.StatusFine, "PARTITION"},
+		{env, []string{"keys", "list", "--admin", n.Admin}, cli.StatusFine, "All members have the same keys"},
+		{env, []string{"keys", "rotate", "--admin", n.Admin}, cli.StatusFine, "remove"},
+		{env, []string{"keys", "use", "0123", "--admin", n.Admin}, cli.StatusUsage, "install it first"},
+		{env, []string{"bench", "--duration", "100ms", n.GRPC}, cli.StatusFine, ""},
+		{nil, []string{"health", "--admin", n.Admin}, cli.StatusFine, "ready"},
+		{nil, []string{"check", "k", "5/m", "--node", n.GRPC}, cli.StatusUnreachable, "--tls-ca"},
+		{nil, []string{"check", "k", "5/m", "--node", n.GRPC, "--tls-ca", filepath.Join(dir, fileCA)}, cli.StatusUsage, "--token-file"},
+		{nil, []string{"check", "k", "5/m", "--node", n.GRPC, "--tls", "--tls-name", "nobody"}, cli.StatusUnreachable, "certificate"},
+		{nil, []string{"keys", "list", "--admin", n.Admin, "--tls-ca", filepath.Join(dir, fileCA), "--token-file", filepath.Join(dir, fileAPITokens)}, cli.StatusUsage, "not known here"},
+		{nil, []string{"ring", "--admin", n.Admin}, cli.StatusUsage, "--secure DIR"},
 	} {
 		status, out, errs := once(t, c.env, c.args...)
 		if status != c.want || !strings.Contains(out+errs, c.says) {
 			t.Errorf("%v ends with %d, want %d and %q:\n%s%s", c.args, status, c.want, c.says, out, errs)
 		}
 	}
-	if status, _, errs := once(t, nil, "fleet", "--free-ports", "--nodes", "3", "--secure", dir); status != statusUsage || !strings.Contains(errs, "node-3") {
+	if status, _, errs := once(t, nil, "fleet", "--free-ports", "--nodes", "3", "--secure", dir); status != cli.StatusUsage || !strings.Contains(errs, "node-3") {
 		t.Errorf("a fleet with more nodes than certificates ends with %d, %s", status, errs)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/gubernatorpb"
 )
 
@@ -40,7 +41,7 @@ func TestMigratedFromGubernator(t *testing.T) {
 	}
 
 	dir := t.TempDir()
-	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", filepath.Join(dir, "secure"), "node-2"); status != statusFine {
+	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", filepath.Join(dir, "secure"), "node-2"); status != cli.StatusFine {
 		t.Fatal(errs)
 	}
 	for i := range args {

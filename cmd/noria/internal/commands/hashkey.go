@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -24,11 +25,11 @@ const (
 // hashing has the settings of the command config hash-key.
 type hashing struct {
 	key, id, tier, org string
-	out                output
+	out                cli.Output
 }
 
 // newConfigHashKey returns the command config hash-key.
-func newConfigHashKey(p *process) *cobra.Command {
+func newConfigHashKey(p *cli.Process) *cobra.Command {
 	var h hashing
 	cmd := &cobra.Command{
 		Use:   "hash-key",
@@ -42,19 +43,19 @@ Use random keys, for example of 32 random bytes. Anybody who reads the file can 
   openssl rand -hex 32 | tee alice.key | noria config hash-key --id alice >> keys.yaml`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 { // the argument may be the key, so the error does not show it
-				return usagef("an API key is no argument, because shells keep those: want it on standard input")
+				return cli.Usagef("an API key is no argument, because shells keep those: want it on standard input")
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return h.run(cmd.Context(), p) },
 	}
-	own, shared := section{flags: cmd.Flags(), name: "key"}, section{flags: cmd.Flags(), name: "client"}
-	own.add("id", "id", "`ID` of the key's owner (default: made from the hash)", of(&h.id, "id", "", called))
-	own.add("tier", "tier", "`TIER` of the key's owner; limits may depend on it", of(&h.tier, "tier", "", called))
-	own.add("org", "org", "`ORG` of the key's owner", of(&h.org, "org", "", called))
-	key := own.add("key", "secret", "the API `KEY` itself; the shell's history then has it, and other users of this machine can see it while the command runs", of(&h.key, "key", "", apiKey))
-	key.Annotations[isSecret] = []string{"true"}
-	addOutput(shared, &h.out)
+	own, shared := cli.Section{Flags: cmd.Flags(), Name: "key"}, cli.Section{Flags: cmd.Flags(), Name: "client"}
+	own.Add("id", "id", "`ID` of the key's owner (default: made from the hash)", cli.Of(&h.id, "id", "", called))
+	own.Add("tier", "tier", "`TIER` of the key's owner; limits may depend on it", cli.Of(&h.tier, "tier", "", called))
+	own.Add("org", "org", "`ORG` of the key's owner", cli.Of(&h.org, "org", "", called))
+	key := own.Add("key", "secret", "the API `KEY` itself; the shell's history then has it, and other users of this machine can see it while the command runs", cli.Of(&h.key, "key", "", apiKey))
+	key.Annotations[cli.IsSecret] = []string{"true"}
+	cli.AddOutput(shared, &h.out)
 	return cmd
 }
 
@@ -77,45 +78,45 @@ func apiKey(s string) (string, error) {
 }
 
 // run reads the key and prints its entry.
-func (h *hashing) run(ctx context.Context, p *process) error {
+func (h *hashing) run(ctx context.Context, p *cli.Process) error {
 	if h.key == "" {
 		var err error
-		if h.key, err = p.readKey(ctx); err != nil {
+		if h.key, err = readKey(ctx, p); err != nil {
 			return err
 		}
 	}
 	if len(h.key) < shortKey {
-		fmt.Fprintf(p.stderr, "%s anybody who reads the file can guess a key of %d bytes, want %d or more\n", p.paint(p.stderr).yellow("noria:"), len(h.key), shortKey)
+		fmt.Fprintf(p.Stderr, "%s anybody who reads the file can guess a key of %d bytes, want %d or more\n", p.Paint(p.Stderr).Yellow("noria:"), len(h.key), shortKey)
 	}
 	e := entry{SHA256: identity.HashKey(h.key), ID: h.id, Tier: h.tier, Org: h.org}
 	if e.ID == "" {
 		e.ID = "key-" + e.SHA256[:8]
 	}
-	return h.out.print(p.stdout, e, e.text)
+	return h.out.Print(p.Stdout, e, e.text)
 }
 
 // readKey reads an API key from standard input.
-func (p *process) readKey(ctx context.Context) (string, error) {
-	text, err := p.readSecret(ctx)
+func readKey(ctx context.Context, p *cli.Process) (string, error) {
+	text, err := readSecret(ctx, p)
 	if err != nil {
 		return "", err
 	}
 	text = strings.TrimSuffix(strings.TrimSuffix(text, "\n"), "\r")
 	if text == "" {
-		return "", usagef("no API key on standard input")
+		return "", cli.Usagef("no API key on standard input")
 	}
 	key, err := apiKey(text)
 	if err != nil {
-		return "", usagef("API key: %w", err)
+		return "", cli.Usagef("API key: %w", err)
 	}
 	return key, nil
 }
 
 // readSecret reads a secret from standard input. On a terminal, it reads one line without showing it.
-func (p *process) readSecret(ctx context.Context) (string, error) {
-	f, ok := p.stdin.(*os.File)
+func readSecret(ctx context.Context, p *cli.Process) (string, error) {
+	f, ok := p.Stdin.(*os.File)
 	if !ok || !term.IsTerminal(int(f.Fd())) {
-		b, err := io.ReadAll(io.LimitReader(p.stdin, maxKey+3)) // room for a line ending, and one byte to detect a longer key
+		b, err := io.ReadAll(io.LimitReader(p.Stdin, maxKey+3)) // room for a line ending, and one byte to detect a longer key
 		return string(b), err
 	}
 	fd := int(f.Fd())
@@ -123,8 +124,8 @@ func (p *process) readSecret(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	fmt.Fprint(p.stderr, "API key (not shown): ")
-	defer fmt.Fprintln(p.stderr)
+	fmt.Fprint(p.Stderr, "API key (not shown): ")
+	defer fmt.Fprintln(p.Stderr)
 	type line struct {
 		text []byte
 		err  error
@@ -138,7 +139,7 @@ func (p *process) readSecret(ctx context.Context) (string, error) {
 	case l := <-typed:
 		return string(l.text), l.err
 	case <-ctx.Done(): // the process ends, so the terminal must show typed text again
-		return "", errors.Join(&exit{status: statusFailed, err: errors.New("stopped")}, term.Restore(fd, shown))
+		return "", errors.Join(&cli.Exit{Status: cli.StatusFailed, Err: errors.New("stopped")}, term.Restore(fd, shown))
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -20,8 +21,8 @@ const drawn = "sk-5d41402abc4b2a76b9719d911017c592"
 // hashKey runs config hash-key with stdin.
 func hashKey(stdin string, env []string, args ...string) (status int, stdout, stderr string) {
 	var out, errs bytes.Buffer
-	p := &process{stdin: strings.NewReader(stdin), stdout: &out, stderr: &errs, env: environ(env)}
-	status = p.run(append([]string{"config", "hash-key"}, args...))
+	p := &cli.Process{Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &errs, Env: cli.Environ(env)}
+	status = p.Run(newRoot(p), append([]string{"config", "hash-key"}, args...))
 	return status, out.String(), errs.String()
 }
 
@@ -42,7 +43,7 @@ func TestHashKey(t *testing.T) {
 		{"short", "secret\n", nil, nil},
 	} {
 		status, out, errs := hashKey(c.stdin, c.env, c.args...)
-		if key := strings.TrimSpace(c.stdin); status != statusFine || strings.Contains(out+errs, drawn) || key != "" && strings.Contains(out+errs, key) {
+		if key := strings.TrimSpace(c.stdin); status != cli.StatusFine || strings.Contains(out+errs, drawn) || key != "" && strings.Contains(out+errs, key) {
 			t.Errorf("%s: ends with %d, %q, %q", c.name, status, out, errs)
 		}
 		all.WriteString("# " + c.name + "\n" + out + errs)
@@ -57,7 +58,7 @@ func TestHashKeyRefuses(t *testing.T) {
 		"a byte": "secret\x00", "long": "secret" + strings.Repeat("k", 600), "endless": strings.Repeat("secret", 1<<20),
 	} {
 		status, out, errs := hashKey(stdin, nil)
-		if status != statusUsage || out != "" || strings.Contains(errs, "secr") || !strings.Contains(errs, "API key") {
+		if status != cli.StatusUsage || out != "" || strings.Contains(errs, "secr") || !strings.Contains(errs, "API key") {
 			t.Errorf("%s: ends with %d, %q, %q", name, status, out, errs)
 		}
 	}
@@ -65,7 +66,7 @@ func TestHashKeyRefuses(t *testing.T) {
 
 // A key in an argument is refused without being shown again.
 func TestHashKeyArgument(t *testing.T) {
-	if status, out, errs := hashKey("", nil, "secret"); status != statusUsage || strings.Contains(out+errs, "secret") {
+	if status, out, errs := hashKey("", nil, "secret"); status != cli.StatusUsage || strings.Contains(out+errs, "secret") {
 		t.Errorf("ends with %d, %q, %q", status, out, errs)
 	}
 }
@@ -111,7 +112,7 @@ func TestHashKeyAppends(t *testing.T) {
 		"": "", "keys:\n": "", "keys: []\n": ":1: entries follow []", "keys: []": ":1: entries follow []", "# none\n[] # yet\n\n": ":2: entries follow []",
 	} {
 		dir := plantFiles(t, map[string]string{"keys.yaml": before + text, "noria.yaml": "identities: {keys: {file: keys.yaml}}\n"})
-		if status, _, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml")); (status == statusFine) != (want == "") || !strings.Contains(errs, want) {
+		if status, _, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml")); (status == cli.StatusFine) != (want == "") || !strings.Contains(errs, want) {
 			t.Errorf("after %q: config check ends with %d, %q, want %q", before, status, errs, want)
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // A healthAnswer is the answer of a node's health page.
@@ -19,7 +21,7 @@ type healthAnswer struct {
 }
 
 // newHealth returns the command health.
-func newHealth(p *process) *cobra.Command {
+func newHealth(p *cli.Process) *cobra.Command {
 	var (
 		c      client
 		live   bool
@@ -36,12 +38,12 @@ A node that is cut off from more than half of the holders is ready, and answers 
 --strict, it counts as not ready.`,
 		Example: `  noria health
   noria health --live --node 127.0.0.1:8092`,
-		Args: exactly(),
+		Args: cli.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			path := "/readyz"
 			switch {
 			case live && strict:
-				return usagef("--live and --strict: want one of them")
+				return cli.Usagef("--live and --strict: want one of them")
 			case live:
 				path = "/healthz"
 			case strict:
@@ -51,18 +53,18 @@ A node that is cut off from more than half of the holders is ready, and answers 
 			if err != nil {
 				return err
 			}
-			if err := c.out.print(p.stdout, a, func(w io.Writer) { fmt.Fprintln(w, a.Says) }); err != nil {
+			if err := c.out.Print(p.Stdout, a, func(w io.Writer) { fmt.Fprintln(w, a.Says) }); err != nil {
 				return err
 			}
 			if !a.Healthy {
-				return denied()
+				return cli.Denied()
 			}
 			return nil
 		},
 	}
-	shared := section{flags: cmd.Flags(), name: "client"}
-	shared.toggle("live", "live", "ask only whether the process answers, not whether it has joined the others", &live)
-	shared.toggle("strict", "strict", "count a node as not ready if only the limits' on_lost rules answer there", &strict)
+	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
+	shared.Toggle("live", "live", "ask only whether the process answers, not whether it has joined the others", &live)
+	shared.Toggle("strict", "strict", "count a node as not ready if only the limits' on_lost rules answer there", &strict)
 	c.addAdmin(shared)
 	c.addCommon(shared)
 	return cmd
@@ -80,7 +82,7 @@ func (c *client) health(ctx context.Context, path string) (healthAnswer, error) 
 	case err != nil:
 		return a, err
 	case status != http.StatusOK && status != http.StatusServiceUnavailable:
-		return a, &exit{status: statusUnreachable, err: fmt.Errorf("what listens at %s is not a node's admin port: %d %s", c.admin, status, http.StatusText(status))}
+		return a, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %d %s", c.admin, status, http.StatusText(status))}
 	}
 	a.Healthy = status == http.StatusOK
 	return a, nil
@@ -93,7 +95,7 @@ const maxHealth = 4 << 10
 func (c *client) healthBy(ctx context.Context, scheme, path string) (a healthAnswer, status int, err error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://"+c.admin+path, nil)
 	if err != nil {
-		return a, 0, usagef("--admin is %q: %w", c.admin, err)
+		return a, 0, cli.Usagef("--admin is %q: %w", c.admin, err)
 	}
 	client := &http.Client{Transport: &http.Transport{
 		Proxy: nil, DisableKeepAlives: true,
@@ -102,14 +104,14 @@ func (c *client) healthBy(ctx context.Context, scheme, path string) (a healthAns
 	res, err := client.Do(r)
 	if err != nil {
 		if errors.Is(err, context.Canceled) {
-			return a, 0, unreachable(c.admin, err)
+			return a, 0, cli.Unreachable(c.admin, err)
 		}
-		return a, 0, unasked(c.admin, errors.Unwrap(err))
+		return a, 0, cli.Unasked(c.admin, errors.Unwrap(err))
 	}
 	defer res.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(res.Body, maxHealth))
 	if err != nil {
-		return a, 0, &exit{status: statusUnreachable, err: fmt.Errorf("node at %s: %w", c.admin, err)}
+		return a, 0, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.admin, err)}
 	}
 	a.Says = strings.TrimSpace(string(body))
 	return a, res.StatusCode, nil

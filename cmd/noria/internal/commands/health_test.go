@@ -5,6 +5,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // The exit status of health distinguishes a node that is ready, one that is not, a missing one, and another program.
@@ -19,20 +21,20 @@ func TestHealth(t *testing.T) {
 		{[]string{"--output", "json"}, `{"healthy":true,"says":"ready: a, one of 1 in noria"}`},
 	} {
 		args := append([]string{"health", "--admin", ready.Admin}, c.args...)
-		if status, out, errs := once(t, nil, args...); status != statusFine || strings.TrimSpace(out) != c.want {
+		if status, out, errs := once(t, nil, args...); status != cli.StatusFine || strings.TrimSpace(out) != c.want {
 			t.Errorf("%q ends with %d, %q, %q, want 0 and %q", args, status, out, errs, c.want)
 		}
 	}
-	if status, _, _ := once(t, []string{"NORIA_CLIENT_ADMIN=" + ready.Admin}, "health"); status != statusFine {
+	if status, _, _ := once(t, []string{"NORIA_CLIENT_ADMIN=" + ready.Admin}, "health"); status != cli.StatusFine {
 		t.Errorf("health by the environment's address ends with %d, want 0", status)
 	}
-	if status, _, errs := once(t, nil, "health", "--admin", ready.GRPC); status != statusUnreachable {
-		t.Errorf("health of the gRPC port ends with %d, %q, want %d", status, errs, statusUnreachable)
+	if status, _, errs := once(t, nil, "health", "--admin", ready.GRPC); status != cli.StatusUnreachable {
+		t.Errorf("health of the gRPC port ends with %d, %q, want %d", status, errs, cli.StatusUnreachable)
 	}
 	r.stop()
 	r.wait()
-	if status, _, errs := once(t, nil, "health", "--admin", ready.Admin); status != statusUnreachable || !strings.Contains(errs, "refused") {
-		t.Errorf("health of a node that is gone ends with %d, %q, want %d", status, errs, statusUnreachable)
+	if status, _, errs := once(t, nil, "health", "--admin", ready.Admin); status != cli.StatusUnreachable || !strings.Contains(errs, "refused") {
+		t.Errorf("health of a node that is gone ends with %d, %q, want %d", status, errs, cli.StatusUnreachable)
 	}
 }
 
@@ -48,7 +50,7 @@ func TestHealthStrict(t *testing.T) {
 	for _, c := range []struct {
 		flags []string
 		want  int
-	}{{nil, statusFine}, {[]string{"--strict"}, statusFailed}, {[]string{"--strict", "--live"}, statusUsage}} {
+	}{{nil, cli.StatusFine}, {[]string{"--strict"}, cli.StatusFailed}, {[]string{"--strict", "--live"}, cli.StatusUsage}} {
 		if status, _, errs := once(t, nil, append([]string{"health", "--admin", addr}, c.flags...)...); status != c.want {
 			t.Errorf("health %v ends with %d, %q, want %d", c.flags, status, errs, c.want)
 		}
@@ -66,13 +68,13 @@ func TestHealthTLS(t *testing.T) {
 	defer secret.Close()
 	for _, s := range []*httptest.Server{plain, secret} {
 		addr := s.Listener.Addr().String()
-		if status, out, errs := once(t, nil, "health", "--admin", addr); status != statusFailed || out != "not ready: a: nobody answers\n" || errs != "" {
-			t.Errorf("health at %s ends with %d, %q, %q, want %d and what the node says", s.URL, status, out, errs, statusFailed)
+		if status, out, errs := once(t, nil, "health", "--admin", addr); status != cli.StatusFailed || out != "not ready: a: nobody answers\n" || errs != "" {
+			t.Errorf("health at %s ends with %d, %q, %q, want %d and what the node says", s.URL, status, out, errs, cli.StatusFailed)
 		}
 	}
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()
-	if status, _, errs := once(t, nil, "health", "--admin", other.Listener.Addr().String()); status != statusUnreachable || !strings.Contains(errs, "not a node's admin port") {
-		t.Errorf("health of something else ends with %d, %q, want %d", status, errs, statusUnreachable)
+	if status, _, errs := once(t, nil, "health", "--admin", other.Listener.Addr().String()); status != cli.StatusUnreachable || !strings.Contains(errs, "not a node's admin port") {
+		t.Errorf("health of something else ends with %d, %q, want %d", status, errs, cli.StatusUnreachable)
 	}
 }

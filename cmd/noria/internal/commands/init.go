@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // The files that config init --tls makes for all nodes of a folder. Each node has further files of its own.
@@ -38,7 +40,7 @@ type initial struct {
 	force bool
 	renew bool
 	newCA bool // with renew: make a new CA, and no other files
-	out   output
+	out   cli.Output
 
 	folder *os.Root
 	made   initialData
@@ -64,7 +66,7 @@ type seat struct {
 }
 
 // newConfigInit returns the command config init.
-func newConfigInit(p *process) *cobra.Command {
+func newConfigInit(p *cli.Process) *cobra.Command {
 	var i initial
 	cmd := &cobra.Command{
 		Use:   "init [NAME[=HOST]...]",
@@ -83,24 +85,24 @@ renew" makes new certificates before the old ones expire, and so does --renew.`,
   noria config init --tls --dir secure a=10.0.0.1 b=10.0.0.2 c=10.0.0.3`,
 		RunE: func(_ *cobra.Command, args []string) error { return i.run(p, args) },
 	}
-	s := section{flags: cmd.Flags(), name: "init"}
-	s.toggle("tls", "tls", "certificates, keys and tokens for a fleet", &i.tls)
-	s.add("nodes", "nodes", "`NUMBER` of nodes if none are named; they are called node-1 and so on", of(&i.nodes, "number", "3", whole(1, 50)))
-	s.add("dir", "dir", "`DIR` to write to (default: secure with --tls, otherwise the current one)", of(&i.dir, "folder", "", text))
-	s.add("label", "label", "`LABEL` of the cluster, which the certificates contain", of(&i.label, "label", "noria", text))
-	s.add("host", "host", "additional `HOST` for which the certificates are valid, such as that of a load balancer; several with commas or repeated", &list{to: &i.hosts, parse: text, kind: "hosts"})
-	s.add("days", "days", "`DAYS` for which the certificates of nodes are valid", of(&i.days, "number", "365", whole(1, 3650)))
-	s.toggle("renew", "renew", "make new certificates for the named nodes, or for all nodes in the folder, signed with the folder's CA", &i.renew)
-	s.toggle("force", "force", "overwrite existing files, including the CA", &i.force)
-	addOutput(section{flags: cmd.Flags(), name: "client"}, &i.out)
+	s := cli.Section{Flags: cmd.Flags(), Name: "init"}
+	s.Toggle("tls", "tls", "certificates, keys and tokens for a fleet", &i.tls)
+	s.Add("nodes", "nodes", "`NUMBER` of nodes if none are named; they are called node-1 and so on", cli.Of(&i.nodes, "number", "3", cli.Whole(1, 50)))
+	s.Add("dir", "dir", "`DIR` to write to (default: secure with --tls, otherwise the current one)", cli.Of(&i.dir, "folder", "", cli.Text))
+	s.Add("label", "label", "`LABEL` of the cluster, which the certificates contain", cli.Of(&i.label, "label", "noria", cli.Text))
+	s.Add("host", "host", "additional `HOST` for which the certificates are valid, such as that of a load balancer; several with commas or repeated", &cli.List{To: &i.hosts, Parse: cli.Text, Kind: "hosts"})
+	s.Add("days", "days", "`DAYS` for which the certificates of nodes are valid", cli.Of(&i.days, "number", "365", cli.Whole(1, 3650)))
+	s.Toggle("renew", "renew", "make new certificates for the named nodes, or for all nodes in the folder, signed with the folder's CA", &i.renew)
+	s.Toggle("force", "force", "overwrite existing files, including the CA", &i.force)
+	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &i.out)
 	cmd.Flags().SortFlags = false
 	return cmd
 }
 
 // run makes the files of the named nodes.
-func (i *initial) run(p *process, names []string) error {
+func (i *initial) run(p *cli.Process, names []string) error {
 	if !i.tls && (i.renew || len(names) > 0) {
-		return usagef("nodes are named, and certificates renewed, with --tls")
+		return cli.Usagef("nodes are named, and certificates renewed, with --tls")
 	}
 	if i.dir == "" {
 		i.dir = "."
@@ -110,31 +112,31 @@ func (i *initial) run(p *process, names []string) error {
 	}
 	if !i.renew {
 		if err := os.MkdirAll(i.dir, 0o700); err != nil {
-			return usagef("--dir is %s: %w", i.dir, err)
+			return cli.Usagef("--dir is %s: %w", i.dir, err)
 		}
 	}
 	var err error
 	if i.folder, err = os.OpenRoot(i.dir); err != nil {
-		return usagef("--dir is %s: %w", i.dir, err)
+		return cli.Usagef("--dir is %s: %w", i.dir, err)
 	}
 	defer i.folder.Close()
 	i.made.Dir = i.dir
 	switch {
 	case i.renew:
-		err = i.renewAll(p.program, names)
+		err = i.renewAll(p.Program, names)
 	case i.tls:
-		err = i.secure(p.program, names)
+		err = i.secure(p.Program, names)
 	default:
-		err = i.plain(p.program)
+		err = i.plain(p.Program)
 	}
 	if err != nil {
 		return err
 	}
-	return i.out.print(p.stdout, i.made, i.made.text(p.paint(p.stdout)))
+	return i.out.Print(p.Stdout, i.made, i.made.text(p.Paint(p.Stdout)))
 }
 
 // text returns a function that prints d for people.
-func (d initialData) text(c paint) func(io.Writer) {
+func (d initialData) text(c cli.Paint) func(io.Writer) {
 	return func(w io.Writer) {
 		for _, f := range d.Files {
 			fmt.Fprintln(w, "wrote", filepath.Join(d.Dir, f))
@@ -150,7 +152,7 @@ func (d initialData) text(c paint) func(io.Writer) {
 		}
 		fmt.Fprint(w, "\nWhat to type next:\n\n")
 		for _, line := range d.Next {
-			fmt.Fprintln(w, "  "+c.bold(line))
+			fmt.Fprintln(w, "  "+c.Bold(line))
 		}
 	}
 }
@@ -159,7 +161,7 @@ func (d initialData) text(c paint) func(io.Writer) {
 func (i *initial) plain(program string) error {
 	const name = "noria.yaml"
 	if !i.force && i.has(name) {
-		return usagef("%s exists already: write elsewhere with --dir, or overwrite it with --force", filepath.Join(i.dir, name))
+		return cli.Usagef("%s exists already: write elsewhere with --dir, or overwrite it with --force", filepath.Join(i.dir, name))
 	}
 	i.made.Next = []string{program + " config check " + filepath.Join(i.dir, name), program + " serve --config " + filepath.Join(i.dir, name)}
 	return i.write(name, 0o644, commented())
@@ -173,7 +175,7 @@ func commented() []byte {
 	flags.SortFlags = false
 	addSettings(flags, new(settings))
 	flags.VisitAll(func(f *pflag.Flag) {
-		in, field, _ := strings.Cut(annotation(f, inFile), ".")
+		in, field, _ := strings.Cut(cli.Annotation(f, cli.InFile), ".")
 		if _, known := fields[in]; !known {
 			sections = append(sections, in)
 		}

@@ -12,6 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/certs"
 )
@@ -53,7 +54,7 @@ func (i *initial) secure(program string, names []string) error {
 // is written that could not be used.
 func (i *initial) rehearse(seats []seat) error {
 	if !printed(i.label) {
-		return usagef("--label is %q: want one without line breaks and other characters that are not printed", i.label)
+		return cli.Usagef("--label is %q: want one without line breaks and other characters that are not printed", i.label)
 	}
 	a, err := newCA()
 	if err != nil {
@@ -61,10 +62,10 @@ func (i *initial) rehearse(seats []seat) error {
 	}
 	for _, s := range seats {
 		if _, _, err := a.Issue(time.Now(), time.Hour, i.namesOf(s)...); err != nil {
-			return usagef("certificate of %s: %w", s.name, err)
+			return cli.Usagef("certificate of %s: %w", s.name, err)
 		}
 		if _, err := checkFile(s.name+".yaml", i.config(s, seats), nil); err != nil {
-			return usagef("node %q would have a configuration file that is refused: %w", s.name, err)
+			return cli.Usagef("node %q would have a configuration file that is refused: %w", s.name, err)
 		}
 	}
 	return nil
@@ -87,16 +88,16 @@ func (i *initial) seats(names []string) ([]seat, error) {
 		name, host, named := strings.Cut(text, "=")
 		s := seat{name: name, host: host, at: at}
 		if !printed(text) {
-			return nil, usagef("name %q: want one without line breaks and other characters that are not printed", text)
+			return nil, cli.Usagef("name %q: want one without line breaks and other characters that are not printed", text)
 		}
 		if err := ring.Member(name).Validate(); err != nil || !filepath.IsLocal(name) || filepath.Base(name) != name || name == "ca" {
-			return nil, usagef("name %q: want one that can be a file's, such as node-1", name)
+			return nil, cli.Usagef("name %q: want one that can be a file's, such as node-1", name)
 		}
 		if named && (host == "" || strings.ContainsAny(host, "/: ") && net.ParseIP(host) == nil) {
-			return nil, usagef("%q: want NAME=HOST with an IP or a DNS name, without a port", text)
+			return nil, cli.Usagef("%q: want NAME=HOST with an IP or a DNS name, without a port", text)
 		}
 		if seen[name] {
-			return nil, usagef("%s is named twice", name)
+			return nil, cli.Usagef("%s is named twice", name)
 		}
 		seen[name] = true
 		if number, err := strconv.Atoi(name[strings.LastIndexByte(name, '-')+1:]); err == nil && strings.Contains(name, "-") && number > 0 && number <= 1000 {
@@ -124,7 +125,7 @@ func (i *initial) check(seats []seat) error {
 		}
 	}
 	if len(there) > 0 {
-		return usagef("%s has %s already: name other nodes to add to them, renew certificates with --renew, or overwrite all with --force", i.dir, strings.Join(there, ", "))
+		return cli.Usagef("%s has %s already: name other nodes to add to them, renew certificates with --renew, or overwrite all with --force", i.dir, strings.Join(there, ", "))
 	}
 	return nil
 }
@@ -150,19 +151,19 @@ func (i *initial) authority() (*certs.Authority, error) {
 	if i.has(fileCA) && !i.force || i.renew {
 		cert, err := i.folder.ReadFile(fileCA)
 		if err != nil {
-			return nil, usagef("the CA: %w", err)
+			return nil, cli.Usagef("the CA: %w", err)
 		}
 		key, err := i.folder.ReadFile(fileCAKey)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, usagef("%s has no %s, the private key of the CA, without which it signs nothing: "+
+			return nil, cli.Usagef("%s has no %s, the private key of the CA, without which it signs nothing: "+
 				"put it there from where the folder was made, or make a new CA with \"noria config renew --ca --dir %[1]s\"", i.dir, fileCAKey)
 		}
 		if err != nil {
-			return nil, usagef("the key of the CA: %w", err)
+			return nil, cli.Usagef("the key of the CA: %w", err)
 		}
 		a, err := certs.LoadAuthority(cert, key)
 		if err != nil {
-			return nil, usagef("%s, %s: %w", filepath.Join(i.dir, fileCA), fileCAKey, err)
+			return nil, cli.Usagef("%s, %s: %w", filepath.Join(i.dir, fileCA), fileCAKey, err)
 		}
 		i.made.Kept = append(i.made.Kept, fileCA, fileCAKey)
 		i.made.CAEnds = a.Ends()
@@ -209,7 +210,7 @@ func (i *initial) issue(a *certs.Authority, node string, names []string) (cert, 
 	now := time.Now()
 	cert, key, err = a.Issue(now, time.Duration(i.days)*24*time.Hour, names...)
 	if err != nil {
-		return nil, nil, usagef("certificate of %s: %w", node, err)
+		return nil, nil, cli.Usagef("certificate of %s: %w", node, err)
 	}
 	i.made.Ends = now.Add(time.Duration(i.days) * 24 * time.Hour)
 	if a.Ends().Before(i.made.Ends) {

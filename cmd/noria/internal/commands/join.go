@@ -6,12 +6,13 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/cluster/discover"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // seed parses a value of --join: an address, or the URL of a source of addresses.
 func seed(s string) (string, error) {
 	if !strings.Contains(s, "://") {
-		return remote(s)
+		return cli.Remote(s)
 	}
 	source, err := discover.Parse(s)
 	return source.String(), err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
@@ -19,11 +20,11 @@ import (
 type judging struct {
 	skew     time.Duration
 	refusals bool
-	out      output
+	out      cli.Output
 }
 
 // newJudge returns the command judge.
-func newJudge(p *process) *cobra.Command {
+func newJudge(p *cli.Process) *cobra.Command {
 	var j judging
 	cmd := &cobra.Command{
 		Use:   "judge FILE",
@@ -66,23 +67,23 @@ no call.`,
   noria judge history.jsonl.gz --output json
   noria chaos --random --history history.jsonl; noria judge history.jsonl
   jq -c 'select(.key == "user:42")' history.jsonl | noria judge -`,
-		Args: exactly("FILE"),
+		Args: cli.Exactly("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error { return j.run(cmd.Context(), p, args[0]) },
 	}
-	own := section{flags: cmd.Flags(), name: "judge"}
-	own.add("skew", "skew", "`TIME` by which the clocks of callers and limiter may differ; it only matters for limits with windows", of(&j.skew, "duration", "100ms", duration(0, time.Hour)))
-	own.toggle("refusals", "refusals", "end with status 1 also if a call was wrongly refused", &j.refusals)
-	addOutput(section{flags: cmd.Flags(), name: "client"}, &j.out)
+	own := cli.Section{Flags: cmd.Flags(), Name: "judge"}
+	own.Add("skew", "skew", "`TIME` by which the clocks of callers and limiter may differ; it only matters for limits with windows", cli.Of(&j.skew, "duration", "100ms", cli.Duration(0, time.Hour)))
+	own.Toggle("refusals", "refusals", "end with status 1 also if a call was wrongly refused", &j.refusals)
+	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &j.out)
 	return cmd
 }
 
 // run judges the history at path and prints the result.
-func (j *judging) run(ctx context.Context, p *process, path string) error {
-	in := p.stdin
+func (j *judging) run(ctx context.Context, p *cli.Process, path string) error {
+	in := p.Stdin
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
-			return usagef("history: %w", err)
+			return cli.Usagef("history: %w", err)
 		}
 		defer f.Close()
 		in = f
@@ -100,19 +101,19 @@ func (j *judging) run(ctx context.Context, p *process, path string) error {
 	select {
 	case r = <-done:
 	case <-ctx.Done():
-		return &exit{status: statusFailed, err: errors.New("stopped")}
+		return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("stopped")}
 	}
 	if r.err != nil {
-		return usagef("%s: %w", path, r.err)
+		return cli.Usagef("%s: %w", path, r.err)
 	}
 	if j.refusals && !r.report.Refusals.Judged {
-		return usagef("%s: %s", path, tooManyRefusals)
+		return cli.Usagef("%s: %s", path, tooManyRefusals)
 	}
-	if err := j.out.print(p.stdout, r.report, judgeText(p.paint(p.stdout), r.report)); err != nil {
+	if err := j.out.Print(p.Stdout, r.report, judgeText(p.Paint(p.Stdout), r.report)); err != nil {
 		return err
 	}
 	if !r.report.Kept || j.refusals && r.report.Refusals.Wrong > 0 {
-		return denied()
+		return cli.Denied()
 	}
 	return nil
 }
@@ -147,19 +148,19 @@ const (
 )
 
 // judgeText returns a function that prints r for people.
-func judgeText(c paint, r oracle.Report) func(io.Writer) {
+func judgeText(c cli.Paint, r oracle.Report) func(io.Writer) {
 	return func(w io.Writer) {
-		fmt.Fprintf(w, "%s for %s: %s admitted, %s denied, %s without an answer", plural(r.Calls, "call"), plural(r.Keys, "key"), count(r.Admitted), count(r.Denied), count(r.Unanswered))
+		fmt.Fprintf(w, "%s for %s: %s admitted, %s denied, %s without an answer", plural(r.Calls, "call"), plural(r.Keys, "key"), cli.Count(r.Admitted), cli.Count(r.Denied), cli.Count(r.Unanswered))
 		if r.Exempt > 0 {
-			fmt.Fprintf(w, ", %s let through uncounted", count(r.Exempt))
+			fmt.Fprintf(w, ", %s let through uncounted", cli.Count(r.Exempt))
 		}
 		fmt.Fprint(w, "\n\n")
 		if r.Nearest != nil {
-			table(w, windowRows(c, r)...)
+			cli.Table(w, windowRows(c, r)...)
 			fmt.Fprintln(w)
 		}
 		if r.Refusals.Wrong > 0 {
-			table(w, refusalRows(r.Refusals)...)
+			cli.Table(w, refusalRows(r.Refusals)...)
 			fmt.Fprintln(w)
 		}
 		if r.Denied > 0 {
@@ -170,49 +171,49 @@ func judgeText(c paint, r oracle.Report) func(io.Writer) {
 }
 
 // windowRows returns a table of the worst windows of the broken keys, or of the key that came nearest to its limit.
-func windowRows(c paint, r oracle.Report) []string {
-	shown, verdict := r.Broken[:min(len(r.Broken), mostBroken)], c.red("BROKEN")
+func windowRows(c cli.Paint, r oracle.Report) []string {
+	shown, verdict := r.Broken[:min(len(r.Broken), mostBroken)], c.Red("BROKEN")
 	if r.Kept {
-		shown, verdict = []oracle.Finding{*r.Nearest}, c.green("kept")
+		shown, verdict = []oracle.Finding{*r.Nearest}, c.Green("kept")
 	}
-	rows := []string{row("WORST WINDOW OF", "LIMIT", "ADMITTED", "ALLOWED", "IN", "FROM", "CALLS", "LINES", "VERDICT")}
+	rows := []string{cli.Row("WORST WINDOW OF", "LIMIT", "ADMITTED", "ALLOWED", "IN", "FROM", "CALLS", "LINES", "VERDICT")}
 	for _, f := range shown {
-		rows = append(rows, row(printable(f.Key), f.Limit, count(f.Admitted), count(f.Allowed), f.To.Unix-f.From.Unix, f.From, count(f.Calls), linesOf(f), verdict))
+		rows = append(rows, cli.Row(cli.Printable(f.Key), f.Limit, cli.Count(f.Admitted), cli.Count(f.Allowed), f.To.Unix-f.From.Unix, f.From, cli.Count(f.Calls), linesOf(f), verdict))
 	}
 	return rows
 }
 
 // refusalRows returns a table of the keys with wrong refusals.
 func refusalRows(r oracle.RefusalReport) []string {
-	rows := []string{row("WRONGLY REFUSED", "LIMIT", "CALLS", "FIRST AT", "LINE", "COST", "SPARE TOKENS")}
+	rows := []string{cli.Row("WRONGLY REFUSED", "LIMIT", "CALLS", "FIRST AT", "LINE", "COST", "SPARE TOKENS")}
 	for _, k := range r.Keys[:min(len(r.Keys), mostBroken)] {
-		rows = append(rows, row(printable(k.Key), k.Limit, count(k.Wrong), k.Began, k.Line, count(k.Cost), count(k.Spare)))
+		rows = append(rows, cli.Row(cli.Printable(k.Key), k.Limit, cli.Count(k.Wrong), k.Began, k.Line, cli.Count(k.Cost), cli.Count(k.Spare)))
 	}
 	return rows
 }
 
 // limitVerdict returns the sentence about admissions.
-func limitVerdict(c paint, r oracle.Report) string {
+func limitVerdict(c cli.Paint, r oracle.Report) string {
 	switch {
 	case r.Nearest == nil:
-		return c.yellow("Nothing was admitted, so no limit was passed.")
+		return c.Yellow("Nothing was admitted, so no limit was passed.")
 	case r.Kept && r.Refusals.Wrong > 0:
 		return "No limit admitted too much, but callers with tokens were refused."
 	case r.Kept:
-		return c.green("All limits were kept.")
+		return c.Green("All limits were kept.")
 	}
-	return c.red(plural(len(r.Broken), "limit")+" broken.") + notShown(len(r.Broken))
+	return c.Red(plural(len(r.Broken), "limit")+" broken.") + notShown(len(r.Broken))
 }
 
 // refusalVerdict returns the sentence about refusals.
-func refusalVerdict(c paint, r oracle.RefusalReport) string {
+func refusalVerdict(c cli.Paint, r oracle.RefusalReport) string {
 	switch {
 	case !r.Judged:
-		return c.yellow("Refusals were not judged. There are " + tooManyRefusals + ".")
+		return c.Yellow("Refusals were not judged. There are " + tooManyRefusals + ".")
 	case r.Wrong == 0:
-		return c.green("No call was wrongly refused.")
+		return c.Green("No call was wrongly refused.")
 	}
-	return c.red(plural(r.Wrong, "call")+" wrongly refused.") + notShown(len(r.Keys))
+	return c.Red(plural(r.Wrong, "call")+" wrongly refused.") + notShown(len(r.Keys))
 }
 
 // notShown returns a sentence about the keys that a table leaves out, or "" if it has all of them.
@@ -220,7 +221,7 @@ func notShown(keys int) string {
 	if keys <= mostBroken {
 		return ""
 	}
-	return fmt.Sprintf(" %s more keys are not shown: --output json has all.", count(keys-mostBroken))
+	return fmt.Sprintf(" %s more keys are not shown: --output json has all.", cli.Count(keys-mostBroken))
 }
 
 // linesOf returns the lines of the calls in f's window, and leaves out the last ones if there are many.

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // recorded is a history in which user:1 got four tokens, one too many, and user:2 stayed within its limit.
@@ -19,16 +21,16 @@ const recorded = `{"key":"user:1","limit":"1/s burst 2","cost":2,"began":"2026-0
 // judged runs judge with a history on standard input.
 func judged(history string, args ...string) (status int, stdout, stderr string) {
 	var out, errs bytes.Buffer
-	p := &process{stdin: strings.NewReader(history), stdout: &out, stderr: &errs}
-	status = p.run(append([]string{"judge", "-"}, args...))
+	p := &cli.Process{Stdin: strings.NewReader(history), Stdout: &out, Stderr: &errs}
+	status = p.Run(newRoot(p), append([]string{"judge", "-"}, args...))
 	return status, out.String(), errs.String()
 }
 
 // judge names the worst window of a broken key, with its calls. The exit status is the verdict.
 func TestJudge(t *testing.T) {
 	status, out, errs := judged(recorded)
-	if status != statusFailed || errs != "" {
-		t.Errorf("a broken limit: status %d, %q; want %d", status, errs, statusFailed)
+	if status != cli.StatusFailed || errs != "" {
+		t.Errorf("a broken limit: status %d, %q; want %d", status, errs, cli.StatusFailed)
 	}
 	golden(t, "output/judge.txt", out)
 	_, out, _ = judged(recorded, "--output", "json")
@@ -36,8 +38,8 @@ func TestJudge(t *testing.T) {
 
 	kept := strings.ReplaceAll(recorded, `"cost":2,"began":"2026-01-31T08:00:01Z"`, `"began":"2026-01-31T08:00:01Z"`)
 	status, out, errs = judged(kept)
-	if status != statusFine || errs != "" {
-		t.Errorf("limits that were kept: status %d, %q; want %d", status, errs, statusFine)
+	if status != cli.StatusFine || errs != "" {
+		t.Errorf("limits that were kept: status %d, %q; want %d", status, errs, cli.StatusFine)
 	}
 	golden(t, "output/judge-kept.txt", out)
 
@@ -45,7 +47,7 @@ func TestJudge(t *testing.T) {
 	if err := os.WriteFile(path, []byte(kept), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if status, again, _ := once(t, nil, "judge", path); status != statusFine || again != out {
+	if status, again, _ := once(t, nil, "judge", path); status != cli.StatusFine || again != out {
 		t.Errorf("the same from a file = %d\n%s\nwant\n%s", status, again, out)
 	}
 }
@@ -56,15 +58,15 @@ func TestJudgeRefusals(t *testing.T) {
 {"key":"user:1","limit":"quota 2","began":3,"ended":4,"admitted":false}
 `
 	status, out, errs := judged(history)
-	if status != statusFine || errs != "" {
-		t.Errorf("a wrong refusal: status %d, %q; want %d", status, errs, statusFine)
+	if status != cli.StatusFine || errs != "" {
+		t.Errorf("a wrong refusal: status %d, %q; want %d", status, errs, cli.StatusFine)
 	}
 	golden(t, "output/judge-refused.txt", out)
-	if status, again, _ := judged(history, "--refusals"); status != statusFailed || again != out {
-		t.Errorf("a wrong refusal with --refusals = %d\n%s\nwant %d and the same text", status, again, statusFailed)
+	if status, again, _ := judged(history, "--refusals"); status != cli.StatusFailed || again != out {
+		t.Errorf("a wrong refusal with --refusals = %d\n%s\nwant %d and the same text", status, again, cli.StatusFailed)
 	}
-	if status, out, _ := judged(strings.ReplaceAll(history, "quota 2", "quota 1"), "--refusals"); status != statusFine {
-		t.Errorf("a right refusal with --refusals = %d\n%s\nwant %d", status, out, statusFine)
+	if status, out, _ := judged(strings.ReplaceAll(history, "quota 2", "quota 1"), "--refusals"); status != cli.StatusFine {
+		t.Errorf("a right refusal with --refusals = %d\n%s\nwant %d", status, out, cli.StatusFine)
 	}
 }
 
@@ -75,11 +77,11 @@ func TestJudgeBadInput(t *testing.T) {
 		{recorded + "{}\n", "line 6: key is missing"},
 		{strings.Replace(recorded, "quota 1", "quota one", 1), "line 2: "},
 	} {
-		if status, out, errs := judged(c.history); status != statusUsage || out != "" || !strings.Contains(errs, c.want) {
-			t.Errorf("judge ends with %d, prints %q and says %q; want %d, nothing and %q", status, out, errs, statusUsage, c.want)
+		if status, out, errs := judged(c.history); status != cli.StatusUsage || out != "" || !strings.Contains(errs, c.want) {
+			t.Errorf("judge ends with %d, prints %q and says %q; want %d, nothing and %q", status, out, errs, cli.StatusUsage, c.want)
 		}
 	}
-	if status, _, errs := once(t, nil, "judge", "testdata/none.jsonl"); status != statusUsage || !strings.Contains(errs, "no such file") {
+	if status, _, errs := once(t, nil, "judge", "testdata/none.jsonl"); status != cli.StatusUsage || !strings.Contains(errs, "no such file") {
 		t.Errorf("judge without its file = %d, %q", status, errs)
 	}
 }

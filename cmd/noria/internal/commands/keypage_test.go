@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
@@ -59,7 +60,7 @@ func TestKeysWithoutTLS(t *testing.T) {
 	flags, _ = keyringFlags(t, "--name", "b", "--join", a.Gossip)
 	_, b := serveNode(t, flags...)
 	code, out, errs := once(t, nil, "keys", "rotate", "--admin", b.Admin, "--token-file", flags[3])
-	if code != statusFine || strings.Count(out, "at 2 of 2 members: done") != 3 {
+	if code != cli.StatusFine || strings.Count(out, "at 2 of 2 members: done") != 3 {
 		t.Errorf("keys rotate ends with %d: %s%s", code, out, errs)
 	}
 	if text, err := os.ReadFile(keyring); err != nil || strings.Count(string(text), "\n") != 1 || strings.HasPrefix(string(text), "MDEy") {

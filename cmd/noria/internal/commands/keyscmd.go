@@ -16,12 +16,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/keys"
 )
 
 // newKeys returns the command keys.
-func newKeys(p *process) *cobra.Command {
-	cmd := p.group(&cobra.Command{
+func newKeys(p *cli.Process) *cobra.Command {
+	cmd := p.Group(&cobra.Command{
 		Use:   "keys",
 		Short: "Look at and change the keys that encrypt a fleet's gossip",
 		Long: `Lists and changes the keys that encrypt gossip. It asks one node, which changes them at all members of the running fleet.
@@ -44,7 +45,7 @@ missing, nothing is changed, because they could not join again with the old keys
 }
 
 // newKeysGenerate returns the command keys generate.
-func newKeysGenerate(p *process) *cobra.Command {
+func newKeysGenerate(p *cli.Process) *cobra.Command {
 	bytes := 0
 	cmd := &cobra.Command{
 		Use:     "generate",
@@ -54,12 +55,12 @@ func newKeysGenerate(p *process) *cobra.Command {
 		RunE: func(*cobra.Command, []string) error {
 			key := make([]byte, bytes)
 			_, _ = rand.Read(key) // never fails
-			_, err := fmt.Fprintln(p.stdout, base64.StdEncoding.EncodeToString(key))
+			_, err := fmt.Fprintln(p.Stdout, base64.StdEncoding.EncodeToString(key))
 			return err
 		},
 	}
-	section{flags: cmd.Flags(), name: "keys"}.add("bytes", "bytes", "`BYTES` of the key: 16, 24 or 32", of(&bytes, "number", "32", func(s string) (int, error) {
-		n, err := whole(16, 32)(s)
+	cli.Section{Flags: cmd.Flags(), Name: "keys"}.Add("bytes", "bytes", "`BYTES` of the key: 16, 24 or 32", cli.Of(&bytes, "number", "32", func(s string) (int, error) {
+		n, err := cli.Whole(16, 32)(s)
 		if err != nil || n%8 != 0 {
 			return 0, errors.New("want 16, 24 or 32")
 		}
@@ -70,7 +71,7 @@ func newKeysGenerate(p *process) *cobra.Command {
 
 // newKeysDo returns the subcommand for the given action. The last parameter is the name of the subcommand's argument, or "" if it
 // has none.
-func newKeysDo(p *process, action, short, argument string) *cobra.Command {
+func newKeysDo(p *cli.Process, action, short, argument string) *cobra.Command {
 	var (
 		c    client
 		q    = keys.Request{Action: action}
@@ -85,11 +86,11 @@ func newKeysDo(p *process, action, short, argument string) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if len(args) == 1 {
 				if q.ID = args[0]; len(q.ID) > len(gossip.KeyID(nil)) { // it may be a key, which must not get into answers and logs
-					return usagef("want the ID of a key, 16 hexadecimal digits, as \"noria keys list\" shows it")
+					return cli.Usagef("want the ID of a key, 16 hexadecimal digits, as \"noria keys list\" shows it")
 				}
 			}
 			if file != "" {
-				if q.Key, err = p.firstKey(file); err != nil {
+				if q.Key, err = firstKey(p, file); err != nil {
 					return err
 				}
 			}
@@ -97,20 +98,20 @@ func newKeysDo(p *process, action, short, argument string) *cobra.Command {
 			if err != nil && len(result.Members) == 0 {
 				return err
 			}
-			if printed := c.out.print(p.stdout, result, keysText(p.paint(p.stdout), result)); printed != nil {
+			if printed := c.out.Print(p.Stdout, result, keysText(p.Paint(p.Stdout), result)); printed != nil {
 				return printed
 			}
 			return err
 		},
 	}
-	shared := section{flags: cmd.Flags(), name: "client"}
+	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
 	c.addAdmin(shared)
-	own := section{flags: cmd.Flags(), name: "keys"}
+	own := cli.Section{Flags: cmd.Flags(), Name: "keys"}
 	if action == "install" {
-		own.path("key-file", "key_file", "`FILE` with the key to install, the first in it; - for standard input (default: a new key)", &file)
+		own.Path("key-file", "key_file", "`FILE` with the key to install, the first in it; - for standard input (default: a new key)", &file)
 	}
 	if action != "list" {
-		own.toggle("force", "force", "change the keys although members are missing; these then need the new keys by hand", &q.Force)
+		own.Toggle("force", "force", "change the keys although members are missing; these then need the new keys by hand", &q.Force)
 	}
 	c.addCommon(shared)
 	return cmd
@@ -121,25 +122,25 @@ func newKeysDo(p *process, action, short, argument string) *cobra.Command {
 func unshown(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) > len(names) {
-			return usagef("one argument too many, which is not shown because it may be a key, want: %s\n%s", cmd.UseLine(), seeHelp(cmd))
+			return cli.Usagef("one argument too many, which is not shown because it may be a key, want: %s\n%s", cmd.UseLine(), cli.SeeHelp(cmd))
 		}
-		return exactly(names...)(cmd, args)
+		return cli.Exactly(names...)(cmd, args)
 	}
 }
 
 // firstKey returns the first key in a file, in base64.
-func (p *process) firstKey(path string) (string, error) {
+func firstKey(p *cli.Process, path string) (string, error) {
 	read := func() ([]byte, error) { return readSmall(path) }
 	if path == "-" {
-		read = func() ([]byte, error) { return io.ReadAll(io.LimitReader(p.stdin, gossip.MaxKeyFile)) }
+		read = func() ([]byte, error) { return io.ReadAll(io.LimitReader(p.Stdin, gossip.MaxKeyFile)) }
 	}
 	b, err := read()
 	if err != nil {
-		return "", usagef("--key-file: %w", err)
+		return "", cli.Usagef("--key-file: %w", err)
 	}
 	all, err := gossip.ParseKeys(b)
 	if err != nil {
-		return "", usagef("--key-file is %s: %w", path, err)
+		return "", cli.Usagef("--key-file is %s: %w", path, err)
 	}
 	return base64.StdEncoding.EncodeToString(all[0]), nil
 }
@@ -162,17 +163,17 @@ func (c *client) keys(ctx context.Context, q keys.Request) (keys.Result, error) 
 	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, scheme+"://"+c.admin+pathKeys, bytes.NewReader(body))
 	if err != nil {
-		return result, usagef("--admin is %q: %w", c.admin, err)
+		return result, cli.Usagef("--admin is %q: %w", c.admin, err)
 	}
 	r.Header.Set("Content-Type", "application/json")
 	res, err := client.Do(r)
 	if err != nil {
-		return result, &exit{status: statusUnreachable, err: fmt.Errorf("node at %s: %w", c.admin, errors.Unwrap(err))}
+		return result, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.admin, errors.Unwrap(err))}
 	}
 	defer res.Body.Close()
 	answer, err := io.ReadAll(io.LimitReader(res.Body, 16<<20))
 	if err != nil {
-		return result, &exit{status: statusUnreachable, err: fmt.Errorf("node at %s: %w", c.admin, err)}
+		return result, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.admin, err)}
 	}
 	if json.Unmarshal(answer, &result) != nil || res.StatusCode != http.StatusOK && result.Error == "" {
 		return keys.Result{}, c.refused(res, answer)
@@ -181,41 +182,41 @@ func (c *client) keys(ctx context.Context, q keys.Request) (keys.Result, error) 
 	case result.Error == "":
 		return result, nil
 	case res.StatusCode == http.StatusBadRequest:
-		return result, usagef("%s", result.Error)
+		return result, cli.Usagef("%s", result.Error)
 	}
-	return result, &exit{status: statusFailed, err: errors.New(result.Error)}
+	return result, &cli.Exit{Status: cli.StatusFailed, Err: errors.New(result.Error)}
 }
 
 // keysText returns a function that prints r for people.
-func keysText(c paint, r keys.Result) func(io.Writer) {
+func keysText(c cli.Paint, r keys.Result) func(io.Writer) {
 	return func(w io.Writer) {
 		for _, s := range r.Steps {
-			done := c.green("done")
+			done := c.Green("done")
 			if s.Confirmed < s.Members {
-				done = c.yellow("not done by all")
+				done = c.Yellow("not done by all")
 			}
 			fmt.Fprintf(w, "%-7s %s at %d of %d members: %s\n", s.Action, s.Key, s.Confirmed, s.Members, done)
 		}
 		if len(r.Steps) > 0 {
 			fmt.Fprintln(w)
 		}
-		rows := []string{row("MEMBER", "USES", "UNDERSTANDS TOO")}
+		rows := []string{cli.Row("MEMBER", "USES", "UNDERSTANDS TOO")}
 		for _, m := range r.Members {
 			switch {
 			case m.Error != "":
-				rows = append(rows, row(m.ID, c.yellow(m.Error), ""))
+				rows = append(rows, cli.Row(m.ID, c.Yellow(m.Error), ""))
 			case len(m.Keys) > 0:
-				rows = append(rows, row(m.ID, m.Keys[0], strings.Join(m.Keys[1:], " ")))
+				rows = append(rows, cli.Row(m.ID, m.Keys[0], strings.Join(m.Keys[1:], " ")))
 			}
 		}
-		table(w, rows...)
+		cli.Table(w, rows...)
 		switch {
 		case len(r.Missing) > 0:
-			fmt.Fprintln(w, "\n"+c.yellow(fmt.Sprintf("Missing: %v", r.Missing)))
+			fmt.Fprintln(w, "\n"+c.Yellow(fmt.Sprintf("Missing: %v", r.Missing)))
 		case r.Same:
-			fmt.Fprintln(w, "\n"+c.green("All members have the same keys."))
+			fmt.Fprintln(w, "\n"+c.Green("All members have the same keys."))
 		default:
-			fmt.Fprintln(w, "\n"+c.yellow("Members have different keys."))
+			fmt.Fprintln(w, "\n"+c.Yellow("Members have different keys."))
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/socket"
 )
 
@@ -49,13 +50,13 @@ func listenError(name, addr string, err error) error {
 	_, port, _ := net.SplitHostPort(addr)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return usagef("port %s is %w: --%s is %s; choose another with --%[3]s HOST:PORT, where port 0 picks a free one", port, errTaken, name, addr)
+		return cli.Usagef("port %s is %w: --%s is %s; choose another with --%[3]s HOST:PORT, where port 0 picks a free one", port, errTaken, name, addr)
 	case errors.Is(err, syscall.EACCES):
-		return usagef("port %s is not allowed for this user: --%s is %s; choose one above 1023", port, name, addr)
+		return cli.Usagef("port %s is not allowed for this user: --%s is %s; choose one above 1023", port, name, addr)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return usagef("%s is not an address of this machine: choose another with --%s HOST:PORT", addr, name)
+		return cli.Usagef("%s is not an address of this machine: choose another with --%s HOST:PORT", addr, name)
 	}
-	return usagef("--%s is %s: %w", name, addr, err)
+	return cli.Usagef("--%s is %s: %w", name, addr, err)
 }
 
 // defaultLabel is the default of --label.
@@ -116,7 +117,7 @@ func (s *settings) check() error {
 		s.advertise.peer = net.JoinHostPort(host, "0") // the port of --peer
 	}
 	if isUnspecified(s.listen[portPeer]) && s.advertise.peer == "" {
-		return usagef("--peer is %s, at which other nodes cannot reach this one: say where they can with --advertise-peer HOST", s.listen[portPeer])
+		return cli.Usagef("--peer is %s, at which other nodes cannot reach this one: say where they can with --advertise-peer HOST", s.listen[portPeer])
 	}
 	return s.guards.check(s.listen)
 }

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // A range of trusted proxies or load balancers that includes strangers causes a warning, in config check and when the
@@ -16,7 +18,7 @@ func TestWideTrust(t *testing.T) {
 		t.Fatal(err)
 	}
 	const warning = "trusted_proxies include addresses of strangers"
-	if status, out, errs := once(t, nil, "config", "check", path); status != statusFine || !strings.Contains(out, warning) {
+	if status, out, errs := once(t, nil, "config", "check", path); status != cli.StatusFine || !strings.Contains(out, warning) {
 		t.Errorf("config check ends with %d, %s%s; want %q", status, out, errs, warning)
 	}
 	r, _ := serveNode(t, "--config", path, "--proxy-protocol-from", "0.0.0.0/1,128.0.0.0/1")

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/bearer"
@@ -40,7 +41,7 @@ func openLocks(s settings, log *slog.Logger) (*locks, error) {
 	var wrong []error
 	try := func(err error, flags string) {
 		if err != nil {
-			wrong = append(wrong, usagef("%s: %w", flags, err))
+			wrong = append(wrong, cli.Usagef("%s: %w", flags, err))
 		}
 	}
 	var err error

@@ -16,13 +16,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/ring"
 )
 
 // newMembers returns the command members.
-func newMembers(p *process) *cobra.Command {
+func newMembers(p *cli.Process) *cobra.Command {
 	var c client
-	cmd := p.group(&cobra.Command{
+	cmd := p.Group(&cobra.Command{
 		Use:   "members",
 		Short: "List the members, and forget those that will not come back",
 		Long: `Lists the members of the fleet as the asked node knows them, including those that disappeared without leaving. A missing
@@ -41,9 +42,9 @@ forgotten, or --forget-after has passed.`,
 		if err := c.get(cmd.Context(), pathMembers, &a); err != nil {
 			return err
 		}
-		return c.out.print(p.stdout, a, membersText(p.paint(p.stdout), a))
+		return c.out.Print(p.Stdout, a, membersText(p.Paint(p.Stdout), a))
 	}
-	shared := section{flags: cmd.Flags(), name: "client"}
+	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
 	c.addAdmin(shared)
 	c.addCommon(shared)
 	cmd.AddCommand(newMembersForget(p))
@@ -51,33 +52,33 @@ forgotten, or --forget-after has passed.`,
 }
 
 // membersText returns a function that prints a for people.
-func membersText(c paint, a membersAnswer) func(io.Writer) {
+func membersText(c cli.Paint, a membersAnswer) func(io.Writer) {
 	return func(w io.Writer) {
-		head := row("MEMBER", "ROLE", "PEER", "GOSSIP", "STATE", "FOR")
+		head := cli.Row("MEMBER", "ROLE", "PEER", "GOSSIP", "STATE", "FOR")
 		hasDomains := slices.ContainsFunc(a.Members, func(m cluster.Presence) bool { return m.Domain != "" })
 		if hasDomains {
-			head = row(head, "DOMAIN")
+			head = cli.Row(head, "DOMAIN")
 		}
-		rows := []string{row(head, "")}
+		rows := []string{cli.Row(head, "")}
 		var missing []ring.Member
 		for _, m := range a.Members {
 			state, self := string(m.State), ""
 			if m.State == cluster.PresenceMissing {
 				missing = append(missing, m.ID)
-				state = c.red(state)
+				state = c.Red(state)
 			}
 			if m.Self {
 				self = "(asked)"
 			}
-			cells := row(m.ID, orDash(string(m.Role)), orDash(m.Peer), orDash(m.Gossip), state, lasting(time.Since(m.Since).Round(time.Second)))
+			cells := cli.Row(m.ID, orDash(string(m.Role)), orDash(m.Peer), orDash(m.Gossip), state, cli.Lasting(time.Since(m.Since).Round(time.Second)))
 			if hasDomains {
-				cells = row(cells, orDash(printable(m.Domain)))
+				cells = cli.Row(cells, orDash(cli.Printable(m.Domain)))
 			}
-			rows = append(rows, row(cells, self))
+			rows = append(rows, cli.Row(cells, self))
 		}
-		table(w, rows...)
+		cli.Table(w, rows...)
 		if len(missing) > 0 {
-			fmt.Fprintf(w, "\n%s\nIf they will not come back: %s\n", c.yellow(missingText(a.Members)),
+			fmt.Fprintf(w, "\n%s\nIf they will not come back: %s\n", c.Yellow(missingText(a.Members)),
 				cluster.ForgetCommand(missing))
 		}
 	}
@@ -88,7 +89,7 @@ const forgetCost = `The state that only these members had is lost: their keys st
 alive on the other side of a network partition, both sides admit their full limits.`
 
 // newMembersForget returns the command members forget.
-func newMembersForget(p *process) *cobra.Command {
+func newMembersForget(p *cli.Process) *cobra.Command {
 	var (
 		c   client
 		yes bool
@@ -107,13 +108,13 @@ A member that answers is never forgotten. If no node can verify that a member is
   noria members forget web-2 web-3 --yes`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return exactly("NAME")(cmd, args)
+				return cli.Exactly("NAME")(cmd, args)
 			}
-			return p.forgetMembers(cmd.Context(), &c, args, yes)
+			return forgetMembers(cmd.Context(), p, &c, args, yes)
 		},
 	}
-	section{flags: cmd.Flags(), name: "members"}.toggle("yes", "yes", "do not ask: the members are known to be gone", &yes)
-	shared := section{flags: cmd.Flags(), name: "client"}
+	cli.Section{Flags: cmd.Flags(), Name: "members"}.Toggle("yes", "yes", "do not ask: the members are known to be gone", &yes)
+	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
 	c.addAdmin(shared)
 	c.addCommon(shared)
 	return cmd
@@ -121,16 +122,16 @@ A member that answers is never forgotten. If no node can verify that a member is
 
 // forgetMembers makes the fleet forget the members with these names. If no node can verify that they are dead, it asks for
 // confirmation. The argument sure skips that question.
-func (p *process) forgetMembers(ctx context.Context, c *client, names []string, sure bool) error {
+func forgetMembers(ctx context.Context, p *cli.Process, c *client, names []string, sure bool) error {
 	q := forgetRequest{Sure: sure}
 	for _, name := range names {
 		q.Names = append(q.Names, ring.Member(name))
 	}
 	a, err := c.forget(ctx, q)
 	if err == nil && a.Unsure {
-		fmt.Fprintf(p.stderr, "%s\n%s\n", a.Error, forgetCost)
-		if !p.confirmed("Forget " + strings.Join(names, ", ") + "? Type yes: ") {
-			return &exit{status: statusFailed, err: errors.New("no member was forgotten; if you know that they are gone, add --yes")}
+		fmt.Fprintf(p.Stderr, "%s\n%s\n", a.Error, forgetCost)
+		if !confirmed(p, "Forget "+strings.Join(names, ", ")+"? Type yes: ") {
+			return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("no member was forgotten; if you know that they are gone, add --yes")}
 		}
 		q.Sure = true
 		a, err = c.forget(ctx, q)
@@ -139,20 +140,20 @@ func (p *process) forgetMembers(ctx context.Context, c *client, names []string, 
 	case err != nil:
 		return err
 	case a.Error != "":
-		return &exit{status: statusFailed, err: errors.New(a.Error)}
+		return &cli.Exit{Status: cli.StatusFailed, Err: errors.New(a.Error)}
 	}
-	return c.out.print(p.stdout, a, func(w io.Writer) {
+	return c.out.Print(p.Stdout, a, func(w io.Writer) {
 		fmt.Fprintf(w, "forgotten: %s\n", strings.Join(names, ", "))
 	})
 }
 
 // confirmed asks a question, and reports whether the first line of the standard input is yes.
-func (p *process) confirmed(question string) bool {
-	fmt.Fprint(p.stderr, question)
-	if p.stdin == nil {
+func confirmed(p *cli.Process, question string) bool {
+	fmt.Fprint(p.Stderr, question)
+	if p.Stdin == nil {
 		return false
 	}
-	line, _ := bufio.NewReader(io.LimitReader(p.stdin, 100)).ReadString('\n') // without a full line, the answer is no
+	line, _ := bufio.NewReader(io.LimitReader(p.Stdin, 100)).ReadString('\n') // without a full line, the answer is no
 	return strings.EqualFold(strings.TrimSpace(line), "yes")
 }
 
@@ -172,12 +173,12 @@ func (c *client) forget(ctx context.Context, q forgetRequest) (a forgetAnswer, e
 	r.Header.Set("Content-Type", "application/json")
 	res, err := web.Do(r)
 	if err != nil {
-		return a, unasked(c.admin, errors.Unwrap(err))
+		return a, cli.Unasked(c.admin, errors.Unwrap(err))
 	}
 	defer res.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
 	if err != nil {
-		return a, &exit{status: statusUnreachable, err: fmt.Errorf("node at %s: %w", c.admin, err)}
+		return a, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.admin, err)}
 	}
 	if json.Unmarshal(text, &a) != nil || a.Error == "" && len(a.Forgotten) == 0 {
 		return forgetAnswer{}, c.refused(res, text)

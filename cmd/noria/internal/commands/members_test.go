@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/bearer"
 )
 
@@ -108,7 +109,7 @@ func TestPruneMembers(t *testing.T) {
 func TestMembersText(t *testing.T) {
 	var b bytes.Buffer
 	now := time.Now()
-	membersText(paint(false), membersAnswer{Members: []cluster.Presence{
+	membersText(cli.Paint(false), membersAnswer{Members: []cluster.Presence{
 		{ID: "a", Role: cluster.RoleHolder, Peer: "10.0.0.1:7947", Gossip: "10.0.0.1:7946", State: cluster.PresenceAlive, Since: now, Self: true},
 		{ID: "b c", State: cluster.PresenceMissing, Since: now.Add(-time.Minute)},
 	}})(&b)
@@ -122,8 +123,8 @@ func TestMembersText(t *testing.T) {
 // Only "yes" counts as yes: neither the end of the input nor a longer text.
 func TestConfirmed(t *testing.T) {
 	for in, want := range map[string]bool{"yes\n": true, " YES \r\n": true, "yes": true, "": false, "y\n": false, "no\nyes\n": false} {
-		p := &process{stdin: strings.NewReader(in), stderr: &bytes.Buffer{}}
-		if got := p.confirmed("?"); got != want {
+		p := &cli.Process{Stdin: strings.NewReader(in), Stderr: &bytes.Buffer{}}
+		if got := confirmed(p, "?"); got != want {
 			t.Errorf("%q is taken for %v, want %v", in, got, want)
 		}
 	}

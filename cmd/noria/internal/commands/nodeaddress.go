@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -10,11 +11,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -28,23 +31,19 @@ const (
 	defaultAdmin = "127.0.0.1:8082"
 )
 
-// A completer is the value of a flag that depends on other flags. complete is called after all flags are set.
-type completer interface {
-	complete(ctx context.Context) error
-}
-
 // A nodeValue is the value of --node. It fills in the address to which the command connects.
 type nodeValue struct {
-	*value[string]
+	*cli.Value[string]
 	finish func(context.Context) error
 }
 
-func (n nodeValue) complete(ctx context.Context) error { return n.finish(ctx) }
+// Complete fills in the address.
+func (n nodeValue) Complete(ctx context.Context) error { return n.finish(ctx) }
 
 // addNodeFlag defines --node. The flag calls the function finish after all flags are set.
-func (c *client) addNodeFlag(s section, byDefault string, finish func(context.Context) error) {
-	s.add("node", "node", "`NODE` to ask: HOST:PORT of its gRPC or its admin port, or its name in the folder of --secure "+
-		"(default: the node of that folder that is on this machine, or else "+byDefault+")", nodeValue{of(&c.node, "node", "", text), finish})
+func (c *client) addNodeFlag(s cli.Section, byDefault string, finish func(context.Context) error) {
+	s.Add("node", "node", "`NODE` to ask: HOST:PORT of its gRPC or its admin port, or its name in the folder of --secure "+
+		"(default: the node of that folder that is on this machine, or else "+byDefault+")", nodeValue{cli.Of(&c.node, "node", "", cli.Text), finish})
 }
 
 // completeNode completes the gRPC address of the node to ask.
@@ -94,11 +93,11 @@ func (c *client) adminOf(ctx context.Context, addr string) (string, error) {
 	s, err := noriapb.NewNoriaClient(conn).Status(ctx, &noriapb.StatusRequest{})
 	switch code := status.Code(err); {
 	case code == codes.Unauthenticated, code == codes.DeadlineExceeded, code == codes.Canceled:
-		return "", unreachable(addr, err)
+		return "", cli.Unreachable(addr, err)
 	case err != nil:
 		return addr, nil // it is not a gRPC port, and the command will report other problems
 	case s.GetAdmin() == "":
-		return "", usagef("--node is %s, a gRPC port whose node does not tell its admin address: want --admin HOST:PORT", addr)
+		return "", cli.Usagef("--node is %s, a gRPC port whose node does not tell its admin address: want --admin HOST:PORT", addr)
 	}
 	return seenFrom(addr, s.GetAdmin(), "admin")
 }
@@ -124,13 +123,13 @@ func (c *client) grpcOf(ctx context.Context, addr string) (string, error) {
 func seenFrom(addr, own, kind string) (string, error) {
 	host, port, err := net.SplitHostPort(own)
 	if err != nil {
-		return "", usagef("node at %s: its %s address is %q: %w", addr, kind, printable(own), err)
+		return "", cli.Usagef("node at %s: its %s address is %q: %w", addr, kind, cli.Printable(own), err)
 	}
 	switch asked, _, _ := net.SplitHostPort(addr); {
 	case isUnspecified(own):
 		host = asked
 	case isLoopback(own) && !isLoopback(addr):
-		return "", &exit{status: statusUnreachable, err: errors.New("node at " + addr + ": its " + kind + " port is open to its own machine alone, at " + own)}
+		return "", &cli.Exit{Status: cli.StatusUnreachable, Err: errors.New("node at " + addr + ": its " + kind + " port is open to its own machine alone, at " + own)}
 	}
 	return net.JoinHostPort(host, port), nil
 }
@@ -164,12 +163,12 @@ func (c *client) home() (*home, error) {
 		}
 		names = append(names, h.name)
 	}
-	addr, err := remote(c.node)
+	addr, err := cli.Remote(c.node)
 	if err != nil {
 		if len(names) > 0 {
-			return nil, usagef("--node is %q: %w, or a node of %s: %s", printable(c.node), err, c.access.secure, strings.Join(names, ", "))
+			return nil, cli.Usagef("--node is %q: %w, or a node of %s: %s", cli.Printable(c.node), err, c.access.secure, strings.Join(names, ", "))
 		}
-		return nil, usagef("--node is %q: %w", printable(c.node), err)
+		return nil, cli.Usagef("--node is %q: %w", cli.Printable(c.node), err)
 	}
 	c.node = addr
 	return nil, nil //nolint:nilnil // it is what the doc says
@@ -245,4 +244,14 @@ func onThisMachine(addr string) bool {
 		n, err := netip.ParsePrefix(a.String())
 		return err == nil && n.Addr().Unmap() == ip.Unmap()
 	})
+}
+
+// Offer returns the names of the nodes in the folder of --secure, which a flag or its variable sets.
+func (nodeValue) Offer(p *cli.Process, cmd *cobra.Command) (names []string) {
+	if f := cmd.Flag("secure"); f != nil {
+		for _, h := range homesIn(cmp.Or(f.Value.String(), p.Env[cli.Annotation(f, cli.InEnv)])) {
+			names = append(names, h.name)
+		}
+	}
+	return names
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // movedTo writes the addresses of a running node into the configuration of a node of s.
@@ -44,13 +45,13 @@ func TestNodeForEveryCommand(t *testing.T) {
 	} {
 		for _, command := range []string{"check k 5/m --cost 0", "status", "health", "ring k", "members", "keys list", "events --list"} {
 			line := append(strings.Fields(command), where...)
-			if status, out, errs := once(t, nil, line...); status != statusFine || out == "" {
+			if status, out, errs := once(t, nil, line...); status != cli.StatusFine || out == "" {
 				t.Errorf("%q ends with %d, %q, %q", line, status, out, errs)
 			}
 		}
 	}
 	status, _, errs := once(t, nil, "status", "--secure", s.dir, "--node", "b")
-	if status != statusUsage || !strings.Contains(errs, "want HOST:PORT") || !strings.Contains(errs, "or a node of "+s.dir+": a") {
+	if status != cli.StatusUsage || !strings.Contains(errs, "want HOST:PORT") || !strings.Contains(errs, "or a node of "+s.dir+": a") {
 		t.Errorf("status of a node that the folder does not have ends with %d, %q", status, errs)
 	}
 }
@@ -68,7 +69,7 @@ func TestNodeBeforeEnvironment(t *testing.T) {
 		if c.addr != "" {
 			line = append(line, c.addr)
 		}
-		if status, _, errs := once(t, []string{c.env}, line...); status != statusFine {
+		if status, _, errs := once(t, []string{c.env}, line...); status != cli.StatusFine {
 			t.Errorf("%s noria %q ends with %d, %q", c.env, line, status, errs)
 		}
 	}
@@ -94,7 +95,7 @@ func TestAdminAlone(t *testing.T) {
 		"noria top":            {args: []string{"--output", "json"}},
 	}
 	var asked []string
-	for _, c := range all(newRoot(&process{})) {
+	for _, c := range all(newRoot(&cli.Process{})) {
 		if c.Flags().Lookup("admin") == nil || c.Flags().Lookup("node") == nil { // without --node, it opens that port
 			continue
 		}
@@ -108,7 +109,7 @@ func TestAdminAlone(t *testing.T) {
 				r.stop()
 			}
 			status, out, errs := r.wait(), r.out.String(), r.err.String()
-			if need.answer == "" && (status != statusFine || out == "") || !strings.Contains(errs, need.answer) {
+			if need.answer == "" && (status != cli.StatusFine || out == "") || !strings.Contains(errs, need.answer) {
 				t.Errorf("%q noria %q ends with %d, %q, %q", env, line, status, out, errs)
 			}
 		}
@@ -124,11 +125,11 @@ func TestStatusByAdmin(t *testing.T) {
 	_, b := serveNode(t, "--name", "b")
 	for _, where := range [][]string{{"--admin", a.Admin}, {"--admin", a.Admin, "--node", a.GRPC}} {
 		status, out, errs := once(t, nil, append([]string{"status"}, where...)...)
-		if status != statusFine || !strings.HasPrefix(out, "a ready, one of 1") || !strings.Contains(out, a.Gossip) || !strings.Contains(out, "VERSION") {
+		if status != cli.StatusFine || !strings.HasPrefix(out, "a ready, one of 1") || !strings.Contains(out, a.Gossip) || !strings.Contains(out, "VERSION") {
 			t.Errorf("status %q ends with %d, %q, %q", where, status, out, errs)
 		}
 	}
-	if status, _, errs := once(t, nil, "status", "--admin", a.Admin, "--node", b.GRPC); status != statusUsage || !strings.Contains(errs, "want addresses of one") {
+	if status, _, errs := once(t, nil, "status", "--admin", a.Admin, "--node", b.GRPC); status != cli.StatusUsage || !strings.Contains(errs, "want addresses of one") {
 		t.Errorf("status of two nodes ends with %d, %q", status, errs)
 	}
 }

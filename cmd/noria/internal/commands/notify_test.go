@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // listenNotify creates a socket that replaces systemd's. It returns the socket's address, and a function that returns
@@ -44,7 +46,7 @@ func TestNotify(t *testing.T) {
 	for said["STOPPING=1"] == 0 {
 		said[heard()]++
 	}
-	if got := r.wait(); got != statusFine || said["READY=1"] != 1 {
+	if got := r.wait(); got != cli.StatusFine || said["READY=1"] != 1 {
 		t.Errorf("serve ends with %d, systemd heard %v, want one READY=1", got, said)
 	}
 }
@@ -72,8 +74,8 @@ func TestNotifyNobody(t *testing.T) {
 	r.line(r.err, "systemd cannot be notified")
 	r.line(r.err, `"msg":"ready"`)
 	r.stop()
-	if got := r.wait(); got != statusFine {
-		t.Errorf("serve ends with %d, want %d", got, statusFine)
+	if got := r.wait(); got != cli.StatusFine {
+		t.Errorf("serve ends with %d, want %d", got, cli.StatusFine)
 	}
 }
 
@@ -106,8 +108,8 @@ func TestDrainDelay(t *testing.T) {
 		}
 		_ = res.Body.Close()
 	}
-	if got := r.wait(); got != statusFine || time.Since(began) < 400*time.Millisecond {
-		t.Errorf("serve ends with %d after %v, want %d after 400ms at least", got, time.Since(began), statusFine)
+	if got := r.wait(); got != cli.StatusFine || time.Since(began) < 400*time.Millisecond {
+		t.Errorf("serve ends with %d after %v, want %d after 400ms at least", got, time.Since(began), cli.StatusFine)
 	}
 }
 
@@ -132,7 +134,7 @@ func TestDrainFlags(t *testing.T) {
 		}
 	}
 	status, _, errs := once(t, nil, append([]string{"serve"}, free("--drain-delay", "30s")...)...)
-	if status != statusUsage || !strings.Contains(errs, "--drain-delay is 30s, want less than --drain-timeout, 25s") {
+	if status != cli.StatusUsage || !strings.Contains(errs, "--drain-delay is 30s, want less than --drain-timeout, 25s") {
 		t.Errorf("serve ends with %d and %q, want what is wrong with the delay", status, errs)
 	}
 }

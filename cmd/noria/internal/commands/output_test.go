@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -27,11 +28,11 @@ func TestOutputs(t *testing.T) {
 		"ring":          {aRing(false), func(w *bytes.Buffer) { aRing(false).text(w) }},
 		"ring-keys":     {aRing(true), func(w *bytes.Buffer) { aRing(true).text(w) }},
 		"bench":         {aReport(), func(w *bytes.Buffer) { aReport().text(w) }},
-		"version":       {aVersion(), func(w *bytes.Buffer) { aVersion().text(w) }},
+		"version":       {aVersion(), func(w *bytes.Buffer) { aVersion().Text(w) }},
 	} {
 		var text, data bytes.Buffer
 		c.text(&text)
-		if err := (output{format: "json"}).print(&data, c.data, nil); err != nil {
+		if err := (cli.Output{Format: "json"}).Print(&data, c.data, nil); err != nil {
 			t.Fatal(err)
 		}
 		golden(t, "output/"+name+".txt", text.String())
@@ -100,14 +101,14 @@ func aReport() report {
 	}
 }
 
-func aVersion() version {
-	return version{Version: "v1.2.3", Commit: "0123abcd", Modified: true, Date: "2026-01-02T03:04:05Z", Go: "go1.26.0", Platform: "linux/amd64", Protocol: 5, Oldest: 4}
+func aVersion() cli.Version {
+	return cli.Version{Version: "v1.2.3", Commit: "0123abcd", Modified: true, Date: "2026-01-02T03:04:05Z", Go: "go1.26.0", Platform: "linux/amd64", Protocol: 5, Oldest: 4}
 }
 
 // Output has colours only on a terminal, and only if the environment allows them.
 func TestPaint(t *testing.T) {
-	p := &process{env: map[string]string{}}
-	if p.paint(new(bytes.Buffer)) {
+	p := &cli.Process{Env: map[string]string{}}
+	if p.Paint(new(bytes.Buffer)) {
 		t.Error("a buffer gets colour")
 	}
 	f, err := os.Open(os.DevNull)
@@ -115,18 +116,18 @@ func TestPaint(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if p.paint(f) {
+	if p.Paint(f) {
 		t.Errorf("%s gets colour", os.DevNull)
 	}
-	if got := paint(true).red("x"); got != "\x1b[31mx\x1b[0m" {
+	if got := cli.Paint(true).Red("x"); got != "\x1b[31mx\x1b[0m" {
 		t.Errorf("red is %q", got)
 	}
-	if got := paint(false).red("x"); got != "x" {
+	if got := cli.Paint(false).Red("x"); got != "x" {
 		t.Errorf("without colour red is %q", got)
 	}
 	for name, env := range map[string]string{"NO_COLOR": "1", "TERM": "dumb"} {
-		tty := &process{env: map[string]string{name: env}}
-		if tty.coloured() {
+		tty := &cli.Process{Env: map[string]string{name: env}}
+		if tty.Coloured() {
 			t.Errorf("%s=%s is not obeyed", name, env)
 		}
 	}
@@ -137,7 +138,7 @@ func TestLasting(t *testing.T) {
 		0: "0s", 1234: "1.234µs", 1234567: "1.23ms", 1234567890: "1.23s", 90 * time.Second: "1m30s", time.Hour: "1h",
 		25*time.Hour + time.Second: "25h0m1s", bucket.Never: "never",
 	} {
-		if got := lasting(d); got != want {
+		if got := cli.Lasting(d); got != want {
 			t.Errorf("lasting(%d) is %q, want %q", d, got, want)
 		}
 	}
@@ -145,7 +146,7 @@ func TestLasting(t *testing.T) {
 
 func TestCount(t *testing.T) {
 	for n, want := range map[int]string{0: "0", 999: "999", 1000: "1,000", 1234567: "1,234,567", -1234: "-1,234", -999: "-999"} {
-		if got := count(n); got != want {
+		if got := cli.Count(n); got != want {
 			t.Errorf("count(%d) is %q, want %q", n, got, want)
 		}
 	}
@@ -154,11 +155,11 @@ func TestCount(t *testing.T) {
 // The log in text format is not JSON, and the log level is applied.
 func TestLogging(t *testing.T) {
 	var b bytes.Buffer
-	var l logging
+	var l cli.Logging
 	if err := addedLogging(&l, "--log-format", "text", "--log-level", "warn"); err != nil {
 		t.Fatal(err)
 	}
-	log := l.logger(&b)
+	log := l.Logger(&b)
 	log.Info("quiet")
 	log.Warn("loud")
 	if got := b.String(); strings.Contains(got, "quiet") || !strings.Contains(got, "level=WARN msg=loud") {
@@ -167,8 +168,8 @@ func TestLogging(t *testing.T) {
 }
 
 // addedLogging parses args into l.
-func addedLogging(l *logging, args ...string) error {
+func addedLogging(l *cli.Logging, args ...string) error {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	addLogging(section{flags: flags, name: "log"}, l, "info", "json")
+	cli.AddLogging(cli.Section{Flags: flags, Name: "log"}, l, "info", "json")
 	return flags.Parse(args)
 }

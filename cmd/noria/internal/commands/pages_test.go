@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // pages returns the paths of all pages of the manual, relative to the top of the repository.
@@ -72,7 +74,7 @@ func TestSecurityHasLocks(t *testing.T) {
 // link has a target.
 func TestPagesNameWhatThereIs(t *testing.T) {
 	flags := map[string]bool{"help": true, "drain-timeout": true}
-	for _, c := range all(newRoot(&process{})) {
+	for _, c := range all(newRoot(&cli.Process{})) {
 		c.Flags().VisitAll(func(f *pflag.Flag) { flags[f.Name] = true })
 	}
 	metrics, alerts := page(t, "docs/reference/metrics.md"), page(t, "cmd/noria/deploy/prometheus/alerts.yml")

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // A panic in a call of the node ends serve without a signal, although the caller's goroutine goes on. The status is not 0, the
@@ -25,9 +26,9 @@ func TestPanicEndsServe(t *testing.T) {
 		<-srv.node.Ready()
 		srv.node.CheckEach(t.Context(), []*cluster.SingleCheck{nil}) // the planted bug
 	}()
-	var end *exit
-	if err := srv.serve(t.Context()); !errors.As(err, &end) || end.status != statusFailed || !errors.Is(end.err, cluster.ErrPanicked) {
-		t.Errorf("serve ends with %v, want ErrPanicked and the status %d", err, statusFailed)
+	var end *cli.Exit
+	if err := srv.serve(t.Context()); !errors.As(err, &end) || end.Status != cli.StatusFailed || !errors.Is(end.Err, cluster.ErrPanicked) {
+		t.Errorf("serve ends with %v, want ErrPanicked and the status %d", err, cli.StatusFailed)
 	}
 	if got := log.String(); !strings.Contains(got, "nil pointer") || !strings.Contains(got, "panic_test.go") || strings.Contains(got, "msg=saved") {
 		t.Errorf("want the panic, its stack and no save in the log:\n%s", got)

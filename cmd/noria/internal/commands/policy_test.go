@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // written writes text to a new file and returns its path.
@@ -29,7 +30,7 @@ func TestSample(t *testing.T) {
 	_, out, _ := once(t, nil, "config", "sample")
 	path := written(t, out)
 	status, out, errs := once(t, nil, "config", "check", path)
-	if status != statusFine || !strings.Contains(out, "a policy of 4 limits and 2 routes with the hash ") {
+	if status != cli.StatusFine || !strings.Contains(out, "a policy of 4 limits and 2 routes with the hash ") {
 		t.Errorf("config check ends with %d, %q, %q", status, out, errs)
 	}
 	s, err := told(t, string(sample), []string{"NORIA_LIMITS_USER_TIERS_PRO=900/m"})
@@ -65,8 +66,8 @@ func TestPolicyInFile(t *testing.T) {
 		}
 	}
 	status, _, errs := once(t, nil, "config", "check", written(t, "node: {nam: a}\nlimits:\n  a: {limit: 1}\n"))
-	if status != statusUsage || strings.Count(errs, "\n") != 2 {
-		t.Errorf("config check ends with %d, %q, want %d and two errors", status, errs, statusUsage)
+	if status != cli.StatusUsage || strings.Count(errs, "\n") != 2 {
+		t.Errorf("config check ends with %d, %q, want %d and two errors", status, errs, cli.StatusUsage)
 	}
 }
 
@@ -104,9 +105,9 @@ func TestVariablesDiffer(t *testing.T) {
 // Variables of other commands are not reported as misspelled variables of a policy.
 func TestVariablesOfCommands(t *testing.T) {
 	env := map[string]string{}
-	for _, c := range all(newRoot(&process{})) {
+	for _, c := range all(newRoot(&cli.Process{})) {
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			if name := annotation(f, inEnv); name != "" {
+			if name := cli.Annotation(f, cli.InEnv); name != "" {
 				env[name] = "x"
 			}
 		})

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -19,7 +20,7 @@ func TestCheckReadsFiles(t *testing.T) {
 	check := func(want string) {
 		t.Helper()
 		status, out, errs := once(t, nil, "config", "check", path)
-		if (status == statusFine) != (want == "") || want != "" && !strings.Contains(errs, want) {
+		if (status == cli.StatusFine) != (want == "") || want != "" && !strings.Contains(errs, want) {
 			t.Errorf("config check ends with %d, %q, %q, want %q", status, out, errs, want)
 		}
 	}
@@ -55,7 +56,7 @@ func TestPagePolicy(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(filepath.Dir(path), "keys.yaml"), []byte(keys), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if status, out, errs := once(t, []string{"UPSTREAM_KEY=k"}, "config", "check", path); status != statusFine || !strings.Contains(out, "is fine") {
+		if status, out, errs := once(t, []string{"UPSTREAM_KEY=k"}, "config", "check", path); status != cli.StatusFine || !strings.Contains(out, "is fine") {
 			t.Errorf("%s\nconfig check ends with %d, %q, %q", b[1], status, out, errs)
 		}
 	}
@@ -69,7 +70,7 @@ func TestUnknownTierOfKeys(t *testing.T) {
 	})
 	config := filepath.Join(dir, "noria.yaml")
 	const want = "did you mean pro? Its callers get the limits of default (1 keys)"
-	if status, out, errs := once(t, nil, "config", "check", config); status != statusFine || !strings.Contains(out, filepath.Join(dir, "keys.yaml")+":1: no limit names") || !strings.Contains(out, want) {
+	if status, out, errs := once(t, nil, "config", "check", config); status != cli.StatusFine || !strings.Contains(out, filepath.Join(dir, "keys.yaml")+":1: no limit names") || !strings.Contains(out, want) {
 		t.Errorf("config check ends with %d, %q, %q, want %q", status, out, errs, want)
 	}
 	r, _ := serveNode(t, "--config", config)

@@ -28,6 +28,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/certs"
 )
@@ -56,7 +57,7 @@ func newLockFiles(t *testing.T) *lockFiles {
 	t.Helper()
 	f, other := &lockFiles{dir: filepath.Join(t.TempDir(), "secure")}, filepath.Join(t.TempDir(), "other")
 	for _, dir := range []string{f.dir, other} {
-		if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", dir, "a", "b"); status != statusFine {
+		if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", dir, "a", "b"); status != cli.StatusFine {
 			t.Fatal(errs)
 		}
 	}

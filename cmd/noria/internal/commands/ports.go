@@ -5,6 +5,7 @@ import (
 	"net"
 	"strconv"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/api"
 )
 
@@ -80,13 +81,13 @@ func portTable() [portCount]port {
 }
 
 // addPorts defines the flags of p.
-func addPorts(in section, p *ports) {
+func addPorts(in cli.Section, p *ports) {
 	for id, one := range portTable() {
 		usual := ""
 		if one.number > 0 {
 			usual = net.JoinHostPort("127.0.0.1", strconv.Itoa(one.number))
 		}
-		in.add(one.name, one.name, one.usage, of(&p[id], "address", usual, address))
+		in.Add(one.name, one.name, one.usage, cli.Of(&p[id], "address", usual, cli.Address))
 	}
 }
 
@@ -131,7 +132,7 @@ func (s *server) plain() ports {
 func (s *server) openDoor(id portID, one port, l *limiter, c api.Config) error {
 	d, err := one.open(s, l, c)
 	if err != nil {
-		return &exit{status: statusUsage, err: err}
+		return &cli.Exit{Status: cli.StatusUsage, Err: err}
 	}
 	if d.serve == nil {
 		return nil

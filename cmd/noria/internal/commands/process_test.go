@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -40,8 +42,8 @@ func golden(t *testing.T, name, got string) {
 func once(t *testing.T, env []string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	p := &process{stdin: strings.NewReader(""), stdout: &out, stderr: &errs, env: environ(env)}
-	status = p.run(args)
+	p := &cli.Process{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errs, Env: cli.Environ(env)}
+	status = p.Run(newRoot(p), args)
 	return status, out.String(), errs.String()
 }
 
@@ -57,17 +59,17 @@ type running struct {
 // start runs a command. At the end of the test, it is stopped.
 func start(t *testing.T, env []string, args ...string) *running {
 	t.Helper()
-	return launch(t, &process{env: environ(env)}, args...)
+	return launch(t, &cli.Process{Env: cli.Environ(env)}, args...)
 }
 
 // launch is like start, but runs the command in the process p.
-func launch(t *testing.T, p *process, args ...string) *running {
+func launch(t *testing.T, p *cli.Process, args ...string) *running {
 	t.Helper()
 	r := &running{t: t, out: newLines(), err: newLines(), signals: make(chan os.Signal, 2), ended: make(chan struct{})}
-	p.stdin, p.stdout, p.stderr, p.program, p.signals = strings.NewReader(""), r.out, r.err, "noria", r.signals
+	p.Stdin, p.Stdout, p.Stderr, p.Program, p.Signals = strings.NewReader(""), r.out, r.err, "noria", r.signals
 	go func() {
 		defer close(r.ended)
-		r.status = p.run(args)
+		r.status = p.Run(newRoot(p), args)
 	}()
 	t.Cleanup(func() {
 		r.stop()
@@ -168,9 +170,9 @@ func TestSecondSignal(t *testing.T) {
 	signals := make(chan os.Signal, 2)
 	signals <- os.Interrupt
 	signals <- os.Interrupt
-	p := &process{stdin: strings.NewReader(""), stdout: w, stderr: io.Discard, signals: signals}
-	if got := p.run([]string{"version"}); got != statusFailed {
-		t.Errorf("two signals end with status %d, want %d", got, statusFailed)
+	p := &cli.Process{Stdin: strings.NewReader(""), Stdout: w, Stderr: io.Discard, Signals: signals}
+	if got := p.Run(newRoot(p), []string{"version"}); got != cli.StatusFailed {
+		t.Errorf("two signals end with status %d, want %d", got, cli.StatusFailed)
 	}
 }
 
@@ -200,7 +202,7 @@ func TestHangupServe(t *testing.T) {
 	if !strings.Contains(line, `"files":["`+tokens+`","`+policy+`"]`) || !strings.Contains(line, `"refused":["`+tokens+`"]`) {
 		t.Errorf("the log names other files: %s", line)
 	}
-	if got, _, errs := once(t, []string{"NORIA_CLIENT_TOKEN=aaaaaaaaaaaaaaaaaaaaaaaa"}, "health", "--admin", ready.Admin); got != statusFine {
+	if got, _, errs := once(t, []string{"NORIA_CLIENT_TOKEN=aaaaaaaaaaaaaaaaaaaaaaaa"}, "health", "--admin", ready.Admin); got != cli.StatusFine {
 		t.Errorf("health ends with %d, %q", got, errs)
 	}
 }
@@ -212,15 +214,15 @@ func TestHangupFleet(t *testing.T) {
 	r.line(r.out, "node-3")
 	r.signals <- syscall.SIGHUP
 	r.signals <- syscall.SIGHUP
-	if got := r.wait(); got != statusFine || !strings.Contains(r.out.String(), "3 nodes have left.") {
+	if got := r.wait(); got != cli.StatusFine || !strings.Contains(r.out.String(), "3 nodes have left.") {
 		t.Errorf("fleet ends with %d", got)
 	}
 
-	r = launch(t, &process{nohup: true}, "fleet", "--free-ports")
+	r = launch(t, &cli.Process{Nohup: true}, "fleet", "--free-ports")
 	r.line(r.out, "node-3")
 	r.signals <- syscall.SIGHUP
 	r.signals <- syscall.SIGTERM // if this counted as the second signal, the command would end at once
-	if got := r.wait(); got != statusFine {
+	if got := r.wait(); got != cli.StatusFine {
 		t.Errorf("fleet with nohup ends with %d", got)
 	}
 }
@@ -239,12 +241,12 @@ func TestTyped(t *testing.T) {
 	program := filepath.Join(folder, "bin", "noria")
 	for _, here := range []string{folder, link} {
 		t.Chdir(here)
-		if got, want := typed(program), filepath.Join("bin", "noria"); got != want {
+		if got, want := cli.Typed(program), filepath.Join("bin", "noria"); got != want {
 			t.Errorf("in %s one types %q, want %q", here, got, want)
 		}
 	}
 	t.Chdir(t.TempDir())
-	if got := typed(program); got != program {
+	if got := cli.Typed(program); got != program {
 		t.Errorf("elsewhere one types %q, want %q", got, program)
 	}
 }

@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // ratelimit is the name of the command that replaces Envoy's ratelimit service, and of the program in that service's
@@ -25,7 +27,7 @@ func asRatelimit(args []string) []string {
 }
 
 // newRatelimit returns the command ratelimit.
-func newRatelimit(p *process) *cobra.Command {
+func newRatelimit(p *cli.Process) *cobra.Command {
 	var s settings
 	cmd := &cobra.Command{
 		Use:   ratelimit,
@@ -55,8 +57,8 @@ member. Nodes use no TLS between each other unless NORIA_PEER_* and NORIA_GOSSIP
 		Example: `  noria ratelimit
   CONFIG_TYPE=GRPC_XDS_SOTW CONFIG_GRPC_XDS_SERVER_URL=envoy-gateway:18001 noria ratelimit`,
 		Args:        cobra.ArbitraryArgs,
-		Annotations: map[string]string{rereads: "true"},
-		RunE:        func(cmd *cobra.Command, args []string) error { return p.runRatelimit(cmd, &s, len(args)) },
+		Annotations: map[string]string{cli.Rereads: "true"},
+		RunE:        func(cmd *cobra.Command, args []string) error { return runRatelimit(p, cmd, &s, len(args)) },
 	}
 	addSettings(cmd.Flags(), &s)
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = true }) // "noria serve --help" lists them
@@ -65,15 +67,15 @@ member. Nodes use no TLS between each other unless NORIA_PEER_* and NORIA_GOSSIP
 
 // runRatelimit runs the command ratelimit with the settings s, which it completes from the variables of Envoy's service. The
 // parameter ignored is the number of command-line arguments, which only cause a warning.
-func (p *process) runRatelimit(cmd *cobra.Command, s *settings, ignored int) error {
-	p.surviveReaders()
-	v := &envoyVariables{env: p.env}
+func runRatelimit(p *cli.Process, cmd *cobra.Command, s *settings, ignored int) error {
+	p.SurviveReaders()
+	v := &envoyVariables{env: p.Env}
 	if err := v.apply(cmd.Flags(), s); err != nil {
 		return err
 	}
-	s.version, s.telemetry = p.stamps.version().Version, telemetry{p.env, p.stderr}
-	log := s.logging.logger(p.stderr)
-	p.warnOfSlips(log, cmd.Flags())
+	s.version, s.telemetry = p.Stamps.Resolve().Version, telemetry{p.Env, p.Stderr}
+	log := s.logging.Logger(p.Stderr)
+	warnOfSlips(p, log, cmd.Flags())
 	v.logIgnored(log)
 	if ignored > 0 {
 		log.Warn("arguments are ignored: settings are variables", "ignored", ignored) // the text may have a secret, so it is not logged
@@ -82,6 +84,6 @@ func (p *process) runRatelimit(cmd *cobra.Command, s *settings, ignored int) err
 	if err != nil {
 		return err
 	}
-	srv.systemd, srv.hangup = newNotifier(p.env, os.Getpid(), log), p.hangup
+	srv.systemd, srv.hangup = newNotifier(p.Env, os.Getpid(), log), p.Hangup
 	return srv.serve(cmd.Context())
 }

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/rls/xds/xdstest"
 )
@@ -229,7 +230,7 @@ func TestRatelimitBadVariables(t *testing.T) {
 		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "XDS_CLIENT_BACKOFF_MAX_INTERVAL=1", "XDS_CLIENT_MAX_MSG_SIZE_IN_BYTES=4MB"}, []string{"want a duration", "want a number of bytes"}},
 	} {
 		status, out, errs := once(t, append(standInPorts(), c.env...), ratelimit)
-		if status != statusUsage || out != "" {
+		if status != cli.StatusUsage || out != "" {
 			t.Errorf("%q: ends with %d and prints %q", c.env, status, out)
 		}
 		for _, want := range c.want {

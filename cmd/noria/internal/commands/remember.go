@@ -10,6 +10,7 @@ import (
 	"time"
 
 	memory "github.com/noriahq/noria/cluster/known"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // remembered has the settings that decide where a node saves the list of members, which it reads after a restart.
@@ -19,9 +20,9 @@ type remembered struct {
 }
 
 // addRemembered defines the flag of r.
-func addRemembered(in section, r *remembered) {
-	in.add("members-dir", "members_dir", "absolute path of the `DIR` in which the node remembers its members, to find them after a restart, or off (default: that of --state, or noria in the user's state directory)",
-		of(&r.dir, "file", "", func(s string) (string, error) {
+func addRemembered(in cli.Section, r *remembered) {
+	in.Add("members-dir", "members_dir", "absolute path of the `DIR` in which the node remembers its members, to find them after a restart, or off (default: that of --state, or noria in the user's state directory)",
+		cli.Of(&r.dir, "file", "", func(s string) (string, error) {
 			if s != "off" && !filepath.IsAbs(s) {
 				return "", errors.New("want an absolute path, or off")
 			}

@@ -12,11 +12,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/certs"
 )
 
 // newConfigRenew returns the command config renew.
-func newConfigRenew(p *process) *cobra.Command {
+func newConfigRenew(p *cli.Process) *cobra.Command {
 	i := initial{tls: true, renew: true}
 	cmd := &cobra.Command{
 		Use:   "renew [NAME...]",
@@ -32,11 +33,11 @@ ca.crt, run the command again without --ca, and later remove the old CA from the
   noria config renew --ca`,
 		RunE: func(_ *cobra.Command, args []string) error { return i.run(p, args) },
 	}
-	s := section{flags: cmd.Flags(), name: "renew"}
-	s.add("dir", "dir", "`DIR` that config init --tls has made", of(&i.dir, "folder", "secure", text))
-	s.add("days", "days", "`DAYS` for which the certificates are valid", of(&i.days, "number", "365", whole(1, 3650)))
-	s.toggle("ca", "ca", "make a new CA, and no certificates of nodes yet", &i.newCA)
-	addOutput(section{flags: cmd.Flags(), name: "client"}, &i.out)
+	s := cli.Section{Flags: cmd.Flags(), Name: "renew"}
+	s.Add("dir", "dir", "`DIR` that config init --tls has made", cli.Of(&i.dir, "folder", "secure", cli.Text))
+	s.Add("days", "days", "`DAYS` for which the certificates are valid", cli.Of(&i.days, "number", "365", cli.Whole(1, 3650)))
+	s.Toggle("ca", "ca", "make a new CA, and no certificates of nodes yet", &i.newCA)
+	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &i.out)
 	cmd.Flags().SortFlags = false
 	return cmd
 }
@@ -44,14 +45,14 @@ ca.crt, run the command again without --ca, and later remove the old CA from the
 // renewAll makes new certificates for the named nodes, or for all nodes of the folder, or a new CA.
 func (i *initial) renewAll(program string, names []string) error {
 	if i.newCA && len(names) > 0 {
-		return usagef("--ca makes a CA and no certificates of nodes: name none")
+		return cli.Usagef("--ca makes a CA and no certificates of nodes: name none")
 	}
 	cas, err := i.folder.ReadFile(fileCA)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return usagef("%s has no %s: want a folder that \"noria config init --tls\" has made", i.dir, fileCA)
+		return cli.Usagef("%s has no %s: want a folder that \"noria config init --tls\" has made", i.dir, fileCA)
 	case err != nil:
-		return usagef("the CA: %w", err)
+		return cli.Usagef("the CA: %w", err)
 	}
 	if i.newCA {
 		return i.renewCA(program, cas)
@@ -61,7 +62,7 @@ func (i *initial) renewAll(program string, names []string) error {
 		return err
 	}
 	if now := time.Now(); !now.Before(authority.Ends()) {
-		return usagef("the CA in %s has ended on %s: make a new one with \"%s config renew --ca --dir %s\"", filepath.Join(i.dir, fileCA), authority.Ends().UTC().Format(time.DateOnly), program, i.dir)
+		return cli.Usagef("the CA in %s has ended on %s: make a new one with \"%s config renew --ca --dir %s\"", filepath.Join(i.dir, fileCA), authority.Ends().UTC().Format(time.DateOnly), program, i.dir)
 	}
 	if len(names) == 0 {
 		if names, err = i.nodesWithCerts(); err != nil {
@@ -87,7 +88,7 @@ func (i *initial) nodesWithCerts() (names []string, err error) {
 		}
 	}
 	if len(names) == 0 {
-		return nil, usagef("%s has no certificates of nodes", i.dir)
+		return nil, cli.Usagef("%s has no certificates of nodes", i.dir)
 	}
 	return names, nil
 }
@@ -115,21 +116,21 @@ func (i *initial) reissueAll(authority *certs.Authority, cas []byte, names []str
 func (i *initial) reissue(a *certs.Authority, cas []byte, name string) ([]*draft, error) {
 	cert := name + ".crt"
 	if cert == fileCA {
-		return nil, usagef("%s is the CA: --ca makes a new one", filepath.Join(i.dir, cert))
+		return nil, cli.Usagef("%s is the CA: --ca makes a new one", filepath.Join(i.dir, cert))
 	}
 	old, err := i.folder.ReadFile(cert)
 	if errors.Is(err, fs.ErrNotExist) || !filepath.IsLocal(cert) {
-		return nil, usagef("there is no %s to renew", filepath.Join(i.dir, cert))
+		return nil, cli.Usagef("there is no %s to renew", filepath.Join(i.dir, cert))
 	}
 	if err != nil {
-		return nil, usagef("%w", err)
+		return nil, cli.Usagef("%w", err)
 	}
 	if err := certs.SignedBy(old, cas); err != nil {
-		return nil, usagef("%s was not signed by the CA in %s: name the nodes to renew, or take it out of the folder: %w", filepath.Join(i.dir, cert), fileCA, err)
+		return nil, cli.Usagef("%s was not signed by the CA in %s: name the nodes to renew, or take it out of the folder: %w", filepath.Join(i.dir, cert), fileCA, err)
 	}
 	names, err := certs.NamesOf(old)
 	if err != nil {
-		return nil, usagef("%s: %w", filepath.Join(i.dir, cert), err)
+		return nil, cli.Usagef("%s: %w", filepath.Join(i.dir, cert), err)
 	}
 	b, key, err := i.issue(a, name, names)
 	if err != nil {
@@ -150,7 +151,7 @@ func (i *initial) reissue(a *certs.Authority, cas []byte, name string) ([]*draft
 func (i *initial) renewCA(program string, old []byte) error {
 	good, err := certs.Unexpired(old, time.Now())
 	if err != nil {
-		return usagef("%s: %w", filepath.Join(i.dir, fileCA), err)
+		return cli.Usagef("%s: %w", filepath.Join(i.dir, fileCA), err)
 	}
 	a, err := newCA()
 	if err != nil {
@@ -234,5 +235,5 @@ func (d *draft) discard() {
 }
 
 func (d *draft) failed(err error) error {
-	return &exit{status: statusFailed, err: fmt.Errorf("write %s: %w", filepath.Join(d.i.dir, d.name), err)}
+	return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("write %s: %w", filepath.Join(d.i.dir, d.name), err)}
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/certs"
 )
 
@@ -26,7 +27,7 @@ type secured struct {
 func newSecured(t *testing.T, args ...string) secured {
 	t.Helper()
 	s := secured{t, filepath.Join(t.TempDir(), "secure")}
-	if status, _, errs := once(t, nil, append([]string{"config", "init", "--tls", "--dir", s.dir}, args...)...); status != statusFine {
+	if status, _, errs := once(t, nil, append([]string{"config", "init", "--tls", "--dir", s.dir}, args...)...); status != cli.StatusFine {
 		t.Fatal(errs)
 	}
 	return s
@@ -37,7 +38,7 @@ func (s secured) renew(want int, args ...string) (initialData, string) {
 	s.t.Helper()
 	status, out, errs := once(s.t, nil, append([]string{"config", "renew", "--dir", s.dir, "--output", "json"}, args...)...)
 	var data initialData
-	if status != want || want == statusFine && json.Unmarshal([]byte(out), &data) != nil {
+	if status != want || want == cli.StatusFine && json.Unmarshal([]byte(out), &data) != nil {
 		s.t.Errorf("config renew %v ends with %d, %s%s", args, status, out, errs)
 	}
 	return data, errs
@@ -82,7 +83,7 @@ func TestConfigRenew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	data, _ := s.renew(statusFine, "--days", "100", "a")
+	data, _ := s.renew(cli.StatusFine, "--days", "100", "a")
 	fresh := s.leaf("a")
 	if !slices.Equal(fresh.DNSNames, old.DNSNames) || fresh.URIs[0].String() != old.URIs[0].String() || len(fresh.IPAddresses) != len(old.IPAddresses) || len(fresh.IPAddresses) != 3 {
 		t.Errorf("the new certificate is for %v %v %v, want %v %v %v", fresh.URIs, fresh.DNSNames, fresh.IPAddresses, old.URIs, old.DNSNames, old.IPAddresses)
@@ -105,7 +106,7 @@ func TestConfigRenew(t *testing.T) {
 	if !slices.Equal(data.Nodes, []string{"a"}) || data.CAEnds.IsZero() {
 		t.Errorf("it says %+v", data)
 	}
-	if data, _ := s.renew(statusFine); !slices.Equal(data.Nodes, []string{"a", "b"}) || s.leaf("b").Equal(other) {
+	if data, _ := s.renew(cli.StatusFine); !slices.Equal(data.Nodes, []string{"a", "b"}) || s.leaf("b").Equal(other) {
 		t.Errorf("without names it renews %v", data.Nodes)
 	}
 }
@@ -114,23 +115,23 @@ func TestConfigRenew(t *testing.T) {
 func TestConfigRenewCA(t *testing.T) {
 	s := newSecured(t, "a", "b")
 	old, first := s.leaf("a"), s.read(fileCA)
-	s.renew(statusFine, "--ca")
+	s.renew(cli.StatusFine, "--ca")
 	if !s.leaf("a").Equal(old) || !strings.HasSuffix(string(s.read(fileCA)), string(first)) || len(s.read(fileCA)) <= len(first) {
 		t.Error("a certificate has changed with the CA, or the old CA is gone")
 	}
-	s.renew(statusFine)
+	s.renew(cli.StatusFine)
 	if err := certs.SignedBy(s.read("a.crt"), first); err == nil {
 		t.Error("the old CA has signed the new certificate")
 	}
 	s.leaf("a")
-	s.renew(statusUsage, "--ca", "a")
+	s.renew(cli.StatusUsage, "--ca", "a")
 }
 
 // config init --renew accepts nodes with hosts, as config init does, and keeps the hosts.
 func TestInitRenew(t *testing.T) {
 	s := newSecured(t, "a=10.0.0.1", "b")
 	old, other := s.leaf("a"), s.leaf("b")
-	if status, _, errs := once(t, nil, "config", "init", "--tls", "--renew", "--dir", s.dir, "a=10.0.0.1"); status != statusFine {
+	if status, _, errs := once(t, nil, "config", "init", "--tls", "--renew", "--dir", s.dir, "a=10.0.0.1"); status != cli.StatusFine {
 		t.Fatal(errs)
 	}
 	if fresh := s.leaf("a"); fresh.Equal(old) || len(fresh.IPAddresses) != len(old.IPAddresses) || !s.leaf("b").Equal(other) {
@@ -186,7 +187,7 @@ func TestConfigRenewErrors(t *testing.T) {
 		if err := c.spoil(); err != nil {
 			t.Fatal(err)
 		}
-		if _, errs := s.renew(statusUsage, c.args...); !strings.Contains(errs, c.want) {
+		if _, errs := s.renew(cli.StatusUsage, c.args...); !strings.Contains(errs, c.want) {
 			t.Errorf("config renew %v says %s, want %q", c.args, errs, c.want)
 		}
 	}
@@ -194,7 +195,7 @@ func TestConfigRenewErrors(t *testing.T) {
 		t.Error("the certificate of a has changed")
 	}
 	s.dir += "-none"
-	s.renew(statusUsage)
+	s.renew(cli.StatusUsage)
 	if _, err := os.Stat(s.dir); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the folder that was not there is now: %v", err)
 	}

@@ -7,11 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/ring"
 )
 
 // newRing returns the command ring.
-func newRing(p *process) *cobra.Command {
+func newRing(p *cli.Process) *cobra.Command {
 	var c client
 	cmd := &cobra.Command{
 		Use:   "ring [KEY]...",
@@ -23,7 +24,7 @@ the number of partitions of which it is the target.`,
   noria ring user:42 user:43 --node 127.0.0.1:8092`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > maxRingKeys {
-				return usagef("%d keys, want at most %d\n%s", len(args), maxRingKeys, seeHelp(cmd))
+				return cli.Usagef("%d keys, want at most %d\n%s", len(args), maxRingKeys, cli.SeeHelp(cmd))
 			}
 			return nil
 		},
@@ -36,10 +37,10 @@ the number of partitions of which it is the target.`,
 			if err := c.get(cmd.Context(), path, &a); err != nil {
 				return err
 			}
-			return c.out.print(p.stdout, a, a.text)
+			return c.out.Print(p.Stdout, a, a.text)
 		},
 	}
-	shared := section{flags: cmd.Flags(), name: "client"}
+	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
 	c.addAdmin(shared)
 	c.addCommon(shared)
 	return cmd
@@ -48,11 +49,11 @@ the number of partitions of which it is the target.`,
 // text prints the places of a's keys for people, or the members if a has no keys.
 func (a ringAnswer) text(w io.Writer) {
 	if len(a.Keys) > 0 {
-		rows := []string{row("KEY", "PARTITION", "TARGET", "HOLDER", "HEIR", "TERM")}
+		rows := []string{cli.Row("KEY", "PARTITION", "TARGET", "HOLDER", "HEIR", "TERM")}
 		for _, k := range a.Keys {
-			rows = append(rows, row(printable(k.Key), k.Partition, name(k.Target), name(k.Holder), name(k.Heir), k.Term))
+			rows = append(rows, cli.Row(cli.Printable(k.Key), k.Partition, name(k.Target), name(k.Holder), name(k.Heir), k.Term))
 		}
-		table(w, rows...)
+		cli.Table(w, rows...)
 		return
 	}
 	all := 0
@@ -60,11 +61,11 @@ func (a ringAnswer) text(w io.Writer) {
 		all += m.Partitions
 	}
 	fmt.Fprintf(w, "epoch %s, %s\n", a.Epoch, a.Ring)
-	rows := []string{row("MEMBER", "PARTITIONS", "SHARE")}
+	rows := []string{cli.Row("MEMBER", "PARTITIONS", "SHARE")}
 	for _, m := range a.Members {
-		rows = append(rows, row(m.ID, count(m.Partitions), fmt.Sprintf("%.1f%%", 100*float64(m.Partitions)/float64(max(1, all)))))
+		rows = append(rows, cli.Row(m.ID, cli.Count(m.Partitions), fmt.Sprintf("%.1f%%", 100*float64(m.Partitions)/float64(max(1, all)))))
 	}
-	table(w, rows...)
+	cli.Table(w, rows...)
 }
 
 // name returns m, or a dash for none.

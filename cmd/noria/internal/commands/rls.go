@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 	"github.com/noriahq/noria/transport/rls/xds"
@@ -29,17 +30,17 @@ type rulesFolder struct {
 }
 
 // addRLS defines the flags of f.
-func addRLS(in section, f *rulesFolder) {
-	folder := in.add("rls-config", "config", "`DIR` with the YAML files of Envoy's ratelimit service, also in subfolders; the node then answers in its place, on --grpc and --api", of(&f.dir, "folder", "", text))
-	folder.Annotations[isPath], folder.Annotations[wasElsewhere] = []string{"true"}, []string{"true"}
+func addRLS(in cli.Section, f *rulesFolder) {
+	folder := in.Add("rls-config", "config", "`DIR` with the YAML files of Envoy's ratelimit service, also in subfolders; the node then answers in its place, on --grpc and --api", cli.Of(&f.dir, "folder", "", cli.Text))
+	folder.Annotations[cli.IsPath], folder.Annotations[wasElsewhere] = []string{"true"}, []string{"true"}
 	addRLSIgnore(in, f)
-	in.add("rls-headers", "headers", "`NAMES` of the headers that Envoy adds to responses: the size of the limit, the remaining requests, and the seconds until it is full again (default RateLimit-Limit,RateLimit-Remaining,RateLimit-Reset); none adds no headers", of(&f.headers, "names", "", parseHeaders))
-	in.add("rls-costs", "costs", "`WHEN` Envoy sends the cost of a request: before the answer, so that a refused request costs nothing, after it, so that the cost is charged in full, or auto to find out for each request", of(&f.costs, "word", "auto", parseCosts))
+	in.Add("rls-headers", "headers", "`NAMES` of the headers that Envoy adds to responses: the size of the limit, the remaining requests, and the seconds until it is full again (default RateLimit-Limit,RateLimit-Remaining,RateLimit-Reset); none adds no headers", cli.Of(&f.headers, "names", "", parseHeaders))
+	in.Add("rls-costs", "costs", "`WHEN` Envoy sends the cost of a request: before the answer, so that a refused request costs nothing, after it, so that the cost is charged in full, or auto to find out for each request", cli.Of(&f.costs, "word", "auto", parseCosts))
 }
 
 // addRLSIgnore defines the flag with names of files that f leaves out.
-func addRLSIgnore(in section, f *rulesFolder) {
-	in.add("rls-ignore", "ignore", "`NAMES` of files and folders in --rls-config to ignore, such as README.md, or .* for all that begin with a dot; several with commas or repeated", &list{to: &f.ignore, parse: pattern, kind: "names"})
+func addRLSIgnore(in cli.Section, f *rulesFolder) {
+	in.Add("rls-ignore", "ignore", "`NAMES` of files and folders in --rls-config to ignore, such as README.md, or .* for all that begin with a dot; several with commas or repeated", &cli.List{To: &f.ignore, Parse: pattern, Kind: "names"})
 }
 
 // pattern reads a pattern of path.Match.
@@ -103,7 +104,7 @@ func hinted(err error) error {
 func (f *rulesFolder) read() (*descriptors.Rules, error) {
 	var read *descriptors.Rules
 	if err := f.files(func(r *descriptors.Rules, _ uint64) { read = r }).Read(); err != nil {
-		return nil, &exit{status: statusUsage, err: hinted(err)}
+		return nil, &cli.Exit{Status: cli.StatusUsage, Err: hinted(err)}
 	}
 	return read, nil
 }
@@ -118,7 +119,7 @@ func openRules(f rulesFolder, l rls.Limiter, noted func(hash uint64), log *slog.
 	r := &rules{log: log, service: service, noted: noted}
 	r.files = f.files(r.use).Always()
 	if err := r.files.Read(); err != nil {
-		return nil, &exit{status: statusUsage, err: hinted(err)}
+		return nil, &cli.Exit{Status: cli.StatusUsage, Err: hinted(err)}
 	}
 	log.Info("starting with rate limit rules", "domains", r.inUse.Load().Domains())
 	return r, nil

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/rls"
 )
 
@@ -156,23 +157,23 @@ func TestNoRLS(t *testing.T) {
 // config check and serve report everything that is wrong with a folder.
 func TestRLSCheck(t *testing.T) {
 	good, _ := rlsFolder(t, rlsRules)
-	if status, out, errs := once(t, nil, "config", "check", good); status != statusFine || out != good+" is fine: 1 domains with 1 limits\nFILE     DOMAIN   LIMITS\nd.yaml   d        1\n" {
+	if status, out, errs := once(t, nil, "config", "check", good); status != cli.StatusFine || out != good+" is fine: 1 domains with 1 limits\nFILE     DOMAIN   LIMITS\nd.yaml   d        1\n" {
 		t.Errorf("config check of a good folder ends with %d, %q, %q", status, out, errs)
 	}
-	if status, out, _ := once(t, nil, "config", "check", good, "--output", "json"); status != statusFine || !strings.Contains(out, `"limits": 1`) && !strings.Contains(out, `"limits":1`) {
+	if status, out, _ := once(t, nil, "config", "check", good, "--output", "json"); status != cli.StatusFine || !strings.Contains(out, `"limits": 1`) && !strings.Contains(out, `"limits":1`) {
 		t.Errorf("config check in JSON ends with %d, %q", status, out)
 	}
 	bad, file := rlsFolder(t, "domain: d\ndescriptors:\n- {kye: user}\n- {key: a, rate_limit: {}}\n")
 	for _, args := range [][]string{{"config", "check", bad}, append([]string{"serve"}, free("--rls-config", bad)...)} {
 		status, _, errs := once(t, nil, args...)
 		for _, want := range []string{file + ":3:4: unknown field kye", file + ":4:24: rate_limit has no unit"} {
-			if status != statusUsage || !strings.Contains(errs, want) {
-				t.Errorf("%s ends with %d, %q, want %d and %s", args[0], status, errs, statusUsage, want)
+			if status != cli.StatusUsage || !strings.Contains(errs, want) {
+				t.Errorf("%s ends with %d, %q, want %d and %s", args[0], status, errs, cli.StatusUsage, want)
 			}
 		}
 	}
 	for _, dir := range []string{t.TempDir(), filepath.Join(t.TempDir(), "none")} {
-		if status, _, errs := once(t, nil, append([]string{"serve"}, free("--rls-config", dir)...)...); status != statusUsage || !strings.Contains(errs, dir) {
+		if status, _, errs := once(t, nil, append([]string{"serve"}, free("--rls-config", dir)...)...); status != cli.StatusUsage || !strings.Contains(errs, dir) {
 			t.Errorf("serve without rules ends with %d, %q", status, errs)
 		}
 	}
@@ -199,18 +200,18 @@ d.yaml            d        1
 teams/.one.conf   d        1
 web               web      1
 `
-	if status != statusFine || out != want {
+	if status != cli.StatusFine || out != want {
 		t.Errorf("config check ends with %d, %q, and says\n%s\nwant\n%s", status, errs, out, want)
 	}
 	write("README.md", "# Limits\n\nThese are ours.\n")
 	write("logo", "\x89PNG\r\n\x1a\n\x00")
-	if status, out, errs = once(t, nil, "config", "check", dir); status != statusFine || !strings.Contains(out, "left out: README.md, logo\n") {
+	if status, out, errs = once(t, nil, "config", "check", dir); status != cli.StatusFine || !strings.Contains(out, "left out: README.md, logo\n") {
 		t.Errorf("config check with other files ends with %d, %q, %q", status, out, errs)
 	}
 	write("values.yaml", "replicas: 3\n")
 	status, _, errs = once(t, nil, "config", "check", dir)
 	for _, want := range []string{filepath.Join(dir, "values.yaml") + ":1:1: no configuration of rate limits: ", "name them with --rls-ignore"} {
-		if status != statusUsage || !strings.Contains(errs, want) {
+		if status != cli.StatusUsage || !strings.Contains(errs, want) {
 			t.Errorf("config check with a YAML file of something else ends with %d, %q, want %s", status, errs, want)
 		}
 	}
@@ -218,10 +219,10 @@ web               web      1
 		t.Fatal(err)
 	}
 	status, out, errs = once(t, []string{"NORIA_RLS_IGNORE=*.md"}, "config", "check", dir, "--rls-ignore", "logo,*.md,.*")
-	if status != statusFine || !strings.Contains(out, "left out: README.md, logo, teams/.one.conf\n") {
+	if status != cli.StatusFine || !strings.Contains(out, "left out: README.md, logo, teams/.one.conf\n") {
 		t.Errorf("config check without them ends with %d, %q, %q", status, out, errs)
 	}
-	if status, _, errs := once(t, nil, "config", "check", dir, "--rls-ignore", "[a"); status != statusUsage || !strings.Contains(errs, "want a name") {
+	if status, _, errs := once(t, nil, "config", "check", dir, "--rls-ignore", "[a"); status != cli.StatusUsage || !strings.Contains(errs, "want a name") {
 		t.Errorf("config check with a bad pattern ends with %d, %q", status, errs)
 	}
 	r, ready := serveNode(t, "--rls-config", dir, "--rls-ignore", "logo")

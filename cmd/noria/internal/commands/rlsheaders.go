@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/rls"
 )
 
@@ -57,13 +58,13 @@ func (f *rulesFolder) readHeaders(env map[string]string) error {
 		}
 		var err error
 		if *one.to, err = parseHeader(text); err != nil {
-			return usagef("%s is %q: %w", one.variable, text, err)
+			return cli.Usagef("%s is %q: %w", one.variable, text, err)
 		}
 	}
 	if text := env[headersEnabled]; text != "" {
 		on, err := strconv.ParseBool(text)
 		if err != nil {
-			return usagef("%s is %q: want true or false", headersEnabled, text)
+			return cli.Usagef("%s is %q: want true or false", headersEnabled, text)
 		}
 		f.headers.Off = !on
 	}
@@ -72,7 +73,7 @@ func (f *rulesFolder) readHeaders(env map[string]string) error {
 
 // parseCosts parses a value of rls.Config.Costs.
 func parseCosts(s string) (string, error) {
-	word, err := choice("auto", "before", "after")(s)
+	word, err := cli.Choice("auto", "before", "after")(s)
 	if word == "auto" {
 		word = ""
 	}

@@ -2,14 +2,19 @@
 package commands
 
 import (
-	"strings"
+	"io"
+	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // newRoot returns the root command, which uses p.
-func newRoot(p *process) *cobra.Command {
-	root := p.group(&cobra.Command{
+func newRoot(p *cli.Process) *cobra.Command {
+	root := p.Group(&cobra.Command{
 		Use:   "noria",
 		Short: "A rate limiter without a server to run beside it",
 		Long: `Noria is a distributed rate limiter. Its nodes find each other and divide the keys among themselves.
@@ -19,14 +24,14 @@ Every flag has an environment variable, which is shown after it. The command lin
 		Example: `  noria fleet --nodes 3
   noria check user:42 "100/s burst 200"`,
 	})
-	root.SetIn(p.stdin)
-	root.SetOut(p.stdout)
-	root.SetErr(p.stderr)
+	root.SetIn(p.Stdin)
+	root.SetOut(p.Stdout)
+	root.SetErr(p.Stderr)
 	root.SilenceErrors, root.SilenceUsage = true, true
-	root.Version = p.stamps.version().Version
+	root.Version = p.Stamps.Resolve().Version
 	root.SetVersionTemplate("noria {{.Version}}\n")
-	root.SetFlagErrorFunc(flagError)
-	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return p.fromEnv(cmd) }
+	root.SetFlagErrorFunc(cli.FlagError)
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return p.FromEnv(cmd) }
 	root.AddCommand(
 		newServe(p), newRatelimit(p), newFleet(p),
 		newCheck(p), newStatus(p), newHealth(p), newRing(p), newMembers(p), newKeys(p), newTop(p), newEvents(p),
@@ -52,7 +57,7 @@ func refuseUnknownHelp(root *cobra.Command) {
 			return err
 		}
 		if len(rest) > 0 && cmd.HasSubCommands() {
-			return unknownCommand(cmd, rest[0])
+			return cli.UnknownCommand(cmd, rest[0])
 		}
 		cmd.InitDefaultHelpFlag()
 		cmd.InitDefaultVersionFlag()
@@ -60,48 +65,35 @@ func refuseUnknownHelp(root *cobra.Command) {
 	}
 }
 
-// group makes cmd a group of subcommands. Without a subcommand, it prints its help.
-func (p *process) group(cmd *cobra.Command) *cobra.Command {
-	cmd.Args = cobra.ArbitraryArgs
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if len(args) == 0 {
-			return cmd.Help()
-		}
-		return unknownCommand(cmd, args[0])
+// Run executes the command line args, which begins with the program's name, and returns the exit status. env has the
+// format of os.Environ.
+func Run(args []string, stdin io.Reader, stdout, stderr io.Writer, env []string, stamps cli.Stamps) int {
+	args = asRatelimit(args)
+	program, args := cli.Typed(args[0]), args[1:]
+	nohup := signal.Ignored(syscall.SIGHUP)
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer signal.Stop(signals)
+	p := &cli.Process{
+		Stdin: stdin, Stdout: stdout, Stderr: stderr, Env: cli.Environ(env), Program: program, Signals: signals, Nohup: nohup, Stamps: stamps,
+		SurvivePipe: func() { signal.Ignore(syscall.SIGPIPE) },
 	}
+	return p.Run(newRoot(p), args)
+}
+
+// newVersion returns the command version.
+func newVersion(p *cli.Process) *cobra.Command {
+	var out cli.Output
+	cmd := &cobra.Command{
+		Use:     "version",
+		Short:   "Show the version of this binary and how it was built",
+		Example: "  noria version --output json",
+		Args:    cli.Exactly(),
+		RunE: func(*cobra.Command, []string) error {
+			v := p.Stamps.Resolve()
+			return out.Print(p.Stdout, v, v.Text)
+		},
+	}
+	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &out)
 	return cmd
-}
-
-// unknownCommand returns the error for a name that is not a subcommand of cmd.
-func unknownCommand(cmd *cobra.Command, name string) error {
-	var known []string
-	for _, c := range cmd.Commands() {
-		if c.IsAvailableCommand() {
-			known = append(known, c.Name())
-		}
-	}
-	return usagef("unknown command %q%s\n%s", name, didYouMean(name, known, cmd.CommandPath()+" %s"), seeHelp(cmd))
-}
-
-// exactly returns a check that a command has exactly the named arguments.
-func exactly(names ...string) cobra.PositionalArgs {
-	return func(cmd *cobra.Command, args []string) error {
-		switch {
-		case len(args) < len(names):
-			return usagef("%s is missing, want: %s\n%s", names[len(args)], cmd.UseLine(), seeHelp(cmd))
-		case len(args) > len(names):
-			return usagef("%q is one argument too many, want: %s\n%s%s", args[len(names)], cmd.UseLine(), quoteHint(args), seeHelp(cmd))
-		}
-		return nil
-	}
-}
-
-// quoteHint returns a reminder to put quotes around a limit, if args has the parts of one.
-func quoteHint(args []string) string {
-	for _, a := range args {
-		if strings.EqualFold(a, "burst") || strings.EqualFold(a, "per") || strings.EqualFold(a, "quota") || strings.EqualFold(a, "window") {
-			return "A limit of several words needs quotes: \"100/s burst 200\".\n"
-		}
-	}
-	return ""
 }

@@ -8,12 +8,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/bearer"
 )
 
@@ -57,14 +56,14 @@ func secretFiles(s *settings, config string) []string {
 
 // hasTokens reports whether the file at path has a token in plain text, and not only hashes.
 func hasTokens(path string) bool {
-	all, err := bearer.Parse(readRegular(path))
+	all, err := bearer.Parse(cli.ReadRegular(path))
 	return err == nil && slices.ContainsFunc(all, func(t bearer.Token) bool { return t.Secret != "" })
 }
 
 // hasPasswords reports whether the configuration file at path sets a header for an upstream that looks like a
 // password. A header that an environment variable sets is not in the file.
 func hasPasswords(path string, p *policy.Policy) bool {
-	text := readRegular(path)
+	text := cli.ReadRegular(path)
 	for _, r := range p.Routes {
 		for name, value := range r.Headers {
 			private := slices.ContainsFunc([]string{"authorization", "key", "token", "secret", "password", "cookie"}, func(part string) bool {
@@ -78,19 +77,6 @@ func hasPasswords(path string, p *policy.Policy) bool {
 	return false
 }
 
-// readRegular returns the contents of the file at path. It returns nil if the file cannot be read, or if it is a
-// pipe, which can be read only once.
-func readRegular(path string) []byte {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
-		return nil
-	}
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return nil
-	}
-	return b
-}
-
 // closing returns a shell command that stops other users of the machine from reading the given files, or "" if they already cannot
 // read them. If isNode is set and this process would lose access to a file, the command also assigns that file to the group of the
 // process.
@@ -102,9 +88,9 @@ func closing(files []string, isNode bool) string {
 		}
 		switch who := readers(path); {
 		case who == allReadAsNode && isNode:
-			foreign = append(foreign, shellWord(path))
+			foreign = append(foreign, cli.ShellWord(path))
 		case who != ownRead:
-			open = append(open, shellWord(path))
+			open = append(open, cli.ShellWord(path))
 		}
 	}
 	var steps []string
@@ -129,48 +115,16 @@ func (s *server) warnOfReaders() {
 	}
 }
 
-// shellWord quotes path for a shell, if it needs quotes.
-func shellWord(path string) string {
-	special := func(r rune) bool {
-		return r < utf8.RuneSelf && !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("/._-+@:,", r)
-	}
-	if !strings.ContainsFunc(path, special) {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
-}
-
-// errMisplaced is returned if a value that should be the path of a file may be a secret.
-var errMisplaced = errors.New("names no file, and is not shown, because it may be the secret itself: want the path of a file")
-
-// misplacedFlags returns an error for each flag that should name the file of a secret and may have the secret itself. dir is the
-// folder of the configuration file. Call it before the files are opened, because the errors from opening them show the paths.
-func misplacedFlags(flags *pflag.FlagSet, dir string) error {
-	var wrong []error
-	flags.VisitAll(func(f *pflag.Flag) {
-		// TestSecretSlips finds flags that this misses.
-		secret := annotation(f, isPath) != "" && (strings.Contains(f.Name, "key") || strings.Contains(f.Name, "token"))
-		if secret && mayBeSecret(f.Value.String(), dir) {
-			names := "--" + f.Name + ", or " + annotation(f, inEnv)
-			if field := annotation(f, inFile); field != "" {
-				names += ", or " + field + " in the configuration file"
-			}
-			wrong = append(wrong, usagef("%s, %w", names, errMisplaced))
-		}
-	})
-	return errors.Join(wrong...)
-}
-
 // misplaced is like misplacedFlags, but also checks the policy in c. The flags must have the values of c. The argument path is the
 // path of the configuration file.
 func (c contents) misplaced(flags *pflag.FlagSet, path string) error {
 	dir := configDir(path)
-	wrong := []error{misplacedFlags(flags, dir)}
+	wrong := []error{cli.MisplacedFlags(flags, dir)}
 	if c.policy != nil {
 		wrong = append(wrong, misplacedKeys(c.policy.Identities, path))
 		for _, r := range c.policy.Routes {
-			if mayBeSecret(r.UpstreamTLS.Key, dir) {
-				wrong = append(wrong, usagef("%s: routes.%s.upstream_tls.key %w", path, r.Name, errMisplaced))
+			if cli.MayBeSecret(r.UpstreamTLS.Key, dir) {
+				wrong = append(wrong, cli.Usagef("%s: routes.%s.upstream_tls.key %w", path, r.Name, cli.ErrMisplaced))
 			}
 		}
 	}
@@ -181,8 +135,8 @@ func (c contents) misplaced(flags *pflag.FlagSet, path string) error {
 func misplacedKeys(i policy.Identities, path string) error {
 	var wrong []error
 	try := func(field, dir, file string) {
-		if mayBeSecret(file, "") && mayBeSecret(from(dir, file), configDir(path)) { // the file may be relative to either folder
-			wrong = append(wrong, usagef("%s: identities.%s %w", path, field, errMisplaced))
+		if cli.MayBeSecret(file, "") && cli.MayBeSecret(cli.From(dir, file), configDir(path)) { // the file may be relative to either folder
+			wrong = append(wrong, cli.Usagef("%s: identities.%s %w", path, field, cli.ErrMisplaced))
 		}
 	}
 	if i.Keys != nil {
@@ -192,40 +146,4 @@ func misplacedKeys(i policy.Identities, path string) error {
 		try("jwt.jwks_file", i.JWT.Dir, i.JWT.JWKSFile)
 	}
 	return errors.Join(wrong...)
-}
-
-// mayBeSecret reports whether the argument path may be a secret that a user gave in place of its file's path. That is the case for
-// a long text that does not look like a path. It must also not lead through an existing folder, other than dir or the working
-// folder.
-func mayBeSecret(path, dir string) bool {
-	const shortest = 16 // bytes of a token; keys have more
-	here, err := os.Getwd()
-	if err != nil || path == "" {
-		return false
-	}
-	full := from(here, path)
-	dir = from(here, dir)
-	at := full
-	for at != dir && at != here && at != filepath.Dir(at) {
-		if _, err := os.Stat(at); err == nil {
-			return false
-		}
-		at = filepath.Dir(at)
-	}
-	text := strings.TrimPrefix(full[len(at):], string(filepath.Separator))
-	return len(text) > shortest && !looksLikePath(text)
-}
-
-// looksLikePath reports whether text looks like a path and not like a secret: it has a file extension, or a slash and
-// only characters that are common in names. Base64 has slashes too, but no dash, dot or underscore with them.
-func looksLikePath(text string) bool {
-	switch filepath.Ext(text) {
-	case ".crt", ".gossip", ".json", ".jwks", ".key", ".keys", ".pem", ".token", ".tokens", ".txt", ".yaml", ".yml":
-		return true
-	}
-	unusual := func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("/._-", r)
-	}
-	text = filepath.ToSlash(text)
-	return strings.Contains(text, "/") && strings.ContainsAny(text, "._-") && !strings.ContainsFunc(text, unusual)
 }

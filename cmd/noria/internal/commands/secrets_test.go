@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // slips returns invalid values of s, keyed by the name of their mistake.
@@ -138,8 +139,8 @@ func TestHashKeyBeginsKeyFile(t *testing.T) {
 	}
 	path := w.file("identities: {keys: {file: " + w.file(entries) + "}}\nroutes: {r: {upstreams: 'http://127.0.0.1:1'}}\n")
 	var out bytes.Buffer
-	p := &process{stdin: strings.NewReader(""), stdout: &out, stderr: &out, env: environ(nil), program: "noria"}
-	if status := p.run([]string{"config", "check", path}); status != statusFine {
+	p := &cli.Process{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out, Env: cli.Environ(nil), Program: "noria"}
+	if status := p.Run(newRoot(p), []string{"config", "check", path}); status != cli.StatusFine {
 		t.Errorf("config check ends with %d: %s", status, &out)
 	}
 }
@@ -153,8 +154,8 @@ func (w *secretWorld) misplaced(s secret, text string) []secretRun {
 	if f == nil {
 		return nil
 	}
-	section, name, _ := strings.Cut(annotation(f, inFile), ".")
-	return append(w.config(fmt.Sprintf("%s: {%s: %q}\n", section, name, text)), w.serve([]string{annotation(f, inEnv) + "=" + text}))
+	section, name, _ := strings.Cut(cli.Annotation(f, cli.InFile), ".")
+	return append(w.config(fmt.Sprintf("%s: {%s: %q}\n", section, name, text)), w.serve([]string{cli.Annotation(f, cli.InEnv) + "=" + text}))
 }
 
 // run runs r until it ends, and returns all its output.
@@ -167,8 +168,8 @@ func (r secretRun) run(t *testing.T) string {
 		}
 	}
 	var out bytes.Buffer
-	p := &process{stdin: strings.NewReader(r.stdin), stdout: &out, stderr: &out, env: environ(r.env), program: "noria"}
-	p.run(r.args)
+	p := &cli.Process{Stdin: strings.NewReader(r.stdin), Stdout: &out, Stderr: &out, Env: cli.Environ(r.env), Program: "noria"}
+	p.Run(newRoot(p), r.args)
 	return out.String()
 }
 
@@ -194,7 +195,7 @@ func TestLongPaths(t *testing.T) {
 			want = "gossip.keyring in the configuration file, names no file, and is not shown"
 		}
 		for _, args := range [][]string{{"serve", "--config", file}, {"config", "check", file}} {
-			if status, _, errs := once(t, nil, args...); status != statusUsage || !strings.Contains(errs, want) {
+			if status, _, errs := once(t, nil, args...); status != cli.StatusUsage || !strings.Contains(errs, want) {
 				t.Errorf("%s ends with %d, %s, want %s", args[0], status, errs, want)
 			}
 		}
@@ -204,10 +205,10 @@ func TestLongPaths(t *testing.T) {
 // The help of a command does not show the values of variables.
 func TestHelpShowsNoVariables(t *testing.T) {
 	s := secret{mark: marked}
-	for _, c := range all(newRoot(&process{})) {
+	for _, c := range all(newRoot(&cli.Process{})) {
 		r := secretRun{args: append(strings.Fields(c.CommandPath())[1:], "--help")}
 		c.Flags().VisitAll(func(f *pflag.Flag) {
-			if name := annotation(f, inEnv); name != "" {
+			if name := cli.Annotation(f, cli.InEnv); name != "" {
 				r.env = append(r.env, name+"="+marked)
 			}
 		})
@@ -265,7 +266,7 @@ func TestSecretsAreKnown(t *testing.T) {
 		known[name] = true
 	}
 	kinds := map[string]string{}
-	for _, c := range all(newRoot(&process{})) {
+	for _, c := range all(newRoot(&cli.Process{})) {
 		c.Flags().VisitAll(func(f *pflag.Flag) { kinds["--"+f.Name] = f.Value.Type() })
 	}
 	for _, f := range policy.Fields() {

@@ -12,10 +12,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/bucket/nearest"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // newServe returns the command serve.
-func newServe(p *process) *cobra.Command {
+func newServe(p *cli.Process) *cobra.Command {
 	var (
 		s    settings
 		file string
@@ -43,9 +44,9 @@ TLS, for example behind a load balancer with TLS.`,
   noria serve --rls-config ratelimit/config
   noria serve --join dns://noria-gossip.default.svc:7946 --gossip 0.0.0.0:7946 --advertise-gossip 10.0.0.7
   noria serve --config noria.yaml`,
-		Args:        exactly(),
-		Annotations: map[string]string{rereads: "true"},
-		RunE:        func(cmd *cobra.Command, _ []string) error { return p.runServe(cmd, &s, file) },
+		Args:        cli.Exactly(),
+		Annotations: map[string]string{cli.Rereads: "true"},
+		RunE:        func(cmd *cobra.Command, _ []string) error { return runServe(p, cmd, &s, file) },
 	}
 	addSettings(cmd.Flags(), &s)
 	cmd.Flags().SortFlags = false
@@ -54,43 +55,43 @@ TLS, for example behind a load balancer with TLS.`,
 }
 
 // runServe runs serve with the settings s. file is the path of --config, or "".
-func (p *process) runServe(cmd *cobra.Command, s *settings, file string) error {
-	p.surviveReaders()
+func runServe(p *cli.Process, cmd *cobra.Command, s *settings, file string) error {
+	p.SurviveReaders()
 	var in contents
 	if file != "" {
 		var err error
-		if in, err = p.readConfig(cmd.Flags(), file); err != nil {
+		if in, err = loadConfig(p, cmd.Flags(), file); err != nil {
 			return err
 		}
 		s.policy = in.policy
 	}
-	s.version, s.telemetry = p.stamps.version().Version, telemetry{p.env, p.stderr}
-	s.remembered.home = stateHome(p.env)
+	s.version, s.telemetry = p.Stamps.Resolve().Version, telemetry{p.Env, p.Stderr}
+	s.remembered.home = stateHome(p.Env)
 	if s.rls.dir != "" {
-		if err := s.rls.readHeaders(p.env); err != nil {
+		if err := s.rls.readHeaders(p.Env); err != nil {
 			return err
 		}
 	}
-	log := s.logging.logger(p.stderr)
-	p.warnOfSlips(log, cmd.Flags())
+	log := s.logging.Logger(p.Stderr)
+	warnOfSlips(p, log, cmd.Flags())
 	srv, err := newServer(*s, log)
 	if err != nil {
 		return err
 	}
-	srv.systemd, srv.hangup = newNotifier(p.env, os.Getpid(), log), p.hangup
+	srv.systemd, srv.hangup = newNotifier(p.Env, os.Getpid(), log), p.Hangup
 	if file != "" {
-		srv.reload = &reloader{path: file, env: p.env, log: log, was: in}
+		srv.reload = &reloader{path: file, env: p.Env, log: log, was: in}
 	}
 	return srv.serve(cmd.Context())
 }
 
-// readConfig reads the file of --config into flags, and returns its contents.
-func (p *process) readConfig(flags *pflag.FlagSet, file string) (contents, error) {
+// loadConfig reads the file of --config into flags, and returns its contents.
+func loadConfig(p *cli.Process, flags *pflag.FlagSet, file string) (contents, error) {
 	b, err := readFile(file)
 	if err != nil {
 		return contents{}, err
 	}
-	in, err := fromFile(flags, file, b, p.env)
+	in, err := fromFile(flags, file, b, p.Env)
 	if err != nil {
 		return contents{}, err
 	}
@@ -114,24 +115,24 @@ func (s *server) serve(ctx context.Context) error {
 		return <-ended
 	case err := <-ended:
 		if err == nil && !errors.Is(ctx.Err(), context.Canceled) {
-			return &exit{status: statusFailed, err: errors.New("the node ended before it was ready")}
+			return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("the node ended before it was ready")}
 		}
 		return err
 	}
 }
 
 // warnOfSlips warns about unknown environment variables whose names are similar to known ones.
-func (p *process) warnOfSlips(log *slog.Logger, flags *pflag.FlagSet) {
+func warnOfSlips(p *cli.Process, log *slog.Logger, flags *pflag.FlagSet) {
 	known := map[string]bool{}
 	var names []string
 	flags.VisitAll(func(f *pflag.Flag) {
-		if env := annotation(f, inEnv); env != "" {
+		if env := cli.Annotation(f, cli.InEnv); env != "" {
 			known[env] = true
 			names = append(names, env)
 		}
 	})
 	var set []string
-	for env := range p.env {
+	for env := range p.Env {
 		if strings.HasPrefix(env, "NORIA_") && !known[env] {
 			set = append(set, env)
 		}

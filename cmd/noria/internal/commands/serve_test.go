@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // free returns args with flags that make a node listen on free loopback ports.
@@ -63,12 +65,12 @@ func TestServe(t *testing.T) {
 	if status, body := fetch(t, "http://"+ready.API+"/v1/status"); status != http.StatusOK || !strings.Contains(body, `"node":"a"`) {
 		t.Errorf("/v1/status says %d %s", status, body)
 	}
-	for i, want := range []int{statusFine, statusFine, statusFailed} {
+	for i, want := range []int{cli.StatusFine, cli.StatusFine, cli.StatusFailed} {
 		if got, out, errs := once(t, nil, "check", "k", "quota 2", "--node", ready.GRPC); got != want || errs != "" {
 			t.Errorf("check %d ends with %d, %q, %q, want %d", i, got, out, errs, want)
 		}
 	}
-	if status, out, errs := once(t, []string{"NORIA_CLIENT_NODE=" + ready.GRPC}, "check", "k", "quota 2", "--cost", "0"); status != statusFine || !strings.Contains(out, "remaining    0") {
+	if status, out, errs := once(t, []string{"NORIA_CLIENT_NODE=" + ready.GRPC}, "check", "k", "quota 2", "--cost", "0"); status != cli.StatusFine || !strings.Contains(out, "remaining    0") {
 		t.Errorf("peeking ends with %d, %q, %q, want 0 and that nothing is left", status, out, errs)
 	}
 	for line := range strings.Lines(r.err.String()) {
@@ -77,8 +79,8 @@ func TestServe(t *testing.T) {
 		}
 	}
 	r.stop()
-	if got := r.wait(); got != statusFine {
-		t.Errorf("serve ends with %d, want %d", got, statusFine)
+	if got := r.wait(); got != cli.StatusFine {
+		t.Errorf("serve ends with %d, want %d", got, cli.StatusFine)
 	}
 	if _, err := net.Dial("tcp", ready.API); err == nil {
 		t.Error("the API is still open")
@@ -119,8 +121,8 @@ func TestGracefulStop(t *testing.T) {
 	if got := <-answer; got != "200 OK done" {
 		t.Errorf("the request under way got %q, want 200 OK done", got)
 	}
-	if got := r.wait(); got != statusFine {
-		t.Errorf("serve ends with %d, want %d", got, statusFine)
+	if got := r.wait(); got != cli.StatusFine {
+		t.Errorf("serve ends with %d, want %d", got, cli.StatusFine)
 	}
 }
 
@@ -138,8 +140,8 @@ func TestStopWait(t *testing.T) {
 		signals int
 		want    int
 	}{
-		"in time":       {"300ms", 1, statusFine},
-		"second signal": {"1h", 2, statusFailed},
+		"in time":       {"300ms", 1, cli.StatusFine},
+		"second signal": {"1h", 2, cli.StatusFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, ready := serveNode(t, "--upstream", upstream.URL, "--drain-timeout", c.wait)
@@ -163,15 +165,15 @@ func TestStopWait(t *testing.T) {
 func TestStopUnsaved(t *testing.T) {
 	dir := t.TempDir()
 	r, ready := serveNode(t, "--name", "a", "--state", dir)
-	if got, _, errs := once(t, nil, "check", "k", "quota 2", "--node", ready.GRPC); got != statusFine {
+	if got, _, errs := once(t, nil, "check", "k", "quota 2", "--node", ready.GRPC); got != cli.StatusFine {
 		t.Fatalf("check ends with %d, %s", got, errs)
 	}
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)
 	}
 	r.stop()
-	if got, want := r.wait(), "node a: buckets could not be saved: open "+dir; got != statusFailed || !strings.Contains(r.err.String(), want) {
-		t.Errorf("serve ends with %d, want %d and %q", got, statusFailed, want)
+	if got, want := r.wait(), "node a: buckets could not be saved: open "+dir; got != cli.StatusFailed || !strings.Contains(r.err.String(), want) {
+		t.Errorf("serve ends with %d, want %d and %q", got, cli.StatusFailed, want)
 	}
 }
 
@@ -195,12 +197,12 @@ func TestPortInUse(t *testing.T) {
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	for _, flag := range []string{"api", "grpc", "admin", "http", "peer", "gossip"} {
 		status, _, errs := once(t, nil, append([]string{"serve"}, free("--upstream", "http://127.0.0.1:1", "--"+flag, l.Addr().String())...)...)
-		if status != statusUsage || !strings.Contains(errs, "port "+port+" is in use: --"+flag+" is ") || strings.Count(errs, "\n") != 1 {
-			t.Errorf("--%s: serve ends with %d and %q, want %d, the port and the flag", flag, status, errs, statusUsage)
+		if status != cli.StatusUsage || !strings.Contains(errs, "port "+port+" is in use: --"+flag+" is ") || strings.Count(errs, "\n") != 1 {
+			t.Errorf("--%s: serve ends with %d and %q, want %d, the port and the flag", flag, status, errs, cli.StatusUsage)
 		}
 	}
 	status, _, errs := once(t, nil, append([]string{"serve"}, free("--api", l.Addr().String(), "--gossip", l.Addr().String())...)...)
-	if status != statusUsage || !strings.Contains(errs, "--api is") || !strings.Contains(errs, "--gossip is") {
+	if status != cli.StatusUsage || !strings.Contains(errs, "--api is") || !strings.Contains(errs, "--gossip is") {
 		t.Errorf("serve ends with %d and %q, want both flags", status, errs)
 	}
 }
@@ -253,7 +255,7 @@ func TestWarnOfStrangers(t *testing.T) {
 func TestOtherLabel(t *testing.T) {
 	_, first := serveNode(t, "--name", "a")
 	second := start(t, nil, append([]string{"serve", "--name", "b", "--label", "other", "--join", first.Gossip}, free()...)...)
-	if got := second.wait(); got != statusUsage {
-		t.Errorf("a node with another label ends with %d, want %d:\n%s", got, statusUsage, second.err)
+	if got := second.wait(); got != cli.StatusUsage {
+		t.Errorf("a node with another label ends with %d, want %d:\n%s", got, cli.StatusUsage, second.err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/certs"
@@ -80,7 +81,7 @@ func newServer(s settings, log *slog.Logger) (*server, error) {
 	if srv.node, srv.peers, err = newNode(s, srv.prepared, log); err != nil {
 		srv.traces.Stop()
 		srv.closeState()
-		return nil, &exit{status: statusUsage, err: err}
+		return nil, &cli.Exit{Status: cli.StatusUsage, Err: err}
 	}
 	if guard.mesh != nil {
 		guard.mesh.OnChange(srv.peers.Renew)
@@ -164,7 +165,7 @@ func (s *server) openDoors() error {
 		subRequests.FileLogger = slog.New(slog.DiscardHandler) // the gateway reads the same files, and logs the same errors
 	}
 	if s.auth, err = auth.New(subRequests); err != nil {
-		return &exit{status: statusUsage, err: err}
+		return &cli.Exit{Status: cli.StatusUsage, Err: err}
 	}
 	if s.settings.rls.dir != "" {
 		if s.rules, err = openRules(s.settings.rls, s.counted("rls", limiter), s.inForce.useRules, s.log); err != nil {
@@ -250,7 +251,7 @@ func runError(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, cluster.ErrNameTaken), errors.Is(err, cluster.ErrMismatch), errors.Is(err, cluster.ErrConfig), errors.Is(err, syscall.EADDRINUSE):
-		return &exit{status: statusUsage, err: err}
+		return &cli.Exit{Status: cli.StatusUsage, Err: err}
 	}
-	return &exit{status: statusFailed, err: err}
+	return &cli.Exit{Status: cli.StatusFailed, Err: err}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // told returns the settings that serve would use for args, env and a configuration file with the given text.
@@ -23,10 +24,10 @@ func told(t *testing.T, text string, env []string, args ...string) (settings, er
 	var s settings
 	cmd := &cobra.Command{Use: "serve", SilenceErrors: true, SilenceUsage: true}
 	addSettings(cmd.Flags(), &s)
-	p := &process{env: environ(env)}
-	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return p.fromEnv(cmd) }
+	p := &cli.Process{Env: cli.Environ(env)}
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return p.FromEnv(cmd) }
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		in, err := fromFile(cmd.Flags(), "noria.yaml", []byte(text), p.env)
+		in, err := fromFile(cmd.Flags(), "noria.yaml", []byte(text), p.Env)
 		s.policy = in.policy
 		return err
 	}
@@ -123,7 +124,7 @@ func TestOrder(t *testing.T) {
 			return
 		}
 		delete(values, f.Name)
-		env, field := annotation(f, inEnv), annotation(f, inFile)
+		env, field := cli.Annotation(f, cli.InEnv), cli.Annotation(f, cli.InFile)
 		section, name, ok := strings.Cut(field, ".")
 		if want := "NORIA_" + strings.ToUpper(section+"_"+name); !ok || env != want {
 			t.Errorf("--%s has the field %q and the variable %s, want %s", f.Name, field, env, want)
@@ -256,11 +257,11 @@ func TestConfigCheck(t *testing.T) {
 		status int
 		want   string
 	}{
-		"fine":  {"node:\n  name: a\nlisten:\n  api: :0\n", statusFine, "is fine: 2 fields"},
-		"empty": {"", statusFine, "no fields, no limits, no routes"},
-		"value": {"listen:\n  api: x\n", statusUsage, ":2:8: listen.api"},
-		"both":  {"listen:\n  peer: 0.0.0.0:1\n", statusUsage, "--advertise-peer"},
-		"node":  {"node:\n  name: " + strings.Repeat("x", 200) + "\n", statusUsage, "200 bytes"},
+		"fine":  {"node:\n  name: a\nlisten:\n  api: :0\n", cli.StatusFine, "is fine: 2 fields"},
+		"empty": {"", cli.StatusFine, "no fields, no limits, no routes"},
+		"value": {"listen:\n  api: x\n", cli.StatusUsage, ":2:8: listen.api"},
+		"both":  {"listen:\n  peer: 0.0.0.0:1\n", cli.StatusUsage, "--advertise-peer"},
+		"node":  {"node:\n  name: " + strings.Repeat("x", 200) + "\n", cli.StatusUsage, "200 bytes"},
 	} {
 		path := filepath.Join(t.TempDir(), "noria.yaml")
 		if err := os.WriteFile(path, []byte(c.text), 0o600); err != nil {

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/rls/descriptors"
@@ -84,7 +85,7 @@ func (s *server) openStandIn(l *limiter) error {
 func (s *server) openPlain(variable, name, addr string, d door) (open string, err error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
-		return "", usagef("%s: %w", variable, err)
+		return "", cli.Usagef("%s: %w", variable, err)
 	}
 	d.name = name
 	if d.listener, err = s.intakeOf(name, socket.Listener(l)); err != nil {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // saves has the settings for saving a node's buckets.
@@ -15,15 +16,15 @@ type saves struct {
 }
 
 // addState defines the flags of s.
-func addState(in section, s *saves) {
-	in.path("state", "dir", "`DIR` in which this node alone saves its buckets, so that a stop of the whole fleet resets none (default: not saved)", &s.dir)
-	in.add("state-every", "every", "`TIME` between two saves; a crash of the whole fleet loses the requests since the last save", of(&s.every, "duration", "10s", duration(100*time.Millisecond, time.Hour)))
+func addState(in cli.Section, s *saves) {
+	in.Path("state", "dir", "`DIR` in which this node alone saves its buckets, so that a stop of the whole fleet resets none (default: not saved)", &s.dir)
+	in.Add("state-every", "every", "`TIME` between two saves; a crash of the whole fleet loses the requests since the last save", cli.Of(&s.every, "duration", "10s", cli.Duration(100*time.Millisecond, time.Hour)))
 }
 
 // check returns an error if a node with the given role cannot save.
 func (s *saves) check(role cluster.Role) error {
 	if s.dir != "" && role == cluster.RoleGateway {
-		return usagef("--state is %s, and --role is gateway: a gateway holds no keys that it could save; leave one of them out", s.dir)
+		return cli.Usagef("--state is %s, and --role is gateway: a gateway holds no keys that it could save; leave one of them out", s.dir)
 	}
 	return nil
 }
@@ -39,13 +40,13 @@ func (s *saves) open(name, label string, role cluster.Role) (*snapshot.Dir, erro
 	d, err := snapshot.Open(s.dir, name, label)
 	switch {
 	case errors.Is(err, snapshot.ErrInUse):
-		return nil, usagef("--state: %w: every node needs a directory of its own", err)
+		return nil, cli.Usagef("--state: %w: every node needs a directory of its own", err)
 	case errors.Is(err, snapshot.ErrForeign):
-		return nil, usagef("--state: %w", err)
+		return nil, cli.Usagef("--state: %w", err)
 	case errors.Is(err, snapshot.ErrVersion):
-		return nil, usagef("--state: %w: start that release, or say another directory", err)
+		return nil, cli.Usagef("--state: %w: start that release, or say another directory", err)
 	case err != nil:
-		return nil, usagef("--state: %w", err)
+		return nil, cli.Usagef("--state: %w", err)
 	}
 	return d, nil
 }

@@ -10,12 +10,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
 // newStatus returns the command status.
-func newStatus(p *process) *cobra.Command {
+func newStatus(p *cli.Process) *cobra.Command {
 	var c client
 	cmd := &cobra.Command{
 		Use:   "status",
@@ -24,7 +25,7 @@ func newStatus(p *process) *cobra.Command {
   noria status --secure secure
   noria status --admin 127.0.0.1:8082
   noria status --node 127.0.0.1:8091 --output json`,
-		Args: exactly(),
+		Args: cli.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := c.status(cmd.Context())
 			if err != nil {
@@ -36,15 +37,15 @@ func newStatus(p *process) *cobra.Command {
 					return err
 				}
 			}
-			return c.out.print(p.stdout, all, func(w io.Writer) {
-				statusText(p.paint(p.stdout), s)(w)
+			return c.out.Print(p.Stdout, all, func(w io.Writer) {
+				statusText(p.Paint(p.Stdout), s)(w)
 				if all.Fleet != nil {
 					fleetText(all.Fleet)(w)
 				}
 			})
 		},
 	}
-	shared := section{flags: cmd.Flags(), name: "client"}
+	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
 	c.addEitherPort(shared)
 	c.addCommon(shared)
 	return cmd
@@ -86,53 +87,53 @@ func statusOf(r *noriapb.StatusResponse) cluster.Status {
 }
 
 // statusText returns a function that prints s for people.
-func statusText(c paint, s cluster.Status) func(io.Writer) {
+func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
 	return func(w io.Writer) {
-		ready := c.green("ready")
+		ready := c.Green("ready")
 		if !s.Ready {
-			ready = c.yellow("not ready")
+			ready = c.Yellow("not ready")
 		}
-		fmt.Fprintf(w, "%s %s, one of %d in %q, up %s\n", c.bold(string(s.Node)), ready, len(s.Members), s.Label, lasting(s.Uptime))
+		fmt.Fprintf(w, "%s %s, one of %d in %q, up %s\n", c.Bold(string(s.Node)), ready, len(s.Members), s.Label, cli.Lasting(s.Uptime))
 		if trouble := s.Trouble(); trouble != "" {
-			fmt.Fprintln(w, c.yellow("degraded: "+trouble))
+			fmt.Fprintln(w, c.Yellow("degraded: "+trouble))
 			fmt.Fprintln(w, `  "noria members" lists the missing ones; if they will not come back, "noria members forget NAME..." lets the others go on`)
 		}
 		for _, line := range s.Problems {
-			fmt.Fprintln(w, "  "+c.yellow(printable(line)))
+			fmt.Fprintln(w, "  "+c.Yellow(cli.Printable(line)))
 		}
 		about := []string{
-			row("  role", s.Role),
-			row("  epoch", s.Epoch),
-			row("  ring", s.Ring),
-			row("  policy", policyText(c, s)),
-			row("  partitions", count(s.Partitions)),
-			row("  keys", count(s.Keys)),
-			row("  reserved", count(s.Reservations)),
-			row("  evicted", count(s.Evicted)),
-			row("  degraded", count(s.Degraded)),
+			cli.Row("  role", s.Role),
+			cli.Row("  epoch", s.Epoch),
+			cli.Row("  ring", s.Ring),
+			cli.Row("  policy", policyText(c, s)),
+			cli.Row("  partitions", cli.Count(s.Partitions)),
+			cli.Row("  keys", cli.Count(s.Keys)),
+			cli.Row("  reserved", cli.Count(s.Reservations)),
+			cli.Row("  evicted", cli.Count(s.Evicted)),
+			cli.Row("  degraded", cli.Count(s.Degraded)),
 		}
 		if s.Certificate != nil {
-			about = append(about, row("  certificate", certificateText(c, s.Certificate, time.Now())))
+			about = append(about, cli.Row("  certificate", certificateText(c, s.Certificate, time.Now())))
 		}
-		table(w, about...)
-		rows := []string{row("MEMBER", "ROLE", "PEER", "GOSSIP", "PARTITIONS", "POLICY", "")}
+		cli.Table(w, about...)
+		rows := []string{cli.Row("MEMBER", "ROLE", "PEER", "GOSSIP", "PARTITIONS", "POLICY", "")}
 		for _, m := range s.Members {
 			note := ""
 			switch {
 			case m.Self:
 				note = "(asked)"
 			case m.Refusal != "":
-				note = c.yellow("cannot be reached: " + printable(m.Refusal))
+				note = c.Yellow("cannot be reached: " + cli.Printable(m.Refusal))
 			}
-			rows = append(rows, row(m.ID, m.Role, m.Peer, m.Gossip, count(m.Partitions), orNone(m.Policy), note))
+			rows = append(rows, cli.Row(m.ID, m.Role, m.Peer, m.Gossip, cli.Count(m.Partitions), orNone(m.Policy), note))
 		}
 		fmt.Fprintln(w)
-		table(w, rows...)
+		cli.Table(w, rows...)
 	}
 }
 
 // certificateText describes when the next certificate ends. now is the current time.
-func certificateText(c paint, next *cluster.CertificateStatus, now time.Time) string {
+func certificateText(c cli.Paint, next *cluster.CertificateStatus, now time.Time) string {
 	name := next.Setting
 	if !strings.HasPrefix(name, "routes.") {
 		name = "--" + name
@@ -140,17 +141,17 @@ func certificateText(c paint, next *cluster.CertificateStatus, now time.Time) st
 	day := next.Ends.UTC().Format(time.DateOnly)
 	switch {
 	case !now.Before(next.Ends):
-		return c.yellow(fmt.Sprintf("that of %s has ended on %s: renew it", printable(name), day))
+		return c.Yellow(fmt.Sprintf("that of %s has ended on %s: renew it", cli.Printable(name), day))
 	case next.Urgent:
-		return c.yellow(fmt.Sprintf("that of %s ends in %s, on %s: renew it", printable(name), lasting(next.Ends.Sub(now).Round(time.Minute)), day))
+		return c.Yellow(fmt.Sprintf("that of %s ends in %s, on %s: renew it", cli.Printable(name), cli.Lasting(next.Ends.Sub(now).Round(time.Minute)), day))
 	}
-	return fmt.Sprintf("%s is the next to end, on %s", printable(name), day)
+	return fmt.Sprintf("%s is the next to end, on %s", cli.Printable(name), day)
 }
 
 // policyText returns the hash of the policy of s's node, and a warning if other members have different ones.
-func policyText(c paint, s cluster.Status) string {
+func policyText(c cli.Paint, s cluster.Status) string {
 	if s.Policies > 1 {
-		return orNone(s.Policy) + ", " + c.yellow(fmt.Sprintf("and the members go by %d different ones", s.Policies))
+		return orNone(s.Policy) + ", " + c.Yellow(fmt.Sprintf("and the members go by %d different ones", s.Policies))
 	}
 	return orNone(s.Policy)
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/metrics"
 )
 
@@ -57,14 +58,14 @@ func onlyGrows(t *testing.T, name string, lines []string) {
 // Commands keep their flags. Flags keep their variables and types.
 func TestFlagsStay(t *testing.T) {
 	var lines []string
-	for _, c := range all(newRoot(&process{})) {
+	for _, c := range all(newRoot(&cli.Process{})) {
 		lines = append(lines, c.CommandPath())
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			line := c.CommandPath() + " --" + f.Name
 			if f.Shorthand != "" {
 				line += " -" + f.Shorthand
 			}
-			if env := annotation(f, inEnv); env != "" {
+			if env := cli.Annotation(f, cli.InEnv); env != "" {
 				line += " " + env
 			}
 			lines = append(lines, line)

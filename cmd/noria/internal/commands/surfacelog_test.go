@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // Each message of the log keeps its keys, and each key its type in JSON. So does the access log. The test reads the source,
@@ -207,7 +209,7 @@ func (s *logSource) inJSON(key string, of types.Type) (all []string) {
 		return []string{key + " " + jsonType(of)}
 	}
 	var text bytes.Buffer
-	logging{format: "json"}.logger(&text).Info("", key, time.Second)
+	cli.Logging{Format: "json"}.Logger(&text).Info("", key, time.Second)
 	var line map[string]any
 	if err := json.Unmarshal(text.Bytes(), &line); err != nil {
 		s.t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/metrics"
 	"github.com/noriahq/noria/transport/traces"
 )
@@ -32,7 +33,7 @@ func (s *server) openTelemetry() (err error) {
 	c.Metrics, c.Stderr, c.Logger = prometheus.GathererFunc(s.gather), s.settings.telemetry.stderr, s.log
 	s.traces, err = traces.New(context.Background(), c)
 	if err != nil {
-		return &exit{status: statusUsage, err: err}
+		return &cli.Exit{Status: cli.StatusUsage, Err: err}
 	}
 	return nil
 }

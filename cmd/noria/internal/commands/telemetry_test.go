@@ -21,6 +21,8 @@ import (
 	tracepb "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // A collector is an OTLP receiver, over HTTP and gRPC.
@@ -276,8 +278,8 @@ func TestOpenTelemetryVariables(t *testing.T) {
 		{"OTEL_TRACES_EXPORTER=otlp|OTEL_EXPORTER_OTLP_PROTOCOL=http/json", `OTEL_EXPORTER_OTLP_PROTOCOL is "http/json", want http/protobuf or grpc`},
 	} {
 		r := start(t, strings.Split(c.env, "|"), append([]string{"serve"}, free()...)...)
-		if status := r.wait(); status != statusUsage || !strings.Contains(r.err.String(), c.wrong) {
-			t.Errorf("with %s serve ends with %d, %s, want %d and %s", c.env, status, r.err, statusUsage, c.wrong)
+		if status := r.wait(); status != cli.StatusUsage || !strings.Contains(r.err.String(), c.wrong) {
+			t.Errorf("with %s serve ends with %d, %s, want %d and %s", c.env, status, r.err, cli.StatusUsage, c.wrong)
 		}
 	}
 	for _, env := range []string{"", "OTEL_SDK_DISABLED=true|OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:1", "OTEL_TRACES_EXPORTER=none|OTEL_METRICS_EXPORTER=prometheus|OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:1"} {

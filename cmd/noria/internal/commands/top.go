@@ -10,11 +10,12 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 	"github.com/spf13/cobra"
 
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/console"
 )
 
 // newTop returns the command top.
-func newTop(p *process) *cobra.Command {
+func newTop(p *cli.Process) *cobra.Command {
 	var c client
 	cmd := &cobra.Command{
 		Use:   "top",
@@ -28,26 +29,26 @@ fleet every second as one line of JSON, until SIGINT.`,
 		Example: `  noria top
   noria top --node 127.0.0.1:8092
   noria top --output json | jq .rates`,
-		Args: exactly(),
+		Args: cli.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if c.out.format == "json" {
+			if c.out.Format == "json" {
 				return c.states(cmd.Context(), p)
 			}
-			if !isTerminal(p.stdout) {
-				return usagef("the output is no terminal: want --output json")
+			if !cli.IsTerminal(p.Stdout) {
+				return cli.Usagef("the output is no terminal: want --output json")
 			}
 			return c.top(cmd.Context(), p)
 		},
 	}
-	shared := section{flags: cmd.Flags(), name: "client"}
+	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
 	c.addAdmin(shared)
 	c.addCommon(shared)
 	return cmd
 }
 
 // states prints states as JSON until ctx ends.
-func (c *client) states(ctx context.Context, p *process) error {
-	enc := json.NewEncoder(p.stdout)
+func (c *client) states(ctx context.Context, p *cli.Process) error {
+	enc := json.NewEncoder(p.Stdout)
 	enc.SetEscapeHTML(false)
 	return c.keepTelling(ctx, p, "/console/live", func(s said) error {
 		if s.event != "state" {
@@ -58,11 +59,11 @@ func (c *client) states(ctx context.Context, p *process) error {
 }
 
 // top shows the screen until the user ends it.
-func (c *client) top(ctx context.Context, p *process) error {
+func (c *client) top(ctx context.Context, p *cli.Process) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	screen := &screen{admin: c.admin, paint: paint(p.coloured()), width: 80, height: 24, zone: time.Local}
-	program := tea.NewProgram(screen, tea.WithAltScreen(), tea.WithContext(ctx), tea.WithInput(os.Stdin), tea.WithOutput(p.stdout), tea.WithoutSignalHandler())
+	screen := &screen{admin: c.admin, paint: cli.Paint(p.Coloured()), width: 80, height: 24, zone: time.Local}
+	program := tea.NewProgram(screen, tea.WithAltScreen(), tea.WithContext(ctx), tea.WithInput(os.Stdin), tea.WithOutput(p.Stdout), tea.WithoutSignalHandler())
 	fatal := make(chan error, 1)
 	go func() {
 		fatal <- c.keep(ctx, "/console/live?back=20", func(s said) error {
@@ -80,7 +81,7 @@ func (c *client) top(ctx context.Context, p *process) error {
 		return broke
 	}
 	if err != nil && !errors.Is(err, tea.ErrProgramKilled) {
-		return &exit{status: statusFailed, err: err}
+		return &cli.Exit{Status: cli.StatusFailed, Err: err}
 	}
 	if screen.state == nil && screen.down != nil {
 		return screen.down.err
@@ -153,7 +154,7 @@ const (
 // A screen is the state of the command top. View depends only on its fields.
 type screen struct {
 	admin         string // address
-	paint         paint
+	paint         cli.Paint
 	width, height int
 
 	state *console.State // nil before the first

@@ -9,6 +9,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/console"
 )
 
@@ -20,11 +21,11 @@ func (s *screen) View() string {
 	lines := []string{s.title()}
 	switch {
 	case s.down != nil:
-		lines = append(lines, s.paint.red(printable(s.down.err.Error())), s.retry())
+		lines = append(lines, s.paint.Red(cli.Printable(s.down.err.Error())), s.retry())
 		if s.state == nil {
 			break
 		}
-		lines = append(lines, s.paint.yellow("The data below is from before."))
+		lines = append(lines, s.paint.Yellow("The data below is from before."))
 		fallthrough
 	case s.state != nil:
 		lines = append(lines, s.body(s.height-len(lines))...)
@@ -66,7 +67,7 @@ func (s *screen) title() string {
 func (s *screen) bar(left, right string) string {
 	left = ansi.Truncate(left, max(s.width-ansi.StringWidth(right)-1, 10), "…")
 	space := max(s.width-ansi.StringWidth(left)-ansi.StringWidth(right), 1)
-	return s.paint.bold(left) + strings.Repeat(" ", space) + right
+	return s.paint.Bold(left) + strings.Repeat(" ", space) + right
 }
 
 // summary describes the state of a fleet in a few words.
@@ -88,9 +89,9 @@ func summary(st *console.State) string {
 	case sick > 0:
 		return fmt.Sprintf("%d of %d members in trouble", sick, here)
 	case st.Unheld > 0:
-		return count(st.Unheld) + " partitions without a holder"
+		return cli.Count(st.Unheld) + " partitions without a holder"
 	case st.Moving > 0:
-		return count(st.Moving) + " partitions moving"
+		return cli.Count(st.Moving) + " partitions moving"
 	case gone > 0:
 		return fmt.Sprintf("%d members, %d gone", here, gone)
 	case here == 1:
@@ -130,10 +131,10 @@ func (s *screen) rates() string {
 	r := s.state.Rates
 	degraded := perSecond(r.Degraded) + " degraded"
 	if r.Degraded >= 0.05 {
-		degraded = s.paint.in("35", degraded)
+		degraded = s.paint.In("35", degraded)
 	}
-	text := fmt.Sprintf("decisions/s  %s   %s   %s   %s  ", s.paint.bold(perSecond(r.Sum())),
-		s.paint.green(perSecond(r.Allowed)+" allowed"), s.paint.yellow(perSecond(r.Denied)+" denied"), degraded)
+	text := fmt.Sprintf("decisions/s  %s   %s   %s   %s  ", s.paint.Bold(perSecond(r.Sum())),
+		s.paint.Green(perSecond(r.Allowed)+" allowed"), s.paint.Yellow(perSecond(r.Denied)+" denied"), degraded)
 	return text + spark(s.sums, max(0, s.width-ansi.StringWidth(text)))
 }
 
@@ -144,13 +145,13 @@ func (s *screen) partitions() string {
 	for i := range st.Members {
 		keys += st.Members[i].Keys
 	}
-	text := fmt.Sprintf("partitions   %s held of %s", count(st.Partitions-st.Unheld), count(st.Partitions))
+	text := fmt.Sprintf("partitions   %s held of %s", cli.Count(st.Partitions-st.Unheld), cli.Count(st.Partitions))
 	if st.Moving > 0 {
-		text += ", " + s.paint.yellow(count(st.Moving)+" moving")
+		text += ", " + s.paint.Yellow(cli.Count(st.Moving)+" moving")
 	}
-	text += "   buckets " + count(keys)
+	text += "   buckets " + cli.Count(keys)
 	if st.Policies > 1 {
-		text += "   " + s.paint.yellow(fmt.Sprintf("%d different policies", st.Policies))
+		text += "   " + s.paint.Yellow(fmt.Sprintf("%d different policies", st.Policies))
 	}
 	return text
 }
@@ -172,15 +173,15 @@ func (s *screen) members() []string {
 	if wide {
 		head += fmt.Sprintf(" %9s  %-8s %-8s %s", "FOR PEERS", "POLICY", "UP", "VERSION")
 	}
-	lines := []string{s.paint.bold(head)}
+	lines := []string{s.paint.Bold(head)}
 	most, part := 1.0, 1
 	for i := range st.Members {
 		most, part = max(most, st.Members[i].Rates.Sum()), max(part, st.Members[i].Held)
 	}
 	for i := range st.Members {
 		m := &st.Members[i]
-		line := fmt.Sprintf("%s %s %10s  %s %9s  %s %8s", pad(string(m.ID), long), s.health(m), unlessGone(m, count(m.Held)),
-			meter(float64(m.Held)/float64(part), bars), unlessGone(m, perSecond(m.Rates.Sum())), meter(m.Rates.Sum()/most, bars/2), unlessGone(m, count(m.Keys)))
+		line := fmt.Sprintf("%s %s %10s  %s %9s  %s %8s", pad(string(m.ID), long), s.health(m), unlessGone(m, cli.Count(m.Held)),
+			meter(float64(m.Held)/float64(part), bars), unlessGone(m, perSecond(m.Rates.Sum())), meter(m.Rates.Sum()/most, bars/2), unlessGone(m, cli.Count(m.Keys)))
 		if wide {
 			line += fmt.Sprintf(" %9s  %-8s %-8s %s", unlessGone(m, perSecond(m.Peers)), ansi.Truncate(orNone(m.Policy), 8, ""), unlessGone(m, up(m.Uptime)), m.Version)
 		}
@@ -234,29 +235,29 @@ func (s *screen) health(m *console.Member) string {
 	text := pad(healthText(m.Health), 13)
 	switch m.Health {
 	case console.Well:
-		return s.paint.green(text)
+		return s.paint.Green(text)
 	case console.Dead, console.Cut, console.Silent:
-		return s.paint.red(text)
+		return s.paint.Red(text)
 	case console.Unknown, console.Left:
 		return text
 	case console.Moving, console.Joining, console.Draining:
 	}
-	return s.paint.yellow(text)
+	return s.paint.Yellow(text)
 }
 
 // hot returns the table of hot keys, with its header.
 func (s *screen) hot() []string {
 	st := s.state
 	if !st.Admin {
-		return []string{s.paint.bold("HOT KEYS"), "are for admins: give --token-file FILE, or --secure DIR"}
+		return []string{s.paint.Bold("HOT KEYS"), "are for admins: give --token-file FILE, or --secure DIR"}
 	}
 	if len(st.Hot) == 0 {
-		return []string{s.paint.bold("HOT KEYS"), "none is asked for often enough to be counted"}
+		return []string{s.paint.Bold("HOT KEYS"), "none is asked for often enough to be counted"}
 	}
 	long := max(s.width-44, 20)
-	lines := []string{s.paint.bold(fmt.Sprintf("%s %9s  %s", pad("HOT KEYS", long), "A SECOND", "ANSWERED BY"))}
+	lines := []string{s.paint.Bold(fmt.Sprintf("%s %9s  %s", pad("HOT KEYS", long), "A SECOND", "ANSWERED BY"))}
 	for _, k := range st.Hot {
-		lines = append(lines, fmt.Sprintf("%s %9s  %s", pad(printable(k.Key), long), perSecond(k.Rate), answered(k)))
+		lines = append(lines, fmt.Sprintf("%s %9s  %s", pad(cli.Printable(k.Key), long), perSecond(k.Rate), answered(k)))
 	}
 	return lines
 }
@@ -279,9 +280,9 @@ func answered(k cluster.HotKey) string {
 
 // events returns the last events, the newest first, with a header.
 func (s *screen) events() []string {
-	lines := []string{s.paint.bold("WHAT HAPPENED")}
+	lines := []string{s.paint.Bold("WHAT HAPPENED")}
 	for i := len(s.told) - 1; i >= 0; i-- {
-		lines = append(lines, s.told[i].At.In(s.zone).Format("15:04:05")+"  "+printable(s.told[i].Text))
+		lines = append(lines, s.told[i].At.In(s.zone).Format("15:04:05")+"  "+cli.Printable(s.told[i].Text))
 	}
 	if len(lines) == 1 {
 		lines = append(lines, "nothing yet")
@@ -333,7 +334,7 @@ func perSecond(n float64) string {
 	case n >= 99_999.5:
 		return fmt.Sprintf("%.0fk", n/1e3)
 	case n >= 9.95:
-		return count(int64(math.Round(n)))
+		return cli.Count(int64(math.Round(n)))
 	case n > 0.04:
 		return fmt.Sprintf("%.1f", n)
 	}

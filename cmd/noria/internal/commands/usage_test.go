@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // all returns all commands below root, without those that cobra adds.
@@ -20,11 +22,11 @@ func all(root *cobra.Command) []*cobra.Command {
 
 // Every command has a help with an example, and the help equals the golden file.
 func TestHelp(t *testing.T) {
-	for _, c := range all(newRoot(&process{})) {
+	for _, c := range all(newRoot(&cli.Process{})) {
 		path := strings.Fields(c.CommandPath())[1:]
 		t.Run(strings.Join(path, " "), func(t *testing.T) {
 			status, out, errs := once(t, nil, append(path, "--help")...)
-			if status != statusFine || errs != "" {
+			if status != cli.StatusFine || errs != "" {
 				t.Errorf("--help ends with %d, %q", status, errs)
 			}
 			if !strings.Contains(out, "Examples:\n  noria ") {
@@ -37,10 +39,10 @@ func TestHelp(t *testing.T) {
 
 // Every flag of our commands has a variable in its section, and its usage names its value.
 func TestFlagsHaveVariables(t *testing.T) {
-	for _, c := range all(newRoot(&process{})) {
+	for _, c := range all(newRoot(&cli.Process{})) {
 		seen := map[string]string{}
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			env := annotation(f, inEnv)
+			env := cli.Annotation(f, cli.InEnv)
 			if f.Name == "help" || f.Name == "version" {
 				return
 			}
@@ -129,8 +131,8 @@ func TestBadUsage(t *testing.T) {
 	} {
 		t.Run(c.line, func(t *testing.T) {
 			status, out, errs := once(t, c.env, strings.Split(c.line, "|")...)
-			if status != statusUsage || out != "" {
-				t.Errorf("ends with %d and prints %q, want %d and nothing", status, out, statusUsage)
+			if status != cli.StatusUsage || out != "" {
+				t.Errorf("ends with %d and prints %q, want %d and nothing", status, out, cli.StatusUsage)
 			}
 			rest, ok := errs, strings.HasPrefix(errs, "noria: ")
 			for _, w := range c.want {
@@ -156,8 +158,8 @@ func TestUnreachable(t *testing.T) {
 		{"bench", "http://" + nobody},
 	} {
 		status, out, errs := once(t, nil, line...)
-		if status != statusUnreachable || out != "" || !strings.Contains(errs, nobody) || !strings.Contains(errs, "refused") {
-			t.Errorf("%q ends with %d, %q, %q; want %d and that %s refused", line, status, out, errs, statusUnreachable, nobody)
+		if status != cli.StatusUnreachable || out != "" || !strings.Contains(errs, nobody) || !strings.Contains(errs, "refused") {
+			t.Errorf("%q ends with %d, %q, %q; want %d and that %s refused", line, status, out, errs, cli.StatusUnreachable, nobody)
 		}
 	}
 }
@@ -166,7 +168,7 @@ func TestUnreachable(t *testing.T) {
 func TestWrongPort(t *testing.T) {
 	_, ready := serveNode(t, "--name", "a")
 	dir := filepath.Join(t.TempDir(), "secure")
-	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", dir, "a"); status != statusFine {
+	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", dir, "a"); status != cli.StatusFine {
 		t.Fatal(errs)
 	}
 	for _, c := range []struct {
@@ -179,8 +181,8 @@ func TestWrongPort(t *testing.T) {
 		{"does not speak TLS", []string{"check", "k", "1/s", "--node", ready.GRPC, "--secure", dir}},
 		{"does not speak TLS", []string{"ring", "k", "--admin", ready.Admin, "--secure", dir}},
 	} {
-		if status, _, errs := once(t, nil, c.line...); status != statusUnreachable || !strings.Contains(errs, c.want) {
-			t.Errorf("%q ends with %d, %q; want %d and %q", c.line, status, errs, statusUnreachable, c.want)
+		if status, _, errs := once(t, nil, c.line...); status != cli.StatusUnreachable || !strings.Contains(errs, c.want) {
+			t.Errorf("%q ends with %d, %q; want %d and %q", c.line, status, errs, cli.StatusUnreachable, c.want)
 		}
 	}
 }
@@ -189,8 +191,19 @@ func TestWrongPort(t *testing.T) {
 func TestCompletion(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell"} {
 		status, out, errs := once(t, nil, "completion", shell)
-		if status != statusFine || !strings.Contains(out, "noria") || errs != "" {
+		if status != cli.StatusFine || !strings.Contains(out, "noria") || errs != "" {
 			t.Errorf("completion %s ends with %d, %q and %d bytes", shell, status, errs, len(out))
+		}
+	}
+}
+
+// "noria --version" prints the first line of "noria version".
+func TestVersionFlag(t *testing.T) {
+	_, long, _ := once(t, nil, "version")
+	first, _, _ := strings.Cut(long, "\n")
+	for _, flag := range []string{"--version", "-v"} {
+		if status, out, errs := once(t, nil, flag); status != cli.StatusFine || out != first+"\n" || errs != "" {
+			t.Errorf("noria %s ends with %d, %q, %q; want %q", flag, status, out, errs, first)
 		}
 	}
 }

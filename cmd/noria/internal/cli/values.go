@@ -1,4 +1,4 @@
-package commands
+package cli
 
 import (
 	"errors"
@@ -12,8 +12,8 @@ import (
 	"github.com/noriahq/noria/cluster"
 )
 
-// A value is the value of a flag, of any type. The errors of its parse function describe valid values: "want a whole number".
-type value[T any] struct {
+// A Value is the value of a flag, of any type. The errors of its parse function describe valid values: "want a whole number".
+type Value[T any] struct {
 	to    *T
 	parse func(string) (T, error)
 	text  string // as the user wrote it
@@ -21,13 +21,13 @@ type value[T any] struct {
 }
 
 // String implements pflag.Value.
-func (v *value[T]) String() string { return v.text }
+func (v *Value[T]) String() string { return v.text }
 
 // Type implements pflag.Value.
-func (v *value[T]) Type() string { return v.kind }
+func (v *Value[T]) Type() string { return v.kind }
 
 // Set implements pflag.Value.
-func (v *value[T]) Set(s string) error {
+func (v *Value[T]) Set(s string) error {
 	parsed, err := v.parse(s)
 	if err != nil {
 		return err
@@ -36,15 +36,15 @@ func (v *value[T]) Set(s string) error {
 	return nil
 }
 
-func (v *value[T]) try(text string) error {
+func (v *Value[T]) try(text string) error {
 	_, err := v.parse(text)
 	return err
 }
 
-// of returns a flag value that converts its text with the function parse, and stores the result in *to. If byDefault is not empty,
+// Of returns a flag value that converts its text with the function parse, and stores the result in *to. If byDefault is not empty,
 // it is stored first.
-func of[T any](to *T, kind, byDefault string, parse func(string) (T, error)) *value[T] {
-	v := &value[T]{to: to, parse: parse, kind: kind, text: byDefault}
+func Of[T any](to *T, kind, byDefault string, parse func(string) (T, error)) *Value[T] {
+	v := &Value[T]{to: to, parse: parse, kind: kind, text: byDefault}
 	if byDefault != "" {
 		if parsed, err := parse(byDefault); err == nil { // a test sets every default again, so an error cannot go unnoticed
 			*to = parsed
@@ -53,53 +53,56 @@ func of[T any](to *T, kind, byDefault string, parse func(string) (T, error)) *va
 	return v
 }
 
-// A list is the value of a flag that has several strings. They are separated by commas, or the flag is repeated.
-type list struct {
-	to    *[]string
-	parse func(string) (string, error)
+// A List is the value of a flag that has several strings. They are separated by commas, or the flag is repeated.
+type List struct {
+	To    *[]string
+	Parse func(string) (string, error)
 	set   bool // whether Set appends to the list; its first call replaces the default instead
-	kind  string
+	Kind  string
 }
 
 // String implements pflag.Value.
-func (l *list) String() string { return strings.Join(*l.to, ",") }
+func (l *List) String() string { return strings.Join(*l.To, ",") }
 
 // Type implements pflag.Value.
-func (l *list) Type() string { return l.kind }
+func (l *List) Type() string { return l.Kind }
+
+// Clear empties the list.
+func (l *List) Clear() { *l.To, l.set = nil, true }
 
 // Set implements pflag.Value.
-func (l *list) Set(s string) error {
+func (l *List) Set(s string) error {
 	if !l.set {
-		*l.to, l.set = nil, true
+		l.Clear()
 	}
 	for part := range strings.SplitSeq(s, ",") {
 		if part = strings.TrimSpace(part); part == "" {
 			continue
 		}
-		one, err := l.parse(part)
+		one, err := l.Parse(part)
 		if err != nil {
 			return err
 		}
-		*l.to = append(*l.to, one)
+		*l.To = append(*l.To, one)
 	}
 	return nil
 }
 
-// listOf returns a list that checks strings with the function parse, and stores them in *to. byDefault is its value until it is
+// ListOf returns a list that checks strings with the function parse, and stores them in *to. byDefault is its value until it is
 // set.
-func listOf(to *[]string, byDefault, kind string, parse func(string) (string, error)) *list {
+func ListOf(to *[]string, byDefault, kind string, parse func(string) (string, error)) *List {
 	*to = strings.Split(byDefault, ",")
-	return &list{to: to, parse: parse, kind: kind}
+	return &List{To: to, Parse: parse, Kind: kind}
 }
 
-// text accepts any string that is not empty.
-func text(s string) (string, error) { return strict.Text(s) }
+// Text accepts any string that is not empty.
+func Text(s string) (string, error) { return strict.Text(s) }
 
-// whole returns a parser for whole numbers in the given range.
-func whole(least, most int) func(string) (int, error) { return strict.Whole(least, most) }
+// Whole returns a parser for whole numbers in the given range.
+func Whole(least, most int) func(string) (int, error) { return strict.Whole(least, most) }
 
-// duration returns a parser for durations in the given range.
-func duration(least, most time.Duration) func(string) (time.Duration, error) {
+// Duration returns a parser for durations in the given range.
+func Duration(least, most time.Duration) func(string) (time.Duration, error) {
 	return strict.Duration(least, most)
 }
 
@@ -112,8 +115,8 @@ func yesNo(s string) (bool, error) {
 	return yes, nil
 }
 
-// choice returns a parser that accepts only the known words. Its errors have the type notOneOf.
-func choice(known ...string) func(string) (string, error) {
+// Choice returns a parser that accepts only the known words. Its errors have the type notOneOf.
+func Choice(known ...string) func(string) (string, error) {
 	read := strict.Choice(known...)
 	return func(s string) (string, error) {
 		word, err := read(s)
@@ -124,15 +127,15 @@ func choice(known ...string) func(string) (string, error) {
 	}
 }
 
-// role parses the role of a node in its cluster.
-func role(s string) (cluster.Role, error) {
-	word, err := choice(string(cluster.RoleAuto), string(cluster.RoleHolder), string(cluster.RoleGateway))(s)
+// Role parses the role of a node in its cluster.
+func Role(s string) (cluster.Role, error) {
+	word, err := Choice(string(cluster.RoleAuto), string(cluster.RoleHolder), string(cluster.RoleGateway))(s)
 	return cluster.Role(word), err
 }
 
-// address parses a host and port to listen on. The host defaults to 127.0.0.1. To be reachable from other machines, a user must
+// Address parses a host and port to listen on. The host defaults to 127.0.0.1. To be reachable from other machines, a user must
 // write 0.0.0.0 or [::].
-func address(s string) (string, error) {
+func Address(s string) (string, error) {
 	host, port, err := hostPort(s)
 	if err != nil {
 		return "", err
@@ -143,8 +146,8 @@ func address(s string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// remote parses a host and port to connect to.
-func remote(s string) (string, error) {
+// Remote parses a host and port to connect to.
+func Remote(s string) (string, error) {
 	host, port, err := hostPort(s)
 	if err != nil {
 		return "", err
@@ -158,8 +161,8 @@ func remote(s string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// advertised parses the host and port that are told to other nodes. The port is optional.
-func advertised(s string) (string, error) {
+// Advertised parses the host and port that are told to other nodes. The port is optional.
+func Advertised(s string) (string, error) {
 	if _, err := netip.ParseAddr(s); err == nil {
 		s = net.JoinHostPort(s, "0") // Kubernetes gives a pod its address without brackets
 	} else if !strings.Contains(s, ":") {

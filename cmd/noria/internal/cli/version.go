@@ -1,4 +1,4 @@
-package commands
+package cli
 
 import (
 	"fmt"
@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cluster"
 )
@@ -24,8 +22,8 @@ type Stamps struct {
 // unknownVersion is the version of a binary whose commit is unknown.
 const unknownVersion = "v0.0.0-unknown"
 
-// A version describes the sources of a binary.
-type version struct {
+// A Version describes the sources of a binary.
+type Version struct {
 	Version  string `json:"version"`            // the version that Go gives the module at Commit, even if the binary was built in another way
 	Commit   string `json:"commit,omitempty"`   // unknown to a binary that was built outside a checkout
 	Modified bool   `json:"modified,omitempty"` // whether the checkout had changes beyond Commit
@@ -36,31 +34,14 @@ type version struct {
 	Oldest   int    `json:"oldest"`   // the oldest protocol that it accepts from them
 }
 
-// newVersion returns the command version.
-func newVersion(p *process) *cobra.Command {
-	var out output
-	cmd := &cobra.Command{
-		Use:     "version",
-		Short:   "Show the version of this binary and how it was built",
-		Example: "  noria version --output json",
-		Args:    exactly(),
-		RunE: func(*cobra.Command, []string) error {
-			v := p.stamps.version()
-			return out.print(p.stdout, v, v.text)
-		},
-	}
-	addOutput(section{flags: cmd.Flags(), name: "client"}, &out)
-	return cmd
-}
-
-// version returns the version of this binary.
-func (s Stamps) version() version {
+// Resolve returns the version of this binary.
+func (s Stamps) Resolve() Version {
 	return versionOf(debug.ReadBuildInfo()).fromArchive(s.Archived).stamped(s.Version, s.Commit, s.Date)
 }
 
 // versionOf returns the version in info. ok is false if the binary has no build info.
-func versionOf(info *debug.BuildInfo, ok bool) version {
-	v := version{Version: unknownVersion, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Protocol: cluster.Protocol, Oldest: cluster.OldestProtocol}
+func versionOf(info *debug.BuildInfo, ok bool) Version {
+	v := Version{Version: unknownVersion, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Protocol: cluster.Protocol, Oldest: cluster.OldestProtocol}
 	if !ok {
 		return v
 	}
@@ -87,7 +68,7 @@ func versionOf(info *debug.BuildInfo, ok bool) version {
 
 // fromArchive returns v with the commit that git archive has written into text, which is Stamps.Archived. If the
 // template was not filled in, it returns v unchanged.
-func (v version) fromArchive(text string) version {
+func (v Version) fromArchive(text string) Version {
 	if strings.HasPrefix(text, "$") {
 		return v
 	}
@@ -97,7 +78,7 @@ func (v version) fromArchive(text string) version {
 }
 
 // stamped returns v with the values that the linker has set: see Stamps.
-func (v version) stamped(described, commit, date string) version {
+func (v Version) stamped(described, commit, date string) Version {
 	if at, err := time.Parse(time.RFC3339, date); err == nil {
 		v.Date = at.UTC().Format(time.RFC3339)
 	}
@@ -139,8 +120,8 @@ func moduleVersion(described, commit, date string) string {
 	}
 }
 
-// text prints v for people.
-func (v version) text(w io.Writer) {
+// Text prints v for people.
+func (v Version) Text(w io.Writer) {
 	fmt.Fprintf(w, "noria %s\n", v.Version)
 	commit := v.Commit
 	if commit == "" {
@@ -149,9 +130,9 @@ func (v version) text(w io.Writer) {
 	if v.Modified {
 		commit += ", modified"
 	}
-	rows := []string{row("  commit", commit)}
+	rows := []string{Row("  commit", commit)}
 	if v.Date != "" {
-		rows = append(rows, row("  date", v.Date))
+		rows = append(rows, Row("  date", v.Date))
 	}
-	table(w, append(rows, row("  go", v.Go+" "+v.Platform), row("  protocol", fmt.Sprintf("%d, accepts %d and newer", v.Protocol, v.Oldest)))...)
+	Table(w, append(rows, Row("  go", v.Go+" "+v.Platform), Row("  protocol", fmt.Sprintf("%d, accepts %d and newer", v.Protocol, v.Oldest)))...)
 }

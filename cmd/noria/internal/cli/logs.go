@@ -1,4 +1,4 @@
-package commands
+package cli
 
 import (
 	"errors"
@@ -10,21 +10,21 @@ import (
 	"github.com/noriahq/noria/transport/redact"
 )
 
-// logging has the settings of a node's log.
-type logging struct {
+// Logging has the settings of a node's log.
+type Logging struct {
 	level  slog.Level
-	format string // json or text
+	Format string // json or text
 }
 
-// addLogging defines the flags of l.
-func addLogging(s section, l *logging, byDefault, format string) {
-	s.add("log-level", "level", "lowest `LEVEL` that is logged: debug, info, warn or error", of(&l.level, "level", byDefault, level))
-	s.add("log-format", "format", "`FORMAT` of the log: json, with one object per line and durations in milliseconds, or text", of(&l.format, "format", format, choice("json", "text")))
+// AddLogging defines the flags of l.
+func AddLogging(s Section, l *Logging, byDefault, format string) {
+	s.Add("log-level", "level", "lowest `LEVEL` that is logged: debug, info, warn or error", Of(&l.level, "level", byDefault, level))
+	s.Add("log-format", "format", "`FORMAT` of the log: json, with one object per line and durations in milliseconds, or text", Of(&l.Format, "format", format, Choice("json", "text")))
 }
 
 // level parses a log level.
 func level(s string) (slog.Level, error) {
-	word, err := choice("debug", "info", "warn", "error")(s)
+	word, err := Choice("debug", "info", "warn", "error")(s)
 	if err != nil {
 		return 0, err
 	}
@@ -35,10 +35,10 @@ func level(s string) (slog.Level, error) {
 	return l, nil
 }
 
-// logger returns a logger to w.
-func (l logging) logger(w io.Writer) *slog.Logger {
+// Logger returns a logger to w.
+func (l Logging) Logger(w io.Writer) *slog.Logger {
 	o := &slog.HandlerOptions{Level: l.level, ReplaceAttr: redactErrors}
-	if l.format == "text" {
+	if l.Format == "text" {
 		return slog.New(slog.NewTextHandler(w, o))
 	}
 	o.ReplaceAttr = func(groups []string, a slog.Attr) slog.Attr { return withUnit(redactErrors(groups, a)) }

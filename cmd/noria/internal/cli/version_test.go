@@ -1,4 +1,4 @@
-package commands
+package cli
 
 import (
 	"os"
@@ -26,17 +26,6 @@ func TestVersionOf(t *testing.T) {
 	installed := &debug.BuildInfo{Main: debug.Module{Version: "v0.1.1-0.20260102030405-0123456789ab"}}
 	if got := versionOf(installed, true); got.Version != installed.Main.Version || got.Commit != "0123456789ab" || got.Date != "2026-01-02T03:04:05Z" {
 		t.Errorf("version of \"go install\" is %+v", got)
-	}
-}
-
-// "noria --version" prints the first line of "noria version".
-func TestVersionFlag(t *testing.T) {
-	_, long, _ := once(t, nil, "version")
-	first, _, _ := strings.Cut(long, "\n")
-	for _, flag := range []string{"--version", "-v"} {
-		if status, out, errs := once(t, nil, flag); status != statusFine || out != first+"\n" || errs != "" {
-			t.Errorf("noria %s ends with %d, %q, %q; want %q", flag, status, out, errs, first)
-		}
 	}
 }
 
@@ -130,7 +119,7 @@ func (r repository) built() string {
 }
 
 // stamped returns the version of a binary that "make build" makes.
-func (r repository) stamped() version {
+func (r repository) stamped() Version {
 	r.t.Helper()
 	said := map[string]string{}
 	for _, m := range regexp.MustCompile(`-X main\.(\w+)=([^ ']*)`).FindAllStringSubmatch(r.run("env", "-u", "VERSION", "-u", "COMMIT", "-u", "DATE", "make", "-n", "build"), -1) {
@@ -140,7 +129,7 @@ func (r repository) stamped() version {
 }
 
 // archived returns the version of a binary that is built from an archive of the sources.
-func (r repository) archived() version {
+func (r repository) archived() Version {
 	r.t.Helper()
 	source := r.run("bash", "-c", "git archive HEAD cmd/noria/version.go | tar -xO")
 	m := regexp.MustCompile(`const archived = "(.*)"`).FindStringSubmatch(source)

@@ -1,7 +1,6 @@
-package commands
+package cli
 
 import (
-	"cmp"
 	"errors"
 	"strings"
 
@@ -20,8 +19,8 @@ func (e *notOneOf) Unwrap() error { return e.error }
 // tried is the interface of flag values that can validate a text without storing it.
 type tried interface{ try(text string) error }
 
-// wordsOf returns the allowed words of f, or nil if f accepts other texts.
-func wordsOf(f *pflag.Flag) []string {
+// WordsOf returns the allowed words of f, or nil if f accepts other texts.
+func WordsOf(f *pflag.Flag) []string {
 	v, ok := f.Value.(tried)
 	if !ok {
 		return nil
@@ -33,25 +32,20 @@ func wordsOf(f *pflag.Flag) []string {
 	return nil
 }
 
-// offerNodes completes the names of the nodes in the folder of --secure, which a flag or its variable sets.
-func (p *process) offerNodes(cmd *cobra.Command, _ []string, _ string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
-	if f := cmd.Flag("secure"); f != nil {
-		for _, h := range homesIn(cmp.Or(f.Value.String(), p.env[annotation(f, inEnv)])) {
-			names = append(names, h.name)
-		}
-	}
-	return names, cobra.ShellCompDirectiveNoFileComp
+// An offerer is a flag's value that finds its own completions.
+type offerer interface {
+	Offer(p *Process, cmd *cobra.Command) []string
 }
 
 // prepareCompletion makes shells complete the values of flags: allowed words, names of nodes, folders and files. It
 // removes the names of environment variables from the descriptions of flags.
-func (p *process) prepareCompletion(root *cobra.Command) error {
+func (p *Process) prepareCompletion(root *cobra.Command) error {
 	var wrong []error
 	for _, c := range root.Commands() {
 		wrong = append(wrong, p.prepareCompletion(c))
 	}
 	root.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if annotation(f, inEnv) == "" {
+		if Annotation(f, InEnv) == "" {
 			return
 		}
 		_, usage := pflag.UnquoteUsage(f)
@@ -59,14 +53,17 @@ func (p *process) prepareCompletion(root *cobra.Command) error {
 		if _, named := f.Annotations[cobra.BashCompFilenameExt]; named {
 			return
 		}
-		offer := cobra.FixedCompletions(wordsOf(f), cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder)
+		offer := cobra.FixedCompletions(WordsOf(f), cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder)
 		switch f.Value.Type() {
 		case "file", "path":
 			return
 		case "folder":
 			offer = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)
-		case "node":
-			offer = p.offerNodes
+		}
+		if o, ok := f.Value.(offerer); ok {
+			offer = func(cmd *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+				return o.Offer(p, cmd), cobra.ShellCompDirectiveNoFileComp
+			}
 		}
 		wrong = append(wrong, root.RegisterFlagCompletionFunc(f.Name, offer))
 	})

@@ -1,4 +1,4 @@
-package commands
+package cli
 
 import (
 	"context"
@@ -12,52 +12,52 @@ import (
 
 // The exit statuses.
 const (
-	statusFine        = 0
-	statusFailed      = 1 // denied, or an error that is not about usage
-	statusUsage       = 2 // wrong usage or configuration
-	statusUnreachable = 3 // could not reach a node
+	StatusFine        = 0
+	StatusFailed      = 1 // denied, or an error that is not about usage
+	StatusUsage       = 2 // wrong usage or configuration
+	StatusUnreachable = 3 // could not reach a node
 )
 
-// An exit is an error with the exit status of the process.
-type exit struct {
-	status int
-	err    error // nil if the command has printed everything itself
+// An Exit is an error with the exit status of the process.
+type Exit struct {
+	Status int
+	Err    error // nil if the command has printed everything itself
 }
 
 // Error implements error.
-func (e *exit) Error() string {
-	if e.err == nil {
-		return fmt.Sprintf("exit status %d", e.status)
+func (e *Exit) Error() string {
+	if e.Err == nil {
+		return fmt.Sprintf("exit status %d", e.Status)
 	}
-	return e.err.Error()
+	return e.Err.Error()
 }
 
 // Unwrap returns the error that e carries.
-func (e *exit) Unwrap() error { return e.err }
+func (e *Exit) Unwrap() error { return e.Err }
 
-// usagef returns an error that ends the process with statusUsage.
-func usagef(format string, args ...any) error {
-	return &exit{status: statusUsage, err: fmt.Errorf(format, args...)}
+// Usagef returns an error that ends the process with statusUsage.
+func Usagef(format string, args ...any) error {
+	return &Exit{Status: StatusUsage, Err: fmt.Errorf(format, args...)}
 }
 
-// denied returns the error of a command that has already printed the denial.
-func denied() error { return &exit{status: statusFailed} }
+// Denied returns the error of a command that has already printed the denial.
+func Denied() error { return &Exit{Status: StatusFailed} }
 
-// unreachable returns err, a gRPC error from the node at addr, with its exit status and an explanation.
-func unreachable(addr string, err error) error {
+// Unreachable returns err, a gRPC error from the node at addr, with its exit status and an explanation.
+func Unreachable(addr string, err error) error {
 	switch code := status.Code(err); {
 	case errors.Is(err, context.Canceled), code == codes.Canceled:
-		return &exit{status: statusFailed, err: errors.New("stopped")}
+		return &Exit{Status: StatusFailed, Err: errors.New("stopped")}
 	case code == codes.Unavailable, code == codes.DeadlineExceeded, errors.Is(err, context.DeadlineExceeded):
-		return &exit{status: statusUnreachable, err: fmt.Errorf("node at %s: %s", addr, reason(err))}
+		return &Exit{Status: StatusUnreachable, Err: fmt.Errorf("node at %s: %s", addr, reason(err))}
 	case code == codes.InvalidArgument:
-		return &exit{status: statusUsage, err: errors.New(reason(err))}
+		return &Exit{Status: StatusUsage, Err: errors.New(reason(err))}
 	case code == codes.Unauthenticated:
-		return &exit{status: statusUsage, err: fmt.Errorf("node at %s: %s; give it by --token-file FILE or --secure DIR", addr, reason(err))}
+		return &Exit{Status: StatusUsage, Err: fmt.Errorf("node at %s: %s; give it by --token-file FILE or --secure DIR", addr, reason(err))}
 	case code == codes.Unimplemented:
-		return &exit{status: statusUnreachable, err: fmt.Errorf("what listens at %s does not speak Noria's API: %s", addr, reason(err))}
+		return &Exit{Status: StatusUnreachable, Err: fmt.Errorf("what listens at %s does not speak Noria's API: %s", addr, reason(err))}
 	default:
-		return &exit{status: statusFailed, err: fmt.Errorf("node at %s: %s", addr, reason(err))}
+		return &Exit{Status: StatusFailed, Err: fmt.Errorf("node at %s: %s", addr, reason(err))}
 	}
 }
 
@@ -79,12 +79,12 @@ const spokenFirst = "readLoopPeekFailLocked: %!w(<nil>)"
 
 var errSpokenFirst = errors.New("it sends data before it gets a request")
 
-// unasked returns the error for an admin port that could not be reached because of err.
-func unasked(addr string, err error) error {
+// Unasked returns the error for an admin port that could not be reached because of err.
+func Unasked(addr string, err error) error {
 	if strings.HasSuffix(err.Error(), spokenFirst) {
 		err = errSpokenFirst
 	}
-	return &exit{status: statusUnreachable, err: fmt.Errorf("node at %s: %w%s", addr, err, hint(err.Error()))}
+	return &Exit{Status: StatusUnreachable, Err: fmt.Errorf("node at %s: %w%s", addr, err, hint(err.Error()))}
 }
 
 // hint returns advice about the connection error text, or "" if there is none.
@@ -109,16 +109,16 @@ func hint(text string) string {
 }
 
 // report prints err, the result of a command, and returns the exit status. Errors of cobra are usage errors.
-func (p *process) report(err error) int {
+func (p *Process) report(err error) int {
 	if err == nil {
-		return statusFine
+		return StatusFine
 	}
-	var e *exit
+	var e *Exit
 	if !errors.As(err, &e) {
-		e = &exit{status: statusUsage, err: err}
+		e = &Exit{Status: StatusUsage, Err: err}
 	}
-	if e.err != nil { // err may join several errors
-		fmt.Fprintf(p.stderr, "%s %s\n", p.paint(p.stderr).red("noria:"), err)
+	if e.Err != nil { // err may join several errors
+		fmt.Fprintf(p.Stderr, "%s %s\n", p.Paint(p.Stderr).Red("noria:"), err)
 	}
-	return e.status
+	return e.Status
 }

@@ -1,0 +1,53 @@
+package cli
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// Group makes cmd a group of subcommands. Without a subcommand, it prints its help.
+func (p *Process) Group(cmd *cobra.Command) *cobra.Command {
+	cmd.Args = cobra.ArbitraryArgs
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return cmd.Help()
+		}
+		return UnknownCommand(cmd, args[0])
+	}
+	return cmd
+}
+
+// UnknownCommand returns the error for a name that is not a subcommand of cmd.
+func UnknownCommand(cmd *cobra.Command, name string) error {
+	var known []string
+	for _, c := range cmd.Commands() {
+		if c.IsAvailableCommand() {
+			known = append(known, c.Name())
+		}
+	}
+	return Usagef("unknown command %q%s\n%s", name, DidYouMean(name, known, cmd.CommandPath()+" %s"), SeeHelp(cmd))
+}
+
+// Exactly returns a check that a command has exactly the named arguments.
+func Exactly(names ...string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		switch {
+		case len(args) < len(names):
+			return Usagef("%s is missing, want: %s\n%s", names[len(args)], cmd.UseLine(), SeeHelp(cmd))
+		case len(args) > len(names):
+			return Usagef("%q is one argument too many, want: %s\n%s%s", args[len(names)], cmd.UseLine(), quoteHint(args), SeeHelp(cmd))
+		}
+		return nil
+	}
+}
+
+// quoteHint returns a reminder to put quotes around a limit, if args has the parts of one.
+func quoteHint(args []string) string {
+	for _, a := range args {
+		if strings.EqualFold(a, "burst") || strings.EqualFold(a, "per") || strings.EqualFold(a, "quota") || strings.EqualFold(a, "window") {
+			return "A limit of several words needs quotes: \"100/s burst 200\".\n"
+		}
+	}
+	return ""
+}
