@@ -37,6 +37,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/noria/internal/simulated"
 	"github.com/noriahq/noria/transport/peer"
 )
 
@@ -84,6 +85,9 @@ var errSlow = errors.New("Config.StartWait has passed")
 // latter cases the error contains the reason why the node is not ready. Errors wrap those of package cluster, such as
 // cluster.ErrNameTaken, and context.Cause(ctx). The Fleet is never nil. After an error its limiters decide in this
 // process alone, so a service may log the error and continue.
+//
+// In a bubble of testing/synctest, real sockets would stop the clock. There Start returns an error that wraps
+// cluster.ErrConfig, unless Config.Node has a GossipTransport. Package noriatest starts fleets that work in a bubble.
 func Start(ctx context.Context, c Config) (*Fleet, error) {
 	if c.StartWait == 0 {
 		c.StartWait = defaultWait
@@ -93,6 +97,9 @@ func Start(ctx context.Context, c Config) (*Fleet, error) {
 	places, err := c.places()
 	if err != nil {
 		return f, err
+	}
+	if c.Node.GossipTransport == nil && simulated.Clock() {
+		return f, fmt.Errorf("%w: real sockets stop the clock of a synctest bubble: use noriatest.Start", cluster.ErrConfig)
 	}
 	waiting, cancel := context.WithTimeoutCause(ctx, c.StartWait, errSlow)
 	defer cancel()

@@ -22,8 +22,8 @@ import (
 var apiPackages = []string{
 	"bucket", "bucket/policy", "cluster", "cluster/discover", "cluster/limiter", "ring", "transport", "transport/api", "transport/auth",
 	"transport/bearer", "transport/certs", "transport/client", "transport/console", "transport/gateway", "transport/gubernator", "transport/keys",
-	"transport/metrics", "transport/middleware", "transport/noria", "transport/peer", "transport/rls", "transport/rls/descriptors",
-	"transport/shed", "transport/socket", "transport/traces",
+	"transport/metrics", "transport/middleware", "transport/noria", "transport/noria/noriatest", "transport/peer", "transport/rls",
+	"transport/rls/descriptors", "transport/shed", "transport/socket", "transport/traces",
 }
 
 // The Go API keeps everything that programs may use: functions, constants, variables, and types with their fields and

@@ -1,0 +1,35 @@
+package noria_test
+
+import (
+	"errors"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/noria"
+)
+
+// In a bubble Start does not hang. Its error names the package to use.
+func TestStartRefusesBubble(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		_, err := noria.Start(t.Context(), noria.Config{Listen: "127.0.0.1:0"})
+		if !errors.Is(err, cluster.ErrConfig) || !strings.Contains(err.Error(), "noriatest.Start") {
+			t.Errorf("Start = %v, want ErrConfig and a hint at noriatest.Start", err)
+		}
+	})
+}
+
+// A program that embeds a node does not link package testing.
+func TestLinksNoTesting(t *testing.T) {
+	t.Parallel()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if deps := strings.Fields(string(out)); slices.Contains(deps, "testing") || !slices.Contains(deps, "time") {
+		t.Errorf("package noria depends on %v, want time and not testing", deps)
+	}
+}

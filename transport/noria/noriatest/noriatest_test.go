@@ -1,0 +1,47 @@
+package noriatest_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/noria/noriatest"
+)
+
+// The nodes of one call share a limit exactly, by either clock, also after one of them has left. Another call has its own buckets.
+func TestShare(t *testing.T) {
+	share := func(t *testing.T) {
+		fleets, allowed := noriatest.StartN(t, 3), 0
+		for i := range 9 {
+			if fleets[i%3].NamedLimiter("login", "5/h").Allow(t.Context(), "ann") {
+				allowed++
+			}
+		}
+		if allowed != 5 {
+			t.Errorf("%d of 9 allowed, want 5", allowed)
+		}
+		if err := fleets[0].Close(); err != nil {
+			t.Error(err)
+		}
+		if d := fleets[1].NamedLimiter("login", "5/h").Take(t.Context(), "ann", 1); d.Allowed || d.Degraded {
+			t.Errorf("after a node has left: %+v, want an exact denial", d)
+		}
+		if !noriatest.Start(t).NamedLimiter("login", "5/h").Allow(t.Context(), "ann") {
+			t.Error("another fleet has the same bucket")
+		}
+	}
+	t.Run("real clock", share)
+	t.Run("bubble", func(t *testing.T) { bubble.Test(t, share) })
+}
+
+// A rate refills by the clock of the bubble, in a fleet that is large enough to have nodes that hold no keys.
+func TestRefill(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fleets := noriatest.StartN(t, 9)
+		d := fleets[0].NamedLimiter("orders", "6/m").Take(t.Context(), "ann", 6)
+		time.Sleep(20 * time.Second)
+		if e := fleets[8].NamedLimiter("orders", "6/m").Take(t.Context(), "ann", 2); !d.Allowed || !e.Allowed || e.Remaining != 0 {
+			t.Errorf("6 tokens: %+v; 2 more after 20 s: %+v; want both allowed, and none left", d, e)
+		}
+	})
+}
