@@ -1,10 +1,8 @@
 package commands
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
@@ -68,34 +66,14 @@ type share struct {
 // maxRingKeys is the maximum number of keys in one GET /ring.
 const maxRingKeys = 100
 
-// adminPages returns the handler of --admin.
-func (s *server) adminPages(l *limiter) http.Handler {
-	return s.withMembers(s.withKeys(newAdmin(l, s.metricsPage(), s.console)))
-}
-
-// newAdmin returns the admin pages of l with /ring and /metrics beside them:
-//
-//	GET /ring               how the ring shares out its partitions
-//	GET /ring?key=K&key=L   and where those keys live
-//	GET /metrics            numbers for Prometheus
-//	GET /console            the fleet on a page, and the data behind it
-func newAdmin(l *limiter, numbers, console http.Handler) http.Handler {
-	mux := api.NewAdmin(l)
-	mux.Handle("GET /metrics", numbers)
-	mux.Handle("/console", console)
-	mux.Handle("/console/", console)
-	mux.Handle("GET /{$}", http.RedirectHandler("console", http.StatusFound))
-	mux.HandleFunc("GET /ring", func(w http.ResponseWriter, r *http.Request) {
-		a, err := l.ring(r.URL.Query()["key"])
-		if err != nil {
-			api.WriteProblem(w, r, err)
-			return
-		}
-		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Cache-Control", "no-store")
-		_ = json.NewEncoder(w).Encode(a) // an error means that nobody reads the answer
-	})
-	return mux
+// serveRing answers how the ring shares out its partitions, and where the keys in the parameters "key" live.
+func (s *server) serveRing(w http.ResponseWriter, r *http.Request) {
+	a, err := s.limiter.ring(r.URL.Query()["key"])
+	if err != nil {
+		api.WriteProblem(w, r, err)
+		return
+	}
+	writeAnswer(w, http.StatusOK, a)
 }
 
 // ring returns the distribution of partitions as l knows it, and the places of keys.
@@ -119,12 +97,4 @@ func (l *limiter) ring(keys []string) (ringAnswer, error) {
 		a.Keys = append(a.Keys, place{k, at.Partition, at.Target, at.Holder, at.Heir, at.Term})
 	}
 	return a, nil
-}
-
-// profiling is the time limit of an answer on the admin port. A client may request a profile of some minutes.
-const profiling = 5 * time.Minute
-
-// openAdmin returns the door of --admin.
-func (s *server) openAdmin(l *limiter, _ api.Config) (door, error) {
-	return s.clientDoor(s.locks.guardAdmin(api.NewServer(s.adminPages(l), profiling, s.log))), nil
 }

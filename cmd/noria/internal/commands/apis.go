@@ -2,8 +2,6 @@ package commands
 
 import (
 	"net/http"
-	"slices"
-	"strings"
 	"time"
 
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
@@ -13,6 +11,8 @@ import (
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gubernator"
 	"github.com/noriahq/noria/transport/gubernatorpb"
+	"github.com/noriahq/noria/transport/noriapb"
+	"github.com/noriahq/noria/transport/redis"
 	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/shed"
 )
@@ -20,72 +20,79 @@ import (
 // holding is how long the API may delay the answer to a request that waits for its turn.
 const holding = 30 * time.Second
 
-// openAPI returns the door of --api.
-func (s *server) openAPI(l *limiter, c api.Config) (door, error) {
-	guarded := s.locks.guardAPI(api.NewServer(s.newAPI(l, c), holding, s.log), s.decided.ErrorCounter("http", l))
-	return s.clientDoor(s.rules.withHealth(guarded, l)), nil
+// plainServer returns a function that creates an HTTP server whose answers may take the given time.
+func (s *server) plainServer(longest time.Duration) func(http.Handler) *http.Server {
+	return func(h http.Handler) *http.Server { return api.NewServer(h, longest, s.log) }
 }
 
-// openGRPC returns the door of --grpc.
-func (s *server) openGRPC(l *limiter, c api.Config) (door, error) {
-	return grpcDoor(s.newGRPC(l, c)), nil
+// apiConfig returns the configuration of Noria's own API.
+func (s *server) apiConfig() api.Config {
+	b := &s.settings.bounds
+	return api.Config{Stopping: s.ending, Log: s.log, Gate: s.intake.gate, MaxConnAge: b.connAge, MaxConnAgeGrace: b.connGrace}
 }
 
-// newAPI returns the handler of --api.
-func (s *server) newAPI(l *limiter, c api.Config) http.Handler {
-	routes := s.apiRoutes(l, c)
-	return shed.Handler(s.intake.gate, apiKind, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		for i := range routes {
-			if at := &routes[i]; at.path == r.URL.Path || at.below && strings.HasPrefix(r.URL.Path, at.path) {
-				at.to.ServeHTTP(w, r)
-				return
-			}
-		}
-	}))
+// apiPort declares --api.
+func (s *server) apiPort() (Protocol, error) {
+	own, others := api.NewHTTP(s.counted("http"), s.apiConfig()), gubernator.New(s.counted("gubernator"), s.log)
+	return HTTP{Server: s.plainServer(holding), Routes: append([]Route{
+		{Path: api.PathCheck, Access: Caller, Handler: own},
+		{Path: api.PathReserve, Access: Caller, Handler: own},
+		{Path: api.PathAcquire, Access: Caller, Handler: own},
+		{Path: api.PathSettle, Access: Caller, Priority: Give, Handler: own},
+		{Path: api.PathRelease, Access: Caller, Priority: Give, Handler: own},
+		{Path: api.PathCancel, Access: Caller, Priority: Give, Handler: own},
+		{Path: api.PathReset, Access: Caller, Priority: Give, Handler: own},
+		{Path: api.PathStatus, Access: Caller, Priority: Read, Handler: own},
+		{Path: auth.Path, Access: Caller, Entry: shed.Auth, AnySite: true, Handler: s.auth}, // proxies copy a browser's headers
+		{Path: gubernator.PathGetRateLimits, Access: Caller, Entry: shed.Gubernator, Handler: others},
+		{Path: gubernator.PathHealthCheck, Access: Caller, Priority: Vital, Entry: shed.Gubernator, Handler: others},
+		{Path: gubernator.PathLiveCheck, Access: Anyone, Priority: Vital, Entry: shed.Gubernator, Handler: others},
+	}, append(s.rules.routes(s.limiter, Caller), Route{Access: Caller, Handler: own})...)}, nil // the last route answers 404
 }
 
-// An apiRoute is a path of --api, and its handler.
-type apiRoute struct {
-	path  string
-	below bool // whether it matches all paths that begin with path
-	to    http.Handler
-}
-
-// apiRoutes returns the routes of --api. The first one that matches a path answers. The last one matches every path,
-// and answers 404.
-func (s *server) apiRoutes(l *limiter, c api.Config) []apiRoute {
-	own := s.watched("api", s.rules.beside(api.NewHTTP(s.counted("http", l), c)))
-	others := s.watched("gubernator", gubernator.New(s.counted("gubernator", l), s.log))
-	var routes []apiRoute
-	for _, path := range api.Paths() {
-		routes = append(routes, apiRoute{path: path, to: own})
-	}
-	if s.rules != nil {
-		routes = append(routes, apiRoute{path: rls.Path, to: own})
-	}
-	return append(routes,
-		apiRoute{path: gubernator.PathGetRateLimits, to: others},
-		apiRoute{path: gubernator.PathHealthCheck, to: others},
-		apiRoute{path: gubernator.PathLiveCheck, to: others},
-		apiRoute{path: auth.Path, below: true, to: s.watched("auth", s.auth)},
-		apiRoute{below: true, to: own})
+// grpcPort declares --grpc.
+func (s *server) grpcPort() (Protocol, error) {
+	return GRPC{Server: s.newGRPC, Routes: []Route{
+		{Path: noriapb.Noria_Check_FullMethodName, Access: Caller, Entry: shed.GRPC},
+		{Path: noriapb.Noria_CheckAll_FullMethodName, Access: Caller, Entry: shed.GRPC},
+		{Path: "/envoy.service.ratelimit.v3.RateLimitService/", Access: Caller, Entry: shed.RLS},
+		{Path: noriapb.Noria_StreamChecks_FullMethodName, Access: Caller, Priority: Give, Entry: shed.GRPC}, // each message asks the gate itself
+		{Path: noriapb.Noria_Settle_FullMethodName, Access: Caller, Priority: Give, Entry: shed.GRPC},
+		{Path: noriapb.Noria_Reset_FullMethodName, Access: Caller, Priority: Give, Entry: shed.GRPC},
+		{Path: noriapb.Noria_Peek_FullMethodName, Access: Caller, Priority: Read, Entry: shed.GRPC},
+		{Path: noriapb.Noria_Status_FullMethodName, Access: Caller, Priority: Read, Entry: shed.GRPC},
+		{Path: gubernatorpb.V1_GetRateLimits_FullMethodName, Access: Caller, Entry: shed.Gubernator},
+		{Path: gubernatorpb.V1_HealthCheck_FullMethodName, Access: Caller, Priority: Vital, Entry: shed.Gubernator},
+		{Path: gubernatorpb.V1_LiveCheck_FullMethodName, Access: Anyone, Priority: Vital, Entry: shed.Gubernator},
+		{Path: "/grpc.health.v1.Health/Check", Access: Anyone, Priority: Vital, Entry: shed.GRPC},
+		{Path: "/grpc.health.v1.Health/Watch", Access: Anyone, Priority: Vital, Entry: shed.GRPC},
+		{Path: "/grpc.health.v1.Health/List", Access: Anyone, Priority: Vital, Entry: shed.GRPC},
+		{Path: "/grpc.reflection.{rest}", Access: Caller, Priority: Read, Entry: shed.GRPC},
+	}}, nil
 }
 
 // newGRPC returns the server of --grpc.
-func (s *server) newGRPC(l *limiter, c api.Config) *grpc.Server {
-	guards := s.locks.grpcOptions(s.asker, s.decided.ErrorCounter("grpc", l))
-	options := slices.Concat(s.traces.GRPC(), s.requests.GRPC(), guards, s.grpcOptions())
+func (s *server) newGRPC(options []grpc.ServerOption) *grpc.Server {
+	c := s.apiConfig()
 	if s.rules != nil {
 		c.HealthNames = append(c.HealthNames, rls.HealthName)
 		options = append(options, grpc.MaxRecvMsgSize(4<<20)) // as in Envoy's ratelimit service
 	}
-	c.Lender = l // counted would hide it
-	g := api.NewGRPC(s.counted("grpc", l), c, options...)
-	gubernatorpb.RegisterV1Server(g, gubernator.New(s.counted("gubernator", l), s.log))
+	c.Lender = s.limiter // counted would hide it
+	g := api.NewGRPC(s.counted("grpc"), c, options...)
+	gubernatorpb.RegisterV1Server(g, gubernator.New(s.counted("gubernator"), s.log))
 	if s.rules != nil {
 		s.rules.service.Register(g)
 	} else {
-		ratelimitpb.RegisterRateLimitServiceServer(g, noRules{count: s.decided.ErrorCounter("grpc", l)})
+		ratelimitpb.RegisterRateLimitServiceServer(g, noRules{count: s.decided.ErrorCounter("grpc", s.limiter)})
 	}
 	return g
+}
+
+// redisPort declares --redis.
+func (s *server) redisPort() (Protocol, error) {
+	return TCP(func(g Guard) door {
+		r := redis.New(s.counted("redis"), redis.Config{Greet: g.Greet, Tokens: g.Tokens, Admin: g.Admins, Gate: g.Gate, Log: s.log})
+		return door{serve: r.Serve, stop: r.Shutdown}
+	}), nil
 }

@@ -4,23 +4,15 @@ import (
 	"fmt"
 	"math"
 	"net"
-	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
-	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/auth"
-	"github.com/noriahq/noria/transport/gubernator"
-	"github.com/noriahq/noria/transport/gubernatorpb"
 	"github.com/noriahq/noria/transport/metrics"
-	"github.com/noriahq/noria/transport/noriapb"
 	"github.com/noriahq/noria/transport/proxyheader"
-	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/shed"
 )
 
@@ -138,60 +130,4 @@ func (i *intake) writing(client net.Addr) bool {
 type namedListener struct {
 	name string
 	*shed.Listener
-}
-
-// apiKind returns the kind of a request to --api.
-func apiKind(r *http.Request) shed.Kind {
-	switch path := r.URL.Path; path {
-	case "/v1/settle", "/v1/cancel", "/v1/release", "/v1/reset":
-		return shed.Kind{Entry: shed.API, Priority: shed.Give}
-	case "/v1/status":
-		return shed.Kind{Entry: shed.API, Priority: shed.Read}
-	case gubernator.PathHealthCheck, gubernator.PathLiveCheck:
-		return shed.Kind{Entry: shed.Gubernator, Priority: shed.Vital}
-	case gubernator.PathGetRateLimits:
-		return shed.Kind{Entry: shed.Gubernator, Priority: shed.Check}
-	case rls.Path:
-		return shed.Kind{Entry: shed.RLS, Priority: shed.Check}
-	default:
-		if strings.HasPrefix(path, auth.Path) {
-			return shed.Kind{Entry: shed.Auth, Priority: shed.Check}
-		}
-		return shed.Kind{Entry: shed.API, Priority: shed.Check}
-	}
-}
-
-// gatewayKind returns the kind of a request to --http.
-func gatewayKind(*http.Request) shed.Kind {
-	return shed.Kind{Entry: shed.Gateway, Priority: shed.Check}
-}
-
-// grpcKind returns the kind of a call of method.
-func grpcKind(method string) shed.Kind {
-	switch method {
-	case noriapb.Noria_StreamChecks_FullMethodName: // each message on the stream asks the gate itself
-		return shed.Kind{Entry: shed.GRPC, Priority: shed.Give}
-	case noriapb.Noria_Settle_FullMethodName, noriapb.Noria_Reset_FullMethodName:
-		return shed.Kind{Entry: shed.GRPC, Priority: shed.Give}
-	case noriapb.Noria_Peek_FullMethodName, noriapb.Noria_Status_FullMethodName:
-		return shed.Kind{Entry: shed.GRPC, Priority: shed.Read}
-	case gubernatorpb.V1_GetRateLimits_FullMethodName:
-		return shed.Kind{Entry: shed.Gubernator, Priority: shed.Check}
-	case gubernatorpb.V1_HealthCheck_FullMethodName, gubernatorpb.V1_LiveCheck_FullMethodName:
-		return shed.Kind{Entry: shed.Gubernator, Priority: shed.Vital}
-	}
-	switch {
-	case strings.HasPrefix(method, "/grpc.health."):
-		return shed.Kind{Entry: shed.GRPC, Priority: shed.Vital}
-	case strings.HasPrefix(method, "/grpc.reflection."):
-		return shed.Kind{Entry: shed.GRPC, Priority: shed.Read}
-	case strings.HasPrefix(method, "/envoy.service.ratelimit."):
-		return shed.Kind{Entry: shed.RLS, Priority: shed.Check}
-	}
-	return shed.Kind{Entry: shed.GRPC, Priority: shed.Check}
-}
-
-// grpcOptions returns the options that limit the load on --grpc.
-func (s *server) grpcOptions() []grpc.ServerOption {
-	return append(shed.Options(s.intake.gate, grpcKind), grpc.MaxConcurrentStreams(uint32(s.settings.bounds.streams)))
 }

@@ -28,13 +28,13 @@ func (s *server) certificates() []metrics.Certificate {
 	for _, p := range []struct {
 		setting string
 		pair    *certs.Pair
-	}{{"api-tls-cert", k.apiPair}, {"admin-tls-cert", k.adminPair}, {"tls-cert", s.pair}} {
+	}{{"api-tls-cert", k.api.Pair}, {"admin-tls-cert", k.admin.Pair}, {"tls-cert", k.public.Pair}} {
 		if p.pair != nil {
 			add(p.setting, p.pair.Lifetime())
 		}
 	}
-	if k.apiClients != nil {
-		add("api-client-ca", k.apiClients.Lifetime())
+	if k.api.Clients != nil {
+		add("api-client-ca", k.api.Clients.Lifetime())
 	}
 	if s.gateway != nil {
 		upstream := s.gateway.Certificates()

@@ -143,15 +143,6 @@ func (f *fresh) close() {
 	clear(f.conns)
 }
 
-// clientDoor returns a door that is served by h. If --max-conn-age is set, clients are asked to reconnect from time
-// to time.
-func (s *server) clientDoor(h *http.Server) door {
-	if s.settings.bounds.connAge > 0 {
-		s.asker.HTTP(h)
-	}
-	return httpDoor(api.BoundAnswers(h))
-}
-
 // askAfterChanges asks clients to reconnect after a node has joined or come back, until ctx ends. It always returns
 // nil.
 func (s *server) askAfterChanges(ctx context.Context) error {
@@ -161,7 +152,7 @@ func (s *server) askAfterChanges(ctx context.Context) error {
 		return nil
 	}
 	var asking sync.WaitGroup
-	asking.Go(func() { _ = s.asker.Run(ctx) }) // Run returns no errors
+	asking.Go(func() { _ = s.host.Asker.Run(ctx) }) // Run returns no errors
 	defer asking.Wait()
 	for members := s.node.Follow(0); ; {
 		ev, _, err := members.Next(ctx)
@@ -169,7 +160,7 @@ func (s *server) askAfterChanges(ctx context.Context) error {
 			return nil // ctx has ended
 		}
 		if ev.Member != ev.Node && (ev.Kind == cluster.EventJoined || ev.Kind == cluster.EventBack) {
-			s.asker.Changed()
+			s.host.Asker.Changed()
 		}
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/shed"
@@ -118,44 +117,41 @@ func proxies(p *policy.Policy) bool {
 	return p != nil && len(p.Routes) > 0 && len(p.Routes[0].Upstreams) > 0
 }
 
-// openHTTP returns the door of --http. It has no server if the policy has nothing to forward.
-func (s *server) openHTTP(l *limiter, _ api.Config) (door, error) {
+// gatewayPort declares --http. It returns nil if the policy has nothing to forward.
+func (s *server) gatewayPort() (Protocol, error) {
 	if !proxies(s.policy) {
-		return door{}, nil
+		return nil, nil //nolint:nilnil // the port stays closed
 	}
-	return s.openGateway(s.counted("gateway", l), s.policy)
-}
-
-// openGateway returns the door of the gateway that applies p.
-func (s *server) openGateway(l gateway.Limiter, p *policy.Policy) (door, error) {
 	config := gateway.Config{
-		Policy: p, Limiter: l, Wrap: s.traces.Upstream, Logger: s.log, BodyMemory: s.settings.bounds.bodyMemory,
+		Policy: s.policy, Limiter: s.counted("gateway"), Wrap: s.traces.Upstream, Logger: s.log, BodyMemory: s.settings.bounds.bodyMemory,
 		Crowded: s.intake.gate.IsCrowded,
 	}
 	config.BodyDir, config.BodyFiles = placeBodies(s.settings.bounds.bodyFiles, s.log.With("node", s.settings.name))
 	if file := s.settings.accessLog; file != "" {
 		var err error
 		if config.AccessLog, err = openLog(file); err != nil {
-			return door{}, cli.Usagef("--access-log: %w", err)
+			return nil, cli.Usagef("--access-log: %w", err)
 		}
 	}
 	g, err := gateway.New(config)
 	if err != nil {
-		return door{}, err
+		return nil, err
 	}
 	s.gateway = g
-	server := gateway.NewServer(g.Readable(shed.Handler(s.intake.gate, gatewayKind, s.watched("gateway", g))), s.log)
-	server.IdleTimeout = s.settings.front.idle
-	server.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: s.settings.bounds.streams}
 	if s.settings.tls.cert != "" {
-		pair, err := certs.New(certs.Config{CertFile: s.settings.tls.cert, KeyFile: s.settings.tls.key, Logger: s.log})
-		if err != nil {
-			return door{}, err
+		if s.locks.public.Pair, err = certs.New(certs.Config{CertFile: s.settings.tls.cert, KeyFile: s.settings.tls.key, Logger: s.log}); err != nil {
+			return nil, err
 		}
-		s.pair = pair
-		server.TLSConfig = pair.Config()
 	}
-	return s.clientDoor(server), nil
+	return HTTP{
+		Routes: []Route{{Access: Anyone, Entry: shed.Gateway, AnySite: true, Handler: g}},
+		Server: func(h http.Handler) *http.Server {
+			server := gateway.NewServer(g.Readable(h), s.log)
+			server.IdleTimeout = s.settings.front.idle
+			server.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: s.settings.bounds.streams}
+			return server
+		},
+	}, nil
 }
 
 // tlsFiles are the certificate of the gateway.

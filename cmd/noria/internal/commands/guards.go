@@ -85,41 +85,31 @@ func both(a, fileA, b, fileB string) error {
 	return nil
 }
 
-// A lock is the protection that a port needs if other machines can reach it.
-type lock struct {
-	isOpen func(g *guards) bool // nil for a port that needs none
-	want   string
-}
+// A lockKind names the certificates and tokens that protect a port. A port with the zero value does not open.
+type lockKind int
 
-// lockNone returns the lock of the gateway, which serves all clients.
-func lockNone() lock { return lock{} }
+// The kinds of locks.
+const (
+	lockPublic lockKind = iota + 1 // for the gateway, which serves all clients
+	lockAPI
+	lockAdmin
+	lockPeer
+	lockGossip
+)
 
-func lockAPI() lock {
-	return lock{
-		func(g *guards) bool { return g.api.cert == "" && g.api.tokens == "" },
-		"want --api-tls-cert and --api-tls-key, or --api-token-file, or both",
+// lacks returns the flags that a port with the given lock still needs if other machines can reach it, or "" if it needs none.
+func (g guards) lacks(kind lockKind) string {
+	switch {
+	case kind == lockAPI && g.api.cert == "" && g.api.tokens == "":
+		return "want --api-tls-cert and --api-tls-key, or --api-token-file, or both"
+	case kind == lockAdmin && g.admin.tokens == "":
+		return "want --admin-token-file; --admin-tls-cert and --admin-tls-key keep the token from listeners"
+	case kind == lockPeer && g.peer.ca == "":
+		return "want --peer-ca, --peer-cert and --peer-key, so that only this fleet's nodes speak to it"
+	case kind == lockGossip && g.keyring == "":
+		return "want --gossip-keyring, so that only nodes with the key can join or listen"
 	}
-}
-
-func lockAdmin() lock {
-	return lock{
-		func(g *guards) bool { return g.admin.tokens == "" },
-		"want --admin-token-file; --admin-tls-cert and --admin-tls-key keep the token from listeners",
-	}
-}
-
-func lockPeer() lock {
-	return lock{
-		func(g *guards) bool { return g.peer.ca == "" },
-		"want --peer-ca, --peer-cert and --peer-key, so that only this fleet's nodes speak to it",
-	}
-}
-
-func lockGossip() lock {
-	return lock{
-		func(g *guards) bool { return g.keyring == "" },
-		"want --gossip-keyring, so that only nodes with the key can join or listen",
-	}
+	return ""
 }
 
 // exposed returns an error if other machines could use ports of a node without authentication. The argument open has the addresses
@@ -127,8 +117,8 @@ func lockGossip() lock {
 func (g guards) exposed(open ports) error {
 	var lines []string
 	for id, one := range portTable() {
-		if open[id] != "" && one.lock.isOpen != nil && one.lock.isOpen(&g) {
-			lines = append(lines, fmt.Sprintf("  --%s is %s: %s", one.name, open[id], one.lock.want))
+		if missing := g.lacks(one.lock); open[id] != "" && missing != "" {
+			lines = append(lines, fmt.Sprintf("  --%s is %s: %s", one.name, open[id], missing))
 		}
 	}
 	if len(lines) == 0 {

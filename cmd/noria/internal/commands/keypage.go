@@ -2,7 +2,6 @@ package commands
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 
@@ -50,45 +49,31 @@ func (s *server) keyMembers() (all []keys.Member, missing []ring.Member) {
 // maxKeyRequest is the maximum size of a request about keys, in bytes.
 const maxKeyRequest = 4 << 10
 
-// withKeys returns next with the added routes POST /keys and GET /login. The guard of the admin port requires an
-// admin's token for both.
-func (s *server) withKeys(next http.Handler) http.Handler {
-	mux := http.NewServeMux()
-	mux.Handle("/", next)
-	mux.HandleFunc("GET "+pathLogin, func(w http.ResponseWriter, r *http.Request) {
-		http.Redirect(w, r, "/console", http.StatusSeeOther)
-	})
-	mux.HandleFunc("POST "+pathKeys, func(w http.ResponseWriter, r *http.Request) {
-		var q keys.Request
-		in := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxKeyRequest))
-		in.DisallowUnknownFields()
-		if err := in.Decode(&q); err != nil { // the error may quote a key, so it is not shown
-			http.Error(w, "bad request: want a JSON object with action, key, id and force", http.StatusBadRequest)
-			return
-		}
-		result, err := s.keys.Do(context.WithoutCancel(r.Context()), q) // the change goes on even if the client disconnects
-		switch {
-		case err != nil:
-			s.log.Warn("gossip keys not changed at all members", "node", s.settings.name, "members", len(result.Members), "err", err)
-		case q.Action != "list":
-			s.log.Info("gossip keys changed", "node", s.settings.name, "members", len(result.Members))
-		}
-		status := http.StatusOK
-		switch {
-		case errors.Is(err, keys.ErrRequest), errors.Is(err, keys.ErrNoKeys):
-			status = http.StatusBadRequest
-		case errors.Is(err, keys.ErrMissing), errors.Is(err, keys.ErrBusy):
-			status = http.StatusConflict
-		case err != nil:
-			status = http.StatusBadGateway
-		}
-		if err != nil {
-			result.Error = err.Error()
-		}
-		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Cache-Control", "no-store")
-		w.WriteHeader(status)
-		_ = json.NewEncoder(w).Encode(result) // an error means that the client has disconnected
-	})
-	return mux
+// serveKeys lists or changes the keys of gossip.
+func (s *server) serveKeys(w http.ResponseWriter, r *http.Request) {
+	var q keys.Request
+	if err := readRequest(w, r, maxKeyRequest, &q); err != nil { // the error may quote a key, so it is not shown
+		http.Error(w, "bad request: want a JSON object with action, key, id and force", http.StatusBadRequest)
+		return
+	}
+	result, err := s.keys.Do(context.WithoutCancel(r.Context()), q) // the change goes on even if the client disconnects
+	switch {
+	case err != nil:
+		s.log.Warn("gossip keys not changed at all members", "node", s.settings.name, "members", len(result.Members), "err", err)
+	case q.Action != "list":
+		s.log.Info("gossip keys changed", "node", s.settings.name, "members", len(result.Members))
+	}
+	status := http.StatusOK
+	switch {
+	case errors.Is(err, keys.ErrRequest), errors.Is(err, keys.ErrNoKeys):
+		status = http.StatusBadRequest
+	case errors.Is(err, keys.ErrMissing), errors.Is(err, keys.ErrBusy):
+		status = http.StatusConflict
+	case err != nil:
+		status = http.StatusBadGateway
+	}
+	if err != nil {
+		result.Error = err.Error()
+	}
+	writeAnswer(w, status, result)
 }

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -133,6 +134,8 @@ func TestConfirmed(t *testing.T) {
 // If there are admin's tokens, forgetting members requires one. Otherwise anybody who reaches the port may do it,
 // except for web pages that use DNS rebinding.
 func TestForgetIsGuarded(t *testing.T) {
+	n := openNode(t, way{})
+	p := n.declared["admin"].(HTTP)
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	if err := os.WriteFile(tokens, []byte("ops 0123456789abcdef0123456789abcdef\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -154,15 +157,17 @@ func TestForgetIsGuarded(t *testing.T) {
 		{"tokens, none shown", guarded, "127.0.0.1:5000", "127.0.0.1:8082", "", false},
 		{"tokens, one shown", guarded, "10.0.0.9:5000", "10.0.0.1:8082", "0123456789abcdef0123456789abcdef", true},
 	} {
-		k := &locks{adminTokens: c.tokens, needsAdmin: c.tokens != nil, adminOpen: true}
+		k := &Lock{Grants: []Access{Operator}, Admins: c.tokens, NeedsAdmin: c.tokens != nil, OpenToViewers: true, Browsers: true}
 		reached := false
-		s := k.guardAdmin(&http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached = true })})
+		forget := p.Routes[slices.IndexFunc(p.Routes, func(r Route) bool { return r.Path == pathForget })]
+		forget.Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached = true })
+		h := handlerOf(t, HTTP{Routes: []Route{forget}}, k, &n.host)
 		r := httptest.NewRequest(http.MethodPost, "http://"+c.host+pathForget, strings.NewReader("{}"))
 		r.RemoteAddr = c.from
 		if c.token != "" {
 			r.Header.Set("Authorization", "Bearer "+c.token)
 		}
-		s.Handler.ServeHTTP(httptest.NewRecorder(), r)
+		h.ServeHTTP(httptest.NewRecorder(), r)
 		if reached != c.wantAccepted {
 			t.Errorf("%s: let through %v, want %v", c.name, reached, c.wantAccepted)
 		}

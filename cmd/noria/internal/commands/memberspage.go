@@ -1,10 +1,8 @@
 package commands
 
 import (
-	"encoding/json"
 	"errors"
 	"net/http"
-	"net/netip"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
@@ -47,46 +45,28 @@ const (
 	maxForgetAnswer = 256 << 10 // bytes of a request
 )
 
-// misled reports whether r comes from this machine but names another host, as a request does after DNS rebinding.
-func misled(r *http.Request) bool {
-	from, err := netip.ParseAddrPort(r.RemoteAddr)
-	return err != nil || from.Addr().Unmap().IsLoopback() && !isHere(r.Host)
+// serveMembers lists all members.
+func (s *server) serveMembers(w http.ResponseWriter, _ *http.Request) {
+	status := s.node.Status()
+	writeAnswer(w, http.StatusOK, membersAnswer{Node: status.Node, Deciding: status.Deciding, Members: s.node.Presences()})
 }
 
-// withMembers returns next with the added routes /members and /members/forget. If there are admin's tokens, the guard of the
-// admin port requires one for /members/forget.
-func (s *server) withMembers(next http.Handler) http.Handler {
-	mux := http.NewServeMux()
-	mux.Handle("/", next)
-	answer := func(w http.ResponseWriter, status int, a any) {
-		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Cache-Control", "no-store")
-		w.WriteHeader(status)
-		_ = json.NewEncoder(w).Encode(a) // an error means that the client has disconnected
+// serveForget makes the fleet forget missing members.
+func (s *server) serveForget(w http.ResponseWriter, r *http.Request) {
+	var q forgetRequest
+	if err := readRequest(w, r, maxForgetAnswer, &q); err != nil || len(q.Names) == 0 || len(q.Names) > forgetMost {
+		writeAnswer(w, http.StatusBadRequest, forgetAnswer{Error: "want a JSON object with names, 1 to 1000 members, and sure"})
+		return
 	}
-	mux.HandleFunc("GET "+pathMembers, func(w http.ResponseWriter, _ *http.Request) {
-		status := s.node.Status()
-		answer(w, http.StatusOK, membersAnswer{Node: status.Node, Deciding: status.Deciding, Members: s.node.Presences()})
-	})
-	mux.HandleFunc("POST "+pathForget, func(w http.ResponseWriter, r *http.Request) {
-		var q forgetRequest
-		in := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxForgetAnswer))
-		in.DisallowUnknownFields()
-		if err := in.Decode(&q); err != nil || len(q.Names) == 0 || len(q.Names) > forgetMost {
-			answer(w, http.StatusBadRequest, forgetAnswer{Error: "want a JSON object with names, 1 to 1000 members, and sure"})
-			return
-		}
-		err := s.node.Forget(r.Context(), q.Names, q.Sure)
-		switch {
-		case err == nil:
-			answer(w, http.StatusOK, forgetAnswer{Forgotten: q.Names})
-		case errors.Is(err, cluster.ErrNotReady):
-			answer(w, http.StatusServiceUnavailable, forgetAnswer{Error: err.Error()})
-		case errors.Is(err, cluster.ErrNotMissing):
-			answer(w, http.StatusNotFound, forgetAnswer{Error: err.Error()})
-		default:
-			answer(w, http.StatusConflict, forgetAnswer{Error: err.Error(), Unsure: errors.Is(err, cluster.ErrUnsure)})
-		}
-	})
-	return mux
+	err := s.node.Forget(r.Context(), q.Names, q.Sure)
+	switch {
+	case err == nil:
+		writeAnswer(w, http.StatusOK, forgetAnswer{Forgotten: q.Names})
+	case errors.Is(err, cluster.ErrNotReady):
+		writeAnswer(w, http.StatusServiceUnavailable, forgetAnswer{Error: err.Error()})
+	case errors.Is(err, cluster.ErrNotMissing):
+		writeAnswer(w, http.StatusNotFound, forgetAnswer{Error: err.Error()})
+	default:
+		writeAnswer(w, http.StatusConflict, forgetAnswer{Error: err.Error(), Unsure: errors.Is(err, cluster.ErrUnsure)})
+	}
 }

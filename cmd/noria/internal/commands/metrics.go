@@ -1,8 +1,6 @@
 package commands
 
 import (
-	"net/http"
-
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/metrics"
 	"github.com/noriahq/noria/transport/rls/descriptors"
@@ -28,21 +26,13 @@ func (s *server) moment() *metrics.Moment {
 	return m
 }
 
-// metricsPage returns the page that Prometheus reads.
-func (s *server) metricsPage() http.Handler { return metrics.Handler(s.registry) }
-
-// watched returns h, with its requests counted and traced under the name of the server.
-func (s *server) watched(name string, h http.Handler) http.Handler {
-	return s.traces.HTTP(name, s.requests.HTTP(name, h))
-}
-
-// counted returns l, with its decisions counted under the name of the API.
-func (s *server) counted(name string, l *limiter) metrics.Limiter {
+// counted returns the node's limiter, with its decisions counted under the name of the API.
+func (s *server) counted(name string) metrics.Limiter {
 	switch name {
 	case "gateway", "auth":
-		return s.decided.Limiter(name, l, policy.LimitOf)
+		return s.decided.Limiter(name, s.limiter, policy.LimitOf)
 	case "rls":
-		return s.decided.Limiter(name, l, descriptors.DomainOf)
+		return s.decided.Limiter(name, s.limiter, descriptors.DomainOf)
 	}
-	return s.decided.Limiter(name, l, nil) // the limits come with the requests
+	return s.decided.Limiter(name, s.limiter, nil) // the limits come with the requests
 }

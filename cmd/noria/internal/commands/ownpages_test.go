@@ -3,13 +3,20 @@ package commands
 import (
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"testing"
 )
 
 // A request from a browser is refused if a page of another site caused it. Requests from the node's own pages,
 // programs and proxies are served.
 func TestOwnPages(t *testing.T) {
-	h := ownPages(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	n := openNode(t, way{})
+	p := n.declared["api"].(HTTP)
+	p.Routes = slices.Clone(p.Routes)
+	for i := range p.Routes {
+		p.Routes[i].Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
+	}
+	h := handlerOf(t, p, &n.locks.api, &n.host)
 	for _, c := range []struct {
 		method, path string
 		header       []string
@@ -34,4 +41,14 @@ func TestOwnPages(t *testing.T) {
 			t.Errorf("%s %s with %v: %d %s, want %d", c.method, c.path, c.header, w.Code, w.Body, c.want)
 		}
 	}
+}
+
+// handlerOf returns the handler of the port p behind the lock k.
+func handlerOf(t *testing.T, p HTTP, k *Lock, host *Host) (h http.Handler) {
+	t.Helper()
+	p.Server = func(all http.Handler) *http.Server { h = all; return &http.Server{Handler: all} }
+	if _, err := p.Open(k, host); err != nil {
+		t.Fatal(err)
+	}
+	return h
 }

@@ -126,6 +126,7 @@ type way struct {
 	tokens    bool           // whether it asks for tokens
 	roots     *x509.CertPool // the CAs that sign the node's certificates
 	gossipKey []byte
+	prepare   func(*server) // called before the node runs; may be nil
 }
 
 // ways returns the ways that have a column in the table of security.md.

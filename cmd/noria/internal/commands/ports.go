@@ -6,14 +6,13 @@ import (
 	"strconv"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/api"
 )
 
 // A portID is one of the ports that a node listens on.
 type portID int
 
-// The ports, in the order in which they are printed. To add a port, add a line here, a row to portTable, and its open method in a
-// file of its own. Then explain its flag in docs/tasks/tuning.md, and its lock in docs/reference/security.md.
+// The ports, in the order in which they are printed. To add a port, add a line here, a row to portTable, and its declaration to
+// the protocols of package server. Then explain its flag in docs/tasks/tuning.md, and its lock in docs/reference/security.md.
 const (
 	portHTTP portID = iota
 	portAPI
@@ -35,47 +34,39 @@ type port struct {
 	number int // the default; 0 if the port is closed by default
 	offset int // distance from the node's first port in noria fleet
 	wanted int // port number in noria fleet, if the port is closed by default and a flag opens it
-	lock   lock
-
-	// open returns the door of the port. The door has no serve function if the node has nothing to serve there. This field is nil
-	// for ports that cluster.Node opens.
-	open func(s *server, l *limiter, c api.Config) (door, error)
-
-	// hasTLS reports whether clients have to speak TLS.
-	hasTLS func(s *server) bool
+	lock   lockKind
 }
 
 // portTable returns all ports.
 func portTable() [portCount]port {
-	apiTLS := func(s *server) bool { return s.locks.apiPair != nil }
 	return [portCount]port{
 		portHTTP: {
 			name: "http", usage: "`HOST:PORT` of the gateway, opened only with --upstream or a policy with routes", number: 8080, offset: 0,
-			lock: lockNone(), open: (*server).openHTTP, hasTLS: func(s *server) bool { return s.pair != nil },
+			lock: lockPublic,
 		},
 		portAPI: {
 			name: "api", usage: "`HOST:PORT` of the HTTP/JSON API; port 0 picks a free one, no host is 127.0.0.1", number: 8083, offset: 3,
-			lock: lockAPI(), open: (*server).openAPI, hasTLS: apiTLS,
+			lock: lockAPI,
 		},
 		portGRPC: {
 			name: "grpc", usage: "`HOST:PORT` of the gRPC API", number: 8081, offset: 1,
-			lock: lockAPI(), open: (*server).openGRPC, hasTLS: apiTLS,
+			lock: lockAPI,
 		},
 		portAdmin: {
 			name: "admin", usage: "`HOST:PORT` of metrics, health and status", number: 8082, offset: 2,
-			lock: lockAdmin(), open: (*server).openAdmin, hasTLS: func(s *server) bool { return s.locks.adminPair != nil },
+			lock: lockAdmin,
 		},
 		portPeer: {
 			name: "peer", usage: "`HOST:PORT` for checks from other nodes", number: 7947, offset: 7,
-			lock: lockPeer(),
+			lock: lockPeer,
 		},
 		portGossip: {
 			name: "gossip", usage: "`HOST:PORT` by which nodes find each other, UDP and TCP", number: 7946, offset: 6,
-			lock: lockGossip(),
+			lock: lockGossip,
 		},
 		portRedis: {
 			name: "redis", usage: "`HOST:PORT` for clients of Redis, such as 127.0.0.1:6379 (default: closed)", offset: 4, wanted: 6379,
-			lock: lockAPI(), open: (*server).openRedis, hasTLS: apiTLS,
+			lock: lockAPI,
 		},
 	}
 }
@@ -121,35 +112,52 @@ func (p ports) beyond() ports {
 func (s *server) plain() ports {
 	p := s.open
 	for id, one := range portTable() {
-		if one.hasTLS != nil && one.hasTLS(s) {
+		if s.locks.of(one.lock).Pair != nil {
 			p[id] = ""
 		}
 	}
 	return p
 }
 
-// openDoor opens the port id, unless the node has nothing to serve on it.
-func (s *server) openDoor(id portID, one port, l *limiter, c api.Config) error {
-	d, err := one.open(s, l, c)
+// protocols returns the functions that declare the ports for clients and admins. A function returns nil if the node has nothing to
+// serve at its port. The ports without a function are opened by cluster.Node.
+func (s *server) protocols() [portCount]func() (Protocol, error) {
+	return [portCount]func() (Protocol, error){
+		portHTTP: s.gatewayPort, portAPI: s.apiPort, portGRPC: s.grpcPort, portAdmin: s.adminPort, portRedis: s.redisPort,
+	}
+}
+
+// openPort opens addr for the port one, and returns its actual address, or "" if the node has nothing to serve on it.
+func (s *server) openPort(one port, addr string, declare func() (Protocol, error)) (string, error) {
+	p, err := declare()
 	if err != nil {
-		return &cli.Exit{Status: cli.StatusUsage, Err: err}
+		return "", cli.Usagef("%w", err)
 	}
-	if d.serve == nil {
-		return nil
+	if p == nil {
+		return "", nil
 	}
-	opened, err := listen(one.name, s.settings.listen[id])
+	l, err := listen(one.name, addr)
 	if err != nil {
-		return err
+		return "", err
 	}
-	d.name = one.name
-	d.listener, err = s.intakeOf(one.name, opened)
-	if id == portAdmin {
-		s.admin = d
-	} else {
-		s.front = append(s.front, d)
-	}
+	return l.Addr().String(), s.openDoor(one.name, l, s.locks.of(one.lock), p)
+}
+
+// openDoor makes the node serve p on l, behind the lock k and within the bounds of connections. It closes l if it fails.
+func (s *server) openDoor(name string, l net.Listener, k *Lock, p Protocol) error {
+	s.declared[name] = p
+	d, err := p.Open(k, &s.host)
 	if err == nil {
-		s.open[id] = d.listener.Addr().String()
+		d.name = name
+		d.listener, err = s.intakeOf(name, l)
+	}
+	switch {
+	case err != nil:
+		_ = l.Close() // no connection was accepted yet
+	case name == "admin":
+		s.admin = d
+	default:
+		s.front = append(s.front, d)
 	}
 	return err
 }

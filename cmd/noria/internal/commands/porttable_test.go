@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"io"
 	"log/slog"
 	"maps"
@@ -8,7 +9,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"reflect"
 	"regexp"
 	"runtime/pprof"
 	"slices"
@@ -17,7 +17,6 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/peerpb"
 	"github.com/noriahq/noria/transport/redis"
 	"github.com/noriahq/noria/transport/rls"
@@ -112,42 +111,32 @@ type portRoute struct {
 // routes returns all routes and methods that n's servers report.
 func (n *openedNode) routes(t *testing.T) []portRoute {
 	t.Helper()
-	all := []portRoute{
-		{port: "http", name: "/", method: http.MethodGet, target: "/"},
-		{port: "gossip", name: "UDP"},
-		{port: "api", name: rls.HealthPath, method: http.MethodGet, target: rls.HealthPath}, // see rules.withHealth
-	}
-	l, config := &limiter{Node: n.node, stopping: n.stopping}, api.Config{Gate: n.intake.gate, Log: n.log}
-	for _, r := range n.apiRoutes(l, config) {
-		if r.path != "" { // the route for all other paths has no path
-			all = append(all, portRoute{port: "api", name: r.path, method: http.MethodPost, target: r.path})
+	var all []portRoute
+	for id, one := range portTable() {
+		if n.protocols()[id] == nil {
+			if one.name != "peer" && one.name != "gossip" { // see below
+				t.Errorf("--%s declares no protocol", one.name)
+			}
+			continue
 		}
-	}
-	patterns := patternsOf(reflect.ValueOf(n.adminPages(l)))
-	if len(patterns) < 10 {
-		t.Fatalf("http.ServeMux has the patterns %q, want those of the admin port: does Go keep them elsewhere?", patterns)
-	}
-	for _, p := range patterns {
-		method, path, ok := strings.Cut(p, " ")
-		if !ok {
-			method, path = http.MethodGet, p
-		}
-		path = strings.TrimSuffix(path, "{$}")
-		name := path
-		for _, many := range []string{"/debug/pprof/", "/console/static/"} {
-			if strings.HasPrefix(path, many) {
-				name = many + "*"
+		switch p := n.declared[one.name].(type) {
+		case HTTP:
+			all = append(all, httpRoutes(one.name, p)...)
+		case GRPC:
+			g := p.Server(nil)
+			for service, info := range g.GetServiceInfo() {
+				for _, m := range info.Methods {
+					all = append(all, grpcRoute(one.name, service, m.Name, m.IsClientStream || m.IsServerStream))
+				}
+			}
+			g.Stop()
+		default:
+			if one.name != "redis" { // see below
+				t.Errorf("--%s is a %T: this test needs its commands and a client, to prove that it applies its guard", one.name, p)
 			}
 		}
-		all = append(all, portRoute{port: "admin", name: name, method: method, target: path + "?seconds=0.001"})
 	}
-	server := n.newGRPC(l, config)
-	defer server.Stop()
-	for service, info := range server.GetServiceInfo() {
-		for _, m := range info.Methods {
-			all = append(all, grpcRoute("grpc", service, m.Name, m.IsClientStream || m.IsServerStream))
-		}
-	}
+	all = append(all, portRoute{port: "gossip", name: "UDP"})
 	for _, m := range peerpb.Peer_ServiceDesc.Methods {
 		all = append(all, grpcRoute("peer", peerpb.Peer_ServiceDesc.ServiceName, m.MethodName, false))
 	}
@@ -166,46 +155,27 @@ func grpcRoute(port, service, method string, stream bool) portRoute {
 	return portRoute{port: port, name: short + "/" + method, target: "/" + service + "/" + method, stream: stream}
 }
 
-// patternsOf returns the patterns of the muxes in v, an http.Handler. It uses reflection, because a mux does not
-// export them.
-func patternsOf(v reflect.Value) (all []string) {
-	mux := reflect.TypeFor[*http.ServeMux]()
-	seen := map[uintptr]bool{}
-	var walk func(v reflect.Value)
-	walk = func(v reflect.Value) {
-		switch v.Kind() {
-		case reflect.Pointer:
-			if !v.IsNil() && !seen[v.Pointer()] {
-				seen[v.Pointer()] = true
-				walk(v.Elem())
-			}
-		case reflect.Interface:
-			walk(v.Elem())
-		case reflect.Slice:
-			for i := range v.Len() {
-				walk(v.Index(i))
-			}
-		case reflect.Map:
-			for _, k := range v.MapKeys() {
-				walk(v.MapIndex(k))
-			}
-		case reflect.Struct:
-			own := v.Type().PkgPath() == "net/http"
-			if own && v.Type().Name() == "pattern" {
-				all = append(all, v.FieldByName("str").String())
-				return
-			}
-			for i := range v.NumField() {
-				if f := v.Field(i); own || f.Type() == mux {
-					walk(f)
-				}
-			}
-		default:
+// httpRoutes returns the routes of p, which is declared for the named port.
+func httpRoutes(port string, p HTTP) (all []portRoute) {
+	for _, r := range p.Routes {
+		path, method := strings.TrimSuffix(r.Path, "{$}"), cmp.Or(r.Method, http.MethodGet)
+		switch {
+		case path == "" && len(p.Routes) > 1: // the route for unknown paths
+			continue
+		case path == "":
+			path = "/"
+		case port == "api" && path != rls.HealthPath:
+			method = http.MethodPost
 		}
+		name := path
+		for _, many := range []string{"/debug/pprof/", "/console/static/"} {
+			if strings.HasPrefix(path, many) {
+				name = many + "*"
+			}
+		}
+		all = append(all, portRoute{port: port, name: name, method: method, target: path + "?seconds=0.001"})
 	}
-	walk(v)
-	slices.Sort(all)
-	return slices.Compact(all)
+	return all
 }
 
 // An openedNode is a running node. Some connections to it appear to come from another machine.
@@ -236,7 +206,10 @@ func openNode(t *testing.T, w way, args ...string) *openedNode {
 		if err != nil {
 			t.Fatal(err)
 		}
-		srv.locks.adminOpen = locks.adminOpen
+		srv.locks.admin.OpenToViewers = locks.admin.OpenToViewers
+	}
+	if w.prepare != nil {
+		w.prepare(srv)
 	}
 	n := &openedNode{server: srv, way: w, far: map[string]string{}, clients: map[string]*http.Client{}, conns: map[string]*grpc.ClientConn{}}
 	ended := make(chan error, 1)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"path"
 	"path/filepath"
 	"slices"
@@ -17,6 +16,7 @@ import (
 	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 	"github.com/noriahq/noria/transport/rls/xds"
+	"github.com/noriahq/noria/transport/shed"
 	"github.com/noriahq/noria/transport/watch"
 )
 
@@ -135,35 +135,15 @@ func (r *rules) use(read *descriptors.Rules, hash uint64) {
 	r.noted(hash)
 }
 
-// beside returns a handler that serves requests for r, and passes all others to h. If r is nil, it returns h.
-func (r *rules) beside(h http.Handler) http.Handler {
+// routes returns the routes of Envoy's service over HTTP, none if r is nil. Anybody may ask for its health, as over gRPC.
+func (r *rules) routes(l *limiter, access Access) []Route {
 	if r == nil {
-		return h
+		return nil
 	}
-	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		if q.URL.Path == rls.Path {
-			r.service.ServeHTTP(w, q)
-			return
-		}
-		h.ServeHTTP(w, q)
-	})
-}
-
-// withHealth makes s answer the health checks of Envoy's service, without authentication. Over gRPC, anybody may ask
-// for health too. If r is nil, it returns s.
-func (r *rules) withHealth(s *http.Server, l *limiter) *http.Server {
-	if r == nil {
-		return s
+	return []Route{
+		{Path: rls.Path, Access: access, Entry: shed.RLS, Handler: r.service},
+		{Path: rls.HealthPath, Access: Anyone, Priority: Exempt, AnySite: true, Handler: rls.Health(func() bool { return l.Status().Ready })},
 	}
-	health, others := rls.Health(func() bool { return l.Status().Ready }), s.Handler
-	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		if q.URL.Path == rls.HealthPath {
-			health.ServeHTTP(w, q)
-			return
-		}
-		others.ServeHTTP(w, q)
-	})
-	return s
 }
 
 // run applies changes of the rules until ctx ends. It reads the folder when it changes and at SIGHUP, or follows the

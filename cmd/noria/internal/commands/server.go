@@ -13,9 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/auth"
-	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/console"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/keys"
@@ -44,14 +42,15 @@ type server struct {
 	auth     *auth.Handler    // answers sub-requests
 	gateway  *gateway.Gateway // nil for none
 	console  *console.Console
-	pair     *certs.Pair     // certificate of the gateway; nil without TLS
 	reload   *reloader       // nil without a configuration file
 	rules    *rules          // rules of Envoy's rate limit service; nil for none
 	inForce  inForce         // the hashes of policy and rules
 	hangup   <-chan struct{} // receives SIGHUP; may be nil
 	files    watch.Group
 	intake   intake // limits connections and requests
-	asker    *reconnect.Asker
+	host     Host   // applies to all ports
+	limiter  *limiter
+	declared map[string]Protocol // by the name of the port; tests compare them with the manual
 	decided  *metrics.Decisions
 	requests *metrics.Requests
 	registry *prometheus.Registry
@@ -70,7 +69,7 @@ func newServer(s settings, log *slog.Logger) (*server, error) {
 	if err != nil {
 		return nil, err
 	}
-	srv := &server{settings: s, log: log, locks: guard, stopping: make(chan struct{}), ending: make(chan struct{})}
+	srv := &server{settings: s, log: log, locks: guard, declared: map[string]Protocol{}, stopping: make(chan struct{}), ending: make(chan struct{})}
 	if srv.state, err = s.saves.open(s.name, s.label, s.role); err != nil {
 		return nil, err
 	}
@@ -150,17 +149,17 @@ func newNode(s settings, guard func(*peer.Config, *cluster.Config), log *slog.Lo
 
 // openDoors opens the ports for clients, and the admin port.
 func (s *server) openDoors() error {
-	limiter := &limiter{Node: s.node, stopping: s.stopping, nextEnd: s.nextEnd, admin: func() string { return s.open[portAdmin] }}
+	s.limiter = &limiter{Node: s.node, stopping: s.stopping, nextEnd: s.nextEnd, admin: func() string { return s.open[portAdmin] }}
 	s.intake.gate = s.newGate()
 	b := &s.settings.bounds
-	s.asker = reconnect.New(b.connAge)
-	config := api.Config{Stopping: s.ending, Log: s.log, Gate: s.intake.gate, MaxConnAge: b.connAge, MaxConnAgeGrace: b.connGrace}
+	s.host = Host{Gate: s.intake.gate, Requests: s.requests, Traces: s.traces, Asker: reconnect.New(b.connAge), Renews: b.connAge > 0, Streams: b.streams}
+	s.locks.api.Refusals = func(protocol string) func(error) { return s.decided.ErrorCounter(protocol, s.limiter) }
 	var err error
 	if s.policy, err = policyOf(s.settings); err != nil {
 		return err
 	}
 	s.inForce.say = s.node.SetPolicy
-	subRequests := auth.Config{Policy: s.policy, Limiter: s.counted("auth", limiter), Logger: s.log}
+	subRequests := auth.Config{Policy: s.policy, Limiter: s.counted("auth"), Logger: s.log}
 	if proxies(s.policy) {
 		subRequests.FileLogger = slog.New(slog.DiscardHandler) // the gateway reads the same files, and logs the same errors
 	}
@@ -168,24 +167,25 @@ func (s *server) openDoors() error {
 		return &cli.Exit{Status: cli.StatusUsage, Err: err}
 	}
 	if s.settings.rls.dir != "" {
-		if s.rules, err = openRules(s.settings.rls, s.counted("rls", limiter), s.inForce.useRules, s.log); err != nil {
+		if s.rules, err = openRules(s.settings.rls, s.counted("rls"), s.inForce.useRules, s.log); err != nil {
 			return err
 		}
 	}
-	if err = s.followPlane(limiter); err != nil {
+	if err = s.followPlane(); err != nil {
 		return err
 	}
-	if s.console, err = s.newConsole(); err != nil {
+	if s.console, err = console.New(console.Config{Node: s.node, Admin: s.locks.admin.SeesKeys, Logger: s.log.With("node", s.settings.name)}); err != nil {
 		return err
 	}
 	s.goBy(s.policy)
 	var wrong []error
-	for id, one := range portTable() {
-		if one.open != nil && s.settings.listen[id] != "" {
-			wrong = append(wrong, s.openDoor(portID(id), one, limiter, config))
+	for id, declare := range s.protocols() {
+		if addr := s.settings.listen[id]; declare != nil && addr != "" {
+			s.open[id], err = s.openPort(portTable()[id], addr, declare)
+			wrong = append(wrong, err)
 		}
 	}
-	wrong = append(wrong, s.openStandIn(limiter))
+	wrong = append(wrong, s.openStandIn())
 	if err := errors.Join(wrong...); err != nil {
 		return err
 	}
@@ -233,9 +233,6 @@ func (s *server) attend(ctx context.Context, g *errgroup.Group) {
 	}
 	if s.gateway != nil {
 		g.Go(func() error { return s.gateway.Run(ctx) })
-	}
-	if s.pair != nil {
-		g.Go(func() error { return s.pair.Run(ctx) })
 	}
 	if s.reload != nil {
 		g.Go(func() error { return s.reload.run(ctx, s) })

@@ -6,11 +6,10 @@ import (
 	"net/http"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/metrics"
 	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 	"github.com/noriahq/noria/transport/rls/xds"
-	"github.com/noriahq/noria/transport/shed"
 	"github.com/noriahq/noria/transport/socket"
 	"github.com/noriahq/noria/transport/traces"
 )
@@ -27,12 +26,12 @@ type standIn struct {
 
 // followPlane creates a rate limit service that applies the rules of the control plane. Without a control plane, it
 // does nothing.
-func (s *server) followPlane(l *limiter) error {
+func (s *server) followPlane() error {
 	in := s.settings.standIn
 	if in == nil || in.plane == nil {
 		return nil
 	}
-	service, err := rls.New(rls.Config{Limiter: s.counted("rls", l), Headers: s.settings.rls.headers, Costs: s.settings.rls.costs, Awaited: true, Logger: s.log})
+	service, err := rls.New(rls.Config{Limiter: s.counted("rls"), Headers: s.settings.rls.headers, Costs: s.settings.rls.costs, Awaited: true, Logger: s.log})
 	if err != nil {
 		return err
 	}
@@ -47,31 +46,24 @@ func (s *server) followPlane(l *limiter) error {
 		return err
 	}
 	if !in.eager {
-		l.configured = r.plane.Configured()
+		s.limiter.configured = r.plane.Configured()
 	}
 	s.rules = r
 	return nil
 }
 
 // openStandIn opens the ports of a stand-in that have no flag.
-func (s *server) openStandIn(l *limiter) error {
+func (s *server) openStandIn() error {
 	in := s.settings.standIn
 	if in == nil {
 		return nil
 	}
-	json := shed.Handler(s.intake.gate, apiKind, s.watched("api", s.rules.beside(http.NotFoundHandler())))
-	open, err := s.openPlain("PORT", "ratelimit", in.http, s.clientDoor(s.rules.withHealth(api.NewServer(ownPages(json), holding, s.log), l)))
+	routes := append(s.rules.routes(s.limiter, Anyone), Route{Access: Anyone, Handler: http.NotFoundHandler()})
+	open, err := s.openPlain("PORT", "ratelimit", in.http, HTTP{Server: s.plainServer(holding), Routes: routes})
 	attrs := []any{"http", open}
 	if in.metrics != "" {
-		numbers := s.metricsPage()
-		page := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path != in.metricsPath {
-				http.NotFound(w, r)
-				return
-			}
-			numbers.ServeHTTP(w, r)
-		})
-		open, wrong := s.openPlain("PROMETHEUS_ADDR", "metrics", in.metrics, httpDoor(api.NewServer(page, holding, s.log)))
+		page := Route{Path: in.metricsPath + "{$}", Access: Anyone, Priority: Exempt, AnySite: true, Handler: metrics.Handler(s.registry)}
+		open, wrong := s.openPlain("PROMETHEUS_ADDR", "metrics", in.metrics, HTTP{Server: s.plainServer(holding), Routes: []Route{page}, KeepConns: true})
 		attrs, err = append(attrs, "metrics", open), errors.Join(err, wrong)
 	}
 	if err == nil {
@@ -80,17 +72,12 @@ func (s *server) openStandIn(l *limiter) error {
 	return err
 }
 
-// openPlain opens addr for d, without TLS, and returns its actual address. The first argument names the environment variable that
-// sets addr.
-func (s *server) openPlain(variable, name, addr string, d door) (open string, err error) {
+// openPlain opens addr for p, without TLS or tokens, and returns its actual address. The first argument names the environment
+// variable that sets addr.
+func (s *server) openPlain(variable, name, addr string, p Protocol) (open string, err error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return "", cli.Usagef("%s: %w", variable, err)
 	}
-	d.name = name
-	if d.listener, err = s.intakeOf(name, socket.Listener(l)); err != nil {
-		return "", err
-	}
-	s.front = append(s.front, d)
-	return l.Addr().String(), nil
+	return l.Addr().String(), s.openDoor(name, socket.Listener(l), &Lock{Grants: []Access{Anyone}}, p)
 }

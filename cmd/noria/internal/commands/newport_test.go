@@ -1,0 +1,99 @@
+package commands
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/transport/metrics"
+)
+
+// A port that declares tokens has them, and TLS, shedding and metrics, without further code.
+func TestNewPortIsGuarded(t *testing.T) {
+	t.Parallel()
+	files := newLockFiles(t)
+	entered, release := make(chan struct{}), make(chan struct{})
+	w, addr := files.ways()[2], ""
+	w.prepare = func(s *server) {
+		var err error
+		addr, err = s.openPort(port{name: "new", lock: lockAPI}, "127.0.0.1:0", func() (Protocol, error) {
+			return HTTP{Server: s.plainServer(time.Minute), Routes: []Route{
+				{Path: "/tea", Access: Caller, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })},
+				{Path: "/slow", Access: Caller, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(entered); <-release })},
+			}}, nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	n := openNode(t, w, "--max-calls", "1")
+	transport := &http.Transport{TLSClientConfig: n.tlsOf(portCaller{})}
+	defer transport.CloseIdleConnections()
+	token := files.callers[slices.IndexFunc(files.callers, func(c portCaller) bool { return c.apiToken })].token
+	expect := func(url, token string, want int) {
+		q := httptest.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+		q.Header.Set("Authorization", "Bearer "+token)
+		res, err := transport.RoundTrip(q)
+		if err != nil {
+			t.Errorf("%s: %v", url, err)
+			return
+		}
+		defer res.Body.Close()
+		if res.StatusCode != want {
+			t.Errorf("%s with a token of %d bytes gets %d, want %d", url, len(token), res.StatusCode, want)
+		}
+	}
+	expect("https://"+addr+"/tea", "", http.StatusUnauthorized)
+	expect("http://"+addr+"/tea", token, http.StatusBadRequest) // net/http's answer to a client without TLS
+	expect("https://"+addr+"/tea", token, http.StatusTeapot)
+	page := httptest.NewRecorder()
+	metrics.Handler(n.registry).ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	for _, want := range []string{`"418"`, `"new"`} {
+		if !strings.Contains(page.Body.String(), want) {
+			t.Errorf("the metrics have no label %s", want)
+		}
+	}
+	if t.Failed() {
+		return
+	}
+	var slow sync.WaitGroup
+	slow.Go(func() { expect("https://"+addr+"/slow", token, http.StatusOK) })
+	select {
+	case <-entered:
+		expect("https://"+addr+"/tea", token, http.StatusServiceUnavailable)
+	case <-time.After(patience):
+		t.Error("the slow request does not reach its handler")
+	}
+	close(release)
+	slow.Wait()
+}
+
+// A port does not open if it has no lock, or if its lock cannot enforce the access of each route.
+func TestUndeclaredAccessFailsClosed(t *testing.T) {
+	t.Parallel()
+	page := func(a Access) Protocol {
+		return HTTP{Routes: []Route{{Path: "/", Access: a, Handler: http.NotFoundHandler()}}}
+	}
+	openNode(t, way{prepare: func(s *server) {
+		for name, c := range map[string]struct {
+			lock lockKind
+			p    Protocol
+		}{
+			"no access":                {lockAPI, page(0)},
+			"no lock":                  {0, page(Anyone)},
+			"tokens at a public port":  {lockPublic, page(Caller)},
+			"callers at an admin port": {lockAdmin, page(Caller)},
+			"a method without a route": {lockAPI, GRPC{Server: s.newGRPC}},
+			"TCP at a public port":     {lockPublic, TCP(nil)},
+		} {
+			_, err := s.openPort(port{name: "new", lock: c.lock}, "127.0.0.1:0", func() (Protocol, error) { return c.p, nil })
+			if err == nil || !strings.Contains(err.Error(), "access") {
+				t.Errorf("%s: the port opens with %v, want an error about access", name, err)
+			}
+		}
+	}})
+}
