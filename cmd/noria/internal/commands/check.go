@@ -40,15 +40,14 @@ With --all, which may be repeated and used with or without KEY and LIMIT, tokens
 		Args: c.args,
 		RunE: func(cmd *cobra.Command, args []string) error { return c.run(cmd.Context(), p, args) },
 	}
-	own, shared := cli.Section{Flags: cmd.Flags(), Name: "check"}, cli.Section{Flags: cmd.Flags(), Name: "client"}
+	own := cli.Section{Flags: cmd.Flags(), Name: "check"}
 	own.Add("cost", "cost", "`TOKENS` to take; 0 only shows the level", cli.Of(&c.cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
 	own.Add("id", "id", "`ID` that makes the request idempotent: repeating it charges nothing", cli.Of(&c.id, "id", "", cli.Text))
 	own.Add("all", "all", "another `KEY=LIMIT` to take tokens from; all keys are charged or none; may be repeated", &repeated{to: &c.all})
 	own.Add("durability", "durability", "how the charge is replicated, which determines the loss if the holder dies: none, async or sync", cli.Of(&c.durability, "word", "async", cli.Choice("none", "async", "sync")))
 	own.Add("on-lost", "on_lost", "the answer while the holder is missing: share, deny or allow", cli.Of(&c.onLost, "word", "share", cli.Choice("share", "deny", "allow")))
 	own.Add("cold-start", "cold_start", "the level of a bucket whose former state is lost: full or empty", cli.Of(&c.coldStart, "word", "full", cli.Choice("full", "empty")))
-	c.client.addNode(shared)
-	c.client.addCommon(shared)
+	c.client.addNode(c.client.addCommon(cmd))
 	return cmd
 }
 

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
@@ -31,18 +32,22 @@ type client struct {
 // addNode defines --node for a command that asks the gRPC port.
 func (c *client) addNode(s cli.Section) { c.addNodeFlag(s, defaultGRPC, c.completeNode) }
 
-// addAdmin defines --node and --admin for a command that asks the admin port.
-func (c *client) addAdmin(s cli.Section) {
+// addAdmin defines the flags of a command that asks the admin port, and returns their section.
+func (c *client) addAdmin(cmd *cobra.Command) cli.Section {
+	s := c.addCommon(cmd)
 	c.addNodeFlag(s, defaultAdmin, c.completeAdmin)
 	f := s.Add("admin", "admin", "admin address `HOST:PORT` of the node to ask, instead of --node", cli.Of(&c.admin, "address", "", cli.Remote))
 	f.Annotations[cli.InPlaceOf] = []string{"node"}
+	return s
 }
 
-// addCommon defines the flags of every client.
-func (c *client) addCommon(s cli.Section) {
+// addCommon defines the flags of every client, and returns their section.
+func (c *client) addCommon(cmd *cobra.Command) cli.Section {
+	s := cli.Section{Flags: cmd.Flags(), Name: "client"}
 	s.Add("timeout", "timeout", "maximum `TIME` to wait for the answer", cli.Of(&c.timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
 	addAccess(s, &c.access)
 	cli.AddOutput(s, &c.out)
+	return s
 }
 
 // ask calls f with the API of c's node. The error shows whether the node could be reached. If the first call reached
@@ -115,17 +120,9 @@ func (c *client) get(ctx context.Context, path string, to any) error {
 	if err != nil {
 		return err
 	}
-	res, err := client.Do(r)
+	res, body, err := c.send(client, r, maxAnswer, c.unanswered)
 	if err != nil {
-		if errors.Is(err, context.Canceled) {
-			return cli.Unreachable(c.admin, err)
-		}
-		return cli.Unasked(c.admin, errors.Unwrap(err))
-	}
-	defer res.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(res.Body, 16<<20))
-	if err != nil {
-		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.admin, err)}
+		return err
 	}
 	if res.StatusCode != http.StatusOK {
 		return c.refused(res, body)
@@ -134,6 +131,52 @@ func (c *client) get(ctx context.Context, path string, to any) error {
 		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %w", c.admin, err)}
 	}
 	return nil
+}
+
+// post sends q as JSON to path at c's admin address. It returns as send does.
+func (c *client) post(ctx context.Context, path string, q any, unsent func(error) error) (*http.Response, []byte, error) {
+	web, r, err := c.page(ctx, path)
+	if err != nil {
+		return nil, nil, err
+	}
+	body, err := json.Marshal(q)
+	if err != nil {
+		return nil, nil, err
+	}
+	r.Method, r.Body, r.ContentLength = http.MethodPost, io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	r.Header.Set("Content-Type", "application/json")
+	return c.send(web, r, maxAnswer, unsent)
+}
+
+// maxAnswer is the number of bytes that a command reads of an answer of the admin port.
+const maxAnswer = 16 << 20
+
+// send returns the answer to r, which it closes, and at most limit bytes of its body. If there is no answer, the function unsent
+// turns the cause into the command's error.
+func (c *client) send(web *http.Client, r *http.Request, limit int64, unsent func(error) error) (*http.Response, []byte, error) {
+	res, err := web.Do(r)
+	if err != nil {
+		return nil, nil, unsent(errors.Unwrap(err))
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(res.Body, limit))
+	if err != nil {
+		return nil, nil, c.lost(err)
+	}
+	return res, body, nil
+}
+
+// unanswered returns the error for a request that got no answer because of err, which may be the user's signal.
+func (c *client) unanswered(err error) error {
+	if errors.Is(err, context.Canceled) {
+		return cli.Unreachable(c.admin, err)
+	}
+	return cli.Unasked(c.admin, err)
+}
+
+// lost returns the error for a connection to the admin port that failed with err.
+func (c *client) lost(err error) error {
+	return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.admin, err)}
 }
 
 // refused returns the error for an answer whose status is not 200.

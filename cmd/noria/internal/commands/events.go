@@ -51,9 +51,7 @@ holder, until SIGINT. If the connection breaks, it is opened again, and no event
 	own := cli.Section{Flags: cmd.Flags(), Name: "events"}
 	own.Add("back", "back", "`NUMBER` of earlier events to show first", cli.Of(&back, "number", "20", cli.Whole(0, 500)))
 	own.Toggle("list", "list", "print the earlier events and exit", &list)
-	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
-	c.addAdmin(shared)
-	c.addCommon(shared)
+	c.addAdmin(cmd)
 	return cmd
 }
 

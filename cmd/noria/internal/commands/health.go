@@ -3,7 +3,6 @@ package commands
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -62,11 +61,9 @@ A node that is cut off from more than half of the holders is ready, and answers 
 			return nil
 		},
 	}
-	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
+	shared := c.addAdmin(cmd)
 	shared.Toggle("live", "live", "ask only whether the process answers, not whether it has joined the others", &live)
 	shared.Toggle("strict", "strict", "count a node as not ready if only the limits' on_lost rules answer there", &strict)
-	c.addAdmin(shared)
-	c.addCommon(shared)
 	return cmd
 }
 
@@ -101,17 +98,9 @@ func (c *client) healthBy(ctx context.Context, scheme, path string) (a healthAns
 		Proxy: nil, DisableKeepAlives: true,
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // no secret is sent, as with the probes of Kubernetes
 	}}
-	res, err := client.Do(r)
+	res, body, err := c.send(client, r, maxHealth, c.unanswered)
 	if err != nil {
-		if errors.Is(err, context.Canceled) {
-			return a, 0, cli.Unreachable(c.admin, err)
-		}
-		return a, 0, cli.Unasked(c.admin, errors.Unwrap(err))
-	}
-	defer res.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(res.Body, maxHealth))
-	if err != nil {
-		return a, 0, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.admin, err)}
+		return a, 0, err
 	}
 	a.Says = strings.TrimSpace(string(body))
 	return a, res.StatusCode, nil

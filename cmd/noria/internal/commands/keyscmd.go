@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/base64"
@@ -104,8 +103,7 @@ func newKeysDo(p *cli.Process, action, short, argument string) *cobra.Command {
 			return err
 		},
 	}
-	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
-	c.addAdmin(shared)
+	c.addAdmin(cmd)
 	own := cli.Section{Flags: cmd.Flags(), Name: "keys"}
 	if action == "install" {
 		own.Path("key-file", "key_file", "`FILE` with the key to install, the first in it; - for standard input (default: a new key)", &file)
@@ -113,7 +111,6 @@ func newKeysDo(p *cli.Process, action, short, argument string) *cobra.Command {
 	if action != "list" {
 		own.Toggle("force", "force", "change the keys although members are missing; these then need the new keys by hand", &q.Force)
 	}
-	c.addCommon(shared)
 	return cmd
 }
 
@@ -153,27 +150,9 @@ func (c *client) keys(ctx context.Context, q keys.Request) (keys.Result, error) 
 	ctx, cancel := context.WithTimeout(ctx, max(c.timeout, keysWait))
 	defer cancel()
 	var result keys.Result
-	client, scheme, err := c.access.web(&http.Transport{Proxy: nil, DisableKeepAlives: true})
+	res, answer, err := c.post(ctx, pathKeys, q, c.lost)
 	if err != nil {
 		return result, err
-	}
-	body, err := json.Marshal(q)
-	if err != nil {
-		return result, err
-	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, scheme+"://"+c.admin+pathKeys, bytes.NewReader(body))
-	if err != nil {
-		return result, cli.Usagef("--admin is %q: %w", c.admin, err)
-	}
-	r.Header.Set("Content-Type", "application/json")
-	res, err := client.Do(r)
-	if err != nil {
-		return result, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.admin, errors.Unwrap(err))}
-	}
-	defer res.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(res.Body, 16<<20))
-	if err != nil {
-		return result, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.admin, err)}
 	}
 	if json.Unmarshal(answer, &result) != nil || res.StatusCode != http.StatusOK && result.Error == "" {
 		return keys.Result{}, c.refused(res, answer)

@@ -2,13 +2,12 @@ package commands
 
 import (
 	"bufio"
-	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -44,9 +43,7 @@ forgotten, or --forget-after has passed.`,
 		}
 		return c.out.Print(p.Stdout, a, membersText(p.Paint(p.Stdout), a))
 	}
-	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
-	c.addAdmin(shared)
-	c.addCommon(shared)
+	c.addAdmin(cmd)
 	cmd.AddCommand(newMembersForget(p))
 	return cmd
 }
@@ -70,9 +67,9 @@ func membersText(c cli.Paint, a membersAnswer) func(io.Writer) {
 			if m.Self {
 				self = "(asked)"
 			}
-			cells := cli.Row(m.ID, orDash(string(m.Role)), orDash(m.Peer), orDash(m.Gossip), state, cli.Lasting(time.Since(m.Since).Round(time.Second)))
+			cells := cli.Row(m.ID, cmp.Or(string(m.Role), "-"), cmp.Or(m.Peer, "-"), cmp.Or(m.Gossip, "-"), state, cli.Lasting(time.Since(m.Since).Round(time.Second)))
 			if hasDomains {
-				cells = cli.Row(cells, orDash(cli.Printable(m.Domain)))
+				cells = cli.Row(cells, cmp.Or(cli.Printable(m.Domain), "-"))
 			}
 			rows = append(rows, cli.Row(cells, self))
 		}
@@ -114,9 +111,7 @@ A member that answers is never forgotten. If no node can verify that a member is
 		},
 	}
 	cli.Section{Flags: cmd.Flags(), Name: "members"}.Toggle("yes", "yes", "do not ask: the members are known to be gone", &yes)
-	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
-	c.addAdmin(shared)
-	c.addCommon(shared)
+	c.addAdmin(cmd)
 	return cmd
 }
 
@@ -161,24 +156,9 @@ func confirmed(p *cli.Process, question string) bool {
 func (c *client) forget(ctx context.Context, q forgetRequest) (a forgetAnswer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	web, r, err := c.page(ctx, pathForget)
+	res, text, err := c.post(ctx, pathForget, q, func(err error) error { return cli.Unasked(c.admin, err) })
 	if err != nil {
 		return a, err
-	}
-	body, err := json.Marshal(q)
-	if err != nil {
-		return a, err
-	}
-	r.Method, r.Body, r.ContentLength = http.MethodPost, io.NopCloser(bytes.NewReader(body)), int64(len(body))
-	r.Header.Set("Content-Type", "application/json")
-	res, err := web.Do(r)
-	if err != nil {
-		return a, cli.Unasked(c.admin, errors.Unwrap(err))
-	}
-	defer res.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
-	if err != nil {
-		return a, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.admin, err)}
 	}
 	if json.Unmarshal(text, &a) != nil || a.Error == "" && len(a.Forgotten) == 0 {
 		return forgetAnswer{}, c.refused(res, text)

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/url"
@@ -8,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/ring"
 )
 
 // newRing returns the command ring.
@@ -40,9 +40,7 @@ the number of partitions of which it is the target.`,
 			return c.out.Print(p.Stdout, a, a.text)
 		},
 	}
-	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
-	c.addAdmin(shared)
-	c.addCommon(shared)
+	c.addAdmin(cmd)
 	return cmd
 }
 
@@ -51,7 +49,7 @@ func (a ringAnswer) text(w io.Writer) {
 	if len(a.Keys) > 0 {
 		rows := []string{cli.Row("KEY", "PARTITION", "TARGET", "HOLDER", "HEIR", "TERM")}
 		for _, k := range a.Keys {
-			rows = append(rows, cli.Row(cli.Printable(k.Key), k.Partition, name(k.Target), name(k.Holder), name(k.Heir), k.Term))
+			rows = append(rows, cli.Row(cli.Printable(k.Key), k.Partition, cmp.Or(k.Target, "-"), cmp.Or(k.Holder, "-"), cmp.Or(k.Heir, "-"), k.Term))
 		}
 		cli.Table(w, rows...)
 		return
@@ -66,12 +64,4 @@ func (a ringAnswer) text(w io.Writer) {
 		rows = append(rows, cli.Row(m.ID, cli.Count(m.Partitions), fmt.Sprintf("%.1f%%", 100*float64(m.Partitions)/float64(max(1, all)))))
 	}
 	cli.Table(w, rows...)
-}
-
-// name returns m, or a dash for none.
-func name(m ring.Member) string {
-	if m == "" {
-		return "-"
-	}
-	return string(m)
 }

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -45,9 +46,7 @@ func newStatus(p *cli.Process) *cobra.Command {
 			})
 		},
 	}
-	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
-	c.addEitherPort(shared)
-	c.addCommon(shared)
+	c.addEitherPort(c.addCommon(cmd))
 	return cmd
 }
 
@@ -125,7 +124,7 @@ func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
 			case m.Refusal != "":
 				note = c.Yellow("cannot be reached: " + cli.Printable(m.Refusal))
 			}
-			rows = append(rows, cli.Row(m.ID, m.Role, m.Peer, m.Gossip, cli.Count(m.Partitions), orNone(m.Policy), note))
+			rows = append(rows, cli.Row(m.ID, m.Role, m.Peer, m.Gossip, cli.Count(m.Partitions), cmp.Or(m.Policy, "none"), note))
 		}
 		fmt.Fprintln(w)
 		cli.Table(w, rows...)
@@ -151,15 +150,7 @@ func certificateText(c cli.Paint, next *cluster.CertificateStatus, now time.Time
 // policyText returns the hash of the policy of s's node, and a warning if other members have different ones.
 func policyText(c cli.Paint, s cluster.Status) string {
 	if s.Policies > 1 {
-		return orNone(s.Policy) + ", " + c.Yellow(fmt.Sprintf("and the members go by %d different ones", s.Policies))
+		return cmp.Or(s.Policy, "none") + ", " + c.Yellow(fmt.Sprintf("and the members go by %d different ones", s.Policies))
 	}
-	return orNone(s.Policy)
-}
-
-// orNone returns hash, or "none" if it is empty.
-func orNone(hash string) string {
-	if hash == "" {
-		return "none"
-	}
-	return hash
+	return cmp.Or(s.Policy, "none")
 }

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -53,16 +54,8 @@ func fleetText(st *console.State) func(io.Writer) {
 		for i := range st.Members {
 			m := &st.Members[i]
 			rows = append(rows, cli.Row(m.ID, healthText(m.Health), unlessGone(m, cli.Count(m.Held)), unlessGone(m, perSecond(m.Rates.Sum())), unlessGone(m, perSecond(m.Peers)),
-				unlessGone(m, cli.Count(m.Keys)), unlessGone(m, cli.Lasting(m.Uptime.Round(time.Second))), orDash(m.Version), m.Why))
+				unlessGone(m, cli.Count(m.Keys)), unlessGone(m, cli.Lasting(m.Uptime.Round(time.Second))), cmp.Or(m.Version, "-"), m.Why))
 		}
 		cli.Table(w, rows...)
 	}
-}
-
-// orDash returns s, or a dash if s is empty.
-func orDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
 }

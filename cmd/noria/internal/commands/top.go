@@ -40,9 +40,7 @@ fleet every second as one line of JSON, until SIGINT.`,
 			return c.top(cmd.Context(), p)
 		},
 	}
-	shared := cli.Section{Flags: cmd.Flags(), Name: "client"}
-	c.addAdmin(shared)
-	c.addCommon(shared)
+	c.addAdmin(cmd)
 	return cmd
 }
 

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"strings"
@@ -183,7 +184,7 @@ func (s *screen) members() []string {
 		line := fmt.Sprintf("%s %s %10s  %s %9s  %s %8s", pad(string(m.ID), long), s.health(m), unlessGone(m, cli.Count(m.Held)),
 			meter(float64(m.Held)/float64(part), bars), unlessGone(m, perSecond(m.Rates.Sum())), meter(m.Rates.Sum()/most, bars/2), unlessGone(m, cli.Count(m.Keys)))
 		if wide {
-			line += fmt.Sprintf(" %9s  %-8s %-8s %s", unlessGone(m, perSecond(m.Peers)), ansi.Truncate(orNone(m.Policy), 8, ""), unlessGone(m, up(m.Uptime)), m.Version)
+			line += fmt.Sprintf(" %9s  %-8s %-8s %s", unlessGone(m, perSecond(m.Peers)), ansi.Truncate(cmp.Or(m.Policy, "none"), 8, ""), unlessGone(m, up(m.Uptime)), m.Version)
 		}
 		lines = append(lines, line)
 	}
