@@ -3,18 +3,14 @@ package e2e
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/transcript"
@@ -60,6 +56,9 @@ func TestPages(t *testing.T) {
 		name := filepath.Base(path)
 		if name == "promises.md" {
 			continue // see TestPromisesCommands
+		}
+		if _, ok := taskPages()[name]; ok || name == "kubernetes.md" {
+			continue // see TestTasks, and TestKubernetesPage in cmd/noria/deploy/check
 		}
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -125,6 +124,13 @@ func checkout(t *testing.T, root string) string {
 			t.Fatal(err)
 		}
 	}
+	addPrograms(t, dir)
+	return dir
+}
+
+// addPrograms puts the binary into bin in dir, and the settings of curl into dir.
+func addPrograms(t *testing.T, dir string) {
+	t.Helper()
 	if err := os.Mkdir(filepath.Join(dir, "bin"), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +140,6 @@ func checkout(t *testing.T, root string) string {
 	if err := os.WriteFile(filepath.Join(dir, ".curlrc"), []byte("no-progress-meter\n"), 0o644); err != nil {
 		t.Fatal(err) // at a terminal curl has no progress meter either
 	}
-	return dir
 }
 
 // startsFleet reports whether a command starts a fleet, which a reader leaves running in another window.
@@ -177,12 +182,8 @@ func startFleet(t *testing.T, nodes int, more ...string) *demoFleet {
 	for range 50 {
 		// Ports have as many digits as the default ones, so that columns have the same width. They are below the range
 		// of outgoing connections.
-		f := &demoFleet{base: 2000 + 100*rand.IntN(60), ports: map[int]int{}}
-		for i := range nodes {
-			for usual, offset := range map[int]int{8080: 0, 8081: 1, 8082: 2, 8083: 3, 7946: 6, 7947: 7} {
-				f.ports[usual+10*i] = f.base + offset + 10*i
-			}
-		}
+		f := &demoFleet{base: 2000 + 100*rand.IntN(60)}
+		f.ports = shiftedPorts(f.base, nodes)
 		f.Process = harness.StartProcess(t, "fleet", nil,
 			append([]string{"fleet", "--nodes", strconv.Itoa(nodes), "--base-port", strconv.Itoa(f.base), "--peer-wait", "30s"}, more...)...)
 		if f.started(t) {
@@ -191,6 +192,17 @@ func startFleet(t *testing.T, nodes int, more ...string) *demoFleet {
 	}
 	t.Fatal("noria fleet finds no free ports")
 	return nil
+}
+
+// shiftedPorts returns the ports of a fleet with --base-port, by default port.
+func shiftedPorts(base, nodes int) map[int]int {
+	ports := map[int]int{}
+	for i := range nodes {
+		for usual, offset := range map[int]int{8080: 0, 8081: 1, 8082: 2, 8083: 3, 7946: 6, 7947: 7} {
+			ports[usual+10*i] = base + offset + 10*i
+		}
+	}
+	return ports
 }
 
 // started waits until the fleet has printed its start messages. It returns false if the ports are in use.
@@ -222,11 +234,11 @@ func (f *demoFleet) usual(text string) string {
 
 // swapPorts replaces the ports of addresses on this machine.
 func swapPorts(text string, ports map[int]int) string {
-	return regexp.MustCompile(`\b(127\.0\.0\.1|localhost):(\d+)\b`).ReplaceAllStringFunc(text, func(addr string) string {
-		host, text, _ := strings.Cut(addr, ":")
-		port, err := strconv.Atoi(text)
+	return regexp.MustCompile(`(\b127\.0\.0\.1:|\blocalhost:|\bhttp://:|--base-port )\d+\b`).ReplaceAllStringFunc(text, func(addr string) string {
+		digits := strings.LastIndexAny(addr, ": ") + 1
+		port, err := strconv.Atoi(addr[digits:])
 		if to, ok := ports[port]; ok && err == nil {
-			return fmt.Sprintf("%s:%d", host, to)
+			return addr[:digits] + strconv.Itoa(to)
 		}
 		return addr
 	})
@@ -235,24 +247,10 @@ func swapPorts(text string, ports map[int]int) string {
 // shell runs a command in dir, as a user of the fleet would, and returns its output and exit status.
 func (f *demoFleet) shell(t *testing.T, dir, command string) (out string, status int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Hang)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-c", swapPorts(command, f.ports))
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(),
-		"CURL_HOME="+dir,
-		"PATH="+filepath.Join(dir, "bin")+string(os.PathListSeparator)+os.Getenv("PATH"),
-		fmt.Sprintf("NORIA_CLIENT_NODE=127.0.0.1:%d", f.ports[8081]),
-		fmt.Sprintf("NORIA_CLIENT_ADMIN=127.0.0.1:%d", f.ports[8082]))
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that all its child processes can be killed with it
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = 5 * time.Second
-	b, err := cmd.CombinedOutput()
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) {
-		t.Errorf("%s: %v", command, err)
-	}
-	return string(b), cmd.ProcessState.ExitCode()
+	term := openTerminal(t, dir, f.ports)
+	defer term.close()
+	path, status := term.enter(command)
+	return term.read(path), status
 }
 
 // Every command that noria fleet suggests works unchanged, and all of them use the same bucket.

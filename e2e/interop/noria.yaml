@@ -1,4 +1,4 @@
-# The policy of the recipes for nginx, Caddy, HAProxy and Traefik: they ask for the route "web".
+# The policy of the recipes for HAProxy and Traefik: they ask for the route "web".
 trusted_proxies: [127.0.0.0/8] # the addresses of the proxy
 
 limits:

@@ -46,7 +46,7 @@ func find(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		t.Skipf("%s is not installed: install the Debian package of that name to test the recipe in e2e/interop/%[1]s; CI has it", name)
+		t.Skipf("%s is not installed: install the Debian package of that name to test its recipe; CI has it", name)
 	}
 	return path
 }

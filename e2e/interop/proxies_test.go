@@ -16,6 +16,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/transcript"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
@@ -62,6 +63,7 @@ func newShop(t *testing.T) *shop {
 	nodes := s.fleet.Alive()
 	s.places = strings.NewReplacer(
 		"127.0.0.1:8000", s.addr, "http://:8000", "http://"+s.addr[strings.LastIndexByte(s.addr, ':'):], "127.0.0.1:8089", harness.FreeAddr(t), "127.0.0.1:9000", app.Listener.Addr().String(),
+		"127.0.0.1:9009", app.Listener.Addr().String(),
 		"127.0.0.1:8083", nodes[0].Addr.API, "127.0.0.1:8093", nodes[1].Addr.API, "127.0.0.1:8103", nodes[2].Addr.API,
 	)
 	return s
@@ -75,8 +77,28 @@ func (s *shop) recipe(name string) string {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	path := filepath.Join(s.dir, filepath.Base(name))
-	if err := os.WriteFile(path, []byte(s.places.Replace(string(text))), 0o644); err != nil {
+	return s.save(filepath.Base(name), string(text))
+}
+
+// fromPage is recipe for a file of the page on nginx and Caddy.
+func (s *shop) fromPage(name string) string {
+	s.t.Helper()
+	page, err := os.ReadFile("../../docs/tasks/nginx-and-caddy.md")
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	text, ok := transcript.Files(string(page))[name]
+	if !ok {
+		s.t.Fatalf("the page has no file %s", name)
+	}
+	return s.save(name, text)
+}
+
+// save writes a file into the proxy's folder, with the addresses of this test, and returns the path.
+func (s *shop) save(name, text string) string {
+	s.t.Helper()
+	path := filepath.Join(s.dir, name)
+	if err := os.WriteFile(path, []byte(s.places.Replace(text)), 0o644); err != nil {
 		s.t.Fatal(err)
 	}
 	return path
@@ -227,8 +249,8 @@ func TestNginx(t *testing.T) {
 	t.Parallel()
 	path := find(t, "nginx")
 	s := newShop(t)
-	s.recipe("nginx/noria.conf")
-	launch(t, s.dir, nil, s.addr, path, "-p", s.dir, "-e", "stderr", "-c", s.recipe("nginx/nginx.conf"))
+	s.fromPage("noria.conf")
+	launch(t, s.dir, nil, s.addr, path, "-p", s.dir, "-e", "stderr", "-c", s.fromPage("nginx.conf"))
 	s.run()
 }
 
@@ -238,7 +260,7 @@ func TestCaddy(t *testing.T) {
 	path := find(t, "caddy")
 	s := newShop(t)
 	env := []string{"HOME=" + s.dir, "XDG_CONFIG_HOME=" + s.dir, "XDG_DATA_HOME=" + s.dir}
-	launch(t, s.dir, env, s.addr, path, "run", "--adapter", "caddyfile", "--config", s.recipe("caddy/Caddyfile"))
+	launch(t, s.dir, env, s.addr, path, "run", "--adapter", "caddyfile", "--config", s.fromPage("Caddyfile"))
 	s.run()
 }
 

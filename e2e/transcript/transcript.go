@@ -15,6 +15,7 @@ package transcript
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -52,6 +53,16 @@ func Parse(page string) ([]Command, error) {
 		return nil, errors.New("a ```console block does not end")
 	}
 	return finishCommands(all), nil
+}
+
+// Files returns the files of a page by name. A file is a fenced block whose first line is a comment with only its name,
+// such as "# noria.yaml".
+func Files(page string) map[string]string {
+	files := map[string]string{}
+	for _, m := range regexp.MustCompile("(?ms)^```\\w+\n(# ([\\w.-]+)\n.*?)^```$").FindAllStringSubmatch(page, -1) {
+		files[m[2]] = m[1]
+	}
+	return files
 }
 
 // addLine adds a line of a transcript.

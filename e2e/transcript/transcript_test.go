@@ -86,3 +86,12 @@ func TestMatch(t *testing.T) {
 		}
 	}
 }
+
+// A block is a file only if its first line is a comment with nothing but a name.
+func TestFiles(t *testing.T) {
+	page := "```yaml\n# a.yaml\nx: 1\n```\n\n# Title\n\n```sh\n# no name\nls\n```\n\n```python\n# b.py\n\nprint()\n```\n"
+	want := map[string]string{"a.yaml": "# a.yaml\nx: 1\n", "b.py": "# b.py\n\nprint()\n"}
+	if diff := cmp.Diff(want, Files(page)); diff != "" {
+		t.Errorf("the files differ (-want +got):\n%s", diff)
+	}
+}

@@ -45,7 +45,7 @@
 // without upstreams serves only sub-requests, so a policy is invalid if it gives such a route one of these limits. If a
 // gateway's route has one of these limits, sub-requests for that route get 404.
 //
-// Configurations that work are in e2e/interop: nginx, caddy, haproxy and traefik.
+// docs/tasks/other-gateways.md leads to configurations that work.
 package auth
 
 import (

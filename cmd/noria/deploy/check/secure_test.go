@@ -131,7 +131,7 @@ func get(t *testing.T, dir, url, bearer string) int {
 
 // A node is a running noria.
 type node struct {
-	Admin, API, GRPC, Gossip string
+	Admin, API, GRPC, Gossip, HTTP string
 }
 
 // lines collects the output of a process.

@@ -1,0 +1,168 @@
+package check
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
+)
+
+// The page on Kubernetes works as far as that shows without a cluster. The chart renders with the page's values, and has
+// the objects that its lines of kubectl and helm name. Three local nodes run with the chart's arguments and policy and
+// the page's secrets, and answer its lines of curl as it shows.
+func TestKubernetesPage(t *testing.T) {
+	for _, program := range []string{"openssl", "curl"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("%s is not installed", program)
+		}
+	}
+	text, err := os.ReadFile("../../../../docs/tasks/kubernetes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page := string(text)
+	files, err := render(t, matches(t, page, "(?s)# values.yaml\n(.*?)```")[0][1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	set, err := decode(files)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, wrong := range set.check(binary(t)) {
+		t.Error(wrong)
+	}
+	checkNames(t, page, set)
+
+	dir := t.TempDir()
+	source, err := filepath.Abs("../../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(source, filepath.Join(dir, "cmd")); err != nil {
+		t.Fatal(err)
+	}
+	typeLine(t, dir, matches(t, page, `(?m)^\$ (\S+secrets\.sh .*)`)[0][1])
+	checkContainer(t, page, dir, set)
+	pod := startPods(t, dir, set)
+	forwarded := strings.NewReplacer("127.0.0.1:8080", pod.HTTP, "127.0.0.1:8083", pod.API)
+	for _, call := range matches(t, page, "(?m)^\\$ (curl .*)\n((?:[^$`].*\n)+)") {
+		want := strings.ReplaceAll(regexp.QuoteMeta(strings.TrimSpace(call[2])), `\.\.\.`, ".*")
+		if got := typeLine(t, dir, forwarded.Replace(call[1])); !regexp.MustCompile("^" + want + "$").MatchString(got) {
+			t.Errorf("%s prints\n%s\nwant\n%s", call[1], got, call[2])
+		}
+	}
+}
+
+// matches returns all matches of pattern in page, and ends the test if there is none.
+func matches(t *testing.T, page, pattern string) [][]string {
+	t.Helper()
+	all := regexp.MustCompile(pattern).FindAllStringSubmatch(page, -1)
+	if all == nil {
+		t.Fatalf("the page has nothing like %s", pattern)
+	}
+	return all
+}
+
+// typeLine runs a command in dir, which must succeed, and returns its output.
+func typeLine(t *testing.T, dir, command string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "bash", "-c", command)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", command, err, out)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// checkNames checks that the page's commands name the image, the release and the objects of the manifests.
+func checkNames(t *testing.T, page string, set *manifests) {
+	t.Helper()
+	pod, container := set.pod()
+	for _, line := range []string{
+		"docker push " + container.Image,
+		"kubectl create secret generic " + pod.Spec.Volumes[0].Secret.SecretName + " --from-file=secrets",
+		"helm install " + set.stateful.Labels["app.kubernetes.io/instance"] + " " + filepath.Join("cmd/noria/deploy/check", chartDir) + " --values values.yaml",
+		"kubectl rollout status statefulset/" + set.stateful.Name,
+	} {
+		if !strings.Contains(page, line+"\n") {
+			t.Errorf("the page has no line %q", line)
+		}
+	}
+	for _, m := range matches(t, page, `port-forward service/(\S+) (\d+):(\d+)`) {
+		if got := set.behind(m[1], m[3]); got != m[2] {
+			t.Errorf("%s leads to the node's port %q, want %s", m[0], got, m[2])
+		}
+	}
+}
+
+// behind returns the container's port behind a port of a service, or "".
+func (m *manifests) behind(name, port string) string {
+	_, container := m.pod()
+	if service := m.service(name); service != nil {
+		for _, p := range service.Spec.Ports {
+			if fmt.Sprint(p.Port) == port {
+				return fmt.Sprint(containerPort(container, p.TargetPort).ContainerPort)
+			}
+		}
+	}
+	return ""
+}
+
+// checkContainer checks that the page's variables for a container lead to the API and to a token of the secret in dir.
+func checkContainer(t *testing.T, page, dir string, set *manifests) {
+	t.Helper()
+	var c corev1.Container
+	if err := yaml.UnmarshalStrict([]byte(matches(t, page, "(?s)# container.yaml\n(.*?)```")[0][1]), &c); err != nil || len(c.Env) != 2 {
+		t.Fatalf("the container has the variables %v: %v", c.Env, err)
+	}
+	name, port, _ := strings.Cut(strings.TrimPrefix(c.Env[0].Value, "http://"), ":")
+	if got := set.behind(name, port); set.flag("api") != "0.0.0.0:"+got {
+		t.Errorf("%s leads to the node's port %q, want that of %s", c.Env[0].Value, got, set.flag("api"))
+	}
+	pod, _ := set.pod()
+	token := c.Env[1].ValueFrom.SecretKeyRef
+	if _, err := os.Stat(filepath.Join(dir, "secrets", token.Key)); err != nil || token.Name != pod.Spec.Volumes[0].Secret.SecretName {
+		t.Errorf("the token is %s of the secret %s: %v", token.Key, token.Name, err)
+	}
+}
+
+// startPods starts a local node for each pod, with the secrets in dir and a server in place of the Service orders. It
+// returns the last node.
+func startPods(t *testing.T, dir string, set *manifests) (last node) {
+	t.Helper()
+	orders := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	t.Cleanup(orders.Close)
+	policy := set.configs[0].Data["noria.yaml"]
+	policy = strings.ReplaceAll(policy, matches(t, policy, `http://[^\]\s]+`)[0][0], orders.URL)
+	if err := os.WriteFile(filepath.Join(dir, "noria.yaml"), []byte(policy), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for i := range *set.stateful.Spec.Replicas {
+		local := strings.NewReplacer("$(POD_NAME)", fmt.Sprint(set.stateful.Name, "-", i), "/etc/noria/config", dir, "/etc/noria", dir)
+		var args []string
+		for _, a := range set.args() {
+			name, value, _ := strings.Cut(a, "=")
+			switch {
+			case name == "--advertise-gossip", name == "--drain-delay", name == "--join" && i == 0:
+				continue
+			case name == "--join":
+				a = name + "=" + last.Gossip
+			case strings.HasPrefix(value, "0.0.0.0:"):
+				a = name + "=127.0.0.1:0"
+			}
+			args = append(args, local.Replace(a))
+		}
+		last = start(t, append(args, "--members-dir=off", "--peer-wait=30s")...)
+	}
+	return last
+}

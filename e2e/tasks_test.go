@@ -1,0 +1,156 @@
+package e2e
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/transcript"
+	"github.com/noriahq/noria/transport/gateway/demo"
+)
+
+// otherSoftware is set by TestTaskPages in e2e/interop, which finds or installs that software.
+var otherSoftware = flag.Bool("other-software", false, "also follow the task pages that need nginx, Caddy or packages of Python")
+
+// A taskPage lists the software that the reader of a page in docs/tasks needs.
+type taskPage struct {
+	program string // is needed beside curl
+	interop bool   // the page needs other software
+}
+
+// taskPages returns the pages that TestTasks follows, by name.
+func taskPages() map[string]taskPage {
+	return map[string]taskPage{
+		"openai-gateway.md":   {program: "openssl"},
+		"jwt-tiers.md":        {program: "openssl"},
+		"models-and-teams.md": {program: "openssl"},
+		"flash-sale.md":       {program: "python3"},
+		"python.md":           {program: "python3", interop: true},
+		"nginx-and-caddy.md":  {program: "nginx", interop: true},
+	}
+}
+
+// A reader who has only the binary, saves the files of a task page and types its commands, sees what the page shows.
+func TestTasks(t *testing.T) {
+	t.Parallel()
+	curl(t)
+	for name, needs := range taskPages() {
+		if needs.interop && !*otherSoftware {
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if _, err := exec.LookPath(needs.program); err != nil {
+				t.Skipf("%s is not installed; CI has it", needs.program)
+			}
+			page, err := os.ReadFile(filepath.Join("..", "docs", "tasks", name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			follow(t, string(page))
+		})
+	}
+}
+
+// The gateway of the page on OpenAI replaces the caller's key by the company's. The page's stand-in takes any key, so here
+// an upstream that wants the company's key takes its place.
+func TestTaskSendsCompanysKey(t *testing.T) {
+	t.Parallel()
+	curl(t)
+	if _, err := exec.LookPath("openssl"); err != nil {
+		t.Skip("openssl is not installed; CI has it")
+	}
+	page, err := os.ReadFile("../docs/tasks/openai-gateway.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	upstream := httptest.NewServer(demo.New(demo.Config{Key: "sk-test"}))
+	defer upstream.Close()
+	firstCalls, _, _ := strings.Cut(string(page), "## Issue and revoke")
+	if !strings.Contains(firstCalls, "http://127.0.0.1:9009") {
+		t.Fatal("the page's policy has another upstream")
+	}
+	follow(t, strings.ReplaceAll(firstCalls, "http://127.0.0.1:9009", upstream.URL))
+}
+
+// follow saves the files of a page and enters its commands, with free ports in place of the page's. It waits for events
+// where a reader waits for some time: until a job in the background has printed the page's lines, and in place of sleep,
+// until the next command has the page's result.
+func follow(t *testing.T, page string) {
+	t.Helper()
+	commands, err := transcript.Parse(page)
+	if err != nil || len(commands) == 0 {
+		t.Fatalf("the page has %d commands: %v", len(commands), err)
+	}
+	ports := freeTaskPorts(t)
+	dir := readersFolder(t, page, ports)
+	env := []string{"XDG_STATE_HOME=" + dir, "XDG_CONFIG_HOME=" + dir, "XDG_DATA_HOME=" + dir, "NORIA_NODE_PEER_WAIT=30s"}
+	env = append(env, fmt.Sprint("NORIA_FLEET_BASE_PORT=", ports[8080]))
+	for name, usual := range map[string]int{"HTTP": 8080, "GRPC": 8081, "ADMIN": 8082, "API": 8083, "GOSSIP": 7946, "PEER": 7947} {
+		env = append(env, fmt.Sprintf("NORIA_LISTEN_%s=127.0.0.1:%d", name, ports[usual]))
+	}
+	term := openTerminal(t, dir, ports, env...)
+	defer term.close()
+	for i, c := range commands {
+		if !strings.HasPrefix(c.Text, "sleep ") {
+			expect(t, term, c, i > 0 && strings.HasPrefix(commands[i-1].Text, "sleep "))
+		}
+	}
+}
+
+// expect enters c, and ends the test unless its result is the page's. With repeat, it enters c until then.
+func expect(t *testing.T, term *terminal, c transcript.Command, repeat bool) {
+	t.Helper()
+	waits := repeat || strings.HasSuffix(c.Text, "&")
+	path, status := term.enter(c.Text)
+	for deadline := time.Now().Add(harness.Hang); !c.Match(term.read(path)) || status != c.Status; {
+		if !waits || time.Now().After(deadline) {
+			t.Fatalf("%v: exit status %d, prints\n%s\nwant exit status %d and\n%s", c, status, term.read(path), c.Status, strings.Join(c.Output, "\n"))
+		}
+		time.Sleep(200 * time.Millisecond)
+		if repeat {
+			path, status = term.enter(c.Text)
+		}
+	}
+}
+
+// readersFolder returns a folder with the files of a page, and with the binary in bin.
+func readersFolder(t *testing.T, page string, ports map[int]int) string {
+	t.Helper()
+	dir := t.TempDir()
+	addPrograms(t, dir)
+	for name, text := range transcript.Files(page) {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(swapPorts(text, ports)), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// freeTaskPorts returns free ports for those of the task pages: three nodes, the stand-in from 9000 on, and a proxy at 8000.
+// They are above those of harness.FreeAddr, and below the range of outgoing connections.
+func freeTaskPorts(t *testing.T) map[int]int {
+	t.Helper()
+	for range 100 {
+		base := 30_000 + 50*rand.IntN(55)
+		claim, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", base+49)) // keeps other tests out of these 50 ports
+		if err != nil {
+			continue
+		}
+		t.Cleanup(func() { _ = claim.Close() })
+		ports := shiftedPorts(base, 3)
+		ports[9000], ports[9009], ports[8000] = base+30, base+39, base+40
+		return ports
+	}
+	t.Fatal("no ports are free")
+	return nil
+}
