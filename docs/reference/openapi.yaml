@@ -1,0 +1,768 @@
+openapi: 3.1.0
+info:
+  title: Noria
+  version: "1"
+  description: >-
+    The HTTP API at --api, and the admin API at --admin. Every node of a fleet answers for every key. A request's body has at
+    most 1 MiB, and an unknown field is an error. Answers may get more fields. api.md has examples and the types of problems.
+servers:
+  - {url: "http://127.0.0.1:8083", description: The address of --api}
+security: [{}, {bearer: []}, {token: []}]
+tags:
+  - {name: limits, description: Decisions on keys and limits that the caller names.}
+  - {name: proxies, description: Decisions by the policy.}
+  - {name: other limiters, description: The protocols of Envoy's ratelimit service and of Gubernator.}
+  - {name: admin, description: The health and the members of the fleet.}
+  - {name: console, description: The console's page and its data.}
+  - {name: profiles, description: Profiles in the format of pprof.}
+
+paths:
+  /v1/check:
+    post:
+      operationId: check
+      tags: [limits]
+      summary: Take tokens
+      description: Several checks are all charged or none. If a limit has a queue, the answer may wait for its turn.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Checks"}
+            examples:
+              one: {value: {key: "user:42", limit: 100/s burst 200}}
+              several: {value: {checks: [{key: "user:42:minute", limit: 20/m, name: minute}, {key: "user:42:day", limit: quota 1000 per day, cost: 5, durability: sync}]}}
+              denied: {value: {key: "user:43", limit: deny}}
+      responses:
+        "200": {$ref: "#/components/responses/Allowed"}
+        "429": {$ref: "#/components/responses/Denied"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/reserve:
+    post:
+      operationId: reserve
+      tags: [limits]
+      summary: Reserve the most that a request may cost
+      description: Each check needs an id. If it is not settled within ttl_ms, a minute by default, all its tokens stay spent.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Checks"}
+            examples:
+              one: {value: {key: "org:7", limit: 10000/m, cost: 500, id: call-1}}
+      responses:
+        "200": {$ref: "#/components/responses/Allowed"}
+        "429": {$ref: "#/components/responses/Denied"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/settle:
+    post:
+      operationId: settle
+      tags: [limits]
+      summary: Report the final cost of a reservation, or extend it
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Settlement"}
+            examples:
+              extend: {value: {key: "org:7", id: call-1, ttl_ms: 120000}}
+              settle: {value: {key: "org:7", id: call-1, cost: 120}}
+      responses:
+        "200": {$ref: "#/components/responses/Settled"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/cancel:
+    post:
+      operationId: cancel
+      tags: [limits]
+      summary: Return all tokens of a reservation
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Reservation"}
+            examples:
+              one: {value: {key: "org:7", id: call-2}}
+      responses:
+        "200": {$ref: "#/components/responses/Settled"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/acquire:
+    post:
+      operationId: acquire
+      tags: [limits]
+      summary: Take a slot of a concurrency limit
+      description: Each check needs an id. The slot expires after ttl_ms, 10 seconds by default. The same call extends it.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Checks"}
+            examples:
+              one: {value: {key: jobs, limit: concurrency 20, id: job-1, ttl_ms: 30000}}
+      responses:
+        "200": {$ref: "#/components/responses/Allowed"}
+        "429": {$ref: "#/components/responses/Denied"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/release:
+    post:
+      operationId: release
+      tags: [limits]
+      summary: Release a slot
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Reservation"}
+            examples:
+              one: {value: {key: jobs, id: job-1}}
+      responses:
+        "200": {$ref: "#/components/responses/Settled"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/reset:
+    post:
+      operationId: reset
+      tags: [limits]
+      summary: Refill the bucket of a key
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/OneKey"}
+            examples:
+              one: {value: {key: "user:42"}}
+      responses:
+        "200": {description: The bucket is full., content: {application/json: {schema: {$ref: "#/components/schemas/Reset"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/status:
+    get:
+      operationId: status
+      tags: [limits]
+      summary: Show the node and the members of its fleet
+      responses:
+        "200": {$ref: "#/components/responses/Status"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/auth/{route}:
+    get:
+      operationId: auth
+      tags: [proxies]
+      summary: Decide on a proxy's sub-request by the limits of a route
+      description: Any method is accepted, and the body is ignored. The proxy describes the original request in X-Forwarded-For, -Method, -Uri and -Host. Authorization belongs to the client, so the proxy sends its own token in X-Noria-Token.
+      parameters:
+        - {name: route, in: path, required: true, description: The name of a route in the policy., schema: {type: string}, example: web}
+        - {name: deny, in: query, description: "The status of a denial, for nginx.", schema: {type: integer, enum: [403, 429]}, example: 403}
+      responses:
+        "200": {description: The request may go ahead. The answer has the headers of an allowed check.}
+        "429": {$ref: "#/components/responses/Problem"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /json:
+    post:
+      operationId: envoyCheck
+      tags: [other limiters]
+      summary: Decide as Envoy's ratelimit service does
+      description: Only with the rules of that service, as from --rls-config. The bodies are Envoy's RateLimitRequest and RateLimitResponse in JSON.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {type: object}
+            examples:
+              one: {value: {domain: shop, descriptors: [{entries: [{key: user, value: ann}]}]}}
+      responses:
+        "200": {$ref: "#/components/responses/Envoy"}
+        "429": {$ref: "#/components/responses/Envoy"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /healthcheck:
+    get:
+      operationId: envoyHealth
+      tags: [other limiters]
+      summary: Show whether the node is ready, as Envoy's ratelimit service does
+      description: Only with the rules of that service.
+      security: []
+      responses:
+        "200": {description: The node is ready., content: {text/plain: {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/GetRateLimits:
+    post:
+      operationId: gubernatorCheck
+      tags: [other limiters]
+      summary: Decide as Gubernator does
+      description: The bodies are the messages of transport/gubernatorpb/gubernator.proto in JSON.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {type: object}
+            examples:
+              one: {value: {requests: [{name: api, unique_key: ann, hits: 1, limit: 10, duration: 1000}]}}
+      responses:
+        "200": {description: An answer for each request., content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/HealthCheck:
+    get:
+      operationId: gubernatorHealth
+      tags: [other limiters]
+      summary: Show the members, as Gubernator does
+      responses:
+        "200": {description: The health of the fleet., content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/LiveCheck:
+    get:
+      operationId: gubernatorLive
+      tags: [other limiters]
+      summary: Show whether the node is ready, as Gubernator does
+      security: []
+      responses:
+        "200": {description: The node is ready., content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /healthz:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: live
+      tags: [admin]
+      summary: Show whether the process answers
+      security: []
+      responses:
+        "200": {description: It does., content: {text/plain: {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /readyz:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: ready
+      tags: [admin]
+      summary: Show whether the node has joined and serves
+      security: []
+      parameters:
+        - {name: strict, in: query, description: Also answer 503 while only on_lost decides., schema: {type: string}, example: "1"}
+      responses:
+        "200": {description: It does., content: {text/plain: {}}}
+        "503": {description: It does not. The body says why., content: {text/plain: {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /status:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: adminStatus
+      tags: [admin]
+      summary: Show the node and the members of its fleet
+      responses:
+        "200": {$ref: "#/components/responses/Status"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /metrics:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: metrics
+      tags: [admin]
+      summary: Show the metrics for Prometheus
+      responses:
+        "200": {description: The metrics., content: {text/plain: {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /ring:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: ring
+      tags: [admin]
+      summary: Show the partitions of each member, and the holders of keys
+      parameters:
+        - {name: key, in: query, schema: {type: array, maxItems: 100, items: {type: string}}, example: ["user:42"]}
+      responses:
+        "200": {description: The ring as this node knows it., content: {application/json: {schema: {$ref: "#/components/schemas/Ring"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /members:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: members
+      tags: [admin]
+      summary: List the members, including the missing ones
+      responses:
+        "200": {description: The members., content: {application/json: {schema: {$ref: "#/components/schemas/Members"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /members/forget:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    post:
+      operationId: forget
+      tags: [admin]
+      summary: Forget missing members that will not come back
+      description: The status is 404 if a member is not missing, 409 if it is alive or may be, and 503 if the node is not ready.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Forget"}
+            examples:
+              unknown: {value: {names: [node-7], sure: false}}
+      responses:
+        "200": {$ref: "#/components/responses/Forgotten"}
+        "400": {$ref: "#/components/responses/Forgotten"}
+        "404": {$ref: "#/components/responses/Forgotten"}
+        "409": {$ref: "#/components/responses/Forgotten"}
+        "503": {$ref: "#/components/responses/Forgotten"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /keys:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    post:
+      operationId: gossipKeys
+      tags: [admin]
+      summary: List or change the keys that encrypt gossip
+      description: It always needs an admin's token. The status is 409 if members are missing or another change is under way, and 502 if a member has failed.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/GossipKeyChange"}
+            examples:
+              list: {value: {action: list}}
+      responses:
+        "200": {$ref: "#/components/responses/GossipKeys"}
+        "400": {description: "The request is bad, or the fleet has no keys.", content: {application/json: {schema: {$ref: "#/components/schemas/GossipKeys"}}, text/plain: {}}}
+        "409": {$ref: "#/components/responses/GossipKeys"}
+        "502": {$ref: "#/components/responses/GossipKeys"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: home
+      tags: [console]
+      summary: Lead to the console
+      responses:
+        "302": {description: A redirect.}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /login:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: login
+      tags: [console]
+      summary: Make a browser ask for an admin's token
+      responses:
+        "303": {description: A redirect to the console.}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /console:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: console
+      tags: [console]
+      summary: Show the console
+      responses:
+        "200": {description: The page., content: {text/html: {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /console/:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: consoleFolder
+      tags: [console]
+      summary: Lead to the console
+      responses:
+        "301": {description: A redirect.}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /console/static/{name}:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: consoleFile
+      tags: [console]
+      summary: Get a file of the console
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, example: base.css}
+      responses:
+        "200": {description: The file., content: {"*/*": {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /console/state:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: consoleState
+      tags: [console]
+      summary: Get the data that the console shows
+      responses:
+        "200": {description: The state of the fleet., content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /console/live:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: consoleLive
+      tags: [console]
+      summary: Follow the state and the events of the fleet
+      responses:
+        "200": {description: A stream without an end., content: {text/event-stream: {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /console/key:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    post:
+      operationId: consoleKey
+      tags: [console]
+      summary: Ask all members about a key
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/OneKey"}
+            examples:
+              one: {value: {key: "user:42"}}
+      responses:
+        "200": {description: The place of the key and the report of each member., content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /console/check:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    post:
+      operationId: consoleCheck
+      tags: [console]
+      summary: Try a check from the console
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {type: object, required: [key, limit], properties: {key: {type: string}, limit: {type: string}, cost: {type: integer, default: 0}}}
+            examples:
+              one: {value: {key: trial, limit: 5/m, cost: 1}}
+      responses:
+        "200": {description: The decision., content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /debug/pprof/:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: profiles
+      tags: [profiles]
+      summary: List the profiles, such as /debug/pprof/heap
+      responses:
+        "200": {description: The list., content: {text/html: {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /debug/pprof/cmdline:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: commandLine
+      tags: [profiles]
+      summary: Show the command line
+      responses:
+        "200": {description: The arguments., content: {text/plain: {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /debug/pprof/profile:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: profile
+      tags: [profiles]
+      summary: Record a profile of the processor
+      parameters:
+        - {name: seconds, in: query, schema: {type: integer}, example: 1}
+      responses:
+        "200": {description: The profile., content: {application/octet-stream: {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /debug/pprof/symbol:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: symbols
+      tags: [profiles]
+      summary: Look up names of functions
+      responses:
+        "200": {description: The names., content: {text/plain: {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /debug/pprof/trace:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: trace
+      tags: [profiles]
+      summary: Record a trace of the runtime
+      parameters:
+        - {name: seconds, in: query, schema: {type: integer}, example: 1}
+      responses:
+        "200": {description: The trace., content: {application/octet-stream: {}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+components:
+  securitySchemes:
+    bearer:
+      type: http
+      scheme: bearer
+      description: A token of --api-token-file or --admin-token-file. security.md says when a route needs which.
+    token: {type: apiKey, in: header, name: X-Noria-Token, description: "The same token, if Authorization is in use."}
+
+  headers:
+    RateLimit: {schema: {type: string}, description: "For each limit, the tokens left (r) and the seconds until it is full or, after a denial, until a retry (t)."}
+    RateLimit-Policy: {schema: {type: string}, description: "For each limit, its tokens (q) in a window of seconds (w)."}
+    X-RateLimit-Limit: {schema: {type: integer}, description: "The burst of the limit that denied, or of the one with the fewest tokens left."}
+    X-RateLimit-Remaining: {schema: {type: integer}, description: "Its whole tokens left. Absent if the answer is degraded."}
+    X-RateLimit-Reset: {schema: {type: integer}, description: "Seconds until it is full. Absent if it never is, or if the answer is degraded."}
+    X-RateLimit-Type: {schema: {type: string}, description: "The name of the limit that denied."}
+    Retry-After: {schema: {type: integer}, description: "Seconds until a retry. After a denial, a day if waiting does not help."}
+
+  responses:
+    Allowed:
+      description: The tokens were taken.
+      headers:
+        RateLimit: {$ref: "#/components/headers/RateLimit"}
+        RateLimit-Policy: {$ref: "#/components/headers/RateLimit-Policy"}
+        X-RateLimit-Limit: {$ref: "#/components/headers/X-RateLimit-Limit"}
+        X-RateLimit-Remaining: {$ref: "#/components/headers/X-RateLimit-Remaining"}
+        X-RateLimit-Reset: {$ref: "#/components/headers/X-RateLimit-Reset"}
+      content: {application/json: {schema: {$ref: "#/components/schemas/Decision"}}}
+    Denied:
+      description: No tokens were taken.
+      headers:
+        RateLimit: {$ref: "#/components/headers/RateLimit"}
+        RateLimit-Policy: {$ref: "#/components/headers/RateLimit-Policy"}
+        X-RateLimit-Limit: {$ref: "#/components/headers/X-RateLimit-Limit"}
+        X-RateLimit-Remaining: {$ref: "#/components/headers/X-RateLimit-Remaining"}
+        X-RateLimit-Reset: {$ref: "#/components/headers/X-RateLimit-Reset"}
+        X-RateLimit-Type: {$ref: "#/components/headers/X-RateLimit-Type"}
+        Retry-After: {$ref: "#/components/headers/Retry-After"}
+      content: {application/json: {schema: {$ref: "#/components/schemas/Decision"}}}
+    Settled:
+      description: The state of the reservation. A repeated call gets the first answer.
+      content: {application/json: {schema: {$ref: "#/components/schemas/Settled"}}}
+    Envoy:
+      description: The status is 429 if the request is over a limit.
+      headers:
+        RateLimit: {$ref: "#/components/headers/RateLimit"}
+        RateLimit-Policy: {$ref: "#/components/headers/RateLimit-Policy"}
+        X-RateLimit-Limit: {$ref: "#/components/headers/X-RateLimit-Limit"}
+        X-RateLimit-Remaining: {$ref: "#/components/headers/X-RateLimit-Remaining"}
+        X-RateLimit-Reset: {$ref: "#/components/headers/X-RateLimit-Reset"}
+        X-RateLimit-Type: {$ref: "#/components/headers/X-RateLimit-Type"}
+        Retry-After: {$ref: "#/components/headers/Retry-After"}
+      content: {application/json: {schema: {$ref: "#/components/schemas/Envoy"}}}
+    Status:
+      description: The node and its fleet.
+      content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}
+    Forgotten:
+      description: The members that were forgotten, or the reason why none was.
+      content: {application/json: {schema: {$ref: "#/components/schemas/Forgotten"}}}
+    GossipKeys:
+      description: The keys of all members afterwards.
+      content: {application/json: {schema: {$ref: "#/components/schemas/GossipKeys"}}}
+    Problem:
+      description: An error, or a refusal by the policy.
+      headers:
+        Retry-After: {$ref: "#/components/headers/Retry-After"}
+      content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
+
+  schemas:
+    Check:
+      type: object
+      required: [key, limit]
+      additionalProperties: false
+      properties:
+        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket, in up to 512 bytes."}
+        limit: {type: string, description: "The rule, such as 100/s burst 200 or quota 10000 per month. One key has one limit."}
+        cost: {type: integer, format: int64, minimum: 0, default: 1, description: "Tokens to take. With 0 a check only looks."}
+        id: {type: string, minLength: 1, maxLength: 64, description: "A request that is sent twice with one ID is charged once. A reservation needs one."}
+        name: {type: string, maxLength: 64, description: "The limit's name in headers and denied_by. The key by default."}
+        durability: {type: string, enum: [async, sync, none], default: async, description: "The loss if the holder dies: the latest requests, nothing, or the bucket."}
+        on_lost: {type: string, enum: [share, deny, allow], default: share, description: "The answer while the key has no holder."}
+        cold_start: {type: string, enum: [full, empty], default: full, description: "The state of a bucket whose former state is lost."}
+        ttl_ms: {type: integer, format: int64, minimum: 1, maximum: 3600000, description: "Makes the check a reservation, which is kept for this time."}
+    SeveralChecks:
+      type: object
+      required: [checks]
+      additionalProperties: false
+      properties:
+        checks: {type: array, minItems: 1, maxItems: 1000, items: {$ref: "#/components/schemas/Check"}}
+    Checks:
+      oneOf: [{$ref: "#/components/schemas/Check"}, {$ref: "#/components/schemas/SeveralChecks"}]
+    Decision:
+      type: object
+      required: [allowed, limit, remaining, retry_after_ms, reset_after_ms, node, source, denied_by]
+      properties:
+        allowed: {type: boolean}
+        limit: {type: string}
+        remaining: {type: integer, format: int64, description: "Whole tokens left. Meaningless if node is empty or source is degraded."}
+        retry_after_ms: {type: integer, format: int64, description: "The wait until the request would be allowed; -1 if waiting does not help."}
+        reset_after_ms: {type: integer, format: int64, description: "The wait until the bucket is full; -1 for never."}
+        node: {type: string, description: "The node that decided. Empty if the check was not decided, because another one was denied."}
+        source: {type: string, enum: [holder, lease, denial, degraded]}
+        denied_by: {type: string, description: "The name of the check that was denied, or empty."}
+        undecided: {type: boolean, description: "The holder did not answer in time, so the caller may be within its limit."}
+        delay_ms: {type: integer, format: int64, description: "The wait for its turn that the caller has to keep, because the node could not delay the answer."}
+        checks: {type: array, items: {$ref: "#/components/schemas/Decision"}, description: "A decision for each entry of checks. The other fields repeat the first denial, or else the decision with the fewest tokens left."}
+    OneKey:
+      type: object
+      required: [key]
+      additionalProperties: false
+      properties:
+        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket, in up to 512 bytes."}
+    Reservation:
+      type: object
+      required: [key, id]
+      additionalProperties: false
+      properties:
+        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket, in up to 512 bytes."}
+        id: {type: string, minLength: 1, maxLength: 64, description: "The ID with which it was made."}
+    Settlement:
+      type: object
+      required: [key, id]
+      additionalProperties: false
+      oneOf: [{required: [cost]}, {required: [ttl_ms]}]
+      properties:
+        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket, in up to 512 bytes."}
+        id: {type: string, minLength: 1, maxLength: 64, description: "The ID of the reservation."}
+        cost: {type: integer, format: int64, minimum: 0, description: "The final cost. It may be more than was reserved."}
+        ttl_ms: {type: integer, format: int64, minimum: 1, maximum: 3600000, description: "Keeps the reservation for this time instead of settling it."}
+    Settled:
+      type: object
+      required: [known, reserved, charged]
+      properties:
+        known: {type: boolean, description: "False if the reservation has expired, was lost or was never made. The call then has no effect."}
+        reserved: {type: integer, format: int64}
+        charged: {type: integer, format: int64}
+    Envoy: {type: object, description: A RateLimitResponse of Envoy.}
+    Reset:
+      type: object
+      required: [reset]
+      properties:
+        reset: {type: boolean, description: "True also for a key that has no bucket."}
+    Problem:
+      description: An error in the form of RFC 9457.
+      type: object
+      required: [title, status, detail]
+      properties:
+        type: {type: string, description: "urn:noria:problem: and a name that api.md lists. The console's own errors have no type."}
+        title: {type: string}
+        status: {type: integer}
+        detail: {type: string, description: "The cause, and the right form of the input."}
+        instance: {type: string, description: "The path of the request."}
+        limit: {type: string, description: "Of a denial at the gateway or at /v1/auth."}
+        denied_by: {type: string, description: "Of such a denial: the name of the limit."}
+        retry_after_ms: {type: integer, format: int64, description: "Of such a denial; -1 if waiting does not help."}
+    Status:
+      type: object
+      required: [node, role, ready, members]
+      properties:
+        node: {type: string}
+        role: {type: string}
+        ready: {type: boolean}
+        problems: {type: array, items: {type: string}, description: "Wrong addresses or certificates that keep the node from being ready."}
+        label: {type: string, description: "The name of the fleet."}
+        policy: {type: string, description: "The hash of the node's policy, or empty."}
+        policies: {type: integer, format: int64, description: "The number of different policies among the members."}
+        epoch: {type: string, description: "The hash of the ring."}
+        ring: {type: string, description: "The parameters of the ring."}
+        members: {type: array, items: {$ref: "#/components/schemas/Member"}}
+        partitions: {type: integer, format: int64, description: "Partitions that the node holds."}
+        wanted: {type: integer, format: int64, description: "Partitions that it should hold and does not have yet."}
+        deciding: {type: boolean, description: "More than half of the holders hear the node. Always false with the role gateway."}
+        outage_ns: {type: integer, format: int64, description: "The time for which it has been without a majority."}
+        holders: {type: integer, format: int64, description: "Holders that count for the majority, including missing ones."}
+        joining: {type: boolean, description: "The node waits until a majority admits it."}
+        keys: {type: integer, format: int64, description: "Buckets in memory."}
+        reservations: {type: integer, format: int64}
+        evicted: {type: integer, format: int64, description: "Buckets dropped for lack of room."}
+        shared: {type: integer, format: int64, description: "Checks decided by a bucket that several keys share, for lack of room."}
+        degraded: {type: integer, format: int64, description: "Checks answered without their holder."}
+        repeated: {type: integer, format: int64, description: "Checks denied by a cached denial."}
+        leased: {type: integer, format: int64, description: "Checks allowed by a lease."}
+        uptime_ns: {type: integer, format: int64}
+        state: {type: object, description: "The saves of --state."}
+        certificate: {type: object, description: "The certificate that expires next."}
+        admin: {type: string, description: "The address of the admin port."}
+    Member:
+      type: object
+      required: [id, role, peer, gossip, partitions]
+      properties:
+        id: {type: string}
+        role: {type: string}
+        peer: {type: string}
+        gossip: {type: string}
+        clients: {type: string, description: "Its address for gRPC."}
+        partitions: {type: integer, format: int64, description: "Partitions that the ring assigns to it."}
+        policy: {type: string}
+        refusal: {type: string, description: "The reason why the node and this member refuse each other."}
+        domain: {type: string, description: "Its failure domain."}
+        draining: {type: boolean}
+        self: {type: boolean}
+    Ring:
+      type: object
+      required: [node, epoch, ring, members]
+      properties:
+        node: {type: string}
+        epoch: {type: string}
+        ring: {type: string}
+        keys: {type: array, items: {$ref: "#/components/schemas/Place"}}
+        members: {type: array, items: {type: object, properties: {id: {type: string}, partitions: {type: integer}}}}
+    Place:
+      type: object
+      required: [key, partition, target, holder, heir, term]
+      properties:
+        key: {type: string}
+        partition: {type: integer, format: int64}
+        target: {type: string, description: "The member that should hold the key."}
+        holder: {type: string, description: "The member that holds it, or empty."}
+        heir: {type: string, description: "The member that keeps the replica, or empty."}
+        term: {type: integer, format: int64}
+    Members:
+      type: object
+      required: [node, deciding, members]
+      properties:
+        node: {type: string}
+        deciding: {type: boolean}
+        members: {type: array, items: {$ref: "#/components/schemas/Presence"}}
+    Presence:
+      type: object
+      required: [id, state]
+      properties:
+        id: {type: string}
+        role: {type: string}
+        peer: {type: string}
+        gossip: {type: string}
+        domain: {type: string}
+        state: {type: string, enum: [alive, leaving, missing]}
+        since: {type: string, format: date-time}
+        self: {type: boolean}
+    Forget:
+      type: object
+      required: [names]
+      additionalProperties: false
+      properties:
+        names: {type: array, minItems: 1, maxItems: 1000, items: {type: string}}
+        sure: {type: boolean, description: "Confirms that the members are dead, although the node cannot verify it."}
+    Forgotten:
+      type: object
+      properties:
+        forgotten: {type: array, items: {type: string}}
+        error: {type: string, description: "If it is there, no member was forgotten."}
+        unsure: {type: boolean, description: "The request needs sure."}
+    GossipKeyChange:
+      type: object
+      required: [action]
+      additionalProperties: false
+      properties:
+        action: {type: string, enum: [list, install, use, remove, rotate]}
+        key: {type: string, description: "For install and rotate, in base64. A random key by default."}
+        id: {type: string, description: "For use and remove."}
+        force: {type: boolean, description: "Changes the keys although members are missing."}
+    GossipKeys:
+      type: object
+      required: [members, same]
+      properties:
+        key: {type: string, description: "The ID of the key that the action was about."}
+        steps: {type: array, items: {type: object}, description: "For each step, the number of members that confirmed it."}
+        members: {type: [array, "null"], items: {type: object}, description: "The IDs of each member's keys. The first is in use."}
+        missing: {type: array, items: {type: string}}
+        same: {type: boolean, description: "All members have the same keys."}
+        error: {type: string}

@@ -1,0 +1,200 @@
+package manual
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+var update = flag.Bool("update", false, "rewrite the generated part of commands.md")
+
+// generatedMark is the line of commands.md below which all is generated.
+const generatedMark = "<!-- The rest is generated from the help: go test ./e2e/manual -run CommandsPage -update -->\n"
+
+// A command is the help of a command.
+type command struct {
+	name, short, long, usage string
+	options                  []option
+}
+
+// An option is a flag in the help of a command.
+type option struct{ name, value, meaning, variable, byDefault string }
+
+// optionLine matches the line of a flag with a variable. Only --help and --version have none.
+var optionLine = regexp.MustCompile(`(?m)^  (?:-\w,|   ) (--\S+)( \S+)?   +(.*) \[\$(\w+)\](?: \(default (.*)\))?$`)
+
+// commandsBelow returns the help of a command, and of all commands below it.
+func commandsBelow(t *testing.T, name, short string) []command {
+	t.Helper()
+	long, rest, _ := strings.Cut(noria(t, append(strings.Fields(name)[1:], "--help")...), "\nUsage:\n  ")
+	c := command{name: name, short: short, long: strings.TrimSpace(long)}
+	c.usage, _, _ = strings.Cut(rest, "\n")
+	for _, m := range optionLine.FindAllStringSubmatch(rest, -1) {
+		meaning, inWords, _ := strings.Cut(m[3], " (default: ")
+		byDefault := escape(strings.TrimSuffix(inWords, ")"))
+		if m[5] != "" {
+			byDefault = "`" + m[5] + "`"
+		}
+		c.options = append(c.options, option{m[1], m[2], escape(meaning), m[4], byDefault})
+	}
+	all := []command{c}
+	_, list, _ := strings.Cut(rest, "Available Commands:\n")
+	list, _, _ = strings.Cut(list, "\n\n")
+	for line := range strings.Lines(list) {
+		sub, about, _ := strings.Cut(strings.TrimSpace(line), " ")
+		all = append(all, commandsBelow(t, name+" "+sub, strings.TrimSpace(about))...)
+	}
+	return all
+}
+
+// escape keeps Markdown from interpreting text.
+func escape(text string) string {
+	return strings.NewReplacer("*", `\*`, "<", `\<`, "|", `\|`, "$", `\$`).Replace(text)
+}
+
+// A commandsPage is the generated part of commands.md.
+type commandsPage struct {
+	strings.Builder
+	shared []option          // flags that several commands have alike
+	fields map[string]string // field of the configuration file for each flag of serve
+}
+
+// generate writes the page. The first command is the root.
+func (p *commandsPage) generate(commands []command) {
+	p.WriteString("\n| command | does |\n|---|---|\n")
+	users := map[option]int{}
+	for _, c := range commands[1:] {
+		if !strings.HasPrefix(c.name, "noria completion ") {
+			fmt.Fprintf(p, "| [`%s`](#%s) | %s |\n", c.name, strings.ReplaceAll(c.name, " ", "-"), c.short)
+		}
+		for _, o := range c.options {
+			isFirst := !slices.ContainsFunc(p.shared, func(s option) bool { return s.name == o.name })
+			if users[o]++; users[o] == 3 && isFirst {
+				p.shared = append(p.shared, o)
+			}
+		}
+	}
+	p.WriteString("\n## Shared flags\n\nEach command below names those that it takes.\n")
+	p.writeTable(p.shared, nil)
+	for _, c := range commands[1:] {
+		p.writeCommand(c)
+	}
+}
+
+// writeCommand writes the section of c.
+func (p *commandsPage) writeCommand(c command) {
+	if strings.HasPrefix(c.name, "noria completion ") {
+		fmt.Fprintf(p, "\n- `%s`\n", c.name)
+		return
+	}
+	fmt.Fprintf(p, "\n#%s %s\n\n`%s`\n", strings.Repeat("#", strings.Count(c.name, " ")), c.name, c.usage)
+	for paragraph := range strings.SplitSeq(c.long, "\n\n") {
+		if strings.Contains(paragraph, "  ") {
+			fmt.Fprintf(p, "\n```text\n%s\n```\n", paragraph)
+		} else {
+			fmt.Fprintf(p, "\n%s\n", escape(paragraph))
+		}
+	}
+	if c.name == "noria serve" {
+		p.writeSettings(c.options)
+		return
+	}
+	var own []option
+	var shared []string
+	for _, o := range c.options {
+		if slices.Contains(p.shared, o) {
+			shared = append(shared, "`"+o.name+"`")
+		} else {
+			own = append(own, o)
+		}
+	}
+	p.writeTable(own, nil)
+	if len(shared) > 0 {
+		fmt.Fprintf(p, "\n[Shared flags](#shared-flags): %s.\n", strings.Join(shared, ", "))
+	}
+}
+
+// writeSettings writes the flags of serve, in a group for each section of the configuration file.
+func (p *commandsPage) writeSettings(options []option) {
+	groups, order := map[string][]option{}, []string{""}
+	for _, o := range options {
+		section, _, _ := strings.Cut(p.fields[o.name], ".")
+		if groups[section] = append(groups[section], o); !slices.Contains(order, section) {
+			order = append(order, section)
+		}
+	}
+	p.writeTable(groups[""], nil)
+	for _, section := range order[1:] {
+		fmt.Fprintf(p, "\n### Section `%s`\n", section)
+		p.writeTable(groups[section], p.fields)
+	}
+}
+
+// writeTable writes a table of flags, with their fields in the configuration file unless fields is nil.
+func (p *commandsPage) writeTable(options []option, fields map[string]string) {
+	for i, o := range options {
+		header, names := "variable", "`"+o.variable+"`"
+		if fields != nil {
+			header, names = "field, variable", "`"+fields[o.name]+"`, "+names
+		}
+		if i == 0 {
+			fmt.Fprintf(p, "\n| flag | %s | default | meaning |\n|---|---|---|---|\n", header)
+		}
+		fmt.Fprintf(p, "| `%s%s` | %s | %s | %s |\n", o.name, o.value, names, o.byDefault, o.meaning)
+	}
+}
+
+// commands.md says what the binary's help says.
+func TestCommandsPage(t *testing.T) {
+	var fields []struct{ Field, Flag string }
+	if err := json.Unmarshal([]byte(noria(t, "config", "fields", "--output", "json")), &fields); err != nil {
+		t.Fatal(err)
+	}
+	p := commandsPage{fields: map[string]string{}}
+	for _, f := range fields {
+		p.fields[f.Flag] = f.Field
+	}
+	p.generate(commandsBelow(t, "noria", ""))
+	head, _, _ := strings.Cut(read(t, reference+"commands.md"), generatedMark)
+	want := head + generatedMark + p.String()
+	if *update {
+		if err := os.WriteFile(reference+"commands.md", []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if diff := cmp.Diff(want, read(t, reference+"commands.md")); diff != "" {
+		t.Errorf("commands.md (-help +page, -update rewrites it):\n%s", diff)
+	}
+}
+
+// commands.md has every recorded command, and every flag in the section of its command, even if the help hides it.
+func TestCommandsPageHasRecord(t *testing.T) {
+	page, sections := read(t, reference+"commands.md"), map[string]string{}
+	for _, section := range regexp.MustCompile(`\n#+ noria `).Split(page, -1)[1:] {
+		name, text, _ := strings.Cut(section, "\n")
+		sections["noria "+name] = text
+	}
+	sections["noria"], _, _ = strings.Cut(page, generatedMark)
+	sections["noria serve"] += sections["noria"] // the introduction has the hidden flags
+	sections["noria ratelimit"] += sections["noria serve"]
+	for _, words := range record(t, "flags.txt") {
+		name, rest, _ := strings.Cut(strings.Join(words, " "), " --")
+		own, variable, _ := strings.Cut(rest, " ")
+		switch {
+		case sections[name] == "":
+			t.Errorf("commands.md lacks %s", name)
+		case own == "":
+		case !regexp.MustCompile("`--" + own + "[ `]").MatchString(sections[name]):
+			t.Errorf("commands.md lacks %s --%s", name, own)
+		case !strings.Contains(page, variable+"`"):
+			t.Errorf("commands.md lacks the variable %s", variable)
+		}
+	}
+}

@@ -1,0 +1,112 @@
+package manual
+
+import (
+	"io/fs"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/e2e/harness"
+)
+
+// routesAt returns the recorded routes of a port, without their methods.
+func routesAt(t *testing.T, port string) (all []string) {
+	t.Helper()
+	for _, words := range record(t, "routes.txt") {
+		if words[0] == port {
+			all = append(all, words[len(words)-1])
+		}
+	}
+	return all
+}
+
+// apiSection returns the text below a heading of api.md.
+func apiSection(t *testing.T, heading string) string {
+	t.Helper()
+	_, text, _ := strings.Cut(read(t, reference+"api.md"), "\n## "+heading+"\n")
+	text, _, _ = strings.Cut(text, "\n## ")
+	return text
+}
+
+// openapi.yaml and api.md have exactly the routes of both HTTP ports. TestOpenAPIExamples checks the methods, because the record
+// has POST for all routes of the API.
+func TestHTTPRoutes(t *testing.T) {
+	for port, heading := range map[string]string{"api": "Routes of the API", "admin": "Routes of the admin port"} {
+		var paths, routes []string
+		for _, o := range readSpec(t).operations(t) {
+			if o.port == port {
+				paths, routes = append(paths, strings.TrimSuffix(o.path, "{route}")), append(routes, o.method+" "+o.path)
+			}
+		}
+		wantSame(t, "openapi.yaml", paths, routesAt(t, port))
+		wantSame(t, "api.md", findAll("`([A-Z]+ /[^`]*)`", apiSection(t, heading)), routes)
+	}
+}
+
+// api.md has exactly the methods of gRPC.
+func TestGRPCMethods(t *testing.T) {
+	var shown []string
+	for _, row := range findAll("(?m)^\\| (`.*)", apiSection(t, "Methods of gRPC")) {
+		names := findAll("`([^`]+)`", row)
+		for _, method := range names[1:] {
+			shown = append(shown, "/"+names[0]+"/"+method)
+		}
+	}
+	wantSame(t, "api.md", shown, routesAt(t, "grpc"))
+}
+
+// redis.md names every command of the Redis port.
+func TestRedisCommands(t *testing.T) {
+	page := read(t, reference+"redis.md")
+	for _, name := range routesAt(t, "redis") {
+		if !regexp.MustCompile("`" + regexp.QuoteMeta(name) + "[ `]").MatchString(page) {
+			t.Errorf("redis.md lacks %s", name)
+		}
+	}
+}
+
+// api.md has the types of problems that the source has. No request can provoke them all, so the test reads the source.
+func TestProblemTypes(t *testing.T) {
+	var source strings.Builder
+	err := filepath.WalkDir("../../transport", func(path string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") {
+			source.WriteString(read(t, path))
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var shown []string
+	for _, cell := range findAll(`(?m)^\| ([^|]*)`, apiSection(t, "Problems")) {
+		shown = append(shown, findAll("`([^`]+)`", cell)...)
+	}
+	// In the source, the name of a type stands right before its title, or before the name of the title's field.
+	types := findAll(`"([a-z][a-z-]+)"\)?, (?:Title: )?"(?:The|Too|Two|No|A|There) `, source.String())
+	for _, name := range shown {
+		if strings.Contains(source.String(), `"`+name+`"`) && !slices.Contains(types, name) {
+			types = append(types, name)
+		}
+	}
+	wantSame(t, "api.md", shown, types)
+}
+
+// The commands in api.md print what the page shows.
+func TestAPIPageExamples(t *testing.T) {
+	t.Parallel()
+	node := harness.Serve(t, "a", nil, nil)
+	node.WaitReady()
+	examples := regexp.MustCompile(`(?m)^\$ (.*)\n(.*\n)`).FindAllStringSubmatch(read(t, reference+"api.md"), -1)
+	if len(examples) == 0 {
+		t.Fatal("api.md has no examples")
+	}
+	for _, m := range examples {
+		got, err := exec.CommandContext(t.Context(), "sh", "-c", strings.Replace(m[1], "127.0.0.1:8083", node.Addr.API, 1)).CombinedOutput()
+		if err != nil || string(got) != m[2] {
+			t.Errorf("%s: %v\n got %swant %s", m[1], err, got, m[2])
+		}
+	}
+}
