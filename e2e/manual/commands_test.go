@@ -137,9 +137,17 @@ func (p *commandsPage) writeSettings(options []option) {
 	}
 }
 
-// writeTable writes a table of flags, with their fields in the configuration file unless fields is nil.
+// longMeaning is the length above which only the first clause of a flag's meaning stands in its cell.
+const longMeaning = 200
+
+// writeTable writes a table of flags, with their fields in the configuration file unless fields is nil. The rest of a long
+// meaning follows the table.
 func (p *commandsPage) writeTable(options []option, fields map[string]string) {
+	notes := ""
 	for i, o := range options {
+		if first, rest, ok := strings.Cut(o.meaning, "; "); ok && len(o.meaning) > longMeaning {
+			o.meaning, notes = first+"; see below", notes+"\nMore on `"+o.name+"`: "+rest+".\n"
+		}
 		header, names := "variable", "`"+o.variable+"`"
 		if fields != nil {
 			header, names = "field, variable", "`"+fields[o.name]+"`, "+names
@@ -149,6 +157,7 @@ func (p *commandsPage) writeTable(options []option, fields map[string]string) {
 		}
 		fmt.Fprintf(p, "| `%s%s` | %s | %s | %s |\n", o.name, o.value, names, o.byDefault, o.meaning)
 	}
+	p.WriteString(notes)
 }
 
 // commands.md says what the binary's help says.
