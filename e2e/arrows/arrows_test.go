@@ -97,7 +97,7 @@ func TestPlantedViolations(t *testing.T) {
 		{"cmd/noria/a.go", importing(own + "e2e/harness"), "cmd/noria/a.go:2: import of e2e/harness: cmd may import cmd, transport, cluster, bucket, ring, e2e/chaos, e2e/oracle"},
 		{"cmd/noria/a.go", importing(own + "e2e/chaos"), ""},
 		{"e2e/chaos/a.go", importing(own + "e2e/oracle"), ""},
-		{"e2e/chaos/a.go", importing(own + "e2e/harness"), "e2e/chaos/a.go:2: import of e2e/harness: e2e/chaos may import e2e/chaos, e2e/oracle, transport, cluster, bucket, ring"},
+		{"e2e/chaos/a.go", importing(own + "e2e/harness"), "e2e/chaos/a.go:2: import of e2e/harness: e2e/chaos may import e2e/chaos, e2e/oracle, e2e/internal/launch, transport, cluster, bucket, ring"},
 		{"e2e/chaos/a.go", importing("testing"), "e2e/chaos/a.go:2: import of testing: not in e2e/chaos"},
 		{"cmd/noria/a.go", importing("github.com/spf13/cobra"), ""},
 		{"util/a.go", importing(own + "ring"), "util/a.go:2: folder util is in no room, so nothing says what it may import"},

@@ -82,19 +82,19 @@ func (f *fleet) connect(c caller) (asker, error) {
 		return a, nil
 	}
 	n := c.node
-	if !n.isReady() || n.hasEnded() {
-		return nil, fmt.Errorf("%w: %s is not up", errUnreachable, n.name)
+	if !n.isUp() {
+		return nil, fmt.Errorf("%w: %s is not up", errUnreachable, n.Name)
 	}
 	var a asker
 	if c.client%2 == 0 {
-		conn, err := grpc.NewClient("passthrough:///"+n.log.addresses().GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		conn, err := grpc.NewClient("passthrough:///"+n.Log.State().GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithNoProxy(), grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) { return f.dial(ctx, "tcp", addr) }))
 		if err != nil {
 			return nil, err
 		}
 		a = &grpcAsker{conn: conn, node: noriapb.NewNoriaClient(conn)}
 	} else {
-		a = &httpAsker{url: "http://" + n.log.addresses().API + "/v1/check", http: &http.Client{Transport: f.transport(perNode)}}
+		a = &httpAsker{url: "http://" + n.Log.State().API + "/v1/check", http: &http.Client{Transport: f.transport(perNode)}}
 	}
 	f.callers[c] = a
 	return a, nil

@@ -5,13 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/e2e/internal/launch"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -50,64 +49,28 @@ func (f *fleet) Holders(ctx context.Context, checks []Check, avoid string) ([]st
 		}
 	}
 	if len(holders) != len(checks) {
-		return nil, fmt.Errorf("%s decided on %d keys, want %d", nodes[0].name, len(holders), len(checks))
+		return nil, fmt.Errorf("%s decided on %d keys, want %d", nodes[0].Name, len(holders), len(checks))
 	}
 	return holders, nil
 }
 
 // Settled implements Settler.
 func (f *fleet) Settled(ctx context.Context, frozen []string) error {
-	client := f.adminClient()
+	client := &http.Client{Transport: f.transport(2)}
 	defer client.CloseIdleConnections()
 	nodes := f.alive("")
-	var epochs []string
-	held, all := 0, 0
-	for _, n := range nodes {
-		var s cluster.Status
-		if err := getJSON(ctx, client, n, "/status", &s); err != nil {
-			return err
+	all := make([]cluster.Status, len(nodes))
+	for i, n := range nodes {
+		status, body, err := launch.Get(ctx, client, n.Log.State().Admin, "/status")
+		if err == nil && status != http.StatusOK {
+			err = fmt.Errorf("/status: HTTP status %d", status)
 		}
-		if want := len(nodes) + len(frozen); !s.Ready || len(s.Members) != want {
-			return fmt.Errorf("%s is ready: %v, counts %d members of %d", n.name, s.Ready, len(s.Members), want)
+		if err == nil {
+			err = json.Unmarshal([]byte(body), &all[i])
 		}
-		epochs = append(epochs, s.Epoch)
-		held += s.Partitions
-		all = 0
-		for _, m := range s.Members {
-			if !slices.Contains(frozen, string(m.ID)) {
-				all += m.Partitions
-			}
+		if err != nil {
+			return fmt.Errorf("%s: %w", n.Name, err)
 		}
 	}
-	if len(slices.Compact(epochs)) != 1 {
-		return fmt.Errorf("rings differ: epochs %s", strings.Join(epochs, ", "))
-	}
-	if held != all {
-		return fmt.Errorf("%d partitions of %d have a holder", held, all)
-	}
-	return nil
-}
-
-// adminClient returns an HTTP client for admin ports.
-func (f *fleet) adminClient() *http.Client { return &http.Client{Transport: f.transport(2)} }
-
-// getJSON requests the given path from a node's admin port, and decodes the JSON response into its last argument.
-func getJSON(ctx context.Context, client *http.Client, n *node, path string, to any) error {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.log.addresses().Admin+path, http.NoBody)
-	if err != nil {
-		return err
-	}
-	res, err := client.Do(r)
-	if err != nil {
-		return fmt.Errorf("%s: %w", n.name, err)
-	}
-	defer res.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(res.Body, 16<<20))
-	if err != nil {
-		return fmt.Errorf("%s: %w", n.name, err)
-	}
-	if res.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s: HTTP status %d", n.name, path, res.StatusCode)
-	}
-	return json.Unmarshal(b, to)
+	return launch.Agreed(all, frozen)
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // A Config configures Run.
@@ -150,17 +152,10 @@ func (r *runner) waitSettled(ctx context.Context) error {
 	if !ok {
 		return nil
 	}
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
-	for {
-		err := s.Settled(ctx, r.frozenNodes())
-		if err == nil {
-			return nil
-		}
-		if !sleep(ctx, timer, 10*time.Millisecond) {
-			return fmt.Errorf("nodes do not agree: %w", err)
-		}
+	if err := launch.Poll(ctx, 10*time.Millisecond, func() error { return s.Settled(ctx, r.frozenNodes()) }); err != nil {
+		return fmt.Errorf("nodes do not agree: %w", err)
 	}
+	return nil
 }
 
 // run sends requests and carries out faults until the end of the plan.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -12,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // ServeConfig configures the processes of Serve.
@@ -58,6 +61,19 @@ type fleet struct {
 	callers map[caller]asker // guarded by mu
 }
 
+// A node is one noria process.
+type node struct {
+	*launch.Process
+	asked  bool // the process was told to end; guarded by fleet.mu
+	frozen bool // guarded by fleet.mu
+}
+
+// isUp reports whether n is ready and has not ended.
+func (n *node) isUp() bool { return n.Log.State().Ready && n.Alive() }
+
+// lastLines returns the end of n's log, for an error message.
+func (n *node) lastLines() string { return n.Log.Tail(5) }
+
 // A cutFleet is a fleet whose nodes have their own networks.
 type cutFleet struct{ *fleet }
 
@@ -79,10 +95,7 @@ func (f *fleet) Start(ctx context.Context, name string) error {
 		}
 		command = append(n.inside(name), f.config.Binary)
 	}
-	args := append(command, "serve", "--name", name, "--label", f.label, "--log-format", "json", "--log-level", "info")
-	for _, port := range []string{"http", "api", "grpc", "admin", "peer", "gossip"} {
-		args = append(args, "--"+port, net.JoinHostPort(host, "0"))
-	}
+	args := append(command[1:], launch.ServeArgs(name, host, f.seeds(), "--label", f.label, "--log-format", "json", "--log-level", "info")...)
 	if f.config.Networks != nil {
 		args = append(args, "--insecure") // no other host is in these networks
 	}
@@ -94,31 +107,23 @@ func (f *fleet) Start(ctx context.Context, name string) error {
 	if f.config.PeerWait != 0 {
 		args = append(args, "--peer-wait", f.config.PeerWait.String())
 	}
-	if seeds := f.seeds(); len(seeds) > 0 {
-		args = append(args, "--join", strings.Join(seeds, ","))
-	}
-	n, err := startNode(name, append(args, f.config.Args...))
+	// With a process group for each node, Ctrl-C ends the run and not the nodes.
+	p, err := launch.Start(launch.Command{Name: name, Path: command[0], Args: append(args, f.config.Args...), Stdout: io.Discard, OwnGroup: true})
 	if err != nil {
 		return err
 	}
 	f.mu.Lock()
-	f.nodes[name] = n
+	f.nodes[name] = &node{Process: p}
 	f.mu.Unlock()
-	select {
-	case <-n.log.ready:
-		return nil
-	case <-n.ended:
-		return fmt.Errorf("ended before it was ready: %s", n.log.last())
-	case <-ctx.Done():
-		return fmt.Errorf("not ready: %w; %s", ctx.Err(), n.log.last())
-	}
+	_, err = p.WaitReady(ctx)
+	return err
 }
 
 // seeds returns the gossip addresses of the nodes that are up.
 func (f *fleet) seeds() []string {
 	var seeds []string
 	for _, n := range f.alive("") {
-		seeds = append(seeds, n.log.addresses().Gossip)
+		seeds = append(seeds, n.Log.State().Gossip)
 	}
 	return seeds
 }
@@ -129,11 +134,11 @@ func (f *fleet) alive(avoid string) []*node {
 	defer f.mu.Unlock()
 	var alive []*node
 	for name, n := range f.nodes {
-		if name != avoid && n.isReady() && !n.hasEnded() && !n.frozen {
+		if name != avoid && n.isUp() && !n.frozen {
 			alive = append(alive, n)
 		}
 	}
-	slices.SortFunc(alive, func(a, b *node) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(alive, func(a, b *node) int { return strings.Compare(a.Name, b.Name) })
 	return alive
 }
 
@@ -150,47 +155,43 @@ func (f *fleet) node(name string) (*node, error) {
 
 // Leave implements Fleet.
 func (f *fleet) Leave(ctx context.Context, name string) error {
-	n, err := f.endBySignal(ctx, name, syscall.SIGTERM)
-	if err != nil {
-		return err
+	n, status, err := f.endBySignal(ctx, name, syscall.SIGTERM)
+	if err == nil && status != 0 {
+		return fmt.Errorf("exit status %d, want 0; %s", status, n.lastLines())
 	}
-	if code := n.cmd.ProcessState.ExitCode(); code != 0 {
-		return fmt.Errorf("exit status %d, want 0; %s", code, n.log.last())
-	}
-	return nil
+	return err
 }
 
 // Kill implements Fleet.
 func (f *fleet) Kill(ctx context.Context, name string) error {
-	_, err := f.endBySignal(ctx, name, syscall.SIGKILL)
+	_, _, err := f.endBySignal(ctx, name, syscall.SIGKILL)
 	return err
 }
 
-// endBySignal sends a signal to a node and waits until it has ended.
-func (f *fleet) endBySignal(ctx context.Context, name string, sig syscall.Signal) (*node, error) {
+// endBySignal sends a signal to a node and waits until it has ended. It returns the node and its exit status.
+func (f *fleet) endBySignal(ctx context.Context, name string, sig syscall.Signal) (*node, int, error) {
 	n, err := f.node(name)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	if n.hasEnded() {
-		return nil, fmt.Errorf("%s had ended by itself: %s", name, n.log.last())
+	if !n.Alive() {
+		return nil, 0, fmt.Errorf("%s had ended by itself: %s", name, n.lastLines())
 	}
 	f.mu.Lock()
 	n.asked = true
 	f.mu.Unlock()
-	if err := n.signal(sig); err != nil {
-		return nil, err
+	if err := n.Signal(sig); err != nil {
+		return nil, 0, err
 	}
-	select {
-	case <-n.ended:
-	case <-ctx.Done():
-		return nil, fmt.Errorf("%s still runs: %w", name, ctx.Err())
+	status, err := n.Wait(ctx)
+	if err != nil {
+		return nil, 0, err
 	}
 	f.disconnect(n)
 	f.mu.Lock()
-	f.past += n.log.changes()
+	f.past += n.Log.State().Changes
 	f.mu.Unlock()
-	return n, nil
+	return n, status, nil
 }
 
 // Pause implements Fleet.
@@ -209,9 +210,9 @@ func (f *fleet) freeze(name string, frozen bool) error {
 	n.frozen = frozen
 	f.mu.Unlock()
 	if frozen {
-		return n.signal(sigStop)
+		return n.Pause()
 	}
-	return n.signal(sigContinue)
+	return n.Resume()
 }
 
 // Fallen implements Witness.
@@ -220,9 +221,9 @@ func (f *fleet) Fallen() []string {
 	defer f.mu.Unlock()
 	fallen := slices.Clone(f.fallen)
 	for name, n := range f.nodes {
-		if n.hasEnded() && !n.asked {
-			fallen = append(fallen, fmt.Sprintf("%s ended by itself: %s", name, n.log.last()))
-		} else if line := n.log.breakdown(); line != "" {
+		if !n.Alive() && !n.asked {
+			fallen = append(fallen, fmt.Sprintf("%s ended by itself: %s", name, n.lastLines()))
+		} else if line := n.Log.State().Breakdown; line != "" {
 			fallen = append(fallen, fmt.Sprintf("%s broke down: %s", name, line))
 		}
 	}
@@ -235,8 +236,8 @@ func (f *fleet) Changes() int {
 	defer f.mu.Unlock()
 	changes := f.past
 	for _, n := range f.nodes {
-		if !n.hasEnded() {
-			changes += n.log.changes()
+		if n.Alive() {
+			changes += n.Log.State().Changes
 		}
 	}
 	return changes
@@ -249,10 +250,10 @@ func (f *fleet) Close() error {
 	var wrong []error
 	for _, n := range f.nodes {
 		n.asked = true
-		wrong = append(wrong, n.signal(syscall.SIGKILL))
+		wrong = append(wrong, n.Signal(syscall.SIGKILL))
 	}
 	for _, n := range f.nodes {
-		<-n.ended // SIGKILL always ends a process; reading its output ends after WaitDelay
+		<-n.Ended() // SIGKILL always ends a process
 	}
 	for _, a := range f.callers {
 		a.close()

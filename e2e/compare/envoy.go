@@ -24,7 +24,7 @@ func startEnvoy(ctx context.Context, redisAddr string) (*envoyProcess, error) {
 	}
 	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
-		p.kill()
+		p.Kill()
 		return nil, err
 	}
 	return &envoyProcess{process: p, conn: conn}, nil
@@ -53,5 +53,5 @@ func (e *envoyProcess) ask(_ int, l limit) ask {
 // end ends the service.
 func (e *envoyProcess) end() {
 	_ = e.conn.Close() // no requests are in flight
-	e.kill()
+	e.Kill()
 }

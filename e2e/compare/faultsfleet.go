@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
@@ -19,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/noriahq/noria/e2e/internal/launch"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -50,7 +50,7 @@ func spentKey(i int) string { return fmt.Sprintf("quota:%010d", i) }
 func newCrowd(binary, dir string, isSaved bool) (*crowd, error) {
 	const most = 4
 	ports := []string{"http", "api", "grpc", "admin", "peer", "gossip", "redis"}
-	addrs, err := freeAddrs(most * len(ports))
+	addrs, err := launch.FreeAddrs(most * len(ports))
 	if err != nil {
 		return nil, err
 	}
@@ -116,15 +116,13 @@ func (c *crowd) launch(n *crowdNode, seeds []string) (err error) {
 func (c *crowd) stop(ctx context.Context, from int, s syscall.Signal) error {
 	c.changedAt = time.Now()
 	for _, n := range c.nodes[from:] {
-		if err := n.cmd.Process.Signal(s); err != nil {
-			return n.complaint(err.Error())
+		if err := n.Signal(s); err != nil {
+			return err
 		}
 	}
 	for _, n := range c.nodes[from:] {
-		select {
-		case <-n.ended:
-		case <-ctx.Done():
-			return n.complaint("it does not end")
+		if _, err := n.Wait(ctx); err != nil {
+			return n.Explain(err)
 		}
 	}
 	c.killFrom(from)
@@ -134,7 +132,7 @@ func (c *crowd) stop(ctx context.Context, from int, s syscall.Signal) error {
 // killFrom ends the nodes from the given index on.
 func (c *crowd) killFrom(from int) {
 	for _, n := range c.nodes[from:] {
-		n.kill()
+		n.Kill()
 		_ = n.conn.Close() // no call is under way
 	}
 	c.nodes = c.nodes[:from]
@@ -193,34 +191,21 @@ func (c *crowd) sumMetrics(ctx context.Context) (map[string]float64, error) {
 
 // await polls until isDone returns true. It returns an error with the output of n if ctx or the process ends first.
 func (n *crowdNode) await(ctx context.Context, what string, isDone func() bool) error {
-	for !isDone() {
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-n.ended:
-			return n.complaint("it ended")
-		case <-ctx.Done():
-			return n.complaint(fmt.Sprintf("wait %s: %v", what, ctx.Err()))
+	return n.Poll(ctx, 100*time.Millisecond, func() error {
+		if !isDone() {
+			return fmt.Errorf("no more time to wait %s", what)
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // get returns a page of the admin port.
 func (n *crowdNode) get(ctx context.Context, path string) (string, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.addrs["admin"]+path, nil)
-	if err != nil {
-		return "", err
+	status, page, err := launch.Get(ctx, http.DefaultClient, n.addrs["admin"], path)
+	if err == nil && status != http.StatusOK {
+		err = fmt.Errorf("%s of %s: status %d", path, n.name, status)
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-	page, err := io.ReadAll(resp.Body)
-	if err == nil && resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("%s of %s: %s", path, n.name, resp.Status)
-	}
-	return string(page), err
+	return page, err
 }
 
 // spend spends the quotas of the keys with the numbers from first to end-1. It sends pipelines to the Redis port, the fastest way.

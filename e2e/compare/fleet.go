@@ -12,6 +12,8 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // latencyCoding is the encoding of histograms that are sent between processes.
@@ -89,7 +91,7 @@ func awaitAgreed(ctx context.Context, n int, viewOf func(context.Context, int) (
 		for i := range n {
 			v, err := viewOf(ctx, i)
 			if err != nil {
-				return errors.Join(errGiveUp, err)
+				return errors.Join(launch.ErrGiveUp, err)
 			}
 			if i == 0 {
 				first = v
@@ -107,25 +109,16 @@ func awaitAgreed(ctx context.Context, n int, viewOf func(context.Context, int) (
 	})
 }
 
-// errGiveUp makes retry stop.
-var errGiveUp = errors.New("given up")
-
-// retry calls the given function until it returns nil or an error that wraps errGiveUp. The constant patience limits the
+// retry calls the given function until it returns nil or an error that wraps launch.ErrGiveUp. The constant patience limits the
 // total time.
 func retry(ctx context.Context, try func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	for {
-		err := try()
-		if err == nil || errors.Is(err, errGiveUp) {
-			return err
-		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
-			return fmt.Errorf("%w, after %v", err, patience)
-		}
+	err := launch.Poll(ctx, 20*time.Millisecond, try)
+	if err == nil || errors.Is(err, launch.ErrGiveUp) {
+		return err
 	}
+	return fmt.Errorf("%w, after %v", err, patience)
 }
 
 // tellNode sends an order to p and returns its answer.
@@ -134,8 +127,8 @@ func tellNode(ctx context.Context, p *process, o order) (report, error) {
 	if err != nil {
 		return report{}, err
 	}
-	if _, err := p.stdin.Write(append(line, '\n')); err != nil {
-		return report{}, p.complaint(err.Error())
+	if _, err := p.Stdin.Write(append(line, '\n')); err != nil {
+		return report{}, p.Explain(err)
 	}
 	answer, err := p.find(ctx, `{"reply":`)
 	if err != nil {
@@ -243,7 +236,7 @@ func (f fleet) end() { endAll(f) }
 func pidsOf(ps []*process) []int {
 	var pids []int
 	for _, p := range ps {
-		pids = append(pids, p.pid())
+		pids = append(pids, p.Pid())
 	}
 	return pids
 }
@@ -252,7 +245,7 @@ func pidsOf(ps []*process) []int {
 func endAll(ps []*process) {
 	for _, p := range ps {
 		if p != nil {
-			p.kill()
+			p.Kill()
 		}
 	}
 }

@@ -1,13 +1,13 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"runtime"
 	"strconv"
 	"time"
@@ -15,6 +15,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/e2e/internal/launch"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -89,14 +90,16 @@ func measureFull(ctx context.Context, n, cycles int) (*full, error) {
 	if err != nil {
 		return nil, err
 	}
-	command := exec.CommandContext(ctx, self, fullCommand, strconv.Itoa(n), strconv.Itoa(cycles))
-	command.Stderr, command.SysProcAttr = os.Stderr, attributes()
-	out, err := command.Output()
+	var out bytes.Buffer
+	status, err := launch.Run(ctx, launch.Command{Path: self, Args: []string{fullCommand, strconv.Itoa(n), strconv.Itoa(cycles)}, Stdout: &out, Stderr: os.Stderr})
 	if err != nil {
 		return nil, err
 	}
+	if status != 0 {
+		return nil, fmt.Errorf("exit status %d", status)
+	}
 	f := &full{}
-	return f, json.Unmarshal(out, f)
+	return f, json.Unmarshal(out.Bytes(), f)
 }
 
 // serveFull implements fullCommand.

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // gubernatorVersion is the version in the module gubernator.
@@ -24,7 +26,7 @@ type gubernators struct {
 
 // startGubernators starts n daemons.
 func startGubernators(ctx context.Context, binary string, n int) (*gubernators, error) {
-	addrs, err := freeAddrs(2 * n)
+	addrs, err := launch.FreeAddrs(2 * n)
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // An ask function sends one check of key and reports whether it was allowed. It returns an error if the check was not decided as
@@ -81,7 +83,7 @@ func primeKey(ctx context.Context, next ask, key string) error {
 	return retry(ctx, func() error {
 		allowed, err := next(ctx, key)
 		if err == nil && !allowed {
-			return errors.Join(errGiveUp, errDenied)
+			return errors.Join(launch.ErrGiveUp, errDenied)
 		}
 		return err
 	})

@@ -7,9 +7,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"slices"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // A lookout is a process that detects when a processor is not available to user code. It has a real-time thread on each
@@ -17,8 +18,7 @@ import (
 // kernel was busy, or the processor belongs to a virtual machine and its host used it for something else. So time lost
 // in this way can be distinguished from time that the measured process lost by itself.
 type lookout struct {
-	command *exec.Cmd
-	stdin   io.Closer // closing it makes the process print its result and end
+	process *launch.Process // closing its input makes it print its result and end
 	out     bytes.Buffer
 }
 
@@ -44,16 +44,16 @@ func watchOut(ctx context.Context) (*lookout, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &lookout{command: exec.CommandContext(ctx, self, lookoutCommand)}
-	l.command.Stdout, l.command.SysProcAttr = &l.out, attributes()
-	if l.stdin, err = l.command.StdinPipe(); err != nil {
-		return nil, err
-	}
-	ready, err := l.command.StderrPipe()
+	ready, stderr, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
-	if err := l.command.Start(); err != nil {
+	defer ready.Close()
+	defer context.AfterFunc(ctx, func() { _ = ready.Close() })() // ends the reading
+	l := &lookout{}
+	l.process, err = launch.Start(launch.Command{Path: self, Args: []string{lookoutCommand}, Input: true, Stdout: &l.out, Stderr: stderr})
+	_ = stderr.Close() // the process has its own copy
+	if err != nil {
 		return nil, err
 	}
 	said, err := io.ReadAll(ready) // the process closes its standard error when it is ready
@@ -61,7 +61,7 @@ func watchOut(ctx context.Context) (*lookout, error) {
 		err = fmt.Errorf("lookout: %s", bytes.TrimSpace(said))
 	}
 	if err != nil {
-		_, _ = l.stop() // the process ends by itself, with the same error
+		l.process.Kill()
 		return nil, err
 	}
 	return l, nil
@@ -69,12 +69,10 @@ func watchOut(ctx context.Context) (*lookout, error) {
 
 // stop ends the lookout. It returns the times when some processor was not available, in order and without overlaps.
 func (l *lookout) stop() ([]span, error) {
-	if err := l.stdin.Close(); err != nil {
+	if err := l.process.Stdin.Close(); err != nil {
 		return nil, err
 	}
-	if err := l.command.Wait(); err != nil {
-		return nil, err
-	}
+	<-l.process.Ended() // if it has failed, its output is not valid
 	var late []span
 	if err := json.Unmarshal(l.out.Bytes(), &late); err != nil {
 		return nil, err

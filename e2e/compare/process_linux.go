@@ -3,14 +3,10 @@ package main
 import (
 	"fmt"
 	"os"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
-
-// attributes makes the kernel kill the child process when this process ends, for whatever reason.
-func attributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
 // processorTimeOf returns the processor time of another process. It is exact, whereas /proc counts in steps of 10 ms.
 func processorTimeOf(pid int) (time.Duration, error) {

@@ -3,12 +3,8 @@
 package main
 
 import (
-	"syscall"
 	"time"
 )
-
-// attributes cannot tie the child process to this one on this system. The child keeps running if the tool is killed.
-func attributes() *syscall.SysProcAttr { return nil }
 
 // processorTimeOf returns 0, because this system does not report the processor time of another process.
 func processorTimeOf(int) (time.Duration, error) { return 0, nil }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/go-redis/redis_rate/v10"
 	"github.com/redis/go-redis/v9"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // A redisServer is a Redis without persistence, on a free loopback port.
@@ -24,7 +26,7 @@ type redisServer struct {
 
 // startRedis starts the redis-server at path, with further arguments.
 func startRedis(ctx context.Context, path string, more ...string) (*redisServer, error) {
-	addrs, err := freeAddrs(1)
+	addrs, err := launch.FreeAddrs(1)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +38,9 @@ func startRedis(ctx context.Context, path string, more ...string) (*redisServer,
 		return nil, err
 	}
 	s := &redisServer{process: p, addr: addr, client: redisClient(addr)}
-	if err := s.wait(ctx); err != nil {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	if err := s.Poll(ctx, 20*time.Millisecond, func() error { return s.client.Ping(ctx).Err() }); err != nil {
 		s.end()
 		return nil, err
 	}
@@ -46,25 +50,6 @@ func startRedis(ctx context.Context, path string, more ...string) (*redisServer,
 // redisClient returns a client with enough connections for all callers.
 func redisClient(addr string) *redis.Client {
 	return redis.NewClient(&redis.Options{Addr: addr, PoolSize: 2 * manyCallers})
-}
-
-// wait waits until s answers.
-func (s *redisServer) wait(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	for {
-		err := s.client.Ping(ctx).Err()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-s.ended:
-			return s.complaint("it ended")
-		case <-ctx.Done():
-			return s.complaint(err.Error())
-		}
-	}
 }
 
 // version returns the version of s.
@@ -81,7 +66,7 @@ func (s *redisServer) version(ctx context.Context) string {
 // end ends s.
 func (s *redisServer) end() {
 	_ = s.client.Close() // no requests are in flight
-	s.process.end()
+	s.Stop(5 * time.Second)
 }
 
 // libraryAsk is an asker that uses redis_rate.

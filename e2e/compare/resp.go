@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"strings"
-	"time"
 
 	"github.com/noriahq/noria/transport/socket"
 )
@@ -142,20 +141,4 @@ func (p *pipe) answer() (allowed bool, err error) {
 		allowed = allowed || i == 0 && string(line) == p.allowed
 	}
 	return allowed, nil
-}
-
-// waitForPort waits until p accepts connections at addr.
-func waitForPort(ctx context.Context, p *process, addr string) error {
-	return retry(ctx, func() error {
-		select {
-		case <-p.ended:
-			return errors.Join(errGiveUp, p.complaint("it ended"))
-		default:
-		}
-		c, err := net.DialTimeout("tcp", addr, time.Second)
-		if err != nil {
-			return err
-		}
-		return c.Close()
-	})
 }

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // Names of the ways over Redis' protocol. -only RESP selects them.
@@ -76,7 +78,7 @@ func (s *redisServer) openRESP(ctx context.Context) (*respServer, []int, func(),
 	}
 	l := ordinary()
 	words := []string{"EVALSHA", sum, "1", keyWord, strconv.FormatInt(l.every.Microseconds(), 10), strconv.Itoa(l.burst), "1"}
-	return &respServer{addrs: []string{s.addr}, command: words, allowed: ":1\r\n"}, []int{s.pid()}, func() {}, nil
+	return &respServer{addrs: []string{s.addr}, command: words, allowed: ":1\r\n"}, []int{s.Pid()}, func() {}, nil
 }
 
 // addThrottlecrab adds throttlecrab's server, if it is on the PATH.
@@ -91,7 +93,7 @@ func (rs *remotes) addThrottlecrab(ctx context.Context, r *run) {
 	}
 	r.results.Throttlecrab = crabVersion(ctx, path)
 	rs.addRESP(respCrab, func(ctx context.Context) (*respServer, []int, func(), error) {
-		addrs, err := freeAddrs(1)
+		addrs, err := launch.FreeAddrs(1)
 		if err != nil {
 			return nil, nil, nil, err
 		}
@@ -100,11 +102,13 @@ func (rs *remotes) addThrottlecrab(ctx context.Context, r *run) {
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		if err := waitForPort(ctx, p, addrs[0]); err != nil {
-			p.kill()
+		ctx, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		if err := p.WaitPort(ctx, addrs[0]); err != nil {
+			p.Kill()
 			return nil, nil, nil, fmt.Errorf("port %s: %w", port, err)
 		}
-		return &respServer{addrs: addrs, command: throttle("THROTTLE", ordinary()), allowed: ":1\r\n"}, []int{p.pid()}, p.kill, nil
+		return &respServer{addrs: addrs, command: throttle("THROTTLE", ordinary()), allowed: ":1\r\n"}, []int{p.Pid()}, p.Kill, nil
 	})
 }
 

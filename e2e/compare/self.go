@@ -55,7 +55,7 @@ func startSelf(ctx context.Context, args ...string) (*process, string, error) {
 		err = json.Unmarshal([]byte(line), &s)
 	}
 	if err != nil {
-		p.kill()
+		p.Kill()
 		return nil, "", fmt.Errorf("%s: %w", strings.Join(args, " "), err)
 	}
 	return p, s.Serving, nil

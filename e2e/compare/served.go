@@ -2,14 +2,15 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/e2e/internal/launch"
 	"github.com/noriahq/noria/transport/client"
 	"github.com/noriahq/noria/transport/noriapb"
 )
@@ -17,21 +18,13 @@ import (
 // served is a set of nodes that run as noria serve, each in its own process, with a connection to each.
 type served struct {
 	nodes []*process
-	addrs []servedAddrs
+	addrs []launch.Addrs
 	conns []*grpc.ClientConn
-}
-
-// servedAddrs are the addresses in the log line "ready" of noria serve.
-type servedAddrs struct {
-	HTTP   string `json:"http"`
-	GRPC   string `json:"grpc"`
-	Gossip string `json:"gossip"`
-	Redis  string `json:"redis"`
 }
 
 // startServed starts n nodes with further arguments, and returns when they agree and hold their partitions.
 func startServed(ctx context.Context, binary string, n int, more ...string) (*served, error) {
-	s := &served{nodes: make([]*process, n), addrs: make([]servedAddrs, n), conns: make([]*grpc.ClientConn, n)}
+	s := &served{nodes: make([]*process, n), addrs: make([]launch.Addrs, n), conns: make([]*grpc.ClientConn, n)}
 	err := firstThenAll(ctx, n, func(i int) (err error) {
 		if s.nodes[i], s.addrs[i], err = serveNoria(ctx, binary, fmt.Sprintf("served-%d", i+1), s.addrs[0].Gossip, more...); err == nil {
 			s.conns[i], err = grpc.NewClient(s.addrs[i].GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -49,26 +42,18 @@ func startServed(ctx context.Context, binary string, n int, more ...string) (*se
 }
 
 // serveNoria runs the binary as a node with further arguments. The node joins a gossip address unless that is empty.
-func serveNoria(ctx context.Context, binary, name, seed string, more ...string) (*process, servedAddrs, error) {
-	args := append([]string{"serve", "--name", name, "--label", label}, more...)
-	for _, port := range []string{"http", "api", "grpc", "admin", "peer", "gossip", "redis"} {
-		args = append(args, "--"+port, "127.0.0.1:0")
-	}
-	if seed != "" {
-		args = append(args, "--join", seed)
-	}
-	p, err := startProcess(binary, args...)
+func serveNoria(ctx context.Context, binary, name, seed string, more ...string) (*process, launch.Addrs, error) {
+	more = append([]string{"--label", label, "--redis", "127.0.0.1:0"}, more...)
+	p, err := startProcess(binary, launch.ServeArgs(name, "127.0.0.1", strings.Fields(seed), more...)...)
 	if err != nil {
-		return nil, servedAddrs{}, err
+		return nil, launch.Addrs{}, err
 	}
-	line, err := p.find(ctx, `"msg":"ready"`)
-	var addrs servedAddrs
-	if err == nil {
-		err = json.Unmarshal([]byte(line), &addrs)
-	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	addrs, err := p.WaitReady(ctx)
 	if err != nil {
-		p.kill()
-		return nil, addrs, fmt.Errorf("ready line %s: %w", line, err)
+		p.Kill()
+		return nil, addrs, fmt.Errorf("%s: %w", name, err)
 	}
 	return p, addrs, nil
 }

@@ -136,7 +136,7 @@ func (rs *remotes) addRedis(ctx context.Context, r *run) {
 	rs.addRESP(respRedis, s.openRESP)
 	for name, a := range map[string]asker{redisRate: s.libraryAsk, redisGCRA: s.scriptAsk} {
 		rs.add(func(ctx context.Context) ([]way, func(), error) {
-			return []way{wayFrom(name, usualJobs(), a, rs.keys, s.pid())}, func() {}, primeKeys(ctx, a, ordinary(), rs.keys)
+			return []way{wayFrom(name, usualJobs(), a, rs.keys, s.Pid())}, func() {}, primeKeys(ctx, a, ordinary(), rs.keys)
 		}, name)
 	}
 	rs.add(func(ctx context.Context) ([]way, func(), error) {
@@ -148,7 +148,7 @@ func (rs *remotes) addRedis(ctx context.Context, r *run) {
 			e.end()
 			return nil, nil, err
 		}
-		return []way{wayFrom(envoyShape, usualJobs(), e.ask, rs.keys, s.pid(), e.pid())}, e.end, nil
+		return []way{wayFrom(envoyShape, usualJobs(), e.ask, rs.keys, s.Pid(), e.Pid())}, e.end, nil
 	}, envoyShape)
 }
 

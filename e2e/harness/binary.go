@@ -10,12 +10,14 @@
 package harness
 
 import (
+	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // BinaryEnv names the environment variable with the path of the noria binary to test. Main sets it unless it is set
@@ -75,16 +77,8 @@ func build(dir string) (string, error) {
 		return "", err
 	}
 	binary := filepath.Join(dir, "noria")
-	args := []string{"build", "-buildvcs=false", "-o", binary}
-	if os.Getenv(RaceEnv) != "" {
-		args = append(args, "-race")
-	}
-	cmd := exec.Command("go", append(args, "./cmd/noria")...)
-	cmd.Dir = root
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build ./cmd/noria: %w\n%s", err, out)
-	}
-	return binary, nil
+	race := fmt.Sprintf("-race=%t", os.Getenv(RaceEnv) != "")
+	return binary, launch.Build(context.Background(), root, binary, "./cmd/noria", race)
 }
 
 // Root returns the root folder of the repository: the nearest folder above the working directory that has a go.mod and

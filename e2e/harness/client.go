@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // A Check is one check in the format of the HTTP API.
@@ -155,12 +156,7 @@ func do(c *http.Client, r *http.Request) (status int, header http.Header, body [
 
 // Get requests http://addr/path and returns the status and the body.
 func Get(ctx context.Context, addr, path string) (status int, body string, err error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, http.NoBody)
-	if err != nil {
-		return 0, "", err
-	}
-	status, _, in, err := do(http.DefaultClient, r)
-	return status, string(in), err
+	return launch.Get(ctx, http.DefaultClient, addr, path)
 }
 
 // Status returns the node's status.

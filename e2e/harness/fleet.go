@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // Options configure the nodes of a fleet. The zero value is ready for use.
@@ -133,47 +135,22 @@ func (f *Fleet) WaitAgreed() {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), Hang)
 	defer cancel()
-	for {
-		err := f.checkAgreed(ctx)
-		if err == nil {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			f.t.Fatalf("nodes do not agree after %v: %v", Hang, err)
-		case <-time.After(10 * time.Millisecond):
-		}
+	if err := launch.Poll(ctx, 10*time.Millisecond, func() error { return f.checkAgreed(ctx) }); err != nil {
+		f.t.Fatalf("nodes do not agree after %v: %v", Hang, err)
 	}
 }
 
 // checkAgreed returns an error with the reason if the nodes do not agree.
 func (f *Fleet) checkAgreed(ctx context.Context) error {
-	alive := f.Alive()
-	var epochs []string
-	held, all := 0, 0
-	for _, n := range alive {
+	var all []cluster.Status
+	for _, n := range f.Alive() {
 		s, err := n.Status(ctx)
 		if err != nil {
 			return err
 		}
-		if !s.Ready || len(s.Members) != len(alive) {
-			return fmt.Errorf("%s is ready: %v, counts %d members of %d", n.Name, s.Ready, len(s.Members), len(alive))
-		}
-		epochs = append(epochs, s.Epoch)
-		held += s.Partitions
-		if n == alive[0] {
-			for _, m := range s.Members {
-				all += m.Partitions
-			}
-		}
+		all = append(all, s)
 	}
-	if len(slices.Compact(slices.Clone(epochs))) != 1 {
-		return fmt.Errorf("epochs are %s", strings.Join(epochs, ", "))
-	}
-	if held != all {
-		return fmt.Errorf("%d partitions of %d are held", held, all)
-	}
-	return nil
+	return launch.Agreed(all, nil)
 }
 
 // Changes returns the number of changes of the member set that the living nodes have logged. Promises that hold while
@@ -182,11 +159,7 @@ func (f *Fleet) checkAgreed(ctx context.Context) error {
 func (f *Fleet) Changes() int {
 	changes := 0
 	for _, n := range f.Alive() {
-		for _, line := range n.Log.Lines() {
-			if strings.Contains(line, `"msg":"members changed"`) {
-				changes++
-			}
-		}
+		changes += n.Log.State().Changes
 	}
 	return changes
 }

@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -8,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // Commit returns the full hash of a commit, or "" if the checkout does not have it or is not a Git checkout.
@@ -79,10 +82,8 @@ func buildCommit(dir, hash, binary string) error {
 		return err
 	}
 	made := filepath.Join(dir, "noria.made")
-	cmd := exec.Command("go", "build", "-buildvcs=false", "-o", made, "./cmd/noria")
-	cmd.Dir = dir
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("go build: %w\n%s", err, out)
+	if err := launch.Build(context.Background(), dir, made, "./cmd/noria"); err != nil {
+		return err
 	}
 	b, err := os.ReadFile(made)
 	if err != nil {

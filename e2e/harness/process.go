@@ -2,25 +2,28 @@ package harness
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
 )
 
-// A Process is a process that the harness has started.
+// A Process is a process that the harness has started. Its methods fail the test instead of returning errors.
 type Process struct {
-	Name string
-	Log  *Log // combined standard output and standard error
+	*launch.Process
+	Log *Log // combined standard output and standard error
 
-	t     testing.TB
-	cmd   *exec.Cmd
-	ended chan struct{} // closed once the process has ended and its output is read
+	t testing.TB
 }
+
+// A Log has the output of a process, in lines. It is safe for concurrent use.
+type Log struct{ *launch.Log }
+
+// keptLines is the bound of a Log. Tests are too short to reach it.
+const keptLines = 1 << 22
 
 // StartProcess starts the noria binary with args, and kills it when the test ends. env adds to the environment.
 // Variables that start with NORIA_ are not inherited, so that a developer's settings do not affect tests.
@@ -32,43 +35,20 @@ func StartProcess(t testing.TB, name string, env []string, args ...string) *Proc
 // startBinary is StartProcess with a given binary.
 func startBinary(t testing.TB, binary, name string, env []string, args ...string) *Process {
 	t.Helper()
-	p := &Process{Name: name, Log: newLog(), t: t, ended: make(chan struct{})}
-	p.cmd = exec.Command(binary, args...)
-	p.cmd.Env = append(cleanEnv(), env...)
-	p.cmd.Stdout, p.cmd.Stderr = p.Log, p.Log
-	p.cmd.SysProcAttr = attributes()
-	p.cmd.WaitDelay = 5 * time.Second // a grandchild may hold the output open
-	if err := p.cmd.Start(); err != nil {
-		t.Fatalf("start %s: %v", name, err)
+	started, err := launch.Start(launch.Command{Name: name, Path: binary, Args: args, Env: env, Keep: keptLines})
+	if err != nil {
+		t.Fatal(err)
 	}
-	go func() {
-		defer close(p.ended)
-		_ = p.cmd.Wait() // the result is in ProcessState
-		p.Log.end()
-	}()
+	p := &Process{Process: started, Log: &Log{started.Log}, t: t}
 	t.Cleanup(p.cleanUp)
 	return p
-}
-
-// Path returns the path of the binary that p runs.
-func (p *Process) Path() string { return p.cmd.Path }
-
-// cleanEnv returns the environment without the variables that noria reads.
-func cleanEnv() []string {
-	var env []string
-	for _, e := range os.Environ() {
-		if !strings.HasPrefix(e, "NORIA_") {
-			env = append(env, e)
-		}
-	}
-	return env
 }
 
 // cleanUp kills the process at the end of the test. It fails the test if the process crashed, and keeps the log if the
 // test failed.
 func (p *Process) cleanUp() {
 	p.Kill()
-	if line := breakdown(p.Log.Lines()); line != "" {
+	if line := p.Log.State().Breakdown; line != "" {
 		p.t.Errorf("%s broke down: %s", p.Name, line)
 	}
 	if p.t.Failed() {
@@ -76,57 +56,24 @@ func (p *Process) cleanUp() {
 	}
 }
 
-// breakdown returns the line in which Go's runtime reports a panic, a fatal error or a data race, or "".
-func breakdown(lines []string) string {
-	for _, line := range lines {
-		if strings.HasPrefix(line, "panic: ") || strings.HasPrefix(line, "fatal error: ") || line == "WARNING: DATA RACE" {
-			return line
-		}
-	}
-	return ""
-}
-
-// Pid returns the process ID.
-func (p *Process) Pid() int { return p.cmd.Process.Pid }
-
-// Ended returns a channel that is closed once the process has ended.
-func (p *Process) Ended() <-chan struct{} { return p.ended }
-
-// Alive reports whether the process is still running.
-func (p *Process) Alive() bool {
-	select {
-	case <-p.ended:
-		return false
-	default:
-		return true
-	}
-}
-
 // Signal sends sig. It does nothing if the process has ended already.
 func (p *Process) Signal(sig syscall.Signal) {
 	p.t.Helper()
-	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		p.t.Errorf("signal %v to %s: %v", sig, p.Name, err)
+	if err := p.Process.Signal(sig); err != nil {
+		p.t.Error(err)
 	}
 }
 
 // Wait waits until the process has ended and returns its exit status, or -1 if a signal ended it.
 func (p *Process) Wait() int {
 	p.t.Helper()
-	select {
-	case <-p.ended:
-		return p.cmd.ProcessState.ExitCode()
-	case <-time.After(Hang):
-		p.t.Fatalf("%s still runs after %v", p.Name, Hang)
-		return -1
+	ctx, cancel := context.WithTimeout(context.Background(), Hang) // the test's context ends before its cleanups
+	defer cancel()
+	status, err := p.Process.Wait(ctx)
+	if err != nil {
+		p.t.Fatal(err)
 	}
-}
-
-// Kill ends the process as kill -9 would, and waits until it is gone.
-func (p *Process) Kill() {
-	p.t.Helper()
-	p.Signal(syscall.SIGKILL)
-	p.Wait()
+	return status
 }
 
 // Stop sends SIGTERM, as an operator would, and returns the exit status. A node leaves gracefully.
@@ -140,23 +87,17 @@ func (p *Process) Stop() int {
 func (p *Process) Pause() {
 	p.t.Helper()
 	p.Signal(syscall.SIGSTOP)
-	p.waitState("frozen", func() bool { return frozen(p.Pid()) })
+	for deadline := time.Now().Add(Hang); !p.Frozen(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			p.t.Fatalf("%s is not frozen after %v", p.Name, Hang)
+		}
+	}
 }
 
 // Resume lets a frozen process continue.
 func (p *Process) Resume() {
 	p.t.Helper()
 	p.Signal(syscall.SIGCONT)
-}
-
-// waitState polls a state of the process for which there is no event.
-func (p *Process) waitState(what string, state func() bool) {
-	p.t.Helper()
-	for deadline := time.Now().Add(Hang); !state(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			p.t.Fatalf("%s is not %s after %v", p.Name, what, Hang)
-		}
-	}
 }
 
 // FindLine waits until the process has written n lines that contain all of parts, and returns the n-th.
@@ -192,15 +133,9 @@ func Run(t testing.TB, env []string, args ...string) Result {
 	ctx, cancel := context.WithTimeout(t.Context(), Hang)
 	defer cancel()
 	var stdout, stderr strings.Builder
-	cmd := exec.CommandContext(ctx, Build(t), args...)
-	cmd.Env = append(cleanEnv(), env...)
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	cmd.SysProcAttr = attributes()
-	cmd.WaitDelay = 5 * time.Second
-	err := cmd.Run()
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) || ctx.Err() != nil {
-		t.Fatalf("%v\n%s%s", fmt.Errorf("noria %s: %w", strings.Join(args, " "), errors.Join(err, ctx.Err())), &stdout, &stderr)
+	status, err := launch.Run(ctx, launch.Command{Path: Build(t), Args: args, Env: env, Stdout: &stdout, Stderr: &stderr})
+	if err != nil {
+		t.Fatalf("noria %s: %v\n%s%s", strings.Join(args, " "), err, &stdout, &stderr)
 	}
-	return Result{Status: cmd.ProcessState.ExitCode(), Stdout: stdout.String(), Stderr: stderr.String()}
+	return Result{Status: status, Stdout: stdout.String(), Stderr: stderr.String()}
 }

@@ -1,4 +1,4 @@
-package harness
+package launch
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 // Find sees every line once, both earlier and later ones, and returns when the log ends.
 func TestLogFind(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := newLog()
+		l := newLog(10)
 		_, _ = l.Write([]byte("one\ntw")) // Write of a Log never fails
 		var seen []string
 		found := make(chan string)
@@ -44,7 +44,7 @@ func TestLogFind(t *testing.T) {
 // Find returns when the process or the context has ended.
 func TestLogFindEnds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := newLog()
+		l := newLog(10)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		never := func(string) bool { return false }
@@ -62,7 +62,7 @@ func TestLogFindEnds(t *testing.T) {
 	})
 }
 
-// breakdown detects a crash, but not a log line that only contains the word panic.
+// A log detects a crash, but not a log line that only contains the word panic.
 func TestBreakdown(t *testing.T) {
 	cases := []struct{ log, want string }{
 		{"", ""},
@@ -73,8 +73,30 @@ func TestBreakdown(t *testing.T) {
 		{"==================\nWARNING: DATA RACE\nWrite at", "WARNING: DATA RACE"},
 	}
 	for _, c := range cases {
-		if got := breakdown(strings.Split(c.log, "\n")); got != c.want {
+		l := newLog(1)
+		_, _ = l.Write([]byte(c.log + "\n"))
+		if got := l.State().Breakdown; got != c.want {
 			t.Errorf("breakdown(%q) = %q, want %q", c.log, got, c.want)
 		}
+	}
+}
+
+// A log keeps its last lines, and its state includes the earlier ones. A search continues where the last one ended.
+func TestLogIsBounded(t *testing.T) {
+	l := newLog(2)
+	_, _ = l.Write([]byte(`{"msg":"ready","node":"a","api":"x:1"}` + "\n" + `{"msg":"members changed"}` + "\none\ntwo\n"))
+	if got, want := l.State(), (State{Addrs: Addrs{API: "x:1"}, Node: "a", Ready: true, Changes: 1}); got != want {
+		t.Errorf("state is %+v, want %+v", got, want)
+	}
+	at := 0
+	for _, want := range []string{"one", "two"} {
+		line, next, err := l.FindFrom(t.Context(), at, func(string) bool { return true })
+		if at = next; line != want || err != nil {
+			t.Errorf("FindFrom = %q, %v, want %q", line, err, want)
+		}
+	}
+	_, _ = l.Write(make([]byte, maxLine))
+	if lines := l.Lines(); len(lines) != 2 || len(lines[1]) != maxLine || len(l.rest) != 0 {
+		t.Errorf("a line without an end leaves %d lines and %d more bytes, want 2 and 0", len(lines), len(l.rest))
 	}
 }

@@ -1,4 +1,4 @@
-package chaos
+package launch
 
 import "syscall"
 
@@ -9,5 +9,5 @@ const (
 	sigContinue = syscall.Signal(18)
 )
 
-// attributes cannot tie the child process to this one on this system. Only Close ends it.
-func attributes() *syscall.SysProcAttr { return nil }
+// attributes cannot tie the child process to this one on this system. It keeps running if this one is killed.
+func attributes(bool) *syscall.SysProcAttr { return nil }

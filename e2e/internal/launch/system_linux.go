@@ -1,4 +1,4 @@
-package chaos
+package launch
 
 import "syscall"
 
@@ -9,6 +9,6 @@ const (
 )
 
 // attributes makes the kernel kill the child process when this process ends, for whatever reason.
-func attributes() *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
+func attributes(ownGroup bool) *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: ownGroup}
 }

@@ -1,0 +1,123 @@
+package launch
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/cluster"
+)
+
+// Build runs go build in dir with further flags, and writes the program pkg to the path binary.
+func Build(ctx context.Context, dir, binary, pkg string, flags ...string) error {
+	cmd := exec.CommandContext(ctx, "go", slices.Concat([]string{"build", "-buildvcs=false", "-o", binary}, flags, []string{pkg})...)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOWORK=off")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("go build %s in %s: %w\n%s", pkg, dir, err, out)
+	}
+	return nil
+}
+
+// ServeArgs returns the arguments of noria for a node that listens on free ports of host, and joins the gossip addresses
+// seeds. Further flags come last, so they can replace these.
+func ServeArgs(name, host string, seeds []string, more ...string) []string {
+	args := []string{"serve", "--name", name}
+	for _, port := range []string{"http", "api", "grpc", "admin", "peer", "gossip"} {
+		args = append(args, "--"+port, net.JoinHostPort(host, "0"))
+	}
+	if len(seeds) > 0 {
+		args = append(args, "--join", strings.Join(seeds, ","))
+	}
+	return append(args, more...)
+}
+
+// Addrs are the addresses on which a node listens. Those of ports that it has not opened are empty.
+type Addrs struct {
+	HTTP   string `json:"http"`
+	API    string `json:"api"`
+	GRPC   string `json:"grpc"`
+	Admin  string `json:"admin"`
+	Peer   string `json:"peer"`
+	Gossip string `json:"gossip"`
+	Redis  string `json:"redis"`
+}
+
+// A State is what the whole log of a node shows, including the lines that are not kept.
+type State struct {
+	Addrs
+	Node      string `json:"node"`
+	Ready     bool   `json:"-"` // the node has logged "ready", with its name and addresses
+	Changes   int    `json:"-"` // number of changes of the member set
+	Breakdown string `json:"-"` // first line in which Go's runtime reports a panic, a fatal error or a data race
+}
+
+// observe updates s by a line of the log.
+func (s *State) observe(line string) {
+	switch {
+	case strings.Contains(line, `"msg":"members changed"`):
+		s.Changes++
+	case !s.Ready && strings.Contains(line, `"msg":"ready"`):
+		s.Ready = json.Unmarshal([]byte(line), s) == nil
+	case s.Breakdown == "" && (strings.HasPrefix(line, "panic: ") || strings.HasPrefix(line, "fatal error: ") || line == "WARNING: DATA RACE"):
+		s.Breakdown = line
+	}
+}
+
+// WaitReady waits until a node has logged that it is ready, and returns its addresses.
+func (p *Process) WaitReady(ctx context.Context) (Addrs, error) {
+	_, err := p.Log.Find(ctx, func(string) bool { return p.Log.State().Ready })
+	switch {
+	case err == nil:
+		return p.Log.State().Addrs, nil
+	case ctx.Err() == nil:
+		return Addrs{}, fmt.Errorf("ended before it was ready: %s", p.Log.Tail(5))
+	}
+	return Addrs{}, fmt.Errorf("not ready: %w; %s", ctx.Err(), p.Log.Tail(5))
+}
+
+// Get requests http://addr/path and returns the status and at most 64 MiB of the body.
+func Get(ctx context.Context, client *http.Client, addr, path string) (status int, body string, err error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, http.NoBody)
+	if err != nil {
+		return 0, "", err
+	}
+	answer, err := client.Do(r)
+	if err != nil {
+		return 0, "", err
+	}
+	defer answer.Body.Close()
+	b, err := io.ReadAll(io.LimitReader(answer.Body, 64<<20))
+	return answer.StatusCode, string(b), err
+}
+
+// Agreed returns nil if the members of all nodes are exactly these nodes and the frozen ones, all have the same ring, and
+// they hold every partition that is not a frozen member's. Otherwise the error has the reason.
+func Agreed(nodes []cluster.Status, frozen []string) error {
+	var epochs []string
+	held, all := 0, 0
+	for _, s := range nodes {
+		if want := len(nodes) + len(frozen); !s.Ready || len(s.Members) != want {
+			return fmt.Errorf("%s is ready: %v, counts %d members of %d", s.Node, s.Ready, len(s.Members), want)
+		}
+		epochs, held, all = append(epochs, s.Epoch), held+s.Partitions, 0
+		for _, m := range s.Members {
+			if !slices.Contains(frozen, string(m.ID)) {
+				all += m.Partitions
+			}
+		}
+	}
+	if epochs = slices.Compact(epochs); len(epochs) != 1 {
+		return fmt.Errorf("rings differ: epochs %s", strings.Join(epochs, ", "))
+	}
+	if held != all {
+		return fmt.Errorf("%d partitions of %d have a holder", held, all)
+	}
+	return nil
+}
