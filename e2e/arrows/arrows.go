@@ -62,11 +62,12 @@ func rooms() []room {
 		{dir: "transport/rls/descriptors", own: []string{"transport/rls/descriptors", "transport/internal/fit", "bucket"}, never: []string{grpc, protobuf, memberlist, envoy, "net/http"}},
 		{dir: "transport/rls", own: []string{"transport", "cluster", "bucket", "ring"}, never: []string{memberlist}}, // except for cmd, only this package uses Envoy's messages
 		{dir: "transport", own: []string{"transport", "cluster", "bucket", "ring"}, never: []string{memberlist, envoy}},
-		// e2e/chaos and e2e/oracle are part of the product, because the commands noria chaos and noria judge use them.
+		// e2e/bench, e2e/chaos and e2e/oracle are part of the product, because noria bench, chaos and judge use them.
 		// Only they and the rooms that they may import are linked into the binary, and none of these imports testing.
-		{dir: "cmd", own: []string{"cmd", "transport", "cluster", "bucket", "ring", "e2e/chaos", "e2e/oracle"}},
-		{dir: "e2e/chaos", own: []string{"e2e/chaos", "e2e/oracle", "e2e/internal/launch", "transport", "cluster", "bucket", "ring"}, never: []string{"testing"}},
-		{dir: "e2e/internal/launch", own: []string{"cluster"}, never: []string{"testing"}},
+		{dir: "cmd", own: []string{"cmd", "transport", "cluster", "bucket", "ring", "e2e/bench", "e2e/chaos", "e2e/oracle"}},
+		{dir: "e2e/chaos", own: []string{"e2e/chaos", "e2e/oracle", "e2e/internal", "transport", "cluster", "bucket", "ring"}, never: []string{"testing"}},
+		{dir: "e2e/bench", own: []string{"e2e/internal", "transport/noriapb"}, never: []string{"testing"}},
+		{dir: "e2e/internal", own: []string{"cluster", "transport/noriapb"}, never: []string{"testing"}},
 		{dir: "e2e/oracle", own: []string{"e2e/oracle", "bucket"}, never: []string{"testing"}},
 		{dir: "e2e", own: []string{"e2e", "transport", "cluster", "bucket", "ring"}},
 	}

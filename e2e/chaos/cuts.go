@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // startCut disconnects the given node and the nodes on its side from all others. It records a fault of the given kind.
@@ -81,8 +83,6 @@ func (r *runner) healCuts(ctx context.Context) error {
 
 // flap cuts and heals the network repeatedly.
 func (r *runner) flap(ctx context.Context, node string, s Step) {
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
 	r.act.Lock()
 	side, others := r.cutSides(node, s)
 	fault := r.beginFault(Flap, node)
@@ -98,11 +98,11 @@ func (r *runner) flap(ctx context.Context, node string, s Step) {
 				f.Down = r.now()
 			}
 		})
-		awake := sleep(ctx, timer, s.Every/2)
+		awake := loadgen.Sleep(ctx, s.Every/2)
 		if err := r.withFleet(func() error { return r.fleet.(Cutter).Heal(context.WithoutCancel(ctx)) }); wrong == nil {
 			wrong = err
 		}
-		if !awake || !sleep(ctx, timer, s.Every-time.Since(began)) {
+		if !awake || !loadgen.Sleep(ctx, s.Every-time.Since(began)) {
 			break
 		}
 	}

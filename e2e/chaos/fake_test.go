@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/e2e/internal/nodeapi"
 )
 
 // bugs are the planted bugs of a fake fleet.
@@ -259,7 +260,7 @@ func (f *fake) CheckAll(ctx context.Context, node string, checks []Check) (Answe
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.up[node] || f.frozen[node] != nil {
-		return Answer{}, errUnreachable
+		return Answer{}, nodeapi.ErrUnreachable
 	}
 	f.asked++
 	id := checks[0].ID + checks[0].Key
@@ -330,9 +331,9 @@ func (f *fake) decide(node string, checks []Check) (Answer, error) {
 	moving := time.Now().Before(f.moving)
 	switch {
 	case !f.up[node]:
-		return Answer{}, fmt.Errorf("%w: %s is gone", errUnreachable, node)
+		return Answer{}, fmt.Errorf("%w: %s is gone", nodeapi.ErrUnreachable, node)
 	case f.bugs.hang && f.asked%300 == 0, f.bugs.failMoves && moving:
-		return Answer{}, fmt.Errorf("%w: planted", errUnreachable)
+		return Answer{}, fmt.Errorf("%w: planted", nodeapi.ErrUnreachable)
 	case f.bugs.degradeMoves && moving, f.bugs.degradeLong && time.Since(f.killed) < time.Second,
 		f.bugs.degradeSide && (f.cut || len(f.frozen) > 0), f.bugs.refuseWhenCut && f.cut && node == f.cutOff:
 		return Answer{Degraded: true, Source: "degraded", Node: node}, nil

@@ -6,18 +6,18 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // breakFleet carries out the plan's steps until ctx ends. It returns when all frozen nodes have resumed and all cuts of
 // steps with a duration are healed.
 func (r *runner) breakFleet(ctx context.Context) {
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
 	var lasting sync.WaitGroup
 	defer lasting.Wait()
 	for _, i := range r.plan.order() {
 		s := r.plan.Steps[i]
-		if !sleep(ctx, timer, time.Until(r.load.base.Add(s.At))) {
+		if !loadgen.Sleep(ctx, time.Until(r.load.base.Add(s.At))) {
 			r.addUndone(s, "the run ended before it began")
 		} else if err := r.runStep(ctx, s, &lasting); err != nil {
 			r.addUndone(s, either(ctx.Err() == nil, oneLine(err), "the run ended before it was complete"))
@@ -156,9 +156,7 @@ const drainWait = 100 * time.Millisecond
 // taking a node out of the load balancer before stopping it.
 func (r *runner) drainNode(ctx context.Context, node string) {
 	r.seats.disable(node)
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
-	for end := time.Now().Add(r.plan.Timeout); sleep(ctx, timer, drainWait) && r.seats.isBusy(node) && time.Now().Before(end); {
+	for end := time.Now().Add(r.plan.Timeout); loadgen.Sleep(ctx, drainWait) && r.seats.isBusy(node) && time.Now().Before(end); {
 	}
 }
 
@@ -248,9 +246,7 @@ func (r *runner) pauseNode(ctx context.Context, node string, long time.Duration,
 		}
 	})
 	lasting.Go(func() {
-		timer := time.NewTimer(time.Hour)
-		defer timer.Stop()
-		sleep(ctx, timer, long)
+		loadgen.Sleep(ctx, long)
 		r.act.Lock()
 		defer r.act.Unlock()
 		if r.frozen[node] != fault || !slices.Contains(r.up, node) {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/e2e/internal/launch"
-	"github.com/noriahq/noria/transport/noriapb"
 )
 
 // holdersAtOnce is the number of keys in one request for their holders.
@@ -32,20 +31,12 @@ func (f *fleet) Holders(ctx context.Context, checks []Check, avoid string) ([]st
 	defer cancel()
 	var holders []string
 	for some := range slices.Chunk(checks, holdersAtOnce) {
-		request := &noriapb.CheckAllRequest{}
-		for _, c := range some {
-			request.Checks = append(request.Checks, checkRequest(c))
-		}
-		answer, err := asker.(*grpcAsker).node.CheckAll(ctx, request)
+		answer, err := asker.CheckAll(ctx, requestsOf(some))
 		if err != nil {
 			return nil, err
 		}
-		for _, one := range answer.GetChecks() {
-			holder := ""
-			if one.GetSource() == noriapb.Source_SOURCE_HOLDER {
-				holder = one.GetNode()
-			}
-			holders = append(holders, holder)
+		for _, one := range answer.Checks {
+			holders = append(holders, either(one.Source == "holder", one.Node, ""))
 		}
 	}
 	if len(holders) != len(checks) {

@@ -14,6 +14,9 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/e2e/internal/nodeapi"
 )
 
 // A client starts its requests on schedule, whether or not earlier ones have their answers. At each node it has at most perNode
@@ -44,15 +47,15 @@ type load struct {
 	skipped atomic.Int64
 
 	mu      sync.Mutex
-	records []Record         // guarded by mu
-	errors  map[string]int64 // guarded by mu
+	records []Record      // guarded by mu
+	errors  loadgen.Kinds // guarded by mu
 
 	failures []Failure // the first maxFailures; guarded by mu
 }
 
 // newLoad returns a load that sends the requests of p to the fleet.
 func newLoad(p Plan, fleet Fleet, limits []uint8, s *seats) *load {
-	l := &load{plan: p, fleet: fleet, limits: limits, hot: p.hot(), seats: s, errors: map[string]int64{}}
+	l := &load{plan: p, fleet: fleet, limits: limits, hot: p.hot(), seats: s, errors: loadgen.Kinds{}}
 	if l.several, _ = fleet.(AllChecker); l.several != nil {
 		l.together = p.checkedWith(limits)
 	}
@@ -75,16 +78,11 @@ func (l *load) run(ctx context.Context) []Record {
 func (l *load) runClient(ctx context.Context, client int, g *sync.WaitGroup) {
 	r := rand.New(rand.NewPCG(l.plan.Seed, uint64(client)+1)) //nolint:gosec // load is no secret
 	few := rand.NewZipf(r, 1.3, 8, uint64(l.plan.Keys-1))
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
 	// The clients take turns in the schedule, so each client has an equal share of the rate.
-	for ticket := int64(client); ; ticket += int64(l.plan.Clients) {
-		start := schedule(ticket, l.plan.Rate)
-		if start >= l.plan.Duration || !sleep(ctx, timer, time.Until(l.base.Add(start))) {
-			return
-		}
+	p := loadgen.Pacer{Began: l.base, For: l.plan.Duration, Schedule: loadgen.Even(l.plan.Rate), First: int64(client), Stride: int64(l.plan.Clients)}
+	for p.Next(ctx) {
 		key := l.pickKey(r, few)
-		record := Record{Called: start, Key: int32(key), Cost: int32(1 + r.Int64N(l.plan.Limits[l.limits[key]].Cost)), Client: uint8(client)}
+		record := Record{Called: p.Due.Sub(l.base), Key: int32(key), Cost: int32(1 + r.Int64N(l.plan.Limits[l.limits[key]].Cost)), Client: uint8(client)}
 		choice := r.Uint32()
 		g.Go(func() { l.ask(ctx, record, choice) })
 	}
@@ -128,26 +126,6 @@ func (l *load) pickKey(r *rand.Rand, few *rand.Zipf) int {
 		return int(few.Uint64())
 	}
 	return r.IntN(l.plan.Keys)
-}
-
-// schedule returns the start time of a ticket's request, relative to the first request.
-func schedule(ticket int64, rate int) time.Duration {
-	whole, part := ticket/int64(rate), ticket%int64(rate)
-	return time.Duration(whole)*time.Second + time.Duration(part)*time.Second/time.Duration(rate)
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, timer *time.Timer, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	timer.Reset(d)
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // send sends the request that record describes to a node, and completes the record.
@@ -197,22 +175,15 @@ func (l *load) freeCheck(key int) Check {
 	return Check{Key: keyName(key), Limit: limit.Limit, Durability: limit.Durability, OnLost: limit.OnLost, ColdStart: limit.ColdStart}
 }
 
-// maxKinds is the number of kinds of errors that are counted separately. maxFailures is the number of failed requests
-// that are recorded individually.
-const (
-	maxKinds    = 20
-	maxFailures = 2000
-)
+// maxFailures is the number of failed requests that are recorded individually.
+const maxFailures = 2000
 
 // countError counts an error by its kind, and records the failed request.
 func (l *load) countError(err error, called time.Duration, node string) {
 	kind := kindOf(err)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, known := l.errors[kind]; !known && len(l.errors) >= maxKinds {
-		kind = "other"
-	}
-	l.errors[kind]++
+	l.errors.Add(kind, 1)
 	if len(l.failures) < maxFailures {
 		l.failures = append(l.failures, Failure{Called: called, Node: node, Error: oneLine(err)})
 	}
@@ -230,13 +201,10 @@ func kindOf(err error) string {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded) || code == codes.DeadlineExceeded:
 		return "no answer until the deadline"
-	case errors.Is(err, errUnreachable) || code == codes.Unavailable || code == codes.Canceled: // a closed connection is reported as Canceled
+	case errors.Is(err, nodeapi.ErrUnreachable) || code == codes.Unavailable || code == codes.Canceled: // a closed connection is reported as Canceled
 		return "connection refused or broken"
 	case code != codes.Unknown:
 		return fmt.Sprint("gRPC status ", code)
 	}
 	return clip(err.Error())
 }
-
-// errUnreachable is wrapped by errors of connections.
-var errUnreachable = errors.New("node cannot be reached")

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // A meter measures how late this machine's timers fire. If the machine stands still for a second, the fleet has broken
@@ -35,11 +37,9 @@ const (
 
 // run measures until ctx ends.
 func (m *meter) run(ctx context.Context) {
-	timer := time.NewTimer(meterTick)
-	defer timer.Stop()
 	for {
 		due := time.Now().Add(meterTick)
-		if !sleep(ctx, timer, meterTick) {
+		if !loadgen.Sleep(ctx, meterTick) {
 			return
 		}
 		if late := time.Since(due); late > meterNote {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/e2e/internal/nodeapi"
 )
 
 // ServeConfig configures the processes of Serve.
@@ -41,7 +42,7 @@ type ServeConfig struct {
 func Serve(c ServeConfig) Fleet {
 	f := &fleet{
 		config: c, label: fmt.Sprintf("chaos-%d-%d", os.Getpid(), time.Now().UnixNano()), nodes: map[string]*node{},
-		callers: map[caller]asker{},
+		callers: map[caller]nodeapi.Client{},
 	}
 	if c.Networks != nil {
 		return &cutFleet{f}
@@ -55,10 +56,10 @@ type fleet struct {
 	label  string // prevents the nodes from joining another fleet that used the same ports before
 
 	mu      sync.Mutex
-	nodes   map[string]*node // the latest process of each name; guarded by mu
-	fallen  []string         // guarded by mu
-	past    int              // number of changes reported by ended nodes; guarded by mu
-	callers map[caller]asker // guarded by mu
+	nodes   map[string]*node          // the latest process of each name; guarded by mu
+	fallen  []string                  // guarded by mu
+	past    int                       // number of changes reported by ended nodes; guarded by mu
+	callers map[caller]nodeapi.Client // guarded by mu
 }
 
 // A node is one noria process.
@@ -256,7 +257,7 @@ func (f *fleet) Close() error {
 		<-n.Ended() // SIGKILL always ends a process
 	}
 	for _, a := range f.callers {
-		a.close()
+		a.Close()
 	}
 	clear(f.callers)
 	if f.config.Networks != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // A Joint is a check of several limits at once, whose client hung up early and sent it again with the same ID.
@@ -226,14 +227,12 @@ func (s *several) readLevels(ctx context.Context, h *History) {
 	slices.SortFunc(h.Joints, func(a, b Joint) int { return int(a.Tries[0].Called - b.Tries[0].Called) })
 	ctx, cancel := context.WithTimeout(ctx, levelWait)
 	defer cancel()
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
 	pick := rand.New(rand.NewPCG(s.plan.Seed, 0x6c6576656c)) //nolint:gosec // which node is asked is no secret
 	for ask := h.Shared; len(ask) > 0; {
 		for i := range ask {
 			s.readLevel(ctx, pick, &ask[i])
 		}
-		if !h.isMischarged() || !sleep(ctx, timer, 500*time.Millisecond) {
+		if !h.isMischarged() || !loadgen.Sleep(ctx, 500*time.Millisecond) {
 			return
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // throttleNode makes a node stand still for s.Stall in each s.Every, as the kernel does with a container that has used
@@ -16,13 +18,11 @@ func (r *runner) throttleNode(ctx context.Context, node string, s Step, lasting 
 		f.Down, f.Note = f.Began, fmt.Sprintf("stands still for %v of each %v", s.Stall, s.Every)
 	})
 	lasting.Go(func() {
-		timer := time.NewTimer(time.Hour)
-		defer timer.Stop()
 		var err error
 		for end := time.Now().Add(s.For); err == nil && time.Now().Before(end); {
 			next := time.Now().Add(s.Every)
 			err = r.withFleet(func() error { return r.stallOnce(ctx, fault, node, min(s.Stall, time.Until(end))) })
-			if !sleep(ctx, timer, min(time.Until(next), time.Until(end))) {
+			if !loadgen.Sleep(ctx, min(time.Until(next), time.Until(end))) {
 				break
 			}
 		}
@@ -43,9 +43,7 @@ func (r *runner) stallOnce(ctx context.Context, fault int, node string, stall ti
 	if err := r.fleet.Pause(ctx, node); err != nil {
 		return err
 	}
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
-	sleep(ctx, timer, stall)
+	loadgen.Sleep(ctx, stall)
 	err := r.fleet.Resume(context.WithoutCancel(ctx), node)
 	r.updateFault(fault, func(f *Fault) { f.Stalls = append(f.Stalls, time.Since(began)) })
 	return err

@@ -6,7 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
+
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // resolveNode returns the node that s affects.
@@ -77,9 +78,7 @@ func (r *runner) planKills(ctx context.Context, s Step, node string, lasting *sy
 	return func() {
 		for _, n := range doomed {
 			lasting.Go(func() {
-				timer := time.NewTimer(time.Hour)
-				defer timer.Stop()
-				if sleep(ctx, timer, s.After) {
+				if loadgen.Sleep(ctx, s.After) {
 					r.killBeside(ctx, n, fmt.Sprintf("beside %s %s", s.Do, node))
 				} else {
 					r.addUndone(Step{At: s.At + s.After, Do: Kill, Node: n}, "the run ended before it began")

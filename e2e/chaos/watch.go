@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // watchFleet observes the fleet until ctx ends. It records when the nodes agree again after a fault, and when the
@@ -13,13 +15,11 @@ import (
 func (r *runner) watchFleet(ctx context.Context) {
 	settler, _ := r.fleet.(Settler)
 	witness, _ := r.fleet.(Witness)
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
 	changes, active := 0, time.Duration(0)
 	if witness != nil {
 		changes = witness.Changes()
 	}
-	for sleep(ctx, timer, 25*time.Millisecond) {
+	for loadgen.Sleep(ctx, 25*time.Millisecond) {
 		if r.isUnsettled(ctx, settler) {
 			active = r.now()
 		}
@@ -90,9 +90,7 @@ func (r *runner) reportProgress(ctx context.Context, tell func(Progress)) {
 	if tell == nil {
 		return
 	}
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
-	for sleep(ctx, timer, 500*time.Millisecond) {
+	for loadgen.Sleep(ctx, 500*time.Millisecond) {
 		r.mu.Lock()
 		doing := r.doing
 		r.mu.Unlock()

@@ -10,14 +10,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/HdrHistogram/hdrhistogram-go"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
-
-// latencyCoding is the encoding of histograms that are sent between processes.
-const latencyCoding = hdrhistogram.V2CompressedEncodingCookieBase
 
 // A fleet is a set of processes with callers, like the instances of a service.
 type fleet []*process
@@ -204,26 +201,12 @@ func (f fleet) run(ctx context.Context, j job, pids []int) (loaded, error) {
 	if err != nil {
 		return loaded{}, err
 	}
-	out := loaded{cpu: after - before, latency: newHistogram()}
+	out := loaded{Tally: loadgen.Tally{Latency: newHistogram()}, cpu: after - before}
 	for _, r := range reports {
-		l, err := r.loaded()
-		if err != nil {
-			return loaded{}, err
-		}
-		out.add(l)
+		out.Merge(r.Tally)
 		out.took = max(out.took, r.Took)
 	}
 	return out, nil
-}
-
-// loaded extracts the result of a load from r.
-func (r report) loaded() (loaded, error) {
-	latency, err := hdrhistogram.Decode(r.Latency)
-	l := loaded{asked: r.Asked, failed: r.Failed, refused: r.Refused, degraded: r.Degraded, admitted: r.Admitted, latency: latency}
-	if r.Failure != "" {
-		l.failure = errors.New(r.Failure)
-	}
-	return l, err
 }
 
 // pids returns the IDs of f's processes.

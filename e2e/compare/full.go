@@ -12,10 +12,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/HdrHistogram/hdrhistogram-go"
-
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -59,7 +58,7 @@ type gaps struct {
 }
 
 // gapsOf returns the gaps in h, which has nanoseconds.
-func gapsOf(h *hdrhistogram.Histogram) gaps {
+func gapsOf(h loadgen.Histogram) gaps {
 	g := gaps{P50: micros(h.ValueAtQuantile(50)), P999: micros(h.ValueAtQuantile(99.9)), Longest: micros(h.Max())}
 	for _, b := range h.Distribution() {
 		if b.From > int64(time.Millisecond) {
@@ -225,7 +224,7 @@ func walk(ctx context.Context, l limiter, ks keySet) (gaps, error) {
 		key := ks.asked(i)
 		if ask(key) {
 			now := time.Now()
-			_ = h.RecordValue(min(int64(now.Sub(last)), int64(10*time.Second))) // the value is in range
+			h.Record(now.Sub(last))
 			last = now
 			continue
 		}

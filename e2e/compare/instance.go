@@ -14,6 +14,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 	"github.com/noriahq/noria/transport/noria"
 )
 
@@ -40,14 +41,8 @@ type report struct {
 	View   view   `json:"view,omitzero"`
 
 	// Set by tell.
-	Asked    int64         `json:"asked,omitempty"`
-	Failed   int64         `json:"failed,omitempty"`
-	Refused  int64         `json:"refused,omitempty"`
-	Degraded int64         `json:"degraded,omitempty"`
-	Failure  string        `json:"failure,omitempty"`
-	Admitted int64         `json:"admitted,omitempty"`
-	Took     time.Duration `json:"took,omitempty"`
-	Latency  []byte        `json:"latency,omitempty"`
+	Tally *loadgen.Tally `json:"tally,omitempty"`
+	Took  time.Duration  `json:"took,omitempty"`
 }
 
 // serveInstance carries out the orders on stdin until it ends. It writes the answers to stdout.
@@ -132,7 +127,7 @@ func (in *instance) obey(ctx context.Context, o order) (report, error) {
 		in.took = in.callers.ask(ctx, 8*j.For, j.Each)
 		return report{}, nil
 	case "tell":
-		return in.tell()
+		return report{Tally: new(in.callers.sum()), Took: in.took}, nil
 	}
 	return report{}, fmt.Errorf("%q is nothing that an instance does", o.Do)
 }
@@ -160,18 +155,6 @@ func (in *instance) status() report {
 		v.Shares = append(v.Shares, m.Partitions)
 	}
 	return report{Gossip: in.fleet.Addr(), View: v}
-}
-
-// tell returns the results of the callers.
-func (in *instance) tell() (report, error) {
-	l := in.callers.sum()
-	r := report{Asked: l.asked, Failed: l.failed, Refused: l.refused, Degraded: l.degraded, Admitted: l.admitted, Took: in.took}
-	if l.failure != nil {
-		r.Failure = l.failure.Error()
-	}
-	var err error
-	r.Latency, err = l.latency.Encode(latencyCoding)
-	return r, err
 }
 
 // A checker is a node in this process.

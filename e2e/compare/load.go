@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -9,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/HdrHistogram/hdrhistogram-go"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // An ask function sends one check of key and reports whether it was allowed. It returns an error if the check was not decided as
@@ -24,15 +25,10 @@ type asker func(caller int, l limit) ask
 
 // loaded is the result of a load.
 type loaded struct {
-	asked, failed int64
-	refused       int64 // failed checks that were not admitted
-	degraded      int64 // failed checks that were answered without their holder
-	failure       error // the first error
+	loadgen.Tally // only Admitted includes the checks of the warmup
 	took          time.Duration
-	latency       *hdrhistogram.Histogram // nanoseconds
-	cpu           time.Duration           // processor time of this process and of the services' processes
-	admitted      int64                   // includes the checks of the warmup
-	whole         time.Duration           // duration of the load with its warmup
+	cpu           time.Duration // processor time of this process and of the services' processes
+	whole         time.Duration // duration of the load with its warmup
 }
 
 // load runs the job j on the given keys: first for a warmup, and then for the duration that is measured. The last argument
@@ -52,8 +48,7 @@ func (cs callers) load(ctx context.Context, j job, others []int) (loaded, error)
 	}
 	took := cs.ask(ctx, j.For, endless)
 	after, err := processorTime(others)
-	out := cs.sum()
-	out.took, out.cpu, out.whole = took, after-before, time.Since(began)
+	out := loaded{Tally: cs.sum(), took: took, cpu: after - before, whole: time.Since(began)}
 	if err == nil {
 		err = ctx.Err()
 	}
@@ -101,7 +96,7 @@ func newCallers(j job, a asker, keys []string) callers {
 		number := j.First + i
 		all[i] = &caller{
 			next: a(number, j.limit()), keys: keys, chance: rand.New(rand.NewPCG(uint64(number), 0)),
-			denies: j.Load == over, latency: newHistogram(),
+			denies: j.Load == over, Tally: loadgen.Tally{Latency: newHistogram()},
 		}
 	}
 	return all
@@ -113,13 +108,7 @@ const endless = math.MaxInt64
 // ask runs all callers for the duration d. A caller stops early once it has made the given number of checks. The method
 // waits for all answers and returns the elapsed time.
 func (cs callers) ask(ctx context.Context, d time.Duration, most int64) time.Duration {
-	began := time.Now()
-	var running sync.WaitGroup
-	for _, c := range cs {
-		running.Go(func() { c.ask(ctx, d, most) })
-	}
-	running.Wait()
-	return time.Since(began)
+	return loadgen.Workers(len(cs), func(i int) { cs[i].ask(ctx, d, most) })
 }
 
 // arrive makes the checks of j for the duration d, and waits for all answers. The checks are due at random times, whether or not
@@ -138,71 +127,54 @@ func (cs callers) arrive(ctx context.Context, j job, d time.Duration) error {
 		running.Go(func() {
 			for due := range dues {
 				c.count(c.next(ctx, c.pickKey()))
-				c.record(time.Since(due))
+				c.Latency.Record(time.Since(due))
 			}
 		})
 	}
 	chance, rate := rand.New(rand.NewPCG(uint64(j.First), 1)), j.Rate*float64(j.Callers)/float64(j.Of)
-	for began, at := time.Now(), time.Duration(0); ctx.Err() == nil; {
-		if at += time.Duration(chance.ExpFloat64() / rate * float64(time.Second)); at > d {
-			return alarm.sleepUntil(began.Add(d))
-		}
-		if err := alarm.sleepUntil(began.Add(at)); err != nil {
-			return err
-		}
-		dues <- began.Add(at)
+	p := loadgen.Pacer{Began: time.Now(), For: d, Schedule: loadgen.Poisson(rate, chance), Sleep: func(_ context.Context, d time.Duration) bool {
+		err = alarm.sleep(d)
+		return err == nil
+	}}
+	for p.Next(ctx) {
+		dues <- p.Due
 	}
-	return ctx.Err()
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return err
+	}
+	return alarm.sleep(time.Until(p.Began.Add(d)))
 }
 
 // forget resets the results of all callers, except for the number of admitted checks.
 func (cs callers) forget() {
 	for _, c := range cs {
-		c.latency.Reset()
-		c.asked, c.failed, c.refused, c.degraded, c.failure = 0, 0, 0, 0, nil
+		c.Latency.Reset()
+		c.Tally = loadgen.Tally{Admitted: c.Admitted, Latency: c.Latency}
 	}
 }
 
 // sum returns the results of all callers together.
-func (cs callers) sum() loaded {
-	l := loaded{latency: newHistogram()}
+func (cs callers) sum() loadgen.Tally {
+	sum := loadgen.Tally{Latency: newHistogram()}
 	for _, c := range cs {
-		l.add(loaded{asked: c.asked, failed: c.failed, refused: c.refused, degraded: c.degraded, failure: c.failure, admitted: c.admitted, latency: c.latency})
+		sum.Merge(&c.Tally)
 	}
-	return l
-}
-
-// add adds the counts of o to l. It does not change the times.
-func (l *loaded) add(o loaded) {
-	l.asked += o.asked
-	l.failed += o.failed
-	l.refused += o.refused
-	l.degraded += o.degraded
-	l.admitted += o.admitted
-	if l.failure == nil {
-		l.failure = o.failure
-	}
-	l.latency.Merge(o.latency)
+	return sum
 }
 
 // A caller makes one check after the other, each of a random key. If all callers used the same order, they would wait
 // for the same slow keys and so continue in step.
 type caller struct {
-	next                    ask
-	pipe                    *pipe // if not nil, replaces the field next, and latency is measured for whole pipelines
-	keys                    []string
-	chance                  *rand.Rand
-	denies                  bool // a denial is a correct answer
-	asked, failed, admitted int64
-	refused, degraded       int64
-	failure                 error
-	latency                 *hdrhistogram.Histogram
+	next   ask
+	pipe   *pipe // if not nil, replaces the field next, and latency is measured for whole pipelines
+	keys   []string
+	chance *rand.Rand
+	denies bool // a denial is a correct answer
+	loadgen.Tally
 }
 
 // newHistogram returns a histogram for 10 ns to 10 s with a precision of 1 %.
-func newHistogram() *hdrhistogram.Histogram {
-	return hdrhistogram.New(10, int64(10*time.Second), 2)
-}
+func newHistogram() loadgen.Histogram { return loadgen.NewHistogram(10, 10*time.Second, 2) }
 
 // restEvery is the number of checks after which a caller yields its processor. Real callers do not ask without pause.
 // If they did, the runtime would look for incoming network data only every 10 ms.
@@ -210,27 +182,20 @@ const restEvery = 16
 
 // ask makes checks for the duration d, up to the given number of checks.
 func (c *caller) ask(ctx context.Context, d time.Duration, most int64) {
-	began := time.Now()
-	last := c.asked + min(most, endless-c.asked)
-	for end := began.Add(d); c.asked < last && began.Before(end) && ctx.Err() == nil; {
+	p := loadgen.Pacer{Began: time.Now(), For: d, Requests: most}
+	for most > 0 && p.Next(ctx) {
 		if c.pipe != nil {
 			c.pipe.ask(c)
 		} else {
 			c.count(c.next(ctx, c.pickKey()))
 		}
-		now := time.Now()
-		c.record(now.Sub(began))
-		began = now
-		if c.pipe == nil && c.asked%restEvery == 0 { // a caller yields while it waits for its pipe
+		if c.pipe != nil || c.Asked%restEvery != 0 { // a caller yields while it waits for its pipe
+			c.Latency.Record(p.Lap())
+		} else {
+			c.Latency.Record(time.Since(p.Due))
 			runtime.Gosched()
-			began = time.Now()
 		}
 	}
-}
-
-// record records the latency of a check.
-func (c *caller) record(took time.Duration) {
-	_ = c.latency.RecordValue(int64(min(took, 10*time.Second))) // the value is in range
 }
 
 // pickKey returns a random key.
@@ -238,23 +203,12 @@ func (c *caller) pickKey() string { return c.keys[c.chance.IntN(len(c.keys))] }
 
 // count counts an answer.
 func (c *caller) count(allowed bool, err error) {
-	c.asked++
-	if allowed {
-		c.admitted++
-	} else if err == nil && !c.denies {
+	o := loadgen.Outcome{Allowed: allowed}
+	if err == nil && !allowed && !c.denies {
 		err = errDenied
 	}
-	if err == nil {
-		return
+	if err != nil {
+		o.Degraded, o.Err = errors.Is(err, errDegraded), err.Error()
 	}
-	c.failed++
-	if !allowed {
-		c.refused++
-	}
-	if errors.Is(err, errDegraded) {
-		c.degraded++
-	}
-	if c.failure == nil {
-		c.failure = err
-	}
+	c.Count(o)
 }

@@ -32,9 +32,8 @@ func newAlarm() (alarm, error) {
 	return alarm{os.NewFile(uintptr(fd), "alarm"), fd}, nil
 }
 
-// sleepUntil returns at t, or at once if t has passed.
-func (a alarm) sleepUntil(t time.Time) error {
-	d := time.Until(t)
+// sleep returns after d, or at once if d is not positive.
+func (a alarm) sleep(d time.Duration) error {
 	if d <= 0 {
 		return nil
 	}

@@ -17,8 +17,8 @@ func newAlarm() (alarm, error) { return alarm{}, nil }
 // Close does nothing.
 func (alarm) Close() error { return nil }
 
-// sleepUntil returns at t, or at once if t has passed.
-func (alarm) sleepUntil(t time.Time) error {
-	time.Sleep(time.Until(t))
+// sleep returns after d, or at once if d is not positive.
+func (alarm) sleep(d time.Duration) error {
+	time.Sleep(d)
 	return nil
 }

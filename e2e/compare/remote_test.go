@@ -29,21 +29,21 @@ func TestLoad(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if l.asked == 0 || l.asked != l.latency.TotalCount() || l.asked > asks.Load() {
-		t.Errorf("%d checks counted and %d timed of %d", l.asked, l.latency.TotalCount(), asks.Load())
+	if l.Asked == 0 || l.Asked != l.Latency.TotalCount() || l.Asked > asks.Load() {
+		t.Errorf("%d checks counted and %d timed of %d", l.Asked, l.Latency.TotalCount(), asks.Load())
 	}
-	if l.failed < l.asked/10 || l.failed > l.asked/4+1 || l.failure == nil {
-		t.Errorf("%d of %d checks failed, the first with %v; want a fifth", l.failed, l.asked, l.failure)
+	if l.Failed < l.Asked/10 || l.Failed > l.Asked/4+1 || l.Failure == "" {
+		t.Errorf("%d of %d checks failed, the first with %v; want a fifth", l.Failed, l.Asked, l.Failure)
 	}
-	if want := asks.Load() * 8 / 10; l.admitted < want-1 || l.admitted > want+9 {
-		t.Errorf("%d of %d checks admitted, want %d: those that are not measured count too", l.admitted, asks.Load(), want)
+	if want := asks.Load() * 8 / 10; l.Admitted < want-1 || l.Admitted > want+9 {
+		t.Errorf("%d of %d checks admitted, want %d: those that are not measured count too", l.Admitted, asks.Load(), want)
 	}
 	if l.took < 30*time.Millisecond || l.whole < l.took || l.cpu <= 0 {
 		t.Errorf("took %v of %v and %v of processors, want 30ms or more and some", l.took, l.whole, l.cpu)
 	}
 	j.Load = over
-	if l, err := load(t.Context(), j, every, []string{key(1)}, nil); err != nil || l.failed > l.asked/9+1 {
-		t.Errorf("%d of %d checks failed, %v; want a tenth: over the limit a denial is no failure", l.failed, l.asked, err)
+	if l, err := load(t.Context(), j, every, []string{key(1)}, nil); err != nil || l.Failed > l.Asked/9+1 {
+		t.Errorf("%d of %d checks failed, %v; want a tenth: over the limit a denial is no failure", l.Failed, l.Asked, err)
 	}
 }
 

@@ -29,11 +29,11 @@ func TestRESPClient(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := <-served; n%pipelined != 0 || got.asked == 0 || int64(n) < got.asked {
-		t.Errorf("%d commands arrived, %d were counted; want whole pipelines of %d", n, got.asked, pipelined)
+	if n := <-served; n%pipelined != 0 || got.Asked == 0 || int64(n) < got.Asked {
+		t.Errorf("%d commands arrived, %d were counted; want whole pipelines of %d", n, got.Asked, pipelined)
 	}
-	if got.asked%pipelined != 0 || got.failed != got.asked/2 || got.latency.TotalCount() != got.asked/pipelined {
-		t.Errorf("%d of %d checks failed, and %d times were taken; want half, and one for each pipeline", got.failed, got.asked, got.latency.TotalCount())
+	if got.Asked%pipelined != 0 || got.Failed != got.Asked/2 || got.Latency.TotalCount() != got.Asked/pipelined {
+		t.Errorf("%d of %d checks failed, and %d times were taken; want half, and one for each pipeline", got.Failed, got.Asked, got.Latency.TotalCount())
 	}
 }
 
@@ -78,8 +78,8 @@ func TestRESPRedis(t *testing.T) {
 	}
 	for _, j := range respJobs() {
 		j.For = 10 * time.Millisecond
-		if got, err := s.load(t.Context(), j, keys, nil); err != nil || got.asked == 0 || got.failed > 0 {
-			t.Errorf("%s, %d connections: %d checks, %d failed, the first with %v; %v", j.Load, j.Callers, got.asked, got.failed, got.failure, err)
+		if got, err := s.load(t.Context(), j, keys, nil); err != nil || got.Asked == 0 || got.Failed > 0 {
+			t.Errorf("%s, %d connections: %d checks, %d failed, the first with %v; %v", j.Load, j.Callers, got.Asked, got.Failed, got.Failure, err)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -102,22 +103,20 @@ func (rs *results) addRemote(c remoteCase, under limit, l loaded) {
 
 // add adds the result of a load.
 func (r *remote) add(l loaded) {
-	r.PerSecond = append(r.PerSecond, float64(l.asked)/l.took.Seconds())
-	r.P50 = append(r.P50, micros(l.latency.ValueAtQuantile(50)))
-	r.P99 = append(r.P99, micros(l.latency.ValueAtQuantile(99)))
-	r.CPU = append(r.CPU, micros(int64(l.cpu))/float64(max(l.asked, 1)))
-	r.Asked += l.asked
-	r.Failed += l.failed
-	r.Refused += l.refused
-	r.Degraded += l.degraded
-	if r.Failure == "" && l.failure != nil {
-		r.Failure = l.failure.Error()
-	}
+	r.PerSecond = append(r.PerSecond, float64(l.Asked)/l.took.Seconds())
+	r.P50 = append(r.P50, micros(l.Latency.ValueAtQuantile(50)))
+	r.P99 = append(r.P99, micros(l.Latency.ValueAtQuantile(99)))
+	r.CPU = append(r.CPU, micros(int64(l.cpu))/float64(max(l.Asked, 1)))
+	r.Asked += l.Asked
+	r.Failed += l.Failed
+	r.Refused += l.Refused
+	r.Degraded += l.Degraded
+	r.Failure = cmp.Or(r.Failure, l.Failure)
 	if r.Load == over {
 		permits := scarce().permits(l.whole)
-		r.Admitted += l.admitted
+		r.Admitted += l.Admitted
 		r.Permits += permits
-		r.Excess = append(r.Excess, float64(l.admitted)/permits)
+		r.Excess = append(r.Excess, float64(l.Admitted)/permits)
 	}
 }
 

@@ -103,11 +103,11 @@ func TestLatencyCountsFromDueTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := cs.sum()
-	if l.asked < 170 || l.asked > 230 { // the times come from a fixed seed
-		t.Errorf("%d requests, want some 200: the share of one of two callers", l.asked)
+	if l.Asked < 170 || l.Asked > 230 { // the times come from a fixed seed
+		t.Errorf("%d requests, want some 200: the share of one of two callers", l.Asked)
 	}
 	// The 85th request was due within 20 ms, and cannot have been answered before 85 ms.
-	if p50 := time.Duration(l.latency.ValueAtQuantile(50)); p50 < 60*time.Millisecond {
+	if p50 := time.Duration(l.Latency.ValueAtQuantile(50)); p50 < 60*time.Millisecond {
 		t.Errorf("p50 is %v, want the wait for the earlier requests in it", p50)
 	}
 }
@@ -155,8 +155,8 @@ func TestProxyAnswersAreCounted(t *testing.T) {
 		var got caller
 		got.count(proxyAsk(s.Client(), s.Listener.Addr().String(), 3)(t.Context(), key(1)))
 		s.Close()
-		if got.refused != c.refused || got.degraded != c.degraded {
-			t.Errorf("%d, %s: %d refused and %d degraded, want %d and %d", c.status, c.header, got.refused, got.degraded, c.refused, c.degraded)
+		if got.Refused != c.refused || got.Degraded != c.degraded {
+			t.Errorf("%d, %s: %d refused and %d degraded, want %d and %d", c.status, c.header, got.Refused, got.Degraded, c.refused, c.degraded)
 		}
 	}
 }

@@ -9,9 +9,10 @@ package flood
 import (
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // A Load describes the requests to a node.
@@ -103,14 +104,14 @@ func (l Load) run(ctx context.Context, conn func(ctx context.Context, id int, c 
 	ctx, cancel := context.WithTimeout(ctx, l.For)
 	defer cancel()
 	var c counts
-	var all sync.WaitGroup
-	began := time.Now()
-	for id := range l.Conns {
-		all.Go(func() { conn(ctx, id, &c) })
-	}
-	all.Wait()
-	return c.tally(time.Since(began))
+	return c.tally(loadgen.Workers(l.Conns, func(id int) { conn(ctx, id, &c) }))
 }
 
 // tick is the interval at which due requests are sent.
 const tick = 5 * time.Millisecond
+
+// inTicks returns the schedule of rate requests a second, which are sent together at the end of their tick.
+func inTicks(rate int) loadgen.Schedule {
+	even := loadgen.Even(rate)
+	return func(number int64) time.Duration { return even(number).Truncate(tick) + tick }
+}

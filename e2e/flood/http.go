@@ -9,8 +9,9 @@ import (
 	"net"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
+
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // HTTP calls POST /v1/check over HTTP/1.1. It opens all connections first, and closes them at the end.
@@ -68,43 +69,30 @@ func (c *Crowd) Close() {
 // Ask sends requests on the first l.Conns of c's connections for l.For. It returns when all of them are answered or
 // have timed out. Only one call of Ask may run at a time.
 func (c *Crowd) Ask(ctx context.Context, l Load) Tally {
-	ctx, cancel := context.WithTimeout(ctx, l.For)
-	defer cancel()
-	var (
-		tell counts
-		all  sync.WaitGroup
-		due  chan struct{}
-	)
-	began := time.Now()
+	var due chan struct{}
 	if l.Rate > 0 {
 		due = make(chan struct{}) // unbuffered: a request is skipped if no connection is free
-		all.Go(func() { pace(ctx, l.Rate, due, &tell) })
 	}
-	for _, one := range c.clients[:min(l.Conns, len(c.clients))] {
-		all.Go(func() { one.run(ctx, c.requests, l.Wait, due, &tell) })
-	}
-	all.Wait()
-	return tell.tally(time.Since(began))
+	free := c.clients[:min(l.Conns, len(c.clients))]
+	l.Conns = len(free) + 1 // the last worker paces the others
+	return l.run(ctx, func(ctx context.Context, id int, tell *counts) {
+		if id < len(free) {
+			free[id].run(ctx, c.requests, l.Wait, due, tell)
+		} else if due != nil {
+			l.pace(ctx, due, tell)
+		}
+	})
 }
 
-// pace offers rate requests a second to free connections.
-func pace(ctx context.Context, rate int, due chan<- struct{}, c *counts) {
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
-	began, sent := time.Now(), 0
-	for {
+// pace offers l.Rate requests a second to free connections.
+func (l Load) pace(ctx context.Context, due chan<- struct{}, c *counts) {
+	p := loadgen.Pacer{Began: time.Now(), For: l.For, Schedule: inTicks(l.Rate)}
+	for p.Next(ctx) {
+		c.offered.Add(1)
 		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
-		for want := int(time.Since(began).Seconds() * float64(rate)); sent < want; sent++ {
-			c.offered.Add(1)
-			select {
-			case due <- struct{}{}:
-			default:
-				c.unsent.Add(1)
-			}
+		case due <- struct{}{}:
+		default:
+			c.unsent.Add(1)
 		}
 	}
 }

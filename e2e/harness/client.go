@@ -1,54 +1,28 @@
 package harness
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/e2e/internal/nodeapi"
+	"github.com/noriahq/noria/transport/noriapb"
 )
 
 // A Check is one check in the format of the HTTP API.
-type Check struct {
-	Key        string `json:"key"`
-	Limit      string `json:"limit"`
-	Cost       *int64 `json:"cost,omitempty"` // nil for 1
-	ID         string `json:"id,omitempty"`
-	Name       string `json:"name,omitempty"`
-	Durability string `json:"durability,omitempty"`
-	OnLost     string `json:"on_lost,omitempty"`
-	ColdStart  string `json:"cold_start,omitempty"`
-}
-
-// cost returns the cost of c.
-func (c Check) cost() int64 {
-	if c.Cost == nil {
-		return 1
-	}
-	return *c.Cost
-}
+type Check nodeapi.Check
 
 // An Answer is the answer to one or several checks, in the format of the HTTP API. Over gRPC, Limit and DeniedBy are
 // empty for a single check.
-type Answer struct {
-	Allowed      bool     `json:"allowed"`
-	Limit        string   `json:"limit"`
-	Remaining    int64    `json:"remaining"`
-	RetryAfterMS int64    `json:"retry_after_ms"`
-	ResetAfterMS int64    `json:"reset_after_ms"`
-	DelayMS      int64    `json:"delay_ms"`
-	Node         string   `json:"node"`
-	Source       string   `json:"source"`
-	DeniedBy     string   `json:"denied_by"`
-	Checks       []Answer `json:"checks"` // set by CheckAll
-
-	Header http.Header `json:"-"` // set by HTTP clients
-}
+type Answer nodeapi.Answer
 
 // A Client sends checks to one node. It is safe for concurrent use, and valid until the test ends.
 type Client interface {
@@ -74,10 +48,10 @@ type Problem struct {
 // Error implements error.
 func (p *Problem) Error() string { return fmt.Sprintf("HTTP status %d: %s", p.Status, p.Body) }
 
-// httpClient uses a node's HTTP API.
-type httpClient struct {
-	node *Node
-	http *http.Client
+// A client is a Client of either API.
+type client struct {
+	name string
+	api  nodeapi.Client
 }
 
 // maxConns is the largest number of connections of a client to one node.
@@ -91,48 +65,61 @@ const idleTimeout = 2 * time.Second
 func (n *Node) HTTP() Client {
 	transport := &http.Transport{MaxIdleConnsPerHost: maxConns, MaxConnsPerHost: maxConns, IdleConnTimeout: idleTimeout}
 	n.t.Cleanup(transport.CloseIdleConnections)
-	return &httpClient{node: n, http: &http.Client{Transport: transport}}
+	return &client{n.Name + " over HTTP", nodeapi.HTTP{Client: &http.Client{Transport: transport}, URL: "http://" + n.Addr.API + "/v1/check"}}
+}
+
+// GRPC returns a client of the node's gRPC API.
+func (n *Node) GRPC() Client {
+	n.t.Helper()
+	return &client{n.Name + " over gRPC", nodeapi.GRPC{Conn: n.dial()}}
+}
+
+// Stub returns the generated client of the node's gRPC API, with its own connection.
+func (n *Node) Stub() noriapb.NoriaClient {
+	n.t.Helper()
+	return noriapb.NewNoriaClient(n.dial())
+}
+
+// dial returns a connection to the node's gRPC API, and closes it when the test ends.
+func (n *Node) dial() *grpc.ClientConn {
+	n.t.Helper()
+	conn, err := grpc.NewClient("passthrough:///"+n.Addr.GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		n.t.Fatalf("%s: %v", n.Name, err)
+	}
+	n.t.Cleanup(func() { _ = conn.Close() })
+	return conn
 }
 
 // String implements Client.
-func (c *httpClient) String() string { return c.node.Name + " over HTTP" }
+func (c *client) String() string { return c.name }
 
 // Check implements Client.
-func (c *httpClient) Check(ctx context.Context, check Check) (Answer, error) {
-	return c.post(ctx, check)
+func (c *client) Check(ctx context.Context, check Check) (Answer, error) {
+	return c.verify(c.api.Check(ctx, nodeapi.Check(check)))
 }
 
 // CheckAll implements Client.
-func (c *httpClient) CheckAll(ctx context.Context, checks ...Check) (Answer, error) {
-	return c.post(ctx, map[string]any{"checks": checks})
+func (c *client) CheckAll(ctx context.Context, checks ...Check) (Answer, error) {
+	var all []nodeapi.Check
+	for _, check := range checks {
+		all = append(all, nodeapi.Check(check))
+	}
+	return c.verify(c.api.CheckAll(ctx, all))
 }
 
-// post calls POST /v1/check.
-func (c *httpClient) post(ctx context.Context, body any) (Answer, error) {
-	out, err := json.Marshal(body)
-	if err != nil {
-		return Answer{}, err
+// verify converts the result of a request. An HTTP status that contradicts the decision is an error.
+func (c *client) verify(a nodeapi.Answer, err error) (Answer, error) {
+	var refusal *nodeapi.StatusError
+	switch {
+	case errors.As(err, &refusal):
+		return Answer(a), fmt.Errorf("%v: %w", c, problem(refusal.Code, refusal.Body))
+	case err != nil:
+		return Answer(a), fmt.Errorf("%v: %w", c, err)
+	case a.Status != 0 && a.Allowed != (a.Status == http.StatusOK):
+		return Answer(a), fmt.Errorf("%v: status %d with %+v", c, a.Status, a)
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.node.Addr.API+"/v1/check", bytes.NewReader(out))
-	if err != nil {
-		return Answer{}, err
-	}
-	r.Header.Set("Content-Type", "application/json")
-	status, header, in, err := do(c.http, r)
-	if err != nil {
-		return Answer{}, fmt.Errorf("%v: %w", c, err)
-	}
-	a := Answer{Header: header}
-	if status != http.StatusOK && status != http.StatusTooManyRequests {
-		return a, fmt.Errorf("%v: %w", c, problem(status, in))
-	}
-	if err := json.Unmarshal(in, &a); err != nil {
-		return a, fmt.Errorf("%v: answer %s: %w", c, in, err)
-	}
-	if a.Allowed != (status == http.StatusOK) {
-		return a, fmt.Errorf("%v: status %d with %s", c, status, in)
-	}
-	return a, nil
+	return Answer(a), nil
 }
 
 // problem converts an answer with an error status to a Problem.
@@ -141,17 +128,6 @@ func problem(status int, body []byte) *Problem {
 	_ = json.Unmarshal(body, p) // if it is not JSON, Body has the text
 	p.Status = status
 	return p
-}
-
-// do sends r and reads the whole answer.
-func do(c *http.Client, r *http.Request) (status int, header http.Header, body []byte, err error) {
-	answer, err := c.Do(r)
-	if err != nil {
-		return 0, nil, nil, err
-	}
-	defer answer.Body.Close()
-	body, err = io.ReadAll(answer.Body)
-	return answer.StatusCode, answer.Header, body, err
 }
 
 // Get requests http://addr/path and returns the status and the body.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"net/http"
 	"strings"
 	"time"
 
@@ -13,27 +14,17 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/e2e/bench"
 	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/noriapb"
 )
 
-// bench has the settings of the command bench.
-type bench struct {
-	targets []target
-
-	concurrency int
-	rate        int // requests per second; 0 runs a closed loop
-	duration    time.Duration
-	requests    int // 0 for no limit
-	timeout     time.Duration
+// benchRun has the settings of the command bench.
+type benchRun struct {
+	bench.Config
+	targets     []target
 	access      access
-
-	limit     bucket.Limit
-	limitText string // limit as text, formatted once for all requests
-	cost      int
-	batch     int // checks per request
-	stream    bool
-	keys      keySpace
-
+	limit       bucket.Limit
 	allowRemote bool
 	out         cli.Output
 }
@@ -46,7 +37,7 @@ type target struct {
 
 // newBench returns the command bench.
 func newBench(p *cli.Process) *cobra.Command {
-	var b bench
+	var b benchRun
 	cmd := &cobra.Command{
 		Use:   "bench [TARGET]...",
 		Short: "Measure how fast nodes answer",
@@ -89,21 +80,21 @@ const (
 )
 
 // addFlags defines the flags of b.
-func (b *bench) addFlags(s cli.Section) {
-	s.Add("concurrency", "concurrency", "number of `CALLERS` that ask at the same time", cli.Of(&b.concurrency, "number", "32", cli.Whole(1, maxCallers)))
-	s.Add("rate", "rate", "`REQUESTS` to send per second; with 0, each caller sends the next one when it has its answer", cli.Of(&b.rate, "number", "0", cli.Whole(0, maxRate)))
-	s.Add("duration", "duration", "`TIME` for which requests are sent", cli.Of(&b.duration, "duration", "10s", cli.Duration(time.Millisecond, maxDuration)))
-	s.Add("requests", "requests", "maximum number of `REQUESTS`; 0 for no maximum", cli.Of(&b.requests, "number", "0", cli.Whole(0, math.MaxInt)))
-	s.Add("timeout", "timeout", "maximum `TIME` to wait for an answer", cli.Of(&b.timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
+func (b *benchRun) addFlags(s cli.Section) {
+	s.Add("concurrency", "concurrency", "number of `CALLERS` that ask at the same time", cli.Of(&b.Concurrency, "number", "32", cli.Whole(1, maxCallers)))
+	s.Add("rate", "rate", "`REQUESTS` to send per second; with 0, each caller sends the next one when it has its answer", cli.Of(&b.Rate, "number", "0", cli.Whole(0, maxRate)))
+	s.Add("duration", "duration", "`TIME` for which requests are sent", cli.Of(&b.Duration, "duration", "10s", cli.Duration(time.Millisecond, maxDuration)))
+	s.Add("requests", "requests", "maximum number of `REQUESTS`; 0 for no maximum", cli.Of(&b.Requests, "number", "0", cli.Whole(0, math.MaxInt)))
+	s.Add("timeout", "timeout", "maximum `TIME` to wait for an answer", cli.Of(&b.Timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
 	addAccess(cli.Section{Flags: s.Flags, Name: "client"}, &b.access)
 	s.Add("limit", "limit", "`LIMIT` of every key", cli.Of(&b.limit, "limit", "100/s burst 200", bucket.ParseLimit))
-	s.Add("cost", "cost", "`TOKENS` that each check takes", cli.Of(&b.cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
-	s.Add("keys", "keys", "`NUMBER` of different keys", cli.Of(&b.keys.number, "number", "10000", cli.Whole(1, maxBenchKey)))
-	s.Add("dist", "dist", "how often each key is used: uniform, zipf (a few keys often) or hot (one key in nine of ten requests)", cli.Of(&b.keys.dist, "word", "uniform", cli.Choice("uniform", "zipf", "hot")))
-	s.Add("prefix", "prefix", "`TEXT` at the beginning of all keys; a number follows", cli.Of(&b.keys.prefix, "text", "bench:", cli.Text))
-	s.Add("seed", "seed", "`NUMBER` that determines the order of the keys", cli.Of(&b.keys.seed, "number", "1", cli.Whole(0, math.MaxInt)))
-	s.Add("batch", "batch", "`CHECKS` in each request, which are charged together or not at all", cli.Of(&b.batch, "number", "1", cli.Whole(1, api.MaxChecks)))
-	s.Toggle("stream", "stream", "ask on one stream per target instead of a call for each request; gRPC only", &b.stream)
+	s.Add("cost", "cost", "`TOKENS` that each check takes", cli.Of(&b.Cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
+	s.Add("keys", "keys", "`NUMBER` of different keys", cli.Of(&b.Keys, "number", "10000", cli.Whole(1, maxBenchKey)))
+	s.Add("dist", "dist", "how often each key is used: uniform, zipf (a few keys often) or hot (one key in nine of ten requests)", cli.Of(&b.Dist, "word", "uniform", cli.Choice("uniform", "zipf", "hot")))
+	s.Add("prefix", "prefix", "`TEXT` at the beginning of all keys; a number follows", cli.Of(&b.Prefix, "text", "bench:", cli.Text))
+	s.Add("seed", "seed", "`NUMBER` that determines the order of the keys", cli.Of(&b.Seed, "number", "1", cli.Whole(0, math.MaxInt)))
+	s.Add("batch", "batch", "`CHECKS` in each request, which are charged together or not at all", cli.Of(&b.Batch, "number", "1", cli.Whole(1, api.MaxChecks)))
+	s.Toggle("stream", "stream", "ask on one stream per target instead of a call for each request; gRPC only", &b.Stream)
 	s.Toggle("allow-remote", "allow_remote", "ask nodes on other machines, too", &b.allowRemote)
 }
 
@@ -126,16 +117,16 @@ func parseTargets(args []string) ([]target, error) {
 }
 
 // check completes b. It returns an error if settings contradict each other.
-func (b *bench) check(cmd *cobra.Command) error {
-	b.limitText = b.limit.String()
-	if b.requests > 0 && !cmd.Flags().Changed("duration") {
-		b.duration = maxDuration
+func (b *benchRun) check(cmd *cobra.Command) error {
+	b.Limit = b.limit.String()
+	if b.Requests > 0 && !cmd.Flags().Changed("duration") {
+		b.Duration = maxDuration
 	}
-	if b.batch > b.keys.number {
-		return cli.Usagef("--batch is %d and --keys %d: want at least as many keys, because a request has each one once", b.batch, b.keys.number)
+	if b.Batch > b.Keys {
+		return cli.Usagef("--batch is %d and --keys %d: want at least as many keys, because a request has each one once", b.Batch, b.Keys)
 	}
 	for _, t := range b.targets {
-		if b.stream && t.http {
+		if b.Stream && t.http {
 			return cli.Usagef("--stream goes with gRPC targets only, %s is HTTP", t.addr)
 		}
 		if !b.allowRemote && !isLoopback(t.addr) {
@@ -147,22 +138,54 @@ func (b *bench) check(cmd *cobra.Command) error {
 }
 
 // run sends the requests and prints the report.
-func (b *bench) run(ctx context.Context, p *cli.Process) error {
-	callers, err := b.connect(ctx)
-	if err != nil {
-		return err
+func (b *benchRun) run(ctx context.Context, p *cli.Process) error {
+	for _, t := range b.targets {
+		if err := b.probe(ctx, t); err != nil {
+			return err
+		}
+		connected, err := b.connect(t)
+		if err != nil {
+			return err
+		}
+		b.Targets = append(b.Targets, connected)
 	}
-	l := newLoad(b, callers)
-	defer l.close()
-	stop := l.watch(p)
-	took := l.run(ctx)
-	stop()
-	r := l.report(took)
+	if cli.IsTerminal(p.Stderr) {
+		b.Watch = benchProgress(p.Stderr)
+	}
+	r := report(bench.Run(ctx, b.Config))
+	if b.Watch != nil {
+		fmt.Fprint(p.Stderr, "\r\x1b[K")
+	}
 	if err := b.out.Print(p.Stdout, r, r.text); err != nil {
 		return err
 	}
 	if r.Requests > 0 && r.Errors == r.Requests {
-		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("no request was answered: %s", r.commonest())}
+		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("no request was answered: %s", r.kinds()[0])}
 	}
 	return nil
+}
+
+// probe asks t for its status, to see that it can be reached.
+func (b *benchRun) probe(ctx context.Context, t target) error {
+	if t.http {
+		c := client{admin: t.addr, timeout: b.Timeout, access: b.access} // the HTTP API reports the status too
+		return c.get(ctx, api.PathStatus, &struct{}{})
+	}
+	c := client{node: t.addr, timeout: b.Timeout, access: b.access}
+	return c.ask(ctx, func(ctx context.Context, n noriapb.NoriaClient) error {
+		_, err := n.Status(ctx, &noriapb.StatusRequest{})
+		return err
+	})
+}
+
+// connect returns the client of t. Its first request opens the connection.
+func (b *benchRun) connect(t target) (bench.Target, error) {
+	if !t.http {
+		conn, err := dial(t.addr, b.access)
+		return bench.Target{Name: t.String(), Conn: conn}, err
+	}
+	web, scheme, err := b.access.web(&http.Transport{
+		MaxIdleConns: b.Concurrency, MaxIdleConnsPerHost: b.Concurrency, IdleConnTimeout: time.Minute, DisableCompression: true,
+	})
+	return bench.Target{Name: t.String(), HTTP: web, URL: scheme + "://" + t.addr + api.PathCheck}, err
 }

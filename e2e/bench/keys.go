@@ -1,4 +1,4 @@
-package commands
+package bench
 
 import (
 	"math/rand/v2"

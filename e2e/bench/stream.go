@@ -1,19 +1,21 @@
-package commands
+package bench
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
+	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/e2e/internal/nodeapi"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
 // A streamCaller sends all requests on one stream, and opens a new one when the stream breaks.
 type streamCaller struct {
-	bench *bench
 	conn  *grpc.ClientConn
 	node  noriapb.NoriaClient
 	slots []slot // one for each worker, by its number
@@ -24,9 +26,9 @@ type streamCaller struct {
 
 // A slot is where one worker receives its answer.
 type slot struct {
-	want   atomic.Uint64 // sequence number of the awaited answer, 0 for none; the goroutine that sets it to 0 delivers the answer
-	count  uint64        // number of the worker's requests; only the worker uses it
-	answer chan outcome  // has a capacity of 1
+	want   atomic.Uint64        // sequence number of the awaited answer, 0 for none; the goroutine that sets it to 0 delivers the answer
+	count  uint64               // number of the worker's requests; only the worker uses it
+	answer chan loadgen.Outcome // has a capacity of 1
 }
 
 // A pipe is one stream.
@@ -38,10 +40,10 @@ type pipe struct {
 }
 
 // newStreamCaller returns a caller that uses conn, and closes it in the end.
-func newStreamCaller(b *bench, conn *grpc.ClientConn) *streamCaller {
-	c := &streamCaller{bench: b, conn: conn, node: noriapb.NewNoriaClient(conn), slots: make([]slot, b.concurrency)}
+func newStreamCaller(conn *grpc.ClientConn, workers int) *streamCaller {
+	c := &streamCaller{conn: conn, node: noriapb.NewNoriaClient(conn), slots: make([]slot, workers)}
 	for i := range c.slots {
-		c.slots[i].answer = make(chan outcome, 1)
+		c.slots[i].answer = make(chan loadgen.Outcome, 1)
 	}
 	return c
 }
@@ -85,26 +87,31 @@ func (c *streamCaller) receive(s *pipe) {
 		if !w.want.CompareAndSwap(m.GetSequence(), 0) {
 			continue // the worker has given up on this answer
 		}
-		o := outcomeOf(m.GetDecision())
+		o := loadgen.Outcome{Allowed: m.GetDecision().GetAllowed(), Degraded: slices.ContainsFunc(m.GetDecision().GetChecks(), isDegraded)}
 		if e := m.GetError(); e != nil {
-			o = outcome{err: codes.Code(uint32(e.GetCode())).String()}
+			o = loadgen.Outcome{Err: codes.Code(uint32(e.GetCode())).String()}
 		}
 		w.answer <- o
 	}
 }
 
+// isDegraded reports whether r was decided without the holder.
+func isDegraded(r *noriapb.CheckResponse) bool {
+	return r.GetSource() == noriapb.Source_SOURCE_DEGRADED
+}
+
 // ask implements caller.
-func (c *streamCaller) ask(ctx context.Context, number int, keys []string) outcome {
+func (c *streamCaller) ask(ctx context.Context, number int, checks []nodeapi.Check) loadgen.Outcome {
 	s, err := c.opened() //nolint:contextcheck // the stream outlives the request that opens it
 	if err != nil {
-		return outcome{err: codes.Unavailable.String()}
+		return loadgen.Outcome{Err: codes.Unavailable.String()}
 	}
 	w := &c.slots[number]
 	w.count++
 	sequence := uint64(number)<<32 | w.count&(1<<32-1)
 	w.want.Store(sequence)
 	s.send.Lock()
-	err = s.stream.Send(&noriapb.StreamChecksRequest{Sequence: sequence, Checks: c.bench.checks(keys)})
+	err = s.stream.Send(&noriapb.StreamChecksRequest{Sequence: sequence, Checks: nodeapi.Requests(checks)})
 	s.send.Unlock()
 	failed := codes.Unavailable
 	if err == nil {
@@ -119,7 +126,7 @@ func (c *streamCaller) ask(ctx context.Context, number int, keys []string) outco
 	if !w.want.CompareAndSwap(sequence, 0) {
 		return <-w.answer // receive is already delivering the answer
 	}
-	return outcome{err: failed.String()}
+	return loadgen.Outcome{Err: failed.String()}
 }
 
 // close implements caller.

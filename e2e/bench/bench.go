@@ -1,0 +1,153 @@
+// Package bench sends requests to nodes, and measures their rate and latency. It is the engine of the command noria
+// bench, whose help explains the settings. Programs should run that command: this package is public only because cmd/noria
+// cannot import the internal packages of e2e.
+package bench
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/e2e/internal/nodeapi"
+)
+
+// A Config describes a run. The caller has checked its values, as noria bench checks the flags of the same names.
+type Config struct {
+	Targets []Target // they are asked in turn
+
+	Concurrency int
+	Rate        int // requests per second; 0 runs a closed loop
+	Duration    time.Duration
+	Requests    int // 0 for no limit
+	Timeout     time.Duration
+
+	Limit  string
+	Cost   int
+	Batch  int // checks per request
+	Stream bool
+
+	Keys   int
+	Dist   string // uniform, zipf or hot
+	Prefix string
+	Seed   int
+
+	// Watch, if not nil, is called once a second with the results so far, and not after Run has returned.
+	Watch func(Report)
+}
+
+// A Target is a node to ask. It has either Conn, or HTTP and URL.
+type Target struct {
+	Name string // for the report
+	Conn *grpc.ClientConn
+	HTTP *http.Client
+	URL  string // of /v1/check
+}
+
+// Run sends requests until the run is over or ctx ends. It closes the connections of the targets.
+func Run(ctx context.Context, c Config) Report {
+	var callers []caller
+	for _, t := range c.Targets {
+		callers = append(callers, c.callerOf(t))
+	}
+	return c.run(ctx, callers)
+}
+
+// A load is a running bench.
+type load struct {
+	*Config
+	callers []caller  // one per target
+	shards  [16]shard // several, so that workers seldom wait for the same lock
+}
+
+// A shard has the results of some workers.
+type shard struct {
+	mu    sync.Mutex
+	tally loadgen.Tally // guarded by mu
+}
+
+// newTally returns an empty tally.
+func newTally() loadgen.Tally {
+	return loadgen.Tally{Latency: loadgen.NewHistogram(time.Microsecond, time.Hour, 3)}
+}
+
+// run is Run with given callers.
+func (c *Config) run(ctx context.Context, callers []caller) Report {
+	l := &load{Config: c, callers: callers}
+	defer l.close()
+	for i := range l.shards {
+		l.shards[i].tally = newTally()
+	}
+	pacer := loadgen.Pacer{Began: time.Now(), For: c.Duration, Schedule: loadgen.Even(c.Rate), Requests: int64(c.Requests), Shared: new(atomic.Int64)}
+	until, cancel := context.WithDeadline(ctx, pacer.Began.Add(c.Duration))
+	defer cancel()
+	if c.Watch != nil {
+		defer l.watch(pacer.Began)()
+	}
+	// If a stream accepts no more messages, its workers would wait beyond their timeouts.
+	defer time.AfterFunc(c.Duration+c.Timeout, l.close).Stop()
+	return l.report(loadgen.Workers(c.Concurrency, func(number int) { l.work(ctx, until, pacer, number) }))
+}
+
+// watch calls l.Watch every second, until stop is called.
+func (l *load) watch(began time.Time) (stop func()) {
+	stopped := make(chan struct{})
+	go func() {
+		for tick := time.Tick(time.Second); ; {
+			select {
+			case <-stopped:
+				return
+			case now := <-tick:
+				l.Watch(l.report(now.Sub(began)))
+			}
+		}
+	}()
+	return func() { stopped <- struct{}{} }
+}
+
+// close closes all connections.
+func (l *load) close() {
+	for _, c := range l.callers {
+		c.close()
+	}
+}
+
+// errorPause is how long a worker of a closed loop waits after an error. A dead node refuses connections at once, and
+// without a pause the worker would repeat its request a million times a second.
+const errorPause = 10 * time.Millisecond
+
+// work is the loop of one worker. It starts no new request once its second context, until, has ended. When ctx ends, the request
+// in progress is canceled too.
+func (l *load) work(ctx, until context.Context, p loadgen.Pacer, number int) {
+	picker := keySpace{number: l.Keys, dist: l.Dist, prefix: l.Prefix, seed: l.Seed}.picker(number)
+	keys, checks, cost := make([]string, l.Batch), make([]nodeapi.Check, l.Batch), int64(l.Cost)
+	for p.Next(until) {
+		picker.pick(keys)
+		for i, key := range keys {
+			checks[i] = nodeapi.Check{Key: key, Limit: l.Limit, Cost: &cost}
+		}
+		asking, cancel := context.WithTimeout(ctx, l.Timeout)
+		got := l.callers[p.Number%int64(len(l.callers))].ask(asking, number, checks)
+		cancel()
+		if ctx.Err() != nil {
+			return // stopped: an interrupted request does not count
+		}
+		l.shards[number%len(l.shards)].add(got, time.Since(p.Due))
+		if got.Err != "" && l.Rate == 0 {
+			loadgen.Sleep(until, errorPause)
+		}
+	}
+}
+
+// add counts a request. Errors have no latency in the histogram, because an error may be faster than any answer.
+func (s *shard) add(o loadgen.Outcome, latency time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.tally.Count(o); o.Err == "" {
+		s.tally.Latency.Record(latency)
+	}
+}
