@@ -66,3 +66,12 @@ func (l *Limit) Uses(variable string) bool {
 	}
 	return slices.ContainsFunc(l.parts, func(p part) bool { return strings.HasPrefix(p.String()+".", variable+".") })
 }
+
+// KeyParts returns the parts of l's key as the policy writes them, such as client.ip or header.X-Team.
+func (l *Limit) KeyParts() []string {
+	names := make([]string, len(l.parts))
+	for i, p := range l.parts {
+		names[i] = p.String()
+	}
+	return names
+}

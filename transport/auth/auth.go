@@ -49,18 +49,23 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/unjudged"
 )
 
 // Path is the prefix of the paths of all sub-requests. The route's name follows it.
@@ -83,6 +88,9 @@ type Config struct {
 	// Policy has the routes. Default: nil, no routes.
 	Policy *policy.Policy
 
+	// Rules, if not nil, have the policy in place of Policy, and FileLogger is not used. Other adapters may share them.
+	Rules *admit.Rules
+
 	// Limiter decides.
 	Limiter Limiter
 
@@ -94,8 +102,7 @@ type Config struct {
 	// Default: none are logged.
 	Logger *slog.Logger
 
-	// FileLogger logs reloads of credential files, and warnings about their content. Default: Logger. It should discard
-	// everything if a gateway in the same process uses the same policy, because the gateway logs the same messages.
+	// FileLogger logs reloads of credential files, and warnings about their content. Default: Logger.
 	FileLogger *slog.Logger
 }
 
@@ -107,83 +114,118 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if c.FileLogger == nil {
-		c.FileLogger = c.Logger
-	}
 	return c
 }
 
 // A Handler is an http.Handler that answers sub-requests. Its methods are safe for concurrent use.
 type Handler struct {
-	config  Config
-	rules   atomic.Pointer[rules]
-	changed chan struct{} // has an element if Run has not seen the current rules
+	config Config
+	rules  atomic.Pointer[rules]
 }
 
 // New returns a Handler. It opens only the files that the policy names. The caller has to call Run too. Errors wrap
 // ErrConfig.
-func New(c Config) (*Handler, error) {
+func New(c Config) (_ *Handler, err error) {
 	if c.Limiter == nil {
 		return nil, fmt.Errorf("%w: Limiter is nil, want one such as *cluster.Node", ErrConfig)
 	}
-	h := &Handler{config: c.withDefaults(), changed: make(chan struct{}, 1)}
-	use, err := h.Prepare(c.Policy)
-	if err != nil {
+	if c.Rules == nil {
+		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy, Logger: c.Logger, FileLogger: c.FileLogger}); err != nil {
+			return nil, configError(err)
+		}
+	}
+	h := &Handler{config: c.withDefaults()}
+	if err := c.Rules.Attach(h.prepareRules); err != nil {
 		return nil, err
 	}
-	use()
 	return h, nil
+}
+
+// configError returns err as an error that wraps ErrConfig.
+func configError(err error) error {
+	if err == nil || errors.Is(err, ErrConfig) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrConfig, err)
 }
 
 // Prepare checks p, which may be nil for an empty policy, and returns a function that puts it into use for all later
 // requests. If p is invalid, the function is nil and the error wraps ErrConfig.
 func (h *Handler) Prepare(p *policy.Policy) (use func(), err error) {
-	var before *identity.Finder
-	if old := h.rules.Load(); old != nil {
-		before = old.callers
-	}
-	r, err := newRules(p, before, h.config.FileLogger)
-	if err != nil {
-		return nil, err
-	}
-	return func() {
-		h.rules.Store(r)
-		select {
-		case h.changed <- struct{}{}:
-		default:
-		}
-	}, nil
+	use, err = h.config.Rules.Prepare(p)
+	return use, configError(err)
 }
 
 // Run reloads credential files when they change, until ctx ends. It returns nil.
-func (h *Handler) Run(ctx context.Context) error {
-	for ctx.Err() == nil {
-		own, stop := context.WithCancel(ctx)
-		r := h.rules.Load()
-		ended := make(chan struct{})
-		go func() {
-			defer close(ended)
-			_ = r.callers.Run(own) // it returns nil when its context ends, and logs its own errors
-		}()
-		select {
-		case <-h.changed:
-		case <-ctx.Done():
-		}
-		stop()
-		<-ended
-	}
-	return nil
-}
+func (h *Handler) Run(ctx context.Context) error { return h.config.Rules.Run(ctx) }
 
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+	if refusal := h.decide(w.Header(), r); refusal != nil {
+		refusal.Write(w, r) // some proxies forward it to the client
+		return
+	}
+	w.Header().Set("Content-Length", "0")
+	w.WriteHeader(http.StatusOK)
+}
+
+// decide returns the reason why r may not proceed, or nil if it may. It sets the headers about r's limits in answer.
+func (h *Handler) decide(answer http.Header, r *http.Request) *problem.Problem {
 	rules := h.rules.Load()
 	name, _ := strings.CutPrefix(r.URL.Path, Path)
 	site := rules.sites[name]
 	if site == nil {
-		h.refuse(w, r, noRoute(rules.unfit[name]))
-		return
+		return h.countMistake(transport.ErrNotFound, problem.NoRoute(cmp.Or(rules.unfit[name], "the policy has no route of that name; want "+Path+"ROUTE")))
 	}
-	q := subRequest{handler: h, rules: rules, site: site}
-	q.answer(w, r)
+	denied, err := deniedStatus(r)
+	if err != nil {
+		return h.countMistake(transport.ErrRequest, problem.BadRequest(err.Error()))
+	}
+	trusted := rules.Callers.Trusts(r)
+	if !trusted {
+		rules.warnUntrusted(r, h.config.Logger)
+	}
+	site.warnMissing(r, trusted, h.config.Logger)
+	asked, err := rules.readOriginal(r)
+	if err != nil {
+		return h.countMistake(transport.ErrRequest, problem.BadRequest(err.Error()))
+	}
+
+	var q admit.Request
+	_ = q.Identify(rules.Version, site.route, asked.attributes(r), asked.request(r)) // the verdict has both errors
+	_ = q.Resolve(r.Context())
+	refusal, err := q.Verdict.Decide(r.Context(), h.config.Limiter, h.config.MaxHold)
+	if err != nil {
+		if refusal = problem.Unchecked(err); refusal.Status == http.StatusInternalServerError {
+			h.config.Logger.Error("sub-request not decided", "err", err)
+		}
+		return refusal
+	}
+	q.Verdict.WriteHeaders(answer)
+	if refusal != nil && refusal.Status == http.StatusTooManyRequests {
+		refusal.Status = denied
+	}
+	return refusal
+}
+
+// deniedStatus returns the status that r asks for in place of 429.
+func deniedStatus(r *http.Request) (int, error) {
+	deny := r.URL.Query().Get("deny")
+	switch _, err := strconv.Atoi(deny); {
+	case deny == "", deny == "429":
+		return http.StatusTooManyRequests, nil
+	case deny == "403":
+		return http.StatusForbidden, nil
+	case err != nil, len(deny) > 3:
+		deny = "no number"
+	}
+	return 0, fmt.Errorf("deny is %s; want 429 or 403", deny)
+}
+
+// countMistake counts a sub-request of a proxy that is set up wrongly, and returns its refusal. No limit has judged the request,
+// and some proxies admit it then.
+func (h *Handler) countMistake(mistake error, refusal *problem.Problem) *problem.Problem {
+	unjudged.CounterOf(h.config.Limiter).CountUnjudged(unjudged.KindOf(mistake), fmt.Errorf("%w: %s", mistake, refusal.Detail))
+	return refusal
 }

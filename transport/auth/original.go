@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"net/url"
 	"strings"
+
+	"github.com/noriahq/noria/bucket/policy"
 )
 
 // The headers in which a proxy describes the original request, as http.Header spells them.
@@ -31,6 +33,11 @@ type original struct {
 	client, fullClient netip.Addr // cut to its network, and whole
 }
 
+// attributes returns the attributes of the original request. Proxies repeat its headers in r.
+func (a original) attributes(r *http.Request) policy.Attributes {
+	return policy.Attributes{ClientIP: a.client, FullIP: a.fullClient, Header: r.Header, Host: a.host, Method: a.method, Path: a.path, Query: a.query}
+}
+
 // request returns r with the query of the original request, because API keys may be in it.
 func (a original) request(r *http.Request) *http.Request {
 	if a.query == "" {
@@ -45,8 +52,8 @@ func (a original) request(r *http.Request) *http.Request {
 // errOriginal.
 func (rs *rules) readOriginal(r *http.Request) (a original, err error) {
 	a = original{method: r.Method, host: r.Host, path: "/"}
-	a.client, a.fullClient = rs.callers.ClientIPs(r)
-	if !rs.callers.Trusts(r) {
+	a.client, a.fullClient = rs.Callers.ClientIPs(r)
+	if !rs.Callers.Trusts(r) {
 		return a, nil
 	}
 	if a.method, err = headerValue(r.Header, a.method, forwardedMethod, originalMethod); err != nil {
@@ -68,12 +75,12 @@ func (rs *rules) readOriginal(r *http.Request) (a original, err error) {
 // readRealIP replaces the client in a by the one in X-Real-IP, if the policy's client_header is X-Forwarded-For (the default)
 // and r lacks it. r comes from a trusted proxy.
 func (rs *rules) readRealIP(r *http.Request, a *original) error {
-	if len(r.Header[forwardedFor]) > 0 || rs.callers.ClientHeader() != forwardedFor {
+	if len(r.Header[forwardedFor]) > 0 || rs.Callers.ClientHeader() != forwardedFor {
 		return nil
 	}
 	one, err := headerValue(r.Header, "", realIP)
 	if one != "" {
-		a.client, a.fullClient = rs.callers.ClientIPs(&http.Request{RemoteAddr: r.RemoteAddr, Header: http.Header{forwardedFor: {one}}})
+		a.client, a.fullClient = rs.Callers.ClientIPs(&http.Request{RemoteAddr: r.RemoteAddr, Header: http.Header{forwardedFor: {one}}})
 	}
 	return err
 }

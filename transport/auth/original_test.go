@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -9,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/admit"
 )
 
 // The headers of a trusted proxy describe the original request, in the form of each kind of proxy. The headers of
@@ -18,10 +18,11 @@ func TestAsked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rules, err := newRules(p, nil, slog.New(slog.DiscardHandler))
+	inForce, err := admit.New(admit.Config{Policy: p})
 	if err != nil {
 		t.Fatal(err)
 	}
+	rules := &rules{Version: inForce.Current()}
 	for _, c := range []struct {
 		name, peer, header string // lines of the form name=value
 		want, wrong        string // METHOD host path client, or a part of the error
@@ -77,10 +78,11 @@ func FuzzAsked(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	rules, err := newRules(p, nil, slog.New(slog.DiscardHandler))
+	inForce, err := admit.New(admit.Config{Policy: p})
 	if err != nil {
 		f.Fatal(err)
 	}
+	rules := &rules{Version: inForce.Current()}
 	f.Fuzz(func(t *testing.T, forwarded, original, address string) {
 		r := httptest.NewRequest(http.MethodGet, "http://example.com/v1/auth/web", nil)
 		r.RemoteAddr = "127.0.0.1:4711"

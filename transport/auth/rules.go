@@ -2,52 +2,42 @@ package auth
 
 import (
 	"fmt"
-	"log/slog"
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport/admit"
 )
 
 // rules are a policy, prepared for serving requests.
 type rules struct {
-	callers *identity.Finder
-	sites   map[string]*site  // by the route's name
-	unfit   map[string]string // by a gateway route's name: the reason why it does not work for sub-requests
-	needs   []*need           // all parts, whether limits read them or not
-	warned  atomic.Bool       // an untrusted proxy was logged
+	*admit.Version
+	sites  map[string]*site  // by the route's name
+	unfit  map[string]string // by a gateway route's name: the reason why it does not work for sub-requests
+	needs  []*need           // all parts, whether limits read them or not
+	warned atomic.Bool       // an untrusted proxy was logged
 }
 
-// A site is a route with its queue.
+// A site is a route with the parts of the original request that its limits read.
 type site struct {
-	route   *policy.Route
-	waiting chan struct{} // has an element for each request that waits for its turn
-	needs   []*need
+	route *policy.Route
+	needs []*need
 }
 
-// newRules returns the rules of p, which may be nil. The argument before is the Finder of the previous rules.
-func newRules(p *policy.Policy, before *identity.Finder, logger *slog.Logger) (*rules, error) {
-	if p == nil {
-		p = &policy.Policy{}
-	}
-	if err := Check(p); err != nil {
+// prepareRules returns a function that makes h serve v.
+func (h *Handler) prepareRules(v *admit.Version) (use func(), err error) {
+	if err := Check(v.Policy); err != nil {
 		return nil, err
 	}
-	callers, err := identity.New(identity.Config{
-		Identities: p.Identities, TrustedProxies: p.TrustedProxies, ClientHeader: p.ClientHeader, IPv6Bits: p.IPv6Bits, Logger: logger, Before: before,
-	})
-	if err != nil {
-		return nil, fmt.Errorf("%w: identities: %w", ErrConfig, err)
-	}
-	r := &rules{callers: callers, sites: map[string]*site{}, unfit: map[string]string{}, needs: allNeeds(callers.ClientHeader())}
-	for _, route := range p.Routes {
+	clientHeader := v.Callers.ClientHeader()
+	r := &rules{Version: v, sites: map[string]*site{}, unfit: map[string]string{}, needs: allNeeds(clientHeader)}
+	for _, route := range v.Policy.Routes {
 		if why := whyUnfit(route); why != "" {
 			r.unfit[route.Name] = why
 			continue
 		}
-		r.sites[route.Name] = &site{route: route, waiting: make(chan struct{}, max(1, route.Queue.Requests)), needs: needsOf(route, callers.ClientHeader())}
+		r.sites[route.Name] = &site{route: route, needs: needsOf(route, clientHeader)}
 	}
-	return r, nil
+	return func() { h.rules.Store(r) }, nil
 }
 
 // Check returns an error if p has a route without upstreams whose limits do not work for sub-requests. Such a route

@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/internal/problem"
 )
 
 const (
@@ -68,15 +69,15 @@ func (c *Console) adminsOnly(f func(http.ResponseWriter, *http.Request)) http.Ha
 	guard := http.NewCrossOriginProtection()
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := guard.Check(r); err != nil {
-			writeProblem(w, http.StatusForbidden, err.Error())
+			writeProblem(w, r, http.StatusForbidden, err.Error())
 			return
 		}
 		if !c.config.Admin(r) {
-			writeProblem(w, http.StatusForbidden, "keys are for admins: show an admin token")
+			writeProblem(w, r, http.StatusForbidden, "keys are for admins: show an admin token")
 			return
 		}
 		if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
-			writeProblem(w, http.StatusUnsupportedMediaType, errKind.Error())
+			writeProblem(w, r, http.StatusUnsupportedMediaType, errKind.Error())
 			return
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, bodyMost)
@@ -90,7 +91,7 @@ func readRequest(w http.ResponseWriter, r *http.Request, to any) bool {
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()
 	if err := d.Decode(to); err != nil {
-		writeProblem(w, http.StatusBadRequest, "the request is not JSON as it should be: "+err.Error())
+		writeProblem(w, r, http.StatusBadRequest, "the request is not JSON as it should be: "+err.Error())
 		return false
 	}
 	return true
@@ -104,7 +105,7 @@ func (c *Console) serveKey(w http.ResponseWriter, r *http.Request) {
 	}
 	place, err := c.config.Node.Where(q.Key)
 	if err != nil {
-		writeError(w, err)
+		writeError(w, r, err)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), checkWait)
@@ -113,7 +114,7 @@ func (c *Console) serveKey(w http.ResponseWriter, r *http.Request) {
 		return cluster.Question{Key: q.Key, Seen: q.Seen[id]}
 	})
 	if err != nil {
-		writeError(w, err)
+		writeError(w, r, err)
 		return
 	}
 	a := keyAnswer{Key: q.Key, At: time.Now().UTC(), Place: place, Members: map[ring.Member]cluster.KeyReport{}, Silent: []ring.Member{}}
@@ -124,7 +125,7 @@ func (c *Console) serveKey(w http.ResponseWriter, r *http.Request) {
 			a.Silent = append(a.Silent, reports[i].Node)
 		}
 	}
-	c.writeJSON(w, http.StatusOK, a)
+	c.writeJSON(w, r, http.StatusOK, a)
 }
 
 // serveCheck checks a key as a client would.
@@ -135,7 +136,7 @@ func (c *Console) serveCheck(w http.ResponseWriter, r *http.Request) {
 	}
 	limit, err := bucket.ParseLimit(q.Limit)
 	if err != nil {
-		writeError(w, err)
+		writeError(w, r, err)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), checkWait)
@@ -143,21 +144,21 @@ func (c *Console) serveCheck(w http.ResponseWriter, r *http.Request) {
 	began := time.Now()
 	d, err := c.config.Node.Check(ctx, bucket.Request{Key: q.Key, Limit: limit, Cost: q.Cost})
 	if err != nil {
-		writeError(w, err)
+		writeError(w, r, err)
 		return
 	}
 	c.config.Logger.Info("a test check was made in the console", "peer", d.Node, "took", time.Since(began))
-	c.writeJSON(w, http.StatusOK, checkAnswer{
+	c.writeJSON(w, r, http.StatusOK, checkAnswer{
 		Allowed: d.Allowed, Limit: limit.String(), Cost: q.Cost, Remaining: d.Remaining, Retry: d.RetryAfter, Reset: d.ResetAfter,
 		Node: d.Node, Source: d.Source.String(), Degraded: d.Degraded, Took: time.Since(began),
 	})
 }
 
 // writeJSON answers with data.
-func (c *Console) writeJSON(w http.ResponseWriter, status int, data any) {
+func (c *Console) writeJSON(w http.ResponseWriter, r *http.Request, status int, data any) {
 	b, err := json.Marshal(data)
 	if err != nil { // impossible: data is strings and numbers
-		writeProblem(w, http.StatusInternalServerError, err.Error())
+		writeProblem(w, r, http.StatusInternalServerError, err.Error())
 		return
 	}
 	h := w.Header()
@@ -168,22 +169,14 @@ func (c *Console) writeJSON(w http.ResponseWriter, status int, data any) {
 	_, _ = w.Write(append(b, '\n')) // an error means that the client is gone
 }
 
-// writeError answers with the problem that err stands for.
-func writeError(w http.ResponseWriter, err error) {
+// writeError answers r with the problem that err stands for.
+func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	f := transport.FailureOf(err)
-	writeProblem(w, f.Status, f.Detail)
+	writeProblem(w, r, f.Status, f.Detail)
 }
 
-// writeProblem answers with an RFC 9457 problem.
-func writeProblem(w http.ResponseWriter, status int, detail string) {
-	b, err := json.Marshal(map[string]any{"title": http.StatusText(status), "status": status, "detail": detail})
-	if err != nil { // impossible: they are strings and a number
-		b = nil
-	}
-	h := w.Header()
-	setSecurityHeaders(h)
-	h.Set("Content-Type", "application/problem+json")
-	h.Set("Cache-Control", "no-store")
-	w.WriteHeader(status)
-	_, _ = w.Write(append(b, '\n')) // an error means that the client is gone
+// writeProblem answers r with an RFC 9457 problem.
+func writeProblem(w http.ResponseWriter, r *http.Request, status int, detail string) {
+	setSecurityHeaders(w.Header())
+	(&problem.Problem{Title: http.StatusText(status), Status: status, Detail: detail}).Write(w, r)
 }

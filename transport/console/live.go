@@ -25,7 +25,7 @@ func (c *Console) serveState(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), firstMost)
 	defer cancel()
 	if !c.hub.listen() { //nolint:contextcheck // run serves all clients, so it must outlive this request
-		c.refuseListener(w)
+		c.refuseListener(w, r)
 		return
 	}
 	defer c.hub.leave()
@@ -33,16 +33,16 @@ func (c *Console) serveState(w http.ResponseWriter, r *http.Request) {
 	for {
 		n := c.hub.updateSince(at, 0)
 		if n.state != nil {
-			c.writeJSON(w, http.StatusOK, c.visible(n.state, c.config.Admin(r)))
+			c.writeJSON(w, r, http.StatusOK, c.visible(n.state, c.config.Admin(r)))
 			return
 		}
 		select {
 		case <-n.more:
 		case <-ctx.Done():
-			writeProblem(w, http.StatusServiceUnavailable, "the members did not answer in time")
+			writeProblem(w, r, http.StatusServiceUnavailable, "the members did not answer in time")
 			return
 		case <-c.closed:
-			writeProblem(w, http.StatusServiceUnavailable, "the node is stopping")
+			writeProblem(w, r, http.StatusServiceUnavailable, "the node is stopping")
 			return
 		}
 	}
@@ -54,11 +54,11 @@ func (c *Console) serveLive(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	back, err := backOf(query)
 	if err != nil {
-		writeProblem(w, http.StatusBadRequest, err.Error())
+		writeProblem(w, r, http.StatusBadRequest, err.Error())
 		return
 	}
 	if !c.hub.listen() { //nolint:contextcheck // run serves all clients, so it must outlive this request
-		c.refuseListener(w)
+		c.refuseListener(w, r)
 		return
 	}
 	defer c.hub.leave()
@@ -171,9 +171,9 @@ func (c *Console) visible(s *State, admin bool) *State {
 }
 
 // refuseListener answers that too many clients are watching.
-func (c *Console) refuseListener(w http.ResponseWriter) {
+func (c *Console) refuseListener(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Retry-After", "10")
-	writeProblem(w, http.StatusServiceUnavailable, "as many look at this node as may: "+strconv.Itoa(c.config.MaxListeners))
+	writeProblem(w, r, http.StatusServiceUnavailable, "as many look at this node as may: "+strconv.Itoa(c.config.MaxListeners))
 }
 
 // A stream sends server-sent events to one client.

@@ -219,17 +219,17 @@ func (n *statusRecorder) newLine(r *http.Request) *accessLine {
 func (x *exchange) logAccess(n *statusRecorder, r *http.Request) {
 	line := n.newLine(r)
 	line.ID, line.Route, line.Model, line.DeniedBy = x.id, x.site.route.Name, clipText(x.call.Model), x.deniedBy
-	if c := x.caller; c != nil {
+	if c := x.caller(); c != nil {
 		line.Identity, line.Tier, line.Org = clipText(c.ID), clipText(c.Tier), clipText(c.Org)
 		line.Namesake = c.Namesake
 	}
 	line.Tool, line.Reason = clipText(x.carried.Tool()), x.reason
-	line.Shadow, line.Out, line.Queued = x.shadow, x.outcome.bytes, milliseconds(x.queued)
+	line.Shadow, line.Out, line.Queued = x.verdict().Shadowed, x.outcome.bytes, milliseconds(x.verdict().Queued)
 	if x.progress != nil && x.progress.client.isCut() {
 		line.Stalled, line.Left = true, true
 	}
-	if x.client.IsValid() {
-		line.Client = &x.client
+	if client := x.request.Attributes.ClientIP; client.IsValid() {
+		line.Client = &client
 	}
 	if x.body != nil {
 		line.In = x.body.read.Load()

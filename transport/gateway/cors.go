@@ -104,7 +104,7 @@ func (g *grants) writeHeaders(h http.Header, route, origin string) bool {
 func (g *Gateway) Readable(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if origin := r.Header.Get("Origin"); origin != "" {
-			route := routeOf(g.rules.Load().policy, r)
+			route := routeOf(g.rules.Load().Policy, r)
 			if route != nil && g.allowRead(w.Header(), route, origin) {
 				w.Header().Set(exposeHeaders, "Retry-After")
 			}

@@ -3,10 +3,12 @@ package gateway
 import (
 	"context"
 	"net/http"
+	"slices"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
 // readFirst is the number of bytes of a body that the gateway reads before the caller's limits are checked. A smaller body is
@@ -16,60 +18,42 @@ const readFirst = 128 << 10
 // refuseEarly refuses r if a limit that does not depend on the body has nothing left for the caller. This saves reading a
 // large body. It reports whether it refused r.
 //
-// It leaves nothing charged. After the body was read, decideOnLimits asks all limits together, as for other requests. By then
+// It leaves nothing charged. After the body was read, decide asks all limits together, as for other requests. By then
 // other requests may have used up a limit.
 func (x *exchange) refuseEarly(w http.ResponseWriter, r *http.Request) bool {
 	if x.site.route.Kind == policy.MCP {
 		return false // the refusal contains the IDs of the messages, and some messages may be free
 	}
-	if _, ok := x.gateway.config.Limiter.(tokenReturner); !ok {
+	if _, ok := x.gateway.config.Limiter.(verdict.Returner); !ok {
 		return false
 	}
-	a := x.limitAttributes(r)
-	_ = x.site.route.MeetEarly(&a, &x.met) // errors are logged after the body was read
-	if err := x.rules.callers.Admit(x.caller, &x.met); err != nil {
-		x.refuseUnread(w, r, unknownCaller(err))
+	v := x.verdict()
+	if x.request.ResolveEarly() != nil {
+		x.refuseUnread(w, r, x.decide(r))
 		return true
 	}
-	x.prepareEarlyRequests(r)
+	v.Limits = slices.DeleteFunc(v.Limits, func(l verdict.Limit) bool { return !x.isEarly(r, &l) })
+	x.reserve()
 	if x.deniedEarly(r.Context()) {
-		x.refuseUnread(w, r, x.newDenial(r, x.limitRequests))
+		x.refuseUnread(w, r, x.newDenial(r))
 		return true
 	}
-	x.forgetLimits()
+	v.Reset()
+	x.reservations, x.id = x.reservations[:0], ""
 	return false
 }
 
-// prepareEarlyRequests fills x.limitRequests with a request for each limit in x.met that does not depend on the body.
-func (x *exchange) prepareEarlyRequests(r *http.Request) {
-	x.keys = x.met.Keys(x.keys)
-	for i, key := range x.keys {
-		if !x.isEarly(r, x.met.Limit(i), x.met.Bucket(i)) {
-			continue
-		}
-		a := x.requestTo(i, key)
-		switch a.limit.Unit {
-		case policy.Requests:
-		case policy.LLMTokens, policy.Bytes:
-			x.reserve(&a, spendFor)
-		case policy.Concurrency:
-			x.reserve(&a, slotFor)
-		}
-		x.limitRequests = append(x.limitRequests, a)
-	}
-}
-
-// isEarly reports whether l can refuse r before its body is read, with a correct Retry-After. b is the caller's limit under
-// l. Without the body, the gateway knows only that r costs at least one token or byte. That is enough for a quota, because a
-// quota is refilled all at once.
-func (x *exchange) isEarly(r *http.Request, l *policy.Limit, b bucket.Limit) bool {
+// isEarly reports whether l can refuse r before its body is read, with a correct Retry-After. Without the body, the gateway knows
+// only that r costs at least one token or byte. That is enough for a quota, because a quota is refilled all at once.
+func (x *exchange) isEarly(r *http.Request, l *verdict.Limit) bool {
+	b := l.Request.Limit
 	whole := isQuota(b) || b.Window == bucket.DenyAll
 	switch {
 	case l.Shadow, b.Queue > 0:
 		return false
-	case l.Unit == policy.LLMTokens:
+	case l.Unit == verdict.Tokens:
 		return whole && x.costsTokens(r)
-	case l.Unit == policy.Bytes:
+	case l.Unit == verdict.Bytes:
 		return whole
 	}
 	return true
@@ -90,51 +74,36 @@ func (x *exchange) costsTokens(r *http.Request) bool {
 	return true
 }
 
-// deniedEarly reports whether a limit in x.limitRequests denies the request, and records the decisions if so. It first
-// checks, without taking tokens, whether any of the limits is used up.
+// deniedEarly reports whether a limit of the verdict denies the request. It first checks, without taking tokens, whether any of
+// the limits is used up.
 func (x *exchange) deniedEarly(ctx context.Context) bool {
 	if !x.hasSpent(ctx) {
 		return false
 	}
-	ds, err := x.askLimits(ctx, x.limitRequests)
-	if err != nil {
-		return false // decideOnLimits will handle the same error
-	}
-	x.recordDecisions(x.limitRequests, ds)
-	if !ds.Allowed() {
-		return true
+	v := x.verdict()
+	if allowed, err := v.Check(ctx, x.gateway.config.Limiter); !allowed {
+		return err == nil // decide will handle the same error
 	}
 	// A limit seemed to have nothing left, but it allows the request: tokens were returned in the meantime, or lent to this node.
-	x.recordReservations(x.limitRequests, ds)
+	x.keepReservations()
 	var unused []charge
-	for i := range x.limitRequests {
-		if h := x.limitRequests[i].reservation; h != nil {
-			unused = append(unused, charge{h, 0})
-		}
+	for _, a := range x.reservations {
+		unused = append(unused, charge{a.reservation, 0})
 	}
 	x.gateway.keeper.release(ctx, unused)
-	x.returnTokens(ctx)
+	v.GiveBack(ctx, x.gateway.config.Limiter)
 	return false
 }
 
-// hasSpent reports whether a limit in x.limitRequests has less left than its request needs.
+// hasSpent reports whether a limit of the verdict has less left than its request needs.
 func (x *exchange) hasSpent(ctx context.Context) bool {
-	if len(x.limitRequests) == 0 {
-		return false
-	}
-	looks := make([]limitRequest, len(x.limitRequests))
-	for i, a := range x.limitRequests {
-		a.req.Cost, a.req.Reserve, a.req.ID = 0, 0, ""
-		looks[i] = a
-	}
-	ds, err := x.askLimits(ctx, looks)
-	clear(x.reqs)
-	x.reqs = x.reqs[:0]
+	v := x.verdict()
+	ds, err := v.Peek(ctx, x.gateway.config.Limiter, v.Limits)
 	if err != nil {
 		return false
 	}
 	for i := range ds {
-		if d := &ds[i]; !d.Degraded && (!d.Allowed || d.Remaining < x.limitRequests[i].req.Cost) {
+		if d := &ds[i]; !d.Degraded && (!d.Allowed || d.Remaining < v.Limits[i].Request.Cost) {
 			return true
 		}
 	}

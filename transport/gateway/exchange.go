@@ -4,16 +4,15 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/gateway/mcp"
+	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
 // An exchange is a request with its answer. Only one goroutine uses it at a time.
@@ -24,32 +23,24 @@ type exchange struct {
 	body    *upload  // nil if there is none
 	payload *payload // the body if the gateway holds it whole, or nil
 
-	met           policy.Met
-	keys          []string // the keys of met
-	limitRequests []limitRequest
-	reqs          []bucket.Request
-	applied       []api.Applied // the decisions for the client's headers, in the order of limitRequests
-	shadow        []string      // names of shadow limits that would have refused the request
-	id            string        // ID of its reservations; "" before the first one
-	call          llm.Call      // on routes of language models
-	addedOptions  bool          // the gateway added stream_options to the body
-	weights       llm.Weights   // of the model
-	carried       mcp.Body      // on routes of kind mcp
-	avoid         uint64        // bit i is set if upstream i does not know the request's session
-	upstream      *upstream     // the upstream to which the request was sent, or nil
-	progress      *pauses       // nil before the answer begins
-	tunnel        *tunnel       // nil unless the connection was upgraded
-	outcome       outcome
+	request      admit.Request
+	reservations []reserved  // in the order of the verdict's limits
+	id           string      // ID of its reservations; "" before the first one
+	call         llm.Call    // on routes of language models
+	addedOptions bool        // the gateway added stream_options to the body
+	weights      llm.Weights // of the model
+	carried      mcp.Body    // on routes of kind mcp
+	avoid        uint64      // bit i is set if upstream i does not know the request's session
+	upstream     *upstream   // the upstream to which the request was sent, or nil
+	progress     *pauses     // nil before the answer begins
+	tunnel       *tunnel     // nil unless the connection was upgraded
+	outcome      outcome
 
 	writer http.ResponseWriter // to the client
 
 	// Fields for the access log and metrics.
-	caller      *policy.Caller // nil until it is known
-	client      netip.Addr     // cut to its network; the zero Addr until it is known
-	fullClient  netip.Addr     // client before the cut, for conditions
-	deniedBy    string         // name of the limit that refused the request
-	reason      string         // why the gateway answered the request itself
-	queued      time.Duration
+	deniedBy    string    // name of the limit that refused the request
+	reason      string    // why the gateway answered the request itself
 	answerBegan time.Time // when the upstream's answer began, or zero
 }
 
@@ -65,25 +56,21 @@ func (g *Gateway) newExchange(r *rules, s *site) *exchange {
 
 // reset resets x for the next exchange, but keeps its slices.
 func (x *exchange) reset() {
-	x.forgetLimits()
-	*x = exchange{gateway: x.gateway, met: x.met, keys: x.keys, limitRequests: x.limitRequests, reqs: x.reqs, applied: x.applied}
+	x.request.Reset()
+	clear(x.reservations)
+	*x = exchange{gateway: x.gateway, request: x.request, reservations: x.reservations[:0]}
 }
 
-// forgetLimits removes all limits and decisions from x.
-func (x *exchange) forgetLimits() {
-	x.met.Reset()
-	clear(x.keys)
-	clear(x.limitRequests)
-	clear(x.reqs)
-	clear(x.applied)
-	x.keys, x.limitRequests, x.reqs, x.applied, x.id = x.keys[:0], x.limitRequests[:0], x.reqs[:0], x.applied[:0], ""
-}
+// verdict returns the limits of x and the decisions on them.
+func (x *exchange) verdict() *verdict.Verdict { return &x.request.Verdict }
 
-// A limitRequest pairs a limit that applies to the client's request with the bucket.Request for its tokens or slot.
-type limitRequest struct {
-	limit       *policy.Limit
-	req         bucket.Request
-	reservation *reservation // nil if nothing is reserved
+// caller returns the caller of x, or nil if it is not known.
+func (x *exchange) caller() *policy.Caller { return x.request.Attributes.Caller }
+
+// A reserved pairs a limit in the verdict with the reservation that it has made.
+type reserved struct {
+	*verdict.Limit
+	reservation *reservation
 }
 
 // An outcome is the result of an exchange.
@@ -128,43 +115,22 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 		}
 		return r
 	}
-	caller, err := x.rules.callers.Caller(r)
-	if err != nil {
-		x.refuse(w, r, unknownCaller(err))
+	v, route := x.rules.Version, x.site.route
+	isKnown := x.request.Identify(v, route, v.AttributesOf(route, r), r) == nil
+	if isKnown && (!x.readCall(w, r) || !x.readMessages(w, r)) {
 		return nil
 	}
-	x.caller = caller
-	x.client, x.fullClient = x.rules.callers.ClientIPs(r)
-	if x.site.usesAddress {
-		x.rules.callers.WarnUntrusted(r)
-	}
-	if !x.readCall(w, r) || !x.readMessages(w, r) {
-		return nil
-	}
-	a := x.limitAttributes(r)
-	if err := x.meetLimits(&a); err != nil {
-		x.gateway.config.Logger.Log(ctx, policy.LogLevel(err), "a condition could not be decided and counts as true", "route", x.site.route.Name, "err", err)
-	}
-	if err := x.rules.callers.Admit(caller, &x.met); err != nil {
-		x.refuse(w, r, unknownCaller(err))
-		return nil
-	}
+	x.request.Attributes.Model = x.call.Model
+	_ = x.request.Resolve(ctx, x.carried.Messages...) // the verdict has the error
 	if x.refuseUncounted(w, r) {
 		return nil
 	}
-	x.prepareRequests(r)
-	if !x.decideOnLimits(w, r) {
+	x.setCosts(r)
+	if f := x.decide(r); f.Problem != nil {
+		x.refuse(w, r, f)
 		return nil
 	}
 	return r
-}
-
-// limitAttributes returns the attributes by which limits are chosen, as far as they are known.
-func (x *exchange) limitAttributes(r *http.Request) policy.Attributes {
-	return policy.Attributes{
-		ClientIP: x.client, FullIP: x.fullClient, Caller: x.caller, Header: r.Header,
-		Host: r.Host, Method: r.Method, Path: r.URL.Path, Query: r.URL.RawQuery, Model: x.call.Model,
-	}
 }
 
 // finish settles all reservations of the exchange. After the call, nothing may write to the client or use x.
@@ -176,11 +142,11 @@ func (x *exchange) finish(ctx context.Context) {
 		x.gateway.stalls.remove(x.progress)
 	}
 	x.payload.free()
-	if x.outcome.metered && x.caller != nil {
-		x.gateway.tokens.add(x.site.route.Name, x.call.Model, x.caller.Tier, x.outcome.usage)
+	if x.outcome.metered && x.caller() != nil {
+		x.gateway.tokens.add(x.site.route.Name, x.call.Model, x.caller().Tier, x.outcome.usage)
 	}
-	if i := slices.IndexFunc(x.limitRequests, func(a limitRequest) bool { return a.reservation != nil }); i >= 0 {
-		x.site.recordDuration(time.Since(x.limitRequests[i].reservation.made))
+	if len(x.reservations) > 0 {
+		x.site.recordDuration(time.Since(x.reservations[0].reservation.made))
 	}
 	x.settleAll(ctx)
 	x.reset()
@@ -189,9 +155,10 @@ func (x *exchange) finish(ctx context.Context) {
 
 // maxCost returns the largest cost in the unit u that x is charged. Unless a limit is larger, it is bucket.MaxCost, which empties
 // any of the buckets, and which holders of all releases accept.
-func (x *exchange) maxCost(u policy.Unit) int64 {
-	for i := range x.keys {
-		if x.met.Limit(i).Unit == u && x.met.Bucket(i).Burst > bucket.MaxCost {
+func (x *exchange) maxCost(u verdict.Unit) int64 {
+	limits := x.verdict().Limits
+	for i := range limits {
+		if limits[i].Unit == u && limits[i].Request.Limit.Burst > bucket.MaxCost {
 			return bucket.MaxQuota
 		}
 	}
@@ -200,14 +167,14 @@ func (x *exchange) maxCost(u policy.Unit) int64 {
 
 // actualCost returns the actual cost of the exchange in the unit u, if it ends with o. It is 0 for units without an
 // actual cost.
-func (x *exchange) actualCost(u policy.Unit, o *outcome) int64 {
+func (x *exchange) actualCost(u verdict.Unit, o *outcome) int64 {
 	switch u {
-	case policy.LLMTokens:
+	case verdict.Tokens:
 		if !o.metered {
 			return 0 // there was no answer that costs tokens
 		}
 		return min(x.weights.Cost(o.usage), x.maxCost(u))
-	case policy.Bytes:
+	case verdict.Bytes:
 		sent := o.bytes
 		if x.body != nil {
 			sent += x.body.read.Load()
@@ -216,7 +183,7 @@ func (x *exchange) actualCost(u policy.Unit, o *outcome) int64 {
 			sent += x.tunnel.passed.Load()
 		}
 		return min(sent, x.maxCost(u))
-	case policy.Requests, policy.Concurrency:
+	case verdict.Requests, verdict.Slots:
 	}
 	return 0
 }
@@ -268,7 +235,7 @@ func (x *exchange) badRequest(w http.ResponseWriter, err error) refusal {
 	if errors.Is(err, errNoRoom) {
 		return noRoom()
 	}
-	f := badCall(err.Error(), "")
+	f := badCall(err.Error())
 	var wrong *llm.RequestError
 	if !errors.As(err, &wrong) {
 		return f
@@ -279,10 +246,10 @@ func (x *exchange) badRequest(w http.ResponseWriter, err error) refusal {
 		f = bodyTooLarge(x.site.route.MaxBody)
 		f.Detail = wrong.Reason
 	case http.StatusUnsupportedMediaType:
-		f.Type, f.Title, f.Status = problemPrefix+"encoding", "The encoding is not known", wrong.Status
+		f.Reword("encoding", wrong.Status, "The encoding is not known")
 		w.Header().Set("Accept-Encoding", llm.AcceptEncoding)
 	case http.StatusForbidden:
-		f.Type, f.Title, f.Status = problemPrefix+"unknown-path", "The path is not allowed", wrong.Status
+		f.Reword("unknown-path", wrong.Status, "The path is not allowed")
 	}
 	return f
 }

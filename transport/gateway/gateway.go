@@ -16,19 +16,22 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/metrics/figures"
 	"github.com/noriahq/noria/transport/socket"
 )
 
 // ErrConfig is wrapped by errors about a Config.
 var ErrConfig = errors.New("bad gateway configuration")
+
+var errNoPolicy = fmt.Errorf("%w: Policy is nil, want one that policy.Parse returns", ErrConfig)
 
 // A Limiter checks requests against limits, as *cluster.Node does. Its methods must be safe for concurrent use.
 type Limiter interface {
@@ -42,10 +45,13 @@ type Limiter interface {
 	Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
 }
 
-// Config configures a Gateway. Policy and Limiter are required.
+// Config configures a Gateway. Limiter is required, and Policy or Rules.
 type Config struct {
 	// Policy has the routes with their limits. There must be at least one route, and each must have an upstream.
 	Policy *policy.Policy
+
+	// Rules, if not nil, have the policy in place of Policy. Other adapters may share them.
+	Rules *admit.Rules
 
 	// Limiter checks requests against limits.
 	Limiter Limiter
@@ -116,59 +122,62 @@ func (c Config) withDefaults() Config {
 // Scripts in browsers can read refusals if the policy or the upstream allows them to read answers. CORS preflights are
 // not limited.
 type Gateway struct {
-	config  Config
-	prefix  string // prefix of the IDs of this process
-	lastID  atomic.Uint64
-	keeper  *keeper
-	stalls  stalls
-	grants  grants
-	tokens  tokenTallies
-	bodies  *bodies
-	access  *accessLog // nil if there is none
-	rules   atomic.Pointer[rules]
-	changed chan struct{} // has an element if Run does not use the current rules yet
-	using   sync.Mutex    // held while rules are replaced
-	cut     atomic.Bool   // Cut was called
-	free    sync.Pool     // of *exchange
+	config Config
+	prefix string // prefix of the IDs of this process
+	lastID atomic.Uint64
+	keeper *keeper
+	stalls stalls
+	grants grants
+	tokens tokenTallies
+	bodies *bodies
+	access *accessLog // nil if there is none
+	rules  atomic.Pointer[rules]
+	cut    atomic.Bool // Cut was called
+	free   sync.Pool   // of *exchange
 }
 
 // New returns a gateway. It opens no connections. Run does the work in the background. Errors wrap ErrConfig.
-func New(c Config) (*Gateway, error) {
+func New(c Config) (_ *Gateway, err error) {
 	c = c.withDefaults()
 	if c.Limiter == nil {
 		return nil, fmt.Errorf("%w: Limiter is nil, want one such as *cluster.Node", ErrConfig)
 	}
+	if c.Rules == nil {
+		if c.Policy == nil {
+			return nil, errNoPolicy
+		}
+		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy, Logger: c.Logger}); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+		}
+	}
 	g := &Gateway{
-		config: c, prefix: rand.Text() + "-", changed: make(chan struct{}, 1),
+		config: c, prefix: rand.Text() + "-",
 		bodies: newBodies(c), keeper: newKeeper(c.Limiter, c.Logger), stalls: stalls{open: map[*pauses]struct{}{}, warn: &warner{logger: c.Logger}, crowded: c.Crowded},
 	}
 	if c.AccessLog != nil {
 		g.access = &accessLog{to: c.AccessLog, lines: make(chan []byte, accessMost), warn: &warner{logger: c.Logger}}
 	}
-	return g, g.Use(c.Policy)
+	return g, c.Rules.Attach(g.prepareRules)
 }
 
 // Use makes p the policy for all new requests, and does not wait for running ones, which keep their policy. If it
 // returns an error, which wraps ErrConfig, the previous policy stays.
 func (g *Gateway) Use(p *policy.Policy) error {
-	r, err := newRules(g, p)
-	if err != nil {
-		return err
+	if p == nil {
+		return errNoPolicy
 	}
-	g.using.Lock()
-	defer g.using.Unlock()
-	if old := g.rules.Swap(r); old != nil {
-		old.closeIdle()
+	use, err := g.config.Rules.Prepare(p)
+	switch {
+	case err == nil:
+		use()
+	case !errors.Is(err, ErrConfig):
+		err = fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	select {
-	case g.changed <- struct{}{}:
-	default:
-	}
-	return nil
+	return err
 }
 
 // Policy returns the policy in use.
-func (g *Gateway) Policy() *policy.Policy { return g.rules.Load().policy }
+func (g *Gateway) Policy() *policy.Policy { return g.rules.Load().Policy }
 
 // Run does the gateway's work in the background until ctx ends, and returns nil. It checks the health of upstreams,
 // reloads credentials that change, renews reservations, sends queued settlements, and ends answers that make no progress.
@@ -181,21 +190,8 @@ func (g *Gateway) Run(ctx context.Context) error {
 	if g.access != nil {
 		children.Go(func() { g.access.run(ctx) })
 	}
-	for ctx.Err() == nil {
-		own, stop := context.WithCancel(ctx)
-		r := g.rules.Load()
-		ended := make(chan struct{})
-		go func() {
-			defer close(ended)
-			r.run(own)
-		}()
-		select {
-		case <-g.changed:
-		case <-ctx.Done():
-		}
-		stop()
-		<-ended
-	}
+	children.Go(func() { _ = g.config.Rules.Run(ctx) }) // it returns nil
+	g.config.Rules.Follow(ctx, func(ctx context.Context, _ *admit.Version) { g.rules.Load().run(ctx) })
 	children.Wait()
 	return nil
 }
@@ -230,12 +226,12 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w = seen
 	}
 	rules := g.rules.Load()
-	route := routeOf(rules.policy, r)
-	if f, none := unserved(w.Header(), route, r); none {
-		writeProblem(w, f)
+	route := routeOf(rules.Policy, r)
+	if f := unserved(w.Header(), route, r); f != nil {
+		f.Write(w, r)
 		if seen != nil {
 			line := seen.newLine(r)
-			line.Reason = strings.TrimPrefix(f.Type, problemPrefix)
+			line.Reason = f.Kind()
 			g.access.queueLine(line)
 		}
 		return
@@ -260,7 +256,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}()
 	if admitted := x.admit(w, r); admitted != nil {
-		rules.callers.ConcealQuery(admitted)
+		rules.Callers.ConcealQuery(admitted)
 		if x.call.Stream {
 			w = newEventWriter(w, admitted)
 		}
@@ -268,17 +264,18 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// unserved returns a refusal and true if r must not be forwarded. It may add headers to h, the answer's header. route is nil
+// unserved returns a refusal if r must not be forwarded, or nil. It may add headers to h, the answer's header. route is nil
 // if r has none.
-func unserved(h http.Header, route *policy.Route, r *http.Request) (f refusal, none bool) {
+func unserved(h http.Header, route *policy.Route, r *http.Request) *problem.Problem {
 	switch {
 	case r.Method == http.MethodTrace, r.Method == http.MethodConnect:
 		h.Set("Allow", "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS")
-		return badMethod(r.Method), true
+		return problem.New("bad-method", http.StatusMethodNotAllowed, "The method is not forwarded",
+			r.Method+" would show the client what the gateway adds for the upstream, or lead around it")
 	case route == nil:
-		return noRoute(), true
+		return problem.NoRoute("no route takes this host, method and path")
 	}
-	return f, false
+	return nil
 }
 
 // nextID returns an ID for reservations that is unique among all gateways.

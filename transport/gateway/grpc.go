@@ -30,10 +30,10 @@ func writeGRPC(w http.ResponseWriter, r *http.Request, f refusal) {
 	h.Set("Grpc-Status", strconv.Itoa(int(grpcCode(f.Status))))
 	h.Set("Grpc-Message", grpcText(f.Title+": "+f.Detail))
 	switch {
-	case f.after > time.Minute:
+	case f.After > time.Minute:
 		h.Set("Grpc-Retry-Pushback-Ms", "-1")
-	case f.after > 0:
-		h.Set("Grpc-Retry-Pushback-Ms", strconv.FormatInt(api.Milliseconds(f.after), 10))
+	case f.After > 0:
+		h.Set("Grpc-Retry-Pushback-Ms", strconv.FormatInt(api.Milliseconds(f.After), 10))
 	}
 	w.WriteHeader(http.StatusOK)
 }

@@ -6,24 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
-
-// quotaUnit returns the name of u in RateLimit-Policy, which is "" for requests. The draft has no unit for tokens of
-// language models.
-func quotaUnit(u policy.Unit) string {
-	switch u {
-	case policy.LLMTokens:
-		return "tokens"
-	case policy.Concurrency:
-		return "concurrent-requests"
-	case policy.Bytes:
-		return "content-bytes"
-	case policy.Requests:
-	}
-	return ""
-}
 
 // addHeaders adds the state of the gateway's limits to the upstream's answer. It keeps the headers about the upstream's
 // own limits:
@@ -40,9 +24,7 @@ func (x *exchange) addHeaders(res *http.Response) {
 		x.answerBegan = time.Now()
 	}
 	if res.StatusCode == http.StatusTooManyRequests {
-		if len(x.shadow) > 0 {
-			h.Set("X-Ratelimit-Shadow", strings.Join(x.shadow, ", "))
-		}
+		x.verdict().WriteShadowed(h)
 		return
 	}
 	theirs := limitFields(h)

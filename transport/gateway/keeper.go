@@ -64,10 +64,10 @@ func newKeeper(l Limiter, logger *slog.Logger) *keeper {
 	return &keeper{limiter: l, queue: make(chan unsettled, maxUnsettled), warn: &warner{logger: logger}, reservations: map[*reservation]struct{}{}}
 }
 
-// keepAlive renews the reservation of r until it is released or settled. d is the decision on r.
-func (k *keeper) keepAlive(r bucket.Request, d *bucket.Decision) *reservation {
+// keepAlive renews the reservation of r until it is released or settled. The argument degraded is that of the decision on r.
+func (k *keeper) keepAlive(r bucket.Request, degraded bool) *reservation {
 	now := time.Now()
-	h := &reservation{key: r.Key, id: r.ID, lifetime: r.Reserve, mayComeLate: d.Degraded, made: now, renewed: now}
+	h := &reservation{key: r.Key, id: r.ID, lifetime: r.Reserve, mayComeLate: degraded, made: now, renewed: now}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.reservations[h] = struct{}{}

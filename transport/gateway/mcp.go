@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/mcp"
+	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
 // readMessages reads the messages of r on routes of kind mcp. It does not change the body. It reports whether the
@@ -36,7 +36,7 @@ func (x *exchange) readMessages(w http.ResponseWriter, r *http.Request) bool {
 		err = read(nil)
 	}
 	if err != nil {
-		f := badCall(err.Error(), "")
+		f := badCall(err.Error())
 		if errors.Is(err, errNoRoom) {
 			f = noRoom()
 		}
@@ -49,30 +49,16 @@ func (x *exchange) readMessages(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-// meetLimits adds to x.met the limits that apply to a request with the given attributes. On routes of kind mcp, these are the
-// limits of all its messages.
-func (x *exchange) meetLimits(a *policy.Attributes) error {
-	if x.site.route.Kind != policy.MCP {
-		return x.site.route.Meet(a, &x.met)
-	}
-	var undecided error
-	for i := range x.carried.Messages {
-		a.Message = &x.carried.Messages[i]
-		undecided = errors.Join(undecided, x.site.route.Meet(a, &x.met))
-	}
-	return undecided
-}
-
-// joinsEarlier reports whether x.limitRequests already has a request to l with key, from an earlier message of the same batch. If so,
-// joinsEarlier adds the cost of another call to that request.
-func (x *exchange) joinsEarlier(l *policy.Limit, key string) bool {
+// joinsEarlier reports whether one of the earlier limits has the key of l, from an earlier message of the same batch. If so,
+// joinsEarlier adds the cost of another call to it.
+func (x *exchange) joinsEarlier(earlier []verdict.Limit, l *verdict.Limit) bool {
 	if len(x.carried.Messages) < 2 {
 		return false
 	}
-	for i := range x.limitRequests {
-		if a := &x.limitRequests[i]; a.limit == l && a.req.Key == key {
-			if l.Unit != policy.Bytes { // the bytes of the whole request are counted already
-				a.req.Cost++
+	for i := range earlier {
+		if a := &earlier[i].Request; a.Key == l.Request.Key {
+			if l.Unit != verdict.Bytes { // the bytes of the whole request are counted already
+				a.Cost++
 			}
 			return true
 		}
@@ -94,17 +80,14 @@ func (x *exchange) maxPause(r *http.Request) time.Duration {
 
 // refuseMessages answers r with f in the form that clients of the Model Context Protocol read.
 func (x *exchange) refuseMessages(w http.ResponseWriter, r *http.Request, f refusal) {
-	if f.RetryAfterMS == nil && f.after > 0 {
-		ms := api.Milliseconds(f.after)
-		f.RetryAfterMS = &ms
+	if f.RetryAfterMS == nil && f.After > 0 {
+		f.RetryAfterMS = new(api.Milliseconds(f.After))
 	}
-	if h := w.Header(); f.after > 0 && f.after != bucket.Never && h.Get("Retry-After") == "" {
-		h.Set("Retry-After", retryAfter(f.after))
-	}
+	f.SetHeaders(w.Header())
 	// Models see only the message, and no headers.
-	f.Detail = strings.ReplaceAll(f.Detail, "when Retry-After has passed", "in "+retryAfter(f.after)+" s")
+	f.Detail = strings.ReplaceAll(f.Detail, "when Retry-After has passed", "in "+f.Seconds()+" s")
 	mcp.WriteRefusal(w, r, x.carried, mcp.Refusal{
-		Status: f.Status, Code: f.code, Message: f.Title + ": " + f.Detail, Data: f,
+		Status: f.Status, Code: f.code, Message: f.Title + ": " + f.Detail, Data: f.Problem,
 		Limited: f.DeniedBy != "" || f.Status == http.StatusTooManyRequests || f.Status == http.StatusServiceUnavailable,
 	})
 }

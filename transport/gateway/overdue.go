@@ -2,10 +2,13 @@ package gateway
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
 // overdue has the queued settlements of answers that ended while their holder was silent. A client's next request may reach
@@ -44,15 +47,15 @@ func (o *overdue) remove(s bucket.Settlement) {
 	o.keys.Store(int64(len(o.byKey)))
 }
 
-// find returns up to batchMost settlements for the keys of the given requests.
-func (o *overdue) find(requests []limitRequest) (all []bucket.Settlement) {
+// find returns up to batchMost settlements for the keys of the given limits.
+func (o *overdue) find(limits []verdict.Limit) (all []bucket.Settlement) {
 	if o.keys.Load() == 0 {
 		return nil
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for i := range requests {
-		for _, s := range o.byKey[requests[i].req.Key] {
+	for i := range limits {
+		for _, s := range o.byKey[limits[i].Request.Key] {
 			if len(all) == batchMost {
 				return all
 			}
@@ -62,24 +65,16 @@ func (o *overdue) find(requests []limitRequest) (all []bucket.Settlement) {
 	return all
 }
 
-// askAfterOverdue is askLimits. If a holder denies the request while settlements of its keys are overdue, askAfterOverdue sends
-// them and asks once more.
-func (x *exchange) askAfterOverdue(ctx context.Context, firm []limitRequest) (bucket.Decisions, error) {
-	late := x.gateway.keeper.overdue.find(firm)
-	ds, err := x.askLimits(ctx, firm)
-	if err != nil || len(late) == 0 || ds.Allowed() || ds[ds.DeniedBy()].Degraded {
-		return ds, err
+// settleOverdue sends late, the overdue settlements of the request's keys, if a holder has denied the request. It reports whether it
+// did, in which case the request should be checked once more.
+func (x *exchange) settleOverdue(ctx context.Context, late []bucket.Settlement) bool {
+	applied := x.verdict().Applied
+	i := slices.IndexFunc(applied, func(a api.Applied) bool { return !a.Decision.Allowed })
+	if len(late) == 0 || i < 0 || applied[i].Decision.Degraded {
+		return false
 	}
-	settling, cancel := context.WithTimeout(ctx, settleWait)
+	ctx, cancel := context.WithTimeout(ctx, settleWait)
 	defer cancel()
-	if _, failed := x.gateway.config.Limiter.Settle(settling, late...); failed != nil {
-		return ds, err
-	}
-	x.id, x.reqs = "", x.reqs[:0] // with the same ID, a holder could repeat its answer
-	for i := range x.limitRequests {
-		if a := &x.limitRequests[i]; a.req.Reserve > 0 {
-			x.reserve(a, a.req.Reserve)
-		}
-	}
-	return x.askLimits(ctx, firm)
+	_, err := x.gateway.config.Limiter.Settle(ctx, late...)
+	return err == nil
 }

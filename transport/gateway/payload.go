@@ -34,10 +34,10 @@ type payload struct {
 // newPayload returns an empty payload that counts for x's caller.
 func (x *exchange) newPayload() *payload {
 	p := &payload{bodies: x.gateway.bodies}
-	if x.caller == nil || x.caller.ID == "" {
-		p.owner.client = x.client
+	if c := x.caller(); c == nil || c.ID == "" {
+		p.owner.client = x.request.Attributes.ClientIP
 	} else {
-		p.owner.id = x.caller.ID
+		p.owner.id = c.ID
 	}
 	return p
 }

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/problem"
 )
 
 // newProxy returns the proxy that forwards the admitted requests of s.
@@ -32,10 +32,10 @@ func newProxy(c Config, s *site) *httputil.ReverseProxy {
 		Rewrite: func(r *httputil.ProxyRequest) {
 			x := exchangeOf(r.In)
 			r.Out.URL.RawQuery = r.In.URL.RawQuery // httputil removes parts that it cannot parse
-			describeOrigin(r.Out.Header, r.In, x.rules.callers.Trusts(r.In))
+			describeOrigin(r.Out.Header, r.In, x.rules.Callers.Trusts(r.In))
 			keepHTTP(r.Out.Header)
 			r.Out.Header.Del("Expect") // the gateway sends the body at once; waiting for a 100 would delay requests to upstreams that never send it
-			x.rules.callers.Conceal(r.In, r.Out.Header)
+			x.rules.Callers.Conceal(r.In, r.Out.Header)
 			if speaks && s.hasOwnKey() { // a provider must not get the caller's credential for the gateway
 				for _, name := range policy.KeyHeaders() {
 					r.Out.Header.Del(name)
@@ -125,7 +125,7 @@ func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Reques
 		if x.upstream != nil && x.call.Endpoint != llm.Other { // the upstream may be working on it
 			x.outcome.usage, x.outcome.metered = x.call.Unanswered(), true
 		}
-		w.WriteHeader(statusClientGone)
+		w.WriteHeader(problem.ClientGone)
 		return
 	}
 	var timeout net.Error
@@ -144,12 +144,9 @@ func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Reques
 
 // writeHeaders adds the headers about the limits of the request to h.
 func (x *exchange) writeHeaders(h http.Header) {
-	api.WriteHeaders(h, x.applied)
+	x.verdict().WriteHeaders(h)
 	if style, speaks := x.site.speaksLLM(); speaks {
 		llm.WriteHeaders(h, style, time.Now(), x.llmBudgets())
-	}
-	if len(x.shadow) > 0 {
-		h.Set("X-Ratelimit-Shadow", strings.Join(x.shadow, ", "))
 	}
 }
 

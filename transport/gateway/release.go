@@ -3,11 +3,10 @@ package gateway
 import (
 	"context"
 	"net/http"
-	"slices"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
 // A request releases its slots and its unused tokens before its client can see the end of the answer. Otherwise the client's
@@ -19,17 +18,12 @@ import (
 // A usageReporter is the reader that llm.NewMeter returns.
 type usageReporter interface{ UsageSoFar() llm.Usage }
 
-// holdsBack reports whether x has a reservation.
-func (x *exchange) holdsBack() bool {
-	return slices.ContainsFunc(x.limitRequests, func(a limitRequest) bool { return a.reservation != nil })
-}
-
 // watchEnd makes d, the body of res, release the reservations before it returns the end of the answer. If the header is the
 // whole answer, watchEnd releases them at once.
 func (d *download) watchEnd(res *http.Response) {
 	x := d.exchange
 	switch {
-	case !x.holdsBack():
+	case len(x.reservations) == 0:
 	case res.ContentLength == 0, res.Request.Method == http.MethodHead,
 		res.StatusCode == http.StatusNoContent, res.StatusCode == http.StatusNotModified:
 		d.release()
@@ -57,11 +51,9 @@ func (d *download) release() {
 // not for longer than releaseWait.
 func (x *exchange) release(ctx context.Context, o *outcome) {
 	var due []charge
-	for i := range x.limitRequests {
-		if a := &x.limitRequests[i]; a.reservation != nil {
-			if cost := x.actualCost(a.limit.Unit, o); cost < a.req.Cost {
-				due = append(due, charge{a.reservation, cost})
-			}
+	for _, a := range x.reservations {
+		if cost := x.actualCost(a.Unit, o); cost < a.Request.Cost {
+			due = append(due, charge{a.reservation, cost})
 		}
 	}
 	x.gateway.keeper.release(ctx, due)
@@ -70,12 +62,10 @@ func (x *exchange) release(ctx context.Context, o *outcome) {
 // settleAll settles all reservations of x, which has ended. It waits only for those that return a slot or tokens.
 func (x *exchange) settleAll(ctx context.Context) {
 	x.release(ctx, &x.outcome)
-	for i := range x.limitRequests {
-		if a := &x.limitRequests[i]; a.reservation != nil {
-			cost := x.actualCost(a.limit.Unit, &x.outcome)
-			if charged := x.gateway.keeper.settle(charge{a.reservation, cost}); charged != cost {
-				x.correctCharge(ctx, a.req, cost-charged)
-			}
+	for _, a := range x.reservations {
+		cost := x.actualCost(a.Unit, &x.outcome)
+		if charged := x.gateway.keeper.settle(charge{a.reservation, cost}); charged != cost {
+			x.correctCharge(ctx, a.Request, cost-charged)
 		}
 	}
 }
@@ -95,7 +85,7 @@ func (x *exchange) correctCharge(ctx context.Context, r bucket.Request, more int
 	if l, ok := x.gateway.config.Limiter.(costCharger); ok && more > 0 {
 		err = l.Charge(ctx, r)
 	}
-	if l, ok := x.gateway.config.Limiter.(tokenReturner); ok && more < 0 {
+	if l, ok := x.gateway.config.Limiter.(verdict.Returner); ok && more < 0 {
 		_, err = l.GiveBack(ctx, r)
 	}
 	if err != nil {
@@ -106,8 +96,8 @@ func (x *exchange) correctCharge(ctx context.Context, r bucket.Request, more int
 // slotReleaser returns a function that releases the slots of x. Any goroutine may call it, also after x has ended.
 func (x *exchange) slotReleaser(ctx context.Context) func() {
 	var slots []charge
-	for _, a := range x.limitRequests {
-		if a.reservation != nil && a.limit.Unit == policy.Concurrency {
+	for _, a := range x.reservations {
+		if a.Unit == verdict.Slots {
 			slots = append(slots, charge{a.reservation, 0})
 		}
 	}

@@ -12,16 +12,15 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
 // rules are a policy together with its runtime state.
 type rules struct {
-	policy  *policy.Policy
-	callers *identity.Finder
-	logger  *slog.Logger
-	sites   map[*policy.Route]*site
+	*admit.Version
+	logger *slog.Logger
+	sites  map[*policy.Route]*site
 
 	keyFiles map[string]*upstreamKey // keys for upstreams, by the paths of their files
 }
@@ -33,9 +32,6 @@ type site struct {
 	key     *upstreamKey // nil for none
 	proxy   *httputil.ReverseProxy
 	options llm.Options
-	waiting chan struct{} // has an element for each request in the queue
-
-	usesAddress bool // a limit of the route reads client.ip
 
 	refusesOptions atomic.Bool // an upstream refused a call with stream_options, and accepted it without them
 
@@ -51,25 +47,13 @@ func (s *site) recordDuration(d time.Duration) {
 	s.longest.Store(longest)
 }
 
-// newRules returns the rules for p. It opens no connections, but reads the files that p names.
-func newRules(g *Gateway, p *policy.Policy) (*rules, error) {
-	switch {
-	case p == nil:
-		return nil, fmt.Errorf("%w: Policy is nil, want one that policy.Parse returns", ErrConfig)
-	case len(p.Routes) == 0:
+// prepareRules returns a function that makes g serve v. It opens no connections, but reads the files that the routes name.
+func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
+	p := v.Policy
+	if len(p.Routes) == 0 {
 		return nil, fmt.Errorf("%w: the policy has no routes, so there is nothing to forward", ErrConfig)
 	}
-	var before *identity.Finder
-	if old := g.rules.Load(); old != nil {
-		before = old.callers
-	}
-	callers, err := identity.New(identity.Config{
-		Identities: p.Identities, TrustedProxies: p.TrustedProxies, ClientHeader: p.ClientHeader, IPv6Bits: p.IPv6Bits, Logger: g.config.Logger, Before: before,
-	})
-	if err != nil {
-		return nil, fmt.Errorf("%w: identities: %w", ErrConfig, err)
-	}
-	r := &rules{policy: p, callers: callers, logger: g.config.Logger, sites: make(map[*policy.Route]*site, len(p.Routes)), keyFiles: map[string]*upstreamKey{}}
+	r := &rules{Version: v, logger: g.config.Logger, sites: make(map[*policy.Route]*site, len(p.Routes)), keyFiles: map[string]*upstreamKey{}}
 	for _, route := range p.Routes {
 		if len(route.Upstreams) == 0 {
 			return nil, fmt.Errorf("%w: route %s has no upstreams", ErrConfig, route.Name)
@@ -84,15 +68,16 @@ func newRules(g *Gateway, p *policy.Policy) (*rules, error) {
 			return nil, fmt.Errorf("%w: route %s: upstream_key: %w", ErrConfig, route.Name, err)
 		}
 	}
-	return r, nil
+	return func() {
+		if old := g.rules.Swap(r); old != nil {
+			old.closeIdle()
+		}
+	}, nil
 }
 
 // newSite returns the site for route.
 func newSite(c Config, route *policy.Route) (_ *site, err error) {
-	s := &site{
-		route: route, pool: newPool(route.Upstreams), waiting: make(chan struct{}, max(1, route.Queue.Requests)),
-		options: llmOptions(route), usesAddress: slices.ContainsFunc(route.Limits, func(l *policy.Limit) bool { return l.Uses("client.ip") }),
-	}
+	s := &site{route: route, pool: newPool(route.Upstreams), options: llmOptions(route)}
 	if s.pool.transport, err = newConnections(c, route); err != nil {
 		return nil, err
 	}
@@ -130,7 +115,6 @@ func tokenizerOf(name string) llm.Tokenizer {
 // run does the background work for r until ctx ends.
 func (r *rules) run(ctx context.Context) {
 	var children sync.WaitGroup
-	children.Go(func() { _ = r.callers.Run(ctx) }) // it ends with ctx, and logs its own errors
 	for path, k := range r.keyFiles {
 		children.Go(func() { k.run(ctx, path, r.logger) })
 	}

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
-	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
 // refuseUncounted refuses r if it asks for a WebSocket and a limit counts its tokens. It reports whether it refused r.
@@ -20,8 +20,8 @@ func (x *exchange) refuseUncounted(w http.ResponseWriter, r *http.Request) bool 
 	if !asksForWebSocket(r) {
 		return false
 	}
-	for i := range x.met.Len() {
-		if l := x.met.Limit(i); l.Unit == policy.LLMTokens && !l.Shadow {
+	for _, l := range x.verdict().Limits {
+		if l.Unit == verdict.Tokens && !l.Shadow {
 			w.Header().Set("Connection", "Upgrade")
 			w.Header().Set("Upgrade", "HTTP/1.1") // a 426 has to name a protocol that is supported
 			x.refuse(w, r, noWebSocket(r.URL.Path))

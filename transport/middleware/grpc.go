@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/problem"
 )
 
 // GRPCLimits returns the limits of a call. The argument method has the form "/package.Service/Method". All of them have
@@ -59,32 +60,15 @@ func (g *guard) call(ctx context.Context, method string, limits GRPCLimits) erro
 	if err != nil {
 		return g.unmetCall(ctx, err)
 	}
-	if len(met) == 0 {
+	v := newVerdict(met)
+	switch refusal, _ := g.decide(ctx, &v); {
+	case refusal == nil:
 		return nil
-	}
-	v, err := g.decide(ctx, met)
-	switch {
-	case err == nil:
-	case ctx.Err() != nil:
+	case refusal.Status == problem.ClientGone:
 		return status.FromContextError(ctx.Err()).Err()
 	default:
-		g.log(ctx, err)
-		if g.FailOpen {
-			return nil
-		}
-		return statusOf(undecidedProblem(err), codes.Unavailable)
+		return statusOf(refusal)
 	}
-	if v.denied >= 0 {
-		return statusOf(denialProblem(&v), codes.ResourceExhausted)
-	}
-	err = g.awaitTurn(ctx, v.delay)
-	switch {
-	case errors.Is(err, ErrQueue):
-		return statusOf(tooLateProblem(v.delay), codes.ResourceExhausted)
-	case err != nil:
-		return status.FromContextError(err).Err()
-	}
-	return nil
 }
 
 // unmetCall returns the status of a call for which the GRPCLimits function returned err.
@@ -96,12 +80,13 @@ func (g *guard) unmetCall(ctx context.Context, err error) error {
 		return err
 	}
 	g.log(ctx, err)
-	return status.Error(codes.Internal, faultProblem().Detail)
+	return status.Error(codes.Internal, faultDetail)
 }
 
 // statusOf converts p to a status. A fault gets INTERNAL, an undecided request gets UNAVAILABLE, and any other problem
-// gets the given code.
-func statusOf(p problem, code codes.Code) error {
+// gets RESOURCE_EXHAUSTED.
+func statusOf(p *problem.Problem) error {
+	code := codes.ResourceExhausted
 	switch p.Status {
 	case http.StatusInternalServerError:
 		return status.Error(codes.Internal, p.Detail)
@@ -113,8 +98,8 @@ func statusOf(p problem, code codes.Code) error {
 	if p.DeniedBy != "" {
 		more = append(more, &errdetails.QuotaFailure{Violations: []*errdetails.QuotaFailure_Violation{{Subject: p.DeniedBy, Description: p.Limit}}})
 	}
-	if p.after > 0 && p.after != bucket.Never {
-		more = append(more, &errdetails.RetryInfo{RetryDelay: durationpb.New(p.after)})
+	if p.After > 0 && p.After != bucket.Never {
+		more = append(more, &errdetails.RetryInfo{RetryDelay: durationpb.New(p.After)})
 	}
 	if len(more) == 0 {
 		return s.Err()

@@ -1,11 +1,12 @@
 package middleware
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"net/http"
 
-	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
 // HTTPLimits returns the limits of a request. All of them have to allow the request, or it is refused and nothing is
@@ -33,58 +34,44 @@ func HTTP(c Config, limits HTTPLimits) (func(http.Handler) http.Handler, error) 
 
 // admit reports whether r may proceed. If not, it has answered r.
 func (g *guard) admit(w http.ResponseWriter, r *http.Request, limits HTTPLimits) bool {
-	met, err := limits(r)
-	if err != nil {
-		return g.refuse(w, r, g.unmet(r.Context(), err))
-	}
-	if len(met) == 0 {
+	refusal, err := g.judge(w.Header(), r, limits)
+	switch {
+	case refusal == nil:
 		return true
-	}
-	v, err := g.decide(r.Context(), met)
-	switch {
-	case err == nil:
-	case r.Context().Err() != nil:
-		return g.refuse(w, r, problem{Status: statusClientGone})
+	case refusal.Status == problem.ClientGone:
+		w.WriteHeader(refusal.Status)
+	case g.Refuse == nil:
+		refusal.WriteUnsized(w, r)
 	default:
-		g.log(r.Context(), err)
-		return g.FailOpen || g.refuse(w, r, undecidedProblem(err))
+		w.Header().Set("Cache-Control", "no-store")
+		refusal.SetHeaders(w.Header())
+		g.Refuse(w, r, Refusal{
+			Status: refusal.Status, Title: refusal.Title, Detail: refusal.Detail, DeniedBy: refusal.DeniedBy, Limit: refusal.Limit,
+			RetryAfter: refusal.After, Err: err,
+		})
 	}
-	if v.denied >= 0 {
-		p := denialProblem(&v)
-		api.WriteHeaders(w.Header(), v.applied)
-		return g.refuse(w, r, p)
-	}
-	err = g.awaitTurn(r.Context(), v.delay)
-	switch {
-	case errors.Is(err, ErrQueue):
-		return g.refuse(w, r, tooLateProblem(v.delay))
-	case err != nil:
-		return g.refuse(w, r, problem{Status: statusClientGone})
-	}
-	api.WriteHeaders(w.Header(), v.applied)
-	return true
-}
-
-// unmet returns the problem of a request for which the HTTPLimits function returned err.
-func (g *guard) unmet(ctx context.Context, err error) problem {
-	if errors.Is(err, ErrCaller) {
-		return problem{Type: problemPrefix + "unauthorized", Title: "The credentials are not valid", Status: http.StatusUnauthorized, Detail: err.Error(), err: err}
-	}
-	g.log(ctx, err)
-	return undecidedProblem(err)
-}
-
-// refuse answers r with p, and returns false.
-func (g *guard) refuse(w http.ResponseWriter, r *http.Request, p problem) bool {
-	if p.Status == statusClientGone {
-		w.WriteHeader(p.Status)
-		return false
-	}
-	p.setHeaders(w.Header())
-	if g.Refuse != nil {
-		g.Refuse(w, r, p.refusal())
-		return false
-	}
-	p.write(w, r)
 	return false
+}
+
+// judge returns the refusal of r with the error that caused it, or nil if r may proceed. It sets the headers about r's limits in answer.
+func (g *guard) judge(answer http.Header, r *http.Request, limits HTTPLimits) (*problem.Problem, error) {
+	met, unmet := limits(r)
+	var v verdict.Verdict
+	switch unknown, isUnknown := errors.AsType[*verdict.UnknownCaller](unmet); {
+	case unmet == nil:
+		v = newVerdict(met)
+	case isUnknown:
+		v = unknown.Verdict
+	case errors.Is(unmet, ErrCaller):
+		return problem.Unauthorized(unmet.Error()), unmet
+	default:
+		g.log(r.Context(), unmet)
+		return undecided(unmet), unmet
+	}
+	refusal, err := g.decide(r.Context(), &v)
+	v.WriteHeaders(answer)
+	if refusal != v.Unknown {
+		unmet = nil
+	}
+	return refusal, cmp.Or(err, unmet)
 }

@@ -15,10 +15,9 @@ import (
 
 // Errors of this package.
 var (
-	ErrConfig = errors.New("middleware configuration")   // the arguments of a constructor are not valid
-	ErrCaller = errors.New("unknown caller")             // from HTTPLimits or GRPCLimits: the sender is not authenticated
-	ErrQueue  = errors.New("the turn comes too late")    // a limit has a queue, and the wait is longer than Config.MaxHold
-	errAnswer = errors.New("decisions are not as asked") // the Checker has a fault
+	ErrConfig = errors.New("middleware configuration") // the arguments of a constructor are not valid
+	ErrCaller = errors.New("unknown caller")           // from HTTPLimits or GRPCLimits: the sender is not authenticated
+	ErrQueue  = errors.New("the turn comes too late")  // a limit has a queue, and the wait is longer than Config.MaxHold
 )
 
 // A Checker decides on requests. *cluster.Node is one, and so are *noria.Fleet of package transport/noria and
@@ -26,12 +25,6 @@ var (
 type Checker interface {
 	// CheckAll takes the costs of all of rs or of none. It returns one decision for each of rs, in their order.
 	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
-}
-
-// A singleChecker is a Checker that decides on a single request at less cost. *cluster.Node, *noria.Fleet and
-// *client.Client implement it.
-type singleChecker interface {
-	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 }
 
 // Met describes one limit that applies to a request.
@@ -46,6 +39,19 @@ type Met struct {
 
 	// Shadow makes the limit decide and count without ever refusing a request.
 	Shadow bool
+
+	// Queue, if not nil, bounds the wait of a server's request for its turn, beside Config.MaxHold. Package rules sets it to
+	// the queue of the policy's route. If several limits have one, the last one counts.
+	Queue Queue
+}
+
+// A Queue bounds the requests that wait for their turn. Its methods are called concurrently.
+type Queue interface {
+	// Enter reports whether a request may wait for delay.
+	Enter(delay time.Duration) bool
+
+	// Leave ends the wait of a request that has entered.
+	Leave()
 }
 
 // Config configures the limits of a service or a client. Checker is required.
@@ -63,7 +69,8 @@ type Config struct {
 	Refuse func(w http.ResponseWriter, r *http.Request, why Refusal)
 
 	// MaxHold is the longest time that a server's request waits for its turn, if a limit has a queue. A request that
-	// would wait longer is refused, and its tokens are not returned. Default: 30s; api.NoHold for none.
+	// would wait longer is refused. Its other limits get their tokens back, unless the Checker is a *client.Client, because the API
+	// has no call for that. Default: 30s; api.NoHold for none.
 	MaxHold time.Duration
 
 	// MaxWaiting is the number of a client's requests that may wait at once. Further requests fail with

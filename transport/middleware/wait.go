@@ -41,13 +41,16 @@ func (w *waiter) wait(ctx context.Context, met []Met) error {
 		key, limit = strings.Join(keys, "\xff"), bucket.Limit{} // no key has this byte
 	}
 	_, err := w.lines.Wait(ctx, key, met[0].Request.Cost, limit, func(ctx context.Context) (bucket.Decision, error) {
-		v, err := w.decide(ctx, met)
+		v := newVerdict(met)
+		allowed, err := v.Check(ctx, w.Checker)
 		if err != nil {
 			return bucket.Decision{}, err
 		}
-		d := bucket.Decision{Allowed: v.denied < 0, Delay: v.delay}
-		if !d.Allowed {
-			d.RetryAfter = denialProblem(&v).after
+		w.log(ctx, v.ShadowErr)
+		d := bucket.Decision{Allowed: allowed, Delay: v.Delay}
+		if !allowed {
+			refusal, _ := v.Refusal()
+			d.RetryAfter = refusal.After
 		}
 		return d, nil
 	})

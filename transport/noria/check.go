@@ -105,6 +105,14 @@ func (f *Fleet) Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Se
 	return f.fallback.settle(s)
 }
 
+// GiveBack returns r's cost to its bucket, as cluster.Node.GiveBack does. Middleware calls it for requests that it does not serve.
+func (f *Fleet) GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
+	if n := f.Node(); n != nil {
+		return n.GiveBack(ctx, r)
+	}
+	return bucket.Decision{}, cluster.ErrNotReady
+}
+
 // Reset makes the bucket named key full again.
 func (f *Fleet) Reset(ctx context.Context, key string) error {
 	if n := f.Node(); n != nil {

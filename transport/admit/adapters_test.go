@@ -1,0 +1,152 @@
+package admit_test
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/auth"
+	"github.com/noriahq/noria/transport/gateway"
+	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport/middleware"
+	"github.com/noriahq/noria/transport/middleware/rules"
+)
+
+// An adapter serves a policy whose only route is called web.
+type adapter struct {
+	name string
+	open func(*policy.Policy, *cluster.Node) (http.Handler, error)
+}
+
+func adapters() []adapter {
+	return []adapter{{"gateway", openGateway}, {"auth", openAuth}, {"middleware", openMiddleware}}
+}
+
+func openGateway(p *policy.Policy, n *cluster.Node) (http.Handler, error) {
+	return gateway.New(gateway.Config{Policy: p, Limiter: n, Dial: dialUpstream})
+}
+
+// dialUpstream connects to an upstream that answers one request with 200.
+func dialUpstream(context.Context, string, string) (net.Conn, error) {
+	ours, theirs := net.Pipe()
+	go func() {
+		defer theirs.Close()
+		if _, err := http.ReadRequest(bufio.NewReader(theirs)); err == nil {
+			_, _ = io.WriteString(theirs, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
+		}
+	}()
+	return ours, nil
+}
+
+// openAuth returns a proxy that sends a sub-request for each request, and passes its answer on.
+func openAuth(p *policy.Policy, n *cluster.Node) (http.Handler, error) {
+	h, err := auth.New(auth.Config{Policy: p, Limiter: n})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		sub := r.Clone(r.Context())
+		sub.Method, sub.URL.Path, sub.URL.RawQuery = http.MethodGet, auth.Path+"web", ""
+		sub.Header.Set("X-Forwarded-Method", r.Method)
+		sub.Header.Set("X-Forwarded-Uri", r.URL.RequestURI())
+		h.ServeHTTP(w, sub)
+	}), err
+}
+
+func openMiddleware(p *policy.Policy, n *cluster.Node) (http.Handler, error) {
+	r, err := rules.New(p, nil)
+	if err != nil {
+		return nil, err
+	}
+	limit, err := middleware.HTTP(middleware.Config{Checker: n}, r.Limits)
+	if err != nil {
+		return nil, err
+	}
+	return limit(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})), nil
+}
+
+// parse parses a policy in which KEYS stands for a file with the keys of ann (tier pro) and bob (tier free). Each key is its owner's name.
+func parse(t *testing.T, text string) *policy.Policy {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "keys.yaml")
+	keys := fmt.Appendf(nil, "keys: [{sha256: %s, id: ann, tier: pro}, {sha256: %s, id: bob, tier: free}]\n", identity.HashKey("ann"), identity.HashKey("bob"))
+	if err := os.WriteFile(file, keys, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p, err := policy.Parse("noria.yaml", []byte(strings.ReplaceAll(text, "KEYS", fmt.Sprintf("{file: %q}", file))), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// send sends a request through a proxy on this machine. The words of line are a method, a path, key=KEY, token=JWT and from=ADDRESS, all optional.
+func send(ctx context.Context, h http.Handler, line string) *httptest.ResponseRecorder {
+	method, target, header := http.MethodGet, "/", http.Header{"X-Forwarded-For": {"192.0.2.1"}}
+	for word := range strings.FieldsSeq(line) {
+		switch name, value, _ := strings.Cut(word, "="); {
+		case name == "key":
+			header.Set("X-Api-Key", value)
+		case name == "token":
+			header.Set("Authorization", "Bearer "+value)
+		case name == "from":
+			header.Set("X-Forwarded-For", value)
+		case word[0] == '/':
+			target = word
+		default:
+			method = word
+		}
+	}
+	r := httptest.NewRequestWithContext(ctx, method, target, nil)
+	r.RemoteAddr, r.Header = "127.0.0.1:4711", header
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, r)
+	return w
+}
+
+// brief returns the status of an answer, the kind of its problem with the limit that denied, and amount and rest of each limit.
+func brief(w *httptest.ResponseRecorder) string {
+	var p struct {
+		Type     string `json:"type"`
+		DeniedBy string `json:"denied_by"`
+		Limit    string `json:"limit"`
+	}
+	_ = json.Unmarshal(w.Body.Bytes(), &p) // an answer without a problem leaves p empty
+	words := []string{fmt.Sprint(w.Code), strings.TrimPrefix(p.Type, "urn:noria:problem:")}
+	if p.DeniedBy != "" {
+		words = append(words, fmt.Sprintf("by %s (%s)", p.DeniedBy, p.Limit))
+	}
+	item := func(header, name string) (value string) {
+		_, rest, _ := strings.Cut(w.Header().Get(header), name+";")
+		value, _, _ = strings.Cut(strings.ReplaceAll(rest, ",", ";"), ";")
+		return value[min(2, len(value)):]
+	}
+	for one := range strings.SplitSeq(w.Header().Get("RateLimit"), ", ") {
+		if name, _, ok := strings.Cut(one, ";"); ok {
+			words = append(words, strings.Trim(name, `"`)+"="+item("RateLimit", name)+"/"+item("RateLimit-Policy", name))
+		}
+	}
+	if shadow := w.Header().Get("X-RateLimit-Shadow"); shadow != "" {
+		words = append(words, "shadow="+shadow)
+	}
+	return strings.Join(strings.Fields(strings.Join(words, " ")), " ")
+}
+
+// whole returns all of an answer that is about its admission.
+func whole(w *httptest.ResponseRecorder) string {
+	h := http.Header{}
+	for name, values := range w.Header() {
+		if strings.Contains(name, "Ratelimit") || name == "Retry-After" || name == "Www-Authenticate" || name == "Content-Type" {
+			h[name] = values
+		}
+	}
+	return fmt.Sprintln(w.Code, h, w.Body)
+}

@@ -1,0 +1,171 @@
+package admit
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/verdict"
+)
+
+// A route is a route of a policy with the queue of its requests at this node.
+type route struct {
+	*policy.Route
+	usesAddress bool // a limit reads client.ip
+	waiting     atomic.Int64
+}
+
+func newRoute(r *policy.Route) *route {
+	return &route{Route: r, usesAddress: slices.ContainsFunc(r.Limits, func(l *policy.Limit) bool { return l.Uses("client.ip") })}
+}
+
+// Enter implements verdict.Queue.
+func (r *route) Enter(delay time.Duration) bool {
+	for delay <= r.Queue.Wait {
+		n := r.waiting.Load()
+		if n >= int64(max(1, r.Queue.Requests)) {
+			break
+		}
+		if r.waiting.CompareAndSwap(n, n+1) {
+			return true
+		}
+	}
+	return false
+}
+
+// Leave implements verdict.Queue.
+func (r *route) Leave() { r.waiting.Add(-1) }
+
+// AttributesOf returns the attributes of r, which comes from its client or through a proxy, without its caller. The argument on is
+// r's route in v.Policy.
+func (v *Version) AttributesOf(on *policy.Route, r *http.Request) policy.Attributes {
+	a := policy.Attributes{Header: r.Header, Host: r.Host, Method: r.Method, Path: r.URL.Path, Query: r.URL.RawQuery}
+	a.ClientIP, a.FullIP = v.Callers.ClientIPs(r)
+	if v.routes[on].usesAddress {
+		v.Callers.WarnUntrusted(r)
+	}
+	return a
+}
+
+// A Request is one request on its way to a verdict. An adapter calls Identify and Resolve, and then lets the Verdict decide. One
+// goroutine uses a Request at a time. It may be used again, and then allocates little.
+type Request struct {
+	// Attributes are those of the request, with its caller. An adapter that reads the body adds the model.
+	Attributes policy.Attributes
+
+	// Verdict has the limits that Resolve found, each with a cost of 1. An adapter that counts other units changes the costs.
+	Verdict verdict.Verdict
+
+	version *Version
+	route   *route
+	unknown error // why the caller is not known
+	met     policy.Met
+	keys    []string
+}
+
+// Identify begins a request with the attributes a on a route of v.Policy, and finds its caller by the credentials in r. The error is
+// that of identity.Finder.Caller. After an error the request still has to be resolved and decided on, but its body is not needed.
+func (q *Request) Identify(v *Version, on *policy.Route, a policy.Attributes, r *http.Request) error {
+	q.version, q.route, q.Attributes = v, v.routes[on], a
+	q.Attributes.Caller, q.unknown = v.Callers.Caller(r)
+	return q.unknown
+}
+
+// Resolve replaces q.Verdict by one with the limits of the request. On a route of kind MCP these are the limits of all the given
+// messages. The error is not nil if the request needs credentials that it does not have, or if they cannot be checked. The verdict
+// is a refusal then.
+func (q *Request) Resolve(ctx context.Context, messages ...policy.Message) error {
+	q.met.Reset()
+	var undecided error
+	switch {
+	case q.unknown != nil:
+	case len(messages) == 0:
+		undecided = q.route.Meet(&q.Attributes, &q.met)
+	default:
+		for i := range messages {
+			q.Attributes.Message = &messages[i]
+			undecided = errors.Join(undecided, q.route.Meet(&q.Attributes, &q.met))
+		}
+		q.Attributes.Message = nil
+	}
+	if undecided != nil {
+		q.version.logger.Log(ctx, policy.LogLevel(undecided), "a condition could not be decided and counts as true", "route", q.route.Name, "err", undecided)
+	}
+	return q.conclude()
+}
+
+// ResolveEarly is Resolve for a request whose body was not read. It leaves out the limits that depend on the body.
+func (q *Request) ResolveEarly() error {
+	q.meetEarly()
+	return q.conclude()
+}
+
+// meetEarly fills q.met with the limits that do not depend on the body.
+func (q *Request) meetEarly() {
+	q.met.Reset()
+	_ = q.route.MeetEarly(&q.Attributes, &q.met) // Resolve logs such errors, for requests that are not refused anyway
+}
+
+// conclude fills q.Verdict from q.met.
+func (q *Request) conclude() error {
+	q.Verdict.Reset()
+	q.Verdict.Queue = q.route
+	err := q.unknown
+	if err == nil {
+		err = q.version.Callers.Admit(q.Attributes.Caller, &q.met)
+	}
+	switch {
+	case err == nil:
+		q.addLimits(nil)
+	case errors.Is(err, identity.ErrUnavailable):
+		q.Verdict.Unknown = problem.New("credentials-unknown", http.StatusServiceUnavailable, "The credentials cannot be checked",
+			"the keys to check them with are not there yet; try again soon").RetryAfter(time.Second)
+	default:
+		q.Verdict.Unknown = problem.Unauthorized(err.Error())
+		q.Verdict.Unknown.Challenge = identity.Challenge(err)
+		q.meetEarly()
+		q.addLimits(countsByAddress)
+	}
+	return err
+}
+
+// countsByAddress reports whether a request without valid credentials is charged to l, with the given amount. Limits by address bound
+// the guessing of credentials. Any other limit would let a stranger use up what belongs to others. An amount that denies everything
+// would hide that credentials help.
+func countsByAddress(l *policy.Limit, amount bucket.Limit) bool {
+	return l.Unit == policy.Requests && amount.Window != bucket.DenyAll && slices.Contains(l.KeyParts(), "client.ip")
+}
+
+// addLimits adds the limits in q.met to the verdict, or those that keep selects if it is not nil. Here alone the amount of a limit
+// for the caller enters a request; decisions, headers and refusals all read it from there.
+func (q *Request) addLimits(keep func(*policy.Limit, bucket.Limit) bool) {
+	units := [...]verdict.Unit{
+		policy.Requests: verdict.Requests, policy.LLMTokens: verdict.Tokens, policy.Concurrency: verdict.Slots, policy.Bytes: verdict.Bytes,
+	}
+	q.keys = q.met.Keys(q.keys[:0])
+	q.Verdict.Limits = slices.Grow(q.Verdict.Limits, len(q.keys))
+	for i, key := range q.keys {
+		l, amount := q.met.Limit(i), q.met.Bucket(i)
+		if keep != nil && !keep(l, amount) {
+			continue
+		}
+		q.Verdict.Limits = append(q.Verdict.Limits, verdict.Limit{Name: l.Name, Unit: units[l.Unit], Shadow: l.Shadow, Request: bucket.Request{
+			Key: key, Limit: amount, Cost: 1, OnLost: l.OnLost, Durability: l.Durability, ColdStart: l.ColdStart,
+		}})
+	}
+}
+
+// Reset drops everything that q refers to, but keeps its memory.
+func (q *Request) Reset() {
+	q.met.Reset()
+	q.Verdict.Reset()
+	clear(q.keys)
+	*q = Request{Verdict: q.Verdict, met: q.met, keys: q.keys[:0]}
+}

@@ -1,0 +1,220 @@
+package admit_test
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// A scenario is a policy and what happens under it. Each line of the script is one of:
+//
+//	REQUEST -> ANSWER          see send and brief; an answer that is not immediate ends with "after TIME"
+//	& REQUEST -> ANSWER        the script goes on while the request waits
+//	leave REQUEST -> ANSWER    the client disconnects after 100 ms
+//	sleep TIME
+//	cut                        the node loses the two others
+type scenario struct{ name, identities, limits, route, script string }
+
+func scenarios() []scenario {
+	return []scenario{
+		{name: "a rate refills", limits: "ip: {key: client.ip, limit: 2/m}", route: "limits: [ip]", script: `
+			-> 200 ip=1/2
+			-> 200 ip=0/2
+			-> 429 denied by ip (2/m) ip=0/2
+			from=192.0.2.2 -> 200 ip=1/2
+			sleep 30s
+			-> 200 ip=0/2`},
+		{name: "all limits are charged or none", limits: "all: {limit: quota 10}, ip: {key: client.ip, limit: quota 1}", route: "limits: [all, ip]", script: `
+			-> 200 all=9/10 ip=0/1
+			-> 429 denied by ip (quota 1) all=9/10 ip=0/1
+			from=192.0.2.2 -> 200 all=8/10 ip=0/1`},
+		{
+			name: "answers show the amount of the caller's tier", identities: "keys: KEYS, anonymous: allow", route: "limits: [user]",
+			limits: "user: {key: identity.id, tiers: {pro: quota 100, free: quota 1, anonymous: unlimited}}", script: `
+			key=ann -> 200 user=99/100
+			key=bob -> 200 user=0/1
+			key=bob -> 429 denied by user (quota 1) user=0/1
+			-> 200`,
+		},
+		{name: "conditions and keys read the request", route: "limits: [write]", limits: `write: {key: [path, query.q], when: method == "PUT", limit: quota 1}`, script: `
+			/a -> 200
+			PUT /a?q=1 -> 200 write=0/1
+			PUT /a?q=2 -> 200 write=0/1
+			PUT /b?q=1 -> 200 write=0/1
+			PUT /a?q=1 -> 429 denied by write (quota 1) write=0/1`},
+		{name: "a shadow limit counts only what is admitted", route: "limits: [trial, ip]", limits: "trial: {limit: quota 2, shadow: true}, ip: {key: client.ip, limit: quota 1}", script: `
+			-> 200 ip=0/1
+			-> 429 denied by ip (quota 1) ip=0/1
+			from=192.0.2.2 -> 200 ip=0/1
+			from=192.0.2.3 -> 200 ip=0/1 shadow=trial`},
+		{name: "a request waits for its turn", limits: "pace: {limit: 1/s burst 1 queue 5}", route: "limits: [pace]", script: `
+			-> 200 pace=0/1
+			-> 200 pace=0/1 after 1s`},
+		{
+			name: "a wait that is too long costs no quota", route: "limits: [quota, pace, trial], queue: {wait: 1s}",
+			limits: "quota: {limit: quota 10}, pace: {when: method == 'GET', limit: 1/m burst 1 queue 100}, trial: {limit: quota 2, shadow: true}", script: `
+			-> 200 quota=9/10 pace=0/1
+			-> 429 queue-full quota=8/10 pace=0/1
+			-> 429 queue-full quota=8/10 pace=0/1
+			PUT -> 200 quota=8/10`,
+		},
+		{
+			name: "a full queue costs no quota", route: "limits: [quota, pace], queue: {requests: 1}",
+			limits: "quota: {limit: quota 10}, pace: {limit: 1/s burst 1 queue 100}", script: `
+			-> 200 quota=9/10 pace=0/1
+			& -> 200 quota=8/10 pace=0/1 after 1s
+			-> 429 queue-full quota=7/10 pace=0/1
+			sleep 1.5s
+			-> 200 quota=7/10 pace=0/1 after 1.5s`,
+		},
+		{
+			name: "a client that leaves the queue pays no quota", route: "limits: [quota, pace]",
+			limits: "quota: {limit: quota 10}, pace: {when: method == 'GET', limit: 1/s burst 1 queue 100}", script: `
+			-> 200 quota=9/10 pace=0/1
+			leave -> 499 after 100ms
+			PUT -> 200 quota=8/10`,
+		},
+		{
+			name: "wrong credentials are charged by address only", identities: "keys: KEYS, anonymous: allow", route: "limits: [ip, user, all, office]",
+			limits: `ip: {key: client.ip, limit: quota 2}, user: {key: identity.id, limit: quota 10}, all: {limit: quota 10},
+				office: {when: "client.ip == '192.0.2.1'", limit: quota 10}`, script: `
+			key=guess -> 401 unauthorized ip=1/2
+			key=ann -> 200 ip=0/2 user=9/10 all=9/10 office=9/10
+			key=guess -> 429 denied by ip (quota 2) ip=0/2
+			key=guess from=192.0.2.2 -> 401 unauthorized ip=1/2
+			from=192.0.2.2 -> 200 ip=0/2 user=9/10 all=8/10`,
+		},
+		{
+			name: "missing credentials are charged as wrong ones", identities: "keys: KEYS, anonymous: deny", route: "limits: [ip]",
+			limits: "ip: {key: [client.ip, method], tiers: {anonymous: quota 2, pro: unlimited, default: 1/s}}", script: `
+			-> 401 unauthorized ip=1/2
+			/?key=guess -> 401 unauthorized ip=0/2
+			key=guess -> 429 denied by ip (quota 2) ip=0/2
+			key=ann -> 200`,
+		},
+		{
+			name: "a limit that denies anonymous callers asks for credentials", identities: "keys: KEYS, anonymous: allow", route: "limits: [ip]",
+			limits: "ip: {key: client.ip, tiers: {anonymous: deny, default: quota 5}}", script: `
+			-> 401 unauthorized
+			key=guess -> 401 unauthorized
+			key=bob -> 200 ip=4/5`,
+		},
+		{
+			name: "a token that cannot be checked yet costs nothing", route: "limits: [ip]", limits: "ip: {key: client.ip, limit: quota 5}",
+			identities: "jwt: {jwks_url: 'http://127.0.0.1:1/', issuer: i, audience: a}, anonymous: allow", script: `
+			token=eyJhbGciOiJSUzI1NiJ9.e30.c2ln -> 503 credentials-unknown after 2s
+			-> 200 ip=4/5`,
+		},
+		{
+			name: "a lost holder is not the caller's fault", identities: "keys: KEYS, anonymous: allow", route: "limits: [ip]",
+			limits: "ip: {key: client.ip, limit: quota 5, on_lost: deny}", script: `
+			cut
+			key=ann -> 503 undecided by degraded-ip (quota 5)
+			key=guess -> 401 unauthorized`,
+		},
+		{name: "a lost holder may admit", limits: "ip: {key: client.ip, limit: quota 1, on_lost: allow}", route: "limits: [ip]", script: `
+			cut
+			-> 200
+			-> 200`},
+	}
+}
+
+// Gateway, sub-requests and middleware give the same answers under the same policy, to the last header and byte.
+func TestScenarios(t *testing.T) {
+	for _, s := range scenarios() {
+		t.Run(s.name, func(t *testing.T) {
+			var first []string
+			for _, a := range adapters() {
+				if answers := s.play(t, a); first == nil {
+					first = answers
+				} else if diff := cmp.Diff(first, answers); diff != "" {
+					t.Errorf("answers differ (-gateway +%s):\n%s", a.name, diff)
+				}
+			}
+		})
+	}
+}
+
+// The amount deny refuses everywhere, without Retry-After. Only the gateway answers 403: proxies and services that are set up for
+// sub-requests and middleware know a refusal by its status 429.
+func TestDeny(t *testing.T) {
+	for _, a := range adapters() {
+		s := scenario{limits: "closed: {limit: deny}", route: "limits: [closed]", script: "-> 429 denied by closed (deny) closed=0/0"}
+		if a.name == "gateway" {
+			s.script = strings.Replace(s.script, "429 denied", "403 forbidden", 1)
+		}
+		if answer := s.play(t, a)[0]; strings.Contains(answer, "Retry-After") {
+			t.Errorf("%s answers %s, want no Retry-After", a.name, answer)
+		}
+	}
+}
+
+// play runs the script against a, and returns the whole answer to each line.
+func (s scenario) play(t *testing.T, a adapter) (answers []string) {
+	t.Helper()
+	p := parse(t, "trusted_proxies: [127.0.0.0/8]\nidentities: {"+s.identities+"}\nlimits: {"+strings.Join(strings.Fields(s.limits), " ")+
+		"}\nroutes: {web: {path: /, upstreams: ['http://127.0.0.1:1'], "+s.route+"}}\n")
+	lines := strings.Split(strings.TrimSpace(s.script), "\n")
+	answers = make([]string, len(lines))
+	bubble.Test(t, func(t *testing.T) {
+		names := []string{"a"}
+		if strings.Contains(s.script, "cut") {
+			names = append(names, "b", "c")
+		}
+		c := clustertest.Start(t, names...)
+		h, err := a.open(p, c.Node("a"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var waiting sync.WaitGroup
+		defer waiting.Wait()
+		for i, line := range lines {
+			switch word, rest, _ := strings.Cut(strings.TrimSpace(line), " "); word {
+			case "cut":
+				c.Cut("a")
+				time.Sleep(10 * time.Second)
+			case "sleep":
+				d, _ := time.ParseDuration(rest)
+				time.Sleep(d)
+			case "&":
+				waiting.Go(func() { answers[i] = step(t.Context(), t, a.name, h, rest) })
+				synctest.Wait()
+			case "leave":
+				ctx, leave := context.WithCancel(t.Context())
+				time.AfterFunc(100*time.Millisecond, leave)
+				step(ctx, t, a.name, h, rest)
+			default:
+				answers[i] = step(t.Context(), t, a.name, h, line)
+			}
+		}
+	})
+	return answers
+}
+
+// step sends the request of a line, compares the answer with the line's, and returns the whole answer.
+func step(ctx context.Context, t *testing.T, adapter string, h http.Handler, line string) string {
+	t.Helper()
+	request, want, _ := strings.Cut(line, "-> ")
+	began := time.Now()
+	w := send(ctx, h, request)
+	got := brief(w)
+	if ctx.Err() != nil {
+		got, _, _ = strings.Cut(got, " ") // nobody reads more than the status
+	}
+	if took := time.Since(began); took > 0 {
+		got += " after " + took.String()
+	}
+	if got != want {
+		t.Errorf("%s: %s: got %q", adapter, strings.TrimSpace(line), got)
+	}
+	return whole(w)
+}

@@ -1,0 +1,129 @@
+// Package problem writes the refusals of all HTTP ports, as problems of RFC 9457.
+package problem
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport"
+)
+
+// ClientGone is nginx's status for a request whose client has disconnected. Only logs show it.
+const ClientGone = 499
+
+// prefix begins the type of every problem.
+const prefix = "urn:noria:problem:"
+
+// A Problem is the answer to a request that is not served.
+type Problem struct {
+	Type     string `json:"type,omitempty"`
+	Title    string `json:"title"`
+	Status   int    `json:"status"`
+	Detail   string `json:"detail"`
+	Instance string `json:"instance,omitempty"`
+
+	Limit        string `json:"limit,omitempty"`          // of a denial: the amount that decided
+	DeniedBy     string `json:"denied_by,omitempty"`      // of a denial: the name of the limit, never the key
+	RetryAfterMS *int64 `json:"retry_after_ms,omitempty"` // of a denial: -1 if waiting does not help
+
+	After     time.Duration `json:"-"` // wait before a retry; 0 if unknown, bucket.Never if a retry does not help
+	Challenge string        `json:"-"` // value of WWW-Authenticate, or ""
+}
+
+// New returns a problem of the given kind, such as "no-route".
+func New(kind string, status int, title, detail string) *Problem {
+	return &Problem{Type: prefix + kind, Title: title, Status: status, Detail: detail}
+}
+
+// BadRequest returns the problem of a request that is not valid.
+func BadRequest(detail string) *Problem {
+	return New("bad-request", http.StatusBadRequest, "The request is not valid", detail)
+}
+
+// NoRoute returns the problem of a request for which the policy has no route.
+func NoRoute(detail string) *Problem {
+	return New("no-route", http.StatusNotFound, "There is nothing here", detail)
+}
+
+// Unauthorized returns the problem of a request whose credentials are wrong or missing.
+func Unauthorized(detail string) *Problem {
+	return New("unauthorized", http.StatusUnauthorized, "The credentials are not valid", detail)
+}
+
+// Undecided returns the problem of a request that may be within its limits, but on which no node can decide.
+func Undecided(detail string) *Problem {
+	return New("undecided", http.StatusServiceUnavailable, "The limit cannot be decided on", detail).RetryAfter(time.Second)
+}
+
+// Canceled returns the problem of a request whose client has disconnected.
+func Canceled() *Problem { return New("canceled", ClientGone, "The caller went away", "") }
+
+// RetryAfter sets p.After, and returns p.
+func (p *Problem) RetryAfter(d time.Duration) *Problem {
+	p.After = d
+	return p
+}
+
+// Reword makes p a problem of another kind, and keeps its details.
+func (p *Problem) Reword(kind string, status int, title string) {
+	p.Type, p.Status, p.Title = prefix+kind, status, title
+}
+
+// Kind returns the last part of p's type.
+func (p *Problem) Kind() string { return strings.TrimPrefix(p.Type, prefix) }
+
+// Seconds returns p.After in whole seconds, rounded up.
+func (p *Problem) Seconds() string {
+	return strconv.FormatInt(int64((p.After+time.Second-1)/time.Second), 10)
+}
+
+// SetHeaders sets the headers of p that do not depend on the form of the answer. It keeps a Retry-After that is in h.
+func (p *Problem) SetHeaders(h http.Header) {
+	if p.Challenge != "" {
+		h.Set("WWW-Authenticate", p.Challenge)
+	}
+	if p.After > 0 && p.After != bucket.Never && h.Get("Retry-After") == "" {
+		h.Set("Retry-After", p.Seconds())
+	}
+}
+
+// Write answers r with p. It sets Content-Length, so that the client has the whole answer before the handler returns.
+func (p *Problem) Write(w http.ResponseWriter, r *http.Request) { p.write(w, r, true) }
+
+// WriteUnsized is Write without Content-Length. It is for writers of other programs, which may compress the body.
+func (p *Problem) WriteUnsized(w http.ResponseWriter, r *http.Request) { p.write(w, r, false) }
+
+func (p *Problem) write(w http.ResponseWriter, r *http.Request, sized bool) {
+	var body bytes.Buffer
+	_ = json.NewEncoder(&body).Encode(p) // strings and numbers always encode
+	h := w.Header()
+	p.SetHeaders(h)
+	h.Set("Content-Type", "application/problem+json")
+	h.Set("Cache-Control", "no-store")
+	if sized {
+		h.Set("Content-Length", strconv.Itoa(body.Len()))
+	}
+	w.WriteHeader(p.Status)
+	if r.Method != http.MethodHead {
+		_, _ = w.Write(body.Bytes()) // an error means that the client is gone
+	}
+}
+
+// Of returns the problem that err stands for. Its Detail may have names and addresses of nodes.
+func Of(err error) *Problem {
+	f := transport.FailureOf(err)
+	return &Problem{Type: f.Type, Title: f.Title, Status: f.Status, Detail: f.Detail, After: f.RetryAfter}
+}
+
+// Unchecked returns the problem of a request whose limiter returned err, without the details that the clients of a gateway must
+// not see. If its status is 500, the fault is the node's, and the caller should log err.
+func Unchecked(err error) *Problem {
+	p := Of(err)
+	p.Detail = "the request could not be decided on"
+	return p
+}

@@ -1,0 +1,254 @@
+// Package verdict decides on a request whose limits are known: it checks them together, counts shadow limits, waits for the
+// request's turn, and returns the tokens of a request that is not served after all.
+//
+// It is the second half of package admit. It is a package of its own so that middleware without a policy does not link CEL.
+package verdict
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/degraded"
+	"github.com/noriahq/noria/transport/internal/problem"
+)
+
+// A Checker decides on requests. It may also have the methods Check and GiveBack of *cluster.Node.
+type Checker interface {
+	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
+}
+
+// A singleChecker decides on a single request at less cost than CheckAll.
+type singleChecker interface {
+	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+}
+
+// errAnswer is wrapped by the error about a Checker that has a fault.
+var errAnswer = errors.New("decisions are not as asked")
+
+// A Unit is the thing that a limit counts, by its name in the header RateLimit-Policy.
+type Unit string
+
+// The units. The draft of the header has none for tokens of language models.
+const (
+	Requests Unit = ""
+	Tokens   Unit = "tokens"
+	Slots    Unit = "concurrent-requests"
+	Bytes    Unit = "content-bytes"
+)
+
+// A Limit is one limit of a request. Headers and refusals show Request.Limit, which is the amount that decides.
+type Limit struct {
+	Name    string
+	Unit    Unit
+	Shadow  bool // the limit decides and counts, but never refuses
+	Request bucket.Request
+
+	// Charged reports whether the limit has admitted the request. If Degraded is set, its holder may not know of that.
+	Charged, Degraded bool
+}
+
+// ExceedsBurst reports whether the cost is more than the limit ever has. A limit that denies everything needs no such reason.
+func (l Limit) ExceedsBurst() bool {
+	return l.Request.Cost > l.Request.Limit.Burst && l.Request.Limit.Window != bucket.DenyAll
+}
+
+// A Verdict has the limits of one request and the decisions on them. The zero value admits. One goroutine uses it at a time.
+type Verdict struct {
+	Limits []Limit // Check moves shadow limits to the end
+	Queue  Queue   // nil if only the longest hold bounds the wait
+
+	// Unknown is the answer to a request whose caller is not known, or nil. Such a request is never admitted. It gets a denial
+	// if one of Limits denies it, and Unknown otherwise.
+	Unknown *problem.Problem
+
+	Applied   []api.Applied // the decisions on the enforced limits, in the order of Limits
+	Shadowed  []string      // names of the shadow limits that would have denied
+	ShadowErr error         // the error of the last shadow limit that could not be checked
+	Delay     time.Duration // time until the request's turn
+	Queued    time.Duration // time for which it has waited
+
+	requests []bucket.Request // memory for calls of CheckAll
+}
+
+// Reset empties v but keeps its memory.
+func (v *Verdict) Reset() {
+	clear(v.Limits)
+	clear(v.Applied)
+	clear(v.requests)
+	*v = Verdict{Limits: v.Limits[:0], Applied: v.Applied[:0], requests: v.requests[:0]}
+}
+
+// Decide is Check and then AwaitTurn. It returns the refusal, or nil if the request is admitted. The error is that of c.
+func (v *Verdict) Decide(ctx context.Context, c Checker, maxHold time.Duration) (*problem.Problem, error) {
+	switch allowed, err := v.Check(ctx, c); {
+	case err != nil:
+		return nil, err
+	case !allowed:
+		refusal, _ := v.Refusal()
+		return refusal, nil
+	}
+	return v.AwaitTurn(ctx, c, maxHold), nil
+}
+
+// Check charges all enforced limits or none, in one call of c. If they allow the request, it checks each shadow limit by itself.
+// It reports whether the request may go on to AwaitTurn. If not, and if there is no error, Refusal has the reason. It may be called again
+// after a denial.
+func (v *Verdict) Check(ctx context.Context, c Checker) (allowed bool, err error) {
+	enforced := v.sortShadows()
+	v.Applied = slices.Grow(v.Applied[:0], len(enforced))
+	ds, err := v.ask(ctx, c, enforced)
+	if err != nil {
+		if v.Unknown != nil {
+			return false, nil // the answer is a refusal anyway, also where errors let requests pass
+		}
+		return false, err
+	}
+	for i := range enforced {
+		l := &enforced[i]
+		v.Applied = append(v.Applied, api.Applied{Name: l.Name, Limit: l.Request.Limit, Decision: ds[i], Unit: string(l.Unit)})
+	}
+	if !ds.Allowed() {
+		return false, nil
+	}
+	for i := range enforced {
+		enforced[i].Charged, enforced[i].Degraded = true, ds[i].Degraded
+		v.Delay = max(v.Delay, ds[i].Delay)
+	}
+	v.checkShadows(ctx, c, v.Limits[len(enforced):])
+	return v.Unknown == nil, nil
+}
+
+// sortShadows moves the shadow limits to the end, and returns the others.
+func (v *Verdict) sortShadows() (enforced []Limit) {
+	n := 0
+	for i := range v.Limits {
+		if l := v.Limits[i]; !l.Shadow {
+			copy(v.Limits[n+1:i+1], v.Limits[n:i])
+			v.Limits[n] = l
+			n++
+		}
+	}
+	return v.Limits[:n]
+}
+
+// checkShadows checks each of the given limits by itself.
+func (v *Verdict) checkShadows(ctx context.Context, c Checker, shadows []Limit) {
+	if len(shadows) == 0 {
+		return
+	}
+	ctx, cancel := degraded.WithSideWait(ctx)
+	defer cancel()
+	for i := range shadows {
+		l := &shadows[i]
+		switch ds, err := v.ask(ctx, c, shadows[i:i+1]); {
+		case err != nil:
+			v.ShadowErr = err
+		case ds[0].Undecided:
+		case ds[0].Allowed:
+			l.Charged, l.Degraded = true, ds[0].Degraded
+		default:
+			v.Shadowed = append(v.Shadowed, l.Name)
+		}
+	}
+}
+
+// ask charges all of the given limits, or none. If the cost exceeds the burst of one, that limit denies for good.
+func (v *Verdict) ask(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, error) {
+	if !slices.ContainsFunc(limits, Limit.ExceedsBurst) {
+		return v.call(ctx, c, limits)
+	}
+	ds, err := v.Peek(ctx, c, limits)
+	if err != nil {
+		return nil, err
+	}
+	for i := range limits {
+		if limits[i].ExceedsBurst() {
+			degraded.DenyForever(&ds[i])
+		}
+	}
+	return ds, nil
+}
+
+// Peek returns the levels of the given limits, and takes nothing.
+func (v *Verdict) Peek(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, error) {
+	peeks := slices.Clone(limits)
+	for i := range peeks {
+		r := &peeks[i].Request
+		r.Cost, r.Reserve, r.ID = 0, 0, ""
+	}
+	return v.call(ctx, c, peeks)
+}
+
+// call sends the requests of the given limits to c.
+func (v *Verdict) call(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, error) {
+	if len(limits) == 0 {
+		return nil, nil
+	}
+	if one, is := c.(singleChecker); is && len(limits) == 1 {
+		d, err := one.Check(ctx, limits[0].Request)
+		return bucket.Decisions{d}, err
+	}
+	v.requests = slices.Grow(v.requests[:0], len(limits))
+	for i := range limits {
+		v.requests = append(v.requests, limits[i].Request)
+	}
+	ds, err := c.CheckAll(ctx, v.requests)
+	if err == nil && len(ds) != len(limits) {
+		err = fmt.Errorf("%w: %d on %d requests", errAnswer, len(ds), len(limits))
+	}
+	return ds, err
+}
+
+// Refusal returns the answer to a request that Check did not allow, and the index of the limit that denied it, or -1. It renames
+// limits in v.Applied as api.Deny does.
+func (v *Verdict) Refusal() (refusal *problem.Problem, by int) {
+	if !slices.ContainsFunc(v.Applied, func(a api.Applied) bool { return !a.Decision.Allowed }) {
+		return v.Unknown, -1
+	}
+	d := api.Deny(v.Applied, func(i int) (bucket.OnLost, int64) { return v.Limits[i].Request.OnLost, v.Limits[i].Request.Cost })
+	refusal = problem.New("denied", http.StatusTooManyRequests, "Too many requests", d.Detail)
+	if d.Lost {
+		if v.Unknown != nil {
+			v.Applied = v.Applied[:0] // a retry with the same credentials does not help
+			return v.Unknown, -1
+		}
+		refusal = problem.Undecided(d.Detail)
+	}
+	a := &v.Applied[d.Main]
+	refusal.Limit, refusal.DeniedBy = a.Limit.String(), a.Name
+	refusal.After, refusal.RetryAfterMS = d.After, new(api.Milliseconds(d.After))
+	return refusal, d.Main
+}
+
+// WriteHeaders sets the headers about the limits of the request.
+func (v *Verdict) WriteHeaders(h http.Header) {
+	api.WriteHeaders(h, v.Applied)
+	v.WriteShadowed(h)
+}
+
+// WriteShadowed sets the header that names the shadow limits which would have denied the request.
+func (v *Verdict) WriteShadowed(h http.Header) {
+	if len(v.Shadowed) > 0 {
+		h.Set("X-Ratelimit-Shadow", strings.Join(v.Shadowed, ", "))
+	}
+}
+
+// An UnknownCaller is an error about a request's credentials. It carries the verdict on the request through a function that can
+// only return an error.
+type UnknownCaller struct {
+	Err     error
+	Verdict Verdict // still to be decided
+}
+
+// Error implements error.
+func (e *UnknownCaller) Error() string { return e.Err.Error() }
+
+// Unwrap returns e.Err.
+func (e *UnknownCaller) Unwrap() error { return e.Err }
