@@ -84,8 +84,8 @@ func TestProblemTypes(t *testing.T) {
 	for _, cell := range findAll(`(?m)^\| ([^|]*)`, apiSection(t, "Problems")) {
 		shown = append(shown, findAll("`([^`]+)`", cell)...)
 	}
-	// In the source, the name of a type stands right before its title, or before the name of the title's field.
-	types := findAll(`"([a-z][a-z-]+)"\)?, (?:Title: )?"(?:The|Too|Two|No|A|There) `, source.String())
+	// In the source, the name of a type stands before its title, with at most its status between them.
+	types := findAll(`"([a-z][a-z-]+)"\)?, (?:[\w.]*Status\w*, )?"(?:The|Too|Two|No|A|There) `, source.String())
 	for _, name := range shown {
 		if strings.Contains(source.String(), `"`+name+`"`) && !slices.Contains(types, name) {
 			types = append(types, name)
