@@ -1,11 +1,13 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -111,7 +113,10 @@ func (p *pool) watchHealth(ctx context.Context, s *site, logger *slog.Logger) {
 func (p *pool) isHealthy(ctx context.Context, u *upstream, route *policy.Route) bool {
 	ctx, cancel := context.WithTimeout(ctx, route.Health.Timeout)
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, u.url.JoinPath(route.Health.Path).String(), nil)
+	path, query, _ := strings.Cut(route.Health.Path, "?")
+	target := u.url.JoinPath(path)
+	target.RawQuery = cmp.Or(query, target.RawQuery)
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, target.String(), nil)
 	if err != nil {
 		return false
 	}

@@ -54,11 +54,11 @@ func TestHealth(t *testing.T) {
 		var asked atomic.Int64
 		r := newRig(t, `
 routes:
-  all: {path: /, upstreams: ["http://one", "http://two"], health: {path: /up, interval: 1s, timeout: 1s}}
+  all: {path: /, upstreams: ["http://one", "http://two"], health: {path: "/up?deep=1", interval: 1s, timeout: 1s}}
 `, hosts{
 			"one": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				switch {
-				case r.URL.Path != "/up":
+				case r.RequestURI != "/up?deep=1":
 					asked.Add(1)
 				case !well.Load():
 					w.WriteHeader(http.StatusServiceUnavailable)
