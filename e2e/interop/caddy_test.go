@@ -83,7 +83,7 @@ func (c *caddy) decide(t *testing.T, tenant string, left int) reply {
 	t.Helper()
 	for undecided := 0; ; undecided++ {
 		r := c.ask(t, tenant)
-		if (r.status == 0 || r.status == http.StatusServiceUnavailable) && !isClosed(c.ended) {
+		if (r.status == 0 || r.status == http.StatusServiceUnavailable) && !isClosed(c.Ended()) {
 			continue
 		}
 		got, err := strconv.Atoi(r.header.Get("X-RateLimit-Remaining"))
@@ -100,7 +100,7 @@ func (c *caddy) load(t *testing.T, config string) reply {
 	t.Helper()
 	for {
 		r := c.do(t, "POST", c.admin+"/load", config, "Content-Type", "text/caddyfile")
-		if r.status != 0 || isClosed(c.ended) {
+		if r.status != 0 || isClosed(c.Ended()) {
 			return r
 		}
 	}
@@ -258,11 +258,11 @@ func testCaddyStops(t *testing.T, all []*caddy) {
 	for i := range left {
 		left[i], _ = strconv.Atoi(all[0].decide(t, fmt.Sprint("stop", i), tenantLimit-1).header.Get("X-RateLimit-Remaining"))
 	}
-	if err := all[0].cmd.Process.Signal(syscall.SIGTERM); err != nil {
+	if err := all[0].Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	select {
-	case <-all[0].ended:
+	case <-all[0].Ended():
 	case <-time.After(hang):
 		t.Fatal("Caddy does not stop")
 	}

@@ -3,23 +3,18 @@ package interop
 import (
 	"bytes"
 	"context"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
+
+	launcher "github.com/noriahq/noria/e2e/internal/launch"
 )
 
 // A program is a process of other software.
-type program struct {
-	name  string
-	cmd   *exec.Cmd
-	out   output
-	ended chan struct{} // closed when the process has exited
-}
+type program struct{ *launcher.Process }
 
 // output collects what a process writes.
 type output struct {
@@ -75,47 +70,20 @@ func build(t *testing.T, module, pkg string) string {
 // launch starts a program in the folder dir and waits until it accepts connections at addr. The program ends with the test.
 func launch(t *testing.T, dir string, env []string, addr, path string, args ...string) *program {
 	t.Helper()
-	p := &program{name: path, cmd: exec.Command(path, args...), ended: make(chan struct{})}
-	p.cmd.Dir = dir
-	p.cmd.Env = append(p.cmd.Environ(), env...)
-	p.cmd.Stdout, p.cmd.Stderr = &p.out, &p.out
-	p.cmd.WaitDelay = 5 * time.Second
-	if err := p.cmd.Start(); err != nil {
-		t.Fatalf("start %s: %v", path, err)
+	p, err := launcher.Start(launcher.Command{Path: path, Args: args, Dir: dir, Env: env, Keep: 10_000})
+	if err != nil {
+		t.Fatal(err)
 	}
-	go func() {
-		defer close(p.ended)
-		_ = p.cmd.Wait() // its exit status does not matter
-	}()
-	t.Cleanup(func() { p.end(t) })
-	for deadline := time.Now().Add(hang); ; time.Sleep(10 * time.Millisecond) {
-		conn, err := net.Dial("tcp", addr)
-		if err == nil {
-			_ = conn.Close()
-			return p
+	t.Cleanup(func() {
+		p.Stop(10 * time.Second)
+		if t.Failed() {
+			t.Logf("%s wrote\n%s", path, p.Log)
 		}
-		select {
-		case <-p.ended:
-			t.Fatalf("%s ended by itself; it wrote\n%s", path, &p.out)
-		default:
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s takes no connections at %s; it wrote\n%s", path, addr, &p.out)
-		}
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), hang)
+	defer cancel()
+	if err := p.WaitPort(ctx, addr); err != nil {
+		t.Fatal(err)
 	}
-}
-
-// end stops p, and logs its output if the test failed.
-func (p *program) end(t *testing.T) {
-	t.Helper()
-	_ = p.cmd.Process.Signal(syscall.SIGTERM) // an error means that the process has exited
-	select {
-	case <-p.ended:
-	case <-time.After(10 * time.Second):
-		_ = p.cmd.Process.Kill()
-		<-p.ended
-	}
-	if t.Failed() {
-		t.Logf("%s wrote\n%s", p.name, &p.out)
-	}
+	return &program{p}
 }

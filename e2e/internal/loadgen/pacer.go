@@ -78,7 +78,7 @@ func (p *Pacer) Next(ctx context.Context) bool {
 			p.Due = time.Now()
 		}
 		p.lapped = false
-		return p.Due.Before(p.Began.Add(p.For))
+		return p.Due.Sub(p.Began) < p.For
 	}
 	at, sleep := p.Schedule(p.Number), p.Sleep
 	if sleep == nil {
