@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"hash/maphash"
@@ -106,21 +107,11 @@ const (
 
 // NewStore returns a Store that holds all partitions.
 func NewStore(c StoreConfig) (*Store, error) {
-	if c.Partitions == 0 {
-		c.Partitions = 16384
-	}
-	if c.MaxKeys == 0 {
-		c.MaxKeys = 10_000_000
-	}
-	if c.MaxIDs == 0 {
-		c.MaxIDs = 65_536
-	}
-	if c.IDAge == 0 {
-		c.IDAge = 2 * time.Minute
-	}
-	if c.MaxReservations == 0 {
-		c.MaxReservations = 100_000
-	}
+	c.Partitions = cmp.Or(c.Partitions, 16384)
+	c.MaxKeys = cmp.Or(c.MaxKeys, 10_000_000)
+	c.MaxIDs = cmp.Or(c.MaxIDs, 65_536)
+	c.IDAge = cmp.Or(c.IDAge, 2*time.Minute)
+	c.MaxReservations = cmp.Or(c.MaxReservations, 100_000)
 	if c.Epoch.IsZero() {
 		c.Epoch = time.Unix(0, 0)
 	}

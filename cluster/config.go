@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -160,30 +161,18 @@ type Config struct {
 
 // withDefaults returns c with its zero fields filled in.
 func (c Config) withDefaults() Config {
-	if c.Label == "" {
-		c.Label = "noria"
-	}
+	c.Label = cmp.Or(c.Label, "noria")
 	if c.Role == "" || c.Role == RoleAuto && c.State != nil { // the files must be read
 		c.Role = RoleHolder
 	}
-	if c.Gossip == "" {
-		c.Gossip = "127.0.0.1:7946"
-	}
-	if c.PeerWait == 0 {
-		c.PeerWait = 50 * time.Millisecond
-	}
-	if c.HolderWait == 0 {
-		c.HolderWait = 5 * time.Second
-	}
+	c.Gossip = cmp.Or(c.Gossip, "127.0.0.1:7946")
+	c.PeerWait = cmp.Or(c.PeerWait, 50*time.Millisecond)
+	c.HolderWait = cmp.Or(c.HolderWait, 5*time.Second)
 	if c.HolderWait > 0 {
 		c.HolderWait = max(c.HolderWait, c.PeerWait)
 	}
-	if c.Settle == 0 {
-		c.Settle = 75 * time.Millisecond
-	}
-	if c.StateEvery == 0 {
-		c.StateEvery = 10 * time.Second
-	}
+	c.Settle = cmp.Or(c.Settle, 75*time.Millisecond)
+	c.StateEvery = cmp.Or(c.StateEvery, 10*time.Second)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

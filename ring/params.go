@@ -1,6 +1,7 @@
 package ring
 
 import (
+	"cmp"
 	"fmt"
 	"math/bits"
 	"strconv"
@@ -78,12 +79,8 @@ func (p Params) virtualNodesWord() string {
 // withDefaults replaces zero fields by their defaults, except for VirtualNodes, whose default depends on the number of
 // members.
 func (p Params) withDefaults() Params {
-	if p.Partitions == 0 {
-		p.Partitions = defaultPartitions
-	}
-	if p.Load == 0 {
-		p.Load = defaultLoad
-	}
+	p.Partitions = cmp.Or(p.Partitions, defaultPartitions)
+	p.Load = cmp.Or(p.Load, defaultLoad)
 	return p
 }
 

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -135,10 +136,7 @@ func (w *wire) setAdvertised(c Config) error {
 	if err != nil {
 		return err
 	}
-	w.ip, w.port = at.Addr().AsSlice(), int(at.Port())
-	if w.port == 0 {
-		w.port = port
-	}
+	w.ip, w.port = at.Addr().AsSlice(), cmp.Or(int(at.Port()), port)
 	if w.port == 0 {
 		return fmt.Errorf("%q: want a port", wish)
 	}

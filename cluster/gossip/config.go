@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -166,24 +167,15 @@ func (c Config) validate() (Config, error) {
 }
 
 func (c Config) withDefaults() Config {
-	or := func(d *time.Duration, byDefault time.Duration) {
-		if *d == 0 {
-			*d = byDefault
-		}
-	}
-	or(&c.Settle, 75*time.Millisecond)
-	or(&c.ProbeInterval, 350*time.Millisecond)
-	or(&c.ProbeTimeout, 140*time.Millisecond)
-	or(&c.GossipInterval, 50*time.Millisecond)
-	or(&c.PushPull, 15*time.Second)
-	or(&c.StreamTimeout, 3*time.Second)
-	or(&c.RejoinInterval, 10*time.Second)
-	if c.SuspicionMult == 0 {
-		c.SuspicionMult = 3
-	}
-	if c.Bind == "" {
-		c.Bind = "127.0.0.1:7946"
-	}
+	c.Settle = cmp.Or(c.Settle, 75*time.Millisecond)
+	c.ProbeInterval = cmp.Or(c.ProbeInterval, 350*time.Millisecond)
+	c.ProbeTimeout = cmp.Or(c.ProbeTimeout, 140*time.Millisecond)
+	c.GossipInterval = cmp.Or(c.GossipInterval, 50*time.Millisecond)
+	c.PushPull = cmp.Or(c.PushPull, 15*time.Second)
+	c.StreamTimeout = cmp.Or(c.StreamTimeout, 3*time.Second)
+	c.RejoinInterval = cmp.Or(c.RejoinInterval, 10*time.Second)
+	c.SuspicionMult = cmp.Or(c.SuspicionMult, 3)
+	c.Bind = cmp.Or(c.Bind, "127.0.0.1:7946")
 	if c.Boot == 0 {
 		c.Boot = uint64(time.Now().UnixNano())
 	}

@@ -5,6 +5,7 @@
 package limiter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,12 +79,8 @@ type Limiter struct {
 
 // New returns a Limiter. It sends nothing. Errors wrap ErrConfig.
 func New(c Config) (*Limiter, error) {
-	if c.Keep == 0 {
-		c.Keep = defaultKeep
-	}
-	if c.MaxWaiting == 0 {
-		c.MaxWaiting = defaultWaiting
-	}
+	c.Keep = cmp.Or(c.Keep, defaultKeep)
+	c.MaxWaiting = cmp.Or(c.MaxWaiting, defaultWaiting)
 	switch {
 	case c.Cluster == nil:
 		return nil, fmt.Errorf("%w: no Cluster; want a *cluster.Node or a *client.Client", ErrConfig)

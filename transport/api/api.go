@@ -5,6 +5,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -91,9 +92,7 @@ type Config struct {
 
 // withDefaults returns c with defaults in place of its zeros.
 func (c Config) withDefaults() Config {
-	if c.MaxHold == 0 {
-		c.MaxHold = 30 * time.Second
-	}
+	c.MaxHold = cmp.Or(c.MaxHold, 30*time.Second)
 	if c.MaxHeld <= 0 {
 		c.MaxHeld = 10_000
 	}

@@ -133,9 +133,7 @@ func New(c Config) (*Client, error) {
 	if len(c.Targets) == 0 {
 		return nil, fmt.Errorf("%w: no targets; want the gRPC address, host:port, of one node or more", ErrConfig)
 	}
-	if c.MaxInFlight == 0 {
-		c.MaxInFlight = defaultInFlight
-	}
+	c.MaxInFlight = cmp.Or(c.MaxInFlight, defaultInFlight)
 	if c.MaxInFlight < 0 {
 		return nil, fmt.Errorf("%w: %d calls in flight; want 1 or more, or 0 for %d", ErrConfig, c.MaxInFlight, defaultInFlight)
 	}

@@ -5,6 +5,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -66,12 +67,8 @@ func New(c Config) (*Console, error) {
 	if c.Every < 0 || c.MaxListeners < 0 {
 		return nil, errors.New("console: Every or MaxListeners is negative, want more than 0")
 	}
-	if c.Every == 0 {
-		c.Every = time.Second
-	}
-	if c.MaxListeners == 0 {
-		c.MaxListeners = 64
-	}
+	c.Every = cmp.Or(c.Every, time.Second)
+	c.MaxListeners = cmp.Or(c.MaxListeners, 64)
 	if c.Admin == nil {
 		c.Admin = func(*http.Request) bool { return false }
 	}

@@ -89,9 +89,7 @@ var errSlow = errors.New("Config.StartWait has passed")
 // In a bubble of testing/synctest, real sockets would stop the clock. There Start returns an error that wraps
 // cluster.ErrConfig, unless Config.Node has a GossipTransport. Package noriatest starts fleets that work in a bubble.
 func Start(ctx context.Context, c Config) (*Fleet, error) {
-	if c.StartWait == 0 {
-		c.StartWait = defaultWait
-	}
+	c.StartWait = cmp.Or(c.StartWait, defaultWait)
 	log := newLog(c.Logger)
 	f := newFleet(log.logger())
 	places, err := c.places()

@@ -1,6 +1,7 @@
 package noria
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,9 +52,7 @@ func (f *Fleet) Slots(limit string) *Slots {
 // Functions may take longer.
 func (f *Fleet) NewSlots(c limiter.Config) (*Slots, error) {
 	c.Cluster = f
-	if c.Keep == 0 {
-		c.Keep = defaultKeep
-	}
+	c.Keep = cmp.Or(c.Keep, defaultKeep)
 	l, err := limiter.New(c)
 	if err != nil {
 		return nil, err

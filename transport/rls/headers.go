@@ -1,6 +1,7 @@
 package rls
 
 import (
+	"cmp"
 	"net/http"
 
 	corepb "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -30,9 +31,7 @@ func (h Headers) withDefaults() Headers {
 		name      *string
 		byDefault string
 	}{{&h.Limit, "RateLimit-Limit"}, {&h.Remaining, "RateLimit-Remaining"}, {&h.Reset, "RateLimit-Reset"}} {
-		if *one.name == "" {
-			*one.name = one.byDefault
-		}
+		*one.name = cmp.Or(*one.name, one.byDefault)
 	}
 	return h
 }

@@ -8,6 +8,7 @@
 package xds
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -93,16 +94,10 @@ func New(c Config) (*Client, error) {
 	if c.Refused == nil {
 		c.Refused = func(error) {}
 	}
-	if c.MinWait == 0 {
-		c.MinWait = 500 * time.Millisecond
-	}
-	if c.MaxWait == 0 {
-		c.MaxWait = 30 * time.Second
-	}
+	c.MinWait = cmp.Or(c.MinWait, 500*time.Millisecond)
+	c.MaxWait = cmp.Or(c.MaxWait, 30*time.Second)
 	c.MaxWait = max(c.MinWait, c.MaxWait)
-	if c.MaxMessage == 0 {
-		c.MaxMessage = 4 << 20
-	}
+	c.MaxMessage = cmp.Or(c.MaxMessage, 4<<20)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
