@@ -71,10 +71,8 @@ func (j *joiner) seekMembers(ctx context.Context, g *gossip.Gossip) error {
 		} else {
 			j.log.Warn("no seed answers, trying again", "err", err, "pause", pause, "took", pause)
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pause):
+		if err := j.sleep(ctx, pause); err != nil {
+			return err
 		}
 	}
 }

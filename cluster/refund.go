@@ -81,10 +81,7 @@ func (q *refunds) push(r refund) {
 		q.failures++
 	}
 	q.queue = append(q.queue, r)
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	signal(q.wake)
 }
 
 // confirm records that the holder of r's partition has given the tokens back.

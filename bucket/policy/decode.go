@@ -268,10 +268,5 @@ func fieldNames(table []field) []string {
 
 // hasField reports whether the table has a field called name.
 func hasField(table []field, name string) bool {
-	for _, f := range table {
-		if f.name == name {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(table, func(f field) bool { return f.name == name })
 }

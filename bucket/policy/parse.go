@@ -62,8 +62,7 @@ func convertErrors(name string, err error) error {
 	}
 	d := &decoder{files: strict.Files{{Name: name}}}
 	for _, err := range all {
-		var at *strict.Error
-		if errors.As(err, &at) {
+		if at, ok := errors.AsType[*strict.Error](err); ok {
 			d.addError(place{line: at.Line, column: at.Column}, at.Err)
 		} else {
 			d.addError(place{}, err)

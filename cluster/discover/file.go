@@ -72,8 +72,7 @@ func parseFile(path string) ([]Source, error) {
 
 // withoutPath returns err without the path, which the caller adds.
 func withoutPath(err error) error {
-	var e *os.PathError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*os.PathError](err); ok {
 		return e.Err
 	}
 	return err

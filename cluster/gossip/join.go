@@ -223,8 +223,7 @@ func (g *Gossip) explainJoin(addr string, lost, err error) error {
 }
 
 func (g *Gossip) explainNetwork(err error) error {
-	var op *net.OpError
-	if errors.As(err, &op) {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
 		err = op.Err // without the address
 	}
 	var late interface{ Timeout() bool }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -71,11 +72,7 @@ func (s *twins) update(t Twin, alive bool, now time.Time) (sure, news bool) {
 
 // expire removes the twins that were not reported for twinFor. s.mu is held.
 func (s *twins) expire(now time.Time) {
-	for t, known := range s.seen {
-		if now.Sub(known.last) > twinFor {
-			delete(s.seen, t)
-		}
-	}
+	maps.DeleteFunc(s.seen, func(_ Twin, known *sighting) bool { return now.Sub(known.last) > twinFor })
 }
 
 // confirmed returns the confirmed twins, sorted by ID.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -64,19 +65,9 @@ func compileName(pattern, label string) (name, error) {
 // "".
 func (n name) matches(leaf *x509.Certificate, id string) bool {
 	if n.uri {
-		for _, u := range leaf.URIs {
-			if n.matchesText(u.String(), url.PathEscape(id), id == "") {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(leaf.URIs, func(u *url.URL) bool { return n.matchesText(u.String(), url.PathEscape(id), id == "") })
 	}
-	for _, d := range leaf.DNSNames {
-		if n.matchesText(strings.ToLower(d), strings.ToLower(id), id == "") {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(leaf.DNSNames, func(d string) bool { return n.matchesText(strings.ToLower(d), strings.ToLower(id), id == "") })
 }
 
 // matchesText does the same as matches for a single name.

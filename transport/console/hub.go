@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math/bits"
 	"slices"
 	"strings"
@@ -398,10 +399,7 @@ func mergeHot(reports []cluster.Report) []cluster.HotKey {
 			all[k.Key] = cluster.HotKey{Key: k.Key, Rate: sum.Rate + k.Rate, Leased: sum.Leased + k.Leased, Denied: sum.Denied + k.Denied}
 		}
 	}
-	hot := make([]cluster.HotKey, 0, len(all))
-	for _, k := range all {
-		hot = append(hot, k)
-	}
+	hot := slices.AppendSeq(make([]cluster.HotKey, 0, len(all)), maps.Values(all))
 	slices.SortFunc(hot, func(a, b cluster.HotKey) int {
 		return cmp.Or(cmp.Compare(b.Rate, a.Rate), strings.Compare(a.Key, b.Key))
 	})

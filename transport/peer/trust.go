@@ -128,8 +128,7 @@ func (c *guestCredentials) Clone() credentials.TransportCredentials {
 // handshakeError returns the error for asks that end because a handshake failed with err. The peer counts as refused if one
 // end rejected the other, and as lost if the connection broke.
 func handshakeError(err error) error {
-	var op net.Error
-	if errors.As(err, &op) && !strings.Contains(err.Error(), "tls: ") {
+	if _, ok := errors.AsType[net.Error](err); ok && !strings.Contains(err.Error(), "tls: ") {
 		return err
 	}
 	return fmt.Errorf("%w: %w", protocol.ErrPeerRefused, explain(err))

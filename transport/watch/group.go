@@ -2,6 +2,7 @@ package watch
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 )
@@ -38,10 +39,7 @@ func (g *Group) Context(ctx context.Context) context.Context {
 // are missing.
 func (g *Group) Read(ctx context.Context) []Outcome {
 	g.mu.Lock()
-	members := make([]*member, 0, len(g.members))
-	for m := range g.members {
-		members = append(members, m)
-	}
+	members := slices.Collect(maps.Keys(g.members))
 	g.mu.Unlock()
 	var (
 		all    []Outcome

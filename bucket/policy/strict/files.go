@@ -55,8 +55,7 @@ func shiftedErrors(err error, lines int) []error {
 		all = joined.Unwrap()
 	}
 	for i, err := range all {
-		var at *Error
-		if errors.As(err, &at) {
+		if at, ok := errors.AsType[*Error](err); ok {
 			all[i] = &Error{Line: lines + max(1, at.Line), Column: max(1, at.Column), Err: at.Err}
 		}
 	}

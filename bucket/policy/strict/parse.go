@@ -244,8 +244,7 @@ func slipOf(n *ast.StringNode) string {
 // syntaxError converts err, which the parser returned for text. If there is a typical mistake in the same line or the
 // next one, it reports that mistake instead of the parser's message.
 func (t *tree) syntaxError(err error, text []byte) error {
-	var wrong yaml.Error
-	if errors.As(err, &wrong) {
+	if wrong, ok := errors.AsType[yaml.Error](err); ok {
 		hint := ""
 		if at := wrong.GetToken(); at != nil && at.Position != nil {
 			lines := strings.SplitN(string(text), "\n", at.Position.Line+2)
