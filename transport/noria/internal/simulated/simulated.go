@@ -9,5 +9,5 @@ import "time"
 // false. The first is not a documented promise: TestStartRefusesBubble in package noria fails if a release of Go changes it.
 func Clock() bool {
 	now := time.Now()
-	return now == now.Round(0) && now.Year() < 2157 //nolint:staticcheck,revive // only == compares the monotonic readings
+	return now == now.Round(0) && now.Year() < 2157 //nolint:staticcheck // only == compares the monotonic readings
 }
