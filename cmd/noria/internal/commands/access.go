@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/certs"
 )
@@ -59,7 +60,7 @@ func (a access) config() (*tls.Config, error) {
 		return nil, cli.Usagef("--secure names no folder, and is not shown, because it may be a secret: want the folder of \"noria config init --tls\"")
 	}
 	a = a.files()
-	if err := both("--tls-cert", a.cert, "--tls-key", a.key); err != nil {
+	if err := settings.Both("--tls-cert", a.cert, "--tls-key", a.key); err != nil {
 		return nil, err
 	}
 	if !a.tls && a.ca == "" && a.cert == "" {

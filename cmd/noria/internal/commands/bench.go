@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/e2e/bench"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/noriapb"
@@ -129,7 +130,7 @@ func (b *benchRun) check(cmd *cobra.Command) error {
 		if b.Stream && t.http {
 			return cli.Usagef("--stream goes with gRPC targets only, %s is HTTP", t.addr)
 		}
-		if !b.allowRemote && !isLoopback(t.addr) {
+		if !b.allowRemote && !settings.IsLoopback(t.addr) {
 			host, _, _ := net.SplitHostPort(t.addr)
 			return cli.Usagef("%s is not this machine: --allow-remote allows to load it", host)
 		}

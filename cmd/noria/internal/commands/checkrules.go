@@ -4,49 +4,41 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 	"github.com/noriahq/noria/transport/watch"
 )
 
 // checkRules checks the rules in f. If they are valid, it prints the domain and the number of limits of each file.
-func checkRules(p *cli.Process, f rulesFolder, out *cli.Output) error {
-	read, err := f.read()
+func checkRules(p *cli.Process, f settings.RulesFolder, out *cli.Output) error {
+	read, err := f.Read()
 	if err != nil {
 		return err
 	}
-	_, left, err := watch.List(f.dir, f.ignore...)
+	_, left, err := watch.List(f.Dir, f.Ignore...)
 	if err != nil {
 		return err
 	}
-	data := checkedRules{Folder: f.dir}
+	data := checkedRules{Folder: f.Dir}
 	data.Domains, data.Limits = read.Count()
 	for _, part := range read.Parts() {
-		data.Files = append(data.Files, checkedFile{File: f.inside(part.File), Domain: part.Domain, Limits: part.Limits})
+		data.Files = append(data.Files, checkedFile{File: f.Inside(part.File), Domain: part.Domain, Limits: part.Limits})
 	}
 	for _, path := range left {
-		data.Left = append(data.Left, f.inside(path))
+		data.Left = append(data.Left, f.Inside(path))
 	}
 	for _, why := range read.LeftOut() {
 		var foreign *descriptors.Error
 		if errors.As(why, &foreign) {
-			data.Left = append(data.Left, f.inside(foreign.File))
+			data.Left = append(data.Left, f.Inside(foreign.File))
 		}
 	}
 	slices.Sort(data.Left)
 	return out.Print(p.Stdout, data, data.text)
-}
-
-// inside returns path relative to the folder f.
-func (f *rulesFolder) inside(path string) string {
-	if from, err := filepath.Rel(f.dir, path); err == nil {
-		return from
-	}
-	return path
 }
 
 // checkedRules is the output of config check for a folder of valid rules.

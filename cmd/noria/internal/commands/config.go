@@ -3,7 +3,6 @@ package commands
 import (
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"regexp"
 	"slices"
@@ -13,11 +12,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/bucket/policy/textfile"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/auth"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/watch"
 )
 
@@ -40,7 +38,7 @@ func newConfig(p *cli.Process) *cobra.Command {
 func newConfigCheck(p *cli.Process) *cobra.Command {
 	var (
 		out       cli.Output
-		rules     rulesFolder
+		rules     settings.RulesFolder
 		skipFiles bool
 		noDoubts  bool
 	)
@@ -63,21 +61,21 @@ this. The node's user must then own these files, or be in their group.`,
 		Args:    cli.Exactly("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if info, err := os.Stat(args[0]); err == nil && info.IsDir() && !isConfigDir(args[0]) {
-				rules.dir = args[0]
+				rules.Dir = args[0]
 				return checkRules(p, rules, &out)
 			}
-			text, err := readConfig(args[0])
+			text, err := settings.ReadConfig(args[0])
 			if err != nil {
 				return err
 			}
-			s, in, err := checkConfig(text, p.Env, skipFiles)
+			s, in, err := server.CheckConfig(text, p.Env, skipFiles)
 			if err != nil {
 				return err
 			}
-			data := checked{File: args[0], Fields: len(in.settings), Close: closing(secretFiles(&s, args[0]), false), Doubts: in.doubts}
-			if in.policy != nil {
-				data.Doubts = append(data.Doubts, in.policy.Doubts()...)
-				data.Limits, data.Routes, data.Hash = len(in.policy.Limits), len(in.policy.Routes), fmt.Sprintf("%016x", in.policy.Hash)
+			data := checked{File: args[0], Fields: len(in.Settings), Close: settings.Closing(settings.SecretFiles(&s, args[0]), false), Doubts: in.Doubts}
+			if in.Policy != nil {
+				data.Doubts = append(data.Doubts, in.Policy.Doubts()...)
+				data.Limits, data.Routes, data.Hash = len(in.Policy.Limits), len(in.Policy.Routes), fmt.Sprintf("%016x", in.Policy.Hash)
 			}
 			if err := out.Print(p.Stdout, data, data.text); err != nil || !noDoubts || len(data.Doubts) == 0 {
 				return err
@@ -87,7 +85,7 @@ this. The node's user must then own these files, or be in their group.`,
 	}
 	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("skip-files", "skip_files", "do not read the files that the configuration names, nor the variables of upstream_key", &skipFiles)
 	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("strict", "strict", "end with status 1 if the configuration has probable mistakes", &noDoubts)
-	addRLSIgnore(cli.Section{Flags: cmd.Flags(), Name: "rls"}, &rules)
+	settings.AddRLSIgnore(cli.Section{Flags: cmd.Flags(), Name: "rls"}, &rules)
 	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &out)
 	return cmd
 }
@@ -131,14 +129,14 @@ func (c checked) text(w io.Writer) {
 // isConfigDir reports whether the folder dir has configuration files of nodes, and not the rules of --rls-config. It returns true
 // for an empty folder, so that the folder gets the same error as from noria serve.
 func isConfigDir(dir string) bool {
-	c, err := readConfig(dir)
+	c, err := settings.ReadConfig(dir)
 	if err != nil {
 		all, _, err := watch.List(dir, ".*")
 		return err == nil && len(all) == 0
 	}
 	has := func(names ...string) bool {
 		field := regexp.MustCompile(`(?m)^[ {"']*(` + strings.Join(names, "|") + `)["']?[ \t]*:`)
-		return slices.ContainsFunc(c.texts, func(b []byte) bool { return field.Match(textfile.UTF8(b)) })
+		return slices.ContainsFunc(c.Texts, func(b []byte) bool { return field.Match(textfile.UTF8(b)) })
 	}
 	var sections []string
 	for _, f := range allFields() {
@@ -146,55 +144,6 @@ func isConfigDir(dir string) bool {
 		sections = append(sections, section)
 	}
 	return has(slices.Compact(sections)...) && !has("domain", "descriptors")
-}
-
-// checkFile checks the configuration file b, which was read from path, and returns its contents.
-func checkFile(path string, b []byte, env map[string]string) (contents, error) {
-	c, err := textOf(path, b)
-	if err != nil {
-		return contents{}, err
-	}
-	_, in, err := checkSettings(c, env, false)
-	return in, err
-}
-
-// checkSettings returns the settings of a node with the configuration c, and a summary of c. The error lists
-// everything that is wrong with c. Of the files that c names, checkSettings reads only those of the policy's identities,
-// and none if skipFiles is set.
-func checkSettings(c configText, env map[string]string, skipFiles bool) (s settings, in contents, err error) {
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	addSettings(flags, &s)
-	in, err = fromText(flags, c, env)
-	if err == nil && !skipFiles {
-		err = in.checkPaths(flags, c.path)
-	}
-	if err != nil {
-		return s, contents{}, err
-	}
-	s.policy = in.policy
-	whole := strict.Files{{Name: c.path}}
-	if err := s.check(); err != nil {
-		return s, contents{}, inFileError(whole, err)
-	}
-	if _, _, err := newNode(s, nil, slog.New(slog.DiscardHandler)); err != nil { // does not open any port or file
-		return s, contents{}, inFileError(whole, err)
-	}
-	if in.policy != nil {
-		if err := auth.Check(in.policy); err != nil {
-			return s, contents{}, inFileError(whole, err)
-		}
-		if i := slices.IndexFunc(in.policy.Routes, func(r *policy.Route) bool { return len(r.Upstreams) == 0 }); i >= 0 && proxies(in.policy) {
-			return s, contents{}, cli.Usagef("%s: route %s has no upstreams, and others have: want some for each", c.path, in.policy.Routes[i].Name)
-		}
-	}
-	if in.policy != nil && !skipFiles {
-		callers, err := identity.New(identity.Config{Identities: in.policy.Identities}) // this reads the files of keys
-		if err != nil {
-			return s, contents{}, cli.Usagef("%s: %w", c.path, err)
-		}
-		in.doubts = append(in.doubts, callers.Doubts()...)
-	}
-	return s, in, nil
 }
 
 // A field is a field of the configuration file, with the flag and the variable for the same setting.
@@ -238,7 +187,7 @@ func allFields() []field {
 	var all []field
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.SortFlags = false
-	addSettings(flags, new(settings))
+	settings.Add(flags, new(settings.Settings))
 	flags.VisitAll(func(f *pflag.Flag) {
 		_, usage := pflag.UnquoteUsage(f)
 		usage, _, _ = strings.Cut(usage, " [$")

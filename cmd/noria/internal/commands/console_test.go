@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 )
 
 // If no admin's token is set, callers on this machine see raw keys and can make changes, unless the node requires a
@@ -34,7 +36,7 @@ func TestAdminWithoutToken(t *testing.T) {
 		if got := ask("/console/key", `{"key":"ann@example.com"}`); got != c.key {
 			t.Errorf("with %v a key gets %d, want %d", c.flags, got, c.key)
 		}
-		if got := ask(pathForget, `{"names":["x"]}`); got != c.forget {
+		if got := ask(adminapi.PathForget, `{"names":["x"]}`); got != c.forget {
 			t.Errorf("with %v a member to forget gets %d, want %d", c.flags, got, c.forget)
 		}
 		if status, _ := fetch(t, "http://"+node.Admin+"/console/state"); status != http.StatusOK {

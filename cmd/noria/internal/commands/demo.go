@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/door"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/demo"
 )
@@ -45,14 +46,14 @@ func newShow(addr string) (*show, error) {
 
 // run serves until ctx ends.
 func (s *show) run(ctx context.Context, log *slog.Logger) error {
-	d := httpDoor(api.NewServer(demo.New(demo.Config{Pace: 20 * time.Millisecond}), time.Minute, log))
+	d := door.ForHTTP(api.NewServer(demo.New(demo.Config{Pace: 20 * time.Millisecond}), time.Minute, log))
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
 		<-ctx.Done()
-		d.stop(ctx) // at once
+		d.Stop(ctx) // at once
 	}()
-	err := d.serve(s.listener)
+	err := d.Serve(s.listener)
 	<-stopped
 	return err
 }

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // ratelimit returns a command that starts a stand-in with the most detailed log. It ends at a port that is taken, before it
@@ -41,7 +43,7 @@ func TestEnvoysSettingsHideSecrets(t *testing.T) {
 	for _, setting := range envoysSettings {
 		name, _, _ := strings.Cut(setting, "=")
 		isPath := strings.HasSuffix(name, "CERT") || strings.HasSuffix(name, "_KEY") || name == "GRPC_UDS" || strings.HasSuffix(name, "DIRECTORY") || name == "RUNTIME_ROOT"
-		if !isPath && !isNeedless(name) && !isUnsupported(name) {
+		if !isPath && !settings.IsNeedless(name) && !settings.IsUnsupported(name) {
 			continue
 		}
 		env := []string{name + "=" + key.good}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // envoysSettings has the variables of src/settings/settings.go in envoyproxy/ratelimit, each with a value that is not its
@@ -55,24 +56,24 @@ var envoysSettings = strings.Fields(`HOST=127.0.0.1 PORT=1 DEBUG_HOST=h DEBUG_PO
 	TRACING_SAMPLING_RATE=0.5`)
 
 // readVariables returns the settings, the error and the log that follow from env. It opens no connection.
-func readVariables(env ...string) (s *settings, flags *pflag.FlagSet, log string, err error) {
-	s, flags = &settings{}, pflag.NewFlagSet("", pflag.ContinueOnError)
-	addSettings(flags, s)
-	v := &envoyVariables{env: cli.Environ(env)}
-	err = v.apply(flags, s)
+func readVariables(env ...string) (s *settings.Settings, flags *pflag.FlagSet, log string, err error) {
+	s, flags = &settings.Settings{}, pflag.NewFlagSet("", pflag.ContinueOnError)
+	settings.Add(flags, s)
+	v := &settings.EnvoyVariables{Env: cli.Environ(env)}
+	err = v.Apply(flags, s)
 	var out bytes.Buffer
-	v.logIgnored(slog.New(slog.NewJSONHandler(&out, nil)))
+	v.LogIgnored(slog.New(slog.NewJSONHandler(&out, nil)))
 	return s, flags, out.String(), err
 }
 
 // effectOf describes all that follows from env, except for the log.
 func effectOf(env ...string) string {
 	s, flags, _, err := readVariables(env...)
-	in := s.standIn
-	all := []any{err, s.rls.headers, in.http, in.metrics, in.metricsPath, in.eager, in.traces.Attributes, in.traces.Sampler != nil}
-	all = append(all, in.traces.Env["OTEL_TRACES_EXPORTER"], in.traces.Env["OTEL_EXPORTER_OTLP_PROTOCOL"])
+	in := s.StandIn
+	all := []any{err, s.RLS.Headers, in.HTTP, in.Metrics, in.MetricsPath, in.Eager, in.Traces.Attributes, in.Traces.Sampler != nil}
+	all = append(all, in.Traces.Env["OTEL_TRACES_EXPORTER"], in.Traces.Env["OTEL_EXPORTER_OTLP_PROTOCOL"])
 	flags.Visit(func(f *pflag.Flag) { all = append(all, f.Name, f.Value.String()) })
-	if p := in.plane; p != nil {
+	if p := in.Plane; p != nil {
 		all = append(all, p.Server, p.Node, p.Metadata, p.Headers, p.MinWait, p.MaxWait, p.MaxMessage)
 		if p.Credentials != nil && err == nil {
 			how, _ := p.Credentials()
@@ -201,23 +202,5 @@ func TestRatelimitUnjudged(t *testing.T) {
 	r.wait()
 	if got := strings.Count(r.err.String(), "request not judged"); got != 3 {
 		t.Errorf("the log has %d lines about three kinds of errors:\n%s", got, r.err)
-	}
-}
-
-// Only a stand-in without saved buckets takes an address from DNS that refuses connections for no member.
-func TestSkipsRefusing(t *testing.T) {
-	dns := []string{"dns://peers:7946", "srv://_gossip._tcp.peers"}
-	for name, c := range map[string]struct {
-		settings
-		want bool
-	}{
-		"ratelimit":   {settings{standIn: &standIn{}, join: dns}, true},
-		"serve":       {settings{join: dns}, false},
-		"with state":  {settings{standIn: &standIn{}, join: dns, saves: saves{dir: "state"}}, false},
-		"with a file": {settings{standIn: &standIn{}, join: append(dns, "file://nodes")}, false},
-	} {
-		if got := c.skipsRefusing(); got != c.want {
-			t.Errorf("%s: %v, want %v", name, got, c.want)
-		}
 	}
 }

@@ -16,6 +16,8 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // fleet has the settings of the command fleet.
@@ -27,13 +29,13 @@ type fleet struct {
 	redis     bool
 	wait      time.Duration
 	peerWait  time.Duration
-	front     front
+	front     settings.Front
 	file      string
 	secure    string // folder of config init --tls, "" for none
 	demo      bool
 	show      *show          // nil without demo
 	policy    *policy.Policy // nil for none
-	telemetry telemetry
+	telemetry settings.Telemetry
 	logging   cli.Logging
 	out       cli.Output
 }
@@ -71,7 +73,7 @@ The first node has the ports that serve has by default, and each further one por
 	own.Add("wait", "wait", "maximum `TIME` to wait until all nodes agree", cli.Of(&f.wait, "duration", "30s", cli.Duration(time.Second, time.Hour)))
 	node := cli.Section{Flags: cmd.Flags(), Name: "node"}
 	node.Add("peer-wait", "peer_wait", "`TIME`, beyond the measured round trips, that a check waits for a silent node before the limit's on_lost rule may admit it", cli.Of(&f.peerWait, "duration", "50ms", cli.Duration(time.Millisecond, time.Minute)))
-	addFront(cli.Section{Flags: cmd.Flags(), Name: "gateway"}, &f.front)
+	settings.AddFront(cli.Section{Flags: cmd.Flags(), Name: "gateway"}, &f.front)
 	cli.AddLogging(cli.Section{Flags: cmd.Flags(), Name: "log"}, &f.logging, "error", "text")
 	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &f.out)
 	return cmd
@@ -93,10 +95,10 @@ func (f *fleet) run(ctx context.Context, p *cli.Process) error {
 		}
 		f.policy = f.show.policy
 	}
-	all := make([]settings, f.nodes+f.gateways)
+	all := make([]settings.Settings, f.nodes+f.gateways)
 	for i := range all {
 		all[i] = f.settings(i)
-		all[i].version = p.Stamps.Resolve().Version
+		all[i].Version = p.Stamps.Resolve().Version
 		if err := f.lock(&all[i]); err != nil {
 			return err
 		}
@@ -127,64 +129,64 @@ func (f *fleet) run(ctx context.Context, p *cli.Process) error {
 
 // prepare checks which flag sets the policy, and reads the policy from the file of --config.
 func (f *fleet) prepare(p *cli.Process) (err error) {
-	f.telemetry = telemetry{p.Env, p.Stderr}
+	f.telemetry = settings.Telemetry{Env: p.Env, Stderr: p.Stderr}
 	switch {
-	case f.demo && f.front.upstream != nil, f.demo && f.file != "", f.file != "" && f.front.upstream != nil:
+	case f.demo && f.front.Upstream != nil, f.demo && f.file != "", f.file != "" && f.front.Upstream != nil:
 		return cli.Usagef("want one of --demo, --config and --upstream")
 	case f.file != "":
 		var b []byte
-		if b, err = readFile(f.file); err != nil {
+		if b, err = settings.ReadFile(f.file); err != nil {
 			return err
 		}
-		var in contents
-		if in, err = checkFile(f.file, b, p.Env); err != nil {
+		var in settings.Contents
+		if in, err = server.CheckFile(f.file, b, p.Env); err != nil {
 			return err
 		}
-		if len(in.settings) > 0 {
-			return cli.Usagef("%s sets %s: a fleet takes a policy and nothing else from a file", f.file, in.settings[0].field)
+		if len(in.Settings) > 0 {
+			return cli.Usagef("%s sets %s: a fleet takes a policy and nothing else from a file", f.file, in.Settings[0].Field)
 		}
-		f.policy = in.policy
-		err = in.misplaced(pflag.NewFlagSet("", pflag.ContinueOnError), f.file) // the nodes open the files that it names
+		f.policy = in.Policy
+		err = in.Misplaced(pflag.NewFlagSet("", pflag.ContinueOnError), f.file) // the nodes open the files that it names
 	}
 	return err
 }
 
 // startNodes starts a node for each of the given settings, and runs it in g. Each further node joins the first one. If ctx ends,
 // startNodes returns only the nodes that it has started.
-func startNodes(ctx context.Context, g *errgroup.Group, all []settings, log *slog.Logger) ([]*server, error) {
-	var nodes []*server
+func startNodes(ctx context.Context, g *errgroup.Group, all []settings.Settings, log *slog.Logger) ([]*server.Server, error) {
+	var nodes []*server.Server
 	for i, s := range all {
 		if i > 0 {
 			select {
-			case <-nodes[0].node.Opened():
-				s.join = []string{nodes[0].addresses()[portGossip]}
+			case <-nodes[0].Node.Opened():
+				s.Join = []string{nodes[0].Addresses()[settings.PortGossip]}
 			case <-ctx.Done():
 				return nodes, nil
 			}
 		}
-		n, err := newServer(s, log) //nolint:contextcheck // it sends traces until it is stopped, and not until ctx ends
+		n, err := server.New(s, log) //nolint:contextcheck // it sends traces until it is stopped, and not until ctx ends
 		if err != nil {
 			return nil, err
 		}
 		nodes = append(nodes, n)
-		g.Go(func() error { return n.run(ctx) })
+		g.Go(func() error { return n.Run(ctx) })
 	}
 	return nodes, nil
 }
 
 // settings returns the settings of the node at index i, except for the addresses that it joins.
-func (f *fleet) settings(i int) settings {
-	s := settings{
-		name: "node-" + strconv.Itoa(i+1), label: "fleet", maxKeys: 1_000_000,
-		peerWait: f.peerWait, drain: drain{timeout: 5 * time.Second, old: unsaid}, front: f.front, policy: f.policy, telemetry: f.telemetry, bounds: usualBounds(),
+func (f *fleet) settings(i int) settings.Settings {
+	s := settings.Settings{
+		Name: "node-" + strconv.Itoa(i+1), Label: "fleet", MaxKeys: 1_000_000,
+		PeerWait: f.peerWait, Drain: settings.Drain{Timeout: 5 * time.Second, Old: settings.Unsaid}, Front: f.front, Policy: f.policy, Telemetry: f.telemetry, Bounds: settings.UsualBounds(),
 	}
-	if s.role = cluster.RoleHolder; i >= f.nodes {
-		s.role = cluster.RoleGateway
+	if s.Role = cluster.RoleHolder; i >= f.nodes {
+		s.Role = cluster.RoleGateway
 	}
-	for id, one := range portTable() {
-		first := one.number
-		if portID(id) == portRedis && f.redis {
-			first = one.wanted
+	for id, one := range settings.PortTable() {
+		first := one.Number
+		if settings.PortID(id) == settings.PortRedis && f.redis {
+			first = one.Wanted
 		}
 		number := first + 10*i
 		switch {
@@ -193,15 +195,15 @@ func (f *fleet) settings(i int) settings {
 		case f.freePorts:
 			number = 0
 		case f.base != 0:
-			number = f.base + one.offset + 10*i
+			number = f.base + one.Offset + 10*i
 		}
-		s.listen[id] = net.JoinHostPort("127.0.0.1", strconv.Itoa(number))
+		s.Listen[id] = net.JoinHostPort("127.0.0.1", strconv.Itoa(number))
 	}
 	return s
 }
 
 // agree blocks until all nodes know the same members and together hold all partitions.
-func (f *fleet) agree(ctx context.Context, nodes []*server) error {
+func (f *fleet) agree(ctx context.Context, nodes []*server.Server) error {
 	ctx, cancel := context.WithTimeout(ctx, f.wait)
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -223,21 +225,21 @@ func (f *fleet) agree(ctx context.Context, nodes []*server) error {
 }
 
 // disagreement returns the first reason why the nodes do not agree, or "" if they do.
-func disagreement(nodes []*server) string {
+func disagreement(nodes []*server.Server) string {
 	var first cluster.Status
 	held, all := 0, 0
 	for i, n := range nodes {
-		s := n.node.Status()
+		s := n.Node.Status()
 		if i == 0 {
 			first = s
 		}
 		switch {
 		case !s.Ready:
-			return n.settings.name + " is not ready"
+			return n.Settings.Name + " is not ready"
 		case len(s.Members) != len(nodes):
-			return fmt.Sprintf("%s knows %d members", n.settings.name, len(s.Members))
+			return fmt.Sprintf("%s knows %d members", n.Settings.Name, len(s.Members))
 		case s.Epoch != first.Epoch:
-			return fmt.Sprintf("%s has another ring than %s", n.settings.name, nodes[0].settings.name)
+			return fmt.Sprintf("%s has another ring than %s", n.Settings.Name, nodes[0].Settings.Name)
 		}
 		held += s.Partitions
 	}

@@ -13,7 +13,9 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // startFleet runs a fleet on free ports until all nodes agree.
@@ -79,10 +81,10 @@ func post(t *testing.T, addr, body string) int {
 // sameRing checks that all nodes report the same members, and the same places of keys.
 func sameRing(t *testing.T, nodes []fleetNode) {
 	t.Helper()
-	var first ringAnswer
+	var first adminapi.RingAnswer
 	for i, n := range nodes {
 		status, out, errs := once(t, nil, "ring", "user:42", "b", "--admin", n.Admin, "--output", "json")
-		var a ringAnswer
+		var a adminapi.RingAnswer
 		if err := json.Unmarshal([]byte(out), &a); status != cli.StatusFine || err != nil {
 			t.Fatalf("ring ends with %d, %q, %q", status, out, errs)
 		}
@@ -225,7 +227,7 @@ func TestFleetPorts(t *testing.T) {
 	for _, f := range []fleet{{}, {base: 9000}, {redis: true}, {base: 9000, redis: true}} {
 		seen := map[string]bool{}
 		for i := range 50 {
-			f.settings(i).listen.each(func(name, addr string) {
+			f.settings(i).Listen.Each(func(name, addr string) {
 				if seen[addr] {
 					t.Errorf("node %d: --%s is %s, which another has", i, name, addr)
 				}
@@ -234,13 +236,13 @@ func TestFleetPorts(t *testing.T) {
 		}
 	}
 	usual, _ := told(t, "", nil)
-	if got := (&fleet{}).settings(0).listen; got != usual.listen {
-		t.Errorf("ports of the first node are %+v, want those of serve, %+v", got, usual.listen)
+	if got := (&fleet{}).settings(0).Listen; got != usual.Listen {
+		t.Errorf("ports of the first node are %+v, want those of serve, %+v", got, usual.Listen)
 	}
-	if got := (&fleet{redis: true}).settings(1).listen[portRedis]; got != "127.0.0.1:6389" {
+	if got := (&fleet{redis: true}).settings(1).Listen[settings.PortRedis]; got != "127.0.0.1:6389" {
 		t.Errorf("the second node's port for clients of Redis is %s, want 127.0.0.1:6389", got)
 	}
-	if got := (&fleet{base: 9000}).settings(2).listen[portAPI]; got != "127.0.0.1:9023" {
+	if got := (&fleet{base: 9000}).settings(2).Listen[settings.PortAPI]; got != "127.0.0.1:9023" {
 		t.Errorf("the API of the third node from 9000 is %s, want 127.0.0.1:9023", got)
 	}
 }
@@ -302,7 +304,7 @@ func occupy(t *testing.T, f *fleet) int {
 			open = append(open, l)
 		}
 		for i := range f.nodes {
-			f.settings(i).listen.each(listen)
+			f.settings(i).Listen.Each(listen)
 		}
 		listen("upstream", f.demoAddr())
 		if wrong == nil {

@@ -8,33 +8,34 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // lock adds the certificates, keys, tokens and label of a node to s. It reads them from the node's configuration file in the
 // folder of --secure.
-func (f *fleet) lock(s *settings) error {
+func (f *fleet) lock(s *settings.Settings) error {
 	if f.secure == "" {
 		return nil
 	}
-	path := filepath.Join(f.secure, s.name+".yaml")
-	b, err := readFile(path)
+	path := filepath.Join(f.secure, s.Name+".yaml")
+	b, err := settings.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return cli.Usagef("--secure: there is no %s: make it with \"noria config init --tls --dir %s %s\"", path, f.secure, s.name)
+		return cli.Usagef("--secure: there is no %s: make it with \"noria config init --tls --dir %s %s\"", path, f.secure, s.Name)
 	}
 	if err != nil {
 		return err
 	}
-	var said settings
+	var said settings.Settings
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	addSettings(flags, &said)
-	in, err := fromFile(flags, path, b, nil)
+	settings.Add(flags, &said)
+	in, err := settings.FromFile(flags, path, b, nil)
 	if err == nil {
-		err = in.misplaced(flags, path)
+		err = in.Misplaced(flags, path)
 	}
 	if err != nil {
 		return err
 	}
-	s.guards, s.label = said.guards, said.label
+	s.Guards, s.Label = said.Guards, said.Label
 	return nil
 }
 

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // envMake is the environment variable in which make passes the name of its target, such as run. Users of make cannot type flags.
@@ -59,7 +61,7 @@ func (f *fleet) refuseTaken(target string) error {
 // which is a sign that another fleet is running.
 func (f *fleet) takenPorts() (t taken, nodes int) {
 	isTaken := func(name, addr string) bool {
-		if err := probe(name, addr, name == "gossip"); !errors.Is(err, errTaken) {
+		if err := server.Probe(name, addr, name == "gossip"); !errors.Is(err, server.ErrTaken) {
 			return false
 		}
 		_, text, _ := net.SplitHostPort(addr)
@@ -69,7 +71,7 @@ func (f *fleet) takenPorts() (t taken, nodes int) {
 	}
 	for i := range f.nodes + f.gateways {
 		whole := true
-		f.settings(i).listen.each(func(name, addr string) {
+		f.settings(i).Listen.Each(func(name, addr string) {
 			if name == "http" { // the other fleet may have no gateways
 				_ = f.proxies() && isTaken(name, addr)
 			} else if !isTaken(name, addr) {
@@ -108,18 +110,18 @@ type fleetData struct {
 }
 
 // data returns the addresses of nodes, with the epoch of their ring.
-func (f *fleet) data(nodes []*server) fleetData {
+func (f *fleet) data(nodes []*server.Server) fleetData {
 	var d fleetData
 	for _, n := range nodes {
-		s, p := n.node.Status(), n.addresses()
+		s, p := n.Node.Status(), n.Addresses()
 		d.Epoch = s.Epoch
-		d.Nodes = append(d.Nodes, fleetNode{n.settings.name, string(s.Role), p[portHTTP], p[portAPI], p[portGRPC], p[portAdmin], p[portPeer], p[portGossip], s.Partitions, p[portRedis]})
+		d.Nodes = append(d.Nodes, fleetNode{n.Settings.Name, string(s.Role), p[settings.PortHTTP], p[settings.PortAPI], p[settings.PortGRPC], p[settings.PortAdmin], p[settings.PortPeer], p[settings.PortGossip], s.Partitions, p[settings.PortRedis]})
 	}
 	return d
 }
 
 // screen returns a function that prints the nodes' addresses and commands to try.
-func (f *fleet) screen(program string, c cli.Paint, nodes []*server) func(io.Writer) {
+func (f *fleet) screen(program string, c cli.Paint, nodes []*server.Server) func(io.Writer) {
 	d := f.data(nodes)
 	return func(w io.Writer) {
 		fmt.Fprintf(w, "%s The ring has epoch %s.\n\n", c.Green(agreed(len(nodes))), d.Epoch)
@@ -205,7 +207,7 @@ func (f *fleet) lines(program string, nodes []fleetNode) []string {
 }
 
 // proxies reports whether the nodes are gateways too.
-func (f *fleet) proxies() bool { return f.demo || f.front.upstream != nil || proxies(f.policy) }
+func (f *fleet) proxies() bool { return f.demo || f.front.Upstream != nil || server.Proxies(f.policy) }
 
 // check returns a command that sends a check to the API at url. The argument curl is the beginning of the command.
 func check(curl, url string) string {

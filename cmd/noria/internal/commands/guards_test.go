@@ -13,52 +13,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
 )
-
-// A node that other machines can reach requires protection for each port, and names the flags that provide it. With
-// --insecure, or with loopback addresses only, it requires none.
-func TestExposed(t *testing.T) {
-	for _, c := range []struct {
-		args string
-		want string // flags in the error, "" for no error
-	}{
-		{"", ""},
-		{"--api 127.0.0.1:1 --grpc localhost:1 --admin [::1]:1", ""},
-		{"--http 0.0.0.0:80", ""},
-		{"--peer 10.0.0.1:1", "--peer-ca"},
-		{"--gossip 10.0.0.1:1", "--gossip-keyring"},
-		{"--api 10.0.0.1:1", "--api-tls-cert --api-token-file"},
-		{"--grpc [::]:1", "--api-tls-cert --api-token-file"},
-		{"--admin noria.example.com:1", "--admin-token-file"},
-		{"--peer 10.0.0.1:1 --gossip 10.0.0.1:1 --api 10.0.0.1:1 --grpc 10.0.0.1:1 --admin 10.0.0.1:1", "--peer-ca --gossip-keyring --api-token-file --admin-token-file"},
-		{"--peer 10.0.0.1:1 --gossip 10.0.0.1:1 --api 10.0.0.1:1 --grpc 10.0.0.1:1 --admin 10.0.0.1:1 --insecure", ""},
-		{"--peer 10.0.0.1:1 --peer-ca a --peer-cert a --peer-key a", ""},
-		{"--gossip 10.0.0.1:1 --gossip-keyring a", ""},
-		{"--api 10.0.0.1:1 --api-token-file a", ""},
-		{"--grpc 10.0.0.1:1 --api-tls-cert a --api-tls-key a", ""},
-		{"--admin 10.0.0.1:1 --admin-tls-cert a --admin-tls-key a", "--admin-token-file"},
-		{"--admin 10.0.0.1:1 --admin-token-file a", ""},
-		{"--peer-ca a", "--peer-ca --peer-cert"},
-		{"--peer-cert a --peer-key a", "--peer-cert --peer-ca"},
-		{"--api-client-ca a", "--api-tls-cert"},
-		{"--admin-tls-key a", "--admin-tls-key --admin-tls-cert"},
-	} {
-		s, err := told(t, "", nil, strings.Fields(c.args)...)
-		if err != nil {
-			t.Fatalf("%s: %v", c.args, err)
-		}
-		err = s.check()
-		if (err == nil) != (c.want == "") {
-			t.Errorf("%s: %v, want %q", c.args, err, c.want)
-			continue
-		}
-		for want := range strings.FieldsSeq(c.want) {
-			if !strings.Contains(err.Error(), want) {
-				t.Errorf("%s: %v, want %s in it", c.args, err, want)
-			}
-		}
-	}
-}
 
 // config init makes all files of a fleet, which only their owner can read. It adds nodes to a folder, and overwrites a file only with --force.
 func TestConfigInit(t *testing.T) {
@@ -174,7 +130,7 @@ func TestKeysGenerate(t *testing.T) {
 	if err := os.WriteFile(path, []byte(all), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if f, err := openKeyFile(path, nil); err != nil || len(f.ring.IDs()) != 3 {
+	if f, err := server.OpenKeyFile(path, nil); err != nil || len(f.Ring.IDs()) != 3 {
 		t.Errorf("openKeyFile: %v", err)
 	}
 	if status, _, errs := once(t, nil, "keys", "generate", "--bytes", "17"); status != cli.StatusUsage || !strings.Contains(errs, "want 16, 24 or 32") {

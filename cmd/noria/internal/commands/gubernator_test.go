@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/gubernatorpb"
 )
 
@@ -30,13 +31,13 @@ func migrated(t *testing.T) []string {
 // A node that is started as the page describes serves Gubernator's clients, which have neither TLS nor a token.
 func TestMigratedFromGubernator(t *testing.T) {
 	args := migrated(t)
-	var s settings
+	var s settings.Settings
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	addSettings(flags, &s)
+	settings.Add(flags, &s)
 	if err := flags.Parse(args); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.check(); err != nil {
+	if err := s.Check(); err != nil {
 		t.Errorf("a node where the page has it does not start: %v", err)
 	}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // The files that config init --tls makes for all nodes of a folder. Each node has further files of its own.
@@ -173,7 +174,7 @@ func commented() []byte {
 	fields := map[string][]byte{}
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.SortFlags = false
-	addSettings(flags, new(settings))
+	settings.Add(flags, new(settings.Settings))
 	flags.VisitAll(func(f *pflag.Flag) {
 		in, field, _ := strings.Cut(cli.Annotation(f, cli.InFile), ".")
 		if _, known := fields[in]; !known {

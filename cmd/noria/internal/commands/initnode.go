@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // furnish makes the other files of the nodes: keys of gossip, tokens and configuration files.
@@ -113,9 +114,9 @@ func (s seat) writePorts(b *bytes.Buffer) {
 		host, advertise = "0.0.0.0", host // gossip listens at an IP
 	}
 	b.WriteString("\nlisten:\n")
-	for _, p := range portTable() {
-		if p.number > 0 {
-			fmt.Fprintf(b, "  %s: %s\n", p.name, s.address(host, p.number))
+	for _, p := range settings.PortTable() {
+		if p.Number > 0 {
+			fmt.Fprintf(b, "  %s: %s\n", p.Name, s.address(host, p.Number))
 		}
 	}
 	if advertise != "" {

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/certs"
 )
@@ -64,7 +65,7 @@ func (i *initial) rehearse(seats []seat) error {
 		if _, _, err := a.Issue(time.Now(), time.Hour, i.namesOf(s)...); err != nil {
 			return cli.Usagef("certificate of %s: %w", s.name, err)
 		}
-		if _, err := checkFile(s.name+".yaml", i.config(s, seats), nil); err != nil {
+		if _, err := server.CheckFile(s.name+".yaml", i.config(s, seats), nil); err != nil {
 			return cli.Usagef("node %q would have a configuration file that is refused: %w", s.name, err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/keys"
 )
@@ -150,7 +151,7 @@ func (c *client) keys(ctx context.Context, q keys.Request) (keys.Result, error) 
 	ctx, cancel := context.WithTimeout(ctx, max(c.timeout, keysWait))
 	defer cancel()
 	var result keys.Result
-	res, answer, err := c.post(ctx, pathKeys, q, c.lost)
+	res, answer, err := c.post(ctx, adminapi.PathKeys, q, c.lost)
 	if err != nil {
 		return result, err
 	}

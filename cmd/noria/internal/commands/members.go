@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/ring"
 )
@@ -37,8 +38,8 @@ forgotten, or --forget-after has passed.`,
 		if len(args) > 0 {
 			return group(cmd, args)
 		}
-		var a membersAnswer
-		if err := c.get(cmd.Context(), pathMembers, &a); err != nil {
+		var a adminapi.MembersAnswer
+		if err := c.get(cmd.Context(), adminapi.PathMembers, &a); err != nil {
 			return err
 		}
 		return c.out.Print(p.Stdout, a, membersText(p.Paint(p.Stdout), a))
@@ -49,7 +50,7 @@ forgotten, or --forget-after has passed.`,
 }
 
 // membersText returns a function that prints a for people.
-func membersText(c cli.Paint, a membersAnswer) func(io.Writer) {
+func membersText(c cli.Paint, a adminapi.MembersAnswer) func(io.Writer) {
 	return func(w io.Writer) {
 		head := cli.Row("MEMBER", "ROLE", "PEER", "GOSSIP", "STATE", "FOR")
 		hasDomains := slices.ContainsFunc(a.Members, func(m cluster.Presence) bool { return m.Domain != "" })
@@ -118,7 +119,7 @@ A member that answers is never forgotten. If no node can verify that a member is
 // forgetMembers makes the fleet forget the members with these names. If no node can verify that they are dead, it asks for
 // confirmation. The argument sure skips that question.
 func forgetMembers(ctx context.Context, p *cli.Process, c *client, names []string, sure bool) error {
-	q := forgetRequest{Sure: sure}
+	q := adminapi.ForgetRequest{Sure: sure}
 	for _, name := range names {
 		q.Names = append(q.Names, ring.Member(name))
 	}
@@ -153,15 +154,15 @@ func confirmed(p *cli.Process, question string) bool {
 }
 
 // forget asks c's node to forget members. If err is nil, the answer may still have an Error.
-func (c *client) forget(ctx context.Context, q forgetRequest) (a forgetAnswer, err error) {
+func (c *client) forget(ctx context.Context, q adminapi.ForgetRequest) (a adminapi.ForgetAnswer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	res, text, err := c.post(ctx, pathForget, q, func(err error) error { return cli.Unasked(c.admin, err) })
+	res, text, err := c.post(ctx, adminapi.PathForget, q, func(err error) error { return cli.Unasked(c.admin, err) })
 	if err != nil {
 		return a, err
 	}
 	if json.Unmarshal(text, &a) != nil || a.Error == "" && len(a.Forgotten) == 0 {
-		return forgetAnswer{}, c.refused(res, text)
+		return adminapi.ForgetAnswer{}, c.refused(res, text)
 	}
 	return a, nil
 }

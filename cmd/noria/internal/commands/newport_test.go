@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/cmd/noria/internal/door"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/metrics"
 )
 
@@ -18,12 +21,12 @@ func TestNewPortIsGuarded(t *testing.T) {
 	files := newLockFiles(t)
 	entered, release := make(chan struct{}), make(chan struct{})
 	w, addr := files.ways()[2], ""
-	w.prepare = func(s *server) {
+	w.prepare = func(s *server.Server) {
 		var err error
-		addr, err = s.openPort(port{name: "new", lock: lockAPI}, "127.0.0.1:0", func() (Protocol, error) {
-			return HTTP{Server: s.plainServer(time.Minute), Routes: []Route{
-				{Path: "/tea", Access: Caller, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })},
-				{Path: "/slow", Access: Caller, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(entered); <-release })},
+		addr, err = s.OpenPort(settings.Port{Name: "new", Lock: settings.LockAPI}, "127.0.0.1:0", func() (door.Protocol, error) {
+			return door.HTTP{Server: s.PlainServer(time.Minute), Routes: []door.Route{
+				{Path: "/tea", Access: door.Caller, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })},
+				{Path: "/slow", Access: door.Caller, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(entered); <-release })},
 			}}, nil
 		})
 		if err != nil {
@@ -51,7 +54,7 @@ func TestNewPortIsGuarded(t *testing.T) {
 	expect("http://"+addr+"/tea", token, http.StatusBadRequest) // net/http's answer to a client without TLS
 	expect("https://"+addr+"/tea", token, http.StatusTeapot)
 	page := httptest.NewRecorder()
-	metrics.Handler(n.registry).ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	metrics.Handler(n.Registry).ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	for _, want := range []string{`"418"`, `"new"`} {
 		if !strings.Contains(page.Body.String(), want) {
 			t.Errorf("the metrics have no label %s", want)
@@ -75,22 +78,22 @@ func TestNewPortIsGuarded(t *testing.T) {
 // A port does not open if it has no lock, or if its lock cannot enforce the access of each route.
 func TestUndeclaredAccessFailsClosed(t *testing.T) {
 	t.Parallel()
-	page := func(a Access) Protocol {
-		return HTTP{Routes: []Route{{Path: "/", Access: a, Handler: http.NotFoundHandler()}}}
+	page := func(a door.Access) door.Protocol {
+		return door.HTTP{Routes: []door.Route{{Path: "/", Access: a, Handler: http.NotFoundHandler()}}}
 	}
-	openNode(t, way{prepare: func(s *server) {
+	openNode(t, way{prepare: func(s *server.Server) {
 		for name, c := range map[string]struct {
-			lock lockKind
-			p    Protocol
+			lock settings.LockKind
+			p    door.Protocol
 		}{
-			"no access":                {lockAPI, page(0)},
-			"no lock":                  {0, page(Anyone)},
-			"tokens at a public port":  {lockPublic, page(Caller)},
-			"callers at an admin port": {lockAdmin, page(Caller)},
-			"a method without a route": {lockAPI, GRPC{Server: s.newGRPC}},
-			"TCP at a public port":     {lockPublic, TCP(nil)},
+			"no access":                {settings.LockAPI, page(0)},
+			"no lock":                  {0, page(door.Anyone)},
+			"tokens at a public port":  {settings.LockPublic, page(door.Caller)},
+			"callers at an admin port": {settings.LockAdmin, page(door.Caller)},
+			"a method without a route": {settings.LockAPI, door.GRPC{Server: s.NewGRPC}},
+			"TCP at a public port":     {settings.LockPublic, door.TCP(nil)},
 		} {
-			_, err := s.openPort(port{name: "new", lock: c.lock}, "127.0.0.1:0", func() (Protocol, error) { return c.p, nil })
+			_, err := s.OpenPort(settings.Port{Name: "new", Lock: c.lock}, "127.0.0.1:0", func() (door.Protocol, error) { return c.p, nil })
 			if err == nil || !strings.Contains(err.Error(), "access") {
 				t.Errorf("%s: the port opens with %v, want an error about access", name, err)
 			}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -126,9 +127,9 @@ func seenFrom(addr, own, kind string) (string, error) {
 		return "", cli.Usagef("node at %s: its %s address is %q: %w", addr, kind, cli.Printable(own), err)
 	}
 	switch asked, _, _ := net.SplitHostPort(addr); {
-	case isUnspecified(own):
+	case settings.IsUnspecified(own):
 		host = asked
-	case isLoopback(own) && !isLoopback(addr):
+	case settings.IsLoopback(own) && !settings.IsLoopback(addr):
 		return "", &cli.Exit{Status: cli.StatusUnreachable, Err: errors.New("node at " + addr + ": its " + kind + " port is open to its own machine alone, at " + own)}
 	}
 	return net.JoinHostPort(host, port), nil
@@ -189,9 +190,9 @@ func homesIn(dir string) (homes []home) {
 		if _, err := os.Stat(filepath.Join(dir, name+".crt")); !isConfig || err != nil {
 			continue
 		}
-		if c, err := readConfig(filepath.Join(dir, f.Name())); err == nil {
-			if p, err := parseConfig(c); err == nil {
-				homes = append(homes, homeOf(name, p.settings))
+		if c, err := settings.ReadConfig(filepath.Join(dir, f.Name())); err == nil {
+			if p, err := settings.ParseConfig(c); err == nil {
+				homes = append(homes, homeOf(name, p.Settings))
 			}
 		}
 	}
@@ -199,38 +200,38 @@ func homesIn(dir string) (homes []home) {
 }
 
 // homeOf returns the addresses of the node called name. The second argument has the settings in its configuration file.
-func homeOf(name string, all []setting) home {
-	var s settings
+func homeOf(name string, all []settings.Setting) home {
+	var s settings.Settings
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	addSettings(flags, &s)
-	known := fileFlags(flags)
+	settings.Add(flags, &s)
+	known := settings.FileFlags(flags)
 	for _, one := range all {
-		if f := known[one.field]; f != nil {
-			_ = one.set(f) // "noria config check" reports invalid settings
+		if f := known[one.Field]; f != nil {
+			_ = one.Set(f) // "noria config check" reports invalid settings
 		}
 	}
-	advertised, _, _ := net.SplitHostPort(s.advertise.peer)
+	advertised, _, _ := net.SplitHostPort(s.Advertise.Peer)
 	reached := func(addr string) string {
 		host, port, err := net.SplitHostPort(addr)
 		switch {
 		case err != nil || port == "0":
 			return ""
-		case isUnspecified(addr) && advertised != "":
+		case settings.IsUnspecified(addr) && advertised != "":
 			host = advertised
-		case isUnspecified(addr):
+		case settings.IsUnspecified(addr):
 			host = "127.0.0.1"
 		}
 		return net.JoinHostPort(host, port)
 	}
-	h := home{name: name, grpc: reached(s.listen[portGRPC]), admin: reached(s.listen[portAdmin])}
-	s.listen.each(func(_, addr string) { h.all = append(h.all, reached(addr)) })
+	h := home{name: name, grpc: reached(s.Listen[settings.PortGRPC]), admin: reached(s.Listen[settings.PortAdmin])}
+	s.Listen.Each(func(_, addr string) { h.all = append(h.all, reached(addr)) })
 	h.here = onThisMachine(h.grpc)
 	return h
 }
 
 // onThisMachine reports whether the host of addr is an address or the name of this machine. It asks no name server.
 func onThisMachine(addr string) bool {
-	if isLoopback(addr) {
+	if settings.IsLoopback(addr) {
 		return true
 	}
 	host, _, _ := net.SplitHostPort(addr)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
 )
 
 // listenNotify creates a socket that replaces systemd's. It returns the socket's address, and a function that returns
@@ -64,11 +65,11 @@ func TestNotifyNobody(t *testing.T) {
 		{map[string]string{"WATCHDOG_USEC": "soon"}, 0},
 		{map[string]string{"WATCHDOG_USEC": "-1"}, 0},
 	} {
-		n := newNotifier(c.env, 7, nil)
-		if n.every != c.every {
-			t.Errorf("%v: the watchdog wants to hear every %v, want %v", c.env, n.every, c.every)
+		n := server.NewNotifier(c.env, 7, nil)
+		if n.Every != c.every {
+			t.Errorf("%v: the watchdog wants to hear every %v, want %v", c.env, n.Every, c.every)
 		}
-		n.tell("READY=1") // a missing socket is not an error
+		n.Tell("READY=1") // a missing socket is not an error
 	}
 	r := start(t, []string{"NOTIFY_SOCKET=" + filepath.Join(t.TempDir(), "none")}, append([]string{"serve"}, free()...)...)
 	r.line(r.err, "systemd cannot be notified")
@@ -129,8 +130,8 @@ func TestDrainFlags(t *testing.T) {
 		"both":           {args: []string{"--stop-wait", "7s", "--drain-timeout", "8s"}, want: 8 * time.Second},
 	} {
 		s, err := told(t, c.file, c.env, c.args...)
-		if err != nil || s.drain.within() != c.want {
-			t.Errorf("%s: a stop takes %v at most, %v; want %v", name, s.drain.within(), err, c.want)
+		if err != nil || s.Drain.Within() != c.want {
+			t.Errorf("%s: a stop takes %v at most, %v; want %v", name, s.Drain.Within(), err, c.want)
 		}
 	}
 	status, _, errs := once(t, nil, append([]string{"serve"}, free("--drain-delay", "30s")...)...)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/e2e/bench"
 	"github.com/noriahq/noria/transport/noriapb"
@@ -26,8 +27,8 @@ func TestOutputs(t *testing.T) {
 		"check-denied":  outputOf(checkAnswer(false)),
 		"check-all":     outputOf(allAnswer()),
 		"status":        {aStatus(), func(w *bytes.Buffer) { statusText(false, aStatus())(w) }},
-		"ring":          {aRing(false), func(w *bytes.Buffer) { aRing(false).text(w) }},
-		"ring-keys":     {aRing(true), func(w *bytes.Buffer) { aRing(true).text(w) }},
+		"ring":          {aRing(false), func(w *bytes.Buffer) { ringText(aRing(false), w) }},
+		"ring-keys":     {aRing(true), func(w *bytes.Buffer) { ringText(aRing(true), w) }},
 		"bench":         {aReport(), func(w *bytes.Buffer) { aReport().text(w) }},
 		"version":       {aVersion(), func(w *bytes.Buffer) { aVersion().Text(w) }},
 	} {
@@ -85,10 +86,10 @@ func aStatus() cluster.Status {
 	}
 }
 
-func aRing(keys bool) ringAnswer {
-	a := ringAnswer{Node: "a", Epoch: "00ff", Ring: "v1", Members: []share{{"a", 8_000}, {"b", 8_384}}}
+func aRing(keys bool) adminapi.RingAnswer {
+	a := adminapi.RingAnswer{Node: "a", Epoch: "00ff", Ring: "v1", Members: []adminapi.Share{{ID: "a", Partitions: 8_000}, {ID: "b", Partitions: 8_384}}}
 	if keys {
-		a.Keys = []place{{"user:42", 77, "a", "b", "b", 3}, {"x", 16_383, "b", "b", "", 1}}
+		a.Keys = []adminapi.Place{{Key: "user:42", Partition: 77, Target: "a", Holder: "b", Heir: "b", Term: 3}, {Key: "x", Partition: 16_383, Target: "b", Holder: "b", Heir: "", Term: 1}}
 	}
 	return a
 }

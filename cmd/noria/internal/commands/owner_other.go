@@ -9,6 +9,3 @@ import (
 
 // keepOwner does nothing, because files have the permissions of their folder.
 func keepOwner(*os.File, fs.FileInfo, fs.FileMode) error { return nil }
-
-// readers returns ownRead, because the mode of a file does not show who can read it.
-func readers(string) readership { return ownRead }

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
-	"slices"
 	"syscall"
 )
 
@@ -41,39 +39,4 @@ func lostOwner(was, is *syscall.Stat_t, mode fs.FileMode) error {
 		return fmt.Errorf("the old one belongs to user %d and group %d, and a node that reads it as one of them could not read the new one: run this as root", was.Uid, was.Gid)
 	}
 	return fmt.Errorf("group %d can read the old one, and this user is not in it, so a node of that group could not read the new one: run this as root, or join the group", was.Gid)
-}
-
-// readers returns who can read the file at path, according to the modes of the file and of its folders. It returns
-// ownRead for files that nobody on this machine can change: files on read-only mounts, such as secrets of Docker and
-// Kubernetes, and files that the kubelet has written, which have a link named ..data beside them.
-func readers(path string) readership {
-	if _, err := os.Lstat(filepath.Join(filepath.Dir(path), "..data")); err == nil {
-		return ownRead
-	}
-	path, err := filepath.Abs(path)
-	if err == nil {
-		path, err = filepath.EvalSymlinks(path)
-	}
-	if err != nil {
-		return ownRead // the file was removed after the node had read it
-	}
-	info, err := os.Stat(path)
-	if err != nil || info.Mode()&0o004 == 0 || isMounted(path) {
-		return ownRead
-	}
-	for dir := filepath.Dir(path); ; dir = filepath.Dir(dir) {
-		above, err := os.Stat(dir)
-		if err != nil || above.Mode()&0o001 == 0 {
-			return ownRead
-		}
-		if dir == filepath.Dir(dir) {
-			break
-		}
-	}
-	groups, _ := os.Getgroups()
-	owner, ok := info.Sys().(*syscall.Stat_t)
-	if me := os.Geteuid(); !ok || me == 0 || int(owner.Uid) == me || int(owner.Gid) == os.Getegid() || slices.Contains(groups, int(owner.Gid)) {
-		return allRead
-	}
-	return allReadAsNode
 }

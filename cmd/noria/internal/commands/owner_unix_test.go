@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // openFolders lets other users into the folders that t writes to. If they cannot enter the folders above, it skips
@@ -37,16 +38,16 @@ func TestReaders(t *testing.T) {
 		mode, folder os.FileMode
 		owner        int // 0 for this user
 		mounted      bool
-		want         readership
+		want         settings.Readership
 	}{
-		"for its owner alone":                 {0o600, 0o755, 0, false, ownRead},
-		"for its group":                       {0o660, 0o755, 0, false, ownRead},
-		"for all":                             {0o644, 0o755, 0, false, allRead},
-		"for all in a closed folder":          {0o644, 0o700, 0, false, ownRead},
-		"for all in a folder of the group":    {0o644, 0o750, 0, false, ownRead},
-		"another's, for all":                  {0o644, 0o755, 12345, false, allRead},
-		"for all, as the kubelet writes it":   {0o644, 0o755, 0, true, ownRead},
-		"another's, as the kubelet writes it": {0o644, 0o755, 12345, true, ownRead},
+		"for its owner alone":                 {0o600, 0o755, 0, false, settings.OwnRead},
+		"for its group":                       {0o660, 0o755, 0, false, settings.OwnRead},
+		"for all":                             {0o644, 0o755, 0, false, settings.AllRead},
+		"for all in a closed folder":          {0o644, 0o700, 0, false, settings.OwnRead},
+		"for all in a folder of the group":    {0o644, 0o750, 0, false, settings.OwnRead},
+		"another's, for all":                  {0o644, 0o755, 12345, false, settings.AllRead},
+		"for all, as the kubelet writes it":   {0o644, 0o755, 0, true, settings.OwnRead},
+		"another's, as the kubelet writes it": {0o644, 0o755, 12345, true, settings.OwnRead},
 	} {
 		t.Run(name, func(t *testing.T) {
 			openFolders(t)
@@ -80,7 +81,7 @@ func TestReaders(t *testing.T) {
 			if err := os.Chmod(folder, c.folder); err != nil {
 				t.Fatal(err)
 			}
-			if got := readers(path); got != c.want {
+			if got := settings.Readers(path); got != c.want {
 				t.Errorf("readers returns %d, want %d", got, c.want)
 			}
 		})

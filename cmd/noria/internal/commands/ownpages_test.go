@@ -5,18 +5,20 @@ import (
 	"net/http/httptest"
 	"slices"
 	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/door"
 )
 
 // A request from a browser is refused if a page of another site caused it. Requests from the node's own pages,
 // programs and proxies are served.
 func TestOwnPages(t *testing.T) {
 	n := openNode(t, way{})
-	p := n.declared["api"].(HTTP)
+	p := n.Declared["api"].(door.HTTP)
 	p.Routes = slices.Clone(p.Routes)
 	for i := range p.Routes {
 		p.Routes[i].Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 	}
-	h := handlerOf(t, p, &n.locks.api, &n.host)
+	h := handlerOf(t, p, &n.Locks.Api, &n.Host)
 	for _, c := range []struct {
 		method, path string
 		header       []string
@@ -44,7 +46,7 @@ func TestOwnPages(t *testing.T) {
 }
 
 // handlerOf returns the handler of the port p behind the lock k.
-func handlerOf(t *testing.T, p HTTP, k *Lock, host *Host) (h http.Handler) {
+func handlerOf(t *testing.T, p door.HTTP, k *door.Lock, host *door.Host) (h http.Handler) {
 	t.Helper()
 	p.Server = func(all http.Handler) *http.Server { h = all; return &http.Server{Handler: all} }
 	if _, err := p.Open(k, host); err != nil {

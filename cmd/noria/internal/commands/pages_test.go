@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // pages returns the paths of all pages of the manual, relative to the top of the repository.
@@ -40,7 +41,7 @@ func page(t *testing.T, path string) string {
 func TestTuningHasAll(t *testing.T) {
 	text := page(t, "docs/tasks/tuning.md")
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	addSettings(flags, new(settings))
+	settings.Add(flags, new(settings.Settings))
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Hidden {
 			return
@@ -63,9 +64,9 @@ func TestTuningHasAll(t *testing.T) {
 func TestSecurityHasLocks(t *testing.T) {
 	_, table, _ := strings.Cut(page(t, "docs/reference/security.md"), "\n| port | lock | flags |")
 	table, _, _ = strings.Cut(table, "\n\n")
-	for _, p := range portTable() {
-		if !strings.Contains(table, "`--"+p.name+"`") {
-			t.Errorf("the table of locks in security.md has no --%s", p.name)
+	for _, p := range settings.PortTable() {
+		if !strings.Contains(table, "`--"+p.Name+"`") {
+			t.Errorf("the table of locks in security.md has no --%s", p.Name)
 		}
 	}
 }

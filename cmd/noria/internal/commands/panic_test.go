@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
 )
 
 // A panic in a call of the node ends serve without a signal, although the caller's goroutine goes on. The status is not 0, the
@@ -18,16 +19,16 @@ func TestPanicEndsServe(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := newLines()
-	srv, err := newServer(s, slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	srv, err := server.New(s, slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	if err != nil {
 		t.Fatal(err)
 	}
 	go func() {
-		<-srv.node.Ready()
-		srv.node.CheckEach(t.Context(), []*cluster.SingleCheck{nil}) // the planted bug
+		<-srv.Node.Ready()
+		srv.Node.CheckEach(t.Context(), []*cluster.SingleCheck{nil}) // the planted bug
 	}()
 	var end *cli.Exit
-	if err := srv.serve(t.Context()); !errors.As(err, &end) || end.Status != cli.StatusFailed || !errors.Is(end.Err, cluster.ErrPanicked) {
+	if err := srv.Serve(t.Context()); !errors.As(err, &end) || end.Status != cli.StatusFailed || !errors.Is(end.Err, cluster.ErrPanicked) {
 		t.Errorf("serve ends with %v, want ErrPanicked and the status %d", err, cli.StatusFailed)
 	}
 	if got := log.String(); !strings.Contains(got, "nil pointer") || !strings.Contains(got, "panic_test.go") || strings.Contains(got, "msg=saved") {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // written writes text to a new file and returns its path.
@@ -38,7 +39,7 @@ func TestSample(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{"/v1/chat/completions": "chat openai", "/v1/messages": "messages anthropic"} {
-		r := s.policy.Route("127.0.0.1:8080", "POST", path)
+		r := s.Policy.Route("127.0.0.1:8080", "POST", path)
 		if r == nil || r.Name+" "+r.Kind.String() != want || len(r.Limits) != 4 || r.Upstreams[0].Hostname() != "127.0.0.1" {
 			t.Errorf("the route of %s is %+v, want %s with four limits and an upstream on this machine", path, r, want)
 		}
@@ -49,11 +50,11 @@ func TestSample(t *testing.T) {
 func TestPolicyInFile(t *testing.T) {
 	const text = "node: {name: a}\nlimits:\n  a: {limit: 1/s}\nroutes:\n  r: {limits: a}\n"
 	s, err := told(t, text, nil)
-	if err != nil || s.policy == nil || len(s.policy.Routes) != 1 || s.name != "a" {
+	if err != nil || s.Policy == nil || len(s.Policy.Routes) != 1 || s.Name != "a" {
 		t.Errorf("settings are %+v, %v", s, err)
 	}
-	if s, err := told(t, "node: {name: a}\n", nil); err != nil || s.policy != nil {
-		t.Errorf("without a policy it is %+v, %v", s.policy, err)
+	if s, err := told(t, "node: {name: a}\n", nil); err != nil || s.Policy != nil {
+		t.Errorf("without a policy it is %+v, %v", s.Policy, err)
 	}
 	_, err = told(t, "node: {nam: a}\nlimits:\n  a: {limit: 1}\nlimts: {}\n", nil)
 	if err == nil || !strings.Contains(err.Error(), "noria.yaml:4:1: unknown section limts, did you mean limits?") {
@@ -112,7 +113,7 @@ func TestVariablesOfCommands(t *testing.T) {
 			}
 		})
 	}
-	if _, err := policy.Parse("sample.yaml", sample, env, variables()...); err != nil || len(env) < 50 {
+	if _, err := policy.Parse("sample.yaml", sample, env, settings.Variables()...); err != nil || len(env) < 50 {
 		t.Errorf("with %d variables of commands: %v", len(env), err)
 	}
 }

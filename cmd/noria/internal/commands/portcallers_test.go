@@ -29,6 +29,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/certs"
 )
@@ -126,7 +127,7 @@ type way struct {
 	tokens    bool           // whether it asks for tokens
 	roots     *x509.CertPool // the CAs that sign the node's certificates
 	gossipKey []byte
-	prepare   func(*server) // called before the node runs; may be nil
+	prepare   func(*server.Server) // called before the node runs; may be nil
 }
 
 // ways returns the ways that have a column in the table of security.md.
@@ -186,7 +187,7 @@ func (n *openedNode) answers(t *testing.T, r portRoute, c portCaller) bool {
 	t.Helper()
 	at := n.far[r.port]
 	if c.near || !n.way.far || at == "" {
-		n.addresses().each(func(name, addr string) {
+		n.Addresses().Each(func(name, addr string) {
 			if name == r.port {
 				at = addr
 			}

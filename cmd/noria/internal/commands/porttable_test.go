@@ -17,6 +17,9 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/noriahq/noria/cmd/noria/internal/door"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/peerpb"
 	"github.com/noriahq/noria/transport/redis"
 	"github.com/noriahq/noria/transport/rls"
@@ -112,27 +115,27 @@ type portRoute struct {
 func (n *openedNode) routes(t *testing.T) []portRoute {
 	t.Helper()
 	var all []portRoute
-	for id, one := range portTable() {
-		if n.protocols()[id] == nil {
-			if one.name != "peer" && one.name != "gossip" { // see below
-				t.Errorf("--%s declares no protocol", one.name)
+	for id, one := range settings.PortTable() {
+		if n.Protocols()[id] == nil {
+			if one.Name != "peer" && one.Name != "gossip" { // see below
+				t.Errorf("--%s declares no protocol", one.Name)
 			}
 			continue
 		}
-		switch p := n.declared[one.name].(type) {
-		case HTTP:
-			all = append(all, httpRoutes(one.name, p)...)
-		case GRPC:
+		switch p := n.Declared[one.Name].(type) {
+		case door.HTTP:
+			all = append(all, httpRoutes(one.Name, p)...)
+		case door.GRPC:
 			g := p.Server(nil)
 			for service, info := range g.GetServiceInfo() {
 				for _, m := range info.Methods {
-					all = append(all, grpcRoute(one.name, service, m.Name, m.IsClientStream || m.IsServerStream))
+					all = append(all, grpcRoute(one.Name, service, m.Name, m.IsClientStream || m.IsServerStream))
 				}
 			}
 			g.Stop()
 		default:
-			if one.name != "redis" { // see below
-				t.Errorf("--%s is a %T: this test needs its commands and a client, to prove that it applies its guard", one.name, p)
+			if one.Name != "redis" { // see below
+				t.Errorf("--%s is a %T: this test needs its commands and a client, to prove that it applies its guard", one.Name, p)
 			}
 		}
 	}
@@ -156,7 +159,7 @@ func grpcRoute(port, service, method string, stream bool) portRoute {
 }
 
 // httpRoutes returns the routes of p, which is declared for the named port.
-func httpRoutes(port string, p HTTP) (all []portRoute) {
+func httpRoutes(port string, p door.HTTP) (all []portRoute) {
 	for _, r := range p.Routes {
 		path, method := strings.TrimSuffix(r.Path, "{$}"), cmp.Or(r.Method, http.MethodGet)
 		switch {
@@ -180,7 +183,7 @@ func httpRoutes(port string, p HTTP) (all []portRoute) {
 
 // An openedNode is a running node. Some connections to it appear to come from another machine.
 type openedNode struct {
-	*server
+	*server.Server
 	way     way
 	far     map[string]string           // addresses whose connections appear to come from another machine, by port
 	clients map[string]*http.Client     // by the credentials of their caller
@@ -196,24 +199,24 @@ func openNode(t *testing.T, w way, args ...string) *openedNode {
 	}
 	said := newLines()
 	log := slog.New(slog.NewTextHandler(said, nil))
-	srv, err := newServer(s, log)
+	srv, err := server.New(s, log)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if w.far {
-		s.listen[portAdmin] = "192.0.2.1:8082" // the address for other machines decides which pages need a token
-		locks, err := openLocks(s, log)
+		s.Listen[settings.PortAdmin] = "192.0.2.1:8082" // the address for other machines decides which pages need a token
+		locks, err := server.OpenLocks(s, log)
 		if err != nil {
 			t.Fatal(err)
 		}
-		srv.locks.admin.OpenToViewers = locks.admin.OpenToViewers
+		srv.Locks.Admin.OpenToViewers = locks.Admin.OpenToViewers
 	}
 	if w.prepare != nil {
 		w.prepare(srv)
 	}
-	n := &openedNode{server: srv, way: w, far: map[string]string{}, clients: map[string]*http.Client{}, conns: map[string]*grpc.ClientConn{}}
+	n := &openedNode{Server: srv, way: w, far: map[string]string{}, clients: map[string]*http.Client{}, conns: map[string]*grpc.ClientConn{}}
 	ended := make(chan error, 1)
-	go func() { ended <- srv.run(t.Context()) }()
+	go func() { ended <- srv.Run(t.Context()) }()
 	t.Cleanup(func() {
 		if err := <-ended; err != nil {
 			t.Errorf("the node ended with %v", err)
@@ -223,17 +226,17 @@ func openNode(t *testing.T, w way, args ...string) *openedNode {
 		}
 	})
 	select {
-	case <-srv.node.Ready():
+	case <-srv.Node.Ready():
 	case err := <-ended:
 		t.Fatalf("the node ended with %v: %s", err, said)
 	}
-	for _, d := range append([]door{srv.admin}, srv.front...) {
+	for _, d := range append([]door.Door{srv.Admin}, srv.Front...) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
-		n.far[d.name] = l.Addr().String()
-		go func() { _ = d.serve(farListener{l}) }() // ends with the node
+		n.far[d.Name] = l.Addr().String()
+		go func() { _ = d.Serve(farListener{l}) }() // ends with the node
 	}
 	return n
 }

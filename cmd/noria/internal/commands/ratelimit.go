@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -9,6 +8,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // ratelimit is the name of the command that replaces Envoy's ratelimit service, and of the program in that service's
@@ -28,7 +29,7 @@ func asRatelimit(args []string) []string {
 
 // newRatelimit returns the command ratelimit.
 func newRatelimit(p *cli.Process) *cobra.Command {
-	var s settings
+	var s settings.Settings
 	cmd := &cobra.Command{
 		Use:   ratelimit,
 		Short: "Run a node in the place of Envoy's ratelimit service, by its variables",
@@ -60,30 +61,25 @@ member. Nodes use no TLS between each other unless NORIA_PEER_* and NORIA_GOSSIP
 		Annotations: map[string]string{cli.Rereads: "true"},
 		RunE:        func(cmd *cobra.Command, args []string) error { return runRatelimit(p, cmd, &s, len(args)) },
 	}
-	addSettings(cmd.Flags(), &s)
+	settings.Add(cmd.Flags(), &s)
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = true }) // "noria serve --help" lists them
 	return cmd
 }
 
 // runRatelimit runs the command ratelimit with the settings s, which it completes from the variables of Envoy's service. The
 // parameter ignored is the number of command-line arguments, which only cause a warning.
-func runRatelimit(p *cli.Process, cmd *cobra.Command, s *settings, ignored int) error {
+func runRatelimit(p *cli.Process, cmd *cobra.Command, s *settings.Settings, ignored int) error {
 	p.SurviveReaders()
-	v := &envoyVariables{env: p.Env}
-	if err := v.apply(cmd.Flags(), s); err != nil {
+	v := &settings.EnvoyVariables{Env: p.Env}
+	if err := v.Apply(cmd.Flags(), s); err != nil {
 		return err
 	}
-	s.version, s.telemetry = p.Stamps.Resolve().Version, telemetry{p.Env, p.Stderr}
-	log := s.logging.Logger(p.Stderr)
+	s.Version, s.Telemetry = p.Stamps.Resolve().Version, settings.Telemetry{Env: p.Env, Stderr: p.Stderr}
+	log := s.Logging.Logger(p.Stderr)
 	warnOfSlips(p, log, cmd.Flags())
-	v.logIgnored(log)
+	v.LogIgnored(log)
 	if ignored > 0 {
 		log.Warn("arguments are ignored: settings are variables", "ignored", ignored) // the text may have a secret, so it is not logged
 	}
-	srv, err := newServer(*s, log)
-	if err != nil {
-		return err
-	}
-	srv.systemd, srv.hangup = newNotifier(p.Env, os.Getpid(), log), p.Hangup
-	return srv.serve(cmd.Context())
+	return server.Serve(cmd.Context(), p, *s, settings.Contents{}, log)
 }

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/rls/xds/xdstest"
 )
@@ -277,7 +278,7 @@ func TestGatewaysPage(t *testing.T) {
 		}
 		delete(labels, m.Metadata.Name)
 		join := fmt.Sprintf("dns://%s.%s.svc:7946", m.Metadata.Name, m.Metadata.Namespace)
-		if _, err := seed(join); err != nil || !strings.Contains(text, fmt.Sprintf("{name: NORIA_CLUSTER_JOIN, value: %q}", join)) {
+		if _, err := settings.Seed(join); err != nil || !strings.Contains(text, fmt.Sprintf("{name: NORIA_CLUSTER_JOIN, value: %q}", join)) {
 			t.Errorf("no NORIA_CLUSTER_JOIN is %s, %v", join, err)
 		}
 	}
@@ -293,10 +294,10 @@ func TestGatewaysPage(t *testing.T) {
 func TestRatelimitReachable(t *testing.T) {
 	for env, want := range map[string]string{"POD_IP=10.1.2.3": "10.1.2.3:7946", "POD_IP=fd00::7": "[fd00::7]:7946"} {
 		name, ip, _ := strings.Cut(env, "=")
-		s, flags := settings{join: []string{"dns://peers:7946"}}, pflag.NewFlagSet("", pflag.ContinueOnError)
-		addSettings(flags, &s)
-		s.join = []string{"dns://peers:7946"}
-		if err := (&envoyVariables{env: map[string]string{name: ip}}).apply(flags, &s); err != nil {
+		s, flags := settings.Settings{Join: []string{"dns://peers:7946"}}, pflag.NewFlagSet("", pflag.ContinueOnError)
+		settings.Add(flags, &s)
+		s.Join = []string{"dns://peers:7946"}
+		if err := (&settings.EnvoyVariables{Env: map[string]string{name: ip}}).Apply(flags, &s); err != nil {
 			t.Fatal(err)
 		}
 		if got := flags.Lookup("gossip").Value.String(); got != want {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
@@ -23,8 +24,8 @@ the number of partitions of which it is the target.`,
 		Example: `  noria ring
   noria ring user:42 user:43 --node 127.0.0.1:8092`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > maxRingKeys {
-				return cli.Usagef("%d keys, want at most %d\n%s", len(args), maxRingKeys, cli.SeeHelp(cmd))
+			if len(args) > adminapi.MaxRingKeys {
+				return cli.Usagef("%d keys, want at most %d\n%s", len(args), adminapi.MaxRingKeys, cli.SeeHelp(cmd))
 			}
 			return nil
 		},
@@ -33,19 +34,19 @@ the number of partitions of which it is the target.`,
 			if len(args) > 0 {
 				path += "?" + url.Values{"key": args}.Encode()
 			}
-			var a ringAnswer
+			var a adminapi.RingAnswer
 			if err := c.get(cmd.Context(), path, &a); err != nil {
 				return err
 			}
-			return c.out.Print(p.Stdout, a, a.text)
+			return c.out.Print(p.Stdout, a, func(w io.Writer) { ringText(a, w) })
 		},
 	}
 	c.addAdmin(cmd)
 	return cmd
 }
 
-// text prints the places of a's keys for people, or the members if a has no keys.
-func (a ringAnswer) text(w io.Writer) {
+// ringText prints the places of a's keys for people, or the members if a has no keys.
+func ringText(a adminapi.RingAnswer, w io.Writer) {
 	if len(a.Keys) > 0 {
 		rows := []string{cli.Row("KEY", "PARTITION", "TARGET", "HOLDER", "HEIR", "TERM")}
 		for _, k := range a.Keys {

@@ -15,6 +15,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/rls"
 )
 
@@ -269,15 +270,15 @@ func TestRLSHeaders(t *testing.T) {
 		"a bad name of theirs": {"", map[string]string{"LIMIT_RESET_HEADER": "a b"}, rls.Headers{}, `LIMIT_RESET_HEADER is "a b": want a header's name`},
 		"no switch":            {"", map[string]string{"LIMIT_RESPONSE_HEADERS_ENABLED": "maybe"}, rls.Headers{}, "want true or false"},
 	} {
-		f, err := rulesFolder{dir: dir}, error(nil)
+		f, err := settings.RulesFolder{Dir: dir}, error(nil)
 		if c.flag != "" {
-			f.headers, err = parseHeaders(c.flag)
+			f.Headers, err = settings.ParseHeaders(c.flag)
 		}
 		if err == nil {
-			err = f.readHeaders(c.env)
+			err = f.ReadHeaders(c.env)
 		}
-		if c.err == "" && (err != nil || f.headers != c.want) || c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
-			t.Errorf("%s: %+v, %v, want %+v, %q", name, f.headers, err, c.want, c.err)
+		if c.err == "" && (err != nil || f.Headers != c.want) || c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
+			t.Errorf("%s: %+v, %v, want %+v, %q", name, f.Headers, err, c.want, c.err)
 		}
 	}
 }

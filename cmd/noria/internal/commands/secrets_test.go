@@ -19,6 +19,8 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // slips returns invalid values of s, keyed by the name of their mistake.
@@ -74,7 +76,7 @@ func TestSecretSlips(t *testing.T) {
 			for _, slip := range slices.Sorted(maps.Keys(slips)) {
 				for _, r := range s.runs(slips[slip]) {
 					out := r.run(t)
-					if slip == asItShouldBe && !s.refused && (r.args[0] == "serve" || r.args[0] == ratelimit) && !strings.Contains(out, errTaken.Error()) {
+					if slip == asItShouldBe && !s.refused && (r.args[0] == "serve" || r.args[0] == ratelimit) && !strings.Contains(out, server.ErrTaken.Error()) {
 						t.Errorf("%.60q: %q, want a node that opens all but a port that is taken", r.args, out)
 					}
 					s.mustHide(t, slip, r, out)
@@ -149,7 +151,7 @@ func TestHashKeyBeginsKeyFile(t *testing.T) {
 // configuration file. It returns none if s is not a setting of serve.
 func (w *secretWorld) misplaced(s secret, text string) []secretRun {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	addSettings(flags, new(settings))
+	settings.Add(flags, new(settings.Settings))
 	f := flags.Lookup(strings.TrimPrefix(s.name, "--"))
 	if f == nil {
 		return nil

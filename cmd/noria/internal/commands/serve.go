@@ -1,10 +1,7 @@
 package commands
 
 import (
-	"context"
-	"errors"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 
@@ -13,12 +10,14 @@ import (
 
 	"github.com/noriahq/noria/bucket/nearest"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // newServe returns the command serve.
 func newServe(p *cli.Process) *cobra.Command {
 	var (
-		s    settings
+		s    settings.Settings
 		file string
 	)
 	cmd := &cobra.Command{
@@ -48,77 +47,46 @@ TLS, for example behind a load balancer with TLS.`,
 		Annotations: map[string]string{cli.Rereads: "true"},
 		RunE:        func(cmd *cobra.Command, _ []string) error { return runServe(p, cmd, &s, file) },
 	}
-	addSettings(cmd.Flags(), &s)
+	settings.Add(cmd.Flags(), &s)
 	cmd.Flags().SortFlags = false
-	addConfig(cmd, &file)
+	settings.AddConfig(cmd, &file)
 	return cmd
 }
 
 // runServe runs serve with the settings s. file is the path of --config, or "".
-func runServe(p *cli.Process, cmd *cobra.Command, s *settings, file string) error {
+func runServe(p *cli.Process, cmd *cobra.Command, s *settings.Settings, file string) error {
 	p.SurviveReaders()
-	var in contents
+	var in settings.Contents
 	if file != "" {
 		var err error
 		if in, err = loadConfig(p, cmd.Flags(), file); err != nil {
 			return err
 		}
-		s.policy = in.policy
+		s.Policy = in.Policy
 	}
-	s.version, s.telemetry = p.Stamps.Resolve().Version, telemetry{p.Env, p.Stderr}
-	s.remembered.home = stateHome(p.Env)
-	if s.rls.dir != "" {
-		if err := s.rls.readHeaders(p.Env); err != nil {
+	s.Version, s.Telemetry = p.Stamps.Resolve().Version, settings.Telemetry{Env: p.Env, Stderr: p.Stderr}
+	s.Remembered.Home = settings.StateHome(p.Env)
+	if s.RLS.Dir != "" {
+		if err := s.RLS.ReadHeaders(p.Env); err != nil {
 			return err
 		}
 	}
-	log := s.logging.Logger(p.Stderr)
+	log := s.Logging.Logger(p.Stderr)
 	warnOfSlips(p, log, cmd.Flags())
-	srv, err := newServer(*s, log)
-	if err != nil {
-		return err
-	}
-	srv.systemd, srv.hangup = newNotifier(p.Env, os.Getpid(), log), p.Hangup
-	if file != "" {
-		srv.reload = &reloader{path: file, env: p.Env, log: log, was: in}
-	}
-	return srv.serve(cmd.Context())
+	return server.Serve(cmd.Context(), p, *s, in, log)
 }
 
 // loadConfig reads the file of --config into flags, and returns its contents.
-func loadConfig(p *cli.Process, flags *pflag.FlagSet, file string) (contents, error) {
-	b, err := readFile(file)
+func loadConfig(p *cli.Process, flags *pflag.FlagSet, file string) (settings.Contents, error) {
+	b, err := settings.ReadFile(file)
 	if err != nil {
-		return contents{}, err
+		return settings.Contents{}, err
 	}
-	in, err := fromFile(flags, file, b, p.Env)
+	in, err := settings.FromFile(flags, file, b, p.Env)
 	if err != nil {
-		return contents{}, err
+		return settings.Contents{}, err
 	}
-	return in, in.checkPaths(flags, file)
-}
-
-// serve runs the node until ctx ends. It logs when the node is ready.
-func (s *server) serve(ctx context.Context) error {
-	if open := s.plain().beyond().attrs(); len(open) > 0 {
-		s.log.Warn("other machines can reach this node without TLS", open...)
-	}
-	s.warnOfStrangers()
-	s.warnOfKeys()
-	s.warnOfReaders()
-	ended := make(chan error, 1)
-	go func() { ended <- s.run(ctx) }()
-	select {
-	case <-s.node.Ready():
-		s.systemd.tell("READY=1")
-		s.log.Info("ready", append([]any{"node", s.settings.name}, s.addresses().attrs()...)...)
-		return <-ended
-	case err := <-ended:
-		if err == nil && !errors.Is(ctx.Err(), context.Canceled) {
-			return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("the node ended before it was ready")}
-		}
-		return err
-	}
+	return in, in.CheckPaths(flags, file)
 }
 
 // warnOfSlips warns about unknown environment variables whose names are similar to known ones.

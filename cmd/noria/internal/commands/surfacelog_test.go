@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // Each message of the log keeps its keys, and each key its type in JSON. So does the access log. The test reads the source,
@@ -31,8 +32,8 @@ func TestLogStays(t *testing.T) {
 			lines = append(lines, readSource(t, p, compiled).logLines(path)...)
 		}
 	}
-	for _, one := range portTable() { // their names are keys that logSource cannot follow
-		lines = append(lines, `"ready" `+one.name+" string")
+	for _, one := range settings.PortTable() { // their names are keys that logSource cannot follow
+		lines = append(lines, `"ready" `+one.Name+" string")
 	}
 	onlyGrows(t, "log", lines)
 }

@@ -1,8 +1,0 @@
-//go:build !linux
-
-package commands
-
-import "time"
-
-// monotonic returns 0, because only Linux has systemd.
-func monotonic() time.Duration { return 0 }

@@ -1,6 +1,0 @@
-//go:build unix && !linux
-
-package commands
-
-// isMounted returns false, because only Linux has containers with read-only mounts of secrets.
-func isMounted(string) bool { return false }

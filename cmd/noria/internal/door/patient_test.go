@@ -1,0 +1,259 @@
+package door
+
+import (
+	"bufio"
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"io"
+	"log"
+	"log/slog"
+	"math/big"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/api"
+)
+
+// A connection that was opened in advance serves its first request whenever that arrives. An incomplete header closes
+// the connection after a short time. Both hold with and without TLS.
+func TestOpenedInAdvance(t *testing.T) {
+	cert, key, _ := selfSigned(t)
+	pair, err := tls.LoadX509KeyPair(cert, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, secure := range []bool{false, true} {
+		for name, c := range map[string]struct {
+			idle   time.Duration
+			says   string
+			status int           // 0 for no answer
+			after  time.Duration // when the connection is closed
+		}{
+			"used late":  {100 * time.Second, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n", http.StatusOK, 0},
+			"never used": {0, "", 0, 2 * time.Minute},
+			"slow":       {time.Minute, "POST / HT", http.StatusRequestTimeout, 5 * time.Second},
+		} {
+			bubble.Test(t, func(t *testing.T) {
+				network := clustertest.NewNet(1)
+				l, err := network.Listen("10.0.0.1:443")
+				if err != nil {
+					t.Fatal(err)
+				}
+				s := &http.Server{ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 2 * time.Minute, ErrorLog: log.New(io.Discard, "", 0), Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
+				if secure {
+					s.TLSConfig = &tls.Config{Certificates: []tls.Certificate{pair}}
+				}
+				d := ForHTTP(s)
+				go func() { _ = d.Serve(l) }()
+				defer d.Stop(context.Background())
+				conn, err := network.Dial(t.Context(), "10.0.0.2", "10.0.0.1:443")
+				if err != nil {
+					t.Fatal(err)
+				}
+				if secure {
+					client := tls.Client(conn, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // it is made for this test
+					if err := client.HandshakeContext(t.Context()); err != nil {
+						t.Fatal(err)
+					}
+					conn = client
+				}
+				defer conn.Close()
+				time.Sleep(c.idle)
+				began := time.Now()
+				if _, err := io.WriteString(conn, c.says); err != nil {
+					t.Fatal(err)
+				}
+				answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+				status := 0
+				if err == nil {
+					status = answer.StatusCode
+					_ = answer.Body.Close()
+				}
+				if took := time.Since(began).Round(time.Second); status != c.status || took != c.after {
+					t.Errorf("%s, TLS %v: %v, %v after %v; want status %d after %v", name, secure, answer, err, took, c.status, c.after)
+				}
+			})
+		}
+	}
+}
+
+// A request whose header or body is incomplete gets the status 408, once. If no further request begins, the connection is closed
+// without an answer, because the client would mistake a 408 for the answer to its next request.
+func TestHalfRequests(t *testing.T) {
+	cert, key, _ := selfSigned(t)
+	pair, err := tls.LoadX509KeyPair(cert, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const whole = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nab"
+	for _, secure := range []bool{false, true} {
+		for name, c := range map[string]struct {
+			says string
+			want []int // of all answers
+		}{
+			"second header":         {whole + "|POST / HTTP/1.1\r\nHo", []int{200, 408}},
+			"second header, a line": {whole + "|POST / HTTP/1.1\r\n", []int{200, 408}},
+			"first body":            {strings.TrimSuffix(whole, "b"), []int{408}},
+			"second body":           {whole + "|" + strings.TrimSuffix(whole, "b"), []int{200, 408}},
+			"no second":             {whole, []int{200}},
+			"third header":          {whole + "|" + whole + "|POST", []int{200, 200, 408}},
+		} {
+			bubble.Test(t, func(t *testing.T) {
+				network := clustertest.NewNet(1)
+				l, err := network.Listen("10.0.0.1:443")
+				if err != nil {
+					t.Fatal(err)
+				}
+				s := api.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if _, err := io.ReadAll(r.Body); err != nil {
+						api.WriteProblem(w, r, api.BodyError(err, 1))
+					}
+				}), time.Second, slog.New(slog.DiscardHandler))
+				if secure {
+					s.TLSConfig = &tls.Config{Certificates: []tls.Certificate{pair}}
+				}
+				d := ForHTTP(s)
+				go func() { _ = d.Serve(l) }()
+				defer d.Stop(context.Background())
+				conn, err := network.Dial(t.Context(), "10.0.0.2", "10.0.0.1:443")
+				if err != nil {
+					t.Fatal(err)
+				}
+				if secure {
+					conn = tls.Client(conn, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // it is made for this test
+				}
+				defer conn.Close()
+				go func() {
+					for says := range strings.SplitSeq(c.says, "|") {
+						_, _ = io.WriteString(conn, says)
+						time.Sleep(time.Second)
+					}
+				}()
+				var got []int
+				for in := bufio.NewReader(conn); ; {
+					answer, err := http.ReadResponse(in, nil)
+					if err != nil {
+						break
+					}
+					got = append(got, answer.StatusCode)
+					_, _ = io.Copy(io.Discard, answer.Body)
+					_ = answer.Body.Close()
+				}
+				if !slices.Equal(got, c.want) {
+					t.Errorf("%s, TLS %v: answers have statuses %v, want %v", name, secure, got, c.want)
+				}
+			})
+		}
+	}
+}
+
+// The deadline of the first header ends with that header, even if it arrives together with the end of the TLS
+// handshake. The rest of the request may be slow.
+func TestFirstDeadlineEnds(t *testing.T) {
+	cert, key, _ := selfSigned(t)
+	pair, err := tls.LoadX509KeyPair(cert, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	bubble.Test(t, func(t *testing.T) {
+		network := clustertest.NewNet(1)
+		l, err := network.Listen("10.0.0.1:443")
+		if err != nil {
+			t.Fatal(err)
+		}
+		d := ForHTTP(&http.Server{
+			ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 2 * time.Minute, TLSConfig: &tls.Config{Certificates: []tls.Certificate{pair}},
+			Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }),
+		})
+		go func() { _ = d.Serve(l) }()
+		defer d.Stop(context.Background())
+		raw, err := network.Dial(t.Context(), "10.0.0.2", "10.0.0.1:443")
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := tls.Client(&joining{Conn: raw}, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // it is made for this test
+		defer c.Close()
+		for i, text := range []string{"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n", "a", "b"} {
+			if _, err := io.WriteString(c, text); err != nil {
+				t.Fatalf("piece %d: %v", i, err)
+			}
+			time.Sleep(10 * time.Second)
+		}
+		answer, err := http.ReadResponse(bufio.NewReader(c), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer answer.Body.Close()
+		if b, err := io.ReadAll(answer.Body); err != nil || string(b) != "ab" {
+			t.Errorf("%s, %q, %v; want ab", answer.Status, b, err)
+		}
+	})
+}
+
+// joining is a connection that sends its second write, which ends a handshake, together with the third.
+type joining struct {
+	net.Conn
+	writes int
+	held   []byte
+}
+
+// Write implements io.Writer.
+func (j *joining) Write(b []byte) (int, error) {
+	if j.writes++; j.writes == 2 {
+		j.held = append(j.held, b...)
+		return len(b), nil
+	}
+	_, err := j.Conn.Write(append(j.held, b...))
+	j.held = nil
+	return len(b), err
+}
+
+// selfSigned writes a certificate for this machine and its key. It returns their paths, and a pool with the
+// certificate.
+func selfSigned(t *testing.T) (cert, key string, pool *x509.CertPool) {
+	t.Helper()
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	now := time.Now()
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.Add(time.Hour),
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, IsCA: true, BasicConstraintsValid: true,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, &private.PublicKey, private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	secret, err := x509.MarshalPKCS8PrivateKey(private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	cert, key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
+	for path, block := range map[string]*pem.Block{cert: {Type: "CERTIFICATE", Bytes: der}, key: {Type: "PRIVATE KEY", Bytes: secret}} {
+		if err := os.WriteFile(path, pem.EncodeToMemory(block), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pool = x509.NewCertPool()
+	parsed, err := x509.ParseCertificate(der)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pool.AddCert(parsed)
+	return cert, key, pool
+}

@@ -1,0 +1,66 @@
+package server
+
+import (
+	"encoding/json"
+	"net/http"
+	"time"
+
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/cmd/noria/internal/door"
+	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/metrics"
+)
+
+// profiling is the time limit of an answer on the admin port. A client may request a profile of some minutes.
+const profiling = 5 * time.Minute
+
+// adminPort declares --admin. A new route needs its handler, a row here, and a row in docs/reference/security.md.
+func (s *Server) adminPort() (door.Protocol, error) {
+	const get, post = http.MethodGet, http.MethodPost
+	route := func(method, path string, access door.Access, h http.HandlerFunc) door.Route {
+		return door.Route{Method: method, Path: path, Access: access, Priority: door.Exempt, Handler: h} // an overloaded node still answers admins
+	}
+	node, console := api.NewAdmin(s.limiter).ServeHTTP, s.console.ServeHTTP
+	return door.HTTP{Server: s.PlainServer(profiling), Routes: []door.Route{
+		route(get, "/healthz", door.Anyone, node),
+		route(get, "/readyz", door.Anyone, node),
+		route(get, "/status", door.Viewer, node),
+		route(get, "/metrics", door.Viewer, metrics.Handler(s.Registry).ServeHTTP),
+		route(get, "/ring", door.Viewer, s.serveRing),
+		route(get, adminapi.PathMembers, door.Viewer, s.serveMembers),
+		route(post, adminapi.PathForget, door.Operator, s.serveForget),
+		route(post, adminapi.PathKeys, door.Admin, s.serveKeys),
+
+		route(get, "/{$}", door.Viewer, http.RedirectHandler("console", http.StatusFound).ServeHTTP),
+		route(get, "/login", door.Admin, http.RedirectHandler("/console", http.StatusSeeOther).ServeHTTP), // makes a browser ask for the token
+		route(get, "/console", door.Viewer, console),
+		route(get, "/console/{$}", door.Viewer, console),
+		route(get, "/console/static/{name}", door.Viewer, console),
+		route(get, "/console/state", door.Viewer, console),
+		route(get, "/console/live", door.Viewer, console),
+		route(post, "/console/key", door.Viewer, console), // for these two, the console also asks Lock.SeesKeys
+		route(post, "/console/check", door.Viewer, console),
+
+		route("", "/debug/pprof/cmdline", door.Viewer, node),
+		route("", "/debug/pprof/profile", door.Viewer, node),
+		route("", "/debug/pprof/symbol", door.Viewer, node),
+		route("", "/debug/pprof/trace", door.Viewer, node),
+		route("", "/debug/pprof/", door.Viewer, node),
+		route("", "", door.Viewer, node), // answers 404, or redirects to a clean path
+	}}, nil
+}
+
+// readRequest decodes the JSON in r's body into q. The body may have maxBytes, and no unknown fields.
+func readRequest(w http.ResponseWriter, r *http.Request, maxBytes int64, q any) error {
+	in := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBytes))
+	in.DisallowUnknownFields()
+	return in.Decode(q)
+}
+
+// writeAnswer answers with a as JSON.
+func writeAnswer(w http.ResponseWriter, status int, a any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(a) // an error means that the client has disconnected
+}

@@ -1,0 +1,99 @@
+package server
+
+import (
+	"net/http"
+	"time"
+
+	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
+	"google.golang.org/grpc"
+
+	"github.com/noriahq/noria/cmd/noria/internal/door"
+	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/auth"
+	"github.com/noriahq/noria/transport/gubernator"
+	"github.com/noriahq/noria/transport/gubernatorpb"
+	"github.com/noriahq/noria/transport/noriapb"
+	"github.com/noriahq/noria/transport/redis"
+	"github.com/noriahq/noria/transport/rls"
+	"github.com/noriahq/noria/transport/shed"
+)
+
+// holding is how long the API may delay the answer to a request that waits for its turn.
+const holding = 30 * time.Second
+
+// PlainServer returns a function that creates an HTTP server whose answers may take the given time.
+func (s *Server) PlainServer(longest time.Duration) func(http.Handler) *http.Server {
+	return func(h http.Handler) *http.Server { return api.NewServer(h, longest, s.log) }
+}
+
+// apiConfig returns the configuration of Noria's own API.
+func (s *Server) apiConfig() api.Config {
+	b := &s.Settings.Bounds
+	return api.Config{Stopping: s.ending, Log: s.log, Gate: s.intake.gate, MaxConnAge: b.ConnAge, MaxConnAgeGrace: b.ConnGrace}
+}
+
+// apiPort declares --api.
+func (s *Server) apiPort() (door.Protocol, error) {
+	own, others := api.NewHTTP(s.counted("http"), s.apiConfig()), gubernator.New(s.counted("gubernator"), s.log)
+	return door.HTTP{Server: s.PlainServer(holding), Routes: append([]door.Route{
+		{Path: api.PathCheck, Access: door.Caller, Handler: own},
+		{Path: api.PathReserve, Access: door.Caller, Handler: own},
+		{Path: api.PathAcquire, Access: door.Caller, Handler: own},
+		{Path: api.PathSettle, Access: door.Caller, Priority: door.Give, Handler: own},
+		{Path: api.PathRelease, Access: door.Caller, Priority: door.Give, Handler: own},
+		{Path: api.PathCancel, Access: door.Caller, Priority: door.Give, Handler: own},
+		{Path: api.PathReset, Access: door.Caller, Priority: door.Give, Handler: own},
+		{Path: api.PathStatus, Access: door.Caller, Priority: door.Read, Handler: own},
+		{Path: auth.Path, Access: door.Caller, Entry: shed.Auth, AnySite: true, Handler: s.auth}, // proxies copy a browser's headers
+		{Path: gubernator.PathGetRateLimits, Access: door.Caller, Entry: shed.Gubernator, Handler: others},
+		{Path: gubernator.PathHealthCheck, Access: door.Caller, Priority: door.Vital, Entry: shed.Gubernator, Handler: others},
+		{Path: gubernator.PathLiveCheck, Access: door.Anyone, Priority: door.Vital, Entry: shed.Gubernator, Handler: others},
+	}, append(s.rules.routes(s.limiter, door.Caller), door.Route{Access: door.Caller, Handler: own})...)}, nil // the last route answers 404
+}
+
+// grpcPort declares --grpc.
+func (s *Server) grpcPort() (door.Protocol, error) {
+	return door.GRPC{Server: s.NewGRPC, Routes: []door.Route{
+		{Path: noriapb.Noria_Check_FullMethodName, Access: door.Caller, Entry: shed.GRPC},
+		{Path: noriapb.Noria_CheckAll_FullMethodName, Access: door.Caller, Entry: shed.GRPC},
+		{Path: "/envoy.service.ratelimit.v3.RateLimitService/", Access: door.Caller, Entry: shed.RLS},
+		{Path: noriapb.Noria_StreamChecks_FullMethodName, Access: door.Caller, Priority: door.Give, Entry: shed.GRPC}, // each message asks the gate itself
+		{Path: noriapb.Noria_Settle_FullMethodName, Access: door.Caller, Priority: door.Give, Entry: shed.GRPC},
+		{Path: noriapb.Noria_Reset_FullMethodName, Access: door.Caller, Priority: door.Give, Entry: shed.GRPC},
+		{Path: noriapb.Noria_Peek_FullMethodName, Access: door.Caller, Priority: door.Read, Entry: shed.GRPC},
+		{Path: noriapb.Noria_Status_FullMethodName, Access: door.Caller, Priority: door.Read, Entry: shed.GRPC},
+		{Path: gubernatorpb.V1_GetRateLimits_FullMethodName, Access: door.Caller, Entry: shed.Gubernator},
+		{Path: gubernatorpb.V1_HealthCheck_FullMethodName, Access: door.Caller, Priority: door.Vital, Entry: shed.Gubernator},
+		{Path: gubernatorpb.V1_LiveCheck_FullMethodName, Access: door.Anyone, Priority: door.Vital, Entry: shed.Gubernator},
+		{Path: "/grpc.health.v1.Health/Check", Access: door.Anyone, Priority: door.Vital, Entry: shed.GRPC},
+		{Path: "/grpc.health.v1.Health/Watch", Access: door.Anyone, Priority: door.Vital, Entry: shed.GRPC},
+		{Path: "/grpc.health.v1.Health/List", Access: door.Anyone, Priority: door.Vital, Entry: shed.GRPC},
+		{Path: "/grpc.reflection.{rest}", Access: door.Caller, Priority: door.Read, Entry: shed.GRPC},
+	}}, nil
+}
+
+// NewGRPC returns the server of --grpc.
+func (s *Server) NewGRPC(options []grpc.ServerOption) *grpc.Server {
+	c := s.apiConfig()
+	if s.rules != nil {
+		c.HealthNames = append(c.HealthNames, rls.HealthName)
+		options = append(options, grpc.MaxRecvMsgSize(4<<20)) // as in Envoy's ratelimit service
+	}
+	c.Lender = s.limiter // counted would hide it
+	g := api.NewGRPC(s.counted("grpc"), c, options...)
+	gubernatorpb.RegisterV1Server(g, gubernator.New(s.counted("gubernator"), s.log))
+	if s.rules != nil {
+		s.rules.service.Register(g)
+	} else {
+		ratelimitpb.RegisterRateLimitServiceServer(g, noRules{count: s.decided.ErrorCounter("grpc", s.limiter)})
+	}
+	return g
+}
+
+// redisPort declares --redis.
+func (s *Server) redisPort() (door.Protocol, error) {
+	return door.TCP(func(g door.Guard) door.Door {
+		r := redis.New(s.counted("redis"), redis.Config{Greet: g.Greet, Tokens: g.Tokens, Admin: g.Admins, Gate: g.Gate, Log: s.log})
+		return door.Door{Serve: r.Serve, Stop: r.Shutdown}
+	}), nil
+}

@@ -1,0 +1,68 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/transport/metrics"
+)
+
+// certificates returns the lifetimes of all certificates that the node uses, each with the flag or the route that
+// names its file.
+func (s *Server) certificates() []metrics.Certificate {
+	var all []metrics.Certificate
+	add := func(setting string, l certs.Lifetime) {
+		all = append(all, metrics.Certificate{Setting: setting, Lifetime: l})
+	}
+	k := s.Locks
+	if k.mesh != nil {
+		own, cas := k.mesh.Lifetimes()
+		add("peer-cert", own)
+		add("peer-ca", cas)
+	}
+	for _, p := range []struct {
+		setting string
+		pair    *certs.Pair
+	}{{"api-tls-cert", k.Api.Pair}, {"admin-tls-cert", k.Admin.Pair}, {"tls-cert", k.public.Pair}} {
+		if p.pair != nil {
+			add(p.setting, p.pair.Lifetime())
+		}
+	}
+	if k.Api.Clients != nil {
+		add("api-client-ca", k.Api.Clients.Lifetime())
+	}
+	if s.gateway != nil {
+		upstream := s.gateway.Certificates()
+		for _, route := range slices.Sorted(maps.Keys(upstream)) {
+			add("routes."+route, upstream[route])
+		}
+	}
+	return all
+}
+
+// remind logs certificates that end soon, until ctx ends.
+func (s *Server) remind(ctx context.Context) error {
+	return certs.Remind(ctx, s.log.With("node", s.Settings.Name), time.Now, func() (all []certs.Lifetime) {
+		for _, c := range s.certificates() {
+			all = append(all, c.Lifetime)
+		}
+		return all
+	})
+}
+
+// nextEnd returns the certificate that has to be renewed first, or nil if there is none.
+func (s *Server) nextEnd() *cluster.CertificateStatus {
+	all, now := s.certificates(), time.Now()
+	if len(all) == 0 {
+		return nil
+	}
+	next := slices.MinFunc(all, func(a, b metrics.Certificate) int {
+		return cmp.Or(cmp.Compare(b.Urgency(now), a.Urgency(now)), a.Ends.Compare(b.Ends))
+	})
+	return &cluster.CertificateStatus{Setting: next.Setting, Ends: next.Ends, Urgent: next.Urgency(now) >= certs.Soon}
+}

@@ -1,0 +1,73 @@
+package server
+
+import (
+	"net/http"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/door"
+	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/transport/gateway"
+	"github.com/noriahq/noria/transport/shed"
+)
+
+// hashOf returns the hash of p, 0 for none.
+func hashOf(p *policy.Policy) uint64 {
+	if p == nil {
+		return 0
+	}
+	return p.Hash
+}
+
+// goBy publishes the hash of p, the node's new policy, and logs warnings about probable mistakes in it. p may be nil.
+func (s *Server) goBy(p *policy.Policy) {
+	s.inForce.usePolicy(hashOf(p))
+	if p == nil {
+		return
+	}
+	for _, doubt := range p.Doubts() {
+		s.log.Warn("the policy has a probable mistake", "node", s.Settings.Name, "what", doubt)
+	}
+}
+
+// Proxies reports whether p has routes with upstreams.
+func Proxies(p *policy.Policy) bool {
+	return p != nil && len(p.Routes) > 0 && len(p.Routes[0].Upstreams) > 0
+}
+
+// gatewayPort declares --http. It returns nil if the policy has nothing to forward.
+func (s *Server) gatewayPort() (door.Protocol, error) {
+	if !Proxies(s.policy) {
+		return nil, nil //nolint:nilnil // the port stays closed
+	}
+	config := gateway.Config{
+		Policy: s.policy, Limiter: s.counted("gateway"), Wrap: s.traces.Upstream, Logger: s.log, BodyMemory: s.Settings.Bounds.BodyMemory,
+		Crowded: s.intake.gate.IsCrowded,
+	}
+	config.BodyDir, config.BodyFiles = placeBodies(s.Settings.Bounds.BodyFiles, s.log.With("node", s.Settings.Name))
+	if file := s.Settings.AccessLog; file != "" {
+		var err error
+		if config.AccessLog, err = openLog(file); err != nil {
+			return nil, cli.Usagef("--access-log: %w", err)
+		}
+	}
+	g, err := gateway.New(config)
+	if err != nil {
+		return nil, err
+	}
+	s.gateway = g
+	if s.Settings.TLS.Cert != "" {
+		if s.Locks.public.Pair, err = certs.New(certs.Config{CertFile: s.Settings.TLS.Cert, KeyFile: s.Settings.TLS.Key, Logger: s.log}); err != nil {
+			return nil, err
+		}
+	}
+	return door.HTTP{
+		Routes: []door.Route{{Access: door.Anyone, Entry: shed.Gateway, AnySite: true, Handler: g}},
+		Server: func(h http.Handler) *http.Server {
+			web := gateway.NewServer(g.Readable(h), s.log)
+			web.IdleTimeout = s.Settings.Front.Idle
+			web.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: s.Settings.Bounds.Streams}
+			return web
+		},
+	}, nil
+}

@@ -1,0 +1,79 @@
+package server
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"syscall"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/transport/socket"
+)
+
+// listen opens addr, the value of the flag --name.
+func listen(name, addr string) (net.Listener, error) {
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return nil, listenError(name, addr, err)
+	}
+	return socket.Listener(l), nil
+}
+
+// Probe returns an error if addr cannot be opened. If the argument packets is true, it tries UDP too. It is for addresses that
+// other packages open later, whose errors do not name the flag.
+func Probe(name, addr string, packets bool) error {
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return listenError(name, addr, err)
+	}
+	defer l.Close()
+	if !packets {
+		return nil
+	}
+	u, err := net.ListenPacket("udp", l.Addr().String())
+	if err != nil {
+		if _, port, _ := net.SplitHostPort(addr); port == "0" {
+			return nil // free for TCP but not for UDP: memberlist chooses another port
+		}
+		return listenError(name, addr, err)
+	}
+	return u.Close()
+}
+
+// ErrTaken is wrapped by the error for a port that is in use.
+var ErrTaken = errors.New("in use")
+
+// listenError explains err, the error of opening addr, with the flag --name and a way to fix it.
+func listenError(name, addr string, err error) error {
+	_, port, _ := net.SplitHostPort(addr)
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE):
+		return cli.Usagef("port %s is %w: --%s is %s; choose another with --%[3]s HOST:PORT, where port 0 picks a free one", port, ErrTaken, name, addr)
+	case errors.Is(err, syscall.EACCES):
+		return cli.Usagef("port %s is not allowed for this user: --%s is %s; choose one above 1023", port, name, addr)
+	case errors.Is(err, syscall.EADDRNOTAVAIL):
+		return cli.Usagef("%s is not an address of this machine: choose another with --%s HOST:PORT", addr, name)
+	}
+	return cli.Usagef("--%s is %s: %w", name, addr, err)
+}
+
+// warnOfStrangers warns if nodes of other clusters in the same network could join, and if --proxy-protocol-from
+// includes addresses of clients.
+func (s *Server) warnOfStrangers() {
+	if at := s.Settings.Listen.Beyond()[settings.PortGossip]; at != "" && s.Settings.Guards.Keyring == "" && s.Settings.Label == settings.DefaultLabel {
+		s.log.Warn("nodes of any cluster in this network can join this one: give each a --label of its own, or --gossip-keyring",
+			"gossip", at, "label", s.Settings.Label)
+	}
+	var balancers []netip.Prefix
+	for _, text := range s.Settings.Front.Balancers {
+		if n, err := netip.ParsePrefix(text); err == nil { // values without a prefix are single addresses
+			balancers = append(balancers, n)
+		}
+	}
+	if policy.CoversStrangers(balancers) {
+		s.log.Warn("--"+settings.FlagBalancers+" includes addresses of strangers, who can then choose their client.ip and evade limits: want only the addresses of your load balancers",
+			"networks", s.Settings.Front.Balancers)
+	}
+}

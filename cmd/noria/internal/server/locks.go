@@ -1,0 +1,137 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/credentials"
+
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/door"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/transport/peer"
+)
+
+// locks has the contents of the files that protect a node's ports. A nil field protects nothing.
+type locks struct {
+	mesh               *certs.Mesh
+	keys               *keyFile
+	Api, Admin, public door.Lock
+}
+
+// of returns the lock of the given kind. For ports of other nodes, it returns one that grants nothing.
+func (k *locks) of(kind settings.LockKind) *door.Lock {
+	switch kind {
+	case settings.LockAPI:
+		return &k.Api
+	case settings.LockAdmin:
+		return &k.Admin
+	case settings.LockPublic:
+		return &k.public
+	default:
+		return &door.Lock{}
+	}
+}
+
+// OpenLocks reads the files of s's guards. The error joins everything that is wrong with them.
+func OpenLocks(s settings.Settings, log *slog.Logger) (*locks, error) {
+	g, k := s.Guards, &locks{}
+	var wrong []error
+	try := func(err error, flags string) {
+		if err != nil {
+			wrong = append(wrong, cli.Usagef("%s: %w", flags, err))
+		}
+	}
+	var err error
+	if g.Peer.CA != "" {
+		k.mesh, err = certs.NewMesh(certs.MeshConfig{
+			CAFile: g.Peer.CA, CertFile: g.Peer.Cert, KeyFile: g.Peer.Key, Names: g.Peer.Names, Label: s.Label, Self: s.Name, Logger: log,
+		})
+		try(err, "--peer-ca, --peer-cert, --peer-key")
+	}
+	if g.Keyring != "" {
+		k.keys, err = OpenKeyFile(g.Keyring, log)
+		try(err, "--gossip-keyring")
+	}
+	if g.API.Cert != "" {
+		k.Api.Pair, err = certs.New(certs.Config{CertFile: g.API.Cert, KeyFile: g.API.Key, Logger: log})
+		try(err, "--api-tls-cert, --api-tls-key")
+	}
+	if g.API.ClientCA != "" {
+		k.Api.Clients, err = certs.NewRoots(g.API.ClientCA, log)
+		try(err, "--api-client-ca")
+	}
+	if g.API.Tokens != "" {
+		k.Api.Tokens, err = bearer.New(g.API.Tokens, log)
+		try(err, "--api-token-file")
+	}
+	if g.Admin.Cert != "" {
+		k.Admin.Pair, err = certs.New(certs.Config{CertFile: g.Admin.Cert, KeyFile: g.Admin.Key, Logger: log})
+		try(err, "--admin-tls-cert, --admin-tls-key")
+	}
+	if g.Admin.Tokens != "" {
+		k.Admin.Admins, err = bearer.New(g.Admin.Tokens, log)
+		try(err, "--admin-token-file")
+	}
+	k.Admin.OpenToViewers = settings.IsLoopback(s.Listen[settings.PortAdmin]) || g.Admin.Tokens == ""
+	k.Admin.NeedsAdmin = g.NeedsAdmin || g.Admin.Tokens != ""
+	k.Admin.Grants, k.Admin.Browsers = []door.Access{door.Anyone, door.Viewer, door.Operator, door.Admin}, true
+	k.Api.Grants, k.Api.Admins = []door.Access{door.Anyone, door.Caller}, k.Admin.Admins
+	k.public.Grants = []door.Access{door.Anyone}
+	return k, errors.Join(wrong...)
+}
+
+// run rereads the files when they change, until ctx ends.
+func (k *locks) run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	if k.mesh != nil {
+		g.Go(func() error { return k.mesh.Run(ctx) })
+	}
+	if k.keys != nil {
+		g.Go(func() error { return k.keys.run(ctx) })
+	}
+	for _, p := range []*certs.Pair{k.Api.Pair, k.Admin.Pair, k.public.Pair} {
+		if p != nil {
+			g.Go(func() error { return p.Run(ctx) })
+		}
+	}
+	if k.Api.Clients != nil {
+		g.Go(func() error { return k.Api.Clients.Run(ctx) })
+	}
+	for _, t := range []*bearer.Tokens{k.Api.Tokens, k.Admin.Admins} {
+		if t != nil {
+			g.Go(func() error { return t.Run(ctx) })
+		}
+	}
+	return g.Wait()
+}
+
+// peers adds TLS between nodes to c, if the guards require it.
+func (k *locks) peers(c peer.Config) peer.Config {
+	if k.mesh == nil {
+		return c
+	}
+	c.ServerCredentials, c.ClientCredentials = k.mesh.Credentials(credentials.NewTLS(k.mesh.Server())), credentials.NewTLS(k.mesh.Client())
+	c.Identify = func(auth credentials.AuthInfo, id ring.Member) error {
+		info, ok := auth.(credentials.TLSInfo)
+		if !ok {
+			return errors.New("it does not speak TLS")
+		}
+		return k.mesh.Is(info.State, string(id))
+	}
+	return c
+}
+
+// keyring returns the keys of gossip, or nil.
+func (k *locks) keyring() *gossip.Keyring {
+	if k.keys == nil {
+		return nil
+	}
+	return k.keys.Ring
+}

@@ -1,0 +1,38 @@
+package server
+
+import (
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/metrics"
+	"github.com/noriahq/noria/transport/rls/descriptors"
+)
+
+// moment returns the current numbers of s, for metrics.
+func (s *Server) moment() *metrics.Moment {
+	m := &metrics.Moment{
+		Version: s.Settings.Version, Node: s.Node.Status(), Stats: s.Node.Stats(), Peers: s.peers.Stats(), Decisions: s.decided, Requests: s.requests,
+	}
+	m.Shed, m.Ports = s.intake.stats()
+	m.Certificates = s.certificates()
+	if g := s.gateway; g != nil {
+		stats := g.Stats()
+		m.Gateway, m.Tokens = &stats, g.Tokens()
+	}
+	if r := s.reload; r != nil {
+		m.Reloads = &metrics.Reloads{OK: r.good.Load(), Refused: r.bad.Load(), Stale: r.stale.Load()}
+	}
+	if r := s.rules; r != nil {
+		m.RLS = &metrics.RLS{Reloads: metrics.Reloads{OK: r.good.Load(), Refused: r.bad.Load(), Stale: r.stale.Load()}, Counts: r.service.Counts()}
+	}
+	return m
+}
+
+// counted returns the node's limiter, with its decisions counted under the name of the API.
+func (s *Server) counted(name string) metrics.Limiter {
+	switch name {
+	case "gateway", "auth":
+		return s.decided.Limiter(name, s.limiter, policy.LimitOf)
+	case "rls":
+		return s.decided.Limiter(name, s.limiter, descriptors.DomainOf)
+	}
+	return s.decided.Limiter(name, s.limiter, nil) // the limits come with the requests
+}

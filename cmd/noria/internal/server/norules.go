@@ -1,0 +1,25 @@
+package server
+
+import (
+	"context"
+	"fmt"
+
+	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
+
+	"github.com/noriahq/noria/transport"
+)
+
+// noRules answers Envoy at a node without rules. The code is UNIMPLEMENTED, as for any unknown service, but the call is counted
+// and logged, because Envoy admits its request.
+type noRules struct {
+	ratelimitpb.UnimplementedRateLimitServiceServer
+	count func(error)
+}
+
+var errNoRules = fmt.Errorf("%w: this node has no rules for Envoy; start it with --rls-config", transport.ErrUnsupported)
+
+// ShouldRateLimit implements ratelimitpb.RateLimitServiceServer.
+func (n noRules) ShouldRateLimit(context.Context, *ratelimitpb.RateLimitRequest) (*ratelimitpb.RateLimitResponse, error) {
+	n.count(errNoRules)
+	return nil, transport.GRPC(errNoRules)
+}

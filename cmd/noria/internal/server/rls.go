@@ -1,0 +1,88 @@
+package server
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/door"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/transport/rls"
+	"github.com/noriahq/noria/transport/rls/descriptors"
+	"github.com/noriahq/noria/transport/rls/xds"
+	"github.com/noriahq/noria/transport/shed"
+	"github.com/noriahq/noria/transport/watch"
+)
+
+// rules is a running rate limit service, with the folder or the control plane that its rules come from, and counts of
+// their changes.
+type rules struct {
+	log     *slog.Logger
+	service *rls.Service
+	files   *watch.Files // nil with plane
+	plane   *xds.Client  // nil with files
+	noted   func(hash uint64)
+
+	good, bad atomic.Uint64 // numbers of changes that were applied and refused
+	stale     atomic.Bool   // whether the last change was refused
+	inUse     atomic.Pointer[descriptors.Rules]
+}
+
+// openRules returns the rate limit service for the rules in f. It calls the function noted with the hash of the rules, at the
+// start and after each change.
+func openRules(f settings.RulesFolder, l rls.Limiter, noted func(hash uint64), log *slog.Logger) (*rules, error) {
+	service, err := rls.New(rls.Config{Limiter: l, Headers: f.Headers, Costs: f.Costs, Logger: log})
+	if err != nil {
+		return nil, err
+	}
+	r := &rules{log: log, service: service, noted: noted}
+	r.files = f.Files(r.use).Always()
+	if err := r.files.Read(); err != nil {
+		return nil, &cli.Exit{Status: cli.StatusUsage, Err: settings.Hinted(err)}
+	}
+	log.Info("starting with rate limit rules", "domains", r.inUse.Load().Domains())
+	return r, nil
+}
+
+// use makes the service apply the rules.
+func (r *rules) use(read *descriptors.Rules, hash uint64) {
+	for _, why := range read.LeftOut() {
+		r.log.Warn("a file without rate limits is left out", "err", why)
+	}
+	r.service.Use(read)
+	r.inUse.Store(read)
+	r.noted(hash)
+}
+
+// routes returns the routes of Envoy's service over HTTP, none if r is nil. Anybody may ask for its health, as over gRPC.
+func (r *rules) routes(l *limiter, access door.Access) []door.Route {
+	if r == nil {
+		return nil
+	}
+	return []door.Route{
+		{Path: rls.Path, Access: access, Entry: shed.RLS, Handler: r.service},
+		{Path: rls.HealthPath, Access: door.Anyone, Priority: door.Exempt, AnySite: true, Handler: rls.Health(func() bool { return l.Status().Ready })},
+	}
+}
+
+// run applies changes of the rules until ctx ends. It reads the folder when it changes and at SIGHUP, or follows the
+// control plane. Invalid rules change nothing.
+func (r *rules) run(ctx context.Context) error {
+	if r.plane != nil {
+		return r.plane.Run(ctx)
+	}
+	return r.files.Run(ctx, r.told)
+}
+
+// told counts and logs the result of reading the rules.
+func (r *rules) told(err error) {
+	r.stale.Store(err != nil)
+	if err != nil {
+		r.bad.Add(1)
+		r.log.Error("rate limit rules refused, the previous ones stay in use", "err", settings.Hinted(err))
+		return
+	}
+	r.good.Add(1)
+	r.log.Info("rate limit rules read", "domains", r.inUse.Load().Domains())
+}

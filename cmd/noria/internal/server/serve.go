@@ -1,0 +1,59 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
+)
+
+// Serve runs the node until ctx ends. It logs when the node is ready.
+func (s *Server) Serve(ctx context.Context) error {
+	if open := s.plain().Beyond().Attrs(); len(open) > 0 {
+		s.log.Warn("other machines can reach this node without TLS", open...)
+	}
+	s.warnOfStrangers()
+	s.warnOfKeys()
+	s.warnOfReaders()
+	ended := make(chan error, 1)
+	go func() { ended <- s.Run(ctx) }()
+	select {
+	case <-s.Node.Ready():
+		s.systemd.Tell("READY=1")
+		s.log.Info("ready", append([]any{"node", s.Settings.Name}, s.Addresses().Attrs()...)...)
+		return <-ended
+	case err := <-ended:
+		if err == nil && !errors.Is(ctx.Err(), context.Canceled) {
+			return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("the node ended before it was ready")}
+		}
+		return err
+	}
+}
+
+// warnOfReaders logs one warning if other users of the machine can read files with secrets.
+func (s *Server) warnOfReaders() {
+	config := ""
+	if s.reload != nil {
+		config = s.reload.path
+	}
+	if command := settings.Closing(settings.SecretFiles(&s.Settings, config), true); command != "" {
+		s.log.Warn("all users of this machine can read secrets of this node", "node", s.Settings.Name, "command", command)
+	}
+}
+
+// Serve runs the node with the settings s in the process p, until ctx ends. The node applies later changes of the configuration
+// from which the argument in was read. That is the zero value for a node without a configuration file.
+func Serve(ctx context.Context, p *cli.Process, s settings.Settings, in settings.Contents, log *slog.Logger) error {
+	srv, err := New(s, log) //nolint:contextcheck // it sends traces until it is stopped, and not until ctx ends
+	if err != nil {
+		return err
+	}
+	srv.systemd, srv.hangup = NewNotifier(p.Env, os.Getpid(), log), p.Hangup
+	if in.Text.Path != "" {
+		srv.reload = &reloader{path: in.Text.Path, env: p.Env, log: log, was: in}
+	}
+	return srv.Serve(ctx)
+}

@@ -1,0 +1,257 @@
+// Package server runs one node with all its ports: it opens them, applies changes of the node's files, and stops gracefully.
+package server
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"syscall"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/door"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/transport/auth"
+	"github.com/noriahq/noria/transport/console"
+	"github.com/noriahq/noria/transport/gateway"
+	"github.com/noriahq/noria/transport/keys"
+	"github.com/noriahq/noria/transport/metrics"
+	"github.com/noriahq/noria/transport/peer"
+	"github.com/noriahq/noria/transport/reconnect"
+	"github.com/noriahq/noria/transport/traces"
+	"github.com/noriahq/noria/transport/watch"
+)
+
+// A Server is one node with all its ports.
+type Server struct {
+	Settings settings.Settings
+	log      *slog.Logger
+	policy   *policy.Policy // the policy at the start; nil for none
+	Node     *cluster.Node
+	peers    *peer.Transport
+	Locks    *locks
+	keys     *keys.Service // of gossip
+	stopping chan struct{} // closed when the node is no longer ready for new work
+	ending   chan struct{} // closed when the node accepts no more requests
+	state    *snapshot.Dir // nil for none
+	systemd  notifier
+	Front    []door.Door // the ports for clients
+	Admin    door.Door
+	auth     *auth.Handler    // answers sub-requests
+	gateway  *gateway.Gateway // nil for none
+	console  *console.Console
+	reload   *reloader       // nil without a configuration file
+	rules    *rules          // rules of Envoy's rate limit service; nil for none
+	inForce  inForce         // the hashes of policy and rules
+	hangup   <-chan struct{} // receives SIGHUP; may be nil
+	files    watch.Group
+	intake   intake    // limits connections and requests
+	Host     door.Host // applies to all ports
+	limiter  *limiter
+	Declared map[string]door.Protocol // by the name of the port; tests compare them with the manual
+	decided  *metrics.Decisions
+	requests *metrics.Requests
+	Registry *prometheus.Registry
+	traces   *traces.Sender // nil for none
+	running  chan struct{}  // closed by run
+	open     settings.Ports // actual addresses; those of peer and gossip are set after node.Opened
+}
+
+// New returns the node that s describes. Its ports are open, but it does not serve yet.
+func New(s settings.Settings, log *slog.Logger) (*Server, error) {
+	if err := s.Check(); err != nil {
+		return nil, err
+	}
+	takeLibraryLog(log)
+	guard, err := OpenLocks(s, log)
+	if err != nil {
+		return nil, err
+	}
+	srv := &Server{Settings: s, log: log, Locks: guard, Declared: map[string]door.Protocol{}, stopping: make(chan struct{}), ending: make(chan struct{})}
+	if srv.state, err = s.Saves.Open(s.Name, s.Label, s.Role); err != nil {
+		return nil, err
+	}
+	if err = srv.openTelemetry(); err != nil {
+		srv.closeState()
+		return nil, err
+	}
+	if srv.Node, srv.peers, err = newNode(s, srv.prepared, log); err != nil {
+		srv.traces.Stop()
+		srv.closeState()
+		return nil, &cli.Exit{Status: cli.StatusUsage, Err: err}
+	}
+	if guard.mesh != nil {
+		guard.mesh.OnChange(srv.peers.Renew)
+	}
+	err = errors.Join(Probe("gossip", s.Listen[settings.PortGossip], true), Probe("peer", s.Listen[settings.PortPeer], false), srv.openDoors())
+	if err != nil {
+		srv.closeDoors()
+		srv.traces.Stop()
+		srv.closeState()
+		return nil, err
+	}
+	return srv, nil
+}
+
+// prepared adds the server's guards and its directory for state to the configuration of a node.
+func (s *Server) prepared(p *peer.Config, c *cluster.Config) {
+	s.guarded(p, c)
+	c.State, c.StateEvery = s.state, s.Settings.Saves.Every
+	c.Known = s.Settings.MembersFile()
+	c.Trace = s.traces.Hop()
+}
+
+func (s *Server) closeState() {
+	if s.state != nil {
+		_ = s.state.Close() // all saves are complete
+	}
+}
+
+// newNode returns the node that s describes, and its transport to other nodes. The function guard, which may be nil, adds TLS and
+// encryption to the configurations of both.
+func newNode(s settings.Settings, guard func(*peer.Config, *cluster.Config), log *slog.Logger) (*cluster.Node, *peer.Transport, error) {
+	seeds, find := s.Seeds()
+	own, config := peer.Config{Listen: s.Listen[settings.PortPeer], Advertise: s.Advertise.Peer, Logger: log.With("node", s.Name)}, cluster.Config{
+		Name:            s.Name,
+		Version:         s.Version,
+		Role:            s.Role,
+		Holders:         s.Holders,
+		FailureDomain:   s.Domain,
+		Label:           s.Label,
+		Gossip:          s.Listen[settings.PortGossip],
+		GossipAdvertise: s.Advertise.Gossip,
+		Seeds:           seeds,
+		FindSeeds:       find,
+		SkipRefusing:    s.SkipsRefusing(),
+		Alone:           s.Alone,
+		MaxKeys:         s.MaxKeys,
+		LimitKeys:       s.Bounds.LimitKeys,
+		PeerWait:        s.PeerWait,
+		HolderWait:      s.HolderWait,
+		Fence:           s.Fence,
+		ForgetAfter:     s.Forget,
+		MoveRate:        s.MoveRate,
+		Logger:          log,
+	}
+	if guard != nil {
+		guard(&own, &config)
+	}
+	transport, err := peer.New(own)
+	if err != nil {
+		return nil, nil, err
+	}
+	config.Transport = transport
+	node, err := cluster.New(config)
+	return node, transport, err
+}
+
+// openDoors opens the ports for clients, and the admin port.
+func (s *Server) openDoors() error {
+	s.limiter = &limiter{Node: s.Node, stopping: s.stopping, nextEnd: s.nextEnd, admin: func() string { return s.open[settings.PortAdmin] }}
+	s.intake.gate = s.newGate()
+	b := &s.Settings.Bounds
+	s.Host = door.Host{Gate: s.intake.gate, Requests: s.requests, Traces: s.traces, Asker: reconnect.New(b.ConnAge), Renews: b.ConnAge > 0, Streams: b.Streams}
+	s.Locks.Api.Refusals = func(protocol string) func(error) { return s.decided.ErrorCounter(protocol, s.limiter) }
+	var err error
+	if s.policy, err = settings.PolicyOf(s.Settings); err != nil {
+		return err
+	}
+	s.inForce.say = s.Node.SetPolicy
+	subRequests := auth.Config{Policy: s.policy, Limiter: s.counted("auth"), Logger: s.log}
+	if Proxies(s.policy) {
+		subRequests.FileLogger = slog.New(slog.DiscardHandler) // the gateway reads the same files, and logs the same errors
+	}
+	if s.auth, err = auth.New(subRequests); err != nil {
+		return &cli.Exit{Status: cli.StatusUsage, Err: err}
+	}
+	if s.Settings.RLS.Dir != "" {
+		if s.rules, err = openRules(s.Settings.RLS, s.counted("rls"), s.inForce.useRules, s.log); err != nil {
+			return err
+		}
+	}
+	if err = s.followPlane(); err != nil {
+		return err
+	}
+	if s.console, err = console.New(console.Config{Node: s.Node, Admin: s.Locks.Admin.SeesKeys, Logger: s.log.With("node", s.Settings.Name)}); err != nil {
+		return err
+	}
+	s.goBy(s.policy)
+	var wrong []error
+	for id, declare := range s.Protocols() {
+		if addr := s.Settings.Listen[id]; declare != nil && addr != "" {
+			s.open[id], err = s.OpenPort(settings.PortTable()[id], addr, declare)
+			wrong = append(wrong, err)
+		}
+	}
+	wrong = append(wrong, s.openStandIn())
+	if err := errors.Join(wrong...); err != nil {
+		return err
+	}
+	s.Node.SetClientAddr(s.open[settings.PortGRPC])
+	return nil
+}
+
+// Run serves until ctx ends or an error occurs, and then stops gracefully. It must be called only once.
+func (s *Server) Run(ctx context.Context) error {
+	close(s.running)
+	defer s.closeState()
+	own, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	g, failed := errgroup.WithContext(own)
+	g.Go(func() error { return runError(s.Node.Run(failed)) })
+	for _, d := range append([]door.Door{s.Admin}, s.Front...) {
+		g.Go(func() error { return d.Serve(d.Listener) })
+	}
+	s.attend(failed, g)
+	g.Go(func() error {
+		select {
+		case <-ctx.Done():
+		case <-failed.Done():
+		}
+		defer stop()
+		return s.leave(failed)
+	})
+	return g.Wait()
+}
+
+// attend starts the node's background work in g. It ends with ctx.
+func (s *Server) attend(ctx context.Context, g *errgroup.Group) {
+	ctx = s.files.Context(ctx)
+	g.Go(func() error { return s.onHangup(ctx) })
+	g.Go(func() error { return s.systemd.watch(ctx, func() { s.Node.Status() }) })
+	g.Go(func() error { return s.Locks.run(ctx) })
+	g.Go(func() error { return s.remind(ctx) })
+	g.Go(func() error { return s.auth.Run(ctx) })
+	g.Go(func() error { return s.intake.gate.Run(ctx) })
+	for _, l := range s.intake.listeners {
+		g.Go(func() error { return l.Run(ctx) }) // closes connections of clients that accept no data
+	}
+	if s.Settings.Bounds.ConnAge > 0 {
+		g.Go(func() error { return s.askAfterChanges(ctx) })
+	}
+	if s.gateway != nil {
+		g.Go(func() error { return s.gateway.Run(ctx) })
+	}
+	if s.reload != nil {
+		g.Go(func() error { return s.reload.run(ctx, s) })
+	}
+	if s.rules != nil {
+		g.Go(func() error { return s.rules.run(ctx) })
+	}
+}
+
+// runError returns err, which ended a node, with its exit status.
+func runError(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, cluster.ErrNameTaken), errors.Is(err, cluster.ErrMismatch), errors.Is(err, cluster.ErrConfig), errors.Is(err, syscall.EADDRINUSE):
+		return &cli.Exit{Status: cli.StatusUsage, Err: err}
+	}
+	return &cli.Exit{Status: cli.StatusFailed, Err: err}
+}

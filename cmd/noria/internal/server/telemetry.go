@@ -1,0 +1,42 @@
+package server
+
+import (
+	"context"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/metrics"
+	"github.com/noriahq/noria/transport/traces"
+)
+
+// openTelemetry creates the counters and the tracer. It must be called before anything uses them.
+func (s *Server) openTelemetry() (err error) {
+	s.decided, s.requests = metrics.NewDecisions(s.Settings.Name), metrics.NewRequests()
+	s.decided.LogErrorsTo(s.log)
+	s.running = make(chan struct{})
+	s.Registry = metrics.New(s.moment).Registry(s.decided, s.requests)
+	traces.SetErrors(s.log.With("node", s.Settings.Name))
+	c := traces.Config{Env: s.Settings.Telemetry.Env}
+	if in := s.Settings.StandIn; in != nil {
+		c = in.Traces
+	}
+	c.Node, c.Cluster, c.Version = s.Settings.Name, s.Settings.Label, s.Settings.Version
+	c.Metrics, c.Stderr, c.Logger = prometheus.GathererFunc(s.gather), s.Settings.Telemetry.Stderr, s.log
+	s.traces, err = traces.New(context.Background(), c)
+	if err != nil {
+		return &cli.Exit{Status: cli.StatusUsage, Err: err}
+	}
+	return nil
+}
+
+// gather returns the metrics for a collector. It returns none until the server runs.
+func (s *Server) gather() ([]*dto.MetricFamily, error) {
+	select {
+	case <-s.running:
+		return s.Registry.Gather()
+	default:
+		return nil, nil
+	}
+}

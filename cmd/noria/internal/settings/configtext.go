@@ -1,0 +1,118 @@
+package settings
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/bucket/policy/textfile"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/watch"
+)
+
+// A ConfigText is the configuration at the path of --config: the text of one file, or of all files in a folder.
+type ConfigText struct {
+	Path  string
+	Files []string // paths; only path itself if that is a file
+	Texts [][]byte
+}
+
+// Equal reports whether c and o are the same files with the same text.
+func (c ConfigText) Equal(o ConfigText) bool {
+	return slices.Equal(c.Files, o.Files) && slices.EqualFunc(c.Texts, o.Texts, func(a, b []byte) bool { return bytes.Equal(textfile.UTF8(a), textfile.UTF8(b)) })
+}
+
+// TextOf returns the configuration at path. b is the result of readFile for that path.
+func TextOf(path string, b []byte) (ConfigText, error) {
+	if isFolder(path) {
+		return ReadConfig(path)
+	}
+	return ConfigText{Path: path, Files: []string{path}, Texts: [][]byte{b}}, nil
+}
+
+// ReadConfig reads the configuration file at path, or all configuration files in the folder at path.
+func ReadConfig(path string) (ConfigText, error) {
+	c := ConfigText{Path: path}
+	files, err := ConfigFiles(path)
+	if err != nil {
+		return c, cli.Usagef("configuration file: %w", err)
+	}
+	c.Files = files
+	for _, file := range files {
+		b, err := ReadFile(file)
+		if err != nil {
+			return c, err
+		}
+		c.Texts = append(c.Texts, b)
+	}
+	return c, nil
+}
+
+// ConfigFiles returns the configuration files of path: path itself, or, if it is a folder, all *.yaml and *.yml in it
+// and in its subfolders, in order of their names. It ignores names that begin with a dot, because Kubernetes has
+// files of its own with such names in its volumes.
+func ConfigFiles(path string) ([]string, error) {
+	if !isFolder(path) {
+		return []string{path}, nil
+	}
+	all, _, err := watch.List(path, ".*")
+	if err != nil {
+		return nil, err
+	}
+	all = slices.DeleteFunc(all, func(file string) bool {
+		return !slices.Contains([]string{".yaml", ".yml"}, strings.ToLower(filepath.Ext(file)))
+	})
+	if len(all) == 0 {
+		return nil, fmt.Errorf("the folder %s has no file *.yaml or *.yml", path)
+	}
+	size := int64(0)
+	for _, file := range all {
+		if info, err := os.Stat(file); err == nil {
+			size += info.Size()
+		}
+	}
+	if size > strict.MaxText {
+		return nil, fmt.Errorf("the *.yaml and *.yml in the folder %s have more than %d bytes (16 MiB) together", path, strict.MaxText)
+	}
+	return all, nil
+}
+
+// configDir returns the folder of the configuration at path.
+func configDir(path string) string {
+	if isFolder(path) {
+		return path
+	}
+	return filepath.Dir(path)
+}
+
+// isFolder reports whether path is a folder.
+func isFolder(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}
+
+// ReadFile reads the configuration file at path. For a folder it returns nil, because fromFile and checkFile read
+// folders themselves.
+func ReadFile(path string) ([]byte, error) {
+	if isFolder(path) {
+		return nil, nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, cli.Usagef("configuration file: %w", err)
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, strict.MaxText+1))
+	if err != nil {
+		return nil, cli.Usagef("configuration file: %w", err)
+	}
+	if len(b) > strict.MaxText {
+		return nil, cli.Usagef("configuration file %s has more than %d bytes (16 MiB)", path, strict.MaxText)
+	}
+	return b, nil
+}

@@ -1,0 +1,88 @@
+package settings
+
+import (
+	"crypto/tls"
+	"fmt"
+	"os"
+	"strings"
+
+	"google.golang.org/grpc/credentials"
+
+	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/transport/rls/xds"
+)
+
+// plane returns the configuration for the control plane.
+func (v *EnvoyVariables) plane() *xds.Config {
+	return &xds.Config{
+		Server:      v.planeAddr(),
+		Node:        v.text("CONFIG_GRPC_XDS_NODE_ID", "default"),
+		Metadata:    v.pairs("CONFIG_GRPC_XDS_NODE_METADATA", "="),
+		Headers:     v.planeHeaders(),
+		MinWait:     v.duration("XDS_CLIENT_BACKOFF_INITIAL_INTERVAL"),
+		MaxWait:     v.duration("XDS_CLIENT_BACKOFF_MAX_INTERVAL"),
+		MaxMessage:  v.size("XDS_CLIENT_MAX_MSG_SIZE_IN_BYTES"),
+		Credentials: v.credentials(),
+	}
+}
+
+// planeAddr returns the address of the control plane. It refuses one with a password, which the log would show.
+func (v *EnvoyVariables) planeAddr() string {
+	const name = "CONFIG_GRPC_XDS_SERVER_URL"
+	addr := v.text(name, "localhost:18000")
+	if strings.Contains(addr, "@") && !strings.HasPrefix(addr, "unix") {
+		v.failf("%s has a user or a password: want HOST:PORT, and credentials in CONFIG_GRPC_XDS_CLIENT_ADDITIONAL_HEADERS", name)
+	}
+	return addr
+}
+
+// planeHeaders returns the headers for the control plane. It refuses those that gRPC cannot send, because gRPC's errors would
+// show a token that stands in the place of a name.
+func (v *EnvoyVariables) planeHeaders() map[string]string {
+	const variable = "CONFIG_GRPC_XDS_CLIENT_ADDITIONAL_HEADERS"
+	all := v.pairs(variable, ":")
+	for name, value := range all {
+		name = strings.ToLower(name)
+		unprintable := strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r > '~' })
+		if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" || unprintable && !strings.HasSuffix(name, "-bin") {
+			v.failf("%s has a header that cannot be sent: want letters, digits and -_. in names, and printable ASCII without a line end in values", variable)
+		}
+	}
+	return all
+}
+
+// credentials returns a function that creates the credentials for the control plane, or nil if TLS is off. The
+// function reads the files at each call, because they are renewed.
+func (v *EnvoyVariables) credentials() func() (credentials.TransportCredentials, error) {
+	const use = "CONFIG_GRPC_XDS_SERVER_USE_TLS"
+	if !v.yes(use) {
+		return nil
+	}
+	before := len(v.wrong)
+	ca, name := v.path("CONFIG_GRPC_XDS_SERVER_TLS_CACERT"), v.Env["CONFIG_GRPC_XDS_SERVER_TLS_SAN"]
+	cert, key := v.path("CONFIG_GRPC_XDS_CLIENT_TLS_CERT"), v.path("CONFIG_GRPC_XDS_CLIENT_TLS_KEY")
+	read := func() (credentials.TransportCredentials, error) {
+		c := &tls.Config{ServerName: name, MinVersion: tls.VersionTLS12}
+		if ca != "" {
+			b, err := os.ReadFile(ca)
+			if err != nil {
+				return nil, err
+			}
+			if c.RootCAs, err = certs.Pool(b); err != nil {
+				return nil, fmt.Errorf("%s: %w", ca, err)
+			}
+		}
+		if cert != "" || key != "" {
+			pair, err := tls.LoadX509KeyPair(cert, key)
+			if err != nil {
+				return nil, err
+			}
+			c.Certificates = []tls.Certificate{pair}
+		}
+		return credentials.NewTLS(c), nil
+	}
+	if _, err := read(); err != nil && len(v.wrong) == before {
+		v.failf("%s is true: %w", use, err)
+	}
+	return read
+}

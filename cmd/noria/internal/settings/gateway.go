@@ -1,0 +1,107 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"strings"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+)
+
+// Front has the settings of the simplest gateway: one upstream, and one limit for each client. Anything else needs a
+// policy.
+type Front struct {
+	Upstream *url.URL // nil for none
+	limit    bucket.Limit
+	key      string
+
+	Balancers []string      // networks of load balancers that speak the PROXY protocol
+	Idle      time.Duration // how long a client's connection is kept without a request
+}
+
+// FlagBalancers is the flag of front.balancers.
+const FlagBalancers = "proxy-protocol-from"
+
+// AddFront defines the flags of f.
+func AddFront(in cli.Section, f *Front) {
+	in.Add("upstream", "upstream", "`URL` to which the gateway forwards admitted requests, if no policy has routes", cli.Of(&f.Upstream, "url", "", policy.ParseUpstream))
+	in.Add("limit", "limit", "`LIMIT` of --upstream for each client", cli.Of(&f.limit, "limit", "100/s burst 200", bucket.ParseLimit))
+	in.Add("key", "key", "`KEY` that identifies the clients of --upstream: client.ip or header.NAME", cli.Of(&f.key, "key", "client.ip", clientKey))
+	in.Add(FlagBalancers, "proxy_protocol_from", "`NETWORK` of TCP load balancers whose connections to --http begin with the PROXY protocol (v1 or v2), so that client.ip is their client; several with commas or repeated, such as 10.0.0.0/8; from others it is refused", &cli.List{To: &f.Balancers, Parse: network, Kind: "networks"})
+	in.Add("client-idle", "client_idle", "`TIME` for which the gateway keeps an idle connection of a client; must be longer than that of a load balancer in front of it, such as 620s for Google Cloud's", cli.Of(&f.Idle, "duration", "2m", cli.Duration(time.Second, 24*time.Hour)))
+}
+
+// network reads a network or an address.
+func network(s string) (string, error) {
+	if _, err := netip.ParseAddr(s); err == nil {
+		return s, nil
+	}
+	if _, err := netip.ParsePrefix(s); err != nil {
+		return "", errors.New("want a network such as 10.0.0.0/8, or an address")
+	}
+	return s, nil
+}
+
+// clientKey parses the key that distinguishes clients.
+func clientKey(s string) (string, error) {
+	name, ok := strings.CutPrefix(s, "header.")
+	switch {
+	case s == "client.ip":
+	case !ok:
+		return "", errors.New("want client.ip or header.NAME such as header.X-Api-Key")
+	case !httpguts.ValidHeaderFieldName(name):
+		return "", errors.New("want a header's name such as header.X-Api-Key")
+	case strings.EqualFold(name, "Host"):
+		return "", errors.New("want a header that identifies the client: Host names the target of a request")
+	}
+	return s, nil
+}
+
+// policy returns f as a policy.
+func (f Front) policy() (*policy.Policy, error) {
+	return policy.Parse("--upstream", fmt.Appendf(nil, `
+limits:
+  client: {key: [%q], limit: %q}
+routes:
+  all: {path: /, upstreams: [%q], limits: [client]}
+`, f.key, f.limit, f.Upstream), nil)
+}
+
+// PolicyOf returns the policy of a node with the settings s, or nil if it has none.
+func PolicyOf(s Settings) (*policy.Policy, error) {
+	if s.Front.Upstream == nil {
+		return s.Policy, nil
+	}
+	if s.Policy != nil && len(s.Policy.Routes) > 0 {
+		return nil, cli.Usagef("--upstream is %s and the policy has routes: want one of them", s.Front.Upstream.Redacted())
+	}
+	p, err := s.Front.policy()
+	if err != nil {
+		return nil, cli.Usagef("--upstream: %w", err)
+	}
+	return p, nil
+}
+
+// TLSFiles are the certificate of the gateway.
+type TLSFiles struct{ Cert, Key string }
+
+// addTLS defines the flags of t.
+func addTLS(in cli.Section, t *TLSFiles) {
+	in.Path("tls-cert", "tls_cert", "`FILE` with the certificates of the gateway, PEM; it speaks TLS then, and reads the file again when it changes", &t.Cert)
+	in.Path("tls-key", "tls_key", "`FILE` with the private key of --tls-cert, PEM", &t.Key)
+}
+
+// check returns an error if only one of the files is set.
+func (t TLSFiles) check() error {
+	if (t.Cert == "") != (t.Key == "") {
+		return cli.Usagef("want both --tls-cert and --tls-key, or none")
+	}
+	return nil
+}

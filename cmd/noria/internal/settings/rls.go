@@ -1,0 +1,113 @@
+package settings
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/rls"
+	"github.com/noriahq/noria/transport/rls/descriptors"
+	"github.com/noriahq/noria/transport/watch"
+)
+
+// A RulesFolder is the folder with the rules of Envoy's rate limit service, and the settings of that service.
+type RulesFolder struct {
+	Dir    string   // "" for none
+	Ignore []string // patterns of names that are left out
+
+	Headers rls.Headers // the zero value for the default names
+	Costs   string      // a value of rls.Config.Costs
+}
+
+// addRLS defines the flags of f.
+func addRLS(in cli.Section, f *RulesFolder) {
+	folder := in.Add("rls-config", "config", "`DIR` with the YAML files of Envoy's ratelimit service, also in subfolders; the node then answers in its place, on --grpc and --api", cli.Of(&f.Dir, "folder", "", cli.Text))
+	folder.Annotations[cli.IsPath], folder.Annotations[wasElsewhere] = []string{"true"}, []string{"true"}
+	AddRLSIgnore(in, f)
+	in.Add("rls-headers", "headers", "`NAMES` of the headers that Envoy adds to responses: the size of the limit, the remaining requests, and the seconds until it is full again (default RateLimit-Limit,RateLimit-Remaining,RateLimit-Reset); none adds no headers", cli.Of(&f.Headers, "names", "", ParseHeaders))
+	in.Add("rls-costs", "costs", "`WHEN` Envoy sends the cost of a request: before the answer, so that a refused request costs nothing, after it, so that the cost is charged in full, or auto to find out for each request", cli.Of(&f.Costs, "word", "auto", parseCosts))
+}
+
+// AddRLSIgnore defines the flag with names of files that f leaves out.
+func AddRLSIgnore(in cli.Section, f *RulesFolder) {
+	in.Add("rls-ignore", "ignore", "`NAMES` of files and folders in --rls-config to ignore, such as README.md, or .* for all that begin with a dot; several with commas or repeated", &cli.List{To: &f.Ignore, Parse: pattern, Kind: "names"})
+}
+
+// pattern reads a pattern of path.Match.
+func pattern(s string) (string, error) {
+	if _, err := path.Match(s, ""); err != nil {
+		return "", errors.New("want a name, in which * is any text, ? any character and [ab] one of some")
+	}
+	return s, nil
+}
+
+// Files returns the files of f. The function use is called with the rules in these files and their hash. A folder without rules is
+// an error, because it is probably the wrong one.
+func (f *RulesFolder) Files(use func(r *descriptors.Rules, hash uint64)) *watch.Files {
+	return watch.NewTree(strict.MaxText, func(paths []string, contents [][]byte) error {
+		files := make([]descriptors.File, len(paths))
+		for i, path := range paths {
+			files[i] = descriptors.File{Name: path, Text: contents[i], Optional: !f.isPlain(path)}
+		}
+		read, err := descriptors.Parse(files...)
+		if err != nil {
+			return err
+		}
+		if len(read.Parts()) == 0 {
+			return fmt.Errorf("%s has no file with rules", f.Dir)
+		}
+		use(read, hashFiles(paths, contents))
+		return nil
+	}, f.Dir, f.Ignore...)
+}
+
+// isPlain reports whether path is a YAML file directly in the folder. Such a file must have rules. Other files may be
+// a README, or belong to other programs.
+func (f *RulesFolder) isPlain(path string) bool {
+	return filepath.Dir(path) == filepath.Clean(f.Dir) && slices.Contains([]string{".yaml", ".yml"}, filepath.Ext(path)) && !strings.HasPrefix(filepath.Base(path), ".")
+}
+
+// Hinted returns err, with advice if the file may not be a rules file.
+func Hinted(err error) error {
+	var wrong *descriptors.Error
+	if errors.Is(err, descriptors.ErrForeign) || errors.Is(err, watch.ErrMany) || errors.As(err, &wrong) && !slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(wrong.File)) {
+		return fmt.Errorf("%w\nEvery file in the folder and below it is read. Remove files that are not configurations of rate limits, or name them with --rls-ignore", err)
+	}
+	return err
+}
+
+// Read reads the rules in f.
+func (f *RulesFolder) Read() (*descriptors.Rules, error) {
+	var read *descriptors.Rules
+	if err := f.Files(func(r *descriptors.Rules, _ uint64) { read = r }).Read(); err != nil {
+		return nil, &cli.Exit{Status: cli.StatusUsage, Err: Hinted(err)}
+	}
+	return read, nil
+}
+
+// hashFiles returns a hash of the names and contents of files. It does not depend on their folder.
+func hashFiles(paths []string, contents [][]byte) uint64 {
+	h := sha256.New()
+	for i, path := range paths {
+		for _, part := range [][]byte{[]byte(filepath.Base(path)), contents[i]} {
+			h.Write(binary.BigEndian.AppendUint64(nil, uint64(len(part)))) // Write returns no error
+			h.Write(part)
+		}
+	}
+	return binary.BigEndian.Uint64(h.Sum(nil)) | 1 // 0 means none
+}
+
+// Inside returns path relative to the folder f.
+func (f *RulesFolder) Inside(path string) string {
+	if from, err := filepath.Rel(f.Dir, path); err == nil {
+		return from
+	}
+	return path
+}

@@ -1,0 +1,151 @@
+// Package settings reads and checks the settings of a node: flags, environment variables, configuration files, and the variables
+// of Envoy's ratelimit service. It opens no port.
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+)
+
+// Settings are all settings of a node. Each one is a flag, an environment variable and a field of the configuration file. A flag
+// overrides a variable, and a variable overrides a field.
+type Settings struct {
+	Name       string
+	Version    string // of the binary
+	Role       cluster.Role
+	Holders    int
+	Domain     string
+	MaxKeys    int
+	PeerWait   time.Duration
+	HolderWait time.Duration
+	Drain      Drain
+	Saves      saves
+
+	Remembered remembered
+
+	Join     []string
+	dns      string // "" for the system's resolver
+	Label    string
+	Alone    bool
+	Fence    time.Duration
+	MoveRate int
+	Forget   time.Duration
+
+	Listen    Ports
+	Advertise struct{ Peer, Gossip string }
+
+	Logging   cli.Logging
+	AccessLog string // "" for none
+	Front     Front
+	TLS       TLSFiles
+	Guards    guards
+	Bounds    bounds
+	RLS       RulesFolder
+	StandIn   *StandIn // only set for the command ratelimit
+
+	// Policy is the policy in the configuration file, or nil. It has no flags, but environment variables override it.
+	Policy *policy.Policy
+
+	// Telemetry has the OTEL_* variables, which are defined by OpenTelemetry.
+	Telemetry Telemetry
+}
+
+// Add defines the flags of s. The sections are those of the configuration file.
+func Add(flags *pflag.FlagSet, s *Settings) {
+	in := func(name string) cli.Section { return cli.Section{Flags: flags, Name: name, InFile: true} }
+	node := in("node")
+	name := node.Add("name", "name", "`NAME` of the node, the same after a restart (default: the host's)", cli.Of(&s.Name, "name", hostName(), cli.Text))
+	name.DefValue = "" // the default depends on the host, and the usage describes it
+	node.Add("role", "role", "`ROLE` of the node: holder; gateway, which asks holders and holds no keys itself; or auto, which holds if the fleet needs it or the node has --state", cli.Of(&s.Role, "role", "auto", cli.Role))
+	node.Add("failure-domain", "failure_domain", "`NAME` of the host or zone whose nodes fail together; holders and their replicas are spread over these (default: the node fails alone)", cli.Of(&s.Domain, "name", "", cli.Text))
+	node.Add("max-keys", "max_keys", "maximum number of `KEYS` in memory; beyond that, a new key replaces the fullest bucket", cli.Of(&s.MaxKeys, "number", "10000000", cli.Whole(1, math.MaxInt)))
+	node.Add("peer-wait", "peer_wait", "`TIME`, beyond the measured round trips, that a check waits for a silent node before the limit's on_lost rule may admit it", cli.Of(&s.PeerWait, "duration", "50ms", cli.Duration(time.Millisecond, time.Minute)))
+	node.Add("holder-wait", "holder_wait", "longest `TIME` that a check waits for its holder or a successor, before it is refused as undecided", cli.Of(&s.HolderWait, "duration", "5s", cli.Duration(time.Millisecond, time.Minute)))
+	addDrain(node, &s.Drain)
+
+	group := in("cluster")
+	group.Add(flagJoin, "join", "gossip address `HOST:PORT` of a node to join, or where addresses are found: dns://NAME:PORT, srv://NAME, file://PATH; several with commas or repeated", &cli.List{To: &s.Join, Parse: Seed, Kind: "addresses"})
+	group.Add("dns", "dns", "`HOST:PORT` of the name server to ask for dns:// and srv:// (default: the system's)", cli.Of(&s.dns, "address", "", cli.Remote))
+	group.Add("label", "label", "`LABEL` of the cluster; nodes with another label are refused", cli.Of(&s.Label, "label", DefaultLabel, cli.Text))
+	group.Add("holders", "holders", "`NUMBER` of holders that nodes with the role auto keep in the fleet; with 0 all of up to 7 nodes hold, and of more their square root, at least 7", cli.Of(&s.Holders, "number", "0", cli.Whole(0, math.MaxUint16)))
+	group.Toggle("serve-alone", "serve_alone", "serve even if none of the nodes to join answers", &s.Alone)
+	group.Add("fence", "fence", "`TIME` for which a node goes on deciding while more than half of the holders do not hear it; with more than 1.35s, a key may have two holders during a network partition", cli.Of(&s.Fence, "duration", "1.25s", cli.Duration(100*time.Millisecond, time.Minute)))
+	group.Add("move-rate", "move_rate", "maximum `BYTES` per second that are sent to joining nodes; a leaving node has no maximum", cli.Of(&s.MoveRate, "number", "4194304", cli.Whole(1<<20, math.MaxInt)))
+	group.Add("forget-after", "forget_after", "`TIME` for which a member that has disappeared still counts when nodes check whether they are the majority", cli.Of(&s.Forget, "duration", "10m", cli.Duration(time.Second, 24*time.Hour)))
+
+	addRemembered(group, &s.Remembered)
+
+	addPorts(in("listen"), &s.Listen)
+	advertise := in("advertise")
+	advertise.Add("advertise-peer", "peer", "`HOST:PORT` at which other nodes reach --peer, if it differs", cli.Of(&s.Advertise.Peer, "address", "", cli.Advertised))
+	advertise.Add("advertise-gossip", "gossip", "`HOST:PORT` at which other nodes reach --gossip, if it differs", cli.Of(&s.Advertise.Gossip, "address", "", cli.Advertised))
+
+	addState(in("state"), &s.Saves)
+	AddFront(in("gateway"), &s.Front)
+	addTLS(in("gateway"), &s.TLS)
+	addGuards(in, &s.Guards)
+	addRLS(in("rls"), &s.RLS)
+	addBounds(in("bounds"), &s.Bounds)
+	cli.AddLogging(in("log"), &s.Logging, "info", "json")
+	addAccessLog(in("log"), &s.AccessLog)
+}
+
+// AddConfig defines --config, the only flag that a configuration file cannot set.
+func AddConfig(cmd *cobra.Command, to *string) {
+	s := cli.Section{Flags: cmd.Flags(), Name: "config"}
+	s.Add("config", "file", "YAML `FILE` with settings and a policy, or a folder of such files; \"noria config fields\" lists them", cli.Of(to, "file", "", cli.Text))
+	_ = cmd.MarkFlagFilename("config", "yaml", "yml") // fails only if the flag does not exist
+}
+
+// hostName returns the host's name, or a replacement if it has none.
+func hostName() string {
+	name, err := os.Hostname()
+	if err != nil || name == "" {
+		return "noria"
+	}
+	return name
+}
+
+// DefaultLabel is the default of --label.
+const DefaultLabel = "noria"
+
+// Check completes s. It returns an error if settings contradict each other.
+func (s *Settings) Check() error {
+	if err := errors.Join(s.TLS.check(), s.Drain.check()); err != nil {
+		return err
+	}
+	if s.Advertise.Peer == "" && s.Advertise.Gossip != "" {
+		host, _, err := net.SplitHostPort(s.Advertise.Gossip)
+		if err != nil {
+			return fmt.Errorf("--advertise-gossip is %q: %w", s.Advertise.Gossip, err)
+		}
+		s.Advertise.Peer = net.JoinHostPort(host, "0") // the port of --peer
+	}
+	if IsUnspecified(s.Listen[PortPeer]) && s.Advertise.Peer == "" {
+		return cli.Usagef("--peer is %s, at which other nodes cannot reach this one: say where they can with --advertise-peer HOST", s.Listen[PortPeer])
+	}
+	return s.Guards.check(s.Listen)
+}
+
+// addAccessLog defines the flag of the access log's file.
+func addAccessLog(s cli.Section, to *string) {
+	s.Path("access-log", "access", "`FILE` that gets a line of JSON for each request to the gateway: its caller, its target, its result, and the limit that refused it; /dev/stdout for the output (default: none)", to)
+}
+
+// Telemetry has the inputs of OpenTelemetry: environment variables, and the writer for the "console" exporter.
+type Telemetry struct {
+	Env    map[string]string // nil for none
+	Stderr io.Writer         // nil with none
+}

@@ -1,0 +1,127 @@
+package settings
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/spf13/pflag"
+
+	"github.com/noriahq/noria/bucket/nearest"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/policy/strict"
+)
+
+// A Setting is a field of a configuration file and its value.
+type Setting struct {
+	Field  string   // section and name: listen.api
+	values []string // just one unless it is written as a list
+	line   int      // line of the value, from 1
+	column int
+}
+
+// A parsed value is a configuration whose YAML has been parsed. Line numbers are those of the files.
+type parsed struct {
+	files    strict.Files
+	Settings []Setting
+	rules    *strict.Node // the sections of a policy, nil if there are none
+}
+
+// ParseConfig parses the YAML in c. At the top are sections of settings and sections of a policy. A section of settings maps
+// fields to values or lists. The error joins everything that is wrong. p.files is set even if there is an error.
+func ParseConfig(c ConfigText) (p parsed, err error) {
+	var root *strict.Node
+	if len(c.Texts) == 1 {
+		p.files = strict.Files{{Name: c.Files[0]}}
+		root, err = strict.Parse(c.Texts[0])
+	} else {
+		p.files, root, err = strict.ParseFiles(c.Path, c.Files, c.Texts)
+	}
+	if err != nil {
+		return p, err
+	}
+	sections, err := mapping(root, "the file")
+	if err != nil {
+		return p, err
+	}
+	var wrong []error
+	for _, s := range sections {
+		if slices.Contains(policy.Sections(), s.Name) {
+			if p.rules == nil {
+				p.rules = &strict.Node{Kind: strict.Mapping, Line: root.Line, Column: root.Column}
+			}
+			p.rules.Fields = append(p.rules.Fields, s)
+			continue
+		}
+		fields, err := sectionOf(s)
+		p.Settings, wrong = append(p.Settings, fields...), append(wrong, err)
+	}
+	return p, errors.Join(wrong...)
+}
+
+// mapping returns the fields of n. The second argument is the name of n in errors. n may be empty, because all its fields may be
+// commented out.
+func mapping(n *strict.Node, what string) ([]strict.Field, error) {
+	if n.Kind != strict.Mapping && n.Kind != strict.Empty {
+		return nil, n.Errorf("%s is %s, want a mapping such as\n  listen:\n    api: 127.0.0.1:8083", what, n.Is())
+	}
+	return n.Fields, nil
+}
+
+// sectionOf returns the fields of the section s.
+func sectionOf(s strict.Field) ([]Setting, error) {
+	if s.Name == "keys" && s.Value.Kind == strict.List {
+		return nil, s.Errorf("keys is a list, as in a file of API keys: that file is named by identities.keys.file, and is in no folder of --config")
+	}
+	if near := nearest.To(s.Name, policy.Sections(), 3); near != "" {
+		return nil, s.Errorf("unknown section %s, did you mean %s?", strict.Clip(s.Name), near)
+	}
+	entries, err := mapping(s.Value, "section "+strict.Clip(s.Name))
+	if err != nil {
+		return nil, err
+	}
+	var wrong []error
+	fields := make([]Setting, 0, len(entries))
+	for _, f := range entries {
+		one := Setting{Field: s.Name + "." + f.Name, line: f.Line, column: f.Column}
+		if !strict.IsName(f.Name) || f.Value.Kind == strict.Empty && !isSetting(one.Field) { // this may be a part of a value that has a comma
+			wrong = append(wrong, f.Errorf("section %s has a field that is not shown: want NAME: VALUE, and quotes around a value with a comma", strict.Clip(s.Name)))
+			continue
+		}
+		if one.values, err = valuesOf(one.Field, f); err != nil {
+			wrong = append(wrong, err)
+			continue
+		}
+		if len(one.values) == 1 && f.Value.Line > 0 {
+			one.line, one.column = f.Value.Line, f.Value.Column
+		}
+		fields = append(fields, one)
+	}
+	return fields, errors.Join(wrong...)
+}
+
+// isSetting reports whether a configuration file may have the field.
+func isSetting(field string) bool {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	Add(flags, new(Settings))
+	return FileFlags(flags)[field] != nil
+}
+
+// valuesOf returns the values in f. The argument field is the name of f in errors.
+func valuesOf(field string, f strict.Field) ([]string, error) {
+	nodes := []*strict.Node{f.Value}
+	switch f.Value.Kind {
+	case strict.Empty:
+		return nil, f.Errorf("%s has no value", strict.Clip(field))
+	case strict.List:
+		nodes = f.Value.Items
+	default:
+	}
+	values := make([]string, len(nodes))
+	for i, v := range nodes {
+		if v.Kind != strict.Scalar {
+			return nil, v.Errorf("%s is %s, want one value", strict.Clip(field), v.Is())
+		}
+		values[i] = v.Text
+	}
+	return values, nil
+}
