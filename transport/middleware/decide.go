@@ -40,7 +40,7 @@ func newVerdict(met []Met) verdict.Verdict {
 // is refused because of an error of the Checker, it returns that error too.
 func (g *guard) decide(ctx context.Context, v *verdict.Verdict) (*problem.Problem, error) {
 	refusal, err := v.Decide(ctx, g.Checker, g.MaxHold)
-	g.log(ctx, cmp.Or(err, v.ShadowErr))
+	g.log(ctx, cmp.Or(err, v.Ignored))
 	switch {
 	case err == nil:
 		return refusal, nil

@@ -61,7 +61,9 @@ func (g *guard) judge(answer http.Header, r *http.Request, limits HTTPLimits) (*
 	case unmet == nil:
 		v = newVerdict(met)
 	case isUnknown:
-		v = unknown.Verdict
+		if v = unknown.Verdict; !errors.Is(unmet, ErrCaller) {
+			g.log(r.Context(), unmet)
+		}
 	case errors.Is(unmet, ErrCaller):
 		return problem.Unauthorized(unmet.Error()), unmet
 	default:

@@ -17,7 +17,7 @@ import (
 var (
 	ErrConfig = errors.New("middleware configuration") // the arguments of a constructor are not valid
 	ErrCaller = errors.New("unknown caller")           // from HTTPLimits or GRPCLimits: the sender is not authenticated
-	ErrQueue  = errors.New("the turn comes too late")  // a limit has a queue, and the wait is longer than Config.MaxHold
+	ErrQueue  = errors.New("the turn comes too late")  // never returned: such a request gets a Refusal
 )
 
 // A Checker decides on requests. *cluster.Node is one, and so are *noria.Fleet of package transport/noria and

@@ -46,7 +46,7 @@ func (w *waiter) wait(ctx context.Context, met []Met) error {
 		if err != nil {
 			return bucket.Decision{}, err
 		}
-		w.log(ctx, v.ShadowErr)
+		w.log(ctx, v.Ignored)
 		d := bucket.Decision{Allowed: allowed, Delay: v.Delay}
 		if !allowed {
 			refusal, _ := v.Refusal()

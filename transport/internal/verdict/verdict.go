@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/status"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/internal/degraded"
@@ -68,11 +70,11 @@ type Verdict struct {
 	// if one of Limits denies it, and Unknown otherwise.
 	Unknown *problem.Problem
 
-	Applied   []api.Applied // the decisions on the enforced limits, in the order of Limits
-	Shadowed  []string      // names of the shadow limits that would have denied
-	ShadowErr error         // the error of the last shadow limit that could not be checked
-	Delay     time.Duration // time until the request's turn
-	Queued    time.Duration // time for which it has waited
+	Applied  []api.Applied // the decisions on the enforced limits, in the order of Limits
+	Shadowed []string      // names of the shadow limits that would have denied
+	Ignored  error         // the last error of a check that could not change the answer, such as that of a shadow limit
+	Delay    time.Duration // time until the request's turn
+	Queued   time.Duration // time for which it has waited
 
 	requests []bucket.Request // memory for calls of CheckAll
 }
@@ -106,7 +108,8 @@ func (v *Verdict) Check(ctx context.Context, c Checker) (allowed bool, err error
 	ds, err := v.ask(ctx, c, enforced)
 	if err != nil {
 		if v.Unknown != nil {
-			return false, nil // the answer is a refusal anyway, also where errors let requests pass
+			v.Ignored = err // the answer is a refusal anyway, also where errors let requests pass
+			return false, nil
 		}
 		return false, err
 	}
@@ -149,7 +152,7 @@ func (v *Verdict) checkShadows(ctx context.Context, c Checker, shadows []Limit) 
 		l := &shadows[i]
 		switch ds, err := v.ask(ctx, c, shadows[i:i+1]); {
 		case err != nil:
-			v.ShadowErr = err
+			v.Ignored = err
 		case ds[0].Undecided:
 		case ds[0].Allowed:
 			l.Charged, l.Degraded = true, ds[0].Degraded
@@ -252,3 +255,11 @@ func (e *UnknownCaller) Error() string { return e.Err.Error() }
 
 // Unwrap returns e.Err.
 func (e *UnknownCaller) Unwrap() error { return e.Err }
+
+// GRPCStatus returns the status of e.Err, or nil if it has none.
+func (e *UnknownCaller) GRPCStatus() *status.Status {
+	if s, is := status.FromError(e.Err); is {
+		return s
+	}
+	return nil
+}

@@ -69,7 +69,7 @@ func (r *Rules) Run(ctx context.Context) error { return r.inForce.Run(ctx) }
 
 // Limits is a middleware.HTTPLimits. A request that matches no route has no limits. If its credentials are invalid,
 // the error wraps middleware.ErrCaller, and the middleware charges the request to the route's limits by address. If they cannot be
-// checked yet, the error has the status Unavailable. If the route has no queue of its own, only middleware.Config.MaxHold bounds waits.
+// checked yet, the error has the status Unavailable. If the route's queue is the default, only middleware.Config.MaxHold bounds waits.
 func (r *Rules) Limits(in *http.Request) ([]middleware.Met, error) {
 	v := r.inForce.Current()
 	route := v.Policy.Route(in.Host, in.Method, in.URL.Path)
