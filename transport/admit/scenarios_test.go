@@ -15,7 +15,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// A scenario is a policy and what happens under it. Each line of the script is one of:
+// A scenario is a policy with a script of requests and their answers. Each line of the script is one of:
 //
 //	REQUEST -> ANSWER          see send and brief; an answer that is not immediate ends with "after TIME"
 //	& REQUEST -> ANSWER        the script goes on while the request waits

@@ -16,7 +16,7 @@ import (
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
-// A refusal is an answer of the gateway itself: a problem, and what the other forms of errors need beside it.
+// A refusal is an answer of the gateway itself: a problem, with the fields that the other forms of errors need.
 type refusal struct {
 	*problem.Problem
 

@@ -41,7 +41,7 @@ func (s *Server) gatewayPort() (door.Protocol, error) {
 		return nil, nil //nolint:nilnil // the port stays closed
 	}
 	config := gateway.Config{
-		Policy: s.policy, Limiter: s.counted("gateway"), Wrap: s.traces.Upstream, Logger: s.log, BodyMemory: s.Settings.Bounds.BodyMemory,
+		Rules: s.admit, Limiter: s.counted("gateway"), Wrap: s.traces.Upstream, Logger: s.log, BodyMemory: s.Settings.Bounds.BodyMemory,
 		Crowded: s.intake.gate.IsCrowded,
 	}
 	config.BodyDir, config.BodyFiles = placeBodies(s.Settings.Bounds.BodyFiles, s.log.With("node", s.Settings.Name))

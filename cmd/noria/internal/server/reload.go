@@ -134,18 +134,13 @@ func (s *Server) change(now settings.Settings) error {
 	if err != nil {
 		return err
 	}
-	use, err := s.auth.Prepare(p)
-	if err != nil {
-		return err
-	}
 	switch {
 	case s.gateway != nil && p == nil:
 		return errors.New("the policy is gone: want routes for the gateway, or a restart without them")
-	case s.gateway != nil:
-		err = s.gateway.Use(p)
-	case Proxies(p):
-		err = errNoDoor
+	case s.gateway == nil && Proxies(p):
+		return errNoDoor
 	}
+	use, err := s.admit.Prepare(p)
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/door"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/console"
 	"github.com/noriahq/noria/transport/gateway"
@@ -42,6 +43,7 @@ type Server struct {
 	systemd  notifier
 	Front    []door.Door // the ports for clients
 	Admin    door.Door
+	admit    *admit.Rules     // the policy in force, for auth and gateway
 	auth     *auth.Handler    // answers sub-requests
 	gateway  *gateway.Gateway // nil for none
 	console  *console.Console
@@ -162,11 +164,10 @@ func (s *Server) openDoors() error {
 		return err
 	}
 	s.inForce.say = s.Node.SetPolicy
-	subRequests := auth.Config{Policy: s.policy, Limiter: s.counted("auth"), Logger: s.log}
-	if Proxies(s.policy) {
-		subRequests.FileLogger = slog.New(slog.DiscardHandler) // the gateway reads the same files, and logs the same errors
+	if s.admit, err = admit.New(admit.Config{Policy: s.policy, Logger: s.log}); err == nil {
+		s.auth, err = auth.New(auth.Config{Rules: s.admit, Limiter: s.counted("auth"), Logger: s.log})
 	}
-	if s.auth, err = auth.New(subRequests); err != nil {
+	if err != nil {
 		return &cli.Exit{Status: cli.StatusUsage, Err: err}
 	}
 	if s.Settings.RLS.Dir != "" {
@@ -226,7 +227,7 @@ func (s *Server) attend(ctx context.Context, g *errgroup.Group) {
 	g.Go(func() error { return s.systemd.watch(ctx, func() { s.Node.Status() }) })
 	g.Go(func() error { return s.Locks.run(ctx) })
 	g.Go(func() error { return s.remind(ctx) })
-	g.Go(func() error { return s.auth.Run(ctx) })
+	g.Go(func() error { return s.admit.Run(ctx) })
 	g.Go(func() error { return s.intake.gate.Run(ctx) })
 	for _, l := range s.intake.listeners {
 		g.Go(func() error { return l.Run(ctx) }) // closes connections of clients that accept no data
