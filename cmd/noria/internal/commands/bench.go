@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/ctl"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/e2e/bench"
 	"github.com/noriahq/noria/transport/api"
@@ -24,7 +25,7 @@ import (
 type benchRun struct {
 	bench.Config
 	targets     []target
-	access      access
+	access      ctl.Access
 	limit       bucket.Limit
 	allowRemote bool
 	out         cli.Output
@@ -87,7 +88,7 @@ func (b *benchRun) addFlags(s cli.Section) {
 	s.Add("duration", "duration", "`TIME` for which requests are sent", cli.Of(&b.Duration, "duration", "10s", cli.Duration(time.Millisecond, maxDuration)))
 	s.Add("requests", "requests", "maximum number of `REQUESTS`; 0 for no maximum", cli.Of(&b.Requests, "number", "0", cli.Whole(0, math.MaxInt)))
 	s.Add("timeout", "timeout", "maximum `TIME` to wait for an answer", cli.Of(&b.Timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
-	addAccess(cli.Section{Flags: s.Flags, Name: "client"}, &b.access)
+	ctl.AddAccess(cli.Section{Flags: s.Flags, Name: "client"}, &b.access)
 	s.Add("limit", "limit", "`LIMIT` of every key", cli.Of(&b.limit, "limit", "100/s burst 200", bucket.ParseLimit))
 	s.Add("cost", "cost", "`TOKENS` that each check takes", cli.Of(&b.Cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
 	s.Add("keys", "keys", "`NUMBER` of different keys", cli.Of(&b.Keys, "number", "10000", cli.Whole(1, maxBenchKey)))
@@ -169,11 +170,11 @@ func (b *benchRun) run(ctx context.Context, p *cli.Process) error {
 // probe asks t for its status, to see that it can be reached.
 func (b *benchRun) probe(ctx context.Context, t target) error {
 	if t.http {
-		c := client{admin: t.addr, timeout: b.Timeout, access: b.access} // the HTTP API reports the status too
-		return c.get(ctx, api.PathStatus, &struct{}{})
+		c := ctl.Client{Admin: t.addr, Timeout: b.Timeout, Access: b.access} // the HTTP API reports the status too
+		return c.Get(ctx, api.PathStatus, &struct{}{})
 	}
-	c := client{node: t.addr, timeout: b.Timeout, access: b.access}
-	return c.ask(ctx, func(ctx context.Context, n noriapb.NoriaClient) error {
+	c := ctl.Client{Node: t.addr, Timeout: b.Timeout, Access: b.access}
+	return c.Ask(ctx, func(ctx context.Context, n noriapb.NoriaClient) error {
 		_, err := n.Status(ctx, &noriapb.StatusRequest{})
 		return err
 	})
@@ -182,10 +183,10 @@ func (b *benchRun) probe(ctx context.Context, t target) error {
 // connect returns the client of t. Its first request opens the connection.
 func (b *benchRun) connect(t target) (bench.Target, error) {
 	if !t.http {
-		conn, err := dial(t.addr, b.access)
+		conn, err := ctl.Dial(t.addr, b.access)
 		return bench.Target{Name: t.String(), Conn: conn}, err
 	}
-	web, scheme, err := b.access.web(&http.Transport{
+	web, scheme, err := b.access.Web(&http.Transport{
 		MaxIdleConns: b.Concurrency, MaxIdleConnsPerHost: b.Concurrency, IdleConnTimeout: time.Minute, DisableCompression: true,
 	})
 	return bench.Target{Name: t.String(), HTTP: web, URL: scheme + "://" + t.addr + api.PathCheck}, err

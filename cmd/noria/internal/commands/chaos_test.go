@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 	"github.com/noriahq/noria/e2e/chaos"
 )
 
@@ -99,6 +100,6 @@ func TestChaosOutput(t *testing.T) {
 	if err := (cli.Output{Format: "json"}).Print(&data, v, nil); err != nil {
 		t.Fatal(err)
 	}
-	golden(t, "output/chaos.txt", text.String())
-	golden(t, "output/chaos.json", data.String())
+	clitest.Golden(t, "output/chaos.txt", text.String())
+	clitest.Golden(t, "output/chaos.json", data.String())
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/textfile"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/fleet"
+	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/watch"
@@ -30,7 +32,7 @@ func newConfig(p *cli.Process) *cobra.Command {
   noria config sample > noria.yaml
   noria config hash-key --id alice`,
 	})
-	cmd.AddCommand(newConfigInit(p), newConfigRenew(p), newConfigCheck(p), newConfigFields(p), newConfigSample(p), newConfigHashKey(p))
+	cmd.AddCommand(pki.NewConfigInit(p), pki.NewConfigRenew(p), newConfigCheck(p), newConfigFields(p), fleet.NewConfigSample(p), pki.NewConfigHashKey(p))
 	return cmd
 }
 

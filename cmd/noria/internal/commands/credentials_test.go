@@ -14,11 +14,12 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 )
 
 // Every policy with a credential, on a page, in a sample or in the output of config init, refuses anonymous callers.
 func TestSamplesDenyAnonymous(t *testing.T) {
-	texts := map[string]string{"sample.yaml": string(sample)}
+	texts := map[string]string{"sample.yaml": string(fleet.SamplePolicy)}
 	for _, path := range pages(t) {
 		for i, block := range regexp.MustCompile("(?s)```[a-z]*\n(.*?)```").FindAllStringSubmatch(page(t, path), -1) {
 			texts[fmt.Sprintf("%s, block %d", path, i+1)] = block[1]

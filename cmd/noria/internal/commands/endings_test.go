@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/transport/certs"
 )
 
@@ -91,7 +92,7 @@ func ask(t *testing.T, c *http.Client, url string) error {
 func TestCertificatesEnd(t *testing.T) {
 	t.Parallel()
 	s := newSecured(t, "--nodes", "1")
-	ca, err := certs.LoadAuthority(s.read(fileCA), s.read(fileCAKey))
+	ca, err := certs.LoadAuthority(s.read(pki.FileCA), s.read(pki.FileCAKey))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,13 +110,13 @@ func TestCertificatesEnd(t *testing.T) {
 		return cert, key
 	}
 	cert, key := issue("server", time.Now().Add(-23*time.Hour), 24*time.Hour)
-	r, ready := serveNode(t, "--api-tls-cert", cert, "--api-tls-key", key, "--api-client-ca", filepath.Join(s.dir, fileCA))
+	r, ready := serveNode(t, "--api-tls-cert", cert, "--api-tls-key", key, "--api-client-ca", filepath.Join(s.dir, pki.FileCA))
 	r.line(r.err, "a certificate ends soon")
 	if _, body := fetch(t, "http://"+ready.Admin+"/metrics"); !strings.Contains(body, `noria_certificate_not_after_timestamp_seconds{file="`+cert+`",setting="api-tls-cert"} `) {
 		t.Error("/metrics does not say when the certificate ends")
 	}
 	cert, key = issue("operator", time.Now(), time.Hour)
-	if _, out, errs := once(t, nil, "status", "--node", ready.GRPC, "--tls-ca", filepath.Join(s.dir, fileCA), "--tls-cert", cert, "--tls-key", key); !strings.Contains(out, "that of --api-tls-cert ends in ") {
+	if _, out, errs := once(t, nil, "status", "--node", ready.GRPC, "--tls-ca", filepath.Join(s.dir, pki.FileCA), "--tls-cert", cert, "--tls-key", key); !strings.Contains(out, "that of --api-tls-cert ends in ") {
 		t.Errorf("noria status does not say that the certificate ends: %s%s", out, errs)
 	}
 
@@ -124,7 +125,7 @@ func TestCertificatesEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(s.read(fileCA))
+	roots.AppendCertsFromPEM(s.read(pki.FileCA))
 	config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}}
 	cc, err := grpc.NewClient(ready.GRPC, grpc.WithTransportCredentials(credentials.NewTLS(config.Clone())))
 	if err != nil {

@@ -15,15 +15,17 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/clitest"
+	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // startFleet runs a fleet on free ports until all nodes agree.
-func startFleet(t *testing.T, args ...string) (*running, fleetData) {
+func startFleet(t *testing.T, args ...string) (*running, fleet.Report) {
 	t.Helper()
 	// With a long --peer-wait, the tests pass on a slow machine too.
 	r := start(t, nil, append([]string{"fleet", "--free-ports", "--output", "json", "--peer-wait", "30s"}, args...)...)
-	var d fleetData
+	var d fleet.Report
 	if err := json.Unmarshal([]byte(r.line(r.out, `"nodes"`)), &d); err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +81,7 @@ func post(t *testing.T, addr, body string) int {
 }
 
 // sameRing checks that all nodes report the same members, and the same places of keys.
-func sameRing(t *testing.T, nodes []fleetNode) {
+func sameRing(t *testing.T, nodes []fleet.Node) {
 	t.Helper()
 	var first adminapi.RingAnswer
 	for i, n := range nodes {
@@ -134,7 +136,7 @@ func TestFleetScreen(t *testing.T) {
 	}
 	screen = regexp.MustCompile(`127\.0\.0\.1:\d+ *`).ReplaceAllString(screen, "ADDRESS ")
 	screen = regexp.MustCompile(`epoch [0-9a-f]+`).ReplaceAllString(screen, "epoch EPOCH")
-	golden(t, "fleet.txt", regexp.MustCompile(` {2,}`).ReplaceAllString(screen, "  "))
+	clitest.Golden(t, "fleet.txt", regexp.MustCompile(` {2,}`).ReplaceAllString(screen, "  "))
 }
 
 // Gateways come after the other nodes, hold no partitions, and answer checks like any node.
@@ -224,10 +226,10 @@ func curl(t *testing.T, args []string) int {
 
 // No two nodes of a fleet have a port in common, however many nodes there are. The first node has the default ports of serve.
 func TestFleetPorts(t *testing.T) {
-	for _, f := range []fleet{{}, {base: 9000}, {redis: true}, {base: 9000, redis: true}} {
+	for _, f := range []fleet.Fleet{{}, {Base: 9000}, {Redis: true}, {Base: 9000, Redis: true}} {
 		seen := map[string]bool{}
 		for i := range 50 {
-			f.settings(i).Listen.Each(func(name, addr string) {
+			f.Settings(i).Listen.Each(func(name, addr string) {
 				if seen[addr] {
 					t.Errorf("node %d: --%s is %s, which another has", i, name, addr)
 				}
@@ -236,13 +238,13 @@ func TestFleetPorts(t *testing.T) {
 		}
 	}
 	usual, _ := told(t, "", nil)
-	if got := (&fleet{}).settings(0).Listen; got != usual.Listen {
+	if got := (&fleet.Fleet{}).Settings(0).Listen; got != usual.Listen {
 		t.Errorf("ports of the first node are %+v, want those of serve, %+v", got, usual.Listen)
 	}
-	if got := (&fleet{redis: true}).settings(1).Listen[settings.PortRedis]; got != "127.0.0.1:6389" {
+	if got := (&fleet.Fleet{Redis: true}).Settings(1).Listen[settings.PortRedis]; got != "127.0.0.1:6389" {
 		t.Errorf("the second node's port for clients of Redis is %s, want 127.0.0.1:6389", got)
 	}
-	if got := (&fleet{base: 9000}).settings(2).Listen[settings.PortAPI]; got != "127.0.0.1:9023" {
+	if got := (&fleet.Fleet{Base: 9000}).Settings(2).Listen[settings.PortAPI]; got != "127.0.0.1:9023" {
 		t.Errorf("the API of the third node from 9000 is %s, want 127.0.0.1:9023", got)
 	}
 }
@@ -271,7 +273,7 @@ func TestFleetPortsTaken(t *testing.T) {
 // If another fleet uses the ports, the error says so. It suggests flags for other ports, or a make command if the fleet was
 // started by make.
 func TestFleetTwice(t *testing.T) {
-	base := occupy(t, &fleet{nodes: 2})
+	base := occupy(t, &fleet.Fleet{Nodes: 2})
 	for _, c := range []struct {
 		env       []string
 		args      []string
@@ -279,7 +281,7 @@ func TestFleetTwice(t *testing.T) {
 	}{
 		{args: []string{"--demo"}, want: "a fleet runs here already", not: "make"},
 		{args: []string{"--nodes", "1"}, want: "a node runs here already", not: "make"},
-		{env: []string{envMake + "=run"}, args: []string{"--demo"}, want: "make run BASE_PORT=" + strconv.Itoa(base+1000), not: "--"},
+		{env: []string{fleet.EnvMake + "=run"}, args: []string{"--demo"}, want: "make run BASE_PORT=" + strconv.Itoa(base+1000), not: "--"},
 	} {
 		status, out, errs := once(t, c.env, append([]string{"fleet", "--base-port", strconv.Itoa(base)}, c.args...)...)
 		if status != cli.StatusUsage || out != "" || !strings.Contains(errs, c.want) || strings.Contains(errs, c.not) {
@@ -289,10 +291,10 @@ func TestFleetTwice(t *testing.T) {
 }
 
 // occupy finds free ports for f, listens on all of them, and returns the first one.
-func occupy(t *testing.T, f *fleet) int {
+func occupy(t *testing.T, f *fleet.Fleet) int {
 	t.Helper()
 	for range 50 {
-		f.base = 2000 + 100*rand.IntN(60) // below the range of outgoing connections
+		f.Base = 2000 + 100*rand.IntN(60) // below the range of outgoing connections
 		var open []net.Listener
 		var wrong error
 		listen := func(_, addr string) {
@@ -303,13 +305,13 @@ func occupy(t *testing.T, f *fleet) int {
 			}
 			open = append(open, l)
 		}
-		for i := range f.nodes {
-			f.settings(i).Listen.Each(listen)
+		for i := range f.Nodes {
+			f.Settings(i).Listen.Each(listen)
 		}
-		listen("upstream", f.demoAddr())
+		listen("upstream", f.DemoAddr())
 		if wrong == nil {
 			t.Cleanup(func() { closeAll(open) })
-			return f.base
+			return f.Base
 		}
 		closeAll(open)
 	}

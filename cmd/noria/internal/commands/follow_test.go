@@ -2,11 +2,9 @@ package commands
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
@@ -63,16 +61,5 @@ func TestFollowThroughRestart(t *testing.T) {
 	}
 	if joined < 2 {
 		t.Errorf("a joined %d times, want it told twice or more:\n%s", joined, events.out)
-	}
-}
-
-// After a restart, the screen shows no event twice.
-func TestTopAfterRestart(t *testing.T) {
-	s := topScreen(80, 24)
-	told := len(s.told)
-	s.Update(outage{errors.New("gone"), time.Unix(0, 0)})
-	s.take(said{event: "events", told: append([]console.Told{}, s.told...)})
-	if s.take(said{event: "events", told: []console.Told{{Event: cluster.Event{Node: "ams-1", Seq: 99}, Text: "new"}}}); len(s.told) != told+1 {
-		t.Errorf("%d events are told, want %d", len(s.told), told+1)
 	}
 }

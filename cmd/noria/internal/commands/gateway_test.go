@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 	"github.com/noriahq/noria/transport/gateway/demo"
 )
 
@@ -121,11 +122,11 @@ func TestServeProxyProtocol(t *testing.T) {
 func TestBadGateways(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "noria.yaml")
-	if err := os.WriteFile(file, sample, 0o600); err != nil {
+	if err := os.WriteFile(file, fleet.SamplePolicy, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	mixed := filepath.Join(dir, "mixed.yaml")
-	if err := os.WriteFile(mixed, append([]byte("node: {name: a}\n"), sample...), 0o600); err != nil {
+	if err := os.WriteFile(mixed, append([]byte("node: {name: a}\n"), fleet.SamplePolicy...), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	unfit := filepath.Join(dir, "unfit.yaml")

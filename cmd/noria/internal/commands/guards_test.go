@@ -13,16 +13,17 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
 )
 
 // config init makes all files of a fleet, which only their owner can read. It adds nodes to a folder, and overwrites a file only with --force.
 func TestConfigInit(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "secure")
-	do := func(want int, args ...string) (initialData, string) {
+	do := func(want int, args ...string) (pki.Report, string) {
 		t.Helper()
 		status, out, errs := once(t, nil, append([]string{"config", "init", "--dir", dir, "--output", "json"}, args...)...)
-		var data initialData
+		var data pki.Report
 		if status != want || want == cli.StatusFine && json.Unmarshal([]byte(out), &data) != nil {
 			t.Errorf("config init %v ends with %d, %s%s", args, status, out, errs)
 		}
@@ -56,22 +57,22 @@ func TestConfigInit(t *testing.T) {
 			t.Errorf("config check %s: %s", name, errs)
 		}
 	}
-	ca, cert := read(fileCA), read("node-1.crt")
+	ca, cert := read(pki.FileCA), read("node-1.crt")
 	if _, errs := do(cli.StatusUsage, "--tls", "--nodes", "2"); !strings.Contains(errs, "node-1.crt, node-2.crt already") || !strings.Contains(errs, "--renew") {
 		t.Errorf("a second time it says %s", errs)
 	}
-	if data, _ := do(cli.StatusFine, "--tls", "node-3", "gw=10.0.0.9"); !slices.Contains(data.Kept, fileCA) || !bytes.Equal(read("node-3.gossip"), read("node-1.gossip")) {
+	if data, _ := do(cli.StatusFine, "--tls", "node-3", "gw=10.0.0.9"); !slices.Contains(data.Kept, pki.FileCA) || !bytes.Equal(read("node-3.gossip"), read("node-1.gossip")) {
 		t.Errorf("for more nodes it makes %+v", data)
 	}
 	if text := string(read("gw.yaml")); !strings.Contains(text, `peer: "10.0.0.9:7947"`) || !strings.Contains(string(read("node-3.yaml")), `grpc: "127.0.0.1:8101"`) {
 		t.Errorf("the file of a node with a host is\n%s", text)
 	}
 	do(cli.StatusFine, "--tls", "--renew", "node-1")
-	if !bytes.Equal(ca, read(fileCA)) || bytes.Equal(cert, read("node-1.crt")) {
+	if !bytes.Equal(ca, read(pki.FileCA)) || bytes.Equal(cert, read("node-1.crt")) {
 		t.Error("--renew changes the CA, or not the certificate")
 	}
 	do(cli.StatusFine, "--tls", "--force", "node-1")
-	if bytes.Equal(ca, read(fileCA)) {
+	if bytes.Equal(ca, read(pki.FileCA)) {
 		t.Error("--force keeps the CA")
 	}
 	for _, bad := range [][]string{
@@ -205,9 +206,9 @@ func TestSecureFleet(t *testing.T) {
 		{env, []string{"bench", "--duration", "100ms", n.GRPC}, cli.StatusFine, ""},
 		{nil, []string{"health", "--admin", n.Admin}, cli.StatusFine, "ready"},
 		{nil, []string{"check", "k", "5/m", "--node", n.GRPC}, cli.StatusUnreachable, "--tls-ca"},
-		{nil, []string{"check", "k", "5/m", "--node", n.GRPC, "--tls-ca", filepath.Join(dir, fileCA)}, cli.StatusUsage, "--token-file"},
+		{nil, []string{"check", "k", "5/m", "--node", n.GRPC, "--tls-ca", filepath.Join(dir, pki.FileCA)}, cli.StatusUsage, "--token-file"},
 		{nil, []string{"check", "k", "5/m", "--node", n.GRPC, "--tls", "--tls-name", "nobody"}, cli.StatusUnreachable, "certificate"},
-		{nil, []string{"keys", "list", "--admin", n.Admin, "--tls-ca", filepath.Join(dir, fileCA), "--token-file", filepath.Join(dir, fileAPITokens)}, cli.StatusUsage, "not known here"},
+		{nil, []string{"keys", "list", "--admin", n.Admin, "--tls-ca", filepath.Join(dir, pki.FileCA), "--token-file", filepath.Join(dir, pki.FileAPITokens)}, cli.StatusUsage, "not known here"},
 		{nil, []string{"ring", "--admin", n.Admin}, cli.StatusUsage, "--secure DIR"},
 	} {
 		status, out, errs := once(t, c.env, c.args...)

@@ -13,6 +13,8 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/clitest"
+	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -48,7 +50,7 @@ func TestHashKey(t *testing.T) {
 		}
 		all.WriteString("# " + c.name + "\n" + out + errs)
 	}
-	golden(t, "hash-key.txt", all.String())
+	clitest.Golden(t, "hash-key.txt", all.String())
 }
 
 // Keys that are not valid in a header are refused and not shown.
@@ -73,7 +75,7 @@ func TestHashKeyArgument(t *testing.T) {
 
 // The entries, in YAML and in JSON, work in a key file: the gateway finds the key's owner.
 func TestHashKeyMakesKeyFiles(t *testing.T) {
-	for _, who := range []entry{
+	for _, who := range []pki.KeyEntry{
 		{ID: "alice", Tier: "pro", Org: "acme"},
 		{ID: "42", Tier: "true", Org: "null"},
 		{ID: `a: "b" #c`, Tier: "- x", Org: "{y}"},

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 )
 
 // recorded is a history in which user:1 got four tokens, one too many, and user:2 stayed within its limit.
@@ -32,16 +33,16 @@ func TestJudge(t *testing.T) {
 	if status != cli.StatusFailed || errs != "" {
 		t.Errorf("a broken limit: status %d, %q; want %d", status, errs, cli.StatusFailed)
 	}
-	golden(t, "output/judge.txt", out)
+	clitest.Golden(t, "output/judge.txt", out)
 	_, out, _ = judged(recorded, "--output", "json")
-	golden(t, "output/judge.json", out)
+	clitest.Golden(t, "output/judge.json", out)
 
 	kept := strings.ReplaceAll(recorded, `"cost":2,"began":"2026-01-31T08:00:01Z"`, `"began":"2026-01-31T08:00:01Z"`)
 	status, out, errs = judged(kept)
 	if status != cli.StatusFine || errs != "" {
 		t.Errorf("limits that were kept: status %d, %q; want %d", status, errs, cli.StatusFine)
 	}
-	golden(t, "output/judge-kept.txt", out)
+	clitest.Golden(t, "output/judge-kept.txt", out)
 
 	path := filepath.Join(t.TempDir(), "history.jsonl")
 	if err := os.WriteFile(path, []byte(kept), 0o600); err != nil {
@@ -61,7 +62,7 @@ func TestJudgeRefusals(t *testing.T) {
 	if status != cli.StatusFine || errs != "" {
 		t.Errorf("a wrong refusal: status %d, %q; want %d", status, errs, cli.StatusFine)
 	}
-	golden(t, "output/judge-refused.txt", out)
+	clitest.Golden(t, "output/judge-refused.txt", out)
 	if status, again, _ := judged(history, "--refusals"); status != cli.StatusFailed || again != out {
 		t.Errorf("a wrong refusal with --refusals = %d\n%s\nwant %d and the same text", status, again, cli.StatusFailed)
 	}

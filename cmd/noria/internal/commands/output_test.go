@@ -10,88 +10,15 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 	"github.com/noriahq/noria/e2e/bench"
-	"github.com/noriahq/noria/transport/noriapb"
 )
 
 // The output of commands, as text and as JSON, equals the golden files.
 func TestOutputs(t *testing.T) {
-	for name, c := range map[string]struct {
-		data any
-		text func(*bytes.Buffer)
-	}{
-		"check-allowed": outputOf(checkAnswer(true)),
-		"check-denied":  outputOf(checkAnswer(false)),
-		"check-all":     outputOf(allAnswer()),
-		"status":        {aStatus(), func(w *bytes.Buffer) { statusText(false, aStatus())(w) }},
-		"ring":          {aRing(false), func(w *bytes.Buffer) { ringText(aRing(false), w) }},
-		"ring-keys":     {aRing(true), func(w *bytes.Buffer) { ringText(aRing(true), w) }},
-		"bench":         {aReport(), func(w *bytes.Buffer) { aReport().text(w) }},
-		"version":       {aVersion(), func(w *bytes.Buffer) { aVersion().Text(w) }},
-	} {
-		var text, data bytes.Buffer
-		c.text(&text)
-		if err := (cli.Output{Format: "json"}).Print(&data, c.data, nil); err != nil {
-			t.Fatal(err)
-		}
-		golden(t, "output/"+name+".txt", text.String())
-		golden(t, "output/"+name+".json", data.String())
-	}
-}
-
-// outputOf returns the output of check for a.
-func outputOf(checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) struct {
-	data any
-	text func(*bytes.Buffer)
-} {
-	return struct {
-		data any
-		text func(*bytes.Buffer)
-	}{answerJSON(checks, a), func(w *bytes.Buffer) { answerText(false, checks, a)(w) }}
-}
-
-func checkAnswer(allowed bool) ([]*noriapb.CheckRequest, *noriapb.CheckAllResponse) {
-	one := &noriapb.CheckResponse{Allowed: allowed, Node: "a", Source: noriapb.Source_SOURCE_HOLDER, ResetAfterNs: int64(90 * time.Second)}
-	all := &noriapb.CheckAllResponse{Allowed: allowed, Checks: []*noriapb.CheckResponse{one}}
-	if allowed {
-		one.Remaining, one.DelayNs, all.DelayNs = 1_999, 1_500_000, 1_500_000
-	} else {
-		one.RetryAfterNs, all.RetryAfterNs, all.DeniedBy = int64(1234567*time.Microsecond), int64(1234567*time.Microsecond), "user:42"
-	}
-	return []*noriapb.CheckRequest{{Key: "user:42", Limit: "100/s burst 2000"}}, all
-}
-
-func allAnswer() ([]*noriapb.CheckRequest, *noriapb.CheckAllResponse) {
-	return []*noriapb.CheckRequest{{Key: "user:42", Limit: "100/s"}, {Key: "global", Limit: "quota 10"}}, &noriapb.CheckAllResponse{
-		DeniedBy: "global", RetryAfterNs: -1,
-		Checks: []*noriapb.CheckResponse{
-			{Allowed: true, Remaining: 99, Node: "a", Source: noriapb.Source_SOURCE_LEASE},
-			{RetryAfterNs: -1, ResetAfterNs: -1, Node: "b", Source: noriapb.Source_SOURCE_DENIAL},
-		},
-	}
-}
-
-func aStatus() cluster.Status {
-	return cluster.Status{
-		Node: "a", Role: cluster.RoleHolder, Ready: true, Label: "noria", Epoch: "00ff", Ring: "v1", Partitions: 8_000, Keys: 1_234_567, Evicted: 1, Degraded: 2,
-		Policy: "00000000000000f0", Policies: 2, Reservations: 12,
-		Uptime: 26*time.Hour + 3*time.Minute, Members: []cluster.MemberStatus{
-			{ID: "a", Role: cluster.RoleHolder, Peer: "10.0.0.1:7947", Gossip: "10.0.0.1:7946", Partitions: 8_000, Policy: "00000000000000f0", Self: true},
-			{ID: "b", Role: cluster.RoleHolder, Peer: "10.0.0.2:7947", Gossip: "10.0.0.2:7946", Partitions: 8_384},
-			{ID: "g", Role: cluster.RoleGateway, Peer: "10.0.0.3:7947", Gossip: "10.0.0.3:7946"},
-		},
-	}
-}
-
-func aRing(keys bool) adminapi.RingAnswer {
-	a := adminapi.RingAnswer{Node: "a", Epoch: "00ff", Ring: "v1", Members: []adminapi.Share{{ID: "a", Partitions: 8_000}, {ID: "b", Partitions: 8_384}}}
-	if keys {
-		a.Keys = []adminapi.Place{{Key: "user:42", Partition: 77, Target: "a", Holder: "b", Heir: "b", Term: 3}, {Key: "x", Partition: 16_383, Target: "b", Holder: "b", Heir: "", Term: 1}}
-	}
-	return a
+	clitest.GoldenOutput(t, "bench", aReport(), aReport().text)
+	clitest.GoldenOutput(t, "version", aVersion(), aVersion().Text)
 }
 
 func aReport() report {

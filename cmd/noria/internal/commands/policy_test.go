@@ -13,6 +13,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
@@ -34,7 +35,7 @@ func TestSample(t *testing.T) {
 	if status != cli.StatusFine || !strings.Contains(out, "a policy of 4 limits and 2 routes with the hash ") {
 		t.Errorf("config check ends with %d, %q, %q", status, out, errs)
 	}
-	s, err := told(t, string(sample), []string{"NORIA_LIMITS_USER_TIERS_PRO=900/m"})
+	s, err := told(t, string(fleet.SamplePolicy), []string{"NORIA_LIMITS_USER_TIERS_PRO=900/m"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +114,7 @@ func TestVariablesOfCommands(t *testing.T) {
 			}
 		})
 	}
-	if _, err := policy.Parse("sample.yaml", sample, env, settings.Variables()...); err != nil || len(env) < 50 {
+	if _, err := policy.Parse("sample.yaml", fleet.SamplePolicy, env, settings.Variables()...); err != nil || len(env) < 50 {
 		t.Errorf("with %d variables of commands: %v", len(env), err)
 	}
 }

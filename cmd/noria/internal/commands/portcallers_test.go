@@ -29,6 +29,8 @@ import (
 
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/ctl"
+	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/certs"
@@ -70,7 +72,7 @@ func newLockFiles(t *testing.T) *lockFiles {
 		return b
 	}
 	var err error
-	if f.roots, err = certs.Pool(read(f.dir, fileCA)); err != nil {
+	if f.roots, err = certs.Pool(read(f.dir, pki.FileCA)); err != nil {
 		t.Fatal(err)
 	}
 	keys, err := gossip.ParseKeys(read(f.dir, "a.gossip"))
@@ -89,7 +91,7 @@ func newLockFiles(t *testing.T) *lockFiles {
 		return &c
 	}
 	issue := func(dir string, began time.Time) *tls.Certificate {
-		ca, err := certs.LoadAuthority(read(dir, fileCA), read(dir, fileCAKey))
+		ca, err := certs.LoadAuthority(read(dir, pki.FileCA), read(dir, pki.FileCAKey))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -106,8 +108,8 @@ func newLockFiles(t *testing.T) *lockFiles {
 		{shows: "nothing"},
 		{shows: "nothing, on the node's machine", near: true},
 		{shows: "a wrong token", token: "0123456789abcdef0123456789abcdef"},
-		{shows: "the API's token", token: token(fileAPITokens), apiToken: true},
-		{shows: "the admin's token", token: token(fileAdminTokens), adminToken: true},
+		{shows: "the API's token", token: token(pki.FileAPITokens), apiToken: true},
+		{shows: "the admin's token", token: token(pki.FileAdminTokens), adminToken: true},
 		{shows: "a client's certificate", cert: issue(f.dir, time.Now()), client: true},
 		{shows: "one that has ended", cert: issue(f.dir, time.Now().Add(-24*time.Hour))},
 		{shows: "one of another CA", cert: issue(other, time.Now())},
@@ -135,15 +137,15 @@ func (f *lockFiles) ways() []way {
 	file := func(flag, name string) string { return "--" + flag + "=" + filepath.Join(f.dir, name) }
 	locked := func(name string, clientCA, tokens bool) way {
 		w := way{name: name, far: true, tls: "s", clientCA: clientCA, tokens: tokens, roots: f.roots, gossipKey: f.gossipKey, args: []string{
-			file("peer-ca", fileCA), file("peer-cert", "a.crt"), file("peer-key", "a.key"), file("gossip-keyring", "a.gossip"),
+			file("peer-ca", pki.FileCA), file("peer-cert", "a.crt"), file("peer-key", "a.key"), file("gossip-keyring", "a.gossip"),
 			file("api-tls-cert", "a.crt"), file("api-tls-key", "a.key"),
-			file("admin-tls-cert", "a.crt"), file("admin-tls-key", "a.key"), file("admin-token-file", fileAdminTokens),
+			file("admin-tls-cert", "a.crt"), file("admin-tls-key", "a.key"), file("admin-token-file", pki.FileAdminTokens),
 		}}
 		if clientCA {
-			w.args = append(w.args, file("api-client-ca", fileCA))
+			w.args = append(w.args, file("api-client-ca", pki.FileCA))
 		}
 		if tokens {
-			w.args = append(w.args, file("api-token-file", fileAPITokens))
+			w.args = append(w.args, file("api-token-file", pki.FileAPITokens))
 		}
 		return w
 	}
@@ -222,7 +224,7 @@ func (n *openedNode) answersHTTP(t *testing.T, at string, r portRoute, c portCal
 		transport := &http.Transport{TLSClientConfig: n.tlsOf(c)}
 		t.Cleanup(transport.CloseIdleConnections)
 		client = &http.Client{
-			Transport: &showing{transport, c.token}, Timeout: patience,
+			Transport: &ctl.TokenTransport{RoundTripper: transport, Token: c.token}, Timeout: patience,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		}
 		n.clients[c.shows] = client

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/transport/certs"
 )
 
@@ -34,10 +35,10 @@ func newSecured(t *testing.T, args ...string) secured {
 }
 
 // renew runs config renew, and returns its output and its errors.
-func (s secured) renew(want int, args ...string) (initialData, string) {
+func (s secured) renew(want int, args ...string) (pki.Report, string) {
 	s.t.Helper()
 	status, out, errs := once(s.t, nil, append([]string{"config", "renew", "--dir", s.dir, "--output", "json"}, args...)...)
-	var data initialData
+	var data pki.Report
 	if status != want || want == cli.StatusFine && json.Unmarshal([]byte(out), &data) != nil {
 		s.t.Errorf("config renew %v ends with %d, %s%s", args, status, out, errs)
 	}
@@ -61,7 +62,7 @@ func (s secured) leaf(node string) *x509.Certificate {
 	if err != nil {
 		s.t.Fatalf("%s: %v", node, err)
 	}
-	roots, err := certs.Pool(s.read(fileCA))
+	roots, err := certs.Pool(s.read(pki.FileCA))
 	if err == nil {
 		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: roots})
 	}
@@ -75,7 +76,7 @@ func (s secured) leaf(node string) *x509.Certificate {
 // no temporary ones.
 func TestConfigRenew(t *testing.T) {
 	s := newSecured(t, "--days", "3", "--host", "lb.example.com", "a=10.0.0.1", "b")
-	old, other, ca, tokens := s.leaf("a"), s.leaf("b"), s.read(fileCA), s.read(fileAPITokens)
+	old, other, ca, tokens := s.leaf("a"), s.leaf("b"), s.read(pki.FileCA), s.read(pki.FileAPITokens)
 	if err := os.Chmod(filepath.Join(s.dir, "a.key"), 0o640); err != nil { // for the group of the node's user
 		t.Fatal(err)
 	}
@@ -91,7 +92,7 @@ func TestConfigRenew(t *testing.T) {
 	if left := time.Until(fresh.NotAfter); left < 99*24*time.Hour || left > 100*24*time.Hour || bytes.Equal(fresh.RawSubjectPublicKeyInfo, old.RawSubjectPublicKeyInfo) {
 		t.Errorf("the new certificate is good for %v, want 100 days, and has a key of its own", left)
 	}
-	if !s.leaf("b").Equal(other) || string(s.read(fileCA)) != string(ca) || string(s.read(fileAPITokens)) != string(tokens) {
+	if !s.leaf("b").Equal(other) || string(s.read(pki.FileCA)) != string(ca) || string(s.read(pki.FileAPITokens)) != string(tokens) {
 		t.Error("something else than the certificate of a has changed")
 	}
 	after, err := os.ReadDir(s.dir)
@@ -114,9 +115,9 @@ func TestConfigRenew(t *testing.T) {
 // A new CA is trusted beside the old one, so that nodes can replace their certificates one after the other.
 func TestConfigRenewCA(t *testing.T) {
 	s := newSecured(t, "a", "b")
-	old, first := s.leaf("a"), s.read(fileCA)
+	old, first := s.leaf("a"), s.read(pki.FileCA)
 	s.renew(cli.StatusFine, "--ca")
-	if !s.leaf("a").Equal(old) || !strings.HasSuffix(string(s.read(fileCA)), string(first)) || len(s.read(fileCA)) <= len(first) {
+	if !s.leaf("a").Equal(old) || !strings.HasSuffix(string(s.read(pki.FileCA)), string(first)) || len(s.read(pki.FileCA)) <= len(first) {
 		t.Error("a certificate has changed with the CA, or the old CA is gone")
 	}
 	s.renew(cli.StatusFine)
@@ -139,33 +140,6 @@ func TestInitRenew(t *testing.T) {
 	}
 }
 
-// If one of several files cannot be replaced, the files after it are left unchanged. So a CA's old key is kept if the new CA could
-// not be written.
-func TestPublishStops(t *testing.T) {
-	s := newSecured(t, "a")
-	folder, err := os.OpenRoot(s.dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer folder.Close()
-	i, key := &initial{dir: s.dir, folder: folder}, s.read(fileCAKey)
-	first, err := i.draft(fileCA, 0o644, []byte("new"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	second, err := i.draft(fileCAKey, 0o600, []byte("new"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer second.discard()
-	if err := folder.Remove(first.temporary); err != nil {
-		t.Fatal(err)
-	}
-	if err := publish(first, second); err == nil || !bytes.Equal(s.read(fileCAKey), key) {
-		t.Errorf("publish returns %v, and the key of the CA is the old one: %v, want an error and true", err, bytes.Equal(s.read(fileCAKey), key))
-	}
-}
-
 // A certificate that cannot be renewed stays as it is. The error says how to fix it.
 func TestConfigRenewErrors(t *testing.T) {
 	s := newSecured(t, "a", "b")
@@ -180,9 +154,11 @@ func TestConfigRenewErrors(t *testing.T) {
 		{func() error { return nil }, []string{"../x"}, "there is no"},
 		{func() error { return nil }, []string{"a", "ca"}, "--ca makes a new one"},
 		{func() error { return os.WriteFile(filepath.Join(s.dir, "b.crt"), stranger.read("c.crt"), 0o600) }, nil, "b.crt was not signed by the CA in ca.crt"},
-		{func() error { return os.WriteFile(filepath.Join(s.dir, fileCAKey), stranger.read(fileCAKey), 0o600) }, []string{"a"}, "private key does not match"},
-		{func() error { return os.Remove(filepath.Join(s.dir, fileCAKey)) }, []string{"a"}, "has no ca.key, the private key of the CA"},
-		{func() error { return os.Remove(filepath.Join(s.dir, fileCA)) }, nil, "want a folder that \"noria config init --tls\" has made"},
+		{func() error {
+			return os.WriteFile(filepath.Join(s.dir, pki.FileCAKey), stranger.read(pki.FileCAKey), 0o600)
+		}, []string{"a"}, "private key does not match"},
+		{func() error { return os.Remove(filepath.Join(s.dir, pki.FileCAKey)) }, []string{"a"}, "has no ca.key, the private key of the CA"},
+		{func() error { return os.Remove(filepath.Join(s.dir, pki.FileCA)) }, nil, "want a folder that \"noria config init --tls\" has made"},
 	} {
 		if err := c.spoil(); err != nil {
 			t.Fatal(err)

@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/ctl"
+	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 )
 
 // newRoot returns the root command, which uses p.
@@ -33,8 +35,8 @@ Every flag has an environment variable, which is shown after it. The command lin
 	root.SetFlagErrorFunc(cli.FlagError)
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return p.FromEnv(cmd) }
 	root.AddCommand(
-		newServe(p), newRatelimit(p), newFleet(p),
-		newCheck(p), newStatus(p), newHealth(p), newRing(p), newMembers(p), newKeys(p), newTop(p), newEvents(p),
+		newServe(p), newRatelimit(p), fleet.NewFleet(p),
+		ctl.NewCheck(p), ctl.NewStatus(p), ctl.NewHealth(p), ctl.NewRing(p), ctl.NewMembers(p), ctl.NewKeys(p), ctl.NewTop(p), ctl.NewEvents(p),
 		newBench(p), newChaos(p), newJudge(p), newConfig(p), newVersion(p),
 	)
 	refuseUnknownHelp(root)

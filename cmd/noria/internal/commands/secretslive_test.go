@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -108,7 +109,7 @@ func startLive(t *testing.T, w *secretWorld) *liveNode {
 		t.Setenv(name, value)
 	}
 	args := free("--name", "a", "--members-dir", "off", "--log-level", "debug", "--access-log", n.path("access"), "--config", n.path("config"),
-		"--peer-ca", w.lock(fileCA), "--peer-cert", w.lock("a.crt"), "--api-tls-cert", w.lock("a.crt"), "--admin-tls-cert", w.lock("a.crt"), "--tls-cert", w.lock("a.crt"))
+		"--peer-ca", w.lock(pki.FileCA), "--peer-cert", w.lock("a.crt"), "--api-tls-cert", w.lock("a.crt"), "--admin-tls-cert", w.lock("a.crt"), "--tls-cert", w.lock("a.crt"))
 	for _, flag := range []string{"--peer-key", "--api-tls-key", "--admin-tls-key", "--tls-key", "--api-token-file", "--admin-token-file", "--gossip-keyring"} {
 		args = append(args, flag, n.path(flag))
 	}

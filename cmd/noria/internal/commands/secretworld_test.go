@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/pki"
 )
 
 // A secret is a flag, variable or field from which a node or a command reads a secret. The secret may also be in a file that the
@@ -171,7 +173,7 @@ func (w *secretWorld) secrets() []secret {
 		w.inFile("api-token-file", token),
 		w.inFile("admin-token-file", token),
 		w.inFile("gossip-keyring", key),
-		w.privateKey("--peer-key", serves("--peer-ca", w.lock(fileCA), "--peer-cert", w.lock("a.crt"), "--peer-key")),
+		w.privateKey("--peer-key", serves("--peer-ca", w.lock(pki.FileCA), "--peer-cert", w.lock("a.crt"), "--peer-key")),
 		w.privateKey("--api-tls-key", serves("--api-tls-cert", w.lock("a.crt"), "--api-tls-key")),
 		w.privateKey("--admin-tls-key", serves("--admin-tls-cert", w.lock("a.crt"), "--admin-tls-key")),
 		w.privateKey("--tls-key", serves("--upstream", "http://127.0.0.1:1", "--tls-cert", w.lock("a.crt"), "--tls-key")),
@@ -210,10 +212,10 @@ func (w *secretWorld) secrets() []secret {
 			return []secretRun{{args: []string{"keys", "install", "--admin", w.admin, "--key-file", w.secretFile(text)}}, {args: []string{"keys", "use", "--admin", w.admin, text}}}
 		}},
 		{name: "--secure", inFile: true, good: token, mark: marked, runs: func(text string) []secretRun {
-			return []secretRun{{args: []string{"ring", "--admin", w.admin, "--secure", w.folder(fileAdminTokens, text)}}}
+			return []secretRun{{args: []string{"ring", "--admin", w.admin, "--secure", w.folder(pki.FileAdminTokens, text)}}}
 		}},
 		w.privateKey("config init --dir", func(text string) []secretRun {
-			return []secretRun{{args: []string{"config", "init", "--tls", "--renew", "--dir", w.folder(fileCAKey, text)}}}
+			return []secretRun{{args: []string{"config", "init", "--tls", "--renew", "--dir", w.folder(pki.FileCAKey, text)}}}
 		}),
 		{name: "ring --token-file", inFile: true, good: token, mark: marked, runs: asks("--token-file")},
 		w.privateKey("ring --tls-key", asks("--tls-cert", w.lock("a.crt"), "--tls-key")),

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
@@ -57,5 +58,5 @@ func TestConfigCheck(t *testing.T) {
 // All settings can be listed.
 func TestConfigFields(t *testing.T) {
 	_, out, _ := once(t, nil, "config", "fields")
-	golden(t, "config-fields.txt", out)
+	clitest.Golden(t, "config-fields.txt", out)
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 	"github.com/noriahq/noria/transport/metrics"
 )
 
@@ -26,7 +27,7 @@ func onlyGrows(t *testing.T, name string, lines []string) {
 	lines = slices.Compact(lines)
 	path := filepath.Join("../../testdata", "surface", name+".txt")
 	text, err := os.ReadFile(path)
-	if err != nil && !(*update && errors.Is(err, os.ErrNotExist)) {
+	if err != nil && !(*clitest.Update && errors.Is(err, os.ErrNotExist)) {
 		t.Fatalf("%v; go test -update writes it", err)
 	}
 	recorded := strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' })
@@ -44,7 +45,7 @@ func onlyGrows(t *testing.T, name string, lines []string) {
 	if len(added) == 0 {
 		return
 	}
-	if !*update {
+	if !*clitest.Update {
 		t.Errorf("%s has something new, which go test -update records:\n%s", name, strings.Join(added, "\n"))
 		return
 	}

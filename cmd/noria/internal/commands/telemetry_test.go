@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 )
 
 // A collector is an OTLP receiver, over HTTP and gRPC.
@@ -179,7 +180,7 @@ func TestOpenTelemetry(t *testing.T) {
 				t.Setenv(name, value)
 			}
 			r := start(t, env, "fleet", "--free-ports", "--output", "json", "--peer-wait", "30s", "--nodes", "2", "--upstream", upstream.URL)
-			var d fleetData
+			var d fleet.Report
 			if err := json.Unmarshal([]byte(r.line(r.out, `"nodes"`)), &d); err != nil {
 				t.Fatal(err)
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 )
 
 // all returns all commands below root, without those that cobra adds.
@@ -32,7 +33,7 @@ func TestHelp(t *testing.T) {
 			if !strings.Contains(out, "Examples:\n  noria ") {
 				t.Errorf("--help has no example")
 			}
-			golden(t, "help/"+strings.Join(append([]string{"noria"}, path...), "-")+".txt", out)
+			clitest.Golden(t, "help/"+strings.Join(append([]string{"noria"}, path...), "-")+".txt", out)
 		})
 	}
 }

@@ -1,0 +1,49 @@
+// Package clitest compares the output of commands with the golden files in cmd/noria/testdata.
+package clitest
+
+import (
+	"bytes"
+	"errors"
+	"flag"
+	"io"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+)
+
+// Update is the flag -update of go test.
+var Update = flag.Bool("update", false, "rewrite the golden files") //nolint:gochecknoglobals // go test knows only global flags
+
+// Golden compares got with the file cmd/noria/testdata/name. The test must be of a package beside this one.
+func Golden(t *testing.T, name, got string) {
+	t.Helper()
+	path := filepath.Join("../../testdata", name)
+	if *Update {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(got), 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatalf("%v; go test -update writes it", err)
+	}
+	if diff := cmp.Diff(string(want), got); diff != "" {
+		t.Errorf("%s (-want +got, -update rewrites it):\n%s", path, diff)
+	}
+}
+
+// GoldenOutput compares data, as JSON and as the function text prints it, with two golden files in the folder output.
+func GoldenOutput(t *testing.T, name string, data any, text func(io.Writer)) {
+	t.Helper()
+	for format, file := range map[string]string{"text": name + ".txt", "json": name + ".json"} {
+		var out bytes.Buffer
+		if err := (cli.Output{Format: format}).Print(&out, data, text); err != nil {
+			t.Fatal(err)
+		}
+		Golden(t, "output/"+file, out.String())
+	}
+}

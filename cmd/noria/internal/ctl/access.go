@@ -1,0 +1,179 @@
+package ctl
+
+import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/pki"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/certs"
+)
+
+// Access is how a command identifies itself to a node, and verifies that node. The zero value is for nodes that
+// require neither TLS nor tokens.
+type Access struct {
+	secure    string // folder of config init
+	tls       bool
+	ca        string
+	cert, key string
+	name      string
+	tokens    string
+}
+
+// AddAccess defines the flags of a.
+func AddAccess(s cli.Section, a *Access) {
+	s.Add("secure", "secure", "`DIR` that \"noria config init --tls\" made: its CA and its admin's token are used", cli.Of(&a.secure, "folder", "", cli.Text))
+	s.Toggle("tls", "tls", "speak TLS with a node whose certificate is signed by a CA that this machine trusts", &a.tls)
+	s.Path("tls-ca", "tls_ca", "`FILE` with the certificates of CAs that sign nodes' certificates, PEM; the connection then uses TLS", &a.ca)
+	s.Path("tls-cert", "tls_cert", "`FILE` with the certificate to show to nodes that want one, PEM", &a.cert)
+	s.Path("tls-key", "tls_key", "`FILE` with the private key of --tls-cert, PEM", &a.key)
+	s.Add("tls-name", "tls_name", "`NAME` in the node's certificate, if it differs from the address", cli.Of(&a.name, "name", "", cli.Text))
+	s.Path("token-file", "token_file", "`FILE` whose first token is sent; each line has a name and a token", &a.tokens)
+}
+
+// files returns a copy of a in which unset paths default to the files in the folder of --secure.
+func (a Access) files() Access {
+	if a.secure == "" {
+		return a
+	}
+	if a.ca == "" {
+		a.ca = filepath.Join(a.secure, pki.FileCA)
+	}
+	if a.tokens == "" {
+		a.tokens = filepath.Join(a.secure, pki.FileAdminTokens)
+	}
+	return a
+}
+
+// config returns the TLS configuration, or nil if a uses no TLS.
+func (a Access) config() (*tls.Config, error) {
+	if a.secure != "" && cli.MayBeSecret(a.secure, "") {
+		return nil, cli.Usagef("--secure names no folder, and is not shown, because it may be a secret: want the folder of \"noria config init --tls\"")
+	}
+	a = a.files()
+	if err := settings.Both("--tls-cert", a.cert, "--tls-key", a.key); err != nil {
+		return nil, err
+	}
+	if !a.tls && a.ca == "" && a.cert == "" {
+		return nil, nil //nolint:nilnil // it is what the doc says
+	}
+	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: a.name}
+	if a.ca != "" {
+		b, err := readSmall(a.ca)
+		if err != nil {
+			return nil, cli.Usagef("--tls-ca: %w", err)
+		}
+		if c.RootCAs, err = certs.Pool(b); err != nil {
+			return nil, cli.Usagef("--tls-ca: %s: %w", a.ca, err)
+		}
+	}
+	if a.cert != "" {
+		pair, err := tls.LoadX509KeyPair(a.cert, a.key)
+		if err != nil {
+			return nil, cli.Usagef("--tls-cert, --tls-key: %w", err)
+		}
+		c.Certificates = []tls.Certificate{pair}
+	}
+	return c, nil
+}
+
+// token returns the token to send, or "" if there is none.
+func (a Access) token() (string, error) {
+	a = a.files()
+	if a.tokens == "" {
+		return "", nil
+	}
+	b, err := readSmall(a.tokens)
+	if err != nil {
+		return "", cli.Usagef("--token-file: %w", err)
+	}
+	all, err := bearer.Parse(b)
+	if err != nil {
+		return "", cli.Usagef("--token-file: %s: %w", a.tokens, err)
+	}
+	for _, t := range all {
+		if t.Secret != "" {
+			return t.Secret, nil
+		}
+	}
+	return "", cli.Usagef("--token-file: %s has the SHA-256 of tokens alone, want a token", a.tokens)
+}
+
+// dialOptions returns the gRPC options for a's TLS configuration and token.
+func (a Access) dialOptions() ([]grpc.DialOption, error) {
+	config, err := a.config()
+	if err != nil {
+		return nil, err
+	}
+	token, err := a.token()
+	if err != nil {
+		return nil, err
+	}
+	options := []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}
+	if config != nil {
+		options[0] = grpc.WithTransportCredentials(credentials.NewTLS(config))
+	}
+	if token != "" {
+		options = append(options, grpc.WithPerRPCCredentials(bearer.Credentials{Token: token, Plain: config == nil}))
+	}
+	return options, nil
+}
+
+// Web returns an HTTP client that uses a's TLS configuration and token. The string is the scheme of URLs for this client. The
+// client owns base.
+func (a Access) Web(base *http.Transport) (*http.Client, string, error) {
+	config, err := a.config()
+	if err != nil {
+		return nil, "", err
+	}
+	token, err := a.token()
+	if err != nil {
+		return nil, "", err
+	}
+	scheme := "http"
+	if config != nil {
+		scheme, base.TLSClientConfig = "https", config
+	}
+	return &http.Client{Transport: &TokenTransport{base, token}}, scheme, nil
+}
+
+// A TokenTransport sends a token with every request.
+type TokenTransport struct {
+	http.RoundTripper
+	Token string
+}
+
+// RoundTrip implements http.RoundTripper.
+func (s *TokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if s.Token == "" {
+		return s.RoundTripper.RoundTrip(r)
+	}
+	with := r.Clone(r.Context())
+	with.Header.Set("Authorization", "Bearer "+s.Token)
+	return s.RoundTripper.RoundTrip(with)
+}
+
+// readSmall reads a file of certificates, keys or tokens.
+func readSmall(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	const most = 1 << 20
+	b, err := io.ReadAll(io.LimitReader(f, most+1))
+	if err == nil && len(b) > most {
+		err = fmt.Errorf("%s has more than %d bytes", path, most)
+	}
+	return b, err
+}

@@ -1,0 +1,148 @@
+package ctl
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/noriapb"
+)
+
+// An Answer is a decision as the HTTP API writes it.
+type Answer struct {
+	Allowed      bool   `json:"allowed"`
+	Limit        string `json:"limit"`
+	Remaining    int64  `json:"remaining"`
+	RetryAfterMS int64  `json:"retry_after_ms"`
+	ResetAfterMS int64  `json:"reset_after_ms"`
+	Node         string `json:"node"`
+	Source       string `json:"source"`
+	DeniedBy     string `json:"denied_by"`
+	Undecided    bool   `json:"undecided,omitempty"`
+	DelayMS      int64  `json:"delay_ms,omitempty"`
+
+	Checks []Answer `json:"checks,omitempty"` // one for each check, if there were several
+}
+
+// answerJSON converts the gRPC response a to the answer of the HTTP API. The argument checks has the requests that were answered.
+func answerJSON(checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) Answer {
+	all := make([]Answer, len(a.GetChecks()))
+	main := 0
+	for i, c := range a.GetChecks() {
+		all[i] = oneAnswer(checks[i], c)
+		if all[main].Allowed && (!c.GetAllowed() || c.GetRemaining() < all[main].Remaining) || all[main].Undecided && !c.GetAllowed() && !c.GetUndecided() {
+			main = i
+		}
+	}
+	if len(all) == 0 {
+		return Answer{Allowed: a.GetAllowed(), DeniedBy: a.GetDeniedBy()}
+	}
+	whole := all[main]
+	whole.Allowed, whole.DeniedBy = a.GetAllowed(), a.GetDeniedBy()
+	whole.RetryAfterMS, whole.DelayMS = millis(nanos(a.GetRetryAfterNs())), millis(nanos(a.GetDelayNs()))
+	if len(all) > 1 {
+		whole.Checks = all
+	}
+	return whole
+}
+
+// oneAnswer returns the decision on one check.
+func oneAnswer(q *noriapb.CheckRequest, c *noriapb.CheckResponse) Answer {
+	a := Answer{
+		Allowed: c.GetAllowed(), Limit: q.GetLimit(), Remaining: c.GetRemaining(), Node: c.GetNode(), Source: sourceOf(c),
+		RetryAfterMS: millis(nanos(c.GetRetryAfterNs())), ResetAfterMS: millis(nanos(c.GetResetAfterNs())),
+		DelayMS: millis(nanos(c.GetDelayNs())), Undecided: c.GetUndecided(),
+	}
+	if !a.Allowed {
+		a.DeniedBy = q.GetKey()
+	}
+	return a
+}
+
+// sourceOf returns the word for the source of the decision c.
+func sourceOf(c *noriapb.CheckResponse) string {
+	return strings.ToLower(strings.TrimPrefix(c.GetSource().String(), "SOURCE_"))
+}
+
+// millis returns d in milliseconds, rounded up; -1 for never.
+func millis(d time.Duration) int64 {
+	if d == bucket.Never {
+		return -1
+	}
+	return int64((d + time.Millisecond - 1) / time.Millisecond)
+}
+
+// answerText returns a function that prints the response to the given checks in human-readable form.
+func answerText(c cli.Paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) func(io.Writer) {
+	return func(w io.Writer) {
+		verdict := c.Green("allowed")
+		switch {
+		case a.GetUndecided():
+			verdict = c.Red("undecided") + ": the holder"
+			if len(checks) > 1 {
+				verdict += " of " + cli.Printable(a.GetDeniedBy())
+			}
+			verdict += " did not answer in time"
+		case !a.GetAllowed():
+			verdict = c.Red("denied")
+		}
+		if len(checks) == 1 {
+			one := a.GetChecks()[0]
+			fmt.Fprintln(w, verdict)
+			cli.Table(w, facts(one)...)
+			return
+		}
+		if !a.GetAllowed() && !a.GetUndecided() {
+			verdict += " by " + a.GetDeniedBy() + ", nothing was taken"
+		}
+		fmt.Fprintln(w, verdict)
+		rows := []string{cli.Row("  KEY", "LIMIT", "ALLOWED", "REMAINING", "RETRY AFTER", "NODE", "SOURCE")}
+		for i, one := range a.GetChecks() {
+			allowed, remaining, source := yes(one.GetAllowed()), "unknown", sourceOf(one)
+			switch {
+			case one.GetUndecided():
+				allowed = "undecided"
+			case hasLevel(one):
+				remaining = cli.Count(one.GetRemaining())
+			case one.GetAllowed() && one.GetNode() == "":
+				allowed, source = "not asked", ""
+			}
+			rows = append(rows, cli.Row("  "+cli.Printable(checks[i].GetKey()), checks[i].GetLimit(), allowed, remaining,
+				cli.Lasting(nanos(one.GetRetryAfterNs())), one.GetNode(), source))
+		}
+		cli.Table(w, rows...)
+	}
+}
+
+// hasLevel reports whether c describes its bucket. It does not if it is degraded, or if its limit was not asked.
+func hasLevel(c *noriapb.CheckResponse) bool {
+	return c.GetSource() != noriapb.Source_SOURCE_DEGRADED && c.GetNode() != ""
+}
+
+// facts returns the rows that describe one decision.
+func facts(c *noriapb.CheckResponse) (rows []string) {
+	if hasLevel(c) {
+		rows = append(rows, cli.Row("  remaining", cli.Count(c.GetRemaining())))
+	}
+	if !c.GetAllowed() {
+		rows = append(rows, cli.Row("  retry after", cli.Lasting(nanos(c.GetRetryAfterNs()))))
+	}
+	if d := nanos(c.GetDelayNs()); d > 0 {
+		rows = append(rows, cli.Row("  wait first", cli.Lasting(d)))
+	}
+	if hasLevel(c) {
+		rows = append(rows, cli.Row("  full after", cli.Lasting(nanos(c.GetResetAfterNs()))))
+	}
+	return append(rows, cli.Row("  node", c.GetNode()), cli.Row("  source", sourceOf(c)))
+}
+
+// yes formats b as "yes" or "no".
+func yes(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
+}

@@ -1,0 +1,51 @@
+package ctl
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/noriapb"
+)
+
+// An undecided check is shown as such, and without a number of remaining tokens.
+func TestUndecidedAnswerIsShown(t *testing.T) {
+	late := &noriapb.CheckResponse{Undecided: true, RetryAfterNs: 1e9, Source: noriapb.Source_SOURCE_DEGRADED, Node: "a"}
+	checks := []*noriapb.CheckRequest{{Key: "k", Limit: "10/d"}}
+	a := &noriapb.CheckAllResponse{Undecided: true, DeniedBy: "k", RetryAfterNs: 1e9, Checks: []*noriapb.CheckResponse{late}}
+	var (
+		text  strings.Builder
+		plain cli.Paint
+	)
+	answerText(plain, checks, a)(&text)
+	if got := text.String(); !strings.HasPrefix(got, "undecided: the holder did not answer in time\n") || strings.Contains(got, "remaining") {
+		t.Errorf("the text is\n%s", got)
+	}
+	if got := answerJSON(checks, a); !got.Undecided || got.Allowed {
+		t.Errorf("the JSON has %+v, want it undecided", got)
+	}
+}
+
+// The text shows no level for a degraded decision, or for a limit that was not asked.
+func TestUnknownLevelIsNotShown(t *testing.T) {
+	text := func(all ...*noriapb.CheckResponse) string {
+		var (
+			out   strings.Builder
+			plain cli.Paint
+		)
+		checks := []*noriapb.CheckRequest{{Key: "k", Limit: "10/d"}, {Key: "l", Limit: "10/d"}, {Key: "m", Limit: "10/d"}}
+		answerText(plain, checks[:len(all)], &noriapb.CheckAllResponse{DeniedBy: "k", Checks: all})(&out)
+		return strings.Join(strings.Fields(out.String()), " ")
+	}
+	lost := &noriapb.CheckResponse{RetryAfterNs: 1e9, ResetAfterNs: 1e12, Source: noriapb.Source_SOURCE_DEGRADED, Node: "a"}
+	if got, want := text(lost), "denied retry after 1s node a source degraded"; got != want {
+		t.Errorf("a degraded denial is shown as %q, want %q", got, want)
+	}
+	spent := &noriapb.CheckResponse{RetryAfterNs: 1e9, Source: noriapb.Source_SOURCE_DENIAL, Node: "a"}
+	got := text(spent, lost, &noriapb.CheckResponse{Allowed: true})
+	for _, want := range []string{"k 10/d no 0 ", "l 10/d no unknown ", "m 10/d not asked unknown "} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the table %q lacks %q", got, want)
+		}
+	}
+}

@@ -1,0 +1,160 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/noriapb"
+)
+
+// checking has the settings of the command check.
+type checking struct {
+	client     Client
+	cost       int
+	id         string
+	all        []string
+	durability string
+	onLost     string
+	coldStart  string
+}
+
+// NewCheck returns the command check.
+func NewCheck(p *cli.Process) *cobra.Command {
+	var c checking
+	cmd := &cobra.Command{
+		Use:   "check [KEY LIMIT] [--all KEY=LIMIT]...",
+		Short: "Ask a node for tokens",
+		Long: `Asks a node for tokens of a key's bucket. Exit status 0 says that they were taken, 1 that they were denied.
+
+With --all, which may be repeated and used with or without KEY and LIMIT, tokens are taken of all buckets or of none.`,
+		Example: `  noria check user:42 "100/s burst 200"
+  noria check user:42 100/s --cost 0
+  noria check user:42 100/s --all tenant:7=1000/s --all "global=quota 1000000 per day"
+  noria check user:42 100/s && echo go ahead`,
+		Args: c.args,
+		RunE: func(cmd *cobra.Command, args []string) error { return c.run(cmd.Context(), p, args) },
+	}
+	own := cli.Section{Flags: cmd.Flags(), Name: "check"}
+	own.Add("cost", "cost", "`TOKENS` to take; 0 only shows the level", cli.Of(&c.cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
+	own.Add("id", "id", "`ID` that makes the request idempotent: repeating it charges nothing", cli.Of(&c.id, "id", "", cli.Text))
+	own.Add("all", "all", "another `KEY=LIMIT` to take tokens from; all keys are charged or none; may be repeated", &repeated{to: &c.all})
+	own.Add("durability", "durability", "how the charge is replicated, which determines the loss if the holder dies: none, async or sync", cli.Of(&c.durability, "word", "async", cli.Choice("none", "async", "sync")))
+	own.Add("on-lost", "on_lost", "the answer while the holder is missing: share, deny or allow", cli.Of(&c.onLost, "word", "share", cli.Choice("share", "deny", "allow")))
+	own.Add("cold-start", "cold_start", "the level of a bucket whose former state is lost: full or empty", cli.Of(&c.coldStart, "word", "full", cli.Choice("full", "empty")))
+	c.client.addNode(c.client.addCommon(cmd))
+	return cmd
+}
+
+// A repeated value is a flag that may be given several times. Unlike the type list, it does not split at commas, because keys may
+// contain them.
+type repeated struct{ to *[]string }
+
+// String implements pflag.Value.
+func (r *repeated) String() string { return strings.Join(*r.to, " ") }
+
+// Type implements pflag.Value.
+func (r *repeated) Type() string { return "KEY=LIMIT" }
+
+// Set implements pflag.Value.
+func (r *repeated) Set(s string) error {
+	if i := strings.LastIndexByte(s, '='); i <= 0 || i == len(s)-1 {
+		return errors.New("want KEY=LIMIT, such as user:42=100/s")
+	}
+	*r.to = append(*r.to, s)
+	return nil
+}
+
+// args validates the command's arguments. They must be a key and a limit, but may be absent if --all is set.
+func (c *checking) args(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 && cmd.Flags().Changed("all") {
+		return nil
+	}
+	return cli.Exactly("KEY", "LIMIT")(cmd, args)
+}
+
+// checks returns the requests to send.
+func (c *checking) checks(args []string) ([]*noriapb.CheckRequest, error) {
+	pairs := make([][2]string, 0, 1+len(c.all))
+	if len(args) == 2 {
+		pairs = append(pairs, [2]string{args[0], args[1]})
+	}
+	for _, a := range c.all {
+		i := strings.LastIndexByte(a, '=') // the last one, because a key may contain "=" and a limit never does
+		pairs = append(pairs, [2]string{a[:i], a[i+1:]})
+	}
+	checks := make([]*noriapb.CheckRequest, len(pairs))
+	for i, pair := range pairs {
+		l, err := bucket.ParseLimit(pair[1])
+		if err != nil {
+			return nil, cli.Usagef("%q: %w", pair[1], err)
+		}
+		if l.Window == bucket.Concurrency && c.cost > 0 {
+			return nil, cli.Usagef("%q has slots, which are taken for some time and given back, and check does neither: "+
+				"want --cost 0, which tells how many are free, or POST /v1/acquire and /v1/release of the API", pair[1])
+		}
+		cost := int64(c.cost)
+		checks[i] = &noriapb.CheckRequest{
+			Key: pair[0], Limit: l.String(), Cost: &cost, Id: c.id,
+			Durability: noriapb.Durability(noriapb.Durability_value["DURABILITY_"+strings.ToUpper(c.durability)]),
+			OnLost:     noriapb.OnLost(noriapb.OnLost_value["ON_LOST_"+strings.ToUpper(c.onLost)]),
+			ColdStart:  noriapb.ColdStart(noriapb.ColdStart_value["COLD_START_"+strings.ToUpper(c.coldStart)]),
+		}
+	}
+	return checks, nil
+}
+
+// run asks and prints the answer.
+func (c *checking) run(ctx context.Context, p *cli.Process, args []string) error {
+	checks, err := c.checks(args)
+	if err != nil {
+		return err
+	}
+	var answer *noriapb.CheckAllResponse
+	err = c.client.Ask(ctx, func(ctx context.Context, node noriapb.NoriaClient) (err error) {
+		answer, err = checkAll(ctx, node, checks)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if err := c.client.out.Print(p.Stdout, answerJSON(checks, answer), answerText(p.Paint(p.Stdout), checks, answer)); err != nil {
+		return err
+	}
+	if !answer.GetAllowed() {
+		return cli.Denied()
+	}
+	return nil
+}
+
+// checkAll sends checks to node. A single check uses the method Check, which is cheaper.
+func checkAll(ctx context.Context, node noriapb.NoriaClient, checks []*noriapb.CheckRequest) (*noriapb.CheckAllResponse, error) {
+	if len(checks) > 1 {
+		return node.CheckAll(ctx, &noriapb.CheckAllRequest{Checks: checks})
+	}
+	one, err := node.Check(ctx, checks[0])
+	if err != nil {
+		return nil, err
+	}
+	all := &noriapb.CheckAllResponse{
+		Allowed: one.GetAllowed(), RetryAfterNs: one.GetRetryAfterNs(), DelayNs: one.GetDelayNs(),
+		Checks: []*noriapb.CheckResponse{one}, Undecided: one.GetUndecided(),
+	}
+	if !one.GetAllowed() {
+		all.DeniedBy = checks[0].GetKey()
+	}
+	return all, nil
+}
+
+// nanos converts ns, a duration in an answer of the API, in which -1 stands for never.
+func nanos(ns int64) time.Duration {
+	if ns < 0 {
+		return bucket.Never
+	}
+	return time.Duration(ns)
+}

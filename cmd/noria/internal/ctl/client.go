@@ -1,0 +1,202 @@
+// Package ctl has the commands that ask a running node, and the client by which they find and reach it.
+package ctl
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/noriapb"
+)
+
+// A Client has the settings by which a command connects to a node.
+type Client struct {
+	Node    string // value of --node; completeNode replaces it by the gRPC address if the command needs that
+	given   bool   // the user typed the value of node, so it may be the address of the admin port
+	Admin   string // address of the admin port; completeAdmin finds it if the flag is not set
+	Timeout time.Duration
+	Access  Access
+	out     cli.Output
+}
+
+// The flags of a client have the same variables in all commands, so that NORIA_CLIENT_NODE has to be set only once.
+
+// addNode defines --node for a command that asks the gRPC port.
+func (c *Client) addNode(s cli.Section) { c.addNodeFlag(s, DefaultGRPC, c.completeNode) }
+
+// addAdmin defines the flags of a command that asks the admin port, and returns their section.
+func (c *Client) addAdmin(cmd *cobra.Command) cli.Section {
+	s := c.addCommon(cmd)
+	c.addNodeFlag(s, DefaultAdmin, c.completeAdmin)
+	f := s.Add("admin", "admin", "admin address `HOST:PORT` of the node to ask, instead of --node", cli.Of(&c.Admin, "address", "", cli.Remote))
+	f.Annotations[cli.InPlaceOf] = []string{"node"}
+	return s
+}
+
+// addCommon defines the flags of every client, and returns their section.
+func (c *Client) addCommon(cmd *cobra.Command) cli.Section {
+	s := cli.Section{Flags: cmd.Flags(), Name: "client"}
+	s.Add("timeout", "timeout", "maximum `TIME` to wait for the answer", cli.Of(&c.Timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
+	AddAccess(s, &c.Access)
+	cli.AddOutput(s, &c.out)
+	return s
+}
+
+// Ask calls f with the API of c's node. The error shows whether the node could be reached. If the first call reached
+// the node's admin port, which does not serve the API, ask finds the gRPC port and calls f again.
+func (c *Client) Ask(ctx context.Context, f func(context.Context, noriapb.NoriaClient) error) error {
+	err := c.askAt(ctx, c.Node, f)
+	var e *cli.Exit
+	if !c.given || !errors.As(err, &e) || e.Status != cli.StatusUnreachable || errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	addr, wrong := c.grpcOf(ctx, c.Node)
+	switch {
+	case wrong != nil:
+		return wrong
+	case addr == "":
+		return err
+	}
+	return c.askAt(ctx, addr, f)
+}
+
+// askAt calls f with the API at addr.
+func (c *Client) askAt(ctx context.Context, addr string, f func(context.Context, noriapb.NoriaClient) error) error {
+	conn, err := Dial(addr, c.Access)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	if err := f(ctx, noriapb.NewNoriaClient(conn)); err != nil {
+		return cli.Unreachable(addr, err)
+	}
+	return nil
+}
+
+// Dial returns a connection to the node at addr. The connection is opened by its first RPC.
+func Dial(addr string, a Access) (*grpc.ClientConn, error) {
+	options, err := a.dialOptions()
+	if err != nil {
+		return nil, err
+	}
+	options = append(options,
+		grpc.WithNoProxy(), // proxies in the environment are for distant hosts, and a node is near
+		grpc.WithUserAgent("noria"))
+	conn, err := grpc.NewClient("passthrough:///"+addr, options...)
+	if err != nil {
+		return nil, cli.Usagef("address %q: %w", addr, err)
+	}
+	return conn, nil
+}
+
+// page returns a request for path at c's admin address, and the client to send it with.
+func (c *Client) page(ctx context.Context, path string) (*http.Client, *http.Request, error) {
+	web, scheme, err := c.Access.Web(&http.Transport{Proxy: nil, DisableKeepAlives: true})
+	if err != nil {
+		return nil, nil, err
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://"+c.Admin+path, nil)
+	if err != nil {
+		return nil, nil, cli.Usagef("--admin is %q: %w", c.Admin, err)
+	}
+	return web, r, nil
+}
+
+// Get requests path from c's admin address, and decodes the JSON answer into the last argument.
+func (c *Client) Get(ctx context.Context, path string, to any) error {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	client, r, err := c.page(ctx, path)
+	if err != nil {
+		return err
+	}
+	res, body, err := c.send(client, r, maxAnswer, c.unanswered)
+	if err != nil {
+		return err
+	}
+	if res.StatusCode != http.StatusOK {
+		return c.refused(res, body)
+	}
+	if err := json.Unmarshal(body, to); err != nil {
+		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %w", c.Admin, err)}
+	}
+	return nil
+}
+
+// post sends q as JSON to path at c's admin address. It returns as send does.
+func (c *Client) post(ctx context.Context, path string, q any, unsent func(error) error) (*http.Response, []byte, error) {
+	web, r, err := c.page(ctx, path)
+	if err != nil {
+		return nil, nil, err
+	}
+	body, err := json.Marshal(q)
+	if err != nil {
+		return nil, nil, err
+	}
+	r.Method, r.Body, r.ContentLength = http.MethodPost, io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	r.Header.Set("Content-Type", "application/json")
+	return c.send(web, r, maxAnswer, unsent)
+}
+
+// maxAnswer is the number of bytes that a command reads of an answer of the admin port.
+const maxAnswer = 16 << 20
+
+// send returns the answer to r, which it closes, and at most limit bytes of its body. If there is no answer, the function unsent
+// turns the cause into the command's error.
+func (c *Client) send(web *http.Client, r *http.Request, limit int64, unsent func(error) error) (*http.Response, []byte, error) {
+	res, err := web.Do(r)
+	if err != nil {
+		return nil, nil, unsent(errors.Unwrap(err))
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(res.Body, limit))
+	if err != nil {
+		return nil, nil, c.lost(err)
+	}
+	return res, body, nil
+}
+
+// unanswered returns the error for a request that got no answer because of err, which may be the user's signal.
+func (c *Client) unanswered(err error) error {
+	if errors.Is(err, context.Canceled) {
+		return cli.Unreachable(c.Admin, err)
+	}
+	return cli.Unasked(c.Admin, err)
+}
+
+// lost returns the error for a connection to the admin port that failed with err.
+func (c *Client) lost(err error) error {
+	return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: %w", c.Admin, err)}
+}
+
+// refused returns the error for an answer whose status is not 200.
+func (c *Client) refused(res *http.Response, body []byte) error {
+	var problem struct {
+		Detail string `json:"detail"`
+	}
+	if res.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte("HTTPS")) {
+		return cli.Usagef("node at %s speaks TLS: want --tls-ca FILE, or --secure DIR", c.Admin)
+	}
+	e := &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %s", c.Admin, res.Status)}
+	if json.Unmarshal(body, &problem) == nil && problem.Detail != "" {
+		e.Err = fmt.Errorf("node at %s: %s", c.Admin, problem.Detail)
+		if res.StatusCode == http.StatusBadRequest || res.StatusCode == http.StatusUnauthorized {
+			e.Status = cli.StatusUsage
+		}
+		if res.StatusCode == http.StatusUnauthorized {
+			e.Err = fmt.Errorf("%w; give it by --token-file FILE or --secure DIR", e.Err)
+		}
+	}
+	return e
+}

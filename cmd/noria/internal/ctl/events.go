@@ -1,0 +1,139 @@
+package ctl
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/console"
+)
+
+// NewEvents returns the command events.
+func NewEvents(p *cli.Process) *cobra.Command {
+	var (
+		c    Client
+		back int
+		list bool
+	)
+	cmd := &cobra.Command{
+		Use:   "events",
+		Short: "Follow who joins, leaves and dies, and which partitions move",
+		Long: `Prints one line for each change of the membership, as the asked node sees it, and for each partition that gets a new
+holder, until SIGINT. If the connection breaks, it is opened again, and no event is repeated.`,
+		Example: `  noria events
+  noria events --back 100 --list --output json
+  noria events --node 127.0.0.1:8092`,
+		Args: cli.Exactly(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			f := &follower{out: p.Stdout, paint: p.Paint(p.Stdout), json: c.out.Format == "json", list: list}
+			path := "/console/live?only=events&back=" + strconv.Itoa(back)
+			var err error
+			if list {
+				err = c.keep(cmd.Context(), path, f.take, func(err error, _ time.Duration) error { return err })
+			} else {
+				err = c.keepTelling(cmd.Context(), p, path, f.take)
+			}
+			if errors.Is(err, errListed) || errors.Is(err, context.Canceled) {
+				return nil
+			}
+			return err
+		},
+	}
+	own := cli.Section{Flags: cmd.Flags(), Name: "events"}
+	own.Add("back", "back", "`NUMBER` of earlier events to show first", cli.Of(&back, "number", "20", cli.Whole(0, 500)))
+	own.Toggle("list", "list", "print the earlier events and exit", &list)
+	c.addAdmin(cmd)
+	return cmd
+}
+
+// errListed ends a stream after the earlier events, if only those were requested.
+var errListed = errors.New("all are listed")
+
+// eventID identifies an event of a fleet.
+type eventID struct {
+	node ring.Member
+	seq  uint64
+	at   int64
+}
+
+// A follower prints events.
+type follower struct {
+	out   io.Writer
+	paint cli.Paint
+	json  bool
+	list  bool
+	known known
+}
+
+// knownMost is how many events a follower remembers to avoid repeating them. A new stream begins with fewer events.
+const knownMost = 10_000
+
+// known is the set of events that were printed already.
+type known map[eventID]bool
+
+// isNew reports whether e was not printed yet, and remembers it.
+func (k *known) isNew(e console.Told) bool {
+	id := eventID{e.Node, e.Seq, e.At.UnixNano()}
+	if (*k)[id] {
+		return false
+	}
+	if *k == nil || len(*k) >= knownMost {
+		*k = known{}
+	}
+	(*k)[id] = true
+	return true
+}
+
+// take prints the new events in s.
+func (f *follower) take(s said) error {
+	switch s.event {
+	case "lost":
+		if !f.json {
+			fmt.Fprintf(f.out, "%s\n", f.paint.Yellow(fmt.Sprintf("%d events came faster than they were read", s.lost)))
+		}
+	case "caught":
+		if f.list {
+			return errListed
+		}
+	case "events":
+		for _, e := range s.told {
+			if !f.known.isNew(e) {
+				continue
+			}
+			if err := f.print(e); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// print prints e on a line.
+func (f *follower) print(e console.Told) error {
+	if f.json {
+		enc := json.NewEncoder(f.out)
+		enc.SetEscapeHTML(false)
+		return enc.Encode(e)
+	}
+	text := cli.Printable(e.Text)
+	switch e.Kind {
+	case cluster.EventDead, cluster.EventFenced, cluster.EventSilenced, cluster.EventCold:
+		text = f.paint.Red(text)
+	case cluster.EventJoined, cluster.EventBack, cluster.EventHeard:
+		text = f.paint.Green(text)
+	case cluster.EventDraining, cluster.EventLeft, cluster.EventPromoted, cluster.EventGivenUp, cluster.EventPolicy:
+		text = f.paint.Yellow(text)
+	case cluster.EventTakenIn, cluster.EventHandedOver, cluster.EventFounded:
+	}
+	_, err := fmt.Fprintf(f.out, "%s  %s\n", e.At.Local().Format("15:04:05.000"), text)
+	return err
+}

@@ -1,0 +1,202 @@
+package ctl
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/keys"
+)
+
+// NewKeys returns the command keys.
+func NewKeys(p *cli.Process) *cobra.Command {
+	cmd := p.Group(&cobra.Command{
+		Use:   "keys",
+		Short: "Look at and change the keys that encrypt a fleet's gossip",
+		Long: `Lists and changes the keys that encrypt gossip. It asks one node, which changes them at all members of the running fleet.
+Each member writes its keys to the file of its --gossip-keyring, so that it has them after a restart. The command requires
+the admin's token. Keys are shown only by their IDs, which do not reveal them.
+
+If a step fails at some members, the output names them, and it is safe to run the command again. While members are
+missing, nothing is changed, because they could not join again with the old keys. --force changes the keys anyway.`,
+		Example: `  noria keys list --secure secure
+  noria keys rotate --secure secure
+  noria keys generate > gossip.keys`,
+	})
+	cmd.AddCommand(newKeysGenerate(p),
+		newKeysDo(p, "list", "Show which keys members have, and which they use", ""),
+		newKeysDo(p, "install", "Make all members accept a new key, or the one in --key-file", ""),
+		newKeysDo(p, "use", "Make all members encrypt with a key that they have installed", "ID"),
+		newKeysDo(p, "remove", "Remove a key that no member encrypts with", "ID"),
+		newKeysDo(p, "rotate", "Replace all keys: install a new one, use it, remove the others", ""))
+	return cmd
+}
+
+// newKeysGenerate returns the command keys generate.
+func newKeysGenerate(p *cli.Process) *cobra.Command {
+	bytes := 0
+	cmd := &cobra.Command{
+		Use:     "generate",
+		Short:   "Print a new key, a line for the file of --gossip-keyring",
+		Example: "  noria keys generate > gossip.keys",
+		Args:    unshown(),
+		RunE: func(*cobra.Command, []string) error {
+			key := make([]byte, bytes)
+			_, _ = rand.Read(key) // never fails
+			_, err := fmt.Fprintln(p.Stdout, base64.StdEncoding.EncodeToString(key))
+			return err
+		},
+	}
+	cli.Section{Flags: cmd.Flags(), Name: "keys"}.Add("bytes", "bytes", "`BYTES` of the key: 16, 24 or 32", cli.Of(&bytes, "number", "32", func(s string) (int, error) {
+		n, err := cli.Whole(16, 32)(s)
+		if err != nil || n%8 != 0 {
+			return 0, errors.New("want 16, 24 or 32")
+		}
+		return n, nil
+	}))
+	return cmd
+}
+
+// newKeysDo returns the subcommand for the given action. The last parameter is the name of the subcommand's argument, or "" if it
+// has none.
+func newKeysDo(p *cli.Process, action, short, argument string) *cobra.Command {
+	var (
+		c    Client
+		q    = keys.Request{Action: action}
+		file string
+	)
+	use, example, args := action, "  noria keys "+action+" --secure secure", unshown()
+	if argument != "" {
+		use, example, args = action+" "+argument, "  noria keys "+action+" 0123456789abcdef --secure secure", unshown(argument)
+	}
+	cmd := &cobra.Command{
+		Use: use, Short: short, Example: example, Args: args,
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if len(args) == 1 {
+				if q.ID = args[0]; len(q.ID) > len(gossip.KeyID(nil)) { // it may be a key, which must not get into answers and logs
+					return cli.Usagef("want the ID of a key, 16 hexadecimal digits, as \"noria keys list\" shows it")
+				}
+			}
+			if file != "" {
+				if q.Key, err = firstKey(p, file); err != nil {
+					return err
+				}
+			}
+			result, err := c.keys(cmd.Context(), q)
+			if err != nil && len(result.Members) == 0 {
+				return err
+			}
+			if printed := c.out.Print(p.Stdout, result, keysText(p.Paint(p.Stdout), result)); printed != nil {
+				return printed
+			}
+			return err
+		},
+	}
+	c.addAdmin(cmd)
+	own := cli.Section{Flags: cmd.Flags(), Name: "keys"}
+	if action == "install" {
+		own.Path("key-file", "key_file", "`FILE` with the key to install, the first in it; - for standard input (default: a new key)", &file)
+	}
+	if action != "list" {
+		own.Toggle("force", "force", "change the keys although members are missing; these then need the new keys by hand", &q.Force)
+	}
+	return cmd
+}
+
+// unshown returns a check of the number of arguments, like exactly(). Its error does not show surplus arguments, because a user
+// may have passed a key by mistake.
+func unshown(names ...string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) > len(names) {
+			return cli.Usagef("one argument too many, which is not shown because it may be a key, want: %s\n%s", cmd.UseLine(), cli.SeeHelp(cmd))
+		}
+		return cli.Exactly(names...)(cmd, args)
+	}
+}
+
+// firstKey returns the first key in a file, in base64.
+func firstKey(p *cli.Process, path string) (string, error) {
+	read := func() ([]byte, error) { return readSmall(path) }
+	if path == "-" {
+		read = func() ([]byte, error) { return io.ReadAll(io.LimitReader(p.Stdin, gossip.MaxKeyFile)) }
+	}
+	b, err := read()
+	if err != nil {
+		return "", cli.Usagef("--key-file: %w", err)
+	}
+	all, err := gossip.ParseKeys(b)
+	if err != nil {
+		return "", cli.Usagef("--key-file is %s: %w", path, err)
+	}
+	return base64.StdEncoding.EncodeToString(all[0]), nil
+}
+
+// keysWait is the minimum timeout for changing the keys on every member, which takes longer than other requests.
+const keysWait = 2 * time.Minute
+
+// keys sends q to c's node, which applies it to all members.
+func (c *Client) keys(ctx context.Context, q keys.Request) (keys.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, max(c.Timeout, keysWait))
+	defer cancel()
+	var result keys.Result
+	res, answer, err := c.post(ctx, adminapi.PathKeys, q, c.lost)
+	if err != nil {
+		return result, err
+	}
+	if json.Unmarshal(answer, &result) != nil || res.StatusCode != http.StatusOK && result.Error == "" {
+		return keys.Result{}, c.refused(res, answer)
+	}
+	switch {
+	case result.Error == "":
+		return result, nil
+	case res.StatusCode == http.StatusBadRequest:
+		return result, cli.Usagef("%s", result.Error)
+	}
+	return result, &cli.Exit{Status: cli.StatusFailed, Err: errors.New(result.Error)}
+}
+
+// keysText returns a function that prints r for people.
+func keysText(c cli.Paint, r keys.Result) func(io.Writer) {
+	return func(w io.Writer) {
+		for _, s := range r.Steps {
+			done := c.Green("done")
+			if s.Confirmed < s.Members {
+				done = c.Yellow("not done by all")
+			}
+			fmt.Fprintf(w, "%-7s %s at %d of %d members: %s\n", s.Action, s.Key, s.Confirmed, s.Members, done)
+		}
+		if len(r.Steps) > 0 {
+			fmt.Fprintln(w)
+		}
+		rows := []string{cli.Row("MEMBER", "USES", "UNDERSTANDS TOO")}
+		for _, m := range r.Members {
+			switch {
+			case m.Error != "":
+				rows = append(rows, cli.Row(m.ID, c.Yellow(m.Error), ""))
+			case len(m.Keys) > 0:
+				rows = append(rows, cli.Row(m.ID, m.Keys[0], strings.Join(m.Keys[1:], " ")))
+			}
+		}
+		cli.Table(w, rows...)
+		switch {
+		case len(r.Missing) > 0:
+			fmt.Fprintln(w, "\n"+c.Yellow(fmt.Sprintf("Missing: %v", r.Missing)))
+		case r.Same:
+			fmt.Fprintln(w, "\n"+c.Green("All members have the same keys."))
+		default:
+			fmt.Fprintln(w, "\n"+c.Yellow("Members have different keys."))
+		}
+	}
+}

@@ -1,0 +1,190 @@
+package ctl
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/ring"
+)
+
+// NewMembers returns the command members.
+func NewMembers(p *cli.Process) *cobra.Command {
+	var c Client
+	cmd := p.Group(&cobra.Command{
+		Use:   "members",
+		Short: "List the members, and forget those that will not come back",
+		Long: `Lists the members of the fleet as the asked node knows them, including those that disappeared without leaving. A missing
+member still counts when a node checks whether it sees more than half of the members: until the member is back, is
+forgotten, or --forget-after has passed.`,
+		Example: `  noria members
+  noria members --output json
+  noria members forget web-2 web-3`,
+	})
+	group := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return group(cmd, args)
+		}
+		var a adminapi.MembersAnswer
+		if err := c.Get(cmd.Context(), adminapi.PathMembers, &a); err != nil {
+			return err
+		}
+		return c.out.Print(p.Stdout, a, membersText(p.Paint(p.Stdout), a))
+	}
+	c.addAdmin(cmd)
+	cmd.AddCommand(newMembersForget(p))
+	return cmd
+}
+
+// membersText returns a function that prints a for people.
+func membersText(c cli.Paint, a adminapi.MembersAnswer) func(io.Writer) {
+	return func(w io.Writer) {
+		head := cli.Row("MEMBER", "ROLE", "PEER", "GOSSIP", "STATE", "FOR")
+		hasDomains := slices.ContainsFunc(a.Members, func(m cluster.Presence) bool { return m.Domain != "" })
+		if hasDomains {
+			head = cli.Row(head, "DOMAIN")
+		}
+		rows := []string{cli.Row(head, "")}
+		var missing []ring.Member
+		for _, m := range a.Members {
+			state, self := string(m.State), ""
+			if m.State == cluster.PresenceMissing {
+				missing = append(missing, m.ID)
+				state = c.Red(state)
+			}
+			if m.Self {
+				self = "(asked)"
+			}
+			cells := cli.Row(m.ID, cmp.Or(string(m.Role), "-"), cmp.Or(m.Peer, "-"), cmp.Or(m.Gossip, "-"), state, cli.Lasting(time.Since(m.Since).Round(time.Second)))
+			if hasDomains {
+				cells = cli.Row(cells, cmp.Or(cli.Printable(m.Domain), "-"))
+			}
+			rows = append(rows, cli.Row(cells, self))
+		}
+		cli.Table(w, rows...)
+		if len(missing) > 0 {
+			fmt.Fprintf(w, "\n%s\nIf they will not come back: %s\n", c.Yellow(missingText(a.Members)),
+				cluster.ForgetCommand(missing))
+		}
+	}
+}
+
+// forgetCost explains the cost of forgetting members.
+const forgetCost = `The state that only these members had is lost: their keys start with full buckets, or as cold_start says. If one of them is
+alive on the other side of a network partition, both sides admit their full limits.`
+
+// newMembersForget returns the command members forget.
+func newMembersForget(p *cli.Process) *cobra.Command {
+	var (
+		c   Client
+		yes bool
+	)
+	cmd := &cobra.Command{
+		Use:   "forget NAME...",
+		Short: "Make the fleet go on without members that will not come back",
+		Long: `Makes the fleet treat missing members as if they had left, so that the others decide again. It asks one node, which tells the
+others. Use it for members whose hosts are lost forever.
+
+` + forgetCost + `
+
+A member that answers is never forgotten. If no node can verify that a member is dead, the command asks for confirmation, unless
+--yes is given. A forgotten member can join again. The command requires the admin's token, if there is one.`,
+		Example: `  noria members forget web-2
+  noria members forget web-2 web-3 --yes`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return cli.Exactly("NAME")(cmd, args)
+			}
+			return forgetMembers(cmd.Context(), p, &c, args, yes)
+		},
+	}
+	cli.Section{Flags: cmd.Flags(), Name: "members"}.Toggle("yes", "yes", "do not ask: the members are known to be gone", &yes)
+	c.addAdmin(cmd)
+	return cmd
+}
+
+// forgetMembers makes the fleet forget the members with these names. If no node can verify that they are dead, it asks for
+// confirmation. The argument sure skips that question.
+func forgetMembers(ctx context.Context, p *cli.Process, c *Client, names []string, sure bool) error {
+	q := adminapi.ForgetRequest{Sure: sure}
+	for _, name := range names {
+		q.Names = append(q.Names, ring.Member(name))
+	}
+	a, err := c.forget(ctx, q)
+	if err == nil && a.Unsure {
+		fmt.Fprintf(p.Stderr, "%s\n%s\n", a.Error, forgetCost)
+		if !confirmed(p, "Forget "+strings.Join(names, ", ")+"? Type yes: ") {
+			return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("no member was forgotten; if you know that they are gone, add --yes")}
+		}
+		q.Sure = true
+		a, err = c.forget(ctx, q)
+	}
+	switch {
+	case err != nil:
+		return err
+	case a.Error != "":
+		return &cli.Exit{Status: cli.StatusFailed, Err: errors.New(a.Error)}
+	}
+	return c.out.Print(p.Stdout, a, func(w io.Writer) {
+		fmt.Fprintf(w, "forgotten: %s\n", strings.Join(names, ", "))
+	})
+}
+
+// confirmed asks a question, and reports whether the first line of the standard input is yes.
+func confirmed(p *cli.Process, question string) bool {
+	fmt.Fprint(p.Stderr, question)
+	if p.Stdin == nil {
+		return false
+	}
+	line, _ := bufio.NewReader(io.LimitReader(p.Stdin, 100)).ReadString('\n') // without a full line, the answer is no
+	return strings.EqualFold(strings.TrimSpace(line), "yes")
+}
+
+// forget asks c's node to forget members. If err is nil, the answer may still have an Error.
+func (c *Client) forget(ctx context.Context, q adminapi.ForgetRequest) (a adminapi.ForgetAnswer, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	res, text, err := c.post(ctx, adminapi.PathForget, q, func(err error) error { return cli.Unasked(c.Admin, err) })
+	if err != nil {
+		return a, err
+	}
+	if json.Unmarshal(text, &a) != nil || a.Error == "" && len(a.Forgotten) == 0 {
+		return adminapi.ForgetAnswer{}, c.refused(res, text)
+	}
+	return a, nil
+}
+
+// missingText says how many members are missing. If there are gateways, it counts the holders too, because only these make a majority.
+func missingText(members []cluster.Presence) string {
+	missing, holders, missingHolders := 0, 0, 0
+	for _, m := range members {
+		isMissing := m.State == cluster.PresenceMissing
+		if isMissing {
+			missing++
+		}
+		if m.Role == cluster.RoleGateway {
+			continue
+		}
+		if holders++; isMissing {
+			missingHolders++
+		}
+	}
+	text := fmt.Sprintf("%d of %d members are missing and count.", missing, len(members))
+	if holders < len(members) {
+		text += fmt.Sprintf(" That is %d of %d holders, of which more than half must be left.", missingHolders, holders)
+	}
+	return text
+}

@@ -1,0 +1,68 @@
+package ctl
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net/url"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+)
+
+// NewRing returns the command ring.
+func NewRing(p *cli.Process) *cobra.Command {
+	var c Client
+	cmd := &cobra.Command{
+		Use:   "ring [KEY]...",
+		Short: "Show which node holds a key, or how the keys are shared out",
+		Long: `Shows the location of keys: the partition, the target (the node that should hold it), the holder (the node that does), the
+heir (the node with its replica) and the term, which counts the partition's holders. Without a key, it shows for each node
+the number of partitions of which it is the target.`,
+		Example: `  noria ring
+  noria ring user:42 user:43 --node 127.0.0.1:8092`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > adminapi.MaxRingKeys {
+				return cli.Usagef("%d keys, want at most %d\n%s", len(args), adminapi.MaxRingKeys, cli.SeeHelp(cmd))
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			path := "/ring"
+			if len(args) > 0 {
+				path += "?" + url.Values{"key": args}.Encode()
+			}
+			var a adminapi.RingAnswer
+			if err := c.Get(cmd.Context(), path, &a); err != nil {
+				return err
+			}
+			return c.out.Print(p.Stdout, a, func(w io.Writer) { ringText(a, w) })
+		},
+	}
+	c.addAdmin(cmd)
+	return cmd
+}
+
+// ringText prints the places of a's keys for people, or the members if a has no keys.
+func ringText(a adminapi.RingAnswer, w io.Writer) {
+	if len(a.Keys) > 0 {
+		rows := []string{cli.Row("KEY", "PARTITION", "TARGET", "HOLDER", "HEIR", "TERM")}
+		for _, k := range a.Keys {
+			rows = append(rows, cli.Row(cli.Printable(k.Key), k.Partition, cmp.Or(k.Target, "-"), cmp.Or(k.Holder, "-"), cmp.Or(k.Heir, "-"), k.Term))
+		}
+		cli.Table(w, rows...)
+		return
+	}
+	all := 0
+	for _, m := range a.Members {
+		all += m.Partitions
+	}
+	fmt.Fprintf(w, "epoch %s, %s\n", a.Epoch, a.Ring)
+	rows := []string{cli.Row("MEMBER", "PARTITIONS", "SHARE")}
+	for _, m := range a.Members {
+		rows = append(rows, cli.Row(m.ID, cli.Count(m.Partitions), fmt.Sprintf("%.1f%%", 100*float64(m.Partitions)/float64(max(1, all)))))
+	}
+	cli.Table(w, rows...)
+}

@@ -1,0 +1,205 @@
+package ctl
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/console"
+	"github.com/noriahq/noria/transport/noriapb"
+)
+
+// NewStatus returns the command status.
+func NewStatus(p *cli.Process) *cobra.Command {
+	var c Client
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the state of a node and of the cluster",
+		Example: `  noria status
+  noria status --secure secure
+  noria status --admin 127.0.0.1:8082
+  noria status --node 127.0.0.1:8091 --output json`,
+		Args: cli.Exactly(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			s, err := c.status(cmd.Context())
+			if err != nil {
+				return err
+			}
+			all := fleetStatus{Status: s}
+			if c.Admin != "" {
+				if all.Fleet, err = c.fleet(cmd.Context(), s); err != nil {
+					return err
+				}
+			}
+			return c.out.Print(p.Stdout, all, func(w io.Writer) {
+				statusText(p.Paint(p.Stdout), s)(w)
+				if all.Fleet != nil {
+					fleetText(all.Fleet)(w)
+				}
+			})
+		},
+	}
+	c.addEitherPort(c.addCommon(cmd))
+	return cmd
+}
+
+// status returns the status of c's node. If only its admin address is given, status needs no other port.
+func (c *Client) status(ctx context.Context) (s cluster.Status, err error) {
+	if c.Node == "" {
+		err = c.Get(ctx, "/status", &s)
+		return s, err
+	}
+	err = c.Ask(ctx, func(ctx context.Context, node noriapb.NoriaClient) error {
+		r, err := node.Status(ctx, &noriapb.StatusRequest{})
+		s = statusOf(r)
+		return err
+	})
+	return s, err
+}
+
+// statusOf converts r to the type that the admin port returns.
+func statusOf(r *noriapb.StatusResponse) cluster.Status {
+	s := cluster.Status{
+		Node: ring.Member(r.GetNode()), Role: cluster.Role(r.GetRole()), Ready: r.GetReady(), Label: r.GetLabel(), Epoch: r.GetEpoch(), Ring: r.GetRing(),
+		Partitions: int(r.GetPartitions()), Keys: int(r.GetKeys()), Evicted: r.GetEvicted(), Degraded: r.GetDegraded(),
+		Policy: r.GetPolicy(), Policies: int(r.GetPolicies()), Reservations: int(r.GetReservations()),
+		Uptime: time.Duration(r.GetUptimeNs()), Outage: time.Duration(r.GetOutageNs()), Holders: int(r.GetHolders()), Members: []cluster.MemberStatus{},
+		Problems: r.GetProblems(), Admin: r.GetAdmin(),
+	}
+	if c := r.GetCertificate(); c != nil {
+		s.Certificate = &cluster.CertificateStatus{Setting: c.GetSetting(), Ends: time.Unix(c.GetEnds(), 0).UTC(), Urgent: c.GetUrgent()}
+	}
+	for _, m := range r.GetMembers() {
+		s.Members = append(s.Members, cluster.MemberStatus{
+			ID: ring.Member(m.GetId()), Role: cluster.Role(m.GetRole()), Peer: m.GetPeer(), Gossip: m.GetGossip(), Partitions: int(m.GetPartitions()), Self: m.GetSelf(),
+			Policy: m.GetPolicy(), Refusal: m.GetRefusal(),
+		})
+	}
+	return s
+}
+
+// statusText returns a function that prints s for people.
+func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
+	return func(w io.Writer) {
+		ready := c.Green("ready")
+		if !s.Ready {
+			ready = c.Yellow("not ready")
+		}
+		fmt.Fprintf(w, "%s %s, one of %d in %q, up %s\n", c.Bold(string(s.Node)), ready, len(s.Members), s.Label, cli.Lasting(s.Uptime))
+		if trouble := s.Trouble(); trouble != "" {
+			fmt.Fprintln(w, c.Yellow("degraded: "+trouble))
+			fmt.Fprintln(w, `  "noria members" lists the missing ones; if they will not come back, "noria members forget NAME..." lets the others go on`)
+		}
+		for _, line := range s.Problems {
+			fmt.Fprintln(w, "  "+c.Yellow(cli.Printable(line)))
+		}
+		about := []string{
+			cli.Row("  role", s.Role),
+			cli.Row("  epoch", s.Epoch),
+			cli.Row("  ring", s.Ring),
+			cli.Row("  policy", policyText(c, s)),
+			cli.Row("  partitions", cli.Count(s.Partitions)),
+			cli.Row("  keys", cli.Count(s.Keys)),
+			cli.Row("  reserved", cli.Count(s.Reservations)),
+			cli.Row("  evicted", cli.Count(s.Evicted)),
+			cli.Row("  degraded", cli.Count(s.Degraded)),
+		}
+		if s.Certificate != nil {
+			about = append(about, cli.Row("  certificate", certificateText(c, s.Certificate, time.Now())))
+		}
+		cli.Table(w, about...)
+		rows := []string{cli.Row("MEMBER", "ROLE", "PEER", "GOSSIP", "PARTITIONS", "POLICY", "")}
+		for _, m := range s.Members {
+			note := ""
+			switch {
+			case m.Self:
+				note = "(asked)"
+			case m.Refusal != "":
+				note = c.Yellow("cannot be reached: " + cli.Printable(m.Refusal))
+			}
+			rows = append(rows, cli.Row(m.ID, m.Role, m.Peer, m.Gossip, cli.Count(m.Partitions), cmp.Or(m.Policy, "none"), note))
+		}
+		fmt.Fprintln(w)
+		cli.Table(w, rows...)
+	}
+}
+
+// certificateText describes when the next certificate ends. now is the current time.
+func certificateText(c cli.Paint, next *cluster.CertificateStatus, now time.Time) string {
+	name := next.Setting
+	if !strings.HasPrefix(name, "routes.") {
+		name = "--" + name
+	}
+	day := next.Ends.UTC().Format(time.DateOnly)
+	switch {
+	case !now.Before(next.Ends):
+		return c.Yellow(fmt.Sprintf("that of %s has ended on %s: renew it", cli.Printable(name), day))
+	case next.Urgent:
+		return c.Yellow(fmt.Sprintf("that of %s ends in %s, on %s: renew it", cli.Printable(name), cli.Lasting(next.Ends.Sub(now).Round(time.Minute)), day))
+	}
+	return fmt.Sprintf("%s is the next to end, on %s", cli.Printable(name), day)
+}
+
+// policyText returns the hash of the policy of s's node, and a warning if other members have different ones.
+func policyText(c cli.Paint, s cluster.Status) string {
+	if s.Policies > 1 {
+		return cmp.Or(s.Policy, "none") + ", " + c.Yellow(fmt.Sprintf("and the members go by %d different ones", s.Policies))
+	}
+	return cmp.Or(s.Policy, "none")
+}
+
+// A fleetStatus is the status of one node. If its admin address is known, it also has the state of all members.
+type fleetStatus struct {
+	cluster.Status
+	Fleet *console.State `json:"fleet,omitempty"`
+}
+
+// addEitherPort defines --node and --admin for a command that can ask the gRPC port, the admin port, or both. With
+// --admin alone, c.node stays empty.
+func (c *Client) addEitherPort(s cli.Section) {
+	c.addNodeFlag(s, DefaultGRPC, func(ctx context.Context) error {
+		if c.Node == "" && c.Admin != "" {
+			return nil
+		}
+		return c.completeNode(ctx)
+	})
+	s.Flags.Lookup("node").Annotations[cli.InPlaceOf] = []string{"admin"}
+	s.Add("admin", "admin", "admin address `HOST:PORT` of the node to ask, instead of --node or with it; adds the members' versions, load and health", cli.Of(&c.Admin, "address", "", cli.Remote))
+}
+
+// fleet returns the state of all members, from the admin port of the node with the status s.
+func (c *Client) fleet(ctx context.Context, s cluster.Status) (*console.State, error) {
+	var state console.State
+	if err := c.Get(ctx, "/console/state?rates=1", &state); err != nil {
+		return nil, err
+	}
+	if c.Node != "" && state.Node != s.Node {
+		return nil, cli.Usagef("--admin %s is of node %s, and --node %s of node %s: want addresses of one", c.Admin, state.Node, c.Node, s.Node)
+	}
+	state.Hot = nil // keys are shown only on request
+	return &state, nil
+}
+
+// fleetText returns a function that prints the state of all members.
+func fleetText(st *console.State) func(io.Writer) {
+	return func(w io.Writer) {
+		fmt.Fprintf(w, "\n%s: %s decisions a second, %s allowed, %s denied, %s degraded; %s of %s partitions held, %s moving\n", summary(st),
+			perSecond(st.Rates.Sum()), perSecond(st.Rates.Allowed), perSecond(st.Rates.Denied), perSecond(st.Rates.Degraded),
+			cli.Count(st.Partitions-st.Unheld), cli.Count(st.Partitions), cli.Count(st.Moving))
+		rows := []string{cli.Row("MEMBER", "HEALTH", "HELD", "DECISIONS/S", "FOR PEERS", "KEYS", "UP", "VERSION", "")}
+		for i := range st.Members {
+			m := &st.Members[i]
+			rows = append(rows, cli.Row(m.ID, healthText(m.Health), unlessGone(m, cli.Count(m.Held)), unlessGone(m, perSecond(m.Rates.Sum())), unlessGone(m, perSecond(m.Peers)),
+				unlessGone(m, cli.Count(m.Keys)), unlessGone(m, cli.Lasting(m.Uptime.Round(time.Second))), cmp.Or(m.Version, "-"), m.Why))
+		}
+		cli.Table(w, rows...)
+	}
+}

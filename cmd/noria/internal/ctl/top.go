@@ -1,0 +1,165 @@
+package ctl
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"time"
+
+	tea "github.com/charmbracelet/bubbletea"
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/console"
+)
+
+// NewTop returns the command top.
+func NewTop(p *cli.Process) *cobra.Command {
+	var c Client
+	cmd := &cobra.Command{
+		Use:   "top",
+		Short: "Watch a fleet live in the terminal",
+		Long: `Shows the members with their health and load, decisions per second, moving partitions, hot keys and recent events. The
+asked node collects the data from all members. Only admins see keys: callers on the node's machine, or, if the node
+requires a token, callers with that token.
+
+q, Esc and Ctrl-C end it. If the connection breaks, it is opened again. With --output json, it prints the state of the
+fleet every second as one line of JSON, until SIGINT.`,
+		Example: `  noria top
+  noria top --node 127.0.0.1:8092
+  noria top --output json | jq .rates`,
+		Args: cli.Exactly(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if c.out.Format == "json" {
+				return c.states(cmd.Context(), p)
+			}
+			if !cli.IsTerminal(p.Stdout) {
+				return cli.Usagef("the output is no terminal: want --output json")
+			}
+			return c.top(cmd.Context(), p)
+		},
+	}
+	c.addAdmin(cmd)
+	return cmd
+}
+
+// states prints states as JSON until ctx ends.
+func (c *Client) states(ctx context.Context, p *cli.Process) error {
+	enc := json.NewEncoder(p.Stdout)
+	enc.SetEscapeHTML(false)
+	return c.keepTelling(ctx, p, "/console/live", func(s said) error {
+		if s.event != "state" {
+			return nil
+		}
+		return enc.Encode(s.state)
+	})
+}
+
+// top shows the screen until the user ends it.
+func (c *Client) top(ctx context.Context, p *cli.Process) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	screen := &screen{admin: c.Admin, paint: cli.Paint(p.Coloured()), width: 80, height: 24, zone: time.Local}
+	program := tea.NewProgram(screen, tea.WithAltScreen(), tea.WithContext(ctx), tea.WithInput(os.Stdin), tea.WithOutput(p.Stdout), tea.WithoutSignalHandler())
+	fatal := make(chan error, 1)
+	go func() {
+		fatal <- c.keep(ctx, "/console/live?back=20", func(s said) error {
+			program.Send(s)
+			return nil
+		}, func(err error, wait time.Duration) error {
+			program.Send(outage{err, time.Now().Add(wait)})
+			return nil
+		})
+		program.Quit()
+	}()
+	_, err := program.Run()
+	stop()
+	if broke := <-fatal; broke != nil {
+		return broke
+	}
+	if err != nil && !errors.Is(err, tea.ErrProgramKilled) {
+		return &cli.Exit{Status: cli.StatusFailed, Err: err}
+	}
+	if screen.state == nil && screen.down != nil {
+		return screen.down.err
+	}
+	return nil
+}
+
+// An outage has the reason for a lost connection, and the time of the next try.
+type outage struct {
+	err  error
+	next time.Time
+}
+
+// A tick asks for an update of the times on the screen.
+type tick struct{}
+
+func nextTick() tea.Cmd {
+	return tea.Tick(time.Second, func(time.Time) tea.Msg { return tick{} })
+}
+
+// Init implements tea.Model.
+func (s *screen) Init() tea.Cmd { return nextTick() }
+
+// Update implements tea.Model.
+func (s *screen) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
+	switch msg := msg.(type) {
+	case tea.KeyMsg:
+		switch msg.String() {
+		case "q", "Q", "esc", "ctrl+c":
+			return s, tea.Quit
+		}
+	case tea.WindowSizeMsg:
+		s.width, s.height = msg.Width, msg.Height
+	case said:
+		s.take(msg)
+	case outage:
+		s.down = &msg
+	case tick:
+		return s, nextTick()
+	}
+	return s, nil
+}
+
+// take updates the screen with an event of the stream.
+func (s *screen) take(m said) {
+	s.down = nil
+	switch m.event {
+	case "state":
+		state := m.state
+		s.state = &state
+		if state.Ready {
+			s.sums = append(s.sums, state.Rates.Sum())
+			s.sums = s.sums[max(0, len(s.sums)-sumsKept):]
+		}
+	case "events":
+		for _, e := range m.told {
+			if s.known.isNew(e) { // a new connection repeats earlier events
+				s.told = append(s.told, e)
+			}
+		}
+		s.told = s.told[max(0, len(s.told)-toldShown):]
+	}
+}
+
+const (
+	sumsKept  = 300
+	toldShown = 100
+)
+
+// A screen is the state of the command top. View depends only on its fields.
+type screen struct {
+	admin         string // address
+	paint         cli.Paint
+	width, height int
+
+	state *console.State // nil before the first
+	down  *outage        // nil while there is a connection
+	sums  []float64      // decisions per second, the newest last
+	told  []console.Told // the newest last
+	known known          // the events in the field told, and earlier ones
+	zone  *time.Location // time zone in which times are shown
+	now   func() time.Time
+}

@@ -1,0 +1,104 @@
+package fleet
+
+import (
+	"context"
+	_ "embed"
+	"log/slog"
+	"net"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/door"
+	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/gateway/demo"
+)
+
+// SamplePolicy is the policy of fleet --demo.
+//
+//go:embed sample.yaml
+var SamplePolicy []byte
+
+// A show is the backend of fleet --demo: an upstream that answers like a language model, and the sample policy for
+// it.
+type show struct {
+	listener net.Listener
+	policy   *policy.Policy
+}
+
+// newShow opens the upstream at addr.
+func newShow(addr string) (*show, error) {
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return nil, cli.Usagef("the upstream of --demo: %w; choose other ports with --base-port or --free-ports", err)
+	}
+	url := "http://" + l.Addr().String()
+	p, err := policy.Parse("sample.yaml", SamplePolicy, map[string]string{
+		"NORIA_ROUTES_CHAT_UPSTREAMS": url, "NORIA_ROUTES_MESSAGES_UPSTREAMS": url,
+	})
+	if err != nil {
+		_ = l.Close() // err is more important than an error of Close
+		return nil, err
+	}
+	return &show{listener: l, policy: p}, nil
+}
+
+// run serves until ctx ends.
+func (s *show) run(ctx context.Context, log *slog.Logger) error {
+	d := door.ForHTTP(api.NewServer(demo.New(demo.Config{Pace: 20 * time.Millisecond}), time.Minute, log))
+	stopped := make(chan struct{})
+	go func() {
+		defer close(stopped)
+		<-ctx.Done()
+		d.Stop(ctx) // at once
+	}()
+	err := d.Serve(s.listener)
+	<-stopped
+	return err
+}
+
+// lines returns commands to try with a demo fleet. first and last are the addresses of two of its gateways.
+func (s *show) lines(first, last string) []string {
+	return []string{
+		call("curl -i", first, ""),
+		call("curl -N", last, `,"stream":true`),
+		"curl -i 'http://" + last + "/v1/models?[1-21]' -H 'X-User: bob'", // 21 requests, of which a free user may send 20 at once
+	}
+}
+
+// call returns a curl command that asks the gateway at addr for a chat completion. The argument more is added to the request's
+// body.
+func call(curl, addr, more string) string {
+	return curl + " http://" + addr + "/v1/chat/completions -H 'X-User: ann' -d '" + `{"model":"demo","messages":[{"role":"user","content":"Hi"}]` + more + "}'"
+}
+
+// DemoAddr returns the address of the upstream of --demo.
+func (f *Fleet) DemoAddr() string {
+	port := 9000
+	switch {
+	case f.freePorts:
+		port = 0
+	case f.Base != 0:
+		port = f.Base + 9 // no node uses this port
+	}
+	return net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
+}
+
+// NewConfigSample returns the command config sample.
+func NewConfigSample(p *cli.Process) *cobra.Command {
+	return &cobra.Command{
+		Use:   "sample",
+		Short: "Print a policy to begin with",
+		Long: `Prints a sample policy. It has limits by address, by user and tier, for all users together, and for the tokens of a
+language model, on routes to an upstream on this machine.`,
+		Example: "  noria config sample > noria.yaml",
+		Args:    cli.Exactly(),
+		RunE: func(*cobra.Command, []string) error {
+			_, err := p.Stdout.Write(SamplePolicy)
+			return err
+		},
+	}
+}

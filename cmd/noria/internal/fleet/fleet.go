@@ -1,0 +1,302 @@
+// Package fleet has the command fleet, which runs several nodes in one process for a trial, and its sample policy.
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/pki"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
+)
+
+// Fleet has the settings of the command fleet.
+type Fleet struct {
+	Nodes     int
+	gateways  int
+	Base      int // first port of the first node; 0 for the default ports
+	freePorts bool
+	Redis     bool
+	wait      time.Duration
+	peerWait  time.Duration
+	front     settings.Front
+	file      string
+	secure    string // folder of config init --tls, "" for none
+	demo      bool
+	show      *show          // nil without demo
+	policy    *policy.Policy // nil for none
+	telemetry settings.Telemetry
+	logging   cli.Logging
+	out       cli.Output
+}
+
+// NewFleet returns the command fleet.
+func NewFleet(p *cli.Process) *cobra.Command {
+	var f Fleet
+	cmd := &cobra.Command{
+		Use:   "fleet",
+		Short: "Run several nodes in one process, to try things out",
+		Long: `Runs several nodes in one process on this machine until SIGINT, SIGTERM or SIGHUP. They form a cluster as those of serve do.
+
+Those of --gateways come after the others: they hold no keys, and ask the nodes that do.
+
+The first node has the ports that serve has by default, and each further one ports that are higher by 10.`,
+		Example: `  noria fleet
+  noria fleet --nodes 5 --free-ports
+  noria fleet --nodes 3 --gateways 6
+  noria fleet --upstream http://127.0.0.1:9000 --limit 10/s
+  noria fleet --config noria.yaml
+  noria config init --tls && noria fleet --secure secure
+  noria fleet --demo`,
+		Args: cli.Exactly(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), p) },
+	}
+	own := cli.Section{Flags: cmd.Flags(), Name: "fleet"}
+	own.Add("nodes", "nodes", "`NUMBER` of nodes", cli.Of(&f.Nodes, "number", "3", cli.Whole(1, 50)))
+	own.Add("gateways", "gateways", "`NUMBER` of additional nodes that hold no keys", cli.Of(&f.gateways, "number", "0", cli.Whole(0, 50)))
+	own.Add("base-port", "base_port", "first `PORT` to use instead of the usual ones: +0 gateway, +1 gRPC, +2 admin, +3 HTTP API, +4 Redis, +6 gossip, +7 peers", cli.Of(&f.Base, "port", "", cli.Whole(1, 65535-1000)))
+	own.Toggle("free-ports", "free_ports", "use any free ports", &f.freePorts)
+	own.Toggle("redis", "redis", "also open ports for clients of Redis, beginning with 6379", &f.Redis)
+	own.Toggle("demo", "demo", "gateways with a sample policy, in front of a small upstream that speaks as language models do", &f.demo)
+	own.Add("config", "config", "YAML `FILE` with the policy of all nodes' gateways", cli.Of(&f.file, "file", "", cli.Text))
+	own.Add("secure", "secure", "`DIR` that \"noria config init --tls\" made, with certificates, keys and tokens of the nodes", cli.Of(&f.secure, "folder", "", cli.Text))
+	own.Add("wait", "wait", "maximum `TIME` to wait until all nodes agree", cli.Of(&f.wait, "duration", "30s", cli.Duration(time.Second, time.Hour)))
+	node := cli.Section{Flags: cmd.Flags(), Name: "node"}
+	node.Add("peer-wait", "peer_wait", "`TIME`, beyond the measured round trips, that a check waits for a silent node before the limit's on_lost rule may admit it", cli.Of(&f.peerWait, "duration", "50ms", cli.Duration(time.Millisecond, time.Minute)))
+	settings.AddFront(cli.Section{Flags: cmd.Flags(), Name: "gateway"}, &f.front)
+	cli.AddLogging(cli.Section{Flags: cmd.Flags(), Name: "log"}, &f.logging, "error", "text")
+	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &f.out)
+	return cmd
+}
+
+// run starts the nodes, prints their addresses once they agree, and serves until ctx ends.
+func (f *Fleet) run(ctx context.Context, p *cli.Process) error {
+	p.SurviveReaders()
+	if err := f.prepare(p); err != nil {
+		return err
+	}
+	if err := f.refuseTaken(p.Env[EnvMake]); err != nil {
+		return err
+	}
+	if f.demo {
+		var err error
+		if f.show, err = newShow(f.DemoAddr()); err != nil {
+			return err
+		}
+		f.policy = f.show.policy
+	}
+	all := make([]settings.Settings, f.Nodes+f.gateways)
+	for i := range all {
+		all[i] = f.Settings(i)
+		all[i].Version = p.Stamps.Resolve().Version
+		if err := f.lock(&all[i]); err != nil {
+			return err
+		}
+	}
+	g, gctx := errgroup.WithContext(ctx)
+	log := f.logging.Logger(p.Stderr)
+	if f.show != nil {
+		g.Go(func() error { return f.show.run(gctx, log) })
+	}
+	g.Go(func() error {
+		nodes, err := startNodes(gctx, g, all, log)
+		if err != nil || len(nodes) < len(all) {
+			return err
+		}
+		if err := f.agree(gctx, nodes); err != nil || gctx.Err() != nil {
+			return err
+		}
+		return f.out.Print(p.Stdout, f.data(nodes), f.screen(p.Program, p.Paint(p.Stdout), nodes))
+	})
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	if f.out.Format == "text" {
+		fmt.Fprintf(p.Stdout, "\n%d nodes have left.\n", len(all))
+	}
+	return nil
+}
+
+// prepare checks which flag sets the policy, and reads the policy from the file of --config.
+func (f *Fleet) prepare(p *cli.Process) (err error) {
+	f.telemetry = settings.Telemetry{Env: p.Env, Stderr: p.Stderr}
+	switch {
+	case f.demo && f.front.Upstream != nil, f.demo && f.file != "", f.file != "" && f.front.Upstream != nil:
+		return cli.Usagef("want one of --demo, --config and --upstream")
+	case f.file != "":
+		var b []byte
+		if b, err = settings.ReadFile(f.file); err != nil {
+			return err
+		}
+		var in settings.Contents
+		if in, err = server.CheckFile(f.file, b, p.Env); err != nil {
+			return err
+		}
+		if len(in.Settings) > 0 {
+			return cli.Usagef("%s sets %s: a fleet takes a policy and nothing else from a file", f.file, in.Settings[0].Field)
+		}
+		f.policy = in.Policy
+		err = in.Misplaced(pflag.NewFlagSet("", pflag.ContinueOnError), f.file) // the nodes open the files that it names
+	}
+	return err
+}
+
+// startNodes starts a node for each of the given settings, and runs it in g. Each further node joins the first one. If ctx ends,
+// startNodes returns only the nodes that it has started.
+func startNodes(ctx context.Context, g *errgroup.Group, all []settings.Settings, log *slog.Logger) ([]*server.Server, error) {
+	var nodes []*server.Server
+	for i, s := range all {
+		if i > 0 {
+			select {
+			case <-nodes[0].Node.Opened():
+				s.Join = []string{nodes[0].Addresses()[settings.PortGossip]}
+			case <-ctx.Done():
+				return nodes, nil
+			}
+		}
+		n, err := server.New(s, log) //nolint:contextcheck // it sends traces until it is stopped, and not until ctx ends
+		if err != nil {
+			return nil, err
+		}
+		nodes = append(nodes, n)
+		g.Go(func() error { return n.Run(ctx) })
+	}
+	return nodes, nil
+}
+
+// Settings returns the settings of the node at index i, except for the addresses that it joins.
+func (f *Fleet) Settings(i int) settings.Settings {
+	s := settings.Settings{
+		Name: "node-" + strconv.Itoa(i+1), Label: "fleet", MaxKeys: 1_000_000,
+		PeerWait: f.peerWait, Drain: settings.Drain{Timeout: 5 * time.Second, Old: settings.Unsaid}, Front: f.front, Policy: f.policy, Telemetry: f.telemetry, Bounds: settings.UsualBounds(),
+	}
+	if s.Role = cluster.RoleHolder; i >= f.Nodes {
+		s.Role = cluster.RoleGateway
+	}
+	for id, one := range settings.PortTable() {
+		first := one.Number
+		if settings.PortID(id) == settings.PortRedis && f.Redis {
+			first = one.Wanted
+		}
+		number := first + 10*i
+		switch {
+		case first == 0: // closed
+			continue
+		case f.freePorts:
+			number = 0
+		case f.Base != 0:
+			number = f.Base + one.Offset + 10*i
+		}
+		s.Listen[id] = net.JoinHostPort("127.0.0.1", strconv.Itoa(number))
+	}
+	return s
+}
+
+// agree blocks until all nodes know the same members and together hold all partitions.
+func (f *Fleet) agree(ctx context.Context, nodes []*server.Server) error {
+	ctx, cancel := context.WithTimeout(ctx, f.wait)
+	defer cancel()
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		why := disagreement(nodes)
+		if why == "" {
+			return nil
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("after %s the nodes do not agree: %s", f.wait, why)}
+			}
+			return nil // stopped
+		}
+	}
+}
+
+// disagreement returns the first reason why the nodes do not agree, or "" if they do.
+func disagreement(nodes []*server.Server) string {
+	var first cluster.Status
+	held, all := 0, 0
+	for i, n := range nodes {
+		s := n.Node.Status()
+		if i == 0 {
+			first = s
+		}
+		switch {
+		case !s.Ready:
+			return n.Settings.Name + " is not ready"
+		case len(s.Members) != len(nodes):
+			return fmt.Sprintf("%s knows %d members", n.Settings.Name, len(s.Members))
+		case s.Epoch != first.Epoch:
+			return fmt.Sprintf("%s has another ring than %s", n.Settings.Name, nodes[0].Settings.Name)
+		}
+		held += s.Partitions
+	}
+	for _, m := range first.Members {
+		all += m.Partitions
+	}
+	if held != all {
+		return fmt.Sprintf("%d of %d partitions have a holder", held, all)
+	}
+	return ""
+}
+
+// lock adds the certificates, keys, tokens and label of a node to s. It reads them from the node's configuration file in the
+// folder of --secure.
+func (f *Fleet) lock(s *settings.Settings) error {
+	if f.secure == "" {
+		return nil
+	}
+	path := filepath.Join(f.secure, s.Name+".yaml")
+	b, err := settings.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return cli.Usagef("--secure: there is no %s: make it with \"noria config init --tls --dir %s %s\"", path, f.secure, s.Name)
+	}
+	if err != nil {
+		return err
+	}
+	var said settings.Settings
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	settings.Add(flags, &said)
+	in, err := settings.FromFile(flags, path, b, nil)
+	if err == nil {
+		err = in.Misplaced(flags, path)
+	}
+	if err != nil {
+		return err
+	}
+	s.Guards, s.Label = said.Guards, said.Label
+	return nil
+}
+
+// secured returns the options with which curl sends a token and accepts the fleet's CA, or "" without --secure. The argument
+// tokens is the name of the file with the token.
+func (f *Fleet) secured(tokens string) string {
+	if f.secure == "" {
+		return ""
+	}
+	return " --cacert " + filepath.Join(f.secure, pki.FileCA) + ` -H "Authorization: Bearer $(cut -d' ' -f2 ` + filepath.Join(f.secure, tokens) + `)"`
+}
+
+// scheme returns the beginning of URLs for the ports of f.
+func (f *Fleet) scheme() string {
+	if f.secure == "" {
+		return "http://"
+	}
+	return "https://"
+}

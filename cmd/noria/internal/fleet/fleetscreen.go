@@ -1,0 +1,216 @@
+package fleet
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/pki"
+	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
+)
+
+// EnvMake is the environment variable in which make passes the name of its target, such as run. Users of make cannot type flags.
+const EnvMake = "NORIA_MAKE"
+
+// taken is a list of ports that are in use.
+type taken []int
+
+// String returns a clause that names the ports.
+func (t taken) String() string {
+	texts := make([]string, len(t))
+	for i, port := range t {
+		texts[i] = strconv.Itoa(port)
+	}
+	if len(t) == 1 {
+		return "port " + texts[0] + " is in use"
+	}
+	return "ports " + strings.Join(texts[:len(t)-1], ", ") + " and " + texts[len(t)-1] + " are in use"
+}
+
+// refuseTaken returns an error if ports of f are in use. The argument target is the make target that started f, or "". The error
+// shows how to choose other ports: with make if there is a target, and otherwise with flags.
+func (f *Fleet) refuseTaken(target string) error {
+	free := 9080 // most likely
+	if f.Base != 0 && f.Base < 60000 {
+		free = f.Base + 1000
+	}
+	others := fmt.Sprintf("--free-ports or with others, such as --base-port %d", free)
+	if target != "" {
+		others = fmt.Sprintf("others: make %s BASE_PORT=%d", target, free)
+	}
+	switch t, nodes := f.takenPorts(); {
+	case len(t) == 0:
+		return nil
+	case nodes > 0:
+		who := "a fleet runs"
+		if nodes == 1 {
+			who = "a node runs"
+		}
+		return cli.Usagef("%s here already, as ports %d to %d are in use: stop it, with Ctrl-C where it runs, or start with %s", who, t[0], t[len(t)-1], others)
+	default:
+		return cli.Usagef("%s: stop what listens there, or start with %s", t, others)
+	}
+}
+
+// takenPorts returns the ports of f that are in use, in order. It also returns the number of f's nodes whose ports are all in use,
+// which is a sign that another fleet is running.
+func (f *Fleet) takenPorts() (t taken, nodes int) {
+	isTaken := func(name, addr string) bool {
+		if err := server.Probe(name, addr, name == "gossip"); !errors.Is(err, server.ErrTaken) {
+			return false
+		}
+		_, text, _ := net.SplitHostPort(addr)
+		port, _ := strconv.Atoi(text) // cannot fail: addr was made from a number
+		t = append(t, port)
+		return true
+	}
+	for i := range f.Nodes + f.gateways {
+		whole := true
+		f.Settings(i).Listen.Each(func(name, addr string) {
+			if name == "http" { // the other fleet may have no gateways
+				_ = f.proxies() && isTaken(name, addr)
+			} else if !isTaken(name, addr) {
+				whole = false
+			}
+		})
+		if whole {
+			nodes++
+		}
+	}
+	if f.demo {
+		isTaken("upstream", f.DemoAddr())
+	}
+	slices.Sort(t)
+	return t, nodes
+}
+
+// A Node has the addresses of one node of a fleet.
+type Node struct {
+	Node       string `json:"node"`
+	Role       string `json:"role"`
+	HTTP       string `json:"http,omitempty"`
+	API        string `json:"api"`
+	GRPC       string `json:"grpc"`
+	Admin      string `json:"admin"`
+	Peer       string `json:"peer"`
+	Gossip     string `json:"gossip"`
+	Partitions int    `json:"partitions"`
+	Redis      string `json:"redis,omitempty"`
+}
+
+// Report is the output of a fleet as JSON.
+type Report struct {
+	Epoch string `json:"epoch"`
+	Nodes []Node `json:"nodes"`
+}
+
+// data returns the addresses of nodes, with the epoch of their ring.
+func (f *Fleet) data(nodes []*server.Server) Report {
+	var d Report
+	for _, n := range nodes {
+		s, p := n.Node.Status(), n.Addresses()
+		d.Epoch = s.Epoch
+		d.Nodes = append(d.Nodes, Node{n.Settings.Name, string(s.Role), p[settings.PortHTTP], p[settings.PortAPI], p[settings.PortGRPC], p[settings.PortAdmin], p[settings.PortPeer], p[settings.PortGossip], s.Partitions, p[settings.PortRedis]})
+	}
+	return d
+}
+
+// screen returns a function that prints the nodes' addresses and commands to try.
+func (f *Fleet) screen(program string, c cli.Paint, nodes []*server.Server) func(io.Writer) {
+	d := f.data(nodes)
+	return func(w io.Writer) {
+		fmt.Fprintf(w, "%s The ring has epoch %s.\n\n", c.Green(agreed(len(nodes))), d.Epoch)
+		head := cli.Row("NODE", "HTTP API", "GRPC", "ADMIN", "PEERS", "GOSSIP", "PARTITIONS")
+		if f.gateways > 0 {
+			head = cli.Row(head, "ROLE")
+		}
+		if f.proxies() {
+			head = cli.Row(head, "GATEWAY")
+		}
+		if f.Redis {
+			head = cli.Row(head, "REDIS")
+		}
+		rows := []string{head}
+		for _, n := range d.Nodes {
+			cells := cli.Row(n.Node, n.API, n.GRPC, n.Admin, n.Peer, n.Gossip, cli.Count(n.Partitions))
+			if f.gateways > 0 {
+				cells = cli.Row(cells, n.Role)
+			}
+			if f.proxies() {
+				cells = cli.Row(cells, n.HTTP)
+			}
+			if f.Redis {
+				cells = cli.Row(cells, n.Redis)
+			}
+			rows = append(rows, cells)
+		}
+		cli.Table(w, rows...)
+		say := func(what string, lines []string) {
+			fmt.Fprintf(w, "\n%s\n\n", what)
+			for _, line := range lines {
+				fmt.Fprintln(w, "  "+c.Bold(line))
+			}
+		}
+		if f.show != nil {
+			first, last := d.Nodes[0], d.Nodes[len(d.Nodes)-1]
+			say("Ask a gateway as the client of a language model does; \""+program+" config sample\" prints its policy:", f.show.lines(first.HTTP, last.HTTP))
+		}
+		say("Ask any of the limiters, they share every bucket:", f.lines(program, d.Nodes))
+		fmt.Fprintf(w, "\nSee them at work at %s, or with %s.\n", c.Bold(f.scheme()+d.Nodes[0].Admin+"/console"), c.Bold(f.top(program, d.Nodes[0])))
+		fmt.Fprintln(w, "\nCtrl-C stops all of them.")
+	}
+}
+
+// top returns the command that shows the fleet at work.
+func (f *Fleet) top(program string, first Node) string {
+	line := program + " top --admin " + first.Admin
+	if f.secure != "" {
+		line += " --secure " + f.secure
+	}
+	return line
+}
+
+// agreed returns the sentence that n nodes are ready and agree.
+func agreed(n int) string {
+	if n == 1 {
+		return "One node is ready."
+	}
+	return fmt.Sprintf("%d nodes are ready and agree.", n)
+}
+
+// lines returns commands to try. Each of them works unchanged.
+func (f *Fleet) lines(program string, nodes []Node) []string {
+	first, last := nodes[0], nodes[len(nodes)-1]
+	lines := []string{
+		check("curl -i"+f.secured(pki.FileAPITokens), f.scheme()+first.API),
+		check("curl"+f.secured(pki.FileAPITokens), f.scheme()+last.API),
+		"curl" + f.secured(pki.FileAdminTokens) + " " + f.scheme() + first.Admin + "/status",
+		program + ` check user:42 "5/m" --node ` + last.GRPC,
+	}
+	if f.secure != "" {
+		lines[3] += " --secure " + f.secure
+		lines = append(lines, program+" keys rotate --admin "+first.Admin+" --secure "+f.secure)
+	}
+	if f.show == nil && f.proxies() {
+		lines = append(lines, "curl -i http://"+first.HTTP+"/")
+	}
+	if f.Redis && f.secure == "" {
+		host, port, _ := net.SplitHostPort(last.Redis) // the address of a listener always has a port
+		lines = append(lines, "redis-cli -h "+host+" -p "+port+" CL.THROTTLE user:42 4 5 60")
+	}
+	return lines
+}
+
+// proxies reports whether the nodes are gateways too.
+func (f *Fleet) proxies() bool { return f.demo || f.front.Upstream != nil || server.Proxies(f.policy) }
+
+// check returns a command that sends a check to the API at url. The argument curl is the beginning of the command.
+func check(curl, url string) string {
+	return curl + ` ` + url + `/v1/check -H 'Content-Type: application/json' -d '{"key":"user:42","limit":"5/m"}'`
+}

@@ -1,0 +1,174 @@
+package pki
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/gateway/identity"
+)
+
+const (
+	maxKey   = 512 // maximum length of an API key, in bytes
+	shortKey = 16  // in bytes; a shorter key can be guessed from its hash
+)
+
+// hashing has the settings of the command config hash-key.
+type hashing struct {
+	key, id, tier, org string
+	out                cli.Output
+}
+
+// NewConfigHashKey returns the command config hash-key.
+func NewConfigHashKey(p *cli.Process) *cobra.Command {
+	var h hashing
+	cmd := &cobra.Command{
+		Use:   "hash-key",
+		Short: "Make the entry of a key file for an API key",
+		Long: `Reads an API key from standard input, without showing it on a terminal, and prints its entry for a key file. Put the entry
+below "keys:" in the file that a policy names as identities.keys.file, or at the end of an empty file. It has the SHA-256
+of the key, and not the key itself.
+
+Use random keys, for example of 32 random bytes. Anybody who reads the file can find a short key by trying.`,
+		Example: `  noria config hash-key --id alice --tier pro
+  openssl rand -hex 32 | tee alice.key | noria config hash-key --id alice >> keys.yaml`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 { // the argument may be the key, so the error does not show it
+				return cli.Usagef("an API key is no argument, because shells keep those: want it on standard input")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return h.run(cmd.Context(), p) },
+	}
+	own, shared := cli.Section{Flags: cmd.Flags(), Name: "key"}, cli.Section{Flags: cmd.Flags(), Name: "client"}
+	own.Add("id", "id", "`ID` of the key's owner (default: made from the hash)", cli.Of(&h.id, "id", "", called))
+	own.Add("tier", "tier", "`TIER` of the key's owner; limits may depend on it", cli.Of(&h.tier, "tier", "", called))
+	own.Add("org", "org", "`ORG` of the key's owner", cli.Of(&h.org, "org", "", called))
+	key := own.Add("key", "secret", "the API `KEY` itself; the shell's history then has it, and other users of this machine can see it while the command runs", cli.Of(&h.key, "key", "", apiKey))
+	key.Annotations[cli.IsSecret] = []string{"true"}
+	cli.AddOutput(shared, &h.out)
+	return cmd
+}
+
+// called parses the name of a caller, a tier or an organization.
+func called(s string) (string, error) {
+	unseen := func(r rune) bool { return r < ' ' || r == 0x7f }
+	if s == "" || len(s) > 256 || strings.ContainsFunc(s, unseen) || strings.ToValidUTF8(s, "") != s {
+		return "", errors.New("want a text of 1 to 256 bytes")
+	}
+	return s, nil
+}
+
+// apiKey parses an API key, which must be valid in a header without quoting.
+func apiKey(s string) (string, error) {
+	unseen := func(r rune) bool { return r <= ' ' || r > '~' }
+	if s == "" || len(s) > maxKey || strings.ContainsFunc(s, unseen) {
+		return "", fmt.Errorf("want 1 to %d letters, digits and signs without space", maxKey)
+	}
+	return s, nil
+}
+
+// run reads the key and prints its entry.
+func (h *hashing) run(ctx context.Context, p *cli.Process) error {
+	if h.key == "" {
+		var err error
+		if h.key, err = readKey(ctx, p); err != nil {
+			return err
+		}
+	}
+	if len(h.key) < shortKey {
+		fmt.Fprintf(p.Stderr, "%s anybody who reads the file can guess a key of %d bytes, want %d or more\n", p.Paint(p.Stderr).Yellow("noria:"), len(h.key), shortKey)
+	}
+	e := KeyEntry{SHA256: identity.HashKey(h.key), ID: h.id, Tier: h.tier, Org: h.org}
+	if e.ID == "" {
+		e.ID = "key-" + e.SHA256[:8]
+	}
+	return h.out.Print(p.Stdout, e, e.text)
+}
+
+// readKey reads an API key from standard input.
+func readKey(ctx context.Context, p *cli.Process) (string, error) {
+	text, err := readSecret(ctx, p)
+	if err != nil {
+		return "", err
+	}
+	text = strings.TrimSuffix(strings.TrimSuffix(text, "\n"), "\r")
+	if text == "" {
+		return "", cli.Usagef("no API key on standard input")
+	}
+	key, err := apiKey(text)
+	if err != nil {
+		return "", cli.Usagef("API key: %w", err)
+	}
+	return key, nil
+}
+
+// readSecret reads a secret from standard input. On a terminal, it reads one line without showing it.
+func readSecret(ctx context.Context, p *cli.Process) (string, error) {
+	f, ok := p.Stdin.(*os.File)
+	if !ok || !term.IsTerminal(int(f.Fd())) {
+		b, err := io.ReadAll(io.LimitReader(p.Stdin, maxKey+3)) // room for a line ending, and one byte to detect a longer key
+		return string(b), err
+	}
+	fd := int(f.Fd())
+	shown, err := term.GetState(fd)
+	if err != nil {
+		return "", err
+	}
+	fmt.Fprint(p.Stderr, "API key (not shown): ")
+	defer fmt.Fprintln(p.Stderr)
+	type line struct {
+		text []byte
+		err  error
+	}
+	typed := make(chan line, 1)
+	go func() {
+		text, err := term.ReadPassword(fd)
+		typed <- line{text, err}
+	}()
+	select {
+	case l := <-typed:
+		return string(l.text), l.err
+	case <-ctx.Done(): // the process ends, so the terminal must show typed text again
+		return "", errors.Join(&cli.Exit{Status: cli.StatusFailed, Err: errors.New("stopped")}, term.Restore(fd, shown))
+	}
+}
+
+// A KeyEntry is an entry of a key file.
+type KeyEntry struct {
+	SHA256 string `json:"sha256"`
+	ID     string `json:"id"`
+	Tier   string `json:"tier,omitempty"`
+	Org    string `json:"org,omitempty"`
+}
+
+// text writes e in YAML.
+func (e KeyEntry) text(w io.Writer) {
+	fmt.Fprintf(w, "  - sha256: %s\n    id: %s\n", e.SHA256, scalar(e.ID))
+	if e.Tier != "" {
+		fmt.Fprintf(w, "    tier: %s\n", scalar(e.Tier))
+	}
+	if e.Org != "" {
+		fmt.Fprintf(w, "    org: %s\n", scalar(e.Org))
+	}
+}
+
+// scalar returns s as a YAML scalar. It quotes s if YAML might read it as something other than a string.
+func scalar(s string) string {
+	letter := func(c rune) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' }
+	odd := func(c rune) bool { return !letter(c) && (c < '0' || c > '9') && !strings.ContainsRune("-_.@", c) }
+	words := []string{"true", "false", "yes", "no", "on", "off", "y", "n", "null"}
+	if strings.ContainsFunc(s, odd) || !letter(rune(s[0])) || slices.Contains(words, strings.ToLower(s)) {
+		return strconv.Quote(s)
+	}
+	return s
+}

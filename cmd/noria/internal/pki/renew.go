@@ -1,0 +1,239 @@
+package pki
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/certs"
+)
+
+// NewConfigRenew returns the command config renew.
+func NewConfigRenew(p *cli.Process) *cobra.Command {
+	i := initial{tls: true, renew: true}
+	cmd := &cobra.Command{
+		Use:   "renew [NAME...]",
+		Short: "Make new certificates in the folder of config init --tls",
+		Long: `Makes new certificates and private keys for the named nodes, or for all nodes in the folder, and signs them with the
+folder's CA. They have the same names as the old ones. Nodes that use the folder load them within seconds, without a
+restart. For other nodes, copy the .crt and .key files.
+
+With --ca, it makes a new CA and adds it to ca.crt, so that certificates of both CAs are valid. When all nodes have this
+ca.crt, run the command again without --ca, and later remove the old CA from the file.`,
+		Example: `  noria config renew
+  noria config renew --dir secure --days 90 node-1 node-2
+  noria config renew --ca`,
+		RunE: func(_ *cobra.Command, args []string) error { return i.run(p, args) },
+	}
+	s := cli.Section{Flags: cmd.Flags(), Name: "renew"}
+	s.Add("dir", "dir", "`DIR` that config init --tls has made", cli.Of(&i.dir, "folder", "secure", cli.Text))
+	s.Add("days", "days", "`DAYS` for which the certificates are valid", cli.Of(&i.days, "number", "365", cli.Whole(1, 3650)))
+	s.Toggle("ca", "ca", "make a new CA, and no certificates of nodes yet", &i.newCA)
+	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &i.out)
+	cmd.Flags().SortFlags = false
+	return cmd
+}
+
+// renewAll makes new certificates for the named nodes, or for all nodes of the folder, or a new CA.
+func (i *initial) renewAll(program string, names []string) error {
+	if i.newCA && len(names) > 0 {
+		return cli.Usagef("--ca makes a CA and no certificates of nodes: name none")
+	}
+	cas, err := i.folder.ReadFile(FileCA)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return cli.Usagef("%s has no %s: want a folder that \"noria config init --tls\" has made", i.dir, FileCA)
+	case err != nil:
+		return cli.Usagef("the CA: %w", err)
+	}
+	if i.newCA {
+		return i.renewCA(program, cas)
+	}
+	authority, err := i.authority()
+	if err != nil {
+		return err
+	}
+	if now := time.Now(); !now.Before(authority.Ends()) {
+		return cli.Usagef("the CA in %s has ended on %s: make a new one with \"%s config renew --ca --dir %s\"", filepath.Join(i.dir, FileCA), authority.Ends().UTC().Format(time.DateOnly), program, i.dir)
+	}
+	if len(names) == 0 {
+		if names, err = i.nodesWithCerts(); err != nil {
+			return err
+		}
+	}
+	if err := i.reissueAll(authority, cas, names); err != nil {
+		return err
+	}
+	i.made.Next = []string{program + " status --secure " + i.dir}
+	return nil
+}
+
+// nodesWithCerts returns the names of the nodes that have a certificate in the folder.
+func (i *initial) nodesWithCerts() (names []string, err error) {
+	found, err := fs.Glob(i.folder.FS(), "*.crt")
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range found {
+		if f != FileCA {
+			names = append(names, strings.TrimSuffix(f, ".crt"))
+		}
+	}
+	if len(names) == 0 {
+		return nil, cli.Usagef("%s has no certificates of nodes", i.dir)
+	}
+	return names, nil
+}
+
+// reissueAll replaces the certificates and private keys of the named nodes. If one cannot be made, it replaces none.
+func (i *initial) reissueAll(authority *certs.Authority, cas []byte, names []string) error {
+	var all []*draft
+	defer func() {
+		for _, d := range all {
+			d.discard()
+		}
+	}()
+	for _, name := range names { // nothing is replaced before all drafts are complete
+		name, _, _ := strings.Cut(name, "=") // config init --renew accepts NAME=HOST too
+		made, err := i.reissue(authority, cas, name)
+		all = append(all, made...)
+		if err != nil {
+			return err
+		}
+	}
+	return publish(all...)
+}
+
+// reissue returns drafts of a new certificate and private key for the node.
+func (i *initial) reissue(a *certs.Authority, cas []byte, name string) ([]*draft, error) {
+	cert := name + ".crt"
+	if cert == FileCA {
+		return nil, cli.Usagef("%s is the CA: --ca makes a new one", filepath.Join(i.dir, cert))
+	}
+	old, err := i.folder.ReadFile(cert)
+	if errors.Is(err, fs.ErrNotExist) || !filepath.IsLocal(cert) {
+		return nil, cli.Usagef("there is no %s to renew", filepath.Join(i.dir, cert))
+	}
+	if err != nil {
+		return nil, cli.Usagef("%w", err)
+	}
+	if err := certs.SignedBy(old, cas); err != nil {
+		return nil, cli.Usagef("%s was not signed by the CA in %s: name the nodes to renew, or take it out of the folder: %w", filepath.Join(i.dir, cert), FileCA, err)
+	}
+	names, err := certs.NamesOf(old)
+	if err != nil {
+		return nil, cli.Usagef("%s: %w", filepath.Join(i.dir, cert), err)
+	}
+	b, key, err := i.issue(a, name, names)
+	if err != nil {
+		return nil, err
+	}
+	first, err := i.draft(name+".key", 0o600, key)
+	if err != nil {
+		return nil, err
+	}
+	second, err := i.draft(cert, 0o644, b)
+	if err != nil {
+		return []*draft{first}, err
+	}
+	return []*draft{first, second}, nil
+}
+
+// renewCA makes a new CA, and adds it to the trusted ones that have not expired.
+func (i *initial) renewCA(program string, old []byte) error {
+	good, err := certs.Unexpired(old, time.Now())
+	if err != nil {
+		return cli.Usagef("%s: %w", filepath.Join(i.dir, FileCA), err)
+	}
+	a, err := newCA()
+	if err != nil {
+		return err
+	}
+	cert, key, err := a.PEM()
+	if err != nil {
+		return err
+	}
+	i.made.CAEnds = a.Ends()
+	first, err := i.draft(FileCA, 0o644, append(cert, good...))
+	if err != nil {
+		return err
+	}
+	defer first.discard()
+	second, err := i.draft(FileCAKey, 0o600, key)
+	if err != nil {
+		return err
+	}
+	defer second.discard()
+	if err := publish(first, second); err != nil { // until the new CA is trusted, the old key must stay
+		return err
+	}
+	i.made.Next = []string{program + " config renew --dir " + i.dir + "   # once all nodes have the new " + FileCA}
+	return nil
+}
+
+// A draft is a complete file that has not replaced the old one yet.
+type draft struct {
+	i               *initial
+	name, temporary string // temporary is "" once it is published or discarded
+}
+
+// draft writes b to a temporary file, which can replace the file called name. It keeps the owner of an existing file.
+// If the group of that file could read it, the group can read the new file too, so that a node that runs as another user can
+// still read its files.
+func (i *initial) draft(name string, mode fs.FileMode, b []byte) (*draft, error) {
+	d := &draft{i: i, name: name, temporary: "." + name + "." + rand.Text()[:8]}
+	f, err := i.folder.OpenFile(d.temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if err == nil {
+		_, err = f.Write(b)
+		if old, missing := i.folder.Stat(name); missing == nil {
+			mode |= old.Mode().Perm() & 0o040
+			err = errors.Join(err, keepOwner(f, old, mode), f.Sync())
+		}
+		err = errors.Join(err, f.Chmod(mode), f.Close())
+	}
+	if err != nil {
+		d.discard()
+		return nil, d.failed(err)
+	}
+	return d, nil
+}
+
+// publish publishes all drafts in order, and stops at the first error.
+func publish(all ...*draft) error {
+	for _, d := range all {
+		if err := d.publish(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// publish atomically replaces the old file by the draft.
+func (d *draft) publish() error {
+	if err := d.i.folder.Rename(d.temporary, d.name); err != nil {
+		return d.failed(err)
+	}
+	d.temporary = ""
+	d.i.made.Files = append(d.i.made.Files, d.name)
+	return nil
+}
+
+// discard removes the draft, unless it is published.
+func (d *draft) discard() {
+	if d.temporary != "" {
+		_ = d.i.folder.Remove(d.temporary) // the file may not exist
+		d.temporary = ""
+	}
+}
+
+func (d *draft) failed(err error) error {
+	return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("write %s: %w", filepath.Join(d.i.dir, d.name), err)}
+}
