@@ -40,11 +40,12 @@ func TestLogStays(t *testing.T) {
 
 // A logSource is the source of a package, in which it finds the calls that log.
 type logSource struct {
-	t      *testing.T
-	info   types.Info
-	types  *types.Package
-	calls  []*ast.CallExpr
-	values map[types.Object][]ast.Expr // all expressions that a variable, parameter or field may get, or a function may return
+	t         *testing.T
+	info      types.Info
+	types     *types.Package
+	positions *token.FileSet
+	calls     []*ast.CallExpr
+	values    map[types.Object][]ast.Expr // all expressions that a variable, parameter or field may get, or a function may return
 }
 
 // readSource parses p and checks its types.
@@ -54,6 +55,7 @@ func readSource(t *testing.T, p listedPackage, compiled types.Importer) *logSour
 		Types: map[ast.Expr]types.TypeAndValue{}, Defs: map[*ast.Ident]types.Object{}, Uses: map[*ast.Ident]types.Object{},
 	}}
 	set, files := token.NewFileSet(), make([]*ast.File, len(p.GoFiles))
+	s.positions = set
 	var err error
 	for i, name := range p.GoFiles {
 		if files[i], err = parser.ParseFile(set, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution); err != nil {
