@@ -121,28 +121,28 @@ func (c *Client) Get(ctx context.Context, path string, to any) error {
 	if err != nil {
 		return err
 	}
-	res, body, err := c.send(client, r, maxAnswer, c.unanswered)
+	res, err := c.send(client, r, maxAnswer, c.unanswered)
 	if err != nil {
 		return err
 	}
-	if res.StatusCode != http.StatusOK {
-		return c.refused(res, body)
+	if res.code != http.StatusOK {
+		return c.refused(res)
 	}
-	if err := json.Unmarshal(body, to); err != nil {
+	if err := json.Unmarshal(res.body, to); err != nil {
 		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %w", c.Admin, err)}
 	}
 	return nil
 }
 
 // post sends q as JSON to path at c's admin address. It returns as send does.
-func (c *Client) post(ctx context.Context, path string, q any, unsent func(error) error) (*http.Response, []byte, error) {
+func (c *Client) post(ctx context.Context, path string, q any, unsent func(error) error) (reply, error) {
 	web, r, err := c.page(ctx, path)
 	if err != nil {
-		return nil, nil, err
+		return reply{}, err
 	}
 	body, err := json.Marshal(q)
 	if err != nil {
-		return nil, nil, err
+		return reply{}, err
 	}
 	r.Method, r.Body, r.ContentLength = http.MethodPost, io.NopCloser(bytes.NewReader(body)), int64(len(body))
 	r.Header.Set("Content-Type", "application/json")
@@ -152,19 +152,26 @@ func (c *Client) post(ctx context.Context, path string, q any, unsent func(error
 // maxAnswer is the number of bytes that a command reads of an answer of the admin port.
 const maxAnswer = 16 << 20
 
-// send returns the answer to r, which it closes, and at most limit bytes of its body. If there is no answer, the function unsent
+// A reply is an answer of the admin port that has been read.
+type reply struct {
+	code   int
+	status string // such as "404 Not Found"
+	body   []byte
+}
+
+// send returns the answer to r, with at most limit bytes of its body. If there is no answer, the function unsent
 // turns the cause into the command's error.
-func (c *Client) send(web *http.Client, r *http.Request, limit int64, unsent func(error) error) (*http.Response, []byte, error) {
+func (c *Client) send(web *http.Client, r *http.Request, limit int64, unsent func(error) error) (reply, error) {
 	res, err := web.Do(r)
 	if err != nil {
-		return nil, nil, unsent(errors.Unwrap(err))
+		return reply{}, unsent(errors.Unwrap(err))
 	}
 	defer res.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(res.Body, limit))
 	if err != nil {
-		return nil, nil, c.lost(err)
+		return reply{}, c.lost(err)
 	}
-	return res, body, nil
+	return reply{res.StatusCode, res.Status, body}, nil
 }
 
 // unanswered returns the error for a request that got no answer because of err, which may be the user's signal.
@@ -181,20 +188,20 @@ func (c *Client) lost(err error) error {
 }
 
 // refused returns the error for an answer whose status is not 200.
-func (c *Client) refused(res *http.Response, body []byte) error {
+func (c *Client) refused(res reply) error {
 	var problem struct {
 		Detail string `json:"detail"`
 	}
-	if res.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte("HTTPS")) {
+	if res.code == http.StatusBadRequest && bytes.Contains(res.body, []byte("HTTPS")) {
 		return cli.Usagef("node at %s speaks TLS: want --tls-ca FILE, or --secure DIR", c.Admin)
 	}
-	e := &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %s", c.Admin, res.Status)}
-	if json.Unmarshal(body, &problem) == nil && problem.Detail != "" {
+	e := &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %s", c.Admin, res.status)}
+	if json.Unmarshal(res.body, &problem) == nil && problem.Detail != "" {
 		e.Err = fmt.Errorf("node at %s: %s", c.Admin, problem.Detail)
-		if res.StatusCode == http.StatusBadRequest || res.StatusCode == http.StatusUnauthorized {
+		if res.code == http.StatusBadRequest || res.code == http.StatusUnauthorized {
 			e.Status = cli.StatusUsage
 		}
-		if res.StatusCode == http.StatusUnauthorized {
+		if res.code == http.StatusUnauthorized {
 			e.Err = fmt.Errorf("%w; give it by --token-file FILE or --secure DIR", e.Err)
 		}
 	}

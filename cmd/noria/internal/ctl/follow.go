@@ -55,7 +55,7 @@ func (c *Client) follow(ctx context.Context, path string, take func(said) error)
 		if err != nil {
 			return c.broken(ctx, err)
 		}
-		return c.refused(res, body)
+		return c.refused(reply{res.StatusCode, res.Status, body})
 	}
 	lines := bufio.NewScanner(res.Body)
 	lines.Buffer(nil, lineMost)

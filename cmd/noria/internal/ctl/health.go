@@ -98,10 +98,10 @@ func (c *Client) healthBy(ctx context.Context, scheme, path string) (a healthAns
 		Proxy: nil, DisableKeepAlives: true,
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // no secret is sent, as with the probes of Kubernetes
 	}}
-	res, body, err := c.send(client, r, maxHealth, c.unanswered)
+	res, err := c.send(client, r, maxHealth, c.unanswered)
 	if err != nil {
 		return a, 0, err
 	}
-	a.Says = strings.TrimSpace(string(body))
-	return a, res.StatusCode, nil
+	a.Says = strings.TrimSpace(string(res.body))
+	return a, res.code, nil
 }

@@ -151,17 +151,17 @@ func (c *Client) keys(ctx context.Context, q keys.Request) (keys.Result, error) 
 	ctx, cancel := context.WithTimeout(ctx, max(c.Timeout, keysWait))
 	defer cancel()
 	var result keys.Result
-	res, answer, err := c.post(ctx, adminapi.PathKeys, q, c.lost)
+	res, err := c.post(ctx, adminapi.PathKeys, q, c.lost)
 	if err != nil {
 		return result, err
 	}
-	if json.Unmarshal(answer, &result) != nil || res.StatusCode != http.StatusOK && result.Error == "" {
-		return keys.Result{}, c.refused(res, answer)
+	if json.Unmarshal(res.body, &result) != nil || res.code != http.StatusOK && result.Error == "" {
+		return keys.Result{}, c.refused(res)
 	}
 	switch {
 	case result.Error == "":
 		return result, nil
-	case res.StatusCode == http.StatusBadRequest:
+	case res.code == http.StatusBadRequest:
 		return result, cli.Usagef("%s", result.Error)
 	}
 	return result, &cli.Exit{Status: cli.StatusFailed, Err: errors.New(result.Error)}

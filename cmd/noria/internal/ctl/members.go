@@ -157,12 +157,12 @@ func confirmed(p *cli.Process, question string) bool {
 func (c *Client) forget(ctx context.Context, q adminapi.ForgetRequest) (a adminapi.ForgetAnswer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	res, text, err := c.post(ctx, adminapi.PathForget, q, func(err error) error { return cli.Unasked(c.Admin, err) })
+	res, err := c.post(ctx, adminapi.PathForget, q, func(err error) error { return cli.Unasked(c.Admin, err) })
 	if err != nil {
 		return a, err
 	}
-	if json.Unmarshal(text, &a) != nil || a.Error == "" && len(a.Forgotten) == 0 {
-		return adminapi.ForgetAnswer{}, c.refused(res, text)
+	if json.Unmarshal(res.body, &a) != nil || a.Error == "" && len(a.Forgotten) == 0 {
+		return adminapi.ForgetAnswer{}, c.refused(res)
 	}
 	return a, nil
 }
