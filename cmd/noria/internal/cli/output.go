@@ -134,3 +134,11 @@ func Printable(s string) string {
 	}
 	return b.String()
 }
+
+// Plural returns n and word, with an s unless n is 1.
+func Plural(n int, word string) string {
+	if n == 1 {
+		return "1 " + word
+	}
+	return Count(n) + " " + word + "s"
+}

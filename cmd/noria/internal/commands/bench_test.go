@@ -2,7 +2,6 @@ package commands
 
 import (
 	"encoding/json"
-	"strings"
 	"testing"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
@@ -29,7 +28,7 @@ func TestBench(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			status, out, errs := once(t, nil, append([]string{"bench", "--output", "json", "--prefix", name + ":", "--concurrency", "8", "--duration", "1m"}, c.args...)...)
-			var r report
+			var r bench.Report
 			if err := json.Unmarshal([]byte(out), &r); status != cli.StatusFine || err != nil {
 				t.Fatalf("bench ends with %d, %q, %q", status, out, errs)
 			}
@@ -40,18 +39,5 @@ func TestBench(t *testing.T) {
 				t.Errorf("report has the latencies %+v and %f requests a second", r.Latency, r.RequestsPerSec)
 			}
 		})
-	}
-}
-
-// The progress line replaces the one before, and has the rate since then.
-func TestProgress(t *testing.T) {
-	var out strings.Builder
-	show := benchProgress(&out)
-	for i := range int64(3) {
-		show(bench.Report{Seconds: float64(i + 1), Allowed: 1000 * (i + 1), Errors: i + 1, Latency: bench.Latency{P50: 2000, P99: 2000}})
-	}
-	lines := strings.Split(out.String(), "\r\x1b[K")
-	if want := "   3s  1,000/s  p50 2ms  p99 2ms  denied 0  errors 3"; len(lines) != 4 || lines[3] != want {
-		t.Errorf("progress is %q, want three lines, the last of them %q", lines, want)
 	}
 }

@@ -150,7 +150,7 @@ const (
 // judgeText returns a function that prints r for people.
 func judgeText(c cli.Paint, r oracle.Report) func(io.Writer) {
 	return func(w io.Writer) {
-		fmt.Fprintf(w, "%s for %s: %s admitted, %s denied, %s without an answer", plural(r.Calls, "call"), plural(r.Keys, "key"), cli.Count(r.Admitted), cli.Count(r.Denied), cli.Count(r.Unanswered))
+		fmt.Fprintf(w, "%s for %s: %s admitted, %s denied, %s without an answer", cli.Plural(r.Calls, "call"), cli.Plural(r.Keys, "key"), cli.Count(r.Admitted), cli.Count(r.Denied), cli.Count(r.Unanswered))
 		if r.Exempt > 0 {
 			fmt.Fprintf(w, ", %s let through uncounted", cli.Count(r.Exempt))
 		}
@@ -202,7 +202,7 @@ func limitVerdict(c cli.Paint, r oracle.Report) string {
 	case r.Kept:
 		return c.Green("All limits were kept.")
 	}
-	return c.Red(plural(len(r.Broken), "limit")+" broken.") + notShown(len(r.Broken))
+	return c.Red(cli.Plural(len(r.Broken), "limit")+" broken.") + notShown(len(r.Broken))
 }
 
 // refusalVerdict returns the sentence about refusals.
@@ -213,7 +213,7 @@ func refusalVerdict(c cli.Paint, r oracle.RefusalReport) string {
 	case r.Wrong == 0:
 		return c.Green("No call was wrongly refused.")
 	}
-	return c.Red(plural(r.Wrong, "call")+" wrongly refused.") + notShown(len(r.Keys))
+	return c.Red(cli.Plural(r.Wrong, "call")+" wrongly refused.") + notShown(len(r.Keys))
 }
 
 // notShown returns a sentence about the keys that a table leaves out, or "" if it has all of them.

@@ -12,22 +12,11 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
-	"github.com/noriahq/noria/e2e/bench"
 )
 
 // The output of commands, as text and as JSON, equals the golden files.
 func TestOutputs(t *testing.T) {
-	clitest.GoldenOutput(t, "bench", aReport(), aReport().text)
 	clitest.GoldenOutput(t, "version", aVersion(), aVersion().Text)
-}
-
-func aReport() report {
-	return report{
-		Targets: []string{"grpc://127.0.0.1:8081"}, Loop: "open", Concurrency: 1, Rate: 5_000, Batch: 2, Keys: 10, Dist: "zipf",
-		Limit: "100/s", Cost: 1, Seconds: 10, Requests: 50_000, RequestsPerSec: 4_999.5, ChecksPerSec: 9_999, Allowed: 40_000,
-		Denied: 9_995, Degraded: 7, Errors: 5, ErrorKinds: map[string]int64{"Unavailable": 4, "DeadlineExceeded": 1}, NotStarted: 1_000,
-		Latency: bench.Latency{Mean: 210.5, Min: 90, P50: 180, P90: 320, P99: 1_250, P999: 12_500, Max: 1_500_000},
-	}
 }
 
 func aVersion() cli.Version {

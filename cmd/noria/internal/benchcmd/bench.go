@@ -1,4 +1,5 @@
-package commands
+// Package benchcmd has the flags and the output of noria bench. Package e2e/bench sends the requests.
+package benchcmd
 
 import (
 	"context"
@@ -37,8 +38,8 @@ type target struct {
 	http bool
 }
 
-// newBench returns the command bench.
-func newBench(p *cli.Process) *cobra.Command {
+// New returns the command bench.
+func New(p *cli.Process) *cobra.Command {
 	var b benchRun
 	cmd := &cobra.Command{
 		Use:   "bench [TARGET]...",

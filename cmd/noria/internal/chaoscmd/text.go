@@ -1,4 +1,4 @@
-package commands
+package chaoscmd
 
 import (
 	"fmt"
@@ -60,7 +60,7 @@ func chaosText(c cli.Paint, v chaos.Verdict) func(io.Writer) {
 			}
 		}
 		for _, kind := range slices.Sorted(maps.Keys(v.Requests.Errors)) {
-			fmt.Fprintf(w, "\n%s: %s\n", plural(int(v.Requests.Errors[kind]), "failed request"), kind)
+			fmt.Fprintf(w, "\n%s: %s\n", cli.Plural(int(v.Requests.Errors[kind]), "failed request"), kind)
 		}
 		for _, n := range v.Notes {
 			fmt.Fprintf(w, "\nNote: %s\n", n)

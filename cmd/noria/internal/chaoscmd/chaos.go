@@ -1,4 +1,5 @@
-package commands
+// Package chaoscmd has the flags and the output of noria chaos. Package e2e/chaos carries out the plan.
+package chaoscmd
 
 import (
 	"context"
@@ -34,8 +35,8 @@ type chaosRun struct {
 	out       cli.Output
 }
 
-// newChaos returns the command chaos.
-func newChaos(p *cli.Process) *cobra.Command {
+// New returns the command chaos.
+func New(p *cli.Process) *cobra.Command {
 	var c chaosRun
 	cmd := &cobra.Command{
 		Use:   "chaos",

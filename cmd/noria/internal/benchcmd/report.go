@@ -1,4 +1,4 @@
-package commands
+package benchcmd
 
 import (
 	"cmp"
@@ -36,7 +36,7 @@ func (r report) text(w io.Writer) {
 	if r.Batch > 1 {
 		fmt.Fprintf(w, ", %s checks/s", cli.Count(int64(r.ChecksPerSec)))
 	}
-	fmt.Fprintf(w, " (%s loop, %s, %s)\n", r.Loop, plural(r.Concurrency, "caller"), plural(len(r.Targets), "target"))
+	fmt.Fprintf(w, " (%s loop, %s, %s)\n", r.Loop, cli.Plural(r.Concurrency, "caller"), cli.Plural(len(r.Targets), "target"))
 	of := func(n int64) string {
 		return fmt.Sprintf("%.1f%%", 100*float64(n)/float64(max(1, r.Requests)))
 	}
@@ -67,14 +67,6 @@ func (r report) errorsText(w io.Writer) {
 
 // micros formats a number of microseconds for people.
 func micros(us float64) string { return cli.Lasting(time.Duration(us * 1e3)) }
-
-// plural returns n and word, with an s unless n is 1.
-func plural(n int, word string) string {
-	if n == 1 {
-		return "1 " + word
-	}
-	return cli.Count(n) + " " + word + "s"
-}
 
 // benchProgress returns a function that shows the progress of a bench on one line of the terminal w. It is called once a second.
 func benchProgress(w io.Writer) func(bench.Report) {
