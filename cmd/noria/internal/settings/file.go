@@ -33,7 +33,7 @@ func FromFile(flags *pflag.FlagSet, path string, b []byte, env map[string]string
 
 // FromText sets flags from the YAML in c, unless the command line or the environment has set them. It also reads the
 // policy in c, whose fields env can override. The error lists everything that is wrong in c, even in values that are
-// overridden. flags must have been defined by addSettings.
+// overridden. flags must have been defined by Add.
 func FromText(flags *pflag.FlagSet, c ConfigText, env map[string]string) (Contents, error) {
 	parsed, err := ParseConfig(c)
 	if err != nil {

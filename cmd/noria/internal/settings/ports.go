@@ -12,8 +12,8 @@ import (
 // A PortID is one of the ports that a node listens on.
 type PortID int
 
-// The ports, in the order in which they are printed. To add a port, add a line here, a row to portTable, and its declaration to
-// the protocols of package server. Then explain its flag in docs/tasks/tuning.md, and its lock in docs/reference/security.md.
+// The ports, in the order in which they are printed. To add a port, add a line here, a row to PortTable, and its declaration to
+// server.Server.Protocols. Then explain its flag in docs/tasks/tuning.md, and its lock in docs/reference/security.md.
 const (
 	PortHTTP PortID = iota
 	PortAPI
