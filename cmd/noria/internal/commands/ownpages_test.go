@@ -18,7 +18,7 @@ func TestOwnPages(t *testing.T) {
 	for i := range p.Routes {
 		p.Routes[i].Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 	}
-	h := handlerOf(t, p, &n.Locks.Api, &n.Host)
+	h := handlerOf(t, p, &n.Locks.API, &n.Host)
 	for _, c := range []struct {
 		method, path string
 		header       []string

@@ -28,13 +28,13 @@ func (s *Server) certificates() []metrics.Certificate {
 	for _, p := range []struct {
 		setting string
 		pair    *certs.Pair
-	}{{"api-tls-cert", k.Api.Pair}, {"admin-tls-cert", k.Admin.Pair}, {"tls-cert", k.public.Pair}} {
+	}{{"api-tls-cert", k.API.Pair}, {"admin-tls-cert", k.Admin.Pair}, {"tls-cert", k.public.Pair}} {
 		if p.pair != nil {
 			add(p.setting, p.pair.Lifetime())
 		}
 	}
-	if k.Api.Clients != nil {
-		add("api-client-ca", k.Api.Clients.Lifetime())
+	if k.API.Clients != nil {
+		add("api-client-ca", k.API.Clients.Lifetime())
 	}
 	if s.gateway != nil {
 		upstream := s.gateway.Certificates()

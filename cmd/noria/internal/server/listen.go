@@ -73,7 +73,7 @@ func (s *Server) warnOfStrangers() {
 		}
 	}
 	if policy.CoversStrangers(balancers) {
-		s.log.Warn("--"+settings.FlagBalancers+" includes addresses of strangers, who can then choose their client.ip and evade limits: want only the addresses of your load balancers",
+		s.log.Warn("--proxy-protocol-from includes addresses of strangers, who can then choose their client.ip and evade limits: want only the addresses of your load balancers",
 			"networks", s.Settings.Front.Balancers)
 	}
 }

@@ -22,14 +22,14 @@ import (
 type locks struct {
 	mesh               *certs.Mesh
 	keys               *keyFile
-	Api, Admin, public door.Lock
+	API, Admin, public door.Lock
 }
 
 // of returns the lock of the given kind. For ports of other nodes, it returns one that grants nothing.
 func (k *locks) of(kind settings.LockKind) *door.Lock {
 	switch kind {
 	case settings.LockAPI:
-		return &k.Api
+		return &k.API
 	case settings.LockAdmin:
 		return &k.Admin
 	case settings.LockPublic:
@@ -60,15 +60,15 @@ func OpenLocks(s settings.Settings, log *slog.Logger) (*locks, error) {
 		try(err, "--gossip-keyring")
 	}
 	if g.API.Cert != "" {
-		k.Api.Pair, err = certs.New(certs.Config{CertFile: g.API.Cert, KeyFile: g.API.Key, Logger: log})
+		k.API.Pair, err = certs.New(certs.Config{CertFile: g.API.Cert, KeyFile: g.API.Key, Logger: log})
 		try(err, "--api-tls-cert, --api-tls-key")
 	}
 	if g.API.ClientCA != "" {
-		k.Api.Clients, err = certs.NewRoots(g.API.ClientCA, log)
+		k.API.Clients, err = certs.NewRoots(g.API.ClientCA, log)
 		try(err, "--api-client-ca")
 	}
 	if g.API.Tokens != "" {
-		k.Api.Tokens, err = bearer.New(g.API.Tokens, log)
+		k.API.Tokens, err = bearer.New(g.API.Tokens, log)
 		try(err, "--api-token-file")
 	}
 	if g.Admin.Cert != "" {
@@ -82,7 +82,7 @@ func OpenLocks(s settings.Settings, log *slog.Logger) (*locks, error) {
 	k.Admin.OpenToViewers = settings.IsLoopback(s.Listen[settings.PortAdmin]) || g.Admin.Tokens == ""
 	k.Admin.NeedsAdmin = g.NeedsAdmin || g.Admin.Tokens != ""
 	k.Admin.Grants, k.Admin.Browsers = []door.Access{door.Anyone, door.Viewer, door.Operator, door.Admin}, true
-	k.Api.Grants, k.Api.Admins = []door.Access{door.Anyone, door.Caller}, k.Admin.Admins
+	k.API.Grants, k.API.Admins = []door.Access{door.Anyone, door.Caller}, k.Admin.Admins
 	k.public.Grants = []door.Access{door.Anyone}
 	return k, errors.Join(wrong...)
 }
@@ -96,15 +96,15 @@ func (k *locks) run(ctx context.Context) error {
 	if k.keys != nil {
 		g.Go(func() error { return k.keys.run(ctx) })
 	}
-	for _, p := range []*certs.Pair{k.Api.Pair, k.Admin.Pair, k.public.Pair} {
+	for _, p := range []*certs.Pair{k.API.Pair, k.Admin.Pair, k.public.Pair} {
 		if p != nil {
 			g.Go(func() error { return p.Run(ctx) })
 		}
 	}
-	if k.Api.Clients != nil {
-		g.Go(func() error { return k.Api.Clients.Run(ctx) })
+	if k.API.Clients != nil {
+		g.Go(func() error { return k.API.Clients.Run(ctx) })
 	}
-	for _, t := range []*bearer.Tokens{k.Api.Tokens, k.Admin.Admins} {
+	for _, t := range []*bearer.Tokens{k.API.Tokens, k.Admin.Admins} {
 		if t != nil {
 			g.Go(func() error { return t.Run(ctx) })
 		}

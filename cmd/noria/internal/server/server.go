@@ -158,7 +158,7 @@ func (s *Server) openDoors() error {
 	s.intake.gate = s.newGate()
 	b := &s.Settings.Bounds
 	s.Host = door.Host{Gate: s.intake.gate, Requests: s.requests, Traces: s.traces, Asker: reconnect.New(b.ConnAge), Renews: b.ConnAge > 0, Streams: b.Streams}
-	s.Locks.Api.Refusals = func(protocol string) func(error) { return s.decided.ErrorCounter(protocol, s.limiter) }
+	s.Locks.API.Refusals = func(protocol string) func(error) { return s.decided.ErrorCounter(protocol, s.limiter) }
 	var err error
 	if s.policy, err = settings.PolicyOf(s.Settings); err != nil {
 		return err

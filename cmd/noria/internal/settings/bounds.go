@@ -73,6 +73,7 @@ type Drain struct {
 	Old     time.Duration // the timeout, if it was set by the flag's old name; otherwise the constant unsaid
 }
 
+// Unsaid is the value of Drain.Old if its flag is not set. The other constant is the default of Drain.Timeout.
 const (
 	Unsaid       time.Duration = -1
 	usualTimeout               = 25 * time.Second

@@ -19,6 +19,7 @@ import (
 // A Readership is the set of users that can read a file.
 type Readership int
 
+// The readerships.
 const (
 	OwnRead       Readership = iota // only the file's owner and group
 	AllRead                         // all users of the machine
