@@ -34,7 +34,7 @@ type Lock struct {
 	Pair    *certs.Pair    // the port's certificate
 	Clients *certs.Roots   // the CAs of clients' certificates
 	Tokens  *bearer.Tokens // of callers
-	Admins  *bearer.Tokens // of admins, who are callers too
+	Admins  *bearer.Tokens // of admins; they also grant the access Caller
 
 	Browsers      bool // people open the port in a browser, which sends a token by HTTP Basic
 	OpenToViewers bool // pages that only show something need no token
