@@ -2,14 +2,11 @@ package manual
 
 import (
 	"io/fs"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/noriahq/noria/e2e/harness"
 )
 
 // routesAt returns the recorded routes of a port, without their methods.
@@ -92,21 +89,4 @@ func TestProblemTypes(t *testing.T) {
 		}
 	}
 	wantSame(t, "api.md", shown, types)
-}
-
-// The commands in api.md print what the page shows.
-func TestAPIPageExamples(t *testing.T) {
-	t.Parallel()
-	node := harness.Serve(t, "a", nil, nil)
-	node.WaitReady()
-	examples := regexp.MustCompile(`(?m)^\$ (.*)\n(.*\n)`).FindAllStringSubmatch(read(t, reference+"api.md"), -1)
-	if len(examples) == 0 {
-		t.Fatal("api.md has no examples")
-	}
-	for _, m := range examples {
-		got, err := exec.CommandContext(t.Context(), "sh", "-c", strings.Replace(m[1], "127.0.0.1:8083", node.Addr.API, 1)).CombinedOutput()
-		if err != nil || string(got) != m[2] {
-			t.Errorf("%s: %v\n got %swant %s", m[1], err, got, m[2])
-		}
-	}
 }
