@@ -26,6 +26,7 @@ func TestNewPortIsGuarded(t *testing.T) {
 		addr, err = s.OpenPort(settings.Port{Name: "new", Lock: settings.LockAPI}, "127.0.0.1:0", func() (door.Protocol, error) {
 			return door.HTTP{Server: s.PlainServer(time.Minute), Routes: []door.Route{
 				{Path: "/tea", Access: door.Caller, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })},
+				{Path: "/tea/pot", Access: door.Caller, Handler: http.RedirectHandler("/tea", http.StatusFound)},
 				{Path: "/slow", Access: door.Caller, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(entered); <-release })},
 			}}, nil
 		})
@@ -53,6 +54,8 @@ func TestNewPortIsGuarded(t *testing.T) {
 	expect("https://"+addr+"/tea", "", http.StatusUnauthorized)
 	expect("http://"+addr+"/tea", token, http.StatusBadRequest) // net/http's answer to a client without TLS
 	expect("https://"+addr+"/tea", token, http.StatusTeapot)
+	expect("https://"+addr+"/tea/pot", token, http.StatusFound)
+	expect("https://"+addr+"/tea%2fpot", token, http.StatusNotFound)
 	page := httptest.NewRecorder()
 	metrics.Handler(n.Registry).ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	for _, want := range []string{`"418"`, `"new"`} {

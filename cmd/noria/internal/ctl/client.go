@@ -145,6 +145,7 @@ func (c *Client) post(ctx context.Context, path string, q any, unsent func(error
 		return reply{}, err
 	}
 	r.Method, r.Body, r.ContentLength = http.MethodPost, io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil } // for redirects
 	r.Header.Set("Content-Type", "application/json")
 	return c.send(web, r, maxAnswer, unsent)
 }

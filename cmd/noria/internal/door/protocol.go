@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -60,7 +61,7 @@ func (p HTTP) Open(k *Lock, h *Host) (Door, error) {
 		routes[i].Handler = h.protect(routes[i], k)
 	}
 	s := p.Server(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if m := findRoute(routes, r.Method, r.URL.Path); m != nil {
+		if m := findRoute(routes, r.Method, pathOf(r.URL)); m != nil {
 			m.Handler.ServeHTTP(w, r)
 			return
 		}
@@ -77,6 +78,14 @@ func (p HTTP) Open(k *Lock, h *Host) (Door, error) {
 		h.Asker.HTTP(s)
 	}
 	return ForHTTP(api.BoundAnswers(s)), nil
+}
+
+// pathOf returns the path by which a route is found. An encoded slash separates no segments, as for the proxies that guard a path.
+func pathOf(u *url.URL) string {
+	if strings.Contains(strings.ToUpper(u.RawPath), "%2F") {
+		return u.RawPath
+	}
+	return u.Path
 }
 
 // protect returns the handler of m behind its guards. A request passes the lock, the check of its origin, the gate, and the
