@@ -98,7 +98,7 @@ func (x *exchange) deniedEarly(ctx context.Context) bool {
 // hasSpent reports whether a limit of the verdict has less left than its request needs.
 func (x *exchange) hasSpent(ctx context.Context) bool {
 	v := x.verdict()
-	ds, err := v.Peek(ctx, x.gateway.config.Limiter, v.Limits)
+	ds, err := verdict.Peek(ctx, x.gateway.config.Limiter, v.Limits)
 	if err != nil {
 		return false
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,19 +22,29 @@ import (
 type guard struct {
 	Config
 	logged atomic.Int64 // time of the last log line, in Unix seconds
+	free   sync.Pool    // of empty *verdict.Verdict
 }
 
-// newVerdict returns the verdict on a request with the given limits, which is still to be decided.
-func newVerdict(met []Met) verdict.Verdict {
-	v := verdict.Verdict{Limits: make([]verdict.Limit, len(met))}
+// newVerdict returns the verdict on a request with the given limits, which is still to be decided. The caller releases it.
+func (g *guard) newVerdict(met []Met) *verdict.Verdict {
+	v, ok := g.free.Get().(*verdict.Verdict)
+	if !ok {
+		v = new(verdict.Verdict)
+	}
 	for i := range met {
 		m := &met[i]
-		v.Limits[i] = verdict.Limit{Name: cmp.Or(m.Name, "default"), Shadow: m.Shadow, Request: m.Request}
+		v.Limits = append(v.Limits, verdict.Limit{Name: cmp.Or(m.Name, "default"), Shadow: m.Shadow, Request: m.Request})
 		if m.Queue != nil {
 			v.Queue = m.Queue
 		}
 	}
 	return v
+}
+
+// release keeps the memory of v for another request.
+func (g *guard) release(v *verdict.Verdict) {
+	v.Reset()
+	g.free.Put(v)
 }
 
 // decide decides on v, and waits for the request's turn. It returns the refusal, or nil if the request may pass. If the request

@@ -60,8 +60,9 @@ func (g *guard) call(ctx context.Context, method string, limits GRPCLimits) erro
 	if err != nil {
 		return g.unmetCall(ctx, err)
 	}
-	v := newVerdict(met)
-	switch refusal, _ := g.decide(ctx, &v); {
+	v := g.newVerdict(met)
+	defer g.release(v)
+	switch refusal, _ := g.decide(ctx, v); {
 	case refusal == nil:
 		return nil
 	case refusal.Status == problem.ClientGone:

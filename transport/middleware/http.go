@@ -56,12 +56,16 @@ func (g *guard) admit(w http.ResponseWriter, r *http.Request, limits HTTPLimits)
 // judge returns the refusal of r with the error that caused it, or nil if r may proceed. It sets the headers about r's limits in answer.
 func (g *guard) judge(answer http.Header, r *http.Request, limits HTTPLimits) (*problem.Problem, error) {
 	met, unmet := limits(r)
-	var v verdict.Verdict
+	if unmet == nil && len(met) == 0 {
+		return nil, nil
+	}
+	var v *verdict.Verdict
 	switch unknown, isUnknown := errors.AsType[*verdict.UnknownCaller](unmet); {
 	case unmet == nil:
-		v = newVerdict(met)
+		v = g.newVerdict(met)
+		defer g.release(v)
 	case isUnknown:
-		if v = unknown.Verdict; !errors.Is(unmet, ErrCaller) {
+		if v = &unknown.Verdict; !errors.Is(unmet, ErrCaller) {
 			g.log(r.Context(), unmet)
 		}
 	case errors.Is(unmet, ErrCaller):
@@ -70,7 +74,7 @@ func (g *guard) judge(answer http.Header, r *http.Request, limits HTTPLimits) (*
 		g.log(r.Context(), unmet)
 		return undecided(unmet), unmet
 	}
-	refusal, err := g.decide(r.Context(), &v)
+	refusal, err := g.decide(r.Context(), v)
 	v.WriteHeaders(answer)
 	if refusal != v.Unknown {
 		unmet = nil

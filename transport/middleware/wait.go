@@ -41,7 +41,8 @@ func (w *waiter) wait(ctx context.Context, met []Met) error {
 		key, limit = strings.Join(keys, "\xff"), bucket.Limit{} // no key has this byte
 	}
 	_, err := w.lines.Wait(ctx, key, met[0].Request.Cost, limit, func(ctx context.Context) (bucket.Decision, error) {
-		v := newVerdict(met)
+		v := w.newVerdict(met)
+		defer w.release(v)
 		allowed, err := v.Check(ctx, w.Checker)
 		if err != nil {
 			return bucket.Decision{}, err

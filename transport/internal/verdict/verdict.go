@@ -75,16 +75,13 @@ type Verdict struct {
 	Ignored  error         // the last error of a check that could not change the answer, such as that of a shadow limit
 	Delay    time.Duration // time until the request's turn
 	Queued   time.Duration // time for which it has waited
-
-	requests []bucket.Request // memory for calls of CheckAll
 }
 
 // Reset empties v but keeps its memory.
 func (v *Verdict) Reset() {
 	clear(v.Limits)
 	clear(v.Applied)
-	clear(v.requests)
-	*v = Verdict{Limits: v.Limits[:0], Applied: v.Applied[:0], requests: v.requests[:0]}
+	*v = Verdict{Limits: v.Limits[:0], Applied: v.Applied[:0]}
 }
 
 // Decide is Check and then AwaitTurn. It returns the refusal, or nil if the request is admitted. The error is that of c.
@@ -105,7 +102,7 @@ func (v *Verdict) Decide(ctx context.Context, c Checker, maxHold time.Duration) 
 func (v *Verdict) Check(ctx context.Context, c Checker) (allowed bool, err error) {
 	enforced := v.sortShadows()
 	v.Applied = slices.Grow(v.Applied[:0], len(enforced))
-	ds, err := v.ask(ctx, c, enforced)
+	ds, err := ask(ctx, c, enforced)
 	if err != nil {
 		if v.Unknown != nil {
 			v.Ignored = err // the answer is a refusal anyway, also where errors let requests pass
@@ -132,11 +129,13 @@ func (v *Verdict) Check(ctx context.Context, c Checker) (allowed bool, err error
 func (v *Verdict) sortShadows() (enforced []Limit) {
 	n := 0
 	for i := range v.Limits {
-		if l := v.Limits[i]; !l.Shadow {
-			copy(v.Limits[n+1:i+1], v.Limits[n:i])
-			v.Limits[n] = l
-			n++
+		if v.Limits[i].Shadow {
+			continue
 		}
+		for at := i; at > n; at-- {
+			v.Limits[at], v.Limits[at-1] = v.Limits[at-1], v.Limits[at]
+		}
+		n++
 	}
 	return v.Limits[:n]
 }
@@ -150,7 +149,7 @@ func (v *Verdict) checkShadows(ctx context.Context, c Checker, shadows []Limit) 
 	defer cancel()
 	for i := range shadows {
 		l := &shadows[i]
-		switch ds, err := v.ask(ctx, c, shadows[i:i+1]); {
+		switch ds, err := ask(ctx, c, shadows[i:i+1]); {
 		case err != nil:
 			v.Ignored = err
 		case ds[0].Undecided:
@@ -163,11 +162,11 @@ func (v *Verdict) checkShadows(ctx context.Context, c Checker, shadows []Limit) 
 }
 
 // ask charges all of the given limits, or none. If the cost exceeds the burst of one, that limit denies for good.
-func (v *Verdict) ask(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, error) {
+func ask(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, error) {
 	if !slices.ContainsFunc(limits, Limit.ExceedsBurst) {
-		return v.call(ctx, c, limits)
+		return call(ctx, c, limits)
 	}
-	ds, err := v.Peek(ctx, c, limits)
+	ds, err := Peek(ctx, c, limits)
 	if err != nil {
 		return nil, err
 	}
@@ -180,17 +179,17 @@ func (v *Verdict) ask(ctx context.Context, c Checker, limits []Limit) (bucket.De
 }
 
 // Peek returns the levels of the given limits, and takes nothing.
-func (v *Verdict) Peek(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, error) {
+func Peek(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, error) {
 	peeks := slices.Clone(limits)
 	for i := range peeks {
 		r := &peeks[i].Request
 		r.Cost, r.Reserve, r.ID = 0, 0, ""
 	}
-	return v.call(ctx, c, peeks)
+	return call(ctx, c, peeks)
 }
 
 // call sends the requests of the given limits to c.
-func (v *Verdict) call(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, error) {
+func call(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, error) {
 	if len(limits) == 0 {
 		return nil, nil
 	}
@@ -198,11 +197,11 @@ func (v *Verdict) call(ctx context.Context, c Checker, limits []Limit) (bucket.D
 		d, err := one.Check(ctx, limits[0].Request)
 		return bucket.Decisions{d}, err
 	}
-	v.requests = slices.Grow(v.requests[:0], len(limits))
+	requests := make([]bucket.Request, len(limits))
 	for i := range limits {
-		v.requests = append(v.requests, limits[i].Request)
+		requests[i] = limits[i].Request
 	}
-	ds, err := c.CheckAll(ctx, v.requests)
+	ds, err := c.CheckAll(ctx, requests)
 	if err == nil && len(ds) != len(limits) {
 		err = fmt.Errorf("%w: %d on %d requests", errAnswer, len(ds), len(limits))
 	}
