@@ -6,8 +6,10 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 
+	"github.com/andybalholm/brotli"
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -70,7 +72,7 @@ func FuzzSSE(f *testing.F) {
 }
 
 // Answers of all formats, compressed or not, are forwarded unchanged. Their usage does not depend on how the bytes are
-// split.
+// split, unless they are damaged Brotli; see TestDamagedBrotli.
 func FuzzAnswer(f *testing.F) {
 	kinds := []string{"application/json", "application/x-ndjson", "text/event-stream", "application/vnd.amazon.eventstream", "text/plain", ""}
 	encodings := []string{"", "gzip", "deflate", "br", "zstd"}
@@ -91,10 +93,41 @@ func FuzzAnswer(f *testing.F) {
 		if err != nil || !bytes.Equal(out, text) || u.Input < 0 || u.Output < 0 || u.Cached < 0 || u.Cached > u.Input {
 			t.Errorf("error %v, %d bytes passed of %d, usage %+v", err, len(out), len(text), u)
 		}
-		if _, split, _ := metered(t, OpenAI, c, h, &pieces{text: bytes.Clone(text), sizes: sizes}); split != u {
+		if _, split, _ := metered(t, OpenAI, c, h, &pieces{text: bytes.Clone(text), sizes: sizes}); split != u &&
+			(h.Get("Content-Encoding") != "br" || !isDamagedBrotli(text)) {
 			t.Errorf("at once %+v, in pieces of %v %+v", u, sizes, split)
 		}
 	})
+}
+
+// isDamagedBrotli reports whether the decoder rejects packed. Data that only break off are not damaged.
+func isDamagedBrotli(packed []byte) bool {
+	_, err := io.Copy(io.Discard, io.LimitReader(brotli.NewReader(bytes.NewReader(packed)), mostUnpacked))
+	return err != nil && !errors.Is(err, io.ErrUnexpectedEOF)
+}
+
+// When Brotli's decoder finds damage, it drops the text that it has decoded from the same piece. So such an answer costs the
+// estimate, or more if more text has come out of earlier pieces.
+func TestDamagedBrotli(t *testing.T) {
+	var packed bytes.Buffer
+	w := brotli.NewWriter(&packed)
+	_, _ = io.WriteString(w, `{"choices":[{"message":{"content":"`+strings.Repeat("word ", 400))
+	_ = w.Flush()
+	sound := packed.Len()
+	packed.WriteString("\xff\xff\xff\xff")
+	if !isDamagedBrotli(packed.Bytes()) || isDamagedBrotli(packed.Bytes()[:sound]) {
+		t.Fatal("the last four bytes are not the damage")
+	}
+	h := http.Header{"Content-Type": {"application/json"}, "Content-Encoding": {"br"}}
+	for _, c := range []struct {
+		sizes []byte
+		least int64
+	}{{nil, 100}, {[]byte{1}, 500}} {
+		_, u, err := metered(t, OpenAI, Call{Prompt: 11, MaxOutput: 100, CharsPerToken: 4}, h, &pieces{text: bytes.Clone(packed.Bytes()), sizes: c.sizes})
+		if err != nil || u.Exact || u.Input != 11 || u.Output < c.least || u.Output > 500 {
+			t.Errorf("in pieces of %v: %+v, %v; want an estimate of %d to 500 tokens of output", c.sizes, u, err, c.least)
+		}
+	}
 }
 
 // A meter that has no event to remove forwards every byte.
