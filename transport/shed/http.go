@@ -3,7 +3,9 @@ package shed
 import (
 	"math/rand/v2"
 	"net/http"
-	"strconv"
+	"time"
+
+	"github.com/noriahq/noria/transport/internal/problem"
 )
 
 // A Kind is the kind of a request for a Gate.
@@ -22,11 +24,11 @@ func Handler(g *Gate, kind func(r *http.Request) Kind, h http.Handler) http.Hand
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		k := kind(r)
 		if !g.addCall(k.Entry, k.Priority) {
-			writeRefusal(w, r, fullBody)
+			writeRefusal(w, r, "as many calls are under way as the node's --max-calls allows")
 			return
 		}
 		if !g.admit(r.Context(), k.Entry, k.Priority) {
-			writeRefusal(w, r, busyBody)
+			writeRefusal(w, r, "the node has too much to do")
 			return
 		}
 		defer g.Leave()
@@ -34,23 +36,9 @@ func Handler(g *Gate, kind func(r *http.Request) Kind, h http.Handler) http.Hand
 	})
 }
 
-// The bodies of refusals.
-const (
-	busyBody = `{"type":"urn:noria:problem:overloaded","title":"The node has too much to do","status":503,` +
-		`"detail":"overloaded: the node has too much to do; nothing was taken, ask again a little later"}` + "\n"
-	fullBody = `{"type":"urn:noria:problem:overloaded","title":"The node has too much to do","status":503,` +
-		`"detail":"overloaded: as many calls are under way as the node's --max-calls allows; nothing was taken, ask again a little later"}` + "\n"
-)
-
-// writeRefusal answers r with body. Retry-After varies, so that clients do not all come back at once.
-func writeRefusal(w http.ResponseWriter, r *http.Request, body string) {
-	h := w.Header()
-	h["Content-Type"] = []string{"application/problem+json"}
-	h["Content-Length"] = []string{strconv.Itoa(len(body))}
-	h["Cache-Control"] = []string{"no-store"}
-	h["Retry-After"] = []string{strconv.Itoa(1 + rand.IntN(2))}
-	w.WriteHeader(http.StatusServiceUnavailable)
-	if r.Method != http.MethodHead {
-		_, _ = w.Write([]byte(body)) // an error means that the client is gone
-	}
+// writeRefusal answers that r is shed for the given reason. Retry-After varies, so that clients do not all come back at once.
+func writeRefusal(w http.ResponseWriter, r *http.Request, reason string) {
+	detail := "overloaded: " + reason + "; nothing was taken, ask again a little later"
+	problem.New("overloaded", http.StatusServiceUnavailable, "The node has too much to do", detail).
+		RetryAfter(time.Duration(1+rand.IntN(2))*time.Second).Write(w, r)
 }
