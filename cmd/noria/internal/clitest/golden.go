@@ -1,4 +1,4 @@
-// Package clitest compares the output of commands with the golden files in cmd/noria/testdata.
+// Package clitest has the helpers that the tests of several packages in cmd/noria share: golden files and certificates.
 package clitest
 
 import (

@@ -3,20 +3,12 @@ package door
 import (
 	"bufio"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"io"
 	"log"
 	"log/slog"
-	"math/big"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -24,13 +16,14 @@ import (
 
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 	"github.com/noriahq/noria/transport/api"
 )
 
 // A connection that was opened in advance serves its first request whenever that arrives. An incomplete header closes
 // the connection after a short time. Both hold with and without TLS.
 func TestOpenedInAdvance(t *testing.T) {
-	cert, key, _ := selfSigned(t)
+	cert, key, _ := clitest.SelfSigned(t)
 	pair, err := tls.LoadX509KeyPair(cert, key)
 	if err != nil {
 		t.Fatal(err)
@@ -93,7 +86,7 @@ func TestOpenedInAdvance(t *testing.T) {
 // A request whose header or body is incomplete gets the status 408, once. If no further request begins, the connection is closed
 // without an answer, because the client would mistake a 408 for the answer to its next request.
 func TestHalfRequests(t *testing.T) {
-	cert, key, _ := selfSigned(t)
+	cert, key, _ := clitest.SelfSigned(t)
 	pair, err := tls.LoadX509KeyPair(cert, key)
 	if err != nil {
 		t.Fatal(err)
@@ -163,7 +156,7 @@ func TestHalfRequests(t *testing.T) {
 // The deadline of the first header ends with that header, even if it arrives together with the end of the TLS
 // handshake. The rest of the request may be slow.
 func TestFirstDeadlineEnds(t *testing.T) {
-	cert, key, _ := selfSigned(t)
+	cert, key, _ := clitest.SelfSigned(t)
 	pair, err := tls.LoadX509KeyPair(cert, key)
 	if err != nil {
 		t.Fatal(err)
@@ -219,41 +212,4 @@ func (j *joining) Write(b []byte) (int, error) {
 	_, err := j.Conn.Write(append(j.held, b...))
 	j.held = nil
 	return len(b), err
-}
-
-// selfSigned writes a certificate for this machine and its key. It returns their paths, and a pool with the
-// certificate.
-func selfSigned(t *testing.T) (cert, key string, pool *x509.CertPool) {
-	t.Helper()
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	now := time.Now()
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.Add(time.Hour),
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, IsCA: true, BasicConstraintsValid: true,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &private.PublicKey, private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	secret, err := x509.MarshalPKCS8PrivateKey(private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	cert, key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
-	for path, block := range map[string]*pem.Block{cert: {Type: "CERTIFICATE", Bytes: der}, key: {Type: "PRIVATE KEY", Bytes: secret}} {
-		if err := os.WriteFile(path, pem.EncodeToMemory(block), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	pool = x509.NewCertPool()
-	parsed, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	pool.AddCert(parsed)
-	return cert, key, pool
 }
