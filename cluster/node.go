@@ -35,6 +35,7 @@ import (
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -61,7 +62,8 @@ type Node struct {
 	membership membership
 	readiness  readiness
 
-	hot *telemetry.HotKeys
+	hot    *telemetry.HotKeys
+	ledger ledger.Map
 
 	policy   atomic.Uint64      // the hash from SetPolicy
 	opened   chan struct{}      // closed when the ports are open

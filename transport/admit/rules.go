@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -22,6 +23,9 @@ import (
 type Config struct {
 	// Policy is the first policy in force. Default: nil, a policy without routes.
 	Policy *policy.Policy
+
+	// Ledger has the overrides, grants and API keys that are changed while the fleet runs: see cluster.Node.Ledger. Default: none.
+	Ledger *ledger.Map
 
 	// Logger logs conditions that cannot be decided. Default: no log.
 	Logger *slog.Logger
@@ -118,6 +122,7 @@ func (r *Rules) Prepare(p *policy.Policy) (use func(), err error) {
 func (r *Rules) newVersion(p *policy.Policy) (*Version, error) {
 	c := identity.Config{
 		Identities: p.Identities, TrustedProxies: p.TrustedProxies, ClientHeader: p.ClientHeader, IPv6Bits: p.IPv6Bits, Logger: r.config.FileLogger,
+		Ledger: r.config.Ledger,
 	}
 	if old := r.Current(); old != nil {
 		c.Before = old.Callers

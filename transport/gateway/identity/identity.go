@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster/ledger"
 )
 
 var (
@@ -36,6 +37,9 @@ var (
 type Config struct {
 	// Identities are the sources of a caller's identity.
 	Identities policy.Identities
+
+	// Ledger has the API keys that are created while the fleet runs. Default: none.
+	Ledger *ledger.Map
 
 	// TrustedProxies are the networks of the proxies whose ClientHeader and Identities.Header are trusted.
 	TrustedProxies []netip.Prefix

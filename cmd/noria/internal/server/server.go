@@ -18,6 +18,7 @@ import (
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/auth"
+	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/console"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/keys"
@@ -46,6 +47,7 @@ type Server struct {
 	admit    *admit.Rules     // the policy in force, for auth and gateway
 	auth     *auth.Handler    // answers sub-requests
 	gateway  *gateway.Gateway // nil for none
+	callers  *callers.Service
 	console  *console.Console
 	reload   *reloader       // nil without a configuration file
 	rules    *rules          // rules of Envoy's rate limit service; nil for none
@@ -164,7 +166,7 @@ func (s *Server) openDoors() error {
 		return err
 	}
 	s.inForce.say = s.Node.SetPolicy
-	if s.admit, err = admit.New(admit.Config{Policy: s.policy, Logger: s.log}); err == nil {
+	if s.admit, err = admit.New(admit.Config{Policy: s.policy, Ledger: s.Node.Ledger(), Logger: s.log}); err == nil {
 		s.auth, err = auth.New(auth.Config{Rules: s.admit, Limiter: s.counted("auth"), Logger: s.log})
 	}
 	if err != nil {
@@ -176,6 +178,9 @@ func (s *Server) openDoors() error {
 		}
 	}
 	if err = s.followPlane(); err != nil {
+		return err
+	}
+	if s.callers, err = callers.New(callers.Config{Node: s.Node, Rules: s.admit}); err != nil {
 		return err
 	}
 	if s.console, err = console.New(console.Config{Node: s.Node, Admin: s.Locks.Admin.SeesKeys, Logger: s.log.With("node", s.Settings.Name)}); err != nil {

@@ -1,0 +1,48 @@
+// Package keyparts reads keys that consist of parts, as a policy and the rules of Envoy's service make them. Each part is its
+// length in decimal digits, a mark for its kind, and its text: 6:tokens3:ann.
+package keyparts
+
+import (
+	"strconv"
+	"strings"
+)
+
+// A Part is one named part of a key, such as identity.id with the value ann.
+type Part struct {
+	Name  string `json:"name"`
+	Value string `json:"value"`
+}
+
+// Tier is the name of the part that has a caller's tier.
+const Tier = "identity.tier"
+
+// Join returns parts as text for people: identity.id=ann model=gpt-4o. A value that could be misread is quoted.
+func Join(parts []Part) string {
+	words := make([]string, len(parts))
+	for i, p := range parts {
+		words[i] = quote(p.Name) + "=" + quote(p.Value)
+	}
+	return strings.Join(words, " ")
+}
+
+// quote returns s, in quotes if it is empty or has spaces, quotes or characters that cannot be printed.
+func quote(s string) string {
+	if quoted := strconv.Quote(s); s == "" || len(quoted) != len(s)+2 || strings.Contains(s, " ") {
+		return quoted
+	}
+	return s
+}
+
+// Cut returns the mark and the text of the first part of key, and the parts after it. ok is false if key does not begin with a part.
+func Cut(key string) (mark byte, text, rest string, ok bool) {
+	const maxDigits = 4
+	digits, length := 0, 0
+	for ; digits < min(len(key), maxDigits) && key[digits] >= '0' && key[digits] <= '9'; digits++ {
+		length = 10*length + int(key[digits]-'0')
+	}
+	if digits == 0 || length >= len(key)-digits {
+		return 0, "", key, false
+	}
+	end := digits + 1 + length
+	return key[digits], key[digits+1 : end], key[end:], true
+}

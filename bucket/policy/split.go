@@ -1,0 +1,144 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/policy/strict"
+)
+
+const (
+	// hashed follows the name of a part whose value is in the key only as a hash.
+	hashed = ".sha256"
+
+	// namesake replaces identity.id as the name of the ID of a Caller.Namesake.
+	namesake = "identity.namesake"
+)
+
+// KeyPrefix returns the text with which all keys of l begin, and no keys of other limits.
+func (l *Limit) KeyPrefix() string { return string(appendPart(nil, markValue, l.Name)) }
+
+// AppendParts appends the parts of key, a key of l, to dst. It leaves out constants. ok is false if key does not have the parts
+// of l. Values are substrings of key.
+//
+// A part has its name in the policy, with three exceptions. The address that stands in for a missing value is client.ip. The
+// ID of a Caller.Namesake is identity.namesake. A value that the key has only as a hash has .sha256 after its name.
+func (l *Limit) AppendParts(dst []keyparts.Part, key string) (_ []keyparts.Part, ok bool) {
+	if _, _, key, ok = keyparts.Cut(key); !ok {
+		return dst, false
+	}
+	for _, p := range l.parts {
+		name := p.String()
+		mark, text, rest, ok := keyparts.Cut(key)
+		if mark == markNamesake {
+			name = namesake
+			mark, text, rest, ok = keyparts.Cut(rest)
+		}
+		if !ok {
+			return dst, false
+		}
+		switch key = rest; {
+		case p.what == partConstant:
+			continue
+		case mark == markHash:
+			name += hashed
+		case mark != markValue:
+			name = attributes()[clientIP]
+		}
+		dst = append(dst, keyparts.Part{Name: name, Value: text})
+	}
+	return dst, key == ""
+}
+
+// PartOf returns the part that AppendParts finds in the keys of l for requests whose attribute name has the given value. It also
+// accepts the names and values that AppendParts returns. The error names the parts that the keys of l have.
+func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
+	plain, isHash := strings.CutSuffix(name, hashed)
+	own, ok := l.partNamed(name)
+	if !ok && isHash {
+		if own, ok = l.partNamed(plain); ok {
+			return keyparts.Part{Name: own.nameAs(plain) + hashed, Value: value}, nil
+		}
+	}
+	if !ok {
+		names := slices.DeleteFunc(l.KeyParts(), func(s string) bool { return strings.HasPrefix(s, "const.") })
+		if len(names) == 0 {
+			return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q: all callers share one bucket", l.Name, strict.Clip(name))
+		}
+		return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q, want %s%s", l.Name, strict.Clip(name), strings.Join(names, " or "),
+			strict.DidYouMean(name, names, "%s"))
+	}
+	name = own.nameAs(name)
+	var encoded []byte
+	switch own.what {
+	case clientIP:
+		address, err := p.clientAddress(value)
+		return keyparts.Part{Name: name, Value: address}, err
+	case partHeader, partQuery, partCookie:
+		encoded = appendHash(nil, value)
+	case requestHost:
+		encoded = appendPart(nil, markValue, plainHost(value))
+	case requestPath:
+		encoded = appendPart(nil, markValue, plainPath(value))
+	default:
+		encoded = appendPart(nil, markValue, value)
+	}
+	mark, text, _, _ := keyparts.Cut(string(encoded))
+	if mark == markHash {
+		name += hashed
+	}
+	return keyparts.Part{Name: name, Value: text}, nil
+}
+
+// nameAs returns the name of p in AppendParts, for a p that partNamed has returned for the given name.
+func (p part) nameAs(name string) string {
+	if name == namesake {
+		return name
+	}
+	return p.String()
+}
+
+// partNamed returns the part of l's key that has the given name. A key has client.ip also if the address stands in for another
+// part where that is missing.
+func (l *Limit) partNamed(name string) (_ part, ok bool) {
+	if name == namesake {
+		name = attributes()[identityID]
+	}
+	want, err := parsePart(name)
+	if err != nil || want.what == partConstant {
+		return part{}, false
+	}
+	return want, slices.ContainsFunc(l.parts, func(p part) bool {
+		return p.String() == want.String() || want.what == clientIP && p.fallsBackToAddress()
+	})
+}
+
+// fallsBackToAddress reports whether the client's address stands in for a missing value of p.
+func (p part) fallsBackToAddress() bool {
+	return slices.Contains([]attribute{identityID, identityOrg, identityAttribute, partHeader, partQuery, partCookie, partSegment}, p.what)
+}
+
+// clientAddress returns the address in text as keys have it.
+func (p *Policy) clientAddress(text string) (string, error) {
+	a, err := netip.ParseAddr(text)
+	if err != nil {
+		return "", fmt.Errorf("client.ip is %q, want one address, such as 203.0.113.7", strict.Clip(text))
+	}
+	if a = a.Unmap().WithZone(""); a.Is6() {
+		a = netip.PrefixFrom(a, cmp.Or(p.IPv6Bits, 64)).Masked().Addr()
+	}
+	return a.String(), nil
+}
+
+// AmountFor returns the amount of l for callers of a tier, and the name in l's tiers under which it stands, or "" if l has no
+// tiers. The zero Limit means unlimited.
+func (l *Limit) AmountFor(tier string) (amount bucket.Limit, from string) { return l.amountFor(tier) }
+
+// Tiers returns the sorted names in l's tiers, or nil if l has one amount for all callers.
+func (l *Limit) Tiers() []string { return slices.Sorted(maps.Keys(l.tiers)) }

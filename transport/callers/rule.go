@@ -1,0 +1,100 @@
+package callers
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/policy/strict"
+)
+
+// A rule is a limit that can be looked up and changed: a limit of the policy, or a rule of Envoy's service.
+type rule interface {
+	// name returns the name by which people and the ledger know the rule.
+	name() string
+
+	// unit returns the thing that the rule counts.
+	unit() policy.Unit
+
+	// isShadow reports whether the rule counts but never refuses.
+	isShadow() bool
+
+	// keyPrefix returns a text with which all keys of the rule begin.
+	keyPrefix() string
+
+	// partNames returns the names of the parts of the rule's keys, without constants.
+	partNames() []string
+
+	// split returns the parts of key. ok is false if key does not belong to the rule.
+	split(key string) (_ []keyparts.Part, ok bool)
+
+	// partOf returns the part that split finds for requests whose attribute name has the given value.
+	partOf(name, value string) (keyparts.Part, error)
+
+	// tiers returns the tiers that have amounts of their own, or nil.
+	tiers() []string
+
+	// amountFor returns the configured amount for a tier, and the name in tiers under which it stands. The zero Limit means unlimited.
+	amountFor(tier string) (amount bucket.Limit, from string)
+}
+
+// rules returns all rules in force.
+func (s *Service) rules() []rule {
+	p := s.config.Rules.Current().Policy
+	var all []rule
+	for _, l := range p.Limits {
+		all = append(all, policyRule{p, l})
+	}
+	return all
+}
+
+// ruleNamed returns the rule with the given name in all. The error wraps ErrRequest.
+func ruleNamed(all []rule, name string) (rule, error) {
+	names := make([]string, len(all))
+	for i, r := range all {
+		if names[i] = r.name(); names[i] == name {
+			return r, nil
+		}
+	}
+	const maxListed = 10
+	switch hint := strict.DidYouMean(name, names, "%s"); {
+	case len(all) == 0:
+		return nil, fmt.Errorf("%w: this node has no limit %q, and no other one; want a node that has the policy", ErrRequest, strict.Clip(name))
+	case len(all) > maxListed:
+		return nil, fmt.Errorf("%w: unknown limit %q, want one such as %s%s", ErrRequest, strict.Clip(name), strings.Join(names[:maxListed], ", "), hint)
+	default:
+		return nil, fmt.Errorf("%w: unknown limit %q, want %s%s", ErrRequest, strict.Clip(name), strings.Join(names, " or "), hint)
+	}
+}
+
+// A policyRule is a limit of the policy.
+type policyRule struct {
+	policy *policy.Policy
+	limit  *policy.Limit
+}
+
+func (r policyRule) name() string      { return r.limit.Name }
+func (r policyRule) unit() policy.Unit { return r.limit.Unit }
+func (r policyRule) isShadow() bool    { return r.limit.Shadow }
+func (r policyRule) keyPrefix() string { return r.limit.KeyPrefix() }
+func (r policyRule) tiers() []string   { return r.limit.Tiers() }
+
+func (r policyRule) partNames() []string {
+	return slices.DeleteFunc(r.limit.KeyParts(), func(name string) bool { return strings.HasPrefix(name, "const.") })
+}
+
+func (r policyRule) split(key string) ([]keyparts.Part, bool) {
+	if !strings.HasPrefix(key, r.keyPrefix()) {
+		return nil, false
+	}
+	return r.limit.AppendParts(nil, key)
+}
+
+func (r policyRule) partOf(name, value string) (keyparts.Part, error) {
+	return r.policy.PartOf(r.limit, name, value)
+}
+
+func (r policyRule) amountFor(tier string) (bucket.Limit, string) { return r.limit.AmountFor(tier) }

@@ -1,0 +1,90 @@
+package callers
+
+import (
+	"time"
+
+	"github.com/noriahq/noria/bucket/keyparts"
+)
+
+// A UsageQuery names a caller. It has a Name, or For, or both.
+type UsageQuery struct {
+	// Name is the value of any part of a key: the ID of a caller, an organisation, an address.
+	Name string `json:"name,omitempty"`
+
+	// For has values of parts by their names, such as identity.org. A bucket must have all of them.
+	For map[string]string `json:"for,omitempty"`
+
+	Tier  string `json:"tier,omitempty"`  // replaces the tier that the fleet knows
+	Limit string `json:"limit,omitempty"` // the name of the only limit to show
+}
+
+// A Usage describes the limits of one caller.
+type Usage struct {
+	Name     string `json:"name"`
+	Tier     string `json:"tier,omitempty"`
+	TierFrom string `json:"tier_from,omitempty"` // "given", "api key" or "last seen"; "" if the tier is not known
+	Org      string `json:"org,omitempty"`
+
+	Limits   []LimitUsage `json:"limits"`
+	Refusals []Refusal    `json:"refusals"` // the latest ones, the newest first
+
+	// Notes are sentences for people about gaps in the answer, such as a member that did not answer.
+	Notes []string `json:"notes,omitempty"`
+}
+
+// A LimitUsage describes one bucket of a limit, or a limit under which the caller has spent nothing.
+type LimitUsage struct {
+	Limit  string          `json:"limit"`
+	Unit   string          `json:"unit"`
+	Shadow bool            `json:"shadow,omitempty"`
+	Parts  []keyparts.Part `json:"parts"`
+
+	// Amount is the amount in force, including grants: a limit as text, or "unlimited".
+	Amount string `json:"amount"`
+
+	// From is the source of the amount before grants: "policy", "tier NAME" or "override".
+	From     string     `json:"from"`
+	Override *Override  `json:"override,omitempty"` // the one that wins
+	Grants   []Override `json:"grants,omitempty"`   // those that add to Amount
+
+	Size     int64      `json:"size"` // the most that can be left; 0 if Amount is deny or unlimited
+	Spent    int64      `json:"spent"`
+	Reserved int64      `json:"reserved"`
+	Left     int64      `json:"left"`
+	Resets   *time.Time `json:"resets,omitempty"` // the time at which all is left again; nil if that is never, or now
+}
+
+// A Refusal describes refused requests of one bucket.
+type Refusal struct {
+	At     time.Time       `json:"at"` // of the last one
+	Node   string          `json:"node"`
+	Limit  string          `json:"limit"`
+	Parts  []keyparts.Part `json:"parts"`
+	Count  int64           `json:"count"` // the number of refusals that this one stands for
+	Needed int64           `json:"needed"`
+	Left   int64           `json:"left"`
+	Reason string          `json:"reason"` // a sentence for people
+}
+
+// An Overview describes all limits.
+type Overview struct {
+	Limits []LimitOverview `json:"limits"`
+	Notes  []string        `json:"notes,omitempty"`
+}
+
+// A LimitOverview describes the traffic of one limit in the whole fleet.
+type LimitOverview struct {
+	Limit     string            `json:"limit"`
+	Unit      string            `json:"unit"`
+	Shadow    bool              `json:"shadow,omitempty"`
+	Key       []string          `json:"key"`     // the names of the parts
+	Amounts   map[string]string `json:"amounts"` // by tier; under "" if the limit has no tiers
+	Overrides int               `json:"overrides"`
+
+	// Requests and Refusals count the last minute.
+	Requests int64 `json:"requests"`
+	Refusals int64 `json:"refusals"`
+
+	// Nearest are the buckets with the smallest share left, the emptiest first.
+	Nearest []LimitUsage `json:"nearest"`
+}
