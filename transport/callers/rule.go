@@ -48,6 +48,9 @@ func (s *Service) rules() []rule {
 	for _, l := range p.Limits {
 		all = append(all, policyRule{p, l})
 	}
+	for _, r := range s.config.Descriptors().All() {
+		all = append(all, envoyRule{r})
+	}
 	return all
 }
 

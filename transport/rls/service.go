@@ -15,6 +15,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/internal/unjudged"
@@ -48,6 +49,9 @@ type Config struct {
 	// Rules are the limits. Default: nil, and every request is OK until Use is called.
 	Rules *descriptors.Rules
 
+	// Ledger has the overrides and grants of the rules, by descriptors.Rule.ID: see cluster.Node.Ledger. Default: none.
+	Ledger *ledger.Map
+
 	// Awaited makes requests fail with cluster.ErrNotReady while there are no Rules. It is for Rules that come from a
 	// control plane.
 	Awaited bool
@@ -69,7 +73,8 @@ type Config struct {
 type Service struct {
 	ratelimitpb.UnimplementedRateLimitServiceServer
 	limiter Limiter
-	charger Charger // nil if limiter is not a Charger
+	charger Charger     // nil if limiter is not a Charger
+	ledger  *ledger.Map // nil for none
 	headers Headers
 	costs   string
 	log     *slog.Logger
@@ -92,7 +97,7 @@ func New(c Config) (*Service, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	s := &Service{limiter: c.Limiter, headers: c.Headers.withDefaults(), costs: c.Costs, log: c.Logger, awaited: c.Awaited}
+	s := &Service{limiter: c.Limiter, ledger: c.Ledger, headers: c.Headers.withDefaults(), costs: c.Costs, log: c.Logger, awaited: c.Awaited}
 	s.charger, _ = c.Limiter.(Charger)
 	s.unjudged = unjudged.CounterOf(c.Limiter)
 	s.Use(c.Rules)

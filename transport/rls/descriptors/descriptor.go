@@ -27,8 +27,9 @@ func (d *decoder) readLevel(n *strict.Node, l *level, above []step) {
 		if one.step.key == "" {
 			continue
 		}
-		path := append(slices.Clip(above), one.step)
 		made := &node{}
+		one.part, one.from, one.to = partName(above, one.step.key), l, made
+		path := append(slices.Clip(above), one.step)
 		if one.limited {
 			made.rule = d.newRule(&one, path)
 		}
@@ -147,7 +148,7 @@ func (d *decoder) newRule(one *draft, path []step) *Rule {
 	for _, s := range r.path {
 		r.varies = r.varies || s.inMetric && !s.shared && (s.value == "" || isWild(s.value))
 	}
-	d.rules++
+	d.rules = append(d.rules, r)
 	if !r.Unlimited && r.Unit != NoUnit {
 		var err error
 		if r.Bucket, err = r.Limit.Bucket(d.domain.Algorithm); err != nil {

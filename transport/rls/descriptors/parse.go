@@ -75,8 +75,8 @@ func Parse(files ...File) (*Rules, error) {
 		if list := fieldOf(d.root, "descriptors"); list != nil {
 			d.readLevel(list, d.domain.top, nil)
 		}
-		rules.rules += d.rules
-		rules.parts = append(rules.parts, Part{File: d.file, Domain: d.domain.Name, Limits: d.rules})
+		rules.all = append(rules.all, d.rules...)
+		rules.parts = append(rules.parts, Part{File: d.file, Domain: d.domain.Name, Limits: len(d.rules)})
 		wrong = append(wrong, d.wrong...)
 	}
 	if more := len(wrong) - maxWrong; more > 0 {
@@ -85,6 +85,7 @@ func Parse(files ...File) (*Rules, error) {
 	if err := errors.Join(wrong...); err != nil {
 		return nil, err
 	}
+	assignIDs(rules.all)
 	return rules, nil
 }
 
@@ -94,7 +95,7 @@ type decoder struct {
 	above  int // number of lines in the file before the document
 	root   *strict.Node
 	domain *Domain // shared by all documents with its name
-	rules  int
+	rules  []*Rule
 	wrong  []error
 }
 

@@ -59,7 +59,7 @@ descriptors:
 		Bucket:   bucket.Limit{Tokens: 1000, Per: time.Minute, Burst: 1000},
 	}
 	hidden := cmp.FilterPath(func(p cmp.Path) bool {
-		return slices.Contains([]string{".domain", ".path", ".metric", ".varies"}, p.Last().String())
+		return slices.Contains([]string{".id", ".domain", ".path", ".metric", ".varies"}, p.Last().String())
 	}, cmp.Ignore())
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(Rule{}), hidden); diff != "" {
 		t.Errorf("rule (-want +got):\n%s", diff)

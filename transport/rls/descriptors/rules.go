@@ -11,7 +11,7 @@ import (
 // Rules are the limits of all domains. They are immutable, and safe for concurrent use.
 type Rules struct {
 	domains map[string]*Domain
-	rules   int
+	all     []*Rule
 	parts   []Part
 	left    []error
 }
@@ -40,7 +40,7 @@ func (r *Rules) Domains() []string {
 }
 
 // Count returns the number of domains, and of their limits together.
-func (r *Rules) Count() (domains, limits int) { return len(r.domains), r.rules }
+func (r *Rules) Count() (domains, limits int) { return len(r.domains), len(r.all) }
 
 // Parts returns the content of the files, in their order.
 func (r *Rules) Parts() []Part { return r.parts }
@@ -81,6 +81,7 @@ type Rule struct {
 	Metadata  map[string]any // for dynamic metadata: string, float64, bool, nil, []any and map[string]any; nil for none
 	Bucket    bucket.Limit   // for Limit; the zero value if it allows nothing or is unlimited
 
+	id     string
 	domain string
 	path   []step // one for each entry
 	metric string // label in metrics, unless the field varies is set
@@ -92,6 +93,9 @@ type step struct {
 	key, value string // as in the file; an empty value matches any
 	shared     bool   // all matching values share a bucket
 	inMetric   bool   // the label in metrics contains the value of the entry
+	part       string // name of its part in keys
+	from       *level // the list that has the descriptor
+	to         *node  // the descriptor in that list
 }
 
 // A level is a list of descriptors.

@@ -20,29 +20,44 @@ import (
 type rules struct {
 	log     *slog.Logger
 	service *rls.Service
-	files   *watch.Files // nil with plane
-	plane   *xds.Client  // nil with files
-	noted   func(hash uint64)
+	files   *watch.Files      // nil with plane
+	plane   *xds.Client       // nil with files
+	noted   func(hash uint64) // called with the hash of the rules, at the start and after each change
 
 	good, bad atomic.Uint64 // numbers of changes that were applied and refused
 	stale     atomic.Bool   // whether the last change was refused
 	inUse     atomic.Pointer[descriptors.Rules]
 }
 
-// openRules returns the rate limit service for the rules in f. It calls the function noted with the hash of the rules, at the
-// start and after each change.
-func openRules(f settings.RulesFolder, l rls.Limiter, noted func(hash uint64), log *slog.Logger) (*rules, error) {
-	service, err := rls.New(rls.Config{Limiter: l, Headers: f.Headers, Costs: f.Costs, Logger: log})
+// newRules returns a rate limit service without rules. For the argument, see rls.Config.Awaited.
+func (s *Server) newRules(awaited bool) (*rules, error) {
+	f := &s.Settings.RLS
+	service, err := rls.New(rls.Config{
+		Limiter: s.counted("rls"), Ledger: s.Node.Ledger(), Headers: f.Headers, Costs: f.Costs, Awaited: awaited, Logger: s.log,
+	})
+	return &rules{log: s.log, service: service, noted: s.inForce.useRules}, err
+}
+
+// openRules returns the rate limit service for the rules in the folder of the settings.
+func (s *Server) openRules() (*rules, error) {
+	r, err := s.newRules(false)
 	if err != nil {
 		return nil, err
 	}
-	r := &rules{log: log, service: service, noted: noted}
-	r.files = f.Files(r.use).Always()
+	r.files = s.Settings.RLS.Files(r.use).Always()
 	if err := r.files.Read(); err != nil {
 		return nil, &cli.Exit{Status: cli.StatusUsage, Err: settings.Hinted(err)}
 	}
-	log.Info("starting with rate limit rules", "domains", r.inUse.Load().Domains())
+	s.log.Info("starting with rate limit rules", "domains", r.inUse.Load().Domains())
 	return r, nil
+}
+
+// current returns the rules in use, or nil if there are none or r is nil.
+func (r *rules) current() *descriptors.Rules {
+	if r == nil {
+		return nil
+	}
+	return r.inUse.Load()
 }
 
 // use makes the service apply the rules.

@@ -173,14 +173,14 @@ func (s *Server) openDoors() error {
 		return &cli.Exit{Status: cli.StatusUsage, Err: err}
 	}
 	if s.Settings.RLS.Dir != "" {
-		if s.rules, err = openRules(s.Settings.RLS, s.counted("rls"), s.inForce.useRules, s.log); err != nil {
+		if s.rules, err = s.openRules(); err != nil {
 			return err
 		}
 	}
 	if err = s.followPlane(); err != nil {
 		return err
 	}
-	if s.callers, err = callers.New(callers.Config{Node: s.Node, Rules: s.admit}); err != nil {
+	if s.callers, err = callers.New(callers.Config{Node: s.Node, Rules: s.admit, Descriptors: s.rules.current}); err != nil {
 		return err
 	}
 	if s.console, err = console.New(console.Config{Node: s.Node, Admin: s.Locks.Admin.SeesKeys, Logger: s.log.With("node", s.Settings.Name)}); err != nil {

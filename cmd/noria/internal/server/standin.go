@@ -8,7 +8,6 @@ import (
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/door"
 	"github.com/noriahq/noria/transport/metrics"
-	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 	"github.com/noriahq/noria/transport/rls/xds"
 	"github.com/noriahq/noria/transport/socket"
@@ -21,11 +20,10 @@ func (s *Server) followPlane() error {
 	if in == nil || in.Plane == nil {
 		return nil
 	}
-	service, err := rls.New(rls.Config{Limiter: s.counted("rls"), Headers: s.Settings.RLS.Headers, Costs: s.Settings.RLS.Costs, Awaited: true, Logger: s.log})
+	r, err := s.newRules(true)
 	if err != nil {
 		return err
 	}
-	r := &rules{log: s.log, service: service, noted: s.inForce.useRules}
 	c := *in.Plane
 	c.Logger, c.Refused = s.log, r.told
 	c.Use = func(read *descriptors.Rules, hash uint64) {

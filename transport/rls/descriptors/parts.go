@@ -1,0 +1,155 @@
+package descriptors
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/policy/strict"
+)
+
+// All returns the rules of all domains, in the order of the files. The caller must not change the slice. Nil Rules have none.
+func (r *Rules) All() []*Rule {
+	if r == nil {
+		return nil
+	}
+	return r.all
+}
+
+// ID returns the name by which overrides and usage know r. No other rule has it, and no limit of a policy can have it.
+//
+// It is NAME@DOMAIN if r is the only rule of its domain with that Name. Otherwise it is the domain, a colon, and the descriptors
+// that lead to r, with commas between them. Each is KEY, or KEY=VALUE, or KEY= if its value equals its key.
+func (r *Rule) ID() string { return r.id }
+
+// assignIDs sets the IDs of all.
+func assignIDs(all []*Rule) {
+	type name struct{ domain, name string }
+	uses := map[name]int{}
+	for _, r := range all {
+		uses[name{r.domain, r.Name}]++
+	}
+	for _, r := range all {
+		if r.Name != "" && uses[name{r.domain, r.Name}] == 1 {
+			r.id = escape(r.Name) + "@" + escape(r.domain)
+			continue
+		}
+		words := make([]string, len(r.path))
+		for i, s := range r.path {
+			switch words[i] = escape(s.key); s.value {
+			case "":
+			case s.key:
+				words[i] += "="
+			default:
+				words[i] += "=" + escape(s.value)
+			}
+		}
+		r.id = escape(r.domain) + ":" + strings.Join(words, ",")
+	}
+}
+
+// escape returns s for an ID. The separators of IDs, spaces, and characters that cannot be printed are written as in URLs.
+func escape(s string) string {
+	var b strings.Builder
+	for _, c := range s {
+		if unicode.IsPrint(c) && !strings.ContainsRune("%@:,= ", c) {
+			b.WriteRune(c)
+			continue
+		}
+		for _, one := range []byte(string(c)) {
+			fmt.Fprintf(&b, "%%%02X", one)
+		}
+	}
+	return b.String()
+}
+
+// partName returns the name of the part for a descriptor with the given key below the descriptors above.
+func partName(above []step, key string) string {
+	name := key
+	for n := 2; slices.ContainsFunc(above, func(s step) bool { return s.part == name }); n++ {
+		name = key + "." + strconv.Itoa(n)
+	}
+	return name
+}
+
+// PartNames returns the names of the parts of r's keys. They are the keys of its descriptors. A key that repeats has .2 after it
+// the second time, and so on.
+func (r *Rule) PartNames() []string {
+	names := make([]string, len(r.path))
+	for i := range r.path {
+		names[i] = r.path[i].part
+	}
+	return names
+}
+
+// AppendParts appends the parts of the bucket for entries, which have the rule r, to dst. With share_threshold, the value of a
+// part is the descriptor's pattern.
+func (r *Rule) AppendParts(dst []keyparts.Part, entries []Entry) []keyparts.Part {
+	for i := range r.path {
+		s, value := &r.path[i], entries[i].Value
+		if s.shared {
+			value = s.value
+		}
+		dst = append(dst, keyparts.Part{Name: s.part, Value: value})
+	}
+	return dst
+}
+
+// KeyPrefix returns a text with which all keys of r begin, except those that are hashes. Keys of other rules may begin with it too.
+func (r *Rule) KeyPrefix() string {
+	b := beginKey(r.domain)
+	for _, s := range r.path {
+		if b = appendPart(b, ':', s.key); s.value == "" || isWild(s.value) {
+			break
+		}
+		b = appendPart(b, ':', s.value)
+	}
+	return string(b)
+}
+
+// Split returns the parts of a key that r.Key has returned. ok is false for all other keys, and for a key that is a hash.
+func (r *Rule) Split(key string) (_ []keyparts.Part, ok bool) {
+	if DomainOf(key) != r.domain {
+		return nil, false
+	}
+	_, _, rest, _ := keyparts.Cut(strings.TrimPrefix(key, "rls"))
+	var entries []Entry
+	for i := range r.path {
+		s := &r.path[i]
+		_, _, rest, _ = keyparts.Cut(rest)
+		e := Entry{Key: s.key}
+		if _, e.Value, rest, ok = keyparts.Cut(rest); !ok || !s.shared && s.from.child(e) != s.to {
+			return nil, false
+		}
+		entries = append(entries, e)
+	}
+	if r.Key(entries) != key {
+		return nil, false
+	}
+	return r.AppendParts(nil, entries), true
+}
+
+// PartOf returns the part with the given name and value. It returns an error if no bucket of r can have that part.
+func (r *Rule) PartOf(name, value string) (keyparts.Part, error) {
+	names := r.PartNames()
+	i := slices.Index(names, name)
+	if i < 0 {
+		return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q, want %s%s", r.id, strict.Clip(name), strings.Join(names, " or "),
+			strict.DidYouMean(name, names, "%s"))
+	}
+	var why string
+	switch s := &r.path[i]; {
+	case s.shared && value != s.value:
+		why = fmt.Sprintf("all values share one bucket, want %q", s.value)
+	case s.shared || s.from.child(Entry{s.key, value}) == s.to:
+		return keyparts.Part{Name: name, Value: value}, nil
+	case s.value != "" && !matchesPattern(s.value, value):
+		why = fmt.Sprintf("want a value that matches %q", s.value)
+	default:
+		why = "another descriptor matches that value first, want the limit of that one"
+	}
+	return keyparts.Part{}, fmt.Errorf("%s has no bucket whose %s is %q: %s", r.id, name, strict.Clip(value), why)
+}
