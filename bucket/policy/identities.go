@@ -38,9 +38,10 @@ type Identities struct {
 	tierTests []tierTest // of all conditions
 }
 
-// Keys are API keys in a file.
+// Keys are API keys: those that are created while the fleet runs, and those of a file.
 type Keys struct {
-	// File is the path of a YAML file with a list under keys: of {sha256: HEX, id: ..., tier: ..., org: ..., attributes: {k: v}}.
+	// File is the path of a YAML file with a list under keys: of {sha256: HEX, id: ..., tier: ..., org: ..., attributes: {k: v},
+	// expires: DATE}. It is "" for no file.
 	File string
 
 	// Dir is the directory of the policy that names File. A relative File is looked up there, and then in the working

@@ -19,7 +19,7 @@ const anonymousTier = "anonymous"
 // identityFields returns the table of identities.
 func (a *draft) identityFields(to *Identities) []field {
 	return []field{
-		{name: "keys", usage: "API keys in a file", optional: true, section: func() ([]field, func(place)) { return a.keyFields(to) }},
+		{name: "keys", usage: "API keys, of the fleet and in a file", optional: true, section: func() ([]field, func(place)) { return a.keyFields(to) }},
 		{name: "jwt", usage: "JSON web tokens", optional: true, section: func() ([]field, func(place)) { return a.jwtFields(to) }},
 		{name: "header", usage: "headers of a trusted proxy", optional: true, section: func() ([]field, func(place)) { return a.trustedFields(to) }},
 		anonymousField(to),
@@ -52,7 +52,7 @@ func allowOrDeny(s string) (deny bool, err error) {
 func (a *draft) keyFields(to *Identities) ([]field, func(place)) {
 	k := &Keys{}
 	table := []field{
-		a.pathField("file", "key file, with the SHA-256 of each API key (required)", &k.File, &k.Dir),
+		a.pathField("file", "key file, with the SHA-256 of each API key (default: none)", &k.File, &k.Dir),
 		keyHeader(listField("header", "headers that may have the key, as a bearer token in Authorization; ?key is a parameter of the URL",
 			form{kind: "header"}, &k.Headers, strings.Join(KeyHeaders(), ", "), headerOrParameter), k),
 	}
@@ -61,10 +61,7 @@ func (a *draft) keyFields(to *Identities) ([]field, func(place)) {
 		if len(k.Headers) == 1 && k.Headers[0][0] != '?' {
 			k.Header = k.Headers[0]
 		}
-		switch {
-		case k.File == "":
-			a.addErrorf(at, "identities.keys has no file")
-		case len(k.Headers) == 0:
+		if len(k.Headers) == 0 {
 			a.addErrorf(at, "identities.keys.header is empty, so that no key is found")
 		}
 	}

@@ -65,6 +65,7 @@ func (f *Finder) mayHaveKey(name string) bool {
 }
 
 // isGatewayKey reports whether line, the value of a header, is an API key of the gateway, with or without the scheme Bearer.
+// A key that has ended counts too.
 func (f *Finder) isGatewayKey(line string) bool {
 	secret, ok := cutBearer(line)
 	if !ok {
@@ -73,6 +74,6 @@ func (f *Finder) isGatewayKey(line string) bool {
 	if secret == "" || len(secret) > maxSecret {
 		return false
 	}
-	digest := digestOf(secret)
-	return f.keys.owner(&digest) != nil
+	_, ok = f.keys.all().Get(digestOf(secret))
+	return ok
 }

@@ -11,6 +11,9 @@ import (
 // These errors are shown to the sender of the credentials.
 var (
 	errUnknownKey = fmt.Errorf("%w: the API key is not known", ErrCredentials)
+	errExpiredKey = fmt.Errorf("%w: the API key has expired", ErrCredentials)
+	errRotatedKey = fmt.Errorf("%w: the API key has expired, and a new one replaces it", ErrCredentials)
+	errRevokedKey = fmt.Errorf("%w: the API key was revoked", ErrCredentials)
 	errTwice      = fmt.Errorf("%w: they are there more than once", ErrCredentials)
 	errEmpty      = fmt.Errorf("%w: they are empty", ErrCredentials)
 	errLong       = fmt.Errorf("%w: they have more than %d bytes", ErrCredentials, maxSecret)

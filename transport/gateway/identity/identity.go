@@ -38,7 +38,7 @@ type Config struct {
 	// Identities are the sources of a caller's identity.
 	Identities policy.Identities
 
-	// Ledger has the API keys that are created while the fleet runs. Default: none.
+	// Ledger has the API keys that are created or revoked while the fleet runs. It counts only with Identities.Keys. Default: none.
 	Ledger *ledger.Map
 
 	// TrustedProxies are the networks of the proxies whose ClientHeader and Identities.Header are trusted.
@@ -55,7 +55,7 @@ type Config struct {
 	// redirects, but none from https to http. A fetch is canceled after 5 s with any client.
 	Client *http.Client
 
-	// Now returns the time at which tokens are checked. Default: time.Now.
+	// Now returns the time at which tokens and API keys are checked. Default: time.Now.
 	Now func() time.Time
 
 	// Logger logs the reloads of files and the fetches of key sets that failed. Default: no log.
@@ -143,12 +143,8 @@ func (f *Finder) configure(c Config) (err error) {
 		f.anonymous = nil
 	}
 	f.sharedIDs = c.Identities.SharedIDs
-	if k := c.Identities.Keys; k != nil {
-		var others *keys
-		if c.Before != nil {
-			others = c.Before.keys
-		}
-		if f.keys, err = newKeys(*k, others, !f.sharedIDs && (c.Identities.JWT != nil || f.header != nil)); err != nil {
+	if c.Identities.Keys != nil {
+		if f.keys, err = newKeys(c, !f.sharedIDs && (c.Identities.JWT != nil || f.header != nil)); err != nil {
 			return err
 		}
 	}
@@ -167,7 +163,7 @@ func (f *Finder) configure(c Config) (err error) {
 // Without Run no key set is fetched, and Caller returns ErrUnavailable for tokens that need one from a JWKSURL.
 func (f *Finder) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	if f.keys != nil {
+	if f.keys != nil && f.keys.file != nil {
 		f.logDoubts()
 		g.Go(func() error { return f.keys.file.Run(ctx, f.logReload("key file", f.keys.path, f.logDoubts)) })
 	}
@@ -221,8 +217,13 @@ func (f *Finder) Caller(r *http.Request) (*policy.Caller, error) {
 		}
 		sum := digestOf(secret)
 		if s.keys {
-			if c := f.keys.owner(&sum); c != nil {
+			c, err := f.keys.owner(&sum)
+			if c != nil {
 				return c, nil
+			}
+			if err != nil {
+				bad = err // more helpful than an error about a placeholder in another header
+				continue
 			}
 		}
 		switch {

@@ -76,7 +76,8 @@ func TestCallersStay(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		callers[i], c.Before = f.keys.owner(&digest), f
+		callers[i], _ = f.keys.owner(&digest)
+		c.Before = f
 	}
 	if callers[0] == nil || callers[0] != callers[1] {
 		t.Errorf("the callers are %+v and %+v, want one", callers[0], callers[1])

@@ -6,26 +6,52 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
+	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/textfile"
 )
 
 const (
-	maxKeyFile    = 256 << 20 // bytes: some 2,000,000 keys
-	maxKeyTree    = 16 << 20  // bytes that the YAML library parses at once; it takes some 90 times as much memory
-	maxKeyEntry   = 1 << 20   // bytes of an entry
-	maxKeyLine    = 4 << 10   // bytes of a line that the library reads
-	maxKeyDepth   = 1000      // nested brackets, including quoted ones
-	maxAttributes = 32        // of a key
-	maxWrong      = 20        // errors reported for a file
+	maxKeyFile  = 256 << 20 // bytes: some 2,000,000 keys
+	maxKeyTree  = 16 << 20  // bytes that the YAML library parses at once; it takes some 90 times as much memory
+	maxKeyEntry = 1 << 20   // bytes of an entry
+	maxKeyLine  = 4 << 10   // bytes of a line that the library reads
+	maxKeyDepth = 1000      // nested brackets, including quoted ones
+	maxWrong    = 20        // errors reported for a file
 )
 
 // errBlank is returned for a key file with nothing but comments and the name of the list. Either its last entry was
 // deleted, or a program has not written its entries yet.
 var errBlank = errors.New("the key file is blank")
+
+// An expiry is the end of a key in a file, in seconds since the Unix epoch, or 0 for never. It is small because a file may have
+// millions of keys.
+type expiry uint32
+
+// parseExpiry parses a time in RFC 3339, or a date, which stands for its last second in UTC. A time after the year 2105 may
+// count as never.
+func parseExpiry(s string) (_ expiry, ok bool) {
+	if len(s) == len(time.DateOnly) {
+		s += "T23:59:59Z"
+	}
+	t, err := time.Parse(time.RFC3339, s)
+	if err != nil || t.Unix() > math.MaxUint32 {
+		return 0, err == nil
+	}
+	return expiry(max(t.Unix(), 1)), true
+}
+
+// time returns e as a time, or the zero time for never.
+func (e expiry) time() time.Time {
+	if e == 0 {
+		return time.Time{}
+	}
+	return time.Unix(int64(e), 0)
+}
 
 // A keyFile is the state of reading a key file.
 type keyFile struct {
@@ -43,8 +69,8 @@ type keyFile struct {
 }
 
 // parseKeys reads a key file, which came from path. The field "keys" has a list of entries of the form {sha256: HEX, id: ID,
-// tier: TIER, org: ORG, attributes: {NAME: VALUE}}. Only sha256 and id are required. The file may also be a bare list, which
-// is the result of appending the output of "noria config hash-key" to an empty file. The error joins all errors with their
+// tier: TIER, org: ORG, attributes: {NAME: VALUE}, expires: DATE}. Only sha256 and id are required. The file may also be a bare list,
+// which is the result of appending the output of "noria config hash-key" to an empty file. The error joins all errors with their
 // lines and columns. It shows no value of sha256, because somebody may have put the key itself there.
 //
 // The argument before has the file's previous keys, or is nil. Callers that did not change are reused.
@@ -136,11 +162,18 @@ func (f *keyFile) addPlain(k *plainKey, line int) bool {
 	if _, twice := f.ring[digest]; twice {
 		return false
 	}
+	var expires expiry
+	if k.expires != nil {
+		var ok bool
+		if expires, ok = parseExpiry(string(k.expires)); !ok {
+			return false
+		}
+	}
 	c := f.before[digest].caller
 	if c == nil || !k.isOf(c) {
 		c = &policy.Caller{ID: string(k.id), Tier: f.intern(k.tier), Org: f.intern(k.org), Attributes: f.attributesOf(k)}
 	}
-	f.ring[digest] = keyOwner{c, line}
+	f.ring[digest] = keyOwner{c, int32(line), expires}
 	return true
 }
 

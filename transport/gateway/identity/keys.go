@@ -8,10 +8,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/transport/internal/apikey"
 	"github.com/noriahq/noria/transport/watch"
 )
 
@@ -43,39 +47,74 @@ type keyRing map[[sha256.Size]byte]keyOwner
 
 // A keyOwner is the caller that has a key.
 type keyOwner struct {
-	caller *policy.Caller
-	line   int // line of the key's entry in the key file
+	caller  *policy.Caller
+	line    int32 // line of the key's entry in the key file
+	expires expiry
 }
 
-// keys are the API keys of a file.
+// keys are the API keys of a file and of the ledger.
 type keys struct {
 	path string
-	file *watch.Files
+	file *watch.Files // nil for none
 	read atomic.Pointer[keysRead]
+
+	ledger *ledger.Map
+	now    func() time.Time
 }
 
 // keysRead is the content of a key file. It is never changed.
 type keysRead struct {
-	ring keyRing
-	ids  map[string]struct{} // IDs of the callers in ring; nil if hasID is not used
+	ring   keyRing
+	ids    map[string]struct{}    // IDs of the callers in ring; nil if hasID is not used
+	sorted func() []apikey.Listed // sorts ring at its first call; nil if ring is
 
-	// ends is set if the file is blank. ring and ids are then those from before, and are valid until that time.
+	// ends is set if the file is blank. The other fields are then those from before, and are valid until that time.
 	ends time.Time
+}
+
+// noKeys is the content of a key file without keys.
+var noKeys = &keysRead{}
+
+// Get implements apikey.File.
+func (r *keysRead) Get(digest apikey.Digest) (*policy.Caller, time.Time) {
+	owner := r.ring[digest]
+	return owner.caller, owner.expires.time()
+}
+
+// Sorted implements apikey.File.
+func (r *keysRead) Sorted() []apikey.Listed {
+	if r.sorted == nil {
+		return nil
+	}
+	return r.sorted()
+}
+
+// sort returns the keys of r in the order of their Refs.
+func (r keyRing) sort() []apikey.Listed {
+	all := make([]apikey.Listed, 0, len(r))
+	for digest, owner := range r {
+		all = append(all, apikey.Listed{ID: owner.caller.ID, Digest: digest})
+	}
+	slices.SortFunc(all, func(a, b apikey.Listed) int { return a.Ref().Compare(b.Ref()) })
+	return all
 }
 
 // blankGrace is the time for which the previous keys stay valid after a key file was found blank. A program that has
 // truncated the file can write it meanwhile, and no caller is refused.
 const blankGrace = 5 * time.Second
 
-// newKeys reads the key file of a policy. It reuses the callers of the previous keys (the argument others), which may be nil.
-// The method hasID works only if withIDs is set.
-func newKeys(from policy.Keys, others *keys, withIDs bool) (*keys, error) {
-	path := locateFile(from.Dir, from.File)
-	k := &keys{path: path}
-	if others != nil && others.path == path {
-		k.read.Store(others.read.Load()) // parseKeys reuses the callers
-	} else {
-		k.read.Store(&keysRead{})
+// newKeys returns the API keys of c, and reads the key file if there is one. It reuses the callers of c.Before. The method hasID
+// works only if withIDs is set.
+func newKeys(c Config, withIDs bool) (*keys, error) {
+	k := &keys{ledger: c.Ledger, now: c.Now}
+	k.read.Store(noKeys)
+	if c.Identities.Keys.File == "" {
+		return k, nil
+	}
+	path := locateFile(c.Identities.Keys.Dir, c.Identities.Keys.File)
+	k.path = path
+	if c.Before != nil && c.Before.keys != nil && c.Before.keys.path == path {
+		k.read.Store(c.Before.keys.read.Load()) // parseKeys reuses the callers
 	}
 	k.file = watch.New(maxKeyFile, func(contents [][]byte) error {
 		before := *k.read.Load()
@@ -97,7 +136,7 @@ func newKeys(from policy.Keys, others *keys, withIDs bool) (*keys, error) {
 				ids[owner.caller.ID] = struct{}{}
 			}
 		}
-		k.read.Store(&keysRead{ring: ring, ids: ids})
+		k.read.Store(&keysRead{ring: ring, ids: ids, sorted: sync.OnceValue(ring.sort)})
 		return nil
 	}, path)
 	if err := k.file.Read(); errors.Is(err, fs.ErrNotExist) {
@@ -108,24 +147,61 @@ func newKeys(from policy.Keys, others *keys, withIDs bool) (*keys, error) {
 	return k, nil
 }
 
-// current returns the keys that are valid.
-func (k *keys) current() keysRead {
+// current returns the keys of the file.
+func (k *keys) current() *keysRead {
 	read := k.read.Load()
 	if !read.ends.IsZero() && time.Now().After(read.ends) {
-		return keysRead{}
+		return noKeys
 	}
-	return *read
+	return read
 }
 
-// owner returns the caller that has the key with the SHA-256 digest, or nil.
-func (k *keys) owner(digest *[sha256.Size]byte) *policy.Caller {
-	return k.current().ring[*digest].caller
+// all returns the keys of the file and of the ledger.
+func (k *keys) all() apikey.Set { return apikey.Set{Ledger: k.ledger.View(), File: k.current()} }
+
+// owner returns the caller that has the key with the SHA-256 digest. It returns an error if that key has ended, and neither if
+// it is unknown.
+func (k *keys) owner(digest *apikey.Digest) (*policy.Caller, error) {
+	key, _ := k.all().Get(*digest)
+	switch {
+	case key.Revoked:
+		return nil, errRevokedKey
+	case key.Expires.IsZero() || !key.HasExpired(k.now()):
+		return key.Owner, nil
+	case key.Rotated:
+		return nil, errRotatedKey
+	}
+	return nil, errExpiredKey
 }
 
 // hasID reports whether a caller with an API key has that ID.
 func (k *keys) hasID(id string) bool {
 	_, ok := k.current().ids[id]
-	return ok
+	return ok || apikey.HasOwner(k.ledger.View(), id, k.now)
+}
+
+// CallerByID returns the caller of a valid API key with the given ID, from the key file or the ledger. If several keys have that
+// ID, the one with the lowest hash counts. The result is shared and must not be changed.
+func (f *Finder) CallerByID(id string) (*policy.Caller, bool) {
+	if f.keys == nil {
+		return nil, false
+	}
+	now := f.keys.now()
+	for key := range f.keys.all().Of(id) {
+		if key.IsValid(now) {
+			return key.Owner, true
+		}
+	}
+	return nil, false
+}
+
+// KeyFile returns the content of the key file, which is empty if there is none. It is for package callers, which lists and
+// revokes these keys.
+func (f *Finder) KeyFile() apikey.File {
+	if f.keys == nil {
+		return noKeys
+	}
+	return f.keys.current()
 }
 
 // locateFile returns the path of a file that a policy in dir names. A relative path is relative to dir, or to the working

@@ -140,7 +140,10 @@ func (f *keyFile) readList(n ast.Node) {
 // readEntry reads the entry of one key.
 func (f *keyFile) readEntry(n ast.Node) {
 	c, before := new(policy.Caller), len(f.errs)
-	var digest []byte
+	var (
+		digest  []byte
+		expires expiry
+	)
 	for _, e := range f.fieldsOf(n, "an entry of keys") {
 		switch name := nameOf(e); name {
 		case "sha256":
@@ -153,6 +156,8 @@ func (f *keyFile) readEntry(n ast.Node) {
 			c.Org = f.readName(e)
 		case "attributes":
 			c.Attributes = f.readAttributes(e.Value)
+		case "expires":
+			expires = f.readExpiry(e)
 		default:
 			f.addUnknownField(e, name)
 		}
@@ -164,17 +169,18 @@ func (f *keyFile) readEntry(n ast.Node) {
 	case c.ID == "":
 		f.addError(n, "id is missing, want the name of the key's owner")
 	default:
-		f.addKey(n, [sha256.Size]byte(digest), c)
+		f.addKey(n, [sha256.Size]byte(digest), keyOwner{caller: c, expires: expires})
 	}
 }
 
-// addKey records that c has the key with digest.
-func (f *keyFile) addKey(n ast.Node, digest [sha256.Size]byte, c *policy.Caller) {
+// addKey records that owner has the key with digest.
+func (f *keyFile) addKey(n ast.Node, digest [sha256.Size]byte, owner keyOwner) {
 	if twin, ok := f.ring[digest]; ok {
 		f.addError(n, "the key of line %d once more", twin.line)
 		return
 	}
-	f.ring[digest] = keyOwner{c, f.skipped + n.GetToken().Position.Line}
+	owner.line = int32(f.skipped + n.GetToken().Position.Line)
+	f.ring[digest] = owner
 }
 
 // addUnknownField records an error for e, a field whose name is not known.
@@ -192,7 +198,7 @@ func (f *keyFile) addUnknownField(e *ast.MappingValueNode, name string) {
 		return
 	}
 	hint := ""
-	if near := nearest.To(name, []string{"sha256", "id", "tier", "org", "attributes"}, 3); near != "" {
+	if near := nearest.To(name, []string{"sha256", "id", "tier", "org", "attributes", "expires"}, 3); near != "" {
 		hint = ", did you mean " + near + "?"
 	}
 	f.addError(e.Key, "unknown field%s%s", showField(name), hint)
@@ -232,6 +238,16 @@ func (f *keyFile) readDigest(e *ast.MappingValueNode) []byte {
 		return nil
 	}
 	return b
+}
+
+// readExpiry returns the end in e.
+func (f *keyFile) readExpiry(e *ast.MappingValueNode) expiry {
+	s, _ := scalarOf(e.Value)
+	expires, ok := parseExpiry(s)
+	if !ok {
+		f.addError(e.Key, "expires is no date or time, want one such as 2030-01-31 or 2030-01-31T18:00:00Z")
+	}
+	return expires
 }
 
 // readName returns the name in e.

@@ -13,8 +13,8 @@ import (
 // one line and without escapes. It gives the same result as the YAML library and is 15 times as fast. Its fields are slices
 // of the entry.
 type plainKey struct {
-	sha256, id, tier, org []byte
-	attributes            []attribute
+	sha256, id, tier, org, expires []byte
+	attributes                     []attribute
 
 	line     []byte // the rest of the line that is being read; nil after the last line
 	column   int    // column where line began, from 0
@@ -90,6 +90,8 @@ func (k *plainKey) parseField(name []byte) (ok bool) {
 		to = &k.tier
 	case "org":
 		to = &k.org
+	case "expires":
+		to = &k.expires
 	case "attributes":
 		return len(k.attributes) == 0 && k.parseAttributes() && len(k.attributes) > 0
 	}

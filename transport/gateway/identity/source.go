@@ -10,11 +10,14 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/internal/apikey"
 )
 
 const (
 	maxSecret = 256 << 10 // bytes of an API key or a token: the largest header that a gateway accepts
-	maxName   = 256       // bytes of a caller's id, tier or org
+
+	maxName       = apikey.MaxText // bytes of a caller's id, tier or org
+	maxAttributes = apikey.MaxAttributes
 )
 
 // A source is a header, or a parameter of the URL, that may have an API key or a token.

@@ -16,7 +16,7 @@ const maxTiers = 5
 // Doubts returns warnings about a key file without entries, about tiers in the key file that no limit of the policy
 // names, and about keys of the key set that cannot be used.
 func (f *Finder) Doubts() (all []string) {
-	if f.keys != nil {
+	if f.keys != nil && f.keys.file != nil {
 		all = f.doubtKeyFile()
 	}
 	if f.tokens != nil {
@@ -40,11 +40,11 @@ func (f *Finder) doubtKeyFile() (all []string) {
 	for _, owner := range read.ring {
 		u := used[owner.caller.Tier]
 		if u == nil {
-			u = &use{tier: owner.caller.Tier, line: owner.line}
+			u = &use{tier: owner.caller.Tier, line: int(owner.line)}
 			used[u.tier] = u
 		}
 		u.keys++
-		u.line = min(u.line, owner.line)
+		u.line = min(u.line, int(owner.line))
 	}
 	var unknown []*use
 	for _, u := range used {

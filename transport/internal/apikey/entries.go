@@ -1,0 +1,161 @@
+package apikey
+
+import (
+	"encoding/binary"
+	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster/ledger"
+)
+
+// The ledger has three kinds of entries for API keys:
+//
+//	k DIGEST        The key. Its value has the owner, and Until is its expiry. It is Final if the key is revoked.
+//	k DIGEST END    A rotation, which ends the key at END: ns since the Unix epoch, in 8 bytes, big-endian.
+//	n ID 0x00 NAME  The index by owner. It has the state and the end of the key's entry, and no value.
+//
+// Each rotation has an entry of its own, and the earliest end sorts first. So if both sides of a cut rotate a key, the
+// shorter grace applies, whichever change was made last.
+const (
+	keyPrefix   = "k"
+	indexPrefix = "n"
+
+	keyLength = len(keyPrefix) + len(Digest{})
+	endLength = 8
+)
+
+// separator ends the fields of a value, and the ID in the index. No field has control characters.
+const separator = "\x00"
+
+// MaxGrace is the longest time for which a rotated key stays valid.
+const MaxGrace = 90 * 24 * time.Hour
+
+// Create returns the entries that add k, which is not in a file.
+func Create(k *Key) []ledger.Entry {
+	var until int64
+	if !k.Expires.IsZero() {
+		until = k.Expires.UnixNano()
+	}
+	return []ledger.Entry{{Key: entryKey(&k.Digest), Value: encodeOwner(k.Owner, k.Created), Until: until}, {Key: indexKey(k.Ref()), Until: until}}
+}
+
+// Revoke returns the entries that revoke k.
+func Revoke(k *Key) []ledger.Entry {
+	all := []ledger.Entry{{Key: entryKey(&k.Digest), Value: encodeOwner(&policy.Caller{ID: k.Owner.ID}, k.Created), State: ledger.Final}}
+	if !k.InFile {
+		all = append(all, ledger.Entry{Key: indexKey(k.Ref()), State: ledger.Final})
+	}
+	return all
+}
+
+// Retire marks k as rotated, and ends it by the given time. It returns the entries that record this.
+func Retire(k *Key, end time.Time) []ledger.Entry {
+	k.Rotated = true
+	k.endBy(end)
+	rotation := ledger.Entry{Key: string(binary.BigEndian.AppendUint64([]byte(entryKey(&k.Digest)), uint64(k.Expires.UnixNano())))}
+	if k.InFile { // the file may list the key for ever
+		return []ledger.Entry{rotation}
+	}
+	rotation.Until = k.Expires.Add(MaxGrace).UnixNano() // outlasts the grace of any rotation that was made while k was valid
+	return append(Create(k), rotation)
+}
+
+// HasOwner reports whether v has a valid key of the caller with the given ID. It calls now only if a key has an end.
+func HasOwner(v ledger.View, id string, now func() time.Time) bool {
+	if v.IsEmpty() {
+		return false
+	}
+	for e := range v.Scan(indexPrefix + id + separator) {
+		if e.State == ledger.Live && (e.Until == 0 || e.InForce(now().UnixNano())) {
+			return true
+		}
+	}
+	return false
+}
+
+// entryKey returns the ledger's key for the API key with the digest d.
+func entryKey(d *Digest) string { return keyPrefix + string(d[:]) }
+
+// indexKey returns the ledger's key for r in the index.
+func indexKey(r Ref) string { return indexPrefix + r.ID + separator + string(r.Name[:]) }
+
+// readLedger completes k from the entries of its digest.
+func (k *Key) readLedger(v ledger.View) {
+	for e := range v.Scan(entryKey(&k.Digest)) {
+		if len(e.Key) == keyLength+endLength {
+			k.Rotated = true
+			k.endBy(time.Unix(0, int64(binary.BigEndian.Uint64([]byte(e.Key[keyLength:])))))
+			return
+		}
+		k.Revoked = k.Revoked || e.State != ledger.Live
+		if k.Owner == nil {
+			k.Owner, k.Created = decodeOwner(e.Value)
+			if e.Until != 0 && !k.Revoked {
+				k.Expires = time.Unix(0, e.Until)
+			}
+		}
+	}
+}
+
+// namedInLedger returns the key with the name n, if the ledger has an entry about it.
+func (s Set) namedInLedger(n Name) (_ Key, ok bool) {
+	for e := range s.Ledger.Scan(keyPrefix + string(n[:])) {
+		if len(e.Key) >= keyLength {
+			return s.Get(Digest([]byte(e.Key[len(keyPrefix):keyLength])))
+		}
+	}
+	return Key{}, false
+}
+
+// refsFrom returns the Refs in v's index that are not less than from, in their order.
+func refsFrom(v ledger.View, from Ref) iter.Seq[Ref] {
+	return func(yield func(Ref) bool) {
+		for e := range v.From(indexKey(from)) {
+			rest, ok := strings.CutPrefix(e.Key, indexPrefix)
+			if !ok {
+				return
+			}
+			if id, name, _ := strings.Cut(rest, separator); len(name) == len(Name{}) && !yield(Ref{id, Name([]byte(name))}) {
+				return
+			}
+		}
+	}
+}
+
+// encodeOwner returns the value of a key's entry. Its fields are the time of creation, in seconds since the Unix epoch and in
+// base 36, the ID, the tier, the organization, and the name and the value of each attribute.
+func encodeOwner(c *policy.Caller, created time.Time) string {
+	fields := []string{"", c.ID, c.Tier, c.Org}
+	if !created.IsZero() {
+		fields[0] = strconv.FormatInt(created.Unix(), 36)
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Attributes)) {
+		fields = append(fields, name, c.Attributes[name])
+	}
+	return strings.TrimRight(strings.Join(fields, separator), separator)
+}
+
+// decodeOwner is the inverse of encodeOwner. The owner's texts share the memory of value.
+func decodeOwner(value string) (_ *policy.Caller, created time.Time) {
+	next := func() (field string) {
+		field, value, _ = strings.Cut(value, separator)
+		return field
+	}
+	if seconds, err := strconv.ParseInt(next(), 36, 64); err == nil {
+		created = time.Unix(seconds, 0)
+	}
+	c := &policy.Caller{ID: next(), Tier: next(), Org: next()}
+	if value != "" {
+		c.Attributes = map[string]string{}
+	}
+	for value != "" {
+		name := next()
+		c.Attributes[name] = next()
+	}
+	return c, created
+}
