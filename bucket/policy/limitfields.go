@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -42,9 +43,34 @@ func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 }
 
 // parseAmount parses an amount.
-func (l *Limit) parseAmount(s string) (bucket.Limit, error) {
+func (l *Limit) parseAmount(s string) (bucket.Limit, error) { return l.Unit.parseAmount(s) }
+
+// ParseAmount parses an amount for a limit that counts u, as the field tiers has it. The result for unlimited is the zero Limit.
+func (u Unit) ParseAmount(s string) (bucket.Limit, error) {
+	if strings.EqualFold(s, unlimited) {
+		return bucket.Limit{}, nil
+	}
+	read, err := u.parseAmount(s)
+	return read, cmp.Or(err, u.checkQueue(read))
+}
+
+// Takes reports whether a limit that counts u can have the given amount. The zero Limit means unlimited.
+func (u Unit) Takes(amount bucket.Limit) bool {
+	return amount.Burst == 0 || (u == Concurrency) == (amount.Window == bucket.Concurrency) && u.checkQueue(amount) == nil
+}
+
+// checkQueue returns an error if amount has a queue in which nothing of the unit u can wait.
+func (u Unit) checkQueue(amount bucket.Limit) error {
+	if u != Requests && amount.Queue > 0 {
+		return fmt.Errorf("has a queue, and counts %s, which are reserved: only requests can wait for their turn", u)
+	}
+	return nil
+}
+
+// parseAmount parses an amount that is not unlimited, and checks its kind against u.
+func (u Unit) parseAmount(s string) (bucket.Limit, error) {
 	text := s
-	if l.Unit == Concurrency && s != "" && strings.Trim(s, "0123456789_") == "" {
+	if u == Concurrency && s != "" && strings.Trim(s, "0123456789_") == "" {
 		text = "concurrency " + strings.ReplaceAll(s, "_", "")
 	}
 	read, err := bucket.ParseLimit(text)
@@ -52,9 +78,9 @@ func (l *Limit) parseAmount(s string) (bucket.Limit, error) {
 	case err != nil:
 		return read, err
 	case read.Window == bucket.DenyAll: // valid for every unit
-	case l.Unit == Concurrency && read.Window != bucket.Concurrency:
+	case u == Concurrency && read.Window != bucket.Concurrency:
 		return read, errors.New("want how many requests at once, such as 20, because the unit is concurrency")
-	case l.Unit != Concurrency && read.Window == bucket.Concurrency:
+	case u != Concurrency && read.Window == bucket.Concurrency:
 		return read, errors.New("want the unit concurrency with it")
 	}
 	return read, nil
@@ -86,10 +112,12 @@ const (
 
 // checkFields checks l after all fields were read.
 func (l *Limit) checkFields() error {
-	waits := func(t bucket.Limit) bool { return t.Queue > 0 }
+	for _, amount := range append(slices.Collect(maps.Values(l.tiers)), l.single) {
+		if err := l.Unit.checkQueue(amount); err != nil {
+			return err
+		}
+	}
 	switch {
-	case l.Unit != Requests && (waits(l.single) || slices.ContainsFunc(slices.Collect(maps.Values(l.tiers)), waits)):
-		return fmt.Errorf("has a queue, and counts %s, which are reserved: only requests can wait for their turn", l.Unit)
 	case len(l.parts) > maxParts:
 		return fmt.Errorf("key has %d parts, want at most %d", len(l.parts), maxParts)
 	case l.tiers == nil && l.single == bucket.Limit{}:
@@ -120,7 +148,7 @@ func (l *Limit) fallbackTier() string {
 	}
 	least := ""
 	for _, name := range slices.Sorted(maps.Keys(l.tiers)) {
-		if t := l.tiers[name]; t != (bucket.Limit{}) && (least == "" || isStricter(t, l.tiers[least])) {
+		if t := l.tiers[name]; t != (bucket.Limit{}) && (least == "" || t.IsStricter(l.tiers[least])) {
 			least = name
 		}
 	}

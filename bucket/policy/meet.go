@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
 )
 
 // Route returns the route of a request, or nil. A route for the exact host takes precedence over a route for a domain,
@@ -32,7 +33,18 @@ func (r *Route) collectLimits(a *Attributes, m *Met, early bool) error {
 	for _, l := range r.Limits {
 		q.tier = tierOf(a.Caller, l.anonymous)
 		amount, granted := l.amountFor(q.tier)
-		if amount == (bucket.Limit{}) || early && l.readsBody() || !l.appliesTo(a.Message, amount) {
+		if early && l.readsBody() {
+			continue
+		}
+		q.granted = granted
+		configured := amount
+		if m.Overrides != nil && m.Overrides.Has(l) {
+			begin := len(m.keys)
+			m.keys = l.appendKey(m.keys, &q)
+			amount = m.Overrides.Amount(l, string(m.keys[begin:]), q.tier, configured)
+			m.keys = m.keys[:begin]
+		}
+		if amount == (bucket.Limit{}) || !l.appliesTo(a.Message, amount) {
 			continue
 		}
 		if l.when != nil {
@@ -43,8 +55,8 @@ func (r *Route) collectLimits(a *Attributes, m *Met, early bool) error {
 				continue
 			}
 		}
-		q.granted = granted
-		m.addLimit(l, amount, &q)
+		m.keys = l.appendKey(m.keys, &q)
+		m.met = append(m.met, metLimit{limit: l, bucket: amount, end: len(m.keys), isOverridden: amount != configured})
 	}
 	return undecided
 }
@@ -82,13 +94,13 @@ func (l *Limit) amountFor(tier string) (amount bucket.Limit, granted string) {
 	return l.tiers[l.fallback], l.fallback
 }
 
-// addLimit appends a limit with its key, which consists of the limit's name and its parts.
-func (m *Met) addLimit(l *Limit, amount bucket.Limit, q *request) {
-	m.keys = appendPart(m.keys, markValue, l.Name)
+// appendKey appends the key of l for q, which consists of the limit's name and its parts.
+func (l *Limit) appendKey(dst []byte, q *request) []byte {
+	dst = appendPart(dst, markValue, l.Name)
 	for _, p := range l.parts {
-		m.keys = p.appendTo(m.keys, q)
+		dst = p.appendTo(dst, q)
 	}
-	m.met = append(m.met, metLimit{limit: l, bucket: amount, end: len(m.keys)})
+	return dst
 }
 
 // Weigh returns the weights of a model's tokens.
@@ -111,8 +123,21 @@ func (l *LLM) Weigh(model string) Weights {
 // Met is the list of limits that apply to a request, with the keys of their buckets. The zero value is empty. A Met
 // that is reused allocates nothing. It is not safe for concurrent use.
 type Met struct {
+	// Overrides replace amounts of the policy for the limits that Meet adds, unless they are nil. Reset sets them to nil.
+	Overrides Overrides
+
 	met  []metLimit
 	keys []byte // all keys, one after the other
+}
+
+// Overrides replace the amounts of limits for some buckets.
+type Overrides interface {
+	// Has reports whether Amount may replace any amount of l.
+	Has(l *Limit) bool
+
+	// Amount returns the amount of l for the bucket of key and a caller of the given tier. The argument configured is the amount
+	// in the policy. The zero Limit means unlimited.
+	Amount(l *Limit, key, tier string, configured bucket.Limit) bucket.Limit
 }
 
 // metLimit is one limit in the list.
@@ -120,12 +145,14 @@ type metLimit struct {
 	limit  *Limit
 	bucket bucket.Limit
 	end    int // end of its key in keys
+
+	isOverridden bool // the amount is not that of the policy
 }
 
 // Reset empties m but keeps its memory.
 func (m *Met) Reset() {
 	clear(m.met)
-	m.met, m.keys = m.met[:0], m.keys[:0]
+	*m = Met{met: m.met[:0], keys: m.keys[:0]}
 }
 
 // Len returns the number of limits.
@@ -134,7 +161,7 @@ func (m *Met) Len() int { return len(m.met) }
 // Limit returns the i-th limit.
 func (m *Met) Limit(i int) *Limit { return m.met[i].limit }
 
-// Bucket returns the amount of the i-th limit for the caller's tier.
+// Bucket returns the amount of the i-th limit for the caller.
 func (m *Met) Bucket(i int) bucket.Limit { return m.met[i].bucket }
 
 // NeedsIdentity reports whether a limit denies everything because of the caller's tier, or because of a condition
@@ -142,7 +169,7 @@ func (m *Met) Bucket(i int) bucket.Limit { return m.met[i].bucket }
 func (m *Met) NeedsIdentity() bool {
 	for i := range m.met {
 		l := m.met[i].limit
-		if m.met[i].bucket.Window == bucket.DenyAll && !l.Shadow && (l.tiers != nil || l.when != nil && strings.Contains(l.when.text, "identity.")) {
+		if m.met[i].bucket.Window == bucket.DenyAll && !m.met[i].isOverridden && !l.Shadow && (l.tiers != nil || l.when != nil && strings.Contains(l.when.text, "identity.")) {
 			return true
 		}
 	}
@@ -163,13 +190,8 @@ func (m *Met) Keys(dst []string) []string {
 // LimitOf returns the name of the limit to which key belongs. key is one of Met.Keys. The result is "" if key belongs
 // to no limit, or if the limit's name is so long that keys contain its hash. The result is a substring of key.
 func LimitOf(key string) string {
-	digits := 0
-	n := 0
-	for ; digits < len(key) && digits < 4 && key[digits] >= '0' && key[digits] <= '9'; digits++ {
-		n = 10*n + int(key[digits]-'0')
+	if mark, name, _, ok := keyparts.Cut(key); ok && mark == markValue {
+		return name
 	}
-	if digits == 0 || digits >= len(key) || key[digits] != markValue || n > len(key)-digits-1 {
-		return ""
-	}
-	return key[digits+1 : digits+1+n]
+	return ""
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math/bits"
 	"slices"
 	"strings"
 	"unicode"
@@ -36,7 +35,7 @@ func tiersOf(limits []*Limit) []string {
 		for _, l := range limits {
 			inA, _ := l.amountFor(a)
 			inB, _ := l.amountFor(b)
-			if order := compareBool(givesMore(inB, inA), givesMore(inA, inB)); order != 0 {
+			if order := compareBool(inA.IsStricter(inB), inB.IsStricter(inA)); order != 0 {
 				return order
 			}
 		}
@@ -50,15 +49,6 @@ func isSuspended(limits []*Limit, tier string) bool {
 	return slices.ContainsFunc(limits, func(l *Limit) bool {
 		return l.when == nil && !l.Shadow && l.tiers[tier].Window == bucket.DenyAll
 	})
-}
-
-// givesMore reports whether a is more generous than b. The zero Limit is unlimited.
-func givesMore(a, b bucket.Limit) bool {
-	unlimited := bucket.Limit{}
-	if a == unlimited || b == unlimited {
-		return a == unlimited && b != unlimited
-	}
-	return isStricter(b, a)
 }
 
 // compareBool returns -1 if only b is true, 1 if only a is true, and 0 if they are equal.
@@ -110,24 +100,4 @@ func (i *Identities) DoubtTier(tier string) string {
 	word := strings.TrimFunc(tier, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }) // quotes and the like would hide the similarity to known tiers
 	return fmt.Sprintf("no limit names the tier %q%s Its callers get the limits of %s", strict.Clip(tier),
 		cmp.Or(strict.DidYouMean(word, i.Tiers, "%s"), "."), strings.Join(i.OtherTiers, " or "))
-}
-
-// isStricter reports whether a is the stricter limit: by its long-term rate, then by its burst, then by its queue.
-func isStricter(a, b bucket.Limit) bool {
-	if a.Window == bucket.DenyAll || b.Window == bucket.DenyAll {
-		return a.Window == bucket.DenyAll && b.Window != bucket.DenyAll
-	}
-	aTokens, aPer := longTermRate(a)
-	bTokens, bPer := longTermRate(b)
-	aHigh, aLow := bits.Mul64(aTokens, bPer)
-	bHigh, bLow := bits.Mul64(bTokens, aPer)
-	order := cmp.Or(cmp.Compare(aHigh, bHigh), cmp.Compare(aLow, bLow), cmp.Compare(a.Burst, b.Burst), cmp.Compare(a.Queue, b.Queue))
-	return order < 0
-}
-
-// longTermRate returns the long-term rate of l: a number of tokens, and the time in which they are refilled, in nanoseconds.
-// For calendar windows it uses the shortest length. For quotas that are never refilled the rate is 0.
-func longTermRate(l bucket.Limit) (tokens, per uint64) {
-	supply, shortest, _ := l.Supply()
-	return uint64(supply), uint64(max(shortest, 1))
 }

@@ -82,7 +82,7 @@ func (q *Request) Identify(v *Version, on *policy.Route, a policy.Attributes, r 
 // messages. The error is not nil if the request needs credentials that it does not have, or if they cannot be checked. The verdict
 // is a refusal then.
 func (q *Request) Resolve(ctx context.Context, messages ...policy.Message) error {
-	q.met.Reset()
+	q.resetMet()
 	var undecided error
 	switch {
 	case q.unknown != nil:
@@ -109,8 +109,14 @@ func (q *Request) ResolveEarly() error {
 
 // meetEarly fills q.met with the limits that do not depend on the body.
 func (q *Request) meetEarly() {
-	q.met.Reset()
+	q.resetMet()
 	_ = q.route.MeetEarly(&q.Attributes, &q.met) // Resolve logs such errors, for requests that are not refused anyway
+}
+
+// resetMet empties q.met, and gives it the overrides in force.
+func (q *Request) resetMet() {
+	q.met.Reset()
+	q.met.Overrides = overridesIn(q.version.ledger)
 }
 
 // conclude fills q.Verdict from q.met.
@@ -143,8 +149,8 @@ func countsByAddress(l *policy.Limit, amount bucket.Limit) bool {
 	return l.Unit == policy.Requests && amount.Window != bucket.DenyAll && slices.Contains(l.KeyParts(), "client.ip")
 }
 
-// addLimits adds the limits in q.met to the verdict, or those that keep selects if it is not nil. Here alone the amount of a limit
-// for the caller enters a request; decisions, headers and refusals all read it from there.
+// addLimits adds the limits in q.met to the verdict, or those that keep selects if it is not nil. Decisions, headers and refusals
+// all read a limit's amount from there.
 func (q *Request) addLimits(keep func(*policy.Limit, bucket.Limit) bool) {
 	units := [...]verdict.Unit{
 		policy.Requests: verdict.Requests, policy.LLMTokens: verdict.Tokens, policy.Concurrency: verdict.Slots, policy.Bytes: verdict.Bytes,

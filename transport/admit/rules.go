@@ -52,6 +52,7 @@ type Version struct {
 	Policy  *policy.Policy   // never nil
 	Callers *identity.Finder // finds the callers and client addresses of Policy
 
+	ledger   *ledger.Map
 	logger   *slog.Logger
 	routes   map[*policy.Route]*route
 	replaced chan struct{} // closed when another version is in force
@@ -131,7 +132,9 @@ func (r *Rules) newVersion(p *policy.Policy) (*Version, error) {
 	if err != nil {
 		return nil, fmt.Errorf("identities: %w", err)
 	}
-	v := &Version{Policy: p, Callers: callers, logger: r.config.Logger, routes: map[*policy.Route]*route{}, replaced: make(chan struct{})}
+	v := &Version{
+		Policy: p, Callers: callers, ledger: r.config.Ledger, logger: r.config.Logger, routes: map[*policy.Route]*route{}, replaced: make(chan struct{}),
+	}
 	for _, one := range p.Routes {
 		v.routes[one] = newRoute(one)
 	}

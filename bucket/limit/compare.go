@@ -1,0 +1,29 @@
+package limit
+
+import (
+	"cmp"
+	"math/bits"
+)
+
+// IsStricter reports whether l is stricter than o: by its long-term rate, then by its burst, then by its queue. DenyAll is
+// the strictest. The zero Limit stands for no limit, and is the least strict.
+func (l Limit) IsStricter(o Limit) bool {
+	switch {
+	case l == Limit{} || o == Limit{}:
+		return l != Limit{}
+	case l.Window == DenyAll || o.Window == DenyAll:
+		return o.Window != DenyAll
+	}
+	ownTokens, ownPer := l.longTermRate()
+	otherTokens, otherPer := o.longTermRate()
+	ownHigh, ownLow := bits.Mul64(ownTokens, otherPer)
+	otherHigh, otherLow := bits.Mul64(otherTokens, ownPer)
+	return cmp.Or(cmp.Compare(ownHigh, otherHigh), cmp.Compare(ownLow, otherLow), cmp.Compare(l.Burst, o.Burst), cmp.Compare(l.Queue, o.Queue)) < 0
+}
+
+// longTermRate returns the long-term rate of l: a number of tokens, and the time in which they are refilled, in nanoseconds.
+// For calendar windows it uses the shortest length. For quotas that are never refilled the rate is 0.
+func (l Limit) longTermRate() (tokens, per uint64) {
+	supply, shortest, _ := l.Supply()
+	return uint64(supply), uint64(max(shortest, 1))
+}

@@ -1,0 +1,180 @@
+package callers
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/transport/internal/override"
+)
+
+// maxGrants is the maximum number of grants in force with one limit and selector. Each request of the callers reads them all.
+const maxGrants = 100
+
+// Change makes the given changes in their order, in the name of the admin who. It makes none if one is refused. A change that
+// repeats what is in force does nothing. Resets are recorded with the other changes, and carried out after them.
+func (s *Service) Change(ctx context.Context, who string, changes ...Change) (ChangeResult, error) {
+	steps, err := s.prepare(ctx, time.Now(), who, changes)
+	if err != nil {
+		return ChangeResult{}, err
+	}
+	var b batch
+	outcome, err := s.amend(ctx, who, func(now time.Time, v ledger.View) (ledger.Amendment, error) {
+		b = batch{view: v, now: now.UnixNano(), places: map[string]int{}, grants: map[string]int{}}
+		for i := range steps {
+			if err := b.add(&steps[i]); err != nil {
+				return ledger.Amendment{}, numbered(err, i, len(steps))
+			}
+		}
+		return b.Amendment, nil
+	})
+	if err != nil {
+		return ChangeResult{}, err
+	}
+	for i := range steps {
+		if err := s.resetKeys(ctx, steps[i].keys); err != nil {
+			return ChangeResult{}, numbered(err, i, len(steps))
+		}
+	}
+	outcome.Warnings = append(b.warnings, outcome.Warnings...)
+	return ChangeResult{Outcome: outcome, Changes: append([]ledger.Record{}, b.Records...)}, nil
+}
+
+// numbered adds the number of the i-th change to err, if there are several changes.
+func numbered(err error, i, changes int) error {
+	if changes == 1 {
+		return err
+	}
+	return fmt.Errorf("change %d of %d: %w", i+1, changes, err)
+}
+
+// A batch collects the entries and records of steps.
+type batch struct {
+	ledger.Amendment
+	view     ledger.View
+	now      int64
+	places   map[string]int // the index in Entries, by key
+	grants   map[string]int // the number of added grants, by the key of their selector's override
+	warnings []string
+}
+
+// get returns the entry of key after the steps so far.
+func (b *batch) get(key string) (_ ledger.Entry, ok bool) {
+	if i, ok := b.places[key]; ok {
+		return b.Entries[i], true
+	}
+	return b.view.Get(key)
+}
+
+// put adds e. It replaces an entry of an earlier step, because all entries of a batch have the same stamp.
+func (b *batch) put(e ledger.Entry) {
+	if i, ok := b.places[e.Key]; ok {
+		b.Entries[i] = e
+		return
+	}
+	b.places[e.Key] = len(b.Entries)
+	b.Entries = append(b.Entries, e)
+}
+
+// warn adds a warning, unless there are enough to read.
+func (b *batch) warn(text string) {
+	const maxWarnings = 10
+	if len(b.warnings) < maxWarnings {
+		b.warnings = append(b.warnings, text)
+	}
+}
+
+// add adds the entry and the record of s.
+func (b *batch) add(s *step) error {
+	e, key := &s.entry, s.entry.Key()
+	stored, exists := b.get(key)
+	old, isReadable := override.Decode(stored)
+	inForce := exists && isReadable && stored.InForce(b.now)
+	r := ledger.Record{Action: string(s.action), Limit: e.Limit, For: keyparts.Join(e.Selector), Why: e.Why, Before: s.before, After: s.after}
+	switch s.action {
+	case Set:
+		if inForce && old.Amount == e.Amount && old.Until.Equal(e.Until) && old.Why == e.Why {
+			return nil
+		}
+		if inForce {
+			r.Before = entryText(&old)
+		}
+		b.put(e.Encode())
+	case Grant:
+		if exists {
+			return b.repeatGrant(e, &old, inForce)
+		}
+		if err := b.countGrant(e); err != nil {
+			return err
+		}
+		b.put(e.Encode())
+	case Remove:
+		if !inForce {
+			return b.missing(e)
+		}
+		r.Before = entryText(&old)
+		removal := ledger.Entry{Key: key, State: ledger.Removed}
+		if e.IsGrant() {
+			removal.State = ledger.Final // also against the same grant on the other side of a cut
+		}
+		b.put(removal)
+	case Reset:
+	}
+	for _, w := range s.warnings {
+		b.warn(w)
+	}
+	b.Records = append(b.Records, r)
+	return nil
+}
+
+// repeatGrant handles the grant e, whose ID the grant old has used.
+func (b *batch) repeatGrant(e, old *override.Entry, inForce bool) error {
+	switch {
+	case old.Amount.Burst != 0 && old.Amount != e.Amount:
+		return fmt.Errorf("%w: the grant %q for %s has the amount %d; want another id for another grant", ErrConflict, e.ID, keyparts.Join(e.Selector), old.Amount.Burst)
+	case inForce:
+		b.warn(fmt.Sprintf("the grant %q was made before, and counts once", e.ID))
+	default:
+		b.warn(fmt.Sprintf("the grant %q was made before and is over, so nothing is added; want another id for another grant", e.ID))
+	}
+	return nil
+}
+
+// countGrant counts the new grant e, and returns an error if its selector has too many.
+func (b *batch) countGrant(e *override.Entry) error {
+	selector := (&override.Entry{Limit: e.Limit, Selector: e.Selector}).Key()
+	b.grants[selector]++
+	n := b.grants[selector]
+	for other := range b.view.Scan(selector) {
+		if other.Key != selector && other.InForce(b.now) {
+			n++
+		}
+	}
+	if n > maxGrants {
+		return fmt.Errorf("%w: %s has %d grants of %s, which is the most; want some removed, and one grant for their sum",
+			ErrConflict, keyparts.Join(e.Selector), maxGrants, e.Limit)
+	}
+	return nil
+}
+
+// missing returns the error about removing e, which is not in force.
+func (b *batch) missing(e *override.Entry) error {
+	if e.IsGrant() {
+		return fmt.Errorf("%w: %s has no grant %q for %s; want one from the list", ErrNotFound, e.Limit, e.ID, keyparts.Join(e.Selector))
+	}
+	return fmt.Errorf("%w: %s has no override for %s; want one from the list, or the id of a grant", ErrNotFound, e.Limit, keyparts.Join(e.Selector))
+}
+
+// entryText describes e for a record.
+func entryText(e *override.Entry) string {
+	text := amountText(e.Amount)
+	if e.IsGrant() {
+		text = fmt.Sprintf("grant %s of %d", e.ID, e.Amount.Burst)
+	}
+	if !e.Until.IsZero() {
+		text += " until " + e.Until.Format(time.RFC3339)
+	}
+	return text
+}

@@ -1,0 +1,73 @@
+package callers
+
+import (
+	"cmp"
+	"strconv"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/transport/internal/override"
+)
+
+// unlimited is the amount of a limit that does not apply.
+const unlimited = "unlimited"
+
+// describe returns the amount in force at now for the bucket of r with the given parts, and a description without its level. The
+// argument tier is the caller's tier. If it is "", the tier in parts counts, if there is one.
+func describe(v ledger.View, now time.Time, r rule, parts []keyparts.Part, tier string) (bucket.Limit, LimitUsage) {
+	tier = cmp.Or(tier, valueOf(parts, keyparts.Tier))
+	configured, from := r.amountFor(tier)
+	x := override.Explain(v, now.UnixNano(), r.name(), append([]keyparts.Part{{Name: keyparts.Tier, Value: tier}}, parts...), configured)
+	if !r.unit().Takes(x.Amount) {
+		x = override.Explanation{Amount: configured}
+	}
+	u := LimitUsage{
+		Limit: r.name(), Unit: r.unit().String(), Shadow: r.isShadow(), Parts: append([]keyparts.Part{}, parts...),
+		Amount: amountText(x.Amount), From: "policy", Size: x.Amount.Burst,
+	}
+	switch {
+	case x.Override != nil:
+		u.From, u.Override = "override", new(overrideOf(x.Override))
+	case from != "":
+		u.From = "tier " + from
+	}
+	for i := range x.Grants {
+		u.Grants = append(u.Grants, overrideOf(&x.Grants[i]))
+	}
+	return x.Amount, u
+}
+
+// valueOf returns the value of the first of parts with the given name, or "".
+func valueOf(parts []keyparts.Part, name string) string {
+	for _, p := range parts {
+		if p.Name == name {
+			return p.Value
+		}
+	}
+	return ""
+}
+
+// amountText returns l as people write it.
+func amountText(l bucket.Limit) string {
+	if l == (bucket.Limit{}) {
+		return unlimited
+	}
+	return l.String()
+}
+
+// overrideOf returns e as answers have it.
+func overrideOf(e *override.Entry) Override {
+	o := Override{Action: Set, Limit: e.Limit, For: map[string]string{}, Amount: amountText(e.Amount), ID: e.ID, Why: e.Why, Who: e.Who, At: e.At}
+	if e.IsGrant() {
+		o.Action, o.Amount = Grant, strconv.FormatInt(e.Amount.Burst, 10)
+	}
+	for _, p := range e.Selector {
+		o.For[p.Name] = p.Value
+	}
+	if !e.Until.IsZero() {
+		o.Until = &e.Until
+	}
+	return o
+}

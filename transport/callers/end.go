@@ -1,0 +1,55 @@
+package callers
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
+)
+
+const (
+	never = "never"
+	day   = 24 * time.Hour
+
+	// farthestEnd bounds the time until an end. Times in the ledger are nanoseconds in 63 bits.
+	farthestEnd = 100 * 365 * day
+)
+
+// parseEnd parses the end of something that begins at now: a time in RFC 3339, a date, or a duration such as 90m, 7d or 2w. A date
+// stands for its last second in UTC. The result is the zero Time for "" and for "never". Errors wrap ErrRequest.
+func parseEnd(now time.Time, text string) (time.Time, error) {
+	if text == "" || text == never {
+		return time.Time{}, nil
+	}
+	end, ok := parseMoment(now, text)
+	switch {
+	case !ok:
+		return time.Time{}, fmt.Errorf("%w: the end is %q, want a duration such as 12h or 7d, a date such as %s, a time such as %s, or never",
+			ErrRequest, strict.Clip(text), now.UTC().Format(time.DateOnly), now.UTC().Format(time.RFC3339))
+	case !end.After(now):
+		return time.Time{}, fmt.Errorf("%w: the end %s is in the past, want one after %s", ErrRequest, strict.Clip(text), now.UTC().Format(time.RFC3339))
+	case end.Sub(now) > farthestEnd:
+		return time.Time{}, fmt.Errorf("%w: the end %s is more than 100 years away, want an earlier one, or never", ErrRequest, strict.Clip(text))
+	}
+	return end.UTC(), nil
+}
+
+// parseMoment parses the forms of parseEnd, and does not check the result.
+func parseMoment(now time.Time, text string) (_ time.Time, ok bool) {
+	if t, err := time.Parse(time.RFC3339, text); err == nil {
+		return t, true
+	}
+	if t, err := time.Parse(time.DateOnly, text); err == nil {
+		return t.Add(day - time.Second), true
+	}
+	for suffix, days := range map[string]int{"d": 1, "w": 7} {
+		if digits, has := strings.CutSuffix(text, suffix); has {
+			n, err := strconv.ParseInt(digits, 10, 24)
+			return now.UTC().AddDate(0, 0, int(n)*days), err == nil
+		}
+	}
+	d, err := time.ParseDuration(text)
+	return now.Add(d), err == nil
+}

@@ -1,0 +1,83 @@
+package callers
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/transport/internal/override"
+)
+
+// planGrant completes the step of a grant.
+func (p *planner) planGrant(ctx context.Context, c *Change, r rule, s *step) (err error) {
+	e := &s.entry
+	if e.Amount, err = bucket.ParseLimit("quota " + c.Amount); err != nil || e.Amount != (bucket.Limit{Burst: e.Amount.Burst}) {
+		return refuse("%q is no amount for a grant, want a whole number of %s from 1 to %d, such as 20000", strict.Clip(c.Amount), r.unit(), int64(bucket.MaxQuota))
+	}
+	if _, isRepeated := p.view.Get(e.Key()); isRepeated {
+		return nil
+	}
+	if err := checkTier(r, s); err != nil {
+		return err
+	}
+	amounts := p.amounts(p.view, r, e.Selector, "")
+	s.before = amountsText(amounts)
+	ends := p.periodEnds(amounts)
+	switch {
+	case len(ends) > 0:
+	case c.Until == "" || !p.quotas[c.Limit] && !hasQuota(r):
+		return refuse("a grant adds to a quota, and %s has %s for %s; want an override with a larger amount", r.name(), s.before, keyparts.Join(e.Selector))
+	case !p.quotas[c.Limit]:
+		s.warnings = append(s.warnings, fmt.Sprintf("the grant %q adds nothing while %s has %s for these callers", e.ID, r.name(), s.before))
+	}
+	if c.Until == "" {
+		if len(ends) > 1 {
+			return refuse("the quotas of %s have different periods (%s); want an end for the grant", r.name(), s.before)
+		}
+		e.Until = ends[0]
+	} else if slices.ContainsFunc(ends, func(end time.Time) bool { return !end.IsZero() && (e.Until.IsZero() || e.Until.After(end)) }) {
+		s.warnings = append(s.warnings, fmt.Sprintf("the grant %q outlasts the present period of the quota, and adds %d to each period until it ends", e.ID, e.Amount.Burst))
+	}
+	for i := range amounts {
+		if a := &amounts[i].amount; override.IsQuota(*a) {
+			a.Burst = min(a.Burst+e.Amount.Burst, bucket.MaxQuota)
+		}
+	}
+	s.after = amountsText(amounts) + ", by " + entryText(e)
+	return nil
+}
+
+// hasQuota reports whether r is a quota for any tier.
+func hasQuota(r rule) bool {
+	return slices.ContainsFunc(append(r.tiers(), ""), func(tier string) bool {
+		amount, _ := r.amountFor(tier)
+		return override.IsQuota(amount)
+	})
+}
+
+// periodEnds returns the different times at which the present periods of the quotas among amounts end. The zero Time stands
+// for a quota without a period.
+func (p *planner) periodEnds(amounts []tierAmount) (ends []time.Time) {
+	for _, a := range amounts {
+		if !override.IsQuota(a.amount) {
+			continue
+		}
+		plan, err := limit.NewPlan(a.amount, p.now)
+		if err != nil { // this node lacks the time zone
+			continue
+		}
+		var end time.Time
+		if after := new(limit.Bucket).Take(0, plan, 1).ResetAfter; after != bucket.Never {
+			end = p.now.Add(after).UTC()
+		}
+		if !slices.ContainsFunc(ends, end.Equal) {
+			ends = append(ends, end)
+		}
+	}
+	return ends
+}

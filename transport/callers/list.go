@@ -1,0 +1,136 @@
+package callers
+
+import (
+	"cmp"
+	"encoding/base64"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/transport/internal/override"
+)
+
+// size returns the size of f's page. Errors wrap ErrRequest.
+func (f *Filter) size() (int, error) {
+	if f.Most < 0 || f.Most > MaxPage {
+		return 0, fmt.Errorf("%w: most is %d, want 1 to %d", ErrRequest, f.Most, MaxPage)
+	}
+	return cmp.Or(f.Most, MaxPage), nil
+}
+
+// badAfter returns the error about f.After.
+func (f *Filter) badAfter() error {
+	return fmt.Errorf("%w: after is %q, want the field next of the page before", ErrRequest, strict.Clip(f.After))
+}
+
+// forms returns the values under which selectors may have f.Name: itself, its hash, or the network of an address.
+func (f *Filter) forms(rules []rule) []string {
+	all := []string{f.Name}
+	for _, r := range rules {
+		for _, name := range append(r.partNames(), "client.ip") {
+			if p, err := r.partOf(name, f.Name); err == nil && !slices.Contains(all, p.Value) {
+				all = append(all, p.Value)
+			}
+		}
+	}
+	return all
+}
+
+// Overrides returns a page of the overrides and grants in force, in the order of their limits and selectors.
+func (s *Service) Overrides(f Filter) (Overrides, error) {
+	size, err := f.size()
+	if err != nil {
+		return Overrides{}, err
+	}
+	from, err := base64.RawURLEncoding.DecodeString(f.After)
+	if err != nil {
+		return Overrides{}, f.badAfter()
+	}
+	v, now, rules, prefix := s.config.Node.Ledger().View(), time.Now().UnixNano(), s.rules(), override.All
+	if f.Limit != "" {
+		if _, err := ruleNamed(rules, f.Limit); err != nil && !override.Has(v, f.Limit) {
+			return Overrides{}, err
+		}
+		prefix = override.Prefix(f.Limit)
+	}
+	page, forms := Overrides{Overrides: []Override{}}, f.forms(rules)
+	for stored := range v.From(max(prefix, string(from))) {
+		if !strings.HasPrefix(stored.Key, prefix) {
+			break
+		}
+		e, ok := override.Decode(stored)
+		if !ok || !stored.InForce(now) || f.Name != "" && !slices.ContainsFunc(e.Selector, func(p keyparts.Part) bool { return slices.Contains(forms, p.Value) }) {
+			continue
+		}
+		if len(page.Overrides) == size {
+			page.Next = base64.RawURLEncoding.EncodeToString([]byte(stored.Key))
+			break
+		}
+		o := overrideOf(&e)
+		o.Idle = whyIdle(rules, &e)
+		page.Overrides = append(page.Overrides, o)
+	}
+	return page, nil
+}
+
+// whyIdle returns the reason why e has no effect under the given rules, or "".
+func whyIdle(rules []rule, e *override.Entry) string {
+	i := slices.IndexFunc(rules, func(r rule) bool { return r.name() == e.Limit })
+	if i < 0 {
+		return "this node has no limit of that name"
+	}
+	for _, p := range e.Selector {
+		if _, err := rules[i].partOf(p.Name, p.Value); err != nil && p.Name != keyparts.Tier {
+			return err.Error()
+		}
+	}
+	if !e.IsGrant() && !rules[i].unit().Takes(e.Amount) {
+		return fmt.Sprintf("the amount does not fit the unit %s", rules[i].unit())
+	}
+	return ""
+}
+
+// History returns a page of the records of changes, the newest first. It includes those of API keys.
+func (s *Service) History(f Filter) (History, error) {
+	size, err := f.size()
+	if err != nil {
+		return History{}, err
+	}
+	// A page begins at a time, and after a number of records with that time. So new records do not shift later pages.
+	var from, skip int64
+	if f.After != "" {
+		if _, err := fmt.Sscanf(f.After, "%d.%d", &from, &skip); err != nil {
+			return History{}, f.badAfter()
+		}
+	}
+	page, forms := History{Changes: []ledger.Record{}}, f.forms(s.rules())
+	var last, sameTime int64
+	for r := range s.config.Node.Ledger().View().History() {
+		at := r.At.UnixNano()
+		if sameTime++; at != last {
+			last, sameTime = at, 0
+		}
+		switch {
+		case f.After != "" && (at > from || at == from && sameTime < skip):
+		case f.Limit != "" && r.Limit != f.Limit, f.Name != "" && !namesOneOf(r.For, forms):
+		case len(page.Changes) == size:
+			page.Next = fmt.Sprintf("%d.%d", at, sameTime)
+			return page, nil
+		default:
+			page.Changes = append(page.Changes, r)
+		}
+	}
+	return page, nil
+}
+
+// namesOneOf reports whether joined, a result of keyparts.Join, has a part with one of the given values.
+func namesOneOf(joined string, values []string) bool {
+	return slices.ContainsFunc(values, func(v string) bool {
+		return strings.Contains(joined+" ", "="+v+" ") || strings.Contains(joined+" ", "="+strconv.Quote(v)+" ")
+	})
+}

@@ -1,0 +1,238 @@
+package callers
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/transport/internal/override"
+)
+
+// Maximum sizes of the fields of a Change.
+const (
+	maxWhy      = 500 // bytes
+	maxID       = 100 // bytes
+	maxValue    = 256 // bytes of a name or value in a selector, after long values of a policy have become hashes
+	maxSelector = 9   // parts
+)
+
+// A step is a Change that has been checked against the rules.
+type step struct {
+	action        Action
+	entry         override.Entry
+	before, after string   // for its record, as far as they are known without the entry that it replaces
+	warnings      []string // for the answer, if the step changes something
+	keys          []string // of the buckets to reset
+}
+
+// A planner turns changes into steps. It may ask other members, so it works before the ledger is locked.
+type planner struct {
+	service *Service
+	rules   []rule
+	view    ledger.View
+	now     time.Time
+	quotas  map[string]bool // the limits for which an earlier change sets a quota
+}
+
+// prepare checks changes, and returns their steps.
+func (s *Service) prepare(ctx context.Context, now time.Time, who string, changes []Change) ([]step, error) {
+	if len(changes) == 0 || len(changes) > MaxChanges {
+		return nil, fmt.Errorf("%w: %d changes, want 1 to %d", ErrRequest, len(changes), MaxChanges)
+	}
+	p := planner{service: s, rules: s.rules(), view: s.config.Node.Ledger().View(), now: now, quotas: map[string]bool{}}
+	steps := make([]step, len(changes))
+	for i := range changes {
+		c := &changes[i]
+		steps[i] = step{action: c.Action, entry: override.Entry{Limit: c.Limit, ID: c.ID, Who: who, Why: c.Why}}
+		if err := p.plan(ctx, c, &steps[i]); err != nil {
+			return nil, numbered(err, i, len(changes))
+		}
+	}
+	return steps, nil
+}
+
+// refuse returns an error that wraps ErrRequest.
+func refuse(format string, args ...any) error {
+	return fmt.Errorf("%w: %w", ErrRequest, fmt.Errorf(format, args...))
+}
+
+// checkFields returns an error if c has a field that its action does not take, or one that is too long.
+func (c *Change) checkFields() error {
+	adds := c.Action == Set || c.Action == Grant
+	switch {
+	case !adds && c.Action != Reset && c.Action != Remove:
+		return refuse("the action is %q, want set, grant, reset or remove", strict.Clip(string(c.Action)))
+	case adds && c.Amount == "":
+		return refuse("%s has no amount, want one", c.Action)
+	case !adds && (c.Amount != "" || c.Until != ""):
+		return refuse("%s has an amount or an end, want neither", c.Action)
+	case c.Action == Grant && c.ID == "":
+		return refuse("the grant has no id; want one, such as a ticket's number, so that a repeated grant counts once")
+	case c.ID != "" && (c.Action == Set || c.Action == Reset):
+		return refuse("%s has an id, want none: only grants have one", c.Action)
+	case len(c.ID) > maxID || !utf8.ValidString(c.ID) || strings.ContainsFunc(c.ID, unicode.IsControl):
+		return refuse("the id is %q, want one line of at most %d bytes", strict.Clip(c.ID), maxID)
+	case len(c.Why) > maxWhy || !utf8.ValidString(c.Why):
+		return refuse("the reason has %d bytes, want at most %d in UTF-8", len(c.Why), maxWhy)
+	case len(c.Limit) > maxValue:
+		return refuse("the name of the limit has %d bytes, want at most %d", len(c.Limit), maxValue)
+	case len(c.For) > maxSelector:
+		return refuse("the change is for %d parts, want at most %d", len(c.For), maxSelector)
+	}
+	return nil
+}
+
+// plan checks c and completes its step s.
+func (p *planner) plan(ctx context.Context, c *Change, s *step) error {
+	if err := c.checkFields(); err != nil {
+		return err
+	}
+	r, err := ruleNamed(p.rules, c.Limit)
+	if err == nil {
+		s.entry.Selector, err = selectorOf(r, c.For)
+	}
+	if c.Action == Remove {
+		return p.planRemove(c, r, s, err)
+	}
+	if err != nil {
+		return err
+	}
+	if s.entry.Until, err = parseEnd(p.now, c.Until); err != nil {
+		return err
+	}
+	if tier := valueOf(s.entry.Selector, keyparts.Tier); tier != "" {
+		if ids := &p.service.config.Rules.Current().Policy.Identities; !ids.NamesTier(tier) {
+			s.warnings = append(s.warnings, ids.DoubtTier(tier))
+		}
+	}
+	switch c.Action {
+	case Set:
+		return p.planSet(c, r, s)
+	case Grant:
+		return p.planGrant(ctx, c, r, s)
+	default:
+		return p.planReset(ctx, r, s)
+	}
+}
+
+// selectorOf returns the parts that the given values select in the keys of r, sorted by name. Errors wrap ErrRequest.
+func selectorOf(r rule, values map[string]string) ([]keyparts.Part, error) {
+	if len(values) == 0 {
+		return nil, refuse("the change names no callers, want a part of the key or a tier, such as %s=VALUE", append(r.partNames(), keyparts.Tier)[0])
+	}
+	var all []keyparts.Part
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		part, err := r.partOf(name, values[name])
+		if err != nil && (name == "tier" || name == keyparts.Tier) && isOfPolicy(r) {
+			part, err = keyparts.Part{Name: keyparts.Tier, Value: values[name]}, nil
+		}
+		switch {
+		case err != nil:
+			return nil, refuse("%w", err)
+		case values[name] == "":
+			return nil, refuse("%s has no value, want one", strict.Clip(name))
+		case len(part.Name) > maxValue || len(part.Value) > maxValue || !utf8.ValidString(part.Value):
+			return nil, refuse("%s has %d bytes, want at most %d in UTF-8", strict.Clip(name), len(part.Value), maxValue)
+		case valueOf(all, part.Name) != "":
+			return nil, refuse("%s is named twice, want it once", part.Name)
+		}
+		all = append(all, part)
+	}
+	slices.SortFunc(all, func(a, b keyparts.Part) int { return strings.Compare(a.Name, b.Name) })
+	return all, nil
+}
+
+// checkTier returns an error if s selects a tier, and callers of other tiers share the buckets. A bucket cannot have two amounts.
+func checkTier(r rule, s *step) error {
+	names := r.partNames()
+	if valueOf(s.entry.Selector, keyparts.Tier) == "" || slices.Contains(names, keyparts.Tier) || slices.Contains(names, "identity.id") {
+		return nil
+	}
+	return refuse("callers of all tiers share the buckets of %s; want a part of its key, or deny or unlimited for the tier", r.name())
+}
+
+// planSet completes the step of an override.
+func (p *planner) planSet(c *Change, r rule, s *step) (err error) {
+	if s.entry.Amount, err = r.unit().ParseAmount(c.Amount); err != nil {
+		return refuse("%q is no amount for %s, which counts %s: %w", strict.Clip(c.Amount), r.name(), r.unit(), err)
+	}
+	if s.entry.Amount.Burst > 0 {
+		err = checkTier(r, s)
+	}
+	p.quotas[c.Limit] = p.quotas[c.Limit] || override.IsQuota(s.entry.Amount)
+	s.before, s.after = amountsText(p.amounts(p.view, r, s.entry.Selector, "")), entryText(&s.entry)
+	return err
+}
+
+// planRemove completes the step of a removal. The argument unknown is the error about its limit or selector. An entry can be
+// removed even if the rules have changed since it was made.
+func (p *planner) planRemove(c *Change, r rule, s *step, unknown error) error {
+	if unknown == nil {
+		s.after = "no grant"
+		if c.ID == "" {
+			s.after = "no override"
+		}
+		return nil
+	}
+	s.entry.Selector, s.after = nil, "none"
+	for _, name := range slices.Sorted(maps.Keys(c.For)) {
+		s.entry.Selector = append(s.entry.Selector, keyparts.Part{Name: name, Value: c.For[name]})
+	}
+	if _, ok := p.view.Get(s.entry.Key()); !ok {
+		return unknown
+	}
+	return nil
+}
+
+// A tierAmount is the amount for the callers of one tier.
+type tierAmount struct {
+	tier   string
+	amount bucket.Limit
+}
+
+// amounts returns the amounts in v for the callers that selector names: one for each tier that they may have. The argument
+// tier is their tier, or "" if it is not known.
+func (p *planner) amounts(v ledger.View, r rule, selector []keyparts.Part, tier string) []tierAmount {
+	tiers := r.tiers()
+	if tier = cmp.Or(valueOf(selector, keyparts.Tier), tier); tier != "" || len(tiers) == 0 {
+		tiers = []string{tier}
+	}
+	all := make([]tierAmount, len(tiers))
+	for i, tier := range tiers {
+		all[i].tier = tier
+		all[i].amount, _ = describe(v, p.now, r, selector, tier)
+	}
+	return all
+}
+
+// amountsText describes amounts for a record.
+func amountsText(all []tierAmount) string {
+	if !slices.ContainsFunc(all, func(a tierAmount) bool { return a.amount != all[0].amount }) {
+		return amountText(all[0].amount)
+	}
+	const maxListed = 4
+	if len(all) > maxListed {
+		return "the amount of the tier"
+	}
+	words := make([]string, len(all))
+	for i, a := range all {
+		words[i] = a.tier + ": " + amountText(a.amount)
+	}
+	return strings.Join(words, ", ")
+}
+
+// isOfPolicy reports whether r is a limit of the policy. Only its callers have tiers.
+func isOfPolicy(r rule) bool {
+	_, is := r.(policyRule)
+	return is
+}

@@ -1,0 +1,129 @@
+package override
+
+import (
+	"encoding/binary"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/cluster/ledger"
+)
+
+// Nodes save and exchange the following form. Numbers are unsigned varints, and a string has its length before it.
+//
+//	key    the byte o; the limit's name; one string with the sorted names of the selector; their values; the ID of a grant
+//	value  Tokens, Per, Burst, Queue, Window and Zone of the amount; who; why
+//
+// So the entries of a limit that select by the same names follow each other, and the grants of a selector follow its override.
+// Readers ignore what follows the fields of a value.
+const (
+	// All is the text with which the keys of all entries begin.
+	All = "o"
+
+	// MaxText is the maximum length in bytes of a limit's name, and of a name or value in a selector.
+	MaxText = 1024
+
+	// pastValues is greater than the beginning of every string of at most MaxText bytes.
+	pastValues = "\xff\xff"
+)
+
+// An Entry is an override, or a grant.
+type Entry struct {
+	Limit    string
+	Selector []keyparts.Part // at least one, with different names
+	ID       string          // of a grant; "" for an override
+
+	// Amount replaces the configured amount, and the zero Limit means unlimited. A grant has its tokens in Burst.
+	Amount bucket.Limit
+
+	Who, Why string
+	At       time.Time // of the change; Encode ignores it
+	Until    time.Time // zero for never
+}
+
+// IsGrant reports whether e is a grant.
+func (e *Entry) IsGrant() bool { return e.ID != "" }
+
+// Prefix returns the text with which the keys of all entries of the named limit begin.
+func Prefix(limit string) string {
+	return string(appendString(append(make([]byte, 0, 64), All...), limit))
+}
+
+// Key returns the key of e in the ledger.
+func (e *Entry) Key() string {
+	var names, values []byte
+	for _, p := range slices.SortedFunc(slices.Values(e.Selector), func(a, b keyparts.Part) int { return strings.Compare(a.Name, b.Name) }) {
+		names, values = appendString(names, p.Name), appendString(values, p.Value)
+	}
+	return string(appendString([]byte(Prefix(e.Limit)), string(names))) + string(values) + e.ID
+}
+
+// Encode returns e as an entry of the ledger.
+func (e *Entry) Encode() ledger.Entry {
+	var b []byte
+	l := &e.Amount
+	for _, n := range [...]int64{l.Tokens, int64(l.Per), l.Burst, l.Queue, int64(l.Window)} {
+		b = binary.AppendUvarint(b, uint64(n))
+	}
+	encoded := ledger.Entry{Key: e.Key(), Value: string(appendString(appendString(appendString(b, l.Zone), e.Who), e.Why))}
+	if !e.Until.IsZero() {
+		encoded.Until = e.Until.UnixNano()
+	}
+	return encoded
+}
+
+// Decode returns the override or grant in e. ok is false if e has none.
+func Decode(e ledger.Entry) (read Entry, ok bool) {
+	rest, isOurs := strings.CutPrefix(e.Key, All)
+	key, value := reader{text: rest}, reader{text: e.Value}
+	read.Limit = key.string()
+	names := reader{text: key.string()}
+	for names.text != "" && !names.isBad {
+		read.Selector = append(read.Selector, keyparts.Part{Name: names.string(), Value: key.string()})
+	}
+	read.ID, read.Amount, read.Who, read.Why = key.text, value.limit(), value.string(), value.string()
+	read.At = time.Unix(0, e.Stamp).UTC()
+	if e.Until != 0 {
+		read.Until = time.Unix(0, e.Until).UTC()
+	}
+	return read, isOurs && !key.isBad && !names.isBad && !value.isBad
+}
+
+// appendString appends the length of s, and s.
+func appendString(b []byte, s string) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
+}
+
+// A reader reads fields from the beginning of a text. It allocates nothing. A field that is cut off reads as zero.
+type reader struct {
+	text  string
+	isBad bool // a field was cut off
+}
+
+func (r *reader) number() int64 {
+	n, size := binary.Uvarint([]byte(r.text[:min(len(r.text), binary.MaxVarintLen64)]))
+	if size <= 0 || int64(n) < 0 {
+		r.isBad = true
+		return 0
+	}
+	r.text = r.text[size:]
+	return int64(n)
+}
+
+func (r *reader) string() (s string) {
+	n := r.number()
+	if n > int64(len(r.text)) {
+		r.isBad = true
+		return ""
+	}
+	s, r.text = r.text[:n], r.text[n:]
+	return s
+}
+
+func (r *reader) limit() bucket.Limit {
+	return bucket.Limit{
+		Tokens: r.number(), Per: time.Duration(r.number()), Burst: r.number(), Queue: r.number(), Window: bucket.Window(r.number()), Zone: r.string(),
+	}
+}
