@@ -1,0 +1,256 @@
+package callers
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/transport/internal/apikey"
+)
+
+// A KeyRequest asks for a new API key. Only ID is required.
+type KeyRequest struct {
+	ID         string            `json:"id"` // of the caller
+	Tier       string            `json:"tier,omitempty"`
+	Org        string            `json:"org,omitempty"`
+	Attributes map[string]string `json:"attributes,omitempty"`
+
+	// Expires is the end of the key, in the forms of Change.Until. Default: never.
+	Expires string `json:"expires,omitempty"`
+
+	Why string `json:"why,omitempty"`
+}
+
+// A Revocation asks to revoke API keys. It has either Name or ID.
+type Revocation struct {
+	Name string `json:"name,omitempty"` // of one key
+	ID   string `json:"id,omitempty"`   // of a caller, for all keys of that caller
+	Why  string `json:"why,omitempty"`
+}
+
+// A Rotation asks to replace an API key. It has either Name or ID.
+type Rotation struct {
+	Name string `json:"name,omitempty"` // of the key
+	ID   string `json:"id,omitempty"`   // of a caller that has one active key
+
+	// Grace is the time for which the old key stays valid, such as 24h or 7d: at most 90d. With 0 the old key is revoked. Default: 24h.
+	Grace string `json:"grace,omitempty"`
+
+	// Expires is the end of the new key, in the forms of Change.Until. Default: the end that the old key had.
+	Expires string `json:"expires,omitempty"`
+
+	Why string `json:"why,omitempty"`
+}
+
+// A NewKey is the answer to a KeyRequest or a Rotation.
+type NewKey struct {
+	Outcome
+
+	// Secret is the API key itself. No node keeps it, so it cannot be shown again.
+	Secret string `json:"secret"`
+
+	Key      Key  `json:"key"`
+	Replaced *Key `json:"replaced,omitempty"` // the old key after a rotation
+}
+
+// RevokedKeys are the answer to a Revocation.
+type RevokedKeys struct {
+	Outcome
+	Keys []Key `json:"keys"` // without those that were revoked before
+}
+
+// CreateKey creates an API key, in the name of the admin who.
+func (s *Service) CreateKey(ctx context.Context, who string, r KeyRequest) (NewKey, error) {
+	owner := &policy.Caller{ID: r.ID, Tier: r.Tier, Org: r.Org, Attributes: r.Attributes}
+	if err := cmp.Or(checkOwner(owner), checkWhy(r.Why), s.checkAcceptsKeys()); err != nil {
+		return NewKey{}, err
+	}
+	var made NewKey
+	outcome, err := s.amend(ctx, who, func(now time.Time, _ ledger.View) (ledger.Amendment, error) {
+		expires, err := parseExpiry(now, r.Expires, time.Time{})
+		if err != nil {
+			return ledger.Amendment{}, err
+		}
+		entries := made.generate(owner, now, expires)
+		return ledger.Amendment{Entries: entries, Records: []ledger.Record{keyRecord("create key", r.ID, r.Why, "", made.Key.summary())}}, nil
+	})
+	return s.announce(made, outcome, err)
+}
+
+// RevokeKey revokes API keys of the ledger or of the key file for good, in the name of the admin who.
+func (s *Service) RevokeKey(ctx context.Context, who string, r Revocation) (RevokedKeys, error) {
+	if err := checkWhy(r.Why); err != nil {
+		return RevokedKeys{}, err
+	}
+	revoked := []Key{}
+	outcome, err := s.amend(ctx, who, func(now time.Time, v ledger.View) (a ledger.Amendment, _ error) {
+		found, err := selectKeys(s.apiKeys(v), r.Name, r.ID)
+		for _, k := range found {
+			if k.Revoked {
+				continue
+			}
+			before := describeKey(&k, now)
+			k.Revoked = true
+			after := describeKey(&k, now)
+			revoked = append(revoked, after)
+			a.Entries = append(a.Entries, apikey.Revoke(&k)...)
+			a.Records = append(a.Records, keyRecord("revoke key", after.ID, r.Why, before.summary(), after.summary()))
+		}
+		return a, err
+	})
+	if err != nil {
+		return RevokedKeys{}, err
+	}
+	return RevokedKeys{Outcome: outcome, Keys: revoked}, nil
+}
+
+// RotateKey creates an API key for the owner of an active one, in the name of the admin who. The old key ends after the grace,
+// or at its own end if that is earlier.
+func (s *Service) RotateKey(ctx context.Context, who string, r Rotation) (NewKey, error) {
+	if err := cmp.Or(checkWhy(r.Why), s.checkAcceptsKeys()); err != nil {
+		return NewKey{}, err
+	}
+	var made NewKey
+	outcome, err := s.amend(ctx, who, func(now time.Time, v ledger.View) (a ledger.Amendment, _ error) {
+		old, err := selectActiveKey(s.apiKeys(v), r.Name, r.ID, now)
+		if err != nil {
+			return a, err
+		}
+		graceEnd, graceErr := parseGrace(now, r.Grace)
+		expires, err := parseExpiry(now, r.Expires, old.Expires)
+		if err := cmp.Or(graceErr, err); err != nil {
+			return a, err
+		}
+		before := describeKey(&old, now)
+		a.Entries = made.generate(old.Owner, now, expires)
+		if old.Revoked = !graceEnd.After(now); old.Revoked {
+			a.Entries = append(a.Entries, apikey.Revoke(&old)...)
+		} else {
+			a.Entries = append(a.Entries, apikey.Retire(&old, graceEnd)...)
+		}
+		made.Replaced = new(describeKey(&old, now))
+		a.Records = []ledger.Record{keyRecord("rotate key", before.ID, r.Why, before.summary(), made.Key.summary()+"; "+made.Replaced.summary())}
+		return a, nil
+	})
+	return s.announce(made, outcome, err)
+}
+
+// generate fills n with a random key for owner, and returns its entries.
+func (n *NewKey) generate(owner *policy.Caller, now, expires time.Time) []ledger.Entry {
+	var random [32]byte
+	rand.Read(random[:])
+	n.Secret = hex.EncodeToString(random[:])
+	k := apikey.Key{Digest: sha256.Sum256([]byte(n.Secret)), Owner: owner, Created: now.Truncate(time.Second), Expires: expires}
+	n.Key = describeKey(&k, now)
+	return apikey.Create(&k)
+}
+
+// announce returns the answer about the key that a change made, or the error of that change.
+func (s *Service) announce(made NewKey, outcome Outcome, err error) (NewKey, error) {
+	if err != nil {
+		return NewKey{}, err
+	}
+	made.Outcome = outcome
+	if doubt := s.config.Rules.Current().Policy.Identities.DoubtTier(made.Key.Tier); doubt != "" {
+		made.Warnings = append(made.Warnings, doubt)
+	}
+	return made, nil
+}
+
+// selectActiveKey returns the key with the given name, or the only active key of the caller with the given ID.
+func selectActiveKey(all apikey.Set, name, id string, now time.Time) (apikey.Key, error) {
+	found, err := selectKeys(all, name, id)
+	if err != nil {
+		return apikey.Key{}, err
+	}
+	first := describeKey(&found[0], now)
+	switch active := slices.DeleteFunc(found, func(k apikey.Key) bool { return k.Rotated || !k.IsValid(now) }); {
+	case len(active) == 1:
+		return active[0], nil
+	case len(active) > 1:
+		return apikey.Key{}, fmt.Errorf("%w: the caller %q has %d active keys, want the name of one, such as %s", ErrConflict, id, len(active), active[0].Ref().Name)
+	case id != "":
+		return apikey.Key{}, fmt.Errorf("%w: the caller %q has no active key; noria api-keys create makes one", ErrConflict, id)
+	}
+	return apikey.Key{}, fmt.Errorf("%w: the key %s is %s, want an active one; noria api-keys create makes one", ErrConflict, first.Name, first.State)
+}
+
+// keyRecord returns the record of a change to a key of the caller with the given ID.
+func keyRecord(action, id, why, before, after string) ledger.Record {
+	return ledger.Record{Action: action, For: "identity.id=" + id, Why: why, Before: before, After: after}
+}
+
+// checkAcceptsKeys returns an error if a new key would identify nobody under the policy in force.
+func (s *Service) checkAcceptsKeys() error {
+	if s.config.Rules.Current().Policy.Identities.Keys == nil {
+		return fmt.Errorf("%w: the policy of this node accepts no API keys; want identities: {keys: {}} in it", ErrConflict)
+	}
+	return nil
+}
+
+// checkOwner returns an error if c could not stand in a key file.
+func checkOwner(c *policy.Caller) error {
+	if c.ID == "" {
+		return fmt.Errorf("%w: id is missing, want the name of the key's owner", ErrRequest)
+	}
+	if len(c.Attributes) > apikey.MaxAttributes {
+		return fmt.Errorf("%w: there are %d attributes, want at most %d", ErrRequest, len(c.Attributes), apikey.MaxAttributes)
+	}
+	err := cmp.Or(checkOwnerText("id", c.ID), checkOwnerText("tier", c.Tier), checkOwnerText("org", c.Org))
+	for _, name := range slices.Sorted(maps.Keys(c.Attributes)) {
+		what := fmt.Sprintf("the attribute %q", strict.Clip(name))
+		if name == "" || c.Attributes[name] == "" {
+			return fmt.Errorf("%w: %s lacks a name or a value, want both", ErrRequest, what)
+		}
+		err = cmp.Or(err, checkOwnerText("the name of "+what, name), checkOwnerText(what, c.Attributes[name]))
+	}
+	return err
+}
+
+// checkOwnerText returns an error if text cannot be a field of a key's owner.
+func checkOwnerText(field, text string) error {
+	if len(text) > apikey.MaxText || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) || strings.TrimSpace(text) != text {
+		return fmt.Errorf("%w: %s is not usable, want at most %d bytes of text without control characters, and no space at its ends", ErrRequest, field, apikey.MaxText)
+	}
+	return nil
+}
+
+// parseExpiry returns the end of a new key, or the zero time for never. It returns fallback if text is empty.
+func parseExpiry(now time.Time, text string, fallback time.Time) (time.Time, error) {
+	if text == "" {
+		return fallback, nil
+	}
+	return parseEnd(now, text)
+}
+
+// parseGrace returns the end of the grace after a rotation at now.
+func parseGrace(now time.Time, text string) (time.Time, error) {
+	if d, err := time.ParseDuration(text); err == nil && d == 0 || text == "0d" {
+		return now, nil
+	}
+	end, err := parseEnd(now, cmp.Or(text, "24h"))
+	if err != nil || end.IsZero() || end.Sub(now) > apikey.MaxGrace {
+		return time.Time{}, fmt.Errorf("%w: the grace is %q, want a duration from 0 to 90d, such as 24h", ErrRequest, strict.Clip(text))
+	}
+	return end, nil
+}
+
+// checkWhy returns an error if the history cannot take the reason why.
+func checkWhy(why string) error {
+	if len(why) > maxWhy || !utf8.ValidString(why) {
+		return fmt.Errorf("%w: the reason has %d bytes, want at most %d in UTF-8", ErrRequest, len(why), maxWhy)
+	}
+	return nil
+}

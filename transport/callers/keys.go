@@ -1,0 +1,157 @@
+package callers
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/transport/internal/apikey"
+)
+
+// A Key describes an API key. It does not have the key itself.
+type Key struct {
+	// Name is the first 16 hexadecimal digits of the key's SHA-256. It is no secret.
+	Name string `json:"name"`
+
+	ID         string            `json:"id"` // of the caller
+	Tier       string            `json:"tier,omitempty"`
+	Org        string            `json:"org,omitempty"`
+	Attributes map[string]string `json:"attributes,omitempty"`
+
+	// State is "active", "rotated" during the grace after a rotation, "expired" or "revoked".
+	State string `json:"state"`
+
+	InFile  bool       `json:"in_file,omitempty"` // the key file of this node lists it
+	Created *time.Time `json:"created,omitempty"` // nil for a key of the file
+	Expires *time.Time `json:"expires,omitempty"` // nil for never
+}
+
+// A KeyFilter selects API keys. The zero value selects the first MaxPage.
+type KeyFilter struct {
+	ID    string // of a caller
+	After string // Next of the page before
+	Most  int    // default and maximum: MaxPage
+}
+
+// Keys are one page of API keys, in the order of their callers' IDs.
+type Keys struct {
+	Keys []Key  `json:"keys"`
+	Next string `json:"next,omitempty"` // for KeyFilter.After; "" on the last page
+}
+
+// Keys returns the API keys of the ledger and of this node's key file, including those that have ended lately.
+func (s *Service) Keys(f KeyFilter) (Keys, error) {
+	if f.Most < 0 || f.Most > MaxPage {
+		return Keys{}, fmt.Errorf("%w: most is %d, want 1 to %d", ErrRequest, f.Most, MaxPage)
+	}
+	from := apikey.Ref{ID: f.ID}
+	if f.After != "" { // has the first key of the page
+		name, id, _ := strings.Cut(f.After, ":")
+		n, ok := apikey.ParseName(name)
+		if !ok || f.ID != "" && id != f.ID {
+			return Keys{}, fmt.Errorf("%w: after is %q, want the value of next from the page before", ErrRequest, strict.Clip(f.After))
+		}
+		from = apikey.Ref{ID: id, Name: n}
+	}
+	page, now := Keys{Keys: []Key{}}, time.Now()
+	for k := range s.apiKeys(s.config.Node.Ledger().View()).From(from) {
+		if f.ID != "" && k.Owner.ID != f.ID {
+			break
+		}
+		if len(page.Keys) == cmp.Or(f.Most, MaxPage) {
+			page.Next = k.Ref().Name.String() + ":" + k.Owner.ID
+			break
+		}
+		page.Keys = append(page.Keys, describeKey(&k, now))
+	}
+	return page, nil
+}
+
+// apiKeys returns the keys of v and of the key file in force.
+func (s *Service) apiKeys(v ledger.View) apikey.Set {
+	return apikey.Set{Ledger: v, File: s.config.Rules.Current().Callers.KeyFile()}
+}
+
+// selectKeys returns the key with the given name, or all keys of the caller with the given ID. Without an error there is at
+// least one.
+func selectKeys(all apikey.Set, name, id string) ([]apikey.Key, error) {
+	if (name == "") == (id == "") {
+		return nil, fmt.Errorf("%w: want either the name of a key or the id of a caller", ErrRequest)
+	}
+	if k, ok := all.Get(sha256.Sum256([]byte(name + id))); ok && name+id != k.Owner.ID {
+		return nil, fmt.Errorf("%w: this is the API key itself, want its name, which is %s", ErrRequest, k.Ref().Name)
+	}
+	if id != "" {
+		if found := slices.Collect(all.Of(id)); len(found) > 0 {
+			return found, nil
+		}
+		return nil, fmt.Errorf("%w: no API key belongs to the caller%s; noria api-keys list shows all", ErrNotFound, showID(id))
+	}
+	n, ok := apikey.ParseName(name)
+	if !ok {
+		return nil, fmt.Errorf("%w: the name of a key has 16 hexadecimal digits; noria api-keys list shows all", ErrRequest)
+	}
+	if k, ok := all.Named(n); ok {
+		return []apikey.Key{k}, nil
+	}
+	return nil, fmt.Errorf("%w: no API key has the name %s; noria api-keys list shows all", ErrNotFound, n)
+}
+
+// showID returns a space and the quoted id, for an error. It returns "" if id is long enough to be a mistyped API key.
+func showID(id string) string {
+	if len(id) >= 32 {
+		return ""
+	}
+	return " " + strconv.Quote(id)
+}
+
+// describeKey returns the description of k at now.
+func describeKey(k *apikey.Key, now time.Time) Key {
+	orNil := func(t time.Time) *time.Time {
+		if t.IsZero() {
+			return nil
+		}
+		return new(t.UTC())
+	}
+	d := Key{
+		Name: k.Ref().Name.String(), ID: k.Owner.ID, Tier: k.Owner.Tier, Org: k.Owner.Org, Attributes: maps.Clone(k.Owner.Attributes),
+		State: "active", InFile: k.InFile, Created: orNil(k.Created), Expires: orNil(k.Expires),
+	}
+	switch {
+	case k.Revoked:
+		d.State, d.Expires = "revoked", nil
+	case k.HasExpired(now):
+		d.State = "expired"
+	case k.Rotated:
+		d.State = "rotated"
+	}
+	return d
+}
+
+// summary returns k as a text for the history.
+func (k Key) summary() string {
+	parts := []string{"key " + k.Name + " " + k.State}
+	if k.State == "revoked" {
+		return parts[0]
+	}
+	if k.Tier != "" {
+		parts = append(parts, "tier "+k.Tier)
+	}
+	if k.Org != "" {
+		parts = append(parts, "org "+k.Org)
+	}
+	if n := len(k.Attributes); n > 0 { // their values may be long, and private
+		parts = append(parts, "attributes "+strict.Clip(strings.Join(slices.Sorted(maps.Keys(k.Attributes)), " ")))
+	}
+	if k.Expires != nil {
+		parts = append(parts, "until "+k.Expires.Format(time.RFC3339))
+	}
+	return strings.Join(parts, ", ")
+}
