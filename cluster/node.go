@@ -65,6 +65,9 @@ type Node struct {
 	hot    *telemetry.HotKeys
 	ledger ledger.Map
 
+	traffic telemetry.Traffic
+	scans   scans
+
 	policy   atomic.Uint64      // the hash from SetPolicy
 	opened   chan struct{}      // closed when the ports are open
 	peer     string             // the address of the transport; guarded by mu
@@ -124,6 +127,7 @@ func (n *Node) connectParts(builder *ring.Builder) {
 	n.fallback.asker, n.fallback.shares, n.fallback.charges = &n.asker, share.New(n.base, maxKeys), make(chan struct{}, 1)
 	n.holder.asker, n.holder.denials, n.holder.fallback = &n.asker, &n.denials, &n.fallback
 	n.holder.taken.init()
+	n.scans.init()
 	n.holder.refunds = &n.refunds
 	n.charger.holder, n.charger.shares = &n.holder, n.fallback.shares
 	n.onTakeovers = n.charger.onTakeovers
@@ -181,6 +185,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.fallback.logUndecided,
 		n.runCore,
 		n.runSweeps,
+		n.runScans,
 		n.charger.run,
 		n.refunds.run,
 		n.saver.run,

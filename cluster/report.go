@@ -207,27 +207,41 @@ func reportBucket(store *bucket.Store, now bucket.Instant, p ring.Partition, key
 	return b
 }
 
-// onReport answers a Question from another node.
+// onReport answers a Question or a Lookup from another node.
 func (n *Node) onReport(a *Ask) {
-	var q Question
+	var q struct {
+		Question
+		lookupAsk
+	}
 	if err := json.Unmarshal(a.Body, &q); err != nil {
 		a.Answer.Status, a.Answer.Reason = Invalid, "the question is not JSON: "+err.Error()
 		return
 	}
-	for {
-		body, err := json.Marshal(n.Report(q))
-		switch {
-		case err != nil:
-			a.Answer.Status, a.Answer.Reason = Invalid, err.Error()
-		case len(body) > MaxBody && q.Hot > 0: // the keys are long
-			q.Hot /= 2
-			continue
-		case len(body) > MaxBody:
-			a.Answer.Status, a.Answer.Reason = Invalid, fmt.Sprintf("the report has %d bytes, want at most %d", len(body), MaxBody)
-		default:
-			a.Answer.Status, a.Answer.Holder, a.Answer.Body = Decided, n.name, body
+	var (
+		body []byte
+		err  error
+	)
+	if q.Lookup != nil {
+		body, err = n.onLookup(q.lookupAsk)
+	} else {
+		body, err = n.encodeReport(q.Question)
+	}
+	switch {
+	case err != nil:
+		a.Answer.Status, a.Answer.Reason = Invalid, err.Error()
+	case len(body) > MaxBody:
+		a.Answer.Status, a.Answer.Reason = Invalid, fmt.Sprintf("the report has %d bytes, want at most %d", len(body), MaxBody)
+	default:
+		a.Answer.Status, a.Answer.Holder, a.Answer.Body = Decided, n.name, body
+	}
+}
+
+// encodeReport returns the answer to q as JSON. It reports fewer hot keys if they are too long for a message.
+func (n *Node) encodeReport(q Question) ([]byte, error) {
+	for ; ; q.Hot /= 2 {
+		if body, err := json.Marshal(n.Report(q)); err != nil || len(body) <= MaxBody || q.Hot <= 0 {
+			return body, err
 		}
-		return
 	}
 }
 
@@ -256,30 +270,36 @@ func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) (_ []R
 
 // askForReport returns m's answer to q.
 func (d *driver) askForReport(ctx context.Context, m *member, q Question) Report {
-	noReport := func(err error, isSilent bool) Report {
+	var r Report
+	if isSilent, err := d.askInJSON(ctx, m, q, &r); err != nil {
 		return Report{Node: m.ID, Role: roleOf(m.Member), Policy: telemetry.PolicyHash(m.Policy), Err: err.Error(), Silent: isSilent}
 	}
-	body, err := json.Marshal(q)
+	r.Node, r.Err, r.Silent = m.ID, "", false
+	return r
+}
+
+// askInJSON sends question to m in an OpReport, and decodes the body of the answer. After an error, isSilent is false if m has
+// rejected the ask.
+func (d *driver) askInJSON(ctx context.Context, m *member, question, answer any) (isSilent bool, _ error) {
+	body, err := json.Marshal(question)
 	if err != nil {
-		return noReport(err, true)
+		return true, err
+	}
+	if len(body) > MaxBody {
+		return true, fmt.Errorf("the question has %d bytes, want at most %d", len(body), MaxBody)
 	}
 	a := d.newAsk(OpReport)
 	a.Body, a.Wait = body, reportWait
 	m.peer.Ask(a)
 	if err := awaitAsk(ctx, a); err != nil {
-		return noReport(err, true) // the transport still uses the ask
+		return true, err // the transport still uses the ask
 	}
 	defer d.releaseAsk(a)
 	switch {
 	case a.Err != nil:
-		return noReport(a.Err, true)
+		return true, a.Err
 	case a.Answer.Status != Decided:
-		return noReport(fmt.Errorf("it runs a version that does not report: %s", a.Answer.Reason), false)
+		return false, fmt.Errorf("it runs a version that does not report: %s", a.Answer.Reason)
 	}
-	var r Report
-	if err := json.Unmarshal(a.Answer.Body, &r); err != nil {
-		return noReport(err, true)
-	}
-	r.Node, r.Err, r.Silent = m.ID, "", false
-	return r
+	return true, json.Unmarshal(a.Answer.Body, answer)
 }

@@ -107,6 +107,7 @@ func (n *Node) sweep(now bucket.Instant) {
 	n.holder.held.sweep(now)
 	n.refunds.review(now, bucket.Instant(n.silence.Load()), n.core.Route)
 	n.hot.Update(now, n.store)
+	n.traffic.Update(now)
 	n.watches.Sweep(now)
 }
 

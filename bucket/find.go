@@ -1,0 +1,226 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/limit"
+)
+
+// A Pattern selects keys that consist of parts, as package keyparts describes them.
+type Pattern struct {
+	// Prefix begins the key. It consists of one or more whole parts.
+	Prefix string `json:"prefix"`
+
+	// Texts must each be the text of a part after the prefix, in any order.
+	Texts []string `json:"texts,omitempty"`
+}
+
+// Matches reports whether p selects key.
+func (p *Pattern) Matches(key string) bool {
+	parts, ok := strings.CutPrefix(key, p.Prefix)
+	for i := 0; ok && i < len(p.Texts); i++ {
+		ok = hasPart(parts, p.Texts[i])
+	}
+	return ok
+}
+
+// hasPart reports whether one of the given parts has the text want.
+func hasPart(parts, want string) bool {
+	for {
+		_, text, rest, ok := keyparts.Cut(parts)
+		if !ok || text == want {
+			return ok
+		}
+		parts = rest
+	}
+}
+
+// A Match is a key that has a bucket or slots.
+type Match struct {
+	Key   string  `json:"key"`
+	Limit Limit   `json:"limit"` // the one under which it was last used
+	Used  float64 `json:"used"`  // the share of that limit that is missing; above 1 if the bucket is overdrawn
+}
+
+// Matches are the keys that one Pattern selects.
+type Matches struct {
+	Count int     `json:"count"`          // of all keys
+	Keys  []Match `json:"keys,omitempty"` // those with the largest share used, the emptiest first
+}
+
+// Keep sorts m.Keys, and keeps at most the given number.
+func (m *Matches) Keep(most int) {
+	slices.SortFunc(m.Keys, func(a, b Match) int { return cmp.Or(cmp.Compare(b.Used, a.Used), cmp.Compare(a.Key, b.Key)) })
+	m.Keys = m.Keys[:min(len(m.Keys), most)]
+}
+
+// Find returns the matches of each pattern, with at most the given number of keys each. It searches the partitions that are held
+// here, and sets their bits in searched: the lowest bit of the first byte is partition 0. If ctx ends, it searches no further ones.
+//
+// Find reads all keys, which takes some 30 ns each. It locks one shard at a time, and changes nothing.
+func (s *Store) Find(ctx context.Context, now Instant, patterns []Pattern, most int) (_ []Matches, searched []byte) {
+	f := finder{s: s, now: now, most: max(most, 1), byFirstPart: map[string][]*selection{}, searched: make([]byte, (s.parts+7)/8)}
+	selections := make([]selection, len(patterns))
+	for i, p := range patterns {
+		first := firstPart(p.Prefix)
+		selections[i] = selection{Pattern: p, floor: -1}
+		f.byFirstPart[first] = append(f.byFirstPart[first], &selections[i])
+	}
+	for i := 0; i < len(s.shards) && ctx.Err() == nil; i++ {
+		if f.searchShard(i) > 0 {
+			f.trimSelections(selections)
+			runtime.Gosched() // a check that waits for a processor goes first
+		}
+	}
+	all := make([]Matches, len(selections))
+	for i := range selections {
+		all[i] = selections[i].found
+		all[i].Keep(max(most, 0))
+	}
+	return all, f.searched
+}
+
+// firstPart returns the first part of key with its length and its mark, or "".
+func firstPart(key string) string {
+	_, _, rest, _ := keyparts.Cut(key)
+	return key[:len(key)-len(rest)]
+}
+
+// A finder is one call of Find.
+type finder struct {
+	s           *Store
+	now         Instant
+	most        int
+	byFirstPart map[string][]*selection
+	searched    []byte
+}
+
+// A selection collects the matches of one pattern.
+type selection struct {
+	Pattern
+	found Matches
+	floor float64 // enough keys have used this share or more
+}
+
+// searchShard adds the keys of shard i to the selections, and returns the number of its records.
+func (f *finder) searchShard(i int) uint32 {
+	s, sh := f.s, &f.s.shards[i]
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for part := i << s.width; part < min((i+1)<<s.width, s.parts); part++ {
+		if !sh.isFrozen(s.numberOf(part)) {
+			f.searched[part/8] |= 1 << (part % 8)
+		}
+	}
+	sh.each(func(r *record) {
+		if !sh.isFrozen(numberIn(r.tag, s.width)) {
+			f.offer(r.key(), s.plans.at(r.plan()), r.bucket)
+		}
+	})
+	if s.reservations[i] != nil {
+		f.searchSlots(sh, s.reservations[i])
+	}
+	return sh.used
+}
+
+// searchSlots adds the keys with slots, which have no records. The caller has locked sh.
+func (f *finder) searchSlots(sh *shard, all *shardReservations) {
+	offered := map[*keyReservations]bool{}
+	for _, res := range all.due {
+		k := res.siblings
+		if k.slots == 0 || res.state != living || res.until <= f.now || offered[k] || sh.isFrozen(k.key.number) {
+			continue
+		}
+		if plan := f.s.plans.at(res.plan); plan.HasSlots() {
+			var b limit.Bucket
+			b.Charge(f.now, plan, k.slots)
+			f.offer(k.key.key, plan, b)
+			offered[k] = true
+		}
+	}
+}
+
+// offer adds key to the selections that it matches. It does not keep the string.
+func (f *finder) offer(key string, plan *limit.Plan, b limit.Bucket) {
+	for _, one := range f.byFirstPart[firstPart(key)] {
+		if !one.Matches(key) {
+			continue
+		}
+		one.found.Count++
+		if used := plan.Share(b.Owed(f.now, plan)); used > one.floor {
+			one.found.Keys = append(one.found.Keys, Match{Key: strings.Clone(key), Limit: plan.Limit(), Used: used})
+		}
+	}
+}
+
+// trimSelections drops the keys that cannot be among the emptiest.
+func (f *finder) trimSelections(all []selection) {
+	for i := range all {
+		if one := &all[i]; len(one.found.Keys) >= 2*f.most {
+			one.found.Keep(f.most)
+			one.floor = one.found.Keys[f.most-1].Used
+		}
+	}
+}
+
+// A Level describes a key's bucket under a limit, in tokens or slots.
+type Level struct {
+	Spent    int64         `json:"spent"`    // it may exceed the limit's burst; lent tokens count as spent
+	Reserved int64         `json:"reserved"` // held back by running requests, besides Spent
+	Left     int64         `json:"left"`
+	Full     time.Duration `json:"full_ns"` // the time until the bucket is full if no request comes, or Never; 0 for slots
+}
+
+// Level returns the level that the next request for key would find under the limit l, whichever limit the key had before. It
+// changes nothing. It returns ErrMoved if partition part is not held here, and the errors of Take about l.
+func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error) {
+	if !s.hasPartition(part) {
+		return Level{}, ErrMoved
+	}
+	if l.Window == DenyAll {
+		return Level{}, l.Validate()
+	}
+	number, err := s.plans.hold(l)
+	if err != nil {
+		return Level{}, err
+	}
+	defer s.plans.release(number)
+	i, sh, plan := part>>s.width, s.shardOf(part), s.plans.at(number)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if sh.isFrozen(s.numberOf(part)) {
+		return Level{}, ErrMoved
+	}
+	now = max(now, s.seen[i])
+	k, r := s.keyReservations(now, part, key), s.find(part, key)
+	switch {
+	case plan.HasSlots() && k != nil:
+		return Level{Reserved: k.slots, Left: max(l.Burst-k.slots, 0)}, nil
+	case plan.HasSlots() || r == nil:
+		return Level{Left: l.Burst}, nil
+	}
+	s.refresh(now, i, r)
+	b, _ := s.bucketUnder(now, i, r, number)
+	missing, d := int64(plan.TokensUp(b.Owed(now, plan))), b.Take(now, plan, 0)
+	reserved := min(s.returnableTokens(k), missing)
+	return Level{Spent: missing - reserved, Reserved: reserved, Left: d.Remaining, Full: d.ResetAfter}, nil
+}
+
+// returnableTokens returns the tokens of the reservations in k that refill has not replaced. k may be nil.
+func (s *Store) returnableTokens(k *keyReservations) (tokens int64) {
+	if k == nil {
+		return 0
+	}
+	least := int64(limit.MaxDebt)
+	for _, res := range slices.Backward(k.returnable) {
+		least = min(least, res.least)
+		tokens = min(tokens+min(res.cost, int64(s.plans.at(res.plan).TokensUp(least))), MaxQuota)
+	}
+	return tokens
+}

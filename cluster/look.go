@@ -1,0 +1,174 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/telemetry"
+	"github.com/noriahq/noria/ring"
+)
+
+const (
+	// scanWait is how long Look waits for the scan of a member that answers.
+	scanWait = 3 * time.Second
+
+	// The pauses between the asks for the result of a scan double from pollMin to pollMax.
+	pollMin = time.Millisecond
+	pollMax = 20 * time.Millisecond
+)
+
+// A Lookup asks a node about the buckets that it holds and the requests that it has judged. It changes nothing.
+type Lookup struct {
+	// Patterns make the node scan its keys. It returns up to Most keys for each, or fewer if they do not fit into a message.
+	Patterns []bucket.Pattern `json:"patterns,omitempty"`
+	Most     int              `json:"most,omitempty"`
+
+	// RefusedTo and RefusedAt ask for the last refusals of these senders and at these keys.
+	RefusedTo []telemetry.Who  `json:"refused_to,omitempty"`
+	RefusedAt []bucket.Pattern `json:"refused_at,omitempty"`
+
+	Levels  []bucket.Match  `json:"levels,omitempty"`  // asks for the level of each key under the limit beside it
+	Callers []telemetry.Who `json:"callers,omitempty"` // asks for the last request of each
+	Tallies bool            `json:"tallies,omitempty"` // asks for the counts of the last minute
+}
+
+// Findings are one node's answer to a Lookup.
+type Findings struct {
+	Node ring.Member `json:"-"`
+	Err  error       `json:"-"` // the reason why the node has no findings, or nil
+
+	// Matches has an element for each pattern. Searched has a bit for each partition that the scan has covered, as Report.Holds does.
+	Matches    []bucket.Matches `json:"matches,omitempty"`
+	Searched   []byte           `json:"searched,omitempty"`
+	Partitions int              `json:"partitions,omitempty"` // of the whole ring
+
+	Refusals []telemetry.Refusal        `json:"refusals,omitempty"` // the newest first
+	Levels   map[string]bucket.Level    `json:"levels,omitempty"`   // by key, of the keys that the node holds
+	Callers  []telemetry.Caller         `json:"callers,omitempty"`
+	Tallies  map[string]telemetry.Tally `json:"tallies,omitempty"`
+}
+
+// A lookupAsk is the body of an OpReport that has a Lookup. A node of an earlier release reads it as the zero Question.
+type lookupAsk struct {
+	Lookup *Lookup `json:"lookup,omitempty"`
+	Scan   uint64  `json:"scan,omitempty"` // the same random number in all asks for one Lookup
+}
+
+// A lookupAnswer is the answer to a lookupAsk. A node of an earlier release sets none of its fields.
+type lookupAnswer struct {
+	Findings *Findings `json:"findings,omitempty"`
+	Scanning bool      `json:"scanning,omitempty"` // the asker has to ask again
+	Busy     bool      `json:"busy,omitempty"`     // the node has no room for the scan
+}
+
+// Traffic returns the node's record of requests by limit and caller. Gateways and other adapters write it, and Look reads it.
+func (n *Node) Traffic() *telemetry.Traffic { return &n.traffic }
+
+// Look asks each member for which ask returns a Lookup, including this one, and returns their findings in order of their ids. It
+// waits half a second for a silent member, and three seconds for a scan. It returns ErrNotReady before the node has joined.
+func (n *Node) Look(ctx context.Context, ask func(ring.Member) *Lookup) (_ []Findings, err error) {
+	defer n.catch(&err)
+	v := n.view.Load()
+	if v == nil {
+		return nil, ErrNotReady
+	}
+	all := make([]Findings, len(v.members))
+	var asks sync.WaitGroup
+	for i, m := range v.members {
+		if l := ask(m.ID); l != nil {
+			crash.Go(n.catching(ctx), &asks, func() {
+				all[i], all[i].Err = n.awaitFindings(ctx, m, lookupAsk{Lookup: l, Scan: rand.Uint64()})
+				all[i].Node = m.ID
+			})
+		}
+	}
+	asks.Wait()
+	all = slices.DeleteFunc(all, func(f Findings) bool { return f.Node == "" })
+	slices.SortFunc(all, func(a, b Findings) int { return cmp.Compare(a.Node, b.Node) })
+	return all, nil
+}
+
+// awaitFindings asks m until it has finished q. A member answers each ask at once, because heartbeats and replicas wait behind it.
+func (n *Node) awaitFindings(ctx context.Context, m *member, q lookupAsk) (Findings, error) {
+	end := n.now() + bucket.Instant(scanWait)
+	for pause := pollMin; ; pause = min(2*pause, pollMax) {
+		var a lookupAnswer
+		if m.peer == nil {
+			a = n.answerLookup(q)
+		} else if _, err := n.askInJSON(ctx, m, q, &a); err != nil {
+			return Findings{}, fmt.Errorf("it did not answer: %w", err)
+		}
+		switch {
+		case a.Findings != nil:
+			return *a.Findings, nil
+		case a.Busy:
+			return Findings{}, fmt.Errorf("it is busy with %d other searches", maxScans)
+		case !a.Scanning:
+			return Findings{}, errors.New("it runs an earlier release, which cannot search")
+		case n.now() >= end:
+			return Findings{}, fmt.Errorf("it has not finished its search after %v", scanWait)
+		}
+		if err := n.sleep(ctx, pause); err != nil {
+			return Findings{}, err
+		}
+	}
+}
+
+// answerLookup answers q without waiting for its scan.
+func (n *Node) answerLookup(q lookupAsk) lookupAnswer {
+	l, f := q.Lookup, new(Findings)
+	if len(l.Patterns)+len(l.RefusedTo)+len(l.RefusedAt) > 0 {
+		var hasRoom bool
+		if f, hasRoom = n.scans.poll(n.now(), q); f == nil {
+			return lookupAnswer{Scanning: hasRoom, Busy: !hasRoom}
+		}
+	}
+	f.Levels = n.levelsOf(l.Levels)
+	for _, who := range l.Callers {
+		if c, ok := n.traffic.LastSeen(who); ok {
+			f.Callers = append(f.Callers, c)
+		}
+	}
+	if l.Tallies {
+		f.Tallies = n.traffic.Tallies()
+	}
+	return lookupAnswer{Findings: f}
+}
+
+// levelsOf returns the levels of those of the given keys that this node decides on.
+func (n *Node) levelsOf(keys []bucket.Match) map[string]bucket.Level {
+	v, now := n.view.Load(), n.now()
+	if v == nil || !n.core.IsDeciding(now) {
+		return nil
+	}
+	levels := make(map[string]bucket.Level, len(keys))
+	for _, k := range keys {
+		if level, err := n.store.Level(now, int(v.table.Partition(ring.Hash(k.Key))), k.Key, k.Limit); err == nil {
+			levels[k.Key] = level
+		}
+	}
+	return levels
+}
+
+// onLookup answers q from another node. It drops keys until the answer fits into a message.
+func (n *Node) onLookup(q lookupAsk) ([]byte, error) {
+	a := n.answerLookup(q)
+	for most := q.Lookup.Most / 2; ; most /= 2 {
+		body, err := json.Marshal(a)
+		if err != nil || len(body) <= MaxBody || most <= 0 {
+			return body, err
+		}
+		for i := range a.Findings.Matches {
+			a.Findings.Matches[i].Keep(most)
+		}
+	}
+}

@@ -1,0 +1,85 @@
+package cluster
+
+import (
+	"context"
+	"maps"
+	"sync"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+const (
+	// maxScans is the largest number of scans that a node has accepted and whose results nobody has fetched.
+	maxScans = 16
+
+	maxScannedKeys     = 10_000 // for one pattern
+	maxScannedRefusals = 20
+)
+
+// scans are the searches through all keys or all refusals of a node. One goroutine runs them in turn, so they use one processor at most.
+type scans struct {
+	queue chan *scan // has room for maxScans
+
+	mu       sync.Mutex
+	accepted map[uint64]*scan // by lookupAsk.Scan; guarded by mu
+}
+
+// A scan is the slow part of one Lookup.
+type scan struct {
+	lookup *Lookup
+	until  bucket.Instant // when its asker stops waiting
+	result chan *Findings // has room for one
+}
+
+func (s *scans) init() { s.queue, s.accepted = make(chan *scan, maxScans), map[uint64]*scan{} }
+
+// poll returns the result of q's scan, once. It returns nil before the scan has finished, and queues the scan if it is new and
+// there is room.
+func (s *scans) poll(now bucket.Instant, q lookupAsk) (_ *Findings, hasRoom bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if one := s.accepted[q.Scan]; one != nil {
+		select {
+		case f := <-one.result:
+			delete(s.accepted, q.Scan)
+			return f, true
+		default:
+			return nil, true
+		}
+	}
+	maps.DeleteFunc(s.accepted, func(_ uint64, one *scan) bool { return one.until <= now })
+	if len(s.accepted) >= maxScans || len(s.queue) == cap(s.queue) {
+		return nil, false
+	}
+	one := &scan{lookup: q.Lookup, until: now + bucket.Instant(scanWait), result: make(chan *Findings, 1)}
+	s.accepted[q.Scan] = one
+	s.queue <- one
+	return nil, true
+}
+
+// runScans runs the queued scans until ctx ends.
+func (n *Node) runScans(ctx context.Context) error {
+	for {
+		select {
+		case one := <-n.scans.queue:
+			one.result <- n.runScan(ctx, one)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// runScan returns the findings of one scan. It leaves out the buckets of a node without a majority, because they may be stale.
+func (n *Node) runScan(ctx context.Context, one *scan) *Findings {
+	l, now := one.lookup, n.now()
+	ctx, cancel := context.WithTimeout(ctx, one.until.Sub(now))
+	defer cancel()
+	f := &Findings{Partitions: n.core.Partitions}
+	if len(l.Patterns) > 0 && n.core.IsDeciding(now) {
+		f.Matches, f.Searched = n.store.Find(ctx, now, l.Patterns, min(l.Most, maxScannedKeys))
+	}
+	if len(l.RefusedTo)+len(l.RefusedAt) > 0 {
+		f.Refusals = n.traffic.Refusals(l.RefusedTo, l.RefusedAt, maxScannedRefusals)
+	}
+	return f
+}
