@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/gateway/identity"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/verdict"
@@ -75,7 +76,20 @@ type Request struct {
 func (q *Request) Identify(v *Version, on *policy.Route, a policy.Attributes, r *http.Request) error {
 	q.version, q.route, q.Attributes = v, v.routes[on], a
 	q.Attributes.Caller, q.unknown = v.Callers.Caller(r)
+	if ids := &v.Policy.Identities; v.traffic != nil && (ids.JWT != nil || ids.Header != nil) { // API keys can be looked up by ID
+		if who, c := q.sender(), q.Attributes.Caller; who.ID != "" {
+			v.traffic.AddCaller(telemetry.Caller{Who: who, Tier: c.Tier, Org: c.Org, At: time.Now()})
+		}
+	}
 	return q.unknown
+}
+
+// sender returns the caller of q, or its address if the caller has no ID.
+func (q *Request) sender() telemetry.Who {
+	if c := q.Attributes.Caller; c != nil && c.ID != "" {
+		return telemetry.Who{ID: c.ID, Namesake: c.Namesake}
+	}
+	return telemetry.Who{Address: q.Attributes.ClientIP}
 }
 
 // Resolve replaces q.Verdict by one with the limits of the request. On a route of kind MCP these are the limits of all the given
@@ -122,7 +136,7 @@ func (q *Request) resetMet() {
 // conclude fills q.Verdict from q.met.
 func (q *Request) conclude() error {
 	q.Verdict.Reset()
-	q.Verdict.Queue = q.route
+	q.Verdict.Queue, q.Verdict.Recorder = q.route, verdict.Recorder{Traffic: q.version.traffic, Who: q.sender()}
 	err := q.unknown
 	if err == nil {
 		err = q.version.Callers.Admit(q.Attributes.Caller, &q.met)

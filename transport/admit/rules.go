@@ -16,6 +16,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -26,6 +27,9 @@ type Config struct {
 
 	// Ledger has the overrides, grants and API keys that are changed while the fleet runs: see cluster.Node.Ledger. Default: none.
 	Ledger *ledger.Map
+
+	// Traffic records requests and refusals, and the tiers of callers: see cluster.Node.Traffic. Default: none.
+	Traffic *telemetry.Traffic
 
 	// Logger logs conditions that cannot be decided. Default: no log.
 	Logger *slog.Logger
@@ -54,6 +58,7 @@ type Version struct {
 
 	ledger   *ledger.Map
 	logger   *slog.Logger
+	traffic  *telemetry.Traffic // nil for none
 	routes   map[*policy.Route]*route
 	replaced chan struct{} // closed when another version is in force
 }
@@ -135,6 +140,7 @@ func (r *Rules) newVersion(p *policy.Policy) (*Version, error) {
 	v := &Version{
 		Policy: p, Callers: callers, ledger: r.config.Ledger, logger: r.config.Logger, routes: map[*policy.Route]*route{}, replaced: make(chan struct{}),
 	}
+	v.traffic = r.config.Traffic
 	for _, one := range p.Routes {
 		v.routes[one] = newRoute(one)
 	}

@@ -97,6 +97,7 @@ func (x *exchange) newDenial(r *http.Request) refusal {
 		}
 	}
 	p, by := v.Refusal()
+	defer v.Record(p, by) // with the final detail
 	f := refusal{Problem: p}
 	if by < 0 {
 		return f

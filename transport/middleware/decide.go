@@ -35,7 +35,7 @@ func (g *guard) newVerdict(met []Met) *verdict.Verdict {
 		m := &met[i]
 		v.Limits = append(v.Limits, verdict.Limit{Name: cmp.Or(m.Name, "default"), Shadow: m.Shadow, Request: m.Request})
 		if m.Queue != nil {
-			v.Queue = m.Queue
+			v.SetQueue(m.Queue)
 		}
 	}
 	return v

@@ -30,6 +30,8 @@ type Problem struct {
 	Limit        string `json:"limit,omitempty"`          // of a denial: the amount that decided
 	DeniedBy     string `json:"denied_by,omitempty"`      // of a denial: the name of the limit, never the key
 	RetryAfterMS *int64 `json:"retry_after_ms,omitempty"` // of a denial: -1 if waiting does not help
+	Needed       *int64 `json:"needed,omitempty"`         // of a denial: the cost of the request
+	Left         *int64 `json:"left,omitempty"`           // of a denial by a bucket: the tokens in it
 
 	After     time.Duration `json:"-"` // wait before a retry; 0 if unknown, bucket.Never if a retry does not help
 	Challenge string        `json:"-"` // value of WWW-Authenticate, or ""

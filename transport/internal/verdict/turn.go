@@ -28,13 +28,17 @@ const giveBackWait = 500 * time.Millisecond
 // AwaitTurn blocks until the turn of a request that Check has allowed, and returns nil. It returns a refusal if the wait would be
 // longer than maxHold, v.Queue or ctx's deadline allow, or if ctx ends. The request's tokens are returned then.
 func (v *Verdict) AwaitTurn(ctx context.Context, c Checker, maxHold time.Duration) *problem.Problem {
-	if v.Delay <= 0 {
-		return nil
+	var refusal *problem.Problem
+	if v.Delay > 0 {
+		refusal = v.wait(ctx, maxHold)
 	}
-	refusal := v.wait(ctx, maxHold)
+	by := -1
 	if refusal != nil {
-		v.GiveBack(ctx, c)
+		if v.GiveBack(ctx, c); refusal.Status != problem.ClientGone {
+			by = v.slowest()
+		}
 	}
+	v.Record(refusal, by)
 	return refusal
 }
 

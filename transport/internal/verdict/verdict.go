@@ -66,6 +66,9 @@ type Verdict struct {
 	Limits []Limit // Check moves shadow limits to the end
 	Queue  Queue   // nil if only the longest hold bounds the wait
 
+	// Recorder records the verdict for the support desk.
+	Recorder Recorder
+
 	// Unknown is the answer to a request whose caller is not known, or nil. Such a request is never admitted. It gets a denial
 	// if one of Limits denies it, and Unknown otherwise.
 	Unknown *problem.Problem
@@ -90,7 +93,8 @@ func (v *Verdict) Decide(ctx context.Context, c Checker, maxHold time.Duration) 
 	case err != nil:
 		return nil, err
 	case !allowed:
-		refusal, _ := v.Refusal()
+		refusal, by := v.Refusal()
+		v.Record(refusal, by)
 		return refusal, nil
 	}
 	return v.AwaitTurn(ctx, c, maxHold), nil
@@ -225,6 +229,9 @@ func (v *Verdict) Refusal() (refusal *problem.Problem, by int) {
 	}
 	a := &v.Applied[d.Main]
 	refusal.Limit, refusal.DeniedBy = a.Limit.String(), a.Name
+	if refusal.Needed = new(v.Limits[d.Main].Request.Cost); !a.Decision.Degraded {
+		refusal.Left = new(a.Decision.Remaining)
+	}
 	refusal.After, refusal.RetryAfterMS = d.After, new(api.Milliseconds(d.After))
 	return refusal, d.Main
 }

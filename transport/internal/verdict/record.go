@@ -1,0 +1,69 @@
+package verdict
+
+import (
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/cluster/telemetry"
+	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/problem"
+)
+
+// A Recorder records the verdict on one request. The zero value records nothing.
+type Recorder struct {
+	Traffic *telemetry.Traffic
+	Who     telemetry.Who // the sender of the request
+}
+
+// A RecordedQueue carries the Recorder of a request through an interface that has room only for its Queue, which may be nil.
+type RecordedQueue struct {
+	Queue
+	Recorder Recorder
+}
+
+// Enter implements Queue.
+func (q *RecordedQueue) Enter(delay time.Duration) bool {
+	return q.Queue == nil || q.Queue.Enter(delay)
+}
+
+// Leave implements Queue.
+func (q *RecordedQueue) Leave() {
+	if q.Queue != nil {
+		q.Queue.Leave()
+	}
+}
+
+// SetQueue sets v.Queue, and also v.Recorder if q is a RecordedQueue.
+func (v *Verdict) SetQueue(q Queue) {
+	if recorded, is := q.(*RecordedQueue); is {
+		v.Recorder = recorded.Recorder
+	}
+	v.Queue = q
+}
+
+// Record counts the request under each of its limits. If by is not -1, it records refusal as that of the limit with this index.
+// Decide and AwaitTurn call it. A caller of Refusal calls it when the refusal is final.
+func (v *Verdict) Record(refusal *problem.Problem, by int) {
+	t := v.Recorder.Traffic
+	if t == nil {
+		return
+	}
+	for i := range v.Limits {
+		l := &v.Limits[i]
+		t.Count(l.Name, i == by || i < len(v.Applied) && !v.Applied[i].Decision.Allowed || l.Shadow && slices.Contains(v.Shadowed, l.Name))
+	}
+	if by < 0 {
+		return
+	}
+	l := &v.Limits[by]
+	r := telemetry.Refusal{Who: v.Recorder.Who, Limit: l.Name, Key: l.Request.Key, At: time.Now(), Needed: l.Request.Cost, Reason: refusal.Detail}
+	if refusal.Left != nil {
+		r.Left = *refusal.Left
+	}
+	t.AddRefusal(r)
+}
+
+// slowest returns the index of the limit whose queue delays the request longest.
+func (v *Verdict) slowest() int {
+	return slices.IndexFunc(v.Applied, func(a api.Applied) bool { return a.Decision.Delay == v.Delay })
+}
