@@ -1,0 +1,83 @@
+package keyparts
+
+import "strings"
+
+// Show returns key as text for people. It needs no policy, so the parts of a policy's key have no names. It returns any other key
+// as it is, including characters that cannot be printed.
+//
+//	6:tokens3:ann6:gpt-4o      tokens: ann / gpt-4o
+//	rls4:shop4:user3:ann       shop: user=ann
+//	user:42                    user:42
+//
+// A value that could be misread is quoted. A hash is cut to # and its beginning, so two keys may look the same.
+func Show(key string) string {
+	rest, isEnvoy := strings.CutPrefix(key, "rls")
+	mark, name, rest, ok := Cut(rest)
+	if !ok || mark != ':' || name == "" {
+		return key
+	}
+	show, between := showValues, " / "
+	if isEnvoy {
+		show, between = showEntries, " "
+	}
+	words, ok := show(rest)
+	switch {
+	case !ok:
+		return key
+	case len(words) == 0:
+		return quote(name) + ": (all callers)"
+	}
+	return quote(name) + ": " + strings.Join(words, between)
+}
+
+// shownOfHash is the number of characters of a hash that Show returns.
+const shownOfHash = 8
+
+// showValues returns a word for each of the parts of a policy's key. ok is false if the text is not a list of such parts.
+func showValues(parts string) (words []string, ok bool) {
+	suffix := ""
+	for parts != "" {
+		mark, text, rest, ok := Cut(parts)
+		var word string
+		switch parts = rest; {
+		case !ok:
+			return nil, false
+		case mark == '!' && text == "" && rest != "":
+			suffix = " (namesake)"
+			continue
+		case mark == ':':
+			word = quote(text)
+		case mark == '#' && len(text) > shownOfHash:
+			word = quote("#" + text[:shownOfHash])
+		case mark == '@':
+			word = "(address " + quote(text) + ")"
+		case mark == '-' && text == "":
+			word = "(missing)"
+		default:
+			return nil, false
+		}
+		words, suffix = append(words, word+suffix), ""
+	}
+	return words, true
+}
+
+// showEntries returns a word for each entry of a descriptor of Envoy. ok is false if the text is not a list of such entries.
+func showEntries(parts string) (words []string, ok bool) {
+	var unit []string
+	if mark, text, rest, ok := Cut(parts); ok && mark == '/' { // the request brought its own limit
+		unit, parts = []string{"(per " + quote(text) + ")"}, rest
+	}
+	for parts != "" {
+		nameMark, name, rest, hasName := Cut(parts)
+		mark, value, rest, hasValue := Cut(rest)
+		if !hasName || !hasValue || nameMark != ':' || mark != ':' && mark != '*' {
+			return nil, false
+		}
+		word := Join([]Part{{Name: name, Value: value}})
+		if mark == '*' {
+			word += " (shared)"
+		}
+		words, parts = append(words, word), rest
+	}
+	return append(words, unit...), true
+}
