@@ -54,6 +54,8 @@ func Unreachable(addr string, err error) error {
 		return &Exit{Status: StatusUsage, Err: errors.New(reason(err))}
 	case code == codes.Unauthenticated:
 		return &Exit{Status: StatusUsage, Err: fmt.Errorf("node at %s: %s; give it by --token-file FILE or --secure DIR", addr, reason(err))}
+	case code == codes.PermissionDenied:
+		return &Exit{Status: StatusUsage, Err: fmt.Errorf("node at %s: %s", addr, reason(err))}
 	case code == codes.Unimplemented:
 		return &Exit{Status: StatusUnreachable, Err: fmt.Errorf("what listens at %s does not speak Noria's API: %s", addr, reason(err))}
 	default:

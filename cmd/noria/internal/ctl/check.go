@@ -123,7 +123,7 @@ func (c *checking) run(ctx context.Context, p *cli.Process, args []string) error
 	if err != nil {
 		return err
 	}
-	if err := c.client.out.Print(p.Stdout, answerJSON(checks, answer), answerText(p.Paint(p.Stdout), checks, answer)); err != nil {
+	if err := c.client.Out.Print(p.Stdout, answerJSON(checks, answer), answerText(p.Paint(p.Stdout), checks, answer)); err != nil {
 		return err
 	}
 	if !answer.GetAllowed() {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,7 +26,7 @@ type Client struct {
 	Admin   string // address of the admin port; completeAdmin finds it if the flag is not set
 	Timeout time.Duration
 	Access  Access
-	out     cli.Output
+	Out     cli.Output
 }
 
 // The flags of a client have the same variables in all commands, so that NORIA_CLIENT_NODE has to be set only once.
@@ -33,8 +34,8 @@ type Client struct {
 // addNode defines --node for a command that asks the gRPC port.
 func (c *Client) addNode(s cli.Section) { c.addNodeFlag(s, DefaultGRPC, c.completeNode) }
 
-// addAdmin defines the flags of a command that asks the admin port, and returns their section.
-func (c *Client) addAdmin(cmd *cobra.Command) cli.Section {
+// AddAdmin defines the flags of a command that asks the admin port, and returns their section.
+func (c *Client) AddAdmin(cmd *cobra.Command) cli.Section {
 	s := c.addCommon(cmd)
 	c.addNodeFlag(s, DefaultAdmin, c.completeAdmin)
 	f := s.Add("admin", "admin", "admin address `HOST:PORT` of the node to ask, instead of --node", cli.Of(&c.Admin, "address", "", cli.Remote))
@@ -47,7 +48,7 @@ func (c *Client) addCommon(cmd *cobra.Command) cli.Section {
 	s := cli.Section{Flags: cmd.Flags(), Name: "client"}
 	s.Add("timeout", "timeout", "maximum `TIME` to wait for the answer", cli.Of(&c.Timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
 	AddAccess(s, &c.Access)
-	cli.AddOutput(s, &c.out)
+	cli.AddOutput(s, &c.Out)
 	return s
 }
 
@@ -125,6 +126,22 @@ func (c *Client) Get(ctx context.Context, path string, to any) error {
 	if err != nil {
 		return err
 	}
+	return c.decode(res, to)
+}
+
+// Post sends q as JSON to path at c's admin address, and decodes the JSON answer into the last argument.
+func (c *Client) Post(ctx context.Context, path string, q, to any) error {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	res, err := c.post(ctx, path, q, c.unanswered)
+	if err != nil {
+		return err
+	}
+	return c.decode(res, to)
+}
+
+// decode decodes the JSON of res into the last argument, or returns the error that res stands for.
+func (c *Client) decode(res reply, to any) error {
 	if res.code != http.StatusOK {
 		return c.refused(res)
 	}
@@ -191,19 +208,28 @@ func (c *Client) lost(err error) error {
 // refused returns the error for an answer whose status is not 200.
 func (c *Client) refused(res reply) error {
 	var problem struct {
+		Type   string `json:"type"`
 		Detail string `json:"detail"`
 	}
-	if res.code == http.StatusBadRequest && bytes.Contains(res.body, []byte("HTTPS")) {
+	if res.code == http.StatusBadRequest && bytes.Contains(res.body, []byte("HTTPS")) && !json.Valid(res.body) {
 		return cli.Usagef("node at %s speaks TLS: want --tls-ca FILE, or --secure DIR", c.Admin)
 	}
 	e := &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %s", c.Admin, res.status)}
-	if json.Unmarshal(res.body, &problem) == nil && problem.Detail != "" {
-		e.Err = fmt.Errorf("node at %s: %s", c.Admin, problem.Detail)
-		if res.code == http.StatusBadRequest || res.code == http.StatusUnauthorized {
-			e.Status = cli.StatusUsage
+	if json.Unmarshal(res.body, &problem) != nil || problem.Detail == "" {
+		if res.code == http.StatusNotFound {
+			e.Err = fmt.Errorf("%w; or the node runs an earlier release, which lacks this command", e.Err)
 		}
-		if res.code == http.StatusUnauthorized {
-			e.Err = fmt.Errorf("%w; give it by --token-file FILE or --secure DIR", e.Err)
+		return e
+	}
+	e.Err = fmt.Errorf("node at %s: %s", c.Admin, cli.Printable(problem.Detail))
+	switch res.code {
+	case http.StatusUnauthorized:
+		e.Status, e.Err = cli.StatusUsage, fmt.Errorf("%w; give it by --token-file FILE or --secure DIR", e.Err)
+	case http.StatusBadRequest, http.StatusForbidden, http.StatusRequestEntityTooLarge:
+		e.Status = cli.StatusUsage
+	case http.StatusNotFound, http.StatusConflict, http.StatusInsufficientStorage:
+		if !strings.HasSuffix(problem.Type, ":no-such-path") { // that is the answer of the API's port
+			e.Status = cli.StatusFailed
 		}
 	}
 	return e

@@ -34,7 +34,7 @@ holder, until SIGINT. If the connection breaks, it is opened again, and no event
   noria events --node 127.0.0.1:8092`,
 		Args: cli.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			f := &follower{out: p.Stdout, paint: p.Paint(p.Stdout), json: c.out.Format == "json", list: list}
+			f := &follower{out: p.Stdout, paint: p.Paint(p.Stdout), json: c.Out.Format == "json", list: list}
 			path := "/console/live?only=events&back=" + strconv.Itoa(back)
 			var err error
 			if list {
@@ -51,7 +51,7 @@ holder, until SIGINT. If the connection breaks, it is opened again, and no event
 	own := cli.Section{Flags: cmd.Flags(), Name: "events"}
 	own.Add("back", "back", "`NUMBER` of earlier events to show first", cli.Of(&back, "number", "20", cli.Whole(0, 500)))
 	own.Toggle("list", "list", "print the earlier events and exit", &list)
-	c.addAdmin(cmd)
+	c.AddAdmin(cmd)
 	return cmd
 }
 

@@ -52,7 +52,7 @@ A node that is cut off from more than half of the holders is ready, and answers 
 			if err != nil {
 				return err
 			}
-			if err := c.out.Print(p.Stdout, a, func(w io.Writer) { fmt.Fprintln(w, a.Says) }); err != nil {
+			if err := c.Out.Print(p.Stdout, a, func(w io.Writer) { fmt.Fprintln(w, a.Says) }); err != nil {
 				return err
 			}
 			if !a.Healthy {
@@ -61,7 +61,7 @@ A node that is cut off from more than half of the holders is ready, and answers 
 			return nil
 		},
 	}
-	shared := c.addAdmin(cmd)
+	shared := c.AddAdmin(cmd)
 	shared.Toggle("live", "live", "ask only whether the process answers, not whether it has joined the others", &live)
 	shared.Toggle("strict", "strict", "count a node as not ready if only the limits' on_lost rules answer there", &strict)
 	return cmd

@@ -98,13 +98,13 @@ func newKeysDo(p *cli.Process, action, short, argument string) *cobra.Command {
 			if err != nil && len(result.Members) == 0 {
 				return err
 			}
-			if printed := c.out.Print(p.Stdout, result, keysText(p.Paint(p.Stdout), result)); printed != nil {
+			if printed := c.Out.Print(p.Stdout, result, keysText(p.Paint(p.Stdout), result)); printed != nil {
 				return printed
 			}
 			return err
 		},
 	}
-	c.addAdmin(cmd)
+	c.AddAdmin(cmd)
 	own := cli.Section{Flags: cmd.Flags(), Name: "keys"}
 	if action == "install" {
 		own.Path("key-file", "key_file", "`FILE` with the key to install, the first in it; - for standard input (default: a new key)", &file)

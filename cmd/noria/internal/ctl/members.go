@@ -42,9 +42,9 @@ forgotten, or --forget-after has passed.`,
 		if err := c.Get(cmd.Context(), adminapi.PathMembers, &a); err != nil {
 			return err
 		}
-		return c.out.Print(p.Stdout, a, membersText(p.Paint(p.Stdout), a))
+		return c.Out.Print(p.Stdout, a, membersText(p.Paint(p.Stdout), a))
 	}
-	c.addAdmin(cmd)
+	c.AddAdmin(cmd)
 	cmd.AddCommand(newMembersForget(p))
 	return cmd
 }
@@ -112,7 +112,7 @@ A member that answers is never forgotten. If no node can verify that a member is
 		},
 	}
 	cli.Section{Flags: cmd.Flags(), Name: "members"}.Toggle("yes", "yes", "do not ask: the members are known to be gone", &yes)
-	c.addAdmin(cmd)
+	c.AddAdmin(cmd)
 	return cmd
 }
 
@@ -138,7 +138,7 @@ func forgetMembers(ctx context.Context, p *cli.Process, c *Client, names []strin
 	case a.Error != "":
 		return &cli.Exit{Status: cli.StatusFailed, Err: errors.New(a.Error)}
 	}
-	return c.out.Print(p.Stdout, a, func(w io.Writer) {
+	return c.Out.Print(p.Stdout, a, func(w io.Writer) {
 		fmt.Fprintf(w, "forgotten: %s\n", strings.Join(names, ", "))
 	})
 }

@@ -95,6 +95,8 @@ func (c *Client) adminOf(ctx context.Context, addr string) (string, error) {
 	switch code := status.Code(err); {
 	case code == codes.Unauthenticated, code == codes.DeadlineExceeded, code == codes.Canceled:
 		return "", cli.Unreachable(addr, err)
+	case code == codes.PermissionDenied:
+		return "", cli.Usagef("--node is %s, a gRPC port, which a token for reading only does not open: want --admin HOST:PORT", addr)
 	case err != nil:
 		return addr, nil // it is not a gRPC port, and the command will report other problems
 	case s.GetAdmin() == "":

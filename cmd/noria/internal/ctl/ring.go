@@ -38,10 +38,10 @@ the number of partitions of which it is the target.`,
 			if err := c.Get(cmd.Context(), path, &a); err != nil {
 				return err
 			}
-			return c.out.Print(p.Stdout, a, func(w io.Writer) { ringText(a, w) })
+			return c.Out.Print(p.Stdout, a, func(w io.Writer) { ringText(a, w) })
 		},
 	}
-	c.addAdmin(cmd)
+	c.AddAdmin(cmd)
 	return cmd
 }
 

@@ -39,7 +39,7 @@ func NewStatus(p *cli.Process) *cobra.Command {
 					return err
 				}
 			}
-			return c.out.Print(p.Stdout, all, func(w io.Writer) {
+			return c.Out.Print(p.Stdout, all, func(w io.Writer) {
 				statusText(p.Paint(p.Stdout), s)(w)
 				if all.Fleet != nil {
 					fleetText(all.Fleet)(w)

@@ -31,7 +31,7 @@ fleet every second as one line of JSON, until SIGINT.`,
   noria top --output json | jq .rates`,
 		Args: cli.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if c.out.Format == "json" {
+			if c.Out.Format == "json" {
 				return c.states(cmd.Context(), p)
 			}
 			if !cli.IsTerminal(p.Stdout) {
@@ -40,7 +40,7 @@ fleet every second as one line of JSON, until SIGINT.`,
 			return c.top(cmd.Context(), p)
 		},
 	}
-	c.addAdmin(cmd)
+	c.AddAdmin(cmd)
 	return cmd
 }
 
