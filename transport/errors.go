@@ -25,6 +25,8 @@ var (
 
 	ErrUnauthenticated = errors.New("not authenticated") // no token or client certificate, or an unknown one
 
+	ErrForbidden = errors.New("not allowed") // the caller may not do this, such as with a token for reading only
+
 	ErrForeignPage = errors.New("asked by another site") // a browser sent it for a page of another site
 
 	ErrUnsupported = errors.New("not supported") // the protocol has the operation, this node does not
@@ -90,6 +92,7 @@ func failureTable() []failureRow {
 		{ErrMethod, newFailure(codes.Unimplemented, http.StatusMethodNotAllowed, "bad-method", "The path does not know this method")},
 		{ErrNotFound, newFailure(codes.NotFound, http.StatusNotFound, "no-such-path", "There is nothing here")},
 		{ErrUnauthenticated, newFailure(codes.Unauthenticated, http.StatusUnauthorized, "unauthenticated", "The caller has not said who it is")},
+		{ErrForbidden, newFailure(codes.PermissionDenied, http.StatusForbidden, "not-allowed", "The caller may not do this")},
 		{ErrForeignPage, newFailure(codes.PermissionDenied, http.StatusForbidden, "foreign-page", "A page of another site asks")},
 		{ErrUnsupported, newFailure(codes.Unimplemented, http.StatusNotImplemented, "unsupported", "The node does not do this")},
 		{ErrOverloaded, overloaded()},
@@ -114,6 +117,7 @@ func failureTable() []failureRow {
 		{cluster.ErrAlive, newFailure(codes.FailedPrecondition, http.StatusConflict, "member-alive", "The member is alive")},
 		{cluster.ErrNotMissing, newFailure(codes.NotFound, http.StatusNotFound, "not-missing", "No such member is missing")},
 		{cluster.ErrUnsure, newFailure(codes.FailedPrecondition, http.StatusConflict, "may-be-alive", "The member may be alive")},
+		{cluster.ErrOlderMembers, newFailure(codes.FailedPrecondition, http.StatusConflict, "older-members", "A member runs an earlier release")},
 		{cluster.ErrNotSaved, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "The node has a fault")},
 
 		{cluster.ErrTooLate, newFailure(codes.DeadlineExceeded, http.StatusGatewayTimeout, "too-late", "The deadline is before the tokens are there")},

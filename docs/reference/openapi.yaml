@@ -13,6 +13,7 @@ tags:
   - {name: proxies, description: Decisions by the policy.}
   - {name: other limiters, description: The protocols of Envoy's ratelimit service and of Gubernator.}
   - {name: admin, description: The health and the members of the fleet.}
+  - {name: callers, description: "The usage of callers, and changes of their limits and API keys."}
   - {name: console, description: The console's page and its data.}
   - {name: profiles, description: Profiles in the format of pprof.}
 
@@ -334,6 +335,16 @@ paths:
         "400": {description: "The request is bad, or the fleet has no keys.", content: {application/json: {schema: {$ref: "#/components/schemas/GossipKeys"}}, text/plain: {}}}
         "409": {$ref: "#/components/responses/GossipKeys"}
         "502": {$ref: "#/components/responses/GossipKeys"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /whoami:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: whoami
+      tags: [callers]
+      summary: Show the rights of this request
+      responses:
+        "200": {description: The rights., content: {application/json: {schema: {$ref: "#/components/schemas/Rights"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /:
@@ -747,6 +758,14 @@ components:
         forgotten: {type: array, items: {type: string}}
         error: {type: string, description: "If it is there, no member was forgotten."}
         unsure: {type: boolean, description: "The request needs sure."}
+    Rights:
+      type: object
+      required: [name, reads, changes]
+      properties:
+        name: {type: string, description: "The name under which the history records the sender's changes."}
+        reads: {type: boolean, description: "The sender may see callers, overrides and the history."}
+        changes: {type: boolean, description: "The sender may change limits and API keys."}
+        why_not: {type: string, description: "The reason why it may change nothing, with the way out."}
     GossipKeyChange:
       type: object
       required: [action]

@@ -66,18 +66,26 @@ func (t *Tokens) Run(ctx context.Context) error {
 }
 
 // Name returns the name of a token that a caller has sent, and reports whether t contains that token. It takes the same time
-// for every unknown token. A nil t has no tokens.
+// for every unknown token. A nil t has no tokens. A token for reading only counts as unknown.
 func (t *Tokens) Name(shown string) (name string, ok bool) {
-	if t == nil || len(shown) < MinToken || len(shown) > MaxToken {
-		return "", false
+	if found := t.find(shown); found != nil && !found.ReadOnly {
+		return found.Name, true
 	}
-	sum := sha256.Sum256([]byte(shown))
-	for _, one := range t.current.Load().tokens {
-		if subtle.ConstantTimeCompare(one.Sum[:], sum[:]) == 1 {
-			name, ok = one.Name, true
+	return "", false
+}
+
+// find returns the line of a token that a caller has sent, or nil.
+func (t *Tokens) find(shown string) (found *Token) {
+	if t == nil || len(shown) < MinToken || len(shown) > MaxToken {
+		return nil
+	}
+	sum, all := sha256.Sum256([]byte(shown)), t.current.Load().tokens
+	for i := range all {
+		if subtle.ConstantTimeCompare(all[i].Sum[:], sum[:]) == 1 {
+			found = &all[i]
 		}
 	}
-	return name, ok
+	return found
 }
 
 // replaced returns a channel that is closed when t loads a new version of the file. It returns nil if t is nil.

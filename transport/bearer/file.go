@@ -27,6 +27,10 @@ const (
 // digested is the prefix that marks a token's SHA-256 in a file.
 const digested = "sha256:"
 
+// readOnly is the word after a token that is for reading only. Releases without such tokens refuse a line with a third word, so
+// they never take one for an admin's.
+const readOnly = "read-only"
+
 // A Token is one line of a file of tokens.
 type Token struct {
 	// Name names the token's owner, for logs. It is unique in the file.
@@ -37,15 +41,20 @@ type Token struct {
 
 	// Secret is the token itself, or "" if the file has only its SHA-256.
 	Secret string
+
+	// ReadOnly is set if the token is for reading only. Only a Guard with Readers admits it.
+	ReadOnly bool
 }
 
 // Parse reads the tokens of a file. Each line has a name, a space and a token. A # at the start of a line begins a
 // comment. In place of the token, a line may have "sha256:" and the token's SHA-256 in hexadecimal, so that the file contains
-// no secret. There has to be at least one token. Errors name the line, and do not contain its text.
+// no secret. The word read-only may follow the token; see Token.ReadOnly.
+// There has to be at least one token. Errors name the line, and do not contain its text.
 //
 //	# tokens of services
 //	checkout qmJ5oT0tSPq1Ym9Xx3WcXw
 //	search   sha256:9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08
+//	support  Zk1v8rQe0uLw3YhT7pAa2g read-only
 func Parse(b []byte) ([]Token, error) {
 	if len(b) > MaxFile {
 		return nil, fmt.Errorf("more than %d bytes", MaxFile)
@@ -83,8 +92,9 @@ func Parse(b []byte) ([]Token, error) {
 
 // parseLine parses the words of one line.
 func parseLine(words []string) (Token, error) {
-	if len(words) != 2 {
-		return Token{}, errors.New("want a name and a token with a space between")
+	isReadOnly := len(words) == 3 && words[2] == readOnly
+	if len(words) != 2 && !isReadOnly {
+		return Token{}, errors.New("want a name and a token with a space between, and after them nothing or " + readOnly)
 	}
 	name, secret := words[0], words[1]
 	if err := checkName(name); err != nil {
@@ -95,12 +105,12 @@ func parseLine(words []string) (Token, error) {
 		if err != nil || len(sum) != sha256.Size {
 			return Token{}, fmt.Errorf("want %d hexadecimal digits behind %s", 2*sha256.Size, digested)
 		}
-		return Token{Name: name, Sum: [sha256.Size]byte(sum)}, nil
+		return Token{Name: name, Sum: [sha256.Size]byte(sum), ReadOnly: isReadOnly}, nil
 	}
 	if err := checkToken(secret); err != nil {
 		return Token{}, err
 	}
-	return Token{Name: name, Sum: sha256.Sum256([]byte(secret)), Secret: secret}, nil
+	return Token{Name: name, Sum: sha256.Sum256([]byte(secret)), Secret: secret, ReadOnly: isReadOnly}, nil
 }
 
 // checkName returns an error if a token cannot have this name.

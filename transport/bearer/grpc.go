@@ -14,8 +14,8 @@ import (
 )
 
 // ServerOptions returns options with which a gRPC server admits only calls that g admits. The server also admits all calls of
-// the methods given as arguments, such as /grpc.health.v1.Health/Check. It ignores g.Open, g.Basic and g.Refuse. A
-// stream ends with the status UNAUTHENTICATED within seconds after its token was removed; see Revoked.
+// the methods given as arguments, such as /grpc.health.v1.Health/Check. It ignores g.Open, g.Basic, g.Readers and
+// g.Refuse. A stream ends with the status UNAUTHENTICATED within seconds after its token was removed; see Revoked.
 func (g Guard) ServerOptions(open ...string) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
@@ -42,8 +42,11 @@ func (g Guard) admit(ctx context.Context, method string, open []string) error {
 	if _, ok := g.Admin.Name(shown); ok {
 		return nil
 	}
-	if errors.Is(g.refusal(shown), errNoToken) {
+	switch err := g.refusal(shown); {
+	case errors.Is(err, errNoToken):
 		return status.Error(codes.Unauthenticated, "no token: want the metadata authorization: Bearer TOKEN, or x-noria-token: TOKEN")
+	case errors.Is(err, errReadOnly):
+		return status.Error(codes.PermissionDenied, err.Error())
 	}
 	return status.Error(codes.Unauthenticated, "the token is not known here")
 }

@@ -2,6 +2,7 @@ package bearer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 
@@ -16,28 +17,36 @@ type Guard struct {
 	// Admin are the tokens of operators. They allow everything that Tokens allows. See the function Admin.
 	Admin *Tokens
 
+	// Readers also admits the HTTP requests of those tokens of Admin that are for reading only. See the function Operator.
+	Readers bool
+
 	// Certificates also admits clients whose certificate the server has verified.
 	Certificates bool
 
-	// Open reports whether a request is admitted without authentication. Default: nil, none is.
+	// Open reports whether a request is admitted without authentication. Default: nil, none is. For a request with one of Admin's
+	// tokens for reading only, Readers decides instead.
 	Open func(*http.Request) bool
 
 	// Basic accepts a token as the password of HTTP Basic too, and asks for it, so that a browser can send one.
 	Basic bool
 
-	// Refuse answers a request that is not admitted. err wraps transport.ErrUnauthenticated.
+	// Refuse answers a request that is not admitted. err wraps transport.ErrUnauthenticated, or transport.ErrForbidden for a
+	// token that is for reading only.
 	Refuse func(w http.ResponseWriter, r *http.Request, err error)
 
-	// OnRefused is called for each request or gRPC call that is not admitted, to count it. err wraps
-	// transport.ErrUnauthenticated. Default: nil, nothing is called.
+	// OnRefused is called for each request or gRPC call that is not admitted, to count it. err is as for
+	// Refuse. Default: nil, nothing is called.
 	OnRefused func(err error)
 }
 
-// refusal returns the error for a request that showed an unknown token, or "" for none. It passes the error to OnRefused.
+// refusal returns the error for a request that showed a token that g does not admit, or "" for none. It passes the error to OnRefused.
 func (g Guard) refusal(shown string) error {
 	err := errBadToken
-	if shown == "" {
+	switch {
+	case shown == "":
 		err = errNoToken
+	case g.Admin.find(shown) != nil, g.Tokens.find(shown) != nil:
+		err = errReadOnly
 	}
 	if g.OnRefused != nil {
 		g.OnRefused(err)
@@ -49,6 +58,7 @@ func (g Guard) refusal(shown string) error {
 var (
 	errNoToken  = fmt.Errorf("%w: no token: want the header Authorization: Bearer TOKEN, or %s: TOKEN", transport.ErrUnauthenticated, Header)
 	errBadToken = fmt.Errorf("%w: the token is not known here", transport.ErrUnauthenticated)
+	errReadOnly = fmt.Errorf("%w: the token is for reading only: want one whose line does not end with %s", transport.ErrForbidden, readOnly)
 )
 
 // Wrap returns a handler that passes admitted requests to next, without the header X-Noria-Token.
@@ -56,22 +66,26 @@ func (g Guard) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		shown := g.tokenOf(r)
 		r.Header.Del(Header)
-		if _, ok := g.Admin.Name(shown); ok {
-			still := func() bool { _, ok := g.Admin.Name(shown); return ok }
-			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), adminKey{}, still)))
+		admin := g.Admin.find(shown)
+		if admin != nil && (!admin.ReadOnly || g.Readers) {
+			current := func() *Token { return g.Admin.find(shown) }
+			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), adminKey{}, current)))
 			return
 		}
 		_, known := g.Tokens.Name(shown)
 		certified := g.Certificates && r.TLS != nil && len(r.TLS.VerifiedChains) > 0
-		if known || certified || g.Open != nil && g.Open(r) {
+		if known || certified || admin == nil && g.Open != nil && g.Open(r) {
 			next.ServeHTTP(w, r)
 			return
 		}
-		w.Header().Add("WWW-Authenticate", `Bearer realm="noria"`)
-		if g.Basic {
-			w.Header().Add("WWW-Authenticate", `Basic realm="noria", charset="UTF-8"`)
+		err := g.refusal(shown)
+		if errors.Is(err, transport.ErrUnauthenticated) {
+			w.Header().Add("WWW-Authenticate", `Bearer realm="noria"`)
+			if g.Basic {
+				w.Header().Add("WWW-Authenticate", `Basic realm="noria", charset="UTF-8"`)
+			}
 		}
-		g.Refuse(w, r, g.refusal(shown))
+		g.Refuse(w, r, err)
 	})
 }
 
@@ -91,13 +105,23 @@ func (g Guard) tokenOf(r *http.Request) string {
 	return ""
 }
 
-// adminKey is the key of a context value of type func() bool, which reports whether the request's admin token is
-// still valid.
+// adminKey is the key of a context value of type func() *Token, which returns the present line of the request's admin token, or nil.
 type adminKey struct{}
 
-// Admin reports whether r came through a Guard with one of its Admin tokens, and whether that token is still valid. A
-// handler whose answer takes long should call it again.
+// Admin reports whether r came through a Guard with one of its Admin tokens, and whether that token is still valid and not for
+// reading only. A handler whose answer takes long should call it again.
 func Admin(r *http.Request) bool {
-	still, ok := r.Context().Value(adminKey{}).(func() bool)
-	return ok && still()
+	_, isReadOnly, ok := Operator(r)
+	return ok && !isReadOnly
+}
+
+// Operator returns the name of the Admin token with which r came through a Guard, and whether it is for reading only. ok is false
+// if r had none, or if that token has been removed since.
+func Operator(r *http.Request) (name string, isReadOnly, ok bool) {
+	if current, has := r.Context().Value(adminKey{}).(func() *Token); has {
+		if t := current(); t != nil {
+			return t.Name, t.ReadOnly, true
+		}
+	}
+	return "", false, false
 }

@@ -41,6 +41,19 @@ type ForgetAnswer struct {
 	Unsure bool `json:"unsure,omitempty"`
 }
 
+// PathWhoami shows the rights of the request, by GET.
+const PathWhoami = "/whoami"
+
+// A WhoamiAnswer is the answer to GET /whoami.
+type WhoamiAnswer struct {
+	Name    string `json:"name"`    // under which the history records changes
+	Reads   bool   `json:"reads"`   // whether the sender may see callers, overrides and the history
+	Changes bool   `json:"changes"` // whether it may change limits and API keys
+
+	// WhyNot is the reason why Changes is false, with the way out.
+	WhyNot string `json:"why_not,omitempty"`
+}
+
 // MaxRingKeys is the maximum number of keys in one GET /ring.
 const MaxRingKeys = 100
 

@@ -52,7 +52,7 @@ type portCaller struct {
 	cert  *tls.Certificate // nil for none
 
 	// Credentials that a node of lockFiles accepts.
-	apiToken, adminToken, client, node, gossipKey bool
+	apiToken, adminToken, readerToken, client, node, gossipKey bool
 }
 
 // newLockFiles creates the files with config init, as an operator does.
@@ -104,12 +104,18 @@ func newLockFiles(t *testing.T) *lockFiles {
 		}
 		return all[0].Secret
 	}
+	const readerToken = "token-of-the-reader-0123456789"
+	admins := append(read(f.dir, pki.FileAdminTokens), "support "+readerToken+" read-only\n"...)
+	if err := os.WriteFile(filepath.Join(f.dir, pki.FileAdminTokens), admins, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	f.callers = []portCaller{
 		{shows: "nothing"},
 		{shows: "nothing, on the node's machine", near: true},
 		{shows: "a wrong token", token: "0123456789abcdef0123456789abcdef"},
 		{shows: "the API's token", token: token(pki.FileAPITokens), apiToken: true},
 		{shows: "the admin's token", token: token(pki.FileAdminTokens), adminToken: true},
+		{shows: "a token for reading only", token: readerToken, readerToken: true},
 		{shows: "a client's certificate", cert: issue(f.dir, time.Now()), client: true},
 		{shows: "one that has ended", cert: issue(f.dir, time.Now().Add(-24*time.Hour))},
 		{shows: "one of another CA", cert: issue(other, time.Now())},
@@ -175,6 +181,7 @@ func (w way) admits(t *testing.T, cell, port string, c portCaller) bool {
 		"certificate":          c.client,
 		"certificate or token": c.client || token,
 		"admin":                c.adminToken,
+		"reader":               c.adminToken || c.readerToken,
 		"node":                 c.node,
 		"key":                  c.gossipKey,
 	}[cell]

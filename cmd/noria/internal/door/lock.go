@@ -3,9 +3,7 @@ package door
 import (
 	"crypto/tls"
 	"fmt"
-	"net"
 	"net/http"
-	"net/netip"
 	"slices"
 
 	"github.com/noriahq/noria/transport"
@@ -21,9 +19,13 @@ type Access int
 const (
 	Anyone   Access = iota + 1 // all callers that pass the TLS handshake
 	Caller                     // callers with a token or a certificate of the API, if the node has any
-	Viewer                     // admins, or all callers if Lock.OpenToViewers is set
+	Viewer                     // admins, also with a token for reading only, or all callers if Lock.OpenToViewers is set
+	Tester                     // as Viewer, but no token for reading only; for a route that takes tokens, and asks Lock.SeesKeys itself
 	Operator                   // admins, or all callers unless Lock.NeedsAdmin is set; for routes that change something
 	Admin                      // callers with an admin's token, whatever the settings are
+	Staff                      // as Admin, but also with a token for reading only
+	Reader                     // callers for whom Lock.SeesKeys is true; for routes that show the names of callers
+	Changer                    // callers for whom Lock.MayChange is true; for routes that change limits or API keys
 )
 
 // A Lock has the certificates and tokens of a port, and decides who has which Access. A nil field protects nothing.
@@ -39,6 +41,7 @@ type Lock struct {
 	Browsers      bool // people open the port in a browser, which sends a token by HTTP Basic
 	OpenToViewers bool // pages that only show something need no token
 	NeedsAdmin    bool // raw keys and changes need an admin's token, even if Admins is nil
+	GuardsCallers bool // the node's API wants credentials, so being on this machine gives no right to change limits or API keys
 
 	// Refusals returns the counter of refused requests for the protocol "http" or "grpc". It may be nil.
 	Refusals func(protocol string) func(error)
@@ -62,23 +65,17 @@ func (k *Lock) admitsStranger(a Access, r *http.Request) bool {
 		return true
 	case Caller:
 		return !k.knowsCallers()
-	case Viewer:
+	case Viewer, Tester:
 		return k.OpenToViewers
 	case Operator:
 		return !k.NeedsAdmin && !misled(r)
-	case Admin:
+	case Reader:
+		return k.SeesKeys(r)
+	case Changer:
+		return k.MayChange(r)
+	case Admin, Staff:
 	}
 	return false
-}
-
-// SeesKeys reports whether the caller may see keys and take their tokens. Any caller with an admin's token is allowed. Unless
-// NeedsAdmin is set, so is any caller on this machine.
-func (k *Lock) SeesKeys(r *http.Request) bool {
-	if k.NeedsAdmin {
-		return bearer.Admin(r)
-	}
-	from, err := netip.ParseAddrPort(r.RemoteAddr)
-	return err == nil && from.Addr().Unmap().IsLoopback() && isHere(r.Host)
 }
 
 // guard returns the guard that compares the credentials of requests of the protocol with k.
@@ -97,14 +94,21 @@ func (k *Lock) require(a Access, h http.Handler) http.Handler {
 	}
 	g := k.guard("http")
 	g.Open = func(r *http.Request) bool { return k.admitsStranger(a, r) }
+	g.Readers = slices.Contains([]Access{Anyone, Viewer, Staff, Reader}, a)
+	if (a == Reader || a == Changer) && k.Admins == nil { // no token can help, so a browser must not ask for one
+		g.Refuse = func(w http.ResponseWriter, r *http.Request, _ error) {
+			w.Header().Del("WWW-Authenticate")
+			refuse(w, r, fmt.Errorf("%w: %s", transport.ErrForbidden, k.WhyNot(r)))
+		}
+	}
 	return g.Wrap(h)
 }
 
 // ownPages refuses requests that browsers send to h for pages of other sites. Without it, any page that is open in a
 // browser near the node could take tokens and reset buckets.
-func (k *Lock) ownPages(h http.Handler) http.Handler {
+func (k *Lock) ownPages(a Access, h http.Handler) http.Handler {
 	guard := http.NewCrossOriginProtection()
-	if !k.Browsers {
+	if !k.Browsers || a == Changer {
 		guard.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			refuse(w, r, fmt.Errorf("%w: want callers that are no browser, or a server of the page's that asks for it", transport.ErrForeignPage))
 		}))
@@ -117,25 +121,6 @@ func (k *Lock) tlsConfig() *tls.Config {
 	config := k.Pair.Config()
 	k.Clients.Ask(config, k.Tokens == nil)
 	return config
-}
-
-// misled reports whether r comes from this machine but names another host, as a request does after DNS rebinding.
-func misled(r *http.Request) bool {
-	from, err := netip.ParseAddrPort(r.RemoteAddr)
-	return err != nil || from.Addr().Unmap().IsLoopback() && !isHere(r.Host)
-}
-
-// isHere reports whether host is a loopback address or localhost. Other names are not accepted, because a web page
-// can make a browser resolve its own name to this machine (DNS rebinding).
-func isHere(host string) bool {
-	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
-	}
-	if host == "localhost" {
-		return true
-	}
-	ip, err := netip.ParseAddr(host)
-	return err == nil && ip.Unmap().IsLoopback()
 }
 
 // refuse answers a request that a guard has refused.

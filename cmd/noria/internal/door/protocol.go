@@ -103,7 +103,7 @@ func (h *Host) protect(m parsedRoute, k *Lock) http.Handler {
 		next = shed.Handler(h.Gate, func(*http.Request) shed.Kind { return kind }, h.Traces.HTTP(name, h.Requests.HTTP(name, next)))
 	}
 	if !m.AnySite {
-		next = k.ownPages(next)
+		next = k.ownPages(m.Access, next)
 	}
 	return k.require(m.Access, next)
 }

@@ -31,15 +31,17 @@ func (s *Server) adminPort() (door.Protocol, error) {
 		route(post, adminapi.PathForget, door.Operator, s.serveForget),
 		route(post, adminapi.PathKeys, door.Admin, s.serveKeys),
 
+		route(get, adminapi.PathWhoami, door.Viewer, answerQuery(s, s.whoami)),
+
 		route(get, "/{$}", door.Viewer, http.RedirectHandler("console", http.StatusFound).ServeHTTP),
-		route(get, "/login", door.Admin, http.RedirectHandler("/console", http.StatusSeeOther).ServeHTTP), // makes a browser ask for the token
+		route(get, "/login", door.Staff, http.RedirectHandler("/console", http.StatusSeeOther).ServeHTTP), // makes a browser ask for the token
 		route(get, "/console", door.Viewer, console),
 		route(get, "/console/{$}", door.Viewer, console),
 		route(get, "/console/static/{name}", door.Viewer, console),
 		route(get, "/console/state", door.Viewer, console),
 		route(get, "/console/live", door.Viewer, console),
 		route(post, "/console/key", door.Viewer, console), // for these two, the console also asks Lock.SeesKeys
-		route(post, "/console/check", door.Viewer, console),
+		route(post, "/console/check", door.Tester, console),
 
 		route("", "/debug/pprof/cmdline", door.Viewer, node),
 		route("", "/debug/pprof/profile", door.Viewer, node),

@@ -81,7 +81,8 @@ func OpenLocks(s settings.Settings, log *slog.Logger) (*locks, error) {
 	}
 	k.Admin.OpenToViewers = settings.IsLoopback(s.Listen[settings.PortAdmin]) || g.Admin.Tokens == ""
 	k.Admin.NeedsAdmin = g.NeedsAdmin || g.Admin.Tokens != ""
-	k.Admin.Grants, k.Admin.Browsers = []door.Access{door.Anyone, door.Viewer, door.Operator, door.Admin}, true
+	k.Admin.GuardsCallers, k.Admin.Browsers = g.API.Tokens != "" || g.API.ClientCA != "", true
+	k.Admin.Grants = []door.Access{door.Anyone, door.Viewer, door.Tester, door.Operator, door.Admin, door.Staff, door.Reader, door.Changer}
 	k.API.Grants, k.API.Admins = []door.Access{door.Anyone, door.Caller}, k.Admin.Admins
 	k.public.Grants = []door.Access{door.Anyone}
 	return k, errors.Join(wrong...)
