@@ -166,6 +166,9 @@ func (p *planner) planSet(c *Change, r rule, s *step) (err error) {
 	if s.entry.Amount, err = r.unit().ParseAmount(c.Amount); err != nil {
 		return refuse("%q is no amount for %s, which counts %s: %w", strict.Clip(c.Amount), r.name(), r.unit(), err)
 	}
+	if s.entry.Amount.Queue > 0 && !isOfPolicy(r) {
+		return refuse("%q has a queue, and Envoy lets no request wait for its turn; want an amount without one", strict.Clip(c.Amount))
+	}
 	if s.entry.Amount.Burst > 0 {
 		err = checkTier(r, s)
 	}

@@ -13,6 +13,7 @@ import (
 	typepb "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 )
@@ -36,6 +37,7 @@ type item struct {
 	metric string
 	hits   uint64 // requested hits
 	back   bool   // is_negative_hits: the hits are given back
+	lifted bool   // an override of the ledger has made the rule unlimited
 	cost   int64  // tokens to take in the next call; 0 takes none
 	id     string // ID of a cost that was already incurred, so that a slow holder does not charge it twice
 
@@ -59,14 +61,17 @@ const (
 // isImpossible reports whether the limit can never allow so many hits.
 func (it *item) isImpossible() bool { return max(it.hits, 1) > uint64(it.bucket.Burst) && !it.back }
 
-// isQuota reports whether the limit has quota_mode. A quota that also has shadow_mode is never used up.
-func (it *item) isQuota() bool { return it.kind >= shadow && it.rule != nil && it.rule.Quota }
+// isQuota reports whether the limit has quota_mode. A quota that also has shadow_mode is never used up, nor is one that
+// is lifted.
+func (it *item) isQuota() bool {
+	return (it.kind >= shadow || it.lifted) && it.rule != nil && it.rule.Quota
+}
 
 // isOverride reports whether the limit came with the request.
 func (it *item) isOverride() bool { return it.kind == hard && it.rule == nil }
 
-// newEvaluation reads m and finds its limits in rules.
-func newEvaluation(rules *descriptors.Rules, m *ratelimitpb.RateLimitRequest) (*evaluation, error) {
+// newEvaluation reads m and finds its limits in rules, with the overrides and grants in v.
+func newEvaluation(rules *descriptors.Rules, v ledger.View, m *ratelimitpb.RateLimitRequest) (*evaluation, error) {
 	all := m.GetDescriptors()
 	switch {
 	case m.GetDomain() == "":
@@ -84,7 +89,7 @@ func newEvaluation(rules *descriptors.Rules, m *ratelimitpb.RateLimitRequest) (*
 	q.known = true
 	for i, one := range all {
 		q.items[i].hits, q.items[i].back = hitsOf(m, one), one.GetIsNegativeHits()
-		if err := q.items[i].findLimit(domain, one); err != nil {
+		if err := q.items[i].findLimit(domain, v, one); err != nil {
 			return nil, fmt.Errorf("descriptors[%d].limit: %w", i, err)
 		}
 	}
@@ -111,7 +116,7 @@ func entriesOf(one *commonpb.RateLimitDescriptor) []descriptors.Entry {
 }
 
 // findLimit sets the item's limit to that of the given descriptor in the domain.
-func (it *item) findLimit(domain *descriptors.Domain, one *commonpb.RateLimitDescriptor) error {
+func (it *item) findLimit(domain *descriptors.Domain, v ledger.View, one *commonpb.RateLimitDescriptor) error {
 	entries := entriesOf(one)
 	if own := one.GetLimit(); own != nil {
 		return it.setOverride(domain, entries, own)
@@ -123,7 +128,7 @@ func (it *item) findLimit(domain *descriptors.Domain, one *commonpb.RateLimitDes
 	it.rule, it.limit, it.bucket = r, r.Limit, r.Bucket
 	it.label, it.metric = r.Label(), r.Metric(entries)
 	switch {
-	case r.Unlimited:
+	case it.amend(v, entries):
 		it.kind = unlimited
 		return nil
 	case r.Shadow:

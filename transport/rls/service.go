@@ -137,7 +137,7 @@ func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, c
 	if rules == nil && s.awaited {
 		return nil, s.countError("no-rules", fmt.Errorf("%w: no rate limits have arrived yet; check that the node reaches its control plane", cluster.ErrNotReady))
 	}
-	q, err := newEvaluation(rules, m)
+	q, err := newEvaluation(rules, s.ledger.View(), m)
 	if errors.Is(err, bucket.ErrLimit) {
 		return nil, s.countError("bad-override", err)
 	}

@@ -1,6 +1,7 @@
 package descriptors
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"strconv"
@@ -22,7 +23,8 @@ func (r *Rules) All() []*Rule {
 // ID returns the name by which overrides and usage know r. No other rule has it, and no limit of a policy can have it.
 //
 // It is NAME@DOMAIN if r is the only rule of its domain with that Name. Otherwise it is the domain, a colon, and the descriptors
-// that lead to r, with commas between them. Each is KEY, or KEY=VALUE, or KEY= if its value equals its key.
+// that lead to r, with commas between them. Each is KEY, or KEY=VALUE, or KEY= if its value equals its key. An ID of more than
+// 256 bytes is shortened, and ends in a hash.
 func (r *Rule) ID() string { return r.id }
 
 // assignIDs sets the IDs of all.
@@ -34,7 +36,7 @@ func assignIDs(all []*Rule) {
 	}
 	for _, r := range all {
 		if r.Name != "" && uses[name{r.domain, r.Name}] == 1 {
-			r.id = escape(r.Name) + "@" + escape(r.domain)
+			r.id = shorten(escape(r.Name) + "@" + escape(r.domain))
 			continue
 		}
 		words := make([]string, len(r.path))
@@ -47,8 +49,18 @@ func assignIDs(all []*Rule) {
 				words[i] += "=" + escape(s.value)
 			}
 		}
-		r.id = escape(r.domain) + ":" + strings.Join(words, ",")
+		r.id = shorten(escape(r.domain) + ":" + strings.Join(words, ","))
 	}
+}
+
+// shorten returns id, with a hash in place of its end if it is too long.
+func shorten(id string) string {
+	const most, kept = 256, 220
+	if len(id) <= most {
+		return id
+	}
+	sum := sha256.Sum256([]byte(id))
+	return fmt.Sprintf("%s@:%x", strings.ToValidUTF8(id[:kept], ""), sum[:16])
 }
 
 // escape returns s for an ID. The separators of IDs, spaces, and characters that cannot be printed are written as in URLs.

@@ -3,6 +3,7 @@ package descriptors
 import (
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -39,6 +40,17 @@ func TestIDs(t *testing.T) {
 	want := []string{"d:user", "d:user,user", "user@d", "d:user=bot-*", "d:path=/files/*,user", "d:route=", "d:route=a%2Cb%3Dc%20d%1B", "user@d%3Auser"}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("IDs (-want +got):\n%s", diff)
+	}
+}
+
+func TestLongIDsDiffer(t *testing.T) {
+	long := strings.Repeat("é", 200)
+	all := []*Rule{{domain: long, Name: "a"}, {domain: long, path: []step{{key: "a"}}}, {domain: long, path: []step{{key: "b"}}}}
+	assignIDs(all)
+	for i, r := range all {
+		if id := r.ID(); len(id) > 256 || !utf8.ValidString(id) || id == all[(i+1)%len(all)].ID() {
+			t.Errorf("ID %q, want one of its own with at most 256 bytes of text", id)
+		}
 	}
 }
 

@@ -1,0 +1,54 @@
+package rls
+
+import (
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/transport/internal/override"
+	"github.com/noriahq/noria/transport/rls/descriptors"
+)
+
+// amend applies the overrides and grants in v to the amount of an item that has a rule. It reports whether the item is unlimited.
+func (it *item) amend(v ledger.View, entries []descriptors.Entry) (isUnlimited bool) {
+	r := it.rule
+	if !override.Has(v, r.ID()) {
+		return r.Unlimited
+	}
+	configured := r.Bucket
+	if configured == (bucket.Limit{}) && !r.Unlimited {
+		configured.Window = bucket.DenyAll
+	}
+	var parts [4]keyparts.Part
+	switch amount := override.Amount(v, time.Now().UnixNano(), r.ID(), r.AppendParts(parts[:0], entries), configured); {
+	case amount == configured:
+		return r.Unlimited
+	case amount == bucket.Limit{}:
+		it.lifted = true
+	case amount.Window == bucket.DenyAll:
+		it.bucket, it.limit = bucket.Limit{}, descriptors.Limit{Unit: max(r.Unit, descriptors.Second), Units: r.Units}
+	default:
+		it.bucket, it.limit = amount, limitOf(amount)
+	}
+	return it.lifted
+}
+
+// limitOf returns l in Envoy's terms. The result has no unit if l is never refilled, or if no unit expresses its period.
+func limitOf(l bucket.Limit) descriptors.Limit {
+	requests, period, _ := l.Supply()
+	switch {
+	case period == 0:
+		return descriptors.Limit{Requests: clampUint32(l.Burst)}
+	case l.Window >= bucket.Hour && l.Window <= bucket.Year:
+		return descriptors.Limit{Requests: clampUint32(requests), Unit: descriptors.Hour + descriptors.Unit(l.Window-bucket.Hour)}
+	case l.Tokens > 0 && time.Second%period == 0:
+		requests, period = requests*int64(time.Second/period), time.Second
+	}
+	for u := descriptors.Year; u > descriptors.NoUnit; u-- {
+		if period%u.Length() == 0 {
+			return descriptors.Limit{Requests: clampUint32(requests), Unit: u, Units: clampUint32(int64(period / u.Length()))}
+		}
+	}
+	return descriptors.Limit{Requests: clampUint32(requests)}
+}

@@ -1,0 +1,206 @@
+package rls_test
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
+	typepb "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/transport/rls"
+	"github.com/noriahq/noria/transport/rls/descriptors"
+)
+
+const amendable = `
+domain: d
+descriptors:
+  - {key: user, rate_limit: &two {unit: hour, requests_per_unit: 2}, descriptors: [{key: path, rate_limit: *two}]}
+  - {key: free, rate_limit: {unlimited: true}}
+  - {key: closed, rate_limit: {name: closed, unit: day, requests_per_unit: 0}}
+  - {key: trial, shadow_mode: true, rate_limit: *two}
+  - {key: own, quota_mode: true, rate_limit: *two}
+  - {key: pool, quota_mode: true, rate_limit: {unit: hour, requests_per_unit: 0}}
+  - {key: dir, value: /files/*, share_threshold: true, rate_limit: *two}
+---
+domain: fixed
+algorithm: fixed_window
+descriptors: [{key: user, rate_limit: {unit: day, requests_per_unit: 2}}]
+`
+
+// A desk is a rig with the rules amendable, and with the service that changes their limits.
+type desk struct {
+	*rig
+	callers *callers.Service
+}
+
+// atDesk runs test in a bubble, with the desk of one node.
+func atDesk(t *testing.T, test func(t *testing.T, d desk)) {
+	t.Helper()
+	bubble.Test(t, func(t *testing.T) {
+		n, read := clustertest.Start(t, "a").Node("a"), rules(t, amendable)
+		policy, err := admit.New(admit.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, err := callers.New(callers.Config{Node: n, Rules: policy, Descriptors: func() *descriptors.Rules { return read }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		test(t, desk{newRigWith(t, n, rls.Config{Limiter: n, Ledger: n.Ledger(), Rules: read}), s})
+	})
+}
+
+// try makes the change c of the named rule for the part key=value.
+func (d desk) try(rule, part string, c callers.Change) error {
+	key, value, _ := strings.Cut(part, "=")
+	c.Limit, c.For = rule, map[string]string{key: value}
+	_, err := d.callers.Change(d.t.Context(), "support", c)
+	return err
+}
+
+// change is try for a change that must succeed.
+func (d desk) change(rule, part string, c callers.Change) {
+	d.t.Helper()
+	if err := d.try(rule, part, c); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+func set(amount string) callers.Change { return callers.Change{Action: callers.Set, Amount: amount} }
+
+// An override changes the amount of its rule for its callers, and nothing else.
+func TestLedgerOverrides(t *testing.T) {
+	const lifted = "OK left 4294967295"
+	long := "path=" + strings.Repeat("x", 600)
+	for name, c := range map[string]struct {
+		rule, part, amount string
+		steps              []step
+	}{
+		"raises": {"d:user", "user=ann", "50/m", []step{
+			{ask: ask(of("user=ann")), want: "OK: OK 50/MINUTE left 49"},
+			{ask: ask(of("user=bob")), want: "OK: OK 2/HOUR left 1"},
+			{ask: ask(of("user=ann", "path=/")), want: "OK: OK 2/HOUR left 1"},
+			{ask: in("fixed", of("user=ann")), want: "OK: OK 2/DAY left 1"},
+			{ask: hits(49, of("user=ann")), want: "OK: OK 50/MINUTE left 0"},
+			{ask: ask(of("user=ann")), want: "OVER: OVER 50/MINUTE left 0"},
+			{ask: ask(refund(own(9, of("user=ann")))), want: "OK: OK 50/MINUTE left 9"},
+		}},
+		"denies": {"d:user", "user=ann", "deny", []step{
+			{ask: ask(of("user=ann"), of("user=bob")), want: "OVER: OVER 0/HOUR left 0 | OK 2/HOUR left 2"},
+			{ask: ask(own(0, of("user=ann"))), want: "OVER: OVER 0/HOUR left 0"},
+			{ask: ask(over(7, typepb.RateLimitUnit_DAY, of("user=ann"))), want: "OK: OK 7/DAY left 6"},
+		}},
+		"lifts":                {"d:user", "user=ann", "unlimited", []step{{ask: hits(9, of("user=ann")), want: "OK: " + lifted}}},
+		"limits the unlimited": {"d:free", "free=ann", "3/s", []step{{ask: ask(of("free=ann"), of("free=bob")), want: "OK: OK 3/SECOND left 2 | " + lifted}}},
+		"denies the unlimited": {"d:free", "free=ann", "deny", []step{{ask: ask(of("free=ann")), want: "OVER: OVER 0/SECOND left 0"}}},
+		"opens the closed": {"closed@d", "closed=ann", "3/d", []step{
+			{ask: ask(of("closed=ann")), want: "OK: OK closed 3/DAY left 2"},
+			{ask: ask(of("closed=bob")), want: "OVER: OVER closed 0/DAY left 0"},
+		}},
+		"a shadow never denies": {"d:trial", "trial=ann", "deny", []step{{ask: ask(of("trial=ann")), want: "OK: OK 0/HOUR left 0"}}},
+		"a lifted quota has room": {"d:own", "own=ann", "unlimited", []step{
+			{ask: ask(of("own=ann"), of("pool=a")), want: "OK: " + lifted + " | OVER 0/HOUR left 0"},
+		}},
+		"a denied quota is used up": {"d:own", "own=ann", "deny", []step{
+			{ask: ask(of("own=ann"), of("own=all")), want: "OK: OVER 0/HOUR left 0 | OK 2/HOUR left 1"},
+			{ask: ask(of("own=ann"), of("pool=a")), want: "OVER: OVER 0/HOUR left 0 | OVER 0/HOUR left 0"},
+		}},
+		"a shared threshold": {"d:dir=/files/*", "dir=/files/*", "9/h", []step{
+			{ask: ask(of("dir=/files/a")), want: "OK: OK 9/HOUR left 8"},
+			{ask: ask(of("dir=/files/b")), want: "OK: OK 9/HOUR left 7"},
+		}},
+		"each bucket, also with a hashed key": {"d:user,path", "user=ann", "9/h", []step{
+			{ask: ask(of("user=ann", "path=/"), of("user=ann", long), of("user=bob", long)), want: "OK: OK 9/HOUR left 8 | OK 9/HOUR left 8 | OK 2/HOUR left 1"},
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atDesk(t, func(_ *testing.T, d desk) {
+				d.change(c.rule, c.part, set(c.amount))
+				d.run(c.steps)
+			})
+		})
+	}
+}
+
+// The field current_limit has the amount of an override in Envoy's units, and the headers have its size.
+func TestLedgerOverrideInAnswer(t *testing.T) {
+	atDesk(t, func(t *testing.T, d desk) {
+		for i, c := range []struct {
+			amount, want string
+			size         int
+		}{
+			{"50/m burst 10", "50/MINUTE", 10},
+			{"5/90s", "5/90SECOND", 5},
+			{"5/100ms", "50/SECOND", 5},
+			{"5/1500ms", "5/UNKNOWN", 5},
+			{"window 5 per 2h", "5/2HOUR", 5},
+			{"quota 5 per hour", "5/HOUR", 5},
+			{"quota 5 per day", "5/DAY", 5},
+			{"quota 5 per week", "5/WEEK", 5},
+			{"quota 5 per month", "5/MONTH", 5},
+			{"quota 5 per year", "5/YEAR", 5},
+			{"quota 5", "5/UNKNOWN", 5},
+		} {
+			user := fmt.Sprint("user=", i)
+			d.change("d:user", user, set(c.amount))
+			m := d.full(ask(of(user)))
+			if got, want := short(m), fmt.Sprintf("OK: OK %s left %d", c.want, c.size-1); got != want {
+				t.Errorf("%s: answer %q, want %q", c.amount, got, want)
+			}
+			if want := fmt.Sprintf("RateLimit-Limit: %d\nRateLimit-Remaining: %d", c.size, c.size-1); !strings.Contains(headers(m), want) {
+				t.Errorf("%s: headers\n%s\nwant\n%s", c.amount, headers(m), want)
+			}
+		}
+		d.change("d:user", "user=ann", set("deny"))
+		if status := d.post(http.MethodPost, `{"domain":"d","descriptors":[{"entries":[{"key":"user","value":"ann"}]}]}`); status != http.StatusTooManyRequests {
+			t.Errorf("status %d at /json under deny, want 429", status)
+		}
+	})
+}
+
+// A grant adds to a fixed window until that ends. An override ends by itself, and spending is kept through both.
+func TestLedgerEntriesEnd(t *testing.T) {
+	atDesk(t, func(_ *testing.T, d desk) {
+		ann := func(n uint32) *ratelimitpb.RateLimitRequest {
+			q := hits(n, of("user=ann"))
+			q.Domain = "fixed"
+			return q
+		}
+		d.run([]step{{ask: ann(2), want: "OK: OK 2/DAY left 0"}})
+		d.change("fixed:user", "user=ann", callers.Change{Action: callers.Grant, Amount: "3", ID: "ticket-1"})
+		d.run([]step{{ask: ann(1), want: "OK: OK 5/DAY left 2"}})
+		d.change("fixed:user", "user=ann", callers.Change{Action: callers.Set, Amount: "window 10 per 24h", Until: "1h"})
+		d.run([]step{
+			{ask: ann(1), want: "OK: OK 13/DAY left 9"},
+			{sleep: time.Hour},
+			{ask: ann(1), want: "OK: OK 5/DAY left 0"},
+			{sleep: 24 * time.Hour},
+			{ask: ann(1), want: "OK: OK 2/DAY left 1"},
+		})
+	})
+}
+
+// A change that could have no effect behind Envoy is refused with the reason.
+func TestLedgerChangesRefused(t *testing.T) {
+	atDesk(t, func(t *testing.T, d desk) {
+		for _, c := range []struct{ rule, part, amount, want string }{
+			{"user", "user=ann", "5/m", "d:user"},
+			{"d:user", "tier=pro", "5/m", `has no part "tier"`},
+			{"d:user", "user=ann", "5/m queue 5", "has a queue"},
+			{"d:user", "user=ann", "concurrency 5", "counts requests"},
+			{"d:dir=/files/*", "dir=/files/a", "5/m", "share one bucket"},
+		} {
+			if err := d.try(c.rule, c.part, set(c.amount)); !errors.Is(err, callers.ErrRequest) || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("%+v: error %v", c, err)
+			}
+		}
+	})
+}
