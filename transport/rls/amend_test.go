@@ -10,9 +10,12 @@ import (
 
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	typepb "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/rls"
@@ -39,6 +42,7 @@ descriptors: [{key: user, rate_limit: {unit: day, requests_per_unit: 2}}]
 type desk struct {
 	*rig
 	callers *callers.Service
+	traffic *telemetry.Traffic
 }
 
 // atDesk runs test in a bubble, with the desk of one node.
@@ -54,7 +58,7 @@ func atDesk(t *testing.T, test func(t *testing.T, d desk)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		test(t, desk{newRigWith(t, n, rls.Config{Limiter: n, Ledger: n.Ledger(), Rules: read}), s})
+		test(t, desk{newRigWith(t, n, rls.Config{Limiter: n, Ledger: n.Ledger(), Traffic: n.Traffic(), Rules: read}), s, n.Traffic()})
 	})
 }
 
@@ -201,6 +205,28 @@ func TestLedgerChangesRefused(t *testing.T) {
 			if err := d.try(c.rule, c.part, set(c.amount)); !errors.Is(err, callers.ErrRequest) || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%+v: error %v", c, err)
 			}
+		}
+	})
+}
+
+// Each request counts under its rules, and as a refusal under those that deny it or would in a shadow. A cost after the answer does not count.
+func TestTrafficOfRules(t *testing.T) {
+	atDesk(t, func(t *testing.T, d desk) {
+		for range 3 {
+			d.full(ask(of("user=ann"), of("free=ann"), of("unknown=ann")))
+			d.full(ask(of("trial=ann"), of("pool=a")))
+			d.full(ask(of("pool=a"), of("own=all"), refund(of("user=bob"))))
+		}
+		if _, err := d.client.ShouldRateLimit(metadata.AppendToOutgoingContext(t.Context(), rls.CostsHeader, "200:via_upstream"), hits(5, of("user=ann"))); err != nil {
+			t.Fatal(err)
+		}
+		d.full(hits(3, of("trial=ann")))
+		want := map[string]telemetry.Tally{
+			"d:user": {Requests: 3, Refusals: 1}, "d:free": {Requests: 3}, "d:trial": {Requests: 4, Refusals: 1},
+			"d:pool": {Requests: 6, Refusals: 4}, "d:own": {Requests: 3, Refusals: 1},
+		}
+		if diff := cmp.Diff(want, d.traffic.Tallies()); diff != "" {
+			t.Errorf("traffic (-want +got):\n%s", diff)
 		}
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/internal/unjudged"
@@ -52,6 +53,9 @@ type Config struct {
 	// Ledger has the overrides and grants of the rules, by descriptors.Rule.ID: see cluster.Node.Ledger. Default: none.
 	Ledger *ledger.Map
 
+	// Traffic records the requests and refusals of the rules: see cluster.Node.Traffic. Default: none.
+	Traffic *telemetry.Traffic
+
 	// Awaited makes requests fail with cluster.ErrNotReady while there are no Rules. It is for Rules that come from a
 	// control plane.
 	Awaited bool
@@ -73,8 +77,9 @@ type Config struct {
 type Service struct {
 	ratelimitpb.UnimplementedRateLimitServiceServer
 	limiter Limiter
-	charger Charger     // nil if limiter is not a Charger
-	ledger  *ledger.Map // nil for none
+	charger Charger            // nil if limiter is not a Charger
+	ledger  *ledger.Map        // nil for none
+	traffic *telemetry.Traffic // nil for none
 	headers Headers
 	costs   string
 	log     *slog.Logger
@@ -97,7 +102,10 @@ func New(c Config) (*Service, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	s := &Service{limiter: c.Limiter, ledger: c.Ledger, headers: c.Headers.withDefaults(), costs: c.Costs, log: c.Logger, awaited: c.Awaited}
+	s := &Service{
+		limiter: c.Limiter, ledger: c.Ledger, traffic: c.Traffic,
+		headers: c.Headers.withDefaults(), costs: c.Costs, log: c.Logger, awaited: c.Awaited,
+	}
 	s.charger, _ = c.Limiter.(Charger)
 	s.unjudged = unjudged.CounterOf(c.Limiter)
 	s.Use(c.Rules)
@@ -174,6 +182,7 @@ func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, c
 		return nil, s.countError("undecided", transport.ErrUndecided)
 	}
 	s.counts.add(q)
+	q.record(s.traffic)
 	return q, nil
 }
 

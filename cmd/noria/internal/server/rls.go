@@ -33,7 +33,8 @@ type rules struct {
 func (s *Server) newRules(awaited bool) (*rules, error) {
 	f := &s.Settings.RLS
 	service, err := rls.New(rls.Config{
-		Limiter: s.counted("rls"), Ledger: s.Node.Ledger(), Headers: f.Headers, Costs: f.Costs, Awaited: awaited, Logger: s.log,
+		Limiter: s.counted("rls"), Ledger: s.Node.Ledger(), Traffic: s.Node.Traffic(),
+		Headers: f.Headers, Costs: f.Costs, Awaited: awaited, Logger: s.log,
 	})
 	return &rules{log: s.log, service: service, noted: s.inForce.useRules}, err
 }

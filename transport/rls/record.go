@@ -1,0 +1,46 @@
+package rls
+
+import (
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/telemetry"
+)
+
+// record records the request under each of its rules in t, which may be nil, and the refusals of those that denied it. It leaves
+// out hits that are given back, and the cost of a request that Envoy has already served.
+func (q *evaluation) record(t *telemetry.Traffic) {
+	if t == nil || q.served {
+		return
+	}
+	denied := q.denied()
+	for i := range q.items {
+		it := &q.items[i]
+		if it.rule == nil || it.back {
+			continue
+		}
+		denies := denied && it.refuses()
+		t.Count(it.rule.ID(), denies || it.over && it.kind == shadow)
+		if denies {
+			t.AddRefusal(telemetry.Refusal{
+				Limit: it.rule.ID(), Key: it.key, At: time.Now(), Reason: it.reason(q.late),
+				Needed: int64(min(max(it.hits, 1), bucket.MaxQuota)), Left: max(it.decision.Remaining, 0),
+			})
+		}
+	}
+}
+
+// reason returns the reason why the item denies, for people. The argument is true if its cost was charged in full.
+func (it *item) reason(isLate bool) string {
+	switch {
+	case it.bucket == bucket.Limit{}:
+		return "the limit allows nothing"
+	case isLate:
+		return "the cost was more than was left, and was charged in full; if it came after the answer, the caller was not refused"
+	case it.isImpossible():
+		return "the request needs more than the whole limit"
+	case it.decision.Degraded:
+		return "the holder of the bucket did not answer, and this node's share is used up"
+	}
+	return "the limit is reached"
+}
