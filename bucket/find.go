@@ -14,7 +14,7 @@ import (
 
 // A Pattern selects keys that consist of parts, as package keyparts describes them.
 type Pattern struct {
-	// Prefix begins the key. It consists of one or more whole parts.
+	// Prefix begins the key. It ends where a part ends.
 	Prefix string `json:"prefix"`
 
 	// Texts must each be the text of a part after the prefix, in any order.

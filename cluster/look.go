@@ -88,6 +88,9 @@ func (n *Node) Look(ctx context.Context, ask func(ring.Member) *Lookup) (_ []Fin
 			crash.Go(n.catching(ctx), &asks, func() {
 				all[i], all[i].Err = n.awaitFindings(ctx, m, lookupAsk{Lookup: l, Scan: rand.Uint64()})
 				all[i].Node = m.ID
+				for r := range all[i].Refusals {
+					all[i].Refusals[r].Node = m.ID
+				}
 			})
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
 )
 
 const (
@@ -18,10 +19,11 @@ const (
 
 // A Refusal describes the refused requests of one sender at one bucket that have the same reason, apart from its numbers.
 type Refusal struct {
-	Who   Who    `json:"who"`
-	Limit string `json:"limit"` // the name of the limit
-	Key   string `json:"key"`
-	Count int64  `json:"count"` // AddRefusal sets it
+	Node  ring.Member `json:"-"` // the node that refused; cluster.Node.Look sets it
+	Who   Who         `json:"who"`
+	Limit string      `json:"limit"` // the name of the limit
+	Key   string      `json:"key"`
+	Count int64       `json:"count"` // AddRefusal sets it
 
 	// These fields describe the last of the requests.
 	At     time.Time `json:"at"`

@@ -28,7 +28,7 @@ var (
 type Node interface {
 	Ledger() *ledger.Map
 	Amend(ctx context.Context, plan func(now time.Time, v ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error)
-	Reports(ctx context.Context, q func(ring.Member) cluster.Question) ([]cluster.Report, error)
+	Look(ctx context.Context, ask func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error)
 	Reset(ctx context.Context, key string) error
 }
 
@@ -45,7 +45,8 @@ type Config struct {
 
 // A Service shows and changes the limits of callers. It is safe for concurrent use.
 type Service struct {
-	config Config
+	config  Config
+	nearest nearest
 }
 
 // New returns a Service.
@@ -56,7 +57,7 @@ func New(c Config) (*Service, error) {
 	if c.Descriptors == nil {
 		c.Descriptors = func() *descriptors.Rules { return nil }
 	}
-	return &Service{config: c}, nil
+	return &Service{config: c, nearest: nearest{turn: make(chan struct{}, 1)}}, nil
 }
 
 // An Outcome states how far a change has spread.

@@ -57,7 +57,8 @@ type LimitUsage struct {
 // A Refusal describes refused requests of one bucket.
 type Refusal struct {
 	At     time.Time       `json:"at"` // of the last one
-	Node   string          `json:"node"`
+	Node   string          `json:"node,omitempty"`
+	Caller string          `json:"caller,omitempty"` // the ID of the caller who got it
 	Limit  string          `json:"limit"`
 	Parts  []keyparts.Part `json:"parts"`
 	Count  int64           `json:"count"` // the number of refusals that this one stands for

@@ -1,0 +1,146 @@
+package callers
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/telemetry"
+	"github.com/noriahq/noria/ring"
+)
+
+// measure describes the given rows under the amounts in force. The argument tier counts for rows without a caller's ID, and may
+// be "". It leaves out the rows whose holder does not answer.
+func (v *survey) measure(ctx context.Context, rows []row, tier string) ([]LimitUsage, error) {
+	if err := v.learnTiers(ctx, rows); err != nil {
+		return nil, err
+	}
+	described, asks := make([]LimitUsage, len(rows)), map[ring.Member]*cluster.Lookup{}
+	for i, r := range rows {
+		var amount bucket.Limit
+		amount, described[i] = describe(v.view, v.now, r.rule, r.parts, v.tierOf(r, tier))
+		if r.Key == "" {
+			continue
+		}
+		if amount.Burst > 0 { // deny and unlimited count nothing, so the last limit shows what was spent
+			r.Limit = amount
+		}
+		if asks[r.holder] == nil {
+			asks[r.holder] = new(cluster.Lookup)
+		}
+		asks[r.holder].Levels = append(asks[r.holder].Levels, r.Match)
+	}
+	all, err := v.look(ctx, func(m ring.Member) *cluster.Lookup { return asks[m] })
+	if err != nil {
+		return nil, err
+	}
+	levels := map[ring.Member]map[string]bucket.Level{}
+	for _, f := range all {
+		levels[f.Node] = f.Levels
+	}
+	measured := make([]LimitUsage, 0, len(rows))
+	for i, r := range rows {
+		if level, ok := levels[r.holder][r.Key]; ok {
+			measured = append(measured, withLevel(described[i], level))
+		} else if r.Key == "" {
+			measured = append(measured, withLevel(described[i], bucket.Level{Left: described[i].Size}))
+		}
+	}
+	if lost := len(rows) - len(measured); lost > 0 {
+		v.notef("%d buckets are missing, because their holder has just changed or stopped answering; try again", lost)
+	}
+	return measured, nil
+}
+
+// withLevel returns u with the figures of l.
+func withLevel(u LimitUsage, l bucket.Level) LimitUsage {
+	u.Spent, u.Reserved, u.Left = l.Spent, l.Reserved, min(l.Left, u.Size)
+	if u.Size > 0 && l.Full > 0 && l.Full != bucket.Never {
+		u.Resets = new(time.Now().Add(l.Full).Round(time.Second))
+	}
+	return u
+}
+
+// idOf returns the part that has a caller's ID or its hash.
+func idOf(parts []keyparts.Part) (_ keyparts.Part, ok bool) {
+	i := slices.IndexFunc(parts, isID)
+	if i < 0 {
+		return keyparts.Part{}, false
+	}
+	return parts[i], true
+}
+
+func isID(p keyparts.Part) bool {
+	name := strings.TrimSuffix(p.Name, hashed)
+	return name == idPart || name == namesakePart
+}
+
+// learnTiers adds the tiers of the callers in rows to v.tiers. If neither an API key nor a member has a caller's tier, the limit
+// under which a bucket was last used may show it.
+func (v *survey) learnTiers(ctx context.Context, rows []row) error {
+	var unknown []telemetry.Who
+	for _, r := range rows {
+		id, ok := idOf(r.parts)
+		if _, isKnown := v.tiers[id]; !ok || isKnown || strings.HasSuffix(id.Name, hashed) {
+			continue
+		}
+		who := telemetry.Who{ID: id.Value, Namesake: id.Name == namesakePart}
+		if c, ok := v.version.Callers.CallerByID(who.ID); ok && !who.Namesake {
+			v.tiers[id] = c.Tier
+		} else if !slices.Contains(unknown, who) {
+			unknown = append(unknown, who)
+		}
+	}
+	seen, err := v.lastSeen(ctx, unknown)
+	for who, c := range seen {
+		v.tiers[idPartOf(who)] = c.Tier
+	}
+	for _, r := range rows {
+		id, ok := idOf(r.parts)
+		if _, isKnown := v.tiers[id]; !ok || isKnown || r.Key == "" {
+			continue
+		}
+		for _, tier := range r.rule.tiers() {
+			if amount, _ := r.rule.amountFor(tier); amount == r.Limit {
+				v.tiers[id] = tier
+			}
+		}
+	}
+	return err
+}
+
+// lastSeen returns the last request at any member of each of the given callers that a member remembers.
+func (v *survey) lastSeen(ctx context.Context, callers []telemetry.Who) (map[telemetry.Who]telemetry.Caller, error) {
+	if len(callers) == 0 {
+		return nil, nil
+	}
+	all, err := v.askAll(ctx, cluster.Lookup{Callers: callers})
+	last := map[telemetry.Who]telemetry.Caller{}
+	for _, f := range all {
+		for _, c := range f.Callers {
+			if c.At.After(last[c.Who].At) {
+				last[c.Who] = c
+			}
+		}
+	}
+	return last, err
+}
+
+// tierOf returns the tier whose amount applies to r, or "" if the parts of r have it. The argument asked is the tier of the
+// caller whose usage is wanted.
+func (v *survey) tierOf(r row, asked string) string {
+	tier := asked
+	if id, ok := idOf(r.parts); ok {
+		tier = v.tiers[id]
+	} else if slices.Contains(r.rule.partNames(), idPart) && valueOf(r.parts, addressPart) != "" { // the address stands in for the ID
+		tier = v.version.Policy.Identities.AnonymousTier
+	}
+	if own := valueOf(r.parts, keyparts.Tier); own != "" && !slices.Contains(tierValues(r.rule, tier), own) {
+		return ""
+	}
+	return tier
+}

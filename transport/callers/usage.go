@@ -1,0 +1,207 @@
+package callers
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/telemetry"
+)
+
+// The bounds of a Usage and its query.
+const (
+	maxBuckets  = 50 // of one limit that have the same part
+	maxRows     = 500
+	maxRefusals = 20
+	maxQuery    = 8 << 10 // bytes of a name; it may be the value of a header
+)
+
+// Usage returns the limits of the caller that q names, with their levels and the last refusals. It changes nothing. If the fleet
+// knows nothing of the name, the answer has no limits, and a note. Errors wrap ErrRequest or cluster.ErrNotReady, or are ctx's.
+func (s *Service) Usage(ctx context.Context, q UsageQuery) (Usage, error) {
+	all := s.rules()
+	scope, err := q.scope(all)
+	if err != nil {
+		return Usage{}, err
+	}
+	n := inquiry{survey: s.newSurvey(), query: q, scope: scope}
+	if err := n.findSubjects(ctx); err != nil {
+		return Usage{}, err
+	}
+	h, err := n.search(ctx)
+	if err != nil {
+		return Usage{}, err
+	}
+	u := Usage{Name: q.label(), Limits: []LimitUsage{}, Refusals: refusalsOf(h.refusals, scope)}
+	overrides, err := s.Overrides(Filter{Name: cmp.Or(q.Name, q.For[firstKey(q.For)]), Most: maxBuckets})
+	if err != nil {
+		return Usage{}, err
+	}
+	rows, isKnown := n.completeRows(h.rows, u.Refusals, overrides.Overrides)
+	if !isKnown {
+		n.notef("%q is not known: no API key, bucket, override or refusal has it, and no member has seen such a caller; "+
+			"check the spelling, or name a tier to see the limits of a new caller", strict.Clip(u.Name))
+		u.Notes = n.notes
+		return u, nil
+	}
+	if len(n.subjects) > 0 {
+		first := n.subjects[0]
+		u.Tier, u.TierFrom, u.Org = first.tier, first.tierFrom, first.facts[orgPart]
+	} else if q.Tier != "" {
+		u.Tier, u.TierFrom = q.Tier, "given"
+	}
+	if u.Limits, err = n.measure(ctx, n.arrange(rows, h.cut, all), u.Tier); err != nil {
+		return Usage{}, err
+	}
+	u.Notes = n.notes
+	return u, nil
+}
+
+// firstKey returns the lowest key of m, or "".
+func firstKey(m map[string]string) string { return cmp.Or(slices.Sorted(maps.Keys(m))...) }
+
+// label returns the name of the caller that q asks for.
+func (q *UsageQuery) label() string {
+	var parts []keyparts.Part
+	for _, name := range slices.Sorted(maps.Keys(q.For)) {
+		parts = append(parts, keyparts.Part{Name: name, Value: q.For[name]})
+	}
+	return cmp.Or(q.Name, keyparts.Join(parts))
+}
+
+// scope returns a selection with the parts in q.For for each of the given rules that q admits. Errors wrap ErrRequest.
+func (q *UsageQuery) scope(rules []rule) ([]selection, error) {
+	switch size := len(q.label()) + len(q.Tier); {
+	case q.label() == "":
+		return nil, fmt.Errorf("%w: no caller is named, want a name, or a part such as identity.id=ann", ErrRequest)
+	case size > maxQuery:
+		return nil, fmt.Errorf("%w: the name has %d bytes, want at most %d", ErrRequest, size, maxQuery)
+	case len(rules) == 0:
+		return nil, fmt.Errorf("%w: this node has no limits; want a node that has the policy", ErrRequest)
+	case q.Limit != "":
+		r, err := ruleNamed(rules, q.Limit)
+		if err != nil {
+			return nil, err
+		}
+		rules = []rule{r}
+	}
+	var (
+		scope []selection
+		first error
+	)
+	for _, r := range rules {
+		s, err := selectionOf(r, q.For)
+		if first = cmp.Or(first, err); err == nil {
+			scope = append(scope, s)
+		}
+	}
+	if len(scope) == 0 {
+		return nil, fmt.Errorf("%w: no limit has such a bucket: %w", ErrRequest, first)
+	}
+	return scope, nil
+}
+
+// selectionOf returns the buckets of r for requests whose attributes have the given values.
+func selectionOf(r rule, values map[string]string) (selection, error) {
+	s := selection{rule: r}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		p, err := r.partOf(name, values[name])
+		if err != nil {
+			return selection{}, err
+		}
+		s.parts = append(s.parts, p)
+	}
+	return s, nil
+}
+
+// with returns s with a further part.
+func (s selection) with(p keyparts.Part) selection {
+	if !slices.Contains(s.parts, p) {
+		s.parts = append([]keyparts.Part{p}, s.parts...)
+	}
+	return s
+}
+
+// refusalsOf returns the newest of the refusals at the buckets in scope.
+func refusalsOf(all []telemetry.Refusal, scope []selection) []Refusal {
+	slices.SortStableFunc(all, func(a, b telemetry.Refusal) int { return b.At.Compare(a.At) })
+	refusals := []Refusal{}
+	for _, r := range all {
+		i := slices.IndexFunc(scope, func(s selection) bool { return s.rule.name() == r.Limit })
+		if i < 0 || len(refusals) == maxRefusals {
+			continue
+		}
+		if parts, _ := scope[i].rule.split(r.Key); scope[i].has(scope[i].rule, parts) {
+			refusals = append(refusals, Refusal{
+				At: r.At, Node: string(r.Node), Caller: r.Who.ID, Limit: r.Limit, Parts: append([]keyparts.Part{}, parts...),
+				Count: r.Count, Needed: r.Needed, Left: r.Left, Reason: r.Reason,
+			})
+		}
+	}
+	return refusals
+}
+
+// arrange returns at most maxRows of rows, in the order of the given rules. It adds notes about the buckets that are left out.
+func (v *survey) arrange(rows []row, cut map[string]int, rules []rule) []row {
+	order := map[string]int{}
+	for i, r := range rules {
+		order[r.name()] = i
+	}
+	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(order[a.rule.name()], order[b.rule.name()]) })
+	for _, name := range slices.Sorted(maps.Keys(cut)) {
+		v.notef("%d buckets of %s match, and only the emptiest are shown; name further parts to see others", cut[name], name)
+	}
+	if len(rows) > maxRows {
+		v.notef("only the first %d of %d buckets are shown; name a limit to see others", maxRows, len(rows))
+	}
+	return rows[:min(len(rows), maxRows)]
+}
+
+// OwnUsage is Usage for a caller who asks about itself from the given address, as policy.Attributes.ClientIP has it. The answer has
+// the enforced limits of the caller, its organisation and its address, and the caller's refusals. It has nothing about other
+// callers, members or admins. Each call makes all members scan their keys, so the caller of OwnUsage has to bound its rate.
+func (s *Service) OwnUsage(ctx context.Context, c *policy.Caller, from netip.Addr) (Usage, error) {
+	v, rules, me := s.newSurvey(), s.rules(), newSubject(c, "given")
+	if from.IsValid() {
+		me.facts[addressPart] = from.String()
+	}
+	var scope []selection
+	var own [][]selection
+	for _, r := range rules {
+		if _, isPolicy := r.(policyRule); !isPolicy || r.isShadow() {
+			continue
+		}
+		v.addSubject(me, r)
+		if scope = append(scope, selection{rule: r}); !slices.ContainsFunc(me.selections(r), selection.isShared) {
+			own = append(own, me.selections(r))
+		}
+	}
+	h, err := v.scan(ctx, slices.Concat(own...), cluster.Lookup{Most: maxBuckets, RefusedTo: []telemetry.Who{me.who}})
+	if err != nil {
+		return Usage{}, err
+	}
+	for _, alternatives := range own {
+		h.rows = withUnused(h.rows, alternatives...)
+	}
+	u := Usage{Name: c.ID, Tier: c.Tier, Org: c.Org, Refusals: refusalsOf(h.refusals, scope)}
+	if u.Limits, err = v.measure(ctx, v.arrange(h.rows, h.cut, rules), c.Tier); err != nil {
+		return Usage{}, err
+	}
+	for i := range u.Limits {
+		u.Limits[i].Override, u.Limits[i].Grants = nil, nil
+	}
+	for i := range u.Refusals {
+		u.Refusals[i].Node = ""
+	}
+	if len(v.notes) > 0 {
+		u.Notes = []string{"the answer may lack buckets or refusals"}
+	}
+	return u, nil
+}
