@@ -298,7 +298,7 @@ func (s *Store) Touch(part int, key string, replaces bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if r := s.find(part, key); r != nil {
-		marks := uint16(0)
+		marks := uint32(0)
 		if replaces {
 			marks = lowered
 		}
@@ -321,7 +321,7 @@ func (s *Store) TouchAll(part int) {
 
 // markChanged marks r, in partition part, as changed, and also sets marks. It does nothing if the partition is not
 // held here.
-func (s *Store) markChanged(part int, r *record, marks uint16) {
+func (s *Store) markChanged(part int, r *record, marks uint32) {
 	if !s.tracks.Load() || s.shardOf(part).isFrozen(s.numberOf(part)) {
 		return
 	}

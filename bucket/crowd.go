@@ -22,7 +22,7 @@ type crowds struct {
 }
 
 // maxCrowds is the maximum number of shared buckets. More are needed only if callers make up names of limits.
-const maxCrowds = maxPlans
+const maxCrowds = 1 << 13
 
 // isCrowded reports whether the key of item i, which has no bucket, must share one. It counts the earlier items of the
 // group that will get a bucket, but not the keys of concurrent calls.
@@ -36,7 +36,7 @@ func (g *group) isCrowded(i int) bool {
 		return false
 	}
 	its := g.family(i)
-	keys := g.s.families.count(its)
+	keys := g.s.keysOf(its)
 	if keys+int64(len(g.work)) < most {
 		return false
 	}
@@ -119,7 +119,7 @@ func (s *Store) sweepCrowds(now Instant) {
 // A family is the set of keys of one limit: they have the same plan, and begin with the same name. Limits with equal
 // rates and bursts have the same plan, so only the names distinguish their keys.
 type family struct {
-	plan uint16
+	plan planNumber
 	cell [familyRows]uint16 // cells of this family in families
 }
 
@@ -147,22 +147,26 @@ func (ks *families) count(k family) int64 {
 	return least
 }
 
+// keysOf returns the number of keys of a family. It is exact if no other family has the same plan, even if there are
+// so many plans that all cells are shared.
+func (s *Store) keysOf(its family) int64 { return min(s.families.count(its), s.plans.keys(its.plan)) }
+
 // familyOf returns the family of key under the plan with that number.
-func (s *Store) familyOf(plan uint16, key string) family {
+func (s *Store) familyOf(plan planNumber, key string) family {
 	h := s.hashName(key) ^ uint64(plan)*0x9E3779B97F4A7C15
 	return family{plan, [familyRows]uint16{uint16(h >> 51), uint16(h >> 38 % familyCells)}}
 }
 
 // countKey counts a record of key under the plan with that number, and takes a reference to the plan.
-func (s *Store) countKey(plan uint16, key string) {
-	s.plans.retain(plan)
+func (s *Store) countKey(plan planNumber, key string) {
+	s.plans.refs(plan).Add(keyRef)
 	s.families.add(s.familyOf(plan, key), 1)
 }
 
 // uncountKey undoes countKey.
-func (s *Store) uncountKey(plan uint16, key string) {
+func (s *Store) uncountKey(plan planNumber, key string) {
 	s.families.add(s.familyOf(plan, key), -1)
-	s.plans.release(plan)
+	s.plans.releaseRefs(plan, keyRef)
 }
 
 // The keys of transport/rls and transport/gubernator begin with these names.

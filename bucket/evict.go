@@ -104,7 +104,7 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, best **candidate) 
 		plan := s.plans.at(r.plan())
 		missing := plan.Share(r.bucket.Owed(now, plan))
 		least = min(least, missing)
-		if keys := s.families.count(s.familyOf(r.plan(), r.key())); top.goesBefore(keys, missing) {
+		if keys := s.keysOf(s.familyOf(r.plan(), r.key())); top.goesBefore(keys, missing) {
 			first, top.keys, top.missing = r, keys, missing
 		}
 	}
@@ -114,7 +114,7 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, best **candidate) 
 	case least == 0:
 		return seen, s.compact(now, i, s.isFull)
 	case *best == nil || (*best).goesBefore(top.keys, top.missing):
-		top.shard, top.tag, top.key = i, first.tag, strings.Clone(first.key())
+		top.shard, top.tag, top.key = i, first.entryTag(), strings.Clone(first.key())
 		*best = &top
 	}
 	return seen, 0
@@ -125,6 +125,7 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, best **candidate) 
 // together, when the last of them is due. Sweep never changes a decision. It keeps memory small. It locks one shard at
 // a time, which delays the checks on that shard for a few microseconds.
 func (s *Store) Sweep(now Instant, n int) (dropped int) {
+	s.plans.trim()
 	for range min(n, s.parts) {
 		part := int((s.sweepAt.Add(1) - 1) % uint64(s.parts))
 		if i := part >> s.width; (part+1)>>s.width != i || part+1 == s.parts {

@@ -18,7 +18,7 @@ import (
 // Slots of a Concurrency limit are freed by a Settlement, so Give returns an error that wraps ErrLimit for them. Its
 // other errors are those of Take.
 func (s *Store) Give(now Instant, part int, r *Request) (given int64, d Decision, err error) {
-	err = s.adjust(now, part, r, func(number uint16) (done bool, err error) {
+	err = s.adjust(now, part, r, func(number planNumber) (done bool, err error) {
 		given, done, err = s.tryGive(now, part, number, r, &d)
 		return done, err
 	})
@@ -27,7 +27,7 @@ func (s *Store) Give(now Instant, part int, r *Request) (given int64, d Decision
 
 // adjust calls the function try, with the number of r's plan, until that reports done. Before each further call, it
 // makes room for a new key.
-func (s *Store) adjust(now Instant, part int, r *Request, try func(number uint16) (done bool, err error)) error {
+func (s *Store) adjust(now Instant, part int, r *Request, try func(number planNumber) (done bool, err error)) error {
 	if !s.hasPartition(part) {
 		return ErrMoved
 	}
@@ -43,7 +43,7 @@ func (s *Store) adjust(now Instant, part int, r *Request, try func(number uint16
 }
 
 // tryGive is Give for a valid request under the plan with that number. done is false if there is no room for a new key.
-func (s *Store) tryGive(now Instant, part int, number uint16, r *Request, d *Decision) (given int64, done bool, err error) {
+func (s *Store) tryGive(now Instant, part int, number planNumber, r *Request, d *Decision) (given int64, done bool, err error) {
 	sh, now, err := s.lockHeld(now, part)
 	if err != nil {
 		return 0, false, err
@@ -116,7 +116,7 @@ func GiveID(id string) string {
 // Drain returns how many tokens it took, and the errors of Give. With an ID it takes only once: a second call with the
 // same ID and Key gets the first answer, as with Take.
 func (s *Store) Drain(now Instant, part int, r *Request) (taken int64, d Decision, err error) {
-	err = s.adjust(now, part, r, func(number uint16) (done bool, err error) {
+	err = s.adjust(now, part, r, func(number planNumber) (done bool, err error) {
 		taken, done, err = s.tryDrain(now, part, number, r, &d)
 		return done, err
 	})
@@ -124,7 +124,7 @@ func (s *Store) Drain(now Instant, part int, r *Request) (taken int64, d Decisio
 }
 
 // tryDrain is Drain for a valid request under the plan with that number. done is false if there is no room for a new key.
-func (s *Store) tryDrain(now Instant, part int, number uint16, r *Request, d *Decision) (taken int64, done bool, err error) {
+func (s *Store) tryDrain(now Instant, part int, number planNumber, r *Request, d *Decision) (taken int64, done bool, err error) {
 	sh, now, err := s.lockHeld(now, part)
 	if err != nil {
 		return 0, false, err
@@ -183,7 +183,7 @@ func (s *Store) Charge(now Instant, part int, r *Request) error {
 }
 
 // tryCharge is Charge for a valid request under the plan with that number. done is false if there is no room for a new key.
-func (s *Store) tryCharge(now Instant, part int, number uint16, r *Request) (done bool, err error) {
+func (s *Store) tryCharge(now Instant, part int, number planNumber, r *Request) (done bool, err error) {
 	sh, now, err := s.lockHeld(now, part)
 	if err != nil {
 		return false, err
@@ -219,11 +219,11 @@ func (s *Store) tryCharge(now Instant, part int, number uint16, r *Request) (don
 // used before, also by a Take. With an ID and no Cost, it only remembers the ID: a Take with that ID is then allowed and
 // takes nothing. It returns the errors of Give.
 func (s *Store) Overdraw(now Instant, part int, r *Request) error {
-	return s.adjust(now, part, r, func(number uint16) (done bool, err error) { return s.tryOverdraw(now, part, number, r) })
+	return s.adjust(now, part, r, func(number planNumber) (done bool, err error) { return s.tryOverdraw(now, part, number, r) })
 }
 
 // tryOverdraw is Overdraw for a valid request under the plan with that number. done is false if there is no room for a new key.
-func (s *Store) tryOverdraw(now Instant, part int, number uint16, r *Request) (done bool, err error) {
+func (s *Store) tryOverdraw(now Instant, part int, number planNumber, r *Request) (done bool, err error) {
 	sh, now, err := s.lockHeld(now, part)
 	if err != nil {
 		return false, err
@@ -247,7 +247,7 @@ func (s *Store) tryOverdraw(now Instant, part int, number uint16, r *Request) (d
 
 // chargeRecord applies the function charge to the bucket of r's key in partition part, under the plan with that number.
 // It returns false if there is no room for a new key. The caller has locked the shard.
-func (s *Store) chargeRecord(now Instant, part int, number uint16, r *Request, charge func(b *limit.Bucket, p *limit.Plan)) bool {
+func (s *Store) chargeRecord(now Instant, part int, number planNumber, r *Request, charge func(b *limit.Bucket, p *limit.Plan)) bool {
 	rec := s.findOrAddRecord(now, part, s.tagFor(part, r.Key), number, r)
 	if rec == nil {
 		return false

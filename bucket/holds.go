@@ -231,7 +231,7 @@ func (s *Store) exportHolds(now Instant, part int) (holds []Reserved) {
 }
 
 // importHold imports the hold r, in partition part, under the plan with that number.
-func (s *Store) importHold(now Instant, part int, number uint16, r *Reserved) {
+func (s *Store) importHold(now Instant, part int, number planNumber, r *Reserved) {
 	name, by, ok := readHoldID(r.ID)
 	if !ok {
 		return
@@ -283,7 +283,7 @@ func (c *charge) importGivenUp(by Attempt, units int64) {
 
 // importUnknownEnd remembers that an attempt gave up a charge that is unknown here. The message with that charge may
 // still arrive.
-func (s *Store) importUnknownEnd(now Instant, part int, number uint16, name uint64, by Attempt, r *Reserved) {
+func (s *Store) importUnknownEnd(now Instant, part int, number planNumber, name uint64, by Attempt, r *Reserved) {
 	c := &charge{
 		key: s.openCharges(part, r.Key).key, part: part, name: name, plan: s.plans.at(number),
 		until: now + Instant(min(r.Left, unnamedFor)), imported: true, final: true, refunded: true,
@@ -293,7 +293,7 @@ func (s *Store) importUnknownEnd(now Instant, part int, number uint16, name uint
 }
 
 // importNewCharge adds a charge that is unknown here, with the attempt's hold r on it.
-func (s *Store) importNewCharge(now Instant, part int, number uint16, name uint64, by Attempt, r *Reserved) {
+func (s *Store) importNewCharge(now Instant, part int, number planNumber, name uint64, by Attempt, r *Reserved) {
 	k := s.openCharges(part, r.Key)
 	c := &charge{
 		key: k.key, part: part, name: name, plan: s.plans.at(number), until: now + Instant(min(r.Left, unnamedFor)),

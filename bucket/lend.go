@@ -80,7 +80,7 @@ func (s *Store) Lend(now Instant, part int, r *Request, ln *Lending) (d Decision
 }
 
 // tryLend is Lend for a valid request under the plan with that number. done is false if there is no room for a new key.
-func (s *Store) tryLend(now Instant, part int, number uint16, r *Request, ln *Lending, d *Decision) (done bool, err error) {
+func (s *Store) tryLend(now Instant, part int, number planNumber, r *Request, ln *Lending, d *Decision) (done bool, err error) {
 	sh, now, err := s.lockHeld(now, part)
 	if err != nil {
 		return false, err
@@ -88,7 +88,7 @@ func (s *Store) tryLend(now Instant, part int, number uint16, r *Request, ln *Le
 	defer sh.mu.Unlock()
 	tag, i := s.tagFor(part, r.Key), part>>s.width
 	if sh.find(tag, r.Key) == nil {
-		isShared := s.limitKeys > 0 && s.families.count(s.familyOf(number, r.Key)) >= s.limitKeys // shared buckets lend nothing
+		isShared := s.limitKeys > 0 && s.keysOf(s.familyOf(number, r.Key)) >= s.limitKeys // shared buckets lend nothing
 		if r.Cost == 0 || !r.Limit.Lendable() || isShared {
 			return true, nil
 		}

@@ -217,7 +217,7 @@ func (s *Store) Replace(now Instant, part int, states []State) error {
 
 // A stateImporter imports st into partition part, under the plan with that number. It returns false if there is no
 // room for a new key.
-type stateImporter func(now Instant, part int, number uint16, st *State) bool
+type stateImporter func(now Instant, part int, number planNumber, st *State) bool
 
 func (s *Store) importAll(now Instant, part int, states []State, do stateImporter) error {
 	if !s.hasPartition(part) {
@@ -247,16 +247,16 @@ func (s *Store) importState(now Instant, part int, st *State, do stateImporter) 
 }
 
 // mergeCopy imports a copy of a bucket that changed independently.
-func (s *Store) mergeCopy(now Instant, part int, number uint16, st *State) bool {
+func (s *Store) mergeCopy(now Instant, part int, number planNumber, st *State) bool {
 	return s.mergeState(now, part, number, st, true)
 }
 
 // mergeLater imports a later state of the same bucket.
-func (s *Store) mergeLater(now Instant, part int, number uint16, st *State) bool {
+func (s *Store) mergeLater(now Instant, part int, number planNumber, st *State) bool {
 	return s.mergeState(now, part, number, st, false)
 }
 
-func (s *Store) mergeState(now Instant, part int, number uint16, st *State, isCopy bool) bool {
+func (s *Store) mergeState(now Instant, part int, number planNumber, st *State, isCopy bool) bool {
 	sh := s.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -289,7 +289,7 @@ func (s *Store) mergeState(now Instant, part int, number uint16, st *State, isCo
 }
 
 // replaceState makes st the bucket of its key.
-func (s *Store) replaceState(now Instant, part int, number uint16, st *State) bool {
+func (s *Store) replaceState(now Instant, part int, number planNumber, st *State) bool {
 	sh := s.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -315,7 +315,7 @@ func (s *Store) replaceState(now Instant, part int, number uint16, st *State) bo
 
 // addState adds the bucket b of st for a key that has none. It returns false if there is no room. The caller has
 // locked the shard.
-func (s *Store) addState(now Instant, part int, number uint16, st *State, b limit.Bucket) bool {
+func (s *Store) addState(now Instant, part int, number planNumber, st *State, b limit.Bucket) bool {
 	waived := s.plans.at(number).NewWaiver(now, st.Waived)
 	if b == (limit.Bucket{}) && waived.Units == 0 && !s.cold.has(part) {
 		return true

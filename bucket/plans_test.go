@@ -3,12 +3,41 @@ package bucket
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
 )
 
 func quotaOf(i int) Limit { return Limit{Burst: int64(i) + 1} }
+
+// intact returns an error unless each plan has the given references and is in the index, and each plan without a
+// reference can be collected.
+func (ps *plans) intact(refs map[planNumber]int64) error {
+	free := 0
+	for i := range ps.used {
+		if ps.at(i) == nil {
+			free++
+			continue
+		}
+		l, got := ps.at(i).Limit(), ps.refs(i).Load()
+		switch {
+		case got != refs[i]:
+			return fmt.Errorf("limit %v has the references %#x, want %#x", l, got, refs[i])
+		case *ps.linkTo(&l) != planLink(i+1):
+			return fmt.Errorf("the index does not have limit %v", l)
+		case got == 0 && !ps.page(i).isIdle[i%pagePlans].Load():
+			return fmt.Errorf("limit %v has no reference and is not idle", l)
+		}
+	}
+	if free != len(ps.free) {
+		return fmt.Errorf("%d numbers have no plan, %d are free", free, len(ps.free))
+	}
+	return nil
+}
+
+// count returns the number of plans in memory.
+func (ps *plans) count() int { return int(ps.used) - len(ps.free) }
 
 // The number of a limit that no bucket uses can be reused. A limit in use never loses its number.
 func TestPlansAreUsedAgain(t *testing.T) {
@@ -25,15 +54,10 @@ func TestPlansAreUsedAgain(t *testing.T) {
 	if err := take(maxPlans); !errors.Is(err, ErrFull) {
 		t.Fatalf("limit %d: %v, want ErrFull", maxPlans, err)
 	}
-	if err := s.intact(); err != nil {
-		t.Fatal(err)
-	}
-	for i := range maxPlans / 2 {
+	for i := range 2 * idlePlans { // in a full table, each new limit gets the one number that is free
 		if err := s.Reset(0, fmt.Sprint(i)); err != nil {
 			t.Fatal(err)
 		}
-	}
-	for i := range maxPlans / 2 {
 		if err := take(maxPlans + i); err != nil {
 			t.Fatalf("limit %d: %v", maxPlans+i, err)
 		}
@@ -44,12 +68,66 @@ func TestPlansAreUsedAgain(t *testing.T) {
 	if err := s.intact(); err != nil {
 		t.Fatal(err)
 	}
-	if s.Drop(0); len(s.plans.numbers) != maxPlans {
-		t.Errorf("%d limits known, want %d", len(s.plans.numbers), maxPlans)
+	s.Drop(0)
+	for range maxPlans / collectMost {
+		s.Sweep(0, 1)
 	}
-	for _, i := range s.plans.numbers {
-		if got := s.plans.refs[i].Load(); got != 0 {
-			t.Fatalf("%d references to %v, want none", got, s.plans.at(i).Limit())
+	if got := s.plans.count(); got != idlePlans {
+		t.Errorf("%d plans without buckets, want %d", got, idlePlans)
+	}
+	if err := s.intact(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// 100,000 different amounts take at most 17 MB more than one amount does, also in a time zone.
+func TestPlansAreSmall(t *testing.T) {
+	const keys = 100_000
+	heap := func(amounts int) int64 {
+		var before, after runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&before)
+		s := storeOf(t, StoreConfig{})
+		for i := range keys {
+			l := Limit{Burst: int64(1 + i%amounts), Window: Month, Zone: "Europe/Berlin"}
+			if _, err := s.Take(0, i%s.parts, &Request{Key: fmt.Sprint(i), Limit: l, Cost: 1}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		runtime.GC()
+		runtime.ReadMemStats(&after)
+		runtime.KeepAlive(s)
+		return int64(after.HeapAlloc) - int64(before.HeapAlloc)
+	}
+	each := (heap(keys) - heap(1)) / keys
+	if t.Logf("%d bytes for each plan", each); each > 170 {
+		t.Error("want at most 170")
+	}
+}
+
+// A limit with one key is neither crowded nor evicted because there are very many other limits.
+func TestManyLimitsWithOneKey(t *testing.T) {
+	const amounts, flood = 10 * familyCells, 4 * familyCells
+	take := func(s *Store, key string, i int, l Limit) {
+		t.Helper()
+		if _, err := s.Take(0, i%s.parts, &Request{Key: fmt.Sprint(key, i), Limit: l, Cost: 1}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	crowded, full := storeOf(t, StoreConfig{LimitKeys: 2}), storeOf(t, StoreConfig{MaxKeys: amounts + flood})
+	for i := range amounts {
+		take(crowded, "caller", i, quotaOf(i))
+		take(full, "caller", i, quotaOf(i))
+	}
+	if got := crowded.Stats(); got.Shared != 0 || got.Keys != amounts {
+		t.Errorf("%+v, want %d keys that share no bucket", got, amounts)
+	}
+	for i := range flood + 2000 {
+		take(full, "made up", i, Limit{Burst: 1, Window: Day})
+	}
+	for i := range amounts {
+		if _, ok := full.State(0, i%full.parts, fmt.Sprint("caller", i)); !ok {
+			t.Fatalf("the only key of limit %d was evicted", i)
 		}
 	}
 }
@@ -57,7 +135,7 @@ func TestPlansAreUsedAgain(t *testing.T) {
 // Limits without a bucket, such as those of peeks and of invalid requests, do not stay in memory.
 func TestPlansOfNothing(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 1})
-	for i := range 3 * maxPlans {
+	for i := range 3 * idlePlans {
 		r := &Request{Key: "k", Limit: quotaOf(i), Cost: int64(i%2) * (quotaOf(i).Burst + 1)}
 		if _, err := s.Take(0, 0, r); err != nil && !errors.Is(err, ErrCost) {
 			t.Fatal(err)
@@ -65,6 +143,9 @@ func TestPlansOfNothing(t *testing.T) {
 		if err := s.Check(r); err != nil && !errors.Is(err, ErrCost) {
 			t.Fatal(err)
 		}
+	}
+	if got := s.plans.count(); got > idlePlans+1 {
+		t.Errorf("%d plans are in memory, want at most %d", got, idlePlans+1)
 	}
 	if err := s.intact(); err != nil {
 		t.Fatal(err)
@@ -95,7 +176,7 @@ func TestPlansRace(t *testing.T) {
 	var callers sync.WaitGroup
 	for range 4 {
 		callers.Go(func() {
-			for i := range 6 * maxPlans {
+			for i := range 6 * idlePlans {
 				l := Limit{Tokens: 1, Per: time.Second, Burst: 1, Queue: int64(i / 3)} // all have the same recentPlace
 				number, err := s.plans.hold(l)
 				if err != nil {

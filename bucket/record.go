@@ -37,7 +37,7 @@ func (s *Store) addExtras(i int, r *record) *extras {
 	x, key := &extras{waived: s.waiverOf(i, r)}, s.shardKey(r)
 	if x.waived.Units > 0 {
 		s.waivers.Add(1)
-		r.length &= 1<<lengthBits - 1 // the exact waiver replaces the rough one
+		r.tag &^= waiverMask // the exact waiver replaces the rough one
 	}
 	key.key = strings.Clone(key.key)
 	s.extras[i][key] = x
@@ -103,7 +103,7 @@ func (s *Store) isInUse(i int, r *record) bool {
 
 // findOrAddRecord returns the record of r's key in partition part. If there is none, it adds one under the plan with
 // that number. It returns nil if there is no room.
-func (s *Store) findOrAddRecord(now Instant, part int, tag uint32, number uint16, r *Request) *record {
+func (s *Store) findOrAddRecord(now Instant, part int, tag uint32, number planNumber, r *Request) *record {
 	if rec := s.shardOf(part).find(tag, r.Key); rec != nil {
 		return rec
 	}
@@ -115,7 +115,7 @@ func (s *Store) findOrAddRecord(now Instant, part int, tag uint32, number uint16
 
 // addRecord adds a record for key to partition part. The key must have no record. The caller has made room for it,
 // and passes on a reference to the plan. Other records of the shard may move.
-func (s *Store) addRecord(part int, tag uint32, key string, plan uint16, b limit.Bucket) *record {
+func (s *Store) addRecord(part int, tag uint32, key string, plan planNumber, b limit.Bucket) *record {
 	s.countKey(plan, key)
 	sh := s.shardOf(part)
 	if sh.makeRoom(words(len(key))) {
@@ -143,7 +143,7 @@ func (s *Store) removeRecord(i int, r *record) {
 }
 
 // bucketUnder returns the bucket of r, in shard i, converted to the plan with that number, and its waiver under that plan.
-func (s *Store) bucketUnder(now Instant, i int, r *record, plan uint16) (limit.Bucket, limit.Waiver) {
+func (s *Store) bucketUnder(now Instant, i int, r *record, plan planNumber) (limit.Bucket, limit.Waiver) {
 	b, w := r.bucket, s.waiverOf(i, r)
 	if have := r.plan(); have != plan {
 		w = b.Convert(now, s.plans.at(have), s.plans.at(plan), w)
@@ -154,8 +154,8 @@ func (s *Store) bucketUnder(now Instant, i int, r *record, plan uint16) (limit.B
 // writeBucket stores b as the bucket of r, in partition part, under the plan with that number. It marks r as changed
 // unless silent is true. The caller holds a reference to the plan. If the plan changes, w is the new waiver, and
 // otherwise w is ignored.
-func (s *Store) writeBucket(part int, r *record, plan uint16, b limit.Bucket, w limit.Waiver, silent bool) {
-	i, marks, have := part>>s.width, uint16(0), r.plan()
+func (s *Store) writeBucket(part int, r *record, plan planNumber, b limit.Bucket, w limit.Waiver, silent bool) {
+	i, marks, have := part>>s.width, uint32(0), r.plan()
 	if have == plan && r.bucket == b {
 		return
 	}
@@ -191,16 +191,18 @@ const waiversMost = 1 << 18
 // the caller keeps the tokens in its bucket, but may have to wait longer for more. A rough waiver is never less than
 // the exact one, so the claims of package limit hold.
 
-// lengthBits is the number of bits of record.length that store the length of the key, which is at most MaxKey. The
-// other bits store the rough waiver.
-const lengthBits = 10
+// The lowest bits of record.tag store the rough waiver.
+const (
+	waiverBits = 6
+	waiverMask = 1<<waiverBits - 1
+)
 
 // roughWaiver returns the units of r's rough waiver, or 0.
-func (r *record) roughWaiver() int64 { return min(int64(1)<<(r.length>>lengthBits)-1, limit.MaxDebt) }
+func (r *record) roughWaiver() int64 { return min(int64(1)<<(r.tag&waiverMask)-1, limit.MaxDebt) }
 
 // setRoughWaiver stores w as the rough waiver of r, which is under p.
 func (r *record) setRoughWaiver(p *limit.Plan, w limit.Waiver) {
-	r.length = r.length&(1<<lengthBits-1) | uint16(bits.Len64(uint64(w.Units)))<<lengthBits
+	r.tag = r.entryTag() | uint32(bits.Len64(uint64(w.Units)))
 	r.bucket.KeepOwing(p, w)
 }
 

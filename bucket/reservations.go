@@ -26,12 +26,12 @@ const (
 type reservation struct {
 	siblings *keyReservations
 	id       string
-	plan     uint16 // the reservation holds a reference to it
-	round    uint64 // counts the reservations with the same key and ID
-	turn     uint64 // rises with each reservation of the shard
-	version  uint64 // shardReservations.version at its last change
-	cost     int64  // reserved tokens
-	charged  int64  // tokens that were charged, after it is settled
+	plan     planNumber // the reservation holds a reference to it
+	round    uint64     // counts the reservations with the same key and ID
+	turn     uint64     // rises with each reservation of the shard
+	version  uint64     // shardReservations.version at its last change
+	cost     int64      // reserved tokens
+	charged  int64      // tokens that were charged, after it is settled
 	state    reservationState
 	until    Instant // when it expires, or, after its end, when it is forgotten
 	silent   bool    // it is not replicated

@@ -112,7 +112,7 @@ func (g *group) reserve(item *Item) (round uint64) {
 
 // addReservation adds a reservation for r in partition part, under the plan with that number, and returns its round.
 // The caller has made room for it.
-func (s *Store) addReservation(now Instant, part int, number uint16, r *Request) (round uint64) {
+func (s *Store) addReservation(now Instant, part int, number planNumber, r *Request) (round uint64) {
 	i := part >> s.width
 	s.plans.retain(number)
 	res := &reservation{

@@ -192,7 +192,7 @@ func (s *Store) endReturnable(i int, res *reservation) {
 // convertReservations converts the reservations of r's bucket, in shard i, to the plan with that number. Call it before
 // the bucket itself is converted. The argument waived is the part of the bucket's debt that the new plan waives. Under
 // a limit with a queue, reservations return no tokens.
-func (s *Store) convertReservations(i int, r *record, plan uint16, waived int64) {
+func (s *Store) convertReservations(i int, r *record, plan planNumber, waived int64) {
 	x := s.extrasOf(i, r)
 	if x == nil || x.reservations == nil {
 		return
@@ -217,7 +217,7 @@ func (s *Store) convertReservations(i int, r *record, plan uint16, waived int64)
 }
 
 // moveToPlan changes the plan of res to the one with that number.
-func (s *Store) moveToPlan(res *reservation, plan uint16) {
+func (s *Store) moveToPlan(res *reservation, plan planNumber) {
 	s.plans.retain(plan)
 	s.plans.release(res.plan)
 	res.plan = plan

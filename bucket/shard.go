@@ -31,24 +31,26 @@ const maxWidth = 4
 
 // An entry of the index has the place of a key's record in the log. It is free if its tag is 0.
 type entry struct {
-	tag uint32 // bits of the key's hash, followed by the number of the partition in the shard
+	tag uint32 // bits of the key's hash, the number of the partition in the shard, and waiverBits zeros
 	at  uint32
 }
 
 // A record has the bucket of one key. The bytes of the key follow it.
 type record struct {
 	bucket limit.Bucket
-	tag    uint32 // 0 if it is dead
-	bits   uint16 // the number of its plan in Store.plans, and marks
-	length uint16 // length of the key; the bits above lengthBits store a rough waiver
+	tag    uint32 // that of its entry, with a rough waiver in the lowest waiverBits; 0 if it is dead
+	bits   uint32 // from the lowest bit: the number of its plan in Store.plans, marks, and the length of the key
 }
 
 // The marks of a record.
 const (
-	changed   uint16 = maxPlans      // its place is in Store.changed
-	lowered   uint16 = maxPlans << 1 // its debt was lowered other than by refill, after it was last marked as changed
-	hasExtras uint16 = maxPlans << 2 // it is in Store.extras
+	changed   uint32 = maxPlans      // its place is in Store.changed
+	lowered   uint32 = maxPlans << 1 // its debt was lowered other than by refill, after it was last marked as changed
+	hasExtras uint32 = maxPlans << 2 // it is in Store.extras
 )
+
+// lengthUnit is the value of the lowest bit of the key's length in record.bits. The bits from there on hold MaxKey.
+const lengthUnit = maxPlans << 3
 
 const (
 	wordSize   = 8 // bytes
@@ -62,7 +64,7 @@ func words(length int) int { return recordSize + (length+wordSize-1)/wordSize }
 func (sh *shard) record(at uint32) *record { return (*record)(unsafe.Pointer(&sh.log[at])) }
 
 // size returns the size of r in words.
-func (r *record) size() int { return words(int(r.length & (1<<lengthBits - 1))) }
+func (r *record) size() int { return words(int(r.bits / lengthUnit)) }
 
 // placeOf returns the place of r in the log.
 func (sh *shard) placeOf(r *record) uint32 {
@@ -70,14 +72,17 @@ func (sh *shard) placeOf(r *record) uint32 {
 }
 
 // plan returns the number of r's plan in Store.plans.
-func (r *record) plan() uint16 { return r.bits & (maxPlans - 1) }
+func (r *record) plan() planNumber { return r.bits & (maxPlans - 1) }
 
 // clearMarks clears the marks of r for Changes.
-func (r *record) clearMarks() { r.bits &= maxPlans - 1 | hasExtras }
+func (r *record) clearMarks() { r.bits &^= changed | lowered }
+
+// entryTag returns the tag of r's entry in the index.
+func (r *record) entryTag() uint32 { return r.tag &^ waiverMask }
 
 // key returns r's key as a view into the log. It is valid as long as r.
 func (r *record) key() string {
-	return unsafe.String((*byte)(unsafe.Add(unsafe.Pointer(r), unsafe.Sizeof(*r))), int(r.length&(1<<lengthBits-1)))
+	return unsafe.String((*byte)(unsafe.Add(unsafe.Pointer(r), unsafe.Sizeof(*r))), int(r.bits/lengthUnit))
 }
 
 // find returns the record of key, or nil.
@@ -104,7 +109,7 @@ func (sh *shard) find(tag uint32, key string) *record {
 
 // add adds a record for key, which must have none. All other records may move. The record takes over the caller's
 // reference to the plan.
-func (sh *shard) add(tag uint32, key string, plan uint16) *record {
+func (sh *shard) add(tag uint32, key string, plan planNumber) *record {
 	size := words(len(key))
 	sh.makeRoom(size)
 	if (int(sh.used)+1)*2 > len(sh.index) {
@@ -113,7 +118,7 @@ func (sh *shard) add(tag uint32, key string, plan uint16) *record {
 	at := uint32(len(sh.log))
 	sh.log = sh.log[:len(sh.log)+size]
 	r := sh.record(at)
-	*r = record{tag: tag, bits: plan, length: uint16(len(key))}
+	*r = record{tag: tag, bits: plan | uint32(len(key))*lengthUnit}
 	copy(unsafe.Slice(unsafe.StringData(r.key()), len(key)), key)
 	sh.addEntry(tag, at)
 	sh.used++
@@ -122,8 +127,8 @@ func (sh *shard) add(tag uint32, key string, plan uint16) *record {
 
 // remove marks r as dead. It stays in the log until the next rebuild.
 func (sh *shard) remove(r *record) {
-	i := startOf(r.tag, len(sh.index))
-	for sh.index[i].tag != r.tag || sh.record(sh.index[i].at) != r {
+	i := startOf(r.entryTag(), len(sh.index))
+	for sh.index[i].tag != r.entryTag() || sh.record(sh.index[i].at) != r {
 		if i++; i == len(sh.index) {
 			i = 0
 		}
@@ -186,7 +191,7 @@ func (sh *shard) rebuild(size int, keep func(*record) bool) {
 	sh.index = make([]entry, indexSize(int(sh.used)))
 	for at := 0; at < len(sh.log); {
 		r := sh.record(uint32(at))
-		sh.addEntry(r.tag, uint32(at))
+		sh.addEntry(r.entryTag(), uint32(at))
 		at += r.size()
 	}
 }
@@ -217,16 +222,16 @@ func (sh *shard) recordsOf(partition uint32, width int) []*record {
 const firstIndex = 8
 
 // tagOf returns the tag of a key's entry. It consists of bits of the key's hash, and of the partition's number in the
-// shard, in width bits.
+// shard, in width bits. The lowest waiverBits are 0.
 //
 // The hash comes first, because the upper bits choose the entry. A node of a fleet has only some partitions of a shard.
 // If each partition had its own range of the index, these ranges would overflow, and a search would take hundreds of probes.
 func tagOf(partition uint32, width int, hash uint64) uint32 {
-	return max(uint32(hash>>32)>>width, 1)<<width | partition
+	return (max(uint32(hash>>(32+waiverBits))>>width, 1)<<width | partition) << waiverBits
 }
 
 // numberIn returns the number of the partition in a tag.
-func numberIn(tag uint32, width int) uint32 { return tag & (1<<width - 1) }
+func numberIn(tag uint32, width int) uint32 { return tag >> waiverBits & (1<<width - 1) }
 
 // isFrozen reports whether the partition with that number is not held here.
 func (sh *shard) isFrozen(partition uint32) bool {

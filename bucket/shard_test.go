@@ -20,14 +20,14 @@ func (sh *shard) intact() error {
 	used, dead := 0, 0
 	sh.each(func(r *record) {
 		used++
-		if got := sh.find(r.tag, r.key()); got != r {
+		if got := sh.find(r.entryTag(), r.key()); got != r {
 			err = fmt.Errorf("record of %q: find = %v", r.key(), got)
 		}
 	})
 	for i, e := range sh.index {
 		if e.tag == 0 {
 			dead++
-		} else if got := sh.record(e.at).tag; got != e.tag {
+		} else if got := sh.record(e.at).entryTag(); got != e.tag {
 			err = fmt.Errorf("entry %d: tag %x, of its record %x", i, e.tag, got)
 		}
 	}
@@ -44,7 +44,7 @@ func (sh *shard) intact() error {
 
 // intact returns an error if an invariant of s is violated. No call may be in progress.
 func (s *Store) intact() error {
-	keys, refs, of := 0, make(map[uint16]int64), make(map[family]int64)
+	keys, refs, of := 0, make(map[planNumber]int64), make(map[family]int64)
 	for i := range s.shards {
 		sh := &s.shards[i]
 		if err := sh.intact(); err != nil {
@@ -59,12 +59,12 @@ func (s *Store) intact() error {
 		}
 		keys += int(sh.used)
 		sh.each(func(r *record) {
-			refs[r.plan()]++
+			refs[r.plan()] += keyRef
 			of[s.familyOf(r.plan(), r.key())]++
 		})
 	}
 	for its, want := range of {
-		if got := s.families.count(its); got < want {
+		if got := s.keysOf(its); got < want {
 			return fmt.Errorf("%d keys of family %v are counted, want %d", got, its, want)
 		}
 	}
@@ -83,12 +83,7 @@ func (s *Store) intact() error {
 	for its := range s.crowds.buckets {
 		refs[its.plan]++
 	}
-	for l, i := range s.plans.numbers {
-		if got := s.plans.refs[i].Load(); got != refs[i] || s.plans.at(i).Limit() != l {
-			return fmt.Errorf("limit %v has %d references, %d of records", l, got, refs[i])
-		}
-	}
-	return nil
+	return s.plans.intact(refs)
 }
 
 // listed returns an error unless each record of shard i that is marked as changed is in the list once, and all other
@@ -126,7 +121,7 @@ func TestShardIsAMap(t *testing.T) {
 			key  string
 		}
 		var sh shard
-		want := make(map[name]uint16)
+		want := make(map[name]planNumber)
 		width := rapid.IntRange(0, maxWidth).Draw(t, "width")
 		keys := rapid.SampledFrom([]string{"nine byte", "a", "b", "c", "ab", "d", "e", "f", "g", "h", "i", "k", "l", "m", "a longer one"})
 		hashes := rapid.SampledFrom([]uint64{0, 1 << 32, 1 << 63, math.MaxUint64})
@@ -144,7 +139,7 @@ func TestShardIsAMap(t *testing.T) {
 			"add": func(t *rapid.T) {
 				n := draw(t)
 				if _, ok := want[n]; !ok {
-					plan := uint16(len(want))
+					plan := planNumber(len(want))
 					if r := sh.add(tag(n), n.key, plan); r.bucket != (limit.Bucket{}) {
 						t.Fatalf("add(%v) = %+v, want a full bucket", n, r)
 					}
@@ -162,7 +157,7 @@ func TestShardIsAMap(t *testing.T) {
 			"rebuild": func(t *rapid.T) {
 				gone := draw(t)
 				sh.rebuild(rapid.IntRange(0, 100).Draw(t, "size"), func(r *record) bool { return r.key() != gone.key })
-				maps.DeleteFunc(want, func(n name, _ uint16) bool { return n.key == gone.key })
+				maps.DeleteFunc(want, func(n name, _ planNumber) bool { return n.key == gone.key })
 			},
 			"": func(t *rapid.T) {
 				if err := sh.intact(); err != nil {
@@ -189,7 +184,9 @@ func TestShardIsAMap(t *testing.T) {
 // The size of a log is at most a few times the size of its records, even if many are added and removed.
 func TestLogIsBounded(t *testing.T) {
 	var sh shard
-	key := func(i int) (uint32, string) { return uint32(i)*2654435761 | 1, fmt.Sprintf("some key number %09d", i) }
+	key := func(i int) (uint32, string) {
+		return tagOf(0, 0, uint64(i)*2654435761<<32), fmt.Sprintf("some key number %09d", i)
+	}
 	const live = 100
 	for i := range 100_000 {
 		tag, name := key(i)

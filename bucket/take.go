@@ -120,7 +120,7 @@ type Item struct {
 	Decision  Decision // set by TakeAll
 
 	tag     uint32
-	plan    uint16        // the group or the key's record holds a reference to it
+	plan    planNumber    // the group or the key's record holds a reference to it
 	work    int           // index into the group's buckets
 	receipt limit.Receipt // of the tokens taken
 	renewed *reservation  // the living reservation that the request renews

@@ -151,7 +151,7 @@ func TestLimitsToAndFroFindsBugs(t *testing.T) {
 		},
 		"a rough waiver is forgotten": func(s *Store, r *record) {
 			s.waivers.Store(waiversMost)
-			r.length &= 1<<lengthBits - 1
+			r.tag &^= waiverMask
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

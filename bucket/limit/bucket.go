@@ -53,7 +53,7 @@ func (b *Bucket) takePlain(now Instant, p *Plan, cost int64, d *Decision) {
 		d.RetryAfter = p.afterTicks(over, early)
 	}
 	if debt < p.empty {
-		d.Remaining = p.byP.floor(p.empty - debt)
+		d.Remaining = divisor{p.timesP, p.shiftP}.floor(p.empty - debt)
 	}
 	if debt > 0 {
 		d.ResetAfter = p.afterTicks(debt, early)

@@ -22,14 +22,21 @@ type Plan struct {
 	p    int64 // units in one token
 	tick int64 // ns of one tick
 
-	byN, byP divisor
+	timesN, timesP uint64 // with shiftN and shiftP, the divisors for n and p; apart, so that a Plan fits into 128 bytes
 
 	empty int64 // debt of an empty bucket: Burst*p
 	line  int64 // maximum debt after an admission: (Burst+Queue)*p
 
+	shiftN, shiftP uint8
+
 	plain bool // whether it is a steady rate without a queue, with ticks of a nanosecond
 	slots bool // whether it is a Concurrency limit
 
+	*shape
+}
+
+// A shape is the part of a Plan that does not depend on the amounts of its limit. Derived plans share it.
+type shape struct {
 	kind    kind
 	windows windows              // nil for limits without windows
 	epoch   atomic.Int64         // wall time of Instant 0, in ns since the Unix epoch
@@ -42,22 +49,41 @@ func NewPlan(l Limit, epoch time.Time) (*Plan, error) {
 	if err := l.Validate(); err != nil {
 		return nil, err
 	}
+	sh := &shape{kind: kindOf(&l)}
+	var err error
+	if sh.windows, err = sh.kind.windows(l); err != nil {
+		return nil, err
+	}
+	sh.epoch.Store(epoch.UnixNano())
+	return sh.newPlan(l)
+}
+
+// Derive is NewPlan with the epoch of p. If l is of the same kind as p's limit and has the same windows, Derive reads no
+// time zone, and the two plans share a part of their memory. SetEpoch on one of them then changes both.
+func (p *Plan) Derive(l Limit) (*Plan, error) {
+	if m := &p.limit; kindOf(&l) != p.kind || l.Window != m.Window || l.Zone != m.Zone || l.Window == Fixed && l.Per != m.Per {
+		return NewPlan(l, time.Unix(0, p.epoch.Load()))
+	}
+	inUTC := l
+	inUTC.Zone = "" // the zone is known to be valid
+	if err := inUTC.Validate(); err != nil {
+		return nil, err
+	}
+	return p.newPlan(l)
+}
+
+// newPlan creates the plan of l, which is valid and has the shape sh.
+func (sh *shape) newPlan(l Limit) (*Plan, error) {
 	n, p, tick, ok := l.units()
 	if !ok {
 		return nil, fmt.Errorf("%w: %v does not fit the arithmetic", ErrLimit, l)
 	}
-	plan := &Plan{
+	byN, byP := divisorOf(max(n, 1)), divisorOf(p)
+	return &Plan{
 		limit: l, n: n, p: p, tick: tick, empty: l.Burst * p, line: (l.Burst + l.Queue) * p,
-		byN: divisorOf(max(n, 1)), byP: divisorOf(p), kind: kindOf(&l),
-	}
-	plan.slots = l.Window == Concurrency
-	plan.plain = tick == 1 && plan.kind == kind(steady{})
-	var err error
-	if plan.windows, err = plan.kind.windows(l); err != nil {
-		return nil, err
-	}
-	plan.SetEpoch(epoch)
-	return plan, nil
+		timesN: byN.times, shiftN: byN.shift, timesP: byP.times, shiftP: byP.shift,
+		plain: tick == 1 && sh.kind == kind(steady{}), slots: l.Window == Concurrency, shape: sh,
+	}, nil
 }
 
 // Limit returns the limit of p.
@@ -122,7 +148,7 @@ func (p *Plan) Level(debt int64) int64 {
 	if debt >= p.empty {
 		return 0
 	}
-	return p.byP.floor(p.empty - debt)
+	return divisor{p.timesP, p.shiftP}.floor(p.empty - debt)
 }
 
 // Share returns units as a fraction of the burst.
@@ -182,7 +208,7 @@ func (p *Plan) ceil(now Instant) int64 {
 // is inlined, which saves 2 ns.
 func (p *Plan) after(now Instant, at, units int64) time.Duration {
 	if p.tick == 1 && at == int64(now) && units > 0 && p.n > 0 {
-		return time.Duration(p.byN.ceil(units))
+		return time.Duration(divisor{p.timesN, p.shiftN}.ceil(units))
 	}
 	return p.afterAny(now, at, units)
 }
@@ -195,7 +221,7 @@ func (p *Plan) afterAny(now Instant, at, units int64) time.Duration {
 	if p.n == 0 {
 		return Never
 	}
-	hi, ns := bits.Mul64(uint64(p.byN.ceil(units)), uint64(p.tick))
+	hi, ns := bits.Mul64(uint64(divisor{p.timesN, p.shiftN}.ceil(units)), uint64(p.tick))
 	if hi != 0 || ns > math.MaxInt64 {
 		return Never
 	}
@@ -209,7 +235,7 @@ func (p *Plan) afterAny(now Instant, at, units int64) time.Duration {
 // afterTicks returns how long refill takes to pay the units, plus the argument early. There must be at least one unit,
 // and ticks must be nanoseconds.
 func (p *Plan) afterTicks(units int64, early time.Duration) time.Duration {
-	after := time.Duration(p.byN.ceil(units)) + early
+	after := time.Duration(divisor{p.timesN, p.shiftN}.ceil(units)) + early
 	if after < 0 {
 		return Never
 	}

@@ -1,8 +1,10 @@
 package limit
 
 import (
+	"fmt"
 	"math"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 )
@@ -40,4 +42,33 @@ func TestDivisor(t *testing.T) {
 		check(t, n, by)
 		check(t, n/by*by, by)
 	})
+}
+
+// A derived plan decides as a new one does, and an invalid limit gets the same error.
+func TestDerive(t *testing.T) {
+	epoch := time.Date(2027, 3, 31, 20, 0, 0, 0, time.UTC)
+	limits := []Limit{{Burst: -1, Window: Month, Zone: "Asia/Tokyo"}, {Burst: 1, Window: Month, Zone: "Asia/Nowhere"}, {Burst: 1, Queue: 1}}
+	for _, text := range []string{
+		"5/s", "7/h burst 9", "5/s queue 3", "quota 4", "quota 6 per month", "quota 6 per month in Asia/Tokyo",
+		"quota 8 per month in Asia/Tokyo", "quota 6 per day", "window 3 per 1m", "window 4 per 1m", "window 3 per 7m", "concurrency 2",
+	} {
+		limits = append(limits, MustParseLimit(text))
+	}
+	describe := func(p *Plan, err error) string {
+		if err != nil {
+			return err.Error()
+		}
+		return fmt.Sprint(p.Limit(), p.HasSlots(), new(Bucket).Take(5, p, 2))
+	}
+	for _, from := range limits {
+		model, err := NewPlan(from, epoch)
+		if err != nil {
+			continue
+		}
+		for _, l := range limits {
+			if got, want := describe(model.Derive(l)), describe(NewPlan(l, epoch)); got != want {
+				t.Errorf("derived from %v: %s, want %s", from, got, want)
+			}
+		}
+	}
 }

@@ -66,9 +66,10 @@ func (b *buggyBucket) Take(now Instant, p *Plan, cost int64) Decision {
 
 // changedPlan returns a changed copy of p.
 func changedPlan(p *Plan, change func(*Plan)) *Plan {
-	q := &Plan{limit: p.limit, n: p.n, p: p.p, tick: p.tick, byN: p.byN, byP: p.byP, empty: p.empty, line: p.line, kind: p.kind}
-	change(q)
-	return q
+	q := *p
+	q.plain, q.shape = false, &shape{kind: p.kind}
+	change(&q)
+	return &q
 }
 
 // A takeBug is an incorrect version of Take.
