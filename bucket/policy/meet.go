@@ -164,6 +164,9 @@ func (m *Met) Limit(i int) *Limit { return m.met[i].limit }
 // Bucket returns the amount of the i-th limit for the caller.
 func (m *Met) Bucket(i int) bucket.Limit { return m.met[i].bucket }
 
+// IsOverridden reports whether the amount of the i-th limit differs from that in the policy.
+func (m *Met) IsOverridden(i int) bool { return m.met[i].isOverridden }
+
 // NeedsIdentity reports whether a limit denies everything because of the caller's tier, or because of a condition
 // on its identity. In this case credentials may help an anonymous caller.
 func (m *Met) NeedsIdentity() bool {

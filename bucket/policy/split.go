@@ -2,6 +2,8 @@ package policy
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/base64"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -63,6 +65,9 @@ func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
 	own, ok := l.partNamed(name)
 	if !ok && isHash {
 		if own, ok = l.partNamed(plain); ok {
+			if sum, err := base64.RawURLEncoding.DecodeString(value); err != nil || len(sum) != sha256.Size {
+				return keyparts.Part{}, fmt.Errorf("%s is %q, want the hash as a list shows it, or the value itself under %s", name, strict.Clip(value), plain)
+			}
 			return keyparts.Part{Name: own.nameAs(plain) + hashed, Value: value}, nil
 		}
 	}

@@ -143,7 +143,7 @@ func (q *Request) conclude() error {
 	}
 	switch {
 	case err == nil:
-		q.addLimits(nil)
+		q.addLimits(false)
 	case errors.Is(err, identity.ErrUnavailable):
 		q.Verdict.Unknown = problem.New("credentials-unknown", http.StatusServiceUnavailable, "The credentials cannot be checked",
 			"the keys to check them with are not there yet; try again soon").RetryAfter(time.Second)
@@ -151,21 +151,22 @@ func (q *Request) conclude() error {
 		q.Verdict.Unknown = problem.Unauthorized(err.Error())
 		q.Verdict.Unknown.Challenge = identity.Challenge(err)
 		q.meetEarly()
-		q.addLimits(countsByAddress)
+		q.addLimits(true)
 	}
 	return err
 }
 
-// countsByAddress reports whether a request without valid credentials is charged to l, with the given amount. Limits by address bound
-// the guessing of credentials. Any other limit would let a stranger use up what belongs to others. An amount that denies everything
-// would hide that credentials help.
-func countsByAddress(l *policy.Limit, amount bucket.Limit) bool {
-	return l.Unit == policy.Requests && amount.Window != bucket.DenyAll && slices.Contains(l.KeyParts(), "client.ip")
+// countsByAddress reports whether a request without valid credentials is charged to the i-th limit in q.met. Limits by address bound
+// the guessing of credentials. Any other limit would let a stranger use up what belongs to others. An amount of the policy that denies
+// everything would hide that credentials help. An override that blocks an address counts, or its guesses would have no bound.
+func (q *Request) countsByAddress(i int) bool {
+	l := q.met.Limit(i)
+	return l.Unit == policy.Requests && (q.met.Bucket(i).Window != bucket.DenyAll || q.met.IsOverridden(i)) && slices.Contains(l.KeyParts(), "client.ip")
 }
 
-// addLimits adds the limits in q.met to the verdict, or those that keep selects if it is not nil. Decisions, headers and refusals
+// addLimits adds the limits in q.met to the verdict, or only those that count by address. Decisions, headers and refusals
 // all read a limit's amount from there.
-func (q *Request) addLimits(keep func(*policy.Limit, bucket.Limit) bool) {
+func (q *Request) addLimits(byAddress bool) {
 	units := [...]verdict.Unit{
 		policy.Requests: verdict.Requests, policy.LLMTokens: verdict.Tokens, policy.Concurrency: verdict.Slots, policy.Bytes: verdict.Bytes,
 	}
@@ -173,7 +174,7 @@ func (q *Request) addLimits(keep func(*policy.Limit, bucket.Limit) bool) {
 	q.Verdict.Limits = slices.Grow(q.Verdict.Limits, len(q.keys))
 	for i, key := range q.keys {
 		l, amount := q.met.Limit(i), q.met.Bucket(i)
-		if keep != nil && !keep(l, amount) {
+		if byAddress && !q.countsByAddress(i) {
 			continue
 		}
 		q.Verdict.Limits = append(q.Verdict.Limits, verdict.Limit{Name: l.Name, Unit: units[l.Unit], Shadow: l.Shadow, Request: bucket.Request{

@@ -21,6 +21,7 @@ import (
 //	& REQUEST -> ANSWER        the script goes on while the request waits
 //	leave REQUEST -> ANSWER    the client disconnects after 100 ms
 //	sleep TIME
+//	change CHANGE              see change
 //	cut                        the node loses the two others
 type scenario struct{ name, identities, limits, route, script string }
 
@@ -130,7 +131,7 @@ func scenarios() []scenario {
 
 // Gateway, sub-requests and middleware give the same answers under the same policy, to the last header and byte.
 func TestScenarios(t *testing.T) {
-	for _, s := range scenarios() {
+	for _, s := range append(scenarios(), overrideScenarios()...) {
 		t.Run(s.name, func(t *testing.T) {
 			var first []string
 			for _, a := range adapters() {
@@ -182,6 +183,8 @@ func (s scenario) play(t *testing.T, a adapter) (answers []string) {
 			case "cut":
 				c.Cut("a")
 				time.Sleep(10 * time.Second)
+			case "change":
+				change(t, p, c.Node("a"), rest)
 			case "sleep":
 				d, _ := time.ParseDuration(rest)
 				time.Sleep(d)

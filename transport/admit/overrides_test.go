@@ -1,0 +1,112 @@
+package admit_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+// overrideScenarios change limits between requests. They begin at midnight, on the first day of a month.
+func overrideScenarios() []scenario {
+	const (
+		keys  = "keys: KEYS, anonymous: allow"
+		tiers = "user: {key: identity.id, tiers: {pro: quota 5 per month, free: quota 1 per month, anonymous: unlimited}}"
+		route = "limits: [user]"
+	)
+	return []scenario{
+		{name: "an override ends by itself, and spending stays", identities: keys, limits: tiers, route: route, script: `
+			key=bob -> 200 user=0/1
+			change set user identity.id=bob until:1m quota 3 per month
+			key=bob -> 200 user=1/3
+			key=ann -> 200 user=4/5
+			sleep 1m
+			key=bob -> 429 denied by user (quota 1 per month) user=0/1`},
+		{name: "a grant counts once", identities: keys, limits: tiers, route: route, script: `
+			key=bob -> 200 user=0/1
+			key=bob -> 429 denied by user (quota 1 per month) user=0/1
+			change grant user identity.id=bob id:t1 2
+			change grant user identity.id=bob id:t1 2
+			key=bob -> 200 user=1/3
+			change grant user identity.id=bob id:t2 10
+			change remove user identity.id=bob id:t1
+			key=bob -> 200 user=8/11`},
+		{name: "a caller's override beats that of its tier", identities: keys, limits: tiers, route: route, script: `
+			change set user tier=free quota 2 per month
+			key=bob -> 200 user=1/2
+			change set user identity.id=bob quota 9 per month
+			key=bob -> 200 user=7/9
+			change remove user identity.id=bob
+			key=bob -> 429 denied by user (quota 2 per month) user=0/2`},
+		{name: "no override forgets the month", identities: keys, limits: tiers, route: route, script: `
+			key=bob -> 200 user=0/1
+			change set user identity.id=bob unlimited
+			key=bob -> 200
+			change set user identity.id=bob 1000/s
+			key=bob -> 200 user=998/1000
+			sleep 1m
+			change remove user identity.id=bob
+			key=bob -> 429 denied by user (quota 1 per month) user=0/1`},
+		{name: "an unlimited tier can be limited", identities: keys, limits: tiers, route: route, script: `
+			change set user client.ip=192.0.2.1 quota 1
+			-> 200 user=0/1
+			from=192.0.2.2 -> 200`},
+		{name: "a reset finds all buckets of a caller", identities: keys, limits: "user: {key: [identity.id, path], limit: quota 1}", route: route, script: `
+			/a key=ann -> 200 user=0/1
+			/b key=ann -> 200 user=0/1
+			/b key=ann -> 429 denied by user (quota 1) user=0/1
+			/a key=bob -> 200 user=0/1
+			change reset user identity.id=ann
+			/a key=ann -> 200 user=0/1
+			/b key=ann -> 200 user=0/1
+			/a key=bob -> 429 denied by user (quota 1) user=0/1`},
+	}
+}
+
+// A blocked address learns nothing about credentials, and a blocked anonymous caller is not asked for any.
+func TestBlocked(t *testing.T) {
+	for _, a := range adapters() {
+		s := scenario{identities: "keys: KEYS, anonymous: allow", limits: "ip: {key: client.ip, tiers: {default: 9/m}}", route: "limits: [ip]", script: `
+			change set ip client.ip=192.0.2.1 deny
+			key=ann -> 429 denied by ip (deny) ip=0/0
+			key=guess -> 429 denied by ip (deny) ip=0/0
+			-> 429 denied by ip (deny) ip=0/0
+			from=192.0.2.2 -> 200 ip=8/9`}
+		if a.name == "gateway" {
+			s.script = strings.ReplaceAll(s.script, "429 denied", "403 forbidden")
+		}
+		s.play(t, a)
+	}
+}
+
+// change makes a change at n. The words of line are the action, the limit, PART=VALUE, and optionally id:ID, until:END and the amount.
+func change(t *testing.T, p *policy.Policy, n *cluster.Node, line string) {
+	t.Helper()
+	words := strings.Fields(line)
+	name, value, _ := strings.Cut(words[2], "=")
+	c := callers.Change{Action: callers.Action(words[0]), Limit: words[1], For: map[string]string{name: value}}
+	for _, word := range words[3:] {
+		switch field, value, _ := strings.Cut(word, ":"); field {
+		case "id":
+			c.ID = value
+		case "until":
+			c.Until = value
+		default:
+			c.Amount = strings.TrimSpace(c.Amount + " " + word)
+		}
+	}
+	rules, err := admit.New(admit.Config{Policy: p, Ledger: n.Ledger()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	desk, err := callers.New(callers.Config{Node: n, Rules: rules})
+	if err == nil {
+		_, err = desk.Change(t.Context(), "test", c)
+	}
+	if err != nil {
+		t.Fatalf("%s: %v", line, err)
+	}
+}
