@@ -62,7 +62,7 @@ func openAuth(p *policy.Policy, n *cluster.Node) (http.Handler, error) {
 }
 
 func openMiddleware(p *policy.Policy, n *cluster.Node) (http.Handler, error) {
-	r, err := rules.New(p, nil)
+	r, err := rules.NewAt(n, p, nil)
 	if err != nil {
 		return nil, err
 	}

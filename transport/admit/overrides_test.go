@@ -98,7 +98,7 @@ func change(t *testing.T, p *policy.Policy, n *cluster.Node, line string) {
 			c.Amount = strings.TrimSpace(c.Amount + " " + word)
 		}
 	}
-	rules, err := admit.New(admit.Config{Policy: p, Ledger: n.Ledger()})
+	rules, err := admit.New(admit.Config{Policy: p}.At(n))
 	if err != nil {
 		t.Fatal(err)
 	}

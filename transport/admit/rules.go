@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/gateway/identity"
@@ -36,6 +37,17 @@ type Config struct {
 
 	// FileLogger logs reloads of credential files, fetches of key sets, and warnings about callers. Default: Logger.
 	FileLogger *slog.Logger
+}
+
+// At returns c with the Ledger and the Traffic of limiter, if that is a member of a fleet: a *cluster.Node, or a *noria.Fleet.
+func (c Config) At(limiter any) Config {
+	if fleet, is := limiter.(interface{ Node() *cluster.Node }); is {
+		limiter = fleet.Node()
+	}
+	if node, is := limiter.(*cluster.Node); is && node != nil {
+		c.Ledger, c.Traffic = node.Ledger(), node.Traffic()
+	}
+	return c
 }
 
 // Rules hold the policy in force. They are safe for concurrent use.
@@ -138,9 +150,9 @@ func (r *Rules) newVersion(p *policy.Policy) (*Version, error) {
 		return nil, fmt.Errorf("identities: %w", err)
 	}
 	v := &Version{
-		Policy: p, Callers: callers, ledger: r.config.Ledger, logger: r.config.Logger, routes: map[*policy.Route]*route{}, replaced: make(chan struct{}),
+		Policy: p, Callers: callers, ledger: r.config.Ledger, logger: r.config.Logger, traffic: r.config.Traffic,
+		routes: map[*policy.Route]*route{}, replaced: make(chan struct{}),
 	}
-	v.traffic = r.config.Traffic
 	for _, one := range p.Routes {
 		v.routes[one] = newRoute(one)
 	}

@@ -130,7 +130,7 @@ func New(c Config) (_ *Handler, err error) {
 		return nil, fmt.Errorf("%w: Limiter is nil, want one such as *cluster.Node", ErrConfig)
 	}
 	if c.Rules == nil {
-		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy, Logger: c.Logger, FileLogger: c.FileLogger}); err != nil {
+		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy, Logger: c.Logger, FileLogger: c.FileLogger}.At(c.Limiter)); err != nil {
 			return nil, configError(err)
 		}
 	}

@@ -146,7 +146,7 @@ func New(c Config) (_ *Gateway, err error) {
 		if c.Policy == nil {
 			return nil, errNoPolicy
 		}
-		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy, Logger: c.Logger}); err != nil {
+		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy, Logger: c.Logger}.At(c.Limiter)); err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/gateway/identity"
 	"github.com/noriahq/noria/transport/internal/verdict"
@@ -26,12 +27,16 @@ type Rules struct{ inForce *admit.Rules }
 
 // New returns Rules for p, which comes from policy.Parse. The routes of p need no upstreams. All its limits have to
 // count requests; otherwise the error wraps middleware.ErrConfig. log receives conditions that cannot be decided, and
-// may be nil.
-func New(p *policy.Policy, log *slog.Logger) (*Rules, error) {
+// may be nil. These Rules know no overrides, grants or API keys of a fleet; those of NewAt do.
+func New(p *policy.Policy, log *slog.Logger) (*Rules, error) { return NewAt(nil, p, log) }
+
+// NewAt is New for a service that embeds node, such as the Node of a *noria.Fleet. The Rules follow the overrides, grants and API
+// keys of its fleet, and record refusals for noria usage.
+func NewAt(node *cluster.Node, p *policy.Policy, log *slog.Logger) (*Rules, error) {
 	if err := check(p); err != nil {
 		return nil, err
 	}
-	inForce, err := admit.New(admit.Config{Policy: p, Logger: log})
+	inForce, err := admit.New(admit.Config{Policy: p, Logger: log}.At(node))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", middleware.ErrConfig, err)
 	}

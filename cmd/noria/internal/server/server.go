@@ -166,7 +166,7 @@ func (s *Server) openDoors() error {
 		return err
 	}
 	s.inForce.say = s.Node.SetPolicy
-	if s.admit, err = admit.New(admit.Config{Policy: s.policy, Ledger: s.Node.Ledger(), Traffic: s.Node.Traffic(), Logger: s.log}); err == nil {
+	if s.admit, err = admit.New(admit.Config{Policy: s.policy, Logger: s.log}.At(s.Node)); err == nil {
 		s.auth, err = auth.New(auth.Config{Rules: s.admit, Limiter: s.counted("auth"), Logger: s.log})
 	}
 	if err != nil {
