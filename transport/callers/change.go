@@ -125,7 +125,9 @@ func (b *batch) add(s *step) error {
 	for _, w := range s.warnings {
 		b.warn(w)
 	}
-	b.Records = append(b.Records, r)
+	if s.action != Reset || len(s.keys) > 0 {
+		b.Records = append(b.Records, r)
+	}
 	return nil
 }
 

@@ -25,7 +25,7 @@ func (p *planner) planGrant(ctx context.Context, c *Change, r rule, s *step) (er
 	if err := checkTier(r, s); err != nil {
 		return err
 	}
-	amounts := p.amounts(p.view, r, e.Selector, "")
+	amounts := p.amounts(ctx, r, e.Selector)
 	s.before = amountsText(amounts)
 	ends := p.periodEnds(amounts)
 	switch {

@@ -32,7 +32,7 @@ func (f *Filter) badAfter() error {
 func (f *Filter) forms(rules []rule) []string {
 	all := []string{f.Name}
 	for _, r := range rules {
-		for _, name := range append(r.partNames(), "client.ip") {
+		for _, name := range append(r.partNames(), addressPart) {
 			if p, err := r.partOf(name, f.Name); err == nil && !slices.Contains(all, p.Value) {
 				all = append(all, p.Value)
 			}

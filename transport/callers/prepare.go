@@ -1,7 +1,6 @@
 package callers
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -11,7 +10,6 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cluster/ledger"
@@ -42,6 +40,8 @@ type planner struct {
 	view    ledger.View
 	now     time.Time
 	quotas  map[string]bool // the limits for which an earlier change sets a quota
+	isBulk  bool            // there are several changes
+	resets  int             // the number of resets so far
 }
 
 // prepare checks changes, and returns their steps.
@@ -49,7 +49,7 @@ func (s *Service) prepare(ctx context.Context, now time.Time, who string, change
 	if len(changes) == 0 || len(changes) > MaxChanges {
 		return nil, fmt.Errorf("%w: %d changes, want 1 to %d", ErrRequest, len(changes), MaxChanges)
 	}
-	p := planner{service: s, rules: s.rules(), view: s.config.Node.Ledger().View(), now: now, quotas: map[string]bool{}}
+	p := planner{service: s, rules: s.rules(), view: s.config.Node.Ledger().View(), now: now, quotas: map[string]bool{}, isBulk: len(changes) > 1}
 	steps := make([]step, len(changes))
 	for i := range changes {
 		c := &changes[i]
@@ -102,7 +102,7 @@ func (p *planner) plan(ctx context.Context, c *Change, s *step) error {
 		s.entry.Selector, err = selectorOf(r, c.For)
 	}
 	if c.Action == Remove {
-		return p.planRemove(c, r, s, err)
+		return p.planRemove(c, s, err)
 	}
 	if err != nil {
 		return err
@@ -115,9 +115,12 @@ func (p *planner) plan(ctx context.Context, c *Change, s *step) error {
 			s.warnings = append(s.warnings, ids.DoubtTier(tier))
 		}
 	}
+	if r.isShadow() && c.Action == Set {
+		s.warnings = append(s.warnings, r.name()+" is a shadow limit, which refuses nothing")
+	}
 	switch c.Action {
 	case Set:
-		return p.planSet(c, r, s)
+		return p.planSet(ctx, c, r, s)
 	case Grant:
 		return p.planGrant(ctx, c, r, s)
 	default:
@@ -155,14 +158,14 @@ func selectorOf(r rule, values map[string]string) ([]keyparts.Part, error) {
 // checkTier returns an error if s selects a tier, and callers of other tiers share the buckets. A bucket cannot have two amounts.
 func checkTier(r rule, s *step) error {
 	names := r.partNames()
-	if valueOf(s.entry.Selector, keyparts.Tier) == "" || slices.Contains(names, keyparts.Tier) || slices.Contains(names, "identity.id") {
+	if valueOf(s.entry.Selector, keyparts.Tier) == "" || slices.Contains(names, keyparts.Tier) || slices.Contains(names, idPart) {
 		return nil
 	}
 	return refuse("callers of all tiers share the buckets of %s; want a part of its key, or deny or unlimited for the tier", r.name())
 }
 
 // planSet completes the step of an override.
-func (p *planner) planSet(c *Change, r rule, s *step) (err error) {
+func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err error) {
 	if s.entry.Amount, err = r.unit().ParseAmount(c.Amount); err != nil {
 		return refuse("%q is no amount for %s, which counts %s: %w", strict.Clip(c.Amount), r.name(), r.unit(), err)
 	}
@@ -173,21 +176,17 @@ func (p *planner) planSet(c *Change, r rule, s *step) (err error) {
 		err = checkTier(r, s)
 	}
 	p.quotas[c.Limit] = p.quotas[c.Limit] || override.IsQuota(s.entry.Amount)
-	s.before, s.after = amountsText(p.amounts(p.view, r, s.entry.Selector, "")), entryText(&s.entry)
+	s.before, s.after = amountsText(p.amounts(ctx, r, s.entry.Selector)), entryText(&s.entry)
 	return err
 }
 
 // planRemove completes the step of a removal. The argument unknown is the error about its limit or selector. An entry can be
 // removed even if the rules have changed since it was made.
-func (p *planner) planRemove(c *Change, r rule, s *step, unknown error) error {
-	if unknown == nil {
-		s.after = "no grant"
-		if c.ID == "" {
-			s.after = "no override"
-		}
+func (p *planner) planRemove(c *Change, s *step, unknown error) error {
+	if s.after = "removed"; unknown == nil {
 		return nil
 	}
-	s.entry.Selector, s.after = nil, "none"
+	s.entry.Selector = nil
 	for _, name := range slices.Sorted(maps.Keys(c.For)) {
 		s.entry.Selector = append(s.entry.Selector, keyparts.Part{Name: name, Value: c.For[name]})
 	}
@@ -195,43 +194,6 @@ func (p *planner) planRemove(c *Change, r rule, s *step, unknown error) error {
 		return unknown
 	}
 	return nil
-}
-
-// A tierAmount is the amount for the callers of one tier.
-type tierAmount struct {
-	tier   string
-	amount bucket.Limit
-}
-
-// amounts returns the amounts in v for the callers that selector names: one for each tier that they may have. The argument
-// tier is their tier, or "" if it is not known.
-func (p *planner) amounts(v ledger.View, r rule, selector []keyparts.Part, tier string) []tierAmount {
-	tiers := r.tiers()
-	if tier = cmp.Or(valueOf(selector, keyparts.Tier), tier); tier != "" || len(tiers) == 0 {
-		tiers = []string{tier}
-	}
-	all := make([]tierAmount, len(tiers))
-	for i, tier := range tiers {
-		all[i].tier = tier
-		all[i].amount, _ = describe(v, p.now, r, selector, tier)
-	}
-	return all
-}
-
-// amountsText describes amounts for a record.
-func amountsText(all []tierAmount) string {
-	if !slices.ContainsFunc(all, func(a tierAmount) bool { return a.amount != all[0].amount }) {
-		return amountText(all[0].amount)
-	}
-	const maxListed = 4
-	if len(all) > maxListed {
-		return "the amount of the tier"
-	}
-	words := make([]string, len(all))
-	for i, a := range all {
-		words[i] = a.tier + ": " + amountText(a.amount)
-	}
-	return strings.Join(words, ", ")
 }
 
 // isOfPolicy reports whether r is a limit of the policy. Only its callers have tiers.

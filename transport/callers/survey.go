@@ -18,7 +18,7 @@ import (
 	"github.com/noriahq/noria/transport/admit"
 )
 
-// maxReset is the largest number of buckets that keysOf returns.
+// maxReset is the largest number of buckets that allRows returns.
 const maxReset = 1000
 
 // A survey is the series of questions to the fleet that one answer needs. One goroutine uses it.
@@ -184,11 +184,10 @@ func (v *survey) checkCoverage(all []cluster.Findings) bool {
 	return partitions > 0 && missing <= 0
 }
 
-// keysOf returns the keys of all buckets of r that have the parts in selector. The error wraps cluster.ErrNotReady if a partition
+// allRows returns all buckets of s. The error wraps cluster.ErrNotReady if a partition
 // could not be searched, and ErrRequest if there are more than maxReset.
-func (s *Service) keysOf(ctx context.Context, r rule, selector []keyparts.Part) ([]string, error) {
-	v := s.newSurvey()
-	h, err := v.scan(ctx, []selection{{r, selector}}, cluster.Lookup{Most: maxReset})
+func (v *survey) allRows(ctx context.Context, s selection) ([]row, error) {
+	h, err := v.scan(ctx, []selection{s}, cluster.Lookup{Most: maxReset})
 	switch {
 	case err != nil:
 		return nil, err
@@ -196,13 +195,9 @@ func (s *Service) keysOf(ctx context.Context, r rule, selector []keyparts.Part) 
 		return nil, incompleteError(strings.Join(v.notes, "; "))
 	case len(h.cut) > 0:
 		return nil, fmt.Errorf("%w: %d buckets of %s match, which are too many to list; want more parts that select at most %d",
-			ErrRequest, h.cut[r.name()], r.name(), maxReset)
+			ErrRequest, h.cut[s.rule.name()], s.rule.name(), maxReset)
 	}
-	keys := make([]string, len(h.rows))
-	for i := range h.rows {
-		keys[i] = h.rows[i].Key
-	}
-	return keys, nil
+	return h.rows, nil
 }
 
 // An incompleteError has the reasons why a scan has left out partitions. A retry may help, as with a node that is not ready.

@@ -1,0 +1,65 @@
+package callers
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
+)
+
+// A tierAmount is the amount for the callers of one tier.
+type tierAmount struct {
+	tier   string
+	amount bucket.Limit
+}
+
+// amounts returns the amounts in force for the callers that selector names: one for each tier that they may have.
+func (p *planner) amounts(ctx context.Context, r rule, selector []keyparts.Part) []tierAmount {
+	tiers := r.tiers()
+	if tier, ok := p.tierOf(ctx, selector); ok || len(tiers) == 0 {
+		tiers = []string{tier}
+	}
+	all := make([]tierAmount, len(tiers))
+	for i, tier := range tiers {
+		all[i].tier = tier
+		all[i].amount, _ = describe(p.view, p.now, r, selector, tier)
+	}
+	return all
+}
+
+// tierOf returns the tier of the callers that selector names. ok is false if it is not known. Other members are asked only for a
+// single change.
+func (p *planner) tierOf(ctx context.Context, selector []keyparts.Part) (tier string, ok bool) {
+	tier, id := valueOf(selector, keyparts.Tier), valueOf(selector, idPart)
+	if tier != "" || id == "" {
+		return tier, tier != ""
+	}
+	v := p.service.newSurvey()
+	if c, ok := v.version.Callers.CallerByID(id); ok {
+		return c.Tier, true
+	}
+	if !p.isBulk {
+		if seen, _ := v.subjectsWithID(ctx, id); len(seen) > 0 { // after an error the tier is not known
+			return seen[0].tier, true
+		}
+	}
+	return "", false
+}
+
+// amountsText describes amounts for a record.
+func amountsText(all []tierAmount) string {
+	const maxListed = 4
+	switch {
+	case !slices.ContainsFunc(all, func(a tierAmount) bool { return a.amount != all[0].amount }):
+		return amountText(all[0].amount)
+	case len(all) > maxListed:
+		return "the amount of the tier"
+	}
+	words := make([]string, len(all))
+	for i, a := range all {
+		words[i] = a.tier + ": " + amountText(a.amount)
+	}
+	return strings.Join(words, "; ")
+}

@@ -1,0 +1,272 @@
+package callers_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+const changedLimits = `
+limits:
+  tokens: {unit: llm_tokens, key: [identity.id, model], limit: quota 1000 per day}
+  rate: {key: identity.id, limit: 100/m}
+  mixed: {key: identity.id, tiers: {free: quota 10 per day, pro: quota 900 per month}}
+  slots: {unit: concurrency, key: identity.org, limit: 5}
+  team: {key: header.X-Team, limit: quota 50}
+routes: {r: {path: /, kind: openai, upstreams: ['http://127.0.0.1:1'], limits: [tokens, rate, mixed, slots, team]}}
+`
+
+// A changer is a Service at one node, at midnight of 2000-01-01.
+type changer struct {
+	*callers.Service
+	t     *testing.T
+	node  *cluster.Node
+	rules *admit.Rules
+}
+
+func withChanger(t *testing.T, test func(*testing.T, changer)) {
+	t.Helper()
+	bubble.Test(t, func(t *testing.T) {
+		c := changer{t: t, node: clustertest.Start(t, "a").Node("a")}
+		var err error
+		if c.rules, err = admit.New(admit.Config{}.At(c.node)); err != nil {
+			t.Fatal(err)
+		}
+		c.usePolicy(changedLimits)
+		if c.Service, err = callers.New(callers.Config{Node: c.node, Rules: c.rules}); err != nil {
+			t.Fatal(err)
+		}
+		test(t, c)
+	})
+}
+
+func (c changer) usePolicy(text string) {
+	c.t.Helper()
+	p, err := policy.Parse("noria.yaml", []byte(text), nil)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	use, err := c.rules.Prepare(p)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	use()
+}
+
+// changeOf returns the change in line, whose fields are separated by |: action, limit, parts, amount, id, until, why.
+func changeOf(line string) callers.Change {
+	f := strings.Split(line+"||||||", "|")
+	c := callers.Change{Action: callers.Action(f[0]), Limit: f[1], For: map[string]string{}, Amount: f[3], ID: f[4], Until: f[5], Why: f[6]}
+	for part := range strings.FieldsSeq(f[2]) {
+		name, value, _ := strings.Cut(part, "=")
+		c.For[name] = value
+	}
+	return c
+}
+
+// must makes the changes in lines together.
+func (c changer) must(lines ...string) callers.ChangeResult {
+	c.t.Helper()
+	var all []callers.Change
+	for _, line := range lines {
+		all = append(all, changeOf(line))
+	}
+	result, err := c.Change(c.t.Context(), "bo", all...)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return result
+}
+
+func (c changer) list(f callers.Filter) []callers.Override {
+	c.t.Helper()
+	var all []callers.Override
+	for {
+		page, err := c.Overrides(f)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		if all, f.After = append(all, page.Overrides...), page.Next; f.After == "" {
+			return all
+		}
+	}
+}
+
+// history returns the records that f selects, the newest first.
+func (c changer) history(f callers.Filter) (all []string) {
+	c.t.Helper()
+	for {
+		page, err := c.History(f)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		for _, r := range page.Changes {
+			all = append(all, fmt.Sprintf("%s %s %s %s (%s): %s -> %s", r.Who, r.Action, r.Limit, r.For, r.Why, r.Before, r.After))
+		}
+		if f.After = page.Next; f.After == "" {
+			return all
+		}
+	}
+}
+
+// A bad change is refused with its reason, and the good one beside it is not made.
+func TestBadChangesChangeNothing(t *testing.T) {
+	withChanger(t, func(t *testing.T, c changer) {
+		c.must("grant|tokens|identity.id=ann|5|used")
+		before := c.node.Ledger().View()
+		for line, want := range map[string]string{
+			"raise|tokens|identity.id=ann|1/s":                                   "want set, grant, reset or remove",
+			"set|token|identity.id=ann|1/s":                                      `unknown limit "token"`,
+			"set|tokens|identity.org=acme|1/s":                                   "want identity.id or model",
+			"set|tokens||1/s":                                                    "such as identity.id=VALUE",
+			"set|tokens|identity.id=|1/s":                                        "has no value",
+			"set|tokens|tier=a identity.tier=b|1/s":                              "named twice",
+			"set|tokens|identity.id=ann":                                         "has no amount",
+			"set|tokens|identity.id=ann|concurrency 5":                           "which counts llm_tokens",
+			"set|tokens|identity.id=ann|5/s queue 5":                             "only requests can wait",
+			"set|slots|identity.org=acme|5/s":                                    "want how many requests at once",
+			"set|slots|tier=pro|9":                                               "callers of all tiers share",
+			"set|rate|identity.id=ann|1/s|x":                                     "only grants have one",
+			"set|rate|identity.id=ann|1/s||1999-12-31":                           "in the past",
+			"set|rate|identity.id=ann|1/s||-1h":                                  "in the past",
+			"set|rate|identity.id=ann|1/s||friday":                               "want a duration such as",
+			"set|rate|identity.id=ann|1/s||9999-01-01":                           "more than 100 years",
+			"set|rate|identity.id=ann|1/s|||" + strings.Repeat("x", 501):         "want at most 500",
+			"grant|tokens|identity.id=ann|5":                                     "has no id",
+			"grant|tokens|identity.id=ann|5|a\nb":                                "want one line",
+			"grant|tokens|identity.id=ann|-5|a":                                  "want a whole number of llm_tokens",
+			"grant|tokens|identity.id=ann|$5|a":                                  "want a whole number of llm_tokens",
+			"grant|tokens|identity.id=ann|5 per day|a":                           "want a whole number of llm_tokens",
+			"grant|tokens|identity.id=ann|6|used":                                "has the amount 5",
+			"grant|rate|identity.id=ann|5|a|7d":                                  "a grant adds to a quota, and rate has 100/m",
+			"grant|mixed|identity.id=ann|5|a":                                    "want an end for the grant",
+			"reset|tokens|tier=pro":                                              "want a reset for each caller",
+			"reset|tokens|identity.id=ann|5":                                     "want neither",
+			"remove|tokens|identity.id=ann":                                      "has no override",
+			"remove|tokens|identity.id=ann||other":                               `has no grant "other"`,
+			"remove|gone|identity.id=ann":                                        `unknown limit "gone"`,
+			"set|rate|a=1 b=1 c=1 d=1 e=1 f=1 g=1 h=1 i=1 identity.id=ann|1/s||": "want at most 9",
+		} {
+			_, err := c.Change(t.Context(), "bo", changeOf("set|team|header.X-Team=blue|deny"), changeOf(line))
+			isOurs := errors.Is(err, callers.ErrRequest) || errors.Is(err, callers.ErrConflict) || errors.Is(err, callers.ErrNotFound)
+			if !isOurs || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "change 2 of 2") {
+				t.Errorf("%.60q: got %v, want %q", line, err, want)
+			}
+		}
+		if c.node.Ledger().View() != before {
+			t.Errorf("the ledger has changed: %v", c.history(callers.Filter{}))
+		}
+	})
+}
+
+// Each change has who, why, before and after. One that repeats what is in force has no record.
+func TestHistoryOfChanges(t *testing.T) {
+	withChanger(t, func(t *testing.T, c changer) {
+		for _, key := range []string{"6:tokens3:ann1:a", "6:tokens3:ann1:b"} {
+			if _, err := c.node.Check(t.Context(), bucket.Request{Key: key, Limit: bucket.Limit{Burst: 1000, Window: bucket.Day}, Cost: 40}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, line := range []string{
+			"set|tokens|identity.id=ann|quota 5000 per day||2000-01-08|<b>launch</b>",
+			"set|tokens|identity.id=ann|quota 5000 per day||2000-01-08|<b>launch</b>",
+			"grant|tokens|identity.id=ann|20|t1",
+			"grant|tokens|identity.id=ann|20|t1|7d",
+			"set|rate|identity.id=anna|deny",
+			"reset|tokens|identity.id=ann",
+			"reset|tokens|identity.id=ann",
+			"remove|tokens|identity.id=ann||t1",
+			"grant|tokens|identity.id=ann|20|t1",
+			"set|tokens|identity.id=ann|unlimited",
+		} {
+			c.must(line)
+		}
+		want := []string{
+			"bo set tokens identity.id=ann (): quota 5000 per day until 2000-01-08T23:59:59Z -> unlimited",
+			"bo remove tokens identity.id=ann (): grant t1 of 20 until 2000-01-02T00:00:00Z -> removed",
+			"bo reset tokens identity.id=ann (): spent 80 in 2 buckets -> spent 0",
+			"bo grant tokens identity.id=ann (): quota 5000 per day -> quota 5020 per day, by grant t1 of 20 until 2000-01-02T00:00:00Z",
+			"bo set tokens identity.id=ann (<b>launch</b>): quota 1000 per day -> quota 5000 per day until 2000-01-08T23:59:59Z",
+		}
+		if diff := cmp.Diff(want, c.history(callers.Filter{Name: "ann", Most: 2})); diff != "" {
+			t.Error(diff)
+		}
+	})
+}
+
+// The answer warns of a change that may not do what the admin expects.
+func TestWarningsOfChanges(t *testing.T) {
+	withChanger(t, func(t *testing.T, c changer) {
+		c.must("set|mixed|identity.id=bob|deny", "grant|team|header.X-Team=blue|5|a")
+		for line, want := range map[string]string{
+			"set|rate|identity.id=ann|1/s":        "a stop of the whole fleet loses it",
+			"set|mixed|tier=por|1/s":              `no limit names the tier "por"`,
+			"grant|tokens|identity.id=ann|5|a|7d": "adds 5 to each period until it ends",
+			"grant|mixed|identity.id=bob|5|a|1h":  "adds nothing while mixed has deny",
+			"grant|team|header.X-Team=blue|5|a":   "counts once",
+			"reset|tokens|identity.id=ann":        "has spent nothing",
+		} {
+			if got := strings.Join(c.must(line).Warnings, "\n"); !strings.Contains(got, want) {
+				t.Errorf("%s: got %q, want %q", line, got, want)
+			}
+		}
+	})
+}
+
+// Pages have each entry once, also those of one batch. The list has no secrets, and no entries that have ended.
+func TestListOfOverrides(t *testing.T) {
+	withChanger(t, func(t *testing.T, c changer) {
+		lines := []string{"set|team|header.X-Team=secret|deny", "set|rate|identity.id=brief|1/s||1m"}
+		for i := range 100 {
+			lines = append(lines, fmt.Sprintf("grant|tokens|identity.id=ann|%d|t%d|never", i+1, i))
+		}
+		c.must(lines...)
+		if _, err := c.Change(t.Context(), "bo", changeOf("grant|tokens|identity.id=ann|1|more")); !errors.Is(err, callers.ErrConflict) {
+			t.Errorf("grant 101 gives %v, want ErrConflict", err)
+		}
+		time.Sleep(time.Minute)
+		all, records := c.list(callers.Filter{Most: 7}), c.history(callers.Filter{Most: 7})
+		if len(all) != 101 || len(records) != 102 || strings.Contains(fmt.Sprint(all, records), "secret") {
+			t.Errorf("got %d entries and %d records, want 101 and 102 without the header's value:\n%v", len(all), len(records), records)
+		}
+		if got := c.list(callers.Filter{Name: "secret"}); len(got) != 1 || got[0].Limit != "team" {
+			t.Errorf("the header's value finds %v, want its override", got)
+		}
+		if got := c.list(callers.Filter{Limit: "tokens"}); len(got) != 100 {
+			t.Errorf("tokens has %d entries, want 100", len(got))
+		}
+	})
+}
+
+// After a change of the policy, an entry that does not fit is marked, has no effect, and can be removed.
+func TestOverridesOutliveTheirLimit(t *testing.T) {
+	withChanger(t, func(t *testing.T, c changer) {
+		lines := []string{"|rate|identity.id=ann", "|slots|identity.org=acme", "|tokens|identity.id=ann"}
+		c.must("set"+lines[0]+"|1/s", "set"+lines[1]+"|9", "set"+lines[2]+"|deny")
+		c.usePolicy("limits: {rate: {key: client.ip, limit: 1/m}, slots: {key: identity.org, limit: 1/m}}\nroutes: {r: {path: /, limits: [rate, slots]}}")
+		for i, o := range c.list(callers.Filter{}) {
+			if o.Idle == "" {
+				t.Errorf("%v is not marked", o)
+			}
+			if u, err := c.Usage(t.Context(), callers.UsageQuery{Name: "acme"}); i <= 1 && (err != nil || len(u.Limits) != 1 || u.Limits[0].Amount != "1/m") {
+				t.Errorf("acme has %+v, %v; want the amount of the policy", u.Limits, err)
+			}
+			c.must("remove" + lines[i])
+		}
+		if got := c.list(callers.Filter{}); len(got) != 0 {
+			t.Errorf("%v are left", got)
+		}
+	})
+}
