@@ -42,6 +42,9 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 		case a.Op == OpReport:
 			a.Answer = Answer{}
 			n.onReport(a)
+		case a.Op == protocol.OpLedger:
+			a.Answer = Answer{}
+			n.ledger.onLedger(from, a)
 		case v == nil:
 			a.Answer = Answer{Status: NotHolder}
 		default:

@@ -11,7 +11,8 @@ import (
 
 // Leave takes the node out of the cluster. It blocks until three things are done. The other nodes have all its partitions with
 // their buckets. They also have copies of the replicas that it keeps; for that it waits at most 10 s. And gossip has told them
-// that the node leaves. If ctx ends before that, the others continue with replicas, as after a crash.
+// that the node leaves. If ctx ends before that, the others continue with replicas, as after a crash. The node also waits until a
+// member that stays has all of its ledger, for at most 10 s.
 //
 // With Config.State the node saves its buckets first. At the end it stops deciding, so that the files miss no admission, and
 // saves the buckets that the others have not taken over.
@@ -23,8 +24,9 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 	if err := n.HandOver(ctx); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, n.saver.saveLast()) }() //nolint:contextcheck // the rest is saved even if ctx has ended
-	_ = n.poll(ctx, n.refunds.areDone)                            // refunds end by themselves
+	defer func() { err = errors.Join(err, n.saver.saveLast(), n.ledger.store.flush()) }() //nolint:contextcheck // the rest is saved even if ctx has ended
+	_ = n.poll(ctx, n.refunds.areDone)                                                    // refunds end by themselves
+	n.ledger.handOver(ctx)
 	return n.openGossip().Leave(ctx)
 }
 

@@ -17,7 +17,8 @@
 //	share      what a node admits while a holder is lost
 //	telemetry  events, hot keys and counts for people
 //	gossip, known, discover   how nodes find each other
-//	snapshot   the files in which a node saves its buckets
+//	ledger     the map of overrides and API keys that all nodes have; amend.go and ledger*.go replicate it
+//	snapshot   the files in which a node saves its buckets and the ledger
 //
 // A Node has parts that build on each other: self, driver, asker and holder. The type of each part embeds the one before.
 package cluster
@@ -35,7 +36,6 @@ import (
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -61,9 +61,9 @@ type Node struct {
 	joiner     joiner
 	membership membership
 	readiness  readiness
+	ledger     ledgerSync
 
-	hot    *telemetry.HotKeys
-	ledger ledger.Map
+	hot *telemetry.HotKeys
 
 	traffic telemetry.Traffic
 	scans   scans
@@ -137,7 +137,8 @@ func (n *Node) connectParts(builder *ring.Builder) {
 	n.joiner.known.init()
 	n.membership.joiner, n.membership.rings.builder, n.membership.hasNewView = &n.joiner, builder, make(chan struct{}, 1)
 	n.membership.election.driver, n.membership.election.due = &n.driver, make(chan struct{}, 1)
-	n.readiness.asker, n.readiness.election = &n.asker, &n.membership.election
+	n.readiness.asker, n.readiness.election, n.readiness.ledger = &n.asker, &n.membership.election, &n.ledger
+	n.ledger.init(&n.driver, n.readiness.problems)
 }
 
 // gossipConfig returns the configuration of the node's gossip. The argument peer is the address of the node's transport.
@@ -162,6 +163,9 @@ func (n *Node) Run(ctx context.Context) error {
 	defer cancel()
 	if n.load(ctx); n.panicked.Load() != nil {
 		return n.logPanic()
+	}
+	if err := n.ledger.store.load(); err != nil {
+		return err
 	}
 	g, err := n.open(cancel)
 	if err != nil {
@@ -189,6 +193,8 @@ func (n *Node) Run(ctx context.Context) error {
 		n.charger.run,
 		n.refunds.run,
 		n.saver.run,
+		n.ledger.run,
+		n.ledger.store.run,
 		n.borrower.Run,
 	} {
 		tasks.Go(func() (err error) {

@@ -18,6 +18,7 @@ import (
 type readiness struct {
 	*asker
 	election *election
+	ledger   *ledgerSync
 }
 
 const (
@@ -31,8 +32,8 @@ const (
 	maxProblems = 8
 )
 
-// run closes the channel r.ready once the node has its partitions and the others use the same ring. Then it logs problems until
-// ctx ends.
+// run closes the channel r.ready once the node has its partitions and the ledger, and the others use the same ring. Then it logs
+// problems until ctx ends.
 func (r *readiness) run(ctx context.Context) error {
 	if err := r.awaitMembers(ctx); err != nil {
 		return err
@@ -40,6 +41,7 @@ func (r *readiness) run(ctx context.Context) error {
 	if err := r.awaitHolder(ctx); err != nil {
 		return err
 	}
+	close(r.ledger.mayFetch)
 	if err := r.awaitSuccessions(ctx); err != nil {
 		return err
 	}
@@ -51,6 +53,9 @@ func (r *readiness) run(ctx context.Context) error {
 		err := r.awaitNoProblems(ctx, &logged)
 		if err == nil {
 			isSound, err = r.awaitPartitions(ctx)
+		}
+		if err == nil && isSound {
+			err = r.poll(ctx, func() bool { isSound = r.ledger.hasStarted.Load(); return isSound || len(r.problems()) > 0 })
 		}
 		if err != nil {
 			return err

@@ -236,11 +236,17 @@ func (n *Node) onReport(a *Ask) {
 	}
 }
 
-// encodeReport returns the answer to q as JSON. It reports fewer hot keys if they are too long for a message.
+// encodeReport returns the answer to q as JSON. It reports fewer hot keys if they are too long for a message, and then fewer
+// events. The asker gets the other events with its next question.
 func (n *Node) encodeReport(q Question) ([]byte, error) {
-	for ; ; q.Hot /= 2 {
-		if body, err := json.Marshal(n.Report(q)); err != nil || len(body) <= MaxBody || q.Hot <= 0 {
+	for r := n.Report(q); ; {
+		switch body, err := json.Marshal(r); {
+		case err != nil || len(body) <= MaxBody || len(r.Hot) == 0 && len(r.Events) <= 1:
 			return body, err
+		case len(r.Hot) > 0:
+			r.Hot = r.Hot[:len(r.Hot)/2]
+		default:
+			r.Events = r.Events[:len(r.Events)/2]
 		}
 	}
 }

@@ -39,6 +39,7 @@ type Status struct {
 	Leased       uint64         `json:"leased"`             // checks that were allowed by a lease
 	Uptime       time.Duration  `json:"uptime_ns"`          // time since Run was called
 	State        *StateStatus   `json:"state,omitempty"`
+	Ledger       LedgerStatus   `json:"ledger,omitzero"`
 
 	Certificate *CertificateStatus `json:"certificate,omitempty"` // the certificate that expires next, or nil; Node.Status leaves it nil
 	Admin       string             `json:"admin,omitempty"`       // address of the admin port; empty without one; Node.Status leaves it empty
@@ -107,7 +108,7 @@ func (n *Node) Status() Status {
 	if started := n.startTime(); !started.IsZero() {
 		s.Uptime = time.Since(started)
 	}
-	s.State, s.Problems = n.saver.stateStatus(), n.readiness.problems()
+	s.State, s.Ledger, s.Problems = n.saver.stateStatus(), n.ledger.store.status(), n.readiness.problems()
 	v := n.view.Load()
 	if v == nil {
 		return s

@@ -45,6 +45,8 @@ const (
 
 	EventSilenced = telemetry.EventSilenced
 	EventHeard    = telemetry.EventHeard
+
+	EventAmended = telemetry.EventAmended
 )
 
 // counts has the numbers of decisions by holders. Leases, cached denials and the fallback count their own decisions.

@@ -1,21 +1,16 @@
 // Package ledger is the small map that every node of a fleet has in full: overrides, grants and API keys, with the history
-// of their changes. It does not interpret keys or values. Package cluster replicates and saves it.
+// of their changes. It does not interpret keys or values, but keys that begin with "h" belong to the history. It does no I/O and
+// reads no clock: package cluster replicates and saves it.
 package ledger
 
 import (
 	"cmp"
-	"errors"
-	"iter"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/google/btree"
 )
-
-// ErrFull is wrapped by the error about a change that would pass a bound of the ledger.
-var ErrFull = errors.New("the ledger is full")
 
 // A State is the state of an Entry.
 type State uint8
@@ -24,7 +19,7 @@ type State uint8
 const (
 	Live    State = iota
 	Removed       // a later entry may replace it
-	Final         // removed for good: no entry that is not Final replaces it
+	Final         // removed for good: no entry that is not Final replaces it, and it is never collected
 )
 
 // An Entry is one version of a key's value. Keys and values may be any bytes.
@@ -42,62 +37,91 @@ type Entry struct {
 // InForce reports whether e is live and has not ended at now, in ns since the Unix epoch.
 func (e *Entry) InForce(now int64) bool { return e.State == Live && (e.Until == 0 || now < e.Until) }
 
-// supersedes reports whether e replaces old, which has the same key.
-func (e *Entry) supersedes(old *Entry) bool {
-	if (e.State == Final) != (old.State == Final) {
-		return e.State == Final
+// compareVersions orders two entries with the same key. The greater one replaces the other.
+func compareVersions(a, b *Entry) int {
+	if (a.State == Final) != (b.State == Final) {
+		return cmp.Compare(a.State, b.State)
 	}
-	return cmp.Or(cmp.Compare(e.Stamp, old.Stamp), cmp.Compare(e.State, old.State), cmp.Compare(e.Until, old.Until), strings.Compare(e.Value, old.Value)) > 0
+	return cmp.Or(cmp.Compare(a.Stamp, b.Stamp), cmp.Compare(a.State, b.State), cmp.Compare(a.Until, b.Until), strings.Compare(a.Value, b.Value))
 }
 
-// A Record describes one change, for the audit. It has no secrets.
-type Record struct {
-	At   time.Time `json:"at"`   // set by the node
-	Node string    `json:"node"` // the node at which the change was made; set by it
-	Who  string    `json:"who"`  // the name of the admin's token
-	Why  string    `json:"why,omitempty"`
-
-	Action string `json:"action"`          // such as set, grant or revoke
-	Limit  string `json:"limit,omitempty"` // the name of the limit; "" for API keys
-	For    string `json:"for"`             // the callers, such as identity.id=ann
-	Before string `json:"before,omitempty"`
-	After  string `json:"after,omitempty"`
+// isCollectable reports whether e was removed or has ended before the horizon. The horizon 0 is before all entries.
+func (e *Entry) isCollectable(horizon int64) bool {
+	return horizon != 0 && (e.State == Removed || e.State == Live && e.Until != 0) && max(e.Stamp, e.Until) < horizon
 }
 
-// An Amendment is a set of changes that are made together.
-type Amendment struct {
-	Entries []Entry
-	Records []Record
-}
-
-// A Receipt states how far an Amendment has spread.
-type Receipt struct {
-	Members int      `json:"members"`           // all members of the fleet, including this node
-	Missing []string `json:"missing,omitempty"` // members that have not confirmed it yet; they get it later
-	Saved   bool     `json:"saved"`             // at least one member has it on its disk
-}
+// retention is how long a Map keeps an entry after it was removed or has ended.
+const retention = 30 * 24 * time.Hour
 
 // A Map is one node's copy of the ledger. The zero value is empty. It is safe for concurrent use, and readers never wait.
 type Map struct {
-	view atomic.Pointer[btree.BTreeG[*Entry]]
+	content atomic.Pointer[content]
 
-	mu      sync.Mutex
-	entries *btree.BTreeG[*Entry] // guarded by mu
+	mu      sync.Mutex // held during a change of content
+	horizon int64      // entries that were removed or have ended before it are collected; guarded by mu
 }
 
-// Merge merges entries into m.
-func (m *Map) Merge(entries ...Entry) {
+// Merge merges entries into m, and returns those that were newer than what m had. Readers see all of them or none.
+//
+// Of two entries with one key, a Final one wins over any other. Otherwise the later Stamp wins, and the other fields break a tie.
+// Of the history, the newest 10,000 records stay. Both rules pick the greatest elements of a total order, so merging is
+//
+//   - commutative: the order of entries and of calls does not matter;
+//   - associative: it does not matter how entries are grouped into calls, or whether they were merged into another Map first;
+//   - idempotent: merging an entry again changes nothing.
+//
+// So two Maps that were given the same entries are equal, until Collect is called. Merge applies no bounds: it never drops what
+// another node has accepted.
+func (m *Map) Merge(entries ...Entry) (news []Entry) {
+	entries = newestByKey(entries)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.entries == nil {
-		m.entries = btree.NewG(16, func(a, b *Entry) bool { return a.Key < b.Key })
-	}
+	v := m.View()
+	var edits []edit
 	for _, e := range entries {
-		if old, ok := m.entries.Get(&e); !ok || e.supersedes(old) {
-			m.entries.ReplaceOrInsert(&e)
+		old, has := v.Get(e.Key)
+		drops := e.isCollectable(m.horizon)
+		if has && compareVersions(&e, &old) > 0 || !has && !drops {
+			edits, news = append(edits, edit{Entry: e, drops: drops}), append(news, e)
 		}
 	}
-	m.view.Store(m.entries.Clone())
+	m.content.Store(v.edited(edits).withHistoryTrimmed().content)
+	return news
+}
+
+// newestByKey returns the winning entry of each key, in the order of the keys.
+func newestByKey(entries []Entry) []Entry {
+	entries = slices.Clone(entries)
+	slices.SortFunc(entries, func(a, b Entry) int {
+		if order := strings.Compare(a.Key, b.Key); order != 0 {
+			return order
+		}
+		return compareVersions(&b, &a)
+	})
+	return slices.CompactFunc(entries, func(a, b Entry) bool { return a.Key == b.Key })
+}
+
+// Collect drops the entries that were removed or have ended more than 30 days before the day of now, in UTC. Final entries stay.
+// Afterwards Merge stores no such entry, although it still lets one displace an older version.
+//
+// Collect reports whether the day differs from that of the last call. If it does not, Collect costs nothing.
+func (m *Map) Collect(now time.Time) bool {
+	horizon := stampOf(now.Truncate(24 * time.Hour).Add(-retention))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if horizon == m.horizon {
+		return false
+	}
+	m.horizon = horizon
+	v := m.View()
+	var edits []edit
+	for e := range v.From("") {
+		if e.isCollectable(horizon) {
+			edits = append(edits, edit{Entry: e, drops: true})
+		}
+	}
+	m.content.Store(v.edited(edits).content)
+	return true
 }
 
 // View returns the present content of m. It costs one atomic load. The view of a nil Map is empty.
@@ -105,46 +129,5 @@ func (m *Map) View() View {
 	if m == nil {
 		return View{}
 	}
-	return View{m.view.Load()}
+	return View{m.content.Load()}
 }
-
-// A View is the content of a Map at one moment. It is immutable. Two views are equal only if their content is. Its methods
-// also return entries that are removed or have ended, as long as the Map keeps them.
-type View struct{ entries *btree.BTreeG[*Entry] }
-
-// IsEmpty reports whether v has no entries.
-func (v View) IsEmpty() bool { return v.entries == nil || v.entries.Len() == 0 }
-
-// Get returns the entry of key.
-func (v View) Get(key string) (_ Entry, ok bool) {
-	for e := range v.From(key) {
-		if e.Key == key {
-			return e, true
-		}
-		break
-	}
-	return Entry{}, false
-}
-
-// From returns the entries whose keys are not less than key, in the order of their keys.
-func (v View) From(key string) iter.Seq[Entry] {
-	return func(yield func(Entry) bool) {
-		if v.entries != nil {
-			v.entries.AscendGreaterOrEqual(&Entry{Key: key}, func(e *Entry) bool { return yield(*e) })
-		}
-	}
-}
-
-// Scan returns the entries whose keys begin with prefix, in the order of their keys.
-func (v View) Scan(prefix string) iter.Seq[Entry] {
-	return func(yield func(Entry) bool) {
-		for e := range v.From(prefix) {
-			if !strings.HasPrefix(e.Key, prefix) || !yield(e) {
-				return
-			}
-		}
-	}
-}
-
-// History returns the records of the latest changes, the newest first.
-func (v View) History() iter.Seq[Record] { return func(func(Record) bool) {} }

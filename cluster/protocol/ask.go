@@ -31,18 +31,19 @@ const (
 	OpDrain             // take the Cost of the only check, or all tokens if there are fewer. Older nodes reject it
 	OpCollect           // send undelivered charges to the asker, the new holder of the checks' Partitions; one check without a Term stands for all. Older nodes reject it
 	OpInquire           // report whether a check of the asked node may still refund tokens of the only check's key. Older nodes reject it
+	OpLedger            // exchange entries of the ledger, as Body asks; there are no checks. Only nodes of version 8 or later get it
 )
 
-// Tells reports whether asks with o have a Body and no checks. Such asks are messages about partitions, or questions for reports.
-// The transport sends them on another stream than checks, so that no check waits behind them.
-func (o Op) Tells() bool { return o == OpTell || o == OpReport }
+// Tells reports whether asks with o have a Body and no checks. Such asks are messages about partitions or the ledger, or
+// questions for reports. The transport sends them on another stream than checks, so that no check waits behind them.
+func (o Op) Tells() bool { return o == OpTell || o == OpReport || o == OpLedger }
 
 // String returns the word for o in traces and logs.
 func (o Op) String() string {
 	words := [...]string{
 		OpTake: "take", OpRefund: "refund", OpReset: "reset", OpTell: "tell", OpCharge: "charge", OpForget: "forget",
 		OpLend: "lend", OpSettle: "settle", OpReport: "report", OpGive: "give", OpDrain: "drain", OpCollect: "collect",
-		OpInquire: "inquire",
+		OpInquire: "inquire", OpLedger: "ledger",
 	}
 	if int(o) < len(words) {
 		return words[o]
@@ -113,7 +114,7 @@ type Ask struct {
 	// Checks has 1 to MaxChecks entries, or none if Op.Tells returns true. An OpRefund has the checks of its OpTake.
 	Checks []Check
 
-	// Body is the message of an OpTell or the question of an OpReport, and has 1 to MaxBody bytes. With other operations it is
+	// Body is the message of an operation whose method Tells returns true, and has 1 to MaxBody bytes. With other operations it is
 	// empty. The transport does not read it. It belongs to the transport until the Ask is done, and to the asked node until its
 	// Answer returns.
 	Body []byte

@@ -15,8 +15,9 @@ import (
 //	5  a restarted node brings the buckets that it had saved
 //	6  an OpCharge with an ID charges once
 //	7  a holder that joins is admitted by a majority
+//	8  nodes replicate the ledger
 const (
-	Newest = 7
+	Newest = 8
 	Oldest = 4
 )
 

@@ -19,7 +19,7 @@ const (
 	nameLock = "lock"
 )
 
-// A Dir is the directory in which one node saves its buckets. Its methods are safe for concurrent use.
+// A Dir is the directory in which one node saves its buckets and the ledger. Its methods are safe for concurrent use.
 type Dir struct {
 	path        string
 	node, label string
@@ -50,7 +50,10 @@ func Open(path, node, label string) (*Dir, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	d := &Dir{path: path, node: node, label: label, lock: lock}
-	if err := d.chooseFile(); err != nil {
+	if err = d.checkLedger(); err == nil {
+		err = d.chooseFile()
+	}
+	if err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
 	return d, nil
@@ -74,14 +77,20 @@ func (d *Dir) chooseFile() error {
 			continue
 		case err != nil:
 			return fmt.Errorf("%s: %w", path, err)
-		case info.Node != d.node || info.Label != d.label:
-			return fmt.Errorf("%w: %s has what node %q of cluster %q has saved, this is node %q of %q: every node needs a directory of its own",
-				ErrForeign, d.path, info.Node, info.Label, d.node, d.label)
 		}
 		d.current, d.info = path, info
-		return nil
+		return d.checkOwner(&info.Head)
 	}
 	return nil
+}
+
+// checkOwner returns an error if another node has written the file with the header h.
+func (d *Dir) checkOwner(h *Head) error {
+	if h.Node == d.node && h.Label == d.label {
+		return nil
+	}
+	return fmt.Errorf("%w: %s has what node %q of cluster %q has saved, this is node %q of %q: every node needs a directory of its own",
+		ErrForeign, d.path, h.Node, h.Label, d.node, d.label)
 }
 
 // Path returns the path of the directory.

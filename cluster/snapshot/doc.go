@@ -1,4 +1,4 @@
-// Package snapshot saves a node's buckets in a directory. With them, a fleet that was stopped as a whole continues where it was.
+// Package snapshot saves a node's buckets and its copy of the ledger in a directory. With them, a fleet that was stopped as a whole continues where it was.
 //
 // # The directory
 //
@@ -19,4 +19,17 @@
 // Numbers are varints, wall times are ns since the Unix epoch, and texts have their length before them. All frames of
 // one partition follow each other, in ascending order of partitions. Later versions of this package can read version 1
 // too.
+//
+// # The format, version 2
+//
+// Version 2 adds the file named ledger, which exists from the first entry of the ledger on. The files of buckets stay as in
+// version 1, including the byte with their version. So a release that knows only version 1 loads the buckets, and neither reads nor
+// changes the ledger.
+//
+// The file ledger is the text "noria\n", the byte 2, a frame h of which only node and label count, and any number of frames
+//
+//	l  a batch of entries: a message of package cluster/internal/reconcile
+//
+// The ledger is the merge of all batches, in any order. A change appends frames and syncs the file. From time to time the file is
+// written whole to ledger.new, synced and renamed. A reader skips a torn or corrupted frame, and goes on with the next intact one.
 package snapshot

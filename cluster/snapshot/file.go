@@ -14,7 +14,7 @@ import (
 
 const (
 	magic   = "noria\n"
-	version = 1
+	version = 1 // of the files of buckets
 
 	// bodyMost is larger than any body: a message of package core has less than 256 KiB.
 	bodyMost = 1 << 20
@@ -68,16 +68,19 @@ type reader struct {
 	ended bool
 }
 
-// newReader reads the header of a file.
-func newReader(f io.Reader) (*reader, error) {
+// newReader reads the header of a file of buckets.
+func newReader(f io.Reader) (*reader, error) { return newReaderUpTo(f, version) }
+
+// newReaderUpTo reads the header of a file whose format may be the given one or older.
+func newReaderUpTo(f io.Reader, newest byte) (*reader, error) {
 	r := &reader{from: bufio.NewReaderSize(f, 1<<17), crc: crcTable()}
 	var begin [len(magic) + 1]byte
 	if _, err := io.ReadFull(r.from, begin[:]); err != nil || string(begin[:len(magic)]) != magic {
 		return nil, tornError("it does not begin with the file header")
 	}
 	switch v := begin[len(magic)]; {
-	case v > version:
-		return nil, fmt.Errorf("%w: it has format %d, this one reads %d and older", ErrVersion, v, version)
+	case v > newest:
+		return nil, fmt.Errorf("%w: it has format %d, this one reads %d and older", ErrVersion, v, newest)
 	case v == 0:
 		return nil, tornError("format 0")
 	}

@@ -17,10 +17,11 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/pairs"
+	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/ring"
 )
 
-// An Event is a change of the membership, or of the partitions that a node holds, as one node saw it.
+// An Event is a change of the membership, of the partitions that a node holds, or of the ledger, as one node saw it.
 type Event struct {
 	// Seq is the number of the event, from 1 for the first in a run of Node.
 	Seq uint64 `json:"seq"`
@@ -45,6 +46,12 @@ type Event struct {
 
 	// Policy belongs to EventPolicy. It is the hash of Member's new policy, in hexadecimal, or "" for none.
 	Policy string `json:"policy,omitempty"`
+
+	// Change belongs to EventAmended. It names callers, so only a viewer with the right to see keys may get it.
+	Change *ledger.Record `json:"change,omitempty"`
+
+	// More belongs to EventAmended. It is the number of further changes that were made together with this one and have no event.
+	More int `json:"more,omitempty"`
 }
 
 // An EventKind is the kind of an Event.
@@ -69,6 +76,8 @@ const (
 
 	EventSilenced EventKind = "silenced" // Node stopped deciding, because not enough members hear it
 	EventHeard    EventKind = "heard"    // Node decides again
+
+	EventAmended EventKind = "amended" // an admin made Change at Node
 )
 
 // IsMembership reports whether k is a change of the membership. All nodes record such a change. Only Node records the other
@@ -77,7 +86,8 @@ func (k EventKind) IsMembership() bool {
 	switch k {
 	case EventJoined, EventBack, EventDraining, EventLeft, EventDead, EventPolicy:
 		return true
-	case EventTakenIn, EventHandedOver, EventPromoted, EventCold, EventFounded, EventGivenUp, EventFenced, EventSilenced, EventHeard:
+	case EventTakenIn, EventHandedOver, EventPromoted, EventCold, EventFounded, EventGivenUp, EventFenced, EventSilenced, EventHeard,
+		EventAmended:
 	}
 	return false
 }
@@ -112,6 +122,9 @@ const (
 
 	// maxFirstMembers limits the number of EventJoined events for the members that a node finds when it starts.
 	maxFirstMembers = 100
+
+	// maxChanges limits the number of EventAmended events for changes that are made together.
+	maxChanges = 10
 
 	// maxKnown is how many members a node remembers, to distinguish new members from members that come back.
 	maxKnown = 1000
@@ -155,6 +168,19 @@ func (e *Events) addLocked(ev Event) {
 	e.kept[(e.last-1)%maxEvents] = ev
 	close(e.more)
 	e.more = make(chan struct{})
+}
+
+// AddChanges adds events for changes that were made together. Only the first few get one, so that other events stay.
+func (e *Events) AddChanges(records []ledger.Record) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for i, r := range records[:min(len(records), maxChanges)] {
+		ev := Event{Kind: EventAmended, Change: &r}
+		if i == maxChanges-1 {
+			ev.More = len(records) - maxChanges
+		}
+		e.addLocked(ev)
+	}
 }
 
 // AddMoves records how many partitions moved, for each kind of move and each other member. Flush later turns them into events.

@@ -48,6 +48,8 @@ func Sentence(ev cluster.Event) string {
 		return node + " does not decide: too few members hear it"
 	case cluster.EventHeard:
 		return node + " decides again"
+	case cluster.EventAmended: // without the change itself, which not every viewer may see
+		return node + " took a change from an admin"
 	}
 	return node + ": " + string(ev.Kind)
 }

@@ -64,6 +64,9 @@ const (
 	// Inquire is from the holder of the only check's key. It asks whether a Take of the asked node, with a hold up to the given one, may
 	// still get a Refund for that key. held is 1 in the answer if so. Nodes that do not know it call it invalid.
 	Op_OP_INQUIRE Op = 12
+	// Ledger exchanges entries of the fleet's ledger. The ask and the answer have a body, and there are no checks. Only nodes that
+	// speak protocol 8 get it.
+	Op_OP_LEDGER Op = 13
 )
 
 // Enum value maps for Op.
@@ -82,6 +85,7 @@ var (
 		10: "OP_DRAIN",
 		11: "OP_COLLECT",
 		12: "OP_INQUIRE",
+		13: "OP_LEDGER",
 	}
 	Op_value = map[string]int32{
 		"OP_TAKE":    0,
@@ -97,6 +101,7 @@ var (
 		"OP_DRAIN":   10,
 		"OP_COLLECT": 11,
 		"OP_INQUIRE": 12,
+		"OP_LEDGER":  13,
 	}
 )
 
@@ -1675,7 +1680,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\" \n" +
 	"\fKeysResponse\x12\x10\n" +
-	"\x03ids\x18\x01 \x03(\tR\x03ids*\xbf\x01\n" +
+	"\x03ids\x18\x01 \x03(\tR\x03ids*\xce\x01\n" +
 	"\x02Op\x12\v\n" +
 	"\aOP_TAKE\x10\x00\x12\r\n" +
 	"\tOP_REFUND\x10\x01\x12\f\n" +
@@ -1692,7 +1697,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\n" +
 	"OP_COLLECT\x10\v\x12\x0e\n" +
 	"\n" +
-	"OP_INQUIRE\x10\f*\x98\x01\n" +
+	"OP_INQUIRE\x10\f\x12\r\n" +
+	"\tOP_LEDGER\x10\r*\x98\x01\n" +
 	"\x06Window\x12\x0f\n" +
 	"\vWINDOW_NONE\x10\x00\x12\x10\n" +
 	"\fWINDOW_FIXED\x10\x01\x12\x0f\n" +

@@ -1,0 +1,151 @@
+package reconcile
+
+import (
+	"encoding/binary"
+	"errors"
+	"iter"
+
+	"github.com/noriahq/noria/cluster/ledger"
+)
+
+// A Message is an ask about the ledger, or its answer. A frame of the saved ledger is a Message too, with only entries.
+//
+// Its bytes are the flags, Done, the entries and the spans; each of the two lists has its length before it. An entry is its key,
+// value, state, stamp and end. A span is its two keys, its count and its digest. Numbers are unsigned varints, and texts have their
+// length before them. Readers ignore further flags and bytes, so that later releases can add some.
+type Message struct {
+	Flags   Flags
+	Entries []ledger.Entry // for the receiver to merge
+	Spans   []ledger.Span  // as the sender has them
+	Done    int            // in an answer: how many of the ask's spans it covers
+}
+
+// Flags qualify a Message.
+type Flags uint64
+
+// The flags of an ask.
+const (
+	Probe   Flags = 1 << iota // the only span is the asker's whole copy; the answer has the same of the asked node
+	Confirm                   // the asker wants to know whether the entries are on the disk
+)
+
+// The flags of an answer.
+const (
+	Complete  Flags = 1 << (iota + 2) // the node has got the fleet's ledger since it started
+	Covers                            // the node has all that the probe's span stands for
+	Leaving                           // the node is about to leave
+	Saved                             // the node has all its entries on its disk
+	Saving                            // it is still writing them
+	SaveFails                         // it cannot write them
+)
+
+// Has reports whether m has the flag.
+func (m *Message) Has(f Flags) bool { return m.Flags&f != 0 }
+
+// batchBytes is the size after which a message takes no further entry or span. With the largest entry, or the largest spans of
+// one split, it stays below protocol.MaxBody.
+const batchBytes = 128 << 10
+
+func entrySize(e *ledger.Entry) int { return len(e.Key) + len(e.Value) + 25 }
+
+func spanSize(s *ledger.Span) int { return len(s.From) + len(s.To) + 20 }
+
+// Batches groups entries so that each group fits into a message. A batch is valid until the next one.
+func Batches(entries iter.Seq[ledger.Entry]) iter.Seq[[]ledger.Entry] {
+	return func(yield func([]ledger.Entry) bool) {
+		var batch []ledger.Entry
+		size := 0
+		for e := range entries {
+			if batch, size = append(batch, e), size+entrySize(&e); size >= batchBytes {
+				if !yield(batch) {
+					return
+				}
+				batch, size = batch[:0], 0
+			}
+		}
+		if len(batch) > 0 {
+			yield(batch)
+		}
+	}
+}
+
+// Encode returns the bytes of m.
+func (m *Message) Encode() []byte {
+	size := 16
+	for i := range m.Entries {
+		size += entrySize(&m.Entries[i])
+	}
+	b := appendNumbers(make([]byte, 0, size), uint64(m.Flags), uint64(m.Done), uint64(len(m.Entries)))
+	for _, e := range m.Entries {
+		b = appendNumbers(appendText(appendText(b, e.Key), e.Value), uint64(e.State), uint64(e.Stamp), uint64(e.Until))
+	}
+	b = appendNumbers(b, uint64(len(m.Spans)))
+	for _, s := range m.Spans {
+		b = appendNumbers(appendText(appendText(b, s.From), s.To), uint64(s.Count), s.Digest)
+	}
+	return b
+}
+
+func appendNumbers(b []byte, numbers ...uint64) []byte {
+	for _, n := range numbers {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b
+}
+
+func appendText(b []byte, s string) []byte { return append(appendNumbers(b, uint64(len(s))), s...) }
+
+var errMalformed = errors.New("malformed message about the ledger")
+
+// Decode returns the message in b. The message does not use b's memory.
+func Decode(b []byte) (Message, error) {
+	const maxCount = 1<<31 - 1
+	c := cursor{bytes: b, text: string(b)}
+	m := Message{Flags: Flags(c.number()), Done: int(c.upTo(maxCount))}
+	for n := c.number(); n > 0 && !c.isBad; n-- {
+		m.Entries = append(m.Entries, ledger.Entry{
+			Key: c.string(), Value: c.string(), State: ledger.State(c.upTo(uint64(ledger.Final))), Stamp: int64(c.number()), Until: int64(c.number()),
+		})
+	}
+	for n := c.number(); n > 0 && !c.isBad; n-- {
+		m.Spans = append(m.Spans, ledger.Span{From: c.string(), To: c.string(), Count: int(c.upTo(maxCount)), Digest: c.number()})
+	}
+	if c.isBad {
+		return Message{}, errMalformed
+	}
+	return m, nil
+}
+
+// A cursor reads the values of a message.
+type cursor struct {
+	bytes []byte
+	text  string // the same as bytes; the results of string share it
+	at    int
+	isBad bool
+}
+
+func (c *cursor) number() uint64 {
+	n, size := binary.Uvarint(c.bytes[c.at:])
+	if size <= 0 {
+		c.isBad = true
+		return 0
+	}
+	c.at += size
+	return n
+}
+
+func (c *cursor) upTo(most uint64) uint64 {
+	n := c.number()
+	c.isBad = c.isBad || n > most
+	return min(n, most)
+}
+
+func (c *cursor) string() string {
+	size := c.number()
+	if size > uint64(len(c.text)-c.at) {
+		c.isBad = true
+		return ""
+	}
+	c.at += int(size)
+	return c.text[c.at-int(size) : c.at]
+}

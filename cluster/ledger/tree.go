@@ -1,0 +1,211 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"slices"
+	"sort"
+	"strings"
+
+	"github.com/noriahq/noria/ring"
+)
+
+// A node is a node of an immutable B+ tree. An edit copies the path to its leaf. A leaf packs its entries into one string, so an
+// entry takes 25 bytes besides its key and value, and the garbage collector has nothing to follow in it.
+//
+// Nodes that shrink are not joined with their neighbours. Empty ones are dropped.
+type node struct {
+	first  string // the least key below the node
+	count  int    // of the entries below the node
+	digest uint64 // the sum of their hashes
+
+	children []*node // nil in a leaf
+
+	packed string  // for each entry: key, state, stamp, until and value
+	places []place // of the entries in packed
+}
+
+// A place has the offsets of an entry in node.packed. The entry ends where the next begins.
+type place struct{ key, header uint32 }
+
+const (
+	maxFanout  = 64 // the most entries of a leaf, and the most children of another node
+	headerSize = 1 + 8 + 8
+)
+
+// An edit stores an entry, or drops the entry with its key.
+type edit struct {
+	Entry
+	drops bool
+}
+
+func newLeaf(entries []Entry) *node {
+	size := 0
+	for i := range entries {
+		size += len(entries[i].Key) + headerSize + len(entries[i].Value)
+	}
+	n := &node{count: len(entries), places: make([]place, len(entries))}
+	var packed strings.Builder
+	packed.Grow(size)
+	for i := range entries {
+		e := &entries[i]
+		n.places[i] = place{key: uint32(packed.Len()), header: uint32(packed.Len() + len(e.Key))}
+		header := [headerSize]byte{byte(e.State)}
+		binary.LittleEndian.PutUint64(header[1:], uint64(e.Stamp))
+		binary.LittleEndian.PutUint64(header[9:], uint64(e.Until))
+		packed.WriteString(e.Key)
+		packed.Write(header[:])
+		packed.WriteString(e.Value)
+	}
+	n.packed = packed.String()
+	n.first = n.key(0)
+	for i := range entries {
+		n.digest += n.hash(i)
+	}
+	return n
+}
+
+func newBranch(children []*node) *node {
+	n := &node{first: children[0].first, children: slices.Clone(children)}
+	for _, child := range children {
+		n.count, n.digest = n.count+child.count, n.digest+child.digest
+	}
+	return n
+}
+
+// grouped divides items evenly among as few nodes as possible.
+func grouped[T any](items []T, newNode func([]T) *node) []*node {
+	nodes := make([]*node, (len(items)+maxFanout-1)/maxFanout)
+	for i := range nodes {
+		nodes[i] = newNode(items[i*len(items)/len(nodes) : (i+1)*len(items)/len(nodes)])
+	}
+	return nodes
+}
+
+// rootOf returns a root above the given siblings, or nil if there are none.
+func rootOf(nodes []*node) *node {
+	for len(nodes) > 1 {
+		nodes = grouped(nodes, newBranch)
+	}
+	if len(nodes) == 0 {
+		return nil
+	}
+	return nodes[0]
+}
+
+// edited returns the nodes that replace n after the edits, which are sorted by key.
+func (n *node) edited(edits []edit) []*node {
+	if n.children == nil {
+		return grouped(n.editedEntries(edits), newLeaf)
+	}
+	children := make([]*node, 0, len(n.children)+1)
+	for i, child := range n.children {
+		own := len(edits)
+		if i+1 < len(n.children) {
+			own = sort.Search(own, func(k int) bool { return edits[k].Key >= n.children[i+1].first })
+		}
+		if own == 0 {
+			children = append(children, child)
+			continue
+		}
+		children, edits = append(children, child.edited(edits[:own])...), edits[own:]
+	}
+	return grouped(children, newBranch)
+}
+
+// editedEntries returns the entries of a leaf after the edits.
+func (n *node) editedEntries(edits []edit) []Entry {
+	entries, i := make([]Entry, 0, n.count+len(edits)), 0
+	for k := range edits {
+		for ; i < n.count && n.key(i) <= edits[k].Key; i++ {
+			if n.key(i) != edits[k].Key {
+				entries = append(entries, n.entry(i))
+			}
+		}
+		if !edits[k].drops {
+			entries = append(entries, edits[k].Entry)
+		}
+	}
+	for ; i < n.count; i++ {
+		entries = append(entries, n.entry(i))
+	}
+	return entries
+}
+
+// key returns the key of a leaf's entry.
+func (n *node) key(i int) string { return n.packed[n.places[i].key:n.places[i].header] }
+
+// end returns the offset at which a leaf's entry ends.
+func (n *node) end(i int) int {
+	if i+1 < len(n.places) {
+		return int(n.places[i+1].key)
+	}
+	return len(n.packed)
+}
+
+// entry returns an entry of a leaf.
+func (n *node) entry(i int) Entry {
+	rest := n.packed[n.places[i].header:n.end(i)]
+	return Entry{Key: n.key(i), State: State(rest[0]), Stamp: readInt(rest[1:]), Until: readInt(rest[9:]), Value: rest[headerSize:]}
+}
+
+func readInt(s string) int64 { return int64(binary.LittleEndian.Uint64([]byte(s[:8]))) }
+
+// hash returns the hash of a leaf's entry. Nodes compare sums of these, so it is part of their protocol.
+func (n *node) hash(i int) uint64 {
+	return ring.Hash(n.packed[n.places[i].key:n.end(i)]) * uint64(2*len(n.key(i))+1)
+}
+
+// search returns the index of a leaf's first entry whose key is not less than key.
+func (n *node) search(key string) int {
+	return sort.Search(n.count, func(i int) bool { return n.key(i) >= key })
+}
+
+// childFor returns the index of the child in which key belongs.
+func (n *node) childFor(key string) int {
+	return sort.Search(len(n.children)-1, func(i int) bool { return n.children[i+1].first > key })
+}
+
+// ascend yields the entries from a key on, as long as their keys have the prefix. It reports whether it reached the end of n.
+func (n *node) ascend(from, prefix string, yield func(Entry) bool) bool {
+	if n.children != nil {
+		for _, child := range n.children[n.childFor(from):] {
+			if !child.ascend(from, prefix, yield) {
+				return false
+			}
+		}
+		return true
+	}
+	for i := n.search(from); i < n.count; i++ {
+		if !strings.HasPrefix(n.key(i), prefix) || !yield(n.entry(i)) {
+			return false
+		}
+	}
+	return true
+}
+
+// before returns the count and the digest of the entries whose keys are less than key.
+func (n *node) before(key string) (count int, digest uint64) {
+	for n.children != nil {
+		i := n.childFor(key)
+		for _, child := range n.children[:i] {
+			count, digest = count+child.count, digest+child.digest
+		}
+		n = n.children[i]
+	}
+	for i := range n.search(key) {
+		count, digest = count+1, digest+n.hash(i)
+	}
+	return count, digest
+}
+
+// keyAt returns the key that has the given number of keys before it.
+func (n *node) keyAt(rank int) string {
+	for n.children != nil {
+		i := 0
+		for ; rank >= n.children[i].count; i++ {
+			rank -= n.children[i].count
+		}
+		n = n.children[i]
+	}
+	return n.key(rank)
+}

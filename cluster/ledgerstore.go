@@ -1,0 +1,266 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"iter"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/snapshot"
+)
+
+// LedgerStatus describes a node's copy of the ledger. It is zero if the ledger is empty.
+type LedgerStatus struct {
+	Entries int    `json:"entries"`           // including those that are removed or have ended, and excluding the history
+	Digest  string `json:"digest"`            // a short hash, in hexadecimal; nodes with the same content have the same
+	Unsaved string `json:"unsaved,omitempty"` // why the node cannot write its copy to Config.State; empty if it can
+}
+
+// A ledgerStore is the node's copy of the ledger, in memory and in Config.State.
+//
+// The node's own changes go to the disk first, so that one that cannot be saved is not made. Those of other nodes go to memory
+// first, because a revocation must hold although a disk is full, and because the stream that brings them must not wait for a disk.
+type ledgerStore struct {
+	entries ledger.Map
+	dir     *snapshot.Dir // nil for a node that saves nothing
+	log     *slog.Logger
+	wake    chan struct{} // has a value when run has work
+
+	writing  sync.Mutex // held while the file is read or written; taken before mu
+	inFile   int        // entries in the file, including those that were replaced; guarded by writing
+	isLoaded bool       // guarded by writing
+
+	mu      sync.Mutex
+	backlog []ledger.Entry // in memory and not in the file; guarded by mu
+	isStale bool           // the file has to be written whole; guarded by mu
+	flushed chan struct{}  // closed when the next flush has ended; nil if there is nothing to flush; guarded by mu
+	writes  chan struct{}  // the same for the flush that is under way; guarded by mu
+	failure error          // of the last flush; guarded by mu
+}
+
+const (
+	// maxBacklog is how many entries wait for the disk. Beyond it the file is written whole instead.
+	maxBacklog = 50_000
+
+	// saveRetry is the pause after a write of the ledger has failed.
+	saveRetry = 2 * time.Second
+
+	// saveWait is how long the answer to another node waits for the disk. That node then asks again.
+	saveWait = 20 * time.Millisecond
+)
+
+// An unsavedError is the reason why the ledger could not be written.
+type unsavedError struct{ cause error }
+
+func (e unsavedError) Error() string   { return "the ledger could not be saved: " + e.cause.Error() }
+func (e unsavedError) Unwrap() []error { return []error{ErrNotSaved, e.cause} }
+
+// load reads the saved ledger, once. It skips damaged parts. Any other error ends the node, which would else replace the file.
+func (s *ledgerStore) load() error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	if s.dir == nil || s.isLoaded {
+		return nil
+	}
+	var read []ledger.Entry
+	err := s.dir.ReadLedger(func(batch []byte) error {
+		m, err := reconcile.Decode(batch)
+		s.inFile += len(m.Entries)
+		if read = append(read, m.Entries...); len(read) >= 1000 { // each Merge copies a path of the tree
+			s.entries.Merge(read...)
+			read = read[:0]
+		}
+		return err
+	})
+	s.entries.Merge(read...)
+	if errors.Is(err, snapshot.ErrTorn) {
+		s.log.Error("a part of the saved ledger cannot be read, it is skipped", "err", err)
+		s.rewriteSoon()
+	} else if err != nil {
+		return fmt.Errorf("read the saved ledger: %w", err)
+	}
+	s.isLoaded = true
+	return nil
+}
+
+// commit saves the node's own change and then merges it. An error wraps ErrNotSaved.
+func (s *ledgerStore) commit(entries []ledger.Entry) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	if s.dir != nil {
+		if err := s.append(entries); err != nil {
+			return fmt.Errorf("%w; nothing is changed: free the disk, or make the change at another node", unsavedError{err})
+		}
+	}
+	s.entries.Merge(entries...)
+	return nil
+}
+
+// merge merges entries of another node, and has run save those that are new.
+func (s *ledgerStore) merge(entries []ledger.Entry) {
+	if len(entries) == 0 {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if news := s.entries.Merge(entries...); len(news) > 0 && s.dir != nil {
+		if s.backlog = append(s.backlog, news...); len(s.backlog) > maxBacklog {
+			s.backlog, s.isStale = nil, true
+		}
+		s.requestFlush()
+	}
+}
+
+// rewriteSoon has run write the file whole.
+func (s *ledgerStore) rewriteSoon() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isStale = true
+	s.requestFlush()
+}
+
+// requestFlush wakes run. The caller holds mu.
+func (s *ledgerStore) requestFlush() {
+	if s.flushed == nil {
+		s.flushed = make(chan struct{})
+	}
+	signal(s.wake)
+}
+
+// confirm waits a moment until all that is merged is on the disk, and returns the flag with the outcome. It is 0 without State.
+func (s *ledgerStore) confirm() reconcile.Flags {
+	if s.dir == nil {
+		return 0
+	}
+	s.mu.Lock()
+	done, failure := s.flushed, s.failure
+	if done == nil {
+		done = s.writes
+	}
+	s.mu.Unlock()
+	if done != nil && failure == nil {
+		late := time.NewTimer(saveWait)
+		defer late.Stop()
+		select {
+		case <-done:
+		case <-late.C:
+			return reconcile.Saving
+		}
+		failure = s.lastFailure()
+	}
+	if failure != nil {
+		return reconcile.SaveFails
+	}
+	return reconcile.Saved
+}
+
+func (s *ledgerStore) lastFailure() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failure
+}
+
+// run writes what other nodes send, until ctx ends.
+func (s *ledgerStore) run(ctx context.Context) error {
+	for wake, retry := s.wake, (<-chan time.Time)(nil); ; {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-wake:
+		case <-retry:
+		}
+		wake, retry = s.wake, nil
+		hasFailed := s.lastFailure() != nil
+		if err := s.flush(); err != nil {
+			if wake, retry = nil, time.After(saveRetry); !hasFailed {
+				s.log.Error("cannot save the ledger, trying again", "err", err)
+			}
+		}
+	}
+}
+
+// flush writes all that is only in memory. An error wraps ErrNotSaved.
+func (s *ledgerStore) flush() (err error) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	s.mu.Lock()
+	backlog, isStale, done := s.backlog, s.isStale, s.flushed
+	s.backlog, s.isStale, s.flushed, s.writes = nil, false, nil, done
+	s.mu.Unlock()
+	if done == nil {
+		return nil
+	}
+	defer close(done)
+	if isStale {
+		err = s.rewrite(nil)
+	} else {
+		err = s.append(backlog)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.writes, s.failure = nil, nil; err != nil {
+		s.failure, s.isStale = unsavedError{err}, true
+		s.requestFlush()
+	}
+	return s.failure
+}
+
+// append adds entries to the file. If most of the file is out of date, it has run write it whole. The caller holds writing.
+func (s *ledgerStore) append(entries []ledger.Entry) error {
+	err := s.dir.AppendLedger(encodeBatches(slices.Values(entries)))
+	if errors.Is(err, fs.ErrNotExist) {
+		return s.rewrite(entries)
+	}
+	if err != nil {
+		return err
+	}
+	if s.inFile += len(entries); s.inFile > 2*(s.entries.View().Span("", "").Count+len(entries))+1000 {
+		s.rewriteSoon()
+	}
+	return nil
+}
+
+// rewrite replaces the file by one with the present content and the given entries. The caller holds writing.
+func (s *ledgerStore) rewrite(more []ledger.Entry) error {
+	v := s.entries.View()
+	err := s.dir.WriteLedger(encodeBatches(func(yield func(ledger.Entry) bool) {
+		for e := range v.From("") {
+			if !yield(e) {
+				return
+			}
+		}
+		slices.Values(more)(yield)
+	}))
+	if err == nil {
+		s.inFile = v.Span("", "").Count + len(more)
+	}
+	return err
+}
+
+// encodeBatches returns messages with the given entries.
+func encodeBatches(entries iter.Seq[ledger.Entry]) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		for batch := range reconcile.Batches(entries) {
+			if !yield((&reconcile.Message{Entries: batch}).Encode()) {
+				return
+			}
+		}
+	}
+}
+
+func (s *ledgerStore) status() (status LedgerStatus) {
+	if v := s.entries.View(); !v.IsEmpty() {
+		status.Entries, status.Digest = v.Len(), fmt.Sprintf("%08x", v.Span("", "").Digest>>32)
+	}
+	if err := s.lastFailure(); err != nil {
+		status.Unsaved = err.Error()
+	}
+	return status
+}

@@ -1,0 +1,304 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// A ledgerSync keeps the node's copy of the ledger equal to those of the other members.
+//
+// Amend pushes a change to all members. To repair what a push has missed, the node probes one member every second: the two compare
+// the digests of their copies, and if these differ, each pulls from the other. A node with an empty ledger probes only for some
+// seconds after the members have changed, so a fleet that does not use the ledger has no traffic for it.
+type ledgerSync struct {
+	*driver
+	store    ledgerStore
+	wallTime func() time.Time
+	problems func() []string // returns what keeps the node from being ready
+
+	mayFetch   chan struct{} // closed when a node that starts knows the members
+	hasStarted atomic.Bool   // awaitLedger has returned
+	isComplete atomic.Bool   // the node has got the fleet's ledger since it started, so that a joiner may rely on its copy
+	misses     atomic.Uint64 // counts failed probes of a gateway's partner
+
+	amending chan struct{} // has a value while Amend makes a change
+	isSealed atomic.Bool   // the node leaves, and makes no more changes
+	wake     chan struct{} // has a value when a member has entries that this node may lack
+
+	peersMu sync.Mutex
+	due     map[ring.Member]bool        // members to probe at the next turn; guarded by peersMu
+	pulled  map[ring.Member]ledger.Span // each member's copy at the start of the last complete pull; guarded by peersMu
+}
+
+const (
+	// ledgerProtocol is the first version of the protocol with the ledger.
+	ledgerProtocol = 8
+
+	// ledgerWait is how long a member may take to answer about the ledger.
+	ledgerWait = time.Second
+
+	// probePause is the least time between two turns of probes.
+	probePause = 100 * time.Millisecond
+
+	// quietProbes is after how many successful probes in one view a node with an empty ledger stops probing.
+	quietProbes = 5
+
+	// collectAfter is how long a node runs before it collects. After a long stop of the fleet, all nodes first get the removals
+	// that they have missed.
+	collectAfter = 10 * time.Minute
+)
+
+func (l *ledgerSync) init(d *driver, problems func() []string) {
+	l.driver, l.wallTime, l.problems, l.mayFetch = d, time.Now, problems, make(chan struct{})
+	l.store.dir, l.store.log, l.store.wake = d.config.State, d.log, make(chan struct{}, 1)
+	l.amending, l.wake = make(chan struct{}, 1), make(chan struct{}, 1)
+	l.due, l.pulled = map[ring.Member]bool{}, map[ring.Member]ledger.Span{}
+}
+
+// whole returns the span of the node's whole copy.
+func (l *ledgerSync) whole() ledger.Span { return l.store.entries.View().Span("", "") }
+
+// run fetches the fleet's ledger. Then it probes members and collects old entries, until ctx ends.
+func (l *ledgerSync) run(ctx context.Context) error {
+	if err := l.awaitLedger(ctx); err != nil {
+		return err
+	}
+	l.hasStarted.Store(true)
+	var last, warned *view
+	for quiet := 0; ; {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-l.pulse.next():
+		case <-l.wake:
+		}
+		v := l.view.Load()
+		if v == nil {
+			continue
+		}
+		if v != last {
+			last, quiet = v, 0
+		}
+		if l.collect(); !l.isComplete.Load() {
+			l.fetch(ctx, v)
+		}
+		members, isEmpty := l.takeDue(v), l.store.entries.View().IsEmpty()
+		if !isEmpty && v != warned {
+			l.warnOfOlder(warned, v)
+			warned = v
+		}
+		if m := l.partner(v); m != nil && (!isEmpty || quiet < quietProbes) && !slices.Contains(members, m) {
+			members = append(members, m)
+		}
+		if len(members) == 0 {
+			continue
+		}
+		for _, o := range l.exchange(ctx, members) {
+			if o.err == nil {
+				quiet++
+			} else {
+				l.markDue(o.member.ID)
+			}
+		}
+		if err := l.sleep(ctx, probePause); err != nil {
+			return err
+		}
+	}
+}
+
+// collect drops old entries, once a day.
+func (l *ledgerSync) collect() {
+	before := l.store.entries.View()
+	if time.Duration(l.now()) < collectAfter || !l.store.entries.Collect(l.wallTime()) {
+		return
+	}
+	l.peersMu.Lock()
+	clear(l.pulled) // if a wrong clock was set back, the others have what this node has dropped too early
+	l.peersMu.Unlock()
+	if l.store.dir != nil && l.store.entries.View() != before {
+		l.store.rewriteSoon()
+	}
+}
+
+// warnOfOlder logs the members of v that have no ledger, unless they were in the view old, which may be nil.
+func (l *ledgerSync) warnOfOlder(old, v *view) {
+	for _, m := range v.members {
+		if m.speaks(ledgerProtocol) {
+			continue
+		}
+		if old == nil || old.member(m.ID) == nil || old.member(m.ID).Boot != m.Boot {
+			l.log.Warn("a member runs an earlier release, and ignores the overrides, grants and API keys of the ledger", "member", m.ID)
+		}
+	}
+}
+
+// withLedger returns those of the given members that are other nodes and have a ledger.
+func withLedger(members []*member) []*member {
+	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.peer == nil || !m.speaks(ledgerProtocol) })
+}
+
+// partner returns the member to probe, or nil. It is a holder if there is another, so that gateways need no connections to each
+// other. A holder picks one at random. A gateway stays with one until a probe fails, which saves streams.
+func (l *ledgerSync) partner(v *view) *member {
+	members := withLedger(v.holding)
+	if len(members) > 0 && l.isGateway() {
+		return members[(ring.Hash(string(l.name))+l.misses.Load())%uint64(len(members))]
+	}
+	if len(members) == 0 {
+		members = withLedger(v.members)
+	}
+	if len(members) == 0 {
+		return nil
+	}
+	return members[rand.IntN(len(members))]
+}
+
+// markDue has run probe a member at each turn, until that succeeds or the member is gone.
+func (l *ledgerSync) markDue(id ring.Member) {
+	if v := l.view.Load(); v != nil && v.member(id) != nil {
+		l.peersMu.Lock()
+		defer l.peersMu.Unlock()
+		l.due[id] = true
+	}
+}
+
+// takeDue returns and clears the members that are due. It forgets the pulls from nodes that are not members.
+func (l *ledgerSync) takeDue(v *view) (members []*member) {
+	l.peersMu.Lock()
+	defer l.peersMu.Unlock()
+	for id := range l.due {
+		if m := v.member(id); m != nil {
+			members = append(members, m)
+		}
+	}
+	clear(l.due)
+	maps.DeleteFunc(l.pulled, func(id ring.Member, _ ledger.Span) bool { return v.member(id) == nil })
+	return withLedger(members)
+}
+
+// covers reports whether this node has all of a member's copy, which has the given span. The two copies may still differ: this
+// one may have more, or may have collected entries that the other keeps.
+func (l *ledgerSync) covers(id ring.Member, theirs ledger.Span) bool {
+	l.peersMu.Lock()
+	defer l.peersMu.Unlock()
+	return theirs.Count == 0 || theirs == l.whole() || theirs == l.pulled[id]
+}
+
+// An outcome is the result of an exchange with one member.
+type outcome struct {
+	member *member
+	answer reconcile.Message // to the probe; zero if there was none
+	err    error             // of the probe or the pull
+}
+
+// exchange probes the given members at once, and then pulls from each that has entries which this node may lack.
+func (l *ledgerSync) exchange(ctx context.Context, members []*member) []outcome {
+	outcomes := make([]outcome, len(members))
+	probe := (&reconcile.Message{Flags: reconcile.Probe, Spans: []ledger.Span{l.whole()}}).Encode()
+	var probes sync.WaitGroup
+	for i, m := range members {
+		o := &outcomes[i]
+		o.member, o.err = m, ErrPanicked
+		crash.Go(l.catching(ctx), &probes, func() { o.answer, o.err = l.ask(ctx, m, probe) })
+	}
+	probes.Wait()
+	for i := range outcomes {
+		o := &outcomes[i]
+		if o.err == nil {
+			o.err = l.pull(ctx, o.member, o.answer.Spans)
+		}
+		if o.err != nil {
+			l.misses.Add(1)
+		} else if o.answer.Has(reconcile.Complete) {
+			l.isComplete.Store(true)
+		}
+	}
+	return outcomes
+}
+
+// pull fetches the entries that this node lacks from m, which has answered a probe with the given spans.
+func (l *ledgerSync) pull(ctx context.Context, m *member, spans []ledger.Span) error {
+	if len(spans) != 1 {
+		return fmt.Errorf("the answer to a probe has %d spans, want 1", len(spans))
+	}
+	if l.covers(m.ID, spans[0]) {
+		return nil
+	}
+	err := reconcile.Pull(&l.store.entries, spans[0], func(question reconcile.Message) (reconcile.Message, error) {
+		answer, err := l.ask(ctx, m, question.Encode())
+		l.store.merge(answer.Entries)
+		return answer, err
+	})
+	if err == nil {
+		l.peersMu.Lock()
+		defer l.peersMu.Unlock()
+		l.pulled[m.ID] = spans[0]
+	}
+	return err
+}
+
+// ask sends an encoded message to m and returns the answer.
+func (l *ledgerSync) ask(ctx context.Context, m *member, body []byte) (reconcile.Message, error) {
+	a := l.newAsk(protocol.OpLedger)
+	a.Body, a.Wait = body, ledgerWait
+	m.peer.Ask(a)
+	if err := awaitAsk(ctx, a); err != nil {
+		return reconcile.Message{}, err // the transport still uses the ask
+	}
+	defer l.releaseAsk(a)
+	if err := errors.Join(a.Err, protocol.AnswerError(a)); err != nil {
+		return reconcile.Message{}, err
+	}
+	return reconcile.Decode(a.Answer.Body)
+}
+
+// onLedger answers a message about the ledger. It does so at any time, even before the node has joined.
+func (l *ledgerSync) onLedger(from ring.Member, a *Ask) {
+	m, err := reconcile.Decode(a.Body)
+	if err != nil {
+		a.Answer.Status, a.Answer.Reason, a.Answer.Flaw = Invalid, err.Error(), FlawOther
+		return
+	}
+	l.store.merge(m.Entries)
+	var answer reconcile.Message
+	switch {
+	case m.Has(reconcile.Probe) && len(m.Spans) == 1:
+		answer = l.onProbe(from, m.Spans[0])
+	case m.Has(reconcile.Confirm):
+		answer.Flags = l.store.confirm()
+	default:
+		answer = reconcile.Answer(l.store.entries.View(), m.Spans)
+	}
+	a.Answer.Status, a.Answer.Holder, a.Answer.Body = Decided, l.name, answer.Encode()
+}
+
+// onProbe answers a probe of a member whose copy has the given span. If this node may lack a part of that, it has run pull it.
+func (l *ledgerSync) onProbe(from ring.Member, theirs ledger.Span) (answer reconcile.Message) {
+	if l.isComplete.Load() { // before the span is made, which has to be that of the complete copy
+		answer.Flags |= reconcile.Complete
+	}
+	if l.leaving.Load() {
+		answer.Flags |= reconcile.Leaving
+	}
+	if l.covers(from, theirs) {
+		answer.Flags |= reconcile.Covers
+	} else {
+		l.markDue(from)
+		signal(l.wake)
+	}
+	answer.Spans = []ledger.Span{l.whole()}
+	return answer
+}
