@@ -22,7 +22,7 @@ func Show(key string) string {
 	}
 	words, ok := show(rest)
 	switch {
-	case !ok:
+	case !ok, len(words) == 0 && strings.Trim(name, "0123456789") == "": // 2:42 is rather two numbers than a limit called 42
 		return key
 	case len(words) == 0:
 		return quote(name) + ": (all callers)"

@@ -136,7 +136,7 @@ paths:
             examples:
               one: {value: {key: "user:42"}}
       responses:
-        "200": {description: The bucket is full., content: {application/json: {schema: {$ref: "#/components/schemas/Reset"}}}}
+        "200": {description: "The bucket is full, or there was none with that key.", content: {application/json: {schema: {$ref: "#/components/schemas/Reset"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/status:
@@ -345,6 +345,83 @@ paths:
       summary: Show the rights of this request
       responses:
         "200": {description: The rights., content: {application/json: {schema: {$ref: "#/components/schemas/Rights"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /usage:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: usage
+      tags: [callers]
+      summary: Show a caller's limits, their levels and the last refusals
+      description: It needs name or for. If the fleet knows nothing of the name, the answer has no limits, and a note.
+      parameters:
+        - {name: name, in: query, schema: {type: string}, example: ann, description: "The value of any part of a key: a caller's id, an organisation, an address."}
+        - {name: for, in: query, schema: {type: array, items: {type: string}}, example: [identity.id=ann], description: "PART=VALUE. A bucket must have all of these parts."}
+        - {name: tier, in: query, schema: {type: string}, example: pro, description: Replaces the tier that the fleet knows.}
+        - {name: limit, in: query, schema: {type: string}, example: user, description: The name of the only limit to show.}
+      responses:
+        "200": {description: The usage., content: {application/json: {schema: {$ref: "#/components/schemas/Usage"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /limits:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: limits
+      tags: [callers]
+      summary: Show each limit with its traffic and its emptiest buckets
+      responses:
+        "200": {description: The limits., content: {application/json: {schema: {$ref: "#/components/schemas/Overview"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /limits/changes:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    post:
+      operationId: changeLimits
+      tags: [callers]
+      summary: Set, grant, reset or remove for some callers
+      description: >-
+        The changes are made in their order, and none is made if one is refused. A change that repeats what is in force does
+        nothing. The Content-Type must be application/json, and the body may have 8 MiB.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Changes"}
+            examples:
+              override: {value: {changes: [{action: set, limit: user, for: {identity.id: ann}, amount: quota 50000 per day, until: 7d, why: launch}]}}
+              grant: {value: {changes: [{action: grant, limit: user, for: {identity.id: ann}, amount: "20000", id: ticket-123}]}}
+      responses:
+        "200": {description: The changes that were made., content: {application/json: {schema: {$ref: "#/components/schemas/ChangeResult"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /limits/overrides:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: overrides
+      tags: [callers]
+      summary: List the overrides and grants in force
+      parameters:
+        - {name: limit, in: query, schema: {type: string}, example: user, description: The name of the only limit to include.}
+        - {name: name, in: query, schema: {type: string}, example: ann, description: The value of any part.}
+        - {name: after, in: query, schema: {type: string}, example: "", description: The field next of the page before.}
+        - {name: most, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}, example: 100}
+      responses:
+        "200": {description: One page., content: {application/json: {schema: {$ref: "#/components/schemas/Overrides"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /limits/history:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: history
+      tags: [callers]
+      summary: List the changes of limits and API keys, the newest first
+      parameters:
+        - {name: limit, in: query, schema: {type: string}, example: user, description: The name of the only limit to include.}
+        - {name: name, in: query, schema: {type: string}, example: ann, description: The value of any part.}
+        - {name: after, in: query, schema: {type: string}, example: "", description: The field next of the page before.}
+        - {name: most, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}, example: 100}
+      responses:
+        "200": {description: One page., content: {application/json: {schema: {$ref: "#/components/schemas/History"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /:
@@ -721,6 +798,7 @@ components:
       required: [key, partition, target, holder, heir, term]
       properties:
         key: {type: string}
+        shown: {type: string, description: "The key in its parts, for people. Absent if it has none."}
         partition: {type: integer, format: int64}
         target: {type: string, description: "The member that should hold the key."}
         holder: {type: string, description: "The member that holds it, or empty."}
@@ -766,6 +844,138 @@ components:
         reads: {type: boolean, description: "The sender may see callers, overrides and the history."}
         changes: {type: boolean, description: "The sender may change limits and API keys."}
         why_not: {type: string, description: "The reason why it may change nothing, with the way out."}
+    Part:
+      type: object
+      required: [name, value]
+      properties:
+        name: {type: string, description: "Such as identity.id."}
+        value: {type: string}
+    Usage:
+      type: object
+      required: [name, limits, refusals]
+      properties:
+        name: {type: string}
+        tier: {type: string}
+        tier_from: {type: string, description: "given, api key or last seen."}
+        org: {type: string}
+        limits: {type: array, items: {$ref: "#/components/schemas/LimitUsage"}}
+        refusals: {type: array, items: {$ref: "#/components/schemas/Refusal"}}
+        notes: {type: array, items: {type: string}, description: "Sentences for people about gaps in the answer, such as a member that did not answer."}
+    LimitUsage:
+      type: object
+      required: [limit, unit, parts, amount, from, size, spent, reserved, left]
+      properties:
+        limit: {type: string}
+        unit: {type: string}
+        shadow: {type: boolean, description: "The limit counts, and refuses nothing."}
+        parts: {type: array, items: {$ref: "#/components/schemas/Part"}}
+        amount: {type: string, description: "The amount in force, including grants: a limit as text, or unlimited."}
+        from: {type: string, description: "The source of the amount before grants: policy, tier NAME or override."}
+        override: {$ref: "#/components/schemas/Override"}
+        grants: {type: array, items: {$ref: "#/components/schemas/Override"}}
+        size: {type: integer, format: int64, description: "The most that can be left. 0 if the amount is deny or unlimited."}
+        spent: {type: integer, format: int64}
+        reserved: {type: integer, format: int64}
+        left: {type: integer, format: int64}
+        resets: {type: string, format: date-time, description: "The time at which all is left again. Absent if that is never, or now."}
+    Refusal:
+      type: object
+      required: [at, limit, parts, count, needed, left, reason]
+      properties:
+        at: {type: string, format: date-time, description: "The time of the last one."}
+        node: {type: string}
+        caller: {type: string, description: "The id of the caller who got it."}
+        limit: {type: string}
+        parts: {type: array, items: {$ref: "#/components/schemas/Part"}}
+        count: {type: integer, format: int64, description: "The number of refusals that this one stands for."}
+        needed: {type: integer, format: int64}
+        left: {type: integer, format: int64}
+        reason: {type: string, description: "A sentence for people."}
+    Overview:
+      type: object
+      required: [limits]
+      properties:
+        limits: {type: array, items: {$ref: "#/components/schemas/LimitOverview"}}
+        notes: {type: array, items: {type: string}, description: "Sentences for people about gaps in the answer, such as a member that did not answer."}
+    LimitOverview:
+      type: object
+      required: [limit, unit, key, amounts, overrides, requests, refusals, nearest]
+      properties:
+        limit: {type: string}
+        unit: {type: string}
+        shadow: {type: boolean, description: "The limit counts, and refuses nothing."}
+        key: {type: array, items: {type: string}, description: "The names of the parts."}
+        amounts: {type: object, additionalProperties: {type: string}, description: "By tier, or under an empty name if the limit has no tiers."}
+        overrides: {type: integer}
+        requests: {type: integer, format: int64, description: "In the last minute, at all nodes."}
+        refusals: {type: integer, format: int64, description: "In the last minute, at all nodes."}
+        nearest: {type: array, items: {$ref: "#/components/schemas/LimitUsage"}}
+    Override:
+      type: object
+      required: [action, limit, for, amount, who, at]
+      properties:
+        action: {type: string, enum: [set, grant]}
+        limit: {type: string}
+        for: {type: object, additionalProperties: {type: string}, description: "Values of parts of the limit's key, or of identity.tier, by their names."}
+        amount: {type: string}
+        id: {type: string, description: "Of a grant."}
+        until: {type: string, format: date-time, description: "Absent if it has no end."}
+        why: {type: string}
+        who: {type: string}
+        at: {type: string, format: date-time}
+        idle: {type: string, description: "The reason why it has no effect at this node."}
+    Overrides:
+      type: object
+      required: [overrides]
+      properties:
+        overrides: {type: array, items: {$ref: "#/components/schemas/Override"}}
+        next: {type: string, description: "The parameter after of the next page. Absent on the last one."}
+    Changes:
+      type: object
+      required: [changes]
+      additionalProperties: false
+      properties:
+        changes: {type: array, minItems: 1, maxItems: 1000, items: {$ref: "#/components/schemas/Change"}}
+    Change:
+      type: object
+      required: [action, limit, for]
+      additionalProperties: false
+      properties:
+        action: {type: string, enum: [set, grant, reset, remove]}
+        limit: {type: string}
+        for: {type: object, additionalProperties: {type: string}, description: "Values of parts of the limit's key, or of identity.tier, by their names."}
+        amount: {type: string, description: "For set a limit as text, deny or unlimited. For grant a whole number, as a string."}
+        id: {type: string, description: "Of a grant, which counts once for each id. With remove, it names the grant to remove."}
+        until: {type: string, description: "A time in RFC 3339, a date, a duration such as 7d, or never. By default an override never ends, and a grant ends with the quota's period."}
+        why: {type: string}
+    ChangeResult:
+      type: object
+      required: [members, saved, changes]
+      properties:
+        members: {type: integer, description: "All members of the fleet."}
+        missing: {type: array, items: {type: string}, description: "Members that have not confirmed the changes. They get them later."}
+        saved: {type: boolean, description: "At least one member has them on its disk."}
+        warnings: {type: array, items: {type: string}}
+        changes: {type: array, items: {$ref: "#/components/schemas/Record"}}
+    Record:
+      type: object
+      required: [at, node, who, action, for]
+      properties:
+        at: {type: string, format: date-time}
+        node: {type: string, description: "The node at which the change was made."}
+        who: {type: string, description: "The name of the admin's token."}
+        why: {type: string}
+        action: {type: string}
+        limit: {type: string, description: "Absent for API keys."}
+        for: {type: string, description: "The callers, such as identity.id=ann."}
+        before: {type: string}
+        after: {type: string}
+    History:
+      type: object
+      required: [changes]
+      properties:
+        changes: {type: array, items: {$ref: "#/components/schemas/Record"}}
+        next: {type: string, description: "The parameter after of the next page. Absent on the last one."}
     GossipKeyChange:
       type: object
       required: [action]

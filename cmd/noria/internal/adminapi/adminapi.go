@@ -4,6 +4,7 @@ package adminapi
 import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/callers"
 )
 
 // PathKeys lists and changes the keys of gossip, by POST.
@@ -41,8 +42,20 @@ type ForgetAnswer struct {
 	Unsure bool `json:"unsure,omitempty"`
 }
 
-// PathWhoami shows the rights of the request, by GET.
-const PathWhoami = "/whoami"
+// The paths about callers and their limits. Their answers are types of package callers.
+const (
+	PathWhoami    = "/whoami"           // by GET, a WhoamiAnswer
+	PathUsage     = "/usage"            // by GET, a Usage
+	PathLimits    = "/limits"           // by GET, an Overview
+	PathOverrides = "/limits/overrides" // by GET, Overrides
+	PathHistory   = "/limits/history"   // by GET, a History
+	PathChanges   = "/limits/changes"   // by POST of a ChangesRequest, a ChangeResult
+)
+
+// A ChangesRequest is the body of POST /limits/changes.
+type ChangesRequest struct {
+	Changes []callers.Change `json:"changes"`
+}
 
 // A WhoamiAnswer is the answer to GET /whoami.
 type WhoamiAnswer struct {
@@ -69,6 +82,7 @@ type RingAnswer struct {
 // A Place is the location of a key, as one node knows it.
 type Place struct {
 	Key       string         `json:"key"`
+	Shown     string         `json:"shown,omitempty"` // the key in its parts, for people; "" if it has none
 	Partition ring.Partition `json:"partition"`
 	Target    ring.Member    `json:"target"`
 	Holder    ring.Member    `json:"holder"`

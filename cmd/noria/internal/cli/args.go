@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -26,7 +27,23 @@ func UnknownCommand(cmd *cobra.Command, name string) error {
 			known = append(known, c.Name())
 		}
 	}
-	return Usagef("unknown command %q%s\n%s", name, DidYouMean(name, known, cmd.CommandPath()+" %s"), SeeHelp(cmd))
+	return Usagef("unknown command %q%s\n%s", name, cmp.Or(deeper(cmd, name), DidYouMean(name, known, cmd.CommandPath()+" %s")), SeeHelp(cmd))
+}
+
+// deeper returns ", did you mean X?" if X is the only command with the given name two levels below cmd, and "" otherwise.
+func deeper(cmd *cobra.Command, name string) string {
+	var found []string
+	for _, group := range cmd.Commands() {
+		for _, c := range group.Commands() {
+			if c.Name() == name {
+				found = append(found, c.CommandPath())
+			}
+		}
+	}
+	if len(found) != 1 {
+		return ""
+	}
+	return ", did you mean " + found[0] + "?"
 }
 
 // Exactly returns a check that a command has exactly the named arguments.

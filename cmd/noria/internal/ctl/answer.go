@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/noriapb"
 )
@@ -83,7 +84,7 @@ func answerText(c cli.Paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAll
 		case a.GetUndecided():
 			verdict = c.Red("undecided") + ": the holder"
 			if len(checks) > 1 {
-				verdict += " of " + cli.Printable(a.GetDeniedBy())
+				verdict += " of " + keyText(a.GetDeniedBy())
 			}
 			verdict += " did not answer in time"
 		case !a.GetAllowed():
@@ -96,7 +97,7 @@ func answerText(c cli.Paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAll
 			return
 		}
 		if !a.GetAllowed() && !a.GetUndecided() {
-			verdict += " by " + a.GetDeniedBy() + ", nothing was taken"
+			verdict += " by " + keyText(a.GetDeniedBy()) + ", nothing was taken"
 		}
 		fmt.Fprintln(w, verdict)
 		rows := []string{cli.Row("  KEY", "LIMIT", "ALLOWED", "REMAINING", "RETRY AFTER", "NODE", "SOURCE")}
@@ -110,12 +111,15 @@ func answerText(c cli.Paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAll
 			case one.GetAllowed() && one.GetNode() == "":
 				allowed, source = "not asked", ""
 			}
-			rows = append(rows, cli.Row("  "+cli.Printable(checks[i].GetKey()), checks[i].GetLimit(), allowed, remaining,
+			rows = append(rows, cli.Row("  "+keyText(checks[i].GetKey()), checks[i].GetLimit(), allowed, remaining,
 				cli.Lasting(nanos(one.GetRetryAfterNs())), one.GetNode(), source))
 		}
 		cli.Table(w, rows...)
 	}
 }
+
+// keyText returns a key for a terminal, in its parts if it has some.
+func keyText(key string) string { return cli.Printable(keyparts.Show(key)) }
 
 // hasLevel reports whether c describes its bucket. It does not if it is degraded, or if its limit was not asked.
 func hasLevel(c *noriapb.CheckResponse) bool {

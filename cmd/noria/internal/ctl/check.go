@@ -3,12 +3,15 @@ package ctl
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/noriapb"
 )
@@ -126,10 +129,29 @@ func (c *checking) run(ctx context.Context, p *cli.Process, args []string) error
 	if err := c.client.Out.Print(p.Stdout, answerJSON(checks, answer), answerText(p.Paint(p.Stdout), checks, answer)); err != nil {
 		return err
 	}
+	if c.cost == 0 && c.client.Out.Format != "json" {
+		noteMissing(p.Stderr, checks, answer)
+	}
 	if !answer.GetAllowed() {
 		return cli.Denied()
 	}
 	return nil
+}
+
+// noteMissing explains the answers to peeks that found no bucket. A holder keeps no full bucket, so a caller's name or a misspelled
+// key would otherwise look like a bucket from which nothing is spent.
+func noteMissing(w io.Writer, checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) {
+	for i, one := range a.GetChecks() {
+		key := checks[i].GetKey()
+		if !one.GetAllowed() || !hasLevel(one) || one.GetResetAfterNs() != 0 || keyparts.Show(key) != key {
+			continue
+		}
+		if l, err := bucket.ParseLimit(checks[i].GetLimit()); err != nil || one.GetRemaining() != l.Burst {
+			continue
+		}
+		fmt.Fprintf(w, "There is no bucket named %q from which anything is spent. If that is a caller of a policy, its buckets have other keys:\n"+
+			"see \"noria usage %s\" and \"noria limits reset\".\n", key, cli.Printable(key))
+	}
 }
 
 // checkAll sends checks to node. A single check uses the method Check, which is cheaper.

@@ -50,7 +50,7 @@ func ringText(a adminapi.RingAnswer, w io.Writer) {
 	if len(a.Keys) > 0 {
 		rows := []string{cli.Row("KEY", "PARTITION", "TARGET", "HOLDER", "HEIR", "TERM")}
 		for _, k := range a.Keys {
-			rows = append(rows, cli.Row(cli.Printable(k.Key), k.Partition, cmp.Or(k.Target, "-"), cmp.Or(k.Holder, "-"), cmp.Or(k.Heir, "-"), k.Term))
+			rows = append(rows, cli.Row(keyText(k.Key), k.Partition, cmp.Or(k.Target, "-"), cmp.Or(k.Holder, "-"), cmp.Or(k.Heir, "-"), k.Term))
 		}
 		cli.Table(w, rows...)
 		return

@@ -258,7 +258,7 @@ func (s *screen) hot() []string {
 	long := max(s.width-44, 20)
 	lines := []string{s.paint.Bold(fmt.Sprintf("%s %9s  %s", pad("HOT KEYS", long), "A SECOND", "ANSWERED BY"))}
 	for _, k := range st.Hot {
-		lines = append(lines, fmt.Sprintf("%s %9s  %s", pad(cli.Printable(k.Key), long), perSecond(k.Rate), answered(k)))
+		lines = append(lines, fmt.Sprintf("%s %9s  %s", pad(keyText(k.Key), long), perSecond(k.Rate), answered(k)))
 	}
 	return lines
 }

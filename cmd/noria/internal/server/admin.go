@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/transport/api"
@@ -66,7 +67,11 @@ func (l *limiter) ring(keys []string) (adminapi.RingAnswer, error) {
 		if err != nil {
 			return adminapi.RingAnswer{}, err
 		}
-		a.Keys = append(a.Keys, adminapi.Place{Key: k, Partition: at.Partition, Target: at.Target, Holder: at.Holder, Heir: at.Heir, Term: at.Term})
+		place := adminapi.Place{Key: k, Partition: at.Partition, Target: at.Target, Holder: at.Holder, Heir: at.Heir, Term: at.Term}
+		if shown := keyparts.Show(k); shown != k {
+			place.Shown = shown
+		}
+		a.Keys = append(a.Keys, place)
 	}
 	return a, nil
 }

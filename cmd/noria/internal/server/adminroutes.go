@@ -32,6 +32,11 @@ func (s *Server) adminPort() (door.Protocol, error) {
 		route(post, adminapi.PathKeys, door.Admin, s.serveKeys),
 
 		route(get, adminapi.PathWhoami, door.Viewer, answerQuery(s, s.whoami)),
+		route(get, adminapi.PathUsage, door.Reader, answerQuery(s, s.usage, "name", "for", "tier", "limit")),
+		route(get, adminapi.PathLimits, door.Reader, answerQuery(s, s.overview)),
+		route(get, adminapi.PathOverrides, door.Reader, answerList(s, s.callers.Overrides)),
+		route(get, adminapi.PathHistory, door.Reader, answerList(s, s.callers.History)),
+		route(post, adminapi.PathChanges, door.Changer, answerChange(s, s.changeLimits)),
 
 		route(get, "/{$}", door.Viewer, http.RedirectHandler("console", http.StatusFound).ServeHTTP),
 		route(get, "/login", door.Staff, http.RedirectHandler("/console", http.StatusSeeOther).ServeHTTP), // makes a browser ask for the token

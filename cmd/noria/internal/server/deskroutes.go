@@ -1,15 +1,54 @@
 package server
 
 import (
+	"context"
+	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 
+	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/door"
+	"github.com/noriahq/noria/transport/callers"
 )
 
 // whoami returns the rights of r.
 func (s *Server) whoami(r *http.Request, _ url.Values) (adminapi.WhoamiAnswer, error) {
 	k := &s.Locks.Admin
 	return adminapi.WhoamiAnswer{Name: door.Who(r), Reads: k.SeesKeys(r), Changes: k.MayChange(r), WhyNot: k.WhyNot(r)}, nil
+}
+
+// usage returns the usage of the caller that q names.
+func (s *Server) usage(r *http.Request, q url.Values) (callers.Usage, error) {
+	parts := map[string]string{}
+	for _, pair := range q["for"] {
+		name, value, _ := strings.Cut(pair, "=")
+		if name == "" || value == "" || parts[name] != "" {
+			return callers.Usage{}, fmt.Errorf("%w: for is %q, want PART=VALUE, and each part once", callers.ErrRequest, strict.Clip(pair))
+		}
+		parts[name] = value
+	}
+	return s.callers.Usage(r.Context(), callers.UsageQuery{Name: q.Get("name"), For: parts, Tier: q.Get("tier"), Limit: q.Get("limit")})
+}
+
+// overview returns all limits with their traffic.
+func (s *Server) overview(r *http.Request, _ url.Values) (callers.Overview, error) {
+	return s.callers.Overview(r.Context())
+}
+
+// answerList returns a handler that answers a GET with the page of list that its parameters select.
+func answerList[Page any](s *Server, list func(callers.Filter) (Page, error)) http.HandlerFunc {
+	return answerQuery(s, func(_ *http.Request, q url.Values) (page Page, _ error) {
+		most, err := pageSize(q)
+		if err != nil {
+			return page, err
+		}
+		return list(callers.Filter{Limit: q.Get("limit"), Name: q.Get("name"), After: q.Get("after"), Most: most})
+	}, "limit", "name", "after", "most")
+}
+
+// changeLimits makes the changes of q.
+func (s *Server) changeLimits(ctx context.Context, who string, q adminapi.ChangesRequest) (callers.ChangeResult, error) {
+	return s.callers.Change(ctx, who, q.Changes...)
 }

@@ -53,7 +53,7 @@ func addGuards(in func(name string) cli.Section, g *guards) {
 	admin := in("admin")
 	admin.Path("admin-tls-cert", "tls_cert", "`FILE` with the certificates of --admin, PEM, which speaks TLS then; read again when it changes", &g.Admin.Cert)
 	admin.Path("admin-tls-key", "tls_key", "`FILE` with the private key of --admin-tls-cert, PEM", &g.Admin.Key)
-	admin.Path("admin-token-file", "token_file", "`FILE` of admins' tokens, lines of a name and a token; if other machines can reach --admin, all pages except /healthz and /readyz require one", &g.Admin.Tokens)
+	admin.Path("admin-token-file", "token_file", "`FILE` of admins' tokens, lines of a name, a token and optionally read-only; if other machines can reach --admin, all pages except /healthz and /readyz require one", &g.Admin.Tokens)
 	admin.Toggle("admin-needs-token", "needs_token", "require an admin's token at --admin for raw keys and for all changes; without this and --admin-token-file, everybody on this machine may see and change them", &g.NeedsAdmin)
 }
 

@@ -1,0 +1,174 @@
+package desk
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+// newSet returns the command limits set.
+func newSet(p *cli.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "set LIMIT --for PART=VALUE AMOUNT",
+		Short: "Give some callers another amount of a limit",
+		Long: `Replaces the amount of a limit for the callers that --for selects. AMOUNT is a limit such as "quota 50000 per day", deny to
+block them, or unlimited to lift the limit. What they have spent stays spent.`,
+		Example: `  noria limits set tokens --for identity.id=ann "quota 50000 per day" --until 7d --why launch
+  noria limits set requests --for tier=free 30/m
+  noria limits set requests --for client.ip=203.0.113.7 deny --until 12h`,
+		Args: cli.Exactly("LIMIT", "AMOUNT"),
+	}
+	newChanger(p, cmd, callers.Set).addUntil(cmd, "never")
+	return cmd
+}
+
+// newGrant returns the command limits grant.
+func newGrant(p *cli.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "grant LIMIT --for PART=VALUE AMOUNT --id ID",
+		Short: "Add to the quota of some callers, once for each id",
+		Long: `Adds AMOUNT, a whole number, to the quota of the callers that --for selects. A grant with the same --id counts once, so the
+command may be repeated.`,
+		Example: `  noria limits grant tokens --for identity.id=ann 20000 --id ticket-123
+  noria limits grant tokens --for identity.org=acme 500000 --id ticket-124 --until 7d`,
+		Args: cli.Exactly("LIMIT", "AMOUNT"),
+	}
+	c := newChanger(p, cmd, callers.Grant)
+	c.addID(cmd)
+	c.addUntil(cmd, "the end of the quota's present period")
+	return cmd
+}
+
+// newReset returns the command limits reset.
+func newReset(p *cli.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "reset LIMIT --for PART=VALUE",
+		Short:   "Forget what some callers have spent",
+		Long:    `Refills all buckets of a limit that have the parts of --for, such as one for each model. Overrides and grants stay.`,
+		Example: `  noria limits reset tokens --for identity.id=ann --why "our outage"`,
+		Args:    cli.Exactly("LIMIT"),
+	}
+	newChanger(p, cmd, callers.Reset)
+	return cmd
+}
+
+// newRemove returns the command limits remove.
+func newRemove(p *cli.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "remove LIMIT --for PART=VALUE",
+		Short: "Remove an override, or a grant",
+		Long: `Removes the override that has exactly the parts of --for. With --id it removes that grant instead, and --for may be left out if
+only one grant of the limit has the id.`,
+		Example: `  noria limits remove tokens --for identity.id=ann
+  noria limits remove tokens --id ticket-123`,
+		Args: cli.Exactly("LIMIT"),
+	}
+	newChanger(p, cmd, callers.Remove).addID(cmd)
+	return cmd
+}
+
+// A changer is a command that makes one change.
+type changer struct {
+	*client
+	change callers.Change
+}
+
+// newChanger makes cmd the command for an action, and defines the flags that all actions have.
+func newChanger(p *cli.Process, cmd *cobra.Command, action callers.Action) *changer {
+	c := &changer{newClient(p, cmd), callers.Change{Action: action, For: addFor(cmd)}}
+	deskFlags(cmd).Add("why", "why", "`REASON` for the change, which the history shows", cli.Of(&c.change.Why, "text", "", cli.Text))
+	cmd.RunE = c.run
+	return c
+}
+
+// addID defines --id.
+func (c *changer) addID(cmd *cobra.Command) {
+	deskFlags(cmd).Add("id", "id", "`ID` of the grant, such as the number of a ticket", cli.Of(&c.change.ID, "id", "", cli.Text))
+}
+
+// addUntil defines --until. The node applies the default.
+func (c *changer) addUntil(cmd *cobra.Command, byDefault string) {
+	deskFlags(cmd).Add("until", "until", "`END`: a duration such as 12h or 7d, a date, which lasts to its end in UTC, a time in RFC 3339, or never "+
+		"(default: "+byDefault+")", cli.Of(&c.change.Until, "end", "", cli.Text))
+}
+
+// run makes the change, and prints its result.
+func (c *changer) run(cmd *cobra.Command, args []string) (err error) {
+	q := &c.change
+	q.Limit, q.Amount = args[0], firstOf(args[1:])
+	switch {
+	case q.Action == callers.Grant && q.ID == "":
+		return cli.Usagef("--id is missing, want one such as the number of a ticket, so that a repeated grant counts once\n%s", cli.SeeHelp(cmd))
+	case len(q.For) > 0:
+	case q.Action == callers.Remove && q.ID != "":
+		if q.For, err = c.findGrant(cmd.Context(), q.Limit, q.ID); err != nil {
+			return err
+		}
+	default:
+		return cli.Usagef("--for is missing, want the callers, such as --for identity.id=ann\n%s", cli.SeeHelp(cmd))
+	}
+	var r callers.ChangeResult
+	if err := c.post(cmd.Context(), adminapi.PathChanges, adminapi.ChangesRequest{Changes: []callers.Change{*q}}, &r); err != nil {
+		return err
+	}
+	c.warn(r.Warnings...)
+	return c.print(r, func(w io.Writer) {
+		writeResult(w, &r)
+		c.writeEffect(cmd.Context(), w)
+	})
+}
+
+// findGrant returns the selector of the only grant of a limit that has the given ID.
+func (c *client) findGrant(ctx context.Context, limit, id string) (map[string]string, error) {
+	all, err := c.overrides(ctx, url.Values{"limit": {limit}})
+	all = slices.DeleteFunc(all, func(o callers.Override) bool { return o.ID != id })
+	switch {
+	case err != nil:
+		return nil, err
+	case len(all) == 0:
+		return nil, &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf(`%q has no grant %q; "noria limits list" shows those in force`, limit, id)}
+	case len(all) > 1:
+		return nil, cli.Usagef("%d grants have the id %q, want --for with the callers of one, such as %s", len(all), id, cell(selector(all[0].For).String()))
+	}
+	return all[0].For, nil
+}
+
+// writeResult prints the result of one change for people.
+func writeResult(w io.Writer, r *callers.ChangeResult) {
+	if len(r.Changes) == 0 {
+		fmt.Fprintln(w, "Nothing was changed: this change has been made before.")
+	}
+	for _, c := range r.Changes {
+		fmt.Fprintf(w, "%s %s for %s\n", cell(c.Action), cell(c.Limit), cell(c.For))
+		cli.Table(w, cli.Row("  before", cell(c.Before)), cli.Row("  after", cell(c.After)), cli.Row("  known", spread(r.Outcome)))
+	}
+}
+
+// writeEffect prints the usage of the changed limit by the selected callers. It prints nothing for a whole tier. The change has
+// been made, so an error is only a warning.
+func (c *changer) writeEffect(ctx context.Context, w io.Writer) {
+	parts := selector(c.change.For)
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(parts)), func(name string) bool { return !isTier(name) }) {
+		return
+	}
+	var u callers.Usage
+	if err := c.get(ctx, adminapi.PathUsage, parts.usageQuery("", "", c.change.Limit), &u); err != nil {
+		c.warn("the usage after the change cannot be shown: " + err.Error())
+		return
+	}
+	c.warn(u.Notes...)
+	if len(u.Limits) > 0 {
+		fmt.Fprintln(w)
+		writeBuckets(w, u.Limits, time.Now())
+	}
+}

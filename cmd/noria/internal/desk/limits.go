@@ -1,0 +1,103 @@
+package desk
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+// NewLimits returns the command limits.
+func NewLimits(p *cli.Process) *cobra.Command {
+	cmd := p.Group(&cobra.Command{
+		Use:   "limits",
+		Short: "Show the limits, and change them for some callers while the fleet runs",
+		Long: `Changes limits for some callers, at all nodes and without a deployment. The history records each change. Without a command,
+it shows what "noria limits top" shows.
+
+A change needs an admin's token if the node has any. Otherwise only the node's own machine can make one.`,
+		Example: `  noria limits
+  noria limits set tokens --for identity.id=ann "quota 50000 per day" --until 7d --why launch
+  noria limits grant tokens --for identity.id=ann 20000 --id ticket-123
+  noria limits history --name ann`,
+	})
+	c, group := newClient(p, cmd), cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return group(cmd, args)
+		}
+		return c.showOverview(cmd, args)
+	}
+	cmd.AddCommand(newTop(p), newSet(p), newGrant(p), newReset(p), newRemove(p), newList(p), newHistory(p), newExport(p))
+	for _, sub := range cmd.Commands() {
+		sub.ValidArgsFunction = cobra.NoFileCompletions
+	}
+	cmd.AddCommand(newImport(p)) // its argument is a file
+	return cmd
+}
+
+// newTop returns the command limits top.
+func newTop(p *cli.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "top",
+		Short: "Show each limit with its traffic, and the callers nearest to it",
+		Long: `Shows each limit with the parts of its key, its amounts, and the requests and refusals of the last minute in the whole fleet.
+Below are the buckets with the smallest share left.`,
+		Example: "  noria limits top",
+		Args:    cli.Exactly(),
+	}
+	cmd.RunE = newClient(p, cmd).showOverview
+	return cmd
+}
+
+// showOverview prints all limits.
+func (c *client) showOverview(cmd *cobra.Command, _ []string) error {
+	var o callers.Overview
+	if err := c.get(cmd.Context(), adminapi.PathLimits, nil, &o); err != nil {
+		return err
+	}
+	c.warn(o.Notes...)
+	return c.print(o, func(w io.Writer) { writeOverview(w, o.Limits, time.Now()) })
+}
+
+// writeOverview prints limits for people.
+func writeOverview(w io.Writer, limits []callers.LimitOverview, now time.Time) {
+	if len(limits) == 0 {
+		fmt.Fprintln(w, "This node has no limits with names. They come from the policy of --config, or from --rls-config.")
+		return
+	}
+	rows := []string{cli.Row("LIMIT", "UNIT", "KEY", "REQUESTS/MIN", "REFUSED/MIN", "OVERRIDES", "AMOUNT")}
+	var nearest []callers.LimitUsage
+	for i := range limits {
+		l := &limits[i]
+		rows = append(rows, cli.Row(limitText(l.Limit, l.Shadow), cell(l.Unit), cell(strings.Join(l.Key, ", ")),
+			cli.Count(l.Requests), cli.Count(l.Refusals), cli.Count(l.Overrides), cell(amountsText(l.Amounts))))
+		nearest = append(nearest, l.Nearest...)
+	}
+	cli.Table(w, rows...)
+	if len(nearest) > 0 {
+		fmt.Fprintln(w, "\nNearest to their limits:")
+		writeBuckets(w, nearest, now)
+	}
+}
+
+// amountsText returns the amounts of a limit by tier on one line.
+func amountsText(amounts map[string]string) string {
+	var words []string
+	for _, tier := range slices.Sorted(maps.Keys(amounts)) {
+		if tier == "" {
+			words = append(words, amounts[tier])
+		} else {
+			words = append(words, tier+": "+amounts[tier])
+		}
+	}
+	return strings.Join(words, "; ")
+}

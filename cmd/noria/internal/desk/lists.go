@@ -1,0 +1,140 @@
+package desk
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/url"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+// addFilter gives cmd the optional argument LIMIT and the flag --name. The returned function turns the arguments into the
+// parameters of a list.
+func addFilter(cmd *cobra.Command) func(args []string) url.Values {
+	var name string
+	cmd.Args = atMostOne("LIMIT")
+	deskFlags(cmd).Add("name", "name", "`NAME` of the only caller to include: the value of any part, such as ann", cli.Of(&name, "name", "", cli.Text))
+	return func(args []string) url.Values { return url.Values{"limit": {firstOf(args)}, "name": {name}} }
+}
+
+// newList returns the command limits list.
+func newList(p *cli.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "list [LIMIT]",
+		Short: "List the overrides and grants in force",
+		Example: `  noria limits list
+  noria limits list tokens --name ann --output json`,
+	}
+	c, filter := newClient(p, cmd), addFilter(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		all, err := c.overrides(cmd.Context(), filter(args))
+		if err != nil {
+			return err
+		}
+		c.warnOfIdle(all, "")
+		return c.print(callers.Overrides{Overrides: all}, func(w io.Writer) { writeOverrides(w, all) })
+	}
+	return cmd
+}
+
+// overrides returns all overrides and grants that the query selects.
+func (c *client) overrides(ctx context.Context, query url.Values) ([]callers.Override, error) {
+	all := []callers.Override{}
+	err := eachPage(ctx, c, adminapi.PathOverrides, query, func(page callers.Overrides) string {
+		all = append(all, page.Overrides...)
+		return page.Next
+	})
+	return all, err
+}
+
+// maxNamed is the number of entries that warnings of one kind name. Further ones are only counted.
+const maxNamed = 10
+
+// warnOfEach writes the first of the given warnings, and the number of the others.
+func (c *client) warnOfEach(warnings []string) {
+	c.warn(warnings[:min(len(warnings), maxNamed)]...)
+	if more := len(warnings) - maxNamed; more > 0 {
+		c.warn(fmt.Sprintf("and %s more like these", cli.Count(more)))
+	}
+}
+
+// warnOfIdle warns of those among all that have no effect. The argument consequence ends each warning.
+func (c *client) warnOfIdle(all []callers.Override, consequence string) {
+	var warnings []string
+	for i := range all {
+		if o := &all[i]; o.Idle != "" {
+			warnings = append(warnings, fmt.Sprintf("%s has no effect%s: %s", entryName(o.Limit, o.For, o.ID), consequence, o.Idle))
+		}
+	}
+	c.warnOfEach(warnings)
+}
+
+// entryName names an override, or the grant with the given ID, in a sentence.
+func entryName(limit string, parts selector, id string) string {
+	if id != "" {
+		return fmt.Sprintf("the grant %q of %s for %s", id, limit, parts)
+	}
+	return fmt.Sprintf("the override of %s for %s", limit, parts)
+}
+
+// writeOverrides prints a table of overrides and grants.
+func writeOverrides(w io.Writer, all []callers.Override) {
+	if len(all) == 0 {
+		fmt.Fprintln(w, "There is no override and no grant.")
+		return
+	}
+	rows := []string{cli.Row("LIMIT", "FOR", "AMOUNT", "GRANT", "UNTIL", "WHO", "WHY")}
+	for i := range all {
+		o := &all[i]
+		amount := cell(o.Amount)
+		if o.Action == callers.Grant {
+			amount = "+" + amount
+		}
+		rows = append(rows, cli.Row(cell(o.Limit), cell(selector(o.For).String()), amount, cell(o.ID), moment(o.Until, "-"), cell(o.Who), cell(o.Why)))
+	}
+	cli.Table(w, rows...)
+}
+
+// newHistory returns the command limits history.
+func newHistory(p *cli.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "history [LIMIT]",
+		Short: "Show who changed limits and API keys, when and why",
+		Long:  `Shows the changes of limits and API keys that the fleet remembers, the newest first, each with the state before and after.`,
+		Example: `  noria limits history
+  noria limits history tokens --name ann --output json`,
+	}
+	c, filter := newClient(p, cmd), addFilter(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		all := []ledger.Record{}
+		err := eachPage(cmd.Context(), c, adminapi.PathHistory, filter(args), func(page callers.History) string {
+			all = append(all, page.Changes...)
+			return page.Next
+		})
+		if err != nil {
+			return err
+		}
+		return c.print(callers.History{Changes: all}, func(w io.Writer) { writeHistory(w, all) })
+	}
+	return cmd
+}
+
+// writeHistory prints a table of records.
+func writeHistory(w io.Writer, all []ledger.Record) {
+	if len(all) == 0 {
+		fmt.Fprintln(w, "No change is known.")
+		return
+	}
+	rows := []string{cli.Row("WHEN", "WHO", "ACTION", "LIMIT", "FOR", "BEFORE", "AFTER", "WHY")}
+	for i := range all {
+		r := &all[i]
+		rows = append(rows, cli.Row(moment(&r.At, ""), cell(r.Who), cell(r.Action), cell(r.Limit), cell(r.For), cell(r.Before), cell(r.After), cell(r.Why)))
+	}
+	cli.Table(w, rows...)
+}

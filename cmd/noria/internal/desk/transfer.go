@@ -1,0 +1,219 @@
+package desk
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf16"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+// newExport returns the command limits export.
+func newExport(p *cli.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "export [LIMIT]",
+		Short: "Print the overrides and grants as JSON that import reads",
+		Long: `Prints the overrides and grants in force as the changes that make them, in the JSON of POST /limits/changes, whatever --output
+is. It has no API keys, no history, and nothing of what callers have spent.`,
+		Example: "  noria limits export > overrides.json",
+	}
+	c, filter := newClient(p, cmd), addFilter(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		all, err := c.overrides(cmd.Context(), filter(args))
+		if err != nil {
+			return err
+		}
+		c.warnOfIdle(all, ", and an import at this node would refuse it")
+		if err := writeChanges(p.Stdout, changesOf(all)); err != nil {
+			return &cli.Exit{Status: cli.StatusFailed, Err: err}
+		}
+		return nil
+	}
+	return cmd
+}
+
+// changesOf returns the changes that make all. Overrides come first, because a grant may add to the quota of one.
+func changesOf(all []callers.Override) []callers.Change {
+	var sets, grants []callers.Change
+	for i := range all {
+		o := &all[i]
+		c := callers.Change{Action: o.Action, Limit: o.Limit, For: o.For, Amount: o.Amount, ID: o.ID, Until: "never", Why: o.Why}
+		if o.Until != nil {
+			c.Until = o.Until.UTC().Format(time.RFC3339Nano)
+		}
+		if o.Action == callers.Grant {
+			grants = append(grants, c)
+		} else {
+			sets = append(sets, c)
+		}
+	}
+	return append(sets, grants...)
+}
+
+// writeChanges writes changes as one JSON object, with each change on a line of its own.
+func writeChanges(to io.Writer, changes []callers.Change) error {
+	w := bufio.NewWriter(to) // it keeps the first error for Flush
+	fmt.Fprint(w, `{"changes":[`)
+	for i := range changes {
+		line, err := json.Marshal(&changes[i])
+		if err != nil {
+			return err
+		}
+		if i > 0 {
+			fmt.Fprint(w, ",")
+		}
+		fmt.Fprint(w, "\n", printableJSON(string(line)))
+	}
+	fmt.Fprint(w, "\n]}\n")
+	return w.Flush()
+}
+
+// printableJSON returns the same JSON without characters that could move a terminal's cursor. Package json leaves some of them
+// in strings.
+func printableJSON(text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		if unicode.IsPrint(r) {
+			b.WriteRune(r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			fmt.Fprintf(&b, `\u%04x`, unit)
+		}
+	}
+	return b.String()
+}
+
+// An importResult is the JSON that the command limits import prints.
+type importResult struct {
+	callers.Outcome     // of the last batch that changed something, with the warnings of all
+	Changed         int `json:"changed"`
+	Unchanged       int `json:"unchanged"` // were in force already
+	Ended           int `json:"ended"`     // were skipped
+}
+
+// newImport returns the command limits import.
+func newImport(p *cli.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "import FILE",
+		Short: "Make the overrides and grants of an export",
+		Long: fmt.Sprintf(`Makes the changes in FILE, which "noria limits export" has printed; - is the standard input. It skips entries that have ended, and
+removes nothing. A second import of the same export changes nothing.
+
+It sends %s changes at a time, which are made together or not at all.`, cli.Count(callers.MaxChanges)),
+		Example: `  noria limits import overrides.json
+  noria limits export --admin 10.0.0.1:8082 | noria limits import -`,
+		Args: cli.Exactly("FILE"),
+	}
+	c := newClient(p, cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		changes, err := readChanges(p.Stdin, args[0])
+		if err != nil {
+			return cli.Usagef("%s: %s", cli.Printable(args[0]), cli.Printable(err.Error()))
+		}
+		r, err := c.importChanges(cmd.Context(), changes)
+		if c.warnOfEach(r.Warnings); err != nil {
+			return err
+		}
+		return c.print(r, func(w io.Writer) {
+			fmt.Fprintf(w, "%s changed, %s unchanged, %s ended\n", cli.Count(r.Changed), cli.Count(r.Unchanged), cli.Count(r.Ended))
+			if r.Changed > 0 {
+				fmt.Fprintf(w, "known %s\n", spread(r.Outcome))
+			}
+		})
+	}
+	return cmd
+}
+
+// maxImport is the maximum size of a file to import, in bytes.
+const maxImport = 256 << 20
+
+// readChanges returns the changes in the file at path, or in stdin if path is "-".
+func readChanges(stdin io.Reader, path string) ([]callers.Change, error) {
+	from := &io.LimitedReader{R: stdin, N: maxImport + 1}
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, errors.Unwrap(err) // the caller names the path
+		}
+		defer f.Close()
+		from.R = f
+	}
+	var q adminapi.ChangesRequest
+	in := json.NewDecoder(from)
+	in.DisallowUnknownFields()
+	err := in.Decode(&q)
+	switch _, after := in.Token(); {
+	case from.N == 0:
+		return nil, fmt.Errorf("more than %d bytes, want an export for each limit", maxImport)
+	case errors.Is(err, io.EOF), err == nil && q.Changes == nil:
+		err = errors.New("no list of changes")
+	case err == nil && !errors.Is(after, io.EOF):
+		err = errors.New("there is more after the JSON object")
+	}
+	if err != nil {
+		return nil, fmt.Errorf(`%w; want what "noria limits export" prints`, err)
+	}
+	return q.Changes, nil
+}
+
+// importChanges makes changes in batches. With an error, it returns the result of the batches before.
+func (c *client) importChanges(ctx context.Context, changes []callers.Change) (r importResult, _ error) {
+	var ended []string
+	defer func() { c.warnOfEach(ended) }()
+	for batch := range slices.Chunk(changes, callers.MaxChanges) {
+		done, skipped := r.Changed+r.Unchanged+r.Ended, len(ended)
+		batch = slices.DeleteFunc(batch, func(q callers.Change) bool {
+			isOver := hasEnded(q.Until, time.Now())
+			if isOver {
+				ended = append(ended, fmt.Sprintf("%s is skipped: it ended at %s", entryName(q.Limit, q.For, q.ID), q.Until))
+			}
+			return isOver
+		})
+		if r.Ended += len(ended) - skipped; len(batch) == 0 {
+			continue
+		}
+		var made callers.ChangeResult
+		if err := c.post(ctx, adminapi.PathChanges, adminapi.ChangesRequest{Changes: batch}, &made); err != nil {
+			if e := (*cli.Exit)(nil); done > 0 && errors.As(err, &e) {
+				e.Err = fmt.Errorf("the first %s changes are imported, and the batch after them is not: %w", cli.Count(done), e.Err)
+			}
+			return r, err
+		}
+		r.add(&made, len(batch))
+	}
+	return r, nil
+}
+
+// add counts the result of a batch of the given size.
+func (r *importResult) add(made *callers.ChangeResult, size int) {
+	if len(made.Changes) > 0 || r.Changed == 0 {
+		r.Receipt = made.Receipt
+	}
+	r.Changed, r.Unchanged = r.Changed+len(made.Changes), r.Unchanged+size-len(made.Changes)
+	for _, w := range made.Warnings {
+		if !slices.Contains(r.Warnings, w) {
+			r.Warnings = append(r.Warnings, w)
+		}
+	}
+}
+
+// hasEnded reports whether until is a time that will have passed when a request that is sent at now arrives.
+func hasEnded(until string, now time.Time) bool {
+	const transit = time.Second
+	end, err := time.Parse(time.RFC3339, until)
+	return err == nil && end.Before(now.Add(transit))
+}

@@ -1,0 +1,159 @@
+package desk
+
+import (
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+// NewUsage returns the command usage.
+func NewUsage(p *cli.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "usage [NAME]",
+		Short: "Show a caller's limits, what is left, and the last refusals",
+		Long: `Shows each limit that applies to a caller: its amount and the source of that, what is spent, reserved and left, and when it
+resets. Below are the caller's overrides and grants, and the last refusals with their reasons.
+
+NAME is the value of any part of a key: the id of a caller, an organisation, an address. A limit with further parts has a line for
+each bucket, such as one for each model. With --for, only buckets with those parts are shown, and NAME may be left out.`,
+		Example: `  noria usage ann
+  noria usage ann --limit tokens --for model=gpt-4o
+  noria usage --for identity.org=acme --output json`,
+		Args:              atMostOne("NAME"),
+		ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	var tier, limit string
+	c, parts := newClient(p, cmd), addFor(cmd)
+	deskFlags(cmd).Add("tier", "tier", "`TIER` of the caller (default: that of its API key, or the one last seen)", cli.Of(&tier, "tier", "", cli.Text))
+	deskFlags(cmd).Add("limit", "limit", "`NAME` of the only limit to show", cli.Of(&limit, "name", "", cli.Text))
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 && len(parts) == 0 {
+			return cli.Exactly("NAME")(cmd, args)
+		}
+		var u callers.Usage
+		if err := c.get(cmd.Context(), adminapi.PathUsage, parts.usageQuery(firstOf(args), tier, limit), &u); err != nil {
+			return err
+		}
+		c.warn(u.Notes...)
+		return c.print(u, func(w io.Writer) { writeUsage(w, &u, time.Now()) })
+	}
+	return cmd
+}
+
+// usageQuery returns the parameters of GET /usage. A tier in s counts as the caller's tier if s has other parts, or if name is set.
+func (s selector) usageQuery(name, tier, limit string) url.Values {
+	parts := selector{}
+	for part, value := range s {
+		if isTier(part) && tier == "" && (len(s) > 1 || name != "") {
+			tier = value
+		} else {
+			parts[part] = value
+		}
+	}
+	return url.Values{"name": {name}, "for": parts.parameters(), "tier": {tier}, "limit": {limit}}
+}
+
+// isTier reports whether the part with this name has a caller's tier.
+func isTier(part string) bool { return part == "tier" || part == keyparts.Tier }
+
+// writeUsage prints u for people.
+func writeUsage(w io.Writer, u *callers.Usage, now time.Time) {
+	fmt.Fprintf(w, "%s\n\n", callerText(u))
+	if len(u.Limits) == 0 {
+		fmt.Fprintln(w, `No limit was found for this name. "noria limits" shows the limits and the parts of their keys.`)
+	} else {
+		writeBuckets(w, u.Limits, now)
+	}
+	if all := overridesOf(u.Limits); len(all) > 0 {
+		fmt.Fprintln(w, "\nOverrides and grants:")
+		writeOverrides(w, all)
+	}
+	if len(u.Refusals) == 0 {
+		fmt.Fprintln(w, "\nNo refusal is known.")
+		return
+	}
+	fmt.Fprintln(w, "\nLast refusals:")
+	rows := []string{cli.Row("WHEN", "CALLER", "LIMIT", "FOR", "COUNT", "REASON")}
+	for _, r := range u.Refusals {
+		rows = append(rows, cli.Row(moment(&r.At, ""), cell(r.Caller), cell(r.Limit), cell(keyparts.Join(r.Parts)), cli.Count(r.Count), cell(r.Reason)))
+	}
+	cli.Table(w, rows...)
+}
+
+// callerText returns the name, the tier and the organisation of u's caller.
+func callerText(u *callers.Usage) string {
+	words := []string{cell(u.Name)}
+	if u.Tier != "" {
+		words = append(words, fmt.Sprintf("tier %s (%s)", cell(u.Tier), cell(u.TierFrom)))
+	}
+	if u.Org != "" {
+		words = append(words, "organisation "+cell(u.Org))
+	}
+	return strings.Join(words, ", ")
+}
+
+// writeBuckets prints a table with a row for each of all.
+func writeBuckets(w io.Writer, all []callers.LimitUsage, now time.Time) {
+	rows := []string{cli.Row("LIMIT", "FOR", "AMOUNT", "FROM", "SPENT", "RESERVED", "LEFT", "RESETS")}
+	for i := range all {
+		u := &all[i]
+		from := cell(u.From)
+		if len(u.Grants) > 0 {
+			from += " + " + cli.Plural(len(u.Grants), "grant")
+		}
+		level := cli.Row(cli.Count(u.Spent), cli.Count(u.Reserved), cli.Count(u.Left), resetText(u, now))
+		if u.Amount == "unlimited" { // nothing is counted
+			level = cli.Row("-", "-", "-", "-")
+		}
+		rows = append(rows, cli.Row(limitText(u.Limit, u.Shadow), cell(keyparts.Join(u.Parts)), cell(u.Amount), from, level))
+	}
+	cli.Table(w, rows...)
+}
+
+// limitText returns the name of a limit, with a note if the limit refuses nothing.
+func limitText(name string, isShadow bool) string {
+	if isShadow {
+		return cell(name) + " (shadow)"
+	}
+	return cell(name)
+}
+
+// resetText returns when all of u is left again.
+func resetText(u *callers.LimitUsage, now time.Time) string {
+	switch {
+	case u.Resets == nil && u.Spent > 0 && u.Size > 0:
+		return "never"
+	case u.Resets == nil:
+		return "-"
+	case u.Resets.Sub(now) < time.Hour:
+		return "in " + cli.Lasting(max(u.Resets.Sub(now).Round(time.Second), time.Second))
+	}
+	return moment(u.Resets, "")
+}
+
+// overridesOf returns the overrides and grants that decide on the amounts of buckets, each of them once.
+func overridesOf(buckets []callers.LimitUsage) (all []callers.Override) {
+	seen := map[[3]string]bool{}
+	for i := range buckets {
+		own := buckets[i].Grants
+		if o := buckets[i].Override; o != nil {
+			own = slices.Concat([]callers.Override{*o}, own)
+		}
+		for _, o := range own {
+			if id := [3]string{o.Limit, selector(o.For).String(), o.ID}; !seen[id] {
+				seen[id], all = true, append(all, o)
+			}
+		}
+	}
+	return all
+}
