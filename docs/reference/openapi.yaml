@@ -738,6 +738,8 @@ components:
         limit: {type: string, description: "Of a denial at the gateway or at /v1/auth."}
         denied_by: {type: string, description: "Of such a denial: the name of the limit."}
         retry_after_ms: {type: integer, format: int64, description: "Of such a denial; -1 if waiting does not help."}
+        needed: {type: integer, format: int64, description: "Of such a denial: the cost of the request under that limit."}
+        left: {type: integer, format: int64, description: "Of such a denial: the tokens that were left. Absent if the holder did not answer."}
     Status:
       type: object
       required: [node, role, ready, members]

@@ -45,9 +45,10 @@ func Deny(met []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) De
 	case a.Decision.Degraded:
 		d.Detail = "the node that holds the limit " + a.Name + " cannot be reached, and this node may not admit the request on its own; try again when Retry-After has passed"
 	case a.Decision.RetryAfter == bucket.Never:
-		d.Detail = "the limit " + a.Name + " of " + limit + " is used up for good"
+		d.Detail = fmt.Sprintf("the limit %s of %s is used up for good: the request needs %d and finds %d left", a.Name, limit, cost, a.Decision.Remaining)
 	default:
-		d.Detail = "the limit " + a.Name + " of " + limit + " is reached; try again when Retry-After has passed"
+		d.Detail = fmt.Sprintf("the limit %s of %s is reached: the request needs %d and finds %d left; try again when Retry-After has passed",
+			a.Name, limit, cost, a.Decision.Remaining)
 	}
 	for i := range met {
 		if m := &met[i]; !m.Decision.Allowed && m.Decision.Degraded {

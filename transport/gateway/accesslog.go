@@ -44,6 +44,8 @@ type accessLine struct {
 	Tokens   *accessSums `json:"tokens,omitempty"`
 	Reason   string      `json:"reason,omitempty"`    // why the gateway answered the request itself
 	DeniedBy string      `json:"denied_by,omitempty"` // name of the limit that refused the request
+	Needed   *int64      `json:"needed,omitempty"`    // cost of the request under that limit
+	Remains  *int64      `json:"left,omitempty"`      // tokens that it had left
 	Shadow   []string    `json:"shadow,omitempty"`    // shadow limits that would have refused the request
 	In       int64       `json:"bytes_in,omitempty"`
 	Out      int64       `json:"bytes_out,omitempty"` // bytes that the upstream sent
@@ -223,7 +225,7 @@ func (x *exchange) logAccess(n *statusRecorder, r *http.Request) {
 		line.Identity, line.Tier, line.Org = clipText(c.ID), clipText(c.Tier), clipText(c.Org)
 		line.Namesake = c.Namesake
 	}
-	line.Tool, line.Reason = clipText(x.carried.Tool()), x.reason
+	line.Tool, line.Reason, line.Needed, line.Remains = clipText(x.carried.Tool()), x.reason, x.needed, x.left
 	line.Shadow, line.Out, line.Queued = x.verdict().Shadowed, x.outcome.bytes, milliseconds(x.verdict().Queued)
 	if x.progress != nil && x.progress.client.isCut() {
 		line.Stalled, line.Left = true, true

@@ -70,7 +70,7 @@ func TestAccessLog(t *testing.T) {
 			},
 			{
 				"time": at(time.Second), "route": "openai", "method": "POST", "path": "/v1/chat/completions", "status": 429.0, "client_ip": "192.0.2.7", "identity": "ann",
-				"model": "m", "reason": "denied", "denied_by": "tokens", "bytes_in": float64(len(chat(5000, ""))), "took_ms": 0.0,
+				"model": "m", "reason": "denied", "denied_by": "tokens", "needed": 5005.0, "left": 959.0, "bytes_in": float64(len(chat(5000, ""))), "took_ms": 0.0,
 			},
 			{"time": at(time.Second), "method": "GET", "path": "/nowhere", "status": 404.0, "reason": "no-route", "took_ms": 0.0},
 			{

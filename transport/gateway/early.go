@@ -35,6 +35,7 @@ func (x *exchange) refuseEarly(w http.ResponseWriter, r *http.Request) bool {
 	v.Limits = slices.DeleteFunc(v.Limits, func(l verdict.Limit) bool { return !x.isEarly(r, &l) })
 	x.reserve()
 	if x.deniedEarly(r.Context()) {
+		x.isUnread = true
 		x.refuseUnread(w, r, x.newDenial(r))
 		return true
 	}

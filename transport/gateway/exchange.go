@@ -27,6 +27,7 @@ type exchange struct {
 	reservations []reserved  // in the order of the verdict's limits
 	id           string      // ID of its reservations; "" before the first one
 	call         llm.Call    // on routes of language models
+	isUnread     bool        // the request is refused before its body is read
 	addedOptions bool        // the gateway added stream_options to the body
 	weights      llm.Weights // of the model
 	carried      mcp.Body    // on routes of kind mcp
@@ -39,9 +40,10 @@ type exchange struct {
 	writer http.ResponseWriter // to the client
 
 	// Fields for the access log and metrics.
-	deniedBy    string    // name of the limit that refused the request
-	reason      string    // why the gateway answered the request itself
-	answerBegan time.Time // when the upstream's answer began, or zero
+	deniedBy     string    // name of the limit that refused the request
+	needed, left *int64    // as in the problem of that refusal
+	reason       string    // why the gateway answered the request itself
+	answerBegan  time.Time // when the upstream's answer began, or zero
 }
 
 // newExchange returns an exchange on s. It reuses the memory of earlier exchanges.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -103,14 +104,17 @@ func (x *exchange) newDenial(r *http.Request) refusal {
 		return f
 	}
 	a, l := &v.Applied[by], &v.Limits[by]
-	x.deniedBy = a.Name
+	x.deniedBy, x.needed, x.left = a.Name, p.Needed, p.Left
 	if a.Decision.Degraded && !a.Decision.Undecided && f.After != bucket.Never {
 		x.reason = "degraded"
 	}
 	f.tokens, f.quota = l.Unit == verdict.Tokens, isQuota(a.Limit) && l.Request.Cost <= a.Limit.Burst && f.After > time.Minute
 	if a.Decision.MayReturn(l.Request.Cost) && f.After <= time.Minute {
-		f.Detail = "requests in progress have reserved the rest of the limit " + a.Name + " of " + f.Limit +
-			", and will return unused tokens; try again when Retry-After has passed"
+		f.Detail = fmt.Sprintf("requests in progress have reserved the rest of the limit %s of %s, and will return unused tokens: "+
+			"the request needs %d and finds %d left; try again when Retry-After has passed", a.Name, f.Limit, l.Request.Cost, a.Decision.Remaining)
+	}
+	if x.isUnread && (l.Unit == verdict.Tokens || l.Unit == verdict.Bytes) {
+		f.Detail = strings.Replace(f.Detail, "the request needs ", "the request needs at least ", 1)
 	}
 	if x.fitsWithLess(l) {
 		f.Detail += "; it may pass with a smaller max_tokens"

@@ -158,5 +158,5 @@ func ExampleUnaryServer() {
 	// OK
 	// OK
 	// ResourceExhausted
-	// the limit method of 2/h is reached; try again when Retry-After has passed (in 30m0s from now)
+	// the limit method of 2/h is reached: the request needs 1 and finds 0 left; try again when Retry-After has passed (in 30m0s from now)
 }

@@ -47,7 +47,7 @@ func (g *guard) admit(w http.ResponseWriter, r *http.Request, limits HTTPLimits)
 		refusal.SetHeaders(w.Header())
 		g.Refuse(w, r, Refusal{
 			Status: refusal.Status, Title: refusal.Title, Detail: refusal.Detail, DeniedBy: refusal.DeniedBy, Limit: refusal.Limit,
-			RetryAfter: refusal.After, Err: err,
+			Needed: *cmp.Or(refusal.Needed, new(int64)), Left: *cmp.Or(refusal.Left, new(int64)), RetryAfter: refusal.After, Err: err,
 		})
 	}
 	return false

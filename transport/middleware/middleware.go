@@ -95,6 +95,10 @@ type Refusal struct {
 	// denied, or if the wait in a limit's queue is too long.
 	DeniedBy, Limit string
 
+	// Needed is the cost of the request under that limit, and Left the tokens that its bucket had. Left is 0 if the bucket's
+	// holder did not answer.
+	Needed, Left int64
+
 	// RetryAfter is the time until the request may pass: 0 if that is unknown, bucket.Never if waiting does not help.
 	RetryAfter time.Duration
 
