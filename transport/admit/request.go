@@ -121,6 +121,13 @@ func (q *Request) ResolveEarly() error {
 	return q.conclude()
 }
 
+// ResolveUnknown is Resolve for a request that counts as one with wrong credentials, whichever it has. The verdict has only limits by
+// address, and refuses the request for the given reason if they allow it.
+func (q *Request) ResolveUnknown(reason error) {
+	q.Attributes.Caller, q.unknown = nil, reason
+	_ = q.conclude() // it returns reason
+}
+
 // meetEarly fills q.met with the limits that do not depend on the body.
 func (q *Request) meetEarly() {
 	q.resetMet()

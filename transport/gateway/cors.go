@@ -193,17 +193,22 @@ func allowByPolicy(h http.Header, route *policy.Route, origin string) bool {
 
 // answerPreflight answers the preflight r if the policy allows its origin to call the route. It reports whether it answered.
 func (x *exchange) answerPreflight(w http.ResponseWriter, r *http.Request) bool {
-	h := w.Header()
-	if !allowByPolicy(h, x.site.route, r.Header.Get("Origin")) {
+	if !allowByPolicy(w.Header(), x.site.route, r.Header.Get("Origin")) {
 		return false
 	}
+	writePreflight(w, r)
+	return true
+}
+
+// writePreflight answers the preflight r, and allows the method and the headers that it announces.
+func writePreflight(w http.ResponseWriter, r *http.Request) {
+	h := w.Header()
 	h.Set(allowMethods, r.Header.Get(requestMethod))
 	if asked := r.Header.Values(requestHeaders); len(asked) > 0 {
 		h.Set(allowHeaders, strings.Join(asked, ", "))
 	}
 	h.Set(maxAge, "7200") // seconds; browsers accept no more
 	w.WriteHeader(http.StatusNoContent)
-	return true
 }
 
 // allowScripts adds CORS headers to the upstream's answer if the policy lists the request's origin, unless the upstream sends

@@ -23,6 +23,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/metrics/figures"
 	"github.com/noriahq/noria/transport/socket"
@@ -55,6 +56,10 @@ type Config struct {
 
 	// Limiter checks requests against limits.
 	Limiter Limiter
+
+	// Callers, if not nil, lets callers read their own usage at /.well-known/noria/usage. No route gets that path then. It must
+	// have the same Rules.
+	Callers *callers.Service
 
 	// Dial opens connections to upstreams. Default: TCP with a timeout of 5 seconds.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -122,18 +127,19 @@ func (c Config) withDefaults() Config {
 // Scripts in browsers can read refusals if the policy or the upstream allows them to read answers. CORS preflights are
 // not limited.
 type Gateway struct {
-	config Config
-	prefix string // prefix of the IDs of this process
-	lastID atomic.Uint64
-	keeper *keeper
-	stalls stalls
-	grants grants
-	tokens tokenTallies
-	bodies *bodies
-	access *accessLog // nil if there is none
-	rules  atomic.Pointer[rules]
-	cut    atomic.Bool // Cut was called
-	free   sync.Pool   // of *exchange
+	config  Config
+	prefix  string // prefix of the IDs of this process
+	lastID  atomic.Uint64
+	keeper  *keeper
+	stalls  stalls
+	grants  grants
+	tokens  tokenTallies
+	bodies  *bodies
+	readers *readers
+	access  *accessLog // nil if there is none
+	rules   atomic.Pointer[rules]
+	cut     atomic.Bool // Cut was called
+	free    sync.Pool   // of *exchange
 }
 
 // New returns a gateway. It opens no connections. Run does the work in the background. Errors wrap ErrConfig.
@@ -153,6 +159,9 @@ func New(c Config) (_ *Gateway, err error) {
 	g := &Gateway{
 		config: c, prefix: rand.Text() + "-",
 		bodies: newBodies(c), keeper: newKeeper(c.Limiter, c.Logger), stalls: stalls{open: map[*pauses]struct{}{}, warn: &warner{logger: c.Logger}, crowded: c.Crowded},
+	}
+	if g.readers, err = newReaders(); err != nil {
+		return nil, err
 	}
 	if c.AccessLog != nil {
 		g.access = &accessLog{to: c.AccessLog, lines: make(chan []byte, accessMost), warn: &warner{logger: c.Logger}}
@@ -226,7 +235,10 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w = seen
 	}
 	rules := g.rules.Load()
-	route := routeOf(rules.Policy, r)
+	route, isUsage := routeOf(rules.Policy, r), r.URL.Path == usagePath && g.config.Callers != nil
+	if isUsage {
+		route = usageRoute(rules.Policy)
+	}
 	if f := unserved(w.Header(), route, r); f != nil {
 		f.Write(w, r)
 		if seen != nil {
@@ -255,7 +267,9 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			body.drainBody()
 		}
 	}()
-	if admitted := x.admit(w, r); admitted != nil {
+	if isUsage {
+		x.serveUsage(w, r)
+	} else if admitted := x.admit(w, r); admitted != nil {
 		rules.Callers.ConcealQuery(admitted)
 		if x.call.Stream {
 			w = newEventWriter(w, admitted)

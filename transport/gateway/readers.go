@@ -1,0 +1,97 @@
+package gateway
+
+import (
+	"maps"
+	"net/http"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/problem"
+)
+
+const (
+	// Each request for usage makes all members scan their keys. These limits bound such requests at one gateway.
+	readsOfCaller = "12/m burst 5"
+	readsOfAll    = "5/s burst 10"
+
+	// An address that has sent wrong credentials is a suspect until its limits are full again, within these bounds.
+	minSuspicion = time.Minute
+	maxSuspicion = 31 * 24 * time.Hour
+
+	maxSuspects = 1 << 16
+)
+
+// readers bound the requests for usage at one gateway. They are safe for concurrent use.
+type readers struct {
+	began               time.Time
+	callerPlan, allPlan *bucket.Plan
+
+	mu       sync.Mutex
+	all      bucket.Bucket            // guarded by mu
+	callers  map[reader]bucket.Bucket // those that are not full, so readsOfAll bounds their number; guarded by mu
+	suspects map[netip.Addr]time.Time // the end of the suspicion; guarded by mu
+}
+
+// A reader is a caller who asks for its usage.
+type reader struct {
+	id       string
+	namesake bool
+}
+
+func newReaders() (r *readers, err error) {
+	r = &readers{began: time.Now(), callers: map[reader]bucket.Bucket{}, suspects: map[netip.Addr]time.Time{}}
+	if r.callerPlan, err = bucket.NewPlan(bucket.MustParseLimit(readsOfCaller), r.began); err == nil {
+		r.allPlan, err = bucket.NewPlan(bucket.MustParseLimit(readsOfAll), r.began)
+	}
+	return r, err
+}
+
+// admit counts a request of c for its usage, and returns the refusal if it is beyond a bound.
+func (r *readers) admit(at time.Time, c *policy.Caller) *problem.Problem {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now, who := bucket.Instant(at.Sub(r.began)), reader{c.ID, c.Namesake}
+	own := r.callers[who]
+	if d := own.Take(now, r.callerPlan, 1); !d.Allowed {
+		return tooManyReads("a caller may ask for its usage at "+readsOfCaller, d.RetryAfter)
+	}
+	if d := r.all.Take(now, r.allPlan, 1); !d.Allowed {
+		return tooManyReads("all callers together may ask this gateway for their usage at "+readsOfAll, d.RetryAfter)
+	}
+	maps.DeleteFunc(r.callers, func(_ reader, b bucket.Bucket) bool { return b.Full(now, r.callerPlan) })
+	r.callers[who] = own
+	return nil
+}
+
+func tooManyReads(bound string, wait time.Duration) *problem.Problem {
+	p := problem.New("denied", http.StatusTooManyRequests, "Too many requests", bound+"; try again when Retry-After has passed")
+	p.After, p.RetryAfterMS = wait, new(api.Milliseconds(wait))
+	return p
+}
+
+// suspect makes an address a suspect until the given time, or longer.
+func (r *readers) suspect(a netip.Addr, until time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	end, isKnown := r.suspects[a]
+	if !isKnown && len(r.suspects) >= maxSuspects {
+		for other := range r.suspects { // evict any entry; its next wrong credentials restore it
+			delete(r.suspects, other)
+			break
+		}
+	}
+	if until.After(end) {
+		r.suspects[a] = until
+	}
+}
+
+// isSuspect reports whether an address is a suspect at now.
+func (r *readers) isSuspect(a netip.Addr, now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return now.Before(r.suspects[a])
+}

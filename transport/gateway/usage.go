@@ -1,0 +1,110 @@
+package gateway
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/internal/problem"
+)
+
+// usagePath is the path at which callers read their own usage.
+const usagePath = "/.well-known/noria/usage"
+
+var (
+	errNoCaller = errors.New("no credentials were sent; want the key or the token of the caller whose usage is asked for")
+	errSuspect  = errors.New("wrong credentials came from this address")
+)
+
+// usageRoute returns the route whose bounds and limits by address apply to requests for usage: the first one that has such a
+// limit, or else the first one.
+func usageRoute(p *policy.Policy) *policy.Route {
+	byAddress := func(l *policy.Limit) bool {
+		return l.Unit == policy.Requests && !l.Shadow && slices.Contains(l.KeyParts(), "client.ip")
+	}
+	return p.Routes[max(slices.IndexFunc(p.Routes, func(r *policy.Route) bool { return slices.ContainsFunc(r.Limits, byAddress) }), 0)]
+}
+
+// serveUsage answers r, a request for usagePath.
+func (x *exchange) serveUsage(w http.ResponseWriter, r *http.Request) {
+	if !x.checkSize(w, r) {
+		return
+	}
+	origin := r.Header.Get("Origin")
+	isReadable := origin != "" && slices.ContainsFunc(x.rules.Policy.Routes, func(on *policy.Route) bool { return x.gateway.allowRead(w.Header(), on, origin) })
+	if isPreflight(r) {
+		writePreflight(w, r) // without the headers of allowRead, a browser takes it as a refusal
+		return
+	}
+	if isReadable {
+		w = exposingWriter{w}
+	}
+	if refusal := x.writeUsage(w, r); refusal != nil {
+		x.reason = refusal.Kind()
+		refusal.Write(w, r)
+	}
+}
+
+// writeUsage answers r with the usage of its caller, or returns a refusal.
+func (x *exchange) writeUsage(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	if r.Method != http.MethodGet {
+		w.Header().Set("Allow", http.MethodGet)
+		return problem.New("bad-method", http.StatusMethodNotAllowed, "The method is not allowed", "want GET")
+	}
+	c, refusal := x.identifyReader(w, r)
+	if refusal != nil {
+		return refusal
+	}
+	if refusal := x.gateway.readers.admit(time.Now(), c); refusal != nil {
+		return refusal
+	}
+	usage, err := x.gateway.config.Callers.OwnUsage(r.Context(), c, x.request.Attributes.ClientIP)
+	if err != nil {
+		refusal := problem.Of(err)
+		refusal.Detail = "the usage cannot be read at the moment; try again soon"
+		return refusal
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(http.StatusOK)
+	_ = json.NewEncoder(w).Encode(usage) // an error means that the client is gone
+	return nil
+}
+
+// identifyReader returns the caller of r, or a refusal. No limit refuses a caller with valid credentials, so a right guess would
+// pass where a route refuses it. Hence all requests from an address that has sent wrong credentials are charged to the limits by
+// address, and get the same answer if one of these is used up.
+func (x *exchange) identifyReader(w http.ResponseWriter, r *http.Request) (*policy.Caller, *problem.Problem) {
+	q, v, readers := &x.request, x.verdict(), x.gateway.readers
+	wrong := q.Identify(x.rules.Version, x.site.route, x.rules.AttributesOf(x.site.route, r), r)
+	c, from, now := x.caller(), q.Attributes.ClientIP, time.Now()
+	unknown := wrong
+	switch {
+	case wrong != nil:
+		readers.suspect(from, now.Add(minSuspicion))
+	case c.Anonymous:
+		unknown = errNoCaller
+	case !readers.isSuspect(from, now):
+		return c, nil
+	}
+	q.ResolveUnknown(cmp.Or(unknown, errSuspect))
+	_, _ = v.Check(r.Context(), x.gateway.config.Limiter) // it allows no unknown caller, and returns no error for one
+	refusal, by := v.Refusal()
+	v.Record(refusal, by)
+	if by < 0 && unknown == nil {
+		q.Attributes.Caller = c
+		return c, nil
+	}
+	for i := range v.Applied {
+		if wrong != nil {
+			readers.suspect(from, now.Add(min(v.Applied[i].Decision.ResetAfter, maxSuspicion)))
+		}
+	}
+	x.deniedBy, x.needed, x.left = refusal.DeniedBy, refusal.Needed, refusal.Left
+	v.WriteHeaders(w.Header())
+	return nil, refusal
+}

@@ -1,0 +1,173 @@
+package gateway_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/transport/gateway"
+)
+
+const usagePath = "/.well-known/noria/usage"
+
+// newUsageRig returns a gateway that shows callers their usage. It knows the key sk-ann, and the callers that headers name.
+func newUsageRig(t *testing.T) (r *rig, desk *callers.Service) {
+	t.Helper()
+	r = newRig(t, fmt.Sprintf(`
+identities: {keys: {file: %q}, header: {id: X-User, org: X-Org}, anonymous: allow}
+trusted_proxies: [192.0.2.0/24]
+limits:
+  user: {key: identity.id, limit: quota 2 per day}
+  org: {key: identity.org, limit: quota 50 per day}
+  seat: {key: [identity.org, identity.id], limit: quota 40 per day}
+  office: {key: [identity.org, header.X-Desk], limit: quota 30 per day}
+  all: {key: const.all, limit: quota 1000 per day}
+  trial: {key: identity.id, limit: quota 1 per day, shadow: true}
+  ip: {key: client.ip, limit: quota 4 per hour}
+routes:
+  open: {path: /open, upstreams: ["http://up"], limits: []}
+  web: {path: /web, upstreams: ["http://up"], cors: ["https://app.example"], limits: [user, org, seat, office, all, trial, ip]}
+`, keyFile(t)), hosts{"up": http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}, func(c *gateway.Config) {
+		var err error
+		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy}.At(c.Limiter)); err != nil {
+			t.Fatal(err)
+		}
+		if desk, err = callers.New(callers.Config{Node: c.Limiter.(*cluster.Node), Rules: c.Rules}); err != nil {
+			t.Fatal(err)
+		}
+		c.Callers = desk
+	})
+	return r, desk
+}
+
+// statuses returns the statuses of n equal requests.
+func (r *rig) statuses(n int, path string, headers ...string) string {
+	r.t.Helper()
+	var all []string
+	for range n {
+		res, _ := r.do("GET", path, "", headers...)
+		all = append(all, fmt.Sprint(res.StatusCode))
+	}
+	return strings.Join(all, " ")
+}
+
+// A caller who is over a limit reads its own buckets and those of its organisation, and learns nothing about anybody else.
+func TestOwnUsage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r, desk := newUsageRig(t)
+		cat := []string{"X-User", "cat", "X-Org", "acme"}
+		grant := callers.Change{Action: callers.Grant, Limit: "user", For: map[string]string{"identity.id": "cat"}, Amount: "1", ID: "ticket-7", Why: "complains"}
+		if _, err := desk.Change(t.Context(), "root", grant); err != nil {
+			t.Fatal(err)
+		}
+		r.statuses(3, "/web", "X-User", "dan", "X-Org", "acme", "X-Forwarded-For", "203.0.113.9")
+		r.statuses(3, "/web", cat...)
+		if _, body := r.do("GET", "/web", "", cat...); !strings.Contains(body, `"needed":1,"left":0`) {
+			t.Errorf("the refusal is %s, want the fields needed and left", body)
+		}
+		res, body := r.do("GET", usagePath, "", cat...)
+		var u callers.Usage
+		if err := json.Unmarshal([]byte(body), &u); err != nil || res.StatusCode != http.StatusOK || res.Header.Get("Cache-Control") != "no-store" {
+			t.Fatalf("%d %v %s: %v", res.StatusCode, res.Header, body, err)
+		}
+		var got []string
+		for _, l := range u.Limits {
+			got = append(got, fmt.Sprintf("%s %s: %d of %d", l.Limit, keyparts.Join(l.Parts), l.Left, l.Size))
+		}
+		for _, f := range u.Refusals {
+			got = append(got, f.Reason)
+		}
+		want := []string{
+			"user identity.id=cat: 0 of 3", "org identity.org=acme: 45 of 50", "seat identity.org=acme identity.id=cat: 37 of 40", "ip client.ip=192.0.2.7: 1 of 4",
+			"the limit user of quota 3 per day is reached: the request needs 1 and finds 0 left; try again when Retry-After has passed",
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("(-want +got):\n%s", diff)
+		}
+		for _, secret := range []string{"dan", "203.0.113.9", "root", "complains", "ticket-7", `"node"`} {
+			if strings.Contains(body, secret) {
+				t.Errorf("the answer has %s: %s", secret, body)
+			}
+		}
+	})
+}
+
+// Callers who are denied or whose address is over its limit still read their usage, but not as often as they like.
+func TestOwnUsageIsBounded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r, desk := newUsageRig(t)
+		for _, user := range []string{"u", "v", "w", "x"} {
+			r.statuses(1, "/web", "X-User", user)
+		}
+		if _, err := desk.Change(t.Context(), "root", callers.Change{Action: callers.Set, Limit: "user", For: map[string]string{"identity.id": "ann"}, Amount: "deny"}); err != nil {
+			t.Fatal(err)
+		}
+		if got := r.statuses(6, usagePath, "X-Api-Key", "sk-ann"); got != "200 200 200 200 200 429" {
+			t.Errorf("one caller gets %s", got)
+		}
+		if res, _ := r.do("GET", usagePath, "", "X-Api-Key", "sk-ann"); res.Header.Get("Retry-After") != "5" {
+			t.Errorf("Retry-After is %q, want 5", res.Header.Get("Retry-After"))
+		}
+		if got := r.statuses(5, usagePath, "X-User", "u") + " " + r.statuses(1, usagePath, "X-User", "v"); got != "200 200 200 200 200 429" {
+			t.Errorf("further callers get %s", got)
+		}
+		time.Sleep(5 * time.Second)
+		if got := r.statuses(1, usagePath, "X-Api-Key", "sk-ann"); got != "200" {
+			t.Errorf("after Retry-After: %s", got)
+		}
+	})
+}
+
+// Guesses use up the limit of their address, and then a right guess gets the same answer as a wrong one.
+func TestOwnUsageHelpsNoGuessing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r, _ := newUsageRig(t)
+		if res, _ := r.do("GET", usagePath, ""); res.StatusCode != http.StatusUnauthorized || res.Header.Get("WWW-Authenticate") == "" {
+			t.Errorf("without credentials: %d %v", res.StatusCode, res.Header)
+		}
+		if got := r.statuses(1, usagePath, "X-Api-Key", "typo") + " " + r.statuses(1, usagePath, "X-Api-Key", "sk-ann"); got != "401 200" {
+			t.Errorf("a mistake and then the key get %s", got)
+		}
+		if got := r.statuses(2, usagePath, "X-Api-Key", "guess"); got != "401 429" {
+			t.Errorf("guesses get %s", got)
+		}
+		time.Sleep(10 * time.Minute)
+		right, rightBody := r.do("GET", usagePath, "", "X-Api-Key", "sk-ann")
+		wrong, wrongBody := r.do("GET", usagePath, "", "X-Api-Key", "guess")
+		if right.StatusCode != http.StatusTooManyRequests || rightBody != wrongBody || !cmp.Equal(right.Header, wrong.Header) {
+			t.Errorf("a right guess gets %v %s, and a wrong one %v %s", right.Header, rightBody, wrong.Header, wrongBody)
+		}
+		if got := r.statuses(1, usagePath, "X-Api-Key", "sk-ann", "X-Forwarded-For", "203.0.113.9"); got != "200" {
+			t.Errorf("another address gets %s", got)
+		}
+	})
+}
+
+// Scripts may read the usage if a route allows their origin. A gateway without a Service forwards the path.
+func TestOwnUsageInBrowsers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r, _ := newUsageRig(t)
+		for origin, want := range map[string]string{"https://app.example": "https://app.example", "https://other.example": ""} {
+			for method, status := range map[string]int{"OPTIONS": 204, "GET": 200, "POST": 405} {
+				res, _ := r.do(method, usagePath, "", "Origin", origin, "Access-Control-Request-Method", "GET", "X-User", "u")
+				if got := res.Header.Get("Access-Control-Allow-Origin"); got != want || res.StatusCode != status {
+					t.Errorf("%s from %s: %d, allowed is %q", method, origin, res.StatusCode, got)
+				}
+			}
+		}
+		plain := newRigAt(t, r.node, `routes: {all: {path: /, upstreams: ["http://up"], limits: []}}`, hosts{"up": http.NotFoundHandler()})
+		if _, body := plain.do("GET", usagePath, ""); body != "404 page not found\n" {
+			t.Errorf("without a Service the answer is %q, want the upstream's", body)
+		}
+	})
+}
