@@ -1,0 +1,95 @@
+package cluster_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/ring"
+)
+
+// lookAtAll returns the findings of all members about the keys of the limit l.
+func lookAtAll(t *testing.T, n *cluster.Node) []cluster.Findings {
+	t.Helper()
+	all, err := n.Look(t.Context(), func(ring.Member) *cluster.Lookup {
+		return &cluster.Lookup{Patterns: []bucket.Pattern{{Prefix: "1:l"}}, Most: 1000}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+// Each key is found once, at its holder. An answer that would not fit into a message has fewer keys, and still counts all.
+func TestLookFitsIntoMessages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b")
+		const keys = 400
+		for i := range keys {
+			c.Spend(fmt.Sprintf("1:l%03d%s", i, strings.Repeat("\x01", 500)), limit(t, "1/h"), 1) // six bytes each in JSON
+		}
+		all := lookAtAll(t, c.Node("a"))
+		if len(all) != 2 || all[0].Err != nil || all[1].Err != nil {
+			t.Fatalf("findings: %+v", all)
+		}
+		own, other := all[0].Matches[0], all[1].Matches[0]
+		if own.Count+other.Count != keys || len(own.Keys) != own.Count || len(other.Keys) == 0 || len(other.Keys) >= other.Count {
+			t.Errorf("a has %d of %d keys, and b %d of %d", len(own.Keys), own.Count, len(other.Keys), other.Count)
+		}
+	})
+}
+
+// A node answers the ask for a scan before it has scanned, accepts a bounded number of scans, and forgets those that nobody fetches.
+func TestScansAreBounded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b")
+		for i := range 16 {
+			asks := []cluster.Ask{{Op: cluster.OpReport, Body: fmt.Appendf(nil, `{"lookup":{"patterns":[{"prefix":"1:l"}]},"scan":%d}`, i)}}
+			if c.Node("b").Answer("a", asks); string(asks[0].Answer.Body) != `{"scanning":true}` {
+				t.Fatalf("scan %d gets %s", i, asks[0].Answer.Body)
+			}
+		}
+		if all := lookAtAll(t, c.Node("a")); all[0].Err != nil || !strings.Contains(fmt.Sprint(all[1].Err), "busy with 16") {
+			t.Errorf("the errors are %v and %v, want that b is busy", all[0].Err, all[1].Err)
+		}
+		time.Sleep(3 * time.Second)
+		if err := lookAtAll(t, c.Node("a"))[1].Err; err != nil {
+			t.Errorf("later: %v", err)
+		}
+	})
+}
+
+// withoutLookups is the transport of a node that reads only the fields of a Question, as earlier releases do.
+type withoutLookups struct {
+	cluster.Transport
+	cluster.Handler
+}
+
+func (w withoutLookups) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
+	return w.Transport.Serve(ctx, self, withoutLookups{Handler: h})
+}
+
+func (w withoutLookups) Answer(from ring.Member, asks []cluster.Ask) {
+	for i := range asks {
+		if q := new(cluster.Question); asks[i].Op == cluster.OpReport && json.Unmarshal(asks[i].Body, q) == nil {
+			asks[i].Body, _ = json.Marshal(q) // it was JSON before
+		}
+	}
+	w.Handler.Answer(from, asks)
+}
+
+func TestLookNamesEarlierReleases(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) { c.Transport = withoutLookups{Transport: c.Transport} }}, "a", "b")
+		if err := lookAtAll(t, c.Node("a"))[1].Err; !strings.Contains(fmt.Sprint(err), "earlier release") {
+			t.Errorf("the error of b is %v", err)
+		}
+	})
+}

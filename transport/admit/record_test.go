@@ -1,0 +1,58 @@
+package admit_test
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/telemetry"
+)
+
+// Each adapter counts a request once under each limit, and records a refusal under the caller or the address that got it.
+func TestVerdictsAreRecorded(t *testing.T) {
+	const text = `
+identities: {keys: KEYS, anonymous: allow}
+trusted_proxies: [127.0.0.0/8]
+limits:
+  user: {key: identity.id, tiers: {pro: 1/h burst 1 queue 5, free: deny, anonymous: quota 9}}
+  all: {key: const.all, limit: quota 2}
+routes: {web: {path: /, upstreams: ['http://up'], limits: [user, all], queue: {wait: 1s}}}`
+	want := []string{
+		"map[all:{5 1} user:{5 2}]",
+		"192.0.2.1 by all, 1 of 0: the limit all of quota 2 is used up for good: the request needs 1 and finds 0 left",
+		"bob by user, 1 of 0: the limit user lets nothing through",
+		"ann by user, 1 of 0: too many requests wait for their turn; try again when Retry-After has passed",
+	}
+	for _, a := range adapters() {
+		t.Run(a.name, func(t *testing.T) {
+			p := parse(t, text)
+			bubble.Test(t, func(t *testing.T) {
+				node := clustertest.Start(t, "a").Node("a")
+				h, err := a.open(p, node)
+				if err != nil {
+					t.Fatal(err)
+				}
+				for _, line := range []string{"key=ann", "key=ann", "key=bob", "GET", "GET"} {
+					send(t.Context(), h, line)
+					time.Sleep(time.Millisecond)
+				}
+				got := []string{fmt.Sprint(node.Traffic().Tallies())}
+				for _, r := range node.Traffic().Refusals([]telemetry.Who{{ID: "ann"}, {ID: "bob"}, {Address: netip.MustParseAddr("192.0.2.1")}}, nil, 10) {
+					who := r.Who.ID
+					if who == "" {
+						who = r.Who.Address.String()
+					}
+					got = append(got, fmt.Sprintf("%s by %s, %d of %d: %s", who, r.Limit, r.Needed, r.Left, r.Reason))
+				}
+				if diff := cmp.Diff(want, got); diff != "" {
+					t.Errorf("(-want +got):\n%s", diff)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,43 @@
+package callers_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+// BenchmarkUsage looks for one caller among a million keys on three nodes, which share the processors of this process.
+func BenchmarkUsage(b *testing.B) {
+	c := clustertest.Start(b, "a", "b", "c")
+	p, err := policy.Parse("noria.yaml", []byte(`
+limits: {tokens: {unit: llm_tokens, key: [identity.id, model], limit: quota 1000}}
+routes: {chat: {path: /, kind: openai, upstreams: ['http://up'], limits: [tokens]}}`), nil)
+	if err != nil {
+		b.Fatal(err)
+	}
+	rules, err := admit.New(admit.Config{Policy: p}.At(c.Node("a")))
+	if err != nil {
+		b.Fatal(err)
+	}
+	s, err := callers.New(callers.Config{Node: c.Node("a"), Rules: rules})
+	if err != nil {
+		b.Fatal(err)
+	}
+	r := bucket.Request{Limit: bucket.MustParseLimit("quota 1000"), Cost: 1}
+	for i := range 1_000_000 {
+		r.Key = fmt.Sprintf("6:tokens8:u%07d6:gpt-4o", i)
+		if _, err := c.Node(c.Holder(r.Key)).Check(b.Context(), r); err != nil {
+			b.Fatal(err)
+		}
+	}
+	for b.Loop() {
+		if u, err := s.Usage(b.Context(), callers.UsageQuery{Name: "u0000007"}); err != nil || len(u.Limits) != 1 || u.Limits[0].Spent != 1 {
+			b.Fatalf("%+v, %v", u, err)
+		}
+	}
+}
