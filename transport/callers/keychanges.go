@@ -14,6 +14,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cluster/ledger"
@@ -189,7 +190,7 @@ func selectActiveKey(all apikey.Set, name, id string, now time.Time) (apikey.Key
 
 // keyRecord returns the record of a change to a key of the caller with the given ID.
 func keyRecord(action, id, why, before, after string) ledger.Record {
-	return ledger.Record{Action: action, For: "identity.id=" + id, Why: why, Before: before, After: after}
+	return ledger.Record{Action: action, For: keyparts.Join([]keyparts.Part{{Name: "identity.id", Value: id}}), Why: why, Before: before, After: after}
 }
 
 // checkAcceptsKeys returns an error if a new key would identify nobody under the policy in force.
@@ -200,7 +201,7 @@ func (s *Service) checkAcceptsKeys() error {
 	return nil
 }
 
-// checkOwner returns an error if c could not stand in a key file.
+// checkOwner returns an error if c cannot be the owner of a new key.
 func checkOwner(c *policy.Caller) error {
 	if c.ID == "" {
 		return fmt.Errorf("%w: id is missing, want the name of the key's owner", ErrRequest)
@@ -209,12 +210,17 @@ func checkOwner(c *policy.Caller) error {
 		return fmt.Errorf("%w: there are %d attributes, want at most %d", ErrRequest, len(c.Attributes), apikey.MaxAttributes)
 	}
 	err := cmp.Or(checkOwnerText("id", c.ID), checkOwnerText("tier", c.Tier), checkOwnerText("org", c.Org))
+	size := 0
 	for _, name := range slices.Sorted(maps.Keys(c.Attributes)) {
 		what := fmt.Sprintf("the attribute %q", strict.Clip(name))
 		if name == "" || c.Attributes[name] == "" {
 			return fmt.Errorf("%w: %s lacks a name or a value, want both", ErrRequest, what)
 		}
 		err = cmp.Or(err, checkOwnerText("the name of "+what, name), checkOwnerText(what, c.Attributes[name]))
+		size += len(name) + len(c.Attributes[name])
+	}
+	if err == nil && size > apikey.MaxAttributeBytes {
+		return fmt.Errorf("%w: the attributes have %d bytes, want at most %d", ErrRequest, size, apikey.MaxAttributeBytes)
 	}
 	return err
 }

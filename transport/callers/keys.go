@@ -1,7 +1,6 @@
 package callers
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"maps"
@@ -48,15 +47,17 @@ type Keys struct {
 
 // Keys returns the API keys of the ledger and of this node's key file, including those that have ended lately.
 func (s *Service) Keys(f KeyFilter) (Keys, error) {
-	if f.Most < 0 || f.Most > MaxPage {
-		return Keys{}, fmt.Errorf("%w: most is %d, want 1 to %d", ErrRequest, f.Most, MaxPage)
+	paging := Filter{After: f.After, Most: f.Most}
+	size, err := paging.size()
+	if err != nil {
+		return Keys{}, err
 	}
 	from := apikey.Ref{ID: f.ID}
 	if f.After != "" { // has the first key of the page
 		name, id, _ := strings.Cut(f.After, ":")
 		n, ok := apikey.ParseName(name)
 		if !ok || f.ID != "" && id != f.ID {
-			return Keys{}, fmt.Errorf("%w: after is %q, want the value of next from the page before", ErrRequest, strict.Clip(f.After))
+			return Keys{}, paging.badAfter()
 		}
 		from = apikey.Ref{ID: id, Name: n}
 	}
@@ -65,7 +66,7 @@ func (s *Service) Keys(f KeyFilter) (Keys, error) {
 		if f.ID != "" && k.Owner.ID != f.ID {
 			break
 		}
-		if len(page.Keys) == cmp.Or(f.Most, MaxPage) {
+		if len(page.Keys) == size {
 			page.Next = k.Ref().Name.String() + ":" + k.Owner.ID
 			break
 		}

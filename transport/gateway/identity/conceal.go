@@ -74,6 +74,5 @@ func (f *Finder) isGatewayKey(line string) bool {
 	if secret == "" || len(secret) > maxSecret {
 		return false
 	}
-	_, ok = f.keys.all().Get(digestOf(secret))
-	return ok
+	return f.keys.all().Has(digestOf(secret))
 }

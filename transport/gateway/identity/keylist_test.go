@@ -34,7 +34,7 @@ func byLibrary(text []byte) (keyRing, error) {
 func callersOf(ring keyRing) map[string]string {
 	all := map[string]string{}
 	for digest, owner := range ring {
-		all[fmt.Sprintf("%x", digest)] = fmt.Sprintf("%+q", fmt.Sprintf("%+v", *owner.caller))
+		all[fmt.Sprintf("%x", digest)] = fmt.Sprintf("%+q", fmt.Sprintf("%+v %d", *owner.caller, owner.expires))
 	}
 	return all
 }
@@ -77,6 +77,10 @@ func entryOf(t *rapid.T, indent string) string {
 		if rapid.Bool().Draw(t, name) {
 			fields = append(fields, name+rarely("s")+": "+value.Draw(t, "value"))
 		}
+	}
+	if rapid.Bool().Draw(t, "expires") {
+		end := rapid.SampledFrom([]string{"2030-01-31", "2030-01-31T18:00:00Z", "2030-01-31T18:00:00.5+01:00", "1960-01-01", "9999-12-31"}).Draw(t, "end")
+		fields = append(fields, "expires: "+quote+end+rarely("x", " 18:00")+quote)
 	}
 	var attributes []string
 	for i := range rapid.IntRange(0, 2).Draw(t, "attributes") {

@@ -1,6 +1,8 @@
 package identity
 
 import (
+	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -9,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -56,47 +59,59 @@ type keyOwner struct {
 type keys struct {
 	path string
 	file *watch.Files // nil for none
-	read atomic.Pointer[keysRead]
+	read atomic.Pointer[KeyFile]
 
 	ledger *ledger.Map
 	now    func() time.Time
 }
 
-// keysRead is the content of a key file. It is never changed.
-type keysRead struct {
+// A KeyFile is the content of a key file at one moment. It is never changed, and is safe for concurrent use.
+type KeyFile struct {
 	ring   keyRing
 	ids    map[string]struct{}    // IDs of the callers in ring; nil if hasID is not used
-	sorted func() []apikey.Listed // sorts ring at its first call; nil if ring is
+	sorted func() []apikey.Digest // sorts ring at its first call; nil if ring is
 
 	// ends is set if the file is blank. The other fields are then those from before, and are valid until that time.
 	ends time.Time
 }
 
 // noKeys is the content of a key file without keys.
-var noKeys = &keysRead{}
+var noKeys = &KeyFile{}
 
-// Get implements apikey.File.
-func (r *keysRead) Get(digest apikey.Digest) (*policy.Caller, time.Time) {
-	owner := r.ring[digest]
-	return owner.caller, owner.expires.time()
+// Get returns the owner of the key with the given SHA-256, or nil, and the key's end, or the zero time for never. The owner is
+// shared and must not be changed.
+func (r *KeyFile) Get(digest [sha256.Size]byte) (owner *policy.Caller, expires time.Time) {
+	entry := r.ring[digest]
+	return entry.caller, entry.expires.time()
 }
 
-// Sorted implements apikey.File.
-func (r *keysRead) Sorted() []apikey.Listed {
+// Sorted returns the SHA-256 of each key, in the order of the owners' IDs and then of the hashes. The result is shared and must
+// not be changed.
+func (r *KeyFile) Sorted() [][sha256.Size]byte {
 	if r.sorted == nil {
 		return nil
 	}
 	return r.sorted()
 }
 
-// sort returns the keys of r in the order of their Refs.
-func (r keyRing) sort() []apikey.Listed {
-	all := make([]apikey.Listed, 0, len(r))
-	for digest, owner := range r {
-		all = append(all, apikey.Listed{ID: owner.caller.ID, Digest: digest})
+// sort returns the result of KeyFile.Sorted for r.
+func (r keyRing) sort() []apikey.Digest {
+	type listed struct {
+		id     string
+		digest apikey.Digest
 	}
-	slices.SortFunc(all, func(a, b apikey.Listed) int { return a.Ref().Compare(b.Ref()) })
-	return all
+	all := make([]listed, 0, len(r))
+	for digest, owner := range r {
+		all = append(all, listed{owner.caller.ID, digest})
+	}
+	slices.SortFunc(all, func(a, b listed) int {
+		return cmp.Or(strings.Compare(a.id, b.id), bytes.Compare(a.digest[:], b.digest[:]))
+	})
+	digests := make([]apikey.Digest, len(all))
+	for i := range all {
+		digests[i] = all[i].digest
+	}
+	return digests
 }
 
 // blankGrace is the time for which the previous keys stay valid after a key file was found blank. A program that has
@@ -136,7 +151,7 @@ func newKeys(c Config, withIDs bool) (*keys, error) {
 				ids[owner.caller.ID] = struct{}{}
 			}
 		}
-		k.read.Store(&keysRead{ring: ring, ids: ids, sorted: sync.OnceValue(ring.sort)})
+		k.read.Store(&KeyFile{ring: ring, ids: ids, sorted: sync.OnceValue(ring.sort)})
 		return nil
 	}, path)
 	if err := k.file.Read(); errors.Is(err, fs.ErrNotExist) {
@@ -148,7 +163,7 @@ func newKeys(c Config, withIDs bool) (*keys, error) {
 }
 
 // current returns the keys of the file.
-func (k *keys) current() *keysRead {
+func (k *keys) current() *KeyFile {
 	read := k.read.Load()
 	if !read.ends.IsZero() && time.Now().After(read.ends) {
 		return noKeys
@@ -195,9 +210,8 @@ func (f *Finder) CallerByID(id string) (*policy.Caller, bool) {
 	return nil, false
 }
 
-// KeyFile returns the content of the key file, which is empty if there is none. It is for package callers, which lists and
-// revokes these keys.
-func (f *Finder) KeyFile() apikey.File {
+// KeyFile returns the content of the key file, which is empty if there is none. It includes keys that the ledger has revoked.
+func (f *Finder) KeyFile() *KeyFile {
 	if f.keys == nil {
 		return noKeys
 	}

@@ -19,6 +19,9 @@ import (
 const (
 	MaxText       = 256 // bytes of an ID, a tier, an organization, and of an attribute's name or value
 	MaxAttributes = 32
+
+	// MaxAttributeBytes bounds all names and values of a key in the ledger together, so that they fit into an entry.
+	MaxAttributeBytes = 3000
 )
 
 // A Digest is the SHA-256 of an API key.
@@ -84,23 +87,14 @@ func (k *Key) endBy(t time.Time) {
 	}
 }
 
-// A File is the content of a key file. It never changes.
+// A File is the content of a key file. It never changes. *identity.KeyFile implements it.
 type File interface {
 	// Get returns the owner of a key, or nil, and its end, or the zero time.
 	Get(Digest) (owner *policy.Caller, expires time.Time)
 
 	// Sorted returns all keys in the order of their Refs. The result is shared.
-	Sorted() []Listed
+	Sorted() []Digest
 }
-
-// A Listed is a key of a File.
-type Listed struct {
-	ID     string
-	Digest Digest
-}
-
-// Ref returns the place of l.
-func (l Listed) Ref() Ref { return Ref{l.ID, NameOf(l.Digest)} }
 
 // A Set has the API keys of a node at one moment, including those that have ended. If both sources have a key, the file
 // determines its owner and its expiry. A revocation or a rotation in the ledger applies to the keys of both.
@@ -125,9 +119,9 @@ func (s Set) Named(n Name) (_ Key, ok bool) {
 	if k, ok := s.namedInLedger(n); ok {
 		return k, true
 	}
-	for _, l := range s.File.Sorted() {
-		if NameOf(l.Digest) == n {
-			return s.Get(l.Digest)
+	for _, d := range s.File.Sorted() {
+		if NameOf(d) == n {
+			return s.Get(d)
 		}
 	}
 	return Key{}, false
@@ -137,20 +131,20 @@ func (s Set) Named(n Name) (_ Key, ok bool) {
 func (s Set) From(from Ref) iter.Seq[Key] {
 	return func(yield func(Key) bool) {
 		listed := s.File.Sorted()
-		first, _ := slices.BinarySearchFunc(listed, from, func(l Listed, r Ref) int { return l.Ref().Compare(r) })
+		first, _ := slices.BinarySearchFunc(listed, from, s.compareListed)
 		listed = listed[first:]
 		yieldListed := func() bool {
-			k, _ := s.Get(listed[0].Digest)
+			k, _ := s.Get(listed[0])
 			listed = listed[1:]
 			return yield(k)
 		}
 		for r := range refsFrom(s.Ledger, from) {
-			for len(listed) > 0 && listed[0].Ref().Compare(r) <= 0 {
+			for len(listed) > 0 && s.compareListed(listed[0], r) <= 0 {
 				if !yieldListed() {
 					return
 				}
 			}
-			if k, ok := s.namedInLedger(r.Name); ok && !k.InFile && !yield(k) {
+			if k, ok := s.namedInLedger(r.Name); ok && !k.InFile && k.Owner.ID == r.ID && !yield(k) {
 				return
 			}
 		}
@@ -160,6 +154,12 @@ func (s Set) From(from Ref) iter.Seq[Key] {
 			}
 		}
 	}
+}
+
+// compareListed compares the Ref of the file's key d with r.
+func (s Set) compareListed(d Digest, r Ref) int {
+	owner, _ := s.File.Get(d)
+	return Ref{owner.ID, NameOf(d)}.Compare(r)
 }
 
 // Of returns the keys of the caller with the given ID, in the order of their names.

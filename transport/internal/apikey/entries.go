@@ -15,9 +15,9 @@ import (
 
 // The ledger has three kinds of entries for API keys:
 //
-//	k DIGEST        The key. Its value has the owner, and Until is its expiry. It is Final if the key is revoked.
+//	k DIGEST        The key. Its value has the owner, and Until is its expiry. A revoked key is Final, and stays for good.
 //	k DIGEST END    A rotation, which ends the key at END: ns since the Unix epoch, in 8 bytes, big-endian.
-//	n ID 0x00 NAME  The index by owner. It has the state and the end of the key's entry, and no value.
+//	n ID 0x00 NAME  The index by owner. It has no value, and ends or is removed with the key.
 //
 // Each rotation has an entry of its own, and the earliest end sorts first. So if both sides of a cut rotate a key, the
 // shorter grace applies, whichever change was made last.
@@ -48,7 +48,7 @@ func Create(k *Key) []ledger.Entry {
 func Revoke(k *Key) []ledger.Entry {
 	all := []ledger.Entry{{Key: entryKey(&k.Digest), Value: encodeOwner(&policy.Caller{ID: k.Owner.ID}, k.Created), State: ledger.Final}}
 	if !k.InFile {
-		all = append(all, ledger.Entry{Key: indexKey(k.Ref()), State: ledger.Final})
+		all = append(all, ledger.Entry{Key: indexKey(k.Ref()), State: ledger.Removed})
 	}
 	return all
 }
@@ -63,6 +63,18 @@ func Retire(k *Key, end time.Time) []ledger.Entry {
 	}
 	rotation.Until = k.Expires.Add(MaxGrace).UnixNano() // outlasts the grace of any rotation that was made while k was valid
 	return append(Create(k), rotation)
+}
+
+// Has reports whether s knows the key with the digest d, even if it has ended.
+func (s Set) Has(d Digest) bool {
+	if owner, _ := s.File.Get(d); owner != nil {
+		return true
+	}
+	if s.Ledger.IsEmpty() {
+		return false
+	}
+	_, ok := s.Ledger.Get(entryKey(&d))
+	return ok
 }
 
 // HasOwner reports whether v has a valid key of the caller with the given ID. It calls now only if a key has an end.
@@ -140,8 +152,9 @@ func encodeOwner(c *policy.Caller, created time.Time) string {
 	return strings.TrimRight(strings.Join(fields, separator), separator)
 }
 
-// decodeOwner is the inverse of encodeOwner. The owner's texts share the memory of value.
+// decodeOwner is the inverse of encodeOwner.
 func decodeOwner(value string) (_ *policy.Caller, created time.Time) {
+	value = strings.Clone(value) // a caller that keeps the ID would otherwise keep a whole page of the ledger
 	next := func() (field string) {
 		field, value, _ = strings.Cut(value, separator)
 		return field
