@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -24,6 +25,7 @@ var otherSoftware = flag.Bool("other-software", false, "also follow the task pag
 // A taskPage lists the software that the reader of a page in docs/tasks needs.
 type taskPage struct {
 	program string // is needed beside curl
+	folder  string // in docs; default: tasks
 	interop bool   // the page needs other software
 }
 
@@ -33,6 +35,7 @@ func taskPages() map[string]taskPage {
 		"openai-gateway.md":   {program: "openssl"},
 		"jwt-tiers.md":        {program: "openssl"},
 		"models-and-teams.md": {program: "openssl"},
+		"api-keys.md":         {program: "cat", folder: "reference"},
 		"flash-sale.md":       {program: "python3"},
 		"python.md":           {program: "python3", interop: true},
 		"nginx-and-caddy.md":  {program: "nginx", interop: true},
@@ -52,7 +55,7 @@ func TestTasks(t *testing.T) {
 			if _, err := exec.LookPath(needs.program); err != nil {
 				t.Skipf("%s is not installed; CI has it", needs.program)
 			}
-			page, err := os.ReadFile(filepath.Join("..", "docs", "tasks", name))
+			page, err := os.ReadFile(filepath.Join("..", "docs", cmp.Or(needs.folder, "tasks"), name))
 			if err != nil {
 				t.Fatal(err)
 			}

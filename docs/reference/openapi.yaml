@@ -424,6 +424,72 @@ paths:
         "200": {description: One page., content: {application/json: {schema: {$ref: "#/components/schemas/History"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
+  /api-keys:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    get:
+      operationId: listApiKeys
+      tags: [callers]
+      summary: List the API keys of the fleet and of the node's key file
+      parameters:
+        - {name: id, in: query, schema: {type: string}, example: ann, description: "Only the keys of this caller."}
+        - {name: after, in: query, schema: {type: string}, example: "", description: "The field next of the page before."}
+        - {name: most, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}, example: 100, description: "The size of the page."}
+      responses:
+        "200": {description: One page of keys., content: {application/json: {schema: {$ref: "#/components/schemas/ApiKeys"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    post:
+      operationId: createApiKey
+      tags: [callers]
+      summary: Create an API key
+      description: The status is 409 if the node's policy accepts no API keys.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/ApiKeyRequest"}
+            examples:
+              full: {value: {id: ann, tier: pro, org: acme, attributes: {team: search}, expires: 90d, why: new customer}}
+              least: {value: {id: bob}}
+      responses:
+        "200": {description: The new key., content: {application/json: {schema: {$ref: "#/components/schemas/NewApiKey"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /api-keys/revoke:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    post:
+      operationId: revokeApiKey
+      tags: [callers]
+      summary: Revoke an API key, or all keys of a caller
+      description: It is safe to repeat the request. The status is 404 if there is no such key.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/ApiKeyRevocation"}
+            examples:
+              caller: {value: {id: bob, why: left the company}}
+      responses:
+        "200": {description: The revoked keys., content: {application/json: {schema: {$ref: "#/components/schemas/RevokedApiKeys"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /api-keys/rotate:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    post:
+      operationId: rotateApiKey
+      tags: [callers]
+      summary: Replace an API key
+      description: The status is 409 if the key is not active, or if the caller has several active keys.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/ApiKeyRotation"}
+            examples:
+              caller: {value: {id: ann, grace: 24h}}
+      responses:
+        "200": {description: The new key and the old one., content: {application/json: {schema: {$ref: "#/components/schemas/NewApiKey"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
   /:
     servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
     get:
@@ -978,6 +1044,74 @@ components:
       properties:
         changes: {type: array, items: {$ref: "#/components/schemas/Record"}}
         next: {type: string, description: "The parameter after of the next page. Absent on the last one."}
+    ApiKey:
+      type: object
+      required: [name, id, state]
+      properties:
+        name: {type: string, description: "The first 16 hexadecimal digits of the key's SHA-256. It is no secret."}
+        id: {type: string, description: "The caller."}
+        tier: {type: string}
+        org: {type: string}
+        attributes: {type: object, additionalProperties: {type: string}}
+        state: {type: string, enum: [active, rotated, expired, revoked], description: "A rotated key is valid until it expires."}
+        in_file: {type: boolean, description: "The key file of this node lists the key."}
+        created: {type: string, format: date-time}
+        expires: {type: string, format: date-time}
+    ApiKeys:
+      type: object
+      required: [keys]
+      properties:
+        keys: {type: array, items: {$ref: "#/components/schemas/ApiKey"}}
+        next: {type: string, description: "The parameter after for the next page. The last page has none."}
+    ApiKeyRequest:
+      type: object
+      required: [id]
+      additionalProperties: false
+      properties:
+        id: {type: string, minLength: 1, maxLength: 256, description: "The caller."}
+        tier: {type: string, maxLength: 256}
+        org: {type: string, maxLength: 256}
+        attributes: {type: object, maxProperties: 32, additionalProperties: {type: string, minLength: 1, maxLength: 256}}
+        expires: {type: string, default: never, description: "A duration such as 90d, a date, a time in RFC 3339, or never."}
+        why: {type: string, maxLength: 500, description: "The reason, for the history."}
+    ApiKeyRevocation:
+      type: object
+      description: It has either name or id.
+      additionalProperties: false
+      properties:
+        name: {type: string, description: "One key."}
+        id: {type: string, description: "All keys of this caller."}
+        why: {type: string, maxLength: 500, description: "The reason, for the history."}
+    ApiKeyRotation:
+      type: object
+      description: It has either name or id.
+      additionalProperties: false
+      properties:
+        name: {type: string, description: "The key."}
+        id: {type: string, description: "A caller that has one active key."}
+        grace: {type: string, default: 24h, description: "The time for which the old key stays valid, up to 90d. With 0 it is revoked."}
+        expires: {type: string, description: "The end of the new key, as for a created one. By default it is the end that the old key had."}
+        why: {type: string, maxLength: 500, description: "The reason, for the history."}
+    NewApiKey:
+      type: object
+      required: [secret, key, members, saved]
+      properties:
+        secret: {type: string, description: "The API key itself. It cannot be shown again."}
+        key: {$ref: "#/components/schemas/ApiKey"}
+        replaced: {$ref: "#/components/schemas/ApiKey"}
+        members: {type: integer, description: "The members of the fleet."}
+        missing: {type: array, items: {type: string}, description: "Members that have not confirmed the change. They get it later."}
+        saved: {type: boolean, description: "A member has the change on its disk."}
+        warnings: {type: array, items: {type: string}}
+    RevokedApiKeys:
+      type: object
+      required: [keys, members, saved]
+      properties:
+        keys: {type: array, items: {$ref: "#/components/schemas/ApiKey"}, description: "It leaves out keys that were revoked before."}
+        members: {type: integer, description: "The members of the fleet."}
+        missing: {type: array, items: {type: string}, description: "Members that have not confirmed the change. They get it later."}
+        saved: {type: boolean, description: "A member has the change on its disk."}
+        warnings: {type: array, items: {type: string}}
     GossipKeyChange:
       type: object
       required: [action]

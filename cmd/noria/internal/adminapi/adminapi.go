@@ -57,6 +57,13 @@ type ChangesRequest struct {
 	Changes []callers.Change `json:"changes"`
 }
 
+// The paths of the API keys of callers.
+const (
+	PathAPIKeys   = "/api-keys" // lists them by GET, and creates one by POST
+	PathRevokeKey = "/api-keys/revoke"
+	PathRotateKey = "/api-keys/rotate"
+)
+
 // A WhoamiAnswer is the answer to GET /whoami.
 type WhoamiAnswer struct {
 	Name    string `json:"name"`    // under which the history records changes

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -42,6 +43,9 @@ func TestHashKey(t *testing.T) {
 		{"given", "", nil, []string{"--key", drawn, "--id", "alice"}},
 		{"from the environment", "", []string{"NORIA_KEY_SECRET=" + drawn, "NORIA_KEY_ID=alice"}, nil},
 		{"quoted", drawn, nil, []string{"--id", `Alice: "A" #1`, "--tier", "true", "--org", "42"}},
+		{"until a date", drawn, nil, []string{"--id", "alice", "--expires", "2099-01-31"}},
+		{"until a time", drawn, nil, []string{"--id", "alice", "--expires", "2099-01-31T18:00:00+01:00", "--output", "json"}},
+		{"for ever", drawn, nil, []string{"--id", "alice", "--expires", "never"}},
 		{"short", "secret\n", nil, nil},
 	} {
 		status, out, errs := hashKey(c.stdin, c.env, c.args...)
@@ -51,6 +55,23 @@ func TestHashKey(t *testing.T) {
 		all.WriteString("# " + c.name + "\n" + out + errs)
 	}
 	clitest.Golden(t, "hash-key.txt", all.String())
+}
+
+// A duration becomes a time in the entry. An end that is not in the future is refused.
+func TestHashKeyExpires(t *testing.T) {
+	for text, span := range map[string]time.Duration{"90d": 90 * 24 * time.Hour, "2w": 14 * 24 * time.Hour, "36h": 36 * time.Hour} {
+		earliest := time.Now().Add(span).Truncate(time.Second)
+		_, out, _ := hashKey(drawn, nil, "--expires", text)
+		_, written, _ := strings.Cut(out, "expires: ")
+		if end, err := time.Parse(time.RFC3339, strings.Trim(written, "\"\n")); err != nil || end.Before(earliest) || end.After(time.Now().Add(span)) {
+			t.Errorf("--expires %s prints %q, want %s", text, out, earliest)
+		}
+	}
+	for _, text := range []string{"2020-01-01", "0d", "-1h", "d", "90", "99999999d", "Friday"} {
+		if status, out, errs := hashKey(drawn, nil, "--expires="+text); status != cli.StatusUsage || out != "" || !strings.Contains(errs, "want an end in the future") {
+			t.Errorf("--expires %s ends with %d, %q, %q", text, status, out, errs)
+		}
+	}
 }
 
 // Keys that are not valid in a header are refused and not shown.

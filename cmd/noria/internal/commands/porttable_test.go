@@ -43,6 +43,9 @@ func TestPortTable(t *testing.T) {
 			n := openNode(t, w, "--rls-config", rules, "--upstream", upstream.URL, "--redis", "127.0.0.1:0")
 			for _, r := range n.routes(t) {
 				name := r.port + " " + r.name
+				if withMethod := r.port + " " + r.method + " " + r.name; rows[withMethod] != nil { // the methods of a path differ in access
+					name = withMethod
+				}
 				row, ok := rows[name]
 				if !ok {
 					t.Errorf("the table of security.md has no %s in a row of --%s", r.name, r.port)

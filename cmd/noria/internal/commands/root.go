@@ -40,7 +40,7 @@ Every flag has an environment variable, which is shown after it. The command lin
 	root.AddCommand(
 		newServe(p), newRatelimit(p), fleet.NewFleet(p),
 		ctl.NewCheck(p), ctl.NewStatus(p), ctl.NewHealth(p), ctl.NewRing(p), ctl.NewMembers(p), ctl.NewKeys(p), ctl.NewTop(p), ctl.NewEvents(p),
-		desk.NewUsage(p), desk.NewLimits(p),
+		desk.NewUsage(p), desk.NewLimits(p), desk.NewAPIKeys(p),
 		benchcmd.New(p), chaoscmd.New(p), newJudge(p), newConfig(p), newVersion(p),
 	)
 	refuseUnknownHelp(root)

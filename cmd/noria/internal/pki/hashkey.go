@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -24,8 +25,8 @@ const (
 
 // hashing has the settings of the command config hash-key.
 type hashing struct {
-	key, id, tier, org string
-	out                cli.Output
+	key, id, tier, org, expires string
+	out                         cli.Output
 }
 
 // NewConfigHashKey returns the command config hash-key.
@@ -39,7 +40,7 @@ below "keys:" in the file that a policy names as identities.keys.file, or at the
 of the key, and not the key itself.
 
 Use random keys, for example of 32 random bytes. Anybody who reads the file can find a short key by trying.`,
-		Example: `  noria config hash-key --id alice --tier pro
+		Example: `  noria config hash-key --id alice --tier pro --expires 90d
   openssl rand -hex 32 | tee alice.key | noria config hash-key --id alice >> keys.yaml`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 { // the argument may be the key, so the error does not show it
@@ -53,6 +54,7 @@ Use random keys, for example of 32 random bytes. Anybody who reads the file can 
 	own.Add("id", "id", "`ID` of the key's owner (default: made from the hash)", cli.Of(&h.id, "id", "", called))
 	own.Add("tier", "tier", "`TIER` of the key's owner; limits may depend on it", cli.Of(&h.tier, "tier", "", called))
 	own.Add("org", "org", "`ORG` of the key's owner", cli.Of(&h.org, "org", "", called))
+	own.Add("expires", "expires", "`END` of the key: a duration such as 90d, a date, or a time in RFC 3339 (default: never)", cli.Of(&h.expires, "end", "", keyEnd))
 	key := own.Add("key", "secret", "the API `KEY` itself; the shell's history then has it, and other users of this machine can see it while the command runs", cli.Of(&h.key, "key", "", apiKey))
 	key.Annotations[cli.IsSecret] = []string{"true"}
 	cli.AddOutput(shared, &h.out)
@@ -64,6 +66,31 @@ func called(s string) (string, error) {
 	unseen := func(r rune) bool { return r < ' ' || r == 0x7f }
 	if s == "" || len(s) > 256 || strings.ContainsFunc(s, unseen) || strings.ToValidUTF8(s, "") != s {
 		return "", errors.New("want a text of 1 to 256 bytes")
+	}
+	return s, nil
+}
+
+// keyEnd parses the end of a key, and returns it as a key file has it: a date, a time, or "" for never.
+func keyEnd(s string) (string, error) {
+	if s == "never" {
+		return "", nil
+	}
+	now := time.Now().UTC()
+	span, err := time.ParseDuration(s)
+	if unit, ok := map[string]time.Duration{"d": 24 * time.Hour, "w": 7 * 24 * time.Hour}[strings.TrimLeft(s, "0123456789")]; ok {
+		var n uint64
+		n, err = strconv.ParseUint(s[:len(s)-1], 10, 13) // 13 bits of weeks fit into a Duration
+		span = time.Duration(n) * unit
+	}
+	if err == nil {
+		s = now.Add(span).Format(time.RFC3339)
+	}
+	full := s
+	if len(s) == len(time.DateOnly) {
+		full += "T23:59:59Z"
+	}
+	if end, err := time.Parse(time.RFC3339, full); err != nil || !end.After(now) {
+		return "", errors.New("want an end in the future: a duration such as 90d, a date, a time in RFC 3339, or never")
 	}
 	return s, nil
 }
@@ -88,7 +115,7 @@ func (h *hashing) run(ctx context.Context, p *cli.Process) error {
 	if len(h.key) < shortKey {
 		fmt.Fprintf(p.Stderr, "%s anybody who reads the file can guess a key of %d bytes, want %d or more\n", p.Paint(p.Stderr).Yellow("noria:"), len(h.key), shortKey)
 	}
-	e := KeyEntry{SHA256: identity.HashKey(h.key), ID: h.id, Tier: h.tier, Org: h.org}
+	e := KeyEntry{SHA256: identity.HashKey(h.key), ID: h.id, Tier: h.tier, Org: h.org, Expires: h.expires}
 	if e.ID == "" {
 		e.ID = "key-" + e.SHA256[:8]
 	}
@@ -145,10 +172,11 @@ func readSecret(ctx context.Context, p *cli.Process) (string, error) {
 
 // A KeyEntry is an entry of a key file.
 type KeyEntry struct {
-	SHA256 string `json:"sha256"`
-	ID     string `json:"id"`
-	Tier   string `json:"tier,omitempty"`
-	Org    string `json:"org,omitempty"`
+	SHA256  string `json:"sha256"`
+	ID      string `json:"id"`
+	Tier    string `json:"tier,omitempty"`
+	Org     string `json:"org,omitempty"`
+	Expires string `json:"expires,omitempty"`
 }
 
 // text writes e in YAML.
@@ -159,6 +187,9 @@ func (e KeyEntry) text(w io.Writer) {
 	}
 	if e.Org != "" {
 		fmt.Fprintf(w, "    org: %s\n", scalar(e.Org))
+	}
+	if e.Expires != "" {
+		fmt.Fprintf(w, "    expires: %s\n", scalar(e.Expires))
 	}
 }
 

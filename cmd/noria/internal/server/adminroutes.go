@@ -38,6 +38,11 @@ func (s *Server) adminPort() (door.Protocol, error) {
 		route(get, adminapi.PathHistory, door.Reader, answerList(s, s.callers.History)),
 		route(post, adminapi.PathChanges, door.Changer, answerChange(s, s.changeLimits)),
 
+		route(get, adminapi.PathAPIKeys, door.Reader, answerQuery(s, s.listAPIKeys, "id", "after", "most")),
+		route(post, adminapi.PathAPIKeys, door.Changer, answerChange(s, s.callers.CreateKey)),
+		route(post, adminapi.PathRevokeKey, door.Changer, answerChange(s, s.callers.RevokeKey)),
+		route(post, adminapi.PathRotateKey, door.Changer, answerChange(s, s.callers.RotateKey)),
+
 		route(get, "/{$}", door.Viewer, http.RedirectHandler("console", http.StatusFound).ServeHTTP),
 		route(get, "/login", door.Staff, http.RedirectHandler("/console", http.StatusSeeOther).ServeHTTP), // makes a browser ask for the token
 		route(get, "/console", door.Viewer, console),

@@ -1,0 +1,258 @@
+package desk
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+// NewAPIKeys returns the command api-keys.
+func NewAPIKeys(p *cli.Process) *cobra.Command {
+	cmd := p.Group(&cobra.Command{
+		Use:   "api-keys",
+		Short: "Create, list, revoke and rotate the API keys of callers",
+		Long: `Manages the API keys of callers while the fleet runs. It asks one node, and a change holds at all nodes within a second. The
+policy needs identities.keys, with or without a file. The fleet keeps only the SHA-256 of a key. The first 16 digits of
+that hash are the key's name, which is no secret.`,
+		Example: `  noria api-keys create --id ann --tier pro --expires 90d > ann.key
+  noria api-keys list
+  noria api-keys rotate ann --grace 24h > ann.new.key
+  noria api-keys revoke ann --why "left the company"`,
+	})
+	cmd.AddCommand(newKeyCreate(p), newKeyList(p), newKeyRevoke(p), newKeyRotate(p))
+	return cmd
+}
+
+// keyFlags returns the section of cmd's own flags.
+func keyFlags(cmd *cobra.Command) cli.Section {
+	return cli.Section{Flags: cmd.Flags(), Name: "api_keys"}
+}
+
+// addKeyText defines a flag of cmd that takes any text. The node checks it.
+func addKeyText(cmd *cobra.Command, name, usage string, to *string) {
+	keyFlags(cmd).Add(name, name, usage, cli.Of(to, "text", "", cli.Text))
+}
+
+// newKeyCreate returns the command api-keys create.
+func newKeyCreate(p *cli.Process) *cobra.Command {
+	var q callers.KeyRequest
+	cmd := &cobra.Command{
+		Use:   "create",
+		Short: "Create an API key, and show it once",
+		Long: `Creates a random API key for a caller. The standard output gets the key and nothing else, and it cannot be shown again. Keys
+with the same --id share their buckets.`,
+		Example: `  noria api-keys create --id ann --tier pro --expires 90d > ann.key
+  noria api-keys create --id build --org acme --attribute team=search --why "ticket 123"`,
+		Args: keyArguments(0),
+	}
+	c := newClient(p, cmd)
+	addKeyText(cmd, "id", "`ID` of the key's owner (required)", &q.ID)
+	addKeyText(cmd, "tier", "`TIER` of the key's owner; limits may depend on it", &q.Tier)
+	addKeyText(cmd, "org", "`ORG` of the key's owner", &q.Org)
+	keyFlags(cmd).Add("attribute", "attribute", "`NAME=VALUE` of an attribute of the key's owner; may be repeated", (*attributes)(&q.Attributes))
+	addKeyText(cmd, "expires", "`END` of the key: a duration such as 90d, a date, or a time in RFC 3339 (default: never)", &q.Expires)
+	addKeyText(cmd, "why", "`REASON` for the history", &q.Why)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if q.ID == "" {
+			return cli.Usagef("--id is missing, want the name of the key's owner\n%s", cli.SeeHelp(cmd))
+		}
+		var made callers.NewKey
+		if err := c.post(cmd.Context(), adminapi.PathAPIKeys, q, &made); err != nil {
+			return err
+		}
+		return c.printNewKey(&made)
+	}
+	return cmd
+}
+
+// newKeyList returns the command api-keys list.
+func newKeyList(p *cli.Process) *cobra.Command {
+	var id string
+	cmd := &cobra.Command{
+		Use:     "list",
+		Short:   "List the API keys of the fleet and of the node's key file",
+		Example: "  noria api-keys list\n  noria api-keys list --id ann --output json",
+		Args:    keyArguments(0),
+	}
+	c := newClient(p, cmd)
+	addKeyText(cmd, "id", "list only the keys of the caller with this `ID`", &id)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		all := callers.Keys{Keys: []callers.Key{}}
+		err := eachPage(cmd.Context(), c, adminapi.PathAPIKeys, url.Values{"id": {id}}, func(page callers.Keys) string {
+			all.Keys = append(all.Keys, page.Keys...)
+			return page.Next
+		})
+		if err != nil {
+			return err
+		}
+		return c.print(all, func(w io.Writer) { printKeyTable(w, all.Keys) })
+	}
+	return cmd
+}
+
+// newKeyRevoke returns the command api-keys revoke.
+func newKeyRevoke(p *cli.Process) *cobra.Command {
+	var q callers.Revocation
+	cmd := &cobra.Command{
+		Use:   "revoke [NAME|ID]",
+		Short: "Revoke an API key, or all keys of a caller, for good",
+		Long: `Revokes the key with the given name, or all keys of the caller with the given ID. That includes keys of the key file. A
+revoked key never becomes valid again. It is safe to repeat the command.`,
+		Example: "  noria api-keys revoke 2bd806c97f0e00af --why leaked\n  noria api-keys revoke ann",
+		Args:    keyArguments(1),
+	}
+	c := newClient(p, cmd)
+	addKeyText(cmd, "id", "`ID` of the caller, instead of the argument", &q.ID)
+	addKeyText(cmd, "why", "`REASON` for the history", &q.Why)
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if q.Name, q.ID, err = nameOrID(cmd, args, q.ID); err != nil {
+			return err
+		}
+		var a callers.RevokedKeys
+		if err := c.post(cmd.Context(), adminapi.PathRevokeKey, q, &a); err != nil {
+			return err
+		}
+		c.warn(a.Warnings...)
+		return c.print(a, func(w io.Writer) {
+			for _, k := range a.Keys {
+				fmt.Fprintf(w, "revoked the key %s of %s, %s\n", cell(k.Name), cell(k.ID), spread(a.Outcome))
+			}
+			if len(a.Keys) == 0 {
+				fmt.Fprintln(w, "already revoked, so nothing was changed")
+			}
+		})
+	}
+	return cmd
+}
+
+// newKeyRotate returns the command api-keys rotate.
+func newKeyRotate(p *cli.Process) *cobra.Command {
+	var q callers.Rotation
+	cmd := &cobra.Command{
+		Use:   "rotate [NAME|ID]",
+		Short: "Replace an API key, and let the old one end after a grace",
+		Long: `Creates a key for the owner of the key with the given name, or for a caller that has one active key. The standard output
+gets the new key and nothing else. The old key ends after the grace, or at its own end if that is earlier.`,
+		Example: "  noria api-keys rotate ann --grace 24h > ann.new.key\n  noria api-keys rotate 2bd806c97f0e00af --grace 0 --expires 90d --why leaked",
+		Args:    keyArguments(1),
+	}
+	c := newClient(p, cmd)
+	addKeyText(cmd, "id", "`ID` of the caller, instead of the argument", &q.ID)
+	addKeyText(cmd, "grace", "`TIME` for which the old key stays valid, up to 90d; 0 revokes it (default: 24h)", &q.Grace)
+	addKeyText(cmd, "expires", "`END` of the new key: a duration, a date, a time in RFC 3339, or never (default: that of the old key)", &q.Expires)
+	addKeyText(cmd, "why", "`REASON` for the history", &q.Why)
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if q.Name, q.ID, err = nameOrID(cmd, args, q.ID); err != nil {
+			return err
+		}
+		var made callers.NewKey
+		if err := c.post(cmd.Context(), adminapi.PathRotateKey, q, &made); err != nil {
+			return err
+		}
+		return c.printNewKey(&made)
+	}
+	return cmd
+}
+
+// keyArguments returns a check of the number of arguments. Its error does not show them, because one may be an API key.
+func keyArguments(most int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) > most {
+			return cli.Usagef("one argument too many, which is not shown because it may be a key, want: %s\n%s", cmd.UseLine(), cli.SeeHelp(cmd))
+		}
+		return nil
+	}
+}
+
+// keyName matches the name of a key.
+var keyName = regexp.MustCompile(`^[[:xdigit:]]{16}$`)
+
+// nameOrID returns the name of the key or the ID of the caller that a command line selects. flagID is the value of --id.
+func nameOrID(cmd *cobra.Command, args []string, flagID string) (name, id string, _ error) {
+	switch {
+	case (len(args) == 0) == (flagID == ""):
+		return "", "", cli.Usagef("want either the name of a key or the ID of a caller as the argument, or --id\n%s", cli.SeeHelp(cmd))
+	case flagID != "":
+		return "", flagID, nil
+	case keyName.MatchString(args[0]):
+		return args[0], "", nil
+	}
+	return "", args[0], nil
+}
+
+// printNewKey writes the key to the standard output, and all sentences for people to the standard error.
+func (c *client) printNewKey(made *callers.NewKey) error {
+	c.warn(made.Warnings...)
+	return c.print(made, func(w io.Writer) {
+		k, life := made.Key, "never expires"
+		if k.Expires != nil {
+			life = "expires at " + moment(k.Expires, "")
+		}
+		fmt.Fprintf(c.p.Stderr, "created the key %s of %s, %s; it %s, and is shown only once\n", cell(k.Name), cell(k.ID), spread(made.Outcome), life)
+		switch old := made.Replaced; {
+		case old == nil:
+		case old.Expires == nil:
+			fmt.Fprintf(c.p.Stderr, "the old key %s is revoked\n", cell(old.Name))
+		default:
+			fmt.Fprintf(c.p.Stderr, "the old key %s is valid until %s\n", cell(old.Name), moment(old.Expires, ""))
+		}
+		fmt.Fprintln(w, cli.Printable(made.Secret))
+	})
+}
+
+// printKeyTable writes keys as a table.
+func printKeyTable(w io.Writer, keys []callers.Key) {
+	if len(keys) == 0 {
+		fmt.Fprintln(w, "no API keys")
+		return
+	}
+	rows := []string{cli.Row("NAME", "ID", "TIER", "ORG", "STATE", "FROM", "CREATED", "EXPIRES", "ATTRIBUTES")}
+	for _, k := range keys {
+		from := "fleet"
+		if k.InFile {
+			from = "file"
+		}
+		rows = append(rows, cli.Row(cell(k.Name), cell(k.ID), cell(k.Tier), cell(k.Org), cell(k.State), from,
+			moment(k.Created, "-"), moment(k.Expires, "-"), cell((*attributes)(&k.Attributes).String())))
+	}
+	cli.Table(w, rows...)
+}
+
+// attributes is the value of the flag --attribute.
+type attributes map[string]string
+
+// Set implements pflag.Value.
+func (a *attributes) Set(s string) error {
+	name, value, _ := strings.Cut(s, "=")
+	if _, twice := (*a)[name]; twice || name == "" || value == "" {
+		return errors.New("want NAME=VALUE, and each name once")
+	}
+	if *a == nil {
+		*a = attributes{}
+	}
+	(*a)[name] = value
+	return nil
+}
+
+// String implements pflag.Value.
+func (a *attributes) String() string {
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(*a)) {
+		pairs = append(pairs, name+"="+(*a)[name])
+	}
+	return strings.Join(pairs, " ")
+}
+
+// Type implements pflag.Value.
+func (*attributes) Type() string { return "attribute" }

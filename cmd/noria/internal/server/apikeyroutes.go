@@ -1,0 +1,17 @@
+package server
+
+import (
+	"net/http"
+	"net/url"
+
+	"github.com/noriahq/noria/transport/callers"
+)
+
+// listAPIKeys returns the page of API keys that q asks for.
+func (s *Server) listAPIKeys(_ *http.Request, q url.Values) (callers.Keys, error) {
+	most, err := pageSize(q)
+	if err != nil {
+		return callers.Keys{}, err
+	}
+	return s.callers.Keys(callers.KeyFilter{ID: q.Get("id"), After: q.Get("after"), Most: most})
+}
