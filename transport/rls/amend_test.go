@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -35,7 +36,7 @@ descriptors:
 ---
 domain: fixed
 algorithm: fixed_window
-descriptors: [{key: user, rate_limit: {unit: day, requests_per_unit: 2}}]
+descriptors: [{key: user, rate_limit: {unit: minute, requests_per_unit: 2}}]
 `
 
 // A desk is a rig with the rules amendable, and with the service that changes their limits.
@@ -58,7 +59,7 @@ func atDesk(t *testing.T, test func(t *testing.T, d desk)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		test(t, desk{newRigWith(t, n, rls.Config{Limiter: n, Ledger: n.Ledger(), Traffic: n.Traffic(), Rules: read}), s, n.Traffic()})
+		test(t, desk{newRigWith(t, n, rls.Config{Limiter: n, Rules: read}), s, n.Traffic()})
 	})
 }
 
@@ -92,7 +93,7 @@ func TestLedgerOverrides(t *testing.T) {
 			{ask: ask(of("user=ann")), want: "OK: OK 50/MINUTE left 49"},
 			{ask: ask(of("user=bob")), want: "OK: OK 2/HOUR left 1"},
 			{ask: ask(of("user=ann", "path=/")), want: "OK: OK 2/HOUR left 1"},
-			{ask: in("fixed", of("user=ann")), want: "OK: OK 2/DAY left 1"},
+			{ask: in("fixed", of("user=ann")), want: "OK: OK 2/MINUTE left 1"},
 			{ask: hits(49, of("user=ann")), want: "OK: OK 50/MINUTE left 0"},
 			{ask: ask(of("user=ann")), want: "OVER: OVER 50/MINUTE left 0"},
 			{ask: ask(refund(own(9, of("user=ann")))), want: "OK: OK 50/MINUTE left 9"},
@@ -178,16 +179,16 @@ func TestLedgerEntriesEnd(t *testing.T) {
 			q.Domain = "fixed"
 			return q
 		}
-		d.run([]step{{ask: ann(2), want: "OK: OK 2/DAY left 0"}})
+		d.run([]step{{ask: ann(2), want: "OK: OK 2/MINUTE left 0"}})
 		d.change("fixed:user", "user=ann", callers.Change{Action: callers.Grant, Amount: "3", ID: "ticket-1"})
-		d.run([]step{{ask: ann(1), want: "OK: OK 5/DAY left 2"}})
-		d.change("fixed:user", "user=ann", callers.Change{Action: callers.Set, Amount: "window 10 per 24h", Until: "1h"})
+		d.run([]step{{ask: ann(1), want: "OK: OK 5/MINUTE left 2"}})
+		d.change("fixed:user", "user=ann", callers.Change{Action: callers.Set, Amount: "window 10 per 1m", Until: "10s"})
 		d.run([]step{
-			{ask: ann(1), want: "OK: OK 13/DAY left 9"},
-			{sleep: time.Hour},
-			{ask: ann(1), want: "OK: OK 5/DAY left 0"},
-			{sleep: 24 * time.Hour},
-			{ask: ann(1), want: "OK: OK 2/DAY left 1"},
+			{ask: ann(1), want: "OK: OK 13/MINUTE left 9"},
+			{sleep: 10 * time.Second},
+			{ask: ann(1), want: "OK: OK 5/MINUTE left 0"},
+			{sleep: time.Minute},
+			{ask: ann(1), want: "OK: OK 2/MINUTE left 1"},
 		})
 	})
 }
@@ -228,5 +229,54 @@ func TestTrafficOfRules(t *testing.T) {
 		if diff := cmp.Diff(want, d.traffic.Tallies()); diff != "" {
 			t.Errorf("traffic (-want +got):\n%s", diff)
 		}
+	})
+}
+
+// usage returns the buckets and the refusals that the desk shows for q, one in each line.
+func (d desk) usage(q callers.UsageQuery) (lines []string) {
+	d.t.Helper()
+	u, err := d.callers.Usage(d.t.Context(), q)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	for _, l := range u.Limits {
+		lines = append(lines, fmt.Sprintf("%s %s: %s by %s, spent %d, left %d", l.Limit, keyparts.Join(l.Parts), l.Amount, l.From, l.Spent, l.Left))
+	}
+	for _, r := range u.Refusals {
+		lines = append(lines, fmt.Sprintf("%s %s: %d refused, needed %d, left %d: %s", r.Limit, keyparts.Join(r.Parts), r.Count, r.Needed, r.Left, r.Reason))
+	}
+	return lines
+}
+
+// Usage finds the buckets and the refusals of a caller by the value of an entry. A reset refills that caller's buckets of one rule.
+func TestUsageAndReset(t *testing.T) {
+	atDesk(t, func(t *testing.T, d desk) {
+		d.change("d:user", "user=ann", set("5/h"))
+		for _, q := range []*ratelimitpb.RateLimitRequest{
+			hits(2, of("user=ann"), of("user=ann", "path=/a"), of("user=bob", "path=/a")),
+			ask(of("user=ann", "path=/b")),
+			ask(of("closed=ann")),
+			hits(4, of("user=ann")),
+		} {
+			d.full(q)
+			time.Sleep(time.Millisecond)
+		}
+		want := []string{
+			"d:user user=ann: 5/h by override, spent 2, left 3",
+			"d:user,path user=ann path=/a: 2/h by policy, spent 2, left 0",
+			"d:user,path user=ann path=/b: 2/h by policy, spent 1, left 1",
+			"closed@d closed=ann: deny by policy, spent 0, left 0",
+			"fixed:user user=ann: window 2 per 1m by policy, spent 0, left 2",
+			"d:user user=ann: 1 refused, needed 4, left 3: the limit is reached",
+			"closed@d closed=ann: 1 refused, needed 1, left 0: the limit allows nothing",
+		}
+		if diff := cmp.Diff(want, d.usage(callers.UsageQuery{Name: "ann"})); diff != "" {
+			t.Errorf("usage (-want +got):\n%s", diff)
+		}
+		d.change("d:user,path", "user=ann", callers.Change{Action: callers.Reset})
+		d.run([]step{{
+			ask:  ask(own(0, of("user=ann")), own(0, of("user=ann", "path=/a")), own(0, of("user=ann", "path=/b")), own(0, of("user=bob", "path=/a"))),
+			want: "OVER: OK 5/HOUR left 3 | OK 2/HOUR left 2 | OK 2/HOUR left 2 | OVER 2/HOUR left 0",
+		}})
 	})
 }

@@ -50,10 +50,11 @@ type Config struct {
 	// Rules are the limits. Default: nil, and every request is OK until Use is called.
 	Rules *descriptors.Rules
 
-	// Ledger has the overrides and grants of the rules, by descriptors.Rule.ID: see cluster.Node.Ledger. Default: none.
+	// Ledger has the overrides and grants of the rules, by descriptors.Rule.ID. Default: that of Limiter, if it is a
+	// *cluster.Node.
 	Ledger *ledger.Map
 
-	// Traffic records the requests and refusals of the rules: see cluster.Node.Traffic. Default: none.
+	// Traffic records the requests and refusals of the rules. Default: that of Limiter, if it is a *cluster.Node.
 	Traffic *telemetry.Traffic
 
 	// Awaited makes requests fail with cluster.ErrNotReady while there are no Rules. It is for Rules that come from a
@@ -101,6 +102,9 @@ func New(c Config) (*Service, error) {
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	if n, is := c.Limiter.(*cluster.Node); is && n != nil {
+		c.Ledger, c.Traffic = cmp.Or(c.Ledger, n.Ledger()), cmp.Or(c.Traffic, n.Traffic())
 	}
 	s := &Service{
 		limiter: c.Limiter, ledger: c.Ledger, traffic: c.Traffic,

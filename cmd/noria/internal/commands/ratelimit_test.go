@@ -103,6 +103,31 @@ func askEnvoys(t *testing.T, addr string, how credentials.TransportCredentials, 
 	return answer.GetOverallCode(), err
 }
 
+// The commands show and change one caller's limit under rules that come from a control plane.
+func TestRatelimitOverride(t *testing.T) {
+	plane := xdstest.Start(t, "127.0.0.1:0")
+	_, ready, _ := ratelimitNode(t, "CONFIG_TYPE=GRPC_XDS_SOTW", "CONFIG_GRPC_XDS_SERVER_URL="+plane.Addr, "CONFIG_GRPC_XDS_NODE_ID="+xdstest.EnvoyGateway)
+	plane.Push(t, xdstest.EnvoyGateway, "1", xdstest.GatewayLimits(1)...)
+	plane.Accepted(t, "1")
+	ask := func(want ...ratelimitpb.RateLimitResponse_Code) {
+		t.Helper()
+		for i := range want {
+			if code, err := askEnvoys(t, ready.GRPC, insecure.NewCredentials(), "ann"); code != want[i] || err != nil {
+				t.Fatalf("request %d: %v, %v; want %v", i, code, err, want)
+			}
+		}
+	}
+	ask(ratelimitpb.RateLimitResponse_OK, ratelimitpb.RateLimitResponse_OVER_LIMIT)
+	const rule = xdstest.Listener + ":" + xdstest.Route + "=,rule-0-match-0"
+	if _, out, errs := once(t, nil, "usage", "ann", "--admin", ready.Admin); !strings.Contains(out, rule) || !strings.Contains(out, "the limit is reached") {
+		t.Errorf("usage prints\n%s%s\nwant the rule %s and the refusal", out, errs, rule)
+	}
+	if status, _, errs := once(t, nil, "limits", "set", rule, "--for", "rule-0-match-0=ann", "2/h", "--admin", ready.Admin); status != 0 {
+		t.Fatalf("limits set: exit status %d, %s", status, errs)
+	}
+	ask(ratelimitpb.RateLimitResponse_OK, ratelimitpb.RateLimitResponse_OVER_LIMIT)
+}
+
 // With the variables that Envoy Gateway sets, and certificates on both sides, a node applies the limits of the
 // gateway.
 func TestRatelimit(t *testing.T) {
