@@ -11,6 +11,18 @@ function nice(n) {
   return [1, 2, 3, 4, 5, 8, 10].map((k) => k * ten).find((v) => v >= n);
 }
 
+/**
+ * edge returns the path along the top of a band, only where the band is not empty. Elsewhere it would cover the edge of the band below.
+ * @param {string[]} points
+ * @param {boolean[]} filled for each point, whether the band has a height there
+ */
+function edge(points, filled) {
+  return points.map((point, at) => {
+    if (at > 0 && (filled[at] || filled[at - 1])) return `L${point}`;
+    return filled[at] || filled[at + 1] ? `M${point}` : "";
+  }).join("");
+}
+
 export class Chart {
   constructor(root, legend) {
     this.root = root;
@@ -66,11 +78,11 @@ export class Chart {
     let floor = visible.map(() => 0);
     kinds.forEach(([k], i) => {
       const roof = visible.map((s, at) => floor[at] + s[k]);
-      const some = visible.some((s) => s[k] > 0);
+      const filled = visible.map((s) => s[k] > 0), some = filled.includes(true);
       const up = visible.map((s, at) => `${x(s.t).toFixed(1)} ${y(roof[at]).toFixed(1)}`);
       const down = visible.map((s, at) => `${x(s.t).toFixed(1)} ${y(floor[at]).toFixed(1)}`).reverse();
       this.areas[i].setAttribute("d", some && visible.length > 1 ? `M${up.join("L")}L${down.join("L")}Z` : "");
-      this.edges[i].setAttribute("d", some && visible.length > 1 ? `M${up.join("L")}` : "");
+      this.edges[i].setAttribute("d", edge(up, filled));
       floor = roof;
     });
   }
