@@ -38,10 +38,20 @@ const seen = () => {
     tokenWrong: document.getElementById("tokenwrong").hidden ? "" : document.getElementById("tokenwrong").innerText,
     tokenLeft: document.getElementById("tokeninput").value.length,
     tried: document.querySelector("#inspector .out")?.textContent || "",
+    view: document.querySelector("#nav [aria-current=page]")?.textContent || "",
+    hasViews: !document.getElementById("bar").hidden,
+    showsFleet: !document.getElementById("fleet").hidden,
+    url: location.href,
+    rights: document.getElementById("rights").innerText,
+    desk: document.getElementById("desk").hidden ? "" : document.getElementById("desk").innerText,
+    cards: Object.fromEntries(all("#desk .card[id]", (c) => [c.id, c.innerText])),
+    buttons: all("#desk .card button", (b) => b.textContent),
+    form: document.getElementById("form").open ? document.getElementById("form").innerText : "",
+    secret: document.querySelector(".secret code")?.textContent || "",
     cut: all("#tiles dd, #tiles small", (e) => (e.scrollWidth > e.clientWidth ? e.textContent : "")).filter(Boolean),
     wide: document.documentElement.scrollWidth - document.documentElement.clientWidth,
-    injected: document.querySelectorAll("main i:not([aria-hidden]), main script, main img, main b b").length,
-    unlabelled: all("button, input", (b) => b).filter((b) => !(b.innerText || b.getAttribute("aria-label") || b.closest("label"))).length,
+    injected: document.querySelectorAll("main i:not([aria-hidden]), main script, main img, main b b, dialog i, dialog img, dialog script").length,
+    unlabelled: all("button, input, select", (b) => b).filter((b) => !(b.textContent.trim() || b.getAttribute("aria-label") || b.closest("label"))).length,
   };
 };
 
@@ -54,7 +64,7 @@ const contrast = () => {
   const walk = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
   for (let n = walk.nextNode(); n; n = walk.nextNode()) {
     const e = n.parentElement;
-    if (!n.textContent.trim() || e.closest("svg, script, noscript, dialog, .skip") || !e.checkVisibility()) continue;
+    if (!n.textContent.trim() || e.closest("svg, script, noscript, .skip") || !e.checkVisibility()) continue;
     const a = light(parse(getComputedStyle(e).color).slice(0, 3)), b = light(behind(e));
     const ratio = (Math.max(a, b) + 0.05) / (Math.min(a, b) + 0.05);
     if (ratio < 4.5) low.add(`${e.tagName.toLowerCase()}.${e.className} "${n.textContent.trim().slice(0, 30)}": ${ratio.toFixed(2)}`);
@@ -89,7 +99,7 @@ async function main() {
       if (password) await page.authenticate({ username: "me", password });
     },
     async unlock({ token }) { // enters the token like a user
-      if (!(await page.$eval("#token", (d) => d.open))) await page.$eval("#hot .locked button", (b) => b.click()); // the page redraws the button with each state
+      if (!(await page.$eval("#token", (d) => d.open))) await page.$$eval(".locked button, #rights button", (all) => all.find((b) => b.checkVisibility()).click()); // the page redraws the button with each state
       await page.$eval("#tokeninput", (i) => { i.value = ""; });
       await page.type("#tokeninput", token);
       await page.keyboard.press("Enter");
@@ -107,9 +117,37 @@ async function main() {
     async check({ limit }) {
       await page.$eval("#inspector .try", (f, limit) => { f.querySelector("input").value = limit; f.requestSubmit(); }, limit);
     },
+    async click({ on, count }) { await page.locator(on).click({ count }); },
+    async type({ into, text }) { await page.locator(into).fill(""); await page.type(into, text); },
+    async press({ key }) { await page.keyboard.press(key); },
+    async loseAnswer() { // the node gets the next POST, and the page an error as for a broken connection
+      await page.evaluate(() => {
+        const real = fetch;
+        window.fetch = async (url, options) => {
+          const answer = await real(url, options);
+          if (options?.method !== "POST") return answer;
+          window.fetch = real;
+          throw new TypeError("the connection broke");
+        };
+      });
+    },
+    async download({ on, dir }) {
+      await (await page.createCDPSession()).send("Page.setDownloadBehavior", { behavior: "allow", downloadPath: dir });
+      await page.locator(on).click();
+    },
     async shoot({ path, full, clip }) {
       await new Promise((done) => setTimeout(done, 350)); // until the page is redrawn after a change of size
       await page.screenshot({ path, fullPage: Boolean(full), clip });
+    },
+    async edges({ samples }) { // draws samples in a chart of its own, and returns the number of points in the edge of each band
+      return page.evaluate(async (samples) => {
+        const { Chart } = await import(new URL("console/static/chart.js", location.href));
+        const root = document.body.appendChild(Object.assign(document.createElement("div"), { className: "chart" }));
+        const chart = new Chart(root, document.createElement("ul"));
+        chart.start(samples.map(([allowed, denied, degraded], i) => ({ at: new Date(1000 * i).toISOString(), allowed, denied, degraded })));
+        root.remove();
+        return chart.edges.map((e) => e.getAttribute("d").split(/[ML]/).length - 1);
+      }, samples);
     },
     async paper() { return page.evaluate(() => getComputedStyle(document.body).backgroundColor); },
     async close() { await browser.close(); },

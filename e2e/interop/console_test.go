@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -20,8 +19,6 @@ import (
 
 	"github.com/noriahq/noria/e2e/harness"
 )
-
-var shot = flag.String("shot", "", "write the picture of the console that the README shows to this `FILE`")
 
 // A browser is a headless Chromium that shows a console.
 type browser struct {
@@ -128,6 +125,13 @@ type sight struct {
 	SeenRows                   []string
 	Wrong, Foreign, Cut        []string // Cut has the texts that do not fit into their tiles
 	Wide, Unlabelled, Injected int
+
+	HasViews, ShowsFleet bool              // the page has the navigation between views; the view is that of the fleet
+	View, URL, Rights    string            // the current link of the navigation, the address, and the note about the token
+	Desk                 string            // the text of any view but the fleet's
+	Cards                map[string]string // the same by the ID of each card
+	Buttons              []string          // in those cards
+	Form, Secret         string            // the text of the open form, and the new API key in it
 }
 
 // held returns the sum of all members' partitions, and the members that are healthy.
@@ -234,8 +238,13 @@ func TestConsole(t *testing.T) {
 
 	s := b.until("three members under load", func(s *sight) bool {
 		sum, well := s.held()
-		return len(well) == 3 && sum == 16384 && s.Tiles["Decisions/s"] > 20 && len(s.Hot) > 3 && s.Hot[0].Key == "user:000" && len(s.Arcs) == 3 && s.Chart[0]
+		return len(well) == 3 && sum == 16384 && s.Tiles["Decisions/s"] > 20 && len(s.Hot) > 3 && s.Hot[0].Key == "user:000" && len(s.Arcs) == 3 && s.Chart[0] && s.ShowsFleet
 	})
+	var points []int
+	b.do(map[string]any{"do": "edges", "samples": [][3]int{{9, 0, 0}, {9, 0, 1}, {9, 0, 0}, {9, 0, 0}, {9, 0, 0}}}, &points)
+	if want := []int{5, 0, 3}; !slices.Equal(points, want) {
+		t.Errorf("the edges of the chart's bands have %v points, want %v: none where a band is empty", points, want)
+	}
 	status, err := nodes[1].Status(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -380,29 +389,7 @@ func (b *browser) look(t *testing.T, key string) {
 	s := b.until("a test check of "+key, func(s *sight) bool {
 		return strings.Contains(s.Tried, "Decided by") && len(s.SeenRows) > 0 && strings.Contains(s.Inspector, "term")
 	})
-	if !strings.Contains(s.Inspector, "of 40") && !strings.Contains(s.Inspector, "Full") {
+	if !strings.Contains(s.Inspector, "of 40") && !strings.Contains(s.Inspector, "No bucket") {
 		t.Errorf("the level of %s is not shown: %s", key, s.Inspector)
 	}
-}
-
-// TestShot takes the picture for the README if -shot is set: four nodes under load, one of which has just joined.
-func TestShot(t *testing.T) {
-	if *shot == "" {
-		t.Skip("set -shot FILE to take the picture")
-	}
-	path, err := filepath.Abs(*shot)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := openBrowser(t)
-	nodes := startNamed(t, "shop", "fra-1", "fra-2", "ams-1")
-	load(t, nodes, 12, 12*time.Millisecond)
-	b.do(map[string]any{"do": "theme", "dark": false, "moving": true}, nil)
-	b.do(map[string]any{"do": "open", "url": "http://" + nodes[0].Addr.Admin + "/console", "width": 1360, "height": 1000}, nil)
-	time.Sleep(45 * time.Second) // until the charts have data
-	nodes = append(nodes, joinNamed(t, "shop", "ams-2", nodes))
-	load(t, nodes[3:], 4, 12*time.Millisecond)
-	b.until("four members", func(s *sight) bool { _, well := s.held(); return len(well) == 4 && len(s.Arcs) == 4 })
-	time.Sleep(12 * time.Second)
-	b.do(map[string]any{"do": "shoot", "path": path}, nil)
 }

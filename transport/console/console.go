@@ -2,6 +2,9 @@
 //
 // A Console belongs to one node and asks all others through it, so the page of any node shows the whole fleet. It polls
 // them only while a client is watching. The page is embedded and loads nothing from elsewhere. Only admins see keys.
+//
+// The page also shows callers and changes their limits, if its server has the routes of a node's admin port beside /console. It
+// learns that from GET /whoami. On any other server it shows the fleet alone.
 package console
 
 import (

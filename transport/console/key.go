@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport"
@@ -37,6 +38,8 @@ type keyRequest struct {
 // A keyAnswer is the data about a key.
 type keyAnswer struct {
 	Key     string                            `json:"key"`
+	Shown   string                            `json:"shown"`           // Key in its parts
+	Names   []string                          `json:"names,omitempty"` // values in Key that may name a caller
 	At      time.Time                         `json:"at"`
 	Place   cluster.Place                     `json:"place"`
 	Members map[ring.Member]cluster.KeyReport `json:"members"` // report of each member
@@ -117,7 +120,10 @@ func (c *Console) serveKey(w http.ResponseWriter, r *http.Request) {
 		writeError(w, r, err)
 		return
 	}
-	a := keyAnswer{Key: q.Key, At: time.Now().UTC(), Place: place, Members: map[ring.Member]cluster.KeyReport{}, Silent: []ring.Member{}}
+	a := keyAnswer{
+		Key: q.Key, Shown: keyparts.Show(q.Key), Names: namesIn(q.Key), At: time.Now().UTC(), Place: place,
+		Members: map[ring.Member]cluster.KeyReport{}, Silent: []ring.Member{},
+	}
 	for i := range reports {
 		if k := reports[i].Key; k != nil {
 			a.Members[reports[i].Node] = *k

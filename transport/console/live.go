@@ -33,7 +33,7 @@ func (c *Console) serveState(w http.ResponseWriter, r *http.Request) {
 	for {
 		n := c.hub.updateSince(at, 0)
 		if n.state != nil {
-			c.writeJSON(w, r, http.StatusOK, c.visible(n.state, c.config.Admin(r)))
+			c.writeJSON(w, r, http.StatusOK, visible(n.state, c.config.Admin(r)))
 			return
 		}
 		select {
@@ -117,14 +117,14 @@ func (c *Console) streamUpdates(r *http.Request, s *stream, admin, only bool, ba
 		if n.lost > 0 && s.send("lost", n.lost) != nil {
 			return
 		}
-		if len(n.events) > 0 && s.send("events", n.events) != nil {
+		if len(n.events) > 0 && s.send("events", visibleEvents(n.events, admin)) != nil {
 			return
 		}
 		if !caught && s.send("caught", len(n.events)) != nil {
 			return
 		}
 		caught = true
-		if n.state != nil && !only && s.send("state", c.visible(n.state, admin)) != nil {
+		if n.state != nil && !only && s.send("state", visible(n.state, admin)) != nil {
 			return
 		}
 		serial, told = n.serial, n.last
@@ -159,15 +159,6 @@ func (c *Console) awaitState(ctx context.Context, serial uint64) bool {
 			return false
 		}
 	}
-}
-
-// visible returns s without the keys unless admin is set.
-func (c *Console) visible(s *State, admin bool) *State {
-	shown := *s
-	if shown.Admin = admin; !admin {
-		shown.Hot = nil
-	}
-	return &shown
 }
 
 // refuseListener answers that too many clients are watching.
@@ -206,7 +197,7 @@ func (s *stream) write(text string) error {
 type update struct {
 	state  *State // nil if the client has the latest state
 	serial uint64 // number of the latest state
-	events []Told
+	events []Told // a copy for this client
 	last   uint64 // number of the last event
 	lost   int    // number of events that are no longer kept
 	more   <-chan struct{}

@@ -1,13 +1,16 @@
 package console
 
 import (
+	"cmp"
 	"strconv"
+	"strings"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/ring"
 )
 
-// Sentence describes ev in words, without its time.
+// Sentence describes ev in words, without its time. The sentence about a change names callers, unless ev.Change is nil.
 func Sentence(ev cluster.Event) string {
 	node, who := memberName(ev.Node), memberName(ev.Member)
 	parts := formatPartitions(ev.Partitions)
@@ -48,10 +51,32 @@ func Sentence(ev cluster.Event) string {
 		return node + " does not decide: too few members hear it"
 	case cluster.EventHeard:
 		return node + " decides again"
-	case cluster.EventAmended: // without the change itself, which not every viewer may see
-		return node + " took a change from an admin"
+	case cluster.EventAmended:
+		if ev.Change == nil {
+			return "an admin made a change at " + node + moreChanges(ev.More)
+		}
+		return describeChange(ev.Change) + moreChanges(ev.More)
 	}
 	return node + ": " + string(ev.Kind)
+}
+
+// describeChange describes r in one line.
+func describeChange(r *ledger.Record) string {
+	text := r.Who + ": " + strings.TrimSpace(r.Action+" "+r.Limit) + " for " + cmp.Or(r.For, "all callers")
+	if r.After != "" {
+		text += ", " + r.After
+	}
+	if r.Why != "" {
+		text += ", because " + strconv.Quote(r.Why)
+	}
+	return text
+}
+
+func moreChanges(n int) string {
+	if n == 0 {
+		return ""
+	}
+	return " (and " + strconv.Itoa(n) + " more)"
 }
 
 func memberName(m ring.Member) string {

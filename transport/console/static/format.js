@@ -14,7 +14,7 @@ function fill(node, attrs, children) {
     if (name === "on") for (const [event, f] of Object.entries(value)) node.addEventListener(event, f);
     else node.setAttribute(name, value === true ? "" : String(value));
   }
-  node.append(...children.flat().filter((c) => c !== undefined && c !== null && c !== false).map((c) => (c instanceof Node ? c : String(c))));
+  node.append(...children.flat(Infinity).filter((c) => c !== undefined && c !== null && c !== false).map((c) => (c instanceof Node ? c : String(c))));
   return node;
 }
 
@@ -58,6 +58,41 @@ export function clock(at) { return new Date(at).toLocaleTimeString([], { hour: "
 
 /** short cuts a name that is too long for its place. */
 export function short(s, most) { return s.length > most ? s.slice(0, most - 1) + "…" : s; }
+
+/** visible shows what a key has in it that would not be seen: keys are bytes that anybody may choose. */
+export function visible(key) {
+  return key.replace(/[\u0000-\u001f\u007f-\u009f\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/g, (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`);
+}
+
+const dates = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short", year: "numeric", hour: "2-digit", minute: "2-digit", timeZoneName: "short" });
+
+/** date writes a day and a time in the reader's zone. */
+export function date(at) { return dates.format(new Date(at)); }
+
+/** sentence returns a message of the node with a capital letter and a full stop. */
+export function sentence(s) { return visible(s).replace(/^[a-z]+ /, (word) => word[0].toUpperCase() + word.slice(1)).replace(/[^.?!]$/, "$&."); }
+
+/**
+ * patch makes the children of node equal to those given. It keeps the elements that are there, so that the focus, a selection
+ * and a click that is under way survive. Of all handlers it copies only onclick.
+ * @param {Element} node
+ * @param {Node[]} children
+ */
+export function patch(node, children) {
+  children.forEach((next, at) => {
+    const old = node.childNodes[at];
+    if (!old) node.append(next);
+    else if (old.nodeName !== next.nodeName) old.replaceWith(next);
+    else if (old instanceof Text) text(old, next.textContent);
+    else {
+      for (const name of old.getAttributeNames()) if (!next.hasAttribute(name)) old.removeAttribute(name);
+      for (const { name, value } of next.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+      old.onclick = next.onclick;
+      patch(old, [...next.childNodes]);
+    }
+  });
+  while (node.childNodes.length > children.length) node.lastChild.remove();
+}
 
 const hues = ["#138a8f", "#e2a02e", "#6879d6", "#cf5f5b", "#58a55c", "#b07cc0", "#3f9be0", "#c98a4b", "#8a9a2c", "#d4739a", "#5d7f95", "#a3683f"];
 const given = new Map();

@@ -1,6 +1,6 @@
 // The keys that are asked for most.
 
-import { el, color, rate, num, text } from "./format.js";
+import { el, color, rate, num, text, visible } from "./format.js";
 
 export class Hot {
   constructor(root, note, open, unlock) { this.root = root; this.note = note; this.open = open; this.unlock = unlock; this.why = "Keys are for admins."; }
@@ -30,17 +30,17 @@ export class Hot {
     const most = keys[0].rate, scroll = this.root.firstChild?.scrollTop || 0;
     const list = el("div", { class: "hotlist", tabindex: "0", role: "region", "aria-label": "Hot keys" }, el("table", null,
       el("thead", null, el("tr", null, ["", "Key", "A second", "Answered by"].map((h, i) => el("th", { scope: "col", class: i === 2 ? "n" : null }, h)))),
-      el("tbody", null, keys.map((k, i) => this.row(k, i, most)))));
+      el("tbody", null, keys.map((k, i) => this.row(k, state.shown?.[k.key] || k.key, i, most)))));
     this.root.replaceChildren(list);
     list.scrollTop = scroll;
   }
 
-  row(k, i, most) {
+  row(k, shown, i, most) {
     const held = Math.max(0, k.rate - (k.leased || 0) - (k.denied || 0));
     const parts = [[held, "var(--accent)", "holder"], [k.leased || 0, "var(--degraded)", "leases"], [k.denied || 0, "var(--denied)", "remembered denials"]];
     const label = parts.filter(([n]) => n > 0).map(([n, , name]) => `${name} ${Math.round((100 * n) / k.rate)} %`).join(", ");
     return el("tr", null, el("td", null, i + 1),
-      el("td", null, el("button", { type: "button", title: `Look at ${k.key}`, on: { click: () => this.open(k.key) } }, visible(k.key))),
+      el("td", null, el("button", { type: "button", title: `Look at ${k.key}`, on: { click: () => this.open(k.key) } }, visible(shown))),
       el("td", { class: "n" }, rate(k.rate)),
       el("td", null, el("span", { class: "track", role: "img", title: label, "aria-label": label }, parts.map(([n, c]) => {
         const b = color(el("span"), c);
@@ -48,9 +48,4 @@ export class Hot {
         return b;
       }))));
   }
-}
-
-/** visible shows what a key has in it that would not be seen: keys are bytes that anybody may choose. */
-export function visible(key) {
-  return key.replace(/[\u0000-\u001f\u007f-\u009f\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/g, (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }

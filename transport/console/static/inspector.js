@@ -1,8 +1,8 @@
 // One key: where it lives, how full its bucket is, who has leases and denials of it, and each decision while the page looks.
 
-import { el, svg, num, span, clock, hue, color } from "./format.js";
+import { el, svg, num, span, clock, hue, color, visible } from "./format.js";
 import { ask } from "./stream.js";
-import { visible } from "./hot.js";
+import { callerLink } from "./pieces.js";
 
 const every = 1000, seenMost = 200;
 const sources = { holder: "holder", lease: "lease", denial: "remembered denial", degraded: "degraded" };
@@ -27,6 +27,15 @@ export class Inspector {
     this.input.disabled = !may;
     this.form.querySelector("button").disabled = !may;
     if (!may) { this.key = ""; this.input.value = ""; this.out.replaceChildren(el("p", { class: "empty" }, "Keys are for admins.")); } else if (!this.key) this.hint();
+  }
+
+  /**
+   * allow enables the parts that depend on the node's routes and on the token.
+   * @param {import("./desk.js").Rights | null} rights null if the node has no pages of callers
+   */
+  allow(rights) {
+    this.hasCallers = Boolean(rights);
+    this.try.hidden = rights?.changes === false;
   }
 
   /** open looks at key from now on. */
@@ -72,23 +81,31 @@ export class Inspector {
       if (this.limit) this.limitInput.value = this.limit;
     }
     const place = a.place, first = !this.out.contains(this.try);
-    const top = el("div", null,
+    const top = el("div", null, a.shown !== a.key && el("p", { class: "shown mono" }, visible(a.shown)),
       el("dl", { class: "chain" }, cell("Partition", num(place.partition)), cell("Target", place.target), cell("Holder", holder?.[0] || place.holder), cell("Heir", place.heir)),
-      this.bucket(bucket, holder, place), this.facts(all, a.silent));
+      this.bucket(bucket, holder, place), this.pointer(a, bucket), this.facts(all, a.silent));
     const list = this.list();
     if (first) this.out.replaceChildren(top, this.try, list);
     else { this.out.firstChild.replaceWith(top); this.out.lastChild.replaceWith(list); }
   }
 
   bucket(b, holder, place) {
-    const share = b ? Math.max(0, Math.min(1, b.level / Math.max(1, b.burst))) : holder ? 1 : 0, high = 64 * share;
-    const pot = svg("svg", { viewBox: "0 0 90 90", role: "img", "aria-label": b ? `${num(b.level)} of ${num(b.burst)} tokens` : "full" },
+    const share = b ? Math.max(0, Math.min(1, b.level / Math.max(1, b.burst))) : 0, high = 64 * share;
+    const pot = svg("svg", { viewBox: "0 0 90 90", role: "img", "aria-label": b ? `${num(b.level)} of ${num(b.burst)} tokens` : "no bucket" },
       svg("defs", null, svg("clipPath", { id: "potclip" }, svg("path", { d: "M12 14L78 14L66 80L24 80Z" }))),
       svg("rect", { class: "lvl", x: 8, width: 74, y: 80 - high, height: high, "clip-path": "url(#potclip)" }), svg("path", { class: "pot", d: "M12 12L78 12L66 80L24 80Z" }));
     const lines = b
       ? [el("p", null, el("strong", null, `${num(b.level)} of ${num(b.burst)}`), " tokens"), el("p", null, b.limit + (b.full_ns >= 9e18 ? ", never refills" : b.full_ns ? `, full in ${span(b.full_ns)}` : "")), b.lent > 0 && el("p", null, `${num(b.lent)} lent to others for ${span(b.lent_ns)}`)]
-      : [el("p", null, el("strong", null, holder ? "Full" : "Unknown")), el("p", null, holder ? "The holder keeps nothing of a bucket that is full, or was never asked for." : "No member holds it at the moment.")];
+      : [el("p", null, el("strong", null, holder ? "No bucket" : "Unknown")), el("p", null, holder ? "Nobody has asked for exactly this key, or its bucket is full again." : "No member holds it at the moment.")];
     return el("div", { class: "bucket" }, pot, el("div", null, lines, el("p", null, `term ${num(place.term)}`)));
+  }
+
+  /** pointer links to the pages of the callers that the key may stand for. */
+  pointer(a, bucket) {
+    const isName = !a.names?.length;
+    if (!this.hasCallers || (bucket && isName)) return null;
+    const links = (isName ? [a.key] : a.names).map((name, i) => [i > 0 && " or ", callerLink(name)]);
+    return el("p", { class: "pointer" }, isName && "A caller's buckets have longer keys. ", "See all limits of ", links, ".");
   }
 
   facts(all, silent) {

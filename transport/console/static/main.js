@@ -6,6 +6,7 @@ import { Chart } from "./chart.js";
 import { Feed } from "./feed.js";
 import { Hot } from "./hot.js";
 import { Inspector } from "./inspector.js";
+import { Desk } from "./desk.js";
 import { members, pill, tiles } from "./members.js";
 import { theme } from "./theme.js";
 import { text, num } from "./format.js";
@@ -18,23 +19,30 @@ const chart = new Chart($("chart"), $("legend"));
 const feed = new Feed($("feed"));
 const inspector = new Inspector($("inspector"));
 const hot = new Hot($("hot"), $("hotnote"), (key) => inspector.open(key), unlock);
+const desk = new Desk(unlock, (rights) => inspector.allow(rights));
+
+$("skip").addEventListener("click", (e) => { e.preventDefault(); $("main").focus(); }); // the fragment of the URL names the view
 
 const stream = new Stream("console/live?back=60", {
   hello(h) {
     if (h.samples?.length) chart.start(h.samples);
     if (hasToken() && !h.admin) refused();
     lost("");
+    desk.identify();
   },
   state: show,
-  events(list) { feed.add(list); },
+  events(list) {
+    feed.add(list);
+    if (list.some((e) => e.change)) desk.refresh();
+  },
   refused,
   bye(why) { lost(`Disconnected: ${why}. Trying again.`); },
-  down(why, wait) { lost(`No connection to the node (${why}). Trying again${wait > 900 ? ` in ${Math.round(wait / 1000)} s` : ""}.`); },
+  down(why, wait) { desk.identify(); lost(`No connection to the node (${why}). Trying again${wait > 900 ? ` in ${Math.round(wait / 1000)} s` : ""}.`); },
 });
 
 function show(s) {
   lost("");
-  document.title = `${s.label} · Noria`;
+  desk.state(s);
   text($("label"), s.label);
   text($("asked"), `as ${s.node} sees it`);
   text($("ring"), s.ready ? `${s.ring} · epoch ${s.epoch} · ${num(s.partitions)} partitions` : "");
@@ -62,6 +70,7 @@ function lost(why) {
 function refused() {
   setToken("");
   hot.refused();
+  desk.identify();
 }
 
 const box = $("token"), input = $("tokeninput"), send = $("tokensend");

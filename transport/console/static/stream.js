@@ -22,11 +22,35 @@ export async function admits(t) {
 
 function headers(more) { return token ? { ...more, Authorization: "Bearer " + token } : { ...more }; }
 
-/** ask posts data and returns the answer; what is wrong is thrown in the node's words. */
-export async function ask(path, data) {
-  const res = await fetch(path, { method: "POST", headers: headers({ "Content-Type": "application/json" }), body: JSON.stringify(data), cache: "no-store" });
-  const body = await res.json().catch(() => ({}));
-  if (!res.ok) throw new Error(body.detail || `the node answered ${res.status}`);
+const longestAnswer = 30_000;
+
+/**
+ * ask posts data and returns the answer. It throws an error in the node's words.
+ * @param {string} path relative to the page
+ * @param {object} data
+ */
+export function ask(path, data) { return send(path, { method: "POST", headers: headers({ "Content-Type": "application/json" }), body: JSON.stringify(data) }); }
+
+/**
+ * get returns the answer to a query. It throws an error in the node's words.
+ * @param {string} path relative to the page
+ * @param {Record<string, string | number | string[] | null | undefined>} [query] empty values are left out
+ */
+export function get(path, query = {}) {
+  const text = queryOf(query);
+  return send(text ? `${path}?${text}` : path, { headers: headers() });
+}
+
+/** queryOf returns the values that are not empty as the query of a URL. */
+export function queryOf(values) {
+  return new URLSearchParams(Object.entries(values).flatMap(([name, v]) => [v].flat().filter(Boolean).map((one) => [name, one]))).toString();
+}
+
+/** send returns the JSON of an answer. The error has the answer's status, unless there was no answer. */
+async function send(path, options) {
+  const res = await fetch(path, { ...options, cache: "no-store", signal: AbortSignal.timeout(longestAnswer) }).catch(() => { throw new Error("the node did not answer"); });
+  const body = await res.json().catch(() => null);
+  if (!res.ok || !body) throw Object.assign(new Error(body?.detail || `the node answered ${res.status}${res.ok ? " without JSON" : ""}`), { status: res.status });
   return body;
 }
 

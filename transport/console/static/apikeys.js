@@ -1,0 +1,91 @@
+// API keys: their list, and the forms that create, rotate and revoke one.
+
+import { el, visible } from "./format.js";
+import { ask, get } from "./stream.js";
+import { done } from "./change.js";
+import { field, openForm, whyField } from "./form.js";
+import { filterHeading, pageSize, pager } from "./lists.js";
+import { button, callerLink, card, moment, notes, table } from "./pieces.js";
+
+const states = { active: ["Active", "good"], rotated: ["Rotated", "warn"], expired: ["Expired", "quiet"], revoked: ["Revoked", "bad"] };
+const endHint = "90d, YYYY-MM-DD, or never";
+
+/** @type {import("./desk.js").View} */
+export const apiKeys = {
+  tab: "api-keys",
+  title: () => "API keys",
+  async draw(query, rights) {
+    const filter = { name: query.get("name") }, a = await get("api-keys", { id: filter.name, after: query.get("after"), most: pageSize });
+    return [filterHeading("api-keys", "API keys", filter), card("keys", "Keys", rights.changes && button("Create a key", () => openCreate({ id: filter.name })),
+      keyTable(a.keys, rights, filter.name ? "This caller has no key." : "There are no keys."), pager("api-keys", filter, query, a.next))];
+  },
+};
+
+/** keyTable shows API keys, or the sentence none. */
+export function keyTable(keys, rights, none) {
+  return table(["Caller", "Name of the key", "State", "Created", "Expires", ...(rights.changes ? [""] : [])], (keys || []).map((k) => {
+    const [state, tone] = states[k.state] || [k.state, "quiet"];
+    const facts = Object.entries({ tier: k.tier, org: k.org, ...k.attributes }).filter(([, value]) => value).map(([name, value]) => `${name} ${value}`);
+    const act = (label, open) => button(label, () => open(k), { "data-kind": label.toLowerCase(), "aria-label": `${label} the key ${k.name}` });
+    return [
+      [callerLink(k.id), el("small", null, visible(facts.join(", ")))], el("code", null, k.name), el("span", { class: "health", "data-tone": tone }, state),
+      k.created ? moment(k.created) : "in a file", k.expires ? moment(k.expires) : k.state === "revoked" ? "–" : "never",
+      ...(rights.changes ? [[k.state === "active" && act("Rotate", openRotate), (k.state === "active" || k.state === "rotated") && act("Revoke", openRevoke)]] : []),
+    ];
+  }), none);
+}
+
+/**
+ * openCreate opens the form for a new key.
+ * @param {{id?: string | null, tier?: string, org?: string}} owner the first values of the fields
+ */
+export function openCreate(owner) {
+  openForm({
+    title: "Create an API key",
+    fields: [
+      field("Caller", { name: "id", value: owner.id, required: true }),
+      el("div", { class: "fields two" }, field("Tier", { name: "tier", value: owner.tier }), field("Organisation", { name: "org", value: owner.org })),
+      field("Attributes", { name: "attributes", pattern: "[^=,]+=[^,]+(,[^=,]+=[^,]+)*" }, "Such as team=search, region=eu"),
+      field("Expires", { name: "expires", placeholder: "never" }, endHint), whyField(),
+    ],
+    verb: "Create",
+    async send(values) {
+      const pairs = values.attributes.split(",").filter(Boolean).map((pair) => pair.split(/=(.*)/s, 2).map((s) => s.trim()));
+      return secret(await ask("api-keys", { ...values, attributes: Object.fromEntries(pairs) }));
+    },
+  });
+}
+
+function openRotate(k) {
+  openForm({
+    title: `Rotate a key of ${visible(k.id)}`,
+    fields: [
+      el("p", null, "A new key replaces ", el("code", null, k.name), "."),
+      el("div", { class: "fields two" }, field("Grace", { name: "grace", placeholder: "24h" }, "The old key works for this long."),
+        field("The new key expires", { name: "expires", placeholder: "as the old one" }, endHint)), whyField(),
+    ],
+    verb: "Rotate",
+    send: async (values) => secret(await ask("api-keys/rotate", { name: k.name, ...values })),
+  });
+}
+
+function openRevoke(k) {
+  openForm({
+    title: `Revoke a key of ${visible(k.id)}`,
+    fields: [el("p", null, "All nodes will refuse ", el("code", null, k.name), ". This cannot be undone."), whyField()],
+    verb: "Revoke",
+    async send({ why }) {
+      const a = await ask("api-keys/revoke", { name: k.name, why });
+      return [done(a), notes(a.warnings)];
+    },
+  });
+}
+
+/** secret shows a new key. A page without TLS on another machine has no clipboard, so there a click selects the key. */
+function secret(a) {
+  const copy = button("Copy", () => navigator.clipboard.writeText(a.secret).then(() => "Copied", () => "Not copied").then((word) => { copy.textContent = word; }));
+  return [
+    done(a), el("p", null, `This is the key of ${visible(a.key.id)}. Copy it now: no node keeps it, so it cannot be shown again.`),
+    el("div", { class: "secret" }, el("code", null, a.secret), navigator.clipboard && copy), notes(a.warnings),
+  ];
+}

@@ -1,0 +1,126 @@
+// The views of the page. The fragment of the URL names the view and its query, so that every view can be shared.
+
+import { el, patch, visible } from "./format.js";
+import { get } from "./stream.js";
+import { onSent } from "./form.js";
+import { button, failure, href } from "./pieces.js";
+import { limits } from "./limits.js";
+import { caller } from "./caller.js";
+import { history, overrides } from "./lists.js";
+import { apiKeys } from "./apikeys.js";
+
+/** @typedef {{name: string, reads: boolean, changes: boolean, why_not?: string}} Rights the answer of GET /whoami */
+
+/**
+ * @typedef {object} View
+ * @property {string} tab the link in the navigation that stands for the view
+ * @property {(query: URLSearchParams) => string} title
+ * @property {(query: URLSearchParams, rights: Rights) => Promise<Array<Node | "">>} draw asks the node, and returns the content
+ */
+
+/** @type {Map<string, View>} all views but the fleet's, which follows the stream */
+const views = new Map([["callers", limits], ["caller", caller], ["overrides", overrides], ["api-keys", apiKeys], ["history", history]]);
+
+const every = 5000; // ms between two requests of a view: each makes all members search their buckets
+const $ = (id) => document.getElementById(id);
+
+export class Desk {
+  /**
+   * @param {() => void} unlock asks for a token
+   * @param {(rights: Rights | null) => void} onRights
+   */
+  constructor(unlock, onRights) {
+    this.unlock = unlock;
+    this.onRights = onRights;
+    this.root = $("desk");
+    this.content = el("div", { class: "view" });
+    this.error = el("div", { hidden: true });
+    this.root.append(this.error, this.content);
+    this.round = 0;
+    addEventListener("hashchange", () => { this.open(); $("main").focus({ preventScroll: true }); scrollTo(0, 0); });
+    document.addEventListener("visibilitychange", () => this.refresh());
+    $("find").addEventListener("submit", (e) => {
+      e.preventDefault();
+      location.hash = href("caller", { name: e.target.elements.name.value.trim() });
+      e.target.reset();
+    });
+    onSent(() => this.refresh());
+  }
+
+  /** identify asks the node for the rights of the token. A server without that route has only the view of the fleet. */
+  async identify() {
+    const turn = this.turn = (this.turn || 0) + 1;
+    let rights = await get("whoami").catch((e) => (e.status === 401 ? { reads: false, changes: false } : e.status < 500 ? null : this.rights ?? null));
+    if (typeof rights?.reads !== "boolean") rights = null;
+    if (rights?.reads && !this.hasLimits && !location.hash) this.hasLimits = await get("limits").then((a) => a.limits?.length > 0, () => false);
+    if (turn !== this.turn || JSON.stringify(rights) === JSON.stringify(this.rights)) return;
+    this.rights = rights;
+    this.onRights(rights);
+    $("bar").hidden = !rights;
+    $("find").hidden = !rights?.reads;
+    $("rights").replaceChildren(...this.describe(rights));
+    this.open();
+  }
+
+  /** describe returns the name of the token, and the reason why the page has no forms. */
+  describe(rights) {
+    if (!rights?.reads) return [];
+    if (rights.changes) return ["Acting as ", el("b", null, visible(rights.name))];
+    return [`No changes: ${rights.why_not}. `, button("Enter a token", this.unlock, { class: "link" })];
+  }
+
+  /** state takes the label of the fleet from a state. Without the right to list limits, a policy is the sign that the node has some. */
+  state(s) {
+    this.label = s.label;
+    this.hasPolicy = Boolean(s.members?.find((m) => m.self)?.policy);
+    if (this.rights !== undefined && this.route().name !== this.name) this.open(); else this.retitle();
+  }
+
+  /** route returns the view that the URL names, or the first view of this node. */
+  route() {
+    const [, name, query] = /^#?([^?]*)\??(.*)$/s.exec(location.hash);
+    const first = this.hasLimits || this.hasPolicy ? "callers" : "fleet";
+    return { name: !this.rights ? "fleet" : views.has(name) || name === "fleet" ? name : first, query: new URLSearchParams(query) };
+  }
+
+  open() {
+    if (this.rights === undefined) return;
+    ({ name: this.name, query: this.query } = this.route());
+    this.view = views.get(this.name);
+    this.root.hidden = !this.view;
+    $("fleet").hidden = Boolean(this.view);
+    for (const link of $("nav").children) link.setAttribute("aria-current", link.hash === `#${this.view?.tab || "fleet"}` ? "page" : "false");
+    this.retitle();
+    this.error.hidden = true;
+    this.isFresh = true;
+    this.content.replaceChildren(this.rights?.reads ? el("p", { class: "empty" }, "Asking the fleet…") : this.locked());
+    this.refresh();
+  }
+
+  retitle() {
+    const title = [this.rights?.reads && this.view?.title(this.query), this.label, "Noria"].filter(Boolean).join(" · ");
+    if (document.title !== title) document.title = title;
+  }
+
+  locked() {
+    return el("section", { class: "card" }, el("div", { class: "locked" },
+      el("p", null, "Callers, their limits and their keys are for admins. Unlock them with a token from the node's ", el("code", null, "--admin-token-file"), "."),
+      button("Unlock with a token", this.unlock), el("a", { href: "#fleet" }, "See the fleet without a token")));
+  }
+
+  /** refresh draws the view again, now and then at intervals. After an error the last content stays, below the error. */
+  async refresh() {
+    const round = ++this.round;
+    clearTimeout(this.timer);
+    if (!this.view || !this.rights.reads || document.hidden) return;
+    const content = await this.view.draw(this.query, this.rights).catch((e) => e);
+    if (round !== this.round) return;
+    this.timer = setTimeout(() => this.refresh(), every);
+    this.error.hidden = !(content instanceof Error);
+    if (this.isFresh) this.content.replaceChildren();
+    this.isFresh = false;
+    if (this.error.hidden) patch(this.content, content.filter(Boolean));
+    else patch(this.error, [failure(content)]);
+    if (content.status === 401 || content.status === 403) this.identify();
+  }
+}

@@ -1,0 +1,114 @@
+// The small elements that the views of callers share.
+
+import { el, svg, num, date, span, sentence, visible } from "./format.js";
+import { queryOf } from "./stream.js";
+
+/** @typedef {{name: string, value: string}} Part one part of a key */
+
+/**
+ * @typedef {object} Bucket an entry of "limits" in the answer of GET /usage
+ * @property {string} limit
+ * @property {string} unit
+ * @property {Part[] | null} parts
+ * @property {string} amount
+ * @property {number} size 0 if amount is deny or unlimited
+ * @property {number} spent
+ * @property {number} reserved
+ * @property {number} left
+ */
+
+/** href returns the address of a view. */
+export function href(view, query = {}) {
+  const text = queryOf(query);
+  return text ? `#${view}?${text}` : `#${view}`;
+}
+
+/** callerLink returns a link to the page of the caller with that name. */
+export function callerLink(name) { return el("a", { href: href("caller", { name }) }, el("bdi", null, visible(name))); }
+
+/** isCaller reports whether a part stands for a caller, and not for a tier or a model. */
+const isCaller = (part) => /^(identity\.(id|org|namesake)|client\.ip)$/.test(part.name);
+
+/** partsOf returns the parts in the field "for" of an override. */
+export function partsOf(selector) { return Object.entries(selector || {}).map(([name, value]) => ({ name, value })); }
+
+/**
+ * parts shows the parts of a key. Each value but a tier links to its page.
+ * @param {Part[] | null} list
+ */
+export function parts(list) {
+  if (!list?.length) return el("span", { class: "parts note" }, "all callers");
+  return el("span", { class: "parts" }, list.map((p) => el("span", { class: "part" }, el("small", null, visible(p.name)), " ",
+    p.name === "identity.tier" || p.value === "" ? el("bdi", null, visible(p.value) || '""') : callerLink(p.value))));
+}
+
+/** callerOf returns a link to the page of a bucket's caller, followed by the other values of its key. */
+export function callerOf(list) {
+  if (!list?.length) return el("span", { class: "note" }, "all callers");
+  const caller = list.find(isCaller) || list[0];
+  return el("span", { class: "one", title: list.map((p) => visible(`${p.name}=${p.value}`)).join(" ") }, callerLink(caller.value),
+    list.filter((p) => p !== caller).map((p) => [" ", el("bdi", { class: "note" }, visible(p.value))]));
+}
+
+/** unit writes what a limit counts. */
+export function unit(name) { return name === "llm_tokens" ? "tokens" : name; }
+
+/** isQuota reports whether an amount is a quota, to which a grant can add. */
+export function isQuota(amount) { return amount.startsWith("quota"); }
+
+/**
+ * level shows the shares of a bucket that are left and reserved.
+ * @param {Bucket} b
+ */
+export function level(b) {
+  const share = (n) => (b.size > 0 ? Math.max(0, Math.min(100, (100 * n) / b.size)) : 0), left = share(b.left);
+  return el("span", { class: "level", "data-tone": toneOf(b) }, svg("svg", { role: "img", "aria-label": `${num(b.left)} of ${num(b.size)} left` },
+    svg("rect", { width: `${left.toFixed(2)}%`, height: "100%" }),
+    svg("rect", { class: "reserved", x: `${left.toFixed(2)}%`, width: `${share(b.reserved).toFixed(2)}%`, height: "100%" })));
+}
+
+/** toneOf returns "bad" for a bucket with nothing left, and "warn" for one with less than a fifth. */
+export function toneOf(b) {
+  if (b.amount === "unlimited") return "good";
+  return b.left <= 0 ? "bad" : b.left < b.size / 5 ? "warn" : "good";
+}
+
+/** moment shows a date. */
+export function moment(at) { return el("time", { datetime: at }, date(at)); }
+
+/** distance shows how far a time is from now, with its date as the title. */
+export function distance(at) {
+  const ms = Date.parse(at) - Date.now(), far = Math.abs(ms) < 10_000 ? `${Math.max(1, Math.round(Math.abs(ms) / 1e3))} s` : span(Math.abs(ms) * 1e6);
+  return el("time", { datetime: at, title: date(at) }, ms > 0 ? `in ${far}` : `${far} ago`);
+}
+
+/** button returns a button whose handler patch can copy. */
+export function button(label, onclick, attrs) { return Object.assign(el("button", { type: "button", ...attrs }, label), { onclick }); }
+
+/** card returns a card with a heading. head has further elements for the heading's line. */
+export function card(id, title, head, ...body) {
+  return el("section", { class: "card", id, "aria-labelledby": `${id}head` }, el("header", null, el("h2", { id: `${id}head` }, title), head), body);
+}
+
+/**
+ * table returns a table whose rows become blocks on a narrow screen, or the sentence none if there are no rows.
+ * @param {string[]} heads a head that begins with ">" aligns its column to the right; "" is the column of buttons
+ * @param {Array<Array<any>>} rows the content of each cell
+ * @param {string} none
+ */
+export function table(heads, rows, none) {
+  if (!rows.length) return el("p", { class: "empty" }, none);
+  const columns = heads.map((h) => ({ name: h.replace(/^>/, ""), class: h.startsWith(">") ? "n" : h ? null : "acts" }));
+  return el("table", { class: "rows" },
+    el("thead", null, el("tr", null, columns.map((c) => el("th", { scope: "col", class: c.class }, c.name || el("span", { class: "unseen" }, "Actions"))))),
+    el("tbody", null, rows.map((cells) => el("tr", null, cells.map((cell, i) => el("td", { class: columns[i].class, "data-h": columns[i].name || null }, cell))))));
+}
+
+/** gaps shows the node's remarks on what an answer lacks. */
+export function gaps(list) { return (list || []).map((note) => el("p", { class: "gap" }, sentence(note))); }
+
+/** notes shows the node's warnings about a change. */
+export function notes(list) { return (list || []).map((note) => el("p", { class: "notice", "data-tone": "warn" }, sentence(note))); }
+
+/** failure shows an error of the node. */
+export function failure(e) { return el("p", { class: "notice", "data-tone": "bad", role: "alert" }, sentence(e.message)); }

@@ -1,0 +1,63 @@
+package console
+
+import (
+	"strings"
+
+	"github.com/noriahq/noria/bucket/keyparts"
+)
+
+// A shownState is a State for one client.
+type shownState struct {
+	State
+
+	// Shown has the hot keys that consist of parts, each with its text for people.
+	Shown map[string]string `json:"shown,omitempty"`
+}
+
+// visible returns s without the keys unless admin is set.
+func visible(s *State, admin bool) shownState {
+	v := shownState{State: *s, Shown: map[string]string{}}
+	if v.Admin = admin; !admin {
+		v.Hot = nil
+	}
+	for _, k := range v.Hot {
+		if text := keyparts.Show(k.Key); text != k.Key {
+			v.Shown[k.Key] = text
+		}
+	}
+	return v
+}
+
+// visibleEvents removes the records of changes from events unless admin is set, because they have names and reasons. It changes
+// events in place.
+func visibleEvents(events []Told, admin bool) []Told {
+	for i := range events {
+		if e := &events[i]; !admin && e.Change != nil {
+			e.Change = nil
+			e.Text = Sentence(e.Event)
+		}
+	}
+	return events
+}
+
+// namesIn returns the values in a key that consists of parts, for links to the pages of callers. It leaves out the name of the
+// limit, hashes, and the names in a descriptor of Envoy.
+func namesIn(key string) (names []string) {
+	if keyparts.Show(key) == key {
+		return nil
+	}
+	rest, isEnvoy := strings.CutPrefix(key, "rls")
+	_, _, rest, _ = keyparts.Cut(rest)
+	for isName := isEnvoy; rest != ""; {
+		var mark byte
+		var text string
+		if mark, text, rest, _ = keyparts.Cut(rest); mark == '/' { // Show has read all parts, so Cut succeeds
+			continue
+		}
+		if !isName && (mark == ':' || mark == '@') && text != "" {
+			names = append(names, text)
+		}
+		isName = isEnvoy && !isName
+	}
+	return names
+}
