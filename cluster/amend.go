@@ -113,7 +113,20 @@ func (l *ledgerSync) push(ctx context.Context, entries []ledger.Entry) ledger.Re
 			l.markDue(m.ID)
 		}
 	}
+	gone := l.recentlyMissing(v)
+	r.Members, r.Missing = r.Members+len(gone), append(r.Missing, gone...)
 	return r
+}
+
+// recentlyMissing returns the names of the nodes that have disappeared from v without leaving, and still count as members. They may
+// be serving behind a network cut.
+func (l *ledgerSync) recentlyMissing(v *view) (names []string) {
+	for _, m := range l.openGossip().View().Missing {
+		if v.member(m.ID) == nil && time.Since(m.Since) < l.core.Forget {
+			names = append(names, string(m.ID))
+		}
+	}
+	return names
 }
 
 // pushTo sends messages to m, one after the other, until m confirms the last or ctx ends.

@@ -139,6 +139,8 @@ type Config struct {
 	// since the save, by the wall clock. If that clock was set back, they gain nothing. If it was set ahead, they also gain the
 	// refill for the time that it skipped.
 	//
+	// The node also saves its copy of the ledger there, with each change.
+	//
 	// Open the folder with snapshot.Open, using the node's Name and Label. The caller closes it after Run. Gateways must not have
 	// it, because they hold nothing. Default: nothing is saved.
 	//

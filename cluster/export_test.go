@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"time"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 )
@@ -29,4 +31,9 @@ func (n *Node) PlantEarlyDecisions() {
 	n.onTakeovers = func(all []core.Takeover, _ bool) {
 		n.stepCore(func(c *core.Core, _ bucket.Instant) { c.Open(all) })
 	}
+}
+
+// ShiftLedgerClock makes the wall clock of n's ledger differ from the true time by d. All goroutines of n must be blocked.
+func (n *Node) ShiftLedgerClock(d time.Duration) {
+	n.ledger.wallTime = func() time.Time { return time.Now().Add(d) }
 }

@@ -21,8 +21,7 @@ import (
 // A ledgerSync keeps the node's copy of the ledger equal to those of the other members.
 //
 // Amend pushes a change to all members. To repair what a push has missed, the node probes one member every second: the two compare
-// the digests of their copies, and if these differ, each pulls from the other. A node with an empty ledger probes only for some
-// seconds after the members have changed, so a fleet that does not use the ledger has no traffic for it.
+// the digests of their copies, and if these differ, each pulls from the other.
 type ledgerSync struct {
 	*driver
 	store    ledgerStore
@@ -50,11 +49,11 @@ const (
 	// ledgerWait is how long a member may take to answer about the ledger.
 	ledgerWait = time.Second
 
-	// probePause is the least time between two turns of probes.
+	// probePause is how long a node waits before it pulls what a member has reported. A push may bring it meanwhile.
 	probePause = 100 * time.Millisecond
 
-	// quietProbes is after how many successful probes in one view a node with an empty ledger stops probing.
-	quietProbes = 5
+	// emptyTurns is how many turns a node with an empty ledger takes from one probe to the next.
+	emptyTurns = 3
 
 	// collectAfter is how long a node runs before it collects. After a long stop of the fleet, all nodes first get the removals
 	// that they have missed.
@@ -77,20 +76,14 @@ func (l *ledgerSync) run(ctx context.Context) error {
 		return err
 	}
 	l.hasStarted.Store(true)
-	var last, warned *view
-	for quiet := 0; ; {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-l.pulse.next():
-		case <-l.wake:
+	var warned *view
+	for turn := 1; ; turn++ {
+		if err := l.awaitTurn(ctx); err != nil {
+			return err
 		}
 		v := l.view.Load()
 		if v == nil {
 			continue
-		}
-		if v != last {
-			last, quiet = v, 0
 		}
 		if l.collect(); !l.isComplete.Load() {
 			l.fetch(ctx, v)
@@ -100,22 +93,26 @@ func (l *ledgerSync) run(ctx context.Context) error {
 			l.warnOfOlder(warned, v)
 			warned = v
 		}
-		if m := l.partner(v); m != nil && (!isEmpty || quiet < quietProbes) && !slices.Contains(members, m) {
-			members = append(members, m)
-		}
-		if len(members) == 0 {
-			continue
-		}
-		for _, o := range l.exchange(ctx, members) {
-			if o.err == nil {
-				quiet++
-			} else {
-				l.markDue(o.member.ID)
+		if !isEmpty || turn%emptyTurns == 0 {
+			if m := l.partner(v); m != nil && !slices.Contains(members, m) {
+				members = append(members, m)
 			}
 		}
-		if err := l.sleep(ctx, probePause); err != nil {
-			return err
+		for _, o := range failures(l.exchange(ctx, members)) {
+			l.markDue(o.member.ID)
 		}
+	}
+}
+
+// awaitTurn returns at the next pulse, or soon after a member has reported entries that this node may lack.
+func (l *ledgerSync) awaitTurn(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-l.pulse.next():
+		return nil
+	case <-l.wake:
+		return l.sleep(ctx, probePause)
 	}
 }
 
@@ -206,6 +203,9 @@ type outcome struct {
 
 // exchange probes the given members at once, and then pulls from each that has entries which this node may lack.
 func (l *ledgerSync) exchange(ctx context.Context, members []*member) []outcome {
+	if len(members) == 0 {
+		return nil
+	}
 	outcomes := make([]outcome, len(members))
 	probe := (&reconcile.Message{Flags: reconcile.Probe, Spans: []ledger.Span{l.whole()}}).Encode()
 	var probes sync.WaitGroup

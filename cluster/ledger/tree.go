@@ -14,14 +14,13 @@ import (
 //
 // Nodes that shrink are not joined with their neighbours. Empty ones are dropped.
 type node struct {
-	first  string // the least key below the node
 	count  int    // of the entries below the node
 	digest uint64 // the sum of their hashes
 
 	children []*node // nil in a leaf
 
-	packed string  // for each entry: key, state, stamp, until and value
-	places []place // of the entries in packed
+	packed string  // for each entry of a leaf: key, state, stamp, until and value; for each child: its least key
+	places []place // of the entries or keys in packed
 }
 
 // A place has the offsets of an entry in node.packed. The entry ends where the next begins.
@@ -57,7 +56,6 @@ func newLeaf(entries []Entry) *node {
 		packed.WriteString(e.Value)
 	}
 	n.packed = packed.String()
-	n.first = n.key(0)
 	for i := range entries {
 		n.digest += n.hash(i)
 	}
@@ -65,10 +63,14 @@ func newLeaf(entries []Entry) *node {
 }
 
 func newBranch(children []*node) *node {
-	n := &node{first: children[0].first, children: slices.Clone(children)}
-	for _, child := range children {
+	n := &node{children: slices.Clone(children), places: make([]place, len(children))}
+	packed := make([]byte, 0, 32*maxFanout)
+	for i, child := range children {
+		n.places[i] = place{key: uint32(len(packed)), header: uint32(len(packed) + len(child.key(0)))}
+		packed = append(packed, child.key(0)...)
 		n.count, n.digest = n.count+child.count, n.digest+child.digest
 	}
+	n.packed = string(packed)
 	return n
 }
 
@@ -101,7 +103,7 @@ func (n *node) edited(edits []edit) []*node {
 	for i, child := range n.children {
 		own := len(edits)
 		if i+1 < len(n.children) {
-			own = sort.Search(own, func(k int) bool { return edits[k].Key >= n.children[i+1].first })
+			own = sort.Search(own, func(k int) bool { return edits[k].Key >= n.key(i+1) })
 		}
 		if own == 0 {
 			children = append(children, child)
@@ -131,7 +133,7 @@ func (n *node) editedEntries(edits []edit) []Entry {
 	return entries
 }
 
-// key returns the key of a leaf's entry.
+// key returns the key of a leaf's entry, or the least key of a child.
 func (n *node) key(i int) string { return n.packed[n.places[i].key:n.places[i].header] }
 
 // end returns the offset at which a leaf's entry ends.
@@ -162,7 +164,7 @@ func (n *node) search(key string) int {
 
 // childFor returns the index of the child in which key belongs.
 func (n *node) childFor(key string) int {
-	return sort.Search(len(n.children)-1, func(i int) bool { return n.children[i+1].first > key })
+	return sort.Search(len(n.children)-1, func(i int) bool { return n.key(i+1) > key })
 }
 
 // ascend yields the entries from a key on, as long as their keys have the prefix. It reports whether it reached the end of n.

@@ -835,6 +835,7 @@ components:
         leased: {type: integer, format: int64, description: "Checks allowed by a lease."}
         uptime_ns: {type: integer, format: int64}
         state: {type: object, description: "The saves of --state."}
+        ledger: {type: object, description: "The number of entries and the digest of the node's ledger, unless it is empty."}
         certificate: {type: object, description: "The certificate that expires next."}
         admin: {type: string, description: "The address of the admin port."}
     Member:

@@ -48,6 +48,8 @@ func nodeTable() []Metric {
 // policyTable returns the metrics about the policy and the configuration file.
 func policyTable() []Metric {
 	return []Metric{
+		whole("noria_ledger_entries", "Entries of overrides, grants and API keys at this node, including those that are removed or have ended.", func(m *Moment) int { return m.Node.Ledger.Entries }),
+		whole("noria_ledger_unsaved", "1 while the node cannot write its copy of the ledger to the disk, and otherwise 0.", func(m *Moment) int { return min(len(m.Node.Ledger.Unsaved), 1) }),
 		gauge("noria_policies", "Number of different policies that the members use: 1 if all agree.", func(m *Moment) float64 { return float64(m.Node.Policies) }),
 		gauges("noria_policy_info", "1, with the hash of the policy that the node uses.", []string{"hash"}, func(m *Moment, put put) {
 			if m.Node.Policy != "" {

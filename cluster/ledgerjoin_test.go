@@ -1,0 +1,137 @@
+package cluster_test
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// A ledgerTap counts the asks about the ledger in a cluster, and can make those to one member fail.
+type ledgerTap struct {
+	asks, bytes atomic.Int64
+	failsTo     atomic.Value // of ring.Member
+}
+
+type (
+	tappedTransport struct {
+		cluster.Transport
+		tap *ledgerTap
+	}
+	tappedPeer struct {
+		cluster.Peer
+		tap *ledgerTap
+		id  ring.Member
+	}
+)
+
+func (tap *ledgerTap) setup() clustertest.Setup {
+	var wires *clustertest.Wires
+	return withGateways(clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+		if wires == nil {
+			wires = clustertest.NewWires(n)
+		}
+		return tappedTransport{wires.Transport(host), tap}
+	}})
+}
+
+func (t tappedTransport) Peer(id ring.Member, addr string) cluster.Peer {
+	return tappedPeer{t.Transport.Peer(id, addr), t.tap, id}
+}
+
+func (p tappedPeer) Ask(a *cluster.Ask) {
+	if a.Op == protocol.OpLedger {
+		p.tap.asks.Add(1)
+		if p.tap.bytes.Add(int64(len(a.Body))); p.tap.failsTo.Load() == p.id {
+			a.Done(cluster.ErrPeerBusy)
+			return
+		}
+	}
+	p.Peer.Ask(a)
+}
+
+// launchAndWatch starts nodes together. It returns a function that waits until they are ready, and checks that each had the given
+// entries at that moment.
+func launchAndWatch(t *testing.T, c *clustertest.Cluster, want string, names ...string) (wait func()) {
+	t.Helper()
+	var ready sync.WaitGroup
+	for _, name := range names {
+		c.Launch(name)
+		n := c.Node(name)
+		ready.Go(func() {
+			if <-n.Ready(); ledgerOf(n) != want {
+				t.Errorf("%s is ready with %q, want %q", name, ledgerOf(n), want)
+			}
+		})
+	}
+	return ready.Wait
+}
+
+// Nodes that join together wait for the member that has the ledger, and do not settle for each other's empty copies.
+func TestJoinersWaitForLedger(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var tap ledgerTap
+		c := clustertest.StartWith(t, tap.setup(), "a")
+		amend(t, c.Node("a"), "o=1")
+		tap.failsTo.Store(ring.Member("a"))
+		wait := launchAndWatch(t, c, "o=1", "b", "c", "g1", "g2")
+		time.Sleep(5 * time.Second)
+		tap.failsTo.Store(ring.Member(""))
+		wait()
+	})
+}
+
+// A node that leaves waits until its only successor has the ledger.
+func TestLeaverHandsOverLedger(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var tap ledgerTap
+		c := clustertest.StartWith(t, tap.setup(), "a")
+		amend(t, c.Node("a"), "o=1")
+		tap.failsTo.Store(ring.Member("a"))
+		wait := launchAndWatch(t, c, "o=1", "b")
+		time.Sleep(time.Second)
+		time.AfterFunc(4*time.Second, func() { tap.failsTo.Store(ring.Member("")) })
+		c.Leave("a")
+		wait()
+	})
+}
+
+// The ledger outlives a deployment that replaces all nodes, and a kill, with changes in between.
+func TestLedgerOutlivesDeployment(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, withGateways(clustertest.Setup{}), "a0", "b0", "g0")
+		amend(t, c.Node("g0"), "o=0", "p=1")
+		for i, name := range []string{"a", "b", "g"} {
+			launchAndWatch(t, c, fmt.Sprintf("o=%d p=1", i), name+"1")()
+			amend(t, c.Node(name+"0"), fmt.Sprint("o=", i+1))
+			c.Leave(name + "0")
+		}
+		c.Kill("b1")
+		launchAndWatch(t, c, "o=3 p=1", "b1")()
+		c.Settle()
+		wantLedger(t, c, "o=3 p=1")
+	})
+}
+
+// While nothing changes, a node sends a few bytes a second about the ledger, and less if it is empty.
+func TestLedgerAtRest(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var tap ledgerTap
+		c := clustertest.StartWith(t, tap.setup(), "a", "b", "g")
+		for _, most := range []int64{11, 33} {
+			tap.asks.Store(0)
+			tap.bytes.Store(0)
+			time.Sleep(30 * time.Second)
+			if asks, bytes := tap.asks.Load()/3, tap.bytes.Load()/3; asks == 0 || asks > most || bytes > 20*most {
+				t.Errorf("in 30 s a node sends %d asks with %d bytes, want 1 to %d asks of 20 bytes", asks, bytes, most)
+			}
+			amend(t, c.Node("a"), "o=1")
+		}
+	})
+}
