@@ -37,7 +37,9 @@ func (n *Node) Amend(ctx context.Context, plan func(now time.Time, v ledger.View
 	for _, r := range records {
 		l.log.Info("an admin made a change", "who", r.Who, "why", r.Why, "action", r.Action, "limit", r.Limit, "for", r.For, "before", r.Before, "after", r.After)
 	}
-	return l.push(ctx, entries), nil
+	receipt := l.push(ctx, entries)
+	receipt.Records = records
+	return receipt, nil
 }
 
 // amendHere makes the planned change in this node's copy, and returns its entries and records.

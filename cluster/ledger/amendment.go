@@ -31,6 +31,8 @@ type Receipt struct {
 	Members int      `json:"members"`           // all members of the fleet, including this node
 	Missing []string `json:"missing,omitempty"` // members that have not confirmed it yet; they get it later
 	Saved   bool     `json:"saved"`             // at least one member has it on its disk
+
+	Records []Record `json:"-"` // as History has them
 }
 
 // Prepare returns the entries that carry out a, if the given node merges them at now. They include the entries of a's records.

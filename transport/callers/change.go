@@ -39,7 +39,7 @@ func (s *Service) Change(ctx context.Context, who string, changes ...Change) (Ch
 		}
 	}
 	outcome.Warnings = append(b.warnings, outcome.Warnings...)
-	return ChangeResult{Outcome: outcome, Changes: append([]ledger.Record{}, b.Records...)}, nil
+	return ChangeResult{Outcome: outcome, Changes: append([]ledger.Record{}, outcome.Records...)}, nil
 }
 
 // numbered adds the number of the i-th change to err, if there are several changes.

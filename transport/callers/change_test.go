@@ -87,6 +87,11 @@ func (c changer) must(lines ...string) callers.ChangeResult {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+	for _, r := range result.Changes {
+		if r.Who != "bo" || r.Node != "a" || !r.At.Equal(time.Now()) {
+			c.t.Errorf("the answer has %+v, want who, where and when", r)
+		}
+	}
 	return result
 }
 

@@ -101,12 +101,11 @@ func (s *Service) History(f Filter) (History, error) {
 	if err != nil {
 		return History{}, err
 	}
-	// A page begins at a time, and after a number of records with that time. So new records do not shift later pages.
+	// A page begins at the record with a given time, after a number of others with that time. So new records do not shift pages.
 	var from, skip int64
-	if f.After != "" {
-		if _, err := fmt.Sscanf(f.After, "%d.%d", &from, &skip); err != nil {
-			return History{}, f.badAfter()
-		}
+	hasBegun := f.After == ""
+	if _, err := fmt.Sscanf(f.After, "%d.%d", &from, &skip); err != nil && !hasBegun {
+		return History{}, f.badAfter()
 	}
 	page, forms := History{Changes: []ledger.Record{}}, f.forms(s.rules())
 	var last, sameTime int64
@@ -115,8 +114,8 @@ func (s *Service) History(f Filter) (History, error) {
 		if sameTime++; at != last {
 			last, sameTime = at, 0
 		}
-		switch {
-		case f.After != "" && (at > from || at == from && sameTime < skip):
+		switch hasBegun = hasBegun || at == from && sameTime == skip; {
+		case !hasBegun:
 		case f.Limit != "" && r.Limit != f.Limit, f.Name != "" && !namesOneOf(r.For, forms):
 		case len(page.Changes) == size:
 			page.Next = fmt.Sprintf("%d.%d", at, sameTime)
