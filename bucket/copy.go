@@ -17,14 +17,21 @@ const copyMost = 192
 // the changes to request IDs since the last call of Changes. The next such call repeats only those IDs whose charge got a
 // refund.
 func (s *Store) Change(now Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
-	c.Partition = part
 	if !s.hasPartition(part) {
-		return c, false
+		return Change{Partition: part}, false
 	}
-	i, sh := part>>s.width, s.shardOf(part)
+	sh := s.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	r := s.find(part, key)
+	return s.copyChange(now, part, key, id, lowers)
+}
+
+// The caller of each method below has locked the shard.
+
+// copyChange does the work of Change.
+func (s *Store) copyChange(now Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
+	c.Partition = part
+	i, r := part>>s.width, s.find(part, key)
 	if r != nil {
 		c.State = s.exportState(now, i, r, s.owed(now, i, r))
 		c.IDs = s.ids.takeChanges(now, part, key, id, true)
@@ -42,8 +49,6 @@ func (s *Store) Change(now Instant, part int, key, id string, lowers bool) (c Ch
 	}
 	return c, c.Debt > 0 || c.Replaces || len(c.IDs)+len(c.Reserved) > 0
 }
-
-// The caller of each method below has locked the shard.
 
 // reservationsToCopy returns the newest unconfirmed reservations of key in partition part, as many as the argument most
 // allows. It adds the reservation with the given ID, because the replica that has confirmed it may be gone.

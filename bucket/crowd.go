@@ -153,7 +153,7 @@ func (s *Store) keysOf(its family) int64 { return min(s.families.count(its), s.p
 
 // familyOf returns the family of key under the plan with that number.
 func (s *Store) familyOf(plan planNumber, key string) family {
-	h := s.hashName(key) ^ uint64(plan)*0x9E3779B97F4A7C15
+	h := s.hashName(stemOrKey(key)) ^ uint64(plan)*0x9E3779B97F4A7C15
 	return family{plan, [familyRows]uint16{uint16(h >> 51), uint16(h >> 38 % familyCells)}}
 }
 

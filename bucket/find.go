@@ -119,8 +119,8 @@ func (f *finder) searchShard(i int) uint32 {
 		}
 	}
 	sh.each(func(r *record) {
-		if !sh.isFrozen(numberIn(r.tag, s.width)) {
-			f.offer(r.key(), s.plans.at(r.plan()), r.bucket)
+		if !sh.isFrozen(numberIn(r.tag, s.width)) && (!isParked(r.key()) || s.standsForOwner(f.now, i, r)) {
+			f.offer(stemOrKey(r.key()), s.plans.at(r.plan()), r.bucket)
 		}
 	})
 	if s.reservations[i] != nil {
@@ -202,13 +202,20 @@ func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error)
 	switch {
 	case plan.HasSlots() && k != nil:
 		return Level{Reserved: k.slots, Left: max(l.Burst-k.slots, 0)}, nil
-	case plan.HasSlots() || r == nil:
+	case plan.HasSlots():
 		return Level{Left: l.Burst}, nil
 	}
-	s.refresh(now, i, r)
-	b, _ := s.bucketUnder(now, i, r, number)
+	var b limit.Bucket
+	if r != nil {
+		s.refresh(now, i, r)
+		b, _ = s.bucketUnder(now, i, r, number)
+	}
+	reserved := s.returnableTokens(k)
+	if p := s.findParked(now, part, s.tagFor(part, key), key, number); p != nil {
+		b, reserved = s.resumedBucket(now, part, key, p, b), s.resumedTokens(now, part, key, p)
+	}
 	missing, d := int64(plan.TokensUp(b.Owed(now, plan))), b.Take(now, plan, 0)
-	reserved := min(s.returnableTokens(k), missing)
+	reserved = min(reserved, missing)
 	return Level{Spent: missing - reserved, Reserved: reserved, Left: d.Remaining, Full: d.ResetAfter}, nil
 }
 

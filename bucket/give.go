@@ -55,18 +55,17 @@ func (s *Store) tryGive(now Instant, part int, number planNumber, r *Request, d 
 		return 0, true, nil
 	}
 	tag, i, plan := s.tagFor(part, r.Key), part>>s.width, s.plans.at(number)
-	rec := sh.find(tag, r.Key)
-	if rec == nil { // the bucket is full, or the key would begin empty
+	if sh.find(tag, r.Key) == nil && s.findParked(now, part, tag, r.Key, number) == nil { // the bucket is full, or the key would begin empty
 		first := s.newBucket(now, part, plan, r.ColdStart)
 		if first == (limit.Bucket{}) && r.ID == "" {
 			first.TakeInto(now, plan, 0, d)
 			return 0, true, nil
 		}
-		if rec = s.findOrAddRecord(now, part, tag, number, r); rec == nil {
-			return 0, false, nil
-		}
 	}
-	s.refresh(now, i, rec)
+	rec := s.openRecord(now, part, number, r)
+	if rec == nil {
+		return 0, false, nil
+	}
 	bucket, waived := s.bucketUnder(now, i, rec, number)
 	s.writeBucket(part, rec, number, bucket, waived, r.Durability == Ephemeral)
 	units := rec.bucket.Give(now, plan, min(plan.Units(r.Cost), s.givableUnits(now, i, rec, plan)))
@@ -134,12 +133,11 @@ func (s *Store) tryDrain(now Instant, part int, number planNumber, r *Request, d
 		*d = was
 		return 0, true, nil
 	}
-	rec := s.findOrAddRecord(now, part, s.tagFor(part, r.Key), number, r)
+	rec := s.openRecord(now, part, number, r)
 	if rec == nil {
 		return 0, false, nil
 	}
 	i, plan := part>>s.width, s.plans.at(number)
-	s.refresh(now, i, rec)
 	bucket, waived := s.bucketUnder(now, i, rec, number)
 	taken = bucket.Drain(now, plan, r.Cost, d)
 	if taken > 0 && d.Allowed { // a denied request may be allowed when it is sent again
@@ -248,12 +246,11 @@ func (s *Store) tryOverdraw(now Instant, part int, number planNumber, r *Request
 // chargeRecord applies the function charge to the bucket of r's key in partition part, under the plan with that number.
 // It returns false if there is no room for a new key. The caller has locked the shard.
 func (s *Store) chargeRecord(now Instant, part int, number planNumber, r *Request, charge func(b *limit.Bucket, p *limit.Plan)) bool {
-	rec := s.findOrAddRecord(now, part, s.tagFor(part, r.Key), number, r)
+	rec := s.openRecord(now, part, number, r)
 	if rec == nil {
 		return false
 	}
 	i, plan := part>>s.width, s.plans.at(number)
-	s.refresh(now, i, rec)
 	b, waived := s.bucketUnder(now, i, rec, number)
 	charge(&b, plan)
 	s.writeBucket(part, rec, number, b, waived, r.Durability == Ephemeral)

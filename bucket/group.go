@@ -17,6 +17,9 @@ type work struct {
 	loud   bool         // whether an item that asks for tokens is replicated
 	shared bool         // whether other keys share the bucket: see crowd.go
 	slots  bool         // whether the key has no bucket because it is under a Concurrency limit
+
+	parks   bool // whether the key leaves a period, and has to park its debt: see parked.go
+	resumes bool // whether the bucket includes a parked debt
 }
 
 // try decides with all shards locked. done is false if there is no room for the keys that it would add.
@@ -114,15 +117,29 @@ func (g *group) loadBucket(i int) (err error) {
 	if w.record != nil {
 		g.s.refresh(g.now, item.Partition>>g.s.width, w.record)
 		w.before, w.waived = g.s.bucketUnder(g.now, item.Partition>>g.s.width, w.record, item.plan)
-	} else if g.isCrowded(i) {
+	}
+	var parked *record
+	if w.record == nil || w.record.plan() != item.plan {
+		w.parks, parked = w.record != nil && g.s.mustPark(g.now, w.record, item.plan), g.findParked(item)
+	}
+	switch {
+	case parked != nil:
+		w.before, w.resumes = g.s.resumedBucket(g.now, item.Partition, item.Request.Key, parked, w.before), true
+	case w.record != nil:
+	case g.isCrowded(i):
 		item.work, err = g.shareBucket(i)
 		return err
-	} else {
+	default:
 		w.before = g.s.newBucket(g.now, item.Partition, g.s.plans.at(item.plan), item.Request.ColdStart)
 	}
 	w.bucket = w.before
 	g.work = append(g.work, w)
 	return nil
+}
+
+// findParked returns the record in which item's key has parked a debt of the period of item's limit, or nil.
+func (g *group) findParked(item *Item) *record {
+	return g.s.findParked(g.now, item.Partition, item.tag, item.Request.Key, item.plan)
 }
 
 // decide takes from the copies, and reports whether every item is allowed.
@@ -217,8 +234,11 @@ func (g *group) keepConverted() {
 	}
 	if !g.s.makeRoom(g.added()) {
 		for i := range g.work {
-			if w := &g.work[i]; w.record == nil {
+			switch w := &g.work[i]; {
+			case w.record == nil:
 				w.bucket = limit.Bucket{}
+			case w.parks:
+				w.asked = false // the key stays under its limit, because its debt cannot be parked
 			}
 		}
 	}
@@ -248,7 +268,7 @@ func (g *group) commit() (done bool, err error) {
 func (g *group) added() int64 {
 	added := int64(0)
 	for i := range g.work {
-		if g.work[i].isNew() {
+		if w := &g.work[i]; w.isNew() || w.parks && w.asked {
 			added++
 		}
 	}
@@ -262,6 +282,7 @@ func (w *work) isNew() bool {
 
 // writeBuckets writes back the copies of those buckets from which items asked for tokens.
 func (g *group) writeBuckets() {
+	g.parkDebts()
 	for i := range g.work { // before the other loop, because adding a record moves other records
 		w := &g.work[i]
 		if w.shared && w.asked {
@@ -282,6 +303,40 @@ func (g *group) writeBuckets() {
 		r := g.s.addRecord(item.Partition, item.tag, item.Request.Key, item.plan, w.bucket)
 		if w.loud {
 			g.s.markChanged(item.Partition, r, 0)
+		}
+	}
+	g.unparkDebts()
+}
+
+// parkDebts parks the debts of the keys that leave their periods.
+func (g *group) parkDebts() {
+	for i := range g.work {
+		if w := &g.work[i]; w.parks && w.asked {
+			g.s.park(g.now, g.items[w.item].Partition, w.record)
+			g.findRecordsAgain()
+		}
+	}
+}
+
+// findRecordsAgain updates the records in g.work, after they may have moved.
+func (g *group) findRecordsAgain() {
+	for i := range g.work {
+		if w := &g.work[i]; w.record != nil {
+			w.record = g.s.find(g.items[w.item].Partition, g.items[w.item].Request.Key)
+		}
+	}
+}
+
+// unparkDebts drops the parked records whose debts were written to the buckets of their keys.
+func (g *group) unparkDebts() {
+	for i := range g.work {
+		w := &g.work[i]
+		if !w.resumes || !w.asked {
+			continue
+		}
+		item := &g.items[w.item]
+		if r, p := g.s.find(item.Partition, item.Request.Key), g.findParked(item); r != nil && p != nil {
+			g.s.unpark(g.now, item.Partition, r, p)
 		}
 	}
 }

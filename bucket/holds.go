@@ -203,7 +203,7 @@ func (s *Store) exportHold(now Instant, c *charge, by Attempt) Reserved {
 	case !slices.Contains(c.attempts, by):
 		r.Undone = true
 	default:
-		if rec := s.find(c.part, r.Key); rec != nil && s.plans.at(rec.plan()) == c.plan {
+		if rec := s.find(c.part, r.Key); rec != nil && countsAlike(s.plans.at(rec.plan()), c.plan) {
 			r.Debt = s.owed(now, c.part>>s.width, rec)
 			r.Least = rec.bucket.Slack(now, c.plan, c.receipt, s.loweredSince(now, rec, c, refundsRead))
 		}
@@ -361,7 +361,7 @@ func (c *charge) unlistImportedHold(by Attempt) {
 func (s *Store) importReceipt(now Instant, c *charge, r *Reserved) {
 	c.credits, c.receipt = c.siblings.there, new(limit.Bucket).ReceiptOf(now, c.plan, c.plan.Units(r.Cost), 0)
 	i, rec := c.part>>s.width, s.find(c.part, r.Key)
-	if rec == nil || s.plans.at(rec.plan()) != c.plan {
+	if rec == nil || !countsAlike(s.plans.at(rec.plan()), c.plan) {
 		return
 	}
 	owes, least := s.owed(now, i, rec), r.Least

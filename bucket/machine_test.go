@@ -104,7 +104,7 @@ func newMachine(t rapid.TB, seed maphash.Seed, keys []string) *machine {
 	return m
 }
 
-func partOf(key string) int { return len(key) % machineParts }
+func partOf(key string) int { return len(stemOrKey(key)) % machineParts }
 
 // timeAt returns the machine's time on a store's clock. It is never before a time that the store has seen.
 func (m *machine) timeAt(store int) Instant { return m.now + m.offsets[store] }

@@ -112,7 +112,7 @@ func (m *machine) debtBehind(key string) (debt int64, lower bool) {
 
 // checkComplete checks that Changes has returned all buckets of a store.
 func (m *machine) checkComplete(t *rapid.T, store int) {
-	for _, key := range m.keys {
+	for _, key := range slices.AppendSeq(slices.Clone(m.keys), maps.Keys(m.ref.buckets)) {
 		if m.holder[partOf(key)] != store || m.silent[key] {
 			continue
 		}
@@ -142,9 +142,9 @@ func (m *machine) losePartition(t *rapid.T) {
 	}
 	maps.DeleteFunc(m.ref.ids, func(k memoKey, _ plainMemo) bool { return k.part == part })
 	m.forgetChanges(part)
+	maps.DeleteFunc(m.ref.buckets, func(key string, _ *plainBucket) bool { return partOf(key) == part })
 	for _, key := range m.keys {
 		if partOf(key) == part {
-			delete(m.ref.buckets, key)
 			m.forget(key)
 		}
 	}

@@ -89,7 +89,7 @@ func (m *machine) move(t *rapid.T) {
 	}
 	m.forgetChanges(part)
 	for key := range m.ref.buckets {
-		if partOf(key) == part && !slices.ContainsFunc(states, func(s State) bool { return s.Key == key }) {
+		if partOf(key) == part {
 			delete(m.ref.buckets, key)
 		}
 	}
@@ -136,6 +136,7 @@ func (m *machine) importStates(t *rapid.T, part int, states []State, whole bool)
 	for _, st := range states {
 		if st.Debt == 0 { // a full bucket in a cold partition
 			m.ref.buckets[st.Key] = m.ref.newBucket(st.Limit)
+			m.ref.mergeParked(m.now, st.Key)
 			continue
 		}
 		plan := m.ref.plans[st.Limit]
@@ -156,7 +157,9 @@ func (m *machine) importStates(t *rapid.T, part int, states []State, whole bool)
 		} else if b.ideal.Full.Cmp(other.ideal.Full) == 0 {
 			b.ideal.Last = min(b.ideal.Last, other.ideal.Last)
 		}
+		m.ref.park(m.now, st.Key, st.Limit)
 		m.ref.buckets[st.Key] = b
+		m.ref.mergeParked(m.now, stemOrKey(st.Key))
 	}
 }
 

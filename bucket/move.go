@@ -10,7 +10,10 @@ import (
 // A State is one bucket in the form in which stores exchange it. It has only amounts and durations, and no readings
 // of a clock.
 type State struct {
-	Key   string
+	// Key is the key of a request, unless it is not UTF-8. Then the State has the debt of a quota or a window that a key has
+	// left, and is of use only to other stores.
+	Key string
+
 	Limit Limit
 
 	// Debt is the number of missing tokens, in the units of the limit (see package limit), which are the same on all
@@ -235,7 +238,7 @@ func (s *Store) importAll(now Instant, part int, states []State, do stateImporte
 
 // importState calls the function do to import st. If necessary, it makes room for st first.
 func (s *Store) importState(now Instant, part int, st *State, do stateImporter) error {
-	if err := CheckKey(st.Key); err != nil {
+	if err := checkStoredKey(st.Key, &st.Limit); err != nil {
 		return err
 	}
 	number, err := s.plans.hold(st.Limit)
@@ -264,12 +267,18 @@ func (s *Store) mergeState(now Instant, part int, number planNumber, st *State, 
 	if plan.HasSlots() {
 		return true // the state only carries reservations
 	}
+	if isCopy { // a holder sends its parked records itself, so a replica neither parks nor resumes
+		defer s.mergeParked(now, part, st.Key)
+	}
 	came, r := plan.Arrive(now, st.Debt, st.Left), s.find(part, st.Key)
 	if r == nil {
 		return s.addState(now, part, number, st, came)
 	}
 	s.refresh(now, i, r)
 	if isCopy {
+		if r = s.parkIfLeaving(now, part, r, number); r == nil {
+			return false
+		}
 		s.spendSetAside(i, r)
 	}
 	b, waived := s.bucketUnder(now, i, r, number)
@@ -322,6 +331,9 @@ func (s *Store) addState(now Instant, part int, number planNumber, st *State, b 
 	}
 	if !s.makeRoom(1) {
 		return false
+	}
+	if isParked(st.Key) {
+		s.boundParked(now, part, st.Key)
 	}
 	r := s.addRecord(part, s.tagFor(part, st.Key), st.Key, number, b)
 	s.setWaiver(part>>s.width, r, waived)

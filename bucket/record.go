@@ -110,7 +110,33 @@ func (s *Store) findOrAddRecord(now Instant, part int, tag uint32, number planNu
 	if !s.makeRoom(1) {
 		return nil
 	}
-	return s.addRecord(part, tag, r.Key, number, s.newBucket(now, part, s.plans.at(number), r.ColdStart))
+	rec := s.addRecord(part, tag, r.Key, number, limit.Bucket{})
+	if p := s.findParked(now, part, tag, r.Key, number); p != nil {
+		s.resume(now, part, rec, p, number)
+	} else {
+		rec.bucket = s.newBucket(now, part, s.plans.at(number), r.ColdStart)
+	}
+	return rec
+}
+
+// openRecord is findOrAddRecord for a caller that writes the record under the plan with that number. It refreshes the
+// record, and parks or resumes its debt if the period changes.
+func (s *Store) openRecord(now Instant, part int, number planNumber, r *Request) *record {
+	tag := s.tagFor(part, r.Key)
+	rec := s.findOrAddRecord(now, part, tag, number, r)
+	if rec == nil {
+		return nil
+	}
+	if s.refresh(now, part>>s.width, rec); rec.plan() == number {
+		return rec
+	}
+	if rec = s.parkIfLeaving(now, part, rec, number); rec == nil {
+		return nil
+	}
+	if p := s.findParked(now, part, tag, r.Key, number); p != nil {
+		s.resume(now, part, rec, p, number)
+	}
+	return rec
 }
 
 // addRecord adds a record for key to partition part. The key must have no record. The caller has made room for it,
@@ -161,7 +187,9 @@ func (s *Store) writeBucket(part int, r *record, plan planNumber, b limit.Bucket
 	}
 	if have != plan {
 		s.countKey(plan, r.key())
-		s.recordForgotten(i, r)
+		if !countsAlike(s.plans.at(have), s.plans.at(plan)) {
+			s.recordForgotten(i, r)
+		}
 		s.convertReservations(i, r, plan, w.Units)
 		s.uncountKey(have, r.key())
 		r.bits = r.bits&^(maxPlans-1) | plan

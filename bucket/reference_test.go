@@ -153,8 +153,70 @@ func (r *reference) bucketUnder(now Instant, key string, l Limit) *plainBucket {
 	return b
 }
 
+// parkedDebt returns the bucket in which key has parked a debt of l's present period, or nil.
+func (r *reference) parkedDebt(now Instant, key string, l Limit) *plainBucket {
+	if p := r.buckets[parkedKey(key, &l)]; l.Tokens == 0 && p != nil && p.debt(now, r.plans[l]) > 0 {
+		return p
+	}
+	return nil
+}
+
+// merge returns the one of two buckets with the same limit that owes more.
+func (r *reference) merge(now Instant, a, b *plainBucket) *plainBucket {
+	if !r.owesMore(a, b) {
+		return a
+	}
+	b = b.clone()
+	if a.limit.Window != None { // even if the debt of b belongs to a future window
+		b.win.Taken = max(b.win.Taken, a.debt(now, r.plans[a.limit]))
+	}
+	return b
+}
+
+// park parks the debt of key, if it leaves a quota or a window for l. No two limits of a reference have the same period.
+func (r *reference) park(now Instant, key string, l Limit) {
+	b := r.buckets[key]
+	if b == nil || b.limit == l || b.limit.Tokens != 0 || b.debt(now, r.plans[b.limit]) == 0 {
+		return
+	}
+	at := parkedKey(key, &b.limit)
+	if old := r.buckets[at]; old != nil {
+		b = r.merge(now, old, b)
+	}
+	r.buckets[at] = b.clone()
+}
+
+// resumedDebt returns the parked bucket that a request for key under l resumes, or nil.
+func (r *reference) resumedDebt(now Instant, key string, l Limit) *plainBucket {
+	if b := r.buckets[key]; b != nil && b.limit == l {
+		return nil
+	}
+	return r.parkedDebt(now, key, l)
+}
+
+// write makes b, which comes from bucketFor, the bucket of key.
+func (r *reference) write(now Instant, key string, b *plainBucket) {
+	if r.resumedDebt(now, key, b.limit) != nil {
+		r.buckets[parkedKey(key, &b.limit)] = r.newBucket(b.limit)
+	}
+	r.park(now, key, b.limit)
+	r.buckets[key] = b
+}
+
+// mergeParked merges the bucket of key with the debt that it has parked for the same period.
+func (r *reference) mergeParked(now Instant, key string) {
+	if b := r.buckets[key]; b != nil {
+		if p := r.parkedDebt(now, key, b.limit); p != nil {
+			r.buckets[key], r.buckets[parkedKey(key, &b.limit)] = r.merge(now, b, p), r.newBucket(b.limit)
+		}
+	}
+}
+
 // bucketFor returns the bucket for q.
 func (r *reference) bucketFor(now Instant, q *Request) *plainBucket {
+	if p := r.resumedDebt(now, q.Key, q.Limit); p != nil {
+		return r.merge(now, r.bucketUnder(now, q.Key, q.Limit), p)
+	}
 	since, cold := r.cold[partOf(q.Key)]
 	if r.buckets[q.Key] != nil || !cold || q.ColdStart != Empty {
 		return r.bucketUnder(now, q.Key, q.Limit)
@@ -187,7 +249,7 @@ func (r *reference) charge(now Instant, q *Request) {
 		b.ideal.Full = new(big.Int).Add(ideal.Max(b.ideal.Full, b.ideal.Gain(at)), b.ideal.Units(q.Cost))
 		b.ideal.Last = at
 	}
-	r.buckets[q.Key] = b
+	r.write(now, q.Key, b)
 }
 
 // takeAll decides on requests together.
@@ -222,9 +284,9 @@ func (r *reference) takeAll(now Instant, requests []*Request) ([]Decision, error
 		switch {
 		case !asked[key]:
 		case all:
-			r.buckets[key] = b
+			r.write(now, key, b)
 		case r.buckets[key] != nil || begun[key].debt(now, r.plans[b.limit]) > 0:
-			r.buckets[key] = begun[key]
+			r.write(now, key, begun[key])
 		}
 	}
 	if all {

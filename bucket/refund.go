@@ -23,8 +23,8 @@ func (h *Hold) Of() (part int, key string) { return h.charge.part, h.charge.key.
 
 // Refund gives up holds, after their attempt has failed. A charge that no other attempt holds is refunded, and its
 // request ID can be used again. The refund returns only the tokens that are still missing (see Bucket.Refund). There is
-// no refund if the bucket was reset or is under another limit, or if its partition has moved to another node: see
-// Cancel. Giving up a Hold twice has no further effect.
+// no refund if the bucket was reset or is under another limit, unless only the amount of a quota or a window differs. Nor
+// is there one if its partition has moved to another node: see Cancel. Giving up a Hold twice has no further effect.
 func (s *Store) Refund(now Instant, holds []Hold) {
 	for i := range holds {
 		s.refundHold(now, &holds[i])
@@ -100,7 +100,7 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 			s.markChanged(c.part, r, lowered)
 		}
 	}
-	if r == nil || s.plans.at(r.plan()) != c.plan {
+	if r == nil || !countsAlike(s.plans.at(r.plan()), c.plan) {
 		return
 	}
 	s.refresh(now, i, r)
@@ -243,7 +243,7 @@ func (s *Store) recordMerge(now Instant, part int, r *record, owed, came int64) 
 	m.owed[key] = owed
 	owes := s.owed(now, i, r)
 	for c := range all.queue.all() {
-		if c.key != key || c.final || s.plans.at(r.plan()) != c.plan {
+		if c.key != key || c.final || !countsAlike(s.plans.at(r.plan()), c.plan) {
 			continue
 		}
 		s.linkCharge(c)
@@ -263,7 +263,7 @@ func (c *charge) boundRefund(now Instant, r *record, slack int64) {
 // in that copy, in units.
 func (s *Store) confirmInBothCopies(now Instant, c *charge, least int64) {
 	r := s.find(c.part, c.key.key)
-	if c.copySlack == 0 || r == nil || s.plans.at(r.plan()) != c.plan {
+	if c.copySlack == 0 || r == nil || !countsAlike(s.plans.at(r.plan()), c.plan) {
 		return
 	}
 	c.boundRefund(now, r, min(c.copySlack, least))

@@ -104,6 +104,7 @@ func (g *group) reserve(item *Item) (round uint64) {
 	switch {
 	case item.renewed != nil && !item.renewed.removed:
 		g.s.renewReservation(item.Partition>>g.s.width, item.renewed, g.now+Instant(r.Reserve))
+		g.s.settleCopies(g.now, item.Partition, &Settlement{Key: r.Key, ID: r.ID, Renew: r.Reserve})
 	case item.renewed == nil && item.reserves():
 		return g.s.addReservation(g.now, item.Partition, item.plan, r)
 	}
@@ -134,10 +135,11 @@ func (s *Store) cancelReservation(now Instant, c *charge) bool {
 	if res == nil || res.state != living || res.round != c.round {
 		return false
 	}
-	if at := slices.Index(res.siblings.returnable, res); at >= 0 && s.plans.at(res.plan) == c.plan {
+	if at := slices.Index(res.siblings.returnable, res); at >= 0 && countsAlike(s.plans.at(res.plan), c.plan) {
 		res.siblings.lowerFrom(at, c.receipt.Units())
 	}
 	s.endReservation(now+Instant(endedFor), c.part>>s.width, res, undone, 0)
+	s.settleCopies(now, c.part, &Settlement{Key: c.key.key, ID: c.id})
 	return true
 }
 

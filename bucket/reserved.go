@@ -1,9 +1,12 @@
 package bucket
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/noriahq/noria/bucket/limit"
 )
 
 // Reserved is a reservation in the form in which stores exchange it. The reservation may have ended. It has only
@@ -101,6 +104,9 @@ func (r *Reserved) check() error {
 	if r.Cost < 1 || r.Cost > MaxQuota || r.Charged < 0 || r.Charged > MaxQuota || r.Round == 0 || r.Limit.Queue != 0 && !r.isHold() {
 		return fmt.Errorf("%w: cost %d, charged %d, round %d under %q", ErrReserve, r.Cost, r.Charged, r.Round, r.Limit)
 	}
+	if isParked(r.Key) && !r.isHold() {
+		return cmp.Or(limit.CheckID(r.ID), checkStoredKey(r.Key, &r.Limit))
+	}
 	return (&Settlement{Key: r.Key, ID: r.ID}).Check()
 }
 
@@ -154,11 +160,14 @@ func (s *Store) uniteReservations(now Instant, part int, r *Reserved, old, res *
 	}
 	s.renewReservation(i, old, res.until)
 	at := slices.Index(old.siblings.returnable, old)
-	if at < 0 && old.plan != res.plan && !s.plans.at(old.plan).HasSlots() && !s.plans.at(res.plan).HasSlots() {
+	if at >= 0 && old.siblings.mostReturned(at) > 0 {
+		return
+	}
+	hasMoved := old.plan != res.plan && !s.plans.at(old.plan).HasSlots() && !s.plans.at(res.plan).HasSlots()
+	if s.endReturnable(i, old); hasMoved {
 		s.moveToPlan(old, res.plan)
 	}
-	if at >= 0 && old.siblings.mostReturned(at) == 0 {
-		s.endReturnable(i, old)
+	if at >= 0 || hasMoved { // a key that has resumed a parked debt can return tokens again
 		s.importReturnable(now, part, r, old)
 	}
 }

@@ -43,15 +43,26 @@ func (s *Store) trySettle(now Instant, part int, st *Settlement) (answer Settled
 		return answer, false, err
 	}
 	defer sh.mu.Unlock()
-	i, res := part>>s.width, s.findReservation(now, part, st.Key, st.ID)
+	res := s.findReservation(now, part, st.Key, st.ID)
 	switch {
 	case res == nil || res.state == undone:
 		return answer, true, nil
 	case res.state == settled:
 		return Settled{Known: true, Reserved: res.cost, Charged: res.charged}, true, nil
-	case st.Renew > 0:
+	}
+	if answer, done = s.settleLiving(now, part, res, st); done {
+		s.settleCopies(now, part, st)
+	}
+	return answer, done, nil
+}
+
+// settleLiving applies st to the living reservation res. done is false if there is no room for a new key. The caller has
+// locked the shard.
+func (s *Store) settleLiving(now Instant, part int, res *reservation, st *Settlement) (answer Settled, done bool) {
+	i := part >> s.width
+	if st.Renew > 0 {
 		s.renewReservation(i, res, now+Instant(st.Renew))
-		return Settled{Known: true, Reserved: res.cost, Charged: res.cost}, true, nil
+		return Settled{Known: true, Reserved: res.cost, Charged: res.cost}, true
 	}
 	charged := st.Cost
 	switch {
@@ -59,13 +70,13 @@ func (s *Store) trySettle(now Instant, part int, st *Settlement) (answer Settled
 		charged = 0
 	case st.Cost > res.cost:
 		if !s.chargeExcess(now, part, res, st) {
-			return answer, false, nil
+			return answer, false
 		}
 	case st.Cost < res.cost:
 		s.returnRest(now, part, res, st)
 	}
 	s.endReservation(now+Instant(endedFor), i, res, settled, charged)
-	return Settled{Known: true, Reserved: res.cost, Charged: charged}, true, nil
+	return Settled{Known: true, Reserved: res.cost, Charged: charged}, true
 }
 
 // chargeExcess takes the tokens by which the cost of st exceeds the reservation res, even if the bucket has fewer. It

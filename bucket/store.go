@@ -171,7 +171,10 @@ func (s *Store) shardOf(part int) *shard { return &s.shards[part>>s.width] }
 func (s *Store) numberOf(part int) uint32 { return uint32(part) & (1<<s.width - 1) }
 
 // tagFor returns the tag of key, in partition part, in the index of its shard.
-func (s *Store) tagFor(part int, key string) uint32 {
+func (s *Store) tagFor(part int, key string) uint32 { return s.requestTag(part, stemOrKey(key)) }
+
+// requestTag is tagFor for the key of a request, which may be invalid. It does not lead to parked records.
+func (s *Store) requestTag(part int, key string) uint32 {
 	return tagOf(s.numberOf(part), s.width, maphash.String(s.seed, key))
 }
 
@@ -218,8 +221,9 @@ func (s *Store) retryWithRoom(now Instant, try func() (done bool, err error)) er
 	}
 }
 
-// Reset fills the bucket of key in partition part, and frees the key's slots under Concurrency limits. It returns
-// ErrMoved if the partition is not held here.
+// Reset fills the bucket of key in partition part, and frees the key's slots under Concurrency limits. It also
+// cancels what the key has spent of quotas and windows that it has left. It returns ErrMoved if the partition is
+// not held here.
 //
 // If the key begins empty (see SetCold), Reset has an effect only after a request has asked for tokens.
 func (s *Store) Reset(part int, key string) error {
@@ -234,25 +238,32 @@ func (s *Store) Reset(part int, key string) error {
 	}
 	s.markModified()
 	s.freeSlots(part, key)
-	r := s.find(part, key)
-	switch {
-	case r == nil:
-	case s.tracks.Load() || s.cold.has(part) || r.bits&hasExtras != 0: // replicas, a cold partition or leases still need the record
-		s.recordForgotten(part>>s.width, r)
-		r.bucket = limit.Bucket{}
-		s.setWaiver(part>>s.width, r, limit.Waiver{})
-		s.markChanged(part, r, lowered)
-	default:
-		s.dropRecord(part>>s.width, r)
+	if r := s.find(part, key); r != nil {
+		s.resetRecord(part, r)
+	}
+	for _, p := range s.parkedOf(part, s.tagFor(part, key), key) {
+		s.dropParked(part, p)
 	}
 	return nil
+}
+
+// resetRecord fills the bucket of r, in partition part. The caller has locked the shard.
+func (s *Store) resetRecord(part int, r *record) {
+	if !s.tracks.Load() && !s.cold.has(part) && r.bits&hasExtras == 0 { // otherwise replicas, a cold partition or leases still need the record
+		s.dropRecord(part>>s.width, r)
+		return
+	}
+	s.recordForgotten(part>>s.width, r)
+	r.bucket = limit.Bucket{}
+	s.setWaiver(part>>s.width, r, limit.Waiver{})
+	s.markChanged(part, r, lowered)
 }
 
 // Stats are the counters of a Store.
 type Stats struct {
 	Reservations int // living reservations
 
-	Keys      int    // buckets in memory
+	Keys      int    // buckets in memory, including those of quotas and windows that their keys have left
 	Swept     uint64 // buckets that were dropped because they were full
 	Evicted   uint64 // buckets that were dropped because of MaxKeys
 	Shared    uint64 // decisions by buckets that keys share because of LimitKeys

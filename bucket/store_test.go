@@ -41,8 +41,10 @@ func TestStoreIsTheReference(t *testing.T) {
 				if err := m.stores[m.holder[partOf(key)]].Reset(partOf(key), key); err != nil {
 					t.Fatal(err)
 				}
-				if b := m.ref.buckets[key]; b != nil {
-					m.ref.buckets[key] = m.ref.newBucket(b.limit)
+				for at, b := range m.ref.buckets {
+					if stemOrKey(at) == key {
+						m.ref.buckets[at] = m.ref.newBucket(b.limit)
+					}
 				}
 				m.forget(key)
 			},

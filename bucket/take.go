@@ -218,7 +218,7 @@ func (g *group) begin(now Instant, items []Item) error {
 		if !g.s.hasPartition(item.Partition) {
 			return ErrMoved
 		}
-		item.tag = g.s.tagFor(item.Partition, item.Request.Key)
+		item.tag = g.s.requestTag(item.Partition, item.Request.Key)
 		g.shards = append(g.shards, item.Partition>>g.s.width)
 	}
 	if len(g.shards) > 1 {

@@ -318,12 +318,18 @@ func (d *driver) lastKnownTokens(now bucket.Instant, p ring.Partition, req *buck
 	if store == nil {
 		return 0
 	}
+	hasSamePeriod := func(l bucket.Limit) bool {
+		l.Burst = req.Limit.Burst
+		return l == req.Limit
+	}
 	state, ok := store.State(now, int(p), req.Key)
-	switch {
-	case !ok:
-		return req.Limit.Burst
-	case state.Limit != req.Limit:
+	if ok && !hasSamePeriod(state.Limit) {
 		return 0
+	}
+	for _, parked := range store.Parked(now, int(p), req.Key) {
+		if hasSamePeriod(parked.Limit) {
+			state.Debt = max(state.Debt, parked.Debt)
+		}
 	}
 	return max(req.Limit.Burst-state.Debt, 0) // a token of a quota or a window is one unit of debt
 }

@@ -85,6 +85,21 @@
 // waived, so the returned tokens lower W first, and then D. A reservation from after the change lowers only D. In both
 // cases, the claims hold for the final costs.
 //
+// # Another period
+//
+// A period is a quota or a window without its amount: a month in Tokyo, a minute, or forever. A change of the amount alone
+// leaves the debt as it is. Under any other limit, refill or the end of a shorter window could pay the debt before its
+// period has ended. So package bucket parks a copy of the debt when a key leaves a period, and keeps it until the period
+// ends. When the key returns, it owes the larger of two debts: the parked one, and the one that is converted from its last
+// limit. Their sum could count tokens twice, because the converted debt may include the parked one.
+//
+// Claim: under a period, a key owes at least all that it has taken under that period since the period began. While the key
+// stays, each admission adds its cost to the debt. When it returns, it owes at least as much as when it left. Tokens that it
+// took under other limits meanwhile count only as far as they are in the converted debt.
+//
+// A reservation that is living when the key leaves is settled in the parked debt too. One that is made meanwhile, and is
+// living when the key returns, is added to the parked debt before the two are compared. So the claim holds for final costs.
+//
 // # Refund
 //
 // After a refund, the bucket should be in the state that it would have without the Take. Without the Take, X would be

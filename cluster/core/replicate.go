@@ -386,8 +386,11 @@ func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers
 	formerOnly := m != n.heirOf(int(p))
 	if change, found := n.Store.Change(now, int(p), key, id, lowers); found {
 		parcel.Changes = []bucket.Change{change}
-		if formerOnly {
-			n.Store.Retell(&change) // the next heir also needs the change
+	}
+	parcel.Changes = append(parcel.Changes, n.Store.Parked(now, int(p), key)...)
+	if formerOnly {
+		for i := range parcel.Changes {
+			n.Store.Retell(&parcel.Changes[i]) // the next heir also needs the change
 		}
 	}
 	n.seq++

@@ -1,0 +1,205 @@
+package bucket
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket/limit"
+	"pgregory.net/rapid"
+)
+
+// A pair is the holder of partition 0 and its heir.
+type pair struct {
+	t            rapid.TB
+	holder, heir *Store
+	now          Instant
+}
+
+// pairEpoch is two days before the end of a month.
+func pairEpoch() time.Time { return time.Date(2027, 3, 29, 12, 0, 0, 0, time.UTC) }
+
+func newPair(t rapid.TB) *pair {
+	p := &pair{t: t}
+	p.holder, p.heir = p.newStore(), p.newStore()
+	p.holder.Track(true)
+	return p
+}
+
+func (p *pair) newStore() *Store {
+	s, err := NewStore(StoreConfig{Partitions: 1, Epoch: pairEpoch()})
+	p.must(err)
+	return s
+}
+
+func (p *pair) must(err error) {
+	p.t.Helper()
+	if err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+func (p *pair) copyOf(from *Store) *Store {
+	to := p.newStore()
+	p.must(to.Import(p.now, 0, from.Export(p.now, 0)))
+	p.must(to.ImportReserved(p.now, 0, from.ExportReserved(p.now, 0)))
+	return to
+}
+
+// move gives the partition to a new holder, which gets a copy of the given store. A handoff and a restart copy the holder,
+// and a takeover copies the heir.
+func (p *pair) move(from *Store) {
+	p.holder = p.copyOf(from)
+	p.heir = p.copyOf(p.holder)
+	p.holder.Track(true)
+}
+
+// replicate applies changes to the heir.
+func (p *pair) replicate(changes []Change) {
+	for i := range changes {
+		c, apply := &changes[i], p.heir.Follow
+		if c.Replaces {
+			apply = p.heir.Replace
+		}
+		p.must(apply(p.now, 0, []State{c.State}))
+		p.must(p.heir.ImportReserved(p.now, 0, c.Reserved))
+		p.holder.Arrived(c)
+	}
+}
+
+func (p *pair) flush() { p.replicate(p.holder.Changes(p.now, 1000, nil)) }
+
+func (p *pair) sweep() {
+	p.flush()
+	p.holder.Sweep(p.now, 1)
+	p.heir.Sweep(p.now, 1)
+}
+
+func (p *pair) take(r Request) Decision {
+	p.t.Helper()
+	d, err := p.holder.Take(p.now, 0, &r)
+	p.must(err)
+	return d
+}
+
+func (p *pair) settle(st Settlement) Settled {
+	p.t.Helper()
+	answer, err := p.holder.Settle(p.now, 0, &st)
+	p.must(err)
+	return answer
+}
+
+// An expense is an admitted request in the model of TestNoSequenceOfLimitsForgets.
+type expense struct {
+	period Limit   // its limit without the amount
+	ends   Instant // the end of its window
+	cost   int64   // so far
+	counts int64   // the part of the cost that belongs to its window
+}
+
+// expenses is a plain model of one key: everything that it has spent since its last reset.
+type expenses []*expense
+
+// bounds returns what the key has spent of the present period of l, and what it has spent in all.
+func (all expenses) bounds(now Instant, l Limit) (ofPeriod, total int64) {
+	l.Burst = 0
+	for _, s := range all {
+		if total += s.cost; s.period == l && now < s.ends {
+			ofPeriod += s.counts
+		}
+	}
+	return ofPeriod, total
+}
+
+func newExpense(p *pair, l Limit, cost int64) *expense {
+	plan, err := limit.NewPlan(l, pairEpoch())
+	p.must(err)
+	s := &expense{period: periodOf(plan), ends: Instant(Never), cost: cost, counts: cost}
+	if plan.HasWindows() {
+		s.ends = p.now + Instant(new(limit.Bucket).Take(p.now, plan, 1).ResetAfter)
+	}
+	return s
+}
+
+// Under each quota and window, a key owes at least what it has spent of the present period, and at most what it has spent
+// in all. That holds for any sequence of limits, reservations, sweeps, handoffs, takeovers and resets.
+func TestNoSequenceOfLimitsForgets(t *testing.T) {
+	const large = 1_000_000
+	var limits []Limit
+	for _, text := range []string{
+		"quota 100 per month", "quota 300 per month", "quota 100 per month in Asia/Tokyo", "quota 100 per day", "quota 200",
+		"window 100 per 10m", "1000/s", "50/h", "concurrency 50", "deny",
+	} {
+		limits = append(limits, MustParseLimit(text))
+	}
+	checkMany(t, 2, func(t *rapid.T) {
+		p, key := newPair(t), rapid.SampledFrom([]string{"ann", strings.Repeat("k", MaxKey)}).Draw(t, "key")
+		var spent expenses
+		var open []*expense // by ID
+		isExact := true     // false once a replica has taken over with reservations, of which it may return too little
+		take := func(t *rapid.T) {
+			r := Request{Key: key, Limit: rapid.SampledFrom(limits).Draw(t, "limit"), Cost: rapid.Int64Range(1, 30).Draw(t, "cost")}
+			if r.Limit.Window == Concurrency {
+				r.ID, r.Reserve = "slot", time.Second
+			} else if rapid.Bool().Draw(t, "reserves") {
+				r.ID, r.Reserve = fmt.Sprint(len(open)), 10*time.Minute
+			}
+			if !p.take(r).Allowed || r.Limit.Window == Concurrency {
+				return
+			}
+			if spent = append(spent, newExpense(p, r.Limit, r.Cost)); r.Reserve > 0 {
+				open = append(open, spent[len(spent)-1])
+			}
+		}
+		settle := func(t *rapid.T) {
+			if len(open) == 0 {
+				return
+			}
+			id, cost := len(open)-1-rapid.IntRange(0, len(open)-1).Draw(t, "age"), rapid.Int64Range(0, 35).Draw(t, "cost")
+			if rapid.IntRange(0, 4).Draw(t, "renews") == 4 {
+				p.settle(Settlement{Key: key, ID: fmt.Sprint(id), Renew: 10 * time.Minute})
+			} else if answer := p.settle(Settlement{Key: key, ID: fmt.Sprint(id), Cost: cost}); answer.Known {
+				open[id].cost, open[id].counts = answer.Charged, answer.Charged
+			}
+		}
+		t.Repeat(map[string]func(*rapid.T){
+			"take": take, "take ": take, "take  ": take, "settle": settle, "settle ": settle,
+			"charge": func(t *rapid.T) {
+				r := Request{Key: key, Limit: rapid.SampledFrom(limits[:len(limits)-2]).Draw(t, "limit"), Cost: 7}
+				p.must(p.holder.Charge(p.now, 0, &r))
+				spent = append(spent, newExpense(p, r.Limit, r.Cost))
+			},
+			"wait": func(t *rapid.T) {
+				p.flush()
+				p.now += Instant(rapid.SampledFrom([]time.Duration{time.Millisecond, time.Second, 6 * time.Minute, 13 * time.Hour}).Draw(t, "time"))
+			},
+			"sweep": func(*rapid.T) { p.sweep() },
+			"move": func(t *rapid.T) {
+				switch rapid.SampledFrom([]string{"handoff", "takeover", "reset"}).Draw(t, "how") {
+				case "handoff":
+					p.move(p.holder)
+				case "takeover":
+					p.flush()
+					p.move(p.heir)
+					isExact = isExact && len(open) == 0
+				default:
+					p.must(p.holder.Reset(0, key))
+					spent = spent[:0]
+					for id := range open { // or a cost beyond the reservation would be charged after the reset
+						p.settle(Settlement{Key: key, ID: fmt.Sprint(id)})
+					}
+				}
+			},
+			"": func(t *rapid.T) {
+				for _, l := range limits[:6] {
+					l.Burst = large
+					owes := large - p.take(Request{Key: key, Limit: l}).Remaining
+					if least, most := spent.bounds(p.now, l); owes < least || owes > most && isExact {
+						t.Fatalf("under %v the key owes %d, want %d to %d", l, owes, least, most)
+					}
+				}
+			},
+		})
+	})
+}
