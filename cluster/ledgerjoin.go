@@ -14,7 +14,8 @@ const maxLedgerWait = 10 * time.Second
 // awaitLedger returns when a node that starts has the fleet's ledger, or with an error when ctx ends.
 //
 // The node needs the copy of one member that is complete. If no member is, the whole fleet starts. A holder then merges the copies
-// of all members, who answer whether they are ready or not, and a gateway waits for such a holder.
+// of all holders, and of the gateways that are older than itself and so may have outlived all holders. They answer whether they are
+// ready or not. A gateway waits for such a holder.
 //
 // If members stay silent for maxLedgerWait, the node goes on without them, unless one of them has reported entries. It is then not
 // complete until a later exchange makes it so.
@@ -70,7 +71,8 @@ func (l *ledgerSync) fetch(ctx context.Context, v *view) (failed []outcome) {
 		}
 		return failed
 	}
-	if failed = failures(l.exchange(ctx, withLedger(v.members))); len(failed) == 0 {
+	sources := slices.DeleteFunc(withLedger(v.members), func(m *member) bool { return m.Gateway && m.Boot >= l.boot })
+	if failed = failures(l.exchange(ctx, sources)); len(failed) == 0 {
 		l.isComplete.Store(true)
 	}
 	return failed

@@ -119,6 +119,16 @@ func TestLedgerOutlivesDeployment(t *testing.T) {
 	})
 }
 
+// If only a gateway is left of a fleet, the next holder gets the ledger from it before it is ready.
+func TestLedgerFromLastGateway(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, withGateways(clustertest.Setup{}), "a", "g")
+		amend(t, c.Node("a"), "o=1")
+		c.Leave("a")
+		launchAndWatch(t, c, "o=1", "b")()
+	})
+}
+
 // While nothing changes, a node sends a few bytes a second about the ledger, and less if it is empty.
 func TestLedgerAtRest(t *testing.T) {
 	inBubble(t, func(t *testing.T) {

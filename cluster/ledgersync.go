@@ -20,7 +20,7 @@ import (
 
 // A ledgerSync keeps the node's copy of the ledger equal to those of the other members.
 //
-// Amend pushes a change to all members. To repair what a push has missed, the node probes one member every second: the two compare
+// Amend pushes a change to all members. To repair what a push has missed, the node probes one holder every second: the two compare
 // the digests of their copies, and if these differ, each pulls from the other.
 type ledgerSync struct {
 	*driver
@@ -147,20 +147,17 @@ func withLedger(members []*member) []*member {
 	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.peer == nil || !m.speaks(ledgerProtocol) })
 }
 
-// partner returns the member to probe, or nil. It is a holder if there is another, so that gateways need no connections to each
-// other. A holder picks one at random. A gateway stays with one until a probe fails, which saves streams.
+// partner returns the holder to probe, or nil if there is no other. A holder picks one at random. A gateway stays with one until
+// a probe fails, which saves streams.
 func (l *ledgerSync) partner(v *view) *member {
-	members := withLedger(v.holding)
-	if len(members) > 0 && l.isGateway() {
-		return members[(ring.Hash(string(l.name))+l.misses.Load())%uint64(len(members))]
-	}
-	if len(members) == 0 {
-		members = withLedger(v.members)
-	}
-	if len(members) == 0 {
+	switch holders := withLedger(v.holding); {
+	case len(holders) == 0:
 		return nil
+	case l.isGateway():
+		return holders[(ring.Hash(string(l.name))+l.misses.Load())%uint64(len(holders))]
+	default:
+		return holders[rand.IntN(len(holders))]
 	}
-	return members[rand.IntN(len(members))]
 }
 
 // markDue has run probe a member at each turn, until that succeeds or the member is gone.

@@ -124,7 +124,7 @@ func (f *follower) print(e console.Told) error {
 		enc.SetEscapeHTML(false)
 		return enc.Encode(e)
 	}
-	text := cli.Printable(e.Text + changeText(e.Event))
+	text := cli.Printable(e.Text)
 	switch e.Kind {
 	case cluster.EventDead, cluster.EventFenced, cluster.EventSilenced, cluster.EventCold:
 		text = f.paint.Red(text)
@@ -136,22 +136,4 @@ func (f *follower) print(e console.Told) error {
 	}
 	_, err := fmt.Fprintf(f.out, "%s  %s\n", e.At.Local().Format("15:04:05.000"), text)
 	return err
-}
-
-// changeText describes the change of the ledger in e, as the end of a line. It returns "" if e has none.
-func changeText(e cluster.Event) string {
-	r := e.Change
-	if r == nil {
-		return ""
-	}
-	text := ": " + r.Action
-	for _, part := range [][2]string{{" ", r.Limit}, {" for ", r.For}, {", before: ", r.Before}, {", after: ", r.After}, {", by ", r.Who}, {", why: ", r.Why}} {
-		if part[1] != "" {
-			text += part[0] + part[1]
-		}
-	}
-	if e.More > 0 {
-		text += fmt.Sprintf(" (and %d more: see `noria limits history`)", e.More)
-	}
-	return text
 }
