@@ -60,6 +60,7 @@ type keys struct {
 	path string
 	file *watch.Files // nil for none
 	read atomic.Pointer[KeyFile]
+	none KeyFile // stays empty
 
 	ledger *ledger.Map
 	now    func() time.Time
@@ -74,9 +75,6 @@ type KeyFile struct {
 	// ends is set if the file is blank. The other fields are then those from before, and are valid until that time.
 	ends time.Time
 }
-
-// noKeys is the content of a key file without keys.
-var noKeys = &KeyFile{}
 
 // Get returns the owner of the key with the given SHA-256, or nil, and the key's end, or the zero time for never. The owner is
 // shared and must not be changed.
@@ -122,7 +120,7 @@ const blankGrace = 5 * time.Second
 // works only if withIDs is set.
 func newKeys(c Config, withIDs bool) (*keys, error) {
 	k := &keys{ledger: c.Ledger, now: c.Now}
-	k.read.Store(noKeys)
+	k.read.Store(&k.none)
 	if c.Identities.Keys.File == "" {
 		return k, nil
 	}
@@ -166,7 +164,7 @@ func newKeys(c Config, withIDs bool) (*keys, error) {
 func (k *keys) current() *KeyFile {
 	read := k.read.Load()
 	if !read.ends.IsZero() && time.Now().After(read.ends) {
-		return noKeys
+		return &k.none
 	}
 	return read
 }
@@ -213,7 +211,7 @@ func (f *Finder) CallerByID(id string) (*policy.Caller, bool) {
 // KeyFile returns the content of the key file, which is empty if there is none. It includes keys that the ledger has revoked.
 func (f *Finder) KeyFile() *KeyFile {
 	if f.keys == nil {
-		return noKeys
+		return &KeyFile{}
 	}
 	return f.keys.current()
 }
