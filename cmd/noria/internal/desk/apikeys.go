@@ -62,7 +62,7 @@ with the same --id share their buckets.`,
 	addKeyText(cmd, "org", "`ORG` of the key's owner", &q.Org)
 	keyFlags(cmd).Add("attribute", "attribute", "`NAME=VALUE` of an attribute of the key's owner; may be repeated", (*attributes)(&q.Attributes))
 	addKeyText(cmd, "expires", "`END` of the key: a duration such as 90d, a date, or a time in RFC 3339 (default: never)", &q.Expires)
-	addKeyText(cmd, "why", "`REASON` for the history", &q.Why)
+	addWhy(cmd, &q.Why)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if q.ID == "" {
 			return cli.Usagef("--id is missing, want the name of the key's owner\n%s", cli.SeeHelp(cmd))
@@ -114,7 +114,7 @@ revoked key never becomes valid again. It is safe to repeat the command.`,
 	}
 	c := newClient(p, cmd)
 	addKeyText(cmd, "id", "`ID` of the caller, instead of the argument", &q.ID)
-	addKeyText(cmd, "why", "`REASON` for the history", &q.Why)
+	addWhy(cmd, &q.Why)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if q.Name, q.ID, err = nameOrID(cmd, args, q.ID); err != nil {
 			return err
@@ -151,7 +151,7 @@ gets the new key and nothing else. The old key ends after the grace, or at its o
 	addKeyText(cmd, "id", "`ID` of the caller, instead of the argument", &q.ID)
 	addKeyText(cmd, "grace", "`TIME` for which the old key stays valid, up to 90d; 0 revokes it (default: 24h)", &q.Grace)
 	addKeyText(cmd, "expires", "`END` of the new key: a duration, a date, a time in RFC 3339, or never (default: that of the old key)", &q.Expires)
-	addKeyText(cmd, "why", "`REASON` for the history", &q.Why)
+	addWhy(cmd, &q.Why)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if q.Name, q.ID, err = nameOrID(cmd, args, q.ID); err != nil {
 			return err

@@ -83,10 +83,15 @@ type changer struct {
 	change callers.Change
 }
 
+// addWhy defines the flag --why.
+func addWhy(cmd *cobra.Command, to *string) {
+	deskFlags(cmd).Add("why", "why", "`REASON` for the change, which the history shows", cli.Of(to, "text", "", cli.Text))
+}
+
 // newChanger makes cmd the command for an action, and defines the flags that all actions have.
 func newChanger(p *cli.Process, cmd *cobra.Command, action callers.Action) *changer {
 	c := &changer{newClient(p, cmd), callers.Change{Action: action, For: addFor(cmd)}}
-	deskFlags(cmd).Add("why", "why", "`REASON` for the change, which the history shows", cli.Of(&c.change.Why, "text", "", cli.Text))
+	addWhy(cmd, &c.change.Why)
 	cmd.RunE = c.run
 	return c
 }
