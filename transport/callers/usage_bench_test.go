@@ -6,6 +6,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
@@ -28,16 +29,23 @@ routes: {chat: {path: /, kind: openai, upstreams: ['http://up'], limits: [tokens
 	if err != nil {
 		b.Fatal(err)
 	}
-	r := bucket.Request{Limit: bucket.MustParseLimit("quota 1000"), Cost: 1}
-	for i := range 1_000_000 {
-		r.Key = fmt.Sprintf("6:tokens8:u%07d6:gpt-4o", i)
-		if _, err := c.Node(c.Holder(r.Key)).Check(b.Context(), r); err != nil {
-			b.Fatal(err)
+	r := bucket.Request{Limit: bucket.MustParseLimit("quota 1000"), Cost: 1, Durability: bucket.Ephemeral} // no scan reads replicas
+	for thousand := range 1000 {
+		checks := make([]*cluster.SingleCheck, 1000)
+		for i := range checks {
+			r.Key = fmt.Sprintf("6:tokens8:u%04d%03d6:gpt-4o", thousand, i)
+			checks[i] = &cluster.SingleCheck{Request: r}
 		}
+		c.Node("a").CheckEach(b.Context(), checks)
+	}
+	keys := 0
+	for _, name := range c.Names() {
+		keys += c.Node(name).Status().Keys
 	}
 	for b.Loop() {
 		if u, err := s.Usage(b.Context(), callers.UsageQuery{Name: "u0000007"}); err != nil || len(u.Limits) != 1 || u.Limits[0].Spent != 1 {
 			b.Fatalf("%+v, %v", u, err)
 		}
 	}
+	b.ReportMetric(float64(keys), "keys")
 }
