@@ -182,7 +182,7 @@ func (s scenario) play(t *testing.T, a adapter) (answers []string) {
 			switch word, rest, _ := strings.Cut(strings.TrimSpace(line), " "); word {
 			case "cut":
 				c.Cut("a")
-				time.Sleep(10 * time.Second)
+				time.Sleep(70 * time.Second) // Retry-After grows with the loss, which each run notices at another time, up to a minute
 			case "change":
 				change(t, p, c.Node("a"), rest)
 			case "sleep":
