@@ -25,6 +25,9 @@ func TestRefuse(t *testing.T) {
 		hourly, turns := parse(t, "2/h"), parse(t, "1/h queue 5")
 		broken := errors.New("no database")
 		config := middleware.Config{MaxHold: time.Second, Refuse: func(w http.ResponseWriter, _ *http.Request, why middleware.Refusal) {
+			if got := [2]int64{why.Needed, why.Left}; why.DeniedBy != "" && got != [2]int64{1, 0} && got != [2]int64{3, 2} {
+				t.Errorf("the request needed %d and found %d left, want 1 and 0, or 3 and 2 for the large one", why.Needed, why.Left)
+			}
 			w.WriteHeader(why.Status + 100)
 			fmt.Fprintf(w, "%s|%s|%v|%v|%v", why.DeniedBy, why.Limit, why.RetryAfter, errors.Is(why.Err, middleware.ErrCaller), errors.Is(why.Err, broken))
 		}}
