@@ -156,7 +156,7 @@ func (t *Traffic) AddCaller(c Caller) {
 	})
 }
 
-// LastSeen returns the last request of who. ok is false if the node does not remember one.
+// LastSeen returns the last request of a sender. ok is false if the node does not remember one.
 func (t *Traffic) LastSeen(who Who) (_ Caller, ok bool) {
 	s, ok := t.seen.get(hashOf(&t.seen, who))
 	return Caller{Who: who, Tier: s.tier, Org: s.org, At: time.Unix(0, s.at)}, ok

@@ -41,7 +41,7 @@ func newSubject(c *policy.Caller, tierFrom string) *subject {
 	return s
 }
 
-// idPartOf returns the part that has the ID of who.
+// idPartOf returns the part that has the ID of a sender.
 func idPartOf(who telemetry.Who) keyparts.Part {
 	if who.Namesake {
 		return keyparts.Part{Name: namesakePart, Value: who.ID}
