@@ -74,7 +74,7 @@ func (m *chatModel) answer(w http.ResponseWriter, r *http.Request) {
 
 // policyFile writes a configuration with the policy in text, and returns its path. KEYS in text stands for the path of
 // a key file.
-func policyFile(t *testing.T, text string) string {
+func policyFile(t testing.TB, text string) string {
 	t.Helper()
 	dir := t.TempDir()
 	sum := sha256.Sum256([]byte(secret))
@@ -86,7 +86,7 @@ func policyFile(t *testing.T, text string) string {
 }
 
 // write writes a file.
-func write(t *testing.T, path, text string) {
+func write(t testing.TB, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)

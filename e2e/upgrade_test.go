@@ -2,6 +2,9 @@ package e2e
 
 import (
 	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,9 +16,10 @@ import (
 // protocol4 is a commit whose nodes speak only protocol 4.
 const protocol4 = "d740d751e50f4dc430f0d8150e0d3d82a5bc4f2f"
 
-// A fleet of older binaries is replaced node by node under load. It answers all checks and forgets no bucket. The older
-// binary is that of the previous commit, or one that speaks only protocol 4. The protocol 4 binary takes minutes to build,
-// so the test uses it only with -soak, or if the checkout lacks the previous commit.
+// A fleet of older binaries is replaced node by node under load. It answers all checks and forgets no bucket. While a member
+// lacks the ledger, changes of limits are refused. The older binary is that of the previous commit, or one that speaks only
+// protocol 4. The protocol 4 binary takes minutes to build, so the test uses it only with -soak, or if the checkout lacks the
+// previous commit.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -63,18 +67,53 @@ func upgrade(t *testing.T, old string, nodes int) *harness.Fleet {
 	t.Helper()
 	options := patient()
 	options.Binary = old
+	options.Args = append(options.Args, "--config", policyFile(t, "limits: {ip: {key: [client.ip], limit: 100/m}}\nroutes: {web: {limits: [ip]}}\n"))
 	fleet := harness.Start(t, nodes, options)
+	status, _, err := harness.Get(t.Context(), fleet.Node("a").Addr.Admin, "/limits/overrides")
+	if err != nil {
+		t.Fatal(err)
+	}
+	lacksLedger := status == http.StatusNotFound
 	d := drain(t, fleet, 200)
 	l := startLoad(t, fleet)
 	fleet.Use(harness.Build(t))
-	for _, n := range fleet.Alive() {
+	for i, n := range fleet.Alive() {
 		l.use(fleet.Others(n))
 		fleet.Restart(n, false)
 		l.use(fleet.Alive())
 		d.judge(t, fleet, "a new binary at "+n.Name)
+		checkChange(t, fleet.Node(n.Name), 200+i, lacksLedger && i < nodes-1)
 	}
 	l.end(t)
+	for _, n := range fleet.Alive() {
+		if got, want := limitAt(t, n), strconv.Itoa(200+nodes-1); got != want {
+			t.Errorf("after the upgrade %s has the limit %s, want the override %s", n.Name, got, want)
+		}
+	}
 	return fleet
+}
+
+// checkChange sets an override at n. If hasOlder is true, n must refuse it with the reason and keep the limit of the policy.
+func checkChange(t *testing.T, n *harness.Node, amount int, hasOlder bool) {
+	t.Helper()
+	r := harness.Run(t, nil, "limits", "set", "ip", "--for", "client.ip=127.0.0.1", fmt.Sprintf("%d/m", amount), "--admin", n.Addr.Admin)
+	want := strconv.Itoa(amount)
+	if hasOlder {
+		want = "100"
+	}
+	if got := limitAt(t, n); got != want || (r.Status != 0) != hasOlder || strings.Contains(r.Stderr, "earlier release") != hasOlder {
+		t.Errorf("a change at %s, with older members: %t, gives %+v and the limit %s, want %s", n.Name, hasOlder, r, got, want)
+	}
+}
+
+// limitAt returns the size of the limit that n applies to this machine's address.
+func limitAt(t *testing.T, n *harness.Node) string {
+	t.Helper()
+	_, h, err := newWebClient(t).visit(t.Context(), authURL(n), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return h.Get("X-RateLimit-Limit")
 }
 
 // A rollingLoad sends checks to some nodes all the time.

@@ -3,7 +3,9 @@ package harness
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -19,6 +21,7 @@ type Options struct {
 	Env  []string // further environment variables, NAME=value
 
 	Binary string // path of the noria binary; default: that of Build
+	State  string // folder in which each holder has its --state, under its name; default: nodes save nothing
 }
 
 // A Fleet is a cluster of real processes. Only the test's goroutine may call its methods. Any goroutine may use their
@@ -48,12 +51,15 @@ func Start(t testing.TB, n int, o Options) *Fleet {
 	return f
 }
 
-// start starts a node that joins the living ones.
-func (f *Fleet) start(name string) *Node {
+// start starts a node that joins the living ones, with further flags.
+func (f *Fleet) start(name string, more ...string) *Node {
 	f.t.Helper()
-	args := f.options.Args
-	if f.isGateway(name) {
-		args = append(slices.Clone(args), "--role", "gateway")
+	args := slices.Concat(f.options.Args, more)
+	switch {
+	case f.isGateway(name):
+		args = append(args, "--role", "gateway")
+	case f.options.State != "":
+		args = append(args, "--state", filepath.Join(f.options.State, name))
 	}
 	if f.options.Binary == "" {
 		f.options.Binary = Build(f.t)
@@ -127,6 +133,29 @@ func (f *Fleet) Restart(n *Node, kill bool) *Node {
 		f.t.Fatalf("stop %s: exit status %d, want 0", n.Name, status)
 	}
 	return f.Join(n.Name)
+}
+
+// RestartAll stops all nodes at the same time, and then starts them together with the same names. It returns when they agree.
+func (f *Fleet) RestartAll() {
+	f.t.Helper()
+	old := f.Alive()
+	for _, n := range old {
+		n.Signal(syscall.SIGTERM)
+	}
+	for _, n := range old {
+		if status := n.Wait(); status != 0 {
+			f.t.Fatalf("stop %s: exit status %d, want 0", n.Name, status)
+		}
+	}
+	seed := FreeAddr(f.t)
+	started := []*Node{f.start(old[0].Name, "--gossip", seed)}
+	for _, n := range old[1:] {
+		started = append(started, f.start(n.Name, "--join", seed))
+	}
+	for _, n := range started {
+		n.WaitReady()
+	}
+	f.WaitAgreed()
 }
 
 // WaitAgreed waits until every living node has exactly the living ones as members, all have the same ring, and every
