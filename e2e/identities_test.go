@@ -69,7 +69,7 @@ func TestIdentitiesLoadedOnce(t *testing.T) {
 }
 
 // liveHeap returns the bytes in n's heap after a collection.
-func liveHeap(t *testing.T, n *harness.Node) float64 {
+func liveHeap(t testing.TB, n *harness.Node) float64 {
 	t.Helper()
 	_, profile, err := harness.Get(t.Context(), n.Addr.Admin, "/debug/pprof/heap?gc=1&debug=1")
 	found := regexp.MustCompile(`# HeapAlloc = (\d+)`).FindStringSubmatch(profile)
