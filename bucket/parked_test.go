@@ -106,7 +106,7 @@ func TestReturnToMonth(t *testing.T) {
 	}
 }
 
-// What was spent of a quota without a period stays spent.
+// The spent tokens of a quota without a period stay spent.
 func TestReturnToQuota(t *testing.T) {
 	p := newPair(t)
 	p.spend("quota 100", 80)

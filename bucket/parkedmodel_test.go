@@ -101,7 +101,7 @@ type expense struct {
 // expenses is a plain model of one key: everything that it has spent since its last reset.
 type expenses []*expense
 
-// bounds returns what the key has spent of the present period of l, and what it has spent in all.
+// bounds returns the tokens that the key has spent of the present period of l, and all its spent tokens.
 func (all expenses) bounds(now Instant, l Limit) (ofPeriod, total int64) {
 	l.Burst = 0
 	for _, s := range all {

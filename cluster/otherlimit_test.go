@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// What a key has spent of a month is still spent after it had a rate, although its holder has left, the next one has died,
+// The spent tokens of a month are still spent after the key had a rate, although its holder has left, the next one has died,
 // and the whole fleet has restarted.
 func TestMonthOutlastsRateAndHolders(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
