@@ -138,8 +138,16 @@ func TestNoSequenceOfLimitsForgets(t *testing.T) {
 		var spent expenses
 		var open []*expense // by ID
 		isExact := true     // false once a replica has taken over with reservations, of which it may return too little
+		var rounded int64   // a key that leaves a rate owes whole tokens, and a reservation may return one less
+		draw := func(t *rapid.T, from []Limit) Limit {
+			l := rapid.SampledFrom(from).Draw(t, "limit")
+			if st, ok := p.holder.State(p.now, 0, key); ok && st.Limit.Tokens > 0 && st.Limit != l && p.holder.Stats().Reservations > 0 {
+				rounded++
+			}
+			return l
+		}
 		take := func(t *rapid.T) {
-			r := Request{Key: key, Limit: rapid.SampledFrom(limits).Draw(t, "limit"), Cost: rapid.Int64Range(1, 30).Draw(t, "cost")}
+			r := Request{Key: key, Limit: draw(t, limits), Cost: rapid.Int64Range(1, 30).Draw(t, "cost")}
 			if r.Limit.Window == Concurrency {
 				r.ID, r.Reserve = "slot", time.Second
 			} else if rapid.Bool().Draw(t, "reserves") {
@@ -166,7 +174,7 @@ func TestNoSequenceOfLimitsForgets(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"take": take, "take ": take, "take  ": take, "settle": settle, "settle ": settle,
 			"charge": func(t *rapid.T) {
-				r := Request{Key: key, Limit: rapid.SampledFrom(limits[:len(limits)-2]).Draw(t, "limit"), Cost: 7}
+				r := Request{Key: key, Limit: draw(t, limits[:len(limits)-2]), Cost: 7}
 				p.must(p.holder.Charge(p.now, 0, &r))
 				spent = append(spent, newExpense(p, r.Limit, r.Cost))
 			},
@@ -185,7 +193,7 @@ func TestNoSequenceOfLimitsForgets(t *testing.T) {
 					isExact = isExact && len(open) == 0
 				default:
 					p.must(p.holder.Reset(0, key))
-					spent = spent[:0]
+					spent, rounded = spent[:0], 0
 					for id := range open { // or a cost beyond the reservation would be charged after the reset
 						p.settle(Settlement{Key: key, ID: fmt.Sprint(id)})
 					}
@@ -195,7 +203,7 @@ func TestNoSequenceOfLimitsForgets(t *testing.T) {
 				for _, l := range limits[:6] {
 					l.Burst = large
 					owes := large - p.take(Request{Key: key, Limit: l}).Remaining
-					if least, most := spent.bounds(p.now, l); owes < least || owes > most && isExact {
+					if least, most := spent.bounds(p.now, l); owes < least || owes > most+rounded && isExact {
 						t.Fatalf("under %v the key owes %d, want %d to %d", l, owes, least, most)
 					}
 				}
