@@ -213,7 +213,7 @@ func TestLedgerAfterKilledOrigin(t *testing.T) {
 		c := clustertest.StartWith(t, withGateways(clustertest.Setup{}), "a", "b", "c", "g1", "g2")
 		time.Sleep(10 * time.Second)
 		c.Cut("c", "g1")
-		go tryAmend(c.Node("c"), entriesOf("o=1")) //nolint:errcheck // the node is killed meanwhile
+		go tryAmend(c.Node("c"), entriesOf("o=1"))
 		synctest.Wait()
 		c.Kill("c")
 		c.Heal()
@@ -237,7 +237,6 @@ func TestLedgerAfterLongCuts(t *testing.T) {
 			c.Cut("b")
 			time.Sleep(5 * time.Second)
 			amend(t, c.Node("a"), changes...)
-			synctest.Wait()
 			c.Node("a").ShiftLedgerClock(since)
 			c.Node("b").ShiftLedgerClock(since)
 			time.Sleep(5 * time.Second)
@@ -250,7 +249,6 @@ func TestLedgerAfterLongCuts(t *testing.T) {
 		cutUntil(67*day, "!key2")
 		wantLedger(t, c, "!key1 !key2 p=1")
 
-		synctest.Wait()
 		c.Node("b").ShiftLedgerClock(3000 * day)
 		amend(t, c.Node("a"), "-p")
 		amend(t, c.Node("b"), "q=ahead")
@@ -304,7 +302,7 @@ func joinOlder(t *testing.T, c *clustertest.Cluster) *gossip.Gossip {
 	if err != nil {
 		t.Fatal(err)
 	}
-	go g.Run(t.Context()) //nolint:errcheck // Join fails if it does
+	go g.Run(t.Context()) // Join fails if it does
 	seed, _ := c.Node("a").Addrs()
 	if _, err := g.Join(t.Context(), []string{seed}); err != nil {
 		t.Fatal(err)

@@ -33,7 +33,5 @@ func (n *Node) PlantEarlyDecisions() {
 	}
 }
 
-// ShiftLedgerClock makes the wall clock of n's ledger differ from the true time by d. All goroutines of n must be blocked.
-func (n *Node) ShiftLedgerClock(d time.Duration) {
-	n.ledger.wallTime = func() time.Time { return time.Now().Add(d) }
-}
+// ShiftLedgerClock makes the wall clock of n's ledger differ from the true time by d.
+func (n *Node) ShiftLedgerClock(d time.Duration) { n.ledger.skew.Store(int64(d)) }

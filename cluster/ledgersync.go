@@ -25,7 +25,7 @@ import (
 type ledgerSync struct {
 	*driver
 	store    ledgerStore
-	wallTime func() time.Time
+	skew     atomic.Int64    // ns that wallTime adds to the clock; 0 except in tests
 	problems func() []string // returns what keeps the node from being ready
 
 	mayFetch   chan struct{} // closed when a node that starts knows the members
@@ -61,11 +61,13 @@ const (
 )
 
 func (l *ledgerSync) init(d *driver, problems func() []string) {
-	l.driver, l.wallTime, l.problems, l.mayFetch = d, time.Now, problems, make(chan struct{})
+	l.driver, l.problems, l.mayFetch = d, problems, make(chan struct{})
 	l.store.dir, l.store.log, l.store.wake = d.config.State, d.log, make(chan struct{}, 1)
 	l.amending, l.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	l.due, l.pulled = map[ring.Member]bool{}, map[ring.Member]ledger.Span{}
 }
+
+func (l *ledgerSync) wallTime() time.Time { return time.Now().Add(time.Duration(l.skew.Load())) }
 
 // whole returns the span of the node's whole copy.
 func (l *ledgerSync) whole() ledger.Span { return l.store.entries.View().Span("", "") }

@@ -61,7 +61,7 @@ type Map struct {
 	horizon int64      // entries that were removed or have ended before it are collected; guarded by mu
 }
 
-// Merge merges entries into m, and returns those that were newer than what m had. Readers see all of them or none.
+// Merge merges entries into m, and returns those that m lacked or had in an older version. Readers see all of them or none.
 //
 // Of two entries with one key, a Final one wins over any other. Otherwise the later Stamp wins, and the other fields break a tie.
 // Of the history, the newest 10,000 records stay. Both rules pick the greatest elements of a total order, so merging is

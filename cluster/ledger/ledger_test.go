@@ -185,10 +185,10 @@ func TestCollect(t *testing.T) {
 	removals := amend(t, &m, start(), of(Entry{Key: "removed", State: Removed}, Entry{Key: "revoked", State: Final},
 		Entry{Key: "ends", Until: start().Add(10 * day).UnixNano()}, Entry{Key: "stays"}))
 	for _, step := range []struct {
-		days time.Duration
+		days int
 		want string
 	}{{30, "ends removed revoked stays"}, {31, "ends revoked stays"}, {40, "ends revoked stays"}, {41, "revoked stays"}, {10_000, "revoked stays"}} {
-		m.Collect(start().Add(step.days * day))
+		m.Collect(start().AddDate(0, 0, step.days))
 		m.Merge(removals...)
 		if got := keysOf(&m); got != step.want {
 			t.Errorf("after %d days the map has %q, want %q", step.days, got, step.want)
