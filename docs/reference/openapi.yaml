@@ -655,7 +655,7 @@ components:
     bearer:
       type: http
       scheme: bearer
-      description: A token of --api-token-file or --admin-token-file. security.md says when a route needs which.
+      description: A token of --api-token-file or --admin-token-file, where one may be for reading only. security.md says when a route needs which.
     token: {type: apiKey, in: header, name: X-Noria-Token, description: "The same token, if Authorization is in use."}
 
   headers:

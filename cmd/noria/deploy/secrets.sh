@@ -5,7 +5,8 @@
 #   DIR/ca.pem                   who signs the nodes' certificates
 #   DIR/NODE.pem, DIR/NODE.key   a certificate for each node, and its key
 #   DIR/gossip.keys              the key that encrypts gossip
-#   DIR/api.tokens, admin.tokens who may ask the API, and who looks after the fleet: lines of a name and a token
+#   DIR/api.tokens, admin.tokens who may ask the API, and who looks after the fleet: lines of a name and a token.
+#                                In admin.tokens, read-only after a token keeps it from changing anything
 #   DIR/api.token, admin.token   the tokens alone
 #   DIR/private/ca.key           stays with you: whoever has it can make nodes
 #

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/callers"
@@ -22,7 +23,7 @@ func newSet(p *cli.Process) *cobra.Command {
 		Use:   "set LIMIT --for PART=VALUE AMOUNT",
 		Short: "Give some callers another amount of a limit",
 		Long: `Replaces the amount of a limit for the callers that --for selects. AMOUNT is a limit such as "quota 50000 per day", deny to
-block them, or unlimited to lift the limit. What they have spent stays spent.`,
+block them, or unlimited to lift the limit. Their usage so far still counts.`,
 		Example: `  noria limits set tokens --for identity.id=ann "quota 50000 per day" --until 7d --why launch
   noria limits set requests --for tier=free 30/m
   noria limits set requests --for client.ip=203.0.113.7 deny --until 12h`,
@@ -90,7 +91,8 @@ func addWhy(cmd *cobra.Command, to *string) {
 
 // newChanger makes cmd the command for an action, and defines the flags that all actions have.
 func newChanger(p *cli.Process, cmd *cobra.Command, action callers.Action) *changer {
-	c := &changer{newClient(p, cmd), callers.Change{Action: action, For: addFor(cmd)}}
+	parts := addFor(cmd, "that selects callers: a part of the limit's key such as identity.id=ann, or tier=NAME")
+	c := &changer{newClient(p, cmd), callers.Change{Action: action, For: parts}}
 	addWhy(cmd, &c.change.Why)
 	cmd.RunE = c.run
 	return c
@@ -155,19 +157,21 @@ func writeResult(w io.Writer, r *callers.ChangeResult) {
 	}
 	for _, c := range r.Changes {
 		fmt.Fprintf(w, "%s %s for %s\n", cell(c.Action), cell(c.Limit), cell(c.For))
-		cli.Table(w, cli.Row("  before", cell(c.Before)), cli.Row("  after", cell(c.After)), cli.Row("  known", spread(r.Outcome)))
+		cli.Table(w, cli.Row("  before", cell(c.Before)), cli.Row("  after", cell(c.After)), cli.Row("  done", spread(r.Outcome)))
 	}
 }
 
 // writeEffect prints the usage of the changed limit by the selected callers. It prints nothing for a whole tier. The change has
 // been made, so an error is only a warning.
 func (c *changer) writeEffect(ctx context.Context, w io.Writer) {
-	parts := selector(c.change.For)
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(parts)), func(name string) bool { return !isTier(name) }) {
+	parts := selector(maps.Clone(c.change.For))
+	delete(parts, "tier") // the caller's real tier decides whether the change applies
+	delete(parts, keyparts.Tier)
+	if len(parts) == 0 {
 		return
 	}
 	var u callers.Usage
-	if err := c.get(ctx, adminapi.PathUsage, parts.usageQuery("", "", c.change.Limit), &u); err != nil {
+	if err := c.get(ctx, adminapi.PathUsage, url.Values{"for": parts.parameters(), "limit": {c.change.Limit}}, &u); err != nil {
 		c.warn("the usage after the change cannot be shown: " + err.Error())
 		return
 	}

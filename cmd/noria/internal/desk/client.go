@@ -9,8 +9,11 @@ import (
 	"io"
 	"maps"
 	"net/url"
+	"strings"
 	"syscall"
 	"time"
+	"unicode"
+	"unicode/utf16"
 
 	"github.com/spf13/cobra"
 
@@ -77,7 +80,31 @@ func eachPage[Page any](ctx context.Context, c *client, path string, query url.V
 
 // print writes data as JSON, or calls the function text to print it for people.
 func (c *client) print(data any, text func(io.Writer)) error {
-	return c.node.Out.Print(c.p.Stdout, data, text)
+	if c.node.Out.Format != "json" {
+		return c.node.Out.Print(c.p.Stdout, data, text)
+	}
+	var line strings.Builder
+	if err := c.node.Out.Print(&line, data, text); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(c.p.Stdout, printableJSON(strings.TrimSuffix(line.String(), "\n")))
+	return err
+}
+
+// printableJSON returns the same JSON without characters that could move a terminal's cursor. Package json leaves some of them
+// in strings.
+func printableJSON(text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		if unicode.IsPrint(r) {
+			b.WriteRune(r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			fmt.Fprintf(&b, `\u%04x`, unit)
+		}
+	}
+	return b.String()
 }
 
 // warn writes sentences for people to the standard error.

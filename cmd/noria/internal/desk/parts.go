@@ -19,10 +19,10 @@ func deskFlags(cmd *cobra.Command) cli.Section { return cli.Section{Flags: cmd.F
 // A selector has values of parts of keys by their names. It is the value of --for, which may be repeated.
 type selector map[string]string
 
-// addFor defines --for, and returns its value.
-func addFor(cmd *cobra.Command) selector {
+// addFor defines --for, and returns its value. The argument meaning continues "PART=VALUE" in the help.
+func addFor(cmd *cobra.Command, meaning string) selector {
 	s := selector{}
-	deskFlags(cmd).Add("for", "for", "`PART=VALUE` that selects callers: a part of the limit's key such as identity.id=ann, or tier=NAME; may be repeated", s)
+	deskFlags(cmd).Add("for", "for", "`PART=VALUE` "+meaning+"; may be repeated", s)
 	return s
 }
 

@@ -9,10 +9,7 @@ import (
 	"io"
 	"os"
 	"slices"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf16"
 
 	"github.com/spf13/cobra"
 
@@ -27,7 +24,7 @@ func newExport(p *cli.Process) *cobra.Command {
 		Use:   "export [LIMIT]",
 		Short: "Print the overrides and grants as JSON that import reads",
 		Long: `Prints the overrides and grants in force as the changes that make them, in the JSON of POST /limits/changes, whatever --output
-is. It has no API keys, no history, and nothing of what callers have spent.`,
+is. It has no API keys, no history, and no usage.`,
 		Example: "  noria limits export > overrides.json",
 	}
 	c, filter := newClient(p, cmd), addFilter(cmd)
@@ -81,22 +78,6 @@ func writeChanges(to io.Writer, changes []callers.Change) error {
 	return w.Flush()
 }
 
-// printableJSON returns the same JSON without characters that could move a terminal's cursor. Package json leaves some of them
-// in strings.
-func printableJSON(text string) string {
-	var b strings.Builder
-	for _, r := range text {
-		if unicode.IsPrint(r) {
-			b.WriteRune(r)
-			continue
-		}
-		for _, unit := range utf16.AppendRune(nil, r) {
-			fmt.Fprintf(&b, `\u%04x`, unit)
-		}
-	}
-	return b.String()
-}
-
 // An importResult is the JSON that the command limits import prints.
 type importResult struct {
 	callers.Outcome     // of the last batch that changed something, with the warnings of all
@@ -131,7 +112,7 @@ It sends %s changes at a time, which are made together or not at all.`, cli.Coun
 		return c.print(r, func(w io.Writer) {
 			fmt.Fprintf(w, "%s changed, %s unchanged, %s ended\n", cli.Count(r.Changed), cli.Count(r.Unchanged), cli.Count(r.Ended))
 			if r.Changed > 0 {
-				fmt.Fprintf(w, "known %s\n", spread(r.Outcome))
+				fmt.Fprintf(w, "done %s\n", spread(r.Outcome))
 			}
 		})
 	}

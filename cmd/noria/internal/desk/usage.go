@@ -33,7 +33,7 @@ each bucket, such as one for each model. With --for, only buckets with those par
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	var tier, limit string
-	c, parts := newClient(p, cmd), addFor(cmd)
+	c, parts := newClient(p, cmd), addFor(cmd, "that the buckets must have, such as model=gpt-4o")
 	deskFlags(cmd).Add("tier", "tier", "`TIER` of the caller (default: that of its API key, or the one last seen)", cli.Of(&tier, "tier", "", cli.Text))
 	deskFlags(cmd).Add("limit", "limit", "`NAME` of the only limit to show", cli.Of(&limit, "name", "", cli.Text))
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -41,7 +41,8 @@ each bucket, such as one for each model. With --for, only buckets with those par
 			return cli.Exactly("NAME")(cmd, args)
 		}
 		var u callers.Usage
-		if err := c.get(cmd.Context(), adminapi.PathUsage, parts.usageQuery(firstOf(args), tier, limit), &u); err != nil {
+		query := url.Values{"name": {firstOf(args)}, "for": parts.parameters(), "tier": {tier}, "limit": {limit}}
+		if err := c.get(cmd.Context(), adminapi.PathUsage, query, &u); err != nil {
 			return err
 		}
 		c.warn(u.Notes...)
@@ -49,22 +50,6 @@ each bucket, such as one for each model. With --for, only buckets with those par
 	}
 	return cmd
 }
-
-// usageQuery returns the parameters of GET /usage. A tier in s counts as the caller's tier if s has other parts, or if name is set.
-func (s selector) usageQuery(name, tier, limit string) url.Values {
-	parts := selector{}
-	for part, value := range s {
-		if isTier(part) && tier == "" && (len(s) > 1 || name != "") {
-			tier = value
-		} else {
-			parts[part] = value
-		}
-	}
-	return url.Values{"name": {name}, "for": parts.parameters(), "tier": {tier}, "limit": {limit}}
-}
-
-// isTier reports whether the part with this name has a caller's tier.
-func isTier(part string) bool { return part == "tier" || part == keyparts.Tier }
 
 // writeUsage prints u for people.
 func writeUsage(w io.Writer, u *callers.Usage, now time.Time) {
@@ -83,9 +68,10 @@ func writeUsage(w io.Writer, u *callers.Usage, now time.Time) {
 		return
 	}
 	fmt.Fprintln(w, "\nLast refusals:")
-	rows := []string{cli.Row("WHEN", "CALLER", "LIMIT", "FOR", "COUNT", "REASON")}
+	rows := []string{cli.Row("WHEN", "CALLER", "LIMIT", "FOR", "COUNT", "NEEDED", "LEFT", "REASON")}
 	for _, r := range u.Refusals {
-		rows = append(rows, cli.Row(moment(&r.At, ""), cell(r.Caller), cell(r.Limit), cell(keyparts.Join(r.Parts)), cli.Count(r.Count), cell(r.Reason)))
+		rows = append(rows, cli.Row(moment(&r.At, ""), cell(r.Caller), cell(r.Limit), cell(keyparts.Join(r.Parts)),
+			cli.Count(r.Count), cli.Count(r.Needed), cli.Count(r.Left), cell(r.Reason)))
 	}
 	cli.Table(w, rows...)
 }

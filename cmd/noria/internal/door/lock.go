@@ -24,8 +24,8 @@ const (
 	Operator                   // admins, or all callers unless Lock.NeedsAdmin is set; for routes that change something
 	Admin                      // callers with an admin's token, whatever the settings are
 	Staff                      // as Admin, but also with a token for reading only
-	Reader                     // callers for whom Lock.SeesKeys is true; for routes that show the names of callers
-	Changer                    // callers for whom Lock.MayChange is true; for routes that change limits or API keys
+	Reader                     // callers that Lock.SeesKeys allows; for routes that show the names of callers
+	Changer                    // callers that Lock.MayChange allows; for routes that change limits or API keys
 )
 
 // A Lock has the certificates and tokens of a port, and decides who has which Access. A nil field protects nothing.

@@ -46,9 +46,9 @@ func (k *Lock) WhyNot(r *http.Request) string {
 	}
 }
 
-// Who returns the name under which the changes of r are recorded: the name of its admin's token, or else a word and the caller's
+// SenderName returns the name under which the changes of r are recorded: the name of its admin's token, or else a word and the caller's
 // address. No token can have a name of the second kind.
-func Who(r *http.Request) string {
+func SenderName(r *http.Request) string {
 	if name, _, ok := bearer.Operator(r); ok {
 		return name
 	}

@@ -52,7 +52,7 @@ func answerChange[Q, A any](s *Server, change func(ctx context.Context, who stri
 			s.answerDesk(w, r, nil, err)
 			return
 		}
-		who := door.Who(r)
+		who := door.SenderName(r)
 		if !s.Locks.Admin.MayChange(r) { // the token was removed while the body arrived
 			s.answerDesk(w, r, nil, fmt.Errorf("%w: %s", transport.ErrForbidden, s.Locks.Admin.WhyNot(r)))
 			return
