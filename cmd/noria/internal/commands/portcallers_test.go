@@ -129,6 +129,7 @@ func newLockFiles(t *testing.T) *lockFiles {
 type way struct {
 	name      string
 	args      []string
+	config    string         // text of the configuration file
 	far       bool           // whether other machines can reach the node
 	tls       string         // scheme of --api and --admin: "https", or "" for http
 	clientCA  bool           // whether --api asks for certificates

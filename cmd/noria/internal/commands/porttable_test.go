@@ -196,7 +196,7 @@ type openedNode struct {
 // openNode starts a node in the way w. The node stops at the end of the test.
 func openNode(t *testing.T, w way, args ...string) *openedNode {
 	t.Helper()
-	s, err := told(t, "", nil, slices.Concat(free("--name", "a", "--members-dir", "off"), w.args, args)...)
+	s, err := told(t, w.config, nil, slices.Concat(free("--name", "a", "--members-dir", "off"), w.args, args)...)
 	if err != nil {
 		t.Fatal(err)
 	}

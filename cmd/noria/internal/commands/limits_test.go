@@ -1,0 +1,228 @@
+package commands
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"unicode"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+// annsKey is the API key of the caller ann in deskPolicy.
+const annsKey = "key-of-ann-0123456789"
+
+// deskFile writes text to a new file, and returns its path.
+func deskFile(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// deskPolicy returns a policy with quotas that have no period, so that no test depends on the time of day.
+func deskPolicy(t *testing.T) string {
+	t.Helper()
+	keys := deskFile(t, fmt.Sprintf("keys: [{sha256: %x, id: ann, tier: pro, org: acme}]", sha256.Sum256([]byte(annsKey))))
+	return "identities: {keys: {file: " + keys + `}}
+limits:
+  calls: {key: identity.id, tiers: {pro: quota 2, default: quota 1}}
+  team: {key: identity.org, limit: quota 100}
+routes: {web: {limits: [calls, team]}}
+`
+}
+
+// A supportDesk runs commands against a node with deskPolicy.
+type supportDesk struct {
+	t     *testing.T
+	ready readyLine
+}
+
+func newSupportDesk(t *testing.T) supportDesk {
+	t.Helper()
+	_, ready := serveNode(t, "--config", deskFile(t, deskPolicy(t)), "--members-dir", "off")
+	return supportDesk{t, ready}
+}
+
+// run runs a command whose arguments are separated by |. It fails unless the command ends with the given status.
+func (d supportDesk) run(status int, line string) (stdout, stderr string) {
+	d.t.Helper()
+	got, stdout, stderr := once(d.t, []string{"NORIA_CLIENT_ADMIN=" + d.ready.Admin, "NORIA_CLIENT_TIMEOUT=" + patience.String()}, strings.Split(line, "|")...)
+	if got != status {
+		d.t.Fatalf("%q ends with %d, want %d:\n%s%s", line, got, status, stdout, stderr)
+	}
+	return stdout, stderr
+}
+
+// shows runs a command, and fails unless its output has the wanted texts in their order. In them, | stands between the cells of a
+// table. It returns the standard error.
+func (d supportDesk) shows(line string, want ...string) (stderr string) {
+	d.t.Helper()
+	out, stderr := d.run(cli.StatusFine, line)
+	rest := regexp.MustCompile(`  +`).ReplaceAllString(out, "|")
+	for _, w := range want {
+		var found bool
+		if _, rest, found = strings.Cut(rest, w); !found {
+			d.t.Fatalf("%q prints\n%s\nwant %q", line, out, want)
+		}
+	}
+	return stderr
+}
+
+// annGets fails unless ann's next requests get the given statuses.
+func (d supportDesk) annGets(statuses ...int) {
+	d.t.Helper()
+	for i, want := range statuses {
+		q, err := http.NewRequestWithContext(d.t.Context(), http.MethodGet, "http://"+d.ready.API+"/v1/auth/web", nil)
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		q.Header.Set("Authorization", "Bearer "+annsKey)
+		res, err := http.DefaultClient.Do(q)
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		if res.Body.Close(); res.StatusCode != want {
+			d.t.Fatalf("request %d of ann gets %s, want %d", i+1, res.Status, want)
+		}
+	}
+}
+
+// Support finds a refused caller by name, sees why, and changes its limit. Each change shows its effect, and is in the history.
+func TestSupportCase(t *testing.T) {
+	t.Parallel()
+	d := newSupportDesk(t)
+	d.annGets(200, 200, 429)
+	d.shows("usage|ann", "ann, tier pro (api key), organisation acme", "calls|identity.id=ann|quota 2|tier pro|2|0|0|never",
+		"team|identity.org=acme|quota 100|policy|2|0|98", "Last refusals", "|ann|calls|identity.id=ann|1|1|0|")
+	d.shows("usage|--for|identity.org=acme|--limit|team", "team|identity.org=acme|quota 100")
+	d.shows("usage|newcomer|--tier|pro", "tier pro (given)", "calls|identity.id=newcomer|quota 2")
+	d.shows("limits", "calls|requests|identity.id|3|1|0|default: quota 1; pro: quota 2", "Nearest", "calls|identity.id=ann")
+
+	const grant = "limits|grant|calls|--for|identity.id=ann|1|--id|ticket-1"
+	if errs := d.shows(grant, "before|quota 2", "after|quota 3", "at 1 of 1 node", "quota 3|tier pro + 1 grant|2|0|1"); !strings.Contains(errs, "--state") {
+		t.Errorf("a change that no node saves warns %q", errs)
+	}
+	d.shows(grant, "Nothing was changed", "quota 3|")
+	d.annGets(200, 429)
+
+	d.shows("limits|set|--why|launch|calls|quota 10|--for|identity.id=ann|--until|7d", "after|quota 10 until", "quota 11|override + 1 grant|3|0|8")
+	d.shows("limits|list|calls|--name|ann", "identity.id=ann|quota 10|-|", "|anonymous at 127.0.0.1|launch", "identity.id=ann|+1|ticket-1")
+	d.shows("limits|remove|calls|--id|ticket-1", "quota 10|override|3|0|7")
+	d.shows("limits|remove|calls|--for|identity.id=ann", "quota 2|tier pro")
+	d.annGets(429)
+	d.shows("limits|reset|calls|--for|identity.id=ann", "quota 2|tier pro|0|0|2")
+	d.annGets(200)
+	d.shows("limits|set|calls|--for|tier=pro|deny", "after|deny")
+	d.annGets(429)
+	d.shows("limits|history|--name|ann", "|reset|", "|remove|", "|remove|", "|set|", "|launch", "|grant|")
+
+	var u callers.Usage
+	out, _ := d.run(cli.StatusFine, "usage|ann|--limit|calls|--output|json")
+	if err := json.Unmarshal([]byte(out), &u); err != nil || len(u.Limits) != 1 || u.Limits[0].Amount != "deny" {
+		t.Errorf("usage prints %s: %v", out, err)
+	}
+}
+
+// A refused change has a status and a reason, and changes nothing.
+func TestRefusedChanges(t *testing.T) {
+	t.Parallel()
+	d := newSupportDesk(t)
+	for _, c := range []struct {
+		line   string
+		status int
+		want   string
+	}{
+		{"limits|set|cals|--for|identity.id=ann|deny", cli.StatusUsage, "did you mean calls?"},
+		{"limits|set|calls|--for|model=x|deny", cli.StatusUsage, `no part "model"`},
+		{"limits|set|calls|--for|identity.id=ann|deny|--until|2020-01-01", cli.StatusUsage, "in the past"},
+		{"limits|set|calls|--for|identity.id=ann|HTTPS", cli.StatusUsage, "no amount"},
+		{"limits|remove|calls|--for|identity.id=ann", cli.StatusFailed, "no override"},
+		{"limits|remove|calls|--id|t", cli.StatusFailed, "no grant"},
+		{"limits|import|" + deskFile(t, `{"changes":[{"acton":"set"}]}`), cli.StatusUsage, `unknown field "acton"`},
+		{"limits|import|" + deskFile(t, `{"changes":[]} {}`), cli.StatusUsage, "more after"},
+		{"usage|ann|--admin|" + d.ready.API, cli.StatusUnreachable, "no such path"},
+	} {
+		if out, errs := d.run(c.status, c.line); out != "" || !strings.Contains(errs, c.want) {
+			t.Errorf("%q prints %q and %q, want only the error %q", c.line, out, errs, c.want)
+		}
+	}
+	d.shows("limits|history", "No change is known")
+}
+
+// Names and reasons cannot move a terminal's cursor, or begin a line.
+func TestDeskPrintsText(t *testing.T) {
+	t.Parallel()
+	d := newSupportDesk(t)
+	const text = "x\x1b[2J\u009b\u202e\t\nforged"
+	for _, line := range []string{
+		"limits|set|calls|deny|--for|identity.id=" + text + "|--why|" + text,
+		"usage|" + text, "usage|unknown" + text, "usage|" + text + "|--output|json", "limits|list", "limits|history", "limits|export",
+	} {
+		out, errs := d.run(cli.StatusFine, line)
+		all := out + errs
+		if !strings.Contains(all, "forged") || strings.Contains(all, "\nforged") || strings.ContainsFunc(all, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) }) {
+			t.Errorf("%q prints %q", line, all)
+		}
+	}
+}
+
+// An import makes the entries of an export, over several batches and pages. A second import changes nothing, and ended entries are skipped.
+func TestExportImport(t *testing.T) {
+	t.Parallel()
+	from, to := newSupportDesk(t), newSupportDesk(t)
+	changes := []string{
+		`{"action":"set","limit":"calls","for":{"identity.id":"gone"},"amount":"deny","until":"2020-01-01T00:00:00Z"}`,
+		`{"action":"grant","limit":"calls","for":{"identity.id":"ann"},"amount":"5","id":"t-1","until":"7d","why":"<b>\n"}`,
+	}
+	for i := range callers.MaxChanges {
+		changes = append(changes, fmt.Sprintf(`{"action":"set","limit":"calls","for":{"identity.id":"u%d"},"amount":"quota %d"}`, i, i+1))
+	}
+	file := func(changes ...string) string { return deskFile(t, `{"changes":[`+strings.Join(changes, ",")+"]}") }
+	if errs := from.shows("limits|import|"+file(changes...), "1,001 changed, 0 unchanged, 1 ended"); !strings.Contains(errs, "identity.id=gone is skipped") {
+		t.Errorf("import warns %q, want the entry that has ended", errs)
+	}
+	exported, _ := from.run(cli.StatusFine, "limits|export")
+	path := deskFile(t, exported)
+	to.shows("limits|import|"+path, "1,001 changed, 0 unchanged")
+	to.shows("limits|import|"+path, "0 changed, 1,001 unchanged")
+	if again, _ := to.run(cli.StatusFine, "limits|export"); again != exported {
+		t.Errorf("the export after an import differs:\n%.500s\nwant\n%.500s", again, exported)
+	}
+	for _, list := range []string{"limits|list", "limits|history"} {
+		if out, _ := to.run(cli.StatusFine, list); strings.Count(out, "\n") != 1+1001 {
+			t.Errorf("%q prints %d lines, want a header and all 1,001", list, strings.Count(out, "\n"))
+		}
+	}
+	bad := slices.Concat(changes[2:], []string{`{"action":"set","limit":"nothing","for":{"a":"b"},"amount":"deny"}`})
+	if _, errs := to.run(cli.StatusUsage, "limits|import|"+file(bad...)); !strings.Contains(errs, "the first 1,000 changes are imported") {
+		t.Errorf("an import whose second batch is refused ends with %q", errs)
+	}
+}
+
+// Commands show a key in its parts, and a peek does not pass a caller's name off as a full bucket.
+func TestRawKeys(t *testing.T) {
+	t.Parallel()
+	d := newSupportDesk(t)
+	d.shows("ring|5:calls3:ann|user:42", "calls: ann|", "user:42|")
+	d.shows("ring|5:calls3:ann|--output|json", `"key":"5:calls3:ann","shown":"calls: ann"`)
+	check := "check|ann|quota 5|--node|" + d.ready.GRPC
+	if errs := d.shows(check+"|--cost|0", "allowed"); !strings.Contains(errs, `no bucket named "ann"`) || !strings.Contains(errs, "noria usage ann") {
+		t.Errorf("a peek without a bucket explains %q", errs)
+	}
+	for _, line := range []string{check, check + "|--cost|0"} {
+		if errs := d.shows(line, "remaining|4"); errs != "" {
+			t.Errorf("%q explains %q, although there is a bucket", line, errs)
+		}
+	}
+}

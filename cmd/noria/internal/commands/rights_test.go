@@ -1,0 +1,218 @@
+package commands
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
+)
+
+// The tokens of the tests of rights.
+const (
+	mariasToken = "token-of-maria-0123456789"
+	suesToken   = "token-of-sue-0123456789" // for reading only
+	appsToken   = "token-of-the-app-0123456789"
+)
+
+// adminsFlag returns the flag for a file with the tokens of maria and sue.
+func adminsFlag(t *testing.T) string {
+	t.Helper()
+	return "--admin-token-file=" + deskFile(t, "maria "+mariasToken+"\nsue "+suesToken+" read-only\n")
+}
+
+// blockAnn is the body of a valid change.
+const blockAnn = `{"changes":[{"action":"set","limit":"calls","for":{"identity.id":"ann"},"amount":"deny"}]}`
+
+// An adminSender sends requests to an admin port.
+type adminSender struct {
+	far    bool   // whether it appears to be on another machine
+	host   string // replaces the address in the header Host
+	token  string
+	header map[string]string
+}
+
+// send sends a GET to n, or a POST of JSON if there is a body.
+func (s adminSender) send(t *testing.T, n *openedNode, target, body string) (status int, answer string) {
+	t.Helper()
+	at, method := n.Addresses()[settings.PortAdmin], http.MethodGet
+	if s.far {
+		at = n.far["admin"]
+	}
+	if body != "" {
+		method = http.MethodPost
+	}
+	q, err := http.NewRequestWithContext(t.Context(), method, "http://"+at+target, strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	q.Host, q.Close = cmp.Or(s.host, q.Host), true
+	q.Header.Set("Content-Type", "application/json")
+	q.Header.Set("X-Noria-Token", s.token)
+	for name, value := range s.header {
+		q.Header.Set(name, value)
+	}
+	res, err := http.DefaultClient.Do(q)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	b, err := io.ReadAll(res.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return res.StatusCode, string(b)
+}
+
+// With each kind of tokens, the senders that security.md names see callers and change limits, and /whoami agrees.
+func TestRightsOverCallers(t *testing.T) {
+	t.Parallel()
+	senders := map[string]adminSender{
+		"near": {}, "far": {far: true}, "rebound": {host: "shop.example"}, "app": {far: true, token: appsToken}, "near-app": {token: appsToken},
+		"sue": {far: true, token: suesToken}, "near-sue": {token: suesToken}, "maria": {far: true, token: mariasToken},
+	}
+	const near = "near near-app near-sue "
+	apps := "--api-token-file=" + deskFile(t, "app "+appsToken)
+	for name, c := range map[string]struct {
+		args           []string
+		reads, changes string
+		who, wayOut    string
+	}{
+		"no tokens":         {[]string{"--insecure"}, near, near, "anonymous at 127.0.0.1", "--admin-token-file"},
+		"tokens of callers": {[]string{apps}, near, "", "", "--admin-token-file"},
+		"needs a token":     {[]string{"--admin-needs-token"}, "", "", "", "--admin-token-file"},
+		"tokens of admins":  {[]string{"--insecure", apps, adminsFlag(t)}, "sue near-sue maria ", "maria ", "maria", "token"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := openNode(t, way{args: c.args, config: deskPolicy(t)})
+			for name, s := range senders {
+				reads, changes := strings.Contains(" "+c.reads, " "+name+" "), strings.Contains(" "+c.changes, " "+name+" ")
+				if status, answer := s.send(t, n, "/usage?name=ann", ""); (status == http.StatusOK) != reads {
+					t.Errorf("%s asks for usage: %d %s", name, status, answer)
+				}
+				status, answer := s.send(t, n, adminapi.PathChanges, blockAnn)
+				if (status == http.StatusOK) != changes || !changes && !strings.Contains(answer, c.wayOut) {
+					t.Errorf("%s changes a limit: %d %s", name, status, answer)
+				}
+				var rights adminapi.WhoamiAnswer
+				_, answer = s.send(t, n, adminapi.PathWhoami, "")
+				if err := json.Unmarshal([]byte(answer), &rights); err != nil || rights.Reads != reads || rights.Changes != changes || (rights.WhyNot == "") != changes {
+					t.Errorf("%s asks for its rights: %s", name, answer)
+				}
+			}
+			var who []string
+			for r := range n.Node.Ledger().View().History() {
+				who = append(who, r.Who)
+			}
+			if strings.Join(who, ", ") != c.who {
+				t.Errorf("the history has changes by %q, want one by %q", who, c.who)
+			}
+		})
+	}
+}
+
+// A page of another site changes nothing, although the browser adds the admin's token to its requests.
+func TestForeignPagesChangeNothing(t *testing.T) {
+	t.Parallel()
+	for name, args := range map[string][]string{"no tokens": nil, "tokens of admins": {adminsFlag(t)}} {
+		n := openNode(t, way{args: args, config: deskPolicy(t)})
+		send := func(header, value string) (int, string) {
+			cached := "Basic " + base64.StdEncoding.EncodeToString([]byte("any:"+mariasToken))
+			return adminSender{header: map[string]string{"Authorization": cached, header: value}}.send(t, n, adminapi.PathChanges, blockAnn)
+		}
+		for _, c := range [][3]string{
+			{"Sec-Fetch-Site", "cross-site", "foreign-page"},
+			{"Sec-Fetch-Site", "same-site", "foreign-page"},
+			{"Origin", "http://shop.example", "foreign-page"},
+			{"Origin", "http://127.0.0.1:1", "foreign-page"},
+			{"Origin", "null", "foreign-page"},
+			{"Content-Type", "text/plain", "bad-media-type"},
+			{"Content-Type", "text/plain; x=application/json", "bad-media-type"},
+			{"Content-Type", "application/x-www-form-urlencoded", "bad-media-type"},
+			{"Content-Type", "multipart/form-data; boundary=x", "bad-media-type"},
+			{"Content-Type", "", "bad-media-type"},
+		} {
+			if status, answer := send(c[0], c[1]); !strings.Contains(answer, "urn:noria:problem:"+c[2]) {
+				t.Errorf("%s, with %s: %s: %d %s", name, c[0], c[1], status, answer)
+			}
+		}
+		if status, _ := (adminSender{token: mariasToken}).send(t, n, adminapi.PathChanges, ""); status != http.StatusMethodNotAllowed {
+			t.Errorf("%s: a GET of the changes has the status %d", name, status)
+		}
+		if !n.Node.Ledger().View().IsEmpty() {
+			t.Errorf("%s: a refused request has changed the ledger", name)
+		}
+		if status, answer := send("Sec-Fetch-Site", "same-origin"); status != http.StatusOK {
+			t.Errorf("%s: the node's own page gets %d %s", name, status, answer)
+		}
+	}
+}
+
+// The routes about callers refuse what they do not know, with the reason.
+func TestDeskRefusesBadRequests(t *testing.T) {
+	t.Parallel()
+	n := openNode(t, way{config: deskPolicy(t)})
+	for _, c := range []struct {
+		target, body string
+		status       int
+		want         string
+	}{
+		{"/usage?nam=ann", "", 400, "want name or for"},
+		{"/usage?name=ann&name=bob", "", 400, "repeated"},
+		{"/usage?name=%zz", "", 400, "escape"},
+		{"/usage?for=ann", "", 400, "PART=VALUE"},
+		{"/limits?limit=calls", "", 400, "want none"},
+		{"/limits/overrides?most=0", "", 400, "from 1 to 1000"},
+		{"/limits/history?after=x", "", 400, "next"},
+		{"/limits/changes?dry=1", blockAnn, 400, "want none"},
+		{"/limits/changes", blockAnn + blockAnn, 400, "one object"},
+		{"/limits/changes", "[]", 400, "JSON object"},
+		{"/limits/changes", `{"changes":[{"amount":5}]}`, 400, "amount is a JSON number, want a string"},
+		{"/limits/changes", strings.Replace(blockAnn, "amount", "budget", 1), 400, `unknown field \"budget\"`},
+		{"/limits/changes", `{"changes":[{"action":"remove","limit":"calls","for":{"identity.id":"ann"}}]}`, 404, "no-such-entry"},
+	} {
+		if status, answer := (adminSender{}).send(t, n, c.target, c.body); status != c.status || !strings.Contains(answer, c.want) {
+			t.Errorf("%s with %s: %d %s, want %d and %q", c.target, c.body, status, answer, c.status, c.want)
+		}
+	}
+	if !n.Node.Ledger().View().IsEmpty() {
+		t.Error("a refused request has changed the ledger")
+	}
+}
+
+// Commands with a token for reading only see callers and change nothing. Without a token, no page shows a caller's name.
+func TestCommandsOfReader(t *testing.T) {
+	t.Parallel()
+	_, ready := serveNode(t, "--config", deskFile(t, deskPolicy(t)), "--members-dir", "off", adminsFlag(t), "--api-token-file", deskFile(t, "app "+appsToken))
+	d := supportDesk{t, ready}
+	maria, sue := "|--token-file|"+deskFile(t, "maria "+mariasToken), "|--token-file|"+deskFile(t, "sue "+suesToken)
+	d.shows("limits|set|calls|--for|identity.id=zora|deny"+maria, "after|deny")
+	d.shows("limits|history"+sue, "|maria|set|calls|identity.id=zora")
+	d.shows("usage|zora"+sue, "deny|override")
+	for _, line := range []string{
+		"limits|remove|calls|--for|identity.id=zora", "api-keys|create|--id|zora", "keys|rotate", "members|forget|b|--yes", "check|k|1/s|--node|" + ready.GRPC,
+	} {
+		if _, errs := d.run(cli.StatusUsage, line+sue); !strings.Contains(errs, "for reading only") {
+			t.Errorf("%q with a token for reading only ends with %q", line, errs)
+		}
+	}
+	if _, errs := d.run(cli.StatusUsage, "limits|list"); !strings.Contains(errs, "--token-file") {
+		t.Errorf("a list without a token ends with %q", errs)
+	}
+	d.shows("events|--list"+sue, "zora")
+	if out, _ := d.run(cli.StatusFine, "events|--list|--output|json"); strings.Contains(out, "zora") || strings.Contains(out, "maria") {
+		t.Errorf("without a token, the events have names: %s", out)
+	}
+	for _, path := range []string{"/status", "/metrics", "/console/state"} {
+		if status, body := fetch(t, "http://"+ready.Admin+path); status != http.StatusOK || strings.Contains(body, "zora") {
+			t.Errorf("without a token, %s has the status %d, or the caller's name", path, status)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package bearer_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/watch"
+)
+
+const reader = "readers-token-0123456789"
+
+// Only the exact word read-only may follow a token, so that a misspelled one makes no admin.
+func TestParseReadOnly(t *testing.T) {
+	all, err := bearer.Parse([]byte("root " + admin + "\nsue " + reader + " read-only\r\nread-only " + digest(alice) + " read-only\n"))
+	if err != nil || len(all) != 3 || all[0].ReadOnly || !all[1].ReadOnly || !all[2].ReadOnly {
+		t.Errorf("Parse = %+v, %v, want an admin and two readers", all, err)
+	}
+	for _, rest := range []string{"readonly", "READ-ONLY", "read-only read-only", "# read-only"} {
+		if _, err := bearer.Parse([]byte("sue " + reader + " " + rest)); err == nil || !strings.Contains(err.Error(), "nothing or read-only") {
+			t.Errorf("with %q after the token, Parse returns %v", rest, err)
+		}
+	}
+}
+
+// ask sends a request with token through g. It returns the answer, and the request that the handler got, or nil.
+func ask(g bearer.Guard, token string) (w *httptest.ResponseRecorder, admitted *http.Request) {
+	g.Refuse = func(w http.ResponseWriter, _ *http.Request, err error) {
+		w.WriteHeader(transport.FailureOf(err).Status)
+	}
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil)
+	r.Header.Set(bearer.Header, token)
+	g.Wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { admitted = r })).ServeHTTP(w, r)
+	return w, admitted
+}
+
+// A token for reading only opens nothing but a guard with Readers, and is no admin's there.
+func TestGuardReadOnly(t *testing.T) {
+	tokens := tokensOf(t, "sue "+reader+" read-only")
+	if name, ok := tokens.Name(reader); ok {
+		t.Errorf("Name = %q, so programs that know no such tokens would admit it", name)
+	}
+	for name, g := range map[string]bearer.Guard{
+		"as an admin's":    {Admin: tokens},
+		"at an open route": {Admin: tokens, Open: func(*http.Request) bool { return true }},
+		"as a caller's":    {Tokens: tokens, Readers: true},
+	} {
+		if w, r := ask(g, reader); r != nil || w.Code != http.StatusForbidden || w.Header().Get("WWW-Authenticate") != "" {
+			t.Errorf("%s: status %d, header %v, want 403 without a challenge", name, w.Code, w.Header())
+		}
+	}
+	w, r := ask(bearer.Guard{Admin: tokens, Readers: true}, reader)
+	if r == nil {
+		t.Fatalf("a guard with Readers answers %d", w.Code)
+	}
+	if name, isReadOnly, ok := bearer.Operator(r); name != "sue" || !isReadOnly || !ok || bearer.Admin(r) {
+		t.Errorf("Operator = %q, %v, %v and Admin = %v, want sue, who only reads", name, isReadOnly, ok, bearer.Admin(r))
+	}
+}
+
+// A request under way loses an admin's rights when its token becomes one for reading only.
+func TestAdminBecomesReader(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		path := written(t, "root "+admin)
+		tokens, err := bearer.New(path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() { _ = tokens.Run(t.Context()) }()
+		_, r := ask(bearer.Guard{Admin: tokens}, admin)
+		if r == nil || !bearer.Admin(r) {
+			t.Fatal("the token is no admin's")
+		}
+		if err := os.WriteFile(path, []byte("root "+admin+" read-only"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * watch.Every)
+		if _, isReadOnly, ok := bearer.Operator(r); bearer.Admin(r) || !isReadOnly || !ok {
+			t.Errorf("Admin = %v, Operator = %v, %v, want a reader", bearer.Admin(r), isReadOnly, ok)
+		}
+	})
+}
