@@ -79,7 +79,7 @@ func TestNodeBeforeEnvironment(t *testing.T) {
 // Each command that asks a node by --admin needs no other address, and ignores a node in the environment.
 func TestAdminAlone(t *testing.T) {
 	flags, _ := keyringFlags(t, "--name", "a")
-	_, ready := serveNode(t, flags...)
+	_, ready := serveNode(t, append(flags, "--config", deskFile(t, deskPolicy(t)))...)
 	key := filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(key, []byte("ZmVkY2JhOTg3NjU0MzIxMA==\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -94,6 +94,16 @@ func TestAdminAlone(t *testing.T) {
 		"noria members forget": {[]string{"b", "--yes"}, "no such member"},
 		"noria events":         {args: []string{"--list"}},
 		"noria top":            {args: []string{"--output", "json"}},
+
+		"noria usage":           {args: []string{"ann"}},
+		"noria limits set":      {args: []string{"calls", "--for", "identity.id=ann", "deny"}},
+		"noria limits grant":    {args: []string{"calls", "--for", "identity.id=ann", "5", "--id", "t"}},
+		"noria limits reset":    {args: []string{"calls", "--for", "identity.id=ann"}},
+		"noria limits remove":   {[]string{"calls", "--for", "identity.id=bob"}, "no override"},
+		"noria limits import":   {args: []string{deskFile(t, strings.Replace(blockAnn, "ann", "eve", 1))}},
+		"noria api-keys create": {args: []string{"--id", "bob"}},
+		"noria api-keys revoke": {[]string{"--id", "kim"}, "not found"},
+		"noria api-keys rotate": {[]string{"--id", "kim"}, "not found"},
 	}
 	var asked []string
 	for _, c := range all(newRoot(&cli.Process{})) {
@@ -105,7 +115,7 @@ func TestAdminAlone(t *testing.T) {
 		line := slices.Concat(strings.Fields(c.CommandPath())[1:], need.args, []string{"--admin", ready.Admin, "--token-file", flags[3]})
 		for _, env := range [][]string{nil, {"NORIA_CLIENT_NODE=" + ready.Peer}} {
 			r := start(t, env, line...)
-			if c.Name() == "top" { // it runs until it is stopped
+			if c.CommandPath() == "noria top" { // it runs until it is stopped
 				r.line(r.out, `"node":"a"`)
 				r.stop()
 			}
