@@ -13,6 +13,14 @@ export class Feed {
 
   empty() { this.root.replaceChildren(el("li", { class: "empty" }, "Nothing yet: members that join, leave or die, partitions that move, and changes of limits show up here.")); }
 
+  /** admin forgets all events when the right to see keys changes. The new stream sends them again, with or without names. */
+  admin(may) {
+    if (this.may === may) return;
+    this.may = may;
+    this.known.clear();
+    this.empty();
+  }
+
   /** add shows events, the oldest of them first. */
   add(events) {
     for (const e of events) {

@@ -25,7 +25,7 @@ function row(l, rights) {
       l.overrides > 0 && el("small", null, el("a", { href: href("overrides", { limit: l.limit }) }, l.overrides === 1 ? "1 override or grant" : `${num(l.overrides)} overrides and grants`))],
     num(l.requests),
     l.refusals > 0 ? [el("span", { class: "no" }, num(l.refusals)), el("small", null, `${Math.min(100, (100 * l.refusals) / Math.max(1, l.requests)).toFixed(1)} %`)] : "0",
-    l.nearest?.length ? el("ol", { class: "nearest" }, l.nearest.map(nearRow)) : el("span", { class: "note" }, "Every bucket is full."),
+    l.nearest?.length ? el("ol", { class: "nearest" }, l.nearest.map(nearRow)) : el("span", { class: "note" }, "Nobody is near it."),
   ];
   return rights.changes ? [...cells, button("Change", () => openFor([l]), { "aria-label": `Change: ${l.limit}` })] : cells;
 }

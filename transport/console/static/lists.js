@@ -69,7 +69,7 @@ export function overrideTable(list, rights, none) {
 /** historyTable shows records of changes, or the sentence none. */
 export function historyTable(list, none) {
   return table(["When", "Change", "For", "Before and after", "Why", "By"], (list || []).map((r) => [
-    moment(r.at), [el("b", null, r.action), " ", r.limit ? visible(r.limit) : "API key"], visible(r.for) || "all callers", difference(r), visible(r.why || ""),
+    moment(r.at), [el("b", null, r.action), " ", visible(r.limit || "")], visible(r.for) || "all callers", difference(r), visible(r.why || ""),
     [visible(r.who), el("small", null, `at ${visible(r.node)}`)],
   ]), none);
 }

@@ -28,13 +28,11 @@ const stream = new Stream("console/live?back=60", {
     if (h.samples?.length) chart.start(h.samples);
     if (hasToken() && !h.admin) refused();
     lost("");
+    feed.admin(h.admin);
     desk.identify();
   },
   state: show,
-  events(list) {
-    feed.add(list);
-    if (list.some((e) => e.change)) desk.refresh();
-  },
+  events(list) { feed.add(list); },
   refused,
   bye(why) { lost(`Disconnected: ${why}. Trying again.`); },
   down(why, wait) { desk.identify(); lost(`No connection to the node (${why}). Trying again${wait > 900 ? ` in ${Math.round(wait / 1000)} s` : ""}.`); },
@@ -70,6 +68,7 @@ function lost(why) {
 function refused() {
   setToken("");
   hot.refused();
+  feed.admin(false);
   desk.identify();
 }
 

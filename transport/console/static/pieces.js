@@ -110,5 +110,5 @@ export function gaps(list) { return (list || []).map((note) => el("p", { class: 
 /** notes shows the node's warnings about a change. */
 export function notes(list) { return (list || []).map((note) => el("p", { class: "notice", "data-tone": "warn" }, sentence(note))); }
 
-/** failure shows an error of the node. */
-export function failure(e) { return el("p", { class: "notice", "data-tone": "bad", role: "alert" }, sentence(e.message)); }
+/** failure shows an error of the node, without the name of its status. */
+export function failure(e) { return el("p", { class: "notice", "data-tone": "bad", role: "alert" }, sentence(e.message.replace(/^(bad request|not found|conflict): /, ""))); }
