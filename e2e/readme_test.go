@@ -274,7 +274,7 @@ func (f *demoFleet) typeLines(t *testing.T, dir string) {
 	lines := 0
 	for _, line := range f.Log.Lines() {
 		command := strings.TrimSpace(line)
-		if !strings.HasPrefix(command, "curl ") && !strings.Contains(command, " check user:") {
+		if !strings.HasPrefix(command, "curl ") && !regexp.MustCompile(` (check user:|usage |limits grant )`).MatchString(command) {
 			continue
 		}
 		lines++
@@ -282,7 +282,7 @@ func (f *demoFleet) typeLines(t *testing.T, dir string) {
 		if status != fine {
 			t.Errorf("%s: exit status %d\n%s", command, status, out)
 		}
-		if m := regexp.MustCompile(`\b(\d+) left|"remaining":(\d+)|\bremaining\s+(\d+)`).FindStringSubmatch(out); m != nil {
+		if m := regexp.MustCompile(`\b(\d+) left|"remaining":(\d+)|\bremaining\s+(\d+)`).FindStringSubmatch(out); m != nil && strings.Contains(command, "user:42") {
 			left = append(left, strings.Join(m[1:], ""))
 		}
 	}

@@ -120,6 +120,11 @@ func (f *Fleet) run(ctx context.Context, p *cli.Process) error {
 		if err := f.agree(gctx, nodes); err != nil || gctx.Err() != nil {
 			return err
 		}
+		if f.show != nil {
+			if err := sendFirstCalls(gctx, nodes[0].Addresses()[settings.PortHTTP]); err != nil && gctx.Err() == nil {
+				log.Error("the demo has no callers to show", "err", err)
+			}
+		}
 		return f.out.Print(p.Stdout, f.data(nodes), f.screen(p.Program, p.Paint(p.Stdout), nodes))
 	})
 	if err := g.Wait(); err != nil {

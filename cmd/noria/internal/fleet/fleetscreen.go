@@ -160,16 +160,17 @@ func (f *Fleet) screen(program string, c cli.Paint, nodes []*server.Server) func
 		if f.show != nil {
 			first, last := d.Nodes[0], d.Nodes[len(d.Nodes)-1]
 			say("Ask a gateway as the client of a language model does; \""+program+" config sample\" prints its policy:", f.show.lines(first.HTTP, last.HTTP))
+			say("See why "+refusedCaller+" was refused a moment ago, and grant more:", f.deskLines(program, first))
 		}
 		say("Ask any of the limiters, they share every bucket:", f.lines(program, d.Nodes))
-		fmt.Fprintf(w, "\nSee them at work at %s, or with %s.\n", c.Bold(f.scheme()+d.Nodes[0].Admin+"/console"), c.Bold(f.top(program, d.Nodes[0])))
+		fmt.Fprintf(w, "\nSee them at work at %s, or with %s.\n", c.Bold(f.scheme()+d.Nodes[0].Admin+"/console"), c.Bold(program+" top"+f.adminFlags(d.Nodes[0])))
 		fmt.Fprintln(w, "\nCtrl-C stops all of them.")
 	}
 }
 
-// top returns the command that shows the fleet at work.
-func (f *Fleet) top(program string, first Node) string {
-	line := program + " top --admin " + first.Admin
+// adminFlags returns the flags with which a command reaches the admin port of n, after a space.
+func (f *Fleet) adminFlags(n Node) string {
+	line := " --admin " + n.Admin
 	if f.secure != "" {
 		line += " --secure " + f.secure
 	}
