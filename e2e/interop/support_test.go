@@ -1,0 +1,275 @@
+package interop
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/transcript"
+	"github.com/noriahq/noria/transport/gateway/demo"
+)
+
+// The tokens of the admin port.
+const (
+	deskToken   = "of-the-desk-0123456789"
+	readerToken = "of-the-auditor-0123456789"
+)
+
+// startDesk starts two gateways with the policy of docs/tasks/support.md, in front of a demo upstream.
+func startDesk(t *testing.T) []*harness.Node {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/tasks/support.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	upstream := httptest.NewServer(demo.New(demo.Config{}))
+	t.Cleanup(upstream.Close)
+	dir := t.TempDir()
+	for name, text := range map[string]string{
+		"noria.yaml":   strings.ReplaceAll(transcript.Files(string(page))["noria.yaml"], "http://127.0.0.1:9009", upstream.URL),
+		"admin.tokens": "desk " + deskToken + "\nauditor " + readerToken + " read-only\n",
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var nodes []*harness.Node
+	for _, name := range []string{"fra-1", "fra-2"} {
+		nodes = append(nodes, joinNamed(t, "shop", name, nodes, "--config", filepath.Join(dir, "noria.yaml"), "--http", "127.0.0.1:0",
+			"--admin-token-file", filepath.Join(dir, "admin.tokens"), "--peer-wait", "30s"))
+	}
+	return nodes
+}
+
+// wantCall calls a model through n with an API key, and ends the test unless the answer has the given status. The upstream's answer
+// has the given number of tokens.
+func wantCall(t *testing.T, n *harness.Node, key string, tokens, status int) {
+	t.Helper()
+	body := strings.NewReader(`{"model":"gpt-4o","messages":[{"role":"user","content":"Hi"}]}`)
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+n.Addr.HTTP+"/v1/chat/completions", body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Header = http.Header{"Authorization": {"Bearer " + key}, "X-Demo-Output-Tokens": {fmt.Sprint(tokens)}}
+	answer, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	if text, err := io.ReadAll(answer.Body); err != nil || answer.StatusCode != status {
+		t.Fatalf("the call is answered %d, want %d: %s %v", answer.StatusCode, status, text, err)
+	}
+}
+
+func (b *browser) click(selector string) {
+	b.t.Helper()
+	b.do(map[string]any{"do": "click", "on": selector}, nil)
+}
+
+// fill types values into the open form. The arguments are pairs of a field's name and its value.
+func (b *browser) fill(pairs ...string) {
+	b.t.Helper()
+	for pair := range slices.Chunk(pairs, 2) {
+		b.do(map[string]any{"do": "type", "into": fmt.Sprintf("#form [name=%q]", pair[0]), "text": pair[1]}, nil)
+	}
+}
+
+// send sends the open form with a double click, and waits until the form has the given words.
+func (b *browser) send(words string) *sight {
+	b.t.Helper()
+	b.do(map[string]any{"do": "click", "on": "#form form button.main", "count": 2}, nil)
+	return b.until("the answer "+words, func(s *sight) bool { return strings.Contains(s.Form, words) })
+}
+
+func (b *browser) closeForm() {
+	b.t.Helper()
+	b.do(map[string]any{"do": "press", "key": "Escape"}, nil)
+}
+
+// untilCard waits until the card with the given ID has all the texts.
+func (b *browser) untilCard(id string, texts ...string) *sight {
+	b.t.Helper()
+	return b.until(fmt.Sprintf("%q in the card %s", texts, id), func(s *sight) bool {
+		return !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(s.Cards[id], text) })
+	})
+}
+
+// createKey creates an API key in the view of keys, and returns it.
+func (b *browser) createKey(id, org string) string {
+	b.t.Helper()
+	b.click(`#nav [href="#api-keys"]`)
+	b.click("#keys header button")
+	b.fill("id", id, "tier", "free", "org", org, "expires", "90d")
+	key := b.send("cannot be shown again").Secret
+	b.closeForm()
+	return key
+}
+
+// find searches for a caller.
+func (b *browser) find(name string) {
+	b.t.Helper()
+	b.do(map[string]any{"do": "type", "into": "#find input", "text": name + "\n"}, nil)
+}
+
+// review saves pictures of the view, and checks that it fits the window, can be read, and has no element that a name brought.
+func (b *browser) review(name string) {
+	b.t.Helper()
+	for _, look := range []struct {
+		width int
+		dark  bool
+	}{{390, true}, {1280, false}} {
+		b.do(map[string]any{"do": "size", "width": look.width, "height": 900}, nil)
+		b.do(map[string]any{"do": "theme", "dark": look.dark}, nil)
+		var s sight
+		var low []string
+		b.do(map[string]any{"do": "see"}, &s)
+		b.do(map[string]any{"do": "contrast"}, &low)
+		if s.Wide > 0 || s.Injected > 0 || s.Unlabelled > 0 || len(s.Foreign) > 0 || len(low) > 0 {
+			b.t.Errorf("%s at %d px: %d px too wide, %d injected elements, %d fields without a label, requests to %q, too little contrast: %q",
+				name, look.width, s.Wide, s.Injected, s.Unlabelled, s.Foreign, low)
+		}
+		if testing.Verbose() {
+			b.shoot(fmt.Sprintf("%s-%d", name, look.width))
+		}
+	}
+}
+
+// The support case of docs/tasks/support.md, behind a path prefix: an admin finds a refused caller, sees why, and grants more, and
+// the next request passes at another node. Neither a double click nor a retry grants twice. Markup in a name or a reason stays text.
+func TestConsoleSupportCase(t *testing.T) {
+	t.Parallel()
+	const (
+		name = `<img src=x onerror=alert(1)><i>ann</i>&amp;"#?`
+		why  = `<script>alert("why")</script><i>launch</i>`
+	)
+	b, nodes := openBrowser(t), startDesk(t)
+	admin, paths := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: nodes[0].Addr.Admin}), http.NewServeMux()
+	paths.Handle("/noria/", http.StripPrefix("/noria", admin))
+	paths.Handle("/console", admin) // as a program that embeds the console, and has no other route of the admin port
+	paths.Handle("/console/", admin)
+	proxy := httptest.NewServer(paths)
+	t.Cleanup(func() { proxy.CloseClientConnections(); _ = proxy.Config.Close() })
+	b.do(map[string]any{"do": "open", "url": proxy.URL + "/noria/console", "width": 1280}, nil)
+	b.until("how to log in", func(s *sight) bool { return s.View == "Callers" && strings.Contains(s.Desk, "Unlock with a token") })
+	b.do(map[string]any{"do": "unlock", "token": deskToken}, nil)
+	b.untilCard("limits", "quota 1000 per day", "Nobody is near it")
+
+	key := b.createKey(name, strings.Repeat("long", 20))
+	if s := b.untilCard("keys", name, "Active"); strings.Count(s.Cards["keys"], "Active") != 1 || s.Secret != "" {
+		t.Errorf("after a double click the keys are %q, and the page keeps the secret %q", s.Cards["keys"], s.Secret)
+	}
+	wantCall(t, nodes[1], key, 950, http.StatusOK)
+	wantCall(t, nodes[1], key, 10, http.StatusTooManyRequests)
+
+	b.click(`#nav [href="#callers"]`)
+	b.untilCard("limits", name)
+	b.review("limits")
+	b.find(name)
+	b.untilCard("refusals", "tokens", name)
+	page := b.untilCard("limits", "of 1,000 tokens left", "from tier free", "Resets").URL
+
+	b.click(`[data-limit=tokens] [data-kind=grant]`)
+	b.fill("amount", "5000", "until", "2020-01-01", "why", why)
+	b.send("past")
+	b.review("refused-grant")
+	b.fill("until", "7d")
+	b.do(map[string]any{"do": "loseAnswer"}, nil)
+	b.click("#form form button.main")
+	b.until("that no answer came", func(s *sight) bool { return strings.Contains(s.Form, "did not answer") })
+	b.send("made before")
+	b.closeForm()
+	b.untilCard("limits", "of 6,000 tokens left", why)
+	if s := b.untilCard("history", why, "desk"); strings.Count(s.Cards["history"], why) != 1 {
+		t.Errorf("the history has the grant more than once: %s", s.Cards["history"])
+	}
+	wantCall(t, nodes[1], key, 10, http.StatusOK)
+	b.review("caller")
+
+	b.blockAndRemove(nodes[1], key)
+	b.export(why)
+	b.click(`#nav [href="#fleet"]`)
+	b.do(map[string]any{"do": "look", "key": name}, nil)
+	b.until("the change among the events, and the way to the caller's page", func(s *sight) bool {
+		return s.has("amended", "launch") && strings.Contains(s.Inspector, "See all limits of "+name) && s.Injected == 0
+	})
+
+	b.find(name)
+	b.click(`#keys [data-kind=rotate]`)
+	b.fill("grace", "0")
+	next := b.send("cannot be shown again").Secret
+	b.review("rotated")
+	b.closeForm()
+	wantCall(t, nodes[1], key, 10, http.StatusUnauthorized)
+	wantCall(t, nodes[1], next, 10, http.StatusOK)
+	b.untilCard("keys", "Revoked")
+	b.click(`#keys [data-kind=revoke]`)
+	s := b.send("Done")
+	wantCall(t, nodes[1], next, 10, http.StatusUnauthorized)
+	if wrong := slices.DeleteFunc(s.Wrong, func(line string) bool { return strings.Contains(line, "status of 400") }); len(wrong) > 0 {
+		t.Errorf("the browser logged %q", wrong)
+	}
+
+	b.do(map[string]any{"do": "tab"}, nil)
+	b.do(map[string]any{"do": "open", "url": page, "width": 1280}, nil)
+	if s := b.until("the shared page without a token", func(s *sight) bool { return len(s.Events) > 0 && s.Desk != "" }); s.has("amended", "ann") || s.has("amended", "launch") {
+		t.Errorf("without a token the events are %v", s.Events)
+	}
+	b.do(map[string]any{"do": "unlock", "token": readerToken}, nil)
+	if s := b.untilCard("limits", "with a grant of +5,000"); len(s.Buttons) > 0 || !strings.Contains(s.Rights, "for reading only") {
+		t.Errorf("with a token for reading the page has the buttons %q, and the note %q", s.Buttons, s.Rights)
+	}
+	b.until("the reasons of earlier changes among the events", func(s *sight) bool { return s.has("amended", "launch") })
+
+	b.do(map[string]any{"do": "open", "url": proxy.URL + "/console#callers"}, nil)
+	b.until("only the fleet on a server without the other routes", func(s *sight) bool { return len(s.Arcs) == 2 && s.ShowsFleet && !s.HasViews })
+}
+
+// blockAndRemove blocks the caller whose page is open, and removes that override. key is the caller's API key.
+func (b *browser) blockAndRemove(n *harness.Node, key string) {
+	b.t.Helper()
+	b.click(`[data-limit=requests] [data-kind=set]`)
+	b.click(`#form [value=block]`)
+	b.send("--state") // the warning that no node saves the change
+	b.closeForm()
+	b.untilCard("limits", "Blocked")
+	wantCall(b.t, n, key, 10, http.StatusForbidden)
+	b.click(`#nav [href="#overrides"]`)
+	b.untilCard("overrides", "deny", "+5,000")
+	b.review("overrides")
+	b.do(map[string]any{"do": "type", "into": ".filter [name=limit]", "text": "requests\n"}, nil)
+	b.until("the overrides of one limit", func(s *sight) bool { return strings.Contains(s.Desk, "deny") && !strings.Contains(s.Desk, "+5,000") })
+	b.click(`#overrides [data-kind=remove]`)
+	b.send("Done")
+	b.closeForm()
+	wantCall(b.t, n, key, 10, http.StatusOK)
+}
+
+// export downloads the overrides, and checks that they are one grant with the given reason.
+func (b *browser) export(why string) {
+	b.t.Helper()
+	dir := b.t.TempDir()
+	b.click(`#nav [href="#overrides"]`)
+	b.untilCard("overrides", why)
+	b.do(map[string]any{"do": "download", "on": "#overrides header button", "dir": dir}, nil)
+	var text []byte
+	b.until("an export", func(*sight) bool {
+		text, _ = os.ReadFile(filepath.Join(dir, "overrides.json")) // an error means that it is not there yet
+		return json.Valid(text)
+	})
+	var got struct {
+		Changes []struct{ Action, Amount, Why string }
+	}
+	if err := json.Unmarshal(text, &got); err != nil || len(got.Changes) != 1 || got.Changes[0].Amount != "5000" || got.Changes[0].Why != why {
+		b.t.Errorf("the export is %s: %v", text, err)
+	}
+}
