@@ -120,7 +120,7 @@ func (f *Fleet) run(ctx context.Context, p *cli.Process) error {
 		if err := f.agree(gctx, nodes); err != nil || gctx.Err() != nil {
 			return err
 		}
-		if f.show != nil {
+		if f.show != nil && f.out.Format == "text" { // a program that reads JSON expects a fleet that has counted nothing
 			if err := sendFirstCalls(gctx, nodes[0].Addresses()[settings.PortHTTP]); err != nil && gctx.Err() == nil {
 				log.Error("the demo has no callers to show", "err", err)
 			}
