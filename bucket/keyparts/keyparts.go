@@ -16,6 +16,12 @@ type Part struct {
 // Tier is the name of the part that has a caller's tier.
 const Tier = "identity.tier"
 
+// IsID reports whether the part with the given name has a caller's ID, or its hash.
+func IsID(name string) bool {
+	name = strings.TrimSuffix(name, ".sha256")
+	return name == "identity.id" || name == "identity.namesake"
+}
+
 // Join returns parts as text for people: identity.id=ann model=gpt-4o. A value that could be misread is quoted.
 func Join(parts []Part) string {
 	words := make([]string, len(parts))

@@ -85,6 +85,12 @@ func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
 	case clientIP:
 		address, err := p.clientAddress(value)
 		return keyparts.Part{Name: name, Value: address}, err
+	case identityTier:
+		if _, isNamed := l.tiers[value]; !isNamed && slices.Contains(l.parts, part{what: grantedTier}) {
+			return keyparts.Part{}, fmt.Errorf("callers of the tier %q share the buckets of the tier %s under %s, want %s",
+				strict.Clip(value), l.fallback, l.Name, strings.Join(l.Tiers(), " or "))
+		}
+		encoded = appendPart(nil, markValue, value)
 	case partHeader, partQuery, partCookie:
 		encoded = appendHash(nil, value)
 	case requestHost:

@@ -30,9 +30,10 @@ func (o *overrides) Has(l *policy.Limit) bool { return override.Has(o.view, l.Na
 
 // Amount implements policy.Overrides.
 func (o *overrides) Amount(l *policy.Limit, key, tier string, configured bucket.Limit) bucket.Limit {
-	parts, _ := l.AppendParts(append(make([]keyparts.Part, 0, 10), keyparts.Part{Name: keyparts.Tier, Value: tier}), key) // the key is one of l
-	if amount := override.Amount(o.view, o.now, l.Name, parts, configured); l.Unit.Takes(amount) {                        // the limit may have had another unit
-		return amount
-	}
-	return configured
+	parts, _ := l.AppendParts(make([]keyparts.Part, 0, 10), key) // the key is one of l
+	_, from := l.AmountFor(tier)
+	return override.Amount(o.view, o.now, override.Bucket{
+		Limit: l.Name, Parts: append(parts, keyparts.Part{Name: keyparts.Tier, Value: tier}), // a tier in the key comes first
+		Configured: configured, IsOfTier: from != "", Takes: l.Unit.Takes,
+	})
 }

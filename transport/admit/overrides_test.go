@@ -54,6 +54,20 @@ func overrideScenarios() []scenario {
 			change set user client.ip=192.0.2.1 quota 1
 			-> 200 user=0/1
 			from=192.0.2.2 -> 200`},
+		{
+			name: "only an override for the caller or its tier lifts the deny of a tier", identities: keys, route: route,
+			limits: "user: {key: [identity.id, path], tiers: {anonymous: deny, default: quota 1}}", script: `
+			change set user path=/ quota 5
+			key=bob -> 200 user=4/5
+			-> 401 unauthorized
+			change set user tier=anonymous quota 2
+			-> 200 user=1/2`,
+		},
+		{name: "callers that share a bucket have one amount", identities: keys, limits: "user: {tiers: {pro: quota 9, default: quota 1}}", route: route, script: `
+			change set user tier=default quota 5
+			key=bob -> 200 user=4/5
+			-> 200 user=3/5
+			key=ann -> 200 user=8/9`},
 		{name: "a reset finds all buckets of a caller", identities: keys, limits: "user: {key: [identity.id, path], limit: quota 1}", route: route, script: `
 			/a key=ann -> 200 user=0/1
 			/b key=ann -> 200 user=0/1

@@ -184,9 +184,10 @@ func (q *Request) addLimits(byAddress bool) {
 		if byAddress && !q.countsByAddress(i) {
 			continue
 		}
-		q.Verdict.Limits = append(q.Verdict.Limits, verdict.Limit{Name: l.Name, Unit: units[l.Unit], Shadow: l.Shadow, Request: bucket.Request{
-			Key: key, Limit: amount, Cost: 1, OnLost: l.OnLost, Durability: l.Durability, ColdStart: l.ColdStart,
-		}})
+		q.Verdict.Limits = append(q.Verdict.Limits, verdict.Limit{
+			Name: l.Name, Unit: units[l.Unit], Shadow: l.Shadow, Blocks: amount.Window == bucket.DenyAll && q.met.IsOverridden(i),
+			Request: bucket.Request{Key: key, Limit: amount, Cost: 1, OnLost: l.OnLost, Durability: l.Durability, ColdStart: l.ColdStart},
+		})
 	}
 }
 

@@ -24,8 +24,9 @@ limits:
   rate: {key: identity.id, limit: 100/m}
   mixed: {key: identity.id, tiers: {free: quota 10 per day, pro: quota 900 per month}}
   slots: {unit: concurrency, key: identity.org, limit: 5}
+  pool: {key: identity.org, tiers: {pro: 9/s, default: 1/m}}
   team: {key: header.X-Team, limit: quota 50}
-routes: {r: {path: /, kind: openai, upstreams: ['http://127.0.0.1:1'], limits: [tokens, rate, mixed, slots, team]}}
+routes: {r: {path: /, kind: openai, upstreams: ['http://127.0.0.1:1'], limits: [tokens, rate, mixed, slots, pool, team]}}
 `
 
 // A changer is a Service at one node, at midnight of 2000-01-01.
@@ -155,8 +156,10 @@ func TestBadChangesChangeNothing(t *testing.T) {
 			"grant|tokens|identity.id=ann|$5|a":                                  "want a whole number of llm_tokens",
 			"grant|tokens|identity.id=ann|5 per day|a":                           "want a whole number of llm_tokens",
 			"grant|tokens|identity.id=ann|6|used":                                "has the amount 5",
-			"grant|rate|identity.id=ann|5|a|7d":                                  "a grant adds to a quota, and rate has 100/m",
+			"grant|rate|identity.id=ann|5|a":                                     "a grant adds to a quota, and rate has 100/m",
 			"grant|mixed|identity.id=ann|5|a":                                    "want an end for the grant",
+			"set|pool|tier=gold|1/s":                                             "share the buckets of the tier default under pool, want default or pro",
+			"grant|team|header.X-Team=blue|5|a":                                  "an earlier change sets a quota of team",
 			"reset|tokens|tier=pro":                                              "want a reset for each caller",
 			"reset|tokens|identity.id=ann|5":                                     "want neither",
 			"remove|tokens|identity.id=ann":                                      "has no override",
@@ -164,7 +167,7 @@ func TestBadChangesChangeNothing(t *testing.T) {
 			"remove|gone|identity.id=ann":                                        `unknown limit "gone"`,
 			"set|rate|a=1 b=1 c=1 d=1 e=1 f=1 g=1 h=1 i=1 identity.id=ann|1/s||": "want at most 9",
 		} {
-			_, err := c.Change(t.Context(), "bo", changeOf("set|team|header.X-Team=blue|deny"), changeOf(line))
+			_, err := c.Change(t.Context(), "bo", changeOf("set|team|header.X-Team=blue|quota 9 per day"), changeOf(line))
 			isOurs := errors.Is(err, callers.ErrRequest) || errors.Is(err, callers.ErrConflict) || errors.Is(err, callers.ErrNotFound)
 			if !isOurs || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "change 2 of 2") {
 				t.Errorf("%.60q: got %v, want %q", line, err, want)
@@ -217,6 +220,7 @@ func TestWarningsOfChanges(t *testing.T) {
 		c.must("set|mixed|identity.id=bob|deny", "grant|team|header.X-Team=blue|5|a")
 		for line, want := range map[string]string{
 			"set|rate|identity.id=ann|1/s":        "a stop of the whole fleet loses it",
+			"set|mixed|tier=default|1/s":          "only callers whose tier has the name default",
 			"set|mixed|tier=por|1/s":              `no limit names the tier "por"`,
 			"grant|tokens|identity.id=ann|5|a|7d": "adds 5 to each period until it ends",
 			"grant|mixed|identity.id=bob|5|a|1h":  "adds nothing while mixed has deny",

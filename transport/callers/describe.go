@@ -2,6 +2,7 @@ package callers
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
 	"time"
 
@@ -19,10 +20,10 @@ const unlimited = "unlimited"
 func describe(v ledger.View, now time.Time, r rule, parts []keyparts.Part, tier string) (bucket.Limit, LimitUsage) {
 	tier = cmp.Or(tier, valueOf(parts, keyparts.Tier))
 	configured, from := r.amountFor(tier)
-	x := override.Explain(v, now.UnixNano(), r.name(), append([]keyparts.Part{{Name: keyparts.Tier, Value: tier}}, parts...), configured)
-	if !r.unit().Takes(x.Amount) {
-		x = override.Explanation{Amount: configured}
-	}
+	x := override.Explain(v, now.UnixNano(), override.Bucket{
+		Limit: r.name(), Parts: append(slices.Clone(parts), keyparts.Part{Name: keyparts.Tier, Value: tier}),
+		Configured: configured, IsOfTier: from != "", Takes: r.unit().Takes,
+	})
 	u := LimitUsage{
 		Limit: r.name(), Unit: r.unit().String(), Shadow: r.isShadow(), Parts: append([]keyparts.Part{}, parts...),
 		Amount: amountText(x.Amount), From: "policy", Size: x.Amount.Burst,

@@ -18,6 +18,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/internal/apikey"
 )
 
@@ -78,6 +79,7 @@ func (s *Service) CreateKey(ctx context.Context, who string, r KeyRequest) (NewK
 	if err := cmp.Or(checkOwner(owner), checkWhy(r.Why), s.checkAcceptsKeys()); err != nil {
 		return NewKey{}, err
 	}
+	doubts := s.doubtNamesake(ctx, r.ID)
 	var made NewKey
 	outcome, err := s.amend(ctx, who, func(now time.Time, _ ledger.View) (ledger.Amendment, error) {
 		expires, err := parseExpiry(now, r.Expires, time.Time{})
@@ -87,7 +89,21 @@ func (s *Service) CreateKey(ctx context.Context, who string, r KeyRequest) (NewK
 		entries := made.generate(owner, now, expires)
 		return ledger.Amendment{Entries: entries, Records: []ledger.Record{keyRecord("create key", r.ID, r.Why, "", made.Key.summary())}}, nil
 	})
+	outcome.Warnings = append(outcome.Warnings, doubts...)
 	return s.announce(made, outcome, err)
+}
+
+// doubtNamesake returns a warning if a key with the given ID makes a namesake of a caller that the fleet has seen.
+func (s *Service) doubtNamesake(ctx context.Context, id string) []string {
+	v := s.newSurvey()
+	if ids := &v.version.Policy.Identities; ids.SharedIDs || ids.JWT == nil && ids.Header == nil || apikey.HasOwner(v.view, id) {
+		return nil
+	}
+	if seen, _ := v.lastSeen(ctx, []telemetry.Who{{ID: id}}); len(seen) == 0 { // after an error there is nothing to warn of
+		return nil
+	}
+	return []string{fmt.Sprintf("a caller with a token or a trusted header has the ID %q too, and gets new buckets as identity.namesake; the key takes "+
+		"over the spending and the overrides. If both are one caller, want identities.shared_ids in the policy", strict.Clip(id))}
 }
 
 // RevokeKey revokes API keys of the ledger or of the key file for good, in the name of the admin who.

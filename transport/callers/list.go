@@ -85,7 +85,7 @@ func whyIdle(rules []rule, e *override.Entry) string {
 		return "this node has no limit of that name"
 	}
 	for _, p := range e.Selector {
-		if _, err := rules[i].partOf(p.Name, p.Value); err != nil && p.Name != keyparts.Tier {
+		if _, err := selectingPart(rules[i], p.Name, p.Value); err != nil {
 			return err.Error()
 		}
 	}

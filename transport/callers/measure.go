@@ -74,10 +74,7 @@ func idOf(parts []keyparts.Part) (_ keyparts.Part, ok bool) {
 	return parts[i], true
 }
 
-func isID(p keyparts.Part) bool {
-	name := strings.TrimSuffix(p.Name, hashed)
-	return name == idPart || name == namesakePart
-}
+func isID(p keyparts.Part) bool { return keyparts.IsID(p.Name) }
 
 // learnTiers adds the tiers of the callers in rows to v.tiers. If neither an API key nor a member has a caller's tier, the limit
 // under which a bucket was last used may show it.

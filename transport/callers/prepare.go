@@ -113,6 +113,8 @@ func (p *planner) plan(ctx context.Context, c *Change, s *step) error {
 	if tier := valueOf(s.entry.Selector, keyparts.Tier); tier != "" {
 		if ids := &p.service.config.Rules.Current().Policy.Identities; !ids.NamesTier(tier) {
 			s.warnings = append(s.warnings, ids.DoubtTier(tier))
+		} else if tier == "default" && !slices.Contains(r.partNames(), keyparts.Tier) {
+			s.warnings = append(s.warnings, "this selects only callers whose tier has the name default, and not those of other tiers")
 		}
 	}
 	if r.isShadow() && c.Action == Set {
@@ -135,10 +137,7 @@ func selectorOf(r rule, values map[string]string) ([]keyparts.Part, error) {
 	}
 	var all []keyparts.Part
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		part, err := r.partOf(name, values[name])
-		if err != nil && (name == "tier" || name == keyparts.Tier) && isOfPolicy(r) {
-			part, err = keyparts.Part{Name: keyparts.Tier, Value: values[name]}, nil
-		}
+		part, err := selectingPart(r, name, values[name])
 		switch {
 		case err != nil:
 			return nil, refuse("%w", err)
@@ -153,6 +152,17 @@ func selectorOf(r rule, values map[string]string) ([]keyparts.Part, error) {
 	}
 	slices.SortFunc(all, func(a, b keyparts.Part) int { return strings.Compare(a.Name, b.Name) })
 	return all, nil
+}
+
+// selectingPart is rule.partOf, but also accepts a tier for any limit of the policy.
+func selectingPart(r rule, name, value string) (keyparts.Part, error) {
+	switch {
+	case !isOfPolicy(r) || name != "tier" && name != keyparts.Tier:
+		return r.partOf(name, value)
+	case slices.Contains(r.partNames(), keyparts.Tier):
+		return r.partOf(keyparts.Tier, value)
+	}
+	return keyparts.Part{Name: keyparts.Tier, Value: value}, nil
 }
 
 // checkTier returns an error if s selects a tier, and callers of other tiers share the buckets. A bucket cannot have two amounts.
@@ -194,10 +204,4 @@ func (p *planner) planRemove(c *Change, s *step, unknown error) error {
 		return unknown
 	}
 	return nil
-}
-
-// isOfPolicy reports whether r is a limit of the policy. Only its callers have tiers.
-func isOfPolicy(r rule) bool {
-	_, is := r.(policyRule)
-	return is
 }

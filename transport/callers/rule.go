@@ -101,3 +101,9 @@ func (r policyRule) partOf(name, value string) (keyparts.Part, error) {
 }
 
 func (r policyRule) amountFor(tier string) (bucket.Limit, string) { return r.limit.AmountFor(tier) }
+
+// isOfPolicy reports whether r is a limit of the policy. Only its callers have tiers.
+func isOfPolicy(r rule) bool {
+	_, is := r.(policyRule)
+	return is
+}

@@ -90,6 +90,8 @@ func (s *subject) selections(r rule) []selection {
 			tierAt = len(parts)
 		case value != "" && err == nil:
 			parts = append(parts, p)
+		case strings.HasPrefix(name, "identity.") && s.facts[addressPart] != "": // the address stands in for it
+			parts = append(parts, keyparts.Part{Name: addressPart, Value: s.facts[addressPart]})
 		case !isImpersonal(name):
 			isVague = true
 		}

@@ -175,7 +175,7 @@ func (s *Service) OwnUsage(ctx context.Context, c *policy.Caller, from netip.Add
 	var scope []selection
 	var own [][]selection
 	for _, r := range rules {
-		if _, isPolicy := r.(policyRule); !isPolicy || r.isShadow() {
+		if !isOfPolicy(r) || r.isShadow() {
 			continue
 		}
 		v.addSubject(me, r)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -310,5 +311,29 @@ func TestOverview(t *testing.T) {
 		want(22, 1)
 		time.Sleep(6 * time.Second)
 		want(0, 0)
+	})
+}
+
+// A key whose ID a token has would take over that caller's buckets, and its creator is warned.
+func TestKeyOfSeenCallerWarns(t *testing.T) {
+	withUsageFleet(t, func(t *testing.T, f *usageFleet) {
+		f.send("User=kim")
+		for id, warns := range map[string]bool{"kim": true, "tom": false} {
+			made, err := f.CreateKey(t.Context(), "root", callers.KeyRequest{ID: id})
+			if got := strings.Contains(fmt.Sprint(made.Warnings), "identities.shared_ids"); err != nil || got != warns {
+				t.Errorf("%s: %v, %v", id, made.Warnings, err)
+			}
+		}
+	})
+}
+
+// A caller without an organisation is charged by its address under a limit by organisation, and reads that bucket.
+func TestOwnUsageByAddress(t *testing.T) {
+	withUsageFleet(t, func(t *testing.T, f *usageFleet) {
+		f.send("User=kim")
+		u, err := f.OwnUsage(t.Context(), &policy.Caller{ID: "kim"}, netip.MustParseAddr("127.0.0.1"))
+		if err != nil || len(u.Limits) < 2 || usageLine(u.Limits[1]) != "org[client.ip=127.0.0.1] policy: 1+0, 499 of 500 left" {
+			t.Errorf("got %+v, %v", u.Limits, err)
+		}
 	})
 }

@@ -21,7 +21,7 @@ func (x *exchange) setCosts(r *http.Request) {
 		switch l.Unit {
 		case verdict.Requests, verdict.Slots:
 		case verdict.Tokens:
-			if x.call.Endpoint == llm.Other || x.weights.Cost(llm.Usage{Input: 1, Output: 1}) == 0 {
+			if !l.Blocks && (x.call.Endpoint == llm.Other || x.weights.Cost(llm.Usage{Input: 1, Output: 1}) == 0) {
 				continue // the call or the model is free
 			}
 			// At least one token: a reservation of nothing could not be settled, and would never be refused.

@@ -37,17 +37,22 @@ limits:
 routes:
   open: {path: /open, upstreams: ["http://up"], limits: []}
   web: {path: /web, upstreams: ["http://up"], cors: ["https://app.example"], limits: [user, org, seat, office, all, trial, ip]}
-`, keyFile(t)), hosts{"up": http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}, func(c *gateway.Config) {
-		var err error
-		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy}.At(c.Limiter)); err != nil {
-			t.Fatal(err)
-		}
-		if desk, err = callers.New(callers.Config{Node: c.Limiter.(*cluster.Node), Rules: c.Rules}); err != nil {
-			t.Fatal(err)
-		}
-		c.Callers = desk
-	})
+`, keyFile(t)), hosts{"up": http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}, func(c *gateway.Config) { desk = addDesk(t, c) })
 	return r, desk
+}
+
+// addDesk gives c a Service for callers, and returns it.
+func addDesk(t *testing.T, c *gateway.Config) (desk *callers.Service) {
+	t.Helper()
+	var err error
+	if c.Rules, err = admit.New(admit.Config{Policy: c.Policy}.At(c.Limiter)); err != nil {
+		t.Fatal(err)
+	}
+	if desk, err = callers.New(callers.Config{Node: c.Limiter.(*cluster.Node), Rules: c.Rules}); err != nil {
+		t.Fatal(err)
+	}
+	c.Callers = desk
+	return desk
 }
 
 // statuses returns the statuses of n equal requests.
@@ -168,6 +173,25 @@ func TestOwnUsageInBrowsers(t *testing.T) {
 		plain := newRigAt(t, r.node, `routes: {all: {path: /, upstreams: ["http://up"], limits: []}}`, hosts{"up": http.NotFoundHandler()})
 		if _, body := plain.do("GET", usagePath, ""); body != "404 page not found\n" {
 			t.Errorf("without a Service the answer is %q, want the upstream's", body)
+		}
+	})
+}
+
+// A block on a limit of tokens also refuses calls that cost none.
+func TestBlockCoversFreeCalls(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var desk *callers.Service
+		r := newRig(t, `
+limits: {tokens: {unit: llm_tokens, key: client.ip, limit: quota 100}}
+routes: {ai: {path: /v1, kind: openai, upstreams: ["http://up"], limits: [tokens]}}
+`, hosts{"up": http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}, func(c *gateway.Config) { desk = addDesk(t, c) })
+		before := r.statuses(1, "/v1/models")
+		block := callers.Change{Action: callers.Set, Limit: "tokens", For: map[string]string{"client.ip": "192.0.2.7"}, Amount: "deny"}
+		if _, err := desk.Change(t.Context(), "root", block); err != nil {
+			t.Fatal(err)
+		}
+		if after := r.statuses(1, "/v1/models"); before != "200" || after != "403" {
+			t.Errorf("got %s and then %s, want 200 and 403", before, after)
 		}
 	})
 }

@@ -21,7 +21,8 @@ func (it *item) amend(v ledger.View, entries []descriptors.Entry) (isUnlimited b
 		configured.Window = bucket.DenyAll
 	}
 	var parts [4]keyparts.Part
-	switch amount := override.Amount(v, time.Now().UnixNano(), r.ID(), r.AppendParts(parts[:0], entries), configured); {
+	b := override.Bucket{Limit: r.ID(), Parts: r.AppendParts(parts[:0], entries), Configured: configured}
+	switch amount := override.Amount(v, time.Now().UnixNano(), b); {
 	case amount == configured:
 		return r.Unlimited
 	case amount == bucket.Limit{}:

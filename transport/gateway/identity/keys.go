@@ -190,7 +190,7 @@ func (k *keys) owner(digest *apikey.Digest) (*policy.Caller, error) {
 // hasID reports whether a caller with an API key has that ID.
 func (k *keys) hasID(id string) bool {
 	_, ok := k.current().ids[id]
-	return ok || apikey.HasOwner(k.ledger.View(), id, k.now)
+	return ok || apikey.HasOwner(k.ledger.View(), id)
 }
 
 // CallerByID returns the caller of a valid API key with the given ID, from the key file or the ledger. If several keys have that

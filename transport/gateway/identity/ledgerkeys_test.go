@@ -141,7 +141,7 @@ func TestBadExpiry(t *testing.T) {
 	}
 }
 
-// A proxy's caller is a namesake while the ledger has a valid key with exactly that ID.
+// A proxy's caller is a namesake while the ledger has a key with exactly that ID, even one that has ended.
 func TestNamesakeOfLedgerKey(t *testing.T) {
 	var m ledger.Map
 	merge(&m, apikey.Create(keyOf("a", policy.Caller{ID: "anna"}, time.Time{})))
@@ -152,7 +152,7 @@ func TestNamesakeOfLedgerKey(t *testing.T) {
 	for _, shared := range []bool{false, true} {
 		ids := policy.Identities{Keys: &policy.Keys{}, Header: &policy.TrustedHeader{ID: "X-User"}, SharedIDs: shared}
 		f := newFinder(t, identity.Config{Identities: ids, Ledger: &m, TrustedProxies: inside(), Now: func() time.Time { return noon }})
-		for id, hasKey := range map[string]bool{"anna": true, "ann": false, "bob": false, "kim": true, "tom": false} {
+		for id, hasKey := range map[string]bool{"anna": true, "ann": false, "bob": true, "kim": true, "tom": true} {
 			r := request("X-User", id)
 			r.RemoteAddr = "10.0.0.1:1"
 			if c, err := f.Caller(r); err != nil || c.Namesake != (hasKey && !shared) {

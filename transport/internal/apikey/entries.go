@@ -77,15 +77,14 @@ func (s Set) Has(d Digest) bool {
 	return ok
 }
 
-// HasOwner reports whether v has a valid key of the caller with the given ID. It calls now only if a key has an end.
-func HasOwner(v ledger.View, id string, now func() time.Time) bool {
+// HasOwner reports whether v has a key of the caller with the given ID. Keys that have ended count for as long as v remembers them,
+// so that the end of a key does not hand its owner's buckets to the caller of a token with the same ID.
+func HasOwner(v ledger.View, id string) bool {
 	if v.IsEmpty() {
 		return false
 	}
-	for e := range v.Scan(indexPrefix + id + separator) {
-		if e.State == ledger.Live && (e.Until == 0 || e.InForce(now().UnixNano())) {
-			return true
-		}
+	for range v.Scan(indexPrefix + id + separator) {
+		return true
 	}
 	return false
 }

@@ -2,7 +2,8 @@
 //
 // An override or a grant belongs to a limit, and selects buckets by values of parts of their keys. Of the overrides that select a
 // bucket, the one with the most parts wins, and a tier counts less than any other part. Among equals the strictest wins. If the
-// result is a quota, all grants that select the bucket add to it.
+// result is a quota, all grants that select the bucket add to it. If the configuration denies a caller's tier, only overrides that
+// name the tier or the caller's ID count: one for a model or an organization does not let such callers in.
 package override
 
 import (
@@ -36,12 +37,23 @@ func Count(v ledger.View, now int64, limit string) (n int) {
 	return n
 }
 
-// Amount returns the amount of the named limit for the bucket with the given parts at now, in ns since the Unix epoch. The argument
-// configured is its amount without overrides. The zero Limit means unlimited. Of several parts with one name, the first counts.
-func Amount(v ledger.View, now int64, limit string, parts []keyparts.Part, configured bucket.Limit) bucket.Limit {
-	s := sum{base: configured}
-	for rank, e := range selecting(v, now, limit, parts) {
-		s.add(rank, &e)
+// A Bucket describes the bucket whose amount is wanted.
+type Bucket struct {
+	Limit string          // the name of the limit
+	Parts []keyparts.Part // of several parts with one name, the first counts
+
+	Configured bucket.Limit // the amount without overrides; the zero Limit means unlimited
+	IsOfTier   bool         // Configured is the amount of the caller's tier
+
+	// Takes reports whether the limit can have an amount. Other overrides do not count: the limit's unit may have changed. Default: all.
+	Takes func(bucket.Limit) bool
+}
+
+// Amount returns the amount of b at now, in ns since the Unix epoch. The zero Limit means unlimited.
+func Amount(v ledger.View, now int64, b Bucket) bucket.Limit {
+	s := sum{base: b.Configured}
+	for by, e := range selecting(v, now, b.Limit, b.Parts) {
+		s.add(&b, by, &e)
 	}
 	return s.amount()
 }
@@ -54,10 +66,10 @@ type Explanation struct {
 }
 
 // Explain is Amount, but also returns the sources.
-func Explain(v ledger.View, now int64, limit string, parts []keyparts.Part, configured bucket.Limit) (x Explanation) {
-	s := sum{base: configured}
-	for rank, e := range selecting(v, now, limit, parts) {
-		wins := s.add(rank, &e)
+func Explain(v ledger.View, now int64, b Bucket) (x Explanation) {
+	s := sum{base: b.Configured}
+	for by, e := range selecting(v, now, b.Limit, b.Parts) {
+		wins := s.add(&b, by, &e)
 		switch read, ok := Decode(e); {
 		case !ok:
 		case wins:
@@ -84,16 +96,24 @@ type sum struct {
 	granted int64
 }
 
-// add adds e, which is an override with the given rank, or a grant if rank is 0. It reports whether e is the best override so far.
-func (s *sum) add(rank int, e *ledger.Entry) (wins bool) {
+// A match describes how an entry selects a bucket.
+type match struct {
+	rank        int  // higher for a more specific override; 0 for a grant
+	namesCaller bool // the selector has a tier or an ID
+}
+
+// add adds e, which selects b. It reports whether e is the best override so far.
+func (s *sum) add(b *Bucket, by match, e *ledger.Entry) (wins bool) {
 	r := reader{text: e.Value}
 	amount := r.limit()
 	switch {
 	case r.isBad:
-	case rank == 0:
+	case by.rank == 0:
 		s.granted = min(s.granted+amount.Burst, bucket.MaxQuota)
-	case rank > s.rank, rank == s.rank && amount.IsStricter(s.base):
-		s.base, s.rank = amount, rank
+	case b.Takes != nil && !b.Takes(amount):
+	case b.IsOfTier && b.Configured.Window == bucket.DenyAll && !by.namesCaller:
+	case by.rank > s.rank, by.rank == s.rank && amount.IsStricter(s.base):
+		s.base, s.rank = amount, by.rank
 		return true
 	}
 	return false
@@ -108,23 +128,23 @@ func (s *sum) amount() bucket.Limit {
 	return l
 }
 
-// selecting returns the entries in force that select the bucket with the given parts, each with its rank. A more specific override
-// has a higher rank, and a grant has the rank 0. It reads v twice for each set of names that entries of the limit select by.
-func selecting(v ledger.View, now int64, limit string, parts []keyparts.Part) iter.Seq2[int, ledger.Entry] {
-	return func(yield func(int, ledger.Entry) bool) {
+// selecting returns the entries in force that select the bucket with the given parts. It reads v twice for each set of
+// names that entries of the limit select by.
+func selecting(v ledger.View, now int64, limit string, parts []keyparts.Part) iter.Seq2[match, ledger.Entry] {
+	return func(yield func(match, ledger.Entry) bool) {
 		if v.IsEmpty() {
 			return
 		}
 		prefix := Prefix(limit)
 		for head, ok := nextHead(v, prefix, prefix); ok; head, ok = nextHead(v, prefix, head+pastValues) {
-			key, rank := keyFor(head, len(prefix), parts)
+			key, by := keyFor(head, len(prefix), parts)
 			if key == "" {
 				continue
 			}
 			for e := range v.Scan(key) {
-				own := rank
+				own := by
 				if len(e.Key) > len(key) {
-					own = 0
+					own.rank = 0
 				}
 				if e.InForce(now) && !yield(own, e) {
 					return
@@ -149,21 +169,22 @@ func nextHead(v ledger.View, prefix, from string) (head string, ok bool) {
 	return "", false
 }
 
-// keyFor returns the key and the rank of the override with the given head that would select the bucket with the given parts. The
+// keyFor returns the key and the match of the override with the given head that would select the bucket with the given parts. The
 // names begin at the given offset of head. The key is "" if the bucket lacks one of them.
-func keyFor(head string, offset int, parts []keyparts.Part) (key string, rank int) {
+func keyFor(head string, offset int, parts []keyparts.Part) (key string, by match) {
 	b := append(make([]byte, 0, 128), head...)
 	all := reader{text: head[offset:]}
 	for names := (reader{text: all.string()}); names.text != "" && !names.isBad; {
 		name := names.string()
 		i := slices.IndexFunc(parts, func(p keyparts.Part) bool { return p.Name == name })
 		if i < 0 {
-			return "", 0
+			return "", match{}
 		}
 		b = appendString(b, parts[i].Value)
-		if rank += 2; name == keyparts.Tier {
-			rank--
+		if by.rank += 2; name == keyparts.Tier {
+			by.rank--
 		}
+		by.namesCaller = by.namesCaller || name == keyparts.Tier || keyparts.IsID(name)
 	}
-	return string(b), rank
+	return string(b), by
 }

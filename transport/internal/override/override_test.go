@@ -39,15 +39,18 @@ func drawParts(t *rapid.T) (parts []keyparts.Part) {
 }
 
 // modelAmount is Amount by the rules in the package comment.
-func modelAmount(all map[string]Entry, now time.Time, limit string, parts []keyparts.Part, amount bucket.Limit) bucket.Limit {
-	best, granted := []int{}, int64(0)
+func modelAmount(all map[string]Entry, now time.Time, b Bucket) bucket.Limit {
+	amount, best, granted := b.Configured, []int{}, int64(0)
 	for _, e := range all {
-		lacks := func(p keyparts.Part) bool { return !slices.Contains(parts, p) }
-		if e.Limit != limit || slices.ContainsFunc(e.Selector, lacks) || !e.Until.IsZero() && !e.Until.After(now) {
+		lacks := func(p keyparts.Part) bool { return !slices.Contains(b.Parts, p) }
+		if e.Limit != b.Limit || slices.ContainsFunc(e.Selector, lacks) || !e.Until.IsZero() && !e.Until.After(now) {
 			continue
 		}
 		if e.IsGrant() {
 			granted += e.Amount.Burst
+			continue
+		}
+		if !b.Takes(e.Amount) || b.IsOfTier && b.Configured == amounts()[0] && e.Selector[0].Name == "model" {
 			continue
 		}
 		own := len(slices.DeleteFunc(slices.Clone(e.Selector), func(p keyparts.Part) bool { return p.Name == keyparts.Tier }))
@@ -90,11 +93,13 @@ func TestAmountIsThatOfTheModel(t *testing.T) {
 			m.Merge(stored)
 		}
 		parts, configured := drawParts(t), rapid.SampledFrom(amounts()).Draw(t, "configured")
-		want := modelAmount(all, now, "a", parts, configured)
-		if got := Amount(m.View(), now.UnixNano(), "a", parts, configured); got != want {
+		unfit := rapid.SampledFrom(amounts()).Draw(t, "unfit")
+		b := Bucket{"a", parts, configured, rapid.Bool().Draw(t, "of tier"), func(l bucket.Limit) bool { return l != unfit }}
+		want := modelAmount(all, now, b)
+		if got := Amount(m.View(), now.UnixNano(), b); got != want {
 			t.Errorf("Amount is %v, want %v", got, want)
 		}
-		x := Explain(m.View(), now.UnixNano(), "a", parts, configured)
+		x := Explain(m.View(), now.UnixNano(), b)
 		sources := configured
 		if x.Override != nil {
 			sources = x.Override.Amount
@@ -132,7 +137,7 @@ func TestDamagedEntries(t *testing.T) {
 		}
 	}
 	m.Merge(ledger.Entry{Key: good.Key + "1", Value: "\x00\x00\x05"}, good)
-	if got := Amount(m.View(), 0, "a", parts, bucket.Limit{}); got != amounts()[2] {
+	if got := Amount(m.View(), 0, Bucket{Limit: "a", Parts: parts}); got != amounts()[2] {
 		t.Errorf("got %v, want %v", got, amounts()[2])
 	}
 }
@@ -148,7 +153,7 @@ func BenchmarkAmount(b *testing.B) {
 	m.Merge(entries...)
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i = (i + 7919) % callers {
-		if got := Amount(m.View(), 0, "tokens", parts[i], bucket.Limit{}); got.Burst != int64(1000+i) {
+		if got := Amount(m.View(), 0, Bucket{Limit: "tokens", Parts: parts[i]}); got.Burst != int64(1000+i) {
 			b.Fatalf("caller %d has %v", i, got)
 		}
 	}

@@ -52,6 +52,9 @@ type Limit struct {
 	Shadow  bool // the limit decides and counts, but never refuses
 	Request bucket.Request
 
+	// Blocks is set if an override denies everything. Such a limit also refuses a request that costs nothing.
+	Blocks bool
+
 	// Charged reports whether the limit has admitted the request. If Degraded is set, its holder may not know of that.
 	Charged, Degraded bool
 }
