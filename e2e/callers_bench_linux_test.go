@@ -145,7 +145,7 @@ func BenchmarkChangeSpreads(b *testing.B) {
 	b.ReportMetric(float64(failed.Load()), "not-served")
 }
 
-// spread makes a change for the user with the number i, who has the given key. It returns the time until all nodes have shown it.
+// spread changes the limit of user i, or revokes the given key of that user. It returns the time until all nodes have shown the change.
 func spread(b *testing.B, v webClient, nodes []*harness.Node, i int, key string) time.Duration {
 	b.Helper()
 	at, isRevocation := nodes[i/2%len(nodes)], i%2 == 1
