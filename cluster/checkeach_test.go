@@ -60,17 +60,29 @@ func TestCheckEachIsCheck(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 2))
 		one, other := clustertest.Start(t, "a", "b", "c"), clustertest.Start(t, "a", "b", "c")
+		paused := 0
 		for round := range 300 {
 			reqs := make([]bucket.Request, rng.IntN(20))
 			for i := range reqs {
 				reqs[i] = anyRequest(rng)
+				reqs[i].Key += fmt.Sprint("/", paused)
 			}
-			at := one.Names()[rng.IntN(3)]
+			at, began, diffs := one.Names()[rng.IntN(3)], time.Now(), ""
 			for i, got := range checkEach(t.Context(), one.Node(at), reqs) {
 				want, err := other.Node(at).Check(t.Context(), reqs[i])
 				if diff := cmp.Diff(want, got.Decision, cmpopts.IgnoreUnexported(bucket.Decision{})); diff != "" || fmt.Sprint(err) != fmt.Sprint(got.Err) {
-					t.Fatalf("round %d, %d of %d at %s: %+v: errors %v and %v (-Check +CheckEach):\n%s", round, i, len(reqs), at, reqs[i], err, got.Err, diff)
+					diffs += fmt.Sprintf("%d of %d: %+v: errors %v and %v (-Check +CheckEach):\n%s", i, len(reqs), reqs[i], err, got.Err, diff)
 				}
+			}
+			// A denial of a key with held tokens is confirmed after a random pause. The buckets of the two fleets have refilled
+			// for different times then, so the next rounds use other keys.
+			if time.Since(began) > 0 {
+				paused++
+			} else if diffs != "" {
+				t.Fatalf("round %d at %s: %s", round, at, diffs)
+			}
+			if paused > 15 {
+				t.Fatalf("%d of %d rounds had a pause and were not compared", paused, round+1)
 			}
 			time.Sleep(time.Duration(rng.Int64N(int64(300 * time.Millisecond))))
 		}
