@@ -306,6 +306,7 @@ func (s *Store) replaceState(now Instant, part int, number planNumber, st *State
 	if plan.HasSlots() {
 		return true
 	}
+	s.dropResumed(now, part, st.Key, number)
 	came, r := plan.Arrive(now, st.Debt, st.Left), s.find(part, st.Key)
 	if r == nil {
 		return s.addState(now, part, number, st, came)

@@ -206,6 +206,7 @@ func (s *Store) boundParked(now Instant, part int, key string) {
 		s.forgotten.Add(uint64(debt))
 		s.evicted.Add(1)
 	}
+	s.endCopies(part>>s.width, first)
 	s.dropRecord(part>>s.width, first)
 }
 
@@ -246,8 +247,20 @@ func (s *Store) dropParked(part int, p *record) {
 	s.resetRecord(part, p)
 }
 
+// dropResumed is called at a replica whose holder has key under the plan with that number. So the holder has no parked debt of
+// that period. The replica may have missed the end of that debt, which would undo a reset or a refund after a takeover.
+func (s *Store) dropResumed(now Instant, part int, key string, number planNumber) {
+	if isParked(key) {
+		return
+	}
+	if p := s.findParked(now, part, s.tagFor(part, key), key, number); p != nil {
+		s.dropParked(part, p)
+	}
+}
+
 // mergeParked is called after a copy's state of key was merged into partition part. One copy may have parked the period that
-// the other one is in. Then the larger debt counts.
+// the other one is in. Then the larger debt counts. A stem that is a hash does not lead to its owner, so such a parked debt
+// stays parked until the owner leaves the period and returns.
 func (s *Store) mergeParked(now Instant, part int, key string) {
 	key = stemOrKey(key)
 	tag := s.tagFor(part, key)

@@ -106,6 +106,41 @@ func TestReturnToMonth(t *testing.T) {
 	}
 }
 
+// A reservation that is living when the key returns is added to the parked debt, although refill has replaced its tokens.
+func TestReturnWithRefilledReservation(t *testing.T) {
+	p := newPair(t)
+	p.spend(monthly, 80)
+	p.reserve("1000/s", "id", 15)
+	p.wait(time.Second)
+	p.spend(monthly, 1)
+	p.finish("id", 15)
+	p.wantLeft(monthly, 4)
+}
+
+// The message that ends a parked debt is overtaken, so the heir keeps that debt. It does not undo a later reset or refund.
+func TestStaleParkedDebtAtHeir(t *testing.T) {
+	for left, lower := range map[int64]func(*Store, Instant) error{
+		100: func(s *Store, _ Instant) error { return s.Reset(0, annKey) },
+		49: func(s *Store, now Instant) error {
+			_, _, err := s.Give(now, 0, &Request{Key: annKey, Limit: MustParseLimit(monthly), Cost: 30})
+			return err
+		},
+	} {
+		p := newPair(t)
+		p.spend(monthly, 80)
+		p.visit()
+		p.spend(monthly, 1)
+		for _, c := range p.holder.Changes(p.now, 10, nil) {
+			p.must(p.heir.Follow(p.now, 0, []State{c.State}))
+		}
+		p.sweep()
+		p.must(lower(p.holder, p.now))
+		p.flush()
+		p.move(p.heir)
+		p.wantLeft(monthly, left)
+	}
+}
+
 // The spent tokens of a quota without a period stay spent.
 func TestReturnToQuota(t *testing.T) {
 	p := newPair(t)

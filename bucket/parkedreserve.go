@@ -13,14 +13,15 @@ import (
 // The caller of each method below has locked the shard.
 
 // copyReservations gives the parked record p, in partition part, copies of its owner's reservations. If there is no room
-// for a copy, its tokens stay in the parked debt.
+// for a copy, its tokens stay spent, both in the parked debt and in the owner's bucket.
 func (s *Store) copyReservations(now Instant, part int, owner string, p *record) {
 	i, k := part>>s.width, s.keyReservations(now, part, owner)
 	if k == nil {
 		return
 	}
 	for at, least := range k.mostReturnedOfAll() {
-		if !s.counts.makeRoom(1, s.counts.most*importMore) {
+		if !s.counts.makeExtraRoom(p.key()) {
+			s.endReturnableFrom(i, k, at) // or they would count as made meanwhile, and be added to the parked debt again
 			return
 		}
 		res := k.returnable[at]
@@ -72,10 +73,21 @@ func (s *Store) settleCopies(now Instant, part int, st *Settlement) {
 // endCopies undoes the reservations of the parked record p, in shard i. Its debt stays.
 func (s *Store) endCopies(i int, p *record) {
 	if x := s.extrasOf(i, p); x != nil && x.reservations != nil {
-		for _, copied := range slices.Backward(slices.Clone(x.reservations.returnable)) {
+		for _, copied := range s.endReturnableFrom(i, x.reservations, 0) {
 			s.endReservation(copied.until, i, copied, undone, 0)
 		}
 	}
+}
+
+// endReturnableFrom is endReturnable for all of k.returnable[from:], in linear time. It returns those reservations.
+func (s *Store) endReturnableFrom(i int, k *keyReservations, from int) []*reservation {
+	ended, least := slices.Clone(k.returnable[from:]), k.mostReturned(from)
+	k.returnable = slices.Delete(k.returnable, from, len(k.returnable))
+	k.noteOwed(least)
+	if x := s.extras[i][k.key]; x != nil && from == 0 {
+		x.reservations = nil
+	}
+	return ended
 }
 
 // reservedMeanwhile returns the living reservations that key, in partition part, has made since it parked p.
@@ -110,10 +122,7 @@ func (s *Store) resumeReservations(now Instant, part int, r, p *record) {
 		return
 	}
 	later := s.reservedMeanwhile(now, part, r.key(), p)
-	if x := s.extrasOf(i, r); x != nil {
-		x.reservations = nil
-	}
-	k.returnable = nil
+	s.endReturnableFrom(i, k, 0)
 	resume := func(res *reservation, least int64) {
 		s.moveToPlan(res, r.plan())
 		res.waived = 0

@@ -81,7 +81,8 @@ type reservationKey struct {
 // reservationCounts counts the reservations of a Store.
 type reservationCounts struct {
 	most   int64
-	living atomic.Int64
+	living atomic.Int64 // without the copies
+	copies atomic.Int64 // the living reservations of parked records
 	ended  atomic.Int64
 }
 
@@ -92,6 +93,24 @@ const importMore = 4
 // makeRoom adds n to the count of living reservations. If the count would exceed the argument most, it changes nothing
 // and returns false.
 func (c *reservationCounts) makeRoom(n, most int64) bool { return addUpTo(&c.living, n, most) }
+
+// makeExtraRoom counts a living reservation of key that is imported or is a copy. It returns false if there is no room. Copies
+// have their own bound, which is enough for each reservation in each period that its key can park.
+func (c *reservationCounts) makeExtraRoom(key string) bool {
+	if isParked(key) {
+		return addUpTo(&c.copies, 1, c.most*parkedMost)
+	}
+	return c.makeRoom(1, c.most*importMore)
+}
+
+// release stops counting a living reservation of key.
+func (c *reservationCounts) release(key string) {
+	if isParked(key) {
+		c.copies.Add(-1)
+	} else {
+		c.living.Add(-1)
+	}
+}
 
 // addUpTo adds n to count. If the result would exceed the argument most, it changes nothing and returns false.
 func addUpTo(count *atomic.Int64, n, most int64) bool {
@@ -237,7 +256,7 @@ func (s *Store) endReservation(until Instant, i int, res *reservation, state res
 
 // releaseReservation stops counting res as living. Its slot is free again, or its tokens stay taken.
 func (s *Store) releaseReservation(i int, res *reservation) {
-	s.counts.living.Add(-1)
+	s.counts.release(res.siblings.key.key)
 	if s.plans.at(res.plan).HasSlots() {
 		res.siblings.slots -= res.cost
 		return
@@ -320,7 +339,7 @@ func (s *Store) clearReservationChanges(i int, number uint32) {
 // second or so, to keep memory small and Stats exact.
 func (s *Store) Expire(now Instant) (over int) {
 	s.expireCharges(now)
-	if s.counts.living.Load()+s.counts.ended.Load() == 0 {
+	if s.counts.living.Load()+s.counts.copies.Load()+s.counts.ended.Load() == 0 {
 		return 0
 	}
 	s.eachShard(func(i int, _ *shard) {

@@ -175,7 +175,7 @@ func (s *Store) uniteReservations(now Instant, part int, r *Reserved, old, res *
 // importNewReservation adds res, which was made from r.
 func (s *Store) importNewReservation(now Instant, part int, r *Reserved, res *reservation) error {
 	i := part >> s.width
-	if res.state == living && !s.counts.makeRoom(1, s.counts.most*importMore) {
+	if res.state == living && !s.counts.makeExtraRoom(r.Key) {
 		return fmt.Errorf("%w: no room for a reservation from elsewhere, MaxReservations is %d", ErrFull, s.counts.most)
 	}
 	s.plans.retain(res.plan)

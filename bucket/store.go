@@ -45,7 +45,8 @@ type StoreConfig struct {
 
 	// MaxReservations is the maximum number of living reservations. Default: 100,000, some 300 bytes each. Further
 	// requests that reserve tokens get ErrFull. The same number of ended reservations is remembered, for at most two
-	// minutes.
+	// minutes. A reservation also has a copy for each quota or window that its key leaves meanwhile. The copies have a
+	// separate maximum of 16 times MaxReservations.
 	MaxReservations int
 
 	// Epoch is the wall time of Instant 0, for limits with windows. Default: the Unix epoch.

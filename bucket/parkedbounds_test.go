@@ -1,0 +1,107 @@
+package bucket
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+// newPairWithRoom returns a pair whose stores have the given MaxReservations.
+func newPairWithRoom(t *testing.T, reservations int) *pair {
+	c := StoreConfig{Partitions: 1, Epoch: pairEpoch(), MaxReservations: reservations}
+	p := &pair{t: t, holder: storeOf(t, c), heir: storeOf(t, c)}
+	p.holder.Track(true)
+	return p
+}
+
+// Copies of reservations take no room from other keys, here or at the replica. A key that passes through many periods leaves
+// room for the copies of other keys too.
+func TestCopiesLeaveRoomForReservations(t *testing.T) {
+	p := newPairWithRoom(t, 2)
+	p.take(Request{Key: "bob", Limit: MustParseLimit(monthly), Cost: 1, ID: "id", Reserve: time.Minute})
+	for i := range 3 * parkedMost {
+		p.take(Request{Key: "bob", Limit: MustParseLimit(fmt.Sprintf("window 1000 per %dm", i+2)), Cost: 1})
+		p.flush()
+	}
+	p.reserve(monthly, "id", 15)
+	p.visit()
+	for _, s := range []*Store{p.holder, p.heir} {
+		if got := s.Stats().Reservations; got != 2 {
+			t.Errorf("%d reservations are counted, want 2", got)
+		}
+	}
+	third := Request{Key: "eve", Limit: MustParseLimit(monthly), Cost: 1, ID: "id", Reserve: time.Minute}
+	if _, err := p.holder.Take(p.now, 0, &third); !errors.Is(err, ErrFull) {
+		t.Errorf("a third reservation: %v, want ErrFull", err)
+	}
+	p.finish("id", 5)
+	p.wantLeft(monthly, 95)
+}
+
+// A reservation that gets no copy counts once, with all its tokens.
+func TestReservationWithoutCopy(t *testing.T) {
+	p, other := newPairWithRoom(t, 2), newPair(t)
+	for i := range 2*parkedMost - 1 { // these leave room for one copy
+		other.take(Request{Key: "bob", Limit: MustParseLimit(monthly), Cost: 1, ID: fmt.Sprint(i), Reserve: time.Minute})
+	}
+	other.take(Request{Key: "bob", Limit: MustParseLimit("1000/s"), Cost: 1})
+	for _, r := range other.holder.ExportReserved(0, 0) {
+		if isParked(r.Key) {
+			p.must(p.holder.ImportReserved(0, 0, []Reserved{r}))
+		}
+	}
+	p.reserve(monthly, "copied", 10)
+	p.reserve(monthly, "not copied", 15)
+	p.visit()
+	p.spend(monthly, 1)
+	p.wantLeft(monthly, 74)
+	p.finish("copied", 0)
+	p.finish("not copied", 0)
+	p.wantLeft(monthly, 84)
+}
+
+// A parked key has room for 503 bytes of its owner's key. Find and Import cannot get from the parked debt of a longer key to
+// that key. The debt counts again when the key returns to its period.
+func TestParkedDebtOfLongKey(t *testing.T) {
+	for length, want := range map[int]struct{ found, left int64 }{503: {1, 20}, 504: {0, 90}, MaxKey: {0, 90}} {
+		key, left, stayed := strings.Repeat("k", length), newPair(t), newPair(t)
+		spend := func(p *pair, l string, cost int64) int64 {
+			return p.take(Request{Key: key, Limit: MustParseLimit(l), Cost: cost}).Remaining
+		}
+		spend(stayed, monthly, 10)
+		spend(left, monthly, 80)
+		spend(left, "1000/s", 1)
+		left.wait(time.Second)
+		left.sweep()
+		if found, _ := left.holder.Find(t.Context(), left.now, []Pattern{{}}, 1); int64(found[0].Count) != want.found {
+			t.Errorf("%d bytes: Find returns %d keys, want %d", length, found[0].Count, want.found)
+		}
+		stayed.must(stayed.holder.Import(0, 0, left.holder.Export(left.now, 0)))
+		if got := spend(stayed, monthly, 0); got != want.left {
+			t.Errorf("%d bytes: %d are left after a merge, want %d", length, got, want.left)
+		}
+		spend(stayed, "1000/s", 1)
+		stayed.wait(time.Second)
+		if got := spend(stayed, monthly, 0); got != 20 {
+			t.Errorf("%d bytes: %d are left after a return, want 20", length, got)
+		}
+	}
+}
+
+// BenchmarkLeaveAndReturn measures how long a key with many reservations locks its shard to leave its month and to return.
+func BenchmarkLeaveAndReturn(b *testing.B) {
+	for _, n := range []int{5_000, 50_000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			p := &pair{t: b, holder: storeOf(b, StoreConfig{Partitions: 1, MaxReservations: 4 * n})}
+			for i := range n {
+				p.reserve("quota 1000000000 per month", fmt.Sprint(i), 1)
+			}
+			for b.Loop() {
+				p.spend("1000000000/s", 1)
+				p.spend("quota 1000000000 per month", 1)
+			}
+		})
+	}
+}
