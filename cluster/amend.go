@@ -18,6 +18,7 @@ import (
 var ErrOlderMembers = errors.New("members run an earlier release")
 
 // Ledger returns the node's copy of the fleet's ledger. It is the same Map for the life of the node. Only Amend may change it.
+// It is loading until the node has the ledger, which is before the node is ready.
 func (n *Node) Ledger() *ledger.Map { return &n.ledger.store.entries }
 
 // Amend changes the fleet's ledger. It calls plan with the present content, one call at a time, and applies the result as a
@@ -69,7 +70,7 @@ func (l *ledgerSync) amendHere(ctx context.Context, plan func(time.Time, ledger.
 func (l *ledgerSync) checkAmendable() error {
 	v := l.view.Load()
 	switch {
-	case v == nil || !l.hasStarted.Load():
+	case v == nil || !l.hasStarted():
 		return ErrNotReady
 	case l.isSealed.Load():
 		return fmt.Errorf("%w, or is leaving: make the change at another node", ErrNotReady)

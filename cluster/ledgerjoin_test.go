@@ -82,6 +82,9 @@ func TestJoinersWaitForLedger(t *testing.T) {
 		tap.failsTo.Store(ring.Member("a"))
 		wait := launchAndWatch(t, c, "o=1", "b", "c", "g1", "g2")
 		time.Sleep(5 * time.Second)
+		if !c.Node("b").Ledger().IsLoading() || !c.Node("g1").Ledger().IsLoading() || c.Node("a").Ledger().IsLoading() {
+			t.Error("want the ledgers of the joiners marked as loading, and no other")
+		}
 		tap.failsTo.Store(ring.Member(""))
 		wait()
 	})

@@ -29,7 +29,6 @@ type ledgerSync struct {
 	problems func() []string // returns what keeps the node from being ready
 
 	mayFetch   chan struct{} // closed when a node that starts knows the members
-	hasStarted atomic.Bool   // awaitLedger has returned
 	isComplete atomic.Bool   // the node has got the fleet's ledger since it started, so that a joiner may rely on its copy
 	misses     atomic.Uint64 // counts failed probes of a gateway's partner
 
@@ -65,7 +64,11 @@ func (l *ledgerSync) init(d *driver, problems func() []string) {
 	l.store.dir, l.store.log, l.store.wake = d.config.State, d.log, make(chan struct{}, 1)
 	l.amending, l.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	l.due, l.pulled = map[ring.Member]bool{}, map[ring.Member]ledger.Span{}
+	l.store.entries.SetLoading(true)
 }
+
+// hasStarted reports whether awaitLedger has returned.
+func (l *ledgerSync) hasStarted() bool { return !l.store.entries.IsLoading() }
 
 func (l *ledgerSync) wallTime() time.Time { return time.Now().Add(time.Duration(l.skew.Load())) }
 
@@ -77,7 +80,7 @@ func (l *ledgerSync) run(ctx context.Context) error {
 	if err := l.awaitLedger(ctx); err != nil {
 		return err
 	}
-	l.hasStarted.Store(true)
+	l.store.entries.SetLoading(false)
 	var warned *view
 	for turn := 1; ; turn++ {
 		if err := l.awaitTurn(ctx); err != nil {

@@ -55,7 +55,7 @@ func (r *readiness) run(ctx context.Context) error {
 			isSound, err = r.awaitPartitions(ctx)
 		}
 		if err == nil && isSound {
-			err = r.poll(ctx, func() bool { isSound = r.ledger.hasStarted.Load(); return isSound || len(r.problems()) > 0 })
+			err = r.poll(ctx, func() bool { isSound = r.ledger.hasStarted(); return isSound || len(r.problems()) > 0 })
 		}
 		if err != nil {
 			return err

@@ -53,9 +53,11 @@ func (e *Entry) isCollectable(horizon int64) bool {
 // retention is how long a Map keeps an entry after it was removed or has ended.
 const retention = 30 * 24 * time.Hour
 
-// A Map is one node's copy of the ledger. The zero value is empty. It is safe for concurrent use, and readers never wait.
+// A Map is one node's copy of the ledger. The zero value is empty and not loading. It is safe for concurrent use, and readers
+// never wait.
 type Map struct {
-	content atomic.Pointer[content]
+	content   atomic.Pointer[content]
+	isLoading atomic.Bool
 
 	mu      sync.Mutex // held during a change of content
 	horizon int64      // entries that were removed or have ended before it are collected; guarded by mu
@@ -131,3 +133,10 @@ func (m *Map) View() View {
 	}
 	return View{m.content.Load()}
 }
+
+// IsLoading reports whether m's node starts and still waits for the fleet's ledger. Until then a View may lack any entry, so a
+// reader calls IsLoading before View, and refuses what depends on the ledger. A nil Map is not loading.
+func (m *Map) IsLoading() bool { return m != nil && m.isLoading.Load() }
+
+// SetLoading sets the result of IsLoading. Only m's node calls it.
+func (m *Map) SetLoading(is bool) { m.isLoading.Store(is) }

@@ -25,6 +25,16 @@ func overrideScenarios() []scenario {
 			key=ann -> 200 user=4/5
 			sleep 1m
 			key=bob -> 429 denied by user (quota 1 per month) user=0/1`},
+		{name: "a node without the ledger judges no caller", identities: keys, limits: tiers, route: route, script: `
+			loading begins
+			key=bob -> 503 not-ready
+			key=unknown -> 503 not-ready
+			-> 503 not-ready
+			loading ends
+			key=bob -> 200 user=0/1`},
+		{name: "a route without limits and keys needs no ledger", script: `
+			loading begins
+			-> 200`},
 		{name: "a grant counts once", identities: keys, limits: tiers, route: route, script: `
 			key=bob -> 200 user=0/1
 			key=bob -> 429 denied by user (quota 1 per month) user=0/1

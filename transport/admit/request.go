@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/gateway/identity"
 	"github.com/noriahq/noria/transport/internal/problem"
@@ -72,9 +73,14 @@ type Request struct {
 }
 
 // Identify begins a request with the attributes a on a route of v.Policy, and finds its caller by the credentials in r. The error is
-// that of identity.Finder.Caller. After an error the request still has to be resolved and decided on, but its body is not needed.
+// that of identity.Finder.Caller, or cluster.ErrNotReady while the node lacks a ledger that could change the verdict. After an error
+// the request still has to be resolved and decided on, but its body is not needed.
 func (q *Request) Identify(v *Version, on *policy.Route, a policy.Attributes, r *http.Request) error {
 	q.version, q.route, q.Attributes = v, v.routes[on], a
+	if v.ledger.IsLoading() && (len(on.Limits) > 0 || v.Policy.Identities.Keys != nil) {
+		q.Attributes.Caller, q.unknown = nil, cluster.ErrNotReady
+		return q.unknown
+	}
 	q.Attributes.Caller, q.unknown = v.Callers.Caller(r)
 	if ids := &v.Policy.Identities; v.traffic != nil && (ids.JWT != nil || ids.Header != nil) { // API keys can be looked up by ID
 		if who, c := q.sender(), q.Attributes.Caller; who.ID != "" {
@@ -151,6 +157,8 @@ func (q *Request) conclude() error {
 	switch {
 	case err == nil:
 		q.addLimits(false)
+	case errors.Is(err, cluster.ErrNotReady):
+		q.Verdict.Unknown = problem.Unchecked(err)
 	case errors.Is(err, identity.ErrUnavailable):
 		q.Verdict.Unknown = problem.New("credentials-unknown", http.StatusServiceUnavailable, "The credentials cannot be checked",
 			"the keys to check them with are not there yet; try again soon").RetryAfter(time.Second)

@@ -185,6 +185,8 @@ func (s scenario) play(t *testing.T, a adapter) (answers []string) {
 				time.Sleep(70 * time.Second) // Retry-After grows with the loss, which each run notices at another time, up to a minute
 			case "change":
 				change(t, p, c.Node("a"), rest)
+			case "loading":
+				c.Node("a").Ledger().SetLoading(rest == "begins")
 			case "sleep":
 				d, _ := time.ParseDuration(rest)
 				time.Sleep(d)

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -58,6 +59,14 @@ func New(c Config) (*Service, error) {
 		c.Descriptors = func() *descriptors.Rules { return nil }
 	}
 	return &Service{config: c, nearest: nearest{turn: make(chan struct{}, 1)}}, nil
+}
+
+// checkLoaded returns an error that wraps cluster.ErrNotReady while the node lacks the fleet's ledger.
+func (s *Service) checkLoaded() error {
+	if s.config.Node.Ledger().IsLoading() {
+		return fmt.Errorf("%w: its overrides and API keys have not arrived; ask another node", cluster.ErrNotReady)
+	}
+	return nil
 }
 
 // An Outcome states how far a change has spread.

@@ -47,6 +47,9 @@ type Keys struct {
 
 // Keys returns the API keys of the ledger and of this node's key file, including those that have ended lately.
 func (s *Service) Keys(f KeyFilter) (Keys, error) {
+	if err := s.checkLoaded(); err != nil {
+		return Keys{}, err
+	}
 	paging := Filter{After: f.After, Most: f.Most}
 	size, err := paging.size()
 	if err != nil {

@@ -43,6 +43,9 @@ func (f *Filter) forms(rules []rule) []string {
 
 // Overrides returns a page of the overrides and grants in force, in the order of their limits and selectors.
 func (s *Service) Overrides(f Filter) (Overrides, error) {
+	if err := s.checkLoaded(); err != nil {
+		return Overrides{}, err
+	}
 	size, err := f.size()
 	if err != nil {
 		return Overrides{}, err
@@ -97,6 +100,9 @@ func whyIdle(rules []rule, e *override.Entry) string {
 
 // History returns a page of the records of changes, the newest first. It includes those of API keys.
 func (s *Service) History(f Filter) (History, error) {
+	if err := s.checkLoaded(); err != nil {
+		return History{}, err
+	}
 	size, err := f.size()
 	if err != nil {
 		return History{}, err

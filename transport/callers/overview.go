@@ -31,6 +31,9 @@ type nearest struct {
 // Overview returns all limits with their traffic in the whole fleet, and the buckets that are nearest to them. Errors wrap
 // cluster.ErrNotReady, or are ctx's.
 func (s *Service) Overview(ctx context.Context) (Overview, error) {
+	if err := s.checkLoaded(); err != nil {
+		return Overview{}, err
+	}
 	v, rules := s.newSurvey(), s.rules()
 	tallies, err := v.askAll(ctx, cluster.Lookup{Tallies: true})
 	if err != nil {

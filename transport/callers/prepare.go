@@ -46,6 +46,9 @@ type planner struct {
 
 // prepare checks changes, and returns their steps.
 func (s *Service) prepare(ctx context.Context, now time.Time, who string, changes []Change) ([]step, error) {
+	if err := s.checkLoaded(); err != nil {
+		return nil, err
+	}
 	if len(changes) == 0 || len(changes) > MaxChanges {
 		return nil, fmt.Errorf("%w: %d changes, want 1 to %d", ErrRequest, len(changes), MaxChanges)
 	}

@@ -26,6 +26,9 @@ const (
 // Usage returns the limits of the caller that q names, with their levels and the last refusals. It changes nothing. If the fleet
 // knows nothing of the name, the answer has no limits, and a note. Errors wrap ErrRequest or cluster.ErrNotReady, or are ctx's.
 func (s *Service) Usage(ctx context.Context, q UsageQuery) (Usage, error) {
+	if err := s.checkLoaded(); err != nil {
+		return Usage{}, err
+	}
 	all := s.rules()
 	scope, err := q.scope(all)
 	if err != nil {
@@ -168,6 +171,9 @@ func (v *survey) arrange(rows []row, cut map[string]int, rules []rule) []row {
 // the enforced limits of the caller, its organisation and its address, and the caller's refusals. It has nothing about other
 // callers, members or admins. Each call makes all members scan their keys, so the caller of OwnUsage has to bound its rate.
 func (s *Service) OwnUsage(ctx context.Context, c *policy.Caller, from netip.Addr) (Usage, error) {
+	if err := s.checkLoaded(); err != nil {
+		return Usage{}, err
+	}
 	v, rules, me := s.newSurvey(), s.rules(), newSubject(c, "given")
 	if from.IsValid() {
 		me.facts[addressPart] = from.String()

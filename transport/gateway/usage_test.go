@@ -133,6 +133,20 @@ func TestOwnUsageIsBounded(t *testing.T) {
 	})
 }
 
+// A node that lacks the ledger cannot tell a guess from a key, and does not hold the request against its address.
+func TestOwnUsageWithoutLedger(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r, _ := newUsageRig(t)
+		r.statuses(4, "/web", "X-Api-Key", "guess") // uses up the limit of the address
+		r.node.Ledger().SetLoading(true)
+		early := r.statuses(1, usagePath, "X-Api-Key", "sk-ann")
+		r.node.Ledger().SetLoading(false)
+		if got := early + " " + r.statuses(1, usagePath, "X-Api-Key", "sk-ann"); got != "503 200" {
+			t.Errorf("without the ledger and then with it, a caller gets %s", got)
+		}
+	})
+}
+
 // Guesses use up the limit of their address, and then a right guess gets the same answer as a wrong one.
 func TestOwnUsageHelpsNoGuessing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -176,7 +176,7 @@ func TestErrorsAreReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		n := &reporter{Node: c.Node("a")}
-		r := newRigWith(t, n.Node, rls.Config{Limiter: n, Awaited: true})
+		r := newRigWith(t, n.Node, rls.Config{Limiter: n, Ledger: n.Ledger(), Awaited: true})
 		fails := func(ctx context.Context, kind string, q *ratelimitpb.RateLimitRequest) {
 			t.Helper()
 			if m, err := r.client.ShouldRateLimit(ctx, q); err == nil {
@@ -188,6 +188,9 @@ func TestErrorsAreReported(t *testing.T) {
 		ctx, user := t.Context(), of("user=secret")
 		fails(ctx, "no-rules", ask(user))
 		r.Use(rules(t, oneEach))
+		n.Ledger().SetLoading(true)
+		fails(ctx, "not-ready", ask(user))
+		n.Ledger().SetLoading(false)
 		fails(ctx, "bad-descriptors", in("", user))
 		fails(ctx, "bad-descriptors", ask())
 		fails(ctx, "bad-override", ask(over(1, typepb.RateLimitUnit_UNKNOWN, of("user=secret"))))

@@ -149,6 +149,7 @@ func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, c
 	if rules == nil && s.awaited {
 		return nil, s.countError("no-rules", fmt.Errorf("%w: no rate limits have arrived yet; check that the node reaches its control plane", cluster.ErrNotReady))
 	}
+	isLoading := s.ledger.IsLoading()
 	q, err := newEvaluation(rules, s.ledger.View(), m)
 	if errors.Is(err, bucket.ErrLimit) {
 		return nil, s.countError("bad-override", err)
@@ -162,6 +163,9 @@ func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, c
 	}
 	if when == costVoid {
 		return &evaluation{items: make([]item, len(q.items))}, nil
+	}
+	if isLoading && q.known {
+		return nil, s.countError("not-ready", fmt.Errorf("%w: its overrides have not arrived; ask another node", cluster.ErrNotReady))
 	}
 	if !q.known { // Envoy's ratelimit service admits such a request too
 		s.unjudged.CountUnjudged("unknown-domain", fmt.Errorf("%w: the domain %.200q has no rules, so its requests are admitted; want one of %s",

@@ -84,7 +84,7 @@ func (r *Rules) Limits(in *http.Request) ([]middleware.Met, error) {
 	var q admit.Request
 	_ = q.Identify(v, route, v.AttributesOf(route, in), in) // Resolve returns the same error
 	switch err := q.Resolve(in.Context()); {
-	case errors.Is(err, identity.ErrUnavailable):
+	case errors.Is(err, identity.ErrUnavailable), errors.Is(err, cluster.ErrNotReady):
 		return nil, &verdict.UnknownCaller{Err: status.Error(codes.Unavailable, err.Error()), Verdict: q.Verdict}
 	case err != nil:
 		return nil, &verdict.UnknownCaller{Err: fmt.Errorf("%w: %w", middleware.ErrCaller, err), Verdict: q.Verdict}

@@ -1,0 +1,44 @@
+package callers_test
+
+import (
+	"errors"
+	"net/netip"
+	"testing"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+// A node that lacks the ledger answers with an error, and not with empty lists or the amounts of the policy.
+func TestNotReadyWithoutLedger(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := clustertest.Start(t, "a").Node("a")
+		rules, err := admit.New(admit.Config{}.At(n))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, err := callers.New(callers.Config{Node: n, Rules: rules})
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.Ledger().SetLoading(true)
+		errorOf := func(_ any, err error) error { return err }
+		for name, err := range map[string]error{
+			"Overrides": errorOf(s.Overrides(callers.Filter{})),
+			"History":   errorOf(s.History(callers.Filter{})),
+			"Keys":      errorOf(s.Keys(callers.KeyFilter{})),
+			"Overview":  errorOf(s.Overview(t.Context())),
+			"Usage":     errorOf(s.Usage(t.Context(), callers.UsageQuery{Name: "ann"})),
+			"OwnUsage":  errorOf(s.OwnUsage(t.Context(), &policy.Caller{ID: "ann"}, netip.Addr{})),
+			"Change":    errorOf(s.Change(t.Context(), "eve", callers.Change{})),
+		} {
+			if !errors.Is(err, cluster.ErrNotReady) {
+				t.Errorf("%s: %v, want ErrNotReady", name, err)
+			}
+		}
+	})
+}
