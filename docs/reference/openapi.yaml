@@ -1007,7 +1007,7 @@ components:
         changes: {type: array, minItems: 1, maxItems: 1000, items: {$ref: "#/components/schemas/Change"}}
     Change:
       type: object
-      required: [action, limit, for]
+      required: [action, limit]
       additionalProperties: false
       properties:
         action: {type: string, enum: [set, grant, reset, remove]}

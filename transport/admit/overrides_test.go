@@ -78,6 +78,13 @@ func overrideScenarios() []scenario {
 			key=bob -> 200 user=4/5
 			-> 200 user=3/5
 			key=ann -> 200 user=8/9`},
+		{name: "a limit without a key is changed for all callers", limits: "user: {limit: quota 1}", route: route, script: `
+			-> 200 user=0/1
+			change grant user - id:t1 2
+			change set user - quota 5
+			-> 200 user=5/7
+			change reset user -
+			-> 200 user=6/7`},
 		{name: "a reset finds all buckets of a caller", identities: keys, limits: "user: {key: [identity.id, path], limit: quota 1}", route: route, script: `
 			/a key=ann -> 200 user=0/1
 			/b key=ann -> 200 user=0/1
@@ -106,12 +113,14 @@ func TestBlocked(t *testing.T) {
 	}
 }
 
-// change makes a change at n. The words of line are the action, the limit, PART=VALUE, and optionally id:ID, until:END and the amount.
+// change makes a change at n. The words of line are the action, the limit, PART=VALUE or -, and optionally id:ID, until:END and the amount.
 func change(t *testing.T, p *policy.Policy, n *cluster.Node, line string) {
 	t.Helper()
 	words := strings.Fields(line)
-	name, value, _ := strings.Cut(words[2], "=")
-	c := callers.Change{Action: callers.Action(words[0]), Limit: words[1], For: map[string]string{name: value}}
+	c := callers.Change{Action: callers.Action(words[0]), Limit: words[1]}
+	if name, value, ok := strings.Cut(words[2], "="); ok {
+		c.For = map[string]string{name: value}
+	}
 	for _, word := range words[3:] {
 		switch field, value, _ := strings.Cut(word, ":"); field {
 		case "id":

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/transport/internal/override"
 )
@@ -92,10 +91,11 @@ func (b *batch) add(s *step) error {
 	stored, exists := b.get(key)
 	old, isReadable := override.Decode(stored)
 	inForce := exists && isReadable && stored.InForce(b.now)
-	r := ledger.Record{Action: string(s.action), Limit: e.Limit, For: keyparts.Join(e.Selector), Why: e.Why, Before: s.before, After: s.after}
+	r := ledger.Record{Action: string(s.action), Limit: e.Limit, For: callersText(e.Selector), Why: e.Why, Before: s.before, After: s.after}
 	switch s.action {
 	case Set:
 		if inForce && old.Amount == e.Amount && old.Until.Equal(e.Until) && old.Why == e.Why {
+			b.warn(fmt.Sprintf("the override of %s for %s is in force already", e.Limit, r.For))
 			return nil
 		}
 		if inForce {
@@ -135,7 +135,7 @@ func (b *batch) add(s *step) error {
 func (b *batch) repeatGrant(e, old *override.Entry, inForce bool) error {
 	switch {
 	case old.Amount.Burst != 0 && old.Amount != e.Amount:
-		return fmt.Errorf("%w: the grant %q for %s has the amount %d; want another id for another grant", ErrConflict, e.ID, keyparts.Join(e.Selector), old.Amount.Burst)
+		return fmt.Errorf("%w: the grant %q for %s has the amount %d; want another id for another grant", ErrConflict, e.ID, callersText(e.Selector), old.Amount.Burst)
 	case inForce:
 		b.warn(fmt.Sprintf("the grant %q was made before, and counts once", e.ID))
 	default:
@@ -156,7 +156,7 @@ func (b *batch) countGrant(e *override.Entry) error {
 	}
 	if n > maxGrants {
 		return fmt.Errorf("%w: %s has %d grants of %s, which is the most; want some removed, and one grant for their sum",
-			ErrConflict, keyparts.Join(e.Selector), maxGrants, e.Limit)
+			ErrConflict, callersText(e.Selector), maxGrants, e.Limit)
 	}
 	return nil
 }
@@ -164,9 +164,9 @@ func (b *batch) countGrant(e *override.Entry) error {
 // missing returns the error about removing e, which is not in force.
 func (b *batch) missing(e *override.Entry) error {
 	if e.IsGrant() {
-		return fmt.Errorf("%w: %s has no grant %q for %s; want one from the list", ErrNotFound, e.Limit, e.ID, keyparts.Join(e.Selector))
+		return fmt.Errorf("%w: %s has no grant %q for %s; want one from the list", ErrNotFound, e.Limit, e.ID, callersText(e.Selector))
 	}
-	return fmt.Errorf("%w: %s has no override for %s; want one from the list, or the id of a grant", ErrNotFound, e.Limit, keyparts.Join(e.Selector))
+	return fmt.Errorf("%w: %s has no override for %s; want one from the list, or the id of a grant", ErrNotFound, e.Limit, callersText(e.Selector))
 }
 
 // entryText describes e for a record.

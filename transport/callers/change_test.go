@@ -225,7 +225,7 @@ func TestWarningsOfChanges(t *testing.T) {
 			"grant|tokens|identity.id=ann|5|a|7d": "adds 5 to each period until it ends",
 			"grant|mixed|identity.id=bob|5|a|1h":  "adds nothing while mixed has deny",
 			"grant|team|header.X-Team=blue|5|a":   "counts once",
-			"reset|tokens|identity.id=ann":        "has spent nothing",
+			"reset|tokens|identity.id=ann":        "nothing of tokens is spent",
 		} {
 			if got := strings.Join(c.must(line).Warnings, "\n"); !strings.Contains(got, want) {
 				t.Errorf("%s: got %q, want %q", line, got, want)

@@ -25,7 +25,7 @@ type Change struct {
 	Action Action `json:"action"`
 	Limit  string `json:"limit"`
 
-	// For selects the callers by values of parts of the limit's key, or by identity.tier.
+	// For selects the callers by values of parts of the limit's key, or by identity.tier. It may be empty if the key has none.
 	For map[string]string `json:"for"`
 
 	// Amount is a limit as text, "deny" or "unlimited" for Set, and a whole number for Grant.

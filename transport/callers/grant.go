@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/transport/internal/override"
@@ -33,7 +32,7 @@ func (p *planner) planGrant(ctx context.Context, c *Change, r rule, s *step) (er
 		return refuse("an earlier change sets a quota of %s, which may have another period; want an end for the grant", r.name())
 	case len(ends) > 0:
 	case c.Until == "" || !p.isBulk && !hasQuota(r): // an import may have grants whose quota is gone
-		return refuse("a grant adds to a quota, and %s has %s for %s; want an override with a larger amount", r.name(), s.before, keyparts.Join(e.Selector))
+		return refuse("a grant adds to a quota, and %s has %s for %s; want an override with a larger amount", r.name(), s.before, callersText(e.Selector))
 	case !p.quotas[c.Limit]:
 		s.warnings = append(s.warnings, fmt.Sprintf("the grant %q adds nothing while %s has %s for these callers", e.ID, r.name(), s.before))
 	}

@@ -1,6 +1,7 @@
 package callers
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -135,8 +136,8 @@ func (p *planner) plan(ctx context.Context, c *Change, s *step) error {
 
 // selectorOf returns the parts that the given values select in the keys of r, sorted by name. Errors wrap ErrRequest.
 func selectorOf(r rule, values map[string]string) ([]keyparts.Part, error) {
-	if len(values) == 0 {
-		return nil, refuse("the change names no callers, want a part of the key or a tier, such as %s=VALUE", append(r.partNames(), keyparts.Tier)[0])
+	if names := r.partNames(); len(values) == 0 && len(names) > 0 {
+		return nil, refuse("the change is for no callers, want a part of the key or a tier, such as %s=VALUE", names[0])
 	}
 	var all []keyparts.Part
 	for _, name := range slices.Sorted(maps.Keys(values)) {
@@ -166,6 +167,11 @@ func selectingPart(r rule, name, value string) (keyparts.Part, error) {
 		return r.partOf(keyparts.Tier, value)
 	}
 	return keyparts.Part{Name: keyparts.Tier, Value: value}, nil
+}
+
+// callersText describes the callers that selector names.
+func callersText(selector []keyparts.Part) string {
+	return cmp.Or(keyparts.Join(selector), "all callers")
 }
 
 // checkTier returns an error if s selects a tier, and callers of other tiers share the buckets. A bucket cannot have two amounts.

@@ -34,7 +34,7 @@ func (p *planner) planReset(ctx context.Context, r rule, s *step) error {
 		return err
 	}
 	if len(rows) == 0 {
-		s.warnings = append(s.warnings, fmt.Sprintf("%s has spent nothing of %s, so nothing is reset", keyparts.Join(selector), r.name()))
+		s.warnings = append(s.warnings, fmt.Sprintf("nothing of %s is spent for %s, so nothing is reset", r.name(), callersText(selector)))
 		return nil
 	}
 	levels, err := v.measure(ctx, rows, "")

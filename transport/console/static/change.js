@@ -111,7 +111,7 @@ export function firstKind(amounts) { return amounts.some(isQuota) ? "grant" : "s
 /** send makes a change and returns the answer to show. */
 async function send(change) {
   const a = await ask("limits/changes", { changes: [change] });
-  if (!a.changes?.length) return [el("p", { class: "notice" }, "This change was made before. Nothing more has changed."), notes(a.warnings)];
+  if (!a.changes?.length) return [el("p", { class: "notice" }, "Nothing was changed."), notes(a.warnings)];
   return [done(a), a.changes.map((r) => el("p", null, el("b", null, r.action), ` for ${visible(r.for) || "all callers"}`, el("br"), difference(r))), notes(a.warnings)];
 }
 

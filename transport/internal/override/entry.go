@@ -32,7 +32,7 @@ const (
 // An Entry is an override, or a grant.
 type Entry struct {
 	Limit    string
-	Selector []keyparts.Part // at least one, with different names
+	Selector []keyparts.Part // with different names; none selects all buckets
 	ID       string          // of a grant; "" for an override
 
 	// Amount replaces the configured amount, and the zero Limit means unlimited. A grant has its tokens in Burst.

@@ -174,6 +174,7 @@ func nextHead(v ledger.View, prefix, from string) (head string, ok bool) {
 func keyFor(head string, offset int, parts []keyparts.Part) (key string, by match) {
 	b := append(make([]byte, 0, 128), head...)
 	all := reader{text: head[offset:]}
+	by.rank = 1
 	for names := (reader{text: all.string()}); names.text != "" && !names.isBad; {
 		name := names.string()
 		i := slices.IndexFunc(parts, func(p keyparts.Part) bool { return p.Name == name })

@@ -145,6 +145,7 @@ func TestRefusedChanges(t *testing.T) {
 	}{
 		{"limits|set|cals|--for|identity.id=ann|deny", cli.StatusUsage, "did you mean calls?"},
 		{"limits|set|calls|--for|model=x|deny", cli.StatusUsage, `no part "model"`},
+		{"limits|set|calls|deny", cli.StatusUsage, "for no callers"},
 		{"limits|set|calls|--for|identity.id=ann|deny|--until|2020-01-01", cli.StatusUsage, "in the past"},
 		{"limits|set|calls|--for|identity.id=ann|HTTPS", cli.StatusUsage, "no amount"},
 		{"limits|remove|calls|--for|identity.id=ann", cli.StatusFailed, "no override"},

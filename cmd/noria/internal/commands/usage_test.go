@@ -123,7 +123,6 @@ func TestBadUsage(t *testing.T) {
 		{line: "limits|grnat", want: []string{"did you mean noria limits grant?"}},
 		{line: "limits|set|tokens|--for|model=a", want: []string{"AMOUNT is missing"}},
 		{line: "limits|set|tokens|--for|model=a|quota|5", want: []string{`"5" is one argument too many`, "needs quotes"}},
-		{line: "limits|set|tokens|deny", want: []string{"--for is missing"}},
 		{line: "limits|set|tokens|deny|--for|model=a|--for|model=b", want: []string{"want model once"}},
 		{line: "limits|grant|tokens|5|--for|model=a", want: []string{"--id is missing"}},
 		{line: "limits|reset|tokens|--for|model=a|--until|7d", want: []string{"unknown flag --until"}},

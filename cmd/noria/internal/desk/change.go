@@ -116,13 +116,10 @@ func (c *changer) run(cmd *cobra.Command, args []string) (err error) {
 	switch {
 	case q.Action == callers.Grant && q.ID == "":
 		return cli.Usagef("--id is missing, want one such as the number of a ticket, so that a repeated grant counts once\n%s", cli.SeeHelp(cmd))
-	case len(q.For) > 0:
-	case q.Action == callers.Remove && q.ID != "":
+	case len(q.For) == 0 && q.Action == callers.Remove && q.ID != "":
 		if q.For, err = c.findGrant(cmd.Context(), q.Limit, q.ID); err != nil {
 			return err
 		}
-	default:
-		return cli.Usagef("--for is missing, want the callers, such as --for identity.id=ann\n%s", cli.SeeHelp(cmd))
 	}
 	var r callers.ChangeResult
 	if err := c.post(cmd.Context(), adminapi.PathChanges, adminapi.ChangesRequest{Changes: []callers.Change{*q}}, &r); err != nil {
@@ -153,7 +150,7 @@ func (c *client) findGrant(ctx context.Context, limit, id string) (map[string]st
 // writeResult prints the result of one change for people.
 func writeResult(w io.Writer, r *callers.ChangeResult) {
 	if len(r.Changes) == 0 {
-		fmt.Fprintln(w, "Nothing was changed: this change has been made before.")
+		fmt.Fprintln(w, "Nothing was changed.")
 	}
 	for _, c := range r.Changes {
 		fmt.Fprintf(w, "%s %s for %s\n", cell(c.Action), cell(c.Limit), cell(c.For))

@@ -1,6 +1,7 @@
 package desk
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -96,7 +97,7 @@ func writeOverrides(w io.Writer, all []callers.Override) {
 		if o.Action == callers.Grant {
 			amount = "+" + amount
 		}
-		rows = append(rows, cli.Row(cell(o.Limit), cell(selector(o.For).String()), amount, cell(o.ID), moment(o.Until, "-"), cell(o.Who), cell(o.Why)))
+		rows = append(rows, cli.Row(cell(o.Limit), cell(cmp.Or(selector(o.For).String(), "all callers")), amount, cell(o.ID), moment(o.Until, "-"), cell(o.Who), cell(o.Why)))
 	}
 	cli.Table(w, rows...)
 }
