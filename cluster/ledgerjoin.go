@@ -2,10 +2,13 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/ring"
 )
 
 // maxLedgerWait is how long a node that starts or leaves waits for members that do not answer about the ledger.
@@ -15,10 +18,11 @@ const maxLedgerWait = 10 * time.Second
 //
 // The node needs the copy of one member that is complete. If no member is, the whole fleet starts. A holder then merges the copies
 // of all holders, and of the gateways that are older than itself and so may have outlived all holders. They answer whether they are
-// ready or not. A gateway waits for such a holder.
+// ready or not. A gateway waits for such a holder, for as long as one reports that it is loading. While there is no holder, only
+// a gateway that is complete can end its wait.
 //
-// If members stay silent for maxLedgerWait, the node goes on without them, unless one of them has reported entries. It is then not
-// complete until a later exchange makes it so.
+// If members stay silent for maxLedgerWait, the node goes on without them, unless one that has reported entries is still a member.
+// It waits that long even if gossip drops them earlier. It is then not complete until a later exchange makes it so.
 func (l *ledgerSync) awaitLedger(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -26,56 +30,92 @@ func (l *ledgerSync) awaitLedger(ctx context.Context) error {
 	case <-l.mayFetch:
 	}
 	began := time.Now()
-	logged, owners := began, []*member(nil)
+	logged, silentSince, missing := began, began, missingCopies{hasEntries: map[ring.Member]bool{}}
 	return l.poll(ctx, func() bool {
 		v := l.view.Load()
 		if v == nil {
 			return false
 		}
-		failed := l.fetch(ctx, v)
+		outcomes, hasAll := l.fetch(ctx, v)
+		if missing.record(outcomes); hasAll && len(missing.hasEntries) == 0 {
+			l.isComplete.Store(true)
+		}
 		if l.isComplete.Load() {
 			return true
 		}
-		owners = slices.DeleteFunc(owners, func(m *member) bool { return v.member(m.ID) == nil })
-		var reason error
-		for _, o := range failed {
-			if reason = o.err; len(o.answer.Spans) == 1 && o.answer.Spans[0].Count > 0 && !slices.Contains(owners, o.member) {
-				owners = append(owners, o.member)
-			}
+		if l.isGateway() && slices.ContainsFunc(outcomes, func(o outcome) bool { return o.answer.Has(reconcile.Loading) && !o.member.Gateway }) {
+			silentSince = time.Now()
 		}
 		switch waited := time.Since(began); {
-		case len(l.problems()) > 0: // the node is not ready anyway, and logs why
-			began = time.Now()
-		case waited >= maxLedgerWait && len(owners) == 0:
-			l.log.Warn("not all members have answered about the ledger, serving in spite of that", "err", reason, "waited", waited)
+		case len(l.problems()) > 0, l.lacksHolder(v): // the node is not ready anyway, and logs why
+			began, logged, silentSince = time.Now(), time.Now(), time.Now()
+		case time.Since(silentSince) >= maxLedgerWait && !missing.hasOwnerIn(v):
+			l.log.Warn("not all members have answered about the ledger, serving in spite of that", "err", missing.why(), "waited", waited)
 			return true
 		case time.Since(logged) >= problemsTick:
 			logged = time.Now()
-			l.log.Warn("not ready: the ledger has not come yet", "err", reason, "waited", waited)
+			l.log.Warn("not ready: the ledger has not come yet", "err", missing.why(), "waited", waited)
 		}
 		return false
 	})
 }
 
-// fetch makes one attempt to complete the node's copy, and returns the exchanges that failed.
-func (l *ledgerSync) fetch(ctx context.Context, v *view) (failed []outcome) {
-	if m := l.partner(v); m != nil {
-		failed = failures(l.exchange(ctx, []*member{m}))
-	}
-	if l.isComplete.Load() {
-		return nil
-	}
-	if l.isGateway() && len(withLedger(v.holding)) > 0 {
-		if len(failed) == 0 {
-			l.misses.Add(1) // another holder may be complete
+// missingCopies are the copies that a node that starts has asked for and not got.
+type missingCopies struct {
+	hasEntries map[ring.Member]bool // by member; false if the member has reported none
+	lastErr    error
+}
+
+// record adds the members whose exchange has failed, and removes the others. A member that leaves hands its copy to another, so
+// it counts only if it has reported entries.
+func (c *missingCopies) record(outcomes []outcome) {
+	for _, o := range outcomes {
+		id := o.member.ID
+		has := c.hasEntries[id] || len(o.answer.Spans) == 1 && o.answer.Spans[0].Count > 0
+		if o.err == nil || o.member.Draining && !has {
+			delete(c.hasEntries, id)
+		} else {
+			c.hasEntries[id], c.lastErr = has, fmt.Errorf("%s: %w", id, o.err)
 		}
-		return failed
+	}
+}
+
+// hasOwnerIn reports whether a member of v has reported entries that have not come.
+func (c *missingCopies) hasOwnerIn(v *view) bool {
+	return slices.ContainsFunc(v.members, func(m *member) bool { return c.hasEntries[m.ID] })
+}
+
+// why returns the reason why the node is not complete.
+func (c *missingCopies) why() error {
+	if len(c.hasEntries) == 0 {
+		return errors.New("no holder has the whole ledger yet")
+	}
+	return c.lastErr
+}
+
+// lacksHolder reports whether this node has the role of a gateway, and v has no holder.
+func (l *ledgerSync) lacksHolder(v *view) bool {
+	return l.config.Role == RoleGateway && len(v.holding) == 0
+}
+
+// fetch makes one attempt to complete the node's copy, and returns its exchanges. It also reports whether the node has merged the
+// copies of all members of v that count when the whole fleet starts.
+func (l *ledgerSync) fetch(ctx context.Context, v *view) (outcomes []outcome, hasAll bool) {
+	if m := l.partner(v); m != nil {
+		outcomes = l.exchange(ctx, []*member{m})
+		if l.isComplete.Load() {
+			return outcomes, false
+		}
+		if l.isGateway() {
+			if outcomes[0].err == nil {
+				l.misses.Add(1) // another holder may be complete
+			}
+			return outcomes, false
+		}
 	}
 	sources := slices.DeleteFunc(withLedger(v.members), func(m *member) bool { return m.Gateway && m.Boot >= l.boot })
-	if failed = failures(l.exchange(ctx, sources)); len(failed) == 0 {
-		l.isComplete.Store(true)
-	}
-	return failed
+	outcomes = l.exchange(ctx, sources)
+	return outcomes, !l.lacksHolder(v) && !slices.ContainsFunc(outcomes, func(o outcome) bool { return o.err != nil })
 }
 
 func failures(all []outcome) []outcome {

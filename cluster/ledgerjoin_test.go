@@ -9,6 +9,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -17,6 +18,7 @@ import (
 type ledgerTap struct {
 	asks, bytes atomic.Int64
 	failsTo     atomic.Value // of ring.Member
+	failsPulls  atomic.Bool  // only probes and pushes get through
 }
 
 type (
@@ -48,7 +50,8 @@ func (t tappedTransport) Peer(id ring.Member, addr string) cluster.Peer {
 func (p tappedPeer) Ask(a *cluster.Ask) {
 	if a.Op == protocol.OpLedger {
 		p.tap.asks.Add(1)
-		if p.tap.bytes.Add(int64(len(a.Body))); p.tap.failsTo.Load() == p.id {
+		m, _ := reconcile.Decode(a.Body)
+		if p.tap.bytes.Add(int64(len(a.Body))); p.tap.failsTo.Load() == p.id || m.Flags == 0 && p.tap.failsPulls.Load() {
 			a.Done(cluster.ErrPeerBusy)
 			return
 		}
@@ -87,6 +90,56 @@ func TestJoinersWaitForLedger(t *testing.T) {
 		}
 		tap.failsTo.Store(ring.Member(""))
 		wait()
+	})
+}
+
+// If the only member with the ledger dies before a joiner has it, the joiner waits for its return, and then warns.
+func TestJoinerWarnsOfLostSource(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var tap ledgerTap
+		var log logBuffer
+		setup := tap.setup()
+		setup.Config = log.config
+		c := clustertest.StartWith(t, setup, "a")
+		amend(t, c.Node("a"), "o=1")
+		tap.failsTo.Store(ring.Member("a"))
+		began := time.Now()
+		c.Launch("b")
+		time.Sleep(time.Second)
+		c.Kill("a")
+		<-c.Node("b").Ready()
+		if n := log.count("not all members have answered about the ledger"); n != 1 || time.Since(began) < 10*time.Second {
+			t.Errorf("b is ready after %v with %d warnings, want 10 s and one", time.Since(began), n)
+		}
+	})
+}
+
+// A gateway waits for as long as its only holder waits for the ledger.
+func TestGatewayWaitsForStartingHolder(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var tap ledgerTap
+		c := clustertest.StartWith(t, tap.setup(), "a", "g0")
+		amend(t, c.Node("a"), "o=1")
+		c.Leave("a")
+		tap.failsPulls.Store(true)
+		wait := launchAndWatch(t, c, "o=1", "b", "g1")
+		time.Sleep(30 * time.Second)
+		tap.failsPulls.Store(false)
+		wait()
+	})
+}
+
+// While no holder is left, a new gateway gets the ledger from another gateway, so that it can judge requests by on_lost.
+func TestGatewayGetsLedgerWithoutHolder(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, withGateways(clustertest.Setup{}), "a", "g0")
+		amend(t, c.Node("a"), "o=1")
+		c.Leave("a")
+		c.Launch("g1")
+		time.Sleep(2 * time.Second)
+		if g := c.Node("g1"); g.Ledger().IsLoading() || ledgerOf(g) != "o=1" || g.Status().Ready {
+			t.Errorf("g1 has %q; loading: %t, ready: %t", ledgerOf(g), g.Ledger().IsLoading(), g.Status().Ready)
+		}
 	})
 }
 

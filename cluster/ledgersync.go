@@ -91,7 +91,9 @@ func (l *ledgerSync) run(ctx context.Context) error {
 			continue
 		}
 		if l.collect(); !l.isComplete.Load() {
-			l.fetch(ctx, v)
+			if _, hasAll := l.fetch(ctx, v); hasAll {
+				l.isComplete.Store(true)
+			}
 		}
 		members, isEmpty := l.takeDue(v), l.store.entries.View().IsEmpty()
 		if !isEmpty && v != warned {
@@ -289,8 +291,12 @@ func (l *ledgerSync) onLedger(from ring.Member, a *Ask) {
 
 // onProbe answers a probe of a member whose copy has the given span. If this node may lack a part of that, it has run pull it.
 func (l *ledgerSync) onProbe(from ring.Member, theirs ledger.Span) (answer reconcile.Message) {
-	if l.isComplete.Load() { // before the span is made, which has to be that of the complete copy
+	isLoading := !l.hasStarted() // before isComplete, so that a node that has just got the ledger reports one of the two
+	if l.isComplete.Load() {     // before the span is made, which has to be that of the complete copy
 		answer.Flags |= reconcile.Complete
+	}
+	if isLoading {
+		answer.Flags |= reconcile.Loading
 	}
 	if l.leaving.Load() {
 		answer.Flags |= reconcile.Leaving

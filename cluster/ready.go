@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -38,10 +39,14 @@ func (r *readiness) run(ctx context.Context) error {
 	if err := r.awaitMembers(ctx); err != nil {
 		return err
 	}
+	mayFetch := sync.OnceFunc(func() { close(r.ledger.mayFetch) })
+	if r.config.Role == RoleGateway { // it answers by on_lost while there is no holder, and needs the ledger for that
+		mayFetch()
+	}
 	if err := r.awaitHolder(ctx); err != nil {
 		return err
 	}
-	close(r.ledger.mayFetch)
+	mayFetch()
 	if err := r.awaitSuccessions(ctx); err != nil {
 		return err
 	}

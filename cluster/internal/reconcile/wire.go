@@ -37,6 +37,7 @@ const (
 	Saved                             // the node has all its entries on its disk
 	Saving                            // it is still writing them
 	SaveFails                         // it cannot write them
+	Loading                           // the node starts, and still waits for the fleet's ledger
 )
 
 // Has reports whether m has the flag.
