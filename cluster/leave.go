@@ -26,13 +26,12 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, n.saver.saveLast(), n.ledger.store.flush()) }() //nolint:contextcheck // the rest is saved even if ctx has ended
 	_ = n.poll(ctx, n.refunds.areDone)                                                    // refunds end by themselves
-	n.ledger.handOver(ctx)
 	return n.openGossip().Leave(ctx)
 }
 
-// HandOver is the first and longest part of Leave: the node hands over all that it holds, and stays. It still answers its callers
-// by asking the other nodes, so that long calls can end in the meantime. If ctx ends first, it logs what is left. It returns
-// ErrNotReady before Run has opened the ports.
+// HandOver is the first and longest part of Leave: the node hands over its ledger and all that it holds, and stays. It refuses Amend
+// from then on. It still answers its callers by asking the other nodes, so that long calls can end in the meantime. If ctx ends
+// first, it logs what is left. It returns ErrNotReady before Run has opened the ports.
 func (n *Node) HandOver(ctx context.Context) (err error) {
 	defer n.catch(&err)
 	if first := n.panicked.Load(); first != nil {
@@ -49,7 +48,8 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	}
 	n.borrower.ReturnAll(n.catching(ctx))
 	n.membership.election.awaitSuccessor(ctx)
-	g.SetDraining(true) // so that the others claim its partitions, and do not count it as missing later
+	g.SetDraining(true)    // so that the others claim its partitions, and do not count it as missing later
+	n.ledger.handOver(ctx) // first, because the partitions may take all the time; they move meanwhile
 	err = n.poll(ctx, n.hasNothingToHandOver)
 	if n.membership.election.endRetirement(); err != nil {
 		n.log.Warn("leaving before all is handed over", "err", err)

@@ -123,8 +123,11 @@ func failures(all []outcome) []outcome {
 }
 
 // handOver ends the node's changes, and waits until a member that stays has all of its ledger, or until there is no such member.
+// A later call waits again only in the second case, because a member may have joined. The node logs one warning at most.
 func (l *ledgerSync) handOver(ctx context.Context) {
-	l.isSealed.Store(true)
+	if l.isSealed.Store(true); l.hasHandedOver.Load() {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, maxLedgerWait)
 	defer cancel()
 	select {
@@ -150,7 +153,13 @@ func (l *ledgerSync) handOver(ctx context.Context) {
 		})
 		return isKept || len(staying) == 0 && v.hasAll(l.openGossip().Members())
 	})
-	if !isKept && (err != nil || l.store.dir == nil) {
+	l.hasHandedOver.Store(isKept || err != nil)
+	switch {
+	case isKept, err == nil && l.store.dir != nil, l.hasWarned.Swap(true):
+	case err != nil:
 		l.log.Warn("leaving although no member that stays has confirmed the ledger", "err", err, "saved", l.store.dir != nil)
+	default:
+		l.log.Warn("no member stays and this node saves nothing: unless another node has saved them, its overrides, grants and API keys are lost",
+			"entry_count", l.store.entries.View().Len(), "help", "--state keeps them")
 	}
 }

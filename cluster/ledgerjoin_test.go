@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -141,6 +142,38 @@ func TestGatewayGetsLedgerWithoutHolder(t *testing.T) {
 			t.Errorf("g1 has %q; loading: %t, ready: %t", ledgerOf(g), g.Ledger().IsLoading(), g.Status().Ready)
 		}
 	})
+}
+
+// The first part of a stop deals with the ledger, because no time may be left for the second. A loss is logged once.
+func TestHandOverWarnsOfLedger(t *testing.T) {
+	for warning, joiners := range map[string][]string{
+		`has confirmed the ledger" node=a err="context deadline exceeded"`:    {"b"},
+		`its overrides, grants and API keys are lost" node=a entry_count=1 h`: nil,
+	} {
+		t.Run(fmt.Sprint(len(joiners), " joiners"), func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				var tap ledgerTap
+				var log logBuffer
+				setup := tap.setup()
+				setup.Config = log.config
+				c := clustertest.StartWith(t, setup, "a")
+				amend(t, c.Node("a"), "o=1")
+				tap.failsPulls.Store(true)
+				for _, name := range joiners {
+					c.Launch(name)
+				}
+				time.Sleep(time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+				defer cancel()
+				must(t, c.Node("a").HandOver(ctx))
+				first := log.count(warning)
+				_ = c.Node("a").Leave(ctx) // it may have no time left
+				if first != 1 || log.count(warning) != 1 || log.count("err=<nil>") > 0 {
+					t.Errorf("HandOver warns %d times, want once; with Leave %d times; %d errors are nil", first, log.count(warning), log.count("err=<nil>"))
+				}
+			})
+		})
+	}
 }
 
 // A node that leaves waits until its only successor has the ledger.

@@ -36,6 +36,9 @@ type ledgerSync struct {
 	isSealed atomic.Bool   // the node leaves, and makes no more changes
 	wake     chan struct{} // has a value when a member has entries that this node may lack
 
+	hasHandedOver atomic.Bool // a member that stays has confirmed the ledger, or the time for that has run out
+	hasWarned     atomic.Bool // handOver has logged a warning
+
 	peersMu sync.Mutex
 	due     map[ring.Member]bool        // members to probe at the next turn; guarded by peersMu
 	pulled  map[ring.Member]ledger.Span // each member's copy at the start of the last complete pull; guarded by peersMu
