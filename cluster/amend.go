@@ -143,7 +143,7 @@ func (l *ledgerSync) pushTo(ctx context.Context, m *member, bodies [][]byte) (is
 			case len(bodies) > 1:
 				bodies = bodies[1:]
 			case answer.Has(reconcile.Saving):
-				bodies = [][]byte{(&reconcile.Message{Flags: reconcile.Confirm}).Encode()}
+				bodies = [][]byte{(&reconcile.Message{Flags: reconcile.Confirm, Done: answer.Done}).Encode()}
 				return false
 			default:
 				isConfirmed, isSaved = !answer.Has(reconcile.SaveFails), answer.Has(reconcile.Saved)

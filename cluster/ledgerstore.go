@@ -40,8 +40,9 @@ type ledgerStore struct {
 	mu      sync.Mutex
 	backlog []ledger.Entry // in memory and not in the file; guarded by mu
 	isStale bool           // the file has to be written whole; guarded by mu
-	flushed chan struct{}  // closed when the next flush has ended; nil if there is nothing to flush; guarded by mu
-	writes  chan struct{}  // the same for the flush that is under way; guarded by mu
+	isDirty bool           // the next flush has work; guarded by mu
+	begun   int            // the number of the last flush that has begun, from 1; guarded by mu
+	saved   int            // the number of the last flush that has succeeded; guarded by mu
 	failure error          // of the last flush; guarded by mu
 }
 
@@ -51,9 +52,6 @@ const (
 
 	// saveRetry is the pause after a write of the ledger has failed.
 	saveRetry = 2 * time.Second
-
-	// saveWait is how long the answer to another node waits for the disk. That node then asks again.
-	saveWait = 20 * time.Millisecond
 )
 
 // An unsavedError is the reason why the ledger could not be written.
@@ -128,37 +126,30 @@ func (s *ledgerStore) rewriteSoon() {
 
 // requestFlush wakes run. The caller holds mu.
 func (s *ledgerStore) requestFlush() {
-	if s.flushed == nil {
-		s.flushed = make(chan struct{})
-	}
+	s.isDirty = true
 	signal(s.wake)
 }
 
-// confirm waits a moment until all that is merged is on the disk, and returns the flag with the outcome. It is 0 without State.
-func (s *ledgerStore) confirm() reconcile.Flags {
-	if s.dir == nil {
-		return 0
-	}
+// confirm returns the state of the flush with the given number as an answer, without waiting. The number 0 stands for the flush
+// after which all that is merged so far is on the disk. An answer with Saving has the number, with which the asker repeats its
+// question. Without State the answer is zero.
+func (s *ledgerStore) confirm(flush int) reconcile.Message {
 	s.mu.Lock()
-	done, failure := s.flushed, s.failure
-	if done == nil {
-		done = s.writes
-	}
-	s.mu.Unlock()
-	if done != nil && failure == nil {
-		late := time.NewTimer(saveWait)
-		defer late.Stop()
-		select {
-		case <-done:
-		case <-late.C:
-			return reconcile.Saving
+	defer s.mu.Unlock()
+	if flush == 0 {
+		if flush = s.begun; s.isDirty {
+			flush++
 		}
-		failure = s.lastFailure()
 	}
-	if failure != nil {
-		return reconcile.SaveFails
+	switch {
+	case s.dir == nil:
+		return reconcile.Message{}
+	case s.saved >= flush: // a flush that follows a failed one writes the file whole
+		return reconcile.Message{Flags: reconcile.Saved}
+	case s.failure != nil:
+		return reconcile.Message{Flags: reconcile.SaveFails}
 	}
-	return reconcile.Saved
+	return reconcile.Message{Flags: reconcile.Saving, Done: flush}
 }
 
 func (s *ledgerStore) lastFailure() error {
@@ -191,13 +182,14 @@ func (s *ledgerStore) flush() (err error) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	s.mu.Lock()
-	backlog, isStale, done := s.backlog, s.isStale, s.flushed
-	s.backlog, s.isStale, s.flushed, s.writes = nil, false, nil, done
-	s.mu.Unlock()
-	if done == nil {
+	if !s.isDirty {
+		s.mu.Unlock()
 		return nil
 	}
-	defer close(done)
+	backlog, isStale := s.backlog, s.isStale
+	s.backlog, s.isStale, s.isDirty = nil, false, false
+	s.begun++
+	s.mu.Unlock()
 	if isStale {
 		err = s.rewrite(nil)
 	} else {
@@ -205,11 +197,13 @@ func (s *ledgerStore) flush() (err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.writes, s.failure = nil, nil; err != nil {
+	if err != nil {
 		s.failure, s.isStale = unsavedError{err}, true
 		s.requestFlush()
+		return s.failure
 	}
-	return s.failure
+	s.failure, s.saved = nil, s.begun
+	return nil
 }
 
 // append adds entries to the file. If most of the file is out of date, it has run write it whole. The caller holds writing.

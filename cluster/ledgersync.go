@@ -285,7 +285,7 @@ func (l *ledgerSync) onLedger(from ring.Member, a *Ask) {
 	case m.Has(reconcile.Probe) && len(m.Spans) == 1:
 		answer = l.onProbe(from, m.Spans[0])
 	case m.Has(reconcile.Confirm):
-		answer.Flags = l.store.confirm()
+		answer = l.store.confirm(m.Done)
 	default:
 		answer = reconcile.Answer(l.store.entries.View(), m.Spans)
 	}

@@ -17,7 +17,10 @@ type Message struct {
 	Flags   Flags
 	Entries []ledger.Entry // for the receiver to merge
 	Spans   []ledger.Span  // as the sender has them
-	Done    int            // in an answer: how many of the ask's spans it covers
+
+	// Done is the number of the ask's spans that an answer covers. With Saving it is the number of the write that is awaited, which
+	// the next Confirm repeats, so that it does not wait for later entries.
+	Done int
 }
 
 // Flags qualify a Message.

@@ -1,0 +1,41 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/snapshot"
+)
+
+// A confirmation never waits for the disk, and a saved change is confirmed although later ones are not saved yet.
+func TestConfirmFollowsItsOwnFlush(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		dir, err := snapshot.Open(t.TempDir(), "a", "noria")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer dir.Close()
+		s, began := ledgerStore{dir: dir, wake: make(chan struct{}, 1)}, time.Now()
+		want := func(flush int, flags reconcile.Flags) int {
+			t.Helper()
+			answer := s.confirm(flush)
+			if answer.Flags != flags || time.Since(began) > 0 {
+				t.Errorf("confirm(%d) = %+v after %v, want the flags %d at once", flush, answer, time.Since(began), flags)
+			}
+			return answer.Done
+		}
+		want(0, reconcile.Saved)
+		s.merge([]ledger.Entry{{Key: "first"}})
+		first := want(0, reconcile.Saving)
+		want(first, reconcile.Saving)
+		if err := s.flush(); err != nil {
+			t.Fatal(err)
+		}
+		s.merge([]ledger.Entry{{Key: "second"}})
+		want(first, reconcile.Saved)
+		want(want(0, reconcile.Saving), reconcile.Saving)
+	})
+}
