@@ -106,7 +106,7 @@ func (v View) checkRoom(entries []Entry) error {
 	case is.live > max(was.live, maxLive):
 		return fmt.Errorf("%w: it would have %d live entries, want at most %d: remove overrides or revoke API keys", ErrFull, is.live, maxLive)
 	case is.entries > max(was.entries, maxEntries):
-		return fmt.Errorf("%w: it would have %d entries, want at most %d: those that are removed or have ended count for 30 days, and revoked API keys for good",
+		return fmt.Errorf("%w: it would have %d entries, want at most %d: removed grants and revoked API keys count for good, and others for 30 days after their end",
 			ErrFull, is.entries, maxEntries)
 	case is.bytes > max(was.bytes, maxBytes):
 		return fmt.Errorf("%w: it would have %d bytes, want at most %d: remove overrides", ErrFull, is.bytes, maxBytes)
