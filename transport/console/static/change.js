@@ -86,7 +86,10 @@ function selectorFields(target) {
     return value === visible(p.value) ? p.value : value;
   };
   const read = () => Object.fromEntries(all.map((p, i) => [p.name, valueOf(p, i)]).filter(([, value]) => value !== ""));
-  return { node: el("fieldset", null, el("legend", null, "For callers with"), el("div", { class: "fields two" }, labels)), read };
+  const tick = el("input", { type: "checkbox", required: true }), consent = el("label", { class: "tick" }, tick, "No field is filled: change it for all callers");
+  const askConsent = () => { consent.hidden = tick.disabled = Object.keys(read()).length > 0; }; // a forgotten name must not block everybody
+  askConsent();
+  return { node: el("fieldset", { on: { input: askConsent } }, el("legend", null, "For callers with"), el("div", { class: "fields two" }, labels), consent), read };
 }
 
 /** newID returns a random ID for a grant. */
