@@ -76,8 +76,8 @@ func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
 		if len(names) == 0 {
 			return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q: all callers share one bucket", l.Name, strict.Clip(name))
 		}
-		return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q, want %s%s", l.Name, strict.Clip(name), strings.Join(names, " or "),
-			strict.DidYouMean(name, names, "%s"))
+		return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q, so no bucket belongs to one value of it; want %s",
+			l.Name, strict.Clip(name), strings.Join(names, " or "))
 	}
 	name = own.nameAs(name)
 	var encoded []byte

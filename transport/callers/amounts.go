@@ -2,6 +2,7 @@ package callers
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -15,11 +16,16 @@ type tierAmount struct {
 	amount bucket.Limit
 }
 
-// amounts returns the amounts in force for the callers that selector names: one for each tier that they may have.
-func (p *planner) amounts(ctx context.Context, r rule, selector []keyparts.Part) []tierAmount {
-	tiers := r.tiers()
-	if tier, ok := p.tierOf(ctx, selector); ok || len(tiers) == 0 {
+// amounts returns the amounts in force for the callers that s selects: one for each tier that they may have. It adds a warning
+// to s if their ID is not known.
+func (p *planner) amounts(ctx context.Context, r rule, s *step) []tierAmount {
+	selector, tiers := s.entry.Selector, r.tiers()
+	tier, ok := p.tierOf(ctx, selector)
+	if ok || len(tiers) == 0 {
 		tiers = []string{tier}
+	}
+	if id := valueOf(selector, idPart); !ok && id != "" && !p.isBulk && isOfPolicy(r) {
+		s.warnings = append(s.warnings, fmt.Sprintf("no valid API key has the ID %q, and no member has seen such a caller; check the spelling", id))
 	}
 	all := make([]tierAmount, len(tiers))
 	for i, tier := range tiers {

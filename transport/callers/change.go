@@ -166,7 +166,12 @@ func (b *batch) missing(e *override.Entry) error {
 	if e.IsGrant() {
 		return fmt.Errorf("%w: %s has no grant %q for %s; want one from the list", ErrNotFound, e.Limit, e.ID, callersText(e.Selector))
 	}
-	return fmt.Errorf("%w: %s has no override for %s; want one from the list, or the id of a grant", ErrNotFound, e.Limit, callersText(e.Selector))
+	for stored := range b.view.Scan(e.Key()) {
+		if grant, ok := override.Decode(stored); ok && grant.IsGrant() && stored.InForce(b.now) {
+			return fmt.Errorf("%w: %s has no override for %s, but the grant %q; want its id (--id) to remove it", ErrNotFound, e.Limit, callersText(e.Selector), grant.ID)
+		}
+	}
+	return fmt.Errorf("%w: %s has no override for %s; want one from the list", ErrNotFound, e.Limit, callersText(e.Selector))
 }
 
 // entryText describes e for a record.

@@ -24,7 +24,7 @@ func (p *planner) planGrant(ctx context.Context, c *Change, r rule, s *step) (er
 	if err := checkTier(r, s); err != nil {
 		return err
 	}
-	amounts := p.amounts(ctx, r, e.Selector)
+	amounts := p.amounts(ctx, r, s)
 	s.before = amountsText(amounts)
 	ends := p.periodEnds(amounts)
 	switch {

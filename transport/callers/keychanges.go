@@ -180,8 +180,12 @@ func (s *Service) announce(made NewKey, outcome Outcome, err error) (NewKey, err
 		return NewKey{}, err
 	}
 	made.Outcome = outcome
-	if doubt := s.config.Rules.Current().Policy.Identities.DoubtTier(made.Key.Tier); doubt != "" {
+	p := s.config.Rules.Current().Policy
+	if doubt := p.Identities.DoubtTier(made.Key.Tier); doubt != "" {
 		made.Warnings = append(made.Warnings, doubt)
+	}
+	if i := slices.IndexFunc(p.Limits, func(l *policy.Limit) bool { return slices.Contains(l.KeyParts(), orgPart) }); i >= 0 && made.Key.Org == "" {
+		made.Warnings = append(made.Warnings, "the key has no organisation, so the limit "+p.Limits[i].Name+" counts its requests by their address")
 	}
 	return made, nil
 }

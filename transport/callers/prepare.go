@@ -3,6 +3,7 @@ package callers
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cluster/ledger"
@@ -186,6 +188,11 @@ func checkTier(r rule, s *step) error {
 // planSet completes the step of an override.
 func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err error) {
 	if s.entry.Amount, err = r.unit().ParseAmount(c.Amount); err != nil {
+		if _, asQuota := r.unit().ParseAmount("quota " + c.Amount); asQuota == nil {
+			err = fmt.Errorf("did you mean %q?", "quota "+strings.TrimSpace(c.Amount)) //nolint:staticcheck // it is a question
+		} else if !strings.ContainsAny(c.Amount, "0123456789") {
+			err = errors.New(`want deny, unlimited, or a limit such as "100/m" or "quota 1000 per day"`)
+		}
 		return refuse("%q is no amount for %s, which counts %s: %w", strict.Clip(c.Amount), r.name(), r.unit(), err)
 	}
 	if s.entry.Amount.Queue > 0 && !isOfPolicy(r) {
@@ -195,8 +202,22 @@ func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err 
 		err = checkTier(r, s)
 	}
 	p.quotas[c.Limit] = p.quotas[c.Limit] || override.IsQuota(s.entry.Amount)
-	s.before, s.after = amountsText(p.amounts(ctx, r, s.entry.Selector)), entryText(&s.entry)
+	amounts := p.amounts(ctx, r, s)
+	s.before, s.after = amountsText(amounts), entryText(&s.entry)
+	if i := slices.IndexFunc(amounts, func(a tierAmount) bool { return leavesPeriod(a.amount, s.entry.Amount) }); i >= 0 && !p.isBulk {
+		s.warnings = append(s.warnings, fmt.Sprintf("the spending under %s is kept, but spending under this override may not add to it; "+
+			"an amount with the same period would count all", amounts[i].amount))
+	}
 	return err
+}
+
+// leavesPeriod reports whether from is a quota, and the amount that replaces it admits requests and counts them in another way.
+func leavesPeriod(from, to bucket.Limit) bool {
+	if !override.IsQuota(from) || to.Window == bucket.DenyAll {
+		return false
+	}
+	from.Burst = to.Burst
+	return from != to || to.Burst == 0
 }
 
 // planRemove completes the step of a removal. The argument unknown is the error about its limit or selector. An entry can be

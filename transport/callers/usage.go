@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/policy"
@@ -48,9 +49,13 @@ func (s *Service) Usage(ctx context.Context, q UsageQuery) (Usage, error) {
 		return Usage{}, err
 	}
 	rows, isKnown := n.completeRows(h.rows, u.Refusals, overrides.Overrides)
-	if !isKnown {
+	if ended := s.endedKeys(cmp.Or(q.For[idPart], q.Name)); ended != "" {
+		n.notef("no API key of this caller is valid, so requests with one get 401: %s", ended)
+	} else if !isKnown {
 		n.notef("%q is not known: no API key, bucket, override or refusal has it, and no member has seen such a caller; "+
 			"check the spelling, or name a tier to see the limits of a new caller", strict.Clip(u.Name))
+	}
+	if !isKnown {
 		u.Notes = n.notes
 		return u, nil
 	}
@@ -65,6 +70,19 @@ func (s *Service) Usage(ctx context.Context, q UsageQuery) (Usage, error) {
 	}
 	u.Notes = n.notes
 	return u, nil
+}
+
+// endedKeys describes the API keys of the caller with the given ID. It returns "" if the caller has none, or has a valid one.
+func (s *Service) endedKeys(id string) string {
+	if _, isValid := s.config.Rules.Current().Callers.CallerByID(id); id == "" || isValid {
+		return ""
+	}
+	page, _ := s.Keys(KeyFilter{ID: id, Most: 5}) // after an error the page is empty
+	words := make([]string, len(page.Keys))
+	for i, k := range page.Keys {
+		words[i] = k.Name + " is " + k.State
+	}
+	return strings.Join(words, ", ")
 }
 
 // firstKey returns the lowest key of m, or "".

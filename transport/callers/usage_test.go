@@ -337,3 +337,19 @@ func TestOwnUsageByAddress(t *testing.T) {
 		}
 	})
 }
+
+// Usage names the reason why a caller gets 401, and a key without an organisation is created with a warning.
+func TestUsageOfRevokedCaller(t *testing.T) {
+	withUsageFleet(t, func(t *testing.T, f *usageFleet) {
+		made, err := f.CreateKey(t.Context(), "root", callers.KeyRequest{ID: "kim"})
+		if err != nil || !strings.Contains(fmt.Sprint(made.Warnings), "the limit org counts its requests by their address") {
+			t.Fatalf("got %v, %v; want a warning", made.Warnings, err)
+		}
+		if _, err := f.RevokeKey(t.Context(), "root", callers.Revocation{ID: "kim"}); err != nil {
+			t.Fatal(err)
+		}
+		if u, err := f.Usage(t.Context(), callers.UsageQuery{Name: "kim"}); len(u.Notes) != 1 || !strings.Contains(u.Notes[0], made.Key.Name+" is revoked") {
+			t.Errorf("got %v, %v; want a note about the key", u.Notes, err)
+		}
+	})
+}
