@@ -10,7 +10,7 @@ import (
 )
 
 // A node is a node of an immutable B+ tree. An edit copies the path to its leaf. A leaf packs its entries into one string, so an
-// entry takes 25 bytes besides its key and value, and the garbage collector has nothing to follow in it.
+// entry takes 29 bytes besides its key and value, and the garbage collector has nothing to follow in it.
 //
 // Nodes that shrink are not joined with their neighbours. Empty ones are dropped.
 type node struct {
@@ -21,10 +21,14 @@ type node struct {
 
 	packed string  // for each entry of a leaf: key, state, stamp, until and value; for each child: its least key
 	places []place // of the entries or keys in packed
+	shared int     // the number of bytes with which all keys in packed begin
 }
 
 // A place has the offsets of an entry in node.packed. The entry ends where the next begins.
-type place struct{ key, header uint32 }
+type place struct {
+	key, header uint32
+	short       uint32 // the result of node.shorten for the key
+}
 
 const (
 	maxFanout  = 64 // the most entries of a leaf, and the most children of another node
@@ -55,7 +59,7 @@ func newLeaf(entries []Entry) *node {
 		packed.Write(header[:])
 		packed.WriteString(e.Value)
 	}
-	n.packed = packed.String()
+	n.setPacked(packed.String())
 	for i := range entries {
 		n.digest += n.hash(i)
 	}
@@ -70,8 +74,27 @@ func newBranch(children []*node) *node {
 		packed = append(packed, child.key(0)...)
 		n.count, n.digest = n.count+child.count, n.digest+child.digest
 	}
-	n.packed = string(packed)
+	n.setPacked(string(packed))
 	return n
+}
+
+// setPacked completes a node whose places have their offsets.
+func (n *node) setPacked(packed string) {
+	n.packed = packed
+	first, last := n.key(0), n.key(len(n.places)-1)
+	for n.shared < min(len(first), len(last)) && first[n.shared] == last[n.shared] {
+		n.shared++
+	}
+	for i := range n.places {
+		n.places[i].short = n.shorten(n.key(i))
+	}
+}
+
+// shorten returns the four bytes of key that follow those which all keys of n share. Missing bytes count as 0.
+func (n *node) shorten(key string) uint32 {
+	var short [4]byte
+	copy(short[:], key[min(n.shared, len(key)):])
+	return binary.BigEndian.Uint32(short[:])
 }
 
 // grouped divides items evenly among as few nodes as possible.
@@ -157,14 +180,35 @@ func (n *node) hash(i int) uint64 {
 	return ring.Hash(n.packed[n.places[i].key:n.end(i)]) * uint64(2*len(n.key(i))+1)
 }
 
-// search returns the index of a leaf's first entry whose key is not less than key.
+// search returns the index of the first key in n.packed that is not less than key.
+//
+// A large ledger is not in the processor's caches, and a binary search would wait for memory at each step. The processor loads
+// the places side by side, and their short keys mostly leave one key to read.
 func (n *node) search(key string) int {
-	return sort.Search(n.count, func(i int) bool { return n.key(i) >= key })
+	if len(n.places) == 0 {
+		return 0
+	}
+	short, less, most := n.shorten(key), 0, 0
+	for i := range n.places {
+		less += int((uint64(n.places[i].short) - uint64(short)) >> 63) // without a branch, which would stop the loads
+		most += int((uint64(n.places[i].short) - uint64(short) - 1) >> 63)
+	}
+	switch shared := n.key(min(less, len(n.places)-1))[:n.shared]; {
+	case strings.HasPrefix(key, shared):
+		return less + sort.Search(most-less, func(i int) bool { return n.key(less+i) >= key })
+	case key < shared:
+		return 0
+	}
+	return len(n.places)
 }
 
 // childFor returns the index of the child in which key belongs.
 func (n *node) childFor(key string) int {
-	return sort.Search(len(n.children)-1, func(i int) bool { return n.key(i+1) > key })
+	i := n.search(key)
+	if i < len(n.places) && n.key(i) == key {
+		return i
+	}
+	return max(i-1, 0)
 }
 
 // ascend yields the entries from a key on, as long as their keys have the prefix. It reports whether it reached the end of n.

@@ -10,30 +10,40 @@ import (
 	"github.com/noriahq/noria/transport/internal/override"
 )
 
-// overrides are the overrides and grants in force when a request is resolved. They implement policy.Overrides.
+// overrides are the overrides and grants of a policy's limits in one view of the ledger. They implement policy.Overrides.
 type overrides struct {
-	view ledger.View
-	now  int64 // in ns since the Unix epoch
+	view    ledger.View
+	byLimit map[*policy.Limit]override.Set // without the empty ones
 }
 
-// overridesIn returns the overrides in m at this moment, or nil if there are certainly none.
-func overridesIn(m *ledger.Map) policy.Overrides {
-	v := m.View()
-	if v.IsEmpty() {
+// currentOverrides returns the overrides of v's limits at this moment, or nil if there are none. The first request after a
+// change of the ledger finds them.
+func (v *Version) currentOverrides() policy.Overrides {
+	view, o := v.ledger.View(), v.overrides.Load()
+	if o == nil || o.view != view {
+		o = &overrides{view, map[*policy.Limit]override.Set{}}
+		for _, l := range v.Policy.Limits {
+			if set := override.Of(view, l.Name); !set.IsEmpty() {
+				o.byLimit[l] = set
+			}
+		}
+		v.overrides.Store(o)
+	}
+	if len(o.byLimit) == 0 {
 		return nil
 	}
-	return &overrides{v, time.Now().UnixNano()}
+	return o
 }
 
 // Has implements policy.Overrides.
-func (o *overrides) Has(l *policy.Limit) bool { return override.Has(o.view, l.Name) }
+func (o *overrides) Has(l *policy.Limit) bool { return !o.byLimit[l].IsEmpty() }
 
 // Amount implements policy.Overrides.
 func (o *overrides) Amount(l *policy.Limit, key, tier string, configured bucket.Limit) bucket.Limit {
 	parts, _ := l.AppendParts(make([]keyparts.Part, 0, 10), key) // the key is one of l
 	_, from := l.AmountFor(tier)
-	return override.Amount(o.view, o.now, override.Bucket{
-		Limit: l.Name, Parts: append(parts, keyparts.Part{Name: keyparts.Tier, Value: tier}), // a tier in the key comes first
+	return o.byLimit[l].Amount(time.Now().UnixNano(), override.Bucket{
+		Parts:      append(parts, keyparts.Part{Name: keyparts.Tier, Value: tier}), // a tier in the key comes first
 		Configured: configured, IsOfTier: from != "", Takes: l.Unit.Takes,
 	})
 }

@@ -143,7 +143,7 @@ func (q *Request) meetEarly() {
 // resetMet empties q.met, and gives it the overrides in force.
 func (q *Request) resetMet() {
 	q.met.Reset()
-	q.met.Overrides = overridesIn(q.version.ledger)
+	q.met.Overrides = q.version.currentOverrides()
 }
 
 // conclude fills q.Verdict from q.met.

@@ -73,6 +73,8 @@ type Version struct {
 	traffic  *telemetry.Traffic // nil for none
 	routes   map[*policy.Route]*route
 	replaced chan struct{} // closed when another version is in force
+
+	overrides atomic.Pointer[overrides] // a cache for currentOverrides
 }
 
 // New returns Rules with c.Policy in force. It reads the files of credentials that the policy names, and Run keeps them current.

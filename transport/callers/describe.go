@@ -20,8 +20,8 @@ const unlimited = "unlimited"
 func describe(v ledger.View, now time.Time, r rule, parts []keyparts.Part, tier string) (bucket.Limit, LimitUsage) {
 	tier = cmp.Or(tier, valueOf(parts, keyparts.Tier))
 	configured, from := r.amountFor(tier)
-	x := override.Explain(v, now.UnixNano(), override.Bucket{
-		Limit: r.name(), Parts: append(slices.Clone(parts), keyparts.Part{Name: keyparts.Tier, Value: tier}),
+	x := override.Of(v, r.name()).Explain(now.UnixNano(), override.Bucket{
+		Parts:      append(slices.Clone(parts), keyparts.Part{Name: keyparts.Tier, Value: tier}),
 		Configured: configured, IsOfTier: from != "", Takes: r.unit().Takes,
 	})
 	u := LimitUsage{

@@ -56,7 +56,7 @@ func (s *Service) Overrides(f Filter) (Overrides, error) {
 	}
 	v, now, rules, prefix := s.config.Node.Ledger().View(), time.Now().UnixNano(), s.rules(), override.All
 	if f.Limit != "" {
-		if _, err := ruleNamed(rules, f.Limit); err != nil && !override.Has(v, f.Limit) {
+		if _, err := ruleNamed(rules, f.Limit); err != nil && override.Of(v, f.Limit).IsEmpty() {
 			return Overrides{}, err
 		}
 		prefix = override.Prefix(f.Limit)

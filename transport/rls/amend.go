@@ -13,7 +13,8 @@ import (
 // amend applies the overrides and grants in v to the amount of an item that has a rule. It reports whether the item is unlimited.
 func (it *item) amend(v ledger.View, entries []descriptors.Entry) (isUnlimited bool) {
 	r := it.rule
-	if !override.Has(v, r.ID()) {
+	overrides := override.Of(v, r.ID())
+	if overrides.IsEmpty() {
 		return r.Unlimited
 	}
 	configured := r.Bucket
@@ -21,8 +22,8 @@ func (it *item) amend(v ledger.View, entries []descriptors.Entry) (isUnlimited b
 		configured.Window = bucket.DenyAll
 	}
 	var parts [4]keyparts.Part
-	b := override.Bucket{Limit: r.ID(), Parts: r.AppendParts(parts[:0], entries), Configured: configured}
-	switch amount := override.Amount(v, time.Now().UnixNano(), b); {
+	b := override.Bucket{Parts: r.AppendParts(parts[:0], entries), Configured: configured}
+	switch amount := overrides.Amount(time.Now().UnixNano(), b); {
 	case amount == configured:
 		return r.Unlimited
 	case amount == bucket.Limit{}:

@@ -16,16 +16,30 @@ import (
 	"github.com/noriahq/noria/cluster/ledger"
 )
 
-// Has reports whether v may have an override or a grant of the named limit.
-func Has(v ledger.View, limit string) bool {
-	if v.IsEmpty() {
-		return false
-	}
-	for range v.Scan(Prefix(limit)) {
-		return true
-	}
-	return false
+// A Set has the overrides and grants of one limit, in one view of the ledger. The zero value is empty. It is immutable.
+type Set struct {
+	view ledger.View
+
+	// heads are the different beginnings of the keys: the limit, and the names by which entries select. names is the offset of these.
+	heads []string
+	names int
 }
+
+// Of returns the overrides and grants of the named limit in v. It reads v once for each set of names that they select by.
+func Of(v ledger.View, limit string) Set {
+	if v.IsEmpty() {
+		return Set{}
+	}
+	prefix := Prefix(limit)
+	s := Set{view: v, names: len(prefix)}
+	for head, ok := nextHead(v, prefix, prefix); ok; head, ok = nextHead(v, prefix, head+pastValues) {
+		s.heads = append(s.heads, head)
+	}
+	return s
+}
+
+// IsEmpty reports whether s has no entries, not even ones that are removed or have ended.
+func (s Set) IsEmpty() bool { return len(s.heads) == 0 }
 
 // Count returns the number of overrides and grants of the named limit that are in force at now, in ns since the Unix epoch.
 func Count(v ledger.View, now int64, limit string) (n int) {
@@ -39,7 +53,6 @@ func Count(v ledger.View, now int64, limit string) (n int) {
 
 // A Bucket describes the bucket whose amount is wanted.
 type Bucket struct {
-	Limit string          // the name of the limit
 	Parts []keyparts.Part // of several parts with one name, the first counts
 
 	Configured bucket.Limit // the amount without overrides; the zero Limit means unlimited
@@ -50,12 +63,12 @@ type Bucket struct {
 }
 
 // Amount returns the amount of b at now, in ns since the Unix epoch. The zero Limit means unlimited.
-func Amount(v ledger.View, now int64, b Bucket) bucket.Limit {
-	s := sum{base: b.Configured}
-	for by, e := range selecting(v, now, b.Limit, b.Parts) {
-		s.add(&b, by, &e)
+func (s Set) Amount(now int64, b Bucket) bucket.Limit {
+	total := sum{base: b.Configured}
+	for by, e := range s.selecting(now, b.Parts) {
+		total.add(&b, by, &e)
 	}
-	return s.amount()
+	return total.amount()
 }
 
 // An Explanation is the result of Amount, with its sources.
@@ -66,10 +79,10 @@ type Explanation struct {
 }
 
 // Explain is Amount, but also returns the sources.
-func Explain(v ledger.View, now int64, b Bucket) (x Explanation) {
-	s := sum{base: b.Configured}
-	for by, e := range selecting(v, now, b.Limit, b.Parts) {
-		wins := s.add(&b, by, &e)
+func (s Set) Explain(now int64, b Bucket) (x Explanation) {
+	total := sum{base: b.Configured}
+	for by, e := range s.selecting(now, b.Parts) {
+		wins := total.add(&b, by, &e)
 		switch read, ok := Decode(e); {
 		case !ok:
 		case wins:
@@ -78,7 +91,7 @@ func Explain(v ledger.View, now int64, b Bucket) (x Explanation) {
 			x.Grants = append(x.Grants, read)
 		}
 	}
-	if x.Amount = s.amount(); !IsQuota(x.Amount) {
+	if x.Amount = total.amount(); !IsQuota(x.Amount) {
 		x.Grants = nil
 	}
 	return x
@@ -128,20 +141,15 @@ func (s *sum) amount() bucket.Limit {
 	return l
 }
 
-// selecting returns the entries in force that select the bucket with the given parts. It reads v twice for each set of
-// names that entries of the limit select by.
-func selecting(v ledger.View, now int64, limit string, parts []keyparts.Part) iter.Seq2[match, ledger.Entry] {
+// selecting returns the entries in force that select the bucket with the given parts.
+func (s Set) selecting(now int64, parts []keyparts.Part) iter.Seq2[match, ledger.Entry] {
 	return func(yield func(match, ledger.Entry) bool) {
-		if v.IsEmpty() {
-			return
-		}
-		prefix := Prefix(limit)
-		for head, ok := nextHead(v, prefix, prefix); ok; head, ok = nextHead(v, prefix, head+pastValues) {
-			key, by := keyFor(head, len(prefix), parts)
+		for _, head := range s.heads {
+			key, by := keyFor(head, s.names, parts)
 			if key == "" {
 				continue
 			}
-			for e := range v.Scan(key) {
+			for e := range s.view.Scan(key) {
 				own := by
 				if len(e.Key) > len(key) {
 					own.rank = 0

@@ -43,7 +43,7 @@ func modelAmount(all map[string]Entry, now time.Time, b Bucket) bucket.Limit {
 	amount, best, granted := b.Configured, []int{}, int64(0)
 	for _, e := range all {
 		lacks := func(p keyparts.Part) bool { return !slices.Contains(b.Parts, p) }
-		if e.Limit != b.Limit || slices.ContainsFunc(e.Selector, lacks) || !e.Until.IsZero() && !e.Until.After(now) {
+		if e.Limit != "a" || slices.ContainsFunc(e.Selector, lacks) || !e.Until.IsZero() && !e.Until.After(now) {
 			continue
 		}
 		if e.IsGrant() {
@@ -94,12 +94,12 @@ func TestAmountIsThatOfTheModel(t *testing.T) {
 		}
 		parts, configured := drawParts(t), rapid.SampledFrom(amounts()).Draw(t, "configured")
 		unfit := rapid.SampledFrom(amounts()).Draw(t, "unfit")
-		b := Bucket{"a", parts, configured, rapid.Bool().Draw(t, "of tier"), func(l bucket.Limit) bool { return l != unfit }}
+		b := Bucket{parts, configured, rapid.Bool().Draw(t, "of tier"), func(l bucket.Limit) bool { return l != unfit }}
 		want := modelAmount(all, now, b)
-		if got := Amount(m.View(), now.UnixNano(), b); got != want {
+		if got := Of(m.View(), "a").Amount(now.UnixNano(), b); got != want {
 			t.Errorf("Amount is %v, want %v", got, want)
 		}
-		x := Explain(m.View(), now.UnixNano(), b)
+		x := Of(m.View(), "a").Explain(now.UnixNano(), b)
 		sources := configured
 		if x.Override != nil {
 			sources = x.Override.Amount
@@ -137,7 +137,7 @@ func TestDamagedEntries(t *testing.T) {
 		}
 	}
 	m.Merge(ledger.Entry{Key: good.Key + "1", Value: "\x00\x00\x05"}, good)
-	if got := Amount(m.View(), 0, Bucket{Limit: "a", Parts: parts}); got != amounts()[2] {
+	if got := Of(m.View(), "a").Amount(0, Bucket{Parts: parts}); got != amounts()[2] {
 		t.Errorf("got %v, want %v", got, amounts()[2])
 	}
 }
@@ -151,9 +151,10 @@ func BenchmarkAmount(b *testing.B) {
 		entries[i] = (&Entry{Limit: "tokens", Selector: parts[i], Amount: bucket.Limit{Burst: int64(1000 + i), Window: bucket.Day}}).Encode()
 	}
 	m.Merge(entries...)
+	set := Of(m.View(), "tokens")
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i = (i + 7919) % callers {
-		if got := Amount(m.View(), 0, Bucket{Limit: "tokens", Parts: parts[i]}); got.Burst != int64(1000+i) {
+		if got := set.Amount(0, Bucket{Parts: parts[i]}); got.Burst != int64(1000+i) {
 			b.Fatalf("caller %d has %v", i, got)
 		}
 	}
