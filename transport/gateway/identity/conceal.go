@@ -17,9 +17,11 @@ func (f *Finder) Conceal(in *http.Request, h http.Header) {
 			if !f.mayHaveKey(name) || !slices.ContainsFunc(lines, f.isGatewayKey) {
 				continue
 			}
-			if others := slices.DeleteFunc(slices.Clone(lines), f.isGatewayKey); len(others) > 0 {
-				h[name] = others
-			} else {
+			var others []string
+			if len(lines) > 1 { // a single line is the key, and needs no second lookup
+				others = slices.DeleteFunc(slices.Clone(lines), f.isGatewayKey)
+			}
+			if h[name] = others; len(others) == 0 {
 				delete(h, name)
 			}
 		}
