@@ -113,8 +113,12 @@ func (l *ledgerSync) fetch(ctx context.Context, v *view) (outcomes []outcome, ha
 			return outcomes, false
 		}
 	}
-	sources := slices.DeleteFunc(withLedger(v.members), func(m *member) bool { return m.Gateway && m.Boot >= l.boot })
-	outcomes = l.exchange(ctx, sources)
+	outcomes = l.exchange(ctx, slices.DeleteFunc(withLedger(v.members), func(m *member) bool { return m.Gateway }))
+	if l.isComplete.Load() { // so that a holder that joins opens no streams to gateways
+		return outcomes, false
+	}
+	older := slices.DeleteFunc(withLedger(v.members), func(m *member) bool { return !m.Gateway || m.Boot >= l.boot })
+	outcomes = append(outcomes, l.exchange(ctx, older)...)
 	return outcomes, !l.lacksHolder(v) && !slices.ContainsFunc(outcomes, func(o outcome) bool { return o.err != nil })
 }
 
