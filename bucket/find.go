@@ -63,7 +63,7 @@ func (m *Matches) Keep(most int) {
 // Find returns the matches of each pattern, with at most the given number of keys each. It searches the partitions that are held
 // here, and sets their bits in searched: the lowest bit of the first byte is partition 0. If ctx ends, it searches no further ones.
 //
-// Find reads all keys, which takes some 30 ns each. It locks one shard at a time, and changes nothing.
+// Find reads all keys. It locks one shard at a time, and changes nothing.
 func (s *Store) Find(ctx context.Context, now Instant, patterns []Pattern, most int) (_ []Matches, searched []byte) {
 	f := finder{s: s, now: now, most: max(most, 1), byFirstPart: map[string][]*selection{}, searched: make([]byte, (s.parts+7)/8)}
 	selections := make([]selection, len(patterns))
