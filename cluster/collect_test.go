@@ -87,7 +87,9 @@ func loseHolder(t *testing.T, l bucket.Limit, check askNode, prepare func(*clust
 			if cutAt.Load() != 0 && d.Allowed && !d.Degraded && d.Node != "a" {
 				replacedAt.CompareAndSwap(0, int64(time.Since(begin)))
 			}
-			time.Sleep(time.Millisecond)
+			if !d.Allowed { // so that callers empty a new holder's bucket before charges come by themselves
+				time.Sleep(time.Millisecond)
+			}
 		}
 	}
 	var callers sync.WaitGroup
