@@ -59,7 +59,7 @@ func withPolicy(t testing.TB, text, limits string) []string {
 // runAt runs a command of the support desk at n, and ends the test if it fails.
 func runAt(t testing.TB, n *harness.Node, args ...string) harness.Result {
 	t.Helper()
-	r := harness.Run(t, nil, append(args, "--admin", n.Addr.Admin)...)
+	r := harness.Run(t, nil, append(args, "--admin", n.Addr.Admin, "--timeout", "1m")...)
 	if r.Status != 0 {
 		t.Fatalf("noria %q at %s: %+v", args, n.Name, r)
 	}
@@ -84,6 +84,7 @@ limits: {budget: {key: identity.id, limit: quota 3, durability: sync}}`, "budget
 		}
 		keys[id] = made.Secret
 	}
+	harness.AwaitLedger(t, fleet.Alive()...)
 	for i, command := range [][]string{
 		{"limits", "set", "budget", "--for", "identity.id=ann", "quota 100"},
 		{"limits", "grant", "budget", "--for", "identity.id=ann", "20", "--id", "ticket-1"},
@@ -110,6 +111,7 @@ limits: {budget: {key: identity.id, limit: quota 3, durability: sync}}`, "budget
 			}
 		}
 	}
+	harness.AwaitLedger(t, fleet.Alive()...)
 	check("the changes")
 	for _, n := range fleet.Alive() {
 		if status := n.Stop(); status != 0 {

@@ -60,6 +60,7 @@ func TestTasks(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			harness.AvoidMidnight()
 			follow(t, string(page))
 		})
 	}

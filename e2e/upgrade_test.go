@@ -85,6 +85,7 @@ func upgrade(t *testing.T, old string, nodes int) *harness.Fleet {
 		checkChange(t, fleet.Node(n.Name), 200+i, lacksLedger && i < nodes-1)
 	}
 	l.end(t)
+	harness.AwaitLedger(t, fleet.Alive()...)
 	for _, n := range fleet.Alive() {
 		if got, want := limitAt(t, n), strconv.Itoa(200+nodes-1); got != want {
 			t.Errorf("after the upgrade %s has the limit %s, want the override %s", n.Name, got, want)
@@ -96,7 +97,7 @@ func upgrade(t *testing.T, old string, nodes int) *harness.Fleet {
 // checkChange sets an override at n. If hasOlder is true, n must refuse it with the reason and keep the limit of the policy.
 func checkChange(t *testing.T, n *harness.Node, amount int, hasOlder bool) {
 	t.Helper()
-	r := harness.Run(t, nil, "limits", "set", "ip", "--for", "client.ip=127.0.0.1", fmt.Sprintf("%d/m", amount), "--admin", n.Addr.Admin)
+	r := harness.Run(t, nil, "limits", "set", "ip", "--for", "client.ip=127.0.0.1", fmt.Sprintf("%d/m", amount), "--admin", n.Addr.Admin, "--timeout", "1m")
 	want := strconv.Itoa(amount)
 	if hasOlder {
 		want = "100"

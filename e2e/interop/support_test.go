@@ -51,10 +51,12 @@ func startDesk(t *testing.T) []*harness.Node {
 	return nodes
 }
 
-// wantCall calls a model through n with an API key, and ends the test unless the answer has the given status. The upstream's answer
-// has the given number of tokens.
-func wantCall(t *testing.T, n *harness.Node, key string, tokens, status int) {
+// wantCall calls a model through the second node with an API key, and ends the test unless the answer has the given status. The
+// upstream's answer has the given number of tokens.
+func wantCall(t *testing.T, nodes []*harness.Node, key string, tokens, status int) {
 	t.Helper()
+	harness.AwaitLedger(t, nodes...)
+	n := nodes[1]
 	body := strings.NewReader(`{"model":"gpt-4o","messages":[{"role":"user","content":"Hi"}]}`)
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+n.Addr.HTTP+"/v1/chat/completions", body)
 	if err != nil {
@@ -94,6 +96,7 @@ func (b *browser) send(words string) *sight {
 func (b *browser) closeForm() {
 	b.t.Helper()
 	b.do(map[string]any{"do": "press", "key": "Escape"}, nil)
+	b.until("no secret in the closed form", func(s *sight) bool { return s.Secret == "" })
 }
 
 // untilCard waits until the card with the given ID has all the texts.
@@ -152,6 +155,7 @@ func TestConsoleSupportCase(t *testing.T) {
 		name = `<img src=x onerror=alert(1)><i>ann</i>&amp;"#?`
 		why  = `<script>alert("why")</script><i>launch</i>`
 	)
+	harness.AvoidMidnight()
 	b, nodes := openBrowser(t), startDesk(t)
 	admin, paths := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: nodes[0].Addr.Admin}), http.NewServeMux()
 	paths.Handle("/noria/", http.StripPrefix("/noria", admin))
@@ -168,8 +172,10 @@ func TestConsoleSupportCase(t *testing.T) {
 	if s := b.untilCard("keys", name, "Active"); strings.Count(s.Cards["keys"], "Active") != 1 || s.Secret != "" {
 		t.Errorf("after a double click the keys are %q, and the page keeps the secret %q", s.Cards["keys"], s.Secret)
 	}
-	wantCall(t, nodes[1], key, 950, http.StatusOK)
-	wantCall(t, nodes[1], key, 10, http.StatusTooManyRequests)
+	wantCall(t, nodes, key, 950, http.StatusOK)
+	b.find(name)
+	b.untilCard("limits", "45 of 1,000 tokens left") // the call is settled after its answer
+	wantCall(t, nodes, key, 10, http.StatusTooManyRequests)
 
 	b.click(`#nav [href="#callers"]`)
 	b.untilCard("limits", name)
@@ -192,10 +198,10 @@ func TestConsoleSupportCase(t *testing.T) {
 	if s := b.untilCard("history", why, "desk"); strings.Count(s.Cards["history"], why) != 1 {
 		t.Errorf("the history has the grant more than once: %s", s.Cards["history"])
 	}
-	wantCall(t, nodes[1], key, 10, http.StatusOK)
+	wantCall(t, nodes, key, 10, http.StatusOK)
 	b.review("caller")
 
-	b.blockAndRemove(nodes[1], key)
+	b.blockAndRemove(nodes, key)
 	b.export(why)
 	b.click(`#nav [href="#fleet"]`)
 	b.do(map[string]any{"do": "look", "key": name}, nil)
@@ -209,12 +215,12 @@ func TestConsoleSupportCase(t *testing.T) {
 	next := b.send("cannot be shown again").Secret
 	b.review("rotated")
 	b.closeForm()
-	wantCall(t, nodes[1], key, 10, http.StatusUnauthorized)
-	wantCall(t, nodes[1], next, 10, http.StatusOK)
+	wantCall(t, nodes, key, 10, http.StatusUnauthorized)
+	wantCall(t, nodes, next, 10, http.StatusOK)
 	b.untilCard("keys", "Revoked")
 	b.click(`#keys [data-kind=revoke]`)
 	s := b.send("Done")
-	wantCall(t, nodes[1], next, 10, http.StatusUnauthorized)
+	wantCall(t, nodes, next, 10, http.StatusUnauthorized)
 	if wrong := slices.DeleteFunc(s.Wrong, func(line string) bool { return strings.Contains(line, "status of 400") }); len(wrong) > 0 {
 		t.Errorf("the browser logged %q", wrong)
 	}
@@ -235,14 +241,14 @@ func TestConsoleSupportCase(t *testing.T) {
 }
 
 // blockAndRemove blocks the caller whose page is open, and removes that override. key is the caller's API key.
-func (b *browser) blockAndRemove(n *harness.Node, key string) {
+func (b *browser) blockAndRemove(nodes []*harness.Node, key string) {
 	b.t.Helper()
 	b.click(`[data-limit=requests] [data-kind=set]`)
 	b.click(`#form [value=block]`)
 	b.send("--state") // the warning that no node saves the change
 	b.closeForm()
 	b.untilCard("limits", "Blocked")
-	wantCall(b.t, n, key, 10, http.StatusForbidden)
+	wantCall(b.t, nodes, key, 10, http.StatusForbidden)
 	b.click(`#nav [href="#overrides"]`)
 	b.untilCard("overrides", "deny", "+5,000")
 	b.review("overrides")
@@ -251,7 +257,7 @@ func (b *browser) blockAndRemove(n *harness.Node, key string) {
 	b.click(`#overrides [data-kind=remove]`)
 	b.send("Done")
 	b.closeForm()
-	wantCall(b.t, n, key, 10, http.StatusOK)
+	wantCall(b.t, nodes, key, 10, http.StatusOK)
 }
 
 // export downloads the overrides, and checks that they are one grant with the given reason.

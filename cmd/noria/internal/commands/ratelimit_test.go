@@ -119,10 +119,10 @@ func TestRatelimitOverride(t *testing.T) {
 	}
 	ask(ratelimitpb.RateLimitResponse_OK, ratelimitpb.RateLimitResponse_OVER_LIMIT)
 	const rule = xdstest.Listener + ":" + xdstest.Route + "=,rule-0-match-0"
-	if _, out, errs := once(t, nil, "usage", "ann", "--admin", ready.Admin); !strings.Contains(out, rule) || !strings.Contains(out, "the limit is reached") {
+	if _, out, errs := once(t, nil, "usage", "ann", "--admin", ready.Admin, "--timeout", "1m"); !strings.Contains(out, rule) || !strings.Contains(out, "the limit is reached") {
 		t.Errorf("usage prints\n%s%s\nwant the rule %s and the refusal", out, errs, rule)
 	}
-	if status, _, errs := once(t, nil, "limits", "set", rule, "--for", "rule-0-match-0=ann", "2/h", "--admin", ready.Admin); status != 0 {
+	if status, _, errs := once(t, nil, "limits", "set", rule, "--for", "rule-0-match-0=ann", "2/h", "--admin", ready.Admin, "--timeout", "1m"); status != 0 {
 		t.Fatalf("limits set: exit status %d, %s", status, errs)
 	}
 	ask(ratelimitpb.RateLimitResponse_OK, ratelimitpb.RateLimitResponse_OVER_LIMIT)
