@@ -1,6 +1,9 @@
 package bucket
 
-import "hash/maphash"
+import (
+	"encoding/binary"
+	"hash/maphash"
+)
 
 // The index of plans is a hash table whose chains run through the pages. A map would keep a second copy of each Limit,
 // and take 100 bytes more for each plan.
@@ -40,7 +43,11 @@ func (ps *plans) linkTo(l *Limit) *planLink {
 }
 
 func (ps *plans) chainOf(l *Limit) *planLink {
-	return &ps.index[maphash.Comparable(ps.seed, *l)%uint64(len(ps.index))]
+	numbers := make([]byte, 0, 5*8) // with the tag purego, maphash.Comparable would allocate
+	for _, n := range [...]int64{l.Tokens, int64(l.Per), l.Burst, l.Queue, int64(l.Window)} {
+		numbers = binary.LittleEndian.AppendUint64(numbers, uint64(n))
+	}
+	return &ps.index[(maphash.Bytes(ps.seed, numbers)+maphash.String(ps.seed, l.Zone))%uint64(len(ps.index))]
 }
 
 func (ps *plans) linkAfter(i planNumber) *planLink { return &ps.page(i).next[i%pagePlans] }
