@@ -1,0 +1,103 @@
+// Package usage names the kinds of usage that providers of models price, and weighs them. Policies have weights by kind, and the
+// gateway reads counts by kind from answers.
+package usage
+
+import (
+	"math"
+	"math/bits"
+)
+
+// A Kind is something that a provider prices. Kinds do not overlap: each token belongs to one of them.
+type Kind uint8
+
+// The kinds. Later releases may add kinds before Kinds.
+const (
+	Input          Kind = iota // input tokens of no other kind
+	Cached                     // input tokens that were read from a cache
+	CacheWrite                 // input tokens that were written to a cache, for minutes
+	CacheWriteLong             // input tokens that were written to a cache, for an hour or more
+	AudioInput                 // input tokens of sound
+	Output                     // output tokens of no other kind
+	Reasoning                  // output tokens of reasoning
+	AudioOutput                // output tokens of sound
+	Seconds                    // seconds of sound or video, rounded up
+	Images                     // images that a model made
+	Searches                   // searches that the provider ran
+
+	Kinds // the number of kinds
+)
+
+// String returns the name of k in policies, logs and metrics.
+func (k Kind) String() string {
+	names := [Kinds]string{
+		"input", "cached", "cache_write", "cache_write_long", "audio_input", "output", "reasoning", "audio_output", "seconds", "images", "searches",
+	}
+	if k >= Kinds {
+		return "unknown"
+	}
+	return names[k]
+}
+
+// Counts are amounts of usage by kind. None is negative.
+type Counts [Kinds]int64
+
+// InputTokens returns the sum of all kinds of input tokens.
+func (c *Counts) InputTokens() int64 { return sum(c[Input:Output]) }
+
+// OutputTokens returns the sum of all kinds of output tokens.
+func (c *Counts) OutputTokens() int64 { return sum(c[Output:Seconds]) }
+
+// Add adds more to c. A sum that would overflow is the largest int64.
+func (c *Counts) Add(more *Counts) {
+	for k := range c {
+		c[k] = sum([]int64{c[k], more[k]})
+	}
+}
+
+// sum returns the sum of counts, or the largest int64 if it overflows.
+func sum(counts []int64) (total int64) {
+	for _, n := range counts {
+		total += min(n, math.MaxInt64-total)
+	}
+	return total
+}
+
+// One is the weight of a unit that costs one token of a limit.
+const One = 1000
+
+// Weights are the costs of one unit of each kind, in thousandths of a limit's token. With 0 a kind is free. None is negative.
+type Weights [Kinds]int64
+
+// Cost returns the weighted sum of c, rounded up, or the largest int64 if it overflows.
+func (w *Weights) Cost(c *Counts) int64 {
+	var t Total
+	t.Add(w, c)
+	return t.Cost()
+}
+
+// A Total adds up counts with different weights, and rounds once. The zero value is 0.
+type Total struct{ hi, lo uint64 }
+
+// Add adds c with the weights w.
+func (t *Total) Add(w *Weights, c *Counts) {
+	for k, n := range c {
+		if n <= 0 || w[k] <= 0 {
+			continue
+		}
+		hi, lo := bits.Mul64(uint64(w[k]), uint64(n))
+		var carry uint64
+		t.lo, carry = bits.Add64(t.lo, lo, 0)
+		t.hi = min(t.hi+hi+carry, One) // from One on, the cost overflows anyway
+	}
+}
+
+// Cost returns the total in tokens of a limit, rounded up, or the largest int64 if it overflows.
+func (t *Total) Cost() int64 {
+	lo, carry := bits.Add64(t.lo, One-1, 0)
+	hi := t.hi + carry
+	if hi >= One {
+		return math.MaxInt64
+	}
+	n, _ := bits.Div64(hi, lo, One)
+	return int64(min(n, math.MaxInt64))
+}
