@@ -47,6 +47,9 @@ func (c *Counts) InputTokens() int64 { return sum(c[Input:Output]) }
 // OutputTokens returns the sum of all kinds of output tokens.
 func (c *Counts) OutputTokens() int64 { return sum(c[Output:Seconds]) }
 
+// Tokens returns the sum of all kinds of tokens.
+func (c *Counts) Tokens() int64 { return sum(c[:Seconds]) }
+
 // Add adds more to c. A sum that would overflow is the largest int64.
 func (c *Counts) Add(more *Counts) {
 	for k := range c {

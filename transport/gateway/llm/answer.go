@@ -1,144 +1,249 @@
 package llm
 
-// An answer is the state of a meter that reads an upstream's answer.
+import (
+	"slices"
+
+	"github.com/noriahq/noria/bucket/usage"
+)
+
+// maxChoices is the largest number of a choice. Choices with larger numbers count as one.
+const maxChoices = 1024
+
+// An answer is the state of a meter that reads an upstream's answer. The fields that each event uses come first.
 type answer struct {
-	events bool  // the answer is a stream of server-sent events
-	prompt int64 // estimate of the input tokens
+	event
+	found finder
 
-	in, cached, out int64 // the largest counts that the upstream reported
-	final           bool  // the upstream has reported usage for the whole answer, not only for its beginning
-	text            int64 // characters of output text
-	counted         int64 // characters of output text that the reported output tokens already cover
+	events        bool // the answer is a stream of server-sent events
+	guesses       bool // the API is unknown, so any string in a stream may be output
+	isLeft        bool // the client has left, so further output does not pass
+	isResumed     bool // such output has come; the rest of the answer is ignored
+	isQuiet       bool // the last event had no output, or marked its end
+	charsPerToken int64
+	output, guess output
+	subject       *subject // nil if the answer's objects do not matter
 
-	event // the current event, or the whole answer if it is not a stream
+	isSeveral   bool // the request asks for several choices
+	isList      bool // each element of a top-level list is a choice
+	elements    int  // elements of that list so far
+	choicesSeen int32
+
+	slots            []report // the last report of the whole call, whose index is 0, or of each choice
+	counted          output   // the output that the reports cover
+	final            bool     // a report covers the whole answer so far, not only its beginning
+	isNamed          bool     // a report was not bare
+	hasFailed        bool     // an event was an error
+	isFailureCounted bool     // usage came with that error or after it
+	tier             string
 }
 
-// An event is the state of reading one event.
-type event struct {
-	begin   int64 // answer.text at the start of the event
-	usage   bool  // the event reports usage
-	whole   bool  // that usage covers the whole answer so far
-	choices bool  // the event has an array called choices
-	filled  bool  // that array is not empty
-
-	reported reported // the zero value unless usage is true
+// clone returns a copy of a that shares nothing that changes.
+func (a *answer) clone() *answer {
+	c := *a
+	f := &c.found
+	f.objects, f.labels, f.holders, f.reports = slices.Clone(f.objects), slices.Clone(f.labels), slices.Clone(f.holders), slices.Clone(f.reports)
+	for i := range f.holders {
+		f.holders[i].steps = slices.Clone(f.holders[i].steps)
+	}
+	c.slots = slices.Clone(c.slots)
+	if c.subject != nil {
+		c.subject = new(*c.subject)
+		c.subject.sightings = slices.Clone(c.subject.sightings)
+	}
+	return &c
 }
 
-// hasOnlyUsage reports whether the event has usage and no output.
-func (e *event) hasOnlyUsage() bool { return e.usage && e.choices && !e.filled }
+// endEvent adds the current event, which s has read, to the answer, and starts the next event.
+func (a *answer) endEvent(s *scanner) {
+	for len(a.found.objects) > 0 { // the event broke off
+		a.closeObject(s)
+	}
+	if a.isError {
+		a.hasFailed, a.isFailureCounted, a.guess.weight = true, false, a.guessBegin
+	}
+	hasText, hasGuess := a.output.weight != a.begin, a.guess.weight != a.guessBegin
+	if hasText {
+		a.output.events++
+	}
+	if hasText || hasGuess {
+		a.guess.events++
+	}
+	a.isQuiet, a.choicesSeen = a.isFinish || !hasText && !hasGuess, max(a.choicesSeen, a.choice)
+	if len(a.found.reports) > 0 && !a.isResumed {
+		a.addReports(s.isList(), hasText)
+	}
+	if a.subject != nil {
+		a.subject.endEvent(len(a.slots) == 0 && a.output.weight == 0)
+	}
+	a.found.reset()
+	a.event = event{begin: a.output.weight, guessBegin: a.guess.weight}
+}
 
-// onValue records that a value begins with the byte b.
-func (a *answer) onValue(s *scanner, b byte) {
-	if s.level == 0 || s.keyAt(1) != choicesKey {
+// addReports adds the reports of the current event that have the highest rank. Those in an array add up. Any others repeat
+// each other.
+func (a *answer) addReports(isElement, hasText bool) {
+	reports := a.found.reports
+	best := slices.MaxFunc(reports, func(x, y report) int { return x.rank() - y.rank() })
+	if best.isBare && a.isNamed {
 		return
 	}
-	switch {
-	case s.depth == 1 && b == '[':
-		a.choices = true
-	case s.depth <= 2:
-		a.filled = true
-	}
-}
-
-// onText records a piece of a string.
-func (a *answer) onText(s *scanner, letters []byte) {
-	if a.isNewOutput(s) {
-		a.text += int64(charsBegun(letters))
-	}
-}
-
-// onInvalid records text that is not JSON.
-func (a *answer) onInvalid(text []byte) { a.text += int64(charsBegun(text)) }
-
-// isNewOutput reports whether the string that s reads is output of the model that was not sent before.
-func (a *answer) isNewOutput(s *scanner) bool {
-	leaf := s.leafKey()
-	switch s.level {
-	case 0:
-		return false
-	case 1:
-		return leaf == deltaKey || leaf == contentKey || leaf == responseKey || leaf == writtenKey || leaf == repeatedKey && !a.events
-	}
-	switch s.keyAt(1) {
-	case choicesKey, deltaKey, messageKey, outputKey, candidateKey, contentKey:
-	default:
-		return false
-	}
-	if leaf >= contentKey && leaf <= repeatedKey {
-		return true
-	}
-	for level := 2; level < min(s.level+1, keyDepth); level++ {
-		if s.path[level] == argumentsKey {
-			return true
+	a.isNamed = !best.isBare
+	var whole *report
+	for i := range reports {
+		r := &reports[i]
+		if r.rank() != best.rank() {
+			continue
+		}
+		if i == 0 && len(reports) == 1 {
+			r.own.raise(a.listedCounts())
+		}
+		if a.subject != nil {
+			a.subject.addSighting(r, a.isSum, a.events || isElement)
+		}
+		switch r.index = a.choiceOf(r, isElement); {
+		case r.index != 0:
+			a.addReport(r, hasText)
+		case whole == nil:
+			whole = r
+		case r.isListed:
+			whole.addElement(r)
+		default:
+			whole.own.raise(&r.own)
 		}
 	}
-	return false
-}
-
-// onNumber records the number n.
-func (a *answer) onNumber(s *scanner, n int64) {
-	if a.reported.addCount(s, n) {
-		a.usage = true
-		a.whole = a.whole || s.keyAt(1) != messageKey // Anthropic's first event has usage under message
+	if whole != nil {
+		a.addReport(whole, hasText)
 	}
+	a.final, a.isFailureCounted = a.final || !a.isStart, true
 }
 
-// endEvent adds the usage of the current event to the answer, and starts the next event.
-func (a *answer) endEvent() {
-	if a.usage {
-		u, total := a.reported.toUsage()
-		a.raiseCounts(a.addTotal(u, total), a.text == a.begin)
-		a.final = a.final || a.whole
-		a.reported = reported{}
+// listedCounts returns the searches and images that the current event lists.
+func (a *answer) listedCounts() *counts {
+	var c counts
+	c.numbers[searchesKey-firstCount], c.numbers[imagesKey-firstCount] = a.searches, a.images
+	return &c
+}
+
+// addElement adds the report of another element of the same array to r. Each keeps its model.
+func (r *report) addElement(other *report) {
+	if len(r.steps) == 0 {
+		r.steps = append(r.steps, step{r.own, r.model})
 	}
-	a.begin, a.usage, a.whole, a.choices, a.filled = a.text, false, false, false, false
+	if i := slices.IndexFunc(r.steps, func(s step) bool { return s.model == other.model }); i >= 0 || len(r.steps) >= maxSteps {
+		r.steps[max(i, 0)].addAll(&other.own)
+	} else {
+		r.steps = append(r.steps, step{other.own, other.model})
+	}
+	r.own.addAll(&other.own)
+	r.extra.addAll(&other.extra)
 }
 
-// addTotal returns u plus the tokens that appear only in the reported total of input and output.
-func (a *answer) addTotal(u Usage, total int64) Usage {
-	in, out := max(u.Input, a.in), max(u.Output, a.out)
-	rest := total - in - out
+// choiceOf returns the number of the choice that r covers plus 1, or 0 if r covers the whole call.
+func (a *answer) choiceOf(r *report, isElement bool) int {
 	switch {
-	case rest <= 0:
-	case in > 0:
-		u.Output = out + rest // reasoning tokens that the output count omits
-	case out > 0 || a.text == 0:
-		u.Input = rest
-	default:
-		u.Input = min(a.prompt, rest)
-		u.Output = rest - u.Input
+	case r.index != 0 && (a.choices || a.isSeveral || isElement):
+		return r.index
+	case a.choiceCount == 1:
+		return int(a.choice)
+	case isElement && a.isList && r.own.isComplete():
+		a.elements = min(a.elements, maxChoices) + 1
+		return a.elements
 	}
-	return u
+	return 0
 }
 
-// raiseCounts raises the counts of the answer to those of u. It lowers none, because several providers report zeros until the
-// last event. The flag alone is set if no text came with u.
-func (a *answer) raiseCounts(u Usage, alone bool) {
-	if u.Output > a.out || u.Output > 0 && alone {
-		a.counted = a.text // u also counts the text of the event that reports it
+// addReport makes r the last report of its choice. The flag hasText is set if output came with r.
+func (a *answer) addReport(r *report, hasText bool) {
+	i := slices.IndexFunc(a.slots, func(old report) bool { return old.index == r.index })
+	if i < 0 {
+		i, a.slots = len(a.slots), append(a.slots, report{index: r.index})
 	}
-	a.in, a.cached, a.out = max(a.in, u.Input), max(a.cached, u.Cached), max(a.out, u.Output)
+	slot := &a.slots[i]
+	before := slot.outputTokens()
+	slot.own.update(&r.own)
+	if !r.extra.isZero() {
+		slot.extra = r.extra
+	}
+	if len(r.steps) > 0 {
+		slot.steps = r.steps
+	}
+	if r.model != "" {
+		slot.model = r.model
+	}
+	slot.id, slot.progress = r.id, r.progress
+	if slot.outputTokens() != before || !hasText && r.outputTokens() > 0 {
+		a.counted = a.output // r also counts the text of its own event
+	}
+	if r.own.isComplete() { // a report of the whole call replaces those of choices, and the other way round
+		a.slots = slices.DeleteFunc(a.slots, func(other report) bool { return (other.index == 0) != (r.index == 0) })
+	}
 }
 
-// totalUsage returns the usage of the call c.
-func (a *answer) totalUsage(c Call) Usage {
-	rest := a.text - a.counted
-	u := Usage{Input: c.Prompt, Output: a.out + (rest+c.CharsPerToken-1)/c.CharsPerToken}
-	if a.in > 0 {
-		u.Input, u.Cached = a.in, min(a.cached, a.in)
-	}
-	u.Exact = a.in > 0 && a.final && rest == 0
-	if !u.Exact && c.Stated {
-		u.Output = min(u.Output, max(c.MaxOutput, a.out))
-	}
-	return u
+// outputTokens returns the output tokens of r, including those that only its total shows.
+func (r *report) outputTokens() int64 {
+	c := r.own.byKind(0)
+	return c.OutputTokens()
 }
 
-// Unanswered returns the usage to charge for c if its client disconnects before the answer begins. An upstream stops
-// generating a stream, so only the prompt counts. It finishes any other answer, so the full estimate counts.
-func (c *Call) Unanswered() Usage {
-	if c.Stream {
-		return Usage{Input: c.Prompt}
+// reportedParts returns the usage that the upstream has reported, by model. If that is only a total, prompt is the part of it that
+// counts as input.
+func (a *answer) reportedParts(prompt int64) []Part {
+	var whole, choices []Part
+	for i := range a.slots {
+		if r := &a.slots[i]; r.index == 0 {
+			whole = r.appendParts(whole, prompt)
+		} else {
+			choices = r.appendParts(choices, prompt)
+		}
 	}
-	return Usage{Input: c.Prompt, Output: c.MaxOutput}
+	if c, w := sumOf(choices), sumOf(whole); len(whole) == 0 || c.Tokens() > w.Tokens() {
+		return choices
+	}
+	return whole
+}
+
+// appendParts adds the usage of r to parts. Its steps count in place of its own tokens, unless they are fewer.
+func (r *report) appendParts(parts []Part, prompt int64) []Part {
+	own := r.own.byKind(prompt)
+	var steps []Part
+	for i := range r.steps {
+		c := r.steps[i].byKind(prompt)
+		c[usage.Seconds], c[usage.Images], c[usage.Searches] = 0, 0, 0
+		steps = addPart(steps, r.steps[i].model, &c)
+	}
+	if sum := sumOf(steps); len(steps) > 0 && sum.Tokens() >= own.Tokens() {
+		last := &steps[len(steps)-1].Counts
+		hidden := min(max(own[usage.Reasoning]-sum[usage.Reasoning], 0), last[usage.Output]) // steps may not show their reasoning
+		last[usage.Output], last[usage.Reasoning] = last[usage.Output]-hidden, last[usage.Reasoning]+hidden
+		clear(own[:usage.Seconds])
+	} else {
+		steps = nil
+	}
+	extra := r.extra.byKind(mostCounted)
+	for _, k := range [...]usage.Kind{usage.Images, usage.Searches} { // both count the same ones
+		own[k], extra[k] = max(own[k], extra[k]), 0
+	}
+	own.Add(&extra)
+	parts = addPart(parts, "", &own)
+	for i := range steps {
+		parts = addPart(parts, steps[i].Model, &steps[i].Counts)
+	}
+	return parts
+}
+
+// addPart adds c to the part of the model.
+func addPart(parts []Part, model string, c *usage.Counts) []Part {
+	if i := slices.IndexFunc(parts, func(p Part) bool { return p.Model == model }); i >= 0 || len(parts) > maxSteps {
+		parts[max(i, 0)].Counts.Add(c)
+		return parts
+	}
+	return append(parts, Part{Model: model, Counts: *c})
+}
+
+// sumOf returns the sum of parts.
+func sumOf(parts []Part) (sum usage.Counts) {
+	for i := range parts {
+		sum.Add(&parts[i].Counts)
+	}
+	return sum
 }

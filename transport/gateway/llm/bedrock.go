@@ -1,5 +1,7 @@
 package llm
 
+import "net/http"
+
 // bedrock is Amazon's API. frames.go reads its streams.
 //
 //nolint:gochecknoglobals // a table that is only read
@@ -13,8 +15,7 @@ var bedrock = dialect{
 	},
 	parts: partNames{labels: "toolUseId", files: "bytes"},
 	answer: answerNames{
-		envelopeKey: "chunk metadata results", usageKey: "amazon-bedrock-invocationMetrics", writtenKey: "generation outputText",
-		inputKey: "inputTokenCount", outKey: "outputTokenCount",
+		modalityKey: "ttl", usageKey: "amazon-bedrock-invocationMetrics", writtenKey: "generation outputText",
 		readKey: "cacheReadInputTokenCount", madeKey: "cacheWriteInputTokens cacheWriteInputTokenCount",
 	},
 	usageHeaders: []usageHeader{
@@ -23,6 +24,43 @@ var bedrock = dialect{
 		{"X-Amzn-Bedrock-Cache-Read-Input-Token-Count", readKey},
 		{"X-Amzn-Bedrock-Cache-Write-Input-Token-Count", madeKey},
 	},
+	errorPaths: []string{
+		"/model/{model}/invoke", "/model/{model}/invoke-with-response-stream", "/model/{model}/converse", "/model/{model}/converse-stream",
+		"/model/{model}/count-tokens",
+	},
+	errors: &errorForm{
+		requestID: "X-Amzn-Requestid", body: func(d Refusal) any { return bedrockError{d.Message, openAIBody(d)} },
+		typeHeader: "X-Amzn-Errortype", typeOf: bedrockType,
+	},
+}
+
+// tierHeader is the header with the service tier of an answer to InvokeModel.
+const tierHeader = "X-Amzn-Bedrock-Service-Tier"
+
+// bedrockError is the body of an error in Amazon's API. Its SDKs read the message. Other clients can read OpenAI's fields.
+type bedrockError struct {
+	Message string `json:"message"`
+	openAIError
+}
+
+// bedrockType returns Amazon's name for an error with that HTTP status.
+func bedrockType(status int) string {
+	switch status {
+	case http.StatusUnauthorized, http.StatusForbidden:
+		return "AccessDeniedException"
+	case http.StatusNotFound:
+		return "ResourceNotFoundException"
+	case http.StatusTooManyRequests:
+		return "ThrottlingException"
+	case http.StatusBadGateway, http.StatusServiceUnavailable:
+		return "ServiceUnavailableException"
+	case http.StatusGatewayTimeout:
+		return "ModelTimeoutException"
+	}
+	if status >= http.StatusInternalServerError {
+		return "InternalServerException"
+	}
+	return "ValidationException"
 }
 
 //nolint:gochecknoglobals // part of the table

@@ -65,6 +65,7 @@ func BenchmarkMeter(b *testing.B) {
 func BenchmarkJSON(b *testing.B) {
 	event := []byte(strings.TrimSpace(strings.TrimPrefix(strings.SplitAfter(chatBegin, "\n\n")[1], "data: ")))
 	request := []byte(`{"model":"gpt-4o","messages":[{"role":"user","content":"` + strings.Repeat("Tell me more. ", 10<<10/14) + `"}]}`)
+	var a answer
 	decode := func(text []byte) func() {
 		return func() {
 			d := json.NewDecoder(bytes.NewReader(text))
@@ -79,7 +80,7 @@ func BenchmarkJSON(b *testing.B) {
 		name string
 		run  func()
 	}{
-		{"event/scanner", func() { new(scanner).feed(event, new(answer)) }},
+		{"event/scanner", func() { new(scanner).feed(event, &a); a.endEvent(new(scanner)) }},
 		{"event/encoding", decode(event)},
 		{"request/cursor", func() {
 			if json.Valid(request) {

@@ -44,7 +44,7 @@ type UnknownPaths uint8
 
 // The rules.
 const (
-	CountUnknown UnknownPaths = iota // charge the usage that the answer reports
+	CountUnknown UnknownPaths = iota // reserve by the size of the body, and charge the usage that the answer reports
 	DenyUnknown                      // refuse the call
 	AllowUnknown                     // charge nothing
 )
@@ -109,31 +109,8 @@ func ReadRequest(s Style, u *url.URL, h http.Header, body []byte, o Options) (Ca
 // InspectRequest is like ReadRequest, for a body that is not compressed. It returns an Edit rather than the edited body, so
 // that a large body need not be copied.
 func InspectRequest(s Style, u *url.URL, h http.Header, body []byte, o Options) (Call, Edit, error) {
-	o = o.withDefaults()
-	form, err := readForm(h.Get("Content-Type"), body)
-	if err != nil {
-		return Call{}, Edit{}, err
-	}
-	var (
-		call Call
-		send Edit
-	)
-	switch e, _ := findEndpoint(s, u.Path); {
-	case form == nil:
-		call, send, err = inspectCall(s, u.Path, body, o)
-	case e.batches && form.purpose == batchPurpose:
-		call, err = readBatch(s, form.partsOf(body), o)
-	default:
-		o.KeepStreamOptions = true
-		call, _, err = inspectCall(s, u.Path, form.toJSON(), o)
-	}
-	if err != nil {
-		return Call{}, Edit{}, err
-	}
-	if call.Model == "" {
-		call.Model = ModelOf(u)
-	}
-	return call, send, nil
+	q, err := Inspect(s, u, h, body, o)
+	return q.Call, q.Edit, err
 }
 
 // ModelOf returns the model that u names in its path or as ?model=, or "". It is for requests without a body.
@@ -160,45 +137,14 @@ func ModelOf(u *url.URL) string {
 //
 // The estimate of the prompt includes all text for the model in messages, parts and tools. Options.Tokenizer counts its
 // tokens. The default counts one token per Options.CharsPerToken characters, rounded up over the whole prompt. Each message
-// adds 4 tokens. Each image, sound or file adds Options.MediaTokens, even if it is inside a text as base64.
+// adds 4 tokens. Each image, sound or file adds Options.MediaTokens, even if it is inside a text as base64. At an unknown
+// path the whole body counts as the prompt, and the maximum output is the one that any field names, or 0.
 func ReadCall(s Style, path string, body []byte, o Options) (Call, []byte, error) {
-	call, e, err := inspectCall(s, path, body, o)
+	q, err := inspectCall(s, path, body, o)
 	if err != nil {
 		return Call{}, nil, err
 	}
-	return call, e.Apply(body), nil
-}
-
-// inspectCall is like ReadCall, but returns the edit to apply to body.
-func inspectCall(s Style, path string, body []byte, o Options) (Call, Edit, error) {
-	o = o.withDefaults()
-	e, model := findEndpoint(s, path)
-	if e == &unknownEndpoint {
-		switch o.UnknownPaths {
-		case CountUnknown:
-		case DenyUnknown:
-			return Call{}, Edit{}, &RequestError{Reason: "the cost of calls at this path is unknown, so they are not forwarded", Status: http.StatusForbidden}
-		case AllowUnknown:
-			e = &unknownFreeEndpoint
-		}
-	}
-	skip := 0
-	if text := bytes.TrimPrefix(body, []byte(byteOrderMark)); startsObject(text) {
-		skip = len(body) - len(text) // some servers skip the mark, and others refuse it
-	}
-	r := newReader(e, body[skip:], o)
-	if err := r.readAll(); err != nil {
-		return Call{}, Edit{}, err
-	}
-	if model != "" {
-		r.call.Model = model // upstreams ignore the model in the body if the path names one
-	}
-	if r.finishCall(); r.err != nil {
-		return Call{}, Edit{}, r.err
-	}
-	send := r.bodyEdit()
-	send.Skip = skip
-	return r.call, send, nil
+	return q.Call, q.Edit.Apply(body), nil
 }
 
 // startsObject reports whether body begins with a JSON object.

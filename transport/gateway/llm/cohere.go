@@ -10,5 +10,5 @@ var cohere = dialect{
 			asMessages: "messages chat_history documents", asText: "message preamble", asDefinition: "tools tool_results",
 		}},
 	},
-	answer: answerNames{usageKey: "meta", billedKey: "billed_units", tokensKey: "tokens", outputKey: "generations"},
+	answer: answerNames{usageKey: "meta", billedKey: "billed_units", searchesKey: "search_units", outputKey: "generations"},
 }

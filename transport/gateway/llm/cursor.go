@@ -3,6 +3,9 @@ package llm
 import (
 	"bytes"
 	"encoding/json"
+	"math"
+	"strconv"
+	"strings"
 	"unicode/utf8"
 )
 
@@ -53,6 +56,27 @@ func (c *cursor) readRaw() []byte {
 		}
 	}
 	return c.text[begin:c.at]
+}
+
+// readNumber reads an integer that is at least the given minimum. It returns unset for all other values, because many servers take
+// -1 for no maximum. The number may be quoted. A fraction is rounded up.
+func (c *cursor) readNumber(least int64) int64 {
+	text := strings.TrimSpace(strings.Trim(string(c.readRaw()), `"`))
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		f, err := strconv.ParseFloat(text, 64)
+		switch {
+		case err != nil || math.IsNaN(f) || math.IsInf(f, 0) || f < 0:
+			return unset
+		case f >= math.MaxInt64:
+			return math.MaxInt64
+		}
+		n = int64(math.Ceil(f))
+	}
+	if n < least {
+		return unset
+	}
+	return n
 }
 
 // readNested consumes an object or array.

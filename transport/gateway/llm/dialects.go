@@ -35,11 +35,15 @@ var dialects = [...]*dialect{&anthropic, &bedrock, &openAI, &gemini, &ollama, &c
 type errorForm struct {
 	requestID string // the header with the ID of the request
 	body      func(d Refusal) any
+
+	// typeHeader, unless it is empty, is the header with the type that typeOf returns for a status.
+	typeHeader string
+	typeOf     func(status int) string
 }
 
 // An endpoint describes one kind of call of a provider's API.
 type endpoint struct {
-	// paths are suffixes of the request paths. {model} stands for the name of the model, which is not empty.
+	// paths are suffixes of the request paths. {model} stands for the name of the model, and {id} for the ID of an object. Neither is empty.
 	paths []string
 
 	// anthropic lists further paths that belong to this endpoint only on routes of Anthropic style.
@@ -48,11 +52,12 @@ type endpoint struct {
 	is     Endpoint // how answers are read
 	cost   cost
 	fields fields // fields of the body, which is a JSON object or a form
+	batch  BatchRole
 
-	streams    bool // answers stream unless the body turns that off
-	background bool // an answer may come before the work is done, or never report usage, so the estimate counts
-	batches    bool // uploaded files may contain the requests of a batch
-	asksUsage  bool // upstreams report the usage of a stream only if stream_options ask for it
+	streams     bool // answers stream unless the body turns that off
+	background  bool // an answer may come before the work is done, or never report usage, so the estimate counts
+	makesImages bool // each choice is an image
+	asksUsage   bool // upstreams report the usage of a stream only if stream_options ask for it
 }
 
 // A cost is the way in which a call is charged before its usage is known.
@@ -62,8 +67,9 @@ const (
 	promptAndOutput cost = iota // the prompt and the maximum output
 	promptOnly                  // the prompt: the output is not charged
 	promptAndImages             // the prompt, and Options.MediaTokens for each choice
-	usageOnly                   // nothing, unless the answer reports usage
-	free                        // nothing
+	unknown                     // the body, and any maximum output that it names
+	stored                      // the same, but an answer without usage is expected: most providers run no model there
+	free                        // nothing, but usage in the answer is charged
 )
 
 // fields has the names of fields in requests, by their meaning. Blanks separate several names with the same meaning. A field within
@@ -85,6 +91,7 @@ const (
 	asPrompts                      // the same, but each element of an array gets its own answer
 	asText                         // other text for the model, or parts of it
 	asDefinition                   // JSON that is passed to the model unchanged, such as tools
+	asFiles                        // the IDs of the files of a batch
 	asObject                       // an object whose fields are listed as well
 	asRequests                     // an array of requests, whose fields are listed as well
 )
@@ -106,10 +113,11 @@ func (f *fields) findField(key string) (name string, as meaning, number int, ok 
 //
 //nolint:gochecknoglobals // part of the table
 var (
-	unknownEndpoint     = endpoint{is: Unknown, cost: usageOnly, fields: plainFields}
+	unknownEndpoint     = endpoint{is: Unknown, cost: unknown, fields: unknownFields}
 	unknownFreeEndpoint = endpoint{is: Other, cost: free, fields: plainFields}
 
-	plainFields = fields{asModel: "model", asStream: "stream"}
+	plainFields   = fields{asModel: "model", asStream: "stream"}
+	unknownFields = fields{asModel: "model", asStream: "stream", asBackground: "background", asChoices: "n"}
 )
 
 // findEndpoint returns the endpoint of path p, and the model that p names or "". It ignores case, because some upstreams do.
@@ -154,21 +162,25 @@ func errorFormOf(s Style, p string) *errorForm {
 
 // matchPath reports whether the end of path p matches pattern, and returns the model that p names.
 func matchPath(pattern, p string) (model string, ok bool) {
-	before, after, named := strings.Cut(pattern, "{model}")
+	before, after, named := strings.Cut(pattern, "{")
 	if !named {
 		if !hasSuffixFold(p, pattern) {
 			return "", false
 		}
 		return deploymentOf(p), true
 	}
+	variable, after, _ := strings.Cut(after, "}")
 	if !hasSuffixFold(p, after) {
 		return "", false
 	}
 	rest := p[:len(p)-len(after)]
 	for i := len(rest) - len(before); i >= 0; i-- {
 		if hasPrefixFold(rest[i:], before) {
-			model = rest[i+len(before):]
-			return model, model != ""
+			value := rest[i+len(before):]
+			if variable == "id" {
+				return "", value != "" && !strings.Contains(value, "/")
+			}
+			return value, value != ""
 		}
 	}
 	return "", false
@@ -192,6 +204,16 @@ func deploymentOf(p string) string {
 			model, _, _ := strings.Cut(p[i+len(before):], "/")
 			return model
 		}
+	}
+	return ""
+}
+
+// modelBeforeMethod returns the model in a path of Google's such as /v1/models/MODEL:predict, or "".
+func modelBeforeMethod(p string) string {
+	p = path.Clean(p)
+	if colon := strings.LastIndexByte(p, ':'); colon > strings.LastIndexByte(p, '/') {
+		model, _ := matchPath("/models/{model}"+p[colon:], p)
+		return model
 	}
 	return ""
 }

@@ -36,9 +36,9 @@ func samples() []sample {
 		{"/v1/audio/speech", `{"model":"tts-1","input":"12345678","voice":"alloy"}`, Call{Endpoint: Generation, Model: "tts-1", Prompt: 2, Stated: true}},
 		{"/v1/audio/transcriptions", `{"model":"whisper-1"}`, Call{Endpoint: Generation, Model: "whisper-1", Stated: true}},
 		{"/v1/audio/translations", `{"model":"whisper-1"}`, Call{Endpoint: Generation, Model: "whisper-1", Stated: true}},
-		{"/v1/moderations", `{"model":"omni-moderation-latest","input":"1234"}`, Call{Endpoint: Unknown, Model: "omni-moderation-latest", MaxOutput: 1, Stated: true}},
-		{"/v1/batch/jobs", `{"input_files":["f"],"model":"mistral","endpoint":"/v1/chat/completions"}`, Call{Endpoint: Unknown, Model: "mistral", MaxOutput: 1, Stated: true}},
-		{"/v1/batches", `{"input_file_id":"f","endpoint":"/v1/chat/completions","completion_window":"24h"}`, Call{Endpoint: Unknown, MaxOutput: 1, Stated: true}},
+		{"/v1/moderations", `{"model":"omni-moderation-latest","input":"1234"}`, Call{Endpoint: Unknown, Model: "omni-moderation-latest", Prompt: 13}},
+		{"/v1/batch/jobs", `{"input_files":["f"],"model":"mistral","endpoint":"/v1/chat/completions"}`, Call{Endpoint: Unknown, Model: "mistral", Background: true, Prompt: 19}},
+		{"/v1/batches", `{"input_file_id":"f","endpoint":"/v1/chat/completions","completion_window":"24h"}`, Call{Endpoint: Unknown, Background: true, Prompt: 21}},
 
 		// Anthropic.
 		{messagesPath, `{"model":"claude","max_tokens":9,"system":"1234",` + message + `}`, Call{Endpoint: Messages, Model: "claude", Prompt: 6, MaxOutput: 9, Stated: true}},
@@ -115,10 +115,16 @@ func samples() []sample {
 		{"/v1/uploads", `{"filename":"a"}`, Call{}},
 		{"/v1/vector_stores", `{"name":"a"}`, Call{}},
 		{"/v1/threads", `{}`, Call{}},
-		{"/v1/conversations", `{}`, Call{}},
-		{"/v9/dreams", `{"stream":1,"model":"m","prompt":"1234"}`, Call{Endpoint: Unknown, Stream: true, Model: "m", MaxOutput: 1, Stated: true}},
-		{"/v9/dreams", `[1]`, Call{Endpoint: Unknown, MaxOutput: 1, Stated: true}},
-		{"/openai/deployments/gpt/dreams", ``, Call{Endpoint: Unknown, Model: "gpt", MaxOutput: 1, Stated: true}},
+		{"/v1/uploads/u/parts", ``, Call{}},
+		{"/v1/uploads/u/complete", `{"part_ids":["p"]}`, Call{}},
+		{"/v1/conversations", `{}`, Call{Endpoint: Unknown, Prompt: 1}},
+		{"/v9/dreams", `{"stream":1,"model":"m","prompt":"1234"}`, Call{Endpoint: Unknown, Stream: true, Model: "m", Prompt: 10}},
+		{"/v9/dreams", `{"n":2,"how":{"maxNewTokens":50,"max_input_tokens":900}}`, Call{Endpoint: Unknown, Prompt: 14, MaxOutput: 100, Stated: true}},
+		{"/v9/dreams", `{"all":[{"max_tokens":5},{"max_tokens":7}]}`, Call{Endpoint: Unknown, Prompt: 11, MaxOutput: 12, Stated: true}},
+		{"/v9/dreams", strings.Repeat("\xff", 1<<20), Call{Endpoint: Unknown, Prompt: 1000}},
+		{"/v1/publishers/google/models/veo:predictLongRunning", `{}`, Call{Endpoint: Unknown, Model: "veo", Prompt: 1}},
+		{"/v9/dreams", `[1]`, Call{Endpoint: Unknown, Prompt: 1}},
+		{"/openai/deployments/gpt/dreams", ``, Call{Endpoint: Unknown, Model: "gpt"}},
 	}
 }
 
@@ -160,7 +166,7 @@ func TestDialects(t *testing.T) {
 
 // A field name in answers has the same meaning in all dialects.
 func TestAnswerNames(t *testing.T) {
-	for _, d := range dialects {
+	for _, d := range append(dialects[:], &dialect{answer: commonNames}) {
 		for k, names := range d.answer {
 			for name := range strings.FieldsSeq(names) {
 				if got := keyOf([]byte(name)); got != key(k) {

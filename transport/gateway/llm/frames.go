@@ -1,6 +1,7 @@
 package llm
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 )
@@ -60,6 +61,7 @@ func (f *frames) endPart(to *answer) {
 		f.skip = size - len(f.held)
 		f.held = f.held[:0]
 	case len(f.held) == size:
+		to.isError = bytes.Contains(f.held[preludeLen:preludeLen+headers], []byte(":exception-type"))
 		readPayload(f.held[preludeLen+headers:size-sumLen], to)
 		f.held = f.held[:0]
 	}
@@ -77,5 +79,5 @@ func readPayload(payload []byte, to *answer) {
 	} else {
 		s.feed(payload, to)
 	}
-	to.endEvent()
+	to.endEvent(&s)
 }

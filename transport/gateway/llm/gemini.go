@@ -22,15 +22,18 @@ var gemini = dialect{
 	},
 	parts: partNames{labels: "mimeType mime_type thoughtSignature thought_signature", files: "fileUri file_uri"},
 	answer: answerNames{
-		envelopeKey: "predictions embeddings", usageKey: "usageMetadata", statsKey: "statistics", candidateKey: "candidates", argumentsKey: "args",
-		promptKey: "promptTokenCount", inputKey: "token_count", toolKey: "toolUsePromptTokenCount", outKey: "candidatesTokenCount responseTokenCount",
-		thoughtsKey: "thoughtsTokenCount", totalKey: "totalTokenCount", cachedKey: "cachedContentTokenCount",
+		usageKey: "usageMetadata statistics", pieceKey: "step_usage", candidateKey: "candidates", argumentsKey: "args", queriesKey: "webSearchQueries",
+		tierKey: "trafficType", modalityKey: "modality", inDetailsKey: "input_tokens_by_modality",
+		outDetailsKey: "candidatesTokensDetails responseTokensDetails output_tokens_by_modality", cachedDetailsKey: "cacheTokensDetails cached_tokens_by_modality",
+		promptKey: "promptTokenCount total_input_tokens", inputKey: "token_count", toolKey: "toolUsePromptTokenCount total_tool_use_tokens",
+		outKey: "candidatesTokenCount responseTokenCount total_output_tokens", thoughtsKey: "thoughtsTokenCount total_thought_tokens",
+		totalKey: "totalTokenCount", cachedKey: "cachedContentTokenCount total_cached_tokens", secondsKey: "total_audio_seconds",
 	},
 	errorPaths: []string{
 		"/{model}:generateContent", "/{model}:streamGenerateContent", "/{model}:batchGenerateContent", "/{model}:countTokens",
 		"/{model}:embedContent", "/{model}:batchEmbedContents",
 	},
-	errors: &errorForm{"X-Request-Id", func(d Refusal) any { return googleBody(d) }},
+	errors: &errorForm{requestID: "X-Request-Id", body: func(d Refusal) any { return googleBody(d) }},
 }
 
 // Google's servers accept both spellings of each name.

@@ -1,6 +1,9 @@
 package llm
 
-import "bytes"
+import (
+	"bytes"
+	"encoding/json"
+)
 
 // An Edit is a change to the body of a request before it is forwarded. The zero value changes nothing.
 type Edit struct {
@@ -86,4 +89,39 @@ func (r *reader) bodyEdit() Edit {
 	}
 	// The comma is valid because at least one field follows: stream.
 	return Edit{At: bytes.IndexByte(r.text, '{') + 1, Text: `"stream_options":{"include_usage":true},`}
+}
+
+// appendRest appends what the client gets of event, a server-sent event of the endpoint e that has usage and no choice. That is nothing,
+// unless the event has fields that upstreams send in their last event even if nobody asks for usage. These get an event with an
+// empty choice, because clients that have not asked for usage expect a choice in each event.
+func appendRest(out, event []byte, e Endpoint) []byte {
+	var data []byte
+	for _, line := range bytes.FieldsFunc(event, func(r rune) bool { return r == '\r' || r == '\n' }) {
+		if value, ok := bytes.CutPrefix(line, []byte(dataField+":")); ok {
+			data = append(data, value...)
+		}
+	}
+	if !startsObject(data) || !json.Valid(data) {
+		return out
+	}
+	rest, hasMore := []byte(dataField+`: {"choices":[{"index":0,"delta":{},"finish_reason":null}]`), false
+	if e == Completions {
+		rest = []byte(dataField + `: {"choices":[{"index":0,"text":"","finish_reason":null}]`)
+	}
+	c := cursor{text: data}
+	c.readObject(func(name string) {
+		value := c.readRaw()
+		switch name {
+		case "choices", "usage":
+			return
+		case "id", "object", "created", "model", "system_fingerprint", "service_tier", "obfuscation":
+		default:
+			hasMore = hasMore || string(value) != "null"
+		}
+		rest = append(append(append(append(rest, ','), quoteJSON(name)...), ':'), value...)
+	})
+	if !hasMore {
+		return out
+	}
+	return append(append(out, rest...), "}\n\n"...)
 }

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"time"
 )
 
 // NewMeter returns a reader of body, the answer to c with the given headers. It calls the function done once with the usage
@@ -13,11 +14,12 @@ import (
 //
 // The reader returns all bytes as they arrive, even if they are compressed. The only exception is the event with usage at the
 // end of an OpenAI stream. If the client has not asked for it, the reader removes it from a stream that is not compressed.
+// Other fields of that event, such as llama.cpp's timings, still reach the client.
 //
 // The meter uses the usage that the upstream reports, in the format of any provider. The upstream may report none or only
 // zeros, as in a stream that breaks off. The meter then counts the text that it has read, up to the maximum that the client
 // set. If the text is unknown too, it uses the estimate of c. That happens if a non-streamed answer breaks off, if an answer
-// comes before its work is done, or if it is not text or cannot be decompressed.
+// comes before its work is done, or if it is not text or cannot be decompressed. An error without output costs nothing.
 //
 // The reader may be closed while it is read. The function done runs in the goroutine that reads or closes, before Read
 // returns its error and before any Close returns. It must not be nil, must be fast, and must not use the reader. The caller
@@ -25,18 +27,37 @@ import (
 //
 // The reader also has the method UsageSoFar() Usage. It returns the usage that done would get if body ended at that moment.
 func NewMeter(_ Style, c Call, header http.Header, body io.ReadCloser, done func(Usage)) io.ReadCloser {
-	c.CharsPerToken = Options{CharsPerToken: c.CharsPerToken}.withDefaults().CharsPerToken
-	m := &meter{body: body, done: done, call: c, form: formOf(c, header), header: usageOfHeader(header)}
-	m.answer = answer{events: m.form == formStream, prompt: c.Prompt}
+	q := Request{Call: c}
+	if c.Endpoint == Unknown {
+		q.cost = unknown
+	}
+	return q.NewMeter(header, body, func(r Result) { done(r.Usage()) })
+}
+
+// NewMeter is like the function NewMeter, for the answer to q. The function done gets the usage by kind and by model, and the
+// objects that the answer is about.
+func (q *Request) NewMeter(header http.Header, body io.ReadCloser, done func(Result)) *Meter {
+	m := &Meter{body: body, done: done, request: *q, form: formOf(q.Call, header), header: countsOfHeader(header)}
+	isUnknown := q.cost == unknown
+	m.answer = answer{
+		events: m.form == formStream, guesses: isUnknown && m.form != formWhole, isSeveral: q.isSeveral, isList: !q.Stream,
+		charsPerToken: Options{CharsPerToken: q.CharsPerToken}.withDefaults().CharsPerToken,
+		hasFailed:     m.form == formPage, tier: strings.ToLower(header.Get(tierHeader)),
+	}
+	if q.path != "" && (q.Background || q.cost >= unknown) {
+		m.answer.subject = &subject{segments: Segments(q.path), isPost: !q.isRead}
+	}
 	m.scan.several = true
 	m.events.answer = &m.answer
-	m.events.remove = c.Stream && !c.IncludeUsage && c.Endpoint.hasStreamOptions()
+	if q.Stream && !q.IncludeUsage && q.Endpoint.hasStreamOptions() {
+		m.events.remove = q.Endpoint
+	}
 	if encoding := header.Get("Content-Encoding"); encoding != "" && !strings.EqualFold(encoding, "identity") {
-		m.events.remove = false
-		if decoder := decoderOf(encoding); decoder != nil && m.form != formSealed {
+		m.events.remove = Other
+		if decoder := decoderOf(encoding); decoder != nil && m.form < formSealed {
 			m.packed = newUnpacker(decoder, func(text []byte) { m.readText(text, nil) })
 		} else {
-			m.form = formSealed
+			m.form = max(m.form, formSealed)
 		}
 	}
 	return m
@@ -51,6 +72,7 @@ const (
 	formStream             // server-sent events with one JSON value each
 	formFramed             // frames of an AWS event stream with one JSON value each
 	formSealed             // a format that is not read
+	formPage               // HTML, which only the error page of a proxy or a portal is
 )
 
 // formOf returns the format of an answer to c after decompression.
@@ -66,6 +88,8 @@ func formOf(c Call, header http.Header) form {
 		return formLines
 	case "application/vnd.amazon.eventstream":
 		return formFramed
+	case "text/html":
+		return formPage
 	}
 	switch general, _, _ := strings.Cut(kind, "/"); general {
 	case "audio", "image", "video":
@@ -74,11 +98,11 @@ func formOf(c Call, header http.Header) form {
 	return formWhole
 }
 
-// A meter is the reader that NewMeter returns.
-//
-// The fields that are used for each event of a stream come first and close together. Between two events the processor
-// does other work, so it has to fetch them from memory again.
-type meter struct {
+// A Meter reads the body of an answer, and finds the usage in it. Its methods are safe for concurrent use, except that only one
+// goroutine may read.
+type Meter struct {
+	// The fields that are used for each event of a stream come first and close together. Between two events the processor
+	// does other work, so it has to fetch them from memory again.
 	body io.ReadCloser
 	form form
 
@@ -95,18 +119,18 @@ type meter struct {
 	scan     scanner   // of an answer in the forms formWhole and formLines; guarded by mu
 	frames   frames    // of an answer in the form formFramed; guarded by mu
 
-	done   func(Usage)
-	call   Call
-	header Usage // usage in the headers
-	usage  Usage // the argument of done; guarded by mu
+	done    func(Result)
+	request Request
+	header  *counts // usage in the headers, or nil
+	result  Result  // the argument of done; guarded by mu
 }
 
 // maxIdle is the number of consecutive reads of body without data after which Read gives up.
 const maxIdle = 100
 
 // Read implements io.Reader.
-func (m *meter) Read(p []byte) (int, error) {
-	if !m.events.remove || m.form != formStream {
+func (m *Meter) Read(p []byte) (int, error) {
+	if m.events.remove == Other || m.form != formStream {
 		n, err := m.body.Read(p)
 		m.onRead(p[:n], err)
 		return n, err
@@ -132,7 +156,7 @@ func (m *meter) Read(p []byte) (int, error) {
 }
 
 // Close implements io.Closer.
-func (m *meter) Close() error {
+func (m *Meter) Close() error {
 	m.mu.Lock()
 	m.finish(false, nil)
 	m.mu.Unlock()
@@ -141,7 +165,7 @@ func (m *meter) Close() error {
 
 // onRead processes text and err, the results of one read of the body. If the meter removes events, the caller gets
 // text[:kept] followed by m.out.
-func (m *meter) onRead(text []byte, err error) (kept int) {
+func (m *Meter) onRead(text []byte, err error) (kept int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.out, m.at = m.out[:0], 0
@@ -152,7 +176,7 @@ func (m *meter) onRead(text []byte, err error) (kept int) {
 		m.packed.write(text)
 	case m.form == formStream:
 		on, off := m.events.readWhole(text)
-		kept, m.out = on, m.events.read(text[on+off:], m.out)
+		kept, m.out = on, m.events.read(text[on+off:], appendRest(m.out, text[on:on+off], m.events.remove))
 	default:
 		m.out = m.readText(text, m.out)
 	}
@@ -164,7 +188,7 @@ func (m *meter) onRead(text []byte, err error) (kept int) {
 
 // readText reads a piece of the decompressed answer. If the meter removes events, readText appends the bytes for the caller
 // to the slice out. The caller holds mu.
-func (m *meter) readText(text, out []byte) []byte {
+func (m *Meter) readText(text, out []byte) []byte {
 	switch m.form {
 	case formWhole, formLines:
 		m.scan.feed(text, &m.answer)
@@ -172,14 +196,14 @@ func (m *meter) readText(text, out []byte) []byte {
 		return m.events.read(text, out)
 	case formFramed:
 		m.frames.read(text, &m.answer)
-	case formSealed:
+	case formSealed, formPage:
 	}
 	return out
 }
 
 // finish calls m.done, at most once, and appends the remaining bytes for the caller to the slice out. The flag ended is set
 // if the body was read to its end. The caller holds mu, so that m.done has returned before any other Read or Close continues.
-func (m *meter) finish(ended bool, out []byte) []byte {
+func (m *Meter) finish(ended bool, out []byte) []byte {
 	if m.finished {
 		return out
 	}
@@ -190,55 +214,113 @@ func (m *meter) finish(ended bool, out []byte) []byte {
 	if m.form == formStream {
 		out = m.events.endStream(out)
 	}
-	m.usage = m.finalUsage(ended)
-	m.done(m.usage)
+	m.result = m.finalResult(&m.answer, ended && !m.answer.isResumed)
+	m.done(m.result)
 	return out
 }
 
 // UsageSoFar returns the usage of the call if the body ends after the bytes that were read.
-func (m *meter) UsageSoFar() Usage {
+func (m *Meter) UsageSoFar() Usage {
+	r := m.ResultSoFar()
+	return r.Usage()
+}
+
+// ResultSoFar returns the outcome of the call if the body ends after the bytes that were read.
+func (m *Meter) ResultSoFar() Result {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.finished {
-		return m.usage
+		return m.result
 	}
-	answer, events := m.answer, m.events
-	defer func() { m.answer, m.events = answer, events }()
+	a := m.answer.clone()
 	if m.form == formStream {
-		m.events.endStream(nil)
+		events := m.events
+		events.answer = a
+		events.endStream(nil)
 	}
-	return m.finalUsage(true)
+	return m.finalResult(a, true)
 }
 
-// finalUsage ends the answer, and returns the usage of the call. The flag ended is set if the body was read to its end.
-func (m *meter) finalUsage(ended bool) Usage {
-	if (m.form == formWhole || m.form == formLines) && (m.scan.isComplete() || m.answer.reported.isComplete()) {
-		m.answer.endEvent()
+// TakeSightings returns the usage that has passed since the last call, if the request is not a POST. Such an answer may be a
+// stream without an end. The Result does not repeat these sightings.
+func (m *Meter) TakeSightings() []Sighting {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.request.isRead || m.answer.subject == nil {
+		return nil
 	}
-	if m.header.Input > 0 {
-		m.answer.raiseCounts(m.header, true)
-		m.answer.final = true
+	if m.finished {
+		all := m.result.Sightings
+		m.result.Sightings = nil
+		return all
 	}
-	u := m.answer.totalUsage(m.call)
-	if m.isIncomplete(ended) && (m.answer.in == 0 || m.answer.out == 0) {
-		u.Output, u.Exact = max(u.Output, m.call.MaxOutput), false
+	if m.form == formWhole && m.scan.state == atEnd {
+		m.answer.endEvent(&m.scan)
 	}
-	return u
+	return m.answer.subject.takeSightings()
 }
 
-// isIncomplete reports whether the answer may be incomplete, so that its text does not show how much the upstream generated.
-func (m *meter) isIncomplete(ended bool) bool {
+// These are the times for which the rest of an answer is worth waiting for after its client has left. Usage follows the end of
+// the output at once, but not every API marks that end.
+const (
+	markedWait   = 2 * time.Second
+	unmarkedWait = 500 * time.Millisecond
+)
+
+// Leave records that the client has left. It returns the time for which the caller should read on, because the usage may be about
+// to come. Further output of a stream is not counted, and nor is any usage after it.
+func (m *Meter) Leave() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	a := &m.answer
 	switch {
-	case m.call.Background, m.packed != nil && m.packed.broken != nil:
+	case m.finished, m.form >= formSealed, m.request.isRead:
+		return 0
+	case m.form == formWhole && !m.isSequence():
+		return markedWait
+	}
+	switch a.isLeft = true; {
+	case m.request.Background, a.output.weight+a.guess.weight == 0:
+		return 0
+	case a.isQuiet:
+		return markedWait
+	}
+	return unmarkedWait
+}
+
+// IsResumed reports whether the upstream has sent further output after Leave, so that reading on is futile.
+func (m *Meter) IsResumed() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.answer.isResumed
+}
+
+// finalResult ends a, which is m's answer or a copy, and returns the outcome of the call. The flag ended is set if the body was
+// read to its end.
+func (m *Meter) finalResult(a *answer, ended bool) Result {
+	if (m.form == formWhole || m.form == formLines) && (m.scan.isComplete() || a.found.hasCompleteUsage()) {
+		a.endEvent(&m.scan)
+	}
+	if m.header != nil && m.header.get(inputKey) > 0 {
+		a.addReport(&report{own: *m.header}, false)
+		a.final, a.isFailureCounted = true, true
+	}
+	return a.result(&m.request, ending{isEarly: !ended, isOpaque: m.isOpaque(ended)})
+}
+
+// isOpaque reports whether the answer may be incomplete, so that its text does not show how much the upstream generated.
+func (m *Meter) isOpaque(ended bool) bool {
+	switch {
+	case m.request.Background, m.packed != nil && m.packed.broken != nil:
 		return true
 	case m.form == formWhole && !m.isSequence():
-		return !m.scan.isComplete() && (!ended || m.scan.state != notJSON)
+		return !m.scan.isComplete() && (!ended || m.scan.state != notJSON && m.scan.depth > 0)
 	}
 	return m.form == formSealed || m.frames.lost
 }
 
 // isSequence reports whether an answer in the form formWhole is a stream after all: the client asked for one, or it has
 // several values, or it is a list with usage in an element.
-func (m *meter) isSequence() bool {
-	return m.call.Stream || m.scan.values > 0 || m.scan.isList() && m.answer.in > 0
+func (m *Meter) isSequence() bool {
+	return m.request.Stream || m.scan.values > 0 || m.scan.isList() && len(m.answer.slots) > 0
 }

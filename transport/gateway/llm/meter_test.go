@@ -173,9 +173,9 @@ func TestMeterIsBounded(t *testing.T) {
 	} {
 		body := io.MultiReader(strings.NewReader(begin), &forever{text: begin, most: most})
 		call := Call{Endpoint: ChatCompletions, Stream: true, CharsPerToken: 4}
-		m, ok := NewMeter(OpenAI, call, eventStream(), io.NopCloser(body), func(Usage) {}).(*meter)
+		m, ok := NewMeter(OpenAI, call, eventStream(), io.NopCloser(body), func(Usage) {}).(*Meter)
 		if !ok {
-			t.Fatal("NewMeter returned no *meter")
+			t.Fatal("NewMeter returned no *Meter")
 		}
 		n, kept := 0, 0
 		for buffer := make([]byte, 32<<10); ; {

@@ -13,7 +13,7 @@ var ollama = dialect{
 	},
 	answer:     answerNames{topInKey: "prompt_eval_count", topOutKey: "eval_count"},
 	errorPaths: []string{"/api/chat", "/api/generate", "/api/embed", "/api/tags", "/api/show", "/api/ps", "/api/version", "/api/pull"},
-	errors:     &errorForm{"X-Request-Id", func(d Refusal) any { return ollamaError{d.Message} }},
+	errors:     &errorForm{requestID: "X-Request-Id", body: func(d Refusal) any { return ollamaError{d.Message} }},
 }
 
 // ollamaError is the body of an error in Ollama's API. Clients show the text in error as the message.

@@ -8,7 +8,7 @@ import "net/http"
 var openAI = dialect{
 	endpoints: []endpoint{
 		{
-			paths: []string{"/responses/input_tokens", "/cancel", "/uploads", "/vector_stores", "/threads", "/conversations"}, is: Other, cost: free,
+			paths: []string{"/responses/input_tokens", "/cancel", "/uploads", "/vector_stores", "/threads"}, is: Other, cost: free,
 			fields: plainFields,
 		},
 		{paths: []string{"/agents/completions"}, is: ChatCompletions, fields: chatFields}, // Mistral
@@ -24,43 +24,54 @@ var openAI = dialect{
 			asMessages: "thread additional_messages tool_outputs", asText: "instructions additional_instructions", asDefinition: "tools",
 		}},
 		{
-			paths: []string{"/images/generations", "/images/edits", "/images/variations", "/videos"}, is: Generation, cost: promptAndImages, background: true,
-			fields: fields{asModel: "model", asStream: "stream", asChoices: "n", asText: "prompt images mask " + formFiles},
+			paths: []string{"/images/generations", "/images/edits", "/images/variations"}, is: Generation, cost: promptAndImages, background: true,
+			fields: imageFields, makesImages: true,
 		},
+		{paths: []string{"/videos"}, is: Generation, cost: promptAndImages, background: true, fields: imageFields},
 		{
 			paths: []string{"/audio/speech", "/audio/transcriptions", "/audio/translations"}, is: Generation, cost: promptOnly,
 			fields: fields{asModel: "model", asStream: "stream", asText: "input instructions prompt " + formFiles},
 		},
-		{paths: []string{"/files"}, is: Other, cost: free, fields: plainFields, batches: true},
-		{paths: []string{"/moderations", "/batches", "/batch/jobs"}, is: Unknown, cost: usageOnly, fields: plainFields},
+		{paths: []string{"/files"}, is: Other, cost: free, fields: plainFields, batch: UploadsFile},
+		{paths: []string{"/moderations", "/conversations"}, is: Unknown, cost: stored, fields: unknownFields},
+		{
+			paths: []string{"/batches", "/batch/jobs"}, is: Unknown, cost: stored, background: true, batch: RunsFiles,
+			fields: fields{asModel: "model", asFiles: "input_file_id input_files"},
+		},
+		{paths: []string{"/uploads/{id}/parts"}, is: Other, cost: free, fields: plainFields, batch: UploadsPart},
+		{paths: []string{"/uploads/{id}/complete"}, is: Other, cost: free, fields: plainFields, batch: JoinsParts},
 	},
 	parts: partNames{
 		labels: "type role id call_id tool_call_id status detail format filename", sealed: "encrypted_content",
 		files: "image_url image images mask file_data file_id file_url", addresses: "image_url video_url audio_url file_url",
 	},
 	answer: answerNames{
-		choicesKey: "choices", deltaKey: "delta", messageKey: "message", responseKey: "response", envelopeKey: "x_groq data result",
-		usageKey: "usage", detailsKey: "prompt_tokens_details input_tokens_details input_token_details " +
-			"completion_tokens_details output_tokens_details output_token_details",
-		outputKey: "output", contentKey: "content", textKey: "reasoning_content reasoning refusal name", repeatedKey: "text",
-		argumentsKey: "input arguments",
-		promptKey:    "prompt_tokens", inputKey: "input_tokens", outKey: "completion_tokens output_tokens", reasoningKey: "reasoning_tokens",
-		totalKey: "total_tokens", cachedKey: "cached_tokens num_cached_tokens prompt_cache_hit_tokens",
+		choicesKey: "choices", deltaKey: "delta", messageKey: "message", responseKey: "response", stepsKey: "usage_breakdown per_model_usage",
+		inDetailsKey: "prompt_tokens_details input_tokens_details input_token_details", cachedDetailsKey: "cached_tokens_details",
+		outDetailsKey: "completion_tokens_details output_tokens_details output_token_details",
+		outputKey:     "output", contentKey: "content", textKey: "reasoning_content reasoning refusal name", repeatedKey: "text",
+		argumentsKey: "arguments", inFieldKey: "input",
+		promptKey: "prompt_tokens", inputKey: "input_tokens", outKey: "completion_tokens output_tokens", reasoningKey: "reasoning_tokens",
+		totalKey: "total_tokens", cachedKey: "cached_tokens num_cached_tokens prompt_cache_hit_tokens", storedKey: "cache_write_tokens",
+		longKey: "ttl_12h_tokens", audioKey: "audio_tokens", secondsKey: "prompt_audio_seconds billable_audio_seconds",
+		searchesKey: "num_requests web_search_calls num_search_queries",
 	},
 	errorPaths: []string{"/chat/completions", "/responses"},
-	errors:     &errorForm{"X-Request-Id", func(d Refusal) any { return openAIBody(d) }},
+	errors:     &errorForm{requestID: "X-Request-Id", body: func(d Refusal) any { return openAIBody(d) }},
 }
 
 //nolint:gochecknoglobals // part of the table
 var (
 	chatFields = fields{
-		asModel: "model", asStream: "stream", asStreamOptions: "stream_options", asMostOutput: "max_tokens max_completion_tokens", asChoices: "n",
+		asModel: "model", asStream: "stream", asStreamOptions: "stream_options", asMostOutput: "max_tokens max_completion_tokens n_predict",
+		asChoices:  "n n_cmpl",
 		asMessages: "messages", asText: "prediction", asDefinition: "tools functions response_format",
 	}
 	completionFields = fields{
-		asModel: "model", asStream: "stream", asStreamOptions: "stream_options", asMostOutput: "max_tokens", asChoices: "n", asTries: "best_of",
-		asPrompts: "prompt", asText: "suffix",
+		asModel: "model", asStream: "stream", asStreamOptions: "stream_options", asMostOutput: "max_tokens n_predict", asChoices: "n n_cmpl",
+		asTries: "best_of", asPrompts: "prompt", asText: "suffix",
 	}
+	imageFields = fields{asModel: "model", asStream: "stream", asChoices: "n", asText: "prompt images mask " + formFiles}
 )
 
 // openAIError is the body of an error in OpenAI's API.

@@ -3,6 +3,7 @@ package llm
 import (
 	"bytes"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/tiktoken-go/tokenizer/codec"
 )
@@ -53,6 +54,7 @@ type prompt struct {
 
 	tokens int64 // counted tokens
 	chars  int64 // characters of the text that is not tokenized
+	dense  int64 // the weight of its digits and of its characters outside of ASCII, beyond that of plain ones; see weigh
 }
 
 // newPrompt returns an empty prompt. The defaults of o must be filled in.
@@ -65,6 +67,9 @@ func (p *prompt) estimate() int64 {
 	return p.tokens + (p.chars+p.options.CharsPerToken-1)/p.options.CharsPerToken
 }
 
+// denseTokens returns the tokens that estimate lacks because digits and other scripts have fewer characters a token.
+func (p *prompt) denseTokens() int64 { return p.dense / (10 * p.options.CharsPerToken) }
+
 // addText adds raw, the text between the quotes of a JSON string. Base64 in it counts as a file.
 func (p *prompt) addText(raw []byte) {
 	p.splitFiles(raw, func(plain []byte) {
@@ -75,8 +80,33 @@ func (p *prompt) addText(raw []byte) {
 				return
 			}
 		}
-		p.chars += charsOf(plain)
+		chars := charsOf(plain)
+		p.chars += chars
+		p.dense += sampleDensity(plain, chars, p.options.CharsPerToken)
 	})
+}
+
+// sampleLen is the number of bytes at the start of a text from which its density is estimated.
+const sampleLen = 512
+
+// sampleDensity returns the weight that raw, a piece of JSON text with that many characters, has beyond a plain text.
+func sampleDensity(raw []byte, chars, charsPerToken int64) int64 {
+	var (
+		buffer  [sampleLen]byte
+		letters = buffer[:0]
+	)
+	for i := 0; i < min(len(raw), sampleLen); i++ {
+		switch b := raw[i]; {
+		case b == '\\' && raw[i+1] == 'u':
+			letters, i = append(letters, firstByteOf(hex4(raw[i+2:i+6]))), i+5
+		case b == '\\':
+			letters, i = append(letters, ' '), i+1
+		case utf8.RuneStart(b):
+			letters = append(letters, b)
+		}
+	}
+	sampled := int64(max(len(letters), 1))
+	return max(weigh(letters, charsPerToken)-10*sampled, 0) * chars / sampled
 }
 
 // addDefinition adds JSON that is passed to the model unchanged, such as tools.

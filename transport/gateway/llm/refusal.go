@@ -57,6 +57,9 @@ func WriteRefusal(w http.ResponseWriter, s Style, d Refusal) {
 		http.Error(w, d.Message, d.Status)
 		return
 	}
+	if form.typeHeader != "" {
+		h.Set(form.typeHeader, form.typeOf(d.Status))
+	}
 	writeRetry(h, d)
 	h.Set("Content-Type", "application/json")
 	h.Set("Cache-Control", "no-store")

@@ -3,8 +3,6 @@ package llm
 import (
 	"bytes"
 	"fmt"
-	"math"
-	"strconv"
 	"strings"
 )
 
@@ -30,6 +28,10 @@ type reader struct {
 	prompts        int64  // number of prompts to answer
 	usageEdit      Edit   // the edit that asks for usage, if the call streams
 
+	models []string // besides call.Model
+	files  []string
+	input  input
+
 	batch         bool // the request contains other requests, which the next two fields sum up
 	batchOutput   int64
 	batchUnstated bool // one of these requests has no maximum of output tokens
@@ -47,7 +49,10 @@ func newReader(e *endpoint, body []byte, o Options) *reader {
 // readAll reads the fields of the body. It returns an error if the body has to be a JSON object and is not.
 func (r *reader) readAll() error {
 	object := startsObject(r.text)
-	if !object && (r.endpoint.cost == free || r.endpoint.cost == usageOnly) {
+	if !object && r.endpoint.cost >= unknown {
+		if len(r.text) > 0 {
+			r.input = mayBeInput
+		}
 		return nil
 	}
 	if err := checkJSON(r.text); err != nil {
@@ -62,14 +67,16 @@ func (r *reader) readAll() error {
 
 // readField reads the value of the field key.
 func (r *reader) readField(key string) {
-	if r.under != "" {
-		key = r.under + key
-	}
-	name, as, i, ok := r.endpoint.fields.findField(key)
-	if !ok || r.err != nil {
+	name, as, i, ok := r.endpoint.fields.findField(r.under + key)
+	switch {
+	case r.err != nil:
 		r.readRaw()
 		return
+	case !ok:
+		r.readUnlisted(key)
+		return
 	}
+	key = r.under + key
 	if name != key || r.seen&(1<<i) != 0 {
 		// If a field occurs twice, upstreams differ in which one they use. They also differ in whether case matters.
 		// The gateway could therefore read a different value from the one that the upstream uses.
@@ -95,11 +102,16 @@ func (r *reader) readAs(name string, as meaning) {
 	case asMostOutput:
 		r.output = max(r.output, r.readNumber(0))
 	case asChoices:
-		r.choices = r.readNumber(1)
+		r.choices = max(r.choices, r.readNumber(1))
 	case asTries:
 		r.tries = r.readNumber(1)
 	case asDefinition:
-		r.prompt.addDefinition(r.readRaw())
+		raw := r.readRaw()
+		if r.prompt.addDefinition(raw); strings.HasSuffix(name, "tools") {
+			r.walk(&cursor{text: raw}, "tools", 0)
+		}
+	case asFiles:
+		r.readFiles(name)
 	case asMessages:
 		r.prompt.addMessages(&r.cursor)
 	case asPrompts:
@@ -156,6 +168,9 @@ func (r *reader) addRequest(one *reader) {
 	if one.call.Model != r.call.Model {
 		r.setError("model", "%v", errSeveralModels)
 	}
+	for _, name := range one.models {
+		r.addModel(name)
+	}
 	most, stated := one.mostOutput()
 	r.batchOutput = addCapped(r.batchOutput, most)
 	r.batchUnstated = r.batchUnstated || !stated
@@ -170,6 +185,10 @@ func (r *reader) setError(param, format string, args ...any) {
 
 // readModel reads the name of the model. null counts as missing.
 func (r *reader) readModel(param string) {
+	if r.peekByte() == '{' && r.endpoint.cost >= unknown {
+		r.walk(&r.cursor, "model", 0)
+		return
+	}
 	if r.peekByte() != '"' {
 		if !bytes.Equal(r.readRaw(), []byte("null")) {
 			r.setError(param, "model is not a string")
@@ -191,27 +210,6 @@ func (r *reader) readBoolean(otherwise bool) bool {
 	return false
 }
 
-// readNumber reads an integer that is at least the given minimum. It returns unset for all other values, because many servers take
-// -1 for no maximum. The number may be quoted. A fraction is rounded up.
-func (r *reader) readNumber(least int64) int64 {
-	text := strings.TrimSpace(strings.Trim(string(r.readRaw()), `"`))
-	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		f, err := strconv.ParseFloat(text, 64)
-		switch {
-		case err != nil || math.IsNaN(f) || math.IsInf(f, 0) || f < 0:
-			return unset
-		case f >= math.MaxInt64:
-			return math.MaxInt64
-		}
-		n = int64(math.Ceil(f))
-	}
-	if n < least {
-		return unset
-	}
-	return n
-}
-
 // mostOutput returns the maximum number of output tokens, and reports whether the request sets it.
 func (r *reader) mostOutput() (most int64, stated bool) {
 	if r.batch {
@@ -230,6 +228,9 @@ func (r *reader) finishCall() {
 	if len(c.Model) > maxModel {
 		r.setError("model", "model is longer than %d bytes", maxModel)
 	}
+	if r.endpoint.cost == unknown || r.endpoint.cost == stored {
+		r.prompt.addBody(r.text)
+	}
 	c.Prompt = r.prompt.estimate()
 	switch r.endpoint.cost {
 	case promptAndOutput:
@@ -238,8 +239,8 @@ func (r *reader) finishCall() {
 		c.Stated = true
 	case promptAndImages:
 		c.MaxOutput, c.Stated = multiplyCapped(r.options.MediaTokens, max(r.choices, 1)), true
-	case usageOnly:
-		c.Prompt, c.MaxOutput, c.Stated = 0, 1, true // at least 1, so that a caller with nothing left is refused
+	case unknown, stored:
+		c.MaxOutput, c.Stated = multiplyCapped(max(r.output, 0), max(r.choices, 1)), r.output != unset
 	case free:
 		*c = Call{Model: c.Model, CharsPerToken: c.CharsPerToken}
 	}

@@ -41,15 +41,21 @@ func (s *scanner) readHexDigit(b byte, to *answer) bool {
 		return true
 	}
 	s.state = inString
-	letter := byte(0xff) // stands for any character outside of ASCII, which no known key has
-	switch {
-	case s.hex < 0x80:
-		letter = byte(s.hex)
-	case isLowSurrogate(s.hex):
-		letter = 0x80 // does not count as the beginning of a character
-	}
-	s.addLetters([]byte{letter}, to)
+	s.addLetters([]byte{firstByteOf(s.hex)}, to)
 	return true
+}
+
+// firstByteOf returns a byte that stands for r, the value of a \u escape. Outside of ASCII it shows only the length of r in UTF-8.
+func firstByteOf(r rune) byte {
+	switch {
+	case r < 0x80:
+		return byte(r)
+	case r < 0x800:
+		return 0xdf
+	case isLowSurrogate(r):
+		return 0x80 // does not count as the beginning of a character
+	}
+	return 0xff
 }
 
 // readScalar reads b, the next byte of a number or literal. It returns false if b comes after the end, and has to be read again.
@@ -60,6 +66,7 @@ func (s *scanner) readScalar(b byte, to *answer) bool {
 		return false
 	}
 	if s.state != inNumber {
+		s.hasFraction = s.hasFraction || b >= '1' && b <= '9'
 		return true
 	}
 	switch {
@@ -76,10 +83,14 @@ func (s *scanner) readScalar(b byte, to *answer) bool {
 // endScalar ends a number or literal.
 func (s *scanner) endScalar(to *answer) {
 	if s.state != inLiteral {
-		if s.negative {
+		switch {
+		case s.negative:
 			s.number = 0
+		case s.hasFraction && s.leafKey() == secondsKey:
+			s.number++
 		}
 		to.onNumber(s, s.number)
 	}
+	s.hasFraction = false
 	s.endValue()
 }

@@ -1,13 +1,10 @@
 package llm
 
-import "unicode/utf8"
-
 // maxDepth is the maximum nesting depth of JSON that a scanner reads. Real answers are less deeply nested.
 const maxDepth = 512
 
-// keyDepth is the depth to which a scanner records keys, not counting arrays. It is enough for all known paths, such as
-// output.message.content.toolUse.input.
-const keyDepth = 10
+// keyDepth is the depth to which a scanner records keys, not counting arrays. Usage that is nested more deeply is not found.
+const keyDepth = 16
 
 // nameLen is the length of the longest name with a meaning.
 const nameLen = 32
@@ -51,8 +48,9 @@ type scanner struct {
 	hex    rune
 	digits int // number of digits in hex
 
-	number   int64
-	negative bool
+	number      int64
+	negative    bool
+	hasFraction bool // the number has digits other than 0 after its point
 }
 
 // feed reads text and records its content in the given answer.
@@ -123,7 +121,7 @@ func (s *scanner) readToken(b byte, to *answer) bool {
 		}
 	case atEnd:
 		if s.several {
-			to.endEvent()
+			to.endEvent(s)
 			s.values++
 			return s.beginValue(b, to)
 		}
@@ -156,7 +154,7 @@ func (s *scanner) beginValue(b byte, to *answer) bool {
 	case b == '"':
 		s.state, s.isKey, s.length = inString, false, 0
 	case b == '{', b == '[':
-		return s.openNested(b == '[')
+		return s.openNested(b == '[', to)
 	case b == '-':
 		s.state, s.number, s.negative = inNumber, 0, true
 	case b >= '0' && b <= '9':
@@ -171,7 +169,7 @@ func (s *scanner) beginValue(b byte, to *answer) bool {
 }
 
 // openNested enters an object or array. It returns false if the nesting is too deep.
-func (s *scanner) openNested(array bool) bool {
+func (s *scanner) openNested(array bool, to *answer) bool {
 	if s.depth == maxDepth {
 		s.state = notJSON
 		return false
@@ -189,23 +187,31 @@ func (s *scanner) openNested(array bool) bool {
 	if s.level < keyDepth {
 		s.path[s.level] = noKey
 	}
+	to.onOpen(s)
 	return true
 }
 
 // closeNested leaves an object or array. Each element of a top-level list is an event, because Gemini streams such lists.
 func (s *scanner) closeNested(to *answer) {
 	if !s.inArray() {
+		to.onClose(s)
 		s.level--
 	}
 	s.depth--
 	s.endValue()
 	if s.depth == 1 && s.inArray() {
-		to.endEvent()
+		to.endEvent(s)
 	}
 }
 
 // isList reports whether the text is a list that is still open.
 func (s *scanner) isList() bool { return s.depth > 0 && s.arrays[0]&1 != 0 }
+
+// isElement reports whether the innermost open value is an element of an array, other than a top-level list.
+func (s *scanner) isElement() bool {
+	d := s.depth - 2
+	return d > 0 && s.arrays[d/64]>>(d%64)&1 != 0
+}
 
 // endValue ends a value.
 func (s *scanner) endValue() {
@@ -238,7 +244,7 @@ func (s *scanner) readLetters(text []byte, to *answer) int {
 		switch {
 		case b == '"':
 			s.addLetters(text[:i], to)
-			s.endString()
+			s.endString(to)
 			return i + 1
 		case b == '\\':
 			s.addLetters(text[:i], to)
@@ -266,20 +272,10 @@ func (s *scanner) addLetters(letters []byte, to *answer) {
 	s.length += len(letters)
 }
 
-// charsBegun returns the number of UTF-8 characters whose first byte is in the given slice. The slice may begin or end in the
-// middle of a character.
-func charsBegun(letters []byte) (n int) {
-	for _, b := range letters {
-		if utf8.RuneStart(b) {
-			n++
-		}
-	}
-	return n
-}
-
 // endString ends the current string.
-func (s *scanner) endString() {
+func (s *scanner) endString(to *answer) {
 	if !s.isKey {
+		to.onStringEnd(s)
 		s.endValue()
 		return
 	}

@@ -10,7 +10,8 @@ var servers = dialect{
 		{paths: []string{"/models/{model}/generate", "/generate", "/invocations"}, is: Generation, fields: generateFields},
 		{paths: []string{"/models/{model}/generate_stream", "/generate_stream"}, is: Generation, fields: generateFields, streams: true},
 		{paths: []string{"/completion", "/infill"}, is: Generation, fields: fields{
-			asModel: "model", asStream: "stream", asMostOutput: "n_predict max_tokens", asPrompts: "prompt", asText: "input_prefix input_suffix input_extra",
+			asModel: "model", asStream: "stream", asMostOutput: "n_predict max_tokens", asChoices: "n n_cmpl",
+			asPrompts: "prompt", asText: "input_prefix input_suffix input_extra",
 		}},
 		{
 			paths: []string{"/embeddings", "/embedding", "/embed", "/rerank", "/reranking", "/score", "/classify", "/pooling"}, is: Embeddings, cost: promptOnly,

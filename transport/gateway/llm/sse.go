@@ -49,20 +49,23 @@ type events struct {
 	data   bool // the event has data
 	stop   int  // bytes of data that match the beginning of stopMark, or -1
 
-	remove  bool   // remove events that have only usage
-	passing bool   // the current event is forwarded as it arrives
-	held    []byte // if passing is not set: the beginning of the event, at most mostHeld bytes
+	line   [24]byte // the beginning of the current line, if it has no data
+	length int      // bytes in line
+
+	remove  Endpoint // unless it is Other, the usage is removed from events of this endpoint that have no output
+	passing bool     // the current event is forwarded as it arrives
+	held    []byte   // if passing is not set: the beginning of the event, at most mostHeld bytes
 
 	scan scanner // reads an event that arrives in pieces
 }
 
-// read parses text, and appends the bytes that are to be forwarded to the slice out. If e.remove is false it appends nothing,
+// read parses text, and appends the bytes that are to be forwarded to the slice out. If no usage is removed it appends nothing,
 // and the caller forwards all of text.
 func (e *events) read(text, out []byte) []byte {
 	for len(text) > 0 {
 		if on, off := e.readWhole(text); on+off > 0 {
-			if e.remove {
-				out = append(out, text[:on]...)
+			if e.remove != Other {
+				out = appendRest(append(out, text[:on]...), text[on:on+off], e.remove)
 			}
 			text = text[on+off:]
 			continue
@@ -78,7 +81,7 @@ func (e *events) read(text, out []byte) []byte {
 }
 
 // readWhole reads the complete events at the start of text, which is the common case. It returns the number of bytes to
-// forward, and the number of bytes after them that belong to a removed event. Both are 0 if text begins in the middle of an
+// forward, and the number of bytes after them that belong to an event with only usage. Both are 0 if text begins in the middle of an
 // event, or if jsonEvent does not accept the first event.
 func (e *events) readWhole(text []byte) (on, off int) {
 	if !e.begun || e.returned || e.part != lineBegin || e.fields || len(e.held) > 0 {
@@ -90,14 +93,20 @@ func (e *events) readWhole(text []byte) (on, off int) {
 			return on, 0
 		}
 		var scan scanner
+		e.answer.isError = text[on] == 'e' && isErrorLine(text[on:on+bytes.IndexByte(text[on:], '\n')])
 		scan.feed(data, e.answer)
-		removed := e.remove && scan.isComplete() && e.answer.hasOnlyUsage()
-		e.answer.endEvent()
+		removed := e.remove != Other && scan.isComplete() && e.answer.hasOnlyUsage() && size <= mostHeld
+		e.answer.endEvent(&scan)
 		if removed {
 			return on, size
 		}
 		on += size
 	}
+}
+
+// isErrorLine reports whether line names its event an error.
+func isErrorLine(line []byte) bool {
+	return string(line) == "event: error" || string(line) == "event:error"
 }
 
 // jsonEvent returns the data and the size of the event at the start of text. It accepts an event with one line of data
@@ -128,7 +137,7 @@ func (e *events) endStream(out []byte) []byte {
 		return e.endEvent(out)
 	}
 	if e.stop > 0 {
-		e.answer.text = e.answer.begin // the data was the beginning of stopMark, not text
+		e.answer.output.weight = e.answer.begin // the data was the beginning of stopMark, not text
 	}
 	return append(out, e.held...)
 }
@@ -136,7 +145,7 @@ func (e *events) endStream(out []byte) []byte {
 // forward appends piece to out or to e.held.
 func (e *events) forward(piece []byte, to destination, out []byte) []byte {
 	switch {
-	case !e.remove, to == dropped:
+	case e.remove == Other, to == dropped:
 		return out
 	case to == toClient:
 		out = append(out, e.held...)
@@ -155,14 +164,18 @@ func (e *events) forward(piece []byte, to destination, out []byte) []byte {
 
 // endEvent ends the current event. It drops or forwards the bytes that are held back.
 func (e *events) endEvent(out []byte) []byte {
-	removed := e.remove && !e.passing && e.data && e.scan.isComplete() && e.answer.hasOnlyUsage()
-	if !removed {
+	removed := e.remove != Other && !e.passing && e.data && e.scan.isComplete() && e.answer.hasOnlyUsage()
+	if removed {
+		out = appendRest(out, e.held, e.remove)
+	} else {
 		out = append(out, e.held...)
 	}
 	if e.stop == len(stopMark) {
-		e.answer.text = e.answer.begin
+		e.answer.output.weight = e.answer.begin
 	}
-	e.answer.endEvent()
+	if e.fields {
+		e.answer.endEvent(&e.scan)
+	}
 	e.held = e.held[:0]
 	e.scan = scanner{}
 	e.fields, e.data, e.passing, e.stop = false, false, false, 0
@@ -194,7 +207,11 @@ func (e *events) readPiece(text []byte) (n int, to destination, over bool) {
 		to, over = e.endLine(b)
 		return 1, to, over
 	}
-	return e.readLine(text), withEvent, false
+	isData := e.part == inData
+	if n = e.readLine(text); !isData {
+		e.length += copy(e.line[e.length:], text[:n])
+	}
+	return n, withEvent, false
 }
 
 // readMark reports whether b belongs to a byte order mark at the start of the stream.
@@ -217,7 +234,8 @@ func (e *events) endLine(b byte) (to destination, over bool) {
 		to = toClient // comments keep a connection alive, so they are not held back with the next event
 	}
 	e.returned, e.lineFeedTo = b == '\r', to
-	e.part, e.matched = lineBegin, 0
+	e.answer.isError = e.answer.isError || isErrorLine(e.line[:e.length])
+	e.part, e.matched, e.length = lineBegin, 0, 0
 	return to, over
 }
 

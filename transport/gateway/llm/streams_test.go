@@ -119,7 +119,7 @@ func streams() []recorded {
 		{
 			name: "chat that calls a tool and thinks", endpoint: ChatCompletions,
 			text: `data: {"choices":[{"delta":{"reasoning_content":"abcd","tool_calls":[{"id":"none","function":{"name":"find","arguments":"{\"a\":1}"}}]}}]}` + "\n\n",
-			want: Usage{Input: 7, Output: 4},
+			want: Usage{Input: 7, Output: 5},
 		},
 		{
 			name: "completions", endpoint: Completions,

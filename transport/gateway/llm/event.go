@@ -1,0 +1,213 @@
+package llm
+
+import (
+	"bytes"
+	"strings"
+)
+
+// An event is the state of reading one event, or the whole answer if it is not a stream.
+type event struct {
+	begin, guessBegin int64 // weights of answer.output and answer.guess at the start of the event
+
+	hasUsage bool
+	choices  bool // the event has an array called choices
+	filled   bool // that array is not empty
+	isError  bool
+	isStart  bool // its type shows that its usage covers only the beginning of the answer
+	isFinish bool // it marks the end of the output
+	isSum    bool // its type shows that its usage is a running total
+
+	choice, choiceCount int32 // number of the last choice plus 1, and how many the event has
+	searches, images    int64 // those that the event lists, whatever its usage says
+
+	label      key  // the key of the label that is being read, or noKey
+	labelStart int  // its start in finder.labels
+	word       word // the string that is being read, if answer.guesses is set
+}
+
+// hasOnlyUsage reports whether the event has usage and no output.
+func (e *event) hasOnlyUsage() bool { return e.hasUsage && e.choices && !e.filled }
+
+// onValue records that a value begins with the byte b.
+func (a *answer) onValue(s *scanner, b byte) {
+	if s.level == 0 {
+		return
+	}
+	if s.keyAt(1) == choicesKey {
+		switch {
+		case s.depth == 1 && b == '[':
+			a.choices = true
+		case s.depth <= 2:
+			a.filled = true
+		}
+	}
+	switch leaf := s.leafKey(); {
+	case leaf < firstLabel || leaf > queriesKey:
+	case s.usageLevel() == 0:
+	case b != '"':
+		a.isError = a.isError || leaf == errorKey && b == '{'
+	case leaf.isLabel():
+		a.label, a.labelStart = leaf, len(a.found.labels)
+	case leaf == queriesKey:
+		a.searches++
+	}
+}
+
+// onOpen records that an object begins at the scanner's level.
+func (a *answer) onOpen(s *scanner) {
+	if s.level < keyDepth {
+		a.found.beginObject(s.isElement())
+	}
+}
+
+// onClose records that the object at the scanner's level ends.
+func (a *answer) onClose(s *scanner) {
+	if s.level == len(a.found.objects) {
+		a.closeObject(s)
+	}
+}
+
+// closeObject ends the innermost object that the finder has.
+func (a *answer) closeObject(s *scanner) {
+	if a.subject != nil {
+		a.subject.see(&a.found)
+	}
+	a.found.closeObject(s)
+}
+
+// onText records a piece of a string.
+func (a *answer) onText(s *scanner, letters []byte) {
+	switch leaf := s.leafKey(); {
+	case len(letters) == 0:
+	case a.label != noKey:
+		room := maxLabel - (len(a.found.labels) - a.labelStart)
+		a.found.labels = append(a.found.labels, letters[:min(len(letters), room)]...)
+	case a.isNewOutput(s):
+		a.addOutput(letters)
+	case leaf == finishKey:
+		a.isFinish = true
+	case leaf == errorKey:
+		a.isError = a.isError || s.usageLevel() > 0
+	case a.guesses && s.level > 0 && !s.isInError():
+		a.word.add(leaf, letters, a.charsPerToken)
+	}
+}
+
+// onStringEnd records that a string ends which is not a key.
+func (a *answer) onStringEnd(s *scanner) {
+	if a.label == noKey {
+		if a.guesses {
+			a.endWord()
+		}
+		return
+	}
+	f := &a.found
+	o, text, whole := &f.objects[s.level-1], f.labels[a.labelStart:], span{int32(a.labelStart), int32(len(f.labels))}
+	var keep *span
+	switch label := a.label; {
+	case len(text) == 0:
+	case label == idKey:
+		keep = &o.id
+	case label == otherIDKey && a.subject != nil:
+		if keep = &o.otherID; !a.subject.isInPath(f.labels[keep.begin:keep.end]) && a.subject.isInPath(text) {
+			*keep = span{}
+		}
+	case label == modelKey:
+		keep = &o.model
+	default:
+		a.onLabel(s, o, text)
+	}
+	if keep != nil && *keep == (span{}) {
+		*keep = whole
+	} else {
+		f.labels = f.labels[:a.labelStart]
+	}
+	a.label = noKey
+}
+
+// onLabel reads text, a label of the object o that is not kept.
+func (a *answer) onLabel(s *scanner, o *openObject, text []byte) {
+	switch label := a.label; {
+	case label == tierKey, label == typeKey && s.keyAt(s.level-1) == tierKey:
+		if !bytes.EqualFold([]byte(a.tier), text) {
+			a.tier = strings.ToLower(string(text))
+		}
+	case label == modalityKey && bytes.EqualFold(text, []byte("audio")):
+		o.modality = audioKey
+	case label == modalityKey && string(text) == "1h":
+		o.modality = longKey
+	case label == statusKey:
+		o.progress = progressOf(text)
+		a.isError = a.isError || s.level <= 2 && o.progress == failed
+	case label == typeKey && s.level == 1:
+		a.isError = a.isError || namesError(text)
+		a.isStart, a.isSum = bytes.HasSuffix(text, []byte("start")), bytes.HasSuffix(text, []byte("usage"))
+	case label == typeKey && string(text) == "web_search_call":
+		a.searches++
+	case label == typeKey && string(text) == "image_generation_call":
+		a.images++
+	}
+}
+
+// namesError reports whether name, a status or the type of an event, is that of an error.
+func namesError(name []byte) bool {
+	for _, end := range [...]string{"error", "failed", "failure"} {
+		if len(name) >= len(end) && bytes.EqualFold(name[len(name)-len(end):], []byte(end)) {
+			return true
+		}
+	}
+	return false
+}
+
+// isInError reports whether the scanner's current value is part of an error.
+func (s *scanner) isInError() bool {
+	for level := 1; level <= s.level && level < keyDepth; level++ {
+		if s.path[level] == errorKey {
+			return true
+		}
+	}
+	return false
+}
+
+// onInvalid records text that is not JSON.
+func (a *answer) onInvalid(text []byte) { a.addOutput(text) }
+
+// isNewOutput reports whether the string that s reads is output of the model that was not sent before.
+func (a *answer) isNewOutput(s *scanner) bool {
+	leaf := s.leafKey()
+	switch s.level {
+	case 0:
+		return false
+	case 1:
+		return leaf == deltaKey || leaf == contentKey || leaf == responseKey || leaf == writtenKey || leaf == repeatedKey && !a.events
+	}
+	switch s.keyAt(1) {
+	case choicesKey, deltaKey, messageKey, outputKey, candidateKey, contentKey:
+	default:
+		return false
+	}
+	if leaf >= contentKey && leaf <= repeatedKey {
+		return true
+	}
+	for level := 2; level < min(s.level+1, keyDepth); level++ {
+		if s.path[level] == argumentsKey || s.path[level] == inFieldKey {
+			return true
+		}
+	}
+	return false
+}
+
+// onNumber records the number n.
+func (a *answer) onNumber(s *scanner, n int64) {
+	switch {
+	case s.level == 0 || s.level >= keyDepth:
+	case s.leafKey() != indexKey:
+		a.hasUsage = a.found.addNumber(s, n) || a.hasUsage
+	default:
+		index := int32(min(n, maxChoices)) + 1
+		a.found.objects[s.level-1].index = index
+		if s.level == 2 && s.keyAt(1) == choicesKey {
+			a.choice, a.choiceCount = index, a.choiceCount+1
+		}
+	}
+}

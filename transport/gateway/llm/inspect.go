@@ -1,0 +1,121 @@
+package llm
+
+import (
+	"bytes"
+	"net/http"
+	"net/url"
+	"slices"
+)
+
+// A Request is a Call with everything else that its cost depends on.
+type Request struct {
+	Call
+
+	// Edit is the change to make to the body before it is forwarded.
+	Edit Edit
+
+	// Models are the models that the request names besides Model: as fallbacks, in tools, and the like. There are at most 15.
+	Models []string
+
+	// Batch is the request's role in a batch whose requests are in files, and Files are the IDs that this role describes.
+	Batch BatchRole
+	Files []string
+
+	path        string // empty if the call is never charged
+	isRead      bool   // the method is not POST
+	cost        cost
+	input       input
+	isSeveral   bool  // the call asks for several choices
+	images      int64 // number of images that it asks for
+	densePrompt int64 // tokens that Prompt lacks because digits and other scripts have fewer characters a token
+}
+
+// IsMetered reports whether the answer to q may cost anything. That includes calls of the Endpoint Other, which reserve nothing.
+func (q *Request) IsMetered() bool { return q.path != "" }
+
+// Watch returns the Request for a request to u whose method is not POST. It starts no work, but its answer may show the usage
+// of objects.
+func Watch(u *url.URL) Request {
+	return Request{Call: Call{Model: ModelOf(u)}, path: u.Path, isRead: true, cost: free}
+}
+
+// Inspect is like InspectRequest, but returns all that it has found.
+func Inspect(s Style, u *url.URL, h http.Header, body []byte, o Options) (Request, error) {
+	o = o.withDefaults()
+	form, err := readForm(h.Get("Content-Type"), body)
+	if err != nil {
+		return Request{}, err
+	}
+	var q Request
+	switch e, _ := findEndpoint(s, u.Path); {
+	case form == nil:
+		q, err = inspectCall(s, u.Path, body, o)
+	case e.batch == UploadsFile && form.purpose == batchPurpose, e.batch == UploadsPart:
+		q, err = readBatch(s, e.batch, u.Path, form.partsOf(body), o)
+	default:
+		o.KeepStreamOptions = true
+		q, err = inspectCall(s, u.Path, form.toJSON(), o)
+		if q.Edit = (Edit{}); q.cost == unknown {
+			q.Prompt += int64(form.files) * o.MediaTokens
+		}
+	}
+	if err != nil {
+		return Request{}, err
+	}
+	if q.Model == "" {
+		q.Model = ModelOf(u)
+	}
+	q.Models = slices.DeleteFunc(q.Models, func(name string) bool { return name == q.Model })
+	return q, nil
+}
+
+// inspectCall is like ReadCall, but returns all that it has found.
+func inspectCall(s Style, path string, body []byte, o Options) (Request, error) {
+	o = o.withDefaults()
+	e, model := findEndpoint(s, path)
+	if e == &unknownEndpoint {
+		switch o.UnknownPaths {
+		case CountUnknown:
+		case DenyUnknown:
+			return Request{}, &RequestError{Reason: "the cost of calls at this path is unknown, so they are not forwarded", Status: http.StatusForbidden}
+		case AllowUnknown:
+			e = &unknownFreeEndpoint
+		}
+	}
+	if model == "" && (e == &unknownEndpoint || e == &unknownFreeEndpoint) {
+		model = modelBeforeMethod(path)
+	}
+	skip := 0
+	if text := bytes.TrimPrefix(body, []byte(byteOrderMark)); startsObject(text) {
+		skip = len(body) - len(text) // some servers skip the mark, and others refuse it
+	}
+	r := newReader(e, body[skip:], o)
+	if err := r.readAll(); err != nil {
+		return Request{}, err
+	}
+	if model != "" {
+		r.call.Model = model // upstreams ignore the model in the body if the path names one
+	}
+	if r.finishCall(); r.err != nil {
+		return Request{}, r.err
+	}
+	q := Request{Edit: r.bodyEdit(), Models: r.models, cost: e.cost, input: r.input, isSeveral: max(r.choices, r.prompts) > 1}
+	q.Call, q.Edit.Skip = r.call, skip
+	if e != &unknownFreeEndpoint {
+		q.path = path
+	}
+	if q.Endpoint != Other {
+		q.densePrompt = r.prompt.denseTokens()
+	}
+	if e.makesImages {
+		q.images = max(r.choices, 1)
+	}
+	switch e.batch {
+	case RunsFiles:
+		q.Batch, q.Files = RunsFiles, r.files
+	case JoinsParts:
+		q.Batch, q.Files = JoinsParts, Segments(path)[1:2]
+	default:
+	}
+	return q, nil
+}
