@@ -114,7 +114,7 @@ func (q *Request) addLine(s Style, line []byte, o Options) error {
 			q.Models = append(q.Models, name)
 		}
 	}
-	if q.Model != "" && call.Model != q.Model || len(q.Models) >= maxModels {
+	if q.Model != "" && call.Model != q.Model || len(q.Models) >= MaxModels {
 		return errSeveralModels
 	}
 	q.Model = call.Model

@@ -122,7 +122,7 @@ func (f *finder) addNumber(s *scanner, n int64) bool {
 	case leaf == topInKey, leaf == topOutKey:
 		return false
 	case outer == stepsKey, s.level > level+1 && s.keyAt(level+1) == stepsKey:
-		h.step.addCount(parent, leaf, n, parent == stepsKey || parent == usageKey)
+		h.step.addCount(parent, leaf, n, parent == stepsKey)
 		h.hasOpenStep = true
 	case outer == extraKey:
 		h.extra.addCount(parent, leaf, n, false)

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+
+	"github.com/noriahq/noria/bucket/usage"
 )
 
 // A Request is a Call with everything else that its cost depends on.
@@ -14,7 +16,7 @@ type Request struct {
 	// Edit is the change to make to the body before it is forwarded.
 	Edit Edit
 
-	// Models are the models that the request names besides Model: as fallbacks, in tools, and the like. There are at most 15.
+	// Models are the models that the request names besides Model: as fallbacks, in tools, and the like. There are fewer than MaxModels.
 	Models []string
 
 	// Batch is the request's role in a batch whose requests are in files, and Files are the IDs that this role describes.
@@ -28,6 +30,11 @@ type Request struct {
 	isSeveral   bool  // the call asks for several choices
 	images      int64 // number of images that it asks for
 	densePrompt int64 // tokens that Prompt lacks because digits and other scripts have fewer characters a token
+}
+
+// Estimate returns the usage of q if its output is as long as it may be.
+func (q *Request) Estimate() usage.Counts {
+	return usage.Counts{usage.Input: q.Prompt, usage.Output: q.MaxOutput, usage.Images: q.images}
 }
 
 // IsMetered reports whether the answer to q may cost anything. That includes calls of the Endpoint Other, which reserve nothing.

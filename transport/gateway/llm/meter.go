@@ -254,7 +254,7 @@ func (m *Meter) TakeSightings() []Sighting {
 		m.result.Sightings = nil
 		return all
 	}
-	if m.form == formWhole && m.scan.state == atEnd {
+	if m.form <= formLines && m.scan.state == atEnd {
 		m.answer.endEvent(&m.scan)
 	}
 	return m.answer.subject.takeSightings()

@@ -46,7 +46,7 @@ var openAI = dialect{
 		files: "image_url image images mask file_data file_id file_url", addresses: "image_url video_url audio_url file_url",
 	},
 	answer: answerNames{
-		choicesKey: "choices", deltaKey: "delta", messageKey: "message", responseKey: "response", stepsKey: "usage_breakdown per_model_usage",
+		choicesKey: "choices", deltaKey: "delta", messageKey: "message", responseKey: "response", stepsKey: "per_model_usage",
 		inDetailsKey: "prompt_tokens_details input_tokens_details input_token_details", cachedDetailsKey: "cached_tokens_details",
 		outDetailsKey: "completion_tokens_details output_tokens_details output_token_details",
 		outputKey:     "output", contentKey: "content", textKey: "reasoning_content reasoning refusal name", repeatedKey: "text",

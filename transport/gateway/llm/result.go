@@ -136,7 +136,7 @@ func (a *answer) addEstimate(r *Result, q *Request, end ending) {
 		r.Basis = Reported
 	case isPending:
 		r.Basis = Pending
-	case end.isEarly:
+	case end.isEarly, a.hasFailed:
 		r.Basis = Interrupted
 	default:
 		r.Basis = Estimated

@@ -6,8 +6,8 @@ import (
 	"unicode/utf8"
 )
 
-// maxModels is the number of models that one request may name.
-const maxModels = 16
+// MaxModels is the number of models that one request may name.
+const MaxModels = 16
 
 // maxWalked is the depth to which fields without a listed meaning are read.
 const maxWalked = 8
@@ -116,8 +116,8 @@ func (r *reader) addModel(name string) {
 	case name == "" || slices.Contains(r.models, name):
 	case len(name) > maxModel:
 		r.setError("model", "model is longer than %d bytes", maxModel)
-	case len(r.models) == maxModels-1:
-		r.setError("model", "the request names more than %d models", maxModels)
+	case len(r.models) == MaxModels-1:
+		r.setError("model", "the request names more than %d models", MaxModels)
 	default:
 		r.models = append(r.models, name)
 	}

@@ -1,0 +1,161 @@
+package objects
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/gateway/llm"
+)
+
+// fleet has a book for each node of a cluster. Its clock can be ahead of the nodes'.
+type fleet struct {
+	t     *testing.T
+	books []*Book
+	ahead time.Duration
+}
+
+func newFleet(t *testing.T, maxCells int64) *fleet {
+	t.Helper()
+	c, f := clustertest.Start(t, "a", "b", "c"), &fleet{t: t}
+	var last atomic.Int64
+	for _, name := range []string{"a", "b", "c"} {
+		f.books = append(f.books, &Book{
+			Limiter: c.Node(name), Now: func() time.Time { return time.Now().Add(f.ahead) }, MaxCells: maxCells,
+			NextID: func() string { return strconv.FormatInt(last.Add(1), 10) },
+		})
+	}
+	return f
+}
+
+func ann() Owner { return Owner{Route: "chat", Caller: "ann"} }
+
+// start makes an object known, with an estimate of that many tokens of output.
+func (f *fleet) start(o Owner, id, model string, estimate int64) error {
+	r := llm.Result{Basis: llm.Pending, Work: &llm.Work{ID: id, IsNew: true}, Parts: []llm.Part{{Counts: usage.Counts{usage.Output: estimate}}}}
+	_, err := f.books[0].Start(f.t.Context(), o, model, &r)
+	return err
+}
+
+// read returns the tokens that are due for sightings at a node, less the estimates that they replace.
+func (f *fleet) read(node int, o Owner, path string, sightings ...llm.Sighting) (tokens int64) {
+	f.t.Helper()
+	dues, err := f.books[node].Read(f.t.Context(), o, path, sightings)
+	if err != nil {
+		f.t.Errorf("Read: %v", err)
+	}
+	for _, d := range dues {
+		tokens += d.Charge.Tokens() - d.Estimate.Tokens()
+	}
+	return tokens
+}
+
+func total(id string, output int64) llm.Sighting {
+	return llm.Sighting{ID: id, Counts: usage.Counts{usage.Output: output}, IsFinal: true}
+}
+
+// Readers at all nodes at once, with totals in any order, charge the largest total once.
+func TestReadersAtOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newFleet(t, 1000)
+		if err := f.start(ann(), "r", "m", 500); err != nil {
+			t.Fatal(err)
+		}
+		var (
+			sum     atomic.Int64
+			readers sync.WaitGroup
+		)
+		for i := range 30 {
+			readers.Go(func() { sum.Add(f.read(i%3, ann(), "/v1/responses/r", total("r", int64(1000+i%7*100)))) })
+		}
+		if readers.Wait(); sum.Load() != 1600-500 {
+			t.Errorf("%d tokens are due, want the largest total of 1600 less the estimate of 500", sum.Load())
+		}
+	})
+}
+
+// The rules of one object, step by step.
+func TestDues(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newFleet(t, 1000)
+		if err := errors.Join(f.start(ann(), "s", "", 0), f.start(ann(), "job", "", 900), f.start(ann(), "job", "", 900)); err != nil {
+			t.Fatal(err)
+		}
+		step := func(id string, number int, output int64) llm.Sighting {
+			return llm.Sighting{ID: id, Step: number, Counts: usage.Counts{usage.Output: output}}
+		}
+		for i, c := range []struct {
+			name, path string
+			owner      Owner
+			sighting   llm.Sighting
+			want       int64
+		}{
+			{"another caller's object", "/sessions/s", Owner{"chat", "bob"}, total("s", 999), 0},
+			{"an unknown object", "/sessions/t", ann(), total("t", 999), 0},
+			{"a step", "/sessions/s/events", ann(), step("e1", 1, 100), 100},
+			{"the same step again", "/sessions/s/events", ann(), step("e1", 5, 100), 0},
+			{"the same step at another path", "/sessions/s/stream", ann(), step("e1", 1, 100), 0},
+			{"the next step", "/sessions/s/events", ann(), step("e2", 1, 100), 100},
+			{"a total in other kinds", "/sessions/s", ann(), llm.Sighting{Counts: usage.Counts{usage.Output: 50, usage.Reasoning: 250}}, 100},
+			{"a step that the total had", "/sessions/s/events", ann(), step("e3", 1, 100), 0},
+			{"a lower total", "/sessions/s", ann(), total("s", 10), 0},
+			{"progress within the estimate", "/jobs/job", ann(), llm.Sighting{ID: "job", Counts: usage.Counts{usage.Output: 10}}, 0},
+			{"the end, which replaces only one estimate of a repeated ID", "/jobs", ann(), total("job", 200), 200 - 900},
+		} {
+			if got := f.read(i%3, c.owner, c.path, c.sighting); got != c.want {
+				t.Errorf("%s: %d tokens are due, want %d", c.name, got, c.want)
+			}
+		}
+	})
+}
+
+// An object stays known with its sums and its model while it changes, and is forgotten within 30 days of its last change.
+func TestObjectsAge(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, model := newFleet(t, 1000), "模型/"+strings.Repeat("m", 249)
+		if err := f.start(ann(), "s", model, 0); err != nil {
+			t.Fatal(err)
+		}
+		for i := range int64(6) {
+			f.ahead += generation - time.Hour
+			dues, err := f.books[1].Read(t.Context(), ann(), "/sessions/s", []llm.Sighting{total("s", 100*(i+1))})
+			if err != nil || len(dues) != 1 || dues[0].Model != model || dues[0].Charge.Tokens() != 100 {
+				t.Fatalf("after %v: %+v, error %v, want 100 tokens of the first model", f.ahead, dues, err)
+			}
+		}
+		f.ahead += 2 * generation
+		if got := f.read(2, ann(), "/sessions/s", total("s", 9999)); got != 0 {
+			t.Errorf("%d tokens are due for an object that is forgotten", got)
+		}
+		r := requestFor("key", time.Now().UnixNano()/int64(generation), 10, 1)
+		if ds, err := f.books[0].Limiter.CheckAll(t.Context(), []bucket.Request{r}); err != nil || ds[0].ResetAfter < generation || ds[0].ResetAfter > 2*generation {
+			t.Errorf("a cell's bucket: %+v, error %v, want it refilled in 15 to 30 days", ds, err)
+		}
+	})
+}
+
+// One caller cannot fill the fleet with objects, and takes no room from others.
+func TestObjectsAreBounded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, started := newFleet(t, 50), 0
+		var err error
+		for ; err == nil && started < 100; started++ {
+			err = f.start(ann(), fmt.Sprint("r", started), "m", 1)
+		}
+		if !errors.Is(err, ErrFull) || started != 11 {
+			t.Errorf("start %d: error %v, want ErrFull for the 11th object of 5 cells", started, err)
+		}
+		if err := f.start(Owner{"chat", "bob"}, "r", "m", 1); err != nil {
+			t.Errorf("another caller: %v", err)
+		}
+	})
+}

@@ -1,0 +1,153 @@
+package objects
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"strconv"
+	"time"
+
+	"github.com/noriahq/noria/bucket/usage"
+)
+
+// keyOf returns the beginning of the keys of the thing with the given names. No key of a policy begins like it.
+func keyOf(names ...string) string {
+	var text []byte
+	for _, name := range names {
+		text = append(binary.AppendUvarint(text, uint64(len(name))), name...)
+	}
+	sum := sha256.Sum256(text)
+	return "noria/object/" + base64.RawURLEncoding.EncodeToString(sum[:16]) + "/"
+}
+
+// The cells of an object. Some are followed by the number of a kind of usage.
+const (
+	knownCell     = "known"     // the length of the model's name plus 1. It is small, so a full node evicts it before the sums
+	nameCell      = "model"     // the model's name, nameBytes in each cell
+	turnsCell     = "turns"     // how often work was started
+	chargedCell   = "charged"   // by kind: the reported usage that was charged
+	estimatedCell = "estimated" // by kind: all estimates that were charged
+	replacedCell  = "replaced"  // by kind: those that reported usage has replaced
+	sinceCell     = "since"     // the Unix time of the oldest estimate that is not replaced
+)
+
+// nameBytes is the number of bytes that fit into a cell.
+const nameBytes = 7
+
+// A record is the cells of one object in a change.
+type record struct {
+	change *change
+	key    string
+}
+
+// appendCounts appends the keys of the cells with one count for each kind.
+func appendCounts(keys []string, key string) []string {
+	for k := range usage.Kinds {
+		keys = append(keys, key+k.String())
+	}
+	return keys
+}
+
+// appendKeys appends the keys of all cells of the object with the given key. known is the value of its knownCell.
+func appendKeys(keys []string, key string, known int64) []string {
+	keys = append(keys, key+knownCell, key+turnsCell, key+sinceCell)
+	for i := 0; int64(i)*nameBytes < known-1; i++ {
+		keys = append(keys, key+nameCell+strconv.Itoa(i))
+	}
+	return appendCounts(appendCounts(appendCounts(keys, key+chargedCell), key+estimatedCell), key+replacedCell)
+}
+
+// counts returns the counts in the cells with the given name.
+func (r record) counts(name string) (c usage.Counts) {
+	for k := range usage.Kinds {
+		c[k] = r.change.get(r.key + name + k.String())
+	}
+	return c
+}
+
+// raise raises the cells with the given name to c.
+func (r record) raise(name string, c *usage.Counts) {
+	for k := range usage.Kinds {
+		r.change.raise(r.key+name+k.String(), c[k])
+	}
+}
+
+// add adds more to the cells with the given name, and returns the sums.
+func (r record) add(name string, more *usage.Counts) usage.Counts {
+	c := r.counts(name)
+	c.Add(more)
+	r.raise(name, &c)
+	return c
+}
+
+// isKnown reports whether work on the object was started.
+func (r record) isKnown() bool { return r.change.get(r.key+knownCell) > 0 }
+
+// start records that work on the object starts. The first model stays.
+func (r record) start(model string) {
+	if !r.isKnown() {
+		r.change.raise(r.key+knownCell, int64(len(model))+1)
+		for i := 0; i*nameBytes < len(model); i++ {
+			var digits [8]byte
+			copy(digits[:nameBytes], model[i*nameBytes:])
+			r.change.raise(r.key+nameCell+strconv.Itoa(i), int64(binary.LittleEndian.Uint64(digits[:])))
+		}
+	}
+	r.change.raise(r.key+turnsCell, r.change.get(r.key+turnsCell)+1)
+}
+
+// model returns the model that the first request for the object named.
+func (r record) model() string {
+	var name []byte
+	length := int(max(r.change.get(r.key+knownCell)-1, 0))
+	for i := 0; len(name) < length; i++ {
+		name = binary.LittleEndian.AppendUint64(name, uint64(r.change.get(r.key+nameCell+strconv.Itoa(i))))
+		name = name[:len(name)-1]
+	}
+	return string(name[:length])
+}
+
+// openEstimate returns the estimates that reported usage has not replaced.
+func (r record) openEstimate() usage.Counts {
+	open, replaced := r.counts(estimatedCell), r.counts(replacedCell)
+	for k := range open {
+		open[k] = max(open[k]-replaced[k], 0)
+	}
+	return open
+}
+
+// addEstimate records that an estimate was charged.
+func (r record) addEstimate(c *usage.Counts) {
+	if *c != (usage.Counts{}) && r.openEstimate() == (usage.Counts{}) {
+		r.change.raise(r.key+sinceCell, r.change.now.Unix())
+	}
+	r.add(estimatedCell, c)
+}
+
+// reach records that the object has used at least total, and returns what is due for that. An open estimate stays while it covers
+// the new usage, unless isFinal is set.
+func (r record) reach(total *usage.Counts, isFinal bool) Due {
+	charged := r.counts(chargedCell)
+	due := Due{Model: r.model(), Charge: growth(&charged, total), Estimate: r.openEstimate()}
+	if covered := due.Estimate.Tokens(); covered > 0 && !isFinal && due.Charge.Tokens() <= covered {
+		return Due{Model: due.Model}
+	}
+	due.Since = time.Unix(r.change.get(r.key+sinceCell), 0)
+	r.add(chargedCell, &due.Charge)
+	r.add(replacedCell, &due.Estimate)
+	return due
+}
+
+// growth returns the usage that total has beyond charged. Two reports may split the same tokens into different kinds, so neither input
+// nor output grows by more than its sum does.
+func growth(charged, total *usage.Counts) (more usage.Counts) {
+	room := [...]int64{max(total.InputTokens()-charged.InputTokens(), 0), max(total.OutputTokens()-charged.OutputTokens(), 0)}
+	for k := range usage.Kinds {
+		more[k] = max(total[k]-charged[k], 0)
+		if side := min(k/usage.Output, 1); k < usage.Seconds {
+			more[k] = min(more[k], room[side])
+			room[side] -= more[k]
+		}
+	}
+	return more
+}

@@ -1,0 +1,243 @@
+package llm
+
+import (
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/bucket/usage"
+)
+
+// sse returns a stream with one event for each text.
+func sse(events ...string) string { return "data: " + strings.Join(events, "\n\ndata: ") + "\n\n" }
+
+// meterFor returns a meter for an answer to a POST of body to path. An answer that begins like a stream is one.
+func meterFor(t *testing.T, path, body, answer string, sizes []byte, done func(Result)) *Meter {
+	t.Helper()
+	q, err := Inspect(OpenAI, &url.URL{Path: path}, http.Header{}, []byte(body), Options{})
+	if err != nil {
+		t.Fatalf("%s %s: %v", path, body, err)
+	}
+	h := http.Header{"Content-Type": {"application/json"}}
+	switch {
+	case strings.HasPrefix(answer, "data:"), strings.HasPrefix(answer, "event:"):
+		h = eventStream()
+	case strings.HasPrefix(answer, "<"):
+		h.Set("Content-Type", "text/html")
+	case strings.Contains(answer, ":exception-type"):
+		h.Set("Content-Type", "application/vnd.amazon.eventstream")
+	}
+	return q.NewMeter(h, &pieces{text: []byte(answer), sizes: sizes}, done)
+}
+
+// resultOf returns the result of a call, and fails the test if it depends on how the answer is split.
+func resultOf(t *testing.T, path, body, answer string) Result {
+	t.Helper()
+	var all []Result
+	for _, sizes := range [][]byte{nil, {0}, {16}} {
+		_, _ = io.Copy(io.Discard, meterFor(t, path, body, answer, sizes, func(r Result) { all = append(all, r) }))
+		if diff := cmp.Diff(all[0], all[len(all)-1]); diff != "" {
+			t.Errorf("%s in pieces of %v differs from the whole:\n%s", answer, sizes, diff)
+		}
+	}
+	return all[0]
+}
+
+const (
+	hello       = `{"model":"m","messages":[{"role":"user","content":"abcd"}]}`
+	helloStream = `{"model":"m","stream":true,"messages":[{"role":"user","content":"abcd"}]}`
+)
+
+// Usage is split into the kinds that providers price, and no token is in two of them.
+func TestKinds(t *testing.T) {
+	const (
+		in, cached, write, long, audioIn = usage.Input, usage.Cached, usage.CacheWrite, usage.CacheWriteLong, usage.AudioInput
+		out, reasoning, audioOut         = usage.Output, usage.Reasoning, usage.AudioOutput
+	)
+	for _, c := range []struct {
+		name, answer, tier string
+		want               usage.Counts
+	}{
+		{
+			"OpenAI's chat", `{"service_tier":"flex","usage":{"prompt_tokens":100,"completion_tokens":50,"total_tokens":150,
+			"prompt_tokens_details":{"cached_tokens":20,"cache_write_tokens":30,"audio_tokens":10},"completion_tokens_details":{"reasoning_tokens":15,"audio_tokens":5}}}`,
+			"flex",
+			usage.Counts{in: 40, cached: 20, write: 30, audioIn: 10, out: 30, reasoning: 15, audioOut: 5},
+		},
+		{
+			"OpenAI's tools", `{"output":[{"type":"web_search_call"},{"type":"image_generation_call"}],"usage":{"input_tokens":100,"output_tokens":50,
+			"input_tokens_details":{"cache_write_tokens":30,"cache_write_tokens_details":{"ttl_12h_tokens":10}}},
+			"tool_usage":{"image_gen":{"input_tokens":7,"output_tokens":4000,"total_tokens":4007},"web_search":{"num_requests":3}}}`,
+			"",
+			usage.Counts{in: 77, write: 20, long: 10, out: 4050, usage.Images: 1, usage.Searches: 3},
+		},
+		{
+			"Anthropic's stream", sse(`{"type":"message_start","message":{"usage":{"input_tokens":5,"cache_read_input_tokens":20,"cache_creation_input_tokens":30,`+
+				`"cache_creation":{"ephemeral_5m_input_tokens":10,"ephemeral_1h_input_tokens":20},"output_tokens":1,"service_tier":"priority"}}}`,
+				`{"type":"message_delta","usage":{"input_tokens":9,"cache_read_input_tokens":20,"cache_creation_input_tokens":30,"output_tokens":50,`+
+					`"server_tool_use":{"web_search_requests":2}}}`),
+			"priority",
+			usage.Counts{in: 9, cached: 20, write: 10, long: 20, out: 50, usage.Searches: 2},
+		},
+		{
+			"Gemini", `{"candidates":[{"groundingMetadata":{"webSearchQueries":["a","b"]}}],"usageMetadata":{"promptTokenCount":100,"cachedContentTokenCount":30,
+			"candidatesTokenCount":50,"thoughtsTokenCount":200,"totalTokenCount":350,"trafficType":"ON_DEMAND",
+			"promptTokensDetails":[{"modality":"TEXT","tokenCount":40},{"tokenCount":60,"modality":"AUDIO"}],
+			"cacheTokensDetails":[{"modality":"AUDIO","tokenCount":25}],"candidatesTokensDetails":[{"modality":"AUDIO","tokenCount":45}]}}`,
+			"on_demand",
+			usage.Counts{in: 35, cached: 30, audioIn: 35, out: 5, reasoning: 200, audioOut: 45, usage.Searches: 2},
+		},
+		{
+			"Gemini's interactions", sse(`{"event_type":"interaction.completed","interaction":{"usage":{"total_input_tokens":10,"total_output_tokens":15,` +
+				`"total_thought_tokens":25,"total_tokens":50,"input_tokens_by_modality":[{"modality":"audio","tokens":4}]}}}`),
+			"",
+			usage.Counts{in: 6, audioIn: 4, out: 15, reasoning: 25},
+		},
+		{
+			"Bedrock", `{"serviceTier":{"type":"reserved"},"usage":{"inputTokens":6,"outputTokens":9,"totalTokens":45,"cacheWriteInputTokens":30,
+			"cacheDetails":[{"ttl":"1h","inputTokens":20},{"ttl":"5m","inputTokens":10}]}}`,
+			"reserved",
+			usage.Counts{in: 6, write: 10, long: 20, out: 9},
+		},
+		{
+			"Cohere, whose cache is not billed",
+			`{"usage":{"billed_units":{"input_tokens":400,"output_tokens":20},"tokens":{"input_tokens":1800,"output_tokens":45},"cached_tokens":1000}}`,
+			"",
+			usage.Counts{in: 400, out: 20},
+		},
+		{"seconds, and tokens by the text", `{"text":"abcdefgh","usage":{"type":"duration","seconds":2.5}}`, "", usage.Counts{in: 5, out: 2, usage.Seconds: 3}},
+	} {
+		r := resultOf(t, chatPath, hello, c.answer)
+		if got := r.Counts(); got != c.want || r.ServiceTier != c.tier || r.Basis != Reported {
+			t.Errorf("%s: basis %d, tier %q, want %q\ngot  %v\nwant %v", c.name, r.Basis, r.ServiceTier, c.tier, got, c.want)
+		}
+	}
+}
+
+// Usage is found wherever it stands, each choice counts once, and the last complete report counts. An error without output is free.
+func TestResults(t *testing.T) {
+	const (
+		small = `{"prompt_tokens":10,"completion_tokens":5}`
+		large = `{"prompt_tokens":90,"completion_tokens":70}`
+		start = `{"type":"message_start","message":{"usage":{"input_tokens":900,"output_tokens":1}}}`
+		busy  = `{"type":"error","error":{"message":"too busy"}}`
+	)
+	exception := strings.Replace(frame("busy-012", `{"message":"too busy"}`), "\x0b:event-type\x07\x00\x08busy-012", "\x0f:exception-type\x07\x00\x04busy", 1)
+	for _, c := range []struct {
+		name, path, body, answer string
+		in, out                  int64
+		basis                    Basis
+	}{
+		{"deep", "/v9/x", `{}`, `{"a":{"b":[{"c":{"meterUsage":` + small + `}}]}}`, 10, 5, Reported},
+		{"under another name", "/v9/x", `{}`, `{"bill":{"input_tokens":10,"output_tokens":5}}`, 10, 5, Reported},
+		{"other counts beside usage", "/v9/x", `{}`, sse(`{"r":{"usage":`+small+`}}`, `{"limits":`+large+`}`), 10, 5, Reported},
+		{"parts inside the whole", "/v9/x", `{}`, `{"steps":[{"usage":` + small + `},{"usage":` + small + `}],"usage":` + large + `}`, 90, 70, Reported},
+		{"parts alone", "/v9/x", `{}`, `{"steps":[{"usage":` + small + `},{"usage":` + small + `}]}`, 20, 10, Reported},
+		{"a list of results", "/v9/x", `{}`, `[{"usage":` + small + `},{"usage":` + small + `}]`, 20, 10, Reported},
+		{"tools above the usage", "/v9/x", `{}`, `{"r":{"usage":` + small + `},"search_usage":` + large + `}`, 100, 75, Reported},
+		{"the same twice", chatPath, hello, `{"usage":` + small + `,"x_groq":{"usage":` + small + `},"timings":{"prompt_n":10,"predicted_n":5}}`, 10, 5, Reported},
+		{"a lower last report", chatPath, helloStream, sse(`{"usage":`+large+`}`, `{"usage":`+small+`}`), 10, 5, Reported},
+		{
+			"each choice", chatPath, helloStream,
+			sse(`{"choices":[{"index":0}],"usage":`+small+`}`, `{"choices":[{"index":1}],"usage":`+small+`}`, `{"choices":[{"index":0}],"usage":`+large+`}`),
+			100, 75, Reported,
+		},
+		{
+			"each choice, and then the whole", chatPath, helloStream,
+			sse(`{"choices":[{"index":0}],"usage":`+small+`}`, `{"choices":[{"index":1}],"usage":`+small+`}`, `{"choices":[],"usage":`+large+`}`),
+			90, 70, Reported,
+		},
+		{"numbered events", "/v9/x", `{"stream":true}`, sse(`{"index":0,"usage":`+small+`}`, `{"index":1,"usage":`+large+`}`), 90, 70, Reported},
+		{"numbered choices", "/v9/x", `{"n":2,"stream":true}`, sse(`{"index":0,"usage":`+small+`}`, `{"index":1,"usage":`+large+`}`), 100, 75, Reported},
+		{"a client's schema", chatPath, helloStream, sse(`{"tools":[{"parameters":{"usage":` + small + `}}],"delta":"abcd"}`), 5, 1, Estimated},
+
+		{"a free path with usage", "/v1/threads", `{}`, `{"usage":` + small + `}`, 10, 5, Reported},
+		{"a free path", "/v1/messages/count_tokens", hello, `{"input_tokens":2095}`, 0, 0, NoWork},
+		{"a stored conversation", "/v1/conversations", `{"items":[]}`, `{"id":"c"}`, 0, 0, NoWork},
+		{"nothing at an unknown path", "/v9/x", `{"title":"a b"}`, `{"title":"a b"}`, 0, 0, Uncounted},
+		{"text at an unknown path", "/v9/x", `{}`, sse(`{"at":"2026-01-01T00:00:00Z","bit":{"says":"one two "}}`, `{"bit":{"says":"three four"}}`), 1, 5, Estimated},
+
+		{"an error as the body", chatPath, hello, `{"error":{"code":503}}`, 0, 0, NoWork},
+		{"an error as text", "/api/chat", hello, `{"error":"busy"}`, 0, 0, NoWork},
+		{"an error after the start", "/v1/messages", helloStream, sse(start, busy), 0, 0, NoWork},
+		{"an event that is named error", "/v9/x", `{}`, "event: error\n" + sse(`{"why":"too busy"}`), 0, 0, NoWork},
+		{"a failed response", responsesPath, `{"input":"a","background":true}`, `{"id":"r","status":"failed"}`, 0, 0, NoWork},
+		{"a page", chatPath, hello, `<html>Sign in</html>`, 0, 0, NoWork},
+		{"an exception of Bedrock", "/model/m/converse-stream", hello, exception, 0, 0, NoWork},
+		{"no error", chatPath, hello, `{"error":null,"errors":[],"choices":[]}`, 5, 0, Estimated},
+		{"an error after output", "/v1/messages", helloStream, sse(start, `{"delta":{"text":"abcdefgh"}}`, busy), 900, 3, Interrupted},
+		{"an error with usage", responsesPath, `{"input":"a"}`, `{"status":"failed","usage":` + small + `}`, 10, 5, Reported},
+	} {
+		r := resultOf(t, c.path, c.body, c.answer)
+		if u := r.Usage(); u.Input != c.in || u.Output != c.out || r.Basis != c.basis {
+			t.Errorf("%s: %+v with basis %d, want input %d, output %d, basis %d", c.name, u, r.Basis, c.in, c.out, c.basis)
+		}
+	}
+}
+
+// Nothing is remembered of an ordinary call, even if its answer has an ID that the client has put into the path.
+func TestOrdinaryCallsLeaveNoObject(t *testing.T) {
+	const answer = `{"id":"x1","status":"completed","output":"a","usage":{"input_tokens":10,"output_tokens":5}}`
+	for _, path := range []string{chatPath, responsesPath, "/v1/x1/chat/completions", "/v9/dreams", "/v9/night/dreams", "/v1/models/m-1:predict"} {
+		if r := resultOf(t, path, hello, answer); r.Work != nil || r.Sightings != nil || r.Usage().Output != 5 {
+			t.Errorf("%s: %+v, want only a charge", path, r)
+		}
+	}
+}
+
+// Each model that a request names is found, and nothing that only looks like one.
+func TestModelsOfRequest(t *testing.T) {
+	for _, c := range []struct {
+		path, fields string
+		want         []string
+	}{
+		{chatPath, `"models":["m","a","b"]`, []string{"a", "b"}},
+		{chatPath, `"Fallbacks":["a",{"model":"b"}],"plugins":[{"judge_model":"c","excluded_models":["d"]}]`, []string{"a", "b", "c"}},
+		{"/v1/messages", `"fallbacks":"default","tools":[{"model":"a"},{"parameters":{"model":"b"}}]`, []string{"a", "b"}},
+		{"/v1/messages", `"metadata":{"model":"a"},"tools":[{"input_examples":[{"model":"b"}],"function":{"model":"c"},"parameters":{"properties":{"model":"d"}}}]`, nil},
+		{"/v9/agents", `"agent":{"model":{"id":"a"}},"attributes":{"model":"b"}`, []string{"a"}},
+	} {
+		q, err := Inspect(OpenAI, &url.URL{Path: c.path}, http.Header{}, []byte(`{"model":"m",`+c.fields+`}`), Options{})
+		if diff := cmp.Diff(c.want, q.Models); err != nil || q.Model != "m" || diff != "" {
+			t.Errorf("%s: model %q, error %v, others differ (-want +got):\n%s", c.fields, q.Model, err, diff)
+		}
+	}
+	many := `{"models":["` + strings.Join(strings.Split("abcdefghijklmnopq", ""), `","`) + `"]}`
+	if _, _, err := ReadCall(OpenAI, chatPath, []byte(many), Options{}); err == nil || !strings.Contains(err.Error(), "more than 16 models") {
+		t.Errorf("17 models: error %v, want one with the bound", err)
+	}
+}
+
+// A client that leaves pays for the text that had passed, within a factor of two of the tokens of coarse and of fine tokenizers.
+func TestEstimateOfScripts(t *testing.T) {
+	for _, c := range []struct {
+		name, text   string
+		coarse, fine int64
+	}{
+		{"English", strings.Repeat("The cat sat on the mat. ", 10), 70, 71},
+		{"digits", strings.Repeat("3141592653", 12), 40, 120},
+		{"Chinese", strings.Repeat("今天的天气很好。", 10), 55, 190},
+		{"Chinese in escapes", strings.Repeat(`\u4eca\u5929\u7684\u5929\u6c14\u5f88\u597d\u3002`, 10), 55, 190},
+	} {
+		r := resultOf(t, "/v1/completions", `{"stream":true,"prompt":"`+c.text+`"}`, sse(`{"choices":[{"text":"`+c.text+`"}]}`))
+		if u := r.Usage(); min(u.Input, u.Output)*2 < c.fine || max(u.Input, u.Output) > 2*c.coarse {
+			t.Errorf("%s: %+v, want each within a factor of two of %d and of %d", c.name, u, c.coarse, c.fine)
+		}
+	}
+}
+
+// Fields beside the usage that the gateway has asked for reach the client, in an event that has a choice.
+func TestFieldsBesideUsageStay(t *testing.T) {
+	last := sse(`{"id":"c","choices":[],"usage":{"prompt_tokens":9,"completion_tokens":1},"timings":{"predicted_per_second":20.5}}`)
+	want := chatBegin + sse(`{"choices":[{"index":0,"delta":{},"finish_reason":null}],"id":"c","timings":{"predicted_per_second":20.5}}`) + chatEnd
+	for _, sizes := range [][]byte{nil, {0}} {
+		got, err := io.ReadAll(meterFor(t, chatPath, helloStream, chatBegin+last+chatEnd, sizes, func(Result) {}))
+		if diff := cmp.Diff(want, string(got)); err != nil || diff != "" {
+			t.Errorf("in pieces of %v: error %v, differs (-want +got):\n%s", sizes, err, diff)
+		}
+	}
+}
