@@ -16,6 +16,9 @@ import (
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
 const (
@@ -26,32 +29,35 @@ const (
 
 // accessLine is the line of a request in the access log. Fields whose value is unknown are omitted.
 type accessLine struct {
-	Time     time.Time   `json:"time"` // when the request arrived
-	ID       string      `json:"id,omitempty"`
-	Route    string      `json:"route,omitempty"`
-	Method   string      `json:"method"`
-	Path     string      `json:"path"` // without the query, which may contain credentials
-	Status   int         `json:"status"`
-	Left     bool        `json:"client_left,omitempty"`    // the client disconnected before the answer ended
-	Stalled  bool        `json:"client_stalled,omitempty"` // the client read nothing of the answer, and was cut off
-	Client   *netip.Addr `json:"client_ip,omitempty"`      // cut to its network, as for limits
-	Identity string      `json:"identity,omitempty"`
-	Namesake bool        `json:"namesake,omitempty"` // see policy.Caller
-	Tier     string      `json:"tier,omitempty"`
-	Org      string      `json:"org,omitempty"`
-	Model    string      `json:"model,omitempty"`
-	Tool     string      `json:"tool,omitempty"` // for a batch, the first tool that it calls
-	Tokens   *accessSums `json:"tokens,omitempty"`
-	Reason   string      `json:"reason,omitempty"`    // why the gateway answered the request itself
-	DeniedBy string      `json:"denied_by,omitempty"` // name of the limit that refused the request
-	Needed   *int64      `json:"needed,omitempty"`    // cost of the request under that limit
-	Remains  *int64      `json:"left,omitempty"`      // tokens that it had left
-	Shadow   []string    `json:"shadow,omitempty"`    // shadow limits that would have refused the request
-	In       int64       `json:"bytes_in,omitempty"`
-	Out      int64       `json:"bytes_out,omitempty"` // bytes that the upstream sent
-	Queued   float64     `json:"queued_ms,omitempty"` // time that the request waited in the queue
-	Answer   float64     `json:"answer_ms,omitempty"` // time until the upstream's answer began
-	Took     float64     `json:"took_ms"`
+	Time     time.Time        `json:"time"` // when the request arrived
+	ID       string           `json:"id,omitempty"`
+	Route    string           `json:"route,omitempty"`
+	Method   string           `json:"method"`
+	Path     string           `json:"path"` // without the query, which may contain credentials
+	Status   int              `json:"status"`
+	Left     bool             `json:"client_left,omitempty"`    // the client disconnected before the answer ended
+	Stalled  bool             `json:"client_stalled,omitempty"` // the client read nothing of the answer, and was cut off
+	Client   *netip.Addr      `json:"client_ip,omitempty"`      // cut to its network, as for limits
+	Identity string           `json:"identity,omitempty"`
+	Namesake bool             `json:"namesake,omitempty"` // see policy.Caller
+	Tier     string           `json:"tier,omitempty"`
+	Org      string           `json:"org,omitempty"`
+	Model    string           `json:"model,omitempty"`
+	Tool     string           `json:"tool,omitempty"` // for a batch, the first tool that it calls
+	Tokens   *accessSums      `json:"tokens,omitempty"`
+	Usage    map[string]int64 `json:"usage,omitempty"`    // by kind
+	Replaces map[string]int64 `json:"replaces,omitempty"` // the estimate of an earlier call that Usage replaces
+	Service  string           `json:"service_tier,omitempty"`
+	Reason   string           `json:"reason,omitempty"`    // why the gateway answered the request itself
+	DeniedBy string           `json:"denied_by,omitempty"` // name of the limit that refused the request
+	Needed   *int64           `json:"needed,omitempty"`    // cost of the request under that limit
+	Remains  *int64           `json:"left,omitempty"`      // tokens that it had left
+	Shadow   []string         `json:"shadow,omitempty"`    // shadow limits that would have refused the request
+	In       int64            `json:"bytes_in,omitempty"`
+	Out      int64            `json:"bytes_out,omitempty"` // bytes that the upstream sent
+	Queued   float64          `json:"queued_ms,omitempty"` // time that the request waited in the queue
+	Answer   float64          `json:"answer_ms,omitempty"` // time until the upstream's answer began
+	Took     float64          `json:"took_ms"`
 }
 
 // accessSums are the tokens that a call to a language model used.
@@ -220,7 +226,7 @@ func (n *statusRecorder) newLine(r *http.Request) *accessLine {
 // logAccess writes the line of x, which has ended, to the access log.
 func (x *exchange) logAccess(n *statusRecorder, r *http.Request) {
 	line := n.newLine(r)
-	line.ID, line.Route, line.Model, line.DeniedBy = x.id, x.site.route.Name, clipText(x.call.Model), x.deniedBy
+	line.ID, line.Route, line.Model, line.DeniedBy = x.id, x.site.route.Name, clipText(x.model()), x.deniedBy
 	if c := x.caller(); c != nil {
 		line.Identity, line.Tier, line.Org = clipText(c.ID), clipText(c.Tier), clipText(c.Org)
 		line.Namesake = c.Namesake
@@ -239,10 +245,27 @@ func (x *exchange) logAccess(n *statusRecorder, r *http.Request) {
 	if !x.answerBegan.IsZero() {
 		line.Answer = milliseconds(x.answerBegan.Sub(n.began))
 	}
-	if u := x.outcome.usage; x.outcome.metered {
-		line.Tokens = &accessSums{Input: u.Input, Cached: u.Cached, Output: u.Output, Estimated: !u.Exact}
+	result := &x.outcome.result
+	c := result.Counts()
+	if c.Add(&x.booking.charged); c != (usage.Counts{}) || x.outcome.metered && x.call.Endpoint != llm.Other {
+		line.Tokens = &accessSums{Input: c.InputTokens(), Cached: c[usage.Cached], Output: c.OutputTokens(), Estimated: len(result.Parts) > 0 && !result.Exact}
+		line.Service = clipText(result.ServiceTier)
 	}
+	line.Usage, line.Replaces = byName(&c), byName(&x.booking.replaced)
 	x.gateway.access.queueLine(line)
+}
+
+// byName returns the counts in c that are not 0, by the names of their kinds.
+func byName(c *usage.Counts) (named map[string]int64) {
+	for k := range usage.Kinds {
+		if c[k] > 0 {
+			if named == nil {
+				named = map[string]int64{}
+			}
+			named[k.String()] = c[k]
+		}
+	}
+	return named
 }
 
 // clipText truncates s and adds an ellipsis if s is too long for a log.

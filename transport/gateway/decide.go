@@ -21,11 +21,13 @@ func (x *exchange) setCosts(r *http.Request) {
 		switch l.Unit {
 		case verdict.Requests, verdict.Slots:
 		case verdict.Tokens:
-			if !l.Blocks && (x.call.Endpoint == llm.Other || x.weights.Cost(llm.Usage{Input: 1, Output: 1}) == 0) {
-				continue // the call or the model is free
+			cost, isFree := x.mostCost(&l, new(x.reservedUsage()))
+			if !l.Blocks && (x.call.Endpoint == llm.Other || isFree) {
+				x.unreserved = append(x.unreserved, l)
+				continue
 			}
 			// At least one token: a reservation of nothing could not be settled, and would never be refused.
-			l.Request.Cost = min(max(x.weights.Estimate(x.reservedCall()), 1), x.maxCost(l.Unit))
+			l.Request.Cost = min(max(cost, 1), x.maxCost(l.Unit))
 		case verdict.Bytes: // at least one byte: most requests have no body, but their answers do
 			l.Request.Cost = min(max(r.ContentLength, 1), x.maxCost(l.Unit))
 		}
@@ -51,16 +53,6 @@ func (x *exchange) reserve() {
 			l.Request.Reserve = slotFor
 		}
 	}
-}
-
-// reservedCall returns the call, with MaxOutput lowered to the number of output tokens to reserve. Coding agents set
-// max_tokens to their model's maximum and use a small part of it, so the policy can limit the reservation.
-func (x *exchange) reservedCall() llm.Call {
-	c := x.call
-	if most := x.site.route.LLM.ReserveAtMost; most > 0 {
-		c.MaxOutput = min(c.MaxOutput, most)
-	}
-	return c
 }
 
 // Lifetimes of reservations without renewal. While a request is running, its reservations are renewed after a third of

@@ -53,21 +53,25 @@ func (x *exchange) isEarly(r *http.Request, l *verdict.Limit) bool {
 	case l.Shadow, b.Queue > 0:
 		return false
 	case l.Unit == verdict.Tokens:
-		return whole && x.costsTokens(r)
+		return whole && x.costsTokens(r, x.site.limits[l.Name])
 	case l.Unit == verdict.Bytes:
 		return whole
 	}
 	return true
 }
 
-// costsTokens reports whether r costs tokens, whatever its body contains.
-func (x *exchange) costsTokens(r *http.Request) bool {
+// costsTokens reports whether r costs tokens under l, whatever its body contains.
+func (x *exchange) costsTokens(r *http.Request, l *policy.Limit) bool {
 	style, _ := x.site.speaksLLM()
 	e := llm.EndpointOf(style, r.URL.Path)
 	if e == llm.Other || e == llm.Unknown && x.site.options.UnknownPaths == llm.AllowUnknown {
 		return false
 	}
-	for _, w := range x.site.route.LLM.Weights {
+	weights := l.Weights
+	if len(weights) == 0 {
+		weights = x.site.route.LLM.Weights
+	}
+	for _, w := range weights {
 		if w.Input == 0 && w.Output == 0 {
 			return false // the body may name this model
 		}

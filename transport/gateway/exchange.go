@@ -9,6 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/gateway/mcp"
@@ -24,17 +25,19 @@ type exchange struct {
 	payload *payload // the body if the gateway holds it whole, or nil
 
 	request      admit.Request
-	reservations []reserved  // in the order of the verdict's limits
-	id           string      // ID of its reservations; "" before the first one
-	call         llm.Call    // on routes of language models
-	isUnread     bool        // the request is refused before its body is read
-	addedOptions bool        // the gateway added stream_options to the body
-	weights      llm.Weights // of the model
-	carried      mcp.Body    // on routes of kind mcp
-	avoid        uint64      // bit i is set if upstream i does not know the request's session
-	upstream     *upstream   // the upstream to which the request was sent, or nil
-	progress     *pauses     // nil before the answer begins
-	tunnel       *tunnel     // nil unless the connection was upgraded
+	reservations []reserved      // in the order of the verdict's limits
+	id           string          // ID of its reservations; "" before the first one
+	call         llm.Request     // on routes of language models
+	isUnread     bool            // the request is refused before its body is read
+	addedOptions bool            // the gateway added stream_options to the body
+	unreserved   []verdict.Limit // limits of tokens for which the call is free, unless its answer shows otherwise
+	link         *link           // nil unless the answer is metered
+	booking      booking
+	carried      mcp.Body  // on routes of kind mcp
+	avoid        uint64    // bit i is set if upstream i does not know the request's session
+	upstream     *upstream // the upstream to which the request was sent, or nil
+	progress     *pauses   // nil before the answer begins
+	tunnel       *tunnel   // nil unless the connection was upgraded
 	outcome      outcome
 
 	writer http.ResponseWriter // to the client
@@ -77,22 +80,36 @@ type reserved struct {
 
 // An outcome is the result of an exchange.
 type outcome struct {
-	answered bool      // the upstream answered without an error
-	metered  bool      // usage was reported or estimated
-	usage    llm.Usage // usage of an answered call to a language model
-	bytes    int64     // length of the answer's body
-	broken   bool      // the answer broke off for a reason other than the client disconnecting
+	answered bool       // the upstream answered without an error
+	metered  bool       // usage was reported or estimated
+	result   llm.Result // of an answered call to a language model
+	bytes    int64      // length of the answer's body
+	broken   bool       // the answer broke off for a reason other than the client disconnecting
 }
 
-// lowerCharge charges only the received part of an incomplete answer if the upstream failed or the gateway is stopping.
-// Streams are always charged in this way.
-func (x *exchange) lowerCharge() {
+// tier returns the tier of the caller, or "".
+func (x *exchange) tier() string {
+	if c := x.caller(); c != nil {
+		return c.Tier
+	}
+	return ""
+}
+
+// conclude completes the outcome of x, whose answer has ended. It charges only the received part of an incomplete answer if the
+// upstream failed or the gateway is stopping. Streams are always charged in this way.
+func (x *exchange) conclude(ctx context.Context) {
 	o := &x.outcome
-	if !o.metered || o.usage.Exact || x.call.Stream || !o.broken && !x.gateway.cut.Load() {
+	if x.progress != nil {
+		o.bytes = x.progress.bytes
+	}
+	if !o.metered {
 		return
 	}
-	perToken := max(x.site.options.CharsPerToken, 1)
-	o.usage.Output = min(o.usage.Output, (o.bytes+perToken-1)/perToken)
+	if r := &o.result; len(r.Parts) > 0 && !r.Exact && !x.call.Stream && (o.broken || x.gateway.cut.Load()) {
+		perToken, output := max(x.site.options.CharsPerToken, 1), &r.Parts[0].Counts[usage.Output]
+		*output = min(*output, (o.bytes+perToken-1)/perToken)
+	}
+	x.book(ctx, &o.result)
 }
 
 // exchangeKey is the key of an exchange in the context of its request.
@@ -122,7 +139,7 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 	if isKnown && (!x.readCall(w, r) || !x.readMessages(w, r)) {
 		return nil
 	}
-	x.request.Attributes.Model = x.call.Model
+	x.nameModels()
 	_ = x.request.Resolve(ctx, x.carried.Messages...) // the verdict has the error
 	if x.refuseUncounted(w, r) {
 		return nil
@@ -144,8 +161,11 @@ func (x *exchange) finish(ctx context.Context) {
 		x.gateway.stalls.remove(x.progress)
 	}
 	x.payload.free()
-	if x.outcome.metered && x.caller() != nil {
-		x.gateway.tokens.add(x.site.route.Name, x.call.Model, x.caller().Tier, x.outcome.usage)
+	if x.link != nil {
+		x.link.end()
+	}
+	if x.outcome.metered {
+		x.countUsage(&x.outcome.result)
 	}
 	if len(x.reservations) > 0 {
 		x.site.recordDuration(time.Since(x.reservations[0].reservation.made))
@@ -167,15 +187,12 @@ func (x *exchange) maxCost(u verdict.Unit) int64 {
 	return bucket.MaxCost
 }
 
-// actualCost returns the actual cost of the exchange in the unit u, if it ends with o. It is 0 for units without an
+// actualCost returns the actual cost of the exchange under l, if it ends with o. It is 0 for units without an
 // actual cost.
-func (x *exchange) actualCost(u verdict.Unit, o *outcome) int64 {
-	switch u {
+func (x *exchange) actualCost(l *verdict.Limit, o *outcome) int64 {
+	switch u := l.Unit; u {
 	case verdict.Tokens:
-		if !o.metered {
-			return 0 // there was no answer that costs tokens
-		}
-		return min(x.weights.Cost(o.usage), x.maxCost(u))
+		return min(x.tokenCost(l, &o.result), x.maxCost(u))
 	case verdict.Bytes:
 		sent := o.bytes
 		if x.body != nil {
@@ -198,7 +215,7 @@ func (x *exchange) readCall(w http.ResponseWriter, r *http.Request) bool {
 		return true
 	}
 	if r.Method != http.MethodPost {
-		x.call.Model = llm.ModelOf(r.URL)
+		x.call = llm.Watch(r.URL)
 		return true
 	}
 	if !x.readBody(w, r) {
@@ -209,7 +226,7 @@ func (x *exchange) readCall(w http.ResponseWriter, r *http.Request) bool {
 	err := x.decompressPayload(r)
 	if err == nil {
 		err = x.payload.inspect(r.Context(), x.memoryToRead(r), func(body []byte) (err error) {
-			x.call, x.payload.edit, err = llm.InspectRequest(style, r.URL, r.Header, body, options)
+			x.call, err = llm.Inspect(style, r.URL, r.Header, body, options)
 			return err
 		})
 	}
@@ -217,7 +234,8 @@ func (x *exchange) readCall(w http.ResponseWriter, r *http.Request) bool {
 		x.refuse(w, r, x.badRequest(w, err))
 		return false
 	}
-	x.weights = x.site.weightsOf(x.call.Model)
+	x.prepareBatch(r.Context())
+	x.payload.edit = x.call.Edit
 	x.addedOptions = x.payload.edit.Text != ""
 	x.payload.setBody(r, false)
 	return true

@@ -24,6 +24,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/transport/gateway/internal/objects"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/metrics/figures"
 	"github.com/noriahq/noria/transport/socket"
@@ -116,7 +117,7 @@ func (c Config) withDefaults() Config {
 //
 // A request may have to wait in a queue. Answers are forwarded as they arrive: streams without buffering, and answers
 // with a known length after a millisecond at most. If the client cancels a request, the gateway cancels it at the
-// upstream.
+// upstream, after up to two seconds if the usage of a language model is about to come.
 //
 // All answers have the headers of api.WriteHeaders, and on routes of language models those of llm.WriteHeaders. Headers
 // about the upstream's own limits stay. A 429 of the upstream is forwarded unchanged. Depending on the route and the request,
@@ -131,6 +132,7 @@ type Gateway struct {
 	prefix  string // prefix of the IDs of this process
 	lastID  atomic.Uint64
 	keeper  *keeper
+	objects *objects.Book
 	stalls  stalls
 	grants  grants
 	tokens  tokenTallies
@@ -160,6 +162,7 @@ func New(c Config) (_ *Gateway, err error) {
 		config: c, prefix: rand.Text() + "-",
 		bodies: newBodies(c), keeper: newKeeper(c.Limiter, c.Logger), stalls: stalls{open: map[*pauses]struct{}{}, warn: &warner{logger: c.Logger}, crowded: c.Crowded},
 	}
+	g.objects = &objects.Book{Limiter: c.Limiter, Now: time.Now, NextID: g.nextID, MaxCells: maxObjectCells}
 	if g.readers, err = newReaders(); err != nil {
 		return nil, err
 	}
@@ -255,10 +258,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x.writer = w
 	ctx := r.Context()
 	defer func() {
-		if x.progress != nil {
-			x.outcome.bytes = x.progress.bytes
-		}
-		x.lowerCharge()
+		x.conclude(ctx)
 		if seen != nil {
 			x.logAccess(seen, r)
 		}
@@ -271,6 +271,9 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		x.serveUsage(w, r)
 	} else if admitted := x.admit(w, r); admitted != nil {
 		rules.Callers.ConcealQuery(admitted)
+		if x.call.IsMetered() && r.Method == http.MethodPost {
+			admitted = x.loosen(admitted)
+		}
 		if x.call.Stream {
 			w = newEventWriter(w, admitted)
 		}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
@@ -89,18 +90,22 @@ func (x *exchange) onAnswer(res *http.Response) {
 	if x.body != nil {
 		x.body.allowDuplex()
 	}
-	x.outcome.metered = false
-	if style, speaks := x.site.speaksLLM(); speaks && hasAnswer(res) && x.call.Endpoint != llm.Other {
-		res.Body = llm.NewMeter(style, x.call, res.Header, res.Body, func(u llm.Usage) {
-			x.outcome.usage, x.outcome.metered = u, true
-		})
+	x.outcome.metered, x.outcome.result = false, llm.Result{}
+	d := &download{exchange: x, asked: res.Request.Context()}
+	if hasAnswer(res) && (x.link != nil || x.call.IsMetered() && x.site.countsTokens) {
+		d.meter = x.call.NewMeter(res.Header, res.Body, func(r llm.Result) { x.outcome.result, x.outcome.metered = r, true })
+		res.Body = d.meter
 		if x.call.Stream {
 			// The gateway may remove an event that it asked for itself, so the length may change.
 			res.Header.Del("Content-Length")
 			res.ContentLength = -1
 		}
 	}
-	d := &download{ReadCloser: res.Body, exchange: x, asked: res.Request.Context()}
+	if x.link != nil {
+		d.asked = x.link.client
+		x.link.meter.Store(d.meter)
+	}
+	d.ReadCloser = res.Body
 	x.waitFor(&d.pauses, res.Request, res.Body, x.maxPause(res.Request))
 	d.watchEnd(res)
 	res.Body = d
@@ -121,9 +126,11 @@ func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Reques
 		x.refuse(w, r, badBody(broken))
 		return
 	}
-	if errors.Is(r.Context().Err(), context.Canceled) {
+	if errors.Is(r.Context().Err(), context.Canceled) || x.link != nil && errors.Is(x.link.client.Err(), context.Canceled) {
 		if x.upstream != nil && x.call.Endpoint != llm.Other { // the upstream may be working on it
-			x.outcome.usage, x.outcome.metered = x.call.Unanswered(), true
+			c := x.reservedUsage()
+			c[usage.Output] = min(c[usage.Output], x.call.Unanswered().Output)
+			x.outcome.result, x.outcome.metered = llm.Result{Parts: []llm.Part{{Counts: c}}, Basis: llm.Interrupted}, true
 		}
 		w.WriteHeader(problem.ClientGone)
 		return

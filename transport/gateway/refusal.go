@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/degraded"
 	"github.com/noriahq/noria/transport/internal/problem"
@@ -127,7 +128,11 @@ func (x *exchange) newDenial(r *http.Request) refusal {
 
 // fitsWithLess reports whether a request exceeds the burst of l only because of the maximum output that the client has set.
 func (x *exchange) fitsWithLess(l *verdict.Limit) bool {
-	return l.Unit == verdict.Tokens && l.ExceedsBurst() && x.call.Stated && x.weights.Cost(llm.Usage{Input: x.call.Prompt}) < l.Request.Limit.Burst
+	if l.Unit != verdict.Tokens || !l.ExceedsBurst() || !x.call.Stated {
+		return false
+	}
+	prompt, _ := x.mostCost(l, &usage.Counts{usage.Input: x.call.Prompt})
+	return prompt < l.Request.Limit.Burst
 }
 
 // retryReserved returns the Retry-After for a refusal that is due to other requests' reservations. For the first

@@ -5,7 +5,6 @@ import (
 	"net/http"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -15,15 +14,12 @@ import (
 // The server ends most answers after ServeHTTP has returned, so the method finish releases in time. The client sees the end
 // earlier if the answer has no body, if its length is known, or if it has a last message.
 
-// A usageReporter is the reader that llm.NewMeter returns.
-type usageReporter interface{ UsageSoFar() llm.Usage }
-
 // watchEnd makes d, the body of res, release the reservations before it returns the end of the answer. If the header is the
 // whole answer, watchEnd releases them at once.
 func (d *download) watchEnd(res *http.Response) {
 	x := d.exchange
 	switch {
-	case len(x.reservations) == 0:
+	case len(x.reservations) == 0 && x.link == nil:
 	case res.ContentLength == 0, res.Request.Method == http.MethodHead,
 		res.StatusCode == http.StatusNoContent, res.StatusCode == http.StatusNotModified:
 		d.release()
@@ -41,8 +37,9 @@ func (d *download) isEnd(piece []byte) bool {
 func (d *download) release() {
 	d.holds = false
 	o := outcome{bytes: d.pauses.bytes}
-	if meter, ok := d.ReadCloser.(usageReporter); ok {
-		o.usage, o.metered = meter.UsageSoFar(), true
+	if d.meter != nil {
+		o.result = d.meter.ResultSoFar()
+		d.exchange.book(d.asked, &o.result)
 	}
 	d.exchange.release(d.asked, &o)
 }
@@ -52,7 +49,7 @@ func (d *download) release() {
 func (x *exchange) release(ctx context.Context, o *outcome) {
 	var due []charge
 	for _, a := range x.reservations {
-		if cost := x.actualCost(a.Unit, o); cost < a.Request.Cost {
+		if cost := x.actualCost(a.Limit, o); cost < a.Request.Cost {
 			due = append(due, charge{a.reservation, cost})
 		}
 	}
@@ -63,9 +60,14 @@ func (x *exchange) release(ctx context.Context, o *outcome) {
 func (x *exchange) settleAll(ctx context.Context) {
 	x.release(ctx, &x.outcome)
 	for _, a := range x.reservations {
-		cost := x.actualCost(a.Unit, &x.outcome)
+		cost := x.actualCost(a.Limit, &x.outcome)
 		if charged := x.gateway.keeper.settle(charge{a.reservation, cost}); charged != cost {
 			x.correctCharge(ctx, a.Request, cost-charged)
+		}
+	}
+	for i := range x.unreserved {
+		if l := &x.unreserved[i]; l.Request.Limit.Window != bucket.DenyAll {
+			x.correctCharge(ctx, l.Request, min(x.tokenCost(l, &x.outcome.result), bucket.MaxQuota))
 		}
 	}
 }
@@ -75,12 +77,15 @@ type costCharger interface {
 	Charge(ctx context.Context, r bucket.Request) error
 }
 
-// correctCharge takes more tokens for r, or returns some if the number is negative. It is for upstreams that send output or
-// usage after their last message, when the reservation is settled already.
+// correctCharge takes more tokens for r, or returns some if the number is negative. It is for usage that has no reservation,
+// or whose reservation is settled already.
 func (x *exchange) correctCharge(ctx context.Context, r bucket.Request, more int64) {
+	if more == 0 {
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleWait)
 	defer cancel()
-	r.Cost, r.ID, r.Reserve = max(more, -more), "", 0
+	r.Cost, r.ID, r.Reserve, r.Served = max(more, -more), "", 0, true
 	var err error
 	if l, ok := x.gateway.config.Limiter.(costCharger); ok && more > 0 {
 		err = l.Charge(ctx, r)

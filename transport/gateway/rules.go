@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http/httputil"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -32,6 +31,9 @@ type site struct {
 	key     *upstreamKey // nil for none
 	proxy   *httputil.ReverseProxy
 	options llm.Options
+
+	limits       map[string]*policy.Limit // the route's limits of tokens, by name
+	countsTokens bool                     // there are any
 
 	refusesOptions atomic.Bool // an upstream refused a call with stream_options, and accepted it without them
 
@@ -77,7 +79,13 @@ func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
 
 // newSite returns the site for route.
 func newSite(c Config, route *policy.Route) (_ *site, err error) {
-	s := &site{route: route, pool: newPool(route.Upstreams), options: llmOptions(route)}
+	s := &site{route: route, pool: newPool(route.Upstreams), limits: map[string]*policy.Limit{}}
+	for _, l := range route.Limits {
+		if l.Unit == policy.LLMTokens {
+			s.limits[l.Name], s.countsTokens = l, true
+		}
+	}
+	s.options = llmOptions(route, s.countsTokens)
 	if s.pool.transport, err = newConnections(c, route); err != nil {
 		return nil, err
 	}
@@ -85,9 +93,8 @@ func newSite(c Config, route *policy.Route) (_ *site, err error) {
 	return s, nil
 }
 
-// llmOptions returns the options for reading calls on route.
-func llmOptions(route *policy.Route) llm.Options {
-	counted := slices.ContainsFunc(route.Limits, func(l *policy.Limit) bool { return l.Unit == policy.LLMTokens })
+// llmOptions returns the options for reading calls on route. The flag counted is set if a limit counts their tokens.
+func llmOptions(route *policy.Route, counted bool) llm.Options {
 	o := llm.Options{
 		MaxOutput: route.LLM.DefaultMaxTokens, CharsPerToken: route.LLM.CharsPerToken, Tokenizer: tokenizerOf(route.LLM.Tokenizer),
 		MaxBody: route.MaxBody, KeepStreamOptions: !counted || !route.LLM.IncludeUsage,
@@ -146,20 +153,6 @@ func (s *site) speaksLLM() (style llm.Style, yes bool) {
 	case policy.HTTP, policy.MCP:
 	}
 	return 0, false
-}
-
-// weightsOf returns the weights of a model's tokens on the limits of s.
-func (s *site) weightsOf(model string) llm.Weights {
-	w := s.route.LLM.Weigh(model)
-	return llm.Weights{Input: orFree(w.Input), Output: orFree(w.Output), Cached: orFree(w.Cached)}
-}
-
-// orFree converts w, a weight in a policy, to one of package llm. In a policy 0 means free.
-func orFree(w int64) int64 {
-	if w == 0 {
-		return llm.Free
-	}
-	return w
 }
 
 // formatID returns n as text.

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
 // A download is the body of an answer on its way to the client. It counts the bytes, and releases the reservations of
@@ -16,6 +18,7 @@ type download struct {
 	pauses   pauses
 	exchange *exchange
 	asked    context.Context //nolint:containedctx // context of the request; ends when the client disconnects
+	meter    *llm.Meter      // the ReadCloser, if it is one
 
 	holds  bool       // the exchange has reservations that were not released
 	length int64      // Content-Length, or -1
@@ -25,6 +28,12 @@ type download struct {
 // Read implements io.Reader.
 func (d *download) Read(p []byte) (int, error) {
 	n, err := d.pauses.readPiece(d.ReadCloser, p)
+	switch x := d.exchange; {
+	case x.link != nil && x.link.isFutile():
+		return 0, context.Canceled
+	case x.link == nil && d.meter != nil:
+		x.chargeSightings(d.asked, d.meter.TakeSightings())
+	}
 	d.pauses.bytes += int64(n)
 	if d.holds && (errors.Is(err, io.EOF) || d.isEnd(p[:n])) {
 		d.release()
@@ -33,6 +42,14 @@ func (d *download) Read(p []byte) (int, error) {
 		d.exchange.outcome.broken = true
 	}
 	return n, err
+}
+
+// Close implements io.Closer. If the client has left, it first reads on for the usage.
+func (d *download) Close() error {
+	if l := d.exchange.link; l != nil && d.meter != nil {
+		l.readOn()
+	}
+	return d.ReadCloser.Close()
 }
 
 // pauses tracks how long an answer has been waiting for the upstream or the client. The gateway reads each piece from the

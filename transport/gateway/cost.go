@@ -1,0 +1,100 @@
+package gateway
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/verdict"
+)
+
+// nameModels gives the request the policy's names of all models that the call names, the main one first.
+func (x *exchange) nameModels() {
+	q, p := &x.request, x.rules.Policy
+	q.Models = q.Models[:0]
+	if x.call.Model != "" || len(x.call.Models) == 0 {
+		q.Models = append(q.Models, p.ModelName(x.call.Model))
+	}
+	for _, named := range x.call.Models {
+		if name := p.ModelName(named); !slices.Contains(q.Models, name) {
+			q.Models = append(q.Models, name)
+		}
+	}
+	q.Attributes.Model = q.Models[0]
+}
+
+// model returns the policy's name of the call's main model, or "".
+func (x *exchange) model() string { return x.request.Attributes.Model }
+
+// weightsOf returns the weights of a model under l, and reports whether the policy has an entry for that model.
+func (x *exchange) weightsOf(l *verdict.Limit, model string) (usage.Weights, bool) {
+	return x.site.route.WeightsOf(x.site.limits[l.Name], model)
+}
+
+// mostCost returns the cost of c under l with the dearest of the models to which l applies. isFree is true if all of these are free.
+func (x *exchange) mostCost(l *verdict.Limit, c *usage.Counts) (cost int64, isFree bool) {
+	isFree = true
+	for i, model := range x.request.Models {
+		if l.Models&(1<<i) != 0 {
+			w, _ := x.weightsOf(l, model)
+			cost, isFree = max(cost, w.Cost(c)), isFree && w == usage.Weights{}
+		}
+	}
+	return cost, isFree
+}
+
+// reservedUsage returns the usage to reserve for the call. Coding agents set max_tokens to their model's maximum and use a small part
+// of it, so the policy can limit the reservation.
+func (x *exchange) reservedUsage() usage.Counts {
+	c := x.call.Estimate()
+	if most := x.site.route.LLM.ReserveAtMost; most > 0 {
+		c[usage.Output] = min(c[usage.Output], most)
+	}
+	return c
+}
+
+// makerOf returns the policy's name of the model that made p, a part of r. It also returns the index of the model in the request
+// whose limits pay for p. An answer may name a model more exactly than the request did, for example with a date. If the answer
+// names a model that the request did not, the limits of the main model pay.
+func (x *exchange) makerOf(r *llm.Result, p *llm.Part) (name string, index int) {
+	models, reported := x.request.Models, p.Model
+	if reported == "" && (len(models) > 1 || models[0] == "") {
+		reported = r.Model
+	}
+	if reported == "" {
+		return models[0], 0
+	}
+	name, index = x.rules.Policy.ModelName(reported), -1
+	for i, named := range models {
+		if named != "" && strings.HasPrefix(name, named) && (index < 0 || len(named) > len(models[index])) {
+			index = i
+		}
+	}
+	switch {
+	case index >= 0:
+		return models[index], index
+	case p.Model == "" && models[0] != "":
+		return models[0], 0
+	}
+	return name, 0
+}
+
+// tokenCost returns the cost of r under l. Each part has the weights of its model, or those of the main model if the policy has no
+// entry for a model that only the answer names.
+func (x *exchange) tokenCost(l *verdict.Limit, r *llm.Result) int64 {
+	var total usage.Total
+	for i := range r.Parts {
+		p := &r.Parts[i]
+		name, index := x.makerOf(r, p)
+		if l.Models&(1<<index) == 0 {
+			continue
+		}
+		w, isNamed := x.weightsOf(l, name)
+		if named := x.request.Models[index]; !isNamed && name != named {
+			w, _ = x.weightsOf(l, named)
+		}
+		total.Add(&w, &p.Counts)
+	}
+	return total.Cost()
+}

@@ -1,0 +1,180 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/internal/objects"
+	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/verdict"
+)
+
+// errUnknownFile is logged for a batch whose estimate is not known.
+var errUnknownFile = errors.New("a file of the batch did not pass the gateway, so the batch is charged only when its usage does")
+
+// maxObjectCells is the number of buckets that the objects of one caller may add in 15 days.
+const maxObjectCells = 1_000_000
+
+// A booking is what an exchange has done about objects that outlive their calls.
+type booking struct {
+	isDone  bool
+	instead []llm.Part // the parts to charge in place of the result's, or nil
+
+	charged, replaced usage.Counts // usage of objects that the exchange has charged, and the estimates that it replaces
+}
+
+// book records the objects in r, and charges those that the call has only read. It replaces r's parts if an earlier call has paid
+// for some of them. A later call with the final result records nothing more.
+func (x *exchange) book(ctx context.Context, r *llm.Result) {
+	b := &x.booking
+	if ctx = context.WithoutCancel(ctx); !b.isDone {
+		switch {
+		case r.File != "" || x.call.Batch == llm.UploadsPart:
+			b.isDone = true
+			x.noteError(x.saveFile(ctx, r.File))
+		case !x.site.countsTokens:
+		case r.Work != nil:
+			b.isDone = true
+			due, err := x.gateway.objects.Start(ctx, x.owner(ctx), x.model(), r)
+			if x.noteError(err); due.Charge != r.Counts() {
+				b.instead = []llm.Part{{Counts: due.Charge}}
+			}
+			due.Charge = usage.Counts{} // the reservations are settled with it
+			x.chargeDue(ctx, &due, r.ServiceTier)
+		case len(r.Sightings) > 0:
+			b.isDone = true
+			x.chargeSightings(ctx, r.Sightings)
+		}
+	}
+	if b.instead != nil {
+		r.Parts = b.instead
+	}
+}
+
+// noteError logs and counts err, an error of the book of objects, unless it is nil.
+func (x *exchange) noteError(err error) {
+	if err != nil {
+		x.gateway.keeper.warn.log("the usage of an object may be missed", err.Error(), "route", x.site.route.Name)
+		x.gateway.tokens.addUnreported(x.site.route.Name, x.request.Attributes.Path, unrecorded)
+	}
+}
+
+// owner returns the owner of the objects of x. Callers without an identity are told apart as their limits of tokens do it.
+func (x *exchange) owner(ctx context.Context) objects.Owner {
+	o := objects.Owner{Route: x.site.route.Name}
+	if c := x.caller(); c != nil && c.ID != "" && !c.Anonymous {
+		o.Caller = fmt.Sprintf("id %t %s", c.Namesake, c.ID)
+		return o
+	}
+	var keys []string
+	for _, l := range x.tokenLimits(ctx, "") {
+		keys = append(keys, l.Request.Key)
+	}
+	o.Caller = strings.Join(keys, "\n")
+	return o
+}
+
+// tokenLimits returns the limits of tokens that apply if the caller of x starts work with a model.
+func (x *exchange) tokenLimits(ctx context.Context, model string) []verdict.Limit {
+	return slices.DeleteFunc(x.request.LimitsOfCall(ctx, model), func(l verdict.Limit) bool {
+		return l.Unit != verdict.Tokens || l.Request.Limit.Window == bucket.DenyAll
+	})
+}
+
+// chargeSightings charges the usage in sightings that has not been charged yet.
+func (x *exchange) chargeSightings(ctx context.Context, sightings []llm.Sighting) {
+	if len(sightings) == 0 {
+		return
+	}
+	ctx = context.WithoutCancel(ctx)
+	dues, err := x.gateway.objects.Read(ctx, x.owner(ctx), x.request.Attributes.Path, sightings)
+	x.noteError(err)
+	for i := range dues {
+		x.chargeDue(ctx, &dues[i], "")
+	}
+}
+
+// chargeDue charges d to the limits of its model, less the estimate that it replaces.
+func (x *exchange) chargeDue(ctx context.Context, d *objects.Due, serviceTier string) {
+	if d.Charge == (usage.Counts{}) && d.Estimate == (usage.Counts{}) {
+		return
+	}
+	maker := cmp.Or(d.Model, x.rules.Policy.ModelName(d.Maker))
+	for _, l := range x.tokenLimits(ctx, d.Model) {
+		now, _ := x.weightsOf(&l, maker)
+		then, _ := x.weightsOf(&l, d.Model)
+		paid := min(then.Cost(&d.Estimate), bucket.MaxQuota)
+		more := min(now.Cost(&d.Charge), bucket.MaxQuota) - paid
+		if more < 0 {
+			more = -min(-more, stillOwed(l.Request.Limit, paid, d.Since))
+		}
+		x.correctCharge(ctx, l.Request, more)
+	}
+	x.booking.charged.Add(&d.Charge)
+	x.booking.replaced.Add(&d.Estimate)
+	x.gateway.tokens.addObject(x.site.route.Name, maker, x.tier(), serviceTier, d)
+}
+
+// stillOwed returns the part of a charge at the time since that l has not refilled yet. Only that part may be given back, or a
+// caller could move tokens from one period to the next.
+func stillOwed(l bucket.Limit, charge int64, since time.Time) int64 {
+	plan, err := limit.NewPlan(l, since)
+	if err != nil {
+		return 0 // cannot happen: the limit comes from a policy
+	}
+	var b limit.Bucket
+	b.Charge(0, plan, charge)
+	return plan.Tokens(b.Owed(limit.Instant(max(time.Since(since), 0)), plan))
+}
+
+// prepareBatch changes the call if it has a role in a batch. An upload costs nothing, and each run costs the estimate of its files.
+func (x *exchange) prepareBatch(ctx context.Context) {
+	switch c := &x.call; c.Batch {
+	case llm.UploadsFile, llm.UploadsPart:
+		c.Endpoint = llm.Other
+	case llm.RunsFiles:
+		files, err := x.gateway.objects.Files(ctx, c.Files)
+		if err == nil && len(files) < len(c.Files) && x.site.countsTokens {
+			err = errUnknownFile
+		}
+		if x.noteError(err); len(files) > 0 {
+			c.Prompt = 0
+		}
+		sum := c.Estimate()
+		for i := range files {
+			sum.Add(&files[i].Estimate)
+			if model := files[i].Model; c.Model == "" {
+				c.Model = model
+			} else if model != "" && !slices.Contains(c.Models, model) && len(c.Models) < llm.MaxModels-1 {
+				c.Models = append(c.Models, model)
+			}
+		}
+		c.Prompt, c.MaxOutput = sum[usage.Input], sum[usage.Output]
+	case llm.NoBatch, llm.JoinsParts:
+	}
+}
+
+// saveFile records the estimate of the file that the call has made or added to. id is that of a new file, or "" for a part.
+func (x *exchange) saveFile(ctx context.Context, id string) error {
+	book, f := x.gateway.objects, objects.File{Model: x.call.Model, Estimate: x.call.Estimate()}
+	switch x.call.Batch {
+	case llm.UploadsPart:
+		return book.AddFile(ctx, x.owner(ctx), x.call.Files[0], &f, true)
+	case llm.JoinsParts:
+		parts, err := book.Files(ctx, x.call.Files)
+		if len(parts) == 0 {
+			return err // the upload has no requests
+		}
+		f = parts[0]
+	default:
+	}
+	return book.AddFile(ctx, x.owner(ctx), id, &f, false)
+}

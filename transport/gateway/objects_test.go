@@ -1,0 +1,94 @@
+package gateway_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+const background = `{"model":"dear","input":"abcd","background":true,"max_output_tokens":5000}`
+
+// The result of a background response is charged to the limits of the model that the request named, with its weights, although
+// the request that fetches it names none.
+func TestBackgroundResponse(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newScripted(t, "", "model: {key: [identity.id, model], unit: llm_tokens, limit: quota 1000000 per day}",
+			"limits: [tokens, model], llm: {weights: {dear: {input: 2, output: 10}}}")
+		s.send("POST /v1/responses", background, `{"id":"r1","status":"queued","usage":null}`)
+		s.want("the start", 50_002)
+		for range 2 {
+			s.send("GET /v1/responses/r1", "", `{"id":"r1","model":"other-2026","status":"completed","usage":`+used(100, 80)+`}`)
+		}
+		s.want("the result", 1000)
+		s.send("POST /v1/responses", background, `{"id":"r2","status":"queued"}`)
+		s.send("GET /v1/responses/r2", "", `{"id":"r2","status":"failed","error":{"code":"server_error"},"usage":null}`)
+		s.want("a response that has failed", 1000)
+		if got := s.spent("model", "ann", "dear"); got != 1000 {
+			t.Errorf("the limit of the model has lost %d, want 1000", got)
+		}
+		if want := `"tokens":{"input":100,"cached":0,"output":80},"usage":{"input":100,"output":80},"replaces":{"input":1,"output":5000}`; strings.Count(s.lines.String(), want) != 1 {
+			t.Errorf("the access logs do not have %s once:\n%s", want, s.lines.String())
+		}
+	})
+}
+
+// An estimate of an earlier period is not given back, or a caller could save tokens for the next one.
+func TestEstimateOfAnotherPeriod(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newScripted(t, "", "short: {unit: llm_tokens, limit: window 6000 per 10s}", "limits: [tokens, short]")
+		s.send("POST /v1/responses", background, `{"id":"r1","status":"queued"}`)
+		time.Sleep(time.Until(time.Now().Truncate(10 * time.Second).Add(10 * time.Second))) // of the bubble's clock
+		s.send("POST /v1/responses", background, `{"id":"r2","status":"queued"}`)
+		s.send("GET /v1/responses/r1", "", `{"id":"r1","status":"completed","usage":`+used(100, 100)+`}`)
+		if got := s.send("POST /v1/responses", background, `{}`); got != 429 {
+			t.Errorf("a second estimate of 5,001 in a window of 6,000: status %d, want 429", got)
+		}
+		s.want("both, under a quota that has not ended", 200+5001)
+	})
+}
+
+// A run that goes on after the outputs of tools is charged its total once.
+func TestRunWithTools(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newScripted(t, "", "", "limits: [tokens]")
+		s.send("POST /v1/threads/t1/runs", `{"stream":true}`, events(`{"id":"run1","status":"queued"}`, `{"id":"run1","status":"requires_action"}`, "[DONE]"))
+		whole := `{"id":"run1","status":"completed","usage":` + used(3000, 500) + `}`
+		s.send("POST /v1/threads/t1/runs/run1/submit_tool_outputs", `{"stream":true,"tool_outputs":[]}`,
+			events(`{"id":"step1","status":"completed","usage":`+used(1000, 100)+`}`, whole, "[DONE]"))
+		s.want("the run", 3500)
+		s.send("GET /v1/threads/t1/runs/run1", "", whole)
+		s.send("GET /v1/threads/t1/runs/run1/steps", "", `{"data":[{"id":"step1","usage":`+used(1000, 100)+`}]}`)
+		s.want("looks at the run and its steps", 3500)
+	})
+}
+
+// Each run of a batch is charged, whoever uploaded its file and however, and its usage replaces the estimate.
+func TestBatches(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newScripted(t, "", `no: {when: 'model == "m" && identity.id == "eve"', limit: deny}`, "limits: [tokens, no]")
+		lines := strings.Repeat(`{"custom_id":"x","body":{"model":"m","max_tokens":995,"messages":[{"role":"user","content":"hi"}]}}`+"\n", 10)
+		form := func(purpose, content string) string {
+			return fmt.Sprintf("--B\r\nContent-Disposition: form-data; name=\"purpose\"\r\n\r\n%s\r\n"+
+				"--B\r\nContent-Disposition: form-data; name=\"file\"; filename=\"a\"\r\n\r\n%s\r\n--B--\r\n", purpose, content)
+		}
+		s.sendAs("bob", "POST /v1/files", form("batch", lines), `{"id":"file1"}`)
+		s.send("POST /v1/uploads/up1/parts", form("", lines[:350]), `{"id":"part1"}`)
+		s.send("POST /v1/uploads/up1/parts", form("", lines[350:]), `{"id":"part2"}`)
+		s.send("POST /v1/uploads/up1/complete", `{"part_ids":["part1","part2"]}`, `{"id":"up1","file":{"id":"file2"}}`)
+		s.want("the uploads", 0)
+		for i, file := range []string{"file1", "file1", "file2"} {
+			s.send("POST /v1/batches", `{"input_file_id":"`+file+`"}`, fmt.Sprintf(`{"id":"batch%d","status":"validating"}`, i))
+		}
+		s.want("three runs", 30_000)
+		if got := s.sendAs("eve", "POST /v1/batches", `{"input_file_id":"file2"}`, `{}`); got != 403 {
+			t.Errorf("a run of a denied model: status %d, want 403", got)
+		}
+		s.send("POST /v1/batches", `{"input_file_id":"foreign"}`, `{"id":"batch3","status":"validating"}`)
+		s.send("GET /v1/batches", "", `{"data":[{"id":"batch0","status":"completed","usage":`+used(50, 50)+`},`+
+			`{"id":"batch3","status":"completed","usage":`+used(4000, 3000)+`}]}`)
+		s.want("the usage of two, one with a file that did not pass the gateway", 20_000+100+7000)
+	})
+}
