@@ -107,6 +107,13 @@ func (d *decoder) readField(f field, given strict.Field, path []string) {
 			d.readValue(put, e.Value, append(path[:len(path):len(path)], e.Name))
 		}
 		d.addLine(f, path)
+	case f.putList != nil:
+		set := f.putList
+		for _, e := range d.readEntries(f, given.Value, path) {
+			put := field{many: func(vs []value) []error { return set(value{e.Name, nameOf(e)}, vs) }}
+			d.readList(put, e.Value, append(path[:len(path):len(path)], e.Name))
+		}
+		d.addLine(f, path)
 	}
 }
 

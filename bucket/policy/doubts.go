@@ -30,6 +30,7 @@ func (p *Policy) Doubts() []string {
 	}
 	all = append(all, p.doubtNames()...)
 	all = append(all, p.doubtModels()...)
+	all = append(all, p.doubtWeights()...)
 	all = append(all, p.doubtConditions()...)
 	forwards := slices.ContainsFunc(p.Routes, func(r *Route) bool { return len(r.Upstreams) > 0 })
 	for _, r := range p.Routes {
@@ -47,7 +48,7 @@ func (p *Policy) Doubts() []string {
 			reserves, field = most, "llm.reserve_at_most"
 		}
 		for _, l := range r.Limits {
-			if least := l.smallestAmount(); l.Unit == LLMTokens && least.Burst > 0 && least.Burst < reserves {
+			if least := l.smallestAmount(); l.Unit == LLMTokens && l.weights.main == nil && least.Burst > 0 && least.Burst < reserves {
 				all = append(all, fmt.Sprintf("limit %s has %d tokens at most, and route %s reserves %d for calls without max_tokens: all of them are refused; want a lower %s",
 					l.Name, least.Burst, r.Name, reserves, field))
 			}

@@ -47,6 +47,7 @@ func (a *draft) topFields() []field {
 				return a.identityFields(&p.Identities), func(place) {}
 			},
 		},
+		p.models.field(),
 		{
 			name: "limits", usage: "limits by name; refusals and headers show the name", names: "NAME", goodName: isName,
 			entry: func(name value) ([]field, func(place)) {
@@ -82,6 +83,7 @@ func (a *draft) checkSections() {
 	for _, ask := range a.namedLimits {
 		a.addLimit(ask)
 	}
+	a.checkModels()
 	p := a.policy
 	if p.Identities.Header != nil && len(p.TrustedProxies) == 0 {
 		a.addError(a.header, errors.New("identities.header is believed from trusted_proxies only, want at least one network there"))

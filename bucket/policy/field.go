@@ -33,6 +33,7 @@ type field struct {
 	optional bool                                                // whether a missing section differs from one with all defaults
 	entry    func(name value) (fields []field, done func(place)) // a mapping from names to mappings
 	put      func(name string, v value) error                    // a mapping from names to single values
+	putList  func(name value, vs []value) []error                // a mapping from names to lists; returns an error or nil for each value
 	names    string                                              // placeholder for the names in entry and put, such as TIER
 	goodName func(string) error                                  // returns an error for an invalid name in entry and put
 	canon    func() string                                       // canonical text of the value in one, many or put

@@ -36,11 +36,11 @@ func flattenFields(table []field, path []string) []Field {
 			inner, _ := f.entry(value{text: f.names})
 			all = append(all, flattenFields(inner, append(at, f.names))...)
 			continue
-		case f.put != nil:
+		case f.put != nil, f.putList != nil:
 			at = append(at, f.names)
 		}
 		all = append(all, Field{
-			Path: strings.Join(at, "."), Variable: variableName(at), Kind: f.form.kind, List: f.many != nil, Default: f.byDef, Usage: usageOf(f),
+			Path: strings.Join(at, "."), Variable: variableName(at), Kind: f.form.kind, List: f.many != nil || f.putList != nil, Default: f.byDef, Usage: usageOf(f),
 		})
 	}
 	return all

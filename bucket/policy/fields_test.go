@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/bucket/usage"
 )
 
 // others returns, for every field, a value that differs from the one in the full file. The second text is the limit to
 // which the field belongs, if that matters.
 func others() map[string][2]string {
-	return map[string][2]string{
+	all := map[string][2]string{
+		"models.MODEL":    {"x*"},
 		"trusted_proxies": {"10.0.0.0/9"}, "client_header": {"CF-Connecting-IP"}, "ipv6_bits": {"56"},
 		"identities.keys.file": {"/x"}, "identities.keys.header": {"X-Other"},
 		"identities.jwt.header": {"X-Token"}, "identities.jwt.jwks_file": {"/x"}, "identities.jwt.jwks_url": {"http://x"},
@@ -33,8 +35,12 @@ func others() map[string][2]string {
 		"routes.NAME.llm.reserve_at_most": {"3"}, "routes.NAME.cors": {"https://x.com"},
 		"routes.NAME.llm.chars_per_token": {"3"}, "routes.NAME.llm.tokenizer": {"o200k"},
 		"routes.NAME.llm.unknown_paths": {"deny"}, "routes.NAME.llm.include_usage": {"false"},
-		"routes.NAME.llm.weights.MODEL.input": {"3"}, "routes.NAME.llm.weights.MODEL.output": {"3"}, "routes.NAME.llm.weights.MODEL.cached": {"3"},
 	}
+	for k := range usage.Kinds {
+		all["routes.NAME.llm.weights.MODEL."+k.String()] = [2]string{"3"}
+		all["limits.NAME.weights.MODEL."+k.String()] = [2]string{"3", "tokens"}
+	}
+	return all
 }
 
 // Setting the variable that Fields lists for a field changes that field, as an edit of the file would. The new policy
@@ -71,6 +77,10 @@ func TestEveryFieldHasAVariable(t *testing.T) {
 		}
 		name := variableName(path)
 		text := full
+		if path[0] == "models" {
+			text += "models: {default: y}\n"
+			hashes[parsed(t, text, nil).Hash] = "the file with models"
+		}
 		if f.Path == "identities.jwt.jwks_file" {
 			text = strings.Replace(text, "jwks_url:", "#", 1)
 		}
@@ -192,14 +202,18 @@ func TestDefaultsAreValid(t *testing.T) {
 	visit((&draft{decoder: &decoder{}, policy: &Policy{}}).topFields())
 }
 
-// The full file has every field.
+// The full file, whose hash is that of earlier releases, and the file of models have every field between them.
 func TestFullFile(t *testing.T) {
 	full := string(testdata(t, "full.yaml"))
 	root, err := strict.Parse([]byte(full))
 	if err != nil {
 		t.Fatal(err)
 	}
-	there := paths(root, nil)
+	models, err := strict.Parse(testdata(t, "models.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	there := append(paths(root, nil), paths(models, nil)...)
 	for _, f := range Fields() {
 		alternative := f.Path == "identities.jwt.jwks_file" || strings.HasPrefix(f.Path, "routes.NAME.upstream_key.") // to jwks_url, and to a key in headers
 		if !slices.ContainsFunc(there, func(path []string) bool { return fits(f.Path, path) }) && !alternative {

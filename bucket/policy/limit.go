@@ -51,6 +51,7 @@ type Limit struct {
 	tiers    map[string]bucket.Limit // amount by tier, or nil; the zero Limit means unlimited
 	fallback string                  // the key in tiers whose amount applies to all other tiers
 	when     *condition              // nil if the limit always applies
+	weights  weightTable             // empty if those of the route apply
 
 	anonymous string // tier of callers without identity
 }

@@ -34,6 +34,7 @@ func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 		wordField("cold_start", "initial state of a bucket whose former state is lost", &l.ColdStart, bucket.Full, bucket.Empty),
 		scalarField("shadow", "whether the limit only decides, counts and reports, and refuses nothing", form{kind: "bool", boolean: true}, &l.Shadow, "false", strict.YesNo),
 		scalarField("when", "condition in CEL that selects the requests to which the limit applies (default: all requests)", form{kind: "condition"}, &l.when, "", a.compileCondition),
+		weightsField("weights of a model's usage for this limit of llm_tokens, instead of those of the route", &l.weights.main, &l.weights.more),
 	}
 	return table, func(at place) {
 		if err := l.checkFields(); err != nil {
@@ -118,6 +119,8 @@ func (l *Limit) checkFields() error {
 		}
 	}
 	switch {
+	case l.weights.main != nil && l.Unit != LLMTokens:
+		return fmt.Errorf("has weights, and counts %s: want the unit llm_tokens with them", l.Unit)
 	case len(l.parts) > maxParts:
 		return fmt.Errorf("key has %d parts, want at most %d", len(l.parts), maxParts)
 	case l.tiers == nil && l.single == bucket.Limit{}:

@@ -157,7 +157,9 @@ func (p *Policy) whyNoMatch(c comparison, text string) string {
 		return cmp.Or(whyNoStar(c.test, text), p.Identities.whyNoTier(c.test, text))
 	case mcpMethodName:
 		return whyNoMCPMethod(c, text)
-	case "identity.id", "identity.org", "model", mcpToolName:
+	case "model":
+		return cmp.Or(whyNoStar(c.test, text), p.whyNoModel(c.test, text))
+	case "identity.id", "identity.org", mcpToolName:
 		return whyNoStar(c.test, text)
 	}
 	return ""

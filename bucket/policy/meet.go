@@ -103,23 +103,6 @@ func (l *Limit) appendKey(dst []byte, q *request) []byte {
 	return dst
 }
 
-// Weigh returns the weights of a model's tokens.
-func (l *LLM) Weigh(model string) Weights {
-	if w, ok := l.Weights[model]; ok && model != defaultTier {
-		return w
-	}
-	best, most := Weights{PlainWeight, PlainWeight, PlainWeight}, -1
-	if w, ok := l.Weights[defaultTier]; ok {
-		best = w
-	}
-	for name, w := range l.Weights {
-		if begin, ok := strings.CutSuffix(name, "*"); ok && len(begin) > most && strings.HasPrefix(model, begin) {
-			best, most = w, len(begin)
-		}
-	}
-	return best
-}
-
 // Met is the list of limits that apply to a request, with the keys of their buckets. The zero value is empty. A Met
 // that is reused allocates nothing. It is not safe for concurrent use.
 type Met struct {

@@ -64,7 +64,7 @@ func TestParse(t *testing.T) {
 			"default": {Input: 1000, Output: 4000, Cached: 100}, "gpt-4*": {Input: 10_000, Output: 30_000, Cached: 10_000},
 		}},
 	}
-	if diff := cmp.Diff(want, r); diff != "" {
+	if diff := cmp.Diff(want, r, cmp.AllowUnexported(LLM{})); diff != "" {
 		t.Errorf("route (-want +got):\n%s", diff)
 	}
 }
@@ -79,7 +79,7 @@ func TestDefaults(t *testing.T) {
 		Queue: Queue{Wait: 30 * time.Second, Requests: 1000},
 		LLM:   LLM{DefaultMaxTokens: 1024, CharsPerToken: 4, Tokenizer: "chars", UnknownPaths: "count", IncludeUsage: true},
 	}
-	if diff := cmp.Diff(want, *r); diff != "" {
+	if diff := cmp.Diff(want, *r, cmp.AllowUnexported(LLM{})); diff != "" {
 		t.Errorf("route (-want +got):\n%s", diff)
 	}
 	if l.Timeout != 10*time.Minute {

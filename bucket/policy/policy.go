@@ -33,7 +33,8 @@ type Policy struct {
 	// of fields and of lists of names, or on defaults that are written out.
 	Hash uint64
 
-	table table // of Routes
+	table  table // of Routes
+	models modelNames
 }
 
 // A Caller is the sender of a request. The zero value with Anonymous set is a caller without identity.
@@ -63,7 +64,7 @@ type Attributes struct {
 	// Header has the request's headers by canonical names, like an http.Header.
 	Header map[string][]string
 
-	// Host, Method and Path are those of the request. Model is the model that it asks for, or "".
+	// Host, Method and Path are those of the request. Model is the model that it asks for, as Policy.ModelName returns it, or "".
 	Host, Method, Path, Model string
 
 	// Query is the query of the request's URL, without the question mark and not decoded.

@@ -87,7 +87,7 @@ func typeOf(f field) string {
 	if f.form.words != nil {
 		kind = "`" + strings.Join(f.form.words, "`, `") + "`"
 	}
-	if f.many != nil {
+	if f.many != nil || f.putList != nil {
 		return "list: " + kind
 	}
 	if slices.Contains([]string{"duration", "number", "size"}, kind) {

@@ -3,6 +3,8 @@ package policy
 import (
 	"net/url"
 	"time"
+
+	"github.com/noriahq/noria/bucket/usage"
 )
 
 // A Kind is the protocol of a route's requests.
@@ -125,8 +127,8 @@ type LLM struct {
 	// Tokenizer selects how estimates count prompts: "chars" (the default), "o200k" or "cl100k".
 	Tokenizer string
 
-	// UnknownPaths is the rule for calls at paths whose cost is unknown: "count" (the default) charges the usage in the
-	// answer, "deny" refuses the call, and "allow" charges nothing.
+	// UnknownPaths is the rule for calls at paths whose cost is unknown: "count" (the default) reserves by the size of the body
+	// and charges the usage in the answer, "deny" refuses the call, and "allow" charges nothing.
 	UnknownPaths string
 
 	// IncludeUsage makes the gateway add stream_options to OpenAI's streams, so that upstreams report usage, if a limit
@@ -137,6 +139,8 @@ type LLM struct {
 	// Weights are the weights of models by name. "default" stands for all other models. If a model's own name is
 	// missing, the longest matching name with * at its end counts. Weigh implements this.
 	Weights map[string]Weights
+
+	moreWeights map[string]usage.Weights // see weightTable.more
 }
 
 // Weights are the costs of a model's tokens in thousandths: with 1000 a token costs one token of the limit.

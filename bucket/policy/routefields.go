@@ -159,14 +159,11 @@ func (a *draft) llmFields(r *Route) ([]field, func(place)) {
 		newerField(scalarField("reserve_at_most", "most tokens reserved for an answer, even if the request asks for more; further tokens are charged afterwards (default: no bound)", integerForm(1, maxTokens), &l.ReserveAtMost, "", strict.Whole[int64](1, maxTokens)), "0"),
 		scalarField("chars_per_token", "characters of a prompt that count as one token before the upstream has counted", integerForm(1, 100), &l.CharsPerToken, "4", strict.Whole[int64](1, 100)),
 		wordField("tokenizer", "how a prompt is estimated, by characters or by one of OpenAI's tokenizers", &l.Tokenizer, "chars", "o200k", "cl100k"),
-		newerField(wordField("unknown_paths", "calls whose cost cannot be estimated from their path: charge the usage that the answer reports, refuse them, or charge nothing",
+		newerField(wordField("unknown_paths", "calls at unknown paths: reserve by the size of the body and charge the reported usage, refuse them, or charge nothing",
 			&l.UnknownPaths, "count", "deny", "allow"), "count"),
 		newerField(scalarField("include_usage", "add stream_options to streams whose tokens are counted, so that the upstream reports usage",
 			form{kind: "bool", boolean: true}, &l.IncludeUsage, "true", strict.YesNo), "true"),
-		{
-			name: "weights", usage: "weights of a model's tokens; a model without its own has those of the longest matching name with * at its end, or of default",
-			names: "MODEL", goodName: isModel, entry: func(model value) ([]field, func(place)) { return l.weightFields(model.text) },
-		},
+		weightsField("weights of a model's usage; a model without its own has those of the longest matching name with * at its end, or of default", &l.Weights, &l.moreWeights),
 	}
 	return table, func(at place) {
 		if !r.Kind.hasTokens() {
@@ -177,54 +174,6 @@ func (a *draft) llmFields(r *Route) ([]field, func(place)) {
 
 // maxTokens is the maximum number of output tokens that can be reserved.
 const maxTokens = 100_000_000
-
-// isModel returns an error if s cannot be the name of a model, or a pattern with * at its end.
-func isModel(s string) error {
-	if strings.Contains(strings.TrimSuffix(s, "*"), "*") {
-		return errors.New("want * at the end only")
-	}
-	return isLabel(s)
-}
-
-// weightFields returns the table of a model's weights.
-func (l *LLM) weightFields(model string) ([]field, func(place)) {
-	w := &Weights{Cached: unsetWeight}
-	f := form{kind: "weight", pattern: weightPattern}
-	table := []field{
-		scalarField("input", "limit's tokens for each token of the prompt", f, &w.Input, "1", parseWeight),
-		scalarField("output", "limit's tokens for each token of the answer", f, &w.Output, "1", parseWeight),
-		scalarField("cached", "limit's tokens for each token of the prompt that the upstream had in its cache (default: as input)", f, &w.Cached, "", parseWeight),
-	}
-	return table, func(place) {
-		if w.Cached == unsetWeight {
-			w.Cached = w.Input
-		}
-		if l.Weights == nil {
-			l.Weights = map[string]Weights{}
-		}
-		l.Weights[model] = *w
-	}
-}
-
-// unsetWeight stands for a weight that the file does not have.
-const unsetWeight = -1
-
-// weightPattern matches a weight.
-const weightPattern = `^[0-9]{1,3}(\.[0-9]{1,3})?$`
-
-// parseWeight parses a weight and returns it in thousandths.
-func parseWeight(s string) (int64, error) {
-	bad := errors.New("want a number from 0 to 999 with three digits after the point at most, such as 1 or 0.25")
-	whole, part, point := strings.Cut(s, ".")
-	if len(whole) < 1 || len(whole) > 3 || len(part) > 3 || point && part == "" {
-		return 0, bad
-	}
-	n, err := strconv.ParseUint(whole+part+"000"[len(part):], 10, 31)
-	if err != nil {
-		return 0, bad
-	}
-	return int64(n), nil
-}
 
 // parseHost parses the name of a host, or *. followed by one.
 func parseHost(s string) (string, error) {

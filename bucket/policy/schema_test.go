@@ -71,6 +71,9 @@ func fieldSchema(f field) *schema {
 		s = &schema{Type: []string{"object", "null"}, Additional: entry}
 	case f.put != nil:
 		s = &schema{Type: []string{"object"}, Additional: valueSchema(f.form)}
+	case f.putList != nil:
+		one := valueSchema(f.form)
+		s = &schema{Type: []string{"object", "null"}, Additional: &schema{AnyOf: []*schema{one, {Type: []string{"array"}, Items: one, MaxItems: maxItems}}}}
 	case f.many != nil:
 		one := valueSchema(f.form)
 		s = &schema{AnyOf: []*schema{one, {Type: []string{"array"}, Items: one, MaxItems: maxItems}}}

@@ -95,6 +95,8 @@ func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
 		encoded = appendHash(nil, value)
 	case requestHost:
 		encoded = appendPart(nil, markValue, plainHost(value))
+	case partModel:
+		encoded = appendPart(nil, markValue, p.ModelName(value))
 	case requestPath:
 		encoded = appendPart(nil, markValue, plainPath(value))
 	default:
