@@ -62,6 +62,10 @@ type Request struct {
 	// Attributes are those of the request, with its caller. An adapter that reads the body adds the model.
 	Attributes policy.Attributes
 
+	// Models are the models that the request names, as policy.Policy.ModelName returns them, the main one first. Resolve refuses
+	// more than 16, and sets Attributes.Model to the first. If there are none, Attributes.Model counts.
+	Models []string
+
 	// Verdict has the limits that Resolve found, each with a cost of 1. An adapter that counts other units changes the costs.
 	Verdict verdict.Verdict
 
@@ -70,6 +74,7 @@ type Request struct {
 	unknown error // why the caller is not known
 	met     policy.Met
 	keys    []string
+	ends    []int // for each of Models, the end of its limits in met; empty if all limits apply to all models
 }
 
 // Identify begins a request with the attributes a on a route of v.Policy, and finds its caller by the credentials in r. The error is
@@ -100,12 +105,17 @@ func (q *Request) sender() telemetry.Who {
 
 // Resolve replaces q.Verdict by one with the limits of the request. On a route of kind MCP these are the limits of all the given
 // messages. The error is not nil if the request needs credentials that it does not have, or if they cannot be checked. The verdict
-// is a refusal then.
+// is a refusal then, and also if the request names too many models. A bucket that several of q.Models share is in the verdict once.
+// Resolve may be called again, with other models.
 func (q *Request) Resolve(ctx context.Context, messages ...policy.Message) error {
 	q.resetMet()
 	var undecided error
 	switch {
 	case q.unknown != nil:
+	case len(q.Models) > maxModels:
+		return q.refuseModels()
+	case len(q.Models) > 0:
+		undecided = q.meetModels()
 	case len(messages) == 0:
 		undecided = q.route.Meet(&q.Attributes, &q.met)
 	default:
@@ -143,6 +153,7 @@ func (q *Request) meetEarly() {
 // resetMet empties q.met, and gives it the overrides in force.
 func (q *Request) resetMet() {
 	q.met.Reset()
+	q.ends = q.ends[:0]
 	q.met.Overrides = q.version.currentOverrides()
 }
 
@@ -157,6 +168,9 @@ func (q *Request) conclude() error {
 	switch {
 	case err == nil:
 		q.addLimits(false)
+		if len(q.ends) > 1 && len(q.Verdict.Limits) > cluster.MaxChecks {
+			return q.refuseModels()
+		}
 	case errors.Is(err, cluster.ErrNotReady):
 		q.Verdict.Unknown = problem.Unchecked(err)
 	case errors.Is(err, identity.ErrUnavailable):
@@ -192,8 +206,12 @@ func (q *Request) addLimits(byAddress bool) {
 		if byAddress && !q.countsByAddress(i) {
 			continue
 		}
+		models := q.modelsOf(i)
+		if len(q.ends) > 1 && q.mergeLimit(key, models) {
+			continue
+		}
 		q.Verdict.Limits = append(q.Verdict.Limits, verdict.Limit{
-			Name: l.Name, Unit: units[l.Unit], Shadow: l.Shadow, Blocks: amount.Window == bucket.DenyAll && q.met.IsOverridden(i),
+			Name: l.Name, Models: models, Unit: units[l.Unit], Shadow: l.Shadow, Blocks: amount.Window == bucket.DenyAll && q.met.IsOverridden(i),
 			Request: bucket.Request{Key: key, Limit: amount, Cost: 1, OnLost: l.OnLost, Durability: l.Durability, ColdStart: l.ColdStart},
 		})
 	}
@@ -204,5 +222,5 @@ func (q *Request) Reset() {
 	q.met.Reset()
 	q.Verdict.Reset()
 	clear(q.keys)
-	*q = Request{Verdict: q.Verdict, met: q.met, keys: q.keys[:0]}
+	*q = Request{Verdict: q.Verdict, met: q.met, keys: q.keys[:0], ends: q.ends[:0]}
 }

@@ -52,6 +52,9 @@ type Limit struct {
 	Shadow  bool // the limit decides and counts, but never refuses
 	Request bucket.Request
 
+	// Models has bit i set if the limit applies to admit.Request.Models[i]. For a request without that list, admit sets bit 0.
+	Models uint32
+
 	// Blocks is set if an override denies everything. Such a limit also refuses a request that costs nothing.
 	Blocks bool
 

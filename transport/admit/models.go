@@ -1,0 +1,66 @@
+package admit
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/verdict"
+)
+
+// maxModels is the maximum length of Request.Models.
+const maxModels = 16
+
+// errModels is the error for a request with more models than maxModels, or with more buckets than one check takes.
+var errModels = errors.New("the request names more models than its limits can be checked for; name fewer fallbacks or tools with a model")
+
+// LimitNamed returns the limit of the request's route that has the given name, or nil. The route has each limit of q.Verdict.
+func (q *Request) LimitNamed(name string) *policy.Limit {
+	for _, l := range q.route.Limits {
+		if l.Name == name {
+			return l
+		}
+	}
+	return nil
+}
+
+// meetModels fills q.met with the limits of each of q.Models. The error is that of policy.Route.Meet.
+func (q *Request) meetModels() (undecided error) {
+	for _, model := range q.Models {
+		q.Attributes.Model = model
+		undecided = errors.Join(undecided, q.route.Meet(&q.Attributes, &q.met))
+		q.ends = append(q.ends, q.met.Len())
+	}
+	q.Attributes.Model = q.Models[0]
+	return undecided
+}
+
+// modelsOf returns verdict.Limit.Models for the i-th limit in q.met.
+func (q *Request) modelsOf(i int) uint32 {
+	if len(q.ends) == 0 {
+		return 1<<max(1, len(q.Models)) - 1
+	}
+	model, _ := slices.BinarySearch(q.ends, i+1)
+	return 1 << model
+}
+
+// mergeLimit adds models to the limit of the verdict that has the given key, and reports whether there is one.
+func (q *Request) mergeLimit(key string, models uint32) bool {
+	for i := range q.Verdict.Limits {
+		if l := &q.Verdict.Limits[i]; l.Request.Key == key {
+			l.Models |= models
+			return true
+		}
+	}
+	return false
+}
+
+// refuseModels replaces q.Verdict by the refusal of a request with too many models, and returns errModels.
+func (q *Request) refuseModels() error {
+	q.Verdict.Reset()
+	q.Verdict.Recorder = verdict.Recorder{Traffic: q.version.traffic, Who: q.sender()}
+	q.Verdict.Unknown = problem.New("bad-request", http.StatusBadRequest, "The request names too many models", errModels.Error())
+	return errModels
+}
