@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/metrics/figures"
 )
@@ -15,10 +16,14 @@ const (
 	// may send any text for both.
 	maxTallies = 200
 
+	// maxKindTallies is the number of combinations of model, tier and service tier on one route after which new ones are
+	// counted under the service tier otherName.
+	maxKindTallies = 2 * maxTallies
+
 	// maxTalliedRoutes is the maximum number of routes that are counted separately. Each new policy may bring other routes.
 	maxTalliedRoutes = 100
 
-	// longestTallied is the length, in bytes, of the longest name of a model or tier that is counted separately.
+	// longestTallied is the length, in bytes, of the longest name of a model, tier or path that is counted separately.
 	longestTallied = 128
 
 	// otherName is the name under which everything else is counted.
@@ -30,48 +35,94 @@ const (
 // is "other" after the first 100 routes.
 type Tokens = figures.Tokens
 
-// tokenTallies count the tokens of all calls.
+// tokenTallies count the usage of all calls, and the calls whose usage the gateway did not see.
 type tokenTallies struct {
-	mu       sync.Mutex
-	counters map[string]map[tallyKey]*Tokens // by route; guarded by mu
+	mu     sync.Mutex
+	routes map[string]*routeTallies // guarded by mu
+}
+
+// routeTallies are the counters of one route.
+type routeTallies struct {
+	tokens map[tallyKey]*Tokens
+	kinds  map[kindsKey]*usage.Counts
+	paths  map[string]map[unreported]uint64 // by the result of pathPattern
 }
 
 // tallyKey is the key of a route's Tokens.
 type tallyKey struct{ model, tier string }
 
-// add counts a call with the usage u.
-func (t *tokenTallies) add(route, model, tier string, u llm.Usage) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	sum := t.counterOf(route, tallyKey{shortName(model), shortName(tier)})
-	sum.Calls++
-	sum.Input += uint64(max(u.Input, 0))
-	sum.Cached += uint64(max(u.Cached, 0))
-	sum.Output += uint64(max(u.Output, 0))
+// kindsKey is the key of a route's usage by kind.
+type kindsKey struct {
+	tallyKey
+	serviceTier string
 }
 
-// counterOf returns the counter for calls on route with k. The caller holds mu.
-func (t *tokenTallies) counterOf(route string, k tallyKey) *Tokens {
-	if t.counters == nil {
-		t.counters = map[string]map[tallyKey]*Tokens{}
+// add counts a call with the usage u.
+func (t *tokenTallies) add(route, model, tier string, u llm.Usage) {
+	cached := max(u.Cached, 0)
+	c := usage.Counts{usage.Input: max(u.Input, cached) - cached, usage.Cached: cached, usage.Output: max(u.Output, 0)}
+	t.addUsage(route, model, tier, "", &c, true)
+}
+
+// addUsage counts the usage c. It also counts a call if isCall is true, which it must be at most once for each call.
+func (t *tokenTallies) addUsage(route, model, tier, serviceTier string, c *usage.Counts, isCall bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := t.talliesOf(route)
+	sum := r.tokensOf(tallyKey{shortName(model), shortName(tier)})
+	if isCall {
+		sum.Calls++
 	}
-	all := t.counters[route]
-	if all == nil {
-		if len(t.counters) >= maxTalliedRoutes && route != otherName {
-			return t.counterOf(otherName, k)
+	sum.Input += uint64(c.InputTokens())
+	sum.Cached += uint64(c[usage.Cached])
+	sum.Output += uint64(c.OutputTokens())
+	if *c != (usage.Counts{}) {
+		r.kindsOf(kindsKey{tallyKey{sum.Model, sum.Tier}, shortName(serviceTier)}).Add(c)
+	}
+}
+
+// talliesOf returns the counters of route. The caller holds mu.
+func (t *tokenTallies) talliesOf(route string) *routeTallies {
+	if t.routes == nil {
+		t.routes = map[string]*routeTallies{}
+	}
+	route = keyWithin(t.routes, maxTalliedRoutes, route, otherName)
+	if t.routes[route] == nil {
+		t.routes[route] = &routeTallies{
+			tokens: map[tallyKey]*Tokens{}, kinds: map[kindsKey]*usage.Counts{}, paths: map[string]map[unreported]uint64{},
 		}
-		all = map[tallyKey]*Tokens{}
-		t.counters[route] = all
 	}
-	sum := all[k]
-	if sum == nil {
-		if rest := (tallyKey{otherName, otherName}); len(all) >= maxTallies && k != rest {
-			return t.counterOf(route, rest)
-		}
-		sum = &Tokens{Route: route, Model: k.model, Tier: k.tier}
-		all[k] = sum
+	return t.routes[route]
+}
+
+// tokensOf returns the counter of tokens for k. Its Route is not set.
+func (r *routeTallies) tokensOf(k tallyKey) *Tokens {
+	k = keyWithin(r.tokens, maxTallies, k, tallyKey{otherName, otherName})
+	if r.tokens[k] == nil {
+		r.tokens[k] = &Tokens{Model: k.model, Tier: k.tier}
 	}
-	return sum
+	return r.tokens[k]
+}
+
+// kindsOf returns the counter of usage by kind for k, whose model and tier are a key of r.tokens. Beyond the bound only the
+// service tier is replaced, so that both counters agree on each model and tier.
+func (r *routeTallies) kindsOf(k kindsKey) *usage.Counts {
+	k = keyWithin(r.kinds, maxKindTallies, k, kindsKey{k.tallyKey, otherName})
+	if r.kinds[k] == nil {
+		r.kinds[k] = new(usage.Counts)
+	}
+	return r.kinds[k]
+}
+
+// keyWithin returns key if m has it or has fewer than bound entries. Otherwise it returns rest.
+func keyWithin[K comparable, V any](m map[K]V, bound int, key, rest K) K {
+	if len(m) < bound {
+		return key
+	}
+	if _, ok := m[key]; ok {
+		return key
+	}
+	return rest
 }
 
 // shortName returns name, or otherName if it is too long.
@@ -87,13 +138,39 @@ func (g *Gateway) Tokens() []Tokens {
 	g.tokens.mu.Lock()
 	defer g.tokens.mu.Unlock()
 	var all []Tokens
-	for _, sums := range g.tokens.counters {
-		for _, sum := range sums {
-			all = append(all, *sum)
+	for route, r := range g.tokens.routes {
+		for _, sum := range r.tokens {
+			one := *sum
+			one.Route = route
+			all = append(all, one)
 		}
 	}
 	slices.SortFunc(all, func(a, b Tokens) int {
 		return cmp.Or(cmp.Compare(a.Route, b.Route), cmp.Compare(a.Model, b.Model), cmp.Compare(a.Tier, b.Tier))
+	})
+	return all
+}
+
+// Usage returns the usage of language models since New, sorted by route, model, tier, service tier and the name of the kind.
+// It omits kinds that did not occur.
+func (g *Gateway) Usage() []figures.Usage {
+	var all []figures.Usage
+	g.tokens.mu.Lock()
+	for route, r := range g.tokens.routes {
+		for k, counts := range r.kinds {
+			for kind := range usage.Kinds {
+				if n := counts[kind]; n > 0 {
+					all = append(all, figures.Usage{
+						Route: route, Model: k.model, Tier: k.tier, ServiceTier: k.serviceTier, Kind: kind.String(), Amount: uint64(n),
+					})
+				}
+			}
+		}
+	}
+	g.tokens.mu.Unlock()
+	slices.SortFunc(all, func(a, b figures.Usage) int {
+		return cmp.Or(cmp.Compare(a.Route, b.Route), cmp.Compare(a.Model, b.Model), cmp.Compare(a.Tier, b.Tier),
+			cmp.Compare(a.ServiceTier, b.ServiceTier), cmp.Compare(a.Kind, b.Kind))
 	})
 	return all
 }

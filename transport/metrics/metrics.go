@@ -35,6 +35,9 @@ type Moment struct {
 	Ports     []Port           // open ones
 
 	Certificates []Certificate // that the node uses
+
+	Usage      []figures.Usage      // of the gateway
+	Unreported []figures.Unreported // of the gateway
 }
 
 // Reloads counts how often a file was read again.

@@ -16,6 +16,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 
+	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/transport/certs"
@@ -44,6 +45,9 @@ func everything() *metrics.Moment {
 		Ports:     []metrics.Port{{Name: "api", ConnStats: shed.ConnStats{Open: 1}}},
 
 		Certificates: []metrics.Certificate{{Setting: "peer-cert", Lifetime: certs.Lifetime{File: "a\xff.crt", Ends: time.Now()}}},
+
+		Usage:      []figures.Usage{{Route: "chat", Model: "m", Tier: "free", ServiceTier: "flex", Kind: "reasoning", Amount: 7}},
+		Unreported: []figures.Unreported{{Route: "chat", Path: "/v1/jobs/*", Reason: "uncounted", Calls: 2}},
 	}
 }
 
@@ -143,6 +147,37 @@ Other scrapers get the buckets.
 const after = `Go's client library adds its own metrics: ` + "`go_*`" + ` and ` + "`process_*`" + `.
 
 There are a dashboard and alerts for these metrics in ` + "`cmd/noria/deploy/grafana`" + ` and ` + "`cmd/noria/deploy/prometheus`" + `.
+
+## Usage of language models
+
+` + "`noria_llm_usage_total`" + ` has the same tokens as ` + "`noria_llm_tokens_total`" + `, in finer kinds, so do not add the two. A series appears when its
+kind first occurs. Once a route has 400 combinations of model, tier and service tier, new ones have the service tier ` + "`other`" + `.
+
+| kind | counts |
+|---|---|
+| ` + "`input`" + `, ` + "`output`" + ` | tokens of no other kind |
+| ` + "`cached`" + ` | input tokens that were read from a cache |
+| ` + "`cache_write`" + `, ` + "`cache_write_long`" + ` | input tokens that were written to a cache: for minutes, or for an hour or more |
+| ` + "`audio_input`" + `, ` + "`audio_output`" + ` | tokens of sound |
+| ` + "`reasoning`" + ` | output tokens of reasoning |
+| ` + "`seconds`" + ` | seconds of sound or video |
+| ` + "`images`" + ` | images that a model made |
+| ` + "`searches`" + ` | searches that the provider ran |
+
+## Calls without reported usage
+
+In ` + "`noria_llm_unreported_total`" + `, a path has a star in place of each part that looks like an ID or the name of a model, as in
+` + "`/v1beta/models/*:predict`" + `. After 50 paths of a route, further ones are ` + "`other`" + `, and so is a path of more than 128 bytes.
+
+| reason | what happened | charge | alert |
+|---|---|---|---|
+| ` + "`estimated`" + ` | A whole answer had no usage. | an estimate | yes |
+| ` + "`uncounted`" + ` | The call ended without usage. | nothing | yes |
+| ` + "`unrecorded`" + ` | The gateway could not remember or look up an object that outlives its call, such as a background response. | its usage may be missed | yes |
+| ` + "`interrupted`" + ` | The call ended before its usage came, for example because the client left. | what had passed | no |
+| ` + "`pending`" + ` | The call started work in the background. | an estimate, until its usage passes the gateway | no |
+
+The alert is ` + "`NoriaUsageNotReported`" + `. It fires when all gateways together count three calls in an hour with the same route, path and reason.
 `
 
 // Every metric has a help text of one sentence. Its labels are names that need no quotes in PromQL.
@@ -194,4 +229,31 @@ func TestTokens(t *testing.T) {
 		return
 	}
 	t.Error("no tokens are exported")
+}
+
+// Usage by kind and calls without reported usage are exported with each value under its own label.
+func TestUsageAndUnreported(t *testing.T) {
+	var page bytes.Buffer
+	for _, f := range gather(t) {
+		if _, err := expfmt.MetricFamilyToText(&page, f); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, want := range []string{
+		`noria_llm_usage_total{kind="reasoning",model="m",route="chat",service_tier="flex",tier="free"} 7`,
+		`noria_llm_unreported_total{path="/v1/jobs/*",reason="uncounted",route="chat"} 2`,
+	} {
+		if !strings.Contains(page.String(), want+"\n") {
+			t.Errorf("no line %s in\n%s", want, page.String())
+		}
+	}
+}
+
+// The page explains every kind of usage.
+func TestPageHasKinds(t *testing.T) {
+	for k := range usage.Kinds {
+		if !strings.Contains(after, "`"+k.String()+"`") {
+			t.Errorf("the page does not explain the kind %s", k)
+		}
+	}
 }

@@ -106,6 +106,16 @@ func tokensTable() []Metric {
 				put(float64(t.Output), t.Route, t.Model, t.Tier, "output")
 			}
 		}),
+		counters("noria_llm_usage_total", "Usage of language models, as upstreams report it or else as estimated, by route, model, tier of the caller, service tier of the provider, and kind. Kinds do not overlap; they count tokens, except for seconds, images and searches.", append(labels, "service_tier", "kind"), func(m *Moment, put put) {
+			for _, u := range m.Usage {
+				put(float64(u.Amount), u.Route, u.Model, u.Tier, u.ServiceTier, u.Kind)
+			}
+		}),
+		counters("noria_llm_unreported_total", "Calls to language models whose usage the gateway did not see, by route, path and reason: estimated, uncounted, unrecorded, interrupted or pending.", []string{"route", "path", "reason"}, func(m *Moment, put put) {
+			for _, u := range m.Unreported {
+				put(float64(u.Calls), u.Route, u.Path, u.Reason)
+			}
+		}),
 	}
 }
 

@@ -25,6 +25,30 @@ type Tokens struct {
 	Output        uint64
 }
 
+// Usage has the amount of one kind of usage of language models. Route, Model and Tier are as in Tokens.
+type Usage struct {
+	Route, Model, Tier string
+
+	// ServiceTier is the provider's class of service, such as "priority", or "" if a call has none. It is "other" for names of
+	// more than 128 bytes, and for further combinations of model, tier and service tier once a route has 400.
+	ServiceTier string
+
+	Kind   string // the name of a usage.Kind; kinds do not overlap
+	Amount uint64 // tokens, seconds, images or searches, by Kind
+}
+
+// Unreported has the number of calls to language models whose usage the gateway did not see, for one route, path and reason.
+type Unreported struct {
+	Route string // as in Tokens
+
+	// Path has "*" in place of IDs and names of models. It is "other" if it would have more than 128 bytes, and for further
+	// paths once a route has 50.
+	Path string
+
+	Reason string // estimated, uncounted, interrupted, pending or unrecorded; see docs/reference/metrics.md
+	Calls  uint64
+}
+
 // Hits has the counts of one limit of Envoy's rate limit service; see rls.Count.
 type Hits struct {
 	Rule string // the Rule.Metric of package descriptors

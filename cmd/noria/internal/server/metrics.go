@@ -16,6 +16,7 @@ func (s *Server) moment() *metrics.Moment {
 	if g := s.gateway; g != nil {
 		stats := g.Stats()
 		m.Gateway, m.Tokens = &stats, g.Tokens()
+		m.Usage, m.Unreported = g.Usage(), g.Unreported()
 	}
 	if r := s.reload; r != nil {
 		m.Reloads = &metrics.Reloads{OK: r.good.Load(), Refused: r.bad.Load(), Stale: r.stale.Load()}
