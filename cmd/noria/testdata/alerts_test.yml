@@ -138,3 +138,40 @@ tests:
           - {labels: '{alertname="NoriaCertificateEnded", severity="critical"}', value: 1}
           - {labels: '{alertname="NoriaShedding", severity="critical"}', value: 1}
           - {labels: '{alertname="NoriaConnectionsRefused", severity="warning"}', value: 1}
+
+  # Stray calls without usage raise no alert, and neither do ordinary reasons.
+  - interval: 1m
+    input_series:
+      - {series: 'noria_llm_unreported_total{job="noria",instance="a",route="chat",path="/v1/stray",reason="uncounted"}', values: _x70 1x130}
+      - {series: 'noria_llm_unreported_total{job="noria",instance="a",route="chat",path="/v1/twice",reason="estimated"}', values: _x10 1x89 2x9 3x90}
+      - {series: 'noria_llm_unreported_total{job="noria",instance="a",route="chat",path="/v1/chat/completions",reason="interrupted"}', values: 1+9x200}
+      - {series: 'noria_llm_unreported_total{job="noria",instance="a",route="chat",path="/v1/responses",reason="pending"}', values: 1+9x200}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS[200m])', eval_time: 200m, exp_samples: []}
+
+  # Old calls do not count again after a gap in the scrapes.
+  - interval: 1m
+    input_series:
+      - {series: 'noria_llm_unreported_total{job="noria",instance="a",route="chat",path="/v1/mended",reason="uncounted"}', values: 500x70 stale _x20 500x110}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS[130m])', eval_time: 200m, exp_samples: []}
+
+  # A call every 15 minutes raises the alert: in an old series, in a new one, and if each call is the first at its gateway.
+  # So does a burst that has ended before the first scrape of its series.
+  - interval: 1m
+    input_series:
+      - {series: 'noria_llm_unreported_total{job="noria",instance="a",route="chat",path="/v1/old",reason="estimated"}', values: 1x129 2x14 3x14 4x90}
+      - {series: 'noria_llm_unreported_total{job="noria",instance="a",route="chat",path="/v1/new",reason="unrecorded"}', values: _x130 1x14 2x14 3x90}
+      - {series: 'noria_llm_unreported_total{job="noria",instance="a",route="chat",path="/v1/jobs/*",reason="uncounted"}', values: _x130 1x5 stale}
+      - {series: 'noria_llm_unreported_total{job="noria",instance="b",route="chat",path="/v1/jobs/*",reason="uncounted"}', values: _x145 1x105}
+      - {series: 'noria_llm_unreported_total{job="noria",instance="c",route="chat",path="/v1/jobs/*",reason="uncounted"}', values: _x160 1x90}
+      - {series: 'noria_llm_unreported_total{job="noria",instance="a",route="chat",path="/v1/burst",reason="uncounted"}', values: _x150 40x100}
+    promql_expr_test:
+      - expr: count by (alertname, severity, route, path) (ALERTS{alertstate="firing"})
+        eval_time: 170m
+        exp_samples:
+          - {labels: '{alertname="NoriaUsageNotReported", severity="warning", route="chat", path="/v1/old"}', value: 1}
+          - {labels: '{alertname="NoriaUsageNotReported", severity="warning", route="chat", path="/v1/new"}', value: 1}
+          - {labels: '{alertname="NoriaUsageNotReported", severity="warning", route="chat", path="/v1/jobs/*"}', value: 1}
+          - {labels: '{alertname="NoriaUsageNotReported", severity="warning", route="chat", path="/v1/burst"}', value: 1}
+      - {expr: ALERTS, eval_time: 215m, exp_samples: []}

@@ -84,6 +84,20 @@ groups:
           summary: "A client of {{ $labels.job }} keeps getting the error {{ $labels.code }} at {{ $labels.way }}"
           description: "A retry does not mend this error, and many clients admit their request after it. So a limit may be off, however few its requests are."
           runbook: "Search the nodes' logs for: request not judged. Each node logs the first error of a kind, with the way out."
+      # A series starts at 1, which increase() does not count. So a series that is younger than an hour counts with its value.
+      - alert: NoriaUsageNotReported
+        expr: |
+          round(sum by (job, route, path, reason) (
+            (max_over_time(noria_llm_unreported_total{reason=~"estimated|uncounted|unrecorded"}[1h])
+              unless max_over_time(noria_llm_unreported_total[1h] offset 1h))
+            or increase(noria_llm_unreported_total{reason=~"estimated|uncounted|unrecorded"}[1h])
+          )) >= 3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} calls to {{ $labels.path }} on the route {{ $labels.route }} were {{ $labels.reason }} in the last hour"
+          description: "The gateway did not see their usage, so limits and budgets may differ from the provider's bill."
+          runbook: "estimated, uncounted: call the path and look for usage in the answer. If it has none, let the upstream report it, or limit the path by requests. If it has some, report the answer's form to Noria's maintainers. unrecorded: see NoriaPeerUnreachable and NoriaNodeDown at the same time."
       - alert: NoriaChecksSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(noria_check_duration_seconds_bucket{path="forwarded"}[5m]))) > 0.025
         for: 10m
