@@ -222,5 +222,6 @@ func (q *Request) Reset() {
 	q.met.Reset()
 	q.Verdict.Reset()
 	clear(q.keys)
-	*q = Request{Verdict: q.Verdict, met: q.met, keys: q.keys[:0], ends: q.ends[:0]}
+	clear(q.Models)
+	*q = Request{Models: q.Models[:0], Verdict: q.Verdict, met: q.met, keys: q.keys[:0], ends: q.ends[:0]}
 }

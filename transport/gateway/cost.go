@@ -11,6 +11,9 @@ import (
 
 // nameModels gives the request the policy's names of all models that the call names, the main one first.
 func (x *exchange) nameModels() {
+	if _, speaks := x.site.speaksLLM(); !speaks {
+		return
+	}
 	q, p := &x.request, x.rules.Policy
 	q.Models = q.Models[:0]
 	if x.call.Model != "" || len(x.call.Models) == 0 {
@@ -29,7 +32,7 @@ func (x *exchange) model() string { return x.request.Attributes.Model }
 
 // weightsOf returns the weights of a model under l, and reports whether the policy has an entry for that model.
 func (x *exchange) weightsOf(l *verdict.Limit, model string) (usage.Weights, bool) {
-	return x.site.route.WeightsOf(x.site.limits[l.Name], model)
+	return x.site.route.WeightsOf(x.request.LimitNamed(l.Name), model)
 }
 
 // mostCost returns the cost of c under l with the dearest of the models to which l applies. isFree is true if all of these are free.
@@ -97,4 +100,27 @@ func (x *exchange) tokenCost(l *verdict.Limit, r *llm.Result) int64 {
 		total.Add(&w, &p.Counts)
 	}
 	return total.Cost()
+}
+
+// countUsage adds r, the result of the call, to the gateway's counters. A counter cannot fall, so that of kinds waits for the usage
+// of background work and leaves its estimate out.
+func (x *exchange) countUsage(r *llm.Result) {
+	route, tallies := x.site.route.Name, &x.gateway.tokens
+	if x.call.Endpoint != llm.Other || len(r.Parts) > 0 {
+		name, _ := x.makerOf(r, &llm.Part{})
+		tallies.addUsage(route, name, x.tier(), "", &usage.Counts{}, &usage.Counts{}, true)
+	}
+	for i := range r.Parts {
+		p := &r.Parts[i]
+		name, _ := x.makerOf(r, p)
+		byKind := &p.Counts
+		if r.Basis == llm.Pending && x.site.countsTokens {
+			byKind = &usage.Counts{}
+		}
+		tallies.addUsage(route, name, x.tier(), r.ServiceTier, &p.Counts, byKind, false)
+	}
+	reasons := [...]unreported{llm.Estimated: estimated, llm.Interrupted: interrupted, llm.Pending: pending, llm.Uncounted: uncounted}
+	if why := reasons[r.Basis]; why != "" {
+		tallies.addUnreported(route, x.request.Attributes.Path, why)
+	}
 }

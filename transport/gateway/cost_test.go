@@ -59,11 +59,11 @@ func TestClientLeavesStream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newScripted(t, "", "one: {unit: concurrency, limit: 1}", "limits: [tokens, one]")
 		const path = "/v1/chat/completions"
-		body, text := chat(9000, `,"stream":true`), events(`{"choices":[{"delta":{"content":"abcdefgh"}}]}`)
-		finish, usage := events(`{"choices":[{"delta":{},"finish_reason":"stop"}]}`), events(`{"choices":[],"usage":`+used(10, 7990)+`}`)
+		body, text := chat(9000, `,"stream":true`), sse(`{"choices":[{"delta":{"content":"abcdefgh"}}]}`)
+		finish, usage := sse(`{"choices":[{"delta":{},"finish_reason":"stop"}]}`), sse(`{"choices":[],"usage":`+used(10, 7990)+`}`)
 		s.leaveAfter(2, path, body, text, finish, pause, pause, pause, usage)
 		s.want("leaving at finish_reason", 8000)
-		s.leaveAfter(1, "/v9/dreams", `{}`, events(`{"bit":"the end"}`), pause, events(`{"usage":`+used(10, 990)+`}`))
+		s.leaveAfter(1, "/v9/dreams", `{}`, sse(`{"bit":"the end"}`), pause, sse(`{"usage":`+used(10, 990)+`}`))
 		s.want("leaving an unknown API at its last text", 9000)
 		s.leaveAfter(1, path, body, text, pause, text+finish+usage)
 		s.want("leaving in the middle", 9007)

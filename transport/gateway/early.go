@@ -53,7 +53,7 @@ func (x *exchange) isEarly(r *http.Request, l *verdict.Limit) bool {
 	case l.Shadow, b.Queue > 0:
 		return false
 	case l.Unit == verdict.Tokens:
-		return whole && x.costsTokens(r, x.site.limits[l.Name])
+		return whole && x.costsTokens(r, x.request.LimitNamed(l.Name))
 	case l.Unit == verdict.Bytes:
 		return whole
 	}
@@ -67,16 +67,7 @@ func (x *exchange) costsTokens(r *http.Request, l *policy.Limit) bool {
 	if e == llm.Other || e == llm.Unknown && x.site.options.UnknownPaths == llm.AllowUnknown {
 		return false
 	}
-	weights := l.Weights
-	if len(weights) == 0 {
-		weights = x.site.route.LLM.Weights
-	}
-	for _, w := range weights {
-		if w.Input == 0 && w.Output == 0 {
-			return false // the body may name this model
-		}
-	}
-	return true
+	return !x.site.route.HasFreeModel(l) // the body may name that model
 }
 
 // deniedEarly reports whether a limit of the verdict denies the request. It first checks, without taking tokens, whether any of

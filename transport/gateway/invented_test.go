@@ -141,8 +141,8 @@ func (s *scripted) want(after string, tokens int64) {
 	}
 }
 
-// events returns server-sent events, one for each text.
-func events(texts ...string) string { return "data: " + strings.Join(texts, "\n\ndata: ") + "\n\n" }
+// sse returns server-sent events, one for each text.
+func sse(texts ...string) string { return "data: " + strings.Join(texts, "\n\ndata: ") + "\n\n" }
 
 // used returns a usage with the given tokens.
 func used(in, out int) string { return fmt.Sprintf(`{"tokensIn":%d,"tokensOut":%d}`, in, out) }
@@ -158,14 +158,14 @@ func TestInventedAPI(t *testing.T) {
 		s.send("POST /oracle/v7/ponder", `{"riddle":"why"}`, `{"verdict":{"id":"same","usage":`+used(10, 90)+`,"librarian_usage":`+used(50, 50)+`}}`)
 		s.want("a call with the same ID, and with a tool", 300)
 		s.send("POST /oracle/v7/ponder", `{"riddle":"why"}`,
-			events(`{"bit":{"says":"well then"},"meter":{"usage":`+used(900, 900)+`}}`, `{"last":{"meter":{"usage":`+used(40, 60)+`}}}`))
+			sse(`{"bit":{"says":"well then"},"meter":{"usage":`+used(900, 900)+`}}`, `{"last":{"meter":{"usage":`+used(40, 60)+`}}}`))
 		s.want("a stream whose last report is lower", 400)
 		s.send("POST /oracle/v7/ponder", `{"riddle":"why","n":2}`,
-			events(`{"voice":{"index":0,"usage":`+used(20, 30)+`}}`, `{"voice":{"index":1,"usage":`+used(20, 30)+`}}`))
+			sse(`{"voice":{"index":0,"usage":`+used(20, 30)+`}}`, `{"voice":{"index":1,"usage":`+used(20, 30)+`}}`))
 		s.want("a stream with two choices", 500)
 
 		// Rule 4: an error without output is free.
-		s.send("POST /oracle/v7/ponder", `{"riddle":"why"}`, events(`{"kind":"begun"}`, `{"trouble":{"error":{"says":"too many riddles"}}}`))
+		s.send("POST /oracle/v7/ponder", `{"riddle":"why"}`, sse(`{"kind":"begun"}`, `{"trouble":{"error":{"says":"too many riddles"}}}`))
 		s.want("an error", 500)
 
 		// Rule 3: no path is free on its name.
@@ -189,8 +189,8 @@ func TestInventedAPI(t *testing.T) {
 		s.want("a new name for an unknown session", 1000)
 		s.send("POST /oracle/v7/minds/m1/whispers", `{"whisper":"think"}`, `{}`)
 		turn := `{"thought":{"id":"t1","usage":` + used(1000, 1000) + `}}`
-		s.send("GET /oracle/v7/minds/m1/echoes", "", events(turn))
-		s.send("GET /oracle/v7/minds/m1/echoes", "", events(turn, strings.ReplaceAll(turn, "t1", "t2")))
+		s.send("GET /oracle/v7/minds/m1/echoes", "", sse(turn))
+		s.send("GET /oracle/v7/minds/m1/echoes", "", sse(turn, strings.ReplaceAll(turn, "t1", "t2")))
 		s.want("two turns, one of which was read twice", 5000)
 		s.send("POST /oracle/v7/minds/m1/debate", `{"whisper":"now"}`, `{"id":"t3","usage":`+used(500, 500)+`}`)
 		for range 3 {

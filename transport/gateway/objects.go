@@ -48,7 +48,7 @@ func (x *exchange) book(ctx context.Context, r *llm.Result) {
 				b.instead = []llm.Part{{Counts: due.Charge}}
 			}
 			due.Charge = usage.Counts{} // the reservations are settled with it
-			x.chargeDue(ctx, &due, r.ServiceTier)
+			x.chargeDue(ctx, &due)
 		case len(r.Sightings) > 0:
 			b.isDone = true
 			x.chargeSightings(ctx, r.Sightings)
@@ -98,12 +98,12 @@ func (x *exchange) chargeSightings(ctx context.Context, sightings []llm.Sighting
 	dues, err := x.gateway.objects.Read(ctx, x.owner(ctx), x.request.Attributes.Path, sightings)
 	x.noteError(err)
 	for i := range dues {
-		x.chargeDue(ctx, &dues[i], "")
+		x.chargeDue(ctx, &dues[i])
 	}
 }
 
 // chargeDue charges d to the limits of its model, less the estimate that it replaces.
-func (x *exchange) chargeDue(ctx context.Context, d *objects.Due, serviceTier string) {
+func (x *exchange) chargeDue(ctx context.Context, d *objects.Due) {
 	if d.Charge == (usage.Counts{}) && d.Estimate == (usage.Counts{}) {
 		return
 	}
@@ -120,7 +120,8 @@ func (x *exchange) chargeDue(ctx context.Context, d *objects.Due, serviceTier st
 	}
 	x.booking.charged.Add(&d.Charge)
 	x.booking.replaced.Add(&d.Estimate)
-	x.gateway.tokens.addObject(x.site.route.Name, maker, x.tier(), serviceTier, d)
+	beyond := objects.Growth(&d.Estimate, &d.Charge) // the counters of tokens have the estimate already
+	x.gateway.tokens.addUsage(x.site.route.Name, maker, x.tier(), "", &beyond, &d.Charge, false)
 }
 
 // stillOwed returns the part of a charge at the time since that l has not refilled yet. Only that part may be given back, or a

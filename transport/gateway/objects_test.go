@@ -54,10 +54,10 @@ func TestEstimateOfAnotherPeriod(t *testing.T) {
 func TestRunWithTools(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newScripted(t, "", "", "limits: [tokens]")
-		s.send("POST /v1/threads/t1/runs", `{"stream":true}`, events(`{"id":"run1","status":"queued"}`, `{"id":"run1","status":"requires_action"}`, "[DONE]"))
+		s.send("POST /v1/threads/t1/runs", `{"stream":true}`, sse(`{"id":"run1","status":"queued"}`, `{"id":"run1","status":"requires_action"}`, "[DONE]"))
 		whole := `{"id":"run1","status":"completed","usage":` + used(3000, 500) + `}`
 		s.send("POST /v1/threads/t1/runs/run1/submit_tool_outputs", `{"stream":true,"tool_outputs":[]}`,
-			events(`{"id":"step1","status":"completed","usage":`+used(1000, 100)+`}`, whole, "[DONE]"))
+			sse(`{"id":"step1","status":"completed","usage":`+used(1000, 100)+`}`, whole, "[DONE]"))
 		s.want("the run", 3500)
 		s.send("GET /v1/threads/t1/runs/run1", "", whole)
 		s.send("GET /v1/threads/t1/runs/run1/steps", "", `{"data":[{"id":"step1","usage":`+used(1000, 100)+`}]}`)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http/httputil"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -32,8 +33,7 @@ type site struct {
 	proxy   *httputil.ReverseProxy
 	options llm.Options
 
-	limits       map[string]*policy.Limit // the route's limits of tokens, by name
-	countsTokens bool                     // there are any
+	countsTokens bool // a limit of the route counts tokens
 
 	refusesOptions atomic.Bool // an upstream refused a call with stream_options, and accepted it without them
 
@@ -79,12 +79,8 @@ func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
 
 // newSite returns the site for route.
 func newSite(c Config, route *policy.Route) (_ *site, err error) {
-	s := &site{route: route, pool: newPool(route.Upstreams), limits: map[string]*policy.Limit{}}
-	for _, l := range route.Limits {
-		if l.Unit == policy.LLMTokens {
-			s.limits[l.Name], s.countsTokens = l, true
-		}
-	}
+	s := &site{route: route, pool: newPool(route.Upstreams)}
+	s.countsTokens = slices.ContainsFunc(route.Limits, func(l *policy.Limit) bool { return l.Unit == policy.LLMTokens })
 	s.options = llmOptions(route, s.countsTokens)
 	if s.pool.transport, err = newConnections(c, route); err != nil {
 		return nil, err

@@ -16,11 +16,11 @@ import (
 // Usage is counted by the kinds that occurred, and Tokens has its sums. Usage that comes later is no further call.
 func TestTalliesByKind(t *testing.T) {
 	var g Gateway
-	g.tokens.addUsage("r", "m", "pro", "", &usage.Counts{usage.Input: 1, usage.Cached: 2, usage.CacheWrite: 4, usage.Output: 8}, true)
-	g.tokens.addUsage("r", "m", "pro", "", &usage.Counts{usage.Output: 16}, false)
-	g.tokens.addUsage("r", "m", "pro", "fl\xffx", &usage.Counts{usage.Reasoning: 32, usage.Searches: 3}, true)
-	g.tokens.addUsage("r", "m", "pro", strings.Repeat("x", 129), &usage.Counts{usage.Images: 1}, true)
-	g.tokens.addUsage("r", "m", "pro", "idle", &usage.Counts{}, true)
+	g.tokens.addAlike("r", "m", "pro", "", &usage.Counts{usage.Input: 1, usage.Cached: 2, usage.CacheWrite: 4, usage.Output: 8}, true)
+	g.tokens.addAlike("r", "m", "pro", "", &usage.Counts{usage.Output: 16}, false)
+	g.tokens.addAlike("r", "m", "pro", "fl\xffx", &usage.Counts{usage.Reasoning: 32, usage.Searches: 3}, true)
+	g.tokens.addAlike("r", "m", "pro", strings.Repeat("x", 129), &usage.Counts{usage.Images: 1}, true)
+	g.tokens.addAlike("r", "m", "pro", "idle", &usage.Counts{}, true)
 	if diff := cmp.Diff([]Tokens{{Route: "r", Model: "m", Tier: "pro", Calls: 4, Input: 7, Cached: 2, Output: 56}}, g.Tokens()); diff != "" {
 		t.Errorf("tokens (-want +got):\n%s", diff)
 	}
@@ -43,7 +43,7 @@ func TestTalliesOfInventedNames(t *testing.T) {
 	for client := range 4 {
 		clients.Go(func() {
 			for i := range 1000 {
-				g.tokens.addUsage("r", fmt.Sprint("m", i), "", fmt.Sprint("s", client, i), &usage.Counts{usage.Input: 1}, true)
+				g.tokens.addAlike("r", fmt.Sprint("m", i), "", fmt.Sprint("s", client, i), &usage.Counts{usage.Input: 1}, true)
 			}
 			g.Usage()
 		})
@@ -143,4 +143,9 @@ func FuzzPathPattern(f *testing.F) {
 			t.Errorf("pathPattern(%q) = %q", path, got)
 		}
 	})
+}
+
+// addAlike adds c to both counters of usage.
+func (t *tokenTallies) addAlike(route, model, tier, serviceTier string, c *usage.Counts, isCall bool) {
+	t.addUsage(route, model, tier, serviceTier, c, c, isCall)
 }

@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"github.com/noriahq/noria/bucket/usage"
-	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/metrics/figures"
 )
 
@@ -57,15 +56,8 @@ type kindsKey struct {
 	serviceTier string
 }
 
-// add counts a call with the usage u.
-func (t *tokenTallies) add(route, model, tier string, u llm.Usage) {
-	cached := max(u.Cached, 0)
-	c := usage.Counts{usage.Input: max(u.Input, cached) - cached, usage.Cached: cached, usage.Output: max(u.Output, 0)}
-	t.addUsage(route, model, tier, "", &c, true)
-}
-
-// addUsage counts the usage c. It also counts a call if isCall is true, which it must be at most once for each call.
-func (t *tokenTallies) addUsage(route, model, tier, serviceTier string, c *usage.Counts, isCall bool) {
+// addUsage adds c to the counters of tokens, and byKind to those of kinds. It also counts a call if isCall is true.
+func (t *tokenTallies) addUsage(route, model, tier, serviceTier string, c, byKind *usage.Counts, isCall bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := t.talliesOf(route)
@@ -76,8 +68,8 @@ func (t *tokenTallies) addUsage(route, model, tier, serviceTier string, c *usage
 	sum.Input += uint64(c.InputTokens())
 	sum.Cached += uint64(c[usage.Cached])
 	sum.Output += uint64(c.OutputTokens())
-	if *c != (usage.Counts{}) {
-		r.kindsOf(kindsKey{tallyKey{sum.Model, sum.Tier}, shortName(serviceTier)}).Add(c)
+	if *byKind != (usage.Counts{}) {
+		r.kindsOf(kindsKey{tallyKey{sum.Model, sum.Tier}, shortName(serviceTier)}).Add(byKind)
 	}
 }
 

@@ -278,7 +278,7 @@ func (one claim) appendDues(dues []Due, c *change) []Due {
 	} else {
 		key := one.partKey(c)
 		seen := usage.Counts{usage.Input: c.get(key + "input"), usage.Output: c.get(key + "output")}
-		if due.Charge = growth(&seen, &one.Counts); seen != (usage.Counts{}) {
+		if due.Charge = Growth(&seen, &one.Counts); seen != (usage.Counts{}) {
 			clear(due.Charge[usage.Seconds:])
 		}
 		c.raise(key+"input", max(one.Counts.InputTokens(), 1-min(one.Counts.OutputTokens(), 1))) // at least one cell shows that it was seen

@@ -128,7 +128,7 @@ func (r record) addEstimate(c *usage.Counts) {
 // the new usage, unless isFinal is set.
 func (r record) reach(total *usage.Counts, isFinal bool) Due {
 	charged := r.counts(chargedCell)
-	due := Due{Model: r.model(), Charge: growth(&charged, total), Estimate: r.openEstimate()}
+	due := Due{Model: r.model(), Charge: Growth(&charged, total), Estimate: r.openEstimate()}
 	if covered := due.Estimate.Tokens(); covered > 0 && !isFinal && due.Charge.Tokens() <= covered {
 		return Due{Model: due.Model}
 	}
@@ -138,9 +138,9 @@ func (r record) reach(total *usage.Counts, isFinal bool) Due {
 	return due
 }
 
-// growth returns the usage that total has beyond charged. Two reports may split the same tokens into different kinds, so neither input
+// Growth returns the usage that total has beyond charged. Two reports may split the same tokens into different kinds, so neither input
 // nor output grows by more than its sum does.
-func growth(charged, total *usage.Counts) (more usage.Counts) {
+func Growth(charged, total *usage.Counts) (more usage.Counts) {
 	room := [...]int64{max(total.InputTokens()-charged.InputTokens(), 0), max(total.OutputTokens()-charged.OutputTokens(), 0)}
 	for k := range usage.Kinds {
 		more[k] = max(total[k]-charged[k], 0)
