@@ -2,7 +2,6 @@ package admit
 
 import (
 	"errors"
-	"net/http"
 	"slices"
 
 	"github.com/noriahq/noria/bucket/policy"
@@ -61,6 +60,6 @@ func (q *Request) mergeLimit(key string, models uint32) bool {
 func (q *Request) refuseModels() error {
 	q.Verdict.Reset()
 	q.Verdict.Recorder = verdict.Recorder{Traffic: q.version.traffic, Who: q.sender()}
-	q.Verdict.Unknown = problem.New("bad-request", http.StatusBadRequest, "The request names too many models", errModels.Error())
+	q.Verdict.Unknown = problem.BadRequest(errModels.Error())
 	return errModels
 }
