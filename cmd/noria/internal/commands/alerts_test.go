@@ -154,7 +154,7 @@ var (
 	matcher  = regexp.MustCompile(`([a-zA-Z_][a-zA-Z0-9_]*)\s*(?:=~|!~|!=|=)\s*""`)
 	grouping = regexp.MustCompile(`\b(?:by|without|on|ignoring|group_left|group_right)\s*\(([^)]*)\)`)
 	word     = regexp.MustCompile(`[a-zA-Z_:][a-zA-Z0-9_:]*(\s*\()?`)
-	span     = regexp.MustCompile(`\[[^]]*\]`)
+	span     = regexp.MustCompile(`\[[^]]*\]|\boffset \w+`)
 )
 
 // unknown returns the series and labels in expr that v does not have.
@@ -174,7 +174,7 @@ func (v vocabulary) unknown(expr string) (wrong []string) {
 	by := grouping.FindAllStringSubmatch(named, -1)
 	for _, found := range word.FindAllString(grouping.ReplaceAllString(named, " "), -1) {
 		switch {
-		case strings.HasSuffix(found, "("), slices.Contains([]string{"and", "or", "unless", "bool", "offset", "inf", "nan"}, strings.ToLower(found)):
+		case strings.HasSuffix(found, "("), slices.Contains([]string{"and", "or", "unless", "bool", "inf", "nan"}, strings.ToLower(found)):
 			continue
 		}
 		of, known := v[found]
