@@ -34,6 +34,20 @@ func (r *Route) WeightsOf(l *Limit, model string) (w usage.Weights, isNamed bool
 	return weightTable{r.LLM.Weights, r.LLM.moreWeights}.find(model)
 }
 
+// HasFreeModel reports whether there is a model whose usage costs nothing under l, a limit of r.
+func (r *Route) HasFreeModel(l *Limit) bool {
+	entries := r.LLM.Weights
+	if l.weights.main != nil {
+		entries = l.weights.main
+	}
+	for name := range entries {
+		if w, _ := r.WeightsOf(l, name); w == (usage.Weights{}) {
+			return true
+		}
+	}
+	return false
+}
+
 // find returns the weights of a model, and reports whether an entry other than default has them.
 func (t weightTable) find(model string) (w usage.Weights, isNamed bool) {
 	entry := t.entryOf(model)
@@ -85,11 +99,11 @@ func defaultWeight(w *usage.Weights, k usage.Kind) int64 {
 	switch k {
 	case usage.Input, usage.Output:
 		return PlainWeight
-	case usage.Cached, usage.CacheWrite, usage.AudioInput:
+	case usage.Cached, usage.CacheWrite, usage.InputAudio:
 		return w[usage.Input]
 	case usage.CacheWriteLong:
 		return w[usage.CacheWrite]
-	case usage.Reasoning, usage.AudioOutput:
+	case usage.Reasoning, usage.OutputAudio:
 		return w[usage.Output]
 	default:
 		return 0
@@ -138,9 +152,9 @@ func weightFields(w *usage.Weights) []field {
 		token(usage.Cached, "", "token of the prompt that the upstream had in its cache (default: as input)"),
 		newer(usage.CacheWrite, token(usage.CacheWrite, "", "token of the prompt that the upstream wrote to its cache (default: as input)")),
 		newer(usage.CacheWriteLong, token(usage.CacheWriteLong, "", "token that it wrote to its cache for an hour or more (default: as cache_write)")),
-		newer(usage.AudioInput, token(usage.AudioInput, "", "token of sound in the prompt (default: as input)")),
+		newer(usage.InputAudio, token(usage.InputAudio, "", "token of sound in the prompt (default: as input)")),
 		newer(usage.Reasoning, token(usage.Reasoning, "", "token of reasoning (default: as output)")),
-		newer(usage.AudioOutput, token(usage.AudioOutput, "", "token of sound in the answer (default: as output)")),
+		newer(usage.OutputAudio, token(usage.OutputAudio, "", "token of sound in the answer (default: as output)")),
 		newer(usage.Seconds, piece(usage.Seconds, "second of sound or video")),
 		newer(usage.Images, piece(usage.Images, "image that the model made")),
 		newer(usage.Searches, piece(usage.Searches, "search that the provider ran")),

@@ -16,10 +16,10 @@ const (
 	Cached                     // input tokens that were read from a cache
 	CacheWrite                 // input tokens that were written to a cache, for minutes
 	CacheWriteLong             // input tokens that were written to a cache, for an hour or more
-	AudioInput                 // input tokens of sound
+	InputAudio                 // input tokens of sound
 	Output                     // output tokens of no other kind
 	Reasoning                  // output tokens of reasoning
-	AudioOutput                // output tokens of sound
+	OutputAudio                // output tokens of sound
 	Seconds                    // seconds of sound or video, rounded up
 	Images                     // images that a model made
 	Searches                   // searches that the provider ran
@@ -30,7 +30,7 @@ const (
 // String returns the name of k in policies, logs and metrics.
 func (k Kind) String() string {
 	names := [Kinds]string{
-		"input", "cached", "cache_write", "cache_write_long", "audio_input", "output", "reasoning", "audio_output", "seconds", "images", "searches",
+		"input", "cached", "cache_write", "cache_write_long", "input_audio", "output", "reasoning", "output_audio", "seconds", "images", "searches",
 	}
 	if k >= Kinds {
 		return "unknown"

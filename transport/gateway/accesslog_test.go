@@ -66,7 +66,8 @@ func TestAccessLog(t *testing.T) {
 		want := []map[string]any{
 			{
 				"time": at(0), "route": "openai", "method": "POST", "path": "/v1/chat/completions", "status": 200.0, "client_ip": "192.0.2.7", "identity": "ann",
-				"model": "m", "tokens": tokens, "bytes_in": float64(len(chat(500, ""))), "answer_ms": 1000.0, "took_ms": 1000.0,
+				"model": "m", "tokens": tokens, "usage": map[string]any{"input": 11.0, "output": 30.0},
+				"bytes_in": float64(len(chat(500, ""))), "answer_ms": 1000.0, "took_ms": 1000.0,
 			},
 			{
 				"time": at(time.Second), "route": "openai", "method": "POST", "path": "/v1/chat/completions", "status": 429.0, "client_ip": "192.0.2.7", "identity": "ann",

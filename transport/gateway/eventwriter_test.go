@@ -37,7 +37,7 @@ func events(sizes ...int) (h http.Handler, text string) {
 func TestEventsOfAllSizes(t *testing.T) {
 	up, want := events(64, 255, 256, 4<<10, 4<<10+1, 64, 100<<10, 64)
 	bubble.Test(t, func(t *testing.T) {
-		r := newRig(t, models, hosts{"up": up})
+		r := newRig(t, strings.Replace(models, "1000/h", "1000000/h", 1), hosts{"up": up})
 		c, err := r.dial(t.Context(), "", "")
 		if err != nil {
 			t.Fatal(err)
@@ -81,7 +81,7 @@ func (w upperWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 func TestEventsThroughOtherWriter(t *testing.T) {
 	up, want := events(64, 64, 64)
 	bubble.Test(t, func(t *testing.T) {
-		r := newRig(t, models, hosts{"up": up})
+		r := newRig(t, strings.Replace(models, "1000/h", "1000000/h", 1), hosts{"up": up})
 		server := gateway.NewServer(r.gateway, slog.New(slog.DiscardHandler))
 		inner := server.Handler
 		server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { inner.ServeHTTP(upperWriter{w}, r) })
@@ -99,7 +99,7 @@ func TestEventsOverAllProtocols(t *testing.T) {
 	up, want := events(64, 100<<10, 64, 64)
 	pair := pairOf(t)
 	bubble.Test(t, func(t *testing.T) {
-		r := newRig(t, models, hosts{"up": up})
+		r := newRig(t, strings.Replace(models, "1000/h", "1000000/h", 1), hosts{"up": up})
 		for way, client := range r.clients(pair) {
 			req := r.request("POST", "/v1/chat/completions", chat(10, `,"stream":true`), "X-User", "ann")
 			if way == "TLS" {
@@ -122,7 +122,7 @@ func TestEventsForOldClients(t *testing.T) {
 	up, want := events(64, 64, 64, 64)
 	bubble.Test(t, func(t *testing.T) {
 		access := &logText{}
-		r := newRig(t, models, hosts{"up": up}, withLog(access))
+		r := newRig(t, strings.Replace(models, "1000/h", "1000000/h", 1), hosts{"up": up}, withLog(access))
 		body := chat(10, `,"stream":true`)
 		head := fmt.Sprintf("POST /v1/chat/completions HTTP/1.0\r\nX-User: ann\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 		ask := func() io.ReadCloser {

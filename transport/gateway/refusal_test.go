@@ -206,7 +206,7 @@ routes:
 		{"/v1/chat/completions", 429, nil},
 		{"/a", 200, map[string]string{"Ratelimit": `"hourly";r=0;t=37|"ip";r=999;t=4`, "Ratelimit-Policy": `"hourly";q=60;w=3600|"ip";q=1000;w=3600`}},
 		{"/v1/other", 500, map[string]string{
-			"Ratelimit":                      `"hourly";r=0;t=37|"ip";r=999;t=4, "tokens";r=999999`,
+			"Ratelimit":                      `"hourly";r=0;t=37|"ip";r=999;t=4, "tokens";r=999971`,
 			"Ratelimit-Policy":               `"hourly";q=60;w=3600|"ip";q=1000;w=3600, "tokens";q=1000000;qu="tokens"`,
 			"X-Ratelimit-Remaining-Requests": "999", "X-Ratelimit-Limit-Requests": "1000", "X-Ratelimit-Reset-Requests": "3.6s",
 		}},

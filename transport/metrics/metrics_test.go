@@ -158,7 +158,7 @@ kind first occurs. Once a route has 400 combinations of model, tier and service 
 | ` + "`input`" + `, ` + "`output`" + ` | tokens of no other kind |
 | ` + "`cached`" + ` | input tokens that were read from a cache |
 | ` + "`cache_write`" + `, ` + "`cache_write_long`" + ` | input tokens that were written to a cache: for minutes, or for an hour or more |
-| ` + "`audio_input`" + `, ` + "`audio_output`" + ` | tokens of sound |
+| ` + "`input_audio`" + `, ` + "`output_audio`" + ` | tokens of sound |
 | ` + "`reasoning`" + ` | output tokens of reasoning |
 | ` + "`seconds`" + ` | seconds of sound or video |
 | ` + "`images`" + ` | images that a model made |

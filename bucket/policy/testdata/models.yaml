@@ -10,7 +10,7 @@ limits:
     unit: llm_tokens
     limit: 100000/m
     weights:
-      gpt-4o: {input: 1, cached: 2, cache_write: 3, cache_write_long: 4, audio_input: 5, output: 6, reasoning: 7, audio_output: 8, seconds: 9, images: 10, searches: 11}
+      gpt-4o: {input: 1, cached: 2, cache_write: 3, cache_write_long: 4, input_audio: 5, output: 6, reasoning: 7, output_audio: 8, seconds: 9, images: 10, searches: 11}
 routes:
   chat:
     kind: openai
@@ -18,4 +18,4 @@ routes:
     llm:
       weights:
         default: {input: 2, output: 5, cache_write: 3}
-        son*: {cache_write_long: 0, audio_input: 5, reasoning: 7, audio_output: 8, seconds: 0.5, images: 1000000000, searches: 11}
+        son*: {cache_write_long: 0, input_audio: 5, reasoning: 7, output_audio: 8, seconds: 0.5, images: 1000000000, searches: 11}

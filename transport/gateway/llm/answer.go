@@ -23,10 +23,11 @@ type answer struct {
 	output, guess output
 	subject       *subject // nil if the answer's objects do not matter
 
-	isSeveral   bool // the request asks for several choices
-	isList      bool // each element of a top-level list is a choice
-	elements    int  // elements of that list so far
-	choicesSeen int32
+	isSeveral   bool  // the request asks for several choices
+	isList      bool  // each element of a top-level list is a choice
+	elements    int   // elements of that list so far
+	choicesSeen int32 // the largest number of a choice plus 1
+	finished    int32 // the number of the last choice that has ended plus 1, or 0
 
 	slots            []report // the last report of the whole call, whose index is 0, or of each choice
 	counted          output   // the output that the reports cover
@@ -74,6 +75,9 @@ func (a *answer) endEvent(s *scanner) {
 	}
 	if a.subject != nil {
 		a.subject.endEvent(len(a.slots) == 0 && a.output.weight == 0)
+	}
+	if a.isFinish && a.choiceCount == 1 {
+		a.finished = a.choice
 	}
 	a.found.reset()
 	a.event = event{begin: a.output.weight, guessBegin: a.guess.weight}
@@ -145,6 +149,8 @@ func (a *answer) choiceOf(r *report, isElement bool) int {
 		return r.index
 	case a.choiceCount == 1:
 		return int(a.choice)
+	case a.hasOnlyUsage() && !slices.ContainsFunc(a.slots, func(old report) bool { return old.index == int(a.finished) }):
+		return int(a.finished) // llama.cpp reports each choice after its end, in an event that does not name it
 	case isElement && a.isList && r.own.isComplete():
 		a.elements = min(a.elements, maxChoices) + 1
 		return a.elements

@@ -125,9 +125,9 @@ func (c *counts) byKind(prompt int64) (u usage.Counts) {
 	u[usage.Cached] = take(&in, max(c.get(cachedKey), c.get(readKey)))
 	u[usage.CacheWrite] = take(&in, max(c.get(storedKey), c.made()))
 	u[usage.CacheWriteLong] = take(&u[usage.CacheWrite], c.get(longKey))
-	u[usage.AudioInput] = take(&in, c.get(audioKey)-c.get(audioCachedKey))
+	u[usage.InputAudio] = take(&in, c.get(audioKey)-c.get(audioCachedKey))
 	u[usage.Reasoning] = take(&out, max(c.get(thoughtsKey), c.get(reasoningKey)))
-	u[usage.AudioOutput] = take(&out, c.get(audioOutKey))
+	u[usage.OutputAudio] = take(&out, c.get(audioOutKey))
 	u[usage.Input], u[usage.Output] = in, out
 	u[usage.Seconds], u[usage.Images], u[usage.Searches] = c.get(secondsKey), c.get(imagesKey), c.get(searchesKey)
 	return u

@@ -117,7 +117,7 @@ func (s *subject) see(f *finder) {
 		if len(id) == 0 || s.quality == inPath {
 			continue
 		}
-		if s.isInPath(id) && (i == 0 || o.id == span{}) && (level == 1 || s.isFixed) {
+		if s.isInPath(id) && (i == 0 || o.id == span{}) && (level == 1 || s.isFixed || f.objects[0].id == span{}) {
 			quality = inPath
 		}
 		if quality > s.quality && (!s.isFixed || quality == inPath) {

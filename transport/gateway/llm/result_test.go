@@ -55,8 +55,8 @@ const (
 // Usage is split into the kinds that providers price, and no token is in two of them.
 func TestKinds(t *testing.T) {
 	const (
-		in, cached, write, long, audioIn = usage.Input, usage.Cached, usage.CacheWrite, usage.CacheWriteLong, usage.AudioInput
-		out, reasoning, audioOut         = usage.Output, usage.Reasoning, usage.AudioOutput
+		in, cached, write, long, audioIn = usage.Input, usage.Cached, usage.CacheWrite, usage.CacheWriteLong, usage.InputAudio
+		out, reasoning, audioOut         = usage.Output, usage.Reasoning, usage.OutputAudio
 	)
 	for _, c := range []struct {
 		name, answer, tier string
@@ -150,6 +150,12 @@ func TestResults(t *testing.T) {
 			"each choice, and then the whole", chatPath, helloStream,
 			sse(`{"choices":[{"index":0}],"usage":`+small+`}`, `{"choices":[{"index":1}],"usage":`+small+`}`, `{"choices":[],"usage":`+large+`}`),
 			90, 70, Reported,
+		},
+		{
+			"each choice after its end", chatPath, helloStream,
+			sse(`{"choices":[{"index":1,"finish_reason":"stop"}]}`, `{"choices":[],"usage":`+small+`}`,
+				`{"choices":[{"index":0,"finish_reason":"stop"}]}`, `{"choices":[],"usage":`+small+`}`),
+			20, 10, Reported,
 		},
 		{"numbered events", "/v9/x", `{"stream":true}`, sse(`{"index":0,"usage":`+small+`}`, `{"index":1,"usage":`+large+`}`), 90, 70, Reported},
 		{"numbered choices", "/v9/x", `{"n":2,"stream":true}`, sse(`{"index":0,"usage":`+small+`}`, `{"index":1,"usage":`+large+`}`), 100, 75, Reported},

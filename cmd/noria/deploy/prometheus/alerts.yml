@@ -97,7 +97,7 @@ groups:
         annotations:
           summary: "{{ $value }} calls to {{ $labels.path }} on the route {{ $labels.route }} were {{ $labels.reason }} in the last hour"
           description: "The gateway did not see their usage, so limits and budgets may differ from the provider's bill."
-          runbook: "estimated, uncounted: call the path and look for usage in the answer. If it has none, let the upstream report it, or limit the path by requests. If it has some, report the answer's form to Noria's maintainers. unrecorded: see NoriaPeerUnreachable and NoriaNodeDown at the same time."
+          runbook: "estimated, uncounted: call the path and look for usage in the answer. If it has none, let the upstream report it, or limit the path by requests. If it has some, report the answer's form to Noria's maintainers. unrecorded: the log line 'the usage of an object may be missed' has the cause."
       - alert: NoriaChecksSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(noria_check_duration_seconds_bucket{path="forwarded"}[5m]))) > 0.025
         for: 10m
