@@ -125,15 +125,25 @@ func checkTokens(t *testing.T, name string, p *provider, gateway *harness.Node) 
 // missing. It skips the test if there is no Python with pip.
 func findPython(t *testing.T) (program, folder string) {
 	t.Helper()
+	program = findPip(t)
+	const list = "requirements.txt"
+	return program, install(t, "sdks-python", []string{list}, func(folder string) { run(t, program, pipInstall(folder, list)...) })
+}
+
+// findPip returns the path of Python. It skips the test if there is no Python with pip.
+func findPip(t *testing.T) string {
+	t.Helper()
 	program, err := exec.LookPath("python3")
 	if err == nil {
 		err = exec.CommandContext(t.Context(), program, "-m", "pip", "--version").Run()
 	}
 	if err != nil {
-		t.Skip("Python with pip is not installed: install python3 and python3-pip to test what users of its SDKs see; CI has them")
+		t.Skip("Python with pip is not installed: install python3 and python3-pip to run this test; CI has them")
 	}
-	const list = "requirements.txt"
-	return program, install(t, "sdks-python", []string{list}, func(folder string) {
-		run(t, program, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps", "--upgrade", "--target", folder, "--requirement", list)
-	})
+	return program
+}
+
+// pipInstall returns the arguments with which Python installs the packages of the file list into folder.
+func pipInstall(folder, list string, flags ...string) []string {
+	return append([]string{"-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps", "--upgrade", "--target", folder, "--requirement", list}, flags...)
 }

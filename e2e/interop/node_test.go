@@ -10,7 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -60,9 +60,6 @@ func findNode(t *testing.T) node {
 	return node{program: program, folder: folder}
 }
 
-// installing is held while packages are installed, since several tests may need the same ones.
-var installing sync.Mutex
-
 // install returns a folder in .tools with installed packages. The argument lists names the files in e2e/interop that pin
 // their versions. The first test that needs the packages installs them by calling the function fill. An incomplete
 // installation is repeated.
@@ -72,7 +69,14 @@ func install(t *testing.T, name string, lists []string, fill func(folder string)
 	if err != nil {
 		t.Fatal(err)
 	}
+	return installIn(t, filepath.Join(root, ".tools"), name, lists, fill)
+}
+
+// installIn is like install, but creates the folder in parent.
+func installIn(t *testing.T, parent, name string, lists []string, fill func(folder string)) string {
+	t.Helper()
 	var all []byte
+	var err error
 	texts := map[string][]byte{}
 	for _, list := range lists {
 		if texts[list], err = os.ReadFile(list); err != nil {
@@ -81,15 +85,11 @@ func install(t *testing.T, name string, lists []string, fill func(folder string)
 		all = append(all, texts[list]...)
 	}
 	sum := sha256.Sum256(all)
-	folder := filepath.Join(root, ".tools", name+"-"+hex.EncodeToString(sum[:4]))
-	installing.Lock()
-	defer installing.Unlock()
+	folder := filepath.Join(parent, name+"-"+hex.EncodeToString(sum[:4]))
+	defer lockFolder(t, folder).Close()
 	done := filepath.Join(folder, "installed")
 	if _, err := os.Stat(done); err == nil {
 		return folder
-	}
-	if err := os.MkdirAll(folder, 0o755); err != nil {
-		t.Fatal(err)
 	}
 	for list, text := range texts {
 		if err := os.WriteFile(filepath.Join(folder, list), text, 0o644); err != nil {
@@ -102,6 +102,23 @@ func install(t *testing.T, name string, lists []string, fill func(folder string)
 		t.Fatal(err)
 	}
 	return folder
+}
+
+// lockFolder creates a folder and locks it until the result is closed. Other tests, also in other processes, may need the same
+// packages.
+func lockFolder(t *testing.T, folder string) *os.File {
+	t.Helper()
+	if err := os.MkdirAll(folder, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.Open(folder)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX); err != nil {
+		t.Fatalf("lock %s: %v", folder, err)
+	}
+	return f
 }
 
 // run runs a program, which must succeed, and returns its output.
