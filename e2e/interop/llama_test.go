@@ -57,7 +57,9 @@ func TestLlama(t *testing.T) {
 }
 
 // chatMessages returns the messages of a chat.
-func chatMessages() []object { return []object{{"role": "user", "content": "Tell me about water wheels."}} }
+func chatMessages() []object {
+	return []object{{"role": "user", "content": "Tell me about water wheels."}}
+}
 
 // withFields returns a request that has the fields of both arguments.
 func withFields(request, more object) object {

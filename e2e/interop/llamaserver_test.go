@@ -25,7 +25,7 @@ func startLlama(t *testing.T) string {
 	at := endpointOf(t, addr)
 	// It gets one thread, because several threads spin while other tests have the processors.
 	p := launch(t, t.TempDir(), nil, addr, path, "--model", model, "--host", at.Host, "--port", at.Port, "--offline", "--metrics",
-		"--threads", "1", "--parallel", "2", "--ctx-size", fmt.Sprint(2*llamaContext), "--embeddings", "--pooling", "mean", "--log-verbosity", "2")
+		"--threads", "1", "--parallel", "2", "--ctx-size", fmt.Sprint(2*llamaContext), "--embeddings", "--pooling", "mean", "--log-verbosity", "1")
 	ctx, cancel := context.WithTimeout(t.Context(), hang)
 	defer cancel()
 	if err := p.Poll(ctx, 20*time.Millisecond, func() error {
