@@ -17,6 +17,7 @@ const (
 	Call   Role = iota // asks the server to do work, like tools/call
 	Upkeep             // opens or maintains the session, like initialize, ping and tools/list
 	Signal             // gets no answer: a notification, an answer of the client, opening the server's stream, or ending the session
+	Resume             // continues a call that was counted, with the answers of its user
 )
 
 // Names of a message's attributes in keys and conditions.
@@ -29,6 +30,7 @@ const (
 // read, and all limits apply. Otherwise the following rules apply. Their purpose is that an agent that has used up its
 // calls keeps its session, which would end if its ping were refused:
 //
+//   - A limit of requests does not apply to a call that is resumed, unless it denies everything.
 //   - A limit with mcp.tool in its key or condition applies to calls of tools only.
 //   - A limit with mcp.method in its condition applies to all requests, because the condition selects them.
 //   - A limit that denies everything applies to everything.
@@ -37,6 +39,8 @@ func (l *Limit) appliesTo(m *Message, amount bucket.Limit) bool {
 	switch {
 	case m == nil:
 		return true
+	case m.Role == Resume && l.Unit == Requests && amount.Window != bucket.DenyAll:
+		return false
 	case l.usesAttribute(mcpTool):
 		return m.Method == "tools/call"
 	case l.when.usesAttribute(mcpMethodName):
@@ -44,7 +48,7 @@ func (l *Limit) appliesTo(m *Message, amount bucket.Limit) bool {
 	case amount.Window == bucket.DenyAll:
 		return true
 	}
-	return m.Role == Call
+	return m.Role == Call || m.Role == Resume
 }
 
 // usesAttribute reports whether l's key or condition uses the given attribute, which comes from the body.

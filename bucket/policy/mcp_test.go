@@ -25,6 +25,7 @@ routes:
 	}{
 		{&Message{Method: "tools/call", Tool: "search"}, "plain method-key tool-key method nothing"},
 		{&Message{Method: "tools/call", Tool: "drop"}, "plain method-key tool-key tool method nothing"},
+		{&Message{Method: "tools/call", Tool: "drop", Role: Resume}, "tool nothing"},
 		{&Message{Method: "resources/read"}, "plain method-key method nothing"},
 		{&Message{Method: "ping", Role: Upkeep}, "method nothing"},
 		{&Message{Method: "notifications/initialized", Role: Signal}, "nothing"},

@@ -22,7 +22,9 @@ func (x *exchange) readMessages(w http.ResponseWriter, r *http.Request) bool {
 	}
 	x.followSession(r)
 	read := func(body []byte) (err error) {
-		x.carried, err = mcp.Read(r, body)
+		if x.carried, err = mcp.Read(r, body); err == nil {
+			x.readLinks(r, body)
+		}
 		return err
 	}
 	var err error
@@ -46,6 +48,7 @@ func (x *exchange) readMessages(w http.ResponseWriter, r *http.Request) bool {
 		x.refuse(w, r, f)
 		return false
 	}
+	x.followLinks(r.Context())
 	return true
 }
 
@@ -66,13 +69,14 @@ func (x *exchange) joinsEarlier(earlier []verdict.Limit, l *verdict.Limit) bool 
 	return false
 }
 
-// maxSilence is the maximum pause of the stream that a client of an MCP server opens by GET. It equals the maximum of
-// idle_timeout. Some clients stop reconnecting after the stream was interrupted twice.
+// maxSilence is the maximum pause of the stream that a client of an MCP server opens by GET or by subscriptions/listen. It
+// equals the maximum of idle_timeout. Some clients stop reconnecting after the stream was interrupted twice.
 const maxSilence = 24 * time.Hour
 
 // maxPause returns the maximum pause of the answer to r.
 func (x *exchange) maxPause(r *http.Request) time.Duration {
-	if x.site.route.Kind == policy.MCP && r.Method == http.MethodGet {
+	listens := len(x.carried.Messages) == 1 && x.carried.Messages[0].Method == "subscriptions/listen"
+	if listens || x.site.route.Kind == policy.MCP && r.Method == http.MethodGet {
 		return maxSilence
 	}
 	return x.site.route.IdleTimeout
@@ -84,6 +88,7 @@ func (x *exchange) refuseMessages(w http.ResponseWriter, r *http.Request, f refu
 		f.RetryAfterMS = new(api.Milliseconds(f.After))
 	}
 	f.SetHeaders(w.Header())
+	x.referToLogin(w.Header(), r)
 	// Models see only the message, and no headers.
 	f.Detail = strings.ReplaceAll(f.Detail, "when Retry-After has passed", "in "+f.Seconds()+" s")
 	mcp.WriteRefusal(w, r, x.carried, mcp.Refusal{
@@ -110,17 +115,20 @@ func (u *upstream) sessionLabel() string {
 // upstream is gone, any other upstream may get the request. That one answers with a 404, and the client starts a new session.
 func (x *exchange) followSession(r *http.Request) {
 	id := r.Header.Get(sessionHeader)
-	if id == "" {
+	if x.mcp.session = id; id == "" {
 		return
 	}
 	for i, u := range x.site.pool.all {
 		if own, ok := strings.CutPrefix(id, u.sessionLabel()); ok {
 			r.Header.Set(sessionHeader, own)
-			x.avoid = (1<<len(x.site.pool.all) - 1) &^ (1 << i)
+			x.avoidAllBut(i)
 			return
 		}
 	}
 }
+
+// avoidAllBut makes x go to upstream i, unless that one cannot be reached.
+func (x *exchange) avoidAllBut(i int) { x.avoid = (1<<len(x.site.pool.all) - 1) &^ (1 << i) }
 
 // labelSession adds the upstream's label to the session ID in h, the headers of an answer, so that followSession can
 // find the upstream.

@@ -21,7 +21,7 @@ func roleOf(method string, asks bool) policy.Role {
 	case "initialize", "server/discover", "ping", "logging/setLevel", // the session
 		"tools/list", "prompts/list", "resources/list", "resources/templates/list", // lists that a client reads before it can do anything
 		"resources/subscribe", "resources/unsubscribe", "subscriptions/listen", // subscriptions
-		"tasks/get", "tasks/result", "tasks/list", "tasks/cancel": // running calls
+		"tasks/get", "tasks/result", "tasks/list", "tasks/update", "tasks/cancel": // running calls
 		return policy.Upkeep
 	}
 	if !asks && strings.HasPrefix(method, "notifications/") {

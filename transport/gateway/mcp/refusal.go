@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// CodeRefused is the error code of a request that a limit refuses. The protocol reserves -32000 to -32019 for
-// implementations, and the official SDKs do not use this code.
+// CodeRefused is the error code of a request that a limit refuses. The protocol keeps -32000 to -32019 for the codes
+// that implementations had before its version 2026-07-28, and the official SDKs do not use this one.
 const CodeRefused = -32010
 
 // A Refusal is the reason why the messages of a Body are not forwarded.

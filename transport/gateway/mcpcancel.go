@@ -1,0 +1,181 @@
+package gateway
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/verdict"
+)
+
+// In a session, a client cancels a call with notifications/cancelled, and both sides may leave the call's stream open. Only
+// the gateway that has the stream frees the slots, and it ends the stream first. So no answer passes without a slot. If the
+// notification arrives at another gateway, that one writes a note, and waits until the gateway of the call has settled it.
+
+const (
+	cancelEvery = 200 * time.Millisecond // interval between reads of the notes on running calls
+	cancelPoll  = 20 * time.Millisecond  // interval between reads of a note by the gateway that wrote it
+	cancelWait  = time.Second            // the longest delay of the answer to a notification
+)
+
+// cancelNote returns the note that cancels the call with the given JSON-RPC ID in x's session.
+func (x *exchange) cancelNote(id []byte) note {
+	kind := noteKind{"cancel", slotFor, bucket.Limit{Burst: noteRoom, Window: bucket.Concurrency}}
+	return x.newNote(kind, x.mcp.session, canonicalJSON(id))
+}
+
+// A cancellable is a call that holds slots, and that its client may cancel.
+type cancellable struct {
+	note      note
+	freeSlots func()
+	abort     context.CancelFunc // ends the request to the upstream
+
+	cancelled atomic.Bool
+	over      atomic.Bool // the request to the upstream has ended
+}
+
+// cancel ends the answer to c, and frees its slots.
+func (c *cancellable) cancel() {
+	c.cancelled.Store(true)
+	c.freeSlots()
+	c.abort()
+}
+
+// cancellables has the cancellable calls of a gateway. The zero value is empty.
+type cancellables struct {
+	mu     sync.Mutex
+	byNote map[note][]*cancellable // guarded by mu; a client that repeats an ID has several calls with one note
+}
+
+// add adds c. It stays until the first read of its note after its end, so that a notification which crosses the answer need
+// not wait.
+func (s *cancellables) add(c *cancellable) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byNote == nil {
+		s.byNote = map[note][]*cancellable{}
+	}
+	s.byNote[c.note] = append(s.byNote[c.note], c)
+}
+
+// cancel cancels and removes the calls that have the note n, and reports whether there were any.
+func (s *cancellables) cancel(n note) bool {
+	s.mu.Lock()
+	calls := s.byNote[n]
+	delete(s.byNote, n)
+	s.mu.Unlock()
+	for _, c := range calls {
+		c.cancel()
+	}
+	return len(calls) > 0
+}
+
+// takeNotes returns the notes of all calls, and removes the calls that have ended.
+func (s *cancellables) takeNotes() (all []note) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for n, calls := range s.byNote {
+		all = append(all, n)
+		if s.byNote[n] = slices.DeleteFunc(calls, func(c *cancellable) bool { return c.over.Load() }); len(s.byNote[n]) == 0 {
+			delete(s.byNote, n)
+		}
+	}
+	return all
+}
+
+// watchCancellations ends the calls that were cancelled at other gateways, until ctx ends.
+func (g *Gateway) watchCancellations(ctx context.Context) {
+	for sleepContext(ctx, cancelEvery); ctx.Err() == nil; sleepContext(ctx, cancelEvery) {
+		var children sync.WaitGroup
+		for notes := range slices.Chunk(g.cancellables.takeNotes(), batchMost) {
+			children.Go(func() { g.cancelNoted(ctx, notes) })
+		}
+		children.Wait()
+	}
+}
+
+// cancelNoted cancels the calls of those notes that exist, and then settles these notes.
+func (g *Gateway) cancelNoted(ctx context.Context, notes []note) {
+	reads := make([]bucket.Settlement, len(notes))
+	for i, n := range notes {
+		reads[i] = n.renewal(noteRead)
+	}
+	var children sync.WaitGroup
+	for i, answer := range g.settleNotes(ctx, reads...) {
+		if _, ok := noteValue(answer); ok {
+			children.Go(func() {
+				g.cancellables.cancel(notes[i])
+				g.settleNotes(ctx, bucket.Settlement{Key: notes[i].key, ID: notes[i].id})
+			})
+		}
+	}
+	children.Wait()
+}
+
+// cancelCall cancels the call that x's notification names. It returns when the call's slots are free, or after cancelWait.
+func (x *exchange) cancelCall(ctx context.Context) {
+	g, n := x.gateway, x.cancelNote(x.mcp.cancels)
+	if g.cancellables.cancel(n) || !g.writeNote(ctx, n, 0) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, cancelWait)
+	defer cancel()
+	for isOpen := true; isOpen && ctx.Err() == nil; {
+		sleepContext(ctx, cancelPoll)
+		_, isOpen = noteValue(g.settleNotes(ctx, n.renewal(noteRead))[0])
+	}
+}
+
+// isCancellable reports whether a notification may free slots of x. Without a session, an ID does not identify a call.
+func (x *exchange) isCancellable() bool {
+	return x.mcp.session != "" && !x.carried.Batch && len(x.carried.IDs) == 1 &&
+		slices.ContainsFunc(x.reservations, func(a reserved) bool { return a.Unit == verdict.Slots })
+}
+
+// sendCancellable sends r, the call of x, through next. If the call is cancelled, its answer ends like an event stream
+// without a response. An error or a broken stream would end the whole session of some clients.
+func (x *exchange) sendCancellable(next http.RoundTripper, r *http.Request) (*http.Response, error) {
+	ctx, abort := context.WithCancel(r.Context()) // it ends with r at the latest
+	c := &cancellable{note: x.cancelNote(x.carried.IDs[0]), freeSlots: x.slotReleaser(r.Context()), abort: abort}
+	context.AfterFunc(ctx, func() { c.over.Store(true) })
+	x.gateway.cancellables.add(c)
+	res, err := next.RoundTrip(r.WithContext(ctx))
+	switch {
+	case c.cancelled.Load():
+		if err == nil {
+			_ = res.Body.Close() // the answer is not used
+		}
+		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {eventStream}}, Body: http.NoBody, Request: r}, nil
+	case err == nil && res.StatusCode != http.StatusSwitchingProtocols:
+		res.Body = &cancellableBody{res.Body, c}
+	}
+	return res, err
+}
+
+const eventStream = "text/event-stream"
+
+// isEventStream reports whether h is the header of server-sent events.
+func isEventStream(h http.Header) bool {
+	return strings.HasPrefix(strings.ToLower(h.Get("Content-Type")), eventStream)
+}
+
+// A cancellableBody is the body of an answer that ends when its call is cancelled.
+type cancellableBody struct {
+	io.ReadCloser
+	call *cancellable
+}
+
+// Read implements io.Reader.
+func (b *cancellableBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if b.call.cancelled.Load() {
+		return 0, io.EOF
+	}
+	return n, err
+}
