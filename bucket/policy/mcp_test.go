@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -48,8 +49,11 @@ routes:
 
 // The example for MCP servers in the manual has the documented effect.
 func TestDocumentedTools(t *testing.T) {
-	_, section, _ := strings.Cut(policyPage(t), "## MCP servers\n")
-	p := parsed(t, examplesIn(section)[0], nil)
+	page, err := os.ReadFile("../../docs/reference/mcp.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := parsed(t, examplesIn(string(page))[0], nil)
 	for tool, want := range map[string]int{"read": 1, "search": 2, "delete_all": 2} {
 		var met Met
 		if err := p.Routes[0].Meet(&Attributes{Caller: &Caller{ID: "ann"}, Message: &Message{Method: "tools/call", Tool: tool}}, &met); err != nil || met.Len() != want {
