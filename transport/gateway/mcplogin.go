@@ -26,7 +26,7 @@ func loginServer(p *policy.Policy) string {
 }
 
 // publicURL returns the URL at which the client of r reaches the given path.
-func (rs *rules) publicURL(r *http.Request, path string) string {
+func publicURL(rs *rules, r *http.Request, path string) string {
 	h := http.Header{}
 	describeOrigin(h, r, rs.Callers.Trusts(r))
 	first := func(name string) string { // each proxy may have appended a value
@@ -50,12 +50,12 @@ func (x *exchange) referToLogin(h http.Header, r *http.Request) {
 	if r.URL.Path != "/" {
 		path += r.URL.Path
 	}
-	h.Set("WWW-Authenticate", challenge+`, resource_metadata="`+strings.ReplaceAll(x.rules.publicURL(r, path), `"`, "%22")+`"`)
+	h.Set("WWW-Authenticate", challenge+`, resource_metadata="`+strings.ReplaceAll(publicURL(x.rules, r, path), `"`, "%22")+`"`)
 }
 
 // offerMetadata returns the writer for the answer to r. If r asks for the metadata of a route of kind mcp, that writer replaces
 // a 401 or 404 by the gateway's document. So an upstream's own document counts wherever a client can read it.
-func (rs *rules) offerMetadata(w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+func offerMetadata(rs *rules, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 	path, ok := strings.CutPrefix(r.URL.Path, metadataPath)
 	if !ok || r.Method != http.MethodGet || path != "" && path[0] != '/' {
 		return w
@@ -64,7 +64,7 @@ func (rs *rules) offerMetadata(w http.ResponseWriter, r *http.Request) http.Resp
 	if route == nil || route.Kind != policy.MCP || server == "" {
 		return w
 	}
-	return &metadataWriter{ResponseWriter: w, metadata: resourceMetadata{rs.publicURL(r, path), []string{server}, []string{"header"}}}
+	return &metadataWriter{ResponseWriter: w, metadata: resourceMetadata{publicURL(rs, r, path), []string{server}, []string{"header"}}}
 }
 
 // resourceMetadata is the document of RFC 9728.

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -42,7 +43,7 @@ type note struct {
 // newNote returns the note of the given kind about a subject. Other callers and other routes have other notes.
 func (x *exchange) newNote(kind noteKind, subject ...string) note {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q", x.site.route.Name, subject))
-	owner := fmt.Sprint(sum[len(sum)-1] % anonymousKeys)
+	owner := strconv.Itoa(int(sum[len(sum)-1] % anonymousKeys))
 	if c := x.caller(); c != nil && c.ID != "" {
 		who := sha256.Sum256(fmt.Appendf(nil, "%t %s", c.Namesake, c.ID))
 		owner = base64.RawURLEncoding.EncodeToString(who[:18])
