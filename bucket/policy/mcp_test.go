@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -25,6 +26,7 @@ routes:
 	}{
 		{&Message{Method: "tools/call", Tool: "search"}, "plain method-key tool-key method nothing"},
 		{&Message{Method: "tools/call", Tool: "drop"}, "plain method-key tool-key tool method nothing"},
+		{&Message{Method: "tools/call", Tool: "drop", Role: Resume}, "tool nothing"},
 		{&Message{Method: "resources/read"}, "plain method-key method nothing"},
 		{&Message{Method: "ping", Role: Upkeep}, "method nothing"},
 		{&Message{Method: "notifications/initialized", Role: Signal}, "nothing"},
@@ -47,8 +49,11 @@ routes:
 
 // The example for MCP servers in the manual has the documented effect.
 func TestDocumentedTools(t *testing.T) {
-	_, section, _ := strings.Cut(policyPage(t), "## MCP servers\n")
-	p := parsed(t, examplesIn(section)[0], nil)
+	page, err := os.ReadFile("../../docs/reference/mcp.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := parsed(t, examplesIn(string(page))[0], nil)
 	for tool, want := range map[string]int{"read": 1, "search": 2, "delete_all": 2} {
 		var met Met
 		if err := p.Routes[0].Meet(&Attributes{Caller: &Caller{ID: "ann"}, Message: &Message{Method: "tools/call", Tool: tool}}, &met); err != nil || met.Len() != want {
