@@ -31,6 +31,7 @@ type exchange struct {
 	isUnread     bool            // the request is refused before its body is read
 	addedOptions bool            // the gateway added stream_options to the body
 	unreserved   []verdict.Limit // limits of tokens for which the call is free, unless its answer shows otherwise
+	mcp          mcpCall         // on routes of kind mcp
 	link         *link           // nil unless the answer is metered
 	booking      booking
 	carried      mcp.Body  // on routes of kind mcp
@@ -147,6 +148,9 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 	x.setCosts(r)
 	if f := x.decide(r); f.Problem != nil {
 		x.refuse(w, r, f)
+		return nil
+	}
+	if !x.usePass(w, r) {
 		return nil
 	}
 	return r

@@ -142,6 +142,8 @@ type Gateway struct {
 	rules   atomic.Pointer[rules]
 	cut     atomic.Bool // Cut was called
 	free    sync.Pool   // of *exchange
+
+	cancellables cancellables
 }
 
 // New returns a gateway. It opens no connections. Run does the work in the background. Errors wrap ErrConfig.
@@ -199,6 +201,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	var children sync.WaitGroup
 	children.Go(func() { g.keeper.run(ctx) })
 	children.Go(func() { g.stalls.run(ctx) })
+	children.Go(func() { g.watchCancellations(ctx) })
 	if g.access != nil {
 		children.Go(func() { g.access.run(ctx) })
 	}
@@ -238,6 +241,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w = seen
 	}
 	rules := g.rules.Load()
+	w = offerMetadata(rules, w, r)
 	route, isUsage := routeOf(rules.Policy, r), r.URL.Path == usagePath && g.config.Callers != nil
 	if isUsage {
 		route = usageRoute(rules.Policy)

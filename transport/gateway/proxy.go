@@ -29,6 +29,9 @@ func newProxy(c Config, s *site) *httputil.ReverseProxy {
 	if c.Wrap != nil {
 		upstream = c.Wrap(upstream)
 	}
+	if s.route.Kind == policy.MCP {
+		upstream = mcpTransport{upstream}
+	}
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			x := exchangeOf(r.In)
