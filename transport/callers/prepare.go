@@ -189,7 +189,7 @@ func checkTier(r rule, s *step) error {
 func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err error) {
 	if s.entry.Amount, err = r.unit().ParseAmount(c.Amount); err != nil {
 		if _, asQuota := r.unit().ParseAmount("quota " + c.Amount); asQuota == nil {
-			err = fmt.Errorf("did you mean %q?", "quota "+strings.TrimSpace(c.Amount)) //nolint:staticcheck // it is a question
+			err = fmt.Errorf("did you mean %q?", "quota "+strings.TrimSpace(c.Amount))
 		} else if !strings.ContainsAny(c.Amount, "0123456789") {
 			err = errors.New(`want deny, unlimited, or a limit such as "100/m" or "quota 1000 per day"`)
 		}

@@ -53,7 +53,7 @@ func TestWeightsOfLimits(t *testing.T) {
 	})
 }
 
-// A client that leaves at the end of the output pays the reported usage. One that leaves earlier pays for what had passed, and its
+// A client that leaves at the end of the output pays the reported usage. One that leaves earlier pays for the text that had passed, and its
 // slot is free at once.
 func TestClientLeavesStream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -65,7 +65,7 @@ func TestRunWithTools(t *testing.T) {
 	})
 }
 
-// Each run of a batch is charged, whoever uploaded its file and however, and its usage replaces the estimate.
+// Each run of a batch is charged, however its file was uploaded, and its usage replaces the estimate.
 func TestBatches(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newScripted(t, "", `no: {when: 'model == "m" && identity.id == "eve"', limit: deny}`, "limits: [tokens, no]")

@@ -209,7 +209,7 @@ func (f *finder) endHolder(h *holder, o *openObject) {
 	r := report{own: h.own.sum(), extra: h.extra.sum(), steps: h.steps, isPiece: h.isPiece, isListed: o.isListed}
 	switch {
 	case r.own.hasTokens():
-	case int(o.firstReport) < len(f.reports): // the call's usage is deeper than what adds to it
+	case int(o.firstReport) < len(f.reports): // the call's usage is deeper than that of its tools
 		inner := &f.reports[len(f.reports)-1]
 		inner.extra.addAll(&r.extra)
 		return

@@ -2,7 +2,6 @@ package llm
 
 import (
 	"io"
-	"mime"
 	"net/http"
 	"strings"
 	"sync"
@@ -61,41 +60,6 @@ func (q *Request) NewMeter(header http.Header, body io.ReadCloser, done func(Res
 		}
 	}
 	return m
-}
-
-// A form is the format of an answer.
-type form uint8
-
-const (
-	formWhole  form = iota // one JSON value
-	formLines              // several JSON values, one after the other
-	formStream             // server-sent events with one JSON value each
-	formFramed             // frames of an AWS event stream with one JSON value each
-	formSealed             // a format that is not read
-	formPage               // HTML, which only the error page of a proxy or a portal is
-)
-
-// formOf returns the format of an answer to c after decompression.
-func formOf(c Call, header http.Header) form {
-	kind, _, err := mime.ParseMediaType(header.Get("Content-Type"))
-	if err != nil && c.Stream {
-		return formStream
-	}
-	switch kind {
-	case "text/event-stream":
-		return formStream
-	case "application/x-ndjson", "application/ndjson", "application/jsonl", "application/x-jsonlines", "application/stream+json":
-		return formLines
-	case "application/vnd.amazon.eventstream":
-		return formFramed
-	case "text/html":
-		return formPage
-	}
-	switch general, _, _ := strings.Cut(kind, "/"); general {
-	case "audio", "image", "video":
-		return formSealed
-	}
-	return formWhole
 }
 
 // A Meter reads the body of an answer, and finds the usage in it. Its methods are safe for concurrent use, except that only one

@@ -1,9 +1,9 @@
 package llm
 
 import (
-	"math"
-	"math/bits"
 	"strings"
+
+	"github.com/noriahq/noria/bucket/usage"
 )
 
 // One is the weight of a token that counts once.
@@ -23,11 +23,8 @@ type Weights struct {
 // Cost returns the weighted sum of the tokens in u, rounded up. It is never negative.
 func (w Weights) Cost(u Usage) int64 {
 	cached := min(max(u.Cached, 0), max(u.Input, 0))
-	var sum weightedSum
-	sum.add(weightFactor(w.Input), u.Input-cached)
-	sum.add(weightFactor(w.Output), u.Output)
-	sum.add(weightFactor(w.Cached), cached)
-	return sum.thousandth()
+	byKind := usage.Weights{usage.Input: weightFactor(w.Input), usage.Cached: weightFactor(w.Cached), usage.Output: weightFactor(w.Output)}
+	return byKind.Cost(&usage.Counts{usage.Input: max(u.Input, 0) - cached, usage.Cached: cached, usage.Output: max(u.Output, 0)})
 }
 
 // Estimate returns the expected maximum cost of c: its prompt and its maximum output.
@@ -36,39 +33,14 @@ func (w Weights) Estimate(c Call) int64 {
 }
 
 // weightFactor converts w, a field of Weights, to a factor in thousandths.
-func weightFactor(w int64) uint64 {
+func weightFactor(w int64) int64 {
 	switch {
 	case w == 0:
 		return One
 	case w < 0:
 		return 0
 	}
-	return uint64(w)
-}
-
-// weightedSum is a sum of up to three products of 63-bit numbers. It cannot overflow.
-type weightedSum struct{ hi, lo uint64 }
-
-// add adds weight times tokens. A negative number of tokens adds nothing.
-func (t *weightedSum) add(weight uint64, tokens int64) {
-	if tokens <= 0 {
-		return
-	}
-	hi, lo := bits.Mul64(weight, uint64(tokens))
-	var carry uint64
-	t.lo, carry = bits.Add64(t.lo, lo, 0)
-	t.hi, _ = bits.Add64(t.hi, hi, carry)
-}
-
-// thousandth returns t divided by One, rounded up, or the largest int64 if the result overflows.
-func (t *weightedSum) thousandth() int64 {
-	lo, carry := bits.Add64(t.lo, One-1, 0)
-	hi := t.hi + carry
-	if hi >= One {
-		return math.MaxInt64
-	}
-	n, _ := bits.Div64(hi, lo, One)
-	return int64(min(n, math.MaxInt64))
+	return w
 }
 
 // Models are the weights of models by name. A name that ends in * stands for all names with that beginning. With a nil map,
