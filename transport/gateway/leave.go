@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -14,14 +15,14 @@ import (
 // A link ties the request to an upstream to its client loosely. When the client leaves, the request goes on for as long as the usage
 // of its answer is worth waiting for.
 type link struct {
-	client    context.Context    //nolint:containedctx // ends when the client disconnects
-	cancel    context.CancelFunc // ends the request to the upstream
-	unwatch   func() bool
-	freeSlots func()
-	isCut     *atomic.Bool // the gateway is stopping
-	meter     atomic.Pointer[llm.Meter]
-	isLeft    atomic.Bool
-	once      sync.Once
+	client      context.Context    //nolint:containedctx // ends when the client disconnects
+	cancel      context.CancelFunc // ends the request to the upstream
+	unwatch     func() bool
+	freeSlots   func()
+	isCut       *atomic.Bool // the gateway is stopping
+	meter       atomic.Pointer[llm.Meter]
+	once        sync.Once
+	isReadingOn bool // set within once
 }
 
 // loosen returns r with a context that the client's leaving does not end at once. The caller must call x.link.end.
@@ -55,24 +56,16 @@ func (l *link) leave() {
 			l.cancel()
 			return
 		}
-		l.isLeft.Store(true)
+		l.isReadingOn = true
 		time.AfterFunc(wait, l.cancel)
 		l.freeSlots()
 	})
 }
 
-// isFutile reports whether the client has left, and further output shows that the usage is not about to come.
-func (l *link) isFutile() bool { return l.isLeft.Load() && l.meter.Load().IsResumed() }
-
 // readOn reads the rest of the answer after the client has left, if the usage is about to come.
 func (l *link) readOn() {
-	if l.leave(); !l.isLeft.Load() {
-		return
-	}
-	for m, buffer := l.meter.Load(), make([]byte, 4<<10); !m.IsResumed(); {
-		if _, err := m.Read(buffer); err != nil {
-			return
-		}
+	if l.leave(); l.isReadingOn {
+		_, _ = io.Copy(io.Discard, l.meter.Load()) // the meter has the result in any case
 	}
 }
 

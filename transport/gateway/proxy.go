@@ -97,7 +97,7 @@ func (x *exchange) onAnswer(res *http.Response) {
 	d := &download{exchange: x, asked: res.Request.Context()}
 	if hasAnswer(res) && (x.link != nil || x.call.IsMetered() && x.site.countsTokens) {
 		d.meter = x.call.NewMeter(res.Header, res.Body, func(r llm.Result) { x.outcome.result, x.outcome.metered = r, true })
-		res.Body = d.meter
+		res.Body, d.watches = d.meter, x.link == nil
 		if x.call.Stream {
 			// The gateway may remove an event that it asked for itself, so the length may change.
 			res.Header.Del("Content-Length")

@@ -20,19 +20,17 @@ type download struct {
 	asked    context.Context //nolint:containedctx // context of the request; ends when the client disconnects
 	meter    *llm.Meter      // the ReadCloser, if it is one
 
-	holds  bool       // the exchange has reservations that were not released
-	length int64      // Content-Length, or -1
-	finder *endFinder // nil if the answer has no last message
+	watches bool       // the request starts no work, so usage is charged as it passes
+	holds   bool       // the exchange has reservations that were not released
+	length  int64      // Content-Length, or -1
+	finder  *endFinder // nil if the answer has no last message
 }
 
 // Read implements io.Reader.
 func (d *download) Read(p []byte) (int, error) {
 	n, err := d.pauses.readPiece(d.ReadCloser, p)
-	switch x := d.exchange; {
-	case x.link != nil && x.link.isFutile():
-		return 0, context.Canceled
-	case x.link == nil && d.meter != nil:
-		x.chargeSightings(d.asked, d.meter.TakeSightings())
+	if d.watches {
+		d.exchange.chargeSightings(d.asked, d.meter.TakeSightings())
 	}
 	d.pauses.bytes += int64(n)
 	if d.holds && (errors.Is(err, io.EOF) || d.isEnd(p[:n])) {

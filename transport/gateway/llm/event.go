@@ -43,7 +43,7 @@ func (a *answer) onValue(s *scanner, b byte) {
 	}
 	switch leaf := s.leafKey(); {
 	case leaf < firstLabel || leaf > queriesKey:
-	case s.usageLevel() == 0:
+	case leaf <= otherIDKey && a.subject == nil, s.usageLevel() == 0:
 	case b != '"':
 		a.isError = a.isError || leaf == errorKey && b == '{'
 	case leaf.isLabel():

@@ -1,6 +1,7 @@
 package llm
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"strings"
@@ -46,6 +47,7 @@ func (q *Request) NewMeter(header http.Header, body io.ReadCloser, done func(Res
 	if q.path != "" && (q.Background || q.cost >= unknown) {
 		m.answer.subject = &subject{segments: Segments(q.path), isPost: !q.isRead}
 	}
+	m.answer.found.objects, m.answer.found.labels = m.objects[:0], m.labels[:0]
 	m.scan.several = true
 	m.events.answer = &m.answer
 	if q.Stream && !q.IncludeUsage && q.Endpoint.hasStreamOptions() {
@@ -76,12 +78,14 @@ type Meter struct {
 	err error  // the error to return once m.out is consumed
 
 	mu       sync.Mutex
-	finished bool      // m.done was called; guarded by mu
-	packed   *unpacker // nil if the answer is not compressed; guarded by mu
-	events   events    // of a stream; guarded by mu
-	answer   answer    // guarded by mu
-	scan     scanner   // of an answer in the forms formWhole and formLines; guarded by mu
-	frames   frames    // of an answer in the form formFramed; guarded by mu
+	finished bool          // m.done was called; guarded by mu
+	packed   *unpacker     // nil if the answer is not compressed; guarded by mu
+	events   events        // of a stream; guarded by mu
+	objects  [4]openObject // the first memory of answer.found
+	labels   [64]byte
+	answer   answer  // guarded by mu
+	scan     scanner // of an answer in the forms formWhole and formLines; guarded by mu
+	frames   frames  // of an answer in the form formFramed; guarded by mu
 
 	done    func(Result)
 	request Request
@@ -96,7 +100,7 @@ const maxIdle = 100
 func (m *Meter) Read(p []byte) (int, error) {
 	if m.events.remove == Other || m.form != formStream {
 		n, err := m.body.Read(p)
-		m.onRead(p[:n], err)
+		_, err = m.onRead(p[:n], err)
 		return n, err
 	}
 	kept := 0 // bytes at the start of p that are returned in place
@@ -108,8 +112,7 @@ func (m *Meter) Read(p []byte) (int, error) {
 		case idle == maxIdle && err == nil:
 			err = io.ErrNoProgress
 		}
-		kept = m.onRead(p[:n], err)
-		m.err = err
+		kept, m.err = m.onRead(p[:n], err)
 	}
 	n := copy(p[kept:], m.out[m.at:])
 	m.at += n
@@ -128,8 +131,8 @@ func (m *Meter) Close() error {
 }
 
 // onRead processes text and err, the results of one read of the body. If the meter removes events, the caller gets
-// text[:kept] followed by m.out.
-func (m *Meter) onRead(text []byte, err error) (kept int) {
+// text[:kept] followed by m.out, and then the error.
+func (m *Meter) onRead(text []byte, err error) (kept int, _ error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.out, m.at = m.out[:0], 0
@@ -144,10 +147,13 @@ func (m *Meter) onRead(text []byte, err error) (kept int) {
 	default:
 		m.out = m.readText(text, m.out)
 	}
+	if m.answer.isResumed {
+		err = context.Canceled
+	}
 	if err != nil {
 		m.out = m.finish(err == io.EOF, m.out) //nolint:errorlint // readers return it as it is
 	}
-	return kept
+	return kept, err
 }
 
 // readText reads a piece of the decompressed answer. If the meter removes events, readText appends the bytes for the caller
@@ -178,7 +184,7 @@ func (m *Meter) finish(ended bool, out []byte) []byte {
 	if m.form == formStream {
 		out = m.events.endStream(out)
 	}
-	m.result = m.finalResult(&m.answer, ended && !m.answer.isResumed)
+	m.result = m.finalResult(&m.answer, ended)
 	m.done(m.result)
 	return out
 }
@@ -232,7 +238,7 @@ const (
 )
 
 // Leave records that the client has left. It returns the time for which the caller should read on, because the usage may be about
-// to come. Further output of a stream is not counted, and nor is any usage after it.
+// to come. Further output of a stream shows that it is not: Read then returns context.Canceled, and that output does not count.
 func (m *Meter) Leave() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -250,13 +256,6 @@ func (m *Meter) Leave() time.Duration {
 		return markedWait
 	}
 	return unmarkedWait
-}
-
-// IsResumed reports whether the upstream has sent further output after Leave, so that reading on is futile.
-func (m *Meter) IsResumed() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.answer.isResumed
 }
 
 // finalResult ends a, which is m's answer or a copy, and returns the outcome of the call. The flag ended is set if the body was
