@@ -75,3 +75,26 @@ func TestClientLeavesStream(t *testing.T) {
 		s.want("leaving an upstream that stays silent", 9007+7+2)
 	})
 }
+
+// If a request names no model, the model in its answer has the weights.
+func TestModelOfAnswer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newScripted(t, "", "", "limits: [tokens], llm: {weights: {large: {input: 10, output: 10}}}")
+		for range 2 {
+			s.send("POST /v1/conversations/c1", `{"inputs":"hi"}`, `{"conversation_id":"c1","outputs":[{"model":"large","content":"a"}],"usage":`+used(9, 1)+`}`)
+		}
+		s.want("two turns", 200)
+	})
+}
+
+// An answer with the status of an error costs the output that it reports, and nothing otherwise.
+func TestErrorWithUsage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newScripted(t, "", "", "limits: [tokens]")
+		s.send("POST /v1/chat/completions", chat(9, ""), failure, `{"error":{"details":{"prompt_tokens":200000}}}`)
+		s.send("POST /v1/chat/completions", chat(9, ""), failure, `the upstream is down`)
+		s.want("errors without output", 0)
+		s.send("POST /v1/chat/completions", chat(9, ""), failure, `{"error":{},"usage":`+used(100, 50)+`}`)
+		s.want("an error with usage", 150)
+	})
+}

@@ -31,6 +31,7 @@ type scripted struct {
 const (
 	pause   = "pause"
 	silence = "silence"
+	failure = "failure" // sets the status 400
 )
 
 // ServeHTTP sends the answer. It is a stream if it begins like one.
@@ -46,6 +47,8 @@ func (s *scripted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		switch piece {
 		case pause:
 			time.Sleep(300 * time.Millisecond) // of the bubble's clock
+		case failure:
+			w.WriteHeader(http.StatusBadRequest)
 		case silence:
 			<-r.Context().Done()
 		default:

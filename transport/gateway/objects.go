@@ -41,6 +41,8 @@ func (x *exchange) book(ctx context.Context, r *llm.Result) {
 			b.isDone = true
 			x.noteError(x.saveFile(ctx, r.File))
 		case !x.site.countsTokens:
+		case x.chargeSightings(ctx, r):
+			b.isDone, b.instead = true, []llm.Part{}
 		case r.Work != nil:
 			b.isDone = true
 			due, err := x.gateway.objects.Start(ctx, x.owner(ctx), x.model(), r)
@@ -49,9 +51,8 @@ func (x *exchange) book(ctx context.Context, r *llm.Result) {
 			}
 			due.Charge = usage.Counts{} // the reservations are settled with it
 			x.chargeDue(ctx, &due)
-		case len(r.Sightings) > 0:
+		case len(r.Sightings) > 0: // the call has started work after all
 			b.isDone = true
-			x.chargeSightings(ctx, r.Sightings)
 		}
 	}
 	if b.instead != nil {
@@ -89,17 +90,18 @@ func (x *exchange) tokenLimits(ctx context.Context, model string) []verdict.Limi
 	})
 }
 
-// chargeSightings charges the usage in sightings that has not been charged yet.
-func (x *exchange) chargeSightings(ctx context.Context, sightings []llm.Sighting) {
-	if len(sightings) == 0 {
-		return
+// chargeSightings charges the usage in r's sightings that has not been charged yet. It reports whether the request has only read them.
+func (x *exchange) chargeSightings(ctx context.Context, r *llm.Result) (isRead bool) {
+	if len(r.Sightings) == 0 {
+		return false
 	}
 	ctx = context.WithoutCancel(ctx)
-	dues, err := x.gateway.objects.Read(ctx, x.owner(ctx), x.request.Attributes.Path, sightings)
+	dues, isRead, err := x.gateway.objects.Read(ctx, x.owner(ctx), x.request.Attributes.Path, r)
 	x.noteError(err)
 	for i := range dues {
 		x.chargeDue(ctx, &dues[i])
 	}
+	return isRead
 }
 
 // chargeDue charges d to the limits of its model, less the estimate that it replaces.

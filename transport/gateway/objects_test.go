@@ -92,3 +92,24 @@ func TestBatches(t *testing.T) {
 		s.want("the usage of two, one with a file that did not pass the gateway", 20_000+100+7000)
 	})
 }
+
+// A POST that only looks at known objects costs no more than a GET. The same POST costs its usage if the objects are new.
+func TestReadsByPost(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newScripted(t, "", "", "limits: [tokens]")
+		s.send("POST /v9/jobs", `{"input":"hi","max_tokens":500}`, `{"id":"j1","status":"queued"}`)
+		done := `{"id":"j1","status":"completed","usage":` + used(100, 50) + `}`
+		for range 2 {
+			s.send("POST /v9/jobs.get", `{"id":"j1"}`, done)
+			s.send("POST /v9/jobs/search", `{"since":1}`, `{"data":[`+done+`],"meta":{"total":57}}`)
+		}
+		s.want("polls and searches", 150)
+		s.send("POST /v9/recipes.run", `{"recipe_id":"r1"}`, `{"id":"j2","recipe_id":"r1","usage":`+used(100, 50)+`}`)
+		s.send("POST /v9/draw", `{"name":"a cat"}`, `{"usage":`+used(100, 50)+`}`)
+		s.want("calls that have only an ID or a name", 450)
+		for turn := 1; turn <= 3; turn++ {
+			s.send("POST /v9/sessions/s1/messages", `{"input":"hi"}`, `{"id":"s1","status":"idle","usage":`+used(100*turn, 50*turn)+`}`)
+		}
+		s.want("three turns that each return the session with its sum", 900)
+	})
+}

@@ -103,6 +103,9 @@ func (x *exchange) onAnswer(res *http.Response) {
 			res.Header.Del("Content-Length")
 			res.ContentLength = -1
 		}
+	} else if res.StatusCode >= http.StatusBadRequest && x.link != nil {
+		d.meter = x.call.Refused().NewMeter(res.Header, res.Body, func(r llm.Result) { x.outcome.result, x.outcome.metered = r, len(r.Parts) > 0 })
+		res.Body = d.meter
 	}
 	if x.link != nil {
 		d.asked = x.link.client

@@ -30,7 +30,7 @@ type download struct {
 func (d *download) Read(p []byte) (int, error) {
 	n, err := d.pauses.readPiece(d.ReadCloser, p)
 	if d.watches {
-		d.exchange.chargeSightings(d.asked, d.meter.TakeSightings())
+		d.exchange.chargeSightings(d.asked, &llm.Result{Sightings: d.meter.TakeSightings()})
 	}
 	d.pauses.bytes += int64(n)
 	if d.holds && (errors.Is(err, io.EOF) || d.isEnd(p[:n])) {

@@ -16,6 +16,7 @@ type answer struct {
 
 	events        bool // the answer is a stream of server-sent events
 	guesses       bool // the API is unknown, so any string in a stream may be output
+	wantsModel    bool // the request names no model, and the answer has not named one yet
 	isLeft        bool // the client has left, so further output does not pass
 	isResumed     bool // such output has come; the rest of the answer is ignored
 	isQuiet       bool // the last event had no output, or marked its end
@@ -35,6 +36,7 @@ type answer struct {
 	isNamed          bool     // a report was not bare
 	hasFailed        bool     // an event was an error
 	isFailureCounted bool     // usage came with that error or after it
+	model            string   // the first one that the answer names, if the request names none
 	tier             string
 }
 

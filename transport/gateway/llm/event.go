@@ -113,7 +113,9 @@ func (a *answer) onStringEnd(s *scanner) {
 			*keep = span{}
 		}
 	case label == modelKey:
-		keep = &o.model
+		if keep = &o.model; a.wantsModel {
+			a.model, a.wantsModel = string(text), false
+		}
 	default:
 		a.onLabel(s, o, text)
 	}

@@ -25,6 +25,7 @@ type Request struct {
 
 	path        string // empty if the call is never charged
 	isRead      bool   // the method is not POST
+	isRefused   bool   // the status of the answer is that of an error
 	cost        cost
 	input       input
 	isSeveral   bool  // the call asks for several choices
@@ -39,6 +40,13 @@ func (q *Request) Estimate() usage.Counts {
 
 // IsMetered reports whether the answer to q may cost anything. That includes calls of the Endpoint Other, which reserve nothing.
 func (q *Request) IsMetered() bool { return q.path != "" }
+
+// Refused returns q for an answer whose status is that of an error. Such an answer costs nothing unless it reports output.
+func (q *Request) Refused() *Request {
+	refused := *q
+	refused.isRefused, refused.IncludeUsage, refused.Background, refused.Batch = true, true, false, NoBatch
+	return &refused
+}
 
 // Watch returns the Request for a request to u whose method is not POST. It starts no work, but its answer may show the usage
 // of objects.

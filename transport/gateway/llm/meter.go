@@ -40,7 +40,7 @@ func (q *Request) NewMeter(header http.Header, body io.ReadCloser, done func(Res
 	m := &Meter{body: body, done: done, request: *q, form: formOf(q.Call, header), header: countsOfHeader(header)}
 	isUnknown := q.cost == unknown
 	m.answer = answer{
-		events: m.form == formStream, guesses: isUnknown && m.form != formWhole, isSeveral: q.isSeveral, isList: !q.Stream,
+		events: m.form == formStream, guesses: isUnknown && m.form != formWhole, isSeveral: q.isSeveral, wantsModel: q.Model == "" && len(q.Models) == 0, isList: !q.Stream,
 		charsPerToken: Options{CharsPerToken: q.CharsPerToken}.withDefaults().CharsPerToken,
 		hasFailed:     m.form == formPage, tier: strings.ToLower(header.Get(tierHeader)),
 	}
@@ -244,7 +244,7 @@ func (m *Meter) Leave() time.Duration {
 	defer m.mu.Unlock()
 	a := &m.answer
 	switch {
-	case m.finished, m.form >= formSealed, m.request.isRead:
+	case m.finished, m.form >= formSealed, m.request.isRead, m.request.isRefused:
 		return 0
 	case m.form == formWhole && !m.isSequence():
 		return markedWait

@@ -106,7 +106,7 @@ var commonNames = answerNames{
 	errorKey: "error errors last_error", indexKey: "index", tokensKey: "tokens", traceKey: "request_id event_id trace_id",
 	tierKey: "service_tier", finishKey: "finish_reason stop_reason",
 	usageKey:  "usage total_usage cumulative_usage usage_info usage_stats",
-	promptKey: "prompt", totalKey: "total", inputKey: "tokens_in in_tokens input_token_count", outKey: "tokens_out out_tokens output_token_count completion_token_count",
+	promptKey: "prompt", inputKey: "tokens_in in_tokens input_token_count", outKey: "tokens_out out_tokens output_token_count completion_token_count",
 	secondsKey: "seconds audio_seconds video_seconds duration_seconds", imagesKey: "images image_count generated_images", searchesKey: "searches search_count",
 }
 

@@ -140,6 +140,9 @@ func (s *subject) hasID() bool { return s != nil && s.id != "" }
 // isRunning reports whether the answer shows that work on an object goes on.
 func (s *subject) isRunning() bool { return s.hasID() && s.progress == running }
 
+// isOpen reports whether the answer shows that an object outlives the call.
+func (s *subject) isOpen() bool { return s.hasID() && (s.progress == running || s.progress == resting) }
+
 // addSighting records r. isSum is set if r is the running total of the object in the path, whatever ID it has. isEvent is set if
 // the answer has several events.
 func (s *subject) addSighting(r *report, isSum, isEvent bool) {
@@ -179,13 +182,30 @@ func (s *subject) isRead(q *Request, hasUsage, hasOutput bool) bool {
 	case q.input == hasInput || q.Background:
 		return false
 	case s.quality != inPath:
-		return hasUsage && s.id == "" && q.input == describes && !hasOutput && q.cost == unknown
+		return false
 	case q.cost == free, q.input == describes:
 		return true
 	case s.segments[0] == s.id: // a POST to the object itself
 		return q.input == empty || !hasOutput
 	}
 	return hasUsage && q.input == empty && !hasOutput // an action such as archive
+}
+
+// mayBeRead returns the sightings of a POST that looks like a query, a search or a change of a name, although its path does not
+// show that. It is one if these objects are known.
+func (s *subject) mayBeRead(q *Request, hasOutput bool) []Sighting {
+	if s == nil || q.cost != unknown || q.Background || s.quality == inPath {
+		return nil
+	}
+	return slices.DeleteFunc(s.takeSightings(), func(one Sighting) bool {
+		switch {
+		case one.Step > 0:
+			return true
+		case one.ID == "":
+			return q.input != describes || hasOutput
+		}
+		return q.input == hasInput || q.input == mayBeInput && one.IsAlone
+	})
 }
 
 // addWork sets r.Work if q has started work on an object.
@@ -199,9 +219,9 @@ func (s *subject) addWork(r *Result, q *Request) {
 			w.Parent = ""
 		}
 	}
-	if r.Basis == Reported {
-		w.IsTotal = !w.IsNew && (q.Background || s.progress == running)
-		if w.IsNew && !q.Background && s.progress != running && s.progress != resting {
+	if isOpen := s.isOpen(); r.Basis == Reported {
+		w.IsTotal = !w.IsNew && (q.Background || isOpen)
+		if w.IsNew && !q.Background && !isOpen {
 			w.ID, w.IsOver = "", true // an ordinary call
 		}
 	}

@@ -22,7 +22,8 @@ type Result struct {
 	// Work is not nil if the call has started work on an object that outlives it.
 	Work *Work
 
-	// Sightings are the usage of objects that the call has only read or renamed. There are no Parts then.
+	// Sightings are the usage of objects that the call has only read or renamed. If there are Parts too, that is
+	// true only if one of these objects is known. Otherwise the call has started work, and the Parts count.
 	Sightings []Sighting
 }
 
@@ -75,7 +76,7 @@ func (a *answer) result(q *Request, end ending) Result {
 	if a.output.weight == 0 {
 		prompt = mostCounted // without output, a total is all input
 	}
-	r := Result{Parts: a.reportedParts(prompt), ServiceTier: a.tier}
+	r := Result{Parts: a.reportedParts(prompt), Model: a.model, ServiceTier: a.tier}
 	for i := range a.slots {
 		if a.slots[i].model != "" {
 			r.Model = a.slots[i].model
@@ -88,16 +89,23 @@ func (a *answer) result(q *Request, end ending) Result {
 		return Result{File: a.subject.id}
 	case q.Batch == JoinsParts && !hasUsage:
 		return Result{File: a.subject.innerID}
+	case q.isRefused && (reported.OutputTokens() == 0 || a.subject.isRead(q, hasUsage, hasOutput)):
+		return Result{}
 	case a.subject.isRead(q, hasUsage, hasOutput):
 		return Result{ServiceTier: a.tier, Sightings: a.subject.takeSightings()}
 	case a.hasFailed && !hasOutput && !a.isFailureCounted && reported.OutputTokens() <= 1: // Anthropic's first event counts 1
 		return Result{}
 	case hasUsage:
 		a.addEstimate(&r, q, end)
+		if sightings := a.subject.mayBeRead(q, hasOutput); len(sightings) > 0 {
+			r.Sightings = sightings
+		}
 	case q.cost == free, q.cost == stored && !hasOutput && !q.Background:
 		return Result{}
 	case q.cost == unknown && !hasOutput && !end.isOpaque && !end.isEarly && !(q.input == hasInput && a.subject.isRunning()):
-		r.Basis = Uncounted
+		if r.Basis = Uncounted; a.subject.isOpen() {
+			r.Basis = Pending
+		}
 	default:
 		a.addEstimate(&r, q, end)
 	}

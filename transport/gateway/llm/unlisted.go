@@ -18,6 +18,7 @@ type input uint8
 const (
 	empty     input = iota // the body has no fields
 	describes              // its fields only describe an object, as a title does
+	refers                 // or they name objects by their IDs
 	mayBeInput
 	hasInput // a field is named like the input of a model
 )
@@ -35,6 +36,8 @@ func (r *reader) readUnlisted(key string) {
 		return
 	case containsAny(name, "name", "title", "label", "description", "metadata", "tags", "archived"):
 		r.input = max(r.input, describes)
+	case strings.HasSuffix(name, "id"), strings.HasSuffix(name, "ids"):
+		r.input = max(r.input, refers)
 	default:
 		r.input = max(r.input, mayBeInput)
 	}

@@ -49,7 +49,7 @@ func (f *fleet) start(o Owner, id, model string, estimate int64) error {
 // read returns the tokens that are due for sightings at a node, less the estimates that they replace.
 func (f *fleet) read(node int, o Owner, path string, sightings ...llm.Sighting) (tokens int64) {
 	f.t.Helper()
-	dues, err := f.books[node].Read(f.t.Context(), o, path, sightings)
+	dues, _, err := f.books[node].Read(f.t.Context(), o, path, &llm.Result{Sightings: sightings})
 	if err != nil {
 		f.t.Errorf("Read: %v", err)
 	}
@@ -127,7 +127,7 @@ func TestObjectsAge(t *testing.T) {
 		}
 		for i := range int64(6) {
 			f.ahead += generation - time.Hour
-			dues, err := f.books[1].Read(t.Context(), ann(), "/sessions/s", []llm.Sighting{total("s", 100*(i+1))})
+			dues, _, err := f.books[1].Read(t.Context(), ann(), "/sessions/s", &llm.Result{Sightings: []llm.Sighting{total("s", 100*(i+1))}})
 			if err != nil || len(dues) != 1 || dues[0].Model != model || dues[0].Charge.Tokens() != 100 {
 				t.Fatalf("after %v: %+v, error %v, want 100 tokens of the first model", f.ahead, dues, err)
 			}

@@ -12,9 +12,10 @@ import (
 // maxSightings is the number of sightings in one change, whose cells must fit into one call of the limiter.
 const maxSightings = 12
 
-// Read returns what is due for the sightings in an answer to a request with the given path. After an error, the dues are those
-// that were recorded before it.
-func (b *Book) Read(ctx context.Context, o Owner, path string, sightings []llm.Sighting) (dues []Due, err error) {
+// Read returns the usage that is due for r's sightings, in an answer to a request with the given path. isRead is false if the request
+// has started work after all, so that r's parts count. After an error, the dues are those that were recorded before it.
+func (b *Book) Read(ctx context.Context, o Owner, path string, r *llm.Result) (dues []Due, isRead bool, err error) {
+	sightings := r.Sightings
 	segments := llm.Segments(path)
 	var keys []string
 	for _, id := range segments {
@@ -27,7 +28,7 @@ func (b *Book) Read(ctx context.Context, o Owner, path string, sightings []llm.S
 	defer cancel()
 	known, err := b.findKnown(first, keys)
 	if err != nil {
-		return nil, err
+		return nil, len(r.Parts) == 0, err
 	}
 	var claims []claim
 	for i := range sightings {
@@ -35,14 +36,17 @@ func (b *Book) Read(ctx context.Context, o Owner, path string, sightings []llm.S
 			claims = append(claims, c)
 		}
 	}
+	if len(r.Parts) > 0 && !slices.ContainsFunc(claims, func(c claim) bool { return c.own != "" }) {
+		return nil, false, nil
+	}
 	for some := range slices.Chunk(claims, maxSightings) {
 		more, err := b.settleClaims(ctx, o, some, known)
 		if err != nil {
-			return dues, err
+			return dues, true, err
 		}
 		dues = append(dues, more...)
 	}
-	return dues, nil
+	return dues, true, nil
 }
 
 // A claim is a sighting with the known objects that it concerns.
