@@ -32,7 +32,7 @@ func (g *group) isCrowded(i int) bool {
 		return false
 	}
 	item := &g.items[i]
-	if g.s.plans.at(item.plan).HasSlots() {
+	if g.s.plans.at(item.plan).HasSlots() || IsBookkeeping(item.Request.Key) {
 		return false
 	}
 	its := g.family(i)

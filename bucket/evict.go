@@ -39,7 +39,9 @@ func (s *Store) evictOne(now Instant) bool {
 	if s.isInUse(victim.shard, r) {
 		return true // meanwhile, another call has lent tokens from it
 	}
-	s.forgotten.Add(plan.TokensUp(units))
+	if !IsBookkeeping(victim.key) {
+		s.forgotten.Add(plan.TokensUp(units))
+	}
 	s.evicted.Add(1)
 	s.dropRecord(victim.shard, r)
 	return true

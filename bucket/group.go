@@ -357,7 +357,7 @@ func (g *group) finishItem(item *Item) {
 			}
 		}
 	}
-	if weight := g.s.shardOf(item.Partition).sample(); weight != 0 {
+	if weight := g.s.shardOf(item.Partition).sample(); weight != 0 && !IsBookkeeping(r.Key) {
 		g.s.top.Add(r.Key, weight)
 	}
 	if g.needsReceipt(r) {

@@ -78,6 +78,9 @@ func (c *checker) decideJointly(ctx context.Context, j *jointCheck, turn *denial
 
 // countAll counts the decisions on reqs, an all-or-nothing check.
 func (c *checker) countAll(reqs []bucket.Request, ds bucket.Decisions) {
+	if len(reqs) > 0 && bucket.IsBookkeeping(reqs[0].Key) {
+		return
+	}
 	all := true
 	for i := range ds {
 		all = all && ds[i].Allowed

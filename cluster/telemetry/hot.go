@@ -98,7 +98,7 @@ func (t *HotKeys) Update(now bucket.Instant, held *bucket.Store) {
 		for _, h := range list {
 			k := t.keys[h.Key]
 			if k == nil {
-				if len(t.keys) >= maxHotKeys {
+				if len(t.keys) >= maxHotKeys || bucket.IsBookkeeping(h.Key) {
 					continue
 				}
 				k = &keyRate{}

@@ -181,8 +181,10 @@ func (x *exchange) finish(ctx context.Context) {
 
 // maxCost returns the largest cost in the unit u that x is charged. Unless a limit is larger, it is bucket.MaxCost, which empties
 // any of the buckets, and which holders of all releases accept.
-func (x *exchange) maxCost(u verdict.Unit) int64 {
-	limits := x.verdict().Limits
+func (x *exchange) maxCost(u verdict.Unit) int64 { return maxCostOf(x.verdict().Limits, u) }
+
+// maxCostOf is maxCost for a request with the given limits.
+func maxCostOf(limits []verdict.Limit, u verdict.Unit) int64 {
 	for i := range limits {
 		if limits[i].Unit == u && limits[i].Request.Limit.Burst > bucket.MaxCost {
 			return bucket.MaxQuota

@@ -21,6 +21,7 @@ type scripted struct {
 	t     *testing.T
 	rigs  []*rig
 	turn  int
+	team  string  // sent as X-Team
 	lines logText // the access logs
 
 	mu     sync.Mutex
@@ -101,7 +102,7 @@ func (s *scripted) sendAs(user, request, body string, answer ...string) int {
 	if strings.HasPrefix(body, "--B") {
 		kind = "multipart/form-data; boundary=B"
 	}
-	res, _ := s.next(answer).do(method, path, body, "X-User", user, "Content-Type", kind)
+	res, _ := s.next(answer).do(method, path, body, "X-User", user, "X-Team", s.team, "Content-Type", kind)
 	return res.StatusCode
 }
 

@@ -37,6 +37,7 @@ func (x *exchange) book(ctx context.Context, r *llm.Result) {
 	b := &x.booking
 	if ctx = context.WithoutCancel(ctx); !b.isDone {
 		switch {
+		case !x.rules.countsTokens:
 		case r.File != "" || x.call.Batch == llm.UploadsPart:
 			b.isDone = true
 			x.noteError(x.saveFile(ctx, r.File))
@@ -45,7 +46,7 @@ func (x *exchange) book(ctx context.Context, r *llm.Result) {
 			b.isDone, b.instead = true, []llm.Part{}
 		case r.Work != nil:
 			b.isDone = true
-			due, err := x.gateway.objects.Start(ctx, x.owner(ctx), x.model(), r)
+			due, err := x.gateway.objects.Start(ctx, x.owner(ctx), x.model(), keysOf(x.payingLimits()), r)
 			if x.noteError(err); due.Charge != r.Counts() {
 				b.instead = []llm.Part{{Counts: due.Charge}}
 			}
@@ -68,19 +69,31 @@ func (x *exchange) noteError(err error) {
 	}
 }
 
-// owner returns the owner of the objects of x. Callers without an identity are told apart as their limits of tokens do it.
+// owner returns the owner of the objects of x. Callers without an identity are told apart as their limits of tokens do it, or
+// else by their addresses.
 func (x *exchange) owner(ctx context.Context) objects.Owner {
 	o := objects.Owner{Route: x.site.route.Name}
 	if c := x.caller(); c != nil && c.ID != "" && !c.Anonymous {
 		o.Caller = fmt.Sprintf("id %t %s", c.Namesake, c.ID)
 		return o
 	}
-	var keys []string
-	for _, l := range x.tokenLimits(ctx, "") {
-		keys = append(keys, l.Request.Key)
-	}
-	o.Caller = strings.Join(keys, "\n")
+	o.Caller = cmp.Or(strings.Join(keysOf(x.tokenLimits(ctx, "")), "\n"), x.request.Attributes.ClientIP.String())
 	return o
+}
+
+// keysOf returns the keys of the buckets of limits.
+func keysOf(limits []verdict.Limit) (keys []string) {
+	for i := range limits {
+		keys = append(keys, limits[i].Request.Key)
+	}
+	return keys
+}
+
+// payingLimits returns the limits of tokens to which the call's main model is charged.
+func (x *exchange) payingLimits() []verdict.Limit {
+	return slices.DeleteFunc(slices.Concat(x.verdict().Limits, x.unreserved), func(l verdict.Limit) bool {
+		return l.Unit != verdict.Tokens || l.Models&1 == 0
+	})
 }
 
 // tokenLimits returns the limits of tokens that apply if the caller of x starts work with a model.
@@ -110,15 +123,26 @@ func (x *exchange) chargeDue(ctx context.Context, d *objects.Due) {
 		return
 	}
 	maker := cmp.Or(d.Model, x.rules.Policy.ModelName(d.Maker))
-	for _, l := range x.tokenLimits(ctx, d.Model) {
-		now, _ := x.weightsOf(&l, maker)
-		then, _ := x.weightsOf(&l, d.Model)
-		paid := min(then.Cost(&d.Estimate), bucket.MaxQuota)
-		more := min(now.Cost(&d.Charge), bucket.MaxQuota) - paid
-		if more < 0 {
-			more = -min(-more, stillOwed(l.Request.Limit, paid, d.Since))
+	limits := x.tokenLimits(ctx, d.Model)
+	havePaid, isUnsure := make([]bool, len(limits)), false
+	if d.Estimate != (usage.Counts{}) {
+		var err error
+		havePaid, err = x.gateway.objects.HavePaid(ctx, d, keysOf(limits))
+		isUnsure = err != nil
+		x.noteError(err)
+	}
+	for i := range limits {
+		l, most := &limits[i], maxCostOf(limits, verdict.Tokens)
+		now, _ := x.weightsOf(l, maker)
+		then, _ := x.weightsOf(l, d.Model)
+		cost, paid := min(now.Cost(&d.Charge), most), min(then.Cost(&d.Estimate), most)
+		switch {
+		case havePaid[i] && cost < paid:
+			cost = -min(paid-cost, stillOwed(l.Request.Limit, paid, d.Since))
+		case havePaid[i] || isUnsure:
+			cost = max(cost-paid, 0)
 		}
-		x.correctCharge(ctx, l.Request, more)
+		x.correctCharge(ctx, l.Request, cost)
 	}
 	x.booking.charged.Add(&d.Charge)
 	x.booking.replaced.Add(&d.Estimate)
@@ -133,8 +157,9 @@ func stillOwed(l bucket.Limit, charge int64, since time.Time) int64 {
 	if err != nil {
 		return 0 // cannot happen: the limit comes from a policy
 	}
-	var b limit.Bucket
-	b.Charge(0, plan, charge)
+	var empty, b limit.Bucket
+	empty.Charge(0, plan, l.Burst+charge)
+	b.Charge(0, plan, max(plan.Tokens(empty.Owed(0, plan))-l.Burst, 0)) // a bucket drops the part of a charge beyond its largest debt
 	return plan.Tokens(b.Owed(limit.Instant(max(time.Since(since), 0)), plan))
 }
 
@@ -144,6 +169,9 @@ func (x *exchange) prepareBatch(ctx context.Context) {
 	case llm.UploadsFile, llm.UploadsPart:
 		c.Endpoint = llm.Other
 	case llm.RunsFiles:
+		if !x.rules.countsTokens {
+			return
+		}
 		files, err := x.gateway.objects.Files(ctx, c.Files)
 		if err == nil && len(files) < len(c.Files) && x.site.countsTokens {
 			err = errUnknownFile

@@ -113,3 +113,25 @@ func TestReadsByPost(t *testing.T) {
 		s.want("three turns that each return the session with its sum", 900)
 	})
 }
+
+// No bucket gets back more of an estimate than it has paid.
+func TestRefundsAreBounded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newScripted(t, "", "team: {key: header.X-Team, unit: llm_tokens, limit: quota 1000000 per day}",
+			"limits: [tokens, team], llm: {reserve_at_most: 100}")
+		s.team = "b"
+		s.send("POST /v1/chat/completions", chat(9, ""), `{"usage":`+used(3000, 3000)+`}`)
+		s.send("POST /v1/responses", strings.Replace(background, "5000", "2000000000", 1), `{"id":"r1","status":"queued"}`)
+		s.send("GET /v1/responses/r1", "", `{"id":"r1","status":"completed","usage":`+used(100, 100)+`}`)
+		s.want("an estimate above the largest cost", 6200)
+		s.team = "a"
+		s.send("POST /v1/responses", background, `{"id":"r2","status":"queued"}`)
+		s.team = "b"
+		s.send("GET /v1/responses/r2", "", `{"id":"r2","status":"completed","usage":`+used(100, 100)+`}`)
+		s.want("a result that is fetched for another team", 6400)
+		res, _ := s.rigs[0].do("POST", "/v9/look", `{}`, "X-User", "bob", "X-Team", "b")
+		if got, want := res.Header.Get("Ratelimit"), fmt.Sprintf(`"team";r=%d;`, 1_000_000-6400-1); !strings.Contains(got, want) {
+			t.Errorf("the team that has fetched the result has %s, want %s", got, want)
+		}
+	})
+}

@@ -96,7 +96,7 @@ func (x *exchange) onAnswer(res *http.Response) {
 	x.outcome.metered, x.outcome.result = false, llm.Result{}
 	d := &download{exchange: x, asked: res.Request.Context()}
 	if hasAnswer(res) && (x.link != nil || x.call.IsMetered() && x.site.countsTokens) {
-		d.meter = x.call.NewMeter(res.Header, res.Body, func(r llm.Result) { x.outcome.result, x.outcome.metered = r, true })
+		d.meter = x.call.NewMeter(res.Header, res.Body, func(r llm.Result) { x.outcome.result, x.outcome.metered = r, x.link != nil })
 		res.Body, d.watches = d.meter, x.link == nil
 		if x.call.Stream {
 			// The gateway may remove an event that it asked for itself, so the length may change.

@@ -22,6 +22,8 @@ type rules struct {
 	logger *slog.Logger
 	sites  map[*policy.Route]*site
 
+	countsTokens bool // a route has a limit of tokens
+
 	keyFiles map[string]*upstreamKey // keys for upstreams, by the paths of their files
 }
 
@@ -66,6 +68,7 @@ func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
 		if r.sites[route], err = newSite(g.config, route); err != nil {
 			return nil, err
 		}
+		r.countsTokens = r.countsTokens || r.sites[route].countsTokens
 		if r.sites[route].key, err = r.openKey(route.UpstreamKey); err != nil {
 			return nil, fmt.Errorf("%w: route %s: upstream_key: %w", ErrConfig, route.Name, err)
 		}

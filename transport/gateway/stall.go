@@ -29,9 +29,7 @@ type download struct {
 // Read implements io.Reader.
 func (d *download) Read(p []byte) (int, error) {
 	n, err := d.pauses.readPiece(d.ReadCloser, p)
-	if d.watches {
-		d.exchange.chargeSightings(d.asked, &llm.Result{Sightings: d.meter.TakeSightings()})
-	}
+	d.chargeSightings()
 	d.pauses.bytes += int64(n)
 	if d.holds && (errors.Is(err, io.EOF) || d.isEnd(p[:n])) {
 		d.release()
@@ -47,7 +45,15 @@ func (d *download) Close() error {
 	if l := d.exchange.link; l != nil && d.meter != nil {
 		l.readOn()
 	}
+	defer d.chargeSightings()
 	return d.ReadCloser.Close()
+}
+
+// chargeSightings charges the usage of objects that has passed, if the request starts no work.
+func (d *download) chargeSightings() {
+	if d.watches {
+		d.exchange.chargeSightings(d.asked, &llm.Result{Sightings: d.meter.TakeSightings()})
+	}
 }
 
 // pauses tracks how long an answer has been waiting for the upstream or the client. The gateway reads each piece from the

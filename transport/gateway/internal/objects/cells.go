@@ -24,9 +24,10 @@ const (
 )
 
 const (
-	lockFor    = 2 * callWait          // lifetime of a lock whose owner has died
-	callWait   = 5 * time.Second       // the longest time for one change
-	retryPause = 20 * time.Millisecond // pause before a busy lock or a silent holder is asked again
+	lockFor     = 2 * callWait           // lifetime of a lock whose owner has died
+	callWait    = 5 * time.Second        // the longest time for one change
+	hurriedWait = 500 * time.Millisecond // the same after a change has run out of time, until one has not
+	retryPause  = 20 * time.Millisecond  // pause before a busy lock or a silent holder is asked again
 )
 
 // ErrFull is returned if a caller has as many cells as it may.
@@ -56,6 +57,20 @@ type change struct {
 	locks         []bucket.Settlement
 	cells         map[string]cell
 	isDirty       bool
+}
+
+// begin returns the context for a change, and a function to call at its end. A holder that is being replaced is worth waiting for. But
+// a gateway that is cut off must not delay each event of a stream by that time.
+func (b *Book) begin(ctx context.Context) (_ context.Context, end func()) {
+	wait := callWait
+	if b.isHurried.Load() {
+		wait = hurriedWait
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	return ctx, func() {
+		b.isHurried.Store(ctx.Err() != nil)
+		cancel()
+	}
 }
 
 // newChange returns an empty change.
@@ -124,7 +139,8 @@ func (c *change) unlock(ctx context.Context) {
 
 // load reads the cells with the given keys.
 func (c *change) load(ctx context.Context, keys []string) error {
-	for some := range slices.Chunk(keys, cluster.MaxChecks/2) {
+	slices.Sort(keys)
+	for some := range slices.Chunk(slices.Compact(keys), cluster.MaxChecks/2) {
 		var rs []bucket.Request
 		for _, key := range some {
 			rs = append(rs, requestFor(key, c.read-1, bucket.MaxQuota, 0), requestFor(key, c.read, bucket.MaxQuota, 0))

@@ -14,14 +14,10 @@ type File struct {
 
 // AddFile records f under the given ID. If isPart is set, it adds f's estimate to that of the earlier parts.
 func (b *Book) AddFile(ctx context.Context, o Owner, id string, f *File, isPart bool) error {
-	ctx, cancel := context.WithTimeout(ctx, callWait)
-	defer cancel()
+	ctx, end := b.begin(ctx)
+	defer end()
 	keys := []string{keyOf("file", id)}
-	known, err := b.findKnown(ctx, keys)
-	if err != nil {
-		return err
-	}
-	return b.update(ctx, o.payer(), keys, nil, known, func(c *change) error {
+	return b.update(ctx, o.payer(), keys, nil, func(c *change) error {
 		r := record{c, keys[0]}
 		if r.start(f.Model); isPart {
 			r.add(estimatedCell, &f.Estimate)
@@ -34,23 +30,14 @@ func (b *Book) AddFile(ctx context.Context, o Owner, id string, f *File, isPart 
 
 // Files returns those of the files with the given IDs that are known.
 func (b *Book) Files(ctx context.Context, ids []string) ([]File, error) {
-	ctx, cancel := context.WithTimeout(ctx, callWait)
-	defer cancel()
-	var keys, cells []string
+	ctx, end := b.begin(ctx)
+	defer end()
+	var keys []string
 	for _, id := range ids {
 		keys = append(keys, keyOf("file", id))
 	}
-	known, err := b.findKnown(ctx, keys)
-	if err != nil {
-		return nil, err
-	}
-	for key, value := range known {
-		if value > 0 {
-			cells = appendKeys(cells, key, value)
-		}
-	}
 	c := b.newChange()
-	if err := c.load(ctx, cells); err != nil {
+	if err := c.loadRecords(ctx, keys, nil); err != nil {
 		return nil, err
 	}
 	var files []File

@@ -8,6 +8,7 @@ package objects
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -21,13 +22,15 @@ type Limiter interface {
 	Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
 }
 
-// A Book is a gateway's access to the objects of the fleet. All fields are required. Its methods are safe for concurrent use. Each waits
+// A Book is a gateway's access to the objects of the fleet. All exported fields are required. Its methods are safe for concurrent use. Each waits
 // some seconds at most for a silent holder, and changes nothing if it returns an error.
 type Book struct {
 	Limiter  Limiter
 	Now      func() time.Time
 	NextID   func() string // returns an ID for requests that is unique in the fleet
 	MaxCells int64         // buckets that one caller may add in 15 days
+
+	isHurried atomic.Bool // the last change ran out of time
 }
 
 // An Owner is a caller on a route. It knows only the objects on which it has started work there.
@@ -48,6 +51,27 @@ type Due struct {
 	// Estimate was charged at the time Since, or later, and Charge replaces it.
 	Estimate usage.Counts
 	Since    time.Time
+
+	key string // of the object
+}
+
+// paidKey returns the key that is known if the bucket with the given key has paid an estimate for the object.
+func paidKey(object, bucketKey string) string { return keyOf("paid", object, bucketKey) }
+
+// HavePaid reports for each of the keys of buckets whether that bucket has paid d.Estimate. The request that brings the usage may have
+// other buckets than the first one had, for example if it comes from another address.
+func (b *Book) HavePaid(ctx context.Context, d *Due, buckets []string) ([]bool, error) {
+	ctx, end := b.begin(ctx)
+	defer end()
+	keys, paid := make([]string, len(buckets)), make([]bool, len(buckets))
+	for i := range buckets {
+		keys[i] = paidKey(d.key, buckets[i])
+	}
+	known, err := b.findKnown(ctx, keys)
+	for i := range paid {
+		paid[i] = known[keys[i]] > 0
+	}
+	return paid, err
 }
 
 // childrenCells has the sum of a parent's usage that its known objects and its calls have reported.
@@ -59,8 +83,7 @@ func (b *Book) findKnown(ctx context.Context, keys []string) (map[string]int64, 
 	for i, key := range keys {
 		cells[i] = key + knownCell
 	}
-	slices.Sort(cells)
-	if err := c.load(ctx, slices.Compact(cells)); err != nil {
+	if err := c.load(ctx, cells); err != nil {
 		return nil, err
 	}
 	known := map[string]int64{}
@@ -70,34 +93,31 @@ func (b *Book) findKnown(ctx context.Context, keys []string) (map[string]int64, 
 	return known, nil
 }
 
-// update locks the objects in keys, loads them and the further cells, calls edit, and writes the result. It asks known for the length
-// of each model's name.
-func (b *Book) update(ctx context.Context, payer string, keys, further []string, known map[string]int64, edit func(*change) error) error {
-	slices.Sort(keys)
-	keys = slices.Compact(keys)
+// update locks the objects in keys, loads them and the further cells, calls edit, and writes the result.
+func (b *Book) update(ctx context.Context, payer string, keys, further []string, edit func(*change) error) error {
+	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
 	c := b.newChange()
 	defer c.unlock(ctx)
 	if err := c.lock(ctx, keys); err != nil {
 		return err
 	}
-	for _, key := range keys {
-		further = appendKeys(further, key, known[key])
-	}
-	slices.Sort(further)
-	if err := c.load(ctx, slices.Compact(further)); err != nil {
+	if err := c.loadRecords(ctx, keys, further); err != nil {
 		return err
 	}
 	if err := edit(c); err != nil {
 		return err
 	}
+	for _, key := range keys {
+		c.raise(key+sizeCell, record{c, key}.size())
+	}
 	return c.commit(ctx, payer)
 }
 
-// Start records the work of r, the result of a call that named the given model. It returns what the call costs in place of r's parts.
-// That is the same, unless these are the running total of a known object.
-func (b *Book) Start(ctx context.Context, o Owner, model string, r *llm.Result) (Due, error) {
-	ctx, cancel := context.WithTimeout(ctx, callWait)
-	defer cancel()
+// Start records the work of r, the result of a call that named the given model and is charged to the given buckets. It returns the
+// cost of the call in place of r's parts. That is the same, unless these are the running total of a known object.
+func (b *Book) Start(ctx context.Context, o Owner, model string, buckets []string, r *llm.Result) (Due, error) {
+	ctx, end := b.begin(ctx)
+	defer end()
 	w, due := r.Work, Due{Model: model, Charge: r.Counts()}
 	var keys, further []string
 	if w.ID != "" {
@@ -107,12 +127,19 @@ func (b *Book) Start(ctx context.Context, o Owner, model string, r *llm.Result) 
 		keys = append(keys, o.keyOf(w.Parent))
 		further = appendCounts(further, o.keyOf(w.Parent)+childrenCells)
 	}
-	known, err := b.findKnown(ctx, keys)
-	if err != nil || w.IsOver && known[keys[0]] == 0 {
-		return due, err
+	if w.IsOver {
+		if known, err := b.findKnown(ctx, keys); err != nil || known[keys[0]] == 0 {
+			return due, err
+		}
+	}
+	var paid []string
+	if r.Basis != llm.Reported && due.Charge != (usage.Counts{}) {
+		for _, key := range buckets {
+			paid = append(paid, paidKey(keys[0], key)+knownCell)
+		}
 	}
 	changed := due
-	err = b.update(ctx, o.payer(), slices.Clone(keys), further, known, func(c *change) error {
+	err := b.update(ctx, o.payer(), keys, append(further, paid...), func(c *change) error {
 		own := record{c, keys[0]}
 		if w.ID != "" && w.IsNew && own.isKnown() {
 			return nil // the upstream repeats IDs, or lets clients choose them, so the usage of one call cannot stand for another
@@ -121,6 +148,9 @@ func (b *Book) Start(ctx context.Context, o Owner, model string, r *llm.Result) 
 		switch {
 		case r.Basis != llm.Reported:
 			own.addEstimate(&changed.Charge)
+			for _, key := range paid {
+				c.raise(key, 1)
+			}
 		case w.IsTotal:
 			changed = own.reach(&changed.Charge, true)
 		default:

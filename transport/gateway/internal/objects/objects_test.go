@@ -12,6 +12,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/llm"
@@ -42,7 +43,7 @@ func ann() Owner { return Owner{Route: "chat", Caller: "ann"} }
 // start makes an object known, with an estimate of that many tokens of output.
 func (f *fleet) start(o Owner, id, model string, estimate int64) error {
 	r := llm.Result{Basis: llm.Pending, Work: &llm.Work{ID: id, IsNew: true}, Parts: []llm.Part{{Counts: usage.Counts{usage.Output: estimate}}}}
-	_, err := f.books[0].Start(f.t.Context(), o, model, &r)
+	_, err := f.books[0].Start(f.t.Context(), o, model, nil, &r)
 	return err
 }
 
@@ -151,11 +152,30 @@ func TestObjectsAreBounded(t *testing.T) {
 		for ; err == nil && started < 100; started++ {
 			err = f.start(ann(), fmt.Sprint("r", started), "m", 1)
 		}
-		if !errors.Is(err, ErrFull) || started != 11 {
-			t.Errorf("start %d: error %v, want ErrFull for the 11th object of 5 cells", started, err)
+		if !errors.Is(err, ErrFull) || started != 9 {
+			t.Errorf("start %d: error %v, want ErrFull for the 9th object of 6 cells", started, err)
 		}
 		if err := f.start(Owner{"chat", "bob"}, "r", "m", 1); err != nil {
 			t.Errorf("another caller: %v", err)
+		}
+	})
+}
+
+// An object that has lost a cell is not charged by the rest, which could charge or refund its usage twice.
+func TestEvictedCell(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newFleet(t, 1000)
+		if err := f.start(ann(), "r", "m", 500); err != nil {
+			t.Fatal(err)
+		}
+		f.read(0, ann(), "/responses/r", total("r", 100))
+		node, _ := f.books[0].Limiter.(*cluster.Node)
+		if err := node.Reset(t.Context(), requestFor(ann().keyOf("r")+"replacedoutput", f.books[0].newChange().written, 1, 0).Key); err != nil {
+			t.Fatal(err)
+		}
+		dues, _, err := f.books[1].Read(t.Context(), ann(), "/responses/r", &llm.Result{Sightings: []llm.Sighting{total("r", 100)}})
+		if len(dues) > 0 || !errors.Is(err, errDamaged) {
+			t.Errorf("dues %+v and error %v, want none and %v", dues, err, errDamaged)
 		}
 	})
 }

@@ -24,9 +24,9 @@ func (b *Book) Read(ctx context.Context, o Owner, path string, r *llm.Result) (d
 	for i := range sightings {
 		keys = append(keys, o.keyOf(sightings[i].ID))
 	}
-	first, cancel := context.WithTimeout(ctx, callWait)
-	defer cancel()
+	first, end := b.begin(ctx)
 	known, err := b.findKnown(first, keys)
+	end()
 	if err != nil {
 		return nil, len(r.Parts) == 0, err
 	}
@@ -40,7 +40,7 @@ func (b *Book) Read(ctx context.Context, o Owner, path string, r *llm.Result) (d
 		return nil, false, nil
 	}
 	for some := range slices.Chunk(claims, maxSightings) {
-		more, err := b.settleClaims(ctx, o, some, known)
+		more, err := b.settleClaims(ctx, o, some)
 		if err != nil {
 			return dues, true, err
 		}
@@ -93,9 +93,9 @@ func (o Owner) claimOf(s *llm.Sighting, segments []string, known map[string]int6
 }
 
 // settleClaims records claims, and returns what is due for them.
-func (b *Book) settleClaims(ctx context.Context, o Owner, claims []claim, known map[string]int64) (dues []Due, err error) {
-	ctx, cancel := context.WithTimeout(ctx, callWait)
-	defer cancel()
+func (b *Book) settleClaims(ctx context.Context, o Owner, claims []claim) (dues []Due, err error) {
+	ctx, end := b.begin(ctx)
+	defer end()
 	var keys, further []string
 	for _, one := range claims {
 		if one.own != "" {
@@ -105,15 +105,14 @@ func (b *Book) settleClaims(ctx context.Context, o Owner, claims []claim, known 
 			keys, further = append(keys, one.parent), appendCounts(further, one.parent+one.class)
 		}
 	}
-	err = b.update(ctx, o.payer(), keys, further, known, func(c *change) error {
+	err = b.update(ctx, o.payer(), keys, further, func(c *change) error {
 		var parts []string
 		for _, one := range claims {
 			if one.own == "" {
 				parts = append(parts, one.partKey(c)+"input", one.partKey(c)+"output")
 			}
 		}
-		slices.Sort(parts)
-		if err := c.load(ctx, slices.Compact(parts)); err != nil {
+		if err := c.load(ctx, parts); err != nil {
 			return err
 		}
 		for _, one := range claims {

@@ -1,9 +1,11 @@
 package objects
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
+	"errors"
 	"strconv"
 	"time"
 
@@ -22,7 +24,8 @@ func keyOf(names ...string) string {
 
 // The cells of an object. Some are followed by the number of a kind of usage.
 const (
-	knownCell     = "known"     // the length of the model's name plus 1. It is small, so a full node evicts it before the sums
+	knownCell     = "known"     // the length of the model's name plus 1
+	sizeCell      = "size"      // the number of other cells that are not 0, by which the eviction of one is noticed
 	nameCell      = "model"     // the model's name, nameBytes in each cell
 	turnsCell     = "turns"     // how often work was started
 	chargedCell   = "charged"   // by kind: the reported usage that was charged
@@ -31,8 +34,13 @@ const (
 	sinceCell     = "since"     // the Unix time of the oldest estimate that is not replaced
 )
 
-// nameBytes is the number of bytes that fit into a cell.
-const nameBytes = 7
+const (
+	nameBytes = 7   // bytes that fit into a cell
+	maxName   = 256 // bytes of a model's name; the rest is left out
+)
+
+// errDamaged is returned for an object of which some cells are lost.
+var errDamaged = errors.New("a part of the object's record was evicted or lost; raise --max-keys if nodes are full")
 
 // A record is the cells of one object in a change.
 type record struct {
@@ -48,13 +56,45 @@ func appendCounts(keys []string, key string) []string {
 	return keys
 }
 
-// appendKeys appends the keys of all cells of the object with the given key. known is the value of its knownCell.
+// appendKeys appends the keys of the cells of the object with the given key, other than its knownCell and its sizeCell. known is the
+// value of the first.
 func appendKeys(keys []string, key string, known int64) []string {
-	keys = append(keys, key+knownCell, key+turnsCell, key+sinceCell)
-	for i := 0; int64(i)*nameBytes < known-1; i++ {
+	keys = append(keys, key+turnsCell, key+sinceCell)
+	for i := 0; int64(i)*nameBytes < min(known-1, maxName); i++ {
 		keys = append(keys, key+nameCell+strconv.Itoa(i))
 	}
 	return appendCounts(appendCounts(appendCounts(keys, key+chargedCell), key+estimatedCell), key+replacedCell)
+}
+
+// loadRecords loads the objects with the given keys, and the further cells.
+func (c *change) loadRecords(ctx context.Context, keys, further []string) error {
+	var first []string
+	for _, key := range keys {
+		first = append(first, key+knownCell, key+sizeCell)
+	}
+	if err := c.load(ctx, first); err != nil {
+		return err
+	}
+	for _, key := range keys {
+		further = appendKeys(further, key, c.get(key+knownCell))
+	}
+	if err := c.load(ctx, further); err != nil {
+		return err
+	}
+	for _, key := range keys {
+		if r := (record{c, key}); r.size() != c.get(key+sizeCell) {
+			return errDamaged
+		}
+	}
+	return nil
+}
+
+// size returns the value that r's sizeCell should have.
+func (r record) size() (n int64) {
+	for _, key := range appendKeys([]string{r.key + knownCell}, r.key, r.change.get(r.key+knownCell)) {
+		n += min(r.change.get(key), 1)
+	}
+	return n
 }
 
 // counts returns the counts in the cells with the given name.
@@ -85,7 +125,7 @@ func (r record) isKnown() bool { return r.change.get(r.key+knownCell) > 0 }
 
 // start records that work on the object starts. The first model stays.
 func (r record) start(model string) {
-	if !r.isKnown() {
+	if model = model[:min(len(model), maxName)]; !r.isKnown() {
 		r.change.raise(r.key+knownCell, int64(len(model))+1)
 		for i := 0; i*nameBytes < len(model); i++ {
 			var digits [8]byte
@@ -99,7 +139,7 @@ func (r record) start(model string) {
 // model returns the model that the first request for the object named.
 func (r record) model() string {
 	var name []byte
-	length := int(max(r.change.get(r.key+knownCell)-1, 0))
+	length := int(min(max(r.change.get(r.key+knownCell)-1, 0), maxName))
 	for i := 0; len(name) < length; i++ {
 		name = binary.LittleEndian.AppendUint64(name, uint64(r.change.get(r.key+nameCell+strconv.Itoa(i))))
 		name = name[:len(name)-1]
@@ -128,7 +168,7 @@ func (r record) addEstimate(c *usage.Counts) {
 // the new usage, unless isFinal is set.
 func (r record) reach(total *usage.Counts, isFinal bool) Due {
 	charged := r.counts(chargedCell)
-	due := Due{Model: r.model(), Charge: Growth(&charged, total), Estimate: r.openEstimate()}
+	due := Due{key: r.key, Model: r.model(), Charge: Growth(&charged, total), Estimate: r.openEstimate()}
 	if covered := due.Estimate.Tokens(); covered > 0 && !isFinal && due.Charge.Tokens() <= covered {
 		return Due{Model: due.Model}
 	}

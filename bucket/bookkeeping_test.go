@@ -1,0 +1,20 @@
+package bucket
+
+import (
+	"strconv"
+	"testing"
+)
+
+// Records of gateways never share a bucket, because each would read the sum of all.
+func TestBookkeepingIsNotShared(t *testing.T) {
+	s, err := NewStore(StoreConfig{Partitions: 1, LimitKeys: 2})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range 10 {
+		d, err := s.Take(0, 0, &Request{Key: "noria/object/" + strconv.Itoa(i), Limit: MustParseLimit("quota 100"), Cost: 1})
+		if err != nil || d.Remaining != 99 {
+			t.Fatalf("record %d: %+v, error %v, want a bucket of its own", i, d, err)
+		}
+	}
+}
