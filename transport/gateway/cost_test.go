@@ -63,7 +63,7 @@ func TestClientLeavesStream(t *testing.T) {
 		finish, usage := sse(`{"choices":[{"delta":{},"finish_reason":"stop"}]}`), sse(`{"choices":[],"usage":`+used(10, 7990)+`}`)
 		s.leaveAfter(2, path, body, text, finish, pause, pause, pause, usage)
 		s.want("leaving at finish_reason", 8000)
-		s.leaveAfter(1, "/v9/dreams", `{}`, sse(`{"bit":"the end"}`), pause, sse(`{"usage":`+used(10, 990)+`}`))
+		s.leaveAfter(1, "/v9/dreams", `{}`, sse(`{"bit":"the end"}`), pause, sse(`{"all":"the end","usage":`+used(10, 990)+`}`, "[DONE]"))
 		s.want("leaving an unknown API at its last text", 9000)
 		s.leaveAfter(1, path, body, text, pause, text+finish+usage)
 		s.want("leaving in the middle", 9007)

@@ -18,7 +18,7 @@ type answer struct {
 	guesses       bool // the API is unknown, so any string in a stream may be output
 	wantsModel    bool // the request names no model, and the answer has not named one yet
 	isLeft        bool // the client has left, so further output does not pass
-	isResumed     bool // such output has come; the rest of the answer is ignored
+	isResumed     bool // an event had such output; the rest of the answer is ignored
 	isQuiet       bool // the last event had no output, or marked its end
 	charsPerToken int64
 	output, guess output
@@ -28,16 +28,18 @@ type answer struct {
 	isList      bool  // each element of a top-level list is a choice
 	elements    int   // elements of that list so far
 	choicesSeen int32 // the largest number of a choice plus 1
+	finishes    int32 // choices that have ended
 	finished    int32 // the number of the last choice that has ended plus 1, or 0
 
-	slots            []report // the last report of the whole call, whose index is 0, or of each choice
-	counted          output   // the output that the reports cover
-	final            bool     // a report covers the whole answer so far, not only its beginning
-	isNamed          bool     // a report was not bare
-	hasFailed        bool     // an event was an error
-	isFailureCounted bool     // usage came with that error or after it
-	model            string   // the first one that the answer names, if the request names none
-	tier             string
+	slots             []report // the last report of the whole call, whose index is 0, or of each choice
+	counted           output   // the output that the reports cover
+	final             bool     // a report covers the whole answer so far, not only its beginning
+	mayBePage, isPage bool     // the answer is declared to be HTML, and it is: the error page of a proxy
+	isNamed           bool     // a report was not bare
+	hasFailed         bool     // an event was an error
+	isFailureCounted  bool     // usage came with that error or after it
+	model             string   // the first one that the answer names, if the request names none
+	tier              string
 }
 
 // clone returns a copy of a that shares nothing that changes.
@@ -47,6 +49,9 @@ func (a *answer) clone() *answer {
 	f.objects, f.labels, f.holders, f.reports = slices.Clone(f.objects), slices.Clone(f.labels), slices.Clone(f.holders), slices.Clone(f.reports)
 	for i := range f.holders {
 		f.holders[i].steps = slices.Clone(f.holders[i].steps)
+	}
+	for i := range f.reports {
+		f.reports[i].steps = slices.Clone(f.reports[i].steps)
 	}
 	c.slots = slices.Clone(c.slots)
 	if c.subject != nil {
@@ -63,6 +68,9 @@ func (a *answer) endEvent(s *scanner) {
 	}
 	if a.isError {
 		a.hasFailed, a.isFailureCounted, a.guess.weight = true, false, a.guessBegin
+		if s.state == notJSON {
+			a.output.weight = a.begin // the text is the message of the error
+		}
 	}
 	hasText, hasGuess := a.output.weight != a.begin, a.guess.weight != a.guessBegin
 	if hasText {
@@ -79,8 +87,9 @@ func (a *answer) endEvent(s *scanner) {
 		a.subject.endEvent(len(a.slots) == 0 && a.output.weight == 0)
 	}
 	if a.isFinish && a.choiceCount == 1 {
-		a.finished = a.choice
+		a.finished, a.finishes = a.choice, a.finishes+1
 	}
+	a.isResumed = a.isResumed || a.isBeyond
 	a.found.reset()
 	a.event = event{begin: a.output.weight, guessBegin: a.guess.weight}
 }
@@ -135,10 +144,16 @@ func (r *report) addElement(other *report) {
 	if len(r.steps) == 0 {
 		r.steps = append(r.steps, step{r.own, r.model})
 	}
-	if i := slices.IndexFunc(r.steps, func(s step) bool { return s.model == other.model }); i >= 0 || len(r.steps) >= maxSteps {
-		r.steps[max(i, 0)].addAll(&other.own)
-	} else {
-		r.steps = append(r.steps, step{other.own, other.model})
+	steps := other.steps
+	if len(steps) == 0 {
+		steps = []step{{other.own, other.model}}
+	}
+	for _, one := range steps {
+		if i := slices.IndexFunc(r.steps, func(s step) bool { return s.model == one.model }); i >= 0 || len(r.steps) >= maxSteps {
+			r.steps[max(i, 0)].addAll(&one.counts)
+		} else {
+			r.steps = append(r.steps, one)
+		}
 	}
 	r.own.addAll(&other.own)
 	r.extra.addAll(&other.extra)

@@ -113,11 +113,10 @@ func (f *fields) findField(key string) (name string, as meaning, number int, ok 
 //
 //nolint:gochecknoglobals // part of the table
 var (
-	unknownEndpoint     = endpoint{is: Unknown, cost: unknown, fields: unknownFields}
+	unknownEndpoint     = endpoint{is: Unknown, cost: unknown, fields: plainFields}
 	unknownFreeEndpoint = endpoint{is: Other, cost: free, fields: plainFields}
 
-	plainFields   = fields{asModel: "model", asStream: "stream"}
-	unknownFields = fields{asModel: "model", asStream: "stream", asBackground: "background", asChoices: "n"}
+	plainFields = fields{asModel: "model", asStream: "stream"}
 )
 
 // findEndpoint returns the endpoint of path p, and the model that p names or "". It ignores case, because some upstreams do.

@@ -15,6 +15,7 @@ type event struct {
 	isError  bool
 	isStart  bool // its type shows that its usage covers only the beginning of the answer
 	isFinish bool // it marks the end of the output
+	isBeyond bool // it has output that came after the client had left
 	isSum    bool // its type shows that its usage is a running total
 
 	choice, choiceCount int32 // number of the last choice plus 1, and how many the event has
@@ -31,6 +32,7 @@ func (e *event) hasOnlyUsage() bool { return e.hasUsage && e.choices && !e.fille
 // onValue records that a value begins with the byte b.
 func (a *answer) onValue(s *scanner, b byte) {
 	if s.level == 0 {
+		a.isPage = a.isPage || b == '<' && a.mayBePage
 		return
 	}
 	if s.keyAt(1) == choicesKey {
@@ -43,10 +45,10 @@ func (a *answer) onValue(s *scanner, b byte) {
 	}
 	switch leaf := s.leafKey(); {
 	case leaf < firstLabel || leaf > queriesKey:
-	case leaf <= otherIDKey && a.subject == nil, s.usageLevel() == 0:
+	case leaf <= otherIDKey && a.subject == nil, s.isInForeign():
 	case b != '"':
 		a.isError = a.isError || leaf == errorKey && b == '{'
-	case leaf.isLabel():
+	case leaf.isLabel(), leaf == finishKey:
 		a.label, a.labelStart = leaf, len(a.found.labels)
 	case leaf == queriesKey:
 		a.searches++
@@ -84,11 +86,9 @@ func (a *answer) onText(s *scanner, letters []byte) {
 		a.found.labels = append(a.found.labels, letters[:min(len(letters), room)]...)
 	case a.isNewOutput(s):
 		a.addOutput(letters)
-	case leaf == finishKey:
-		a.isFinish = true
 	case leaf == errorKey:
-		a.isError = a.isError || s.usageLevel() > 0
-	case a.guesses && s.level > 0 && !s.isInError():
+		a.isError = a.isError || !s.isInForeign()
+	case a.guesses && s.level > 0 && leaf != traceKey && !s.isInError():
 		a.word.add(leaf, letters, a.charsPerToken)
 	}
 }
@@ -138,6 +138,8 @@ func (a *answer) onLabel(s *scanner, o *openObject, text []byte) {
 		o.modality = audioKey
 	case label == modalityKey && string(text) == "1h":
 		o.modality = longKey
+	case label == finishKey:
+		a.isFinish, a.isError = true, a.isError || namesError(text)
 	case label == statusKey:
 		o.progress = progressOf(text)
 		a.isError = a.isError || s.level <= 2 && o.progress == failed
@@ -155,6 +157,16 @@ func (a *answer) onLabel(s *scanner, o *openObject, text []byte) {
 func namesError(name []byte) bool {
 	for _, end := range [...]string{"error", "failed", "failure"} {
 		if len(name) >= len(end) && bytes.EqualFold(name[len(name)-len(end):], []byte(end)) {
+			return true
+		}
+	}
+	return false
+}
+
+// isInForeign reports whether the scanner's current value may have been written by a client or a model.
+func (s *scanner) isInForeign() bool {
+	for level := 1; level < s.level; level++ {
+		if k := s.keyAt(level); k >= argumentsKey && k <= metadataKey {
 			return true
 		}
 	}

@@ -21,6 +21,7 @@ type report struct {
 	progress  progress
 
 	isPiece  bool // the usage is that of one step, and no running total
+	isOfTool bool // the usage is that of a tool in the output, and adds to the usage around it
 	isListed bool // the object is inside an array
 	isBare   bool // the counts are not in a field that is named like usage
 }
@@ -174,7 +175,7 @@ func (f *finder) closeObject(s *scanner) {
 	o := &f.objects[level-1]
 	if n := len(f.holders); n > 0 {
 		if h := &f.holders[n-1]; h.level == level {
-			f.endHolder(h, o)
+			f.endHolder(h, o, level > 1 && s.keyAt(level-1) == outputKey)
 			f.holders = f.holders[:n-1]
 		} else {
 			f.endInner(s, h, o)
@@ -204,18 +205,23 @@ func (f *finder) endInner(s *scanner, h *holder, o *openObject) {
 	}
 }
 
-// endHolder turns h, whose object o ends, into a report.
-func (f *finder) endHolder(h *holder, o *openObject) {
+// endHolder turns h, whose object o ends, into a report. The flag isOutput is set if o is an item of a model's output.
+func (f *finder) endHolder(h *holder, o *openObject, isOutput bool) {
 	r := report{own: h.own.sum(), extra: h.extra.sum(), steps: h.steps, isPiece: h.isPiece, isListed: o.isListed}
 	switch {
 	case r.own.hasTokens():
+		for i := int(o.firstReport); i < len(f.reports); i++ {
+			if f.reports[i].isOfTool {
+				r.extra.addAll(&f.reports[i].own)
+			}
+		}
 	case int(o.firstReport) < len(f.reports): // the call's usage is deeper than that of its tools
 		inner := &f.reports[len(f.reports)-1]
 		inner.extra.addAll(&r.extra)
 		return
 	case !r.own.isZero() || len(r.steps) > 0:
 	case !r.extra.isZero():
-		r.own, r.extra = r.extra, counts{}
+		r.own, r.extra, r.isOfTool = r.extra, counts{}, isOutput
 	case h.bare.isComplete():
 		r.own, r.isBare = h.bare, true
 	default:

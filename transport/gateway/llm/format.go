@@ -15,7 +15,6 @@ const (
 	formStream             // server-sent events with one JSON value each
 	formFramed             // frames of an AWS event stream with one JSON value each
 	formSealed             // a format that is not read
-	formPage               // HTML, which only the error page of a proxy or a portal is
 )
 
 // formOf returns the format of an answer to c after decompression.
@@ -31,8 +30,6 @@ func formOf(c Call, header http.Header) form {
 		return formLines
 	case "application/vnd.amazon.eventstream":
 		return formFramed
-	case "text/html":
-		return formPage
 	}
 	switch general, _, _ := strings.Cut(kind, "/"); general {
 	case "audio", "image", "video":

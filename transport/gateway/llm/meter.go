@@ -42,7 +42,7 @@ func (q *Request) NewMeter(header http.Header, body io.ReadCloser, done func(Res
 	m.answer = answer{
 		events: m.form == formStream, guesses: isUnknown && m.form != formWhole, isSeveral: q.isSeveral, wantsModel: q.Model == "" && len(q.Models) == 0, isList: !q.Stream,
 		charsPerToken: Options{CharsPerToken: q.CharsPerToken}.withDefaults().CharsPerToken,
-		hasFailed:     m.form == formPage, tier: strings.ToLower(header.Get(tierHeader)),
+		mayBePage:     hasPrefixFold(header.Get("Content-Type"), "text/html"), tier: strings.ToLower(header.Get(tierHeader)),
 	}
 	if q.path != "" && (q.Background || q.cost >= unknown) {
 		m.answer.subject = &subject{segments: Segments(q.path), isPost: !q.isRead}
@@ -55,10 +55,10 @@ func (q *Request) NewMeter(header http.Header, body io.ReadCloser, done func(Res
 	}
 	if encoding := header.Get("Content-Encoding"); encoding != "" && !strings.EqualFold(encoding, "identity") {
 		m.events.remove = Other
-		if decoder := decoderOf(encoding); decoder != nil && m.form < formSealed {
+		if decoder := decoderOf(encoding); decoder != nil && m.form != formSealed {
 			m.packed = newUnpacker(decoder, func(text []byte) { m.readText(text, nil) })
 		} else {
-			m.form = max(m.form, formSealed)
+			m.form = formSealed
 		}
 	}
 	return m
@@ -166,7 +166,7 @@ func (m *Meter) readText(text, out []byte) []byte {
 		return m.events.read(text, out)
 	case formFramed:
 		m.frames.read(text, &m.answer)
-	case formSealed, formPage:
+	case formSealed:
 	}
 	return out
 }
@@ -244,7 +244,7 @@ func (m *Meter) Leave() time.Duration {
 	defer m.mu.Unlock()
 	a := &m.answer
 	switch {
-	case m.finished, m.form >= formSealed, m.request.isRead, m.request.isRefused:
+	case m.finished, m.form == formSealed, m.request.isRead, m.request.isRefused:
 		return 0
 	case m.form == formWhole && !m.isSequence():
 		return markedWait
@@ -265,7 +265,11 @@ func (m *Meter) finalResult(a *answer, ended bool) Result {
 		a.endEvent(&m.scan)
 	}
 	if m.header != nil && m.header.get(inputKey) > 0 {
-		a.addReport(&report{own: *m.header}, false)
+		r := report{own: *m.header}
+		if len(a.slots) > 0 && a.slots[0].index == 0 {
+			r.own.raise(&a.slots[0].own) // the body may have more kinds
+		}
+		a.addReport(&r, false)
 		a.final, a.isFailureCounted = true, true
 	}
 	return a.result(&m.request, ending{isEarly: !ended, isOpaque: m.isOpaque(ended)})

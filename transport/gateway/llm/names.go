@@ -28,6 +28,8 @@ const (
 	inFieldKey   // like argumentsKey, but a number in usage counts input tokens
 	echoKey      // JSON that a client wrote, such as the schema of a tool
 
+	metadataKey // may contain usage, but its strings are often those of a client
+
 	// Strings that describe the object around them. firstLabel is the first of them.
 	idKey
 	otherIDKey // any name that ends in _id
@@ -42,7 +44,7 @@ const (
 	errorKey   // reports an error unless it is null or empty
 	finishKey  // a string in it ends the output
 	queriesKey // a list of searches
-	traceKey   // the ID of a request or an event, which names no object
+	traceKey   // the ID or the time of a request or an event, which is neither output nor the ID of an object
 
 	// Objects that contain counts.
 	usageKey
@@ -103,7 +105,8 @@ type answerNames [keys]string
 var commonNames = answerNames{
 	outputKey: "outputs", echoKey: "parameters schema input_schema json_schema properties variables",
 	idKey: "id", modelKey: "model model_name model_version", typeKey: "type event event_type", statusKey: "status state",
-	errorKey: "error errors last_error", indexKey: "index", tokensKey: "tokens", traceKey: "request_id event_id trace_id",
+	errorKey: "error errors last_error", indexKey: "index", tokensKey: "tokens",
+	traceKey: "request_id event_id trace_id created created_at timestamp time", metadataKey: "metadata attributes labels",
 	tierKey: "service_tier", finishKey: "finish_reason stop_reason",
 	usageKey:  "usage total_usage cumulative_usage usage_info usage_stats",
 	promptKey: "prompt", inputKey: "tokens_in in_tokens input_token_count", outKey: "tokens_out out_tokens output_token_count completion_token_count",

@@ -84,6 +84,7 @@ type subject struct {
 	id       string // of the object that the answer is about
 	innerID  string // of the last object directly inside it
 	quality  int    // higher for IDs that are more likely to be that one
+	isOther  bool   // the ID is in a field such as agent_id, so the answer need not be that object
 	isFixed  bool   // an earlier event had an ID, so only one in the path replaces it
 	progress progress
 
@@ -117,11 +118,11 @@ func (s *subject) see(f *finder) {
 		if len(id) == 0 || s.quality == inPath {
 			continue
 		}
-		if s.isInPath(id) && (i == 0 || o.id == span{}) && (level == 1 || s.isFixed || f.objects[0].id == span{}) {
+		if s.isInPath(id) && (i == 0 || o.id == span{}) && (level == 1 || f.objects[0].id == span{}) {
 			quality = inPath
 		}
 		if quality > s.quality && (!s.isFixed || quality == inPath) {
-			s.id, s.quality = string(id), quality
+			s.id, s.quality, s.isOther = string(id), quality, i > 0
 		}
 	}
 }
@@ -139,6 +140,9 @@ func (s *subject) hasID() bool { return s != nil && s.id != "" }
 
 // isRunning reports whether the answer shows that work on an object goes on.
 func (s *subject) isRunning() bool { return s.hasID() && s.progress == running }
+
+// isPending reports whether the answer to q, which is no stream, shows that work goes on.
+func (s *subject) isPending(q *Request) bool { return !q.Stream && s.isRunning() }
 
 // isOpen reports whether the answer shows that an object outlives the call.
 func (s *subject) isOpen() bool { return s.hasID() && (s.progress == running || s.progress == resting) }
@@ -185,7 +189,7 @@ func (s *subject) isRead(q *Request, hasUsage, hasOutput bool) bool {
 		return false
 	case q.cost == free, q.input == describes:
 		return true
-	case s.segments[0] == s.id: // a POST to the object itself
+	case s.segments[0] == s.id && !s.isOther: // a POST to the object itself
 		return q.input == empty || !hasOutput
 	}
 	return hasUsage && q.input == empty && !hasOutput // an action such as archive

@@ -33,7 +33,7 @@ var openAI = dialect{
 			fields: fields{asModel: "model", asStream: "stream", asText: "input instructions prompt " + formFiles},
 		},
 		{paths: []string{"/files"}, is: Other, cost: free, fields: plainFields, batch: UploadsFile},
-		{paths: []string{"/moderations", "/conversations"}, is: Unknown, cost: stored, fields: unknownFields},
+		{paths: []string{"/moderations", "/conversations"}, is: Unknown, cost: stored, fields: plainFields},
 		{
 			paths: []string{"/batches", "/batch/jobs"}, is: Unknown, cost: stored, background: true, batch: RunsFiles,
 			fields: fields{asModel: "model", asFiles: "input_file_id input_files"},

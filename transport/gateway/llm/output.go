@@ -42,7 +42,7 @@ func (o output) tokensSince(earlier output, charsPerToken int64) int64 {
 // addOutput records output text.
 func (a *answer) addOutput(letters []byte) {
 	if a.isLeft {
-		a.isResumed = true
+		a.isBeyond = true
 		return
 	}
 	a.output.weight += weigh(letters, a.charsPerToken)
@@ -70,7 +70,7 @@ func (a *answer) endWord() {
 	switch w := a.word; {
 	case w.weight == 0, w.isNoNumber && !w.isProse:
 	case a.isLeft:
-		a.isResumed = true
+		a.isBeyond = true
 	default:
 		a.guess.weight += w.weight
 	}

@@ -93,7 +93,7 @@ func (a *answer) result(q *Request, end ending) Result {
 		return Result{}
 	case a.subject.isRead(q, hasUsage, hasOutput):
 		return Result{ServiceTier: a.tier, Sightings: a.subject.takeSightings()}
-	case a.hasFailed && !hasOutput && !a.isFailureCounted && reported.OutputTokens() <= 1: // Anthropic's first event counts 1
+	case a.isPage, (a.hasFailed || a.isError) && !hasOutput && !a.isFailureCounted && (!a.final || reported.OutputTokens() <= 1) && !a.subject.isPending(q):
 		return Result{}
 	case hasUsage:
 		a.addEstimate(&r, q, end)
@@ -122,7 +122,7 @@ func (a *answer) addEstimate(r *Result, q *Request, end ending) {
 		seen = output{weight: a.output.weight + a.guess.weight, events: a.guess.events}
 	}
 	rest := seen.tokensSince(a.counted, a.charsPerToken)
-	if end.isEarly && a.slotsAreChoices() && len(a.slots) < int(a.choicesSeen) { // the reports leave out the other choices
+	if end.isEarly && a.slotsAreChoices() && a.finishes < a.choicesSeen && len(a.slots) < int(a.choicesSeen) { // the reports leave out the other choices
 		rest = max(rest, seen.tokensSince(output{}, a.charsPerToken)-out)
 	}
 	r.Exact = in > 0 && a.final && rest == 0

@@ -26,7 +26,7 @@ func meterFor(t *testing.T, path, body, answer string, sizes []byte, done func(R
 	switch {
 	case strings.HasPrefix(answer, "data:"), strings.HasPrefix(answer, "event:"):
 		h = eventStream()
-	case strings.HasPrefix(answer, "<"):
+	case strings.HasPrefix(answer, "<"), strings.HasPrefix(answer, "\t"):
 		h.Set("Content-Type", "text/html")
 	case strings.Contains(answer, ":exception-type"):
 		h.Set("Content-Type", "application/vnd.amazon.eventstream")
@@ -139,6 +139,8 @@ func TestResults(t *testing.T) {
 		{"parts alone", "/v9/x", `{}`, `{"steps":[{"usage":` + small + `},{"usage":` + small + `}]}`, 20, 10, Reported},
 		{"a list of results", "/v9/x", `{}`, `[{"usage":` + small + `},{"usage":` + small + `}]`, 20, 10, Reported},
 		{"tools above the usage", "/v9/x", `{}`, `{"r":{"usage":` + small + `},"search_usage":` + large + `}`, 100, 75, Reported},
+		{"a tool in the output", responsesPath, `{}`, `{"output":[{"svg_usage":` + large + `}],"usage":` + small + `}`, 100, 75, Reported},
+		{"parts with steps", "/v9/x", `{}`, `{"all":[{"usage":` + small + `},{"usage":{"iterations":[` + small + `,` + large + `]}}]}`, 110, 80, Reported},
 		{"the same twice", chatPath, hello, `{"usage":` + small + `,"x_groq":{"usage":` + small + `},"timings":{"prompt_n":10,"predicted_n":5}}`, 10, 5, Reported},
 		{"a lower last report", chatPath, helloStream, sse(`{"usage":`+large+`}`, `{"usage":`+small+`}`), 10, 5, Reported},
 		{
@@ -174,6 +176,16 @@ func TestResults(t *testing.T) {
 		{"a failed response", responsesPath, `{"input":"a","background":true}`, `{"id":"r","status":"failed"}`, 0, 0, NoWork},
 		{"a page", chatPath, hello, `<html>Sign in</html>`, 0, 0, NoWork},
 		{"an exception of Bedrock", "/model/m/converse-stream", hello, exception, 0, 0, NoWork},
+		{"an error after a start that counts output", "/v1/messages", helloStream, sse(strings.Replace(start, ":1}", ":8}", 1), busy), 0, 0, NoWork},
+		{"an error as the finish_reason", chatPath, helloStream, sse(`{"choices":[{"finish_reason":"error"}]}`), 0, 0, NoWork},
+		{"an error in plain text", chatPath, helloStream, "event: error\n" + sse("overloaded"), 0, 0, NoWork},
+		{"an error outside of events", chatPath, helloStream, "event: x\n\n{\n \"error\": {}\n}\n", 0, 0, NoWork},
+		{
+			"a client's metadata", responsesPath, `{"input":"a","background":true,"max_output_tokens":50}`,
+			`{"id":"r","status":"queued","metadata":{"error":"x","status":"failed"}}`, 1, 50, Pending,
+		},
+		{"a question to an agent", "/v9/agents/a1", `{"riddle":"why"}`, `{"agent_id":"a1","reply":"so","usage":` + small + `}`, 10, 5, Reported},
+		{"JSON that is called HTML", chatPath, hello, "\t" + `{"usage":` + small + `}`, 10, 5, Reported},
 		{"no error", chatPath, hello, `{"error":null,"errors":[],"choices":[]}`, 5, 0, Estimated},
 		{"an error after output", "/v1/messages", helloStream, sse(start, `{"delta":{"text":"abcdefgh"}}`, busy), 900, 3, Interrupted},
 		{"an error with usage", responsesPath, `{"input":"a"}`, `{"status":"failed","usage":` + small + `}`, 10, 5, Reported},
@@ -192,6 +204,14 @@ func TestOrdinaryCallsLeaveNoObject(t *testing.T) {
 		if r := resultOf(t, path, hello, answer); r.Work != nil || r.Sightings != nil || r.Usage().Output != 5 {
 			t.Errorf("%s: %+v, want only a charge", path, r)
 		}
+	}
+}
+
+// A client cannot choose the object to which its call is charged.
+func TestIDInMetadata(t *testing.T) {
+	run := `{"id":"run1","metadata":{"id":"runs","thread_id":"t1"},"status":"completed","usage":{"input_tokens":10,"output_tokens":5}}`
+	if r := resultOf(t, "/v1/threads/t1/runs", `{"stream":true}`, sse(run, run)); r.Work == nil || *r.Work != (Work{ID: "run1", IsNew: true}) {
+		t.Errorf("work %+v, want a new run1", r.Work)
 	}
 }
 

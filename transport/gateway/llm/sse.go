@@ -49,8 +49,8 @@ type events struct {
 	data   bool // the event has data
 	stop   int  // bytes of data that match the beginning of stopMark, or -1
 
-	line   [24]byte // the beginning of the current line, if it has no data
-	length int      // bytes in line
+	line   [lineLen]byte // the beginning of the current line, if it has no data
+	length int           // bytes in line
 
 	remove  Endpoint // unless it is Other, the usage is removed from events of this endpoint that have no output
 	passing bool     // the current event is forwarded as it arrives
@@ -104,9 +104,13 @@ func (e *events) readWhole(text []byte) (on, off int) {
 	}
 }
 
-// isErrorLine reports whether line names its event an error.
+// lineLen is the number of bytes of a line that show whether it is that of an error.
+const lineLen = 24
+
+// isErrorLine reports whether line names its event an error, or is the beginning of an error in JSON that is not in an event.
 func isErrorLine(line []byte) bool {
-	return string(line) == "event: error" || string(line) == "event:error"
+	line = line[:min(len(line), lineLen)]
+	return string(line) == "event: error" || string(line) == "event:error" || bytes.HasPrefix(bytes.TrimLeft(line, "[{ \t"), []byte(`"error":`))
 }
 
 // jsonEvent returns the data and the size of the event at the start of text. It accepts an event with one line of data
@@ -137,7 +141,7 @@ func (e *events) endStream(out []byte) []byte {
 		return e.endEvent(out)
 	}
 	if e.stop > 0 {
-		e.answer.output.weight = e.answer.begin // the data was the beginning of stopMark, not text
+		e.answer.output.weight, e.answer.isBeyond = e.answer.begin, false // the data was the beginning of stopMark, not text
 	}
 	return append(out, e.held...)
 }
@@ -171,7 +175,7 @@ func (e *events) endEvent(out []byte) []byte {
 		out = append(out, e.held...)
 	}
 	if e.stop == len(stopMark) {
-		e.answer.output.weight = e.answer.begin
+		e.answer.output.weight, e.answer.isBeyond = e.answer.begin, false
 	}
 	if e.fields {
 		e.answer.endEvent(&e.scan)

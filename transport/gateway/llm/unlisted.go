@@ -28,11 +28,18 @@ func (r *reader) readUnlisted(key string) {
 	name := plainName(key)
 	switch {
 	case r.endpoint.cost < unknown:
-		if name != "models" && name != "fallbacks" && name != "fallbackmodels" && name != "plugins" && name != "moderation" {
+		switch name {
+		case "models", "fallbacks", "fallbackmodels", "plugins", "moderation", "routingconfig":
+			r.walk(&r.cursor, name, 0)
+		default:
 			r.readRaw()
-			return
 		}
-		r.walk(&r.cursor, name, 0)
+		return
+	case name == "background":
+		r.call.Background = r.readBoolean(false) || r.call.Background
+		return
+	case name == "n":
+		r.choices = max(r.choices, r.readNumber(1))
 		return
 	case containsAny(name, "name", "title", "label", "description", "metadata", "tags", "archived"):
 		r.input = max(r.input, describes)
@@ -50,11 +57,11 @@ func (r *reader) readUnlisted(key string) {
 // value names, and returns the maximum of output tokens that it names, or 0.
 func (r *reader) walk(c *cursor, name string, depth int) (most int64) {
 	switch name {
-	case "input", "inputs", "prompt", "prompts", "message", "messages", "content", "contents", "text", "query", "instances", "events":
+	case "input", "inputs", "prompt", "prompts", "message", "messages", "content", "contents", "text", "query", "question", "task", "instances", "events":
 		r.input = hasInput
 	}
 	switch first := c.peekByte(); {
-	case depth > maxWalked, isForeign(name):
+	case depth > maxWalked, isForeign(name) && (name != "input" || depth > 0 || first != '{'): // an object at the top may have the settings too
 		c.readRaw()
 	case first == '{':
 		c.readObject(func(key string) {
@@ -88,7 +95,8 @@ func plainName(key string) string {
 // isForeign reports whether a field with that plain name has data of the client's own, in which a model may be that of a car.
 func isForeign(name string) bool {
 	switch name {
-	case "function", "functiondeclarations", "schema", "inputschema", "outputschema", "properties", "inputexamples", "arguments", "args", "variables",
+	case "function", "functiondeclarations", "schema", "inputschema", "outputschema", "properties", "inputexamples", "examples", "default",
+		"arguments", "args", "variables",
 		"metadata", "attributes", "filters", "headers", "labels", "excludedmodels", "messages", "content", "contents", "input", "inputs":
 		return true
 	}
