@@ -150,8 +150,10 @@ There are a dashboard and alerts for these metrics in ` + "`cmd/noria/deploy/gra
 
 ## Usage of language models
 
-` + "`noria_llm_usage_total`" + ` has the same tokens as ` + "`noria_llm_tokens_total`" + `, in finer kinds, so do not add the two. A series appears when its
-kind first occurs. Once a route has 400 combinations of model, tier and service tier, new ones have the service tier ` + "`other`" + `.
+` + "`noria_llm_usage_total`" + ` has the same tokens as ` + "`noria_llm_tokens_total`" + `, in finer kinds, so do not add the two. For background work,
+` + "`noria_llm_tokens_total`" + ` has the estimate and any excess, and ` + "`noria_llm_usage_total`" + ` has the usage once it passes the gateway.
+A series appears when its kind first occurs.
+Once a route has 400 combinations of model, tier and service tier, new ones have the service tier ` + "`other`" + `.
 
 | kind | counts |
 |---|---|
@@ -169,15 +171,9 @@ kind first occurs. Once a route has 400 combinations of model, tier and service 
 In ` + "`noria_llm_unreported_total`" + `, a path has a star in place of each part that looks like an ID or the name of a model, as in
 ` + "`/v1beta/models/*:predict`" + `. After 50 paths of a route, further ones are ` + "`other`" + `, and so is a path of more than 128 bytes.
 
-| reason | what happened | charge | alert |
-|---|---|---|---|
-| ` + "`estimated`" + ` | A whole answer had no usage. | an estimate | yes |
-| ` + "`uncounted`" + ` | The call ended without usage. | nothing | yes |
-| ` + "`unrecorded`" + ` | The gateway could not remember or look up an object that outlives its call, such as a background response. | its usage may be missed | yes |
-| ` + "`interrupted`" + ` | The call ended before its usage came, for example because the client left. | what had passed | no |
-| ` + "`pending`" + ` | The call started work in the background. | an estimate, until its usage passes the gateway | no |
+[The gateway's page](gateway.md#what-a-call-costs) explains each ` + "`reason`" + `, and the cost of such a call.
 
-The alert is ` + "`NoriaUsageNotReported`" + `. It fires when all gateways together count three calls in an hour with the same route, path and reason.
+The alert ` + "`NoriaUsageNotReported`" + ` watches ` + "`estimated`" + `, ` + "`uncounted`" + ` and ` + "`unrecorded`" + `. It fires when all gateways together count three calls in an hour with the same route, path and reason.
 `
 
 // Every metric has a help text of one sentence. Its labels are names that need no quotes in PromQL.
