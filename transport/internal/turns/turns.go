@@ -5,12 +5,13 @@
 package turns
 
 import (
-	"hash/maphash"
 	"log/slog"
 	"math/bits"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/noriahq/noria/bucket"
 )
@@ -39,7 +40,6 @@ type Detector struct {
 	Help string
 
 	log    *slog.Logger
-	seed   maphash.Seed
 	warned atomic.Bool
 	sample [sampleSize]atomic.Uint64 // the last use of each watched key, or 0
 
@@ -59,7 +59,7 @@ type change struct {
 // New returns a Detector that writes its warning to log.
 func New(log *slog.Logger) *Detector {
 	const help = "give each limit a name of its own: Fleet.NamedLimiter, Fleet.NamedSlots, limiter.Config.Name or middleware.One"
-	return &Detector{Help: help, log: log, seed: maphash.MakeSeed(), changes: map[use]change{}}
+	return &Detector{Help: help, log: log, changes: map[use]change{}}
 }
 
 // Observe records r. It ignores requests without a cost, which do not change the limit of their bucket.
@@ -67,14 +67,14 @@ func (d *Detector) Observe(r *bucket.Request) {
 	if r.Cost == 0 || d.warned.Load() {
 		return
 	}
-	key := maphash.String(d.seed, r.Key)
+	key := xxhash.Sum64String(r.Key) // without a seed, so that the same keys compete for a slot in each run
 	slot := &d.sample[key%sampleSize]
 	last := slot.Load()
 	isWatched := last>>32 == key>>32
 	if !isWatched && last != 0 && rand.Uint32N(evictOneIn) != 0 {
 		return
 	}
-	this := key>>32<<32 | d.hashLimit(&r.Limit)>>32
+	this := key>>32<<32 | hashLimit(&r.Limit)>>32
 	if this == last || !slot.CompareAndSwap(last, this) || !isWatched {
 		return
 	}
@@ -92,10 +92,10 @@ func (d *Detector) ObserveAll(rs []bucket.Request) {
 }
 
 // hashLimit returns a hash of l, whose upper bits are the best ones.
-func (d *Detector) hashLimit(l *bucket.Limit) uint64 {
+func hashLimit(l *bucket.Limit) uint64 {
 	h := uint64(l.Window)
 	if l.Zone != "" {
-		h ^= maphash.String(d.seed, l.Zone)
+		h ^= xxhash.Sum64String(l.Zone)
 	}
 	for _, field := range [...]int64{l.Tokens, int64(l.Per), l.Burst, l.Queue} {
 		h = (bits.RotateLeft64(h, 32) ^ uint64(field)) * 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio
