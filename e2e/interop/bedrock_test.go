@@ -25,7 +25,7 @@ func TestBedrockRefusals(t *testing.T) {
 	t.Parallel()
 	const list = "requirements-bedrock.txt"
 	python := findPip(t)
-	folder := install(t, "bedrock", []string{list}, func(folder string) { run(t, python, pipInstall(folder, list, "--no-compile")...) })
+	folder := install(t, "bedrock", []string{list}, func(folder string) { runWithin(t, installHang, python, pipInstall(folder, list, "--no-compile")...) })
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = io.WriteString(w, `{"output":{"message":{"role":"assistant","content":[{"text":"Hello"}]}},"stopReason":"end_turn"}`)

@@ -127,7 +127,7 @@ func findPython(t *testing.T) (program, folder string) {
 	t.Helper()
 	program = findPip(t)
 	const list = "requirements.txt"
-	return program, install(t, "sdks-python", []string{list}, func(folder string) { run(t, program, pipInstall(folder, list)...) })
+	return program, install(t, "sdks-python", []string{list}, func(folder string) { runWithin(t, installHang, program, pipInstall(folder, list)...) })
 }
 
 // findPip returns the path of Python. It skips the test if there is no Python with pip.

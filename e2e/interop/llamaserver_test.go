@@ -94,7 +94,7 @@ func userCache(t *testing.T) string {
 // runInstaller runs a program that may fail, and returns all its output.
 func runInstaller(t *testing.T, name string, args ...string) ([]byte, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), hang)
+	ctx, cancel := context.WithTimeout(t.Context(), installHang)
 	defer cancel()
 	return exec.CommandContext(ctx, name, args...).CombinedOutput()
 }

@@ -20,6 +20,10 @@ import (
 // hang is the time limit for programs that usually take some seconds.
 const hang = 3 * time.Minute
 
+// installHang is the time limit for programs that install packages. On a new machine several of them share the processors and the
+// network, and each can take minutes.
+const installHang = 15 * time.Minute
+
 // An outcome is the result of one case, as sdk.cjs prints it.
 type outcome struct {
 	Answer   map[string]any
@@ -55,7 +59,7 @@ func findNode(t *testing.T) node {
 		t.Skip("Node.js is not installed: install node and npm to test what users of the SDKs see; CI has them")
 	}
 	folder := install(t, "sdks", []string{"package.json", "package-lock.json"}, func(folder string) {
-		run(t, "npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix", folder)
+		runWithin(t, installHang, "npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix", folder)
 	})
 	return node{program: program, folder: folder}
 }
@@ -124,7 +128,13 @@ func lockFolder(t *testing.T, folder string) *os.File {
 // run runs a program, which must succeed, and returns its output.
 func run(t *testing.T, name string, args ...string) []byte {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), hang)
+	return runWithin(t, hang, name, args...)
+}
+
+// runWithin is run with the given time limit.
+func runWithin(t *testing.T, limit time.Duration, name string, args ...string) []byte {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
 	var stderr strings.Builder

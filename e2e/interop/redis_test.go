@@ -108,7 +108,7 @@ func findJava(t *testing.T) string {
 	}
 	const list = "pom.xml"
 	folder := install(t, "jars", []string{list}, func(folder string) {
-		run(t, "mvn", "--batch-mode", "--quiet", "--file", filepath.Join(folder, list), "dependency:copy-dependencies", "dependency:copy", "-DoutputDirectory="+filepath.Join(folder, "jars"))
+		runWithin(t, installHang, "mvn", "--batch-mode", "--quiet", "--file", filepath.Join(folder, list), "dependency:copy-dependencies", "dependency:copy", "-DoutputDirectory="+filepath.Join(folder, "jars"))
 	})
 	return filepath.Join(folder, "jars")
 }
