@@ -48,6 +48,7 @@ func (a *draft) topFields() []field {
 			},
 		},
 		p.models.field(),
+		a.pricesField(),
 		{
 			name: "limits", usage: "limits by name; refusals and headers show the name", names: "NAME", goodName: isName,
 			entry: func(name value) ([]field, func(place)) {

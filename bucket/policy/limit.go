@@ -16,6 +16,7 @@ const (
 	LLMTokens               // tokens of language models, whose number is known after the answer
 	Concurrency             // concurrent requests
 	Bytes                   // bytes of bodies in both directions
+	USD                     // dollars that models cost, in the amounts of package money
 )
 
 // String returns the name of u in policy files.
@@ -29,6 +30,8 @@ func (u Unit) String() string {
 		return "concurrency"
 	case Bytes:
 		return "bytes"
+	case USD:
+		return "usd"
 	}
 	return "unknown"
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy/strict"
 )
 
@@ -19,7 +20,7 @@ const unlimited = "unlimited"
 func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 	amount := form{kind: "limit", whole: true, least: 1, most: bucket.MaxBurst}
 	table := []field{
-		wordField("unit", "the thing that is counted", &l.Unit, Requests, LLMTokens, Concurrency, Bytes),
+		wordField("unit", "the thing that is counted", &l.Unit, Requests, LLMTokens, Concurrency, Bytes, USD),
 		listField("key", "parts of a request that select its bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
 			"header.NAME, query.NAME, cookie.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT (default: one bucket for all)", form{kind: "part"}, &l.parts, "", parsePart),
 		scalarField("limit", "amount for all tiers, such as 100/s burst 200, quota 10000 per month or deny; a number for the unit concurrency",
@@ -55,6 +56,14 @@ func (u Unit) ParseAmount(s string) (bucket.Limit, error) {
 	return read, cmp.Or(err, u.checkQueue(read))
 }
 
+// FormatAmount returns the amount of a limit that counts u, as ParseAmount reads it.
+func (u Unit) FormatAmount(amount bucket.Limit) string {
+	if u == USD {
+		return money.FormatLimit(amount)
+	}
+	return amount.String()
+}
+
 // Takes reports whether a limit that counts u can have the given amount. The zero Limit means unlimited.
 func (u Unit) Takes(amount bucket.Limit) bool {
 	return amount.Burst == 0 || (u == Concurrency) == (amount.Window == bucket.Concurrency) && u.checkQueue(amount) == nil
@@ -74,7 +83,11 @@ func (u Unit) parseAmount(s string) (bucket.Limit, error) {
 	if u == Concurrency && s != "" && strings.Trim(s, "0123456789_") == "" {
 		text = "concurrency " + strings.ReplaceAll(s, "_", "")
 	}
-	read, err := bucket.ParseLimit(text)
+	parse := bucket.ParseLimit
+	if u == USD {
+		parse = money.ParseLimit
+	}
+	read, err := parse(text)
 	switch {
 	case err != nil:
 		return read, err

@@ -23,6 +23,9 @@ type Policy struct {
 	// whole /64.
 	IPv6Bits int
 
+	// Prices names the prices of models, for limits of the unit USD. It is nil if the policy has none.
+	Prices *Prices
+
 	// Limits are all limits in the order of the file.
 	Limits []*Limit
 

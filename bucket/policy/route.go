@@ -121,6 +121,9 @@ type LLM struct {
 	// answer has more tokens, they are charged afterwards. Default: 0, which means no limit.
 	ReserveAtMost int64
 
+	// Reserve is the rule for what a call reserves: "estimate" (the default), "strict" or "slices".
+	Reserve string
+
 	// CharsPerToken is the number of characters in a prompt that count as one token in estimates. Default: 4.
 	CharsPerToken int64
 

@@ -155,6 +155,8 @@ func (r *Route) queueFields() ([]field, func(place)) {
 func (a *draft) llmFields(r *Route) ([]field, func(place)) {
 	l := &r.LLM
 	table := []field{
+		newerField(wordField("reserve", "what a call reserves: its stated maximum or a guess, the most that it can cost, or slices of a stream",
+			&l.Reserve, "estimate", "strict", "slices"), "estimate"),
 		scalarField("default_max_tokens", "tokens reserved for the answer to a request that sets no maximum", integerForm(0, maxTokens), &l.DefaultMaxTokens, "1024", strict.Whole[int64](0, maxTokens)),
 		newerField(scalarField("reserve_at_most", "most tokens reserved for an answer, even if the request asks for more; further tokens are charged afterwards (default: no bound)", integerForm(1, maxTokens), &l.ReserveAtMost, "", strict.Whole[int64](1, maxTokens)), "0"),
 		scalarField("chars_per_token", "characters of a prompt that count as one token before the upstream has counted", integerForm(1, 100), &l.CharsPerToken, "4", strict.Whole[int64](1, 100)),

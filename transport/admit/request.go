@@ -198,6 +198,7 @@ func (q *Request) countsByAddress(i int) bool {
 func (q *Request) addLimits(byAddress bool) {
 	units := [...]verdict.Unit{
 		policy.Requests: verdict.Requests, policy.LLMTokens: verdict.Tokens, policy.Concurrency: verdict.Slots, policy.Bytes: verdict.Bytes,
+		policy.USD: verdict.Money,
 	}
 	q.keys = q.met.Keys(q.keys[:0])
 	q.Verdict.Limits = slices.Grow(q.Verdict.Limits, len(q.keys))

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
@@ -75,6 +76,7 @@ type Version struct {
 	replaced chan struct{} // closed when another version is in force
 
 	overrides atomic.Pointer[overrides] // a cache for currentOverrides
+	prices    atomic.Pointer[money.Prices]
 }
 
 // New returns Rules with c.Policy in force. It reads the files of credentials that the policy names, and Run keeps them current.
@@ -157,6 +159,9 @@ func (r *Rules) newVersion(p *policy.Policy) (*Version, error) {
 	}
 	for _, one := range p.Routes {
 		v.routes[one] = newRoute(one)
+	}
+	if err := v.readPrices(); err != nil {
+		return nil, fmt.Errorf("prices: %w", err)
 	}
 	return v, nil
 }

@@ -43,6 +43,7 @@ const (
 	Tokens   Unit = "tokens"
 	Slots    Unit = "concurrent-requests"
 	Bytes    Unit = "content-bytes"
+	Money    Unit = "usd"
 )
 
 // A Limit is one limit of a request. Headers and refusals show Request.Limit, which is the amount that decides.
