@@ -22,6 +22,15 @@ func IsID(name string) bool {
 	return name == "identity.id" || name == "identity.namesake"
 }
 
+// MarkMoney is the mark of the limit's name in the keys of a limit that counts money: 4$team4:acme.
+const MarkMoney = '$'
+
+// IsMoney reports whether key belongs to a limit that counts money.
+func IsMoney(key string) bool {
+	mark, _, _, ok := Cut(key)
+	return ok && mark == MarkMoney
+}
+
 // Join returns parts as text for people: identity.id=ann model=gpt-4o. A value that could be misread is quoted.
 func Join(parts []Part) string {
 	words := make([]string, len(parts))

@@ -13,7 +13,7 @@ import "strings"
 func Show(key string) string {
 	rest, isEnvoy := strings.CutPrefix(key, "rls")
 	mark, name, rest, ok := Cut(rest)
-	if !ok || mark != ':' || name == "" {
+	if !ok || mark != ':' && !IsMoney(key) || name == "" {
 		return key
 	}
 	show, between := showValues, " / "

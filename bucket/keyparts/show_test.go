@@ -13,6 +13,7 @@ func TestShow(t *testing.T) {
 	for key, want := range map[string]string{
 		"6:tokens3:ann6:gpt-4o": "tokens: ann / gpt-4o",
 		"6:global":              "global: (all callers)",
+		"4$team4:acme":          "team: acme",
 		"4:user0!3:ann2:de":     "user: ann (namesake) / de",
 		"4:user11@203.0.113.7":  "user: (address 203.0.113.7)",
 		"4:user0-":              "user: (missing)",

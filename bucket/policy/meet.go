@@ -96,7 +96,7 @@ func (l *Limit) amountFor(tier string) (amount bucket.Limit, granted string) {
 
 // appendKey appends the key of l for q, which consists of the limit's name and its parts.
 func (l *Limit) appendKey(dst []byte, q *request) []byte {
-	dst = appendPart(dst, markValue, l.Name)
+	dst = l.appendName(dst)
 	for _, p := range l.parts {
 		dst = p.appendTo(dst, q)
 	}
@@ -176,7 +176,7 @@ func (m *Met) Keys(dst []string) []string {
 // LimitOf returns the name of the limit to which key belongs. key is one of Met.Keys. The result is "" if key belongs
 // to no limit, or if the limit's name is so long that keys contain its hash. The result is a substring of key.
 func LimitOf(key string) string {
-	if mark, name, _, ok := keyparts.Cut(key); ok && mark == markValue {
+	if mark, name, _, ok := keyparts.Cut(key); ok && (mark == markValue || mark == keyparts.MarkMoney) {
 		return name
 	}
 	return ""

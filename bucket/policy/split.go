@@ -24,7 +24,16 @@ const (
 )
 
 // KeyPrefix returns the text with which all keys of l begin, and no keys of other limits.
-func (l *Limit) KeyPrefix() string { return string(appendPart(nil, markValue, l.Name)) }
+func (l *Limit) KeyPrefix() string { return string(l.appendName(nil)) }
+
+// appendName appends the first part of the keys of l. Money has buckets of its own, so that a change of a limit's unit does not
+// turn spent tokens into billionths of a dollar, or these into tokens.
+func (l *Limit) appendName(dst []byte) []byte {
+	if l.Unit == USD {
+		return appendPart(dst, keyparts.MarkMoney, l.Name)
+	}
+	return appendPart(dst, markValue, l.Name)
+}
 
 // AppendParts appends the parts of key, a key of l, to dst. It leaves out constants. ok is false if key does not have the parts
 // of l. Values are substrings of key.
