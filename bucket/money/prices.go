@@ -26,7 +26,19 @@ func (p *Price) Weights(prompt int64, serviceTier string) usage.Weights { return
 func (p *Price) Dearest(prompt int64, serviceTier string) usage.Weights { return p.base }
 
 // Prices are the prices of models. They are immutable. A nil *Prices has none.
-type Prices struct{ byModel map[string]*Price }
+type Prices struct {
+	byModel map[string]*Price
+	highest *Price
+}
+
+// Highest returns the price with the dearest output, or nil if there are none. The gateway charges it for usage of a model without
+// a price, if it learns of that model too late to refuse the call.
+func (p *Prices) Highest() *Price {
+	if p == nil {
+		return nil
+	}
+	return p.highest
+}
 
 // Of returns the price of a model, or else the stated default, or else nil. isNamed is false for the default. Of allocates nothing.
 func (p *Prices) Of(model string) (price *Price, isNamed bool) {
@@ -59,6 +71,9 @@ func ParsePrices(path string, text []byte) (*Prices, error) {
 			p.base[k] = n / 1000
 		}
 		all.byModel[model] = p
+		if all.highest == nil || p.base[usage.Output] > all.highest.base[usage.Output] {
+			all.highest = p
+		}
 	}
 	return all, nil
 }

@@ -17,6 +17,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
+	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
@@ -48,6 +49,8 @@ type accessLine struct {
 	Usage    map[string]int64 `json:"usage,omitempty"`    // by kind
 	Replaces map[string]int64 `json:"replaces,omitempty"` // the estimate of an earlier call that Usage replaces
 	Service  string           `json:"service_tier,omitempty"`
+	Cost     string           `json:"cost_usd,omitempty"` // what the request adds to its budgets
+	Reserved string           `json:"reserved_usd,omitempty"`
 	Reason   string           `json:"reason,omitempty"`    // why the gateway answered the request itself
 	DeniedBy string           `json:"denied_by,omitempty"` // name of the limit that refused the request
 	Needed   *int64           `json:"needed,omitempty"`    // cost of the request under that limit
@@ -252,6 +255,12 @@ func (x *exchange) logAccess(n *statusRecorder, r *http.Request) {
 		line.Service = clipText(result.ServiceTier)
 	}
 	line.Usage, line.Replaces = byName(&c), byName(&x.booking.replaced)
+	if amount, isKnown := x.spending(); isKnown {
+		line.Cost = money.Format(amount)
+	}
+	if amount := x.reservedMoney(); amount > 0 {
+		line.Reserved = money.Format(amount)
+	}
 	x.gateway.access.queueLine(line)
 }
 

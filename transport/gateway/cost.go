@@ -35,12 +35,21 @@ func (x *exchange) weightsOf(l *verdict.Limit, model string) (usage.Weights, boo
 	return x.site.route.WeightsOf(x.request.LimitNamed(l.Name), model)
 }
 
+// reservedWeights returns the weights with which the call reserves for a model under l.
+func (x *exchange) reservedWeights(l *verdict.Limit, model string) usage.Weights {
+	if l.Unit == verdict.Money {
+		return x.dearestPrices(model)
+	}
+	w, _ := x.weightsOf(l, model)
+	return w
+}
+
 // mostCost returns the cost of c under l with the dearest of the models to which l applies. isFree is true if all of these are free.
 func (x *exchange) mostCost(l *verdict.Limit, c *usage.Counts) (cost int64, isFree bool) {
 	isFree = true
 	for i, model := range x.request.Models {
 		if l.Models&(1<<i) != 0 {
-			w, _ := x.weightsOf(l, model)
+			w := x.reservedWeights(l, model)
 			cost, isFree = max(cost, w.Cost(c)), isFree && w == usage.Weights{}
 		}
 	}
@@ -83,9 +92,12 @@ func (x *exchange) makerOf(r *llm.Result, p *llm.Part) (name string, index int) 
 	return name, 0
 }
 
-// tokenCost returns the cost of r under l. Each part has the weights of its model, or those of the main model if the policy has no
+// tokenCost returns the cost of r under l, in its unit. Each part has the weights of its model, or those of the main model if the policy has no
 // entry for a model that only the answer names.
 func (x *exchange) tokenCost(l *verdict.Limit, r *llm.Result) int64 {
+	if l.Unit == verdict.Money {
+		return x.moneyCost(l.Models, r)
+	}
 	var total usage.Total
 	for i := range r.Parts {
 		p := &r.Parts[i]

@@ -20,7 +20,7 @@ func (x *exchange) setCosts(r *http.Request) {
 		}
 		switch l.Unit {
 		case verdict.Requests, verdict.Slots:
-		case verdict.Tokens:
+		case verdict.Tokens, verdict.Money:
 			cost, isFree := x.mostCost(&l, new(x.reservedUsage()))
 			if !l.Blocks && (x.call.Endpoint == llm.Other || isFree) {
 				x.unreserved = append(x.unreserved, l)
@@ -58,7 +58,7 @@ func (x *exchange) reserve() {
 // Lifetimes of reservations without renewal. While a request is running, its reservations are renewed after a third of
 // the lifetime.
 const (
-	spendFor = 20 * time.Second // for tokens and bytes; they stay spent if the reservation expires
+	spendFor = 20 * time.Second // for tokens, money and bytes; they stay spent if the reservation expires
 	slotFor  = 8 * time.Second  // for slots; they become free if the reservation expires
 )
 

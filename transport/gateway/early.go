@@ -50,7 +50,7 @@ func (x *exchange) isEarly(r *http.Request, l *verdict.Limit) bool {
 	b := l.Request.Limit
 	whole := isQuota(b) || b.Window == bucket.DenyAll
 	switch {
-	case l.Shadow, b.Queue > 0:
+	case l.Shadow, b.Queue > 0, l.Unit == verdict.Money: // the body may name a model whose price is 0
 		return false
 	case l.Unit == verdict.Tokens:
 		return whole && x.costsTokens(r, x.request.LimitNamed(l.Name))

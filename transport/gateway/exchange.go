@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/admit"
@@ -21,8 +22,9 @@ type exchange struct {
 	gateway *Gateway
 	rules   *rules
 	site    *site
-	body    *upload  // nil if there is none
-	payload *payload // the body if the gateway holds it whole, or nil
+	prices  *money.Prices // those in force when the request arrived
+	body    *upload       // nil if there is none
+	payload *payload      // the body if the gateway holds it whole, or nil
 
 	request      admit.Request
 	reservations []reserved      // in the order of the verdict's limits
@@ -30,7 +32,7 @@ type exchange struct {
 	call         llm.Request     // on routes of language models
 	isUnread     bool            // the request is refused before its body is read
 	addedOptions bool            // the gateway added stream_options to the body
-	unreserved   []verdict.Limit // limits of tokens for which the call is free, unless its answer shows otherwise
+	unreserved   []verdict.Limit // limits of tokens or money for which the call is free, unless its answer shows otherwise
 	mcp          mcpCall         // on routes of kind mcp
 	link         *link           // nil unless the answer is metered
 	booking      booking
@@ -56,7 +58,7 @@ func (g *Gateway) newExchange(r *rules, s *site) *exchange {
 	if !ok {
 		x = &exchange{gateway: g}
 	}
-	x.rules, x.site = r, s
+	x.rules, x.site, x.prices = r, s, r.Prices()
 	return x
 }
 
@@ -142,7 +144,7 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 	}
 	x.nameModels()
 	_ = x.request.Resolve(ctx, x.carried.Messages...) // the verdict has the error
-	if x.refuseUncounted(w, r) {
+	if x.refuseUncounted(w, r) || x.refuseUnpriced(w, r) {
 		return nil
 	}
 	x.setCosts(r)
@@ -180,11 +182,14 @@ func (x *exchange) finish(ctx context.Context) {
 }
 
 // maxCost returns the largest cost in the unit u that x is charged. Unless a limit is larger, it is bucket.MaxCost, which empties
-// any of the buckets, and which holders of all releases accept.
+// any of the buckets, and which holders of all releases accept. Money has no such bound, because that cost is one dollar.
 func (x *exchange) maxCost(u verdict.Unit) int64 { return maxCostOf(x.verdict().Limits, u) }
 
 // maxCostOf is maxCost for a request with the given limits.
 func maxCostOf(limits []verdict.Limit, u verdict.Unit) int64 {
+	if u == verdict.Money {
+		return bucket.MaxQuota
+	}
 	for i := range limits {
 		if limits[i].Unit == u && limits[i].Request.Limit.Burst > bucket.MaxCost {
 			return bucket.MaxQuota
@@ -197,7 +202,7 @@ func maxCostOf(limits []verdict.Limit, u verdict.Unit) int64 {
 // actual cost.
 func (x *exchange) actualCost(l *verdict.Limit, o *outcome) int64 {
 	switch u := l.Unit; u {
-	case verdict.Tokens:
+	case verdict.Tokens, verdict.Money:
 		return min(x.tokenCost(l, &o.result), x.maxCost(u))
 	case verdict.Bytes:
 		sent := o.bytes

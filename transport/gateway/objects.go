@@ -29,6 +29,7 @@ type booking struct {
 	instead []llm.Part // the parts to charge in place of the result's, or nil
 
 	charged, replaced usage.Counts // usage of objects that the exchange has charged, and the estimates that it replaces
+	money             int64        // what that has added to the first limit of money
 }
 
 // book records the objects in r, and charges those that the call has only read. It replaces r's parts if an earlier call has paid
@@ -51,7 +52,7 @@ func (x *exchange) book(ctx context.Context, r *llm.Result) {
 				b.instead = []llm.Part{{Counts: due.Charge}}
 			}
 			due.Charge = usage.Counts{} // the reservations are settled with it
-			x.chargeDue(ctx, &due)
+			x.chargeDue(ctx, &due, r.ServiceTier)
 		case len(r.Sightings) > 0: // the call has started work after all
 			b.isDone = true
 		}
@@ -89,17 +90,17 @@ func keysOf(limits []verdict.Limit) (keys []string) {
 	return keys
 }
 
-// payingLimits returns the limits of tokens to which the call's main model is charged.
+// payingLimits returns the limits of tokens and money to which the call's main model is charged.
 func (x *exchange) payingLimits() []verdict.Limit {
 	return slices.DeleteFunc(slices.Concat(x.verdict().Limits, x.unreserved), func(l verdict.Limit) bool {
-		return l.Unit != verdict.Tokens || l.Models&1 == 0
+		return !l.Unit.IsUsage() || l.Models&1 == 0
 	})
 }
 
-// tokenLimits returns the limits of tokens that apply if the caller of x starts work with a model.
+// tokenLimits returns the limits of tokens and money that apply if the caller of x starts work with a model.
 func (x *exchange) tokenLimits(ctx context.Context, model string) []verdict.Limit {
 	return slices.DeleteFunc(x.request.LimitsOfCall(ctx, model), func(l verdict.Limit) bool {
-		return l.Unit != verdict.Tokens || l.Request.Limit.Window == bucket.DenyAll
+		return !l.Unit.IsUsage() || l.Request.Limit.Window == bucket.DenyAll
 	})
 }
 
@@ -112,13 +113,13 @@ func (x *exchange) chargeSightings(ctx context.Context, r *llm.Result) (isRead b
 	dues, isRead, err := x.gateway.objects.Read(ctx, x.owner(ctx), x.request.Attributes.Path, r)
 	x.noteError(err)
 	for i := range dues {
-		x.chargeDue(ctx, &dues[i])
+		x.chargeDue(ctx, &dues[i], r.ServiceTier)
 	}
 	return isRead
 }
 
 // chargeDue charges d to the limits of its model, less the estimate that it replaces.
-func (x *exchange) chargeDue(ctx context.Context, d *objects.Due) {
+func (x *exchange) chargeDue(ctx context.Context, d *objects.Due, serviceTier string) {
 	if d.Charge == (usage.Counts{}) && d.Estimate == (usage.Counts{}) {
 		return
 	}
@@ -131,11 +132,11 @@ func (x *exchange) chargeDue(ctx context.Context, d *objects.Due) {
 		isUnsure = err != nil
 		x.noteError(err)
 	}
+	isBooked := false
 	for i := range limits {
-		l, most := &limits[i], maxCostOf(limits, verdict.Tokens)
-		now, _ := x.weightsOf(l, maker)
-		then, _ := x.weightsOf(l, d.Model)
-		cost, paid := min(now.Cost(&d.Charge), most), min(then.Cost(&d.Estimate), most)
+		l, most := &limits[i], maxCostOf(limits, limits[i].Unit)
+		cost, paid := x.dueCost(l, d, maker, serviceTier)
+		cost, paid = min(cost, most), min(paid, most)
 		switch {
 		case havePaid[i] && cost < paid:
 			cost = -min(paid-cost, stillOwed(l.Request.Limit, paid, d.Since))
@@ -143,11 +144,24 @@ func (x *exchange) chargeDue(ctx context.Context, d *objects.Due) {
 			cost = max(cost-paid, 0)
 		}
 		x.correctCharge(ctx, l.Request, cost)
+		if l.Unit == verdict.Money && !isBooked {
+			x.booking.money, isBooked = x.booking.money+cost, true
+		}
 	}
 	x.booking.charged.Add(&d.Charge)
 	x.booking.replaced.Add(&d.Estimate)
 	beyond := objects.Growth(&d.Estimate, &d.Charge) // the counters of tokens have the estimate already
 	x.gateway.tokens.addUsage(x.site.route.Name, maker, x.tier(), "", &beyond, &d.Charge, false)
+}
+
+// dueCost returns the cost of d's usage under l, and that of the estimate which it replaces.
+func (x *exchange) dueCost(l *verdict.Limit, d *objects.Due, maker, serviceTier string) (cost, paid int64) {
+	if l.Unit == verdict.Money {
+		return x.dueMoney(d, serviceTier)
+	}
+	now, _ := x.weightsOf(l, maker)
+	then, _ := x.weightsOf(l, d.Model)
+	return now.Cost(&d.Charge), then.Cost(&d.Estimate)
 }
 
 // stillOwed returns the part of a charge at the time since that l has not refilled yet. Only that part may be given back, or a

@@ -109,12 +109,12 @@ func (x *exchange) newDenial(r *http.Request) refusal {
 	if a.Decision.Degraded && !a.Decision.Undecided && f.After != bucket.Never {
 		x.reason = "degraded"
 	}
-	f.tokens, f.quota = l.Unit == verdict.Tokens, isQuota(a.Limit) && l.Request.Cost <= a.Limit.Burst && f.After > time.Minute
+	f.tokens, f.quota = l.Unit.IsUsage(), isQuota(a.Limit) && l.Request.Cost <= a.Limit.Burst && f.After > time.Minute
 	if a.Decision.MayReturn(l.Request.Cost) && f.After <= time.Minute {
 		f.Detail = fmt.Sprintf("requests in progress have reserved the rest of the limit %s of %s, and will return unused tokens: "+
 			"the request needs %d and finds %d left; try again when Retry-After has passed", a.Name, f.Limit, l.Request.Cost, a.Decision.Remaining)
 	}
-	if x.isUnread && (l.Unit == verdict.Tokens || l.Unit == verdict.Bytes) {
+	if x.isUnread && (l.Unit.IsUsage() || l.Unit == verdict.Bytes) {
 		f.Detail = strings.Replace(f.Detail, "the request needs ", "the request needs at least ", 1)
 	}
 	if x.fitsWithLess(l) {
@@ -128,7 +128,7 @@ func (x *exchange) newDenial(r *http.Request) refusal {
 
 // fitsWithLess reports whether a request exceeds the burst of l only because of the maximum output that the client has set.
 func (x *exchange) fitsWithLess(l *verdict.Limit) bool {
-	if l.Unit != verdict.Tokens || !l.ExceedsBurst() || !x.call.Stated {
+	if !l.Unit.IsUsage() || !l.ExceedsBurst() || !x.call.Stated {
 		return false
 	}
 	prompt, _ := x.mostCost(l, &usage.Counts{usage.Input: x.call.Prompt})
@@ -205,7 +205,7 @@ func (x *exchange) llmBudgets() (b llm.Budgets) {
 		case verdict.Tokens:
 			to = &b.Tokens
 		case verdict.Requests:
-		case verdict.Slots, verdict.Bytes:
+		case verdict.Slots, verdict.Bytes, verdict.Money:
 			continue
 		}
 		if *to == nil || left.Remaining < (*to).Remaining {

@@ -22,7 +22,7 @@ type rules struct {
 	logger *slog.Logger
 	sites  map[*policy.Route]*site
 
-	countsTokens bool // a route has a limit of tokens
+	countsTokens bool // a route has a limit of tokens or of money
 
 	keyFiles map[string]*upstreamKey // keys for upstreams, by the paths of their files
 }
@@ -35,7 +35,8 @@ type site struct {
 	proxy   *httputil.ReverseProxy
 	options llm.Options
 
-	countsTokens bool // a limit of the route counts tokens
+	countsTokens bool // a limit of the route counts tokens or their price
+	countsMoney  bool // a limit of the route counts their price
 
 	refusesOptions atomic.Bool // an upstream refused a call with stream_options, and accepted it without them
 
@@ -83,7 +84,8 @@ func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
 // newSite returns the site for route.
 func newSite(c Config, route *policy.Route) (_ *site, err error) {
 	s := &site{route: route, pool: newPool(route.Upstreams)}
-	s.countsTokens = slices.ContainsFunc(route.Limits, func(l *policy.Limit) bool { return l.Unit == policy.LLMTokens })
+	s.countsMoney = slices.ContainsFunc(route.Limits, func(l *policy.Limit) bool { return l.Unit == policy.USD })
+	s.countsTokens = s.countsMoney || slices.ContainsFunc(route.Limits, func(l *policy.Limit) bool { return l.Unit == policy.LLMTokens })
 	s.options = llmOptions(route, s.countsTokens)
 	if s.pool.transport, err = newConnections(c, route); err != nil {
 		return nil, err

@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/net/http/httpguts"
-
-	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
 // refuseUncounted refuses r if it asks for a WebSocket and a limit counts its tokens. It reports whether it refused r.
@@ -21,7 +19,7 @@ func (x *exchange) refuseUncounted(w http.ResponseWriter, r *http.Request) bool 
 		return false
 	}
 	for _, l := range x.verdict().Limits {
-		if l.Unit == verdict.Tokens && !l.Shadow {
+		if l.Unit.IsUsage() && !l.Shadow {
 			w.Header().Set("Connection", "Upgrade")
 			w.Header().Set("Upgrade", "HTTP/1.1") // a 426 has to name a protocol that is supported
 			x.refuse(w, r, noWebSocket(r.URL.Path))

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 
 	"github.com/noriahq/noria/bucket/usage"
 )
@@ -23,6 +24,9 @@ type Request struct {
 	Batch BatchRole
 	Files []string
 
+	// ServiceTier is the service tier that the request asks for, in lower case, or empty.
+	ServiceTier string
+
 	path        string // empty if the call is never charged
 	isRead      bool   // the method is not POST
 	isRefused   bool   // the status of the answer is that of an error
@@ -40,6 +44,16 @@ func (q *Request) Estimate() usage.Counts {
 
 // IsMetered reports whether the answer to q may cost anything. That includes calls of the Endpoint Other, which reserve nothing.
 func (q *Request) IsMetered() bool { return q.path != "" }
+
+// IsBatch reports whether q starts a batch, or reads a batch or a file with its results.
+func (q *Request) IsBatch() bool {
+	for segment := range strings.FieldsFuncSeq(q.path, func(r rune) bool { return r == '/' || r == ':' }) {
+		if segment == "batches" || segment == "batch" || segment == "batchGenerateContent" || segment == "files" && q.isRead {
+			return q.isRead || q.Background
+		}
+	}
+	return false
+}
 
 // Refused returns q for an answer whose status is that of an error. Such an answer costs nothing unless it reports output.
 func (q *Request) Refused() *Request {
@@ -114,7 +128,7 @@ func inspectCall(s Style, path string, body []byte, o Options) (Request, error) 
 	if r.finishCall(); r.err != nil {
 		return Request{}, r.err
 	}
-	q := Request{Edit: r.bodyEdit(), Models: r.models, cost: e.cost, input: r.input, isSeveral: max(r.choices, r.prompts) > 1}
+	q := Request{Edit: r.bodyEdit(), Models: r.models, ServiceTier: r.serviceTier, cost: e.cost, input: r.input, isSeveral: max(r.choices, r.prompts) > 1}
 	q.Call, q.Edit.Skip = r.call, skip
 	if e != &unknownFreeEndpoint {
 		q.path = path

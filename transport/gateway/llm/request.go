@@ -32,6 +32,8 @@ type reader struct {
 	files  []string
 	input  input
 
+	serviceTier string
+
 	batch         bool // the request contains other requests, which the next two fields sum up
 	batchOutput   int64
 	batchUnstated bool // one of these requests has no maximum of output tokens

@@ -31,6 +31,8 @@ func (r *reader) readUnlisted(key string) {
 		switch name {
 		case "models", "fallbacks", "fallbackmodels", "plugins", "moderation", "routingconfig":
 			r.walk(&r.cursor, name, 0)
+		case "servicetier":
+			r.readServiceTier()
 		default:
 			r.readRaw()
 		}
@@ -50,6 +52,18 @@ func (r *reader) readUnlisted(key string) {
 	}
 	if most := r.walk(&r.cursor, name, 0); most > 0 {
 		r.output = max(r.output, most)
+	}
+}
+
+// readServiceTier reads the name of a service tier. Amazon puts it into an object.
+func (r *reader) readServiceTier() {
+	switch r.peekByte() {
+	case '"':
+		r.serviceTier = strings.ToLower(unquoteJSON(r.readString()))
+	case '{':
+		r.readObject(func(string) { r.readServiceTier() })
+	default:
+		r.readRaw()
 	}
 }
 

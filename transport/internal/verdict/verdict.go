@@ -46,6 +46,9 @@ const (
 	Money    Unit = "usd"
 )
 
+// IsUsage reports whether u counts the usage of language models: in tokens or in money.
+func (u Unit) IsUsage() bool { return u == Tokens || u == Money }
+
 // A Limit is one limit of a request. Headers and refusals show Request.Limit, which is the amount that decides.
 type Limit struct {
 	Name    string

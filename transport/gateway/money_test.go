@@ -1,0 +1,175 @@
+package gateway_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// testPrices are dollars for a million tokens.
+const testPrices = `
+small: {input: 1, output: 2, cached: 0.1}
+large: {input: 100, output: 500, max_output: 8000}
+tiny: {input: 0.0001, output: 0.0001}
+free: {input: 0, output: 0}
+`
+
+// pricesSection returns the section of a policy that names a file with the given prices.
+func pricesSection(t *testing.T, prices string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "prices.yaml")
+	if err := os.WriteFile(path, []byte(prices), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprintf("prices: {file: %q}", path)
+}
+
+// A budgeted is a scripted fleet whose strict route also has the limit `budget`, a daily amount of dollars for each user.
+type budgeted struct {
+	*scripted
+	amount string
+}
+
+func newBudgeted(t *testing.T, prices, dollars string) budgeted {
+	t.Helper()
+	amount := "quota " + dollars + " per day"
+	return budgeted{newScripted(t, pricesSection(t, prices), "budget: {key: identity.id, unit: usd, limit: "+amount+"}",
+		"limits: [tokens, budget], llm: {reserve: strict}"), amount}
+}
+
+// wantDollars fails the test unless ann's budget and the sum of the access log both show that she has spent that much.
+func (b budgeted) wantDollars(after, want string) {
+	b.t.Helper()
+	time.Sleep(3 * time.Second) // of the bubble's clock, for settlements
+	l, err := money.ParseLimit(b.amount)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	d, err := b.rigs[0].node.Peek(b.t.Context(), "6:budget3:ann", l)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	var logged int64
+	for _, line := range b.logged() {
+		if text, ok := line["cost_usd"].(string); ok {
+			n, err := money.Parse(strings.TrimPrefix(text, "-"))
+			if err != nil {
+				b.t.Fatal(err)
+			}
+			if text[0] == '-' {
+				n = -n
+			}
+			logged += n
+		}
+	}
+	if spent := money.Format(l.Burst - d.Remaining); spent != want || money.Format(logged) != want {
+		b.t.Errorf("after %s the budget has lost %s and the log adds up to %s, want %s", after, spent, money.Format(logged), want)
+	}
+}
+
+// logged returns the lines of the access logs.
+func (s *scripted) logged() (lines []map[string]any) {
+	s.t.Helper()
+	for text := range strings.Lines(s.lines.String()) {
+		var line map[string]any
+		if err := json.Unmarshal([]byte(text), &line); err != nil {
+			s.t.Fatal(err)
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
+const postChat = "POST /v1/chat/completions"
+
+// chatWith returns a call to a model whose prompt is estimated at 5 tokens. more are further fields, each with a comma before it.
+func chatWith(model, more string) string {
+	return `{"model":"` + model + `","messages":[{"role":"user","content":"hi"}]` + more + `}`
+}
+
+// chatUsage returns an answer with the given usage.
+func chatUsage(in, out int) string {
+	return fmt.Sprintf(`{"choices":[],"usage":{"prompt_tokens":%d,"completion_tokens":%d}}`, in, out)
+}
+
+func TestMoneyIsChargedBesideTokens(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBudgeted(t, testPrices, "100")
+		b.send(postChat, chatWith("small", `,"max_tokens":1000`),
+			`{"usage":{"prompt_tokens":1000,"completion_tokens":500,"prompt_tokens_details":{"cached_tokens":400}}}`)
+		b.wantDollars("a call with cached input", "0.00164")
+		b.want("it", 1500)
+		if got := b.logged()[0]["reserved_usd"]; got != "0.002005" {
+			t.Errorf("reserved_usd is %v, want 0.002005", got)
+		}
+		b.send(postChat, chatWith("large", `,"stream":true,"max_tokens":8000`), sse(`{"choices":[{"delta":{"content":"a"}}]}`, chatUsage(10000, 7000), "[DONE]"))
+		b.wantDollars("a stream of more than a dollar", "4.50164")
+		b.send(postChat, chatWith("tiny", `,"max_tokens":1`), chatUsage(3, 3))
+		b.wantDollars("a call that is rounded once", "4.501640001")
+		b.send(postChat, chatWith("free", `,"max_tokens":10`), chatUsage(3, 3))
+		b.send(postChat, chatWith("large", `,"max_tokens":10`), failure, `{"error":{"message":"no"}}`)
+		b.wantDollars("a free model and an error", "4.501640001")
+	})
+}
+
+func TestModelWithoutPriceIsRefused(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBudgeted(t, testPrices, "100")
+		for body, want := range map[string]string{
+			chatWith("new", ""):                       `no price for the model \"new\"`,
+			chatWith("small", `,"fallbacks":["new"]`): `no price for the model \"new\"`,
+			`{"messages":[]}`:                         "the call names no model",
+		} {
+			res, got := b.next([]string{chatUsage(1, 1)}).do("POST", "/v1/chat/completions", body, "X-User", "ann")
+			if res.StatusCode != http.StatusBadRequest || !strings.Contains(got, want) || !strings.Contains(got, `"param":"model"`) {
+				t.Errorf("%s: status %d, %s; want 400 and %s", body, res.StatusCode, got, want)
+			}
+		}
+		for _, request := range []string{"GET /v1/models", "POST /v1/conversations", "POST /v1/responses/input_tokens"} {
+			if got := b.send(request, "{}", "{}"); got != http.StatusOK {
+				t.Errorf("%s, which runs no model: status %d", request, got)
+			}
+		}
+		b.wantDollars("these", "0.00")
+
+		b = newBudgeted(t, testPrices+"default: {input: 10, output: 10}", "100")
+		b.send(postChat, chatWith("new", ""), chatUsage(500, 500))
+		b.wantDollars("a call at the default price", "0.01")
+	})
+}
+
+func TestModelsThatOnlyTheAnswerNamesAreNotFree(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBudgeted(t, testPrices, "100")
+		advised := func(model string) string {
+			return `{"usage":{"input_tokens":1000,"output_tokens":0,"iterations":[{"type":"message","input_tokens":1000,"output_tokens":0},` +
+				`{"type":"advisor_message","model":"` + model + `","input_tokens":1000,"output_tokens":0}]}}`
+		}
+		b.send("POST /v1/messages", chatWith("small", `,"max_tokens":10`), advised("large"))
+		b.wantDollars("an advisor with a price", "0.101")
+		b.send("POST /v1/messages", chatWith("small", `,"max_tokens":10`), advised("new"))
+		b.wantDollars("an advisor at the price of the main model", "0.103")
+		b.send("POST /oracle/ponder", `{"riddle":"why"}`, `{"model":"new","usage":`+used(1000, 1000)+`}`)
+		b.wantDollars("a call that names no model, at the highest price", "0.703")
+	})
+}
+
+func TestBackgroundWorkIsChargedInMoney(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBudgeted(t, testPrices, "100")
+		b.send("POST /v1/responses", `{"model":"large","input":"go","background":true,"max_output_tokens":4000}`, `{"id":"resp_1","status":"queued"}`)
+		b.wantDollars("the start, by its estimate", "2.0001")
+		for range 2 {
+			b.send("GET /v1/responses/resp_1", "", `{"id":"resp_1","status":"completed","usage":{"input_tokens":100,"output_tokens":1000}}`)
+		}
+		b.wantDollars("two looks at the result", "0.51")
+	})
+}
