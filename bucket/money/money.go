@@ -3,12 +3,13 @@
 package money
 
 import (
+	"errors"
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
+	"unicode"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy/strict"
 )
 
 // One is the amount of one dollar.
@@ -17,15 +18,52 @@ const One = 1_000_000_000
 // digits is the number of digits after the point that an amount can have.
 const digits = 9
 
-// Parse parses dollars such as 20, 0.25 or 5_000.00.
+// errTooLarge is the error of parseDecimal for a number that overflows.
+var errTooLarge = errors.New("it is too large")
+
+// Parse parses dollars such as 20, 0.25 or 5_000.00. It accepts no sign, and at most nine digits after the point.
 func Parse(s string) (int64, error) {
-	whole, part, point := strings.Cut(strings.ReplaceAll(s, "_", ""), ".")
-	if whole != "" && len(part) <= digits && (!point || part != "") {
-		if n, err := strconv.ParseUint(whole+part+strings.Repeat("0", digits-len(part)), 10, 63); err == nil {
-			return int64(n), nil
-		}
+	n, err := parseDecimal(s, digits)
+	if err != nil {
+		return 0, fmt.Errorf("%q is no amount of money: %w", strict.Clip(s), err)
 	}
-	return 0, fmt.Errorf("%q is no amount of money: want dollars with %d digits after the point at most, such as 20 or 0.25", s, digits)
+	return n, nil
+}
+
+// parseDecimal returns the dollars in s, times ten to the power of places.
+func parseDecimal(s string, places int) (int64, error) {
+	whole, part, point := strings.Cut(s, ".")
+	whole = strings.ReplaceAll(whole, "_", "")
+	if !isDigits(whole) || point && !isDigits(part) {
+		return 0, errors.New(decimalHint(s))
+	}
+	if part = strings.TrimRight(part, "0"); len(part) > places {
+		return 0, fmt.Errorf("want at most %d digits after the point", places)
+	}
+	n, err := strconv.ParseInt(whole+part+strings.Repeat("0", places-len(part)), 10, 64)
+	if err != nil {
+		return 0, errTooLarge
+	}
+	return n, nil
+}
+
+// isDigits reports whether s is one or more digits.
+func isDigits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
+
+// decimalHint returns advice for s, which is no decimal number.
+func decimalHint(s string) string {
+	_, notFloat := strconv.ParseFloat(s, 64)
+	switch {
+	case strings.ContainsFunc(s, func(r rune) bool { return unicode.Is(unicode.Sc, r) }), strings.Contains(strings.ToLower(s), "usd"):
+		return "want dollars without a currency, such as 20 or 0.25"
+	case strings.Contains(s, ","):
+		return "want a point before the cents, and no commas, such as 20.00 or 5000"
+	case strings.HasPrefix(s, "-"), strings.HasPrefix(s, "+"):
+		return "want dollars without a sign, such as 20 or 0.25"
+	case notFloat == nil && strings.ContainsAny(s, "eE"):
+		return "want all digits and no exponent, such as 1000 or 0.001"
+	}
+	return "want dollars such as 20 or 0.25"
 }
 
 // Format returns an amount in dollars, exactly, with at least two digits after the point.
@@ -36,32 +74,4 @@ func Format(amount int64) string {
 	}
 	part := fmt.Sprintf("%09d", n%One)
 	return sign + strconv.FormatUint(n/One, 10) + "." + part[:2] + strings.TrimRight(part[2:], "0")
-}
-
-// amounts matches the numbers in a limit that are amounts.
-var amounts = regexp.MustCompile(`(?i)(^\s*|\b(?:quota|window|burst)\s+)([0-9][0-9_.]*)`)
-
-// ParseLimit is bucket.ParseLimit for a limit whose amounts are dollars, such as quota 20.00 per day.
-func ParseLimit(s string) (l bucket.Limit, err error) {
-	text := amounts.ReplaceAllStringFunc(s, func(match string) string {
-		parts := amounts.FindStringSubmatch(match)
-		n, bad := Parse(parts[2])
-		if bad != nil {
-			err = bad
-		}
-		return parts[1] + strconv.FormatInt(n, 10)
-	})
-	if err != nil {
-		return l, err
-	}
-	return bucket.ParseLimit(text)
-}
-
-// FormatLimit is the inverse of ParseLimit.
-func FormatLimit(l bucket.Limit) string {
-	return amounts.ReplaceAllStringFunc(l.String(), func(match string) string {
-		parts := amounts.FindStringSubmatch(match)
-		n, _ := strconv.ParseInt(parts[2], 10, 64)
-		return parts[1] + Format(n)
-	})
 }

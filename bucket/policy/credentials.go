@@ -53,7 +53,7 @@ func (p *Policy) doubtUnlimited() []string {
 func (l *Limit) deniesAnonymous() bool {
 	amount, _ := l.amountFor(l.anonymous)
 	always := l.when == nil || strings.TrimSpace(l.when.String()) == "identity.anonymous"
-	return amount.Window == bucket.DenyAll && always && !l.Shadow && l.Unit != LLMTokens && !l.readsBody()
+	return amount.Window == bucket.DenyAll && always && !l.Shadow && !l.Unit.countsUsage() && !l.readsBody()
 }
 
 var (

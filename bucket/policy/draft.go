@@ -104,6 +104,7 @@ func (a *draft) checkSections() {
 		l.anonymous = p.Identities.AnonymousTier
 	}
 	for _, r := range a.routes {
+		a.checkReserve(r)
 		if err := p.table.add(r); err != nil {
 			a.addError(a.begins[r], err)
 		}
@@ -135,8 +136,8 @@ func (a *draft) addLimit(ask namedLimit) {
 		}
 	}
 	switch kind := ask.by.Kind; {
-	case l.Unit == LLMTokens && !kind.hasTokens():
-		a.reportValue(field{}, ask.name, path, errors.New("it counts llm_tokens, which only routes of kind openai or anthropic have"))
+	case l.Unit.countsUsage() && !kind.hasTokens():
+		a.reportValue(field{}, ask.name, path, fmt.Errorf("it counts %s, which only routes of kind openai or anthropic have", l.Unit))
 		return
 	case kind != MCP && (l.usesAttribute(mcpTool) || l.usesAttribute(mcpMethod)):
 		a.reportValue(field{}, ask.name, path, errors.New("its key or condition has mcp.tool or mcp.method, which only routes of kind mcp have"))

@@ -34,6 +34,7 @@ func others() map[string][2]string {
 		"routes.NAME.queue.wait": {"3s"}, "routes.NAME.queue.requests": {"3"}, "routes.NAME.llm.default_max_tokens": {"3"},
 		"routes.NAME.llm.reserve_at_most": {"3"}, "routes.NAME.cors": {"https://x.com"},
 		"routes.NAME.llm.chars_per_token": {"3"}, "routes.NAME.llm.tokenizer": {"o200k"},
+		"routes.NAME.llm.reserve": {"strict"}, "routes.NAME.llm.slice": {"3"}, "prices.file": {"/x"},
 		"routes.NAME.llm.unknown_paths": {"deny"}, "routes.NAME.llm.include_usage": {"false"},
 	}
 	for k := range usage.Kinds {
@@ -80,6 +81,10 @@ func TestEveryFieldHasAVariable(t *testing.T) {
 		if path[0] == "models" {
 			text += "models: {default: y}\n"
 			hashes[parsed(t, text, nil).Hash] = "the file with models"
+		}
+		if f.Path == "routes.NAME.llm.reserve" {
+			text = strings.Replace(text, "reserve_at_most:", "#", 1)
+			hashes[parsed(t, text, nil).Hash] = "the file without reserve_at_most"
 		}
 		if f.Path == "identities.jwt.jwks_file" {
 			text = strings.Replace(text, "jwks_url:", "#", 1)
@@ -202,18 +207,16 @@ func TestDefaultsAreValid(t *testing.T) {
 	visit((&draft{decoder: &decoder{}, policy: &Policy{}}).topFields())
 }
 
-// The full file, whose hash is that of earlier releases, and the file of models have every field between them.
+// The full file, whose hash is that of earlier releases, and the files of newer fields have every field between them.
 func TestFullFile(t *testing.T) {
-	full := string(testdata(t, "full.yaml"))
-	root, err := strict.Parse([]byte(full))
-	if err != nil {
-		t.Fatal(err)
+	var there [][]string
+	for _, name := range []string{"full.yaml", "models.yaml", "money.yaml"} {
+		root, err := strict.Parse(testdata(t, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		there = append(there, paths(root, nil)...)
 	}
-	models, err := strict.Parse(testdata(t, "models.yaml"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	there := append(paths(root, nil), paths(models, nil)...)
 	for _, f := range Fields() {
 		alternative := f.Path == "identities.jwt.jwks_file" || strings.HasPrefix(f.Path, "routes.NAME.upstream_key.") // to jwks_url, and to a key in headers
 		if !slices.ContainsFunc(there, func(path []string) bool { return fits(f.Path, path) }) && !alternative {

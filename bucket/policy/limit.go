@@ -36,6 +36,9 @@ func (u Unit) String() string {
 	return "unknown"
 }
 
+// countsUsage reports whether u is derived from the usage that models report.
+func (u Unit) countsUsage() bool { return u == LLMTokens || u == USD }
+
 // A Limit is a limit of the policy, with its unit, its key and its amounts.
 type Limit struct {
 	Name string

@@ -19,25 +19,37 @@ const unlimited = "unlimited"
 // limitFields returns the table of a limit. The unit comes first, because the amounts depend on it.
 func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 	amount := form{kind: "limit", whole: true, least: 1, most: bucket.MaxBurst}
+	durability := wordField("durability", "how much a dying holder loses (the last 20 ms, nothing, or the whole bucket); for usd the default is sync",
+		&l.Durability, bucket.Async, bucket.Sync, bucket.Ephemeral)
+	hasDurability, setDurability := false, durability.one
+	durability.one = func(v value) error {
+		hasDurability = true
+		return setDurability(v)
+	}
 	table := []field{
 		wordField("unit", "the thing that is counted", &l.Unit, Requests, LLMTokens, Concurrency, Bytes, USD),
 		listField("key", "parts of a request that select its bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
 			"header.NAME, query.NAME, cookie.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT (default: one bucket for all)", form{kind: "part"}, &l.parts, "", parsePart),
-		scalarField("limit", "amount for all tiers, such as 100/s burst 200, quota 10000 per month or deny; a number for the unit concurrency",
+		scalarField("limit", "amount for all tiers, such as 100/s burst 200, quota 10000 per month or deny; a number for the unit concurrency; dollars for usd",
 			amount, &l.single, "", l.parseAmount),
 		{
 			name: "tiers", usage: "amount for a tier, or unlimited, instead of limit; the tier default stands for all others",
 			names: "TIER", goodName: isLabel, form: amount, put: l.setTier, canon: func() string { return fmt.Sprintf("%q", l.tiers) },
 		},
 		wordField("on_lost", "how requests are answered while the holder of the key cannot be reached", &l.OnLost, bucket.Share, bucket.Deny, bucket.Allow),
-		wordField("durability", "how much a dying holder loses (the last 20 ms, nothing, or the whole bucket)",
-			&l.Durability, bucket.Async, bucket.Sync, bucket.Ephemeral),
+		durability,
 		wordField("cold_start", "initial state of a bucket whose former state is lost", &l.ColdStart, bucket.Full, bucket.Empty),
 		scalarField("shadow", "whether the limit only decides, counts and reports, and refuses nothing", form{kind: "bool", boolean: true}, &l.Shadow, "false", strict.YesNo),
 		scalarField("when", "condition in CEL that selects the requests to which the limit applies (default: all requests)", form{kind: "condition"}, &l.when, "", a.compileCondition),
 		weightsField("weights of a model's usage for this limit of llm_tokens, instead of those of the route", &l.weights.main, &l.weights.more),
 	}
 	return table, func(at place) {
+		if l.Unit == USD && !hasDurability {
+			l.Durability = bucket.Sync
+		}
+		if l.Unit == USD && a.policy.Prices == nil {
+			a.addErrorf(at, "limits.%s counts usd, and the policy has no prices: want prices: {file: prices.yaml} at the top level", l.Name)
+		}
 		if err := l.checkFields(); err != nil {
 			a.addErrorf(at, "limits.%s: %w", l.Name, err)
 		}
@@ -132,6 +144,8 @@ func (l *Limit) checkFields() error {
 		}
 	}
 	switch {
+	case l.weights.main != nil && l.Unit == USD:
+		return errors.New("has weights, and counts usd: want the prices of models in the file that prices.file names")
 	case l.weights.main != nil && l.Unit != LLMTokens:
 		return fmt.Errorf("has weights, and counts %s: want the unit llm_tokens with them", l.Unit)
 	case len(l.parts) > maxParts:

@@ -1,5 +1,7 @@
 package policy
 
+import "slices"
+
 // Prices names a file with the prices of models.
 type Prices struct {
 	// File is the path of the file, relative to Dir.
@@ -9,11 +11,26 @@ type Prices struct {
 	Dir string
 }
 
-// pricesField returns the section prices.
+// pricesField returns the section prices. It must be read before the limits.
 func (a *draft) pricesField() field {
 	return field{name: "prices", usage: "prices of models, for limits of usd", optional: true, section: func() ([]field, func(place)) {
 		from := &Prices{}
-		table := []field{a.pathField("file", "file with the prices; it is read again when it changes", &from.File, &from.Dir)}
-		return table, func(place) { a.policy.Prices = from }
+		table := []field{a.pathField("file", "file with the prices of models, for limits of usd; it is read again when it changes", &from.File, &from.Dir)}
+		return table, func(at place) {
+			a.policy.Prices = from
+			if from.File == "" {
+				a.addErrorf(at, "prices wants file, such as {file: prices.yaml}")
+			}
+		}
 	}}
+}
+
+// checkReserve reports an error if r has a limit of usd, and reserves by estimates, which a call can exceed many times over.
+func (a *draft) checkReserve(r *Route) {
+	i := slices.IndexFunc(r.Limits, func(l *Limit) bool { return l.Unit == USD })
+	if i >= 0 && r.LLM.Reserve == reserveEstimate {
+		a.addErrorf(a.begins[r], "routes.%s has the limit %s, which counts usd: want llm: {reserve: strict} or llm: {reserve: slices}. "+
+			"With strict a call reserves the most that it can cost, so no answer is cut short, but large maximums are refused early. "+
+			"With slices a stream reserves as it goes, so more calls fit, and it is ended when the money runs out", r.Name, r.Limits[i].Name)
+	}
 }

@@ -121,8 +121,12 @@ type LLM struct {
 	// answer has more tokens, they are charged afterwards. Default: 0, which means no limit.
 	ReserveAtMost int64
 
-	// Reserve is the rule for what a call reserves: "estimate" (the default), "strict" or "slices".
+	// Reserve is the rule for what a call reserves: "estimate" (the default), "strict" or "slices". A route with a limit of
+	// USD has one of the last two.
 	Reserve string
+
+	// Slice is the number of output tokens that one slice reserves, if Reserve is "slices". Default: 1024.
+	Slice int64
 
 	// CharsPerToken is the number of characters in a prompt that count as one token in estimates. Default: 4.
 	CharsPerToken int64

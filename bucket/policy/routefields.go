@@ -155,8 +155,9 @@ func (r *Route) queueFields() ([]field, func(place)) {
 func (a *draft) llmFields(r *Route) ([]field, func(place)) {
 	l := &r.LLM
 	table := []field{
-		newerField(wordField("reserve", "what a call reserves: its stated maximum or a guess, the most that it can cost, or slices of a stream",
-			&l.Reserve, "estimate", "strict", "slices"), "estimate"),
+		newerField(wordField("reserve", "what a call reserves: its stated maximum or a guess, the most that it can cost, or slices of a stream; limits of usd need one of the last two",
+			&l.Reserve, reserveEstimate, "strict", "slices"), reserveEstimate),
+		newerField(scalarField("slice", "tokens of the answer that one slice reserves, with reserve: slices", integerForm(1, maxTokens), &l.Slice, "1024", strict.Whole[int64](1, maxTokens)), "1024"),
 		scalarField("default_max_tokens", "tokens reserved for the answer to a request that sets no maximum", integerForm(0, maxTokens), &l.DefaultMaxTokens, "1024", strict.Whole[int64](0, maxTokens)),
 		newerField(scalarField("reserve_at_most", "most tokens reserved for an answer, even if the request asks for more; further tokens are charged afterwards (default: no bound)", integerForm(1, maxTokens), &l.ReserveAtMost, "", strict.Whole[int64](1, maxTokens)), "0"),
 		scalarField("chars_per_token", "characters of a prompt that count as one token before the upstream has counted", integerForm(1, 100), &l.CharsPerToken, "4", strict.Whole[int64](1, 100)),
@@ -171,8 +172,14 @@ func (a *draft) llmFields(r *Route) ([]field, func(place)) {
 		if !r.Kind.hasTokens() {
 			a.addErrorf(at, "routes.%s has llm, want kind openai or anthropic with it", r.Name)
 		}
+		if l.ReserveAtMost > 0 && l.Reserve != reserveEstimate {
+			a.addErrorf(at, "routes.%s.llm has reserve_at_most, which lets an answer exceed its reservation, and reserve: %s, which does not: want one of them", r.Name, l.Reserve)
+		}
 	}
 }
+
+// reserveEstimate is the default of LLM.Reserve.
+const reserveEstimate = "estimate"
 
 // maxTokens is the maximum number of output tokens that can be reserved.
 const maxTokens = 100_000_000

@@ -1,0 +1,2 @@
+limits:
+  team: {unit: usd, limit: quota 20 per day}
