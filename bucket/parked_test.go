@@ -71,6 +71,7 @@ func TestReturnToMonth(t *testing.T) {
 		"a day":                       {[]step{spend("quota 500 per day", 10)}, 10},
 		"a day that ends":             {[]step{spend("quota 500 per day", 10), wait(day)}, 20},
 		"a month that ends earlier":   {[]step{spend("quota 100 per month in Asia/Tokyo", 1), wait(2*day + 4*time.Hour)}, 20},
+		"a billing day that comes":    {[]step{spend("quota 100 per month from day 31", 1), wait(2 * day)}, 20},
 		"three kinds":                 {[]step{spend("window 90 per 1m", 1), wait(time.Minute), visit, spend("quota 5", 1), back}, 19},
 		"deny and slots":              {[]step{visit, spend("deny", 1), reserve("concurrency 1", 1)}, 20},
 		"the month ends":              {[]step{visit, wait(3 * day)}, 100},
@@ -139,6 +140,25 @@ func TestStaleParkedDebtAtHeir(t *testing.T) {
 		p.move(p.heir)
 		p.wantLeft(monthly, left)
 	}
+}
+
+// Each billing day has its own months, also in one store. A key whose day changes keeps its debt until the new month ends.
+func TestChangeOfBillingDay(t *testing.T) {
+	const from5, from15 = "quota 100 per month from day 5", "quota 100 per month from day 15"
+	p := newPair(t)
+	first := p.spend(monthly, 80).ResetAfter
+	if d := p.spend(from15, 5); d.Remaining != 15 || d.ResetAfter != first+14*day {
+		t.Errorf("after the change: %+v, want 15 tokens until 14 days after the month's end in %v", d, first)
+	}
+	p.wait(first)
+	p.move(p.heir)
+	p.wantLeft(from15, 15)
+	p.spend(from5, 1)
+	p.wait(4 * day)
+	p.wantLeft(from5, 100)
+	p.wantLeft(from15, 15)
+	p.wait(10 * day)
+	p.wantLeft(from15, 100)
 }
 
 // The spent tokens of a quota without a period stay spent.

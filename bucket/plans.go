@@ -111,7 +111,7 @@ func newPlan(l Limit, model *limit.Plan) (*limit.Plan, error) {
 // shapeOf returns the same value for all limits of one kind that have the same windows.
 func shapeOf(l Limit) Limit {
 	l.Tokens, l.Burst, l.Queue = min(l.Tokens, 1), 0, min(l.Queue, 1)
-	if l.Window != Fixed {
+	if l.Window == None {
 		l.Per = 0
 	}
 	return l

@@ -2,6 +2,7 @@ package limit
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -26,9 +27,35 @@ func (p *parser) calendar() Window {
 	return None
 }
 
+// lastBillingDay is the last day on which a month may begin.
+const lastBillingDay = 31
+
+// billingDay parses the rest of "from day 15" after a calendar window, and returns its value for Limit.Per.
+func (p *parser) billingDay(w Window) time.Duration {
+	if w != Month {
+		p.fail(p.start, `found "from", which only a month has, such as "quota 100 per month from day 15"`)
+	}
+	if p.next(); !p.skip("day") {
+		p.unexpected(`"day" and a number, such as "from day 15"`, "day")
+	}
+	at := p.start
+	n, err := strconv.Atoi(p.word())
+	if p.symbol != symbolNumber {
+		p.unexpected("a day of the month, 1 to 31")
+	}
+	if p.next(); err != nil || n < 1 || n > lastBillingDay || p.follows(symbolLetters) || p.follows(symbolOther) {
+		p.fail(at, "found %s, want a day of the month, 1 to 31; 31 is the last day of every month", p.run(at))
+	}
+	return time.Duration(n-1) * day
+}
+
 func (calendar) appendText(b []byte, l Limit) []byte {
 	b = appendInt(append(b, "quota "...), l.Burst)
-	return append(append(b, " per "...), l.Window.String()...)
+	b = append(append(b, " per "...), l.Window.String()...)
+	if l.Window == Month && l.Per != 0 {
+		b = appendInt(append(b, " from day "...), int64(l.Per/day)+1)
+	}
+	return b
 }
 
 // refilledAtOnce is a part of the errors about all quotas and windows.
@@ -38,7 +65,10 @@ func (calendar) flaw(l Limit) (at field, wrong string) {
 	if l.Window > Year { // kindOf returns this kind for unknown windows
 		return fieldWindow, fmt.Sprintf("unknown window %d, want None to DenyAll (%d)", l.Window, DenyAll)
 	}
-	if at, wrong = supplyFlaw(l, "quota", refilledAtOnce, false, true); wrong != "" || l.Zone == "" {
+	if l.Window == Month && (l.Per < 0 || l.Per >= lastBillingDay*day || l.Per%day != 0) {
+		return fieldPer, fmt.Sprintf("month with Per %v, want 0 to 30 times 24h: the days from the first of the month to the billing day", l.Per)
+	}
+	if at, wrong = supplyFlaw(l, "quota", refilledAtOnce, l.Window == Month, true); wrong != "" || l.Zone == "" {
 		return at, wrong
 	}
 	if _, err := loadZone(l.Zone); err != nil {
@@ -68,6 +98,8 @@ func (calendar) supply(l Limit) (tokens int64, shortest, longest time.Duration) 
 // clocks go forward at midnight, the day begins at one o'clock. If clocks are set back past midnight, the day does
 // not begin again. So a day usually has 23, 24 or 25 hours.
 //
+// A month with a billing day begins on that day, or on the last day of a calendar month that is shorter.
+//
 // An hour begins whenever the clocks show a full hour or go forward past one. So each hour has 60 minutes, even one
 // that the clocks show twice. The exceptions are zones that change their clocks by half an hour (Lord Howe): there,
 // the hour of the change has 30 or 90 minutes.
@@ -82,7 +114,7 @@ func (calendar) windows(l Limit) (windows, error) {
 	if l.Window == Hour {
 		return hours{loc}.at, nil
 	}
-	return dates{l.Window, loc}.at, nil
+	return dates{window: l.Window, billingDay: int(l.Per/day) + 1, loc: loc}.at, nil
 }
 
 // clockTime returns the date and time that clocks in t's zone show at t, as a time in UTC.
@@ -156,8 +188,9 @@ func sinceFullHour(t time.Time) time.Duration {
 
 // dates are the windows of Day, Week, Month or Year.
 type dates struct {
-	window Window
-	loc    *time.Location
+	window     Window
+	billingDay int // the day on which a Month begins, 1 to 31
+	loc        *time.Location
 }
 
 func (d dates) at(wall time.Time) (start, end time.Time) {
@@ -181,7 +214,10 @@ func (d dates) first(clock time.Time) time.Time {
 	case Week:
 		date -= (int(clock.Weekday()) + 6) % 7
 	case Month:
-		date = 1
+		if first := d.billingDate(y, m); first.Day() <= date {
+			return first
+		}
+		return d.billingDate(y, m-1)
 	case Year:
 		m, date = time.January, 1
 	default: // a day has only one date
@@ -195,12 +231,18 @@ func (d dates) next(date time.Time) time.Time {
 	case Week:
 		return date.AddDate(0, 0, 7)
 	case Month:
-		return date.AddDate(0, 1, 0)
+		return d.billingDate(date.Year(), date.Month()+1)
 	case Year:
 		return date.AddDate(1, 0, 0)
 	default:
 		return date.AddDate(0, 0, 1)
 	}
+}
+
+// billingDate returns the date in the month m of the year y on which a Month begins. m may be 0 or 13.
+func (d dates) billingDate(y int, m time.Month) time.Time {
+	last := time.Date(y, m+1, 0, 0, 0, 0, 0, time.UTC)
+	return last.AddDate(0, 0, min(d.billingDay-last.Day(), 0))
 }
 
 // reach returns the time at which the clocks first show the given date or a later one.

@@ -1,7 +1,9 @@
 package limit
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,6 +41,15 @@ func TestWindows(t *testing.T) {
 		{"quota 1 per month", "2100-02-28T12:00:00Z", "2100-02-01T00:00:00Z", "2100-03-01T00:00:00Z", "no leap year"},
 		{"quota 1 per month", "2025-12-31T23:59:59Z", "2025-12-01T00:00:00Z", "2026-01-01T00:00:00Z", ""},
 		{"quota 1 per year", "2024-12-31T23:59:59Z", "2024-01-01T00:00:00Z", "2025-01-01T00:00:00Z", ""},
+
+		{"quota 1 per month from day 15", "2025-01-14T23:59:59Z", "2024-12-15T00:00:00Z", "2025-01-15T00:00:00Z", "over a year's end"},
+		{"quota 1 per month from day 15", "2025-01-15T00:00:00Z", "2025-01-15T00:00:00Z", "2025-02-15T00:00:00Z", ""},
+		{"quota 1 per month from day 31", "2024-02-28T12:00:00Z", "2024-01-31T00:00:00Z", "2024-02-29T00:00:00Z", "leap year"},
+		{"quota 1 per month from day 31", "2025-02-28T12:00:00Z", "2025-02-28T00:00:00Z", "2025-03-31T00:00:00Z", "back to the 31st"},
+		{"quota 1 per month from day 29", "2100-03-01T12:00:00Z", "2100-02-28T00:00:00Z", "2100-03-29T00:00:00Z", "no leap year"},
+		{"quota 1 per month from day 30 in Europe/Berlin", "2025-03-29T23:00:00Z", "2025-03-29T23:00:00Z", "2025-04-29T22:00:00Z", "summer time"},
+		{"quota 1 per month from day 4 in America/Sao_Paulo", "2018-11-20T00:00:00Z", "2018-11-04T03:00:00Z", "2018-12-04T02:00:00Z", "begins at 1:00"},
+		{"quota 1 per month from day 30 in Pacific/Apia", "2011-12-30T10:00:00Z", "2011-12-30T10:00:00Z", "2012-01-29T10:00:00Z", "there was no 30th"},
 
 		{"quota 1 per day in Europe/Berlin", "2025-03-30T12:00:00Z", "2025-03-29T23:00:00Z", "2025-03-30T22:00:00Z", "23 h"},
 		{"quota 1 per day in Europe/Berlin", "2025-10-26T12:00:00Z", "2025-10-25T22:00:00Z", "2025-10-26T23:00:00Z", "25 h"},
@@ -132,6 +143,9 @@ func drawWindow(t *rapid.T, zones []string) Limit {
 	} else {
 		l.Zone = rapid.SampledFrom(zones).Draw(t, "zone")
 	}
+	if l.Window == Month {
+		l.Per = time.Duration(rapid.IntRange(0, 30).Draw(t, "days before the billing day")) * day
+	}
 	return l
 }
 
@@ -166,11 +180,63 @@ func TestWindowsModel(t *testing.T) {
 			wall = wall.AddDate(0, 1-int(wall.Month()), -wall.Day())
 		}
 		start, end := at(wall)
-		wantStart, wantEnd := slowWindow(l.Window, loc, wall)
+		wantStart, wantEnd := slowWindow(l, loc, wall)
 		if got, want := spell(start, end), spell(wantStart, wantEnd); got != want {
 			t.Fatalf("%v at %v: window %s, want %s", l, wall.UTC(), got, want)
 		}
 	})
+}
+
+// For each billing day, the months of a common year and a leap year are those of the model, in a zone that changes its clocks.
+func TestBillingDaysModel(t *testing.T) {
+	loc, err := time.LoadLocation("America/Havana") // its clocks change at midnight
+	if err != nil {
+		t.Fatal(err)
+	}
+	for n := 1; n <= 31; n++ {
+		l := MustParseLimit(fmt.Sprintf("quota 1 per month from day %d in %s", n, loc))
+		for wall := time.Date(2023, 1, 1, 12, 0, 0, 0, time.UTC); wall.Year() < 2025; {
+			start, end := windowAt(t, l, wall)
+			if got, want := spell(start, end), spell(slowWindow(l, loc, wall)); got != want {
+				t.Fatalf("%v at %v: window %s, want %s", l, wall, got, want)
+			}
+			wall = end
+		}
+	}
+}
+
+// A billing day has one text, day 1 is the calendar month, and mistakes get an error that shows the form.
+func TestBillingDayText(t *testing.T) {
+	for text, want := range map[string]string{
+		"QUOTA 5 per Month FROM day 015 in europe/berlin": "quota 5 per month from day 15 in Europe/Berlin",
+		"quota 5 per month from day 31":                   "quota 5 per month from day 31",
+		"quota 5 per month from day 1":                    "quota 5 per month",
+	} {
+		if l, err := ParseLimit(text); err != nil || l.String() != want || l != MustParseLimit(want) {
+			t.Errorf("ParseLimit(%q) = %v, %v, want %s", text, l, err, want)
+		}
+	}
+	for text, want := range map[string]string{
+		"quota 5 per month from day 0":                    `column 28: found "0", want a day of the month, 1 to 31`,
+		"quota 5 per month from day 32":                   `found "32", want a day`,
+		"quota 5 per month from day 15th":                 `found "15th", want a day`,
+		"quota 5 per month from day 1.5":                  `found "1.5", want a day`,
+		"quota 5 per month from day 99999999999999999999": "want a day",
+		"quota 5 per month from day":                      "want a day",
+		"quota 5 per month from 15":                       `such as "from day 15"`,
+		"quota 5 per month form day 15":                   `did you mean "from"`,
+		"quota 5 per week from day 2":                     "only a month has",
+		"quota 5 per month in UTC from day 2":             "from day 15 in Europe/Berlin",
+	} {
+		if _, err := ParseLimit(text); !errors.Is(err, ErrLimit) || !strings.Contains(err.Error(), want) {
+			t.Errorf("ParseLimit(%q): %v, want %s", text, err, want)
+		}
+	}
+	for _, l := range []Limit{{Window: Month, Per: -day}, {Window: Month, Per: time.Hour}, {Window: Month, Per: 31 * day}, {Window: Year, Per: day}} {
+		if l.Burst = 1; l.Validate() == nil {
+			t.Errorf("%#v is valid", l)
+		}
+	}
 }
 
 // The model detects a common mistake: taking midnight from time.Date as the start of a window.
@@ -192,7 +258,7 @@ func TestWindowsModelFindsNaiveDays(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, model := spell(naive(loc, wall)), spell(slowWindow(Day, loc, wall))
+		got, model := spell(naive(loc, wall)), spell(slowWindow(Limit{Window: Day}, loc, wall))
 		if got == model {
 			t.Errorf("in %s the model has %s, as the naive days", tt.zone, got)
 		}
@@ -201,10 +267,10 @@ func TestWindowsModelFindsNaiveDays(t *testing.T) {
 
 // slowWindow is the model of calendar.windows. It uses only the time that the clocks of a zone show, and reads them
 // every half minute, because clocks have not been changed in smaller steps since 1970.
-func slowWindow(w Window, loc *time.Location, wall time.Time) (start, end time.Time) {
+func slowWindow(l Limit, loc *time.Location, wall time.Time) (start, end time.Time) {
 	const step = 30 * time.Second
 	wall = wall.Truncate(step)
-	if w == Hour {
+	if l.Window == Hour {
 		start, end = wall, wall.Add(step)
 		for !slowHour(start.In(loc)) {
 			start = start.Add(-step)
@@ -219,11 +285,11 @@ func slowWindow(w Window, loc *time.Location, wall time.Time) (start, end time.T
 		date = max(date, wall.Add(-back).In(loc).Format(time.DateOnly))
 	}
 	first, _ := time.Parse(time.DateOnly, date)
-	for !slowFirst(w, first) {
+	for !slowFirst(l, first) {
 		first = first.Add(-day)
 	}
 	next := first.Add(day)
-	for !slowFirst(w, next) {
+	for !slowFirst(l, next) {
 		next = next.Add(day)
 	}
 	return slowReach(loc, first), slowReach(loc, next)
@@ -236,12 +302,13 @@ func slowHour(t time.Time) bool {
 }
 
 // slowFirst reports whether a window begins with date.
-func slowFirst(w Window, date time.Time) bool {
-	switch w {
+func slowFirst(l Limit, date time.Time) bool {
+	switch l.Window {
 	case Week:
 		return date.Weekday() == time.Monday
 	case Month:
-		return date.Format("02") == "01"
+		billingDay, isLast := int(l.Per/day)+1, date.Add(day).Day() == 1
+		return date.Day() == billingDay || isLast && date.Day() < billingDay
 	case Year:
 		return date.Format("01-02") == "01-01"
 	default:

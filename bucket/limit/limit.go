@@ -26,7 +26,8 @@ type Limit struct {
 	// Tokens are added every Per, evenly: at least 1, and at most one a nanosecond. It is 0 for quotas and windows.
 	Tokens int64
 
-	// Per is the period of Tokens, or the length of a Fixed window: at least 1ns. 0 for quotas.
+	// Per is the period of Tokens, or the length of a Fixed window: at least 1ns. It is 0 for quotas, except for a
+	// Month with a billing day. Then it is 24h for each day before that one: "from day 15" is 14 * 24h.
 	Per time.Duration
 
 	// Burst is the size of the bucket, 1 to MaxQuota tokens, or to MaxBurst slots. A full bucket admits this many at

@@ -18,6 +18,7 @@ const maxText = 200
 //	5/s burst 5 queue 50                as 5/s; up to 50 tokens' worth of requests wait their turn
 //	quota 100                           100 tokens, never refilled
 //	quota 10000 per month in Asia/Tokyo refilled when the month begins there; hour, day, week, month or year; UTC without in
+//	quota 10000 per month from day 15   refilled when the 15th begins, or the last day of a shorter month; in may follow
 //	window 100 per 1m                   refilled when the minute begins
 //	concurrency 20                      20 at once, given back when their requests end
 //	deny                                nothing at all
@@ -96,6 +97,8 @@ func (p *parser) end(want string, choices ...string) {
 		p.fail(p.start, `found "burst", which only a rate has: a quota or window holds its tokens at once`)
 	case p.is("queue"):
 		p.fail(p.start, `found "queue", which only a rate has`)
+	case p.is("from"):
+		p.fail(p.start, `found "from", which only follows "per month", as in "quota 100 per month from day 15 in Europe/Berlin"`)
 	case p.is("in"):
 		p.fail(p.start, `found "in", which only a calendar quota has, such as "quota 100 per day in Europe/Berlin"`)
 	default:

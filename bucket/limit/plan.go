@@ -61,7 +61,7 @@ func NewPlan(l Limit, epoch time.Time) (*Plan, error) {
 // Derive is NewPlan with the epoch of p. If l is of the same kind as p's limit and has the same windows, Derive reads no
 // time zone, and the two plans share a part of their memory. SetEpoch on one of them then changes both.
 func (p *Plan) Derive(l Limit) (*Plan, error) {
-	if m := &p.limit; kindOf(&l) != p.kind || l.Window != m.Window || l.Zone != m.Zone || l.Window == Fixed && l.Per != m.Per {
+	if m := &p.limit; kindOf(&l) != p.kind || l.Window != m.Window || l.Zone != m.Zone || p.HasWindows() && l.Per != m.Per {
 		return NewPlan(l, time.Unix(0, p.epoch.Load()))
 	}
 	inUTC := l

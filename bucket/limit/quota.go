@@ -14,7 +14,13 @@ func (quota) parse(p *parser) Limit {
 		return l
 	}
 	l.Window = p.calendar()
+	if p.is("from") {
+		l.Per = p.billingDay(l.Window)
+	}
 	if !p.skip("in") {
+		if l.Window == Month && l.Per == 0 {
+			p.end(`"from day" and a number, "in" and a time zone, or the end`, "from", "in")
+		}
 		p.end(`"in" and a time zone, or the end`, "in")
 		return l
 	}

@@ -724,7 +724,7 @@ components:
       additionalProperties: false
       properties:
         key: {type: string, minLength: 1, maxLength: 512, description: "The bucket, in up to 512 bytes."}
-        limit: {type: string, description: "The rule, such as 100/s burst 200 or quota 10000 per month. One key has one limit."}
+        limit: {type: string, description: "The rule, such as 100/s burst 200 or quota 10000 per month from day 15. One key has one limit."}
         cost: {type: integer, format: int64, minimum: 0, default: 1, description: "Tokens to take. With 0 a check only looks."}
         id: {type: string, minLength: 1, maxLength: 64, description: "A request that is sent twice with one ID is charged once. A reservation needs one."}
         name: {type: string, maxLength: 64, description: "The limit's name in headers and denied_by. The key by default."}

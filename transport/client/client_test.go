@@ -27,7 +27,7 @@ func TestFields(t *testing.T) {
 		c := f.client()
 		want := []bucket.Request{
 			{Key: "a", Limit: limit(t, "100/s burst 200 queue 50"), Cost: 7, ID: "id", OnLost: bucket.Deny, Durability: bucket.Sync, ColdStart: bucket.Empty},
-			{Key: "b", Limit: limit(t, "quota 10000 per month in Europe/Berlin"), Cost: 0, OnLost: bucket.Allow, Durability: bucket.Ephemeral},
+			{Key: "b", Limit: limit(t, "quota 10000 per month from day 15 in Europe/Berlin"), Cost: 0, OnLost: bucket.Allow, Durability: bucket.Ephemeral},
 			{Key: "c", Limit: limit(t, "window 100 per 1m"), Cost: 1},
 			{Key: "d", Limit: limit(t, "quota 5"), Cost: 5},
 		}

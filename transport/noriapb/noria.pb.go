@@ -676,7 +676,8 @@ type LimitSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of tokens added every per_ns, evenly. 0 for quotas and windows.
 	Tokens int64 `protobuf:"varint,1,opt,name=tokens,proto3" json:"tokens,omitempty"`
-	// The period for tokens, or the length of a FIXED window. 0 for quotas.
+	// The period for tokens, or the length of a FIXED window. 0 for quotas, except for a MONTH with a billing day:
+	// then 24 hours for each day before that one, so 14 * 86400e9 for "from day 15".
 	PerNs int64 `protobuf:"varint,2,opt,name=per_ns,json=perNs,proto3" json:"per_ns,omitempty"`
 	// The maximum number of tokens in the bucket, 1 to 1e17; at most 1e9 slots.
 	Burst int64 `protobuf:"varint,3,opt,name=burst,proto3" json:"burst,omitempty"`

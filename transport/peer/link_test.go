@@ -41,7 +41,7 @@ func TestRoundTrip(t *testing.T) {
 		a.Checks[0].Request.OnLost, a.Checks[0].Request.Durability = bucket.Allow, bucket.Sync
 		a.Checks = append(a.Checks, cluster.Check{Partition: 65535, Term: 8, Request: bucket.Request{
 			Key: strings.Repeat("ü", 256), ID: "id", ColdStart: bucket.Empty,
-			Limit: bucket.Limit{Burst: 1e9, Window: bucket.Month, Zone: "Asia/Tokyo"},
+			Limit: bucket.Limit{Burst: 1e9, Window: bucket.Month, Per: 30 * 24 * time.Hour, Zone: "Asia/Tokyo"},
 		}})
 		want := cloneAsk(a)
 		if _, err := f.ask(a); err != nil {

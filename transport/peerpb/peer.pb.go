@@ -960,7 +960,7 @@ func (x *Check) GetServed() bool {
 // Limit describes a bucket.
 type Limit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// tokens are added every per_ns; 0 for quotas and windows.
+	// tokens are added every per_ns; 0 for quotas and windows. For a MONTH, per_ns is 24 hours for each day before its billing day.
 	Tokens int64 `protobuf:"varint,1,opt,name=tokens,proto3" json:"tokens,omitempty"`
 	PerNs  int64 `protobuf:"varint,2,opt,name=per_ns,json=perNs,proto3" json:"per_ns,omitempty"`
 	// burst is the most tokens that the bucket holds.

@@ -20,6 +20,7 @@ func amounts() []bucket.Limit {
 	return []bucket.Limit{
 		{Window: bucket.DenyAll},
 		{Burst: 100, Window: bucket.Month, Zone: "Asia/Tokyo"},
+		{Burst: 100, Window: bucket.Month, Per: 14 * 24 * time.Hour},
 		{Burst: 100, Window: bucket.Day},
 		{Tokens: 100, Per: time.Minute, Burst: 100},
 		{Tokens: 100, Per: time.Minute, Burst: 200},
