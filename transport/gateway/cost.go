@@ -60,6 +60,9 @@ func (x *exchange) mostCost(l *verdict.Limit, c *usage.Counts) (cost int64, isFr
 // of it, so the policy can limit the reservation.
 func (x *exchange) reservedUsage() usage.Counts {
 	c := x.call.Estimate()
+	if x.slices != nil {
+		c[usage.Output] = x.slices.size
+	}
 	if most := x.site.route.LLM.ReserveAtMost; most > 0 {
 		c[usage.Output] = min(c[usage.Output], most)
 	}

@@ -35,6 +35,7 @@ type exchange struct {
 	unreserved   []verdict.Limit // limits of tokens or money for which the call is free, unless its answer shows otherwise
 	mcp          mcpCall         // on routes of kind mcp
 	link         *link           // nil unless the answer is metered
+	slices       *slicer         // nil unless the call reserves in slices
 	booking      booking
 	carried      mcp.Body  // on routes of kind mcp
 	avoid        uint64    // bit i is set if upstream i does not know the request's session
@@ -147,6 +148,7 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 	if x.refuseUncounted(w, r) || x.refuseUnpriced(w, r) {
 		return nil
 	}
+	x.planSlices(r)
 	x.setCosts(r)
 	if f := x.decide(r); f.Problem != nil {
 		x.refuse(w, r, f)

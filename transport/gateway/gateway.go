@@ -143,6 +143,7 @@ type Gateway struct {
 	cut     atomic.Bool // Cut was called
 	free    sync.Pool   // of *exchange
 
+	endedStreams atomic.Uint64 // streams that got no further slice
 	cancellables cancellables
 }
 
@@ -226,7 +227,7 @@ func (g *Gateway) Stats() Stats {
 	if g.access != nil {
 		s.Unlogged = g.access.dropped.Load()
 	}
-	s.Stalled = g.stalls.cut.Load()
+	s.Stalled, s.EndedStreams = g.stalls.cut.Load(), g.endedStreams.Load()
 	return s
 }
 

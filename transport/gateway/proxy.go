@@ -60,8 +60,9 @@ func newProxy(c Config, s *site) *httputil.ReverseProxy {
 		BufferPool:    &buffers{},
 		ErrorLog:      log.New(warn, "", 0),
 		ModifyResponse: func(res *http.Response) error {
-			exchangeOf(res.Request).onAnswer(res)
-			return nil
+			x := exchangeOf(res.Request)
+			x.onAnswer(res)
+			return x.slices.headerError()
 		},
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			exchangeOf(r).onFailure(warn, w, r, err)
@@ -97,7 +98,7 @@ func (x *exchange) onAnswer(res *http.Response) {
 	d := &download{exchange: x, asked: res.Request.Context()}
 	if hasAnswer(res) && (x.link != nil || x.call.IsMetered() && x.site.countsTokens) {
 		d.meter = x.call.NewMeter(res.Header, res.Body, func(r llm.Result) { x.outcome.result, x.outcome.metered = r, x.link != nil })
-		res.Body, d.watches = d.meter, x.link == nil
+		res.Body, d.watches = x.slices.begin(res, d.meter), x.link == nil
 		if x.call.Stream {
 			// The gateway may remove an event that it asked for itself, so the length may change.
 			res.Header.Del("Content-Length")
@@ -124,6 +125,10 @@ func hasAnswer(res *http.Response) bool {
 
 // onFailure answers a request to which the upstream sent no answer because of err.
 func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Request, err error) {
+	if errors.Is(err, errRestRefused) {
+		x.slices.refuseRest(w, r)
+		return
+	}
 	broken := (*uploadError)(nil)
 	if x.body != nil && x.body.missedDeadline(time.Now()) { // in this case the server has canceled r
 		broken = &uploadError{os.ErrDeadlineExceeded}

@@ -47,20 +47,21 @@ func (d *download) release() {
 // release settles the reservations that return a slot or tokens if the exchange ends with o. It waits for their holders, but
 // not for longer than releaseWait.
 func (x *exchange) release(ctx context.Context, o *outcome) {
-	var due []charge
+	due := x.slices.closeSlices(o)
 	for _, a := range x.reservations {
-		if cost := x.actualCost(a.Limit, o); cost < a.Request.Cost {
+		if cost := x.unpaidCost(a.Limit, o); cost < a.Request.Cost {
 			due = append(due, charge{a.reservation, cost})
 		}
 	}
 	x.gateway.keeper.release(ctx, due)
+	x.slices.refundExcess(ctx, o)
 }
 
 // settleAll settles all reservations of x, which has ended. It waits only for those that return a slot or tokens.
 func (x *exchange) settleAll(ctx context.Context) {
 	x.release(ctx, &x.outcome)
 	for _, a := range x.reservations {
-		cost := x.actualCost(a.Limit, &x.outcome)
+		cost := x.unpaidCost(a.Limit, &x.outcome)
 		if charged := x.gateway.keeper.settle(charge{a.reservation, cost}); charged != cost {
 			x.correctCharge(ctx, a.Request, cost-charged)
 		}

@@ -84,6 +84,7 @@ func gatewayTable() []Metric {
 		gauges("noria_gateway_unsettled", "Settlements that no holder has answered yet.", nil, of(func(m *Moment) float64 { return float64(m.Gateway.Unsettled) })),
 		counters("noria_gateway_given_up_total", "Settlements that were given up, so that the reserved tokens stay spent.", nil, of(func(m *Moment) float64 { return float64(m.Gateway.Given) })),
 		counters("noria_gateway_unlogged_total", "Lines of the access log that were dropped, because it took them too slowly or could not be written.", nil, of(func(m *Moment) float64 { return float64(m.Gateway.Unlogged) })),
+		counters("noria_gateway_streams_ended_total", "Streams that were ended early because a limit of money or tokens refused their next slice.", nil, of(func(m *Moment) float64 { return float64(m.Gateway.EndedStreams) })),
 		gauges("noria_gateway_body_memory_bytes", "Memory of the request bodies that the gateway buffers as a whole.", nil, of(func(m *Moment) float64 { return float64(m.Gateway.BodyMemory) })),
 		gauges("noria_gateway_body_file_bytes", "Bytes of such bodies in temporary files.", nil, of(func(m *Moment) float64 { return float64(m.Gateway.BodyFiles) })),
 		counters("noria_gateway_no_room_total", "Requests refused because there was no room for their bodies, in memory or in files.", nil, of(func(m *Moment) float64 { return float64(m.Gateway.NoRoom) })),

@@ -10,6 +10,8 @@ type Gateway struct {
 	Given     uint64 // settlements that were dropped because the queue was full or they were too late; their reservations stay spent
 	Unlogged  uint64 // dropped lines of the access log
 
+	EndedStreams uint64 // streams of language models that were ended early because a limit refused their next slice
+
 	BodyMemory, BodyFiles int64  // bytes of request bodies; see gateway.Config
 	NoRoom                uint64 // requests refused because there was no room for their bodies
 }

@@ -1,0 +1,173 @@
+package gateway
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"time"
+
+	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/verdict"
+)
+
+// These are the times for which a stream that has used up its reservations keeps asking for more.
+const (
+	sliceReturnWait = 2 * time.Second        // if other calls have reserved the rest of a limit
+	slicePauseWait  = 10 * time.Second       // if a holder does not answer, or a limit refills in that time
+	sliceRetryEvery = 250 * time.Millisecond // the interval between attempts
+)
+
+// noMoreSlices is a progress that no stream reaches.
+const noMoreSlices = math.MaxInt64
+
+// A slicer is the body of a stream that reserves its answer in slices. Its progress is the estimate of the output tokens so far.
+//
+// When half a slice is left, the slicer asks in the background for enough to be a whole slice ahead again. While the answer is
+// outstanding, the stream may overdraw by half a slice: the upstream generates anyway, and only text that is read can be charged.
+// Only the goroutine of the exchange uses a slicer. A nil *slicer belongs to a call without slices.
+type slicer struct {
+	x        *exchange
+	size     int64           // output tokens in a slice
+	stream   *llm.EarlyEnder // nil before the answer, and if the answer cannot be ended early
+	meter    *llm.Meter
+	accounts []sliceAccount
+
+	covered int64  // the progress that the reservations pay for
+	next    int64  // the progress at which the slicer asks for more
+	pending *topUp // the attempt that is under way, or nil
+
+	isShort        bool      // the last attempt was refused, so the next one asks for less
+	since, retryAt time.Time // of the first refused attempt beyond covered, and of the next one; zero if there is none
+	refused        *topUp    // the attempt that has ended the answer, or nil
+}
+
+// planSlices makes the call reserve in slices, if its route wants that and its stream can be ended early.
+func (x *exchange) planSlices(r *http.Request) {
+	l := &x.site.route.LLM
+	if l.Reserve == "slices" && x.call.CanEndEarly(r.URL) && (!x.call.Stated || x.call.MaxOutput > l.Slice) {
+		x.slices = &slicer{x: x, size: l.Slice, covered: l.Slice, next: l.Slice - l.Slice/2}
+	}
+}
+
+// begin returns the body to forward in place of m, the meter of res. If the answer cannot be ended early after all, and is not
+// complete yet, begin reserves the call's maximum. The method headerError reports if that is refused.
+func (s *slicer) begin(res *http.Response, m *llm.Meter) io.ReadCloser {
+	if s == nil || !s.openAccounts() {
+		return m
+	}
+	if s.meter, s.stream = m, m.NewEarlyEnder(); s.stream != nil {
+		return s
+	}
+	if res.ContentLength < 0 {
+		s.startTopUp(0, s.x.call.MaxOutput)
+		if t := s.takeTopUp(true); t.Problem != nil {
+			s.refused = t
+		}
+	}
+	return m
+}
+
+// Read implements io.Reader.
+func (s *slicer) Read(p []byte) (int, error) {
+	if progress, isOver := s.stream.Progress(); !isOver {
+		for progress >= s.next && s.advance(progress) {
+		}
+	}
+	const leastPiece = 1024
+	return s.stream.Read(p[:min(int64(len(p)), max(s.size, leastPiece))]) // a larger piece could have more than a slice
+}
+
+// Close implements io.Closer.
+func (s *slicer) Close() error { return s.stream.Close() }
+
+// advance starts an attempt to reserve more, or takes the result of one. It reports whether it took a result. It blocks only if the
+// stream has overdrawn as far as it may.
+func (s *slicer) advance(progress int64) bool {
+	mustWait := progress-s.size/2 >= s.covered
+	if s.pending == nil {
+		if wait := time.Until(s.retryAt); wait > 0 {
+			if !mustWait {
+				return false
+			}
+			sleepContext(s.x.link.client, wait)
+		}
+		ahead := s.size
+		if s.isShort {
+			ahead = max(s.size/8, 1) // the answer may need no more
+		}
+		s.startTopUp(progress, ahead)
+	}
+	switch t := s.takeTopUp(mustWait); {
+	case t == nil:
+		return false
+	case s.x.link.client.Err() != nil:
+		s.next = noMoreSlices // the link ends the stream
+	case t.Problem == nil:
+		s.covered, s.next = t.covers, t.covers-t.ahead/2
+		s.isShort, s.since, s.retryAt = false, time.Time{}, time.Time{}
+	case !s.isShort:
+		s.isShort, s.next = true, s.covered
+	default:
+		s.onRefusal(t, mustWait)
+	}
+	return true
+}
+
+// onRefusal schedules another attempt after t, or ends the stream. A stream that has to pause does not wait for other calls: its
+// upstream would generate text that nobody may pay for.
+func (s *slicer) onRefusal(t *topUp, mustWait bool) {
+	if s.since.IsZero() {
+		s.since = t.began
+	}
+	waited := time.Since(s.since)
+	isLost := t.by < 0 || t.verdict.Applied[t.by].Decision.Degraded
+	if isLost && waited < slicePauseWait || !isLost && t.After < slicePauseWait-waited || t.mayReturn() && !mustWait && waited < sliceReturnWait {
+		s.retryAt = time.Now().Add(sliceRetryEvery)
+		return
+	}
+	s.refused, s.next = t, noMoreSlices
+	s.recordRefusal("stream-ended")
+	s.x.gateway.endedStreams.Add(1)
+	s.stream.End(llm.Refusal{
+		Status: t.Status, Message: "The gateway has ended the answer early: " + t.Detail, RequestID: s.x.id, Tokens: true, Quota: t.quota,
+	})
+}
+
+// recordRefusal records s.refused for the access log and the support desk.
+func (s *slicer) recordRefusal(reason string) {
+	x, t := s.x, s.refused
+	if x.reason, x.deniedBy = reason, t.DeniedBy; t.by < 0 {
+		return
+	}
+	if a := &t.verdict.Applied[t.by]; !a.Decision.Degraded {
+		what := "limit"
+		if t.verdict.Limits[t.by].Unit == verdict.Money {
+			what = "budget"
+		}
+		t.Detail = fmt.Sprintf("the %s %s of %s has too little left for the rest of the answer", what, a.Name, t.Limit)
+		t.quota = isQuota(a.Limit) && t.After > time.Minute
+	}
+	t.verdict.Record(t.Problem, t.by)
+}
+
+// errRestRefused is the result of headerError.
+var errRestRefused = errors.New("the rest of the answer is refused")
+
+// headerError returns errRestRefused if the answer must not be forwarded.
+func (s *slicer) headerError() error {
+	if s == nil || s.refused == nil {
+		return nil
+	}
+	return errRestRefused
+}
+
+// refuseRest answers r in place of an answer that headerError has stopped. The call costs its prompt.
+func (s *slicer) refuseRest(w http.ResponseWriter, r *http.Request) {
+	x := s.x
+	x.outcome.result = llm.Result{Parts: []llm.Part{{Counts: usage.Counts{usage.Input: x.call.Prompt}}}, Basis: llm.Interrupted}
+	s.recordRefusal(s.refused.Kind())
+	x.refuse(w, r, s.refused.refusal)
+}

@@ -1,0 +1,210 @@
+package gateway
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/verdict"
+)
+
+// A sliceAccount has what a stream has reserved under one limit. The first reservation, with the prompt, stays open until the end,
+// because the provider may price the prompt far below its estimate. Each later slice is a reservation of its own, and is settled
+// once the stream has used it.
+type sliceAccount struct {
+	first *verdict.Limit // in the verdict of the exchange
+	open  []slice        // the later slices that are not settled, the oldest first
+	held  int64          // the cost of all slices so far, with the first reservation
+	paid  int64          // the part of the call's cost that the later slices were settled at
+}
+
+// A slice is a reservation with its cost.
+type slice struct {
+	charge
+
+	// isUnsure is set if the holder may never learn of the reservation. It is then settled at 0, and the first one pays for it.
+	isUnsure bool
+}
+
+// A topUp is one attempt to reserve more under all limits of a stream, or under none.
+type topUp struct {
+	began         time.Time
+	ahead, covers int64 // the output tokens that it reserves in advance, and the progress that it pays for
+	accounts      []*sliceAccount
+	cancel        context.CancelFunc
+
+	// The goroutine of the attempt uses these fields until it closes done.
+	done    chan struct{}
+	verdict verdict.Verdict // with a limit for each of accounts
+	made    []*reservation  // in the same order; nil if the attempt is refused
+	refusal                 // without a Problem if it is allowed
+	by      int             // the index of the limit that refused it, or -1
+}
+
+// openAccounts opens an account for each enforced limit of tokens or money, and reports whether there is one. A shadow limit is
+// charged for the later slices at the end.
+func (s *slicer) openAccounts() bool {
+	for _, a := range s.x.reservations {
+		if a.Unit.IsUsage() && !a.Shadow {
+			s.accounts = append(s.accounts, sliceAccount{first: a.Limit, held: a.Request.Cost})
+		}
+	}
+	return len(s.accounts) > 0
+}
+
+// startTopUp settles the slices that are used up, and begins to reserve for the usage so far and for ahead more output tokens.
+func (s *slicer) startTopUp(progress, ahead int64) {
+	x, soFar := s.x, outcome{}
+	if s.stream != nil {
+		soFar.result = s.meter.ResultSoFar()
+	}
+	t := &topUp{began: time.Now(), ahead: ahead, covers: progress + ahead, done: make(chan struct{}), by: -1}
+	if left := x.call.MaxOutput - soFar.result.Usage().Output; x.call.Stated && left <= ahead {
+		t.ahead, t.covers = max(left, 0), noMoreSlices
+	}
+	ctx, cancel := context.WithCancel(x.link.client)
+	current, id := x.request.LimitsOfCall(ctx, x.model()), x.gateway.nextID()
+	for i := range s.accounts {
+		a := &s.accounts[i]
+		used := x.actualCost(a.first, &soFar)
+		a.settleUsed(x.gateway.keeper, used)
+		l := *a.first
+		if s.stream == nil {
+			used, _ = x.mostCost(&l, &usage.Counts{usage.Input: x.call.Prompt})
+		}
+		rest, _ := x.mostCost(&l, &usage.Counts{usage.Output: t.ahead})
+		most := x.maxCost(l.Unit)
+		if l.Request.ID, l.Request.Cost = id, min(used+min(rest, most), most)-a.held; l.Request.Cost <= 0 {
+			continue
+		}
+		if at := slices.IndexFunc(current, func(c verdict.Limit) bool { return c.Request.Key == l.Request.Key }); at >= 0 {
+			l.Request.Limit = current[at].Request.Limit // a grant or an override may have changed it
+		}
+		t.accounts, t.verdict.Limits = append(t.accounts, a), append(t.verdict.Limits, l)
+	}
+	t.cancel, t.verdict.Recorder, s.pending = cancel, x.verdict().Recorder, t
+	go t.run(ctx, x.gateway.keeper)
+}
+
+// run asks the limits, and begins to renew the reservations that it gets.
+func (t *topUp) run(ctx context.Context, k *keeper) {
+	defer close(t.done)
+	switch allowed, err := t.verdict.Check(ctx, k.limiter); {
+	case err != nil:
+		t.Problem = problem.Unchecked(err)
+		for _, l := range t.verdict.Limits { // a holder may have made it all the same
+			k.settle(charge{k.keepAlive(l.Request, true), 0})
+		}
+	case !allowed:
+		t.Problem, t.by = t.verdict.Refusal()
+	default:
+		for _, l := range t.verdict.Limits {
+			t.made = append(t.made, k.keepAlive(l.Request, l.Degraded))
+		}
+	}
+}
+
+// mayReturn reports whether only the reservations of running calls stand in the way of t.
+func (t *topUp) mayReturn() bool {
+	for i := range t.verdict.Applied {
+		if d := &t.verdict.Applied[i].Decision; !d.Allowed && !d.MayReturn(t.verdict.Limits[i].Request.Cost) {
+			return false
+		}
+	}
+	return t.by >= 0
+}
+
+// takeTopUp adds the slices of the pending attempt to their accounts, and returns that attempt. If it is still under way, takeTopUp
+// blocks if wait is set, and returns nil otherwise.
+func (s *slicer) takeTopUp(wait bool) *topUp {
+	t := s.pending
+	if !wait {
+		select {
+		case <-t.done:
+		default:
+			return nil
+		}
+	}
+	<-t.done
+	t.cancel()
+	s.pending = nil
+	for i, r := range t.made {
+		a, l := t.accounts[i], &t.verdict.Limits[i]
+		isUnsure := l.Degraded && l.Request.OnLost == bucket.Allow
+		a.open, a.held = append(a.open, slice{charge{r, l.Request.Cost}, isUnsure}), a.held+l.Request.Cost
+	}
+	return t
+}
+
+// settleUsed settles the slices that a stream has used up if it has cost that much so far.
+func (a *sliceAccount) settleUsed(k *keeper, used int64) {
+	keep := len(a.open)
+	for unused := a.held - used; keep > 0 && unused > 0; unused -= a.open[keep].cost {
+		keep--
+	}
+	for _, one := range a.open[:keep] {
+		k.settle(a.pay(one, one.cost))
+	}
+	a.open = slices.Delete(a.open, 0, keep)
+}
+
+// pay returns the settlement of one, which pays up to due.
+func (a *sliceAccount) pay(one slice, due int64) charge {
+	if one.cost = min(max(due, 0), one.cost); one.isUnsure {
+		one.cost = 0
+	}
+	a.paid += one.cost
+	return one.charge
+}
+
+// closeSlices ends the slicing of an exchange that ends with o, and returns the settlements of the open slices. They pay what the
+// first reservation does not cover, so that no settlement frees money that another one takes again.
+func (s *slicer) closeSlices(o *outcome) (due []charge) {
+	if s == nil {
+		return nil
+	}
+	if s.next = noMoreSlices; s.pending != nil {
+		timer := time.AfterFunc(degradedWait, s.pending.cancel)
+		s.takeTopUp(true)
+		timer.Stop()
+	}
+	for i := range s.accounts {
+		a := &s.accounts[i]
+		beyond := s.x.actualCost(a.first, o) - a.first.Request.Cost
+		for _, one := range a.open {
+			due = append(due, a.pay(one, beyond-a.paid))
+		}
+		a.open = nil
+	}
+	return due
+}
+
+// refundExcess returns what the settled slices have paid beyond the whole cost of an exchange that ends with o. That happens if the
+// text had fewer tokens than its estimate. It returns nothing that a limit has refilled since the call began.
+func (s *slicer) refundExcess(ctx context.Context, o *outcome) {
+	if s == nil {
+		return
+	}
+	for i := range s.accounts {
+		a, x := &s.accounts[i], s.x
+		if excess := a.paid - x.actualCost(a.first, o); excess > 0 {
+			owed := stillOwed(a.first.Request.Limit, a.paid, x.reservations[0].reservation.made)
+			x.correctCharge(ctx, a.first.Request, -min(excess, owed))
+			a.paid -= excess
+		}
+	}
+}
+
+// unpaidCost returns the cost at which x's first reservation under l is settled, if x ends with o.
+func (x *exchange) unpaidCost(l *verdict.Limit, o *outcome) int64 {
+	cost := x.actualCost(l, o)
+	if s := x.slices; s != nil {
+		if i := slices.IndexFunc(s.accounts, func(a sliceAccount) bool { return a.first == l }); i >= 0 {
+			return max(cost-s.accounts[i].paid, 0)
+		}
+	}
+	return cost
+}
