@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/verdict"
@@ -143,11 +144,11 @@ func (s *slicer) recordRefusal(reason string) {
 		return
 	}
 	if a := &t.verdict.Applied[t.by]; !a.Decision.Degraded {
-		what := "limit"
+		what, amount := "limit", a.Limit.String()
 		if t.verdict.Limits[t.by].Unit == verdict.Money {
-			what = "budget"
+			what, amount = "dollar budget", money.FormatLimit(a.Limit)
 		}
-		t.Detail = fmt.Sprintf("the %s %s of %s has too little left for the rest of the answer", what, a.Name, t.Limit)
+		t.Detail = fmt.Sprintf("the %s named %s (%s) has too little left for the rest of the answer", what, a.Name, amount)
 		t.quota = isQuota(a.Limit) && t.After > time.Minute
 	}
 	t.verdict.Record(t.Problem, t.by)

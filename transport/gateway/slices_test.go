@@ -114,7 +114,7 @@ func TestSlicesOfAllLevelsOrNone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newSlicedFleet(t, "quota 0.01 per day", plentyTokens)
 		body := f.wantEnd("a", writing{Tokens: 5000}, endedAnswer)
-		if want := "the budget budget of quota 0.01"; !strings.Contains(body, want) || !strings.Contains(body, "insufficient_quota") {
+		if want := "the dollar budget named budget (quota 0.01 per day)"; !strings.Contains(body, want) || !strings.Contains(body, "insufficient_quota") {
 			t.Errorf("the stream ends with %s, want %q", body[len(body)-300:], want)
 		}
 		time.Sleep(3 * time.Second)
