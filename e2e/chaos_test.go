@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -59,12 +60,56 @@ func TestChaosFaults(t *testing.T) {
 	}
 }
 
+// budgetPlan returns the built-in plan of budgets with a light load, and other steps.
+func budgetPlan(t *testing.T, long time.Duration, steps ...chaos.Step) chaos.Plan {
+	t.Helper()
+	text, err := chaos.BuiltIn("budgets")
+	if err != nil {
+		t.Fatal(err)
+	}
+	plan, err := chaos.Parse(text, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	plan.Keys, plan.Rate, plan.Duration, plan.Steps = 15*int(long/time.Second), 100, long, steps
+	plan.PeerWait = 2 * time.Second // for slow machines
+	return plan
+}
+
+// disksFail is a fleet with a planted fault: all nodes lose their disks if one does.
+type disksFail struct {
+	chaos.Fleet
+	chaos.Saver
+	chaos.Settler
+}
+
+func (f disksFail) LoseDisk(ctx context.Context, _ string) error {
+	return errors.Join(f.Saver.LoseDisk(ctx, "a"), f.Saver.LoseDisk(ctx, "b"), f.Saver.LoseDisk(ctx, "c"))
+}
+
+// The judge finds the spending that real nodes forget without their disks.
+func TestChaosFindsForgottenSpending(t *testing.T) {
+	t.Parallel()
+	plan := budgetPlan(t, 2*time.Second, chaos.Step{At: 1500 * time.Millisecond, Do: chaos.KillAll, LoseDisk: "a"})
+	fleet := chaos.Serve(chaos.ServeConfig{Binary: harness.Build(t), PeerWait: plan.PeerWait, State: t.TempDir()})
+	_, v := runPlan(t, plan, disksFail{fleet, fleet.(chaos.Saver), fleet.(chaos.Settler)})
+	if v.Kept || v.Spending == nil || v.Spending.Forgotten == 0 {
+		t.Errorf("kept: %v, spending is %+v; want forgotten tokens", v.Kept, v.Spending)
+	}
+}
+
 // breakFleet carries out the plan on real processes.
 func breakFleet(t *testing.T, plan chaos.Plan) (*chaos.History, chaos.Verdict) {
 	t.Helper()
+	return runPlan(t, plan, chaos.Serve(chaos.ServeConfig{Binary: harness.Build(t), PeerWait: plan.PeerWait}))
+}
+
+// runPlan carries out the plan on a fleet, and judges it.
+func runPlan(t *testing.T, plan chaos.Plan, fleet chaos.Fleet) (*chaos.History, chaos.Verdict) {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), plan.Duration+2*harness.Hang)
 	defer cancel()
-	h, err := chaos.Run(ctx, chaos.Config{Plan: plan, Fleet: chaos.Serve(chaos.ServeConfig{Binary: harness.Build(t), PeerWait: plan.PeerWait})})
+	h, err := chaos.Run(ctx, chaos.Config{Plan: plan, Fleet: fleet})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -40,7 +40,11 @@ type breakage struct {
 func (h *History) breakages() []breakage {
 	var all []breakage
 	for _, f := range h.Faults {
-		if isKill(f.Kind) || f.Kind == Pause {
+		if f.Kind == KillAll {
+			for _, node := range h.Nodes {
+				all = append(all, breakage{node, f.Began, f.Down + f.Late})
+			}
+		} else if isKill(f.Kind) || f.Kind == Pause {
 			all = append(all, breakage{f.Node, f.Began, max(f.Down, f.Over) + f.Late})
 		}
 	}
@@ -191,7 +195,7 @@ func (j *judge) recoveryPromises(i int, r FaultReport) []Promise {
 	f := j.Faults[i]
 	after := f.label()
 	if isKill(f.Kind) {
-		if j.hasCompany(f) {
+		if f.Kind == KillAll || j.hasCompany(f) {
 			return nil // there is no promise for the case that other nodes are gone too
 		}
 		took := r.degradedUntil

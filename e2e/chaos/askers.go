@@ -104,6 +104,7 @@ func (f *fleet) disconnect(n *node) {
 // requestOf converts c. Clients that use HTTP name the defaults, so that nodes get both forms.
 func requestOf(c Check) nodeapi.Check {
 	r := nodeapi.Check{Key: c.Key, Limit: c.Limit, Cost: &c.Cost, ID: c.ID, Durability: c.Durability, OnLost: c.OnLost, ColdStart: c.ColdStart}
+	r.TTLMS = c.Reserve.Milliseconds()
 	if c.Client%2 == 1 {
 		r.Durability, r.OnLost, r.ColdStart = cmp.Or(c.Durability, "async"), cmp.Or(c.OnLost, "share"), cmp.Or(c.ColdStart, "full")
 	}

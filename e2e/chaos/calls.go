@@ -14,6 +14,8 @@ type request struct {
 	oracle.Span
 	keys     []int32
 	cost     int64
+	refund   int64         // see Record.Refund
+	settled  time.Duration // see Record.Settled
 	id       string
 	asked    uint16
 	outcome  Outcome
@@ -23,7 +25,7 @@ type request struct {
 // requestOf converts r.
 func (h *History) requestOf(r *Record) request {
 	return request{
-		Span: oracle.Span{From: r.Called, To: r.Returned}, keys: h.keysOf(r), cost: int64(r.Cost),
+		Span: oracle.Span{From: r.Called, To: r.Returned}, keys: h.keysOf(r), cost: int64(r.Cost), refund: int64(r.Refund), settled: r.Settled,
 		asked: r.Asked, outcome: r.Outcome, degraded: r.Source == SourceDegraded,
 	}
 }
@@ -84,11 +86,13 @@ func (h *History) anyName(key int32) string {
 }
 
 // callOf returns the call of q for one of its keys, without the key's name and limit. Its times are relative, as in Record.
+// An admitted reservation has its final cost.
 func (h *History) callOf(q *request, key int32) oracle.Call {
 	c := oracle.Call{Cost: q.cost, ID: q.id, Outcome: oracle.Unanswered, Began: oracle.Moment{Unix: q.From}, Ended: oracle.Moment{Unix: q.To}}
 	switch q.outcome {
 	case Allowed:
-		c.Outcome, c.Exempt = oracle.Admitted, q.degraded && h.anyLimit(key).OnLost == "allow"
+		c.Outcome, c.Cost = oracle.Admitted, q.cost-q.refund
+		c.Exempt = q.degraded && (h.anyLimit(key).OnLost == "allow" || h.isBeforeMajority(q.Span))
 	case Denied:
 		c.Outcome, c.Exempt = oracle.Denied, h.mayBeCharged(q)
 	default:
@@ -118,7 +122,8 @@ func (h *History) admittedSeries() []*oracle.Series {
 func (h *History) momentAt(t time.Duration) oracle.Moment { return oracle.At(h.Began.Add(t)) }
 
 // WriteHistory writes all checks of h, one call a line, in the format of oracle.ReadHistory. These calls are all that Judge
-// needs to judge limits and refusals, unless a fault allows additional tokens or takes some. A refusal is exempt if it is
+// needs to judge limits and refusals, unless a fault allows additional tokens or takes some, or reservations hold some back.
+// A refusal is exempt if it is
 // outside the promise, or may have been charged.
 func WriteHistory(w io.Writer, h *History) error {
 	out := bufio.NewWriter(w)

@@ -67,6 +67,9 @@ func (p Plan) flaws(cuts bool) []flaw {
 		if size := p.groupSize(l.Group); l.Group != "" && size > maxGroup {
 			add(fmt.Sprintf("limits[%d].group", i), "%q has %d limits, want at most %d", clip(l.Group), size, maxGroup)
 		}
+		if l.Reserve && !p.canReserve(l) {
+			add(fmt.Sprintf("limits[%d].reserve", i), "needs a budget, also for each other limit of its group: want state: true in the plan, a quota, and durability: sync")
+		}
 		for field, err := range l.flaws(p.Duration) {
 			add(fmt.Sprintf("limits[%d].%s", i, field), "%w", err)
 		}
@@ -187,7 +190,7 @@ func (l Limit) flaws(run time.Duration) map[string]error {
 
 // deeds returns the valid values of Step.Do.
 func deeds() []string {
-	return []string{Join, Leave, Kill, Restart, Pause, Throttle, Cut, Heal, Flap, Rolling, Deploy, HangUp}
+	return []string{Join, Leave, Kill, Restart, Pause, Throttle, Cut, Heal, Flap, Rolling, Deploy, HangUp, KillAll, LoseDisk}
 }
 
 // nameForm matches valid names of nodes. They are short enough to be part of the name of a network namespace.
@@ -205,7 +208,7 @@ func (s Step) flaw(p Plan, cuts bool) (field string, err error) {
 	if (cutting || s.Do == Heal) && !cuts {
 		return "do", errors.New(needsNetworks)
 	}
-	switch wantsNode := !slices.Contains([]string{Join, Heal, Rolling, Deploy, HangUp}, s.Do); {
+	switch wantsNode := !slices.Contains([]string{Join, Heal, Rolling, Deploy, HangUp, KillAll}, s.Do); {
 	case s.Node != "" && !nameForm.MatchString(s.Node):
 		return "node", fmt.Errorf("is %q, want 1 to 16 small letters, digits and hyphens, such as b", clip(s.Node))
 	case s.Node != "" && s.HolderOf != "":
@@ -232,9 +235,9 @@ func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
 		return "for", fmt.Errorf("%s takes no for", s.Do)
 	case s.Do == Flap && (s.Every < 100*time.Millisecond || s.Every > s.For):
 		return "every", fmt.Errorf("is %v, want how often the flap cuts, from 100ms to its for, %v", s.Every, s.For)
-	case s.Do != Flap && s.Do != Throttle && s.Every != 0:
+	case s.Do != Flap && s.Do != Throttle && s.Do != KillAll && s.Every != 0:
 		return "every", fmt.Errorf("%s takes no every", s.Do)
-	case s.Do != Restart && s.How != "":
+	case s.Do != Restart && s.Do != KillAll && s.How != "":
 		return "how", fmt.Errorf("%s takes no how", s.Do)
 	case s.Do == Restart && !slices.Contains([]string{"", Kill, Leave}, s.How):
 		return "how", fmt.Errorf("is %q, want kill or leave", clip(s.How))
@@ -251,7 +254,33 @@ func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
 	if field, err := s.checkStall(); err != nil {
 		return field, err
 	}
+	if field, err := s.checkDisks(p); err != nil {
+		return field, err
+	}
 	return s.checkKills()
+}
+
+// checkDisks validates the fields of a kill-all and of a lose-disk.
+func (s Step) checkDisks(p Plan) (field string, err error) {
+	switch {
+	case s.Do != KillAll && s.LoseDisk != "":
+		return "lose_disk", fmt.Errorf("%s takes no lose_disk, want kill-all", s.Do)
+	case !isDiskFault(s.Do):
+	case !p.State:
+		return "do", fmt.Errorf("%s needs nodes with disks, want state: true in the plan", s.Do)
+	case p.isGateway(s.Node), p.isGateway(s.LoseDisk):
+		return either(s.Do == KillAll, "lose_disk", "node"), errors.New("is a gateway, which has no disk")
+	case s.Do == LoseDisk:
+	case !slices.Contains([]string{"", Together, InOrder}, s.How):
+		return "how", fmt.Errorf("is %q, want together or in-order", clip(s.How))
+	case s.Every != 0 && s.How != InOrder:
+		return "every", errors.New("needs how: in-order")
+	case s.Every < 0 || s.Every > maxAfter:
+		return "every", fmt.Errorf("is %v, want the time between two starts, up to %v", s.Every, maxAfter)
+	case s.LoseDisk != "" && !nameForm.MatchString(s.LoseDisk):
+		return "lose_disk", fmt.Errorf("is %q, want the name of a node, such as b, or any", clip(s.LoseDisk))
+	}
+	return "", nil
 }
 
 // checkStall validates s.Stall, and s.Every of a throttle.

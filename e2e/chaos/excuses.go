@@ -11,14 +11,15 @@ import (
 // refusals are judged like all others. Two kinds of degraded refusals are outside the promise:
 //
 //   - The asked node had no majority: it was frozen for longer than fenceWait, or faults kept it from half of the nodes
-//     that hold keys.
+//     that hold keys. After a kill-all, only nodes that have their disks count.
 //   - The caller's deadline came while a fault kept a holder or an heir silent. A node that a majority can replace counts
 //     as silent for Plan.Detection at most.
 //
 // Faults may also take tokens from a bucket. The judge charges these to the ideal bucket:
 //
 //	tokens                                      when
-//	the burst, with cold_start: empty           all copies may be lost: the holder under durability none, or two nodes at once
+//	the burst, with cold_start: empty           all copies may be lost: the holder under durability none, or two nodes at once;
+//	                                            never for a budget in a kill-all or a lose-disk
 //	the refill of a second, if they are lent    a node is lost, and with it a lease
 //	the refill while the bucket is on its way   it moves, or its heir takes over; nodes share no clock to measure that time
 //	the cost of a request                       it has no answer, or was refused while a holder that got it was silent
@@ -61,7 +62,7 @@ func (h *History) excuseOf(q *request) string {
 	switch {
 	case !q.degraded:
 		return ""
-	case h.lacksMajority(h.Nodes[q.asked], q.Span):
+	case h.lacksMajority(h.Nodes[q.asked], q.Span), h.isBeforeMajority(q.Span):
 		return noMajority
 	case h.ranOutOfTime(q):
 		return shortDeadline
@@ -74,7 +75,7 @@ func (h *History) lacksMajority(node string, s oracle.Span) bool {
 	holders, leaving := 0, 0
 	var lost []string
 	for _, f := range h.Faults {
-		if !h.isDuring(f, s) {
+		if !h.isDuring(f, s) || f.Kind == KillAll {
 			continue
 		}
 		if f.Kind != Join { // nodes that join give no majority to a fleet that has lost it
@@ -171,6 +172,9 @@ func (h *History) faultCharges(key int32) (all []oracle.Charge) {
 		moves := either(f.Kind == Deploy, 2*f.Holders, 2)
 		c := oracle.Charge{From: f.Began, To: h.calmAt(f) + afterglow}
 		c.Refill = time.Duration(moves)*(transitWait+h.Plan.Delay+f.Late) + h.longestUnread(i, l)
+		if f.Kind == KillAll {
+			c.Refill += f.Over - f.Began
+		}
 		if f.isLoss() {
 			c.Refill += toleranceOf(l)
 			if l.ColdStart == "empty" && h.mayLoseBucket(i, key) {
@@ -197,7 +201,10 @@ func (h *History) longestUnread(i int, l Limit) (longest time.Duration) {
 // mayLoseBucket reports whether all copies of a key's bucket may have been out of reach during fault i, which is a loss.
 func (h *History) mayLoseBucket(i int, key int32) bool {
 	f := h.Faults[i]
-	if h.anyLimit(key).Durability == "none" && f.hits(h.plannedKey(key)) || f.Kind == Missed || min(len(f.Apart[0]), len(f.Apart[1])) > 1 {
+	if h.Plan.outlasts(h.anyLimit(key), f) {
+		return false
+	}
+	if f.Kind == KillAll || h.anyLimit(key).Durability == "none" && f.hits(h.plannedKey(key)) || f.Kind == Missed || min(len(f.Apart[0]), len(f.Apart[1])) > 1 {
 		return true
 	}
 	for k, o := range h.Faults {

@@ -11,15 +11,15 @@ import (
 )
 
 // breakFleet carries out the plan's steps until ctx ends. It returns when all frozen nodes have resumed and all cuts of
-// steps with a duration are healed.
-func (r *runner) breakFleet(ctx context.Context) {
+// steps with a duration are healed. Only the end of run interrupts a kill-all or a lose-disk, because budgets are read afterwards.
+func (r *runner) breakFleet(run, ctx context.Context) {
 	var lasting sync.WaitGroup
 	defer lasting.Wait()
 	for _, i := range r.plan.order() {
 		s := r.plan.Steps[i]
 		if !loadgen.Sleep(ctx, time.Until(r.load.base.Add(s.At))) {
 			r.addUndone(s, "the run ended before it began")
-		} else if err := r.runStep(ctx, s, &lasting); err != nil {
+		} else if err := r.runStep(either(isDiskFault(s.Do), run, ctx), s, &lasting); err != nil {
 			r.addUndone(s, either(ctx.Err() == nil, oneLine(err), "the run ended before it was complete"))
 		}
 	}
@@ -35,6 +35,8 @@ func (r *runner) runStep(ctx context.Context, s Step, lasting *sync.WaitGroup) e
 	switch s.Do {
 	case Deploy:
 		return r.deploy(ctx)
+	case KillAll:
+		return r.killAll(ctx, s)
 	case Join:
 		return r.joinNode(ctx, s.Node)
 	case Rolling:
@@ -62,6 +64,8 @@ func (r *runner) runStep(ctx context.Context, s Step, lasting *sync.WaitGroup) e
 	case Restart:
 		_, err = r.restartNode(ctx, fmt.Sprintf("%s (%s)", Restart, s.How), s.How, node)
 		return err
+	case LoseDisk:
+		return r.loseDisk(ctx, node)
 	case Pause:
 		return r.pauseNode(ctx, node, s.For, lasting, began)
 	case Throttle:

@@ -8,7 +8,8 @@ import (
 // A Fleet is the system under test. Its nodes have names; a node that ended may be started again under its name. Many
 // goroutines call Check at the same time. The other methods are called one at a time, while checks continue. There
 // are two exceptions. If a plan uses Step.Kills, Kill is also called while another node leaves, is killed or is
-// resumed. In a deployment, Start and Leave are called for several nodes at the same time. All methods block until they are done, and return when ctx ends at the latest.
+// resumed. In a deployment, Start and Leave are called for several nodes at the same time, and so is Kill in a kill-all.
+// All methods block until they are done, and return when ctx ends at the latest.
 type Fleet interface {
 	// Start starts a node, which joins the running ones, and returns once it is ready.
 	Start(ctx context.Context, node string) error
@@ -51,6 +52,23 @@ type AllChecker interface {
 	Level(ctx context.Context, node string, c Check) (int64, error)
 }
 
+// A Saver is a Fleet whose nodes keep their state on disks, and take reservations. A node that starts again gets the disk
+// of its name. For other fleets, plans with Plan.State are rejected.
+type Saver interface {
+	AllChecker
+
+	// StartTogether starts nodes after a kill-all, and returns once they are ready. As in a StatefulSet, each node gets the
+	// addresses of these nodes, including its own, and of the running ones.
+	StartTogether(ctx context.Context, nodes []string) error
+
+	// LoseDisk empties the disk of a node that has ended.
+	LoseDisk(ctx context.Context, node string) error
+
+	// Settle settles the reservations that the checks made. The Cost of each check is the final one. Many goroutines call
+	// it at the same time, and repeat it after an error.
+	Settle(ctx context.Context, node string, checks []Check) error
+}
+
 // A Locator is a Fleet that can find the holder of a key. For other fleets, the judge assumes that each killed node was
 // the holder of every key, and so detects fewer broken promises.
 type Locator interface {
@@ -85,6 +103,8 @@ type Check struct {
 	ColdStart  string // "" for the default
 	ID         string // requests with the same ID are charged once; "" for none
 	Client     int    // number of the client, from 0; each has its own connections
+
+	Reserve time.Duration // if not 0, the cost is reserved for this time; only a Saver gets such checks
 }
 
 // An Answer is the answer to a Check.

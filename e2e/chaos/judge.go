@@ -22,6 +22,7 @@ type Verdict struct {
 	Seconds  float64       `json:"seconds"`
 	Requests Tally         `json:"requests"`
 	Refusals Refusals      `json:"refusals"`
+	Spending *Spending     `json:"spending,omitempty"` // nil without budgets
 	Promises []Promise     `json:"promises"`
 	Faults   []FaultReport `json:"faults"`
 	Undone   []Undone      `json:"undone,omitempty"`
@@ -83,6 +84,9 @@ func Judge(h *History) Verdict {
 	v.Promises = append(v.Promises, v.Refusals.promise())
 	v.Promises = append(v.Promises, j.limitPromises()...)
 	v.Promises = append(v.Promises, j.jointPromises()...)
+	if v.Spending = j.judgeSpending(&v.Refusals); v.Spending != nil {
+		v.Promises = append(v.Promises, v.Spending.promises()...)
+	}
 	v.Promises = append(v.Promises, j.answerPromises(v.Faults)...)
 	slices.SortStableFunc(v.Promises, func(a, b Promise) int { return cmp.Compare(uint(a.Number-1), uint(b.Number-1)) }) // 0 becomes the largest uint and sorts last
 	for i := range v.Promises {
@@ -92,6 +96,11 @@ func Judge(h *History) Verdict {
 		v.Notes = append(slices.Clone(v.Notes), h.Fallen[0])
 	}
 	v.Halves = []Half{tooMuch(v.Promises), {Name: TooLittle, Kept: v.Refusals.Wrong == 0, Seen: v.Refusals.summary()}}
+	if s := v.Spending; s != nil {
+		v.Halves[0].Seen += fmt.Sprintf("; %d of %s spent of budgets forgotten", s.Forgotten, plural(int(s.Spent), "token"))
+		v.Halves[1].Seen += fmt.Sprintf("; %s of budgets wrongly refused, %d charged and not spent", plural(int(s.WronglyRefused), "token"), s.Overcharged)
+		v.Halves[1].Kept = v.Halves[1].Kept && s.Overcharged == 0
+	}
 	return v
 }
 
@@ -99,7 +108,7 @@ func Judge(h *History) Verdict {
 func tooMuch(promises []Promise) Half {
 	for _, p := range promises {
 		if p.Half == TooMuch && !p.Kept {
-			return Half{Name: TooMuch, Seen: fmt.Sprintf("%s got %s", p.Key, p.Seen)}
+			return Half{Name: TooMuch, Seen: either(p.Name == notForgotten, "holders do not confirm what clients spent", fmt.Sprintf("%s got %s", p.Key, p.Seen))}
 		}
 	}
 	return Half{Name: TooMuch, Kept: true, Seen: "no key got more than its limit and the faults allow"}

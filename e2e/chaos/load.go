@@ -36,6 +36,7 @@ type load struct {
 	plan     Plan
 	fleet    Fleet
 	several  AllChecker // nil if the fleet is none
+	saver    Saver      // nil if the fleet is none
 	limits   []uint8    // by key
 	together [][]int32  // see History.Together
 	hot      []uint8    // limits of the first keys, which are the hot ones
@@ -45,6 +46,7 @@ type load struct {
 	tally   [3]atomic.Int64 // by outcome
 	degrade atomic.Int64
 	skipped atomic.Int64
+	ids     atomic.Int64 // the last request ID
 
 	mu      sync.Mutex
 	records []Record      // guarded by mu
@@ -56,6 +58,7 @@ type load struct {
 // newLoad returns a load that sends the requests of p to the fleet.
 func newLoad(p Plan, fleet Fleet, limits []uint8, s *seats) *load {
 	l := &load{plan: p, fleet: fleet, limits: limits, hot: p.hot(), seats: s, errors: loadgen.Kinds{}}
+	l.saver, _ = fleet.(Saver)
 	if l.several, _ = fleet.(AllChecker); l.several != nil {
 		l.together = p.checkedWith(limits)
 	}
@@ -81,8 +84,11 @@ func (l *load) runClient(ctx context.Context, client int, g *sync.WaitGroup) {
 	// The clients take turns in the schedule, so each client has an equal share of the rate.
 	p := loadgen.Pacer{Began: l.base, For: l.plan.Duration, Schedule: loadgen.Even(l.plan.Rate), First: int64(client), Stride: int64(l.plan.Clients)}
 	for p.Next(ctx) {
-		key := l.pickKey(r, few)
+		key := l.pickKey(r, few, p.Due.Sub(l.base))
 		record := Record{Called: p.Due.Sub(l.base), Key: int32(key), Cost: int32(1 + r.Int64N(l.plan.Limits[l.limits[key]].Cost)), Client: uint8(client)}
+		if l.plan.Limits[l.limits[key]].Reserve {
+			record.Refund = r.Int32N(record.Cost + 1)
+		}
 		choice := r.Uint32()
 		g.Go(func() { l.ask(ctx, record, choice) })
 	}
@@ -102,8 +108,12 @@ func (l *load) ask(ctx context.Context, record Record, choice uint32) {
 			continue
 		}
 		record.Asked = seat.node
-		l.send(ctx, &record, name)
+		checks := l.checksOf(&record)
+		l.send(ctx, &record, name, checks)
 		l.seats.release(seat)
+		if record.Outcome == Allowed && checks[0].Reserve > 0 {
+			l.settle(ctx, &record, checks, choice)
+		}
 		if ctx.Err() == nil { // otherwise the run was stopped, which may have caused the result
 			l.mu.Lock()
 			l.records = append(l.records, record)
@@ -113,26 +123,31 @@ func (l *load) ask(ctx context.Context, record Record, choice uint32) {
 	}
 }
 
-// pickKey returns a random key. Each hot key is picked with the probability Limit.Hot. Half of the other requests are for a
+// pickKey returns a random key for a request at the given time. Each hot key is picked with the probability Limit.Hot. Half of the other requests are for a
 // few frequent keys.
-func (l *load) pickKey(r *rand.Rand, few *rand.Zipf) int {
+func (l *load) pickKey(r *rand.Rand, few *rand.Zipf, due time.Duration) int {
 	at := r.Float64()
 	for key, limit := range l.hot {
 		if at -= l.plan.Limits[limit].Hot; at < 0 {
 			return key
 		}
 	}
-	if r.IntN(2) == 0 {
-		return int(few.Uint64())
+	inUse := l.plan.Keys
+	if l.plan.NewKeys {
+		inUse = min(inUse, 1+int(float64(inUse)*float64(due)/float64(l.plan.Duration)))
 	}
-	return r.IntN(l.plan.Keys)
+	if r.IntN(2) == 0 {
+		rank := int(few.Uint64()) % inUse
+		return either(l.plan.NewKeys, inUse-1-rank, rank)
+	}
+	return r.IntN(inUse)
 }
 
 // send sends the request that record describes to a node, and completes the record.
-func (l *load) send(run context.Context, record *Record, node string) {
+func (l *load) send(run context.Context, record *Record, node string, checks []Check) {
 	ctx, cancel := context.WithTimeout(run, l.plan.Timeout)
 	defer cancel()
-	answer, err := l.check(ctx, record, node)
+	answer, err := l.check(ctx, node, checks)
 	record.Returned = time.Since(l.base)
 	if err != nil {
 		if run.Err() == nil { // otherwise the end of the run caused the error
@@ -152,8 +167,9 @@ func (l *load) send(run context.Context, record *Record, node string) {
 	}
 }
 
-// check asks a node for the key of record, and for the keys that are checked with it.
-func (l *load) check(ctx context.Context, record *Record, node string) (Answer, error) {
+// checksOf returns the checks for the key of record, and for the keys that are checked with it. Requests for budgets have
+// IDs, without which a charge may be repeated when its holder dies.
+func (l *load) checksOf(record *Record) []Check {
 	keys := []int32{record.Key}
 	if l.together != nil {
 		keys = l.together[record.Key]
@@ -162,7 +178,16 @@ func (l *load) check(ctx context.Context, record *Record, node string) (Answer, 
 	for i, key := range keys {
 		checks[i] = l.freeCheck(int(key))
 		checks[i].Cost, checks[i].Client = int64(record.Cost), int(record.Client)
+		if l.plan.isBudget(l.plan.Limits[l.limits[key]]) {
+			checks[i].ID = fmt.Sprint("r", l.ids.Add(1))
+			checks[i].Reserve = either(l.plan.Limits[l.limits[record.Key]].Reserve, reserveFor, 0)
+		}
 	}
+	return checks
+}
+
+// check sends checks to a node, in one request.
+func (l *load) check(ctx context.Context, node string, checks []Check) (Answer, error) {
 	if len(checks) == 1 {
 		return l.fleet.Check(ctx, node, checks[0])
 	}

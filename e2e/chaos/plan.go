@@ -25,6 +25,13 @@ type Plan struct {
 	// them.
 	Keys int `yaml:"keys" json:"keys"`
 
+	// NewKeys brings the keys into use one after the other, evenly over the duration. The newest ones are the frequent ones.
+	NewKeys bool `yaml:"new_keys,omitempty" json:"new_keys,omitempty"`
+
+	// State gives each node that holds keys a disk for its state. The fleet must be a Saver. Quotas with the durability
+	// sync are then budgets: see Spending.
+	State bool `yaml:"state,omitempty" json:"state,omitempty"`
+
 	// Rate is the number of requests that start each second, over all clients; 1 to 50,000.
 	Rate int `yaml:"rate" json:"rate"`
 
@@ -76,6 +83,10 @@ type Limit struct {
 	// checks a key of each, with the same cost, and is admitted by all or by none. A Fleet that is no AllChecker ignores it.
 	Group string `yaml:"group,omitempty" json:"group,omitempty"`
 
+	// Reserve makes the requests for a budget reservations. Each is settled within a second, at a random cost from 0 to the
+	// reserved one. In a Group, the other keys of the request are reserved too, and must be budgets.
+	Reserve bool `yaml:"reserve,omitempty" json:"reserve,omitempty"`
+
 	// Durability, OnLost and ColdStart have the usual values; "" means the defaults: async, share and full.
 	Durability string `yaml:"durability,omitempty" json:"durability,omitempty"`
 	OnLost     string `yaml:"on_lost,omitempty" json:"on_lost,omitempty"`
@@ -90,7 +101,8 @@ type Step struct {
 	// At is the time at which it begins, relative to the first request.
 	At time.Duration `yaml:"at" json:"at_ns"`
 
-	// Do is join, leave, kill, restart, pause, throttle, cut, heal, flap, rolling-restart, deploy or hang-up. A deploy
+	// Do is join, leave, kill, restart, pause, throttle, cut, heal, flap, rolling-restart, deploy, hang-up, kill-all or
+	// lose-disk. A kill-all kills all nodes at once, and starts them again. A lose-disk kills a node, and starts it with an empty disk. A deploy
 	// replaces all nodes that hold keys in waves, by nodes with the first free names. A hang-up is a fault of clients: for
 	// a time, some of them check several limits at once, hang up early, and send the check again with the same ID to
 	// another node.
@@ -112,14 +124,20 @@ type Step struct {
 	For time.Duration `yaml:"for,omitempty" json:"for_ns,omitempty"`
 
 	// Every is the interval between the cuts of a flap. Each cut is healed after half of it. For a throttle, it is the
-	// interval between the stalls, by default a second.
+	// interval between the stalls, by default a second. For a kill-all in order, it is the time from a node being ready to
+	// the start of the next one.
 	Every time.Duration `yaml:"every,omitempty" json:"every_ns,omitempty"`
 
 	// Stall is how long a throttled node stands still each time: 1ms to 1s, and less than Every.
 	Stall time.Duration `yaml:"stall,omitempty" json:"stall_ns,omitempty"`
 
-	// How is the way in which a restart ends the node: kill, the default, or leave.
+	// How is the way in which a restart ends the node: kill, the default, or leave. For a kill-all it is the way in which
+	// the nodes start: together, the default, or in-order, where each starts when the one before it is ready.
 	How string `yaml:"how,omitempty" json:"how,omitempty"`
+
+	// LoseDisk names a node, or is "any". After a kill-all that node starts with an empty disk. If it is the first in order, it
+	// cannot know of the others and decides alone, so "any" never stands for that one.
+	LoseDisk string `yaml:"lose_disk,omitempty" json:"lose_disk,omitempty"`
 
 	// With lists further nodes on Node's side of a cut or a flap. Default: none.
 	With []string `yaml:"with,omitempty" json:"with,omitempty"`
@@ -149,6 +167,14 @@ const (
 
 	Throttle = "throttle"
 	Deploy   = "deploy"
+	KillAll  = "kill-all"
+	LoseDisk = "lose-disk"
+)
+
+// Values of Step.How in a kill-all.
+const (
+	Together = "together"
+	InOrder  = "in-order"
 )
 
 // throttleEvery is the default of Step.Every in a throttle.
@@ -195,6 +221,9 @@ func (p Plan) withDefaults() Plan {
 	for i, s := range p.Steps {
 		if s.Do == Restart && s.How == "" {
 			s.How = Kill
+		}
+		if s.Do == KillAll && s.How == "" {
+			s.How = Together
 		}
 		if s.Do == Throttle && s.Every == 0 {
 			s.Every = throttleEvery

@@ -156,7 +156,7 @@ func TestRandom(t *testing.T) {
 	})
 }
 
-// Random plans contain every kind of fault, but those that need networks only if cuts is set.
+// Random plans contain every kind of fault that needs no disks, but those that need networks only if cuts is set.
 func TestRandomKinds(t *testing.T) {
 	for _, cuts := range []bool{false, true} {
 		seen := map[string]bool{}
@@ -168,7 +168,7 @@ func TestRandomKinds(t *testing.T) {
 			}
 		}
 		for _, deed := range deeds() {
-			want := cuts || deed != Cut && deed != Heal && deed != Flap
+			want := !isDiskFault(deed) && (cuts || deed != Cut && deed != Heal && deed != Flap)
 			if seen[deed] != want {
 				t.Errorf("cuts %v: %s is made up: %v, want %v", cuts, deed, seen[deed], want)
 			}

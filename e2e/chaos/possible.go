@@ -82,9 +82,12 @@ func (c *planState) apply(s Step) (field string, err error) {
 // checkFault returns an error if s, which ends or disturbs nodes, is impossible.
 func (c *planState) checkFault(s Step) (field string, err error) {
 	who := c.describeUp(s.At)
-	if s.Do == Rolling || s.Do == Deploy {
+	if s.Do == Rolling || s.Do == Deploy || s.Do == KillAll {
 		if err := c.checkSettles(s); err != nil {
 			return "do", err
+		}
+		if _, err := c.checkNames(Step{Node: s.LoseDisk, At: s.At}, who); err != nil {
+			return "lose_disk", err
 		}
 	} else if field, err := c.checkNames(s, who); err != nil {
 		return field, err
@@ -96,7 +99,7 @@ func (c *planState) checkFault(s Step) (field string, err error) {
 	switch {
 	case !gateway && (s.Do == Leave || s.Do == Kill) && left < 2:
 		return "do", fmt.Errorf("no node would be left that holds keys: %s", who)
-	case !gateway && (s.Do == Rolling || s.Do == Restart || s.Do == Cut || s.Do == Flap) && left < 2:
+	case !gateway && (s.Do == Rolling || s.Do == Restart || s.Do == LoseDisk || s.LoseDisk != "" || s.Do == Cut || s.Do == Flap) && left < 2:
 		return "do", fmt.Errorf("%s needs two nodes that hold keys, so that one can take over from the other: %s", s.Do, who)
 	case (s.Do == Cut || s.Do == Flap) && (c.isCut || s.At < c.flaps):
 		return "do", fmt.Errorf("another cut stands at %v: heal it first", s.At)

@@ -8,6 +8,8 @@ type Record struct {
 	Returned time.Duration // after the answer or the error came, or when the turn in a queue came
 	Key      int32         // index; see History.Together for the other keys of the request
 	Cost     int32         // tokens
+	Refund   int32         // tokens of a reservation that its settlement returns
+	Settled  time.Duration // when the settlement was answered; 0 if it was not
 	Asked    uint16        // index of the node in History.Nodes
 	Decided  uint16        // index of the node that the answer names
 	Client   uint8         // number of the client, from 0
@@ -69,6 +71,9 @@ type Fault struct {
 	Apart   [2][]string     // the two sides of a cut or a flap
 	Stalls  []time.Duration // each time for which a throttled node stood still
 
+	// Majority is the time after a kill-all at which more than half of the holders were ready with their disks; 0 if they never were.
+	Majority time.Duration
+
 	// Beside marks a kill that came while another fault was being carried out.
 	Beside bool
 }
@@ -104,6 +109,9 @@ type History struct {
 	// Joints are the checks of several limits at once, for the keys in Shared, sorted by their first try.
 	Joints []Joint
 	Shared []SharedKey
+
+	// Left has the tokens that each budget had left at the end, by key. It lacks the keys whose holder did not answer.
+	Left map[int32]int64
 
 	// Withheld lists the spans in which the host withheld a quarter or more of the processor time. Promises that forbid
 	// degraded answers ignore those from these spans, because a node cannot answer without processors.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
@@ -20,6 +21,8 @@ type Refusals struct {
 	First    []WrongRefusal `json:"first,omitempty"`   // the first wrong refusal of each key, for at most 10 keys
 
 	wrong []oracle.Span // all wrong refusals, sorted by their beginning
+
+	ofBudgets int64 // cost of the wrong refusals that name a budget
 }
 
 // maxExamples is the largest length of Refusals.First.
@@ -60,6 +63,9 @@ func (h *History) judgeRefusals() Refusals {
 			continue
 		}
 		r.Wrong, r.wrong = r.Wrong+1, append(r.wrong, f.Span)
+		if h.isBudget(f.key) {
+			r.ofBudgets += f.cost
+		}
 		if f.degraded {
 			r.Degraded++
 		}
@@ -75,7 +81,8 @@ func (h *History) judgeRefusals() Refusals {
 // measureRefusals returns all refused requests with their spare tokens, sorted by time.
 func (h *History) measureRefusals() []finding {
 	charges := make([]*oracle.Charges, h.Plan.Keys+len(h.Shared))
-	refused := make([][]int32, len(charges)) // by key: indices in all
+	held := make([][]oracle.Charge, len(charges)) // by key: tokens that settlements return
+	refused := make([][]int32, len(charges))      // by key: indices in all
 	var all []finding
 	for q := range h.requests() {
 		for _, key := range q.keys {
@@ -84,6 +91,9 @@ func (h *History) measureRefusals() []finding {
 			}
 			c := h.callOf(&q, key)
 			charges[key].Add(&c)
+			if q.outcome == Allowed && q.refund > 0 {
+				held[key] = append(held[key], oracle.Charge{From: q.From, To: cmp.Or(q.settled, oracle.Forever), Cost: q.refund})
+			}
 			if q.outcome == Denied {
 				refused[key] = append(refused[key], int32(len(all)))
 			}
@@ -96,7 +106,7 @@ func (h *History) measureRefusals() []finding {
 		if len(indices) == 0 {
 			continue
 		}
-		levels := h.levelsOf(int32(key), charges[key])
+		levels := h.levelsOf(int32(key), charges[key], held[key])
 		for _, i := range indices {
 			if spare := levels.Spare(all[i].From, all[i].To); spare < all[i].spare {
 				all[i].key, all[i].spare = int32(key), spare
@@ -107,15 +117,21 @@ func (h *History) measureRefusals() []finding {
 	return all
 }
 
-// levelsOf returns the levels of a key's ideal bucket, with the charges of its calls and of the faults.
-func (h *History) levelsOf(key int32, calls *oracle.Charges) *oracle.Levels {
-	l, charges := h.anyLimit(key), slices.Clone(calls.All())
+// levelsOf returns the levels of a key's ideal bucket, with the charges of its calls and of the faults. The tokens in
+// held come back when their charges end.
+func (h *History) levelsOf(key int32, calls *oracle.Charges, held []oracle.Charge) *oracle.Levels {
+	l, charges := h.anyLimit(key), slices.Concat(calls.All(), h.faultCharges(key))
 	for i := range charges {
-		if c := &charges[i]; c.To == oracle.Forever {
+		if c := &charges[i]; len(held) > 0 {
+			c.To = oracle.Forever
+		} else if c.To == oracle.Forever {
 			c.To = h.chargedBy(c.From)
 		}
 	}
-	levels, _ := oracle.NewLevels(l.parsed, append(charges, h.faultCharges(key)...), toleranceOf(l), 0) // fails only for windows
+	if len(held) > 0 {
+		l.parsed.Window = bucket.Concurrency // a quota with refunds is like slots, of which the spent ones are never free again
+	}
+	levels, _ := oracle.NewLevels(l.parsed, append(charges, held...), toleranceOf(l), 0) // fails only for windows
 	return levels
 }
 

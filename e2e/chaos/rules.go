@@ -21,6 +21,9 @@ import (
 //	  of another kill,
 //	  or of a pause
 //	  that is not over
+//	lose-disk             as a kill; always 0 for a budget                                                  3
+//	kill-all              began to all are ready             B         B                            B       3
+//	  of a budget                                                                                   0
 //	pause <= quickPause   began to resumed + healWait        r * pause; 0 with on_lost deny                 4
 //	throttle              began to over + healWait           r * all stalls; 0 with on_lost deny            4
 //	slow                  the degraded answers' times        r * that time; 0 with on_lost deny             4
@@ -46,6 +49,7 @@ import (
 //   - A node that is cut off, or frozen for longer, is replaced. It continues to decide until it notices, which allows a
 //     second burst and the refill until then. There may be two holders until healWait after the heal.
 //   - Answers that on_lost: allow gave without the holder are unlimited by definition. They are not counted.
+//   - Degraded answers between a kill-all and the return of a majority are not counted either.
 //   - A quota is a bucket with r = 0.
 const (
 	replicaEvery = 20 * time.Millisecond
@@ -56,7 +60,7 @@ const (
 
 // isKill reports whether a fault of the kind destroys the node's memory.
 func isKill(kind string) bool {
-	return strings.HasPrefix(kind, Kill) || strings.Contains(kind, "("+Kill+")")
+	return strings.HasPrefix(kind, Kill) || kind == LoseDisk || strings.Contains(kind, "("+Kill+")")
 }
 
 // isGraceful reports whether clients must not notice a fault of the kind.
@@ -80,7 +84,7 @@ func promiseOf(kind string) int {
 func spanOf(f Fault) oracle.Span {
 	switch promiseOf(f.Kind) {
 	case 3:
-		return oracle.Span{From: f.Began, To: f.Down}
+		return oracle.Span{From: f.Began, To: either(f.Kind == KillAll, f.Over, f.Down)}
 	case 4:
 		if f.Kind == Slow {
 			return oracle.Span{From: f.Began, To: f.Over}
@@ -96,6 +100,9 @@ func spanOf(f Fault) oracle.Span {
 func (h *History) slacks(limit Limit, key int, admissions []oracle.Admission) []oracle.Slack {
 	var all []oracle.Slack
 	for i, f := range h.Faults {
+		if h.Plan.outlasts(limit, f) {
+			continue
+		}
 		span := spanOf(f)
 		var tokens int64
 		switch promiseOf(f.Kind) {
@@ -103,7 +110,7 @@ func (h *History) slacks(limit Limit, key int, admissions []oracle.Admission) []
 			if f.hits(key) {
 				tokens = h.lostBy(f, limit, admissions)
 			}
-			if h.isBereft(i) && limit.ColdStart != "empty" {
+			if f.Kind == KillAll || h.isBereft(i) && limit.ColdStart != "empty" {
 				tokens = limit.parsed.Burst
 			}
 		case 4:

@@ -3,6 +3,7 @@ package chaos
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -59,6 +60,9 @@ func Run(ctx context.Context, c Config) (h *History, err error) {
 	_, cuts := c.Fleet.(Cutter)
 	if err := c.Plan.Check(cuts); err != nil {
 		return nil, err
+	}
+	if _, saves := c.Fleet.(Saver); c.Plan.State && !saves {
+		return nil, errors.New("state: the nodes of this fleet have no disks")
 	}
 	p := c.Plan.withDefaults()
 	r := newRunner(p, c.Fleet)
@@ -179,7 +183,7 @@ func (r *runner) run(ctx context.Context, watch func(Progress)) *History {
 	defer end()
 	go func() {
 		defer close(ended)
-		r.breakFleet(faults)
+		r.breakFleet(own, faults)
 	}()
 	<-asked
 	took := time.Since(base)
@@ -189,6 +193,7 @@ func (r *runner) run(ctx context.Context, watch func(Progress)) *History {
 	beside.Wait()
 	h := r.history(records, took, ctx.Err() != nil)
 	r.several.readLevels(ctx, h)
+	r.readBudgets(ctx, h)
 	return h
 }
 

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -29,6 +30,10 @@ type ServeConfig struct {
 	// Gateways are the names of nodes that hold no keys: see Plan.GatewayNames.
 	Gateways []string
 
+	// State is a folder in which each node that holds keys has its --state, under its name. With it the fleet is a Saver. The
+	// caller removes the folder. Default: nodes save nothing.
+	State string
+
 	// Args are further flags of noria serve.
 	Args []string
 
@@ -44,8 +49,16 @@ func Serve(c ServeConfig) Fleet {
 		config: c, label: fmt.Sprintf("chaos-%d-%d", os.Getpid(), time.Now().UnixNano()), nodes: map[string]*node{},
 		callers: map[caller]nodeapi.Client{},
 	}
-	if c.Networks != nil {
+	switch {
+	case c.Networks != nil && c.State != "":
+		return struct {
+			*savingFleet
+			Cutter
+		}{&savingFleet{f}, &cutFleet{f}}
+	case c.Networks != nil:
 		return &cutFleet{f}
+	case c.State != "":
+		return &savingFleet{f}
 	}
 	return f
 }
@@ -88,15 +101,28 @@ func (f *cutFleet) Heal(ctx context.Context) error { return f.config.Networks.he
 
 // Start implements Fleet.
 func (f *fleet) Start(ctx context.Context, name string) error {
-	host, command := "127.0.0.1", []string{f.config.Binary}
+	host, err := f.hostOf(ctx, name)
+	if err != nil {
+		return err
+	}
+	return f.start(ctx, name, launch.ServeArgs(name, host, f.seeds()))
+}
+
+// hostOf returns the address on which a node listens. It creates the node's network if it needs one.
+func (f *fleet) hostOf(ctx context.Context, name string) (string, error) {
+	if f.config.Networks == nil {
+		return "127.0.0.1", nil
+	}
+	return f.config.Networks.add(ctx, name)
+}
+
+// start starts a node with the arguments that have its addresses, and returns once it is ready.
+func (f *fleet) start(ctx context.Context, name string, serve []string) error {
+	command := []string{f.config.Binary}
 	if n := f.config.Networks; n != nil {
-		var err error
-		if host, err = n.add(ctx, name); err != nil {
-			return err
-		}
 		command = append(n.inside(name), f.config.Binary)
 	}
-	args := append(command[1:], launch.ServeArgs(name, host, f.seeds(), "--label", f.label, "--log-format", "json", "--log-level", "info")...)
+	args := slices.Concat(command[1:], serve, []string{"--label", f.label, "--log-format", "json", "--log-level", "info"})
 	if f.config.Networks != nil {
 		args = append(args, "--insecure") // no other host is in these networks
 	}
@@ -104,6 +130,9 @@ func (f *fleet) Start(ctx context.Context, name string) error {
 		args = append(args, "--role", "gateway")
 	} else {
 		args = append(args, "--holders", "65535") // a plan knows which nodes hold, so all others do
+		if f.config.State != "" {
+			args = append(args, "--state", filepath.Join(f.config.State, name))
+		}
 	}
 	if f.config.PeerWait != 0 {
 		args = append(args, "--peer-wait", f.config.PeerWait.String())

@@ -13,6 +13,9 @@ import (
 // resolveNode returns the node that s affects.
 func (r *runner) resolveNode(ctx context.Context, s Step) (string, error) {
 	awake := slices.DeleteFunc(slices.Clone(r.up), func(n string) bool { _, ok := r.frozen[n]; return ok })
+	if s.Do == LoseDisk {
+		awake = slices.DeleteFunc(awake, r.plan.isGateway)
+	}
 	switch {
 	case s.HolderOf != "":
 		l, ok := r.fleet.(Locator)

@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"bytes"
+	"embed"
 	"errors"
 	"fmt"
 	"io"
@@ -49,6 +50,25 @@ func Parse(b []byte, cuts bool) (Plan, error) {
 		all = append(all, fmt.Errorf("%s%s: %w", lineOf(file, f.field), f.field, f.err))
 	}
 	return Plan{}, errors.Join(all...)
+}
+
+// plans has the built-in plans.
+//
+//go:embed plans/*.yaml
+var plans embed.FS
+
+// BuiltIn returns the YAML of the built-in plan with the given name, such as "budgets". If there is none, the error lists
+// the names.
+func BuiltIn(name string) ([]byte, error) {
+	if b, err := plans.ReadFile("plans/" + name + ".yaml"); err == nil {
+		return b, nil
+	}
+	files, _ := plans.ReadDir("plans") // the folder is in the binary
+	var names []string
+	for _, f := range files {
+		names = append(names, strings.TrimSuffix(f.Name(), ".yaml"))
+	}
+	return nil, fmt.Errorf("the built-in plans are %s", strings.Join(names, ", "))
 }
 
 // decode decodes a plan without checking it.

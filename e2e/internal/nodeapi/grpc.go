@@ -31,6 +31,16 @@ func (g GRPC) CheckAll(ctx context.Context, checks []Check) (Answer, error) {
 	return answerOfAll(r), nil
 }
 
+// Settle settles the reservations that the checks made. The Cost of each check is the final one, and must not be nil.
+func (g GRPC) Settle(ctx context.Context, checks []Check) error {
+	var r noriapb.SettleRequest
+	for _, c := range checks {
+		r.Settlements = append(r.Settlements, &noriapb.Settlement{Key: c.Key, Id: c.ID, Cost: *c.Cost})
+	}
+	_, err := noriapb.NewNoriaClient(g.Conn).Settle(ctx, &r)
+	return err
+}
+
 // Close implements Client. Requests in flight fail.
 func (g GRPC) Close() { _ = g.Conn.Close() } // it fails only if it is closed already
 
@@ -46,7 +56,7 @@ func Requests(checks []Check) []*noriapb.CheckRequest {
 // request converts c for gRPC.
 func (c *Check) request() *noriapb.CheckRequest {
 	return &noriapb.CheckRequest{
-		Key: c.Key, Limit: c.Limit, Cost: c.Cost, Id: c.ID, Name: c.Name,
+		Key: c.Key, Limit: c.Limit, Cost: c.Cost, Id: c.ID, Name: c.Name, ReserveNs: c.TTLMS * int64(time.Millisecond),
 		Durability: noriapb.Durability(enumValue(noriapb.Durability_value, "DURABILITY_", c.Durability)),
 		OnLost:     noriapb.OnLost(enumValue(noriapb.OnLost_value, "ON_LOST_", c.OnLost)),
 		ColdStart:  noriapb.ColdStart(enumValue(noriapb.ColdStart_value, "COLD_START_", c.ColdStart)),

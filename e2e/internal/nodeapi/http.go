@@ -35,6 +35,7 @@ type Check struct {
 	Durability string `json:"durability,omitempty"`
 	OnLost     string `json:"on_lost,omitempty"`
 	ColdStart  string `json:"cold_start,omitempty"`
+	TTLMS      int64  `json:"ttl_ms,omitempty"` // if not 0, the check is a reservation
 }
 
 // An Answer is the answer to one or several checks, in the format of the HTTP API. Over gRPC, Limit and DeniedBy are

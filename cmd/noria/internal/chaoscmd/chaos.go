@@ -42,17 +42,18 @@ func New(p *cli.Process) *cobra.Command {
 		Use:   "chaos",
 		Short: "Break a fleet under load and see that no promise was broken",
 		Long: `Starts a fleet of nodes on this machine and requests tokens of thousands of keys, while a plan of faults is carried out:
-nodes join, leave, are killed, restarted, frozen, throttled, deployed in waves and cut off. At the end, it prints the
-worst observed value for each promise, and a verdict on both halves of a limit:
+nodes join, leave, are killed, restarted, frozen, throttled, deployed in waves and cut off, lose their disks, or die
+all at once. At the end, it prints the worst observed value for each promise, and a verdict on both halves of a limit:
 
   never too much     It counts only tokens that were certainly admitted in a period of time.
   never too little   It counts the refusals for which one ideal bucket had the tokens at every moment of the request,
                      degraded ones too. Outside of the promise are nodes without a majority, callers whose deadline comes
                      while a holder is silent, and state that a limit's durability allows to be lost.
 
-A plan is a YAML file, or it is random with --random. --print-plan prints it, which is also a good example. Flags for
-sizes override the file. Cuts between nodes, delay and loss need --netns, which gives every node a network namespace of
-its own. That needs Linux and root, and does not change the machine's own network.
+A plan is a YAML file, is built in, or is random with --random. --print-plan prints it, which is also a good example. The
+built-in plan "budgets" kills all nodes, takes disks away, and counts the spending that was forgotten or wrongly refused.
+Flags for sizes override the plan. Cuts between nodes, delay and loss need --netns, which gives every node a network
+namespace of its own. That needs Linux and root, and does not change the machine's own network.
 
 With --history, it writes all calls to a file for "noria judge". That command does not know the faults, so it also reports
 tokens that a limit's durability allows a crash to cost, and refusals for tokens that a fault took.
@@ -61,6 +62,7 @@ Exit status: 0 all promises kept, 1 one broken or stopped before the end, 2 wron
 start. In every case, all nodes are stopped and all namespaces are removed.`,
 		Example: `  noria chaos --random --duration 60s
   noria chaos --random --seed 7 --print-plan > plan.yaml
+  noria chaos --plan budgets --seed 3
   noria chaos --plan plan.yaml --report chaos.html --history calls.jsonl
   sudo noria chaos --random --netns --duration 2m --output json`,
 		Args: cli.Exactly(),
@@ -88,7 +90,7 @@ start. In every case, all nodes are stopped and all namespaces are removed.`,
 
 // addFlags defines the flags of c.
 func (c *chaosRun) addFlags(s cli.Section) {
-	s.Add("plan", "plan", "YAML `FILE` with the plan", cli.Of(&c.file, "file", "", cli.Text))
+	s.Add("plan", "plan", "YAML `FILE` with the plan, or the name of a built-in one, such as budgets", cli.Of(&c.file, "file", "", cli.Text))
 	s.Toggle("random", "random", "choose the faults at random", &c.random)
 	s.Add("seed", "seed", "`NUMBER` that determines all random choices; 0 takes another one each time", cli.Of(&c.seed, "number", "0", cli.Whole(0, math.MaxInt)))
 	s.Add("duration", "duration", "`TIME` for which requests are sent (default 30s or the plan's)", cli.Of(&c.sizes.duration, "duration", "", cli.Duration(time.Second, chaos.MaxDuration)))
@@ -158,9 +160,16 @@ func (c *chaosRun) resize(plan *chaos.Plan) {
 // maxPlan is the maximum size of a plan's file in bytes.
 const maxPlan = 1 << 20
 
-// readPlan reads the plan's file at path.
+// readPlan reads the plan's file at path. If there is no such file, path may name a built-in plan.
 func readPlan(path string) ([]byte, error) {
 	f, err := os.Open(path)
+	if errors.Is(err, os.ErrNotExist) {
+		b, unknown := chaos.BuiltIn(path)
+		if unknown != nil {
+			return nil, cli.Usagef("plan: %w; %w", err, unknown)
+		}
+		return b, nil
+	}
 	if err != nil {
 		return nil, cli.Usagef("plan: %w", err)
 	}
@@ -174,7 +183,15 @@ func readPlan(path string) ([]byte, error) {
 
 // run carries out the plan and prints the verdict.
 func (c *chaosRun) run(ctx context.Context, p *cli.Process, plan chaos.Plan) error {
-	fleet, files, err := c.prepare(ctx, plan)
+	var state string
+	if plan.State {
+		var err error
+		if state, err = os.MkdirTemp("", "noria-chaos-"); err != nil {
+			return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("create the nodes' disks: %w", err)}
+		}
+		defer os.RemoveAll(state)
+	}
+	fleet, files, err := c.prepare(ctx, plan, state)
 	if err != nil {
 		return err
 	}
@@ -252,8 +269,8 @@ func (f *chaosFiles) close() {
 	}
 }
 
-// prepare returns the fleet, which is not started yet, and the files to write.
-func (c *chaosRun) prepare(ctx context.Context, plan chaos.Plan) (fleet chaos.Fleet, files chaosFiles, err error) {
+// prepare returns the fleet, which is not started yet, and the files to write. Nodes save in the folder state, unless it is "".
+func (c *chaosRun) prepare(ctx context.Context, plan chaos.Plan, state string) (fleet chaos.Fleet, files chaosFiles, err error) {
 	binary := c.binary
 	if binary == "" {
 		if binary, err = os.Executable(); err != nil {
@@ -265,7 +282,7 @@ func (c *chaosRun) prepare(ctx context.Context, plan chaos.Plan) (fleet chaos.Fl
 	if files, err = c.open(); err != nil {
 		return nil, files, err
 	}
-	config := chaos.ServeConfig{Binary: binary, PeerWait: plan.PeerWait, Gateways: plan.GatewayNames()}
+	config := chaos.ServeConfig{Binary: binary, PeerWait: plan.PeerWait, Gateways: plan.GatewayNames(), State: state}
 	if c.netns {
 		if config.Networks, err = chaos.NewNetworks(ctx, plan.Delay, plan.Loss); err != nil {
 			files.close()

@@ -1,0 +1,196 @@
+package chaos
+
+import (
+	"context"
+	"maps"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/e2e/internal/nodeapi"
+)
+
+// A bank is a fleet of three nodes with ideal budgets, and one planted bug. It refuses all checks while it has no majority.
+type bank struct {
+	Fleet // methods that plans of budgets do not call
+
+	bug string
+
+	mu       sync.Mutex
+	up       map[string]bool
+	spent    map[string]int64 // by key
+	reserved map[string]int64 // by request ID
+	last     Check            // the last admitted check
+	locked   bool             // new keys begin by their cold_start
+	started  time.Time        // when the last node started
+}
+
+// at calls do with b.mu held, after the delay of a network. It fails if the node is not up.
+func (b *bank) at(node string, do func()) error {
+	time.Sleep(time.Millisecond)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if node != "" && !b.up[node] {
+		return nodeapi.ErrUnreachable
+	}
+	do()
+	return nil
+}
+
+func (b *bank) Start(_ context.Context, node string) error {
+	return b.at("", func() { b.up[node] = true })
+}
+
+func (b *bank) StartTogether(_ context.Context, nodes []string) error {
+	time.Sleep(300 * time.Millisecond)
+	return b.at("", func() {
+		for _, node := range nodes {
+			b.up[node], b.started = true, time.Now()
+		}
+		switch b.bug {
+		case "a start forgets the last charge":
+			b.spent[b.last.Key] -= b.last.Cost
+		case "a start forgets reservations":
+			clear(b.reserved)
+		case "a start locks new keys out":
+			b.locked = true
+		}
+	})
+}
+
+func (b *bank) Kill(_ context.Context, node string) error {
+	return b.at(node, func() { delete(b.up, node) })
+}
+
+func (b *bank) LoseDisk(_ context.Context, node string) error {
+	return b.at("", func() {
+		maps.DeleteFunc(b.spent, func(key string, _ int64) bool { return b.bug == "no replica is saved" && holder(key) == node })
+	})
+}
+
+func (b *bank) Close() error { return nil }
+
+func (b *bank) Check(ctx context.Context, node string, c Check) (Answer, error) {
+	return b.CheckAll(ctx, node, []Check{c})
+}
+
+func (b *bank) CheckAll(_ context.Context, node string, checks []Check) (a Answer, err error) {
+	if node == "" {
+		return a, nodeapi.ErrUnreachable
+	}
+	err = b.at(node, func() { a = b.decide(checks) })
+	return a, err
+}
+
+// decide decides on checks. b.mu must be held.
+func (b *bank) decide(checks []Check) Answer {
+	switch alone := len(b.up) < 2; {
+	case alone && b.bug == "a node decides alone":
+		return Answer{Allowed: true, Source: "holder"}
+	case alone, b.bug == "a majority refuses for a second" && time.Since(b.started) < time.Second:
+		return Answer{Allowed: alone && checks[0].ColdStart == "", Degraded: true}
+	}
+	for _, c := range checks {
+		if b.left(c) < c.Cost {
+			return Answer{Source: "holder"}
+		}
+	}
+	for _, c := range checks {
+		b.spent[c.Key] += c.Cost
+		b.reserved[c.ID], b.last = c.Cost, c
+	}
+	return Answer{Allowed: true, Source: "holder"}
+}
+
+// left returns the tokens of c's key. b.mu must be held.
+func (b *bank) left(c Check) int64 {
+	spent, known := b.spent[c.Key]
+	if !known && b.locked && c.ColdStart == "empty" {
+		return 0
+	}
+	return Plan{Limits: []Limit{{Limit: c.Limit}}}.withDefaults().Limits[0].parsed.Burst - spent
+}
+
+func (b *bank) Level(_ context.Context, node string, c Check) (left int64, err error) {
+	if b.bug == "no holder answers at the end" {
+		return 0, nodeapi.ErrUnreachable
+	}
+	err = b.at(node, func() { left = b.left(c) })
+	return left, err
+}
+
+func (b *bank) Settle(_ context.Context, node string, checks []Check) error {
+	if node == "" {
+		return nodeapi.ErrUnreachable
+	}
+	return b.at(node, func() {
+		for _, c := range checks {
+			if reserved, ok := b.reserved[c.ID]; ok {
+				b.spent[c.Key] += c.Cost - reserved
+				delete(b.reserved, c.ID)
+			}
+		}
+	})
+}
+
+// The plan of budgets finds each planted bug, and nothing without one.
+func TestBudgetBugs(t *testing.T) {
+	text, err := BuiltIn("budgets")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := Parse(text, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.Rate, p.Keys = 60, 200
+	for bug, isFound := range map[string]func(s *Spending) bool{
+		"":                                func(s *Spending) bool { return s.Spent > 0 },
+		"a start forgets the last charge": func(s *Spending) bool { return s.Forgotten > 0 },
+		"no replica is saved":             func(s *Spending) bool { return s.Forgotten > 0 },
+		"a node decides alone":            func(s *Spending) bool { return s.Forgotten > 0 },
+		"a start forgets reservations":    func(s *Spending) bool { return s.Overcharged > 0 && s.WronglyRefused > 0 },
+		"a start locks new keys out":      func(s *Spending) bool { return s.Overcharged > 0 && s.WronglyRefused > 0 },
+		"a majority refuses for a second": func(s *Spending) bool { return s.WronglyRefused > 0 && s.Forgotten == 0 },
+		"no holder answers at the end":    func(s *Spending) bool { return s.Unread == s.Budgets },
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			b := &bank{bug: bug, up: map[string]bool{}, spent: map[string]int64{}, reserved: map[string]int64{}}
+			time.Sleep(time.Hour) // a bubble begins with a month
+			h, err := Run(t.Context(), Config{Plan: p, Fleet: b})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if v := Judge(h); v.Kept != (bug == "") || !isFound(v.Spending) || len(v.Undone) > 0 {
+				t.Errorf("bug %q: %q are broken, spending is %+v, and %+v did not happen", bug, broken(v), v.Spending, v.Undone)
+			}
+		})
+	}
+}
+
+// A plan with disks or reservations that cannot be carried out is rejected, with the way out.
+func TestBudgetPlanFlaws(t *testing.T) {
+	for text, want := range map[string]string{
+		"steps: [{at: 1s, do: kill-all}]":                                        "want state: true",
+		"limits: [{limit: quota 5, durability: sync, reserve: true}]":            "want state: true",
+		"state: true\nlimits: [{limit: 5/s, durability: sync, reserve: true}]":   "needs a budget",
+		"state: true\nsteps: [{at: 1s, do: kill-all, how: leave}]":               "want together or in-order",
+		"state: true\nsteps: [{at: 1s, do: kill-all, every: 1s}]":                "needs how: in-order",
+		"state: true\nsteps: [{at: 1s, do: kill-all, lose_disk: z}]":             "lose_disk: z is not there",
+		"state: true\nsteps: [{at: 1s, do: kill, node: a, lose_disk: b}]":        "want kill-all",
+		"state: true\nsteps: [{at: 1s, do: lose-disk}]":                          "needs a node",
+		"state: true\ngateways: 1\nsteps: [{at: 1s, do: lose-disk, node: d}]":    "has no disk",
+		"state: true\nnodes: 1\nsteps: [{at: 1s, do: kill-all, lose_disk: any}]": "needs two nodes",
+	} {
+		if _, err := Parse([]byte(text), false); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Parse(%q): %v, want %q", text, err, want)
+		}
+	}
+	p := New()
+	p.State = true
+	if _, err := Run(t.Context(), Config{Plan: p, Fleet: newFake(bugs{})}); err == nil || !strings.Contains(err.Error(), "no disks") {
+		t.Errorf("Run with state on a fleet that is no Saver: %v", err)
+	}
+}

@@ -1,0 +1,22 @@
+# Monthly budgets while all nodes die at once and disks are lost. New keys come all the time, so each fault meets budgets that
+# are spent, half spent, reserved and untouched. No spending may be forgotten, and nobody who has tokens may be refused.
+nodes: 3
+rate: 300
+keys: 1500
+new_keys: true
+state: true
+duration: 45s
+limits:
+  - {limit: quota 20 per month, cost: 5, durability: sync, weight: 2}
+  - {limit: quota 20 per month, cost: 5, durability: sync, weight: 2, cold_start: empty}
+  - {limit: quota 20 per month, cost: 8, durability: sync, weight: 2, reserve: true}
+  - {limit: quota 20 per month, cost: 8, durability: sync, weight: 2, reserve: true, cold_start: empty}
+  - {limit: quota 20 per month, cost: 5, durability: sync, weight: 2, group: levels, reserve: true}
+  - {limit: quota 100 per month, cost: 5, durability: sync, group: levels, cold_start: empty}
+  - {limit: quota 100000 per month, cost: 5, durability: sync, hot: 0.1}
+steps:
+  - {at: 4s, do: kill-all}
+  - {at: 10s, do: kill-all, how: in-order, every: 1s}
+  - {at: 19s, do: lose-disk, node: any}
+  - {at: 26s, do: kill-all, lose_disk: any}
+  - {at: 33s, do: kill-all, how: in-order, every: 1s, lose_disk: any}
