@@ -589,7 +589,7 @@ paths:
         required: true
         content:
           application/json:
-            schema: {type: object, required: [key, limit], properties: {key: {type: string}, limit: {type: string}, cost: {type: integer, default: 0}}}
+            schema: {type: object, required: [key, limit], properties: {key: {type: string}, limit: {type: string}, cost: {$ref: "#/components/schemas/Figure"}}}
             examples:
               one: {value: {key: trial, limit: 5/m, cost: 1}}
       responses:
@@ -942,23 +942,27 @@ components:
         from: {type: string, description: "The source of the amount before grants: policy, tier NAME or override."}
         override: {$ref: "#/components/schemas/Override"}
         grants: {type: array, items: {$ref: "#/components/schemas/Override"}}
-        size: {type: integer, format: int64, description: "The most that can be left. 0 if the amount is deny or unlimited."}
-        spent: {type: integer, format: int64}
-        reserved: {type: integer, format: int64}
-        left: {type: integer, format: int64}
+        size: {$ref: "#/components/schemas/Figure", description: "The most that can be left. 0 if the amount is deny or unlimited."}
+        spent: {$ref: "#/components/schemas/Figure"}
+        reserved: {$ref: "#/components/schemas/Figure"}
+        left: {$ref: "#/components/schemas/Figure"}
         resets: {type: string, format: date-time, description: "The time at which all is left again. Absent if that is never, or now."}
+    Figure:
+      type: [integer, string]
+      description: 'A whole number of 64 bits. For the unit usd it is a string of dollars with 2 to 9 digits after the point, such as "20.00".'
     Refusal:
       type: object
-      required: [at, limit, parts, count, needed, left, reason]
+      required: [at, limit, unit, parts, count, needed, left, reason]
       properties:
         at: {type: string, format: date-time, description: "The time of the last one."}
         node: {type: string}
         caller: {type: string, description: "The id of the caller who got it."}
         limit: {type: string}
+        unit: {type: string}
         parts: {type: array, items: {$ref: "#/components/schemas/Part"}}
         count: {type: integer, format: int64, description: "The number of refusals that this one stands for."}
-        needed: {type: integer, format: int64}
-        left: {type: integer, format: int64}
+        needed: {$ref: "#/components/schemas/Figure"}
+        left: {$ref: "#/components/schemas/Figure"}
         reason: {type: string, description: "A sentence for people."}
     Overview:
       type: object
@@ -1013,7 +1017,7 @@ components:
         action: {type: string, enum: [set, grant, reset, remove]}
         limit: {type: string}
         for: {type: object, additionalProperties: {type: string}, description: "Values of parts of the limit's key, or of identity.tier, by their names."}
-        amount: {type: string, description: "For set a limit as text, deny or unlimited. For grant a whole number, as a string."}
+        amount: {type: string, description: "For set a limit as text, deny or unlimited. For grant a whole number, as a string. A limit of usd takes dollars, such as 0.25."}
         id: {type: string, description: "Of a grant, which counts once for each id. With remove, it names the grant to remove."}
         until: {type: string, description: "A time in RFC 3339, a date, a duration such as 7d, or never. By default an override never ends, and a grant ends with the quota's period."}
         why: {type: string}

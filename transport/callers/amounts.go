@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/policy"
 )
 
 // A tierAmount is the amount for the callers of one tier.
@@ -55,17 +56,17 @@ func (p *planner) tierOf(ctx context.Context, selector []keyparts.Part) (tier st
 }
 
 // amountsText describes amounts for a record.
-func amountsText(all []tierAmount) string {
+func amountsText(u policy.Unit, all []tierAmount) string {
 	const maxListed = 4
 	switch {
 	case !slices.ContainsFunc(all, func(a tierAmount) bool { return a.amount != all[0].amount }):
-		return amountText(all[0].amount)
+		return amountText(u, all[0].amount)
 	case len(all) > maxListed:
 		return "the amount of the tier"
 	}
 	words := make([]string, len(all))
 	for i, a := range all {
-		words[i] = a.tier + ": " + amountText(a.amount)
+		words[i] = a.tier + ": " + amountText(u, a.amount)
 	}
 	return strings.Join(words, "; ")
 }

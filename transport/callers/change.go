@@ -94,7 +94,7 @@ func (b *batch) add(s *step) error {
 	r := ledger.Record{Action: string(s.action), Limit: e.Limit, For: callersText(e.Selector), Why: e.Why, Before: s.before, After: s.after}
 	switch s.action {
 	case Set:
-		if inForce && old.Amount == e.Amount && old.Until.Equal(e.Until) && old.Why == e.Why {
+		if inForce && old.Amount == e.Amount && old.IsMoney == e.IsMoney && old.Until.Equal(e.Until) && old.Why == e.Why {
 			b.warn(fmt.Sprintf("the override of %s for %s is in force already", e.Limit, r.For))
 			return nil
 		}
@@ -134,8 +134,9 @@ func (b *batch) add(s *step) error {
 // repeatGrant handles the grant e, whose ID the grant old has used.
 func (b *batch) repeatGrant(e, old *override.Entry, inForce bool) error {
 	switch {
-	case old.Amount.Burst != 0 && old.Amount != e.Amount:
-		return fmt.Errorf("%w: the grant %q for %s has the amount %d; want another id for another grant", ErrConflict, e.ID, callersText(e.Selector), old.Amount.Burst)
+	case old.Amount.Burst != 0 && (old.Amount != e.Amount || old.IsMoney != e.IsMoney):
+		return fmt.Errorf("%w: the grant %q for %s has the amount %s; want another id for another grant",
+			ErrConflict, e.ID, callersText(e.Selector), numberText(unitOf(old), old.Amount.Burst))
 	case inForce:
 		b.warn(fmt.Sprintf("the grant %q was made before, and counts once", e.ID))
 	default:
@@ -176,9 +177,9 @@ func (b *batch) missing(e *override.Entry) error {
 
 // entryText describes e for a record.
 func entryText(e *override.Entry) string {
-	text := amountText(e.Amount)
+	text := amountText(unitOf(e), e.Amount)
 	if e.IsGrant() {
-		text = fmt.Sprintf("grant %s of %d", e.ID, e.Amount.Burst)
+		text = fmt.Sprintf("grant %s of %s", e.ID, numberText(unitOf(e), e.Amount.Burst))
 	}
 	if !e.Until.IsZero() {
 		text += " until " + e.Until.Format(time.RFC3339)

@@ -28,7 +28,8 @@ type Change struct {
 	// For selects the callers by values of parts of the limit's key, or by identity.tier. It may be empty if the key has none.
 	For map[string]string `json:"for"`
 
-	// Amount is a limit as text, "deny" or "unlimited" for Set, and a whole number for Grant.
+	// Amount is a limit as text, "deny" or "unlimited" for Set, and a whole number for Grant. Under a limit of usd, the numbers
+	// are dollars, and may have a fraction.
 	Amount string `json:"amount,omitempty"`
 
 	ID string `json:"id,omitempty"` // of a grant

@@ -8,6 +8,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/transport/internal/override"
 )
@@ -22,11 +24,11 @@ func describe(v ledger.View, now time.Time, r rule, parts []keyparts.Part, tier 
 	configured, from := r.amountFor(tier)
 	x := override.Of(v, r.name()).Explain(now.UnixNano(), override.Bucket{
 		Parts:      append(slices.Clone(parts), keyparts.Part{Name: keyparts.Tier, Value: tier}),
-		Configured: configured, IsOfTier: from != "", Takes: r.unit().Takes,
+		Configured: configured, IsOfTier: from != "", Takes: r.unit().Takes, IsMoney: r.unit() == policy.USD,
 	})
 	u := LimitUsage{
 		Limit: r.name(), Unit: r.unit().String(), Shadow: r.isShadow(), Parts: append([]keyparts.Part{}, parts...),
-		Amount: amountText(x.Amount), From: "policy", Size: x.Amount.Burst,
+		Amount: amountText(r.unit(), x.Amount), From: "policy", Size: x.Amount.Burst,
 	}
 	switch {
 	case x.Override != nil:
@@ -50,19 +52,35 @@ func valueOf(parts []keyparts.Part, name string) string {
 	return ""
 }
 
-// amountText returns l as people write it.
-func amountText(l bucket.Limit) string {
+// amountText returns l, an amount of the unit u, as people write it.
+func amountText(u policy.Unit, l bucket.Limit) string {
 	if l == (bucket.Limit{}) {
 		return unlimited
 	}
-	return l.String()
+	return u.FormatAmount(l)
+}
+
+// numberText returns n of the unit u as people write it.
+func numberText(u policy.Unit, n int64) string {
+	if u == policy.USD {
+		return money.Format(n)
+	}
+	return strconv.FormatInt(n, 10)
+}
+
+// unitOf returns a unit that writes the amount of e as it was meant, whatever its limit counts at present.
+func unitOf(e *override.Entry) policy.Unit {
+	if e.IsMoney {
+		return policy.USD
+	}
+	return policy.Requests
 }
 
 // overrideOf returns e as answers have it.
 func overrideOf(e *override.Entry) Override {
-	o := Override{Action: Set, Limit: e.Limit, For: map[string]string{}, Amount: amountText(e.Amount), ID: e.ID, Why: e.Why, Who: e.Who, At: e.At}
+	o := Override{Action: Set, Limit: e.Limit, For: map[string]string{}, Amount: amountText(unitOf(e), e.Amount), ID: e.ID, Why: e.Why, Who: e.Who, At: e.At}
 	if e.IsGrant() {
-		o.Action, o.Amount = Grant, strconv.FormatInt(e.Amount.Burst, 10)
+		o.Action, o.Amount = Grant, numberText(unitOf(e), e.Amount.Burst)
 	}
 	for _, p := range e.Selector {
 		o.For[p.Name] = p.Value

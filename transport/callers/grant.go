@@ -8,6 +8,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/transport/internal/override"
 )
@@ -15,9 +17,10 @@ import (
 // planGrant completes the step of a grant.
 func (p *planner) planGrant(ctx context.Context, c *Change, r rule, s *step) (err error) {
 	e := &s.entry
-	if e.Amount, err = bucket.ParseLimit("quota " + c.Amount); err != nil || e.Amount != (bucket.Limit{Burst: e.Amount.Burst}) {
-		return refuse("%q is no amount for a grant, want a whole number of %s from 1 to %d, such as 20000", strict.Clip(c.Amount), r.unit(), int64(bucket.MaxQuota))
+	if e.Amount, err = parseGrant(r.unit(), c.Amount); err != nil {
+		return err
 	}
+	e.IsMoney = r.unit() == policy.USD
 	if _, isRepeated := p.view.Get(e.Key()); isRepeated {
 		return nil
 	}
@@ -25,7 +28,7 @@ func (p *planner) planGrant(ctx context.Context, c *Change, r rule, s *step) (er
 		return err
 	}
 	amounts := p.amounts(ctx, r, s)
-	s.before = amountsText(amounts)
+	s.before = amountsText(r.unit(), amounts)
 	ends := p.periodEnds(amounts)
 	switch {
 	case c.Until == "" && p.quotas[c.Limit]:
@@ -42,15 +45,29 @@ func (p *planner) planGrant(ctx context.Context, c *Change, r rule, s *step) (er
 		}
 		e.Until = ends[0]
 	} else if slices.ContainsFunc(ends, func(end time.Time) bool { return !end.IsZero() && (e.Until.IsZero() || e.Until.After(end)) }) {
-		s.warnings = append(s.warnings, fmt.Sprintf("the grant %q outlasts the present period of the quota, and adds %d to each period until it ends", e.ID, e.Amount.Burst))
+		s.warnings = append(s.warnings, fmt.Sprintf("the grant %q outlasts the present period of the quota, and adds %s to each period until it ends",
+			e.ID, numberText(r.unit(), e.Amount.Burst)))
 	}
 	for i := range amounts {
 		if a := &amounts[i].amount; override.IsQuota(*a) {
 			a.Burst = min(a.Burst+e.Amount.Burst, bucket.MaxQuota)
 		}
 	}
-	s.after = amountsText(amounts) + ", by " + entryText(e)
+	s.after = amountsText(r.unit(), amounts) + ", by " + entryText(e)
 	return nil
+}
+
+// parseGrant parses the amount of a grant of the unit u. Errors wrap ErrRequest.
+func parseGrant(u policy.Unit, text string) (bucket.Limit, error) {
+	parse, want := bucket.ParseLimit, fmt.Sprintf("a whole number of %s from 1 to %d, such as 20000", u, int64(bucket.MaxQuota))
+	if u == policy.USD {
+		parse, want = money.ParseLimit, fmt.Sprintf("dollars above 0 and up to %s, such as 20 or 0.25", money.Format(bucket.MaxQuota))
+	}
+	l, err := parse("quota " + text)
+	if err != nil || l != (bucket.Limit{Burst: l.Burst}) {
+		return bucket.Limit{}, refuse("%q is no amount for a grant, want %s", strict.Clip(text), want)
+	}
+	return l, nil
 }
 
 // hasQuota reports whether r is a quota for any tier.

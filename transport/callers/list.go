@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/transport/internal/override"
@@ -92,8 +93,8 @@ func whyIdle(rules []rule, e *override.Entry) string {
 			return err.Error()
 		}
 	}
-	if !e.IsGrant() && !rules[i].unit().Takes(e.Amount) {
-		return fmt.Sprintf("the amount does not fit the unit %s", rules[i].unit())
+	if u := rules[i].unit(); e.Amount.Burst > 0 && e.IsMoney != (u == policy.USD) || !e.IsGrant() && !u.Takes(e.Amount) {
+		return fmt.Sprintf("the amount does not fit the unit %s", u)
 	}
 	return ""
 }

@@ -84,7 +84,7 @@ func (v *survey) overviewOf(r rule) LimitOverview {
 	}
 	for _, tier := range tiers {
 		amount, _ := r.amountFor(tier)
-		l.Amounts[tier] = amountText(amount)
+		l.Amounts[tier] = amountText(r.unit(), amount)
 	}
 	return l
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/transport/internal/override"
@@ -199,14 +200,15 @@ func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err 
 		return refuse("%q has a queue, and Envoy lets no request wait for its turn; want an amount without one", strict.Clip(c.Amount))
 	}
 	if s.entry.Amount.Burst > 0 {
+		s.entry.IsMoney = r.unit() == policy.USD
 		err = checkTier(r, s)
 	}
 	p.quotas[c.Limit] = p.quotas[c.Limit] || override.IsQuota(s.entry.Amount)
 	amounts := p.amounts(ctx, r, s)
-	s.before, s.after = amountsText(amounts), entryText(&s.entry)
+	s.before, s.after = amountsText(r.unit(), amounts), entryText(&s.entry)
 	if i := slices.IndexFunc(amounts, func(a tierAmount) bool { return leavesPeriod(a.amount, s.entry.Amount) }); i >= 0 && !p.isBulk {
 		s.warnings = append(s.warnings, fmt.Sprintf("the spending under %s is kept, but spending under this override may not add to it; "+
-			"an amount with the same period would count all", amounts[i].amount))
+			"an amount with the same period would count all", amountText(r.unit(), amounts[i].amount)))
 	}
 	return err
 }

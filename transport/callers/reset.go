@@ -45,7 +45,7 @@ func (p *planner) planReset(ctx context.Context, r rule, s *step) error {
 	for _, row := range rows {
 		s.keys = append(s.keys, row.Key)
 	}
-	if s.before, s.after = fmt.Sprint("spent ", spent), "spent 0"; len(rows) > 1 {
+	if s.before, s.after = "spent "+numberText(r.unit(), spent), "spent "+numberText(r.unit(), 0); len(rows) > 1 {
 		s.before += fmt.Sprintf(" in %d buckets", len(rows))
 	}
 	return err

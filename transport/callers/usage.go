@@ -159,9 +159,13 @@ func refusalsOf(all []telemetry.Refusal, scope []selection) []Refusal {
 		if i < 0 || len(refusals) == maxRefusals {
 			continue
 		}
+		unit := scope[i].rule.unit()
+		if keyparts.IsMoney(r.Key) != (unit == policy.USD) { // the limit had another unit then
+			continue
+		}
 		if parts, _ := scope[i].rule.split(r.Key); scope[i].has(scope[i].rule, parts) {
 			refusals = append(refusals, Refusal{
-				At: r.At, Node: string(r.Node), Caller: r.Who.ID, Limit: r.Limit, Parts: append([]keyparts.Part{}, parts...),
+				At: r.At, Node: string(r.Node), Caller: r.Who.ID, Limit: r.Limit, Unit: unit.String(), Parts: append([]keyparts.Part{}, parts...),
 				Count: r.Count, Needed: r.Needed, Left: r.Left, Reason: r.Reason,
 			})
 		}

@@ -32,7 +32,8 @@ type Usage struct {
 	Notes []string `json:"notes,omitempty"`
 }
 
-// A LimitUsage describes one bucket of a limit, or a limit under which the caller has spent nothing.
+// A LimitUsage describes one bucket of a limit, or a limit under which the caller has spent nothing. If Unit is usd, the
+// figures are amounts of package money, and JSON has them as strings of dollars.
 type LimitUsage struct {
 	Limit  string          `json:"limit"`
 	Unit   string          `json:"unit"`
@@ -54,12 +55,13 @@ type LimitUsage struct {
 	Resets   *time.Time `json:"resets,omitempty"` // the time at which all is left again; nil if that is never, or now
 }
 
-// A Refusal describes refused requests of one bucket.
+// A Refusal describes refused requests of one bucket. Its figures are like those of a LimitUsage.
 type Refusal struct {
 	At     time.Time       `json:"at"` // of the last one
 	Node   string          `json:"node,omitempty"`
 	Caller string          `json:"caller,omitempty"` // the ID of the caller who got it
 	Limit  string          `json:"limit"`
+	Unit   string          `json:"unit"`
 	Parts  []keyparts.Part `json:"parts"`
 	Count  int64           `json:"count"` // the number of refusals that this one stands for
 	Needed int64           `json:"needed"`

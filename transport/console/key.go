@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
@@ -48,9 +47,9 @@ type keyAnswer struct {
 
 // A checkRequest asks for a test check.
 type checkRequest struct {
-	Key   string `json:"key"`
-	Limit string `json:"limit"`
-	Cost  int64  `json:"cost"`
+	Key   string      `json:"key"`
+	Limit string      `json:"limit"`
+	Cost  json.Number `json:"cost"` // a number, or a string with one
 }
 
 // A checkAnswer is the result of a test check.
@@ -131,7 +130,7 @@ func (c *Console) serveKey(w http.ResponseWriter, r *http.Request) {
 			a.Silent = append(a.Silent, reports[i].Node)
 		}
 	}
-	c.writeJSON(w, r, http.StatusOK, a)
+	c.writeJSON(w, r, http.StatusOK, aboutKey{q.Key, a})
 }
 
 // serveCheck checks a key as a client would.
@@ -140,7 +139,7 @@ func (c *Console) serveCheck(w http.ResponseWriter, r *http.Request) {
 	if !readRequest(w, r, &q) {
 		return
 	}
-	limit, err := bucket.ParseLimit(q.Limit)
+	check, err := q.parse()
 	if err != nil {
 		writeError(w, r, err)
 		return
@@ -148,16 +147,16 @@ func (c *Console) serveCheck(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), checkWait)
 	defer cancel()
 	began := time.Now()
-	d, err := c.config.Node.Check(ctx, bucket.Request{Key: q.Key, Limit: limit, Cost: q.Cost})
+	d, err := c.config.Node.Check(ctx, check)
 	if err != nil {
 		writeError(w, r, err)
 		return
 	}
 	c.config.Logger.Info("a test check was made in the console", "peer", d.Node, "took", time.Since(began))
-	c.writeJSON(w, r, http.StatusOK, checkAnswer{
-		Allowed: d.Allowed, Limit: limit.String(), Cost: q.Cost, Remaining: d.Remaining, Retry: d.RetryAfter, Reset: d.ResetAfter,
+	c.writeJSON(w, r, http.StatusOK, aboutKey{q.Key, checkAnswer{
+		Allowed: d.Allowed, Limit: check.Limit.String(), Cost: check.Cost, Remaining: d.Remaining, Retry: d.RetryAfter, Reset: d.ResetAfter,
 		Node: d.Node, Source: d.Source.String(), Degraded: d.Degraded, Took: time.Since(began),
-	})
+	}})
 }
 
 // writeJSON answers with data.

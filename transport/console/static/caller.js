@@ -1,6 +1,6 @@
 // The page of one caller: each limit with what is left of it, the last refusals, and all that admins have changed.
 
-import { el, num, sentence, visible } from "./format.js";
+import { brief, el, exact, num, sentence, visible } from "./format.js";
 import { get } from "./stream.js";
 import { amountOf, openChange } from "./change.js";
 import { keyTable, openCreate } from "./apikeys.js";
@@ -74,13 +74,14 @@ function figures(b) {
   if (b.amount === "deny") return el("div", null, el("span", { class: "health", "data-tone": "bad" }, "Blocked"));
   if (b.amount === "unlimited") return el("div", null, el("span", { class: "health", "data-tone": "good" }, "Not counted"));
   const figure = (name, value) => el("div", null, el("dt", null, name), el("dd", null, value));
+  const amount = (name, n) => figure(name, el("span", { title: exact(n) }, brief(n)));
   return el("div", { class: "figures" },
-    el("p", { class: "left", "data-tone": toneOf(b) }, el("strong", null, num(b.left)), ` of ${num(b.size)} ${unit(b.unit)} left`), level(b),
-    el("dl", null, figure("Spent", num(b.spent)), figure("Reserved", num(b.reserved)), b.resets && figure("Resets", distance(b.resets))));
+    el("p", { class: "left", "data-tone": toneOf(b) }, el("strong", { title: exact(b.left) }, brief(b.left)), ` of ${brief(b.size)} ${b.unit === "usd" ? "" : `${unit(b.unit)} `}left`), level(b),
+    el("dl", null, amount("Spent", b.spent), amount("Reserved", b.reserved), b.resets && figure("Resets", distance(b.resets))));
 }
 
 function refusalTable(refusals) {
   return table(["When", "Limit", "Reason", ">Needed", ">Left", ">Times", "At node"], refusals.map((r) => [
-    distance(r.at), [el("b", null, visible(r.limit)), parts(r.parts)], sentence(r.reason), num(r.needed), num(r.left), num(r.count), visible(r.node),
+    distance(r.at), [el("b", null, visible(r.limit)), parts(r.parts)], sentence(r.reason), exact(r.needed), exact(r.left), num(r.count), visible(r.node),
   ]), "No node remembers a refusal of this caller.");
 }

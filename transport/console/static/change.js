@@ -1,6 +1,6 @@
 // The forms that change a limit for some callers.
 
-import { el, visible } from "./format.js";
+import { el, exact, visible } from "./format.js";
 import { ask } from "./stream.js";
 import { field, openForm, whyField } from "./form.js";
 import { isQuota, notes, parts, partsOf, unit } from "./pieces.js";
@@ -67,10 +67,10 @@ export function openChange(targets, kind) {
 
 /** typedFields returns the fields that a kind of change may ask for, by name. */
 function typedFields(kind, target, grantID, until) {
-  const example = target.amounts.find((a) => a !== "deny" && a !== "unlimited") || "100/m";
+  const example = target.amounts.find((a) => a !== "deny" && a !== "unlimited") || "100/m", isMoney = target.unit === "usd";
   return {
     amount: kind === "grant"
-      ? field(`More ${unit(target.unit)}`, { name: "amount", required: true, inputmode: "numeric" }, "A whole number")
+      ? field(`More ${unit(target.unit)}`, { name: "amount", required: true, inputmode: isMoney ? "decimal" : "numeric" }, isMoney ? "Such as 20 or 0.25" : "A whole number")
       : field("Amount", { name: "amount", required: true }, `Such as ${example}`),
     id: field("ID", { name: "id", placeholder: grantID }, "Such as a ticket. Each ID counts once."),
     until: field("Until", { name: "until", value: until, placeholder: kind === "grant" ? "end of this period" : "never" }, "7d, 12h, YYYY-MM-DD, or never"),
@@ -105,8 +105,8 @@ export function openRemove(o) {
   });
 }
 
-/** amountOf writes the amount of an override or a grant. */
-export function amountOf(o) { return o.action === "grant" ? `+${BigInt(o.amount).toLocaleString("en-US")}` : o.amount; }
+/** amountOf writes the amount of an override or a grant. Only money has a point. */
+export function amountOf(o) { return o.action === "grant" ? `+${exact(o.amount.includes(".") ? o.amount : BigInt(o.amount))}` : o.amount; }
 
 /** firstKind returns the kind of change that a form for these amounts begins with. */
 export function firstKind(amounts) { return amounts.some(isQuota) ? "grant" : "set"; }

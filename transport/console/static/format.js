@@ -29,6 +29,16 @@ const whole = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
 /** num writes a whole number. */
 export function num(n) { return whole.format(n || 0); }
 
+/** exact writes a figure of the node: a whole number, or money, which is a string of dollars. Money is never rounded by a Number. */
+export function exact(n) {
+  if (typeof n !== "string") return num(n);
+  const [, sign, dollars, rest] = /^(-?)(\d*)(.*)$/s.exec(n);
+  return `${sign}$${whole.format(BigInt(dollars))}${rest}`;
+}
+
+/** brief is exact, but cuts money of a dollar or more after the cents. */
+export function brief(n) { return exact(typeof n === "string" ? n.replace(/^(-?[1-9]\d*\.\d\d)\d+$/, "$1") : n); }
+
 /** rate writes how many a second, with as many digits as tell something. */
 export function rate(n) {
   if (!(n > 0)) return "0";

@@ -1,6 +1,6 @@
 // One key: where it lives, how full its bucket is, who has leases and denials of it, and each decision while the page looks.
 
-import { el, svg, num, span, clock, hue, color, visible } from "./format.js";
+import { el, svg, brief, exact, num, span, clock, hue, color, visible } from "./format.js";
 import { ask } from "./stream.js";
 import { callerLink } from "./pieces.js";
 
@@ -90,12 +90,12 @@ export class Inspector {
   }
 
   bucket(b, holder, place) {
-    const share = b ? Math.max(0, Math.min(1, b.level / Math.max(1, b.burst))) : 0, high = 64 * share;
-    const pot = svg("svg", { viewBox: "0 0 90 90", role: "img", "aria-label": b ? `${num(b.level)} of ${num(b.burst)} tokens` : "no bucket" },
+    const share = b ? Math.max(0, Math.min(1, b.level / (Number(b.burst) || 1))) : 0, high = 64 * share;
+    const pot = svg("svg", { viewBox: "0 0 90 90", role: "img", "aria-label": b ? `${brief(b.level)} of ${tokens(b.burst)}` : "no bucket" },
       svg("defs", null, svg("clipPath", { id: "potclip" }, svg("path", { d: "M12 14L78 14L66 80L24 80Z" }))),
       svg("rect", { class: "lvl", x: 8, width: 74, y: 80 - high, height: high, "clip-path": "url(#potclip)" }), svg("path", { class: "pot", d: "M12 12L78 12L66 80L24 80Z" }));
     const lines = b
-      ? [el("p", null, el("strong", null, `${num(b.level)} of ${num(b.burst)}`), " tokens"), el("p", null, b.limit + (b.full_ns >= 9e18 ? ", never refills" : b.full_ns ? `, full in ${span(b.full_ns)}` : "")), b.lent > 0 && el("p", null, `${num(b.lent)} lent to others for ${span(b.lent_ns)}`)]
+      ? [el("p", null, el("strong", null, `${brief(b.level)} of ${brief(b.burst)}`), typeof b.level === "string" ? " left" : " tokens"), el("p", null, b.limit + (b.full_ns >= 9e18 ? ", never refills" : b.full_ns ? `, full in ${span(b.full_ns)}` : "")), b.lent > 0 && el("p", null, `${brief(b.lent)} lent to others for ${span(b.lent_ns)}`)]
       : [el("p", null, el("strong", null, holder ? "No bucket" : "Unknown")), el("p", null, holder ? "Nobody has asked for exactly this key, or its bucket is full again." : "No member holds it at the moment.")];
     return el("div", { class: "bucket" }, pot, el("div", null, lines, el("p", null, `term ${num(place.term)}`)));
   }
@@ -111,7 +111,7 @@ export class Inspector {
   facts(all, silent) {
     const lines = [];
     for (const [id, k] of all) {
-      if (k.lease) lines.push(el("li", null, el("b", null, id), ` has a lease: ${num(k.lease.left)} tokens for ${span(k.lease.left_ns)}, ${num(k.lease.spends)} checks admitted by it`));
+      if (k.lease) lines.push(el("li", null, el("b", null, id), ` has a lease: ${tokens(k.lease.left)} for ${span(k.lease.left_ns)}, ${num(k.lease.spends)} checks admitted by it`));
       if (k.denial) lines.push(el("li", null, el("b", null, id), ` repeats a denial of ${k.denial.limit} for ${span(k.denial.left_ns)} more`));
       if (k.replica) lines.push(el("li", null, el("b", null, id), " keeps the replica"));
     }
@@ -121,7 +121,7 @@ export class Inspector {
 
   trial() {
     this.limitInput = el("input", { placeholder: "100/s burst 200", autocomplete: "off", spellcheck: "false", required: true });
-    this.cost = el("input", { type: "number", min: 0, max: Number.MAX_SAFE_INTEGER, value: 1, inputmode: "numeric" });
+    this.cost = el("input", { type: "number", min: 0, max: Number.MAX_SAFE_INTEGER, step: "any", value: 1, inputmode: "decimal" });
     this.result = el("p", { class: "out", role: "status" });
     return el("form", { class: "try", on: { submit: (e) => { e.preventDefault(); this.check(); } } },
       el("label", null, "Limit", this.limitInput), el("label", null, "Cost", this.cost), el("button", { title: "Takes the tokens, as a client's check does" }, "Test check"), this.result);
@@ -129,8 +129,8 @@ export class Inspector {
 
   async check() {
     try {
-      const d = await ask("console/check", { key: this.key, limit: this.limitInput.value, cost: Number(this.cost.value) });
-      const more = d.allowed ? (d.degraded ? "level unknown" : `${num(d.remaining)} left`) : d.retry_ns >= 9e18 ? "waiting does not help" : `again in ${span(d.retry_ns)}`;
+      const d = await ask("console/check", { key: this.key, limit: this.limitInput.value, cost: this.cost.value.replace(/^0*(?=\d)/, "").replace(/^(?=\.|$)/, "0") });
+      const more = d.allowed ? (d.degraded ? "level unknown" : `${exact(d.remaining)} left`) : d.retry_ns >= 9e18 ? "waiting does not help" : `again in ${span(d.retry_ns)}`;
       this.result.replaceChildren(verdict(d), ` ${more}. Decided by ${d.node} (${sources[d.source] || d.source}) in ${span(d.took_ns)}.`);
       this.wake?.();
     } catch (e) { this.result.replaceChildren(el("span", { class: "err" }, e.message)); }
@@ -138,13 +138,16 @@ export class Inspector {
 
   list() {
     const rows = this.history.map((s) => el("tr", null, el("td", null, clock(s.t)), el("td", null, verdict({ ...s, degraded: s.source === "degraded" })),
-      el("td", { class: "n" }, num(s.cost)), el("td", { class: "n" }, num(s.remaining)), el("td", null, sources[s.source] || s.source),
+      el("td", { class: "n" }, exact(s.cost)), el("td", { class: "n" }, exact(s.remaining)), el("td", null, sources[s.source] || s.source),
       el("td", null, el("span", { class: "who" }, color(el("span", { class: "dot" }), hue(s.node)), s.node))));
     if (!rows.length) return el("p", { class: "empty" }, "No decision on ", el("span", { class: "mono" }, visible(this.key)), " since you began to watch it.");
     return el("div", { class: "seen", tabindex: "0", role: "region", "aria-label": "Decisions since you began to watch" }, el("table", null,
       el("thead", null, el("tr", null, ["Time", "Decision", "Cost", "Left", "By", "Asked at"].map((h, i) => el("th", { scope: "col", class: i === 2 || i === 3 ? "n" : null }, h)))), el("tbody", null, rows)));
   }
 }
+
+/** tokens writes a number of tokens, or money. */
+function tokens(n) { return typeof n === "string" ? brief(n) : `${num(n)} tokens`; }
 
 function cell(name, value) { return el("div", null, el("dt", null, name), el("dd", { title: String(value ?? "") }, value === "" || value === undefined ? "–" : value)); }
 

@@ -1,6 +1,6 @@
 // The first view: each limit with its traffic, its refusals and the callers that are nearest to it.
 
-import { el, num, visible } from "./format.js";
+import { brief, el, num, visible } from "./format.js";
 import { get } from "./stream.js";
 import { firstKind, openChange } from "./change.js";
 import { button, callerOf, card, gaps, href, level, table, unit } from "./pieces.js";
@@ -31,7 +31,7 @@ function row(l, rights) {
 }
 
 /** @param {import("./pieces.js").Bucket} b */
-function nearRow(b) { return el("li", null, callerOf(b.parts), level(b), el("span", { class: "note n" }, b.amount === "deny" ? "blocked" : `${num(b.left)} left`)); }
+function nearRow(b) { return el("li", null, callerOf(b.parts), level(b), el("span", { class: "note n" }, b.amount === "deny" ? "blocked" : `${brief(b.left)} left`)); }
 
 /** openFor opens the form for a change of one of the limits in an answer of GET /limits. */
 export function openFor(all) {

@@ -1,9 +1,11 @@
 // The small elements that the views of callers share.
 
-import { el, svg, num, date, span, sentence, visible } from "./format.js";
+import { el, svg, brief, date, span, sentence, visible } from "./format.js";
 import { queryOf } from "./stream.js";
 
 /** @typedef {{name: string, value: string}} Part one part of a key */
+
+/** @typedef {number | string} Figure a whole number, or a string of dollars */
 
 /**
  * @typedef {object} Bucket an entry of "limits" in the answer of GET /usage
@@ -11,10 +13,10 @@ import { queryOf } from "./stream.js";
  * @property {string} unit
  * @property {Part[] | null} parts
  * @property {string} amount
- * @property {number} size 0 if amount is deny or unlimited
- * @property {number} spent
- * @property {number} reserved
- * @property {number} left
+ * @property {Figure} size 0 if amount is deny or unlimited
+ * @property {Figure} spent
+ * @property {Figure} reserved
+ * @property {Figure} left
  */
 
 /** href returns the address of a view. */
@@ -51,7 +53,7 @@ export function callerOf(list) {
 }
 
 /** unit writes what a limit counts. */
-export function unit(name) { return name === "llm_tokens" ? "tokens" : name; }
+export function unit(name) { return { llm_tokens: "tokens", usd: "dollars" }[name] || name; }
 
 /** isQuota reports whether an amount is a quota, to which a grant can add. */
 export function isQuota(amount) { return amount.startsWith("quota"); }
@@ -62,7 +64,7 @@ export function isQuota(amount) { return amount.startsWith("quota"); }
  */
 export function level(b) {
   const share = (n) => (b.size > 0 ? Math.max(0, Math.min(100, (100 * n) / b.size)) : 0), left = share(b.left);
-  return el("span", { class: "level", "data-tone": toneOf(b) }, svg("svg", { role: "img", "aria-label": `${num(b.left)} of ${num(b.size)} left` },
+  return el("span", { class: "level", "data-tone": toneOf(b) }, svg("svg", { role: "img", "aria-label": `${brief(b.left)} of ${brief(b.size)} left` },
     svg("rect", { width: `${left.toFixed(2)}%`, height: "100%" }),
     svg("rect", { class: "reserved", x: `${left.toFixed(2)}%`, width: `${share(b.reserved).toFixed(2)}%`, height: "100%" })));
 }

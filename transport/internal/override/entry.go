@@ -14,7 +14,7 @@ import (
 // Nodes save and exchange the following form. Numbers are unsigned varints, and a string has its length before it.
 //
 //	key    the byte o; the limit's name; one string with the sorted names of the selector; their values; the ID of a grant
-//	value  Tokens, Per, Burst, Queue, Window and Zone of the amount; who; why
+//	value  moneyMark if the amount is money; Tokens, Per, Burst, Queue, Window and Zone of the amount; who; why
 //
 // So the entries of a limit that select by the same names follow each other, and the grants of a selector follow its override.
 // Readers ignore what follows the fields of a value.
@@ -27,6 +27,9 @@ const (
 
 	// pastValues is greater than the beginning of every string of at most MaxText bytes.
 	pastValues = "\xff\xff"
+
+	// moneyMark is a number that is out of range. So a release without money skips the entry, and does not read its amount as tokens.
+	moneyMark = "\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"
 )
 
 // An Entry is an override, or a grant.
@@ -37,6 +40,9 @@ type Entry struct {
 
 	// Amount replaces the configured amount, and the zero Limit means unlimited. A grant has its tokens in Burst.
 	Amount bucket.Limit
+
+	// IsMoney is true if the numbers in Amount are money. It is false for deny and unlimited, which have no numbers.
+	IsMoney bool
 
 	Who, Why string
 	At       time.Time // of the change; Encode ignores it
@@ -63,6 +69,9 @@ func (e *Entry) Key() string {
 // Encode returns e as an entry of the ledger.
 func (e *Entry) Encode() ledger.Entry {
 	var b []byte
+	if e.IsMoney {
+		b = append(b, moneyMark...)
+	}
 	l := &e.Amount
 	for _, n := range [...]int64{l.Tokens, int64(l.Per), l.Burst, l.Queue, int64(l.Window)} {
 		b = binary.AppendUvarint(b, uint64(n))
@@ -83,7 +92,8 @@ func Decode(e ledger.Entry) (read Entry, ok bool) {
 	for names.text != "" && !names.isBad {
 		read.Selector = append(read.Selector, keyparts.Part{Name: names.string(), Value: key.string()})
 	}
-	read.ID, read.Amount, read.Who, read.Why = key.text, value.limit(), value.string(), value.string()
+	read.Amount, read.IsMoney = value.amount()
+	read.ID, read.Who, read.Why = key.text, value.string(), value.string()
 	read.At = time.Unix(0, e.Stamp).UTC()
 	if e.Until != 0 {
 		read.Until = time.Unix(0, e.Until).UTC()
@@ -122,8 +132,9 @@ func (r *reader) string() (s string) {
 	return s
 }
 
-func (r *reader) limit() bucket.Limit {
+func (r *reader) amount() (_ bucket.Limit, isMoney bool) {
+	r.text, isMoney = strings.CutPrefix(r.text, moneyMark)
 	return bucket.Limit{
 		Tokens: r.number(), Per: time.Duration(r.number()), Burst: r.number(), Queue: r.number(), Window: bucket.Window(r.number()), Zone: r.string(),
-	}
+	}, isMoney
 }

@@ -60,6 +60,9 @@ type Bucket struct {
 
 	// Takes reports whether the limit can have an amount. Other overrides do not count: the limit's unit may have changed. Default: all.
 	Takes func(bucket.Limit) bool
+
+	// IsMoney is true if the limit counts money. Entries whose numbers are of the other kind do not count.
+	IsMoney bool
 }
 
 // Amount returns the amount of b at now, in ns since the Unix epoch. The zero Limit means unlimited.
@@ -82,13 +85,13 @@ type Explanation struct {
 func (s Set) Explain(now int64, b Bucket) (x Explanation) {
 	total := sum{base: b.Configured}
 	for by, e := range s.selecting(now, b.Parts) {
-		wins := total.add(&b, by, &e)
+		counts := total.add(&b, by, &e)
 		switch read, ok := Decode(e); {
-		case !ok:
-		case wins:
-			x.Override = &read
+		case !ok, !counts:
 		case read.IsGrant():
 			x.Grants = append(x.Grants, read)
+		default:
+			x.Override = &read
 		}
 	}
 	if x.Amount = total.amount(); !IsQuota(x.Amount) {
@@ -115,14 +118,15 @@ type match struct {
 	namesCaller bool // the selector has a tier or an ID
 }
 
-// add adds e, which selects b. It reports whether e is the best override so far.
-func (s *sum) add(b *Bucket, by match, e *ledger.Entry) (wins bool) {
+// add adds e, which selects b. It reports whether e is a grant that counts, or the best override so far.
+func (s *sum) add(b *Bucket, by match, e *ledger.Entry) (counts bool) {
 	r := reader{text: e.Value}
-	amount := r.limit()
+	amount, isMoney := r.amount()
 	switch {
-	case r.isBad:
+	case r.isBad, amount.Burst > 0 && isMoney != b.IsMoney:
 	case by.rank == 0:
 		s.granted = min(s.granted+amount.Burst, bucket.MaxQuota)
+		return true
 	case b.Takes != nil && !b.Takes(amount):
 	case b.IsOfTier && b.Configured.Window == bucket.DenyAll && !by.namesCaller:
 	case by.rank > s.rank, by.rank == s.rank && amount.IsStricter(s.base):

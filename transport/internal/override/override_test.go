@@ -47,6 +47,9 @@ func modelAmount(all map[string]Entry, now time.Time, b Bucket) bucket.Limit {
 		if e.Limit != "a" || slices.ContainsFunc(e.Selector, lacks) || !e.Until.IsZero() && !e.Until.After(now) {
 			continue
 		}
+		if e.Amount.Burst > 0 && e.IsMoney != b.IsMoney {
+			continue
+		}
 		if e.IsGrant() {
 			granted += e.Amount.Burst
 			continue
@@ -81,6 +84,7 @@ func TestAmountIsThatOfTheModel(t *testing.T) {
 			if e.IsGrant() {
 				e.Amount = bucket.Limit{Burst: 1 << i}
 			}
+			e.IsMoney = e.Amount.Burst > 0 && rapid.Bool().Draw(t, "money")
 			stored := e.Encode()
 			stored.Stamp = e.At.UnixNano()
 			if read, ok := Decode(stored); !ok || !cmp.Equal(read, e) {
@@ -95,7 +99,7 @@ func TestAmountIsThatOfTheModel(t *testing.T) {
 		}
 		parts, configured := drawParts(t), rapid.SampledFrom(amounts()).Draw(t, "configured")
 		unfit := rapid.SampledFrom(amounts()).Draw(t, "unfit")
-		b := Bucket{parts, configured, rapid.Bool().Draw(t, "of tier"), func(l bucket.Limit) bool { return l != unfit }}
+		b := Bucket{parts, configured, rapid.Bool().Draw(t, "of tier"), func(l bucket.Limit) bool { return l != unfit }, rapid.Bool().Draw(t, "counts money")}
 		want := modelAmount(all, now, b)
 		if got := Of(m.View(), "a").Amount(now.UnixNano(), b); got != want {
 			t.Errorf("Amount is %v, want %v", got, want)

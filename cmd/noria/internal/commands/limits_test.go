@@ -227,3 +227,22 @@ func TestRawKeys(t *testing.T) {
 		}
 	}
 }
+
+// The commands take and print dollars. An export of money can be imported, and an export of tokens is not taken for money.
+func TestDeskInDollars(t *testing.T) {
+	t.Parallel()
+	_, ready := serveNode(t, "--members-dir", "off", "--http", "127.0.0.1:0", "--config", deskFile(t, "prices: {file: "+deskFile(t, "m: {input: 1, output: 2}")+`}
+limits: {calls: {unit: usd, key: identity.id, limit: quota 5000}}
+routes: {r: {kind: openai, upstreams: ['http://127.0.0.1:1'], limits: [calls], llm: {reserve: strict}}}`))
+	dollars, requests := supportDesk{t, ready}, newSupportDesk(t)
+	dollars.shows("limits|grant|calls|--for|identity.id=ann|0.125|--id|t-1", "by grant t-1 of 0.125", "quota 5000.125|policy + 1 grant|$0.00|$0.00|$5,000.125")
+	exported, _ := dollars.run(cli.StatusFine, "limits|export")
+	dollars.shows("limits|import|"+deskFile(t, exported), "0 changed, 1 unchanged")
+	requests.run(cli.StatusUsage, "limits|import|"+deskFile(t, exported))
+
+	requests.shows("limits|set|calls|--for|identity.id=ann|quota 50000")
+	exported, _ = requests.run(cli.StatusFine, "limits|export")
+	if _, errs := dollars.run(cli.StatusUsage, "limits|import|"+deskFile(t, exported)); !strings.Contains(errs, "want dollars with a point") {
+		t.Errorf("the import of requests as money ends with %q", errs)
+	}
+}

@@ -23,7 +23,7 @@ func newSet(p *cli.Process) *cobra.Command {
 		Use:   "set LIMIT --for PART=VALUE AMOUNT",
 		Short: "Give some callers another amount of a limit",
 		Long: `Replaces the amount of a limit for the callers that --for selects. AMOUNT is a limit such as "quota 50000 per day", deny to
-block them, or unlimited to lift the limit. Their usage so far still counts.`,
+block them, or unlimited to lift the limit. Their usage so far still counts. A limit of usd takes dollars.`,
 		Example: `  noria limits set tokens --for identity.id=ann "quota 50000 per day" --until 7d --why launch
   noria limits set requests --for tier=free 30/m
   noria limits set requests --for client.ip=203.0.113.7 deny --until 12h`,
@@ -38,10 +38,11 @@ func newGrant(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "grant LIMIT --for PART=VALUE AMOUNT --id ID",
 		Short: "Add to the quota of some callers, once for each id",
-		Long: `Adds AMOUNT, a whole number, to the quota of the callers that --for selects. A grant with the same --id counts once, so the
-command may be repeated.`,
+		Long: `Adds AMOUNT to the quota of the callers that --for selects. AMOUNT is a whole number, or dollars for a limit of usd. A grant with
+the same --id counts once, so the command may be repeated.`,
 		Example: `  noria limits grant tokens --for identity.id=ann 20000 --id ticket-123
-  noria limits grant tokens --for identity.org=acme 500000 --id ticket-124 --until 7d`,
+  noria limits grant tokens --for identity.org=acme 500000 --id ticket-124 --until 7d
+  noria limits grant credit --for identity.org=acme 49.50 --id invoice-17`,
 		Args: cli.Exactly("LIMIT", "AMOUNT"),
 	}
 	c := newChanger(p, cmd, callers.Grant)

@@ -9,10 +9,12 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/callers"
@@ -105,6 +107,9 @@ It sends %s changes at a time, which are made together or not at all.`, cli.Coun
 		if err != nil {
 			return cli.Usagef("%s: %s", cli.Printable(args[0]), cli.Printable(err.Error()))
 		}
+		if err := c.checkDollars(cmd.Context(), changes); err != nil {
+			return err
+		}
 		r, err := c.importChanges(cmd.Context(), changes)
 		if c.warnOfEach(r.Warnings); err != nil {
 			return err
@@ -149,6 +154,26 @@ func readChanges(stdin io.Reader, path string) ([]callers.Change, error) {
 		return nil, fmt.Errorf(`%w; want what "noria limits export" prints`, err)
 	}
 	return q.Changes, nil
+}
+
+// checkDollars returns an error if changes have an amount without a point for a limit of usd. An export has a point in all money, so
+// such an amount may count tokens. Limits of other units refuse a point themselves.
+func (c *client) checkDollars(ctx context.Context, changes []callers.Change) error {
+	var o callers.Overview
+	if err := c.get(ctx, adminapi.PathLimits, nil, &o); err != nil {
+		return err
+	}
+	isMoney := map[string]bool{}
+	for i := range o.Limits {
+		isMoney[o.Limits[i].Limit] = o.Limits[i].Unit == policy.USD.String()
+	}
+	for i := range changes {
+		if q := &changes[i]; isMoney[q.Limit] && strings.ContainsAny(q.Amount, "0123456789") && !strings.Contains(q.Amount, ".") {
+			return cli.Usagef("%s has the amount %q, which may be of another unit than usd; want dollars with a point, such as 20.00",
+				cli.Printable(entryName(q.Limit, q.For, q.ID)), q.Amount)
+		}
+	}
+	return nil
 }
 
 // importChanges makes changes in batches. With an error, it returns the result of the batches before.

@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/callers"
@@ -71,7 +73,7 @@ func writeUsage(w io.Writer, u *callers.Usage, now time.Time) {
 	rows := []string{cli.Row("WHEN", "CALLER", "LIMIT", "FOR", "COUNT", "NEEDED", "LEFT", "REASON")}
 	for _, r := range u.Refusals {
 		rows = append(rows, cli.Row(moment(&r.At, ""), cell(r.Caller), cell(r.Limit), cell(keyparts.Join(r.Parts)),
-			cli.Count(r.Count), cli.Count(r.Needed), cli.Count(r.Left), cell(r.Reason)))
+			cli.Count(r.Count), figure(r.Unit, r.Needed), figure(r.Unit, r.Left), cell(r.Reason)))
 	}
 	cli.Table(w, rows...)
 }
@@ -97,13 +99,25 @@ func writeBuckets(w io.Writer, all []callers.LimitUsage, now time.Time) {
 		if len(u.Grants) > 0 {
 			from += " + " + cli.Plural(len(u.Grants), "grant")
 		}
-		level := cli.Row(cli.Count(u.Spent), cli.Count(u.Reserved), cli.Count(u.Left), resetText(u, now))
+		level := cli.Row(figure(u.Unit, u.Spent), figure(u.Unit, u.Reserved), figure(u.Unit, u.Left), resetText(u, now))
 		if u.Amount == "unlimited" { // nothing is counted
 			level = cli.Row("-", "-", "-", "-")
 		}
 		rows = append(rows, cli.Row(limitText(u.Limit, u.Shadow), cell(keyparts.Join(u.Parts)), cell(u.Amount), from, level))
 	}
 	cli.Table(w, rows...)
+}
+
+// figure returns n of the named unit for people: 1,500, or $1,500.25 for money.
+func figure(unit string, n int64) string {
+	if unit != policy.USD.String() {
+		return cli.Count(n)
+	}
+	sign := "$"
+	if n < 0 {
+		sign, n = "-$", -n
+	}
+	return sign + cli.Count(n/money.One) + strings.TrimPrefix(money.Format(n%money.One), "0")
 }
 
 // limitText returns the name of a limit, with a note if the limit refuses nothing.
