@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -37,8 +39,9 @@ func (c changer) spend(cost int64, id string) bool {
 	c.t.Helper()
 	var q admit.Request
 	v := c.rules.Current()
-	q.Begin(v, v.Policy.Routes[0], policy.Attributes{Caller: &policy.Caller{ID: "ann", Org: "acme"}, Model: "m"})
-	if err := q.Resolve(c.t.Context()); err != nil {
+	err := q.Identify(v, v.Policy.Routes[0], policy.Attributes{}, httptest.NewRequestWithContext(c.t.Context(), http.MethodPost, "/", nil))
+	q.Attributes.Caller = &policy.Caller{ID: "ann", Org: "acme"}
+	if err = errors.Join(err, q.Resolve(c.t.Context())); err != nil {
 		c.t.Fatal(err)
 	}
 	r := q.Verdict.Limits[0].Request
