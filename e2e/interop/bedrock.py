@@ -3,7 +3,8 @@
     python3 bedrock.py FOLDER URL CA KEY MODEL...
 
 FOLDER has the packages of requirements-bedrock.txt, and the file CA has the authority of the gateway's certificate.
-The program calls each model in turn, and prints a JSON list of the results.
+The program calls each model in turn, and prints a JSON list of the results. A model whose name ends in ".long" is
+called with a stream.
 """
 
 from __future__ import annotations
@@ -30,6 +31,17 @@ def converse(client: Any, model: str) -> dict[str, Any]:
     return {"status": answer["ResponseMetadata"]["HTTPStatusCode"]}
 
 
+def converse_stream(client: Any, model: str) -> dict[str, str]:
+    """Returns the text of a stream, and the message of the exception that ends it."""
+    text = ""
+    try:
+        for event in client.converse_stream(modelId=model, messages=[{"role": "user", "content": [{"text": "Hi"}]}])["stream"]:
+            text += event["contentBlockDelta"]["delta"]["text"]
+    except ClientError as error:
+        return {"text": text, "message": error.response["Error"]["Message"]}
+    return {"text": text}
+
+
 def main() -> None:
     url, ca, key, *models = sys.argv[2:]
     # The SDK must not use the user's settings or credentials, nor contact anything but the gateway.
@@ -40,7 +52,7 @@ def main() -> None:
     )
     config = Config(retries={"total_max_attempts": 1}, proxies={})
     client = boto3.client("bedrock-runtime", region_name="us-east-1", endpoint_url=url, verify=ca, config=config)
-    print(json.dumps([converse(client, model) for model in models]))
+    print(json.dumps([(converse_stream if model.endswith(".long") else converse)(client, model) for model in models]))
 
 
 if __name__ == "__main__":

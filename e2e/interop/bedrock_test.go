@@ -20,12 +20,18 @@ routes:
   bedrock: {kind: openai, path: /, upstreams: "%[2]s", limits: [calls, models]}
 `
 
+// findBedrock is findPython for Amazon's SDK.
+func findBedrock(t *testing.T) (python, folder string) {
+	t.Helper()
+	const list = "requirements-bedrock.txt"
+	python = findPip(t)
+	return python, install(t, "bedrock", []string{list}, func(folder string) { runWithin(t, installHang, python, pipInstall(folder, list, "--no-compile")...) })
+}
+
 // Amazon's SDK raises the gateway's refusals as Bedrock's own exceptions, with the gateway's messages.
 func TestBedrockRefusals(t *testing.T) {
 	t.Parallel()
-	const list = "requirements-bedrock.txt"
-	python := findPip(t)
-	folder := install(t, "bedrock", []string{list}, func(folder string) { runWithin(t, installHang, python, pipInstall(folder, list, "--no-compile")...) })
+	python, folder := findBedrock(t)
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = io.WriteString(w, `{"output":{"message":{"role":"assistant","content":[{"text":"Hello"}]}},"stopReason":"end_turn"}`)

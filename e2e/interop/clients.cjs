@@ -1,9 +1,9 @@
 // Makes all calls of the test with one client library for JavaScript.
 //
-//   node clients.cjs FOLDER URL CLIENT
+//   node clients.cjs FOLDER URL CLIENT [long]
 //
 // FOLDER has node_modules, and URL is the gateway's. The program prints the results as one JSON object. clients.py does the same
-// for Python.
+// for Python. With "long" it only reads one long stream, and prints its text and the error that ends it.
 // @ts-check
 "use strict";
 
@@ -20,7 +20,7 @@ const path = require("node:path");
  * @property {boolean} [neverRetries] whether the library leaves retries to its user
  */
 
-const [folder, url, name] = process.argv.slice(2);
+const [folder, url, name, mode] = process.argv.slice(2);
 const load = createRequire(path.join(folder, "package.json"));
 
 const prompt = "How high is the water?";
@@ -77,7 +77,12 @@ const clients = {
     const openai = createOpenAI({ apiKey: name, baseURL: `${url}/v1` });
     return {
       answer: async (model) => (await generateText({ model: openai(model), prompt, maxRetries })).text,
-      stream: (model, abortSignal) => streamText({ model: openai(model), prompt, maxRetries, abortSignal }).textStream,
+      async *stream(model, abortSignal) {
+        for await (const part of streamText({ model: openai(model), prompt, maxRetries, abortSignal, onError() {} }).fullStream) {
+          if (part.type === "text-delta") yield part.text;
+          if (part.type === "error") throw new Error(part.error.message ?? part.error.error.message);
+        }
+      },
       async tool(model) {
         const tools = { [definition.name]: tool({ description: definition.description, inputSchema: jsonSchema(schema) }) };
         const { toolName, input } = (await generateText({ model: openai(model), prompt, maxRetries, tools })).toolCalls[0];
@@ -163,8 +168,23 @@ async function refusal(client) {
   }
 }
 
+/**
+ * untilError returns the text of a stream, and the message of the error that ends it.
+ * @param {Client} client
+ */
+async function untilError(client) {
+  let text = "";
+  try {
+    for await (const piece of client.stream(`${name}.${mode}`)) text += piece ?? "";
+  } catch (e) {
+    return { text, message: /** @type {Error} */ (e).message };
+  }
+  return { text };
+}
+
 async function main() {
   const client = clients[name]();
+  if (mode) return untilError(client);
   const outcome = {
     answer: await client.answer(name),
     stream: await all(client),

@@ -1,8 +1,9 @@
 """Makes all calls of the test with one client library for Python.
 
-    python3 clients.py FOLDER URL CLIENT
+    python3 clients.py FOLDER URL CLIENT [long]
 
 FOLDER has the packages of requirements.txt, and URL is the gateway's. The program prints the results as one JSON object.
+With "long" it only reads one long stream, and prints its text and the error that ends it.
 clients.cjs does the same for JavaScript.
 """
 
@@ -171,8 +172,22 @@ def refusal(client: Client, model: str) -> dict[str, Any]:
         return {"status": getattr(e, "status_code", None) or getattr(e, "code", None), "message": str(e)}
 
 
-def main(url: str, name: str) -> None:
+def until_error(client: Client, model: str) -> dict[str, str]:
+    """Returns the text of a stream, and the message of the error that ends it."""
+    text = ""
+    try:
+        for piece in client.stream(model):
+            text += piece
+    except Exception as e:
+        return {"text": text, "message": str(e)}
+    return {"text": text}
+
+
+def main(url: str, name: str, mode: str = "") -> None:
     client = CLIENTS[name](url, name)
+    if mode:
+        json.dump(until_error(client, f"{name}.{mode}"), sys.stdout)
+        return
     tool, given = client.tool(name)
     outcome = {
         "answer": client.answer(name),

@@ -59,6 +59,10 @@ func findNode(t *testing.T) node {
 		t.Skip("Node.js is not installed: install node and npm to test what users of the SDKs see; CI has them")
 	}
 	folder := install(t, "sdks", []string{"package.json", "package-lock.json"}, func(folder string) {
+		folder, err := filepath.EvalSymlinks(folder) // npm takes a prefix behind a link for a dependency
+		if err != nil {
+			t.Fatal(err)
+		}
 		runWithin(t, installHang, "npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix", folder)
 	})
 	return node{program: program, folder: folder}

@@ -15,7 +15,7 @@ import (
 // each client has to be charged.
 //
 // A client calls the model CLIENT or CLIENT.MODE. In mode "busy", the first call is refused with status 429. In mode "endless",
-// a stream stops after its first piece of text and stays open until the client closes it.
+// a stream stops after its first piece of text and stays open until the client closes it. In mode "long", it has 1000 pieces before that.
 type provider struct {
 	url string
 
@@ -72,6 +72,7 @@ type turn struct {
 	w       http.ResponseWriter
 	gone    <-chan struct{} // closed when the client has closed the stream
 	endless bool
+	long    bool
 
 	// in and out are the input and output tokens that the answer reports. They are different for each call.
 	// Otherwise a call that is charged twice could hide one that is not charged.
@@ -95,7 +96,7 @@ func (p *provider) handler(d dialect) http.Handler {
 			t.Model, t.Stream = model, &stream
 		}
 		client, mode, _ := strings.Cut(t.Model, ".")
-		t.endless = mode == "endless"
+		t.endless, t.long = mode == "endless" || mode == "long", mode == "long"
 		if !p.begin(client, mode, t) {
 			w.Header().Set("Retry-After-Ms", "20")
 			w.Header().Set("Retry-After", "1") // LangChain ignores Retry-After-Ms and gives up without this header
@@ -185,6 +186,9 @@ const eventStream = "text/event-stream"
 
 // text sends the text in pieces, and reports whether it sent all.
 func (t *turn) text(send func(piece string)) bool {
+	for i := 1; t.long && i < 1000; i++ {
+		send(pieces()[0])
+	}
 	for _, piece := range pieces() {
 		send(piece)
 		if t.endless {
