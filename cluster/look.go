@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -98,6 +99,35 @@ func (n *Node) Look(ctx context.Context, ask func(ring.Member) *Lookup) (_ []Fin
 	all = slices.DeleteFunc(all, func(f Findings) bool { return f.Node == "" })
 	slices.SortFunc(all, func(a, b Findings) int { return cmp.Compare(a.Node, b.Node) })
 	return all, nil
+}
+
+// MaxLevels is the largest number of keys in one call of Levels.
+const MaxLevels = 256
+
+// Levels returns the level of each key under the limit beside it, by key. It changes nothing. It leaves out a key whose holder does
+// not answer or has just changed. It waits and fails as Look does.
+func (n *Node) Levels(ctx context.Context, keys []bucket.Match) (map[string]bucket.Level, error) {
+	v := n.view.Load()
+	if v == nil {
+		return nil, ErrNotReady
+	}
+	asks := map[ring.Member]*Lookup{}
+	for _, k := range keys {
+		p := v.table.Partition(ring.Hash(k.Key))
+		holder, _ := n.core.Route(p)
+		for _, m := range slices.Compact([]ring.Member{holder, v.table.Target(p)}) { // either may be out of date
+			if asks[m] == nil {
+				asks[m] = new(Lookup)
+			}
+			asks[m].Levels = append(asks[m].Levels, k)
+		}
+	}
+	all, err := n.Look(ctx, func(m ring.Member) *Lookup { return asks[m] })
+	levels := make(map[string]bucket.Level, len(keys))
+	for i := range all {
+		maps.Copy(levels, all[i].Levels)
+	}
+	return levels, err
 }
 
 // awaitFindings asks m until it has finished q. A member answers each ask at once, because heartbeats and replicas wait behind it.

@@ -47,6 +47,8 @@ const (
 	EventHeard    = telemetry.EventHeard
 
 	EventAmended = telemetry.EventAmended
+
+	EventThreshold = telemetry.EventThreshold
 )
 
 // counts has the numbers of decisions by holders. Leases, cached denials and the fallback count their own decisions.
@@ -66,6 +68,11 @@ func (n *Node) Decisions() Decisions {
 
 // Events returns the events that the node keeps, up to 1,024 of them, the oldest first. It does not block.
 func (n *Node) Events() []Event { return n.events.All() }
+
+// AddThreshold records an event of the kind EventThreshold. A gateway calls it. It does not block.
+func (n *Node) AddThreshold(t telemetry.Threshold) {
+	n.events.Add(Event{Kind: EventThreshold, Threshold: &t})
+}
 
 // Follow returns a follower of the node's events. The argument back is the number of past events that the follower reads first.
 // With 0 it begins with the next event. The node does not wait for a slow follower: one that is more than 1,024 events behind

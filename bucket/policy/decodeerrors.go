@@ -113,7 +113,8 @@ func describeNode(n *strict.Node, path []string) string {
 
 // isSecret reports whether the field at path may contain a credential. No error shows the value of such a field.
 func isSecret(path []string) bool {
-	return len(path) == 4 && path[0] == "routes" && (path[2] == "headers" || path[2] == "upstream_key")
+	return len(path) == 4 && path[0] == "routes" && (path[2] == "headers" || path[2] == "upstream_key") ||
+		len(path) == 3 && path[0] == "webhook" && path[1] == "secret"
 }
 
 // joinErrors returns all errors in the order of the file, followed by those without a place in it.

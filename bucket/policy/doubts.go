@@ -32,6 +32,7 @@ func (p *Policy) Doubts() []string {
 	all = append(all, p.doubtModels()...)
 	all = append(all, p.doubtWeights()...)
 	all = append(all, p.doubtConditions()...)
+	all = append(all, p.doubtThresholds()...)
 	forwards := slices.ContainsFunc(p.Routes, func(r *Route) bool { return len(r.Upstreams) > 0 })
 	for _, r := range p.Routes {
 		if forwards && len(r.Upstreams) == 0 {

@@ -49,6 +49,7 @@ func (a *draft) topFields() []field {
 		},
 		p.models.field(),
 		a.pricesField(),
+		a.webhookField(),
 		{
 			name: "limits", usage: "limits by name; refusals and headers show the name", names: "NAME", goodName: isName,
 			entry: func(name value) ([]field, func(place)) {

@@ -35,6 +35,7 @@ func others() map[string][2]string {
 		"routes.NAME.llm.reserve_at_most": {"3"}, "routes.NAME.cors": {"https://x.com"},
 		"routes.NAME.llm.chars_per_token": {"3"}, "routes.NAME.llm.tokenizer": {"o200k"},
 		"routes.NAME.llm.reserve": {"strict"}, "routes.NAME.llm.slice": {"3"}, "prices.file": {"/x"},
+		"limits.NAME.thresholds": {"50%", "watched"}, "webhook.url": {"http://x"}, "webhook.secret.env": {"OTHER"}, "webhook.secret.file": {"/x"},
 		"routes.NAME.llm.unknown_paths": {"deny"}, "routes.NAME.llm.include_usage": {"false"},
 	}
 	for k := range usage.Kinds {
@@ -85,6 +86,12 @@ func TestEveryFieldHasAVariable(t *testing.T) {
 		if f.Path == "routes.NAME.llm.reserve" {
 			text = strings.Replace(text, "reserve_at_most:", "#", 1)
 			hashes[parsed(t, text, nil).Hash] = "the file without reserve_at_most"
+		}
+		if path[0] == "webhook" || f.Path == "limits.NAME.thresholds" {
+			if text = string(testdata(t, "thresholds.yaml")); f.Path == "webhook.secret.env" {
+				text = strings.Replace(text, "file: secret", "env: SECRET", 1)
+			}
+			hashes[parsed(t, text, nil).Hash] = "the file with thresholds"
 		}
 		if f.Path == "identities.jwt.jwks_file" {
 			text = strings.Replace(text, "jwks_url:", "#", 1)
@@ -210,7 +217,7 @@ func TestDefaultsAreValid(t *testing.T) {
 // The full file, whose hash is that of earlier releases, and the files of newer fields have every field between them.
 func TestFullFile(t *testing.T) {
 	var there [][]string
-	for _, name := range []string{"full.yaml", "models.yaml", "money.yaml"} {
+	for _, name := range []string{"full.yaml", "models.yaml", "money.yaml", "thresholds.yaml"} {
 		root, err := strict.Parse(testdata(t, name))
 		if err != nil {
 			t.Fatal(err)
@@ -218,7 +225,8 @@ func TestFullFile(t *testing.T) {
 		there = append(there, paths(root, nil)...)
 	}
 	for _, f := range Fields() {
-		alternative := f.Path == "identities.jwt.jwks_file" || strings.HasPrefix(f.Path, "routes.NAME.upstream_key.") // to jwks_url, and to a key in headers
+		alternative := f.Path == "identities.jwt.jwks_file" || strings.HasPrefix(f.Path, "routes.NAME.upstream_key.") || // to jwks_url, and to a key in headers
+			f.Path == "webhook.secret.env"
 		if !slices.ContainsFunc(there, func(path []string) bool { return fits(f.Path, path) }) && !alternative {
 			t.Errorf("testdata/full.yaml has no %s", f.Path)
 		}

@@ -47,6 +47,9 @@ type Limit struct {
 	// Shadow makes the limit decide and count, but never refuse.
 	Shadow bool
 
+	// Thresholds are the percentages of a quota whose spending is reported: 1 to 100, ascending.
+	Thresholds []int
+
 	// OnLost, Durability and ColdStart are passed on in requests to the buckets.
 	OnLost     bucket.OnLost
 	Durability bucket.Durability

@@ -42,6 +42,7 @@ func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 		scalarField("shadow", "whether the limit only decides, counts and reports, and refuses nothing", form{kind: "bool", boolean: true}, &l.Shadow, "false", strict.YesNo),
 		scalarField("when", "condition in CEL that selects the requests to which the limit applies (default: all requests)", form{kind: "condition"}, &l.when, "", a.compileCondition),
 		weightsField("weights of a model's usage for this limit of llm_tokens, instead of those of the route", &l.weights.main, &l.weights.more),
+		l.thresholdsField(),
 	}
 	return table, func(at place) {
 		if l.Unit == USD && !hasDurability {
@@ -50,7 +51,7 @@ func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 		if l.Unit == USD && a.policy.Prices == nil {
 			a.addErrorf(at, "limits.%s counts usd, and the policy has no prices: want prices: {file: prices.yaml} at the top level", l.Name)
 		}
-		if err := l.checkFields(); err != nil {
+		if err := cmp.Or(l.checkFields(), l.checkThresholds()); err != nil {
 			a.addErrorf(at, "limits.%s: %w", l.Name, err)
 		}
 	}

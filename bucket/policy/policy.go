@@ -26,6 +26,9 @@ type Policy struct {
 	// Prices names the prices of models, for limits of the unit USD. It is nil if the policy has none.
 	Prices *Prices
 
+	// Webhook is the receiver of the thresholds of limits. It is nil if the policy has none.
+	Webhook *Webhook
+
 	// Limits are all limits in the order of the file.
 	Limits []*Limit
 

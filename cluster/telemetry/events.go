@@ -21,7 +21,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An Event is a change of the membership, of the partitions that a node holds, or of the ledger, as one node saw it.
+// An Event is a change of the membership, of the partitions that a node holds, or of the ledger, as one node saw it. It may
+// also be a threshold that a budget has reached.
 type Event struct {
 	// Seq is the number of the event, from 1 for the first in a run of Node.
 	Seq uint64 `json:"seq"`
@@ -52,6 +53,9 @@ type Event struct {
 
 	// More belongs to EventAmended. It is the number of further changes that were made together with this one and have no event.
 	More int `json:"more,omitempty"`
+
+	// Threshold belongs to EventThreshold. It names a caller, so only a viewer with the right to see keys may get it.
+	Threshold *Threshold `json:"threshold,omitempty"`
 }
 
 // An EventKind is the kind of an Event.
@@ -78,6 +82,8 @@ const (
 	EventHeard    EventKind = "heard"    // Node decides again
 
 	EventAmended EventKind = "amended" // an admin made Change at Node
+
+	EventThreshold EventKind = "threshold" // a key has reached Threshold; one gateway of the fleet records it
 )
 
 // IsMembership reports whether k is a change of the membership. All nodes record such a change. Only Node records the other
@@ -87,7 +93,7 @@ func (k EventKind) IsMembership() bool {
 	case EventJoined, EventBack, EventDraining, EventLeft, EventDead, EventPolicy:
 		return true
 	case EventTakenIn, EventHandedOver, EventPromoted, EventCold, EventFounded, EventGivenUp, EventFenced, EventSilenced, EventHeard,
-		EventAmended:
+		EventAmended, EventThreshold:
 	}
 	return false
 }

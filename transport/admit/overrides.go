@@ -35,6 +35,20 @@ func (v *Version) currentOverrides() policy.Overrides {
 	return o
 }
 
+// AmountOf returns the amount that a request of c would find now at key, a key of l, with overrides and grants. The zero Limit means
+// unlimited. c is nil for a caller without identity.
+func (v *Version) AmountOf(l *policy.Limit, key string, c *policy.Caller) bucket.Limit {
+	tier := v.Policy.Identities.AnonymousTier
+	if c != nil && (!c.Anonymous || c.Tier != "") {
+		tier = c.Tier
+	}
+	amount, _ := l.AmountFor(tier)
+	if o := v.currentOverrides(); o != nil && o.Has(l) {
+		return o.Amount(l, key, tier, amount)
+	}
+	return amount
+}
+
 // Has implements policy.Overrides.
 func (o *overrides) Has(l *policy.Limit) bool { return !o.byLimit[l].IsEmpty() }
 

@@ -28,12 +28,12 @@ func visible(s *State, admin bool) shownState {
 	return v
 }
 
-// visibleEvents removes the records of changes from events unless admin is set, because they have names and reasons. It changes
-// events in place.
+// visibleEvents removes the records of changes and thresholds from events unless admin is set, because they name callers. It
+// changes events in place.
 func visibleEvents(events []Told, admin bool) []Told {
 	for i := range events {
-		if e := &events[i]; !admin && e.Change != nil {
-			e.Change = nil
+		if e := &events[i]; !admin && (e.Change != nil || e.Threshold != nil) {
+			e.Change, e.Threshold = nil, nil
 			e.Text = Sentence(e.Event)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/telemetry"
 )
 
 // Every viewer sees that a change was made. Only an admin gets its names and its reason, and hot keys in their parts.
@@ -18,6 +19,7 @@ func TestChangesAreForAdmins(t *testing.T) {
 	reports := func(round int64) []cluster.Report {
 		all := two(round)
 		all[1].Events = []cluster.Event{{Seq: 1, Kind: cluster.EventAmended, At: time.Now(), Change: change, More: 2}}
+		all[0].Events = []cluster.Event{{Seq: 1, Kind: cluster.EventThreshold, At: time.Now(), Threshold: &telemetry.Threshold{Limit: "team", Spent: "41.50"}}}
 		all[1].Hot = []cluster.HotKey{{Key: "6:tokens3:zoe", Rate: 7}}
 		return all
 	}
@@ -30,7 +32,7 @@ func TestChangesAreForAdmins(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			stopLive()
 			stopState()
-			for _, secret := range []string{"desk", "zoe", "launch", "t-1", "tokens: zoe"} {
+			for _, secret := range []string{"desk", "zoe", "launch", "t-1", "tokens: zoe", "41.50"} {
 				if got := strings.Contains(live.Body.String()+state.Body.String(), secret); got != admin {
 					t.Errorf("admin %v: the answers have %q: %v", admin, secret, got)
 				}

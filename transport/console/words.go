@@ -2,15 +2,18 @@ package console
 
 import (
 	"cmp"
+	"fmt"
 	"strconv"
 	"strings"
 
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
 
-// Sentence describes ev in words, without its time. The sentence about a change names callers, unless ev.Change is nil.
+// Sentence describes ev in words, without its time. It names callers only if ev has a Change or a Threshold.
 func Sentence(ev cluster.Event) string {
 	node, who := memberName(ev.Node), memberName(ev.Member)
 	parts := formatPartitions(ev.Partitions)
@@ -56,6 +59,8 @@ func Sentence(ev cluster.Event) string {
 			return "an admin made a change at " + node + moreChanges(ev.More)
 		}
 		return describeChange(ev.Change) + moreChanges(ev.More)
+	case cluster.EventThreshold:
+		return describeThreshold(ev.Threshold)
 	}
 	return node + ": " + string(ev.Kind)
 }
@@ -68,6 +73,18 @@ func describeChange(r *ledger.Record) string {
 	}
 	if r.Why != "" {
 		text += ", because " + strconv.Quote(r.Why)
+	}
+	return text
+}
+
+// describeThreshold describes t, which may be nil, in one line.
+func describeThreshold(t *telemetry.Threshold) string {
+	if t == nil {
+		return "a budget has reached a threshold"
+	}
+	text := fmt.Sprintf("%s for %s reached %d%%: %s of %s %s spent", t.Limit, cmp.Or(keyparts.Join(t.Key), "all callers"), t.Percent, t.Spent, t.Budget, t.Unit)
+	if t.Refused {
+		text += ", and the rest was too little for a request"
 	}
 	return text
 }

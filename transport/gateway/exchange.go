@@ -179,6 +179,7 @@ func (x *exchange) finish(ctx context.Context) {
 		x.site.recordDuration(time.Since(x.reservations[0].reservation.made))
 	}
 	x.settleAll(ctx)
+	x.markThresholds()
 	x.reset()
 	x.gateway.free.Put(x)
 }

@@ -22,9 +22,11 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/gateway/internal/objects"
+	"github.com/noriahq/noria/transport/gateway/internal/thresholds"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/metrics/figures"
 	"github.com/noriahq/noria/transport/socket"
@@ -62,7 +64,11 @@ type Config struct {
 	// have the same Rules.
 	Callers *callers.Service
 
-	// Dial opens connections to upstreams. Default: TCP with a timeout of 5 seconds.
+	// Node is the member of the fleet at which the thresholds of budgets are checked and reported. Default: Limiter, if that is a
+	// *cluster.Node or a *noria.Fleet. Only a policy with thresholds needs it.
+	Node *cluster.Node
+
+	// Dial opens connections to upstreams and to the webhook. Default: TCP with a timeout of 5 seconds.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
 	// Wrap, if not nil, wraps the transport of requests to upstreams, for example to trace them. It is called once for
@@ -145,6 +151,7 @@ type Gateway struct {
 
 	endedStreams atomic.Uint64 // streams that got no further slice
 	cancellables cancellables
+	thresholds   *thresholds.Watcher
 }
 
 // New returns a gateway. It opens no connections. Run does the work in the background. Errors wrap ErrConfig.
@@ -171,6 +178,9 @@ func New(c Config) (_ *Gateway, err error) {
 	}
 	if c.AccessLog != nil {
 		g.access = &accessLog{to: c.AccessLog, lines: make(chan []byte, accessMost), warn: &warner{logger: c.Logger}}
+	}
+	if err := g.watchThresholds(); err != nil {
+		return nil, err
 	}
 	return g, c.Rules.Attach(g.prepareRules)
 }
@@ -202,6 +212,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	var children sync.WaitGroup
 	children.Go(func() { g.keeper.run(ctx) })
 	children.Go(func() { g.stalls.run(ctx) })
+	children.Go(func() { g.thresholds.Run(ctx) })
 	children.Go(func() { g.watchCancellations(ctx) })
 	if g.access != nil {
 		children.Go(func() { g.access.run(ctx) })
@@ -217,8 +228,12 @@ func (g *Gateway) Run(ctx context.Context) error {
 func (g *Gateway) Cut() { g.cut.Store(true) }
 
 // Drain blocks until all reservations of completed requests are settled or ctx ends, and returns the number of those
-// that are left. Call it in a graceful stop, after the last request and before Run ends.
-func (g *Gateway) Drain(ctx context.Context) (left int) { return g.keeper.drain(ctx) }
+// that are left. Call it in a graceful stop, after the last request and before Run ends. It then spends up to two
+// seconds on thresholds and webhooks.
+func (g *Gateway) Drain(ctx context.Context) (left int) {
+	defer g.flushThresholds(ctx)
+	return g.keeper.drain(ctx)
+}
 
 // Stats returns the gateway's counters.
 func (g *Gateway) Stats() Stats {

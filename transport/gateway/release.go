@@ -90,6 +90,7 @@ func (x *exchange) correctCharge(ctx context.Context, r bucket.Request, more int
 	var err error
 	if l, ok := x.gateway.config.Limiter.(costCharger); ok && more > 0 {
 		err = l.Charge(ctx, r)
+		x.gateway.thresholds.Mark(&r, x.caller(), false)
 	}
 	if l, ok := x.gateway.config.Limiter.(verdict.Returner); ok && more < 0 {
 		_, err = l.GiveBack(ctx, r)

@@ -38,6 +38,7 @@ type Moment struct {
 
 	Usage      []figures.Usage      // of the gateway
 	Unreported []figures.Unreported // of the gateway
+	Thresholds *figures.Thresholds  // of the gateway
 }
 
 // Reloads counts how often a file was read again.

@@ -48,6 +48,7 @@ func everything() *metrics.Moment {
 
 		Usage:      []figures.Usage{{Route: "chat", Model: "m", Tier: "free", ServiceTier: "flex", Kind: "reasoning", Amount: 7}},
 		Unreported: []figures.Unreported{{Route: "chat", Path: "/v1/jobs/*", Reason: "uncounted", Calls: 2}},
+		Thresholds: &figures.Thresholds{Fired: []figures.Fired{{Limit: "team", Percent: 80, Count: 1}}},
 	}
 }
 

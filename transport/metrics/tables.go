@@ -20,6 +20,7 @@ func tables() [][]Metric {
 		peersTable(),
 		policyTable(),
 		gatewayTable(),
+		thresholdsTable(),
 		tokensTable(),
 		rlsTable(),
 		requestsTable(),

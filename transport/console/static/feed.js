@@ -5,7 +5,7 @@ import { el, clock, visible } from "./format.js";
 const most = 100;
 const tones = {
   joined: "good", back: "good", heard: "good", founded: "good", promoted: "warn", draining: "warn", policy: "warn", amended: "warn", given_up: "warn",
-  dead: "bad", fenced: "bad", silenced: "bad", cold: "bad",
+  threshold: "warn", dead: "bad", fenced: "bad", silenced: "bad", cold: "bad",
 };
 
 export class Feed {

@@ -59,3 +59,24 @@ type Hits struct {
 	Over     uint64 // denied by this limit; a check without a cost counts as one
 	Shadowed uint64 // allowed only because of shadow_mode or quota_mode
 }
+
+// Thresholds has the counts of the thresholds of budgets at one gateway; see gateway.Thresholds.
+type Thresholds struct {
+	Fired     []Fired
+	Unchecked uint64 // checks of keys that were dropped, because too many were waiting or no holder answered
+	Webhook   Webhook
+}
+
+// Fired has the number of keys that were reported for one threshold. Limit and Percent are zero for all limits after the first 200.
+type Fired struct {
+	Limit   string
+	Percent int
+	Count   uint64
+}
+
+// Webhook has the counts of the messages to a webhook.
+type Webhook struct {
+	Pending            int64 // messages that are neither delivered nor dropped
+	Delivered, Dropped uint64
+	Failed             uint64 // attempts
+}

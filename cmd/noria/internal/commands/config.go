@@ -52,7 +52,7 @@ mistakes with line and column. It also checks the files that the configuration n
 the rules of rls.config. Exit status 2 means that there are mistakes, and that serve would not start.
 Probable mistakes are warnings: serve would start, and the status is 0, or 1 with --strict.
 
-A pipeline that lacks these files, or the variables of upstream_key, checks everything else with --skip-files.
+A pipeline that lacks these files, or the variables with secrets, checks everything else with --skip-files.
 
 If the files of a folder have a field "domain:", the folder is checked like that of --rls-config, with the same
 --rls-ignore. The output lists the contents of each file, and the ignored files.
@@ -85,7 +85,7 @@ this. The node's user must then own these files, or be in their group.`,
 			return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("%s has probable mistakes, and --strict allows none", args[0])}
 		},
 	}
-	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("skip-files", "skip_files", "do not read the files that the configuration names, nor the variables of upstream_key", &skipFiles)
+	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("skip-files", "skip_files", "do not read the files that the configuration names, nor its variables with secrets", &skipFiles)
 	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("strict", "strict", "end with status 1 if the configuration has probable mistakes", &noDoubts)
 	settings.AddRLSIgnore(cli.Section{Flags: cmd.Flags(), Name: "rls"}, &rules)
 	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &out)

@@ -191,6 +191,8 @@ func (w *secretWorld) secrets() []secret {
 		w.besidePolicy("identities.jwt.jwks_file", "identities: {jwt: {jwks_file: %s, algorithms: HS256}}\n"+fmt.Sprintf(route, "path: /"),
 			`{"keys":[{"kty":"oct","k":"`+base64.RawURLEncoding.EncodeToString([]byte(marked+strings.Repeat("x", 32)))+`"}]}`, false),
 		w.besidePolicy("routes.NAME.upstream_key.file", fmt.Sprintf(route, "upstream_key: {file: %s}"), marked+"0123456789\n", false),
+		w.besidePolicy("webhook.secret.file", "webhook: {url: 'http://127.0.0.1:1', secret: {file: %s}}\n"+fmt.Sprintf(route, "path: /"), "whsec_"+marked+"\n", true),
+		w.inPolicy("webhook.url", "NORIA_WEBHOOK_URL", "webhook: {url: %s, secret: {env: NONE}}\n"+fmt.Sprintf(route, "path: /"), up, true),
 		w.privateKey("routes.NAME.upstream_tls.key", func(text string) []secretRun {
 			return w.config(fmt.Sprintf("routes: {r: {upstreams: 'https://127.0.0.1:1', upstream_tls: {cert: %s, key: %s}}}\n", w.lock("a.crt"), strconv.Quote(w.secretFile(text))))
 		}),

@@ -130,7 +130,7 @@ func (f *follower) print(e console.Told) error {
 		text = f.paint.Red(text)
 	case cluster.EventJoined, cluster.EventBack, cluster.EventHeard:
 		text = f.paint.Green(text)
-	case cluster.EventDraining, cluster.EventLeft, cluster.EventPromoted, cluster.EventGivenUp, cluster.EventPolicy:
+	case cluster.EventDraining, cluster.EventLeft, cluster.EventPromoted, cluster.EventGivenUp, cluster.EventPolicy, cluster.EventThreshold:
 		text = f.paint.Yellow(text)
 	case cluster.EventTakenIn, cluster.EventHandedOver, cluster.EventFounded, cluster.EventAmended:
 	}

@@ -49,7 +49,7 @@ func lacksSecrets(err error, p *policy.Policy) bool {
 		return r.UpstreamKey != nil && r.UpstreamKey.Env != "" && r.UpstreamKey.Value() == ""
 	}
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, cli.ErrMisplaced) ||
-		err != nil && p != nil && slices.ContainsFunc(p.Routes, unset)
+		err != nil && p != nil && (slices.ContainsFunc(p.Routes, unset) || p.Webhook != nil && p.Webhook.SecretEnv != "" && p.Webhook.SecretValue() == "")
 }
 
 // withoutFiles returns a copy of p that names no file and no variable, for gateway.New. p may be nil.
@@ -59,6 +59,7 @@ func withoutFiles(p *policy.Policy) *policy.Policy {
 	}
 	bare := *p
 	bare.Identities.Keys, bare.Identities.JWT, bare.Routes = nil, nil, nil
+	bare.Webhook = nil
 	for _, r := range p.Routes {
 		route := *r
 		route.UpstreamKey, route.UpstreamTLS = nil, policy.UpstreamTLS{}

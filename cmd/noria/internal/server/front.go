@@ -42,7 +42,7 @@ func (s *Server) gatewayPort() (door.Protocol, error) {
 	}
 	config := gateway.Config{
 		Rules: s.admit, Limiter: s.counted("gateway"), Wrap: s.traces.Upstream, Logger: s.log, BodyMemory: s.Settings.Bounds.BodyMemory,
-		Crowded: s.intake.gate.IsCrowded, Callers: s.callers,
+		Crowded: s.intake.gate.IsCrowded, Callers: s.callers, Node: s.Node,
 	}
 	config.BodyDir, config.BodyFiles = placeBodies(s.Settings.Bounds.BodyFiles, s.log.With("node", s.Settings.Name))
 	if file := s.Settings.AccessLog; file != "" {

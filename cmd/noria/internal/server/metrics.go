@@ -17,6 +17,7 @@ func (s *Server) moment() *metrics.Moment {
 		stats := g.Stats()
 		m.Gateway, m.Tokens = &stats, g.Tokens()
 		m.Usage, m.Unreported = g.Usage(), g.Unreported()
+		m.Thresholds = new(g.Thresholds())
 	}
 	if r := s.reload; r != nil {
 		m.Reloads = &metrics.Reloads{OK: r.good.Load(), Refused: r.bad.Load(), Stale: r.stale.Load()}

@@ -70,6 +70,9 @@ func (c Contents) CheckPaths(flags *pflag.FlagSet, path string) error {
 				wrong = append(wrong, cli.Usagef("%s: routes.%s.upstream_key.file %w", path, r.Name, cli.ErrMisplaced))
 			}
 		}
+		if w := c.Policy.Webhook; w != nil && cli.MayBeSecret(w.SecretFile, configDir(path)) {
+			wrong = append(wrong, cli.Usagef("%s: webhook.secret.file %w", path, cli.ErrMisplaced))
+		}
 	}
 	return errors.Join(wrong...)
 }

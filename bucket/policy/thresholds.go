@@ -1,0 +1,121 @@
+package policy
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy/strict"
+)
+
+// A Webhook is the receiver of the thresholds that budgets reach. Exactly one of SecretEnv and SecretFile is set:
+//
+//	webhook: {url: https://billing.example.com/noria, secret: {env: WEBHOOK_SECRET}}
+//
+// Policy.Hash depends on the source of the secret and not on the secret. Parse does not require that the source exists, because
+// only a gateway needs the secret.
+type Webhook struct {
+	URL        *url.URL // its path and its query may have a key
+	SecretEnv  string   // name of an environment variable
+	SecretFile string   // path of a file; a relative path begins at the policy's directory
+
+	value func() string // a function, so that printing the struct does not show the secret
+}
+
+// SecretValue returns the value that the variable w.SecretEnv had in the environment that Parse got, or "".
+func (w *Webhook) SecretValue() string {
+	if w.value == nil {
+		return ""
+	}
+	return w.value()
+}
+
+// webhookField returns the section webhook.
+func (a *draft) webhookField() field {
+	return field{name: "webhook", usage: "receiver of the thresholds that budgets reach", optional: true, section: func() ([]field, func(place)) {
+		w := &Webhook{}
+		table := []field{
+			scalarField("url", "URL that gets a POST for each threshold that a key reaches", form{kind: "url"}, &w.URL, "", parseWebhookURL),
+			{name: "secret", usage: "source of the secret that signs these requests", section: func() ([]field, func(place)) {
+				return []field{
+					scalarField("env", "name of the environment variable that has the secret", form{kind: "name"}, &w.SecretEnv, "", parseVariable),
+					a.fileBeside("file", "file that has the secret instead; it is read for each request", &w.SecretFile),
+				}, func(place) {}
+			}},
+		}
+		return table, func(at place) { a.useWebhook(w, at) }
+	}}
+}
+
+// useWebhook checks w after all its fields were read, and adds it to the policy.
+func (a *draft) useWebhook(w *Webhook, at place) {
+	a.policy.Webhook = w
+	if text := a.secret(w.SecretEnv); text != "" {
+		w.value = func() string { return text }
+	}
+	if w.URL == nil {
+		a.addErrorf(at, "webhook wants url")
+	}
+	if (w.SecretEnv == "") == (w.SecretFile == "") {
+		a.addErrorf(at, "webhook wants either secret: {env: NAME} or secret: {file: PATH}")
+	}
+}
+
+// parseWebhookURL parses the URL of a webhook.
+func parseWebhookURL(s string) (*url.URL, error) {
+	u, err := strict.URL(s)
+	if err != nil {
+		return nil, err
+	}
+	return u, checkBareURL(u)
+}
+
+// thresholdsField returns the field thresholds of l.
+func (l *Limit) thresholdsField() field {
+	f := listField("thresholds", "shares of a quota, such as 80%, whose spending is reported once for each key and period",
+		form{kind: "percent"}, &l.Thresholds, "", parsePercent)
+	read := f.many
+	f.many = func(vs []value) []error {
+		wrong := read(vs)
+		slices.Sort(l.Thresholds)
+		l.Thresholds = slices.Compact(l.Thresholds)
+		return wrong
+	}
+	return newerField(f, "[]")
+}
+
+// parsePercent parses a threshold.
+func parsePercent(s string) (int, error) {
+	number, isPercent := strings.CutSuffix(s, "%")
+	n, err := strconv.Atoi(strings.TrimSpace(number))
+	if !isPercent || err != nil || n < 1 || n > 100 {
+		return 0, errors.New("want a whole percentage from 1% to 100%, such as 80%")
+	}
+	return n, nil
+}
+
+// checkThresholds returns an error if l has thresholds that no key can reach.
+func (l *Limit) checkThresholds() error {
+	isQuota := func(b bucket.Limit) bool { return b.Tokens == 0 && b.Burst > 0 && b.Window != bucket.Concurrency }
+	if len(l.Thresholds) == 0 || slices.ContainsFunc(append(slices.Collect(maps.Values(l.tiers)), l.single), isQuota) {
+		return nil
+	}
+	return errors.New("has thresholds, and no amount of which they could be a share: want a quota or a window, such as quota 100 per month")
+}
+
+// doubtThresholds returns warnings about thresholds and a webhook that have no effect.
+func (p *Policy) doubtThresholds() []string {
+	i := slices.IndexFunc(p.Limits, func(l *Limit) bool { return len(l.Thresholds) > 0 })
+	switch {
+	case i < 0 && p.Webhook != nil:
+		return []string{"no limit has thresholds, so the webhook gets nothing; want some, such as thresholds: [80%, 100%]"}
+	case i >= 0 && !slices.ContainsFunc(p.Routes, func(r *Route) bool { return len(r.Upstreams) > 0 }):
+		return []string{fmt.Sprintf("limit %s has thresholds, which only the gateway reports, and no route has upstreams", p.Limits[i].Name)}
+	}
+	return nil
+}

@@ -1,0 +1,31 @@
+package telemetry
+
+import (
+	"time"
+
+	"github.com/noriahq/noria/bucket/keyparts"
+)
+
+// A Threshold is a share of a budget that the spending of one key has reached.
+type Threshold struct {
+	// ID is the same on every node for one key, percentage, period and budget.
+	ID string `json:"id"`
+
+	Limit   string          `json:"limit"` // the name of the limit in the policy
+	Key     []keyparts.Part `json:"key"`   // empty if the limit has one bucket for all
+	Percent int             `json:"percent"`
+
+	// Spent and Budget are decimal numbers in Unit. Spent does not include reservations. Budget includes overrides and grants.
+	Unit   string `json:"unit"`
+	Spent  string `json:"spent"`
+	Budget string `json:"budget"`
+
+	// Resets is the end of the period. It is zero for a quota that is never refilled.
+	Resets time.Time `json:"resets,omitzero"`
+
+	// Refused is set if Spent is less than Budget, and 100 % counts as reached because the rest was too little for a request.
+	Refused bool `json:"refused,omitempty"`
+
+	// Shadow is set if the limit only counts, and refuses nothing.
+	Shadow bool `json:"shadow,omitempty"`
+}

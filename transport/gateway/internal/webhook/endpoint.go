@@ -1,0 +1,67 @@
+package webhook
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"strings"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/transport/watch"
+)
+
+// The sizes of secrets, in bytes. The specification sets those of one secret.
+const (
+	minSecret     = 24
+	maxSecret     = 64
+	maxSecretFile = 4 << 10
+)
+
+// Check returns an error if the secrets of to cannot be read. No error shows a secret.
+func Check(to *policy.Webhook) error {
+	_, err := readSecrets(to)
+	return err
+}
+
+// readSecrets returns the secrets of to. There are several while the receiver changes from one to another.
+func readSecrets(to *policy.Webhook) (secrets [][]byte, err error) {
+	if to.SecretFile == "" {
+		return parseSecrets("the variable "+strict.Clip(to.SecretEnv), to.SecretValue())
+	}
+	err = watch.New(maxSecretFile, func(contents [][]byte) (err error) {
+		secrets, err = parseSecrets(to.SecretFile, string(contents[0]))
+		return err
+	}, to.SecretFile).Read()
+	return secrets, err
+}
+
+// parseSecrets parses secrets that white space separates. Errors name the source.
+func parseSecrets(source, text string) (secrets [][]byte, _ error) {
+	const want = "want whsec_ and then 24 to 64 random bytes in base64, as from: echo whsec_$(openssl rand -base64 32)"
+	for word := range strings.FieldsSeq(text) {
+		encoded, hasPrefix := strings.CutPrefix(word, "whsec_")
+		secret, err := base64.StdEncoding.DecodeString(encoded)
+		if !hasPrefix || err != nil || len(secret) < minSecret || len(secret) > maxSecret {
+			return nil, fmt.Errorf("%s has a text that is no secret; %s", source, want)
+		}
+		secrets = append(secrets, secret)
+	}
+	if len(secrets) == 0 {
+		return nil, fmt.Errorf("%s is not set or empty; %s", source, want)
+	}
+	return secrets, nil
+}
+
+// sign returns the header webhook-signature for m, with one signature for each secret.
+func sign(secrets [][]byte, m message, timestamp string) string {
+	signatures := make([]string, len(secrets))
+	for i, secret := range secrets {
+		mac := hmac.New(sha256.New, secret)
+		mac.Write([]byte(m.id + "." + timestamp + "."))
+		mac.Write(m.body)
+		signatures[i] = "v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))
+	}
+	return strings.Join(signatures, " ")
+}

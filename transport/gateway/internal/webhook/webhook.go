@@ -1,0 +1,231 @@
+// Package webhook sends signed messages to one receiver, in the form of the Standard Webhooks specification.
+//
+// Its queue is in memory, so a process that dies loses the messages that it has not delivered. A receiver may get a message twice
+// if its answer is lost, and may get messages in any order.
+package webhook
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/metrics/figures"
+	"github.com/noriahq/noria/transport/redact"
+)
+
+const (
+	maxPending  = 10_000           // messages that are not delivered yet; further ones are dropped
+	maxAttempts = 8                // requests at the same time
+	maxAnswer   = 64 << 10         // bytes that are read of an answer's header, and of its body
+	attemptWait = 15 * time.Second // timeout of one request
+	warnEvery   = time.Minute      // the shortest time between two warnings about failed requests
+
+	// The pause after a failed request doubles from firstPause to maxPause. A message is dropped after retryFor.
+	firstPause = 5 * time.Second
+	maxPause   = time.Hour
+	retryFor   = 24 * time.Hour
+)
+
+// errUnwanted is wrapped by the error of a request that is not repeated.
+var errUnwanted = errors.New("the message is not wanted")
+
+// A message is the body of a request, with the ID by which the receiver recognizes a repetition.
+type message struct {
+	id   string
+	body []byte
+}
+
+// A Sender delivers messages while Run runs. Its methods are safe for concurrent use.
+type Sender struct {
+	to        atomic.Pointer[policy.Webhook] // nil for none
+	transport *http.Transport                // it follows no redirects
+	logger    *slog.Logger
+
+	queue    chan message
+	attempts chan struct{} // has an element for each running request
+	flushing chan struct{} // closed by Flush
+	flush    sync.Once
+
+	pending, warned            atomic.Int64 // warned is the time of the last warning, in ns since the Unix epoch
+	delivered, failed, dropped atomic.Uint64
+}
+
+// New returns a sender without a receiver, which opens connections with dial.
+func New(dial func(ctx context.Context, network, addr string) (net.Conn, error), logger *slog.Logger) *Sender {
+	return &Sender{
+		logger: logger, queue: make(chan message, maxPending), attempts: make(chan struct{}, maxAttempts), flushing: make(chan struct{}),
+		transport: &http.Transport{
+			Proxy: http.ProxyFromEnvironment, DialContext: dial, DisableCompression: true, MaxResponseHeaderBytes: maxAnswer,
+			MaxIdleConnsPerHost: maxAttempts, IdleConnTimeout: time.Minute, TLSHandshakeTimeout: attemptWait,
+		},
+	}
+}
+
+// Use makes to the receiver of all later requests, including the retries of earlier messages. It may be nil for none.
+func (s *Sender) Use(to *policy.Webhook) { s.to.Store(to) }
+
+// Send queues a JSON body, or drops it if the queue is full. It does nothing without a receiver, and does not block. The ID must
+// have no full stop.
+func (s *Sender) Send(id string, body []byte) {
+	m := message{id, body}
+	switch {
+	case s.to.Load() == nil:
+	case s.pending.Add(1) > maxPending:
+		s.finish(m, errors.New("the queue is full"))
+	default:
+		s.queue <- m
+	}
+}
+
+// Run delivers messages until ctx ends. Then it drops the rest.
+func (s *Sender) Run(ctx context.Context) {
+	defer s.transport.CloseIdleConnections()
+	var children sync.WaitGroup
+	defer children.Wait()
+	for ctx.Err() == nil || len(s.queue) > 0 {
+		select {
+		case m := <-s.queue:
+			children.Go(func() { s.finish(m, s.deliver(ctx, m)) })
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Flush gives each message one last attempt without a pause. It blocks until no message is left or ctx ends.
+func (s *Sender) Flush(ctx context.Context) {
+	s.flush.Do(func() { close(s.flushing) })
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for s.pending.Load() > 0 && ctx.Err() == nil {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Stats returns the counters.
+func (s *Sender) Stats() figures.Webhook {
+	return figures.Webhook{Pending: s.pending.Load(), Delivered: s.delivered.Load(), Failed: s.failed.Load(), Dropped: s.dropped.Load()}
+}
+
+// finish counts m as delivered, or as dropped because of err.
+func (s *Sender) finish(m message, err error) {
+	defer s.pending.Add(-1)
+	if err == nil {
+		s.delivered.Add(1)
+		return
+	}
+	s.dropped.Add(1)
+	s.logger.Error("webhook dropped", "id", m.id, "err", err)
+}
+
+// deliver sends m until the receiver accepts it. It returns an error if it gives up.
+func (s *Sender) deliver(ctx context.Context, m message) error {
+	deadline, isLast := time.Now().Add(retryFor), false
+	for pause := firstPause; ; pause = min(2*pause, maxPause) {
+		retryAfter, err := s.attempt(ctx, m)
+		if err == nil {
+			return nil
+		}
+		s.failed.Add(1)
+		if isLast || errors.Is(err, errUnwanted) || time.Now().After(deadline) {
+			return err
+		}
+		s.warn(m, err)
+		select {
+		case <-time.After(max(pause-rand.N(pause/4), retryAfter)):
+		case <-s.flushing:
+			isLast = true
+		case <-ctx.Done():
+			return fmt.Errorf("the gateway has stopped: %w", err)
+		}
+	}
+}
+
+// warn logs a failed request, unless it has logged one recently.
+func (s *Sender) warn(m message, err error) {
+	if now, last := time.Now().UnixNano(), s.warned.Load(); now-last >= int64(warnEvery) && s.warned.CompareAndSwap(last, now) {
+		s.logger.Warn("webhook not delivered yet", "id", m.id, "err", err)
+	}
+}
+
+// attempt sends m once. If that fails, it also returns the pause that the receiver asks for, or 0. No error shows the URL.
+func (s *Sender) attempt(ctx context.Context, m message) (retryAfter time.Duration, _ error) {
+	select {
+	case s.attempts <- struct{}{}:
+		defer func() { <-s.attempts }()
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+	if err := ctx.Err(); err != nil { // both cases may have been ready
+		return 0, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, attemptWait)
+	defer cancel()
+	req, err := s.newRequest(ctx, m)
+	if err != nil {
+		return 0, err
+	}
+	res, err := s.transport.RoundTrip(req)
+	if err != nil {
+		return 0, errors.New(redact.Error(err.Error()))
+	}
+	defer res.Body.Close()
+	_, _ = io.CopyN(io.Discard, res.Body, maxAnswer) // only the status counts; reading keeps the connection open
+	switch status := res.StatusCode; {
+	case status/100 == 2:
+		return 0, nil
+	case status == http.StatusGone:
+		return 0, fmt.Errorf("%w: the receiver answers %d", errUnwanted, status)
+	case status/100 == 3:
+		return 0, fmt.Errorf("the receiver answers %d, and redirects are not followed; want the final URL in webhook.url", status)
+	}
+	return parseRetryAfter(res.Header.Get("Retry-After")), fmt.Errorf("the receiver answers %d", res.StatusCode)
+}
+
+// newRequest returns the signed request for one attempt.
+func (s *Sender) newRequest(ctx context.Context, m message) (*http.Request, error) {
+	to := s.to.Load()
+	if to == nil {
+		return nil, fmt.Errorf("%w: the policy has no webhook", errUnwanted)
+	}
+	secrets, err := readSecrets(to)
+	if err != nil {
+		return nil, err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.URL.String(), bytes.NewReader(m.body))
+	if bad, ok := errors.AsType[*url.Error](err); ok {
+		err = bad.Err
+	}
+	if err != nil {
+		return nil, err
+	}
+	timestamp := strconv.FormatInt(time.Now().Unix(), 10)
+	req.Header = http.Header{
+		"Content-Type": {"application/json"}, "User-Agent": {"noria"},
+		"Webhook-Id": {m.id}, "Webhook-Timestamp": {timestamp}, "Webhook-Signature": {sign(secrets, m, timestamp)},
+	}
+	return req, nil
+}
+
+// parseRetryAfter returns the pause in a header Retry-After, but at most maxPause. It returns 0 for an invalid header.
+func parseRetryAfter(text string) time.Duration {
+	if at, err := http.ParseTime(text); err == nil {
+		return min(time.Until(at), maxPause)
+	}
+	seconds, _ := strconv.ParseUint(text, 10, 32)
+	return min(time.Duration(seconds)*time.Second, maxPause)
+}

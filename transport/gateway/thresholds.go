@@ -1,0 +1,63 @@
+package gateway
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/gateway/internal/thresholds"
+	"github.com/noriahq/noria/transport/gateway/internal/webhook"
+	"github.com/noriahq/noria/transport/metrics/figures"
+)
+
+// flushWait is the longest time that a graceful stop spends on thresholds and webhooks.
+const flushWait = 2 * time.Second
+
+// watchThresholds creates g.thresholds, and makes it follow the policy in force.
+func (g *Gateway) watchThresholds() error {
+	c := &g.config
+	node := c.Node
+	if fleet, is := c.Limiter.(interface{ Node() *cluster.Node }); is && node == nil {
+		node = fleet.Node()
+	} else if node == nil {
+		node, _ = c.Limiter.(*cluster.Node)
+	}
+	g.thresholds = thresholds.New(node, webhook.New(c.Dial, c.Logger), c.Logger)
+	return c.Rules.Attach(func(v *admit.Version) (use func(), _ error) {
+		for _, l := range v.Policy.Limits {
+			if len(l.Thresholds) > 0 && node == nil {
+				return nil, fmt.Errorf("%w: limit %s has thresholds, and Limiter is no member of a fleet; want one in Node", ErrConfig, l.Name)
+			}
+		}
+		if to := v.Policy.Webhook; to != nil {
+			if err := webhook.Check(to); err != nil {
+				return nil, fmt.Errorf("%w: webhook.secret: %w", ErrConfig, err)
+			}
+		}
+		return func() { g.thresholds.Use(v) }, nil
+	})
+}
+
+// markThresholds has the thresholds of x's limits checked in the background. x has ended.
+func (x *exchange) markThresholds() {
+	limits := x.verdict().Limits
+	for i := range limits {
+		x.gateway.thresholds.Mark(&limits[i].Request, x.caller(), !limits[i].Charged)
+	}
+}
+
+// flushThresholds reports the thresholds that the last requests have reached. It leaves half of ctx's time to the rest of the stop.
+func (g *Gateway) flushThresholds(ctx context.Context) {
+	wait := flushWait
+	if end, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(end)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	g.thresholds.Flush(ctx)
+}
+
+// Thresholds returns the counts of the thresholds that this gateway has reported, and of its webhooks.
+func (g *Gateway) Thresholds() figures.Thresholds { return g.thresholds.Stats() }
