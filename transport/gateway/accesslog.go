@@ -30,37 +30,40 @@ const (
 
 // accessLine is the line of a request in the access log. Fields whose value is unknown are omitted.
 type accessLine struct {
-	Time     time.Time        `json:"time"` // when the request arrived
-	ID       string           `json:"id,omitempty"`
-	Route    string           `json:"route,omitempty"`
-	Method   string           `json:"method"`
-	Path     string           `json:"path"` // without the query, which may contain credentials
-	Status   int              `json:"status"`
-	Left     bool             `json:"client_left,omitempty"`    // the client disconnected before the answer ended
-	Stalled  bool             `json:"client_stalled,omitempty"` // the client read nothing of the answer, and was cut off
-	Client   *netip.Addr      `json:"client_ip,omitempty"`      // cut to its network, as for limits
-	Identity string           `json:"identity,omitempty"`
-	Namesake bool             `json:"namesake,omitempty"` // see policy.Caller
-	Tier     string           `json:"tier,omitempty"`
-	Org      string           `json:"org,omitempty"`
-	Model    string           `json:"model,omitempty"`
-	Tool     string           `json:"tool,omitempty"` // for a batch, the first tool that it calls
-	Tokens   *accessSums      `json:"tokens,omitempty"`
-	Usage    map[string]int64 `json:"usage,omitempty"`    // by kind
-	Replaces map[string]int64 `json:"replaces,omitempty"` // the estimate of an earlier call that Usage replaces
-	Service  string           `json:"service_tier,omitempty"`
-	Cost     string           `json:"cost_usd,omitempty"` // what the request adds to its budgets
-	Reserved string           `json:"reserved_usd,omitempty"`
-	Reason   string           `json:"reason,omitempty"`    // why the gateway answered the request itself
-	DeniedBy string           `json:"denied_by,omitempty"` // name of the limit that refused the request
-	Needed   *int64           `json:"needed,omitempty"`    // cost of the request under that limit
-	Remains  *int64           `json:"left,omitempty"`      // tokens that it had left
-	Shadow   []string         `json:"shadow,omitempty"`    // shadow limits that would have refused the request
-	In       int64            `json:"bytes_in,omitempty"`
-	Out      int64            `json:"bytes_out,omitempty"` // bytes that the upstream sent
-	Queued   float64          `json:"queued_ms,omitempty"` // time that the request waited in the queue
-	Answer   float64          `json:"answer_ms,omitempty"` // time until the upstream's answer began
-	Took     float64          `json:"took_ms"`
+	Time       time.Time        `json:"time"` // when the request arrived
+	ID         string           `json:"id,omitempty"`
+	Route      string           `json:"route,omitempty"`
+	Method     string           `json:"method"`
+	Path       string           `json:"path"` // without the query, which may contain credentials
+	Status     int              `json:"status"`
+	Left       bool             `json:"client_left,omitempty"`    // the client disconnected before the answer ended
+	Stalled    bool             `json:"client_stalled,omitempty"` // the client read nothing of the answer, and was cut off
+	Client     *netip.Addr      `json:"client_ip,omitempty"`      // cut to its network, as for limits
+	Identity   string           `json:"identity,omitempty"`
+	Namesake   bool             `json:"namesake,omitempty"` // see policy.Caller
+	Tier       string           `json:"tier,omitempty"`
+	Org        string           `json:"org,omitempty"`
+	Model      string           `json:"model,omitempty"`
+	Tool       string           `json:"tool,omitempty"` // for a batch, the first tool that it calls
+	Tokens     *accessSums      `json:"tokens,omitempty"`
+	Usage      map[string]int64 `json:"usage,omitempty"`    // by kind
+	Replaces   map[string]int64 `json:"replaces,omitempty"` // the estimate of an earlier call that Usage replaces
+	Service    string           `json:"service_tier,omitempty"`
+	Cost       string           `json:"cost_usd,omitempty"` // what the request adds to its budgets
+	Reserved   string           `json:"reserved_usd,omitempty"`
+	Maximum    int64            `json:"added_max_tokens,omitempty"` // the maximum that the gateway wrote into the request
+	Reason     string           `json:"reason,omitempty"`           // why the gateway answered the request itself
+	DeniedBy   string           `json:"denied_by,omitempty"`        // name of the limit that refused the request
+	Needed     *int64           `json:"needed,omitempty"`           // cost of the request under that limit
+	Remains    *int64           `json:"left,omitempty"`             // tokens that it had left
+	NeededUSD  string           `json:"needed_usd,omitempty"`       // in place of Needed, for a limit of money
+	RemainsUSD string           `json:"left_usd,omitempty"`
+	Shadow     []string         `json:"shadow,omitempty"` // shadow limits that would have refused the request
+	In         int64            `json:"bytes_in,omitempty"`
+	Out        int64            `json:"bytes_out,omitempty"` // bytes that the upstream sent
+	Queued     float64          `json:"queued_ms,omitempty"` // time that the request waited in the queue
+	Answer     float64          `json:"answer_ms,omitempty"` // time until the upstream's answer began
+	Took       float64          `json:"took_ms"`
 }
 
 // accessSums are the tokens that a call to a language model used.
@@ -235,7 +238,7 @@ func (x *exchange) logAccess(n *statusRecorder, r *http.Request) {
 		line.Namesake = c.Namesake
 	}
 	line.Tool, line.Reason, line.Needed, line.Remains = clipText(x.carried.Tool()), x.reason, x.needed, x.left
-	line.Shadow, line.Out, line.Queued = x.verdict().Shadowed, x.outcome.bytes, milliseconds(x.verdict().Queued)
+	line.Shadow, line.Out, line.Queued = x.verdict().Shadowed, x.outcome.bytes, milliseconds(x.verdict().Queued+x.waited)
 	if x.progress != nil && x.progress.client.isCut() {
 		line.Stalled, line.Left = true, true
 	}
@@ -255,13 +258,24 @@ func (x *exchange) logAccess(n *statusRecorder, r *http.Request) {
 		line.Service = clipText(result.ServiceTier)
 	}
 	line.Usage, line.Replaces = byName(&c), byName(&x.booking.replaced)
+	line.Maximum = x.bound.maximum
+	x.logMoney(line)
+	x.gateway.access.queueLine(line)
+}
+
+// logMoney sets the fields of line that are dollars.
+func (x *exchange) logMoney(line *accessLine) {
 	if amount, isKnown := x.spending(); isKnown {
 		line.Cost = money.Format(amount)
 	}
 	if amount := x.reservedMoney(); amount > 0 {
 		line.Reserved = money.Format(amount)
 	}
-	x.gateway.access.queueLine(line)
+	if x.isMoneyDenial {
+		if line.NeededUSD, line.Needed, line.Remains = money.Format(*x.needed), nil, nil; x.left != nil {
+			line.RemainsUSD = money.Format(*x.left)
+		}
+	}
 }
 
 // byName returns the counts in c that are not 0, by the names of their kinds.

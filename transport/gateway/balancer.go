@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"sync/atomic"
 	"time"
+
+	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
 // A balancer sends each request to an upstream of its site. If that upstream cannot be reached or refuses the request,
@@ -29,7 +31,16 @@ func (b *balancer) RoundTrip(r *http.Request) (*http.Response, error) {
 		tried |= 1 << at
 		x.sendTo(p.all[at])
 		res, err := b.attempt(r, x.upstream, &again, body)
-		if err == nil && x.addedOptions && (res.StatusCode == http.StatusBadRequest || res.StatusCode == http.StatusUnprocessableEntity) {
+		if err == nil && x.bound.maximum > 0 && isRejection(res) {
+			if other := x.withOtherMaximum(r, res); other != nil {
+				_ = res.Body.Close()
+				r, again.body = other, other.GetBody
+				if res, err = b.attempt(r, x.upstream, &again, body); err == nil && res.StatusCode < 300 {
+					b.site.wantsNewerMaximum.Store(x.bound.isNewer)
+				}
+			}
+		}
+		if err == nil && x.addedOptions && isRejection(res) {
 			_ = res.Body.Close()
 			r = x.withoutOptions(r)
 			again.body = r.GetBody
@@ -55,6 +66,11 @@ func (b *balancer) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
+}
+
+// isRejection reports whether the upstream has found the body of the request invalid.
+func isRejection(res *http.Response) bool {
+	return res.StatusCode == http.StatusBadRequest || res.StatusCode == http.StatusUnprocessableEntity
 }
 
 // attempt sends r to a single upstream.
@@ -126,7 +142,8 @@ func (k *keptBody) endAttempts() {
 // withoutOptions returns r without the stream_options that the gateway added. Some upstreams refuse them.
 func (x *exchange) withoutOptions(r *http.Request) *http.Request {
 	r = r.Clone(r.Context())
-	x.payload.setBody(r, true)
+	x.payload.edit = llm.Edit{Skip: x.payload.edit.Skip}
+	x.payload.setBody(r, x.bound.maximum == 0)
 	x.addedOptions, x.call.IncludeUsage = false, true // the client did not ask for usage, but no event is removed from this answer
 	return r
 }

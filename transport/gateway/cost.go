@@ -36,11 +36,15 @@ func (x *exchange) weightsOf(l *verdict.Limit, model string) (usage.Weights, boo
 }
 
 // reservedWeights returns the weights with which the call reserves for a model under l.
-func (x *exchange) reservedWeights(l *verdict.Limit, model string) usage.Weights {
+func (x *exchange) reservedWeights(l *verdict.Limit, model string) (w usage.Weights) {
 	if l.Unit == verdict.Money {
-		return x.dearestPrices(model)
+		w = x.dearestPrices(model)
+	} else {
+		w, _ = x.weightsOf(l, model)
 	}
-	w, _ := x.weightsOf(l, model)
+	if x.site.options.Strict {
+		return x.call.Dearest(w)
+	}
 	return w
 }
 
@@ -117,13 +121,16 @@ func (x *exchange) tokenCost(l *verdict.Limit, r *llm.Result) int64 {
 	return total.Cost()
 }
 
-// countUsage adds r, the result of the call, to the gateway's counters. A counter cannot fall, so that of kinds waits for the usage
-// of background work and leaves its estimate out.
+// countUsage adds r, the result of the call, to the gateway's counters. A counter cannot fall, so those of kinds and money wait for
+// the usage of background work and leave its estimate out.
 func (x *exchange) countUsage(r *llm.Result) {
 	route, tallies := x.site.route.Name, &x.gateway.tokens
 	if x.call.Endpoint != llm.Other || len(r.Parts) > 0 {
 		name, _ := x.makerOf(r, &llm.Part{})
 		tallies.addUsage(route, name, x.tier(), "", &usage.Counts{}, &usage.Counts{}, true)
+		if amount, _ := x.spending(); amount > x.booking.money && r.Basis != llm.Pending {
+			tallies.addMoney(route, name, x.tier(), amount-x.booking.money)
+		}
 	}
 	for i := range r.Parts {
 		p := &r.Parts[i]

@@ -71,6 +71,9 @@ func (x *exchange) decide(r *http.Request) refusal {
 		x.reserve() // with the same ID, a holder could repeat its answer
 		allowed, err = v.Check(ctx, limiter)
 	}
+	if err == nil && x.mayWait() {
+		allowed, err = x.awaitReturns(r)
+	}
 	switch {
 	case err != nil:
 		p := problem.Unchecked(err)

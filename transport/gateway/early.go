@@ -78,7 +78,7 @@ func (x *exchange) deniedEarly(ctx context.Context) bool {
 	}
 	v := x.verdict()
 	if allowed, err := v.Check(ctx, x.gateway.config.Limiter); !allowed {
-		return err == nil // decide will handle the same error
+		return err == nil && !x.mayWait() // decide will handle the same error, or wait
 	}
 	// A limit seemed to have nothing left, but it allows the request: tokens were returned in the meantime, or lent to this node.
 	x.keepReservations()

@@ -36,6 +36,7 @@ type exchange struct {
 	mcp          mcpCall         // on routes of kind mcp
 	link         *link           // nil unless the answer is metered
 	slices       *slicer         // nil unless the call reserves in slices
+	bound        bound
 	booking      booking
 	carried      mcp.Body  // on routes of kind mcp
 	avoid        uint64    // bit i is set if upstream i does not know the request's session
@@ -47,10 +48,12 @@ type exchange struct {
 	writer http.ResponseWriter // to the client
 
 	// Fields for the access log and metrics.
-	deniedBy     string    // name of the limit that refused the request
-	needed, left *int64    // as in the problem of that refusal
-	reason       string    // why the gateway answered the request itself
-	answerBegan  time.Time // when the upstream's answer began, or zero
+	deniedBy      string        // name of the limit that refused the request
+	needed, left  *int64        // as in the problem of that refusal
+	reason        string        // why the gateway answered the request itself
+	isMoneyDenial bool          // needed and left are amounts of money
+	waited        time.Duration // for the reservations of other calls
+	answerBegan   time.Time     // when the upstream's answer began, or zero
 }
 
 // newExchange returns an exchange on s. It reuses the memory of earlier exchanges.
@@ -149,6 +152,7 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 		return nil
 	}
 	x.planSlices(r)
+	x.boundCall(r)
 	x.setCosts(r)
 	if f := x.decide(r); f.Problem != nil {
 		x.refuse(w, r, f)

@@ -53,7 +53,7 @@ func (b budgeted) wantDollars(after, want string) {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	d, err := b.rigs[0].node.Peek(b.t.Context(), "6:budget3:ann", l)
+	d, err := b.rigs[0].node.Peek(b.t.Context(), "6$budget3:ann", l)
 	if err != nil {
 		b.t.Fatal(err)
 	}

@@ -135,8 +135,9 @@ func (x *exchange) chargeDue(ctx context.Context, d *objects.Due, serviceTier st
 	isBooked := false
 	for i := range limits {
 		l, most := &limits[i], maxCostOf(limits, limits[i].Unit)
-		cost, paid := x.dueCost(l, d, maker, serviceTier)
-		cost, paid = min(cost, most), min(paid, most)
+		whole, paid := x.dueCost(l, d, maker, serviceTier)
+		whole, paid = min(whole, most), min(paid, most)
+		cost := whole
 		switch {
 		case havePaid[i] && cost < paid:
 			cost = -min(paid-cost, stillOwed(l.Request.Limit, paid, d.Since))
@@ -146,6 +147,7 @@ func (x *exchange) chargeDue(ctx context.Context, d *objects.Due, serviceTier st
 		x.correctCharge(ctx, l.Request, cost)
 		if l.Unit == verdict.Money && !isBooked {
 			x.booking.money, isBooked = x.booking.money+cost, true
+			x.gateway.tokens.addMoney(x.site.route.Name, maker, x.tier(), whole)
 		}
 	}
 	x.booking.charged.Add(&d.Charge)

@@ -22,6 +22,7 @@ type payload struct {
 	file       *os.File // nil if the body is in memory
 	name       string   // name of file, if it has to be removed
 	edit       llm.Edit // change for upstreams
+	maximum    llm.Edit // a further one, which has no Skip and does not overlap edit
 
 	memory, disk int64 // bytes taken from bodies.memory and bodies.files
 

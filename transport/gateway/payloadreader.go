@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -29,22 +30,27 @@ func (p *payload) openReader(asCame bool) (io.ReadCloser, error) {
 	if p.file == nil {
 		all = bytes.NewReader(p.text)
 	}
-	e := p.edit
-	if asCame || e == (llm.Edit{}) {
+	if asCame || p.edit == (llm.Edit{}) && p.maximum == (llm.Edit{}) {
 		return &payloadReader{from: io.NewSectionReader(all, 0, p.size), payload: p}, nil
 	}
-	begin, rest := int64(e.Skip), int64(e.Skip+e.At+e.Over)
-	return &payloadReader{
-		from:    io.MultiReader(io.NewSectionReader(all, begin, int64(e.At)), strings.NewReader(e.Text), io.NewSectionReader(all, rest, p.size-rest)),
-		payload: p,
-	}, nil
+	edits := [...]llm.Edit{p.maximum, p.edit}
+	if p.edit.At < p.maximum.At {
+		slices.Reverse(edits[:])
+	}
+	parts, at := make([]io.Reader, 0, 5), int64(p.edit.Skip)
+	for _, e := range edits {
+		if begin := int64(p.edit.Skip + e.At); e.Text != "" {
+			parts, at = append(parts, io.NewSectionReader(all, at, begin-at), strings.NewReader(e.Text)), begin+int64(e.Over)
+		}
+	}
+	return &payloadReader{from: io.MultiReader(append(parts, io.NewSectionReader(all, at, p.size-at))...), payload: p}, nil
 }
 
 // setBody makes p the body of r: with the changes for upstreams, or, if asCame is set, as the client sent it.
 func (p *payload) setBody(r *http.Request, asCame bool) {
 	size := p.size
 	if !asCame {
-		size += int64(len(p.edit.Text) - p.edit.Skip - p.edit.Over)
+		size += int64(len(p.edit.Text) - p.edit.Skip - p.edit.Over + len(p.maximum.Text) - p.maximum.Over)
 	}
 	r.GetBody = func() (io.ReadCloser, error) { return p.openReader(asCame) }
 	r.Body = &lazyBody{open: r.GetBody}

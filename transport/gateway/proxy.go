@@ -17,6 +17,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
@@ -162,7 +163,14 @@ func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Reques
 
 // writeHeaders adds the headers about the limits of the request to h.
 func (x *exchange) writeHeaders(h http.Header) {
-	x.verdict().WriteHeaders(h)
+	v := x.verdict()
+	if x.site.countsMoney {
+		api.WriteHeaders(h, inMicros(v.Applied))
+		v.WriteShadowed(h)
+		defer writeBudget(h, v.Applied) // llm.WriteHeaders deletes such headers
+	} else {
+		v.WriteHeaders(h)
+	}
 	if style, speaks := x.site.speaksLLM(); speaks {
 		llm.WriteHeaders(h, style, time.Now(), x.llmBudgets())
 	}

@@ -110,14 +110,25 @@ func (x *exchange) newDenial(r *http.Request) refusal {
 		x.reason = "degraded"
 	}
 	f.tokens, f.quota = l.Unit.IsUsage(), isQuota(a.Limit) && l.Request.Cost <= a.Limit.Burst && f.After > time.Minute
-	if a.Decision.MayReturn(l.Request.Cost) && f.After <= time.Minute {
+	switch {
+	case l.Unit == verdict.Money:
+		x.explainBudget(r.Context(), &f, by)
+		x.isMoneyDenial = true
+	case isAloneLimit(l):
+		f.Detail = "the gateway cannot tell how much this call may cost, because a part of its prompt is stored at the provider or its output " +
+			"has no maximum; a caller's calls of that kind run one at a time, so try again when Retry-After has passed"
+	case a.Decision.MayReturn(l.Request.Cost) && f.After <= time.Minute:
 		f.Detail = fmt.Sprintf("requests in progress have reserved the rest of the limit %s of %s, and will return unused tokens: "+
 			"the request needs %d and finds %d left; try again when Retry-After has passed", a.Name, f.Limit, l.Request.Cost, a.Decision.Remaining)
 	}
 	if x.isUnread && (l.Unit.IsUsage() || l.Unit == verdict.Bytes) {
 		f.Detail = strings.Replace(f.Detail, "the request needs ", "the request needs at least ", 1)
 	}
-	if x.fitsWithLess(l) {
+	if x.bound.isOn && x.slices == nil {
+		if tokens := x.fittingMaximum(); tokens > 0 {
+			f.Detail += fmt.Sprintf("; the call would fit with a max_tokens of %d", tokens)
+		}
+	} else if x.fitsWithLess(l) {
 		f.Detail += "; it may pass with a smaller max_tokens"
 	}
 	if a.Limit.Window == bucket.DenyAll && f.Status == http.StatusTooManyRequests {

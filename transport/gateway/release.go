@@ -45,15 +45,21 @@ func (d *download) release() {
 }
 
 // release settles the reservations that return a slot or tokens if the exchange ends with o. It waits for their holders, but
-// not for longer than releaseWait.
+// not for longer than releaseWait. A strict call also settles a higher cost, before it lets the next call of unknown size begin.
 func (x *exchange) release(ctx context.Context, o *outcome) {
 	due := x.slices.closeSlices(o)
+	var turn []charge
 	for _, a := range x.reservations {
-		if cost := x.unpaidCost(a.Limit, o); cost < a.Request.Cost {
+		switch cost := x.unpaidCost(a.Limit, o); {
+		case isAloneLimit(a.Limit):
+			turn = append(turn, charge{a.reservation, 0})
+		case cost < a.Request.Cost, x.bound.isOn && a.Unit.IsUsage():
 			due = append(due, charge{a.reservation, cost})
 		}
 	}
 	x.gateway.keeper.release(ctx, due)
+	x.saveSizes(context.WithoutCancel(ctx), &o.result)
+	x.gateway.keeper.release(ctx, turn)
 	x.slices.refundExcess(ctx, o)
 }
 

@@ -40,6 +40,8 @@ type site struct {
 
 	refusesOptions atomic.Bool // an upstream refused a call with stream_options, and accepted it without them
 
+	wantsNewerMaximum atomic.Bool // an upstream refused max_tokens, and accepted llm.NewerMaximum
+
 	longest atomic.Int64 // approximate maximum time for which recent requests have held reservations, in nanoseconds
 }
 
@@ -99,6 +101,7 @@ func llmOptions(route *policy.Route, counted bool) llm.Options {
 	o := llm.Options{
 		MaxOutput: route.LLM.DefaultMaxTokens, CharsPerToken: route.LLM.CharsPerToken, Tokenizer: tokenizerOf(route.LLM.Tokenizer),
 		MaxBody: route.MaxBody, KeepStreamOptions: !counted || !route.LLM.IncludeUsage,
+		Strict: counted && (route.LLM.Reserve == "strict" || route.LLM.Reserve == "slices"),
 	}
 	switch route.LLM.UnknownPaths {
 	case "deny":

@@ -73,6 +73,13 @@ func (t *tokenTallies) addUsage(route, model, tier, serviceTier string, c, byKin
 	}
 }
 
+// addMoney adds an amount to the counter of money.
+func (t *tokenTallies) addMoney(route, model, tier string, amount int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.talliesOf(route).tokensOf(tallyKey{shortName(model), shortName(tier)}).Money += uint64(amount)
+}
+
 // talliesOf returns the counters of route. The caller holds mu.
 func (t *tokenTallies) talliesOf(route string) *routeTallies {
 	if t.routes == nil {

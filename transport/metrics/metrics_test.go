@@ -37,7 +37,7 @@ func everything() *metrics.Moment {
 		Peers:     peer.Stats{MaxQueue: 5, Peers: []peer.LinkStats{{ID: "b", State: "open", Trips: sizes, Batches: sizes}}},
 		Decisions: metrics.NewDecisions("a"),
 		Gateway:   &figures.Gateway{},
-		Tokens:    []figures.Tokens{{Route: "chat", Model: "m", Tier: "free", Calls: 1, Input: 30, Cached: 10, Output: 5}},
+		Tokens:    []figures.Tokens{{Route: "chat", Model: "m", Tier: "free", Calls: 1, Input: 30, Cached: 10, Output: 5, Money: 1_500_000_000}},
 		Reloads:   &metrics.Reloads{OK: 1},
 		RLS:       &metrics.RLS{Counts: []figures.Hits{{Rule: "d\xff.user", Allowed: 1}}},
 		Requests:  metrics.NewRequests(),

@@ -108,6 +108,13 @@ func tokensTable() []Metric {
 				put(float64(t.Output), t.Route, t.Model, t.Tier, "output")
 			}
 		}),
+		counters("noria_llm_cost_usd_total", "Dollars that calls to language models have cost on routes with a limit of usd, by route, model and tier of the caller. Background work counts when its usage is known.", labels, func(m *Moment, put put) {
+			for _, t := range m.Tokens {
+				if t.Money > 0 {
+					put(float64(t.Money)/1e9, t.Route, t.Model, t.Tier)
+				}
+			}
+		}),
 		counters("noria_llm_usage_total", "Usage of language models, as upstreams report it or else as estimated, by route, model, tier of the caller, service tier of the provider, and kind. Kinds do not overlap; they count tokens, except for seconds, images and searches.", append(labels, "service_tier", "kind"), func(m *Moment, put put) {
 			for _, u := range m.Usage {
 				put(float64(u.Amount), u.Route, u.Model, u.Tier, u.ServiceTier, u.Kind)

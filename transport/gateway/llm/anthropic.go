@@ -8,7 +8,7 @@ import "net/http"
 var anthropic = dialect{
 	endpoints: []endpoint{
 		{paths: []string{"/messages/count_tokens", "/count-tokens:rawPredict"}, is: Other, cost: free, fields: plainFields},
-		{paths: []string{"/v1/messages"}, anthropic: []string{"/messages"}, is: Messages, fields: messageFields},
+		{paths: []string{"/v1/messages"}, anthropic: []string{"/messages"}, is: Messages, fields: messageFields, maximum: "max_tokens"},
 		{paths: []string{"/messages/batches"}, is: Messages, background: true, fields: fields{
 			asRequests: "requests", asObject: "requests.params", asModel: "requests.params.model", asMostOutput: "requests.params.max_tokens",
 			asMessages: "requests.params.messages", asText: "requests.params.system", asDefinition: "requests.params.tools",
@@ -16,8 +16,8 @@ var anthropic = dialect{
 		{paths: []string{"/v1/complete"}, is: Generation, fields: fields{
 			asModel: "model", asStream: "stream", asMostOutput: "max_tokens_to_sample", asText: "prompt",
 		}},
-		{paths: []string{"/{model}:rawPredict"}, is: Messages, fields: messageFields},
-		{paths: []string{"/{model}:streamRawPredict"}, is: Messages, fields: messageFields, streams: true},
+		{paths: []string{"/{model}:rawPredict"}, is: Messages, fields: messageFields, maximum: "max_tokens"},
+		{paths: []string{"/{model}:streamRawPredict"}, is: Messages, fields: messageFields, maximum: "max_tokens", streams: true},
 	},
 	parts: partNames{labels: "tool_use_id media_type ttl signature encrypted_index", files: "data", addresses: "source"},
 	answer: answerNames{

@@ -1,6 +1,9 @@
 package llm
 
-import "net/http"
+import (
+	"net/http"
+	"strings"
+)
 
 // bedrock is Amazon's API. frames.go reads its streams.
 //
@@ -8,12 +11,12 @@ import "net/http"
 var bedrock = dialect{
 	endpoints: []endpoint{
 		{paths: []string{"/model/{model}/count-tokens"}, is: Other, cost: free, fields: plainFields},
-		{paths: []string{"/model/{model}/invoke"}, is: Messages, fields: invokeFields},
-		{paths: []string{"/model/{model}/invoke-with-response-stream"}, is: Messages, fields: invokeFields, streams: true},
-		{paths: []string{"/model/{model}/converse"}, is: Generation, fields: converseFields},
-		{paths: []string{"/model/{model}/converse-stream"}, is: Generation, fields: converseFields, streams: true},
+		{paths: []string{"/model/{model}/invoke"}, is: Messages, fields: invokeFields, maximumOf: invokeMaximum},
+		{paths: []string{"/model/{model}/invoke-with-response-stream"}, is: Messages, fields: invokeFields, maximumOf: invokeMaximum, streams: true},
+		{paths: []string{"/model/{model}/converse"}, is: Generation, fields: converseFields, maximum: converseMaximum},
+		{paths: []string{"/model/{model}/converse-stream"}, is: Generation, fields: converseFields, maximum: converseMaximum, streams: true},
 	},
-	parts: partNames{labels: "toolUseId", files: "bytes"},
+	parts: partNames{labels: "toolUseId", files: "bytes", stored: "uri"},
 	answer: answerNames{
 		modalityKey: "ttl", usageKey: "amazon-bedrock-invocationMetrics", writtenKey: "generation outputText",
 		readKey: "cacheReadInputTokenCount", madeKey: "cacheWriteInputTokens cacheWriteInputTokenCount",
@@ -32,6 +35,23 @@ var bedrock = dialect{
 		requestID: "X-Amzn-Requestid", body: func(d Refusal) any { return bedrockError{d.Message, openAIBody(d)} },
 		typeHeader: "X-Amzn-Errortype", typeOf: bedrockType,
 	},
+}
+
+const converseMaximum = "inferenceConfig.maxTokens"
+
+// invokeMaximum returns the field for the maximum of a model in InvokeModel, or "" if the model's name does not show its vendor.
+func invokeMaximum(model string) string {
+	switch {
+	case strings.Contains(model, "amazon.nova"):
+		return converseMaximum
+	case strings.Contains(model, "amazon.titan-text"):
+		return "textGenerationConfig.maxTokenCount"
+	case strings.Contains(model, "meta."):
+		return "max_gen_len"
+	case containsAny(model, "mistral.", "cohere.command"):
+		return "max_tokens"
+	}
+	return ""
 }
 
 // tierHeader is the header with the service tier of an answer to InvokeModel.

@@ -37,6 +37,10 @@ type Options struct {
 
 	// UnknownPaths is the rule for paths that this package does not know. Default: CountUnknown.
 	UnknownPaths UnknownPaths
+
+	// Strict makes Inspect also find what an upper bound of the cost depends on: Request.Hidden, the place for a maximum, and dearer
+	// kinds of usage. Digits and other scripts than Latin then count more in Call.Prompt.
+	Strict bool
 }
 
 // UnknownPaths is a rule for paths that this package does not know. The zero value is CountUnknown.

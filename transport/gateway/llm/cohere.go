@@ -5,7 +5,7 @@ package llm
 //nolint:gochecknoglobals // a table that is only read
 var cohere = dialect{
 	endpoints: []endpoint{
-		{paths: []string{"/chat"}, is: Generation, fields: fields{
+		{paths: []string{"/chat"}, is: Generation, maximum: "max_tokens", fields: fields{
 			asModel: "model", asStream: "stream", asMostOutput: "max_tokens",
 			asMessages: "messages chat_history documents", asText: "message preamble", asDefinition: "tools tool_results",
 		}},

@@ -54,6 +54,11 @@ type endpoint struct {
 	fields fields // fields of the body, which is a JSON object or a form
 	batch  BatchRole
 
+	// maximum is the one of fields in which a maximum of output tokens can be written, or empty. maximumOf replaces it if the field
+	// depends on the model.
+	maximum   string
+	maximumOf func(model string) string
+
 	streams     bool // answers stream unless the body turns that off
 	background  bool // an answer may come before the work is done, or never report usage, so the estimate counts
 	makesImages bool // each choice is an image

@@ -12,15 +12,15 @@ import (
 var gemini = dialect{
 	endpoints: []endpoint{
 		{paths: []string{"/{model}:countTokens"}, is: Other, cost: free, fields: plainFields},
-		{paths: []string{"/{model}:generateContent"}, is: Generation, fields: geminiFields},
-		{paths: []string{"/{model}:streamGenerateContent"}, is: Generation, fields: geminiFields, streams: true},
+		{paths: []string{"/{model}:generateContent"}, is: Generation, fields: geminiFields, maximum: geminiMaximum},
+		{paths: []string{"/{model}:streamGenerateContent"}, is: Generation, fields: geminiFields, maximum: geminiMaximum, streams: true},
 		{paths: []string{"/{model}:batchGenerateContent"}, is: Generation, background: true, fields: fields{asMessages: "batch"}},
 		{
 			paths: []string{"/{model}:embedContent", "/{model}:batchEmbedContents"}, is: Embeddings, cost: promptOnly,
 			fields: fields{asText: "content requests"},
 		},
 	},
-	parts: partNames{labels: "mimeType mime_type thoughtSignature thought_signature", files: "fileUri file_uri"},
+	parts: partNames{labels: "mimeType mime_type thoughtSignature thought_signature", files: "fileUri file_uri", stored: "fileUri file_uri"},
 	answer: answerNames{
 		usageKey: "usageMetadata statistics", pieceKey: "step_usage", candidateKey: "candidates", argumentsKey: "args", queriesKey: "webSearchQueries",
 		tierKey: "trafficType", modalityKey: "modality", inDetailsKey: "input_tokens_by_modality",
@@ -35,6 +35,8 @@ var gemini = dialect{
 	},
 	errors: &errorForm{requestID: "X-Request-Id", body: func(d Refusal) any { return googleBody(d) }},
 }
+
+const geminiMaximum = "generationConfig.maxOutputTokens"
 
 // Google's servers accept both spellings of each name.
 //

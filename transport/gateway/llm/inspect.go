@@ -27,6 +27,16 @@ type Request struct {
 	// ServiceTier is the service tier that the request asks for, in lower case, or empty.
 	ServiceTier string
 
+	// Hidden describes the part of the prompt that is not in the request. It needs Options.Strict.
+	Hidden Hidden
+
+	answers, unstated int64 // the number of answers, and of those without a stated maximum
+	statedOutput      int64 // the sum of the maximums of the others
+	gap               *gap  // nil if no maximum can be written
+	written           int64 // the result of WriteMaximum
+
+	asksLongCache, hasAudio, asksAudio bool
+
 	path        string // empty if the call is never charged
 	isRead      bool   // the method is not POST
 	isRefused   bool   // the status of the answer is that of an error
@@ -54,6 +64,9 @@ func (q *Request) IsBatch() bool {
 	}
 	return false
 }
+
+// watchesObjects reports whether the answer to q may be about an object that outlives the call.
+func (q *Request) watchesObjects() bool { return q.Background || q.cost >= unknown }
 
 // Refused returns q for an answer whose status is that of an error. Such an answer costs nothing unless it reports output.
 func (q *Request) Refused() *Request {
@@ -84,7 +97,7 @@ func Inspect(s Style, u *url.URL, h http.Header, body []byte, o Options) (Reques
 	default:
 		o.KeepStreamOptions = true
 		q, err = inspectCall(s, u.Path, form.toJSON(), o)
-		if q.Edit = (Edit{}); q.cost == unknown {
+		if q.Edit, q.gap = (Edit{}), nil; q.cost == unknown {
 			q.Prompt += int64(form.files) * o.MediaTokens
 		}
 	}
@@ -135,6 +148,12 @@ func inspectCall(s Style, path string, body []byte, o Options) (Request, error) 
 	}
 	if q.Endpoint != Other {
 		q.densePrompt = r.prompt.denseTokens()
+	}
+	if isVector := e.maximum == "" && containsAny(q.Model, "embed", "rerank"); e.cost == promptAndOutput && !isVector { // Amazon has one path for all models
+		q.answers, q.unstated, q.statedOutput = r.countAnswers()
+	}
+	if o.Strict && q.Endpoint != Other {
+		r.readStrictly(&q)
 	}
 	if e.makesImages {
 		q.images = max(r.choices, 1)

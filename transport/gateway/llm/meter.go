@@ -44,7 +44,7 @@ func (q *Request) NewMeter(header http.Header, body io.ReadCloser, done func(Res
 		charsPerToken: Options{CharsPerToken: q.CharsPerToken}.withDefaults().CharsPerToken,
 		mayBePage:     hasPrefixFold(header.Get("Content-Type"), "text/html"), tier: strings.ToLower(header.Get(tierHeader)),
 	}
-	if q.path != "" && (q.Background || q.cost >= unknown) {
+	if q.path != "" && (q.watchesObjects() || q.Hidden.Continues) {
 		m.answer.subject = &subject{segments: Segments(q.path), isPost: !q.isRead}
 	}
 	m.answer.found.objects, m.answer.found.labels = m.objects[:0], m.labels[:0]

@@ -6,7 +6,7 @@ package llm
 var ollama = dialect{
 	endpoints: []endpoint{
 		{paths: []string{"/api/show"}, is: Other, cost: free, fields: plainFields},
-		{paths: []string{"/api/chat", "/api/generate"}, is: Generation, streams: true, fields: fields{
+		{paths: []string{"/api/chat", "/api/generate"}, is: Generation, streams: true, maximum: "options.num_predict", fields: fields{
 			asModel: "model", asStream: "stream", asObject: "options", asMostOutput: "options.num_predict",
 			asMessages: "messages", asText: "prompt suffix system images", asDefinition: "tools format",
 		}},

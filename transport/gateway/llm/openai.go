@@ -11,14 +11,12 @@ var openAI = dialect{
 			paths: []string{"/responses/input_tokens", "/cancel", "/uploads", "/vector_stores", "/threads"}, is: Other, cost: free,
 			fields: plainFields,
 		},
-		{paths: []string{"/agents/completions"}, is: ChatCompletions, fields: chatFields}, // Mistral
-		{paths: []string{"/fim/completions"}, is: Completions, fields: completionFields},  // Mistral
-		{paths: []string{"/chat/completions"}, is: ChatCompletions, fields: chatFields, asksUsage: true},
-		{paths: []string{"/engines/{model}/completions", "/completions"}, is: Completions, fields: completionFields, asksUsage: true},
-		{paths: []string{"/responses", "/responses/compact"}, is: Responses, fields: fields{
-			asModel: "model", asStream: "stream", asBackground: "background", asMostOutput: "max_output_tokens",
-			asMessages: "input prompt", asText: "instructions", asDefinition: "tools text",
-		}},
+		{paths: []string{"/agents/completions"}, is: ChatCompletions, fields: chatFields, maximum: "max_tokens"}, // Mistral
+		{paths: []string{"/fim/completions"}, is: Completions, fields: completionFields, maximum: "max_tokens"},  // Mistral
+		{paths: []string{"/chat/completions"}, is: ChatCompletions, fields: chatFields, maximum: "max_tokens", asksUsage: true},
+		{paths: []string{"/engines/{model}/completions", "/completions"}, is: Completions, fields: completionFields, maximum: "max_tokens", asksUsage: true},
+		{paths: []string{"/responses"}, is: Responses, fields: responseFields, maximum: "max_output_tokens"},
+		{paths: []string{"/responses/compact"}, is: Responses, fields: responseFields},
 		{paths: []string{"/threads/runs", "/runs", "/submit_tool_outputs"}, is: Generation, background: true, fields: fields{
 			asModel: "model", asStream: "stream", asMostOutput: "max_completion_tokens",
 			asMessages: "thread additional_messages tool_outputs", asText: "instructions additional_instructions", asDefinition: "tools",
@@ -44,6 +42,7 @@ var openAI = dialect{
 	parts: partNames{
 		labels: "type role id call_id tool_call_id status detail format filename", sealed: "encrypted_content",
 		files: "image_url image images mask file_data file_id file_url", addresses: "image_url video_url audio_url file_url",
+		stored: "file_id file_url document_url",
 	},
 	answer: answerNames{
 		choicesKey: "choices", deltaKey: "delta", messageKey: "message", responseKey: "response", stepsKey: "per_model_usage",
@@ -70,6 +69,10 @@ var (
 	completionFields = fields{
 		asModel: "model", asStream: "stream", asStreamOptions: "stream_options", asMostOutput: "max_tokens n_predict", asChoices: "n n_cmpl",
 		asTries: "best_of", asPrompts: "prompt", asText: "suffix",
+	}
+	responseFields = fields{
+		asModel: "model", asStream: "stream", asBackground: "background", asMostOutput: "max_output_tokens",
+		asMessages: "input prompt", asText: "instructions", asDefinition: "tools text",
 	}
 	imageFields = fields{asModel: "model", asStream: "stream", asChoices: "n", asText: "prompt images mask " + formFiles}
 )

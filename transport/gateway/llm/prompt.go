@@ -14,6 +14,7 @@ type partNames struct {
 	sealed    string // text that only the upstream can decrypt
 	files     string // files, their IDs and their addresses
 	addresses string // objects whose url is the address of a file
+	stored    string // IDs and addresses of files whose size the request does not show
 }
 
 // A partUse has a bit for each list of partNames that contains a name.
@@ -24,6 +25,7 @@ const (
 	isSealed
 	isFile
 	hasAddress
+	isStored
 )
 
 // partUses has the names of all dialects.
@@ -34,7 +36,7 @@ var partUses = collectPartUses()
 func collectPartUses() map[string]partUse {
 	all := map[string]partUse{}
 	for _, d := range dialects {
-		for i, names := range [...]string{d.parts.labels, d.parts.sealed, d.parts.files, d.parts.addresses} {
+		for i, names := range [...]string{d.parts.labels, d.parts.sealed, d.parts.files, d.parts.addresses, d.parts.stored} {
 			for name := range strings.FieldsSeq(names) {
 				all[name] |= 1 << i
 			}
@@ -55,6 +57,8 @@ type prompt struct {
 	tokens int64 // counted tokens
 	chars  int64 // characters of the text that is not tokenized
 	dense  int64 // the weight of its digits and of its characters outside of ASCII, beyond that of plain ones; see weigh
+
+	hidden Hidden
 }
 
 // newPrompt returns an empty prompt. The defaults of o must be filled in.
@@ -191,12 +195,16 @@ func (p *prompt) addElement(c *cursor, key string) {
 // addObject adds the object in the field named key.
 func (p *prompt) addObject(c *cursor, key string) {
 	var kind, data []byte // the values of "type" and "data"; the meaning of data depends on kind
+	before, isImage := p.hidden.Name, key == "image_url" || key == "image"
 	c.readObject(func(name string) {
 		switch first := c.peekByte(); {
 		case name == "input" && first == '{': // the arguments of a tool call
 			p.addDefinition(c.readRaw())
 		case name == "type" && first == '"':
 			kind = c.readString()
+			isImage = isImage || bytes.Contains(kind, []byte("image")) || string(kind) == "computer_screenshot"
+		case (name == "mimeType" || name == "mime_type") && first == '"':
+			isImage = isImage || bytes.HasPrefix(c.readString(), []byte("image"))
 		case name == "data" && first == '"' && data == nil:
 			data = c.readString()
 		case name == "url" && first == '"':
@@ -205,6 +213,9 @@ func (p *prompt) addObject(c *cursor, key string) {
 			p.addValue(c, name)
 		}
 	})
+	if isImage { // providers scale it down, so the estimate is about right
+		p.hidden.Name = before
+	}
 	switch {
 	case data == nil:
 	case string(kind) == "text": // a document in plain text
@@ -219,6 +230,7 @@ func (p *prompt) addObject(c *cursor, key string) {
 // addURL adds a URL that is inside the object named key. It is the address of a file for the model, or part of a text.
 func (p *prompt) addURL(raw []byte, key string) {
 	if partUses[key]&hasAddress != 0 {
+		p.addStored(raw)
 		p.tokens += p.options.MediaTokens
 		return
 	}
@@ -227,7 +239,11 @@ func (p *prompt) addURL(raw []byte, key string) {
 
 // addString adds the string in the field named key.
 func (p *prompt) addString(raw []byte, key string) {
-	switch use := partUses[key]; {
+	use := partUses[key]
+	if use&isStored != 0 {
+		p.addStored(raw)
+	}
+	switch {
 	case use&isLabel != 0:
 	case use&isSealed != 0:
 		p.addSealed(raw)

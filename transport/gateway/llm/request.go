@@ -33,10 +33,10 @@ type reader struct {
 	input  input
 
 	serviceTier string
+	isUnstored  bool // the request asks the provider not to store the answer
 
-	batch         bool // the request contains other requests, which the next two fields sum up
-	batchOutput   int64
-	batchUnstated bool // one of these requests has no maximum of output tokens
+	batch                                    bool  // the request contains other requests
+	batchAnswers, batchUnstated, batchOutput int64 // the sums of their results of countAnswers
 }
 
 // newReader returns a reader of body, a request to e. The defaults of o must be filled in.
@@ -173,9 +173,8 @@ func (r *reader) addRequest(one *reader) {
 	for _, name := range one.models {
 		r.addModel(name)
 	}
-	most, stated := one.mostOutput()
-	r.batchOutput = addCapped(r.batchOutput, most)
-	r.batchUnstated = r.batchUnstated || !stated
+	all, unstated, output := one.countAnswers()
+	r.batchAnswers, r.batchUnstated, r.batchOutput = addCapped(r.batchAnswers, all), addCapped(r.batchUnstated, unstated), addCapped(r.batchOutput, output)
 }
 
 // setError records an error in the field param, unless there was an error before.
@@ -214,14 +213,20 @@ func (r *reader) readBoolean(otherwise bool) bool {
 
 // mostOutput returns the maximum number of output tokens, and reports whether the request sets it.
 func (r *reader) mostOutput() (most int64, stated bool) {
+	_, unstated, output := r.countAnswers()
+	return addCapped(output, multiplyCapped(unstated, r.options.MaxOutput)), unstated == 0
+}
+
+// countAnswers returns the number of answers, the number of those without a maximum, and the sum of the maximums of the others.
+func (r *reader) countAnswers() (all, unstated, output int64) {
 	if r.batch {
-		return r.batchOutput, !r.batchUnstated
+		return r.batchAnswers, r.batchUnstated, r.batchOutput
 	}
-	most, stated = r.output, r.output != unset
-	if !stated {
-		most = r.options.MaxOutput
+	all = multiplyCapped(max(r.choices, r.tries, 1), r.prompts)
+	if r.output == unset {
+		return all, all, 0
 	}
-	return multiplyCapped(multiplyCapped(most, max(r.choices, r.tries, 1)), r.prompts), stated
+	return all, 0, multiplyCapped(all, r.output)
 }
 
 // finishCall completes r.call after all fields were read.

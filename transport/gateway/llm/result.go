@@ -13,6 +13,9 @@ type Result struct {
 	// Model and ServiceTier are those that the answer names, or empty. ServiceTier is in lower case.
 	Model, ServiceTier string
 
+	// ID is the ID of the answer if the request has Hidden.Continues, or empty.
+	ID string
+
 	Basis Basis
 	Exact bool // the upstream reported all tokens
 
@@ -72,6 +75,19 @@ type ending struct {
 
 // result returns the outcome of q, whose answer has ended.
 func (a *answer) result(q *Request, end ending) Result {
+	s := a.subject
+	if !q.watchesObjects() {
+		a.subject = nil // it has only looked for the ID
+	}
+	r := a.charge(q, end)
+	if a.subject = s; q.Hidden.Continues && s.hasID() {
+		r.ID = s.id
+	}
+	return r
+}
+
+// charge is result without the ID.
+func (a *answer) charge(q *Request, end ending) Result {
 	prompt := q.Prompt
 	if a.output.weight == 0 {
 		prompt = mostCounted // without output, a total is all input

@@ -9,7 +9,7 @@ var servers = dialect{
 		{paths: []string{"/tokenize", "/detokenize", "/apply-template"}, is: Other, cost: free, fields: plainFields},
 		{paths: []string{"/models/{model}/generate", "/generate", "/invocations"}, is: Generation, fields: generateFields},
 		{paths: []string{"/models/{model}/generate_stream", "/generate_stream"}, is: Generation, fields: generateFields, streams: true},
-		{paths: []string{"/completion", "/infill"}, is: Generation, fields: fields{
+		{paths: []string{"/completion", "/infill"}, is: Generation, maximum: "n_predict", fields: fields{
 			asModel: "model", asStream: "stream", asMostOutput: "n_predict max_tokens", asChoices: "n n_cmpl",
 			asPrompts: "prompt", asText: "input_prefix input_suffix input_extra",
 		}},

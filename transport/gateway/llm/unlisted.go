@@ -33,9 +33,17 @@ func (r *reader) readUnlisted(key string) {
 			r.walk(&r.cursor, name, 0)
 		case "servicetier":
 			r.readServiceTier()
+		case "previousresponseid", "conversation", "conversationid", "cachedcontent":
+			r.readHidden(name)
+		case "store":
+			r.isUnstored = !r.readBoolean(true)
 		default:
 			r.readRaw()
 		}
+		return
+	case name == "previousinteractionid":
+		r.input = max(r.input, refers)
+		r.readHidden(name)
 		return
 	case name == "background":
 		r.call.Background = r.readBoolean(false) || r.call.Background

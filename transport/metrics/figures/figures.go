@@ -25,6 +25,8 @@ type Tokens struct {
 	Calls         uint64
 	Input, Cached uint64 // tokens; Input includes Cached
 	Output        uint64
+
+	Money uint64 // billionths of a dollar, on routes with a limit of money
 }
 
 // Usage has the amount of one kind of usage of language models. Route, Model and Tier are as in Tokens.

@@ -39,6 +39,9 @@ type Owner struct{ Route, Caller string }
 // keyOf returns the key of o's object with the given ID.
 func (o Owner) keyOf(id string) string { return keyOf("object", o.Route, o.Caller, id) }
 
+// SlotKey returns a key for a limit of concurrency that is o's own.
+func (o Owner) SlotKey() string { return keyOf("slot", o.Route, o.Caller) }
+
 // payer returns the key of the bucket that bounds o's cells.
 func (o Owner) payer() string { return keyOf("caller", o.Caller) }
 

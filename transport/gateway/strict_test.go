@@ -1,0 +1,314 @@
+package gateway_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/gateway"
+)
+
+// A provider is an upstream that takes its time, and records the bodies that it gets.
+type provider struct {
+	takes  time.Duration
+	answer func(body string) (status int, text string)
+
+	mu            sync.Mutex
+	bodies        []string // guarded by mu
+	running, most int      // calls at once; guarded by mu
+}
+
+// ServeHTTP implements http.Handler.
+func (p *provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	p.mu.Lock()
+	p.bodies, p.running = append(p.bodies, string(body)), p.running+1
+	p.most = max(p.most, p.running)
+	p.mu.Unlock()
+	time.Sleep(p.takes) // of the bubble's clock
+	p.mu.Lock()
+	p.running--
+	p.mu.Unlock()
+	status, text := p.answer(string(body))
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_, _ = io.WriteString(w, text)
+}
+
+// take returns and clears the bodies and the most calls that ran at once.
+func (p *provider) take() (bodies []string, atOnce int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	bodies, atOnce, p.bodies, p.most = p.bodies, p.most, nil, 0
+	return bodies, atOnce
+}
+
+// answering returns a provider that answers each call with text.
+func answering(takes time.Duration, text string) *provider {
+	return &provider{takes: takes, answer: func(string) (int, string) { return http.StatusOK, text }}
+}
+
+// newStrict returns three gateways before p, whose strict route has the limit `budget` and further fields.
+func newStrict(t *testing.T, p *provider, limit, more string) *scripted {
+	t.Helper()
+	s, c := &scripted{t: t}, clustertest.Start(t, "a", "b", "c")
+	text := fmt.Sprintf(`%s
+identities: {header: {id: X-User}}
+trusted_proxies: [192.0.2.0/24]
+limits:
+  budget: {key: identity.id, %s}
+routes:
+  all: {kind: openai, upstreams: ["http://up"], limits: [budget], llm: {reserve: strict}, %s}
+`, pricesSection(t, testPrices), limit, more)
+	for _, name := range []string{"a", "b", "c"} {
+		s.rigs = append(s.rigs, newRigAt(t, c.Node(name), text, hosts{"up": p}, func(c *gateway.Config) { c.AccessLog = &s.lines }))
+	}
+	return s
+}
+
+// atOnce sends n calls of ann to all gateways at once, and counts the statuses. A # in body stands for the number of the call.
+func (s *scripted) atOnce(n int, request, body string) map[int]int {
+	var (
+		calls    sync.WaitGroup
+		mu       sync.Mutex
+		statuses = map[int]int{}
+	)
+	for i := range n {
+		calls.Go(func() {
+			_, path, _ := strings.Cut(request, " ")
+			res, _ := s.rigs[i%len(s.rigs)].do("POST", path, strings.ReplaceAll(body, "#", fmt.Sprint(i)), "X-User", "ann")
+			mu.Lock()
+			defer mu.Unlock()
+			statuses[res.StatusCode]++
+		})
+	}
+	calls.Wait()
+	return statuses
+}
+
+const millionTokens = "unit: llm_tokens, limit: quota 1000000 per day"
+
+func TestStrictWritesTheMaximumThatItReserves(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := answering(0, chatUsage(1, 1))
+		r := newStrict(t, p, millionTokens, "").rigs[0]
+		for _, c := range []struct{ path, sent, want string }{
+			{"/v1/chat/completions", `{}`, `{"max_tokens":1024}`},
+			{"/v1/chat/completions", `{"max_completion_tokens":99999}`, ""},
+			{"/v1/chat/completions", `{"model":"large"}`, ""}, // the file of prices has its maximum
+			{"/v1/chat/completions", `{"n":2, "max_tokens": null}`, `{"n":2, "max_tokens": 1024}`},
+			{"/v1/chat/completions", `{"n_predict":-1,"max_tokens":null}`, `{"n_predict":1024,"max_tokens":null}`},
+			{"/v1/chat/completions", "\ufeff" + `{"stream":true}`, `{"max_tokens":1024,"stream_options":{"include_usage":true},"stream":true}`},
+			{
+				"/v1/chat/completions", `{"stream":true,"stream_options":null,"max_tokens":null}`,
+				`{"stream":true,"stream_options":{"include_usage":true},"max_tokens":1024}`,
+			},
+			{"/v1/responses", `{"input":"a"}`, `{"max_output_tokens":1024,"input":"a"}`},
+			{"/v1/messages", `{"thinking":{"budget_tokens":2000}}`, `{"max_tokens":3024,"thinking":{"budget_tokens":2000}}`},
+			{"/v1/models/g:generateContent", `{"contents":[]}`, `{"generationConfig":{"maxOutputTokens":1024},"contents":[]}`},
+			{"/v1/models/g:generateContent", `{"generation_config":{}}`, `{"generation_config":{"maxOutputTokens":1024}}`},
+			{"/model/m/converse", `{"inferenceConfig":null}`, `{"inferenceConfig":{"maxTokens":1024}}`},
+			{"/model/meta.llama3/invoke", `{"prompt":"a"}`, `{"max_gen_len":1024,"prompt":"a"}`},
+			{"/api/chat", `{"options":{"num_predict":-1,"seed":1}}`, `{"options":{"num_predict":1024,"seed":1}}`},
+			{"/v1/embeddings", `{"input":"a"}`, ""},
+			{"/oracle/ponder", `{"riddle":"why"}`, ""},
+		} {
+			r.do("POST", c.path, c.sent, "X-User", "ann")
+			if c.want == "" {
+				c.want = c.sent
+			}
+			if got, _ := p.take(); len(got) != 1 || got[0] != c.want || !json.Valid([]byte(got[0])) {
+				t.Errorf("%s %s: the upstream got %q, want %s", c.path, c.sent, got, c.want)
+			}
+		}
+		r.do("POST", "/model/m/converse", `{}`, "X-User", "ann", "Authorization", "AWS4-HMAC-SHA256 Credential=a")
+		if got, _ := p.take(); len(got) != 1 || got[0] != `{}` {
+			t.Errorf("a signed body arrived as %q", got)
+		}
+	})
+}
+
+func TestStrictLearnsTheNameOfTheMaximum(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := &provider{answer: func(body string) (int, string) {
+			switch {
+			case strings.Contains(body, "wrong"):
+				return http.StatusBadRequest, `{"error":{"message":"no such role"}}`
+			case strings.Contains(body, "max_tokens"):
+				return http.StatusBadRequest, `{"error":{"message":"want max_completion_tokens"}}`
+			}
+			return http.StatusOK, chatUsage(1, 1)
+		}}
+		r := newStrict(t, p, millionTokens, "").rigs[0]
+		if _, got := r.do("POST", "/v1/chat/completions", `{"a":"wrong","stream":true}`, "X-User", "ann"); !strings.Contains(got, "no such role") {
+			t.Errorf("another error arrived as %s", got)
+		}
+		for range 2 {
+			r.do("POST", "/v1/chat/completions", `{}`, "X-User", "ann")
+		}
+		got, _ := p.take()
+		want := []string{
+			`{"max_tokens":1024,"stream_options":{"include_usage":true},"a":"wrong","stream":true}`, `{"max_tokens":1024,"a":"wrong","stream":true}`,
+			`{"max_tokens":1024}`, `{"max_completion_tokens":1024}`, `{"max_completion_tokens":1024}`,
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("bodies (-want +got):\n%s", diff)
+		}
+	})
+}
+
+func TestStrictReservesTheMostThatACallCanCost(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBudgeted(t, testPrices+"cacher: {input: 1, output: 0, cache_write: 2, cache_write_long: 4}", "100")
+		for i, c := range []struct{ body, want string }{
+			{chatWith("large", `,"n":2`), "8.0005"},
+			{chatWith("small", `,"n":2`), "0.004101"},
+			{chatWith("small", `,"fallbacks":["large"]`), "0.5125"},
+			{chatWith("cacher", ""), "0.00001"},
+			{chatWith("cacher", `,"cache_control":{"ttl":"1h"}`), "0.00002"},
+		} {
+			b.send(postChat, c.body, chatUsage(1, 1))
+			time.Sleep(time.Second) // of the bubble's clock, for the log
+			if got := b.logged()[i]["reserved_usd"]; got != c.want {
+				t.Errorf("%s reserved %v, want %s", c.body, got, c.want)
+			}
+		}
+	})
+}
+
+func TestStrictCallsAtOnceStayWithinTheBudget(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStrict(t, answering(time.Second, chatUsage(5, 8000)), "unit: usd, limit: quota 20 per day", "")
+		if got := s.atOnce(30, postChat, chatWith("large", "")); got[200] != 4 || got[429] != 26 {
+			t.Errorf("statuses %v, want 4 calls of $4.0005 admitted", got)
+		}
+		budgeted{s, "quota 20 per day"}.wantDollars("them", "16.002")
+	})
+}
+
+func TestCallsWaitForReservationsOfOthers(t *testing.T) {
+	const budget = "unit: usd, limit: quota 10 per day" // for two calls at once
+	for name, c := range map[string]struct {
+		takes    time.Duration
+		more     string
+		admitted int
+		longest  time.Duration
+	}{
+		"short calls":  {200 * time.Millisecond, "", 9, 5 * time.Second},
+		"long calls":   {time.Minute, "", 2, 5100 * time.Millisecond},
+		"a short wait": {time.Minute, "queue: {wait: 1s}", 2, 1100 * time.Millisecond},
+		"a full queue": {2 * time.Second, "queue: {requests: 1}", 5, 5 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				s := newStrict(t, answering(c.takes, chatUsage(5, 10)), budget, c.more)
+				if got := s.atOnce(9, postChat, chatWith("large", "")); got[200] != c.admitted || got[429] != 9-c.admitted {
+					t.Errorf("statuses %v, want %d of 9 admitted", got, c.admitted)
+				}
+				time.Sleep(time.Second) // of the bubble's clock, for the log
+				for _, line := range s.logged() {
+					if waited, _ := line["queued_ms"].(float64); waited > float64(c.longest.Milliseconds()) {
+						t.Errorf("a call waited %v ms", waited)
+					}
+				}
+				for _, r := range s.rigs {
+					r.settled()
+				}
+			})
+		})
+	}
+}
+
+func TestHiddenPromptsReserveWhatTheirPredecessorUsed(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := answering(100*time.Millisecond, `{"id":"resp_1","status":"completed","usage":{"input_tokens":9900,"output_tokens":100}}`)
+		s := newStrict(t, p, "unit: usd, limit: quota 100 per day", "")
+		run := func(n int, more string, wantAtOnce int, wantLast string) {
+			t.Helper()
+			got := s.atOnce(n, "POST /v1/responses", `{"model":"small","max_output_tokens":100`+more+`}`)
+			time.Sleep(time.Second) // of the bubble's clock, for the log
+			lines := s.logged()
+			if _, atOnce := p.take(); got[200] != n || atOnce != wantAtOnce || wantLast != "" && lines[len(lines)-1]["reserved_usd"] != wantLast {
+				t.Errorf("%s: statuses %v, %d at once, the last reserved %v; want %d at once, and %s", more, got, atOnce, lines[len(lines)-1]["reserved_usd"], wantAtOnce, wantLast)
+			}
+		}
+		run(1, "", 1, "0.0002")
+		run(6, `,"previous_response_id":"resp_1"`, 6, "0.0102")
+		run(4, `,"previous_response_id":"unseen_#"`, 1, "0.0002")
+		file := `,"input":[{"type":"input_file","file_id":"f"}]`
+		run(1, file, 1, "0.001204")
+		run(6, file, 6, "0.0101")
+		run(6, `,"input":[{"type":"input_image","file_id":"i#"}]`, 6, "0.001204")
+		run(1, `,"conversation":"c"`, 1, "0.0002")
+		run(1, `,"conversation":"c"`, 1, "0.0102")
+	})
+}
+
+func TestCallsWithEndlessOutputRunAlone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := answering(100*time.Millisecond, chatUsage(1, 1))
+		s := newStrict(t, p, millionTokens, "")
+		for model, want := range map[string]int{"unheard-of": 1, "amazon.titan-embed-text-v2": 3} {
+			got := s.atOnce(3, "POST /model/"+model+"/invoke", `{"inputText":"a"}`)
+			if _, atOnce := p.take(); got[200] != 3 || atOnce != want {
+				t.Errorf("%s: statuses %v, %d at once; want %d", model, got, atOnce, want)
+			}
+		}
+	})
+}
+
+func TestHiddenPromptsAtOnceStayWithinTheLimit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStrict(t, answering(time.Second, `{"usage":{"input_tokens":29900,"output_tokens":100}}`), "unit: llm_tokens, limit: quota 100000", "")
+		if got := s.atOnce(30, "POST /v1/responses", `{"input":"go on","previous_response_id":"r","max_output_tokens":100}`); got[200] != 3 {
+			t.Errorf("statuses %v, want 3 calls of 30,000 tokens admitted", got)
+		}
+	})
+}
+
+func TestRefusalsSpeakInMoney(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStrict(t, answering(20*time.Second, chatUsage(5, 5999)), "unit: usd, limit: quota 10 per day", "")
+		refuse := func(more, want string, headers ...string) {
+			t.Helper()
+			res, got := s.rigs[1].do("POST", "/v1/chat/completions", chatWith("large", more), "X-User", "ann")
+			if res.StatusCode != http.StatusTooManyRequests || !strings.Contains(got, want) {
+				t.Errorf("status %d, %s; want 429 with %s", res.StatusCode, got, want)
+			}
+			for i := 0; i < len(headers); i += 2 {
+				if got := res.Header.Get(headers[i]); !strings.HasPrefix(got, headers[i+1]) {
+					t.Errorf("%s is %q, want %q", headers[i], got, headers[i+1])
+				}
+			}
+		}
+		refuse(`,"max_tokens":30000`, "the call may cost $15.0005, which is more than the whole budget budget (quota 10.00 per day); "+
+			"the call would fit with a max_tokens of 19999", "X-Should-Retry", "false")
+		s.atOnce(1, postChat, chatWith("large", ""))
+		var running sync.WaitGroup
+		running.Go(func() { s.atOnce(1, postChat, chatWith("large", "")) })
+		time.Sleep(time.Second) // of the bubble's clock
+		refuse("", "the call may cost $4.0005, and the budget budget (quota 10.00 per day) has $2.9995 left: $3.00 is spent, and $4.0005 is reserved "+
+			"by calls in progress; try again when Retry-After has passed; the call would fit with a max_tokens of 5998",
+			"Retry-After-Ms", "1000", "X-Ratelimit-Limit-Usd", "10.00", "X-Ratelimit-Remaining-Usd", "2.9995",
+			"Ratelimit-Policy", `"budget";q=10000000;qu="micro-usd";w=86400`, "Ratelimit", `"budget";r=2999500;t=1`)
+		running.Wait()
+		refuse("", "insufficient_quota", "X-Should-Retry", "false")
+		time.Sleep(time.Second) // of the bubble's clock, for the log
+		lines := s.logged()
+		if last := lines[len(lines)-1]; last["needed_usd"] != "4.0005" || last["left_usd"] != "4.00" || last["needed"] != nil || last["queued_ms"] != nil {
+			t.Errorf("the log has %v", last)
+		}
+		if got := s.rigs[0].gateway.Tokens(); len(got) != 1 || got[0].Money != 6e9 {
+			t.Errorf("the counters are %+v, want $6", got)
+		}
+	})
+}
