@@ -221,7 +221,7 @@ func TestThresholdsFollowGrantsAndPeriods(t *testing.T) {
 		b.call(r, 2000, 2500, 200)
 		b.want("the grant is spent", "80%: 10015 of 10000", "100%: 10015 of 10000")
 		time.Sleep(2 * time.Minute) // of the bubble's clock
-		b.call(r, 1, 2000, 200) // the holder learns the cost only after the answer
+		b.call(r, 1, 2000, 200)     // the holder learns the cost only after the answer
 		b.want("a call in the next period, in which the grant has ended", "80%: 4005 of 5000")
 	})
 }

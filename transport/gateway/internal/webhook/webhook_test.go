@@ -125,9 +125,9 @@ func TestRetries(t *testing.T) {
 		r.Send("1", []byte("{}"))
 		time.Sleep(time.Hour) // of the bubble's clock
 		r.want(figures.Webhook{Delivered: 1, Failed: 5})
-		for i, most := range []time.Duration{5, 10, 20, 600, 15 + 80} {
-			if pause := r.times[i+1].Sub(r.times[i]); pause > most*time.Second || pause < most*time.Second*3/4 {
-				t.Errorf("attempt %d comes after %v, want up to a quarter less than %d s", i+2, pause, most)
+		for i, most := range []float64{5, 10, 20, 600, 15 + 80} {
+			if pause := r.times[i+1].Sub(r.times[i]).Seconds(); pause > most || pause < most*3/4 {
+				t.Errorf("attempt %d comes after %v s, want up to a quarter less than %v s", i+2, pause, most)
 			}
 		}
 	})
