@@ -133,6 +133,9 @@ func (s *Store) tryDrain(now Instant, part int, number planNumber, r *Request, d
 		*d = was
 		return 0, true, nil
 	}
+	if s.refuseUnknown(now, part, s.plans.at(number), r, d) {
+		return 0, true, nil
+	}
 	rec := s.openRecord(now, part, number, r)
 	if rec == nil {
 		return 0, false, nil

@@ -70,9 +70,9 @@ func parkedKey(stem string, l *Limit) string {
 	return string(h.Sum([]byte{parkedMark})) + stem
 }
 
-// checkStoredKey is CheckKey for a key under l that comes from another store, and may be the key of a parked record.
+// checkStoredKey is CheckKey for a key under l that comes from another store, and may be the key of a parked record or a base.
 func checkStoredKey(key string, l *Limit) error {
-	if isParked(key) && len(key) <= MaxKey && l.Tokens == 0 && key == parkedKey(key[parkedHead:], l) {
+	if len(key) <= MaxKey && l.Tokens == 0 && (isOfLoss(key) || isParked(key) && key == parkedKey(key[parkedHead:], l)) {
 		return nil
 	}
 	return CheckKey(key)

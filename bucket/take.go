@@ -40,7 +40,7 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 		}
 	}()
 	if rec := sh.find(tag, r.Key); rec != nil && !sh.isFrozen(number) {
-		if plan := s.plans.at(rec.plan()); plan.Covers(r) {
+		if plan := s.plans.at(rec.plan()); plan.Covers(r) && !s.mayBeUnknown(r) {
 			if rec.bits&hasExtras == 0 {
 				rec.bucket.TakeInto(now, plan, r.Cost, d)
 			} else {

@@ -278,7 +278,7 @@ func (j *jointCheck) onDecisions(g *group, ticket uint64) {
 	for _, i := range g.reqs {
 		switch d := &j.decisions[i]; {
 		case d.Allowed:
-		case d.Degraded: // the tokens are taken, but the heir does not have them
+		case d.Degraded && !d.Undecided: // the tokens are taken, but the heir does not have them
 			g.state = stateUnreplicated
 		default:
 			g.state = stateDenied

@@ -134,8 +134,11 @@ type Config struct {
 	Settle time.Duration
 
 	// State, where not nil, is the folder in which the node saves its buckets, and from which it loads them when it starts, so
-	// that a stop of the whole cluster resets no quota. It saves every StateEvery, and when it leaves. After a start, saved
-	// buckets are merged with the buckets that other members have, and the larger debt counts. Saved buckets refill for the time
+	// that a stop of the whole cluster resets no quota. It records each change in a journal, and answers a request with the
+	// Durability Sync only after that and the heir's journal have it. If the files name other holders, the node decides only with a
+	// majority of them. Spending that is lost all the same is unknown until it returns: see BeginAnew.
+	//
+	// Saved buckets refill for the time
 	// since the save, by the wall clock. If that clock was set back, they gain nothing. If it was set ahead, they also gain the
 	// refill for the time that it skipped.
 	//
@@ -148,9 +151,13 @@ type Config struct {
 	// slowest check in a thousand takes 34 µs, and 17 µs without saving (BenchmarkCheckBesideSave, 2 cores).
 	State *snapshot.Dir
 
-	// StateEvery is how often the node saves. Default: 10s, at least 100ms. If the whole cluster crashes, the tokens taken since
-	// the last save may be given out once more. Each save writes some 60 bytes for each key that is not full.
+	// StateEvery is how often the node writes a snapshot, which shortens the journal. Default: 10s, at least 100ms. A snapshot has
+	// some 60 bytes for each key that is not full, and for each replica of one.
 	StateEvery time.Duration
+
+	// StateSyncAlways makes a request with the Durability Sync wait until the journal is on the disk. Default: that happens each
+	// second, so the death of all processes loses nothing, and a loss of power at all machines up to a second.
+	StateSyncAlways bool
 
 	// Trace, where not nil, is called before each ask of another node on behalf of a request. It may return a function, which is
 	// called with the answer's status, or with an error. ctx is the request's context. Both functions must not block, and many

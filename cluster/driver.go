@@ -25,6 +25,7 @@ type driver struct {
 	replicas *bucket.Store // has replicas of buckets that other nodes hold
 	events   *telemetry.Events
 	outage   outage
+	journal  journal
 	waiters  waiters
 	decoders sync.Pool // of *core.Decoder
 
@@ -73,11 +74,7 @@ func (d *driver) openCore(partitions int, isSaving bool) error {
 		}
 		return store, nil
 	}
-	var (
-		saved *bucket.Store
-		epoch time.Time
-		err   error
-	)
+	var err error
 	if d.store, err = newStore(c.MaxKeys, c.LimitKeys); err != nil {
 		return err
 	}
@@ -86,19 +83,21 @@ func (d *driver) openCore(partitions int, isSaving bool) error {
 	if d.replicas, err = newStore(2*min(maxKeys, math.MaxInt/2), 0); err != nil {
 		return err
 	}
-	if isSaving {
-		epoch = d.base
-		if saved, err = newStore(maxKeys, 0); err != nil {
-			return err
-		}
-	}
 	d.woken = make(chan struct{}, 1)
-	d.core, err = core.New(core.Config{
-		Saved: saved, Epoch: epoch,
+	config := core.Config{
 		Self: d.name, Boot: d.boot, Gateway: d.isGateway(), Store: d.store, Replicas: d.replicas, Partitions: partitions, Tick: coreTick,
 		Founder: !c.hasSeeds() || c.Alone, Fence: c.Fence, Forget: c.ForgetAfter, Pace: c.MoveRate,
 		Wake: func() { signal(d.woken) }, AwaitCharges: true, Encodes: true, Pause: c.PeerWait,
-	})
+	}
+	if isSaving {
+		config.Epoch, config.Journal = d.base, d.journal.record
+		config.NewSaved = func() *bucket.Store {
+			saved, _ := newStore(3*min(maxKeys, math.MaxInt/3), 0) // for buckets and replicas; the other stores have shown that it cannot fail
+			return saved
+		}
+		config.Saved = config.NewSaved()
+	}
+	d.core, err = core.New(config)
 	return err
 }
 
@@ -218,8 +217,9 @@ func (d *driver) readReply(m *member, a *Ask) *core.Reply {
 	return r
 }
 
-// onTell passes a message from another node to the core, and answers with the core's reply.
-func (d *driver) onTell(from ring.Member, a *Ask) {
+// onTell passes a message from another node to the core, and answers with the core's reply. It reports whether the sender
+// relies on this node's journal: for a request that waits, or to drop its own buckets.
+func (d *driver) onTell(from ring.Member, a *Ask) (isAwaited, isMoved bool) {
 	decoder, ok := d.decoders.Get().(*core.Decoder)
 	if !ok {
 		decoder = new(core.Decoder)
@@ -228,7 +228,7 @@ func (d *driver) onTell(from ring.Member, a *Ask) {
 	msg, err := decoder.ReadMessage(a.Body)
 	if err != nil {
 		a.Answer.Status, a.Answer.Reason = Invalid, err.Error()
-		return
+		return false, false
 	}
 	if msg.Kind == core.Handoff {
 		d.expectImports()
@@ -237,6 +237,7 @@ func (d *driver) onTell(from ring.Member, a *Ask) {
 		r := c.Tell(now, from, msg)
 		a.Answer.Status, a.Answer.Holder, a.Answer.Body = Decided, d.name, r.Append(nil)
 	})
+	return msg.IsAwaited(), msg.HasCopies()
 }
 
 // expectImports records that this node is about to decide on partitions that another member has held.

@@ -33,12 +33,17 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 	if len(asks) > 1 && v != nil {
 		n.holder.prefetch(asks)
 	}
+	var awaited []int
+	mustCommit := false
 	for i := range asks {
 		a := &asks[i]
 		switch {
 		case a.Op == OpTell:
 			a.Answer = Answer{}
-			n.onTell(from, a)
+			isAwaited, isMoved := n.onTell(from, a)
+			if mustCommit = mustCommit || isAwaited || isMoved; isAwaited && n.journal.files != nil {
+				awaited = append(awaited, i)
+			}
 		case a.Op == OpReport:
 			a.Answer = Answer{}
 			n.onReport(a)
@@ -50,6 +55,9 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 		default:
 			n.holder.answerAsk(now, v, from, a)
 		}
+	}
+	if mustCommit {
+		n.commitTells(asks, awaited)
 	}
 	if v != nil {
 		n.counts.peers.AddCount(countTakes(asks))

@@ -103,7 +103,7 @@ func New(c Config) (*Node, error) {
 	n.asks.New = func() any { return NewAsk() }
 
 	partitions := empty.Params().Partitions
-	if err := n.saver.init(&n.driver, partitions); err != nil {
+	if err := n.saver.init(&n.driver); err != nil {
 		return nil, err
 	}
 	n.lastHold.Store(n.boot) // above every Ask.Hold of earlier runs, which other nodes may still remember
@@ -193,6 +193,9 @@ func (n *Node) Run(ctx context.Context) error {
 		n.charger.run,
 		n.refunds.run,
 		n.saver.run,
+		n.saver.writeJournal,
+		n.saver.syncJournal,
+		n.saver.logUnknown,
 		n.ledger.run,
 		n.ledger.store.run,
 		n.borrower.Run,

@@ -20,9 +20,10 @@ type replica struct {
 	d    *bucket.Decision
 	end  bucket.Instant // until when the answer may wait
 
-	out core.Out
-	m   *member
-	ask *Ask // nil if the replica could not be sent
+	hasHeir bool
+	out     core.Out
+	m       *member
+	ask     *Ask // nil if the replica could not be sent
 }
 
 // The pause before a replica is sent again grows from replicaPause to maxReplicaPause.
@@ -53,8 +54,8 @@ func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlemen
 	return append(all, replica{part: p, op: OpSettle, req: &bucket.Request{Key: s.Key}, d: d, end: end}), d
 }
 
-// replicateAll sends all replicas, and then waits until the heirs have them. If a replica does not arrive, the request's
-// answer is degraded: see onNoReplica.
+// replicateAll sends all replicas, and then waits until the heirs and the journal have them. If a replica does not arrive, or the
+// journal fails, the request's answer is degraded: see onNoReplica.
 //
 // The heir's process may have exited, and then there will soon be another heir. Or the heir may not know yet that it is one. In
 // these cases replicateAll sends the replica again, until heirWait after the loss, or until moveWait has passed. It overwrites
@@ -62,17 +63,22 @@ func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlemen
 func (h *holder) replicateAll(ctx context.Context, all []replica) {
 	fresh := h.now() + bucket.Instant(h.slowWait())
 	for pause := replicaPause; ; pause = min(pause+pause/4, maxReplicaPause) {
-		sent := all[:0]
-		for _, c := range all {
-			if h.sendReplica(&c) {
-				sent = append(sent, c)
-			}
+		sent := all
+		for i := range sent {
+			sent[i].hasHeir = h.sendReplica(&sent[i])
 		}
+		isRecorded := h.journal.commit() == nil // while the replicas travel
 		all = sent[:0]
 		var end, last bucket.Instant
 		for _, c := range sent {
-			hasArrived, until := h.awaitReplica(ctx, &c, fresh)
+			hasArrived, until := true, bucket.Instant(0)
+			if c.hasHeir {
+				hasArrived, until = h.awaitReplica(ctx, &c, fresh)
+			}
 			switch {
+			case !isRecorded:
+				h.journal.refused.Add(1)
+				h.onNoReplica(&c)
 			case hasArrived:
 			case h.now() < min(until, c.end):
 				all, end, last = append(all, c), max(end, c.end), max(last, until)

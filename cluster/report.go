@@ -32,6 +32,9 @@ type Question struct {
 	// Forget names members that Node.Forget has removed. The node neither counts them nor looks for them any more.
 	Forget []ring.Member `json:"forget,omitempty"`
 
+	// BeginAnew makes the node do its part of Node.BeginAnew.
+	BeginAnew bool `json:"begin_anew,omitempty"`
+
 	// Key, where not empty, asks for a KeyReport, and makes the node keep the key's decisions for 15 s. Seen is the Seq of the
 	// last Sight that the asker has.
 	Key  string `json:"key,omitempty"`
@@ -67,6 +70,9 @@ type Report struct {
 	Evicted    uint64        `json:"evicted"`    // buckets dropped because MaxKeys was reached
 	Leases     int64         `json:"leases"`     // the number of leases that it has from holders
 	Decisions  Decisions     `json:"decisions"`
+
+	Unknown   int `json:"unknown,omitempty"`    // the number of partitions that it holds and whose spending is lost
+	BegunAnew int `json:"begun_anew,omitempty"` // the number of those that Question.BeginAnew has given up
 
 	Hot    []HotKey   `json:"hot,omitempty"`
 	Holds  []byte     `json:"holds,omitempty"` // one bit for each partition; the lowest bit of the first byte is partition 0
@@ -138,6 +144,10 @@ func (n *Node) Report(q Question) Report {
 	if len(q.Forget) > 0 {
 		n.joiner.forgetMembers(q.Forget)
 	}
+	if q.BeginAnew {
+		r.BegunAnew = n.beginAnew()
+	}
+	r.Unknown = len(n.store.UnknownPartitions())
 	if q.Hot > 0 {
 		r.Hot = n.hot.List(min(q.Hot, maxReportedHot))
 	}

@@ -2,9 +2,9 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -19,11 +19,16 @@ type saver struct {
 	dir      *snapshot.Dir // nil for a node that saves nothing
 	wallTime func() time.Time
 
-	writing sync.Mutex       // held during a save; guards the next four fields
-	had     []bucket.Instant // by partition: when a save last found its buckets here, or still unmerged
-	isFinal bool             // saveLast has run
-	took    time.Duration    // how long the last save took
-	fresh   int              // how many of the files have the node's present buckets and no others
+	hasWritten  chan struct{} // signaled when the journal has records that may not be on the disk
+	saveNow     chan struct{} // signaled when the journal has failed, or is too long
+	longJournal atomic.Int64  // the size from which a journal is too long
+
+	writing   sync.Mutex    // held during a save; guards the next five fields
+	message   []byte        // buffer of writePartition
+	isLeaving bool          // saveFirst has run
+	isFinal   bool          // saveLast has run
+	took      time.Duration // how long the last save took
+	fresh     int           // how many of the files have the node's present buckets and no others
 
 	statusMu sync.Mutex
 	status   StateStatus // guarded by statusMu
@@ -40,15 +45,21 @@ type StateStatus struct {
 	Loaded     int           `json:"loaded"`         // partitions that were read at the start
 	Unmerged   int           `json:"unmerged"`       // those of the loaded partitions that are not merged yet with the buckets of other members
 	Skipped    int           `json:"skipped"`        // torn or corrupted files, which the node could not read completely at the start
+
+	Founded      time.Time     `json:"founded,omitzero"`        // the identity of the fleet; zero if an older release has founded it
+	Awaited      []ring.Member `json:"awaited,omitempty"`       // holders that the files name, while the node waits for a majority of them
+	Unknown      int           `json:"unknown"`                 // partitions held here whose spending is lost: see Node.BeginAnew
+	JournalBytes int64         `json:"journal_bytes"`           // the size of the journal since the last save began
+	JournalErr   string        `json:"journal_error,omitempty"` // why the journal cannot be written; "" if it can
+	Unrecorded   uint64        `json:"unrecorded"`              // changes with the durability sync that were refused for that reason
 }
 
 const (
-	// maxElapsed is the greatest age of saved buckets. A greater one comes from a broken clock.
-	maxElapsed = 50 * 366 * 24 * time.Hour
+	// minLongJournal is the least size at which a journal causes a save before its time. If the last save was larger, its size counts.
+	minLongJournal = 64 << 20
 
-	// keepFor is how long a partition stays in the files after it has moved, in units of Config.StateEvery. By then its new
-	// holder has saved it too.
-	keepFor = 3
+	// repairEvery is how often a node tries to save while its journal has a gap.
+	repairEvery = time.Second
 
 	// freshFiles is how many saves a node makes after its last change. With two, the previous file can replace a corrupted one.
 	freshFiles = 2
@@ -58,7 +69,7 @@ const (
 )
 
 // init prepares the saver for Config.State. It may raise d.boot, so it must be called before any other use of d.boot.
-func (s *saver) init(d *driver, partitions int) error {
+func (s *saver) init(d *driver) error {
 	s.driver, s.dir, s.wallTime = d, d.config.State, time.Now
 	if s.dir == nil {
 		return nil
@@ -71,74 +82,13 @@ func (s *saver) init(d *driver, partitions int) error {
 		return fmt.Errorf("%w: State: %s was saved with the ring %q, this node has %q", ErrConfig, s.dir.Path(), info.Ring, mine)
 	}
 	d.boot = max(d.boot, info.Boot+1) // the clock may have been set back since the last run
-	s.had = make([]bucket.Instant, partitions)
-	for p := range s.had {
-		s.had[p] = -bucket.Instant(maxElapsed)
-	}
+	s.hasWritten, s.saveNow = make(chan struct{}, 1), make(chan struct{}, 1)
+	s.longJournal.Store(max(info.Bytes, minLongJournal))
+	j := &d.journal
+	j.files, j.isAlways, j.hasRecords = s.dir.Journal(), d.config.StateSyncAlways, make(chan struct{}, 1)
+	j.wallTime = func() time.Time { return s.wallTime() }
 	s.status = StateStatus{Dir: s.dir.Path(), Skipped: len(s.dir.Skipped())}
 	return nil
-}
-
-// load reads the saved buckets. It skips files that cannot be read.
-func (s *saver) load(ctx context.Context) {
-	if s.dir == nil {
-		return
-	}
-	began, info := time.Now(), s.dir.Info()
-	for _, err := range s.dir.Skipped() {
-		s.log.Error("a file of saved buckets cannot be read, it is skipped", "err", err)
-	}
-	loaded, err := s.loadPartitions(ctx)
-	if err != nil && ctx.Err() == nil {
-		s.log.Error("some saved buckets cannot be read, they are skipped", "err", err)
-	}
-	s.coreMu.Lock()
-	if info.Members > 1 {
-		s.core.AwaitOthers()
-	}
-	if err != nil || len(s.dir.Skipped()) > 0 {
-		s.core.LostSaved()
-	}
-	s.coreMu.Unlock()
-	s.statusMu.Lock()
-	s.status.Loaded = loaded
-	if err != nil {
-		s.status.Skipped++
-	}
-	s.statusMu.Unlock()
-	if info.Node != "" {
-		s.log.Info("loaded the saved buckets", "partition_count", loaded, "partition", loaded, "took", time.Since(began))
-	}
-}
-
-// loadPartitions passes all saved buckets to the core. It returns the number of partitions, and the last error.
-func (s *saver) loadPartitions(ctx context.Context) (loaded int, err error) {
-	now, last, skipped := s.wallTime(), -1, error(nil)
-	err = s.dir.Read(func(p snapshot.Part) error {
-		msg, err := core.ReadMessage(p.Message)
-		if err == nil {
-			err = s.loadMessage(now.Sub(p.Saved), msg)
-		}
-		switch {
-		case err != nil:
-			skipped = err
-		case p.Partition != last && p.Partition < len(s.had):
-			s.had[p.Partition] = s.now()
-			loaded++
-			last = p.Partition
-		}
-		return ctx.Err()
-	})
-	return loaded, errors.Join(err, skipped)
-}
-
-// loadMessage passes a saved message to the core. The argument elapsed is the time since the save by the wall clock. If it is
-// negative, it counts as 0.
-func (s *saver) loadMessage(elapsed time.Duration, msg *core.Message) error {
-	s.coreMu.Lock()
-	defer s.coreMu.Unlock()
-	now := s.now()
-	return s.core.Load(now, now-bucket.Instant(min(max(elapsed, 0), maxElapsed)), msg)
 }
 
 // stateStatus returns the StateStatus, or nil if the node saves nothing.
@@ -149,7 +99,13 @@ func (s *saver) stateStatus() *StateStatus {
 	s.statusMu.Lock()
 	status := s.status
 	s.statusMu.Unlock()
-	status.Unmerged = withCore(s.driver, (*core.Core).Unsaved)
+	s.coreMu.Lock()
+	status.Unmerged, status.Founded, status.Awaited = s.core.Unsaved(), s.core.Founded(), s.core.Awaited()
+	s.coreMu.Unlock()
+	status.Unknown, status.JournalBytes, status.Unrecorded = len(s.store.UnknownPartitions()), s.journal.files.Size(), s.journal.refused.Load()
+	if err := s.journal.files.Err(); err != nil && s.view.Load() != nil {
+		status.JournalErr = err.Error()
+	}
 	return &status
 }
 
@@ -166,16 +122,43 @@ func (s *saver) run(ctx context.Context) error {
 		s.writing.Lock()
 		pause := max(every-s.took, every/2) // so that saves end StateEvery apart
 		s.writing.Unlock()
-		if err := s.sleep(ctx, pause); err != nil {
+		if err := s.awaitTurn(ctx, pause); err != nil {
 			return err
 		}
-		_ = s.save(ctx, every/8, false) // save logs and counts the error, and the next save tries again
+		spread := every / 8
+		if err := s.journal.files.Err(); err != nil {
+			s.log.Error("cannot write the journal: checks with the durability sync follow on_lost until there is room on the disk", "err", err)
+			spread = 0
+		} else if s.journal.files.Size() > s.longJournal.Load() {
+			spread = min(spread, time.Second)
+		}
+		if s.save(ctx, spread, false) != nil { // save logs and counts the error, and the next save tries again
+			_ = s.sleep(ctx, min(every, repairEvery)) // awaitTurn notices the end of ctx
+		}
 	}
 }
 
-// saveFirst saves all buckets before a leaving node hands them over, because the new holders have not saved them yet. It takes at
-// most a third of the time until ctx ends.
+// awaitTurn returns after the given pause, or when the journal needs a save.
+func (s *saver) awaitTurn(ctx context.Context, pause time.Duration) error {
+	turn := time.NewTimer(pause)
+	defer turn.Stop()
+	for ctx.Err() == nil && s.journal.files.Err() == nil && s.journal.files.Size() <= s.longJournal.Load() {
+		select {
+		case <-ctx.Done():
+		case <-turn.C:
+			return nil
+		case <-s.saveNow:
+		}
+	}
+	return ctx.Err()
+}
+
+// saveFirst saves all buckets before a leaving node hands them over. They stay in its files, in case the new holders lose theirs.
+// It takes at most a third of the time until ctx ends.
 func (s *saver) saveFirst(ctx context.Context) {
+	s.writing.Lock()
+	s.isLeaving = true
+	s.writing.Unlock()
 	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/3)
@@ -194,8 +177,7 @@ func (s *saver) saveLast() error {
 	return s.save(context.Background(), 0, true)
 }
 
-// save writes the node's buckets. If a partition has moved to another node, its last saved buckets stay in the files for a while,
-// or for good if this is the last save. The argument spread is the total time for which the save pauses, to leave the processors
+// save writes a snapshot of the node's buckets and replicas, and begins the next file of the journal. The argument spread is the total time for which the save pauses, to leave the processors
 // to checks. save logs and counts an error, which wraps ErrNotSaved. If ctx ends, save stops without an error. It writes nothing
 // if the files are up to date, unless this is the last save.
 func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) error {
@@ -209,7 +191,7 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 	}
 	s.isFinal = isLast
 	began, head := time.Now(), s.head(isLast)
-	if s.store.Modified() || head.Members != s.dir.Info().Members {
+	if s.isModified() || head.Members != s.dir.Info().Members {
 		s.fresh = 0
 	}
 	if s.fresh >= freshFiles && !isLast {
@@ -217,7 +199,7 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 		return nil
 	}
 	s.fresh++
-	info, err := s.dir.Write(head, func(w *snapshot.Writer) error { return s.writePartitions(ctx, w, spread, isLast) })
+	info, err := s.write(head, func(w *snapshot.Writer) error { return s.writePartitions(ctx, w, spread) })
 	if s.took = time.Since(began); err != nil {
 		s.fresh = 0
 	}
@@ -227,6 +209,7 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 	switch {
 	case err == nil:
 		status.Saved, status.Took, status.Partitions, status.Bytes = s.wallTime(), s.took, info.Partitions, info.Bytes
+		s.longJournal.Store(max(info.Bytes, minLongJournal))
 		s.log.Debug("saved", "partition_count", info.Partitions, "partition", info.Partitions, "took", status.Took)
 	case ctx.Err() == nil:
 		status.Failures++
@@ -236,14 +219,27 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 	return nil
 }
 
+// isModified reports whether the files may lack anything that has happened since its last call.
+func (s *saver) isModified() bool {
+	hasRecords, isModified := s.journal.isDirty.Swap(false), s.store.Modified()
+	return hasRecords || isModified || s.journal.files.Err() != nil
+}
+
+// write begins the next file of the journal, and writes the snapshot that this file continues.
+func (s *saver) write(head snapshot.Head, save func(*snapshot.Writer) error) (info snapshot.Info, err error) {
+	if head.Journal, err = s.journal.files.Rotate(head); err != nil {
+		return info, err
+	}
+	s.coreMu.Lock()
+	s.core.RecordFleet()
+	s.journal.isDirty.Store(false) // the snapshot has all that was recorded so far
+	s.coreMu.Unlock()
+	_ = s.journal.files.Sync() // after an error the journal keeps its gap, and causes another save
+	return s.dir.Write(head, save)
+}
+
 // skipSave records that the files are up to date, as if a save had just written them. The caller holds s.writing.
 func (s *saver) skipSave() {
-	now := s.now()
-	for p := range s.had {
-		if s.isHolder(ring.Partition(p)) {
-			s.had[p] = now
-		}
-	}
 	s.took = 0
 	s.statusMu.Lock()
 	defer s.statusMu.Unlock()
@@ -262,8 +258,8 @@ func (s *saver) head(isLast bool) snapshot.Head {
 	return h
 }
 
-func (s *saver) writePartitions(ctx context.Context, w *snapshot.Writer, spread time.Duration, isLast bool) error {
-	count := len(s.had)
+func (s *saver) writePartitions(ctx context.Context, w *snapshot.Writer, spread time.Duration) error {
+	count := s.core.Partitions
 	for p := range count {
 		if p%(count/savePauses+1) == 0 {
 			if err := s.sleep(ctx, spread/savePauses); err != nil {
@@ -273,42 +269,28 @@ func (s *saver) writePartitions(ctx context.Context, w *snapshot.Writer, spread 
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := s.writePartition(w, p, isLast); err != nil {
+		if err := s.writePartition(w, p); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *saver) writePartition(w *snapshot.Writer, p int, isLast bool) error {
-	var (
-		now        bucket.Instant
-		wall       time.Time
-		parcels    []core.Parcel
-		isUnmerged bool
-		holds      bool
-	)
-	hasPartition := withCore(s.driver, func(c *core.Core) (has bool) {
-		now, wall, isUnmerged = s.now(), s.wallTime(), c.IsUnsaved(ring.Partition(p))
-		parcels, has = c.Save(now, ring.Partition(p))
-		holds = c.Holds(ring.Partition(p))
-		return has
+func (s *saver) writePartition(w *snapshot.Writer, p int) error {
+	var wall time.Time
+	messages := withCore(s.driver, func(c *core.Core) []*core.Message {
+		wall = s.wallTime()
+		return c.SaveMessages(s.now(), ring.Partition(p))
 	})
 	if first := s.panicked.Load(); first != nil { // the buckets may be wrong, so the last save stays
 		return first
 	}
-	if hasPartition || isUnmerged {
-		s.had[p] = now
-	}
-	keeps := !hasPartition && (isLast || isUnmerged || now.Sub(s.had[p]) <= keepFor*s.config.StateEvery)
-	if keeps || hasPartition && !holds { // the next save may differ although the store stays as it is
-		s.fresh = 0
-	}
-	if keeps {
+	if len(messages) == 0 && s.isLeaving {
 		return w.Keep(p)
 	}
-	for _, msg := range core.Messages(parcels) {
-		if err := w.Add(p, wall, msg.Append(nil)); err != nil {
+	for _, msg := range messages {
+		s.message = msg.Append(s.message[:0])
+		if err := w.Add(p, wall, s.message); err != nil {
 			return err
 		}
 	}

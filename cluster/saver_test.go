@@ -93,8 +93,8 @@ func TestWallClock(t *testing.T) {
 			tokens(t, n, "rate", "10/m burst 100", 100)
 			tokens(t, n, "quota", "quota 100", 60)
 			n.saver.saveLast()
-			if s := n.saver.stateStatus(); s.Partitions != 2 || s.Failures > 0 || s.Bytes == 0 {
-				t.Fatalf("saved %+v, want 2 partitions", s)
+			if s := n.saver.stateStatus(); s.Partitions != 16384 || s.Failures > 0 || s.Bytes == 0 {
+				t.Fatalf("saved %+v, want all partitions", s)
 			}
 			end()
 			n, end = stateNode(t, dir, c.wall)
@@ -105,8 +105,8 @@ func TestWallClock(t *testing.T) {
 			if got := tokens(t, n, "quota", "quota 100", 0); got != 40 {
 				t.Errorf("%d tokens are left of a quota, want 40", got)
 			}
-			if s := n.saver.stateStatus(); s.Loaded != 2 || s.Unmerged != 0 || s.Skipped != 0 {
-				t.Errorf("status %+v, want 2 partitions loaded and merged", s)
+			if s := n.saver.stateStatus(); s.Loaded != 16384 || s.Unmerged != 0 || s.Skipped != 0 {
+				t.Errorf("status %+v, want all partitions loaded and merged", s)
 			}
 		})
 	}
@@ -132,7 +132,7 @@ func TestBootRises(t *testing.T) {
 	}
 }
 
-// If a save fails, the files of the last save stay. The failure is counted.
+// If a save fails, the files of the last save stay, and the journal goes on. The failure is counted.
 func TestCannotSave(t *testing.T) {
 	if os.Geteuid() == 0 {
 		t.Log("as root: a folder in the way instead of one that is not writable")
@@ -145,15 +145,16 @@ func TestCannotSave(t *testing.T) {
 		t.Fatal(err)
 	}
 	tokens(t, n, "quota", "quota 100", 10)
+	n.stepCore((*core.Core).Tick)
 	n.saver.save(t.Context(), 0, false)
-	if s := n.saver.stateStatus(); s.Failures != 1 || s.Partitions != 1 {
+	if s := n.saver.stateStatus(); s.Failures != 1 || s.Partitions != 16384 {
 		t.Errorf("status %+v, want one failure and what was saved before", s)
 	}
 	end()
 	n, end = stateNode(t, dir, time.Now())
 	defer end()
-	if got := tokens(t, n, "quota", "quota 100", 0); got != 40 {
-		t.Errorf("%d tokens are left, want 40", got)
+	if got := tokens(t, n, "quota", "quota 100", 0); got != 30 {
+		t.Errorf("%d tokens are left, want 30", got)
 	}
 }
 

@@ -99,7 +99,7 @@ func TestHoldersRestartBesideGateway(t *testing.T) {
 	})
 }
 
-// If a whole fleet is killed, it starts again with buckets that are up to 10 s old. Ids of the last two minutes are charged once.
+// If a whole fleet is killed, it starts again with all but the last 20 ms. Ids of the last two minutes are charged once.
 func TestFleetCrashes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
@@ -114,14 +114,15 @@ func TestFleetCrashes(t *testing.T) {
 		for _, key := range keys {
 			c.Spend(key, quota, 5)
 		}
+		time.Sleep(50 * time.Millisecond)
 		for _, name := range []string{"a", "b", "c"} {
 			c.Kill(name)
 		}
 		c = clustertest.StartWith(t, setup, "c", "b", "a")
 		for _, key := range keys {
 			charge(t, c.Node("b"), key, quota)
-			if got := c.Spend(key, quota, 60); got < 34 || got > 39 {
-				t.Errorf("%d tokens of %s were left, want 34 to 39", got, key)
+			if got := c.Spend(key, quota, 60); got != 34 {
+				t.Errorf("%d tokens of %s were left, want 34", got, key)
 			}
 		}
 	})
@@ -162,8 +163,8 @@ func TestSavedIsOutdated(t *testing.T) {
 	})
 }
 
-// If a whole fleet stops and starts again without one node, it has lost that node's buckets. When the node comes back later, the
-// fleet uses its saved buckets.
+// If a whole fleet stops and starts again without one node, it goes on from the saved replicas. The node's own saved buckets are
+// outdated when it comes back.
 func TestSavedComesLate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
@@ -179,8 +180,8 @@ func TestSavedComesLate(t *testing.T) {
 		c.Spend(key, quota, 10)
 		c.Add("d") // so that partitions move
 		c.Add("c")
-		if got := c.Spend(key, quota, 100); got != 40 {
-			t.Errorf("%d tokens were left, want 40", got)
+		if got := c.Spend(key, quota, 100); got != 30 {
+			t.Errorf("%d tokens were left, want 30", got)
 		}
 	})
 }

@@ -274,7 +274,7 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own 
 	if at.Copy > q.mergedTerms[m.id] {
 		r, ok := own[at.Partition]
 		if !ok { // an older release reports only the term
-			r = replica{at: m, last: version{round: math.MaxUint64}, whole: math.MaxUint64}
+			r = replica{at: m, last: version{round: math.MaxUint64}, whole: anyWhole}
 		}
 		if r.last.term = at.Copy; r.last.compare(c.replicas[i].last) > 0 {
 			c.replicas[i] = r

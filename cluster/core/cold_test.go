@@ -27,7 +27,7 @@ func TestFoundBucketsEndOneLoss(t *testing.T) {
 				a.startOrphan(l.now, p)
 			}
 			a.parts[p].incoming = newChunks(&Parcel{Partition: ring.Partition(p), Chunks: 1}, "b")
-			a.takeStale(b, &Parcel{Partition: ring.Partition(p), Term: term, Stale: true})
+			a.takeStale(0, b, &Parcel{Partition: ring.Partition(p), Term: term, Stale: true})
 			if _, cold := a.Store.Cold(p); cold != twice {
 				t.Errorf("partition %d is cold: %[3]v; lost twice: %[2]v", p, twice, cold)
 			}

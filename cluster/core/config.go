@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Config configures a Core. All fields but the durations, Gateway, Saved, Epoch, Encodes, Wake, Founder and Pace are required.
+// Config configures a Core. All fields but the durations, Gateway, Saved, Journal, NewSaved, Epoch, Encodes, Wake, Founder and Pace are required.
 type Config struct {
 	// Self and Boot identify this node and its run. A newer run has a larger Boot.
 	Self ring.Member
@@ -29,6 +29,11 @@ type Config struct {
 	// Saved is the store into which Load puts the saved state of an earlier run; nil if there is none. All its
 	// partitions stay frozen. The Core releases it once everything in it is merged.
 	Saved *bucket.Store
+
+	// Journal, where not nil, gets the records from which Load restores this node: see record.go. It must not block, call the Core,
+	// or keep the message. It needs Saved, Epoch, and NewSaved, which returns another empty store like Saved.
+	Journal  func(*Message)
+	NewSaved func() *bucket.Store
 
 	// Epoch is the wall time of Instant 0. All nodes that save their state need it. A partition that starts without a complete
 	// replica gets a term that depends on the wall time. From that term, nodes can tell that older saved state is outdated.
@@ -112,6 +117,8 @@ func (c Config) check() error {
 		return fmt.Errorf("core: Partitions is %d, want 1 to 65536", c.Partitions)
 	case c.Tick < 0 || c.Beat < 0 || c.Call < 0 || c.Fence < 0 || c.Retry < 0 || c.Found < 0 || c.Forget < 0:
 		return errors.New("core: a duration is negative")
+	case c.Journal != nil && (c.Saved == nil || c.NewSaved == nil || c.Epoch.IsZero()):
+		return errors.New("core: Journal needs Saved, NewSaved and Epoch")
 	case c.Pace < 0:
 		return fmt.Errorf("core: Pace is %d, want at least 0", c.Pace)
 	}

@@ -52,6 +52,9 @@
 //  17. The end of a fence is first only a lapse, in which the node neither decides nor sends buckets. It resumes with its partitions if
 //     a majority answers that has had it in every view since before the lapse. No orphan can have been started then, because that
 //     takes a majority whose views lack the node. Otherwise, and beside nodes of an older release, its buckets become stale.
+//  18. A node with a journal records each copy of a partition that it gets, and each change. If it starts and the fleet does not run,
+//     the holders that its files name count as missing, and its copies count as replicas.
+//  19. At a node with a journal a lost partition is unknown. The quotas of copies from before the loss are added, in place of rule 11.
 //
 // # Simulator
 //
@@ -109,6 +112,10 @@ type Core struct {
 	unsaved   int  // the number of partitions with saved buckets that are not merged yet
 	savedLost bool // the saved state could not be read
 	sealed    bool // this node has stopped deciding for good
+
+	recorder recorder
+	restart  restart
+	fleet    Term // the identity of the fleet, 0 until it is known
 
 	held           int  // partitions that this node decides on
 	nothingToClaim bool // at the last call of beginRound no partition was missing or had to be rechecked, and nothing has changed since
@@ -219,6 +226,9 @@ func New(c Config) (*Core, error) {
 func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 	msg.Boot = n.Boot
 	msg.Epoch = n.epoch
+	if msg.Kind == Beat || msg.Kind == Handoff {
+		msg.Round = uint64(n.fleet)
+	}
 	m.inflight++
 	n.describeAdmission(m, msg)
 	o := Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, isApplication: n.admission.stage == Applying && msg.hasStage()}

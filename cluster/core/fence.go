@@ -36,6 +36,7 @@ func (n *Core) othersMayDecide(now bucket.Instant) bool {
 // updateFence computes when this node must stop deciding, and stops it if that time has come.
 func (n *Core) updateFence(now bucket.Instant) {
 	n.counted.Store(int64(n.countAnswering()))
+	n.recordHolders()
 	if n.Gateway {
 		return // a gateway never decides
 	}

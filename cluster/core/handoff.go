@@ -28,6 +28,7 @@ type chunks struct {
 	cold     bool              // the partition has lost buckets before
 	partial  bool              // the sender does not have all buckets
 	last     bool              // the stale buckets are the last ones of their holder: see lastOfHolder
+	whole    uint64            // of saved buckets: see recordReturning
 	reserved []bucket.Reserved // reservations, which are imported when all buckets have arrived
 }
 
@@ -187,6 +188,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	if !fresh {
 		return false, false
 	}
+	n.setAside(now, p, pl.Term)
 	if q.incoming == nil || q.incoming.round != pl.Round || q.incoming.from != from.id || q.incoming.count != pl.Chunks {
 		if q.incoming != nil && q.state == away { // the sender of the earlier parcels decided again, and may have taken tokens back since
 			n.Store.Drop(p)
@@ -194,7 +196,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		q.incoming = newChunks(pl, from.id)
 	}
 	if q.incoming.add(pl.Chunk) {
-		_ = n.Store.Import(now, p, pl.States) // if the store is full, or a state is invalid, the other states are still imported
+		n.mergeStates(now, p, pl.Term, pl.States)
 		_ = n.Store.ImportIDs(now, p, pl.IDs)
 		q.incoming.reserved = append(q.incoming.reserved, pl.Reserved...)
 		switch {
@@ -210,25 +212,26 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	if q.incoming.left > 0 {
 		return true, false
 	}
-	n.importReserved(now, n.Store, p, q.incoming.reserved)
+	n.mergeReserved(now, p, pl.Term, q.incoming.reserved)
 	q.incoming.reserved = nil
 	if !pl.Stale { // after stale buckets, the holder's buckets may still arrive in answer to the same claim
 		q.acceptedRound = pl.Round
 	}
 	repeated := pl.Term <= q.ownTerm
 	if pl.Stale || repeated || !n.IsDeciding(now) {
-		n.takeStale(from, pl)
+		n.takeStale(now, from, pl)
 		n.recordArrival(now, p)
 		return true, true
 	}
 	if q.replicaTerm > 0 {
 		n.dropReplica(p) // the buckets that have arrived are newer
 	}
-	if n.backlog.touched < maxStepCopies { // otherwise mergeHeld does it; the last holder has decided without them too
+	n.recordTerm(p, pl.Term-1)
+	if n.backlog.touched < maxStepCopies || n.Journal != nil { // otherwise mergeHeld does it; the last holder has decided without them too
 		n.mergeSaved(now, p, pl.Term)
 	}
 	q.lostTerm = 0
-	n.becomeHolder(p, max(pl.Term, q.term.next()))
+	n.becomeHolder(now, p, max(pl.Term, q.term.next()))
 	q.formerHeir, q.heirRound = from, firstWhole // the sender keeps its buckets as a replica until the heir has one
 	n.queueReleases(p)
 	n.countMove(TakenIn, from.id)
@@ -238,7 +241,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 
 // takeStale records that stale buckets have arrived, with pl as their last parcel. They are merged, but do not make this node the
 // holder. If nobody holds the partition, it is still an orphan.
-func (n *Core) takeStale(from *member, pl *Parcel) {
+func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 	p, term := int(pl.Partition), pl.Term
 	q := &n.parts[p]
 	whole, held := q.partialFrom != from && !q.incoming.partial, q.incoming.heldTerm(pl)
@@ -251,7 +254,9 @@ func (n *Core) takeStale(from *member, pl *Parcel) {
 	q.promisedBy, q.incoming, q.partialFrom, q.heirHadAll = nil, nil, nil, false
 	if q.state == holding {
 		if pl.Stale && held >= q.term && !q.isClosed { // the other side of a cut has used this term too, and its copies would pass for newer
-			n.becomeHolder(p, held.next())
+			n.becomeHolder(now, p, held.next())
+		} else {
+			n.recordCopy(now, p)
 		}
 		return
 	}
@@ -306,7 +311,7 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 				n.queueHandoff(m, p)
 			}
 		case slices.Contains(r.Never, pl.Partition) && q.tries == 1 && !q.sentStale && q.term == q.ownTerm:
-			n.becomeHolder(p, q.receiverTerm) // other nodes may have heard of this term, and would not accept a holder with an older one
+			n.becomeHolder(now, p, q.receiverTerm) // other nodes may have heard of this term, and would not accept a holder with an older one
 		default: // the partition may have arrived, and may even have moved on
 			q.holder = m
 			n.makeStale(p)

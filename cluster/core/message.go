@@ -27,7 +27,7 @@ type Message struct {
 	Kind  Kind
 	Boot  uint64 // the Boot of the sender
 	Epoch uint64 // the epoch of the sender's view
-	Round uint64 // the number of the sender's round in a claim or a fetch; the number of the message if it is about replicas
+	Round uint64 // the number of the sender's round in a claim or a fetch; the number of the message if it is about replicas; the identity of the fleet in a beat or a handoff
 
 	Wanted []ring.Partition // in a claim or a fetch: the partitions asked for; in a fetch the most urgent come first
 	Missed []Run            // in a beat: dead members that still count for the majority
@@ -52,12 +52,12 @@ type Run struct {
 type Parcel struct {
 	Partition ring.Partition
 	Term      Term          // in a handoff that is not stale: the receiver's new term; otherwise the term of the sender's buckets
-	Round     uint64        // in a handoff: the Round of the claim; in a whole replica: its number; in a release: the number of the heir's replica
+	Round     uint64        // in a handoff: the Round of the claim; in a whole replica: its number; in a release: the number of the heir's replica; with changes: see awaitedRound
 	Chunk     int           // the number of this parcel, from 0 to Chunks-1
 	Chunks    int           // the number of parcels for the partition; 0 if this one has only changes
 	Cold      bool          // the partition has lost buckets before
 	ColdFor   time.Duration // how long ago it lost them
-	Stale     bool          // in a handoff: another node may hold the partition, so this parcel does not make the receiver its holder; in the first parcel of a whole replica: the receiver drops its older replica
+	Stale     bool          // in a handoff: another node may hold the partition, so this parcel does not make the receiver its holder; in the first parcel of a whole replica: the receiver drops its older replica; in an offer: the buckets are a replica
 	States    []bucket.State
 	Changes   []bucket.Change
 	IDs       []bucket.Remembered // request IDs; on the wire the IDs of Changes are among them

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
@@ -22,7 +23,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 			q.othersMayHave = false
 		}
 	}
-	if c.inconclusive || !n.mayStartOrphans(now) {
+	if c.inconclusive || !n.mayStartOrphans(now) || n.awaitsLatecomers(now) {
 		n.delayClaims(now)
 		return
 	}
@@ -88,9 +89,10 @@ func (n *Core) nextReplica(p int, best replica) *member {
 	if own := n.ownReplica(p); q.replicaTerm > 0 && own.isOld(q.namedVersion) {
 		n.dropReplica(p)
 	}
-	if best.at == nil || best.isOld(q.namedVersion) || best.last.term < n.newestTerm(p) || n.hasAllOf(p, best.last.term) {
+	if best.at == nil || best.isOld(q.namedVersion) || best.last.term < n.newestTerm(p) || n.hasAllOf(p, best.last.term) || n.hasBetterSaved(q, best) {
 		return nil
 	}
+	q.isInexact = q.isInexact || best.whole == anyWhole
 	if q.partialFrom = nil; !best.isWhole(q.namedVersion) {
 		q.partialFrom = best.at
 	}
@@ -113,8 +115,8 @@ func (n *Core) mayFound(now bucket.Instant) bool {
 // AllHeld reports whether every partition has had a holder, as far as this node knows. If so, and no member knows a holder of a
 // partition, that partition is lost: all nodes that knew the holder are gone.
 func (n *Core) AllHeld() bool {
-	if n.allHeld {
-		return true
+	if n.allHeld || n.restart.isOn { // terms from the files do not show that the fleet runs
+		return n.allHeld
 	}
 	for p := range n.parts {
 		if q := &n.parts[p]; q.term == 0 && q.namedVersion.term == 0 {
@@ -127,7 +129,10 @@ func (n *Core) AllHeld() bool {
 
 // HearAllHeld records that another member reports AllHeld, so that AllHeld returns true here too. A new node must be told that
 // before it first decides, because it learns the holders only of the partitions that it claims.
-func (n *Core) HearAllHeld() { n.allHeld = true }
+func (n *Core) HearAllHeld() {
+	n.allHeld = true
+	n.cancelRestart()
+}
 
 // newestTerm returns the term of the newest buckets of p on this node, including its replica, or 0 if there are none.
 func (n *Core) newestTerm(p int) Term {
@@ -145,17 +150,20 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	if replica {
 		n.dropReplica(p)
 	}
-	complete := q.completeTerm > 0 && q.completeTerm >= q.namedVersion.term
-	q.lostTerm = 0 // if p is marked as cold already, another loss was the reason, and unmarkLost must not remove the mark
 	had := Term(0) // the term at which their last holder had these buckets, 0 if unknown
 	if replica || q.state != away {
 		had = q.ownTerm
 	}
-	term := max(q.term, q.savedTerm)
+	had = n.adoptSaved(now, p, had)
+	complete := q.completeTerm > 0 && q.completeTerm >= q.namedVersion.term
+	if complete && q.savedTerm == had && q.saved.isJournaled { // a replica that its holder had released
+		n.dropSaved(p)
+	}
+	q.lostTerm = 0 // if p is marked as cold already, another loss was the reason, and unmarkLost must not remove the mark
 	how, since, cold := Promoted, now, false
 	switch ever := q.term > 0 || n.allHeld; {
 	case q.savedTerm > 0 && (complete || !ever):
-		if !replica {
+		if !replica && !q.saved.isJournaled {
 			since, cold = n.Saved.Cold(p)
 		}
 	case !ever:
@@ -164,23 +172,38 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 		how = Cold
 		n.markLost(now, p)
 	}
+	term := n.orphanTerm(now, q, how, replica || complete && n.Journal != nil && !q.isInexact)
+	switch source := cmp.Or(had, q.savedTerm); {
+	case how == Founded && n.Journal != nil:
+		n.fleet = cmp.Or(n.fleet, term)
+	case how == Promoted && source.era() < n.fleet.era():
+		n.fleet = unknownFleet
+	}
+	if n.Journal != nil && (how == Cold || how == Founded && cold) {
+		n.markUnknown(now, p, term)
+	}
 	n.mergeSaved(now, p, had)
 	if cold {
 		n.Store.SetCold(p, since, true)
 	}
 	n.countMove(how, "")
-	switch {
-	case how == Cold && n.Epoch.IsZero(): // a node behind a cut may know a later term, and its old buckets must not replace the new ones
-		term = max(min((term.era()+1)<<eraBits, maxTerm), term.next())
-	case how == Cold, !replica:
-		term = n.newEra(now, term)
-	default:
-		term = term.next()
-	}
 	if n.AwaitCharges && how != Founded {
 		n.closePartition(p, term)
 	}
-	n.becomeHolder(p, term)
+	n.becomeHolder(now, p, term)
+}
+
+// orphanTerm returns the term at which the orphan q starts. isExact is true if it starts from a replica, or from a copy that a
+// journal has kept as current.
+func (n *Core) orphanTerm(now bucket.Instant, q *partition, how How, isExact bool) Term {
+	switch term := max(q.term, q.savedTerm); {
+	case how == Cold && n.Epoch.IsZero(): // a node behind a cut may know a later term, and its old buckets must not replace the new ones
+		return max(min((term.era()+1)<<eraBits, maxTerm), term.next())
+	case how == Cold, !isExact:
+		return n.newEra(now, term)
+	default:
+		return term.next()
+	}
 }
 
 // closePartition closes p, which this node holds at term or is about to hold.
@@ -231,13 +254,7 @@ func (n *Core) mergeReplica(now bucket.Instant, p int) bool {
 	if n.hasAllOf(p, q.replicaTerm) {
 		return true
 	}
-	n.backlog.touched += n.Replicas.Len(p)
-	_ = n.Store.Import(now, p, n.Replicas.Export(now, p)) // if the store is full, the buckets that do not fit start cold
-	_ = n.Store.ImportIDs(now, p, n.Replicas.ExportIDs(now, p))
-	n.importReserved(now, n.Store, p, n.Replicas.ExportReserved(now, p))
-	if since, cold := n.Replicas.Cold(p); cold {
-		n.Store.SetCold(p, since, true)
-	}
+	n.importCopy(now, p, n.Replicas, n.Store)
 	if own := n.ownReplica(p); own.isWhole(q.namedVersion) {
 		q.completeTerm = max(q.completeTerm, q.replicaTerm)
 	}

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
@@ -44,6 +45,8 @@ type partition struct {
 	// These fields are for a partition that this node claims.
 	acceptedRound uint64  // the round of the last accepted handoff
 	incoming      *chunks // the parcels of the handoff that is arriving, nil if there is none
+	returning     *chunks // the same for another node's saved buckets, while the partition is unknown
+	isInexact     bool    // a copy was merged that may lack changes although it seems whole
 
 	// These fields are for a partition that this node hands over.
 	receiver      *member // the member that gets the partition
@@ -66,6 +69,7 @@ type partition struct {
 	fillLeft      int32   // the number of parcels of the last whole replica that are not acknowledged
 
 	// These fields are for buckets that this node saved in an earlier run.
+	saved      savedCopy
 	savedLeft  int32   // the number of sent parcels that are not acknowledged
 	savedTerm  Term    // the term at which the node held these buckets, 0 if there are none
 	savedFor   *member // the holder to which this node offers them
@@ -183,16 +187,17 @@ func (n *Core) isTarget(p int) bool {
 }
 
 // becomeHolder makes this node the holder of p at term.
-func (n *Core) becomeHolder(p int, term Term) {
+func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
 	if q.state != holding {
 		n.held++
 	}
-	n.founded = true
+	n.founded, n.restart.isOn, n.fleet, q.isInexact = true, false, cmp.Or(n.fleet, unknownFleet), false
 	q.state, q.term, q.ownTerm, q.holder, q.promisedBy = holding, term, term, n.me, nil
 	q.receiver, q.receiverRound, q.receiverTerm, q.parcelsOut, q.heir, q.formerHeir = nil, 0, 0, 0, nil, nil // there is no handoff of p any more
 	q.incoming, q.mergedTerms, q.completeTerm, q.heldTerm, q.heirRound, q.heirMissedSome = nil, nil, 0, 0, 0, false
 	q.unconfirmed, q.heirHadAll = 0, false
+	n.recordCopy(now, p) // before any request can change the buckets
 	n.Store.Hold(p)
 	n.queueReplica(p)
 	n.publishRoute(p)
@@ -250,6 +255,7 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 	q.holder, q.receiver, q.receiverRound, q.parcelsOut, q.heir, q.formerHeir, q.completeTerm, q.heldTerm, q.lostTerm = holder, nil, 0, 0, nil, nil, 0, 0, 0
 	n.recordTerm(p, term)
 	n.publishRoute(p)
+	n.recordCopy(now, p)
 }
 
 // recordTerm records that p has had a holder at term.

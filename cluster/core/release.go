@@ -86,7 +86,8 @@ func (m *member) requeueReleases(msg *Message) {
 // onRelease drops the replicas that the sender, the holder of their partitions, does not need. But if a change at the sender's
 // term has arrived since the release was sent, the replica stays. If this node is still handing a partition over to the sender,
 // it will not keep a replica of that partition.
-func (n *Core) onRelease(from *member, msg *Message) {
+func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
+	n.recordReleases(msg)
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
@@ -94,6 +95,7 @@ func (n *Core) onRelease(from *member, msg *Message) {
 		if q.releasedTerm < pl.Term || q.releasedTerm == pl.Term && q.releasedSeq < msg.Round {
 			q.releasedTerm, q.releasedSeq = pl.Term, msg.Round
 		}
+		n.setAside(now, p, pl.Term)
 		n.recordNamed(p, version{pl.Term, pl.Round}, from)
 		if q.state == away && pl.Term >= q.term {
 			q.holder = from

@@ -81,6 +81,7 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 	for _, m := range n.order {
 		n.sendChanges(now, m)
 	}
+	n.recordChanges(all)
 }
 
 // prefetchPart loads the fields of p that replication needs into the processor's cache. In a short loop these loads overlap.
@@ -219,6 +220,7 @@ func (n *Core) queueNumbered(now bucket.Instant, m *member, msg *Message) {
 // at a higher term. It also returns, with the term 0, those for which it had no room, so that they do not count as replicated.
 func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over []Place) {
 	n.prefetchReplicas(msg.Parts)
+	var records []Parcel
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
@@ -230,6 +232,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 		if q.replicaTerm == 0 && pl.Term == q.releasedTerm && msg.Round < q.releasedSeq {
 			continue // the holder sent this message before it released the replica here
 		}
+		n.setAside(now, p, pl.Term)
 		if pl.Stale && q.replicaTerm > 0 && (version{pl.Term, pl.Round}).compare(version{q.replicaTerm, q.replicaSeq}) > 0 {
 			n.dropReplica(p) // the whole replica was made after everything here, whose larger debts would undo resets and refunds
 		}
@@ -245,12 +248,23 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 			}
 			q.replicaTerm, q.replicaSeq, q.replicaFrom, q.maybeLastCopy = pl.Term, msg.Round, from, false
 		}
+		whole := q.replicaWhole
 		if pl.Term == q.replicaTerm {
 			q.recordWhole(pl, from)
 		}
 		if !n.applyReplica(now, p, pl, msg.Round, ordered) {
 			over = append(over, Place{Partition: pl.Partition})
 		}
+		switch {
+		case n.Journal == nil || q.hasOtherSaved(q.replicaTerm):
+		case q.replicaWhole != whole:
+			n.recordCopy(now, p)
+		case len(pl.Changes) > 0:
+			records = append(records, q.replicaRecord(pl, ordered))
+		}
+	}
+	if len(records) > 0 {
+		n.record(records...)
 	}
 	return over
 }
@@ -370,6 +384,8 @@ func (n *Core) resendReplicas(msg *Message) {
 // o.To is "" if another node may have decided on p without the change. A later message cannot make up for that, so the caller
 // must not call Copy again for the same change.
 //
+// Copy also adds the change to the journal, whether or not there is an heir.
+//
 // The caller must call Done for the message. It does not count against the limits on messages under way.
 func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers bool) (o Out, ok bool) {
 	switch q := &n.parts[p]; {
@@ -379,21 +395,25 @@ func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers
 		return Out{}, true
 	}
 	m := n.replicaKeeper(int(p))
-	if m == nil {
+	if m == nil && n.Journal == nil {
 		return Out{}, false
 	}
-	parcel := Parcel{Partition: p, Term: n.parts[p].ownTerm}
+	parcel := Parcel{Partition: p, Term: n.parts[p].ownTerm, Round: awaitedRound}
 	formerOnly := m != n.heirOf(int(p))
 	if change, found := n.Store.Change(now, int(p), key, id, lowers); found {
 		parcel.Changes = []bucket.Change{change}
 	}
 	parcel.Changes = append(parcel.Changes, n.Store.Parked(now, int(p), key)...)
+	n.seq++
+	if n.recordChanges(parcel.Changes); m == nil {
+		n.confirmChanges(parcel.Changes)
+		return Out{}, false
+	}
 	if formerOnly {
 		for i := range parcel.Changes {
 			n.Store.Retell(&parcel.Changes[i]) // the next heir also needs the change
 		}
 	}
-	n.seq++
 	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Parts: []Parcel{parcel}}
 	n.countUnconfirmed(msg)
 	return Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, uncounted: true, formerOnly: formerOnly}, true

@@ -30,7 +30,7 @@ func (n *Core) restFor(now bucket.Instant) time.Duration {
 		n.setFence(n.fence.Load())
 		return n.Config.Tick
 	}
-	if n.resting = true; len(n.order) > 0 && !n.watches.Swap(true) {
+	if n.resting = true; (len(n.order) > 0 || n.Journal != nil) && !n.watches.Swap(true) {
 		n.quickFence.Store(0)
 		// Another goroutine may have called Decides just before n.watches was set, and may still change a bucket. So there is one
 		// more normal Tick, which finds that change.

@@ -1,16 +1,15 @@
 package core
 
 import (
-	"fmt"
+	"cmp"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
 
-// A node merges saved buckets like other copies of buckets: the larger debt counts. But saved buckets may be old, so they do not
-// make a node the holder. An orphan starts from them only if there is no replica. Otherwise they are merged into the holder's
-// buckets, unless the terms show that the holder already had them.
+// Saved buckets may be old, so they do not make a node the holder. An orphan starts from them if no replica is newer. Otherwise
+// they are merged into the holder's buckets, unless the terms show that the holder already had them.
 //
 // As long as each holder takes over all buckets of the last one, the terms rise one by one. If a node starts a partition without
 // a complete replica, it begins a new era. The upper bits of a term are its era. A holder has had everything that was saved at a
@@ -66,34 +65,6 @@ func Messages(parcels []Parcel) []*Message {
 	return all
 }
 
-// Load loads buckets that this node saved in an earlier run. The argument then is the Instant of the save. It is usually before
-// the start of this run, and so negative. The messages of a partition must be loaded in their order, and before the first View.
-// If there is an error, it wraps ErrMessage, and nothing is loaded.
-func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
-	if msg.Kind != Merge || !n.isValid(msg) || n.Saved == nil {
-		return fmt.Errorf("%w: it is not saved state of %d partitions", ErrMessage, len(n.parts))
-	}
-	for i := range msg.Parts {
-		pl := &msg.Parts[i]
-		p := int(pl.Partition)
-		for k := range pl.IDs {
-			pl.IDs[k].Age += max(now.Sub(then), 0)
-		}
-		_ = n.Saved.Import(then, p, pl.States) // if the store is full, or a state is invalid, the other states are still imported
-		_ = n.Saved.ImportIDs(now, p, pl.IDs)
-		_ = n.Saved.ImportReserved(then, p, pl.Reserved)
-		if pl.Cold {
-			n.Saved.SetCold(p, then-bucket.Instant(max(pl.ColdFor, 0)), true)
-		}
-		q := &n.parts[p]
-		if q.savedTerm == 0 {
-			n.unsaved++
-		}
-		q.savedTerm = max(q.savedTerm, pl.Term, 1)
-	}
-	return nil
-}
-
 // AwaitOthers makes this node wait for Config.Found even if it is a founder, because it was not alone when it saved its
 // state.
 func (n *Core) AwaitOthers() { n.Founder = false }
@@ -118,11 +89,22 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 	}
 	if !isOutdated(q.savedTerm, term) {
 		n.backlog.touched += n.Saved.Len(p)
-		_ = n.Store.Import(now, p, n.Saved.Export(now, p)) // if the store is full, the other buckets are still imported
+		n.mergeStates(now, p, q.savedTerm, n.Saved.Export(now, p))
 		_ = n.Store.ImportIDs(now, p, n.Saved.ExportIDs(now, p))
-		n.importReserved(now, n.Store, p, n.Saved.ExportReserved(now, p))
+		n.mergeReserved(now, p, q.savedTerm, n.Saved.ExportReserved(now, p))
+		if _, cold := n.Saved.Cold(p); !cold {
+			n.onReturned(p, version{q.savedTerm, q.savedWhole()})
+		}
 	}
 	n.dropSaved(p)
+}
+
+// savedWhole returns replica.whole of the saved buckets. Those of an older snapshot are all that is left of their holder.
+func (q *partition) savedWhole() uint64 {
+	if !q.saved.isJournaled {
+		return lastWhole
+	}
+	return q.saved.whole
 }
 
 // mergeHeld merges the saved buckets of p, which this node holds already, unless the step has copied enough buckets.
@@ -136,13 +118,14 @@ func (n *Core) mergeHeld(now bucket.Instant, p int) {
 		n.queueReplica(p) // the heir gets imported request IDs only with a whole replica
 	}
 	n.mergeSaved(now, p, q.term)
+	n.recordCopy(now, p)
 }
 
 // dropSaved records that the saved buckets of p are not needed any more. Their memory is released with the whole store, when no
 // others are left.
 func (n *Core) dropSaved(p int) {
 	q := &n.parts[p]
-	q.savedTerm, q.savedFor, q.savedRound, q.savedLeft = 0, nil, 0, 0
+	q.savedTerm, q.savedFor, q.savedRound, q.savedLeft, q.saved = 0, nil, 0, 0, savedCopy{}
 	if n.unsaved--; n.unsaved == 0 {
 		n.Saved = nil
 	}
@@ -190,7 +173,7 @@ func (n *Core) sendOffers(now bucket.Instant, m *member) {
 		msg := &Message{Kind: Merge}
 		for _, p := range next {
 			if q := &n.parts[p]; q.savedTerm > 0 && q.savedFor == m {
-				msg.Parts = append(msg.Parts, Parcel{Partition: ring.Partition(p), Term: q.savedTerm})
+				msg.Parts = append(msg.Parts, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Stale: q.saved.isJournaled && q.saved.whole != lastWhole})
 			}
 		}
 		if len(msg.Parts) > 0 {
@@ -212,6 +195,9 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 		}
 		n.seq++
 		parcels := n.cutParcels(now, p, n.Saved, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Round: n.seq})
+		if parcels[0].markCold(now, n.Saved); !parcels[0].Cold {
+			parcels[0].ColdFor = cmp.Or(time.Duration(q.savedWhole()), incomplete) // see recordReturning
+		}
 		q.savedRound, q.savedLeft = n.seq, int32(len(parcels))
 		k.add(parcels...)
 	})
@@ -219,7 +205,7 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 
 // onMerge replies to offers of saved buckets. If the buckets themselves arrive, it merges them into the partitions that this node
 // holds.
-func (n *Core) onMerge(now bucket.Instant, msg *Message, r *Reply) {
+func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply) {
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
@@ -232,22 +218,26 @@ func (n *Core) onMerge(now bucket.Instant, msg *Message, r *Reply) {
 			}
 			r.Over = append(r.Over, at)
 			continue
-		case isOutdated(pl.Term, q.term):
+		case isOutdated(pl.Term, q.term), pl.Stale && pl.Term == q.term: // the second is a replica of the buckets here
 		case pl.Chunks == 0:
 			r.Partly = append(r.Partly, pl.Partition)
 			continue
 		default:
-			n.takeSavedParcel(now, p, pl)
+			n.takeSavedParcel(now, from, p, pl)
 		}
 		r.Taken = append(r.Taken, pl.Partition)
 	}
 }
 
 // takeSavedParcel merges a parcel of another node's saved buckets into p, which this node holds.
-func (n *Core) takeSavedParcel(now bucket.Instant, p int, pl *Parcel) {
-	_ = n.Store.Import(now, p, pl.States) // if the store is full, or a state is invalid, the other states are still imported
+func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parcel) {
+	n.mergeStates(now, p, pl.Term, pl.States)
 	_ = n.Store.ImportIDs(now, p, pl.IDs)
-	n.importReserved(now, n.Store, p, pl.Reserved)
+	n.mergeReserved(now, p, pl.Term, pl.Reserved)
+	n.recordReturning(from, p, pl)
+	if pl.Chunk == pl.Chunks-1 { // the sender drops its copy after the reply
+		n.recordCopy(now, p)
+	}
 	if len(pl.IDs) > 0 { // the heir gets imported request IDs only with a whole replica
 		n.queueReplica(p)
 	}
@@ -270,10 +260,10 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 		switch {
 		case q.savedTerm == 0 || q.savedFor != m || q.savedRound != pl.Round:
 		case taken[pl.Partition] && pl.Chunks == 0:
-			n.dropSaved(p)
+			n.endOffer(now, p)
 		case taken[pl.Partition]:
 			if q.savedLeft--; q.savedLeft == 0 {
-				n.dropSaved(p)
+				n.endOffer(now, p)
 			}
 		case wanted[pl.Partition]:
 			m.saved = append(m.saved, p)
@@ -284,6 +274,14 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 				n.Learn(pl.Partition, at.Holder, at.Term)
 			}
 		}
+	}
+}
+
+// endOffer drops the saved buckets of p, because its holder has them. A replica here then takes their place on the disk.
+func (n *Core) endOffer(now bucket.Instant, p int) {
+	wasKept := n.parts[p].hasOtherSaved(n.newestTerm(p))
+	if n.dropSaved(p); wasKept {
+		n.recordCopy(now, p)
 	}
 }
 

@@ -22,6 +22,9 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	r.Known = true
 	m.answeredAt, m.epoch, m.hasSpoken = now, msg.Epoch, true
 	defer n.endRestAfter(msg.Kind)
+	if msg.Kind == Beat || msg.Kind == Handoff {
+		n.learnFleet(Term(msg.Round))
+	}
 	if msg.Kind == Beat {
 		n.learnAbsent(now, msg.Missed, msg.Gone)
 	}
@@ -48,9 +51,9 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	case Replicate:
 		r.Over = n.onReplicate(now, m, msg)
 	case Release:
-		n.onRelease(m, msg)
+		n.onRelease(now, m, msg)
 	case Merge:
-		n.onMerge(now, msg, r)
+		n.onMerge(now, m, msg, r)
 	}
 	n.announceLeaving(r)
 	return r

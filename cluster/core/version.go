@@ -72,7 +72,9 @@ func (n *Core) reportReplicas(wanted []ring.Partition) (reports []Place) {
 		if q.namedVersion.term > 0 && (q.namedBy == nil || q.namedBy.gone) {
 			reports = append(reports, Place{Partition: part, Status: Nothing, Term: q.namedVersion.term, Copy: Term(q.namedVersion.round)})
 		}
-		if q.maybeLastCopy {
+		if saved := q.savedReplica(); q.replicaTerm == 0 && q.savedTerm > 0 && q.saved.isJournaled {
+			reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(saved.last.round), Copy: Term(saved.whole)})
+		} else if q.maybeLastCopy {
 			reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(q.replicaSeq), Copy: Term(q.replicaWhole)})
 		}
 	}
@@ -120,7 +122,8 @@ func (q *partition) recordWhole(pl *Parcel, from *member) {
 // markLost records that p has lost buckets. p starts again at now.
 func (n *Core) markLost(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	if q.state != away && q.completeTerm < q.namedVersion.term { // there were later holders, whose admissions are unknown here
+	// There were later holders, whose admissions are unknown here. With a journal, the buckets stay as the bases of what may return.
+	if q.state != away && q.completeTerm < q.namedVersion.term && n.Journal == nil {
 		n.backlog.touched += n.Store.Drop(p)
 	}
 	q.lostTerm = max(q.term, q.namedVersion.term, 1)
@@ -129,6 +132,9 @@ func (n *Core) markLost(now bucket.Instant, p int) {
 
 // unmarkLost undoes markLost, because the buckets of the former holder have arrived.
 func (n *Core) unmarkLost(p int, term Term) {
+	if n.onReturned(p, version{term, anyWhole}) {
+		return
+	}
 	if q := &n.parts[p]; q.state == holding && q.lostTerm > 0 && term >= q.lostTerm {
 		q.lostTerm = 0
 		n.Store.SetCold(p, 0, false)

@@ -117,6 +117,7 @@ func (n *Core) View(now bucket.Instant, v View) {
 		n.promote(now, v)
 	}
 	if n.table == nil {
+		n.beginRestart(now)
 		n.beginAdmission()
 	}
 	n.checkFence(now)
@@ -190,7 +191,7 @@ func (n *Core) View(now bucket.Instant, v View) {
 	for _, id := range keysOf(n.members) {
 		n.order = append(n.order, n.members[id])
 	}
-	n.Store.Track(len(n.order) > 0) // must precede the queuing of replicas; a node alone need not track changes
+	n.Store.Track(len(n.order) > 0 || n.Journal != nil) // must precede the queuing of replicas
 	n.assumeTargets()
 	n.table, n.heirs, n.epoch, n.viewAt = v.Table, v.Heirs, v.epoch(), now
 	n.tableMembers, n.heirMembers = n.membersOf(n.table), n.membersOf(n.heirs)

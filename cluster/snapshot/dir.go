@@ -25,6 +25,8 @@ type Dir struct {
 	node, label string
 	lock        *os.File
 	skipped     []error
+	journals    []uint64 // the files of earlier runs that continue the snapshot
+	journal     Journal
 
 	mu      sync.Mutex
 	current string // the path of the current file, "" if there is none; guarded by mu
@@ -52,6 +54,9 @@ func Open(path, node, label string) (*Dir, error) {
 	d := &Dir{path: path, node: node, label: label, lock: lock}
 	if err = d.checkLedger(); err == nil {
 		err = d.chooseFile()
+	}
+	if err == nil {
+		err = d.chooseJournals()
 	}
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
@@ -99,7 +104,7 @@ func (d *Dir) Path() string { return d.path }
 // Skipped returns an error for each file that Open skipped. The errors wrap ErrTorn.
 func (d *Dir) Skipped() []error { return d.skipped }
 
-// Info describes the saved file. It is zero if nothing is saved.
+// Info describes the saved file. Its Boot is that of the last run, which may have left only a journal. It is zero if nothing is saved.
 func (d *Dir) Info() Info {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -139,4 +144,4 @@ func (d *Dir) Read(do func(p Part) error) error {
 }
 
 // Close releases the directory for other processes.
-func (d *Dir) Close() error { return d.lock.Close() }
+func (d *Dir) Close() error { return errors.Join(d.journal.close(), d.lock.Close()) }

@@ -1,4 +1,4 @@
-// Package snapshot saves a node's buckets and its copy of the ledger in a directory. With them, a fleet that was stopped as a whole continues where it was.
+// Package snapshot saves a node's buckets, a journal of their changes, and its copy of the ledger in a directory. With them, a fleet that was stopped as a whole continues where it was.
 //
 // # The directory
 //
@@ -32,4 +32,17 @@
 //
 // The ledger is the merge of all batches, in any order. A change appends frames and syncs the file. From time to time the file is
 // written whole to ledger.new, synced and renamed. A reader skips a torn or corrupted frame, and goes on with the next intact one.
+//
+// # The format, version 3
+//
+// Version 3 adds the journal, in files named journal.1, journal.2 and so on. Each run and each snapshot begins the next file. The
+// frame h of a snapshot ends with the number of that file, and the snapshot also has replicas. Older releases ignore that number and
+// the journal, and load the snapshot. A file is removed when neither buckets nor buckets.old needs it.
+//
+// A file of the journal is the text "noria\n", the byte 3, a frame h, and any number of frames
+//
+//	j  a wall time and a message of package core
+//
+// A reader skips damage as in the ledger. Libraries for such logs keep numbered entries for a consensus protocol, and most refuse a
+// file with a corrupted entry. The journal needs no index, and has to keep what follows the damage.
 package snapshot

@@ -46,6 +46,9 @@ type Head struct {
 	Boot        uint64 // the Boot of the run that wrote the file
 	Written     time.Time
 	Members     int // number of members of the cluster at that time, including this node
+
+	// Journal is the number of the first file of the journal that the snapshot may not include, or 0 without a journal.
+	Journal uint64
 }
 
 // A Part is one of the messages in which the state of a partition is saved.
@@ -93,6 +96,9 @@ func newReaderUpTo(f io.Reader, newest byte) (*reader, error) {
 		return nil, tornError("it begins with a frame %q", letter)
 	}
 	r.head = Head{Node: c.text(), Label: c.text(), Ring: c.text(), Boot: c.uint(), Written: c.time(), Members: int(min(c.uint(), math.MaxInt32))}
+	if len(c.rest) > 0 {
+		r.head.Journal = c.uint()
+	}
 	return r, c.err
 }
 
@@ -230,5 +236,8 @@ func (h *Head) append(b []byte) []byte {
 	b = appendText(b, h.Ring)
 	b = binary.AppendUvarint(b, h.Boot)
 	b = binary.AppendVarint(b, h.Written.UnixNano())
-	return binary.AppendUvarint(b, uint64(max(h.Members, 0)))
+	if b = binary.AppendUvarint(b, uint64(max(h.Members, 0))); h.Journal > 0 {
+		b = binary.AppendUvarint(b, h.Journal)
+	}
+	return b
 }

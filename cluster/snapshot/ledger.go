@@ -2,11 +2,8 @@ package snapshot
 
 import (
 	"bufio"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"io"
 	"iter"
 	"os"
 	"path/filepath"
@@ -50,7 +47,8 @@ func (d *Dir) ReadLedger(do func(batch []byte) error) error {
 		return ignoreMissing(err)
 	}
 	defer f.Close()
-	skipped, err := readBatches(bufio.NewReaderSize(f, frameHead+bodyMost), do)
+	skipped := 0
+	err = readFrames(bufio.NewReaderSize(f, frameHead+bodyMost), ledgerVersion, isBatch, do, func(bytes int, _ bool) { skipped += bytes })
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
@@ -59,50 +57,6 @@ func (d *Dir) ReadLedger(do func(batch []byte) error) error {
 	}
 	bad := filepath.Join(d.path, nameLedgerBad)
 	return errors.Join(fmt.Errorf("%s: %w", path, tornError("%d bytes are skipped", skipped)), ignoreMissing(os.Remove(bad)), os.Link(path, bad))
-}
-
-// readBatches calls do with the batches of a file. After damage it looks for the next intact frame, byte by byte.
-func readBatches(r *bufio.Reader, do func(batch []byte) error) (skipped int, err error) {
-	begin, _ := r.Peek(len(magic) + 1)
-	if string(begin) == magic+string(rune(ledgerVersion)) {
-		_, _ = r.Discard(len(begin)) // the bytes are in the buffer
-	}
-	for table := crcTable(); ; {
-		body, err := peekFrame(r, table)
-		size := frameHead + len(body)
-		switch {
-		case err != nil:
-			return skipped, err
-		case body == nil && r.Buffered() == 0:
-			return skipped, nil
-		case body == nil:
-			skipped, size = skipped+1, 1
-		case body[0] == isBatch:
-			if err := do(body[1:]); err != nil {
-				return skipped, err
-			}
-		}
-		_, _ = r.Discard(size) // the bytes are in the buffer
-	}
-}
-
-// peekFrame returns the body of the frame with which r begins, or nil if there is no intact one.
-func peekFrame(r *bufio.Reader, table *crc32.Table) ([]byte, error) {
-	frame, err := r.Peek(frameHead + 1)
-	if err == nil {
-		size, letter := binary.LittleEndian.Uint32(frame), frame[frameHead]
-		if size == 0 || size > bodyMost || letter != isBatch && letter != isHead {
-			return nil, nil
-		}
-		frame, err = r.Peek(frameHead + int(size))
-	}
-	switch {
-	case errors.Is(err, io.EOF):
-		return nil, nil
-	case err != nil, crc32.Checksum(frame[frameHead:], table) != binary.LittleEndian.Uint32(frame[4:]):
-		return nil, err
-	}
-	return frame[frameHead:], nil
 }
 
 // AppendLedger adds batches of up to 1 MB each to the saved ledger, and blocks until they are on the disk. If it fails, it takes

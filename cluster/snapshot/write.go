@@ -59,6 +59,8 @@ func (d *Dir) Write(h Head, save func(w *Writer) error) (Info, error) {
 	if err != nil {
 		return Info{}, errors.Join(err, ignoreMissing(os.Remove(path)))
 	}
+	d.journal.onSnapshot(h.Journal)
+	d.removeJournals(d.Info().Journal) // the previous snapshot keeps its journal
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.current, d.info = filepath.Join(d.path, nameNow), w.info

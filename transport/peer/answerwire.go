@@ -70,7 +70,7 @@ func truncateReason(reason string) string {
 func appendDecision(b []byte, d *bucket.Decision, self ring.Member) []byte {
 	b, at := begin(b, 6)
 	b = appendBool(b, 1, d.Allowed)
-	b = appendBool(b, 2, d.Degraded)
+	b = appendBool(b, 2, d.Degraded && !d.Undecided) // see checkDecision
 	b = appendUint(b, 3, uint64(d.Source))
 	b = appendUint(b, 4, uint64(d.Remaining))
 	b = appendUint(b, 5, uint64(d.RetryAfter))
@@ -240,6 +240,9 @@ func checkDecision(d *bucket.Decision, source uint32, bad bool) error {
 		return errors.New("decision: an amount or duration is negative")
 	case !utf8.ValidString(d.Node):
 		return errors.New("decision: node is not UTF-8")
+	}
+	if source == uint32(bucket.FromDegraded) && !d.Degraded && !d.Allowed { // the key's spending is unknown; older nodes read a plain denial
+		d.Degraded, d.Undecided = true, true
 	}
 	return nil
 }

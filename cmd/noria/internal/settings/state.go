@@ -13,13 +13,18 @@ import (
 type saves struct {
 	dir   string // "" for never
 	Every time.Duration
+	sync string
 }
 
 // addState defines the flags of s.
 func addState(in cli.Section, s *saves) {
 	in.Path("state", "dir", "`DIR` in which this node alone saves its buckets, so that a stop of the whole fleet resets none (default: not saved)", &s.dir)
-	in.Add("state-every", "every", "`TIME` between two saves; a crash of the whole fleet loses the requests since the last save", cli.Of(&s.Every, "duration", "10s", cli.Duration(100*time.Millisecond, time.Hour)))
+	in.Add("state-every", "every", "`TIME` between two snapshots, each of which shortens the journal", cli.Of(&s.Every, "duration", "10s", cli.Duration(100*time.Millisecond, time.Hour)))
+	in.Add("state-sync", "sync", "`WHEN` the journal goes to the disk: second, or always, which is before each answer with the durability sync", cli.Of(&s.sync, "word", "second", cli.Choice("second", "always")))
 }
+
+// SyncsAlways reports whether answers wait for the disk.
+func (s *saves) SyncsAlways() bool { return s.sync == "always" }
 
 // Check returns an error if a node with the given role cannot save.
 func (s *saves) Check(role cluster.Role) error {

@@ -1,0 +1,204 @@
+package core
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// A node with Config.Journal records on its disk what it would need to go on after a crash of the whole fleet. The records are
+// messages, and Load reads them:
+//
+//	Merge, parcels with Chunks     a copy of a partition, which replaces the earlier one; Round is replica.whole
+//	Merge, parcels without Chunks  changes to that copy; Round is the number of the holder's last message with changes
+//	Release                        versions that holders have announced
+//	Beat                           the other holders as Missed, and the fleet's identity as Round
+//
+// The Round of a Merge itself numbers the records of a run. Snapshots have such numbers too, so Load can skip the records that a
+// snapshot includes. Copies in older snapshots have the number 0. Nothing is known about the changes that followed them.
+
+// recorder is the state of the journal.
+type recorder struct {
+	number  uint64 // of the last record
+	holders []Run  // the last recorded list
+	fleet   Term   // the last recorded identity
+	basis   holdersBasis
+}
+
+// A holdersBasis has values of which one changes whenever the list of holders does.
+type holdersBasis struct {
+	epoch, seats uint64
+	absent       int
+	holdsAll     bool
+	fleet        Term
+}
+
+// awaitedRound is the Round of a parcel with changes for which a request waits. Older releases ignore it.
+const awaitedRound = 1
+
+// IsAwaited reports whether the reply to m lets the sender rely on the receiver's journal for the answer to a request.
+func (m *Message) IsAwaited() bool { return m.hasChanges() && m.Parts[0].Round == awaitedRound }
+
+// HasCopies reports whether m may bring whole partitions, which other nodes drop after the reply.
+func (m *Message) HasCopies() bool { return len(m.Parts) > 0 && m.Parts[0].Chunks > 0 }
+
+// record adds parcels to the journal. They have the same number, also if they need several messages.
+func (n *Core) record(parcels ...Parcel) {
+	n.recorder.number++
+	if len(parcels) == 1 {
+		n.Journal(&Message{Kind: Merge, Boot: n.Boot, Round: n.recorder.number, Parts: parcels})
+		return
+	}
+	for _, msg := range n.numbered(parcels) {
+		n.Journal(msg)
+	}
+}
+
+// numbered is Messages with the number of the last record.
+func (n *Core) numbered(parcels []Parcel) []*Message {
+	all := Messages(parcels)
+	for _, msg := range all {
+		msg.Boot, msg.Round = n.Boot, n.recorder.number
+	}
+	return all
+}
+
+// SaveMessages is Save for a node with a journal. It returns the newest copy of p that this node has, which may be a replica, or
+// saved buckets that are not merged yet. It returns nil if there is none. The messages belong to the caller.
+func (n *Core) SaveMessages(now bucket.Instant, p ring.Partition) []*Message {
+	parcels, isJournaled := n.cutCopy(now, int(p))
+	if !isJournaled {
+		return Messages(parcels)
+	}
+	n.recorder.number++
+	return n.numbered(parcels)
+}
+
+// cutCopy returns the parcels of the copy of p that belongs on the disk. isJournaled is false for buckets from an older snapshot.
+func (n *Core) cutCopy(now bucket.Instant, p int) (parcels []Parcel, isJournaled bool) {
+	q := &n.parts[p]
+	store, r, isJournaled := n.Store, replica{last: version{term: q.ownTerm}}, true
+	switch {
+	case q.state == holding:
+		r.last.round, r.whole = n.seq, lastWhole
+	case q.hasOtherSaved(n.newestTerm(p)):
+		store, r, isJournaled = n.Saved, replica{last: version{q.savedTerm, q.saved.seq}, whole: q.saved.whole}, q.saved.isJournaled
+	case q.state != away && q.ownTerm >= q.replicaTerm:
+		if q.heldTerm >= q.ownTerm {
+			r.last.round = lastWhole
+		}
+		if q.completeTerm >= q.ownTerm {
+			r.whole = lastWhole
+		}
+	case q.replicaTerm > 0:
+		store, r = n.Replicas, n.ownReplica(p)
+	default:
+		return nil, false
+	}
+	first := Parcel{Partition: ring.Partition(p), Term: r.last.term, Round: r.whole}
+	parcels = n.cutParcels(now, p, store, first)
+	parcels[0].markCold(now, store)
+	first.Round = r.last.round
+	return append(parcels, first), isJournaled
+}
+
+// hasOtherSaved reports whether q has saved buckets that a copy at the given term may lack. The disk keeps those until they are
+// merged.
+func (q *partition) hasOtherSaved(term Term) bool {
+	return q.savedTerm > 0 && (q.savedTerm > term || q.savedTerm.era() != term.era())
+}
+
+// recordCopy records the whole copy of p.
+func (n *Core) recordCopy(now bucket.Instant, p int) {
+	if n.Journal == nil {
+		return
+	}
+	if parcels, isJournaled := n.cutCopy(now, p); isJournaled {
+		n.record(parcels...)
+	}
+}
+
+// recordChanges records changes that this node has made as a holder, after it has numbered the messages for the heirs. The changes
+// are sorted by partition.
+func (n *Core) recordChanges(all []bucket.Change) {
+	if n.Journal == nil || len(all) == 0 {
+		return
+	}
+	var parcels []Parcel
+	for some := range chunkBy(all, func(a, b bucket.Change) bool { return a.Partition == b.Partition }) {
+		p := some[0].Partition
+		for changes := range chunkBySize(some, changeSize) {
+			parcels = append(parcels, Parcel{Partition: ring.Partition(p), Term: n.parts[p].ownTerm, Round: n.seq, Changes: changes})
+		}
+	}
+	n.record(parcels...)
+}
+
+// replicaRecord returns the record of pl, changes that this node has applied to a replica. ordered is the argument of applyReplica.
+func (q *partition) replicaRecord(pl *Parcel, ordered bool) Parcel {
+	r := *pl
+	if r.Term, r.Round = q.replicaTerm, q.replicaSeq; !ordered {
+		r.Changes = slices.Clone(r.Changes)
+		for i := range r.Changes {
+			r.Changes[i].Replaces = false
+		}
+	}
+	return r
+}
+
+// recordReleases records the versions that msg announces.
+func (n *Core) recordReleases(msg *Message) {
+	if n.Journal != nil {
+		n.Journal(&Message{Kind: Release, Parts: msg.Parts})
+	}
+}
+
+// RecordFleet records everything besides buckets. The owner calls it at the beginning of each file of the journal, because
+// snapshots have only buckets.
+func (n *Core) RecordFleet() {
+	n.Journal(&Message{Kind: Beat, Round: uint64(n.recorder.fleet), Missed: n.recorder.holders})
+	var named []Parcel
+	for p := range n.parts {
+		if v := cmp.Or(n.parts[p].namedVersion, n.restart.named[p]); v.term > 0 {
+			named = append(named, Parcel{Partition: ring.Partition(p), Term: v.term, Round: v.round})
+		}
+	}
+	for some := range slices.Chunk(named, maxReleases) {
+		n.recordReleases(&Message{Parts: some})
+	}
+}
+
+// recordHolders records the other members that count for the majority, and the fleet's identity, if these have changed.
+//
+// If the whole fleet stops, members that leave before this node keep their partitions, and come back too. So a node that leaves
+// takes nobody off its list, unless it has all partitions.
+func (n *Core) recordHolders() {
+	r := &n.recorder
+	basis := holdersBasis{n.epoch, n.admission.lastSeat, len(n.settled), n.held == len(n.parts), n.fleet}
+	if n.Journal == nil || n.table == nil || n.sealed || !n.IsAdmitted() || basis == r.basis {
+		return
+	}
+	holders := map[ring.Member]absence{}
+	if n.leaving && !basis.holdsAll {
+		for _, was := range r.holders {
+			holders[was.ID] = absence{boot: was.Boot}
+		}
+	}
+	for id, a := range n.settled {
+		holders[id] = absence{boot: a.boot}
+	}
+	for _, m := range n.order {
+		if m.counts() {
+			holders[m.id] = absence{boot: m.boot}
+		}
+	}
+	runs := absentRuns(0, holders)
+	runs = runs[:min(len(runs), maxAbsent)]
+	fleet := cmp.Or(n.fleet, r.fleet)
+	if r.basis = basis; fleet != r.fleet || !slices.Equal(runs, r.holders) {
+		r.holders, r.fleet = runs, fleet
+		n.Journal(&Message{Kind: Beat, Round: uint64(fleet), Missed: runs})
+	}
+}

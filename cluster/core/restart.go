@@ -1,0 +1,230 @@
+package core
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// A node that starts from its files either joins a fleet that runs, or restarts the fleet. Only in the second case does it trust
+// what its files say of the others: the holders that they name count as missing, and the announced versions tell old copies from
+// current ones. From there on the usual rules apply, as if all holders had been behind a cut.
+
+// A restart has what Load has read of the fleet.
+type restart struct {
+	isOn   bool            // this node restarts the fleet, and holds nothing yet
+	isTorn bool            // the end of a journal was torn, so a copy here may lack changes that its heir has
+	named  map[int]version // by partition, until the first view
+}
+
+// A savedCopy describes the saved buckets of a partition.
+type savedCopy struct {
+	isJournaled bool    // a journal has kept it current; false for an older snapshot
+	seq, whole  uint64  // as replicaSeq and replicaWhole; whole is lastWhole for a holder's own buckets
+	loaded      version // the run and the number of the last record
+	nextChunk   int     // the next parcel of the copy that is being loaded
+}
+
+// savedReplica describes the saved buckets of q as a replica.
+func (q *partition) savedReplica() replica {
+	r := replica{last: version{q.savedTerm, q.saved.seq}, whole: q.saved.whole}
+	if r.whole == lastWhole { // a holder's own buckets are at least as new as each version that it has announced
+		r.last.round = lastWhole
+	}
+	return r
+}
+
+// Load loads a message that this node saved or recorded in an earlier run. The argument then is the Instant at which it did so. It
+// is usually before the start of this run, and so negative. The messages must be loaded in their order, those of the snapshot
+// first, and before the first View. If there is an error, it wraps ErrMessage, and nothing is loaded.
+func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
+	if msg.Kind != Merge && msg.Kind != Release && msg.Kind != Beat || !n.isValid(msg) || n.Saved == nil {
+		return fmt.Errorf("%w: it is not saved state of %d partitions", ErrMessage, len(n.parts))
+	}
+	if msg.Kind == Beat {
+		n.recorder.holders, n.recorder.fleet = slices.Clone(msg.Missed), Term(msg.Round)
+	}
+	for i := range msg.Parts {
+		pl := &msg.Parts[i]
+		if msg.Kind == Merge {
+			n.loadParcel(now, then, version{Term(msg.Boot), msg.Round}, pl)
+			continue
+		}
+		if n.restart.named == nil {
+			n.restart.named = map[int]version{}
+		}
+		if p, v := int(pl.Partition), (version{pl.Term, pl.Round}); v.compare(n.restart.named[p]) > 0 {
+			n.restart.named[p] = v
+		}
+	}
+	return nil
+}
+
+// loadParcel loads a parcel of the given record, unless the snapshot includes that record.
+func (n *Core) loadParcel(now, then bucket.Instant, record version, pl *Parcel) {
+	p := int(pl.Partition)
+	q := &n.parts[p]
+	c := &q.saved
+	if record.compare(c.loaded) < 0 {
+		return
+	}
+	if q.savedTerm == 0 {
+		n.unsaved++
+	}
+	isJournaled := record.round > 0
+	switch {
+	case !isJournaled:
+	case pl.Chunks > 0 && pl.Chunk == 0:
+		n.Saved.Drop(p)
+		q.savedTerm, *c = 0, savedCopy{}
+	case pl.Term > q.savedTerm: // changes for a replica that has not arrived whole
+		*c = savedCopy{}
+	}
+	q.savedTerm, c.loaded = max(q.savedTerm, pl.Term, 1), record
+	if c.isJournaled = isJournaled; pl.Chunks == 0 {
+		c.seq = max(c.seq, pl.Round)
+	} else if pl.Chunk == c.nextChunk {
+		if c.nextChunk++; c.nextChunk == pl.Chunks {
+			c.whole = pl.Round
+		}
+	}
+	n.importSaved(now, then, pl)
+}
+
+// importSaved adds pl to the saved buckets. If the store is full, or a state is invalid, the other states are still imported.
+func (n *Core) importSaved(now, then bucket.Instant, pl *Parcel) {
+	p := int(pl.Partition)
+	if pl.Cold {
+		n.Saved.SetCold(p, then-bucket.Instant(max(pl.ColdFor, 0)), true)
+	}
+	_ = n.Saved.Follow(then, p, pl.States)
+	for i := range pl.Changes {
+		if n.oneState[0] = pl.Changes[i].State; pl.Changes[i].Replaces {
+			_ = n.Saved.Replace(then, p, n.oneState[:])
+		} else {
+			_ = n.Saved.Follow(then, p, n.oneState[:])
+		}
+	}
+	clear(n.oneState[:])
+	for k := range pl.IDs {
+		pl.IDs[k].Age += max(now.Sub(then), 0)
+	}
+	_ = n.Saved.ImportIDs(now, p, pl.IDs)
+	if len(pl.Reserved) > 0 {
+		_ = n.Saved.ImportReserved(then, p, pl.Reserved)
+	}
+}
+
+// LoadDamage records that the journal lacks messages after those that were loaded so far. If only the end of a file is torn, the
+// copies count as whole. Otherwise only a copy at another member can make them whole.
+func (n *Core) LoadDamage(isEnd bool) {
+	if isEnd {
+		n.restart.isTorn = true
+		return
+	}
+	for p := range n.parts {
+		n.parts[p].saved.whole = 0
+	}
+}
+
+// beginRestart applies what the files say of the fleet, unless the fleet runs. It runs before the first view.
+func (n *Core) beginRestart(now bucket.Instant) {
+	named := n.restart.named
+	if n.restart.named = nil; n.allHeld || n.Journal == nil {
+		return
+	}
+	for _, r := range n.recorder.holders {
+		// The saved run has certainly ended, and gateways may report that. The missing one is the run that follows it.
+		recordAbsent(n.settled, now, Run{ID: r.ID, Boot: r.Boot + 1}, maxAbsent)
+	}
+	for p := range n.parts {
+		n.recordNamed(p, named[p], nil)
+		if n.recordTerm(p, named[p].term); n.parts[p].saved.isJournaled {
+			n.recordTerm(p, n.parts[p].savedTerm)
+		}
+	}
+	n.restart.isOn, n.fleet = n.founded || len(n.settled) > 0, n.recorder.fleet
+}
+
+// cancelRestart is called when this node learns that the fleet runs. Its members know better who is missing.
+func (n *Core) cancelRestart() {
+	if !n.restart.isOn {
+		return
+	}
+	n.restart.isOn, n.fleet = false, 0
+	for _, r := range n.recorder.holders {
+		delete(n.settled, r.ID)
+	}
+}
+
+// Awaited returns the holders that this node's files name and that it has not met, while it waits for them to restart the fleet.
+func (n *Core) Awaited() []ring.Member {
+	if !n.restart.isOn || n.hasMajority() {
+		return nil
+	}
+	return keysOf(n.settled)
+}
+
+// awaitsLatecomers reports whether the fleet restarts, and the missing holders may be only a moment behind. They may have the only
+// copies of some partitions.
+func (n *Core) awaitsLatecomers(now bucket.Instant) bool {
+	return n.Journal != nil && !n.allHeld && len(n.settled) > 0 && now.Sub(n.viewAt) < n.Found
+}
+
+// hasBetterSaved reports whether the saved buckets of q make it needless to fetch the given replica. Merging an heir's copy into
+// its holder's would undo the last settlements.
+func (n *Core) hasBetterSaved(q *partition, best replica) bool {
+	switch {
+	case q.savedTerm == 0 || !q.saved.isJournaled:
+		return false
+	case q.savedTerm != best.last.term:
+		return q.savedTerm > best.last.term
+	}
+	return q.saved.whole == lastWhole && q.saved.seq >= best.last.round && !n.restart.isTorn
+}
+
+// adoptSaved merges the saved buckets of the orphan p like a replica, if they are as new as the copies that are here. The argument
+// is the term of those, or 0. It returns the term of the newest buckets afterwards.
+func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
+	q := &n.parts[p]
+	own := q.savedReplica()
+	if q.savedTerm == 0 || !q.saved.isJournaled || own.isOld(q.namedVersion) || had > 0 && had != q.savedTerm {
+		return had
+	}
+	if !n.hasAllOf(p, q.savedTerm) {
+		n.importCopy(now, p, n.Saved, n.Store)
+	}
+	if own.isWhole(q.namedVersion) {
+		q.completeTerm = max(q.completeTerm, q.savedTerm)
+	}
+	q.ownTerm, q.isInexact = max(q.ownTerm, q.savedTerm), q.isInexact || n.restart.isTorn
+	had = q.savedTerm
+	n.recordTerm(p, had)
+	n.dropSaved(p)
+	return had
+}
+
+// The identity of a fleet is the first term of the era in which it was founded. Buckets of an earlier era are of another fleet:
+// the first node had lost its disk, and has founded this one before it met the others. If two identities meet, the earlier one
+// stays. So a fleet never takes a part of its own past for another fleet's.
+
+// unknownFleet is the identity of a fleet that was founded by an older release, or without saved state.
+const unknownFleet Term = 1
+
+// learnFleet records an identity. 0 means that the sender knows none.
+func (n *Core) learnFleet(fleet Term) {
+	if fleet > 0 && fleet <= maxTerm && (n.fleet == 0 || fleet < n.fleet) {
+		n.fleet = fleet
+	}
+}
+
+// Founded returns when the fleet was founded, which is its identity. The result is zero if that is not known.
+func (n *Core) Founded() time.Time {
+	if n.fleet.era() == 0 {
+		return time.Time{}
+	}
+	return time.Unix(int64(n.fleet.era())+eraZero, 0).UTC()
+}

@@ -1,0 +1,92 @@
+package cluster
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/snapshot"
+)
+
+// A journal passes the core's records to the files of Config.State. The zero value is that of a node that saves nothing.
+type journal struct {
+	files    *snapshot.Journal // nil for a node that saves nothing
+	isAlways bool              // Config.StateSyncAlways
+	wallTime func() time.Time
+
+	hasRecords chan struct{} // signaled when a record waits to be written
+	isDirty    atomic.Bool   // there are records since the last save began
+	refused    atomic.Uint64 // changes with the durability sync that could not be recorded
+}
+
+// syncEvery is how long a record may stay in the memory of the operating system.
+const syncEvery = time.Second
+
+// record is core.Config.Journal.
+func (j *journal) record(msg *core.Message) {
+	j.isDirty.Store(true)
+	if j.files.Append(j.wallTime(), msg.Append) {
+		signal(j.hasRecords)
+	}
+}
+
+// commit returns when all records so far outlast the process, or with Config.StateSyncAlways the machine.
+func (j *journal) commit() error {
+	switch {
+	case j.files == nil:
+		return nil
+	case j.isAlways:
+		return j.files.Sync()
+	}
+	return j.files.Flush()
+}
+
+// writeJournal writes the records for which no request waits, a tick after the first one. It runs until ctx ends.
+func (s *saver) writeJournal(ctx context.Context) error {
+	for s.dir != nil {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.journal.hasRecords:
+		}
+		if err := s.sleep(ctx, coreTick); err != nil {
+			return err
+		}
+		if signal(s.hasWritten); s.journal.files.Flush() != nil || s.journal.files.Size() > s.longJournal.Load() {
+			signal(s.saveNow)
+		}
+	}
+	return nil
+}
+
+// syncJournal puts the records on the disk, syncEvery after the first one. It runs until ctx ends.
+func (s *saver) syncJournal(ctx context.Context) error {
+	for s.dir != nil {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.hasWritten:
+		}
+		if err := s.sleep(ctx, syncEvery-2*coreTick); err != nil {
+			return err
+		}
+		if s.journal.files.Sync() != nil {
+			signal(s.saveNow)
+		}
+	}
+	return nil
+}
+
+// commitTells commits the records of the messages among asks, if their senders rely on that. If the journal fails, the sender of a
+// change for which a request waits gets no reply. Partitions are taken all the same: their former holder may be leaving.
+func (d *driver) commitTells(asks []Ask, awaited []int) {
+	err := d.journal.commit()
+	if err == nil {
+		return
+	}
+	for _, i := range awaited {
+		d.journal.refused.Add(1)
+		asks[i].Answer = Answer{Status: Invalid, Flaw: FlawOther, Reason: "the heir cannot write its journal: " + err.Error()}
+	}
+}

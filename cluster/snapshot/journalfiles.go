@@ -1,0 +1,151 @@
+package snapshot
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	journalPrefix  = "journal."
+	journalVersion = 3
+	isRecord       = 'j'
+)
+
+// A Damage is a place at which a journal lacks messages.
+type Damage struct {
+	Err error // wraps ErrTorn, and names the file
+
+	// IsEnd is true if only the end of a file is torn, as after a loss of power or on a full disk.
+	IsEnd bool
+}
+
+func (d *Dir) journalPath(number uint64) string {
+	return filepath.Join(d.path, journalPrefix+strconv.FormatUint(number, 10))
+}
+
+// journalNumbers returns the numbers of the journal's files, in ascending order.
+func (d *Dir) journalNumbers() (numbers []uint64, err error) {
+	entries, err := os.ReadDir(d.path)
+	for _, e := range entries {
+		if text, is := strings.CutPrefix(e.Name(), journalPrefix); is {
+			if n, err := strconv.ParseUint(text, 10, 63); err == nil {
+				numbers = append(numbers, n)
+			}
+		}
+	}
+	slices.Sort(numbers)
+	return numbers, err
+}
+
+// chooseJournals finds the files that continue the chosen snapshot, and checks their owner.
+func (d *Dir) chooseJournals() error {
+	numbers, err := d.journalNumbers()
+	if err != nil {
+		return err
+	}
+	saved := d.info.Head
+	d.journal.dir, d.journal.table, d.journal.number = d, crcTable(), saved.Journal
+	d.journal.failLocked(errNoFile)
+	for _, n := range numbers {
+		d.journal.number = max(d.journal.number, n)
+		h, err := readHead(d.journalPath(n), journalVersion)
+		switch {
+		case n < saved.Journal:
+			continue
+		case errors.Is(err, ErrTorn): // ReadJournal reports it
+		case err != nil:
+			return fmt.Errorf("%s: %w", d.journalPath(n), err)
+		case h.Boot < saved.Boot: // a release without a journal has saved since
+			continue
+		default:
+			if err := d.checkOwner(&h); err != nil {
+				return err
+			}
+			d.info.Node, d.info.Label, d.info.Ring, d.info.Boot = h.Node, h.Label, h.Ring, h.Boot
+		}
+		d.journals = append(d.journals, n)
+	}
+	return nil
+}
+
+// readHead returns the header of a file whose format may be the given one or older.
+func readHead(path string, newest byte) (Head, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return Head{}, err
+	}
+	defer f.Close()
+	r, err := newReaderUpTo(f, newest)
+	if err != nil {
+		return Head{}, err
+	}
+	return r.head, nil
+}
+
+// ReadJournal calls do with each intact message that earlier runs have recorded after the snapshot began, in order, until do
+// returns an error. A message is valid until do returns. Where messages are missing, it calls onDamage and goes on.
+func (d *Dir) ReadJournal(do func(saved time.Time, message []byte) error, onDamage func(Damage)) error {
+	next := max(d.Info().Journal, 1)
+	for i, n := range d.journals {
+		if n != next && (i > 0 || d.Info().Journal > 0) {
+			onDamage(Damage{Err: fmt.Errorf("%s: %w", d.journalPath(next), tornError("the file is missing"))})
+		}
+		if err := readJournalFile(d.journalPath(n), do, onDamage); err != nil {
+			return err
+		}
+		next = n + 1
+	}
+	if len(d.journals) == 0 && d.Info().Journal > 0 { // the snapshot is whole, and nothing shows whether anything followed it
+		onDamage(Damage{Err: fmt.Errorf("%s: %w", d.journalPath(next), tornError("the file is missing")), IsEnd: true})
+	}
+	return nil
+}
+
+func readJournalFile(path string, do func(saved time.Time, message []byte) error, onDamage func(Damage)) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return readFrames(bufio.NewReaderSize(f, frameHead+bodyMost), journalVersion, isRecord, func(body []byte) error {
+		c := cursor{rest: body}
+		saved := c.time()
+		return do(saved, c.rest)
+	}, func(skipped int, isEnd bool) {
+		onDamage(Damage{Err: fmt.Errorf("%s: %w", path, tornError("%d bytes are skipped", skipped)), IsEnd: isEnd})
+	})
+}
+
+// createJournal makes the file with the given number, and puts its header on the disk.
+func (d *Dir) createJournal(number uint64, h Head) (*os.File, error) {
+	path := d.journalPath(number)
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	h.Node, h.Label, h.Journal = d.node, d.label, number
+	w := &Writer{to: bufio.NewWriter(f), table: crcTable()}
+	_, w.err = w.to.WriteString(magic + string(rune(journalVersion)))
+	w.writeFrame(h.append(nil))
+	if err := errors.Join(w.err, w.to.Flush(), f.Sync(), syncDir(d.path)); err != nil {
+		return nil, errors.Join(err, f.Close(), os.Remove(path))
+	}
+	return f, nil
+}
+
+// removeJournals removes the files before the given number. If that fails, the next snapshot tries again.
+func (d *Dir) removeJournals(before uint64) {
+	numbers, _ := d.journalNumbers()
+	for _, n := range numbers {
+		if n < before {
+			_ = os.Remove(d.journalPath(n))
+		}
+	}
+}
