@@ -26,6 +26,7 @@ type driver struct {
 	events   *telemetry.Events
 	outage   outage
 	journal  journal
+	unknown  atomic.Pointer[unknownCount]
 	waiters  waiters
 	decoders sync.Pool // of *core.Decoder
 

@@ -195,7 +195,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.saver.run,
 		n.saver.writeJournal,
 		n.saver.syncJournal,
-		n.saver.logUnknown,
+		n.watchUnknown,
 		n.ledger.run,
 		n.ledger.store.run,
 		n.borrower.Run,

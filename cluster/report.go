@@ -35,6 +35,9 @@ type Question struct {
 	// BeginAnew makes the node do its part of Node.BeginAnew.
 	BeginAnew bool `json:"begin_anew,omitempty"`
 
+	// Unknown, where not 0, announces the number of unknown partitions in the fleet.
+	Unknown int `json:"unknown,omitempty"`
+
 	// Key, where not empty, asks for a KeyReport, and makes the node keep the key's decisions for 15 s. Seen is the Seq of the
 	// last Sight that the asker has.
 	Key  string `json:"key,omitempty"`
@@ -143,6 +146,9 @@ func (n *Node) Report(q Question) Report {
 	}
 	if len(q.Forget) > 0 {
 		n.joiner.forgetMembers(q.Forget)
+	}
+	if q.Unknown > 0 {
+		n.hearUnknown(q.Unknown)
 	}
 	if q.BeginAnew {
 		r.BegunAnew = n.beginAnew()

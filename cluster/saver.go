@@ -23,12 +23,13 @@ type saver struct {
 	saveNow     chan struct{} // signaled when the journal has failed, or is too long
 	longJournal atomic.Int64  // the size from which a journal is too long
 
-	writing   sync.Mutex    // held during a save; guards the next five fields
-	message   []byte        // buffer of writePartition
-	isLeaving bool          // saveFirst has run
-	isFinal   bool          // saveLast has run
-	took      time.Duration // how long the last save took
-	fresh     int           // how many of the files have the node's present buckets and no others
+	isLeaving atomic.Bool // saveFirst has run, so saves do not pause, and keep what has moved away
+
+	writing chan struct{} // has an element during a save, which may sleep; guards the next four fields
+	message []byte        // buffer of writePartition
+	isFinal bool          // saveLast has run
+	took    time.Duration // how long the last save took
+	fresh   int           // how many of the files have the node's present buckets and no others
 
 	statusMu sync.Mutex
 	status   StateStatus // guarded by statusMu
@@ -82,7 +83,7 @@ func (s *saver) init(d *driver) error {
 		return fmt.Errorf("%w: State: %s was saved with the ring %q, this node has %q", ErrConfig, s.dir.Path(), info.Ring, mine)
 	}
 	d.boot = max(d.boot, info.Boot+1) // the clock may have been set back since the last run
-	s.hasWritten, s.saveNow = make(chan struct{}, 1), make(chan struct{}, 1)
+	s.writing, s.hasWritten, s.saveNow = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	s.longJournal.Store(max(info.Bytes, minLongJournal))
 	j := &d.journal
 	j.files, j.isAlways, j.hasRecords = s.dir.Journal(), d.config.StateSyncAlways, make(chan struct{}, 1)
@@ -119,9 +120,9 @@ func (s *saver) run(ctx context.Context) error {
 	}
 	every := s.config.StateEvery
 	for {
-		s.writing.Lock()
+		s.writing <- struct{}{}
 		pause := max(every-s.took, every/2) // so that saves end StateEvery apart
-		s.writing.Unlock()
+		<-s.writing
 		if err := s.awaitTurn(ctx, pause); err != nil {
 			return err
 		}
@@ -156,9 +157,7 @@ func (s *saver) awaitTurn(ctx context.Context, pause time.Duration) error {
 // saveFirst saves all buckets before a leaving node hands them over. They stay in its files, in case the new holders lose theirs.
 // It takes at most a third of the time until ctx ends.
 func (s *saver) saveFirst(ctx context.Context) {
-	s.writing.Lock()
-	s.isLeaving = true
-	s.writing.Unlock()
+	s.isLeaving.Store(true)
 	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/3)
@@ -184,8 +183,8 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 	if s.dir == nil {
 		return nil
 	}
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writing <- struct{}{}
+	defer func() { <-s.writing }()
 	if s.isFinal {
 		return nil
 	}
@@ -261,7 +260,7 @@ func (s *saver) head(isLast bool) snapshot.Head {
 func (s *saver) writePartitions(ctx context.Context, w *snapshot.Writer, spread time.Duration) error {
 	count := s.core.Partitions
 	for p := range count {
-		if p%(count/savePauses+1) == 0 {
+		if p%(count/savePauses+1) == 0 && !s.isLeaving.Load() {
 			if err := s.sleep(ctx, spread/savePauses); err != nil {
 				return err
 			}
@@ -285,7 +284,7 @@ func (s *saver) writePartition(w *snapshot.Writer, p int) error {
 	if first := s.panicked.Load(); first != nil { // the buckets may be wrong, so the last save stays
 		return first
 	}
-	if len(messages) == 0 && s.isLeaving {
+	if len(messages) == 0 && s.isLeaving.Load() {
 		return w.Keep(p)
 	}
 	for _, msg := range messages {

@@ -68,8 +68,8 @@ func TestFleetGoesOn(t *testing.T) {
 	})
 }
 
-// If all holders stop while a gateway still runs, they start again with their saved buckets. Full buckets are not saved, but must
-// not count as lost: they are still full.
+// If all holders stop while a gateway still runs, they start again with their saved buckets. Keys without a bucket must not
+// count as lost: they are still full.
 func TestHoldersRestartBesideGateway(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
@@ -88,8 +88,7 @@ func TestHoldersRestartBesideGateway(t *testing.T) {
 			c.Leave(name)
 		}
 		time.Sleep(time.Minute)
-		c.Add("a") // a starts without waiting for b, because both had left
-		c.Add("b")
+		c.Add("a", "b")
 		for key, want := range map[string]int64{"spent": 40, "k/0": 100, "k/1": 100, "k/2": 100, "k/3": 100} {
 			r := bucket.Request{Key: key, Limit: quota, Cost: want, ColdStart: bucket.Empty}
 			if d, err := c.Node("g").Check(context.Background(), r); err != nil || !d.Allowed || d.Remaining != 0 {

@@ -24,8 +24,8 @@ func (s *saver) load(ctx context.Context) {
 	}
 	skipped, err := s.loadFiles(ctx)
 	if ctx.Err() != nil {
-		s.writing.Lock()
-		defer s.writing.Unlock()
+		s.writing <- struct{}{}
+		defer func() { <-s.writing }()
 		s.isFinal = true // a save would drop what is not loaded
 		return
 	}

@@ -57,25 +57,20 @@ func TestRestWritesNothing(t *testing.T) {
 	})
 }
 
-// If a partition moves after a long rest, it stays in the files until its new holder has saved it, and then goes.
-func TestMovedAfterRestStaysSaved(t *testing.T) {
+// If a node joins after a long rest, both save all partitions: their own, and the replicas of the other's.
+func TestReplicasAreSaved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		dirs := t.TempDir()
 		c := clustertest.StartWith(t, saving(t, dirs), "a")
-		for _, key := range []string{"k/0", "k/1", "k/2", "k/3", "k/4", "k/5", "k/6", "k/7"} {
-			c.Spend(key, bucket.Limit{Burst: 100}, 1)
-		}
+		c.Spend("k", bucket.Limit{Burst: 100}, 1)
 		time.Sleep(time.Minute)
 		all := lastWritten(t, dirs, "a")
 		c.Add("b")
-		time.Sleep(12 * time.Second)
-		if got := lastWritten(t, dirs, "a"); got.Partitions != all.Partitions || got.Members != 2 {
-			t.Errorf("just after the move a has saved %+v, want %d partitions and 2 members", got, all.Partitions)
-		}
-		time.Sleep(45 * time.Second)
-		a, b := lastWritten(t, dirs, "a").Partitions, lastWritten(t, dirs, "b").Partitions
-		if b == 0 || a+b != all.Partitions {
-			t.Errorf("later a has saved %d partitions and b %d, want some at b and %d together", a, b, all.Partitions)
+		time.Sleep(15 * time.Second)
+		for _, name := range c.Names() {
+			if got := lastWritten(t, dirs, name); got.Partitions != all.Partitions || got.Members != 2 {
+				t.Errorf("%s has saved %+v, want %d partitions and 2 members", name, got, all.Partitions)
+			}
 		}
 	})
 }

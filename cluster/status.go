@@ -41,6 +41,9 @@ type Status struct {
 	State        *StateStatus   `json:"state,omitempty"`
 	Ledger       LedgerStatus   `json:"ledger,omitzero"`
 
+	UnknownPartitions int      `json:"unknown_partitions,omitempty"` // partitions in the whole fleet whose spending is lost: see Node.BeginAnew
+	Warnings          []string `json:"warnings,omitempty"`           // one line for each problem with saved state
+
 	Certificate *CertificateStatus `json:"certificate,omitempty"` // the certificate that expires next, or nil; Node.Status leaves it nil
 	Admin       string             `json:"admin,omitempty"`       // address of the admin port; empty without one; Node.Status leaves it empty
 }
@@ -109,6 +112,8 @@ func (n *Node) Status() Status {
 		s.Uptime = time.Since(started)
 	}
 	s.State, s.Ledger, s.Problems = n.saver.stateStatus(), n.ledger.store.status(), n.readiness.problems()
+	s.UnknownPartitions = n.unknownInFleet()
+	s.Warnings = s.warnings(n.core.Partitions)
 	v := n.view.Load()
 	if v == nil {
 		return s

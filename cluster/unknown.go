@@ -30,7 +30,7 @@ func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
 // beginAnew is this node's part of BeginAnew.
 func (d *driver) beginAnew() (partitions int) {
 	d.stepCore(func(c *core.Core, now bucket.Instant) { partitions = c.BeginAnew(now) })
-	if partitions > 0 {
+	if d.hearUnknown(0); partitions > 0 {
 		d.log.Warn("lost spending is given up, its keys begin anew", "partition_count", partitions)
 	}
 	return partitions
@@ -44,30 +44,81 @@ const (
 	remindEvery = 10 * time.Minute
 )
 
-// logUnknown logs the share of all keys whose spending this node lacks, and the holders for which it waits. It runs until ctx ends.
-func (s *saver) logUnknown(ctx context.Context) error {
+// watchUnknown logs the share of all keys whose spending is unknown, while this node holds some of them. It also logs the holders
+// for which this node waits. It runs until ctx ends.
+func (n *Node) watchUnknown(ctx context.Context) error {
+	s := &n.saver
 	var (
-		last, awaited int
-		logged        time.Time
+		last, total, awaited int
+		logged               time.Time
 	)
 	for s.dir != nil {
 		if err := s.sleep(ctx, unknownTick); err != nil {
 			return err
 		}
 		status := s.stateStatus()
+		if status.Unknown > 0 {
+			total = n.announceUnknown(ctx, max(total, status.Unknown))
+		}
 		if len(status.Awaited) > 0 && len(status.Awaited) != awaited {
 			s.log.Warn("this node's files name other holders, and it decides nothing until a majority is back; "+
 				"if they are gone for good, run: noria members forget NAME", "peer", status.Awaited)
 		}
 		switch awaited = len(status.Awaited); {
-		case status.Unknown > 0 && (status.Unknown != last || time.Since(logged) >= remindEvery):
+		case status.Unknown > 0 && (total != last || time.Since(logged) >= remindEvery):
 			logged = time.Now()
 			s.log.Error("the spending of some keys is unknown; start the nodes that have it, or run: noria state begin-anew",
-				"partition_count", status.Unknown, "percent_of_keys", 100*float64(status.Unknown)/float64(s.core.Partitions))
+				"partition_count", total, "percent_of_keys", 100*float64(total)/float64(s.core.Partitions))
 		case status.Unknown == 0 && last > 0:
 			s.log.Info("this node holds no more keys whose spending is unknown")
 		}
-		last = status.Unknown
+		if status.Unknown == 0 {
+			total = 0
+		}
+		last = total
 	}
 	return nil
+}
+
+// An unknownCount is the number of unknown partitions in the whole fleet, as a holder of some has announced it.
+type unknownCount struct {
+	partitions int
+	until      bucket.Instant
+}
+
+// announceUnknown passes the last total of unknown partitions to all members, and returns the present one.
+func (n *Node) announceUnknown(ctx context.Context, last int) (total int) {
+	reports, _ := n.Reports(ctx, func(ring.Member) Question { return Question{Unknown: last} }) // without a view there are none
+	for i := range reports {
+		total += reports[i].Unknown
+	}
+	return total
+}
+
+// hearUnknown records an announced total, or 0 after BeginAnew.
+func (d *driver) hearUnknown(partitions int) {
+	d.unknown.Store(&unknownCount{min(partitions, d.core.Partitions), d.now() + bucket.Instant(unknownTick*3/2)})
+}
+
+// unknownInFleet returns the number of unknown partitions in the fleet. It is a few seconds old.
+func (d *driver) unknownInFleet() int {
+	if c := d.unknown.Load(); c != nil && d.now() < c.until {
+		return c.partitions
+	}
+	return 0
+}
+
+// warnings returns a line for each problem with saved state that an operator has to know of.
+func (s *Status) warnings(partitions int) (lines []string) {
+	if s.UnknownPartitions > 0 {
+		lines = append(lines, fmt.Sprintf("the spending of %.1f %% of the keys is unknown: start the nodes that have it, "+
+			`or give it up with "noria state begin-anew"`, 100*float64(s.UnknownPartitions)/float64(partitions)))
+	}
+	if s.State != nil && len(s.State.Awaited) > 0 {
+		lines = append(lines, fmt.Sprintf("this node's files name other holders, and it waits for a majority: %v", s.State.Awaited))
+	}
+	if s.State != nil && s.State.JournalErr != "" {
+		lines = append(lines, "checks with the durability sync follow on_lost, because the journal cannot be written: "+s.State.JournalErr)
+	}
+	return lines
 }

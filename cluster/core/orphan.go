@@ -89,7 +89,7 @@ func (n *Core) nextReplica(p int, best replica) *member {
 	if own := n.ownReplica(p); q.replicaTerm > 0 && own.isOld(q.namedVersion) {
 		n.dropReplica(p)
 	}
-	if best.at == nil || best.isOld(q.namedVersion) || best.last.term < n.newestTerm(p) || n.hasAllOf(p, best.last.term) || n.hasBetterSaved(q, best) {
+	if best.at == nil || best.isOld(q.namedVersion) || best.last.term < n.newestTerm(p) || n.hasAllOf(p, best.last.term) || q.hasBetterSaved(best) {
 		return nil
 	}
 	q.isInexact = q.isInexact || best.whole == anyWhole

@@ -176,14 +176,14 @@ func (n *Core) awaitsLatecomers(now bucket.Instant) bool {
 
 // hasBetterSaved reports whether the saved buckets of q make it needless to fetch the given replica. Merging an heir's copy into
 // its holder's would undo the last settlements.
-func (n *Core) hasBetterSaved(q *partition, best replica) bool {
+func (q *partition) hasBetterSaved(best replica) bool {
 	switch {
 	case q.savedTerm == 0 || !q.saved.isJournaled:
 		return false
 	case q.savedTerm != best.last.term:
 		return q.savedTerm > best.last.term
 	}
-	return q.saved.whole == lastWhole && q.saved.seq >= best.last.round && !n.restart.isTorn
+	return q.saved.whole == lastWhole && q.saved.seq >= best.last.round
 }
 
 // adoptSaved merges the saved buckets of the orphan p like a replica, if they are as new as the copies that are here. The argument
@@ -194,13 +194,14 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 	if q.savedTerm == 0 || !q.saved.isJournaled || own.isOld(q.namedVersion) || had > 0 && had != q.savedTerm {
 		return had
 	}
-	if !n.hasAllOf(p, q.savedTerm) {
+	isBehindHeir := own.whole == lastWhole && q.completeTerm >= q.savedTerm // otherwise the heir's copy would not have been fetched
+	if !isBehindHeir && !n.hasAllOf(p, q.savedTerm) {
 		n.importCopy(now, p, n.Saved, n.Store)
 	}
 	if own.isWhole(q.namedVersion) {
 		q.completeTerm = max(q.completeTerm, q.savedTerm)
 	}
-	q.ownTerm, q.isInexact = max(q.ownTerm, q.savedTerm), q.isInexact || n.restart.isTorn
+	q.ownTerm, q.isInexact = max(q.ownTerm, q.savedTerm), q.isInexact || n.restart.isTorn && !isBehindHeir
 	had = q.savedTerm
 	n.recordTerm(p, had)
 	n.dropSaved(p)

@@ -105,7 +105,7 @@ func New(s settings.Settings, log *slog.Logger) (*Server, error) {
 // prepared adds the server's guards and its directory for state to the configuration of a node.
 func (s *Server) prepared(p *peer.Config, c *cluster.Config) {
 	s.guarded(p, c)
-	c.State, c.StateEvery = s.state, s.Settings.Saves.Every
+	c.State, c.StateEvery, c.StateSyncAlways = s.state, s.Settings.Saves.Every, s.Settings.Saves.SyncsAlways()
 	c.Known = s.Settings.MembersFile()
 	c.Trace = s.traces.Hop()
 }

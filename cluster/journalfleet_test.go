@@ -1,0 +1,316 @@
+package cluster_test
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// A budgetFleet is a fleet with saved state, and an account of what its callers have spent.
+type budgetFleet struct {
+	*clustertest.Cluster
+	t     *testing.T
+	dirs  string
+	spent map[string]int64
+	calls int
+}
+
+const budgetKeys = 40
+
+func monthly() bucket.Limit { return bucket.MustParseLimit("quota 1000000 per month") }
+
+func startBudgets(t *testing.T, names ...string) *budgetFleet {
+	t.Helper()
+	f := &budgetFleet{t: t, dirs: t.TempDir(), spent: map[string]int64{}}
+	setup := reopen(t, saving(t, f.dirs))
+	config := setup.Config
+	setup.Config = func(c *cluster.Config) {
+		config(c)
+		c.Ring.Partitions = 128
+	}
+	f.Cluster = clustertest.StartWith(t, setup, names...)
+	time.Sleep(time.Second) // until the replicas are whole
+	return f
+}
+
+// spend makes each key reserve 1,000 tokens at the named node, and settle for a few. It returns how many keys were refused.
+func (f *budgetFleet) spend(name string, start bucket.ColdStart) (refused int) {
+	f.t.Helper()
+	for k := range budgetKeys {
+		f.calls++
+		r := bucket.Request{
+			Key: fmt.Sprint("team/", k), Limit: monthly(), Cost: 1000, ID: fmt.Sprint(f.calls), Reserve: time.Minute,
+			Durability: bucket.Sync, OnLost: bucket.Deny, ColdStart: start,
+		}
+		d, err := f.Node(name).Check(context.Background(), r)
+		if err != nil || !d.Allowed {
+			if refused++; err == nil && !d.Degraded {
+				f.t.Errorf("%s is refused as if it had no money: %+v", r.Key, d)
+			}
+			continue
+		}
+		cost := int64(f.calls%7 + 1)
+		if _, err := f.Node(name).Settle(context.Background(), bucket.Settlement{Key: r.Key, ID: r.ID, Cost: cost}); err != nil {
+			f.t.Fatalf("settle %s: %v", r.Key, err)
+		}
+		f.spent[r.Key] += cost
+	}
+	return refused
+}
+
+// verify checks that nothing is forgotten, charged twice, or unknown.
+func (f *budgetFleet) verify() {
+	f.t.Helper()
+	f.Settle()
+	time.Sleep(time.Second)
+	at := f.Names()[0]
+	if n := f.unknown(); n > 0 {
+		f.t.Errorf("%d partitions are unknown", n)
+	}
+	for key, want := range f.spent {
+		d, err := f.Node(at).Peek(context.Background(), key, monthly())
+		if got := monthly().Burst - d.Remaining; err != nil || got != want {
+			f.t.Fatalf("%s has spent %d, want %d; %v", key, got, want, err)
+		}
+	}
+	if refused := f.spend(at, bucket.Empty); refused > 0 {
+		f.t.Fatalf("%d keys are refused", refused)
+	}
+}
+
+func (f *budgetFleet) unknown() (partitions int) {
+	for _, name := range f.Names() {
+		partitions += f.Node(name).Status().State.Unknown
+	}
+	return partitions
+}
+
+func (f *budgetFleet) kill(names ...string) {
+	for _, name := range names {
+		f.Kill(name)
+	}
+}
+
+func (f *budgetFleet) loseDisk(name string) {
+	f.t.Helper()
+	if err := os.RemoveAll(filepath.Join(f.dirs, name)); err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+// changeJournal replaces the newest file of a node's journal by the result of the function.
+func (f *budgetFleet) changeJournal(name string, change func([]byte) []byte) {
+	f.t.Helper()
+	files, _ := filepath.Glob(filepath.Join(f.dirs, name, "journal.*"))
+	b, err := os.ReadFile(slices.Max(files))
+	if err == nil {
+		err = os.WriteFile(slices.Max(files), change(b), 0o600)
+	}
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+// A kill of all nodes right after an answer loses nothing, even if one node's files are lost or damaged.
+func TestJournalOutlastsKillOfAll(t *testing.T) {
+	for name, harm := range map[string]func(f *budgetFleet, node string){
+		"intact":    func(*budgetFleet, string) {},
+		"disk lost": (*budgetFleet).loseDisk,
+		"end torn": func(f *budgetFleet, node string) {
+			f.changeJournal(node, func(b []byte) []byte { return b[:len(b)-7] })
+		},
+		"corrupted": func(f *budgetFleet, node string) {
+			f.changeJournal(node, func(b []byte) []byte { clear(b[len(b)-900:][:50]); return b })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				f := startBudgets(t, "a", "b", "c")
+				for _, node := range []string{"a", "b", "c"} {
+					f.spend(node, bucket.Empty)
+					f.kill("a", "b", "c")
+					harm(f, node)
+					f.Add("a", "b", "c")
+					f.verify()
+				}
+			})
+		})
+	}
+}
+
+// In an ordered start the first node becomes ready, and decides nothing until the second one is there.
+func TestOrderedStartWaitsForMajority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "b", "c")
+		f.spend("a", bucket.Full)
+		founded := f.Node("a").Status().State.Founded
+		f.kill("a", "b", "c")
+		f.Launch("a")
+		<-f.Node("a").Ready()
+		if s := f.Node("a").Status(); s.Deciding || len(s.State.Awaited) != 2 || f.spend("a", bucket.Full) != budgetKeys {
+			t.Fatalf("alone it has %+v, want that it waits for two holders and admits nothing", s.State)
+		}
+		f.Add("b")
+		f.verify()
+		f.Add("c")
+		f.verify()
+		if got := f.Node("c").Status().State.Founded; got.IsZero() || !got.Equal(founded) {
+			t.Errorf("the fleet was founded at %v, and at %v before the restart", got, founded)
+		}
+	})
+}
+
+// While a holder and its heir are missing, cold_start answers. Afterwards their spending counts, plus what was spent meanwhile.
+func TestUnknownSpendingReturns(t *testing.T) {
+	for name, c := range map[string]struct{ lose, regain func(f *budgetFleet) }{
+		"both return":      {func(f *budgetFleet) { f.kill("b", "c") }, func(f *budgetFleet) { f.Add("b", "c") }},
+		"one by one":       {func(f *budgetFleet) { f.kill("b", "c") }, func(f *budgetFleet) { f.Add("c"); f.verify(); f.Add("b") }},
+		"after a new node": {func(f *budgetFleet) { f.kill("b", "c") }, func(f *budgetFleet) { f.Add("d"); f.Add("b", "c") }},
+		"after a restart":  {func(f *budgetFleet) { f.kill("b", "c") }, func(f *budgetFleet) { f.kill("a"); f.Add("a"); f.Add("b", "c") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				f := startBudgets(t, "a", "b", "c")
+				f.spend("a", bucket.Empty)
+				c.lose(f)
+				time.Sleep(3 * time.Second)
+				if refused := f.spend("a", bucket.Empty); refused == 0 || refused == budgetKeys || f.unknown() == 0 {
+					t.Fatalf("%d keys are refused and %d partitions unknown, want about a third", refused, f.unknown())
+				}
+				if refused := f.spend("a", bucket.Full); refused > 0 {
+					t.Fatalf("%d keys are refused with cold_start full", refused)
+				}
+				c.regain(f)
+				f.verify()
+			})
+		})
+	}
+}
+
+// What both sides of a cut know is added, whichever two of five nodes are cut off.
+func TestSidesOfCutAreAdded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		names := []string{"a", "b", "c", "d", "e"}
+		f := startBudgets(t, names...)
+		f.spend("a", bucket.Empty)
+		unknown := 0
+		for _, other := range names[2:] {
+			f.Cut("b", other)
+			time.Sleep(8 * time.Second)
+			unknown += f.Node("a").Status().UnknownPartitions
+			f.spend("a", bucket.Full)
+			f.Heal()
+			time.Sleep(15 * time.Second)
+			f.verify()
+		}
+		if unknown == 0 {
+			t.Error("no cut has made a partition unknown")
+		}
+	})
+}
+
+// A first node without its disk founds another fleet. The files of the old one are added to it.
+func TestOtherFleetIsAdded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "b", "c")
+		f.spend("a", bucket.Full)
+		f.kill("a", "b", "c")
+		f.loseDisk("a")
+		time.Sleep(2 * time.Second)
+		f.Add("a")
+		f.spend("a", bucket.Full)
+		f.Add("b")
+		f.Add("c")
+		f.verify()
+	})
+}
+
+// If two disks are lost for good, every node reports the share of the keys, until an operator lets them begin anew.
+func TestBeginAnew(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "b", "c")
+		f.spend("a", bucket.Empty)
+		f.kill("b", "c")
+		f.loseDisk("b")
+		f.loseDisk("c")
+		time.Sleep(time.Second)
+		f.Add("b", "c")
+		time.Sleep(5 * time.Second)
+		want := f.unknown()
+		for _, name := range f.Names() {
+			if got := f.Node(name).Status().UnknownPartitions; got != want || got == 0 {
+				t.Errorf("%s reports %d unknown partitions, want %d", name, got, want)
+			}
+		}
+		if got, err := f.Node("a").BeginAnew(context.Background()); err != nil || got != want {
+			t.Fatalf("%d partitions begin anew, want %d; %v", got, want, err)
+		}
+		time.Sleep(time.Second)
+		f.kill("a", "b", "c")
+		f.Add("a", "b", "c")
+		if refused := f.spend("a", bucket.Empty); refused > 0 || f.unknown() > 0 {
+			t.Errorf("after a restart %d keys are refused, and %d partitions unknown", refused, f.unknown())
+		}
+	})
+}
+
+var budgetSeeds = flag.Uint64("budget-seeds", 4, "how many seeds TestBudgetsOutlastAnyOrder tries")
+
+// No sequence of kills, stops, cuts and starts forgets spending or makes any up, if at most one disk is lost at a time.
+func TestBudgetsOutlastAnyOrder(t *testing.T) {
+	for seed := range *budgetSeeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				rng := rand.New(rand.NewPCG(seed, 43))
+				names := []string{"a", "b", "c", "d", "e"}[:3+2*(seed%2)]
+				f := startBudgets(t, names...)
+				f.spend("a", bucket.Empty)
+				for range 4 {
+					rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+					f.disturb(rng, names)
+					f.verify()
+					time.Sleep(time.Duration(rng.IntN(12000)) * time.Millisecond)
+					f.spend(names[0], bucket.Empty)
+				}
+			})
+		})
+	}
+}
+
+// disturb ends some of the nodes, and starts them again.
+func (f *budgetFleet) disturb(rng *rand.Rand, names []string) {
+	down, isKilled, isAtOnce := slices.Clone(names[:min(1+rng.IntN(len(names)+1), len(names))]), rng.IntN(3) > 0, rng.IntN(2) == 0
+	f.t.Logf("down %v, killed %v, started at once %v", down, isKilled, isAtOnce)
+	for _, name := range down {
+		if isKilled {
+			f.Kill(name)
+		} else {
+			f.Leave(name)
+		}
+	}
+	if isKilled && rng.IntN(2) == 0 {
+		f.t.Logf("%s loses its disk", down[0])
+		f.loseDisk(down[0])
+	}
+	time.Sleep(3 * time.Second)
+	rng.Shuffle(len(down), func(i, j int) { down[i], down[j] = down[j], down[i] })
+	f.t.Logf("up %v", down)
+	for _, name := range down {
+		if running := f.Names(); len(running) > 0 && !isAtOnce {
+			<-f.Node(running[len(running)-1]).Ready()
+			f.spend(running[0], bucket.Full)
+		}
+		f.Launch(name)
+	}
+}
