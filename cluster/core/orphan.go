@@ -89,7 +89,11 @@ func (n *Core) nextReplica(p int, best replica) *member {
 	if own := n.ownReplica(p); q.replicaTerm > 0 && own.isOld(q.namedVersion) {
 		n.dropReplica(p)
 	}
-	if best.at == nil || best.isOld(q.namedVersion) || best.last.term < n.newestTerm(p) || n.hasAllOf(p, best.last.term) || q.hasBetterSaved(best) {
+	if best.at == nil || best.isOld(q.namedVersion) || best.last.term < n.newestTerm(p) || n.hasAllOf(p, best.last.term) {
+		return nil
+	}
+	if q.hasBetterSaved(best) {
+		q.saved.isTorn = q.saved.isTorn && best.last.term < q.savedTerm // otherwise the heir has shown that it has no more
 		return nil
 	}
 	q.isInexact = q.isInexact || best.whole == anyWhole

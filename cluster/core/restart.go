@@ -15,14 +15,14 @@ import (
 
 // A restart has what Load has read of the fleet.
 type restart struct {
-	isOn   bool            // this node restarts the fleet, and holds nothing yet
-	isTorn bool            // the end of a journal was torn, so a copy here may lack changes that its heir has
-	named  map[int]version // by partition, until the first view
+	isOn  bool            // this node restarts the fleet, and holds nothing yet
+	named map[int]version // by partition, until the first view
 }
 
 // A savedCopy describes the saved buckets of a partition.
 type savedCopy struct {
 	isJournaled bool    // a journal has kept it current; false for an older snapshot
+	isTorn      bool    // the end of that journal is torn, so the heir may have more
 	seq, whole  uint64  // as replicaSeq and replicaWhole; whole is lastWhole for a holder's own buckets
 	loaded      version // the run and the number of the last record
 	nextChunk   int     // the next parcel of the copy that is being loaded
@@ -121,12 +121,12 @@ func (n *Core) importSaved(now, then bucket.Instant, pl *Parcel) {
 // LoadDamage records that the journal lacks messages after those that were loaded so far. If only the end of a file is torn, the
 // copies count as whole. Otherwise only a copy at another member can make them whole.
 func (n *Core) LoadDamage(isEnd bool) {
-	if isEnd {
-		n.restart.isTorn = true
-		return
-	}
 	for p := range n.parts {
-		n.parts[p].saved.whole = 0
+		if c := &n.parts[p].saved; isEnd {
+			c.isTorn = true
+		} else {
+			c.whole = 0
+		}
 	}
 }
 
@@ -201,7 +201,7 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 	if own.isWhole(q.namedVersion) {
 		q.completeTerm = max(q.completeTerm, q.savedTerm)
 	}
-	q.ownTerm, q.isInexact = max(q.ownTerm, q.savedTerm), q.isInexact || n.restart.isTorn && !isBehindHeir
+	q.ownTerm, q.isInexact = max(q.ownTerm, q.savedTerm), q.isInexact || q.saved.isTorn && !isBehindHeir
 	had = q.savedTerm
 	n.recordTerm(p, had)
 	n.dropSaved(p)

@@ -39,7 +39,7 @@ func bugs() map[string][]edit {
 	return map[string][]edit{
 		// Handoffs.
 		"decide-during-handoff": {{"handoff.go", "n.stopHolding(p, sending)", "if BUG { q.state = sending } else { OLD }"}},
-		"resume-without-answer": {{"handoff.go", "case r == nil:", "case r == nil && BUG: n.becomeHolder(p, q.term)\nOLD"}},
+		"resume-without-answer": {{"handoff.go", "case r == nil:", "case r == nil && BUG: n.becomeHolder(now, p, q.term)\nOLD"}},
 		"accept-any-handoff": {
 			{"handoff.go", "pl.Round == q.acceptedRound && pl.Round != 0", "OLD && !BUG"},
 			{"handoff.go", "if !fresh", "OLD && !BUG"},
@@ -95,7 +95,7 @@ func bugs() map[string][]edit {
 			{"view.go", "beatAt: math.MinInt64 / 2,", "OLD rechecked: BUG,"},
 		},
 		"orphan-without-all":      {{"orphan.go", "if c.inconclusive", "OLD && !BUG"}},
-		"replica-misses-refill":   {{"orphan.go", "n.Replicas.Export(now, p))", "n.Replicas.Export(func() bucket.Instant { if BUG { return max(0, now-3e9) }; return now }(), p))"}},
+		"replica-misses-refill":   {{"orphan.go", "n.importCopy(now, p, n.Replicas, n.Store)", "if BUG { _ = n.Store.Import(now, p, n.Replicas.Export(max(0, now-3e9), p)) }\nOLD"}},
 		"orphan-from-any-replica": {{"orphan.go", "if best.at == nil", "if BUG || best.at == nil"}},
 
 		// The majority.
@@ -127,12 +127,12 @@ func bugs() map[string][]edit {
 
 		// Saved state.
 		"saved-replaces": {
-			{"saved.go", "_ = n.Store.Import(now, p, n.Saved.Export(now, p))", "if BUG { n.Store.Drop(p) }\nOLD"},
+			{"saved.go", "n.mergeStates(now, p, q.savedTerm, n.Saved.Export(now, p))", "if BUG { n.Store.Drop(p) }\nOLD"},
 			{"saved.go", importStates, "if BUG { _ = n.Store.Replace(now, p, pl.States) }\nOLD"},
 		},
 		"saved-not-offered": {{"saved.go", "if n.unsaved == 0", "OLD || BUG"}},
 		"saved-ages-twice": {{
-			"saved.go", "Load(now, then bucket.Instant, msg *Message) error {\n",
+			"restart.go", "Load(now, then bucket.Instant, msg *Message) error {\n",
 			"OLD if BUG { then -= bucket.Instant(now.Sub(then)) }\n",
 		}},
 
@@ -148,12 +148,12 @@ func bugs() map[string][]edit {
 			{"core.go", "= nil, q.replicaTerm > 0", "OLD && !BUG"},
 			{"view.go", "q.holder == m || q.replicaFrom == m", "OLD && !BUG"},
 		},
-		"newcomers-found-anew": {{"orphan.go", "n.allHeld = true }", "n.allHeld = !BUG }"}},
+		"newcomers-found-anew": {{"orphan.go", "n.cancelRestart()", "n.allHeld = !BUG\nOLD"}},
 	}
 }
 
 const (
-	importStates   = "_ = n.Store.Import(now, p, pl.States)"
+	importStates   = "n.mergeStates(now, p, pl.Term, pl.States)"
 	importReserved = "return !errors.Is(to.ImportReserved(now, p, all), bucket.ErrFull)"
 )
 
