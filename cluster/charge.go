@@ -137,11 +137,27 @@ func (c *charger) chargeHolder(ctx context.Context, charge share.Charge, risk ch
 	}
 	if errors.Is(err, errSelf) {
 		if now := c.now(); c.isHolder(charge.Partition) && c.core.Decides(now) {
-			return c.chargeHere(now, charge.Partition, &charge.Request)
+			return c.chargeOwn(ctx, now, &charge)
 		}
 	}
 	return err
 }
+
+// chargeOwn charges this node's own store, and waits for the replica if the charge needs one.
+func (c *charger) chargeOwn(ctx context.Context, now bucket.Instant, charge *share.Charge) error {
+	if err := c.chargeHere(now, charge.Partition, &charge.Request); err != nil || !isSyncCost(&charge.Request) {
+		return err
+	}
+	var outcome bucket.Decision
+	c.replicateAll(ctx, []replica{{part: charge.Partition, op: OpCharge, req: &charge.Request, d: &outcome, end: now + bucket.Instant(c.slowWait())}})
+	if outcome.Degraded {
+		return ErrPeerSilent // the charge is repeated under its ID
+	}
+	return nil
+}
+
+// isSyncCost reports whether the answer to r, the request of an OpCharge, waits for a replica. Only a charge with an ID can be repeated.
+func isSyncCost(r *bucket.Request) bool { return r.Durability == bucket.Sync && isPastCost(r) }
 
 // A chargeRisk describes whether a cost from Node.Charge can safely be sent again. A holder that did not answer may have charged
 // the cost anyway.

@@ -122,6 +122,12 @@ func (h *holder) replicateAnswers(asks []Ask) {
 				if isTaken && needsReplica(a.Op, &c.Request, &c.Decision) {
 					all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: &c.Decision, end: h.replicaDeadline(a)})
 				}
+			case OpCharge:
+				if isSyncCost(&c.Request) {
+					outcome := new(bucket.Decision)
+					all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: outcome, end: h.replicaDeadline(a)})
+					settlements = append(settlements, settled{a, outcome})
+				}
 			case OpSettle:
 				s := settlementOf(&c.Request)
 				var outcome *bucket.Decision
@@ -136,7 +142,7 @@ func (h *holder) replicateAnswers(asks []Ask) {
 		h.replicateAll(context.Background(), all)
 	}
 	for _, s := range settlements {
-		if s.outcome.Degraded { // the asker repeats the settlements, here or at the next holder
+		if s.outcome.Degraded { // the asker repeats the settlements or the cost, here or at the next holder
 			s.ask.Answer.Status = NotHolder
 		}
 	}

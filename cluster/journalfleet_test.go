@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 // A budgetFleet is a fleet with saved state, and an account of what its callers have spent.
@@ -24,6 +25,8 @@ type budgetFleet struct {
 	dirs  string
 	spent map[string]int64
 	calls int
+
+	journals map[string]*snapshot.Journal
 }
 
 const budgetKeys = 40
@@ -32,12 +35,13 @@ func monthly() bucket.Limit { return bucket.MustParseLimit("quota 1000000 per mo
 
 func startBudgets(t *testing.T, names ...string) *budgetFleet {
 	t.Helper()
-	f := &budgetFleet{t: t, dirs: t.TempDir(), spent: map[string]int64{}}
+	f := &budgetFleet{t: t, dirs: t.TempDir(), spent: map[string]int64{}, journals: map[string]*snapshot.Journal{}}
 	setup := reopen(t, saving(t, f.dirs))
 	config := setup.Config
 	setup.Config = func(c *cluster.Config) {
 		config(c)
-		c.Ring.Partitions = 128
+		c.Ring.Partitions, f.journals[c.Name] = 128, c.State.Journal()
+		c.StateSyncAlways = c.Name == "c"
 	}
 	f.Cluster = clustertest.StartWith(t, setup, names...)
 	time.Sleep(time.Second) // until the replicas are whole
@@ -147,6 +151,51 @@ func TestJournalOutlastsKillOfAll(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A cost that has already happened is in the journals when Charge returns.
+func TestChargeOutlastsKillOfAll(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "b", "c")
+		for _, name := range f.Names() {
+			r := bucket.Request{Key: f.KeyAt(name, "k"), Limit: monthly(), Cost: 70, Durability: bucket.Sync}
+			if err := f.Node("a").Charge(context.Background(), r); err != nil {
+				t.Fatal(err)
+			}
+			f.spent[r.Key] += r.Cost
+		}
+		f.kill("a", "b", "c")
+		f.Add("a", "b", "c")
+		f.verify()
+	})
+}
+
+// A node that cannot write its journal lets no sync request through unrecorded, says why, and recovers by itself.
+func TestJournalFails(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "b", "c")
+		f.spend("a", bucket.Empty)
+		obstacle := filepath.Join(f.dirs, "b", "buckets.new")
+		if err := os.MkdirAll(filepath.Join(obstacle, "in the way"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		f.journals["b"].Append(time.Now(), func(b []byte) []byte { return append(b, make([]byte, 2<<20)...) }) // too large to be written
+		if refused := f.spend("a", bucket.Empty); refused < budgetKeys/2 || refused == budgetKeys {
+			t.Errorf("%d keys are refused, want the two thirds of which b is the holder or the heir", refused)
+		}
+		if s := f.Node("b").Status(); len(s.Warnings) != 1 || s.State.JournalErr == "" || s.State.Unrecorded == 0 {
+			t.Errorf("b reports %q and %+v, want the failure", s.Warnings, s.State)
+		}
+		if err := os.RemoveAll(obstacle); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		f.verify()
+		f.kill("a", "b", "c")
+		f.loseDisk("a")
+		f.Add("a", "b", "c")
+		f.verify()
+	})
 }
 
 // In an ordered start the first node becomes ready, and decides nothing until the second one is there.

@@ -316,6 +316,26 @@ paths:
         "503": {$ref: "#/components/responses/Forgotten"}
         default: {$ref: "#/components/responses/Problem"}
 
+  /state/begin-anew:
+    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    post:
+      operationId: beginAnew
+      tags: [admin]
+      summary: Give up spending that is lost for good
+      description: The status is 503 if the node is not ready, or if a holder does not answer.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {type: object, required: [sure], properties: {sure: {type: boolean, description: "It must be true."}}}
+            examples:
+              sure: {value: {sure: true}}
+      responses:
+        "200": {$ref: "#/components/responses/BegunAnew"}
+        "400": {$ref: "#/components/responses/BegunAnew"}
+        "503": {$ref: "#/components/responses/BegunAnew"}
+        default: {$ref: "#/components/responses/Problem"}
+
   /keys:
     servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
     post:
@@ -705,6 +725,9 @@ components:
     Status:
       description: The node and its fleet.
       content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}
+    BegunAnew:
+      description: The number of partitions whose keys begin anew.
+      content: {application/json: {schema: {type: object, required: [node, partitions], properties: {node: {type: string}, partitions: {type: integer}, error: {type: string}}}}}
     Forgotten:
       description: The members that were forgotten, or the reason why none was.
       content: {application/json: {schema: {$ref: "#/components/schemas/Forgotten"}}}
@@ -834,7 +857,9 @@ components:
         repeated: {type: integer, format: int64, description: "Checks denied by a cached denial."}
         leased: {type: integer, format: int64, description: "Checks allowed by a lease."}
         uptime_ns: {type: integer, format: int64}
-        state: {type: object, description: "The saves of --state."}
+        state: {type: object, description: "The saves and the journal of --state."}
+        unknown_partitions: {type: integer, format: int64, description: "The partitions of the fleet whose spending is lost, if there are any."}
+        warnings: {type: array, items: {type: string}, description: "Problems with saved state."}
         ledger: {type: object, description: "The number of entries and the digest of the node's ledger, unless it is empty."}
         certificate: {type: object, description: "The certificate that expires next."}
         admin: {type: string, description: "The address of the admin port."}

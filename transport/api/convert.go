@@ -220,6 +220,7 @@ func statusResponse(s *cluster.Status) *pb.StatusResponse {
 		OutageNs:     int64(s.Outage),
 		Holders:      int64(s.Holders),
 		Problems:     s.Problems,
+		Warnings:     s.Warnings,
 		Admin:        s.Admin,
 	}
 	if c := s.Certificate; c != nil {

@@ -242,9 +242,12 @@ func stateTable() []Metric {
 		})),
 		gauges("noria_state_save_seconds", "Time that the last save took.", nil, of(func(s *cluster.StateStatus) float64 { return s.Took.Seconds() })),
 		gauges("noria_state_bytes", "Size of the last save.", nil, of(func(s *cluster.StateStatus) float64 { return float64(s.Bytes) })),
-		gauges("noria_state_partitions", "Partitions with data in the last save.", nil, of(func(s *cluster.StateStatus) float64 { return float64(s.Partitions) })),
+		gauges("noria_state_partitions", "Partitions in the last save, including replicas.", nil, of(func(s *cluster.StateStatus) float64 { return float64(s.Partitions) })),
 		counters("noria_state_failures_total", "Saves that failed; the previous save stays.", nil, of(func(s *cluster.StateStatus) float64 { return float64(s.Failures) })),
 		gauges("noria_state_skipped_files", "Files that were not read at the start, because they were torn or corrupted.", nil, of(func(s *cluster.StateStatus) float64 { return float64(s.Skipped) })),
 		gauges("noria_state_unmerged_partitions", "Partitions whose saved data was read at the start and is not merged with that of the other nodes yet.", nil, of(func(s *cluster.StateStatus) float64 { return float64(s.Unmerged) })),
+		gauges("noria_state_unknown_partitions", "Partitions held here whose spending is lost, until it returns or is given up.", nil, of(func(s *cluster.StateStatus) float64 { return float64(s.Unknown) })),
+		gauges("noria_state_journal_bytes", "Size of the journal since the last save began.", nil, of(func(s *cluster.StateStatus) float64 { return float64(s.JournalBytes) })),
+		gauges("noria_state_journal_failing", "1 while the journal cannot be written, so that checks with the durability sync follow on_lost.", nil, of(func(s *cluster.StateStatus) float64 { return truth(s.JournalErr != "") })),
 	}
 }

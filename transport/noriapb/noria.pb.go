@@ -1719,7 +1719,9 @@ type StatusResponse struct {
 	// The node's certificate that most urgently needs a renewal. Absent if the node has none.
 	Certificate *Certificate `protobuf:"bytes,21,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	// The listen address of the node's admin port; empty if it has none.
-	Admin         string `protobuf:"bytes,22,opt,name=admin,proto3" json:"admin,omitempty"`
+	Admin string `protobuf:"bytes,22,opt,name=admin,proto3" json:"admin,omitempty"`
+	// Problems with saved state, such as spending that is unknown, one per line.
+	Warnings      []string `protobuf:"bytes,23,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1892,6 +1894,13 @@ func (x *StatusResponse) GetAdmin() string {
 		return x.Admin
 	}
 	return ""
+}
+
+func (x *StatusResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 // Certificate describes a certificate that a node uses.
@@ -2172,7 +2181,7 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\fResetRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\"\x0f\n" +
 	"\rResetResponse\"\x0f\n" +
-	"\rStatusRequest\"\xbb\x04\n" +
+	"\rStatusRequest\"\xd7\x04\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\bR\x05ready\x12\x14\n" +
@@ -2196,7 +2205,8 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\aholders\x18\x11 \x01(\x03R\aholders\x12\x1a\n" +
 	"\bproblems\x18\x14 \x03(\tR\bproblems\x127\n" +
 	"\vcertificate\x18\x15 \x01(\v2\x15.noria.v1.CertificateR\vcertificate\x12\x14\n" +
-	"\x05admin\x18\x16 \x01(\tR\x05admin\"S\n" +
+	"\x05admin\x18\x16 \x01(\tR\x05admin\x12\x1a\n" +
+	"\bwarnings\x18\x17 \x03(\tR\bwarnings\"S\n" +
 	"\vCertificate\x12\x18\n" +
 	"\asetting\x18\x01 \x01(\tR\asetting\x12\x12\n" +
 	"\x04ends\x18\x02 \x01(\x03R\x04ends\x12\x16\n" +

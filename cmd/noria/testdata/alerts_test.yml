@@ -88,6 +88,8 @@ tests:
       - {series: 'noria_partitions_without_replica{job="noria",instance="c"}', values: 300x80}
       - {series: 'noria_replica_lag_seconds{job="noria",instance="c"}', values: 4x80}
       - {series: 'noria_promotions_total{job="noria",instance="c",from="nothing"}', values: 0x50 5461x30}
+      - {series: 'noria_state_unknown_partitions{job="noria",instance="c"}', values: 0x50 5461x30}
+      - {series: 'noria_state_journal_failing{job="noria",instance="c"}', values: 1x80}
       - {series: 'noria_keys_evicted_total{job="noria",instance="c"}', values: 0+100x80}
       - {series: 'noria_keys{job="noria",instance="c"}', values: 9999999x80}
       - {series: 'noria_keys_max{job="noria",instance="c"}', values: 10000000x80}
@@ -127,6 +129,8 @@ tests:
           - {labels: '{alertname="NoriaPartitionsStuck", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaReplicaLag", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaStartedWithoutReplica", severity="warning"}', value: 1}
+          - {labels: '{alertname="NoriaSpendingUnknown", severity="critical"}', value: 1}
+          - {labels: '{alertname="NoriaJournalFailing", severity="critical"}', value: 1}
           - {labels: '{alertname="NoriaKeysEvicted", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaKeysNearMost", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaReservationsNearMost", severity="warning"}', value: 1}

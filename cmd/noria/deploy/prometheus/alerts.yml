@@ -189,6 +189,21 @@ groups:
           summary: "{{ $labels.instance }} started {{ $value | humanize }} partitions again without a replica"
           description: "A holder and its heir were lost together, so the buckets begin by their cold_start rules: full ones admit up to a burst more."
           runbook: "Nothing can be done for what was lost. Put holders on different hosts and zones, and use cold_start: empty where a second burst costs more than a refusal."
+      - alert: NoriaSpendingUnknown
+        expr: sum by (job) (noria_state_unknown_partitions) / sum by (job) (noria_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The spending of {{ $value | humanizePercentage }} of the keys is unknown"
+          description: "A holder and its heir are both missing. Quotas with cold_start full count only new spending, and those with empty refuse everything."
+          runbook: "Start one of the two with its --state. If both disks are lost, run: noria state begin-anew"
+      - alert: NoriaJournalFailing
+        expr: noria_state_journal_failing > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its journal"
+          description: "Checks with durability sync follow on_lost, for the keys that it holds and for those whose heir it is."
+          runbook: "The log and noria status have the reason. Make room on the disk of --state, or stop the node, so that the others take over."
 
   - name: noria-memory
     rules:

@@ -16,6 +16,9 @@ const (
 
 	// PathForget makes the fleet forget missing members, by POST.
 	PathForget = "/members/forget"
+
+	// PathBeginAnew makes the fleet give up unknown spending, by POST.
+	PathBeginAnew = "/state/begin-anew"
 )
 
 // A MembersAnswer is the answer to GET /members.
@@ -40,6 +43,19 @@ type ForgetAnswer struct {
 
 	// Unsure is set if the node cannot verify that the members are dead, so that a person has to confirm it.
 	Unsure bool `json:"unsure,omitempty"`
+}
+
+// An AnewRequest is the body of POST /state/begin-anew.
+type AnewRequest struct {
+	// Sure confirms that the spending is lost for good. It must be true.
+	Sure bool `json:"sure"`
+}
+
+// An AnewAnswer is the answer to POST /state/begin-anew. If Error is not empty, other partitions may still be unknown.
+type AnewAnswer struct {
+	Node       ring.Member `json:"node"`
+	Partitions int         `json:"partitions"` // the partitions whose keys begin anew
+	Error      string      `json:"error,omitempty"`
 }
 
 // The paths about callers and their limits. Their answers are types of package callers.

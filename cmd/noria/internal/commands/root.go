@@ -39,7 +39,7 @@ Every flag has an environment variable, which is shown after it. The command lin
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return p.FromEnv(cmd) }
 	root.AddCommand(
 		newServe(p), newRatelimit(p), fleet.NewFleet(p),
-		ctl.NewCheck(p), ctl.NewStatus(p), ctl.NewHealth(p), ctl.NewRing(p), ctl.NewMembers(p), ctl.NewKeys(p), ctl.NewTop(p), ctl.NewEvents(p),
+		ctl.NewCheck(p), ctl.NewStatus(p), ctl.NewHealth(p), ctl.NewRing(p), ctl.NewMembers(p), ctl.NewState(p), ctl.NewKeys(p), ctl.NewTop(p), ctl.NewEvents(p),
 		desk.NewUsage(p), desk.NewLimits(p), desk.NewAPIKeys(p),
 		benchcmd.New(p), chaoscmd.New(p), newJudge(p), newConfig(p), newVersion(p),
 	)

@@ -72,7 +72,7 @@ func statusOf(r *noriapb.StatusResponse) cluster.Status {
 		Partitions: int(r.GetPartitions()), Keys: int(r.GetKeys()), Evicted: r.GetEvicted(), Degraded: r.GetDegraded(),
 		Policy: r.GetPolicy(), Policies: int(r.GetPolicies()), Reservations: int(r.GetReservations()),
 		Uptime: time.Duration(r.GetUptimeNs()), Outage: time.Duration(r.GetOutageNs()), Holders: int(r.GetHolders()), Members: []cluster.MemberStatus{},
-		Problems: r.GetProblems(), Admin: r.GetAdmin(),
+		Warnings: r.GetWarnings(), Problems: r.GetProblems(), Admin: r.GetAdmin(),
 	}
 	if c := r.GetCertificate(); c != nil {
 		s.Certificate = &cluster.CertificateStatus{Setting: c.GetSetting(), Ends: time.Unix(c.GetEnds(), 0).UTC(), Urgent: c.GetUrgent()}
@@ -100,6 +100,9 @@ func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
 		}
 		for _, line := range s.Problems {
 			fmt.Fprintln(w, "  "+c.Yellow(cli.Printable(line)))
+		}
+		for _, line := range s.Warnings {
+			fmt.Fprintln(w, c.Yellow(cli.Printable(line)))
 		}
 		about := []string{
 			cli.Row("  role", s.Role),

@@ -29,6 +29,7 @@ func (s *Server) adminPort() (door.Protocol, error) {
 		route(get, "/ring", door.Viewer, s.serveRing),
 		route(get, adminapi.PathMembers, door.Viewer, s.serveMembers),
 		route(post, adminapi.PathForget, door.Operator, s.serveForget),
+		route(post, adminapi.PathBeginAnew, door.Operator, s.serveBeginAnew),
 		route(post, adminapi.PathKeys, door.Admin, s.serveKeys),
 
 		route(get, adminapi.PathWhoami, door.Viewer, answerQuery(s, s.whoami)),

@@ -38,3 +38,16 @@ func (s *Server) serveForget(w http.ResponseWriter, r *http.Request) {
 		writeAnswer(w, http.StatusConflict, adminapi.ForgetAnswer{Error: err.Error(), Unsure: errors.Is(err, cluster.ErrUnsure)})
 	}
 }
+
+// serveBeginAnew makes the fleet give up the spending that missing members had.
+func (s *Server) serveBeginAnew(w http.ResponseWriter, r *http.Request) {
+	var q adminapi.AnewRequest
+	a, status := adminapi.AnewAnswer{Node: s.Node.Status().Node}, http.StatusOK
+	err := readRequest(w, r, maxForgetAnswer, &q)
+	if err != nil || !q.Sure {
+		a.Error, status = `want the JSON object {"sure": true}`, http.StatusBadRequest
+	} else if a.Partitions, err = s.Node.BeginAnew(r.Context()); err != nil {
+		a.Error, status = err.Error(), http.StatusServiceUnavailable
+	}
+	writeAnswer(w, status, a)
+}

@@ -13,7 +13,7 @@ import (
 type saves struct {
 	dir   string // "" for never
 	Every time.Duration
-	sync string
+	sync  string
 }
 
 // addState defines the flags of s.

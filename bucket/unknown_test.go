@@ -1,0 +1,82 @@
+package bucket
+
+import (
+	"testing"
+	"time"
+)
+
+// unknownStore returns a store whose only partition is unknown. The key "seeded" is known to have spent 30 of l before.
+func unknownStore(t *testing.T, l Limit) *Store {
+	t.Helper()
+	s, err := NewStore(StoreConfig{Partitions: 1, Epoch: time.Date(2026, 3, 5, 0, 0, 0, 0, time.UTC)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Take(0, 0, &Request{Key: "seeded", Limit: l, Cost: 30}); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.SetUnknown(0, 0, Loss{Term: 5, From: 9}); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// Restore counts each token once: what was known, what returns, and what was spent meanwhile.
+func TestRestoreAdds(t *testing.T) {
+	l := MustParseLimit("quota 1000 per day")
+	s := unknownStore(t, l)
+	for _, key := range []string{"seeded", "called", "moved on"} {
+		if d, err := s.Take(1, 0, &Request{Key: key, Limit: l, Cost: 7}); err != nil || !d.Allowed {
+			t.Fatalf("%s: %+v, %v", key, d, err)
+		}
+	}
+	if _, err := s.Take(1, 0, &Request{Key: "moved on", Limit: MustParseLimit("5/s"), Cost: 1}); err != nil {
+		t.Fatal(err)
+	}
+	for _, debt := range []int64{80, 100, 100, 90} { // an old copy, the true one twice, and another old one
+		for _, key := range []string{"seeded", "called", "quiet", "moved on"} {
+			if err := s.Restore(2, 0, []State{{Key: key, Limit: l, Debt: debt, Left: 24*time.Hour - 2}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	s.SetKnown(0)
+	later := Instant(time.Minute)
+	for key, want := range map[string]int64{"seeded": 893, "called": 893, "quiet": 900, "moved on": 893, "new": 1000} {
+		if d, err := s.Take(later, 0, &Request{Key: key, Limit: l, ColdStart: Empty}); err != nil || d.Remaining != want {
+			t.Errorf("%s has %d left, want %d; %v", key, d.Remaining, want, err)
+		}
+	}
+	for _, st := range s.Export(later, 0) {
+		if isOfLoss(st.Key) {
+			t.Errorf("%q stays", st.Key)
+		}
+	}
+}
+
+// Empty refuses a quota as undecided until its period ends, and leaves no debt. A rate refills from the loss on.
+func TestUnknownIsNoDebt(t *testing.T) {
+	l := MustParseLimit("quota 1000 per day")
+	s := unknownStore(t, l)
+	take := func(at time.Duration, key string, l Limit) Decision {
+		d, err := s.Take(Instant(at), 0, &Request{Key: key, Limit: l, Cost: 1, ColdStart: Empty})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return d
+	}
+	for _, key := range []string{"seeded", "new"} {
+		if d := take(time.Second, key, l); d.Allowed || !d.Undecided {
+			t.Errorf("%s gets %+v", key, d)
+		}
+	}
+	if _, has := s.State(Instant(time.Second), 0, "new"); has {
+		t.Error("a refusal has left a debt")
+	}
+	if d := take(3*time.Second, "rate", MustParseLimit("60/m")); !d.Allowed || d.Remaining != 2 {
+		t.Errorf("a rate gets %+v, want the refill of three seconds", d)
+	}
+	if d := take(24*time.Hour, "new", l); !d.Allowed || d.Remaining != 999 {
+		t.Errorf("the next day gets %+v", d)
+	}
+}

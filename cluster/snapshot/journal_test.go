@@ -1,0 +1,120 @@
+package snapshot
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// beginRun opens the directory as a run does, and returns the messages and the damage that its journal has.
+func beginRun(t *testing.T, path string, boot uint64) (d *Dir, read []string) {
+	t.Helper()
+	d, err := Open(path, "a", "noria")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = d.Close() })
+	err = d.ReadJournal(func(_ time.Time, message []byte) error {
+		read = append(read, string(message))
+		return nil
+	}, func(damage Damage) { read = append(read, map[bool]string{true: "torn", false: "gap"}[damage.IsEnd]) })
+	if err := errors.Join(err, d.Journal().Begin(Head{Boot: boot})); err != nil {
+		t.Fatal(err)
+	}
+	return d, read
+}
+
+func commit(d *Dir, messages ...string) error {
+	for _, m := range messages {
+		d.Journal().Append(time.Now(), func(b []byte) []byte { return append(b, m...) })
+	}
+	return d.Journal().Sync()
+}
+
+func snapshotNow(d *Dir, boot uint64) (err error) {
+	h := Head{Boot: boot}
+	if h.Journal, err = d.Journal().Rotate(h); err == nil {
+		_, err = d.Write(h, func(*Writer) error { return nil })
+	}
+	return err
+}
+
+// The next run reads what followed the last intact snapshot, and learns where messages are missing.
+func TestJournalAfterHarm(t *testing.T) {
+	edit := func(name string, change func(string) string) func(string) error {
+		return func(dir string) error {
+			b, err := os.ReadFile(filepath.Join(dir, name))
+			return errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(change(string(b))), 0o600))
+		}
+	}
+	for name, c := range map[string]struct {
+		harm func(dir string) error
+		want []string
+	}{
+		"none":             {func(string) error { return nil }, []string{"three", "four"}},
+		"end cut":          {edit("journal.3", func(s string) string { return s[:len(s)-2] }), []string{"three", "torn"}},
+		"zeros at the end": {edit("journal.3", func(s string) string { return s + strings.Repeat("\x00", 4096) }), []string{"three", "four", "torn"}},
+		"a byte changed":   {edit("journal.3", func(s string) string { return strings.Replace(s, "three", "thrée", 1) }), []string{"gap", "four"}},
+		"snapshot cut":     {edit("buckets", func(s string) string { return s[:9] }), []string{"two", "three", "four"}},
+		"file removed":     {func(dir string) error { return os.Remove(filepath.Join(dir, "journal.3")) }, []string{"torn"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			d, _ := beginRun(t, dir, 1)
+			err := errors.Join(commit(d, "one"), snapshotNow(d, 1), commit(d, "two"), snapshotNow(d, 1), commit(d, "three", "four"), d.Close(), c.harm(dir))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := os.Stat(filepath.Join(dir, "journal.1")); !errors.Is(err, os.ErrNotExist) {
+				t.Errorf("a file that no snapshot needs is still there: %v", err)
+			}
+			if _, got := beginRun(t, dir, 2); !slices.Equal(got, c.want) {
+				t.Errorf("read %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+// After a write has failed, nothing counts as recorded until a snapshot has closed the gap.
+func TestJournalGap(t *testing.T) {
+	dir := t.TempDir()
+	d, _ := beginRun(t, dir, 1)
+	if err := errors.Join(commit(d, "one"), d.journal.file.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if commit(d, "lost") == nil || commit(d) == nil {
+		t.Fatal("a journal with a gap reports no error")
+	}
+	if _, err := d.Journal().Rotate(Head{Boot: 1}); err != nil || commit(d, "two") == nil {
+		t.Fatalf("another file alone has closed the gap, or cannot be made: %v", err)
+	}
+	if err := errors.Join(snapshotNow(d, 1), commit(d, "three"), d.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if _, got := beginRun(t, dir, 2); !slices.Equal(got, []string{"two", "three"}) {
+		t.Errorf("read %q after the repair", got)
+	}
+}
+
+// If an older release has saved since, its snapshot replaces the journal. A journal alone shows whose directory it is.
+func TestJournalOfOtherRuns(t *testing.T) {
+	dir := t.TempDir()
+	d, _ := beginRun(t, dir, 1)
+	if err := errors.Join(commit(d, "one"), d.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Open(dir, "b", "noria"); !errors.Is(err, ErrForeign) {
+		t.Errorf("another node opens the directory: %v", err)
+	}
+	d, got := beginRun(t, dir, 2)
+	if _, err := d.Write(Head{Boot: 3}, func(*Writer) error { return nil }); errors.Join(err, d.Close()) != nil || len(got) != 1 {
+		t.Fatalf("read %q; %v", got, err)
+	}
+	if _, got := beginRun(t, dir, 4); len(got) > 0 {
+		t.Errorf("read %q, which is older than the snapshot", got)
+	}
+}
