@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/money"
-	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -26,8 +25,8 @@ const noMoreSlices = math.MaxInt64
 
 // A slicer is the body of a stream that reserves its answer in slices. Its progress is the estimate of the output tokens so far.
 //
-// When half a slice is left, the slicer asks in the background for enough to be a whole slice ahead again. While the answer is
-// outstanding, the stream may overdraw by half a slice: the upstream generates anyway, and only text that is read can be charged.
+// When half a slice is left, the slicer asks in the background for enough to be a whole slice ahead again. While that attempt is
+// under way, the stream may overdraw by half a slice: the upstream generates anyway, and only text that is read can be charged.
 // Only the goroutine of the exchange uses a slicer. A nil *slicer belongs to a call without slices.
 type slicer struct {
 	x        *exchange
@@ -74,7 +73,10 @@ func (s *slicer) begin(res *http.Response, m *llm.Meter) io.ReadCloser {
 // Read implements io.Reader.
 func (s *slicer) Read(p []byte) (int, error) {
 	if progress, isOver := s.stream.Progress(); !isOver {
-		for progress >= s.next && s.advance(progress) {
+		for progress >= s.next {
+			if !s.advance(progress) {
+				break
+			}
 		}
 	}
 	const leastPiece = 1024
@@ -168,7 +170,7 @@ func (s *slicer) headerError() error {
 // refuseRest answers r in place of an answer that headerError has stopped. The call costs its prompt.
 func (s *slicer) refuseRest(w http.ResponseWriter, r *http.Request) {
 	x := s.x
-	x.outcome.result = llm.Result{Parts: []llm.Part{{Counts: usage.Counts{usage.Input: x.call.Prompt}}}, Basis: llm.Interrupted}
+	x.outcome.result = x.promptOnly()
 	s.recordRefusal(s.refused.Kind())
 	x.refuse(w, r, s.refused.refusal)
 }

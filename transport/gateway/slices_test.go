@@ -100,6 +100,21 @@ func TestSlicesStayOneAhead(t *testing.T) {
 	})
 }
 
+// Until the usage of the prompt is reported, the output does not use up what was reserved for its highest price.
+func TestSlicesKeepThePromptReserved(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newSlicedFleet(t, oneDollar, plentyTokens)
+		var call sync.WaitGroup
+		call.Go(func() { f.wantEnd("a", writing{Fallbacks: []string{"dear"}, Tokens: 1000}, wholeAnswer) })
+		time.Sleep(9 * time.Second)
+		if got, least := f.taken("budget"), promptTokens*1000*inputPrice+f.tokens.Load()*outputPrice; got < least {
+			t.Errorf("$%s are taken, want at least $%s", money.Format(got), money.Format(least))
+		}
+		call.Wait()
+		f.wantBillCharged()
+	})
+}
+
 // A call whose maximum just fits is not ended for a slice that it cannot use.
 func TestSlicesStopAtTheMaximum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

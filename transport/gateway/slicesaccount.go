@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -57,7 +58,7 @@ func (s *slicer) openAccounts() bool {
 
 // startTopUp settles the slices that are used up, and begins to reserve for the usage so far and for ahead more output tokens.
 func (s *slicer) startTopUp(progress, ahead int64) {
-	x, soFar := s.x, outcome{}
+	x, soFar := s.x, outcome{result: s.x.promptOnly()}
 	if s.stream != nil {
 		soFar.result = s.meter.ResultSoFar()
 	}
@@ -69,12 +70,8 @@ func (s *slicer) startTopUp(progress, ahead int64) {
 	current, id := x.request.LimitsOfCall(ctx, x.model()), x.gateway.nextID()
 	for i := range s.accounts {
 		a := &s.accounts[i]
-		used := x.actualCost(a.first, &soFar)
+		l, used := *a.first, x.actualCost(a.first, &soFar)+s.promptMargin(a.first)
 		a.settleUsed(x.gateway.keeper, used)
-		l := *a.first
-		if s.stream == nil {
-			used, _ = x.mostCost(&l, &usage.Counts{usage.Input: x.call.Prompt})
-		}
 		rest, _ := x.mostCost(&l, &usage.Counts{usage.Output: t.ahead})
 		most := x.maxCost(l.Unit)
 		if l.Request.ID, l.Request.Cost = id, min(used+min(rest, most), most)-a.held; l.Request.Cost <= 0 {
@@ -87,6 +84,23 @@ func (s *slicer) startTopUp(progress, ahead int64) {
 	}
 	t.cancel, t.verdict.Recorder, s.pending = cancel, x.verdict().Recorder, t
 	go t.run(ctx, x.gateway.keeper)
+}
+
+// promptMargin returns the amount by which the prompt may still turn out dearer under l than its estimate, for example as a write
+// to a cache. The output must not use up that part of the first reservation.
+func (s *slicer) promptMargin(l *verdict.Limit) int64 {
+	if s.stream != nil && s.stream.HasPromptUsage() {
+		return 0
+	}
+	prompt := s.x.reservedUsage()
+	prompt[usage.Output] = 0
+	most, _ := s.x.mostCost(l, &prompt)
+	return max(min(most, s.x.maxCost(l.Unit))-s.x.actualCost(l, &outcome{result: s.x.promptOnly()}), 0)
+}
+
+// promptOnly returns the result of a call that has made no output.
+func (x *exchange) promptOnly() llm.Result {
+	return llm.Result{Parts: []llm.Part{{Counts: usage.Counts{usage.Input: x.call.Prompt}}}, Basis: llm.Interrupted}
 }
 
 // run asks the limits, and begins to renew the reservations that it gets.

@@ -24,6 +24,8 @@ type writing struct {
 	Stream bool   `json:"stream"`
 	Max    int    `json:"max_tokens,omitempty"`
 
+	Fallbacks []string `json:"models,omitempty"`
+
 	Tokens  int  `json:"tokens"`  // in the whole answer
 	Chars   int  `json:"chars"`   // in a token; the gateway assumes 4
 	Fast    bool `json:"fast"`    // the answer has no pauses
@@ -59,7 +61,7 @@ limits:
   tokens: {unit: llm_tokens, limit: %s}
 routes:
   all: {kind: openai, upstreams: ["http://up"], limits: [budget, tokens], llm: {reserve: slices, slice: 200}}
-`, pricesSection(t, "m: {input: 1, output: 10}\nodd: {input: 0.000001, output: 0.000333}"), budget, tokens)
+`, pricesSection(t, "m: {input: 1, output: 10}\ndear: {input: 1000, output: 10}\nodd: {input: 0.000001, output: 0.000333}"), budget, tokens)
 	for _, name := range f.cluster.Names() {
 		f.rigs[name] = newRigAt(t, f.cluster.Node(name), text, hosts{"up": f}, func(c *gateway.Config) { c.AccessLog = &f.log })
 	}

@@ -52,6 +52,14 @@ func (e *EarlyEnder) Progress() (tokens int64, isOver bool) {
 	return a.output.tokensSince(output{}, a.charsPerToken), a.isQuiet && (a.final || a.finishes > 0 && a.finishes >= a.choicesSeen)
 }
 
+// HasPromptUsage reports whether the upstream has reported the input tokens.
+func (e *EarlyEnder) HasPromptUsage() bool {
+	e.meter.mu.Lock()
+	defer e.meter.mu.Unlock()
+	reported := sumOf(e.meter.answer.reportedParts(e.meter.request.Prompt))
+	return reported.InputTokens() > 0
+}
+
 // End makes Read complete the current event, close the meter, and return the error d as the last event.
 func (e *EarlyEnder) End(d Refusal) { e.cause = &d }
 
