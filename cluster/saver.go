@@ -25,7 +25,8 @@ type saver struct {
 
 	isLeaving atomic.Bool // saveFirst has run, so saves do not pause, and keep what has moved away
 
-	writing chan struct{} // has an element during a save, which may sleep; guards the next four fields
+	writing chan struct{} // has an element during a save, which may sleep; guards the next five fields
+	logged  time.Time     // when a failed save was last logged
 	message []byte        // buffer of writePartition
 	isFinal bool          // saveLast has run
 	took    time.Duration // how long the last save took
@@ -61,6 +62,9 @@ const (
 
 	// repairEvery is how often a node tries to save while its journal has a gap.
 	repairEvery = time.Second
+
+	// failureLogEvery is how often a node logs that these tries fail.
+	failureLogEvery = 10 * time.Second
 
 	// freshFiles is how many saves a node makes after its last change. With two, the previous file can replace a corrupted one.
 	freshFiles = 2
@@ -118,7 +122,7 @@ func (s *saver) run(ctx context.Context) error {
 	if err := s.poll(ctx, func() bool { return s.view.Load() != nil }); err != nil {
 		return err
 	}
-	every := s.config.StateEvery
+	every, logged := s.config.StateEvery, time.Time{}
 	for {
 		s.writing <- struct{}{}
 		pause := max(every-s.took, every/2) // so that saves end StateEvery apart
@@ -128,8 +132,10 @@ func (s *saver) run(ctx context.Context) error {
 		}
 		spread := every / 8
 		if err := s.journal.files.Err(); err != nil {
-			s.log.Error("cannot write the journal: checks with the durability sync follow on_lost until there is room on the disk", "err", err)
-			spread = 0
+			if spread = 0; time.Since(logged) >= failureLogEvery {
+				logged = time.Now()
+				s.log.Error("cannot write the journal: checks with the durability sync follow on_lost until there is room on the disk", "err", err)
+			}
 		} else if s.journal.files.Size() > s.longJournal.Load() {
 			spread = min(spread, time.Second)
 		}
@@ -212,7 +218,10 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 		s.log.Debug("saved", "partition_count", info.Partitions, "partition", info.Partitions, "took", status.Took)
 	case ctx.Err() == nil:
 		status.Failures++
-		s.log.Error("cannot save, the buckets that were saved before stay", "err", err)
+		if isLast || time.Since(s.logged) >= failureLogEvery {
+			s.logged = time.Now()
+			s.log.Error("cannot save, the buckets that were saved before stay", "err", err)
+		}
 		return fmt.Errorf("%w: %w", ErrNotSaved, err)
 	}
 	return nil
