@@ -22,7 +22,7 @@ const lossMark = 0xfd
 // unknownRetry is the RetryAfter of a request that is refused because its spending is unknown.
 const unknownRetry = 10 * time.Second
 
-// A Loss is the caller's description of what an unknown partition lacks. The numbers must be less than MaxQuota. If two copies of
+// A Loss is the caller's description of the buckets that an unknown partition lacks. The numbers must be less than MaxQuota. If two copies of
 // the partition are merged, the larger one of each number counts.
 type Loss struct {
 	Term, Round uint64 // the version of the lost buckets

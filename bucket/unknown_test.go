@@ -21,7 +21,7 @@ func unknownStore(t *testing.T, l Limit) *Store {
 	return s
 }
 
-// Restore counts each token once: what was known, what returns, and what was spent meanwhile.
+// Restore counts each token once: the known ones, those that return, and those that were spent meanwhile.
 func TestRestoreAdds(t *testing.T) {
 	l := MustParseLimit("quota 1000 per day")
 	s := unknownStore(t, l)

@@ -18,7 +18,7 @@ import (
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
-// A budgetFleet is a fleet with saved state, and an account of what its callers have spent.
+// A budgetFleet is a fleet with saved state, and an account of its callers' spending.
 type budgetFleet struct {
 	*clustertest.Cluster
 	t     *testing.T
@@ -247,7 +247,7 @@ func TestUnknownSpendingReturns(t *testing.T) {
 	}
 }
 
-// What both sides of a cut know is added, whichever two of five nodes are cut off.
+// The spending on both sides of a cut is added, whichever two of five nodes are cut off.
 func TestSidesOfCutAreAdded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		names := []string{"a", "b", "c", "d", "e"}

@@ -92,7 +92,7 @@ func (n *Core) setKnown(p int) {
 }
 
 // BeginAnew gives up the lost buckets of the unknown partitions that this node holds, and returns their number. Their keys go on
-// from what is known.
+// from the known spending.
 func (n *Core) BeginAnew(now bucket.Instant) int {
 	n.endRest()
 	parts := n.Store.UnknownPartitions()

@@ -122,7 +122,7 @@ func (q *partition) recordWhole(pl *Parcel, from *member) {
 // markLost records that p has lost buckets. p starts again at now.
 func (n *Core) markLost(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	// There were later holders, whose admissions are unknown here. With a journal, the buckets stay as the bases of what may return.
+	// There were later holders, whose admissions are unknown here. With a journal, the buckets stay as the bases of copies that may return.
 	if q.state != away && q.completeTerm < q.namedVersion.term && n.Journal == nil {
 		n.backlog.touched += n.Store.Drop(p)
 	}
