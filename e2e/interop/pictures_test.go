@@ -89,7 +89,7 @@ func callModels(t *testing.T, n *harness.Node) {
 // TestShotOfSupport takes the picture for docs/tasks/support.md.
 func TestShotOfSupport(t *testing.T) {
 	path := pictureAt(t, "docs/tasks/support.png")
-	b, nodes := openBrowser(t), startDesk(t)
+	b, nodes := openBrowser(t), startDesk(t, "support.md")
 	b.do(map[string]any{"do": "theme", "dark": false}, nil)
 	b.do(map[string]any{"do": "open", "url": "http://" + nodes[0].Addr.Admin + "/console", "width": 1280}, nil)
 	b.until("how to log in", func(s *sight) bool { return s.Desk != "" })

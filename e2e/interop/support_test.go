@@ -25,20 +25,19 @@ const (
 	readerToken = "of-the-auditor-0123456789"
 )
 
-// startDesk starts two gateways with the policy of docs/tasks/support.md, in front of a demo upstream.
-func startDesk(t *testing.T) []*harness.Node {
+// startDesk starts two gateways with the files of the named page in docs/tasks, in front of a demo upstream.
+func startDesk(t *testing.T, task string) []*harness.Node {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/tasks/support.md")
+	page, err := os.ReadFile("../../docs/tasks/" + task)
 	if err != nil {
 		t.Fatal(err)
 	}
 	upstream := httptest.NewServer(demo.New(demo.Config{}))
 	t.Cleanup(upstream.Close)
 	dir := t.TempDir()
-	for name, text := range map[string]string{
-		"noria.yaml":   strings.ReplaceAll(transcript.Files(string(page))["noria.yaml"], "http://127.0.0.1:9009", upstream.URL),
-		"admin.tokens": "desk " + deskToken + "\nauditor " + readerToken + " read-only\n",
-	} {
+	files := transcript.Files(strings.ReplaceAll(string(page), "http://127.0.0.1:9009", upstream.URL))
+	files["admin.tokens"] = "desk " + deskToken + "\nauditor " + readerToken + " read-only\n"
+	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -57,7 +56,7 @@ func wantCall(t *testing.T, nodes []*harness.Node, key string, tokens, status in
 	t.Helper()
 	harness.AwaitLedger(t, nodes...)
 	n := nodes[1]
-	body := strings.NewReader(`{"model":"gpt-4o","messages":[{"role":"user","content":"Hi"}]}`)
+	body := strings.NewReader(`{"model":"demo","max_tokens":100000,"messages":[{"role":"user","content":"Hi"}]}`)
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+n.Addr.HTTP+"/v1/chat/completions", body)
 	if err != nil {
 		t.Fatal(err)
@@ -156,7 +155,7 @@ func TestConsoleSupportCase(t *testing.T) {
 		why  = `<script>alert("why")</script><i>launch</i>`
 	)
 	harness.AvoidMidnight()
-	b, nodes := openBrowser(t), startDesk(t)
+	b, nodes := openBrowser(t), startDesk(t, "support.md")
 	admin, paths := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: nodes[0].Addr.Admin}), http.NewServeMux()
 	paths.Handle("/noria/", http.StripPrefix("/noria", admin))
 	paths.Handle("/console", admin) // as a program that embeds the console, and has no other route of the admin port
@@ -278,4 +277,34 @@ func (b *browser) export(why string) {
 	if err := json.Unmarshal(text, &got); err != nil || len(got.Changes) != 1 || got.Changes[0].Amount != "5000" || got.Changes[0].Why != why {
 		b.t.Errorf("the export is %s: %v", text, err)
 	}
+}
+
+// The console shows the budgets of docs/tasks/budgets.md in dollars, exactly also near the largest budget, and grants dollars.
+func TestConsoleBudgets(t *testing.T) {
+	t.Parallel()
+	harness.AvoidMidnight()
+	b, nodes := openBrowser(t), startDesk(t, "budgets.md")
+	b.do(map[string]any{"do": "open", "url": "http://" + nodes[0].Addr.Admin + "/console", "width": 1280}, nil)
+	b.until("how to log in", func(s *sight) bool { return strings.Contains(s.Desk, "Unlock with a token") })
+	b.do(map[string]any{"do": "unlock", "token": deskToken}, nil)
+	b.untilCard("limits", "quota 25.00 per month", "dollars by identity.org")
+	key := b.createKey("ann", "search")
+	wantCall(t, nodes, key, 160_000, http.StatusOK)
+	wantCall(t, nodes, key, 1, http.StatusTooManyRequests)
+
+	b.find("ann")
+	b.untilCard("limits", "$8.99 of $25.00 left", "$16.00", "$4,983.99 of $5,000.00 left")
+	b.untilCard("refusals", "$10.000", "$3.9999")
+	b.click(`[data-limit="team"] [data-kind="grant"]`)
+	b.fill("amount", "99999000.000000001")
+	b.send("quota 99999025.000000001 per month")
+	b.closeForm()
+	b.untilCard("limits", "$99,999,008.99 of $99,999,025.00 left", "+$99,999,000.000000001")
+	b.review("budgets")
+
+	b.click(`#nav [href="#fleet"]`)
+	b.do(map[string]any{"do": "type", "into": "#inspector [name=key]", "text": "4$user3:ann\n"}, nil)
+	b.until("the bucket in dollars", func(s *sight) bool { return strings.Contains(s.Inspector, "$3.99 of $20.00 left") })
+	b.click("#inspector .try button")
+	b.until("a test check of one dollar", func(s *sight) bool { return strings.Contains(s.Tried, "$2.9999 left") })
 }

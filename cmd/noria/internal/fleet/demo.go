@@ -5,6 +5,8 @@ import (
 	_ "embed"
 	"log/slog"
 	"net"
+	"net/http"
+	"os"
 	"strconv"
 	"time"
 
@@ -27,28 +29,39 @@ var SamplePolicy []byte
 type show struct {
 	listener net.Listener
 	policy   *policy.Policy
+	prices   string // the path of a temporary file
 }
 
-// newShow opens the upstream at addr.
+// newShow opens the upstream at addr. The caller calls close.
 func newShow(addr string) (*show, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, cli.Usagef("the upstream of --demo: %w; choose other ports with --base-port or --free-ports", err)
 	}
-	url := "http://" + l.Addr().String()
-	p, err := policy.Parse("sample.yaml", SamplePolicy, map[string]string{
-		"NORIA_ROUTES_CHAT_UPSTREAMS": url, "NORIA_ROUTES_MESSAGES_UPSTREAMS": url,
-	})
-	if err != nil {
-		_ = l.Close() // err is more important than an error of Close
+	s := &show{listener: l}
+	if s.prices, err = writeDemoPrices(); err != nil {
+		s.close()
+		return nil, cli.Usagef("the prices of --demo: %w; want a folder for temporary files, which TMPDIR names", err)
+	}
+	if s.policy, err = demoPolicy("http://"+l.Addr().String(), s.prices); err != nil {
+		s.close()
 		return nil, err
 	}
-	return &show{listener: l, policy: p}, nil
+	return s, nil
+}
+
+// close closes the upstream's port, and removes the file of prices.
+func (s *show) close() {
+	_ = s.listener.Close()  // run may have closed it
+	_ = os.Remove(s.prices) // it is only a temporary file
 }
 
 // run serves until ctx ends.
 func (s *show) run(ctx context.Context, log *slog.Logger) error {
-	d := door.ForHTTP(api.NewServer(demo.New(demo.Config{Pace: 20 * time.Millisecond}), time.Minute, log))
+	upstream, mux := demo.New(demo.Config{Pace: 20 * time.Millisecond}), http.NewServeMux()
+	mux.Handle("/", upstream)
+	mux.Handle(teamsPath+"/", http.StripPrefix(teamsPath, upstream))
+	d := door.ForHTTP(api.NewServer(mux, time.Minute, log))
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)

@@ -97,6 +97,7 @@ func (f *Fleet) run(ctx context.Context, p *cli.Process) error {
 		if f.show, err = newShow(f.DemoAddr()); err != nil {
 			return err
 		}
+		defer f.show.close()
 		f.policy = f.show.policy
 	}
 	all := make([]settings.Settings, f.Nodes+f.gateways)

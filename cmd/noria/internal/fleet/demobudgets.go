@@ -1,0 +1,48 @@
+package fleet
+
+import (
+	_ "embed"
+	"errors"
+	"os"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/policy/strict"
+)
+
+// budgetsPolicy has the demo's budgets. The sample policy lacks them, because it has to work without a file of prices.
+//
+//go:embed budgets.yaml
+var budgetsPolicy []byte
+
+// teamsPath comes before /v1 in the route of budgetsPolicy.
+const teamsPath = "/teams"
+
+// demoPrices are made up, and in dollars for a million tokens.
+const demoPrices = `demo: {input: 0.50, output: 2, max_output: 4000}
+demo-large: {input: 15, output: 75, max_output: 32000}
+`
+
+// writeDemoPrices writes demoPrices to a temporary file, which the caller removes.
+func writeDemoPrices() (path string, _ error) {
+	f, err := os.CreateTemp("", "noria-demo-prices-*.yaml")
+	if err != nil {
+		return "", err
+	}
+	_, err = f.WriteString(demoPrices)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return "", errors.Join(err, os.Remove(f.Name()))
+	}
+	return f.Name(), nil
+}
+
+// demoPolicy returns the sample policy with budgetsPolicy, for the given URL of the upstream and path of the prices.
+func demoPolicy(upstream, prices string) (*policy.Policy, error) {
+	files, root, err := strict.ParseFiles("demo", []string{"sample.yaml", "budgets.yaml"}, [][]byte{SamplePolicy, budgetsPolicy})
+	if err != nil {
+		return nil, err
+	}
+	return policy.ReadFiles(files, root, map[string]string{
+		"NORIA_ROUTES_CHAT_UPSTREAMS": upstream, "NORIA_ROUTES_MESSAGES_UPSTREAMS": upstream, "NORIA_ROUTES_TEAMS_UPSTREAMS": upstream,
+		"NORIA_PRICES_FILE": prices, "NORIA_IDENTITIES_HEADER_ORG": "X-Team",
+	})
+}
