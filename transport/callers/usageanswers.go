@@ -34,7 +34,7 @@ type Usage struct {
 
 // A LimitUsage describes one bucket of a limit, or a limit under which the caller has spent nothing. If Unit is usd, the
 // figures are amounts of package money, and JSON has them as strings of dollars.
-type LimitUsage struct {
+type LimitUsage struct { //nolint:recvcheck // MarshalJSON must also work on values
 	Limit  string          `json:"limit"`
 	Unit   string          `json:"unit"`
 	Shadow bool            `json:"shadow,omitempty"`
@@ -56,7 +56,7 @@ type LimitUsage struct {
 }
 
 // A Refusal describes refused requests of one bucket. Its figures are like those of a LimitUsage.
-type Refusal struct {
+type Refusal struct { //nolint:recvcheck // MarshalJSON must also work on values
 	At     time.Time       `json:"at"` // of the last one
 	Node   string          `json:"node,omitempty"`
 	Caller string          `json:"caller,omitempty"` // the ID of the caller who got it
