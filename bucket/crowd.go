@@ -161,11 +161,13 @@ func (s *Store) familyOf(plan planNumber, key string) family {
 func (s *Store) countKey(plan planNumber, key string) {
 	s.plans.refs(plan).Add(keyRef)
 	s.families.add(s.familyOf(plan, key), 1)
+	s.countQuota(plan, key, 1)
 }
 
 // uncountKey undoes countKey.
 func (s *Store) uncountKey(plan planNumber, key string) {
 	s.families.add(s.familyOf(plan, key), -1)
+	s.countQuota(plan, key, -1)
 	s.plans.releaseRefs(plan, keyRef)
 }
 

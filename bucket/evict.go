@@ -1,9 +1,12 @@
 package bucket
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"strings"
+
+	"github.com/noriahq/noria/bucket/limit"
 )
 
 // How many buckets an eviction examines at most.
@@ -13,38 +16,109 @@ const (
 )
 
 // makeRoom adds n to the count of keys. If there is no room for all of them, it changes nothing and returns false.
-func (s *Store) makeRoom(n int64) bool { return addUpTo(&s.keys, n, s.maxKeys) }
-
-func (s *Store) errNoRoom() error {
-	return fmt.Errorf("%w: no room for a new key, MaxKeys is %d", ErrFull, s.maxKeys)
+// The records of unknown partitions are never evicted, so they get room on top of MaxKeys. Otherwise they could keep out all rates.
+func (s *Store) makeRoom(n int64) bool {
+	return addUpTo(&s.keys, n, s.maxKeys+min(s.ofLoss.Load(), math.MaxInt64-s.maxKeys))
 }
 
-// evictOne makes room for a key. It examines the next few dozen buckets, and drops the full ones. If none is full, it
-// drops the fullest bucket of the limit that has the most keys. It returns false if it can drop none, because each
-// bucket has lent tokens or is in a partition that is not held here.
-func (s *Store) evictOne(now Instant) bool {
-	victim, dropped := s.findVictim(now)
+func (s *Store) errNoRoom() error {
+	return fmt.Errorf("%w: no room for a new key; raise MaxKeys (--max-keys), which is %d", ErrFull, s.maxKeys)
+}
+
+// retryWithRoom calls the function try until that reports done. Before each further call, it evicts a bucket to make
+// room for a new key. That bucket is a quota if the function has returned errQuotaRoom.
+func (s *Store) retryWithRoom(now Instant, try func() (done bool, err error)) error {
+	return s.evictUntil(now, false, try)
+}
+
+// openWithRoom is retryWithRoom for a function that calls openRecord for r, whose plan has that number.
+func (s *Store) openWithRoom(now Instant, number planNumber, r *Request, try func() (done bool, err error)) error {
+	s.plans.markUse(number, r.Durability)
+	err := s.retryWithRoom(now, func() (bool, error) {
+		if done, err := try(); done || err != nil {
+			return done, err
+		}
+		return false, s.checkQuotaRoom(number, r.Key)
+	})
+	if errors.Is(err, errQuotaRoom) {
+		s.onQuotaRefused(s.plans.at(number).Limit())
+	}
+	return err
+}
+
+// importWithRoom is retryWithRoom for the import of key into partition part, under the plan with that number.
+func (s *Store) importWithRoom(now Instant, part int, number planNumber, key string, try func() (done bool)) error {
+	return s.evictUntil(now, true, func() (bool, error) {
+		if try() {
+			return true, nil
+		}
+		sh := s.shardOf(part)
+		sh.mu.Lock()
+		defer sh.mu.Unlock()
+		return false, s.checkNewQuota(part, number, key)
+	})
+}
+
+// evictUntil does the work of retryWithRoom and importWithRoom.
+func (s *Store) evictUntil(now Instant, isImport bool, try func() (done bool, err error)) error {
+	for {
+		done, err := try()
+		switch {
+		case errors.Is(err, errQuotaRoom):
+			if !s.evictOne(now, true, isImport) {
+				return fmt.Errorf("%w: %w, and the %d quotas with spending are kept; raise MaxKeys (--max-keys), which is %d", ErrFull, err, s.quotas.Load(), s.maxKeys)
+			}
+		case done || err != nil:
+			return err
+		case s.evictOne(now, false, isImport):
+		case s.hasQuotaRoom(1) || !s.evictOne(now, true, isImport): // in a tiny Store, quotas can take all places
+			return s.errNoRoom()
+		}
+	}
+}
+
+// evictOne makes room for a key. It examines the next few dozen quotas, or as many other buckets, and drops the full
+// ones. If none is full, it drops the fullest bucket of the limit that has the most keys. It returns false if it can drop
+// none, because each bucket has lent tokens or is in a partition that is not held here, or because of mayEvictQuota.
+func (s *Store) evictOne(now Instant, ofQuotas, isImport bool) bool {
+	victim, dropped := s.findVictim(now, ofQuotas)
 	if victim == nil {
 		return dropped
 	}
-	sh := &s.shards[victim.shard]
+	lost, ok := s.evict(now, victim, isImport)
+	if lost != nil {
+		s.onQuotaDropped(lost.Limit())
+	}
+	return ok
+}
+
+// evict drops the bucket of c. ok is false if that is a quota that has to stay. If a quota has lost its spending, the
+// first result is its plan.
+func (s *Store) evict(now Instant, c *candidate, isImport bool) (lost *limit.Plan, ok bool) {
+	sh := &s.shards[c.shard]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	r := sh.find(victim.tag, victim.key)
+	r := sh.find(c.tag, c.key)
 	if r == nil || sh.isFrozen(numberIn(r.tag, s.width)) {
-		return true // another call has dropped it
+		return nil, true // another call has dropped it
 	}
 	plan := s.plans.at(r.plan())
-	units := s.owed(now, victim.shard, r)
-	if s.isInUse(victim.shard, r) {
-		return true // meanwhile, another call has lent tokens from it
+	units := s.owed(now, c.shard, r)
+	if s.isInUse(c.shard, r) {
+		return nil, true // meanwhile, another call has lent tokens from it
 	}
-	if !IsBookkeeping(victim.key) {
+	if units > 0 && isQuota(plan.Limit(), c.key) {
+		if !s.mayEvictQuota(r.plan(), isImport) {
+			return nil, false
+		}
+		lost = plan
+	}
+	if !IsBookkeeping(c.key) {
 		s.forgotten.Add(plan.TokensUp(units))
 	}
 	s.evicted.Add(1)
-	s.dropRecord(victim.shard, r)
-	return true
+	s.dropRecord(c.shard, r)
+	return lost, true
 }
 
 // A candidate is a bucket that may be evicted.
@@ -63,12 +137,16 @@ func (c *candidate) goesBefore(keys int64, missing float64) bool {
 }
 
 // findVictim examines the buckets of the next shards, from where the last call stopped. It drops the full ones. If
-// none is full, it returns the fullest bucket of the limit with the most keys, or nil if it found no bucket.
-func (s *Store) findVictim(now Instant) (best *candidate, dropped bool) {
+// none is full, it returns the fullest bucket of the limit with the most keys, or nil if it found no bucket. It
+// examines either quotas or all other buckets.
+func (s *Store) findVictim(now Instant, ofQuotas bool) (best *candidate, dropped bool) {
+	if !ofQuotas && s.quotas.Load() >= s.keys.Load() {
+		return nil, false
+	}
 	seen, scanned := 0, 0
 	for range s.shards {
 		turn := s.cursor.Add(1)
-		n, full := s.offerVictims(now, int(turn%uint64(len(s.shards))), turn, &best)
+		n, full := s.offerVictims(now, int(turn%uint64(len(s.shards))), turn, ofQuotas, &best)
 		if full > 0 {
 			return nil, true
 		}
@@ -86,7 +164,7 @@ func (s *Store) findVictim(now Instant) (best *candidate, dropped bool) {
 // offerVictims examines up to evictKeys buckets of shard i. If one is full, it drops all full ones. Otherwise it picks
 // the best victim among them, and stores it in *best if it should be evicted before the current *best. It returns how
 // many buckets it examined and how many it dropped. The argument turn determines where in the index it starts.
-func (s *Store) offerVictims(now Instant, i int, turn uint64, best **candidate) (seen, dropped int) {
+func (s *Store) offerVictims(now Instant, i int, turn uint64, ofQuotas bool, best **candidate) (seen, dropped int) {
 	sh := &s.shards[i]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -99,11 +177,14 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, best **candidate) 
 			continue
 		}
 		r := sh.record(e.at)
+		plan := s.plans.at(r.plan())
+		if isQuota(plan.Limit(), r.key()) != ofQuotas || isOfLoss(r.key()) {
+			continue
+		}
 		if s.refresh(now, i, r); s.isInUse(i, r) {
 			continue // a borrower may still spend its tokens
 		}
 		seen++
-		plan := s.plans.at(r.plan())
 		missing := plan.Share(r.bucket.Owed(now, plan))
 		least = min(least, missing)
 		if keys := s.keysOf(s.familyOf(r.plan(), r.key())); top.goesBefore(keys, missing) {

@@ -39,7 +39,7 @@ func (s *Store) adjust(now Instant, part int, r *Request, try func(number planNu
 		return err
 	}
 	defer s.plans.release(number)
-	return s.retryWithRoom(now, func() (done bool, err error) { return try(number) })
+	return s.openWithRoom(now, number, r, func() (done bool, err error) { return try(number) })
 }
 
 // tryGive is Give for a valid request under the plan with that number. done is false if there is no room for a new key.
@@ -180,7 +180,7 @@ func (s *Store) Charge(now Instant, part int, r *Request) error {
 			return err
 		}
 	}
-	return s.retryWithRoom(now, func() (done bool, err error) { return s.tryCharge(now, part, number, r) })
+	return s.openWithRoom(now, number, r, func() (done bool, err error) { return s.tryCharge(now, part, number, r) })
 }
 
 // tryCharge is Charge for a valid request under the plan with that number. done is false if there is no room for a new key.

@@ -232,7 +232,7 @@ func (g *group) keepConverted() {
 	for i := range g.work {
 		g.work[i].bucket = g.work[i].before
 	}
-	if !g.s.makeRoom(g.added()) {
+	if g.checkQuotaRoom() != nil || !g.s.makeRoom(g.added()) {
 		for i := range g.work {
 			switch w := &g.work[i]; {
 			case w.record == nil:
@@ -247,6 +247,9 @@ func (g *group) keepConverted() {
 
 // commit writes the copies back. done is false if there is no room for new keys.
 func (g *group) commit() (done bool, err error) {
+	if err := g.checkQuotaRoom(); err != nil {
+		return false, err
+	}
 	if added := g.added(); !g.s.makeRoom(added) {
 		if added > g.s.maxKeys {
 			return false, g.s.errNoRoom()

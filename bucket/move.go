@@ -228,7 +228,7 @@ func (s *Store) importAll(now Instant, part int, states []State, do stateImporte
 	}
 	var first error
 	for i := range states {
-		if err := s.importState(now, part, &states[i], do); err != nil && first == nil {
+		if err := s.recordDropped(&states[i], s.importState(now, part, &states[i], do)); err != nil && first == nil {
 			first = err
 		}
 	}
@@ -246,7 +246,7 @@ func (s *Store) importState(now Instant, part int, st *State, do stateImporter) 
 		return err
 	}
 	defer s.plans.release(number)
-	return s.retryWithRoom(now, func() (done bool, err error) { return do(now, part, number, st), nil })
+	return s.importWithRoom(now, part, number, st.Key, func() bool { return do(now, part, number, st) })
 }
 
 // mergeCopy imports a copy of a bucket that changed independently.
@@ -330,7 +330,7 @@ func (s *Store) addState(now Instant, part int, number planNumber, st *State, b 
 	if b == (limit.Bucket{}) && waived.Units == 0 && !s.cold.has(part) {
 		return true
 	}
-	if !s.makeRoom(1) {
+	if s.checkQuotaRoom(number, st.Key) != nil || !s.makeRoom(1) {
 		return false
 	}
 	if isParked(st.Key) {

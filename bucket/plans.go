@@ -29,7 +29,7 @@ const (
 type planNumber = uint32
 
 // plans gives each limit a small number, so that a record needs only that number for its limit. Reading a plan takes no
-// lock. The number of a limit that no bucket uses is reused. A plan in use takes some 155 bytes.
+// lock. The number of a limit that no bucket uses is reused. A plan in use takes some 160 bytes.
 type plans struct {
 	pages [maxPlans / pagePlans]atomic.Pointer[planPage] // nil until one of its numbers is used
 
@@ -55,6 +55,7 @@ type planPage struct {
 	plans  [pagePlans]atomic.Pointer[limit.Plan] // nil if the number is free
 	refs   [pagePlans]atomic.Int64               // keyRef for each record, and 1 for each other reference
 	isIdle [pagePlans]atomic.Bool                // whether the number is in plans.idle
+	use    [pagePlans]atomic.Uint32              // a planUse
 	next   [pagePlans]planLink                   // the next plan of the chain; guarded by plans.mu
 }
 
@@ -173,6 +174,7 @@ func (ps *plans) add(plan *limit.Plan) (planNumber, error) {
 		return 0, fmt.Errorf("%w: %d different limits are in use", ErrFull, maxPlans)
 	}
 	plan.SetEpoch(ps.epoch)
+	ps.page(i).use[i%pagePlans].Store(0)
 	ps.page(i).plans[i%pagePlans].Store(plan) // first, so that holdRecent finds the new plan once there is a reference
 	ps.refs(i).Store(1)
 	ps.link(i)

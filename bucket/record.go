@@ -123,6 +123,9 @@ func (s *Store) findOrAddRecord(now Instant, part int, tag uint32, number planNu
 // record, and parks or resumes its debt if the period changes.
 func (s *Store) openRecord(now Instant, part int, number planNumber, r *Request) *record {
 	tag := s.tagFor(part, r.Key)
+	if s.checkNewQuota(part, number, r.Key) != nil {
+		return nil
+	}
 	rec := s.findOrAddRecord(now, part, tag, number, r)
 	if rec == nil {
 		return nil

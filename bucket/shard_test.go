@@ -44,6 +44,7 @@ func (sh *shard) intact() error {
 
 // intact returns an error if an invariant of s is violated. No call may be in progress.
 func (s *Store) intact() error {
+	quotas := int64(0)
 	keys, refs, of := 0, make(map[planNumber]int64), make(map[family]int64)
 	for i := range s.shards {
 		sh := &s.shards[i]
@@ -61,7 +62,13 @@ func (s *Store) intact() error {
 		sh.each(func(r *record) {
 			refs[r.plan()] += keyRef
 			of[s.familyOf(r.plan(), r.key())]++
+			if isQuota(s.plans.at(r.plan()).Limit(), r.key()) {
+				quotas++
+			}
 		})
+	}
+	if got := s.quotas.Load(); got != quotas {
+		return fmt.Errorf("%d quotas in shards, %d counted", quotas, got)
 	}
 	for its, want := range of {
 		if got := s.keysOf(its); got < want {
@@ -77,7 +84,7 @@ func (s *Store) intact() error {
 			return fmt.Errorf("%d keys in shards, %d in row %d of families", keys, sum, row)
 		}
 	}
-	if got := int(s.keys.Load()); got != keys || got > int(s.maxKeys) {
+	if got := int(s.keys.Load()); got != keys || got > int(s.maxKeys+s.ofLoss.Load()) {
 		return fmt.Errorf("%d keys in shards, %d counted, %d are the most", keys, got, s.maxKeys)
 	}
 	for its := range s.crowds.buckets {

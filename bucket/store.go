@@ -25,7 +25,17 @@ type StoreConfig struct {
 	// Stats.Evicted counts. The Store samples a few dozen buckets, and evicts the fullest one of the limit with the
 	// most keys. So a limit loses buckets only if it has more than an equal share of MaxKeys, even if clients make up
 	// keys for another limit. LimitKeys explains which limits are distinguished.
+	//
+	// Quotas, and Fixed windows of an hour or more, are apart. They can fill 15/16 of MaxKeys, and other buckets are
+	// evicted for them until then. Beyond that, a new quota evicts a quota. If the one to go is under a limit that requests
+	// with the Durability Sync use, it stays, and the new key gets ErrFull. The records that SetUnknown and Restore
+	// keep, about one for each quota of an unknown partition, are never evicted, and do not count.
 	MaxKeys int
+
+	// OnQuotaDropped is called with the limit of each quota with spending that is evicted, or that an import has no room for.
+	// OnQuotaRefused is called with the limit of each request that gets ErrFull because no quota may be evicted. Both may
+	// be nil. They are called concurrently, and must not block.
+	OnQuotaDropped, OnQuotaRefused func(Limit)
 
 	// LimitKeys is the maximum number of buckets of one limit. Default: 0, which means that only MaxKeys applies. All
 	// further new keys of the limit share one bucket. So a client that makes up keys gets no more tokens, and evicts
@@ -86,12 +96,15 @@ type Store struct {
 	limitKeys int64
 	crowds    crowds
 	keys      atomic.Int64
+	quotas    atomic.Int64  // keys for which isQuota is true
+	ofLoss    atomic.Int64  // keys for which isOfLoss is true
 	extraKeys atomic.Int64  // keys with extras
 	waivers   atomic.Int64  // keys with an exact waiver
 	cursor    atomic.Uint64 // where the last eviction stopped
 	sweepAt   atomic.Uint64 // where the last sweep stopped
 
-	swept, evicted, forgotten atomic.Uint64
+	swept, evicted, forgotten      atomic.Uint64
+	onQuotaDropped, onQuotaRefused func(Limit)
 
 	families families // at the end, because it is large
 }
@@ -131,6 +144,7 @@ func NewStore(c StoreConfig) (*Store, error) {
 		return nil, fmt.Errorf("bucket: IDAge is %v, want more than 0", c.IDAge)
 	}
 	s := &Store{seed: maphash.MakeSeed(), parts: c.Partitions, maxKeys: int64(c.MaxKeys), limitKeys: int64(c.LimitKeys)}
+	s.onQuotaDropped, s.onQuotaRefused = orIgnore(c.OnQuotaDropped), orIgnore(c.OnQuotaRefused)
 	s.width = widthFor(c.Partitions, c.MaxKeys)
 	s.shards = make([]shard, (c.Partitions-1)>>s.width+1)
 	s.seen = make([]Instant, len(s.shards))
@@ -207,19 +221,6 @@ func (s *Store) lockHeld(now Instant, part int) (*shard, Instant, error) {
 	}
 	s.markModified()
 	return sh, max(now, s.seen[part>>s.width]), nil
-}
-
-// retryWithRoom calls the function try until that reports done. Before each further call, it evicts a bucket to make
-// room for a new key.
-func (s *Store) retryWithRoom(now Instant, try func() (done bool, err error)) error {
-	for {
-		if done, err := try(); done || err != nil {
-			return err
-		}
-		if !s.evictOne(now) {
-			return s.errNoRoom()
-		}
-	}
 }
 
 // Reset fills the bucket of key in partition part, and frees the key's slots under Concurrency limits. It also

@@ -207,7 +207,11 @@ func (g *group) runChecked() error {
 	if err := g.checkRequests(); err != nil {
 		return err
 	}
-	return g.s.retryWithRoom(g.now, g.try)
+	err := g.s.retryWithRoom(g.now, g.try)
+	if errors.Is(err, errQuotaRoom) {
+		g.recordRefused()
+	}
+	return err
 }
 
 // begin sets the time and the items of g, and computes the shards and the tags of the keys.

@@ -148,7 +148,7 @@ func (s *Store) restoreState(now Instant, part int, number planNumber, st *State
 	if missing <= 0 {
 		return true
 	}
-	if !s.makeRoom(3) { // for the base, the key, and a parked debt
+	if s.checkNewQuota(part, number, st.Key) != nil || !s.makeRoom(3) { // for the base, the key, and a parked debt
 		return false
 	}
 	added := s.addDebt(now, part, key, number, missing) + s.addDebt(now, part, s.debtorOf(now, part, st.Key, number), number, missing)

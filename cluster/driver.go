@@ -21,14 +21,15 @@ import (
 // and the messages of other cores, and sends the core's own messages.
 type driver struct {
 	self
-	store    *bucket.Store // has the buckets of the keys that this node holds
-	replicas *bucket.Store // has replicas of buckets that other nodes hold
-	events   *telemetry.Events
-	outage   outage
-	journal  journal
-	unknown  atomic.Pointer[unknownCount]
-	waiters  waiters
-	decoders sync.Pool // of *core.Decoder
+	store     *bucket.Store // has the buckets of the keys that this node holds
+	replicas  *bucket.Store // has replicas of buckets that other nodes hold
+	events    *telemetry.Events
+	outage    outage
+	journal   journal
+	unknown   atomic.Pointer[unknownCount]
+	waiters   waiters
+	fullStore fullStore
+	decoders  sync.Pool // of *core.Decoder
 
 	view     atomic.Pointer[view] // the members; nil until the node has joined, and after Run
 	followed atomic.Pointer[view] // the last view that the core has got; nil before the first
@@ -69,6 +70,7 @@ func (d *driver) openCore(partitions int, isSaving bool) error {
 	newStore := func(maxKeys, limitKeys int) (*bucket.Store, error) {
 		store, err := bucket.NewStore(bucket.StoreConfig{
 			Partitions: partitions, MaxKeys: maxKeys, LimitKeys: limitKeys, MaxReservations: c.MaxReservations, Epoch: d.base,
+			OnQuotaDropped: d.fullStore.dropped.add, OnQuotaRefused: d.fullStore.refused.add,
 		})
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrConfig, err)

@@ -14,32 +14,34 @@ import (
 
 // Status is a node's knowledge of itself and of the cluster at one moment.
 type Status struct {
-	Node         ring.Member    `json:"node"`
-	Role         Role           `json:"role"`
-	Ready        bool           `json:"ready"`              // the node serves, and has joined the others or is configured to serve alone
-	Problems     []string       `json:"problems,omitempty"` // one line for each wrong address or certificate that keeps the node from being ready
-	Label        string         `json:"label"`              // the name of the cluster
-	Policy       string         `json:"policy"`             // hash of the node's policy, in hexadecimal; empty for none
-	Policies     int            `json:"policies"`           // how many different policies the members have: 1 if all agree; having none counts as one
-	Epoch        string         `json:"epoch"`              // a hash of the ring, in hexadecimal; nodes with the same epoch agree on every target
-	Ring         string         `json:"ring"`               // parameters of the ring
-	Members      []MemberStatus `json:"members"`            // in order of their ids, this node among them
-	Partitions   int            `json:"partitions"`         // partitions that this node holds
-	Wanted       int            `json:"wanted"`             // partitions that it should hold and does not have yet
-	Deciding     bool           `json:"deciding"`           // true while more than half of the holders hear this node; always false at a gateway
-	Outage       time.Duration  `json:"outage_ns"`          // how long it has been without a majority, so that on_lost answers all checks; or 0
-	Holders      int            `json:"holders"`            // holders that count for the majority, including missing ones
-	Joining      bool           `json:"joining,omitempty"`  // the node waits until a majority of the holders admits it
-	Keys         int            `json:"keys"`               // buckets in memory
-	Reservations int            `json:"reservations"`       // outstanding reservations for the keys that this node holds
-	Evicted      uint64         `json:"evicted"`            // buckets dropped because MaxKeys was reached
-	Shared       uint64         `json:"shared"`             // checks decided by a shared bucket because LimitKeys was reached
-	Degraded     uint64         `json:"degraded"`           // checks that were answered without their holder
-	Repeated     uint64         `json:"repeated"`           // checks that were denied by a cached denial
-	Leased       uint64         `json:"leased"`             // checks that were allowed by a lease
-	Uptime       time.Duration  `json:"uptime_ns"`          // time since Run was called
-	State        *StateStatus   `json:"state,omitempty"`
-	Ledger       LedgerStatus   `json:"ledger,omitzero"`
+	Node          ring.Member    `json:"node"`
+	Role          Role           `json:"role"`
+	Ready         bool           `json:"ready"`                    // the node serves, and has joined the others or is configured to serve alone
+	Problems      []string       `json:"problems,omitempty"`       // one line for each wrong address or certificate that keeps the node from being ready
+	Label         string         `json:"label"`                    // the name of the cluster
+	Policy        string         `json:"policy"`                   // hash of the node's policy, in hexadecimal; empty for none
+	Policies      int            `json:"policies"`                 // how many different policies the members have: 1 if all agree; having none counts as one
+	Epoch         string         `json:"epoch"`                    // a hash of the ring, in hexadecimal; nodes with the same epoch agree on every target
+	Ring          string         `json:"ring"`                     // parameters of the ring
+	Members       []MemberStatus `json:"members"`                  // in order of their ids, this node among them
+	Partitions    int            `json:"partitions"`               // partitions that this node holds
+	Wanted        int            `json:"wanted"`                   // partitions that it should hold and does not have yet
+	Deciding      bool           `json:"deciding"`                 // true while more than half of the holders hear this node; always false at a gateway
+	Outage        time.Duration  `json:"outage_ns"`                // how long it has been without a majority, so that on_lost answers all checks; or 0
+	Holders       int            `json:"holders"`                  // holders that count for the majority, including missing ones
+	Joining       bool           `json:"joining,omitempty"`        // the node waits until a majority of the holders admits it
+	Keys          int            `json:"keys"`                     // buckets in memory
+	Reservations  int            `json:"reservations"`             // outstanding reservations for the keys that this node holds
+	Evicted       uint64         `json:"evicted"`                  // buckets dropped because MaxKeys was reached
+	QuotasDropped uint64         `json:"quotas_dropped,omitempty"` // quotas with spending, or replicas of them, that were dropped because of MaxKeys
+	QuotasRefused uint64         `json:"quotas_refused,omitempty"` // requests for new keys that were refused so that no quota is dropped
+	Shared        uint64         `json:"shared"`                   // checks decided by a shared bucket because LimitKeys was reached
+	Degraded      uint64         `json:"degraded"`                 // checks that were answered without their holder
+	Repeated      uint64         `json:"repeated"`                 // checks that were denied by a cached denial
+	Leased        uint64         `json:"leased"`                   // checks that were allowed by a lease
+	Uptime        time.Duration  `json:"uptime_ns"`                // time since Run was called
+	State         *StateStatus   `json:"state,omitempty"`
+	Ledger        LedgerStatus   `json:"ledger,omitzero"`
 
 	UnknownPartitions int      `json:"unknown_partitions,omitempty"` // partitions in the whole fleet whose spending is lost: see Node.BeginAnew
 	Warnings          []string `json:"warnings,omitempty"`           // one line for each problem with saved state
@@ -108,6 +110,7 @@ func (n *Node) Status() Status {
 	}
 	stats := n.store.Stats()
 	s.Keys, s.Evicted, s.Reservations, s.Shared = stats.Keys, stats.Evicted, stats.Reservations, stats.Shared
+	s.QuotasDropped, s.QuotasRefused = n.fullStore.dropped.count.Load(), n.fullStore.refused.count.Load()
 	if started := n.startTime(); !started.IsZero() {
 		s.Uptime = time.Since(started)
 	}

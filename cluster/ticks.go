@@ -109,6 +109,7 @@ func (n *Node) sweep(now bucket.Instant) {
 	n.hot.Update(now, n.store)
 	n.traffic.Update(now)
 	n.watches.Sweep(now)
+	n.logFullStore(now)
 }
 
 // followWallClock adjusts the windows of limits if the wall time of Instant 0 is not the given one any more. It returns the wall

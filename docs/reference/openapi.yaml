@@ -852,6 +852,8 @@ components:
         keys: {type: integer, format: int64, description: "Buckets in memory."}
         reservations: {type: integer, format: int64}
         evicted: {type: integer, format: int64, description: "Buckets dropped for lack of room."}
+        quotas_dropped: {type: integer, format: int64, description: "Quotas with spending, or replicas of them, that were dropped for lack of room."}
+        quotas_refused: {type: integer, format: int64, description: "Requests for new keys that were refused so that no quota is dropped."}
         shared: {type: integer, format: int64, description: "Checks decided by a bucket that several keys share, for lack of room."}
         degraded: {type: integer, format: int64, description: "Checks answered without their holder."}
         repeated: {type: integer, format: int64, description: "Checks denied by a cached denial."}

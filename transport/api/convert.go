@@ -222,6 +222,9 @@ func statusResponse(s *cluster.Status) *pb.StatusResponse {
 		Problems:     s.Problems,
 		Warnings:     s.Warnings,
 		Admin:        s.Admin,
+
+		QuotasDropped: s.QuotasDropped,
+		QuotasRefused: s.QuotasRefused,
 	}
 	if c := s.Certificate; c != nil {
 		m.Certificate = &pb.Certificate{Setting: c.Setting, Ends: c.Ends.Unix(), Urgent: c.Urgent}

@@ -54,6 +54,8 @@ func bucketsTable() []Metric {
 		count("noria_keys_swept_total", "Buckets dropped because they were full again, which loses nothing.", func(m *Moment) uint64 { return m.Stats.Buckets.Swept }),
 		count("noria_keys_evicted_total", "Buckets dropped because the node had as many as it may.", func(m *Moment) uint64 { return m.Stats.Buckets.Evicted }),
 		count("noria_tokens_forgotten_total", "Tokens that were missing in evicted buckets, and that may have been admitted again beyond the limits.", func(m *Moment) uint64 { return m.Stats.Buckets.Forgotten }),
+		count("noria_quotas_dropped_total", "Quotas with spending, or replicas of them, that were evicted or not taken over because of --max-keys.", func(m *Moment) uint64 { return m.Node.QuotasDropped }),
+		count("noria_quotas_refused_total", "Requests for new keys under quotas that were refused because of --max-keys, so that no spending is forgotten.", func(m *Moment) uint64 { return m.Node.QuotasRefused }),
 		whole("noria_reservations", "Reservations of keys that the node holds, neither settled nor expired.", func(m *Moment) int { return m.Node.Reservations }),
 		whole("noria_reservations_max", "Maximum number of reservations that the node keeps; further ones are refused.", func(m *Moment) int { return m.Stats.MaxReservations }),
 	}

@@ -1721,7 +1721,11 @@ type StatusResponse struct {
 	// The listen address of the node's admin port; empty if it has none.
 	Admin string `protobuf:"bytes,22,opt,name=admin,proto3" json:"admin,omitempty"`
 	// Problems with saved state, such as spending that is unknown, one per line.
-	Warnings      []string `protobuf:"bytes,23,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,23,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Number of quotas with spending, or replicas of them, that were dropped because memory was full.
+	QuotasDropped uint64 `protobuf:"varint,24,opt,name=quotas_dropped,json=quotasDropped,proto3" json:"quotas_dropped,omitempty"`
+	// Number of requests for new keys that were refused so that no quota is dropped.
+	QuotasRefused uint64 `protobuf:"varint,25,opt,name=quotas_refused,json=quotasRefused,proto3" json:"quotas_refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1901,6 +1905,20 @@ func (x *StatusResponse) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetQuotasDropped() uint64 {
+	if x != nil {
+		return x.QuotasDropped
+	}
+	return 0
+}
+
+func (x *StatusResponse) GetQuotasRefused() uint64 {
+	if x != nil {
+		return x.QuotasRefused
+	}
+	return 0
 }
 
 // Certificate describes a certificate that a node uses.
@@ -2181,7 +2199,7 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\fResetRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\"\x0f\n" +
 	"\rResetResponse\"\x0f\n" +
-	"\rStatusRequest\"\xd7\x04\n" +
+	"\rStatusRequest\"\xa5\x05\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\bR\x05ready\x12\x14\n" +
@@ -2206,7 +2224,9 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\bproblems\x18\x14 \x03(\tR\bproblems\x127\n" +
 	"\vcertificate\x18\x15 \x01(\v2\x15.noria.v1.CertificateR\vcertificate\x12\x14\n" +
 	"\x05admin\x18\x16 \x01(\tR\x05admin\x12\x1a\n" +
-	"\bwarnings\x18\x17 \x03(\tR\bwarnings\"S\n" +
+	"\bwarnings\x18\x17 \x03(\tR\bwarnings\x12%\n" +
+	"\x0equotas_dropped\x18\x18 \x01(\x04R\rquotasDropped\x12%\n" +
+	"\x0equotas_refused\x18\x19 \x01(\x04R\rquotasRefused\"S\n" +
 	"\vCertificate\x12\x18\n" +
 	"\asetting\x18\x01 \x01(\tR\asetting\x12\x12\n" +
 	"\x04ends\x18\x02 \x01(\x03R\x04ends\x12\x16\n" +

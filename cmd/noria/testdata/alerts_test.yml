@@ -41,6 +41,8 @@ tests:
       - {series: 'noria_promotions_total{job="noria",instance="a",from="nothing"}', values: 0x80}
       - {series: 'noria_promotions_total{job="noria",instance="a",from="replica"}', values: 0x40 5461x40}
       - {series: 'noria_keys_evicted_total{job="noria",instance="a"}', values: 0x80}
+      - {series: 'noria_quotas_dropped_total{job="noria",instance="a"}', values: 0x80}
+      - {series: 'noria_quotas_refused_total{job="noria",instance="a"}', values: 0x80}
       - {series: 'noria_keys{job="noria",instance="a"}', values: 5000000x80}
       - {series: 'noria_keys_max{job="noria",instance="a"}', values: 10000000x80}
       - {series: 'noria_reservations{job="noria",instance="a"}', values: 1000x80}
@@ -91,6 +93,8 @@ tests:
       - {series: 'noria_state_unknown_partitions{job="noria",instance="c"}', values: 0x50 5461x30}
       - {series: 'noria_state_journal_failing{job="noria",instance="c"}', values: 1x80}
       - {series: 'noria_keys_evicted_total{job="noria",instance="c"}', values: 0+100x80}
+      - {series: 'noria_quotas_dropped_total{job="noria",instance="c"}', values: 0x80}
+      - {series: 'noria_quotas_refused_total{job="noria",instance="c"}', values: 0+100x80}
       - {series: 'noria_keys{job="noria",instance="c"}', values: 9999999x80}
       - {series: 'noria_keys_max{job="noria",instance="c"}', values: 10000000x80}
       - {series: 'noria_reservations{job="noria",instance="c"}', values: 99000x80}
@@ -132,6 +136,7 @@ tests:
           - {labels: '{alertname="NoriaSpendingUnknown", severity="critical"}', value: 1}
           - {labels: '{alertname="NoriaJournalFailing", severity="critical"}', value: 1}
           - {labels: '{alertname="NoriaKeysEvicted", severity="warning"}', value: 1}
+          - {labels: '{alertname="NoriaNoRoomForQuotas", severity="critical"}', value: 1}
           - {labels: '{alertname="NoriaKeysNearMost", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaReservationsNearMost", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaSettlementsGivenUp", severity="warning"}', value: 1}

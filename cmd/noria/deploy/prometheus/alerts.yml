@@ -215,13 +215,20 @@ groups:
           summary: "{{ $labels.instance }} drops buckets because it has as many as it may"
           description: "The fullest go first; noria_tokens_forgotten_total is what they owed, which may be admitted a second time."
           runbook: "Raise --max-keys (some 150 bytes of memory each, with short keys), or add holders. If somebody makes keys up, bound the keys of that limit or key it by what callers cannot choose."
+      - alert: NoriaNoRoomForQuotas
+        expr: increase(noria_quotas_dropped_total[10m]) + increase(noria_quotas_refused_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has as many quotas as it may keep"
+          description: "It forgets the least spent ones, whose owners can spend that again, or it refuses new keys so that sync quotas stay."
+          runbook: "Raise --max-keys, or add holders. The node's log names a limit that was hit. If somebody makes keys up, set --max-keys-per-limit or key the limit by what callers cannot choose."
       - alert: NoriaKeysNearMost
         expr: noria_keys / noria_keys_max > 0.9
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the buckets that it may keep"
-          description: "At 100 % it evicts the fullest."
+          description: "At 100 % it evicts the fullest. Quotas have room up to 93 %."
           runbook: "As for NoriaKeysEvicted, while there is still time."
       - alert: NoriaReservationsNearMost
         expr: noria_reservations / noria_reservations_max > 0.9

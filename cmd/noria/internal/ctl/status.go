@@ -72,7 +72,7 @@ func statusOf(r *noriapb.StatusResponse) cluster.Status {
 		Partitions: int(r.GetPartitions()), Keys: int(r.GetKeys()), Evicted: r.GetEvicted(), Degraded: r.GetDegraded(),
 		Policy: r.GetPolicy(), Policies: int(r.GetPolicies()), Reservations: int(r.GetReservations()),
 		Uptime: time.Duration(r.GetUptimeNs()), Outage: time.Duration(r.GetOutageNs()), Holders: int(r.GetHolders()), Members: []cluster.MemberStatus{},
-		Warnings: r.GetWarnings(), Problems: r.GetProblems(), Admin: r.GetAdmin(),
+		Warnings: r.GetWarnings(), Problems: r.GetProblems(), Admin: r.GetAdmin(), QuotasDropped: r.GetQuotasDropped(), QuotasRefused: r.GetQuotasRefused(),
 	}
 	if c := r.GetCertificate(); c != nil {
 		s.Certificate = &cluster.CertificateStatus{Setting: c.GetSetting(), Ends: time.Unix(c.GetEnds(), 0).UTC(), Urgent: c.GetUrgent()}
@@ -97,6 +97,10 @@ func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
 		if trouble := s.Trouble(); trouble != "" {
 			fmt.Fprintln(w, c.Yellow("degraded: "+trouble))
 			fmt.Fprintln(w, `  "noria members" lists the missing ones; if they will not come back, "noria members forget NAME..." lets the others go on`)
+		}
+		if s.QuotasDropped+s.QuotasRefused > 0 {
+			fmt.Fprintln(w, c.Yellow(fmt.Sprintf("no room for quotas: the spending of %s keys was dropped, and %s requests for new keys were refused; raise --max-keys",
+				cli.Count(s.QuotasDropped), cli.Count(s.QuotasRefused))))
 		}
 		for _, line := range s.Problems {
 			fmt.Fprintln(w, "  "+c.Yellow(cli.Printable(line)))

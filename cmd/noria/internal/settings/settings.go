@@ -70,7 +70,7 @@ func Add(flags *pflag.FlagSet, s *Settings) {
 	name.DefValue = "" // the default depends on the host, and the usage describes it
 	node.Add("role", "role", "`ROLE` of the node: holder; gateway, which asks holders and holds no keys itself; or auto, which holds if the fleet needs it or the node has --state", cli.Of(&s.Role, "role", "auto", cli.Role))
 	node.Add("failure-domain", "failure_domain", "`NAME` of the host or zone whose nodes fail together; holders and their replicas are spread over these (default: the node fails alone)", cli.Of(&s.Domain, "name", "", cli.Text))
-	node.Add("max-keys", "max_keys", "maximum number of `KEYS` in memory; beyond that, a new key replaces the fullest bucket", cli.Of(&s.MaxKeys, "number", "10000000", cli.Whole(1, math.MaxInt)))
+	node.Add("max-keys", "max_keys", "maximum number of `KEYS` in memory; beyond that, a new key replaces the fullest bucket, or is refused if that is a sync quota", cli.Of(&s.MaxKeys, "number", "10000000", cli.Whole(1, math.MaxInt)))
 	node.Add("peer-wait", "peer_wait", "`TIME`, beyond the measured round trips, that a check waits for a silent node before the limit's on_lost rule may admit it", cli.Of(&s.PeerWait, "duration", "50ms", cli.Duration(time.Millisecond, time.Minute)))
 	node.Add("holder-wait", "holder_wait", "longest `TIME` that a check waits for its holder or a successor, before it is refused as undecided", cli.Of(&s.HolderWait, "duration", "5s", cli.Duration(time.Millisecond, time.Minute)))
 	addDrain(node, &s.Drain)

@@ -1,0 +1,182 @@
+package bucket
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// The size of a smallStore, and how many quotas fit into it.
+const smallKeys, smallQuotas = 320, 300
+
+// A smallStore counts the quotas that its Store reports.
+type smallStore struct {
+	*Store
+	t                *testing.T
+	dropped, refused int
+}
+
+func newSmallStore(t *testing.T) *smallStore {
+	s := &smallStore{t: t}
+	s.Store = storeOf(t, StoreConfig{
+		Partitions: 4, MaxKeys: smallKeys, OnQuotaDropped: func(Limit) { s.dropped++ }, OnQuotaRefused: func(Limit) { s.refused++ },
+	})
+	t.Cleanup(func() {
+		if err := s.intact(); err != nil {
+			t.Error(err)
+		}
+	})
+	return s
+}
+
+// numbered returns r with a key that has the number i.
+func numbered(r Request, i int) *Request {
+	r.Key = fmt.Sprint(r.Key, i)
+	return &r
+}
+
+// fill takes r for the keys with the numbers 0 to n-1.
+func (s *smallStore) fill(r Request, n int) {
+	s.t.Helper()
+	for i := range n {
+		if d, err := s.Take(0, i%4, numbered(r, i)); err != nil || !d.Allowed {
+			s.t.Fatalf("key %d under %v: %+v, %v", i, r.Limit, d, err)
+		}
+	}
+}
+
+// kept returns how many of the keys with the numbers 0 to n-1 owe the cost of r.
+func (s *smallStore) kept(r Request, n int) (kept int) {
+	for i := range n {
+		if st, ok := s.State(0, i%4, numbered(r, i).Key); ok && st.Debt == r.Cost {
+			kept++
+		}
+	}
+	return kept
+}
+
+func (s *smallStore) wantReports(dropped, refused int) {
+	s.t.Helper()
+	if s.dropped != dropped || s.refused != refused {
+		s.t.Errorf("%d quotas are reported as dropped and %d as refused, want %d and %d", s.dropped, s.refused, dropped, refused)
+	}
+}
+
+// statesOf returns the states of n keys that have taken r.
+func statesOf(r Request, n int) (all []State) {
+	for i := range n {
+		all = append(all, State{Key: numbered(r, i).Key, Limit: r.Limit, Debt: r.Cost})
+	}
+	return all
+}
+
+// New keys under a rate are all admitted, and evict no quota, even if quotas have the most keys and are the fullest.
+func TestFloodOfRatesKeepsQuotas(t *testing.T) {
+	for _, l := range []string{"quota 1000", "quota 1000 per month", "window 1000 per 5h"} {
+		for _, flood := range []string{"1/h", "window 1 per 1m"} {
+			s, budget := newSmallStore(t), Request{Key: "team", Limit: MustParseLimit(l), Cost: 1}
+			s.fill(budget, smallQuotas)
+			s.fill(Request{Key: "ip", Limit: MustParseLimit(flood), Cost: 1}, 5*smallKeys)
+			if kept := s.kept(budget, smallQuotas); kept != smallQuotas {
+				t.Errorf("a flood under %s leaves %d of %d keys under %s", flood, kept, smallQuotas, l)
+			}
+			s.wantReports(0, 0)
+		}
+	}
+}
+
+// A flood under an async quota evicts its own keys, and each is reported. Other quotas and rates stay, and have room.
+func TestFloodOfQuotasEvictsItself(t *testing.T) {
+	s := newSmallStore(t)
+	money := Request{Key: "team", Limit: MustParseLimit("quota 1000000 per month"), Cost: 1, Durability: Sync}
+	login := Request{Key: "login", Limit: MustParseLimit("1/h"), Cost: 1}
+	s.fill(login, smallKeys-smallQuotas)
+	s.fill(money, 50)
+	s.fill(Request{Key: "ip", Limit: MustParseLimit("quota 10 per day"), Cost: 9}, 1000)
+	s.wantReports(1050-smallQuotas, 0)
+	late := money
+	late.Key = "new"
+	s.fill(late, 10)
+	if kept := s.kept(money, 50) + s.kept(late, 10); kept != 60 || s.Stats().Evicted != 1060-smallQuotas {
+		t.Errorf("%d of 60 budgets are kept, with %+v; want only keys of the flood evicted", kept, s.Stats())
+	}
+}
+
+// No call evicts a sync quota. A new key gets an error with the way out, until the period ends.
+func TestSyncQuotasAreKept(t *testing.T) {
+	s := newSmallStore(t)
+	money := Request{Key: "team", Limit: MustParseLimit("quota 1000 per day"), Cost: 1, Durability: Sync}
+	s.fill(money, smallQuotas)
+	other := &Request{Key: "other", Limit: MustParseLimit("quota 5"), Cost: 1}
+	_, take := s.Take(0, 0, numbered(money, -1))
+	_, takeAll := s.TakeAll(0, []Item{{Request: numbered(money, 0)}, {Request: other}}, true)
+	for i, err := range []error{take, takeAll, s.Charge(0, 0, other), s.Overdraw(0, 0, other)} {
+		if !errors.Is(err, ErrFull) || !strings.Contains(err.Error(), "--max-keys), which is 320") {
+			t.Errorf("call %d: %v, want ErrFull with the flag and its value", i, err)
+		}
+	}
+	if err := s.Import(0, 0, statesOf(*other, 3)); !errors.Is(err, ErrFull) {
+		t.Errorf("Import: %v, want ErrFull", err)
+	}
+	s.wantReports(3, 4)
+	if kept := s.kept(money, smallQuotas); kept != smallQuotas {
+		t.Errorf("%d of %d quotas are kept", kept, smallQuotas)
+	}
+	s.fill(money, smallQuotas)
+	if d, err := s.Take(Instant(day), 0, other); err != nil || !d.Allowed {
+		t.Errorf("on the next day: %+v, %v", d, err)
+	}
+	s.wantReports(3, 4)
+}
+
+// Imported quotas evict rates first, and then each other. A request evicts none of them before their durability is known.
+func TestImportedQuotas(t *testing.T) {
+	s, budget := newSmallStore(t), Request{Key: "team", Limit: MustParseLimit("quota 1000"), Cost: 7}
+	s.fill(Request{Key: "ip", Limit: MustParseLimit("1/h"), Cost: 1}, smallKeys)
+	if err := s.Follow(0, 0, statesOf(budget, smallQuotas+5)); err != nil {
+		t.Fatal(err)
+	}
+	s.wantReports(5, 0)
+	if _, err := s.Take(0, 0, &Request{Key: "other", Limit: MustParseLimit("quota 5"), Cost: 1}); !errors.Is(err, ErrFull) {
+		t.Errorf("a key under another quota: %v, want ErrFull", err)
+	}
+	if _, err := s.Take(0, 0, numbered(budget, -1)); err != nil {
+		t.Errorf("an async key under the same quota: %v", err)
+	}
+	s.wantReports(6, 1)
+}
+
+// In a full store, an unknown partition keeps its mark and its bases, and they keep out no rate. So each token still counts once.
+func TestFloodKeepsUnknownPartitions(t *testing.T) {
+	s, budget := newSmallStore(t), Request{Key: "team", Limit: MustParseLimit("quota 1000"), Cost: 7, Durability: Sync}
+	flood, loss := Request{Key: "ip", Limit: MustParseLimit("1/h"), Cost: 1}, Loss{Term: 3, Round: 5, From: 4}
+	s.fill(budget, smallQuotas)
+	s.fill(flood, smallKeys)
+	budget.Cost = 10
+	for part := range 4 {
+		lost := s.Export(0, part)
+		for i := range lost {
+			if lost[i].Limit == budget.Limit {
+				lost[i].Debt = budget.Cost
+			}
+		}
+		if err := s.SetUnknown(0, part, loss); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			flood.Key += "x"
+			s.fill(flood, 2*smallKeys)
+			if err := s.Restore(0, part, lost); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got, _ := s.Unknown(part); got != loss {
+			t.Errorf("partition %d has the loss %+v, want %+v", part, got, loss)
+		}
+	}
+	if kept := s.kept(budget, smallQuotas); kept != smallQuotas {
+		t.Errorf("%d of %d quotas owe the right amount", kept, smallQuotas)
+	}
+	s.wantReports(0, 0)
+}

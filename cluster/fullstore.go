@@ -1,0 +1,53 @@
+package cluster
+
+import (
+	"sync/atomic"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// A fullStore counts what has happened to quotas because one of the node's stores had no room for them.
+type fullStore struct {
+	dropped, refused quotaCount
+	nextLog          bucket.Instant // only sweeps use it
+}
+
+// A quotaCount counts events, and keeps the limit of the last one for the log.
+type quotaCount struct {
+	count  atomic.Uint64
+	last   atomic.Pointer[bucket.Limit]
+	logged uint64 // the count at the last log line; only sweeps use it
+}
+
+func (q *quotaCount) add(l bucket.Limit) {
+	q.last.Store(&l)
+	q.count.Add(1)
+}
+
+// takeUnlogged returns the number of events since its last call.
+func (q *quotaCount) takeUnlogged() uint64 {
+	before := q.logged
+	q.logged = q.count.Load()
+	return q.logged - before
+}
+
+// logFullStore logs the quotas that were dropped or refused since its last lines, once in undecidedRepeat at most.
+func (n *Node) logFullStore(now bucket.Instant) {
+	f := &n.fullStore
+	if now < f.nextLog {
+		return
+	}
+	maxKeys, _ := n.store.Most()
+	dropped, refused := f.dropped.takeUnlogged(), f.refused.takeUnlogged()
+	if dropped > 0 {
+		n.log.Error("the spending of quotas was dropped for lack of room; raise --max-keys",
+			"key_count", dropped, "limit", f.dropped.last.Load().String(), "max_keys", maxKeys)
+	}
+	if refused > 0 {
+		n.log.Error("new keys under quotas were refused for lack of room; raise --max-keys",
+			"request_count", refused, "limit", f.refused.last.Load().String(), "max_keys", maxKeys)
+	}
+	if dropped+refused > 0 {
+		f.nextLog = now + bucket.Instant(undecidedRepeat)
+	}
+}
