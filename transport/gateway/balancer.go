@@ -48,7 +48,7 @@ func (b *balancer) RoundTrip(r *http.Request) (*http.Response, error) {
 				b.site.refusesOptions.Store(true)
 			}
 		}
-		more := left > 0 && r.Context().Err() == nil
+		more := left > 0 && r.Context().Err() == nil && !x.link.hasLeft()
 		switch {
 		case err == nil:
 			kept.discard()

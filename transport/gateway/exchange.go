@@ -178,6 +178,7 @@ func (x *exchange) finish(ctx context.Context) {
 	}
 	if x.outcome.metered {
 		x.countUsage(&x.outcome.result)
+		x.warnIfCutOff(&x.outcome.result)
 	}
 	if len(x.reservations) > 0 {
 		x.site.recordDuration(time.Since(x.reservations[0].reservation.made))

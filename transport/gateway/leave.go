@@ -12,6 +12,9 @@ import (
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
+// maxAbandoned is the number of calls that a gateway lets finish at the same time after their clients have left.
+const maxAbandoned = 1000
+
 // A link ties the request to an upstream to its client loosely. When the client leaves, the request goes on for as long as the usage
 // of its answer is worth waiting for.
 type link struct {
@@ -19,7 +22,9 @@ type link struct {
 	cancel      context.CancelFunc // ends the request to the upstream
 	unwatch     func() bool
 	freeSlots   func()
-	isCut       *atomic.Bool // the gateway is stopping
+	gateway     *Gateway
+	ended       <-chan struct{} // closed when the request to the upstream has ended
+	finishWait  time.Duration   // the time that the call may take to finish without its client, or 0
 	meter       atomic.Pointer[llm.Meter]
 	once        sync.Once
 	isReadingOn bool // set within once
@@ -28,12 +33,15 @@ type link struct {
 // loosen returns r with a context that the client's leaving does not end at once. The caller must call x.link.end.
 func (x *exchange) loosen(r *http.Request) *http.Request {
 	client := r.Context()
-	l := &link{client: client, freeSlots: x.slotReleaser(client), isCut: &x.gateway.cut}
+	l := &link{client: client, freeSlots: x.slotReleaser(client), gateway: x.gateway}
 	var ctx context.Context
 	if deadline, ok := client.Deadline(); ok {
 		ctx, l.cancel = context.WithDeadline(context.WithoutCancel(client), deadline)
 	} else {
 		ctx, l.cancel = context.WithCancel(context.WithoutCancel(client))
+	}
+	if l.ended = ctx.Done(); x.bound.isOn && !x.call.Stream && client.Err() == nil {
+		l.finishWait = x.site.route.Timeout + time.Second // the route's own timeout comes first
 	}
 	l.unwatch = context.AfterFunc(client, func() {
 		if !errors.Is(client.Err(), context.DeadlineExceeded) {
@@ -49,8 +57,12 @@ func (x *exchange) loosen(r *http.Request) *http.Request {
 func (l *link) leave() {
 	l.once.Do(func() {
 		var wait time.Duration
-		if m := l.meter.Load(); m != nil && !l.isCut.Load() {
+		m := l.meter.Load()
+		if m != nil && !l.gateway.cut.Load() {
 			wait = m.Leave()
+		}
+		if l.isReadingOn = (m == nil || wait > 0) && l.letFinish(); l.isReadingOn {
+			return
 		}
 		if wait == 0 {
 			l.cancel()
@@ -61,6 +73,32 @@ func (l *link) leave() {
 		l.freeSlots()
 	})
 }
+
+// letFinish lets a strict call without a stream go on, and reports whether it does. The provider bills that answer anyway, and
+// without its usage the call would cost its maximum. The call keeps its slots, because the upstream is still working.
+func (l *link) letFinish() bool {
+	g := l.gateway
+	if l.finishWait == 0 {
+		return false
+	}
+	if g.abandoned.Add(1) > maxAbandoned {
+		g.abandoned.Add(-1)
+		return false
+	}
+	go func() {
+		defer g.abandoned.Add(-1)
+		select {
+		case <-l.ended:
+		case <-g.onCut:
+		case <-time.After(l.finishWait):
+		}
+		l.cancel()
+	}()
+	return true
+}
+
+// hasLeft reports whether the client has disconnected. l may be nil.
+func (l *link) hasLeft() bool { return l != nil && errors.Is(l.client.Err(), context.Canceled) }
 
 // readOn reads the rest of the answer after the client has left, if the usage is about to come.
 func (l *link) readOn() {

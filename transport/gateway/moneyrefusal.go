@@ -31,7 +31,11 @@ func (x *exchange) explainBudget(ctx context.Context, f *refusal, by int) {
 	a, l := &x.verdict().Applied[by], &x.verdict().Limits[by]
 	d, cost := &a.Decision, money.Format(l.Request.Cost)
 	switch f.Limit = money.FormatLimit(a.Limit); {
-	case a.Limit.Window == bucket.DenyAll, d.Undecided:
+	case a.Limit.Window == bucket.DenyAll:
+		return
+	case d.Undecided:
+		f.Detail = "the gateway cannot tell how much of the budget " + l.Name + " is spent, because its holder is silent, lacks a part of its state, " +
+			"or cannot write to its disk; the call may be within the budget, so try again soon"
 		return
 	case l.ExceedsBurst():
 		f.Detail = fmt.Sprintf("the call may cost $%s, which is more than the whole budget %s (%s)", cost, l.Name, f.Limit)

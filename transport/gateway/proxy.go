@@ -87,6 +87,7 @@ func (x *exchange) onAnswer(res *http.Response) {
 		res.Header.Set("Location", x.site.outerLocation(res.Request, x.upstream.url, to))
 	}
 	x.labelSession(res.Header)
+	x.labelMaximum(res.Header)
 	x.addHeaders(res) // must come last, because it depends on the upstream's headers
 	if res.StatusCode == http.StatusSwitchingProtocols {
 		x.onUpgrade(res)
@@ -138,7 +139,7 @@ func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Reques
 		x.refuse(w, r, badBody(broken))
 		return
 	}
-	if errors.Is(r.Context().Err(), context.Canceled) || x.link != nil && errors.Is(x.link.client.Err(), context.Canceled) {
+	if errors.Is(r.Context().Err(), context.Canceled) || x.link.hasLeft() && x.link.finishWait == 0 {
 		if x.upstream != nil && x.call.Endpoint != llm.Other { // the upstream may be working on it
 			c := x.reservedUsage()
 			c[usage.Output] = min(c[usage.Output], x.call.Unanswered().Output)

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/noriahq/noria/bucket"
@@ -91,6 +92,22 @@ func (x *exchange) isSigned(r *http.Request) bool {
 func (x *exchange) editMaximum(r *http.Request, newer bool) {
 	x.bound.isNewer, x.payload.maximum = newer, x.call.MaximumEdit(newer)
 	x.payload.setBody(r, false)
+}
+
+// labelMaximum adds the maximum that the gateway wrote into the request to h, the header of the answer.
+func (x *exchange) labelMaximum(h http.Header) {
+	if most := x.bound.maximum; most > 0 {
+		h.Set("X-Noria-Added-Max-Tokens", strconv.FormatInt(most, 10))
+	}
+}
+
+// warnIfCutOff logs if r, the result of the call, has reached the maximum that the gateway wrote into the request.
+func (x *exchange) warnIfCutOff(r *llm.Result) {
+	if most := x.bound.maximum; most > 0 && r.Exact && r.Usage().Output >= x.call.MaxOutput {
+		x.gateway.cutOffs.log("answer cut off at the maximum that the gateway added", "the call names no maximum",
+			"route", x.site.route.Name, "model", clipText(x.model()), "added_max_tokens", most,
+			"help", "want a maximum in the call, max_output in the model's price, or a higher llm.default_max_tokens")
+	}
 }
 
 // withOtherMaximum returns r with the other name for the maximum that the gateway wrote, if res is an error about that name.

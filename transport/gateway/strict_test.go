@@ -58,7 +58,7 @@ func answering(takes time.Duration, text string) *provider {
 }
 
 // newStrict returns three gateways before p, whose strict route has the limit `budget` and further fields.
-func newStrict(t *testing.T, p *provider, limit, more string) *scripted {
+func newStrict(t *testing.T, p http.Handler, limit, more string) *scripted {
 	t.Helper()
 	s, c := &scripted{t: t}, clustertest.Start(t, "a", "b", "c")
 	text := fmt.Sprintf(`%s

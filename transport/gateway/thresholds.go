@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/cluster"
@@ -42,9 +43,14 @@ func (g *Gateway) watchThresholds() error {
 
 // markThresholds has the thresholds of x's limits checked in the background. x has ended.
 func (x *exchange) markThresholds() {
-	limits := x.verdict().Limits
-	for i := range limits {
-		x.gateway.thresholds.Mark(&limits[i].Request, x.caller(), !limits[i].Charged)
+	v := x.verdict()
+	for i := range v.Limits {
+		l := &v.Limits[i]
+		isRefused := l.Shadow && slices.Contains(v.Shadowed, l.Name)
+		if i < len(v.Applied) { // a degraded decision does not describe the budget
+			isRefused = !v.Applied[i].Decision.Allowed && !v.Applied[i].Decision.Degraded
+		}
+		x.gateway.thresholds.Mark(&l.Request, x.caller(), isRefused)
 	}
 }
 

@@ -1,0 +1,90 @@
+package gateway_test
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// hangUp sends ann's call that reserves $4.0005, and disconnects after a second.
+func (r *rig) hangUp() {
+	r.t.Helper()
+	ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
+	defer cancel()
+	res, err := r.client.Do(r.request("POST", "/v1/chat/completions", chatWith("large", ""), "X-User", "ann").WithContext(ctx))
+	if err == nil {
+		_, err = io.Copy(io.Discard, res.Body)
+		_ = res.Body.Close()
+	}
+	if err == nil {
+		r.t.Error("the answer has arrived before the client left")
+	}
+}
+
+// A strict call without a stream costs what it would have cost if its client had stayed.
+func TestStrictCallFinishesWithoutItsClient(t *testing.T) {
+	const takes = 20 * time.Second // of the bubble's clock
+	slowly := func(status int, text string) http.Handler {
+		return &provider{takes: takes, answer: func(string) (int, string) { return status, text }}
+	}
+	padded := func(pieces int, text string) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			w.Header().Set("Content-Type", "application/json")
+			for i := 0; i < pieces && r.Context().Err() == nil; i++ {
+				_, _ = io.WriteString(w, "\n")
+				_ = http.NewResponseController(w).Flush()
+				time.Sleep(takes / 10)
+			}
+			_, _ = io.WriteString(w, text)
+		}
+	}
+	for name, c := range map[string]struct {
+		upstream http.Handler
+		more     string
+		isCut    bool
+		want     string
+	}{
+		"an answer":         {upstream: slowly(200, chatUsage(5, 10)), want: "0.0055"},
+		"an early header":   {upstream: padded(10, chatUsage(5, 10)), want: "0.0055"},
+		"an error":          {upstream: slowly(500, `{"error":{"message":"no"}}`), want: "0.00"},
+		"the timeout":       {upstream: slowly(200, chatUsage(5, 10)), more: "timeout: 10s", want: "0.00"},
+		"an endless answer": {upstream: padded(1000, ""), more: "timeout: 10s", want: "4.0005"},
+		"a stop":            {upstream: slowly(200, chatUsage(5, 10)), isCut: true, want: "0.0005"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				s := newStrict(t, c.upstream, "unit: usd, limit: quota 10 per day", c.more)
+				if s.rigs[0].hangUp(); c.isCut {
+					s.rigs[0].gateway.Cut()
+				}
+				time.Sleep(takes)
+				budgeted{s, "quota 10 per day"}.wantDollars("the call", c.want)
+				s.rigs[0].settled()
+			})
+		})
+	}
+}
+
+func TestStrictShowsWhyAnAnswerIsCutOff(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBudgeted(t, testPrices, "100")
+		for _, c := range []struct {
+			more, header string
+			output       int
+			isLogged     bool
+		}{{`,"max_tokens":1024`, "", 1024, false}, {"", "1024", 1023, false}, {"", "1024", 1024, true}} {
+			r := b.next([]string{chatUsage(5, c.output)})
+			res, _ := r.do("POST", "/v1/chat/completions", chatWith("small", c.more), "X-User", "ann")
+			r.settled()
+			if got := res.Header.Get("X-Noria-Added-Max-Tokens"); got != c.header || strings.Contains(r.log.String(), "answer cut off") != c.isLogged {
+				t.Errorf("%+v: the header is %q, and the log has %q", c, got, r.log)
+			}
+		}
+	})
+}
