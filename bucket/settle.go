@@ -259,10 +259,17 @@ func (s *Store) lowerReturnable(i int, r *record, slack, units int64) {
 
 // lowerAllReturnable records that r's bucket, in shard i, was replaced by one that may owe less. The argument before is
 // its earlier debt, in units.
+//
+// A rate may have refilled the tokens of any reservation, so the difference counts against all of them. A quota has not, and the
+// difference is mostly the refund of another reservation. Counting it would leave long calls nothing to return after a takeover.
 func (s *Store) lowerAllReturnable(now Instant, i int, r *record, before int64) {
 	if x := s.extrasOf(i, r); x != nil && x.reservations != nil {
-		owed := r.bucket.Owed(now, s.plans.at(r.plan()))
-		x.reservations.lowerFrom(0, max(before-owed, 0))
+		plan := s.plans.at(r.plan())
+		if owed := r.bucket.Owed(now, plan); hasPeriod(plan) {
+			x.reservations.noteOwed(owed)
+		} else {
+			x.reservations.lowerFrom(0, max(before-owed, 0))
+		}
 	}
 }
 

@@ -78,6 +78,21 @@ func (s *Store) SetKnown(part int) {
 	}
 }
 
+// returnedKey is the key of the record that has the argument of SetReturned.
+const returnedKey = "\xfdreturned"
+
+// SetReturned records the Term of the copy that has ended the unknown state of partition part. The record travels with the
+// partition until the next SetKnown or SetUnknown. The error is ErrFull if there is no room.
+func (s *Store) SetReturned(now Instant, part int, term uint64) error {
+	return s.Follow(now, part, []State{{Key: returnedKey, Limit: Limit{Burst: MaxQuota}, Debt: int64(term)}})
+}
+
+// Returned returns the argument of SetReturned, or 0.
+func (s *Store) Returned(part int) uint64 {
+	st, _ := s.State(0, part, returnedKey) // the record has no window, so the time does not matter
+	return uint64(st.Debt)
+}
+
 // Unknown returns the argument of SetUnknown, and reports whether partition part is unknown.
 func (s *Store) Unknown(part int) (loss Loss, is bool) {
 	if !s.hasPartition(part) || !s.cold.has(part) {

@@ -73,6 +73,28 @@ func (f *budgetFleet) spend(name string, start bucket.ColdStart) (refused int) {
 	return refused
 }
 
+// reserveAll opens a reservation of each key, which settleAll settles.
+func (f *budgetFleet) reserveAll() {
+	f.t.Helper()
+	for k := range budgetKeys {
+		r := bucket.Request{Key: fmt.Sprint("team/", k), Limit: monthly(), Cost: 1000, ID: "open", Reserve: time.Hour, Durability: bucket.Sync}
+		if d, err := f.Node("a").Check(context.Background(), r); err != nil || !d.Allowed {
+			f.t.Fatalf("%+v, %v", d, err)
+		}
+	}
+}
+
+func (f *budgetFleet) settleAll() {
+	f.t.Helper()
+	for k := range budgetKeys {
+		s := bucket.Settlement{Key: fmt.Sprint("team/", k), ID: "open", Cost: 5}
+		if _, err := f.Node("a").Settle(context.Background(), s); err != nil {
+			f.t.Fatal(err)
+		}
+		f.spent[s.Key] += s.Cost
+	}
+}
+
 // verify checks that nothing is forgotten, charged twice, or unknown.
 func (f *budgetFleet) verify() {
 	f.t.Helper()
@@ -217,6 +239,64 @@ func TestOrderedStartWaitsForMajority(t *testing.T) {
 		if got := f.Node("c").Status().State.Founded; got.IsZero() || !got.Equal(founded) {
 			t.Errorf("the fleet was founded at %v, and at %v before the restart", got, founded)
 		}
+	})
+}
+
+// Nodes that ended one after the other wait for the last one, whose files alone have all spending.
+func TestRestartWaitsForLastSurvivor(t *testing.T) {
+	for name, end := range map[string]func(*clustertest.Cluster, string){"killed": (*clustertest.Cluster).Kill, "left": (*clustertest.Cluster).Leave} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				f := startBudgets(t, "a", "b", "c")
+				for _, node := range []string{"a", "b", "c"} {
+					time.Sleep(3 * time.Second)
+					f.spend("c", bucket.Empty)
+					end(f.Cluster, node)
+				}
+				f.Launch("a")
+				f.Launch("b")
+				time.Sleep(15 * time.Second)
+				if refused := f.spend("a", bucket.Full); refused != budgetKeys {
+					t.Errorf("without c, %d keys are admitted by old copies", budgetKeys-refused)
+				}
+				f.Add("c")
+				f.verify()
+			})
+		})
+	}
+}
+
+// A long call gets its refund after a takeover and a restart, however many other calls of its key were settled meanwhile.
+func TestOpenReservationKeepsRefund(t *testing.T) {
+	for name, down := range map[string][]string{"one killed": {"b"}, "all killed": {"a", "b", "c"}} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				f := startBudgets(t, "a", "b", "c")
+				f.reserveAll()
+				f.spend("a", bucket.Empty)
+				f.spend("c", bucket.Empty)
+				f.kill(down...)
+				time.Sleep(time.Second)
+				f.Add(down...)
+				f.settleAll()
+				f.verify()
+			})
+		})
+	}
+}
+
+// The second copy that returns does not undo settlements that were made after the first one had.
+func TestSecondCopyKeepsSettlements(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "b", "c")
+		f.reserveAll()
+		f.kill("b", "c")
+		time.Sleep(3 * time.Second)
+		f.Add("b")
+		time.Sleep(time.Second)
+		f.settleAll()
+		f.Add("c")
+		f.verify()
 	})
 }
 

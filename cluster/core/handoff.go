@@ -249,7 +249,7 @@ func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 	case q.incoming.cold:
 		q.lostTerm = 0 // an earlier holder had lost buckets too
 	case whole:
-		n.unmarkLost(p, term)
+		n.unmarkLost(now, p, term)
 	}
 	q.promisedBy, q.incoming, q.partialFrom, q.heirHadAll = nil, nil, nil, false
 	if q.state == holding {

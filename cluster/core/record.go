@@ -13,6 +13,7 @@ import (
 //
 //	Merge, parcels with Chunks     a copy of a partition, which replaces the earlier one; Round is replica.whole
 //	Merge, parcels without Chunks  changes to that copy; Round is the number of the holder's last message with changes
+//	Merge, a Stale one of those    the copy at that term is dropped, because its holder has merged it
 //	Release                        versions that holders have announced
 //	Beat                           the other holders as Missed, and the fleet's identity as Round
 //
@@ -177,7 +178,7 @@ func (n *Core) RecordFleet() {
 func (n *Core) recordHolders() {
 	r := &n.recorder
 	basis := holdersBasis{n.epoch, n.admission.lastSeat, len(n.settled), n.held == len(n.parts), n.fleet}
-	if n.Journal == nil || n.table == nil || n.sealed || !n.IsAdmitted() || basis == r.basis {
+	if n.Journal == nil || n.table == nil || n.sealed || n.restart.isOn || !n.IsAdmitted() || basis == r.basis {
 		return
 	}
 	holders := map[ring.Member]absence{}

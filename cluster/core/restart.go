@@ -15,8 +15,9 @@ import (
 
 // A restart has what Load has read of the fleet.
 type restart struct {
-	isOn  bool            // this node restarts the fleet, and holds nothing yet
-	named map[int]version // by partition, until the first view
+	isOn    bool            // this node restarts the fleet, and holds nothing yet
+	named   map[int]version // by partition, until the first view
+	holders []Run           // those that the files name
 }
 
 // A savedCopy describes the saved buckets of a partition.
@@ -69,6 +70,13 @@ func (n *Core) loadParcel(now, then bucket.Instant, record version, pl *Parcel) 
 	q := &n.parts[p]
 	c := &q.saved
 	if record.compare(c.loaded) < 0 {
+		return
+	}
+	if pl.Stale && pl.Chunks == 0 {
+		if q.savedTerm > 0 && q.savedTerm == pl.Term {
+			n.Saved.Drop(p)
+			n.unsaved, q.savedTerm, *c = n.unsaved-1, 0, savedCopy{loaded: record}
+		}
 		return
 	}
 	if q.savedTerm == 0 {
@@ -146,6 +154,7 @@ func (n *Core) beginRestart(now bucket.Instant) {
 			n.recordTerm(p, n.parts[p].savedTerm)
 		}
 	}
+	n.restart.holders = n.recorder.holders
 	n.restart.isOn, n.fleet = n.founded || len(n.settled) > 0, n.recorder.fleet
 }
 
@@ -155,23 +164,40 @@ func (n *Core) cancelRestart() {
 		return
 	}
 	n.restart.isOn, n.fleet = false, 0
-	for _, r := range n.recorder.holders {
+	for _, r := range n.restart.holders {
 		delete(n.settled, r.ID)
 	}
 }
 
 // Awaited returns the holders that this node's files name and that it has not met, while it waits for them to restart the fleet.
 func (n *Core) Awaited() []ring.Member {
-	if !n.restart.isOn || n.hasMajority() {
+	if !n.restart.isOn || n.hasMajority() && !n.lacksNamed() {
 		return nil
 	}
 	return keysOf(n.settled)
 }
 
+// lacksNamed reports whether this node restarts the fleet, and at most half of the holders that its own files name are there. Other
+// members do not make up for them: a node that had left or died earlier has old copies, and the missing ones went on without it.
+func (n *Core) lacksNamed() bool {
+	if !n.restart.isOn {
+		return false
+	}
+	present, missing := 1, 0
+	for _, r := range n.restart.holders {
+		if n.members[r.ID] != nil {
+			present++
+		} else if _, counts := n.settled[r.ID]; counts {
+			missing++
+		}
+	}
+	return present <= missing
+}
+
 // awaitsLatecomers reports whether the fleet restarts, and the missing holders may be only a moment behind. They may have the only
 // copies of some partitions.
 func (n *Core) awaitsLatecomers(now bucket.Instant) bool {
-	return n.Journal != nil && !n.allHeld && len(n.settled) > 0 && now.Sub(n.viewAt) < n.Found
+	return n.lacksNamed() || n.Journal != nil && !n.allHeld && len(n.settled) > 0 && now.Sub(n.viewAt) < n.Found
 }
 
 // hasBetterSaved reports whether the saved buckets of q make it needless to fetch the given replica. Merging an heir's copy into

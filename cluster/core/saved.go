@@ -87,13 +87,13 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 	if q.savedTerm == 0 {
 		return
 	}
-	if !isOutdated(q.savedTerm, term) {
+	if !n.hasHad(p, q.savedTerm, term) {
 		n.backlog.touched += n.Saved.Len(p)
 		n.mergeStates(now, p, q.savedTerm, n.Saved.Export(now, p))
 		_ = n.Store.ImportIDs(now, p, n.Saved.ExportIDs(now, p))
 		n.mergeReserved(now, p, q.savedTerm, n.Saved.ExportReserved(now, p))
 		if _, cold := n.Saved.Cold(p); !cold {
-			n.onReturned(p, version{q.savedTerm, q.savedWhole()})
+			n.onReturned(now, p, version{q.savedTerm, q.savedWhole()})
 		}
 	}
 	n.dropSaved(p)
@@ -218,7 +218,7 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 			}
 			r.Over = append(r.Over, at)
 			continue
-		case isOutdated(pl.Term, q.term), pl.Stale && pl.Term == q.term: // the second is a replica of the buckets here
+		case n.hasHad(p, pl.Term, q.term), pl.Stale && pl.Term == q.term: // the second is a replica of the buckets here
 		case pl.Chunks == 0:
 			r.Partly = append(r.Partly, pl.Partition)
 			continue
@@ -234,7 +234,7 @@ func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parc
 	n.mergeStates(now, p, pl.Term, pl.States)
 	_ = n.Store.ImportIDs(now, p, pl.IDs)
 	n.mergeReserved(now, p, pl.Term, pl.Reserved)
-	n.recordReturning(from, p, pl)
+	n.recordReturning(now, from, p, pl)
 	if pl.Chunk == pl.Chunks-1 { // the sender drops its copy after the reply
 		n.recordCopy(now, p)
 	}
@@ -279,7 +279,11 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 
 // endOffer drops the saved buckets of p, because its holder has them. A replica here then takes their place on the disk.
 func (n *Core) endOffer(now bucket.Instant, p int) {
-	wasKept := n.parts[p].hasOtherSaved(n.newestTerm(p))
+	q := &n.parts[p]
+	wasKept := q.hasOtherSaved(n.newestTerm(p))
+	if wasKept && n.Journal != nil { // a later run could not tell from the terms that the holder has them
+		n.record(Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Stale: true})
+	}
 	if n.dropSaved(p); wasKept {
 		n.recordCopy(now, p)
 	}

@@ -53,17 +53,18 @@ const anyWhole = math.MaxUint64
 
 // onReturned ends the unknown state of p if a copy that has been merged is the lost one. The argument has the copy's term, and
 // its replica.whole. onReturned reports whether p was unknown.
-func (n *Core) onReturned(p int, whole version) (wasUnknown bool) {
+func (n *Core) onReturned(now bucket.Instant, p int, whole version) (wasUnknown bool) {
 	loss, isUnknown := n.Store.Unknown(p)
 	if isUnknown && whole.round > 0 && n.isApart(p, whole.term) && whole.compare(version{Term(loss.Term), loss.Round}) >= 0 {
 		n.setKnown(p)
+		_ = n.Store.SetReturned(now, p, uint64(whole.term)) // if the store is full, a second copy is merged by the larger debt
 	}
 	return isUnknown
 }
 
 // recordReturning records that pl, a parcel of another node's saved buckets of p, is merged. Unless the first parcel is Cold, its
 // ColdFor is replica.whole, or incomplete, or 0 from an older release. Only one sender's parcels are tracked at a time.
-func (n *Core) recordReturning(from *member, p int, pl *Parcel) {
+func (n *Core) recordReturning(now bucket.Instant, from *member, p int, pl *Parcel) {
 	q := &n.parts[p]
 	if _, isUnknown := n.Store.Unknown(p); !isUnknown {
 		return
@@ -80,8 +81,15 @@ func (n *Core) recordReturning(from *member, p int, pl *Parcel) {
 	}
 	if c.left == 0 {
 		q.returning = nil
-		n.onReturned(p, version{pl.Term, c.whole})
+		n.onReturned(now, p, version{pl.Term, c.whole})
 	}
+}
+
+// hasHad reports whether the buckets of p here, at the second term, include saved buckets of the first term. Merging those again
+// would undo the settlements since.
+func (n *Core) hasHad(p int, saved, term Term) bool {
+	returned := Term(n.Store.Returned(p))
+	return isOutdated(saved, term) || saved <= returned && saved.era() == returned.era()
 }
 
 func (n *Core) setKnown(p int) {

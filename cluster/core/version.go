@@ -131,8 +131,8 @@ func (n *Core) markLost(now bucket.Instant, p int) {
 }
 
 // unmarkLost undoes markLost, because the buckets of the former holder have arrived.
-func (n *Core) unmarkLost(p int, term Term) {
-	if n.onReturned(p, version{term, anyWhole}) {
+func (n *Core) unmarkLost(now bucket.Instant, p int, term Term) {
+	if n.onReturned(now, p, version{term, anyWhole}) {
 		return
 	}
 	if q := &n.parts[p]; q.state == holding && q.lostTerm > 0 && term >= q.lostTerm {

@@ -38,6 +38,7 @@ type Journal struct {
 	number   uint64 // of the present file
 	isFailed bool   // the present file takes no more frames
 	awaits   bool   // Rotate was called, and no snapshot has named the present file
+	isUnused bool   // the present file began in a gap that is still open, so no answer relies on it
 	err      error  // the cause of a gap
 }
 
@@ -154,7 +155,7 @@ func (j *Journal) Begin(h Head) error {
 	_, err := j.Rotate(h)
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.awaits, j.err = false, err
+	j.awaits, j.isUnused, j.err = false, false, err
 	return err
 }
 
@@ -163,6 +164,9 @@ func (j *Journal) Begin(h Head) error {
 func (j *Journal) Rotate(h Head) (number uint64, err error) {
 	j.mu.Lock()
 	number, goesOn := j.number, j.awaits && !j.isFailed
+	if j.isUnused && !goesOn { // the next file replaces it, so that files do not pile up on a disk that keeps failing
+		number--
+	}
 	j.mu.Unlock()
 	if goesOn {
 		return number, nil
@@ -178,6 +182,7 @@ func (j *Journal) Rotate(h Head) (number uint64, err error) {
 	_ = j.write() // j keeps the error
 	j.mu.Lock()
 	j.file, j.number, j.begin, j.isFailed, j.awaits = next, number+1, j.written, false, true
+	j.isUnused = j.err != nil
 	j.mu.Unlock()
 	j.writing.Unlock()
 	if old == nil {
@@ -195,7 +200,7 @@ func (j *Journal) Rotate(h Head) (number uint64, err error) {
 func (j *Journal) onSnapshot(number uint64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.number == number && !j.isFailed {
+	if j.isUnused = false; j.number == number && !j.isFailed {
 		j.awaits, j.err = false, nil
 	}
 }

@@ -92,6 +92,13 @@ func TestJournalGap(t *testing.T) {
 	if _, err := d.Journal().Rotate(Head{Boot: 1}); err != nil || commit(d, "two") == nil {
 		t.Fatalf("another file alone has closed the gap, or cannot be made: %v", err)
 	}
+	_ = d.journal.file.Close() // this file fails too, and the next one takes its number
+	if commit(d, "lost") == nil {
+		t.Fatal("a closed file takes messages")
+	}
+	if number, err := d.Journal().Rotate(Head{Boot: 1}); number != 2 || err != nil || commit(d, "two") == nil {
+		t.Fatalf("the next file has the number %d, want 2 and still a gap; %v", number, err)
+	}
 	if err := errors.Join(snapshotNow(d, 1), commit(d, "three"), d.Close()); err != nil {
 		t.Fatal(err)
 	}
