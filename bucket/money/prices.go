@@ -1,34 +1,40 @@
 package money
 
 import (
-	"fmt"
-	"strconv"
-
-	"github.com/goccy/go-yaml"
-
-	"github.com/noriahq/noria/bucket/usage"
+	"slices"
+	"strings"
 )
 
-// A Price is what the usage of one model costs. It is immutable.
-type Price struct {
-	// MaxOutput is the number of tokens in the model's longest answer, or 0 if that is unknown.
-	MaxOutput int64
+// maxName is the maximum length of a model's name in a file of prices, in bytes.
+const maxName = 200
 
-	base usage.Weights
+// defaultName is the name of the entry for all models without one of their own.
+const defaultName = "default"
+
+// Prices are the prices of models. They are safe for concurrent use. A nil *Prices has none.
+type Prices struct {
+	byName    map[string]*Price // names are in lower case
+	byPrefix  map[string]*Price // entries whose names end in *, without it
+	lengths   []int             // lengths of the keys in byPrefix, the longest first
+	byDefault *Price
+	highest   *Price
 }
 
-// Weights returns the prices of a call whose prompt has that many tokens, cached ones included. serviceTier is the provider's name
-// of the tier that served the call, or "". Costs under the result are amounts of money.
-func (p *Price) Weights(prompt int64, serviceTier string) usage.Weights { return p.base }
-
-// Dearest is Weights for a reservation. serviceTier is the tier that the request names, or "". The result has the highest price
-// of each kind that such a call can get.
-func (p *Price) Dearest(prompt int64, serviceTier string) usage.Weights { return p.base }
-
-// Prices are the prices of models. They are immutable. A nil *Prices has none.
-type Prices struct {
-	byModel map[string]*Price
-	highest *Price
+// add adds the entry with the given name, which is in lower case.
+func (p *Prices) add(name string, price *Price) {
+	if prefix, isPattern := strings.CutSuffix(name, "*"); isPattern {
+		p.byPrefix[prefix] = price
+		if at, has := slices.BinarySearchFunc(p.lengths, len(prefix), func(a, b int) int { return b - a }); !has {
+			p.lengths = slices.Insert(p.lengths, at, len(prefix))
+		}
+	} else if name == defaultName {
+		p.byDefault = price
+	} else {
+		p.byName[name] = price
+	}
+	if p.highest == nil || price.isDearerThan(p.highest) {
+		p.highest = price
+	}
 }
 
 // Highest returns the price with the dearest output, or nil if there are none. The gateway charges it for usage of a model without
@@ -40,40 +46,62 @@ func (p *Prices) Highest() *Price {
 	return p.highest
 }
 
-// Of returns the price of a model, or else the stated default, or else nil. isNamed is false for the default. Of allocates nothing.
+// Of returns the price of a model, or else the stated default, or else nil. isNamed is false for the default. The entry that
+// matches most of the name counts: the whole name, the name without a date at its end, or a name with * at its end. Of ignores the
+// case of ASCII letters, and allocates nothing.
 func (p *Prices) Of(model string) (price *Price, isNamed bool) {
 	if p == nil {
 		return nil, false
 	}
-	if price = p.byModel[model]; price != nil {
+	const room = maxName + len("-2006-01-02") + 1 // a longer name can match only by its beginning
+	name := appendLower(make([]byte, 0, room), model[:min(len(model), room)])
+	if price = p.byName[string(name)]; price != nil {
 		return price, true
 	}
-	return p.byModel["default"], false
+	matched := len(name) - dateLength(name)
+	if price = p.byName[string(name[:matched])]; price == nil {
+		matched = -1
+	}
+	for _, n := range p.lengths {
+		if matched < n && n <= len(name) {
+			if longer := p.byPrefix[string(name[:n])]; longer != nil {
+				return longer, true
+			}
+		}
+	}
+	if price != nil {
+		return price, true
+	}
+	return p.byDefault, false
 }
 
-// ParsePrices parses a file of prices. The path is for error messages.
-func ParsePrices(path string, text []byte) (*Prices, error) {
-	var read map[string]map[string]float64
-	if err := yaml.Unmarshal(text, &read); err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	all := &Prices{byModel: map[string]*Price{}}
-	for model, fields := range read {
-		p := &Price{MaxOutput: int64(fields["max_output"])}
-		for k := range usage.Seconds {
-			perMillion, ok := fields[k.String()]
-			if !ok && k < usage.Output {
-				perMillion = fields["input"]
-			} else if !ok {
-				perMillion = fields["output"]
-			}
-			n, _ := Parse(strconv.FormatFloat(perMillion, 'f', 6, 64))
-			p.base[k] = n / 1000
+// appendLower appends s to dst, with its ASCII letters in lower case.
+func appendLower(dst []byte, s string) []byte {
+	for _, c := range []byte(s) {
+		if 'A' <= c && c <= 'Z' {
+			c += 'a' - 'A'
 		}
-		all.byModel[model] = p
-		if all.highest == nil || p.base[usage.Output] > all.highest.base[usage.Output] {
-			all.highest = p
+		dst = append(dst, c)
+	}
+	return dst
+}
+
+// dateLength returns the length of the date at the end of a model's name, with its separator, or 0 if there is none.
+func dateLength(name []byte) int {
+	for _, shape := range [...]string{"-20dd-dd-dd", "-20dddddd", "@20dddddd"} {
+		if len(name) > len(shape) && hasShape(name[len(name)-len(shape):], shape) {
+			return len(shape)
 		}
 	}
-	return all, nil
+	return 0
+}
+
+// hasShape reports whether text equals shape, in which d stands for any digit. Both have the same length.
+func hasShape(text []byte, shape string) bool {
+	for i, c := range text {
+		if want := shape[i]; want == 'd' && (c < '0' || c > '9') || want != 'd' && c != want {
+			return false
+		}
+	}
+	return true
 }

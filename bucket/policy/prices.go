@@ -1,6 +1,9 @@
 package policy
 
-import "slices"
+import (
+	"path/filepath"
+	"slices"
+)
 
 // Prices names a file with the prices of models.
 type Prices struct {
@@ -9,6 +12,14 @@ type Prices struct {
 
 	// Dir is the directory of the policy file that names File, or "" for the working directory.
 	Dir string
+}
+
+// Path returns the path at which the file is opened.
+func (p *Prices) Path() string {
+	if filepath.IsAbs(p.File) {
+		return p.File
+	}
+	return filepath.Join(p.Dir, p.File)
 }
 
 // pricesField returns the section prices. It must be read before the limits.

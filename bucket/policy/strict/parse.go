@@ -188,7 +188,11 @@ func (t *tree) fieldOf(e *ast.MappingValueNode) (Field, error) {
 	}
 	k, ok := e.Key.(*ast.StringNode)
 	if !ok {
-		return Field{}, t.errorAtNode(e.Key, "%q is no name", Shown(t.colons.restore(e.Key.GetToken().Value)))
+		hint := ""
+		if _, isAlone := e.Value.(*ast.NullNode); isAlone && strings.Trim(e.Key.GetToken().Value, "0123456789.") == "" {
+			hint = "; a comma ends a value, want numbers such as 2.50 and 16000"
+		}
+		return Field{}, t.errorAtNode(e.Key, "%q is no name%s", Shown(t.colons.restore(e.Key.GetToken().Value)), hint)
 	}
 	at := k.GetToken().Position
 	if what := slipOf(k); what != "" {

@@ -1,0 +1,213 @@
+package money
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/bucket/policy/textfile"
+)
+
+// Limits on a file of prices.
+const (
+	MaxFile = strict.MaxText // bytes
+
+	maxDollars = 1_000_000   // of a price
+	maxTokens  = 100_000_000 // of max_output, and of the prompt at which a step begins
+	maxSteps   = 16          // of one tier
+	maxTiers   = 16          // of one model
+	maxErrors  = 20          // errors that are reported at once
+)
+
+// ParsePrices parses a file of prices, which has at least one. The error has a line for each of the first mistakes, which begins with
+// path, line and column.
+func ParsePrices(path string, text []byte) (*Prices, error) {
+	root, err := strict.Parse(text)
+	if err != nil {
+		return nil, placeErrors(path, []error{err})
+	}
+	var r reader
+	prices := r.readModels(root)
+	if len(r.wrong) > 0 {
+		return nil, placeErrors(path, r.wrong)
+	}
+	return prices, nil
+}
+
+// placeErrors joins the errors, each after its position in the file at path.
+func placeErrors(path string, wrong []error) error {
+	var all []error
+	for _, err := range wrong {
+		if joined, is := err.(interface{ Unwrap() []error }); is {
+			all = append(all, placeErrors(path, joined.Unwrap()))
+		} else if at, is := errors.AsType[*strict.Error](err); is && at.Line > 0 {
+			all = append(all, fmt.Errorf("%s:%d:%d: %w", path, at.Line, at.Column, err))
+		} else {
+			all = append(all, fmt.Errorf("%s: %w", path, err))
+		}
+	}
+	return errors.Join(all...)
+}
+
+// A reader converts the nodes of a file to prices. It continues after errors.
+type reader struct{ wrong []error }
+
+// fail records an error.
+func (r *reader) fail(err error) {
+	if len(r.wrong) < maxErrors {
+		r.wrong = append(r.wrong, err)
+	}
+}
+
+// readModels reads the whole file.
+func (r *reader) readModels(root *strict.Node) *Prices {
+	if len(root.Fields) == 0 {
+		r.fail(root.Errorf("the file is %s, want models with prices, such as gpt-x: {input: 2.50, output: 10}", describe(root)))
+	}
+	all := &Prices{byName: map[string]*Price{}, byPrefix: map[string]*Price{}}
+	lines := map[string]int{}
+	for _, f := range root.Fields {
+		name, shown := string(appendLower(nil, f.Name)), strict.Clip(f.Name)
+		if err := checkName(name); err != nil {
+			r.fail(f.Errorf("a model has the name %q: %w", shown, err))
+		} else if line, has := lines[name]; has {
+			r.fail(f.Errorf("%s is in line %d too, and the case of letters is ignored: want it once", shown, line))
+		} else if price := r.readModel(f, shown); price != nil {
+			all.add(name, price)
+		}
+		lines[name] = f.Line
+	}
+	return all
+}
+
+// checkName returns an error if s cannot be the name of an entry.
+func checkName(s string) error {
+	isHidden := func(c rune) bool { return !unicode.IsPrint(c) }
+	switch {
+	case s == "" || len(s) > maxName || strings.ContainsFunc(s, isHidden) || strings.TrimSpace(s) != s:
+		return fmt.Errorf("want 1 to %d bytes without invisible characters", maxName)
+	case strings.ContainsAny(s, "\u201c\u201d\u2018\u2019\u2010\u2011\u2013\u2014\u2212"):
+		return errors.New("want it without the quotes and dashes of a word processor")
+	case strings.Contains(strings.TrimSuffix(s, "*"), "*"):
+		return errors.New("want * at the end only")
+	}
+	return nil
+}
+
+// describe describes n in an error about a node that should be a mapping with fields.
+func describe(n *strict.Node) string {
+	if n.Kind == strict.Mapping {
+		return "empty"
+	}
+	if slip := textfile.ColonSlip(n.Text); slip != "" {
+		return n.Is() + " (" + slip + ")"
+	}
+	return n.Is()
+}
+
+// readModel reads the entry of a model. It returns nil if the entry has a mistake. In all methods, path names the field in errors.
+func (r *reader) readModel(f strict.Field, path string) *Price {
+	p := &Price{}
+	own, others := r.readStated(f, path, nil, "max_output", stepExample, "service_tiers")
+	if own == nil {
+		return nil
+	}
+	for k, price := range own {
+		p.isStated[k] = price != unstated
+	}
+	p.standard = r.readSteps(own, own, f, path)
+	if most, has := others["max_output"]; has {
+		p.MaxOutput = readValue(r, most, path, strict.Whole[int64](1, maxTokens))
+	}
+	for _, tier := range r.tiersIn(others["service_tiers"], path) {
+		p.tiers = append(p.tiers, r.readTier(tier, path+".service_tiers."+strict.Clip(tier.Name), own))
+	}
+	return p
+}
+
+// readTier reads an entry of service_tiers. The argument model has the model's own prices.
+func (r *reader) readTier(f strict.Field, path string, model *stated) serviceTier {
+	tier := serviceTier{name: f.Name}
+	switch {
+	case isStandard(f.Name) || isUnchosen(f.Name):
+		r.fail(f.Errorf("%s is the tier with the model's own prices: want them beside service_tiers", path))
+	case !strict.IsName(f.Name) || f.Name != strings.ToLower(f.Name):
+		r.fail(f.Errorf("%s: want the provider's name of a tier in small letters, such as priority", path))
+	}
+	own, others := r.readStated(f, path, model, "auto", stepExample)
+	if own == nil {
+		return tier
+	}
+	if auto, has := others["auto"]; has {
+		tier.isAuto = readValue(r, auto, path, strict.YesNo)
+	}
+	tier.steps = r.readSteps(own, model, f, path)
+	return tier
+}
+
+// The name of a step is stepPrefix and a number of tokens. In a list of known fields, stepExample stands for all steps.
+const (
+	stepPrefix  = "above_"
+	stepExample = stepPrefix + "200k"
+)
+
+// readSteps returns the steps of a model or a tier: one with the prices first, and those that its entry has as fields.
+func (r *reader) readSteps(first, model *stated, entry strict.Field, path string) steps {
+	all := steps{{weights: first.complete(model)}}
+	for _, f := range entry.Value.Fields {
+		number, isStep := strings.CutPrefix(f.Name, stepPrefix)
+		if !isStep {
+			continue
+		}
+		at := path + "." + strict.Clip(f.Name)
+		if thousands, has := strings.CutSuffix(number, "k"); has {
+			number = thousands + "000"
+		}
+		tokens, err := strict.Whole[int64](1, maxTokens)(number)
+		switch {
+		case err != nil:
+			r.fail(f.Errorf("%s: want the tokens of a prompt in the name, such as %s or above_32768", at, stepExample))
+		case slices.ContainsFunc(all, func(s step) bool { return s.above == tokens }):
+			r.fail(f.Errorf("%s is here a second time, want it once", at))
+		case len(all) > maxSteps:
+			r.fail(f.Errorf("%s: want at most %d fields of this sort", at, maxSteps))
+		default:
+			if own, _ := r.readStated(f, at, model); own != nil {
+				all = append(all, step{tokens, own.complete((*stated)(&all[0].weights))})
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b step) int { return cmp.Compare(a.above, b.above) })
+	return all
+}
+
+// tiersIn returns the entries of the field service_tiers. It returns none for the zero Field.
+func (r *reader) tiersIn(f strict.Field, path string) []strict.Field {
+	switch {
+	case f.Value == nil:
+	case f.Value.Kind != strict.Mapping:
+		r.fail(f.Errorf("%s.%s is %s, want a mapping such as {priority: {input: 5, output: 20}}", path, f.Name, describe(f.Value)))
+	case len(f.Value.Fields) > maxTiers:
+		r.fail(f.Errorf("%s.%s has %d entries, want at most %d", path, f.Name, len(f.Value.Fields), maxTiers))
+	default:
+		return f.Value.Fields
+	}
+	return nil
+}
+
+// readValue returns the value of f, a field of the mapping at path.
+func readValue[T any](r *reader, f strict.Field, path string, parse func(string) (T, error)) (v T) {
+	if f.Value.Kind != strict.Scalar {
+		r.fail(f.Errorf("%s.%s is %s, want one value", path, f.Name, f.Value.Is()))
+		return v
+	}
+	v, err := parse(f.Value.Text)
+	if err != nil {
+		r.fail(f.Value.Errorf("%s.%s is %q: %w", path, f.Name, strict.Clip(f.Value.Text), err))
+	}
+	return v
+}
