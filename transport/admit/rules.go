@@ -20,6 +20,7 @@ import (
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport/watch"
 )
 
 // Config configures Rules.
@@ -36,7 +37,7 @@ type Config struct {
 	// Logger logs conditions that cannot be decided. Default: no log.
 	Logger *slog.Logger
 
-	// FileLogger logs reloads of credential files, fetches of key sets, and warnings about callers. Default: Logger.
+	// FileLogger logs reloads of credential files and prices, fetches of key sets, and warnings about callers. Default: Logger.
 	FileLogger *slog.Logger
 }
 
@@ -77,10 +78,11 @@ type Version struct {
 
 	overrides atomic.Pointer[overrides] // a cache for currentOverrides
 	prices    atomic.Pointer[money.Prices]
+	priceFile *watch.Files // nil if the policy has no prices
 }
 
-// New returns Rules with c.Policy in force. It reads the files of credentials that the policy names, and Run keeps them current.
-// Errors wrap identity.ErrConfig.
+// New returns Rules with c.Policy in force. It reads the files of credentials and prices that the policy names, and Run keeps them
+// current. Errors about credentials wrap identity.ErrConfig.
 func New(c Config) (*Rules, error) {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.FileLogger = cmp.Or(c.FileLogger, c.Logger)
@@ -113,7 +115,7 @@ func (r *Rules) Attach(prepare func(*Version) (use func(), err error)) error {
 }
 
 // Prepare checks p, which may be nil for a policy without routes. It returns a function that puts p in force for all later
-// requests of all adapters. The error is that of the first adapter that cannot serve p, or wraps identity.ErrConfig.
+// requests of all adapters. The error is that of the first adapter that cannot serve p, or one that New returns.
 func (r *Rules) Prepare(p *policy.Policy) (use func(), err error) {
 	v, err := r.newVersion(cmp.Or(p, &policy.Policy{}))
 	if err != nil {
@@ -166,12 +168,17 @@ func (r *Rules) newVersion(p *policy.Policy) (*Version, error) {
 	return v, nil
 }
 
-// Run keeps the credentials of the policy in force current until ctx ends, and returns nil. Every adapter's Run calls it, and one
+// Run keeps the credentials and prices of the policy in force current until ctx ends, and returns nil. Every adapter's Run calls it, and one
 // of the calls does the work at a time.
 func (r *Rules) Run(ctx context.Context) error {
 	select {
 	case r.running <- struct{}{}:
-		r.Follow(ctx, func(ctx context.Context, v *Version) { _ = v.Callers.Run(ctx) }) // it logs its own errors
+		r.Follow(ctx, func(ctx context.Context, v *Version) {
+			var prices sync.WaitGroup
+			prices.Go(func() { v.watchPrices(ctx, r.config.FileLogger) })
+			_ = v.Callers.Run(ctx) // it logs its own errors
+			prices.Wait()
+		})
 		<-r.running
 	case <-ctx.Done():
 	}

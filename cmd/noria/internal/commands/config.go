@@ -48,8 +48,8 @@ func newConfigCheck(p *cli.Process) *cobra.Command {
 		Use:   "check FILE",
 		Short: "Check a configuration and report all mistakes",
 		Long: `Reads a configuration file, or a folder of them, as serve would, with its policy and the environment, and reports all
-mistakes with line and column. It also checks the files that the configuration names: API keys, tokens, certificates, and
-the rules of rls.config. Exit status 2 means that there are mistakes, and that serve would not start.
+mistakes with line and column. It also checks the files that the configuration names: API keys, prices, tokens, certificates,
+and the rules of rls.config. Exit status 2 means that there are mistakes, and that serve would not start.
 Probable mistakes are warnings: serve would start, and the status is 0, or 1 with --strict.
 
 A pipeline that lacks these files, or the variables with secrets, checks everything else with --skip-files.

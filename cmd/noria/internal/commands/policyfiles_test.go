@@ -44,6 +44,30 @@ func TestCheckReadsFiles(t *testing.T) {
 	check(keys + ": not a file")
 }
 
+// config check reads the file of prices, unless it is to skip files.
+func TestCheckReadsPrices(t *testing.T) {
+	path := written(t, `prices: {file: prices.yaml}
+limits: {a: {unit: usd, limit: quota 20 per day}}
+routes: {r: {kind: openai, upstreams: [http://127.0.0.1:1], limits: [a], llm: {reserve: strict}}}
+`)
+	prices := filepath.Join(filepath.Dir(path), "prices.yaml")
+	check := func(want string, flags ...string) {
+		t.Helper()
+		status, out, errs := once(t, nil, append([]string{"config", "check", path}, flags...)...)
+		if (status == cli.StatusFine) != (want == "") || !strings.Contains(errs, want) {
+			t.Errorf("config check ends with %d, %q, %q, want %q", status, out, errs, want)
+		}
+	}
+	check("add --skip-files")
+	check("", "--skip-files")
+	for text, want := range map[string]string{"m: {input: 1, output: 2}": "", "m: {input: 1, outpt: 2}": prices + ":1:15: unknown field m.outpt"} {
+		if err := os.WriteFile(prices, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		check(want)
+	}
+}
+
 // The policy on the page of the gateway works without changes, if there is a key file beside it and the upstream's key is set.
 func TestPagePolicy(t *testing.T) {
 	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(page(t, "docs/reference/gateway.md"), -1)

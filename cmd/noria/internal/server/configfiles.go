@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/gateway"
@@ -59,7 +60,7 @@ func withoutFiles(p *policy.Policy) *policy.Policy {
 	}
 	bare := *p
 	bare.Identities.Keys, bare.Identities.JWT, bare.Routes = nil, nil, nil
-	bare.Webhook = nil
+	bare.Prices, bare.Webhook = nil, nil
 	for _, r := range p.Routes {
 		route := *r
 		route.UpstreamKey, route.UpstreamTLS = nil, policy.UpstreamTLS{}
@@ -109,8 +110,8 @@ func CheckFile(path string, b []byte, env map[string]string) (settings.Contents,
 }
 
 // checkSettings returns the settings of a node with the configuration c, and a summary of c. The error lists
-// everything that is wrong with c. Of the files that c names, checkSettings reads only those of the policy's identities,
-// and none if skipFiles is set.
+// everything that is wrong with c. Of the files that c names, checkSettings reads only those of the policy's identities
+// and prices, and none if skipFiles is set.
 func checkSettings(c settings.ConfigText, env map[string]string, skipFiles bool) (s settings.Settings, in settings.Contents, err error) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	settings.Add(flags, &s)
@@ -139,6 +140,9 @@ func checkSettings(c settings.ConfigText, env map[string]string, skipFiles bool)
 	}
 	if in.Policy != nil && !skipFiles {
 		callers, err := identity.New(identity.Config{Identities: in.Policy.Identities}) // this reads the files of keys
+		if err == nil {
+			_, err = admit.New(admit.Config{Policy: &policy.Policy{Prices: in.Policy.Prices}}) // and this that of prices
+		}
 		if err != nil {
 			return s, settings.Contents{}, cli.Usagef("%s: %w", c.Path, err)
 		}
