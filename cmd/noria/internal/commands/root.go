@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/cmd/noria/internal/ctl"
 	"github.com/noriahq/noria/cmd/noria/internal/desk"
 	"github.com/noriahq/noria/cmd/noria/internal/fleet"
+	"github.com/noriahq/noria/cmd/noria/internal/prices"
 )
 
 // newRoot returns the root command, which uses p.
@@ -41,7 +42,7 @@ Every flag has an environment variable, which is shown after it. The command lin
 		newServe(p), newRatelimit(p), fleet.NewFleet(p),
 		ctl.NewCheck(p), ctl.NewStatus(p), ctl.NewHealth(p), ctl.NewRing(p), ctl.NewMembers(p), ctl.NewState(p), ctl.NewKeys(p), ctl.NewTop(p), ctl.NewEvents(p),
 		desk.NewUsage(p), desk.NewLimits(p), desk.NewAPIKeys(p),
-		benchcmd.New(p), chaoscmd.New(p), newJudge(p), newConfig(p), newVersion(p),
+		benchcmd.New(p), chaoscmd.New(p), newJudge(p), prices.New(p), newConfig(p), newVersion(p),
 	)
 	refuseUnknownHelp(root)
 	return root

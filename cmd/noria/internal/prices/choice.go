@@ -1,0 +1,127 @@
+package prices
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+)
+
+// A choice has the flags of the command import.
+type choice struct {
+	providers, models []string // empty for all
+	autoTier          string
+}
+
+// A chosen is a model that the flags select.
+type chosen struct {
+	name, listed string // in the result, and in LiteLLM's list
+	rank         int    // index of its provider in the flag
+	entry        entry
+}
+
+// isFrom reports whether a model of LiteLLM's provider belongs to the named one. LiteLLM divides some providers, as in
+// vertex_ai-anthropic_models and bedrock_converse.
+func isFrom(provider, named string) bool {
+	return provider == named || strings.HasPrefix(provider, named+"-") || provider == named+"_converse" || provider == named+"_chat"
+}
+
+// matches reports whether a model's name equals the pattern, which may end in *.
+func matches(name, pattern string) bool {
+	prefix, isOpen := strings.CutSuffix(strings.ToLower(pattern), "*")
+	return strings.EqualFold(name, pattern) || isOpen && strings.HasPrefix(strings.ToLower(name), prefix)
+}
+
+// choose returns the selected models in the order of their names. Of those with one name, the one that counts comes first.
+func (c *choice) choose(all map[string]entry) ([]chosen, error) {
+	var found []chosen
+	providers := map[string]bool{}
+	for listed, e := range all {
+		m, provider := chosen{name: listed, listed: listed, entry: e}, e.provider()
+		providers[provider] = true
+		if len(c.providers) > 0 {
+			m.rank = slices.IndexFunc(c.providers, func(named string) bool { return isFrom(provider, named) })
+			if prefix, rest, has := strings.Cut(listed, "/"); has && isFrom(provider, prefix) {
+				m.name = rest
+			}
+		}
+		if m.rank >= 0 && (len(c.models) == 0 || slices.ContainsFunc(c.models, m.matches)) {
+			found = append(found, m)
+		}
+	}
+	known := slices.Sorted(maps.Keys(providers))
+	for _, named := range c.providers {
+		if !slices.ContainsFunc(known, func(provider string) bool { return isFrom(provider, named) }) {
+			return nil, cli.Usagef("--provider: the list has no provider %q%s", named, cli.DidYouMean(named, known, "%s"))
+		}
+	}
+	for _, pattern := range c.models {
+		if !slices.ContainsFunc(found, func(m chosen) bool { return m.matches(pattern) }) {
+			return nil, cli.Usagef("--model: the list has no model %q, or none of the providers in --provider has it", pattern)
+		}
+	}
+	slices.SortFunc(found, func(a, b chosen) int {
+		return cmp.Or(cmp.Compare(strings.ToLower(a.name), strings.ToLower(b.name)), cmp.Compare(a.rank, b.rank),
+			cmp.Compare(len(b.listed), len(a.listed)), cmp.Compare(a.listed, b.listed))
+	})
+	return found, nil
+}
+
+// matches reports whether one of m's names equals the pattern, which may end in *.
+func (m chosen) matches(pattern string) bool {
+	return matches(m.name, pattern) || matches(m.listed, pattern)
+}
+
+// convert writes the selected models to out, and what it skips to report.
+func (c *choice) convert(all map[string]entry, out, report io.Writer) error {
+	found, err := c.choose(all)
+	if err != nil {
+		return err
+	}
+	var file strings.Builder
+	var last chosen
+	unread, imported, hasAuto := map[string][]string{}, 0, false
+	for _, m := range found {
+		converted, err := convertEntry(m.entry)
+		text := ""
+		if err == nil {
+			text, err = converted.checkedText(m.name, c.autoTier)
+		}
+		if err == nil && strings.EqualFold(m.name, last.name) {
+			err = fmt.Errorf("%s has the same name", cli.Printable(last.listed))
+		}
+		if err != nil {
+			fmt.Fprintf(report, "skipped model %s: %v\n", cli.Printable(m.listed), err)
+			continue
+		}
+		file.WriteString(text)
+		last, imported, hasAuto = m, imported+1, hasAuto || converted.tiers[c.autoTier] != nil
+		for _, field := range converted.unread {
+			unread[field] = append(unread[field], m.name)
+		}
+	}
+	for _, field := range slices.Sorted(maps.Keys(unread)) {
+		fmt.Fprintf(report, "skipped field %s of %s, such as %s\n", cli.Printable(field), cli.Plural(len(unread[field]), "model"), unread[field][0])
+	}
+	switch {
+	case imported == 0:
+		return cli.Usagef("no model could be imported")
+	case c.autoTier != "" && !hasAuto:
+		return cli.Usagef("--auto-tier: no model has the service tier %q", c.autoTier)
+	case file.Len() > money.MaxFile-len(heading):
+		return cli.Usagef("the result has more than %d MiB: want fewer models, by --provider or --model", money.MaxFile>>20)
+	}
+	if _, err := io.WriteString(out, heading+file.String()); err != nil {
+		return err
+	}
+	fmt.Fprintf(report, "imported %s, skipped %d\n", cli.Plural(imported, "model"), len(found)-imported)
+	return nil
+}
+
+// heading is the first line of the result.
+const heading = "# Dollars for a million tokens, and for one second, image or search.\n"

@@ -1,0 +1,129 @@
+// Package prices has the command prices, which converts LiteLLM's list of prices to a file that package money reads.
+package prices
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/noriahq/noria/bucket/policy/textfile"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+)
+
+// maxList is the maximum size of LiteLLM's list, in bytes: ten times that of version 1.115.
+const maxList = 64 << 20
+
+// New returns the command prices.
+func New(p *cli.Process) *cobra.Command {
+	cmd := p.Group(&cobra.Command{
+		Use:     "prices",
+		Short:   "Make a file with the prices of models",
+		Example: "  noria prices import model_prices_and_context_window.json --provider openai,anthropic > prices.yaml",
+	})
+	cmd.AddCommand(newImport(p))
+	return cmd
+}
+
+// newImport returns the command prices import.
+func newImport(p *cli.Process) *cobra.Command {
+	var c choice
+	cmd := &cobra.Command{
+		Use:   "import FILE",
+		Short: "Convert LiteLLM's list of prices",
+		Long: `Reads LiteLLM's model_prices_and_context_window.json, and prints a file for prices.file in a policy. It lists the models
+and the fields that it skipped on standard error. It downloads nothing. Compare the result with your provider's prices.
+
+With --provider, a name loses LiteLLM's prefix for the provider, as in gemini/gemini-2.5-pro, because the provider's own API
+has none. If two providers have a name, the first one counts.`,
+		Example: `  noria prices import model_prices_and_context_window.json --provider openai,anthropic > prices.yaml
+  noria prices import model_prices_and_context_window.json --model "gpt-5*" --auto-tier priority`,
+		Args: cli.Exactly("FILE"),
+		RunE: func(_ *cobra.Command, args []string) error {
+			all, err := readList(args[0])
+			if err != nil {
+				return cli.Usagef("%w", err)
+			}
+			return c.convert(all, p.Stdout, p.Stderr)
+		},
+	}
+	own := cli.Section{Flags: cmd.Flags(), Name: "import"}
+	own.Add("provider", "provider", "`PROVIDERS` to import, as litellm_provider names them (default: all)", cli.ListOf(&c.providers, "", "names", cli.Text))
+	own.Add("model", "model", "`MODELS` to import; * at the end stands for any text (default: all)", cli.ListOf(&c.models, "", "names", cli.Text))
+	own.Add("auto-tier", "auto_tier", "service `TIER` that your account gives to calls that name none, such as priority", cli.Of(&c.autoTier, "tier", "", cli.Text))
+	return cmd
+}
+
+// An entry is one model in LiteLLM's list. Its numbers are of the type json.Number.
+type entry map[string]any
+
+// text returns the value of a field, or "" if that is no text.
+func (e entry) text(field string) string {
+	s, _ := e[field].(string)
+	return s
+}
+
+// provider returns the name of e's provider, or "" if e is no model.
+func (e entry) provider() string {
+	if name := e.text("litellm_provider"); !strings.Contains(name, " ") { // the entry sample_spec has a sentence
+		return name
+	}
+	return ""
+}
+
+// readList returns the models in the file at path, by name. An alias has the entry of its model.
+func readList(path string) (map[string]entry, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, maxList+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(text) > maxList {
+		return nil, fmt.Errorf("%s has more than %d MiB", path, maxList>>20)
+	}
+	all, err := parseList(string(textfile.UTF8(text)))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w; want LiteLLM's model_prices_and_context_window.json", path, err)
+	}
+	return all, nil
+}
+
+// parseList parses the text of LiteLLM's list.
+func parseList(text string) (map[string]entry, error) {
+	var root any
+	d := json.NewDecoder(strings.NewReader(text))
+	d.UseNumber()
+	if err := d.Decode(&root); err != nil {
+		at := len(text)
+		if syntax, is := errors.AsType[*json.SyntaxError](err); is {
+			at = min(at, int(syntax.Offset))
+		}
+		return nil, fmt.Errorf("line %d is not valid JSON: %w", 1+strings.Count(text[:at], "\n"), err)
+	}
+	if d.More() {
+		return nil, errors.New("text follows the list")
+	}
+	listed, _ := root.(map[string]any)
+	all := map[string]entry{}
+	for name, v := range listed {
+		e, _ := v.(map[string]any)
+		if target := entry(e).text("alias_of"); target != "" && entry(e).provider() == "" {
+			e, _ = listed[target].(map[string]any)
+		}
+		if entry(e).provider() != "" {
+			all[name] = e
+		}
+	}
+	if len(all) == 0 {
+		return nil, errors.New("no entry has litellm_provider")
+	}
+	return all, nil
+}

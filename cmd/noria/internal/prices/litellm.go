@@ -1,0 +1,204 @@
+package prices
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/noriahq/noria/bucket/usage"
+)
+
+var (
+	// fieldEnd matches the end of a field's name, after that of a price. Its groups are the thousands of tokens above which the price
+	// applies, and the service tier.
+	fieldEnd = regexp.MustCompile(`^(?:_above_([1-9][0-9]{0,4})k_tokens)?(?:_([a-z]+))?$`)
+
+	// aboutMoney matches the names of fields that affect what a call costs.
+	aboutMoney = regexp.MustCompile(`cost|pricing|multiplier|provider_specific_entry`)
+)
+
+// A conversion reads one of LiteLLM's entries.
+type conversion struct {
+	entry   entry
+	sources map[usage.Kind]string // names of the fields with the plain prices of tokens
+	read    map[string]bool       // names of the fields that were used
+	err     error                 // the first bad price
+}
+
+// convertEntry returns the prices in e, or the reason why it has none that can be used.
+func convertEntry(e entry) (*model, error) {
+	c := &conversion{entry: e, read: map[string]bool{}}
+	m := &model{tiers: map[string]ladder{"": {0: {}}}}
+	c.readRanges(m)
+	c.sources = sourcesOf(e)
+	c.readTokens(m)
+	own := m.tiers[""][0]
+	isPriced := own[usage.Input]+own[usage.Output] > 0
+	c.readPieces(own, isPriced)
+	if err := completeOwn(own, e.text("mode"), isPriced); c.err != nil || err != nil {
+		return nil, cmp.Or(c.err, err)
+	}
+	if n, is := e["max_output_tokens"].(json.Number); is {
+		most, _ := n.Float64()
+		m.maxOutput = int64(min(max(most, 0), 1e8))
+	}
+	for _, name := range slices.Sorted(maps.Keys(e)) {
+		if aboutMoney.MatchString(name) && !c.read[name] && !isZero(e[name]) {
+			m.unread = append(m.unread, name)
+		}
+	}
+	m.fill()
+	return m, nil
+}
+
+// isZero reports whether v is the number 0.
+func isZero(v any) bool {
+	n, _ := v.(json.Number)
+	f, err := n.Float64()
+	return err == nil && f == 0
+}
+
+// completeOwn adds the prices of input and output where a model of that mode has no such tokens. It returns an error if they are
+// missing otherwise. LiteLLM also has zeros for unknown prices, so only moderation can be free.
+func completeOwn(own prices, mode string, hasTokenPrices bool) error {
+	_, hasInput := own[usage.Input]
+	_, hasOutput := own[usage.Output]
+	switch {
+	case hasTokenPrices && hasInput && (hasOutput || mode == "embedding" || mode == "rerank"):
+	case hasTokenPrices:
+		return errors.New("it has a price for only one of input and output")
+	case own[usage.Seconds]+own[usage.Images] > 0, mode == "moderation" && hasInput:
+	case hasInput:
+		return errors.New("its tokens cost 0, which may mean unknown")
+	default:
+		return errors.New("it has no price for tokens, seconds or images")
+	}
+	for _, k := range []usage.Kind{usage.Input, usage.Output} {
+		if _, has := own[k]; !has {
+			own[k] = 0
+		}
+	}
+	return nil
+}
+
+// makesImages reports whether the answers of e's model are images.
+func (e entry) makesImages() bool { return strings.HasPrefix(e.text("mode"), "image_") }
+
+// sourcesOf returns the fields of e that have the plain price of each kind of token. The gateway does not tell tokens of images from
+// others, so a model that makes images gets their prices for all tokens.
+func sourcesOf(e entry) map[usage.Kind]string {
+	candidates := map[usage.Kind][]string{
+		usage.Input:          {"input_cost_per_token"},
+		usage.Cached:         {"cache_read_input_token_cost", "input_cost_per_token_cache_hit"},
+		usage.CacheWrite:     {"cache_creation_input_token_cost"},
+		usage.CacheWriteLong: {"cache_creation_input_token_cost_above_1hr", "cache_creation_input_token_cost_above_12hr"},
+		usage.InputAudio:     {"input_cost_per_audio_token"},
+		usage.Output:         {"output_cost_per_token"},
+		usage.Reasoning:      {"output_cost_per_reasoning_token"},
+		usage.OutputAudio:    {"output_cost_per_audio_token"},
+	}
+	if e.makesImages() {
+		candidates[usage.Input] = slices.Insert(candidates[usage.Input], 0, "input_cost_per_image_token")
+		candidates[usage.Output] = slices.Insert(candidates[usage.Output], 0, "output_cost_per_image_token")
+	}
+	sources := map[usage.Kind]string{}
+	for k, names := range candidates {
+		sources[k] = names[max(0, slices.IndexFunc(names, func(name string) bool { return e[name] != nil }))]
+	}
+	return sources
+}
+
+// readTokens reads the prices of tokens, for all steps and service tiers.
+func (c *conversion) readTokens(m *model) {
+	for _, name := range slices.Sorted(maps.Keys(c.entry)) {
+		for k, source := range c.sources {
+			end, has := strings.CutPrefix(name, source)
+			if !has || c.entry[name] == nil {
+				continue
+			}
+			if parts := fieldEnd.FindStringSubmatch(end); parts != nil {
+				thousands, _ := strconv.ParseInt(parts[1], 10, 64) // 0 for the plain price
+				c.setToken(m.pricesAt(strings.Replace(parts[2], "batches", "batch", 1), thousands*1000), k, name, c.entry[name])
+			}
+		}
+	}
+}
+
+// setToken sets the price of a kind of token to v, the value of the named field. A 0 is kept only for input, output and cache reads:
+// for other kinds, LiteLLM writes it where the provider adds nothing to the price of input or output.
+func (c *conversion) setToken(to prices, k usage.Kind, name string, v any) {
+	if n := c.price(name, v); n > 0 || k == usage.Input || k == usage.Output || k == usage.Cached {
+		to[k] = n
+	}
+}
+
+// readRanges reads the field tiered_pricing, in which each entry has a range of prompts with their prices.
+func (c *conversion) readRanges(m *model) {
+	const field = "tiered_pricing"
+	ranges, _ := c.entry[field].([]any)
+	for _, v := range ranges {
+		e, _ := v.(map[string]any)
+		bounds, _ := e["range"].([]any)
+		if len(bounds) == 0 {
+			continue
+		}
+		n, _ := bounds[0].(json.Number)
+		from, err := n.Float64()
+		if err != nil {
+			c.err = cmp.Or(c.err, errors.New("a range in "+field+" begins with no number"))
+		}
+		for k, source := range sourcesOf(e) {
+			if e[source] != nil {
+				c.setToken(m.pricesAt("", int64(min(max(from, 0), 1e9))), k, field, e[source])
+			}
+		}
+	}
+}
+
+// readPieces reads the prices of searches, images and seconds. If tokens have prices, those of images and seconds are another way to
+// state them, and must not be charged too.
+func (c *conversion) readPieces(own prices, hasTokenPrices bool) {
+	raise := func(k usage.Kind, names ...string) {
+		for _, name := range names {
+			if v := c.entry[name]; v != nil {
+				own[k] = max(own[k], c.price(name, v))
+			}
+		}
+	}
+	const searches = "search_context_cost_per_query"
+	bySize, _ := c.entry[searches].(map[string]any)
+	for _, v := range bySize {
+		own[usage.Searches] = max(own[usage.Searches], c.price(searches, v))
+	}
+	switch mode := c.entry.text("mode"); {
+	case c.entry.makesImages() && c.entry["output_cost_per_image_token"] != nil && hasTokenPrices:
+		own[usage.Images] = 0
+	case c.entry.makesImages():
+		raise(usage.Images, "output_cost_per_image", "input_cost_per_image")
+	case !hasTokenPrices && (mode == "audio_transcription" || mode == "video_generation"):
+		raise(usage.Seconds, "input_cost_per_second", "output_cost_per_second", "output_cost_per_video_per_second")
+	}
+}
+
+// price returns v, the dollars in the named field, in units of 10^-12 dollars. It rounds to the nearest unit, because the list has
+// numbers such as 2.9999999999999997e-06, but never down to 0.
+func (c *conversion) price(name string, v any) int64 {
+	c.read[name] = true
+	n, _ := v.(json.Number)
+	dollars, err := n.Float64()
+	if err != nil || dollars < 0 || dollars > 1e6 {
+		c.err = cmp.Or(c.err, fmt.Errorf("%q is no price", name))
+		return 0
+	}
+	if dollars == 0 {
+		return 0
+	}
+	return max(int64(math.Round(dollars*1e12)), 1)
+}

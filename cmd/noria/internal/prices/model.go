@@ -1,0 +1,154 @@
+package prices
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+)
+
+// prices are in 10^-12 dollars for one token or piece.
+type prices map[usage.Kind]int64
+
+// A ladder has prices by the number of tokens above which they apply. Those at 0 are for short prompts.
+type ladder map[int64]prices
+
+// A model is one entry of the result.
+type model struct {
+	tiers     map[string]ladder // by service tier; "" for the standard one
+	maxOutput int64             // 0 if it is unknown
+	unread    []string          // LiteLLM's fields about money that the entry leaves out
+}
+
+// pricesAt returns the prices of a step in a service tier, and creates them if they are missing.
+func (m *model) pricesAt(tier string, above int64) prices {
+	if m.tiers[tier] == nil {
+		m.tiers[tier] = ladder{0: {}}
+	}
+	if m.tiers[tier][above] == nil {
+		m.tiers[tier][above] = prices{}
+	}
+	return m.tiers[tier][above]
+}
+
+// fill gives each step of each tier all prices of tokens that the model has. A step of the standard tier follows the step before it.
+// A step of another tier follows the standard tier's step for the same prompts.
+func (m *model) fill() {
+	standard := m.tiers[""]
+	bounds := slices.Sorted(maps.Keys(standard))
+	for i := 1; i < len(bounds); i++ {
+		standard[bounds[i]].fillFrom(standard[bounds[i-1]])
+	}
+	for _, tier := range m.tiers {
+		for above, p := range tier {
+			i, isThere := slices.BinarySearch(bounds, above)
+			if !isThere {
+				i--
+			}
+			p.fillFrom(standard[bounds[i]])
+		}
+	}
+}
+
+// fillFrom adds the prices of tokens that only other has. A price that equals that of input or output in other does so in p too.
+// Any other price rises as that of input or output does, and never falls.
+func (p prices) fillFrom(other prices) {
+	for k := range usage.Seconds {
+		_, isStated := p[k]
+		price, has := other[k]
+		if isStated || !has {
+			continue
+		}
+		general := k / usage.Output * usage.Output // Input or Output, which come before their other kinds
+		switch was, is := other[general], p[general]; {
+		case k != general && price == was:
+			p[k] = is
+		case is > was && was > 0:
+			p[k] = int64(min(math.Round(float64(price)*float64(is)/float64(was)), 1e18))
+		default:
+			p[k] = price
+		}
+	}
+}
+
+// plainName matches the names that YAML reads as text without quotes.
+var plainName = regexp.MustCompile(`^[A-Za-z][\w./@]*-[\w./@-]*$`)
+
+// checkedText returns m's entry in a file of prices, or an error if package money would refuse that or read it as a pattern.
+func (m *model) checkedText(name, autoTier string) (string, error) {
+	if strings.Contains(name, "*") || strings.EqualFold(name, "default") {
+		return "", errors.New("its name would stand for other models")
+	}
+	if !plainName.MatchString(name) {
+		name = strconv.Quote(name)
+	}
+	text := m.text(name, autoTier)
+	if _, err := money.ParsePrices("its entry", []byte(text)); err != nil {
+		first, _, _ := strings.Cut(err.Error(), "\n")
+		return "", errors.New(cli.Printable(first))
+	}
+	return text, nil
+}
+
+// text returns m's entry: one line if it has no steps and no tiers.
+func (m *model) text(name, autoTier string) string {
+	own := m.tiers[""][0].fields()
+	if m.maxOutput > 0 {
+		own = append(own, fmt.Sprint("max_output: ", m.maxOutput))
+	}
+	if len(m.tiers) == 1 && len(m.tiers[""]) == 1 {
+		return name + ": " + braces(own) + "\n"
+	}
+	lines := slices.Concat([]string{name + ":"}, own, m.tiers[""].steps())
+	for _, tier := range slices.Sorted(maps.Keys(m.tiers)) {
+		if tier == "" {
+			continue
+		}
+		fields := append(m.tiers[tier][0].fields(), m.tiers[tier].steps()...)
+		if tier == autoTier {
+			fields = slices.Insert(fields, 0, "auto: true")
+		}
+		if !slices.Contains(lines, "service_tiers:") {
+			lines = append(lines, "service_tiers:")
+		}
+		lines = append(lines, "  "+tier+": "+braces(fields))
+	}
+	return strings.Join(lines, "\n  ") + "\n"
+}
+
+// steps returns the fields for l's long prompts.
+func (l ladder) steps() (fields []string) {
+	for _, above := range slices.Sorted(maps.Keys(l))[1:] {
+		tokens := strconv.FormatInt(above, 10)
+		if thousands, isRound := strings.CutSuffix(tokens, "000"); isRound {
+			tokens = thousands + "k"
+		}
+		fields = append(fields, "above_"+tokens+": "+braces(l[above].fields()))
+	}
+	return fields
+}
+
+// fields returns a field for each price in p.
+func (p prices) fields() (fields []string) {
+	for _, k := range slices.Sorted(maps.Keys(p)) {
+		places := 6 // for a million tokens
+		if k >= usage.Seconds {
+			places = 12
+		}
+		digits := fmt.Sprintf("%0*d", places+1, p[k])
+		point := len(digits) - places
+		fields = append(fields, k.String()+": "+strings.TrimSuffix(digits[:point]+"."+strings.TrimRight(digits[point:], "0"), "."))
+	}
+	return fields
+}
+
+// braces returns the fields as a mapping on one line.
+func braces(fields []string) string { return "{" + strings.Join(fields, ", ") + "}" }
