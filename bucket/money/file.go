@@ -92,6 +92,8 @@ func checkName(s string) error {
 		return fmt.Errorf("want 1 to %d bytes without invisible characters", maxName)
 	case strings.ContainsAny(s, "\u201c\u201d\u2018\u2019\u2010\u2011\u2013\u2014\u2212"):
 		return errors.New("want it without the quotes and dashes of a word processor")
+	case s == "*":
+		return errors.New("want default, which stands for all other models")
 	case strings.Contains(strings.TrimSuffix(s, "*"), "*"):
 		return errors.New("want * at the end only")
 	}

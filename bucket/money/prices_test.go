@@ -172,6 +172,7 @@ func mistakes() map[string]string {
 		m + "cashed: 1}":                  "1:26: unknown field m.cashed, did you mean cached?",
 		m + "max_output: 16k}":            "want a whole number",
 		m + "}\nM: {input: 1, output: 2}": "2:1: M is in line 1 too",
+		"'*': {}":                         "want default",
 		"a*b: {input: 1, output: 2}":      "want * at the end only",
 		"gpt\u20134: {}":                  "word processor",
 		m + "service_tiers: 5}":           "want a mapping such as",

@@ -85,7 +85,8 @@ func (c *choice) convert(all map[string]entry, out, report io.Writer) error {
 	}
 	var file strings.Builder
 	var last chosen
-	unread, imported, hasAuto := map[string][]string{}, 0, false
+	var lastText string
+	unread, imported, skipped, hasAuto := map[string][]string{}, 0, 0, false
 	for _, m := range found {
 		converted, err := convertEntry(m.entry)
 		text := ""
@@ -93,14 +94,18 @@ func (c *choice) convert(all map[string]entry, out, report io.Writer) error {
 			text, err = converted.checkedText(m.name, c.autoTier)
 		}
 		if err == nil && strings.EqualFold(m.name, last.name) {
-			err = fmt.Errorf("%s has the same name", cli.Printable(last.listed))
+			if text == lastText {
+				continue
+			}
+			err = fmt.Errorf("%s has the same name and other prices", cli.Printable(last.listed))
 		}
 		if err != nil {
 			fmt.Fprintf(report, "skipped model %s: %v\n", cli.Printable(m.listed), err)
+			skipped++
 			continue
 		}
 		file.WriteString(text)
-		last, imported, hasAuto = m, imported+1, hasAuto || converted.tiers[c.autoTier] != nil
+		last, lastText, imported, hasAuto = m, text, imported+1, hasAuto || converted.tiers[c.autoTier] != nil
 		for _, field := range converted.unread {
 			unread[field] = append(unread[field], m.name)
 		}
@@ -119,7 +124,7 @@ func (c *choice) convert(all map[string]entry, out, report io.Writer) error {
 	if _, err := io.WriteString(out, heading+file.String()); err != nil {
 		return err
 	}
-	fmt.Fprintf(report, "imported %s, skipped %d\n", cli.Plural(imported, "model"), len(found)-imported)
+	fmt.Fprintf(report, "imported %s, skipped %d\n", cli.Plural(imported, "model"), skipped)
 	return nil
 }
 

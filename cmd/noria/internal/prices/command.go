@@ -52,8 +52,8 @@ has none. If two providers have a name, the first one counts.`,
 		},
 	}
 	own := cli.Section{Flags: cmd.Flags(), Name: "import"}
-	own.Add("provider", "provider", "`PROVIDERS` to import, as litellm_provider names them (default: all)", cli.ListOf(&c.providers, "", "names", cli.Text))
-	own.Add("model", "model", "`MODELS` to import; * at the end stands for any text (default: all)", cli.ListOf(&c.models, "", "names", cli.Text))
+	own.Add("provider", "provider", "`PROVIDERS` to import, as litellm_provider names them (default: all)", &cli.List{To: &c.providers, Parse: cli.Text, Kind: "names"})
+	own.Add("model", "model", "`MODELS` to import; * at the end stands for any text (default: all)", &cli.List{To: &c.models, Parse: cli.Text, Kind: "names"})
 	own.Add("auto-tier", "auto_tier", "service `TIER` that your account gives to calls that name none, such as priority", cli.Of(&c.autoTier, "tier", "", cli.Text))
 	return cmd
 }

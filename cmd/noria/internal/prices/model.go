@@ -59,7 +59,7 @@ func (m *model) fill() {
 }
 
 // fillFrom adds the prices of tokens that only other has. A price that equals that of input or output in other does so in p too.
-// Any other price rises as that of input or output does, and never falls.
+// Any other price rises as that of input or output does, and never falls. Long cache writes keep their ratio to short ones.
 func (p prices) fillFrom(other prices) {
 	for k := range usage.Seconds {
 		_, isStated := p[k]
@@ -68,10 +68,13 @@ func (p prices) fillFrom(other prices) {
 			continue
 		}
 		general := k / usage.Output * usage.Output // Input or Output, which come before their other kinds
+		if k == usage.CacheWriteLong && other[usage.CacheWrite] > 0 {
+			general = usage.CacheWrite
+		}
 		switch was, is := other[general], p[general]; {
 		case k != general && price == was:
 			p[k] = is
-		case is > was && was > 0:
+		case was > 0 && (is > was || general == usage.CacheWrite):
 			p[k] = int64(min(math.Round(float64(price)*float64(is)/float64(was)), 1e18))
 		default:
 			p[k] = price

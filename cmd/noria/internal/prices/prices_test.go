@@ -1,0 +1,95 @@
+package prices
+
+import (
+	"flag"
+	"io"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/bucket/money"
+)
+
+var update = flag.Bool("update", false, "rewrite the results in testdata")
+
+// list returns the models in testdata/list.json, which has invented prices in the forms of LiteLLM's list.
+func list(t *testing.T) map[string]entry {
+	t.Helper()
+	all, err := readList("testdata/list.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+// Each form of price is converted or listed as skipped, and the result is a valid file.
+func TestConvert(t *testing.T) {
+	for golden, c := range map[string]choice{
+		"testdata/all.txt":    {},
+		"testdata/chosen.txt": {providers: []string{"cloud", "acme"}, models: []string{"Chat-*", "acme/own"}, autoTier: "priority"},
+	} {
+		var out, report strings.Builder
+		if err := c.convert(list(t), &out, &report); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := money.ParsePrices(golden, []byte(out.String())); err != nil {
+			t.Error(err)
+		}
+		got := out.String() + "\n" + report.String()
+		if *update {
+			if err := os.WriteFile(golden, []byte(got), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		want, err := os.ReadFile(golden)
+		if diff := cmp.Diff(string(want), got); err != nil || diff != "" {
+			t.Errorf("%s: %v (-want +got, -update rewrites it):\n%s", golden, err, diff)
+		}
+	}
+}
+
+// A flag that selects nothing is an error, and nothing is printed that could replace a good file.
+func TestBadChoices(t *testing.T) {
+	for want, c := range map[string]choice{
+		"did you mean acme?":         {providers: []string{"acne"}},
+		`no model "chat"`:            {models: []string{"chat-1", "chat"}},
+		"no model could be imported": {models: []string{"unknown"}},
+		`the service tier "fastest"`: {autoTier: "fastest"},
+	} {
+		var out strings.Builder
+		if err := c.convert(list(t), &out, io.Discard); err == nil || !strings.Contains(err.Error(), want) || out.Len() > 0 {
+			t.Errorf("%+v gives %v and %d bytes, want %q", c, err, out.Len(), want)
+		}
+	}
+}
+
+func TestBadLists(t *testing.T) {
+	for text, want := range map[string]string{
+		"": "line 1 is not valid JSON", "{\n\"a\": 1,\n}": "line 3 is not valid JSON", "{} {}": "text follows", "[1]": "no entry has", `{"a": {}}`: "no entry has",
+	} {
+		if _, err := parseList(text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q gives %v, want %q", text, err, want)
+		}
+	}
+}
+
+// Whatever the list has, a result is a valid file of prices.
+func FuzzConvert(f *testing.F) {
+	text, err := os.ReadFile("testdata/list.json")
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(string(text))
+	f.Add(`{"a": {"litellm_provider": "p", "input_cost_per_token": 1e-6, "output_cost_per_token": 1, "tiered_pricing": [{"range": [5], "output_cost_per_token": 0}]}}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		var out strings.Builder
+		if all, err := parseList(text); err != nil || new(choice).convert(all, &out, io.Discard) != nil {
+			return
+		}
+		if _, err := money.ParsePrices("result", []byte(out.String())); err != nil {
+			t.Errorf("%v in\n%s", err, &out)
+		}
+	})
+}
