@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -108,8 +107,8 @@ func (p *Price) Weights(prompt int64, serviceTier string) usage.Weights {
 const promptMargin = 2
 
 // Dearest is Weights for a reservation. prompt is an estimate, and serviceTier is the tier that the request names, or "". The result
-// has the highest price of each kind that such a call can get, if its prompt is at most twice as long. A request does not show how
-// its tokens will be split, so Input has the highest price of all kinds of input, and Output that of all kinds of output.
+// has the highest price of each kind that such a call can get, if its prompt is at most twice as long. The caller decides
+// which kinds the call's tokens may be counted as.
 func (p *Price) Dearest(prompt int64, serviceTier string) (w usage.Weights) {
 	prompt = min(prompt, math.MaxInt64/promptMargin) * promptMargin
 	p.standard.raiseUpTo(&w, prompt) // providers fall back to it from any tier
@@ -118,7 +117,6 @@ func (p *Price) Dearest(prompt int64, serviceTier string) (w usage.Weights) {
 			tier.steps.raiseUpTo(&w, prompt)
 		}
 	}
-	w[usage.Input], w[usage.Output] = slices.Max(w[usage.Input:usage.Output]), slices.Max(w[usage.Output:usage.Seconds])
 	return w
 }
 

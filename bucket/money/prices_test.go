@@ -83,7 +83,7 @@ func TestDearest(t *testing.T) {
 	for _, c := range []struct {
 		file, tier    string
 		prompt        int64
-		input, output float64 // for a million tokens
+		write, output float64 // for a million tokens
 	}{
 		{tiered, "", 100_000, 3.75, 15},
 		{tiered, "auto", 100_001, 7.5, 22.5},
@@ -93,10 +93,10 @@ func TestDearest(t *testing.T) {
 		{tiered, "unheard", 0, 6.25, 25},
 		{auto, "", 0, 6.25, 25},
 		{auto, "default", 0, 3.75, 15},
-		{"m: {input: 1, output: 2, reasoning: 3}", "", 0, 1, 3},
+		{"m: {input: 1, output: 2, reasoning: 3}", "", 0, 1, 2},
 	} {
-		if w := priceIn(t, c.file).Dearest(c.prompt, c.tier); w[usage.Input] != int64(c.input*1e6) || w[usage.Output] != int64(c.output*1e6) {
-			t.Errorf("%d tokens in the tier %q reserve at %v, want %v and %v", c.prompt, c.tier, w, c.input, c.output)
+		if w := priceIn(t, c.file).Dearest(c.prompt, c.tier); w[usage.CacheWrite] != int64(c.write*1e6) || w[usage.Output] != int64(c.output*1e6) {
+			t.Errorf("%d tokens in the tier %q reserve at %v, want %v and %v", c.prompt, c.tier, w, c.write, c.output)
 		}
 	}
 }
@@ -226,12 +226,8 @@ func FuzzParsePrices(f *testing.F) {
 		most := p.Dearest(n, tier)
 		for _, w := range []usage.Weights{p.Weights(n/2, tier), p.Weights(n, tier), p.Weights(2*n, tier), p.Weights(2*n, "")} {
 			for k := range usage.Kinds {
-				reservedAs := k
-				if k < usage.Seconds {
-					reservedAs = k / usage.Output * usage.Output
-				}
-				if w[k] < 0 || w[k] > most[reservedAs] {
-					t.Errorf("%s costs %d, and is reserved at %d", k, w[k], most[reservedAs])
+				if w[k] < 0 || w[k] > most[k] {
+					t.Errorf("%s costs %d, and is reserved at %d", k, w[k], most[k])
 				}
 			}
 		}
