@@ -135,6 +135,7 @@ func (x *exchange) countUsage(r *llm.Result) {
 	for i := range r.Parts {
 		p := &r.Parts[i]
 		name, _ := x.makerOf(r, p)
+		x.warnOfPriceGap(name, &p.Counts, r)
 		byKind := &p.Counts
 		if r.Basis == llm.Pending && x.site.countsTokens {
 			byKind = &usage.Counts{}

@@ -74,6 +74,18 @@ func (x *exchange) moneyCost(models uint32, r *llm.Result) int64 {
 	return total.Cost()
 }
 
+// warnOfPriceGap logs a warning if the price of a model lacks something that c, a part of r, needed.
+func (x *exchange) warnOfPriceGap(model string, c *usage.Counts, r *llm.Result) {
+	if !x.site.countsMoney || r.Basis == llm.Pending {
+		return
+	}
+	if price, _ := x.prices.Of(model); price != nil {
+		if gap := price.NewGap(c, x.call.ServiceTier, r.ServiceTier); gap != "" {
+			x.rules.logger.Warn("prices are incomplete", "model", clipText(model), "service_tier", clipText(r.ServiceTier), "what", gap)
+		}
+	}
+}
+
 // dueMoney returns the price of d's usage, and that of the estimate which it replaces.
 func (x *exchange) dueMoney(d *objects.Due, serviceTier string) (cost, paid int64) {
 	now := x.actualPrices(x.priceOf(d.Model, x.rules.Policy.ModelName(d.Maker)), &d.Charge, serviceTier)
