@@ -121,7 +121,7 @@ type LLM struct {
 	// answer has more tokens, they are charged afterwards. Default: 0, which means no limit.
 	ReserveAtMost int64
 
-	// Reserve is the rule for what a call reserves: "estimate" (the default), "strict" or "slices". A route with a limit of
+	// Reserve is the rule for a call's reservation: "estimate" (the default), "strict" or "slices". A route with a limit of
 	// USD has one of the last two.
 	Reserve string
 

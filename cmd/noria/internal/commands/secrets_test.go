@@ -253,7 +253,7 @@ var openNames = strings.Fields(`--access-log --admin-tls-cert --api-client-ca --
 	--node --peer-cert --plan --prefix --report --rls-config --state --tls-ca --tls-cert
 	--attribute --expires --for --grace --until --why
 	identities.jwt.audience identities.jwt.issuer routes.NAME.health.path routes.NAME.path routes.NAME.upstream_path
-	models.MODEL routes.NAME.upstream_tls.ca routes.NAME.upstream_tls.cert`)
+	models.MODEL prices.file routes.NAME.upstream_tls.ca routes.NAME.upstream_tls.cert`)
 
 // Every flag and field that could have a secret is in the table of secrets or in openNames. A new flag or field
 // fails this test until it is in one of the two.

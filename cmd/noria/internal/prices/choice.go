@@ -77,7 +77,7 @@ func (m chosen) matches(pattern string) bool {
 	return matches(m.name, pattern) || matches(m.listed, pattern)
 }
 
-// convert writes the selected models to out, and what it skips to report.
+// convert writes the selected models to out, and the skipped models and fields to report.
 func (c *choice) convert(all map[string]entry, out, report io.Writer) error {
 	found, err := c.choose(all)
 	if err != nil {
