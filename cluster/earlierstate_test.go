@@ -1,0 +1,73 @@
+package cluster_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+)
+
+// The files of earlier builds open whole, and outlast a kill of all. Each folder is named after the commit whose three nodes
+// wrote it, in the first 18 s of the simulated time. Then the nodes stopped one by one, or were killed after a save.
+func TestStateOfEarlierBuilds(t *testing.T) {
+	for commit, entries := range map[string]string{"af89e55": "", "2ec3bfc9": "", "374db4fd": "!key -o p=1"} {
+		for _, name := range []string{commit + "-stopped", commit + "-killed"} {
+			t.Run(name, func(t *testing.T) {
+				inBubble(t, func(t *testing.T) {
+					dirs := t.TempDir()
+					must(t, os.CopyFS(dirs, os.DirFS(filepath.Join("snapshot", "testdata", "fleets", name))))
+					time.Sleep(30 * time.Second)
+					c := clustertest.StartWith(t, reopen(t, saving(t, dirs)), "a", "b", "c")
+					for run := range int64(2) {
+						time.Sleep(time.Second) // until the replicas are whole
+						wantLedger(t, c, entries)
+						wantEarlierState(t, c.Node("b"), run)
+						for _, node := range c.Names() {
+							if s := c.Node(node).Status(); s.UnknownPartitions > 0 || s.State.Skipped > 0 || len(s.Warnings) > 0 {
+								t.Errorf("in run %d, %s reports %q and %+v", run, node, s.Warnings, s.State)
+							}
+						}
+						for _, node := range c.Names() {
+							c.Kill(node)
+						}
+						if run == 0 {
+							c.Add("a", "b", "c")
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// wantEarlierState checks the keys in those files. Each run takes one token of each key, and settles three of the reservations.
+func wantEarlierState(t *testing.T, n *cluster.Node, run int64) {
+	t.Helper()
+	take := func(key, text string, want int64) {
+		r := bucket.Request{Key: key, Limit: bucket.MustParseLimit(text), Cost: 1, Durability: bucket.Sync, ColdStart: bucket.Empty}
+		if d, err := n.Check(t.Context(), r); err != nil || !d.Allowed || d.Degraded || d.Remaining != want-run-1 {
+			t.Errorf("in run %d, %s gets %+v (%v), want %d tokens left", run, key, d, err, want-run-1)
+		}
+	}
+	for _, text := range []string{"quota 100", "quota 100 per month", "1/h burst 100"} {
+		for i := range int64(10) {
+			take(fmt.Sprint(text, "/", i), text, 90-i)
+		}
+	}
+	for i := range int64(6) {
+		key, want := fmt.Sprint("reserved/", i), int64(60) // 40 tokens are reserved
+		if i/3 == run {
+			_, err := n.Settle(t.Context(), bucket.Settlement{Key: key, ID: "call", Cost: 15})
+			must(t, err)
+		}
+		if i/3 <= run {
+			want = 85
+		}
+		take(key, "quota 100", want)
+	}
+}
