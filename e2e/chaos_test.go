@@ -76,6 +76,24 @@ func budgetPlan(t *testing.T, long time.Duration, steps ...chaos.Step) chaos.Pla
 	return plan
 }
 
+// No spending is forgotten and nobody is wrongly refused, if all nodes are killed and start in order, or one of them has
+// lost its disk.
+func TestChaosBudgets(t *testing.T) {
+	t.Parallel()
+	plan := budgetPlan(t, 9*time.Second,
+		chaos.Step{At: 2 * time.Second, Do: chaos.KillAll, LoseDisk: chaos.Any},
+		chaos.Step{At: 6 * time.Second, Do: chaos.KillAll, How: chaos.InOrder, Every: 300 * time.Millisecond})
+	h, v := runPlan(t, plan, chaos.Serve(chaos.ServeConfig{Binary: harness.Build(t), PeerWait: plan.PeerWait, State: t.TempDir()}))
+	for _, p := range v.Promises {
+		if !p.Kept && p.Name != "by its deadline" {
+			t.Errorf("broken: %+v", p)
+		}
+	}
+	if t.Failed() || v.Spending == nil || v.Spending.Spent == 0 || v.Requests.Denied == 0 {
+		t.Errorf("spending is %+v, requests %+v, refusals %+v, faults %+v; want 0 forgotten, and budgets that are used up", v.Spending, v.Requests, v.Refusals, h.Faults)
+	}
+}
+
 // disksFail is a fleet with a planted fault: all nodes lose their disks if one does.
 type disksFail struct {
 	chaos.Fleet
