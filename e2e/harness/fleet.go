@@ -147,10 +147,32 @@ func (f *Fleet) RestartAll() {
 			f.t.Fatalf("stop %s: exit status %d, want 0", n.Name, status)
 		}
 	}
+	var names []string
+	for _, n := range old {
+		names = append(names, n.Name)
+	}
+	f.StartTogether(names...)
+}
+
+// KillAll kills all nodes at the same time, and returns when they are gone.
+func (f *Fleet) KillAll() {
+	f.t.Helper()
+	old := f.Alive()
+	for _, n := range old {
+		n.Signal(syscall.SIGKILL)
+	}
+	for _, n := range old {
+		n.Wait()
+	}
+}
+
+// StartTogether starts one or more nodes at the same time, while no node runs. It returns when they agree.
+func (f *Fleet) StartTogether(names ...string) {
+	f.t.Helper()
 	seed := FreeAddr(f.t)
-	started := []*Node{f.start(old[0].Name, "--gossip", seed)}
-	for _, n := range old[1:] {
-		started = append(started, f.start(n.Name, "--join", seed))
+	started := []*Node{f.start(names[0], "--gossip", seed)}
+	for _, name := range names[1:] {
+		started = append(started, f.start(name, "--join", seed))
 	}
 	for _, n := range started {
 		n.WaitReady()
