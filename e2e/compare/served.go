@@ -24,9 +24,14 @@ type served struct {
 
 // startServed starts n nodes with further arguments, and returns when they agree and hold their partitions.
 func startServed(ctx context.Context, binary string, n int, more ...string) (*served, error) {
+	return startServedEach(ctx, binary, n, func(int) []string { return more })
+}
+
+// startServedEach is startServed with other arguments for each node.
+func startServedEach(ctx context.Context, binary string, n int, more func(i int) []string) (*served, error) {
 	s := &served{nodes: make([]*process, n), addrs: make([]launch.Addrs, n), conns: make([]*grpc.ClientConn, n)}
 	err := firstThenAll(ctx, n, func(i int) (err error) {
-		if s.nodes[i], s.addrs[i], err = serveNoria(ctx, binary, fmt.Sprintf("served-%d", i+1), s.addrs[0].Gossip, more...); err == nil {
+		if s.nodes[i], s.addrs[i], err = serveNoria(ctx, binary, fmt.Sprintf("served-%d", i+1), s.addrs[0].Gossip, more(i)...); err == nil {
 			s.conns[i], err = grpc.NewClient(s.addrs[i].GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
 		}
 		return err

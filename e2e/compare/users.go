@@ -109,19 +109,28 @@ func (r *run) redisWithReplica(ctx context.Context, n int) ([]*process, []string
 	if err != nil {
 		return nil, nil, err
 	}
-	primary, err := startRedis(ctx, path, "--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0")
-	if err != nil {
+	primary, servers, err := startRedisPair(ctx, path, nil, nil)
+	if primary == nil {
 		return nil, nil, err
 	}
 	defer primary.client.Close()
 	r.results.Redis = primary.version(ctx)
-	host, port, _ := strings.Cut(primary.addr, ":")
-	replica, err := startRedis(ctx, path, "--replicaof", host, port, "--repl-diskless-load", "swapdb")
+	return servers, slices.Repeat([]string{primary.addr}, n), err
+}
+
+// startRedisPair starts a Redis and its replica, each with further arguments. It returns what it has started, also with an error.
+func startRedisPair(ctx context.Context, path string, ofPrimary, ofReplica []string) (primary *redisServer, servers []*process, err error) {
+	primary, err = startRedis(ctx, path, append(ofPrimary, "--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0")...)
 	if err != nil {
-		return []*process{primary.process}, nil, err
+		return nil, nil, err
+	}
+	host, port, _ := strings.Cut(primary.addr, ":")
+	replica, err := startRedis(ctx, path, append(ofReplica, "--replicaof", host, port, "--repl-diskless-load", "swapdb")...)
+	if err != nil {
+		return primary, []*process{primary.process}, err
 	}
 	defer replica.client.Close()
-	return []*process{primary.process, replica.process}, slices.Repeat([]string{primary.addr}, n), retry(ctx, func() error {
+	return primary, []*process{primary.process, replica.process}, retry(ctx, func() error {
 		info, err := primary.client.Info(ctx, "replication").Result()
 		if err == nil && !strings.Contains(info, "state=online") {
 			return errors.New("the replica of Redis is not online")
