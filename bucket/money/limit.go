@@ -26,12 +26,13 @@ func replaceAmounts(s string, replace func(amount string) string) string {
 	if at == nil {
 		at = rateAmounts.FindStringSubmatchIndex(s)
 	}
-	text, done := "", 0
+	var text strings.Builder
+	done := 0
 	for i := 2; i < len(at) && at[i] >= 0; i += 2 {
-		text += s[done:at[i]] + replace(s[at[i]:at[i+1]])
+		text.WriteString(s[done:at[i]] + replace(s[at[i]:at[i+1]]))
 		done = at[i+1]
 	}
-	return text + s[done:]
+	return text.String() + s[done:]
 }
 
 // ParseLimit is bucket.ParseLimit for a limit whose amounts are dollars, such as quota 20.00 per day. An amount is at most 100

@@ -13,7 +13,7 @@ import (
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
-// batchTier is the service tier of a batch whose answer names none.
+// batchTier is the service tier of a batch, whatever its answer names.
 const batchTier = "batch"
 
 // priceOf returns the price of the first of the models that has one of its own, or else the default price. Without a default it
@@ -49,7 +49,7 @@ func (x *exchange) actualPrices(price *money.Price, c *usage.Counts, serviceTier
 	case price == nil:
 		return usage.Weights{}
 	case x.call.IsBatch():
-		return price.Weights(0, cmp.Or(serviceTier, batchTier))
+		return price.Weights(0, batchTier)
 	}
 	return price.Weights(c.InputTokens(), serviceTier)
 }
@@ -69,6 +69,11 @@ func (x *exchange) moneyCost(models uint32, r *llm.Result) int64 {
 			price, tier = x.priceOf(asked), ""
 		}
 		w := x.actualPrices(price, &p.Counts, tier)
+		if r.ServiceTier == "" && tier != "" { // the provider may have ignored the tier, so a client gets no discount by naming one
+			if standard := x.actualPrices(price, &p.Counts, ""); standard.Cost(&p.Counts) > w.Cost(&p.Counts) {
+				w = standard
+			}
+		}
 		total.Add(&w, &p.Counts)
 	}
 	return total.Cost()
