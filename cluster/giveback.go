@@ -13,6 +13,7 @@ func (j *jointCheck) giveBack(ctx context.Context) {
 		g   *group
 		ask *Ask
 	}
+	var replicas []replica
 	sent := make([]sentRefund, 0, len(j.groups))
 	for i := range j.groups {
 		switch g := &j.groups[i]; {
@@ -22,13 +23,18 @@ func (j *jointCheck) giveBack(ctx context.Context) {
 		case g.ask != nil:
 			sent = append(sent, sentRefund{g, j.sendRefund(g)})
 		case j.holder.refundHere(j.now(), attemptOf(j.name, g.hold), j.appendChecks(nil, g), g.holds):
-			j.onRefunded(g)
+			if j.onRefunded(g); j.journal.files != nil {
+				replicas = j.holder.addRefunded(replicas, j.appendChecks(nil, g))
+			}
 		default:
 			j.refundLater(g)
 		}
 	}
 	j.restoreDecisions()
 	j.returnToLeases()
+	if len(replicas) > 0 {
+		j.holder.replicateAll(ctx, replicas)
+	}
 	for _, r := range sent {
 		if awaitAsk(ctx, r.ask) != nil {
 			j.refundLater(r.g) // the holder may have given the tokens back, but this is not known

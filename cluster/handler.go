@@ -114,6 +114,9 @@ func (h *holder) replicateAnswers(asks []Ask) {
 		if a.Answer.Status != Decided {
 			continue
 		}
+		if a.Op == OpRefund {
+			all = h.addRefunded(all, a.Checks)
+		}
 		isTaken := a.Op != OpTake || isAllAllowed(a.Checks)
 		for k := range a.Checks {
 			c := &a.Checks[k]

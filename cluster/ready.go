@@ -26,6 +26,10 @@ const (
 	// agreeWait is how long a new node waits until the other members use the same ring. After that it serves even if they do not.
 	agreeWait = 5 * time.Second
 
+	// othersWait is how long a node that restarts the fleet waits for a majority before it is ready. In an ordered start, the next
+	// node starts only then.
+	othersWait = 3 * time.Second
+
 	// problemsTick is how often a node logs that it is not ready.
 	problemsTick = 10 * time.Second
 
@@ -202,7 +206,9 @@ func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err erro
 		soon, cancel := context.WithTimeout(ctx, wait)
 		err = r.poll(soon, func() bool {
 			isSound = len(r.problems()) == 0
-			return !isSound || withCore(&r.driver, func(c *core.Core) bool { return c.IsAdmitted() && !c.Lacks() && c.Unsaved() == 0 })
+			return !isSound || withCore(&r.driver, func(c *core.Core) bool {
+				return c.IsAdmitted() && !c.Lacks() && c.Unsaved() == 0 || time.Since(began) >= othersWait && len(c.Awaited()) > 0
+			})
 		})
 		cancel()
 		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {

@@ -54,6 +54,17 @@ func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlemen
 	return append(all, replica{part: p, op: OpSettle, req: &bucket.Request{Key: s.Key}, d: d, end: end}), d
 }
 
+// addRefunded appends the replicas for which the refund of the given checks waits. A denial must not stay charged if all nodes die
+// right after it, so that is needed only with a journal. The wait is short: if it fails, the next tick sends the change.
+func (h *holder) addRefunded(all []replica, checks []Check) []replica {
+	for i := range checks {
+		if c := &checks[i]; h.journal.files != nil && c.Request.Durability == bucket.Sync && c.Request.Cost > 0 {
+			all = append(all, replica{part: c.Partition, op: OpRefund, req: &c.Request, d: new(bucket.Decision), end: h.now() + bucket.Instant(h.config.PeerWait)})
+		}
+	}
+	return all
+}
+
 // replicateAll sends all replicas, and then waits until the heirs and the journal have them. If a replica does not arrive, or the
 // journal fails, the request's answer is degraded: see onNoReplica.
 //
@@ -103,7 +114,7 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 func (h *holder) sendReplica(c *replica) (hasHeir bool) {
 	var out core.Out
 	ok := withCore(&h.driver, func(n *core.Core) (ok bool) {
-		out, ok = n.Copy(h.now(), c.part, c.req.Key, c.requestID(), c.op == OpGive)
+		out, ok = n.Copy(h.now(), c.part, c.req.Key, c.requestID(), c.op == OpGive || c.op == OpRefund)
 		return ok
 	})
 	if !ok {

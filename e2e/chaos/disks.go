@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/noriahq/noria/e2e/internal/launch"
 	"github.com/noriahq/noria/e2e/internal/loadgen"
@@ -19,8 +20,21 @@ import (
 // isDiskFault reports whether a fault of the kind tests what nodes keep on their disks.
 func isDiskFault(kind string) bool { return kind == KillAll || kind == LoseDisk }
 
+// copyTime is the time that nodes get after a start to make the second copy of each partition.
+const copyTime = 4 * time.Second
+
+// awaitCopies delays the loss of a disk if nodes have just started, because it would take the only copy of some partitions. It
+// returns false if ctx has ended. r.act must be held.
+func (r *runner) awaitCopies(ctx context.Context) bool {
+	left := copyTime - time.Since(r.restarted)
+	return left <= 0 || loadgen.Sleep(ctx, left)
+}
+
 // loseDisk kills a node, and starts it again with an empty disk. r.act must be held.
 func (r *runner) loseDisk(ctx context.Context, node string) error {
+	if !r.awaitCopies(ctx) {
+		return ctx.Err()
+	}
 	fault, err := r.endNode(ctx, LoseDisk, Kill, node, func() {})
 	if err == nil {
 		err = r.load.saver.LoseDisk(ctx, node)
@@ -29,6 +43,7 @@ func (r *runner) loseDisk(ctx context.Context, node string) error {
 		err = r.startMore(ctx, node)
 	}
 	r.finishFault(fault, err)
+	r.restarted = time.Now()
 	return err
 }
 
@@ -38,6 +53,9 @@ func (r *runner) killAll(ctx context.Context, s Step) error {
 	lost, err := r.pickDisk(s, nodes)
 	if err != nil {
 		return err
+	}
+	if lost != "" && !r.awaitCopies(ctx) {
+		return ctx.Err()
 	}
 	fault := r.beginFault(KillAll, "")
 	err = r.killTogether(ctx)
@@ -51,6 +69,7 @@ func (r *runner) killAll(ctx context.Context, s Step) error {
 		err = r.startAgain(ctx, fault, s, nodes, lost)
 	}
 	r.finishFault(fault, err)
+	r.restarted = time.Now()
 	return err
 }
 

@@ -74,6 +74,8 @@ func Run(ctx context.Context, c Config) (h *History, err error) {
 
 // A runner carries out one run.
 type runner struct {
+	restarted time.Time // when the last fault of disks was over; guarded by act
+
 	plan  Plan
 	fleet Fleet
 	seats *seats

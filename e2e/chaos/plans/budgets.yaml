@@ -5,7 +5,7 @@ rate: 300
 keys: 1500
 new_keys: true
 state: true
-duration: 45s
+duration: 60s
 limits:
   - {limit: quota 20 per month, cost: 5, durability: sync, weight: 2}
   - {limit: quota 20 per month, cost: 5, durability: sync, weight: 2, cold_start: empty}
@@ -17,6 +17,6 @@ limits:
 steps:
   - {at: 4s, do: kill-all}
   - {at: 10s, do: kill-all, how: in-order, every: 1s}
-  - {at: 19s, do: lose-disk, node: any}
-  - {at: 26s, do: kill-all, lose_disk: any}
-  - {at: 33s, do: kill-all, how: in-order, every: 1s, lose_disk: any}
+  - {at: 27s, do: lose-disk, node: any}
+  - {at: 34s, do: kill-all, lose_disk: any}
+  - {at: 41s, do: kill-all, how: in-order, every: 1s, lose_disk: any}
