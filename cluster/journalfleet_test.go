@@ -242,6 +242,25 @@ func TestOrderedStartWaitsForMajority(t *testing.T) {
 	})
 }
 
+// A node that has lost its disk does not make a majority at a start, because the missing node has the other copy of its keys.
+func TestEmptyNodeIsNoMajority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "b", "c")
+		f.spend("a", bucket.Full)
+		f.kill("a", "b", "c")
+		f.loseDisk("b")
+		f.Launch("a")
+		<-f.Node("a").Ready()
+		f.Launch("b")
+		time.Sleep(5 * time.Second)
+		if refused := f.spend("b", bucket.Full); refused != budgetKeys {
+			t.Errorf("without c, %d keys are admitted", budgetKeys-refused)
+		}
+		f.Add("c")
+		f.verify()
+	})
+}
+
 // Nodes that ended one after the other wait for the last one, whose files alone have all spending.
 func TestRestartWaitsForLastSurvivor(t *testing.T) {
 	for name, end := range map[string]func(*clustertest.Cluster, string){"killed": (*clustertest.Cluster).Kill, "left": (*clustertest.Cluster).Leave} {

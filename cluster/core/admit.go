@@ -162,7 +162,7 @@ func (n *Core) describeAdmission(m *member, msg *Message) {
 	case n.Gateway: // m may see this node as a holder already, and must not count it
 		msg.Stage, msg.SeesJoining, msg.Inherits = Joining, true, m.inherits
 	default:
-		msg.Stage = n.admission.stage
+		msg.Stage, msg.Inherits = n.admission.stage, n.restart.hasFiles && !n.allHeld
 		msg.SeesJoining = slices.ContainsFunc(n.order, func(o *member) bool { return !o.counts() })
 	}
 }

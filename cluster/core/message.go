@@ -38,7 +38,7 @@ type Message struct {
 	// Since protocol 7.
 	Stage       Stage // of the sender's admission
 	SeesJoining bool  // the sender's view has members that it does not count
-	Inherits    bool  // in a gateway's beat: the receiver replaces a run that counted, so it needs no admission
+	Inherits    bool  // in a gateway's beat: the receiver replaces a run that counted, so it needs no admission; from a holder: it restarts the fleet from its files
 }
 
 // A Run is one run of a member that is missing or gone.

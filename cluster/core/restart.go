@@ -15,9 +15,10 @@ import (
 
 // A restart has what Load has read of the fleet.
 type restart struct {
-	isOn    bool            // this node restarts the fleet, and holds nothing yet
-	named   map[int]version // by partition, until the first view
-	holders []Run           // those that the files name
+	hasFiles bool            // isOn was true
+	isOn     bool            // this node restarts the fleet, and holds nothing yet
+	named    map[int]version // by partition, until the first view
+	holders  []Run           // those that the files name
 }
 
 // A savedCopy describes the saved buckets of a partition.
@@ -156,6 +157,7 @@ func (n *Core) beginRestart(now bucket.Instant) {
 	}
 	n.restart.holders = n.recorder.holders
 	n.restart.isOn, n.fleet = n.founded || len(n.settled) > 0, n.recorder.fleet
+	n.restart.hasFiles = n.restart.isOn
 }
 
 // cancelRestart is called when this node learns that the fleet runs. Its members know better who is missing.
@@ -177,21 +179,25 @@ func (n *Core) Awaited() []ring.Member {
 	return keysOf(n.settled)
 }
 
-// lacksNamed reports whether this node restarts the fleet, and at most half of the holders that its own files name are there. Other
-// members do not make up for them: a node that had left or died earlier has old copies, and the missing ones went on without it.
+// lacksNamed reports whether this node restarts the fleet, and at most half of the holders that its own files name are there with
+// their files, while some are missing. Other members do not make up for them: a node that had left or died earlier has old copies, and the missing ones went on without it.
 func (n *Core) lacksNamed() bool {
 	if !n.restart.isOn {
 		return false
 	}
-	present, missing := 1, 0
+	present, empty, missing := 1, 0, 0
 	for _, r := range n.restart.holders {
-		if n.members[r.ID] != nil {
+		_, counts := n.settled[r.ID]
+		switch m := n.members[r.ID]; {
+		case m != nil && m.hasFiles:
 			present++
-		} else if _, counts := n.settled[r.ID]; counts {
+		case m != nil:
+			empty++
+		case counts:
 			missing++
 		}
 	}
-	return present <= missing
+	return missing > 0 && present <= missing+empty
 }
 
 // awaitsLatecomers reports whether the fleet restarts, and the missing holders may be only a moment behind. They may have the only

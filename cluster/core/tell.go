@@ -21,6 +21,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	}
 	r.Known = true
 	m.answeredAt, m.epoch, m.hasSpoken = now, msg.Epoch, true
+	m.hasFiles = m.hasFiles || msg.Inherits
 	defer n.endRestAfter(msg.Kind)
 	if msg.Kind == Beat || msg.Kind == Handoff {
 		n.learnFleet(Term(msg.Round))

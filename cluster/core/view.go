@@ -59,6 +59,7 @@ type member struct {
 	seat       uint64 // numbers the members in the order in which they began to count for the majority; 0 if it does not count
 	knownSeats uint64 // it counts the members up to this seat
 	votes      bool   // its answers are votes; otherwise they are abstentions
+	hasFiles   bool   // it restarts the fleet from its files
 	inherits   bool   // it has replaced a run that counted
 	countsMe   bool   // it has answered this node's application
 
