@@ -230,7 +230,7 @@ func TestLastDollar(t *testing.T) {
 	const margin = 100 * promptPrice // more than the estimate of a prompt
 	for _, c := range []struct {
 		reserve    string
-		over, lost int64 // by how much a stream may pass the budget, and what its crash may cost
+		over, lost int64 // the amount by which a stream may pass the budget, and the most that its crash costs
 	}{
 		{"strict", 0, lastMost*answerPrice + margin},
 		{"slices", lastSlice * answerPrice, lastSlice*answerPrice + margin},

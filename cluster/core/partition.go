@@ -192,7 +192,7 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	if q.state != holding {
 		n.held++
 	}
-	n.founded, n.restart.isOn, n.fleet, q.isInexact = true, false, cmp.Or(n.fleet, unknownFleet), false
+	n.founded, n.restart.isOn, n.fleet, q.isInexact = true, false, cmp.Or(n.fleet, n.recorder.fleet, unknownFleet), false
 	q.state, q.term, q.ownTerm, q.holder, q.promisedBy = holding, term, term, n.me, nil
 	q.receiver, q.receiverRound, q.receiverTerm, q.parcelsOut, q.heir, q.formerHeir = nil, 0, 0, 0, nil, nil // there is no handoff of p any more
 	q.incoming, q.mergedTerms, q.completeTerm, q.heldTerm, q.heirRound, q.heirMissedSome = nil, nil, 0, 0, 0, false
