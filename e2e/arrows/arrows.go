@@ -46,16 +46,18 @@ func rooms() []room {
 		memberlist = "github.com/hashicorp/memberlist"
 		yaml       = "github.com/goccy/go-yaml"
 		cel        = "github.com/google/cel-go"
+		money      = Module + "/bucket/money"  // reads its prices with the parser of policies
 		policy     = Module + "/bucket/policy" // would bring yaml and cel into programs that embed a node
 		envoy      = "github.com/envoyproxy"
 		prometheus = "github.com/prometheus" // package metrics provides the values for Prometheus
 		otel       = "go.opentelemetry.io"   // package traces provides the spans for OpenTelemetry
 	)
 	return []room{
+		{dir: "bucket/money", own: []string{"bucket"}, never: []string{prometheus, otel, grpc, protobuf, memberlist, envoy, "net/http", cel}},
 		{dir: "bucket/policy", own: []string{"bucket"}, never: []string{prometheus, otel, grpc, protobuf, memberlist, envoy, "net/http"}},
-		{dir: "bucket", never: []string{prometheus, otel, grpc, protobuf, memberlist, envoy, "net/http", yaml, cel, policy}},
+		{dir: "bucket", never: []string{prometheus, otel, grpc, protobuf, memberlist, envoy, "net/http", yaml, cel, policy, money}},
 		{dir: "ring", never: []string{prometheus, otel, grpc, protobuf, memberlist, envoy, "net/http", yaml, cel}},
-		{dir: "cluster", own: []string{"cluster", "bucket", "ring"}, never: []string{prometheus, otel, grpc, protobuf, envoy, yaml, cel, policy}},
+		{dir: "cluster", own: []string{"cluster", "bucket", "ring"}, never: []string{prometheus, otel, grpc, protobuf, envoy, yaml, cel, policy, money}},
 		{dir: "transport/noriapb", own: []string{"transport/noriapb"}, never: []string{memberlist, envoy}},
 		{dir: "transport/gubernatorpb", own: []string{"transport/gubernatorpb"}, never: []string{memberlist, envoy}},
 		{dir: "transport/peerpb", own: []string{"transport/peerpb"}, never: []string{memberlist, envoy}},

@@ -74,13 +74,17 @@ var anyCheck = rapid.Custom(func(t *rapid.T) cluster.Check {
 })
 
 var anyDecision = rapid.Custom(func(t *rapid.T) bucket.Decision {
-	return bucket.Decision{
+	d := bucket.Decision{
 		Allowed: rapid.Bool().Draw(t, "allowed"), Degraded: rapid.Bool().Draw(t, "degraded"),
 		Source: bucket.Source(rapid.IntRange(0, 3).Draw(t, "source")), Remaining: anyAmount.Draw(t, "remaining"),
 		RetryAfter: time.Duration(anyAmount.Draw(t, "retry_after")), ResetAfter: time.Duration(anyAmount.Draw(t, "reset_after")),
 		Reserved: anyAmount.Draw(t, "reserved"),
 		Delay:    time.Duration(anyAmount.Draw(t, "delay")), Node: string(rapid.SampledFrom([]ring.Member{"b", "c"}).Draw(t, "node")),
 	}
+	if d.Source == bucket.FromDegraded && !d.Degraded && !d.Allowed { // on the wire, these fields stand for unknown spending
+		d.Degraded, d.Undecided = true, true
+	}
+	return d
 })
 
 // anyAnsweredAsk draws an ask with a valid answer from b.
@@ -180,7 +184,7 @@ func answerToProto(a *cluster.Ask) *peerpb.Answer {
 	for _, c := range a.Checks {
 		d := c.Decision
 		p.Decisions = append(p.Decisions, &peerpb.Decision{
-			Allowed: d.Allowed, Degraded: d.Degraded, Source: peerpb.Source(d.Source), Remaining: d.Remaining,
+			Allowed: d.Allowed, Degraded: d.Degraded && !d.Undecided, Source: peerpb.Source(d.Source), Remaining: d.Remaining,
 			RetryAfterNs: int64(d.RetryAfter), ResetAfterNs: int64(d.ResetAfter), DelayNs: int64(d.Delay),
 			Node: strings.TrimPrefix(d.Node, "b"), Reserved: d.Reserved,
 		})

@@ -88,12 +88,13 @@ func TestAdminAlone(t *testing.T) {
 		args   []string
 		answer string // part of the node's refusal; empty if the command succeeds
 	}{
-		"noria keys install":   {args: []string{"--key-file", key}},
-		"noria keys use":       {[]string{"0123"}, "a has no key"},
-		"noria keys remove":    {[]string{"0123"}, "nobody has a key"},
-		"noria members forget": {[]string{"b", "--yes"}, "no such member"},
-		"noria events":         {args: []string{"--list"}},
-		"noria top":            {args: []string{"--output", "json"}},
+		"noria keys install":     {args: []string{"--key-file", key}},
+		"noria keys use":         {[]string{"0123"}, "a has no key"},
+		"noria keys remove":      {[]string{"0123"}, "nobody has a key"},
+		"noria members forget":   {[]string{"b", "--yes"}, "no such member"},
+		"noria state begin-anew": {args: []string{"--yes"}},
+		"noria events":           {args: []string{"--list"}},
+		"noria top":              {args: []string{"--output", "json"}},
 
 		"noria usage":           {args: []string{"ann"}},
 		"noria limits set":      {args: []string{"calls", "--for", "identity.id=ann", "deny"}},

@@ -71,9 +71,10 @@ routes:
       Authorization: %s
   gone: {path: /gone, retries: 0, upstreams: "http://127.0.0.1:1", headers: {Authorization: %[4]s}}
   locked: {path: /locked, retries: 0, upstreams: "https://127.0.0.1:1", upstream_tls: {cert: %s, key: %s}}
+webhook: {url: "http://127.0.0.1:1", secret: {file: %s}}
 `, field("identities.keys", "{file: "+n.path("identities.keys.file")+", header: [X-Api-Key, '?key']}"), jwt,
 		field("routes.NAME.upstreams", n.upstream), field("routes.NAME.headers.HEADER", "Bearer "+marked),
-		n.w.lock("a.crt"), n.path("routes.NAME.upstream_tls.key"))
+		n.w.lock("a.crt"), n.path("routes.NAME.upstream_tls.key"), n.path("webhook.secret.file"))
 }
 
 // inConfig returns the names of the secrets that are in the configuration file itself.
@@ -98,6 +99,7 @@ func startLive(t *testing.T, w *secretWorld) *liveNode {
 		}
 	}
 	n.write(n.path("identities.keys.file"), "keys:\n  - {sha256: "+identity.HashKey(gatewayKey)+", id: kim}\n")
+	n.write(n.path("webhook.secret.file"), "whsec_"+strings.Repeat("abcd", 11)+"\n")
 	n.write(n.path("config"), n.policy(nil))
 	env := []string{
 		"OTEL_TRACES_EXPORTER=console", "OTEL_BSP_SCHEDULE_DELAY=20", "OTEL_METRIC_EXPORT_INTERVAL=100",

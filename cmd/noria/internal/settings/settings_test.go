@@ -44,6 +44,7 @@ func samples() map[string][3]string {
 		"drain-delay":      {"1s", "2s", "3s"},
 		"stop-wait":        {"1s", "2s", "3s"},
 		"state":            {"a", "b", "c"},
+		"state-sync":       {"always", "second", "always"},
 		"state-every":      {"1s", "2s", "3s"},
 		"join":             {"a:1,dns://b:2", "srv://_c._tcp.d", "file:///d"},
 		"dns":              {"a:53", "b:53", "c:53"},
