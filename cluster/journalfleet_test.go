@@ -35,12 +35,18 @@ func monthly() bucket.Limit { return bucket.MustParseLimit("quota 1000000 per mo
 
 func startBudgets(t *testing.T, names ...string) *budgetFleet {
 	t.Helper()
+	return startBudgetsOn(t, 128, names...)
+}
+
+func startBudgetsOn(t *testing.T, partitions int, names ...string) *budgetFleet {
+	t.Helper()
+	time.Sleep(time.Until(time.Date(2027, 1, 10, 0, 0, 0, 0, time.UTC))) // terms count from 2000, when a bubble starts, and grow in size
 	f := &budgetFleet{t: t, dirs: t.TempDir(), spent: map[string]int64{}, journals: map[string]*snapshot.Journal{}}
 	setup := reopen(t, saving(t, f.dirs))
 	config := setup.Config
 	setup.Config = func(c *cluster.Config) {
 		config(c)
-		c.Ring.Partitions, f.journals[c.Name] = 128, c.State.Journal()
+		c.Ring.Partitions, f.journals[c.Name] = partitions, c.State.Journal()
 		c.StateSyncAlways = c.Name == "c"
 	}
 	f.Cluster = clustertest.StartWith(t, setup, names...)

@@ -238,6 +238,9 @@ func (e *wirePeer) deliver(l *askCopy, answer chan<- *cluster.Ask, lost chan<- e
 	mine, _ := e.wire.serving()
 	h.Answer(mine.ID, l.asks)
 	said := l.release()
+	if size := len(said.Answer.Body); size > cluster.MaxBody {
+		said.Answer = cluster.Answer{Status: cluster.Invalid, Reason: fmt.Sprintf("the answer's body has %d bytes: want at most %d", size, cluster.MaxBody)}
+	}
 	if n.travel(e.addr, e.wire.host, waits) {
 		answer <- said
 	}

@@ -57,7 +57,8 @@ func (n *Core) isPromised(now bucket.Instant, p int) bool {
 // promiseRetries is how long this node waits for a promised handoff, in units of Config.Retry.
 const promiseRetries = 10
 
-// maxClaim is the largest number of partitions that one round claims. The answers for that many fit into one reply.
+// maxClaim is the largest number of partitions that one round claims. The answers for that many fit into one reply, but the
+// reports of their replicas may not: see fitReports.
 const maxClaim = 8192
 
 // recheckShare limits a recheck to 1/recheckShare of all partitions. No request needs the result of a recheck, but the work of a

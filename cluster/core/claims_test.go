@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -114,11 +115,19 @@ func TestManyClaims(t *testing.T) {
 	for p := range maxClaim {
 		n.parts[p].state, n.parts[p].term, n.parts[p].replicaTerm = away, maxTerm, maxTerm
 		n.parts[p].holder = &member{id: ring.Member(strings.Repeat(string(rune('a'+p%20)), ring.MaxMember))}
-		msg.Wanted = append(msg.Wanted, ring.Partition(p+partitions-maxClaim))
+		n.parts[p].namedVersion, n.parts[p].maybeLastCopy = version{maxTerm, lastWhole}, true
+		n.parts[p].replicaSeq, n.parts[p].replicaWhole = lastWhole, lastWhole
+		msg.Wanted = append(msg.Wanted, ring.Partition(p))
 	}
-	r := &Reply{Places: n.onClaim(m, msg)}
+	n.self = noIndex
+	r := &Reply{Places: n.onClaim(m, msg), Over: n.reportReplicas(msg.Wanted)}
+	r.fitReports()
 	if got := len(r.Append(nil)); got > 256<<10 {
 		t.Errorf("an answer to a claim has %d bytes, want at most %d", got, 256<<10)
+	}
+	free := slices.DeleteFunc(r.Places, func(at Place) bool { return at.Status != Nothing })
+	if len(free) < maxClaim/8 || len(r.Over) != 2*len(free) {
+		t.Errorf("the claimer may start %d partitions, and has %d reports; want many, with two reports each", len(free), len(r.Over))
 	}
 }
 

@@ -39,6 +39,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		}
 	case Claim:
 		r.Places, r.Over = n.onClaim(m, msg), n.reportReplicas(msg.Wanted)
+		r.fitReports()
 		if (n.othersMayDecide(now) || n.lacksNamed()) && len(msg.Wanted) > 0 {
 			r.Epoch = 0 // with the epoch 0 the claimer does not start orphans yet
 		}

@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
@@ -79,6 +80,24 @@ func (n *Core) reportReplicas(wanted []ring.Partition) (reports []Place) {
 		}
 	}
 	return reports
+}
+
+// maxClaimReplyBytes is the largest size of the places in the reply to a claim. The rest of the 256 KiB that a transport accepts is
+// for the other fields.
+const maxClaimReplyBytes = 224 << 10
+
+// fitReports drops the last reports of r, the reply to a claim, until it fits into a message. Their partitions get the status Keeps,
+// so the claimer does not start them without the reports, and claims them again.
+func (r *Reply) fitReports() {
+	for len(r.Over) > 0 && len(appendPlaces(appendPlaces(nil, r.Places), r.Over)) > maxClaimReplyBytes {
+		from := r.Over[len(r.Over)*3/4].Partition
+		r.Over = slices.DeleteFunc(r.Over, func(at Place) bool { return at.Partition >= from })
+		for i := range r.Places {
+			if at := &r.Places[i]; at.Partition >= from && at.Status == Nothing {
+				at.Status = Keeps
+			}
+		}
+	}
 }
 
 // learnReplicas records the versions that m reported for wanted partitions. It returns m's own replicas by partition.
