@@ -191,6 +191,22 @@ func TestRefusalFiresAHundredPercent(t *testing.T) {
 	}
 }
 
+// A refusal that has not fired 100 % does not fire it later, also if other calls keep the key marked.
+func TestOldRefusalFiresNothing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBilling(t)
+		r := b.gatewayAt(clustertest.Start(t, "a").Node("a"))
+		var long sync.WaitGroup
+		defer long.Wait()
+		long.Go(func() { b.call(r, 1, 1, 200, "X-Takes", "40s") })
+		b.call(r, 2000, 2000, 200)
+		b.call(r, 4000, 1, 429)
+		b.want("a call that needs most of the budget")
+		b.call(r, 500, 500, 200)
+		b.want("half of the budget")
+	})
+}
+
 func TestEndedStreamFiresAHundredPercent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newSlicedFleet(t, "quota 0.010005 per day, thresholds: [100%]", plentyTokens)

@@ -31,6 +31,7 @@ const (
 	checkEvery = time.Second     // interval between checks of the marked keys
 	checkWait  = 5 * time.Second // timeout of a check of one batch
 	markFor    = time.Minute     // the longest time for which a key stays marked after its last request
+	refusalFor = 5 * time.Second // the time for which a refusal counts, so that settlements which are under way arrive
 	maxMarked  = 100_000         // further keys are not marked; their next request tries again
 	maxClaims  = 16              // claims at the same time
 	maxCounted = 200             // limits with counters of their own
@@ -60,9 +61,10 @@ type rules struct {
 
 // A mark schedules checks of a key. It has no amount, because a grant may have changed that since the request began.
 type mark struct {
-	caller  *policy.Caller // of the last request; nil for one without identity
-	refused int64          // the largest cost that was refused, or 0
-	until   time.Time
+	caller    *policy.Caller // of the last request; nil for one without identity
+	refused   int64          // the largest cost that was refused, or 0
+	refusedAt time.Time
+	until     time.Time
 }
 
 // A budget is a marked key under the amount in force.
@@ -116,7 +118,7 @@ func (w *Watcher) Mark(r *bucket.Request, caller *policy.Caller, isRefused bool)
 	}
 	m := mark{caller: caller, until: time.Now().Add(markFor)}
 	if isRefused && r.Cost <= r.Limit.Burst {
-		m.refused = r.Cost
+		m.refused, m.refusedAt = r.Cost, time.Now()
 	}
 	w.addMark(r.Key, m)
 }
@@ -133,7 +135,9 @@ func (w *Watcher) addMark(key string, m mark) {
 	if other.until.After(m.until) {
 		m, other = other, m
 	}
-	m.refused = max(m.refused, other.refused)
+	if other.refused > m.refused {
+		m.refused, m.refusedAt = other.refused, other.refusedAt
+	}
 	w.marked[key] = m
 }
 
@@ -207,7 +211,11 @@ func (w *Watcher) checkBatch(ctx context.Context, batch []budget) {
 		checks.Go(func() error {
 			b := &batch[i]
 			level, isKnown := levels[b.key]
-			switch isChecked := isKnown && w.checkBudget(ctx, now, b, level); {
+			isChecked := isKnown && w.checkBudget(ctx, now, b, level)
+			if isChecked && now.Sub(b.refusedAt) >= refusalFor { // a busy key may stay marked for good
+				b.refused = 0
+			}
+			switch {
 			case isChecked && level.Reserved == 0:
 			case now.Before(b.until):
 				w.addMark(b.key, b.mark)
