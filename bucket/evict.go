@@ -80,8 +80,9 @@ func (s *Store) evictUntil(now Instant, isImport bool, try func() (done bool, er
 // evictOne makes room for a key. It examines the next few dozen quotas, or as many other buckets, and drops the full
 // ones. If none is full, it drops the fullest bucket of the limit that has the most keys. It returns false if it can drop
 // none, because each bucket has lent tokens or is in a partition that is not held here, or because of mayEvictQuota.
+// An import cannot be refused, so it prefers any quota that it may evict to one that has to stay.
 func (s *Store) evictOne(now Instant, ofQuotas, isImport bool) bool {
-	victim, dropped := s.findVictim(now, ofQuotas)
+	victim, dropped := s.findVictim(now, ofQuotas, isImport)
 	if victim == nil {
 		return dropped
 	}
@@ -126,7 +127,7 @@ type candidate struct {
 	shard   int
 	tag     uint32
 	key     string
-	keys    int64   // number of keys of its limit
+	keys    int64   // number of keys of its limit, or 0 if it is the last choice
 	missing float64 // the part of its burst that is missing
 }
 
@@ -139,14 +140,14 @@ func (c *candidate) goesBefore(keys int64, missing float64) bool {
 // findVictim examines the buckets of the next shards, from where the last call stopped. It drops the full ones. If
 // none is full, it returns the fullest bucket of the limit with the most keys, or nil if it found no bucket. It
 // examines either quotas or all other buckets.
-func (s *Store) findVictim(now Instant, ofQuotas bool) (best *candidate, dropped bool) {
+func (s *Store) findVictim(now Instant, ofQuotas, isImport bool) (best *candidate, dropped bool) {
 	if !ofQuotas && s.quotas.Load() >= s.keys.Load() {
 		return nil, false
 	}
 	seen, scanned := 0, 0
 	for range s.shards {
 		turn := s.cursor.Add(1)
-		n, full := s.offerVictims(now, int(turn%uint64(len(s.shards))), turn, ofQuotas, &best)
+		n, full := s.offerVictims(now, int(turn%uint64(len(s.shards))), turn, ofQuotas, isImport, &best)
 		if full > 0 {
 			return nil, true
 		}
@@ -164,7 +165,7 @@ func (s *Store) findVictim(now Instant, ofQuotas bool) (best *candidate, dropped
 // offerVictims examines up to evictKeys buckets of shard i. If one is full, it drops all full ones. Otherwise it picks
 // the best victim among them, and stores it in *best if it should be evicted before the current *best. It returns how
 // many buckets it examined and how many it dropped. The argument turn determines where in the index it starts.
-func (s *Store) offerVictims(now Instant, i int, turn uint64, ofQuotas bool, best **candidate) (seen, dropped int) {
+func (s *Store) offerVictims(now Instant, i int, turn uint64, ofQuotas, isImport bool, best **candidate) (seen, dropped int) {
 	sh := &s.shards[i]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -187,7 +188,11 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, ofQuotas bool, bes
 		seen++
 		missing := plan.Share(r.bucket.Owed(now, plan))
 		least = min(least, missing)
-		if keys := s.keysOf(s.familyOf(r.plan(), r.key())); top.goesBefore(keys, missing) {
+		keys := s.keysOf(s.familyOf(r.plan(), r.key()))
+		if ofQuotas && isImport && !s.mayEvictQuota(r.plan(), true) {
+			keys = 0
+		}
+		if top.goesBefore(keys, missing) {
 			first, top.keys, top.missing = r, keys, missing
 		}
 	}

@@ -147,6 +147,25 @@ func TestImportedQuotas(t *testing.T) {
 	s.wantReports(6, 1)
 }
 
+// An arriving quota takes the place of an async one, even if the sync limit has more keys. It is dropped only if there is none.
+func TestImportEvictsAsyncQuotasFirst(t *testing.T) {
+	s := newSmallStore(t)
+	money := Request{Key: "team", Limit: MustParseLimit("quota 1000"), Cost: 1, Durability: Sync}
+	s.fill(money, smallQuotas-60)
+	s.fill(Request{Key: "ip", Limit: MustParseLimit("quota 10 per day"), Cost: 9}, 60)
+	arriving := money
+	arriving.Key = "moved"
+	for i, st := range statesOf(arriving, 20) {
+		if err := s.Import(0, i%4, []State{st}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if kept := s.kept(money, smallQuotas-60) + s.kept(arriving, 20); kept != smallQuotas-40 {
+		t.Errorf("%d of %d sync quotas are kept", kept, smallQuotas-40)
+	}
+	s.wantReports(20, 0)
+}
+
 // In a full store, an unknown partition keeps its mark and its bases, and they keep out no rate. So each token still counts once.
 func TestFloodKeepsUnknownPartitions(t *testing.T) {
 	s, budget := newSmallStore(t), Request{Key: "team", Limit: MustParseLimit("quota 1000"), Cost: 7, Durability: Sync}
