@@ -132,7 +132,21 @@ func (k *keeper) callSettle(ctx context.Context, batch []unsettled, timeout time
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	_, err := k.limiter.Settle(ctx, all...)
+	return k.sendSettlements(ctx, all)
+}
+
+// An ownSettler does not count a failed settlement as a client's request that got an error. The limiters of package metrics are such.
+type ownSettler interface {
+	SettleOwn(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
+}
+
+// sendSettlements passes settlements or renewals to the limiter. The keeper repeats and logs those that fail.
+func (k *keeper) sendSettlements(ctx context.Context, all []bucket.Settlement) (err error) {
+	if l, ok := k.limiter.(ownSettler); ok {
+		_, err = l.SettleOwn(ctx, all...)
+	} else {
+		_, err = k.limiter.Settle(ctx, all...)
+	}
 	return err
 }
 
@@ -249,7 +263,7 @@ func (k *keeper) renewDue(ctx context.Context, now time.Time) {
 	for len(due) > 0 && ctx.Err() == nil {
 		n := min(len(due), batchMost)
 		call, cancel := context.WithTimeout(ctx, settleWait)
-		_, err := k.limiter.Settle(call, due[:n]...)
+		err := k.sendSettlements(call, due[:n])
 		cancel()
 		if err != nil {
 			k.warn.log("reservations are not renewed yet", err.Error())

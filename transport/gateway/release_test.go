@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"strconv"
 	"strings"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/gateway"
+	"github.com/noriahq/noria/transport/metrics"
 )
 
 // oneAtATime is a policy with one slot for each user, and with room for one reservation of tokens.
@@ -189,16 +192,18 @@ func TestUsageAfterTheLastEvent(t *testing.T) {
 }
 
 // A holder that falls silent during a request delays the end of the answer by half a second at most. The slot is free soon
-// after the holder is back.
+// after the holder is back. The settlement that was repeated does not count as a request that got an error.
 func TestSilentHolderHardlyDelaysTheEnd(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
+		counts, log := metrics.NewDecisions("a"), &logText{}
+		counts.LogErrorsTo(slog.New(slog.NewTextHandler(log, nil)))
 		r := newRigAt(t, c.Node("a"), oneAtATime, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodPost {
 				c.Freeze("b")
 			}
 			fmt.Fprint(w, "hello")
-		})})
+		})}, func(config *gateway.Config) { config.Limiter = counts.Limiter("gateway", c.Node("a"), nil) })
 		longest := time.Duration(0)
 		for user := range 12 {
 			began := time.Now()
@@ -212,6 +217,9 @@ func TestSilentHolderHardlyDelaysTheEnd(t *testing.T) {
 		}
 		if longest < 40*time.Millisecond || longest > 550*time.Millisecond {
 			t.Errorf("the slowest answer takes %v, want a wait for the holder of 500ms at most", longest)
+		}
+		if log.String() != "" {
+			t.Errorf("all requests were decided, and the log has %s", log)
 		}
 	})
 }

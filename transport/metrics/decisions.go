@@ -258,9 +258,17 @@ func (w *way) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisio
 
 // Settle implements Limiter.
 func (w *way) Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error) {
-	said, err := w.Limiter.Settle(ctx, s...)
+	said, err := w.SettleOwn(ctx, s...)
 	if err != nil {
 		w.countError(err)
+	}
+	return said, err
+}
+
+// SettleOwn is Settle for an entry point's own reservations. No client gets its error, so that is neither counted nor logged.
+func (w *way) SettleOwn(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error) {
+	said, err := w.Limiter.Settle(ctx, s...)
+	if err != nil {
 		return said, err
 	}
 	for i := range min(len(s), len(said)) {
