@@ -16,32 +16,36 @@ import (
 // protocol4 is a commit whose nodes speak only protocol 4.
 const protocol4 = "d740d751e50f4dc430f0d8150e0d3d82a5bc4f2f"
 
-// A fleet of older binaries is replaced node by node under load. It answers all checks and forgets no bucket. While a member
-// lacks the ledger, changes of limits are refused. The older binary is that of the previous commit, or one that speaks only
-// protocol 4. The protocol 4 binary takes minutes to build, so the test uses it only with -soak, or if the checkout lacks the
-// previous commit.
+// released is a commit whose nodes know neither candidates nor the admission of holders, and keep no journal.
+const released = "2ec3bfc93f7802847ccfab5f3b0ef34d7b1221af"
+
+// A fleet of older binaries is replaced node by node under load. It answers all checks, forgets no bucket, and counts each token
+// once. With --state that also holds if the whole fleet stops half way. While a member lacks the ledger, changes of limits are
+// refused. The older binary is that of the previous commit. Earlier ones take minutes to build, so the test uses them only with
+// -soak, or if the checkout lacks the previous commit.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("building the older binary takes a minute or more")
 	}
 	tried := false
-	for _, old := range []struct{ name, hash string }{{"previous", harness.Previous()}, {"protocol 4", harness.Commit(protocol4)}} {
+	for _, old := range []struct{ name, hash, state string }{
+		{"previous", harness.Previous(), t.TempDir()},
+		{"released", harness.Commit(released), t.TempDir()},
+		{"protocol 4", harness.Commit(protocol4), ""}, // it has no --state
+	} {
 		t.Run(old.name, func(t *testing.T) {
 			switch {
 			case old.hash == "":
 				t.Skip("the checkout does not have that commit: a clone without its history")
 			case tried && !*soak:
-				t.Skip("one older binary was tested already; -soak tests both")
+				t.Skip("one older binary was tested already; -soak tests all")
 			}
 			tried = true
-			upgrade(t, harness.BuildCommit(t, old.hash), 3)
+			upgrade(t, harness.BuildCommit(t, old.hash), 3, old.state)
 		})
 	}
 }
-
-// released is a commit whose nodes know neither candidates nor the admission of holders.
-const released = "2ec3bfc93f7802847ccfab5f3b0ef34d7b1221af"
 
 // Ten holders of a released build are replaced by nodes that choose their holders. No check fails and no bucket is forgotten:
 //
@@ -51,7 +55,7 @@ func TestRollingUpgradeOfTen(t *testing.T) {
 	if !*soak || hash == "" {
 		t.Skip("builds an older commit, which takes minutes; -soak runs it in a clone with its history")
 	}
-	fleet, holders := upgrade(t, harness.BuildCommit(t, hash), 10), 0
+	fleet, holders := upgrade(t, harness.BuildCommit(t, hash), 10, ""), 0
 	for _, n := range fleet.Alive() {
 		if metric(t, n, "noria_partitions ") > 0 {
 			holders++
@@ -62,11 +66,12 @@ func TestRollingUpgradeOfTen(t *testing.T) {
 	}
 }
 
-// upgrade replaces a fleet of the binary old node by node, and returns it.
-func upgrade(t *testing.T, old string, nodes int) *harness.Fleet {
+// upgrade replaces a fleet of the binary old node by node, and returns it. If state is not "", the nodes keep their files in that
+// folder, and all of them stop and start again once the first one is replaced.
+func upgrade(t *testing.T, old string, nodes int, state string) *harness.Fleet {
 	t.Helper()
 	options := patient()
-	options.Binary = old
+	options.Binary, options.State = old, state
 	options.Args = append(options.Args, "--config", policyFile(t, "limits: {ip: {key: [client.ip], limit: 100/m}}\nroutes: {web: {limits: [ip]}}\n"))
 	fleet := harness.Start(t, nodes, options)
 	status, _, err := harness.Get(t.Context(), fleet.Node("a").Addr.Admin, "/limits/overrides")
@@ -76,15 +81,22 @@ func upgrade(t *testing.T, old string, nodes int) *harness.Fleet {
 	lacksLedger := status == http.StatusNotFound
 	d := drain(t, fleet, 200)
 	l := startLoad(t, fleet)
-	fleet.Use(harness.Build(t))
+	binary := harness.Build(t)
 	for i, n := range fleet.Alive() {
+		n = fleet.Node(n.Name) // it may have been restarted
 		l.use(fleet.Others(n))
+		fleet.Use(n.Name, binary)
 		fleet.Restart(n, false)
+		if i == 0 && state != "" {
+			l.use(nil)
+			fleet.RestartAll()
+		}
 		l.use(fleet.Alive())
 		d.judge(t, fleet, "a new binary at "+n.Name)
 		checkChange(t, fleet.Node(n.Name), 200+i, lacksLedger && i < nodes-1)
 	}
 	l.end(t)
+	l.checkSpending(t, fleet)
 	harness.AwaitLedger(t, fleet.Alive()...)
 	for _, n := range fleet.Alive() {
 		if got, want := limitAt(t, n), strconv.Itoa(200+nodes-1); got != want {
@@ -117,6 +129,14 @@ func limitAt(t *testing.T, n *harness.Node) string {
 	return h.Get("X-RateLimit-Limit")
 }
 
+// A rollingLoad has that many senders, each with keys of its own under one quota.
+const rollingSenders, rollingKeys, rollingQuota = 8, 50, 1_000_000
+
+// rollingCheck returns a check of key k of sender i. Every second key has the durability sync.
+func rollingCheck(i, k int) harness.Check {
+	return harness.Check{Key: fmt.Sprintf("rolling/%d/%d", i, k), Limit: fmt.Sprint("quota ", rollingQuota), Durability: []string{"async", "sync"}[k%2]}
+}
+
 // A rollingLoad sends checks to some nodes all the time.
 type rollingLoad struct {
 	mu      sync.RWMutex     // held during each check
@@ -126,6 +146,8 @@ type rollingLoad struct {
 	asking          sync.WaitGroup
 	asked, degraded atomic.Int64
 	complaints      complaints
+
+	sent [rollingSenders][rollingKeys]struct{ charged, unsure int64 } // each sender writes its own
 }
 
 func startLoad(t *testing.T, fleet *harness.Fleet) *rollingLoad {
@@ -133,7 +155,7 @@ func startLoad(t *testing.T, fleet *harness.Fleet) *rollingLoad {
 	l := &rollingLoad{over: make(chan struct{})}
 	l.use(fleet.Alive())
 	ctx := bounded(t)
-	for i := range 8 {
+	for i := range rollingSenders {
 		l.asking.Go(func() {
 			for k := 0; ; k++ {
 				select {
@@ -142,16 +164,23 @@ func startLoad(t *testing.T, fleet *harness.Fleet) *rollingLoad {
 				case <-time.After(2 * time.Millisecond):
 				}
 				l.mu.RLock()
-				c := l.clients[(i+k)%len(l.clients)]
-				a, err := c.Check(ctx, harness.Check{Key: fmt.Sprintf("rolling/%d/%d", i, k%50), Limit: "quota 1000000"})
+				if len(l.clients) == 0 {
+					l.mu.RUnlock()
+					continue
+				}
+				c, sent := l.clients[(i+k)%len(l.clients)], &l.sent[i][k%rollingKeys]
+				a, err := c.Check(ctx, rollingCheck(i, k%rollingKeys))
 				l.mu.RUnlock()
 				switch {
 				case err != nil:
 					l.complaints.Errorf("check at %v: %v", c, err)
 				case a.Source == "degraded":
 					l.degraded.Add(1)
+					sent.unsure++
 				case !a.Allowed:
 					l.complaints.Errorf("check at %v = %+v, want allowed", c, a)
+				default:
+					sent.charged++
 				}
 				l.asked.Add(1)
 			}
@@ -168,8 +197,8 @@ func startLoad(t *testing.T, fleet *harness.Fleet) *rollingLoad {
 	return l
 }
 
-// use makes l send its checks to these nodes. It waits for checks in flight at the others, as a load balancer does
-// before a node stops.
+// use makes l send its checks to these nodes, or pause if there are none. It waits for checks in flight at the others, as a load
+// balancer does before a node stops.
 func (l *rollingLoad) use(nodes []*harness.Node) {
 	var clients []harness.Client
 	for _, n := range nodes {
@@ -192,5 +221,21 @@ func (l *rollingLoad) end(t *testing.T) {
 	t.Logf("%d asked, %d answered without a holder", asked, degraded)
 	if asked < 100 || degraded > asked/100 {
 		t.Errorf("%d of %d checks were answered without a holder, want at most one in a hundred of many", degraded, asked)
+	}
+}
+
+// checkSpending fails t unless each key has spent what its holders have admitted. A check that was answered without a holder
+// may count too. l has ended.
+func (l *rollingLoad) checkSpending(t *testing.T, fleet *harness.Fleet) {
+	t.Helper()
+	c := fleet.Alive()[0].HTTP()
+	for i := range l.sent {
+		for k, sent := range l.sent[i] {
+			check := rollingCheck(i, k)
+			check.Cost = cost(0)
+			if spent := rollingQuota - askHolder(t, c, check).Remaining; spent < sent.charged || spent > sent.charged+sent.unsure {
+				t.Fatalf("%s has spent %d, want %d and at most %d more", check.Key, spent, sent.charged, sent.unsure)
+			}
+		}
 	}
 }

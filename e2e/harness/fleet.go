@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -31,13 +32,15 @@ type Fleet struct {
 	options Options
 	holders int     // number of initial nodes that hold keys; they come first in the alphabet
 	nodes   []*Node // in the order in which they were started, including ended ones
+
+	binaries map[string]string // those that differ from options.Binary, by the node's name
 }
 
 // Start starts n nodes named a, b, c and so on, and o's gateways after them, at most 26 in all. It returns when they
 // agree on the members.
 func Start(t testing.TB, n int, o Options) *Fleet {
 	t.Helper()
-	f := &Fleet{t: t, options: o, holders: n}
+	f := &Fleet{t: t, options: o, holders: n, binaries: map[string]string{}}
 	// A unique label prevents the nodes from joining another fleet that used the same ports before.
 	f.options.Args = append([]string{"--label", fmt.Sprintf("%.40s-%d", fileName(t.Name()), time.Now().UnixNano())}, o.Args...)
 	f.start("a").WaitReady()
@@ -64,13 +67,13 @@ func (f *Fleet) start(name string, more ...string) *Node {
 	if f.options.Binary == "" {
 		f.options.Binary = Build(f.t)
 	}
-	node := serve(f.t, f.options.Binary, name, f.Seeds(), f.options.Env, args...)
+	node := serve(f.t, cmp.Or(f.binaries[name], f.options.Binary), name, f.Seeds(), f.options.Env, args...)
 	f.nodes = append(f.nodes, node)
 	return node
 }
 
-// Use sets the binary for nodes that are started from then on.
-func (f *Fleet) Use(binary string) { f.options.Binary = binary }
+// Use sets the binary for the later starts of the node with the given name.
+func (f *Fleet) Use(name, binary string) { f.binaries[name] = binary }
 
 // isGateway reports whether the node with the given name is a gateway, which holds no keys.
 func (f *Fleet) isGateway(name string) bool {
