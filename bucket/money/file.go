@@ -35,6 +35,13 @@ func ParsePrices(path string, text []byte) (*Prices, error) {
 	if len(r.wrong) > 0 {
 		return nil, placeErrors(path, r.wrong)
 	}
+	if len(r.tiny) > 0 {
+		doubt := placeErrors(path, r.tiny[:1]).Error()
+		if len(r.tiny) > 1 {
+			doubt += fmt.Sprintf("; %d prices are that low", len(r.tiny))
+		}
+		prices.doubts = []string{doubt}
+	}
 	return prices, nil
 }
 
@@ -54,7 +61,10 @@ func placeErrors(path string, wrong []error) error {
 }
 
 // A reader converts the nodes of a file to prices. It continues after errors.
-type reader struct{ wrong []error }
+type reader struct {
+	wrong []error
+	tiny  []error // about prices that seem to be for one token
+}
 
 // fail records an error.
 func (r *reader) fail(err error) {

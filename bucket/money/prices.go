@@ -18,6 +18,15 @@ type Prices struct {
 	lengths   []int             // lengths of the keys in byPrefix, the longest first
 	byDefault *Price
 	highest   *Price
+	doubts    []string
+}
+
+// Doubts returns warnings about prices that are valid, but probably mistakes. Each begins with path, line and column.
+func (p *Prices) Doubts() []string {
+	if p == nil {
+		return nil
+	}
+	return slices.Clone(p.doubts)
 }
 
 // add adds the entry with the given name, which is in lower case.

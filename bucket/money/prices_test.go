@@ -165,8 +165,8 @@ func mistakes() map[string]string {
 		"m: {input: 1, output: }":         "m.output is empty",
 		"m: {input: $1, output: 2}":       `1:12: m.input is "$1": want dollars without a currency`,
 		"m: {input: 2,50, output: 2}":     "a comma ends a value",
-		"m: {input: 2.5e-06, output: 2}":  "no exponent, such as 1000 or 0.001; the price is for a million tokens",
-		"m: {input: 0.0000025}":           "at most 6 digits after the point; the price is for a million tokens",
+		"m: {input: 2.5e-06, output: 2}":  "no exponent, such as 1000 or 0.001; the price is for a million tokens: if this is for one token, want 2.5",
+		"m: {input: 0.0000025}":           "at most 6 digits after the point; the price is for a million tokens: if this is for one token, want 2.5",
 		"m: {input: -1}":                  "without a sign",
 		"m: {input: 1000000.01}":          "at most 1000000 dollars",
 		m + "cashed: 1}":                  "1:26: unknown field m.cashed, did you mean cached?",
@@ -189,6 +189,23 @@ func TestMistakes(t *testing.T) {
 	for text, want := range mistakes() {
 		if p, err := ParsePrices("prices.yaml", []byte(text)); p != nil || err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\ngives %v, want %q", text, err, want)
+		}
+	}
+}
+
+// Prices that were written for one token get one warning, and those of the cheapest real models get none.
+func TestPricesForOneToken(t *testing.T) {
+	for text, want := range map[string]string{
+		"m: {input: 0.000003, output: 0.000015}": "prices.yaml:1:12: m.input is 0.000003, so budgets would hardly be charged; " +
+			"the price is for a million tokens: if this is for one token, want 3; 2 prices are that low",
+		"m: {input: 150, output: 0.0006}":                                        "want 600",
+		"m: {input: 15, output: 75, cached: 0.000002}":                           "want 2",
+		"m: {input: 1, output: 2, above_9: {input: 0.000002, output: 4}}":        "want 2",
+		"m: {input: 0.005, output: 0, cached: 0.0005, seconds: 0.0001}":          "",
+		"m: {input: 0, output: 0, images: 0.000000000001, searches: 0.00000001}": "",
+	} {
+		if got := strings.Join(mustParse(t, text).Doubts(), "\n"); !strings.HasSuffix(got, want) || (got == "") != (want == "") {
+			t.Errorf("%s\ngives %q, want %q", text, got, want)
 		}
 	}
 }

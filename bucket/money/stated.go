@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
@@ -40,6 +42,9 @@ func (r *reader) readStated(f strict.Field, path string, model *stated, more ...
 			r.fail(unknownField(g, path, known))
 		case k < int(usage.Kinds):
 			own[k] = readValue(r, g, path, func(s string) (int64, error) { return parsePrice(s, usage.Kind(k)) })
+			if own[k] > 0 && own[k] < leastLikely(usage.Kind(k)) {
+				r.tiny = append(r.tiny, g.Value.Errorf("%s.%s is %s, so budgets would hardly be charged%s", path, g.Name, g.Value.Text, perTokenHint(g.Value.Text)))
+			}
 		default:
 			others[g.Name] = g
 		}
@@ -73,10 +78,34 @@ func parsePrice(s string, k usage.Kind) (int64, error) {
 	switch {
 	case errors.Is(err, errTooLarge), n > maxDollars*scale:
 		return 0, fmt.Errorf("want at most %d dollars", maxDollars)
+	case err != nil && k < usage.Seconds && perTokenHint(s) != "":
+		return 0, fmt.Errorf("%w%s", err, perTokenHint(s))
 	case err != nil:
 		return 0, fmt.Errorf("%w; the price is for %s", err, per)
 	}
 	return n, nil
+}
+
+// leastLikely returns the price, as step has it, below which one of the kind k was probably written for one token. No model costs
+// $1,000 for a million tokens, or less than a tenth of a cent. Cache reads cost a tenth as much.
+func leastLikely(k usage.Kind) int64 {
+	switch {
+	case k >= usage.Seconds:
+		return 0
+	case k == usage.Cached:
+		return 100
+	}
+	return 1000
+}
+
+// perTokenHint returns the end of a message about the price s if that may be for one token, and otherwise "".
+func perTokenHint(s string) string {
+	dollars, err := strconv.ParseFloat(s, 64)
+	if isTiny := err == nil && dollars >= 1e-12 && dollars < 0.001; !isTiny {
+		return ""
+	}
+	million := strconv.FormatFloat(math.Round(dollars*1e12)/1e6, 'f', -1, 64)
+	return "; the price is for a million tokens: if this is for one token, want " + million
 }
 
 // checkComplete returns an error if s lacks input, output, or a price of tokens that model has. model may be nil.

@@ -14,13 +14,11 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/gateway/identity"
-	"github.com/noriahq/noria/transport/watch"
 )
 
 // Config configures Rules.
@@ -37,7 +35,7 @@ type Config struct {
 	// Logger logs conditions that cannot be decided. Default: no log.
 	Logger *slog.Logger
 
-	// FileLogger logs reloads of credential files and prices, fetches of key sets, and warnings about callers. Default: Logger.
+	// FileLogger logs reloads of credential files, fetches of key sets, and warnings about callers. Default: Logger.
 	FileLogger *slog.Logger
 }
 
@@ -77,12 +75,10 @@ type Version struct {
 	replaced chan struct{} // closed when another version is in force
 
 	overrides atomic.Pointer[overrides] // a cache for currentOverrides
-	prices    atomic.Pointer[money.Prices]
-	priceFile *watch.Files // nil if the policy has no prices
 }
 
-// New returns Rules with c.Policy in force. It reads the files of credentials and prices that the policy names, and Run keeps them
-// current. Errors about credentials wrap identity.ErrConfig.
+// New returns Rules with c.Policy in force. It reads the files of credentials that the policy names, and Run keeps them
+// current. Errors wrap identity.ErrConfig.
 func New(c Config) (*Rules, error) {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.FileLogger = cmp.Or(c.FileLogger, c.Logger)
@@ -162,22 +158,16 @@ func (r *Rules) newVersion(p *policy.Policy) (*Version, error) {
 	for _, one := range p.Routes {
 		v.routes[one] = newRoute(one)
 	}
-	if err := v.readPrices(); err != nil {
-		return nil, fmt.Errorf("prices: %w", err)
-	}
 	return v, nil
 }
 
-// Run keeps the credentials and prices of the policy in force current until ctx ends, and returns nil. Every adapter's Run calls it, and one
+// Run keeps the credentials of the policy in force current until ctx ends, and returns nil. Every adapter's Run calls it, and one
 // of the calls does the work at a time.
 func (r *Rules) Run(ctx context.Context) error {
 	select {
 	case r.running <- struct{}{}:
 		r.Follow(ctx, func(ctx context.Context, v *Version) {
-			var prices sync.WaitGroup
-			prices.Go(func() { v.watchPrices(ctx, r.config.FileLogger) })
 			_ = v.Callers.Run(ctx) // it logs its own errors
-			prices.Wait()
 		})
 		<-r.running
 	case <-ctx.Done():

@@ -62,7 +62,7 @@ func (g *Gateway) newExchange(r *rules, s *site) *exchange {
 	if !ok {
 		x = &exchange{gateway: g}
 	}
-	x.rules, x.site, x.prices = r, s, r.Prices()
+	x.rules, x.site, x.prices = r, s, r.prices.current.Load()
 	return x
 }
 

@@ -208,7 +208,7 @@ func (g *Gateway) Use(p *policy.Policy) error {
 func (g *Gateway) Policy() *policy.Policy { return g.rules.Load().Policy }
 
 // Run does the gateway's work in the background until ctx ends, and returns nil. It checks the health of upstreams,
-// reloads credentials that change, renews reservations, sends queued settlements, and ends answers that make no progress.
+// reloads credentials and prices that change, renews reservations, sends queued settlements, and ends answers that make no progress.
 // Without Run none of this happens, and settlements are dropped once their queue is full.
 func (g *Gateway) Run(ctx context.Context) error {
 	g.bodies.removeLeftFiles()

@@ -25,6 +25,7 @@ type rules struct {
 	countsTokens bool // a route has a limit of tokens or of money
 
 	keyFiles map[string]*upstreamKey // keys for upstreams, by the paths of their files
+	prices   priceFile
 }
 
 // A site is a route together with its runtime state.
@@ -76,6 +77,9 @@ func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
 			return nil, fmt.Errorf("%w: route %s: upstream_key: %w", ErrConfig, route.Name, err)
 		}
 	}
+	if err := r.prices.open(p); err != nil {
+		return nil, fmt.Errorf("%w: prices: %w", ErrConfig, err)
+	}
 	return func() {
 		if old := g.rules.Swap(r); old != nil {
 			old.closeIdle()
@@ -126,6 +130,7 @@ func tokenizerOf(name string) llm.Tokenizer {
 // run does the background work for r until ctx ends.
 func (r *rules) run(ctx context.Context) {
 	var children sync.WaitGroup
+	children.Go(func() { r.prices.run(ctx, r.logger) })
 	for path, k := range r.keyFiles {
 		children.Go(func() { k.run(ctx, path, r.logger) })
 	}

@@ -66,6 +66,12 @@ routes: {r: {kind: openai, upstreams: [http://127.0.0.1:1], limits: [a], llm: {r
 		}
 		check(want)
 	}
+	if err := os.WriteFile(prices, []byte("m: {input: 0.000003, output: 15}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if status, out, errs := once(t, nil, "config", "check", path); status != cli.StatusFine || !strings.Contains(out, "if this is for one token, want 3") {
+		t.Errorf("config check ends with %d, %q, %q, want a warning about the price", status, out, errs)
+	}
 }
 
 // The policy on the page of the gateway works without changes, if there is a key file beside it and the upstream's key is set.

@@ -2,22 +2,24 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"slices"
 
 	"github.com/spf13/pflag"
 
+	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
-	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport/watch"
 )
 
 // CheckConfig checks c as serve would, and returns its settings and its contents. If skipFiles is set, it reads nothing that c
@@ -140,13 +142,30 @@ func checkSettings(c settings.ConfigText, env map[string]string, skipFiles bool)
 	}
 	if in.Policy != nil && !skipFiles {
 		callers, err := identity.New(identity.Config{Identities: in.Policy.Identities}) // this reads the files of keys
+		var ofPrices []string
 		if err == nil {
-			_, err = admit.New(admit.Config{Policy: &policy.Policy{Prices: in.Policy.Prices}}) // and this that of prices
+			ofPrices, err = checkPrices(in.Policy)
 		}
 		if err != nil {
 			return s, settings.Contents{}, cli.Usagef("%s: %w", c.Path, err)
 		}
-		in.Doubts = append(in.Doubts, callers.Doubts()...)
+		in.Doubts = slices.Concat(in.Doubts, callers.Doubts(), ofPrices)
 	}
 	return s, in, nil
+}
+
+// checkPrices reads the file of prices that p names, if there is one, and returns its probable mistakes.
+func checkPrices(p *policy.Policy) (doubts []string, err error) {
+	if p.Prices == nil {
+		return nil, nil
+	}
+	err = watch.New(money.MaxFile, func(contents [][]byte) error {
+		prices, err := money.ParsePrices(p.Prices.Path(), contents[0])
+		doubts = prices.Doubts()
+		return err
+	}, p.Prices.Path()).Read()
+	if err != nil {
+		return nil, fmt.Errorf("prices: %w", err)
+	}
+	return doubts, nil
 }
