@@ -90,8 +90,17 @@ func (u Unit) checkQueue(amount bucket.Limit) error {
 	return nil
 }
 
-// parseAmount parses an amount that is not unlimited, and checks its kind against u.
+// parseAmount is readAmount with a hint in its error.
 func (u Unit) parseAmount(s string) (bucket.Limit, error) {
+	read, err := u.readAmount(s)
+	if errors.Is(err, bucket.ErrLimit) {
+		err = u.withHint(s, err)
+	}
+	return read, err
+}
+
+// readAmount parses an amount that is not unlimited, and checks its kind against u.
+func (u Unit) readAmount(s string) (bucket.Limit, error) {
 	text := s
 	if u == Concurrency && s != "" && strings.Trim(s, "0123456789_") == "" {
 		text = "concurrency " + strings.ReplaceAll(s, "_", "")

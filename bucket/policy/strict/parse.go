@@ -155,6 +155,10 @@ func (t *tree) convertFields(made *Node, entries []*ast.MappingValueNode, depth 
 			t.mergeFields(made, e, merged, depth)
 			continue
 		}
+		if i > 0 && endsNumber(entries[i-1], e) {
+			t.addError(t.errorAtNode(e.Key, "a comma ends a value, want numbers without commas, such as 2500 and 2.50"))
+			continue
+		}
 		f, err := t.fieldOf(e)
 		if err != nil {
 			t.addError(err)
@@ -181,6 +185,20 @@ func (t *tree) convertFields(made *Node, entries []*ast.MappingValueNode, depth 
 	}
 }
 
+// endsNumber reports whether e has no value, and its name is the rest of a number with a comma that begins in the entry before it, as
+// in {limit: quota 2,500 per day}.
+func endsNumber(before, e *ast.MappingValueNode) bool {
+	_, isAlone := e.Value.(*ast.NullNode)
+	if !isAlone || e.Key == nil || e.Key.GetToken() == nil || before.Value == nil || before.Value.GetToken() == nil {
+		return false
+	}
+	const digits = "0123456789"
+	head, rest := before.Value.GetToken(), e.Key.GetToken()
+	_, isText := e.Key.(*ast.StringNode)
+	return head.Position != nil && rest.Position != nil && head.Position.Line == rest.Position.Line && (!isText || !IsName(rest.Value)) &&
+		strings.TrimRight(head.Value, digits) != head.Value && strings.TrimLeft(rest.Value, digits) != rest.Value
+}
+
 // fieldOf returns the field of e without its value.
 func (t *tree) fieldOf(e *ast.MappingValueNode) (Field, error) {
 	if e.Key == nil || e.Key.GetToken() == nil || e.Key.GetToken().Position == nil {
@@ -188,11 +206,7 @@ func (t *tree) fieldOf(e *ast.MappingValueNode) (Field, error) {
 	}
 	k, ok := e.Key.(*ast.StringNode)
 	if !ok {
-		hint := ""
-		if _, isAlone := e.Value.(*ast.NullNode); isAlone && strings.Trim(e.Key.GetToken().Value, "0123456789.") == "" {
-			hint = "; a comma ends a value, want numbers such as 2.50 and 16000"
-		}
-		return Field{}, t.errorAtNode(e.Key, "%q is no name%s", Shown(t.colons.restore(e.Key.GetToken().Value)), hint)
+		return Field{}, t.errorAtNode(e.Key, "%q is no name", Shown(t.colons.restore(e.Key.GetToken().Value)))
 	}
 	at := k.GetToken().Position
 	if what := slipOf(k); what != "" {
