@@ -70,7 +70,10 @@ func isZero(v any) bool {
 func completeOwn(own prices, mode string, hasTokenPrices bool) error {
 	_, hasInput := own[usage.Input]
 	_, hasOutput := own[usage.Output]
+	writesText := mode == "chat" || mode == "completion" || mode == "responses"
 	switch {
+	case hasTokenPrices && hasInput && hasOutput && writesText && min(own[usage.Input], own[usage.Output]) == 0:
+		return errors.New("its input or its output costs 0, which may mean unknown")
 	case hasTokenPrices && hasInput && (hasOutput || mode == "embedding" || mode == "rerank"):
 	case hasTokenPrices:
 		return errors.New("it has a price for only one of input and output")

@@ -85,7 +85,7 @@ func (p prices) fillFrom(other prices) {
 // plainName matches the names that YAML reads as text without quotes.
 var plainName = regexp.MustCompile(`^[A-Za-z][\w./@]*-[\w./@-]*$`)
 
-// checkedText returns m's entry in a file of prices, or an error if package money would refuse that or read it as a pattern.
+// checkedText returns m's entry in a file of prices, or an error if package money would refuse that, doubt it, or read it as a pattern.
 func (m *model) checkedText(name, autoTier string) (string, error) {
 	if strings.Contains(name, "*") || strings.EqualFold(name, "default") {
 		return "", errors.New("its name would stand for other models")
@@ -94,9 +94,13 @@ func (m *model) checkedText(name, autoTier string) (string, error) {
 		name = strconv.Quote(name)
 	}
 	text := m.text(name, autoTier)
-	if _, err := money.ParsePrices("its entry", []byte(text)); err != nil {
+	read, err := money.ParsePrices("its entry", []byte(text))
+	if err != nil {
 		first, _, _ := strings.Cut(err.Error(), "\n")
 		return "", errors.New(cli.Printable(first))
+	}
+	if len(read.Doubts()) > 0 {
+		return "", errors.New("its tokens cost next to nothing, so the list may count something else")
 	}
 	return text, nil
 }
