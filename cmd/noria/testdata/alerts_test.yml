@@ -48,6 +48,8 @@ tests:
       - {series: 'noria_reservations{job="noria",instance="a"}', values: 1000x80}
       - {series: 'noria_reservations_max{job="noria",instance="a"}', values: 100000x80}
       - {series: 'noria_gateway_given_up_total{job="noria",instance="a"}', values: 0x80}
+      - {series: 'noria_webhooks_total{job="noria",instance="a",result="dropped"}', values: 0x80}
+      - {series: 'noria_webhooks_total{job="noria",instance="a",result="failed"}', values: 0x50 3x30}
       - {series: 'process_open_fds{job="noria",instance="a"}', values: 100x80}
       - {series: 'process_max_fds{job="noria",instance="a"}', values: 65536x80}
       - {series: 'noria_policies{job="noria",instance="a"}', values: 1x40 2 2 1x38}
@@ -100,6 +102,7 @@ tests:
       - {series: 'noria_reservations{job="noria",instance="c"}', values: 99000x80}
       - {series: 'noria_reservations_max{job="noria",instance="c"}', values: 100000x80}
       - {series: 'noria_gateway_given_up_total{job="noria",instance="c"}', values: 0x50 1x30}
+      - {series: 'noria_webhooks_total{job="noria",instance="c",result="dropped"}', values: 0x50 1x30}
       - {series: 'process_open_fds{job="noria",instance="c"}', values: 60000x80}
       - {series: 'process_max_fds{job="noria",instance="c"}', values: 65536x80}
       - {series: 'noria_policies{job="noria",instance="c"}', values: 2x80}
@@ -140,6 +143,7 @@ tests:
           - {labels: '{alertname="NoriaKeysNearMost", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaReservationsNearMost", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaSettlementsGivenUp", severity="warning"}', value: 1}
+          - {labels: '{alertname="NoriaWebhooksDropped", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaOpenFiles", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaPoliciesDiffer", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaReloadRefused", severity="warning"}', value: 1}

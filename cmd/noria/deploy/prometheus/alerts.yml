@@ -245,6 +245,13 @@ groups:
           summary: "The gateway of {{ $labels.instance }} gave up {{ $value | humanize }} settlements"
           description: "What was reserved stays spent: callers are charged the estimate instead of what they used."
           runbook: "Holders could not be reached for too long: see NoriaPeerUnreachable and NoriaNodeDown at the same time."
+      - alert: NoriaWebhooksDropped
+        expr: increase(noria_webhooks_total{result="dropped"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The gateway of {{ $labels.instance }} dropped {{ $value | humanize }} webhooks"
+          description: "Their receiver has not heard that budgets reached a threshold, and no gateway sends them again."
+          runbook: "The log line 'webhook dropped' has the ID of each, and 'threshold reached' with that ID has the key: pass these on. Check webhook.url, the secret and the receiver."
       - alert: NoriaOpenFiles
         expr: process_open_fds{job="noria"} / process_max_fds{job="noria"} > 0.8
         for: 5m
