@@ -11,7 +11,7 @@ import (
 
 const (
 	refusedCaller = "eve"    // the caller of the demo that has spent its tokens for the day
-	refusedTeam   = "search" // the team that has spent its budget for the month
+	refusedTeam   = "search" // the team that has spent nearly all its budget for the month
 )
 
 // A demoCall is a call that the demo makes up.

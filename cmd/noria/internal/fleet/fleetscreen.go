@@ -161,7 +161,7 @@ func (f *Fleet) screen(program string, c cli.Paint, nodes []*server.Server) func
 			first, last := d.Nodes[0], d.Nodes[len(d.Nodes)-1]
 			say("Ask a gateway as the client of a language model does; \""+program+" config sample\" prints its policy:", f.show.lines(first.HTTP, last.HTTP))
 			say("See why "+refusedCaller+" was refused a moment ago, and grant more:", f.deskLines(program, first))
-			say("The demo adds a monthly budget in dollars for each team, with made-up prices. The team "+refusedTeam+" has spent it:", f.budgetLines(program, first))
+			say("The demo adds a monthly budget in dollars for each team, with made-up prices. The team "+refusedTeam+" has spent nearly all:", f.budgetLines(program, first))
 		}
 		say("Ask any of the limiters, they share every bucket:", f.lines(program, d.Nodes))
 		fmt.Fprintf(w, "\nSee them at work at %s, or with %s.\n", c.Bold(f.scheme()+d.Nodes[0].Admin+"/console"), c.Bold(program+" top"+f.adminFlags(d.Nodes[0])))
