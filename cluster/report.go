@@ -77,6 +77,8 @@ type Report struct {
 	Unknown   int `json:"unknown,omitempty"`    // the number of partitions that it holds and whose spending is lost
 	BegunAnew int `json:"begun_anew,omitempty"` // the number of those that Question.BeginAnew has given up
 
+	JournalFails bool `json:"journal_fails,omitempty"` // it cannot write its journal
+
 	Hot    []HotKey   `json:"hot,omitempty"`
 	Holds  []byte     `json:"holds,omitempty"` // one bit for each partition; the lowest bit of the first byte is partition 0
 	Events []Event    `json:"events,omitempty"`
@@ -153,7 +155,7 @@ func (n *Node) Report(q Question) Report {
 	if q.BeginAnew {
 		r.BegunAnew = n.beginAnew()
 	}
-	r.Unknown = len(n.store.UnknownPartitions())
+	r.Unknown, r.JournalFails = len(n.store.UnknownPartitions()), s.State != nil && s.State.JournalErr != ""
 	if q.Hot > 0 {
 		r.Hot = n.hot.List(min(q.Hot, maxReportedHot))
 	}

@@ -127,6 +127,22 @@ func said[T any](t *testing.T, stream, name string) (all []T) {
 	return all
 }
 
+// The state counts the unknown partitions and the failing journals of all members.
+func TestStateHasLostSpending(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w, stop := get(open(t, newFleet(t, func(round int64) []cluster.Report {
+			all := two(round)
+			all[0].Unknown, all[1].Unknown, all[1].JournalFails = 1, 2, true
+			return all
+		}), false), "/console/state")
+		time.Sleep(time.Second)
+		stop()
+		if !strings.Contains(w.Body.String(), `"unknown":3,"journal_fails":1`) {
+			t.Errorf("the state is %s", w.Body)
+		}
+	})
+}
+
 // The reports of the members become one state. Rates are the growth of the counts per second, the rates of hot keys
 // are summed, and a partition whose holder has changed is a move. The members are polled only while a client is
 // watching.

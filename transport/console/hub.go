@@ -259,6 +259,9 @@ func (h *hub) fillMembers(s *State, status cluster.Status, reports []cluster.Rep
 			m.Version, m.Held, m.Wanted, m.Keys, m.Reserved = r.Version, r.Partitions, r.Wanted, r.Keys, r.Reserved
 			m.Leases, m.Evicted, m.Uptime, m.Policy = r.Leases, r.Evicted, r.Uptime, r.Policy
 			m.Rates, m.Peers = known.updateRates(now, r.Decisions)
+			if s.Unknown += r.Unknown; r.JournalFails {
+				s.JournalFails++
+			}
 		}
 		m.Health, m.Why = healthOf(of, r)
 		known.last, known.at = m, now

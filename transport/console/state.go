@@ -23,6 +23,9 @@ type State struct {
 	Moving     int      `json:"moving"`     // partitions whose holder is not their target
 	Unheld     int      `json:"unheld"`     // partitions without a holder; Moving includes them
 
+	Unknown      int `json:"unknown,omitempty"`       // partitions whose spending is lost
+	JournalFails int `json:"journal_fails,omitempty"` // members that cannot write their journals
+
 	Rates    Rates            `json:"rates"`    // sum over all members
 	Policies int              `json:"policies"` // number of different policies that the members use; 1 if all agree
 	Hot      []cluster.HotKey `json:"hot"`      // null if the client is not an admin

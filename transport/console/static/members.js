@@ -17,6 +17,8 @@ export function pill(node, state) {
   if (!state.ready) [tone, say] = ["warn", "Not joined yet"];
   else if (bad.length) [tone, say] = ["bad", bad[0].health === "cut" ? `${of(bad)} cut off` : `${of(bad)} does not answer`];
   else if (state.unheld) [tone, say] = ["warn", `${num(state.unheld)} partitions without a holder`];
+  else if (state.unknown) [tone, say] = ["bad", `Spending unknown in ${num(state.unknown)} of ${num(state.partitions)} partitions`];
+  else if (state.journal_fails) [tone, say] = ["bad", `${state.journal_fails} of ${here.length} members cannot write the journal`];
   else if (state.moving) [tone, say] = ["warn", `${num(state.moving)} partitions moving`];
   else if (dead.length) [tone, say] = ["warn", `${of(dead)} gone, the others have its keys`];
   else if (state.policies > 1) [tone, say] = ["warn", `${state.policies} different policies`];

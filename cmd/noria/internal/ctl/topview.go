@@ -91,6 +91,10 @@ func summary(st *console.State) string {
 		return fmt.Sprintf("%d of %d members in trouble", sick, here)
 	case st.Unheld > 0:
 		return cli.Count(st.Unheld) + " partitions without a holder"
+	case st.Unknown > 0:
+		return "spending unknown in " + cli.Plural(st.Unknown, "partition")
+	case st.JournalFails > 0:
+		return fmt.Sprintf("%d of %d members cannot write the journal", st.JournalFails, here)
 	case st.Moving > 0:
 		return cli.Count(st.Moving) + " partitions moving"
 	case gone > 0:

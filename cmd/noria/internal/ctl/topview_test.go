@@ -53,6 +53,20 @@ func TestTopScreens(t *testing.T) {
 	clitest.Golden(t, "top/lost.txt", s.View()+"\n")
 }
 
+// A fleet that has lost spending, or cannot record it, is not called well.
+func TestSummaryOfSavedState(t *testing.T) {
+	for want, st := range map[string]console.State{
+		"2 members, all well":                     {},
+		"spending unknown in 5,461 partitions":    {Unknown: 5461},
+		"1 of 2 members cannot write the journal": {JournalFails: 1},
+	} {
+		st.Ready, st.Members = true, []console.Member{{Health: console.Well}, {Health: console.Well}}
+		if got := summary(&st); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 // The text fits on terminals of all sizes, and characters in a key cannot move the cursor.
 func TestTopFits(t *testing.T) {
 	for width := 20; width <= 200; width += 7 {
