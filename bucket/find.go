@@ -175,6 +175,10 @@ type Level struct {
 	Reserved int64         `json:"reserved"` // held back by running requests, besides Spent
 	Left     int64         `json:"left"`
 	Full     time.Duration `json:"full_ns"` // the time until the bucket is full if no request comes, or Never; 0 for slots
+
+	// Unknown is true if the bucket is a quota or a window whose present period lacks spending: see SetUnknown. The figures above
+	// then count only the known spending.
+	Unknown bool `json:"unknown,omitempty"`
 }
 
 // Level returns the level that the next request for key would find under the limit l, whichever limit the key had before. It
@@ -192,6 +196,10 @@ func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error)
 	}
 	defer s.plans.release(number)
 	i, sh, plan := part>>s.width, s.shardOf(part), s.plans.at(number)
+	_, isUnknown := s.Unknown(part)
+	if since, _ := s.Cold(part); isUnknown {
+		isUnknown = hasPeriod(plan) && plan.EmptyAt(now, since) != (limit.Bucket{}) // a later period has lost nothing
+	}
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if sh.isFrozen(s.numberOf(part)) {
@@ -216,7 +224,7 @@ func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error)
 	}
 	missing, d := int64(plan.TokensUp(b.Owed(now, plan))), b.Take(now, plan, 0)
 	reserved = min(reserved, missing)
-	return Level{Spent: missing - reserved, Reserved: reserved, Left: d.Remaining, Full: d.ResetAfter}, nil
+	return Level{Spent: missing - reserved, Reserved: reserved, Left: d.Remaining, Full: d.ResetAfter, Unknown: isUnknown}, nil
 }
 
 // returnableTokens returns the tokens of the reservations in k that refill has not replaced. k may be nil.

@@ -51,6 +51,7 @@ type Findings struct {
 	Matches    []bucket.Matches `json:"matches,omitempty"`
 	Searched   []byte           `json:"searched,omitempty"`
 	Partitions int              `json:"partitions,omitempty"` // of the whole ring
+	Unknown    int              `json:"unknown,omitempty"`    // the number of the node's partitions whose spending is lost
 
 	Refusals []telemetry.Refusal        `json:"refusals,omitempty"` // the newest first
 	Levels   map[string]bucket.Level    `json:"levels,omitempty"`   // by key, of the keys that the node holds

@@ -77,6 +77,7 @@ func (n *Node) runScan(ctx context.Context, one *scan) *Findings {
 	f := &Findings{Partitions: n.core.Partitions}
 	if len(l.Patterns) > 0 && n.core.IsDeciding(now) {
 		f.Matches, f.Searched = n.store.Find(ctx, now, l.Patterns, min(l.Most, maxScannedKeys))
+		f.Unknown = len(n.store.UnknownPartitions())
 	}
 	if len(l.RefusedTo)+len(l.RefusedAt) > 0 {
 		f.Refusals = n.traffic.Refusals(l.RefusedTo, l.RefusedAt, maxScannedRefusals)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync/atomic"
 
@@ -124,6 +125,22 @@ func (l *Limit) holdsFor(q request) (bool, error) {
 		f.cause = tooCostly
 	}
 	return false, f
+}
+
+// Excludes reports whether l's condition is false for all requests whose variables have the given values, whatever the other
+// variables are. A value is a string, a bool, or for identity.attributes a map[string]string.
+func (l *Limit) Excludes(known map[string]any) bool {
+	if l.when == nil {
+		return false
+	}
+	values := maps.Clone(known)
+	for name, value := range known {
+		if texts, is := value.(map[string]string); is {
+			values[name] = textMap{Mapper: types.NewStringStringMap(types.DefaultTypeAdapter, texts)}
+		}
+	}
+	got, _, err := l.when.program.Eval(values) // a missing variable is an error, unless the result does not depend on it
+	return err == nil && got == types.False
 }
 
 // A failure is the error of a condition that cannot be evaluated. It omits CEL's error, which may quote a secret in the request.

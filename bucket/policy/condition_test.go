@@ -31,6 +31,22 @@ func TestConditionsWorkAsMeant(t *testing.T) {
 	}
 }
 
+// A condition excludes a caller only if it is false whatever the unknown variables are.
+func TestExcludes(t *testing.T) {
+	known := map[string]any{"identity.tier": "pro", "identity.attributes": map[string]string{"beta": "yes"}}
+	for when, want := range map[string]bool{
+		`identity.tier == "free"`: true, `identity.tier == "pro"`: false, `path == "/a"`: false, `identity.org == "acme"`: false,
+		`path == "/a" && identity.tier == "free"`: true, `identity.tier == "free" || path == "/a"`: false,
+		`!(model == "m" || identity.tier == "pro")`: true, `has(header.a) ? false : identity.tier == "free"`: false,
+		`identity.attributes.other != ""`: true, `!has(identity.attributes.beta)`: true, `int(identity.tier) > 5`: false,
+		`cidr("10.0.0.0/8").containsIP(client.ip)`: false, `identity.org in ["a", "b"]`: false, `["a"].exists(n, header[n] != "")`: false,
+	} {
+		if got := withLimit(t, "when", when).Limits[0].Excludes(known); got != want {
+			t.Errorf("%s excludes the caller: %v, want %v", when, got, want)
+		}
+	}
+}
+
 // A limit applies if its condition fails. The error names the limit and no value, and is a warning once for each cause.
 func TestFailedConditions(t *testing.T) {
 	const secret = "hunter2"

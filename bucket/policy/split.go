@@ -67,6 +67,37 @@ func (l *Limit) AppendParts(dst []keyparts.Part, key string) (_ []keyparts.Part,
 	return dst, key == ""
 }
 
+// KeyOf is the inverse of AppendParts, for parts in any order. ok is false if they lack a part of l's key.
+func (l *Limit) KeyOf(parts []keyparts.Part) (key string, ok bool) {
+	dst := l.appendName(nil)
+	for _, p := range l.parts {
+		if dst, ok = p.appendFrom(dst, parts); !ok {
+			return "", false
+		}
+	}
+	return string(dst), true
+}
+
+// appendFrom appends the one of the given parts that stands for p. ok is false if there is none.
+func (p part) appendFrom(dst []byte, parts []keyparts.Part) (_ []byte, ok bool) {
+	if p.what == partConstant {
+		return appendPart(dst, markValue, p.name), true
+	}
+	for _, given := range parts {
+		name, isHash := strings.CutSuffix(given.Name, hashed)
+		if name == namesake && p.what == identityID {
+			dst, name = appendPart(dst, markNamesake, ""), p.String()
+		}
+		switch {
+		case given.Name == p.String(), name == p.String() && !isHash:
+			return appendPart(dst, markValue, given.Value), true
+		case name == p.String():
+			return appendPart(dst, markHash, given.Value), true
+		}
+	}
+	return dst, false
+}
+
 // PartOf returns the part that AppendParts finds in the keys of l for requests whose attribute name has the given value. It also
 // accepts the names and values that AppendParts returns. The error names the parts that the keys of l have.
 func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {

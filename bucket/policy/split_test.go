@@ -51,6 +51,10 @@ func TestPartOfFindsThePartOfARequest(t *testing.T) {
 		if err != nil || !ok || typed.Name != c.want || !slices.Contains(parts, typed) || !strings.HasPrefix(key, l.KeyPrefix()) {
 			t.Errorf("%s=%s is %v, %v; the key %q has %v, %v", c.name, c.value, typed, err, key, parts, ok)
 		}
+		isStandIn := typed.Name == "client.ip" && c.key != typed.Name
+		if again, ok := l.KeyOf(parts); ok == isStandIn || ok && again != key {
+			t.Errorf("the parts %v give the key %q, %v; want %q", parts, again, ok, key)
+		}
 		if again, err := p.PartOf(l, typed.Name, typed.Value); again != typed {
 			t.Errorf("%v, as it is shown, is %v, %v", typed, again, err)
 		}

@@ -974,6 +974,7 @@ components:
         reserved: {$ref: "#/components/schemas/Figure"}
         left: {$ref: "#/components/schemas/Figure"}
         resets: {type: string, format: date-time, description: "The time at which all is left again. Absent if that is never, or now."}
+        spending_unknown: {type: boolean, description: "Spending of this period may be lost. The figures count only what is known since the loss."}
     Figure:
       type: [integer, string]
       description: 'A whole number of 64 bits. For the unit usd it is a string of dollars with 2 to 9 digits after the point, such as "20.00".'

@@ -19,6 +19,10 @@ func (r envoyRule) tiers() []string     { return nil }
 
 func (r envoyRule) split(key string) ([]keyparts.Part, bool) { return r.rule.Split(key) }
 
+func (r envoyRule) keyOf([]keyparts.Part) (string, bool) { return "", false }
+
+func (r envoyRule) excludes(variables) bool { return false }
+
 func (r envoyRule) partOf(name, value string) (keyparts.Part, error) {
 	return r.rule.PartOf(name, value)
 }

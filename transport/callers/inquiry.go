@@ -108,7 +108,8 @@ func (n *inquiry) address() (_ netip.Addr, ok bool) {
 	return a, err == nil
 }
 
-// completeRows returns the buckets that were found, and rows for the limits that apply but are unused. isKnown is false if nothing
+// completeRows returns the buckets that were found, and rows for the limits that apply but are unused. Of a limit whose condition
+// excludes the caller it keeps only the caller's own buckets and overrides, unless the query names that limit. isKnown is false if nothing
 // shows that the caller exists.
 func (n *inquiry) completeRows(rows []row, refusals []Refusal, overrides []Override) (_ []row, isKnown bool) {
 	overridden := n.overridden(overrides)
@@ -121,10 +122,17 @@ func (n *inquiry) completeRows(rows []row, refusals []Refusal, overrides []Overr
 		evidence = append(evidence, selection{in.rule, r.Parts})
 	}
 	roles := n.rolesIn(evidence)
+	n.addKeysOrg(roles)
 	if !n.settleSubjects(roles, refusals) && len(roles) == 0 {
 		return nil, false
 	}
+	excluded := n.excludedRules(roles)
+	isLeftOut := func(r rule) bool { return excluded[r.name()] && n.query.Limit == "" }
+	rows = slices.DeleteFunc(rows, func(r row) bool { return isLeftOut(r.rule) && !n.isNamed(r) })
 	for _, in := range n.scope {
+		if isLeftOut(in.rule) {
+			continue
+		}
 		for _, alternatives := range n.applying(in.rule) {
 			rows = withUnused(rows, alternatives...)
 		}
@@ -137,8 +145,23 @@ func (n *inquiry) completeRows(rows []row, refusals []Refusal, overrides []Overr
 	for _, s := range overridden {
 		rows = withUnused(rows, s)
 	}
-	n.noteGaps(rows)
+	n.noteExcluded(rows, excluded)
+	n.noteGaps(rows, excluded)
 	return rows, true
+}
+
+// addKeysOrg adds the role of an organisation that only API keys show, because it has spent nothing or its spending is lost.
+func (n *inquiry) addKeysOrg(roles map[string]bool) {
+	org, role := n.query.Name, orgPart
+	if org == "" {
+		org, role = n.query.For[orgPart], ""
+	}
+	if org == "" || len(roles) > 0 || len(n.subjects) > 0 && !n.isGuess {
+		return
+	}
+	if _, ok := n.findInKeys(orgPart, org); ok {
+		roles[role] = true
+	}
 }
 
 // overridden returns the selectors of those overrides that the query asks for.
@@ -207,7 +230,7 @@ func (n *inquiry) settleSubjects(roles map[string]bool, refusals []Refusal) bool
 }
 
 // noteGaps adds notes about a caller's limits that the rows do not show, or may show with another tier's amount.
-func (n *inquiry) noteGaps(rows []row) {
+func (n *inquiry) noteGaps(rows []row, excluded map[string]bool) {
 	if len(n.subjects) == 0 || n.subjects[0].facts == nil {
 		return
 	}
@@ -215,7 +238,7 @@ func (n *inquiry) noteGaps(rows []row) {
 	hasTiers := false
 	for _, in := range n.scope {
 		hasTiers = hasTiers || in.rule.tiers() != nil
-		if !slices.ContainsFunc(rows, func(r row) bool { return r.rule.name() == in.rule.name() }) {
+		if !excluded[in.rule.name()] && !hasRule(rows, in.rule) {
 			hidden = append(hidden, in.rule.name()+" (by "+strings.Join(slices.DeleteFunc(in.rule.partNames(), isImpersonal), ", ")+")")
 		}
 	}

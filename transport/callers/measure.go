@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/internal/override"
 )
 
 // measure describes the given rows under the amounts in force. The argument tier counts for rows without a caller's ID, and may
@@ -20,10 +21,14 @@ func (v *survey) measure(ctx context.Context, rows []row, tier string) ([]LimitU
 		return nil, err
 	}
 	described, asks := make([]LimitUsage, len(rows)), map[ring.Member]*cluster.Lookup{}
+	unusedQuotas := map[int]bucket.Limit{}
 	for i, r := range rows {
 		var amount bucket.Limit
 		amount, described[i] = describe(v.view, v.now, r.rule, r.parts, v.tierOf(r, tier))
 		if r.Key == "" {
+			if override.IsQuota(amount) {
+				unusedQuotas[i] = amount
+			}
 			continue
 		}
 		if amount.Burst > 0 { // deny and unlimited count nothing, so the last limit shows what was spent
@@ -33,6 +38,9 @@ func (v *survey) measure(ctx context.Context, rows []row, tier string) ([]LimitU
 			asks[r.holder] = new(cluster.Lookup)
 		}
 		asks[r.holder].Levels = append(asks[r.holder].Levels, r.Match)
+	}
+	if err := v.markUnused(ctx, rows, unusedQuotas, described); err != nil {
+		return nil, err
 	}
 	all, err := v.look(ctx, func(m ring.Member) *cluster.Lookup { return asks[m] })
 	if err != nil {
@@ -47,7 +55,7 @@ func (v *survey) measure(ctx context.Context, rows []row, tier string) ([]LimitU
 		if level, ok := levels[r.holder][r.Key]; ok {
 			measured = append(measured, withLevel(described[i], level))
 		} else if r.Key == "" {
-			measured = append(measured, withLevel(described[i], bucket.Level{Left: described[i].Size}))
+			measured = append(measured, withLevel(described[i], bucket.Level{Left: described[i].Size, Unknown: described[i].SpendingUnknown}))
 		}
 	}
 	if lost := len(rows) - len(measured); lost > 0 {
@@ -58,7 +66,7 @@ func (v *survey) measure(ctx context.Context, rows []row, tier string) ([]LimitU
 
 // withLevel returns u with the figures of l.
 func withLevel(u LimitUsage, l bucket.Level) LimitUsage {
-	u.Spent, u.Reserved, u.Left = l.Spent, l.Reserved, min(l.Left, u.Size)
+	u.Spent, u.Reserved, u.Left, u.SpendingUnknown = l.Spent, l.Reserved, min(l.Left, u.Size), l.Unknown
 	if u.Size > 0 && l.Full > 0 && l.Full != bucket.Never {
 		u.Resets = new(time.Now().Add(l.Full).Round(time.Second))
 	}

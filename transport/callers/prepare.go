@@ -127,6 +127,9 @@ func (p *planner) plan(ctx context.Context, c *Change, s *step) error {
 	if r.isShadow() && c.Action == Set {
 		s.warnings = append(s.warnings, r.name()+" is a shadow limit, which refuses nothing")
 	}
+	if c.Action != Reset {
+		p.warnOfStrangers(ctx, c, r, s)
+	}
 	switch c.Action {
 	case Set:
 		return p.planSet(ctx, c, r, s)

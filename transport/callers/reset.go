@@ -33,6 +33,9 @@ func (p *planner) planReset(ctx context.Context, r rule, s *step) error {
 	if err != nil {
 		return err
 	}
+	if v.hasUnknown {
+		s.warnings = append(s.warnings, "the spending of some keys is unknown, and a reset does not cover it; repeat the reset if it returns")
+	}
 	if len(rows) == 0 {
 		s.warnings = append(s.warnings, fmt.Sprintf("nothing of %s is spent for %s, so nothing is reset", r.name(), callersText(selector)))
 		return nil

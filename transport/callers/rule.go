@@ -31,6 +31,12 @@ type rule interface {
 	// split returns the parts of key. ok is false if key does not belong to the rule.
 	split(key string) (_ []keyparts.Part, ok bool)
 
+	// keyOf is the inverse of split. ok is false if the parts do not show one key.
+	keyOf(parts []keyparts.Part) (key string, ok bool)
+
+	// excludes reports whether the rule applies to no request with the given variables.
+	excludes(known variables) bool
+
 	// partOf returns the part that split finds for requests whose attribute name has the given value.
 	partOf(name, value string) (keyparts.Part, error)
 
@@ -95,6 +101,10 @@ func (r policyRule) split(key string) ([]keyparts.Part, bool) {
 	}
 	return r.limit.AppendParts(nil, key)
 }
+
+func (r policyRule) keyOf(parts []keyparts.Part) (string, bool) { return r.limit.KeyOf(parts) }
+
+func (r policyRule) excludes(known variables) bool { return r.limit.Excludes(known) }
 
 func (r policyRule) partOf(name, value string) (keyparts.Part, error) {
 	return r.policy.PartOf(r.limit, name, value)

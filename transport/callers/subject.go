@@ -12,11 +12,12 @@ import (
 
 // Names of parts, as policy.Limit.AppendParts returns them.
 const (
-	idPart       = "identity.id"
-	namesakePart = "identity.namesake"
-	orgPart      = "identity.org"
-	addressPart  = "client.ip"
-	hashed       = ".sha256" // follows the name of a part whose value is a hash
+	idPart         = "identity.id"
+	namesakePart   = "identity.namesake"
+	orgPart        = "identity.org"
+	addressPart    = "client.ip"
+	attributesPart = "identity.attributes." // the name of an attribute follows
+	hashed         = ".sha256"              // follows the name of a part whose value is a hash
 )
 
 // isImpersonal reports whether the values of the part with the given name show nothing about a caller.
@@ -30,12 +31,19 @@ type subject struct {
 	tier     string
 	tierFrom string            // as in Usage; "" if the tier is not known
 	facts    map[string]string // the values of the caller's attributes, by the names of parts
+	known    variables         // of conditions
 }
 
 func newSubject(c *policy.Caller, tierFrom string) *subject {
 	s := &subject{who: telemetry.Who{ID: c.ID, Namesake: c.Namesake}, tier: c.Tier, tierFrom: tierFrom, facts: map[string]string{}}
 	for name, value := range c.Attributes {
-		s.facts["identity.attributes."+name] = value
+		s.facts[attributesPart+name] = value
+	}
+	switch s.known = variablesOf(c); tierFrom {
+	case "":
+		s.known = variables{idPart: c.ID}
+	case "last seen": // members do not remember attributes
+		delete(s.known, "identity.attributes")
 	}
 	s.facts[idPart], s.facts[orgPart] = c.ID, c.Org
 	return s

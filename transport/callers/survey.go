@@ -31,6 +31,8 @@ type survey struct {
 	failed map[ring.Member]bool // these members are not asked again, so that a silent one delays the answer only once
 	notes  []string
 
+	hasUnknown bool // the last scan found partitions whose spending is lost
+
 	tiers map[keyparts.Part]string // of callers, by the part that has their ID
 }
 
@@ -131,6 +133,7 @@ func (v *survey) scan(ctx context.Context, selections []selection, l cluster.Loo
 		return harvest{}, err
 	}
 	h := harvest{cut: map[string]int{}, isComplete: len(l.Patterns) == 0 || v.checkCoverage(all)}
+	v.checkUnknown(all)
 	matches, holders := make([]bucket.Matches, len(l.Patterns)), map[string]ring.Member{}
 	for _, f := range all {
 		for i, m := range f.Matches[:min(len(f.Matches), len(matches))] {

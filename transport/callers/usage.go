@@ -49,8 +49,15 @@ func (s *Service) Usage(ctx context.Context, q UsageQuery) (Usage, error) {
 		return Usage{}, err
 	}
 	rows, isKnown := n.completeRows(h.rows, u.Refusals, overrides.Overrides)
+	if !isKnown {
+		if u.Limits, err = n.lostLimits(ctx); err != nil {
+			return Usage{}, err
+		}
+	}
 	if ended := s.endedKeys(cmp.Or(q.For[idPart], q.Name)); ended != "" {
 		n.notef("no API key of this caller is valid, so requests with one get 401: %s", ended)
+	} else if len(u.Limits) > 0 {
+		n.notef("nothing is known of %q since the loss; it may have spent of these limits before, or the name is misspelt", strict.Clip(u.Name))
 	} else if !isKnown {
 		n.notef("%q is not known: no API key, bucket, override or refusal has it, and no member has seen such a caller; "+
 			"check the spelling, or name a tier to see the limits of a new caller", strict.Clip(u.Name))
@@ -203,7 +210,7 @@ func (s *Service) OwnUsage(ctx context.Context, c *policy.Caller, from netip.Add
 	var scope []selection
 	var own [][]selection
 	for _, r := range rules {
-		if !isOfPolicy(r) || r.isShadow() {
+		if !isOfPolicy(r) || r.isShadow() || r.excludes(me.known) {
 			continue
 		}
 		v.addSubject(me, r)

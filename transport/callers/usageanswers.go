@@ -53,6 +53,10 @@ type LimitUsage struct { //nolint:recvcheck // MarshalJSON must also work on val
 	Reserved int64      `json:"reserved"`
 	Left     int64      `json:"left"`
 	Resets   *time.Time `json:"resets,omitempty"` // the time at which all is left again; nil if that is never, or now
+
+	// SpendingUnknown is true if the fleet may have lost spending of the present period. The figures then count only what is known
+	// since the loss.
+	SpendingUnknown bool `json:"spending_unknown,omitempty"`
 }
 
 // A Refusal describes refused requests of one bucket. Its figures are like those of a LimitUsage.

@@ -76,8 +76,8 @@ function figures(b) {
   const figure = (name, value) => el("div", null, el("dt", null, name), el("dd", null, value));
   const amount = (name, n) => figure(name, el("span", { title: exact(n) }, brief(n)));
   return el("div", { class: "figures" },
-    el("p", { class: "left", "data-tone": toneOf(b) }, el("strong", { title: exact(b.left) }, brief(b.left)), ` of ${brief(b.size)} ${b.unit === "usd" ? "" : `${unit(b.unit)} `}left`), level(b),
-    el("dl", null, amount("Spent", b.spent), amount("Reserved", b.reserved), b.resets && figure("Resets", distance(b.resets))));
+    el("p", { class: "left", "data-tone": toneOf(b) }, b.spending_unknown && "Spending unknown: at most ", el("strong", { title: exact(b.left) }, brief(b.left)), ` of ${brief(b.size)} ${b.unit === "usd" ? "" : `${unit(b.unit)} `}left`), level(b),
+    el("dl", null, amount(b.spending_unknown ? "Known to be spent" : "Spent", b.spent), amount("Reserved", b.reserved), b.resets && figure("Resets", distance(b.resets))));
 }
 
 function refusalTable(refusals) {

@@ -31,7 +31,7 @@ function row(l, rights) {
 }
 
 /** @param {import("./pieces.js").Bucket} b */
-function nearRow(b) { return el("li", null, callerOf(b.parts), level(b), el("span", { class: "note n" }, b.amount === "deny" ? "blocked" : `${brief(b.left)} left`)); }
+function nearRow(b) { return el("li", null, callerOf(b.parts), level(b), el("span", { class: "note n" }, b.amount === "deny" ? "blocked" : `${b.spending_unknown ? "at most " : ""}${brief(b.left)} left`)); }
 
 /** openFor opens the form for a change of one of the limits in an answer of GET /limits. */
 export function openFor(all) {

@@ -17,6 +17,7 @@ import { queryOf } from "./stream.js";
  * @property {Figure} spent
  * @property {Figure} reserved
  * @property {Figure} left
+ * @property {boolean} [spending_unknown] the figures count only the spending that is known since a loss
  */
 
 /** href returns the address of a view. */
@@ -69,10 +70,10 @@ export function level(b) {
     svg("rect", { class: "reserved", x: `${left.toFixed(2)}%`, width: `${share(b.reserved).toFixed(2)}%`, height: "100%" })));
 }
 
-/** toneOf returns "bad" for a bucket with nothing left, and "warn" for one with less than a fifth. */
+/** toneOf returns "bad" for a bucket with nothing left, and "warn" for one with less than a fifth or with unknown spending. */
 export function toneOf(b) {
   if (b.amount === "unlimited") return "good";
-  return b.left <= 0 ? "bad" : b.left < b.size / 5 ? "warn" : "good";
+  return b.left <= 0 ? "bad" : b.left < b.size / 5 || b.spending_unknown ? "warn" : "good";
 }
 
 /** moment shows a date. */

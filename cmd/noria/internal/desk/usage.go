@@ -99,7 +99,11 @@ func writeBuckets(w io.Writer, all []callers.LimitUsage, now time.Time) {
 		if len(u.Grants) > 0 {
 			from += " + " + cli.Plural(len(u.Grants), "grant")
 		}
-		level := cli.Row(figure(u.Unit, u.Spent), figure(u.Unit, u.Reserved), figure(u.Unit, u.Left), resetText(u, now))
+		spent, left := figure(u.Unit, u.Spent), figure(u.Unit, u.Left)
+		if u.SpendingUnknown {
+			spent, left = "unknown, at least "+spent, "at most "+left
+		}
+		level := cli.Row(spent, figure(u.Unit, u.Reserved), left, resetText(u, now))
 		if u.Amount == "unlimited" { // nothing is counted
 			level = cli.Row("-", "-", "-", "-")
 		}

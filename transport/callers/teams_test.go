@@ -1,0 +1,179 @@
+package callers_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/callers"
+)
+
+const teamLimits = `
+identities: {keys: {}}
+limits:
+  user: {key: identity.id, limit: quota 20 per day}
+  team: {key: identity.org, limit: quota 25 per month, when: 'identity.tier != "prepaid"'}
+  company: {limit: quota 5000 per month, when: 'identity.tier != "prepaid"'}
+  credit: {key: identity.org, limit: quota 1, when: 'identity.tier == "prepaid"'}
+  uploads: {key: client.ip, limit: 1/s, when: 'method == "PUT" && identity.org == "lab"'}
+routes: {r: {path: /, limits: [user, team, company, credit, uploads]}}
+`
+
+// useTeams puts a policy in force, and creates the API keys of ann in the team search and of kim, who has prepaid, in acme.
+func (c changer) useTeams(text string) {
+	c.t.Helper()
+	c.usePolicy(text)
+	for _, r := range []callers.KeyRequest{{ID: "ann", Org: "search"}, {ID: "kim", Org: "acme", Tier: "prepaid"}} {
+		if _, err := c.CreateKey(c.t.Context(), "bo", r); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+}
+
+// charge takes one token of a monthly quota.
+func (c changer) charge(key string) {
+	c.t.Helper()
+	r := bucket.Request{Key: key, Limit: bucket.MustParseLimit("quota 25 per month"), Cost: 1, Durability: bucket.Sync}
+	if d, err := c.node.Check(c.t.Context(), r); err != nil || !d.Allowed {
+		c.t.Fatalf("%s: %+v, %v", key, d, err)
+	}
+}
+
+// summary returns the names of the limits in u, and then its notes.
+func summary(u callers.Usage, err error) string {
+	var names []string
+	for _, l := range u.Limits {
+		names = append(names, l.Limit)
+	}
+	return fmt.Sprint(names, u.Notes, err)
+}
+
+// Usage has no limits whose conditions exclude the caller, or all callers of the team. It keeps those of which it cannot be sure.
+func TestUsageFollowsConditions(t *testing.T) {
+	withChanger(t, func(t *testing.T, c changer) {
+		want := func(q callers.UsageQuery, want string) {
+			t.Helper()
+			if got := summary(c.Usage(t.Context(), q)); !strings.HasPrefix(got, want) {
+				t.Errorf("%+v has %s, want %s", q, got, want)
+			}
+		}
+		c.useTeams(teamLimits)
+		c.charge("7:company")
+		want(callers.UsageQuery{Name: "ann"}, "[user team company] []")
+		want(callers.UsageQuery{Name: "kim"}, "[user credit] []")
+		want(callers.UsageQuery{Name: "ann", Tier: "prepaid"}, "[user credit] []")
+		want(callers.UsageQuery{Name: "search"}, "[team company] []")
+		want(callers.UsageQuery{Name: "acme"}, "[credit] []")
+		want(callers.UsageQuery{For: map[string]string{"identity.org": "acme"}}, "[credit] []")
+		want(callers.UsageQuery{Name: "kim", Limit: "team"}, "[team] [the condition of team excludes this caller")
+		if got := summary(c.OwnUsage(t.Context(), &policy.Caller{ID: "kim", Org: "acme", Tier: "prepaid"}, netip.IPv6Loopback())); got != "[user credit] [] <nil>" {
+			t.Errorf("kim reads %s", got)
+		}
+
+		c.charge("4:team4:acme") // before the team changed its tier
+		want(callers.UsageQuery{Name: "kim"}, "[user credit] []")
+		want(callers.UsageQuery{Name: "acme"}, "[team credit] [the condition of team excludes this caller")
+
+		c.usePolicy(strings.Replace(teamLimits, "{keys: {}}", "{keys: {}, header: {id: X-User, org: X-Org}}\ntrusted_proxies: [127.0.0.1/32]", 1))
+		want(callers.UsageQuery{Name: "search"}, "[team company credit] []") // callers without keys may be in the team
+	})
+}
+
+// A change for a team of which nothing is known is made, with a warning.
+func TestChangeForUnknownTeamWarns(t *testing.T) {
+	withChanger(t, func(t *testing.T, c changer) {
+		c.useTeams(teamLimits)
+		c.charge("4:team3:ops")
+		for line, want := range map[string]string{
+			"grant|team|identity.org=serach|5|a":             "nothing is known of identity.org=serach: no API key, bucket or refusal has it. The change waits for such a caller; check the spelling, did you mean search?",
+			"set|team|identity.org=op|quota 50 per month":    "nothing is known of identity.org=op",
+			"grant|team|identity.org=search|5|a":             "",
+			"grant|credit|identity.org=ops|5|a":              "",
+			"set|team|identity.org=ops|quota 50 per month":   "",
+			"set|company||quota 50 per month":                "",
+			"set|uploads|client.ip=192.0.2.1|deny":           "",
+			"set|user|identity.id=ann tier=prepaid|deny||1h": "",
+		} {
+			r := c.must(line)
+			got := strings.Join(slices.DeleteFunc(r.Warnings, func(w string) bool { return !strings.Contains(w, "spelling") }), "\n")
+			if len(r.Changes) != 1 || !strings.HasPrefix(got, want) || (got == "") != (want == "") {
+				t.Errorf("%s makes %d changes and warns %q, want %q", line, len(r.Changes), got, want)
+			}
+		}
+	})
+}
+
+// After the loss of a holder and its heir, exactly the buckets that have lost spending are marked, until their period ends.
+func TestUsageMarksUnknownSpending(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		dirs, runs := t.TempDir(), 0
+		fleet := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+			runs++ // each run has a new disk
+			dir, err := snapshot.Open(filepath.Join(dirs, fmt.Sprint(runs)), c.Name, "noria")
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = dir.Close() })
+			c.State, c.Ring.Partitions = dir, 128
+		}}, "a", "b", "c")
+		c := changer{t: t, node: fleet.Node("a")}
+		var err error
+		if c.rules, err = admit.New(admit.Config{}.At(c.node)); err != nil {
+			t.Fatal(err)
+		}
+		if c.Service, err = callers.New(callers.Config{Node: c.node, Rules: c.rules}); err != nil {
+			t.Fatal(err)
+		}
+		c.usePolicy("limits: {team: {key: identity.org, limit: quota 25 per month}, short: {key: identity.org, limit: window 5 per 1m}}")
+		time.Sleep(time.Second) // until the replicas are whole
+		const teams = 20
+		for i := range teams {
+			c.charge(fmt.Sprintf("4:team3:t%02d", i))
+		}
+		fleet.Kill("b")
+		fleet.Kill("c")
+		time.Sleep(time.Second)
+		fleet.Add("b", "c")
+		time.Sleep(time.Minute)
+
+		lost := 0
+		for round := range int64(2) {
+			for i := range teams {
+				u, err := c.Usage(t.Context(), callers.UsageQuery{Name: fmt.Sprintf("t%02d", i)})
+				if err != nil || len(u.Limits) == 0 || !strings.Contains(u.Notes[0], "% of the keys is unknown") || strings.Contains(fmt.Sprint(u.Notes), "is not known") {
+					t.Fatalf("team %d has %s", i, summary(u, err))
+				}
+				text, _ := json.Marshal(u.Limits)
+				if isLost := u.Limits[0].Spent == round; isLost != u.Limits[0].SpendingUnknown || isLost != (strings.Count(string(text), `"spending_unknown":true`) == 1) {
+					t.Errorf("team %d has %s after %d calls", i, text, round+1)
+				} else if isLost {
+					lost++
+				}
+				c.charge(fmt.Sprintf("4:team3:t%02d", i))
+			}
+		}
+		if lost == 0 || lost == 2*teams {
+			t.Errorf("%d of %d answers are marked, want about a third", lost, 2*teams)
+		}
+		if _, err := c.node.BeginAnew(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for i := range teams {
+			if u, err := c.Usage(t.Context(), callers.UsageQuery{Name: fmt.Sprintf("t%02d", i)}); err != nil || u.Limits[0].SpendingUnknown || len(u.Notes) > 0 {
+				t.Errorf("after begin-anew team %d has %+v, %v", i, u, err)
+			}
+		}
+	})
+}

@@ -1,0 +1,76 @@
+package callers
+
+import (
+	"context"
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/cluster"
+)
+
+// checkUnknown sets v.hasUnknown, and adds a note if the members have lost spending.
+func (v *survey) checkUnknown(all []cluster.Findings) {
+	unknown, partitions := 0, 1
+	for _, f := range all {
+		unknown, partitions = unknown+f.Unknown, max(partitions, f.Partitions)
+	}
+	if v.hasUnknown = unknown > 0; v.hasUnknown {
+		v.notef(`the spending of %.1f %% of the keys is unknown, so buckets may be missing, and those marked unknown show only what is known since the loss; `+
+			`start the nodes that have it, or give it up with "noria state begin-anew"`, min(100*float64(unknown)/float64(partitions), 100))
+	}
+}
+
+// markUnused sets SpendingUnknown in the descriptions of unused quotas, which may only look unused. The map quotas has their amounts
+// by the indexes of their rows. A quota is marked unless its row stands for one key, and the holder of that has lost nothing.
+func (v *survey) markUnused(ctx context.Context, rows []row, quotas map[int]bucket.Limit, described []LimitUsage) error {
+	if !v.hasUnknown || len(quotas) == 0 {
+		return nil
+	}
+	var l cluster.Lookup
+	keys := map[int]string{}
+	for i, amount := range quotas {
+		described[i].SpendingUnknown = true
+		if key, ok := rows[i].rule.keyOf(rows[i].parts); ok {
+			keys[i], l.Levels = key, append(l.Levels, bucket.Match{Key: key, Limit: amount})
+		}
+	}
+	all, err := v.askAll(ctx, l) // only the holder of a key answers
+	for _, f := range all {
+		for i, key := range keys {
+			if level, ok := f.Levels[key]; ok {
+				described[i].SpendingUnknown = level.Unknown
+			}
+		}
+	}
+	return err
+}
+
+// lostLimits returns the quotas of which the name of the query may have spent before a loss. It is for a name that nothing else shows.
+func (n *inquiry) lostLimits(ctx context.Context) ([]LimitUsage, error) {
+	if !n.hasUnknown {
+		return []LimitUsage{}, nil
+	}
+	var rows []row
+	for _, in := range n.scope {
+		for _, s := range n.named(in) {
+			if role := n.roleOf(s); role != namesakePart && !isImpersonal(role) && !in.rule.excludes(n.variablesAs(role)) {
+				rows = append(rows, row{selection: s})
+			}
+		}
+	}
+	all, err := n.measure(ctx, rows[:min(len(rows), maxRows)], n.query.Tier)
+	return slices.DeleteFunc(all, func(u LimitUsage) bool { return !u.SpendingUnknown }), err
+}
+
+// variablesAs returns the variables of a caller who has the name of the query in the part called role.
+func (n *inquiry) variablesAs(role string) variables {
+	known := variables{}
+	if role == idPart || role == orgPart {
+		known[role] = n.query.Name
+	}
+	if n.query.Tier != "" {
+		known[keyparts.Tier] = n.query.Tier
+	}
+	return known
+}
