@@ -31,7 +31,7 @@ limits:
 routes: {r: {path: /, limits: [user, team, company, credit, uploads]}}
 `
 
-// useTeams puts a policy in force, and creates the API keys of ann in the team search and of kim, who has prepaid, in acme.
+// useTeams puts a policy in force, and creates API keys for ann in the team search, and for kim of the tier prepaid in acme.
 func (c changer) useTeams(text string) {
 	c.t.Helper()
 	c.usePolicy(text)
