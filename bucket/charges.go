@@ -33,6 +33,10 @@ const (
 	// chargesMost is how many charges a Store keeps for refunds, some 250 bytes each. If there are more, the oldest
 	// become final.
 	chargesMost = 1 << 17
+
+	// scanEvery is how often a Store looks for keyCharges that no charge needs. A scan reads those of all keys with a recent
+	// Sync charge.
+	scanEvery = HoldFor / 2
 )
 
 // A charge records what one request took, as long as a refund is possible.
@@ -104,6 +108,7 @@ type shardCharges struct {
 type attemptCounts struct {
 	unnamed atomic.Uint64
 	charges atomic.Int64
+	scanAt  atomic.Int64 // the Instant from which expireCharges looks for unused keyCharges again
 }
 
 // chargeName returns the name of the charge of a request with id, or 0 if id is empty.
@@ -264,14 +269,19 @@ func (s *Store) expireCharges(now Instant) {
 	if s.attempts.charges.Load() == 0 {
 		return
 	}
+	mustScan := int64(now) >= s.attempts.scanAt.Load()
+	if mustScan {
+		s.attempts.scanAt.Store(int64(now) + int64(scanEvery))
+	}
 	s.eachShard(func(i int, _ *shard) {
 		s.dropPastCharges(now, i, false)
-		if all := s.charges[i]; all != nil {
+		switch all := s.charges[i]; {
+		case all == nil:
+		case all.queue.first() == nil && len(all.merging) == 0:
+			s.charges[i] = nil
+		case mustScan:
 			for _, k := range all.byKey {
 				all.dropIfUnused(k)
-			}
-			if all.queue.first() == nil && len(all.merging) == 0 {
-				s.charges[i] = nil
 			}
 		}
 	})

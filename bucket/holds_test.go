@@ -214,3 +214,25 @@ func TestOldHoldsMove(t *testing.T) {
 		t.Errorf("after one of two charges was given up: %+v, %v; want 99 left", d, err)
 	}
 }
+
+// A shard that always has recent charges still drops the bookkeeping of keys whose charges have ended.
+func TestBusyShardDropsOldKeys(t *testing.T) {
+	const every = 250 * time.Millisecond
+	s := storeOf(t, StoreConfig{})
+	for i := range 400 {
+		now, r := Instant(i)*Instant(every), &Request{Key: fmt.Sprint(i), Limit: Limit{Burst: 10}, Cost: 1, Durability: Sync}
+		if _, err := s.Take(now, 0, r); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.TakeFor(now, []Item{{Request: &Request{Key: "busy", Limit: Limit{Burst: 1000}, Cost: 1}}}, Attempt{1, uint64(i + 1)}); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := s.Give(now, 0, r); err != nil {
+			t.Fatal(err)
+		}
+		s.Expire(now)
+	}
+	if got, most := len(s.charges[0].byKey), int((HoldFor+scanEvery)/every)+2; got == 0 || got > most {
+		t.Errorf("the shard has the bookkeeping of %d keys, want 1 to %d", got, most)
+	}
+}
