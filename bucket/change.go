@@ -338,6 +338,14 @@ func (s *Store) listChanged(i int, r *record) {
 	s.announceChange(i)
 }
 
+// unlistRecord undoes listChanged. It does nothing if r is not listed.
+func (s *Store) unlistRecord(i int, r *record) {
+	if at := slices.Index(s.changed[i], s.shards[i].placeOf(r)); at >= 0 {
+		s.changed[i] = slices.Delete(s.changed[i], at, at+1)
+		r.clearMarks()
+	}
+}
+
 // relistChanged lists the records of shard i that are marked as changed, after they moved in the log.
 func (s *Store) relistChanged(i int) {
 	sh := &s.shards[i]

@@ -26,6 +26,24 @@ func (s *Store) Change(now Instant, part int, key, id string, lowers bool) (c Ch
 	return s.copyChange(now, part, key, id, lowers)
 }
 
+// TakeChange is Change for a caller that calls Retell if its message is lost. Changes then leaves the bucket out until it
+// changes again. A Change that lowers the debt is still repeated, because a replica may have to ignore it if another message
+// overtakes it. Changed reservations are repeated too.
+func (s *Store) TakeChange(now Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
+	if !s.hasPartition(part) {
+		return Change{Partition: part}, false
+	}
+	sh := s.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	c, ok = s.copyChange(now, part, key, id, lowers)
+	isGone := func(r Remembered) bool { return r.Gone }
+	if r := s.find(part, key); r != nil && !c.Replaces && len(c.Reserved) < reservedMost && !slices.ContainsFunc(c.IDs, isGone) {
+		s.unlistRecord(part>>s.width, r)
+	}
+	return c, ok
+}
+
 // The caller of each method below has locked the shard.
 
 // copyChange does the work of Change.

@@ -71,6 +71,50 @@ func TestCopyAfterLostChanges(t *testing.T) {
 	}
 }
 
+// A Tick repeats what Copy has sent only if the heir may lack it.
+func TestTickAfterCopy(t *testing.T) {
+	for name, c := range map[string]struct {
+		isLost, lowers bool
+		later          int64 // the cost of a request that follows and waits for no replica
+		isRepeated     bool
+	}{
+		"arrived":      {},
+		"lost":         {isLost: true, isRepeated: true},
+		"refund":       {lowers: true, isRepeated: true},
+		"later charge": {later: 1, isRepeated: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLab(t, "a", "b")
+			a, quota := l.cores["a"], bucket.Limit{Burst: 10}
+			p := heldBy(a)
+			take := func(s *bucket.Store, cost int64) int64 {
+				d, err := s.Take(l.now, p, &bucket.Request{Key: "k", Limit: quota, Cost: cost})
+				if err != nil {
+					t.Fatal(err)
+				}
+				return d.Remaining
+			}
+			take(a.Store, 4)
+			o, _ := a.Copy(l.now, ring.Partition(p), "k", "", c.lowers)
+			want := take(a.Store, c.later)
+			if c.isLost {
+				a.Done(l.now, o, nil)
+			} else {
+				l.deliver("a", o)
+			}
+			a.Tick(l.now)
+			if got := len(a.changes) > 0; got != c.isRepeated {
+				t.Errorf("the Tick has changes: %v, want %v", got, c.isRepeated)
+			}
+			l.advance(time.Second)
+			heir := l.cores["b"].Replicas
+			if heir.Hold(p); take(heir, 0) != want {
+				t.Errorf("the heir has %d left, want %d", take(heir, 0), want)
+			}
+		})
+	}
+}
+
 // The confirmation of an older state of a reservation does not count for a newer one.
 func TestCopyAfterLateConfirmation(t *testing.T) {
 	l := newLab(t, "a", "b")

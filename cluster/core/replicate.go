@@ -384,7 +384,8 @@ func (n *Core) resendReplicas(msg *Message) {
 // o.To is "" if another node may have decided on p without the change. A later message cannot make up for that, so the caller
 // must not call Copy again for the same change.
 //
-// Copy also adds the change to the journal, whether or not there is an heir.
+// Copy also adds the change to the journal, whether or not there is an heir. The next Tick repeats a plain charge only if the
+// message is lost.
 //
 // The caller must call Done for the message. It does not count against the limits on messages under way.
 func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers bool) (o Out, ok bool) {
@@ -400,7 +401,7 @@ func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers
 	}
 	parcel := Parcel{Partition: p, Term: n.parts[p].ownTerm, Round: awaitedRound}
 	formerOnly := m != n.heirOf(int(p))
-	if change, found := n.Store.Change(now, int(p), key, id, lowers); found {
+	if change, found := n.Store.TakeChange(now, int(p), key, id, lowers); found {
 		parcel.Changes = []bucket.Change{change}
 	}
 	parcel.Changes = append(parcel.Changes, n.Store.Parked(now, int(p), key)...)
