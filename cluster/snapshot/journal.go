@@ -39,6 +39,7 @@ type Journal struct {
 	isFailed bool   // the present file takes no more frames
 	awaits   bool   // Rotate was called, and no snapshot has named the present file
 	isUnused bool   // the present file began in a gap that is still open, so no answer relies on it
+	mustTear bool   // the present file has failed, and does not show that yet
 	err      error  // the cause of a gap
 }
 
@@ -70,7 +71,7 @@ func (j *Journal) Append(saved time.Time, appendMessage func([]byte) []byte) (is
 // Flush passes all messages to the operating system, so that they outlast the process. Calls at the same time share one write.
 func (j *Journal) Flush() error {
 	j.mu.Lock()
-	isDone, err := j.written == j.appended, j.err
+	isDone, err := j.written == j.appended && !j.mustTear, j.err
 	j.mu.Unlock()
 	if isDone {
 		return err
@@ -94,11 +95,16 @@ func (j *Journal) write() error {
 		j.spare = b
 	}
 	j.mu.Lock()
-	defer j.mu.Unlock()
 	if j.written = max(j.written, end); err != nil {
 		j.failLocked(err)
 	}
-	return j.err
+	mustTear, number, err := j.mustTear, j.number, j.err
+	j.mustTear = false
+	j.mu.Unlock()
+	if mustTear {
+		j.dir.tearJournal(number)
+	}
+	return err
 }
 
 // Sync is Flush, and also waits until the messages are on the disk, so that they outlast a loss of power. Calls at the same time
@@ -113,7 +119,10 @@ func (j *Journal) Sync() error {
 		_ = j.Flush() // j keeps the error
 		j.syncFile()
 	}
-	return j.Err()
+	if j.Err() != nil {
+		return j.Flush() // it tears the file
+	}
+	return nil
 }
 
 // syncFile puts what is written on the disk. The caller holds j.syncing.
@@ -134,6 +143,7 @@ func (j *Journal) syncFile() {
 // failLocked records a gap. The caller holds j.mu.
 func (j *Journal) failLocked(err error) {
 	j.isFailed, j.err, j.pending, j.written = true, err, nil, j.appended
+	j.mustTear = !errors.Is(err, errNoFile)
 }
 
 // Err returns the cause of a gap, or nil.
@@ -155,7 +165,9 @@ func (j *Journal) Begin(h Head) error {
 	_, err := j.Rotate(h)
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.awaits, j.isUnused, j.err = false, false, err
+	if j.awaits, j.isUnused, j.err = false, false, err; err != nil {
+		j.dir.tearJournal(j.number) // the last run's file is not the end of the records any more
+	}
 	return err
 }
 

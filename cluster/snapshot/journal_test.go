@@ -107,6 +107,37 @@ func TestJournalGap(t *testing.T) {
 	}
 }
 
+// A journal that has failed between two frames does not look complete to the next run.
+func TestFailedJournalIsTorn(t *testing.T) {
+	for name, fail := range map[string]func(d *Dir) error{
+		"write":     func(d *Dir) error { return errors.Join(d.journal.file.Close(), commit(d, "lost")) },
+		"too large": func(d *Dir) error { return commit(d, strings.Repeat("x", bodyMost)) },
+		"start": func(d *Dir) error {
+			_ = d.Close()
+			next, err := Open(d.path, "a", "noria")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer next.Close()
+			obstacle := next.journalPath(2)
+			defer os.Remove(obstacle)
+			return errors.Join(os.Mkdir(obstacle, 0o700), next.Journal().Begin(Head{Boot: 2}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			d, _ := beginRun(t, dir, 1)
+			if err := commit(d, "one"); err != nil || fail(d) == nil {
+				t.Fatalf("the journal fails too early, or not at all: %v", err)
+			}
+			_ = d.Close() // the file may be closed already
+			if _, got := beginRun(t, dir, 3); !slices.Equal(got, []string{"one", "torn"}) {
+				t.Errorf("read %q, want the first message and a torn end", got)
+			}
+		})
+	}
+}
+
 // If an older release has saved since, its snapshot replaces the journal. A journal alone shows whose directory it is.
 func TestJournalOfOtherRuns(t *testing.T) {
 	dir := t.TempDir()

@@ -140,6 +140,15 @@ func (d *Dir) createJournal(number uint64, h Head) (*os.File, error) {
 	return f, nil
 }
 
+// tearJournal gives a file a torn end, so that the next run sees that messages are missing. A write that fails may leave the file
+// intact. The added zeros are a hole, which needs no room on a full disk. If the disk refuses even that, nothing else would work.
+func (d *Dir) tearJournal(number uint64) {
+	const zeros = 64 // more than a frame ends in, so they cannot complete one
+	if info, err := os.Stat(d.journalPath(number)); err == nil {
+		_ = os.Truncate(d.journalPath(number), info.Size()+zeros)
+	}
+}
+
 // removeJournals removes the files before the given number. If that fails, the next snapshot tries again.
 func (d *Dir) removeJournals(before uint64) {
 	numbers, _ := d.journalNumbers()
