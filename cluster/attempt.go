@@ -100,8 +100,9 @@ func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
 			return false, nil
 		}
 		if j.mustRestart(began) {
+			mayRetry := !isCutOff && !slices.ContainsFunc(j.decisions, isUnrecorded)
 			j.giveBack(ctx)
-			if !isCutOff && j.awaitNextRound(ctx) && j.now() < j.search.until {
+			if mayRetry && j.awaitNextRound(ctx) && j.now() < j.search.until {
 				return true, nil
 			}
 		} else {

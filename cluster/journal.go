@@ -78,6 +78,9 @@ func (s *saver) syncJournal(ctx context.Context) error {
 	return nil
 }
 
+// heirUnrecorded begins the reason for which an heir refuses a change that it cannot record.
+const heirUnrecorded = "the heir cannot write its journal: "
+
 // commitTells commits the records of the messages among asks, if their senders rely on that. If the journal fails, the sender of a
 // change for which a request waits gets no reply. Partitions are taken all the same: their former holder may be leaving.
 func (d *driver) commitTells(asks []Ask, awaited []int) {
@@ -87,6 +90,6 @@ func (d *driver) commitTells(asks []Ask, awaited []int) {
 	}
 	for _, i := range awaited {
 		d.journal.refused.Add(1)
-		asks[i].Answer = Answer{Status: Invalid, Flaw: FlawOther, Reason: "the heir cannot write its journal: " + err.Error()}
+		asks[i].Answer = Answer{Status: Invalid, Flaw: FlawOther, Reason: heirUnrecorded + err.Error()}
 	}
 }

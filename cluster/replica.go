@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -19,6 +20,8 @@ type replica struct {
 	req  *bucket.Request
 	d    *bucket.Decision
 	end  bucket.Instant // until when the answer may wait
+
+	isUnrecorded bool // the journal of this node or of the heir has failed
 
 	hasHeir bool
 	out     core.Out
@@ -89,6 +92,7 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 			switch {
 			case !isRecorded:
 				h.journal.refused.Add(1)
+				c.isUnrecorded = true
 				h.onNoReplica(&c)
 			case hasArrived:
 			case h.now() < min(until, c.end):
@@ -157,6 +161,7 @@ func (h *holder) awaitReplica(ctx context.Context, c *replica, fresh bucket.Inst
 		return false, 0
 	}
 	err := c.ask.Err
+	c.isUnrecorded = err == nil && strings.HasPrefix(c.ask.Answer.Reason, heirUnrecorded)
 	r := h.readReply(c.m, c.ask)
 	h.onReply(c.out, r)
 	switch {
@@ -169,7 +174,7 @@ func (h *holder) awaitReplica(ctx context.Context, c *replica, fresh bucket.Inst
 }
 
 // onNoReplica marks the answer of c as degraded, because its replica did not arrive. The bucket keeps the change. A take is denied
-// unless its OnLost rule is bucket.Allow. The asking node then gives the tokens back, and asks again.
+// unless its OnLost rule is bucket.Allow. The asking node then gives the tokens back, and asks again unless a journal has failed.
 func (h *holder) onNoReplica(c *replica) {
 	switch {
 	case c.op != OpTake:
@@ -178,5 +183,17 @@ func (h *holder) onNoReplica(c *replica) {
 		h.fallback.markDegraded(c.d)
 	default:
 		*c.d = bucket.Decision{Degraded: true, Source: bucket.FromDegraded, RetryAfter: minLostRetry, Node: string(h.name)}
+		if c.isUnrecorded {
+			c.d.RetryAfter = unrecordedRetry
+		}
 	}
+}
+
+// unrecordedRetry is the RetryAfter with which a holder denies a take because a journal has failed. It exceeds minLostRetry, and
+// so shows the asking node that another attempt is of no use. Older releases ignore it.
+const unrecordedRetry = minLostRetry + repairEvery
+
+// isUnrecorded reports whether d is such a denial.
+func isUnrecorded(d bucket.Decision) bool {
+	return !d.Allowed && d.Degraded && d.RetryAfter == unrecordedRetry
 }
