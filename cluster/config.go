@@ -152,7 +152,8 @@ type Config struct {
 	State *snapshot.Dir
 
 	// StateEvery is how often the node writes a snapshot, which shortens the journal. Default: 10s, at least 100ms. A snapshot has
-	// some 60 bytes for each key that is not full, and for each replica of one.
+	// some 60 bytes for each key that is not full, and for each replica of one. While the journal is 2 MiB shorter than the last
+	// snapshot, the node writes only every 30th.
 	StateEvery time.Duration
 
 	// StateSyncAlways makes a request with the Durability Sync wait until the journal is on the disk. Default: that happens each

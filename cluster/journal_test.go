@@ -2,12 +2,14 @@ package cluster_test
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -47,5 +49,44 @@ func TestFailedJournalAnswersAtOnce(t *testing.T) {
 		f.kill("a", "b", "c")
 		f.Add("a", "b", "c")
 		f.verify()
+	})
+}
+
+// A large state is not saved again and again for a few changes. The journal keeps them, and a snapshot follows within 30 turns.
+func TestShortJournalPutsOffSnapshot(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		dirs, quota := t.TempDir(), bucket.Limit{Burst: 100}
+		setup := reopen(t, saving(t, dirs))
+		c := clustertest.StartWith(t, setup, "a")
+		spendOnAll := func() {
+			for k := range 15_000 {
+				c.Spend(fmt.Sprintf("%0200d", k), quota, 1)
+			}
+		}
+		spendOnAll()
+		time.Sleep(25 * time.Second)
+		last := lastWritten(t, dirs, "a").Written
+		isSavedAfter := func(pause time.Duration) bool {
+			before := last
+			time.Sleep(pause)
+			last = lastWritten(t, dirs, "a").Written
+			return last.After(before)
+		}
+		c.Spend("k", quota, 30)
+		if isSavedAfter(time.Minute) {
+			t.Error("one change has caused a snapshot")
+		}
+		if !isSavedAfter(5 * time.Minute) {
+			t.Error("no snapshot has followed the change")
+		}
+		if spendOnAll(); !isSavedAfter(12 * time.Second) {
+			t.Error("a long journal has caused no snapshot")
+		}
+		c.Spend("k", quota, 30)
+		time.Sleep(time.Second)
+		c.Kill("a")
+		if got := clustertest.StartWith(t, setup, "a").Spend("k", quota, 100); got != 40 {
+			t.Errorf("%d tokens were left, want 40", got)
+		}
 	})
 }

@@ -25,12 +25,14 @@ type saver struct {
 
 	isLeaving atomic.Bool // saveFirst has run, so saves do not pause, and keep what has moved away
 
-	writing chan struct{} // has an element during a save, which may sleep; guards the next five fields
+	writing chan struct{} // has an element during a save, which may sleep; guards the next seven fields
 	logged  time.Time     // when a failed save was last logged
 	message []byte        // buffer of writePartition
 	isFinal bool          // saveLast has run
 	took    time.Duration // how long the last save took
 	fresh   int           // how many of the files have the node's present buckets and no others
+	written int           // snapshots that this run has written
+	putOff  int           // turns since the last snapshot
 
 	statusMu sync.Mutex
 	status   StateStatus // guarded by statusMu
@@ -68,6 +70,11 @@ const (
 
 	// freshFiles is how many saves a node makes after its last change. With two, the previous file can replace a corrupted one.
 	freshFiles = 2
+
+	// A node puts a snapshot off while the last one exceeds the journal by more than smallSnapshot, for maxPutOff turns in a row.
+	// So its writes grow with its changes and not with its keys. The bound is for ephemeral buckets, which no journal has.
+	smallSnapshot = 2 << 20
+	maxPutOff     = 29
 
 	// savePauses is how many pauses a save has, so that it leaves time for checks.
 	savePauses = 256
@@ -130,6 +137,9 @@ func (s *saver) run(ctx context.Context) error {
 		if err := s.awaitTurn(ctx, pause); err != nil {
 			return err
 		}
+		if s.putOffSave() {
+			continue
+		}
 		spread := every / 8
 		if err := s.journal.files.Err(); err != nil {
 			if spread = 0; time.Since(logged) >= failureLogEvery {
@@ -158,6 +168,21 @@ func (s *saver) awaitTurn(ctx context.Context, pause time.Duration) error {
 		}
 	}
 	return ctx.Err()
+}
+
+// putOffSave reports whether the journal is too short to be worth a snapshot. If so, the files count as up to date. The first
+// snapshots of a run are not put off, because they replace the files of earlier runs, which may be damaged.
+func (s *saver) putOffSave() bool {
+	s.writing <- struct{}{}
+	defer func() { <-s.writing }()
+	last, files := s.dir.Info(), s.journal.files
+	isShort := files.Err() == nil && files.Size()+smallSnapshot < last.Bytes
+	if !isShort || s.written < freshFiles || s.putOff == maxPutOff || s.head(false).Members != last.Members {
+		return false
+	}
+	s.putOff++
+	s.skipSave()
+	return true
 }
 
 // saveFirst saves all buckets before a leaving node hands them over. They stay in its files, in case the new holders lose theirs.
@@ -213,6 +238,7 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 	status := &s.status
 	switch {
 	case err == nil:
+		s.written, s.putOff = s.written+1, 0
 		status.Saved, status.Took, status.Partitions, status.Bytes = s.wallTime(), s.took, info.Partitions, info.Bytes
 		s.longJournal.Store(max(info.Bytes, minLongJournal))
 		s.log.Debug("saved", "partition_count", info.Partitions, "partition", info.Partitions, "took", status.Took)
