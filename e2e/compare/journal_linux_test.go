@@ -13,12 +13,16 @@ import (
 )
 
 var (
-	journalFor  = flag.Duration("journal-for", 10*time.Second, "duration of each load of BenchmarkJournal; the default includes one save of a node")
+	journalFor  = flag.Duration("journal-for", 30*time.Second, "duration of each load of BenchmarkJournal; the default includes a snapshot of each node")
 	journalKeys = flag.Int("journal-keys", userCount, "number of budgets in BenchmarkJournal")
 )
 
 // monthlyAmount is the size of each budget. No load uses it up.
 const monthlyAmount = 1_000_000
+
+// journalWarmUp is how long a load runs before it is measured. By then the nodes have dropped the holds of the checks that
+// created the budgets, and have saved these.
+const journalWarmUp = bucket.HoldFor + 2*time.Second
 
 // monthlyScript is a monthly quota as it is usually written for Redis: the caller puts the month into the key.
 const monthlyScript = `
@@ -37,7 +41,8 @@ type journalled struct {
 
 // BenchmarkJournal measures the processor time of all server processes for a check of a monthly quota that is journalled twice.
 // Noria answers when its heir has the charge. Redis answers at once, or after WAIT 1. All services get the same load: one check
-// for each request, of a random one of 100,000 users. The callers' own time does not count.
+// for each request, of a random one of 100,000 users. The callers' own time does not count. The last two services show the
+// price of each promise: one has no journal, and the other does not wait for its heir either.
 //
 //	cd e2e/compare && go test -run '^$' -bench Journal/ordinary -benchtime 1x -v
 func BenchmarkJournal(b *testing.B) {
@@ -51,21 +56,27 @@ func BenchmarkJournal(b *testing.B) {
 	}
 	services := []journalled{journalledRedis(path, false), journalledRedis(path, true)}
 	for _, nodes := range []int{2, 3} {
-		services = append(services, journalledNoria(binary, nodes, "go-client", goClientAsker), journalledNoria(binary, nodes, "go-redis", goRedisAsker))
+		services = append(services,
+			journalledNoria(binary, nodes, "go-client", true, goClientAsker),
+			journalledNoria(binary, nodes, "go-redis", true, goRedisAsker("sync")))
 	}
+	services = append(services,
+		journalledNoria(binary, 2, "go-redis-no-state", false, goRedisAsker("sync")),
+		journalledNoria(binary, 2, "go-redis-no-state-async", false, goRedisAsker("async")))
 	for _, load := range []struct {
 		name string
 		rate float64
 	}{{"ordinary", userRate}, {"highest", 0}} {
 		b.Run(load.name, func(b *testing.B) {
 			j := job{Load: spread, Callers: manyCallers, Of: manyCallers, Keys: *journalKeys, For: *journalFor, Rate: load.rate}
-			var costs []float64
+			costs := map[string]float64{}
 			for _, s := range services {
 				b.Run(s.name, func(b *testing.B) {
-					cost := measureJournalled(b, s, j)
-					if costs = append(costs, cost); len(costs) > 2 {
-						b.ReportMetric(cost/costs[0], "x-redis")
-						b.ReportMetric(cost/costs[1], "x-redis-wait")
+					costs[s.name] = measureJournalled(b, s, j)
+					for _, other := range []string{"redis", "redis-wait"} {
+						if costs[other] > 0 {
+							b.ReportMetric(costs[s.name]/costs[other], "x-"+other)
+						}
 					}
 				})
 			}
@@ -93,7 +104,7 @@ func measureJournalled(b *testing.B, s journalled, j job) float64 {
 		}
 		return used + serverTime(b, pids)
 	}
-	run(j.For / 5)
+	run(min(j.For, journalWarmUp))
 	used, sum := run(j.For), cs.sum()
 	good := sum.Asked - sum.Failed
 	if good == 0 || sum.Failed > sum.Asked/100 {
@@ -153,14 +164,19 @@ func journalledRedis(path string, waits bool) journalled {
 	}}
 }
 
-// journalledNoria is a fleet with --state. Its callers are spread over the nodes, and connect returns the ask function of one node.
-func journalledNoria(binary string, nodes int, way string, connect func(b *testing.B, s *served, node int) ask) journalled {
+// A nodeAsker returns the ask function of a node.
+type nodeAsker func(b *testing.B, s *served, node int) ask
+
+// journalledNoria is a fleet, with --state if hasState is true. Its callers are spread over the nodes.
+func journalledNoria(binary string, nodes int, way string, hasState bool, connect nodeAsker) journalled {
 	return journalled{fmt.Sprintf("noria-%d-nodes-%s", nodes, way), func(b *testing.B) (asker, []int) {
-		var dirs []string
-		for range nodes {
-			dirs = append(dirs, b.TempDir())
+		flags := make([][]string, nodes)
+		for i := range flags {
+			if hasState {
+				flags[i] = []string{"--state", b.TempDir()}
+			}
 		}
-		s, err := startServedEach(b.Context(), binary, nodes, func(i int) []string { return []string{"--state", dirs[i]} })
+		s, err := startServedEach(b.Context(), binary, nodes, func(i int) []string { return flags[i] })
 		must(b, err)
 		b.Cleanup(s.end)
 		var asks []ask
@@ -188,17 +204,19 @@ func goClientAsker(b *testing.B, s *served, node int) ask {
 }
 
 // goRedisAsker asks a node with the same client library as Redis.
-func goRedisAsker(b *testing.B, s *served, node int) ask {
-	b.Helper()
-	c := redisClient(s.addrs[node].Redis)
-	b.Cleanup(func() { _ = c.Close() }) // no requests are in flight
-	monthly := fmt.Sprintf("quota %d per month", monthlyAmount)
-	return func(ctx context.Context, key string) (bool, error) {
-		answer, err := c.Do(ctx, "NORIA.CHECK", key, monthly, "DURABILITY", "sync").Result()
-		fields, _ := answer.(map[any]any)
-		if fields["source"] == "degraded" {
-			err = errDegraded
+func goRedisAsker(durability string) nodeAsker {
+	return func(b *testing.B, s *served, node int) ask {
+		b.Helper()
+		c := redisClient(s.addrs[node].Redis)
+		b.Cleanup(func() { _ = c.Close() }) // no requests are in flight
+		monthly := fmt.Sprintf("quota %d per month", monthlyAmount)
+		return func(ctx context.Context, key string) (bool, error) {
+			answer, err := c.Do(ctx, "NORIA.CHECK", key, monthly, "DURABILITY", durability).Result()
+			fields, _ := answer.(map[any]any)
+			if fields["source"] == "degraded" {
+				err = errDegraded
+			}
+			return fields["allowed"] == true, err
 		}
-		return fields["allowed"] == true, err
 	}
 }
