@@ -8,6 +8,9 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 
 GO ?= go
 
+# `lint` and `modules` run go vet. With go test it would analyze all dependencies again for each kind of build, in some 40 s each.
+GOTEST = $(GO) test -vet=off
+
 # Both are relative to this folder, whose own path may have spaces and brackets. No recipe names it without quotes.
 TOOLS := .tools
 BIN := bin
@@ -86,11 +89,11 @@ test: lint test-packages test-processes ## Every promise, in minutes. For each c
 
 .PHONY: test-packages
 test-packages:
-	$(GO) test -short -p $(P) -parallel $(SIDE_BY_SIDE) $(call packages-but,/e2e(/interop)?)
+	$(GOTEST) -short -p $(P) -parallel $(SIDE_BY_SIDE) $(call packages-but,/e2e(/interop)?)
 
 .PHONY: test-processes
 test-processes: tool-grpcurl
-	E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" $(GO) test -short -count=1 -parallel $(SIDE_BY_SIDE) ./e2e
+	E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" $(GOTEST) -short -count=1 -parallel $(SIDE_BY_SIDE) ./e2e
 
 .PHONY: test-all
 test-all: check-generated race ## What is left over. CI runs it after `make test`. Tests that only compute run beside those that wait for processes.
@@ -101,38 +104,38 @@ test-all: check-generated race ## What is left over. CI runs it after `make test
 
 .PHONY: race
 race: ## Tests in which several goroutines share something, under the race detector.
-	$(GO) test -race -short -timeout 30m -p $(P) -skip '$(UNRACED)' $(call packages-but,$(UNRACED_PACKAGES))
+	$(GOTEST) -race -short -timeout 30m -p $(P) -skip '$(UNRACED)' $(call packages-but,$(UNRACED_PACKAGES))
 
 .PHONY: modules
 modules: deploy-check ## Tests of the modules that are not part of the main one: comparison, examples, manifests. And of the tag purego.
 	$(GO) test -short -tags purego ./bucket ./cluster/clock ./cluster/gossip ./transport/socket ./transport/peer
-	cd e2e/compare && GOWORK=off $(GO) vet ./... && GOWORK=off $(GO) test ./...
-	cd transport/noria/examples && GOWORK=off $(GO) vet ./... && GOWORK=off $(GO) test ./...
+	cd e2e/compare && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) ./...
+	cd transport/noria/examples && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) ./...
 
 .PHONY: deploy-check
 deploy-check: ## Manifests, chart, image, Compose file and systemd unit, as far as that goes without a cluster.
-	cd cmd/noria/deploy/check && GOWORK=off $(GO) vet ./... && GOWORK=off $(GO) test ./...
+	cd cmd/noria/deploy/check && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) ./...
 
 .PHONY: sim
 sim: ## Simulated clusters, SEEDS of them from FROM on, through crashes, cuts and moves: without the race detector many more.
-	GOGC=$(TEST_GOGC) $(GO) test -count=1 -timeout 0 ./cluster/core -run 'TestSim|TestPlanted|TestSameStory|TestCost|Missed|TestForget' \
+	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 0 ./cluster/core -run 'TestSim|TestPlanted|TestSameStory|TestCost|Missed|TestForget' \
 		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 33)) \
 		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -from $(FROM)
-	GOGC=$(TEST_GOGC) $(GO) test -count=1 -timeout 10m ./cluster -run 'TestCost|TestExact|TestChangesForgetNothing|TestDenialNeverWrong|TestJoinsLeakNothing'
-	GOGC=$(TEST_GOGC) $(GO) test -count=1 -timeout 10m ./transport/peer -run TestClusterExact
+	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 10m ./cluster -run 'TestCost|TestExact|TestChangesForgetNothing|TestDenialNeverWrong|TestJoinsLeakNothing'
+	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 10m ./transport/peer -run TestClusterExact
 
 .PHONY: sim-large
 sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their messages. It takes half an hour, and 12 GB.
-	GOGC=200 $(GO) test -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 200
-	GOGC=150 GOMEMLIMIT=12GiB $(GO) test -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 1000 -quarter 250ms -model-gossip
+	GOGC=200 $(GOTEST) -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 200
+	GOGC=150 GOMEMLIMIT=12GiB $(GOTEST) -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 1000 -quarter 250ms -model-gossip
 
 .PHONY: e2e
 e2e: ## Real processes under the race detector, in those tests that match RACED.
-	E2E_RACE=1 $(GO) test -race -count=1 -timeout 40m -parallel 3 ./e2e -run '$(RACED)'
+	E2E_RACE=1 $(GOTEST) -race -count=1 -timeout 40m -parallel 3 ./e2e -run '$(RACED)'
 
 .PHONY: interop
 interop: tool-grpcurl tool-ghz ## Tests with other software: SDKs, Envoy, nginx, clients of Redis and Gubernator, a browser.
-	E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_GHZ="$$PWD/$(TOOLS)/ghz" $(GO) test -count=1 -timeout 40m -parallel $(SIDE_BY_SIDE) ./e2e/interop
+	E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_GHZ="$$PWD/$(TOOLS)/ghz" $(GOTEST) -count=1 -timeout 40m -parallel $(SIDE_BY_SIDE) ./e2e/interop
 
 .PHONY: fuzz-briefly
 fuzz-briefly: ## Every fuzz target with FUZZ_INPUTS inputs.
@@ -144,21 +147,21 @@ fuzz: ## Every fuzz target for FUZZ_TIME.
 
 .PHONY: soak
 soak: sim tool-grpcurl ## The simulated clusters, and the tests with real processes, with limits watched for SOAK_TIME.
-	E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_RACE=1 $(GO) test -race -count=1 -timeout 0 -v ./e2e -skip TestGoodput -steady $(SOAK_TIME) -soak
-	$(GO) test -count=1 -timeout 10m -v ./e2e -run TestGoodput -soak
-	$(GO) test -count=1 -timeout 30m ./cluster -run TestJoinsLeakNothing -joins 1000
+	E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_RACE=1 $(GOTEST) -race -count=1 -timeout 0 -v ./e2e -skip TestGoodput -steady $(SOAK_TIME) -soak
+	$(GOTEST) -count=1 -timeout 10m -v ./e2e -run TestGoodput -soak
+	$(GOTEST) -count=1 -timeout 30m ./cluster -run TestJoinsLeakNothing -joins 1000
 
 ##@ Measure
 
 .PHONY: bench-once
 bench-once: ## Every benchmark once: do they still run?
-	$(GO) test -run '^$$' -bench . -benchtime 1x -p $(P) $$($(GO) list ./... | grep -v '/e2e')
+	$(GOTEST) -run '^$$' -bench . -benchtime 1x -p $(P) $$($(GO) list ./... | grep -v '/e2e')
 
 .PHONY: bench
 bench: tool-benchstat ## Benchmarks that match BENCH, BENCH_COUNT times, summed up; new.txt becomes old.txt.
 	@mkdir -p $(BIN)
 	@if [[ -e $(BIN)/bench-new.txt ]]; then mv $(BIN)/bench-new.txt $(BIN)/bench-old.txt; fi
-	$(GO) test -run '^$$' -bench '$(BENCH)' -count $(BENCH_COUNT) -p 1 $$($(GO) list ./... | grep -v '/e2e') | tee $(BIN)/bench-new.txt
+	$(GOTEST) -run '^$$' -bench '$(BENCH)' -count $(BENCH_COUNT) -p 1 $$($(GO) list ./... | grep -v '/e2e') | tee $(BIN)/bench-new.txt
 	@cd $(BIN) && ../$(TOOLS)/benchstat $$(ls bench-old.txt 2>/dev/null) bench-new.txt
 
 .PHONY: compare
@@ -213,11 +216,11 @@ release: ## Archives for Linux and macOS with version, completions, lists of com
 
 .PHONY: release-check
 release-check: ## Build a release for this machine twice, and install this commit from Git: is it the same, all there, and does it run?
-	$(GO) test -count=1 -timeout 30m ./e2e/install -run TestRelease -release
+	$(GOTEST) -count=1 -timeout 30m ./e2e/install -run TestRelease -release
 
 .PHONY: deploy-update
 deploy-update: ## Write the plain manifests anew, from the Helm chart with its defaults.
-	cd cmd/noria/deploy/check && GOWORK=off $(GO) test . -run TestPlain -update
+	cd cmd/noria/deploy/check && GOWORK=off $(GOTEST) . -run TestPlain -update
 
 .PHONY: docker
 docker: ## Build the image IMAGE, which is noria:local by default, with docker.
@@ -248,7 +251,7 @@ built=$$(mktemp -d); trap 'rm -rf "$$built"' EXIT; number=0; kept=$$($(GO) env G
 $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | while read -r package; do \
 	dir=.$${package#"$$module"}; targets=$$(cat "$$dir"/*_test.go | sed -nE 's/^func (Fuzz[A-Za-z0-9_]*)\(.*/\1/p'); \
 	if [[ -z $$targets ]]; then continue; fi; \
-	number=$$((number + 1)); $(GO) test -c -fuzz . -o "$$built/$$number.test" "$$package" </dev/null; \
+	number=$$((number + 1)); $(GOTEST) -c -fuzz . -o "$$built/$$number.test" "$$package" </dev/null; \
 	for target in $$targets; do echo "$$package $$dir $$number $$target"; done; \
 done >"$$built/targets"; \
 xargs -P $(2) -L 1 bash -c 'cd "$$1" || exit 255; status=0; \
