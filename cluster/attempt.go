@@ -132,14 +132,14 @@ func (j *jointCheck) askRound(ctx context.Context) (err error) {
 	}
 	own := j.sendAsks(ctx, began)
 	if own != nil && j.needsReplica(own) { // first, so that replicas travel while the other members decide
-		err = j.takeOwn(own) //nolint:contextcheck // replicas are sent even if the caller has gone
+		err = j.takeOwn(ctx, own)
 		own = nil
 	}
 	if e := j.awaitAnswers(ctx); e != nil {
 		err = e
 	}
 	if err == nil && own != nil { // last, when the other answers are known, so that this node rarely has to give tokens back
-		err = j.takeOwn(own) //nolint:contextcheck // as above
+		err = j.takeOwn(ctx, own)
 	}
 	j.renewAfterPause(ctx, began)
 	return err
@@ -177,8 +177,7 @@ func (j *jointCheck) sendAsks(ctx context.Context, now bucket.Instant) (own *gro
 	return own
 }
 
-// awaitAnswers waits until each asked member has answered or is late, and for the replicas of this node's own group. It returns
-// an error if a request is invalid, or ctx's error.
+// awaitAnswers waits until each asked member has answered or is late. It returns an error if a request is invalid, or ctx's error.
 func (j *jointCheck) awaitAnswers(ctx context.Context) (err error) {
 	for i := range j.groups {
 		g := &j.groups[i]
@@ -195,15 +194,6 @@ func (j *jointCheck) awaitAnswers(ctx context.Context) (err error) {
 // awaitAnswer is awaitAnswers for one group.
 func (j *jointCheck) awaitAnswer(ctx context.Context, g *group) error {
 	switch {
-	case g.ask == nil:
-		select {
-		case <-g.replicated:
-			j.copyOwnDecisions(g)
-			j.onDecisions(g, 0)
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		}
 	case g.isFinished:
 	case g.isSilent:
 		g.isFinished = isFinished(g.ask)

@@ -17,7 +17,7 @@ func (j *jointCheck) giveBack(ctx context.Context) {
 	sent := make([]sentRefund, 0, len(j.groups))
 	for i := range j.groups {
 		switch g := &j.groups[i]; {
-		case g.state == stateAsked && g.ask != nil:
+		case g.state == stateAsked:
 			j.abandon(g)
 		case g.hold == 0:
 		case g.ask != nil:

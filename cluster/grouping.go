@@ -25,10 +25,7 @@ type group struct {
 	isFinished bool                            // the ask is done
 	onEnd      func(s AnswerStatus, err error) // the function that Config.Trace returned, or nil
 
-	// These fields are only used in this node's own group.
-	holds      []bucket.Hold
-	items      []bucket.Item
-	replicated chan struct{} // gets a value when the heirs have the replicas or have failed to answer; nil if no replica is needed
+	holds []bucket.Hold // only used in this node's own group
 }
 
 // anyPartition marks a group that may have requests of several partitions.
@@ -39,7 +36,7 @@ type groupState uint8
 
 const (
 	stateNew          groupState = iota // the member is about to be asked
-	stateAsked                          // the answer, or the replica of this node's own group, is outstanding
+	stateAsked                          // the answer is outstanding
 	stateOpen                           // nothing is decided or taken; the next round puts the requests into new groups
 	stateUnreplicated                   // the tokens are taken, but the heir was late
 	stateDenied                         // nothing is taken

@@ -93,12 +93,12 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 			case !isRecorded:
 				h.journal.refused.Add(1)
 				c.isUnrecorded = true
-				h.onNoReplica(&c)
+				h.onNoReplica(ctx, &c)
 			case hasArrived:
 			case h.now() < min(until, c.end):
 				all, end, last = append(all, c), max(end, c.end), max(last, until)
 			default:
-				h.onNoReplica(&c)
+				h.onNoReplica(ctx, &c)
 			}
 		}
 		if len(all) == 0 {
@@ -109,7 +109,7 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 		}
 	}
 	for _, c := range all {
-		h.onNoReplica(&c)
+		h.onNoReplica(ctx, &c)
 	}
 }
 
@@ -175,11 +175,11 @@ func (h *holder) awaitReplica(ctx context.Context, c *replica, fresh bucket.Inst
 
 // onNoReplica marks the answer of c as degraded, because its replica did not arrive. The bucket keeps the change. A take is denied
 // unless its OnLost rule is bucket.Allow. The asking node then gives the tokens back, and asks again unless a journal has failed.
-func (h *holder) onNoReplica(c *replica) {
+func (h *holder) onNoReplica(ctx context.Context, c *replica) {
 	switch {
 	case c.op != OpTake:
 		c.d.Degraded = true
-	case c.req.OnLost == bucket.Allow:
+	case c.req.OnLost == bucket.Allow && ctx.Err() == nil: // a caller that has gone is not admitted
 		h.fallback.markDegraded(c.d)
 	default:
 		*c.d = bucket.Decision{Degraded: true, Source: bucket.FromDegraded, RetryAfter: minLostRetry, Node: string(h.name)}

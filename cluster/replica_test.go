@@ -117,6 +117,27 @@ func TestSyncKeepsItsDeadline(t *testing.T) {
 	})
 }
 
+// A caller that leaves while its check waits for the heir pays nothing, and does not count as admitted by its OnLost rule.
+func TestCanceledSyncCostsNothing(t *testing.T) {
+	for _, onLost := range []bucket.OnLost{bucket.Deny, bucket.Allow} {
+		bubble.Test(t, func(t *testing.T) {
+			n, reqs := keptNode(t, silent)
+			r := reqs[0]
+			r.OnLost = onLost
+			ctx, cancel := context.WithCancel(context.Background())
+			time.AfterFunc(10*time.Millisecond, cancel)
+			if d, err := n.Check(ctx, r); !errors.Is(err, context.Canceled) || n.fallback.decided.Load() != 0 {
+				t.Errorf("%v: Check = %+v, %v, with %d degraded decisions", onLost, d, err, n.fallback.decided.Load())
+			}
+			r.Cost = 0
+			if d, err := n.Check(context.Background(), r); err != nil || d.Remaining != r.Limit.Burst {
+				t.Errorf("%v: afterwards %+v, %v, want a full bucket", onLost, d, err)
+			}
+			time.Sleep(time.Second)
+		})
+	}
+}
+
 // Before a holder answers a peer, it waits PeerWait for a silent heir, or a moment if the heir has just been lost. Otherwise it
 // does not wait. It never waits longer than the peer does.
 func TestAnswerDoesNotWait(t *testing.T) {

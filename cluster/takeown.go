@@ -17,9 +17,9 @@ func (j *jointCheck) needsReplica(g *group) bool {
 	return slices.ContainsFunc(g.reqs, func(i int) bool { return j.reqs[i].Durability == bucket.Sync })
 }
 
-// takeOwn decides on g, this node's own group, in its store. It returns an error if a request is invalid. If the decisions need
-// replicas, takeOwn sends them and does not wait. awaitAnswers then waits for g.replicated and records the decisions.
-func (j *jointCheck) takeOwn(g *group) error {
+// takeOwn decides on g, this node's own group, in its store. If the decisions need replicas, it waits for them. It returns an
+// error if a request is invalid, or if ctx has ended during that wait.
+func (j *jointCheck) takeOwn(ctx context.Context, g *group) error {
 	now := j.now()
 	mustWait := func(i int) bool { return !j.fallback.mayTake(now, j.partition(i), &j.reqs[i].Limit) }
 	if g.state = stateOpen; !j.core.Decides(now) || slices.ContainsFunc(g.reqs, mustWait) {
@@ -36,7 +36,7 @@ func (j *jointCheck) takeOwn(g *group) error {
 		}
 		return err
 	}
-	g.holds, g.items = holds, items
+	g.holds = holds
 	var replicas []replica
 	for i := range items {
 		it := &items[i]
@@ -45,11 +45,14 @@ func (j *jointCheck) takeOwn(g *group) error {
 			replicas = append(replicas, replica{part: ring.Partition(it.Partition), req: it.Request, d: &it.Decision, end: min(now+bucket.Instant(j.slowWait()), j.search.until)})
 		}
 	}
-	j.copyOwnDecisions(g)
-	if j.onDecisions(g, j.holder.ticketForAll(now, items, j.search.tickets[j.name])); g.state == stateTaken && len(replicas) > 0 {
-		j.replicateOwn(g, replicas)
+	j.copyOwnDecisions(g, items)
+	if j.onDecisions(g, j.holder.ticketForAll(now, items, j.search.tickets[j.name])); g.state != stateTaken || len(replicas) == 0 {
+		return nil
 	}
-	return nil
+	j.holder.replicateAll(ctx, replicas)
+	j.copyOwnDecisions(g, items)
+	j.onDecisions(g, 0)
+	return ctx.Err()
 }
 
 // hasUndecided reports whether a group other than own has not been allowed.
@@ -62,12 +65,8 @@ func (j *jointCheck) hasUndecided(own *group) bool {
 	return false
 }
 
-// ownItems returns the requests of g, this node's own group, as items for the store. The items point to the caller's requests, or
-// to copies if replicas may still need them after the caller has gone.
+// ownItems returns the requests of g, this node's own group, as items for the store. The items point to the caller's requests.
 func (j *jointCheck) ownItems(g *group) []bucket.Item {
-	if j.needsReplica(g) {
-		return appendItems(nil, j.appendChecks(nil, g))
-	}
 	items := make([]bucket.Item, len(g.reqs))
 	for k, i := range g.reqs {
 		items[k] = bucket.Item{Partition: int(j.partition(i)), Request: &j.reqs[i]}
@@ -76,21 +75,9 @@ func (j *jointCheck) ownItems(g *group) []bucket.Item {
 }
 
 // copyOwnDecisions records the decisions on g, this node's own group.
-func (j *jointCheck) copyOwnDecisions(g *group) {
+func (j *jointCheck) copyOwnDecisions(g *group, items []bucket.Item) {
 	for k, i := range g.reqs {
-		j.decisions[i] = g.items[k].Decision
-	}
-}
-
-// replicateOwn waits in another goroutine until the heirs have the replicas, because the caller may leave earlier.
-func (j *jointCheck) replicateOwn(g *group, replicas []replica) {
-	h, replicated := &j.holder, make(chan struct{}, 1) // the goroutine must not use j, which is reused after the caller has left
-	replicate := func() {
-		h.replicateAll(context.Background(), replicas)
-		replicated <- struct{}{}
-	}
-	if g.replicated, g.state = replicated, stateAsked; !j.spawn(replicate) {
-		replicate()
+		j.decisions[i] = items[k].Decision
 	}
 }
 
