@@ -67,7 +67,7 @@ func (s *Store) newBucket(now Instant, part int, p *limit.Plan, start ColdStart)
 		return limit.Bucket{}
 	}
 	since, cold := s.cold.get(part)
-	if !cold || hasPeriod(p) && s.lossOf(part).From > 0 { // see SetUnknown
+	if !cold || hasPeriod(p) && s.lossOf(part).Term > 0 { // see SetUnknown
 		return limit.Bucket{}
 	}
 	return p.EmptyAt(now, since)
@@ -75,7 +75,7 @@ func (s *Store) newBucket(now Instant, part int, p *limit.Plan, start ColdStart)
 
 // isCold reports whether the key of r, in shard i, could begin empty if it had no record.
 func (s *Store) isCold(now Instant, i int, r *record) bool {
-	if !s.cold.some.Load() || isParked(r.key()) || isOfLoss(r.key()) {
+	if !s.cold.some.Load() || isParked(r.key()) || isInternal(r.key()) {
 		return false
 	}
 	return s.newBucket(now, s.partitionOf(i, r), s.plans.at(r.plan()), Empty) != (limit.Bucket{})

@@ -16,9 +16,9 @@ const (
 )
 
 // makeRoom adds n to the count of keys. If there is no room for all of them, it changes nothing and returns false.
-// The records of unknown partitions are never evicted, so they get room on top of MaxKeys. Otherwise they could keep out all rates.
+// Internal records are never evicted, so they get room on top of MaxKeys. Otherwise they could keep out all rates.
 func (s *Store) makeRoom(n int64) bool {
-	return addUpTo(&s.keys, n, s.maxKeys+min(s.ofLoss.Load(), math.MaxInt64-s.maxKeys))
+	return addUpTo(&s.keys, n, s.maxKeys+min(s.internal.Load(), math.MaxInt64-s.maxKeys))
 }
 
 func (s *Store) errNoRoom() error {
@@ -179,7 +179,7 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, ofQuotas, isImport
 		}
 		r := sh.record(e.at)
 		plan := s.plans.at(r.plan())
-		if isQuota(plan.Limit(), r.key()) != ofQuotas || isOfLoss(r.key()) {
+		if isQuota(plan.Limit(), r.key()) != ofQuotas || isInternal(r.key()) {
 			continue
 		}
 		if s.refresh(now, i, r); s.isInUse(i, r) {

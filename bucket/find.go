@@ -119,7 +119,7 @@ func (f *finder) searchShard(i int) uint32 {
 		}
 	}
 	sh.each(func(r *record) {
-		if !sh.isFrozen(numberIn(r.tag, s.width)) && !isOfLoss(r.key()) && (!isParked(r.key()) || s.standsForOwner(f.now, i, r)) {
+		if !sh.isFrozen(numberIn(r.tag, s.width)) && !isInternal(r.key()) && (!isParked(r.key()) || s.standsForOwner(f.now, i, r)) {
 			f.offer(stemOrKey(r.key()), s.plans.at(r.plan()), r.bucket)
 		}
 	})

@@ -65,7 +65,7 @@ const MaxOverdraft = limit.MaxOverdraft
 // bucket limits nobody. It is never shared with other keys, and is left out of counts of decisions and of lists of busy keys.
 func IsBookkeeping(key string) bool {
 	return strings.HasPrefix(key, "noria/object/") || strings.HasPrefix(key, "noria/mcp/") || strings.HasPrefix(key, "noria/threshold/") ||
-		isOfLoss(key)
+		isInternal(key)
 }
 
 // CheckKey returns nil if key is 1 to MaxKey bytes of UTF-8, and an error that wraps ErrKey if not.

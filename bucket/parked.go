@@ -70,9 +70,9 @@ func parkedKey(stem string, l *Limit) string {
 	return string(h.Sum([]byte{parkedMark})) + stem
 }
 
-// checkStoredKey is CheckKey for a key under l that comes from another store, and may be the key of a parked record or a base.
+// checkStoredKey is CheckKey for a key under l that comes from another store, and may be the key of a parked or an internal record.
 func checkStoredKey(key string, l *Limit) error {
-	if len(key) <= MaxKey && l.Tokens == 0 && (isOfLoss(key) || isParked(key) && key == parkedKey(key[parkedHead:], l)) {
+	if len(key) <= MaxKey && l.Tokens == 0 && (isInternal(key) || isParked(key) && key == parkedKey(key[parkedHead:], l)) {
 		return nil
 	}
 	return CheckKey(key)

@@ -28,11 +28,11 @@ func isQuota(l Limit, key string) bool {
 }
 
 // countQuota adds n to the count of quotas, if the bucket of key under the plan with that number is one. It also counts
-// the records of unknown partitions.
+// internal records.
 func (s *Store) countQuota(number planNumber, key string, n int64) {
 	switch {
-	case isOfLoss(key):
-		s.ofLoss.Add(n)
+	case isInternal(key):
+		s.internal.Add(n)
 	case isQuota(s.plans.at(number).Limit(), key):
 		s.quotas.Add(n)
 	}

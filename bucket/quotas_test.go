@@ -166,27 +166,27 @@ func TestImportEvictsAsyncQuotasFirst(t *testing.T) {
 	s.wantReports(20, 0)
 }
 
-// In a full store, an unknown partition keeps its mark and its bases, and they keep out no rate. So each token still counts once.
+// In a full store, an unknown partition keeps its mark and its shares, and they keep out no rate. So each token still counts once.
 func TestFloodKeepsUnknownPartitions(t *testing.T) {
 	s, budget := newSmallStore(t), Request{Key: "team", Limit: MustParseLimit("quota 1000"), Cost: 7, Durability: Sync}
-	flood, loss := Request{Key: "ip", Limit: MustParseLimit("1/h"), Cost: 1}, Loss{Term: 3, Round: 5, From: 4}
+	flood, loss := Request{Key: "ip", Limit: MustParseLimit("1/h"), Cost: 1}, Loss{Term: 3, Round: 5}
 	s.fill(budget, smallQuotas)
 	s.fill(flood, smallKeys)
 	budget.Cost = 10
 	for part := range 4 {
-		lost := s.Export(0, part)
+		lost := append(s.Export(0, part), numberState(branchKey, Trunk))
 		for i := range lost {
 			if lost[i].Limit == budget.Limit {
 				lost[i].Debt = budget.Cost
 			}
 		}
-		if err := s.SetUnknown(0, part, loss); err != nil {
+		if err := errors.Join(s.Branch(0, part, 4), s.SetUnknown(0, part, loss)); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
 			flood.Key += "x"
 			s.fill(flood, 2*smallKeys)
-			if err := s.Restore(0, part, lost); err != nil {
+			if err := s.Restore(0, part, lost, nil); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -84,7 +84,7 @@ func (s *Store) intact() error {
 			return fmt.Errorf("%d keys in shards, %d in row %d of families", keys, sum, row)
 		}
 	}
-	if got := int(s.keys.Load()); got != keys || got > int(s.maxKeys+s.ofLoss.Load()) {
+	if got := int(s.keys.Load()); got != keys || got > int(s.maxKeys+s.internal.Load()) {
 		return fmt.Errorf("%d keys in shards, %d counted, %d are the most", keys, got, s.maxKeys)
 	}
 	for its := range s.crowds.buckets {

@@ -28,8 +28,8 @@ type StoreConfig struct {
 	//
 	// Quotas, and Fixed windows of an hour or more, are apart. They can fill 15/16 of MaxKeys, and other buckets are
 	// evicted for them until then. Beyond that, a new quota evicts a quota. If the one to go is under a limit that requests
-	// with the Durability Sync use, it stays, and the new key gets ErrFull. The records that SetUnknown and Restore
-	// keep, about one for each quota of an unknown partition, are never evicted, and do not count.
+	// with the Durability Sync use, it stays, and the new key gets ErrFull. The records that Branch, Restore and
+	// SetUnknown keep are never evicted, and do not count, also in Stats.Keys.
 	MaxKeys int
 
 	// OnQuotaDropped is called with the limit of each quota with spending that is evicted, or that an import has no room for.
@@ -97,7 +97,7 @@ type Store struct {
 	crowds    crowds
 	keys      atomic.Int64
 	quotas    atomic.Int64  // keys for which isQuota is true
-	ofLoss    atomic.Int64  // keys for which isOfLoss is true
+	internal  atomic.Int64  // keys for which isInternal is true
 	extraKeys atomic.Int64  // keys with extras
 	waivers   atomic.Int64  // keys with an exact waiver
 	cursor    atomic.Uint64 // where the last eviction stopped
@@ -277,7 +277,7 @@ func (s *Store) Stats() Stats {
 	return Stats{
 		Reservations: int(s.counts.living.Load()),
 
-		Keys: int(s.keys.Load()), Swept: s.swept.Load(), Evicted: s.evicted.Load(), Shared: s.crowds.shared.Load(), Forgotten: s.forgotten.Load(),
+		Keys: int(max(s.keys.Load()-s.internal.Load(), 0)), Swept: s.swept.Load(), Evicted: s.evicted.Load(), Shared: s.crowds.shared.Load(), Forgotten: s.forgotten.Load(),
 	}
 }
 

@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"errors"
 	"testing"
 	"time"
 )
@@ -15,7 +16,7 @@ func unknownStore(t *testing.T, l Limit) *Store {
 	if _, err := s.Take(0, 0, &Request{Key: "seeded", Limit: l, Cost: 30}); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.SetUnknown(0, 0, Loss{Term: 5, From: 9}); err != nil {
+	if err := errors.Join(s.Branch(0, 0, 9), s.SetUnknown(0, 0, Loss{Term: 5})); err != nil {
 		t.Fatal(err)
 	}
 	return s
@@ -35,7 +36,7 @@ func TestRestoreAdds(t *testing.T) {
 	}
 	for _, debt := range []int64{80, 100, 100, 90} { // an old copy, the true one twice, and another old one
 		for _, key := range []string{"seeded", "called", "quiet", "moved on"} {
-			if err := s.Restore(2, 0, []State{{Key: key, Limit: l, Debt: debt, Left: 24*time.Hour - 2}}); err != nil {
+			if err := s.Restore(2, 0, []State{numberState(branchKey, Trunk), {Key: key, Limit: l, Debt: debt, Left: 24*time.Hour - 2}}, nil); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -47,10 +48,8 @@ func TestRestoreAdds(t *testing.T) {
 			t.Errorf("%s has %d left, want %d; %v", key, d.Remaining, want, err)
 		}
 	}
-	for _, st := range s.Export(later, 0) {
-		if isOfLoss(st.Key) {
-			t.Errorf("%q stays", st.Key)
-		}
+	if left := s.Export(Instant(24*time.Hour), 0); len(left) != 1 || left[0].Key != branchKey {
+		t.Errorf("the next day has %+v, want only the number of the branch", left)
 	}
 }
 

@@ -24,30 +24,40 @@ type budgetFleet struct {
 	t     *testing.T
 	dirs  string
 	spent map[string]int64
+	keys  int // that spend uses
 	calls int
 
 	journals map[string]*snapshot.Journal
 }
 
-const budgetKeys = 40
+const (
+	budgetKeys  = 40
+	forgetAfter = 40 * time.Second // of startForgetful
+)
 
 func monthly() bucket.Limit { return bucket.MustParseLimit("quota 1000000 per month") }
 
 func startBudgets(t *testing.T, names ...string) *budgetFleet {
 	t.Helper()
-	return startBudgetsOn(t, 128, names...)
+	return startBudgetsOn(t, 128, 0, names...)
 }
 
-func startBudgetsOn(t *testing.T, partitions int, names ...string) *budgetFleet {
+// startForgetful is startBudgets for nodes that soon forget missing members.
+func startForgetful(t *testing.T, names ...string) *budgetFleet {
+	t.Helper()
+	return startBudgetsOn(t, 128, forgetAfter, names...)
+}
+
+func startBudgetsOn(t *testing.T, partitions int, forget time.Duration, names ...string) *budgetFleet {
 	t.Helper()
 	time.Sleep(time.Until(time.Date(2027, 1, 10, 0, 0, 0, 0, time.UTC))) // terms count from 2000, when a bubble starts, and grow in size
-	f := &budgetFleet{t: t, dirs: t.TempDir(), spent: map[string]int64{}, journals: map[string]*snapshot.Journal{}}
+	f := &budgetFleet{t: t, keys: budgetKeys, dirs: t.TempDir(), spent: map[string]int64{}, journals: map[string]*snapshot.Journal{}}
 	setup := reopen(t, saving(t, f.dirs))
 	config := setup.Config
 	setup.Config = func(c *cluster.Config) {
 		config(c)
 		c.Ring.Partitions, f.journals[c.Name] = partitions, c.State.Journal()
-		c.StateSyncAlways = c.Name == "c"
+		c.StateSyncAlways, c.ForgetAfter = c.Name == "c", forget
 	}
 	f.Cluster = clustertest.StartWith(t, setup, names...)
 	time.Sleep(time.Second) // until the replicas are whole
@@ -57,7 +67,7 @@ func startBudgetsOn(t *testing.T, partitions int, names ...string) *budgetFleet 
 // spend makes each key reserve 1,000 tokens at the named node, and settle for a few. It returns how many keys were refused.
 func (f *budgetFleet) spend(name string, start bucket.ColdStart) (refused int) {
 	f.t.Helper()
-	for k := range budgetKeys {
+	for k := range f.keys {
 		f.calls++
 		r := bucket.Request{
 			Key: fmt.Sprint("team/", k), Limit: monthly(), Cost: 1000, ID: fmt.Sprint(f.calls), Reserve: time.Minute,

@@ -39,7 +39,7 @@ func TestOverlappingStopsLoseNothing(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				rng := rand.New(rand.NewPCG(seed, 43))
 				names := []string{"a", "b", "c", "d", "e"}[:3+2*(seed%2)]
-				f := startBudgetsOn(t, 1024, names...)
+				f := startBudgetsOn(t, 1024, 0, names...)
 				f.Net.SetLatency(time.Duration(rng.IntN(60)) * time.Millisecond / 2)
 				f.spend("a", bucket.Empty)
 				if rng.IntN(2) == 0 {
@@ -59,7 +59,7 @@ func TestOverlappingStopsLoseNothing(t *testing.T) {
 // partitions that real fleets have.
 func TestRestartWithAllPartitions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := startBudgetsOn(t, 0, "a", "b")
+		f := startBudgetsOn(t, 0, 0, "a", "b")
 		f.spend("a", bucket.Empty)
 		f.Leave("a")
 		f.Leave("b")

@@ -48,7 +48,9 @@ func stateNode(t *testing.T, dir string, wall time.Time) (n *Node, end func()) {
 	}
 	n.stepCore(func(c *core.Core, now bucket.Instant) {
 		c.View(now, core.View{Members: []core.Member{{ID: "a", Boot: n.boot}}, Table: table})
-		c.Tick(now) // a core claims half of the partitions at once
+		for range 10 { // a core starts only some of the partitions in one step
+			c.Tick(now)
+		}
 	})
 	if held := n.core.Held(); held != table.Params().Partitions {
 		t.Fatalf("a node alone holds %d partitions", held)
@@ -198,7 +200,9 @@ func BenchmarkState(b *testing.B) {
 	}
 	n.stepCore(func(c *core.Core, now bucket.Instant) {
 		c.View(now, core.View{Members: []core.Member{{ID: "a", Boot: n.boot}}, Table: table})
-		c.Tick(now) // a core claims half of the partitions at once
+		for range 10 { // a core starts only some of the partitions in one step
+			c.Tick(now)
+		}
 	})
 	const keys = 1_000_000
 	req := bucket.Request{Limit: bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 1000}, Cost: 3}

@@ -11,7 +11,7 @@ import (
 )
 
 // BeginAnew gives up the spending that the fleet has lost. The keys of all unknown partitions go on from the known spending, whatever their
-// ColdStart is. If the lost files return later, the larger debt counts. It returns the number of these partitions.
+// ColdStart is. If the lost files return later, their spending is added. It returns the number of these partitions.
 //
 // It asks all members. If a holder does not answer, the error wraps ErrPeerSilent, and the others have done their part. Other errors
 // wrap ErrNotReady.

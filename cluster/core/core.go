@@ -54,7 +54,9 @@
 //     takes a majority whose views lack the node. Otherwise, and beside nodes of an older release, its buckets become stale.
 //  18. A node with a journal records each copy of a partition that it gets, and each change. If it starts and the fleet does not run,
 //     the holders that its files name count as missing, and its copies count as replicas.
-//  19. At a node with a journal a lost partition is unknown. The quotas of copies from before the loss are added, in place of rule 11.
+//  19. At a node with a journal a lost partition is unknown. It begins a branch, as do a new partition, one from a torn journal, and
+//     all partitions of a side that has a majority only because missing holders have stopped counting. The quotas of different
+//     branches are added, in place of rule 11.
 //
 // # Simulator
 //
@@ -115,6 +117,7 @@ type Core struct {
 
 	recorder recorder
 	restart  restart
+	minority minority
 	fleet    Term // the identity of the fleet, 0 until it is known
 
 	held           int  // partitions that this node decides on
@@ -196,7 +199,7 @@ func New(c Config) (*Core, error) {
 		Config: c.withDefaults(), members: map[ring.Member]*member{}, settled: map[ring.Member]absence{},
 		gone: map[ring.Member]absence{}, goneQuietly: map[ring.Member]absence{}, lingering: map[ring.Member]lingerer{},
 		leavers: newLeaverSet(), gateways: newGatewaySet(), me: &member{id: c.Self, route: routeSelf, gone: true},
-		parts: make([]partition, c.Partitions),
+		parts: make([]partition, c.Partitions), minority: minority{dropped: map[ring.Member]bool{}},
 	}
 	n.routes, n.routeNumbers = make([]atomic.Uint64, c.Partitions), map[ring.Member]int{c.Self: routeSelf}
 	n.routeNames.Store(&[]ring.Member{c.Self, c.Self, c.Self}) // for routeSelf, routeClosed and routeInDoubt

@@ -28,7 +28,7 @@ func (n *Core) Gone(now bucket.Instant, r Run) {
 		delete(n.lingering, r.ID)
 	}
 	if was, ok := n.settled[r.ID]; ok && was.boot <= r.Boot {
-		delete(n.settled, r.ID)
+		n.dropAbsent(now, r.ID)
 	}
 	n.leavers.remove(r)
 	n.gateways.remove(r)

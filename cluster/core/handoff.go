@@ -28,7 +28,9 @@ type chunks struct {
 	cold     bool              // the partition has lost buckets before
 	partial  bool              // the sender does not have all buckets
 	last     bool              // the stale buckets are the last ones of their holder: see lastOfHolder
-	whole    uint64            // of saved buckets: see recordReturning
+	whole    uint64            // of saved buckets: see takeSavedParcel
+	isMerged bool              // the buckets meet others, and so are imported only when all have arrived
+	states   []bucket.State    // these buckets
 	reserved []bucket.Reserved // reservations, which are imported when all buckets have arrived
 }
 
@@ -181,7 +183,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepted, whole bool) {
 	p := int(pl.Partition)
 	q := &n.parts[p]
-	if pl.Round == q.acceptedRound && pl.Round != 0 {
+	if pl.Round == q.acceptedRound && pl.Round != 0 && from.id == q.acceptedFrom {
 		return true, true // the partition has arrived before
 	}
 	fresh := pl.Round == q.claimRound && pl.Round != 0 && n.isTarget(p)
@@ -194,9 +196,14 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 			n.Store.Drop(p)
 		}
 		q.incoming = newChunks(pl, from.id)
+		q.incoming.isMerged = n.Journal != nil && q.state != away
 	}
 	if q.incoming.add(pl.Chunk) {
-		n.mergeStates(now, p, pl.Term, pl.States)
+		if q.incoming.isMerged {
+			q.incoming.states = append(q.incoming.states, pl.States...)
+		} else {
+			_ = n.Store.Import(now, p, pl.States) // if the store is full, or a state is invalid, the others are still imported
+		}
 		_ = n.Store.ImportIDs(now, p, pl.IDs)
 		q.incoming.reserved = append(q.incoming.reserved, pl.Reserved...)
 		switch {
@@ -205,17 +212,23 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		case pl.Cold && pl.ColdFor == incomplete:
 			q.incoming.partial = true
 		case pl.Cold:
-			q.incoming.cold = true
-			n.Store.SetCold(p, now-bucket.Instant(max(pl.ColdFor, 0)), true)
+			hasAll := q.incoming.isMerged && (q.state == holding || q.completeTerm >= pl.Term)
+			if q.incoming.cold = true; !hasAll {
+				n.Store.SetCold(p, now-bucket.Instant(max(pl.ColdFor, 0)), true)
+			}
 		}
 	}
 	if q.incoming.left > 0 {
 		return true, false
 	}
-	n.mergeReserved(now, p, pl.Term, q.incoming.reserved)
-	q.incoming.reserved = nil
+	if q.incoming.isMerged {
+		_ = n.Store.Restore(now, p, q.incoming.states, q.incoming.reserved)
+	} else {
+		n.importReserved(now, n.Store, p, q.incoming.reserved)
+	}
+	q.incoming.states, q.incoming.reserved = nil, nil
 	if !pl.Stale { // after stale buckets, the holder's buckets may still arrive in answer to the same claim
-		q.acceptedRound = pl.Round
+		q.acceptedRound, q.acceptedFrom = pl.Round, from.id
 	}
 	repeated := pl.Term <= q.ownTerm
 	if pl.Stale || repeated || !n.IsDeciding(now) {
@@ -249,7 +262,7 @@ func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 	case q.incoming.cold:
 		q.lostTerm = 0 // an earlier holder had lost buckets too
 	case whole:
-		n.unmarkLost(now, p, term)
+		n.unmarkLost(p, term)
 	}
 	q.promisedBy, q.incoming, q.partialFrom, q.heirHadAll = nil, nil, nil, false
 	if q.state == holding {

@@ -176,15 +176,17 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 		how = Cold
 		n.markLost(now, p)
 	}
-	term := n.orphanTerm(now, q, how, replica || complete && n.Journal != nil && !q.isInexact)
-	switch source := cmp.Or(had, q.savedTerm); {
-	case how == Founded && n.Journal != nil:
-		n.fleet = cmp.Or(n.fleet, term)
-	case how == Promoted && source.era() < n.fleet.era():
-		n.fleet = unknownFleet
+	isExact := replica || complete && n.Journal != nil && !q.isInexact
+	isBranch := n.Journal != nil && (n.isMinority(now) || how != Promoted || complete && !isExact)
+	term := n.orphanTerm(now, q, how, isExact && !isBranch)
+	if isBranch {
+		n.beginBranch(now, p, term)
 	}
-	if n.Journal != nil && (how == Cold || how == Founded && cold) {
-		n.markUnknown(now, p, term)
+	if isBranch && how == Founded {
+		n.fleet = cmp.Or(n.fleet, term)
+	}
+	if isBranch && (how == Cold || how == Founded && cold) {
+		n.markUnknown(now, p)
 	}
 	n.mergeSaved(now, p, had)
 	if cold {

@@ -43,10 +43,10 @@ type partition struct {
 	lostTerm     Term  // if buckets were lost when this node became the holder: their term; otherwise 0
 
 	// These fields are for a partition that this node claims.
-	acceptedRound uint64  // the round of the last accepted handoff
-	incoming      *chunks // the parcels of the handoff that is arriving, nil if there is none
-	returning     *chunks // the same for another node's saved buckets, while the partition is unknown
-	isInexact     bool    // a copy was merged that may lack changes although it seems whole
+	acceptedRound uint64      // the round of the last accepted handoff
+	acceptedFrom  ring.Member // its sender; after a cut in which both sides decided, two holders answer the same claim
+	incoming      *chunks     // the parcels of the handoff that is arriving, nil if there is none
+	isInexact     bool        // a copy was merged that may lack changes although it seems whole
 
 	// These fields are for a partition that this node hands over.
 	receiver      *member // the member that gets the partition
@@ -197,6 +197,9 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	q.receiver, q.receiverRound, q.receiverTerm, q.parcelsOut, q.heir, q.formerHeir = nil, 0, 0, 0, nil, nil // there is no handoff of p any more
 	q.incoming, q.mergedTerms, q.completeTerm, q.heldTerm, q.heirRound, q.heirMissedSome = nil, nil, 0, 0, 0, false
 	q.unconfirmed, q.heirHadAll = 0, false
+	if n.Journal != nil { // buckets of an older release have no branch
+		_ = n.Store.Branch(now, p, bucket.Trunk)
+	}
 	n.recordCopy(now, p) // before any request can change the buckets
 	n.Store.Hold(p)
 	n.queueReplica(p)
@@ -232,12 +235,7 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 	n.stopHolding(p, away)
 	if q.releasedTerm < term {
 		n.purgeReplica(p)
-		_ = n.Replicas.Import(now, p, n.Store.Export(now, p)) // an error means that the store is full, and a replica must not displace other buckets
-		_ = n.Replicas.ImportIDs(now, p, n.Store.ExportIDs(now, p))
-		n.importReserved(now, n.Replicas, p, n.Store.ExportReserved(now, p))
-		if since, cold := n.Store.Cold(p); cold {
-			n.Replicas.SetCold(p, since, true)
-		}
+		n.importCopy(now, p, n.Store, n.Replicas)
 		if term > q.replicaTerm {
 			q.replicaTerm, q.replicaSeq, q.replicaWhole, q.replicaComing = term, firstWhole, 0, nil
 		}

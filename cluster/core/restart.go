@@ -240,9 +240,8 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 	return had
 }
 
-// The identity of a fleet is the first term of the era in which it was founded. Buckets of an earlier era are of another fleet:
-// the first node had lost its disk, and has founded this one before it met the others. If two identities meet, the earlier one
-// stays. So a fleet never takes a part of its own past for another fleet's.
+// The identity of a fleet is the first term of the era in which it was founded. If two identities meet, the earlier one stays.
+// The spending of two fleets is added because each has begun its own branches.
 
 // unknownFleet is the identity of a fleet that was founded by an older release, or without saved state.
 const unknownFleet Term = 1

@@ -87,13 +87,10 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 	if q.savedTerm == 0 {
 		return
 	}
-	if !n.hasHad(p, q.savedTerm, term) {
-		n.backlog.touched += n.Saved.Len(p)
-		n.mergeStates(now, p, q.savedTerm, n.Saved.Export(now, p))
-		_ = n.Store.ImportIDs(now, p, n.Saved.ExportIDs(now, p))
-		n.mergeReserved(now, p, q.savedTerm, n.Saved.ExportReserved(now, p))
+	if !isOutdated(q.savedTerm, term) {
+		n.importBuckets(now, p, n.Saved, n.Store)
 		if _, cold := n.Saved.Cold(p); !cold {
-			n.onReturned(now, p, version{q.savedTerm, q.savedWhole()})
+			n.onReturned(p, version{q.savedTerm, q.savedWhole()})
 		}
 	}
 	n.dropSaved(p)
@@ -196,7 +193,7 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 		n.seq++
 		parcels := n.cutParcels(now, p, n.Saved, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Round: n.seq})
 		if parcels[0].markCold(now, n.Saved); !parcels[0].Cold {
-			parcels[0].ColdFor = cmp.Or(time.Duration(q.savedWhole()), incomplete) // see recordReturning
+			parcels[0].ColdFor = cmp.Or(time.Duration(q.savedWhole()), incomplete) // see takeSavedParcel
 		}
 		q.savedRound, q.savedLeft = n.seq, int32(len(parcels))
 		k.add(parcels...)
@@ -218,29 +215,48 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 			}
 			r.Over = append(r.Over, at)
 			continue
-		case n.hasHad(p, pl.Term, q.term), pl.Stale && pl.Term == q.term: // the second is a replica of the buckets here
+		case isOutdated(pl.Term, q.term), pl.Stale && pl.Term == q.term: // the second is a replica of the buckets here
 		case pl.Chunks == 0:
 			r.Partly = append(r.Partly, pl.Partition)
 			continue
-		default:
-			n.takeSavedParcel(now, from, p, pl)
+		case !n.takeSavedParcel(now, from, p, pl):
+			continue
 		}
 		r.Taken = append(r.Taken, pl.Partition)
 	}
 }
 
-// takeSavedParcel merges a parcel of another node's saved buckets into p, which this node holds.
-func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parcel) {
-	n.mergeStates(now, p, pl.Term, pl.States)
-	_ = n.Store.ImportIDs(now, p, pl.IDs)
-	n.mergeReserved(now, p, pl.Term, pl.Reserved)
-	n.recordReturning(now, from, p, pl)
-	if pl.Chunk == pl.Chunks-1 { // the sender drops its copy after the reply
-		n.recordCopy(now, p)
+// takeSavedParcel collects a parcel of another node's saved buckets of p, which this node holds. It merges them when all have
+// arrived. Unless the first parcel is Cold, its ColdFor is replica.whole, or incomplete, or 0 from an older release.
+//
+// It returns false for a parcel whose first one is not here. The sender would otherwise drop a copy that is never merged.
+func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parcel) bool {
+	c := from.returning[p]
+	if pl.Chunk == 0 && (c == nil || c.round < pl.Round) {
+		if c = newChunks(pl, from.id); !pl.Cold && pl.ColdFor >= 0 {
+			c.whole = cmp.Or(uint64(pl.ColdFor), anyWhole)
+		}
+		if from.returning == nil {
+			from.returning = map[int]*chunks{}
+		}
+		from.returning[p] = c
 	}
-	if len(pl.IDs) > 0 { // the heir gets imported request IDs only with a whole replica
-		n.queueReplica(p)
+	if c == nil || c.round != pl.Round || c.count != pl.Chunks {
+		return false
 	}
+	if !c.add(pl.Chunk) {
+		return true
+	}
+	c.states, c.reserved = append(c.states, pl.States...), append(c.reserved, pl.Reserved...)
+	if _ = n.Store.ImportIDs(now, p, pl.IDs); c.left > 0 {
+		return true
+	}
+	delete(from.returning, p)
+	_ = n.Store.Restore(now, p, c.states, c.reserved)
+	n.onReturned(p, version{pl.Term, c.whole})
+	n.recordCopy(now, p) // the sender drops its copy after the reply
+	n.queueReplica(p)    // the heir gets imported request IDs only with a whole replica
+	return true
 }
 
 // onMergeReply records m's reply to offers or to saved buckets. r is nil if there was none.

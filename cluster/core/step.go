@@ -13,7 +13,7 @@ func (n *Core) Tick(now bucket.Instant) {
 		return
 	}
 	n.checkFence(now)
-	n.expireAbsent(now, n.settled)
+	n.expireMissing(now)
 	n.expireAbsent(now, n.gone)
 	n.expireAbsent(now, n.goneQuietly)
 	n.expireAbsent(now, n.leavers.answering)

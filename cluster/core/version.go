@@ -141,7 +141,7 @@ func (q *partition) recordWhole(pl *Parcel, from *member) {
 // markLost records that p has lost buckets. p starts again at now.
 func (n *Core) markLost(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	// There were later holders, whose admissions are unknown here. With a journal, the buckets stay as the bases of copies that may return.
+	// There were later holders, whose admissions are unknown here. With a journal, the buckets stay, and copies that return add only the rest.
 	if q.state != away && q.completeTerm < q.namedVersion.term && n.Journal == nil {
 		n.backlog.touched += n.Store.Drop(p)
 	}
@@ -150,8 +150,8 @@ func (n *Core) markLost(now bucket.Instant, p int) {
 }
 
 // unmarkLost undoes markLost, because the buckets of the former holder have arrived.
-func (n *Core) unmarkLost(now bucket.Instant, p int, term Term) {
-	if n.onReturned(now, p, version{term, anyWhole}) {
+func (n *Core) unmarkLost(p int, term Term) {
+	if n.onReturned(p, version{term, anyWhole}) {
 		return
 	}
 	if q := &n.parts[p]; q.state == holding && q.lostTerm > 0 && term >= q.lostTerm {

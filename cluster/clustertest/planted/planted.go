@@ -127,8 +127,8 @@ func bugs() map[string][]edit {
 
 		// Saved state.
 		"saved-replaces": {
-			{"saved.go", "n.mergeStates(now, p, q.savedTerm, n.Saved.Export(now, p))", "if BUG { n.Store.Drop(p) }\nOLD"},
-			{"saved.go", importStates, "if BUG { _ = n.Store.Replace(now, p, pl.States) }\nOLD"},
+			{"saved.go", "n.importBuckets(now, p, n.Saved, n.Store)", "if BUG { n.Store.Drop(p) }\nOLD"},
+			{"saved.go", "_ = n.Store.Restore(now, p, c.states, c.reserved)", "if BUG { _ = n.Store.Replace(now, p, c.states) }\nOLD"},
 		},
 		"saved-not-offered": {{"saved.go", "if n.unsaved == 0", "OLD || BUG"}},
 		"saved-ages-twice": {{
@@ -153,7 +153,7 @@ func bugs() map[string][]edit {
 }
 
 const (
-	importStates   = "n.mergeStates(now, p, pl.Term, pl.States)"
+	importStates   = "_ = n.Store.Import(now, p, pl.States)"
 	importReserved = "return !errors.Is(to.ImportReserved(now, p, all), bucket.ErrFull)"
 )
 

@@ -1,0 +1,136 @@
+package bucket
+
+import (
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+// A branchCopy is a copy of a partition with one quota, and the charges that it includes.
+type branchCopy struct {
+	*Store
+	t       *rapid.T
+	charges map[int]int64 // by their number
+}
+
+func newBranchCopy(t *rapid.T) *branchCopy {
+	s, err := NewStore(StoreConfig{Partitions: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &branchCopy{Store: s, t: t, charges: map[int]int64{}}
+}
+
+func (c *branchCopy) must(err error) {
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *branchCopy) spend(number int, cost int64) {
+	_, err := c.Take(0, 0, &Request{Key: "team", Limit: Limit{Burst: 1 << 40}, Cost: cost})
+	c.must(err)
+	c.charges[number] = cost
+}
+
+func (c *branchCopy) restore(from *branchCopy) {
+	c.must(c.Restore(0, 0, from.Export(0, 0), nil))
+	for number, cost := range from.charges {
+		c.charges[number] = cost
+	}
+}
+
+// debts returns the debt of the quota, and the sum of the charges.
+func (c *branchCopy) debts() (got, want int64) {
+	for _, cost := range c.charges {
+		want += cost
+	}
+	st, _ := c.State(0, 0, "team")
+	return st.Debt, want
+}
+
+// Each charge counts once, however the copies have branched, and in whichever order they are merged. With more than maxShares
+// branches charges may be forgotten, but none counts twice.
+func TestBranchesCountEachChargeOnce(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		copies, branches := []*branchCopy{newBranchCopy(t)}, uint64(Trunk)
+		copies[0].must(copies[0].Branch(0, 0, branches))
+		for step := range rapid.IntRange(1, 40).Draw(t, "steps") {
+			c, other := rapid.SampledFrom(copies).Draw(t, "copy"), rapid.SampledFrom(copies).Draw(t, "other")
+			switch rapid.IntRange(0, 2).Draw(t, "action") {
+			case 0: // a replica
+				c = newBranchCopy(t)
+				c.restore(other)
+				copies = append(copies, c)
+			case 1:
+				branches++
+				c.must(c.Branch(0, 0, branches))
+				for i := range rapid.IntRange(0, 2).Draw(t, "charges") {
+					c.spend(2*step+i, rapid.Int64Range(1, 100).Draw(t, "cost"))
+				}
+			default:
+				c.restore(other)
+			}
+			if got, want := c.debts(); got > want || got < want && branches <= maxShares {
+				t.Fatalf("after %d branches the debt is %d, want %d", branches, got, want)
+			}
+		}
+	})
+}
+
+// A node that begins a branch again and again keeps few records, and an old copy still adds nothing.
+func TestSharesAreBounded(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		c, old, oldAt := newBranchCopy(t), newBranchCopy(t), rapid.IntRange(0, 29).Draw(t, "copied at")
+		for i := range 30 {
+			c.must(c.Branch(0, 0, uint64(Trunk+i)))
+			if c.spend(i, rapid.Int64Range(1, 100).Draw(t, "cost")); i == oldAt {
+				old.restore(c)
+			}
+		}
+		c.restore(old)
+		if got, want := c.debts(); got != want || len(c.Export(0, 0)) > maxShares+1 {
+			t.Fatalf("the debt is %d, want %d; there are %d records", got, want, len(c.Export(0, 0)))
+		}
+	})
+}
+
+// Tokens that a branch has returned stay returned, and do not hide the spending of a later branch.
+func TestNegativeShare(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		a, old, b := newBranchCopy(t), newBranchCopy(t), newBranchCopy(t)
+		returned := rapid.Int64Range(1, 999).Draw(t, "returned")
+		a.must(a.Branch(0, 0, Trunk))
+		a.spend(0, 1000)
+		old.restore(a)
+		a.must(a.Branch(0, 0, 2))
+		a.must(a.Replace(0, 0, []State{{Key: "team", Limit: Limit{Burst: 1 << 40}, Debt: 1000 - returned}}))
+		a.charges[1] = -returned
+		b.restore(a)
+		b.must(b.Branch(0, 0, 3))
+		b.spend(2, 7)
+		a.spend(3, 5)
+		b.restore(old)
+		b.restore(a)
+		a.restore(b)
+		for _, c := range []*branchCopy{a, b} {
+			if got, want := c.debts(); got != want {
+				t.Fatalf("the debt is %d, want %d", got, want)
+			}
+		}
+	})
+}
+
+// An older release drops the number of the branch. Its copy is merged by the larger debt, because it may include the one here.
+func TestCopyWithoutBranchIsNotAdded(t *testing.T) {
+	s, l := unknownStore(t, Limit{Burst: 1000}), Limit{Burst: 1000}
+	if _, err := s.Take(0, 0, &Request{Key: "k", Limit: l, Cost: 70}); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Restore(0, 0, []State{{Key: "k", Limit: l, Debt: 75}}, nil); err != nil {
+		t.Fatal(err)
+	}
+	if st, _ := s.State(0, 0, "k"); st.Debt != 75 {
+		t.Errorf("the debt is %d, want 75", st.Debt)
+	}
+}

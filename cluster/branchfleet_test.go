@@ -1,0 +1,174 @@
+package cluster_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+// spendAll is spend for a side that must admit all keys.
+func (f *budgetFleet) spendAll(name string) {
+	f.t.Helper()
+	if refused := f.spend(name, bucket.Full); refused > 0 {
+		f.t.Fatalf("%s refuses %d keys", name, refused)
+	}
+}
+
+// Parts of a fleet that have gone on without each other add their spending when they meet.
+func TestPartsOfFleetAreAdded(t *testing.T) {
+	for name, c := range map[string]struct {
+		nodes int
+		run   func(f *budgetFleet)
+	}{
+		"minority after forget-after": {3, func(f *budgetFleet) { f.cutForLong("c", "a") }},
+		"two of five":                 {5, func(f *budgetFleet) { f.cutForLong("c", "a", "b") }},
+		"halves":                      {4, func(f *budgetFleet) { f.cutForLong("c", "a", "b") }},
+		"two nodes":                   {2, func(f *budgetFleet) { f.cutForLong("b", "a") }},
+		"majority restarts first":     {3, func(f *budgetFleet) { f.outlive([]string{"b", "c"}, "a") }},
+		"three of five restart first": {5, func(f *budgetFleet) { f.outlive([]string{"c", "d", "e"}, "a", "b") }},
+		"last survivor is forgotten": {3, func(f *budgetFleet) {
+			for _, name := range []string{"a", "b", "c"} {
+				time.Sleep(3 * time.Second)
+				f.spendAll("c")
+				f.Leave(name)
+			}
+			f.Launch("a")
+			f.Launch("b")
+			time.Sleep(forgetAfter + 10*time.Second)
+			f.spendAll("a")
+			f.Add("c")
+		}},
+		"other fleet stops first": {3, func(f *budgetFleet) {
+			f.foundAnother()
+			f.Add("b", "c")
+			f.spendAll("b")
+			f.Add("a")
+		}},
+		"other fleet restarts with the old one": {3, func(f *budgetFleet) {
+			f.foundAnother()
+			f.Add("a", "b", "c")
+		}},
+		"torn journal goes on first": {3, func(f *budgetFleet) {
+			f.kill("a", "b", "c")
+			f.changeJournal("a", func(b []byte) []byte { return b[:len(b)-901] })
+			f.Add("a", "b")
+			f.spendAll("a")
+			f.Add("c")
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				f := startForgetful(t, []string{"a", "b", "c", "d", "e"}[:c.nodes]...)
+				f.spendAll("a")
+				c.run(f)
+				f.verify()
+				f.kill(f.Names()...)
+				f.Add([]string{"a", "b", "c", "d", "e"}[:c.nodes]...)
+				f.verify()
+			})
+		})
+	}
+}
+
+// cutForLong cuts a side off until it has forgotten the others. Then both sides spend, and the cut heals.
+func (f *budgetFleet) cutForLong(other string, side ...string) {
+	f.t.Helper()
+	f.Cut(side...)
+	time.Sleep(forgetAfter + 20*time.Second)
+	f.spendAll(side[0])
+	f.spendAll(other)
+	f.spendAll(side[0])
+	f.Heal()
+	time.Sleep(40 * time.Second)
+}
+
+// outlive kills a majority, and the rest after it has spent. The majority starts again first, and spends too.
+func (f *budgetFleet) outlive(majority []string, rest ...string) {
+	f.t.Helper()
+	f.kill(majority...)
+	time.Sleep(4 * time.Second)
+	f.spendAll(rest[0])
+	f.kill(rest...)
+	for _, name := range majority {
+		f.Launch(name)
+	}
+	time.Sleep(15 * time.Second)
+	f.spendAll(majority[0])
+	f.Add(rest...)
+}
+
+// foundAnother kills a, b and c. Then a founds a fleet without its files, spends, and is killed again.
+func (f *budgetFleet) foundAnother() {
+	f.t.Helper()
+	f.kill("a", "b", "c")
+	f.loseDisk("a")
+	time.Sleep(2 * time.Second)
+	f.Add("a")
+	f.spendAll("a")
+	f.kill("a")
+}
+
+// A key and its shares may be in different parcels of a large partition.
+func TestLargePartitionsAreAdded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgetsOn(t, 16, forgetAfter, "a", "b", "c", "d")
+		f.keys = 2400
+		f.spendAll("a")
+		f.cutForLong("c", "a", "b")
+		f.verify()
+	})
+}
+
+// If a partition is lost again while it is unknown, the spending from before both losses is added.
+func TestSecondLossIsAdded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "b", "c", "d", "e", "f", "g")
+		for _, pair := range [][]string{{"f", "g"}, {"d", "e"}} {
+			f.spendAll("a")
+			f.kill(pair...)
+			time.Sleep(10 * time.Second)
+		}
+		f.spendAll("a")
+		f.Add("d", "e")
+		f.Add("f", "g")
+		time.Sleep(5 * time.Second)
+		if _, err := f.Node("a").BeginAnew(t.Context()); err != nil { // no single copy has all that was lost, so the mark stays
+			t.Fatal(err)
+		}
+		f.verify()
+	})
+}
+
+// No sequence of long cuts and of deaths of a majority forgets spending or makes any up.
+func TestBranchesOutlastAnyOrder(t *testing.T) {
+	for seed := range *budgetSeeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				rng := rand.New(rand.NewPCG(seed, 43))
+				names := []string{"a", "b", "c", "d", "e"}[:3+seed%3]
+				f := startForgetful(t, names...)
+				f.spendAll("a")
+				for range 3 {
+					rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+					few := 1 + rng.IntN((len(names)-1)/2)
+					action := rng.IntN(3)
+					t.Logf("action %d with %v and %v", action, names[:few], names[few:])
+					switch action {
+					case 0:
+						f.cutForLong(names[len(names)-1], names[:len(names)/2]...)
+					case 1:
+						f.outlive(slices.Clone(names[few:]), names[:few]...)
+					default:
+						f.disturb(rng, names)
+					}
+					f.verify()
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,135 @@
+package core
+
+import (
+	"maps"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// A node with a journal begins a branch of a partition, in a new era, unless it has all spending so far and nobody else can go on
+// with that: see bucket.Store.Branch. Other copies are then merged only as a whole, so that their spending is added.
+
+// A minority records that a node may lack the majority of its fleet, although it decides. The others may then go on behind a cut, or
+// restart from their files, and neither side knows of the other's spending.
+type minority struct {
+	isOn    bool
+	dropped map[ring.Member]bool // missing holders that have lately stopped counting
+	since   bucket.Instant       // when the last one did, or this node last lacked partitions after that
+}
+
+// minorityFences is how long a minority lasts after this node has got all its partitions, in units of Config.Fence. A holder that
+// dies later has recorded the earlier deaths in its files, and so waits for this node at a restart.
+const minorityFences = 4
+
+// dropAbsent makes the missing holder id stop counting for the majority. If this node would lack a majority among all holders that it
+// has lately had, its partitions become orphans, and so begin branches.
+func (n *Core) dropAbsent(now bucket.Instant, id ring.Member) {
+	if delete(n.settled, id); n.Journal == nil {
+		return
+	}
+	m := &n.minority
+	maps.DeleteFunc(m.dropped, func(id ring.Member, _ bool) bool { return n.members[id] != nil })
+	if m.since = now; len(m.dropped) < maxAbsent {
+		m.dropped[id] = true
+	}
+	if seen, _ := n.tallies(); n.restart.isOn || seen.staying+seen.leaving <= len(n.settled)+len(m.dropped) {
+		if m.isOn = true; n.held > 0 {
+			n.stopDeciding(now)
+		}
+	}
+}
+
+// isMinority reports whether the orphans that this node starts now begin branches. That includes a restart which has waited long for a
+// missing holder: another member has then given up on that holder a moment before this node does.
+func (n *Core) isMinority(now bucket.Instant) bool {
+	if n.restart.isOn && len(n.settled) > 0 && now.Sub(n.viewAt) > 2*n.Found {
+		n.minority.isOn, n.minority.since = true, now
+	}
+	return n.minority.isOn
+}
+
+// expireMissing drops the holders that have been missing for longer than Config.Forget, and ends a minority when its time is over.
+func (n *Core) expireMissing(now bucket.Instant) {
+	for id, a := range n.settled {
+		if now.Sub(a.since) > n.Forget {
+			n.dropAbsent(now, id)
+		}
+	}
+	switch m := &n.minority; {
+	case len(m.dropped) == 0 && !m.isOn:
+	case !n.IsDeciding(now) || n.Lacks():
+		m.since = now
+	case now.Sub(m.since) > minorityFences*n.Fence:
+		m.isOn = false
+		clear(m.dropped)
+	}
+}
+
+// beginBranch begins a branch of p, which this node is about to hold at the first term of an era. Both sides of a cut may begin the
+// same era, so the number of the branch also depends on this node's name.
+func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
+	n.backlog.touched += n.Store.Len(p)
+	_ = n.Store.Branch(now, p, uint64(term)+xxhash.Sum64String(string(n.Self))%(1<<eraBits)) // if the store is full, the larger debt counts
+}
+
+// setAside turns this node's stale buckets of p into saved ones if a holder has begun a later era, at the given term. It does the
+// same with a replica that may be the last copy, and drops other replicas. That holder may lack these buckets. They must not be mixed
+// with its own, because then they could not be added.
+func (n *Core) setAside(now bucket.Instant, p int, term Term) {
+	q := &n.parts[p]
+	if n.Journal == nil {
+		return
+	}
+	if q.state == stale && q.ownTerm.era() < term.era() {
+		c := savedCopy{isJournaled: true}
+		if q.completeTerm >= q.ownTerm {
+			c.whole = lastWhole
+		}
+		n.addSaved(now, p, n.Store, q.ownTerm, c)
+		n.stopHolding(p, away)
+		n.Store.Drop(p)
+		q.completeTerm, q.heldTerm, q.incoming = 0, 0, nil
+	}
+	if q.replicaTerm == 0 || q.replicaTerm.era() >= term.era() {
+		return
+	}
+	if q.maybeLastCopy {
+		n.addSaved(now, p, n.Replicas, q.replicaTerm, savedCopy{isJournaled: true, seq: q.replicaSeq, whole: q.replicaWhole})
+	}
+	n.dropReplica(p)
+}
+
+// addSaved merges a copy of p into the saved buckets.
+func (n *Core) addSaved(now bucket.Instant, p int, from *bucket.Store, term Term, c savedCopy) {
+	q := &n.parts[p]
+	if n.Saved == nil {
+		n.Saved = n.NewSaved()
+	}
+	if q.savedTerm == 0 {
+		n.unsaved++
+		n.Saved.Drop(p) // dropSaved has left earlier buckets there
+	}
+	n.importCopy(now, p, from, n.Saved)
+	if term >= q.savedTerm {
+		q.savedTerm, q.saved = term, c
+	}
+	q.savedFor = nil
+}
+
+// importCopy merges all of p in one store into another. If that is full, the other buckets are still imported.
+func (n *Core) importCopy(now bucket.Instant, p int, from, to *bucket.Store) {
+	if since, cold := from.Cold(p); cold {
+		to.SetCold(p, since, true)
+	}
+	n.importBuckets(now, p, from, to)
+}
+
+// importBuckets is importCopy without the mark of a cold partition.
+func (n *Core) importBuckets(now bucket.Instant, p int, from, to *bucket.Store) {
+	n.backlog.touched += from.Len(p)
+	_ = to.Restore(now, p, from.Export(now, p), from.ExportReserved(now, p))
+	_ = to.ImportIDs(now, p, from.ExportIDs(now, p))
+}
