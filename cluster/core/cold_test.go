@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -71,5 +72,21 @@ func TestSavedCopyStaysCold(t *testing.T) {
 				t.Errorf("%s holds partition %d: cold %v since %v", id, p, cold, since)
 			}
 		}
+	}
+}
+
+// The new holder's replica may overtake its reply to the handoff. If that holder has found the lost buckets, the former one's
+// own copy does not make the replica cold again.
+func TestFormerHolderKeepsLaterReplicaKnown(t *testing.T) {
+	l := newLab(t, "a", "b")
+	a, b := l.cores["a"], l.cores["a"].members["b"]
+	p := slices.IndexFunc(a.parts, func(q partition) bool { return q.state == holding })
+	next := a.parts[p].term.next()
+	a.markLost(l.now, p)
+	a.stopHolding(p, sending)
+	a.onReplicate(l.now, b, &Message{Kind: Replicate, Round: 1000, Parts: []Parcel{{Partition: ring.Partition(p), Term: next, Round: 999, Chunks: 1}}})
+	a.keepAsReplica(l.now, p, b, next)
+	if _, cold := a.Replicas.Cold(p); cold || a.parts[p].replicaTerm != next {
+		t.Errorf("the replica has the term %d, want %d; it is cold: %v", a.parts[p].replicaTerm, next, cold)
 	}
 }

@@ -235,7 +235,11 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 	n.stopHolding(p, away)
 	if q.releasedTerm < term {
 		n.purgeReplica(p)
-		n.importCopy(now, p, n.Store, n.Replicas)
+		if q.replicaTerm > q.ownTerm && (q.replicaWhole > 0 || q.replicaComing != nil) { // the new holder has said whether p is still cold
+			n.importBuckets(now, p, n.Store, n.Replicas)
+		} else {
+			n.importCopy(now, p, n.Store, n.Replicas)
+		}
 		if term > q.replicaTerm {
 			q.replicaTerm, q.replicaSeq, q.replicaWhole, q.replicaComing = term, firstWhole, 0, nil
 		}
