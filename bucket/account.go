@@ -87,7 +87,7 @@ type copyOf struct {
 	branch   uint64
 	ids      []accountID // in the order of the states
 	accounts map[accountID]*account
-	others   []State // rates and the numbers of a Loss
+	others   []State // rates, and bookkeeping, whose debts may stand for names and times
 }
 
 func sortCopy(states []State) *copyOf {
@@ -98,7 +98,7 @@ func sortCopy(states []State) *copyOf {
 			c.branch = uint64(st.Debt)
 		case isInternal(st.Key) && len(st.Key) == shareKeyLen:
 			c.account(accountID([]byte(st.Key[1:]))).add(st)
-		case isInternal(st.Key) || st.Limit.Tokens != 0 || st.Limit.Window == Concurrency || st.Debt <= 0:
+		case IsBookkeeping(st.Key) || st.Limit.Tokens != 0 || st.Limit.Window == Concurrency || st.Debt <= 0:
 			c.others = append(c.others, *st)
 		default:
 			if a := c.account(accountOf(st)); st.Debt > a.debt.Debt { // a replica may have a debt both parked and not

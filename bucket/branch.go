@@ -42,6 +42,9 @@ func (s *Store) branchOf(part int) uint64 {
 	return uint64(st.Debt)
 }
 
+// HasBranch reports whether partition part has a branch. Other copies must then be merged by Restore.
+func (s *Store) HasBranch(part int) bool { return s.branchOf(part) != 0 }
+
 // Branch begins a new branch of partition part, because another copy may have spending that this one lacks, or may get some. Restore
 // then adds the two. The number must be less than MaxQuota, and no other copy may begin the same branch. Branch does nothing
 // unless the number is larger than that of the present branch. The error is ErrFull if there is no room.

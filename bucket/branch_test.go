@@ -1,6 +1,8 @@
 package bucket
 
 import (
+	"errors"
+	"fmt"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -132,5 +134,35 @@ func TestCopyWithoutBranchIsNotAdded(t *testing.T) {
 	}
 	if st, _ := s.State(0, 0, "k"); st.Debt != 75 {
 		t.Errorf("the debt is %d, want 75", st.Debt)
+	}
+}
+
+// The records of gateways stand for names and times, so a merge does not add them. Shares are no keys of their quota's limit.
+func TestBranchesLeaveOtherRecordsAlone(t *testing.T) {
+	s, err := NewStore(StoreConfig{Partitions: 1, LimitKeys: 100})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const cell = "noria/object/x/known"
+	take := func(key string) {
+		if _, err := s.Take(0, 0, &Request{Key: key, Limit: Limit{Burst: 1000}, Cost: 6}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i := range 70 {
+		if take(fmt.Sprint("k", i)); i == 59 {
+			err = s.Branch(0, 0, 20)
+		}
+	}
+	take(cell)
+	other := []State{numberState(branchKey, 10), {Key: cell, Limit: Limit{Burst: 1000}, Debt: 6}}
+	if err := errors.Join(err, s.Restore(0, 0, other, nil)); err != nil {
+		t.Fatal(err)
+	}
+	if st, _ := s.State(0, 0, cell); st.Debt != 6 {
+		t.Errorf("the record has %d, want 6", st.Debt)
+	}
+	if got := s.Stats(); got.Shared > 0 || got.Keys != 71 {
+		t.Errorf("%d keys count, and %d share a bucket; want 71 and 0", got.Keys, got.Shared)
 	}
 }

@@ -184,6 +184,9 @@ const gubernatorNames = 256
 // hashName returns a hash of the name of key's limit. Keys that are built by transport/middleware.Key and
 // bucket/policy consist of parts, and the first part is the name. Other keys have no name, and the hash is 0.
 func (s *Store) hashName(key string) uint64 {
+	if isInternal(key) { // a share has the limit of its quota, and must not count among the keys without a name
+		return maphash.Comparable(s.seed, internalMark)
+	}
 	if rest, ok := strings.CutPrefix(key, gubernatorKeys); ok {
 		_, rest, _ = strings.Cut(rest, "/") // after the algorithm
 		name, _, _ := cutPart(rest)

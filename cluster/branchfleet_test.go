@@ -29,6 +29,15 @@ func TestPartsOfFleetAreAdded(t *testing.T) {
 		"two of five":                 {5, func(f *budgetFleet) { f.cutForLong("c", "a", "b") }},
 		"halves":                      {4, func(f *budgetFleet) { f.cutForLong("c", "a", "b") }},
 		"two nodes":                   {2, func(f *budgetFleet) { f.cutForLong("b", "a") }},
+		"sides restart before they meet": {2, func(f *budgetFleet) {
+			f.Cut("a")
+			time.Sleep(forgetAfter + 20*time.Second)
+			f.spendAll("a")
+			f.spendAll("b")
+			f.kill("a", "b")
+			f.Heal()
+			f.Add("a", "b")
+		}},
 		"majority restarts first":     {3, func(f *budgetFleet) { f.outlive([]string{"b", "c"}, "a") }},
 		"three of five restart first": {5, func(f *budgetFleet) { f.outlive([]string{"c", "d", "e"}, "a", "b") }},
 		"last survivor is forgotten": {3, func(f *budgetFleet) {
@@ -113,11 +122,32 @@ func (f *budgetFleet) foundAnother() {
 	f.kill("a")
 }
 
+// A node without saved state keeps the branches apart too. It is cut off while one of its heirs is dead, so both have a copy to add.
+func TestNodeWithoutStateAddsOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "c", "d", "e")
+		f.keys, f.stateless = 120, "b"
+		f.Add("b")
+		for _, heir := range []string{"c", "d", "e"} {
+			time.Sleep(3 * time.Second)
+			f.spendAll("a")
+			f.Cut("b")
+			f.kill(heir)
+			time.Sleep(8 * time.Second)
+			f.spend("a", bucket.Full)
+			f.Heal()
+			time.Sleep(15 * time.Second)
+			f.Add(heir)
+			f.verify()
+		}
+	})
+}
+
 // A key and its shares may be in different parcels of a large partition.
 func TestLargePartitionsAreAdded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgetsOn(t, 16, forgetAfter, "a", "b", "c", "d")
-		f.keys = 2400
+		f.keys = 2400 // with their shares, each partition has more than 256 records
 		f.spendAll("a")
 		f.cutForLong("c", "a", "b")
 		f.verify()

@@ -27,7 +27,8 @@ type budgetFleet struct {
 	keys  int // that spend uses
 	calls int
 
-	journals map[string]*snapshot.Journal
+	journals  map[string]*snapshot.Journal
+	stateless string // the name of a node that starts without saved state
 }
 
 const (
@@ -55,9 +56,10 @@ func startBudgetsOn(t *testing.T, partitions int, forget time.Duration, names ..
 	setup := reopen(t, saving(t, f.dirs))
 	config := setup.Config
 	setup.Config = func(c *cluster.Config) {
-		config(c)
-		c.Ring.Partitions, f.journals[c.Name] = partitions, c.State.Journal()
-		c.StateSyncAlways, c.ForgetAfter = c.Name == "c", forget
+		if c.Ring.Partitions, c.ForgetAfter = partitions, forget; c.Name != f.stateless {
+			config(c)
+			c.StateSyncAlways, f.journals[c.Name] = c.Name == "c", c.State.Journal()
+		}
 	}
 	f.Cluster = clustertest.StartWith(t, setup, names...)
 	time.Sleep(time.Second) // until the replicas are whole
@@ -133,7 +135,9 @@ func (f *budgetFleet) verify() {
 
 func (f *budgetFleet) unknown() (partitions int) {
 	for _, name := range f.Names() {
-		partitions += f.Node(name).Status().State.Unknown
+		if s := f.Node(name).Status().State; s != nil {
+			partitions += s.Unknown
+		}
 	}
 	return partitions
 }

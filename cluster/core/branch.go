@@ -2,6 +2,7 @@ package core
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -36,9 +37,10 @@ func (n *Core) dropAbsent(now bucket.Instant, id ring.Member) {
 		m.dropped[id] = true
 	}
 	if seen, _ := n.tallies(); n.restart.isOn || seen.staying+seen.leaving <= len(n.settled)+len(m.dropped) {
-		if m.isOn = true; n.held > 0 {
+		if !m.isOn && n.held > 0 {
 			n.stopDeciding(now)
 		}
+		m.isOn = true
 	}
 }
 
@@ -68,20 +70,41 @@ func (n *Core) expireMissing(now bucket.Instant) {
 	}
 }
 
-// beginBranch begins a branch of p, which this node is about to hold at the first term of an era. Both sides of a cut may begin the
+// lacksEra reports whether this node has heard of a later era of p than that of its saved buckets, and of those at the given term. It
+// must not go on in that era, because the buckets of that era would then pass for outdated.
+func (n *Core) lacksEra(p int, term Term) bool {
+	q := &n.parts[p]
+	return n.Journal != nil && q.term.era() > max(term, q.savedTerm).era()
+}
+
+// ownEra returns the first era from the given one on that no other holder of the fleet chooses, also none that is missing. Both sides
+// of a cut forget each other at the same time, and in one era the buckets of one side would pass for outdated.
+func (n *Core) ownEra(era Term) Term {
+	holders := slices.Concat(keysOf(n.members), keysOf(n.settled), keysOf(n.minority.dropped), []ring.Member{n.Self})
+	slices.Sort(holders)
+	holders = slices.Compact(holders)
+	count, rank := Term(len(holders)), Term(slices.Index(holders, n.Self))
+	return era + (rank+count-era%count)%count
+}
+
+// beginBranch begins a branch of p, which this node is about to hold at the first term of an era. Two founders may begin the
 // same era, so the number of the branch also depends on this node's name.
 func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
 	n.backlog.touched += n.Store.Len(p)
 	_ = n.Store.Branch(now, p, uint64(term)+xxhash.Sum64String(string(n.Self))%(1<<eraBits)) // if the store is full, the larger debt counts
 }
 
-// setAside turns this node's stale buckets of p into saved ones if a holder has begun a later era, at the given term. It does the
+// setAside turns this node's buckets of p into saved ones if a holder has begun a later era, at the given term. It does the
 // same with a replica that may be the last copy, and drops other replicas. That holder may lack these buckets. They must not be mixed
 // with its own, because then they could not be added.
 func (n *Core) setAside(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
 	if n.Journal == nil {
 		return
+	}
+	if q.state == holding && q.ownTerm.era() < term.era() { // on the other side of a cut; the new holder may not ask for p again
+		n.stopHolding(p, stale)
+		n.countMove(GivenUp, "")
 	}
 	if q.state == stale && q.ownTerm.era() < term.era() {
 		c := savedCopy{isJournaled: true}

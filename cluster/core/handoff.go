@@ -29,6 +29,7 @@ type chunks struct {
 	partial  bool              // the sender does not have all buckets
 	last     bool              // the stale buckets are the last ones of their holder: see lastOfHolder
 	whole    uint64            // of saved buckets: see takeSavedParcel
+	began    bucket.Instant    // when their first parcel arrived
 	isMerged bool              // the buckets meet others, and so are imported only when all have arrived
 	states   []bucket.State    // these buckets
 	reserved []bucket.Reserved // reservations, which are imported when all buckets have arrived
@@ -196,7 +197,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 			n.Store.Drop(p)
 		}
 		q.incoming = newChunks(pl, from.id)
-		q.incoming.isMerged = n.Journal != nil && q.state != away
+		q.incoming.isMerged = q.state != away && n.Store.HasBranch(p)
 	}
 	if q.incoming.add(pl.Chunk) {
 		if q.incoming.isMerged {
@@ -240,11 +241,15 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		n.dropReplica(p) // the buckets that have arrived are newer
 	}
 	n.recordTerm(p, pl.Term-1)
+	term := max(pl.Term, q.term.next())
+	if n.lacksEra(p, pl.Term) {
+		term = n.newEra(now, q.term)
+	}
 	if n.backlog.touched < maxStepCopies || n.Journal != nil { // otherwise mergeHeld does it; the last holder has decided without them too
 		n.mergeSaved(now, p, pl.Term)
 	}
 	q.lostTerm = 0
-	n.becomeHolder(now, p, max(pl.Term, q.term.next()))
+	n.becomeHolder(now, p, term)
 	q.formerHeir, q.heirRound = from, firstWhole // the sender keeps its buckets as a replica until the heir has one
 	n.queueReleases(p)
 	n.countMove(TakenIn, from.id)

@@ -178,7 +178,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	}
 	isExact := replica || complete && n.Journal != nil && !q.isInexact
 	isBranch := n.Journal != nil && (n.isMinority(now) || how != Promoted || complete && !isExact)
-	term := n.orphanTerm(now, q, how, isExact && !isBranch)
+	term := n.orphanTerm(now, q, how, isExact && !isBranch && !n.lacksEra(p, had))
 	if isBranch {
 		n.beginBranch(now, p, term)
 	}

@@ -74,6 +74,8 @@ type partition struct {
 	savedTerm  Term    // the term at which the node held these buckets, 0 if there are none
 	savedFor   *member // the holder to which this node offers them
 	savedRound uint64  // the number of the message with the buckets, 0 while they are only offered
+
+	returning map[Run]*chunks // saved buckets of other nodes that are arriving
 }
 
 // A state is the relation of this node to a partition.

@@ -311,7 +311,7 @@ func (n *Core) importReserved(now bucket.Instant, to *bucket.Store, p int, all [
 
 // onReplicateReply records m's reply to replicas or changes. r is nil if there was none. formerOnly is true if the next heir does
 // not have these changes yet.
-func (n *Core) onReplicateReply(m *member, msg *Message, r *Reply, formerOnly bool) {
+func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *Reply, formerOnly bool) {
 	if r == nil {
 		n.resendReplicas(msg)
 		return
@@ -343,6 +343,7 @@ func (n *Core) onReplicateReply(m *member, msg *Message, r *Reply, formerOnly bo
 		if q := &n.parts[p]; q.state == holding && r.Over[i].Term > q.term {
 			n.stopHolding(p, stale)
 			n.countMove(GivenUp, r.Over[i].Holder)
+			n.setAside(now, p, r.Over[i].Term)
 			n.recordTerm(p, r.Over[i].Term)
 			q.holder = n.members[r.Over[i].Holder]
 			n.publishRoute(p)

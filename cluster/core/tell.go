@@ -133,7 +133,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 		n.onHandoffReply(now, m, o.Msg, known)
 	case Replicate:
 		m.recordAck(now, o.Sent, known != nil)
-		n.onReplicateReply(m, o.Msg, known, o.formerOnly)
+		n.onReplicateReply(now, m, o.Msg, known, o.formerOnly)
 	case Release:
 		if known == nil {
 			m.requeueReleases(o.Msg)

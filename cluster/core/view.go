@@ -82,16 +82,15 @@ type member struct {
 	bulk       int            // the number of handoffs, replicas and merges among these messages
 	changing   int            // the number of messages with changes among those that bulk counts
 
-	handoffs  []int            // partitions to hand over to it; first come those on which no node decides, then the others in the order of its claims
-	replicas  []int            // partitions of which it has to get a whole replica
-	fetches   fetchQueue       // replicas that it asked for
-	offers    []int            // partitions whose saved buckets this node has to offer to it
-	saved     []int            // partitions whose saved buckets it has asked for
-	returning map[int]*chunks  // its saved buckets that are arriving, by partition
-	releases  []ring.Partition // partitions whose replicas it may drop
-	handedAt  bucket.Instant   // when it last handed over a partition to this node
-	resumeAt  bucket.Instant   // when the next handoff, whole replica or release may be sent to it
-	offerAt   bucket.Instant   // when the next offer may be made to it
+	handoffs []int            // partitions to hand over to it; first come those on which no node decides, then the others in the order of its claims
+	replicas []int            // partitions of which it has to get a whole replica
+	fetches  fetchQueue       // replicas that it asked for
+	offers   []int            // partitions whose saved buckets this node has to offer to it
+	saved    []int            // partitions whose saved buckets it has asked for
+	releases []ring.Partition // partitions whose replicas it may drop
+	handedAt bucket.Instant   // when it last handed over a partition to this node
+	resumeAt bucket.Instant   // when the next handoff, whole replica or release may be sent to it
+	offerAt  bucket.Instant   // when the next offer may be made to it
 
 	backoff backoff
 

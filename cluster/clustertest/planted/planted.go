@@ -128,9 +128,9 @@ func bugs() map[string][]edit {
 		// Saved state.
 		"saved-replaces": {
 			{"saved.go", "n.importBuckets(now, p, n.Saved, n.Store)", "if BUG { n.Store.Drop(p) }\nOLD"},
-			{"saved.go", "_ = n.Store.Restore(now, p, c.states, c.reserved)", "if BUG { _ = n.Store.Replace(now, p, c.states) }\nOLD"},
+			{"offer.go", "_ = n.Store.Restore(now, p, c.states, c.reserved)", "if BUG { _ = n.Store.Replace(now, p, c.states) }\nOLD"},
 		},
-		"saved-not-offered": {{"saved.go", "if n.unsaved == 0", "OLD || BUG"}},
+		"saved-not-offered": {{"offer.go", "if n.unsaved == 0", "OLD || BUG"}},
 		"saved-ages-twice": {{
 			"restart.go", "Load(now, then bucket.Instant, msg *Message) error {\n",
 			"OLD if BUG { then -= bucket.Instant(now.Sub(then)) }\n",
