@@ -67,7 +67,7 @@ func bugs() map[string][]edit {
 		"handoff-loses-reservations": {{"handoff.go", "q.incoming.reserved = append(q.incoming.reserved, pl.Reserved...)", "if !BUG { OLD }"}},
 
 		// Reservations elsewhere.
-		"settled-twice": {{"replicate.go", importReserved, `if BUG {
+		"settled-twice": {{"heir.go", importReserved, `if BUG {
 		for i := range all {
 			if r := &all[i]; r.Settled {
 				r.Settled, r.Least, r.Left = false, 1<<63-1, min(r.Left, 2e9)
@@ -75,12 +75,12 @@ func bugs() map[string][]edit {
 		}
 	}
 	OLD`}},
-		"slots-never-expire": {{"replicate.go", importReserved, "if BUG { for i := range all { all[i].Left = bucket.MaxReserve } }\nOLD"}},
+		"slots-never-expire": {{"heir.go", importReserved, "if BUG { for i := range all { all[i].Left = bucket.MaxReserve } }\nOLD"}},
 
 		// Replicas.
 		"no-replicas":           {{"replicate.go", "n.seq++\n\tmsg.Round = n.seq\n", "if BUG { return }\nOLD"}},
 		"replicas-not-repeated": {{"replicate.go", "n.Store.Retell(&pl.Changes[i])", "if !BUG { OLD }"}},
-		"late-change-replaces":  {{"replicate.go", "c.Replaces && ordered", "OLD || BUG"}},
+		"late-change-replaces":  {{"heir.go", "c.Replaces && ordered", "OLD || BUG"}},
 		"release-early":         {{"replicate.go", "q.fillRound, q.fillLeft = n.seq, int32(len(parcels))\n", "OLD if BUG { n.setHeir(m, p) }\n"}},
 		"former-heir-forgotten": {{"replicate.go", "m == nil || q.formerHeir == nil", "OLD || BUG"}},
 		"changes-lose-request-ids": {
