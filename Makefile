@@ -26,7 +26,7 @@ RACED ?= TestSteady|TestChaosFaults|TestCheckAll|TestClient|TestJoinAndLeave|Tes
 # Packages that `make race` leaves out because their tests have one goroutine or dozens of nodes, and tests that take long there and have one
 # caller at a time: fleets step by step, searches for planted bugs, tables of all flags.
 UNRACED_PACKAGES ?= /e2e(/interop)?|/cluster/(core|internal/deployment)|/bucket/(limit|policy|nearest)
-UNRACED ?= FindsBugs|TestNextHolder|TestFleetScreen|TestPromtool|TestNodeForEvery|TestBench$$|TestCheckEachIsCheck|TestLeaseShared|NeverTooMuch|ToAndFro|IsTheReference|AmongNoise|PlantedBugs|TestPortTable|TestPackagesStaySmall|TestPublicPackagesStay|TestSecretSlips|TestSecretsUnderWay|TestCertificatesEnd|TestHistoryOfHangUps|TestCost|TestLongLease|TestForget|TestChangesForgetNothing|TestShares|TestLeaseMoves|TestLeaseReplaces|TestLeaseUnknown|TestLeaseFaults|TestFlashSale
+UNRACED ?= FindsBugs|TestNextHolder|TestFleetScreen|TestPromtool|TestNodeForEvery|TestBench$$|TestCheckEachIsCheck|TestLeaseShared|NeverTooMuch|ToAndFro|IsTheReference|AmongNoise|PlantedBugs|TestPortTable|TestPackagesStaySmall|TestPublicPackagesStay|TestSecretSlips|TestSecretsUnderWay|TestCertificatesEnd|TestHistoryOfHangUps|TestLargePartitionsAreAdded|TestRestartWithAllPartitions|OutlastAnyOrder|TestOverlappingStops|TestShortJournal|TestCost|TestLongLease|TestForget|TestChangesForgetNothing|TestShares|TestLeaseMoves|TestLeaseReplaces|TestLeaseUnknown|TestLeaseFaults|TestFlashSale
 
 # What `make sim` runs with: its heaps are a few MB, and the collector took a third of the time.
 TEST_GOGC ?= 400
