@@ -184,7 +184,7 @@ func (p *parser) noUnit(counted bool) {
 	case hint == "":
 		p.unexpected(`a period, such as "s", "10s" or "1d"`)
 	case hint == "30d" || hint == "365d":
-		p.fail(p.start, `found %q, which differs in length: want days, such as %q, or "quota 100 per %s"`,
+		p.fail(p.start, `found %q, which differs in length: want days, such as %q, or "quota AMOUNT per %s"`,
 			word, hint, strings.TrimSuffix(word, "s"))
 	default:
 		p.fail(p.start, "unknown unit %q, did you mean %q?", word, hint)

@@ -112,7 +112,7 @@ func TestParseLimitErrors(t *testing.T) {
 		{`100/10x`, `7: found "x", want a unit: ms, s, m, h or d`},
 		{`100/10 Sec`, `8: unknown unit "sec", did you mean "s"?`},
 		{`100/week`, `5: unknown unit "week", did you mean "7d"?`},
-		{`100/3 years`, `7: found "years", which differs in length: want days, such as "365d", or "quota 100 per year"`},
+		{`100/3 years`, `7: found "years", which differs in length: want days, such as "365d", or "quota AMOUNT per year"`},
 		{`100/0S`, `5: period of 0s, want at least 1`},
 		{`100/1m30s`, `5: found "1m30s", want a period of one unit, such as "90s"`},
 		{`1/300000d`, `3: period of 300000d, want at most 106751d`},
@@ -166,7 +166,7 @@ func TestParseLimitErrors(t *testing.T) {
 		{`window 0 per 1m`, `8: window of 0 tokens, want 1 to 100000000000000000; "deny" lets nothing through`},
 		{`window 100`, `11: found the end, want "per" and a period, such as "window 100 per 1m"`},
 		{`window 100 per 1m queue 5`, `19: found "queue", which only a rate has`},
-		{`window 100 per month`, `16: found "month", which differs in length: want days, such as "30d", or "quota 100 per month"`},
+		{`window 100 per month`, `16: found "month", which differs in length: want days, such as "30d", or "quota AMOUNT per month"`},
 		{`window 100 per 1d in UTC`, `19: found "in", which only a calendar quota has, such as "quota 100 per day in Europe/Berlin"`},
 	} {
 		l, err := ParseLimit(tt.text)

@@ -92,6 +92,9 @@ func parsePart(s string) (part, error) {
 		}
 	}
 	hint := strict.DidYouMean(s, known, "%s")
+	if s == "identity.team" { // its spelling is nearer to identity.tier
+		hint = ", did you mean identity.org?"
+	}
 	if end := strings.IndexAny(s+".", ".["); hint == "" {
 		hint = strict.DidYouMean(s[:end], []string{"header", "query", "cookie"}, "%s.NAME")
 	}

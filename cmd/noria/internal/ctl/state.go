@@ -15,7 +15,7 @@ import (
 
 // anewCost explains the cost of beginning anew.
 const anewCost = `Keys whose spending is unknown go on from the known part, which is mostly nothing. They may spend their quotas again, also with
-cold_start empty. If the lost files return later, only the larger of the two amounts counts.`
+cold_start empty. If the lost files return later, their spending is added.`
 
 // NewState returns the command state.
 func NewState(p *cli.Process) *cobra.Command {
