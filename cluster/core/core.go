@@ -115,6 +115,8 @@ type Core struct {
 	savedLost bool // the saved state could not be read
 	sealed    bool // this node has stopped deciding for good
 
+	returning map[savedOf]*chunks // saved buckets of other nodes that are arriving
+
 	recorder recorder
 	restart  restart
 	minority minority
@@ -199,7 +201,7 @@ func New(c Config) (*Core, error) {
 		Config: c.withDefaults(), members: map[ring.Member]*member{}, settled: map[ring.Member]absence{},
 		gone: map[ring.Member]absence{}, goneQuietly: map[ring.Member]absence{}, lingering: map[ring.Member]lingerer{},
 		leavers: newLeaverSet(), gateways: newGatewaySet(), me: &member{id: c.Self, route: routeSelf, gone: true},
-		parts: make([]partition, c.Partitions), minority: minority{dropped: map[ring.Member]bool{}},
+		parts: make([]partition, c.Partitions), returning: map[savedOf]*chunks{}, minority: minority{dropped: map[ring.Member]bool{}},
 	}
 	n.routes, n.routeNumbers = make([]atomic.Uint64, c.Partitions), map[ring.Member]int{c.Self: routeSelf}
 	n.routeNames.Store(&[]ring.Member{c.Self, c.Self, c.Self}) // for routeSelf, routeClosed and routeInDoubt

@@ -184,7 +184,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepted, whole bool) {
 	p := int(pl.Partition)
 	q := &n.parts[p]
-	if pl.Round == q.acceptedRound && pl.Round != 0 && from.id == q.acceptedFrom {
+	if pl.Round == q.acceptedRound && pl.Round != 0 && uint32(from.route) == q.acceptedFrom {
 		return true, true // the partition has arrived before
 	}
 	fresh := pl.Round == q.claimRound && pl.Round != 0 && n.isTarget(p)
@@ -229,7 +229,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	}
 	q.incoming.states, q.incoming.reserved = nil, nil
 	if !pl.Stale { // after stale buckets, the holder's buckets may still arrive in answer to the same claim
-		q.acceptedRound, q.acceptedFrom = pl.Round, from.id
+		q.acceptedRound, q.acceptedFrom = pl.Round, uint32(from.route)
 	}
 	repeated := pl.Term <= q.ownTerm
 	if pl.Stale || repeated || !n.IsDeciding(now) {

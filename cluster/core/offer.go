@@ -110,18 +110,25 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 // returningFor is how long this node keeps the first parcels of another node's saved buckets. The sender gives up much sooner.
 const returningFor = time.Minute
 
+// A savedOf names the saved buckets that another node has of a partition.
+type savedOf struct {
+	sender    Run
+	partition int
+}
+
+// expireReturning drops the parcels of saved buckets whose rest has not arrived.
+func (n *Core) expireReturning(now bucket.Instant) {
+	maps.DeleteFunc(n.returning, func(_ savedOf, c *chunks) bool { return now.Sub(c.began) > returningFor })
+}
+
 // takeSavedParcel collects a parcel of another node's saved buckets of p, which this node holds. It merges them when all have
 // arrived. Unless the first parcel is Cold, its ColdFor is replica.whole, or incomplete, or 0 from an older release.
 func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parcel) {
-	q, sender := &n.parts[p], Run{ID: from.id, Boot: from.boot}
-	maps.DeleteFunc(q.returning, func(_ Run, c *chunks) bool { return now.Sub(c.began) > returningFor })
-	c := q.returning[sender]
+	key := savedOf{Run{ID: from.id, Boot: from.boot}, p}
+	c := n.returning[key]
 	if c == nil || c.round < pl.Round {
-		if q.returning == nil {
-			q.returning = map[Run]*chunks{}
-		}
 		c = newChunks(pl, from.id)
-		q.returning[sender], c.began = c, now
+		n.returning[key], c.began = c, now
 	}
 	if c.round != pl.Round || c.count != pl.Chunks || !c.add(pl.Chunk) {
 		return
@@ -133,9 +140,7 @@ func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parc
 	if _ = n.Store.ImportIDs(now, p, pl.IDs); c.left > 0 {
 		return
 	}
-	if delete(q.returning, sender); len(q.returning) == 0 {
-		q.returning = nil
-	}
+	delete(n.returning, key)
 	_ = n.Store.Restore(now, p, c.states, c.reserved)
 	n.onReturned(p, version{pl.Term, c.whole})
 	n.recordCopy(now, p) // the sender drops its copy after the reply

@@ -43,10 +43,10 @@ type partition struct {
 	lostTerm     Term  // if buckets were lost when this node became the holder: their term; otherwise 0
 
 	// These fields are for a partition that this node claims.
-	acceptedRound uint64      // the round of the last accepted handoff
-	acceptedFrom  ring.Member // its sender; after a cut in which both sides decided, two holders answer the same claim
-	incoming      *chunks     // the parcels of the handoff that is arriving, nil if there is none
-	isInexact     bool        // a copy was merged that may lack changes although it seems whole
+	acceptedRound uint64  // the round of the last accepted handoff
+	incoming      *chunks // the parcels of the handoff that is arriving, nil if there is none
+	acceptedFrom  uint32  // the route of that handoff's sender; after a cut in which both sides decided, two holders answer one claim
+	isInexact     bool    // a copy was merged that may lack changes although it seems whole
 
 	// These fields are for a partition that this node hands over.
 	receiver      *member // the member that gets the partition
@@ -74,8 +74,6 @@ type partition struct {
 	savedTerm  Term    // the term at which the node held these buckets, 0 if there are none
 	savedFor   *member // the holder to which this node offers them
 	savedRound uint64  // the number of the message with the buckets, 0 while they are only offered
-
-	returning map[Run]*chunks // saved buckets of other nodes that are arriving
 }
 
 // A state is the relation of this node to a partition.

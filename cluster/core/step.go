@@ -20,6 +20,7 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.expireAbsent(now, n.leavers.silent)
 	n.expireAbsent(now, n.gateways.missed)
 	n.expireAbsent(now, n.admission.strays)
+	n.expireReturning(now)
 	n.updateFence(now)
 	n.updateDoubt(now)
 	if n.Gateway { // it has no partitions, and so no work but beats

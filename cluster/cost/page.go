@@ -170,7 +170,7 @@ func size(bytes float64) string {
 		name string
 		of   float64
 	}{{"GB", 1e9}, {"MB", 1e6}, {"kB", 1e3}} {
-		if bytes >= u.of {
+		if bytes >= 0.9995*u.of { // rounding would otherwise give 1e+03 of the next smaller unit
 			return fmt.Sprintf("%.3g %s", bytes/u.of, u.name)
 		}
 	}

@@ -34,7 +34,7 @@ const WrapBytes = 44
 const (
 	BucketBytes = 57        // a bucket without its key
 	EndBytes    = 30 << 10  // one end of a stream, with its connection
-	NodeBytes   = 8_200_000 // a node without buckets, mainly its records of the partitions and its tables
+	NodeBytes   = 9_500_000 // a node without buckets, mainly its records of the partitions and its tables
 	TableBytes  = 2_000_000 // the part of NodeBytes for leases and cached denials, which a node takes when it first needs it
 )
 
