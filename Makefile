@@ -95,11 +95,13 @@ test-packages:
 test-processes: tool-grpcurl
 	E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" $(GOTEST) -short -count=1 -parallel $(SIDE_BY_SIDE) ./e2e
 
+# Beside other work, a process with the lowest priority gets a hundredth of a processor. So only tests in simulated time may run with
+# it: nothing with a socket, a process or a deadline on the real clock. Go's fuzzer has such a deadline for each input.
 .PHONY: test-all
-test-all: check-generated race ## What is left over. CI runs it after `make test`. Tests that only compute run beside those that wait for processes.
+test-all: check-generated race fuzz-briefly bench-once ## What is left over. CI runs it after `make test`. Simulations run beside the tests that wait for processes.
 	@log=$$(mktemp); trap 'cat "$$log"; rm -f "$$log"' EXIT; status=0; \
-	nice -n 19 $(MAKE) modules sim fuzz-briefly bench-once >"$$log" 2>&1 & computing=$$!; \
-	$(MAKE) e2e interop || status=$$?; \
+	nice -n 19 $(MAKE) sim >"$$log" 2>&1 & computing=$$!; \
+	$(MAKE) e2e interop modules || status=$$?; \
 	wait "$$computing" || status=$$?; exit "$$status"
 
 .PHONY: race
@@ -121,8 +123,8 @@ sim: ## Simulated clusters, SEEDS of them from FROM on, through crashes, cuts an
 	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 0 ./cluster/core -run 'TestSim|TestPlanted|TestSameStory|TestCost|Missed|TestForget' \
 		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 33)) \
 		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -from $(FROM)
-	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 10m ./cluster -run 'TestCost|TestExact|TestChangesForgetNothing|TestDenialNeverWrong|TestJoinsLeakNothing'
-	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 10m ./transport/peer -run TestClusterExact
+	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 40m ./cluster -run 'TestCost|TestExact|TestChangesForgetNothing|TestDenialNeverWrong|TestJoinsLeakNothing'
+	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 40m ./transport/peer -run TestClusterExact
 
 .PHONY: sim-large
 sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their messages. It takes half an hour, and 12 GB.
