@@ -2,8 +2,10 @@ package interop
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http/httptest"
 	"net/http/httputil"
 	"os"
@@ -52,6 +54,10 @@ func startMCPGateways(t *testing.T, one, two string) string {
 	balancer := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetXForwarded()
 		r.Out.URL.Scheme, r.Out.URL.Host = "http", nodes[turn.Add(1)%2].Addr.HTTP
+		// net/http closes a request's body when the answer begins. If the proxy is still looking for its end then, it cuts the answer.
+		if body, err := io.ReadAll(r.In.Body); err == nil && len(body) > 0 {
+			r.Out.Body = io.NopCloser(bytes.NewReader(body))
+		}
 	}})
 	t.Cleanup(func() { balancer.CloseClientConnections(); balancer.Close() })
 	return balancer.URL
