@@ -155,6 +155,15 @@ type tally struct {
 	err                    error
 }
 
+// withoutRepeats leaves out the attempts that gRPC repeated by itself, which ghz counts as calls. A node asks its clients to reconnect
+// some seconds after a member has joined, and a call that was about to use the old connection is then sent over the new one.
+func (c tally) withoutRepeats() tally {
+	const draining = "rpc error: code = Unavailable desc = the connection is draining"
+	c.Count -= c.ErrorDistribution[draining]
+	delete(c.ErrorDistribution, draining)
+	return c
+}
+
 // ghz makes many calls for one key in the background, and sends the report on the returned channel.
 func ghz(ctx context.Context, program string, n *harness.Node, calls int) <-chan tally {
 	ctx, cancel := context.WithTimeout(ctx, hang)
@@ -172,7 +181,7 @@ func ghz(ctx context.Context, program string, n *harness.Node, calls int) <-chan
 		if err != nil {
 			c.err = fmt.Errorf("%w: it printed %.500s", err, out)
 		}
-		came <- c
+		came <- c.withoutRepeats()
 	}()
 	return came
 }
