@@ -40,7 +40,7 @@ func TestChaosFaults(t *testing.T) {
 	t.Parallel()
 	plan := chaos.New()
 	plan.Keys, plan.Rate, plan.Duration = 500, 200, 40*time.Second // a restart takes some seconds with the race detector
-	plan.PeerWait, plan.Timeout = time.Second, 5*time.Second
+	plan.PeerWait, plan.Timeout = time.Second, 30*time.Second
 	plan.Steps = []chaos.Step{
 		{At: 2 * time.Second, Do: chaos.Join},
 		{At: 5 * time.Second, Do: chaos.Leave, Node: "b"},
