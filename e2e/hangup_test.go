@@ -3,6 +3,7 @@ package e2e
 import (
 	"os"
 	"os/exec"
+	"os/signal"
 	"strings"
 	"syscall"
 	"testing"
@@ -13,6 +14,9 @@ import (
 // SIGHUP does not end a node, with or without files to read. A demo fleet leaves in order when its terminal is closed.
 func TestHangup(t *testing.T) {
 	t.Parallel()
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP) // under nohup, the fleet would inherit that SIGHUP is ignored
+	defer signal.Stop(hangups)
 	n := harness.Serve(t, "a", nil, nil)
 	n.WaitReady()
 	n.Signal(syscall.SIGHUP)
