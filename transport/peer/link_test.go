@@ -3,6 +3,7 @@ package peer
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -136,8 +137,10 @@ func TestAskInvalid(t *testing.T) {
 	})
 }
 
-// Asks that are made at the same time share messages.
+// Asks that are made at the same time share messages. The test uses one processor: with more, the operating system decides which
+// callers run at the same time.
 func TestBatching(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	bubble.Test(t, func(t *testing.T) {
 		f := newFleet(t, Config{}, everyone{})
 		var wg sync.WaitGroup
