@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -96,7 +97,7 @@ func (f *budgetFleet) cutForLong(other string, side ...string) {
 	time.Sleep(40 * time.Second)
 }
 
-// outlive kills a majority, and the rest after it has spent. The majority starts again first, and spends too.
+// outlive kills a majority, and the rest after it has spent. The majority starts again first, spends too, and warns of the rest.
 func (f *budgetFleet) outlive(majority []string, rest ...string) {
 	f.t.Helper()
 	f.kill(majority...)
@@ -108,7 +109,14 @@ func (f *budgetFleet) outlive(majority []string, rest ...string) {
 	}
 	time.Sleep(15 * time.Second)
 	f.spendAll(majority[0])
+	at := f.Node(majority[0])
+	if s := at.Status(); fmt.Sprint(s.Missing) != fmt.Sprint(rest) || !strings.Contains(fmt.Sprint(s.Warnings), fmt.Sprint("missing: ", rest)) {
+		f.t.Errorf("the majority misses %v and warns %q, want the names %v", s.Missing, s.Warnings, rest)
+	}
 	f.Add(rest...)
+	if s := at.Status(); len(s.Missing) > 0 || strings.Contains(fmt.Sprint(s.Warnings), "missing") {
+		f.t.Errorf("all are back, and the majority misses %v and warns %q", s.Missing, s.Warnings)
+	}
 }
 
 // foundAnother kills a, b and c. Then a founds a fleet without its files, spends, and is killed again.

@@ -29,6 +29,7 @@ type Status struct {
 	Deciding      bool           `json:"deciding"`                 // true while more than half of the holders hear this node; always false at a gateway
 	Outage        time.Duration  `json:"outage_ns"`                // how long it has been without a majority, so that on_lost answers all checks; or 0
 	Holders       int            `json:"holders"`                  // holders that count for the majority, including missing ones
+	Missing       []ring.Member  `json:"missing,omitempty"`        // holders that disappeared without leaving and still count, in order of their ids
 	Joining       bool           `json:"joining,omitempty"`        // the node waits until a majority of the holders admits it
 	Keys          int            `json:"keys"`                     // buckets in memory
 	Reservations  int            `json:"reservations"`             // outstanding reservations for the keys that this node holds
@@ -116,6 +117,9 @@ func (n *Node) Status() Status {
 	}
 	s.State, s.Ledger, s.Problems = n.saver.stateStatus(), n.ledger.store.status(), n.readiness.problems()
 	s.UnknownPartitions = n.unknownInFleet()
+	for _, run := range withCore(&n.driver, func(c *core.Core) []core.Run { return c.AbsentHolders(n.now()) }) {
+		s.Missing = append(s.Missing, run.ID)
+	}
 	s.Warnings = s.warnings(n.core.Partitions)
 	v := n.view.Load()
 	if v == nil {

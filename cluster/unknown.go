@@ -114,10 +114,16 @@ func (s *Status) warnings(partitions int) (lines []string) {
 		lines = append(lines, fmt.Sprintf("the spending of %.1f %% of the keys is unknown: start the nodes that have it, "+
 			`or give it up with "noria state begin-anew"`, 100*float64(s.UnknownPartitions)/float64(partitions)))
 	}
-	if s.State != nil && len(s.State.Awaited) > 0 {
-		lines = append(lines, fmt.Sprintf("this node's files name other holders, and it waits for a majority: %v", s.State.Awaited))
+	if s.State == nil {
+		return lines
 	}
-	if s.State != nil && s.State.JournalErr != "" {
+	if len(s.State.Awaited) > 0 {
+		lines = append(lines, fmt.Sprintf("this node's files name other holders, and it waits for a majority: %v", s.State.Awaited))
+	} else if len(s.Missing) > 0 {
+		lines = append(lines, fmt.Sprintf("holders are missing: %v; if they went on without this node, their spending counts only when they are back; "+
+			`start them, or see "noria members"`, s.Missing[:min(len(s.Missing), maxNames)]))
+	}
+	if s.State.JournalErr != "" {
 		lines = append(lines, "checks with the durability sync follow on_lost, because the journal cannot be written: "+s.State.JournalErr)
 	}
 	return lines

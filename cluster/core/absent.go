@@ -80,10 +80,15 @@ func (a absence) run(now bucket.Instant, id ring.Member) Run {
 	return Run{id, a.boot, now.Sub(a.since).Truncate(time.Millisecond) + time.Millisecond}
 }
 
-// Absent returns the members that disappeared without leaving and still count. First come those that count for the majority, and
-// then gateways. A holder is left out if a later run of its name is a gateway.
+// Absent returns the members that disappeared without leaving and still count: first AbsentHolders, and then gateways.
 func (n *Core) Absent(now bucket.Instant) []Run {
-	return append(slices.DeleteFunc(absentRuns(now, n.settled), n.gateways.hasLaterRun), absentRuns(now, n.gateways.missed)...)
+	return append(n.AbsentHolders(now), absentRuns(now, n.gateways.missed)...)
+}
+
+// AbsentHolders returns the absent members that count for the majority, sorted by ID. A holder is left out if a later run of its
+// name is a gateway.
+func (n *Core) AbsentHolders(now bucket.Instant) []Run {
+	return slices.DeleteFunc(absentRuns(now, n.settled), n.gateways.hasLaterRun)
 }
 
 // ForgetMember makes an absent member stop counting: here at once, and at all other members with the next beats. It is for an

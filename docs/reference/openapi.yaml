@@ -848,6 +848,7 @@ components:
         deciding: {type: boolean, description: "More than half of the holders hear the node. Always false with the role gateway."}
         outage_ns: {type: integer, format: int64, description: "The time for which it has been without a majority."}
         holders: {type: integer, format: int64, description: "Holders that count for the majority, including missing ones."}
+        missing: {type: array, items: {type: string}, description: "Holders that disappeared without leaving and still count, if there are any."}
         joining: {type: boolean, description: "The node waits until a majority admits it."}
         keys: {type: integer, format: int64, description: "Buckets in memory."}
         reservations: {type: integer, format: int64}

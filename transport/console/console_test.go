@@ -29,6 +29,7 @@ type fleet struct {
 	asked   atomic.Int64
 	reports func(round int64) []cluster.Report
 	targets []uint16
+	missing func() []ring.Member // may be nil
 }
 
 func newFleet(t *testing.T, reports func(round int64) []cluster.Report) *fleet {
@@ -42,6 +43,9 @@ func newFleet(t *testing.T, reports func(round int64) []cluster.Report) *fleet {
 
 func (f *fleet) Status() cluster.Status {
 	s := cluster.Status{Node: "a", Label: "test", Ready: true, Policies: 1}
+	if f.missing != nil {
+		s.Missing = f.missing()
+	}
 	for _, r := range f.reports(f.asked.Load()) {
 		s.Members = append(s.Members, cluster.MemberStatus{ID: r.Node, Role: cluster.RoleHolder, Partitions: 4, Self: r.Node == "a"})
 	}
@@ -302,6 +306,31 @@ func TestAdminNoMore(t *testing.T) {
 }
 
 func last(s string, n int) string { return s[max(0, len(s)-n):] }
+
+// A holder that disappeared before anybody looked is shown as gone for as long as it counts for the majority.
+func TestMissingBeforeTheFirstLook(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, forgotten := newFleet(t, two), time.Now().Add(3*goneFor)
+		f.missing = func() []ring.Member {
+			if time.Now().Before(forgotten) {
+				return []ring.Member{"c"}
+			}
+			return nil
+		}
+		w, stop := get(open(t, f, false), "/console/live")
+		time.Sleep(5 * goneFor)
+		stop()
+		states := said[State](t, w.Body.String(), "state")
+		for _, s := range states {
+			if s.At.Before(forgotten) && (len(s.Members) != 3 || s.Members[2].ID != "c" || s.Members[2].Health != Dead) {
+				t.Fatalf("at %v the members are %+v, want c as dead", s.At, s.Members)
+			}
+		}
+		if last := states[len(states)-1]; len(last.Members) != 2 {
+			t.Errorf("c is forgotten, and the members are %+v", last.Members)
+		}
+	})
+}
 
 // A member that does not answer is shown with the partitions that it held last. A member that has left is shown as
 // gone for a while, and then disappears.

@@ -234,7 +234,7 @@ func (h *hub) newEvents(self ring.Member, reports []cluster.Report) []Told {
 	return told
 }
 
-// fillMembers fills in the members, and those that left a short while ago.
+// fillMembers fills in the members, those that are missing, and those that left a short while ago.
 func (h *hub) fillMembers(s *State, status cluster.Status, reports []cluster.Report) {
 	now := time.Now()
 	said := map[ring.Member]*cluster.Report{}
@@ -267,6 +267,15 @@ func (h *hub) fillMembers(s *State, status cluster.Status, reports []cluster.Rep
 		known.last, known.at = m, now
 		s.Rates = s.Rates.plus(m.Rates)
 		s.Members = append(s.Members, m)
+	}
+	for _, id := range status.Missing { // also those that disappeared while the hub did not poll
+		if here[id] {
+			continue
+		}
+		if h.seen[id] == nil {
+			h.seen[id] = &seen{last: Member{ID: id, Role: cluster.RoleHolder}}
+		}
+		h.seen[id].at = now
 	}
 	for id, known := range h.seen {
 		switch {
