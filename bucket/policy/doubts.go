@@ -1,10 +1,12 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
 	"net/netip"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -41,6 +43,9 @@ func (p *Policy) Doubts() []string {
 		if strings.Contains(r.Path, "*") {
 			all = append(all, fmt.Sprintf("route %s: path %s has a star, which only a star matches: a path is for all below it by itself", r.Name, r.Path))
 		}
+		if r.repeatsVersion() {
+			all = append(all, fmt.Sprintf("route %s sends requests to /v1/v1, because an upstream's path is put before the request's; want the upstream without /v1", r.Name))
+		}
 		if !r.Kind.hasTokens() || len(r.LLM.Weights) > 0 {
 			continue
 		}
@@ -56,6 +61,13 @@ func (p *Policy) Doubts() []string {
 		}
 	}
 	return all
+}
+
+// repeatsVersion reports whether an upstream of r gets /v1/v1 in all paths. It is false for a route for all paths, whose callers
+// may leave /v1 out.
+func (r *Route) repeatsVersion() bool {
+	endsInVersion := func(u *url.URL) bool { return strings.HasSuffix(strings.TrimSuffix(u.Path, "/"), "/v1") }
+	return strings.HasPrefix(cmp.Or(r.UpstreamPath, r.Path)+"/", "/v1/") && slices.ContainsFunc(r.Upstreams, endsInVersion)
 }
 
 // doubtNames returns warnings about names without effect: limits that no route uses, and unknown routes in conditions.

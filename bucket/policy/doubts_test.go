@@ -18,6 +18,12 @@ func TestDoubts(t *testing.T) {
 		{"r: {path: /a}\n  s: {path: /b}", nil}, // the policy is not for a proxy
 		{"r: {path: /a, upstreams: 'http://up'}\n  s: {path: /b}", []string{"route s has no upstreams"}},
 		{"r: {path: '/v1/*', upstreams: 'http://up'}", []string{"path /v1/* has a star"}},
+		{"r: {kind: openai, path: /v1, upstreams: 'http://up/v1'}", []string{"route r sends requests to /v1/v1"}},
+		{"r: {path: /v1/messages, upstreams: ['http://up', 'http://other/api/v1/']}", []string{"route r sends requests to /v1/v1"}},
+		{"r: {path: /openai, upstream_path: /v1, upstreams: 'http://up/v1'}", []string{"route r sends requests to /v1/v1"}},
+		{"r: {path: /v1, upstream_path: /, upstreams: 'http://up/v1'}", nil},
+		{"r: {path: /v1beta, upstreams: 'http://up/v1'}", nil},
+		{"r: {kind: openai, upstreams: 'http://up/v1'}", nil}, // callers may send /chat/completions
 		{"r: {kind: openai, path: /v1, upstreams: 'http://up', limits: [small]}", []string{"limit small has 500 tokens at most, and route r reserves 1024"}},
 		{"r: {kind: openai, path: /v1, upstreams: 'http://up', limits: [tiers]}", []string{"limit tiers has 700 tokens at most"}},
 		{"r: {kind: openai, path: /v1, upstreams: 'http://up', limits: [small], llm: {default_max_tokens: 100}}", nil},
