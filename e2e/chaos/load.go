@@ -65,12 +65,12 @@ func newLoad(p Plan, fleet Fleet, limits []uint8, s *seats) *load {
 	return l
 }
 
-// run sends requests until the plan's duration is over or ctx ends, and returns all records, sorted by time. It waits for
-// the requests in flight, which have a deadline.
-func (l *load) run(ctx context.Context) []Record {
+// run sends requests until the plan's duration is over or sending ends, and returns all records, sorted by time. It waits for
+// the requests in flight, which have a deadline. The end of ctx, the parent of sending, interrupts them.
+func (l *load) run(ctx, sending context.Context) []Record {
 	var g sync.WaitGroup
 	for client := range l.plan.Clients {
-		g.Go(func() { l.runClient(ctx, client, &g) })
+		g.Go(func() { l.runClient(ctx, sending, client, &g) })
 	}
 	g.Wait()
 	slices.SortFunc(l.records, func(a, b Record) int { return cmp.Compare(a.Called, b.Called) })
@@ -78,12 +78,12 @@ func (l *load) run(ctx context.Context) []Record {
 }
 
 // runClient starts the requests of one client, each in a goroutine of g.
-func (l *load) runClient(ctx context.Context, client int, g *sync.WaitGroup) {
+func (l *load) runClient(ctx, sending context.Context, client int, g *sync.WaitGroup) {
 	r := rand.New(rand.NewPCG(l.plan.Seed, uint64(client)+1)) //nolint:gosec // load is no secret
 	few := rand.NewZipf(r, 1.3, 8, uint64(l.plan.Keys-1))
 	// The clients take turns in the schedule, so each client has an equal share of the rate.
 	p := loadgen.Pacer{Began: l.base, For: l.plan.Duration, Schedule: loadgen.Even(l.plan.Rate), First: int64(client), Stride: int64(l.plan.Clients)}
-	for p.Next(ctx) {
+	for p.Next(sending) {
 		key := l.pickKey(r, few, p.Due.Sub(l.base))
 		record := Record{Called: p.Due.Sub(l.base), Key: int32(key), Cost: int32(1 + r.Int64N(l.plan.Limits[l.limits[key]].Cost)), Client: uint8(client)}
 		if l.plan.Limits[l.limits[key]].Reserve {

@@ -190,3 +190,21 @@ func TestUndoneSteps(t *testing.T) {
 		t.Errorf("steps that did not happen (-want +got):\n%s", diff)
 	}
 }
+
+// With AfterSteps a run lasts as long as its steps need, and every request that was sent is in the history.
+func TestRunEndsAfterSteps(t *testing.T) {
+	p := roomy(Step{At: second, Do: Rolling}, Step{At: second, Do: Pause, Node: "b", For: 3 * second})
+	bubble.Test(t, func(t *testing.T) {
+		h, err := Run(t.Context(), Config{Plan: p, Fleet: slowStarts{newFake(bugs{}), new([]int)}, AfterSteps: 2 * second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		end := h.Faults[len(h.Faults)-1].Over + 2*second
+		if len(h.Faults) != 4 || len(h.Undone) > 0 || h.Stopped || h.Took < end || h.Took > end+second/10 {
+			t.Errorf("%d faults, %+v did not happen, stopped: %v, after %v; want all 4, and the end after %v", len(h.Faults), h.Undone, h.Stopped, h.Took, end)
+		}
+		if want := int(end * time.Duration(p.Rate) / second); len(h.Records) < want || !Judge(h).Kept {
+			t.Errorf("%d requests, broken are %q; want %d and none", len(h.Records), broken(Judge(h)), want)
+		}
+	})
+}

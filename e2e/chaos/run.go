@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // A Config configures Run.
@@ -23,6 +24,10 @@ type Config struct {
 
 	// Watch, if not nil, is called twice a second with the progress. It must not block.
 	Watch func(Progress)
+
+	// AfterSteps, if positive, ends the run this long after its last step is over. The plan's duration is then only an upper
+	// limit. It is for tests that need all steps on machines of any speed. Requests in flight still get their answers.
+	AfterSteps time.Duration
 }
 
 // Progress is the state of a run.
@@ -69,7 +74,7 @@ func Run(ctx context.Context, c Config) (h *History, err error) {
 	if err := r.startFleet(ctx); err != nil {
 		return nil, &StartError{err}
 	}
-	return r.run(ctx, c.Watch), nil
+	return r.run(ctx, c), nil
 }
 
 // A runner carries out one run.
@@ -165,7 +170,7 @@ func (r *runner) waitSettled(ctx context.Context) error {
 }
 
 // run sends requests and carries out faults until the end of the plan.
-func (r *runner) run(ctx context.Context, watch func(Progress)) *History {
+func (r *runner) run(ctx context.Context, c Config) *History {
 	own, stop := context.WithCancel(ctx)
 	defer stop()
 	base := time.Now()
@@ -173,19 +178,24 @@ func (r *runner) run(ctx context.Context, watch func(Progress)) *History {
 	var beside sync.WaitGroup
 	beside.Go(func() { r.meter.run(own) })
 	beside.Go(func() { r.meter.watchProcessors(own) })
-	beside.Go(func() { r.reportProgress(own, watch) })
+	beside.Go(func() { r.reportProgress(own, c.Watch) })
 	beside.Go(func() { r.watchFleet(own) })
 	ended, asked := make(chan struct{}), make(chan struct{})
+	sending, stopSending := context.WithCancel(own)
+	defer stopSending()
 	var records []Record
 	go func() {
 		defer close(asked)
-		records = r.load.run(own)
+		records = r.load.run(own, sending)
 	}()
 	faults, end := context.WithDeadline(own, base.Add(r.plan.Duration))
 	defer end()
 	go func() {
 		defer close(ended)
 		r.breakFleet(own, faults)
+		if c.AfterSteps > 0 && loadgen.Sleep(faults, c.AfterSteps) {
+			stopSending()
+		}
 	}()
 	<-asked
 	took := time.Since(base)
