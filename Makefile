@@ -133,7 +133,7 @@ sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their mess
 
 .PHONY: e2e
 e2e: ## Real processes under the race detector, in those tests that match RACED.
-	E2E_RACE=1 $(GOTEST) -race -count=1 -timeout 40m -parallel 3 ./e2e -run '$(RACED)'
+	E2E_RACE=1 $(GOTEST) -race -count=1 -timeout 40m -parallel 2 ./e2e -run '$(RACED)'
 
 .PHONY: interop
 interop: tool-grpcurl tool-ghz ## Tests with other software: SDKs, Envoy, nginx, clients of Redis and Gubernator, a browser.

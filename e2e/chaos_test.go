@@ -39,7 +39,7 @@ func TestChaosSteady(t *testing.T) {
 func TestChaosFaults(t *testing.T) {
 	t.Parallel()
 	plan := chaos.New()
-	plan.Keys, plan.Rate, plan.Duration = 500, 200, 40*time.Second // a restart takes some seconds with the race detector
+	plan.Keys, plan.Rate, plan.Duration = 500, 200, 5*time.Minute // the run ends with its steps, in 15 to 60 s
 	plan.PeerWait, plan.Timeout = time.Second, 30*time.Second
 	plan.Steps = []chaos.Step{
 		{At: 2 * time.Second, Do: chaos.Join},
@@ -49,7 +49,7 @@ func TestChaosFaults(t *testing.T) {
 	}
 	h, v := breakFleet(t, plan)
 	if len(h.Faults) < 6 || len(h.Undone) > 0 {
-		t.Errorf("faults are %+v, and %+v did not happen; want all of them", h.Faults, h.Undone)
+		t.Errorf("faults are %+v, and %+v did not happen; want all of them", v.Faults, h.Undone)
 	}
 	timing := regexp.MustCompile("nobody notices|by its deadline|answered in full again")
 	for _, p := range v.Promises {
@@ -122,12 +122,17 @@ func breakFleet(t *testing.T, plan chaos.Plan) (*chaos.History, chaos.Verdict) {
 	return runPlan(t, plan, chaos.Serve(chaos.ServeConfig{Binary: harness.Build(t), PeerWait: plan.PeerWait}))
 }
 
-// runPlan carries out the plan on a fleet, and judges it.
+// runPlan carries out the plan on a fleet, and judges it. A plan with steps ends soon after the last one, because a slow machine
+// needs several times as long for them as a fast one.
 func runPlan(t *testing.T, plan chaos.Plan, fleet chaos.Fleet) (*chaos.History, chaos.Verdict) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), plan.Duration+2*harness.Hang)
 	defer cancel()
-	h, err := chaos.Run(ctx, chaos.Config{Plan: plan, Fleet: fleet})
+	c := chaos.Config{Plan: plan, Fleet: fleet}
+	if len(plan.Steps) > 0 {
+		c.AfterSteps = 3 * time.Second
+	}
+	h, err := chaos.Run(ctx, c)
 	if err != nil {
 		t.Fatal(err)
 	}
