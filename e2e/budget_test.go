@@ -227,6 +227,7 @@ func (d *lastDollar) loggedCost() (sum int64) {
 // llm.reserve, also if one node is killed and then all. No more money is left unused than the broken calls had reserved.
 func TestLastDollar(t *testing.T) {
 	t.Parallel()
+	harness.AvoidMidnight()
 	const margin = 100 * promptPrice // more than the estimate of a prompt
 	for _, c := range []struct {
 		reserve    string

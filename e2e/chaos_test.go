@@ -63,6 +63,7 @@ func TestChaosFaults(t *testing.T) {
 // budgetPlan returns the built-in plan of budgets with a light load, and other steps.
 func budgetPlan(t *testing.T, long time.Duration, steps ...chaos.Step) chaos.Plan {
 	t.Helper()
+	harness.AvoidMidnight()
 	text, err := chaos.BuiltIn("budgets")
 	if err != nil {
 		t.Fatal(err)

@@ -97,6 +97,7 @@ func (f *savingFleet) left(keys []string, limit string) (least, most int64) {
 // reported, and loses the admissions of one more save interval.
 func TestFleetStartsAgain(t *testing.T) {
 	t.Parallel()
+	harness.AvoidMidnight()
 	const limit = "quota 100 per month"
 	f := &savingFleet{t: t, dirs: t.TempDir(), seed: harness.FreeAddr(t), label: fmt.Sprintf("again-%d", time.Now().UnixNano())}
 	var keys []string
