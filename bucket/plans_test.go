@@ -105,9 +105,10 @@ func TestPlansAreSmall(t *testing.T) {
 	}
 }
 
-// A limit with one key is neither crowded nor evicted because there are very many other limits.
+// A limit with one key is neither crowded nor evicted because there are very many other limits. An eviction samples 64 buckets,
+// so the flood has half of the keys: with a quarter, one sample in 500,000 had none of them.
 func TestManyLimitsWithOneKey(t *testing.T) {
-	const amounts, flood = 10 * familyCells, 4 * familyCells
+	const amounts, flood = 10 * familyCells, 12 * familyCells
 	take := func(s *Store, key string, i int, l Limit) {
 		t.Helper()
 		if _, err := s.Take(0, i%s.parts, &Request{Key: fmt.Sprint(key, i), Limit: l, Cost: 1}); err != nil {

@@ -24,7 +24,8 @@ type StoreConfig struct {
 	// MaxKeys is the maximum number of buckets in memory. Default: 10,000,000. Each further key evicts a bucket, which
 	// Stats.Evicted counts. The Store samples a few dozen buckets, and evicts the fullest one of the limit with the
 	// most keys. So a limit loses buckets only if it has more than an equal share of MaxKeys, even if clients make up
-	// keys for another limit. LimitKeys explains which limits are distinguished.
+	// keys for another limit. The exception is a sample that has no key of such a limit, which becomes likely if those
+	// limits have only a few percent of all keys. LimitKeys explains which limits are distinguished.
 	//
 	// Quotas, and Fixed windows of an hour or more, are apart. They can fill 15/16 of MaxKeys, and other buckets are
 	// evicted for them until then. Beyond that, a new quota evicts a quota. If the one to go is under a limit that requests
