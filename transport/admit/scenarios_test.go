@@ -176,6 +176,7 @@ func (s scenario) play(t *testing.T, a adapter) (answers []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		sleepToNextSecond()
 		var waiting sync.WaitGroup
 		defer waiting.Wait()
 		for i, line := range lines {
@@ -204,6 +205,10 @@ func (s scenario) play(t *testing.T, a adapter) (answers []string) {
 	})
 	return answers
 }
+
+// sleepToNextSecond lets all runs of a script begin at the same time. A node's start takes a few milliseconds more or less, and
+// answers have the milliseconds until the end of a quota's period.
+func sleepToNextSecond() { time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second))) }
 
 // step sends the request of a line, compares the answer with the line's, and returns the whole answer.
 func step(ctx context.Context, t *testing.T, adapter string, h http.Handler, line string) string {
