@@ -183,11 +183,12 @@ func find(s *Store, part int, key string) *record {
 	return s.find(part, key)
 }
 
-// isKnown reports whether the holder has a bucket that covers r.
+// isKnown reports whether the holder has a bucket that covers r, and decides at the caller's time. Other requests are decided no
+// earlier than the time at which the shard last dropped buckets.
 func (m *machine) isKnown(r *Request) bool {
 	s := m.stores[m.holder[partOf(r.Key)]]
 	rec := find(s, partOf(r.Key), r.Key)
-	return rec != nil && s.plans.at(rec.plan()).Limit() == r.Limit
+	return rec != nil && s.plans.at(rec.plan()).Limit() == r.Limit && !s.mayBeUnknown(r)
 }
 
 // recordAdmission records an admission.
