@@ -35,6 +35,9 @@ TEST_GOGC ?= 400
 # end of its time a failure.
 FUZZ_INPUTS ?= 1000
 
+# The seed of property tests, so that a commit that passes once passes always. With 0 each run takes another, and may find a new case.
+export RAPID_SEED ?= 1
+
 # How many clusters `make sim` simulates, and from which seed on. `make soak` takes as many as asked too.
 SEEDS ?= 600
 FROM ?= 1

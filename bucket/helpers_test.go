@@ -55,8 +55,13 @@ const (
 // checkMany runs rapid.Check the given number of times.
 func checkMany(t *testing.T, times int, prop func(*rapid.T)) {
 	t.Helper()
-	for range times {
-		rapid.Check(t, prop)
+	for round := range times {
+		rapid.Check(t, func(t *rapid.T) {
+			for range round { // with a fixed seed, each round would otherwise draw the same values
+				rapid.Uint64().Draw(t, "skipped")
+			}
+			prop(t)
+		})
 	}
 }
 
