@@ -142,6 +142,21 @@ func TestChart(t *testing.T) {
 	}
 }
 
+// Volumes hold API keys and credit, so they outlive a scale-down and an uninstall.
+func TestVolumesAreRetained(t *testing.T) {
+	files, err := render(t, "state: {enabled: true}")
+	if err != nil {
+		t.Fatal(err)
+	}
+	set, err := decode(files)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if p := set.stateful.Spec.PersistentVolumeClaimRetentionPolicy; p == nil || p.WhenScaled != "Retain" || p.WhenDeleted != "Retain" {
+		t.Errorf("the retention policy is %v, want Retain in both cases", p)
+	}
+}
+
 // Helm's linter accepts the chart.
 func TestLint(t *testing.T) {
 	result := lint.All(chartDir, nil, "default", true)

@@ -54,7 +54,7 @@ drain:
   delaySeconds: 3
 
 # A volume for each node, in which it saves its buckets, so that a stop of the whole fleet does not reset a month's quota.
-# A stop of some nodes needs none: they hand over what they hold.
+# A stop of some nodes needs none: they hand over what they hold. Volumes are retained on scale-down and uninstall.
 state:
   enabled: false
   size: 1Gi

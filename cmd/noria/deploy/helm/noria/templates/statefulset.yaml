@@ -192,7 +192,7 @@ spec:
   {{- if .Values.state.enabled }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
-    whenScaled: Delete
+    whenScaled: Retain
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
