@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -40,9 +38,8 @@ type driver struct {
 	spawned sync.WaitGroup // counts spawn's goroutines; spawn adds to it under coreMu, unless d.closing is set
 	closing bool           // Run is ending and waits for spawn's goroutines; guarded by coreMu
 
-	suspects chan *member  // members that closed their connection, or refuse connections
-	exits    chan core.Run // runs of members whose processes have exited
-	silence  atomic.Int64  // the last Instant at which a member did not answer
+	exits   exitDetector
+	silence atomic.Int64 // the last Instant at which a member did not answer
 
 	importsUntil atomic.Int64 // the Instant until which partitions that came from other members may have holds
 
@@ -246,7 +243,7 @@ func (d *driver) onTell(from ring.Member, a *Ask) (isAwaited, isMoved bool) {
 // expectImports records that this node is about to decide on partitions that another member has held.
 func (d *driver) expectImports() { d.importsUntil.Store(int64(d.now()) + int64(bucket.HoldFor)) }
 
-// onPeerError records that m did not answer because of err. If m closed the connection or refuses it, confirmExits finds out
+// onPeerError records that m did not answer because of err. If m closed the connection or refuses it, d.exits finds out
 // whether its process has exited.
 func (d *driver) onPeerError(m *member, err error) {
 	now := d.now()
@@ -256,48 +253,8 @@ func (d *driver) onPeerError(m *member, err error) {
 	m.lost.CompareAndSwap(0, int64(now)+1)
 	d.silence.Store(int64(now))
 	d.core.Stir() // the next tick finds out whether this is an outage
-	if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, ErrPeerLost) || m.suspected.Swap(true) {
-		return
-	}
-	select {
-	case d.suspects <- m:
-	default: // the queue is full; the next error of m queues it again
-		m.suspected.Store(false)
-	}
-}
-
-// confirmExits finds out whether the processes of the members from d.suspects have exited, until ctx ends.
-func (d *driver) confirmExits(ctx context.Context) error {
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case m := <-d.suspects:
-			crash.Go(ctx, &asking, func() { d.confirmExit(ctx, m) })
-		}
-	}
-}
-
-// confirmExit reports m's run on d.exits if nothing listens at m's address, or if another run listens there. It asks a living
-// member at most every 100 ms, however often the connection breaks.
-func (d *driver) confirmExit(ctx context.Context, m *member) {
-	ctx, cancel := context.WithTimeout(ctx, greetWait)
-	defer cancel()
-	h, err := d.config.Transport.Greet(ctx, m.Member.Peer)
-	isAlive := err == nil && h.Boot == m.Boot
-	if isAlive {
-		_ = d.sleep(ctx, 100*time.Millisecond) // the error can only mean that ctx has ended
-	}
-	if isAlive || err != nil && !errors.Is(err, syscall.ECONNREFUSED) {
-		m.suspected.Store(false)
-		return
-	}
-	select {
-	case d.exits <- core.Run{ID: m.ID, Boot: m.Boot}:
-	default: // the queue is full; the next error of m starts this again
-		m.suspected.Store(false)
+	if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, ErrPeerLost) {
+		d.exits.suspect(m)
 	}
 }
 

@@ -49,8 +49,10 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		case <-joined:
 			joined = nil // from here on the node may have a view
 		case members = <-g.Updates():
-		case run := <-m.exits:
+		case run := <-m.exits.exited:
 			exited.add(run)
+		case run := <-m.exits.revived:
+			delete(exited, run)
 		case <-m.election.due:
 		case <-m.reprieves.due:
 		case <-turn.come:
@@ -60,6 +62,7 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 				return err
 			}
 			m.election.review(g)
+			m.exits.recheck(members, exited)
 			continue
 		}
 		if err := m.contestName(ctx, g.View().Conflicts); err != nil {

@@ -34,7 +34,6 @@ import (
 
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/clock"
-	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -98,7 +97,7 @@ func New(c Config) (*Node, error) {
 	n := &Node{hot: telemetry.NewHotKeys(), opened: make(chan struct{})}
 	n.config, n.name, n.boot, n.log = c, name, uint64(base.UnixNano()), c.Logger.With("node", c.Name)
 	n.base, n.clock, n.ready = base, clock.New(base), make(chan struct{})
-	n.exits, n.suspects, n.chargeNow = make(chan core.Run, 64), make(chan *member, 64), make(chan struct{}, 1)
+	n.exits, n.chargeNow = newExitDetector(), make(chan struct{}, 1)
 	n.events, n.crashed = telemetry.NewEvents(name), make(chan struct{})
 	n.asks.New = func() any { return NewAsk() }
 
@@ -182,7 +181,9 @@ func (n *Node) Run(ctx context.Context) error {
 		func(ctx context.Context) error { return n.joiner.seekMembers(ctx, g) },
 		func(ctx context.Context) error { return n.membership.knockWhileGone(ctx, g) },
 		n.joiner.saveKnown,
-		n.confirmExits,
+		func(ctx context.Context) error {
+			return n.exits.run(ctx, portProbes{peer: n.config.Transport.Greet, gossip: g.Probe})
+		},
 		n.readiness.run,
 		n.warnOfMinority,
 		n.logOutages,

@@ -318,7 +318,7 @@ func (j *joiner) knockForGone(ctx context.Context, g *gossip.Gossip) error {
 	}
 }
 
-// joinRestarted joins m if it was started again.
+// joinRestarted joins m if it was started again, or is reachable again.
 func (j *joiner) joinRestarted(ctx context.Context, g *gossip.Gossip, m *knownMember) {
 	ctx, cancel := context.WithTimeout(ctx, greetWait)
 	defer cancel()
@@ -327,7 +327,10 @@ func (j *joiner) joinRestarted(ctx context.Context, g *gossip.Gossip, m *knownMe
 		j.joinSuccessor(ctx, g, m)
 		return
 	}
-	if boot == m.boot { // a process that is exiting may still answer
+	if boot == m.boot {
+		if !m.isDraining && time.Since(m.since) > greetWait { // a process that is exiting may still answer
+			_ = g.Meet(ctx, m.Gossip) // the next knock tries again
+		}
 		return
 	}
 	if err := g.Meet(ctx, m.Gossip); err != nil {

@@ -282,7 +282,7 @@ func TestGreetsAreSpaced(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		ended := make(chan error)
-		go func() { ended <- n.confirmExits(ctx) }()
+		go func() { ended <- n.exits.run(ctx, portProbes{peer: l.Greet}) }()
 		for m := n.view.Load().member("b"); ctx.Err() == nil; time.Sleep(time.Millisecond) {
 			n.onPeerError(m, ErrPeerLost)
 		}

@@ -34,7 +34,7 @@ type member struct {
 	abandoned atomic.Int64 // counts the takes that shares have admitted and that the member may still answer
 	backFrom  atomic.Int64 // the Instant at which the member's last silence began; set when it answers again
 	lost      atomic.Int64 // the Instant since which the member has not answered, plus 1; 0 while it answers
-	suspected atomic.Bool  // confirmExits is finding out whether the member's process has exited
+	suspected atomic.Bool  // the exitDetector is finding out whether the member's process has exited
 
 	lostIn atomic.Pointer[ring.Table] // the ring at the time at which the member fell silent
 }

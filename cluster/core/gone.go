@@ -15,8 +15,8 @@ const (
 	maxGoneQuietly = 2 * maxMissedGateways
 )
 
-// Gone records that a run of a member has left, or that its process has certainly ended, because its address refuses
-// connections. Neither that run nor an older one counts for the majority afterwards. But if the view still has one of these runs
+// Gone records that a run of a member has left, or that its process has ended: its address refuses connections, and its gossip
+// is silent. Neither that run nor an older one counts for the majority afterwards. But if the view still has one of these runs
 // as a member, Gone does nothing: the process that ended may have used the name of a living member.
 func (n *Core) Gone(now bucket.Instant, r Run) {
 	m := n.members[r.ID]

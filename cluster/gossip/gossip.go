@@ -177,6 +177,7 @@ type memberList = interface {
 	Join(addrs []string) (int, error)
 	UpdateNode(timeout time.Duration) error
 	Leave(timeout time.Duration) error
+	Ping(node string, addr net.Addr) (time.Duration, error)
 	GetHealthScore() int
 	Shutdown() error
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -49,6 +50,7 @@ type memberList = interface {
 	Join(addrs []string) (int, error)
 	UpdateNode(timeout time.Duration) error
 	Leave(timeout time.Duration) error
+	Ping(node string, addr net.Addr) (time.Duration, error)
 	GetHealthScore() int
 	Shutdown() error
 }
@@ -99,6 +101,18 @@ func (m *gossipModel) spread(r *record) {
 		isDone = share == 1
 		m.mu.Unlock()
 	}
+}
+
+// Ping succeeds if the node of that name is alive.
+func (l *modelList) Ping(node string, _ net.Addr) (time.Duration, error) {
+	l.model.mu.Lock()
+	defer l.model.mu.Unlock()
+	for _, other := range l.model.living {
+		if other.own.Name == node {
+			return 2 * latency, nil
+		}
+	}
+	return 0, memberlist.NoPingResponseError{}
 }
 
 // hasJoined reports whether l is the first node or has met another one.
