@@ -16,9 +16,12 @@ const (
 	// suspectPause is the shortest time between two examinations of a living member, however often its connection breaks.
 	suspectPause = 100 * time.Millisecond
 
+	// exitProbeWait is the timeout of a gossip probe that confirms an exit. Each failover after a crash waits that long.
+	exitProbeWait = 100 * time.Millisecond
+
 	// firewalledProbes is how many probes in a row must fail for a member that has passed one while its peer port was closed.
 	// Such a member is probed continually, and a brief stall must not count as its exit.
-	firewalledProbes = 6
+	firewalledProbes = 8
 )
 
 // An exitDetector finds members whose processes have exited, sooner than gossip does. These stop counting for the quorum, so a
@@ -123,6 +126,11 @@ func (p portProbes) responds(ctx context.Context, m gossip.Member) bool {
 
 // hasExited reports whether m's peer port is closed and its gossip is silent. It blocks for as long as only the former is true.
 func (p portProbes) hasExited(ctx context.Context, m gossip.Member) bool {
+	gossips := func() bool {
+		ctx, cancel := context.WithTimeout(ctx, exitProbeWait)
+		defer cancel()
+		return p.gossip(ctx, m)
+	}
 	pause := func() {
 		select {
 		case <-time.After(suspectPause):
@@ -136,7 +144,7 @@ func (p portProbes) hasExited(ctx context.Context, m gossip.Member) bool {
 			return false
 		case !isClosed:
 			return false
-		case p.gossip(ctx, m):
+		case gossips():
 			left = firewalledProbes
 			pause()
 		default:

@@ -31,8 +31,8 @@ const (
 	moveWait = 500 * time.Millisecond
 
 	// heirWait is how long a check waits for the heir of a holder that has closed its connection, before OnLost may admit it. It
-	// counts from the moment at which this node learns of that. The heir needs 140 ms for a gossip probe, and then takes over.
-	heirWait = 340 * time.Millisecond
+	// counts from the moment at which this node learns of that. The heir confirms the exit, and then takes over.
+	heirWait = exitProbeWait + 200*time.Millisecond
 
 	// maxWaiting is the largest number of requests that wait for holders at one node. Further ones end at once.
 	maxWaiting = 1 << 15
