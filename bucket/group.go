@@ -150,7 +150,7 @@ func (g *group) decide() bool {
 		item.Decision, item.receipt, item.renewed = Decision{}, limit.Receipt{}, nil
 		if !g.recallDecision(i) && !g.s.refuseUnknown(g.now, item.Partition, g.s.plans.at(item.plan), item.Request, &item.Decision) {
 			plan, b := g.s.plans.at(item.plan), &g.work[item.work].bucket
-			b.TakeInto(g.now, plan, item.Request.Cost, &item.Decision)
+			b.TakeRequest(g.now, plan, item.Request, &item.Decision)
 			if item.Decision.Allowed && item.Request.Cost > 0 && g.needsReceipt(item.Request) {
 				item.receipt = b.Receipt(plan, item.Request.Cost).Without(g.lentUnits(item))
 			}

@@ -42,9 +42,9 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 	if rec := sh.find(tag, r.Key); rec != nil && !sh.isFrozen(number) {
 		if plan := s.plans.at(rec.plan()); plan.Covers(r) && !s.mayBeUnknown(r) {
 			if rec.bits&hasExtras == 0 {
-				rec.bucket.TakeInto(now, plan, r.Cost, d)
+				rec.bucket.TakeRequest(now, plan, r, d)
 			} else {
-				s.takeWithExtras(now, part>>s.width, rec, r.Cost, d)
+				s.takeWithExtras(now, part>>s.width, rec, r, d)
 			}
 			if d.Allowed && r.Cost > 0 {
 				s.markModified()
@@ -67,12 +67,12 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 	return s.takeChecked(now, part, r, d, isFrozen)
 }
 
-// takeWithExtras takes cost from the bucket of rec, which has leases, reservations or a waiver. The caller has locked shard i.
-func (s *Store) takeWithExtras(now Instant, i int, rec *record, cost int64, d *Decision) {
+// takeWithExtras takes r's cost from the bucket of rec, which has leases, reservations or a waiver. The caller has locked shard i.
+func (s *Store) takeWithExtras(now Instant, i int, rec *record, r *Request, d *Decision) {
 	s.refresh(now, i, rec)
-	rec.bucket.TakeInto(now, s.plans.at(rec.plan()), cost, d)
+	rec.bucket.TakeRequest(now, s.plans.at(rec.plan()), r, d)
 	if !d.Allowed && rec.bits&hasExtras != 0 {
-		s.awaitLoans(now, i, rec, cost, d)
+		s.awaitLoans(now, i, rec, r.Cost, d)
 	}
 }
 

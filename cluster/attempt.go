@@ -24,6 +24,9 @@ type jointCheck struct {
 	leased    []leasedRequest // requests that leases allowed; they are in no group
 	search    search
 
+	firstRound bucket.Instant   // when the first round began
+	original   []bucket.Request // reqs as the caller passed them; nil before the first round
+
 	refused int             // the request that an OnLost rule has not allowed in the last round
 	refusal bucket.Decision // that rule's denial; zero if there was none
 
@@ -127,6 +130,7 @@ func (j *jointCheck) askRound(ctx context.Context) (err error) {
 	}
 	j.v = v
 	began := j.now()
+	j.shortenMaxDelays(began)
 	if len(j.groups) == 0 || began < j.search.until {
 		j.regroup()
 	}
@@ -143,6 +147,38 @@ func (j *jointCheck) askRound(ctx context.Context) (err error) {
 	}
 	j.renewAfterPause(ctx, began)
 	return err
+}
+
+// shortenMaxDelays subtracts the time since the first round from each MaxDelay. Otherwise a later round could take a turn that
+// comes after the caller's deadline.
+func (j *jointCheck) shortenMaxDelays(now bucket.Instant) {
+	if j.original == nil {
+		j.original, j.firstRound = j.reqs, now
+		return
+	}
+	if !slices.ContainsFunc(j.reqs, func(r bucket.Request) bool { return r.HasMaxDelay }) {
+		return
+	}
+	j.reqs = slices.Clone(j.reqs)
+	for k := range j.reqs {
+		if r := &j.original[k]; r.HasMaxDelay && r.MaxDelay > 0 && !j.isDenied(k) {
+			j.reqs[k].CapDelay(r.MaxDelay - now.Sub(j.firstRound))
+		}
+	}
+}
+
+// isDenied reports whether the group of request k is denied, and will not be asked again.
+func (j *jointCheck) isDenied(k int) bool {
+	return slices.ContainsFunc(j.groups, func(g group) bool { return g.state == stateDenied && slices.Contains(g.reqs, k) })
+}
+
+// restoreRetryAfters makes the denials of late turns apply to the MaxDelay that the caller passed.
+func (j *jointCheck) restoreRetryAfters() {
+	for k := range j.decisions {
+		if d := &j.decisions[k]; d.TooLate && d.RetryAfter != bucket.Never {
+			d.RetryAfter = max(d.RetryAfter-(longestDelay(&j.original[k])-longestDelay(&j.reqs[k])), 1)
+		}
+	}
 }
 
 // renewAfterPause begins the search again if a step that began at the given Instant has taken far longer than it can. Then this

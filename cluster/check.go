@@ -253,9 +253,13 @@ func (n *Node) Wait(ctx context.Context, req bucket.Request) (bucket.Decision, e
 		if err := ctx.Err(); err != nil {
 			return bucket.Decision{}, err
 		}
+		req.CapDelay(MaxDelay(ctx))
 		d, err := n.Check(ctx, req)
 		if err != nil {
 			return d, err
+		}
+		if d.TooLate {
+			return d, fmt.Errorf("%w: the wait in the queue is %v too long", ErrTooLate, d.RetryAfter)
 		}
 		if d.Allowed {
 			return d, n.sleep(ctx, d.Delay)
@@ -270,6 +274,20 @@ func (n *Node) Wait(ctx context.Context, req bucket.Request) (bucket.Decision, e
 			return d, err
 		}
 	}
+}
+
+// MaxDelay returns the longest wait in a limit's queue that ctx's deadline allows, for bucket.Request.CapDelay. It returns
+// bucket.Never if ctx has no deadline.
+//
+// It reserves a tenth of the remaining time, at most 50 ms, for the round trip to the holder. Under overload, each turn goes to
+// the first request that just accepts it. Without a margin, all of these requests would miss their deadlines.
+func MaxDelay(ctx context.Context) time.Duration {
+	end, ok := ctx.Deadline()
+	if !ok {
+		return bucket.Never
+	}
+	left := max(time.Until(end), 0)
+	return left - min(left/10, 50*time.Millisecond)
 }
 
 // minRetry is the shortest pause between two checks of Wait.

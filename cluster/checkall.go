@@ -71,6 +71,7 @@ func (c *checker) decideJointly(ctx context.Context, j *jointCheck, turn *denial
 		j.reset()
 	}
 	j.cacheDenials(turn)
+	j.restoreRetryAfters()
 	j.recordDemands()
 	c.countAll(j.reqs, j.decisions)
 	return j.decisions, nil

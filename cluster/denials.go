@@ -59,7 +59,8 @@ const (
 type denial struct {
 	key      string
 	limit    bucket.Limit
-	cost     int64 // requests that cost as much or more are denied
+	cost     int64         // requests that cost as much or more are denied
+	maxDelay time.Duration // requests that accept a longer delay are not denied
 	part     ring.Partition
 	holder   ring.Member
 	from     *member // the holder as a member of the view
@@ -93,10 +94,27 @@ func (d *denials) setOf(h uint64) *denialSet {
 // find returns the cached denial that applies to r, or nil if there is none.
 func (d *denials) find(h uint64, r *bucket.Request) *denial {
 	e := d.findKey(h, r.Key)
-	if e == nil || r.Cost < e.cost || r.Limit != e.limit {
+	if e == nil || r.Limit != e.limit || !e.covers(r) {
 		return nil
 	}
 	return e
+}
+
+// covers reports whether the holder would also have denied r, which has the key and the limit of e.
+func (e *denial) covers(r *bucket.Request) bool {
+	return r.Cost >= e.cost && (r.Limit.Queue == 0 || longestDelay(r) <= e.maxDelay)
+}
+
+// longestDelay returns the longest delay that both r and the queue of its limit allow.
+func longestDelay(r *bucket.Request) time.Duration {
+	if r.Limit.Queue == 0 {
+		return 0
+	}
+	longest := r.Limit.Refill(r.Limit.Queue)
+	if r.HasMaxDelay {
+		return min(longest, max(r.MaxDelay, 0))
+	}
+	return longest
 }
 
 // findKey returns the denial of key, for any request, or nil if there is none.
@@ -191,6 +209,7 @@ func (d *denials) newDenial(sent bucket.Instant, p ring.Partition, r *bucket.Req
 	e := &denial{
 		key: strings.Clone(r.Key), limit: r.Limit, cost: r.Cost, part: p, holder: holder, from: v.member(holder), term: term, table: v.table, made: sent,
 		until: sent + bucket.Instant(wait), sure: d.now() + bucket.Instant(wait), decision: *dec, renewed: make(chan struct{}),
+		maxDelay: longestDelay(r),
 	}
 	e.turns.Store(1)
 	e.limit.Zone = strings.Clone(r.Limit.Zone)
@@ -251,7 +270,7 @@ func (d *denials) repeatDenial(ctx context.Context, h uint64, r *bucket.Request,
 		if !e.awaitRenewal(ctx, end.Sub(now)) {
 			break // no answer came in time, so this caller asks the holder itself
 		}
-		if e.next != nil && r.Cost >= e.next.cost {
+		if e.next != nil && e.next.covers(r) {
 			d.countRepeated(r.Key) // the holder denied it while r waited
 			return e.next.decisionOn(d.now(), r), true, nil
 		}
@@ -272,6 +291,10 @@ func (e *denial) decisionOn(now bucket.Instant, r *bucket.Request) bucket.Decisi
 	passed := max(now.Sub(e.made), 0)
 	if more := r.Limit.Refill(r.Cost - e.cost); dec.RetryAfter != bucket.Never && more != bucket.Never {
 		dec.RetryAfter = max(dec.RetryAfter-passed+more, 1)
+	}
+	if r.Limit.Queue > 0 && dec.RetryAfter < bucket.Never-e.maxDelay {
+		delay := dec.RetryAfter + e.maxDelay // until the turn that r would get
+		dec.RetryAfter, dec.TooLate = delay-longestDelay(r), r.HasMaxDelay && delay > r.MaxDelay
 	}
 	if dec.ResetAfter != bucket.Never {
 		dec.ResetAfter = max(dec.ResetAfter-passed, dec.RetryAfter)
@@ -320,7 +343,7 @@ func (d *denials) onAnswer(h uint64, key string, sent bucket.Instant, turn, next
 func (e *denial) withTurns(turns int64) *denial {
 	f := &denial{
 		key: e.key, limit: e.limit, cost: e.cost, part: e.part, holder: e.holder, from: e.from, term: e.term, table: e.table,
-		made: e.made, until: e.until, decision: e.decision, renewed: make(chan struct{}),
+		made: e.made, until: e.until, maxDelay: e.maxDelay, decision: e.decision, renewed: make(chan struct{}),
 	}
 	f.turns.Store(turns)
 	return f

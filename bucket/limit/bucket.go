@@ -32,6 +32,20 @@ func (b *Bucket) TakeInto(now Instant, p *Plan, cost int64, d *Decision) {
 	}
 }
 
+// TakeRequest is TakeInto for the cost of r, and also enforces r.MaxDelay. p must be the plan of r's limit.
+func (b *Bucket) TakeRequest(now Instant, p *Plan, r *Request, d *Decision) {
+	switch { // repeats TakeInto, which is not inlined
+	case p.plain:
+		b.takePlain(now, p, r.Cost, d)
+	case p.windows != nil:
+		b.takeWindow(now, p, r.Cost, d)
+	case r.HasMaxDelay && p.limit.Queue > 0:
+		b.takeWithin(now, p, r.Cost, max(r.MaxDelay, 0), d)
+	default:
+		b.takeTicks(now, p, r.Cost, d)
+	}
+}
+
 // takePlain is takeTicks for plain plans, which are the usual ones. It takes 11 ns instead of 20.
 func (b *Bucket) takePlain(now Instant, p *Plan, cost int64, d *Decision) {
 	debt, at := b.debt, b.at

@@ -35,6 +35,10 @@ type Decision struct {
 	// Source is where the decision was made.
 	Source Source
 
+	// TooLate reports that the request is denied, and that its turn would come after its MaxDelay. RetryAfter applies to a
+	// request with the same MaxDelay, so retrying does not help a caller with a fixed deadline.
+	TooLate bool
+
 	// Remaining is the whole tokens left after this decision, 0 or more.
 	Remaining int64
 

@@ -1,8 +1,26 @@
 package limit
 
+import "time"
+
 // queued is the kind of limit for rates with a queue, such as 5/s burst 5 queue 50. If the bucket is empty, a request
 // is admitted, but must wait for its turn.
 type queued struct{ steady }
+
+// takeWithin is takeTicks for a request that accepts no turn after maxDelay.
+func (b *Bucket) takeWithin(now Instant, p *Plan, cost int64, maxDelay time.Duration, d *Decision) {
+	debt, at := b.readTicks(now, p)
+	owed := debt + cost*p.p
+	delay := p.after(now, at, owed-p.empty)
+	if cost == 0 || delay <= maxDelay {
+		b.takeTicks(now, p, cost, d)
+		return
+	}
+	d.TooLate, d.RetryAfter = true, Never
+	if delay != Never {
+		d.RetryAfter = max(delay-maxDelay, p.after(now, at, owed-p.line)) // the queue may also be full
+	}
+	d.Remaining, d.ResetAfter = p.Level(debt), p.after(now, at, debt)
+}
 
 // wait sets the delay of a request that b has just admitted. The request costs the given units, and the argument over
 // is the number of units that the bucket lacked. wait ensures that b owes at least as much as if the request had

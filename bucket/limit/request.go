@@ -62,6 +62,22 @@ type Request struct {
 	// Served means that the request was admitted before, and that Cost is its final cost. Store.Overdraw then allows
 	// the bucket more debt. Other methods ignore it.
 	Served bool
+
+	// HasMaxDelay enables MaxDelay. Without it, the request accepts any turn in the limit's queue.
+	HasMaxDelay bool
+
+	// MaxDelay is the longest Decision.Delay that the caller accepts; 0 or less accepts none. A request whose turn would come
+	// later is denied as TooLate, and takes nothing. It has no effect on a limit without a queue. The Delay can still be longer
+	// if the request repeats an ID, or reaches a node of an older release. A node that has to retry the request subtracts the time
+	// that has passed.
+	MaxDelay time.Duration
+}
+
+// CapDelay lowers r's MaxDelay to longest, and enables it. It does nothing if longest is Never, or if r's limit has no queue.
+func (r *Request) CapDelay(longest time.Duration) {
+	if r.Limit.Queue > 0 && longest != Never && (!r.HasMaxDelay || longest < r.MaxDelay) {
+		r.HasMaxDelay, r.MaxDelay = true, max(longest, 0)
+	}
 }
 
 // OnLost is the rule for requests whose holder cannot be reached.

@@ -83,15 +83,15 @@ func New(c Config) (*Limiter, error) {
 	c.MaxWaiting = cmp.Or(c.MaxWaiting, defaultWaiting)
 	switch {
 	case c.Cluster == nil:
-		return nil, fmt.Errorf("%w: no Cluster; want a *cluster.Node or a *client.Client", ErrConfig)
+		return nil, fmt.Errorf("%w: Cluster is required; use a *cluster.Node or a *client.Client", ErrConfig)
 	case c.Limit == bucket.Limit{}:
-		return nil, fmt.Errorf("%w: no Limit; want one such as bucket.MustParseLimit(%q)", ErrConfig, "100/s burst 200")
+		return nil, fmt.Errorf("%w: Limit is required, for example bucket.MustParseLimit(%q)", ErrConfig, "100/s burst 200")
 	case c.Name != "" && c.Prefix != "":
-		return nil, fmt.Errorf("%w: both Name and Prefix are set; want only one of them", ErrConfig)
+		return nil, fmt.Errorf("%w: Name and Prefix are mutually exclusive; set only one", ErrConfig)
 	case c.Keep < 0 || c.Keep > bucket.MaxReserve:
-		return nil, fmt.Errorf("%w: Keep is %v; want up to %v, or 0 for %v", ErrConfig, c.Keep, bucket.MaxReserve, defaultKeep)
+		return nil, fmt.Errorf("%w: Keep is %v; it must be positive and at most %v, or 0 for the default of %v", ErrConfig, c.Keep, bucket.MaxReserve, defaultKeep)
 	case c.MaxWaiting < 0:
-		return nil, fmt.Errorf("%w: MaxWaiting is %d; want 1 or more, or 0 for %d", ErrConfig, c.MaxWaiting, defaultWaiting)
+		return nil, fmt.Errorf("%w: MaxWaiting is %d; it must be positive, or 0 for the default of %d", ErrConfig, c.MaxWaiting, defaultWaiting)
 	}
 	if err := c.Limit.Validate(); err != nil {
 		return nil, fmt.Errorf("%w: Limit: %w", ErrConfig, err)
@@ -152,7 +152,7 @@ func (l *Limiter) AllowN(ctx context.Context, key string, n int64) (bucket.Decis
 // must have 1 to bucket.MaxID bytes.
 func (l *Limiter) AllowOnce(ctx context.Context, key, id string, n int64) (bucket.Decision, error) {
 	if id == "" {
-		return bucket.Decision{}, fmt.Errorf("%w: empty, want 1 to %d bytes", bucket.ErrID, bucket.MaxID)
+		return bucket.Decision{}, fmt.Errorf("%w: the ID is empty; it must be 1 to %d bytes", bucket.ErrID, bucket.MaxID)
 	}
 	r := l.request(key, n)
 	r.ID = id
@@ -164,7 +164,7 @@ func (l *Limiter) AllowOnce(ctx context.Context, key, id string, n int64) (bucke
 // For one order over the whole cluster, use a limit with a queue, which the holder of the key manages.
 //
 // If ctx ends before the tokens can be available, or if they never will be, Wait returns an error at once that wraps
-// cluster.ErrTooLate. It has then taken no tokens. But if the limit has a queue, the caller's turn in the queue is used up. If n
+// cluster.ErrTooLate. It has then taken no tokens, and no turn in the limit's queue (see cluster.MaxDelay). If n
 // is more than the limit can ever hold, the error also wraps bucket.ErrCost. Wait may also return ErrCrowded, the error of ctx, or
 // an error of Cluster.Check. If a caller gives up, the next one in line gets its turn.
 func (l *Limiter) Wait(ctx context.Context, key string, n int64) (bucket.Decision, error) {
@@ -172,11 +172,12 @@ func (l *Limiter) Wait(ctx context.Context, key string, n int64) (bucket.Decisio
 	if isExcess(&r) {
 		d, err := l.check(ctx, r)
 		if err == nil {
-			err = fmt.Errorf("%w: %w: %d of limit %q", cluster.ErrTooLate, bucket.ErrCost, n, r.Limit)
+			err = fmt.Errorf("%w: %w: cost %d exceeds the burst of limit %q", cluster.ErrTooLate, bucket.ErrCost, n, r.Limit)
 		}
 		return d, err
 	}
 	return l.lines.Wait(ctx, r.Key, n, r.Limit, func(ctx context.Context) (bucket.Decision, error) {
+		r.CapDelay(cluster.MaxDelay(ctx))
 		return l.config.Cluster.Check(ctx, r)
 	})
 }

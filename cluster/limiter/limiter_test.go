@@ -323,3 +323,33 @@ func TestConfig(t *testing.T) {
 		}
 	}
 }
+
+// A denial of a late turn has the exact RetryAfter. It is cached only for requests that cannot wait longer.
+func TestLateTurnDenial(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const s = time.Second
+		c := clustertest.Start(t, "a", "b")
+		key := c.KeyAt("b", "k")
+		for i, step := range []struct {
+			maxDelay time.Duration
+			want     bucket.Decision
+		}{
+			{0, bucket.Decision{Allowed: true}},
+			{20 * s, bucket.Decision{TooLate: true, RetryAfter: 40 * s}},
+			{5 * s, bucket.Decision{TooLate: true, RetryAfter: 55 * s, Source: bucket.FromDenial}},
+			{60 * s, bucket.Decision{Allowed: true, Delay: 60 * s}},
+			{bucket.Never, bucket.Decision{Allowed: true, Delay: 120 * s}},
+			{150 * s, bucket.Decision{TooLate: true, RetryAfter: 60 * s}}, // the queue is also full
+			{bucket.Never, bucket.Decision{RetryAfter: 60 * s, Source: bucket.FromDenial}},
+			{0, bucket.Decision{TooLate: true, RetryAfter: 180 * s, Source: bucket.FromDenial}},
+		} {
+			r := bucket.Request{Key: key, Limit: parse(t, "1/m burst 1 queue 2"), Cost: 1}
+			r.CapDelay(step.maxDelay)
+			d, err := c.Node("a").Check(t.Context(), r)
+			d.RetryAfter, d.Delay, d.ResetAfter, d.Node = d.RetryAfter.Round(s), d.Delay.Round(s), 0, ""
+			if err != nil || d != step.want {
+				t.Errorf("step %d: %+v, %v; want %+v", i, d, err, step.want)
+			}
+		}
+	})
+}

@@ -49,7 +49,7 @@ func NewLines(most int) *Lines {
 // Wait calls the function ask until it returns a Decision that is Allowed, and then waits for the Decision's Delay. If others are
 // waiting for key, the caller first waits until they are done, so the callers for one key are served one after the other. Wait
 // uses cost and the limit l to estimate the minimum waiting time of the others in the line. Both arguments may be zero if they are
-// unknown.
+// unknown. If the limit has a queue, ask should cap its request with cluster.MaxDelay, so that it takes no turn that it cannot use.
 //
 // If ctx ends before the tokens can be available, or if they never will be, Wait returns an error that wraps
 // cluster.ErrTooLate, as soon as this is known. The error wraps ErrCrowded if there is no room left; other errors come
@@ -67,6 +67,9 @@ func (ls *Lines) Wait(ctx context.Context, key string, cost int64, l bucket.Limi
 		}
 		if d.Allowed {
 			return d, waitDelay(ctx, d.Delay)
+		}
+		if d.TooLate {
+			return d, lateTurnError(d.RetryAfter)
 		}
 	}
 	w, first, err := ls.enqueue(ctx, key, cost, l)
@@ -91,7 +94,7 @@ func (ls *Lines) enqueue(ctx context.Context, key string, cost int64, l bucket.L
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	if ls.waiting >= ls.most {
-		return nil, false, fmt.Errorf("%w: %d of them", ErrCrowded, ls.waiting)
+		return nil, false, fmt.Errorf("%w: the maximum is %d", ErrCrowded, ls.waiting)
 	}
 	at := ls.byKey[key]
 	if at == nil {
@@ -136,7 +139,10 @@ func (ls *Lines) waitTurn(ctx context.Context, w *waiter, d bucket.Decision, hea
 		}
 		heard = false
 		if d.RetryAfter == bucket.Never {
-			return d, fmt.Errorf("%w: the tokens never will be", cluster.ErrTooLate)
+			return d, fmt.Errorf("%w: the limit will never have enough tokens", cluster.ErrTooLate)
+		}
+		if d.TooLate {
+			return d, lateTurnError(d.RetryAfter)
 		}
 		wait := max(d.RetryAfter, minRetry)
 		if err := ls.setWait(w, wait); err != nil {
@@ -165,7 +171,7 @@ func (ls *Lines) setWait(w *waiter, wait time.Duration) error {
 			continue
 		}
 		if i == 0 {
-			return fmt.Errorf("%w: %v from now", cluster.ErrTooLate, wait) // the next waiter will ask on its own
+			return fmt.Errorf("%w: tokens will be available in %v", cluster.ErrTooLate, wait) // the next waiter will ask on its own
 		}
 		cost -= o.cost // o will not take its tokens
 		o.signal(err)
@@ -193,7 +199,7 @@ func (at *line) checkDeadline(cost int64, w *waiter) error {
 	if left := time.Until(w.end); more != bucket.Never && time.Until(at.ready) <= left-more {
 		return nil
 	}
-	return fmt.Errorf("%w: others in line come first", cluster.ErrTooLate)
+	return fmt.Errorf("%w: too many callers are ahead in the queue", cluster.ErrTooLate)
 }
 
 // dequeue removes w from its line. If w was the first, the next waiter gets its turn.
@@ -228,9 +234,14 @@ const minRetry = time.Millisecond
 // waitDelay waits for the turn that the holder has assigned. If the turn is after ctx's deadline, it returns an error at once.
 func waitDelay(ctx context.Context, delay time.Duration) error {
 	if end, ok := ctx.Deadline(); ok && delay > 0 && time.Until(end) < delay {
-		return fmt.Errorf("%w: the turn comes in %v", cluster.ErrTooLate, delay)
+		return lateTurnError(delay - time.Until(end))
 	}
 	return sleep(ctx, delay)
+}
+
+// lateTurnError returns the error for a turn that comes too late by the given time.
+func lateTurnError(excess time.Duration) error {
+	return fmt.Errorf("%w: the wait in the queue is %v too long", cluster.ErrTooLate, excess)
 }
 
 // sleep waits for d, or until ctx ends.

@@ -70,9 +70,9 @@ func (r *Reservation) settle(ctx context.Context, s bucket.Settlement) (bucket.S
 	case err != nil:
 		return bucket.Settled{}, err
 	case len(said) != 1:
-		return bucket.Settled{}, fmt.Errorf("%d answers to one settlement", len(said))
+		return bucket.Settled{}, fmt.Errorf("the cluster returned %d results for one settlement", len(said))
 	case !said[0].Known:
-		return said[0], fmt.Errorf("%w: of key %q", ErrGone, r.key)
+		return said[0], fmt.Errorf("%w: key %q", ErrGone, r.key)
 	}
 	return said[0], nil
 }

@@ -42,6 +42,9 @@ func (r *route) Enter(delay time.Duration) bool {
 	return false
 }
 
+// MaxWait returns the longest delay that Enter accepts.
+func (r *route) MaxWait() time.Duration { return r.Queue.Wait }
+
 // Leave implements verdict.Queue.
 func (r *route) Leave() { r.waiting.Add(-1) }
 

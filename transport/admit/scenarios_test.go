@@ -64,18 +64,33 @@ func scenarios() []scenario {
 			name: "a wait that is too long costs no quota", route: "limits: [quota, pace, trial], queue: {wait: 1s}",
 			limits: "quota: {limit: quota 10}, pace: {when: method == 'GET', limit: 1/m burst 1 queue 100}, trial: {limit: quota 2, shadow: true}", script: `
 			-> 200 quota=9/10 pace=0/1
-			-> 429 queue-full quota=8/10 pace=0/1
-			-> 429 queue-full quota=8/10 pace=0/1
+			-> 429 queue-full quota=9/10 pace=0/1
+			-> 429 queue-full quota=9/10 pace=0/1
 			PUT -> 200 quota=8/10`,
 		},
 		{
-			name: "a full queue costs no quota", route: "limits: [quota, pace], queue: {requests: 1}",
+			name: "a full queue costs no quota and no turn", route: "limits: [quota, pace], queue: {requests: 1}",
 			limits: "quota: {limit: quota 10}, pace: {limit: 1/s burst 1 queue 100}", script: `
 			-> 200 quota=9/10 pace=0/1
 			& -> 200 quota=8/10 pace=0/1 after 1s
-			-> 429 queue-full quota=7/10 pace=0/1
+			-> 429 queue-full quota=8/10 pace=0/1
 			sleep 1.5s
-			-> 200 quota=7/10 pace=0/1 after 1.5s`,
+			-> 200 quota=7/10 pace=0/1 after 500ms`,
+		},
+		{
+			name: "a wait that is too long takes no turn", route: "limits: [pace], queue: {wait: 500ms}",
+			limits: "pace: {limit: 1/s burst 1 queue 100}", script: `
+			-> 200 pace=0/1
+			-> 429 queue-full pace=0/1
+			-> 429 queue-full pace=0/1
+			sleep 500ms
+			-> 200 pace=0/1 after 500ms`,
+		},
+		{
+			name: "an exceeded limit is reported before a wait that is too long", route: "limits: [pace, quota], queue: {wait: 500ms}",
+			limits: "pace: {limit: 1/s burst 1 queue 100}, quota: {limit: quota 1}", script: `
+			-> 200 pace=0/1 quota=0/1
+			-> 429 denied by quota (quota 1) pace=0/1 quota=0/1`,
 		},
 		{
 			name: "a client that leaves the queue pays no quota", route: "limits: [quota, pace]",

@@ -37,6 +37,7 @@ func (ls *limits) readCheck(at place, m *pb.CheckRequest) (c check, err error) {
 		return c, err
 	}
 	c.req.Limit, c.text = known.limit, known.text
+	c.req.HasMaxDelay, c.req.MaxDelay = m.MaxDelayNs != nil, time.Duration(m.GetMaxDelayNs())
 	c.req.Reserve = time.Duration(m.GetReserveNs())
 	if err := validReserve(at, &c.req, c.text); err != nil {
 		return c, err
@@ -157,6 +158,7 @@ func checkResponse(d *bucket.Decision) *pb.CheckResponse {
 		Source:       sourceNumber(sourceOf(d)),
 		Node:         d.Node,
 		Undecided:    d.Undecided,
+		TooLate:      d.TooLate,
 	}
 }
 

@@ -151,7 +151,7 @@ routes: {web: {limits: [all], queue: {wait: 2s}}}
 			go ask(t, h, "GET", "/v1/auth/web")
 		}
 		time.Sleep(100 * time.Millisecond)
-		if got := brief(t, ask(t, h, "GET", "/v1/auth/web?deny=403")); got != "403  3 queue-full" {
+		if got := brief(t, ask(t, h, "GET", "/v1/auth/web?deny=403")); got != "403 all 1 queue-full" {
 			t.Errorf("the third at once is %q, want 403, for its turn comes after more than 2s", got)
 		}
 		time.Sleep(5 * time.Second) // until both have their turn

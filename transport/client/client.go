@@ -47,6 +47,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/internal/turns"
@@ -332,7 +333,10 @@ func (c *Client) Peek(ctx context.Context, key string, l bucket.Limit) (bucket.D
 // does not help, it returns an error that wraps cluster.ErrTooLate. If 10,000 callers wait already, the error is
 // limiter.ErrCrowded. Other errors are those of Check.
 func (c *Client) Wait(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
-	return c.lines.Wait(ctx, r.Key, r.Cost, r.Limit, func(ctx context.Context) (bucket.Decision, error) { return c.Check(ctx, r) })
+	return c.lines.Wait(ctx, r.Key, r.Cost, r.Limit, func(ctx context.Context) (bucket.Decision, error) {
+		r.CapDelay(cluster.MaxDelay(ctx))
+		return c.Check(ctx, r)
+	})
 }
 
 // Settle settles reservations, 1 to 1,000 of them, as cluster.Node.Settle does. It blocks and fails as Check does.

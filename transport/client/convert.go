@@ -12,7 +12,7 @@ import (
 // checkOf converts r. The node refuses values that are out of range.
 func checkOf(r *bucket.Request) *pb.CheckRequest {
 	l := &r.Limit
-	return &pb.CheckRequest{
+	m := &pb.CheckRequest{
 		Key: r.Key,
 		LimitSpec: &pb.LimitSpec{
 			Tokens: l.Tokens, PerNs: int64(l.Per), Burst: l.Burst, Queue: l.Queue, Window: windowOf(l.Window), Zone: l.Zone,
@@ -24,6 +24,10 @@ func checkOf(r *bucket.Request) *pb.CheckRequest {
 		ColdStart:  coldStartOf(r.ColdStart),
 		ReserveNs:  int64(r.Reserve),
 	}
+	if r.HasMaxDelay {
+		m.MaxDelayNs = proto.Int64(int64(r.MaxDelay))
+	}
+	return m
 }
 
 // unknown is a number that no enumeration has: a node refuses it.
@@ -81,6 +85,7 @@ func decisionOf(m *pb.CheckResponse) bucket.Decision {
 		Delay:      durationOf(m.GetDelayNs()),
 		Node:       m.GetNode(),
 		Undecided:  m.GetUndecided(),
+		TooLate:    m.GetTooLate(),
 	}
 	switch m.GetSource() {
 	case pb.Source_SOURCE_LEASE:

@@ -197,3 +197,22 @@ func TestDegradeWaitsOnlyForLivingNode(t *testing.T) {
 		}
 	})
 }
+
+// A caller of Wait whose deadline is before its turn takes no turn.
+func TestWaitTakesNoLateTurn(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := newFleet(t, "a:1").client()
+		r := bucket.Request{Key: "k", Limit: limit(t, "1/s burst 1 queue 50"), Cost: 1}
+		ctx, cancel := context.WithTimeout(t.Context(), 800*time.Millisecond)
+		defer cancel()
+		began := time.Now()
+		for i := range 5 {
+			if _, err := c.Wait(ctx, r); errors.Is(err, cluster.ErrTooLate) != (i > 0) || time.Since(began) > 100*time.Millisecond {
+				t.Fatalf("Wait %d = %v after %v, want an immediate ErrTooLate for all but the first", i, err, time.Since(began))
+			}
+		}
+		if _, err := c.Wait(t.Context(), r); err != nil || time.Since(began) > 1100*time.Millisecond {
+			t.Errorf("Wait without a deadline = %v after %v, want the second turn", err, time.Since(began))
+		}
+	})
+}

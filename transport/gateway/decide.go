@@ -66,10 +66,11 @@ const (
 func (x *exchange) decide(r *http.Request) refusal {
 	ctx, v, limiter := r.Context(), x.verdict(), x.gateway.config.Limiter
 	late := x.gateway.keeper.overdue.find(v.Limits)
-	allowed, err := v.Check(ctx, limiter)
-	if err == nil && !allowed && x.settleOverdue(ctx, late) {
+	defer v.LeaveQueue()
+	allowed, err := v.CheckWithin(ctx, limiter, bucket.Never)
+	if err == nil && !allowed && (x.settleOverdue(ctx, late) || v.RetryQueue()) {
 		x.reserve() // with the same ID, a holder could repeat its answer
-		allowed, err = v.Check(ctx, limiter)
+		allowed, err = v.CheckWithin(ctx, limiter, bucket.Never)
 	}
 	if err == nil && x.mayWait() {
 		allowed, err = x.awaitReturns(r)

@@ -101,7 +101,7 @@ func (x *exchange) newDenial(r *http.Request) refusal {
 	p, by := v.Refusal()
 	defer v.Record(p, by) // with the final detail
 	f := refusal{Problem: p}
-	if by < 0 {
+	if by < 0 || v.IsQueueFull() {
 		return f
 	}
 	a, l := &v.Applied[by], &v.Limits[by]

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"time"
+
+	"github.com/noriahq/noria/bucket"
 )
 
 // A call that waits for the reservations of others asks again after pauses that double.
@@ -34,14 +36,13 @@ func (x *exchange) mayWait() bool {
 }
 
 // awaitReturns checks the limits of r again and again, while mayWait is true and for a short time. The request takes a place in the
-// route's queue. If there is none, the denial stands. The results are those of verdict.Verdict.Check.
+// route's queue, which the caller frees. If there is none, the denial stands. The results are those of verdict.Verdict.Check.
 func (x *exchange) awaitReturns(r *http.Request) (allowed bool, err error) {
 	ctx, v, began := r.Context(), x.verdict(), time.Now()
 	longest := min(returnWait, x.site.route.Queue.Wait)
-	if !v.Queue.Enter(longest) {
+	if !v.EnterQueue(longest) {
 		return false, nil
 	}
-	defer v.Queue.Leave()
 	for pause := firstReturnPoll; err == nil && x.mayWait() && x.waited < longest; pause = min(2*pause, lastReturnPoll) {
 		sleepContext(ctx, min(pause/2+rand.N(pause/2), longest-x.waited)) //nolint:gosec // it only spreads the checks
 		if x.waited = time.Since(began); ctx.Err() != nil {
@@ -49,7 +50,7 @@ func (x *exchange) awaitReturns(r *http.Request) (allowed bool, err error) {
 		}
 		x.leaveLine(r)
 		x.reserve() // with the same ID, a holder could repeat its answer
-		allowed, err = v.Check(ctx, x.gateway.config.Limiter)
+		allowed, err = v.CheckWithin(ctx, x.gateway.config.Limiter, bucket.Never)
 	}
 	return allowed, err
 }

@@ -46,6 +46,10 @@ type Met struct {
 }
 
 // A Queue bounds the requests that wait for their turn. Its methods are called concurrently.
+//
+// A Queue should also have a method MaxWait() time.Duration, which returns the longest delay that it accepts. A request then
+// calls Enter before its limits are checked, with the longest delay that it may get, and takes no turn if it cannot wait. Without
+// that method, Enter is called after the check, and a request that it rejects has used up its turn.
 type Queue interface {
 	// Enter reports whether a request may wait for delay.
 	Enter(delay time.Duration) bool
@@ -69,8 +73,7 @@ type Config struct {
 	Refuse func(w http.ResponseWriter, r *http.Request, why Refusal)
 
 	// MaxHold is the longest time that a server's request waits for its turn, if a limit has a queue. A request that
-	// would wait longer is refused. Its other limits get their tokens back, unless the Checker is a *client.Client, because the API
-	// has no call for that. Default: 30s; api.NoHold for none.
+	// would wait longer is rejected, and takes neither a turn nor tokens. Default: 30s; api.NoHold for none.
 	MaxHold time.Duration
 
 	// MaxWaiting is the number of a client's requests that may wait at once. Further requests fail with

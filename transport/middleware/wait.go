@@ -43,15 +43,16 @@ func (w *waiter) wait(ctx context.Context, met []Met) error {
 	_, err := w.lines.Wait(ctx, key, met[0].Request.Cost, limit, func(ctx context.Context) (bucket.Decision, error) {
 		v := w.newVerdict(met)
 		defer w.release(v)
-		allowed, err := v.Check(ctx, w.Checker)
+		v.Queue = nil // it bounds only the requests of servers
+		allowed, err := v.CheckWithin(ctx, w.Checker, bucket.Never)
 		if err != nil {
 			return bucket.Decision{}, err
 		}
 		w.log(ctx, v.Ignored)
 		d := bucket.Decision{Allowed: allowed, Delay: v.Delay}
 		if !allowed {
-			refusal, _ := v.Refusal()
-			d.RetryAfter = refusal.After
+			refusal, by := v.Refusal()
+			d.RetryAfter, d.TooLate = refusal.After, v.Applied[by].Decision.TooLate
 		}
 		return d, nil
 	})

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
 )
 
@@ -20,7 +21,16 @@ import (
 type Limiter struct {
 	limiter *limiter.Limiter
 	named   bool
-	queues  bool // allowed requests may have to wait for their turn
+	queued  *limiter.Limiter // for Allow: takes no turn after the caller's deadline; nil if the limit has no queue
+}
+
+// A deadlineCluster rejects requests whose turn would come after the caller's deadline.
+type deadlineCluster struct{ limiter.Cluster }
+
+// Check implements limiter.Cluster.
+func (c deadlineCluster) Check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
+	r.CapDelay(cluster.MaxDelay(ctx))
+	return c.Cluster.Check(ctx, r)
 }
 
 // NamedLimiter returns a Limiter with a name such as "login" and a limit such as "100/s burst 200"; see
@@ -65,22 +75,30 @@ func (f *Fleet) NewLimiter(c limiter.Config) (*Limiter, error) {
 	if c.Limit.Window == bucket.Concurrency {
 		return nil, fmt.Errorf("%w: %q has slots, which have to be given back: use Fleet.NamedSlots(name, %q).Run, or NewSlots", limiter.ErrConfig, c.Limit, c.Limit)
 	}
-	return &Limiter{limiter: l, named: c.Name != "", queues: c.Limit.Queue > 0}, nil
+	var queued *limiter.Limiter
+	if c.Limit.Queue > 0 {
+		c.Cluster = deadlineCluster{f}
+		if queued, err = limiter.New(c); err != nil {
+			return nil, err
+		}
+	}
+	return &Limiter{limiter: l, named: c.Name != "", queued: queued}, nil
 }
 
 // Allow takes one token of key, and reports whether there was one. If the holder of the key is silent, the limit's
 // OnLost rule may admit the request. Otherwise Allow waits for the holder or its successor, until ctx's deadline or by default
 // for some seconds. After that, or if ctx has ended, the answer is false: Take shows whether it is Undecided.
-// If the limit has a queue, Allow returns when it is the caller's turn.
+// If the limit has a queue, Allow returns when it is the caller's turn. If that would be after ctx's deadline, Allow returns false
+// immediately, and takes no turn.
 //
 // If a key is used often and its limit is bucket.Limit.Lendable, nodes borrow tokens. Allow may then return false
 // although tokens are left, but never while more are left than the limit refills in a second.
 func (l *Limiter) Allow(ctx context.Context, key string) bool {
-	d := l.Take(ctx, key, 1)
-	if l.queues && d.Delay > 0 {
-		return sleep(ctx, d.Delay) == nil
+	if l.queued == nil {
+		return l.Take(ctx, key, 1).Allowed
 	}
-	return d.Allowed
+	d, err := l.queued.Allow(ctx, keyOf(key, l.named))
+	return err == nil && d.Allowed && (d.Delay == 0 || sleep(ctx, d.Delay) == nil)
 }
 
 // Take takes n tokens of key or none of them. It returns the whole decision, with the remaining tokens and the time

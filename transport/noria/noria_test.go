@@ -243,7 +243,7 @@ func TestAfterClose(t *testing.T) {
 
 // NewLimiter returns an error if there is no limit.
 func TestNoLimit(t *testing.T) {
-	if _, err := start(t, noria.Config{}).NewLimiter(limiter.Config{}); !errors.Is(err, limiter.ErrConfig) || !strings.Contains(err.Error(), "no Limit; want") {
+	if _, err := start(t, noria.Config{}).NewLimiter(limiter.Config{}); !errors.Is(err, limiter.ErrConfig) || !strings.Contains(err.Error(), "Limit is required") {
 		t.Errorf("NewLimiter without a limit: %v", err)
 	}
 }

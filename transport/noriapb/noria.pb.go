@@ -331,7 +331,10 @@ type CheckRequest struct {
 	// cost within that time. Otherwise the cost stays spent. Under a limit such as "concurrency 20" it is given back
 	// instead, and requests to such a limit have to reserve. A request with the ID of an open reservation takes nothing
 	// and renews it for this long. 0 to 3.6e12. A reservation needs an ID, and a limit without a queue.
-	ReserveNs     int64 `protobuf:"varint,10,opt,name=reserve_ns,json=reserveNs,proto3" json:"reserve_ns,omitempty"`
+	ReserveNs int64 `protobuf:"varint,10,opt,name=reserve_ns,json=reserveNs,proto3" json:"reserve_ns,omitempty"`
+	// The longest acceptable wait in the limit's queue: any if absent, none if 0 or less. A request whose turn would come
+	// later is denied with too_late, and takes nothing. Nodes of older releases ignore it.
+	MaxDelayNs    *int64 `protobuf:"varint,11,opt,name=max_delay_ns,json=maxDelayNs,proto3,oneof" json:"max_delay_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -432,6 +435,13 @@ func (x *CheckRequest) GetName() string {
 func (x *CheckRequest) GetReserveNs() int64 {
 	if x != nil {
 		return x.ReserveNs
+	}
+	return 0
+}
+
+func (x *CheckRequest) GetMaxDelayNs() int64 {
+	if x != nil && x.MaxDelayNs != nil {
+		return *x.MaxDelayNs
 	}
 	return 0
 }
@@ -787,7 +797,9 @@ type CheckResponse struct {
 	Node string `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
 	// Whether the request is refused only because its time ran out while the holder might still have answered. The caller
 	// may be within its limit. The source is then SOURCE_DEGRADED, and retry_after_ns is a few seconds at most.
-	Undecided     bool `protobuf:"varint,8,opt,name=undecided,proto3" json:"undecided,omitempty"`
+	Undecided bool `protobuf:"varint,8,opt,name=undecided,proto3" json:"undecided,omitempty"`
+	// Whether the request is denied, and its turn would come after its max_delay_ns.
+	TooLate       bool `protobuf:"varint,9,opt,name=too_late,json=tooLate,proto3" json:"too_late,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -874,6 +886,13 @@ func (x *CheckResponse) GetNode() string {
 func (x *CheckResponse) GetUndecided() bool {
 	if x != nil {
 		return x.Undecided
+	}
+	return false
+}
+
+func (x *CheckResponse) GetTooLate() bool {
+	if x != nil {
+		return x.TooLate
 	}
 	return false
 }
@@ -2098,7 +2117,7 @@ var File_noriapb_noria_proto protoreflect.FileDescriptor
 
 const file_noriapb_noria_proto_rawDesc = "" +
 	"\n" +
-	"\x13noriapb/noria.proto\x12\bnoria.v1\"\xe4\x02\n" +
+	"\x13noriapb/noria.proto\x12\bnoria.v1\"\x9c\x03\n" +
 	"\fCheckRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\tR\x05limit\x122\n" +
@@ -2115,8 +2134,11 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\x04name\x18\t \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"reserve_ns\x18\n" +
-	" \x01(\x03R\treserveNsB\a\n" +
-	"\x05_cost\"G\n" +
+	" \x01(\x03R\treserveNs\x12%\n" +
+	"\fmax_delay_ns\x18\v \x01(\x03H\x01R\n" +
+	"maxDelayNs\x88\x01\x01B\a\n" +
+	"\x05_costB\x0f\n" +
+	"\r_max_delay_ns\"G\n" +
 	"\rSettleRequest\x126\n" +
 	"\vsettlements\x18\x01 \x03(\v2\x14.noria.v1.SettlementR\vsettlements\"]\n" +
 	"\n" +
@@ -2137,7 +2159,7 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\x05burst\x18\x03 \x01(\x03R\x05burst\x12\x14\n" +
 	"\x05queue\x18\x04 \x01(\x03R\x05queue\x12(\n" +
 	"\x06window\x18\x05 \x01(\x0e2\x10.noria.v1.WindowR\x06window\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\x8a\x02\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xa5\x02\n" +
 	"\rCheckResponse\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x1c\n" +
 	"\tremaining\x18\x02 \x01(\x03R\tremaining\x12$\n" +
@@ -2146,7 +2168,8 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\bdelay_ns\x18\x05 \x01(\x03R\adelayNs\x12(\n" +
 	"\x06source\x18\x06 \x01(\x0e2\x10.noria.v1.SourceR\x06source\x12\x12\n" +
 	"\x04node\x18\a \x01(\tR\x04node\x12\x1c\n" +
-	"\tundecided\x18\b \x01(\bR\tundecided\"A\n" +
+	"\tundecided\x18\b \x01(\bR\tundecided\x12\x19\n" +
+	"\btoo_late\x18\t \x01(\bR\atooLate\"A\n" +
 	"\x0fCheckAllRequest\x12.\n" +
 	"\x06checks\x18\x01 \x03(\v2\x16.noria.v1.CheckRequestR\x06checks\"\xd9\x01\n" +
 	"\x10CheckAllResponse\x12\x18\n" +

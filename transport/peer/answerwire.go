@@ -80,6 +80,7 @@ func appendDecision(b []byte, d *bucket.Decision, self ring.Member) []byte {
 		b = appendText(b, 8, d.Node)
 	}
 	b = appendUint(b, 9, uint64(d.Reserved))
+	b = appendBool(b, 10, d.TooLate)
 	return end(b, at)
 }
 
@@ -219,6 +220,8 @@ func decodeDecision(b []byte, d *bucket.Decision, peer ring.Member) error {
 			d.Node = string(member(c.bytes(), peer))
 		case 9<<3 | asVarint:
 			d.Reserved = int64(c.varint())
+		case 10<<3 | asVarint:
+			d.TooLate = protowire.DecodeBool(c.varint())
 		default:
 			c.skip(tag)
 		}

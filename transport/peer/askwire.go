@@ -74,6 +74,8 @@ func appendCheck(b []byte, c *protocol.Check) []byte {
 	b = appendUint(b, 9, uint64(c.Request.ColdStart))
 	b = appendUint(b, 10, uint64(c.Request.Reserve))
 	b = appendBool(b, 11, c.Request.Served)
+	b = appendBool(b, 12, c.Request.HasMaxDelay)
+	b = appendUint(b, 13, uint64(c.Request.MaxDelay))
 	return end(b, at)
 }
 
@@ -213,6 +215,10 @@ func decodeCheck(b []byte, k *protocol.Check) error {
 			r.Reserve = time.Duration(c.varint())
 		case 11<<3 | asVarint:
 			r.Served = c.varint() != 0
+		case 12<<3 | asVarint:
+			r.HasMaxDelay = c.varint() != 0
+		case 13<<3 | asVarint:
+			r.MaxDelay = time.Duration(c.varint())
 		default:
 			c.skip(tag)
 		}

@@ -69,6 +69,8 @@ var anyCheck = rapid.Custom(func(t *rapid.T) cluster.Check {
 			Durability: bucket.Durability(rapid.IntRange(0, 2).Draw(t, "durability")),
 			ColdStart:  bucket.ColdStart(rapid.IntRange(0, 1).Draw(t, "cold_start")),
 			Served:     rapid.Bool().Draw(t, "served"),
+
+			HasMaxDelay: rapid.Bool().Draw(t, "has_max_delay"), MaxDelay: time.Duration(rapid.Int64().Draw(t, "max_delay")),
 		},
 	}
 })
@@ -79,6 +81,7 @@ var anyDecision = rapid.Custom(func(t *rapid.T) bucket.Decision {
 		Source: bucket.Source(rapid.IntRange(0, 3).Draw(t, "source")), Remaining: anyAmount.Draw(t, "remaining"),
 		RetryAfter: time.Duration(anyAmount.Draw(t, "retry_after")), ResetAfter: time.Duration(anyAmount.Draw(t, "reset_after")),
 		Reserved: anyAmount.Draw(t, "reserved"),
+		TooLate:  rapid.Bool().Draw(t, "too_late"),
 		Delay:    time.Duration(anyAmount.Draw(t, "delay")), Node: string(rapid.SampledFrom([]ring.Member{"b", "c"}).Draw(t, "node")),
 	}
 	if d.Source == bucket.FromDegraded && !d.Degraded && !d.Allowed { // on the wire, these fields stand for unknown spending
@@ -135,7 +138,7 @@ func askToProto(a *cluster.Ask) *peerpb.Ask {
 				Window: peerpb.Window(r.Limit.Window), Zone: r.Limit.Zone,
 			},
 			OnLost: peerpb.OnLost(r.OnLost), Durability: peerpb.Durability(r.Durability), ColdStart: peerpb.ColdStart(r.ColdStart),
-			ReserveNs: int64(r.Reserve), Served: r.Served,
+			ReserveNs: int64(r.Reserve), Served: r.Served, HasMaxDelay: r.HasMaxDelay, MaxDelayNs: int64(r.MaxDelay),
 		})
 	}
 	return p
@@ -157,7 +160,7 @@ func askFromProto(p *peerpb.Ask) cluster.Ask {
 					Window: bucket.Window(l.GetWindow()), Zone: l.GetZone(),
 				},
 				OnLost: bucket.OnLost(c.OnLost), Durability: bucket.Durability(c.Durability), ColdStart: bucket.ColdStart(c.ColdStart),
-				Reserve: time.Duration(c.ReserveNs), Served: c.Served,
+				Reserve: time.Duration(c.ReserveNs), Served: c.Served, HasMaxDelay: c.HasMaxDelay, MaxDelay: time.Duration(c.MaxDelayNs),
 			},
 		})
 	}
@@ -186,7 +189,7 @@ func answerToProto(a *cluster.Ask) *peerpb.Answer {
 		p.Decisions = append(p.Decisions, &peerpb.Decision{
 			Allowed: d.Allowed, Degraded: d.Degraded && !d.Undecided, Source: peerpb.Source(d.Source), Remaining: d.Remaining,
 			RetryAfterNs: int64(d.RetryAfter), ResetAfterNs: int64(d.ResetAfter), DelayNs: int64(d.Delay),
-			Node: strings.TrimPrefix(d.Node, "b"), Reserved: d.Reserved,
+			Node: strings.TrimPrefix(d.Node, "b"), Reserved: d.Reserved, TooLate: d.TooLate,
 		})
 	}
 	return p

@@ -845,7 +845,11 @@ type Check struct {
 	ReserveNs int64 `protobuf:"varint,10,opt,name=reserve_ns,json=reserveNs,proto3" json:"reserve_ns,omitempty"`
 	// served is set, with a Charge of a cost that has already happened, if no request was denied for that cost. The bucket may then owe
 	// more. Nodes that do not know served let it owe less.
-	Served        bool `protobuf:"varint,11,opt,name=served,proto3" json:"served,omitempty"`
+	Served bool `protobuf:"varint,11,opt,name=served,proto3" json:"served,omitempty"`
+	// has_max_delay enables max_delay_ns, the longest acceptable wait in the limit's queue. Nodes that do not know these fields
+	// assign any turn.
+	HasMaxDelay   bool  `protobuf:"varint,12,opt,name=has_max_delay,json=hasMaxDelay,proto3" json:"has_max_delay,omitempty"`
+	MaxDelayNs    int64 `protobuf:"varint,13,opt,name=max_delay_ns,json=maxDelayNs,proto3" json:"max_delay_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -955,6 +959,20 @@ func (x *Check) GetServed() bool {
 		return x.Served
 	}
 	return false
+}
+
+func (x *Check) GetHasMaxDelay() bool {
+	if x != nil {
+		return x.HasMaxDelay
+	}
+	return false
+}
+
+func (x *Check) GetMaxDelayNs() int64 {
+	if x != nil {
+		return x.MaxDelayNs
+	}
+	return 0
 }
 
 // Limit describes a bucket.
@@ -1288,7 +1306,9 @@ type Decision struct {
 	// node is the member that decided; empty for the answering peer.
 	Node string `protobuf:"bytes,8,opt,name=node,proto3" json:"node,omitempty"`
 	// reserved is, if a reservation is denied, the number of tokens that other reservations may give back; 0 or more.
-	Reserved      int64 `protobuf:"varint,9,opt,name=reserved,proto3" json:"reserved,omitempty"`
+	Reserved int64 `protobuf:"varint,9,opt,name=reserved,proto3" json:"reserved,omitempty"`
+	// too_late is set if the check is denied, and its turn would come after its max_delay_ns.
+	TooLate       bool `protobuf:"varint,10,opt,name=too_late,json=tooLate,proto3" json:"too_late,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1384,6 +1404,13 @@ func (x *Decision) GetReserved() int64 {
 		return x.Reserved
 	}
 	return 0
+}
+
+func (x *Decision) GetTooLate() bool {
+	if x != nil {
+		return x.TooLate
+	}
+	return false
 }
 
 // GreetRequest asks for a Hello.
@@ -1616,7 +1643,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x04back\x18\n" +
 	" \x01(\x03R\x04back\x12\x19\n" +
 	"\blease_ns\x18\v \x01(\x03R\aleaseNs\x12\x16\n" +
-	"\x06ticket\x18\f \x01(\x04R\x06ticket\"\xf6\x02\n" +
+	"\x06ticket\x18\f \x01(\x04R\x06ticket\"\xbc\x03\n" +
 	"\x05Check\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x10\n" +
@@ -1633,7 +1660,10 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\n" +
 	"reserve_ns\x18\n" +
 	" \x01(\x03R\treserveNs\x12\x16\n" +
-	"\x06served\x18\v \x01(\bR\x06served\"\xa5\x01\n" +
+	"\x06served\x18\v \x01(\bR\x06served\x12\"\n" +
+	"\rhas_max_delay\x18\f \x01(\bR\vhasMaxDelay\x12 \n" +
+	"\fmax_delay_ns\x18\r \x01(\x03R\n" +
+	"maxDelayNs\"\xa5\x01\n" +
 	"\x05Limit\x12\x16\n" +
 	"\x06tokens\x18\x01 \x01(\x03R\x06tokens\x12\x15\n" +
 	"\x06per_ns\x18\x02 \x01(\x03R\x05perNs\x12\x14\n" +
@@ -1660,7 +1690,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\aSettled\x12\x14\n" +
 	"\x05known\x18\x01 \x01(\bR\x05known\x12\x1a\n" +
 	"\breserved\x18\x02 \x01(\x03R\breserved\x12\x18\n" +
-	"\acharged\x18\x03 \x01(\x03R\acharged\"\xa4\x02\n" +
+	"\acharged\x18\x03 \x01(\x03R\acharged\"\xbf\x02\n" +
 	"\bDecision\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x1a\n" +
 	"\bdegraded\x18\x02 \x01(\bR\bdegraded\x12-\n" +
@@ -1670,7 +1700,9 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x0ereset_after_ns\x18\x06 \x01(\x03R\fresetAfterNs\x12\x19\n" +
 	"\bdelay_ns\x18\a \x01(\x03R\adelayNs\x12\x12\n" +
 	"\x04node\x18\b \x01(\tR\x04node\x12\x1a\n" +
-	"\breserved\x18\t \x01(\x03R\breserved\"\x0e\n" +
+	"\breserved\x18\t \x01(\x03R\breserved\x12\x19\n" +
+	"\btoo_late\x18\n" +
+	" \x01(\bR\atooLate\"\x0e\n" +
 	"\fGreetRequest\";\n" +
 	"\rGreetResponse\x12*\n" +
 	"\x05hello\x18\x01 \x01(\v2\x14.noria.peer.v1.HelloR\x05hello\"t\n" +

@@ -33,10 +33,10 @@ func (q *RecordedQueue) Leave() {
 	}
 }
 
-// SetQueue sets v.Queue, and also v.Recorder if q is a RecordedQueue.
+// SetQueue sets v.Queue. If q is a RecordedQueue, it unwraps q and also sets v.Recorder.
 func (v *Verdict) SetQueue(q Queue) {
 	if recorded, is := q.(*RecordedQueue); is {
-		v.Recorder = recorded.Recorder
+		v.Recorder, q = recorded.Recorder, recorded.Queue
 	}
 	v.Queue = q
 }

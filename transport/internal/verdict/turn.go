@@ -3,9 +3,11 @@ package verdict
 import (
 	"context"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
@@ -17,6 +19,11 @@ type Queue interface {
 	Leave()
 }
 
+// A boundedQueue knows the longest delay that it accepts, so a request can enter it before the check.
+type boundedQueue interface {
+	MaxWait() time.Duration
+}
+
 // A Returner returns tokens to buckets. *cluster.Node is one.
 type Returner interface {
 	GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error)
@@ -25,13 +32,88 @@ type Returner interface {
 // giveBackWait is the timeout for returning the tokens of one request.
 const giveBackWait = 500 * time.Millisecond
 
-// AwaitTurn blocks until the turn of a request that Check has allowed, and returns nil. It returns a refusal if the wait would be
+// CheckWithin is Check for a request that will wait for its turn. The request takes nothing if the wait would be longer than
+// maxHold, v.Queue or ctx's deadline allow. The caller must call LeaveQueue when the request is decided.
+//
+// The request enters v.Queue before the check, because a turn cannot be returned. If v.Queue is full, the request is allowed only
+// if it need not wait.
+func (v *Verdict) CheckWithin(ctx context.Context, c Checker, maxHold time.Duration) (allowed bool, err error) {
+	v.wantedDelay = 0
+	if v.Unknown != nil || !v.hasQueuedLimit() {
+		return v.Check(ctx, c)
+	}
+	maxDelay := max(min(maxHold, cluster.MaxDelay(ctx)), 0)
+	if q, ok := v.Queue.(boundedQueue); ok {
+		if maxDelay = min(maxDelay, q.MaxWait()); maxDelay > 0 && !v.EnterQueue(maxDelay) {
+			v.wantedDelay, maxDelay = maxDelay, 0
+		}
+	}
+	return v.check(ctx, c, maxDelay)
+}
+
+// hasQueuedLimit reports whether an enforced limit has a queue.
+func (v *Verdict) hasQueuedLimit() bool {
+	for i := range v.Limits {
+		if l := &v.Limits[i]; l.Request.Limit.Queue > 0 && !l.Shadow {
+			return true
+		}
+	}
+	return false
+}
+
+// EnterQueue takes a place in v.Queue, unless the request has one, and reports whether the request may wait for delay.
+func (v *Verdict) EnterQueue(delay time.Duration) bool {
+	if v.Queue == nil {
+		return true
+	}
+	v.hasPlace = v.hasPlace || v.Queue.Enter(delay)
+	return v.hasPlace
+}
+
+// LeaveQueue frees the request's place in v.Queue, if it has one.
+func (v *Verdict) LeaveQueue() {
+	if v.hasPlace {
+		v.hasPlace = false
+		v.Queue.Leave()
+	}
+}
+
+// RetryQueue reports whether a request that was denied for lack of a place in v.Queue has got one, and should be checked again.
+// The places may have been held by concurrent checks that did not have to wait.
+func (v *Verdict) RetryQueue() bool {
+	return v.wantedDelay > 0 && v.IsQueueFull() && v.EnterQueue(v.wantedDelay)
+}
+
+// IsQueueFull reports whether the request was denied only because it cannot wait for its turn.
+func (v *Verdict) IsQueueFull() bool {
+	return v.maxDelay != bucket.Never && slices.ContainsFunc(v.Applied, v.isOnlyLate)
+}
+
+// isOnlyLate reports whether the limit of a has room in its queue, but at a turn that the request cannot wait for.
+func (v *Verdict) isOnlyLate(a api.Applied) bool {
+	return a.Decision.TooLate && a.Decision.RetryAfter <= a.Limit.Refill(a.Limit.Queue)-v.maxDelay
+}
+
+// preferExceededLimits drops the denials of late turns if another limit is exceeded, so that the rejection names that limit.
+func (v *Verdict) preferExceededLimits() {
+	if !v.IsQueueFull() || !slices.ContainsFunc(v.Applied, func(a api.Applied) bool { return !a.Decision.Allowed && !v.isOnlyLate(a) }) {
+		return
+	}
+	for i := range v.Applied {
+		if d := &v.Applied[i].Decision; v.isOnlyLate(v.Applied[i]) {
+			d.Allowed, d.TooLate, d.RetryAfter = true, false, 0
+		}
+	}
+}
+
+// AwaitTurn blocks until the turn of a request that CheckWithin has allowed, and returns nil. It returns a refusal if the wait would be
 // longer than maxHold, v.Queue or ctx's deadline allow, or if ctx ends. The request's tokens are returned then.
 func (v *Verdict) AwaitTurn(ctx context.Context, c Checker, maxHold time.Duration) *problem.Problem {
 	var refusal *problem.Problem
 	if v.Delay > 0 {
 		refusal = v.wait(ctx, maxHold)
 	}
+	v.LeaveQueue()
 	by := -1
 	if refusal != nil {
 		if v.GiveBack(ctx, c); refusal.Status != problem.ClientGone {
@@ -42,16 +124,13 @@ func (v *Verdict) AwaitTurn(ctx context.Context, c Checker, maxHold time.Duratio
 	return refusal
 }
 
-// wait is AwaitTurn without the return of tokens.
+// wait is AwaitTurn without the return of tokens. It checks the delay again, because holders of older releases assign any turn.
 func (v *Verdict) wait(ctx context.Context, maxHold time.Duration) *problem.Problem {
 	if end, ok := ctx.Deadline(); v.Delay > maxHold || ok && time.Until(end) < v.Delay {
 		return queueFull(v.Delay)
 	}
-	if v.Queue != nil {
-		if !v.Queue.Enter(v.Delay) {
-			return queueFull(v.Delay)
-		}
-		defer v.Queue.Leave()
+	if q, ok := v.Queue.(boundedQueue); ok && v.Delay > q.MaxWait() || !v.EnterQueue(v.Delay) {
+		return queueFull(v.Delay)
 	}
 	began := time.Now()
 	defer func() { v.Queued = time.Since(began) }()
@@ -65,8 +144,8 @@ func (v *Verdict) wait(ctx context.Context, maxHold time.Duration) *problem.Prob
 
 // queueFull returns the refusal of a request that would have to wait for too long, or that finds the queue full.
 func queueFull(delay time.Duration) *problem.Problem {
-	p := problem.New("queue-full", http.StatusTooManyRequests, "Too many requests wait",
-		"too many requests wait for their turn; try again when Retry-After has passed")
+	p := problem.New("queue-full", http.StatusTooManyRequests, "Too many queued requests",
+		"The request queue is full, or the wait would be too long. Retry after the time in the Retry-After header.")
 	p.After, p.RetryAfterMS = delay, new(api.Milliseconds(delay))
 	return p
 }

@@ -88,6 +88,10 @@ type Verdict struct {
 	Ignored  error         // the last error of a check that could not change the answer, such as that of a shadow limit
 	Delay    time.Duration // time until the request's turn
 	Queued   time.Duration // time for which it has waited
+
+	maxDelay    time.Duration // the longest delay that the last check accepted
+	hasPlace    bool          // the request has entered Queue
+	wantedDelay time.Duration // what the last check would have accepted, if it found no place in Queue; otherwise 0
 }
 
 // Reset empties v but keeps its memory.
@@ -97,9 +101,14 @@ func (v *Verdict) Reset() {
 	*v = Verdict{Limits: v.Limits[:0], Applied: v.Applied[:0]}
 }
 
-// Decide is Check and then AwaitTurn. It returns the refusal, or nil if the request is admitted. The error is that of c.
+// Decide is CheckWithin and then AwaitTurn. It returns the refusal, or nil if the request is admitted. The error is that of c.
 func (v *Verdict) Decide(ctx context.Context, c Checker, maxHold time.Duration) (*problem.Problem, error) {
-	switch allowed, err := v.Check(ctx, c); {
+	defer v.LeaveQueue()
+	allowed, err := v.CheckWithin(ctx, c, maxHold)
+	if err == nil && !allowed && v.RetryQueue() {
+		allowed, err = v.CheckWithin(ctx, c, maxHold)
+	}
+	switch {
 	case err != nil:
 		return nil, err
 	case !allowed:
@@ -114,9 +123,15 @@ func (v *Verdict) Decide(ctx context.Context, c Checker, maxHold time.Duration) 
 // It reports whether the request may go on to AwaitTurn. If not, and if there is no error, Refusal has the reason. It may be called again
 // after a denial.
 func (v *Verdict) Check(ctx context.Context, c Checker) (allowed bool, err error) {
+	return v.check(ctx, c, bucket.Never)
+}
+
+// check is Check for a request that accepts no turn after maxDelay.
+func (v *Verdict) check(ctx context.Context, c Checker, maxDelay time.Duration) (allowed bool, err error) {
+	v.maxDelay = maxDelay
 	enforced := v.sortShadows()
 	v.Applied = slices.Grow(v.Applied[:0], len(enforced))
-	ds, err := ask(ctx, c, enforced)
+	ds, err := ask(ctx, c, enforced, maxDelay)
 	if err != nil {
 		if v.Unknown != nil {
 			v.Ignored = err // the answer is a refusal anyway, also where errors let requests pass
@@ -129,6 +144,7 @@ func (v *Verdict) Check(ctx context.Context, c Checker) (allowed bool, err error
 		v.Applied = append(v.Applied, api.Applied{Name: l.Name, Limit: l.Request.Limit, Decision: ds[i], Unit: string(l.Unit)})
 	}
 	if !ds.Allowed() {
+		v.preferExceededLimits()
 		return false, nil
 	}
 	for i := range enforced {
@@ -163,7 +179,7 @@ func (v *Verdict) checkShadows(ctx context.Context, c Checker, shadows []Limit) 
 	defer cancel()
 	for i := range shadows {
 		l := &shadows[i]
-		switch ds, err := ask(ctx, c, shadows[i:i+1]); {
+		switch ds, err := ask(ctx, c, shadows[i:i+1], bucket.Never); {
 		case err != nil:
 			v.Ignored = err
 		case ds[0].Undecided:
@@ -176,9 +192,9 @@ func (v *Verdict) checkShadows(ctx context.Context, c Checker, shadows []Limit) 
 }
 
 // ask charges all of the given limits, or none. If the cost exceeds the burst of one, that limit denies for good.
-func ask(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, error) {
+func ask(ctx context.Context, c Checker, limits []Limit, maxDelay time.Duration) (bucket.Decisions, error) {
 	if !slices.ContainsFunc(limits, Limit.ExceedsBurst) {
-		return call(ctx, c, limits)
+		return call(ctx, c, limits, maxDelay)
 	}
 	ds, err := Peek(ctx, c, limits)
 	if err != nil {
@@ -199,21 +215,24 @@ func Peek(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, err
 		r := &peeks[i].Request
 		r.Cost, r.Reserve, r.ID = 0, 0, ""
 	}
-	return call(ctx, c, peeks)
+	return call(ctx, c, peeks, bucket.Never)
 }
 
 // call sends the requests of the given limits to c.
-func call(ctx context.Context, c Checker, limits []Limit) (bucket.Decisions, error) {
+func call(ctx context.Context, c Checker, limits []Limit, maxDelay time.Duration) (bucket.Decisions, error) {
 	if len(limits) == 0 {
 		return nil, nil
 	}
 	if one, is := c.(singleChecker); is && len(limits) == 1 {
-		d, err := one.Check(ctx, limits[0].Request)
+		r := limits[0].Request
+		r.CapDelay(maxDelay)
+		d, err := one.Check(ctx, r)
 		return bucket.Decisions{d}, err
 	}
 	requests := make([]bucket.Request, len(limits))
 	for i := range limits {
 		requests[i] = limits[i].Request
+		requests[i].CapDelay(maxDelay)
 	}
 	ds, err := c.CheckAll(ctx, requests)
 	if err == nil && len(ds) != len(limits) {
@@ -229,6 +248,9 @@ func (v *Verdict) Refusal() (refusal *problem.Problem, by int) {
 		return v.Unknown, -1
 	}
 	d := api.Deny(v.Applied, func(i int) (bucket.OnLost, int64) { return v.Limits[i].Request.OnLost, v.Limits[i].Request.Cost })
+	if v.IsQueueFull() {
+		return queueFull(d.After), d.Main
+	}
 	refusal = problem.New("denied", http.StatusTooManyRequests, "Too many requests", d.Detail)
 	if d.Lost {
 		if v.Unknown != nil {
