@@ -25,9 +25,6 @@ type crowdedLab struct {
 // newCrowdedLab starts nodes, and spends the quotas of keys in partitions that the seed chooses.
 func newCrowdedLab(t *testing.T, seed uint64, ids ...ring.Member) *crowdedLab {
 	t.Helper()
-	if plantedMost == 0 {
-		t.Skip("a lab has one goroutine, and the race detector makes so many keys slow")
-	}
 	l := &crowdedLab{lab: newLab(t)}
 	build, err := ring.NewBuilder(ring.Params{Partitions: crowdedPartitions})
 	if err != nil {

@@ -10,9 +10,6 @@ import (
 
 // Package cost predicts the messages of a holder under a steady load, at several sizes.
 func TestCostSteady(t *testing.T) {
-	if plantedMost == 0 || testing.Short() {
-		t.Skip("it simulates large fleets for half a minute, and the race detector finds nothing there")
-	}
 	for _, f := range []cost.Fleet{
 		{Holders: 3, Keys: 2000, Active: 2000, Checks: 3000},
 		{Holders: 5, Keys: 500, Active: 500, Checks: 10_000},
@@ -50,9 +47,6 @@ func TestCostSteady(t *testing.T) {
 
 // Package cost predicts the messages of a join and of a leave.
 func TestCostChange(t *testing.T) {
-	if plantedMost == 0 || testing.Short() {
-		t.Skip("it simulates large fleets for half a minute, and the race detector finds nothing there")
-	}
 	for _, holders := range []int{3, 5, 9, 30} {
 		t.Run(fmt.Sprint(holders), func(t *testing.T) {
 			f := cost.Fleet{Holders: holders, Partitions: 1024, Keys: 5000, KeyLen: len("user:00000000"), NameLen: len("node-000")}
@@ -85,9 +79,6 @@ func TestCostChange(t *testing.T) {
 
 // Package cost predicts how long a join takes. The fleets are so large that the pace allows many messages in that time.
 func TestCostPace(t *testing.T) {
-	if plantedMost == 0 || testing.Short() {
-		t.Skip("it simulates large fleets for half a minute, and the race detector finds nothing there")
-	}
 	for _, f := range []cost.Fleet{
 		{Holders: 3, Keys: 100_000, Pace: 256 << 10}, {Holders: 9, Keys: 250_000, Pace: 256 << 10},
 	} {

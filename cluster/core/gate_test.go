@@ -72,9 +72,6 @@ func TestGatesAskSeldom(t *testing.T) {
 // Holders report to each other and to the gateways which gateways have disappeared. New nodes learn it too. A gateway that has
 // left does not count, and a dead one stops counting after a while.
 func TestMissedGatesSpread(t *testing.T) {
-	if plantedMost == 0 {
-		t.Skip("under the race detector it takes long, and finds the same without")
-	}
 	l := newLab(t, "a", "b", "A", "B", "C")
 	delete(l.cores, "C")
 	l.setMembers("a", "b", "A", "-B")
@@ -132,9 +129,6 @@ func TestGateTakesAName(t *testing.T) {
 
 // Even if very many gateways are missing, each message stays small, and in time all of them are reported.
 func TestManyMissedGates(t *testing.T) {
-	if plantedMost == 0 {
-		t.Skip("under the race detector it takes long, and finds the same without")
-	}
 	l := newLab(t, "a", "b")
 	var many []Run
 	for i := range maxMissedGateways + 10 {

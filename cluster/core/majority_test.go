@@ -170,9 +170,6 @@ func TestForget(t *testing.T) {
 
 // Members may notice a death at different times. They still forget the dead member, and do not report it to each other forever.
 func TestForgetTogether(t *testing.T) {
-	if plantedMost == 0 {
-		t.Skip("under the race detector it takes long, and finds the same without")
-	}
 	l := newLab(t, "a", "b", "c", "d", "e")
 	delete(l.cores, "d")
 	delete(l.cores, "e")

@@ -155,9 +155,6 @@ func TestSimJoins(t *testing.T) {
 
 // If nodes that join vote at once, one of a few hundred fleets breaks a promise.
 func TestSimJoinsPlanted(t *testing.T) {
-	if plantedMost == 0 {
-		t.Skip("under the race detector it would take long, and finds the same without")
-	}
 	if !hasBugs(t) {
 		return
 	}

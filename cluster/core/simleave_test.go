@@ -48,9 +48,6 @@ func TestSimLeaves(t *testing.T) {
 
 // If nodes that leave vote as others do, one of a few hundred fleets breaks a promise.
 func TestSimLeavesPlanted(t *testing.T) {
-	if plantedMost == 0 {
-		t.Skip("under the race detector it would take long, and finds the same without")
-	}
 	if !hasBugs(t) {
 		return
 	}

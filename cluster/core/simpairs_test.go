@@ -245,9 +245,6 @@ func (s *sim) nextColdStart() bucket.ColdStart {
 
 // For each planted bug, one of a few hundred fleets with two faults at once breaks a promise.
 func TestSimPairsPlanted(t *testing.T) {
-	if plantedMost == 0 {
-		t.Skip("under the race detector it would take long, and finds the same without")
-	}
 	if !hasBugs(t) {
 		return
 	}

@@ -1,8 +1,11 @@
 package core
 
 import (
+	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
 	"sync/atomic"
@@ -34,57 +37,51 @@ var pairBugs = []string{"leaves-with-last-replica", "newcomers-found-anew"}
 // leaveBug shows only when several nodes leave at once.
 const leaveBug = "leavers-vote"
 
-// foundBy has, for each planted bug, a seed whose story shows the bug. The search begins with that seed. If the simulator has
-// changed and the seed has another story, the search takes longer, but still finds the bug and logs the new seed. A bug
-// that few seeds show has a scene in TestStaged instead.
-var foundBy = map[string]uint64{
-	"changes-lose-request-ids": 2, "decide-during-handoff": 6, "gateways-not-counted": 11, "gateways-vote": 10,
-	"gossip-is-believed": 48, "handoff-adds-debts": 35, "handoff-by-sender-clock": 11, "handoff-halves-debt": 2, "handoff-loses-buckets": 2,
-	"handoff-loses-request-ids": 1, "handoff-loses-reservations": 10, "handoff-replaces": 3,
-	"late-change-replaces": 185, "no-fence": 26, "no-replicas": 3,
-	"orphan-without-all": 4, "resume-without-answer": 12, "settled-twice": 21,
-	"slots-never-expire": 3,
+// pinnedSeeds is the file that has, for each planted bug, a seed whose story shows the bug. A bug that few seeds show has a scene
+// in TestStaged instead.
+const pinnedSeeds = "testdata/planted-seeds.json"
 
-	"redirect-without-end": 105, "lease-after-deadline": 82, "given-back-and-spent": 4, "returned-after-report": 63, "given-twice": 1,
-	"gift-forgets-loans": 1,
+var (
+	plantedSeeds = flag.Uint64("planted-seeds", 600, "how many seeds are tried for each planted bug")
+	update       = flag.Bool("update", false, "rewrite the stale seeds in "+pinnedSeeds)
+)
 
-	"refuse-early": 9, "replica-misses-refill": 17,
-
-	"saved-replaces": 21, "saved-not-offered": 23, "saved-ages-twice": 4,
-
-	"leaves-with-last-replica": 119, "newcomers-found-anew": 152,
-
-	"joiners-vote": 4,
-
-	leaveBug: 317,
-}
-
-var plantedSeeds = flag.Uint64("planted-seeds", plantedMost, "how many seeds are tried for each planted bug")
-
-// findBug tries up to plantedSeeds seeds. It looks for one whose story breaks a promise with the planted bug, and keeps all
-// promises without it. The given function runs the story of a seed.
+// findBug fails unless the story of the bug's pinned seed breaks a promise with the bug, and keeps all promises without it. If the
+// simulator has changed and the seed is stale, findBug searches up to plantedSeeds others. The given function runs a seed's story.
 func findBug(t *testing.T, bug string, story func(seed uint64, bug string) error) {
 	t.Helper()
-	var tried, found atomic.Uint64
-	eachSeed(max(foundBy[bug], 1), *plantedSeeds, func(i uint64) bool {
-		tried.Add(1)
-		err := story(i, bug)
-		if err != nil && story(i, noBug) == nil && found.CompareAndSwap(0, i) { // if the story also fails without the bug, TestSim reports that
-			t.Logf("%s is found after %d seeds, by seed %d: %.180v", bug, tried.Load(), i, err)
+	var pinned map[string]uint64
+	text, err := os.ReadFile(pinnedSeeds)
+	if err := errors.Join(err, json.Unmarshal(text, &pinned)); err != nil {
+		t.Fatal(err)
+	}
+	shows := func(seed uint64) bool { return story(seed, bug) != nil && story(seed, noBug) == nil }
+	if seed, ok := pinned[bug]; ok && shows(seed) {
+		return
+	}
+	var found atomic.Uint64
+	eachSeed(pinned[bug]+1, *plantedSeeds, func(i uint64) bool {
+		if shows(i) {
+			found.CompareAndSwap(0, i)
 		}
 		return found.Load() == 0
 	})
-	if found.Load() == 0 {
+	switch pinned[bug] = found.Load(); {
+	case pinned[bug] == 0:
 		t.Errorf("%d seeds do not find %s", *plantedSeeds, bug)
+	case !*update:
+		t.Errorf("the seed of %s is stale, and seed %d finds it; run: go test ./cluster/core -run Planted -update", bug, pinned[bug])
+	default:
+		text, err := json.MarshalIndent(pinned, "", "\t")
+		if err := errors.Join(err, os.WriteFile(pinnedSeeds, append(text, '\n'), 0o644)); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 
 // For each planted bug, one of a few hundred clusters breaks a promise. Other tests look for the staged bugs, savedBugs,
 // pairBugs, joinBugs and leaveBug.
 func TestPlanted(t *testing.T) {
-	if plantedMost == 0 {
-		t.Skip("under the race detector it would take minutes, and finds the same without")
-	}
 	if !hasBugs(t) {
 		return
 	}
@@ -111,7 +108,7 @@ func hasBugs(t *testing.T) bool {
 		t.Fatal(err)
 	}
 	again := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-vet=off", "-timeout=0", "-overlay", overlay, "-run", "^"+t.Name()+"$", "-v", ".",
-		"-planted", fmt.Sprint("-planted-seeds=", *plantedSeeds))
+		"-planted", fmt.Sprint("-planted-seeds=", *plantedSeeds), fmt.Sprint("-update=", *update))
 	out, err := again.CombinedOutput()
 	t.Logf("%s", out)
 	if err != nil {

@@ -15,6 +15,13 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
+// The numbers of clusters that the tests try by default. `make sim` tries many more.
+const (
+	seedsMost = 33
+	savedMost = 4
+	pairsMost = 8
+)
+
 var (
 	seeds = flag.Uint64("seeds", seedsMost, "how many seeds TestSim tries")
 	from  = flag.Uint64("from", 1, "the first seed that TestSim tries")

@@ -253,9 +253,6 @@ func TestSimSaved(t *testing.T) {
 
 // For each planted bug, one of a few hundred fleets that start again breaks a promise.
 func TestSimSavedPlanted(t *testing.T) {
-	if plantedMost == 0 {
-		t.Skip("under the race detector it would take long, and finds the same without")
-	}
 	if !hasBugs(t) {
 		return
 	}
