@@ -16,46 +16,39 @@ import (
 // protocol4 is a commit whose nodes speak only protocol 4.
 const protocol4 = "d740d751e50f4dc430f0d8150e0d3d82a5bc4f2f"
 
-// released is a commit whose nodes know neither candidates nor the admission of holders, and keep no journal.
-const released = "2ec3bfc93f7802847ccfab5f3b0ef34d7b1221af"
+// The releases from which a cluster upgrades node by node. Nodes of the older one know neither candidates nor the admission of
+// holders, and keep no journal.
+const (
+	lastRelease  = "fa8e2f1a5d7827108f35df393f940abe64849ce8"
+	olderRelease = "2ec3bfc93f7802847ccfab5f3b0ef34d7b1221af"
+)
 
-// A fleet of older binaries is replaced node by node under load. It answers all checks, forgets no bucket, and counts each token
-// once. With --state that also holds if the whole fleet stops half way. While a member lacks the ledger, changes of limits are
-// refused. The older binary is that of the previous commit. Earlier ones take minutes to build, so the test uses them only with
-// -soak, or if the checkout lacks the previous commit.
-func TestRollingUpgrade(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("building the older binary takes a minute or more")
+// binaryOf returns the path of a commit's binary.
+func binaryOf(t *testing.T, commit string) string {
+	t.Helper()
+	if harness.Commit(commit) == "" {
+		t.Skipf("the checkout lacks commit %s: run git fetch --unshallow", commit)
 	}
-	tried := false
-	for _, old := range []struct{ name, hash, state string }{
-		{"previous", harness.Previous(), t.TempDir()},
-		{"released", harness.Commit(released), t.TempDir()},
-		{"protocol 4", harness.Commit(protocol4), ""}, // it has no --state
-	} {
-		t.Run(old.name, func(t *testing.T) {
-			switch {
-			case old.hash == "":
-				t.Skip("the checkout does not have that commit: a clone without its history")
-			case tried && !*soak:
-				t.Skip("one older binary was tested already; -soak tests all")
-			}
-			tried = true
-			upgrade(t, harness.BuildCommit(t, old.hash), 3, old.state)
-		})
-	}
+	return harness.BuildCommit(t, commit)
 }
 
-// Ten holders of a released build are replaced by nodes that choose their holders. No check fails and no bucket is forgotten:
-//
-//	go test ./e2e -run TestRollingUpgradeOfTen -soak
+// A cluster of the last release is replaced node by node under load. It answers all checks, forgets no bucket, and counts each
+// token once. With --state that also holds if the whole cluster stops half way.
+func TestRollingUpgrade(t *testing.T) {
+	old := binaryOf(t, lastRelease) // before t.Parallel, so that the compiler starves no other test
+	t.Parallel()
+	upgrade(t, old, 3, t.TempDir())
+}
+
+// The same holds for older builds. While a member lacks the ledger, changes of limits are rejected.
+func TestRollingUpgradeFromOlder(t *testing.T) {
+	t.Run("release", func(t *testing.T) { upgrade(t, binaryOf(t, olderRelease), 3, t.TempDir()) })
+	t.Run("protocol 4", func(t *testing.T) { upgrade(t, binaryOf(t, protocol4), 3, "") }) // it has no --state
+}
+
+// Ten holders of a released build are replaced by nodes that choose their holders. No check fails and no bucket is forgotten.
 func TestRollingUpgradeOfTen(t *testing.T) {
-	hash := harness.Commit(released)
-	if !*soak || hash == "" {
-		t.Skip("builds an older commit, which takes minutes; -soak runs it in a clone with its history")
-	}
-	fleet, holders := upgrade(t, harness.BuildCommit(t, hash), 10, ""), 0
+	fleet, holders := upgrade(t, binaryOf(t, olderRelease), 10, ""), 0
 	for _, n := range fleet.Alive() {
 		if metric(t, n, "noria_partitions ") > 0 {
 			holders++
@@ -70,7 +63,7 @@ func TestRollingUpgradeOfTen(t *testing.T) {
 // folder, and all of them stop and start again once the first one is replaced.
 func upgrade(t *testing.T, old string, nodes int, state string) *harness.Fleet {
 	t.Helper()
-	options := patient()
+	var options harness.Options
 	options.Binary, options.State = old, state
 	options.Args = append(options.Args, "--config", policyFile(t, "limits: {ip: {key: [client.ip], limit: 100/m}}\nroutes: {web: {limits: [ip]}}\n"))
 	fleet := harness.Start(t, nodes, options)
