@@ -39,7 +39,7 @@ func TestAbuse(t *testing.T) {
 		turns, each = 120, 1500*time.Millisecond
 	}
 	var fleet *harness.Fleet
-	onOwnProcessor(t, func() { fleet = harness.Start(t, 1, patient()) })
+	onOwnProcessor(t, func() { fleet = harness.Start(t, 1, harness.Options{}) })
 	holder := fleet.Node("a")
 	a := abuser{t: t, nodes: []*cluster.Node{embedded(t, fleet, "b"), embedded(t, fleet, "c")}}
 	a.ask.Limit, a.ask.Cost = bucket.Limit{Tokens: abused, Per: time.Second, Burst: abused}, 1
@@ -66,7 +66,7 @@ func TestAbuse(t *testing.T) {
 		probes = append(probes, float64(a.decided.Load())/(float64(len(a.nodes))*(abused*a.took.Seconds()+1)))
 	}
 	if len(probes) == 0 {
-		t.Skip("the members changed during every turn: is the machine this slow?")
+		t.Fatal("the members changed during every turn")
 	}
 	asked := median(probes)
 	t.Logf("the holder was asked %.2f times as often as two nodes may ask it, median of %d turns", asked, len(probes))
@@ -96,7 +96,7 @@ func embedded(t *testing.T, fleet *harness.Fleet, name string) *cluster.Node {
 		t.Fatal(err)
 	}
 	n, err := cluster.New(cluster.Config{
-		Name: name, Transport: tr, Gossip: "127.0.0.1:0", Seeds: fleet.Seeds(), Label: fleet.Label(), PeerWait: harness.Hang,
+		Name: name, Transport: tr, Gossip: "127.0.0.1:0", Seeds: fleet.Seeds(), Label: fleet.Label(),
 	})
 	if err != nil {
 		t.Fatal(err)

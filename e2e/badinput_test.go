@@ -79,7 +79,7 @@ func TestOtherLabel(t *testing.T) {
 // believe that the newcomer has replaced it; then they return to the old one.
 func TestNameTaken(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	const limit = "quota 1000000" // an heir may answer in the meantime, and it charges the key too
 	key := fleet.KeyOf(fleet.Node("b"), "taken", limit)
 	got := harness.Run(t, nil, serveArgs("--name", "b", "--join", fleet.Seeds()[0], "--label", fleet.Label())...)

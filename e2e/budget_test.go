@@ -101,7 +101,7 @@ func startLastDollar(t *testing.T, reserve string) *lastDollar {
 	if reserve == "slices" {
 		llm += fmt.Sprint(", slice: ", lastSlice)
 	}
-	o := patient()
+	var o harness.Options
 	o.State = t.TempDir()
 	o.Args = append(o.Args, "--access-log", "/dev/stdout", "--config", policyFile(t, fmt.Sprintf(`
 prices: {file: %q}

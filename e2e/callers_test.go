@@ -70,7 +70,7 @@ func runAt(t testing.TB, n *harness.Node, args ...string) harness.Result {
 // nodes, a kill, and a stop of the whole fleet, and so does the caller's spending.
 func TestChangesSurvive(t *testing.T) {
 	t.Parallel()
-	o := patient()
+	var o harness.Options
 	o.State = t.TempDir()
 	o.Args = append(o.Args, withPolicy(t, `
 identities: {keys: {}, anonymous: deny}

@@ -20,7 +20,6 @@ func TestChaosSteady(t *testing.T) {
 	t.Parallel()
 	plan := chaos.New()
 	plan.Keys, plan.Rate, plan.Duration = 1000, 300, 8*time.Second
-	plan.PeerWait, plan.Timeout = 30*time.Second, 40*time.Second // long timeouts, for slow machines
 	h, v := breakFleet(t, plan)
 	if !v.Kept {
 		for _, p := range v.Promises {
@@ -40,7 +39,6 @@ func TestChaosFaults(t *testing.T) {
 	t.Parallel()
 	plan := chaos.New()
 	plan.Keys, plan.Rate, plan.Duration = 500, 200, 5*time.Minute // the run ends with its steps, in 15 to 60 s
-	plan.PeerWait, plan.Timeout = time.Second, 30*time.Second
 	plan.Steps = []chaos.Step{
 		{At: 2 * time.Second, Do: chaos.Join},
 		{At: 5 * time.Second, Do: chaos.Leave, Node: "b"},
@@ -73,7 +71,6 @@ func budgetPlan(t *testing.T, long time.Duration, steps ...chaos.Step) chaos.Pla
 		t.Fatal(err)
 	}
 	plan.Keys, plan.Rate, plan.Duration, plan.Steps = 15*int(long/time.Second), 100, long, steps
-	plan.PeerWait = 2 * time.Second // for slow machines
 	return plan
 }
 

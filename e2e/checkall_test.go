@@ -25,11 +25,11 @@ func keysOn(fleet *harness.Fleet, prefix, limit string) []string {
 // hold the keys.
 func TestCheckAllDeniedChargesNothing(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	clients := fleet.Clients()
 	for spent := range 3 {
-		whileAgreed(t, fleet, func(number int, wrong *complaints) {
-			keys := keysOn(fleet, fmt.Sprintf("denied/%d/%d", spent, number), "quota 5")
+		whileAgreed(t, fleet, func(wrong *complaints) {
+			keys := keysOn(fleet, fmt.Sprintf("denied/%d", spent), "quota 5")
 			if a := mustCheck(t, clients[0], harness.Check{Key: keys[spent], Limit: "quota 5", Cost: cost(5)}); !a.Allowed {
 				wrong.Errorf("spend %q: %+v", keys[spent], a)
 			}
@@ -71,13 +71,13 @@ func denyAll(t *testing.T, wrong *complaints, c harness.Client, keys []string, s
 // one to none, and the scarcest limit is used up.
 func TestCheckAllAtOnce(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	clients := fleet.Clients()
 	for scarce := range 3 {
-		whileAgreed(t, fleet, func(number int, wrong *complaints) {
+		whileAgreed(t, fleet, func(wrong *complaints) {
 			quotas := []int64{1000, 1000, 1000}
 			quotas[scarce] = 50
-			keys := keysOn(fleet, fmt.Sprintf("atonce/%d/%d", scarce, number), "quota 1")
+			keys := keysOn(fleet, fmt.Sprintf("atonce/%d", scarce), "quota 1")
 			spendAll(t, wrong, clients, keys, quotas, scarce)
 		})
 	}
@@ -121,10 +121,10 @@ func spendAll(t *testing.T, wrong *complaints, clients []harness.Client, keys []
 // are available to later requests.
 func TestCheckAllInOppositeOrders(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	clients := fleet.Clients()
-	whileAgreed(t, fleet, func(number int, wrong *complaints) {
-		keys := keysOn(fleet, fmt.Sprintf("opposite/%d", number), "quota 40")[:2]
+	whileAgreed(t, fleet, func(wrong *complaints) {
+		keys := keysOn(fleet, "opposite", "quota 40")[:2]
 		contend(t, wrong, clients, keys)
 	})
 }
@@ -166,7 +166,7 @@ func contend(t *testing.T, wrong *complaints, clients []harness.Client, keys []s
 // Clients that do not wait for the answer, and repeat the check with its ID at any node, cannot exceed a limit.
 func TestCheckAllSentAgainElsewhere(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	clients := fleet.Clients()
 	const quota, limit = 60, "quota 60"
 	var keys []string
@@ -207,7 +207,7 @@ func TestCheckAllSentAgainElsewhere(t *testing.T) {
 // A denied request takes no tokens while a node leaves and comes back.
 func TestCheckAllDeniedWhileANodeMoves(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 4, patient())
+	fleet := harness.Start(t, 4, harness.Options{})
 	moves, clients := fleet.Alive()[3], fleet.Clients()[:6] // clients of the other nodes, over HTTP and gRPC
 	ctx := bounded(t)
 	const limit = "quota 1000000"
@@ -240,7 +240,7 @@ func TestCheckAllDeniedWhileANodeMoves(t *testing.T) {
 	done.Store(true)
 	asking.Wait()
 	fleet.WaitAgreed()
-	whileAgreed(t, fleet, func(_ int, wrong *complaints) {
+	whileAgreed(t, fleet, func(wrong *complaints) {
 		missing, low := int64(0), ""
 		for _, k := range keys {
 			if got := level(t, wrong, clients[0], k, limit); got != 1_000_000 {

@@ -17,7 +17,7 @@ import (
 func TestClient(t *testing.T) {
 	t.Parallel()
 	const tokens = 12000
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	limit, err := bucket.ParseLimit(fmt.Sprint("quota ", tokens))
 	if err != nil {
 		t.Fatal(err)

@@ -119,7 +119,7 @@ func hasHeader(head, start string) bool {
 func TestGrpcurl(t *testing.T) {
 	t.Parallel()
 	program := grpcurl(t)
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	call := func(want int, args ...string) string {
 		t.Helper()
 		out, status := output(t, program, append([]string{"-plaintext", "-max-time", "30"}, args...)...)

@@ -210,7 +210,7 @@ func (g *gap) judgeShares(t *testing.T, lost time.Duration) {
 // normally again. The same holds for a node that left.
 func TestRestart(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	for _, kill := range []bool{true, false} {
 		node := fleet.Restart(fleet.Node("b"), kill)
 		key := fleet.KeyOf(node, fmt.Sprint("restart/", kill), "quota 10")
@@ -226,7 +226,7 @@ func TestRestart(t *testing.T) {
 // members, answers may be degraded.
 func TestJoinAndLeaveUnderLoad(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	clients := []harness.Client{fleet.Node("a").HTTP(), fleet.Node("b").GRPC(), fleet.Node("c").HTTP()}
 	ctx := bounded(t)
 	var stop atomic.Bool

@@ -19,10 +19,6 @@ var steadyFor = flag.Duration("steady", 10*time.Second, "how long steady limits 
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-// patient returns options for tests that count exactly. Nodes wait long for each other, even on a slow machine, so no
-// answer is degraded while all nodes are alive.
-func patient() harness.Options { return harness.Options{Args: []string{"--peer-wait", "30s"}} }
-
 // bounded returns the test's context with a deadline that only a hang reaches.
 func bounded(t testing.TB) context.Context {
 	t.Helper()
@@ -61,26 +57,14 @@ func (c *complaints) Errorf(format string, args ...any) {
 	c.texts = append(c.texts, fmt.Sprintf(format, args...))
 }
 
-// whileAgreed runs a test of a promise that holds only while the members stay the same, and repeats it if they changed.
-// Each run gets its number, so that it can use its own keys. The complaints of the last run fail the test.
-func whileAgreed(t *testing.T, fleet *harness.Fleet, run func(number int, wrong *complaints)) {
+// whileAgreed runs a test during which no node has a fault. Its first complaints fail the test.
+func whileAgreed(t *testing.T, fleet *harness.Fleet, run func(wrong *complaints)) {
 	t.Helper()
-	for number := range 5 {
-		var wrong complaints
-		before := fleet.Changes()
-		run(number, &wrong)
-		if len(wrong.texts) == 0 {
-			return
-		}
-		time.Sleep(time.Second) // until all nodes have logged a change
-		if fleet.Changes() == before {
-			t.Error(strings.Join(wrong.texts[:min(10, len(wrong.texts))], "\n"))
-			return
-		}
-		t.Logf("the members changed during run %d, so it is void; it complained:\n%s", number, strings.Join(wrong.texts, "\n"))
-		fleet.WaitAgreed()
+	var wrong complaints
+	before := fleet.Changes()
+	if run(&wrong); len(wrong.texts) > 0 {
+		t.Errorf("with %d membership changes:\n%s", fleet.Changes()-before, strings.Join(wrong.texts[:min(10, len(wrong.texts))], "\n"))
 	}
-	t.Error("the members changed during every run: is the machine this slow?")
 }
 
 // level returns the remaining tokens of key according to its holder. If another node answers, it adds a complaint and

@@ -74,7 +74,7 @@ func TestFirstNodeRestarted(t *testing.T) {
 		{"killed", nil, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f := newHomeFleet(t, append([]string{"--peer-wait", "10s"}, c.more...)...)
+			f := newHomeFleet(t, c.more...)
 			a := f.start("a")
 			b := f.start("b")
 			f.until(a, 2)

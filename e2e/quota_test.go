@@ -12,11 +12,11 @@ import (
 // a row.
 func TestQuotaIsExact(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	clients := fleet.Clients()
 	for round := range 20 {
-		whileAgreed(t, fleet, func(number int, wrong *complaints) {
-			spendQuota(t, wrong, clients, fmt.Sprintf("quota/%d/%d", round, number))
+		whileAgreed(t, fleet, func(wrong *complaints) {
+			spendQuota(t, wrong, clients, fmt.Sprintf("quota/%d", round))
 		})
 	}
 }
@@ -48,11 +48,11 @@ func spendQuota(t *testing.T, wrong *complaints, clients []harness.Client, key s
 // the same.
 func TestRetryIsChargedOnce(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	clients := fleet.Clients()
 	for _, owner := range fleet.Alive() {
-		whileAgreed(t, fleet, func(number int, wrong *complaints) {
-			sendAgain(t, wrong, clients, fleet.KeyOf(owner, fmt.Sprintf("retry/%d", number), "quota 10"))
+		whileAgreed(t, fleet, func(wrong *complaints) {
+			sendAgain(t, wrong, clients, fleet.KeyOf(owner, "retry", "quota 10"))
 		})
 	}
 }

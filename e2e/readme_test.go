@@ -185,7 +185,7 @@ func startFleet(t *testing.T, nodes int, more ...string) *demoFleet {
 		f := &demoFleet{base: 2000 + 100*rand.IntN(60)}
 		f.ports = shiftedPorts(f.base, nodes)
 		f.Process = harness.StartProcess(t, "fleet", nil,
-			append([]string{"fleet", "--nodes", strconv.Itoa(nodes), "--base-port", strconv.Itoa(f.base), "--peer-wait", "30s"}, more...)...)
+			append([]string{"fleet", "--nodes", strconv.Itoa(nodes), "--base-port", strconv.Itoa(f.base)}, more...)...)
 		if f.started(t) {
 			return f
 		}

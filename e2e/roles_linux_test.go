@@ -20,14 +20,14 @@ import (
 // 20 times in a row. Each node has connections to each holder, and to no other node.
 func TestGateways(t *testing.T) {
 	t.Parallel()
-	o := patient()
+	var o harness.Options
 	o.Gateways = 6
 	const holders, nodes = 3, 9
 	fleet := harness.Start(t, holders, o)
 	clients := fleet.Clients()
 	for round := range 20 {
-		whileAgreed(t, fleet, func(number int, wrong *complaints) {
-			spendQuota(t, wrong, clients, fmt.Sprintf("quota/%d/%d", round, number))
+		whileAgreed(t, fleet, func(wrong *complaints) {
+			spendQuota(t, wrong, clients, fmt.Sprintf("quota/%d", round))
 		})
 	}
 	ports := map[string]string{} // name of the node that listens on each port

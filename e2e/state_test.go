@@ -26,7 +26,7 @@ func (f *savingFleet) start() {
 	f.t.Helper()
 	f.nodes = nil
 	for _, name := range []string{"a", "b", "c"} {
-		args := append(patient().Args, "--label", f.label, "--state", filepath.Join(f.dirs, name), "--state-every", "500ms")
+		args := []string{"--label", f.label, "--state", filepath.Join(f.dirs, name), "--state-every", "500ms"}
 		var seeds []string
 		if name == "a" {
 			args = append(args, "--gossip", f.seed)

@@ -27,9 +27,9 @@ type demand struct {
 // Steady limits get more requests than they allow, on all nodes and over both APIs. In every window they admit at most
 // burst plus rate times its length, and over the whole time at least 98 % of that.
 func TestSteady(t *testing.T) {
-	fleet := harness.Start(t, 3, patient())
-	whileAgreed(t, fleet, func(number int, wrong *complaints) {
-		name := func(s string) string { return fmt.Sprintf("steady/%s/%d", s, number) }
+	fleet := harness.Start(t, 3, harness.Options{})
+	whileAgreed(t, fleet, func(wrong *complaints) {
+		name := func(s string) string { return fmt.Sprintf("steady/%s", s) }
 		demands := []*demand{
 			{key: name("user"), limit: "100/s burst 200", cost: 1},
 			{key: name("small"), limit: "7/s burst 7", cost: 1},
@@ -126,10 +126,10 @@ func (d *demand) judge(t *testing.T, wrong *complaints) {
 // A limit with a queue lets requests wait for their turn. The limit holds if each request is counted at the time of its turn.
 func TestQueue(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, patient())
+	fleet := harness.Start(t, 3, harness.Options{})
 	clients := fleet.Clients()
-	whileAgreed(t, fleet, func(number int, wrong *complaints) {
-		queueUp(t, wrong, clients, fmt.Sprintf("queue/%d", number))
+	whileAgreed(t, fleet, func(wrong *complaints) {
+		queueUp(t, wrong, clients, "queue")
 	})
 }
 

@@ -99,7 +99,7 @@ func follow(t *testing.T, page string) {
 	}
 	ports := freeTaskPorts(t)
 	dir := readersFolder(t, page, ports)
-	env := []string{"XDG_STATE_HOME=" + dir, "XDG_CONFIG_HOME=" + dir, "XDG_DATA_HOME=" + dir, "NORIA_NODE_PEER_WAIT=30s"}
+	env := []string{"XDG_STATE_HOME=" + dir, "XDG_CONFIG_HOME=" + dir, "XDG_DATA_HOME=" + dir}
 	env = append(env, fmt.Sprint("NORIA_FLEET_BASE_PORT=", ports[8080]))
 	for name, usual := range map[string]int{"HTTP": 8080, "GRPC": 8081, "ADMIN": 8082, "API": 8083, "GOSSIP": 7946, "PEER": 7947} {
 		env = append(env, fmt.Sprintf("NORIA_LISTEN_%s=127.0.0.1:%d", name, ports[usual]))

@@ -49,8 +49,7 @@ type served struct {
 // soon as the tokens are there. Callers that cannot be served get their errors before their deadlines. And no caller stays in the
 // line.
 func TestLinesAtRandom(t *testing.T) {
-	for range 20 {
-		seed := rand.Uint64()
+	for seed := range uint64(20) {
 		bubble.Test(t, func(t *testing.T) {
 			if !waitAtRandom(t, rand.New(rand.NewPCG(seed, 0))) {
 				t.Errorf("seed %d", seed)

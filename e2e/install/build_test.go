@@ -101,7 +101,7 @@ func TestReleaseByGo(t *testing.T) {
 // mainJob checks that the binary at path can limit a key over a fleet, when run in its own folder.
 func mainJob(t *testing.T, path string) {
 	t.Helper()
-	fleet := exec.CommandContext(t.Context(), path, "fleet", "--free-ports", "--output", "json", "--peer-wait", "30s")
+	fleet := exec.CommandContext(t.Context(), path, "fleet", "--free-ports", "--output", "json")
 	fleet.Dir, fleet.Stderr = filepath.Dir(path), os.Stderr
 	out, err := fleet.StdoutPipe()
 	if err != nil {

@@ -42,9 +42,6 @@ func TestLinksLeadSomewhere(t *testing.T) {
 
 // The README's line for installing from a checkout gives a binary that works outside of the checkout.
 func TestREADMEInstalls(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds the binary")
-	}
 	page, err := os.ReadFile(filepath.Join(root(t), "README.md"))
 	if err != nil {
 		t.Fatal(err)

@@ -155,9 +155,6 @@ func isClosed(c <-chan struct{}) bool {
 // Caddys with Noria's module share their limits, and keep the counts when one is reloaded or stops.
 func TestCaddyNode(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("building Caddy takes minutes")
-	}
 	path := build(t, "caddy", "./cmd/caddy")
 	t.Run("fleet", func(t *testing.T) {
 		t.Parallel()

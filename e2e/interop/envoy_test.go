@@ -22,7 +22,7 @@ func TestEnvoy(t *testing.T) {
 	findEnvoy(t)
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "shop.yaml"), fmt.Sprintf(descriptors, 3))
-	fleet := harness.Start(t, 3, harness.Options{Args: []string{"--rls-config", dir, "--drain-delay", "2s", "--peer-wait", "500ms"}})
+	fleet := harness.Start(t, 3, harness.Options{Args: []string{"--rls-config", dir, "--drain-delay", "2s"}})
 	patient := "timeout: 30s"
 	e := startEnvoy(t, &envoy{
 		Domain:     "shop",
@@ -124,7 +124,7 @@ func testEnvoyRollingRestart(t *testing.T, e *envoy, fleet *harness.Fleet) {
 	if counts[200] == 0 || counts[200]+counts[429] != sum(counts) {
 		t.Errorf("answers by status are %v, want none but 200 and 429", counts)
 	}
-	skipIfLost(t, logs...)
+	wantNoneLost(t, logs...)
 	// 1000 is the limit of "sale". While a partition moves, a node may answer by its share of the rate.
 	if counts[200] < 900 && counts[429] > counts[200]/20 {
 		t.Errorf("answers by status are %v, want next to no denials below the limit of 1000", counts)

@@ -126,7 +126,7 @@ func TestEnvoyGateway(t *testing.T) {
 		e.awaitHealthy(t, addrs...)
 		e.want(t, r.name+" has restarted", "http", "alice", 429, 429)
 	}
-	skipIfLost(t, logs...)
+	wantNoneLost(t, logs...)
 	e.want(t, "after all replicas restarted", "http", "bob", 200, 429)
 
 	plane.Push(t, xdstest.EnvoyGateway, "2", xdstest.GatewayLimits(4)...)

@@ -294,12 +294,12 @@ func (e *envoy) want(t *testing.T, when, listener, user string, statuses ...int)
 	return last
 }
 
-// skipIfLost skips the rest of the test if one of these logs shows that a node took another one for dead.
-func skipIfLost(t *testing.T, logs ...*harness.Log) {
+// wantNoneLost ends the test if one of these logs shows that a node took another one for dead.
+func wantNoneLost(t *testing.T, logs ...*harness.Log) {
 	t.Helper()
 	for _, log := range logs {
 		if slices.ContainsFunc(log.Lines(), func(line string) bool { return strings.Contains(line, `"lost":[`) }) {
-			t.Skip("the machine is so busy that nodes took each other for dead; limits may be inexact then")
+			t.Fatal("a node took a living member for dead")
 		}
 	}
 }

@@ -188,7 +188,7 @@ func testSwap(t *testing.T, replicas, surge int) {
 		e.want(t, "during the swap", "http", fmt.Sprint("user-", swapped), 200, 200, 200)
 	}
 	for _, p := range pods {
-		skipIfLost(t, p.process.Log)
+		wantNoneLost(t, p.process.Log)
 	}
 	e.want(t, "after the swap", "http", "alice", 200, 200, 200, 429, 429, 429)
 	e.want(t, "after one request at each new pod", "http", "early", append(slices.Repeat([]int{200}, 3-replicas), 429, 429, 429)...)

@@ -63,7 +63,7 @@ func startNode(t *testing.T, rules, upstream string, users ...string) *harness.N
 	keyFile, policyFile := filepath.Join(dir, "keys.yaml"), filepath.Join(dir, "noria.yaml")
 	write(t, keyFile, keys.String())
 	write(t, policyFile, fmt.Sprintf(rules, keyFile, upstream))
-	return harness.Start(t, 3, harness.Options{Args: []string{"--config", policyFile, "--peer-wait", "30s"}}).Alive()[0]
+	return harness.Start(t, 3, harness.Options{Args: []string{"--config", policyFile}}).Alive()[0]
 }
 
 // write writes text to the file path.

@@ -11,9 +11,6 @@ import (
 // Each node of a fleet answers Gubernator's Go client as Gubernator does.
 func TestGubernatorClient(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("building Gubernator's client takes minutes")
-	}
 	client := build(t, "gubernator", ".")
 	fleet := harness.Start(t, 3, harness.Options{})
 	for i, c := range []struct{ ask, want string }{

@@ -48,7 +48,7 @@ func startMCPGateways(t *testing.T, one, two string) string {
 	}
 	var nodes []*harness.Node
 	for _, name := range []string{"a", "b"} {
-		nodes = append(nodes, joinNamed(t, "mcp", name, nodes, "--config", filepath.Join(dir, "noria.yaml"), "--http", "127.0.0.1:0", "--peer-wait", "30s"))
+		nodes = append(nodes, joinNamed(t, "mcp", name, nodes, "--config", filepath.Join(dir, "noria.yaml"), "--http", "127.0.0.1:0"))
 	}
 	var turn atomic.Int64
 	balancer := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {

@@ -46,7 +46,7 @@ func TestShot(t *testing.T) {
 	}
 	var nodes []*harness.Node
 	join := func(name string) {
-		nodes = append(nodes, joinNamed(t, "shop", name, nodes, "--config", policy, "--http", "127.0.0.1:0", "--peer-wait", "30s"))
+		nodes = append(nodes, joinNamed(t, "shop", name, nodes, "--config", policy, "--http", "127.0.0.1:0"))
 		callModels(t, nodes[len(nodes)-1])
 	}
 	b := openBrowser(t)

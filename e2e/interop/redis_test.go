@@ -37,9 +37,6 @@ func TestRedisClients(t *testing.T) {
 		unusual map[string]string // the answers of each version, which are those of Redis
 	}{
 		"go": {func(t *testing.T) []byte {
-			if testing.Short() {
-				t.Skip("the client has to be built")
-			}
 			return run(t, build(t, "redis", "."), addr, redisToken)
 		}, []int{1, 1, 1, 0}, "redis_rate", map[string]string{
 			"look": "0 10 -1ns", "some": "10 0 -1ns", "aboveBurst": "0 0 16m30s", "negative": "-1 11 -1ns", "none": "0 0 1m0s",

@@ -45,7 +45,7 @@ func startDesk(t *testing.T, task string) []*harness.Node {
 	var nodes []*harness.Node
 	for _, name := range []string{"fra-1", "fra-2"} {
 		nodes = append(nodes, joinNamed(t, "shop", name, nodes, "--config", filepath.Join(dir, "noria.yaml"), "--http", "127.0.0.1:0",
-			"--admin-token-file", filepath.Join(dir, "admin.tokens"), "--peer-wait", "30s"))
+			"--admin-token-file", filepath.Join(dir, "admin.tokens")))
 	}
 	return nodes
 }

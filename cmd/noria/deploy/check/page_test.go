@@ -162,7 +162,7 @@ func startPods(t *testing.T, dir string, set *manifests) (last node) {
 			}
 			args = append(args, local.Replace(a))
 		}
-		last = start(t, append(args, "--members-dir=off", "--peer-wait=30s")...)
+		last = start(t, append(args, "--members-dir=off")...)
 	}
 	return last
 }

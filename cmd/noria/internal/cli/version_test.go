@@ -33,9 +33,6 @@ func TestVersionOf(t *testing.T) {
 // archive by git.
 func TestVersionScheme(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("runs git and go")
-	}
 	r := repository{t, t.TempDir()}
 	r.write("go.mod", "module example.com/m\n\ngo 1.26\n")
 	r.write("main.go", `package main

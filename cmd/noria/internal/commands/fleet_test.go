@@ -23,8 +23,7 @@ import (
 // startFleet runs a fleet on free ports until all nodes agree.
 func startFleet(t *testing.T, args ...string) (*running, fleet.Report) {
 	t.Helper()
-	// With a long --peer-wait, the tests pass on a slow machine too.
-	r := start(t, nil, append([]string{"fleet", "--free-ports", "--output", "json", "--peer-wait", "30s"}, args...)...)
+	r := start(t, nil, append([]string{"fleet", "--free-ports", "--output", "json"}, args...)...)
 	var d fleet.Report
 	if err := json.Unmarshal([]byte(r.line(r.out, `"nodes"`)), &d); err != nil {
 		t.Fatal(err)

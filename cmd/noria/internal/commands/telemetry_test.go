@@ -179,7 +179,7 @@ func TestOpenTelemetry(t *testing.T) {
 				name, value, _ := strings.Cut(e, "=")
 				t.Setenv(name, value)
 			}
-			r := start(t, env, "fleet", "--free-ports", "--output", "json", "--peer-wait", "30s", "--nodes", "2", "--upstream", upstream.URL)
+			r := start(t, env, "fleet", "--free-ports", "--output", "json", "--nodes", "2", "--upstream", upstream.URL)
 			var d fleet.Report
 			if err := json.Unmarshal([]byte(r.line(r.out, `"nodes"`)), &d); err != nil {
 				t.Fatal(err)

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
@@ -46,7 +45,7 @@ func newSite(t *testing.T) *site {
 	s.done.Add(tenants * each)
 	var first string
 	for i := range workers {
-		c := noria.Config{Name: strconv.Itoa(i), Listen: "127.0.0.1:0", Node: cluster.Config{PeerWait: time.Second}} // for slow machines
+		c := noria.Config{Name: strconv.Itoa(i), Listen: "127.0.0.1:0"}
 		if first != "" {
 			c.Join = []string{first}
 		}
