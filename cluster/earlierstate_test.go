@@ -4,28 +4,44 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/known"
 )
 
 // The files of earlier builds open whole, and outlast a kill of all. Each folder is named after the commit whose three nodes
 // wrote it, in the first 18 s of the simulated time. Then the nodes stopped one by one, or were killed after a save.
+// The files of fa8e2f1a have format 3. In its killed cluster, part of the spend and half of the reservations are only in the
+// journal. To add a release, see snapshot/testdata/fleets/write_test.go.
 func TestStateOfEarlierBuilds(t *testing.T) {
-	for commit, entries := range map[string]string{"af89e55": "", "2ec3bfc9": "", "374db4fd": "!key -o p=1"} {
+	for commit, build := range map[string]struct {
+		partitions int
+		ledger     string
+	}{
+		"af89e55":  {1024, ""},
+		"2ec3bfc9": {1024, ""},
+		"374db4fd": {1024, "!key -o p=1"},
+		"fa8e2f1a": {32, "!key -o p=1"},
+	} {
 		for _, name := range []string{commit + "-stopped", commit + "-killed"} {
 			t.Run(name, func(t *testing.T) {
 				inBubble(t, func(t *testing.T) {
 					dirs := t.TempDir()
 					must(t, os.CopyFS(dirs, os.DirFS(filepath.Join("snapshot", "testdata", "fleets", name))))
 					time.Sleep(30 * time.Second)
-					c := clustertest.StartWith(t, reopen(t, saving(t, dirs)), "a", "b", "c")
+					setup := clustertest.Setup{Config: func(c *cluster.Config) {
+						saving(t, dirs).Config(c)
+						c.Ring.Partitions = build.partitions
+					}}
+					c := clustertest.StartWith(t, reopen(t, setup), "a", "b", "c")
 					for run := range int64(2) {
 						time.Sleep(time.Second) // until the replicas are whole
-						wantLedger(t, c, entries)
+						wantLedger(t, c, build.ledger)
 						wantEarlierState(t, c.Node("b"), run)
 						for _, node := range c.Names() {
 							if s := c.Node(node).Status(); s.UnknownPartitions > 0 || s.State.Skipped > 0 || len(s.Warnings) > 0 {
@@ -41,6 +57,29 @@ func TestStateOfEarlierBuilds(t *testing.T) {
 					}
 				})
 			})
+		}
+	}
+}
+
+// Each member file of an earlier build yields the other two nodes and their addresses.
+func TestMemberFilesOfEarlierBuilds(t *testing.T) {
+	for _, name := range []string{"fa8e2f1a-stopped", "fa8e2f1a-killed"} {
+		for node, want := range map[string][]string{"a": {"b", "c"}, "b": {"a", "c"}, "c": {"a", "b"}} {
+			data, err := os.ReadFile(filepath.Join("snapshot", "testdata", "fleets", name, node, "members"))
+			must(t, err)
+			path := filepath.Join(t.TempDir(), "members")
+			must(t, os.WriteFile(path, data, 0o600)) // Load checks the owner and mode, which Git does not preserve
+			members, err := known.New(path, node, "noria").Load()
+			must(t, err)
+			var got []string
+			for _, m := range members {
+				if m.Gossip != "" && m.Peer != "" && !m.Seen.IsZero() {
+					got = append(got, string(m.ID))
+				}
+			}
+			if slices.Sort(got); !slices.Equal(got, want) {
+				t.Errorf("%s/%s lists %+v, want %q", name, node, members, want)
+			}
 		}
 	}
 }
