@@ -38,8 +38,8 @@ func (h *History) requests() iter.Seq[request] {
 				return
 			}
 		}
-		for i, k := range h.Shared {
-			if !h.yieldTries(&Joint{ID: spendID, Keys: []int32{int32(i)}, Tries: k.spends}, spentQuota, yield) {
+		for i, tries := range h.spends {
+			if !h.yieldTries(&Joint{ID: spendID, Keys: []int32{int32(i)}, Tries: tries}, spentQuota, yield) {
 				return
 			}
 		}

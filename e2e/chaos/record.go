@@ -110,6 +110,9 @@ type History struct {
 	Joints []Joint
 	Shared []SharedKey
 
+	// spends has, for each key in Shared, the requests for all its tokens. It is not in SharedKey, which must stay comparable.
+	spends [][]Try
+
 	// Left has the tokens that each budget had left at the end, by key. It lacks the keys whose holder did not answer.
 	Left map[int32]int64
 

@@ -37,8 +37,6 @@ type SharedKey struct {
 	Left  int64 // tokens at the end of the run, according to the holder; -1 if it is not known
 	tried bool  // a client tried to take all tokens before any other request for the key
 	spent bool  // the client got all tokens, so every check that needs this key is denied
-
-	spends []Try // the requests for all tokens
 }
 
 // spendID is the ID of the requests that take all tokens of a key.
@@ -66,6 +64,7 @@ type several struct {
 
 	mu     sync.Mutex
 	keys   []SharedKey // guarded by mu
+	spends [][]Try     // guarded by mu; see History.spends
 	joints []Joint     // guarded by mu
 }
 
@@ -125,6 +124,7 @@ func (s *several) addKeys(kind, label string, count int, l Limit) (indexes []int
 	for i := range count {
 		indexes = append(indexes, int32(len(s.keys)))
 		s.keys = append(s.keys, SharedKey{Name: fmt.Sprintf("%s-%s.%d", kind, label, i), Limit: l, Left: -1})
+		s.spends = append(s.spends, nil)
 	}
 	return indexes
 }
@@ -160,7 +160,7 @@ func (s *several) spendKey(ctx context.Context, pick *rand.Rand, key int32) bool
 		spent := decided && t.Outcome == Allowed
 		s.mu.Lock()
 		s.keys[key].tried, s.keys[key].spent = true, spent
-		s.keys[key].spends = append(s.keys[key].spends, t)
+		s.spends[key] = append(s.spends[key], t)
 		s.mu.Unlock()
 		if spent {
 			return true
@@ -220,7 +220,7 @@ func (s *several) addJoint(j Joint) {
 // readLevels stores the joints and the shared keys in h, with the tokens that are left. If these are not as expected,
 // it reads them again, until levelWait has passed.
 func (s *several) readLevels(ctx context.Context, h *History) {
-	h.Shared, h.Joints = s.keys, s.joints
+	h.Shared, h.spends, h.Joints = s.keys, s.spends, s.joints
 	if len(h.Shared) == 0 {
 		return
 	}

@@ -14,7 +14,8 @@ import (
 // A Process is a process that the harness has started. Its methods fail the test instead of returning errors.
 type Process struct {
 	*launch.Process
-	Log *Log // combined standard output and standard error
+	Name string // declared here, because a composite literal cannot set a promoted field
+	Log  *Log   // combined standard output and standard error
 
 	t testing.TB
 }
@@ -39,7 +40,7 @@ func startBinary(t testing.TB, binary, name string, env []string, args ...string
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Process{Process: started, Log: &Log{started.Log}, t: t}
+	p := &Process{Process: started, Name: name, Log: &Log{started.Log}, t: t}
 	t.Cleanup(p.cleanUp)
 	return p
 }
