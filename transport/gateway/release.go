@@ -46,6 +46,7 @@ func (d *download) release() {
 
 // release settles the reservations that return a slot or tokens if the exchange ends with o. It waits for their holders, but
 // not for longer than releaseWait. A strict call also settles a higher cost, before it lets the next call of unknown size begin.
+// So does a call that starts background work: otherwise a poll could refund its estimate before that is charged.
 func (x *exchange) release(ctx context.Context, o *outcome) {
 	due := x.slices.closeSlices(o)
 	var turn []charge
@@ -53,7 +54,7 @@ func (x *exchange) release(ctx context.Context, o *outcome) {
 		switch cost := x.unpaidCost(a.Limit, o); {
 		case isAloneLimit(a.Limit):
 			turn = append(turn, charge{a.reservation, 0})
-		case cost < a.Request.Cost, x.bound.isOn && a.Unit.IsUsage():
+		case cost < a.Request.Cost, (x.bound.isOn || o.result.Work != nil) && a.Unit.IsUsage():
 			due = append(due, charge{a.reservation, cost})
 		}
 	}
