@@ -15,23 +15,26 @@ GOTEST = $(GO) test -vet=off
 TOOLS := .tools
 BIN := bin
 
-# Packages that are tested at once, and tests of one package that may run side by side. Most of them wait for processes, so this
-# is more than a machine has processors.
-P ?= 4
-SIDE_BY_SIDE ?= 8
+# Each test declares its tier: see .github/CONTRIBUTING.md. The targets of one run append their results to RESULTS.
+RESULTS := $(BIN)/test-results.json
+TIERS = mkdir -p $(BIN) && E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_GHZ="$$PWD/$(TOOLS)/ghz" E2E_APIDIFF="$$PWD/$(TOOLS)/apidiff" \
+	$(GO) run ./e2e/internal/tiers -go $(GO) -log $(RESULTS)
 
-# Tests with real processes that `make e2e` repeats under the race detector: those with many callers while nodes change.
-RACED ?= TestSteady|TestChaosFaults|TestCheckAll|TestClient|TestJoinAndLeave|TestReload|TestRollingUpgrade|TestSecureFleet|TestTokensThrough
+# Whether a skip that the test has not declared fails `make gate` and `make test-all`.
+STRICT ?= true
 
-# Packages that `make race` leaves out because their tests have one goroutine or dozens of nodes, and tests that take long there and have one
-# caller at a time: fleets step by step, searches for planted bugs, tables of all flags.
-UNRACED_PACKAGES ?= /e2e(/interop)?|/cluster/(core|internal/deployment)|/bucket/(limit|policy|nearest)
-UNRACED ?= FindsBugs|TestNextHolder|TestFleetScreen|TestPromtool|TestNodeForEvery|TestBench$$|TestCheckEachIsCheck|TestLeaseShared|NeverTooMuch|ToAndFro|IsTheReference|AmongNoise|PlantedBugs|TestPortTable|TestPackagesStaySmall|TestPublicPackagesStay|TestSecretSlips|TestSecretsUnderWay|TestCertificatesEnd|TestHistoryOfHangUps|TestLargePartitionsAreAdded|TestRestartWithAllPartitions|OutlastAnyOrder|TestOverlappingStops|TestShortJournal|TestCost|TestLongLease|TestForget|TestChangesForgetNothing|TestShares|TestLeaseMoves|TestLeaseReplaces|TestLeaseUnknown|TestLeaseFaults|TestFlashSale|TestPlansAre|TestManyLimitsWithOneKey|TestPartsOfFleetAreAdded|TestRestartWaitsForLastSurvivor|TestRandomLosses|TestJoinsBesideCut|TestLogStays|TestAPIStays|TestWallClock|TestCompact|TestLeasesReturnAll$$|TestStepsAndTiersOfPrices|TestSlicesChargeTheReportedUsage|TestEnvoysSettingsHideSecrets
+# Packages that are tested concurrently, and clusters on the real clock that run concurrently. Nothing else runs beside the latter:
+# starved nodes take each other for dead.
+P ?= $(shell getconf _NPROCESSORS_ONLN)
+SIDE_BY_SIDE ?= 2
+SIMULATED = -p $(P) -- -timeout 20m
+REAL_TIME = -p 1 -- -count=1 -timeout 30m -parallel $(SIDE_BY_SIDE)
+.NOTPARALLEL:
 
-# What `make sim` runs with: its heaps are a few MB, and the collector took a third of the time.
+# GOGC of simulations: their heaps are a few MB, and the collector took a third of the time.
 TEST_GOGC ?= 400
 
-# Inputs that `make test` gives to each fuzz target. A number and not a time, because Go's fuzzer now and then calls the
+# Inputs that `make fuzz-briefly` gives to each fuzz target. A number and not a time, because Go's fuzzer now and then calls the
 # end of its time a failure.
 FUZZ_INPUTS ?= 1000
 
@@ -41,6 +44,9 @@ export RAPID_SEED ?= 1
 # How many clusters `make sim` simulates, and from which seed on. `make soak` takes as many as asked too.
 SEEDS ?= 600
 FROM ?= 1
+
+# The seed of `make fresh`, which prints it.
+SEED := $(shell date +%s)
 
 # How long `make fuzz` tries each target and `make soak` each limit, and how often `make bench` runs each benchmark.
 FUZZ_TIME ?= 1m
@@ -69,6 +75,7 @@ PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GRPCURL_VERSION := v1.9.4
 GHZ_VERSION := v0.121.0
 GOLANGCI_LINT_VERSION := v2.15.0
+APIDIFF_VERSION := v0.0.0-20261121134650-e1094eeca1b5
 BUF_VERSION := 1.75.0
 
 .DEFAULT_GOAL := help
@@ -82,37 +89,64 @@ build: ## Build bin/noria, as releases and the image are built.
 		-ldflags '-s -w -X main.stampVersion=$(VERSION) -X main.stampCommit=$(COMMIT) -X main.stampDate=$(DATE)' ./cmd/noria
 
 .PHONY: run
-run: build ## Build and run three gateways in one process before a small upstream, with lines to type next.
+run: build ## Build and run three gateways in one process, in front of a mock LLM, and print requests to try.
 	@NORIA_MAKE=run exec $(BIN)/noria fleet --nodes 3 --demo $(if $(BASE_PORT),--base-port '$(BASE_PORT)')
 
 ##@ Test
 
 .PHONY: test
-test: lint test-packages test-processes ## Every promise, in minutes. For each commit. Packages that did not change are not tested again.
+test: ## Unit tests, simulations with pinned seeds, and one smoke test. Needs only Go. Run it before each commit.
+	+@$(call run-parts,$(TEST_PARTS),false)
+
+.PHONY: gate
+gate: ## What CI runs: test, linters, the race detector, process tests, the manual's commands, and compatibility.
+	+@$(call run-parts,$(GATE_PARTS),$(STRICT))
+
+.PHONY: test-all
+test-all: ## Everything that the gate leaves out. Run it before a release. Each of its parts also runs alone.
+	+@$(call run-parts,$(ALL_PARTS),$(STRICT))
+
+TEST_PARTS := test-packages test-smoke
+GATE_PARTS := test lint-all check-generated test-slow race test-processes e2e
+ALL_PARTS := sim fresh test-long race-slow fuzz-briefly bench-once interop modules
 
 .PHONY: test-packages
 test-packages:
-	$(GOTEST) -short -p $(P) -parallel $(SIDE_BY_SIDE) $(call packages-but,/e2e(/interop)?)
+	@export GOGC=$(TEST_GOGC); $(TIERS) -tier unit $(SIMULATED)
+
+.PHONY: test-smoke
+test-smoke:
+	@$(TIERS) -tier smoke $(REAL_TIME)
+
+.PHONY: test-slow
+test-slow: tool-apidiff ## Tests that take seconds of CPU time or need other tools, such as the API comparison with the releases.
+	@export GOGC=$(TEST_GOGC); $(TIERS) -tier slow $(SIMULATED)
 
 .PHONY: test-processes
-test-processes: tool-grpcurl
-	E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" $(GOTEST) -short -count=1 -parallel $(SIDE_BY_SIDE) ./e2e
+test-processes: tool-grpcurl ## Clusters on the real clock, the manual's commands, and the rolling upgrade from the last release.
+	@$(TIERS) -tier process $(REAL_TIME)
 
-# Beside other work, a process with the lowest priority gets a hundredth of a processor. So only tests in simulated time may run with
-# it: nothing with a socket, a process or a deadline on the real clock. Go's fuzzer has such a deadline for each input.
-.PHONY: test-all
-test-all: check-generated race fuzz-briefly bench-once ## What is left over. CI runs it after `make test`. Simulations run beside the tests that wait for processes.
-	@log=$$(mktemp); trap 'cat "$$log"; rm -f "$$log"' EXIT; status=0; \
-	nice -n 19 $(MAKE) sim >"$$log" 2>&1 & computing=$$!; \
-	$(MAKE) e2e interop modules || status=$$?; \
-	wait "$$computing" || status=$$?; exit "$$status"
+.PHONY: test-long
+test-long: ## Searches for planted bugs, large simulations, and upgrades from older releases.
+	@$(TIERS) -tier long $(REAL_TIME)
 
 .PHONY: race
-race: ## Tests in which several goroutines share something, under the race detector.
-	$(GOTEST) -race -short -timeout 30m -p $(P) -skip '$(UNRACED)' $(call packages-but,$(UNRACED_PACKAGES))
+race: ## The unit tests under the race detector.
+	@$(TIERS) -race -tier unit $(SIMULATED)
+
+.PHONY: race-slow
+race-slow: ## The slow tests under the race detector.
+	@$(TIERS) -race -tier slow $(SIMULATED)
+
+.PHONY: fresh
+fresh: ## Simulations and property tests with a new SEED.
+	@echo 'to repeat this run: make fresh SEED=$(SEED)'
+	@$(MAKE) sim FROM=$(SEED) SEEDS=200
+	RAPID_SEED=$(SEED) $(GOTEST) -count=1 -timeout 20m \
+		$$($(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/pgregory.net\/rapid/ { print $$1 }')
 
 .PHONY: modules
-modules: deploy-check ## Tests of the modules that are not part of the main one: comparison, examples, manifests. And of the tag purego.
+modules: deploy-check ## Test the other modules (comparison, examples, manifests) and the purego build tag.
 	$(GO) test -short -tags purego ./bucket ./cluster/clock ./cluster/gossip ./transport/socket ./transport/peer
 	cd e2e/compare && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) ./...
 	cd transport/noria/examples && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) ./...
@@ -122,12 +156,10 @@ deploy-check: ## Manifests, chart, image, Compose file and systemd unit, as far 
 	cd cmd/noria/deploy/check && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) ./...
 
 .PHONY: sim
-sim: ## Simulated clusters, SEEDS of them from FROM on, through crashes, cuts and moves: without the race detector many more.
-	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 0 ./cluster/core -run 'TestSim|TestPlanted|TestSameStory|TestCost|Missed|TestForget' \
-		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 33)) \
+sim: ## Simulate SEEDS clusters, from seed FROM on, through crashes, network partitions and handoffs.
+	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 0 ./cluster/core -run TestSim -skip Planted \
+		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 30)) -leave-seeds $$(($(SEEDS) / 15)) \
 		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -from $(FROM)
-	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 40m ./cluster -run 'TestCost|TestExact|TestChangesForgetNothing|TestDenialNeverWrong|TestJoinsLeakNothing'
-	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 40m ./transport/peer -run TestClusterExact
 
 .PHONY: sim-large
 sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their messages. It takes half an hour, and 12 GB.
@@ -135,12 +167,12 @@ sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their mess
 	GOGC=150 GOMEMLIMIT=12GiB $(GOTEST) -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 1000 -quarter 250ms -model-gossip
 
 .PHONY: e2e
-e2e: ## Real processes under the race detector, in those tests that match RACED.
-	E2E_RACE=1 $(GOTEST) -race -count=1 -timeout 40m -parallel 2 ./e2e -run '$(RACED)'
+e2e: ## Clusters on the real clock, under the race detector.
+	@export E2E_RACE=1; $(TIERS) -race -tier process $(REAL_TIME)
 
 .PHONY: interop
 interop: tool-grpcurl tool-ghz ## Tests with other software: SDKs, Envoy, nginx, clients of Redis and Gubernator, a browser.
-	E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_GHZ="$$PWD/$(TOOLS)/ghz" $(GOTEST) -count=1 -timeout 40m -parallel $(SIDE_BY_SIDE) ./e2e/interop
+	@$(TIERS) -tier interop $(REAL_TIME)
 
 .PHONY: fuzz-briefly
 fuzz-briefly: ## Every fuzz target with FUZZ_INPUTS inputs.
@@ -170,11 +202,11 @@ bench: tool-benchstat ## Benchmarks that match BENCH, BENCH_COUNT times, summed 
 	@cd $(BIN) && ../$(TOOLS)/benchstat $$(ls bench-old.txt 2>/dev/null) bench-new.txt
 
 .PHONY: compare
-compare: ## Noria beside the limiters that people would pick instead, in one run of half an hour.
+compare: ## Benchmark Noria against other rate limiters. It takes half an hour.
 	cd e2e/compare && GOWORK=off $(GO) run . -readme ../../README.md
 
 .PHONY: compare-users
-compare-users: ## Only its first section, which the README shows: 100,000 users beside Redis, within 9 minutes.
+compare-users: ## Only its first section, which the README shows: 100,000 users, compared with Redis, within 9 minutes.
 	cd e2e/compare && GOWORK=off $(GO) run . -readme ../../README.md -only Users -keep -rounds 5 -budget 8m30s
 
 ##@ Code
@@ -200,7 +232,7 @@ generate: tool-buf tool-protoc-gen-go tool-protoc-gen-go-grpc ## Rewrite *.pb.go
 	cd transport && ../$(TOOLS)/node_modules/.bin/buf generate
 
 .PHONY: check-generated
-check-generated: ## Is *.pb.go what the .proto files say?
+check-generated: ## Check that *.pb.go matches the .proto files.
 ifeq ($(shell command -v npm),)
 	@echo 'check-generated: skipped, because npm, which brings buf, is not installed; CI has it'
 else
@@ -216,7 +248,7 @@ endif
 ##@ Ship
 
 .PHONY: release
-release: ## Archives for Linux and macOS with version, completions, lists of components and checksums, into dist.
+release: ## Archives for Linux and macOS with version, completions, SBOMs and checksums, into dist.
 	GO=$(GO) VERSION=$(VERSION) COMMIT=$(COMMIT) DATE=$(DATE) cmd/noria/deploy/release.sh dist
 
 .PHONY: release-check
@@ -224,7 +256,7 @@ release-check: ## Build a release for this machine twice, and install this commi
 	$(GOTEST) -count=1 -timeout 30m ./e2e/install -run TestRelease -release
 
 .PHONY: deploy-update
-deploy-update: ## Write the plain manifests anew, from the Helm chart with its defaults.
+deploy-update: ## Regenerate the plain manifests from the Helm chart with its defaults.
 	cd cmd/noria/deploy/check && GOWORK=off $(GOTEST) . -run TestPlain -update
 
 .PHONY: docker
@@ -232,7 +264,7 @@ docker: ## Build the image IMAGE, which is noria:local by default, with docker.
 	docker build -f cmd/noria/deploy/docker/Dockerfile -t $(IMAGE) \
 		--build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) --build-arg DATE=$(DATE) .
 
-##@ Else
+##@ Other
 
 .PHONY: clean
 clean: ## Remove what was built. Tools stay; rm -r .tools removes them.
@@ -245,8 +277,21 @@ help: ## List all of this.
 		/^##@ / { printf "\n%s\n", substr($$0, 5) } \
 		/^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
 
-# packages-but lists the module's packages, except those whose path ends with $(1), a regular expression.
-packages-but = $$($(GO) list ./... | grep -vE '$(1)$$')
+# run-parts makes each of the targets $(1), even if one fails. Then it prints the slowest tests and the skips; $(2) is STRICT.
+define run-parts
+$(MAKE) forget-results; failed=; \
+for part in $(1); do began=$$SECONDS; $(MAKE) $$part || failed="$$failed $$part"; echo "# make $$part took $$((SECONDS - began)) s"; done; \
+$(MAKE) report STRICT=$(2) || failed="$$failed report"; echo "# make $@ took $$SECONDS s"; \
+[[ -z $$failed ]] || { echo "these parts failed:$$failed" >&2; exit 1; }
+endef
+
+.PHONY: forget-results
+forget-results:
+	@rm -f $(RESULTS)
+
+.PHONY: report
+report:
+	@$(TIERS) -report -strict=$(STRICT)
 
 # each-fuzz runs every fuzz target of the module for $(1), a time or a number of inputs, $(2) of them at once with $(3) workers each.
 # A package is built once for all its targets. What a target says is printed when it ends. Folders are named from here, so that
@@ -280,6 +325,7 @@ $(eval $(call go-tool,benchstat,golang.org/x/perf/cmd/benchstat,$(BENCHSTAT_VERS
 $(eval $(call go-tool,protoc-gen-go,google.golang.org/protobuf/cmd/protoc-gen-go,$(PROTOC_GEN_GO_VERSION)))
 $(eval $(call go-tool,protoc-gen-go-grpc,google.golang.org/grpc/cmd/protoc-gen-go-grpc,$(PROTOC_GEN_GO_GRPC_VERSION)))
 $(eval $(call go-tool,grpcurl,github.com/fullstorydev/grpcurl/cmd/grpcurl,$(GRPCURL_VERSION)))
+$(eval $(call go-tool,apidiff,golang.org/x/exp/cmd/apidiff,$(APIDIFF_VERSION)))
 $(eval $(call go-tool,ghz,github.com/bojand/ghz/cmd/ghz,$(GHZ_VERSION)))
 $(eval $(call go-tool,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,$(GOLANGCI_LINT_VERSION)))
 

@@ -81,6 +81,8 @@ func TestBranchesCountEachChargeOnce(t *testing.T) {
 }
 
 // A node that begins a branch again and again keeps few records, and an old copy still adds nothing.
+//
+//test:race off
 func TestSharesAreBounded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c, old, oldAt := newBranchCopy(t), newBranchCopy(t), rapid.IntRange(0, 29).Draw(t, "copied at")

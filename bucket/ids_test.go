@@ -50,6 +50,8 @@ func TestIDsMove(t *testing.T) {
 
 // Even after many costs of NewCostID, a store still remembers the IDs of other requests, and those of the last costs.
 // All of them move with their partition.
+//
+//test:race off
 func TestCostIDsApart(t *testing.T) {
 	const most = 64
 	from, to := storeOf(t, StoreConfig{Partitions: 1, MaxIDs: most}), storeOf(t, StoreConfig{Partitions: 1, MaxIDs: most})

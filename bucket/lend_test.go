@@ -182,6 +182,8 @@ func (p *leaseTest) step(forget bool) {
 
 // The bucket and its borrowers together never admit more than the bucket alone. This holds if messages are lost,
 // repeated or late, and if the bucket is moved, swept or evicted. The test detects a move that forgets loans.
+//
+//test:race off
 func TestLendNeverTooMuch(t *testing.T) {
 	run := func(forget bool) (wrong string, spent int) {
 		for seed := range uint64(60) {

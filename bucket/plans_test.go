@@ -40,6 +40,8 @@ func (ps *plans) intact(refs map[planNumber]int64) error {
 func (ps *plans) count() int { return int(ps.used) - len(ps.free) }
 
 // The number of a limit that no bucket uses can be reused. A limit in use never loses its number.
+//
+//test:race off
 func TestPlansAreUsedAgain(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 1})
 	take := func(i int) error {
@@ -81,6 +83,8 @@ func TestPlansAreUsedAgain(t *testing.T) {
 }
 
 // 100,000 different amounts take at most 17 MB more than one amount does, also in a time zone.
+//
+//test:race off
 func TestPlansAreSmall(t *testing.T) {
 	const keys = 100_000
 	heap := func(amounts int) int64 {
@@ -107,6 +111,8 @@ func TestPlansAreSmall(t *testing.T) {
 
 // A limit with one key is neither crowded nor evicted because there are very many other limits. An eviction samples 64 buckets,
 // so the flood has half of the keys: with a quarter, one sample in 500,000 had none of them.
+//
+//test:race off
 func TestManyLimitsWithOneKey(t *testing.T) {
 	const amounts, flood = 10 * familyCells, 12 * familyCells
 	take := func(s *Store, key string, i int, l Limit) {

@@ -176,6 +176,7 @@ func TestReplace(t *testing.T) {
 	}
 }
 
+//test:race off
 func TestReplicaFindsBugs(t *testing.T) {
 	merge := func(s *Store, c *Change, _ bool) error { return s.Import(0, 0, []State{c.State}) }
 	replace := func(s *Store, c *Change, _ bool) error { return s.Replace(0, 0, []State{c.State}) }

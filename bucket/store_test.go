@@ -11,6 +11,8 @@ import (
 
 // For all kinds of calls, a Store gives the same answers as a map of exact buckets: for checks of several keys,
 // refunds, resets, sweeps, moves and merges. No client gets more than the limit.
+//
+//test:race off
 func TestStoreIsTheReference(t *testing.T) {
 	seed := maphash.MakeSeed()
 	keys := machineKeys(seed)

@@ -46,6 +46,8 @@ func TestDenyAll(t *testing.T) {
 
 // Take does not allocate memory if the key has a bucket. This holds for an allowed request, a denial and a peek, and
 // also after the bucket was full.
+//
+//test:race off
 func TestTakeDoesNotAllocate(t *testing.T) {
 	if raceEnabled {
 		t.Skip("under the race detector pools forget")

@@ -8,6 +8,8 @@ import (
 )
 
 // Top finds the keys with the most requests, even if all other keys together have many times more requests.
+//
+//test:race off
 func TestTopAmongNoise(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 64})
 	rnd := rand.New(rand.NewPCG(1, 2))

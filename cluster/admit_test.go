@@ -43,6 +43,8 @@ func spendQuotas(t *testing.T, c *clustertest.Cluster, names ...string) (allowed
 
 // Two new nodes beside one that is cut off from two others are no majority. They answer by on_lost at once, report why, and are
 // admitted when the cut heals.
+//
+//test:race off
 func TestJoinsBesideCutPassNoQuota(t *testing.T) {
 	for _, after := range []time.Duration{0, time.Second, 10 * time.Second} {
 		t.Run(after.String(), func(t *testing.T) {
@@ -75,6 +77,8 @@ func TestJoinsBesideCutPassNoQuota(t *testing.T) {
 }
 
 // An operator who forgets the missing members at a node that waits gives its side the majority.
+//
+//test:race off
 func TestForgetAdmitsWaitingNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")

@@ -21,6 +21,9 @@ func (f *budgetFleet) spendAll(name string) {
 }
 
 // Parts of a fleet that have gone on without each other add their spending when they meet.
+//
+//test:race off
+//test:tier slow
 func TestPartsOfFleetAreAdded(t *testing.T) {
 	for name, c := range map[string]struct {
 		nodes int
@@ -152,6 +155,9 @@ func TestNodeWithoutStateAddsOnce(t *testing.T) {
 }
 
 // A key and its shares may be in different parcels of a large partition.
+//
+//test:race off
+//test:tier slow
 func TestLargePartitionsAreAdded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgetsOn(t, 16, forgetAfter, "a", "b", "c", "d")
@@ -183,6 +189,9 @@ func TestSecondLossIsAdded(t *testing.T) {
 }
 
 // No sequence of long cuts and of deaths of a majority forgets spending or makes any up.
+//
+//test:race off
+//test:tier slow
 func TestBranchesOutlastAnyOrder(t *testing.T) {
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

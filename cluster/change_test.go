@@ -26,6 +26,9 @@ func spendEach(t *testing.T, c *clustertest.Cluster, l bucket.Limit, keys, times
 }
 
 // During joins, leaves and rolling restarts, tokens that were taken stay taken, and the others stay available.
+//
+//test:race off
+//test:tier slow
 func TestChangesForgetNothing(t *testing.T) {
 	t.Parallel()
 	for _, size := range sizes() {

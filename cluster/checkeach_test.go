@@ -56,6 +56,8 @@ func anyRequest(rng *rand.Rand) bucket.Request {
 }
 
 // CheckEach gives the same answers as calls of Check one after the other. That includes errors and several requests for one key.
+//
+//test:race off
 func TestCheckEachIsCheck(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 2))

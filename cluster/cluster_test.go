@@ -242,6 +242,8 @@ func TestOnLost(t *testing.T) {
 }
 
 // While the holder is lost, the shares of all nodes together admit no more than the refill, and no burst.
+//
+//test:race off
 func TestSharesAddUpToTheRefill(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")

@@ -112,6 +112,8 @@ func loseHolder(t *testing.T, l bucket.Limit, check askNode, prepare func(*clust
 
 // Before the next holder of a key decides, it learns how many tokens the shares admitted. So the limit holds while a holder is
 // lost and replaced.
+//
+//test:race off
 func TestNextHolderKnowsShares(t *testing.T) {
 	for _, c := range []struct {
 		name, limit string
@@ -134,6 +136,8 @@ func TestNextHolderKnowsShares(t *testing.T) {
 }
 
 // The test above detects a planted bug: a new holder decides before it has collected the charges.
+//
+//test:race off
 func TestNextHolderTooEarly(t *testing.T) {
 	worst := 0.0
 	for run := 0; run < 10 && worst <= 1; run++ { // the bug shows only if callers are faster than the charges

@@ -13,9 +13,12 @@ import (
 )
 
 // Buckets and nodes take as much memory as package cost predicts.
+//
+//test:race off
+//test:tier slow
 func TestCostMemory(t *testing.T) {
 	if raceEnabled {
-		t.Skip("the race detector takes memory of its own; make sim runs it")
+		t.Skip("the race detector takes memory of its own")
 	}
 	each := 0.0
 	for _, keys := range []int{250_000, 354_000, 500_000, 707_000} { // tables double in size, so this is the mean over differently filled tables

@@ -131,7 +131,7 @@ func wrongDenial(t *testing.T, seed uint64, bug int) (wrong string) {
 func TestDenialNeverWrong(t *testing.T) {
 	seeds := uint64(12)
 	if raceEnabled {
-		seeds = 2 // make sim runs all of them
+		seeds = 2
 	}
 	for seed := range seeds {
 		if wrong := wrongDenial(t, seed, 0); wrong != "" {

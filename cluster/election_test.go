@@ -206,6 +206,8 @@ func TestLostHolderIsReplaced(t *testing.T) {
 }
 
 // The side of a cut without a majority calls no holders, whether it has some holders or none, and also if nodes join it.
+//
+//test:tier slow
 func TestSmallerSideCallsNoHolders(t *testing.T) {
 	for _, holders := range []int{0, 2} {
 		t.Run(fmt.Sprint(holders, " holders"), func(t *testing.T) {
@@ -239,6 +241,8 @@ func TestSmallerSideCallsNoHolders(t *testing.T) {
 }
 
 // If all holders are lost with their hosts, the others found a new fleet once an operator has forgotten them.
+//
+//test:race off
 func TestForgetFreesStrandedCandidates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := autoFleet(t, numbered("n", 10), nil)

@@ -53,6 +53,8 @@ func TestFailedJournalAnswersAtOnce(t *testing.T) {
 }
 
 // A large state is not saved again and again for a few changes. The journal keeps them, and a snapshot follows within 30 turns.
+//
+//test:race off
 func TestShortJournalPutsOffSnapshot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		dirs, quota := t.TempDir(), bucket.Limit{Burst: 100}

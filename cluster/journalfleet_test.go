@@ -282,6 +282,9 @@ func TestEmptyNodeIsNoMajority(t *testing.T) {
 }
 
 // Nodes that ended one after the other wait for the last one, whose files alone have all spending.
+//
+//test:race off
+//test:tier slow
 func TestRestartWaitsForLastSurvivor(t *testing.T) {
 	for name, end := range map[string]func(*clustertest.Cluster, string){"killed": (*clustertest.Cluster).Kill, "left": (*clustertest.Cluster).Leave} {
 		t.Run(name, func(t *testing.T) {
@@ -436,6 +439,9 @@ func TestBeginAnew(t *testing.T) {
 var budgetSeeds = flag.Uint64("budget-seeds", 4, "how many seeds TestBudgetsOutlastAnyOrder tries")
 
 // No sequence of kills, stops, cuts and starts forgets spending or makes any up, if at most one disk is lost at a time.
+//
+//test:race off
+//test:tier slow
 func TestBudgetsOutlastAnyOrder(t *testing.T) {
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

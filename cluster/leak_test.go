@@ -17,6 +17,9 @@ var joins = flag.Int("joins", 16, "how often a node joins and leaves in TestJoin
 
 // Nodes may join, leave and die as often as they like: the remaining nodes have as many goroutines, connections and file
 // descriptors as before, and not much more memory. With -joins 1000 it takes minutes.
+//
+//test:tier slow
+//test:race off
 func TestJoinsLeakNothing(t *testing.T) {
 	if raceEnabled {
 		t.Skip("under the race detector half an hour of a cluster takes minutes, and leaks the same without")

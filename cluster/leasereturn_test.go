@@ -51,6 +51,9 @@ func (k *halfSpent) lost() int64 {
 
 // Without a fault, leases lose no token. Once they have ended, each bucket lacks exactly the cost of the admitted checks, however
 // many keys were hot at once, whenever their load ended, and whichever limit denied.
+//
+//test:race off
+//test:tier slow
 func TestLeasesReturnAll(t *testing.T) {
 	for _, c := range []struct {
 		name         string

@@ -80,6 +80,8 @@ func TestHigherAmountPassesCachedDenial(t *testing.T) {
 }
 
 // In a cut without a majority, the nodes that know a key's debt share what is left of a new amount, or of a month that the key has left.
+//
+//test:race off
 func TestSharesAfterAnotherLimit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")

@@ -140,6 +140,8 @@ func TestFirstNodeIsReadySoon(t *testing.T) {
 
 // Two of three nodes are gone, and one of the two was replaced. The remaining nodes decide again after an operator has confirmed
 // that the two will not come back. Members that are alive, or may be, are not forgotten.
+//
+//test:race off
 func TestForget(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
@@ -191,6 +193,8 @@ func TestForget(t *testing.T) {
 }
 
 // The printed command can be typed as it is, with any names of members.
+//
+//test:race off
 func TestForgetCommand(t *testing.T) {
 	got := cluster.ForgetCommand([]ring.Member{"web-2", "it's", "a b", "-x", "$(id)"})
 	if want := `noria members forget web-2 'it'\''s' 'a b' '-x' '$(id)'`; got != want {

@@ -33,6 +33,8 @@ func (f *budgetFleet) stopAll(rng *rand.Rand) {
 }
 
 // A fleet whose nodes stop at about the same time starts again with all partitions and all spending.
+//
+//test:race off
 func TestOverlappingStopsLoseNothing(t *testing.T) {
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -57,6 +59,8 @@ func TestOverlappingStopsLoseNothing(t *testing.T) {
 
 // The answers to the claims of a restart describe a saved copy of each partition. They must fit into a message with the number of
 // partitions that real fleets have.
+//
+//test:race off
 func TestRestartWithAllPartitions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgetsOn(t, 0, 0, "a", "b")

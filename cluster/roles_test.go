@@ -155,6 +155,8 @@ func TestGatewaysAlone(t *testing.T) {
 
 // A gateway that loses all holders stays ready and answers by its share. So do nodes on the smaller side of a cut. The rate is
 // divided equally among all nodes, including gateways and nodes beyond the cut.
+//
+//test:race off
 func TestSharesOfGateways(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

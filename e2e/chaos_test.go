@@ -35,6 +35,8 @@ func TestChaosSteady(t *testing.T) {
 // Nodes join, leave, are killed and are restarted, one after the other. No key exceeds its limit by more than is allowed
 // after a kill, and every request is answered. The test does not judge how long the effects of faults last, because the
 // machines that run it are slow.
+//
+//test:race on
 func TestChaosFaults(t *testing.T) {
 	t.Parallel()
 	plan := chaos.New()

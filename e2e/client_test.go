@@ -14,6 +14,8 @@ import (
 
 // The users of a client do not notice when its nodes leave one after the other, except for the last one, and together
 // they get exactly the limit. When the last node is killed, they get an error.
+//
+//test:race on
 func TestClient(t *testing.T) {
 	t.Parallel()
 	const tokens = 12000

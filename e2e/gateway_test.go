@@ -95,6 +95,8 @@ func write(t testing.TB, path, text string) {
 
 // A user streams answers through three gateways, 200 at once, while a node joins and one is killed. The tokens that the
 // model sends never exceed the user's quota, and at the end no reservation is outstanding.
+//
+//test:race on
 func TestTokensThroughChange(t *testing.T) {
 	t.Parallel()
 	const quota, most = 100_000, 300

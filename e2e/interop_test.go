@@ -42,7 +42,7 @@ func grpcurl(t *testing.T) string {
 	}
 	path, err := exec.LookPath("grpcurl")
 	if err != nil {
-		t.Skip(`grpcurl is not installed: "make tool-grpcurl" installs it, "make e2e" does so too`)
+		t.Skip(`grpcurl is not installed: "make tool-grpcurl" installs it, "make test-processes" does so too`)
 	}
 	return path
 }

@@ -224,6 +224,8 @@ func TestRestart(t *testing.T) {
 
 // If a node joins or leaves a fleet under load, no caller gets an error. While nodes have different views of the
 // members, answers may be degraded.
+//
+//test:race on
 func TestJoinAndLeaveUnderLoad(t *testing.T) {
 	t.Parallel()
 	fleet := harness.Start(t, 3, harness.Options{})

@@ -106,6 +106,8 @@ func vital(ctx context.Context, node *harness.Node) error {
 // processor changes by a third within seconds. Over HTTP both loads use the same keys, and their connections are open
 // all the time. Otherwise the larger load would also cost the node 2,000 new connections, and 1,000 keys instead
 // of 32.
+//
+//test:tier manual
 func TestGoodput(t *testing.T) {
 	if !*soak {
 		t.Skip("takes minutes of all processors; -soak runs it")

@@ -32,10 +32,9 @@ steps:
 `
 
 // noria chaos detects a broken limit with each binary that has a planted bug.
+//
+//test:tier long
 func TestChaosFindsPlantedBugs(t *testing.T) {
-	if !*soak {
-		t.Skip("builds three binaries and runs each for 14 s; make soak does")
-	}
 	dir := t.TempDir()
 	plan := filepath.Join(dir, "plan.yaml")
 	if err := os.WriteFile(plan, []byte(plantedPlan), 0o600); err != nil {

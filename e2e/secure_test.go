@@ -26,6 +26,8 @@ import (
 // A fleet configured by config init --tls answers only clients with a token. Without its gossip key no node can join,
 // and without a node's certificate no process can talk to its nodes. Certificates and keys are replaced under load, and
 // no check fails. No secret appears in any output.
+//
+//test:race on
 func TestSecureFleet(t *testing.T) {
 	t.Parallel()
 	f := startLocked(t)

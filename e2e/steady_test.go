@@ -26,6 +26,8 @@ type demand struct {
 
 // Steady limits get more requests than they allow, on all nodes and over both APIs. In every window they admit at most
 // burst plus rate times its length, and over the whole time at least 98 % of that.
+//
+//test:race on
 func TestSteady(t *testing.T) {
 	fleet := harness.Start(t, 3, harness.Options{})
 	whileAgreed(t, fleet, func(wrong *complaints) {

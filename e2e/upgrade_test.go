@@ -34,6 +34,8 @@ func binaryOf(t *testing.T, commit string) string {
 
 // A cluster of the last release is replaced node by node under load. It answers all checks, forgets no bucket, and counts each
 // token once. With --state that also holds if the whole cluster stops half way.
+//
+//test:race on
 func TestRollingUpgrade(t *testing.T) {
 	old := binaryOf(t, lastRelease) // before t.Parallel, so that the compiler starves no other test
 	t.Parallel()
@@ -41,12 +43,16 @@ func TestRollingUpgrade(t *testing.T) {
 }
 
 // The same holds for older builds. While a member lacks the ledger, changes of limits are rejected.
+//
+//test:tier long
 func TestRollingUpgradeFromOlder(t *testing.T) {
 	t.Run("release", func(t *testing.T) { upgrade(t, binaryOf(t, olderRelease), 3, t.TempDir()) })
 	t.Run("protocol 4", func(t *testing.T) { upgrade(t, binaryOf(t, protocol4), 3, "") }) // it has no --state
 }
 
 // Ten holders of a released build are replaced by nodes that choose their holders. No check fails and no bucket is forgotten.
+//
+//test:tier long
 func TestRollingUpgradeOfTen(t *testing.T) {
 	fleet, holders := upgrade(t, binaryOf(t, olderRelease), 10, ""), 0
 	for _, n := range fleet.Alive() {

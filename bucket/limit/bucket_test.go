@@ -1,3 +1,4 @@
+//test:race off
 package limit
 
 import (

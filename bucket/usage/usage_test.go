@@ -5,6 +5,7 @@ import (
 	"testing"
 )
 
+//test:race off
 func TestCost(t *testing.T) {
 	for _, c := range []struct {
 		name    string

@@ -154,6 +154,8 @@ func TestSimJoins(t *testing.T) {
 }
 
 // If nodes that join vote at once, one of a few hundred fleets breaks a promise.
+//
+//test:tier long
 func TestSimJoinsPlanted(t *testing.T) {
 	if !hasBugs(t) {
 		return

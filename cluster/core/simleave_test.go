@@ -47,6 +47,8 @@ func TestSimLeaves(t *testing.T) {
 }
 
 // If nodes that leave vote as others do, one of a few hundred fleets breaks a promise.
+//
+//test:tier long
 func TestSimLeavesPlanted(t *testing.T) {
 	if !hasBugs(t) {
 		return

@@ -244,6 +244,8 @@ func (s *sim) nextColdStart() bucket.ColdStart {
 }
 
 // For each planted bug, one of a few hundred fleets with two faults at once breaks a promise.
+//
+//test:tier long
 func TestSimPairsPlanted(t *testing.T) {
 	if !hasBugs(t) {
 		return

@@ -252,6 +252,8 @@ func TestSimSaved(t *testing.T) {
 }
 
 // For each planted bug, one of a few hundred fleets that start again breaks a promise.
+//
+//test:tier long
 func TestSimSavedPlanted(t *testing.T) {
 	if !hasBugs(t) {
 		return

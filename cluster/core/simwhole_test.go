@@ -295,6 +295,8 @@ func wholeStory(seed uint64, bug wholeBug, forget string, tables *simTables) (*s
 }
 
 // While nodes join and leave, clients that check several limits together are charged exactly for the checks that were allowed.
+//
+//test:tier slow
 func TestSimWhole(t *testing.T) {
 	tables := newTables()
 	var made, allowed atomic.Int64
@@ -312,6 +314,8 @@ func TestSimWhole(t *testing.T) {
 }
 
 // The simulator finds each planted bug in the handling of several limits.
+//
+//test:tier long
 func TestSimWholePlanted(t *testing.T) {
 	if !hasBugs(t) {
 		return

@@ -8,6 +8,8 @@ import (
 )
 
 // Random clusters rarely show these bugs, so each bug has a test scene of its own.
+//
+//test:tier slow
 func TestStaged(t *testing.T) {
 	if !hasBugs(t) {
 		return

@@ -57,6 +57,8 @@ func (c countedConn) Write(b []byte) (int, error) {
 }
 
 // Package cost predicts the traffic that memberlist causes while no node joins or leaves.
+//
+//test:race off
 func TestCost(t *testing.T) {
 	for _, size := range []int{3, 10, 30} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {

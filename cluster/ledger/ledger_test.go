@@ -226,6 +226,8 @@ func crowded() (m *Map, keys []string) {
 }
 
 // 100,000 overrides and as many API keys take less than 35 MB, and reading them allocates nothing.
+//
+//test:race off
 func TestCompact(t *testing.T) {
 	live := func() int64 {
 		var stats runtime.MemStats

@@ -51,6 +51,8 @@ func newExample(node *cluster.Node, limit string) *limiter.Limiter {
 }
 
 // Two instances of a service share one limit.
+//
+//test:tier process
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -67,6 +69,8 @@ func Example() {
 }
 
 // Workers wait for their turn, so that the upstream gets at most 100 requests a second.
+//
+//test:tier process
 func ExampleLimiter_Wait() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -97,6 +101,8 @@ func ExampleLimiter_Wait() {
 }
 
 // If the tokens cannot be there before the deadline, Wait returns an error at once.
+//
+//test:tier process
 func ExampleLimiter_Wait_tooLate() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -114,6 +120,8 @@ func ExampleLimiter_Wait_tooLate() {
 
 // The cost of a call may be known only after its answer. The caller reserves an estimate first, and then settles the
 // actual cost.
+//
+//test:tier process
 func ExampleLimiter_Reserve() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -135,6 +143,8 @@ func ExampleLimiter_Reserve() {
 // A flash sale: 10,000 buyers want 100 tickets and ask three nodes, one of which dies. Each ticket is reserved under
 // its buyer's ID, so a buyer who got no answer can ask again and never gets two. If a buyer does not pay within Keep,
 // the shop calls Cancel, which returns the ticket.
+//
+//test:tier process
 func Example_flashSale() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()

@@ -37,6 +37,8 @@ func TestHistoryHasAll(t *testing.T) {
 }
 
 // The calls of clients that hang up are in the history with their IDs, so that repeated ones count once.
+//
+//test:race off
 func TestHistoryOfHangUps(t *testing.T) {
 	for _, b := range []bugs{{}, {passTogether: true}} {
 		h, v := runFake(t, busy(Step{At: second, Do: HangUp, For: 5 * second}), b)

@@ -11,6 +11,8 @@ const second = time.Second
 
 // The judge detects each planted bug, and reports the promise that it breaks. Without a bug it reports nothing,
 // whatever the faults.
+//
+//test:race off
 func TestPlantedBugs(t *testing.T) {
 	everything := []Step{
 		{At: 5 * second, Do: Join},

@@ -2,6 +2,9 @@
 //
 // It runs the apidiff command, because the library would add requirements to go.mod, which embedders inherit.
 // E2E_APIDIFF is the absolute path of the command. Without it, the tests search PATH.
+//
+//test:tier slow
+//test:race off
 package compat_test
 
 import (

@@ -1,5 +1,8 @@
 // Package install tests how Noria is built and installed: with make in any folder, with Go from a repository, and from
 // the archive of a release.
+//
+//test:tier slow
+//test:race off
 package install
 
 import (

@@ -11,6 +11,8 @@ import (
 
 // The pages that newcomers read first link to existing files. Pages in the repository use relative links. The page of a
 // release, which is read elsewhere, links to the repository.
+//
+//test:tier unit
 func TestLinksLeadSomewhere(t *testing.T) {
 	const repository = "https://github.com/noriahq/noria/blob/main/"
 	for page, prefix := range map[string]string{"README.md": "", "CHANGELOG.md": "", "cmd/noria/deploy/release/README.md": repository} {

@@ -35,6 +35,8 @@ func pictureAt(t *testing.T, path string) string {
 }
 
 // TestShot takes the pictures for the README: four gateways with the sample policy under load, one of which has just joined.
+//
+//test:tier manual
 func TestShot(t *testing.T) {
 	dir := pictureAt(t, "transport/console")
 	upstream := httptest.NewServer(demo.New(demo.Config{}))
@@ -87,6 +89,8 @@ func callModels(t *testing.T, n *harness.Node) {
 }
 
 // TestShotOfSupport takes the picture for docs/tasks/support.md.
+//
+//test:tier manual
 func TestShotOfSupport(t *testing.T) {
 	path := pictureAt(t, "docs/tasks/support.png")
 	b, nodes := openBrowser(t), startDesk(t, "support.md")

@@ -1,3 +1,5 @@
+//test:tier process
+//test:race off
 package manual
 
 import (

@@ -98,6 +98,8 @@ func TestMoneyIsInDollars(t *testing.T) {
 }
 
 // After a change of a limit's unit, its spending, overrides and grants are not read in the new unit. They count again in their own.
+//
+//test:race off
 func TestUnitChangesToAndFromMoney(t *testing.T) {
 	for _, units := range [][2]string{{"usd", "llm_tokens"}, {"llm_tokens", "usd"}} {
 		withChanger(t, func(t *testing.T, c changer) {

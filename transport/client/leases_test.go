@@ -46,6 +46,8 @@ func TestLease(t *testing.T) {
 }
 
 // Clients with leases and nodes that are asked directly admit the whole limit together, and nothing beyond it.
+//
+//test:race off
 func TestLeaseShared(t *testing.T) {
 	for _, l := range []string{"300/s burst 500", "300/s burst 100", "200/s burst 1500"} {
 		t.Run(l, func(t *testing.T) {
@@ -67,6 +69,8 @@ func TestLeaseShared(t *testing.T) {
 }
 
 // Whatever happens to clients and nodes, leases never admit more than the limit.
+//
+//test:race off
 func TestLeaseFaults(t *testing.T) {
 	type victim struct {
 		client *client.Client
@@ -292,6 +296,8 @@ func TestLeaseInCheckAll(t *testing.T) {
 }
 
 // A node without leases for clients decides on everything, and is asked for a lease every 10 s at most.
+//
+//test:race off
 func TestLeaseUnknown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newFleet(t, "a:1")

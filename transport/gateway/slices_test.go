@@ -55,6 +55,8 @@ func TestSlicesAtTheLastDollar(t *testing.T) {
 }
 
 // The charge is the reported usage, whatever the text suggested.
+//
+//test:race off
 func TestSlicesChargeTheReportedUsage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newSlicedFleet(t, oneDollar, plentyTokens)

@@ -13,6 +13,8 @@ import (
 )
 
 // In a bubble Start does not hang. Its error names the package to use.
+//
+//test:tier process
 func TestStartRefusesBubble(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		_, err := noria.Start(t.Context(), noria.Config{Listen: "127.0.0.1:0"})

@@ -73,6 +73,8 @@ func startWatched(t *testing.T) (*noria.Fleet, *turnWarnings) {
 }
 
 // A limit with a name holds beside a faster one. Without names the two share a bucket, and the Fleet warns once.
+//
+//test:tier process
 func TestTwoLimitsOnOneKey(t *testing.T) {
 	for name, way := range map[string]wayToAsk{
 		"Limiter": byLimiter, "package limiter": byPackageLimiter, "middleware": byMiddleware(),
@@ -100,6 +102,8 @@ func TestTwoLimitsOnOneKey(t *testing.T) {
 }
 
 // All ways to name a limit lead to the bucket that docs/start/embedding.md shows.
+//
+//test:tier process
 func TestOneNameOneBucket(t *testing.T) {
 	f, warnings := startWatched(t)
 	ways := []wayToAsk{byLimiter, byPackageLimiter, byMiddleware()}
@@ -116,6 +120,8 @@ func TestOneNameOneBucket(t *testing.T) {
 }
 
 // A request without a cost does not change the limit of its bucket, so it causes no warning.
+//
+//test:tier process
 func TestPeekUnderAnotherLimit(t *testing.T) {
 	f, warnings := startWatched(t)
 	passed := 0
@@ -129,6 +135,8 @@ func TestPeekUnderAnotherLimit(t *testing.T) {
 }
 
 // Each pair of a name and a key has a bucket of its own, whatever their bytes and lengths.
+//
+//test:tier process
 func TestNamesAndKeysDoNotCollide(t *testing.T) {
 	f, long := start(t, noria.Config{}), strings.Repeat("k", 10_000)
 	texts := []string{"a", "b", "ab", "a:", ":b", "a:b", "1:a", "1:a1:b", "\x00", "\xff", "\xfe", long, long + "k", long[:96], long[:97], limiter.Key(long)}
@@ -142,6 +150,8 @@ func TestNamesAndKeysDoNotCollide(t *testing.T) {
 }
 
 // Slots with different names do not take each other's slots. Slots and a Limiter without names cause the warning.
+//
+//test:tier process
 func TestNamedSlots(t *testing.T) {
 	f, warnings := startWatched(t)
 	nothing, key := func(context.Context) error { return nil }, strings.Repeat("k", 1000)
@@ -164,6 +174,8 @@ func TestNamedSlots(t *testing.T) {
 }
 
 // An empty name is refused, because the limit would share its buckets.
+//
+//test:tier process
 func TestEmptyName(t *testing.T) {
 	defer func() {
 		if err, _ := recover().(error); !errors.Is(err, limiter.ErrConfig) {

@@ -10,6 +10,8 @@ import (
 )
 
 // Each program in the README compiles as it is.
+//
+//test:tier process
 func TestREADMEPrograms(t *testing.T) {
 	page, err := os.ReadFile(filepath.Join("..", "..", "README.md"))
 	if err != nil {

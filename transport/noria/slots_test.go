@@ -26,6 +26,8 @@ func alone(t *testing.T) *noria.Fleet {
 
 // A function runs only while it holds a slot of the whole fleet. Its slot is free again when it returns, with or without
 // an error, and when it panics.
+//
+//test:tier process
 func TestSlots(t *testing.T) {
 	first := start(t, noria.Config{Name: "a"})
 	second := start(t, noria.Config{Name: "b", Join: []string{first.Addr()}})
@@ -56,6 +58,8 @@ func TestSlots(t *testing.T) {
 }
 
 // A slot is kept for as long as its function runs, however short Keep is. A process without a node counts its own slots.
+//
+//test:tier process
 func TestSlotsAreKept(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		slots, err := alone(t).NewSlots(limiter.Config{Limit: bucket.MustParseLimit("concurrency 1"), Keep: time.Second})
@@ -80,6 +84,8 @@ func TestSlotsAreKept(t *testing.T) {
 }
 
 // If a slot is lost, the context of its function ends, and Run reports that.
+//
+//test:tier process
 func TestSlotLost(t *testing.T) {
 	f := start(t, noria.Config{})
 	slots, err := f.NewSlots(limiter.Config{Limit: bucket.MustParseLimit("concurrency 1"), Keep: 100 * time.Millisecond})
@@ -99,6 +105,8 @@ func TestSlotLost(t *testing.T) {
 }
 
 // Each kind of limit has its own type, and the error for another kind names it.
+//
+//test:tier process
 func TestSlotsAreNoTokens(t *testing.T) {
 	f := alone(t)
 	if _, err := f.NewSlots(limiter.Config{Limit: bucket.MustParseLimit("100/s")}); !errors.Is(err, limiter.ErrConfig) || !strings.Contains(err.Error(), `"concurrency 20"`) {

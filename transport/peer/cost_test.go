@@ -12,6 +12,8 @@ import (
 )
 
 // The sizes of messages in the model of package cost match the encoded messages.
+//
+//test:race off
 func TestCostBytes(t *testing.T) {
 	key := "user:00000042"
 	limit := bucket.Limit{Tokens: 100, Per: time.Second, Burst: 200}

@@ -11,6 +11,8 @@ import (
 )
 
 // The model's memory for a stream matches the measured memory of many streams between two transports, at both ends.
+//
+//test:race off
 func TestCostStreams(t *testing.T) {
 	const many = 100
 	tr := mustNew(t, Config{Listen: "127.0.0.1:0"})

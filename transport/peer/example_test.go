@@ -15,6 +15,8 @@ import (
 )
 
 // A service starts one node and asks it at every request.
+//
+//test:tier process
 func ExampleNew() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -39,6 +41,8 @@ func ExampleNew() {
 }
 
 // Two nodes in one process limit one HTTP handler. A client may send three requests in total, whichever node answers.
+//
+//test:tier process
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup

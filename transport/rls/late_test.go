@@ -222,6 +222,8 @@ func TestConfigCosts(t *testing.T) {
 }
 
 // A client can declare that costs in descriptors come before the answer. A denied request then costs nothing.
+//
+//test:race off
 func TestCostsBefore(t *testing.T) {
 	inBubble(t, budgets, func(t *testing.T, r *rig) {
 		for when, want := range map[string]string{"before": "OVER: OVER 10/DAY left 10", "after": "OVER: OVER 10/DAY left 0"} {
@@ -246,6 +248,8 @@ func TestCostsBefore(t *testing.T) {
 
 // Envoy can send the status code of the answer. It distinguishes all cases: a weight before the answer, a cost after
 // it, and a denied request.
+//
+//test:race off
 func TestCostsByStatus(t *testing.T) {
 	inBubble(t, budgets, func(t *testing.T, r *rig) {
 		for _, c := range []struct {

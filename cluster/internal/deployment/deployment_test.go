@@ -1,3 +1,5 @@
+//test:tier slow
+//test:race off
 package deployment
 
 import (

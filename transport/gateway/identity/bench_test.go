@@ -32,6 +32,8 @@ func callers(t testing.TB) (*identity.Finder, map[string]*http.Request) {
 }
 
 // Caller does not allocate, except for a token that is not cached and for a caller with Namesake set.
+//
+//test:race off
 func TestCallerAllocates(t *testing.T) {
 	f, all := callers(t)
 	for what, r := range all {

@@ -213,6 +213,8 @@ func digits(a netip.Addr) string {
 }
 
 // ClientIP does not allocate.
+//
+//test:race off
 func TestClientIPAllocates(t *testing.T) {
 	f := newFinder(t, identity.Config{TrustedProxies: inside()})
 	r := request("X-Forwarded-For", "6.6.6.6, [2001:db8::1]:80, 10.0.0.2")

@@ -89,6 +89,8 @@ func callWithout(t testing.TB) (*identity.Finder, *http.Request) {
 }
 
 // ConcealQuery does not allocate for a request that has its key in one place.
+//
+//test:race off
 func TestConcealQueryAllocates(t *testing.T) {
 	f, r := callWithout(t)
 	allocatesNothing(t, "ConcealQuery", func() { f.ConcealQuery(r) })

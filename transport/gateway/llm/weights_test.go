@@ -9,6 +9,8 @@ import (
 )
 
 // Tokens count by their weights. The sum is rounded up.
+//
+//test:race off
 func TestCost(t *testing.T) {
 	cases := []struct {
 		weights Weights
@@ -32,6 +34,8 @@ func TestCost(t *testing.T) {
 }
 
 // Cost equals the result of exact arithmetic for all numbers.
+//
+//test:race off
 func TestCostIsExact(t *testing.T) {
 	weight := rapid.OneOf(rapid.Int64(), rapid.Int64Range(-1, 20000))
 	tokens := rapid.OneOf(rapid.Int64(), rapid.Int64Range(0, 1<<40))

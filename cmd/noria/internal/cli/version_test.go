@@ -31,6 +31,9 @@ func TestVersionOf(t *testing.T) {
 
 // The version of a commit is the one that Go gives it, whether it comes from the Makefile, from Go, or from an
 // archive by git.
+//
+//test:tier slow
+//test:race off
 func TestVersionScheme(t *testing.T) {
 	t.Parallel()
 	r := repository{t, t.TempDir()}

@@ -194,6 +194,8 @@ func (v vocabulary) unknown(expr string) (wrong []string) {
 }
 
 // Nodes export every series and every label in the alerts and the dashboard.
+//
+//test:tier process
 func TestNamesInExpressions(t *testing.T) {
 	t.Parallel()
 	v := exported(t)
@@ -311,6 +313,9 @@ func TestDashboard(t *testing.T) {
 }
 
 // Prometheus' own promtool accepts the configuration, the rules with their scenes, and the expressions of the dashboard.
+//
+//test:race off
+//test:tier slow
 func TestPromtool(t *testing.T) {
 	promtool, err := exec.LookPath("promtool")
 	if errors.Is(err, exec.ErrNotFound) {

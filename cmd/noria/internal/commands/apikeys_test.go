@@ -15,6 +15,8 @@ import (
 
 // The commands print a new key alone or in JSON, list more keys than a page has, keep the text of a key file from acting on a
 // terminal, and never repeat a key that was given in place of its name.
+//
+//test:tier process
 func TestAPIKeyCommands(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

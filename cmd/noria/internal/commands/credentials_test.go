@@ -55,6 +55,8 @@ func TestSamplesDenyAnonymous(t *testing.T) {
 
 // config check, the start and a reload warn that anonymous callers can use the upstream's key. The key reaches the
 // upstream, and no output.
+//
+//test:tier process
 func TestOpenCredential(t *testing.T) {
 	t.Parallel()
 	const warning = "can use the credential of route r (upstream_key)"

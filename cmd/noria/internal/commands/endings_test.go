@@ -28,6 +28,8 @@ import (
 )
 
 // After --max-conn-age, clients of all ports are asked to reconnect. None of their calls fails.
+//
+//test:tier process
 func TestMaxConnAge(t *testing.T) {
 	upstream := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer upstream.Close()
@@ -89,6 +91,9 @@ func ask(t *testing.T, c *http.Client, url string) error {
 
 // A connection ends when the client's certificate expires. The node's log, metrics and status show that its own
 // certificate expires soon.
+//
+//test:race off
+//test:tier process
 func TestCertificatesEnd(t *testing.T) {
 	t.Parallel()
 	s := newSecured(t, "--nodes", "1")

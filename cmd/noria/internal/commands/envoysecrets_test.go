@@ -37,6 +37,8 @@ func (w *secretWorld) envoySecrets() []secret {
 
 // No variable of Envoy's service that names a file or a folder shows a private key that stands in it. Variables that a node
 // ignores, such as passwords for Redis, are not shown either.
+//
+//test:race off
 func TestEnvoysSettingsHideSecrets(t *testing.T) {
 	w := newSecretWorld(t)
 	key := w.privateKey("", nil)

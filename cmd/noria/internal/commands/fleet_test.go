@@ -32,6 +32,8 @@ func startFleet(t *testing.T, args ...string) (*running, fleet.Report) {
 }
 
 // Three nodes share one bucket, at all of their APIs, and name the same holder.
+//
+//test:tier process
 func TestFleet(t *testing.T) {
 	r, d := startFleet(t, "--nodes", "3")
 	if len(d.Nodes) != 3 {
@@ -110,6 +112,9 @@ func sameRing(t *testing.T, nodes []fleet.Node) {
 }
 
 // The commands on the screen work as they are printed.
+//
+//test:race off
+//test:tier process
 func TestFleetScreen(t *testing.T) {
 	r := start(t, nil, "fleet", "--nodes", "2", "--free-ports", "--upstream", "http://127.0.0.1:1", "--limit", "1/h")
 	r.line(r.out, "Ctrl-C stops")
@@ -139,6 +144,8 @@ func TestFleetScreen(t *testing.T) {
 }
 
 // Gateways come after the other nodes, hold no partitions, and answer checks like any node.
+//
+//test:tier process
 func TestFleetGateways(t *testing.T) {
 	_, d := startFleet(t, "--nodes", "1", "--gateways", "2")
 	if len(d.Nodes) != 3 {
@@ -162,6 +169,8 @@ func TestFleetGateways(t *testing.T) {
 }
 
 // With --redis, clients of Redis are answered by every node.
+//
+//test:tier process
 func TestFleetRedis(t *testing.T) {
 	_, d := startFleet(t, "--nodes", "2", "--redis")
 	for _, n := range d.Nodes {

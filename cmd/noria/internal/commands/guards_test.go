@@ -184,6 +184,8 @@ func TestSecurityPage(t *testing.T) {
 }
 
 // A fleet with --secure requires TLS and a token from all callers. The commands use both.
+//
+//test:tier process
 func TestSecureFleet(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "secure")
 	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", dir, "--nodes", "2"); status != cli.StatusFine {

@@ -29,6 +29,8 @@ func migrated(t *testing.T) []string {
 }
 
 // A node that is started as the page describes serves Gubernator's clients, which have neither TLS nor a token.
+//
+//test:tier process
 func TestMigratedFromGubernator(t *testing.T) {
 	args := migrated(t)
 	var s settings.Settings
@@ -70,6 +72,8 @@ func TestMigratedFromGubernator(t *testing.T) {
 }
 
 // Each node gives Gubernator's clients the addresses of all nodes.
+//
+//test:tier process
 func TestGubernatorPeers(t *testing.T) {
 	t.Parallel()
 	first, a := serveNode(t, "--name", "a")

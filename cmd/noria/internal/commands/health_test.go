@@ -10,6 +10,8 @@ import (
 )
 
 // The exit status of health distinguishes a node that is ready, one that is not, a missing one, and another program.
+//
+//test:tier process
 func TestHealth(t *testing.T) {
 	r, ready := serveNode(t, "--name", "a")
 	for _, c := range []struct {

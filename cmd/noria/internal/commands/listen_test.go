@@ -11,6 +11,8 @@ import (
 
 // A range of trusted proxies or load balancers that includes strangers causes a warning, in config check and when the
 // node starts.
+//
+//test:tier process
 func TestWideTrust(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "n.yaml")
 	text := "trusted_proxies: [0.0.0.0/0]\nlimits: {l: {key: client.ip, limit: 1/s}}\nroutes: {r: {path: /, limits: [l], upstreams: ['http://127.0.0.1:1']}}\n"

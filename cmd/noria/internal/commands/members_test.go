@@ -17,6 +17,8 @@ import (
 
 // If there are admin's tokens, forgetting members requires one. Otherwise anybody who reaches the port may do it,
 // except for web pages that use DNS rebinding.
+//
+//test:race off
 func TestForgetIsGuarded(t *testing.T) {
 	n := openNode(t, way{})
 	p := n.Declared["admin"].(door.HTTP)

@@ -27,6 +27,9 @@ func (s secured) movedTo(node string, at readyLine) {
 
 // With --secure, a command finds the addresses of a node in the folder. --node selects the node in every command, by
 // its name or by any of its addresses.
+//
+//test:race off
+//test:tier process
 func TestNodeForEveryCommand(t *testing.T) {
 	s := newSecured(t, "a")
 	_, ready := serveNode(t, "--config", filepath.Join(s.dir, "a.yaml"))
@@ -59,6 +62,8 @@ func TestNodeForEveryCommand(t *testing.T) {
 
 // --node on the command line overrides the admin address in the environment, and --admin overrides the node in the
 // environment.
+//
+//test:tier process
 func TestNodeBeforeEnvironment(t *testing.T) {
 	_, ready := serveNode(t, "--name", "a")
 	for _, c := range []struct{ env, flag, addr string }{
@@ -77,6 +82,8 @@ func TestNodeBeforeEnvironment(t *testing.T) {
 }
 
 // Each command that asks a node by --admin needs no other address, and ignores a node in the environment.
+//
+//test:tier process
 func TestAdminAlone(t *testing.T) {
 	flags, _ := keyringFlags(t, "--name", "a")
 	_, ready := serveNode(t, append(flags, "--config", deskFile(t, deskPolicy(t)))...)
@@ -132,6 +139,8 @@ func TestAdminAlone(t *testing.T) {
 }
 
 // status shows the same with --admin alone as with both addresses, and refuses the addresses of two nodes.
+//
+//test:tier process
 func TestStatusByAdmin(t *testing.T) {
 	_, a := serveNode(t, "--name", "a")
 	_, b := serveNode(t, "--name", "b")

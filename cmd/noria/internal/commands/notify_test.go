@@ -35,6 +35,8 @@ func listenNotify(t *testing.T) (socket string, heard func() string) {
 }
 
 // The node tells systemd when it is ready, that it is alive, and that it stops.
+//
+//test:tier process
 func TestNotify(t *testing.T) {
 	socket, heard := listenNotify(t)
 	env := []string{"NOTIFY_SOCKET=" + socket, "WATCHDOG_USEC=20000"}
@@ -53,6 +55,8 @@ func TestNotify(t *testing.T) {
 }
 
 // Without a socket, the notifier does nothing. It ignores a watchdog that is meant for another process.
+//
+//test:tier process
 func TestNotifyNobody(t *testing.T) {
 	for _, c := range []struct {
 		env   map[string]string
@@ -82,6 +86,8 @@ func TestNotifyNobody(t *testing.T) {
 
 // When a node stops, it first reports that it is not ready, and still answers for a while, so that load balancers
 // notice in time.
+//
+//test:tier process
 func TestDrainDelay(t *testing.T) {
 	r, ready := serveNode(t, "--drain-delay", "400ms", "--drain-timeout", "10s")
 	readyz := func() int {

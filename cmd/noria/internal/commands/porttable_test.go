@@ -27,6 +27,9 @@ import (
 
 // The table of security.md has a row for every route and method of a node. With each combination of settings, a node serves
 // exactly the callers that the row names. A new route fails this test until it has a row.
+//
+//test:race off
+//test:tier process
 func TestPortTable(t *testing.T) {
 	t.Parallel()
 	rows := portRows(t)

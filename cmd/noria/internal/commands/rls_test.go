@@ -50,6 +50,8 @@ func askJSON(t *testing.T, api, user string) (status int, body string) {
 
 // A node answers Envoy according to the files of its ratelimit service, beside its other work. It reads a changed
 // file again. An invalid file is logged and changes nothing.
+//
+//test:tier process
 func TestRLS(t *testing.T) {
 	t.Parallel()
 	dir, file := rlsFolder(t, rlsRules)
@@ -123,6 +125,8 @@ func TestRLS(t *testing.T) {
 }
 
 // A health check for Envoy's service over HTTP needs no token. It fails as soon as the node begins to stop.
+//
+//test:tier process
 func TestRLSHealth(t *testing.T) {
 	dir, _ := rlsFolder(t, rlsRules)
 	tokens := filepath.Join(t.TempDir(), "api.tokens")
@@ -145,6 +149,8 @@ func TestRLSHealth(t *testing.T) {
 }
 
 // Without --rls-config, the node has neither /json nor the health check of Envoy's service.
+//
+//test:tier process
 func TestNoRLS(t *testing.T) {
 	_, ready := serveNode(t)
 	if status, body := fetch(t, "http://"+ready.API+"/healthcheck"); status != http.StatusNotFound {
@@ -183,6 +189,8 @@ func TestRLSCheck(t *testing.T) {
 // The node reads the same files as Envoy's service: every file in the folder and below it, whatever its name. It
 // ignores files without rules, and logs their names. But a YAML file directly in the folder must have rules, and the
 // error says how to exclude it.
+//
+//test:tier process
 func TestRLSFolder(t *testing.T) {
 	t.Parallel()
 	dir, file := rlsFolder(t, rlsRules)
@@ -245,6 +253,8 @@ web               web      1
 
 // Envoy adds headers with the names of its own ratelimit service, or with those that a flag or that service's
 // variables set.
+//
+//test:tier process
 func TestRLSHeaders(t *testing.T) {
 	dir, _ := rlsFolder(t, rlsRules)
 	r, ready := serveNode(t, "--rls-config", dir, "--rls-costs", "before")

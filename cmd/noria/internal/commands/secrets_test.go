@@ -67,6 +67,9 @@ func (s secret) slips() map[string]string {
 const asItShouldBe = "as it should be"
 
 // No command shows a secret, whatever mistake a user makes with it.
+//
+//test:race off
+//test:tier process
 func TestSecretSlips(t *testing.T) {
 	w := newSecretWorld(t)
 	for _, s := range slices.Concat(w.secrets(), w.envoySecrets()) {

@@ -204,6 +204,9 @@ func (n *liveNode) ask(client *http.Client, method, url, body string, headers ..
 // A running node shows no secret in its log, access log, spans, metrics and pages. It sends none to clients, and it
 // sends upstreams only their own. The test requests all kinds of pages, causes errors, and reloads every file with
 // every mistake.
+//
+//test:race off
+//test:tier process
 func TestSecretsUnderWay(t *testing.T) {
 	w := newSecretWorld(t)
 	n := startLive(t, w)

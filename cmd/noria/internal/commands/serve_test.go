@@ -54,6 +54,8 @@ func fetch(t *testing.T, url string) (status int, body string) {
 }
 
 // When a node is ready, it logs its addresses in JSON, and all its ports answer. A signal ends it with status 0.
+//
+//test:tier process
 func TestServe(t *testing.T) {
 	r, ready := serveNode(t, "--name", "a")
 	if ready.Node != "a" || ready.Level != "INFO" || ready.HTTP != "" || ready.Peer == "" || ready.Gossip == "" {
@@ -88,6 +90,8 @@ func TestServe(t *testing.T) {
 }
 
 // A node that stops reports that it is not ready, answers the requests in progress, and ends.
+//
+//test:tier process
 func TestGracefulStop(t *testing.T) {
 	reached, release := make(chan struct{}), make(chan struct{})
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -127,6 +131,8 @@ func TestGracefulStop(t *testing.T) {
 }
 
 // An endless stream does not keep a node from leaving in time. A second signal ends the node at once.
+//
+//test:tier process
 func TestStopWait(t *testing.T) {
 	reached := make(chan struct{}, 1)
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -162,6 +168,8 @@ func TestStopWait(t *testing.T) {
 }
 
 // If a node cannot save its buckets when it stops, it ends with an error.
+//
+//test:tier process
 func TestStopUnsaved(t *testing.T) {
 	dir := t.TempDir()
 	r, ready := serveNode(t, "--name", "a", "--state", dir)
@@ -208,6 +216,8 @@ func TestPortInUse(t *testing.T) {
 }
 
 // The log warns about a port that other machines can reach without TLS, and about a misspelled variable.
+//
+//test:tier process
 func TestWarnings(t *testing.T) {
 	env := []string{"NORIA_LISTEN_APY=:1", "NORIA_SERVICE_HOST=10.0.0.1", "NORIA_PORT=tcp://10.0.0.1:80"}
 	r := start(t, env, append([]string{"serve"}, free("--api", "0.0.0.0:0", "--insecure")...)...)
@@ -222,6 +232,8 @@ func TestWarnings(t *testing.T) {
 }
 
 // A node of "config init --tls" uses TLS on all ports, so there is no warning.
+//
+//test:tier process
 func TestNoWarningWithTLS(t *testing.T) {
 	s := newSecured(t, "a")
 	open := free("--config", filepath.Join(s.dir, "a.yaml"), "--api", "0.0.0.0:0", "--grpc", "0.0.0.0:0", "--admin", "0.0.0.0:0")
@@ -234,6 +246,8 @@ func TestNoWarningWithTLS(t *testing.T) {
 
 // If neither a label nor a key separates the cluster from others in its network, a warning at the start names the
 // flags.
+//
+//test:tier process
 func TestWarnOfStrangers(t *testing.T) {
 	for _, c := range []struct {
 		args []string
@@ -252,6 +266,8 @@ func TestWarnOfStrangers(t *testing.T) {
 }
 
 // A node with another label cannot join. It ends with the status of a wrong configuration.
+//
+//test:tier process
 func TestOtherLabel(t *testing.T) {
 	_, first := serveNode(t, "--name", "a")
 	second := start(t, nil, append([]string{"serve", "--name", "b", "--label", "other", "--join", first.Gossip}, free()...)...)

@@ -21,6 +21,8 @@ const (
 )
 
 // The command consists of packages that a reader can take in one at a time.
+//
+//test:race off
 func TestPackagesStaySmall(t *testing.T) {
 	t.Parallel()
 	const module = "github.com/noriahq/noria"
@@ -46,6 +48,8 @@ func TestPackagesStaySmall(t *testing.T) {
 }
 
 // A package that programs can import is kept for ever, so a new one is internal unless it is added to the record.
+//
+//test:race off
 func TestPublicPackagesStay(t *testing.T) {
 	t.Parallel()
 	const module = "github.com/noriahq/noria"

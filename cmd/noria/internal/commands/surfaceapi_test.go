@@ -28,6 +28,8 @@ var apiPackages = []string{
 
 // The Go API keeps everything that programs may use: functions, constants, variables, and types with their fields and
 // methods.
+//
+//test:race off
 func TestAPIStays(t *testing.T) {
 	t.Parallel()
 	const module = "github.com/noriahq/noria"

@@ -21,6 +21,8 @@ import (
 
 // Each message of the log keeps its keys, and each key its type in JSON. So does the access log. The test reads the source,
 // because most messages need a failure to appear.
+//
+//test:race off
 func TestLogStays(t *testing.T) {
 	t.Parallel()
 	const module = "github.com/noriahq/noria"

@@ -164,6 +164,8 @@ const (
 // If one node forwards a check to another, the trace of the request has spans of both nodes and of the call between
 // them. The same holds for a request that the gateway forwards, and the upstream receives the trace's ID. Metrics are
 // sent too. The test uses OpenTelemetry's variables, over HTTP and over gRPC.
+//
+//test:tier process
 func TestOpenTelemetry(t *testing.T) {
 	for _, protocol := range []string{"http/protobuf", "grpc"} {
 		t.Run(protocol, func(t *testing.T) {
@@ -272,6 +274,8 @@ func postTraced(t *testing.T, url, body string) {
 
 // A variable with an unsupported value is an error that names the supported ones. Variables can also turn
 // OpenTelemetry off, and without any of them nothing is sent.
+//
+//test:tier process
 func TestOpenTelemetryVariables(t *testing.T) {
 	for _, c := range []struct{ env, wrong string }{
 		{"OTEL_TRACES_EXPORTER=jaeger", `OTEL_TRACES_EXPORTER is "jaeger", want otlp, console or none`},
