@@ -22,6 +22,13 @@ const generatedMark = "<!-- The rest is generated from the help: go test ./e2e/m
 type command struct {
 	name, short, long, usage string
 	options                  []option
+	groups                   []optionGroup // the same options by topic, if the help groups them
+}
+
+// An optionGroup is the flags under one heading of the help.
+type optionGroup struct {
+	heading string
+	options []option
 }
 
 // An option is a flag in the help of a command.
@@ -36,13 +43,11 @@ func commandsBelow(t *testing.T, name, short string) []command {
 	long, rest, _ := strings.Cut(noria(t, append(strings.Fields(name)[1:], "--help")...), "\nUsage:\n  ")
 	c := command{name: name, short: short, long: strings.TrimSpace(long)}
 	c.usage, _, _ = strings.Cut(rest, "\n")
-	for _, m := range optionLine.FindAllStringSubmatch(rest, -1) {
-		meaning, inWords, _ := strings.Cut(m[3], " (default: ")
-		byDefault := escape(strings.TrimSuffix(inWords, ")"))
-		if m[5] != "" {
-			byDefault = "`" + m[5] + "`"
+	c.options = parseOptions(rest)
+	for block := range strings.SplitSeq(rest, "\n\n") {
+		if heading, lines, _ := strings.Cut(block, ":\n"); strings.HasSuffix(heading, " flags") {
+			c.groups = append(c.groups, optionGroup{heading, parseOptions(lines)})
 		}
-		c.options = append(c.options, option{m[1], m[2], escape(meaning), m[4], byDefault})
 	}
 	all := []command{c}
 	_, list, _ := strings.Cut(rest, "Available Commands:\n")
@@ -52,6 +57,19 @@ func commandsBelow(t *testing.T, name, short string) []command {
 		all = append(all, commandsBelow(t, name+" "+sub, strings.TrimSpace(about))...)
 	}
 	return all
+}
+
+// parseOptions returns the flags that help lists.
+func parseOptions(help string) (options []option) {
+	for _, m := range optionLine.FindAllStringSubmatch(help, -1) {
+		meaning, inWords, _ := strings.Cut(m[3], " (default: ")
+		byDefault := escape(strings.TrimSuffix(inWords, ")"))
+		if m[5] != "" {
+			byDefault = "`" + m[5] + "`"
+		}
+		options = append(options, option{m[1], m[2], escape(meaning), m[4], byDefault})
+	}
+	return options
 }
 
 // escape keeps Markdown from interpreting text.
@@ -68,7 +86,7 @@ type commandsPage struct {
 
 // generate writes the page. The first command is the root.
 func (p *commandsPage) generate(commands []command) {
-	p.WriteString("\n| command | does |\n|---|---|\n")
+	p.WriteString("\n| command | description |\n|---|---|\n")
 	users := map[option]int{}
 	for _, c := range commands[1:] {
 		if !strings.HasPrefix(c.name, "noria completion ") {
@@ -81,7 +99,7 @@ func (p *commandsPage) generate(commands []command) {
 			}
 		}
 	}
-	p.WriteString("\n## Shared flags\n\nEach command below names those that it takes.\n")
+	p.WriteString("\n## Shared flags\n\nEach command lists the shared flags it accepts.\n")
 	p.writeTable(p.shared, nil)
 	for _, c := range commands[1:] {
 		p.writeCommand(c)
@@ -102,8 +120,11 @@ func (p *commandsPage) writeCommand(c command) {
 			fmt.Fprintf(p, "\n%s\n", escape(paragraph))
 		}
 	}
-	if c.name == "noria serve" {
-		p.writeSettings(c.options)
+	if len(c.groups) > 0 {
+		for _, g := range c.groups {
+			fmt.Fprintf(p, "\n### %s\n", g.heading)
+			p.writeTable(g.options, p.fields)
+		}
 		return
 	}
 	var own []option
@@ -121,39 +142,23 @@ func (p *commandsPage) writeCommand(c command) {
 	}
 }
 
-// writeSettings writes the flags of serve, in a group for each section of the configuration file.
-func (p *commandsPage) writeSettings(options []option) {
-	groups, order := map[string][]option{}, []string{""}
-	for _, o := range options {
-		section, _, _ := strings.Cut(p.fields[o.name], ".")
-		if groups[section] = append(groups[section], o); !slices.Contains(order, section) {
-			order = append(order, section)
-		}
-	}
-	p.writeTable(groups[""], nil)
-	for _, section := range order[1:] {
-		fmt.Fprintf(p, "\n### Section `%s`\n", section)
-		p.writeTable(groups[section], p.fields)
-	}
-}
-
 // longMeaning is the length above which only the first clause of a flag's meaning stands in its cell.
 const longMeaning = 200
 
-// writeTable writes a table of flags, with their fields in the configuration file unless fields is nil. The rest of a long
+// writeTable writes a table of flags, with their fields in the configuration file if fields has them. The rest of a long
 // meaning follows the table.
 func (p *commandsPage) writeTable(options []option, fields map[string]string) {
 	notes := ""
 	for i, o := range options {
 		if first, rest, ok := strings.Cut(o.meaning, "; "); ok && len(o.meaning) > longMeaning {
-			o.meaning, notes = first+"; see below", notes+"\nMore on `"+o.name+"`: "+rest+".\n"
+			o.meaning, notes = first+"; see below", notes+"\n`"+o.name+"`: "+rest+".\n"
 		}
-		header, names := "variable", "`"+o.variable+"`"
-		if fields != nil {
-			header, names = "field, variable", "`"+fields[o.name]+"`, "+names
+		header, names := "environment variable", "`"+o.variable+"`"
+		if fields[o.name] != "" {
+			header, names = "field, environment variable", "`"+fields[o.name]+"`, "+names
 		}
 		if i == 0 {
-			fmt.Fprintf(p, "\n| flag | %s | default | meaning |\n|---|---|---|---|\n", header)
+			fmt.Fprintf(p, "\n| flag | %s | default | description |\n|---|---|---|---|\n", header)
 		}
 		fmt.Fprintf(p, "| `%s%s` | %s | %s | %s |\n", o.name, o.value, names, o.byDefault, o.meaning)
 	}

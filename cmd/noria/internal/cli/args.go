@@ -51,9 +51,9 @@ func Exactly(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch {
 		case len(args) < len(names):
-			return Usagef("%s is missing, want: %s\n%s", names[len(args)], cmd.UseLine(), SeeHelp(cmd))
+			return Usagef("%s is missing; usage: %s\n%s", names[len(args)], cmd.UseLine(), SeeHelp(cmd))
 		case len(args) > len(names):
-			return Usagef("%q is one argument too many, want: %s\n%s%s", args[len(names)], cmd.UseLine(), quoteHint(args), SeeHelp(cmd))
+			return Usagef("unexpected argument %q; usage: %s\n%s%s", args[len(names)], cmd.UseLine(), quoteHint(args), SeeHelp(cmd))
 		}
 		return nil
 	}
@@ -63,7 +63,7 @@ func Exactly(names ...string) cobra.PositionalArgs {
 func quoteHint(args []string) string {
 	for _, a := range args {
 		if strings.EqualFold(a, "burst") || strings.EqualFold(a, "per") || strings.EqualFold(a, "quota") || strings.EqualFold(a, "window") {
-			return "A limit of several words needs quotes: \"100/s burst 200\".\n"
+			return "Quote a limit that contains spaces: \"100/s burst 200\".\n"
 		}
 	}
 	return ""

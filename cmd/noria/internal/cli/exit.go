@@ -53,11 +53,11 @@ func Unreachable(addr string, err error) error {
 	case code == codes.InvalidArgument:
 		return &Exit{Status: StatusUsage, Err: errors.New(reason(err))}
 	case code == codes.Unauthenticated:
-		return &Exit{Status: StatusUsage, Err: fmt.Errorf("node at %s: %s; give it by --token-file FILE or --secure DIR", addr, reason(err))}
+		return &Exit{Status: StatusUsage, Err: fmt.Errorf("node at %s: %s; pass a token with --token-file FILE or --secure DIR", addr, reason(err))}
 	case code == codes.PermissionDenied:
 		return &Exit{Status: StatusUsage, Err: fmt.Errorf("node at %s: %s", addr, reason(err))}
 	case code == codes.Unimplemented:
-		return &Exit{Status: StatusUnreachable, Err: fmt.Errorf("what listens at %s does not speak Noria's API: %s", addr, reason(err))}
+		return &Exit{Status: StatusUnreachable, Err: fmt.Errorf("the server at %s does not implement the Noria API: %s", addr, reason(err))}
 	default:
 		return &Exit{Status: StatusFailed, Err: fmt.Errorf("node at %s: %s", addr, reason(err))}
 	}
@@ -79,7 +79,7 @@ func reason(err error) string {
 // spokenFirst is net/http's error for a server that sends data before it gets a request, as gRPC servers do.
 const spokenFirst = "readLoopPeekFailLocked: %!w(<nil>)"
 
-var errSpokenFirst = errors.New("it sends data before it gets a request")
+var errSpokenFirst = errors.New("the server sent data before receiving a request")
 
 // Unasked returns the error for an admin port that could not be reached because of err.
 func Unasked(addr string, err error) error {
@@ -95,17 +95,17 @@ func hint(text string) string {
 	case strings.HasSuffix(text, "connection refused"):
 		return "; is a node running there?"
 	case strings.Contains(text, "looked like an HTTP/1.1 header"):
-		return "; it speaks HTTP and not gRPC: is it a node's --grpc address?"
+		return "; this port serves HTTP, not gRPC: use the node's --grpc address"
 	case strings.Contains(text, "error reading server preface: "): // followed by "EOF", a reset, or a frame that is not HTTP/2
 		return "; if it uses TLS, add --tls-ca FILE or --secure DIR"
 	case text == "EOF":
 		return "; if it is the gRPC port of a node with TLS, add --secure DIR"
 	case strings.Contains(text, "malformed HTTP response"), text == errSpokenFirst.Error():
-		return "; it does not speak HTTP: is it a node's --admin address?"
+		return "; this port does not serve HTTP: use the node's --admin address"
 	case strings.Contains(text, "first record does not look like a TLS handshake"), strings.Contains(text, "server gave HTTP response to HTTPS client"):
-		return "; it does not speak TLS"
+		return "; this port does not use TLS"
 	case strings.Contains(text, "certificate signed by unknown authority"):
-		return "; the CA of --tls-ca or --secure is not the one of this node"
+		return "; the node's certificate is not signed by the CA from --tls-ca or --secure"
 	}
 	return ""
 }

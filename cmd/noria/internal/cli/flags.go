@@ -89,7 +89,7 @@ func (p *Process) FromEnv(cmd *cobra.Command) error {
 // ShownValue formats text, an invalid value of f, for an error message. It hides secrets.
 func ShownValue(f *pflag.Flag, text string) string {
 	if Annotation(f, IsSecret) != "" {
-		return fmt.Sprintf("a text of %d bytes, which is not shown", len(text))
+		return fmt.Sprintf("a value of %d bytes (not shown)", len(text))
 	}
 	return strconv.Quote(strict.Shown(text))
 }
@@ -120,7 +120,7 @@ func FlagError(cmd *cobra.Command, err error) error {
 	case errors.As(err, &invalid):
 		return Usagef("--%s is %s: %w", invalid.GetFlag().Name, ShownValue(invalid.GetFlag(), invalid.GetValue()), invalid.Unwrap())
 	case errors.As(err, &missing):
-		return Usagef("--%s has no value\n%s", missing.GetSpecifiedName(), SeeHelp(cmd))
+		return Usagef("--%s requires a value\n%s", missing.GetSpecifiedName(), SeeHelp(cmd))
 	}
 	return Usagef("%w\n%s", err, SeeHelp(cmd))
 }

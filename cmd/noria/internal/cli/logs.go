@@ -18,8 +18,8 @@ type Logging struct {
 
 // AddLogging defines the flags of l.
 func AddLogging(s Section, l *Logging, byDefault, format string) {
-	s.Add("log-level", "level", "lowest `LEVEL` that is logged: debug, info, warn or error", Of(&l.level, "level", byDefault, level))
-	s.Add("log-format", "format", "`FORMAT` of the log: json, with one object per line and durations in milliseconds, or text", Of(&l.Format, "format", format, Choice("json", "text")))
+	s.Add("log-level", "level", "minimum log `LEVEL`: debug, info, warn or error", Of(&l.level, "level", byDefault, level))
+	s.Add("log-format", "format", "log `FORMAT`: text or json (one object per line, durations in milliseconds)", Of(&l.Format, "format", format, Choice("json", "text")))
 }
 
 // level parses a log level.

@@ -21,7 +21,7 @@ type Output struct {
 
 // AddOutput defines --output.
 func AddOutput(s Section, o *Output) {
-	s.Add("output", "output", "`FORMAT` of the output: text or json", Of(&o.Format, "format", "text", Choice("text", "json")))
+	s.Add("output", "output", "output `FORMAT`: text or json", Of(&o.Format, "format", "text", Choice("text", "json")))
 }
 
 // Print writes data as JSON, or calls the function text to print it for people.

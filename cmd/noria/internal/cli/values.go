@@ -170,7 +170,7 @@ func Advertised(s string) (string, error) {
 	}
 	host, port, err := hostPort(s)
 	if err != nil || host == "" {
-		return "", errors.New("want HOST or HOST:PORT by which other nodes reach this one")
+		return "", errors.New("want a HOST or HOST:PORT that other nodes can reach")
 	}
 	return net.JoinHostPort(host, port), nil
 }

@@ -125,7 +125,7 @@ func (v Version) Text(w io.Writer) {
 	fmt.Fprintf(w, "noria %s\n", v.Version)
 	commit := v.Commit
 	if commit == "" {
-		commit = "unknown, as the binary was built without Git"
+		commit = "unknown (built without Git)"
 	}
 	if v.Modified {
 		commit += ", modified"

@@ -26,7 +26,7 @@ func TestChaosBadUsage(t *testing.T) {
 		{"--random|--binary|../../testdata", "want the path of an executable file"},
 		{"--random|--report|testdata/none/r.html", "--report"},
 		{"--random|--rat|5", "did you mean --rate?"},
-		{"--random|more", `"more" is one argument too many`},
+		{"--random|more", `unexpected argument "more"`},
 	} {
 		args := strings.FieldsFunc("chaos|"+c.line, func(r rune) bool { return r == '|' })
 		status, out, errs := once(t, nil, args...)

@@ -25,7 +25,7 @@ import (
 func newConfig(p *cli.Process) *cobra.Command {
 	cmd := p.Group(&cobra.Command{
 		Use:   "config",
-		Short: "Make or check a configuration file, list what it may have, hash API keys",
+		Short: "Create and validate configuration, list its fields, and hash API keys",
 		Example: `  noria config init --tls && noria fleet --secure secure
   noria config check noria.yaml
   noria config fields
@@ -46,19 +46,18 @@ func newConfigCheck(p *cli.Process) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "check FILE",
-		Short: "Check a configuration and report all mistakes",
-		Long: `Reads a configuration file, or a folder of them, as serve would, with its policy and the environment, and reports all
-mistakes with line and column. It also checks the files that the configuration names: API keys, prices, tokens, certificates,
-and the rules of rls.config. Exit status 2 means that there are mistakes, and that serve would not start.
-Probable mistakes are warnings: serve would start, and the status is 0, or 1 with --strict.
+		Short: "Validate a configuration and report all errors",
+		Long: `Loads a configuration file or directory as serve would, including its policy and environment variables, and reports every
+error with its line and column. Also validates referenced files: API keys, prices, tokens, certificates and rls.config rules.
+If those files or secret environment variables are unavailable, as in CI, use --skip-files.
 
-A pipeline that lacks these files, or the variables with secrets, checks everything else with --skip-files.
+A directory whose files have a "domain:" field is validated as an --rls-config directory, honoring --rls-ignore. The output
+lists each file's contents and the ignored files.
 
-If the files of a folder have a field "domain:", the folder is checked like that of --rls-config, with the same
---rls-ignore. The output lists the contents of each file, and the ignored files.
+If private keys, tokens or passwords are world-readable, it prints a command that restricts access. The node's user must
+then own those files or belong to their group.
 
-If all users of the machine can read private keys, tokens or passwords of the node, it prints a command that prevents
-this. The node's user must then own these files, or be in their group.`,
+Exit status: 0 valid, 1 warnings with --strict, 2 errors. Errors prevent serve from starting; warnings (probable mistakes) do not.`,
 		Example: "  noria config check noria.yaml\n  noria config check --skip-files noria.yaml\n  noria config check ratelimit/config",
 		Args:    cli.Exactly("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -82,11 +81,11 @@ this. The node's user must then own these files, or be in their group.`,
 			if err := out.Print(p.Stdout, data, data.text); err != nil || !noDoubts || len(data.Doubts) == 0 {
 				return err
 			}
-			return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("%s has probable mistakes, and --strict allows none", args[0])}
+			return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("%s has warnings, which --strict treats as errors", args[0])}
 		},
 	}
-	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("skip-files", "skip_files", "do not read the files that the configuration names, nor its variables with secrets", &skipFiles)
-	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("strict", "strict", "end with status 1 if the configuration has probable mistakes", &noDoubts)
+	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("skip-files", "skip_files", "skip referenced files and secret environment variables", &skipFiles)
+	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("strict", "strict", "exit with status 1 on warnings", &noDoubts)
 	settings.AddRLSIgnore(cli.Section{Flags: cmd.Flags(), Name: "rls"}, &rules)
 	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &out)
 	return cmd
@@ -108,7 +107,7 @@ type checked struct {
 // text writes c for people.
 func (c checked) text(w io.Writer) {
 	if c.Close != "" {
-		defer fmt.Fprintf(w, "all users of this machine can read secrets of this node; to change that type\n  %s\n", c.Close)
+		defer fmt.Fprintf(w, "this node's secrets are world-readable; to restrict access, run\n  %s\n", c.Close)
 	}
 	fine, has := "is fine", fmt.Sprintf("%d fields", c.Fields)
 	if len(c.Doubts) > 0 {
@@ -162,11 +161,11 @@ func newConfigFields(p *cli.Process) *cobra.Command {
 	var out cli.Output
 	cmd := &cobra.Command{
 		Use:   "fields",
-		Short: "List all settings of serve and all fields of a policy, with flag, environment variable and default",
-		Long: `Lists all settings of serve, and then all fields of a policy. Names in capitals stand for any name.
+		Short: "List settings and policy fields with their flags, environment variables and defaults",
+		Long: `Lists every serve setting, then every policy field. Uppercase names are placeholders.
 
-The field section.name of the file has the variable NORIA_SECTION_NAME: in capitals, and with _ for everything except
-letters and digits. A flag overrides the variable, and the variable overrides the file. Policies have no flags.`,
+The field section.name maps to the environment variable NORIA_SECTION_NAME: uppercase, with _ replacing non-alphanumeric
+characters. Flags override environment variables, which override the file. Policy fields have no flags.`,
 		Example: "  noria config fields --output json",
 		Args:    cli.Exactly(),
 		RunE: func(*cobra.Command, []string) error {

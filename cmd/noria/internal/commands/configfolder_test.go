@@ -55,8 +55,8 @@ func TestConfigFolder(t *testing.T) {
 		"an error":               {map[string]string{"a.yaml": "limits: {a: {limit: 1/s}}\n", "b.yaml": "\nlimits: {b: {limit: no}}\n"}, "DIR/b.yaml:2:21: limits.b.limit is"},
 		"a bad setting":          {map[string]string{"a.yaml": "node: {name: a}\n", "b.yaml": "\nnode: {role: b}\n"}, "DIR/b.yaml:2:14: node.role is"},
 		"no YAML":                {map[string]string{"a.yaml": "a: b\n", "b.yaml": "\nlimits:\n\ta: b\n"}, "DIR/b.yaml:3:1: a tab before the text"},
-		"API keys":               {map[string]string{"keys.yaml": keys, "a.yaml": "limits: {a: {limit: 1/s}}\n"}, "DIR/keys.yaml:1:1: keys is a list, as in a file of API keys"},
-		"an empty folder":        {nil, "configuration file: the folder DIR has no file *.yaml or *.yml"},
+		"API keys":               {map[string]string{"keys.yaml": keys, "a.yaml": "limits: {a: {limit: 1/s}}\n"}, "DIR/keys.yaml:1:1: keys is a list, so this looks like an API key file"},
+		"an empty folder":        {nil, "configuration file: directory DIR contains no *.yaml or *.yml files"},
 		"an empty file of rules": {map[string]string{"a.yaml": ""}, "domain is missing"},
 		"rules of Envoy":         {map[string]string{"a.yaml": "domain: d\ndescriptors: [{key: a, rate_limit: {unit: second, requests_per_unit: 1}}]\n"}, "is fine: 1 domains with 1 limits"},
 	} {
@@ -100,9 +100,9 @@ func TestCheckNamedFiles(t *testing.T) {
 		"api: {tls_cert: cert, tls_key: key}":                             "--api-tls-cert, --api-tls-key: ",
 		"gateway: {tls_cert: cert, tls_key: key}":                         "--tls-cert, --tls-key: ",
 		"rls: {config: none}":                                             "none: no such file",
-		"rls: {config: empty}":                                            "has no file with rules",
-		"node: {role: gateway}\nstate: {dir: x}":                          "--role is gateway",
-		"gateway: {upstream: http://a}\nroutes: {r: {}}":                  "want one of them",
+		"rls: {config: empty}":                                            "contains no rule files",
+		"node: {role: gateway}\nstate: {dir: x}":                          "--role gateway holds no keys",
+		"gateway: {upstream: http://a}\nroutes: {r: {}}":                  "only one of them",
 		"routes: {r: {upstreams: [https://a], upstream_tls: {ca: none}}}": "none: no such file",
 		"":                "says nothing: no fields, no limits, no routes",
 		"# a: b\n":        "says nothing: no fields, no limits, no routes",
@@ -134,7 +134,7 @@ func TestFilesElsewhere(t *testing.T) {
 		dir := plantFiles(t, c.files)
 		status, out, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml"))
 		for _, field := range []string{"cluster.join is keys.yaml", "rls.config is rules", "identities.keys.file is keys.yaml"} {
-			if said := strings.Contains(out, field+" in the folder in which noria was started"); status != cli.StatusFine || said != c.want {
+			if said := strings.Contains(out, field+" in the working directory"); status != cli.StatusFine || said != c.want {
 				t.Errorf("%s: config check ends with %d and says\n%s%s", name, status, out, errs)
 			}
 		}

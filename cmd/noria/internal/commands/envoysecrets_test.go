@@ -73,7 +73,7 @@ func TestPlaneSecretsAreRefused(t *testing.T) {
 		r := w.ratelimit(setting)[0]
 		out := r.run(t)
 		secret{mark: marked}.mustHide(t, name, r, out)
-		if !strings.Contains(out, name+" has a") {
+		if !strings.Contains(out, name+" contains a") {
 			t.Errorf("%q prints %s, want an error about the variable", setting, out)
 		}
 	}

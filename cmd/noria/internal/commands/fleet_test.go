@@ -287,8 +287,8 @@ func TestFleetTwice(t *testing.T) {
 		args      []string
 		want, not string
 	}{
-		{args: []string{"--demo"}, want: "a fleet runs here already", not: "make"},
-		{args: []string{"--nodes", "1"}, want: "a node runs here already", not: "make"},
+		{args: []string{"--demo"}, want: "a cluster is already running", not: "make"},
+		{args: []string{"--nodes", "1"}, want: "a node is already running", not: "make"},
 		{env: []string{fleet.EnvMake + "=run"}, args: []string{"--demo"}, want: "make run BASE_PORT=" + strconv.Itoa(base+1000), not: "--"},
 	} {
 		status, out, errs := once(t, c.env, append([]string{"fleet", "--base-port", strconv.Itoa(base)}, c.args...)...)

@@ -99,11 +99,11 @@ func TestBadGateways(t *testing.T) {
 	}{
 		{"config|check|" + unfit, "routes.web has the limit slots of concurrency, which a sub-request cannot hold"},
 		{"serve|--config|" + unfit, "routes.web has the limit slots of concurrency, which a sub-request cannot hold"},
-		{"serve|--tls-cert|a.pem", "both --tls-cert and --tls-key"},
+		{"serve|--tls-cert|a.pem", "--tls-cert and --tls-key must be set together"},
 		{"serve|--upstream|http://127.0.0.1:1|--tls-cert|a.pem|--tls-key|b.pem", "a.pem"},
-		{"serve|--upstream|http://127.0.0.1:1|--config|" + file, "want one of them"},
-		{"fleet|--demo|--upstream|http://127.0.0.1:1", "want one of --demo, --config and --upstream"},
-		{"fleet|--config|" + mixed, "a fleet takes a policy and nothing else"},
+		{"serve|--upstream|http://127.0.0.1:1|--config|" + file, "only one of them"},
+		{"fleet|--demo|--upstream|http://127.0.0.1:1", "only one of --demo, --config and --upstream"},
+		{"fleet|--config|" + mixed, "noria fleet accepts only a policy"},
 	} {
 		words := strings.Split(c.line, "|")
 		if words[0] == "serve" {

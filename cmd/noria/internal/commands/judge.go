@@ -28,40 +28,39 @@ func newJudge(p *cli.Process) *cobra.Command {
 	var j judging
 	cmd := &cobra.Command{
 		Use:   "judge FILE",
-		Short: "Find out from recorded calls whether a limit was passed or a caller wrongly refused",
-		Long: `Reads calls that the clients of any limiter have recorded, and reports for each key whether more was admitted than its limit
-allows, and whether a call was refused although the limit had its tokens. FILE has one JSON object per line, and may be
-compressed by gzip. - is standard input:
+		Short: "Check recorded calls for exceeded limits and false rejections",
+		Long: `Checks a call history recorded by the clients of any rate limiter. For each key, reports whether its limit was exceeded and
+whether a call was rejected while tokens were available. FILE contains one JSON object per line and may be gzipped. Use - for
+standard input.
 
   {"key":"user:42","limit":"100/s burst 200","cost":1,"began":12.5,"ended":12.503,"admitted":true}
 
-  key, limit   the key, and its limit as in "noria check"; if a key has several limits, each one is a bucket
-  cost         tokens, a whole number such as 3 or 3.0; 1 if left out
-  began, ended when the call was sent, and when its answer arrived or, with a queue, its turn came. Both are read from one
-               clock: a number, which is always seconds, or a text with up to nine decimals, as in RFC 3339 or such as
-               "2026-03-04 10:00:00.5+01". A text without an offset counts as UTC
-  admitted     true, false, or null for a call without an answer
-  id           lines with the same key and id are one call that was repeated, and is charged once
-  exempt       true for a call that the limit did not decide; its answer is not judged
-  released     when the release of a slot of a limit such as "concurrency 20" was sent
-  freed        when the answer to that release arrived; without it, the slot may be in use for ever
+  key, limit   as in "noria check"; each of a key's limits is a separate bucket
+  cost         whole number of tokens, such as 3 or 3.0 (default 1)
+  began, ended when the call was sent, and when its response arrived or its turn in a queue came. Use one clock for both.
+               Numbers are seconds. Strings are RFC 3339 or like "2026-03-04 10:00:00.5+01", with up to nine decimal
+               places, and default to UTC
+  admitted     true, false, or null if there was no response
+  id           lines with the same key and id are retries of one call, charged once
+  exempt       true if the limit did not decide the call; its result is not checked
+  released     when the slot's release was sent, for limits such as "concurrency 20"
+  freed        when that release was acknowledged; if omitted, the slot may stay in use forever
 
-Other fields are ignored. For a limit with the rate r and the burst B, each period of time is checked: calls that began
-and ended within it may have cost at most B + r * time. Other calls do not count in this period, and a call without an
-answer counts as not admitted. So no limit is reported as broken by mistake, but a limit that was exceeded only by such
-calls is not detected. For limits with windows, such as quotas per month, times must be since 1970.
+Other fields are ignored. For rate r and burst B, admitted calls that begin and end within any interval may cost at most
+B + r * time. Calls that extend beyond the interval or have no response are not counted. The checker therefore reports no
+false violations, but misses those caused only by such calls. Windowed limits, such as monthly quotas, require times
+based on the Unix epoch.
 
-A refusal is wrong if one ideal bucket had its tokens at every moment of the call, however the other calls are ordered.
-Calls without an answer and exempt ones may have been charged at any later time. A rate of 32 a second or more, with a
-burst of 100 or more and without a queue, may be lent. So its bucket must also have had what it refills in a second.
-Denied lines with the same times are one request for several limits, which is wrong only if all of them had the tokens.
-FILE must have all calls of its keys, from a time when their buckets were full.
+A rejection is false if a single ideal bucket had enough tokens throughout the call, under every ordering of the other calls.
+Unanswered and exempt calls may have been charged at any later time. Limits of at least 32 per second, with a burst of at
+least 100 and no queue, can be leased, so their bucket must also have had one second of refill to spare. Denied lines with
+identical times are one multi-limit request, falsely rejected only if every limit had enough tokens. FILE must contain every
+call for its keys, starting from full buckets.
 
-Up to 20,000,000 admitted calls are kept. With more than 20,000,000 others, refusals are not judged. Each call needs some
-80 bytes, or 230 with an id, and 150 more while its key is judged. Split longer histories by key.
+The checker stores up to 20,000,000 admitted calls. With more than 20,000,000 other calls, it does not check rejections. Each call
+uses about 80 bytes (230 with an id), plus 150 while its key is checked. Split longer histories by key.
 
-Exit status: 0 all limits kept, 1 one broken or, with --refusals, a call wrongly refused, 2 wrong usage or a line that is
-no call.`,
+Exit status: 0 no limit exceeded, 1 limit exceeded or (with --refusals) false rejection, 2 invalid usage or input.`,
 		Example: `  noria judge history.jsonl
   noria judge history.jsonl --refusals
   noria judge history.jsonl.gz --output json
@@ -71,8 +70,8 @@ no call.`,
 		RunE: func(cmd *cobra.Command, args []string) error { return j.run(cmd.Context(), p, args[0]) },
 	}
 	own := cli.Section{Flags: cmd.Flags(), Name: "judge"}
-	own.Add("skew", "skew", "`TIME` by which the clocks of callers and limiter may differ; it only matters for limits with windows", cli.Of(&j.skew, "duration", "100ms", cli.Duration(0, time.Hour)))
-	own.Toggle("refusals", "refusals", "end with status 1 also if a call was wrongly refused", &j.refusals)
+	own.Add("skew", "skew", "maximum clock skew (`TIME`) between callers and the limiter; affects only windowed limits", cli.Of(&j.skew, "duration", "100ms", cli.Duration(0, time.Hour)))
+	own.Toggle("refusals", "refusals", "also exit with status 1 on a false rejection", &j.refusals)
 	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &j.out)
 	return cmd
 }
@@ -132,13 +131,13 @@ func judge(ctx context.Context, history io.Reader, skew time.Duration) (oracle.R
 	}
 	report, err := ledger.Judge()
 	if err == nil && report.Calls == 0 {
-		err = errors.New("has no calls, want one a line; noria judge --help shows one")
+		err = errors.New("contains no calls; see noria judge --help for the format")
 	}
 	return report, err
 }
 
 // tooManyRefusals is the reason why the refusals of a history were not judged.
-const tooManyRefusals = "too many calls that were not admitted: judge the history in parts, each with all calls of some keys"
+const tooManyRefusals = "too many calls that were not admitted: split the history by key and check each part"
 
 // The text of judge has at most mostBroken keys in each table, and at most mostNamed lines for each key. JSON has all
 // of them.
@@ -196,7 +195,7 @@ func refusalRows(r oracle.RefusalReport) []string {
 func limitVerdict(c cli.Paint, r oracle.Report) string {
 	switch {
 	case r.Nearest == nil:
-		return c.Yellow("Nothing was admitted, so no limit was passed.")
+		return c.Yellow("Nothing was admitted, so no limit was exceeded.")
 	case r.Kept && r.Refusals.Wrong > 0:
 		return "No limit admitted too much, but callers with tokens were refused."
 	case r.Kept:
@@ -221,7 +220,7 @@ func notShown(keys int) string {
 	if keys <= mostBroken {
 		return ""
 	}
-	return fmt.Sprintf(" %s more keys are not shown: --output json has all.", cli.Count(keys-mostBroken))
+	return fmt.Sprintf(" %s more keys are not shown: use --output json to see all.", cli.Count(keys-mostBroken))
 }
 
 // linesOf returns the lines of the calls in f's window, and leaves out the last ones if there are many.

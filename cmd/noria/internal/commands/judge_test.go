@@ -74,7 +74,7 @@ func TestJudgeRefusals(t *testing.T) {
 // An invalid history has another exit status than a broken limit. The error has the line number and the right format.
 func TestJudgeBadInput(t *testing.T) {
 	for _, c := range []struct{ history, want string }{
-		{"", "has no calls, want one a line"},
+		{"", "contains no calls; see noria judge --help"},
 		{recorded + "{}\n", "line 6: key is missing"},
 		{strings.Replace(recorded, "quota 1", "quota one", 1), "line 2: "},
 	} {

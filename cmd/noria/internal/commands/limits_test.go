@@ -155,7 +155,7 @@ func TestRefusedChanges(t *testing.T) {
 		{"limits|remove|calls|--for|identity.id=ann", cli.StatusFailed, "no override"},
 		{"limits|remove|calls|--id|t", cli.StatusFailed, "no grant"},
 		{"limits|import|" + deskFile(t, `{"changes":[{"acton":"set"}]}`), cli.StatusUsage, `unknown field "acton"`},
-		{"limits|import|" + deskFile(t, `{"changes":[]} {}`), cli.StatusUsage, "more after"},
+		{"limits|import|" + deskFile(t, `{"changes":[]} {}`), cli.StatusUsage, "unexpected data after"},
 		{"usage|ann|--admin|" + d.ready.API, cli.StatusUnreachable, "no such path"},
 	} {
 		if out, errs := d.run(c.status, c.line); out != "" || !strings.Contains(errs, c.want) {

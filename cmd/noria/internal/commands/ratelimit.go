@@ -32,29 +32,29 @@ func newRatelimit(p *cli.Process) *cobra.Command {
 	var s settings.Settings
 	cmd := &cobra.Command{
 		Use:   ratelimit,
-		Short: "Run a node in the place of Envoy's ratelimit service, by its variables",
-		Long: `Runs a node that reads the variables of Envoy's ratelimit service, so that Noria's image can replace it in Envoy Gateway
-and Envoy AI Gateway. A program called ratelimit, such as a link to this one, runs this command.
+		Short: "Run a node as a replacement for Envoy's ratelimit service",
+		Long: `Runs a node configured by the Envoy ratelimit service's environment variables, so the Noria image can replace that service
+in Envoy Gateway and Envoy AI Gateway. Invoking the binary as "ratelimit", for example through a symlink, runs this command.
 
-  CONFIG_TYPE                       FILE, or GRPC_XDS_SOTW for limits that a control plane pushes
-  CONFIG_GRPC_XDS_*                 the control plane: SERVER_URL, NODE_ID, NODE_METADATA, CLIENT_ADDITIONAL_HEADERS, and with
-                                    SERVER_USE_TLS=true SERVER_TLS_CACERT, SERVER_TLS_SAN, CLIENT_TLS_CERT, CLIENT_TLS_KEY
-  FORCE_START_WITHOUT_INITIAL_CONFIG  be healthy before the control plane has sent limits; until then, requests fail
+  CONFIG_TYPE                       FILE, or GRPC_XDS_SOTW to receive limits from a control plane
+  CONFIG_GRPC_XDS_*                 control plane: SERVER_URL, NODE_ID, NODE_METADATA, CLIENT_ADDITIONAL_HEADERS; with
+                                    SERVER_USE_TLS=true: SERVER_TLS_CACERT, SERVER_TLS_SAN, CLIENT_TLS_CERT, CLIENT_TLS_KEY
+  FORCE_START_WITHOUT_INITIAL_CONFIG  report healthy before the control plane sends limits; requests fail until then
   HEALTHY_WITH_AT_LEAST_ONE_CONFIG_LOADED  true overrides FORCE_START_WITHOUT_INITIAL_CONFIG
-  RUNTIME_ROOT, _SUBDIRECTORY, _APPDIRECTORY, _IGNOREDOTFILES  the folder of limits with CONFIG_TYPE=FILE; it must have rules
-  GRPC_HOST, GRPC_PORT              where Envoy asks (0.0.0.0:8081); GRPC_SERVER_USE_TLS, GRPC_SERVER_TLS_CERT,
-                                    GRPC_SERVER_TLS_KEY and GRPC_CLIENT_TLS_CACERT as there
-  HOST, PORT                        /healthcheck and /json, without TLS (0.0.0.0:8080)
-  USE_PROMETHEUS, PROMETHEUS_ADDR   metrics, without a token (:9090), at PROMETHEUS_PATH (/metrics)
-  LIMIT_RESPONSE_HEADERS_ENABLED    true adds the headers of LIMIT_LIMIT_HEADER, LIMIT_REMAINING_HEADER and LIMIT_RESET_HEADER
-  TRACING_*                         spans by OTLP: ENABLED, EXPORTER_PROTOCOL, SAMPLING_RATE, SERVICE_NAME, SERVICE_NAMESPACE,
+  RUNTIME_ROOT, _SUBDIRECTORY, _APPDIRECTORY, _IGNOREDOTFILES  rule directory for CONFIG_TYPE=FILE; must contain rules
+  GRPC_HOST, GRPC_PORT              gRPC listener (0.0.0.0:8081); GRPC_SERVER_USE_TLS, GRPC_SERVER_TLS_CERT,
+                                    GRPC_SERVER_TLS_KEY and GRPC_CLIENT_TLS_CACERT work as in Envoy's service
+  HOST, PORT                        plaintext /healthcheck and /json (0.0.0.0:8080)
+  USE_PROMETHEUS, PROMETHEUS_ADDR   unauthenticated metrics (:9090) at PROMETHEUS_PATH (/metrics)
+  LIMIT_RESPONSE_HEADERS_ENABLED    true adds the headers named by LIMIT_LIMIT_HEADER, LIMIT_REMAINING_HEADER and LIMIT_RESET_HEADER
+  TRACING_*                         OTLP tracing: ENABLED, EXPORTER_PROTOCOL, SAMPLING_RATE, SERVICE_NAME, SERVICE_NAMESPACE,
                                     SERVICE_INSTANCE_ID
-  LOG_LEVEL, LOG_FORMAT             info and json if they are not set
+  LOG_LEVEL, LOG_FORMAT             default to info and json
 
-The log names the variables that are ignored, such as those of Redis, memcached and statsd. The variables of "noria serve" work
-too, and override those above. Several nodes share their limits if NORIA_CLUSTER_JOIN has the address at which they find each
-other, such as dns://NAME:7946 of a headless service. Without NORIA_STATE_DIR, an address from DNS that refuses connections is no
-member. Nodes use no TLS between each other unless NORIA_PEER_* and NORIA_GOSSIP_KEYRING are set.`,
+Ignored variables, such as those for Redis, memcached and statsd, are logged. The "noria serve" variables also apply and take
+precedence. To share limits between nodes, set NORIA_CLUSTER_JOIN to a discovery address, such as dns://NAME:7946 for a headless
+service. Without NORIA_STATE_DIR, an address from DNS that refuses connections does not count as a member. Traffic between nodes
+is unencrypted unless NORIA_PEER_* and NORIA_GOSSIP_KEYRING are set.`,
 		Example: `  noria ratelimit
   CONFIG_TYPE=GRPC_XDS_SOTW CONFIG_GRPC_XDS_SERVER_URL=envoy-gateway:18001 noria ratelimit`,
 		Args:        cobra.ArbitraryArgs,

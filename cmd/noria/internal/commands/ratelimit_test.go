@@ -256,11 +256,11 @@ func TestRatelimitBadVariables(t *testing.T) {
 		{[]string{"GRPC_SERVER_USE_TLS=maybe"}, []string{`GRPC_SERVER_USE_TLS is "maybe": want true or false`}},
 		{[]string{"GRPC_SERVER_USE_TLS=true", "GRPC_SERVER_TLS_CERT=a"}, []string{"GRPC_SERVER_TLS_KEY is missing"}},
 		{[]string{"GRPC_MAX_CONNECTION_AGE=soon"}, []string{`GRPC_MAX_CONNECTION_AGE is "soon"`}},
-		{[]string{"SHADOW_MODE=true"}, []string{"SHADOW_MODE=true is not supported: set shadow_mode: true of the rules"}},
+		{[]string{"SHADOW_MODE=true"}, []string{"SHADOW_MODE=true is not supported: set shadow_mode: true on each rule"}},
 		{[]string{"GRPC_CLIENT_TLS_SAN=a", "GRPC_UDS=/tmp/x"}, []string{"GRPC_CLIENT_TLS_SAN", "GRPC_UDS"}},
 		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "CONFIG_GRPC_XDS_SERVER_USE_TLS=1", "CONFIG_GRPC_XDS_SERVER_TLS_CACERT=/none"}, []string{"CONFIG_GRPC_XDS_SERVER_USE_TLS is true: open /none"}},
-		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "NORIA_RLS_CONFIG=/x"}, []string{"want one of them"}},
-		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "CONFIG_GRPC_XDS_CLIENT_ADDITIONAL_HEADERS=a"}, []string{"want NAME:VALUE"}},
+		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "NORIA_RLS_CONFIG=/x"}, []string{"only one of them"}},
+		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "CONFIG_GRPC_XDS_CLIENT_ADDITIONAL_HEADERS=a"}, []string{"use comma-separated NAME:VALUE"}},
 		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "XDS_CLIENT_BACKOFF_MAX_INTERVAL=1", "XDS_CLIENT_MAX_MSG_SIZE_IN_BYTES=4MB"}, []string{"want a duration", "want a number of bytes"}},
 	} {
 		status, out, errs := once(t, append(standInPorts(), c.env...), ratelimit)

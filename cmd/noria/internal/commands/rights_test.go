@@ -168,11 +168,11 @@ func TestDeskRefusesBadRequests(t *testing.T) {
 		{"/usage?name=ann&name=bob", "", 400, "repeated"},
 		{"/usage?name=%zz", "", 400, "escape"},
 		{"/usage?for=ann", "", 400, "PART=VALUE"},
-		{"/limits?limit=calls", "", 400, "want none"},
+		{"/limits?limit=calls", "", 400, "takes no parameters"},
 		{"/limits/overrides?most=0", "", 400, "from 1 to 1000"},
 		{"/limits/history?after=x", "", 400, "next"},
-		{"/limits/changes?dry=1", blockAnn, 400, "want none"},
-		{"/limits/changes", blockAnn + blockAnn, 400, "one object"},
+		{"/limits/changes?dry=1", blockAnn, 400, "takes no parameters"},
+		{"/limits/changes", blockAnn + blockAnn, 400, "after the JSON object"},
 		{"/limits/changes", "[]", 400, "JSON object"},
 		{"/limits/changes", `{"changes":[{"amount":5}]}`, 400, "amount is a JSON number, want a string"},
 		{"/limits/changes", strings.Replace(blockAnn, "amount", "budget", 1), 400, `unknown field \"budget\"`},
@@ -201,7 +201,7 @@ func TestCommandsOfReader(t *testing.T) {
 	for _, line := range []string{
 		"limits|remove|calls|--for|identity.id=zora", "api-keys|create|--id|zora", "keys|rotate", "members|forget|b|--yes", "check|k|1/s|--node|" + ready.GRPC,
 	} {
-		if _, errs := d.run(cli.StatusUsage, line+sue); !strings.Contains(errs, "for reading only") {
+		if _, errs := d.run(cli.StatusUsage, line+sue); !strings.Contains(errs, "is read-only") {
 			t.Errorf("%q with a token for reading only ends with %q", line, errs)
 		}
 	}

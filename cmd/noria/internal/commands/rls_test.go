@@ -219,7 +219,7 @@ web               web      1
 	}
 	write("values.yaml", "replicas: 3\n")
 	status, _, errs = once(t, nil, "config", "check", dir)
-	for _, want := range []string{filepath.Join(dir, "values.yaml") + ":1:1: no configuration of rate limits: ", "name them with --rls-ignore"} {
+	for _, want := range []string{filepath.Join(dir, "values.yaml") + ":1:1: no configuration of rate limits: ", "exclude them with --rls-ignore"} {
 		if status != cli.StatusUsage || !strings.Contains(errs, want) {
 			t.Errorf("config check with a YAML file of something else ends with %d, %q, want %s", status, errs, want)
 		}
@@ -275,9 +275,9 @@ func TestRLSHeaders(t *testing.T) {
 		"theirs turned off":    {"", map[string]string{"LIMIT_RESPONSE_HEADERS_ENABLED": "false"}, rls.Headers{Off: true}, ""},
 		"ours before theirs":   {"X-RateLimit-Limit, X-RateLimit-Remaining, X-RateLimit-Reset", theirs, old, ""},
 		"none":                 {"none", theirs, rls.Headers{Off: true}, ""},
-		"a bad name of ours":   {"A,B C,D", nil, rls.Headers{}, "want a header's name"},
-		"two names":            {"A,B", nil, rls.Headers{}, "want three names"},
-		"a bad name of theirs": {"", map[string]string{"LIMIT_RESET_HEADER": "a b"}, rls.Headers{}, `LIMIT_RESET_HEADER is "a b": want a header's name`},
+		"a bad name of ours":   {"A,B C,D", nil, rls.Headers{}, "want a header name"},
+		"two names":            {"A,B", nil, rls.Headers{}, "want three comma-separated names"},
+		"a bad name of theirs": {"", map[string]string{"LIMIT_RESET_HEADER": "a b"}, rls.Headers{}, `LIMIT_RESET_HEADER is "a b": want a header name`},
 		"no switch":            {"", map[string]string{"LIMIT_RESPONSE_HEADERS_ENABLED": "maybe"}, rls.Headers{}, "want true or false"},
 	} {
 		f, err := settings.RulesFolder{Dir: dir}, error(nil)

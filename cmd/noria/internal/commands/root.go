@@ -22,11 +22,11 @@ import (
 func newRoot(p *cli.Process) *cobra.Command {
 	root := p.Group(&cobra.Command{
 		Use:   "noria",
-		Short: "A rate limiter without a server to run beside it",
-		Long: `Noria is a distributed rate limiter. Its nodes find each other and divide the keys among themselves.
+		Short: "A distributed rate limiter that needs no external datastore",
+		Long: `Noria is a distributed rate limiter. Nodes discover each other and shard keys across the cluster.
 
-Exit status: 0 fine, 1 denied, 2 wrong usage or configuration, 3 could not reach a node.
-Every flag has an environment variable, which is shown after it. The command line overrides the variable.`,
+Exit status: 0 success, 1 denied or failed, 2 invalid usage or configuration, 3 node unreachable.
+Each flag's environment variable is shown in brackets. Flags override environment variables.`,
 		Example: `  noria fleet --nodes 3
   noria check user:42 "100/s burst 200"`,
 	})
@@ -93,7 +93,7 @@ func newVersion(p *cli.Process) *cobra.Command {
 	var out cli.Output
 	cmd := &cobra.Command{
 		Use:     "version",
-		Short:   "Show the version of this binary and how it was built",
+		Short:   "Show version and build information",
 		Example: "  noria version --output json",
 		Args:    cli.Exactly(),
 		RunE: func(*cobra.Command, []string) error {

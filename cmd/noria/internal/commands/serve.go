@@ -23,18 +23,15 @@ func newServe(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a node",
-		Long: `Runs a node until SIGINT or SIGTERM. The node then leaves the cluster gracefully; a second signal ends it at once. At
-SIGHUP it reads all its files again: policy, tokens, keys and certificates. SIGHUP never ends a node, so it survives its
-terminal.
+		Long: `Runs a node. On SIGINT or SIGTERM, it leaves the cluster gracefully; a second signal stops it immediately. SIGHUP triggers
+a hot reload of the policy, tokens, keys and certificates, so closing the terminal does not stop the node.
 
-A setting comes from its flag, else from its environment variable, else from the file of --config, and else it has its
-default. The line "ready" in the log has all addresses.
+Flags override environment variables, which override the --config file. The "ready" log line lists all listen addresses.
 
-By default, all ports are open only to this machine. If other machines can reach them, a node starts only with
-certificates between nodes (--peer-ca), a key for gossip (--gossip-keyring), certificates or tokens for callers
-(--api-tls-cert, --api-token-file), and a token for admins (--admin-token-file). "noria config init --tls" makes all of
-these, and --insecure starts the node without them. The gateway, --http, is for all clients, so it may be open without
-TLS, for example behind a load balancer with TLS.`,
+By default, all ports listen on loopback only. Exposing them to other machines requires mTLS between nodes (--peer-ca),
+gossip encryption (--gossip-keyring), TLS or tokens for callers (--api-tls-cert, --api-token-file), and an admin token
+(--admin-token-file). Generate these with "noria config init --tls", or pass --insecure to start without them. The
+gateway (--http) is public and may be exposed without TLS, for example behind a load balancer that terminates TLS.`,
 		Example: `  noria serve
   noria serve --name b --join 127.0.0.1:7946 --gossip :0 --peer :0 --api :0 --grpc :0 --admin :0
   noria serve --upstream http://127.0.0.1:9000 --limit "100/s burst 200" --key header.X-Api-Key
@@ -50,6 +47,7 @@ TLS, for example behind a load balancer with TLS.`,
 	settings.Add(cmd.Flags(), &s)
 	cmd.Flags().SortFlags = false
 	settings.AddConfig(cmd, &file)
+	cmd.SetUsageFunc(printServeUsage)
 	return cmd
 }
 

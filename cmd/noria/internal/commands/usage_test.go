@@ -83,10 +83,10 @@ func TestBadUsage(t *testing.T) {
 		{line: "serve|--max_keys|5", want: []string{"did you mean --max-keys?"}},
 		{line: "serve|--serve", want: []string{"did you mean --serve-alone?"}},
 		{line: "serve|-x", want: []string{"unknown flag -x"}},
-		{line: "serve|more", want: []string{`"more" is one argument too many`, "noria serve"}},
+		{line: "serve|more", want: []string{`unexpected argument "more"`, "noria serve"}},
 		{line: "serve|--max-conn-age|5ms", want: []string{`--max-conn-age is "5ms"`, "from 1s to 720h", "or 0"}},
 		{line: "serve|--proxy-protocol-from|10.0.0.0/33", want: []string{`--proxy-protocol-from is "10.0.0.0/33"`, "want a network such as 10.0.0.0/8, or an address"}},
-		{line: "serve|--max-keys", want: []string{"--max-keys has no value"}},
+		{line: "serve|--max-keys", want: []string{"--max-keys requires a value"}},
 		{line: "serve|--max-keys|many", want: []string{`--max-keys is "many"`, "want a whole number of at least 1"}},
 		{line: "serve|--max-keys|0", want: []string{"want a whole number of at least 1"}},
 		{line: "serve|--peer-wait|50", want: []string{`--peer-wait is "50"`, "want a duration from 1ms to 1m, such as 50ms"}},
@@ -109,7 +109,7 @@ func TestBadUsage(t *testing.T) {
 		{line: "fleet|--free-prots", want: []string{"did you mean --free-ports?"}},
 		{line: "check", want: []string{"KEY is missing", "noria check [KEY LIMIT]"}},
 		{line: "check|k", want: []string{"LIMIT is missing"}},
-		{line: "check|k|100/s|burst|200", want: []string{`"burst" is one argument too many`, "needs quotes"}},
+		{line: "check|k|100/s|burst|200", want: []string{`unexpected argument "burst"`, "Quote a limit"}},
 		{line: "check|k|100", want: []string{`"100"`, "bad limit"}},
 		{line: "check|--all|k", want: []string{"want KEY=LIMIT"}},
 		{line: "check|--all|k=9", want: []string{`"9"`, "bad limit"}},
@@ -122,7 +122,7 @@ func TestBadUsage(t *testing.T) {
 		{line: "usage|--for|ann", want: []string{`--for is "ann"`, "want PART=VALUE"}},
 		{line: "limits|grnat", want: []string{"did you mean noria limits grant?"}},
 		{line: "limits|set|tokens|--for|model=a", want: []string{"AMOUNT is missing"}},
-		{line: "limits|set|tokens|--for|model=a|quota|5", want: []string{`"5" is one argument too many`, "needs quotes"}},
+		{line: "limits|set|tokens|--for|model=a|quota|5", want: []string{`unexpected argument "5"`, "Quote a limit"}},
 		{line: "limits|set|tokens|deny|--for|model=a|--for|model=b", want: []string{"want model once"}},
 		{line: "limits|grant|tokens|5|--for|model=a", want: []string{"--id is missing"}},
 		{line: "limits|reset|tokens|--for|model=a|--until|7d", want: []string{"unknown flag --until"}},
@@ -189,11 +189,11 @@ func TestWrongPort(t *testing.T) {
 		want string
 		line []string
 	}{
-		{"does not speak Noria's API", []string{"status", "--node", ready.Peer}},
-		{"is it a node's --admin address?", []string{"ring", "k", "--admin", ready.GRPC}},
-		{"is it a node's --admin address?", []string{"events", "--admin", ready.GRPC}},
-		{"does not speak TLS", []string{"check", "k", "1/s", "--node", ready.GRPC, "--secure", dir}},
-		{"does not speak TLS", []string{"ring", "k", "--admin", ready.Admin, "--secure", dir}},
+		{"does not implement the Noria API", []string{"status", "--node", ready.Peer}},
+		{"use the node's --admin address", []string{"ring", "k", "--admin", ready.GRPC}},
+		{"use the node's --admin address", []string{"events", "--admin", ready.GRPC}},
+		{"does not use TLS", []string{"check", "k", "1/s", "--node", ready.GRPC, "--secure", dir}},
+		{"does not use TLS", []string{"ring", "k", "--admin", ready.Admin, "--secure", dir}},
 	} {
 		if status, _, errs := once(t, nil, c.line...); status != cli.StatusUnreachable || !strings.Contains(errs, c.want) {
 			t.Errorf("%q ends with %d, %q; want %d and %q", c.line, status, errs, cli.StatusUnreachable, c.want)

@@ -110,7 +110,7 @@ func (k *Lock) ownPages(a Access, h http.Handler) http.Handler {
 	guard := http.NewCrossOriginProtection()
 	if !k.Browsers || a == Changer {
 		guard.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			refuse(w, r, fmt.Errorf("%w: want callers that are no browser, or a server of the page's that asks for it", transport.ErrForeignPage))
+			refuse(w, r, fmt.Errorf("%w: call this API from your backend instead of a browser", transport.ErrForeignPage))
 		}))
 	}
 	return guard.Handler(h)

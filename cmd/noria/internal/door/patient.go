@@ -121,7 +121,7 @@ func (w *waiting) Write(b []byte) (int, error) {
 }
 
 // slowHeader is the answer to a client whose header did not arrive in time.
-const slowHeader = "408 Request Timeout: the header of the request did not come in time; send it at once, on a new connection\n"
+const slowHeader = "408 Request Timeout: the request headers did not arrive in time; retry on a new connection\n"
 
 // refuse answers a request whose header is incomplete.
 func (w *waiting) refuse() {

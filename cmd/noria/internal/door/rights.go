@@ -29,20 +29,20 @@ func (k *Lock) MayChange(r *http.Request) bool {
 
 // WhyNot returns the reason why the caller may change nothing, with the way out. It returns "" if MayChange is true.
 func (k *Lock) WhyNot(r *http.Request) string {
-	const setUp = `want a node with --admin-token-file FILE, which has lines of a name and a token; "noria config init --tls" writes one`
+	const setUp = `start the node with --admin-token-file FILE (one name and token per line); "noria config init --tls" generates this file`
 	switch _, isReadOnly, _ := bearer.Operator(r); {
 	case k.MayChange(r):
 		return ""
 	case isReadOnly:
-		return "the token is for reading only"
+		return "the token is read-only"
 	case k.Admins != nil:
-		return "want an admin's token"
+		return "an admin token is required"
 	case k.NeedsAdmin:
-		return "this node has --admin-needs-token, and no tokens of admins: " + setUp
+		return "this node has --admin-needs-token but no admin tokens: " + setUp
 	case !isLocal(r):
-		return "this node has no tokens of admins, so only its own machine may ask this, by localhost or a loopback address: " + setUp
+		return "this node has no admin tokens, so it accepts this request only locally, through localhost or a loopback address: " + setUp
 	default:
-		return "this node wants credentials of its callers, so a change needs an admin's token, and it has none: " + setUp
+		return "this node authenticates its callers, so changes require an admin token, but none is configured: " + setUp
 	}
 }
 

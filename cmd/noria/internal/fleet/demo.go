@@ -36,12 +36,12 @@ type show struct {
 func newShow(addr string) (*show, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
-		return nil, cli.Usagef("the upstream of --demo: %w; choose other ports with --base-port or --free-ports", err)
+		return nil, cli.Usagef("start the --demo upstream: %w; choose other ports with --base-port or --free-ports", err)
 	}
 	s := &show{listener: l}
 	if s.prices, err = writeDemoPrices(); err != nil {
 		s.close()
-		return nil, cli.Usagef("the prices of --demo: %w; want a folder for temporary files, which TMPDIR names", err)
+		return nil, cli.Usagef("write the --demo price file: %w; set TMPDIR to a writable directory", err)
 	}
 	if s.policy, err = demoPolicy("http://"+l.Addr().String(), s.prices); err != nil {
 		s.close()
@@ -104,9 +104,9 @@ func (f *Fleet) DemoAddr() string {
 func NewConfigSample(p *cli.Process) *cobra.Command {
 	return &cobra.Command{
 		Use:   "sample",
-		Short: "Print a policy to begin with",
-		Long: `Prints a sample policy. It has limits by address, by user and tier, for all users together, and for the tokens of a
-language model, on routes to an upstream on this machine.`,
+		Short: "Print a sample policy",
+		Long: `Prints a sample policy that routes to a local upstream. It includes per-address limits, per-user limits by tier, a global
+limit and an LLM token limit.`,
 		Example: "  noria config sample > noria.yaml",
 		Args:    cli.Exactly(),
 		RunE: func(*cobra.Command, []string) error {

@@ -49,12 +49,11 @@ func NewFleet(p *cli.Process) *cobra.Command {
 	var f Fleet
 	cmd := &cobra.Command{
 		Use:   "fleet",
-		Short: "Run several nodes in one process, to try things out",
-		Long: `Runs several nodes in one process on this machine until SIGINT, SIGTERM or SIGHUP. They form a cluster as those of serve do.
+		Short: "Run a local test cluster in one process",
+		Long: `Runs several nodes in one local process until SIGINT, SIGTERM or SIGHUP. They form a cluster just as "noria serve" nodes do.
 
-Those of --gateways come after the others: they hold no keys, and ask the nodes that do.
-
-The first node has the ports that serve has by default, and each further one ports that are higher by 10.`,
+The first node uses the default ports, and each subsequent node adds 10. Nodes added by --gateways come last; they hold no
+keys and forward checks to the others.`,
 		Example: `  noria fleet
   noria fleet --nodes 5 --free-ports
   noria fleet --nodes 3 --gateways 6
@@ -68,15 +67,15 @@ The first node has the ports that serve has by default, and each further one por
 	own := cli.Section{Flags: cmd.Flags(), Name: "fleet"}
 	own.Add("nodes", "nodes", "`NUMBER` of nodes", cli.Of(&f.Nodes, "number", "3", cli.Whole(1, 50)))
 	own.Add("gateways", "gateways", "`NUMBER` of additional nodes that hold no keys", cli.Of(&f.gateways, "number", "0", cli.Whole(0, 50)))
-	own.Add("base-port", "base_port", "first `PORT` to use instead of the usual ones: +0 gateway, +1 gRPC, +2 admin, +3 HTTP API, +4 Redis, +6 gossip, +7 peers", cli.Of(&f.Base, "port", "", cli.Whole(1, 65535-1000)))
-	own.Toggle("free-ports", "free_ports", "use any free ports", &f.freePorts)
-	own.Toggle("redis", "redis", "also open ports for clients of Redis, beginning with 6379", &f.Redis)
-	own.Toggle("demo", "demo", "gateways with a sample policy, in front of a small upstream that speaks as language models do", &f.demo)
-	own.Add("config", "config", "YAML `FILE` with the policy of all nodes' gateways", cli.Of(&f.file, "file", "", cli.Text))
-	own.Add("secure", "secure", "`DIR` that \"noria config init --tls\" made, with certificates, keys and tokens of the nodes", cli.Of(&f.secure, "folder", "", cli.Text))
-	own.Add("wait", "wait", "maximum `TIME` to wait until all nodes agree", cli.Of(&f.wait, "duration", "30s", cli.Duration(time.Second, time.Hour)))
+	own.Add("base-port", "base_port", "base `PORT` that replaces the default ports: +0 gateway, +1 gRPC, +2 admin, +3 HTTP API, +4 Redis, +6 gossip, +7 peers", cli.Of(&f.Base, "port", "", cli.Whole(1, 65535-1000)))
+	own.Toggle("free-ports", "free_ports", "pick free ports automatically", &f.freePorts)
+	own.Toggle("redis", "redis", "also open Redis protocol ports, starting at 6379", &f.Redis)
+	own.Toggle("demo", "demo", "run gateways with a sample policy in front of a mock LLM upstream", &f.demo)
+	own.Add("config", "config", "YAML policy `FILE` for every node's gateway", cli.Of(&f.file, "file", "", cli.Text))
+	own.Add("secure", "secure", "`DIR` of certificates, keys and tokens created by \"noria config init --tls\"", cli.Of(&f.secure, "folder", "", cli.Text))
+	own.Add("wait", "wait", "maximum `TIME` to wait for the cluster to converge", cli.Of(&f.wait, "duration", "30s", cli.Duration(time.Second, time.Hour)))
 	node := cli.Section{Flags: cmd.Flags(), Name: "node"}
-	node.Add("peer-wait", "peer_wait", "`TIME`, beyond the measured round trips, that a check waits for a silent node before the limit's on_lost rule may admit it", cli.Of(&f.peerWait, "duration", "50ms", cli.Duration(time.Millisecond, time.Minute)))
+	node.Add("peer-wait", "peer_wait", "`TIME` a check waits for an unresponsive peer, beyond measured round trips, before the limit's on_lost rule may admit it", cli.Of(&f.peerWait, "duration", "50ms", cli.Duration(time.Millisecond, time.Minute)))
 	settings.AddFront(cli.Section{Flags: cmd.Flags(), Name: "gateway"}, &f.front)
 	cli.AddLogging(cli.Section{Flags: cmd.Flags(), Name: "log"}, &f.logging, "error", "text")
 	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &f.out)
@@ -142,7 +141,7 @@ func (f *Fleet) prepare(p *cli.Process) (err error) {
 	f.telemetry = settings.Telemetry{Env: p.Env, Stderr: p.Stderr}
 	switch {
 	case f.demo && f.front.Upstream != nil, f.demo && f.file != "", f.file != "" && f.front.Upstream != nil:
-		return cli.Usagef("want one of --demo, --config and --upstream")
+		return cli.Usagef("use only one of --demo, --config and --upstream")
 	case f.file != "":
 		var b []byte
 		if b, err = settings.ReadFile(f.file); err != nil {
@@ -153,7 +152,7 @@ func (f *Fleet) prepare(p *cli.Process) (err error) {
 			return err
 		}
 		if len(in.Settings) > 0 {
-			return cli.Usagef("%s sets %s: a fleet takes a policy and nothing else from a file", f.file, in.Settings[0].Field)
+			return cli.Usagef("%s sets %s, but noria fleet accepts only a policy in --config: remove the setting", f.file, in.Settings[0].Field)
 		}
 		f.policy = in.Policy
 		err = in.Misplaced(pflag.NewFlagSet("", pflag.ContinueOnError), f.file) // the nodes open the files that it names
@@ -227,7 +226,7 @@ func (f *Fleet) agree(ctx context.Context, nodes []*server.Server) error {
 		case <-tick.C:
 		case <-ctx.Done():
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("after %s the nodes do not agree: %s", f.wait, why)}
+				return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("the cluster did not converge within %s: %s", f.wait, why)}
 			}
 			return nil // stopped
 		}
@@ -247,9 +246,9 @@ func disagreement(nodes []*server.Server) string {
 		case !s.Ready:
 			return n.Settings.Name + " is not ready"
 		case len(s.Members) != len(nodes):
-			return fmt.Sprintf("%s knows %d members", n.Settings.Name, len(s.Members))
+			return fmt.Sprintf("%s sees %d members", n.Settings.Name, len(s.Members))
 		case s.Epoch != first.Epoch:
-			return fmt.Sprintf("%s has another ring than %s", n.Settings.Name, nodes[0].Settings.Name)
+			return fmt.Sprintf("%s and %s have different rings", n.Settings.Name, nodes[0].Settings.Name)
 		}
 		held += s.Partitions
 	}
@@ -271,7 +270,7 @@ func (f *Fleet) lock(s *settings.Settings) error {
 	path := filepath.Join(f.secure, s.Name+".yaml")
 	b, err := settings.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return cli.Usagef("--secure: there is no %s: make it with \"noria config init --tls --dir %s %s\"", path, f.secure, s.Name)
+		return cli.Usagef("--secure: %s does not exist: create it with \"noria config init --tls --dir %s %s\"", path, f.secure, s.Name)
 	}
 	if err != nil {
 		return err

@@ -40,21 +40,21 @@ func (f *Fleet) refuseTaken(target string) error {
 	if f.Base != 0 && f.Base < 60000 {
 		free = f.Base + 1000
 	}
-	others := fmt.Sprintf("--free-ports or with others, such as --base-port %d", free)
+	others := fmt.Sprintf("--free-ports or different ports, such as --base-port %d", free)
 	if target != "" {
-		others = fmt.Sprintf("others: make %s BASE_PORT=%d", target, free)
+		others = fmt.Sprintf("different ports: make %s BASE_PORT=%d", target, free)
 	}
 	switch t, nodes := f.takenPorts(); {
 	case len(t) == 0:
 		return nil
 	case nodes > 0:
-		who := "a fleet runs"
+		who := "a cluster"
 		if nodes == 1 {
-			who = "a node runs"
+			who = "a node"
 		}
-		return cli.Usagef("%s here already, as ports %d to %d are in use: stop it, with Ctrl-C where it runs, or start with %s", who, t[0], t[len(t)-1], others)
+		return cli.Usagef("%s is already running (ports %d to %d are in use): stop it with Ctrl-C in its terminal, or start with %s", who, t[0], t[len(t)-1], others)
 	default:
-		return cli.Usagef("%s: stop what listens there, or start with %s", t, others)
+		return cli.Usagef("%s: stop the process listening there, or start with %s", t, others)
 	}
 }
 
@@ -159,12 +159,12 @@ func (f *Fleet) screen(program string, c cli.Paint, nodes []*server.Server) func
 		}
 		if f.show != nil {
 			first, last := d.Nodes[0], d.Nodes[len(d.Nodes)-1]
-			say("Ask a gateway as the client of a language model does; \""+program+" config sample\" prints its policy:", f.show.lines(first.HTTP, last.HTTP))
-			say("See why "+refusedCaller+" was refused a moment ago, and grant more:", f.deskLines(program, first))
-			say("The demo adds a monthly budget in dollars for each team, with made-up prices. The team "+refusedTeam+" has spent nearly all:", f.budgetLines(program, first))
+			say("Send an LLM request through a gateway (\""+program+" config sample\" prints its policy):", f.show.lines(first.HTTP, last.HTTP))
+			say("See why "+refusedCaller+" was just rejected, and grant more quota:", f.deskLines(program, first))
+			say("The demo gives each team a monthly dollar budget, using made-up prices. Team "+refusedTeam+" has almost used it up:", f.budgetLines(program, first))
 		}
-		say("Ask any of the limiters, they share every bucket:", f.lines(program, d.Nodes))
-		fmt.Fprintf(w, "\nSee them at work at %s, or with %s.\n", c.Bold(f.scheme()+d.Nodes[0].Admin+"/console"), c.Bold(program+" top"+f.adminFlags(d.Nodes[0])))
+		say("Send a check to any node; all nodes share the same buckets:", f.lines(program, d.Nodes))
+		fmt.Fprintf(w, "\nMonitor the cluster at %s, or with %s.\n", c.Bold(f.scheme()+d.Nodes[0].Admin+"/console"), c.Bold(program+" top"+f.adminFlags(d.Nodes[0])))
 		fmt.Fprintln(w, "\nCtrl-C stops all of them.")
 	}
 }

@@ -1,32 +1,32 @@
-# A policy for a gateway in front of a language model: three layers of protection on each request, and its tokens. Every
-# field can be set by an environment variable too: NORIA_LIMITS_USER_TIERS_PRO=900/m. "noria config fields" lists all.
+# Sample LLM gateway policy: three layers of request limits, plus a token limit. Environment variables can override
+# any field, for example NORIA_LIMITS_USER_TIERS_PRO=900/m. Run "noria config fields" to list them.
 
 identities:
-  header: # a proxy on this machine that has checked who the caller is
+  header: # set by a local proxy that has authenticated the caller
     id: X-User
     tier: X-Tier
   anonymous_tier: free
-  # anonymous: deny # refuses callers without identity; set it as soon as a route has an upstream_key
+  # anonymous: deny # rejects unidentified callers; enable this if any route has an upstream_key
 
 trusted_proxies: [127.0.0.0/8, ::1]
 
 limits:
-  ip: # one address, whoever it is
+  ip: # requests per client address
     key: client.ip
     limit: 50/s burst 100
 
-  user: # requests of one user
+  user: # requests per user
     key: identity.id
     tiers:
       free: 20/m
       pro: 600/m burst 100
       enterprise: 100/s burst 500
 
-  global: # what the machines behind the upstream can stand, all users together
+  global: # upstream capacity, shared by all users
     limit: 500/s
-    on_lost: allow # the upstream refuses too when it is full
+    on_lost: allow # fail open: the upstream sheds its own excess load
 
-  tokens: # tokens of one user, known once an answer has passed
+  tokens: # LLM tokens per user, counted when the response completes
     unit: llm_tokens
     key: identity.id
     tiers:
@@ -42,7 +42,7 @@ routes:
     # upstream_key: {env: OPENAI_API_KEY} # or {file: PATH}; clients never see it
     limits: [ip, user, global, tokens]
     llm:
-      reserve_at_most: 256 # tokens of an answer, while it is under way; all that it comes to is charged afterwards
+      reserve_at_most: 256 # output tokens reserved in flight; actual usage is charged afterward
       weights:
         default: {input: 1, output: 4, cached: 0.1}
 

@@ -22,7 +22,7 @@ func placeBodies(given int64, log *slog.Logger) (dir string, most int64) {
 	switch {
 	case err != nil:
 		log.Warn("large bodies cannot be written to files, so many at once are answered 503", "dir", dir, "err", err,
-			"fix", "set $TMPDIR to a directory that can be written, or --max-body-files to 0")
+			"fix", "set $TMPDIR to a writable directory, or --max-body-files to 0")
 	case most == 0:
 		log.Info("large bodies are held in memory alone, so many at once are answered 503", "dir", dir, "fix", "set --max-body-files")
 	}

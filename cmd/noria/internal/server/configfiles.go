@@ -39,7 +39,7 @@ func CheckConfig(c settings.ConfigText, env map[string]string, skipFiles bool) (
 	}
 	if lacksSecrets(err, s.Policy) {
 		if _, _, other := CheckConfig(c, env, true); other == nil {
-			err = cli.Usagef("%w\nto check %s without the files and variables that it names, add --skip-files", err, c.Path)
+			err = cli.Usagef("%w\nto check %s without the files and environment variables it references, add --skip-files", err, c.Path)
 		}
 	}
 	return s, in, err
@@ -137,7 +137,7 @@ func checkSettings(c settings.ConfigText, env map[string]string, skipFiles bool)
 			return s, settings.Contents{}, settings.InFileError(whole, err)
 		}
 		if i := slices.IndexFunc(in.Policy.Routes, func(r *policy.Route) bool { return len(r.Upstreams) == 0 }); i >= 0 && Proxies(in.Policy) {
-			return s, settings.Contents{}, cli.Usagef("%s: route %s has no upstreams, and others have: want some for each", c.Path, in.Policy.Routes[i].Name)
+			return s, settings.Contents{}, cli.Usagef("%s: route %s has no upstreams, but other routes do: add upstreams to every route", c.Path, in.Policy.Routes[i].Name)
 		}
 	}
 	if in.Policy != nil && !skipFiles {

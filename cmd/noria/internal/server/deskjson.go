@@ -84,11 +84,11 @@ func readQuery(r *http.Request, known []string) (url.Values, error) {
 	for _, name := range slices.Sorted(maps.Keys(q)) {
 		switch {
 		case len(known) == 0:
-			return nil, fmt.Errorf("%w: unknown parameter %q, want none", transport.ErrRequest, strict.Clip(name))
+			return nil, fmt.Errorf("%w: unknown parameter %q: this endpoint takes no parameters", transport.ErrRequest, strict.Clip(name))
 		case !slices.Contains(known, name):
 			return nil, fmt.Errorf("%w: unknown parameter %q, want %s", transport.ErrRequest, strict.Clip(name), strings.Join(known, " or "))
 		case len(q[name]) > 1 && name != "for":
-			return nil, fmt.Errorf("%w: the parameter %s is repeated, want it once", transport.ErrRequest, name)
+			return nil, fmt.Errorf("%w: parameter %s may appear only once", transport.ErrRequest, name)
 		}
 	}
 	return q, nil
@@ -111,7 +111,7 @@ func pageSize(q url.Values) (int, error) {
 // site without the node's consent. That protects browsers that send neither Origin nor Sec-Fetch-Site.
 func readChange(w http.ResponseWriter, r *http.Request, q any) error {
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
-		return fmt.Errorf("%w: want the Content-Type application/json", transport.ErrMediaType)
+		return fmt.Errorf("%w: Content-Type must be application/json", transport.ErrMediaType)
 	}
 	if _, err := readQuery(r, nil); err != nil {
 		return err
@@ -122,7 +122,7 @@ func readChange(w http.ResponseWriter, r *http.Request, q any) error {
 		return bodyError(err)
 	}
 	if _, err := in.Token(); !errors.Is(err, io.EOF) {
-		return fmt.Errorf("%w: there is more after the JSON object, want one object", transport.ErrRequest)
+		return fmt.Errorf("%w: unexpected data after the JSON object", transport.ErrRequest)
 	}
 	return nil
 }
@@ -143,7 +143,7 @@ func bodyError(err error) error {
 	case errors.As(err, &wrong) && wrong.Field != "":
 		return fmt.Errorf("%w: %s cannot be a JSON %s", transport.ErrRequest, strict.Clip(wrong.Field), strict.Clip(wrong.Value))
 	case wrong != nil, errors.Is(err, io.EOF):
-		return fmt.Errorf("%w: want a JSON object as the body", transport.ErrRequest)
+		return fmt.Errorf("%w: the body must be a JSON object", transport.ErrRequest)
 	}
 	return fmt.Errorf("%w: body: %s", transport.ErrRequest, strict.Clip(strings.TrimPrefix(err.Error(), "json: ")))
 }

@@ -92,7 +92,7 @@ func (s *Server) answerOut(ctx context.Context) {
 // cut ends all calls in progress, and logs their number.
 func (s *Server) cut() {
 	if calls := s.intake.gate.Stats().Calls; calls > 0 {
-		s.log.Warn("cut off calls that were not answered in time", "node", s.Settings.Name, "calls", calls, "help", "a longer --drain-timeout waits for them")
+		s.log.Warn("cut off calls that were not answered in time", "node", s.Settings.Name, "calls", calls, "help", "increase --drain-timeout to let them finish")
 	}
 	if s.gateway != nil {
 		s.gateway.Cut()

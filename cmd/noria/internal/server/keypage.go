@@ -29,7 +29,7 @@ func (s *Server) guarded(p *peer.Config, c *cluster.Config) {
 
 // warnOfKeys logs a warning if strangers can change the keys of gossip, or read new ones.
 func (s *Server) warnOfKeys() {
-	const way = "want --peer-ca, --peer-cert and --peer-key"
+	const way = "set --peer-ca, --peer-cert and --peer-key"
 	switch g := &s.Settings.Guards; {
 	case g.Keyring == "" || g.Peer.CA != "":
 	case g.OpenKeys:

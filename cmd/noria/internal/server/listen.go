@@ -50,11 +50,11 @@ func listenError(name, addr string, err error) error {
 	_, port, _ := net.SplitHostPort(addr)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return cli.Usagef("port %s is %w: --%s is %s; choose another with --%[3]s HOST:PORT, where port 0 picks a free one", port, ErrTaken, name, addr)
+		return cli.Usagef("port %s is %w: --%s is %s; choose another with --%[3]s HOST:PORT (port 0 picks a free one)", port, ErrTaken, name, addr)
 	case errors.Is(err, syscall.EACCES):
-		return cli.Usagef("port %s is not allowed for this user: --%s is %s; choose one above 1023", port, name, addr)
+		return cli.Usagef("permission denied for port %s: --%s is %s; choose a port above 1023", port, name, addr)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return cli.Usagef("%s is not an address of this machine: choose another with --%s HOST:PORT", addr, name)
+		return cli.Usagef("%s is not a local address: choose another with --%s HOST:PORT", addr, name)
 	}
 	return cli.Usagef("--%s is %s: %w", name, addr, err)
 }

@@ -122,7 +122,7 @@ func (k *locks) peers(c peer.Config) peer.Config {
 	c.Identify = func(auth credentials.AuthInfo, id ring.Member) error {
 		info, ok := auth.(credentials.TLSInfo)
 		if !ok {
-			return errors.New("it does not speak TLS")
+			return errors.New("the connection does not use TLS")
 		}
 		return k.mesh.Is(info.State, string(id))
 	}

@@ -23,7 +23,7 @@ func (s *Server) serveMembers(w http.ResponseWriter, _ *http.Request) {
 func (s *Server) serveForget(w http.ResponseWriter, r *http.Request) {
 	var q adminapi.ForgetRequest
 	if err := readRequest(w, r, maxForgetAnswer, &q); err != nil || len(q.Names) == 0 || len(q.Names) > forgetMost {
-		writeAnswer(w, http.StatusBadRequest, adminapi.ForgetAnswer{Error: "want a JSON object with names, 1 to 1000 members, and sure"})
+		writeAnswer(w, http.StatusBadRequest, adminapi.ForgetAnswer{Error: "want a JSON object with the fields names (1 to 1000 members) and sure"})
 		return
 	}
 	err := s.Node.Forget(r.Context(), q.Names, q.Sure)

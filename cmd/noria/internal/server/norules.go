@@ -16,7 +16,7 @@ type noRules struct {
 	count func(error)
 }
 
-var errNoRules = fmt.Errorf("%w: this node has no rules for Envoy; start it with --rls-config", transport.ErrUnsupported)
+var errNoRules = fmt.Errorf("%w: this node has no Envoy rate limit rules; start it with --rls-config", transport.ErrUnsupported)
 
 // ShouldRateLimit implements ratelimitpb.RateLimitServiceServer.
 func (n noRules) ShouldRateLimit(context.Context, *ratelimitpb.RateLimitRequest) (*ratelimitpb.RateLimitResponse, error) {

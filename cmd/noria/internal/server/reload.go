@@ -126,7 +126,7 @@ func (s *Server) reread(ctx context.Context) {
 }
 
 // errNoDoor is returned for a policy with routes if the node has no port for a gateway.
-var errNoDoor = errors.New("the policy has routes and this node opened no gateway when it started: restart it")
+var errNoDoor = errors.New("the policy has routes, but this node started without a gateway: restart it")
 
 // change makes s apply the policy of the new settings.
 func (s *Server) change(now settings.Settings) error {
@@ -136,7 +136,7 @@ func (s *Server) change(now settings.Settings) error {
 	}
 	switch {
 	case s.gateway != nil && p == nil:
-		return errors.New("the policy is gone: want routes for the gateway, or a restart without them")
+		return errors.New("the policy was removed: restore the gateway's routes, or restart the node to run without them")
 	case s.gateway == nil && Proxies(p):
 		return errNoDoor
 	}

@@ -27,7 +27,7 @@ func (s *Server) Serve(ctx context.Context) error {
 		return <-ended
 	case err := <-ended:
 		if err == nil && !errors.Is(ctx.Err(), context.Canceled) {
-			return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("the node ended before it was ready")}
+			return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("the node stopped before it was ready")}
 		}
 		return err
 	}

@@ -25,16 +25,16 @@ type bounds struct {
 
 // addBounds defines the flags of b.
 func addBounds(in cli.Section, b *bounds) {
-	in.Add("max-conns", "conns", "maximum number of open `CONNS` at --http, --api, --grpc and --redis each; further ones are closed at once; each takes a file descriptor and some 20 KB", cli.Of(&b.Conns, "number", "16384", cli.Whole(1, math.MaxInt32)))
-	in.Add("max-conns-per-client", "client_conns", "maximum number of `CONNS` from one address (one /64 with IPv6) at each of these ports; raise it if all clients come through one load balancer", cli.Of(&b.ClientConns, "number", "4096", cli.Whole(1, math.MaxInt32)))
-	in.Add("max-conn-age", "conn_age", "approximate `TIME` after which clients of --http, --api, --grpc and --admin are asked to reconnect, so that load balancers can spread them again; they are also asked when a node has joined; 0 never asks them", cli.Of(&b.ConnAge, "duration", "10m", zeroOr(cli.Duration(time.Second, 30*24*time.Hour))))
-	in.Add("max-conn-age-grace", "conn_age_grace", "`TIME` after --max-conn-age until running calls on --grpc are cut off; with 0 they may finish, as answers of --http and --api always may", cli.Of(&b.ConnGrace, "duration", "0s", cli.Duration(0, 30*24*time.Hour)))
-	in.Add("max-streams", "streams", "maximum number of `CALLS` that run on one HTTP/2 connection to --http or --grpc; further ones wait at the client", cli.Of(&b.Streams, "number", "250", cli.Whole(1, math.MaxInt32)))
-	in.Add("max-calls", "calls", "maximum number of `CALLS` that run at once on --http, --api and --grpc together; further ones get 503 or RESOURCE_EXHAUSTED; a call takes 10 to 20 KB and its body of up to 1 MiB; a call through the gateway takes up to 100 KB, and all their bodies together up to twice --max-body-memory", cli.Of(&b.Calls, "number", "16384", cli.Whole(1, math.MaxInt32)))
-	in.Add("max-body-memory", "body_memory", "`BYTES` of memory for all request bodies that the gateway reads before it forwards them: those to language models and MCP servers; further bodies are in temporary files", cli.Of(&b.BodyMemory, "number", "134217728", strict.Whole[int64](1<<20, math.MaxInt64)))
-	in.Add("max-body-files", "body_files", "maximum `BYTES` of these bodies in temporary files, in $TMPDIR, or else /var/tmp or /tmp; beyond that, calls with large bodies get 503; 0 writes no files; if it is not set, a quarter of the space that is free there at the start, up to 10 GiB, and nothing in memory (tmpfs), or in /tmp unless $TMPDIR names it", cli.Of(&b.BodyFiles, "number", "", zeroForNone))
-	in.Add("max-keys-per-limit", "limit_keys", "maximum number of `KEYS` of one limit, without it that of --max-keys; beyond that, new keys of the limit share one bucket, so that clients gain nothing by inventing keys", cli.Of(&b.LimitKeys, "number", "", cli.Whole(1, math.MaxInt)))
-	in.Add("shed-after", "shed_after", "`TIME` that requests may wait for a processor; if they wait longer, the node refuses reads, and delays checks by up to this time before it refuses them too; settlements are never refused; a lower value keeps answers fast and refuses more; 0 refuses nothing", cli.Of(&b.ShedAfter, "duration", "500ms", cli.Duration(0, time.Minute)))
+	in.Add("max-conns", "conns", "maximum open connections (`CONNS`) on each of --http, --api, --grpc and --redis; excess connections are closed immediately; each uses a file descriptor and about 20 KB", cli.Of(&b.Conns, "number", "16384", cli.Whole(1, math.MaxInt32)))
+	in.Add("max-conns-per-client", "client_conns", "maximum connections (`CONNS`) per client address (per /64 for IPv6) on each of those ports; raise it if all clients share one load balancer", cli.Of(&b.ClientConns, "number", "4096", cli.Whole(1, math.MaxInt32)))
+	in.Add("max-conn-age", "conn_age", "approximate `TIME` before --http, --api, --grpc and --admin clients are told to reconnect, so load balancers can rebalance; also triggered when a node joins; 0 disables both", cli.Of(&b.ConnAge, "duration", "10m", zeroOr(cli.Duration(time.Second, 30*24*time.Hour))))
+	in.Add("max-conn-age-grace", "conn_age_grace", "`TIME` after --max-conn-age before in-flight --grpc calls are canceled; 0 lets them finish, as --http and --api requests always do", cli.Of(&b.ConnGrace, "duration", "0s", cli.Duration(0, 30*24*time.Hour)))
+	in.Add("max-streams", "streams", "maximum concurrent `CALLS` per HTTP/2 connection to --http or --grpc; excess calls queue at the client", cli.Of(&b.Streams, "number", "250", cli.Whole(1, math.MaxInt32)))
+	in.Add("max-calls", "calls", "maximum concurrent `CALLS` across --http, --api and --grpc; excess calls get 503 or RESOURCE_EXHAUSTED; each call uses 10 to 20 KB plus its body (up to 1 MiB); gateway calls use up to 100 KB each, and their bodies total at most twice --max-body-memory", cli.Of(&b.Calls, "number", "16384", cli.Whole(1, math.MaxInt32)))
+	in.Add("max-body-memory", "body_memory", "total `BYTES` of memory for the LLM and MCP request bodies that the gateway buffers; excess bodies spill to temporary files", cli.Of(&b.BodyMemory, "number", "134217728", strict.Whole[int64](1<<20, math.MaxInt64)))
+	in.Add("max-body-files", "body_files", "maximum `BYTES` of request bodies spilled to $TMPDIR (otherwise /var/tmp or /tmp); at the maximum, requests with large bodies get 503; 0 disables spilling; the default is a quarter of the free space at startup, up to 10 GiB, but 0 on tmpfs, and 0 in /tmp unless $TMPDIR points there", cli.Of(&b.BodyFiles, "number", "", zeroForNone))
+	in.Add("max-keys-per-limit", "limit_keys", "maximum `KEYS` per limit; additional keys share one bucket, so clients gain nothing by inventing keys (default: same as --max-keys)", cli.Of(&b.LimitKeys, "number", "", cli.Whole(1, math.MaxInt)))
+	in.Add("shed-after", "shed_after", "`TIME` requests may wait for CPU before load shedding starts; the node then rejects reads, and delays checks by up to this time before rejecting them too; settlements are never shed; lower values reduce latency but reject more; 0 disables load shedding", cli.Of(&b.ShedAfter, "duration", "500ms", cli.Duration(0, time.Minute)))
 }
 
 // zeroOr returns a parser that accepts 0, and passes every other text to parse.
@@ -81,11 +81,11 @@ const (
 
 // addDrain defines the flags of d.
 func addDrain(in cli.Section, d *Drain) {
-	in.Add("drain-timeout", "drain_timeout", "maximum `TIME` of a graceful stop", cli.Of(&d.Timeout, "duration", "25s", cli.Duration(0, time.Hour)))
-	in.Add("drain-delay", "drain_delay", "`TIME` at the start of a graceful stop in which the node still takes requests although it is not ready, until load balancers have noticed; a part of --drain-timeout", cli.Of(&d.Delay, "duration", "0s", cli.Duration(0, time.Hour)))
+	in.Add("drain-timeout", "drain_timeout", "maximum `TIME` for a graceful shutdown", cli.Of(&d.Timeout, "duration", "25s", cli.Duration(0, time.Hour)))
+	in.Add("drain-delay", "drain_delay", "`TIME` to keep accepting requests at shutdown while reporting not ready, so load balancers can react; counts toward --drain-timeout", cli.Of(&d.Delay, "duration", "0s", cli.Duration(0, time.Hour)))
 	d.Old = Unsaid
-	old := in.Add("stop-wait", "stop_wait", "the same as --drain-timeout, by its old name", cli.Of(&d.Old, "duration", "", cli.Duration(0, time.Hour)))
-	old.Deprecated, old.Hidden = "say --drain-timeout", true
+	old := in.Add("stop-wait", "stop_wait", "deprecated alias for --drain-timeout", cli.Of(&d.Old, "duration", "", cli.Duration(0, time.Hour)))
+	old.Deprecated, old.Hidden = "use --drain-timeout", true
 }
 
 // Within returns how long a graceful stop may take.
@@ -98,7 +98,7 @@ func (d *Drain) Within() time.Duration {
 
 func (d *Drain) check() error {
 	if d.Delay > 0 && d.Delay >= d.Within() {
-		return cli.Usagef("--drain-delay is %v, want less than --drain-timeout, %v, of which it is a part", d.Delay, d.Within())
+		return cli.Usagef("--drain-delay is %v, but must be less than --drain-timeout (%v), which includes it", d.Delay, d.Within())
 	}
 	return nil
 }

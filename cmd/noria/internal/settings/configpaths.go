@@ -57,7 +57,7 @@ func elsewhere(i policy.Identities) (doubts []string) {
 // misplacedFile returns the warning about a file that was found in the working folder. The argument want is the path at which the
 // file should be. The caller puts the name of the field before the text.
 func misplacedFile(path, want string) string {
-	return fmt.Sprintf(" is %s in the folder in which noria was started, want it beside the file that names it: %s", strict.Shown(path), strict.Shown(want))
+	return fmt.Sprintf(" resolves to %s in the working directory; move it next to the configuration file that references it: %s", strict.Shown(path), strict.Shown(want))
 }
 
 // CheckPaths returns an error for each path in c and in flags that may be a secret, because opening it would show it. path is

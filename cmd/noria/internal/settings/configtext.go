@@ -68,7 +68,7 @@ func ConfigFiles(path string) ([]string, error) {
 		return !slices.Contains([]string{".yaml", ".yml"}, strings.ToLower(filepath.Ext(file)))
 	})
 	if len(all) == 0 {
-		return nil, fmt.Errorf("the folder %s has no file *.yaml or *.yml", path)
+		return nil, fmt.Errorf("directory %s contains no *.yaml or *.yml files", path)
 	}
 	size := int64(0)
 	for _, file := range all {
@@ -77,7 +77,7 @@ func ConfigFiles(path string) ([]string, error) {
 		}
 	}
 	if size > strict.MaxText {
-		return nil, fmt.Errorf("the *.yaml and *.yml in the folder %s have more than %d bytes (16 MiB) together", path, strict.MaxText)
+		return nil, fmt.Errorf("the *.yaml and *.yml files in %s total more than %d bytes (16 MiB)", path, strict.MaxText)
 	}
 	return all, nil
 }
@@ -112,7 +112,7 @@ func ReadFile(path string) ([]byte, error) {
 		return nil, cli.Usagef("configuration file: %w", err)
 	}
 	if len(b) > strict.MaxText {
-		return nil, cli.Usagef("configuration file %s has more than %d bytes (16 MiB)", path, strict.MaxText)
+		return nil, cli.Usagef("configuration file %s is larger than %d bytes (16 MiB)", path, strict.MaxText)
 	}
 	return b, nil
 }

@@ -31,7 +31,7 @@ func (v *EnvoyVariables) planeAddr() string {
 	const name = "CONFIG_GRPC_XDS_SERVER_URL"
 	addr := v.text(name, "localhost:18000")
 	if strings.Contains(addr, "@") && !strings.HasPrefix(addr, "unix") {
-		v.failf("%s has a user or a password: want HOST:PORT, and credentials in CONFIG_GRPC_XDS_CLIENT_ADDITIONAL_HEADERS", name)
+		v.failf("%s contains a username or password: use HOST:PORT, and put credentials in CONFIG_GRPC_XDS_CLIENT_ADDITIONAL_HEADERS", name)
 	}
 	return addr
 }
@@ -45,7 +45,7 @@ func (v *EnvoyVariables) planeHeaders() map[string]string {
 		name = strings.ToLower(name)
 		unprintable := strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r > '~' })
 		if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" || unprintable && !strings.HasSuffix(name, "-bin") {
-			v.failf("%s has a header that cannot be sent: want letters, digits and -_. in names, and printable ASCII without a line end in values", variable)
+			v.failf("%s contains an invalid header: use letters, digits and -_. in names, and printable ASCII without line breaks in values", variable)
 		}
 	}
 	return all

@@ -49,7 +49,7 @@ func (v *EnvoyVariables) Apply(flags *pflag.FlagSet, s *Settings) error {
 		}
 	case "GRPC_XDS_SOTW":
 		if s.RLS.Dir != "" {
-			v.failf("CONFIG_TYPE is GRPC_XDS_SOTW and NORIA_RLS_CONFIG is %q: want one of them", s.RLS.Dir)
+			v.failf("CONFIG_TYPE is GRPC_XDS_SOTW and NORIA_RLS_CONFIG is %q: set only one of them", s.RLS.Dir)
 		}
 		s.StandIn.Plane = v.plane()
 		values = append(values, flagValue{"label", "CONFIG_GRPC_XDS_NODE_ID", s.StandIn.Plane.Node}) // so that two gateways have separate fleets
@@ -122,14 +122,14 @@ func (v *EnvoyVariables) flags() []flagValue {
 func (v *EnvoyVariables) refuse() {
 	for _, name := range []string{"SHADOW_MODE", "QUOTA_MODE"} {
 		if v.yes(name) {
-			v.failf("%s=true is not supported: set %s: true of the rules", name, strings.ToLower(name))
+			v.failf("%s=true is not supported: set %s: true on each rule instead", name, strings.ToLower(name))
 		}
 	}
 	if san := v.Env["GRPC_CLIENT_TLS_SAN"]; san != "" {
-		v.failf("GRPC_CLIENT_TLS_SAN is %q, which is not supported: all clients with a certificate of GRPC_CLIENT_TLS_CACERT may ask", san)
+		v.failf("GRPC_CLIENT_TLS_SAN is %q, which is not supported: any client certificate signed by GRPC_CLIENT_TLS_CACERT is accepted", san)
 	}
 	if path := v.path("GRPC_UDS"); path != "" {
-		v.failf("GRPC_UDS is %q, which is not supported: want GRPC_PORT", path)
+		v.failf("GRPC_UDS is %q, which is not supported: use GRPC_PORT", path)
 	}
 }
 
@@ -139,7 +139,7 @@ func (v *EnvoyVariables) reachable() []flagValue {
 	if ip == "" {
 		all, err := net.InterfaceAddrs()
 		if err != nil {
-			v.failf("the addresses of this machine: %w; set POD_IP", err)
+			v.failf("list local addresses: %w; set POD_IP", err)
 		}
 		for _, a := range all {
 			if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() {
@@ -176,7 +176,7 @@ func (v *EnvoyVariables) path(name string) string {
 // of the variable that requires this one, for the error message.
 func (v *EnvoyVariables) needed(name, because string) string {
 	if v.Env[name] == "" {
-		v.failf("%s is true and %s is missing", because, name)
+		v.failf("%s is true but %s is not set", because, name)
 	}
 	return v.path(name)
 }
@@ -228,7 +228,7 @@ func (v *EnvoyVariables) pairs(name, sep string) map[string]string {
 		}
 		key, value, ok := strings.Cut(pair, sep)
 		if !ok || key == "" {
-			v.failf("%s has an entry without a name and %q: want NAME%sVALUE, with commas between", name, sep, sep)
+			v.failf("%s has an entry that is missing its name or %q: use comma-separated NAME%sVALUE pairs", name, sep, sep)
 			continue
 		}
 		if all == nil {

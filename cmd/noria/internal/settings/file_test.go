@@ -96,7 +96,7 @@ func TestHugeFile(t *testing.T) {
 	if err := os.WriteFile(path, make([]byte, strict.MaxText+1), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ReadFile(path); err == nil || !strings.Contains(err.Error(), "more than") {
+	if _, err := ReadFile(path); err == nil || !strings.Contains(err.Error(), "larger than") {
 		t.Errorf("readFile: %v, want that it is too large", err)
 	}
 }

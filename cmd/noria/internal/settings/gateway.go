@@ -31,11 +31,11 @@ const FlagBalancers = "proxy-protocol-from"
 
 // AddFront defines the flags of f.
 func AddFront(in cli.Section, f *Front) {
-	in.Add("upstream", "upstream", "`URL` to which the gateway forwards admitted requests, if no policy has routes", cli.Of(&f.Upstream, "url", "", policy.ParseUpstream))
-	in.Add("limit", "limit", "`LIMIT` of --upstream for each client", cli.Of(&f.limit, "limit", "100/s burst 200", bucket.ParseLimit))
-	in.Add("key", "key", "`KEY` that identifies the clients of --upstream: client.ip or header.NAME", cli.Of(&f.key, "key", "client.ip", clientKey))
-	in.Add(FlagBalancers, "proxy_protocol_from", "`NETWORK` of TCP load balancers whose connections to --http begin with the PROXY protocol (v1 or v2), so that client.ip is their client; several with commas or repeated, such as 10.0.0.0/8; from others it is refused", &cli.List{To: &f.Balancers, Parse: network, Kind: "networks"})
-	in.Add("client-idle", "client_idle", "`TIME` for which the gateway keeps an idle connection of a client; must be longer than that of a load balancer in front of it, such as 620s for Google Cloud's", cli.Of(&f.Idle, "duration", "2m", cli.Duration(time.Second, 24*time.Hour)))
+	in.Add("upstream", "upstream", "upstream `URL` for admitted requests, when no policy defines routes", cli.Of(&f.Upstream, "url", "", policy.ParseUpstream))
+	in.Add("limit", "limit", "per-client `LIMIT` for --upstream", cli.Of(&f.limit, "limit", "100/s burst 200", bucket.ParseLimit))
+	in.Add("key", "key", "`KEY` that identifies --upstream clients: client.ip or header.NAME", cli.Of(&f.key, "key", "client.ip", clientKey))
+	in.Add(FlagBalancers, "proxy_protocol_from", "load balancer `NETWORK`, such as 10.0.0.0/8, whose --http connections use the PROXY protocol (v1 or v2) to set client.ip; PROXY headers from elsewhere are rejected; comma-separated or repeated", &cli.List{To: &f.Balancers, Parse: network, Kind: "networks"})
+	in.Add("client-idle", "client_idle", "`TIME` the gateway keeps idle client connections open; must exceed your load balancer's idle timeout (use 620s on Google Cloud)", cli.Of(&f.Idle, "duration", "2m", cli.Duration(time.Second, 24*time.Hour)))
 }
 
 // network reads a network or an address.
@@ -57,9 +57,9 @@ func clientKey(s string) (string, error) {
 	case !ok:
 		return "", errors.New("want client.ip or header.NAME such as header.X-Api-Key")
 	case !httpguts.ValidHeaderFieldName(name):
-		return "", errors.New("want a header's name such as header.X-Api-Key")
+		return "", errors.New("want a header name such as header.X-Api-Key")
 	case strings.EqualFold(name, "Host"):
-		return "", errors.New("want a header that identifies the client: Host names the target of a request")
+		return "", errors.New("want a header that identifies the client: Host identifies the server")
 	}
 	return s, nil
 }
@@ -80,7 +80,7 @@ func PolicyOf(s Settings) (*policy.Policy, error) {
 		return s.Policy, nil
 	}
 	if s.Policy != nil && len(s.Policy.Routes) > 0 {
-		return nil, cli.Usagef("--upstream is %s and the policy has routes: want one of them", s.Front.Upstream.Redacted())
+		return nil, cli.Usagef("--upstream is %s and the policy has routes: use only one of them", s.Front.Upstream.Redacted())
 	}
 	p, err := s.Front.policy()
 	if err != nil {
@@ -94,14 +94,14 @@ type TLSFiles struct{ Cert, Key string }
 
 // addTLS defines the flags of t.
 func addTLS(in cli.Section, t *TLSFiles) {
-	in.Path("tls-cert", "tls_cert", "`FILE` with the certificates of the gateway, PEM; it speaks TLS then, and reads the file again when it changes", &t.Cert)
-	in.Path("tls-key", "tls_key", "`FILE` with the private key of --tls-cert, PEM", &t.Key)
+	in.Path("tls-cert", "tls_cert", "PEM certificate `FILE` that enables TLS on the gateway; reloaded on change", &t.Cert)
+	in.Path("tls-key", "tls_key", "PEM private key `FILE` for --tls-cert", &t.Key)
 }
 
 // check returns an error if only one of the files is set.
 func (t TLSFiles) check() error {
 	if (t.Cert == "") != (t.Key == "") {
-		return cli.Usagef("want both --tls-cert and --tls-key, or none")
+		return cli.Usagef("--tls-cert and --tls-key must be set together")
 	}
 	return nil
 }

@@ -34,27 +34,27 @@ type portFiles struct {
 
 // addGuards defines the flags of g. Its first argument returns the section with a given name.
 func addGuards(in func(name string) cli.Section, g *guards) {
-	in("node").Toggle("insecure", "insecure", "let other machines reach ports that have neither TLS nor tokens nor encrypted gossip", &g.insecure)
+	in("node").Toggle("insecure", "insecure", "allow non-loopback listeners without TLS, tokens or gossip encryption", &g.insecure)
 
 	peer := in("peer")
-	peer.Path("peer-ca", "ca", "`FILE` with the certificates of the CAs that sign nodes' certificates, PEM; nodes then speak TLS 1.3 to each other, and both sides show a certificate", &g.Peer.CA)
-	peer.Path("peer-cert", "cert", "`FILE` with the certificate that this node shows to others, PEM; all files are read again when they change", &g.Peer.Cert)
-	peer.Path("peer-key", "key", "`FILE` with the private key of --peer-cert, PEM", &g.Peer.Key)
-	peer.Add("peer-names", "names", "`NAME`s, of which a node's certificate must have one: a URI or a DNS name, with {label} for --label, {name} for --name and * for any part; several with commas or repeated",
+	peer.Path("peer-ca", "ca", "PEM CA `FILE` for verifying node certificates; enables mutual TLS (mTLS) between nodes, using TLS 1.3", &g.Peer.CA)
+	peer.Path("peer-cert", "cert", "PEM certificate `FILE` that this node presents to peers; certificate, key and CA are reloaded on change", &g.Peer.Cert)
+	peer.Path("peer-key", "key", "PEM private key `FILE` for --peer-cert", &g.Peer.Key)
+	peer.Add("peer-names", "names", "URI or DNS `NAME` accepted in peer certificates, where {label} is --label, {name} is --name and * matches any segment; comma-separated or repeated, and one must match",
 		cli.ListOf(&g.Peer.Names, certs.DefaultNames, "names", certs.CheckName))
-	in("gossip").Path("gossip-keyring", "keyring", "`FILE` with the keys that encrypt gossip, one a line, in base64, of 16, 24 or 32 bytes; the first is used, all are understood; \"noria keys\" changes it", &g.Keyring)
-	in("gossip").Toggle("gossip-keyring-open", "keyring_open", "let everybody who reaches --peer change the keys of --gossip-keyring if there is no --peer-ca; without this other nodes must prove that they have one, which older versions cannot", &g.OpenKeys)
+	in("gossip").Path("gossip-keyring", "keyring", "`FILE` of gossip encryption keys (16, 24 or 32 bytes, base64, one per line); the first encrypts and all decrypt; \"noria keys\" updates it", &g.Keyring)
+	in("gossip").Toggle("gossip-keyring-open", "keyring_open", "without --peer-ca, let anyone who can reach --peer change the gossip keyring; by default, peers must prove they have a key, which older versions cannot do", &g.OpenKeys)
 
 	api := in("api")
-	api.Path("api-tls-cert", "tls_cert", "`FILE` with the certificates of --api and --grpc, PEM, which speak TLS then; read again when it changes", &g.API.Cert)
-	api.Path("api-tls-key", "tls_key", "`FILE` with the private key of --api-tls-cert, PEM", &g.API.Key)
-	api.Path("api-client-ca", "client_ca", "`FILE` with the certificates of the CAs that sign clients' certificates, PEM; callers of --api and --grpc then must show a certificate, or a token if --api-token-file is set", &g.API.ClientCA)
-	api.Path("api-token-file", "token_file", "`FILE` of tokens, of which callers of --api and --grpc show one: lines of a name and a token; read again when it changes", &g.API.Tokens)
+	api.Path("api-tls-cert", "tls_cert", "PEM certificate `FILE` that enables TLS on --api and --grpc; reloaded on change", &g.API.Cert)
+	api.Path("api-tls-key", "tls_key", "PEM private key `FILE` for --api-tls-cert", &g.API.Key)
+	api.Path("api-client-ca", "client_ca", "PEM CA `FILE` for verifying client certificates (mTLS); --api and --grpc callers must then present a certificate, or a token if --api-token-file is set", &g.API.ClientCA)
+	api.Path("api-token-file", "token_file", "token `FILE` for authenticating --api and --grpc callers, one \"NAME TOKEN\" per line; reloaded on change", &g.API.Tokens)
 	admin := in("admin")
-	admin.Path("admin-tls-cert", "tls_cert", "`FILE` with the certificates of --admin, PEM, which speaks TLS then; read again when it changes", &g.Admin.Cert)
-	admin.Path("admin-tls-key", "tls_key", "`FILE` with the private key of --admin-tls-cert, PEM", &g.Admin.Key)
-	admin.Path("admin-token-file", "token_file", "`FILE` of admins' tokens, lines of a name, a token and optionally read-only; if other machines can reach --admin, all pages except /healthz and /readyz require one", &g.Admin.Tokens)
-	admin.Toggle("admin-needs-token", "needs_token", "require an admin's token at --admin for raw keys and for all changes; without this and --admin-token-file, everybody on this machine may see and change them", &g.NeedsAdmin)
+	admin.Path("admin-tls-cert", "tls_cert", "PEM certificate `FILE` that enables TLS on --admin; reloaded on change", &g.Admin.Cert)
+	admin.Path("admin-tls-key", "tls_key", "PEM private key `FILE` for --admin-tls-cert", &g.Admin.Key)
+	admin.Path("admin-token-file", "token_file", "admin token `FILE`, one \"NAME TOKEN [read-only]\" per line; if --admin is reachable from other machines, every endpoint except /healthz and /readyz requires a token", &g.Admin.Tokens)
+	admin.Toggle("admin-needs-token", "needs_token", "require an admin token on --admin to view raw keys or make changes; without this flag or --admin-token-file, any local user can do both", &g.NeedsAdmin)
 }
 
 // check returns an error if g lacks a file that a node with the ports p needs.
@@ -66,7 +66,7 @@ func (g guards) check(p Ports) error {
 		Both("--admin-tls-cert", g.Admin.Cert, "--admin-tls-key", g.Admin.Key),
 	}
 	if g.API.ClientCA != "" && g.API.Cert == "" {
-		wrong = append(wrong, cli.Usagef("--api-client-ca wants --api-tls-cert and --api-tls-key: callers show a certificate by TLS alone"))
+		wrong = append(wrong, cli.Usagef("--api-client-ca requires --api-tls-cert and --api-tls-key: client certificates work only over TLS"))
 	}
 	if err := errors.Join(wrong...); err != nil || g.insecure {
 		return err
@@ -78,9 +78,9 @@ func (g guards) check(p Ports) error {
 func Both(a, fileA, b, fileB string) error {
 	switch {
 	case fileA != "" && fileB == "":
-		return cli.Usagef("%s wants %s too", a, b)
+		return cli.Usagef("%s requires %s", a, b)
 	case fileA == "" && fileB != "":
-		return cli.Usagef("%s wants %s too", b, a)
+		return cli.Usagef("%s requires %s", b, a)
 	}
 	return nil
 }
@@ -101,13 +101,13 @@ const (
 func (g guards) lacks(kind LockKind) string {
 	switch {
 	case kind == LockAPI && g.API.Cert == "" && g.API.Tokens == "":
-		return "want --api-tls-cert and --api-tls-key, or --api-token-file, or both"
+		return "set --api-tls-cert and --api-tls-key, or --api-token-file, or both"
 	case kind == LockAdmin && g.Admin.Tokens == "":
-		return "want --admin-token-file; --admin-tls-cert and --admin-tls-key keep the token from listeners"
+		return "set --admin-token-file; add --admin-tls-cert and --admin-tls-key to encrypt the token in transit"
 	case kind == lockPeer && g.Peer.CA == "":
-		return "want --peer-ca, --peer-cert and --peer-key, so that only this fleet's nodes speak to it"
+		return "set --peer-ca, --peer-cert and --peer-key, so that only this cluster's nodes can connect"
 	case kind == lockGossip && g.Keyring == "":
-		return "want --gossip-keyring, so that only nodes with the key can join or listen"
+		return "set --gossip-keyring, so that only nodes with the key can join or read gossip"
 	}
 	return ""
 }
@@ -124,6 +124,6 @@ func (g guards) exposed(open Ports) error {
 	if len(lines) == 0 {
 		return nil
 	}
-	return cli.Usagef("other machines could reach this node unasked:\n%s\n"+
-		"\"noria config init --tls\" makes all of these files; addresses of 127.0.0.1 need none; --insecure starts it as it is", strings.Join(lines, "\n"))
+	return cli.Usagef("unprotected ports would be reachable from other machines:\n%s\n"+
+		"Generate these files with \"noria config init --tls\", listen on 127.0.0.1, or pass --insecure to start anyway", strings.Join(lines, "\n"))
 }

@@ -42,31 +42,31 @@ type Port struct {
 func PortTable() [PortCount]Port {
 	return [PortCount]Port{
 		PortHTTP: {
-			Name: "http", usage: "`HOST:PORT` of the gateway, opened only with --upstream or a policy with routes", Number: 8080, Offset: 0,
+			Name: "http", usage: "gateway `HOST:PORT`; opened only with --upstream or a policy with routes", Number: 8080, Offset: 0,
 			Lock: LockPublic,
 		},
 		PortAPI: {
-			Name: "api", usage: "`HOST:PORT` of the HTTP/JSON API; port 0 picks a free one, no host is 127.0.0.1", Number: 8083, Offset: 3,
+			Name: "api", usage: "HTTP/JSON API `HOST:PORT`; port 0 picks a free port, and an empty host means 127.0.0.1", Number: 8083, Offset: 3,
 			Lock: LockAPI,
 		},
 		PortGRPC: {
-			Name: "grpc", usage: "`HOST:PORT` of the gRPC API", Number: 8081, Offset: 1,
+			Name: "grpc", usage: "gRPC API `HOST:PORT`", Number: 8081, Offset: 1,
 			Lock: LockAPI,
 		},
 		PortAdmin: {
-			Name: "admin", usage: "`HOST:PORT` of metrics, health and status", Number: 8082, Offset: 2,
+			Name: "admin", usage: "admin `HOST:PORT` for metrics, health checks and status", Number: 8082, Offset: 2,
 			Lock: LockAdmin,
 		},
 		PortPeer: {
-			Name: "peer", usage: "`HOST:PORT` for checks from other nodes", Number: 7947, Offset: 7,
+			Name: "peer", usage: "`HOST:PORT` for checks forwarded by peers", Number: 7947, Offset: 7,
 			Lock: lockPeer,
 		},
 		PortGossip: {
-			Name: "gossip", usage: "`HOST:PORT` by which nodes find each other, UDP and TCP", Number: 7946, Offset: 6,
+			Name: "gossip", usage: "gossip `HOST:PORT` for node discovery (UDP and TCP)", Number: 7946, Offset: 6,
 			Lock: lockGossip,
 		},
 		PortRedis: {
-			Name: "redis", usage: "`HOST:PORT` for clients of Redis, such as 127.0.0.1:6379 (default: closed)", Offset: 4, Wanted: 6379,
+			Name: "redis", usage: "Redis protocol `HOST:PORT`, such as 127.0.0.1:6379 (default: disabled)", Offset: 4, Wanted: 6379,
 			Lock: LockAPI,
 		},
 	}

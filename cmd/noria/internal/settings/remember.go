@@ -21,7 +21,7 @@ type remembered struct {
 
 // addRemembered defines the flag of r.
 func addRemembered(in cli.Section, r *remembered) {
-	in.Add("members-dir", "members_dir", "absolute path of the `DIR` in which the node remembers its members, to find them after a restart, or off (default: that of --state, or noria in the user's state directory)",
+	in.Add("members-dir", "members_dir", "`DIR` that stores the member list for rejoining after a restart: an absolute path, or off (default: same as --state, or noria in the user's state directory)",
 		cli.Of(&r.dir, "file", "", func(s string) (string, error) {
 			if s != "off" && !filepath.IsAbs(s) {
 				return "", errors.New("want an absolute path, or off")

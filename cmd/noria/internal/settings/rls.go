@@ -28,22 +28,22 @@ type RulesFolder struct {
 
 // addRLS defines the flags of f.
 func addRLS(in cli.Section, f *RulesFolder) {
-	folder := in.Add("rls-config", "config", "`DIR` with the YAML files of Envoy's ratelimit service, also in subfolders; the node then answers in its place, on --grpc and --api", cli.Of(&f.Dir, "folder", "", cli.Text))
+	folder := in.Add("rls-config", "config", "`DIR` of Envoy ratelimit YAML files, read recursively; enables the Envoy rate limit service on --grpc and --api", cli.Of(&f.Dir, "folder", "", cli.Text))
 	folder.Annotations[cli.IsPath], folder.Annotations[wasElsewhere] = []string{"true"}, []string{"true"}
 	AddRLSIgnore(in, f)
-	in.Add("rls-headers", "headers", "`NAMES` of the headers that Envoy adds to responses: the size of the limit, the remaining requests, and the seconds until it is full again (default RateLimit-Limit,RateLimit-Remaining,RateLimit-Reset); none adds no headers", cli.Of(&f.Headers, "names", "", ParseHeaders))
-	in.Add("rls-costs", "costs", "`WHEN` Envoy sends the cost of a request: before the answer, so that a refused request costs nothing, after it, so that the cost is charged in full, or auto to find out for each request", cli.Of(&f.Costs, "word", "auto", parseCosts))
+	in.Add("rls-headers", "headers", "`NAMES` of the response headers that Envoy adds for the limit, remaining requests and seconds until reset; none disables them (default: RateLimit-Limit,RateLimit-Remaining,RateLimit-Reset)", cli.Of(&f.Headers, "names", "", ParseHeaders))
+	in.Add("rls-costs", "costs", "`WHEN` Envoy reports a request's cost, relative to the response: before (rejected requests cost nothing), after (always charged in full) or auto (detected per request)", cli.Of(&f.Costs, "word", "auto", parseCosts))
 }
 
 // AddRLSIgnore defines the flag with names of files that f leaves out.
 func AddRLSIgnore(in cli.Section, f *RulesFolder) {
-	in.Add("rls-ignore", "ignore", "`NAMES` of files and folders in --rls-config to ignore, such as README.md, or .* for all that begin with a dot; several with commas or repeated", &cli.List{To: &f.Ignore, Parse: pattern, Kind: "names"})
+	in.Add("rls-ignore", "ignore", "file and directory `NAMES` to ignore in --rls-config, such as README.md, or .* for dotfiles; comma-separated or repeated", &cli.List{To: &f.Ignore, Parse: pattern, Kind: "names"})
 }
 
 // pattern reads a pattern of path.Match.
 func pattern(s string) (string, error) {
 	if _, err := path.Match(s, ""); err != nil {
-		return "", errors.New("want a name, in which * is any text, ? any character and [ab] one of some")
+		return "", errors.New("want a name or a glob pattern using *, ? or [ab]")
 	}
 	return s, nil
 }
@@ -61,7 +61,7 @@ func (f *RulesFolder) Files(use func(r *descriptors.Rules, hash uint64)) *watch.
 			return err
 		}
 		if len(read.Parts()) == 0 {
-			return fmt.Errorf("%s has no file with rules", f.Dir)
+			return fmt.Errorf("%s contains no rule files", f.Dir)
 		}
 		use(read, hashFiles(paths, contents))
 		return nil
@@ -78,7 +78,7 @@ func (f *RulesFolder) isPlain(path string) bool {
 func Hinted(err error) error {
 	var wrong *descriptors.Error
 	if errors.Is(err, descriptors.ErrForeign) || errors.Is(err, watch.ErrMany) || errors.As(err, &wrong) && !slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(wrong.File)) {
-		return fmt.Errorf("%w\nEvery file in the folder and below it is read. Remove files that are not configurations of rate limits, or name them with --rls-ignore", err)
+		return fmt.Errorf("%w\nEvery file in the directory and its subdirectories is read. Remove files that are not rate limit configurations, or exclude them with --rls-ignore", err)
 	}
 	return err
 }

@@ -18,7 +18,7 @@ func ParseHeaders(s string) (h rls.Headers, err error) {
 	}
 	names := strings.Split(s, ",")
 	if len(names) != 3 {
-		return h, errors.New("want three names with commas, as in X-RateLimit-Limit,X-RateLimit-Remaining,X-RateLimit-Reset, or none")
+		return h, errors.New("want three comma-separated names, such as X-RateLimit-Limit,X-RateLimit-Remaining,X-RateLimit-Reset, or none")
 	}
 	for i, to := range []*string{&h.Limit, &h.Remaining, &h.Reset} {
 		if *to, err = parseHeader(strings.TrimSpace(names[i])); err != nil {
@@ -31,7 +31,7 @@ func ParseHeaders(s string) (h rls.Headers, err error) {
 // parseHeader parses the name of a header.
 func parseHeader(s string) (string, error) {
 	if !httpguts.ValidHeaderFieldName(s) {
-		return "", errors.New("want a header's name such as RateLimit-Limit")
+		return "", errors.New("want a header name such as RateLimit-Limit")
 	}
 	return s, nil
 }

@@ -66,31 +66,31 @@ type Settings struct {
 func Add(flags *pflag.FlagSet, s *Settings) {
 	in := func(name string) cli.Section { return cli.Section{Flags: flags, Name: name, InFile: true} }
 	node := in("node")
-	name := node.Add("name", "name", "`NAME` of the node, the same after a restart (default: the host's)", cli.Of(&s.Name, "name", hostName(), cli.Text))
+	name := node.Add("name", "name", "node `NAME`; must be stable across restarts (default: hostname)", cli.Of(&s.Name, "name", hostName(), cli.Text))
 	name.DefValue = "" // the default depends on the host, and the usage describes it
-	node.Add("role", "role", "`ROLE` of the node: holder; gateway, which asks holders and holds no keys itself; or auto, which holds if the fleet needs it or the node has --state", cli.Of(&s.Role, "role", "auto", cli.Role))
-	node.Add("failure-domain", "failure_domain", "`NAME` of the host or zone whose nodes fail together; holders and their replicas are spread over these (default: the node fails alone)", cli.Of(&s.Domain, "name", "", cli.Text))
-	node.Add("max-keys", "max_keys", "maximum number of `KEYS` in memory; beyond that, a new key replaces the fullest bucket, or is refused if that is a sync quota", cli.Of(&s.MaxKeys, "number", "10000000", cli.Whole(1, math.MaxInt)))
-	node.Add("peer-wait", "peer_wait", "`TIME`, beyond the measured round trips, that a check waits for a silent node before the limit's on_lost rule may admit it", cli.Of(&s.PeerWait, "duration", "50ms", cli.Duration(time.Millisecond, time.Minute)))
-	node.Add("holder-wait", "holder_wait", "longest `TIME` that a check waits for its holder or a successor, before it is refused as undecided", cli.Of(&s.HolderWait, "duration", "5s", cli.Duration(time.Millisecond, time.Minute)))
+	node.Add("role", "role", "node `ROLE`: holder (owns keys), gateway (owns none and forwards checks to holders) or auto (a holder if the cluster needs one or --state is set)", cli.Of(&s.Role, "role", "auto", cli.Role))
+	node.Add("failure-domain", "failure_domain", "`NAME` of this node's host or zone; holders and replicas are spread across failure domains (default: one domain per node)", cli.Of(&s.Domain, "name", "", cli.Text))
+	node.Add("max-keys", "max_keys", "maximum `KEYS` in memory; at the maximum, a new key evicts the fullest bucket, or is rejected if that bucket is a sync quota", cli.Of(&s.MaxKeys, "number", "10000000", cli.Whole(1, math.MaxInt)))
+	node.Add("peer-wait", "peer_wait", "`TIME` a check waits for an unresponsive peer, beyond measured round trips, before the limit's on_lost rule may admit it", cli.Of(&s.PeerWait, "duration", "50ms", cli.Duration(time.Millisecond, time.Minute)))
+	node.Add("holder-wait", "holder_wait", "maximum `TIME` a check waits for its holder or a failover before it is rejected as undecided", cli.Of(&s.HolderWait, "duration", "5s", cli.Duration(time.Millisecond, time.Minute)))
 	addDrain(node, &s.Drain)
 
 	group := in("cluster")
-	group.Add(flagJoin, "join", "gossip address `HOST:PORT` of a node to join, or where addresses are found: dns://NAME:PORT, srv://NAME, file://PATH; several with commas or repeated", &cli.List{To: &s.Join, Parse: Seed, Kind: "addresses"})
-	group.Add("dns", "dns", "`HOST:PORT` of the name server to ask for dns:// and srv:// (default: the system's)", cli.Of(&s.dns, "address", "", cli.Remote))
-	group.Add("label", "label", "`LABEL` of the cluster; nodes with another label are refused", cli.Of(&s.Label, "label", DefaultLabel, cli.Text))
-	group.Add("holders", "holders", "`NUMBER` of holders that nodes with the role auto keep in the fleet; with 0 all of up to 7 nodes hold, and of more their square root, at least 7", cli.Of(&s.Holders, "number", "0", cli.Whole(0, math.MaxUint16)))
-	group.Toggle("serve-alone", "serve_alone", "serve even if none of the nodes to join answers", &s.Alone)
-	group.Add("fence", "fence", "`TIME` for which a node goes on deciding while more than half of the holders do not hear it; with more than 1.35s, a key may have two holders during a network partition", cli.Of(&s.Fence, "duration", "1.25s", cli.Duration(100*time.Millisecond, time.Minute)))
-	group.Add("move-rate", "move_rate", "maximum `BYTES` per second that are sent to joining nodes; a leaving node has no maximum", cli.Of(&s.MoveRate, "number", "4194304", cli.Whole(1<<20, math.MaxInt)))
-	group.Add("forget-after", "forget_after", "`TIME` for which a member that has disappeared still counts when nodes check whether they are the majority", cli.Of(&s.Forget, "duration", "10m", cli.Duration(time.Second, 24*time.Hour)))
+	group.Add(flagJoin, "join", "gossip `HOST:PORT` of a seed node, or a discovery source: dns://NAME:PORT, srv://NAME or file://PATH; comma-separated or repeated", &cli.List{To: &s.Join, Parse: Seed, Kind: "addresses"})
+	group.Add("dns", "dns", "DNS server `HOST:PORT` for dns:// and srv:// (default: system resolver)", cli.Of(&s.dns, "address", "", cli.Remote))
+	group.Add("label", "label", "cluster `LABEL`; nodes with a different label cannot join", cli.Of(&s.Label, "label", DefaultLabel, cli.Text))
+	group.Add("holders", "holders", "target `NUMBER` of holders, maintained by nodes with --role auto; 0 means automatic: max(7, sqrt(nodes)), or every node in smaller clusters", cli.Of(&s.Holders, "number", "0", cli.Whole(0, math.MaxUint16)))
+	group.Toggle("serve-alone", "serve_alone", "serve requests even if no seed node responds", &s.Alone)
+	group.Add("fence", "fence", "`TIME` a node keeps deciding after losing contact with a majority of holders; above 1.35s, a key may have two holders during a network partition", cli.Of(&s.Fence, "duration", "1.25s", cli.Duration(100*time.Millisecond, time.Minute)))
+	group.Add("move-rate", "move_rate", "maximum `BYTES` per second sent to joining nodes; a leaving node is not throttled", cli.Of(&s.MoveRate, "number", "4194304", cli.Whole(1<<20, math.MaxInt)))
+	group.Add("forget-after", "forget_after", "`TIME` a missing member still counts in the quorum size", cli.Of(&s.Forget, "duration", "10m", cli.Duration(time.Second, 24*time.Hour)))
 
 	addRemembered(group, &s.Remembered)
 
 	addPorts(in("listen"), &s.Listen)
 	advertise := in("advertise")
-	advertise.Add("advertise-peer", "peer", "`HOST:PORT` at which other nodes reach --peer, if it differs", cli.Of(&s.Advertise.Peer, "address", "", cli.Advertised))
-	advertise.Add("advertise-gossip", "gossip", "`HOST:PORT` at which other nodes reach --gossip, if it differs", cli.Of(&s.Advertise.Gossip, "address", "", cli.Advertised))
+	advertise.Add("advertise-peer", "peer", "`HOST:PORT` advertised to other nodes, if different from --peer", cli.Of(&s.Advertise.Peer, "address", "", cli.Advertised))
+	advertise.Add("advertise-gossip", "gossip", "`HOST:PORT` advertised to other nodes, if different from --gossip", cli.Of(&s.Advertise.Gossip, "address", "", cli.Advertised))
 
 	addState(in("state"), &s.Saves)
 	AddFront(in("gateway"), &s.Front)
@@ -105,7 +105,7 @@ func Add(flags *pflag.FlagSet, s *Settings) {
 // AddConfig defines --config, the only flag that a configuration file cannot set.
 func AddConfig(cmd *cobra.Command, to *string) {
 	s := cli.Section{Flags: cmd.Flags(), Name: "config"}
-	s.Add("config", "file", "YAML `FILE` with settings and a policy, or a folder of such files; \"noria config fields\" lists them", cli.Of(to, "file", "", cli.Text))
+	s.Add("config", "file", "YAML `FILE` or directory containing settings and a policy; see \"noria config fields\"", cli.Of(to, "file", "", cli.Text))
 	_ = cmd.MarkFlagFilename("config", "yaml", "yml") // fails only if the flag does not exist
 }
 
@@ -134,14 +134,14 @@ func (s *Settings) Check() error {
 		s.Advertise.Peer = net.JoinHostPort(host, "0") // the port of --peer
 	}
 	if IsUnspecified(s.Listen[PortPeer]) && s.Advertise.Peer == "" {
-		return cli.Usagef("--peer is %s, at which other nodes cannot reach this one: say where they can with --advertise-peer HOST", s.Listen[PortPeer])
+		return cli.Usagef("--peer is %s, which other nodes cannot connect to: set a reachable address with --advertise-peer HOST", s.Listen[PortPeer])
 	}
 	return s.Guards.check(s.Listen)
 }
 
 // addAccessLog defines the flag of the access log's file.
 func addAccessLog(s cli.Section, to *string) {
-	s.Path("access-log", "access", "`FILE` that gets a line of JSON for each request to the gateway: its caller, its target, its result, and the limit that refused it; /dev/stdout for the output (default: none)", to)
+	s.Path("access-log", "access", "access log `FILE`, or /dev/stdout; one JSON line per gateway request, with its caller, target, result and any limit that rejected it (default: none)", to)
 }
 
 // Telemetry has the inputs of OpenTelemetry: environment variables, and the writer for the "console" exporter.

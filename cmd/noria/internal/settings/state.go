@@ -18,9 +18,9 @@ type saves struct {
 
 // addState defines the flags of s.
 func addState(in cli.Section, s *saves) {
-	in.Path("state", "dir", "`DIR` in which this node alone saves its buckets, so that a stop of the whole fleet resets none (default: not saved)", &s.dir)
-	in.Add("state-every", "every", "`TIME` between two snapshots, each of which shortens the journal", cli.Of(&s.Every, "duration", "10s", cli.Duration(100*time.Millisecond, time.Hour)))
-	in.Add("state-sync", "sync", "`WHEN` the journal goes to the disk: second, or always, which is before each answer with the durability sync", cli.Of(&s.sync, "word", "second", cli.Choice("second", "always")))
+	in.Path("state", "dir", "`DIR` for persisting buckets so they survive a full-cluster restart; each node needs its own (default: no persistence)", &s.dir)
+	in.Add("state-every", "every", "`TIME` between snapshots; each compacts the journal (write-ahead log)", cli.Of(&s.Every, "duration", "10s", cli.Duration(100*time.Millisecond, time.Hour)))
+	in.Add("state-sync", "sync", "`WHEN` to fsync the journal: second (every second) or always (before each response with sync durability)", cli.Of(&s.sync, "word", "second", cli.Choice("second", "always")))
 }
 
 // SyncsAlways reports whether answers wait for the disk.
@@ -29,7 +29,7 @@ func (s *saves) SyncsAlways() bool { return s.sync == "always" }
 // Check returns an error if a node with the given role cannot save.
 func (s *saves) Check(role cluster.Role) error {
 	if s.dir != "" && role == cluster.RoleGateway {
-		return cli.Usagef("--state is %s, and --role is gateway: a gateway holds no keys that it could save; leave one of them out", s.dir)
+		return cli.Usagef("--state is %s, but a node with --role gateway holds no keys to persist: remove one of the two flags", s.dir)
 	}
 	return nil
 }
@@ -45,11 +45,11 @@ func (s *saves) Open(name, label string, role cluster.Role) (*snapshot.Dir, erro
 	d, err := snapshot.Open(s.dir, name, label)
 	switch {
 	case errors.Is(err, snapshot.ErrInUse):
-		return nil, cli.Usagef("--state: %w: every node needs a directory of its own", err)
+		return nil, cli.Usagef("--state: %w: each node needs its own directory", err)
 	case errors.Is(err, snapshot.ErrForeign):
 		return nil, cli.Usagef("--state: %w", err)
 	case errors.Is(err, snapshot.ErrVersion):
-		return nil, cli.Usagef("--state: %w: start that release, or say another directory", err)
+		return nil, cli.Usagef("--state: %w: run that release, or use a different directory", err)
 	case err != nil:
 		return nil, cli.Usagef("--state: %w", err)
 	}

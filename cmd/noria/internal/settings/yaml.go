@@ -70,7 +70,7 @@ func mapping(n *strict.Node, what string) ([]strict.Field, error) {
 // sectionOf returns the fields of the section s.
 func sectionOf(s strict.Field) ([]Setting, error) {
 	if s.Name == "keys" && s.Value.Kind == strict.List {
-		return nil, s.Errorf("keys is a list, as in a file of API keys: that file is named by identities.keys.file, and is in no folder of --config")
+		return nil, s.Errorf("keys is a list, so this looks like an API key file: reference it with identities.keys.file, and keep it out of the --config directory")
 	}
 	if near := nearest.To(s.Name, policy.Sections(), 3); near != "" {
 		return nil, s.Errorf("unknown section %s, did you mean %s?", strict.Clip(s.Name), near)
@@ -84,7 +84,7 @@ func sectionOf(s strict.Field) ([]Setting, error) {
 	for _, f := range entries {
 		one := Setting{Field: s.Name + "." + f.Name, line: f.Line, column: f.Column}
 		if !strict.IsName(f.Name) || f.Value.Kind == strict.Empty && !isSetting(one.Field) { // this may be a part of a value that has a comma
-			wrong = append(wrong, f.Errorf("section %s has a field that is not shown: want NAME: VALUE, and quotes around a value with a comma", strict.Clip(s.Name)))
+			wrong = append(wrong, f.Errorf("section %s has a malformed field (not shown): use NAME: VALUE, and quote values that contain commas", strict.Clip(s.Name)))
 			continue
 		}
 		if one.values, err = valuesOf(one.Field, f); err != nil {
