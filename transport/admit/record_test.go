@@ -24,9 +24,9 @@ limits:
 routes: {web: {path: /, upstreams: ['http://up'], limits: [user, all], queue: {wait: 1s}}}`
 	want := []string{
 		"map[all:{5 1} user:{5 2}]",
-		"192.0.2.1 by all, 1 of 0: the limit all of quota 2 is used up for good: the request needs 1 and finds 0 left",
-		"bob by user, 1 of 0: the limit user lets nothing through",
-		"ann by user, 1 of 0: The request queue is full, or the wait would be too long. Retry after the time in the Retry-After header.",
+		`192.0.2.1 by all, 1 of 0: Rate limit "all" (quota 2) exceeded: requested 1, remaining 0. This limit does not refill`,
+		`bob by user, 1 of 0: Rate limit "user" blocks all requests`,
+		"ann by user, 1 of 0: too many requests wait for their turn; try again when Retry-After has passed",
 	}
 	for _, a := range adapters() {
 		t.Run(a.name, func(t *testing.T) {

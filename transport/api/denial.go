@@ -1,10 +1,13 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/problem"
 )
 
 // A Denial describes to a caller why a request was denied.
@@ -16,7 +19,7 @@ type Denial struct {
 	// decision is Undecided, or if the limit's rule is to deny in that case. The caller may be within its limit.
 	Lost bool
 
-	// Detail gives the reason, for people.
+	// Detail gives the reason, for people. It may end with the wait, as in "Retry in 3s", so do not group denials by it.
 	Detail string
 
 	// After is the time until the request may be allowed: the longest wait of the limits that denied. It is bucket.Never if
@@ -30,26 +33,36 @@ type Denial struct {
 func Deny(met []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) Denial {
 	d := Denial{Main: mainApplied(met), After: longestRetry(met)}
 	a := &met[d.Main]
-	limit := a.Limit.String()
+	name, kind, amount := cmp.Or(a.Name, "default"), "Rate limit", a.Limit.String()
+	if a.Limit.Window == bucket.Concurrency {
+		kind, amount = "Concurrency limit", strconv.FormatInt(a.Limit.Burst, 10)
+	}
+	hint := problem.RetryHint(d.After)
 	switch onLost, cost := rule(d.Main); {
 	case a.Decision.Undecided:
-		d.Lost, d.After = true, min(max(d.After, time.Second), time.Minute)
-		d.Detail = "the node that holds the limit " + a.Name + " did not answer in time; the request may be within the limit, so try again soon"
+		d.Lost = true
+		d.Detail = fmt.Sprintf("%s %q could not be checked: the node that owns it did not respond in time. The request may be within the limit", kind, name)
 	case a.Decision.Degraded && onLost == bucket.Deny && cost <= a.Limit.Burst:
-		d.Lost, d.After = true, min(max(d.After, time.Second), time.Minute)
-		d.Detail = "the node that holds the limit " + a.Name + " cannot be reached; try again soon"
+		d.Lost = true
+		d.Detail = fmt.Sprintf("%s %q could not be checked: the node that owns it is unreachable", kind, name)
 	case a.Limit.Window == bucket.DenyAll:
-		d.Detail = "the limit " + a.Name + " lets nothing through"
+		d.Detail, hint = fmt.Sprintf("%s %q blocks all requests", kind, name), ""
 	case cost > a.Limit.Burst:
-		d.Detail = fmt.Sprintf("the request needs %d, and the limit %s of %s never has more than %d at once", cost, a.Name, limit, a.Limit.Burst)
+		d.Detail, hint = fmt.Sprintf("%s %q (%s) can never admit this request: requested %d, maximum %d", kind, name, amount, cost, a.Limit.Burst), ""
 	case a.Decision.Degraded:
-		d.Detail = "the node that holds the limit " + a.Name + " cannot be reached, and this node may not admit the request on its own; try again when Retry-After has passed"
+		d.Detail = fmt.Sprintf("%s %q is degraded: the node that owns it is unreachable, and this node cannot admit the request on its own", kind, name)
 	case a.Decision.RetryAfter == bucket.Never:
-		d.Detail = fmt.Sprintf("the limit %s of %s is used up for good: the request needs %d and finds %d left", a.Name, limit, cost, a.Decision.Remaining)
+		d.Detail = fmt.Sprintf("%s %q (%s) exceeded: requested %d, remaining %d. This limit does not refill", kind, name, amount, cost, a.Decision.Remaining)
 	default:
-		d.Detail = fmt.Sprintf("the limit %s of %s is reached: the request needs %d and finds %d left; try again when Retry-After has passed",
-			a.Name, limit, cost, a.Decision.Remaining)
+		d.Detail = fmt.Sprintf("%s %q (%s) exceeded: requested %d, remaining %d", kind, name, amount, cost, a.Decision.Remaining)
 	}
+	if d.Lost {
+		if d.After > time.Minute {
+			hint = "" // WriteHeaders reports the full wait and After is capped, so no hint would match both
+		}
+		d.After = min(max(d.After, time.Second), time.Minute)
+	}
+	d.Detail += hint
 	for i := range met {
 		if m := &met[i]; !m.Decision.Allowed && m.Decision.Degraded {
 			m.Name = "degraded-" + m.Name

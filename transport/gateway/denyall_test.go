@@ -29,7 +29,7 @@ routes:
 			if res.StatusCode != http.StatusForbidden || res.Header.Get("Retry-After") != "" || res.Header.Get("X-Ratelimit-Limit") != "0" {
 				t.Fatalf("a banned user gets %d with %v", res.StatusCode, res.Header)
 			}
-			if !strings.Contains(body, `"detail":"the limit user lets nothing through"`) || !strings.Contains(body, `"limit":"deny"`) || !strings.Contains(body, `"retry_after_ms":-1`) {
+			if !strings.Contains(body, `"detail":"Rate limit \"user\" blocks all requests"`) || !strings.Contains(body, `"limit":"deny"`) || !strings.Contains(body, `"retry_after_ms":-1`) {
 				t.Errorf("a banned user reads %s", body)
 			}
 		}

@@ -28,7 +28,7 @@ func writeGRPC(w http.ResponseWriter, r *http.Request, f refusal) {
 	h := w.Header()
 	h.Set("Content-Type", r.Header.Get("Content-Type"))
 	h.Set("Grpc-Status", strconv.Itoa(int(grpcCode(f.Status))))
-	h.Set("Grpc-Message", grpcText(f.Title+": "+f.Detail))
+	h.Set("Grpc-Message", grpcText(f.Message()))
 	switch {
 	case f.After > time.Minute:
 		h.Set("Grpc-Retry-Pushback-Ms", "-1")

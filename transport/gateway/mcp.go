@@ -92,7 +92,7 @@ func (x *exchange) refuseMessages(w http.ResponseWriter, r *http.Request, f refu
 	// Models see only the message, and no headers.
 	f.Detail = strings.ReplaceAll(f.Detail, "when Retry-After has passed", "in "+f.Seconds()+" s")
 	mcp.WriteRefusal(w, r, x.carried, mcp.Refusal{
-		Status: f.Status, Code: f.code, Message: f.Title + ": " + f.Detail, Data: f.Problem,
+		Status: f.Status, Code: f.code, Message: f.Message(), Data: f.Problem,
 		Limited: f.DeniedBy != "" || f.Status == http.StatusTooManyRequests || f.Status == http.StatusServiceUnavailable,
 	})
 }

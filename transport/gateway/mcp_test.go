@@ -139,7 +139,7 @@ func TestBatchOfCalls(t *testing.T) {
 		r := newRig(t, twoSearches, hosts{"up": http.HandlerFunc(sendBack)})
 		batch := func(messages ...string) string { return "[" + strings.Join(messages, ", ") + "]" }
 		const ping = `{"jsonrpc":"2.0","id":"p","method":"ping"}`
-		if _, body := r.post("ann", batch(toolCall("1", `"a"`), toolCall("2", `"a"`), toolCall("3", `"a"`))); !strings.Contains(body, "needs 3") {
+		if _, body := r.post("ann", batch(toolCall("1", `"a"`), toolCall("2", `"a"`), toolCall("3", `"a"`))); !strings.Contains(body, "requested 3") {
 			t.Errorf("three of two: %s", body)
 		}
 		if _, body := r.post("ann", batch(toolCall("1", `"a"`), ping, toolCall("2", `"b"`))); !strings.HasPrefix(body, "data: POST [{") {
@@ -198,7 +198,7 @@ routes: {mcp: {path: /mcp, kind: mcp, upstreams: ["http://up"], limits: [slots]}
 		ended := make(chan struct{})
 		go func() { defer close(ended); r.post("ann", two) }()
 		time.Sleep(500 * time.Millisecond)
-		if _, body := r.post("ann", two); !strings.Contains(body, `"denied_by":"slots"`) || !strings.Contains(body, "try again in 1 s") {
+		if _, body := r.post("ann", two); !strings.Contains(body, `"denied_by":"slots"`) || !strings.Contains(body, "Retry in 1s") {
 			t.Errorf("four calls with three slots: %s", body)
 		}
 		if _, body := r.post("ann", toolCall("3", `"a"`)); !strings.HasPrefix(body, "data: ") {

@@ -31,7 +31,7 @@ func (b *billing) wantUndecided(r *rig) {
 	b.t.Helper()
 	res, body := r.do("POST", "/v1/chat/completions", chatWith("m", `,"max_tokens":6000`), "X-User", "ann", "X-Org", "acme", "X-Uses", "0")
 	h := res.Header
-	if res.StatusCode != http.StatusServiceUnavailable || !strings.Contains(body, "cannot tell") || strings.Contains(body, "insufficient_quota") ||
+	if res.StatusCode != http.StatusServiceUnavailable || !strings.Contains(body, "may be within the budget") || strings.Contains(body, "insufficient_quota") ||
 		h.Get("X-Should-Retry") == "false" || h.Get("X-Ratelimit-Remaining-Usd")+h.Get("X-Ratelimit-Remaining") != "" {
 		b.t.Errorf("status %d, %v, %s; want a 503 without a level", res.StatusCode, h, body)
 	}

@@ -34,22 +34,20 @@ func (x *exchange) explainBudget(ctx context.Context, f *refusal, by int) {
 	case a.Limit.Window == bucket.DenyAll:
 		return
 	case d.Undecided:
-		f.Detail = "the gateway cannot tell how much of the budget " + l.Name + " is spent, because its holder is silent, lacks a part of its state, " +
-			"or cannot write to its disk; the call may be within the budget, so try again soon"
+		f.Detail = fmt.Sprintf("Budget %q could not be checked: the node that owns it is unresponsive, is missing state, "+
+			"or cannot write to disk. The request may be within the budget", l.Name)
 		return
 	case l.ExceedsBurst():
-		f.Detail = fmt.Sprintf("the call may cost $%s, which is more than the whole budget %s (%s)", cost, l.Name, f.Limit)
+		f.Detail = fmt.Sprintf("Budget %q (%s) can never admit this request: estimated cost $%s, maximum $%s", l.Name, f.Limit, cost, money.Format(a.Limit.Burst))
 	case d.Degraded:
 		return
 	default:
-		f.Detail = fmt.Sprintf("the call may cost $%s, and the budget %s (%s) has $%s left", cost, l.Name, f.Limit, money.Format(d.Remaining))
+		f.Detail = fmt.Sprintf("Budget %q (%s) exceeded: estimated cost $%s, remaining $%s", l.Name, f.Limit, cost, money.Format(d.Remaining))
 		if level, ok := x.levelAt(ctx, d.Node, &l.Request); ok {
-			f.Detail += fmt.Sprintf(": $%s is spent, and $%s is reserved by calls in progress", money.Format(level.Spent), money.Format(level.Reserved))
+			f.Detail += fmt.Sprintf(" ($%s spent, $%s reserved by in-flight requests)", money.Format(level.Spent), money.Format(level.Reserved))
 		}
 	}
-	if f.Title = "The budget is too low"; f.After != bucket.Never {
-		f.Detail += "; try again when Retry-After has passed"
-	}
+	f.Title = "Budget exceeded"
 }
 
 // levelAt asks a node for the level of r's bucket, and reports whether it has one.

@@ -57,10 +57,10 @@ func (r *readers) admit(at time.Time, c *policy.Caller) *problem.Problem {
 	now, who := bucket.Instant(at.Sub(r.began)), reader{c.ID, c.Namesake}
 	own := r.callers[who]
 	if d := own.Take(now, r.callerPlan, 1); !d.Allowed {
-		return tooManyReads("a caller may ask for its usage at "+readsOfCaller, d.RetryAfter)
+		return tooManyReads("Usage requests are limited to "+readsOfCaller+" per caller", d.RetryAfter)
 	}
 	if d := r.all.Take(now, r.allPlan, 1); !d.Allowed {
-		return tooManyReads("all callers together may ask this gateway for their usage at "+readsOfAll, d.RetryAfter)
+		return tooManyReads("Usage requests are limited to "+readsOfAll+" across all callers of this gateway", d.RetryAfter)
 	}
 	maps.DeleteFunc(r.callers, func(_ reader, b bucket.Bucket) bool { return b.Full(now, r.callerPlan) })
 	r.callers[who] = own
@@ -68,8 +68,8 @@ func (r *readers) admit(at time.Time, c *policy.Caller) *problem.Problem {
 }
 
 func tooManyReads(bound string, wait time.Duration) *problem.Problem {
-	p := problem.New("denied", http.StatusTooManyRequests, "Too many requests", bound+"; try again when Retry-After has passed")
-	p.After, p.RetryAfterMS = wait, new(api.Milliseconds(wait))
+	p := problem.New("denied", http.StatusTooManyRequests, "Too many requests", bound).RetryIn(wait)
+	p.RetryAfterMS = new(api.Milliseconds(wait))
 	return p
 }
 

@@ -59,9 +59,8 @@ func badCall(reason string) refusal { return refusal{Problem: problem.BadRequest
 // noRoom refuses a body for which the gateway has no room.
 func noRoom() refusal {
 	f := newRefusal("no-room", http.StatusServiceUnavailable, "Too many large requests",
-		"the gateway has no room for another body of this size beside those that it holds, which --max-body-memory and --max-body-files bound; "+
-			"try again when Retry-After has passed")
-	f.After = time.Second
+		"The gateway has no buffer space for another request body of this size (see --max-body-memory and --max-body-files)")
+	f.RetryIn(time.Second)
 	return f
 }
 
@@ -110,29 +109,31 @@ func (x *exchange) newDenial(r *http.Request) refusal {
 		x.reason = "degraded"
 	}
 	f.tokens, f.quota = l.Unit.IsUsage(), isQuota(a.Limit) && l.Request.Cost <= a.Limit.Burst && f.After > time.Minute
+	hint := strings.TrimPrefix(f.Detail, f.Reason()) // goes last, after the sentences that are added here
+	f.Detail = f.Reason()
 	switch {
 	case l.Unit == verdict.Money:
 		x.explainBudget(r.Context(), &f, by)
 		x.isMoneyDenial = true
 	case isAloneLimit(l):
-		f.Detail = "the gateway cannot tell how much this call may cost, because a part of its prompt is stored at the provider or its output " +
-			"has no maximum; a caller's calls of that kind run one at a time, so try again when Retry-After has passed"
-	case a.Decision.MayReturn(l.Request.Cost) && f.After <= time.Minute:
-		f.Detail = fmt.Sprintf("requests in progress have reserved the rest of the limit %s of %s, and will return unused tokens: "+
-			"the request needs %d and finds %d left; try again when Retry-After has passed", a.Name, f.Limit, l.Request.Cost, a.Decision.Remaining)
+		f.Detail = "Requests of unknown cost run one at a time per caller. The cost of this request is unknown because " +
+			"part of its prompt is stored at the provider or its output has no maximum"
+	case l.Unit != verdict.Slots && a.Decision.MayReturn(l.Request.Cost) && f.After <= time.Minute:
+		f.Detail += ". In-flight requests have reserved the rest and will return unused tokens"
 	}
 	if x.isUnread && (l.Unit.IsUsage() || l.Unit == verdict.Bytes) {
-		f.Detail = strings.Replace(f.Detail, "the request needs ", "the request needs at least ", 1)
+		f.Detail = strings.Replace(f.Detail, ": requested ", ": requested at least ", 1)
 	}
 	if x.bound.isOn && x.slices == nil {
 		if tokens := x.fittingMaximum(); tokens > 0 {
-			f.Detail += fmt.Sprintf("; the call would fit with a max_tokens of %d", tokens)
+			f.Detail += fmt.Sprintf(". The request would fit with a max_tokens of %d", tokens)
 		}
 	} else if x.fitsWithLess(l) {
-		f.Detail += "; it may pass with a smaller max_tokens"
+		f.Detail += ". The request may fit with a smaller max_tokens"
 	}
+	f.Detail += hint
 	if a.Limit.Window == bucket.DenyAll && f.Status == http.StatusTooManyRequests {
-		f.Reword("forbidden", http.StatusForbidden, "The request is not allowed")
+		f.Reword("forbidden", http.StatusForbidden, "Request blocked")
 	}
 	return f
 }
@@ -196,7 +197,7 @@ func (x *exchange) refuse(w http.ResponseWriter, r *http.Request, f refusal) {
 		f.After = 0
 	}
 	llm.WriteRefusal(w, style, llm.Refusal{
-		Status: f.Status, Message: f.Title + ": " + f.Detail, Param: f.param, RequestID: x.id, Tokens: f.tokens, RetryAfter: f.After, Hard: hard,
+		Status: f.Status, Message: f.Message(), Param: f.param, RequestID: x.id, Tokens: f.tokens, RetryAfter: f.After, Hard: hard,
 		Quota: f.quota, Path: r.URL.Path,
 	})
 }

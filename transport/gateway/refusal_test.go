@@ -79,9 +79,12 @@ func TestReservedIsNotSpent(t *testing.T) {
 				}
 				wait := first.underWay(path)
 				res, body := other.do("POST", path, chat(4096, ""), "X-User", "ann")
-				h := res.Header
+				h, says := res.Header, "reserved the rest and will return unused tokens. Retry in 1s"
+				if strings.HasPrefix(path, "/slots") {
+					says = `Concurrency limit \"slots\" (2) exceeded: requested 1, remaining 0. Retry in 1s`
+				}
 				if res.StatusCode != http.StatusTooManyRequests || h.Get("Retry-After") != "1" || h.Get("X-Should-Retry") != "" ||
-					!strings.Contains(body, "reserved") || strings.Contains(body, "insufficient_quota") {
+					!strings.Contains(body, says) || strings.Contains(body, "insufficient_quota") {
 					t.Errorf("%v %s: %d, Retry-After %q, X-Should-Retry %q, %s; want a Retry-After of a second", nodes, path, res.StatusCode, h.Get("Retry-After"), h.Get("X-Should-Retry"), body)
 				}
 				if res, _ = other.do("POST", path, chat(4096, ""), "X-User", "ann", "X-Stainless-Retry-Count", "1"); res.Header.Get("Retry-After") != "4" {
@@ -254,7 +257,7 @@ func TestRefusedGRPC(t *testing.T) {
 		defer conn.Close()
 		var trailer metadata.MD
 		err = conn.Invoke(t.Context(), "/shop.Cart/Add", &emptypb.Empty{}, &emptypb.Empty{}, grpc.Trailer(&trailer))
-		if s := status.Convert(err); s.Code() != codes.ResourceExhausted || !strings.Contains(s.Message(), "the limit client of 2/h is reached") {
+		if s := status.Convert(err); s.Code() != codes.ResourceExhausted || !strings.Contains(s.Message(), `Rate limit "client" (2/h) exceeded`) {
 			t.Errorf("refused with %v", err)
 		}
 		if got := trailer.Get("grpc-retry-pushback-ms"); len(got) != 1 || got[0] != "-1" {

@@ -135,7 +135,7 @@ func (s *slicer) onRefusal(t *topUp, mustWait bool) {
 	s.recordRefusal("stream-ended")
 	s.x.gateway.endedStreams.Add(1)
 	s.stream.End(llm.Refusal{
-		Status: t.Status, Message: "The gateway has ended the answer early: " + t.Detail, RequestID: s.x.id, Tokens: true, Quota: t.quota,
+		Status: t.Status, Message: "The gateway ended the response early. " + t.Reason(), RequestID: s.x.id, Tokens: true, Quota: t.quota,
 	})
 }
 
@@ -146,11 +146,11 @@ func (s *slicer) recordRefusal(reason string) {
 		return
 	}
 	if a := &t.verdict.Applied[t.by]; !a.Decision.Degraded {
-		what, amount := "limit", a.Limit.String()
+		what, amount := "Rate limit", a.Limit.String()
 		if t.verdict.Limits[t.by].Unit == verdict.Money {
-			what, amount = "dollar budget", money.FormatLimit(a.Limit)
+			what, amount = "Budget", money.FormatLimit(a.Limit)
 		}
-		t.Detail = fmt.Sprintf("the %s named %s (%s) has too little left for the rest of the answer", what, a.Name, amount)
+		t.Detail = fmt.Sprintf("%s %q (%s) has too little remaining to finish the response", what, a.Name, amount)
 		t.quota = isQuota(a.Limit) && t.After > time.Minute
 	}
 	t.verdict.Record(t.Problem, t.by)

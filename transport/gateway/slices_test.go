@@ -131,7 +131,7 @@ func TestSlicesOfAllLevelsOrNone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newSlicedFleet(t, "quota 0.01 per day", plentyTokens)
 		body := f.wantEnd("a", writing{Tokens: 5000}, endedAnswer)
-		if want := "the dollar budget named budget (quota 0.01 per day)"; !strings.Contains(body, want) || !strings.Contains(body, "insufficient_quota") {
+		if want := `Budget \"budget\" (quota 0.01 per day)`; !strings.Contains(body, want) || !strings.Contains(body, "insufficient_quota") {
 			t.Errorf("the stream ends with %s, want %q", body[len(body)-300:], want)
 		}
 		time.Sleep(3 * time.Second)
@@ -189,7 +189,7 @@ func TestSlicesWithoutMajority(t *testing.T) {
 				f := newSlicedFleet(t, oneDollar+", on_lost: "+rule, plentyTokens+", on_lost: "+rule)
 				at := f.other()
 				time.AfterFunc(time.Second, func() { f.cluster.Cut(at) })
-				if body := f.wantEnd(at, writing{Tokens: 3000}, want); want == endedAnswer && !strings.Contains(body, "cannot be reached") {
+				if body := f.wantEnd(at, writing{Tokens: 3000}, want); want == endedAnswer && !strings.Contains(body, "is unreachable") {
 					t.Errorf("the stream ends with %s", body[len(body)-300:])
 				}
 			})

@@ -290,14 +290,14 @@ func TestRefusalsSpeakInMoney(t *testing.T) {
 				}
 			}
 		}
-		refuse(`,"max_tokens":30000`, "the call may cost $15.0005, which is more than the whole budget budget (quota 10.00 per day); "+
-			"the call would fit with a max_tokens of 19999", "X-Should-Retry", "false")
+		refuse(`,"max_tokens":30000`, `Budget \"budget\" (quota 10.00 per day) can never admit this request: estimated cost $15.0005, maximum $10.00. `+
+			"The request would fit with a max_tokens of 19999", "X-Should-Retry", "false")
 		s.atOnce(1, postChat, chatWith("large", ""))
 		var running sync.WaitGroup
 		running.Go(func() { s.atOnce(1, postChat, chatWith("large", "")) })
 		time.Sleep(time.Second) // of the bubble's clock
-		refuse("", "the call may cost $4.0005, and the budget budget (quota 10.00 per day) has $2.9995 left: $3.00 is spent, and $4.0005 is reserved "+
-			"by calls in progress; try again when Retry-After has passed; the call would fit with a max_tokens of 5998",
+		refuse("", `Budget \"budget\" (quota 10.00 per day) exceeded: estimated cost $4.0005, remaining $2.9995 ($3.00 spent, $4.0005 reserved `+
+			"by in-flight requests). The request would fit with a max_tokens of 5998. Retry in 1s",
 			"Retry-After-Ms", "1000", "X-Ratelimit-Limit-Usd", "10.00", "X-Ratelimit-Remaining-Usd", "2.9995",
 			"Ratelimit-Policy", `"budget";q=10000000;qu="micro-usd";w=86400`, "Ratelimit", `"budget";r=2999500;t=1`)
 		running.Wait()

@@ -18,7 +18,7 @@ const usagePath = "/.well-known/noria/usage"
 
 var (
 	errNoCaller = errors.New("no credentials were sent; want the key or the token of the caller whose usage is asked for")
-	errSuspect  = errors.New("wrong credentials came from this address")
+	errSuspect  = errors.New("this address sent invalid credentials")
 )
 
 // usageRoute returns the route whose bounds and limits by address apply to requests for usage: the first one that has such a

@@ -94,7 +94,7 @@ func TestOwnUsage(t *testing.T) {
 		}
 		want := []string{
 			"user identity.id=cat: 0 of 3", "org identity.org=acme: 45 of 50", "seat identity.org=acme identity.id=cat: 37 of 40", "ip client.ip=192.0.2.7: 1 of 4",
-			"the limit user of quota 3 per day is reached: the request needs 1 and finds 0 left; try again when Retry-After has passed",
+			`Rate limit "user" (quota 3 per day) exceeded: requested 1, remaining 0`,
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)

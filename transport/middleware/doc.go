@@ -30,8 +30,8 @@
 //	X-Ratelimit-Reset: 3600
 //	X-Ratelimit-Type: key
 //
-//	{"type":"urn:noria:problem:denied","title":"Too many requests","status":429,"detail":"the limit key of 2/h is reached: the
-//	request needs 1 and finds 0 left; try again when Retry-After has passed","limit":"2/h","denied_by":"key",
+//	{"type":"urn:noria:problem:denied","title":"Too many requests","status":429,"detail":"Rate limit \"key\" (2/h) exceeded:
+//	requested 1, remaining 0. Retry in 30m","limit":"2/h","denied_by":"key",
 //	"retry_after_ms":1799732,"needed":1,"left":0}
 //
 // A service whose errors have a form of their own writes them with Config.Refuse:
@@ -57,7 +57,7 @@
 //	$ grpcurl -plaintext 127.0.0.1:8001 grpc.health.v1.Health/Check
 //	ERROR:
 //	  Code: ResourceExhausted
-//	  Message: the limit method of 2/h is reached: the request needs 1 and finds 0 left; try again when Retry-After has passed
+//	  Message: Rate limit "method" (2/h) exceeded: requested 1, remaining 0. Retry in 30m
 //	  Details:
 //	  1)	{"@type": "type.googleapis.com/google.rpc.QuotaFailure", "violations": [{"subject": "method", "description": "2/h"}]}
 //	  2)	{"@type": "type.googleapis.com/google.rpc.RetryInfo", "retryDelay": "1799.891882134s"}

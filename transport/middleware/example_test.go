@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"time"
 
 	"github.com/go-chi/chi/v5"
@@ -150,7 +151,9 @@ func ExampleUnaryServer() {
 		fmt.Println(s.Code())
 		for _, d := range s.Details() {
 			if d, is := d.(*errdetails.RetryInfo); is {
-				fmt.Println(s.Message(), "(in", d.GetRetryDelay().AsDuration().Round(time.Minute), "from now)")
+				reason, _, _ := strings.Cut(s.Message(), ". Retry in") // RetryInfo has the wait as a value
+				fmt.Println(reason)
+				fmt.Println("wait:", d.GetRetryDelay().AsDuration().Round(time.Minute))
 			}
 		}
 	}
@@ -158,5 +161,6 @@ func ExampleUnaryServer() {
 	// OK
 	// OK
 	// ResourceExhausted
-	// the limit method of 2/h is reached: the request needs 1 and finds 0 left; try again when Retry-After has passed (in 30m0s from now)
+	// Rate limit "method" (2/h) exceeded: requested 1, remaining 0
+	// wait: 30m0s
 }

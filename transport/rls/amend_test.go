@@ -267,8 +267,8 @@ func TestUsageAndReset(t *testing.T) {
 			"d:user,path user=ann path=/b: 2/h by policy, spent 1, left 1",
 			"closed@d closed=ann: deny by policy, spent 0, left 0",
 			"fixed:user user=ann: window 2 per 1m by policy, spent 0, left 2",
-			"d:user user=ann: 1 refused, needed 4, left 3: the limit is reached",
-			"closed@d closed=ann: 1 refused, needed 1, left 0: the limit allows nothing",
+			"d:user user=ann: 1 refused, needed 4, left 3: Rate limit exceeded",
+			"closed@d closed=ann: 1 refused, needed 1, left 0: Rate limit blocks all requests",
 		}
 		if diff := cmp.Diff(want, d.usage(callers.UsageQuery{Name: "ann"})); diff != "" {
 			t.Errorf("usage (-want +got):\n%s", diff)

@@ -34,13 +34,13 @@ func (q *evaluation) record(t *telemetry.Traffic) {
 func (it *item) reason(isLate bool) string {
 	switch {
 	case it.bucket == bucket.Limit{}:
-		return "the limit allows nothing"
+		return "Rate limit blocks all requests"
 	case isLate:
-		return "the cost was more than was left, and was charged in full; if it came after the answer, the caller was not refused"
+		return "The cost exceeded the remaining tokens and was charged in full. If it was reported after the response, the request was not rejected"
 	case it.isImpossible():
-		return "the request needs more than the whole limit"
+		return "Rate limit can never admit this request: the cost exceeds the maximum"
 	case it.decision.Degraded:
-		return "the holder of the bucket did not answer, and this node's share is used up"
+		return "Rate limit is degraded: the node that owns it did not respond, and this node's share is exhausted"
 	}
-	return "the limit is reached"
+	return "Rate limit exceeded"
 }

@@ -56,7 +56,7 @@ func (v *Verdict) Record(refusal *problem.Problem, by int) {
 		return
 	}
 	l := &v.Limits[by]
-	r := telemetry.Refusal{Who: v.Recorder.Who, Limit: l.Name, Key: l.Request.Key, At: time.Now(), Needed: l.Request.Cost, Reason: refusal.Detail}
+	r := telemetry.Refusal{Who: v.Recorder.Who, Limit: l.Name, Key: l.Request.Key, At: time.Now(), Needed: l.Request.Cost, Reason: refusal.Reason()}
 	if refusal.Left != nil {
 		r.Left = *refusal.Left
 	}
