@@ -197,7 +197,7 @@ func TestDecisions(t *testing.T) {
 	use(t, m)
 	collector := metrics.New(func() *metrics.Moment { return m })
 	err := testutil.CollectAndCompare(collector, strings.NewReader(`
-# HELP noria_decisions_total Decisions on requests to limits, by way in, limit of the policy (ad-hoc if it came with the request, other beyond 200), outcome (allowed; denied; uncharged if another limit of the request denied), and source (holder, lease, denial, degraded).
+# HELP noria_decisions_total Rate limit decisions, by entry point (way), policy limit (ad-hoc if supplied in the request, other beyond 200), outcome (allowed; denied; uncharged if another limit denied the request), and source (holder, lease, denial, degraded).
 # TYPE noria_decisions_total counter
 noria_decisions_total{limit="ip",outcome="allowed",source="holder",way="gateway"} 2
 noria_decisions_total{limit="ip",outcome="denied",source="holder",way="gateway"} 0
@@ -207,15 +207,15 @@ noria_decisions_total{limit="user",outcome="allowed",source="lease",way="gateway
 noria_decisions_total{limit="user",outcome="allowed",source="degraded",way="gateway"} 2
 noria_decisions_total{limit="user",outcome="denied",source="denial",way="gateway"} 2
 noria_decisions_total{limit="user",outcome="denied",source="holder",way="gateway"} 0
-# HELP noria_check_errors_total Requests that were not decided, by way in and gRPC code: Canceled if the client went away, Unavailable if the node is not ready, others mostly if the request or its token is wrong. Many clients admit such a request.
+# HELP noria_check_errors_total Requests that failed without a decision, by gRPC code: Canceled if the client disconnected, Unavailable if the node is not ready, others mostly for an invalid request or token. Many clients fail open on these errors.
 # TYPE noria_check_errors_total counter
 noria_check_errors_total{code="Unavailable",way="gateway"} 1
-# HELP noria_settlements_total Settlements of reservations, by way in and result: settled, renewed, or unknown if the reservation did not exist or had expired.
+# HELP noria_settlements_total Reservation settlements, by result: settled, renewed, or unknown if the reservation did not exist or had expired.
 # TYPE noria_settlements_total counter
 noria_settlements_total{result="renewed",way="gateway"} 1
 noria_settlements_total{result="settled",way="gateway"} 1
 noria_settlements_total{result="unknown",way="gateway"} 1
-# HELP noria_grpc_calls_total gRPC calls that ended, by method and code; a stream is one call.
+# HELP noria_grpc_calls_total Completed gRPC calls; a stream counts as one call.
 # TYPE noria_grpc_calls_total counter
 noria_grpc_calls_total{code="NotFound",method="/grpc.health.v1.Health/Check"} 1
 `), "noria_decisions_total", "noria_check_errors_total", "noria_settlements_total", "noria_grpc_calls_total")

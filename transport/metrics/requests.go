@@ -128,11 +128,11 @@ func (r *Requests) countCall(method string, err error) {
 
 const (
 	httpRequests     = "noria_http_requests_total"
-	httpRequestsHelp = "HTTP requests that were answered, by server (api, auth, gubernator, gateway) and status."
+	httpRequestsHelp = "Completed HTTP requests, by server (api, auth, gubernator, gateway) and status code."
 	httpDuration     = "noria_http_request_duration_seconds"
-	httpDurationHelp = "Time until an HTTP request was answered, by server, including the wait for the request's turn and, at the gateway, the time of its upstream."
+	httpDurationHelp = "HTTP request latency, including time queued for tokens and, on the gateway, upstream time."
 	httpUnder        = "noria_http_requests_in_flight"
-	httpUnderHelp    = "HTTP requests that are not answered yet, by server."
+	httpUnderHelp    = "In-flight HTTP requests, by server."
 )
 
 // requestsTable returns the metrics about requests.
@@ -141,7 +141,7 @@ func requestsTable() []Metric {
 		{Name: httpRequests, Kind: Counter, Labels: []string{"server", "code"}, Help: httpRequestsHelp},
 		{Name: httpDuration, Kind: Histogram, Labels: []string{"server"}, Help: httpDurationHelp},
 		{Name: httpUnder, Kind: Gauge, Labels: []string{"server"}, Help: httpUnderHelp},
-		counters("noria_grpc_calls_total", "gRPC calls that ended, by method and code; a stream is one call.", []string{"method", "code"}, func(m *Moment, put put) {
+		counters("noria_grpc_calls_total", "Completed gRPC calls; a stream counts as one call.", []string{"method", "code"}, func(m *Moment, put put) {
 			if m.Requests == nil {
 				return
 			}

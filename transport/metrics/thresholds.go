@@ -17,21 +17,21 @@ func thresholdsTable() []Metric {
 		}
 	}
 	return []Metric{
-		counters("noria_thresholds_fired_total", "Thresholds of budgets that keys have reached, by limit and percentage. One gateway of the fleet counts each.",
+		counters("noria_thresholds_fired_total", "Budget thresholds reached by keys. Each is counted by one gateway in the cluster.",
 			[]string{"limit", "percent"}, of(func(t *figures.Thresholds, put put) {
 				for _, f := range t.Fired {
 					put(float64(f.Count), cmp.Or(f.Limit, Other), strconv.Itoa(f.Percent))
 				}
 			})),
-		counters("noria_thresholds_unchecked_total", "Checks of thresholds that were put off until the key's next request, because too many were waiting or no holder answered.",
+		counters("noria_thresholds_unchecked_total", "Threshold checks deferred until the key's next request, because too many were queued or no holder responded.",
 			nil, of(func(t *figures.Thresholds, put put) { put(float64(t.Unchecked)) })),
-		counters("noria_webhooks_total", "Webhooks by result: delivered, dropped for good, or failed for each attempt that did not succeed.",
+		counters("noria_webhooks_total", "Webhooks, by result: delivered, dropped (permanently), or failed (counted per attempt).",
 			[]string{"result"}, of(func(t *figures.Thresholds, put put) {
 				put(float64(t.Webhook.Delivered), "delivered")
 				put(float64(t.Webhook.Dropped), "dropped")
 				put(float64(t.Webhook.Failed), "failed")
 			})),
-		gauges("noria_webhooks_pending", "Webhooks that are neither delivered nor dropped yet.",
+		gauges("noria_webhooks_pending", "Webhooks not yet delivered or dropped.",
 			nil, of(func(t *figures.Thresholds, put put) { put(float64(t.Webhook.Pending)) })),
 	}
 }

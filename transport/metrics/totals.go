@@ -66,13 +66,13 @@ func sortedKeys(m *sync.Map) (all []string) {
 
 const (
 	checkDuration     = "noria_check_duration_seconds"
-	checkDurationHelp = "Time until a check was decided, by path: local on this node, forwarded to its holder, or degraded without one. The wait for the request's turn is not included."
+	checkDurationHelp = "Check latency, by path: local, forwarded to the holder, or degraded (without a holder). Excludes time queued for tokens."
 )
 
 // decisionsTable returns the metrics about decisions.
 func decisionsTable() []Metric {
 	return []Metric{
-		counters("noria_decisions_total", "Decisions on requests to limits, by way in, limit of the policy (ad-hoc if it came with the request, other beyond 200), outcome (allowed; denied; uncharged if another limit of the request denied), and source (holder, lease, denial, degraded).",
+		counters("noria_decisions_total", "Rate limit decisions, by entry point (way), policy limit (ad-hoc if supplied in the request, other beyond 200), outcome (allowed; denied; uncharged if another limit denied the request), and source (holder, lease, denial, degraded).",
 			[]string{"way", "limit", "outcome", "source"}, func(m *Moment, put put) {
 				if m.Decisions == nil {
 					return
@@ -87,13 +87,13 @@ func decisionsTable() []Metric {
 					}
 				})
 			}),
-		counters("noria_decisions_undecided_total", "Requests to limits that were refused because their time ran out while a holder might still have answered, by way in and limit. The callers may have been within their limits. noria_decisions_total counts them as denied and degraded.",
+		counters("noria_decisions_undecided_total", "Limit requests rejected because they timed out while a holder might still have responded. The callers may have been within their limits. noria_decisions_total counts them as denied and degraded.",
 			[]string{"way", "limit"}, func(m *Moment, put put) {
 				if m.Decisions != nil {
 					m.Decisions.each(func(way, limit string, t *tally) { put(float64(t.undecided.Load()), way, limit) })
 				}
 			}),
-		counters("noria_check_errors_total", "Requests that were not decided, by way in and gRPC code: Canceled if the client went away, Unavailable if the node is not ready, others mostly if the request or its token is wrong. Many clients admit such a request.", []string{"way", "code"}, func(m *Moment, put put) {
+		counters("noria_check_errors_total", "Requests that failed without a decision, by gRPC code: Canceled if the client disconnected, Unavailable if the node is not ready, others mostly for an invalid request or token. Many clients fail open on these errors.", []string{"way", "code"}, func(m *Moment, put put) {
 			if m.Decisions == nil {
 				return
 			}
@@ -104,7 +104,7 @@ func decisionsTable() []Metric {
 				}
 			}
 		}),
-		counters("noria_settlements_total", "Settlements of reservations, by way in and result: settled, renewed, or unknown if the reservation did not exist or had expired.", []string{"way", "result"}, func(m *Moment, put put) {
+		counters("noria_settlements_total", "Reservation settlements, by result: settled, renewed, or unknown if the reservation did not exist or had expired.", []string{"way", "result"}, func(m *Moment, put put) {
 			if m.Decisions == nil {
 				return
 			}
@@ -116,7 +116,7 @@ func decisionsTable() []Metric {
 				}
 			}
 		}),
-		counters("noria_given_back_total", "Calls that gave tokens back without a reservation, by way in: negative hits of the APIs that have them.", []string{"way"}, func(m *Moment, put put) {
+		counters("noria_given_back_total", "Calls that refunded tokens without a reservation (negative hits, in APIs that support them).", []string{"way"}, func(m *Moment, put put) {
 			if m.Decisions == nil {
 				return
 			}
