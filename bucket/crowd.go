@@ -56,7 +56,7 @@ func (g *group) family(i int) family { return g.s.familyOf(g.items[i].plan, g.it
 func (g *group) shareBucket(i int) (int, error) {
 	item := &g.items[i]
 	if item.Request.Reserve > 0 {
-		return 0, fmt.Errorf("%w: limit %q has %d keys, and one that shares a bucket cannot reserve", ErrFull, item.Request.Limit, g.s.limitKeys)
+		return 0, fmt.Errorf("%w: limit %q has %d keys; additional keys share a bucket and cannot reserve", ErrFull, item.Request.Limit, g.s.limitKeys)
 	}
 	its := g.family(i)
 	for w := range g.work {

@@ -22,7 +22,7 @@ func (s *Store) makeRoom(n int64) bool {
 }
 
 func (s *Store) errNoRoom() error {
-	return fmt.Errorf("%w: no room for a new key; raise MaxKeys (--max-keys), which is %d", ErrFull, s.maxKeys)
+	return fmt.Errorf("%w: no room for a new key; raise MaxKeys (--max-keys), currently %d", ErrFull, s.maxKeys)
 }
 
 // retryWithRoom calls the function try until that reports done. Before each further call, it evicts a bucket to make
@@ -66,7 +66,7 @@ func (s *Store) evictUntil(now Instant, isImport bool, try func() (done bool, er
 		switch {
 		case errors.Is(err, errQuotaRoom):
 			if !s.evictOne(now, true, isImport) {
-				return fmt.Errorf("%w: %w, and the %d quotas with spending are kept; raise MaxKeys (--max-keys), which is %d", ErrFull, err, s.quotas.Load(), s.maxKeys)
+				return fmt.Errorf("%w: %w, and the %d quotas in use cannot be evicted; raise MaxKeys (--max-keys), currently %d", ErrFull, err, s.quotas.Load(), s.maxKeys)
 			}
 		case done || err != nil:
 			return err

@@ -173,7 +173,7 @@ func (s *Store) Charge(now Instant, part int, r *Request) error {
 		return err
 	}
 	if r.Cost < 0 {
-		return fmt.Errorf("%w: %d, want 0 or more", ErrCost, r.Cost)
+		return fmt.Errorf("%w: %d, expected 0 or more", ErrCost, r.Cost)
 	}
 	if r.Reserve != 0 {
 		if err := limit.CheckBesidesLimit(r); err != nil {

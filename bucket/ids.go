@@ -102,7 +102,7 @@ func (r *Remembered) check() error {
 		return err
 	}
 	if !r.Decision.Allowed && !r.Gone {
-		return fmt.Errorf("%w: %q was denied, want one that was charged", ErrID, r.ID)
+		return fmt.Errorf("%w: %q was denied, expected the id of a charged request", ErrID, r.ID)
 	}
 	return CheckKey(r.Key)
 }

@@ -112,7 +112,7 @@ func TestSyncQuotasAreKept(t *testing.T) {
 	_, take := s.Take(0, 0, numbered(money, -1))
 	_, takeAll := s.TakeAll(0, []Item{{Request: numbered(money, 0)}, {Request: other}}, true)
 	for i, err := range []error{take, takeAll, s.Charge(0, 0, other), s.Overdraw(0, 0, other)} {
-		if !errors.Is(err, ErrFull) || !strings.Contains(err.Error(), "--max-keys), which is 320") {
+		if !errors.Is(err, ErrFull) || !strings.Contains(err.Error(), "--max-keys), currently 320") {
 			t.Errorf("call %d: %v, want ErrFull with the flag and its value", i, err)
 		}
 	}

@@ -18,7 +18,7 @@ func (g *group) checkReservationKind(item *Item) error {
 	if res == nil || res.state != living || g.s.plans.at(res.plan).HasSlots() == g.s.plans.at(item.plan).HasSlots() {
 		return nil
 	}
-	return fmt.Errorf("%w: %q is a reservation of the key under limit %q, want another one under %q", ErrID, r.ID, g.s.plans.at(res.plan).Limit(), r.Limit)
+	return fmt.Errorf("%w: %q already identifies a reservation for this key under limit %q; use a different id under %q", ErrID, r.ID, g.s.plans.at(res.plan).Limit(), r.Limit)
 }
 
 // findRenewed reports whether the ID of item belongs to a living reservation. If so, item renews it and takes no

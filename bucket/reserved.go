@@ -176,7 +176,7 @@ func (s *Store) uniteReservations(now Instant, part int, r *Reserved, old, res *
 func (s *Store) importNewReservation(now Instant, part int, r *Reserved, res *reservation) error {
 	i := part >> s.width
 	if res.state == living && !s.counts.makeExtraRoom(r.Key) {
-		return fmt.Errorf("%w: no room for a reservation from elsewhere, MaxReservations is %d", ErrFull, s.counts.most)
+		return fmt.Errorf("%w: no room for a reservation from another node, MaxReservations is %d", ErrFull, s.counts.most)
 	}
 	s.plans.retain(res.plan)
 	s.putReservation(i, reservationKey{shardKey{s.numberOf(part), r.Key}, r.ID}, res)

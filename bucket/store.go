@@ -132,17 +132,17 @@ func NewStore(c StoreConfig) (*Store, error) {
 	}
 	switch {
 	case c.Partitions < 1 || c.Partitions > 1<<16:
-		return nil, fmt.Errorf("bucket: Partitions is %d, want 1 to 65536", c.Partitions)
+		return nil, fmt.Errorf("bucket: Partitions is %d, expected 1 to 65536", c.Partitions)
 	case c.MaxKeys < 1:
-		return nil, fmt.Errorf("bucket: MaxKeys is %d, want 1 or more", c.MaxKeys)
+		return nil, fmt.Errorf("bucket: MaxKeys is %d, expected 1 or more", c.MaxKeys)
 	case c.LimitKeys < 0:
-		return nil, fmt.Errorf("bucket: LimitKeys is %d, want 1 or more, or 0 for no bound", c.LimitKeys)
+		return nil, fmt.Errorf("bucket: LimitKeys is %d, expected 1 or more, or 0 for unlimited", c.LimitKeys)
 	case c.MaxIDs < 1:
-		return nil, fmt.Errorf("bucket: MaxIDs is %d, want 1 or more", c.MaxIDs)
+		return nil, fmt.Errorf("bucket: MaxIDs is %d, expected 1 or more", c.MaxIDs)
 	case c.MaxReservations < 1:
-		return nil, fmt.Errorf("bucket: MaxReservations is %d, want 1 or more", c.MaxReservations)
+		return nil, fmt.Errorf("bucket: MaxReservations is %d, expected 1 or more", c.MaxReservations)
 	case c.IDAge < 0:
-		return nil, fmt.Errorf("bucket: IDAge is %v, want more than 0", c.IDAge)
+		return nil, fmt.Errorf("bucket: IDAge is %v, expected more than 0", c.IDAge)
 	}
 	s := &Store{seed: maphash.MakeSeed(), parts: c.Partitions, maxKeys: int64(c.MaxKeys), limitKeys: int64(c.LimitKeys)}
 	s.onQuotaDropped, s.onQuotaRefused = orIgnore(c.OnQuotaDropped), orIgnore(c.OnQuotaRefused)

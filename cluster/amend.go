@@ -73,7 +73,7 @@ func (l *ledgerSync) checkAmendable() error {
 	case v == nil || !l.hasStarted():
 		return ErrNotReady
 	case l.isSealed.Load():
-		return fmt.Errorf("%w, or is leaving: make the change at another node", ErrNotReady)
+		return fmt.Errorf("%w, or is leaving: make the change on another node", ErrNotReady)
 	}
 	var older []string
 	for _, m := range v.members {

@@ -265,7 +265,7 @@ func (n *Node) Wait(ctx context.Context, req bucket.Request) (bucket.Decision, e
 			return d, n.sleep(ctx, d.Delay)
 		}
 		if d.RetryAfter == bucket.Never {
-			return d, fmt.Errorf("%w: the tokens never will be", ErrTooLate)
+			return d, fmt.Errorf("%w: the tokens will never be available", ErrTooLate)
 		}
 		if end, ok := ctx.Deadline(); ok && time.Until(end) < d.RetryAfter {
 			return d, fmt.Errorf("%w: %v from now", ErrTooLate, d.RetryAfter)

@@ -21,7 +21,7 @@ import (
 func (n *Node) CheckAll(ctx context.Context, reqs []bucket.Request) (_ bucket.Decisions, err error) {
 	defer n.catch(&err)
 	if len(reqs) > MaxChecks {
-		return nil, fmt.Errorf("%w: %d requests in one check, want at most %d", bucket.ErrConflict, len(reqs), MaxChecks)
+		return nil, fmt.Errorf("%w: %d requests in one check, expected at most %d", bucket.ErrConflict, len(reqs), MaxChecks)
 	}
 	return n.checkAll(ctx, reqs, nil)
 }

@@ -193,31 +193,31 @@ func (c Config) withDefaults() Config {
 func (c Config) check() error {
 	switch {
 	case c.Name == "":
-		return fmt.Errorf("%w: Name is empty, want 1 to 128 bytes", ErrConfig)
+		return fmt.Errorf("%w: Name is empty, expected 1 to 128 bytes", ErrConfig)
 	case c.Transport == nil:
-		return fmt.Errorf("%w: Transport is nil, want one such as peer.New returns", ErrConfig)
+		return fmt.Errorf("%w: Transport is nil; create one with peer.New", ErrConfig)
 	case c.PeerWait < 0:
-		return fmt.Errorf("%w: PeerWait is %v, want more than 0", ErrConfig, c.PeerWait)
+		return fmt.Errorf("%w: PeerWait is %v, expected more than 0", ErrConfig, c.PeerWait)
 	case c.HolderWait < 0:
-		return fmt.Errorf("%w: HolderWait is %v, want more than 0", ErrConfig, c.HolderWait)
+		return fmt.Errorf("%w: HolderWait is %v, expected more than 0", ErrConfig, c.HolderWait)
 	case c.Fence < 0:
-		return fmt.Errorf("%w: Fence is %v, want more than 0", ErrConfig, c.Fence)
+		return fmt.Errorf("%w: Fence is %v, expected more than 0", ErrConfig, c.Fence)
 	case c.MoveRate != 0 && c.MoveRate < 1<<20:
-		return fmt.Errorf("%w: MoveRate is %d bytes a second, want at least 1 MiB, 1048576", ErrConfig, c.MoveRate)
+		return fmt.Errorf("%w: MoveRate is %d bytes per second, expected at least 1 MiB (1048576)", ErrConfig, c.MoveRate)
 	case c.ForgetAfter < 0:
-		return fmt.Errorf("%w: ForgetAfter is %v, want more than 0", ErrConfig, c.ForgetAfter)
+		return fmt.Errorf("%w: ForgetAfter is %v, expected more than 0", ErrConfig, c.ForgetAfter)
 	case c.Settle < 0:
-		return fmt.Errorf("%w: Settle is %v, want more than 0", ErrConfig, c.Settle)
+		return fmt.Errorf("%w: Settle is %v, expected more than 0", ErrConfig, c.Settle)
 	case c.StateEvery < 100*time.Millisecond:
-		return fmt.Errorf("%w: StateEvery is %v, want 100ms or more", ErrConfig, c.StateEvery)
+		return fmt.Errorf("%w: StateEvery is %v, expected 100ms or more", ErrConfig, c.StateEvery)
 	case c.MaxReservations < 0:
-		return fmt.Errorf("%w: MaxReservations is %d, want 1 or more", ErrConfig, c.MaxReservations)
+		return fmt.Errorf("%w: MaxReservations is %d, expected 1 or more", ErrConfig, c.MaxReservations)
 	case c.LimitKeys < 0:
-		return fmt.Errorf("%w: LimitKeys is %d, want 1 or more, or 0 for no bound", ErrConfig, c.LimitKeys)
+		return fmt.Errorf("%w: LimitKeys is %d, expected 1 or more, or 0 for unlimited", ErrConfig, c.LimitKeys)
 	case c.Holders < 0:
-		return fmt.Errorf("%w: Holders is %d, want 1 or more, or 0 to let the cluster choose", ErrConfig, c.Holders)
+		return fmt.Errorf("%w: Holders is %d, expected 1 or more, or 0 to let the cluster choose", ErrConfig, c.Holders)
 	case c.MaxKeys < 0:
-		return fmt.Errorf("%w: MaxKeys is %d, want 1 or more", ErrConfig, c.MaxKeys)
+		return fmt.Errorf("%w: MaxKeys is %d, expected 1 or more", ErrConfig, c.MaxKeys)
 	}
 	return c.Role.check()
 }
@@ -242,7 +242,7 @@ const (
 // check returns an error that wraps ErrConfig if r is none of the roles.
 func (r Role) check() error {
 	if r != RoleHolder && r != RoleGateway && r != RoleAuto {
-		return fmt.Errorf("%w: Role is %q, want %s, %s or %s", ErrConfig, string(r), RoleAuto, RoleHolder, RoleGateway)
+		return fmt.Errorf("%w: Role is %q, expected %s, %s or %s", ErrConfig, string(r), RoleAuto, RoleHolder, RoleGateway)
 	}
 	return nil
 }

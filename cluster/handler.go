@@ -16,9 +16,9 @@ func (n *Node) Hello(h Hello) error {
 	mine := n.hello()
 	switch {
 	case !protocol.HaveCommonVersion(h, mine):
-		return fmt.Errorf("%w: %s speaks protocol %s, %s speaks %s", ErrMismatch, h.ID, protocol.Versions(h), mine.ID, protocol.Versions(mine))
+		return fmt.Errorf("%w: %s uses protocol %s, %s uses %s", ErrMismatch, h.ID, protocol.Versions(h), mine.ID, protocol.Versions(mine))
 	case h.Label != mine.Label:
-		return fmt.Errorf("%w: %s is of cluster %q, %s of %q", ErrMismatch, h.ID, h.Label, mine.ID, mine.Label)
+		return fmt.Errorf("%w: %s belongs to cluster %q, %s to %q", ErrMismatch, h.ID, h.Label, mine.ID, mine.Label)
 	case h.Ring != mine.Ring:
 		return fmt.Errorf("%w: %s has the ring %q, %s has %q", ErrMismatch, h.ID, h.Ring, mine.ID, mine.Ring)
 	}
@@ -239,7 +239,7 @@ func (h *holder) doOperation(now bucket.Instant, from ring.Member, a *Ask) error
 		return eachCheck(a, func(c *Check) error { return h.chargeHere(now, c.Partition, &c.Request) })
 	case OpGive, OpDrain:
 		if len(a.Checks) != 1 {
-			return fmt.Errorf("it gives or drains: want one check, not %d", len(a.Checks))
+			return fmt.Errorf("a refund or drain requires exactly one check, not %d", len(a.Checks))
 		}
 		return eachCheck(a, func(c *Check) (err error) {
 			var dropped <-chan struct{}
@@ -266,12 +266,12 @@ func eachCheck(a *Ask, do func(c *Check) error) error {
 // The store checks the requests themselves.
 func (h *holder) checkAsk(a *Ask) string {
 	if len(a.Checks) == 0 || len(a.Checks) > MaxChecks {
-		return fmt.Sprintf("%d checks, want 1 to %d", len(a.Checks), MaxChecks)
+		return fmt.Sprintf("%d checks, expected 1 to %d", len(a.Checks), MaxChecks)
 	}
 	for i := range a.Checks {
 		c := &a.Checks[i]
 		if int(c.Partition) >= h.core.Partitions {
-			return fmt.Sprintf("partition %d, want 0 to %d", c.Partition, h.core.Partitions-1)
+			return fmt.Sprintf("partition %d, expected 0 to %d", c.Partition, h.core.Partitions-1)
 		}
 	}
 	return ""

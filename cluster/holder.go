@@ -126,7 +126,7 @@ func (h *holder) onTake(now bucket.Instant, id takenID, a *Ask) error {
 }
 
 // errRefunded is the error for a take that arrives after its own refund.
-var errRefunded = errors.New("the take was given back before it came")
+var errRefunded = errors.New("the request was refunded before it arrived")
 
 // takeFor takes the costs of the ask's checks. If a refund may follow, it records the tokens under id.
 func (h *holder) takeFor(now bucket.Instant, id takenID, a *Ask) error {

@@ -48,7 +48,7 @@ func (c Config) hasFixedAddress() bool {
 }
 
 // errNobodyElse means that a search found no address but the node's own.
-var errNobodyElse = errors.New("no other node is found")
+var errNobodyElse = errors.New("no other node found")
 
 // seekMembers joins Config.Seeds and the addresses that Config.FindSeeds finds, and tries again until one answers.
 func (j *joiner) seekMembers(ctx context.Context, g *gossip.Gossip) error {
@@ -88,7 +88,7 @@ func (j *joiner) seekOnce(ctx context.Context, g *gossip.Gossip, mayBeFirst bool
 	seeds := append(slices.Clone(j.config.Seeds), found[:min(len(found), maxFound)]...)
 	if len(seeds) == 0 {
 		if findErr == nil {
-			findErr = errors.New("no address is found")
+			findErr = errors.New("no address found")
 		}
 		return fmt.Errorf("%w: %w", ErrNoSeed, findErr)
 	}

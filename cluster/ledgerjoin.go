@@ -88,7 +88,7 @@ func (c *missingCopies) hasOwnerIn(v *view) bool {
 // why returns the reason why the node is not complete.
 func (c *missingCopies) why() error {
 	if len(c.hasEntries) == 0 {
-		return errors.New("no holder has the whole ledger yet")
+		return errors.New("no holder has the complete ledger yet")
 	}
 	return c.lastErr
 }

@@ -94,7 +94,7 @@ func (s *ledgerStore) commit(entries []ledger.Entry) error {
 	defer s.writing.Unlock()
 	if s.dir != nil {
 		if err := s.append(entries); err != nil {
-			return fmt.Errorf("%w; nothing is changed: free the disk, or make the change at another node", unsavedError{err})
+			return fmt.Errorf("%w; nothing was changed: free disk space, or make the change on another node", unsavedError{err})
 		}
 	}
 	s.entries.Merge(entries...)

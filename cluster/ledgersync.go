@@ -239,7 +239,7 @@ func (l *ledgerSync) exchange(ctx context.Context, members []*member) []outcome 
 // pull fetches the entries that this node lacks from m, which has answered a probe with the given spans.
 func (l *ledgerSync) pull(ctx context.Context, m *member, spans []ledger.Span) error {
 	if len(spans) != 1 {
-		return fmt.Errorf("the answer to a probe has %d spans, want 1", len(spans))
+		return fmt.Errorf("probe response has %d spans, expected 1", len(spans))
 	}
 	if l.covers(m.ID, spans[0]) {
 		return nil

@@ -87,7 +87,7 @@ func (n *Node) Lend(ctx context.Context, borrower string, r borrow.Renewal) (_ b
 		return borrow.Loan{}, ErrNotReady
 	}
 	if len(borrower) < minBorrower || len(borrower) > maxBorrower || !utf8.ValidString(borrower) {
-		return borrow.Loan{}, fmt.Errorf("%w: a borrower's name of %d bytes, want %d to %d of UTF-8", bucket.ErrID, len(borrower), minBorrower, maxBorrower)
+		return borrow.Loan{}, fmt.Errorf("%w: borrower name has %d bytes, expected %d to %d of UTF-8", bucket.ErrID, len(borrower), minBorrower, maxBorrower)
 	}
 	if err := checkRenewal(&r); err != nil {
 		return borrow.Loan{}, err
@@ -117,9 +117,9 @@ func (n *Node) Lend(ctx context.Context, borrower string, r borrow.Renewal) (_ b
 func checkRenewal(r *borrow.Renewal) error {
 	switch {
 	case r.Rest < 0 || r.Back < 0 || r.Lease < 0:
-		return fmt.Errorf("%w: a renewal with %d tokens left, %d given back, for %v; want 0 or more", bucket.ErrCost, r.Rest, r.Back, r.Lease)
+		return fmt.Errorf("%w: a renewal with %d tokens left, %d returned, for %v; expected 0 or more", bucket.ErrCost, r.Rest, r.Back, r.Lease)
 	case r.Request.ID != "" || r.Request.Durability == bucket.Sync:
-		return fmt.Errorf("%w: a lease for requests with an id or the durability sync, which only the holder decides", bucket.ErrID)
+		return fmt.Errorf("%w: requests with an id or sync durability cannot use a lease, because only the holder decides them", bucket.ErrID)
 	}
 	return nil
 }
@@ -156,19 +156,19 @@ func borrowerOf(from ring.Member, a *Ask) string {
 func (h *holder) onLend(now bucket.Instant, from ring.Member, a *Ask) error {
 	to := borrowerOf(from, a)
 	if to == "" || a.Rest < 0 || a.Back < 0 || a.Checks[0].Request.Durability == bucket.Sync {
-		return errors.New("it lends: want one check, which is not sync, or a second one with the borrower, and rest and back of 0 or more")
+		return errors.New("invalid lease request: expected one non-sync check, an optional second one with the borrower, and rest and back of 0 or more")
 	}
 	c := &a.Checks[0]
 	ln := bucket.Lending{To: to, Serial: a.Hold, Rest: a.Rest, Back: a.Back, For: core.LeaseFor}
 	if !h.core.IsDeciding(now + bucket.Instant(core.LeaseOver(core.LeaseFor))) {
-		return errors.New("it lends nothing while it does not hear from more than half of the members")
+		return errors.New("the holder grants no leases without a quorum")
 	}
 	d, err := h.store.Lend(now, int(c.Partition), &c.Request, &ln)
 	switch {
 	case err != nil:
 		return err
 	case ln.Held < 0:
-		return errors.New("it has come late")
+		return errors.New("the request arrived too late")
 	}
 	c.Decision, a.Answer.Held, a.Answer.Next, a.Answer.Lease = d, ln.Held, ln.Next, ln.For
 	if ln.Next > 0 {

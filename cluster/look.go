@@ -139,7 +139,7 @@ func (n *Node) awaitFindings(ctx context.Context, m *member, q lookupAsk) (Findi
 		if m.peer == nil {
 			a = n.answerLookup(q)
 		} else if _, err := n.askInJSON(ctx, m, q, &a); err != nil {
-			return Findings{}, fmt.Errorf("it did not answer: %w", err)
+			return Findings{}, fmt.Errorf("it did not respond: %w", err)
 		}
 		switch {
 		case a.Findings != nil:
@@ -149,7 +149,7 @@ func (n *Node) awaitFindings(ctx context.Context, m *member, q lookupAsk) (Findi
 		case !a.Scanning:
 			return Findings{}, errors.New("it runs an earlier release, which cannot search")
 		case n.now() >= end:
-			return Findings{}, fmt.Errorf("it has not finished its search after %v", scanWait)
+			return Findings{}, fmt.Errorf("its search timed out after %v", scanWait)
 		}
 		if err := n.sleep(ctx, pause); err != nil {
 			return Findings{}, err

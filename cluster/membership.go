@@ -177,10 +177,10 @@ func (m *membership) contestName(ctx context.Context, conflicts []gossip.Conflic
 			h, err := m.config.Transport.Greet(greeting, c.Older.Peer)
 			cancel()
 			if err == nil && h.ID == m.name && h.Boot == c.Older.Boot { // a dead older run that gossip has not noticed yet does not answer
-				return fmt.Errorf("%w: %q lives at %s; every node needs a name of its own", ErrNameTaken, m.name, c.Older.Gossip)
+				return fmt.Errorf("%w: %q is running at %s; every node needs a unique name", ErrNameTaken, m.name, c.Older.Gossip)
 			}
 		case c.Older.Boot == m.boot && m.isReplacedBy(ctx, c.Newer):
-			return fmt.Errorf("%w: %q was started again at %s while this run of it did not answer, and serves there; this older run ends",
+			return fmt.Errorf("%w: %q was restarted at %s while this instance was unresponsive, and is serving there; this older instance is exiting",
 				ErrNameTaken, m.name, c.Newer.Gossip)
 		}
 	}

@@ -234,7 +234,7 @@ func (n *Node) open(stop context.CancelFunc) (*gossip.Gossip, error) {
 	case n.isClosed:
 		return nil, ErrClosed
 	case !n.started.IsZero():
-		return nil, fmt.Errorf("%w: Run was called before", ErrClosed)
+		return nil, fmt.Errorf("%w: Run was already called", ErrClosed)
 	}
 	n.started, n.stop = time.Now(), stop
 	peer, err := n.config.Transport.Listen()

@@ -97,7 +97,7 @@ type oldHandler struct{ cluster.Handler }
 func (o oldHandler) Answer(from ring.Member, asks []cluster.Ask) {
 	for i := range asks {
 		if a := &asks[i]; a.Op == cluster.OpLend && len(a.Checks) != 1 {
-			a.Answer = cluster.Answer{Status: cluster.Invalid, Reason: "it lends: want one check", Flaw: cluster.FlawOther}
+			a.Answer = cluster.Answer{Status: cluster.Invalid, Reason: "invalid lease request: expected one non-sync check", Flaw: cluster.FlawOther}
 			continue
 		}
 		o.Handler.Answer(from, asks[i:i+1])

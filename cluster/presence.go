@@ -115,7 +115,7 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 	for _, id := range ids {
 		switch {
 		case v.member(id) != nil:
-			return fmt.Errorf("%w: %s; stop it, and it hands over what it has and leaves", ErrAlive, id)
+			return fmt.Errorf("%w: %s; stop it instead, and it will hand off its state and leave", ErrAlive, id)
 		case !slices.ContainsFunc(missing, func(r core.Run) bool { return r.ID == id }):
 			return fmt.Errorf("%w: %s", ErrNotMissing, id)
 		}
@@ -177,7 +177,7 @@ func (j *joiner) askMissing(ctx context.Context, ids []ring.Member) (unsure []st
 			h, err := j.config.Transport.Greet(ctx, m.Peer)
 			switch {
 			case err == nil && h.ID == id && h.Label == j.config.Label:
-				errs[i] = fmt.Errorf("%w: %s answers at %s; stop it first, or wait until it has joined again", ErrAlive, id, m.Peer)
+				errs[i] = fmt.Errorf("%w: %s is responding at %s; stop it first, or wait until it has rejoined", ErrAlive, id, m.Peer)
 			case !errors.Is(err, syscall.ECONNREFUSED):
 				errs[i] = ErrUnsure
 			}

@@ -287,7 +287,7 @@ func (r *readiness) twinProblems(v *view, twins []gossip.Twin) (lines []string) 
 		if t.Boot > r.boot && v != nil && v.hasThird(r.name, t.ID) {
 			continue
 		}
-		lines = append(lines, fmt.Sprintf("%s tells others the address of this node, %s: %s", t.ID, t.Address, gossip.TwinAdvice))
+		lines = append(lines, fmt.Sprintf("%s advertises this node's address, %s: %s", t.ID, t.Address, gossip.TwinAdvice))
 	}
 	return lines
 }

@@ -232,7 +232,7 @@ func (n *Node) onReport(a *Ask) {
 		lookupAsk
 	}
 	if err := json.Unmarshal(a.Body, &q); err != nil {
-		a.Answer.Status, a.Answer.Reason = Invalid, "the question is not JSON: "+err.Error()
+		a.Answer.Status, a.Answer.Reason = Invalid, "the query is not JSON: "+err.Error()
 		return
 	}
 	var (
@@ -248,7 +248,7 @@ func (n *Node) onReport(a *Ask) {
 	case err != nil:
 		a.Answer.Status, a.Answer.Reason = Invalid, err.Error()
 	case len(body) > MaxBody:
-		a.Answer.Status, a.Answer.Reason = Invalid, fmt.Sprintf("the report has %d bytes, want at most %d", len(body), MaxBody)
+		a.Answer.Status, a.Answer.Reason = Invalid, fmt.Sprintf("the report has %d bytes, expected at most %d", len(body), MaxBody)
 	default:
 		a.Answer.Status, a.Answer.Holder, a.Answer.Body = Decided, n.name, body
 	}
@@ -310,7 +310,7 @@ func (d *driver) askInJSON(ctx context.Context, m *member, question, answer any)
 		return true, err
 	}
 	if len(body) > MaxBody {
-		return true, fmt.Errorf("the question has %d bytes, want at most %d", len(body), MaxBody)
+		return true, fmt.Errorf("the query has %d bytes, expected at most %d", len(body), MaxBody)
 	}
 	a := d.newAsk(OpReport)
 	a.Body, a.Wait = body, reportWait
@@ -323,7 +323,7 @@ func (d *driver) askInJSON(ctx context.Context, m *member, question, answer any)
 	case a.Err != nil:
 		return true, a.Err
 	case a.Answer.Status != Decided:
-		return false, fmt.Errorf("it runs a version that does not report: %s", a.Answer.Reason)
+		return false, fmt.Errorf("its version does not support reports: %s", a.Answer.Reason)
 	}
 	return true, json.Unmarshal(a.Answer.Body, answer)
 }

@@ -50,7 +50,7 @@ func drain(t *testing.T, l bucket.Limit, key string, long time.Duration, nodes .
 // A role that does not exist is refused, and the error names the roles.
 func TestBadRole(t *testing.T) {
 	_, err := cluster.New(cluster.Config{Name: "a", Role: "boss", Transport: clustertest.NewWires(clustertest.NewNet(1)).Transport("h")})
-	if !errors.Is(err, cluster.ErrConfig) || !strings.Contains(err.Error(), `"boss", want auto, holder or gateway`) {
+	if !errors.Is(err, cluster.ErrConfig) || !strings.Contains(err.Error(), `"boss", expected auto, holder or gateway`) {
 		t.Errorf("New with a bad role: %v, want ErrConfig that names the roles", err)
 	}
 }

@@ -87,7 +87,7 @@ func (s *saver) init(d *driver) error {
 		return nil
 	}
 	if d.isGateway() {
-		return fmt.Errorf("%w: State: a gateway holds nothing that it could save", ErrConfig)
+		return fmt.Errorf("%w: State: a gateway has no state to persist", ErrConfig)
 	}
 	info := s.dir.Info()
 	if mine := d.config.Ring.String(); info.Ring != "" && info.Ring != mine {

@@ -26,7 +26,7 @@ import (
 func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.Settled, err error) {
 	defer n.catch(&err)
 	if len(s) > MaxChecks {
-		return nil, fmt.Errorf("%w: %d settlements at once, want at most %d", bucket.ErrConflict, len(s), MaxChecks)
+		return nil, fmt.Errorf("%w: %d settlements in one call, expected at most %d", bucket.ErrConflict, len(s), MaxChecks)
 	}
 	for i := range s {
 		if err := s[i].Check(); err != nil {
@@ -70,7 +70,7 @@ func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucke
 			if ctx.Err() != nil {
 				return b.answers, ctx.Err()
 			}
-			return b.answers, fmt.Errorf("%w: of %d settlements %d reached no holder", ErrPeerLost, len(s), len(b.left))
+			return b.answers, fmt.Errorf("%w: of %d settlements, %d did not reach a holder", ErrPeerLost, len(s), len(b.left))
 		}
 	}
 	if len(b.dropped) > 0 {

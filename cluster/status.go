@@ -84,14 +84,14 @@ func (s Status) Trouble() string {
 		return ""
 	}
 	if s.Joining {
-		return fmt.Sprintf("on_lost answers all checks, as for %s it has waited for more than half of the holders (%d) to admit it; "+
-			"bring back those that `noria members` shows as missing or, if they are lost forever, use `noria members forget`", s.Outage.Round(time.Second), s.Holders)
+		return fmt.Sprintf("on_lost decides all checks: the node has waited %s for a quorum of the holders (%d) to admit it; "+
+			"restart those that `noria members` shows as missing or, if they are permanently lost, use `noria members forget`", s.Outage.Round(time.Second), s.Holders)
 	}
-	hear := "hear it"
+	hear := "hear from this node"
 	if s.Role == RoleGateway {
-		hear = "are seen"
+		hear = "are reachable"
 	}
-	return fmt.Sprintf("on_lost answers all checks, as for %s no more than half of the holders (%d) %s", s.Outage.Round(time.Second), s.Holders, hear)
+	return fmt.Sprintf("on_lost decides all checks: no quorum for %s, because at most half of the holders (%d) %s", s.Outage.Round(time.Second), s.Holders, hear)
 }
 
 // Status returns the present status. Most of it is empty before the node is ready.

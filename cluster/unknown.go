@@ -111,20 +111,20 @@ func (d *driver) unknownInFleet() int {
 // warnings returns a line for each problem with saved state that an operator has to know of.
 func (s *Status) warnings(partitions int) (lines []string) {
 	if s.UnknownPartitions > 0 {
-		lines = append(lines, fmt.Sprintf("the spending of %.1f %% of the keys is unknown: start the nodes that have it, "+
-			`or give it up with "noria state begin-anew"`, 100*float64(s.UnknownPartitions)/float64(partitions)))
+		lines = append(lines, fmt.Sprintf("usage data is missing for %.1f%% of keys: start the nodes that have it, "+
+			`or accept the loss with "noria state begin-anew"`, 100*float64(s.UnknownPartitions)/float64(partitions)))
 	}
 	if s.State == nil {
 		return lines
 	}
 	if len(s.State.Awaited) > 0 {
-		lines = append(lines, fmt.Sprintf("this node's files name other holders, and it waits for a majority: %v", s.State.Awaited))
+		lines = append(lines, fmt.Sprintf("this node's persisted state lists other holders, and it is waiting for a quorum: %v", s.State.Awaited))
 	} else if len(s.Missing) > 0 {
-		lines = append(lines, fmt.Sprintf("holders are missing: %v; if they went on without this node, their spending counts only when they are back; "+
+		lines = append(lines, fmt.Sprintf("holders are missing: %v; any usage they recorded without this node counts only after they return; "+
 			`start them, or see "noria members"`, s.Missing[:min(len(s.Missing), maxNames)]))
 	}
 	if s.State.JournalErr != "" {
-		lines = append(lines, "checks with the durability sync follow on_lost, because the journal cannot be written: "+s.State.JournalErr)
+		lines = append(lines, "checks with sync durability follow on_lost, because the journal cannot be written: "+s.State.JournalErr)
 	}
 	return lines
 }

@@ -91,7 +91,7 @@ func sortedSet(members []Member) ([]Member, error) {
 	slices.Sort(set)
 	set = slices.Compact(set)
 	if len(set) > maxMembers {
-		return nil, fmt.Errorf("ring of %d members, want at most %d", len(set), maxMembers)
+		return nil, fmt.Errorf("ring of %d members, expected at most %d", len(set), maxMembers)
 	}
 	return slices.Clip(set), nil
 }
@@ -126,7 +126,7 @@ func (b *Builder) setCircle(set []Member) error {
 	// history. This package refuses such a set instead. Points of one member may coincide: their order does not matter.
 	for i := 1; i < len(circle); i++ {
 		if one, other := circle[i-1], circle[i]; one.hash == other.hash && one.member != other.member {
-			const collide = "members %q and %q collide on the ring, want another name for one of them"
+			const collide = "members %q and %q collide on the ring; rename one of them"
 			return fmt.Errorf(collide, string(set[one.member]), string(set[other.member]))
 		}
 	}
@@ -239,7 +239,7 @@ func (b *Builder) indexCircle() (shift int) {
 // comes from another Builder.
 func (b *Builder) Without(t *Table, m Member) (*Table, error) {
 	if t.params != b.params {
-		return nil, fmt.Errorf("table was built with %q, want %q as its builder has", t.params, b.params)
+		return nil, fmt.Errorf("table was built with %q, but its builder uses %q", t.params, b.params)
 	}
 	i, found := t.Index(m)
 	if !found {

@@ -124,7 +124,7 @@ func TestCollisionsAreRefused(t *testing.T) {
 		}
 		if _, err := b.Table(sets[len(sets)-1]); err == nil {
 			made++
-		} else if refused++; !strings.Contains(err.Error(), "collide on the ring, want another name") {
+		} else if refused++; !strings.Contains(err.Error(), "collide on the ring; rename") {
 			t.Fatalf("error is %q, want one that says what to do", err)
 		}
 	})
@@ -260,13 +260,13 @@ func TestBadMembers(t *testing.T) {
 		members []Member
 		want    string
 	}{
-		{"empty name", []Member{"a", ""}, "member has no name, want 1 to 128 bytes"},
+		{"empty name", []Member{"a", ""}, "member has no name, expected 1 to 128 bytes"},
 		{
 			"long name",
 			[]Member{Member(strings.Repeat("x", 129))},
-			`member "xxxxxxxxxxxxxxxx"... has a name of 129 bytes, want 1 to 128`,
+			`member "xxxxxxxxxxxxxxxx"... has a name of 129 bytes, expected 1 to 128`,
 		},
-		{"too many", crowd, "ring of 65536 members, want at most 65535"},
+		{"too many", crowd, "ring of 65536 members, expected at most 65535"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := smallBuilder(xxhash.Sum64)

@@ -45,14 +45,14 @@ type Params struct {
 func (p Params) Validate() error {
 	p = p.withDefaults()
 	if p.Partitions < 1 || p.Partitions > maxPartitions || bits.OnesCount(uint(p.Partitions)) != 1 {
-		return fmt.Errorf("ring partitions are %d, want a power of two from 1 to %d", p.Partitions, maxPartitions)
+		return fmt.Errorf("ring partitions are %d, expected a power of two from 1 to %d", p.Partitions, maxPartitions)
 	}
 	if p.VirtualNodes < 0 || p.VirtualNodes > maxVirtualNodes {
-		const out = "ring virtual nodes are %d, want 1 to %d, or 0 for %s"
+		const out = "ring virtual nodes are %d, expected 1 to %d, or 0 for %s"
 		return fmt.Errorf(out, p.VirtualNodes, maxVirtualNodes, Params{}.virtualNodesWord())
 	}
 	if !(p.Load >= 1 && p.Load <= maxLoad) { // also rejects NaN
-		return fmt.Errorf("ring load is %v, want 1 to %d", p.Load, maxLoad)
+		return fmt.Errorf("ring load is %v, expected 1 to %d", p.Load, maxLoad)
 	}
 	return nil
 }

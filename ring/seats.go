@@ -31,7 +31,7 @@ func (b *Builder) SeatedTable(seats map[Member]Member) (*Table, error) {
 		return nil, err
 	}
 	if len(plain.members) < len(members) {
-		return nil, fmt.Errorf("%d members have %d seats, want one for each", len(members), len(plain.members))
+		return nil, fmt.Errorf("%d members have %d seats, expected one for each", len(members), len(plain.members))
 	}
 	b.seated = plain.seat(members, names)
 	return b.seated, nil

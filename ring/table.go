@@ -17,10 +17,10 @@ type Member string
 // Validate returns an error if m is not valid as the ID of a node.
 func (m Member) Validate() error {
 	if m == "" {
-		return fmt.Errorf("member has no name, want 1 to %d bytes", MaxMember)
+		return fmt.Errorf("member has no name, expected 1 to %d bytes", MaxMember)
 	}
 	if len(m) > MaxMember {
-		return fmt.Errorf("member %.16q... has a name of %d bytes, want 1 to %d", string(m), len(m), MaxMember)
+		return fmt.Errorf("member %.16q... has a name of %d bytes, expected 1 to %d", string(m), len(m), MaxMember)
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ func (p *parser) calendar() Window {
 	}
 	hint := unitHint(strings.ToLower(p.word()))
 	if p.symbol == symbolNumber || unitOf(p.word()) != 0 || hint == "s" || hint == "m" || hint == "ms" {
-		p.fail(p.start, `found %s, want hour, day, week, month or year; other periods are written "window 100 per 10m"`, p.run(p.start))
+		p.fail(p.start, `found %s, expected hour, day, week, month or year; for other periods, use "window 100 per 10m"`, p.run(p.start))
 	}
 	p.unexpected("hour, day, week, month or year", "hour", "day", "week", "month", "year")
 	return None
@@ -33,7 +33,7 @@ const lastBillingDay = 31
 // billingDay parses the rest of "from day 15" after a calendar window, and returns its value for Limit.Per.
 func (p *parser) billingDay(w Window) time.Duration {
 	if w != Month {
-		p.fail(p.start, `found "from", which only a month has, such as "quota 100 per month from day 15"`)
+		p.fail(p.start, `"from" is only valid for monthly quotas, such as "quota 100 per month from day 15"`)
 	}
 	if p.next(); !p.skip("day") {
 		p.unexpected(`"day" and a number, such as "from day 15"`, "day")
@@ -44,7 +44,7 @@ func (p *parser) billingDay(w Window) time.Duration {
 		p.unexpected("a day of the month, 1 to 31")
 	}
 	if p.next(); err != nil || n < 1 || n > lastBillingDay || p.follows(symbolLetters) || p.follows(symbolOther) {
-		p.fail(at, "found %s, want a day of the month, 1 to 31; 31 is the last day of every month", p.run(at))
+		p.fail(at, "found %s, expected a day of the month, 1 to 31; 31 is the last day of every month", p.run(at))
 	}
 	return time.Duration(n-1) * day
 }
@@ -59,14 +59,14 @@ func (calendar) appendText(b []byte, l Limit) []byte {
 }
 
 // refilledAtOnce is a part of the errors about all quotas and windows.
-const refilledAtOnce = "it is refilled at once, not at a rate"
+const refilledAtOnce = "it resets in full instead of refilling at a rate"
 
 func (calendar) flaw(l Limit) (at field, wrong string) {
 	if l.Window > Year { // kindOf returns this kind for unknown windows
-		return fieldWindow, fmt.Sprintf("unknown window %d, want None to DenyAll (%d)", l.Window, DenyAll)
+		return fieldWindow, fmt.Sprintf("unknown window %d, expected None to DenyAll (%d)", l.Window, DenyAll)
 	}
 	if l.Window == Month && (l.Per < 0 || l.Per >= lastBillingDay*day || l.Per%day != 0) {
-		return fieldPer, fmt.Sprintf("month with Per %v, want 0 to 30 times 24h: the days from the first of the month to the billing day", l.Per)
+		return fieldPer, fmt.Sprintf("month with Per %v, expected 0 to 30 times 24h: the days from the first of the month to the billing day", l.Per)
 	}
 	if at, wrong = supplyFlaw(l, "quota", refilledAtOnce, l.Window == Month, true); wrong != "" || l.Zone == "" {
 		return at, wrong

@@ -217,15 +217,15 @@ func TestBillingDayText(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"quota 5 per month from day 0":                    `column 28: found "0", want a day of the month, 1 to 31`,
-		"quota 5 per month from day 32":                   `found "32", want a day`,
-		"quota 5 per month from day 15th":                 `found "15th", want a day`,
-		"quota 5 per month from day 1.5":                  `found "1.5", want a day`,
-		"quota 5 per month from day 99999999999999999999": "want a day",
-		"quota 5 per month from day":                      "want a day",
+		"quota 5 per month from day 0":                    `column 28: found "0", expected a day of the month, 1 to 31`,
+		"quota 5 per month from day 32":                   `found "32", expected a day`,
+		"quota 5 per month from day 15th":                 `found "15th", expected a day`,
+		"quota 5 per month from day 1.5":                  `found "1.5", expected a day`,
+		"quota 5 per month from day 99999999999999999999": "expected a day",
+		"quota 5 per month from day":                      "expected a day",
 		"quota 5 per month from 15":                       `such as "from day 15"`,
 		"quota 5 per month form day 15":                   `did you mean "from"`,
-		"quota 5 per week from day 2":                     "only a month has",
+		"quota 5 per week from day 2":                     "only valid for monthly quotas",
 		"quota 5 per month in UTC from day 2":             "from day 15 in Europe/Berlin",
 	} {
 		if _, err := ParseLimit(text); !errors.Is(err, ErrLimit) || !strings.Contains(err.Error(), want) {

@@ -5,7 +5,7 @@ type deny struct{ quota }
 
 // parse parses the rest of a limit after the word deny, which must be empty.
 func (deny) parse(p *parser) Limit {
-	p.end("the end")
+	p.end("end of input")
 	return Limit{Window: DenyAll}
 }
 
@@ -19,7 +19,7 @@ func (deny) appendText(b []byte, l Limit) []byte {
 
 func (deny) flaw(l Limit) (at field, wrong string) {
 	if l != (Limit{Window: DenyAll}) {
-		return fieldWindow, "deny with other fields, want them to be zero: there is nothing to count"
+		return fieldWindow, "deny counts nothing, so all other fields must be zero"
 	}
 	return 0, ""
 }

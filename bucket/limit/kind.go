@@ -109,7 +109,7 @@ func (p *parser) limit() Limit {
 	case p.skip("deny"):
 		return deny{}.parse(p)
 	case p.is("none"):
-		p.fail(p.start, `found "none", which may be no limit or no tokens: want "deny" to let nothing through, or to leave the limit out`)
+		p.fail(p.start, `"none" is ambiguous: use "deny" to reject all requests, or omit the limit to allow them`)
 	}
 	p.refuseSign()
 	p.unexpected(`a limit such as "100/s", "quota 100" or "window 100 per 1m"`, "quota", "window", "concurrency", "deny")
@@ -139,15 +139,15 @@ func supplyFlaw(l Limit, name, refill string, hasPer, hasZone bool) (at field, w
 	}
 	switch {
 	case l.Burst < 1 || l.Burst > most:
-		return fieldBurst, fmt.Sprintf("%s of %d tokens, want 1 to %d", name, l.Burst, most)
+		return fieldBurst, fmt.Sprintf("%s of %d tokens, expected 1 to %d", name, l.Burst, most)
 	case l.Tokens != 0:
-		return fieldTokens, fmt.Sprintf("%s with Tokens %d, want 0: %s", name, l.Tokens, refill)
+		return fieldTokens, fmt.Sprintf("%s with Tokens %d, expected 0: %s", name, l.Tokens, refill)
 	case l.Queue != 0:
-		return fieldQueue, fmt.Sprintf("%s with queue %d, want 0: only a rate has a queue", name, l.Queue)
+		return fieldQueue, fmt.Sprintf("%s with queue %d, expected 0: only rates support a queue", name, l.Queue)
 	case l.Per != 0 && !hasPer:
-		return fieldPer, fmt.Sprintf("%s with Per %v, want 0", name, l.Per)
+		return fieldPer, fmt.Sprintf("%s with Per %v, expected 0", name, l.Per)
 	case l.Zone != "" && !hasZone:
-		return fieldZone, name + " with a time zone, want none: only calendar windows have one"
+		return fieldZone, name + " with a time zone: only calendar windows support one"
 	}
 	return 0, ""
 }

@@ -33,7 +33,7 @@ const maxText = 200
 func ParseLimit(s string) (Limit, error) {
 	p := parser{scanner: scanner{text: s}}
 	if len(s) > maxText {
-		p.fail(maxText, "a limit has at most %d bytes, found %d", maxText, len(s))
+		p.fail(maxText, "a limit must be at most %d bytes, found %d", maxText, len(s))
 		return Limit{}, p.err
 	}
 	p.next()
@@ -72,10 +72,10 @@ func (p *parser) check(l Limit) {
 	column := p.column[at]
 	if at == fieldBurst && column == 0 {
 		column = p.column[fieldTokens]
-		wrong += `; without "burst" it is the tokens of the rate`
+		wrong += `; "burst" defaults to the rate's token count`
 	}
 	if at == fieldTokens && l.Tokens == 0 || at == fieldBurst && l.Burst == 0 {
-		wrong += `; "deny" lets nothing through`
+		wrong += `; use "deny" to reject all requests`
 	}
 	p.fail(max(column-1, 0), "%s", wrong)
 }
@@ -83,7 +83,7 @@ func (p *parser) check(l Limit) {
 // option parses a word and the count after it.
 func (p *parser) option(at field) int64 {
 	if p.column[at] != 0 {
-		p.fail(p.start, "%q is here a second time, want it once", strings.ToLower(p.word()))
+		p.fail(p.start, "duplicate %q; specify it only once", strings.ToLower(p.word()))
 	}
 	p.next()
 	return p.count(at)
@@ -94,13 +94,13 @@ func (p *parser) end(want string, choices ...string) {
 	switch {
 	case p.symbol == symbolEnd:
 	case p.is("burst"):
-		p.fail(p.start, `found "burst", which only a rate has: a quota or window holds its tokens at once`)
+		p.fail(p.start, `"burst" is only valid for rates: a quota or window makes all its tokens available immediately`)
 	case p.is("queue"):
-		p.fail(p.start, `found "queue", which only a rate has`)
+		p.fail(p.start, `"queue" is only valid for rates`)
 	case p.is("from"):
-		p.fail(p.start, `found "from", which only follows "per month", as in "quota 100 per month from day 15 in Europe/Berlin"`)
+		p.fail(p.start, `"from" is only valid after "per month", as in "quota 100 per month from day 15 in Europe/Berlin"`)
 	case p.is("in"):
-		p.fail(p.start, `found "in", which only a calendar quota has, such as "quota 100 per day in Europe/Berlin"`)
+		p.fail(p.start, `"in" is only valid for calendar quotas, such as "quota 100 per day in Europe/Berlin"`)
 	default:
 		p.unexpected(want, choices...)
 	}
@@ -116,7 +116,7 @@ func (p *parser) count(at field) int64 {
 	}
 	n := p.integer()
 	if p.follows(symbolLetters) && !p.is("burst") && !p.is("queue") && !p.is("per") {
-		p.fail(p.column[at]-1, "found %s, want a number in digits alone, such as 10000", p.run(p.column[at]-1))
+		p.fail(p.column[at]-1, "found %s, expected digits only, such as 10000", p.run(p.column[at]-1))
 	}
 	return n
 }
@@ -124,7 +124,7 @@ func (p *parser) count(at field) int64 {
 // refuseSign fails if there is a sign before a number.
 func (p *parser) refuseSign() {
 	if p.is("-") || p.is("+") {
-		p.fail(p.start, "found %s, want a number without a sign", p.run(p.start))
+		p.fail(p.start, "found %s, expected an unsigned number", p.run(p.start))
 	}
 }
 
@@ -135,9 +135,9 @@ func (p *parser) integer() int64 {
 	if p.follows(symbolOther) {
 		switch p.text[p.start] {
 		case '.':
-			p.fail(start, `found %s, want integers only: "3/2s" instead of "1.5/s", "1500ms" instead of "1.5s"`, p.run(start))
+			p.fail(start, `found %s, expected integers only: "3/2s" instead of "1.5/s", "1500ms" instead of "1.5s"`, p.run(start))
 		case ',', '_', '\'':
-			p.fail(start, "found %s, want a number in digits alone, such as 10000", p.run(start))
+			p.fail(start, "found %s, expected digits only, such as 10000", p.run(start))
 		}
 	}
 	n, err := strconv.ParseInt(digits, 10, 64)
@@ -166,11 +166,11 @@ func (p *parser) period() time.Duration {
 	most := math.MaxInt64 / int64(unit)
 	switch {
 	case p.follows(symbolNumber):
-		p.fail(at, `found %s, want a period of one unit, such as "90s"`, p.run(at))
+		p.fail(at, `found %s, expected a period with a single unit, such as "90s"`, p.run(at))
 	case n < 1:
-		p.fail(at, "period of 0%s, want at least 1", strings.ToLower(word))
+		p.fail(at, "period of 0%s, expected at least 1", strings.ToLower(word))
 	case n > most:
-		p.fail(at, "period of %d%s, want at most %d%[2]s", n, strings.ToLower(word), most)
+		p.fail(at, "period of %d%s, expected at most %d%[2]s", n, strings.ToLower(word), most)
 	}
 	return time.Duration(n) * unit
 }
@@ -184,7 +184,7 @@ func (p *parser) noUnit(counted bool) {
 	case hint == "":
 		p.unexpected(`a period, such as "s", "10s" or "1d"`)
 	case hint == "30d" || hint == "365d":
-		p.fail(p.start, `found %q, which differs in length: want days, such as %q, or "quota AMOUNT per %s"`,
+		p.fail(p.start, `found %q, which varies in length: use days, such as %q, or "quota AMOUNT per %s"`,
 			word, hint, strings.TrimSuffix(word, "s"))
 	default:
 		p.fail(p.start, "unknown unit %q, did you mean %q?", word, hint)

@@ -76,7 +76,7 @@ func (p *Plan) Derive(l Limit) (*Plan, error) {
 func (sh *shape) newPlan(l Limit) (*Plan, error) {
 	n, p, tick, ok := l.units()
 	if !ok {
-		return nil, fmt.Errorf("%w: %v does not fit the arithmetic", ErrLimit, l)
+		return nil, fmt.Errorf("%w: %v is outside the supported numeric range", ErrLimit, l)
 	}
 	byN, byP := divisorOf(max(n, 1)), divisorOf(p)
 	return &Plan{

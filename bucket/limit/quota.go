@@ -10,7 +10,7 @@ type quota struct{ steady }
 func (quota) parse(p *parser) Limit {
 	l := Limit{Burst: p.count(fieldBurst)}
 	if !p.skip("per") {
-		p.end(`"per" or the end`, "per")
+		p.end(`"per" or end of input`, "per")
 		return l
 	}
 	l.Window = p.calendar()
@@ -19,13 +19,13 @@ func (quota) parse(p *parser) Limit {
 	}
 	if !p.skip("in") {
 		if l.Window == Month && l.Per == 0 {
-			p.end(`"from day" and a number, "in" and a time zone, or the end`, "from", "in")
+			p.end(`"from day" and a number, "in" and a time zone, or end of input`, "from", "in")
 		}
-		p.end(`"in" and a time zone, or the end`, "in")
+		p.end(`"in" and a time zone, or end of input`, "in")
 		return l
 	}
 	l.Zone = p.zone()
-	p.end("the end")
+	p.end("end of input")
 	return l
 }
 

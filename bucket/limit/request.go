@@ -124,13 +124,13 @@ func CheckBesidesLimit(r *Request) error {
 	}
 	switch {
 	case len(r.ID) > MaxID:
-		return fmt.Errorf("%w: %d bytes, want at most %d", ErrID, len(r.ID), MaxID)
+		return fmt.Errorf("%w: %d bytes, expected at most %d", ErrID, len(r.ID), MaxID)
 	case !utf8.ValidString(r.ID):
 		return fmt.Errorf("%w: not UTF-8", ErrID)
 	case r.Cost < 0:
-		return fmt.Errorf("%w: %d, want 0 or more", ErrCost, r.Cost)
+		return fmt.Errorf("%w: %d, expected 0 or more", ErrCost, r.Cost)
 	case r.Cost > MaxQuota:
-		return fmt.Errorf("%w: %d, want at most %d", ErrCost, r.Cost, int64(MaxQuota))
+		return fmt.Errorf("%w: %d, expected at most %d", ErrCost, r.Cost, int64(MaxQuota))
 	case r.Cost > r.Limit.Burst && r.Limit.Window != DenyAll:
 		return fmt.Errorf("%w: %d can never succeed: limit %q has a burst of %d", ErrCost, r.Cost, r.Limit, r.Limit.Burst)
 	}
@@ -142,13 +142,13 @@ func CheckBesidesLimit(r *Request) error {
 func (r *Request) checkReserve() error {
 	switch {
 	case r.Reserve < 0 || r.Reserve > MaxReserve:
-		return fmt.Errorf("%w: for %v, want 0 to %v", ErrReserve, r.Reserve, MaxReserve)
+		return fmt.Errorf("%w: duration is %v, expected 0 to %v", ErrReserve, r.Reserve, MaxReserve)
 	case r.Reserve == 0 && r.Cost > 0 && r.Limit.Window == Concurrency:
-		return fmt.Errorf("%w: limit %q wants requests that reserve, for as long as they are kept at most", ErrReserve, r.Limit)
+		return fmt.Errorf("%w: limit %q requires a reservation; set reserve to the maximum time to hold the slot", ErrReserve, r.Limit)
 	case r.Reserve > 0 && r.ID == "":
-		return fmt.Errorf("%w: without an id, want one of 1 to %d bytes, by which it is settled", ErrReserve, MaxID)
+		return fmt.Errorf("%w: missing id; provide one of 1 to %d bytes, which is needed to settle it", ErrReserve, MaxID)
 	case r.Reserve > 0 && r.Limit.Queue > 0:
-		return fmt.Errorf("%w: limit %q has a queue, want one without: a turn that was promised cannot be given back", ErrReserve, r.Limit)
+		return fmt.Errorf("%w: limit %q has a queue, and a queued turn cannot be refunded; use a limit without a queue", ErrReserve, r.Limit)
 	}
 	return nil
 }
@@ -157,9 +157,9 @@ func (r *Request) checkReserve() error {
 func CheckKey(key string) error {
 	switch {
 	case key == "":
-		return fmt.Errorf("%w: empty, want 1 to %d bytes", ErrKey, MaxKey)
+		return fmt.Errorf("%w: empty, expected 1 to %d bytes", ErrKey, MaxKey)
 	case len(key) > MaxKey:
-		return fmt.Errorf("%w: %d bytes, want 1 to %d", ErrKey, len(key), MaxKey)
+		return fmt.Errorf("%w: %d bytes, expected 1 to %d", ErrKey, len(key), MaxKey)
 	case !utf8.ValidString(key):
 		return fmt.Errorf("%w: not UTF-8", ErrKey)
 	}
@@ -171,7 +171,7 @@ func CheckKey(key string) error {
 func CheckID(id string) error {
 	switch {
 	case id == "" || len(id) > MaxID:
-		return fmt.Errorf("%w: %d bytes, want 1 to %d", ErrID, len(id), MaxID)
+		return fmt.Errorf("%w: %d bytes, expected 1 to %d", ErrID, len(id), MaxID)
 	case !utf8.ValidString(id):
 		return fmt.Errorf("%w: not UTF-8", ErrID)
 	}
@@ -185,15 +185,15 @@ func (r *Request) CheckGive() error {
 		return err
 	}
 	if r.Limit.Window == Concurrency {
-		return fmt.Errorf("%w: %q: tokens given back, want its reservations settled: that gives slots back", ErrLimit, r.Limit)
+		return fmt.Errorf("%w: %q does not support refunds; settle its reservations to release slots", ErrLimit, r.Limit)
 	}
 	if r.Reserve != 0 {
-		return fmt.Errorf("%w: for %v, want 0 where tokens are given back", ErrReserve, r.Reserve)
+		return fmt.Errorf("%w: duration is %v, expected 0 for a refund", ErrReserve, r.Reserve)
 	}
 	check := *r
 	check.Cost = min(r.Cost, r.Limit.Burst)
 	if r.Cost > MaxQuota {
-		return fmt.Errorf("%w: %d, want at most %d", ErrCost, r.Cost, int64(MaxQuota))
+		return fmt.Errorf("%w: %d, expected at most %d", ErrCost, r.Cost, int64(MaxQuota))
 	}
 	return CheckBesidesLimit(&check)
 }
@@ -248,9 +248,9 @@ func (s *Settlement) Check() error {
 	}
 	switch {
 	case s.Cost < 0 || s.Cost > MaxQuota:
-		return fmt.Errorf("%w: %d, want 0 to %d", ErrCost, s.Cost, int64(MaxQuota))
+		return fmt.Errorf("%w: %d, expected 0 to %d", ErrCost, s.Cost, int64(MaxQuota))
 	case s.Renew < 0 || s.Renew > MaxReserve:
-		return fmt.Errorf("%w: renewed for %v, want 0 to %v", ErrReserve, s.Renew, MaxReserve)
+		return fmt.Errorf("%w: renewed for %v, expected 0 to %v", ErrReserve, s.Renew, MaxReserve)
 	}
 	return CheckKey(s.Key)
 }

@@ -130,15 +130,15 @@ func (s *scanner) fail(at int, format string, args ...any) {
 func (s *scanner) unexpected(want string, choices ...string) {
 	switch {
 	case s.symbol == symbolEnd:
-		s.fail(s.start, "found the end, want %s", want)
+		s.fail(s.start, "found end of input, expected %s", want)
 	case s.symbol == symbolLetters:
 		if near := nearest.To(s.word(), choices, 2); near != "" {
 			s.fail(s.start, "unknown word %q, did you mean %q?", clip(s.word(), maxFound), near)
 			return
 		}
-		s.fail(s.start, "found %q, want %s", clip(s.word(), maxFound), want)
+		s.fail(s.start, "found %q, expected %s", clip(s.word(), maxFound), want)
 	default:
-		s.fail(s.start, "found %s, want %s", s.run(s.start), want)
+		s.fail(s.start, "found %s, expected %s", s.run(s.start), want)
 	}
 }
 

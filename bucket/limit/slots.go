@@ -7,7 +7,7 @@ type slots struct{ quota }
 // parse parses the rest of a limit after the word concurrency.
 func (slots) parse(p *parser) Limit {
 	l := Limit{Window: Concurrency, Burst: p.count(fieldBurst)}
-	p.end("the end")
+	p.end("end of input")
 	return l
 }
 
@@ -16,5 +16,5 @@ func (slots) appendText(b []byte, l Limit) []byte {
 }
 
 func (slots) flaw(l Limit) (at field, wrong string) {
-	return supplyFlaw(l, "concurrency", "its tokens are given back, not refilled", false, false)
+	return supplyFlaw(l, "concurrency", "its tokens are released, not refilled", false, false)
 }

@@ -24,7 +24,7 @@ func (steady) parse(p *parser) Limit {
 		case p.is("queue"):
 			l.Queue = p.option(fieldQueue)
 		default:
-			p.unexpected(`"burst", "queue" or the end`, "burst", "queue")
+			p.unexpected(`"burst", "queue" or end of input`, "burst", "queue")
 		}
 	}
 	return l
@@ -52,18 +52,18 @@ const (
 func (steady) flaw(l Limit) (at field, wrong string) {
 	switch {
 	case l.Tokens < 1:
-		return fieldTokens, fmt.Sprintf("rate of %d tokens, want at least 1", l.Tokens)
+		return fieldTokens, fmt.Sprintf("rate of %d tokens, expected at least 1", l.Tokens)
 	case l.Per < 1:
-		return fieldPer, fmt.Sprintf("period of %dns, want at least 1ns", l.Per)
+		return fieldPer, fmt.Sprintf("period of %dns, expected at least 1ns", l.Per)
 	case l.Tokens > int64(l.Per):
-		return fieldTokens, fmt.Sprintf("rate of %d tokens per %s, want at most %d, which is %d/s",
+		return fieldTokens, fmt.Sprintf("rate of %d tokens per %s, expected at most %d, which is %d/s",
 			l.Tokens, appendPeriod(nil, l.Per, true), int64(l.Per), maxRate)
 	case l.Burst < 1 || l.Burst > MaxQuota:
-		return fieldBurst, fmt.Sprintf("burst of %d tokens, want 1 to %d", l.Burst, int64(MaxQuota))
+		return fieldBurst, fmt.Sprintf("burst of %d tokens, expected 1 to %d", l.Burst, int64(MaxQuota))
 	case l.Queue < 0 || l.Queue > MaxQueue:
-		return fieldQueue, fmt.Sprintf("queue of %d tokens, want 0 to %d", l.Queue, MaxQueue)
+		return fieldQueue, fmt.Sprintf("queue of %d tokens, expected 0 to %d", l.Queue, MaxQueue)
 	case l.Zone != "":
-		return fieldZone, "rate with a time zone, want none: only calendar windows have one"
+		return fieldZone, "rate with a time zone: only calendar windows support one"
 	}
 	if _, _, _, ok := l.units(); !ok {
 		return l.roomFlaw()
@@ -82,13 +82,13 @@ func (l Limit) roomFlaw() (at field, wrong string) {
 	period := appendPeriod(nil, l.Per, true)
 	switch {
 	case room == 0:
-		return fieldPer, fmt.Sprintf("rate of %d tokens per %s is too fine to be counted, want a shorter period, or whole seconds",
+		return fieldPer, fmt.Sprintf("rate of %d tokens per %s exceeds the supported precision; use a shorter period, or whole seconds",
 			l.Tokens, period)
 	case l.Per%time.Second != 0:
-		return fieldBurst, fmt.Sprintf("burst and queue of %d tokens, want at most %d with %d per %s, or a period of whole seconds",
+		return fieldBurst, fmt.Sprintf("burst and queue of %d tokens, expected at most %d with %d per %s, or a period of whole seconds",
 			l.Burst+l.Queue, room, l.Tokens, period)
 	}
-	return fieldBurst, fmt.Sprintf("burst and queue of %d tokens, want at most %d with %d per %s, or a shorter period",
+	return fieldBurst, fmt.Sprintf("burst and queue of %d tokens, expected at most %d with %d per %s, or a shorter period",
 		l.Burst+l.Queue, room, l.Tokens, period)
 }
 

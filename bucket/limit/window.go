@@ -16,7 +16,7 @@ func (window) parse(p *parser) Limit {
 		p.unexpected(`"per" and a period, such as "window 100 per 1m"`, "per")
 	}
 	l.Per = p.period()
-	p.end("the end")
+	p.end("end of input")
 	return l
 }
 
@@ -27,7 +27,7 @@ func (window) appendText(b []byte, l Limit) []byte {
 
 func (window) flaw(l Limit) (at field, wrong string) {
 	if at, wrong = supplyFlaw(l, "window", refilledAtOnce, true, false); wrong == "" && l.Per < 1 {
-		return fieldPer, fmt.Sprintf("window of %dns, want at least 1ns", l.Per)
+		return fieldPer, fmt.Sprintf("window of %dns, expected at least 1ns", l.Per)
 	}
 	return at, wrong
 }

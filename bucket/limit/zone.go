@@ -13,15 +13,15 @@ const maxZone = 64
 // loadZone returns the time zone with an IANA name, or UTC for "". It refuses other names in the time zone database,
 // such as Local, because they can mean different zones on different nodes.
 func loadZone(name string) (*time.Location, error) {
-	const example = `want a name such as "Europe/Berlin"`
+	const example = `expected a name such as "Europe/Berlin"`
 	shown := clip(name, maxFound)
 	switch {
 	case name == "UTC":
-		return nil, errors.New(`time zone "UTC", want "": it is the default`)
+		return nil, errors.New(`time zone "UTC", expected "": it is the default`)
 	case strings.EqualFold(name, "Local"), strings.EqualFold(name, "localtime"):
 		return nil, fmt.Errorf("time zone %q differs between nodes, %s", shown, example)
 	case !isZoneName(name):
-		return nil, fmt.Errorf("%q is not the name of a time zone, %s", shown, example)
+		return nil, fmt.Errorf("%q is not a valid time zone name, %s", shown, example)
 	}
 	loc, err := time.LoadLocation(name)
 	if err != nil {

@@ -38,7 +38,7 @@ func ParsePrices(path string, text []byte) (*Prices, error) {
 	if len(r.tiny) > 0 {
 		doubt := placeErrors(path, r.tiny[:1]).Error()
 		if len(r.tiny) > 1 {
-			doubt += fmt.Sprintf("; %d prices are that low", len(r.tiny))
+			doubt += fmt.Sprintf("; %d prices are this low", len(r.tiny))
 		}
 		prices.doubts = []string{doubt}
 	}
@@ -76,16 +76,16 @@ func (r *reader) fail(err error) {
 // readModels reads the whole file.
 func (r *reader) readModels(root *strict.Node) *Prices {
 	if len(root.Fields) == 0 {
-		r.fail(root.Errorf("the file is %s, want models with prices, such as gpt-x: {input: 2.50, output: 10}", describe(root)))
+		r.fail(root.Errorf("the file is %s, expected models with prices, such as gpt-x: {input: 2.50, output: 10}", describe(root)))
 	}
 	all := &Prices{byName: map[string]*Price{}, byPrefix: map[string]*Price{}}
 	lines := map[string]int{}
 	for _, f := range root.Fields {
 		name, shown := string(appendLower(nil, f.Name)), strict.Clip(f.Name)
 		if err := checkName(name); err != nil {
-			r.fail(f.Errorf("a model has the name %q: %w", shown, err))
+			r.fail(f.Errorf("invalid model name %q: %w", shown, err))
 		} else if line, has := lines[name]; has {
-			r.fail(f.Errorf("%s is in line %d too, and the case of letters is ignored: want it once", shown, line))
+			r.fail(f.Errorf("%s is already defined on line %d (names are case-insensitive); remove one", shown, line))
 		} else if price := r.readModel(f, shown); price != nil {
 			all.add(name, price)
 		}
@@ -99,13 +99,13 @@ func checkName(s string) error {
 	isHidden := func(c rune) bool { return !unicode.IsPrint(c) }
 	switch {
 	case s == "" || len(s) > maxName || strings.ContainsFunc(s, isHidden) || strings.TrimSpace(s) != s:
-		return fmt.Errorf("want 1 to %d bytes without invisible characters", maxName)
+		return fmt.Errorf("expected 1 to %d bytes without invisible characters", maxName)
 	case strings.ContainsAny(s, "\u201c\u201d\u2018\u2019\u2010\u2011\u2013\u2014\u2212"):
-		return errors.New("want it without the quotes and dashes of a word processor")
+		return errors.New("remove the smart quotes and typographic dashes")
 	case s == "*":
-		return errors.New("want default, which stands for all other models")
+		return errors.New("use default to match all other models")
 	case strings.Contains(strings.TrimSuffix(s, "*"), "*"):
-		return errors.New("want * at the end only")
+		return errors.New("* is only allowed at the end")
 	}
 	return nil
 }
@@ -146,9 +146,9 @@ func (r *reader) readTier(f strict.Field, path string, model *stated) serviceTie
 	tier := serviceTier{name: f.Name}
 	switch {
 	case isStandard(f.Name) || isUnchosen(f.Name):
-		r.fail(f.Errorf("%s is the tier with the model's own prices: want them beside service_tiers", path))
+		r.fail(f.Errorf("%s is the standard tier: set its prices on the model, outside service_tiers", path))
 	case !strict.IsName(f.Name) || f.Name != strings.ToLower(f.Name):
-		r.fail(f.Errorf("%s: want the provider's name of a tier in small letters, such as priority", path))
+		r.fail(f.Errorf("%s: expected the provider's tier name in lowercase, such as priority", path))
 	}
 	own, others := r.readStated(f, path, model, "auto", stepExample)
 	if own == nil {
@@ -182,11 +182,11 @@ func (r *reader) readSteps(first, model *stated, entry strict.Field, path string
 		tokens, err := strict.Whole[int64](1, maxTokens)(number)
 		switch {
 		case err != nil:
-			r.fail(f.Errorf("%s: want the tokens of a prompt in the name, such as %s or above_32768", at, stepExample))
+			r.fail(f.Errorf("%s: expected a prompt token count in the name, such as %s or above_32768", at, stepExample))
 		case slices.ContainsFunc(all, func(s step) bool { return s.above == tokens }):
-			r.fail(f.Errorf("%s is here a second time, want it once", at))
+			r.fail(f.Errorf("%s is a duplicate; remove one", at))
 		case len(all) > maxSteps:
-			r.fail(f.Errorf("%s: want at most %d fields of this sort", at, maxSteps))
+			r.fail(f.Errorf("%s: expected at most %d fields of this kind", at, maxSteps))
 		default:
 			if own, _ := r.readStated(f, at, model); own != nil {
 				all = append(all, step{tokens, own.complete((*stated)(&all[0].weights))})
@@ -202,9 +202,9 @@ func (r *reader) tiersIn(f strict.Field, path string) []strict.Field {
 	switch {
 	case f.Value == nil:
 	case f.Value.Kind != strict.Mapping:
-		r.fail(f.Errorf("%s.%s is %s, want a mapping such as {priority: {input: 5, output: 20}}", path, f.Name, describe(f.Value)))
+		r.fail(f.Errorf("%s.%s is %s, expected a mapping such as {priority: {input: 5, output: 20}}", path, f.Name, describe(f.Value)))
 	case len(f.Value.Fields) > maxTiers:
-		r.fail(f.Errorf("%s.%s has %d entries, want at most %d", path, f.Name, len(f.Value.Fields), maxTiers))
+		r.fail(f.Errorf("%s.%s has %d entries, expected at most %d", path, f.Name, len(f.Value.Fields), maxTiers))
 	default:
 		return f.Value.Fields
 	}
@@ -214,7 +214,7 @@ func (r *reader) tiersIn(f strict.Field, path string) []strict.Field {
 // readValue returns the value of f, a field of the mapping at path.
 func readValue[T any](r *reader, f strict.Field, path string, parse func(string) (T, error)) (v T) {
 	if f.Value.Kind != strict.Scalar {
-		r.fail(f.Errorf("%s.%s is %s, want one value", path, f.Name, f.Value.Is()))
+		r.fail(f.Errorf("%s.%s is %s, expected a single value", path, f.Name, f.Value.Is()))
 		return v
 	}
 	v, err := parse(f.Value.Text)

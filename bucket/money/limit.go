@@ -60,7 +60,7 @@ func parseLimit(s string) (l bucket.Limit, err error) {
 		return l, err
 	}
 	if isDigits(strings.TrimSpace(shape)) {
-		return l, fmt.Errorf("want a period too, such as \"quota %s per month\"", Format(amounts[0]))
+		return l, fmt.Errorf(`missing period; use a limit such as "quota %s per month"`, Format(amounts[0]))
 	}
 	if l, err = bucket.ParseLimit(shape); err != nil {
 		_, reason, _ := strings.Cut(err.Error(), `": column `)
@@ -81,9 +81,9 @@ func parseBudget(s string) (int64, error) {
 	n, err := Parse(s)
 	switch {
 	case errors.Is(err, errTooLarge), n > bucket.MaxQuota:
-		return 0, fmt.Errorf("want at most %d dollars", bucket.MaxQuota/One)
+		return 0, fmt.Errorf("expected at most %d dollars", bucket.MaxQuota/One)
 	case err == nil && n == 0:
-		return 0, errors.New(`want more than 0 dollars; "deny" lets nothing through`)
+		return 0, errors.New(`expected more than 0 dollars; use "deny" to reject all requests`)
 	}
 	return n, err
 }
@@ -93,9 +93,9 @@ func checkRate(l bucket.Limit) error {
 	const instead = `a window or a quota, such as "window 100 per 1m"`
 	switch {
 	case time.Duration(l.Tokens) > l.Per:
-		return errors.New("a rate is at most one dollar a second: for more, want " + instead)
+		return errors.New("a rate cannot exceed one dollar per second: for more, use " + instead)
 	case l.Validate() != nil:
-		return errors.New("this rate cannot be counted exactly: want rounder amounts, a smaller burst, or " + instead)
+		return errors.New("this rate cannot be represented exactly: use rounder amounts, a smaller burst, or " + instead)
 	}
 	return nil
 }

@@ -31,8 +31,8 @@ func TestLimitErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		"quota $20 per day":          "without a currency",
 		"20USD/d":                    "without a currency",
-		"quota 20,00 per day":        "a point before the cents",
-		"quota 1e3":                  "no exponent",
+		"quota 20,00 per day":        "a decimal point",
+		"quota 1e3":                  "a decimal number without an exponent",
 		"quota -5":                   "without a sign",
 		"quota .5":                   "such as 20 or 0.25",
 		"quota 0.00":                 "more than 0 dollars",
@@ -40,8 +40,8 @@ func TestLimitErrors(t *testing.T) {
 		"quota 100000000.01":         "at most 100000000 dollars",
 		"quota 99999999999999999999": "at most 100000000 dollars",
 		"20":                         `"quota 20.00 per month"`,
-		"61/m":                       "one dollar a second",
-		"1.000000001/30d burst 9999": "cannot be counted exactly",
+		"61/m":                       "one dollar per second",
+		"1.000000001/30d burst 9999": "cannot be represented exactly",
 		"quota 20.00 per dai":        `"quota 20.00 per dai": column 17`,
 		"qouta 20.00":                `did you mean "quota"`,
 	} {

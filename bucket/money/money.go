@@ -19,13 +19,13 @@ const One = 1_000_000_000
 const digits = 9
 
 // errTooLarge is the error of parseDecimal for a number that overflows.
-var errTooLarge = errors.New("it is too large")
+var errTooLarge = errors.New("value is too large")
 
 // Parse parses dollars such as 20, 0.25 or 5_000.00. It accepts no sign, and at most nine digits after the point.
 func Parse(s string) (int64, error) {
 	n, err := parseDecimal(s, digits)
 	if err != nil {
-		return 0, fmt.Errorf("%q is no amount of money: %w", strict.Clip(s), err)
+		return 0, fmt.Errorf("%q is not a valid dollar amount: %w", strict.Clip(s), err)
 	}
 	return n, nil
 }
@@ -38,7 +38,7 @@ func parseDecimal(s string, places int) (int64, error) {
 		return 0, errors.New(decimalHint(s))
 	}
 	if part = strings.TrimRight(part, "0"); len(part) > places {
-		return 0, fmt.Errorf("want at most %d digits after the point", places)
+		return 0, fmt.Errorf("expected at most %d decimal places", places)
 	}
 	n, err := strconv.ParseInt(whole+part+strings.Repeat("0", places-len(part)), 10, 64)
 	if err != nil {
@@ -55,15 +55,15 @@ func decimalHint(s string) string {
 	_, notFloat := strconv.ParseFloat(s, 64)
 	switch {
 	case strings.ContainsFunc(s, func(r rune) bool { return unicode.Is(unicode.Sc, r) }), strings.Contains(strings.ToLower(s), "usd"):
-		return "want dollars without a currency, such as 20 or 0.25"
+		return "expected dollars without a currency symbol, such as 20 or 0.25"
 	case strings.Contains(s, ","):
-		return "want a point before the cents, and no commas, such as 20.00 or 5000"
+		return "use a decimal point and no commas, such as 20.00 or 5000"
 	case strings.HasPrefix(s, "-"), strings.HasPrefix(s, "+"):
-		return "want dollars without a sign, such as 20 or 0.25"
+		return "expected dollars without a sign, such as 20 or 0.25"
 	case notFloat == nil && strings.ContainsAny(s, "eE"):
-		return "want all digits and no exponent, such as 1000 or 0.001"
+		return "expected a decimal number without an exponent, such as 1000 or 0.001"
 	}
-	return "want dollars such as 20 or 0.25"
+	return "expected a dollar amount such as 20 or 0.25"
 }
 
 // Format returns an amount in dollars, exactly, with at least two digits after the point.

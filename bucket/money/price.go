@@ -150,17 +150,17 @@ func (p *Price) NewGap(c *usage.Counts, asked, served string) string {
 	isNew := func(gap usage.Kind) bool { return p.reported.Or(1<<gap)&(1<<gap) == 0 }
 	for k := usage.Seconds; k < usage.Kinds; k++ {
 		if c[k] > 0 && !p.isStated[k] && isNew(k) {
-			return fmt.Sprintf("%s have no price, and were free; want %[1]s in the model's entry, or %[1]s: 0", k)
+			return fmt.Sprintf("%s have no price and were not charged; add %[1]s to the model's entry, or set %[1]s: 0", k)
 		}
 	}
 	w, tier := p.Weights(c.InputTokens(), served), p.tierNamed(served)
 	switch {
 	case c.Tokens() > 0 && w.Cost(c) == 0 && w[usage.Seconds]+w[usage.Images] > 0 && isNew(gapNoPieces):
-		return "the answer reported no seconds or images, and was free; want prices for input and output too"
+		return "the response reported no seconds or images and was not charged; add input and output prices"
 	case tier == nil && !isStandard(served) && !isUnchosen(served) && isNew(gapUnknownTier):
-		return "the service tier has no prices, and got the standard ones; want it in the model's service_tiers"
+		return "the service tier has no prices and was charged at standard prices; add it to the model's service_tiers"
 	case tier != nil && !p.mayServe(tier, asked) && tier.steps[0].weights[usage.Output] > p.standard[0].weights[usage.Output] && isNew(gapAutoTier):
-		return "the provider chose a dearer service tier than the call had reserved; want auto: true in that tier"
+		return "the provider chose a more expensive service tier than the call reserved; set auto: true on that tier"
 	}
 	return ""
 }

@@ -162,28 +162,28 @@ func mistakes() map[string]string {
 		"# nothing":                       "prices.yaml: the file is empty",
 		"- m":                             "the file is a list",
 		"m: [":                            "prices.yaml:1:",
-		"m: 2.50":                         `prices.yaml:1:1: m is "2.50", want prices such as`,
+		"m: 2.50":                         `prices.yaml:1:1: m is "2.50", expected prices such as`,
 		"m: {input: 1}":                   "1:1: m has no output",
 		"m: {input: 1, output: }":         "m.output is empty",
-		"m: {input: $1, output: 2}":       `1:12: m.input is "$1": want dollars without a currency`,
+		"m: {input: $1, output: 2}":       `1:12: m.input is "$1": expected dollars without a currency`,
 		"m: {input: 2,50, output: 2}":     "a comma ends a value",
-		"m: {input: 2.5e-06, output: 2}":  "no exponent, such as 1000 or 0.001; the price is for a million tokens: if this is for one token, want 2.5",
-		"m: {input: 0.0000025}":           "at most 6 digits after the point; the price is for a million tokens: if this is for one token, want 2.5",
+		"m: {input: 2.5e-06, output: 2}":  "a decimal number without an exponent, such as 1000 or 0.001; the price is per million tokens: if this is a per-token price, use 2.5",
+		"m: {input: 0.0000025}":           "at most 6 decimal places; the price is per million tokens: if this is a per-token price, use 2.5",
 		"m: {input: -1}":                  "without a sign",
 		"m: {input: 1000000.01}":          "at most 1000000 dollars",
 		m + "cashed: 1}":                  "1:26: unknown field m.cashed, did you mean cached?",
-		m + "max_output: 16k}":            "want a whole number",
+		m + "max_output: 16k}":            "expected a whole number",
 		m + "}\nM: {input: 1, output: 2}": "2:1: M is in line 1 too",
-		"'*': {}":                         "want default",
-		"a*b: {input: 1, output: 2}":      "want * at the end only",
-		"gpt\u20134: {}":                  "word processor",
-		m + "service_tiers: 5}":           "want a mapping such as",
-		m + "above_1m: {}}":               "m.above_1m: want the tokens of a prompt",
+		"'*': {}":                         "use default",
+		"a*b: {input: 1, output: 2}":      "* is only allowed at the end",
+		"gpt\u20134: {}":                  "smart quotes",
+		m + "service_tiers: 5}":           "expected a mapping such as",
+		m + "above_1m: {}}":               "m.above_1m: expected a prompt token count",
 
-		m + "cached: 1, above_9: {input: 2, output: 3}}":       "m.above_9 has no cached, and the model has",
-		m + "above_1k: {input: 2, output: 3}, above_1000: {}}": "a second time",
-		m + "service_tiers: {default: {input: 2, output: 3}}}": "the model's own prices",
-		m + "service_tiers: {Flex: {input: 2, output: 3}}}":    "in small letters",
+		m + "cached: 1, above_9: {input: 2, output: 3}}":       "m.above_9 has no cached price, but the model does",
+		m + "above_1k: {input: 2, output: 3}, above_1000: {}}": "is a duplicate",
+		m + "service_tiers: {default: {input: 2, output: 3}}}": "is the standard tier",
+		m + "service_tiers: {Flex: {input: 2, output: 3}}}":    "in lowercase",
 	}
 }
 
@@ -198,11 +198,11 @@ func TestMistakes(t *testing.T) {
 // Prices that were written for one token get one warning, and those of the cheapest real models get none.
 func TestPricesForOneToken(t *testing.T) {
 	for text, want := range map[string]string{
-		"m: {input: 0.000003, output: 0.000015}": "prices.yaml:1:12: m.input is 0.000003, so budgets would hardly be charged; " +
-			"the price is for a million tokens: if this is for one token, want 3; 2 prices are that low",
-		"m: {input: 150, output: 0.0006}":                                        "want 600",
-		"m: {input: 15, output: 75, cached: 0.000002}":                           "want 2",
-		"m: {input: 1, output: 2, above_9: {input: 0.000002, output: 4}}":        "want 2",
+		"m: {input: 0.000003, output: 0.000015}": "prices.yaml:1:12: m.input is 0.000003, so budgets would be charged almost nothing; " +
+			"the price is per million tokens: if this is a per-token price, use 3; 2 prices are this low",
+		"m: {input: 150, output: 0.0006}":                                        "expected 600",
+		"m: {input: 15, output: 75, cached: 0.000002}":                           "expected 2",
+		"m: {input: 1, output: 2, above_9: {input: 0.000002, output: 4}}":        "expected 2",
 		"m: {input: 0.005, output: 0, cached: 0.0005, seconds: 0.0001}":          "",
 		"m: {input: 0, output: 0, images: 0.000000000001, searches: 0.00000001}": "",
 	} {

@@ -25,7 +25,7 @@ const unstated = -1
 // nil for the model's own entry.
 func (r *reader) readStated(f strict.Field, path string, model *stated, more ...string) (*stated, map[string]strict.Field) {
 	if f.Value.Kind != strict.Mapping {
-		r.fail(f.Errorf("%s is %s, want prices such as {input: 2.50, output: 10}", path, describe(f.Value)))
+		r.fail(f.Errorf("%s is %s, expected prices such as {input: 2.50, output: 10}", path, describe(f.Value)))
 		return nil, nil
 	}
 	var own stated
@@ -43,7 +43,7 @@ func (r *reader) readStated(f strict.Field, path string, model *stated, more ...
 		case k < int(usage.Kinds):
 			own[k] = readValue(r, g, path, func(s string) (int64, error) { return parsePrice(s, usage.Kind(k)) })
 			if own[k] > 0 && own[k] < leastLikely(usage.Kind(k)) {
-				r.tiny = append(r.tiny, g.Value.Errorf("%s.%s is %s, so budgets would hardly be charged%s", path, g.Name, g.Value.Text, perTokenHint(g.Value.Text)))
+				r.tiny = append(r.tiny, g.Value.Errorf("%s.%s is %s, so budgets would be charged almost nothing%s", path, g.Name, g.Value.Text, perTokenHint(g.Value.Text)))
 			}
 		default:
 			others[g.Name] = g
@@ -61,7 +61,7 @@ func (r *reader) readStated(f strict.Field, path string, model *stated, more ...
 
 // unknownField returns the error about f, a field of the mapping at path whose name is not known.
 func unknownField(f strict.Field, path string, known []string) error {
-	hint := cmp.Or(strict.DidYouMean(f.Name, known, "%s"), ", want "+strings.Join(known, ", "))
+	hint := cmp.Or(strict.DidYouMean(f.Name, known, "%s"), ", expected "+strings.Join(known, ", "))
 	if slip := textfile.ColonSlip(f.Name); slip != "" {
 		hint = ": " + slip
 	}
@@ -70,18 +70,18 @@ func unknownField(f strict.Field, path string, known []string) error {
 
 // parsePrice parses the price of a million tokens, or of one piece, and returns it as step has it.
 func parsePrice(s string, k usage.Kind) (int64, error) {
-	places, scale, per := 6, int64(1e6), "a million tokens"
+	places, scale, per := 6, int64(1e6), "million tokens"
 	if k >= usage.Seconds {
-		places, scale, per = 12, 1e12, "one piece"
+		places, scale, per = 12, 1e12, "unit"
 	}
 	n, err := parseDecimal(s, places)
 	switch {
 	case errors.Is(err, errTooLarge), n > maxDollars*scale:
-		return 0, fmt.Errorf("want at most %d dollars", maxDollars)
+		return 0, fmt.Errorf("expected at most %d dollars", maxDollars)
 	case err != nil && k < usage.Seconds && perTokenHint(s) != "":
 		return 0, fmt.Errorf("%w%s", err, perTokenHint(s))
 	case err != nil:
-		return 0, fmt.Errorf("%w; the price is for %s", err, per)
+		return 0, fmt.Errorf("%w; the price is per %s", err, per)
 	}
 	return n, nil
 }
@@ -105,7 +105,7 @@ func perTokenHint(s string) string {
 		return ""
 	}
 	million := strconv.FormatFloat(math.Round(dollars*1e12)/1e6, 'f', -1, 64)
-	return "; the price is for a million tokens: if this is for one token, want " + million
+	return "; the price is per million tokens: if this is a per-token price, use " + million
 }
 
 // checkComplete returns an error if s lacks input, output, or a price of tokens that model has. model may be nil.
@@ -114,9 +114,9 @@ func (s *stated) checkComplete(model *stated) error {
 		switch {
 		case s[k] != unstated:
 		case k == usage.Input, k == usage.Output:
-			return fmt.Errorf("has no %s: want the dollars for a million tokens, or %[1]s: 0 if they are free", k)
+			return fmt.Errorf("has no %s price: set it in dollars per million tokens, or set %[1]s: 0 if they are free", k)
 		case model != nil && model[k] != unstated:
-			return fmt.Errorf("has no %s, and the model has: want all of the model's prices of tokens here too", k)
+			return fmt.Errorf("has no %s price, but the model does: set all of the model's token prices here too", k)
 		}
 	}
 	return nil

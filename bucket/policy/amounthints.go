@@ -29,7 +29,7 @@ func (u Unit) withHint(s string, err error) error {
 			return fmt.Errorf("%w; did you mean %q?", err, guess)
 		}
 		if asMoney, wrong := USD.readAmount(guess); wrong == nil && (hasCurrency || asMoney.Tokens == 0 && strings.Contains(guess, ".")) {
-			return fmt.Errorf("%w %q: the unit %s has whole numbers; for dollars, want unit: usd and %q", bucket.ErrLimit, strict.Clip(s), u, guess)
+			return fmt.Errorf("%w %q: unit %s requires whole numbers; for dollars, use unit: usd and %q", bucket.ErrLimit, strict.Clip(s), u, guess)
 		}
 	}
 	return err

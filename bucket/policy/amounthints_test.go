@@ -7,13 +7,13 @@ import (
 
 // The error about an amount ends with the way out, if a usual slip explains it.
 func TestHintsAtAmounts(t *testing.T) {
-	const comma = "a comma ends a value, want numbers without commas, such as 2500 and 2.50"
+	const comma = "a comma ends a value; write numbers without commas, such as 2500 and 2.50"
 	for fields, want := range map[string]string{
-		`limit: quota 20.00 per day`:                    `the unit requests has whole numbers; for dollars, want unit: usd and "quota 20.00 per day"`,
-		`limit: quota $20`:                              `want unit: usd and "quota 20"`,
-		`limit: 20.00 per day`:                          `want unit: usd and "quota 20.00 per day"`,
-		`limit: $20/h`:                                  `want unit: usd and "20/h"`,
-		`unit: llm_tokens, tiers: {a: 20 USD per week}`: `want unit: usd and "quota 20 per week"`,
+		`limit: quota 20.00 per day`:                    `unit requests requires whole numbers; for dollars, use unit: usd and "quota 20.00 per day"`,
+		`limit: quota $20`:                              `use unit: usd and "quota 20"`,
+		`limit: 20.00 per day`:                          `use unit: usd and "quota 20.00 per day"`,
+		`limit: $20/h`:                                  `use unit: usd and "20/h"`,
+		`unit: llm_tokens, tiers: {a: 20 USD per week}`: `use unit: usd and "quota 20 per week"`,
 		`limit: 20 per day`:                             `did you mean "quota 20 per day"?`,
 		`limit: "1,000/s"`:                              `did you mean "1000/s"?`,
 		`unit: usd, limit: 20.00 per day`:               `did you mean "quota 20.00 per day"?`,

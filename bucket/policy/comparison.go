@@ -127,7 +127,7 @@ func (s scope) members(e ast.Expr) (all []string, ok bool) {
 }
 
 // headerName stands for the variable of a macro such as header.exists.
-const headerName = "a header's name"
+const headerName = "a header name"
 
 // variable returns the name of the request's variable that e is, or headerName, or "". e is a node of a checked tree.
 func (s scope) variable(e ast.Expr) string {

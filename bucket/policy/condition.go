@@ -62,7 +62,7 @@ func newEnvironment() (*cel.Env, error) {
 // hasAsIn expands has(m.name) to "name" in m. CEL's own has would always be true, because a textMap finds every key.
 func hasAsIn(f cel.MacroExprFactory, _ ast.Expr, args []ast.Expr) (ast.Expr, *cel.Error) {
 	if args[0].Kind() != ast.SelectKind {
-		return nil, f.NewError(args[0].ID(), `invalid argument to has(), want has(header.NAME) or "NAME" in header`)
+		return nil, f.NewError(args[0].ID(), `invalid argument to has(), expected has(header.NAME) or "NAME" in header`)
 	}
 	s := args[0].AsSelect()
 	return f.NewCall(operators.In, f.NewLiteral(types.String(s.FieldName())), s.Operand()), nil
@@ -93,14 +93,14 @@ func (a *draft) compileCondition(s string) (*condition, error) {
 	}
 	tree, err := checkCondition(a.words, s)
 	if err != nil {
-		return nil, fmt.Errorf("want a condition in CEL: %w", err)
+		return nil, fmt.Errorf("invalid CEL condition: %w", err)
 	}
 	if tree.OutputType() != cel.BoolType {
-		return nil, fmt.Errorf("want a condition in CEL that is true or false, found one of type %s", tree.OutputType())
+		return nil, fmt.Errorf("expected a boolean CEL condition, found type %s", tree.OutputType())
 	}
 	program, err := a.words.Program(tree, cel.CostLimit(maxCost), cel.EvalOptions(cel.OptOptimize))
 	if err != nil {
-		return nil, fmt.Errorf("want a condition in CEL: %w", err)
+		return nil, fmt.Errorf("invalid CEL condition: %w", err)
 	}
 	c := &condition{text: s, env: a.words, tree: tree.NativeRep(), program: program}
 	for _, ref := range c.tree.ReferenceMap() {
@@ -160,9 +160,9 @@ const (
 // Error implements error.
 func (f *failure) Error() string {
 	return fmt.Sprintf("condition of limit %s: %s", f.limit.Name, [causes]string{
-		badValue:       `an operation has no result for a value of the request, as int("") has none; want a test of the value before it`,
+		badValue:       `an operation is undefined for a request value, such as int(""); check the value first`,
 		ambiguousValue: errAmbiguous.Error(),
-		tooCostly:      fmt.Sprintf("it takes more than %d steps; want a simpler one, or a test of size() before it", maxCost),
+		tooCostly:      fmt.Sprintf("evaluation exceeded %d steps; simplify the condition, or check size() first", maxCost),
 	}[f.cause])
 }
 

@@ -37,7 +37,7 @@ func checkCondition(env *cel.Env, s string) (*cel.Ast, error) {
 		}
 	}
 	if strings.Contains(all[0].Message, "net.CIDR") {
-		return nil, fmt.Errorf(`%w; want cidr("10.0.0.0/8").containsIP(client.ip)`, issueError(all[0], ""))
+		return nil, fmt.Errorf(`%w; use cidr("10.0.0.0/8").containsIP(client.ip)`, issueError(all[0], ""))
 	}
 	return nil, issueError(all[0], "")
 }
@@ -77,7 +77,7 @@ func unknownName(env *cel.Env, tree *ast.AST, id int64) string {
 		if slices.Contains(known, name) { // a macro in another form
 			return name + " has the wrong arguments"
 		}
-		return fmt.Sprintf("there is no function %s: want %s%s", strict.Clip(name), strings.Join(known, ", "), strict.DidYouMean(name, known, "%s"))
+		return fmt.Sprintf("unknown function %s: expected %s%s", strict.Clip(name), strings.Join(known, ", "), strict.DidYouMean(name, known, "%s"))
 	}
 	for parent, ok := e.Parent(); ok && parent.Kind() == ast.SelectKind; parent, ok = e.Parent() {
 		e = parent
@@ -89,7 +89,7 @@ func unknownName(env *cel.Env, tree *ast.AST, id int64) string {
 	name := dottedName(e)
 	first, _, _ := strings.Cut(name, ".")
 	hint := cmp.Or(strict.DidYouMean(name, names, "%s"), strict.DidYouMean(strings.TrimPrefix(name, "request."), names, "%s"), strict.DidYouMean(first, names, "%s"))
-	return fmt.Sprintf("there is no variable %s: want text in quotes, or %s%s", strict.Clip(name), strings.Join(shown, ", "), hint)
+	return fmt.Sprintf("unknown variable %s: expected a quoted string, or %s%s", strict.Clip(name), strings.Join(shown, ", "), hint)
 }
 
 // functionNames returns the sorted names of env's functions and macros, without operators.
@@ -139,14 +139,14 @@ func checkNetworkArgument(function, text string) error {
 	switch function {
 	case "ip", "containsIP":
 		if ipErr != nil || ip.Zone() != "" || ip.Is4In6() {
-			return errors.New("want an address such as 192.0.2.7 or 2001:db8::1")
+			return errors.New("expected an address such as 192.0.2.7 or 2001:db8::1")
 		}
 	case "cidr", "containsCIDR":
 		if ipErr == nil {
-			return fmt.Errorf("want a network such as %s", netip.PrefixFrom(ip.Unmap(), ip.Unmap().BitLen()))
+			return fmt.Errorf("expected a network such as %s", netip.PrefixFrom(ip.Unmap(), ip.Unmap().BitLen()))
 		}
 		if n, err := netip.ParsePrefix(text); err != nil || n.Addr().Is4In6() {
-			return errors.New("want a network such as 10.0.0.0/8 or fd00::/8")
+			return errors.New("expected a network such as 10.0.0.0/8 or fd00::/8")
 		}
 	}
 	return nil

@@ -42,18 +42,18 @@ func (f formula) asksForOtherRoute(names map[string]bool) bool {
 
 // doubtFormula returns a warning if f, the formula of l's condition, is true for no request on l's routes.
 func (p *Policy) doubtFormula(f formula, l *Limit, routes []*Route) []string {
-	const off = ", so the limit applies to no request"
+	const off = ", so the limit never applies"
 	if f.isNeverTrue() {
 		return []string{"is never true" + off}
 	}
 	if f = f.and(p.Identities.callerFormula()); f.isNeverTrue() {
-		return []string{"is true for no caller that the section identities allows" + off}
+		return []string{"is false for every caller that the identities section allows" + off}
 	}
 	if f = f.and(l.tierFormula()); f.isNeverTrue() {
-		return []string{"is true only for tiers that are unlimited" + off}
+		return []string{"is true only for unlimited tiers" + off}
 	}
 	if l.usesAttribute(mcpTool) && f.and(allOf(compare(mcpMethodName, equals, "tools/call"))).isNeverTrue() {
-		return []string{"is not true for tools/call, and a limit with mcp.tool is only for that method" + off}
+		return []string{"is false for tools/call, the only method covered by a limit with mcp.tool" + off}
 	}
 	var names []string
 	for _, r := range routes {
@@ -65,7 +65,7 @@ func (p *Policy) doubtFormula(f formula, l *Limit, routes []*Route) []string {
 	if len(names) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("is true only for requests that do not take a route with the limit (%s)%s", firstNames(names), off)}
+	return []string{fmt.Sprintf("is false for all requests on the routes that use the limit (%s)%s", firstNames(names), off)}
 }
 
 // callerFormula returns a formula that is true for every caller.

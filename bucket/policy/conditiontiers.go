@@ -91,7 +91,7 @@ func (i *Identities) DoubtTestedTiers(ofKeys []string) (all []string) {
 		if t.negated || t.pattern != nil || slices.Contains(known, t.text) || i.whyNoTier(equals, t.text) != "" { // Policy.Doubts has the last kind
 			continue
 		}
-		all = append(all, fmt.Sprintf("the condition of limit %s asks for the tier %q, which no API key has and no limit has in its tiers%s",
+		all = append(all, fmt.Sprintf("the condition of limit %s refers to tier %q, which no API key or limit defines%s",
 			t.limit, strict.Clip(t.text), strict.DidYouMean(t.text, ofKeys, "%s")))
 	}
 	return all

@@ -28,11 +28,11 @@ func (p *Policy) doubtAnonymous() []string {
 	if len(open) == 0 {
 		return nil
 	}
-	who, want := "callers who send no key or token are admitted, and", "identities.anonymous: deny"
+	who, want := "callers without a key or token are admitted and", "identities.anonymous: deny"
 	if ids.Keys == nil && ids.JWT == nil && ids.Header == nil {
-		who, want = "all who reach the gateway", "identities with keys, jwt or header, and anonymous: deny"
+		who, want = "anyone who can reach the gateway", "identities with keys, jwt or header, and anonymous: deny"
 	}
-	return []string{fmt.Sprintf("%s can use the credential of route %s; want %s, or identities.anonymous: allow if that is meant", who, firstNames(open), want)}
+	return []string{fmt.Sprintf("%s can use the credential of route %s; set %s, or identities.anonymous: allow if this is intended", who, firstNames(open), want)}
 }
 
 // doubtUnlimited returns a warning about routes that have a credential and lack the field limits.
@@ -46,7 +46,7 @@ func (p *Policy) doubtUnlimited() []string {
 	if len(open) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("route %s has no limits, so callers can use its upstreams without bound; want limits, or limits: [] if that is meant", firstNames(open))}
+	return []string{fmt.Sprintf("route %s has no limits, so callers have unlimited use of its upstreams; add limits, or set limits: [] if this is intended", firstNames(open))}
 }
 
 // deniesAnonymous reports whether l certainly refuses every request of a caller without identity.
@@ -82,7 +82,7 @@ func (r *Route) credential() string {
 		}
 	}
 	if hasKey(r.UpstreamPath) || slices.ContainsFunc(r.Upstreams, func(u *url.URL) bool { return hasKey(u.Path) }) {
-		return "the path for its upstreams seems to have a key"
+		return "its upstream path appears to contain a key"
 	}
 	return ""
 }

@@ -28,8 +28,8 @@ func TestDoubtAnonymous(t *testing.T) {
 		"upstream_tls: {cert: a.pem, key: a.key}":      "upstream_tls.cert",
 		"headers: {X-Upstream: Basic s3cret}":          "header X-Upstream",
 		"headers: {X-Upstream: " + hex + "}":           "header X-Upstream",
-		"upstream_path: /v3/" + hex:                    "the path",
-		"upstreams: 'http://up/bot1:" + hex + "'":      "the path",
+		"upstream_path: /v3/" + hex:                    "its upstream path",
+		"upstreams: 'http://up/bot1:" + hex + "'":      "its upstream path",
 		"headers: {X-Max-Tokens: 5, X-Author: kim}":    "",
 		"headers: {Anthropic-Version: '2023-06-01'}":   "",
 		"headers: {Authorization: ''}":                 "",
@@ -45,10 +45,10 @@ func TestDoubtAnonymous(t *testing.T) {
 			route += ", upstreams: 'http://up'"
 		}
 		for identities, want := range map[string]string{
-			"":                                  "want identities with keys, jwt or header, and anonymous: deny",
-			"keys: {file: k}":                   "want identities.anonymous: deny",
-			"jwt: {jwks_file: k}":               "want identities.anonymous: deny",
-			"header: {id: X-User}":              "want identities.anonymous: deny",
+			"":                                  "expected identities with keys, jwt or header, and anonymous: deny",
+			"keys: {file: k}":                   "expected identities.anonymous: deny",
+			"jwt: {jwks_file: k}":               "expected identities.anonymous: deny",
+			"header: {id: X-User}":              "expected identities.anonymous: deny",
 			"keys: {file: k}, anonymous: deny":  "",
 			"keys: {file: k}, anonymous: allow": "",
 			"anonymous: allow":                  "",
@@ -96,13 +96,13 @@ func TestUpstreamKeyStaysSecret(t *testing.T) {
 // Mistakes in upstream_key name the way out, and show no key that stands in the wrong place.
 func TestUpstreamKeyErrors(t *testing.T) {
 	for route, want := range map[string]string{
-		"upstream_key: s3cret":                                     "want a mapping such as {env: NAME} or {file: PATH}",
-		"upstream_key: {env: s3cret}":                              "want the name of a variable",
+		"upstream_key: s3cret":                                     "expected a mapping such as {env: NAME} or {file: PATH}",
+		"upstream_key: {env: s3cret}":                              "expected an environment variable name",
 		"upstream_key: {env: '${KEY}'}":                            "without $",
-		"upstream_key: {}":                                         "wants either env or file",
-		"upstream_key: {env: K, file: k}":                          "wants either env or file",
-		"upstream_key: {env: K, header: Connection}":               "is the gateway's own",
-		"upstream_key: {env: K}, headers: {authorization: s3cret}": "sets Authorization by upstream_key and by headers",
+		"upstream_key: {}":                                         "requires either env or file",
+		"upstream_key: {env: K, file: k}":                          "requires either env or file",
+		"upstream_key: {env: K, header: Connection}":               "is managed by the gateway; use another header",
+		"upstream_key: {env: K}, headers: {authorization: s3cret}": "sets Authorization in both upstream_key and headers",
 	} {
 		_, err := Parse("a.yaml", []byte("routes: {r: {"+route+"}}\n"), nil)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret") {
@@ -140,14 +140,14 @@ func TestPlaceholders(t *testing.T) {
 		if err == nil {
 			got = strings.Join(p.Doubts(), "\n")
 		}
-		if strings.Contains(got, "not replaced") != (want != "") || !strings.Contains(got, want) {
+		if strings.Contains(got, "not expanded in values") != (want != "") || !strings.Contains(got, want) {
 			t.Errorf("%s: %q, want %q", text, got, want)
 		}
 	}
-	if _, err := Parse("a.yaml", []byte("routes: {r: {upstream_key: {env: ${KEY}}}}"), nil); err == nil || !strings.Contains(err.Error(), "not replaced") {
+	if _, err := Parse("a.yaml", []byte("routes: {r: {upstream_key: {env: ${KEY}}}}"), nil); err == nil || !strings.Contains(err.Error(), "not expanded in values") {
 		t.Errorf("a variable without quotes in brackets gives %v", err)
 	}
-	if got := doubtsWith(t, "not replaced", header("${KEY}"), map[string]string{variable: "Bearer s3cret"}); got != "" {
+	if got := doubtsWith(t, "not expanded in values", header("${KEY}"), map[string]string{variable: "Bearer s3cret"}); got != "" {
 		t.Errorf("a placeholder that the field's variable overrides gets %q", got)
 	}
 }
@@ -171,7 +171,7 @@ func TestVariablesAddEntries(t *testing.T) {
 	}
 	for _, name := range []string{"NORIA_LIMITS_L_TIERS_FRE", "NORIA_LIMITS_L_TIERS_FREE_TRIAL", "NORIA_ROUTES_R_LLM_WEIGHTS_GPT_4O_INPUT"} {
 		_, err := Parse("a.yaml", fmt.Appendf(nil, text, "", "", ""), map[string]string{name: "2"})
-		if err == nil || !strings.Contains(err.Error(), name+": names no field") || !strings.Contains(err.Error(), "in the file first") {
+		if err == nil || !strings.Contains(err.Error(), name+": matches no field") || !strings.Contains(err.Error(), "in the file first") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

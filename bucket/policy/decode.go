@@ -48,7 +48,7 @@ func (d *decoder) readFields(table []field, n *strict.Node, path []string) {
 			if isSecret(append(slices.Clone(path), "")) {
 				hint = " such as {env: NAME} or {file: PATH}"
 			}
-			d.addErrorf(startOf(n), "%s is %s, want a mapping%s", pathName(path), describeNode(n, path), hint)
+			d.addErrorf(startOf(n), "%s is %s, expected a mapping%s", pathName(path), describeNode(n, path), hint)
 		}
 		for _, f := range n.Fields {
 			if !hasField(table, f.Name) {
@@ -142,7 +142,7 @@ func (d *decoder) readSection(table []field, n *strict.Node, path []string, look
 func (d *decoder) readValue(f field, n *strict.Node, path []string) {
 	if n != nil {
 		if n.Kind != strict.Scalar {
-			d.addErrorf(startOf(n), "%s is %s, want one value", pathName(path), n.Is())
+			d.addErrorf(startOf(n), "%s is %s, expected a single value", pathName(path), n.Is())
 		} else {
 			d.setValue(f, value{n.Text, startOf(n)}, path)
 		}
@@ -172,7 +172,7 @@ func (d *decoder) readList(f field, n *strict.Node, path []string) {
 		var vs []value
 		for _, item := range items {
 			if item.Kind != strict.Scalar {
-				d.addErrorf(startOf(item), "%s is %s, want one value", pathName(path), item.Is())
+				d.addErrorf(startOf(item), "%s is %s, expected a single value", pathName(path), item.Is())
 				continue
 			}
 			vs = append(vs, value{item.Text, startOf(item)})
@@ -188,7 +188,7 @@ func (d *decoder) readList(f field, n *strict.Node, path []string) {
 // setList sets f to vs, and reports invalid values.
 func (d *decoder) setList(f field, vs []value, path []string) {
 	if len(vs) > maxItems {
-		d.addErrorf(vs[maxItems].at, "%s has %d values, want at most %d", pathName(path), len(vs), maxItems)
+		d.addErrorf(vs[maxItems].at, "%s has %d values, expected at most %d", pathName(path), len(vs), maxItems)
 		return
 	}
 	for i, v := range vs {
@@ -205,7 +205,7 @@ func (d *decoder) setList(f field, vs []value, path []string) {
 // tooLong returns an error if v is longer than maxValue.
 func tooLong(v value) error {
 	if len(v.text) > maxValue {
-		return fmt.Errorf("%d bytes, want at most %d", len(v.text), maxValue)
+		return fmt.Errorf("%d bytes, expected at most %d", len(v.text), maxValue)
 	}
 	return nil
 }
@@ -217,10 +217,10 @@ func (d *decoder) readEntries(f field, n *strict.Node, path []string) []strict.F
 	case n == nil:
 		return nil
 	case n.Kind != strict.Mapping:
-		d.addErrorf(startOf(n), "%s is %s, want a mapping with names such as %s%s", pathName(path), describeNode(n, path), f.names, colonHint(n))
+		d.addErrorf(startOf(n), "%s is %s, expected a mapping with names such as %s%s", pathName(path), describeNode(n, path), f.names, colonHint(n))
 		return nil
 	case len(n.Fields) > maxNames && len(path) > 1:
-		d.addErrorf(nameOf(n.Fields[maxNames]), "%s has %d entries, want at most %d", pathName(path), len(n.Fields), maxNames)
+		d.addErrorf(nameOf(n.Fields[maxNames]), "%s has %d entries, expected at most %d", pathName(path), len(n.Fields), maxNames)
 		return nil
 	}
 	var good []strict.Field
@@ -228,7 +228,7 @@ func (d *decoder) readEntries(f field, n *strict.Node, path []string) []strict.F
 	for _, e := range n.Fields {
 		err := f.goodName(e.Name)
 		if what := textfile.ColonSlip(e.Name); err != nil && what != "" {
-			d.addErrorf(nameOf(e), "%s has a name that is not shown: %s", pathName(path), what)
+			d.addErrorf(nameOf(e), "%s has an invalid name (not shown): %s", pathName(path), what)
 			continue
 		}
 		if secret && (e.Value.Kind == strict.Empty || err != nil && !strict.IsName(e.Name)) { // the name may be part of a value, for example after a comma
@@ -236,7 +236,7 @@ func (d *decoder) readEntries(f field, n *strict.Node, path []string) []strict.F
 			continue
 		}
 		if err != nil {
-			d.addErrorf(nameOf(e), "%s has the name %q: %w", pathName(path), strict.Clip(e.Name), err)
+			d.addErrorf(nameOf(e), "%s has an invalid name %q: %w", pathName(path), strict.Clip(e.Name), err)
 			continue
 		}
 		if e.Value.Kind == strict.Empty {

@@ -27,7 +27,7 @@ func (d *decoder) addErrorf(at place, format string, args ...any) {
 }
 
 // hiddenField is the error for a mapping with a field that may be part of a secret value.
-const hiddenField = "%s has a field that is not shown: want NAME: VALUE, and quotes around a value with a comma"
+const hiddenField = "%s has an invalid field (not shown): use NAME: VALUE, and quote values that contain a comma"
 
 // unknownField reports the field f, which is not in the table of the mapping at path. It does not show a name that may
 // be part of a secret value, such as b in {url: a,b}. A name is treated that way if it is invalid, or if it has no
@@ -36,16 +36,16 @@ func (d *decoder) unknownField(f strict.Field, table []field, path []string) {
 	near := strict.DidYouMean(f.Name, fieldNames(table), "%s")
 	switch meant := plainName(f.Name); {
 	case meant != f.Name && hasField(table, meant):
-		d.addErrorf(nameOf(f), "%s has a field with a blank, or a dash of a word processor, in its name%s", pathName(path), strict.DidYouMean(meant, fieldNames(table), "%s"))
+		d.addErrorf(nameOf(f), "%s has a field name that contains a space or a typographic dash%s", pathName(path), strict.DidYouMean(meant, fieldNames(table), "%s"))
 		return
 	case textfile.ColonSlip(f.Name) != "":
-		d.addErrorf(nameOf(f), "%s has a field that is not shown: %s", pathName(path), textfile.ColonSlip(f.Name))
+		d.addErrorf(nameOf(f), "%s has an invalid field (not shown): %s", pathName(path), textfile.ColonSlip(f.Name))
 		return
 	case !strict.IsName(f.Name) || f.Value.Kind == strict.Empty && near == "":
 		d.addErrorf(nameOf(f), hiddenField, pathName(path))
 		return
 	case near == "" && !strict.IsWord(f.Name): // the name may be an API key that was put in the wrong place
-		d.addErrorf(nameOf(f), "%s has an unknown field, which is not shown, want %s", pathName(path), strings.Join(fieldNames(table), ", "))
+		d.addErrorf(nameOf(f), "%s has an unknown field (not shown), expected %s", pathName(path), strings.Join(fieldNames(table), ", "))
 		return
 	}
 	d.addErrorf(nameOf(f), "unknown field %s%s", pathName(append(path, f.Name)), near)
@@ -85,17 +85,17 @@ func (d *decoder) reportValue(f field, v value, path []string, err error) {
 		}
 	}
 	if _, next, ok := strings.Cut(v.text, ": "); err != nil && ok && next != "" && f.form.kind != "condition" {
-		err = fmt.Errorf("%w; a comma is missing before the name of the next field, or quotes around the whole", err)
+		err = fmt.Errorf("%w; add a comma before the next field name, or quote the whole value", err)
 	}
 	if err != nil && !isSecret(path) && placeholder.MatchString(v.text) {
-		err = fmt.Errorf("%w; variables in a value are not replaced, but %s sets the field", err, strict.Cut(variableName(path)))
+		err = fmt.Errorf("%w; environment variables are not expanded in values, but %s sets the field", err, strict.Cut(variableName(path)))
 	}
 	switch {
 	case err == nil:
 	case isSecret(path) && v.at.variable != "":
-		d.addErrorf(v.at, "has %d bytes, which are not shown: %w", len(v.text), err)
+		d.addErrorf(v.at, "has an invalid value (%d bytes, not shown): %w", len(v.text), err)
 	case isSecret(path):
-		d.addErrorf(v.at, "%s has %d bytes, which are not shown: %w", pathName(path), len(v.text), err)
+		d.addErrorf(v.at, "%s has an invalid value (%d bytes, not shown): %w", pathName(path), len(v.text), err)
 	case v.at.variable != "":
 		d.addErrorf(v.at, "is %q: %w", shown(v.text), err)
 	default:
@@ -106,7 +106,7 @@ func (d *decoder) reportValue(f field, v value, path []string, err error) {
 // describeNode describes n in an error. n is at path, where a mapping is expected.
 func describeNode(n *strict.Node, path []string) string {
 	if n.Kind == strict.Scalar && len(path) > 0 && (path[0] == "identities" || isSecret(append(slices.Clone(path), ""))) {
-		return "text, which is not shown"
+		return "a string (not shown)"
 	}
 	return n.Is()
 }

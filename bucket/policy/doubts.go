@@ -24,7 +24,7 @@ func (p *Policy) Doubts() []string {
 	all = append(all, p.doubtAnonymous()...)
 	all = append(all, p.doubtUnlimited()...)
 	if j := p.Identities.JWT; j != nil && j.Issuer == "" && len(j.Audience) == 0 {
-		all = append(all, "identities.jwt has neither issuer nor audience, so tokens that its keys signed for other services are valid too; want both")
+		all = append(all, "identities.jwt has neither issuer nor audience, so it also accepts tokens that its keys signed for other services; set both")
 	}
 	all = append(all, p.doubtPlaceholders()...)
 	if tier := p.Identities.AnonymousTier; tier != anonymousTier && !p.Identities.NamesTier(tier) {
@@ -38,13 +38,13 @@ func (p *Policy) Doubts() []string {
 	forwards := slices.ContainsFunc(p.Routes, func(r *Route) bool { return len(r.Upstreams) > 0 })
 	for _, r := range p.Routes {
 		if forwards && len(r.Upstreams) == 0 {
-			all = append(all, fmt.Sprintf("route %s has no upstreams, and others have: the gateway wants some for each", r.Name))
+			all = append(all, fmt.Sprintf("route %s has no upstreams, but other routes do: the gateway requires upstreams on every route", r.Name))
 		}
 		if strings.Contains(r.Path, "*") {
-			all = append(all, fmt.Sprintf("route %s: path %s has a star, which only a star matches: a path is for all below it by itself", r.Name, r.Path))
+			all = append(all, fmt.Sprintf("route %s: path %s contains *, which is matched literally; remove it, because a path already matches everything below it", r.Name, r.Path))
 		}
 		if r.repeatsVersion() {
-			all = append(all, fmt.Sprintf("route %s sends requests to /v1/v1, because an upstream's path is put before the request's; want the upstream without /v1", r.Name))
+			all = append(all, fmt.Sprintf("route %s sends requests to /v1/v1, because the upstream path is prepended to the request path; remove /v1 from the upstream", r.Name))
 		}
 		if !r.Kind.hasTokens() || len(r.LLM.Weights) > 0 {
 			continue
@@ -55,7 +55,7 @@ func (p *Policy) Doubts() []string {
 		}
 		for _, l := range r.Limits {
 			if least := l.smallestAmount(); l.Unit == LLMTokens && l.weights.main == nil && least.Burst > 0 && least.Burst < reserves {
-				all = append(all, fmt.Sprintf("limit %s has %d tokens at most, and route %s reserves %d for calls without max_tokens: all of them are refused; want a lower %s",
+				all = append(all, fmt.Sprintf("limit %s allows at most %d tokens, but route %s reserves %d for calls without max_tokens, so all such calls are rejected; lower %s",
 					l.Name, least.Burst, r.Name, reserves, field))
 			}
 		}
@@ -90,13 +90,13 @@ func (p *Policy) doubtNames() (all []string) {
 		for _, compared := range comparedRoute.FindAllStringSubmatch(l.when.String(), -1) {
 			for _, name := range quotedIn(compared[1]) {
 				if !slices.Contains(routes, name) {
-					all = append(all, fmt.Sprintf("the condition of limit %s asks for the route %q, and there is none of that name%s", l.Name, strict.Clip(name), strict.DidYouMean(name, routes, "%s")))
+					all = append(all, fmt.Sprintf("the condition of limit %s refers to route %q, which does not exist%s", l.Name, strict.Clip(name), strict.DidYouMean(name, routes, "%s")))
 				}
 			}
 		}
 	}
 	if len(unmet) > 0 {
-		all = append(all, fmt.Sprintf("no route has %s in its limits, so nothing is limited by that", firstNames(unmet)))
+		all = append(all, fmt.Sprintf("no route lists %s in its limits; unused limits have no effect", firstNames(unmet)))
 	}
 	return all
 }
@@ -114,7 +114,7 @@ func (p *Policy) doubtModels() (all []string) {
 			}
 		}
 		if isMet && !hasModels {
-			all = append(all, fmt.Sprintf("the key or the condition of limit %s has model, which is empty on all routes with that limit: only those of kind openai or anthropic have models", l.Name))
+			all = append(all, fmt.Sprintf("the key or condition of limit %s uses model, which is empty on all routes with that limit: only routes of kind openai or anthropic have a model", l.Name))
 		}
 	}
 	return all
@@ -197,9 +197,9 @@ func (p *Policy) doubtProxies() string {
 	if !CoversStrangers(p.TrustedProxies) {
 		return ""
 	}
-	can := []string{"choose the address that limits by client.ip count, in " + p.ClientHeader}
+	can := []string{"spoof client.ip with " + p.ClientHeader}
 	if h := p.Identities.Header; h != nil {
-		can = append(can, "call themselves any caller of any tier, in "+h.ID)
+		can = append(can, "impersonate any caller of any tier with "+h.ID)
 	}
-	return fmt.Sprintf("trusted_proxies include addresses of strangers, who can then %s; want only the addresses of your proxies", strings.Join(can, ", and "))
+	return fmt.Sprintf("trusted_proxies includes addresses of untrusted clients, who can then %s; list only your own proxies", strings.Join(can, ", and "))
 }

@@ -17,17 +17,17 @@ func TestDoubts(t *testing.T) {
 		{"r: {kind: openai, path: /v1, upstreams: 'http://up', limits: [large]}", nil},
 		{"r: {path: /a}\n  s: {path: /b}", nil}, // the policy is not for a proxy
 		{"r: {path: /a, upstreams: 'http://up'}\n  s: {path: /b}", []string{"route s has no upstreams"}},
-		{"r: {path: '/v1/*', upstreams: 'http://up'}", []string{"path /v1/* has a star"}},
+		{"r: {path: '/v1/*', upstreams: 'http://up'}", []string{"path /v1/* contains *"}},
 		{"r: {kind: openai, path: /v1, upstreams: 'http://up/v1'}", []string{"route r sends requests to /v1/v1"}},
 		{"r: {path: /v1/messages, upstreams: ['http://up', 'http://other/api/v1/']}", []string{"route r sends requests to /v1/v1"}},
 		{"r: {path: /openai, upstream_path: /v1, upstreams: 'http://up/v1'}", []string{"route r sends requests to /v1/v1"}},
 		{"r: {path: /v1, upstream_path: /, upstreams: 'http://up/v1'}", nil},
 		{"r: {path: /v1beta, upstreams: 'http://up/v1'}", nil},
 		{"r: {kind: openai, upstreams: 'http://up/v1'}", nil}, // callers may send /chat/completions
-		{"r: {kind: openai, path: /v1, upstreams: 'http://up', limits: [small]}", []string{"limit small has 500 tokens at most, and route r reserves 1024"}},
-		{"r: {kind: openai, path: /v1, upstreams: 'http://up', limits: [tiers]}", []string{"limit tiers has 700 tokens at most"}},
+		{"r: {kind: openai, path: /v1, upstreams: 'http://up', limits: [small]}", []string{"limit small allows at most 500 tokens, but route r reserves 1024"}},
+		{"r: {kind: openai, path: /v1, upstreams: 'http://up', limits: [tiers]}", []string{"limit tiers allows at most 700 tokens"}},
 		{"r: {kind: openai, path: /v1, upstreams: 'http://up', limits: [small], llm: {default_max_tokens: 100}}", nil},
-		{"r: {kind: openai, path: /v1, upstreams: 'http://up', limits: [small], llm: {reserve_at_most: 600}}", []string{"reserves 600", "want a lower llm.reserve_at_most"}},
+		{"r: {kind: openai, path: /v1, upstreams: 'http://up', limits: [small], llm: {reserve_at_most: 600}}", []string{"reserves 600", "lower llm.reserve_at_most"}},
 	} {
 		p, err := Parse("a.yaml", []byte(`
 limits:
@@ -39,7 +39,7 @@ routes:
 		if err != nil {
 			t.Fatal(err)
 		}
-		unmet := func(doubt string) bool { return strings.HasPrefix(doubt, "no route has ") } // each case uses only some of the limits
+		unmet := func(doubt string) bool { return strings.HasPrefix(doubt, "no route lists ") } // each case uses only some of the limits
 		got := strings.Join(slices.DeleteFunc(p.Doubts(), unmet), "\n")
 		for _, want := range c.want {
 			if !strings.Contains(got, want) {
@@ -56,13 +56,13 @@ routes:
 // Identities always have an effect, because requests with bad credentials are refused.
 func TestDoubtNames(t *testing.T) {
 	for _, c := range []struct{ limits, routes, want string }{
-		{"{a: {limit: 1/s}, b: {limit: 1/s}}", "{r: {limits: [a]}}", "no route has b in its limits, so nothing is limited by that"},
+		{"{a: {limit: 1/s}, b: {limit: 1/s}}", "{r: {limits: [a]}}", "no route lists b in its limits; unused limits have no effect"},
 		{"{a: {limit: 1/s}}", "{}", ""},
-		{`{a: {limit: 1/s, when: 'route == "chta"'}}`, "{chat: {limits: [a]}}", `the condition of limit a asks for the route "chta", and there is none of that name, did you mean chat?`},
-		{`{a: {limit: 1/s, when: "route in ['chat', 'x']"}}`, "{chat: {limits: [a]}}", `the condition of limit a asks for the route "x", and there is none of that name`},
+		{`{a: {limit: 1/s, when: 'route == "chta"'}}`, "{chat: {limits: [a]}}", `the condition of limit a refers to route "chta", which does not exist, did you mean chat?`},
+		{`{a: {limit: 1/s, when: "route in ['chat', 'x']"}}`, "{chat: {limits: [a]}}", `the condition of limit a refers to route "x", which does not exist`},
 		{`{a: {limit: 1/s, when: "route == 'chat' && path != '/x' && header.route == 'y'"}}`, "{chat: {limits: [a]}}", ""},
-		{"{a: {limit: 1/s, key: model}}", "{r: {limits: [a]}}", "the key or the condition of limit a has model, which is empty on all routes with that limit: only those of kind openai or anthropic have models"},
-		{"{a: {limit: 1/s, when: model == 'x'}}", "{r: {kind: mcp, limits: [a]}}", "the key or the condition of limit a has model, which is empty on all routes with that limit: only those of kind openai or anthropic have models"},
+		{"{a: {limit: 1/s, key: model}}", "{r: {limits: [a]}}", "the key or condition of limit a uses model, which is empty on all routes with that limit: only routes of kind openai or anthropic have a model"},
+		{"{a: {limit: 1/s, when: model == 'x'}}", "{r: {kind: mcp, limits: [a]}}", "the key or condition of limit a uses model, which is empty on all routes with that limit: only routes of kind openai or anthropic have a model"},
 		{"{a: {limit: 1/s, when: model == 'x'}}", "{r: {path: /a, limits: [a]}, s: {kind: openai, path: /b, limits: [a]}}", ""},
 		{"{a: {limit: 1/s, key: client.ip}}\nidentities: {keys: {file: keys.yaml}}", "{r: {limits: [a]}}", ""},
 	} {
@@ -80,17 +80,17 @@ func TestDoubtTier(t *testing.T) {
 	ids := parsed(t, limits, nil).Identities
 	for tier, want := range map[string]string{
 		"": "", "pro": "", "default": "", "staff": "",
-		"Pro":  `no limit names the tier "Pro", did you mean pro?` + counts,
-		"pro”": `no limit names the tier "pro”", did you mean pro?` + counts,
-		"pro;": `no limit names the tier "pro;", did you mean pro?` + counts,
-		"pr0":  `no limit names the tier "pr0", did you mean pro?` + counts,
-		"gold": `no limit names the tier "gold".` + counts,
+		"Pro":  `no limit defines tier "Pro", did you mean pro?` + counts,
+		"pro”": `no limit defines tier "pro”", did you mean pro?` + counts,
+		"pro;": `no limit defines tier "pro;", did you mean pro?` + counts,
+		"pr0":  `no limit defines tier "pr0", did you mean pro?` + counts,
+		"gold": `no limit defines tier "gold".` + counts,
 	} {
 		if got := ids.DoubtTier(tier); got != want {
 			t.Errorf("tier %q: %q, want %q", tier, got, want)
 		}
 	}
-	if got := parsed(t, "identities: {anonymous_tier: Free}\n"+limits, nil).Doubts(); len(got) != 1 || !strings.HasPrefix(got[0], `identities.anonymous_tier: no limit names the tier "Free", did you mean free?`) {
+	if got := parsed(t, "identities: {anonymous_tier: Free}\n"+limits, nil).Doubts(); len(got) != 1 || !strings.HasPrefix(got[0], `identities.anonymous_tier: no limit defines tier "Free", did you mean free?`) {
 		t.Errorf("anonymous_tier: Free gives the doubts %q", got)
 	}
 	if got := new(Identities).DoubtTier("gold"); got != "" {

@@ -35,14 +35,14 @@ type namedLimit struct {
 func (a *draft) topFields() []field {
 	p := a.policy
 	return []field{
-		listField("trusted_proxies", "proxies that may state a client's address and a caller's identity",
+		listField("trusted_proxies", "proxies trusted to report the client address and caller identity",
 			form{kind: "network"}, &p.TrustedProxies, "", parseNetwork),
-		newerField(scalarField("client_header", "header with the client's address, such as Forwarded, X-Real-IP, CF-Connecting-IP or True-Client-IP",
+		newerField(scalarField("client_header", "header that carries the client address, such as Forwarded, X-Real-IP, CF-Connecting-IP or True-Client-IP",
 			form{kind: "header"}, &p.ClientHeader, forwardedFor, parseHeaderName), forwardedFor),
-		scalarField("ipv6_bits", "length of the IPv6 prefix that counts as one client",
+		scalarField("ipv6_bits", "IPv6 prefix length that identifies one client",
 			integerForm(32, 128), &p.IPv6Bits, "64", strict.Whole(32, 128)),
 		{
-			name: "identities", usage: "sources of a caller's identity", section: func() ([]field, func(place)) {
+			name: "identities", usage: "how callers are identified", section: func() ([]field, func(place)) {
 				p.Identities = Identities{}
 				return a.identityFields(&p.Identities), func(place) {}
 			},
@@ -51,7 +51,7 @@ func (a *draft) topFields() []field {
 		a.pricesField(),
 		a.webhookField(),
 		{
-			name: "limits", usage: "limits by name; refusals and headers show the name", names: "NAME", goodName: isName,
+			name: "limits", usage: "limits by name; the name appears in rejections and headers", names: "NAME", goodName: isName,
 			entry: func(name value) ([]field, func(place)) {
 				l := &Limit{Name: name.text}
 				p.Limits = append(p.Limits, l)
@@ -88,13 +88,13 @@ func (a *draft) checkSections() {
 	a.checkModels()
 	p := a.policy
 	if p.Identities.Header != nil && len(p.TrustedProxies) == 0 {
-		a.addError(a.header, errors.New("identities.header is believed from trusted_proxies only, want at least one network there"))
+		a.addError(a.header, errors.New("identities.header is only accepted from trusted_proxies; add at least one network there"))
 	}
 	if p.ClientHeader != forwardedFor && len(p.TrustedProxies) == 0 {
-		a.addErrorf(place{}, "client_header is %s, which is believed from trusted_proxies only, want at least one network there", p.ClientHeader)
+		a.addErrorf(place{}, "client_header is %s, which is only accepted from trusted_proxies; add at least one network there", p.ClientHeader)
 	}
 	if ids := p.Identities; ids.DenyAnonymous && ids.Keys == nil && ids.JWT == nil && ids.Header == nil {
-		a.addErrorf(place{}, "identities.anonymous is deny, and no caller can have an identity: want keys, jwt or header beside it")
+		a.addErrorf(place{}, "identities.anonymous is deny, but callers have no way to authenticate: add keys, jwt or header to identities")
 	}
 	p.Identities.Tiers, p.Identities.OtherTiers, p.Identities.TierWords = tiersOf(p.Limits), otherTiers(p.Limits), tierWords(p.Limits)
 	p.Identities.tierTests = tierTestsOf(p.Limits)
@@ -125,23 +125,23 @@ func (a *draft) addLimit(ask namedLimit) {
 		}
 		hint := strict.DidYouMean(ask.name.text, names, "%s")
 		if first, _, several := strings.Cut(ask.name.text, " "); several && a.limits[strings.Trim(first, ",;")] != nil {
-			hint = ": want several in a list, as [a, b]"
+			hint = ": for multiple limits, use a list such as [a, b]"
 		}
-		a.reportValue(field{}, ask.name, path, fmt.Errorf("there is no limit of that name%s", hint))
+		a.reportValue(field{}, ask.name, path, fmt.Errorf("unknown limit%s", hint))
 		return
 	}
 	for _, have := range ask.by.Limits {
 		if have == l {
-			a.reportValue(field{}, ask.name, path, errors.New("it is here a second time, want it once"))
+			a.reportValue(field{}, ask.name, path, errors.New("duplicate limit; list it only once"))
 			return
 		}
 	}
 	switch kind := ask.by.Kind; {
 	case l.Unit.countsUsage() && !kind.hasTokens():
-		a.reportValue(field{}, ask.name, path, fmt.Errorf("it counts %s, which only routes of kind openai or anthropic have", l.Unit))
+		a.reportValue(field{}, ask.name, path, fmt.Errorf("the limit counts %s, which requires a route of kind openai or anthropic", l.Unit))
 		return
 	case kind != MCP && (l.usesAttribute(mcpTool) || l.usesAttribute(mcpMethod)):
-		a.reportValue(field{}, ask.name, path, errors.New("its key or condition has mcp.tool or mcp.method, which only routes of kind mcp have"))
+		a.reportValue(field{}, ask.name, path, errors.New("its key or condition uses mcp.tool or mcp.method, which requires a route of kind mcp"))
 		return
 	}
 	ask.by.Limits = append(ask.by.Limits, l)
@@ -160,10 +160,10 @@ func parseNetwork(s string) (netip.Prefix, error) {
 	}
 	p, err := netip.ParsePrefix(s)
 	if err != nil {
-		return netip.Prefix{}, errors.New("want a network such as 10.0.0.0/8 or fd00::/8, or an address")
+		return netip.Prefix{}, errors.New("expected a network such as 10.0.0.0/8 or fd00::/8, or an address")
 	}
 	if p.Masked() != p {
-		return netip.Prefix{}, fmt.Errorf("has bits behind its length, want %s", p.Masked())
+		return netip.Prefix{}, fmt.Errorf("host bits are set; use %s", p.Masked())
 	}
 	return p, nil
 }
@@ -174,9 +174,9 @@ func isName(s string) error {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 	switch {
 	case s == "" || len(s) > maxPlain || strings.Trim(s, letters+"_-") != "" || strings.IndexAny(s, "_-") == 0:
-		return fmt.Errorf("want 1 to %d letters, digits, _ and -, the first a letter or digit", maxPlain)
+		return fmt.Errorf("expected 1 to %d letters, digits, _ and -, starting with a letter or digit", maxPlain)
 	case strings.HasPrefix(s, "degraded-"):
-		return errors.New("want one that does not begin with degraded-: answers say that of a limit whose holder was lost")
+		return errors.New("must not start with degraded-: responses use that prefix for a limit whose holder is unreachable")
 	}
 	return nil
 }
@@ -184,7 +184,7 @@ func isName(s string) error {
 // isLabel returns an error if s cannot be the name of a tier or a model.
 func isLabel(s string) error {
 	if s == "" || len(s) > maxName || strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f || r == 0xfffd }) {
-		return fmt.Errorf("want 1 to %d bytes of text without control characters", maxName)
+		return fmt.Errorf("expected 1 to %d bytes of text without control characters", maxName)
 	}
 	return nil
 }
@@ -192,11 +192,11 @@ func isLabel(s string) error {
 // parseHeaderName parses the name of a header.
 func parseHeaderName(s string) (string, error) {
 	if !httpguts.ValidHeaderFieldName(s) || len(s) > 128 {
-		return "", errors.New("want a header's name such as X-Api-Key")
+		return "", errors.New("expected a header name such as X-Api-Key")
 	}
 	name := canonicalHeader(s)
 	if name == "Host" {
-		return "", errors.New("the host names the target of a request, not its sender")
+		return "", errors.New("the host identifies the target of a request, not its sender")
 	}
 	return name, nil
 }

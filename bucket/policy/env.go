@@ -56,7 +56,7 @@ func (d *decoder) fromEnvironment(path []string) (v value, ok bool) {
 	d.known[name] = field
 	v = value{text: text, at: place{variable: name}}
 	if twice {
-		d.addErrorf(v.at, "both %s and %s have this variable, rename one", strict.Clip(other), strict.Clip(field))
+		d.addErrorf(v.at, "both %s and %s map to this environment variable; rename one", strict.Clip(other), strict.Clip(field))
 		return value{}, false
 	}
 	return v, true
@@ -152,13 +152,13 @@ func (d *decoder) reportUnknown(others []string) {
 		near := nearest.To(strings.TrimPrefix(name, envPrefix), known, 3)
 		hint := ""
 		if inMapping.MatchString(name) {
-			hint = " (a new name must be in the file first if it resembles another, or if it is a tier or a model of several words)"
+			hint = " (define a new name in the file first if it resembles another, or if it is a multi-word tier or model)"
 		}
 		switch ours := isOurs(name); {
 		case near != "" && (ours || nearest.Distance(strings.TrimPrefix(name, envPrefix), near) <= 2):
-			d.addErrorf(place{variable: name}, "names no field, did you mean %s%s?%s", envPrefix, near, hint)
+			d.addErrorf(place{variable: name}, "matches no field, did you mean %s%s?%s", envPrefix, near, hint)
 		case ours:
-			d.addErrorf(place{variable: name}, "names no field of this policy%s", hint)
+			d.addErrorf(place{variable: name}, "matches no field in this policy%s", hint)
 		}
 	}
 }

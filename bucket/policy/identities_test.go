@@ -52,7 +52,7 @@ func TestDenyAnonymous(t *testing.T) {
 	if !parsed(t, "identities: {anonymous: deny, keys: {file: k}}\n", nil).Identities.DenyAnonymous || parsed(t, "", nil).Identities.DenyAnonymous {
 		t.Error("identities.anonymous does not set DenyAnonymous")
 	}
-	if _, err := Parse("f", []byte("identities: {anonymous: deny}\n"), nil); err == nil || !strings.Contains(err.Error(), "want keys, jwt or header") {
+	if _, err := Parse("f", []byte("identities: {anonymous: deny}\n"), nil); err == nil || !strings.Contains(err.Error(), "add keys, jwt or header") {
 		t.Errorf("without identities: %v", err)
 	}
 	for text, ok := range map[string]bool{"client_header: X-Real-IP": false, "client_header: X-Forwarded-For": true, "client_header: X-Real-IP\ntrusted_proxies: 10.0.0.1": true} {

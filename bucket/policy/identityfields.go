@@ -19,19 +19,19 @@ const anonymousTier = "anonymous"
 // identityFields returns the table of identities.
 func (a *draft) identityFields(to *Identities) []field {
 	return []field{
-		{name: "keys", usage: "API keys, of the fleet and in a file", optional: true, section: func() ([]field, func(place)) { return a.keyFields(to) }},
-		{name: "jwt", usage: "JSON web tokens", optional: true, section: func() ([]field, func(place)) { return a.jwtFields(to) }},
-		{name: "header", usage: "headers of a trusted proxy", optional: true, section: func() ([]field, func(place)) { return a.trustedFields(to) }},
+		{name: "keys", usage: "API keys, stored in the cluster or in a file", optional: true, section: func() ([]field, func(place)) { return a.keyFields(to) }},
+		{name: "jwt", usage: "JSON Web Tokens (JWTs)", optional: true, section: func() ([]field, func(place)) { return a.jwtFields(to) }},
+		{name: "header", usage: "identity headers set by a trusted proxy", optional: true, section: func() ([]field, func(place)) { return a.trustedFields(to) }},
 		anonymousField(to),
-		newerField(scalarField("shared_ids", "whether a token or trusted header with the id of an API key shares that key's buckets", form{kind: "bool", boolean: true},
+		newerField(scalarField("shared_ids", "whether a token or trusted header with the same ID as an API key shares that key's buckets", form{kind: "bool", boolean: true},
 			&to.SharedIDs, "false", strict.YesNo), "false"),
-		scalarField("anonymous_tier", "tier of callers without identity", form{kind: "tier"}, &to.AnonymousTier, anonymousTier, parseLabel),
+		scalarField("anonymous_tier", "tier for anonymous callers", form{kind: "tier"}, &to.AnonymousTier, anonymousTier, parseLabel),
 	}
 }
 
 // anonymousField returns the field identities.anonymous, which also records whether allow was written out.
 func anonymousField(to *Identities) field {
-	f := scalarField("anonymous", "whether callers without identity are admitted, with the credentials of the route", form{kind: "word", words: []string{"allow", "deny"}},
+	f := scalarField("anonymous", "whether anonymous callers are admitted and can use the route's credentials", form{kind: "word", words: []string{"allow", "deny"}},
 		&to.DenyAnonymous, "allow", allowOrDeny)
 	set := f.one
 	f.one = func(v value) error {
@@ -52,8 +52,8 @@ func allowOrDeny(s string) (deny bool, err error) {
 func (a *draft) keyFields(to *Identities) ([]field, func(place)) {
 	k := &Keys{}
 	table := []field{
-		a.pathField("file", "key file, with the SHA-256 of each API key (default: none)", &k.File, &k.Dir),
-		keyHeader(listField("header", "headers that may have the key, as a bearer token in Authorization; ?key is a parameter of the URL",
+		a.pathField("file", "key file with the SHA-256 hash of each API key (default: none)", &k.File, &k.Dir),
+		keyHeader(listField("header", "headers that can carry the key (in Authorization, as a bearer token); ?key means a query parameter",
 			form{kind: "header"}, &k.Headers, strings.Join(KeyHeaders(), ", "), headerOrParameter), k),
 	}
 	return table, func(at place) {
@@ -62,7 +62,7 @@ func (a *draft) keyFields(to *Identities) ([]field, func(place)) {
 			k.Header = k.Headers[0]
 		}
 		if len(k.Headers) == 0 {
-			a.addErrorf(at, "identities.keys.header is empty, so that no key is found")
+			a.addErrorf(at, "identities.keys.header is empty, so no key can be found; list at least one header")
 		}
 	}
 }
@@ -105,7 +105,7 @@ func headerOrParameter(s string) (string, error) {
 		return parseHeaderName(s)
 	}
 	if name == "" || url.QueryEscape(name) != name {
-		return "", errors.New("want a parameter's name such as ?key")
+		return "", errors.New("expected a query parameter name such as ?key")
 	}
 	return s, nil
 }
@@ -114,27 +114,27 @@ func headerOrParameter(s string) (string, error) {
 func (a *draft) jwtFields(to *Identities) ([]field, func(place)) {
 	j := &JWT{}
 	table := []field{
-		scalarField("header", "header with the token (default: Authorization, as a bearer token)", form{kind: "header"}, &j.Header, "", parseHeaderName),
-		a.pathField("jwks_file", "file with the JSON web key set that verifies tokens", &j.JWKSFile, &j.Dir),
-		scalarField("jwks_url", "URL of the key set, instead of jwks_file", form{kind: "url"}, &j.JWKSURL, "", urlText),
-		scalarField("refresh", "how often the key set is read again", form{kind: "duration"}, &j.Refresh, "5m", parseDuration(10*time.Second, 24*time.Hour)),
-		scalarField("issuer", "issuer that a token must have (default: any)", form{kind: "text"}, &j.Issuer, "", strict.Text),
-		listField("audience", "audiences, of which a token must have one (default: any)", form{kind: "text"}, &j.Audience, "", strict.Text),
-		hashedAs(listField("algorithms", "accepted algorithms of signatures", form{kind: "algorithm", words: Algorithms()},
+		scalarField("header", "header that carries the token (default: Authorization, as a bearer token)", form{kind: "header"}, &j.Header, "", parseHeaderName),
+		a.pathField("jwks_file", "JSON Web Key Set (JWKS) file for verifying tokens", &j.JWKSFile, &j.Dir),
+		scalarField("jwks_url", "JWKS URL, instead of jwks_file", form{kind: "url"}, &j.JWKSURL, "", urlText),
+		scalarField("refresh", "key set refresh interval", form{kind: "duration"}, &j.Refresh, "5m", parseDuration(10*time.Second, 24*time.Hour)),
+		scalarField("issuer", "required token issuer (default: any)", form{kind: "text"}, &j.Issuer, "", strict.Text),
+		listField("audience", "accepted audiences; a token must match one (default: any)", form{kind: "text"}, &j.Audience, "", strict.Text),
+		hashedAs(listField("algorithms", "accepted signature algorithms", form{kind: "algorithm", words: Algorithms()},
 			&j.Algorithms, strings.Join(asymmetric(), ", "), strict.Choice(Algorithms()...)), fmt.Sprintf("%q", slices.Sorted(slices.Values(asymmetric()))), `["ES256" "EdDSA" "RS256"]`),
-		scalarField("id_claim", "claim with the caller's ID; dots lead into nested claims", form{kind: "claim"}, &j.IDClaim, "sub", strict.Text),
-		scalarField("tier_claim", "claim with the caller's tier, or with a list that has it, such as groups", form{kind: "claim"}, &j.TierClaim, "tier", strict.Text),
+		scalarField("id_claim", "claim with the caller's ID; use dots for nested claims", form{kind: "claim"}, &j.IDClaim, "sub", strict.Text),
+		scalarField("tier_claim", "claim with the caller's tier, or a list containing it, such as groups", form{kind: "claim"}, &j.TierClaim, "tier", strict.Text),
 		scalarField("org_claim", "claim with the caller's organization", form{kind: "claim"}, &j.OrgClaim, "org", strict.Text),
-		scalarField("leeway", "accepted difference between the issuer's clock and the node's", form{kind: "duration"}, &j.Leeway, "30s", parseDuration(0, 5*time.Minute)),
+		scalarField("leeway", "allowed clock skew between issuer and node", form{kind: "duration"}, &j.Leeway, "30s", parseDuration(0, 5*time.Minute)),
 	}
 	return table, func(at place) {
 		to.JWT = j
 		j.Algorithms = slices.Compact(slices.Sorted(slices.Values(j.Algorithms)))
 		switch {
 		case (j.JWKSFile == "") == (j.JWKSURL == ""):
-			a.addErrorf(at, "identities.jwt wants either jwks_file or jwks_url")
+			a.addErrorf(at, "identities.jwt requires either jwks_file or jwks_url")
 		case len(j.Algorithms) == 0:
-			a.addErrorf(at, "identities.jwt.algorithms is empty, so that no token is good")
+			a.addErrorf(at, "identities.jwt.algorithms is empty, so every token is rejected; list at least one algorithm")
 		}
 	}
 }
@@ -156,7 +156,7 @@ func (a *draft) trustedFields(to *Identities) ([]field, func(place)) {
 	return table, func(at place) {
 		to.Header, a.header = h, at
 		if h.ID == "" {
-			a.addErrorf(at, "identities.header has no id, the header that identifies the caller")
+			a.addErrorf(at, "identities.header requires id, the header that identifies the caller")
 		}
 	}
 }
@@ -176,10 +176,10 @@ func urlText(s string) (string, error) {
 // checkBareURL returns an error if u has parts that do not belong in a configuration.
 func checkBareURL(u *url.URL) error {
 	if u.User != nil {
-		return errors.New("want it without a user and a password, because everybody who reads the file would see them")
+		return errors.New("remove the username and password: anyone who reads the file can see them")
 	}
 	if u.Fragment != "" {
-		return errors.New("want it without # and the text after it")
+		return errors.New("remove the fragment (# and everything after it)")
 	}
 	return nil
 }

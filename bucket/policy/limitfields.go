@@ -19,7 +19,7 @@ const unlimited = "unlimited"
 // limitFields returns the table of a limit. The unit comes first, because the amounts depend on it.
 func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 	amount := form{kind: "limit", whole: true, least: 1, most: bucket.MaxBurst}
-	durability := wordField("durability", "how much a dying holder loses (the last 20 ms, nothing, or the whole bucket); for usd the default is sync",
+	durability := wordField("durability", "how much is lost if the holder crashes (the last 20 ms, nothing, or the whole bucket); defaults to sync for usd",
 		&l.Durability, bucket.Async, bucket.Sync, bucket.Ephemeral)
 	hasDurability, setDurability := false, durability.one
 	durability.one = func(v value) error {
@@ -27,21 +27,21 @@ func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 		return setDurability(v)
 	}
 	table := []field{
-		wordField("unit", "the thing that is counted", &l.Unit, Requests, LLMTokens, Concurrency, Bytes, USD),
-		listField("key", "parts of a request that select its bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
-			"header.NAME, query.NAME, cookie.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT (default: one bucket for all)", form{kind: "part"}, &l.parts, "", parsePart),
-		scalarField("limit", "amount for all tiers, such as 100/s burst 200, quota 10000 per month or deny; a number for the unit concurrency; dollars for usd",
+		wordField("unit", "unit that the limit counts", &l.Unit, Requests, LLMTokens, Concurrency, Bytes, USD),
+		listField("key", "request attributes that select the bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
+			"header.NAME, query.NAME, cookie.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT (default: one shared bucket)", form{kind: "part"}, &l.parts, "", parsePart),
+		scalarField("limit", "amount for all tiers, such as 100/s burst 200, quota 10000 per month or deny; a number for concurrency; dollars for usd",
 			amount, &l.single, "", l.parseAmount),
 		{
-			name: "tiers", usage: "amount for a tier, or unlimited, instead of limit; the tier default stands for all others",
+			name: "tiers", usage: "per-tier amount, or unlimited, instead of limit; default covers all other tiers",
 			names: "TIER", goodName: isLabel, form: amount, put: l.setTier, canon: func() string { return fmt.Sprintf("%q", l.tiers) },
 		},
-		wordField("on_lost", "how requests are answered while the holder of the key cannot be reached", &l.OnLost, bucket.Share, bucket.Deny, bucket.Allow),
+		wordField("on_lost", "behavior while the key's holder is unreachable (deny fails closed, allow fails open)", &l.OnLost, bucket.Share, bucket.Deny, bucket.Allow),
 		durability,
-		wordField("cold_start", "initial state of a bucket whose former state is lost", &l.ColdStart, bucket.Full, bucket.Empty),
-		scalarField("shadow", "whether the limit only decides, counts and reports, and refuses nothing", form{kind: "bool", boolean: true}, &l.Shadow, "false", strict.YesNo),
-		scalarField("when", "condition in CEL that selects the requests to which the limit applies (default: all requests)", form{kind: "condition"}, &l.when, "", a.compileCondition),
-		weightsField("weights of a model's usage for this limit of llm_tokens, instead of those of the route", &l.weights.main, &l.weights.more),
+		wordField("cold_start", "initial state of a bucket whose previous state is lost", &l.ColdStart, bucket.Full, bucket.Empty),
+		scalarField("shadow", "dry run: evaluate, count and report, but never reject", form{kind: "bool", boolean: true}, &l.Shadow, "false", strict.YesNo),
+		scalarField("when", "CEL condition that selects the requests to limit (default: all requests)", form{kind: "condition"}, &l.when, "", a.compileCondition),
+		weightsField("model usage weights for this llm_tokens limit, overriding the route's", &l.weights.main, &l.weights.more),
 		l.thresholdsField(),
 	}
 	return table, func(at place) {
@@ -49,7 +49,7 @@ func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 			l.Durability = bucket.Sync
 		}
 		if l.Unit == USD && a.policy.Prices == nil {
-			a.addErrorf(at, "limits.%s counts usd, and the policy has no prices: want prices: {file: prices.yaml} at the top level", l.Name)
+			a.addErrorf(at, "limits.%s counts usd, but the policy has no prices: add prices: {file: prices.yaml} at the top level", l.Name)
 		}
 		if err := cmp.Or(l.checkFields(), l.checkThresholds()); err != nil {
 			a.addErrorf(at, "limits.%s: %w", l.Name, err)
@@ -85,7 +85,7 @@ func (u Unit) Takes(amount bucket.Limit) bool {
 // checkQueue returns an error if amount has a queue in which nothing of the unit u can wait.
 func (u Unit) checkQueue(amount bucket.Limit) error {
 	if u != Requests && amount.Queue > 0 {
-		return fmt.Errorf("has a queue, and counts %s, which are reserved: only requests can wait for their turn", u)
+		return fmt.Errorf("has a queue, but unit %s uses reservations: only unit requests supports queuing", u)
 	}
 	return nil
 }
@@ -115,9 +115,9 @@ func (u Unit) readAmount(s string) (bucket.Limit, error) {
 		return read, err
 	case read.Window == bucket.DenyAll: // valid for every unit
 	case u == Concurrency && read.Window != bucket.Concurrency:
-		return read, errors.New("want how many requests at once, such as 20, because the unit is concurrency")
+		return read, errors.New("expected a number of concurrent requests, such as 20, because the unit is concurrency")
 	case u != Concurrency && read.Window == bucket.Concurrency:
-		return read, errors.New("want the unit concurrency with it")
+		return read, errors.New("requires unit: concurrency")
 	}
 	return read, nil
 }
@@ -131,7 +131,7 @@ func (l *Limit) setTier(name string, v value) error {
 			return err
 		}
 	} else if name == defaultTier {
-		return errors.New("want a limit: tiers that nobody thought of would be unlimited")
+		return errors.New("the default tier requires a limit, or every unlisted tier would be unlimited")
 	}
 	if l.tiers == nil {
 		l.tiers = map[string]bucket.Limit{}
@@ -155,20 +155,20 @@ func (l *Limit) checkFields() error {
 	}
 	switch {
 	case l.weights.main != nil && l.Unit == USD:
-		return errors.New("has weights, and counts usd: want the prices of models in the file that prices.file names")
+		return errors.New("has weights, but counts usd: set model prices in the price file (prices.file) instead")
 	case l.weights.main != nil && l.Unit != LLMTokens:
-		return fmt.Errorf("has weights, and counts %s: want the unit llm_tokens with them", l.Unit)
+		return fmt.Errorf("has weights, but counts %s: weights require unit: llm_tokens", l.Unit)
 	case len(l.parts) > maxParts:
-		return fmt.Errorf("key has %d parts, want at most %d", len(l.parts), maxParts)
+		return fmt.Errorf("key has %d parts, expected at most %d", len(l.parts), maxParts)
 	case l.tiers == nil && l.single == bucket.Limit{}:
-		return errors.New("want limit or tiers")
+		return errors.New("requires limit or tiers")
 	case l.tiers != nil && l.single != bucket.Limit{}:
-		return errors.New("has both limit and tiers, want one")
+		return errors.New("has both limit and tiers; remove one")
 	case l.tiers == nil:
 		return nil
 	}
 	if l.fallback = l.fallbackTier(); l.fallback == "" {
-		return errors.New("all tiers are unlimited, want one that is not")
+		return errors.New("all tiers are unlimited; set a limit for at least one")
 	}
 	person := func(p part) bool { return p.what == identityID || p.what == identityTier }
 	if !slices.ContainsFunc(l.parts, person) {

@@ -47,16 +47,16 @@ func (p *Policy) doubtSubject(s subject) string {
 	why := ""
 	switch n, _ := strconv.Atoi(s.entry); {
 	case s.variable == "identity.attributes" && p.Identities.Keys == nil:
-		return "reads identity.attributes, which is always empty: only API keys have attributes, and identities has no keys"
+		return "reads identity.attributes, which is always empty: only API keys have attributes, and identities.keys is not set"
 	case s.entry == "":
 	case s.variable == "segment" && (n < 1 || n > maxSegments):
-		return fmt.Sprintf("reads segment[%d], which is always empty: want a number from 1 to %d", n, maxSegments)
+		return fmt.Sprintf("reads segment[%d], which is always empty: expected a number from 1 to %d", n, maxSegments)
 	case s.variable == "header" && (strings.EqualFold(s.entry, "host") || strings.HasPrefix(s.entry, ":")):
-		why = "want the variable host, method or path"
+		why = "use the variable host, method or path"
 	case s.variable == "header" && strings.EqualFold(s.entry, "transfer-encoding"):
 		why = "the server removes that header"
 	case s.variable == "header" && !httpguts.ValidHeaderFieldName(s.entry):
-		why = "want a header's name such as X-Api-Key"
+		why = "expected a header name such as X-Api-Key"
 	case (s.variable == "query" || s.variable == "cookie") && isPairName(s.entry) != nil:
 		why = isPairName(s.entry).Error()
 	}
@@ -77,19 +77,19 @@ func (p *Policy) doubtComparison(c comparison) string {
 		if c.test != matches {
 			why = p.whyNoMatch(c, text)
 		} else if c.variable == "path" && starSegment.MatchString(text) {
-			why = "in a pattern, /* repeats the slash; want /[^/]+ for any segment"
+			why = "in a regular expression, /* repeats the slash; use /[^/]+ to match any segment"
 		} else if pattern, err := syntax.Parse(text, syntax.Perl); err == nil {
 			eachLiteral(pattern, false, false, func(test, literal string) {
 				part := c
 				part.test = test
-				reason, _, _ := strings.Cut(p.whyNoMatch(part, literal), "; want ") // the correction is not one of the pattern
+				reason, _, _ := strings.Cut(p.whyNoMatch(part, literal), "; use ") // the correction is not one of the pattern
 				why = cmp.Or(why, reason)
 			})
 		}
 		switch {
 		case why == "":
 		case c.variable == "header", c.variable == "query", c.variable == "cookie": // the text may be a secret
-			return fmt.Sprintf("compares %s[%q] with a text that it does not have: %s", c.variable, strict.Clip(c.entry), why)
+			return fmt.Sprintf("compares %s[%q] with a string that can never match: %s", c.variable, strict.Clip(c.entry), why)
 		default:
 			return fmt.Sprintf("compares %s with %q: %s", c.variable, strict.Shown(text), why)
 		}
@@ -140,16 +140,16 @@ func (p *Policy) whyNoMatch(c comparison, text string) string {
 		return cmp.Or(whyNoStar(c.test, text), whyNoPath(c.test, text), whyNoEscape(text))
 	case "segment":
 		if strings.ContainsAny(text, "/;") {
-			return "a segment has no slash and no semicolon"
+			return "a segment never contains a slash or semicolon"
 		}
 		return cmp.Or(whyNoStar(c.test, text), whyNoEscape(text))
 	case headerName:
 		if lower := strings.ToLower(text); lower != text {
-			return wantText("macros get the names in lower case", lower)
+			return wantText("macros receive names in lowercase", lower)
 		}
 	case "header":
 		if c.test == equals && strings.TrimSpace(text) != text {
-			return "a value neither begins nor ends with a blank"
+			return "a value never starts or ends with whitespace"
 		}
 	case "query", "cookie":
 		return whyNoEscape(text)
@@ -167,14 +167,14 @@ func (p *Policy) whyNoMatch(c comparison, text string) string {
 
 // wantText returns the reason with the text that corrects the mistake.
 func wantText(reason, text string) string {
-	return fmt.Sprintf("%s; want %q", reason, strict.Shown(text))
+	return fmt.Sprintf("%s; use %q", reason, strict.Shown(text))
 }
 
 func whyNoStar(test, text string) string {
 	if test == contains || !strings.Contains(text, "*") {
 		return ""
 	}
-	return "only a star matches a star; want startsWith, endsWith or matches, with no star as a wildcard"
+	return "* is matched literally; use startsWith, endsWith or matches instead of a wildcard"
 }
 
 func whyNoEscape(text string) string {
@@ -185,23 +185,23 @@ func whyNoEscape(text string) string {
 }
 
 func whyNoAddress(test, text string, bits int) string {
-	const inNetwork = "%s; want cidr(%q).containsIP(client.ip)"
+	const inNetwork = "%s; use cidr(%q).containsIP(client.ip)"
 	if n, err := netip.ParsePrefix(text); err == nil {
-		return fmt.Sprintf(inNetwork, "an address is never the text of a network", plainNetwork(n).Masked())
+		return fmt.Sprintf(inNetwork, "an address never equals a CIDR range", plainNetwork(n).Masked())
 	}
 	ip, err := netip.ParseAddr(text)
 	if ip = ip.Unmap().WithZone(""); err == nil {
 		if n, _ := ip.Prefix(bits); ip.Is6() && n.Addr() != ip {
-			return fmt.Sprintf(inNetwork, fmt.Sprintf("client.ip has only the first %d bits of an IPv6 address", bits), netip.PrefixFrom(ip, ip.BitLen()))
+			return fmt.Sprintf(inNetwork, fmt.Sprintf("client.ip keeps only the first %d bits of an IPv6 address", bits), netip.PrefixFrom(ip, ip.BitLen()))
 		}
 		if ip.String() != text {
-			return wantText("client.ip is in the shortest form, in lower case", ip.String())
+			return wantText("client.ip is in the shortest form, in lowercase", ip.String())
 		}
 		return ""
 	}
 	padded := func(group string) bool { return len(group) > 1 && group[0] == '0' && !strings.Contains(group, ".") }
 	if test == equals && text != "" || strings.Trim(text, "0123456789abcdef.:") != "" || slices.ContainsFunc(strings.Split(text, ":")[1:], padded) {
-		return fmt.Sprintf(inNetwork, "client.ip is an address such as 192.0.2.7 or 2001:db8::, without a port, capitals or leading zeros", "NETWORK")
+		return fmt.Sprintf(inNetwork, "client.ip is an address such as 192.0.2.7 or 2001:db8::, without a port, uppercase letters or leading zeros", "NETWORK")
 	}
 	return ""
 }
@@ -211,12 +211,12 @@ func whyNoMethod(test, text string) string {
 	upper := strings.ToUpper(text)
 	switch {
 	case strings.Trim(upper, "ABCDEFGHIJKLMNOPQRSTUVWXYZ-_") != "":
-		return `a method is one word; want several as method in ["GET", "HEAD"]`
+		return `a method is one word; use method in ["GET", "HEAD"] to match several`
 	case upper != text:
-		return wantText("methods are in capitals", upper)
+		return wantText("methods are uppercase", upper)
 	case test != equals || slices.Contains(known, text):
 	case strict.DidYouMean(text, known, "%s") != "":
-		return "HTTP has no such method" + strict.DidYouMean(text, known, "%s")
+		return "unknown HTTP method" + strict.DidYouMean(text, known, "%s")
 	}
 	return ""
 }
@@ -226,7 +226,7 @@ func whyNoHost(test, text string) string {
 	if strings.HasSuffix(text, ".") && (test == startsWith || test == contains) {
 		plain += "."
 	}
-	const reason = "host is in lower case, without a scheme, a port, a path or a final dot"
+	const reason = "host is lowercase, without a scheme, port, path or trailing dot"
 	switch {
 	case strings.ContainsAny(text, "/ ") || plain == "" && text != "":
 		return reason
@@ -243,16 +243,16 @@ var placeholderSegment = regexp.MustCompile(`/(:[a-zA-Z_]\w*|\{\w+\})(/|$)`)
 var starSegment = regexp.MustCompile(`^[^[]*/\*/`)
 
 func whyNoPath(test, text string) string {
-	const reason = "path is cleaned: it has no //, no . or .. and no final slash"
+	const reason = "path is normalized: it has no //, no . or .. and no trailing slash"
 	switch {
 	case strings.Contains(text, "?"):
-		return `path has no query; want query["NAME"]`
+		return `path excludes the query string; use query["NAME"]`
 	case strings.Contains(text, "://"):
-		return "path has no scheme and no host"
+		return "path excludes the scheme and host"
 	case !strings.HasPrefix(text, "/") && (test == equals || test == startsWith && text != ""):
-		return wantText("path begins with a slash", "/"+strings.TrimPrefix(text, "^/"))
+		return wantText("path starts with a slash", "/"+strings.TrimPrefix(text, "^/"))
 	case test == equals && strings.ContainsAny(text, "{}"), placeholderSegment.MatchString(text):
-		return "path has no placeholders; want segment[NUMBER] or matches"
+		return "path has no placeholders; use segment[NUMBER] or matches"
 	case test == equals && plainPath(text) != text:
 		return wantText(reason, plainPath(text))
 	case test == endsWith && strings.HasSuffix(text, "/"), text == "..",
@@ -269,10 +269,10 @@ func (i *Identities) whyNoTier(test, text string) string {
 		return ""
 	}
 	if text == defaultTier {
-		return "default stands for other tiers only in the field tiers, and a condition sees the caller's own tier"
+		return "default is a fallback only in the tiers field, and a condition sees the caller's actual tier"
 	}
 	if hint := strict.DidYouMean(text, known, "%s"); hint != "" {
-		return "no limit has that tier in its tiers" + hint
+		return "no limit defines that tier" + hint
 	}
 	return ""
 }
@@ -287,7 +287,7 @@ func whyNoMCPMethod(c comparison, text string) string {
 	case text == "" || slices.ContainsFunc(known, compare("", c.test, text).holdsFor):
 		return ""
 	case !strings.HasPrefix(text, "notifications"):
-		return "Noria knows no such request of MCP" + strict.DidYouMean(text, known, "%s")
+		return "unknown MCP method" + strict.DidYouMean(text, known, "%s")
 	case !c.negated:
 		return "limits do not apply to notifications"
 	}

@@ -96,10 +96,10 @@ func (p *modelPattern) matches(model []byte) bool {
 // field returns the field models.
 func (m *modelNames) field() field {
 	return newerField(field{
-		name: "models", usage: "other names that count as this model, in any case; * stands for any text", names: "MODEL", form: form{kind: "pattern"},
+		name: "models", usage: "case-insensitive aliases for this model; * matches any text", names: "MODEL", form: form{kind: "pattern"},
 		goodName: func(s string) error {
 			if strings.Contains(s, "*") {
-				return errors.New("want a name without *, and the patterns as its value")
+				return errors.New("a model name cannot contain *; put patterns in its value")
 			}
 			return isLabel(s)
 		},
@@ -108,7 +108,7 @@ func (m *modelNames) field() field {
 			wrong := make([]error, len(patterns))
 			for i, v := range patterns {
 				if v.text == "" || strings.ContainsFunc(v.text, func(r rune) bool { return r < ' ' || r == ',' }) {
-					wrong[i] = errors.New("want a name or a pattern such as gpt-4o-20*, and several in a list, as [a, b]")
+					wrong[i] = errors.New("expected a name, a pattern such as gpt-4o-20*, or a list such as [a, b]")
 				}
 			}
 			return wrong
@@ -136,10 +136,10 @@ func (a *draft) checkModels() {
 			text := string(appendLower(nil, v.text))
 			switch owner, isTaken := owners[text]; {
 			case isTaken && owner != name:
-				a.reportValue(field{}, v, []string{"models", name}, fmt.Errorf("it belongs to %s too, want it under one name", owner))
+				a.reportValue(field{}, v, []string{"models", name}, fmt.Errorf("already an alias of %s; list it under only one model", owner))
 			case isTaken:
 			case !m.keepsPrefix && trimResource(v.text) != v.text:
-				a.reportValue(field{}, v, []string{"models", name}, fmt.Errorf("its prefix is removed before the comparison, want %s", trimResource(v.text)))
+				a.reportValue(field{}, v, []string{"models", name}, fmt.Errorf("the prefix is stripped before matching; use %s", trimResource(v.text)))
 			case strings.Contains(text, "*"):
 				m.patterns = append(m.patterns, modelPattern{text, bytes.Split([]byte(text), []byte("*")), name})
 			default:
@@ -149,7 +149,7 @@ func (a *draft) checkModels() {
 		}
 	}
 	if len(m.patterns) > maxModelPatterns {
-		a.addErrorf(place{}, "models has %d patterns with *, want at most %d", len(m.patterns), maxModelPatterns)
+		a.addErrorf(place{}, "models has %d patterns with *, expected at most %d", len(m.patterns), maxModelPatterns)
 	}
 	slices.SortFunc(m.patterns, func(a, b modelPattern) int {
 		return cmp.Or(cmp.Compare(len(b.text)-len(b.pieces), len(a.text)-len(a.pieces)), cmp.Compare(a.text, b.text))
@@ -186,7 +186,7 @@ func (p *Policy) eachWeight(visit func(owner, model string)) {
 func (p *Policy) doubtWeights() (all []string) {
 	p.eachWeight(func(owner, model string) {
 		if why := p.whyNoModel(equals, model); why != "" && model != defaultTier && !strings.HasSuffix(model, "*") {
-			all = append(all, fmt.Sprintf("%s has weights for %q, which no call gets: %s", owner, model, why))
+			all = append(all, fmt.Sprintf("%s has weights for %q, which never apply: %s", owner, model, why))
 		}
 	})
 	return all
@@ -195,7 +195,7 @@ func (p *Policy) doubtWeights() (all []string) {
 // whyNoModel returns the reason why no request's model equals text, or "" if one may.
 func (p *Policy) whyNoModel(test, text string) string {
 	if name := p.ModelName(text); test == equals && name != text {
-		return wantText("the section models gives that model another name", name)
+		return wantText("the models section maps that model to another name", name)
 	}
 	return ""
 }

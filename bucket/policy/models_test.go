@@ -46,15 +46,15 @@ func TestModelPrefixStays(t *testing.T) {
 // Mistakes in names and weights draw an error or a warning with the way out.
 func TestModelMistakes(t *testing.T) {
 	for text, want := range map[string]string{
-		"models: {a: x*, b: X*}": "belongs to a too",
-		"models: {a: b, b: c}":   "belongs to a too",
-		"models: {a*: b}":        "want a name without *",
-		"models: {a: 'b, c'}":    "several in a list",
-		"models: {a: models/b*}": "want b*",
-		"limits: {l: {limit: 1/s, weights: {default: {input: 2}}}}":                                 "want the unit llm_tokens",
+		"models: {a: x*, b: X*}": "already an alias of a;",
+		"models: {a: b, b: c}":   "already an alias of a;",
+		"models: {a*: b}":        "a model name cannot contain *",
+		"models: {a: 'b, c'}":    "or a list",
+		"models: {a: models/b*}": "expected b*",
+		"limits: {l: {limit: 1/s, weights: {default: {input: 2}}}}":                                 "weights require unit: llm_tokens",
 		"limits: {l: {unit: llm_tokens, limit: 1/s, weights: {a: {images: 10000000000}}}}":          "from 0 to 9999999999",
-		"models: {a: a-*}\nlimits: {l: {unit: llm_tokens, limit: 1/s, weights: {a-1: {input: 2}}}}": `another name; want "a"`,
-		"models: {a: a-*}\nlimits: {l: {limit: 1/s, when: 'model == \"A\"'}}":                       `another name; want "a"`,
+		"models: {a: a-*}\nlimits: {l: {unit: llm_tokens, limit: 1/s, weights: {a-1: {input: 2}}}}": `another name; expected "a"`,
+		"models: {a: a-*}\nlimits: {l: {limit: 1/s, when: 'model == \"A\"'}}":                       `another name; expected "a"`,
 	} {
 		var got string
 		if p, err := Parse("f", []byte(text), nil); err != nil {

@@ -12,7 +12,7 @@ const maxPairs = 1000
 
 // errAmbiguous is the error of a parameter or cookie that servers read in different ways. A caller could show one
 // value to the limit and another to the upstream.
-var errAmbiguous = errors.New("the request has a parameter or cookie that servers read in different ways, such as one with two values")
+var errAmbiguous = errors.New("the request has an ambiguous parameter or cookie, such as one with two values")
 
 // A pair is a decoded parameter or cookie.
 type pair struct {

@@ -171,7 +171,7 @@ func TestBounds(t *testing.T) {
 		"name":    "limits: {" + strings.Repeat("x", 49) + ": {limit: 1/s}}",
 	} {
 		if _, err := Parse("f", []byte(text), nil); err == nil || !strings.Contains(err.Error(), "at most") &&
-			!strings.Contains(err.Error(), "more than") && !strings.Contains(err.Error(), "want 1 to 48") {
+			!strings.Contains(err.Error(), "more than") && !strings.Contains(err.Error(), "expected 1 to 48") {
 			t.Errorf("%s: %v, want an error about its size", name, err)
 		}
 	}
@@ -214,7 +214,7 @@ func TestQueuesAreOfRequests(t *testing.T) {
 	for unit, good := range map[string]bool{"requests": true, "llm_tokens": false, "bytes": false} {
 		for _, amount := range []string{"limit: 100/s queue 5", "tiers: {free: 1/s, pro: 100/s queue 5}"} {
 			_, err := Parse("f", []byte("limits: {a: {key: client.ip, unit: "+unit+", "+amount+"}}"), nil)
-			if (err == nil) != good || err != nil && !strings.Contains(err.Error(), "only requests can wait") {
+			if (err == nil) != good || err != nil && !strings.Contains(err.Error(), "only unit requests supports queuing") {
 				t.Errorf("%s with %s: %v", unit, amount, err)
 			}
 		}
@@ -233,20 +233,20 @@ func limitNames(limits []*Limit) []string {
 // Typing mistakes between a name and its value are reported at their position, without values that may be secret.
 func TestSlips(t *testing.T) {
 	for text, want := range map[string]string{
-		"limits:\n  user:\n    limit:20/m\n":                                "f:3:5: limits.user is text, which is not shown, want a mapping; a blank is missing behind the colon",
-		"limits:\n  user:\n    key: client.ip\n    limit:20/m\n":            "f:4:5: a blank is missing behind the colon",
-		"limits:\n  user:\n    limit:20/m\n    key: client.ip\n":            "f:3:5: a blank is missing behind the colon",
-		"limits:\n  user:{limit: 20/m}\n":                                   "f:2:3: limits has a name that is not shown: a blank is missing behind the colon",
-		"limits:\n  user:\n    limit=20/m\n    key: client.ip\n":            "f:3:5: = is no colon",
-		"limits:\n  user:\n    limit： 20/m\n":                               "： is no colon",
-		"limits:\n  user: {limit： 20/m}\n":                                  "： is no colon",
-		"limits\n  user:\n    limit: 20/m\n":                                "f:1:1: a colon is missing behind this name",
-		"limits:\n  user: {limit: 20/m, on–lost: deny}\n":                   "f:2:23: limits.user has a field with a blank, or a dash of a word processor, in its name, did you mean on_lost?",
+		"limits:\n  user:\n    limit:20/m\n":                                "f:3:5: limits.user is a string (not shown), expected a mapping; missing space after the colon",
+		"limits:\n  user:\n    key: client.ip\n    limit:20/m\n":            "f:4:5: missing space after the colon",
+		"limits:\n  user:\n    limit:20/m\n    key: client.ip\n":            "f:3:5: missing space after the colon",
+		"limits:\n  user:{limit: 20/m}\n":                                   "f:2:3: limits has an invalid name (not shown): missing space after the colon",
+		"limits:\n  user:\n    limit=20/m\n    key: client.ip\n":            "f:3:5: = is not a colon",
+		"limits:\n  user:\n    limit： 20/m\n":                               "： is not a colon",
+		"limits:\n  user: {limit： 20/m}\n":                                  "： is not a colon",
+		"limits\n  user:\n    limit: 20/m\n":                                "f:1:1: missing colon after this name",
+		"limits:\n  user: {limit: 20/m, on–lost: deny}\n":                   "f:2:23: limits.user has a field name that contains a space or a typographic dash, did you mean on_lost?",
 		"limits:\n  user:\n    limit: 20/m\n    on lost: deny\n":            "did you mean on_lost?",
-		"limits:\n  user:\n     limit: 20/m\n    key: client.ip\n":          "f:4:5: this name begins in another column than those above it",
-		"limits:\n  user:\n    limit: 20/m\n     key: client.ip\n":          "f:4:6: this name begins in another column than those above it",
-		"limits:\n  user: {limit: 20/m key: client.ip}\n":                   "a comma is missing before the name of the next field",
-		"limits: {a: {limit: 1/s}}\nroutes: {r: {limits: a b, path: /a}}\n": "there is no limit of that name: want several in a list, as [a, b]",
+		"limits:\n  user:\n     limit: 20/m\n    key: client.ip\n":          "f:4:5: inconsistent indentation",
+		"limits:\n  user:\n    limit: 20/m\n     key: client.ip\n":          "f:4:6: inconsistent indentation",
+		"limits:\n  user: {limit: 20/m key: client.ip}\n":                   "a comma before the next field",
+		"limits: {a: {limit: 1/s}}\nroutes: {r: {limits: a b, path: /a}}\n": "unknown limit: for multiple limits, use a list such as [a, b]",
 	} {
 		if _, err := Parse("f", []byte(text), nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\n%v, want %s", text, err, want)

@@ -68,7 +68,7 @@ func parsePart(s string) (part, error) {
 	if digits, ok := strings.CutPrefix(s, "segment."); ok {
 		number, err := strconv.Atoi(digits)
 		if err != nil || number < 1 || number > maxSegments {
-			return part{}, fmt.Errorf("want segment.1 for the first segment of the path, up to segment.%d", maxSegments)
+			return part{}, fmt.Errorf("expected segment.1 (the first path segment) to segment.%d", maxSegments)
 		}
 		return part{what: partSegment, number: number}, nil
 	}
@@ -79,7 +79,7 @@ func parsePart(s string) (part, error) {
 		return part{what: partConstant, name: text}, isLabel(text)
 	}
 	if strings.Contains(s, ",") {
-		return part{}, fmt.Errorf("want one part, or several as a list: [%s]", s)
+		return part{}, fmt.Errorf("expected a single key part, or a list: [%s]", s)
 	}
 	var known []string
 	for what, name := range attributes() {
@@ -98,13 +98,13 @@ func parsePart(s string) (part, error) {
 	if end := strings.IndexAny(s+".", ".["); hint == "" {
 		hint = strict.DidYouMean(s[:end], []string{"header", "query", "cookie"}, "%s.NAME")
 	}
-	return part{}, fmt.Errorf("want %s, header.NAME, query.NAME, cookie.NAME, segment.NUMBER, identity.attributes.NAME or const.TEXT%s", strings.Join(known, ", "), hint)
+	return part{}, fmt.Errorf("expected %s, header.NAME, query.NAME, cookie.NAME, segment.NUMBER, identity.attributes.NAME or const.TEXT%s", strings.Join(known, ", "), hint)
 }
 
 // isPairName returns an error if s cannot be the name of a parameter or a cookie.
 func isPairName(s string) error {
 	if isLabel(s) != nil || strings.ContainsAny(s, "?&=;,#%") || strings.TrimSpace(s) != s {
-		return errors.New("want only the name of one parameter or cookie, without escapes")
+		return errors.New("expected a single parameter or cookie name, without escapes")
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ func (p *Policy) doubtPlaceholders() (all []string) {
 		if isSecret(path) {
 			want = "upstream_key: {env: NAME} for a key, or " + want
 		}
-		all = append(all, fmt.Sprintf("%s seems to name a variable, which is not replaced: the text is used as it is; want %s", pathName(path), want))
+		all = append(all, fmt.Sprintf("%s appears to reference an environment variable, but is used literally; set %s", pathName(path), want))
 	}
 	check([]string{"identities"}, "anonymous_tier", p.Identities.AnonymousTier)
 	if j := p.Identities.JWT; j != nil {

@@ -24,13 +24,13 @@ func (p *Prices) Path() string {
 
 // pricesField returns the section prices. It must be read before the limits.
 func (a *draft) pricesField() field {
-	return field{name: "prices", usage: "prices of models, for limits of usd", optional: true, section: func() ([]field, func(place)) {
+	return field{name: "prices", usage: "model prices for usd limits", optional: true, section: func() ([]field, func(place)) {
 		from := &Prices{}
-		table := []field{a.pathField("file", "file with the prices of models, for limits of usd; it is read again when it changes", &from.File, &from.Dir)}
+		table := []field{a.pathField("file", "price file for usd limits; reloaded when it changes", &from.File, &from.Dir)}
 		return table, func(at place) {
 			a.policy.Prices = from
 			if from.File == "" {
-				a.addErrorf(at, "prices wants file, such as {file: prices.yaml}")
+				a.addErrorf(at, "prices requires file, such as {file: prices.yaml}")
 			}
 		}
 	}}
@@ -40,8 +40,8 @@ func (a *draft) pricesField() field {
 func (a *draft) checkReserve(r *Route) {
 	i := slices.IndexFunc(r.Limits, func(l *Limit) bool { return l.Unit == USD })
 	if i >= 0 && r.LLM.Reserve == reserveEstimate {
-		a.addErrorf(a.begins[r], "routes.%s has the limit %s, which counts usd: want llm: {reserve: strict} or llm: {reserve: slices}. "+
-			"With strict a call reserves the most that it can cost, so no answer is cut short, but large maximums are refused early. "+
-			"With slices a stream reserves as it goes, so more calls fit, and it is ended when the money runs out", r.Name, r.Limits[i].Name)
+		a.addErrorf(a.begins[r], "routes.%s uses limit %s, which counts usd: set llm: {reserve: strict} or llm: {reserve: slices}. "+
+			"With strict, a call reserves its maximum cost, so responses are never truncated, but calls with large maximums are rejected early. "+
+			"With slices, a stream reserves incrementally, so more calls fit, but it is terminated when the budget runs out", r.Name, r.Limits[i].Name)
 	}
 }

@@ -18,35 +18,35 @@ import (
 // routeFields returns the table of a route.
 func (a *draft) routeFields(r *Route) ([]field, func(place)) {
 	return []field{
-		wordField("kind", "protocol of the requests", &r.Kind, HTTP, OpenAI, Anthropic, MCP),
+		wordField("kind", "request protocol", &r.Kind, HTTP, OpenAI, Anthropic, MCP),
 		listField("hosts", "hosts without a port, such as api.example.com or *.example.com (default: all)", form{kind: "host"}, &r.Hosts, "", parseHost),
-		scalarField("path", "path of the requests, with all paths below it", form{kind: "path"}, &r.Path, "/", pathPrefix),
-		listField("methods", "methods of the requests (default: all)", form{kind: "method"}, &r.Methods, "", parseMethod),
-		listField("upstreams", "servers that get the requests, the least busy first; h2c://HOST:PORT is HTTP/2 without TLS, as for gRPC",
+		scalarField("path", "path to match, including all paths below it", form{kind: "path"}, &r.Path, "/", pathPrefix),
+		listField("methods", "HTTP methods to match (default: all)", form{kind: "method"}, &r.Methods, "", parseMethod),
+		listField("upstreams", "backend servers, least busy first; h2c://HOST:PORT is HTTP/2 without TLS, as for gRPC",
 			form{kind: "url"}, &r.Upstreams, "", ParseUpstream),
 		a.limitsField(r),
-		newerField(listField("cors", "origins whose scripts may call the route, or * for all; the gateway answers their preflights, and the upstream those of others", form{kind: "origin"}, &r.CORS, "", parseOrigin), "[]"),
+		newerField(listField("cors", "allowed CORS origins, or * for all; the gateway handles their preflight requests and forwards others upstream", form{kind: "origin"}, &r.CORS, "", parseOrigin), "[]"),
 		{
-			name: "headers", usage: "headers of requests to upstreams, which replace those of the client; for a key see upstream_key",
+			name: "headers", usage: "headers to set on upstream requests, overriding the client's; for a key, see upstream_key",
 			names: "HEADER", goodName: isSent, form: form{kind: "text"}, put: r.setHeader,
 			canon: func() string { return fmt.Sprintf("%q", r.Headers) },
 		},
-		{name: "upstream_key", usage: "source of the key that upstreams get", optional: true, section: func() ([]field, func(place)) { return a.upstreamKey(r) }},
-		newerField(scalarField("upstream_host", "Host of requests to upstreams: a name, or keep for the client's (default: that of the upstream's URL)",
+		{name: "upstream_key", usage: "source of the upstream API key", optional: true, section: func() ([]field, func(place)) { return a.upstreamKey(r) }},
+		newerField(scalarField("upstream_host", "Host header for upstream requests: a name, or keep for the client's (default: the upstream URL's host)",
 			form{kind: "host"}, &r.UpstreamHost, "", upstreamHost), ""),
-		newerField(scalarField("upstream_path", "replacement for path in requests to upstreams; / removes it", form{kind: "path"}, &r.UpstreamPath, "", pathPrefix), ""),
-		newerField(scalarField("upstream_idle", "time for which an idle connection to an upstream is kept",
+		newerField(scalarField("upstream_path", "replacement for path in upstream requests; / strips it", form{kind: "path"}, &r.UpstreamPath, "", pathPrefix), ""),
+		newerField(scalarField("upstream_idle", "idle timeout for upstream connections",
 			form{kind: "duration"}, &r.UpstreamIdle, "4s", parseDuration(time.Millisecond, time.Hour)), "4s"),
-		{name: "upstream_tls", usage: "certificates of connections to https upstreams", optional: true, section: func() ([]field, func(place)) { return a.upstreamTLS(r) }},
-		scalarField("retries", "most times that a request is sent again, where that is safe", integerForm(0, 5), &r.Retries, "1", strict.Whole(0, 5)),
-		scalarField("timeout", "longest wait for the beginning of the answer (default: 1m, or 10m if kind is not http)", form{kind: "duration"}, &r.Timeout, "", parseDuration(time.Millisecond, time.Hour)),
-		scalarField("read_timeout", "longest pause in a request's body", form{kind: "duration"}, &r.ReadTimeout, "1m", parseDuration(time.Millisecond, time.Hour)),
-		scalarField("idle_timeout", "longest pause in an answer's body", form{kind: "duration"}, &r.IdleTimeout, "5m", parseDuration(time.Millisecond, 24*time.Hour)),
-		scalarField("max_header", "largest header of a request", form{kind: "size", whole: true, least: 1 << 10, most: 1 << 20}, &r.MaxHeader, "32KiB", parseSize(1<<10, 1<<20)),
-		scalarField("max_body", "largest body of a request; at most 100MiB if kind is not http", form{kind: "size", whole: true, least: 0, most: 1 << 40}, &r.MaxBody, "10MiB", parseSize(0, 1<<40)),
-		{name: "health", usage: "health checks of upstreams", section: func() ([]field, func(place)) { return r.healthFields() }},
-		{name: "queue", usage: "requests that wait for their turn, under limits with a queue", section: func() ([]field, func(place)) { return r.queueFields() }},
-		{name: "llm", usage: "how tokens are counted, where kind is openai or anthropic", section: func() ([]field, func(place)) { return a.llmFields(r) }},
+		{name: "upstream_tls", usage: "TLS settings for https upstreams", optional: true, section: func() ([]field, func(place)) { return a.upstreamTLS(r) }},
+		scalarField("retries", "maximum retries, when retrying is safe", integerForm(0, 5), &r.Retries, "1", strict.Whole(0, 5)),
+		scalarField("timeout", "maximum wait for the response to start (default: 1m, or 10m if kind is not http)", form{kind: "duration"}, &r.Timeout, "", parseDuration(time.Millisecond, time.Hour)),
+		scalarField("read_timeout", "maximum pause in a request body", form{kind: "duration"}, &r.ReadTimeout, "1m", parseDuration(time.Millisecond, time.Hour)),
+		scalarField("idle_timeout", "maximum pause in a response body", form{kind: "duration"}, &r.IdleTimeout, "5m", parseDuration(time.Millisecond, 24*time.Hour)),
+		scalarField("max_header", "maximum request header size", form{kind: "size", whole: true, least: 1 << 10, most: 1 << 20}, &r.MaxHeader, "32KiB", parseSize(1<<10, 1<<20)),
+		scalarField("max_body", "maximum request body size; at most 100MiB if kind is not http", form{kind: "size", whole: true, least: 0, most: 1 << 40}, &r.MaxBody, "10MiB", parseSize(0, 1<<40)),
+		{name: "health", usage: "upstream health checks", section: func() ([]field, func(place)) { return r.healthFields() }},
+		{name: "queue", usage: "request queuing, for limits with a queue", section: func() ([]field, func(place)) { return r.queueFields() }},
+		{name: "llm", usage: "token metering, for kind openai or anthropic", section: func() ([]field, func(place)) { return a.llmFields(r) }},
 	}, func(at place) { a.finishRoute(r, at) }
 }
 
@@ -54,7 +54,7 @@ func (a *draft) routeFields(r *Route) ([]field, func(place)) {
 func (a *draft) limitsField(r *Route) field {
 	limits := []string{}
 	return field{
-		name: "limits", usage: "limits of the requests, which are all charged or none", form: form{kind: "name"},
+		name: "limits", usage: "limits to apply; a request is charged to all or none", form: form{kind: "name"},
 		many: func(vs []value) []error {
 			a.recordLimits(r, vs)
 			r.Limits = []*Limit{}
@@ -77,7 +77,7 @@ func (a *draft) finishRoute(r *Route, at place) {
 		}
 	}
 	if most := int64(maxLLMBody); r.Kind != HTTP && r.MaxBody > most {
-		a.addErrorf(at, "routes.%s.max_body is %d bytes, want at most %d where kind is %s: bodies are read before they are sent on", r.Name, r.MaxBody, most, r.Kind)
+		a.addErrorf(at, "routes.%s.max_body is %d bytes, expected at most %d for kind %s, which buffers bodies before forwarding them", r.Name, r.MaxBody, most, r.Kind)
 	}
 }
 
@@ -87,7 +87,7 @@ const maxLLMBody = 100 << 20
 // isSent returns an error if name cannot be a header for upstreams.
 func isSent(name string) error {
 	if canonicalHeader(name) == "Host" {
-		return errors.New("want upstream_host, which sets it")
+		return errors.New("use upstream_host to set this header")
 	}
 	_, err := parseHeaderName(name)
 	return err
@@ -97,7 +97,7 @@ func isSent(name string) error {
 func parseSentHeader(s string) (string, error) {
 	name, err := parseHeaderName(s)
 	if name == "Content-Length" || name == "Connection" || name == "Transfer-Encoding" {
-		return "", fmt.Errorf("want another header: %s is the gateway's own", name)
+		return "", fmt.Errorf("%s is managed by the gateway; use another header", name)
 	}
 	return name, err
 }
@@ -112,7 +112,7 @@ func (r *Route) setHeader(name string, v value) error {
 	case err != nil:
 		return err
 	case !httpguts.ValidHeaderFieldValue(v.text):
-		return errors.New("want text without line ends")
+		return errors.New("must not contain line breaks")
 	}
 	if r.Headers == nil {
 		r.Headers = map[string]string{}
@@ -136,9 +136,9 @@ func (a *draft) recordLimits(r *Route, vs []value) {
 func (r *Route) healthFields() ([]field, func(place)) {
 	h := &r.Health
 	return []field{
-		scalarField("path", "path for a GET, whose status must be 200 to 299 (default: no checks)", form{kind: "path"}, &h.Path, "", pathAndQuery),
-		scalarField("interval", "time between two checks", form{kind: "duration"}, &h.Interval, "5s", parseDuration(100*time.Millisecond, time.Hour)),
-		scalarField("timeout", "longest wait for the answer to a check", form{kind: "duration"}, &h.Timeout, "2s", parseDuration(10*time.Millisecond, time.Minute)),
+		scalarField("path", "path to GET; status 200 to 299 is healthy (default: no checks)", form{kind: "path"}, &h.Path, "", pathAndQuery),
+		scalarField("interval", "health check interval", form{kind: "duration"}, &h.Interval, "5s", parseDuration(100*time.Millisecond, time.Hour)),
+		scalarField("timeout", "health check timeout", form{kind: "duration"}, &h.Timeout, "2s", parseDuration(10*time.Millisecond, time.Minute)),
 	}, func(place) {}
 }
 
@@ -146,8 +146,8 @@ func (r *Route) healthFields() ([]field, func(place)) {
 func (r *Route) queueFields() ([]field, func(place)) {
 	q := &r.Queue
 	return []field{
-		scalarField("wait", "longest wait of a request for its turn", form{kind: "duration"}, &q.Wait, "30s", parseDuration(time.Millisecond, 10*time.Minute)),
-		scalarField("requests", "most requests that wait at once, at one node", integerForm(0, 1_000_000), &q.Requests, "1000", strict.Whole(0, 1_000_000)),
+		scalarField("wait", "maximum time a request is queued", form{kind: "duration"}, &q.Wait, "30s", parseDuration(time.Millisecond, 10*time.Minute)),
+		scalarField("requests", "maximum queued requests per node", integerForm(0, 1_000_000), &q.Requests, "1000", strict.Whole(0, 1_000_000)),
 	}, func(place) {}
 }
 
@@ -155,25 +155,25 @@ func (r *Route) queueFields() ([]field, func(place)) {
 func (a *draft) llmFields(r *Route) ([]field, func(place)) {
 	l := &r.LLM
 	table := []field{
-		newerField(wordField("reserve", "what a call reserves: its stated maximum or a guess, the most that it can cost, or slices of a stream; limits of usd need one of the last two",
+		newerField(wordField("reserve", "amount a call reserves: its stated maximum or an estimate, its maximum cost, or stream slices; usd limits require one of the last two",
 			&l.Reserve, reserveEstimate, "strict", "slices"), reserveEstimate),
-		newerField(scalarField("slice", "tokens of the answer that one slice reserves, with reserve: slices", integerForm(1, maxTokens), &l.Slice, "1024", strict.Whole[int64](1, maxTokens)), "1024"),
-		scalarField("default_max_tokens", "tokens reserved for the answer to a request that sets no maximum", integerForm(0, maxTokens), &l.DefaultMaxTokens, "1024", strict.Whole[int64](0, maxTokens)),
-		newerField(scalarField("reserve_at_most", "most tokens reserved for an answer, even if the request asks for more; further tokens are charged afterwards (default: no bound)", integerForm(1, maxTokens), &l.ReserveAtMost, "", strict.Whole[int64](1, maxTokens)), "0"),
-		scalarField("chars_per_token", "characters of a prompt that count as one token before the upstream has counted", integerForm(1, 100), &l.CharsPerToken, "4", strict.Whole[int64](1, 100)),
-		wordField("tokenizer", "how a prompt is estimated, by characters or by one of OpenAI's tokenizers", &l.Tokenizer, "chars", "o200k", "cl100k"),
-		newerField(wordField("unknown_paths", "calls at unknown paths: reserve by the size of the body and charge the reported usage, refuse them, or charge nothing",
+		newerField(scalarField("slice", "output tokens reserved per slice, with reserve: slices", integerForm(1, maxTokens), &l.Slice, "1024", strict.Whole[int64](1, maxTokens)), "1024"),
+		scalarField("default_max_tokens", "output tokens reserved when a request sets no maximum", integerForm(0, maxTokens), &l.DefaultMaxTokens, "1024", strict.Whole[int64](0, maxTokens)),
+		newerField(scalarField("reserve_at_most", "maximum output tokens reserved, even if the request asks for more; the excess is charged afterward (default: unlimited)", integerForm(1, maxTokens), &l.ReserveAtMost, "", strict.Whole[int64](1, maxTokens)), "0"),
+		scalarField("chars_per_token", "prompt characters per token, for estimates before the upstream reports usage", integerForm(1, 100), &l.CharsPerToken, "4", strict.Whole[int64](1, 100)),
+		wordField("tokenizer", "how prompt size is estimated: by characters or with an OpenAI tokenizer", &l.Tokenizer, "chars", "o200k", "cl100k"),
+		newerField(wordField("unknown_paths", "calls to unknown paths: reserve by body size and charge the reported usage, reject them, or charge nothing",
 			&l.UnknownPaths, "count", "deny", "allow"), "count"),
-		newerField(scalarField("include_usage", "add stream_options to streams whose tokens are counted, so that the upstream reports usage",
+		newerField(scalarField("include_usage", "add stream_options to metered streams so that the upstream reports usage",
 			form{kind: "bool", boolean: true}, &l.IncludeUsage, "true", strict.YesNo), "true"),
-		weightsField("weights of a model's usage; a model without its own has those of the longest matching name with * at its end, or of default", &l.Weights, &l.moreWeights),
+		weightsField("usage weights per model; unlisted models use the longest matching name ending in *, or default", &l.Weights, &l.moreWeights),
 	}
 	return table, func(at place) {
 		if !r.Kind.hasTokens() {
-			a.addErrorf(at, "routes.%s has llm, want kind openai or anthropic with it", r.Name)
+			a.addErrorf(at, "routes.%s has llm, which requires kind openai or anthropic", r.Name)
 		}
 		if l.ReserveAtMost > 0 && l.Reserve != reserveEstimate {
-			a.addErrorf(at, "routes.%s.llm has reserve_at_most, which lets an answer exceed its reservation, and reserve: %s, which does not: want one of them", r.Name, l.Reserve)
+			a.addErrorf(at, "routes.%s.llm has both reserve_at_most, which lets a response exceed its reservation, and reserve: %s, which does not; remove one", r.Name, l.Reserve)
 		}
 	}
 }
@@ -189,10 +189,10 @@ func parseHost(s string) (string, error) {
 	s = strings.ToLower(strings.TrimSuffix(s, "."))
 	name := strings.TrimPrefix(s, "*.")
 	if name == "" || len(name) > 253 || strings.ContainsAny(name, "*/@ ") || !httpguts.ValidHostHeader(name) {
-		return "", errors.New("want a host such as api.example.com, or *.example.com for all below it")
+		return "", errors.New("expected a host such as api.example.com, or *.example.com for all subdomains")
 	}
 	if plainHost(name) != name {
-		return "", errors.New("want a host without port: a route is for all ports")
+		return "", errors.New("remove the port: a route matches all ports")
 	}
 	return s, nil
 }
@@ -204,7 +204,7 @@ func parseOrigin(s string) (string, error) {
 	case s == "*":
 		return s, nil
 	case err != nil || u.Scheme == "" || u.Host == "" || u.Path != "" || u.RawQuery != "" || u.Fragment != "" || u.User != nil || strings.Contains(s, "*"):
-		return "", errors.New("want an origin such as https://app.example.com, without a path, or *")
+		return "", errors.New("expected an origin such as https://app.example.com, without a path, or *")
 	}
 	port := u.Port()
 	if u.Scheme == "https" && port == "443" || u.Scheme == "http" && port == "80" { // browsers leave it out
@@ -216,10 +216,10 @@ func parseOrigin(s string) (string, error) {
 // pathPrefix parses the path of a route.
 func pathPrefix(s string) (string, error) {
 	if !strings.HasPrefix(s, "/") || strings.ContainsAny(s, "?#") {
-		return "", errors.New("want a path that begins with /, such as /v1")
+		return "", errors.New("expected a path that starts with /, such as /v1")
 	}
 	if clean := path.Clean(s); clean != strings.TrimSuffix(s, "/") && s != "/" {
-		return "", fmt.Errorf("want it without . and .. and //, such as %s", clean)
+		return "", fmt.Errorf("must not contain ., .. or //; use %s", clean)
 	}
 	return path.Clean(s), nil
 }
@@ -227,7 +227,7 @@ func pathPrefix(s string) (string, error) {
 // pathAndQuery parses the path of a health check, which may have a query.
 func pathAndQuery(s string) (string, error) {
 	if _, err := url.ParseRequestURI(s); err != nil || !strings.HasPrefix(s, "/") {
-		return "", errors.New("want a path that begins with /, such as /healthz")
+		return "", errors.New("expected a path that starts with /, such as /healthz")
 	}
 	return s, nil
 }
@@ -236,7 +236,7 @@ func pathAndQuery(s string) (string, error) {
 func parseMethod(s string) (string, error) {
 	s = strings.ToUpper(s)
 	if !httpguts.ValidHeaderFieldName(s) || len(s) > 32 {
-		return "", errors.New("want a method such as GET")
+		return "", errors.New("expected a method such as GET")
 	}
 	return s, nil
 }
@@ -257,7 +257,7 @@ func parseSize(least, most int64) func(string) (int64, error) {
 		}
 		n, err := strconv.ParseInt(strings.ReplaceAll(digits, "_", ""), 10, 64)
 		if err != nil || n < 0 || n > math.MaxInt64/unit || n*unit < least || n*unit > most {
-			return 0, fmt.Errorf("want bytes from %d to %d, such as 64KiB or 10MiB", least, most)
+			return 0, fmt.Errorf("expected a size from %d to %d bytes, such as 64KiB or 10MiB", least, most)
 		}
 		return n * unit, nil
 	}

@@ -106,7 +106,7 @@ func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
 	if !ok && isHash {
 		if own, ok = l.partNamed(plain); ok {
 			if sum, err := base64.RawURLEncoding.DecodeString(value); err != nil || len(sum) != sha256.Size {
-				return keyparts.Part{}, fmt.Errorf("%s is %q, want the hash as a list shows it, or the value itself under %s", name, strict.Clip(value), plain)
+				return keyparts.Part{}, fmt.Errorf("%s is %q, expected the hash as shown in listings, or the plain value under %s", name, strict.Clip(value), plain)
 			}
 			return keyparts.Part{Name: own.nameAs(plain) + hashed, Value: value}, nil
 		}
@@ -116,7 +116,7 @@ func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
 		if len(names) == 0 {
 			return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q: all callers share one bucket", l.Name, strict.Clip(name))
 		}
-		return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q, so no bucket belongs to one value of it; want %s",
+		return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q, so that part cannot select a bucket; use %s",
 			l.Name, strict.Clip(name), strings.Join(names, " or "))
 	}
 	name = own.nameAs(name)
@@ -127,7 +127,7 @@ func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
 		return keyparts.Part{Name: name, Value: address}, err
 	case identityTier:
 		if _, isNamed := l.tiers[value]; !isNamed && slices.Contains(l.parts, part{what: grantedTier}) {
-			return keyparts.Part{}, fmt.Errorf("callers of the tier %q share the buckets of the tier %s under %s, want %s",
+			return keyparts.Part{}, fmt.Errorf("callers in tier %q share the buckets of tier %s under %s; use %s",
 				strict.Clip(value), l.fallback, l.Name, strings.Join(l.Tiers(), " or "))
 		}
 		encoded = appendPart(nil, markValue, value)
@@ -181,7 +181,7 @@ func (p part) fallsBackToAddress() bool {
 func (p *Policy) clientAddress(text string) (string, error) {
 	a, err := netip.ParseAddr(text)
 	if err != nil {
-		return "", fmt.Errorf("client.ip is %q, want one address, such as 203.0.113.7", strict.Clip(text))
+		return "", fmt.Errorf("client.ip is %q, expected a single address, such as 203.0.113.7", strict.Clip(text))
 	}
 	if a = a.Unmap().WithZone(""); a.Is6() {
 		a = netip.PrefixFrom(a, cmp.Or(p.IPv6Bits, 64)).Masked().Addr()

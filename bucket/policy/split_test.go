@@ -63,11 +63,11 @@ func TestPartOfFindsThePartOfARequest(t *testing.T) {
 
 func TestPartOfRefuses(t *testing.T) {
 	for _, c := range []struct{ key, part, want string }{
-		{"identity.id, model", "identity.org=acme", `no part "identity.org", so no bucket belongs to one value of it; want identity.id or model`},
+		{"identity.id, model", "identity.org=acme", `no part "identity.org", so that part cannot select a bucket; use identity.id or model`},
 		{"const.all", "identity.id=ann", "all callers share one bucket"},
 		{"model", "client.ip=192.0.2.1", `no part "client.ip"`},
-		{"client.ip", "client.ip=10.0.0.0/8", "want one address"},
-		{"header.X-Team", "header.X-Team.sha256=blue", "want the hash"},
+		{"client.ip", "client.ip=10.0.0.0/8", "expected a single address"},
+		{"header.X-Team", "header.X-Team.sha256=blue", "expected the hash"},
 	} {
 		p := limitByKey(t, c.key)
 		name, value, _ := strings.Cut(c.part, "=")

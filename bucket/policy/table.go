@@ -31,7 +31,7 @@ func (t *table) add(r *Route) error {
 		if in[name] == nil {
 			in[name] = byPath{}
 		}
-		if err := in[name].add(r, " of "+h); err != nil {
+		if err := in[name].add(r, " on "+h); err != nil {
 			return err
 		}
 	}
@@ -49,9 +49,9 @@ func (p byPath) add(r *Route, where string) error {
 		switch {
 		case (len(o.Methods) == 0) != (len(r.Methods) == 0):
 		case o == r:
-			return fmt.Errorf("routes.%s.hosts has %s twice, want it once", r.Name, strings.TrimPrefix(where, " of "))
+			return fmt.Errorf("routes.%s.hosts lists %s twice; remove one", r.Name, strings.TrimPrefix(where, " on "))
 		case len(r.Methods) == 0 || slices.ContainsFunc(r.Methods, both):
-			return fmt.Errorf("routes.%s and routes.%s are for the same requests: those to %s%s", o.Name, r.Name, r.Path, where)
+			return fmt.Errorf("routes.%s and routes.%s match the same requests: %s%s", o.Name, r.Name, r.Path, where)
 		}
 	}
 	at := len(p[r.Path])

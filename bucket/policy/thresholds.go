@@ -37,14 +37,14 @@ func (w *Webhook) SecretValue() string {
 
 // webhookField returns the section webhook.
 func (a *draft) webhookField() field {
-	return field{name: "webhook", usage: "receiver of the thresholds that budgets reach", optional: true, section: func() ([]field, func(place)) {
+	return field{name: "webhook", usage: "webhook for budget threshold notifications", optional: true, section: func() ([]field, func(place)) {
 		w := &Webhook{}
 		table := []field{
-			scalarField("url", "URL that gets a POST for each threshold that a key reaches", form{kind: "url"}, &w.URL, "", parseWebhookURL),
-			{name: "secret", usage: "source of the secret that signs these requests", section: func() ([]field, func(place)) {
+			scalarField("url", "URL that receives a POST whenever a key reaches a threshold", form{kind: "url"}, &w.URL, "", parseWebhookURL),
+			{name: "secret", usage: "source of the webhook signing secret", section: func() ([]field, func(place)) {
 				return []field{
-					scalarField("env", "name of the environment variable that has the secret", form{kind: "name"}, &w.SecretEnv, "", parseVariable),
-					a.fileBeside("file", "file that has the secret instead; it is read for each request", &w.SecretFile),
+					scalarField("env", "environment variable containing the secret", form{kind: "name"}, &w.SecretEnv, "", parseVariable),
+					a.fileBeside("file", "file containing the secret, instead of env; read for each request", &w.SecretFile),
 				}, func(place) {}
 			}},
 		}
@@ -59,10 +59,10 @@ func (a *draft) useWebhook(w *Webhook, at place) {
 		w.value = func() string { return text }
 	}
 	if w.URL == nil {
-		a.addErrorf(at, "webhook wants url")
+		a.addErrorf(at, "webhook requires url")
 	}
 	if (w.SecretEnv == "") == (w.SecretFile == "") {
-		a.addErrorf(at, "webhook wants either secret: {env: NAME} or secret: {file: PATH}")
+		a.addErrorf(at, "webhook requires either secret: {env: NAME} or secret: {file: PATH}")
 	}
 }
 
@@ -77,7 +77,7 @@ func parseWebhookURL(s string) (*url.URL, error) {
 
 // thresholdsField returns the field thresholds of l.
 func (l *Limit) thresholdsField() field {
-	f := listField("thresholds", "shares of a quota, such as 80%, whose spending is reported once for each key and period",
+	f := listField("thresholds", "quota usage percentages, such as 80%, each reported once per key and period",
 		form{kind: "percent"}, &l.Thresholds, "", parsePercent)
 	read := f.many
 	f.many = func(vs []value) []error {
@@ -94,7 +94,7 @@ func parsePercent(s string) (int, error) {
 	number, isPercent := strings.CutSuffix(s, "%")
 	n, err := strconv.Atoi(strings.TrimSpace(number))
 	if !isPercent || err != nil || n < 1 || n > 100 {
-		return 0, errors.New("want a whole percentage from 1% to 100%, such as 80%")
+		return 0, errors.New("expected a whole percentage from 1% to 100%, such as 80%")
 	}
 	return n, nil
 }
@@ -105,7 +105,7 @@ func (l *Limit) checkThresholds() error {
 	if len(l.Thresholds) == 0 || slices.ContainsFunc(append(slices.Collect(maps.Values(l.tiers)), l.single), isQuota) {
 		return nil
 	}
-	return errors.New("has thresholds, and no amount of which they could be a share: want a quota or a window, such as quota 100 per month")
+	return errors.New("has thresholds, which require a quota or a window, such as quota 100 per month")
 }
 
 // doubtThresholds returns warnings about thresholds and a webhook that have no effect.
@@ -113,9 +113,9 @@ func (p *Policy) doubtThresholds() []string {
 	i := slices.IndexFunc(p.Limits, func(l *Limit) bool { return len(l.Thresholds) > 0 })
 	switch {
 	case i < 0 && p.Webhook != nil:
-		return []string{"no limit has thresholds, so the webhook gets nothing; want some, such as thresholds: [80%, 100%]"}
+		return []string{"no limit has thresholds, so the webhook is never called; add some, such as thresholds: [80%, 100%]"}
 	case i >= 0 && !slices.ContainsFunc(p.Routes, func(r *Route) bool { return len(r.Upstreams) > 0 }):
-		return []string{fmt.Sprintf("limit %s has thresholds, which only the gateway reports, and no route has upstreams", p.Limits[i].Name)}
+		return []string{fmt.Sprintf("limit %s has thresholds, which only the gateway reports, but no route has upstreams", p.Limits[i].Name)}
 	}
 	return nil
 }

@@ -23,14 +23,14 @@ func TestBadThresholds(t *testing.T) {
 		"limits: {a: {limit: quota 9, thresholds: [80]}}":                    "such as 80%",
 		"limits: {a: {limit: quota 9, thresholds: [0%]}}":                    "from 1% to 100%",
 		"limits: {a: {limit: quota 9, thresholds: [101%]}}":                  "from 1% to 100%",
-		"limits: {a: {limit: 9/s, thresholds: [80%]}}":                       "want a quota or a window",
-		"limits: {a: {unit: concurrency, limit: 9, thresholds: [80%]}}":      "want a quota or a window",
-		"webhook: {secret: {env: A}}":                                        "wants url",
+		"limits: {a: {limit: 9/s, thresholds: [80%]}}":                       "require a quota or a window",
+		"limits: {a: {unit: concurrency, limit: 9, thresholds: [80%]}}":      "require a quota or a window",
+		"webhook: {secret: {env: A}}":                                        "requires url",
 		"webhook: {url: 'http://a'}":                                         "either secret",
 		"webhook: {url: 'http://a', secret: {env: A, file: b}}":              "either secret",
 		"webhook: {url: 'http://a', secret: whsec_hidden}":                   "such as {env: NAME}",
-		"webhook: {url: 'http://a', secret: {env: whsec_hidden}}":            "name of a variable",
-		"webhook: {url: 'http://me:hidden@a/?key=hidden', secret: {env: A}}": "without a user",
+		"webhook: {url: 'http://a', secret: {env: whsec_hidden}}":            "environment variable name",
+		"webhook: {url: 'http://me:hidden@a/?key=hidden', secret: {env: A}}": "remove the username",
 	} {
 		if _, err := Parse("a.yaml", []byte(text), nil); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
 			t.Errorf("%s: %v, want an error with %q and without secrets", text, err, want)
@@ -40,7 +40,7 @@ func TestBadThresholds(t *testing.T) {
 
 func TestThresholdsWithoutEffect(t *testing.T) {
 	for text, want := range map[string]string{
-		"webhook: {url: 'http://a', secret: {env: A}}":                                 "the webhook gets nothing",
+		"webhook: {url: 'http://a', secret: {env: A}}":                                 "the webhook is never called",
 		"limits: {a: {limit: quota 9, thresholds: [80%]}}\nroutes: {r: {limits: [a]}}": "only the gateway reports",
 	} {
 		if got := strings.Join(parsed(t, text, nil).Doubts(), "\n"); !strings.Contains(got, want) {

@@ -98,6 +98,6 @@ func (i *Identities) DoubtTier(tier string) string {
 		return ""
 	}
 	word := strings.TrimFunc(tier, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }) // quotes and the like would hide the similarity to known tiers
-	return fmt.Sprintf("no limit names the tier %q%s Its callers get the limits of %s", strict.Clip(tier),
+	return fmt.Sprintf("no limit defines tier %q%s Its callers get the limits of %s", strict.Clip(tier),
 		cmp.Or(strict.DidYouMean(word, i.Tiers, "%s"), "."), strings.Join(i.OtherTiers, " or "))
 }

@@ -26,7 +26,7 @@ func ParseUpstream(s string) (*url.URL, error) {
 		u.Scheme = "h2c"
 	}
 	if u.RawQuery != "" {
-		return nil, errors.New("want it without ? and the text after it")
+		return nil, errors.New("remove the query string (? and everything after it)")
 	}
 	return u, checkBareURL(u)
 }
@@ -34,7 +34,7 @@ func ParseUpstream(s string) (*url.URL, error) {
 // upstreamHost parses the Host of requests to upstreams.
 func upstreamHost(s string) (string, error) {
 	if s == "" || strings.ContainsAny(s, "/@*") || !httpguts.ValidHostHeader(s) {
-		return "", errors.New("want keep, or a host such as shop.example.com")
+		return "", errors.New("expected keep, or a host such as shop.example.com")
 	}
 	return s, nil
 }
@@ -42,7 +42,7 @@ func upstreamHost(s string) (string, error) {
 // serverName parses the name in a certificate.
 func serverName(s string) (string, error) {
 	if strings.HasPrefix(s, "*") {
-		return "", errors.New("want one name such as models.internal")
+		return "", errors.New("expected a single name such as models.internal")
 	}
 	return parseHost(s)
 }
@@ -51,14 +51,14 @@ func serverName(s string) (string, error) {
 func (a *draft) upstreamTLS(r *Route) ([]field, func(place)) {
 	t := &r.UpstreamTLS
 	table := []field{
-		a.fileBeside("ca", "PEM file of the CAs that may sign upstreams' certificates (default: those of the system)", &t.CA),
-		a.fileBeside("cert", "PEM file of the client certificate that upstreams are shown", &t.Cert),
-		a.fileBeside("key", "PEM file of the private key of cert", &t.Key),
-		scalarField("name", "name in upstreams' certificates (default: the host of the URL)", form{kind: "host"}, &t.Name, "", serverName),
+		a.fileBeside("ca", "PEM CA bundle for verifying upstreams (default: system CAs)", &t.CA),
+		a.fileBeside("cert", "PEM client certificate file, for mTLS to upstreams", &t.Cert),
+		a.fileBeside("key", "PEM private key file for cert", &t.Key),
+		scalarField("name", "expected name in upstream certificates (default: the URL's host)", form{kind: "host"}, &t.Name, "", serverName),
 	}
 	return table, func(at place) {
 		if (t.Cert == "") != (t.Key == "") {
-			a.addErrorf(at, "routes.%s.upstream_tls wants both cert and key, or none", r.Name)
+			a.addErrorf(at, "routes.%s.upstream_tls requires both cert and key, or neither", r.Name)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func (a *draft) fileBeside(name, usage string, to *string) field {
 	f := scalarField(name, usage, form{kind: "path"}, to, "", strict.Text)
 	f.one = func(v value) error {
 		if v.text == "" {
-			return errors.New("want something that is not empty")
+			return errors.New("must not be empty")
 		}
 		*to, written = v.text, v.text
 		if v.at.variable == "" && !filepath.IsAbs(v.text) {

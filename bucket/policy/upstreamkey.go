@@ -39,8 +39,8 @@ func (a *draft) upstreamKey(r *Route) ([]field, func(place)) {
 		k.Header = "X-Api-Key"
 	}
 	table := []field{
-		scalarField("env", "name of the environment variable that has the key", form{kind: "name"}, &k.Env, "", parseVariable),
-		a.fileBeside("file", "file that has the key instead; it is read again when it changes", &k.File),
+		scalarField("env", "environment variable containing the key", form{kind: "name"}, &k.Env, "", parseVariable),
+		a.fileBeside("file", "file containing the key, instead of env; reloaded when it changes", &k.File),
 		scalarField("header", "header for the key (default: X-Api-Key if kind is anthropic, otherwise Authorization with Bearer)",
 			form{kind: "header"}, &k.Header, "", parseSentHeader),
 	}
@@ -50,10 +50,10 @@ func (a *draft) upstreamKey(r *Route) ([]field, func(place)) {
 			k.value = func() string { return text }
 		}
 		if (k.Env == "") == (k.File == "") {
-			a.addErrorf(at, "routes.%s.upstream_key wants either env or file", r.Name)
+			a.addErrorf(at, "routes.%s.upstream_key requires either env or file", r.Name)
 		}
 		if _, twice := r.Headers[k.Header]; twice {
-			a.addErrorf(at, "routes.%s sets %s by upstream_key and by headers, want one of them", r.Name, k.Header)
+			a.addErrorf(at, "routes.%s sets %s in both upstream_key and headers; remove one", r.Name, k.Header)
 		}
 	}
 }
@@ -64,7 +64,7 @@ var variablePattern = regexp.MustCompile(`^[A-Z_][A-Z0-9_]*$`)
 // parseVariable parses the name of an environment variable.
 func parseVariable(s string) (string, error) {
 	if !variablePattern.MatchString(s) {
-		return "", errors.New("want the name of a variable, in capitals and without $, such as OPENAI_API_KEY")
+		return "", errors.New("expected an environment variable name, in uppercase and without $, such as OPENAI_API_KEY")
 	}
 	return s, nil
 }

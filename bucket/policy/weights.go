@@ -137,27 +137,27 @@ func setEntry[V any](m *map[string]V, name string, v V) {
 // weightFields returns the table of a model's weights.
 func weightFields(w *usage.Weights) []field {
 	token := func(k usage.Kind, byDef, what string) field {
-		return scalarField(k.String(), "limit's tokens for each "+what, form{kind: "weight", pattern: weightPattern}, &w[k], byDef, parseWeight)
+		return scalarField(k.String(), "tokens charged per "+what, form{kind: "weight", pattern: weightPattern}, &w[k], byDef, parseWeight)
 	}
 	piece := func(k usage.Kind, what string) field {
-		return scalarField(k.String(), "limit's tokens for each "+what, form{kind: "large weight", pattern: largeWeightPattern}, &w[k], "0", parseLargeWeight)
+		return scalarField(k.String(), "tokens charged per "+what, form{kind: "large weight", pattern: largeWeightPattern}, &w[k], "0", parseLargeWeight)
 	}
 	newer := func(k usage.Kind, f field) field { // as newerField, with a default that depends on other fields
 		f.hashed = func(canon string) (string, bool) { return canon, w[k] != defaultWeight(w, k) }
 		return f
 	}
 	table := []field{
-		token(usage.Input, "1", "token of the prompt"),
-		token(usage.Output, "1", "token of the answer"),
-		token(usage.Cached, "", "token of the prompt that the upstream had in its cache (default: as input)"),
-		newer(usage.CacheWrite, token(usage.CacheWrite, "", "token of the prompt that the upstream wrote to its cache (default: as input)")),
-		newer(usage.CacheWriteLong, token(usage.CacheWriteLong, "", "token that it wrote to its cache for an hour or more (default: as cache_write)")),
-		newer(usage.InputAudio, token(usage.InputAudio, "", "token of sound in the prompt (default: as input)")),
-		newer(usage.Reasoning, token(usage.Reasoning, "", "token of reasoning (default: as output)")),
-		newer(usage.OutputAudio, token(usage.OutputAudio, "", "token of sound in the answer (default: as output)")),
-		newer(usage.Seconds, piece(usage.Seconds, "second of sound or video")),
-		newer(usage.Images, piece(usage.Images, "image that the model made")),
-		newer(usage.Searches, piece(usage.Searches, "search that the provider ran")),
+		token(usage.Input, "1", "input token"),
+		token(usage.Output, "1", "output token"),
+		token(usage.Cached, "", "input token read from the upstream's cache (default: same as input)"),
+		newer(usage.CacheWrite, token(usage.CacheWrite, "", "input token written to the upstream's cache (default: same as input)")),
+		newer(usage.CacheWriteLong, token(usage.CacheWriteLong, "", "input token cached for an hour or more (default: same as cache_write)")),
+		newer(usage.InputAudio, token(usage.InputAudio, "", "audio input token (default: same as input)")),
+		newer(usage.Reasoning, token(usage.Reasoning, "", "reasoning token (default: same as output)")),
+		newer(usage.OutputAudio, token(usage.OutputAudio, "", "audio output token (default: same as output)")),
+		newer(usage.Seconds, piece(usage.Seconds, "second of audio or video")),
+		newer(usage.Images, piece(usage.Images, "generated image")),
+		newer(usage.Searches, piece(usage.Searches, "provider-run search")),
 	}
 	w[usage.Seconds], w[usage.Images], w[usage.Searches] = unsetWeight, unsetWeight, unsetWeight // scalarField has stored their defaults
 	return table
@@ -166,7 +166,7 @@ func weightFields(w *usage.Weights) []field {
 // isModel returns an error if s cannot be the name of a model, or a pattern with * at its end.
 func isModel(s string) error {
 	if strings.Contains(strings.TrimSuffix(s, "*"), "*") {
-		return errors.New("want * at the end only")
+		return errors.New("* is only allowed at the end")
 	}
 	return isLabel(s)
 }
@@ -191,5 +191,5 @@ func parseThousandths(s, most string) (int64, error) {
 			return int64(n), nil
 		}
 	}
-	return 0, fmt.Errorf("want a number from 0 to %s with three digits after the point at most, such as 1 or 0.25", most)
+	return 0, fmt.Errorf("expected a number from 0 to %s with at most three decimal places, such as 1 or 0.25", most)
 }

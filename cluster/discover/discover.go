@@ -54,7 +54,7 @@ func (f *Finder) Find(ctx context.Context) ([]string, error) {
 			return nil, ctx.Err()
 		}
 		if err == nil && len(found) == 0 {
-			err = errors.New("names no nodes yet")
+			err = errors.New("lists no nodes yet")
 		}
 		if err != nil {
 			wrong = append(wrong, fmt.Errorf("%s: %w", s, err))

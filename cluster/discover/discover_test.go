@@ -131,7 +131,7 @@ func TestServices(t *testing.T) {
 	f := finder(t, z, "srv://_gossip._tcp.noria.example.")
 	want(t, f, "srv://_gossip._tcp.noria.example.: the name has no SRV records yet")
 	z.set("_gossip._tcp.noria.example.", "SRV", "0 50 7001 a.noria.example.", "0 50 7002 b.noria.example.")
-	want(t, f, "none of the 2 hosts of its records has an address")
+	want(t, f, "none of the 2 hosts in its records has an address")
 	z.set("b.noria.example.", "A", "10.0.0.2")
 	want(t, f, "", "10.0.0.2:7002")
 	z.set("a.noria.example.", "A", "10.0.0.1")
@@ -151,12 +151,12 @@ func TestFile(t *testing.T) {
 	f := finder(t, z, "file://"+path, "10.0.0.8:7946")
 	want(t, f, "no such file", "10.0.0.8:7946")
 	write("")
-	want(t, f, "names no nodes yet", "10.0.0.8:7946")
+	want(t, f, "lists no nodes yet", "10.0.0.8:7946")
 	write("# the nodes\n10.0.0.1:7946\r\n\n  host.example:7947  \ndns://noria.example.:7946\n10.0.0.1:7946")
 	want(t, f, "", "10.0.0.1:7946", "10.0.0.8:7946", "10.0.0.9:7946", "host.example:7947")
 	for text, wrong := range map[string]string{
-		"10.0.0.1:7946\n10.0.0.2\n":       `line 2: not where nodes can be found: "10.0.0.2", want HOST:PORT: there is no port`,
-		"file:///other\n":                 "a file cannot name another file",
+		"10.0.0.1:7946\n10.0.0.2\n":       `line 2: not where nodes can be found: "10.0.0.2", expected HOST:PORT: missing port`,
+		"file:///other\n":                 "a file cannot include another file",
 		strings.Repeat("a:1\n", 1001):     "line 1001: more than 1000 addresses",
 		strings.Repeat("#\n", 200_000):    "more than 307200 bytes",
 		"dns://unknown.example.:7946\n":   "dns://unknown.example.:7946: the name has no addresses yet",
@@ -176,7 +176,7 @@ func TestServerFails(t *testing.T) {
 	z.fail = true
 	z.mu.Unlock()
 	_, err := f.Find(t.Context())
-	if err == nil || strings.Count(err.Error(), "the name server says: ") != 2 {
+	if err == nil || strings.Count(err.Error(), "DNS error: ") != 2 {
 		t.Errorf("Find: %v, want twice that the server fails", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -195,21 +195,21 @@ func TestParse(t *testing.T) {
 		"srv://_gossip._tcp.noria.default.svc.cluster.local": "",
 		"file:///etc/noria/nodes":                            "",
 		"file://nodes":                                       "",
-		"":                                                   "want HOST:PORT",
-		"a.example":                                          "there is no port",
-		":7946":                                              `"" is no host`,
-		"a:0":                                                `port "0" is not from 1 to 65535`,
+		"":                                                   "expected HOST:PORT",
+		"a.example":                                          "missing port",
+		":7946":                                              `"" is not a valid host`,
+		"a:0":                                                `port "0" is not between 1 and 65535`,
 		"a:99999":                                            `port "99999" is not`,
-		"dns://a.example":                                    "want dns://NAME:PORT",
-		"dns://:7946":                                        "want dns://NAME:PORT",
-		"dns+a://b:1":                                        "want dns://, srv://, file:// or HOST:PORT alone",
-		"http://a:1":                                         "begins with http://",
-		"dns://user:secret@a:1":                              "no password",
-		"secret@a:1":                                         "no password",
+		"dns://a.example":                                    "expected dns://NAME:PORT",
+		"dns://:7946":                                        "expected dns://NAME:PORT",
+		"dns+a://b:1":                                        "expected dns://, srv://, file:// or plain HOST:PORT",
+		"http://a:1":                                         "starts with http://",
+		"dns://user:secret@a:1":                              "must not contain a username or password",
+		"secret@a:1":                                         "must not contain a username or password",
 		"file:///etc/a@b":                                    "",
-		"srv://":                                             "want srv://_SERVICE",
-		"srv://_gossip._tcp.a:7946":                          "its records have the port",
-		"file://":                                            "want file://PATH",
+		"srv://":                                             "expected srv://_SERVICE",
+		"srv://_gossip._tcp.a:7946":                          "the SRV records supply the port",
+		"file://":                                            "expected file://PATH",
 	} {
 		got, err := discover.Parse(s)
 		switch {

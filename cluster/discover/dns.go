@@ -59,7 +59,7 @@ func (f *Finder) lookupServices(ctx context.Context, name string) ([]string, err
 	if len(addrs) > 0 || len(records) == 0 {
 		return addrs, nil // targets without an address are ignored, such as pods that have just ended
 	}
-	return nil, fmt.Errorf("none of the %d hosts of its records has an address: %w", len(records), errs[0])
+	return nil, fmt.Errorf("none of the %d hosts in its records has an address: %w", len(records), errs[0])
 }
 
 // isNotFound reports whether err means that DNS has no such name, or no such records for it.
@@ -75,7 +75,7 @@ func lookupError(err error) error {
 	case !errors.As(err, &e):
 		return err
 	case e.IsTimeout:
-		return errors.New("the name server does not answer in time")
+		return errors.New("DNS lookup timed out")
 	}
-	return errors.New("the name server says: " + e.Err)
+	return errors.New("DNS error: " + e.Err)
 }

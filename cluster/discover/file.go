@@ -57,7 +57,7 @@ func parseFile(path string) ([]Source, error) {
 		}
 		s, err := Parse(line)
 		if err == nil && s.kind == kindFile {
-			err = fmt.Errorf("%w: %q, want an address or a name: a file cannot name another file", ErrSource, line)
+			err = fmt.Errorf("%w: %q, expected an address or a name: a file cannot include another file", ErrSource, line)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", number, err)

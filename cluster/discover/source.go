@@ -47,32 +47,32 @@ var ErrSource = errors.New("not where nodes can be found")
 func Parse(s string) (Source, error) {
 	switch {
 	case strings.Contains(s, "@") && !strings.HasPrefix(s, fileScheme): // the text before @ may be a password, so the error does not contain it
-		return Source{}, fmt.Errorf("%w: an address has no user and no password, want HOST:PORT, dns://NAME:PORT or srv://NAME", ErrSource)
+		return Source{}, fmt.Errorf("%w: an address must not contain a username or password; use HOST:PORT, dns://NAME:PORT or srv://NAME", ErrSource)
 	case strings.HasPrefix(s, hostsScheme):
 		host, port, err := splitHostPort(s[len(hostsScheme):])
 		if err != nil {
-			return Source{}, fmt.Errorf("%w: %q, want %sNAME:PORT: %w", ErrSource, s, hostsScheme, err)
+			return Source{}, fmt.Errorf("%w: %q, expected %sNAME:PORT: %w", ErrSource, s, hostsScheme, err)
 		}
 		return Source{kindHosts, host, port}, nil
 	case strings.HasPrefix(s, servicesScheme):
 		name := s[len(servicesScheme):]
 		if name == "" || strings.ContainsAny(name, ":/ \t\r\n") {
-			return Source{}, fmt.Errorf("%w: %q, want %s_SERVICE._PROTOCOL.NAME, such as srv://_gossip._tcp.noria.example; its records have the port", ErrSource, s, servicesScheme)
+			return Source{}, fmt.Errorf("%w: %q, expected %s_SERVICE._PROTOCOL.NAME, such as srv://_gossip._tcp.noria.example; the SRV records supply the port", ErrSource, s, servicesScheme)
 		}
 		return Source{kind: kindServices, name: name}, nil
 	case strings.HasPrefix(s, fileScheme):
 		path := s[len(fileScheme):]
 		if path == "" {
-			return Source{}, fmt.Errorf("%w: %q, want %sPATH, such as file:///etc/noria/nodes", ErrSource, s, fileScheme)
+			return Source{}, fmt.Errorf("%w: %q, expected %sPATH, such as file:///etc/noria/nodes", ErrSource, s, fileScheme)
 		}
 		return Source{kind: kindFile, name: path}, nil
 	}
 	if scheme, _, ok := strings.Cut(s, "://"); ok {
-		return Source{}, fmt.Errorf("%w: %q begins with %s://, want dns://, srv://, file:// or HOST:PORT alone", ErrSource, s, scheme)
+		return Source{}, fmt.Errorf("%w: %q starts with %s://, expected dns://, srv://, file:// or plain HOST:PORT", ErrSource, s, scheme)
 	}
 	host, port, err := splitHostPort(s)
 	if err != nil {
-		return Source{}, fmt.Errorf("%w: %q, want HOST:PORT: %w", ErrSource, s, err)
+		return Source{}, fmt.Errorf("%w: %q, expected HOST:PORT: %w", ErrSource, s, err)
 	}
 	return Source{kindFixed, host, port}, nil
 }
@@ -100,13 +100,13 @@ func (s Source) Fixed() (addr string, ok bool) {
 func splitHostPort(s string) (host, port string, err error) {
 	host, port, err = net.SplitHostPort(s)
 	if err != nil {
-		return "", "", errors.New("there is no port")
+		return "", "", errors.New("missing port")
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return "", "", fmt.Errorf("port %q is not from 1 to 65535", port)
+		return "", "", fmt.Errorf("port %q is not between 1 and 65535", port)
 	}
 	if host == "" || strings.ContainsAny(host, "/ \t\r\n") {
-		return "", "", fmt.Errorf("%q is no host", host)
+		return "", "", fmt.Errorf("%q is not a valid host", host)
 	}
 	return host, port, nil
 }

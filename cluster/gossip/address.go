@@ -138,7 +138,7 @@ func (w *wire) setAdvertised(c Config) error {
 	}
 	w.ip, w.port = at.Addr().AsSlice(), cmp.Or(int(at.Port()), port)
 	if w.port == 0 {
-		return fmt.Errorf("%q: want a port", wish)
+		return fmt.Errorf("%q: expected a port", wish)
 	}
 	return nil
 }

@@ -95,7 +95,7 @@ func TestTwins(t *testing.T) {
 			b := f.start("b", "", same)
 			for _, pair := range [][2]*node{{b, a}, {a, b}} {
 				_, err := pair[0].Join(t.Context(), []string{pair[1].host + ":7946"})
-				if err == nil || !strings.Contains(err.Error(), "tells others the address of this node, "+address) {
+				if err == nil || !strings.Contains(err.Error(), "advertises this node's address, "+address) {
 					t.Errorf("Join = %v, want the reason", err)
 				}
 			}

@@ -105,7 +105,7 @@ func (g *Gossip) leaveCluster(ctx context.Context, list memberList) error {
 		}
 	}
 	if err := g.broadcast(ctx, list.Leave, leaveIntervals); err != nil {
-		return fmt.Errorf("the others may not know that this node left: %w", err)
+		return fmt.Errorf("other nodes may not know that this node left: %w", err)
 	}
 	return nil
 }

@@ -152,7 +152,7 @@ func (c Config) validate() (Config, error) {
 		return c, err
 	}
 	if len(c.Domain) > MaxDomain {
-		return c, fmt.Errorf("domain of %d bytes: want at most %d", len(c.Domain), MaxDomain)
+		return c, fmt.Errorf("domain of %d bytes: expected at most %d", len(c.Domain), MaxDomain)
 	}
 	if c.meta(false, 1).largestSize()+addressGrowth > memberlist.MetaMaxSize {
 		c.ClientAddr = ""
@@ -161,7 +161,7 @@ func (c Config) validate() (Config, error) {
 		return c, err
 	}
 	if n := len(c.SecretKey); n != 0 && n != 16 && n != 24 && n != 32 {
-		return c, fmt.Errorf("secret key of %d bytes: want 16, 24 or 32", n)
+		return c, fmt.Errorf("secret key of %d bytes: expected 16, 24 or 32", n)
 	}
 	return c, c.checkTimings()
 }
@@ -202,11 +202,11 @@ func (c Config) checkTimings() error {
 			continue
 		}
 		if d.value < time.Millisecond || d.value > d.to {
-			return fmt.Errorf("%s %v: want 1ms to %v", d.name, d.value, d.to)
+			return fmt.Errorf("%s %v: expected 1ms to %v", d.name, d.value, d.to)
 		}
 	}
 	if c.SuspicionMult < 2 || c.SuspicionMult > 100 {
-		return fmt.Errorf("suspicion multiplier %d: want 2 to 100", c.SuspicionMult)
+		return fmt.Errorf("suspicion multiplier %d: expected 2 to 100", c.SuspicionMult)
 	}
 	return nil
 }
@@ -215,7 +215,7 @@ func (c Config) checkAddresses() error {
 	if host, port, err := splitHostPort(c.PeerAddr); err != nil {
 		return fmt.Errorf("peer address %q: %w", c.PeerAddr, err)
 	} else if host == "" {
-		return fmt.Errorf("peer address %q: want host:port at which others reach this node, port %d on which host?", c.PeerAddr, port)
+		return fmt.Errorf("peer address %q: expected the host:port at which others reach this node; add a host for port %d", c.PeerAddr, port)
 	}
 	if c.Advertise != "" {
 		at, err := parseIPPort(c.Advertise)
@@ -223,7 +223,7 @@ func (c Config) checkAddresses() error {
 			return fmt.Errorf("advertised address %q: %w", c.Advertise, err)
 		}
 		if at.Addr().IsUnspecified() {
-			return fmt.Errorf("advertised address %q: want the IP at which others reach this node", c.Advertise)
+			return fmt.Errorf("advertised address %q: expected the IP at which others reach this node", c.Advertise)
 		}
 	}
 	if c.Transport != nil {
@@ -308,7 +308,7 @@ func parseIPPort(s string) (netip.AddrPort, error) {
 	}
 	ip, err := netip.ParseAddr(host)
 	if err != nil {
-		return netip.AddrPort{}, fmt.Errorf("%q is not an IP: want IP:port", host)
+		return netip.AddrPort{}, fmt.Errorf("%q is not an IP: expected IP:port", host)
 	}
 	return netip.AddrPortFrom(ip.Unmap(), port), nil
 }
@@ -316,11 +316,11 @@ func parseIPPort(s string) (netip.AddrPort, error) {
 func splitHostPort(s string) (host string, port uint16, err error) {
 	host, text, err := net.SplitHostPort(s)
 	if err != nil {
-		return "", 0, errors.New("want host:port")
+		return "", 0, errors.New("expected host:port")
 	}
 	number, err := strconv.ParseUint(text, 10, 16)
 	if err != nil {
-		return "", 0, fmt.Errorf("port %q: want 0 to 65535", text)
+		return "", 0, fmt.Errorf("port %q: expected 0 to 65535", text)
 	}
 	return host, uint16(number), nil
 }

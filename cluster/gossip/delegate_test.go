@@ -29,8 +29,8 @@ func TestNews(t *testing.T) {
 	}{
 		{"b/1", "", ours.encode()},
 		{"b/1", `label "test" here, "prod" at 10.0.0.2:7946`, other.encode()},
-		{"b", `name "b": want id/boot at 10.0.0.2:7946`, ours.encode()},
-		{"consul-1", "not a node of this kind at 10.0.0.2:7946", nil},
+		{"b", `name "b": expected id/boot at 10.0.0.2:7946`, ours.encode()},
+		{"consul-1", "not a Noria node at 10.0.0.2:7946", nil},
 	} {
 		n := &memberlist.Node{Name: c.name, Addr: net.IPv4(10, 0, 0, 2), Port: 7946, Meta: c.meta}
 		err := d.NotifyAlive(n)

@@ -108,7 +108,7 @@ func (g *Gossip) openWire() (*wire, error) {
 	}
 	host, port, err := net.SplitHostPort(g.config.PeerAddr)
 	if err != nil || port == "0" {
-		return nil, fmt.Errorf("gossip: peer address %q: want a port that others can reach", g.config.PeerAddr)
+		return nil, fmt.Errorf("gossip: peer address %q: expected a port that others can reach", g.config.PeerAddr)
 	}
 	w, err := g.config.newWire()
 	if err != nil {
@@ -205,7 +205,7 @@ func (g *Gossip) beginRun() (*wire, error) {
 	case g.closed:
 		return nil, ErrClosed
 	case g.running:
-		return nil, errors.New("gossip: Run was called before")
+		return nil, errors.New("gossip: Run was already called")
 	}
 	g.running = true
 	return w, nil

@@ -137,7 +137,7 @@ func (c Config) unsealIntroduction(r io.Reader, bound string) (i introduction, e
 	}
 	n := binary.BigEndian.Uint16(size[:])
 	if n > introduceMost {
-		return i, fmt.Errorf("%d bytes: want at most %d", n, introduceMost)
+		return i, fmt.Errorf("%d bytes: expected at most %d", n, introduceMost)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -177,7 +177,7 @@ func decryptAny(keys [][]byte, b []byte, bound string) ([]byte, error) {
 			return open, nil
 		}
 	}
-	return nil, errors.New("it is not encrypted with a key of this node")
+	return nil, errors.New("not encrypted with any of this node's keys")
 }
 
 // routeStreams passes incoming streams to memberlist until ctx ends. Streams that begin with an introduction go to

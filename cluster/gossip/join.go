@@ -117,7 +117,7 @@ func (e seedErrors) Error() string {
 }
 
 // errSelf reports that an address is this node's own.
-var errSelf = errors.New("it is this node itself")
+var errSelf = errors.New("this is the node's own address")
 
 // joinSeed joins through one of the addresses of a seed.
 func (g *Gossip) joinSeed(ctx context.Context, seed string) error {
@@ -148,7 +148,7 @@ func resolveSeed(ctx context.Context, seed string) ([]string, error) {
 		return nil, err
 	}
 	if port == 0 || host == "" {
-		return nil, errors.New("want host:port")
+		return nil, errors.New("expected host:port")
 	}
 	text := strconv.Itoa(int(port))
 	if ip, err := netip.ParseAddr(host); err == nil {
@@ -229,9 +229,9 @@ func (g *Gossip) explainNetwork(err error) error {
 	var late interface{ Timeout() bool }
 	switch {
 	case errors.As(err, &late) && late.Timeout():
-		return fmt.Errorf("no answer within %v: %w", g.config.StreamTimeout, err)
+		return fmt.Errorf("no response within %v: %w", g.config.StreamTimeout, err)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE): // it depends on the timing which of these occurs
-		return fmt.Errorf("hung up without an answer; is it a gossip address? %w", err)
+		return fmt.Errorf("connection closed without a response; is it a gossip address? %w", err)
 	case errors.Is(err, context.Canceled), errors.Is(err, net.ErrClosed): // the caller's ctx has not ended, so Run must have ended
 		return ErrClosed
 	}
@@ -241,9 +241,9 @@ func (g *Gossip) explainNetwork(err error) error {
 // joinTexts maps parts of memberlist's error texts to plain words, the most specific first.
 func joinTexts() [4]struct{ part, means string } {
 	return [...]struct{ part, means string }{
-		{"remote state is encrypted and encryption is not configured", "its gossip is encrypted with a secret key, and this node has none"},
-		{"encryption is configured but remote state is not encrypted", "its gossip is not encrypted, and this node has a secret key"},
+		{"remote state is encrypted and encryption is not configured", "its gossip is encrypted with a secret key, but this node has none"},
+		{"encryption is configured but remote state is not encrypted", "its gossip is not encrypted, but this node has a secret key"},
 		{"no installed keys could decrypt", "its gossip is encrypted with another key"},
-		{"invalid msgType", "it answers, but not with gossip; is it a gossip address?"},
+		{"invalid msgType", "its response is not gossip; is it a gossip address?"},
 	}
 }

@@ -120,12 +120,12 @@ func TestSeeds(t *testing.T) {
 			is         error
 		}{
 			{b.host + ":1", "seed 10.0.0.2:1: connection refused", syscall.ECONNREFUSED},
-			{silent + ":7946", "seed 10.0.0.3:7946: no answer within 3s", context.DeadlineExceeded},
-			{talker + ":80", "not with gossip; is it a gossip address?", nil},
-			{talker + ":81", "hung up without an answer", nil},
-			{"10.0.0.2", `seed 10.0.0.2: want host:port`, nil},
-			{"10.0.0.2:port", `port "port": want 0 to 65535`, nil},
-			{":7946", `want host:port`, nil},
+			{silent + ":7946", "seed 10.0.0.3:7946: no response within 3s", context.DeadlineExceeded},
+			{talker + ":80", "not gossip; is it a gossip address?", nil},
+			{talker + ":81", "connection closed without a response", nil},
+			{"10.0.0.2", `seed 10.0.0.2: expected host:port`, nil},
+			{"10.0.0.2:port", `port "port": expected 0 to 65535`, nil},
+			{":7946", `expected host:port`, nil},
 		} {
 			n, err := a.Join(t.Context(), []string{c.seed})
 			if n != 0 || !errors.Is(err, gossip.ErrNoSeed) || !strings.Contains(err.Error(), c.want) || c.is != nil && !errors.Is(err, c.is) {
@@ -165,8 +165,8 @@ func TestSecretKey(t *testing.T) {
 			want   string
 		}{
 			{other, a, "its gossip is encrypted with another key"},
-			{plain, a, "its gossip is encrypted with a secret key, and this node has none"},
-			{a, plain, "its gossip is not encrypted, and this node has a secret key"},
+			{plain, a, "its gossip is encrypted with a secret key, but this node has none"},
+			{a, plain, "its gossip is not encrypted, but this node has a secret key"},
 		} {
 			if _, err := c.by.Join(t.Context(), []string{c.to.Addr()}); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("Join = %v, want %q", err, c.want)

@@ -55,17 +55,17 @@ func checkKeys(keys [][]byte) ([][]byte, error) {
 	var all [][]byte
 	for _, k := range keys {
 		if n := len(k); n != 16 && n != 24 && n != 32 {
-			return nil, fmt.Errorf("%w: it has %d bytes, want 16, 24 or 32", ErrKey, n)
+			return nil, fmt.Errorf("%w: it has %d bytes, expected 16, 24 or 32", ErrKey, n)
 		}
 		if !containsKey(all, k) {
 			all = append(all, bytes.Clone(k))
 		}
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("%w: there is none", ErrKey)
+		return nil, fmt.Errorf("%w: no key found", ErrKey)
 	}
 	if len(all) > MaxKeys {
-		return nil, fmt.Errorf("%w: %d keys, want at most %d", ErrKey, len(all), MaxKeys)
+		return nil, fmt.Errorf("%w: %d keys, expected at most %d", ErrKey, len(all), MaxKeys)
 	}
 	return all, nil
 }
@@ -145,7 +145,7 @@ func (k *Keyring) Remove(id string) error {
 	case err != nil:
 		return nil // the key is gone already
 	case i == 0:
-		return fmt.Errorf("%w: %s is in use: use another one first", ErrKey, id)
+		return fmt.Errorf("%w: %s is in use: switch to another key first", ErrKey, id)
 	}
 	return k.saveAndSet(slices.Delete(slices.Clone(k.keys), i, i+1))
 }
@@ -176,7 +176,7 @@ func (k *Keyring) findKey(id string) (int, error) {
 			return i, nil
 		}
 	}
-	return 0, fmt.Errorf("%w: there is none with the id %.16q", ErrKey, id)
+	return 0, fmt.Errorf("%w: no key with id %.16q", ErrKey, id)
 }
 
 // saveAndSet saves keys and then uses them. k.mu is held.
@@ -235,14 +235,14 @@ func ParseKeys(b []byte) ([][]byte, error) {
 			return nil, fmt.Errorf("line %d: %w", number, err)
 		}
 		if containsKey(keys, key) {
-			return nil, fmt.Errorf("line %d: %w: it is a duplicate", number, ErrKey)
+			return nil, fmt.Errorf("line %d: %w: duplicate key", number, ErrKey)
 		}
 		if keys = append(keys, key); len(keys) > MaxKeys {
 			return nil, fmt.Errorf("line %d: %w: more than %d keys", number, ErrKey, MaxKeys)
 		}
 	}
 	if len(keys) == 0 {
-		return nil, fmt.Errorf("%w: there is none: want one a line, in base64", ErrKey)
+		return nil, fmt.Errorf("%w: no key found: expected one base64 key per line", ErrKey)
 	}
 	return keys, nil
 }
@@ -254,7 +254,7 @@ func ParseKey(text string) ([]byte, error) {
 		return nil, fmt.Errorf("%w: not base64", ErrKey)
 	}
 	if n := len(key); n != 16 && n != 24 && n != 32 {
-		return nil, fmt.Errorf("%w: it has %d bytes, want 16, 24 or 32", ErrKey, n)
+		return nil, fmt.Errorf("%w: it has %d bytes, expected 16, 24 or 32", ErrKey, n)
 	}
 	return key, nil
 }

@@ -97,9 +97,9 @@ func TestKeyring(t *testing.T) {
 func TestParseKeys(t *testing.T) {
 	good := strings.TrimSpace(string(gossip.FormatKeys([][]byte{testKey(1)})))
 	for text, want := range map[string]string{
-		"":                             "there is none",
-		"# " + good:                    "there is none",
-		good + "\n" + good:             "line 2: bad gossip key: it is a duplicate",
+		"":                             "no key found",
+		"# " + good:                    "no key found",
+		good + "\n" + good:             "line 2: bad gossip key: duplicate key",
 		good + "\n\nsecretsecret":      "line 3: bad gossip key: it has 9 bytes",
 		"not base64 secretsecret":      "line 1: bad gossip key: not base64",
 		strings.Repeat("#\n", 1<<15+1): "more than",

@@ -87,10 +87,10 @@ const (
 func checkID(id ring.Member) error {
 	s := string(id)
 	if s == "" || len(s) > idMost {
-		return fmt.Errorf("id of %d bytes: want 1 to %d", len(s), idMost)
+		return fmt.Errorf("id of %d bytes: expected 1 to %d", len(s), idMost)
 	}
 	if !utf8.ValidString(s) || strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
-		return fmt.Errorf("id %q: want printable characters", s)
+		return fmt.Errorf("id %q: expected printable characters", s)
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func nameOf(id ring.Member, boot uint64) string {
 func parseName(name string) (id ring.Member, boot uint64, err error) {
 	at := strings.LastIndexByte(name, '/')
 	if at < 0 {
-		return "", 0, fmt.Errorf("name %q: want id/boot", name)
+		return "", 0, fmt.Errorf("name %q: expected id/boot", name)
 	}
 	id = ring.Member(name[:at])
 	if err := checkID(id); err != nil {
@@ -112,7 +112,7 @@ func parseName(name string) (id ring.Member, boot uint64, err error) {
 	}
 	boot, err = strconv.ParseUint(name[at+1:], 10, 64)
 	if err != nil || nameOf(id, boot) != name {
-		return "", 0, fmt.Errorf("name %q: want id/boot, boot a number", name)
+		return "", 0, fmt.Errorf("name %q: expected id/boot, where boot is a number", name)
 	}
 	return id, boot, nil
 }

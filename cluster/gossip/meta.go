@@ -47,8 +47,8 @@ const (
 )
 
 var (
-	errNoMeta    = errors.New("not a node of this kind")
-	errShortMeta = errors.New("metadata is cut short")
+	errNoMeta    = errors.New("not a Noria node")
+	errShortMeta = errors.New("metadata is truncated")
 )
 
 func (m meta) encode() []byte {
@@ -132,7 +132,7 @@ func (m meta) largestSize() int {
 // checkSize returns an error if m may become longer than memberlist allows. Otherwise memberlist would panic.
 func (m meta) checkSize() error {
 	if size := m.largestSize(); size > memberlist.MetaMaxSize {
-		return fmt.Errorf("label (%d bytes), ring parameters (%d) and peer address (%d) take %d bytes of metadata: want at most %d",
+		return fmt.Errorf("label (%d bytes), ring parameters (%d) and peer address (%d) take %d bytes of metadata: expected at most %d",
 			len(m.label), len(m.ring), len(m.peer), size, memberlist.MetaMaxSize)
 	}
 	return nil
@@ -143,7 +143,7 @@ func parseMeta(b []byte) (meta, error) {
 		return meta{}, errNoMeta
 	}
 	if b[1] != metaForm {
-		return meta{}, fmt.Errorf("metadata of form %d, this node knows form %d", b[1], metaForm)
+		return meta{}, fmt.Errorf("metadata has format %d, but this node supports format %d", b[1], metaForm)
 	}
 	flags := b[2]
 	m := meta{draining: flags&flagDraining != 0, gateway: flags&flagGateway != 0, allHeld: flags&flagAllHeld != 0}

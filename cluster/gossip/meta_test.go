@@ -90,11 +90,11 @@ func TestMetaBytes(t *testing.T) {
 // Foreign metadata is rejected with a reason.
 func TestMetaRefused(t *testing.T) {
 	for in, want := range map[string]string{
-		"":                                  "not a node of this kind",
-		"consul":                            "not a node of this kind",
-		"n\x02\x00\x01\x00\x00\x00":         "metadata of form 2, this node knows form 1",
-		"n\x01\x00\xff\xff\xff\xff\xff\x01": "metadata is cut short",
-		"n\x01\x00\x01\x05prod":             "metadata is cut short",
+		"":                                  "not a Noria node",
+		"consul":                            "not a Noria node",
+		"n\x02\x00\x01\x00\x00\x00":         "metadata has format 2, but this node supports format 1",
+		"n\x01\x00\xff\xff\xff\xff\xff\x01": "metadata is truncated",
+		"n\x01\x00\x01\x05prod":             "metadata is truncated",
 	} {
 		if _, err := parseMeta([]byte(in)); err == nil || err.Error() != want {
 			t.Errorf("parseMeta(%q) = %v, want %q", in, err, want)

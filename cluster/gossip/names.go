@@ -34,7 +34,7 @@ func (g *Gossip) checkNamesakes(ctx context.Context, w *wire, newcomer Member, m
 	defer cancel()
 	for _, m := range members {
 		if m.ID == newcomer.ID && m.Boot < newcomer.Boot && m.Gossip != newcomer.Gossip && g.isAnswering(ctx, w, m) {
-			return fmt.Errorf("%w: %q lives at %s; every node needs a name of its own", ErrIDTaken, m.ID, m.Gossip)
+			return fmt.Errorf("%w: %q is running at %s; every node needs a unique name", ErrIDTaken, m.ID, m.Gossip)
 		}
 	}
 	return nil

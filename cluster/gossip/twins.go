@@ -129,7 +129,7 @@ func (g *Gossip) checkTwin(w *wire, m Member, now time.Time) error {
 const TwinAdvice = "set --advertise-peer, or --advertise-gossip, on both to the address at which others reach them"
 
 func errTwin(id ring.Member, addr string) error {
-	return fmt.Errorf("node %s tells others the address of this node, %s: %s", id, addr, TwinAdvice)
+	return fmt.Errorf("node %s advertises this node's address, %s: %s", id, addr, TwinAdvice)
 }
 
 // warnOfTwin logs that t is confirmed. It is not called again for t until t has been forgotten.

@@ -58,7 +58,7 @@ func (c Config) newWire() (*wire, error) {
 		dial: dialerOf(inner),
 	}
 	if err := w.setAdvertised(c); err != nil {
-		return nil, errors.Join(fmt.Errorf("address of gossip for others: %w", err), w.Shutdown())
+		return nil, errors.Join(fmt.Errorf("advertised gossip address: %w", err), w.Shutdown())
 	}
 	return w, nil
 }

@@ -82,9 +82,9 @@ func (f *File) Load() ([]Member, error) {
 	case err != nil:
 		return nil, err
 	case !info.Mode().IsRegular():
-		return nil, fmt.Errorf("%s: %w: it is no regular file", f.path, ErrContent)
+		return nil, fmt.Errorf("%s: %w: not a regular file", f.path, ErrContent)
 	case !trusted(info):
-		return nil, fmt.Errorf("%s: %w: it belongs to another user, or others may write to it", f.path, ErrForeign)
+		return nil, fmt.Errorf("%s: %w: owned by another user, or writable by others", f.path, ErrForeign)
 	}
 	b, err := io.ReadAll(io.LimitReader(file, sizeMost+1))
 	if err != nil {
@@ -112,7 +112,7 @@ func (f *File) parse(b []byte) ([]Member, error) {
 	case c.Node != f.node || c.Label != f.label:
 		return nil, fmt.Errorf("%w: node %q of cluster %q wrote it, this is node %q of %q", ErrForeign, c.Node, c.Label, f.node, f.label)
 	case len(c.Members) > Most:
-		return nil, fmt.Errorf("%w: it has %d members, want at most %d", ErrContent, len(c.Members), Most)
+		return nil, fmt.Errorf("%w: it has %d members, expected at most %d", ErrContent, len(c.Members), Most)
 	}
 	for _, m := range c.Members {
 		if err := m.check(); err != nil {
@@ -130,7 +130,7 @@ func (m Member) check() error {
 	for _, addr := range []string{m.Gossip, m.Peer} {
 		host, port, ok := splitLast(addr)
 		if !ok || host == "" || port == "" || len(addr) > 300 {
-			return fmt.Errorf("address %.40q: want host:port", addr)
+			return fmt.Errorf("address %.40q: expected host:port", addr)
 		}
 	}
 	return nil

@@ -76,14 +76,14 @@ func (v View) stamped(entries []Entry, stamp int64) ([]Entry, error) {
 		old, _ := v.Get(e.Key)
 		switch {
 		case len(e.Key) > maxKeySize || len(e.Value) > maxValueSize:
-			return nil, fmt.Errorf("%w: an entry has a key of %d bytes and a value of %d, want at most %d and %d: use shorter names",
+			return nil, fmt.Errorf("%w: an entry has a key of %d bytes and a value of %d, expected at most %d and %d: use shorter names",
 				ErrFull, len(e.Key), len(e.Value), maxKeySize, maxValueSize)
 		case strings.HasPrefix(e.Key, historyPrefix):
-			return nil, fmt.Errorf("a key of the ledger begins with %q, which is reserved for the history", historyPrefix)
+			return nil, fmt.Errorf("ledger key starts with %q, which is reserved for the history", historyPrefix)
 		case e.State > Final:
-			return nil, fmt.Errorf("an entry of the ledger has the unknown state %d", e.State)
+			return nil, fmt.Errorf("ledger entry has unknown state %d", e.State)
 		case old.State == Final && e.State != Final:
-			return nil, errors.New("an entry of the ledger was removed for good, and cannot be set again")
+			return nil, errors.New("ledger entry was permanently removed and cannot be set again")
 		}
 		e.Stamp = max(stamp, old.Stamp+1)
 	}
@@ -104,12 +104,12 @@ func (v View) checkRoom(entries []Entry) error {
 	}
 	switch {
 	case is.live > max(was.live, maxLive):
-		return fmt.Errorf("%w: it would have %d live entries, want at most %d: remove overrides or revoke API keys", ErrFull, is.live, maxLive)
+		return fmt.Errorf("%w: it would have %d live entries, expected at most %d: remove overrides or revoke API keys", ErrFull, is.live, maxLive)
 	case is.entries > max(was.entries, maxEntries):
-		return fmt.Errorf("%w: it would have %d entries, want at most %d: removed grants and revoked API keys count for good, and others for 30 days after their end",
+		return fmt.Errorf("%w: it would have %d entries, expected at most %d: removed grants and revoked API keys count permanently, and others for 30 days after they end",
 			ErrFull, is.entries, maxEntries)
 	case is.bytes > max(was.bytes, maxBytes):
-		return fmt.Errorf("%w: it would have %d bytes, want at most %d: remove overrides", ErrFull, is.bytes, maxBytes)
+		return fmt.Errorf("%w: it would have %d bytes, expected at most %d: remove overrides", ErrFull, is.bytes, maxBytes)
 	}
 	return nil
 }

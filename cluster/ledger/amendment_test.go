@@ -35,7 +35,7 @@ func TestPrepareRefuses(t *testing.T) {
 	amend(t, &m, start(), of(Entry{Key: "revoked", State: Final}))
 	for want, e := range map[string]Entry{
 		"a key of 4097 bytes": {Key: strings.Repeat("k", maxKeySize+1)}, "a value of 4097": {Key: "k", Value: strings.Repeat("v", maxValueSize+1)},
-		"reserved for the history": {Key: "h"}, "unknown state": {Key: "k", State: Final + 1}, "removed for good": {Key: "revoked"},
+		"reserved for the history": {Key: "h"}, "unknown state": {Key: "k", State: Final + 1}, "permanently removed": {Key: "revoked"},
 	} {
 		if _, _, err := m.View().Prepare(of(e), "a", start()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error is %v, want one with %q", err, want)

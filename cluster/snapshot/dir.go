@@ -94,7 +94,7 @@ func (d *Dir) checkOwner(h *Head) error {
 	if h.Node == d.node && h.Label == d.label {
 		return nil
 	}
-	return fmt.Errorf("%w: %s has what node %q of cluster %q has saved, this is node %q of %q: every node needs a directory of its own",
+	return fmt.Errorf("%w: %s contains the state of node %q of cluster %q, but this is node %q of %q: every node needs its own directory",
 		ErrForeign, d.path, h.Node, h.Label, d.node, d.label)
 }
 

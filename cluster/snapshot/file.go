@@ -79,11 +79,11 @@ func newReaderUpTo(f io.Reader, newest byte) (*reader, error) {
 	r := &reader{from: bufio.NewReaderSize(f, 1<<17), crc: crcTable()}
 	var begin [len(magic) + 1]byte
 	if _, err := io.ReadFull(r.from, begin[:]); err != nil || string(begin[:len(magic)]) != magic {
-		return nil, tornError("it does not begin with the file header")
+		return nil, tornError("missing file header")
 	}
 	switch v := begin[len(magic)]; {
 	case v > newest:
-		return nil, fmt.Errorf("%w: it has format %d, this one reads %d and older", ErrVersion, v, newest)
+		return nil, fmt.Errorf("%w: it has format %d, but this release reads %d and older", ErrVersion, v, newest)
 	case v == 0:
 		return nil, tornError("format 0")
 	}
@@ -93,7 +93,7 @@ func newReaderUpTo(f io.Reader, newest byte) (*reader, error) {
 		return nil, err
 	}
 	if letter != isHead {
-		return nil, tornError("it begins with a frame %q", letter)
+		return nil, tornError("unexpected first frame %q", letter)
 	}
 	r.head = Head{Node: c.text(), Label: c.text(), Ring: c.text(), Boot: c.uint(), Written: c.time(), Members: int(min(c.uint(), math.MaxInt32))}
 	if len(c.rest) > 0 {
@@ -106,7 +106,7 @@ func newReaderUpTo(f io.Reader, newest byte) (*reader, error) {
 func (r *reader) readFrame() (letter byte, c cursor, err error) {
 	var head [8]byte
 	if _, err := io.ReadFull(r.from, head[:]); err != nil {
-		return 0, c, tornError("it ends after %d bytes, in the middle", r.bytes)
+		return 0, c, tornError("truncated after %d bytes", r.bytes)
 	}
 	size, sum := binary.LittleEndian.Uint32(head[:4]), binary.LittleEndian.Uint32(head[4:])
 	if size == 0 || size > bodyMost {
@@ -117,10 +117,10 @@ func (r *reader) readFrame() (letter byte, c cursor, err error) {
 	}
 	r.body = r.body[:size]
 	if _, err := io.ReadFull(r.from, r.body); err != nil {
-		return 0, c, tornError("it ends after %d bytes, in the middle", r.bytes)
+		return 0, c, tornError("truncated after %d bytes", r.bytes)
 	}
 	if crc32.Checksum(r.body, r.crc) != sum {
-		return 0, c, tornError("the checksum at %d is wrong", r.bytes)
+		return 0, c, tornError("checksum mismatch at %d", r.bytes)
 	}
 	r.bytes += int64(len(head)) + int64(size)
 	return r.body[0], cursor{rest: r.body[1:]}, nil
@@ -140,15 +140,15 @@ func (r *reader) next() (p Part, err error) {
 		return p, c.err
 	case isEnd:
 		if count := c.uint(); c.err != nil || count != r.parts {
-			return p, tornError("%d parts, want %d", r.parts, count)
+			return p, tornError("%d parts, expected %d", r.parts, count)
 		}
 		if _, err := r.from.ReadByte(); err == nil {
-			return p, tornError("there is data after its end")
+			return p, tornError("unexpected trailing data")
 		}
 		r.ended = true
 		return p, io.EOF
 	}
-	return p, tornError("a frame %q", letter)
+	return p, tornError("unexpected frame %q", letter)
 }
 
 // checkFile reads a whole file and returns its Info, or an error if it is not intact.
@@ -190,7 +190,7 @@ type cursor struct {
 func (c *cursor) fail() {
 	c.rest = nil
 	if c.err == nil {
-		c.err = tornError("a frame ends early")
+		c.err = tornError("truncated frame")
 	}
 }
 

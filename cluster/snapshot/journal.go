@@ -59,7 +59,7 @@ func (j *Journal) Append(saved time.Time, appendMessage func([]byte) []byte) (is
 	b = appendMessage(binary.AppendVarint(b, saved.UnixNano()))
 	body := b[at+frameHead:]
 	if len(body) > bodyMost || len(b) > maxPending {
-		j.failLocked(fmt.Errorf("a message of %d bytes after %d that wait for the disk: the disk is too slow", len(body), at))
+		j.failLocked(fmt.Errorf("cannot queue a message of %d bytes behind %d unwritten bytes: the disk is too slow", len(body), at))
 		return true
 	}
 	binary.LittleEndian.PutUint32(b[at:], uint32(len(body)))

@@ -118,7 +118,7 @@ func (w *Writer) writeFrame(body []byte) {
 		return
 	}
 	if len(body) > bodyMost {
-		w.err = fmt.Errorf("a frame of %d bytes, want at most %d", len(body), bodyMost)
+		w.err = fmt.Errorf("a frame of %d bytes, expected at most %d", len(body), bodyMost)
 		return
 	}
 	var head [8]byte

@@ -85,7 +85,7 @@ func Parse(b []byte) ([]Token, error) {
 		}
 	}
 	if len(all) == 0 {
-		return nil, errors.New("no token in it: want lines of a name and a token")
+		return nil, errors.New("no token found: expected a name and a token on each line")
 	}
 	return all, nil
 }
@@ -94,7 +94,7 @@ func Parse(b []byte) ([]Token, error) {
 func parseLine(words []string) (Token, error) {
 	isReadOnly := len(words) == 3 && words[2] == readOnly
 	if len(words) != 2 && !isReadOnly {
-		return Token{}, errors.New("want a name and a token with a space between, and after them nothing or " + readOnly)
+		return Token{}, errors.New("expected a name and a token separated by a space, optionally followed by " + readOnly)
 	}
 	name, secret := words[0], words[1]
 	if err := checkName(name); err != nil {
@@ -103,7 +103,7 @@ func parseLine(words []string) (Token, error) {
 	if text, ok := strings.CutPrefix(secret, digested); ok {
 		sum, err := hex.DecodeString(text)
 		if err != nil || len(sum) != sha256.Size {
-			return Token{}, fmt.Errorf("want %d hexadecimal digits behind %s", 2*sha256.Size, digested)
+			return Token{}, fmt.Errorf("expected %d hexadecimal digits after %s", 2*sha256.Size, digested)
 		}
 		return Token{Name: name, Sum: [sha256.Size]byte(sum), ReadOnly: isReadOnly}, nil
 	}
@@ -116,11 +116,11 @@ func parseLine(words []string) (Token, error) {
 // checkName returns an error if a token cannot have this name.
 func checkName(name string) error {
 	if len(name) > MaxName {
-		return fmt.Errorf("the name has %d bytes, want at most %d", len(name), MaxName)
+		return fmt.Errorf("the name has %d bytes, expected at most %d", len(name), MaxName)
 	}
 	for _, c := range []byte(name) {
 		if !letterOrDigit(c) && !strings.ContainsRune("-._@/:", rune(c)) {
-			return errors.New("the name has other characters than -._@/: and letters and digits")
+			return errors.New("the name may only contain letters, digits and -._@/:")
 		}
 	}
 	return nil
@@ -129,11 +129,11 @@ func checkName(name string) error {
 // checkToken returns an error if a token has a bad length, or characters that RFC 6750 does not allow in a header.
 func checkToken(token string) error {
 	if len(token) < MinToken || len(token) > MaxToken {
-		return fmt.Errorf("the token has %d bytes, want %d to %d", len(token), MinToken, MaxToken)
+		return fmt.Errorf("the token has %d bytes, expected %d to %d", len(token), MinToken, MaxToken)
 	}
 	for _, c := range []byte(token) {
 		if !letterOrDigit(c) && !strings.ContainsRune("-._~+/=", rune(c)) {
-			return errors.New("want a token of letters, digits and -._~+/=")
+			return errors.New("the token may only contain letters, digits and -._~+/=")
 		}
 	}
 	return nil

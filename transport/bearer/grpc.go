@@ -44,11 +44,11 @@ func (g Guard) admit(ctx context.Context, method string, open []string) error {
 	}
 	switch err := g.refusal(shown); {
 	case errors.Is(err, errNoToken):
-		return status.Error(codes.Unauthenticated, "no token: want the metadata authorization: Bearer TOKEN, or x-noria-token: TOKEN")
+		return status.Error(codes.Unauthenticated, "no token: send the metadata authorization: Bearer TOKEN, or x-noria-token: TOKEN")
 	case errors.Is(err, errReadOnly):
 		return status.Error(codes.PermissionDenied, err.Error())
 	}
-	return status.Error(codes.Unauthenticated, "the token is not known here")
+	return status.Error(codes.Unauthenticated, "unknown token")
 }
 
 // hasCertificate reports whether the caller has a client certificate that the server has verified.

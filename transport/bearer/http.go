@@ -56,9 +56,9 @@ func (g Guard) refusal(shown string) error {
 
 // Errors of requests that are not admitted.
 var (
-	errNoToken  = fmt.Errorf("%w: no token: want the header Authorization: Bearer TOKEN, or %s: TOKEN", transport.ErrUnauthenticated, Header)
-	errBadToken = fmt.Errorf("%w: the token is not known here", transport.ErrUnauthenticated)
-	errReadOnly = fmt.Errorf("%w: the token is for reading only: want one whose line does not end with %s", transport.ErrForbidden, readOnly)
+	errNoToken  = fmt.Errorf("%w: no token: send the header Authorization: Bearer TOKEN, or %s: TOKEN", transport.ErrUnauthenticated, Header)
+	errBadToken = fmt.Errorf("%w: unknown token", transport.ErrUnauthenticated)
+	errReadOnly = fmt.Errorf("%w: the token is read-only: use one that is not marked %s in the token file", transport.ErrForbidden, readOnly)
 )
 
 // Wrap returns a handler that passes admitted requests to next, without the header X-Noria-Token.

@@ -65,7 +65,7 @@ func LoadAuthority(cert, key []byte) (*Authority, error) {
 	}
 	signer, ok := pair.PrivateKey.(crypto.Signer)
 	if !ok || !pair.Leaf.IsCA {
-		return nil, errors.New("not the certificate of a CA")
+		return nil, errors.New("not a CA certificate")
 	}
 	return &Authority{pair.Leaf, signer}, nil
 }
@@ -82,7 +82,7 @@ func (a *Authority) Ends() time.Time { return a.cert.NotAfter }
 // common name.
 func (a *Authority) Issue(now time.Time, life time.Duration, names ...string) (cert, key []byte, err error) {
 	if len(names) == 0 {
-		return nil, nil, errors.New("a certificate for nobody")
+		return nil, nil, errors.New("a certificate requires at least one name")
 	}
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -133,7 +133,7 @@ func addName(c *x509.Certificate, name string) error {
 		return nil
 	}
 	if name == "" || strings.ContainsAny(name, " /:\\\"\r\n\t") {
-		return fmt.Errorf("%q is no DNS name", clipText(name))
+		return fmt.Errorf("%q is not a valid DNS name", clipText(name))
 	}
 	c.DNSNames = append(c.DNSNames, name)
 	return nil

@@ -51,7 +51,7 @@ type loaded struct {
 // clients will report the expiry anyway.
 func New(c Config) (*Pair, error) {
 	if c.CertFile == "" || c.KeyFile == "" {
-		return nil, fmt.Errorf("%w: a certificate needs both its file and that of its key", ErrConfig)
+		return nil, fmt.Errorf("%w: both a certificate file and a key file are required", ErrConfig)
 	}
 	if c.Now == nil {
 		c.Now = time.Now
@@ -115,10 +115,10 @@ func (p *Pair) use(file string, cert, key []byte) error {
 	if old := p.current.Load(); old != nil {
 		now, begins, ends := p.now(), pair.Leaf.NotBefore, pair.Leaf.NotAfter
 		if now.After(ends) && !now.After(old.cert.Leaf.NotAfter) {
-			return fmt.Errorf("ended at %v", ends)
+			return fmt.Errorf("expired at %v", ends)
 		}
 		if now.Before(begins) && !now.After(old.cert.Leaf.NotAfter) {
-			return fmt.Errorf("begins at %v", begins)
+			return fmt.Errorf("not valid until %v", begins)
 		}
 	}
 	p.current.Store(&loaded{pair, chainLifetime(file, chain)})

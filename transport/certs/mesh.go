@@ -68,7 +68,7 @@ type trust struct {
 // refuse this node's certificate.
 func NewMesh(c MeshConfig) (*Mesh, error) {
 	if c.CAFile == "" || c.CertFile == "" || c.KeyFile == "" {
-		return nil, fmt.Errorf("%w: want the files of CAs, a certificate and its key", ErrConfig)
+		return nil, fmt.Errorf("%w: CA, certificate and key files are all required", ErrConfig)
 	}
 	if c.Now == nil {
 		c.Now = time.Now
@@ -144,11 +144,11 @@ func (m *Mesh) use(ca, cert, key []byte) error {
 	}
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
 		if _, err := verifyChain(chain, roots, usage, c.Now()); err != nil {
-			return fmt.Errorf("%s with %s: other nodes would refuse it: %w", c.CertFile, c.CAFile, err)
+			return fmt.Errorf("%s with %s: other nodes would reject it: %w", c.CertFile, c.CAFile, err)
 		}
 	}
 	if err := m.checkNode(chain[0], c.Self); err != nil {
-		return fmt.Errorf("%s: other nodes would refuse it: %w", c.CertFile, err)
+		return fmt.Errorf("%s: other nodes would reject it: %w", c.CertFile, err)
 	}
 	m.current.Store(&trust{pair, roots, chainLifetime(c.CertFile, chain), cas})
 	m.conns.setRoots(roots, c.Now())
@@ -181,7 +181,7 @@ func parseCAs(b []byte) (all []*x509.Certificate, err error) {
 			return nil, errors.New("not PEM")
 		}
 		if block.Type != "CERTIFICATE" {
-			return nil, fmt.Errorf("has a %s, want certificates alone", clipText(block.Type))
+			return nil, fmt.Errorf("contains a %s, expected only certificates", clipText(block.Type))
 		}
 		ca, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
@@ -190,7 +190,7 @@ func parseCAs(b []byte) (all []*x509.Certificate, err error) {
 		all = append(all, ca)
 	}
 	if len(all) == 0 {
-		return nil, errors.New("no certificate in it")
+		return nil, errors.New("no certificate found")
 	}
 	return all, nil
 }
@@ -266,7 +266,7 @@ func (m *Mesh) Client() *tls.Config {
 // wraps ErrName. If node is "", any node of this cluster is accepted.
 func (m *Mesh) Is(s tls.ConnectionState, node string) error {
 	if len(s.PeerCertificates) == 0 {
-		return fmt.Errorf("%w: there is none", ErrName)
+		return fmt.Errorf("%w: no certificate presented", ErrName)
 	}
 	return m.checkNode(s.PeerCertificates[0], node)
 }
@@ -285,5 +285,5 @@ func (m *Mesh) checkNode(leaf *x509.Certificate, node string) error {
 	if node != "" {
 		wanted = strings.ReplaceAll(wanted, "{name}", node)
 	}
-	return fmt.Errorf("%w: it is for %s, want %s", ErrName, namesOf(leaf), wanted)
+	return fmt.Errorf("%w: issued for %s, expected %s", ErrName, namesOf(leaf), wanted)
 }

@@ -125,7 +125,7 @@ func TestMesh(t *testing.T) {
 	if err := b.Is(s.ConnectionState(), "a"); err != nil {
 		t.Errorf("the client is a: %v", err)
 	}
-	if err := b.Is(s.ConnectionState(), "b"); err == nil || !strings.Contains(err.Error(), "it is for spiffe://noria/fleet/node/a, want spiffe://noria/fleet/node/b") {
+	if err := b.Is(s.ConnectionState(), "b"); err == nil || !strings.Contains(err.Error(), "issued for spiffe://noria/fleet/node/a, expected spiffe://noria/fleet/node/b") {
 		t.Errorf("the client is b: %v", err)
 	}
 
@@ -167,10 +167,10 @@ func TestMesh(t *testing.T) {
 	}{
 		"foreign CA":    {pair(foreign, time.Hour, own), "unknown authority"},
 		"ended":         {pair(ca, -time.Second, own), "expired"},
-		"other cluster": {pair(ca, time.Hour, "spiffe://noria/other/node/a"), "want spiffe://noria/fleet/node/{name}"},
-		"no node":       {pair(ca, time.Hour, "www.example.com"), "it is for www.example.com"},
-		"nobody":        {pair(ca, time.Hour, "127.0.0.1"), "it is for nobody"},
-		"longer":        {pair(ca, time.Hour, own+"/admin"), "want spiffe://noria/fleet/node/{name}"},
+		"other cluster": {pair(ca, time.Hour, "spiffe://noria/other/node/a"), "expected spiffe://noria/fleet/node/{name}"},
+		"no node":       {pair(ca, time.Hour, "www.example.com"), "issued for www.example.com"},
+		"nobody":        {pair(ca, time.Hour, "127.0.0.1"), "issued for no name"},
+		"longer":        {pair(ca, time.Hour, own+"/admin"), "expected spiffe://noria/fleet/node/{name}"},
 		"TLS 1.2":       {old, "protocol version"},
 	} {
 		if _, _, err, _ := shake(a.Client(), c.server); err == nil || !strings.Contains(err.Error(), c.want) {

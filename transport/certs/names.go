@@ -31,7 +31,7 @@ type name struct {
 // compileName compiles the pattern for the cluster with the given label.
 func compileName(pattern, label string) (name, error) {
 	n := name{pattern: pattern, uri: strings.Contains(pattern, "://")}
-	bad := errors.New("want a URI such as " + DefaultNames + ", or a DNS name such as {name}.noria.svc")
+	bad := errors.New("expected a URI such as " + DefaultNames + ", or a DNS name such as {name}.noria.svc")
 	bare := strings.NewReplacer("{label}", "l", "{name}", "n", "*", "x").Replace(pattern)
 	if bare == "" || len(pattern) > 1024 || strings.ContainsAny(bare, "{} \t\r\n") || strings.Count(pattern, "{name}") > 1 {
 		return name{}, bad
@@ -87,7 +87,7 @@ func namesOf(leaf *x509.Certificate) string {
 	}
 	all = append(all, leaf.DNSNames...)
 	if len(all) == 0 {
-		return fmt.Sprintf("nobody (its subject is %q)", clipText(leaf.Subject.CommonName))
+		return fmt.Sprintf("no name (its subject is %q)", clipText(leaf.Subject.CommonName))
 	}
 	if len(all) > maxNames {
 		all = append(all[:maxNames], "and more")

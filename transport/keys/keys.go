@@ -84,8 +84,8 @@ func New(c Config) *Service { return &Service{config: c} }
 // a gRPC status.
 func (s *Service) Answer(ctx context.Context, r *peerpb.KeysRequest) (*peerpb.KeysResponse, error) {
 	if s.config.NeedsProof && s.config.Keyring != nil && r.GetAction() != peerpb.KeysAction_KEYS_ACTION_LIST && !s.isProven(ctx, r) {
-		return nil, status.Error(codes.PermissionDenied, "it changes its keys for members that prove to have one of them, and the one that asks did not; "+
-			"ask a member of the newest version, or start all with --peer-ca, or this one with --gossip-keyring-open")
+		return nil, status.Error(codes.PermissionDenied, "key changes require proof of a current gossip key, and the requesting member provided none; "+
+			"use a member that runs the newest version, or start all nodes with --peer-ca, or this one with --gossip-keyring-open")
 	}
 	return s.apply(r)
 }
@@ -94,10 +94,10 @@ func (s *Service) Answer(ctx context.Context, r *peerpb.KeysRequest) (*peerpb.Ke
 func (s *Service) apply(r *peerpb.KeysRequest) (*peerpb.KeysResponse, error) {
 	k := s.config.Keyring
 	if k == nil {
-		return nil, status.Error(codes.Unimplemented, "its gossip has no keys: it was started without --gossip-keyring")
+		return nil, status.Error(codes.Unimplemented, "it has no gossip keys: it was started without --gossip-keyring")
 	}
 	if len(r.GetRun()) > 64 {
-		return nil, status.Error(codes.InvalidArgument, "the name of the run is too long")
+		return nil, status.Error(codes.InvalidArgument, "the run name is too long")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,7 +142,7 @@ func (s *Service) joinRun(r *peerpb.KeysRequest) error {
 	default: // only valid within the current run
 	}
 	if s.run != r.GetRun() || s.run == "" {
-		return status.Error(codes.Aborted, "another run is changing its keys, or has ended this one")
+		return status.Error(codes.Aborted, "another run is changing its keys, or has aborted this one")
 	}
 	s.last = now
 	return nil
@@ -239,7 +239,7 @@ func (r *run) execute(ctx context.Context, q Request) error {
 		return err
 	}
 	if len(r.result.Missing) > 0 && !q.Force {
-		return fmt.Errorf("%w: %v missing: wait for them, or forget them with --force; they then need the new key by hand", ErrMissing, r.result.Missing)
+		return fmt.Errorf("%w: %v missing: wait for them, or forget them with --force and install the new key on them manually", ErrMissing, r.result.Missing)
 	}
 	if err := r.step(ctx, "begin", &peerpb.KeysRequest{Action: peerpb.KeysAction_KEYS_ACTION_BEGIN}); err != nil {
 		r.end(ctx)
@@ -281,7 +281,7 @@ func (r *run) plan(q Request) ([]func(context.Context) error, error) {
 		}, nil
 	case "use", "remove":
 		if q.ID == "" || len(q.ID) > len(gossip.KeyID(nil)) { // it may be a key, which must not appear in answers and logs
-			return nil, fmt.Errorf("%w: %s wants the id of a key, 16 hexadecimal digits as list shows them", ErrRequest, q.Action)
+			return nil, fmt.Errorf("%w: %s requires a key id: 16 hexadecimal digits, as shown by list", ErrRequest, q.Action)
 		}
 		r.result.Key = q.ID
 		do := r.useKey
@@ -290,7 +290,7 @@ func (r *run) plan(q Request) ([]func(context.Context) error, error) {
 		}
 		return []func(context.Context) error{func(ctx context.Context) error { return do(ctx, q.ID) }}, nil
 	}
-	return nil, fmt.Errorf("%w: action %.20q, want list, install, use, remove or rotate", ErrRequest, q.Action)
+	return nil, fmt.Errorf("%w: action %.20q, expected list, install, use, remove or rotate", ErrRequest, q.Action)
 }
 
 // installKey installs key at all members.
@@ -322,12 +322,12 @@ func (r *run) removeKey(ctx context.Context, id string) error {
 	known := false
 	for _, m := range r.result.Members {
 		if m.Keys[0] == id {
-			return fmt.Errorf("%w: %s uses the key %s: use another one first", ErrRequest, m.ID, id)
+			return fmt.Errorf("%w: %s is using key %s: switch to another key first", ErrRequest, m.ID, id)
 		}
 		known = known || slices.Contains(m.Keys, id)
 	}
 	if !known {
-		return fmt.Errorf("%w: nobody has a key %.16q", ErrRequest, id)
+		return fmt.Errorf("%w: no member has key %.16q", ErrRequest, id)
 	}
 	return r.step(ctx, "remove", &peerpb.KeysRequest{Action: peerpb.KeysAction_KEYS_ACTION_REMOVE, Id: id})
 }
@@ -343,7 +343,7 @@ func (r *run) removeOthers(ctx context.Context, id string) error {
 	others := map[string]bool{}
 	for _, m := range r.result.Members {
 		if m.Keys[0] != id {
-			return fmt.Errorf("%w: %s uses the key %s and not %s", ErrMembers, m.ID, m.Keys[0], id)
+			return fmt.Errorf("%w: %s is using key %s instead of %s", ErrMembers, m.ID, m.Keys[0], id)
 		}
 		for _, k := range m.Keys[1:] {
 			others[k] = true
@@ -363,7 +363,7 @@ func (r *run) checkMembers() error {
 	now, _ := r.s.config.Members()
 	slices.SortFunc(now, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 	if !slices.EqualFunc(now, r.members, func(a, b Member) bool { return a.ID == b.ID }) {
-		return fmt.Errorf("%w: members came or went meanwhile; run it again", ErrMembers)
+		return fmt.Errorf("%w: membership changed during the operation; run it again", ErrMembers)
 	}
 	return nil
 }
@@ -408,7 +408,7 @@ func (r *run) step(ctx context.Context, action string, q *peerpb.KeysRequest) er
 	case busy:
 		return fmt.Errorf("%w: %s; try again in %v", ErrBusy, strings.Join(wrong, "; "), idle)
 	case len(wrong) > 0:
-		return fmt.Errorf("%w: %s: %s; run it again once that is mended", ErrMembers, action, strings.Join(wrong, "; "))
+		return fmt.Errorf("%w: %s: %s; fix this and run it again", ErrMembers, action, strings.Join(wrong, "; "))
 	}
 	return nil
 }
@@ -441,7 +441,7 @@ func (r *run) askAll(ctx context.Context, q *peerpb.KeysRequest) []answer {
 			defer cancel()
 			a, err := r.ask(ctx, m, q)
 			if err == nil && len(a.GetIds()) == 0 {
-				err = errors.New("it says that it has no keys")
+				err = errors.New("it reports no keys")
 			}
 			answers[i] = answer{a.GetIds(), err}
 		})

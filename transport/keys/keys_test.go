@@ -136,15 +136,15 @@ func TestRefusals(t *testing.T) {
 		f.understand()
 		return result
 	}
-	do(keys.ErrRequest, "want list, install, use, remove or rotate", keys.Request{Action: "rotat"})
+	do(keys.ErrRequest, "expected list, install, use, remove or rotate", keys.Request{Action: "rotat"})
 	do(keys.ErrRequest, "not base64", keys.Request{Action: "install", Key: "?"})
-	do(keys.ErrRequest, "wants the id of a key", keys.Request{Action: "use"})
-	if r := do(keys.ErrRequest, "wants the id of a key", keys.Request{Action: "use", ID: "MDEyMzQ1Njc4OWFiY2RlZg=="}); r.Key != "" || strings.Contains(r.Error, "MDEy") {
+	do(keys.ErrRequest, "requires a key id", keys.Request{Action: "use"})
+	if r := do(keys.ErrRequest, "requires a key id", keys.Request{Action: "use", ID: "MDEyMzQ1Njc4OWFiY2RlZg=="}); r.Key != "" || strings.Contains(r.Error, "MDEy") {
 		t.Errorf("a key in place of its id is shown: %+v", r)
 	}
 	do(keys.ErrRequest, "a has no key", keys.Request{Action: "use", ID: "0123"})
-	do(keys.ErrRequest, "nobody has a key", keys.Request{Action: "remove", ID: "0123"})
-	do(keys.ErrRequest, "a uses the key", keys.Request{Action: "remove", ID: old})
+	do(keys.ErrRequest, "no member has key", keys.Request{Action: "remove", ID: "0123"})
+	do(keys.ErrRequest, "a is using key", keys.Request{Action: "remove", ID: old})
 	f.missing = []ring.Member{"gone"}
 	do(keys.ErrMissing, "gone", keys.Request{Action: "rotate"})
 	if r := do(nil, "", keys.Request{Action: "list"}); !slices.Equal(r.Missing, f.missing) || !r.Same {
@@ -194,7 +194,7 @@ func TestJoinsMeanwhile(t *testing.T) {
 		return inner.Answer(ctx, r)
 	}})
 	_, err := f.services["a"].Do(t.Context(), keys.Request{Action: "rotate"})
-	if !errors.Is(err, keys.ErrMembers) || !strings.Contains(err.Error(), "came or went") || len(f.rings["b"].IDs()) != 2 {
+	if !errors.Is(err, keys.ErrMembers) || !strings.Contains(err.Error(), "membership changed during the operation") || len(f.rings["b"].IDs()) != 2 {
 		t.Errorf("Do = %v, and b has %v", err, f.rings["b"].IDs())
 	}
 }

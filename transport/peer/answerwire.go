@@ -155,11 +155,11 @@ func checkAnswer(a *protocol.Ask, status uint32, decisions, settled int, peer ri
 	case status > uint32(protocol.Invalid):
 		return fmt.Errorf("status is %d, which is unknown", status)
 	case decisions != want:
-		return fmt.Errorf("it has %d decisions: want %d", decisions, want)
+		return fmt.Errorf("it has %d decisions: expected %d", decisions, want)
 	case settled != settles:
-		return fmt.Errorf("it has %d settlements: want %d", settled, settles)
+		return fmt.Errorf("it has %d settlements: expected %d", settled, settles)
 	case len(a.Answer.Holder) > maxName || !utf8.ValidString(string(a.Answer.Holder)):
-		return fmt.Errorf("holder: want at most %d bytes of UTF-8", maxName)
+		return fmt.Errorf("holder: expected at most %d bytes of UTF-8", maxName)
 	case a.Answer.Held < 0 || a.Answer.Next < 0 || a.Answer.Lease < 0:
 		return errors.New("held, next or lease is negative")
 	case !utf8.ValidString(a.Answer.Reason):
@@ -189,9 +189,9 @@ func decides(op protocol.Op) bool {
 func checkAnswerBody(a *protocol.Ask) error {
 	switch n := len(a.Answer.Body); {
 	case !a.Op.Tells() && n > 0:
-		return fmt.Errorf("the answer's body has %d bytes: want none with checks", n)
+		return fmt.Errorf("the answer's body has %d bytes: expected none with checks", n)
 	case n > protocol.MaxBody:
-		return fmt.Errorf("the answer's body has %d bytes: want at most %d", n, protocol.MaxBody)
+		return fmt.Errorf("the answer's body has %d bytes: expected at most %d", n, protocol.MaxBody)
 	}
 	return nil
 }

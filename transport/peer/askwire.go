@@ -28,7 +28,7 @@ func measure(a *protocol.Ask) (int, error) {
 		return askBytes + len(a.Holder) + len(a.Body), nil
 	}
 	if n := len(a.Checks); n < 1 || n > protocol.MaxChecks {
-		return 0, fmt.Errorf("%w: it has %d checks: want 1 to %d", protocol.ErrAskInvalid, n, protocol.MaxChecks)
+		return 0, fmt.Errorf("%w: it has %d checks: expected 1 to %d", protocol.ErrAskInvalid, n, protocol.MaxChecks)
 	}
 	size := askBytes + len(a.Holder)
 	for i := range a.Checks {
@@ -147,7 +147,7 @@ func checkAsk(a *protocol.Ask, op, hop uint32, bad bool) error {
 	case op > uint32(protocol.OpLedger):
 		return fmt.Errorf("op is %d, which is unknown", op)
 	case hop > 255:
-		return fmt.Errorf("hop is %d: want 0 to 255", hop)
+		return fmt.Errorf("hop is %d: expected 0 to 255", hop)
 	case a.Wait <= 0:
 		return errors.New("wait is not positive")
 	case len(a.Checks) == 0 && !a.Op.Tells():
@@ -157,7 +157,7 @@ func checkAsk(a *protocol.Ask, op, hop uint32, bad bool) error {
 	case a.Rest < 0 || a.Back < 0 || a.Lease < 0:
 		return errors.New("rest, back or lease is negative")
 	case len(a.Holder) > maxName || !utf8.ValidString(string(a.Holder)):
-		return fmt.Errorf("holder: want at most %d bytes of UTF-8", maxName)
+		return fmt.Errorf("holder: expected at most %d bytes of UTF-8", maxName)
 	}
 	return checkBody(a)
 }
@@ -166,11 +166,11 @@ func checkAsk(a *protocol.Ask, op, hop uint32, bad bool) error {
 func checkBody(a *protocol.Ask) error {
 	switch n := len(a.Body); {
 	case !a.Op.Tells() && n > 0:
-		return fmt.Errorf("its body has %d bytes: want none with checks", n)
+		return fmt.Errorf("its body has %d bytes: expected none with checks", n)
 	case a.Op.Tells() && len(a.Checks) > 0:
-		return fmt.Errorf("it tells and has %d checks: want none", len(a.Checks))
+		return fmt.Errorf("it tells and has %d checks: expected none", len(a.Checks))
 	case a.Op.Tells() && (n < 1 || n > protocol.MaxBody):
-		return fmt.Errorf("its body has %d bytes: want 1 to %d", n, protocol.MaxBody)
+		return fmt.Errorf("its body has %d bytes: expected 1 to %d", n, protocol.MaxBody)
 	}
 	return nil
 }
@@ -235,11 +235,11 @@ func checkCheck(k *protocol.Check, partition, onLost, durability, coldStart uint
 	r := &k.Request
 	switch {
 	case partition > 65535:
-		return fmt.Errorf("partition is %d: want at most 65535", partition)
+		return fmt.Errorf("partition is %d: expected at most 65535", partition)
 	case r.Cost < 0 || r.Cost > bucket.MaxQuota:
-		return fmt.Errorf("cost is %d tokens: want 0 to %d", r.Cost, int64(bucket.MaxQuota))
+		return fmt.Errorf("cost is %d tokens: expected 0 to %d", r.Cost, int64(bucket.MaxQuota))
 	case r.Reserve < 0 || r.Reserve > bucket.MaxReserve:
-		return fmt.Errorf("reserve is %dns: want 0 to %d", r.Reserve, bucket.MaxReserve)
+		return fmt.Errorf("reserve is %dns: expected 0 to %d", r.Reserve, bucket.MaxReserve)
 	case onLost > uint32(bucket.Allow):
 		return fmt.Errorf("on_lost is %d, which is unknown", onLost)
 	case durability > uint32(bucket.Ephemeral):
@@ -253,13 +253,13 @@ func checkCheck(k *protocol.Check, partition, onLost, durability, coldStart uint
 func checkTexts(r *bucket.Request) error {
 	switch {
 	case len(r.Key) > bucket.MaxKey:
-		return fmt.Errorf("key has %d bytes: want at most %d", len(r.Key), bucket.MaxKey)
+		return fmt.Errorf("key has %d bytes: expected at most %d", len(r.Key), bucket.MaxKey)
 	case !utf8.ValidString(r.Key):
 		return errors.New("key is not UTF-8")
 	case len(r.ID) > bucket.MaxID || !utf8.ValidString(r.ID):
-		return fmt.Errorf("id: want at most %d bytes of UTF-8", bucket.MaxID)
+		return fmt.Errorf("id: expected at most %d bytes of UTF-8", bucket.MaxID)
 	case len(r.Limit.Zone) > maxZone || !utf8.ValidString(r.Limit.Zone):
-		return fmt.Errorf("zone: want at most %d bytes of UTF-8", maxZone)
+		return fmt.Errorf("zone: expected at most %d bytes of UTF-8", maxZone)
 	}
 	return nil
 }

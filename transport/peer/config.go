@@ -123,24 +123,24 @@ func (c Config) withDefaults() Config {
 func (c Config) check() error {
 	switch {
 	case c.MaxQueue < 1:
-		return fmt.Errorf("MaxQueue is %d asks: want at least 1", c.MaxQueue)
+		return fmt.Errorf("MaxQueue is %d asks: expected at least 1", c.MaxQueue)
 	case c.MaxTold < 1:
-		return fmt.Errorf("MaxTold is %d bytes: want at least 1", c.MaxTold)
+		return fmt.Errorf("MaxTold is %d bytes: expected at least 1", c.MaxTold)
 	case c.MaxBatch < protocol.MaxChecks || c.MaxBatch > maxItems:
-		return fmt.Errorf("MaxBatch is %d checks: want %d to %d", c.MaxBatch, protocol.MaxChecks, maxItems)
+		return fmt.Errorf("MaxBatch is %d checks: expected %d to %d", c.MaxBatch, protocol.MaxChecks, maxItems)
 	case c.ConnectTimeout < 0:
-		return fmt.Errorf("ConnectTimeout is %v: want more than 0", c.ConnectTimeout)
+		return fmt.Errorf("ConnectTimeout is %v: expected more than 0", c.ConnectTimeout)
 	case c.MaxConns < 0:
-		return fmt.Errorf("MaxConns is %d connections: want at least 1", c.MaxConns)
+		return fmt.Errorf("MaxConns is %d connections: expected at least 1", c.MaxConns)
 	case c.MaxStreams < 0:
-		return fmt.Errorf("MaxStreams is %d streams: want at least 1", c.MaxStreams)
+		return fmt.Errorf("MaxStreams is %d streams: expected at least 1", c.MaxStreams)
 	}
 	if c.Mount != nil {
 		return c.checkMount()
 	}
 	if c.Listener == nil {
 		if _, _, err := net.SplitHostPort(c.Listen); err != nil {
-			return fmt.Errorf("Listen is %q: want host:port, such as 127.0.0.1:7947", c.Listen)
+			return fmt.Errorf("Listen is %q: expected host:port, such as 127.0.0.1:7947", c.Listen)
 		}
 	}
 	return nil
@@ -151,9 +151,9 @@ func (c Config) checkMount() error {
 	_, port, err := net.SplitHostPort(c.Listen)
 	switch {
 	case err != nil || port == "" || port == "0":
-		return fmt.Errorf("Listen is %q: want the host:port at which the server of Mount listens", c.Listen)
+		return fmt.Errorf("Listen is %q: expected the host:port on which the Mount's server listens", c.Listen)
 	case c.Listener != nil:
-		return errors.New("both Mount and Listener: want one of them")
+		return errors.New("both Mount and Listener are set: use only one")
 	case c.Identify == nil && !c.TrustNetwork:
 		return errors.New("Mount without Identify: any client of the server could act as a node; set TrustNetwork if only nodes can reach it")
 	}
@@ -168,7 +168,7 @@ func (c Config) advertised(bound string) (string, error) {
 	}
 	if c.Advertise == "" {
 		if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-			return "", fmt.Errorf("listening for peers on %s names no host that they could reach: "+
+			return "", fmt.Errorf("peer listen address %s has no host that peers can reach: "+
 				"set Advertise, or Listen to the address of one interface", bound)
 		}
 		return bound, nil

@@ -13,17 +13,17 @@ import (
 // New refuses a bad setting with an error that names the valid values.
 func TestBadConfig(t *testing.T) {
 	for want, c := range map[string]Config{
-		"MaxQueue is -1 asks: want at least 1":         {MaxQueue: -1},
-		"MaxBatch is 999 checks: want 1000 to 4096":    {MaxBatch: 999},
-		"MaxBatch is 4097 checks: want 1000 to 4096":   {MaxBatch: 4097},
-		"ConnectTimeout is -1ns: want more than 0":     {ConnectTimeout: -1},
-		"MaxConns is -1 connections: want at least 1":  {MaxConns: -1},
-		"MaxStreams is -1 streams: want at least 1":    {MaxStreams: -1},
-		`Listen is "nowhere": want host:port, such as`: {Listen: "nowhere"},
+		"MaxQueue is -1 asks: expected at least 1":         {MaxQueue: -1},
+		"MaxBatch is 999 checks: expected 1000 to 4096":    {MaxBatch: 999},
+		"MaxBatch is 4097 checks: expected 1000 to 4096":   {MaxBatch: 4097},
+		"ConnectTimeout is -1ns: expected more than 0":     {ConnectTimeout: -1},
+		"MaxConns is -1 connections: expected at least 1":  {MaxConns: -1},
+		"MaxStreams is -1 streams: expected at least 1":    {MaxStreams: -1},
+		`Listen is "nowhere": expected host:port, such as`: {Listen: "nowhere"},
 
-		`Listen is "": want the host:port at which the server`:   {Mount: NewMount(), TrustNetwork: true},
-		`Listen is ":0": want the host:port at which the server`: {Mount: NewMount(), TrustNetwork: true, Listen: ":0"},
-		"Mount without Identify: any client of the server could": {Mount: NewMount(), Listen: "127.0.0.1:80"},
+		`Listen is "": expected the host:port on which the Mount's server`:   {Mount: NewMount(), TrustNetwork: true},
+		`Listen is ":0": expected the host:port on which the Mount's server`: {Mount: NewMount(), TrustNetwork: true, Listen: ":0"},
+		"Mount without Identify: any client of the server could":             {Mount: NewMount(), Listen: "127.0.0.1:80"},
 	} {
 		if _, err := New(c); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("New: %v, want %q", err, want)

@@ -168,7 +168,7 @@ func (s *session) greet(me *identity, auth credentials.AuthInfo) error {
 		return sent
 	}
 	if hello.ID != s.l.id {
-		return fmt.Errorf("%w: %s is the address of %q now", protocol.ErrPeerRefused, s.l.addr, hello.ID)
+		return fmt.Errorf("%w: %s now belongs to %q", protocol.ErrPeerRefused, s.l.addr, hello.ID)
 	}
 	if err := s.l.t.identify(auth, hello.ID); err != nil {
 		return fmt.Errorf("%w, and we to it: %w", protocol.ErrPeerRefused, err)

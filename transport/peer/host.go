@@ -64,7 +64,7 @@ func (t *Transport) host(c *stream.Conn, p *peer.Peer) error {
 		return t.refuse(p, err)
 	}
 	if c.Method() != peerpb.Peer_Talk_FullMethodName {
-		return status.Errorf(codes.Unimplemented, "there is no method %s", c.Method())
+		return status.Errorf(codes.Unimplemented, "unknown method %s", c.Method())
 	}
 	s := &service{t: t, me: t.me.Load()}
 	return s.talk(c, p)

@@ -120,7 +120,7 @@ func (l *link) queueAsk(a *protocol.Ask) error {
 		return err
 	}
 	if a.Wait <= 0 {
-		return fmt.Errorf("%w: its Wait is over", protocol.ErrPeerSilent)
+		return fmt.Errorf("%w: its Wait has expired", protocol.ErrPeerSilent)
 	}
 	m := l.t.alarm.read()
 	e := newEntry(a, m, size)

@@ -259,7 +259,7 @@ func TestRefused(t *testing.T) {
 				var fits atomic.Bool
 				hello := func(h cluster.Hello) error {
 					if h.ID == who && !fits.Load() {
-						return errors.New("other ring parameters: 1024/64, want 16384/512")
+						return errors.New("other ring parameters: 1024/64, expected 16384/512")
 					}
 					return nil
 				}
@@ -302,7 +302,7 @@ func TestOtherNode(t *testing.T) {
 		f := newFleet(t, Config{}, everyone{})
 		f.peer = f.a.Peer("c", "b")
 		_, err := f.ask(newAsk("k", time.Second))
-		if !errors.Is(err, cluster.ErrPeerRefused) || !strings.Contains(err.Error(), `the address of "b"`) {
+		if !errors.Is(err, cluster.ErrPeerRefused) || !strings.Contains(err.Error(), `now belongs to "b"`) {
 			t.Errorf("Ask of c at b's address: %v, want ErrPeerRefused", err)
 		}
 	})

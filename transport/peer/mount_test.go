@@ -74,6 +74,6 @@ func TestMount(t *testing.T) {
 	c.TrustNetwork = false
 	c.Identify = func(credentials.AuthInfo, ring.Member) error { return nil }
 	stop = serve(c)
-	greet("without a certificate", "it has shown no certificate")
+	greet("without a certificate", "it presented no certificate")
 	stop()
 }

@@ -49,9 +49,9 @@ func refusalOf(id ring.Member, err error) protocol.Refusal {
 	var unknown x509.UnknownAuthorityError
 	switch {
 	case errors.As(err, new(refusedError)), strings.Contains(why, "remote error: tls: "):
-		return protocol.Refusal{ID: id, By: protocol.RefusedByMember, Why: "it refuses this node: " + why}
+		return protocol.Refusal{ID: id, By: protocol.RefusedByMember, Why: "it rejects this node: " + why}
 	case errors.As(err, &unknown):
 		return protocol.Refusal{ID: id, By: protocol.RefusedByBoth, Why: "this node does not trust its certificate: " + why}
 	}
-	return protocol.Refusal{ID: id, By: protocol.RefusedByUs, Why: "this node refuses it: " + why}
+	return protocol.Refusal{ID: id, By: protocol.RefusedByUs, Why: "this node rejects it: " + why}
 }

@@ -183,9 +183,9 @@ func (r *responder) checkOrder(f *frame) error {
 	case f.hasHello:
 		return errors.New("a second hello")
 	case len(f.answers) > 0:
-		return errors.New("answers from the end that asks")
+		return errors.New("unexpected responses from the requesting side")
 	case len(f.asks) > 0 && f.seq != r.next:
-		return fmt.Errorf("the first ask's number is %d: want %d", f.seq, r.next)
+		return fmt.Errorf("the first ask's number is %d: expected %d", f.seq, r.next)
 	}
 	return nil
 }

@@ -45,32 +45,32 @@ func TestRawRoundTrip(t *testing.T) {
 // A bad ask is answered with the reason, and the other asks of its frame are answered as usual.
 func TestBadAsk(t *testing.T) {
 	for reason, spoil := range map[string]func(*peerpb.Ask){
-		"it has no checks":                            func(a *peerpb.Ask) { a.Checks = nil },
-		"it has more than 1000 checks":                func(a *peerpb.Ask) { a.Checks = make([]*peerpb.Check, 1001) },
-		"op is 14, which is unknown":                  func(a *peerpb.Ask) { a.Op = 14 },
-		"rest, back or lease is negative":             func(a *peerpb.Ask) { a.Rest = -1 },
-		"it tells and has 1 checks: want none":        func(a *peerpb.Ask) { a.Op, a.Body = 3, []byte("b") },
-		"its body has 0 bytes: want 1 to 262144":      func(a *peerpb.Ask) { a.Op, a.Checks = 3, nil },
-		"its body has 1 bytes: want none with checks": func(a *peerpb.Ask) { a.Body = []byte("b") },
-		"its body has 262145 bytes: want 1 to 262144": func(a *peerpb.Ask) {
+		"it has no checks":                                func(a *peerpb.Ask) { a.Checks = nil },
+		"it has more than 1000 checks":                    func(a *peerpb.Ask) { a.Checks = make([]*peerpb.Check, 1001) },
+		"op is 14, which is unknown":                      func(a *peerpb.Ask) { a.Op = 14 },
+		"rest, back or lease is negative":                 func(a *peerpb.Ask) { a.Rest = -1 },
+		"it tells and has 1 checks: expected none":        func(a *peerpb.Ask) { a.Op, a.Body = 3, []byte("b") },
+		"its body has 0 bytes: expected 1 to 262144":      func(a *peerpb.Ask) { a.Op, a.Checks = 3, nil },
+		"its body has 1 bytes: expected none with checks": func(a *peerpb.Ask) { a.Body = []byte("b") },
+		"its body has 262145 bytes: expected 1 to 262144": func(a *peerpb.Ask) {
 			a.Op, a.Checks, a.Body = 3, nil, make([]byte, 262145)
 		},
-		"op is 4294967295, which is unknown":      func(a *peerpb.Ask) { a.Op = -1 },
-		"hop is 256: want 0 to 255":               func(a *peerpb.Ask) { a.Hop = 256 },
-		"wait is not positive":                    func(a *peerpb.Ask) { a.WaitNs = -1 },
-		"holder: want at most 128 bytes of UTF-8": func(a *peerpb.Ask) { a.Holder = strings.Repeat("h", 129) },
-		"a key is empty":                          func(a *peerpb.Ask) { a.Checks[0].Key = "" },
-		"check 0: key has 513 bytes: want at most 512": func(a *peerpb.Ask) {
+		"op is 4294967295, which is unknown":          func(a *peerpb.Ask) { a.Op = -1 },
+		"hop is 256: expected 0 to 255":               func(a *peerpb.Ask) { a.Hop = 256 },
+		"wait is not positive":                        func(a *peerpb.Ask) { a.WaitNs = -1 },
+		"holder: expected at most 128 bytes of UTF-8": func(a *peerpb.Ask) { a.Holder = strings.Repeat("h", 129) },
+		"a key is empty":                              func(a *peerpb.Ask) { a.Checks[0].Key = "" },
+		"check 0: key has 513 bytes: expected at most 512": func(a *peerpb.Ask) {
 			a.Checks[0].Key = strings.Repeat("k", 513)
 		},
-		"check 0: id: want at most 64 bytes of UTF-8":              func(a *peerpb.Ask) { a.Checks[0].Id = strings.Repeat("i", 65) },
-		"check 0: partition is 65536: want at most 65535":          func(a *peerpb.Ask) { a.Checks[0].Partition = 65536 },
-		"check 0: cost is -1 tokens: want 0 to 100000000000000000": func(a *peerpb.Ask) { a.Checks[0].Cost = -1 },
-		"check 0: on_lost is 9, which is unknown":                  func(a *peerpb.Ask) { a.Checks[0].OnLost = 9 },
-		"check 0: durability is 9, which is unknown":               func(a *peerpb.Ask) { a.Checks[0].Durability = 9 },
-		"check 0: cold_start is 9, which is unknown":               func(a *peerpb.Ask) { a.Checks[0].ColdStart = 9 },
-		"check 0: limit: window is 9, which is unknown":            func(a *peerpb.Ask) { a.Checks[0].Limit.Window = 9 },
-		"check 0: zone: want at most 64 bytes of UTF-8": func(a *peerpb.Ask) {
+		"check 0: id: expected at most 64 bytes of UTF-8":              func(a *peerpb.Ask) { a.Checks[0].Id = strings.Repeat("i", 65) },
+		"check 0: partition is 65536: expected at most 65535":          func(a *peerpb.Ask) { a.Checks[0].Partition = 65536 },
+		"check 0: cost is -1 tokens: expected 0 to 100000000000000000": func(a *peerpb.Ask) { a.Checks[0].Cost = -1 },
+		"check 0: on_lost is 9, which is unknown":                      func(a *peerpb.Ask) { a.Checks[0].OnLost = 9 },
+		"check 0: durability is 9, which is unknown":                   func(a *peerpb.Ask) { a.Checks[0].Durability = 9 },
+		"check 0: cold_start is 9, which is unknown":                   func(a *peerpb.Ask) { a.Checks[0].ColdStart = 9 },
+		"check 0: limit: window is 9, which is unknown":                func(a *peerpb.Ask) { a.Checks[0].Limit.Window = 9 },
+		"check 0: zone: expected at most 64 bytes of UTF-8": func(a *peerpb.Ask) {
 			a.Checks[0].Limit.Zone = strings.Repeat("z", 65)
 		},
 	} {
@@ -138,8 +138,8 @@ func TestBrokenProtocol(t *testing.T) {
 		"nameless hello":    {[]*peerpb.Frame{{Hello: &peerpb.Hello{}}}, codes.InvalidArgument, "has no id"},
 		"long name":         {[]*peerpb.Frame{long}, codes.InvalidArgument, "at most 128"},
 		"second hello":      {[]*peerpb.Frame{hello, hello}, codes.InvalidArgument, "second hello"},
-		"answers":           {[]*peerpb.Frame{hello, {Answers: []*peerpb.Answer{{}}}}, codes.InvalidArgument, "answers from the end that asks"},
-		"wrong number":      {[]*peerpb.Frame{hello, ask, ask}, codes.InvalidArgument, "number is 1: want 2"},
+		"answers":           {[]*peerpb.Frame{hello, {Answers: []*peerpb.Answer{{}}}}, codes.InvalidArgument, "unexpected responses from the requesting side"},
+		"wrong number":      {[]*peerpb.Frame{hello, ask, ask}, codes.InvalidArgument, "number is 1: expected 2"},
 		"no framing":        {[]*peerpb.Frame{hello, unsound}, codes.InvalidArgument, "not a frame"},
 		"too many asks":     {[]*peerpb.Frame{hello, many}, codes.ResourceExhausted, "more than 4096"},
 		"too many checks":   {[]*peerpb.Frame{hello, dense}, codes.ResourceExhausted, "more than 4096"},
@@ -182,9 +182,9 @@ func TestProtocolsApart(t *testing.T) {
 		says cluster.Hello
 		want string
 	}{
-		"too old":          {cluster.Hello{Protocol: cluster.OldestProtocol - 1}, fmt.Sprintf("speaks protocol %d, ", cluster.OldestProtocol-1)},
-		"too new":          {cluster.Hello{Protocol: cluster.Protocol + 1, Newest: cluster.Protocol + 2}, fmt.Sprintf("speaks protocol %d to %d, ", cluster.Protocol+1, cluster.Protocol+2)},
-		"newer than known": {cluster.Hello{Protocol: 1<<32 - 1, Newest: 1<<32 - 1}, "speaks protocol 4294967295, "},
+		"too old":          {cluster.Hello{Protocol: cluster.OldestProtocol - 1}, fmt.Sprintf("uses protocol %d, ", cluster.OldestProtocol-1)},
+		"too new":          {cluster.Hello{Protocol: cluster.Protocol + 1, Newest: cluster.Protocol + 2}, fmt.Sprintf("uses protocol %d to %d, ", cluster.Protocol+1, cluster.Protocol+2)},
+		"newer than known": {cluster.Hello{Protocol: 1<<32 - 1, Newest: 1<<32 - 1}, "uses protocol 4294967295, "},
 	} {
 		for _, asks := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/asks %v", name, asks), func(t *testing.T) {

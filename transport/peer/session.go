@@ -157,13 +157,13 @@ func (s *session) read() error {
 			asks, err = s.onAnswers(&f, asks[:0])
 		}
 		if err != nil {
-			return fmt.Errorf("%w: its answer: %w", errProtocol, err)
+			return fmt.Errorf("%w: its response: %w", errProtocol, err)
 		}
 	}
 }
 
 // errProtocol means that a peer violates the protocol.
-var errProtocol = errors.New("peer breaks the protocol")
+var errProtocol = errors.New("peer protocol violation")
 
 // onAnswers ends the asks that f answers. It returns the slice asks for reuse.
 func (s *session) onAnswers(f *frame, asks []*protocol.Ask) ([]*protocol.Ask, error) {

@@ -80,7 +80,7 @@ func (t *Transport) Listen() (addr string, err error) {
 		return "", protocol.ErrPeerShutdown
 	}
 	if t.listener != nil {
-		return "", errors.New("listening for peers already")
+		return "", errors.New("already listening for peers")
 	}
 	if t.cfg.Mount != nil {
 		return t.cfg.advertised(t.cfg.Listen)

@@ -26,7 +26,7 @@ func (t *Transport) identify(auth credentials.AuthInfo, id ring.Member) error {
 		return nil
 	}
 	if auth == nil {
-		return errors.New("it has shown no certificate")
+		return errors.New("it presented no certificate")
 	}
 	return t.cfg.Identify(auth, id)
 }
@@ -137,13 +137,13 @@ func handshakeError(err error) error {
 // alerts returns texts of TLS errors and their meanings between nodes.
 func alerts() [7]struct{ says, means string } {
 	return [...]struct{ says, means string }{
-		{"remote error: tls: unknown certificate authority", "it does not trust the CA that has signed this node's certificate"},
-		{"remote error: tls: expired certificate", "this node's certificate has ended"},
-		{"remote error: tls: certificate required", "it wants a certificate, and this node has none to show"},
-		{"remote error: tls: bad certificate", "it refuses this node's certificate; its log says why"},
-		{"first record does not look like a TLS handshake", "it does not speak TLS, and this node does"},
-		{"client didn't provide a certificate", "it has shown no certificate"},
-		{"protocol version", "it speaks no TLS 1.3"},
+		{"remote error: tls: unknown certificate authority", "it does not trust the CA that signed this node's certificate"},
+		{"remote error: tls: expired certificate", "this node's certificate has expired"},
+		{"remote error: tls: certificate required", "it requires a certificate, but this node has none"},
+		{"remote error: tls: bad certificate", "it rejects this node's certificate; see its log for the reason"},
+		{"first record does not look like a TLS handshake", "it does not use TLS, but this node does"},
+		{"client didn't provide a certificate", "it presented no certificate"},
+		{"protocol version", "it does not support TLS 1.3"},
 	}
 }
 
@@ -178,7 +178,7 @@ func (t *Transport) Keys(ctx context.Context, id ring.Member, addr string, r *pe
 			return err
 		}
 		if said := ring.Member(hello.GetHello().GetId()); said != id {
-			return fmt.Errorf("%w: %s is the address of %q now", protocol.ErrPeerRefused, addr, said)
+			return fmt.Errorf("%w: %s now belongs to %q", protocol.ErrPeerRefused, addr, said)
 		}
 		if err := t.identify(p.AuthInfo, id); err != nil {
 			return fmt.Errorf("%w: %w", protocol.ErrPeerRefused, err)
@@ -209,7 +209,7 @@ func (t *Transport) withConn(ctx context.Context, addr string, f func(context.Co
 // Keys implements peerpb.PeerServer.
 func (s *service) Keys(ctx context.Context, r *peerpb.KeysRequest) (*peerpb.KeysResponse, error) {
 	if s.t.cfg.Keys == nil {
-		return nil, status.Error(codes.Unimplemented, "its gossip has no keys")
+		return nil, status.Error(codes.Unimplemented, "it has no gossip keys")
 	}
 	return s.t.cfg.Keys(ctx, r)
 }

@@ -126,15 +126,15 @@ func TestTrust(t *testing.T) {
 		"a node": {by: func() (Config, *lines) { return withCertificate(t, ca, "a") }, says: "a", greeted: true, withIt: true},
 		"one that says that it is another": {
 			by: func() (Config, *lines) { return withCertificate(t, ca, "a") }, says: "c", greeted: true,
-			want: "it is for spiffe://noria/test/node/a, want spiffe://noria/test/node/c", goodSays: "want spiffe://noria/test/node/c", toIt: "want spiffe://noria/test/node/c",
+			want: "issued for spiffe://noria/test/node/a, expected spiffe://noria/test/node/c", goodSays: "expected spiffe://noria/test/node/c", toIt: "expected spiffe://noria/test/node/c",
 		},
 		"one of another CA": {
 			by: func() (Config, *lines) { return withCertificate(t, other, "a") }, says: "a",
-			want: "unknown authority", goodSays: "it refuses this node's certificate", toIt: "unknown authority",
+			want: "unknown authority", goodSays: "it rejects this node's certificate", toIt: "unknown authority",
 		},
 		"one without TLS": {
 			by: func() (Config, *lines) { return Config{Listen: "127.0.0.1:0"}, &lines{} }, says: "a",
-			want: "", goodSays: "it does not speak TLS", toIt: "it does not speak TLS",
+			want: "", goodSays: "it does not use TLS", toIt: "it does not use TLS",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -100,7 +100,7 @@ func (t *tree) add(path, resolved string, folder bool) error {
 		return nil
 	}
 	if t.seen[resolved] = true; len(t.seen) > maxFiles+1 {
-		return fmt.Errorf("%s: %w, want at most %d with the folders", t.dir, ErrMany, maxFiles)
+		return fmt.Errorf("%s: %w, expected at most %d including directories", t.dir, ErrMany, maxFiles)
 	}
 	if folder {
 		return t.walk(path, resolved)
@@ -167,7 +167,7 @@ func listFolder(dir string, suffixes []string) ([]string, error) {
 		paths = append(paths, filepath.Join(dir, e.Name()))
 	}
 	if len(paths) > maxFiles {
-		return nil, fmt.Errorf("%s has %d files, want at most %d", dir, len(paths), maxFiles)
+		return nil, fmt.Errorf("%s has %d files, expected at most %d", dir, len(paths), maxFiles)
 	}
 	return paths, nil
 }

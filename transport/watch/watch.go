@@ -156,7 +156,7 @@ func (f *Files) loadStable() ([][]byte, error) {
 		}
 		return contents, err
 	}
-	err := fmt.Errorf("%s: changes while it is read", strings.Join(f.last.paths, ", "))
+	err := fmt.Errorf("%s: changed while being read", strings.Join(f.last.paths, ", "))
 	f.recordFailure(err)
 	return nil, err
 }

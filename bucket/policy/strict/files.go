@@ -94,7 +94,7 @@ func (f Files) mergeField(have, more Field, path []string) (wrong []error) {
 		if len(path) > 0 {
 			what = Cut(strings.Join(path, "."))
 		}
-		return []error{more.Errorf("%s is in %s:%d too, want it in one of the files", what, name, line)}
+		return []error{more.Errorf("%s is already defined at %s:%d; define it in only one file", what, name, line)}
 	}
 	index := make(map[string]int, len(n.Fields))
 	for i, field := range n.Fields {

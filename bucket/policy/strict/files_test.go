@@ -16,9 +16,9 @@ func TestParseFiles(t *testing.T) {
 		{"a: {b: [1]}\n", "a: {b: [2]}\n", "{a: {b: [1, 2]}}"},
 		{"", "a: b", "{a: b}"},
 		{"a:\n", "a: {b: c}\n", "{a: {b: c}}"},
-		{"a: {b: 1}\n", "\na:\n  b: 2\n", "b.yaml:3:3 a.b is in a.yaml:1 too, want it in one of the files"},
-		{"a: {b: {c: 1}}\n", "a: {b: {d: 2}}\n", "b.yaml:1:5 a.b is in a.yaml:1 too, want it in one of the files"},
-		{"a: b\n", "a: [c]\n", "b.yaml:1:1 a is in a.yaml:1 too, want it in one of the files"},
+		{"a: {b: 1}\n", "\na:\n  b: 2\n", "b.yaml:3:3 a.b is already defined at a.yaml:1; define it in only one file"},
+		{"a: {b: {c: 1}}\n", "a: {b: {d: 2}}\n", "b.yaml:1:5 a.b is already defined at a.yaml:1; define it in only one file"},
+		{"a: b\n", "a: [c]\n", "b.yaml:1:1 a is already defined at a.yaml:1; define it in only one file"},
 		{"a: b\nc\n", "\na: [", "a.yaml:2:1 "},
 		{"a: b\r\n", "\r\na: [", "b.yaml:2:4 sequence end token ']' not found"},
 	} {

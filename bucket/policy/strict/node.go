@@ -38,7 +38,7 @@ func (n *Node) Is() string {
 		return "a list"
 	case Scalar:
 		if len(n.Text) > 6 {
-			return "text, which is not shown"
+			return "a string (not shown)"
 		}
 		return quoteShown(n.Text)
 	default:

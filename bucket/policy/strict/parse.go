@@ -58,7 +58,7 @@ func parse(b []byte, t *tree) (*Node, error) {
 // counts brackets in quotes, because no valid string needs that many.
 func checkSize(b []byte) error {
 	if len(b) > MaxText {
-		return errorAt(0, 0, "%d bytes, want at most %d (16 MiB)", len(b), MaxText)
+		return errorAt(0, 0, "%d bytes, expected at most %d (16 MiB)", len(b), MaxText)
 	}
 	depth, line, column := 0, 1, 0
 	for _, c := range b {
@@ -72,10 +72,10 @@ func checkSize(b []byte) error {
 			depth = max(0, depth-1)
 		}
 		if column > maxLine {
-			return errorAt(line, column, "line has more than %d bytes", maxLine)
+			return errorAt(line, column, "line is longer than %d bytes", maxLine)
 		}
 		if depth > maxDepth {
-			return errorAt(line, column, "more than %d brackets in brackets", maxDepth)
+			return errorAt(line, column, "brackets are nested more than %d deep", maxDepth)
 		}
 	}
 	return nil
@@ -116,7 +116,7 @@ func (t *tree) convert(n ast.Node, depth int) *Node {
 		made.Line, made.Column = t.above+at.Position.Line, at.Position.Column
 	}
 	if depth > maxNodes {
-		t.addError(t.errorAtNode(n, "more than %d mappings and lists in each other", maxNodes))
+		t.addError(t.errorAtNode(n, "mappings and lists are nested more than %d deep", maxNodes))
 		return made
 	}
 	switch n := n.(type) {
@@ -156,7 +156,7 @@ func (t *tree) convertFields(made *Node, entries []*ast.MappingValueNode, depth 
 			continue
 		}
 		if i > 0 && endsNumber(entries[i-1], e) {
-			t.addError(t.errorAtNode(e.Key, "a comma ends a value, want numbers without commas, such as 2500 and 2.50"))
+			t.addError(t.errorAtNode(e.Key, "a comma ends a value; write numbers without commas, such as 2500 and 2.50"))
 			continue
 		}
 		f, err := t.fieldOf(e)
@@ -206,7 +206,7 @@ func (t *tree) fieldOf(e *ast.MappingValueNode) (Field, error) {
 	}
 	k, ok := e.Key.(*ast.StringNode)
 	if !ok {
-		return Field{}, t.errorAtNode(e.Key, "%q is no name", Shown(t.colons.restore(e.Key.GetToken().Value)))
+		return Field{}, t.errorAtNode(e.Key, "%q is not a valid name", Shown(t.colons.restore(e.Key.GetToken().Value)))
 	}
 	at := k.GetToken().Position
 	if what := slipOf(k); what != "" {
@@ -226,7 +226,7 @@ func (t *tree) convertScalar(made *Node, n ast.Node) {
 			t.addError(t.errorAtNode(n, "%s", what))
 		}
 		if t.broken && strings.ContainsRune(made.Text, utf8.RuneError) { // the parser's replacement for invalid bytes
-			t.addError(t.errorAtNode(n, "the text is not UTF-8: save the file in that"))
+			t.addError(t.errorAtNode(n, "invalid encoding: save the file as UTF-8"))
 		}
 	case *ast.LiteralNode:
 		made.Text = t.colons.restore(strings.TrimSpace(n.Value.Value))
@@ -238,15 +238,15 @@ func (t *tree) convertScalar(made *Node, n ast.Node) {
 		if _, isTag := n.(*ast.TagNode); isTag {
 			hint = quoteHint
 		}
-		t.addError(t.errorAtNode(n, "an anchor, alias or tag, which are not read here%s", hint))
+		t.addError(t.errorAtNode(n, "anchors, aliases and tags are not supported here%s", hint))
 	default:
 		made.Kind = Empty
-		t.addError(t.errorAtNode(n, "%q is neither a value nor a list nor a mapping", Shown(t.colons.restore(n.String()))))
+		t.addError(t.errorAtNode(n, "%q is not a value, list or mapping", Shown(t.colons.restore(n.String()))))
 	}
 }
 
 // quoteHint ends an error about a value that YAML reads as a tag, such as a negated condition.
-const quoteHint = "; want quotes around a value that begins with !"
+const quoteHint = "; quote values that start with !"
 
 // tagValue matches a line in which a value begins with !, before any quote.
 var tagValue = regexp.MustCompile(`^[^"'#]*: +!`)

@@ -62,24 +62,24 @@ func TestParse(t *testing.T) {
 // Unsupported input is refused. All errors are reported with their positions.
 func TestParseErrors(t *testing.T) {
 	for file, want := range map[string]string{
-		"a: &x b\nc: *x\n":                "1:4 an anchor, alias or tag, which are not read here; 2:4 an anchor, alias or tag, which are not read here",
-		"a: !!str b\n":                    "1:4 an anchor, alias or tag, which are not read here; want quotes around a value that begins with !",
-		"a: b\n---\nc: d\n":               "3:2 a second document begins here, want one",
-		"5: a\n":                          `1:1 "5" is no name`,
-		"a:\n\tb: c\n":                    "2:1 a tab before the text: YAML wants blanks there, so type two for each tab",
-		"a:\n\u00a0\u00a0b: c\n":          "2:1 a no-break space, which only looks like a blank: type a blank instead",
-		"a:\n  b:\u00a0c\n":               "2:3 a no-break space behind the colon, which only looks like a blank: type a blank instead",
-		"a: “b”\n":                        `1:4 “ is a quote of a word processor: type " instead`,
-		"‘a’: b\n":                        "1:1 ‘ is a quote of a word processor: type ' instead",
-		"```yaml\na: b\n```\n":            "1:1 this line marks code in Markdown and is no YAML: delete it",
-		"a: b\n```\n":                     "2:1 this line marks code in Markdown and is no YAML: delete it",
+		"a: &x b\nc: *x\n":                "1:4 anchors, aliases and tags are not supported here; 2:4 anchors, aliases and tags are not supported here",
+		"a: !!str b\n":                    "1:4 anchors, aliases and tags are not supported here; quote values that start with !",
+		"a: b\n---\nc: d\n":               "3:2 a second document starts here; only one is allowed",
+		"5: a\n":                          `1:1 "5" is not a valid name`,
+		"a:\n\tb: c\n":                    "2:1 tab in indentation: YAML requires spaces, so replace each tab with two",
+		"a:\n\u00a0\u00a0b: c\n":          "2:1 a non-breaking space, which only looks like a space: use a regular space",
+		"a:\n  b:\u00a0c\n":               "2:3 a non-breaking space after the colon, which only looks like a space: use a regular space",
+		"a: “b”\n":                        `1:4 “ is a smart quote: use " instead`,
+		"‘a’: b\n":                        "1:1 ‘ is a smart quote: use ' instead",
+		"```yaml\na: b\n```\n":            "1:1 this line is a Markdown code fence, not YAML: delete it",
+		"a: b\n```\n":                     "2:1 this line is a Markdown code fence, not YAML: delete it",
 		"a: b\n'a': c\n":                  `2:1 mapping key "a" already defined at [1:1]`,
-		"{a, \"a\"}":                      `1:5 name "a" comes twice, first in line 1`,
-		"{a: b,\n a}":                     `2:2 name "a" comes twice, first in line 1`,
-		strings.Repeat("[", 101):          "1:101 more than 100 brackets in brackets",
-		"a: " + strings.Repeat("x", 5000): "1:4097 line has more than 4096 bytes",
-		strings.Repeat("- ", 70) + "a\n":  "1:131 more than 64 mappings and lists in each other",
-		strings.Repeat("#\n", MaxText/2) + "a: b\n": "0:0 16777221 bytes, want at most 16777216 (16 MiB)",
+		"{a, \"a\"}":                      `1:5 duplicate name "a", first defined on line 1`,
+		"{a: b,\n a}":                     `2:2 duplicate name "a", first defined on line 1`,
+		strings.Repeat("[", 101):          "1:101 brackets are nested more than 100 deep",
+		"a: " + strings.Repeat("x", 5000): "1:4097 line is longer than 4096 bytes",
+		strings.Repeat("- ", 70) + "a\n":  "1:131 mappings and lists are nested more than 64 deep",
+		strings.Repeat("#\n", MaxText/2) + "a: b\n": "0:0 16777221 bytes, expected at most 16777216 (16 MiB)",
 	} {
 		_, err := Parse([]byte(file))
 		if got := places(err); got != want {
@@ -112,21 +112,21 @@ func TestValues(t *testing.T) {
 	whole, small, long, word := Whole(1, 1_000_000), Whole[int64](0, 9), Duration(0, 90*time.Minute), Choice("one", "two", "three")
 	for _, c := range []struct{ got, want string }{
 		{result(whole("1_000")), "1000"},
-		{result(whole("0")), "want a whole number from 1 to 1000000"},
-		{result(whole("1.0")), "want a whole number from 1 to 1000000"},
+		{result(whole("0")), "expected a whole number from 1 to 1000000"},
+		{result(whole("1.0")), "expected a whole number from 1 to 1000000"},
 		{result(small("9")), "9"},
-		{result(small("0x1")), "want a whole number from 0 to 9"},
+		{result(small("0x1")), "expected a whole number from 0 to 9"},
 		{result(long("1h")), "1h0m0s"},
-		{result(long("2h")), "want a duration from 0s to 1h30m, such as 50ms or 10s"},
-		{result(long("5")), "want a duration from 0s to 1h30m, such as 50ms or 10s"},
+		{result(long("2h")), "expected a duration from 0s to 1h30m, such as 50ms or 10s"},
+		{result(long("5")), "expected a duration from 0s to 1h30m, such as 50ms or 10s"},
 		{result(word("TWO")), "two"},
-		{result(word("tow")), `want one, two or three, did you mean "two"?`},
-		{result(word("x")), "want one, two or three"},
+		{result(word("tow")), `expected one, two or three, did you mean "two"?`},
+		{result(word("x")), "expected one, two or three"},
 		{result(YesNo("true")), "true"},
-		{result(YesNo("yes")), "want true or false"},
-		{result(Text("")), "want something that is not empty"},
+		{result(YesNo("yes")), "expected true or false"},
+		{result(Text("")), "must not be empty"},
 		{result(URL("https://a:1/b")), "https://a:1/b"},
-		{result(URL("a")), "want http:// or https:// and a host, such as http://127.0.0.1:9000"},
+		{result(URL("a")), "expected http:// or https:// and a host, such as http://127.0.0.1:9000"},
 	} {
 		if c.got != c.want {
 			t.Errorf("got %q, want %q", c.got, c.want)
@@ -188,7 +188,7 @@ func TestParseEncodings(t *testing.T) {
 	for _, c := range "a: [b, \u00f6]\r\n" {
 		wide = append(wide, byte(c), byte(c>>8))
 	}
-	for in, want := range map[string]string{string(wide): "", "# f\xfcr\na: [b, \u00f6]\n": "", "a:\n  - b\n  - \xf6l\n": "the text is not UTF-8: save the file in that"} {
+	for in, want := range map[string]string{string(wide): "", "# f\xfcr\na: [b, \u00f6]\n": "", "a:\n  - b\n  - \xf6l\n": "invalid encoding: save the file as UTF-8"} {
 		root, err := Parse([]byte(in))
 		switch {
 		case want != "":

@@ -32,7 +32,7 @@ func (t *tree) parsePiece(text []byte, above, depth int) (*Node, error) {
 		text, cut = t.cutBlocks(text, above)
 	}
 	if len(text) > maxPiece {
-		return nil, errorAt(above+1, 1, "more than %d bytes from here on without an entry on a line of its own: write lists and mappings on several lines, without brackets", maxPiece)
+		return nil, errorAt(above+1, 1, "the entry that starts here is longer than %d bytes: write lists and mappings on multiple lines, without brackets", maxPiece)
 	}
 	outer, outerCut := t.above, t.blocks
 	t.above, t.blocks = above, cut
@@ -46,14 +46,14 @@ func (t *tree) parsePiece(text []byte, above, depth int) (*Node, error) {
 		switch {
 		case doc.Body == nil || doc.Body.Type() == ast.CommentGroupType:
 		case body != nil:
-			return nil, t.errorAtNode(doc.Body, "a second document begins here, want one")
+			return nil, t.errorAtNode(doc.Body, "a second document starts here; only one is allowed")
 		default:
 			body = doc.Body
 		}
 	}
 	root := t.convert(body, depth)
 	for line := range t.blocks { // the block does not follow a name
-		return nil, errorAt(line, 1, "the lines below this one are no value of it")
+		return nil, errorAt(line, 1, "the lines below are not a valid value for this entry")
 	}
 	return root, nil
 }
@@ -168,7 +168,7 @@ func (t *tree) parseEntries(b block, depth int) *Node {
 		case made.Kind == Empty:
 			made.Kind, made.Line, made.Column = part.Kind, part.Line, part.Column
 		case made.Kind != part.Kind || made.Column != part.Column:
-			t.addError(part.Errorf("this is no entry like those above it, which begin in column %d", made.Column))
+			t.addError(part.Errorf("this entry does not match those above it, which start in column %d", made.Column))
 			return made
 		}
 		made.Items = append(made.Items, part.Items...)
@@ -211,5 +211,5 @@ func (t *tree) splitEntries(b block) (parts []block) {
 
 // twiceError returns the error about f, whose name was used in an earlier line of the file.
 func twiceError(f Field, line int) error {
-	return f.Errorf("name %s comes twice, first in line %d", quoteShown(f.Name), line)
+	return f.Errorf("duplicate name %s, first defined on line %d", quoteShown(f.Name), line)
 }

@@ -38,7 +38,7 @@ func (t *tree) weigh(made *Node, at ast.Node) *Node {
 		add(f.Value)
 	}
 	if w.nodes > t.values || w.depth > maxNodes {
-		t.addError(t.errorAtNode(at, "with its aliases it has more than %d values, or %d in each other", t.values, maxNodes))
+		t.addError(t.errorAtNode(at, "aliases expand to more than %d values or %d nesting levels", t.values, maxNodes))
 		made, w = &Node{Line: made.Line, Column: made.Column}, weight{nodes: 1}
 	}
 	t.weights[made] = w
@@ -59,7 +59,7 @@ func (t *tree) resolveShared(n ast.Node, depth int) *Node {
 		if made := t.anchors[name]; made != nil {
 			return made
 		}
-		t.addError(t.errorAtNode(n, "alias of %q, which no anchor above has", Clip(name)))
+		t.addError(t.errorAtNode(n, "alias %q refers to no earlier anchor", Clip(name)))
 	}
 	return &Node{}
 }
@@ -74,7 +74,7 @@ func (t *tree) mergeFields(made *Node, e *ast.MappingValueNode, merged map[strin
 	}
 	for _, one := range all {
 		if one.Kind != Mapping {
-			t.addError(t.errorAtNode(e.Key, "<< has %s, want an alias of a mapping, or a list of them", one.Is()))
+			t.addError(t.errorAtNode(e.Key, "<< has %s, expected an alias of a mapping, or a list of them", one.Is()))
 			continue
 		}
 		for _, f := range one.Fields {

@@ -15,7 +15,7 @@ import (
 // Text accepts any text that is not empty.
 func Text(s string) (string, error) {
 	if s == "" {
-		return "", errors.New("want something that is not empty")
+		return "", errors.New("must not be empty")
 	}
 	return s, nil
 }
@@ -28,9 +28,9 @@ func Whole[T int | int64](least, most T) func(string) (T, error) {
 			return T(n), nil
 		}
 		if int64(most) == math.MaxInt {
-			return 0, fmt.Errorf("want a whole number of at least %d", least)
+			return 0, fmt.Errorf("expected a whole number of at least %d", least)
 		}
-		return 0, fmt.Errorf("want a whole number from %d to %d", least, most)
+		return 0, fmt.Errorf("expected a whole number from %d to %d", least, most)
 	}
 }
 
@@ -39,7 +39,7 @@ func Duration(least, most time.Duration) func(string) (time.Duration, error) {
 	return func(s string) (time.Duration, error) {
 		d, err := time.ParseDuration(s)
 		if err != nil || d < least || d > most {
-			return 0, fmt.Errorf("want a duration from %s to %s, such as 50ms or 10s", Short(least), Short(most))
+			return 0, fmt.Errorf("expected a duration from %s to %s, such as 50ms or 10s", Short(least), Short(most))
 		}
 		return d, nil
 	}
@@ -61,7 +61,7 @@ func Short(d time.Duration) string {
 func YesNo(s string) (bool, error) {
 	b, err := strconv.ParseBool(s)
 	if err != nil {
-		return false, errors.New("want true or false")
+		return false, errors.New("expected true or false")
 	}
 	return b, nil
 }
@@ -75,7 +75,7 @@ func Choice(known ...string) func(string) (string, error) {
 			}
 		}
 		last := len(known) - 1
-		return "", fmt.Errorf("want %s or %s%s", strings.Join(known[:last], ", "), known[last], DidYouMean(s, known, "%q"))
+		return "", fmt.Errorf("expected %s or %s%s", strings.Join(known[:last], ", "), known[last], DidYouMean(s, known, "%q"))
 	}
 }
 
@@ -83,7 +83,7 @@ func Choice(known ...string) func(string) (string, error) {
 func URL(s string) (*url.URL, error) {
 	u, err := url.Parse(s)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return nil, errors.New("want http:// or https:// and a host, such as http://127.0.0.1:9000")
+		return nil, errors.New("expected http:// or https:// and a host, such as http://127.0.0.1:9000")
 	}
 	return u, nil
 }

@@ -22,11 +22,11 @@ func LineSlip(lines []string, at int) (what string, column int) {
 	case ColonSlip(text) != "":
 		return ColonSlip(text), column
 	case bareVariable.MatchString(text):
-		return "${NAME} is not replaced by a variable here, and its braces need quotes within { } or [ ]", column
+		return "${NAME} is not expanded here, and must be quoted inside { } or [ ]", column
 	case bareName.MatchString(text) && below >= 0 && indentOf(lines[below]) > indentOf(line):
-		return "a colon is missing behind this name", column
+		return "missing colon after this name", column
 	case above >= 0 && field.MatchString(text) && isAskew(lines[:above+1], indentOf(line)):
-		return "this name begins in another column than those above it: want the same number of blanks before each", column
+		return "inconsistent indentation: indent this name by the same number of spaces as those above it", column
 	}
 	return "", 0
 }
@@ -55,9 +55,9 @@ func ColonSlip(text string) string {
 	case found == nil:
 		return ""
 	case found[1][0] == ':':
-		return "a blank is missing behind the colon: want NAME: VALUE"
+		return "missing space after the colon: use NAME: VALUE"
 	}
-	return strings.TrimSpace(found[1]) + " is no colon: want NAME: VALUE"
+	return strings.TrimSpace(found[1]) + " is not a colon: use NAME: VALUE"
 }
 
 // nearestLine returns the index of the nearest line with content, or -1. The argument step is -1 to search upwards from

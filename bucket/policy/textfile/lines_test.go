@@ -8,18 +8,18 @@ import (
 // LineSlip describes typical mistakes in the line at which a parser fails, which << marks here. It finds nothing in
 // valid lines.
 func TestLineSlip(t *testing.T) {
-	const blank, askew = "a blank is missing behind the colon: want NAME: VALUE", "this name begins in another column than those above it: want the same number of blanks before each"
+	const blank, askew = "missing space after the colon: use NAME: VALUE", "inconsistent indentation: indent this name by the same number of spaces as those above it"
 	for text, want := range map[string]string{
 		"a:\n  b: 1\nc:2 <<":             blank,
 		"a:{b: 1} <<":                    blank,
-		"a=1 <<":                         "= is no colon: want NAME: VALUE",
-		"a = 1 <<":                       "= is no colon: want NAME: VALUE",
-		"a： 1 <<":                        "： is no colon: want NAME: VALUE",
-		"a <<\n  b: 1":                   "a colon is missing behind this name",
+		"a=1 <<":                         "= is not a colon: use NAME: VALUE",
+		"a = 1 <<":                       "= is not a colon: use NAME: VALUE",
+		"a： 1 <<":                        "： is not a colon: use NAME: VALUE",
+		"a <<\n  b: 1":                   "missing colon after this name",
 		"a:\n   b: 1\n  c: 2 <<":         askew,
 		"a:\n  b: 1\n\n    c: 2 <<":      askew,
 		"a:\n  b:\n    c: 1\n   d: 2 <<": askew,
-		"“a”: 1 <<":                      `“ is a quote of a word processor: type " instead`,
+		"“a”: 1 <<":                      `“ is a smart quote: use " instead`,
 
 		"a: 1 <<":                        "",
 		"http://a <<":                    "",

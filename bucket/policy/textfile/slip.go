@@ -13,10 +13,10 @@ func Slip(line string) (what string, column int) {
 	rest := strings.TrimLeft(line, " ")
 	column = len(line) - len(rest) + 1
 	if strings.HasPrefix(rest, "```") || strings.HasPrefix(rest, "~~~") {
-		return "this line marks code in Markdown and is no YAML: delete it", column
+		return "this line is a Markdown code fence, not YAML: delete it", column
 	}
 	if strings.HasPrefix(rest, "\t") && strings.TrimSpace(rest) != "" {
-		return "a tab before the text: YAML wants blanks there, so type two for each tab", column
+		return "tab in indentation: YAML requires spaces, so replace each tab with two", column
 	}
 	if item, ok := strings.CutPrefix(rest, "-"); ok { // the dash of a list
 		rest = strings.TrimLeft(item, " ")
@@ -30,15 +30,15 @@ func SlipOf(text string) string {
 	first, _ := utf8.DecodeRuneInString(text)
 	switch {
 	case strings.ContainsRune("“”„‟″«»", first):
-		return fmt.Sprintf(`%c is a quote of a word processor: type " instead`, first)
+		return fmt.Sprintf(`%c is a smart quote: use " instead`, first)
 	case strings.ContainsRune("‘’‚‛′", first):
-		return fmt.Sprintf(`%c is a quote of a word processor: type ' instead`, first)
+		return fmt.Sprintf("%c is a smart quote: use ' instead", first)
 	case isOddBlank(first):
-		return blankName(first) + ", which only looks like a blank: type a blank instead"
+		return blankName(first) + ", which only looks like a space: use a regular space"
 	}
 	if name, value, ok := strings.Cut(text, ":"); ok && !strings.ContainsAny(name, " /") {
 		if next, _ := utf8.DecodeRuneInString(value); isOddBlank(next) {
-			return blankName(next) + " behind the colon, which only looks like a blank: type a blank instead"
+			return blankName(next) + " after the colon, which only looks like a space: use a regular space"
 		}
 	}
 	return ""
@@ -52,7 +52,7 @@ func isOddBlank(r rune) bool {
 // blankName returns a name for r.
 func blankName(r rune) string {
 	if r == 0xa0 || r == 0x202f {
-		return "a no-break space"
+		return "a non-breaking space"
 	}
 	return fmt.Sprintf("the character U+%04X", r)
 }

@@ -70,7 +70,7 @@ func Pull(own *ledger.Map, theirs ledger.Span, ask func(Message) (Message, error
 			return err
 		}
 		if answer.Done == 0 || answer.Done > len(question.Spans) {
-			return errors.New("the answer about the ledger does not fit the question")
+			return errors.New("ledger response does not match the request")
 		}
 		open = append(answer.Spans, open[answer.Done:]...) // depth first, which keeps the list short
 	}

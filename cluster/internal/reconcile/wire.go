@@ -99,7 +99,7 @@ func appendNumbers(b []byte, numbers ...uint64) []byte {
 
 func appendText(b []byte, s string) []byte { return append(appendNumbers(b, uint64(len(s))), s...) }
 
-var errMalformed = errors.New("malformed message about the ledger")
+var errMalformed = errors.New("malformed ledger message")
 
 // Decode returns the message in b. The message does not use b's memory.
 func Decode(b []byte) (Message, error) {

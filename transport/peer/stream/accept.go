@@ -37,7 +37,7 @@ func accept(conn net.Conn, r *bufio.Reader, config Config) (*Conn, error) {
 			return nil, err
 		}
 		if c.method == "" && (c.over != nil || len(c.rest) > 0) {
-			return nil, errors.New("the client sends more before it calls a method")
+			return nil, errors.New("the client sent data before calling a method")
 		}
 	}
 	c.startWatch()

@@ -93,11 +93,11 @@ func TestFrames(t *testing.T) {
 // A client that breaks the protocol gets an error with the reason at once.
 func TestGarbage(t *testing.T) {
 	for name, say := range map[string]func(*http2.Framer){
-		"more before it calls":       func(f *http2.Framer) { f.WriteData(1, false, []byte{0}) },
-		"call no method":             func(f *http2.Framer) { writeHeaders(f, false, ":method", "GET", ":path", method) },
-		"headers call no":            func(f *http2.Framer) { call(f); call(f) },
+		"sent data before calling":   func(f *http2.Framer) { f.WriteData(1, false, []byte{0}) },
+		"specify no method":          func(f *http2.Framer) { writeHeaders(f, false, ":method", "GET", ":path", method) },
+		"headers specify no":         func(f *http2.Framer) { call(f); call(f) },
 		"more than 8192 bytes":       func(f *http2.Framer) { writeHeaders(f, false, ":path", strings.Repeat("x", maxHeaders)) },
-		"is of stream 3":             func(f *http2.Framer) { call(f); f.WriteData(3, false, nil) },
+		"for stream 3":               func(f *http2.Framer) { call(f); f.WriteData(3, false, nil) },
 		"reset the stream: CANCEL":   func(f *http2.Framer) { call(f); f.WriteRSTStream(1, http2.ErrCodeCancel) },
 		"has closed the connection":  func(f *http2.Framer) { call(f); f.WriteGoAway(0, http2.ErrCodeInternal, nil) },
 		"PROTOCOL_ERROR":             func(f *http2.Framer) { f.WriteSettings(http2.Setting{ID: http2.SettingMaxFrameSize, Val: 1}) },

@@ -32,7 +32,7 @@ func writeHeaders(w *http2.Framer, last bool, fields ...string) error {
 func (c *Conn) onCall(f *http2.MetaHeadersFrame) error {
 	path := f.PseudoValue("path")
 	if c.method != "" || f.PseudoValue("method") != "POST" || !strings.HasPrefix(path, "/") {
-		return errors.New("the headers call no method")
+		return errors.New("the headers specify no method")
 	}
 	c.method = path
 	if f.StreamEnded() {

@@ -79,7 +79,7 @@ func (c *Conn) read() error {
 	}
 	c.heard.Store(true)
 	if id := frame.Header().StreamID; id != 0 && id != streamID {
-		return fmt.Errorf("a frame is of stream %d: want stream 1 alone", id)
+		return fmt.Errorf("received a frame for stream %d: expected only stream 1", id)
 	}
 	switch f := frame.(type) {
 	case *http2.DataFrame:
@@ -145,7 +145,7 @@ func (c *Conn) onHeaders(f *http2.MetaHeadersFrame) error {
 		return c.onCall(f)
 	}
 	if code := f.PseudoValue("status"); code != "" && code != "200" {
-		return status.Errorf(codes.Unavailable, "the peer answers with HTTP status %s", code)
+		return status.Errorf(codes.Unavailable, "the peer responded with HTTP status %s", code)
 	}
 	if f.StreamEnded() {
 		c.over = statusOf(f)

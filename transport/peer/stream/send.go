@@ -215,7 +215,7 @@ func (d *controlFrames) move(out *bytes.Buffer) {
 // maxPending limits the pending control frames, in bytes. It is enough to answer some hundred pings.
 const maxPending = 4 << 10
 
-var errDeaf = errors.New("the peer demands answers and reads none")
+var errDeaf = errors.New("the peer sends requests but does not read responses")
 
 // reply queues the frames that f writes and returns without waiting for the write.
 func (c *Conn) reply(f func(*http2.Framer) error) error {

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/net/http2"
 )
 
-var errSilent = errors.New("the peer does not answer pings")
+var errSilent = errors.New("the peer does not respond to pings")
 
 // watch pings a peer that is silent, and finds out whether it is still there.
 type watch struct {
