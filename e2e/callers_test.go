@@ -135,7 +135,7 @@ func TestUnsavedChangeWarns(t *testing.T) {
 	n := harness.Serve(t, "a", nil, nil, withPolicy(t, "limits: {ip: {key: client.ip, limit: 100/m}}", "ip")...)
 	n.WaitReady()
 	r := runAt(t, n, "limits", "set", "ip", "--for", "client.ip=127.0.0.1", "7/m")
-	if got := limitAt(t, n); got != "7" || !strings.Contains(r.Stderr, "a stop of the whole fleet loses it") {
+	if got := limitAt(t, n); got != "7" || !strings.Contains(r.Stderr, "it is lost if the whole cluster stops") {
 		t.Errorf("the limit is %s after %+v, want 7 and a warning", got, r)
 	}
 }

@@ -49,7 +49,7 @@ func (f *fleet) Level(ctx context.Context, name string, c Check) (int64, error) 
 	case err != nil:
 		return 0, err
 	case r.Source != "holder":
-		return 0, fmt.Errorf("%s answers for %s without its holder", name, c.Key)
+		return 0, fmt.Errorf("%s responded for %s without its holder", name, c.Key)
 	}
 	return r.Remaining, nil
 }

@@ -173,13 +173,13 @@ func TestBudgetBugs(t *testing.T) {
 // A plan with disks or reservations that cannot be carried out is rejected, with the way out.
 func TestBudgetPlanFlaws(t *testing.T) {
 	for text, want := range map[string]string{
-		"steps: [{at: 1s, do: kill-all}]":                                        "want state: true",
-		"limits: [{limit: quota 5, durability: sync, reserve: true}]":            "want state: true",
-		"state: true\nlimits: [{limit: 5/s, durability: sync, reserve: true}]":   "needs a budget",
-		"state: true\nsteps: [{at: 1s, do: kill-all, how: leave}]":               "want together or in-order",
+		"steps: [{at: 1s, do: kill-all}]":                                        "set state: true",
+		"limits: [{limit: quota 5, durability: sync, reserve: true}]":            "set state: true",
+		"state: true\nlimits: [{limit: 5/s, durability: sync, reserve: true}]":   "to be budgets",
+		"state: true\nsteps: [{at: 1s, do: kill-all, how: leave}]":               "expected together or in-order",
 		"state: true\nsteps: [{at: 1s, do: kill-all, every: 1s}]":                "needs how: in-order",
-		"state: true\nsteps: [{at: 1s, do: kill-all, lose_disk: z}]":             "lose_disk: z is not there",
-		"state: true\nsteps: [{at: 1s, do: kill, node: a, lose_disk: b}]":        "want kill-all",
+		"state: true\nsteps: [{at: 1s, do: kill-all, lose_disk: z}]":             "lose_disk: z is not running",
+		"state: true\nsteps: [{at: 1s, do: kill, node: a, lose_disk: b}]":        "only kill-all does",
 		"state: true\nsteps: [{at: 1s, do: lose-disk}]":                          "needs a node",
 		"state: true\ngateways: 1\nsteps: [{at: 1s, do: lose-disk, node: d}]":    "has no disk",
 		"state: true\nnodes: 1\nsteps: [{at: 1s, do: kill-all, lose_disk: any}]": "needs two nodes",

@@ -56,7 +56,7 @@ func (p Plan) flaws(cuts bool) []flaw {
 		add(either(p.Delay != 0, "delay", "loss"), "%s", needsNetworks)
 	}
 	if len(p.Limits) == 0 || len(p.Limits) > 100 {
-		add("limits", "%d limits, want 1 to 100, such as\n  - limit: 10/s burst 20", len(p.Limits))
+		add("limits", "%d limits, expected 1 to 100, such as\n  - limit: 10/s burst 20", len(p.Limits))
 	}
 	hot, others := 0.0, 0
 	for i, l := range p.Limits {
@@ -65,10 +65,10 @@ func (p Plan) flaws(cuts bool) []flaw {
 			others++
 		}
 		if size := p.groupSize(l.Group); l.Group != "" && size > maxGroup {
-			add(fmt.Sprintf("limits[%d].group", i), "%q has %d limits, want at most %d", clip(l.Group), size, maxGroup)
+			add(fmt.Sprintf("limits[%d].group", i), "%q has %d limits, expected at most %d", clip(l.Group), size, maxGroup)
 		}
 		if l.Reserve && !p.canReserve(l) {
-			add(fmt.Sprintf("limits[%d].reserve", i), "needs a budget, also for each other limit of its group: want state: true in the plan, a quota, and durability: sync")
+			add(fmt.Sprintf("limits[%d].reserve", i), "requires this limit and all others in its group to be budgets: use a quota with durability: sync, and state: true in the plan")
 		}
 		for field, err := range l.flaws(p.Duration) {
 			add(fmt.Sprintf("limits[%d].%s", i, field), "%w", err)
@@ -76,12 +76,12 @@ func (p Plan) flaws(cuts bool) []flaw {
 	}
 	switch {
 	case hot >= 1 || math.IsNaN(hot):
-		add("limits", "hot keys get %v of all requests together, want less than 1", hot)
+		add("limits", "hot shares add up to %v, expected less than 1", hot)
 	case hot > 0 && others == 0:
-		add("limits", "all limits are of hot keys, want one without hot for the others")
+		add("limits", "every limit sets hot: add one without hot for the remaining keys")
 	}
 	if len(p.Steps) > MaxSteps {
-		add("steps", "%d steps, want at most %d", len(p.Steps), MaxSteps)
+		add("steps", "%d steps, expected at most %d", len(p.Steps), MaxSteps)
 		return all
 	}
 	shaped := len(all)
@@ -97,7 +97,7 @@ func (p Plan) flaws(cuts bool) []flaw {
 }
 
 // needsNetworks explains why a plan with cuts is rejected if the nodes have no networks of their own.
-const needsNetworks = "nodes on loopback cannot be cut off from each other: every node needs a network of its own (--netns, as root)"
+const needsNetworks = "network faults are not possible on loopback: each node needs its own network namespace (--netns, as root)"
 
 // either returns a if ok is true, or else b.
 func either[T any](ok bool, a, b T) T {
@@ -119,7 +119,7 @@ func (p Plan) checkSizes(add func(field, format string, args ...any)) {
 		{"rate", p.Rate, MaxRate},
 	} {
 		if n.got < 1 || n.got > n.most {
-			add(n.field, "is %d, want 1 to %d", n.got, n.most)
+			add(n.field, "is %d, expected 1 to %d", n.got, n.most)
 		}
 	}
 	for _, d := range []struct {
@@ -133,20 +133,20 @@ func (p Plan) checkSizes(add func(field, format string, args ...any)) {
 		{"delay", p.Delay, 0, 10 * time.Second},
 	} {
 		if d.got < d.least || d.got > d.most {
-			add(d.field, "is %v, want a duration from %v to %v, such as 10s", d.got, d.least, d.most)
+			add(d.field, "is %v, expected a duration from %v to %v, such as 10s", d.got, d.least, d.most)
 		}
 	}
 	if most := MaxNodes - max(p.Nodes, 1); p.Gateways < 0 || p.Gateways > max(most, 0) {
-		add("gateways", "is %d, want 0 to %d: at most %d nodes in all", p.Gateways, max(most, 0), MaxNodes)
+		add("gateways", "is %d, expected 0 to %d: at most %d nodes in total", p.Gateways, max(most, 0), MaxNodes)
 	}
 	if p.Timeout <= p.PeerWait {
-		add("timeout", "is %v and peer_wait %v: a request can be answered in time only if it waits longer than nodes wait for each other", p.Timeout, p.PeerWait)
+		add("timeout", "is %v, but must exceed peer_wait (%v) so that nodes can respond before the deadline", p.Timeout, p.PeerWait)
 	}
 	if p.Loss < 0 || p.Loss > 50 || math.IsNaN(p.Loss) {
-		add("loss", "is %v, want percent from 0 to 50", p.Loss)
+		add("loss", "is %v, expected a percentage from 0 to 50", p.Loss)
 	}
 	if requests := float64(p.Rate) * p.Duration.Seconds(); requests > MaxRequests {
-		add("rate", "%d a second for %v are %.0f requests, want at most %d: take a lower rate or a shorter duration", p.Rate, p.Duration, requests, MaxRequests)
+		add("rate", "%d per second for %v is %.0f requests, expected at most %d: lower the rate or shorten the duration", p.Rate, p.Duration, requests, MaxRequests)
 	}
 }
 
@@ -162,14 +162,14 @@ func (l Limit) flaws(run time.Duration) map[string]error {
 		"cold_start": {l.ColdStart, []string{"full", "empty"}},
 	} {
 		if f.got != "" && !slices.Contains(f.known, f.got) {
-			wrong[field] = fmt.Errorf("is %q, want %s%s", clip(f.got), orList(f.known), didYouMean(f.got, f.known))
+			wrong[field] = fmt.Errorf("is %q, expected %s%s", clip(f.got), orList(f.known), didYouMean(f.got, f.known))
 		}
 	}
 	if l.Hot < 0 || l.Hot >= 1 || math.IsNaN(l.Hot) {
-		wrong["hot"] = fmt.Errorf("is %v, want a share of all requests: 0 or more, and less than 1", l.Hot)
+		wrong["hot"] = fmt.Errorf("is %v, expected a share of all requests: 0 or more, and less than 1", l.Hot)
 	}
 	if l.Weight < 0 || l.Weight > 1000 {
-		wrong["weight"] = fmt.Errorf("is %d, want 1 to 1000", l.Weight)
+		wrong["weight"] = fmt.Errorf("is %d, expected 1 to 1000", l.Weight)
 	}
 	parsed, err := bucket.ParseLimit(l.Limit)
 	if err != nil {
@@ -177,13 +177,13 @@ func (l Limit) flaws(run time.Duration) map[string]error {
 		return wrong
 	}
 	if l.Cost < 0 || l.Cost > parsed.Burst {
-		wrong["cost"] = fmt.Errorf("is %d, want 1 to the burst, %d", l.Cost, parsed.Burst)
+		wrong["cost"] = fmt.Errorf("is %d, expected 1 to the burst, %d", l.Cost, parsed.Burst)
 	}
 	switch per := max(1, float64(parsed.Per)); {
 	case parsed.Window != bucket.None && !isLongWindow(parsed):
-		wrong["limit"] = fmt.Errorf("%q is a window, want a steady rate, or a quota that is never refilled or is for a day or longer: windows begin by the node's clock, which the judge does not see", l.Limit)
+		wrong["limit"] = fmt.Errorf("%q is a window, which depends on a node clock that the checker cannot see: use a steady rate, or a quota that never refills or lasts at least a day", l.Limit)
 	case float64(parsed.Tokens)*float64(run) > math.MaxInt64/8, float64(parsed.Burst)*per > math.MaxInt64/64:
-		wrong["limit"] = fmt.Errorf("%q is too large for the judge's arithmetic, want fewer tokens or a shorter period", l.Limit)
+		wrong["limit"] = fmt.Errorf("%q is too large for the checker: use fewer tokens or a shorter period", l.Limit)
 	}
 	return wrong
 }
@@ -199,10 +199,10 @@ var nameForm = regexp.MustCompile(`^[a-z][a-z0-9-]{0,15}$`)
 // flaw returns the first invalid field of s and the reason. It looks only at s, not at other steps.
 func (s Step) flaw(p Plan, cuts bool) (field string, err error) {
 	if !slices.Contains(deeds(), s.Do) {
-		return "do", fmt.Errorf("is %q, want %s%s", clip(s.Do), orList(deeds()), didYouMean(s.Do, deeds()))
+		return "do", fmt.Errorf("is %q, expected %s%s", clip(s.Do), orList(deeds()), didYouMean(s.Do, deeds()))
 	}
 	if s.At < 0 || s.At > p.Duration || s.At != 0 && s.At < time.Millisecond {
-		return "at", fmt.Errorf("is %v, want a duration from 0s to that of the plan, %v, such as 5s", s.At, p.Duration)
+		return "at", fmt.Errorf("is %v, expected a time from 0s to the plan's duration (%v), such as 5s", s.At, p.Duration)
 	}
 	cutting := s.Do == Cut || s.Do == Flap
 	if (cutting || s.Do == Heal) && !cuts {
@@ -210,15 +210,15 @@ func (s Step) flaw(p Plan, cuts bool) (field string, err error) {
 	}
 	switch wantsNode := !slices.Contains([]string{Join, Heal, Rolling, Deploy, HangUp, KillAll}, s.Do); {
 	case s.Node != "" && !nameForm.MatchString(s.Node):
-		return "node", fmt.Errorf("is %q, want 1 to 16 small letters, digits and hyphens, such as b", clip(s.Node))
+		return "node", fmt.Errorf("is %q, expected 1 to 16 lowercase letters, digits and hyphens, such as b", clip(s.Node))
 	case s.Node != "" && s.HolderOf != "":
-		return "holder-of", errors.New("cannot be combined with node, want one of them")
+		return "holder-of", errors.New("cannot be combined with node: set only one")
 	case wantsNode && s.Node == "" && s.HolderOf == "":
-		return "do", fmt.Errorf("%s needs a node, want node: NAME, node: any or holder-of: KEY", s.Do)
+		return "do", fmt.Errorf("%s needs a node: set node: NAME, node: any or holder-of: KEY", s.Do)
 	case !wantsNode && s.HolderOf != "", !wantsNode && s.Do != Join && s.Node != "", s.Do == Join && s.Node == Any:
-		return "do", fmt.Errorf("%s takes no %s", s.Do, either(s.HolderOf != "", "holder-of", "node "+clip(s.Node)))
+		return "do", fmt.Errorf("%s does not accept %s", s.Do, either(s.HolderOf != "", "holder-of", "node "+clip(s.Node)))
 	case s.HolderOf != "" && !p.hasKey(s.HolderOf):
-		return "holder-of", fmt.Errorf("is %q, want a key from k0 to k%d", clip(s.HolderOf), p.Keys-1)
+		return "holder-of", fmt.Errorf("is %q, expected a key from k0 to k%d", clip(s.HolderOf), p.Keys-1)
 	}
 	return s.checkOptions(p, cutting)
 }
@@ -228,28 +228,28 @@ func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
 	lasts := s.Do == Pause || s.Do == Throttle || s.Do == Flap || s.Do == HangUp
 	switch {
 	case s.Do == HangUp && s.For > maxHangUp:
-		return "for", fmt.Errorf("is %v, want at most %v: every check of that time is kept", s.For, maxHangUp)
+		return "for", fmt.Errorf("is %v, expected at most %v, because every check in that period is recorded", s.For, maxHangUp)
 	case lasts && (s.For < time.Millisecond || s.At+s.For > p.Duration):
-		return "for", fmt.Errorf("is %v, want how long the %s lasts, such as 2s, with its end inside the plan's %v", s.For, s.Do, p.Duration)
+		return "for", fmt.Errorf("is %v, expected the duration of the %s, such as 2s, ending within the plan's %v", s.For, s.Do, p.Duration)
 	case !lasts && s.For != 0:
-		return "for", fmt.Errorf("%s takes no for", s.Do)
+		return "for", fmt.Errorf("%s does not accept this field", s.Do)
 	case s.Do == Flap && (s.Every < 100*time.Millisecond || s.Every > s.For):
-		return "every", fmt.Errorf("is %v, want how often the flap cuts, from 100ms to its for, %v", s.Every, s.For)
+		return "every", fmt.Errorf("is %v, expected a flap interval from 100ms to the step's duration (%v)", s.Every, s.For)
 	case s.Do != Flap && s.Do != Throttle && s.Do != KillAll && s.Every != 0:
-		return "every", fmt.Errorf("%s takes no every", s.Do)
+		return "every", fmt.Errorf("%s does not accept this field", s.Do)
 	case s.Do != Restart && s.Do != KillAll && s.How != "":
-		return "how", fmt.Errorf("%s takes no how", s.Do)
+		return "how", fmt.Errorf("%s does not accept this field", s.Do)
 	case s.Do == Restart && !slices.Contains([]string{"", Kill, Leave}, s.How):
-		return "how", fmt.Errorf("is %q, want kill or leave", clip(s.How))
+		return "how", fmt.Errorf("is %q, expected kill or leave", clip(s.How))
 	case !cutting && len(s.With) > 0:
-		return "with", fmt.Errorf("%s takes no with", s.Do)
+		return "with", fmt.Errorf("%s does not accept this field", s.Do)
 	case !cutting && (len(s.To) > 0 || s.OneWay):
-		return either(s.OneWay, "one_way", "to"), fmt.Errorf("%s takes no %s", s.Do, either(s.OneWay, "one_way", "to"))
+		return either(s.OneWay, "one_way", "to"), fmt.Errorf("%s does not accept %s", s.Do, either(s.OneWay, "one_way", "to"))
 	case slices.Contains(s.To, s.Node):
-		return "to", fmt.Errorf("has %s, which is node: a node is not cut off from itself", s.Node)
+		return "to", fmt.Errorf("includes %s, the step's own node: a node cannot be cut off from itself", s.Node)
 	}
 	if i := slices.IndexFunc(s.With, func(n string) bool { return slices.Contains(s.To, n) }); i >= 0 {
-		return "with", fmt.Errorf("has %s, and to has it too: a node is on one side of a cut", clip(s.With[i]))
+		return "with", fmt.Errorf("includes %s, which is also in \"to\": a node cannot be on both sides of a network partition", clip(s.With[i]))
 	}
 	if field, err := s.checkStall(); err != nil {
 		return field, err
@@ -264,21 +264,21 @@ func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
 func (s Step) checkDisks(p Plan) (field string, err error) {
 	switch {
 	case s.Do != KillAll && s.LoseDisk != "":
-		return "lose_disk", fmt.Errorf("%s takes no lose_disk, want kill-all", s.Do)
+		return "lose_disk", fmt.Errorf("%s does not accept this field, only kill-all does", s.Do)
 	case !isDiskFault(s.Do):
 	case !p.State:
-		return "do", fmt.Errorf("%s needs nodes with disks, want state: true in the plan", s.Do)
+		return "do", fmt.Errorf("%s needs nodes with disks: set state: true in the plan", s.Do)
 	case p.isGateway(s.Node), p.isGateway(s.LoseDisk):
 		return either(s.Do == KillAll, "lose_disk", "node"), errors.New("is a gateway, which has no disk")
 	case s.Do == LoseDisk:
 	case !slices.Contains([]string{"", Together, InOrder}, s.How):
-		return "how", fmt.Errorf("is %q, want together or in-order", clip(s.How))
+		return "how", fmt.Errorf("is %q, expected together or in-order", clip(s.How))
 	case s.Every != 0 && s.How != InOrder:
 		return "every", errors.New("needs how: in-order")
 	case s.Every < 0 || s.Every > maxAfter:
-		return "every", fmt.Errorf("is %v, want the time between two starts, up to %v", s.Every, maxAfter)
+		return "every", fmt.Errorf("is %v, expected an interval between node starts of up to %v", s.Every, maxAfter)
 	case s.LoseDisk != "" && !nameForm.MatchString(s.LoseDisk):
-		return "lose_disk", fmt.Errorf("is %q, want the name of a node, such as b, or any", clip(s.LoseDisk))
+		return "lose_disk", fmt.Errorf("is %q, expected the name of a node, such as b, or any", clip(s.LoseDisk))
 	}
 	return "", nil
 }
@@ -287,12 +287,12 @@ func (s Step) checkDisks(p Plan) (field string, err error) {
 func (s Step) checkStall() (field string, err error) {
 	switch every := cmp.Or(s.Every, throttleEvery); {
 	case s.Do != Throttle && s.Stall != 0:
-		return "stall", fmt.Errorf("%s takes no stall", s.Do)
+		return "stall", fmt.Errorf("%s does not accept this field", s.Do)
 	case s.Do != Throttle:
 	case every < 10*time.Millisecond || every > time.Minute:
-		return "every", fmt.Errorf("is %v, want how often the node stands still, from 10ms to 1m", every)
+		return "every", fmt.Errorf("is %v, expected a stall interval from 10ms to 1m", every)
 	case s.Stall < time.Millisecond || s.Stall > maxStall || s.Stall >= every:
-		return "stall", fmt.Errorf("is %v, want how long the node stands still of each %v, such as 100ms, and at most %v", s.Stall, every, maxStall)
+		return "stall", fmt.Errorf("is %v, expected the stall time per %v, such as 100ms, and at most %v", s.Stall, every, maxStall)
 	}
 	return "", nil
 }
@@ -301,20 +301,20 @@ func (s Step) checkStall() (field string, err error) {
 func (s Step) checkKills() (field string, err error) {
 	switch {
 	case len(s.Kills) == 0 && s.After != 0:
-		return "after", errors.New("needs kills, the nodes that are killed at that time")
+		return "after", errors.New("needs kills, the list of nodes to kill at that time")
 	case len(s.Kills) == 0:
 		return "", nil
 	case s.Do != Leave && s.Do != Kill && s.Do != Pause:
-		return "kills", fmt.Errorf("%s takes no kills, want leave, kill or pause", s.Do)
+		return "kills", fmt.Errorf("%s does not accept this field, only leave, kill and pause do", s.Do)
 	case s.After < 0 || s.After > maxAfter && s.After > s.For:
-		return "after", fmt.Errorf("is %v, want a duration up to %v, or up to the for of a pause", s.After, maxAfter)
+		return "after", fmt.Errorf("is %v, expected a duration up to %v, or up to the length of a pause", s.After, maxAfter)
 	}
 	for i, n := range s.Kills {
 		switch {
 		case !nameForm.MatchString(n):
-			return "kills", fmt.Errorf("has %q, want the name of a node, such as b, or any", clip(n))
+			return "kills", fmt.Errorf("includes %q, expected a node name, such as b, or any", clip(n))
 		case n != Any && (n == s.Node || slices.Contains(s.Kills[:i], n)):
-			return "kills", fmt.Errorf("has %s, which this step names already", n)
+			return "kills", fmt.Errorf("includes %s, which this step already names", n)
 		}
 	}
 	return "", nil

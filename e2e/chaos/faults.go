@@ -124,7 +124,7 @@ func (r *runner) addUndone(s Step, why string) {
 // joinNode starts a node. If node is "", it uses the next free name.
 func (r *runner) joinNode(ctx context.Context, node string) error {
 	if slices.Contains(r.up, node) {
-		return fmt.Errorf("%s is up already", node)
+		return fmt.Errorf("%s is already up", node)
 	}
 	for i := 0; node == ""; i++ {
 		if !slices.Contains(r.up, name(i)) {
@@ -233,7 +233,7 @@ func (r *runner) rollingRestart(ctx context.Context) error {
 // pauseNode freezes a node for a time. The callback began runs when the fault begins.
 func (r *runner) pauseNode(ctx context.Context, node string, long time.Duration, lasting *sync.WaitGroup, began func()) error {
 	if _, ok := r.frozen[node]; ok {
-		return fmt.Errorf("%s is frozen already", node)
+		return fmt.Errorf("%s is already frozen", node)
 	}
 	hit, why := r.heldKeys(ctx, node)
 	fault := r.beginFault(Pause, node)

@@ -34,12 +34,12 @@ func TestGatewayPlans(t *testing.T) {
 	}{
 		{1, 2, Step{Do: Leave, Node: "b"}, ""},
 		{1, 2, Step{Do: Restart, Node: "c"}, ""},
-		{1, 2, Step{Do: Kill, Node: "a"}, "no node would be left that holds keys"},
+		{1, 2, Step{Do: Kill, Node: "a"}, "no node would be left to hold keys"},
 		{1, 2, Step{Do: Restart, Node: "a"}, "two nodes that hold keys"},
-		{1, 2, Step{Do: Kill, Node: Any}, "no node would be left that holds keys"},
-		{3, 6, Step{Do: Kill, Node: "j"}, "not there"},
-		{15, 6, Step{Do: Kill, Node: "a"}, "want 0 to 5: at most 20 nodes in all"},
-		{3, -1, Step{Do: Kill, Node: "a"}, "want 0 to 17"},
+		{1, 2, Step{Do: Kill, Node: Any}, "no node would be left to hold keys"},
+		{3, 6, Step{Do: Kill, Node: "j"}, "not running"},
+		{15, 6, Step{Do: Kill, Node: "a"}, "expected 0 to 5: at most 20 nodes in total"},
+		{3, -1, Step{Do: Kill, Node: "a"}, "expected 0 to 17"},
 	} {
 		p := New()
 		p.Nodes, p.Gateways, p.Steps = c.nodes, c.gateways, []Step{c.step}

@@ -40,7 +40,7 @@ func (f *fleet) Holders(ctx context.Context, checks []Check, avoid string) ([]st
 		}
 	}
 	if len(holders) != len(checks) {
-		return nil, fmt.Errorf("%s decided on %d keys, want %d", nodes[0].Name, len(holders), len(checks))
+		return nil, fmt.Errorf("%s decided on %d keys, expected %d", nodes[0].Name, len(holders), len(checks))
 	}
 	return holders, nil
 }

@@ -121,10 +121,10 @@ func (h *History) overload() string {
 		signs = append(signs, fmt.Sprintf("its timers fired up to %v late", h.Late.Round(time.Millisecond)))
 	}
 	if h.Crowded > 2 {
-		signs = append(signs, fmt.Sprintf("on average %.1f threads wanted each processor", h.Crowded))
+		signs = append(signs, fmt.Sprintf("on average %.1f threads were runnable per CPU", h.Crowded))
 	}
 	if h.Stolen > 0.02 {
-		signs = append(signs, fmt.Sprintf("its host gave %.0f%% of the processors' time to others, and at %s a quarter or more", 100*h.Stolen, plural(len(h.Withheld), "time")))
+		signs = append(signs, fmt.Sprintf("CPU steal time was %.0f%%, and reached a quarter or more %s", 100*h.Stolen, plural(len(h.Withheld), "time")))
 	}
 	return strings.Join(signs, "; ")
 }

@@ -95,7 +95,7 @@ func readProcessors(path string) (p processors, err error) {
 	line, _, _ := bytes.Cut(text, []byte("\n"))
 	words := bytes.Fields(line)
 	if len(words) < 9 || string(words[0]) != "cpu" {
-		return p, fmt.Errorf("%s: no line of all processors", path)
+		return p, fmt.Errorf("%s: no aggregate CPU line", path)
 	}
 	for i, word := range words[1:9] {
 		n, err := strconv.ParseUint(string(word), 10, 64)

@@ -71,13 +71,13 @@ func TestReadProcessors(t *testing.T) {
 		}
 	}
 	if _, err := readProcessors(filepath.Join(t.TempDir(), "nothing")); err == nil {
-		t.Error("no error for a file that is not there")
+		t.Error("no error for a file that is not running")
 	}
 }
 
 // A machine counts as overloaded if many threads wait for its processors, even if the timers of the run are on time.
 func TestCrowdedMachine(t *testing.T) {
-	for runnable, want := range map[string]string{"3": "", "12": "on average 6.0 threads wanted each processor"} {
+	for runnable, want := range map[string]string{"3": "", "12": "on average 6.0 threads were runnable per CPU"} {
 		path := filepath.Join(t.TempDir(), "stat")
 		if err := os.WriteFile(path, []byte("cpu  1 0 0 0 0 0 0 0\ncpu0 1\ncpu1 0\nprocs_running "+runnable+"\nprocs_blocked 0\n"), 0o600); err != nil {
 			t.Fatal(err)

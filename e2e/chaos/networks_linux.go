@@ -45,10 +45,10 @@ const netPrefix = "noria-chaos-"
 // sends; the loss is in percent.
 func NewNetworks(ctx context.Context, delay time.Duration, loss float64) (n *Networks, err error) {
 	if os.Geteuid() != 0 {
-		return nil, errors.New("networks of their own need root: run as root, or leave cuts, delay and loss out")
+		return nil, errors.New("network namespaces need root: run as root, or remove cuts, delay and loss from the plan")
 	}
 	if _, err := exec.LookPath("ip"); err != nil {
-		return nil, errors.New("the command ip is missing: install iproute2")
+		return nil, errors.New("the ip command is missing: install iproute2")
 	}
 	if err := removeLeftovers(ctx); err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func NewNetworks(ctx context.Context, delay time.Duration, loss float64) (n *Net
 		}
 	}()
 	if err := runIP(ctx, "netns", "add", n.prefix+"hub"); err != nil {
-		return nil, fmt.Errorf("this machine gives no network namespaces: %w", err)
+		return nil, fmt.Errorf("cannot create network namespaces on this machine: %w", err)
 	}
 	for _, line := range []string{
 		"link set lo up", "link add br0 type bridge", "addr add 10.213.0.1/24 dev br0", "link set br0 up",
@@ -124,7 +124,7 @@ func (n *Networks) shape(ctx context.Context, space, device string, try bool) er
 	}
 	line := fmt.Sprintf("netns exec %s tc qdisc add dev %s root netem delay %dus loss %g%%", space, device, n.delay.Microseconds(), n.loss)
 	if err := runIP(ctx, strings.Fields(line)...); err != nil {
-		return fmt.Errorf("delay and loss need tc of iproute2 and the kernel's sch_netem (modprobe sch_netem; linux-modules-extra on some systems): %w", err)
+		return fmt.Errorf("delay and loss need tc from iproute2 and the sch_netem kernel module (modprobe sch_netem; linux-modules-extra on some systems): %w", err)
 	}
 	if try {
 		return runIP(ctx, strings.Fields(fmt.Sprintf("netns exec %s tc qdisc del dev %s root", space, device))...)
@@ -174,12 +174,12 @@ func (n *Networks) dial(ctx context.Context, network, addr string) (net.Conn, er
 	}
 	defer own.Close()
 	if err := unix.Setns(int(n.hub.Fd()), unix.CLONE_NEWNET); err != nil {
-		return nil, fmt.Errorf("enter the network of the bridge: %w", err)
+		return nil, fmt.Errorf("enter the bridge's network namespace: %w", err)
 	}
 	var d net.Dialer
 	c, err := d.DialContext(ctx, network, addr) // a numeric address is dialled in this goroutine
 	if back := unix.Setns(int(own.Fd()), unix.CLONE_NEWNET); back != nil {
-		panic(fmt.Sprintf("leave the network of the bridge: %v", back)) // otherwise other goroutines would run on this thread in the wrong namespace
+		panic(fmt.Sprintf("leave the bridge's network namespace: %v", back)) // otherwise other goroutines would run on this thread in the wrong namespace
 	}
 	return c, err
 }

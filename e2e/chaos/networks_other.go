@@ -17,7 +17,7 @@ func NewNetworks(context.Context, time.Duration, float64) (*Networks, error) {
 	return nil, errNoNetworks
 }
 
-var errNoNetworks = errors.New("only Linux gives nodes networks of their own: leave cuts, delay and loss out")
+var errNoNetworks = errors.New("network namespaces need Linux: remove cuts, delay and loss from the plan")
 
 func (*Networks) add(context.Context, string) (string, error) { return "", errNoNetworks }
 func (*Networks) inside(string) []string                      { return nil }

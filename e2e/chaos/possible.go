@@ -53,7 +53,7 @@ func (c *planState) apply(s Step) (field string, err error) {
 		return "", nil
 	case Heal:
 		if !c.isCut {
-			return "do", fmt.Errorf("nothing is cut at %v", s.At)
+			return "do", fmt.Errorf("no network partition to heal at %v", s.At)
 		}
 		c.isCut = false
 		return "", nil
@@ -94,15 +94,15 @@ func (c *planState) checkFault(s Step) (field string, err error) {
 	}
 	gateway, left := c.plan.isGateway(s.Node), c.holders()-c.lost // each lost node may have been a holder
 	if needs := len(s.Kills) + 1 + either(s.Do == Pause, 0, 1); len(s.Kills) > 0 && left < needs {
-		return "kills", fmt.Errorf("%s with %d kills takes %d nodes that hold keys, so that one is left: %s", s.Do, len(s.Kills), needs, who)
+		return "kills", fmt.Errorf("%s with %d kills needs %d nodes that hold keys, so that one survives: %s", s.Do, len(s.Kills), needs, who)
 	}
 	switch {
 	case !gateway && (s.Do == Leave || s.Do == Kill) && left < 2:
-		return "do", fmt.Errorf("no node would be left that holds keys: %s", who)
+		return "do", fmt.Errorf("no node would be left to hold keys: %s", who)
 	case !gateway && (s.Do == Rolling || s.Do == Restart || s.Do == LoseDisk || s.LoseDisk != "" || s.Do == Cut || s.Do == Flap) && left < 2:
-		return "do", fmt.Errorf("%s needs two nodes that hold keys, so that one can take over from the other: %s", s.Do, who)
+		return "do", fmt.Errorf("%s needs two nodes that hold keys, for failover: %s", s.Do, who)
 	case (s.Do == Cut || s.Do == Flap) && (c.isCut || s.At < c.flaps):
-		return "do", fmt.Errorf("another cut stands at %v: heal it first", s.At)
+		return "do", fmt.Errorf("another network partition is active at %v: heal it first", s.At)
 	}
 	return "", nil
 }
@@ -111,7 +111,7 @@ func (c *planState) checkFault(s Step) (field string, err error) {
 func (c *planState) describeUp(at time.Duration) string {
 	who := fmt.Sprintf("up at %v: %s", at, strings.Join(c.up, ", "))
 	if c.lost > 0 {
-		who += fmt.Sprintf(", less %d of them that an earlier step does not name", c.lost)
+		who += fmt.Sprintf(", minus %d unnamed in an earlier step", c.lost)
 	}
 	return who
 }
@@ -119,14 +119,14 @@ func (c *planState) describeUp(at time.Duration) string {
 // applyJoin does the work of apply for a join.
 func (c *planState) applyJoin(s Step) (field string, err error) {
 	if left := len(c.up) - c.lost; left >= MaxNodes {
-		return "do", fmt.Errorf("%d nodes are there, want at most %d", left, MaxNodes)
+		return "do", fmt.Errorf("%d nodes are running, expected at most %d", left, MaxNodes)
 	}
 	joined := s.Node
 	if joined == "" {
 		joined = c.freeName()
 	}
 	if slices.Contains(c.up, joined) {
-		return "node", fmt.Errorf("%s is there at %v: a node joins that is not, such as %s", joined, s.At, c.freeName())
+		return "node", fmt.Errorf("%s is already running at %v: use a new name, such as %s", joined, s.At, c.freeName())
 	}
 	c.up = append(c.up, joined)
 	return "", nil
@@ -159,10 +159,10 @@ func (c *planState) checkNames(s Step, who string) (field string, err error) {
 			continue
 		}
 		if !slices.Contains(c.up, n) {
-			return field, fmt.Errorf("%s is not there: %s", n, who)
+			return field, fmt.Errorf("%s is not running: %s", n, who)
 		}
 		if c.lost > 0 {
-			return field, fmt.Errorf("%s may be gone by then: %s; want any", n, who)
+			return field, fmt.Errorf("%s may be gone by then: %s; use any", n, who)
 		}
 		if until := c.paused[n]; until > s.At && s.Do != Cut && s.Do != Flap && s.Do != Kill {
 			return field, fmt.Errorf("%s is paused until %v", n, until)
@@ -175,11 +175,11 @@ func (c *planState) checkNames(s Step, who string) (field string, err error) {
 func (c *planState) checkSettles(s Step) error {
 	for n, until := range c.paused {
 		if until > s.At {
-			return fmt.Errorf("%s needs all nodes, and %s is paused until %v", s.Do, n, until)
+			return fmt.Errorf("%s needs all nodes, but %s is paused until %v", s.Do, n, until)
 		}
 	}
 	if c.isCut || s.At < c.flaps {
-		return fmt.Errorf("%s needs all nodes, and a cut stands at %v", s.Do, s.At)
+		return fmt.Errorf("%s needs all nodes, but a network partition is active at %v", s.Do, s.At)
 	}
 	return nil
 }

@@ -182,7 +182,7 @@ func TestUndoneSteps(t *testing.T) {
 	)
 	_, v := runStopped(t, p, 10*second)
 	want := []Undone{
-		{Do: Pause, At: 2, Why: "b is frozen already"},
+		{Do: Pause, At: 2, Why: "b is already frozen"},
 		{Do: Rolling, At: 9.95, Why: "the run ended before it was complete"},
 		{Do: Kill, Node: "c", At: 20, Why: "the run ended before it began"},
 	}

@@ -48,7 +48,7 @@ const startWait = time.Minute
 type StartError struct{ Err error }
 
 // Error implements error.
-func (e *StartError) Error() string { return fmt.Sprintf("fleet did not start: %v", e.Err) }
+func (e *StartError) Error() string { return fmt.Sprintf("cluster did not start: %v", e.Err) }
 
 // Unwrap returns the reason.
 func (e *StartError) Unwrap() error { return e.Err }
@@ -59,7 +59,7 @@ func (e *StartError) Unwrap() error { return e.Err }
 func Run(ctx context.Context, c Config) (h *History, err error) {
 	defer func() {
 		if closing := c.Fleet.Close(); err == nil && closing != nil {
-			err = fmt.Errorf("end the fleet: %w", closing)
+			err = fmt.Errorf("stop the cluster: %w", closing)
 		}
 	}()
 	_, cuts := c.Fleet.(Cutter)
@@ -67,7 +67,7 @@ func Run(ctx context.Context, c Config) (h *History, err error) {
 		return nil, err
 	}
 	if _, saves := c.Fleet.(Saver); c.Plan.State && !saves {
-		return nil, errors.New("state: the nodes of this fleet have no disks")
+		return nil, errors.New("state: this cluster's nodes have no disks")
 	}
 	p := c.Plan.withDefaults()
 	r := newRunner(p, c.Fleet)

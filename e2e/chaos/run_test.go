@@ -34,8 +34,8 @@ func runStopped(t *testing.T, p Plan, after time.Duration) (h *History, v Verdic
 func TestRunRefuses(t *testing.T) {
 	f := newFake(bugs{})
 	p := busy(Step{At: 0, Do: Kill, Node: "z"})
-	if _, err := Run(t.Context(), Config{Plan: p, Fleet: f}); err == nil || !strings.Contains(err.Error(), "z is not there") {
-		t.Errorf("Run: %v, want that z is not there", err)
+	if _, err := Run(t.Context(), Config{Plan: p, Fleet: f}); err == nil || !strings.Contains(err.Error(), "z is not running") {
+		t.Errorf("Run: %v, want that z is not running", err)
 	}
 	if len(f.up) > 0 || !f.closed {
 		t.Errorf("up are %v, closed: %v; want none, closed", f.up, f.closed)

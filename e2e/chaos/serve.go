@@ -187,7 +187,7 @@ func (f *fleet) node(name string) (*node, error) {
 func (f *fleet) Leave(ctx context.Context, name string) error {
 	n, status, err := f.endBySignal(ctx, name, syscall.SIGTERM)
 	if err == nil && status != 0 {
-		return fmt.Errorf("exit status %d, want 0; %s", status, n.lastLines())
+		return fmt.Errorf("exit status %d, expected 0; %s", status, n.lastLines())
 	}
 	return err
 }
@@ -205,7 +205,7 @@ func (f *fleet) endBySignal(ctx context.Context, name string, sig syscall.Signal
 		return nil, 0, err
 	}
 	if !n.Alive() {
-		return nil, 0, fmt.Errorf("%s had ended by itself: %s", name, n.lastLines())
+		return nil, 0, fmt.Errorf("%s had exited unexpectedly: %s", name, n.lastLines())
 	}
 	f.mu.Lock()
 	n.asked = true
@@ -252,9 +252,9 @@ func (f *fleet) Fallen() []string {
 	fallen := slices.Clone(f.fallen)
 	for name, n := range f.nodes {
 		if !n.Alive() && !n.asked {
-			fallen = append(fallen, fmt.Sprintf("%s ended by itself: %s", name, n.lastLines()))
+			fallen = append(fallen, fmt.Sprintf("%s exited unexpectedly: %s", name, n.lastLines()))
 		} else if line := n.Log.State().Breakdown; line != "" {
-			fallen = append(fallen, fmt.Sprintf("%s broke down: %s", name, line))
+			fallen = append(fallen, fmt.Sprintf("%s crashed: %s", name, line))
 		}
 	}
 	return fallen

@@ -71,7 +71,7 @@ type several struct {
 // hangUp has clients check several limits at once, hang up, and send the checks again, for the duration of s.
 func (r *runner) hangUp(ctx context.Context, s Step, lasting *sync.WaitGroup) error {
 	if r.several.fleet == nil {
-		return errors.New("this fleet cannot be asked for several limits at once")
+		return errors.New("this cluster does not support multi-limit checks")
 	}
 	lasting.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, s.For)

@@ -20,7 +20,7 @@ func (r *runner) resolveNode(ctx context.Context, s Step) (string, error) {
 	case s.HolderOf != "":
 		l, ok := r.fleet.(Locator)
 		if !ok {
-			return "", errors.New("this fleet does not know the holder of a key")
+			return "", errors.New("this cluster cannot look up a key's holder")
 		}
 		var key int
 		_, _ = fmt.Sscanf(s.HolderOf, "k%d", &key) // Plan.Check has validated the key's name
@@ -107,7 +107,7 @@ func (r *runner) pickVictims(s Step, node string) ([]string, error) {
 			n = free[i]
 			free = slices.Delete(free, i, i+1) // Delete overwrites free[i], which is why it is copied first
 		} else if n == node || !slices.Contains(r.up, n) {
-			return nil, fmt.Errorf("%s cannot be killed beside %s", n, node)
+			return nil, fmt.Errorf("%s cannot be killed together with %s", n, node)
 		}
 		doomed = append(doomed, n)
 	}

@@ -94,7 +94,7 @@ func checkDocuments(file *ast.File) error {
 			continue
 		}
 		if documents++; documents > 1 {
-			return errors.New("a second document begins after the plan, want one")
+			return errors.New("found a second YAML document after the plan, expected only one")
 		}
 		ast.Walk(&refused, doc.Body)
 	}
@@ -109,7 +109,7 @@ func (r *refuser) Visit(n ast.Node) ast.Visitor {
 	switch n.Type() {
 	case ast.AnchorType, ast.AliasType, ast.TagType, ast.MergeKeyType:
 		if r.err == nil {
-			r.err = fmt.Errorf("line %d: anchors, aliases and tags are not read here", n.GetToken().Position.Line)
+			r.err = fmt.Errorf("line %d: anchors, aliases and tags are not supported", n.GetToken().Position.Line)
 		}
 		return nil
 	default:
@@ -123,7 +123,7 @@ func (p Plan) YAML() ([]byte, error) { return yaml.MarshalWithOptions(p, yaml.In
 // checkSize returns an error if parsing b could take much time or memory.
 func checkSize(b []byte) error {
 	if len(b) > maxFile {
-		return fmt.Errorf("plan has more than %d bytes", maxFile)
+		return fmt.Errorf("plan is larger than %d bytes", maxFile)
 	}
 	depth := 0
 	for i, c := range b {
@@ -134,7 +134,7 @@ func checkSize(b []byte) error {
 			depth = max(0, depth-1)
 		}
 		if depth > maxDepth {
-			return fmt.Errorf("line %d: more than %d brackets in brackets", 1+bytes.Count(b[:i], []byte("\n")), maxDepth)
+			return fmt.Errorf("line %d: brackets are nested more than %d deep", 1+bytes.Count(b[:i], []byte("\n")), maxDepth)
 		}
 	}
 	return nil
@@ -164,7 +164,7 @@ func decodeError(b []byte, err error) error {
 	if _, text, ok := strings.Cut(first, "time: invalid duration "); ok { // the only error without a position
 		text = strings.Trim(text, `"`)
 		before, _, _ := bytes.Cut(b, []byte(text))
-		return fmt.Errorf("line %d: %q is no duration, want one such as 5s", 1+bytes.Count(before, []byte("\n")), clip(text))
+		return fmt.Errorf("line %d: %q is not a duration, expected a value such as 5s", 1+bytes.Count(before, []byte("\n")), clip(text))
 	}
 	return errors.New(first)
 }
@@ -175,11 +175,11 @@ func plainMessage(message string) string {
 	value, kind, ok := strings.Cut(message, " into Go ")
 	switch {
 	case ok && strings.Contains(kind, "time.Duration"):
-		return "want a duration with its unit, such as 5s"
+		return "expected a duration with its unit, such as 5s"
 	case ok && strings.HasSuffix(kind, "string"):
-		return value + ": want a text"
+		return value + ": expected a string"
 	case ok:
-		return value + ": want a number"
+		return value + ": expected a number"
 	}
 	return message
 }

@@ -209,13 +209,13 @@ func testCaddyRefuses(t *testing.T, c *caddy) {
 	for _, test := range []struct{ old, new, want string }{
 		{"limit 60/d", "limit 60/fortnight", `limit \"tenant\": bad limit`},
 		{"limit 60/d", "", `limit \"tenant\": bad limit`},
-		{"limit 60/d", "limit concurrency 3", "want a rate, a window or a quota"},
+		{"limit 60/d", "limit concurrency 3", "use a rate, window or quota"},
 		{"limit 60/d", "rate 60/d", `unknown option \"rate\"`},
 		{"on_lost deny", "on_lost", "on_lost has no value"},
-		{"on_lost deny", "on_lost maybe", "want share, deny or allow"},
-		{"respond", "noria {\n\t\tname tenant\n\t\tlimit 1/s\n\t}\n\trespond", "give each a name of its own"},
-		{"join 127", "join http://127", "want dns://, srv://, file:// or HOST:PORT"},
-		{"secret {env.SECRET}", "secret short", "the secret has 5 bytes, want 32 or more"},
+		{"on_lost deny", "on_lost maybe", "expected share, deny or allow"},
+		{"respond", "noria {\n\t\tname tenant\n\t\tlimit 1/s\n\t}\n\trespond", "give each a unique name"},
+		{"join 127", "join http://127", "expected dns://, srv://, file:// or plain HOST:PORT"},
+		{"secret {env.SECRET}", "secret short", "the secret is 5 bytes, expected 32 or more"},
 		{"secret {env.SECRET}", "secret {env.NO_SUCH}", "secret: evaluated placeholder {env.NO_SUCH} is empty"},
 		{"secret {env.SECRET}", "name new", "a reload cannot change the node's name, secret"},
 	} {

@@ -138,7 +138,7 @@ type sight struct {
 func (s *sight) held() (sum float64, well []string) {
 	for _, m := range s.Members {
 		sum += m.Held
-		if m.Health == "Well" {
+		if m.Health == "Healthy" {
 			well = append(well, m.ID)
 		}
 	}
@@ -307,7 +307,7 @@ func TestConsole(t *testing.T) {
 	if status := nodes[0].Stop(); status != 0 || time.Since(began) > 20*time.Second {
 		t.Errorf("the node that serves the page stopped with status %d after %v", status, time.Since(began))
 	}
-	b.until("that the node is gone", func(s *sight) bool { return strings.Contains(s.Banner, "Trying again") && s.Status == "No connection" })
+	b.until("that the node is gone", func(s *sight) bool { return strings.Contains(s.Banner, "Retrying") && s.Status == "No connection" })
 	harness.Serve(t, "delta", []string{nodes[1].Addr.Gossip}, nil, "--label", status.Label, "--admin", nodes[0].Addr.Admin).WaitReady()
 	b.until("the fleet again once the node is back", func(s *sight) bool {
 		sum, well := s.held()
@@ -341,13 +341,13 @@ func TestConsoleUnlock(t *testing.T) {
 	b.do(map[string]any{"do": "theme", "dark": false}, nil)
 	b.do(map[string]any{"do": "open", "url": url + "/console"}, nil)
 	s := b.until("a fleet without keys", func(s *sight) bool { return len(s.Members) == 2 && s.Tiles["Decisions/s"] > 20 && s.Locked })
-	if len(s.Hot) > 0 || !strings.Contains(s.Inspector, "Keys are for admins.") || !strings.Contains(s.HotNote, "Keys are for admins.") {
+	if len(s.Hot) > 0 || !strings.Contains(s.Inspector, "Only admins can view keys.") || !strings.Contains(s.HotNote, "Only admins can view keys.") {
 		t.Errorf("without a token the page shows the hot keys %v, %q, and of a key %q", s.Hot, s.HotNote, s.Inspector)
 	}
 	for _, wrong := range []string{"of-nobody-0123456789", "with a space"} {
 		b.do(map[string]any{"do": "unlock", "token": wrong}, nil)
 		s = b.until("that the token "+wrong+" is wrong", func(s *sight) bool { return s.AsksToken && s.TokenWrong != "" })
-		if want := map[bool]string{true: "does not know this token", false: "no spaces"}[wrong[0] == 'o']; !strings.Contains(s.TokenWrong, want) || len(s.Hot) > 0 || !s.Locked {
+		if want := map[bool]string{true: "Invalid token", false: "no spaces"}[wrong[0] == 'o']; !strings.Contains(s.TokenWrong, want) || len(s.Hot) > 0 || !s.Locked {
 			t.Errorf("of the token %q the page says %q, want %q, and shows %v", wrong, s.TokenWrong, want, s.Hot)
 		}
 	}
@@ -372,7 +372,7 @@ func TestConsoleUnlock(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.until("that the token is no longer valid", func(s *sight) bool {
-		return s.Locked && len(s.Hot) == 0 && strings.Contains(s.HotNote, "does not know your token any more") && !strings.Contains(s.Inspector, "Heir")
+		return s.Locked && len(s.Hot) == 0 && strings.Contains(s.HotNote, "your token was revoked") && !strings.Contains(s.Inspector, "Heir")
 	})
 
 	b.do(map[string]any{"do": "tab", "password": "of-tomorrow-0123456789"}, nil)

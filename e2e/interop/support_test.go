@@ -165,7 +165,7 @@ func TestConsoleSupportCase(t *testing.T) {
 	b.do(map[string]any{"do": "open", "url": proxy.URL + "/noria/console", "width": 1280}, nil)
 	b.until("how to log in", func(s *sight) bool { return s.View == "Callers" && strings.Contains(s.Desk, "Unlock with a token") })
 	b.do(map[string]any{"do": "unlock", "token": deskToken}, nil)
-	b.untilCard("limits", "quota 1000 per day", "Nobody is near it")
+	b.untilCard("limits", "quota 1000 per day", "No callers near the limit")
 
 	key := b.createKey(name, strings.Repeat("long", 20))
 	if s := b.untilCard("keys", name, "Active"); strings.Count(s.Cards["keys"], "Active") != 1 || s.Secret != "" {
@@ -190,8 +190,8 @@ func TestConsoleSupportCase(t *testing.T) {
 	b.fill("until", "7d")
 	b.do(map[string]any{"do": "loseAnswer"}, nil)
 	b.click("#form form button.main")
-	b.until("that no answer came", func(s *sight) bool { return strings.Contains(s.Form, "did not answer") })
-	b.send("made before")
+	b.until("that no answer came", func(s *sight) bool { return strings.Contains(s.Form, "did not respond") })
+	b.send("already exists")
 	b.closeForm()
 	b.untilCard("limits", "of 6,000 tokens left", why)
 	if s := b.untilCard("history", why, "desk"); strings.Count(s.Cards["history"], why) != 1 {
@@ -205,7 +205,7 @@ func TestConsoleSupportCase(t *testing.T) {
 	b.click(`#nav [href="#fleet"]`)
 	b.do(map[string]any{"do": "look", "key": name}, nil)
 	b.until("the change among the events, and the way to the caller's page", func(s *sight) bool {
-		return s.has("amended", "launch") && strings.Contains(s.Inspector, "See all limits of "+name) && s.Injected == 0
+		return s.has("amended", "launch") && strings.Contains(s.Inspector, "See all limits for "+name) && s.Injected == 0
 	})
 
 	b.find(name)

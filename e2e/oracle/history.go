@@ -107,11 +107,11 @@ func parseCall(text []byte) (*Call, error) {
 	case l.Limit == "":
 		return nil, missing("limit", `such as "100/s burst 200"`)
 	case len(l.Began) == 0:
-		return nil, missing("began", "when the call went out")
+		return nil, missing("began", "when the request was sent")
 	}
 	cost, ok := parseCost(string(l.Cost))
 	if !ok || cost < 0 || cost > bucket.MaxQuota {
-		return nil, fmt.Errorf("cost is %s, want a whole number from 0 to %d", clip(l.Cost), int64(bucket.MaxQuota))
+		return nil, fmt.Errorf("cost is %s, expected a whole number from 0 to %d", clip(l.Cost), int64(bucket.MaxQuota))
 	}
 	c := &Call{Key: l.Key, Limit: l.Limit, Cost: cost, ID: l.ID, Exempt: l.Exempt}
 	switch string(l.Admitted) {
@@ -122,9 +122,9 @@ func parseCall(text []byte) (*Call, error) {
 	case "null":
 		c.Outcome = Unanswered
 	case "":
-		return nil, missing("admitted", "true, false, or null for a call without an answer")
+		return nil, missing("admitted", "true, false, or null for a call without a response")
 	default:
-		return nil, fmt.Errorf("admitted is %s, want true, false, or null for a call without an answer", clip(l.Admitted))
+		return nil, fmt.Errorf("admitted is %s, expected true, false, or null for a call without a response", clip(l.Admitted))
 	}
 	return c, c.parseTimes(&l)
 }
@@ -170,29 +170,29 @@ func (c *Call) parseTimes(l *line) error {
 	case c.Outcome == Unanswered:
 		return nil
 	case c.Ended == (Moment{}) && len(l.Ended) == 0:
-		return missing("ended", "when the answer was there")
+		return missing("ended", "when the response arrived")
 	case c.Ended.Unix < c.Began.Unix:
-		return fmt.Errorf("ended %v is before began %v: take both from one clock", c.Ended, c.Began)
+		return fmt.Errorf("ended %v is before began %v: use the same clock for both", c.Ended, c.Began)
 	}
 	return nil
 }
 
 // missing returns the error for a line that lacks a field.
 func missing(field, what string) error {
-	return fmt.Errorf("%s is missing: %s; a line is such as %s", field, what, example)
+	return fmt.Errorf("%s is missing: %s; example line: %s", field, what, example)
 }
 
 // jsonError translates an error of the JSON decoder into one that names the right value.
 func jsonError(err error) error {
 	var kind *json.UnmarshalTypeError
 	if errors.As(err, &kind) && kind.Field != "" {
-		want := "a text"
+		want := "a string"
 		if kind.Field == "exempt" {
 			want = "true or false"
 		}
-		return fmt.Errorf("%s is a JSON %s, want %s", kind.Field, kind.Value, want)
+		return fmt.Errorf("%s is a JSON %s, expected %s", kind.Field, kind.Value, want)
 	}
-	return fmt.Errorf("is not a JSON object, want one a line such as %s: %s", example, strings.TrimPrefix(err.Error(), "json: "))
+	return fmt.Errorf("is not a JSON object, expected one per line, such as %s: %s", example, strings.TrimPrefix(err.Error(), "json: "))
 }
 
 // clip shortens text for an error message.
@@ -218,7 +218,7 @@ func ReadHistory(r io.Reader, add func(line int, c *Call) error) error {
 		text, err := in.ReadSlice('\n')
 		ended := errors.Is(err, io.EOF)
 		if errors.Is(err, bufio.ErrBufferFull) {
-			err = fmt.Errorf("has more than %d bytes, want one call a line", maxLine)
+			err = fmt.Errorf("is longer than %d bytes, expected one call per line", maxLine)
 		}
 		if err == nil || ended {
 			err = addLine(text, number, add)
@@ -250,7 +250,7 @@ func unpack(r io.Reader) (*bufio.Reader, error) {
 	if magic, _ := in.Peek(2); bytes.Equal(magic, []byte{0x1f, 0x8b}) {
 		unzipped, err := gzip.NewReader(in)
 		if err != nil {
-			return nil, fmt.Errorf("compressed by gzip: %w", err)
+			return nil, fmt.Errorf("decompress gzip: %w", err)
 		}
 		in = bufio.NewReaderSize(unzipped, maxLine)
 	}

@@ -85,7 +85,7 @@ func (l *Ledger) Add(line int, c *Call) error {
 		return err
 	}
 	if l.costs += c.Cost; l.costs > maxCosts {
-		return fmt.Errorf("the costs add up to more than %d, which is all that is counted at once: judge the history in parts, or in a larger unit", int64(maxCosts))
+		return fmt.Errorf("the total cost exceeds the maximum of %d: split the history, or use a larger unit", int64(maxCosts))
 	}
 	l.countOutcome(c)
 	if l.series == nil {
@@ -103,7 +103,7 @@ func (l *Ledger) Add(line int, c *Call) error {
 	}
 	l.addForRefusals(of, number, c)
 	if most := cmp.Or(l.MaxKept, MaxKept); l.kept > most {
-		return fmt.Errorf("more than %d admitted calls, which is all that is kept at once: judge the history in parts, each with all calls of some keys", most)
+		return fmt.Errorf("more than %d admitted calls, the maximum per run: split the history by key", most)
 	}
 	l.number = c.Began.Number
 	return nil

@@ -110,24 +110,24 @@ func TestFinding(t *testing.T) {
 func TestBadLines(t *testing.T) {
 	good := call("1/s", 1, 2, "")
 	for _, c := range []struct{ line, want string }{
-		{`not json`, `is not a JSON object, want one a line such as {"key"`},
+		{`not json`, `is not a JSON object, expected one per line, such as {"key"`},
 		{`{"key":"k"`, "is not a JSON object"},
 		{`{"limit":"1/s","began":1,"ended":2,"admitted":true}`, "key is missing"},
-		{`{"key":7}`, "key is a JSON number, want a text"},
+		{`{"key":7}`, "key is a JSON number, expected a string"},
 		{`{"key":"k","began":1,"ended":2,"admitted":true}`, "limit is missing"},
 		{`{"key":"k","limit":"1/s","ended":2,"admitted":true}`, "began is missing"},
 		{`{"key":"k","limit":"1/s","began":1,"admitted":true}`, "ended is missing"},
 		{`{"key":"k","limit":"1/s","began":1,"ended":2}`, "admitted is missing: true, false, or null"},
-		{call("1/s", 1, 2, `,"admitted":"yes"`), `admitted is "yes", want true, false`},
-		{call("1/s", 1, 2, `,"cost":1.5`), "cost is 1.5, want a whole number"},
-		{call("1/s", 1, 2, `,"cost":-1`), "cost is -1, want a whole number from 0"},
+		{call("1/s", 1, 2, `,"admitted":"yes"`), `admitted is "yes", expected true, false`},
+		{call("1/s", 1, 2, `,"cost":1.5`), "cost is 1.5, expected a whole number"},
+		{call("1/s", 1, 2, `,"cost":-1`), "cost is -1, expected a whole number from 0"},
 		{call("1/fortnight", 1, 2, ""), "fortnight"},
-		{call("1/s", 2, 1, ""), "ended 1 is before began 2: take both from one clock"},
+		{call("1/s", 2, 1, ""), "ended 1 is before began 2: use the same clock for both"},
 		{call("1/s", int64(1766359613123), int64(1766359613124), ""), "numbers are seconds; divide milliseconds by 1,000"},
-		{call("1/s", "yesterday", 2, ""), `began "yesterday": want a text such as "2026-01-31T08:00:00.123456789Z"`},
+		{call("1/s", "yesterday", 2, ""), `began "yesterday": expected a timestamp such as "2026-01-31T08:00:00.123456789Z"`},
 		{call("1/s", "3026-01-31T08:00:00Z", 2, ""), "is in the year 3026"},
-		{call("1/s", "[1]", 2, ""), "want a text such as"},
-		{`{"key":"` + strings.Repeat("k", maxLine) + `"}`, "has more than 1048576 bytes"},
+		{call("1/s", "[1]", 2, ""), "expected a timestamp such as"},
+		{`{"key":"` + strings.Repeat("k", maxLine) + `"}`, "is longer than 1048576 bytes"},
 	} {
 		l := Ledger{}
 		err := ReadHistory(strings.NewReader(good+c.line+"\n"+good), l.Add)
@@ -224,7 +224,7 @@ func FuzzReadHistory(f *testing.F) {
 // A sum that overflowed would look like a limit that was kept.
 func TestTooManyTokens(t *testing.T) {
 	history := strings.Repeat(call("quota 100000000000000000", 1, 2, `,"cost":100000000000000000`), 100)
-	if err := ReadHistory(strings.NewReader(history), new(Ledger).Add); err == nil || !strings.Contains(err.Error(), "line 47: the costs add up") {
+	if err := ReadHistory(strings.NewReader(history), new(Ledger).Add); err == nil || !strings.Contains(err.Error(), "line 47: the total cost exceeds") {
 		t.Errorf("error %v, want one about the sum at line 47", err)
 	}
 }

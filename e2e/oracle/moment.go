@@ -45,7 +45,7 @@ func (m Moment) MarshalJSON() ([]byte, error) {
 }
 
 // errMoment reports a time in the wrong format.
-var errMoment = errors.New(`want a text such as "2026-01-31T08:00:00.123456789Z" or a number of seconds such as 12.5`)
+var errMoment = errors.New(`expected a timestamp such as "2026-01-31T08:00:00.123456789Z" or a number of seconds such as 12.5`)
 
 // maxSeconds is the largest distance of a time from the Unix epoch: some 292 years, the range of int64 in nanoseconds.
 const maxSeconds = 9_223_372_036
@@ -62,7 +62,7 @@ func parseMoment(raw []byte, up bool) (Moment, error) {
 		case err != nil:
 			return Moment{}, errMoment
 		case t.Unix() >= maxSeconds || t.Unix() <= -maxSeconds:
-			return Moment{}, fmt.Errorf("is in the year %d, want one from 1678 to 2261", t.Year())
+			return Moment{}, fmt.Errorf("is in the year %d, expected one from 1678 to 2261", t.Year())
 		}
 		return At(t), nil
 	}

@@ -26,7 +26,7 @@ func (p *planner) amounts(ctx context.Context, r rule, s *step) []tierAmount {
 		tiers = []string{tier}
 	}
 	if id := valueOf(selector, idPart); !ok && id != "" && !p.isBulk && isOfPolicy(r) {
-		s.warnings = append(s.warnings, fmt.Sprintf("no valid API key has the ID %q, and no member has seen such a caller; check the spelling", id))
+		s.warnings = append(s.warnings, fmt.Sprintf("no valid API key has the ID %q, and no member has seen this caller; check the spelling", id))
 	}
 	all := make([]tierAmount, len(tiers))
 	for i, tier := range tiers {

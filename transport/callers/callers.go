@@ -53,7 +53,7 @@ type Service struct {
 // New returns a Service.
 func New(c Config) (*Service, error) {
 	if c.Node == nil || c.Rules == nil {
-		return nil, errors.New("callers: Node or Rules is nil, want both")
+		return nil, errors.New("callers: Node or Rules is nil, expected both")
 	}
 	if c.Descriptors == nil {
 		c.Descriptors = func() *descriptors.Rules { return nil }
@@ -64,7 +64,7 @@ func New(c Config) (*Service, error) {
 // checkLoaded returns an error that wraps cluster.ErrNotReady while the node lacks the fleet's ledger.
 func (s *Service) checkLoaded() error {
 	if s.config.Node.Ledger().IsLoading() {
-		return fmt.Errorf("%w: its overrides and API keys have not arrived; ask another node", cluster.ErrNotReady)
+		return fmt.Errorf("%w: its overrides and API keys have not synced yet; try another node", cluster.ErrNotReady)
 	}
 	return nil
 }
@@ -93,10 +93,10 @@ func (s *Service) amend(ctx context.Context, who string, plan func(time.Time, le
 	}
 	o := Outcome{Receipt: receipt}
 	if isChange && !receipt.Saved {
-		o.Warnings = append(o.Warnings, "no node has saved this change, so a stop of the whole fleet loses it; want nodes with --state")
+		o.Warnings = append(o.Warnings, "no node has persisted this change, so it is lost if the whole cluster stops; run nodes with --state")
 	}
 	if len(receipt.Missing) > 0 {
-		o.Warnings = append(o.Warnings, "these members have not confirmed the change, and get it when they answer again: "+strings.Join(receipt.Missing, ", "))
+		o.Warnings = append(o.Warnings, "these members have not confirmed the change and will receive it once they are reachable: "+strings.Join(receipt.Missing, ", "))
 	}
 	return o, nil
 }

@@ -95,7 +95,7 @@ func (b *batch) add(s *step) error {
 	switch s.action {
 	case Set:
 		if inForce && old.Amount == e.Amount && old.IsMoney == e.IsMoney && old.Until.Equal(e.Until) && old.Why == e.Why {
-			b.warn(fmt.Sprintf("the override of %s for %s is in force already", e.Limit, r.For))
+			b.warn(fmt.Sprintf("the override of %s for %s is already active", e.Limit, r.For))
 			return nil
 		}
 		if inForce {
@@ -135,12 +135,12 @@ func (b *batch) add(s *step) error {
 func (b *batch) repeatGrant(e, old *override.Entry, inForce bool) error {
 	switch {
 	case old.Amount.Burst != 0 && (old.Amount != e.Amount || old.IsMoney != e.IsMoney):
-		return fmt.Errorf("%w: the grant %q for %s has the amount %s; want another id for another grant",
+		return fmt.Errorf("%w: the grant %q for %s already exists with the amount %s; use a new ID for a new grant",
 			ErrConflict, e.ID, callersText(e.Selector), numberText(unitOf(old), old.Amount.Burst))
 	case inForce:
-		b.warn(fmt.Sprintf("the grant %q was made before, and counts once", e.ID))
+		b.warn(fmt.Sprintf("the grant %q already exists and counts once", e.ID))
 	default:
-		b.warn(fmt.Sprintf("the grant %q was made before and is over, so nothing is added; want another id for another grant", e.ID))
+		b.warn(fmt.Sprintf("the grant %q was already made and has ended, so nothing was added; use a new ID for a new grant", e.ID))
 	}
 	return nil
 }
@@ -156,7 +156,7 @@ func (b *batch) countGrant(e *override.Entry) error {
 		}
 	}
 	if n > maxGrants {
-		return fmt.Errorf("%w: %s has %d grants of %s, which is the most; want some removed, and one grant for their sum",
+		return fmt.Errorf("%w: %s has the maximum of %d grants for %s; replace several with one grant for their sum",
 			ErrConflict, callersText(e.Selector), maxGrants, e.Limit)
 	}
 	return nil
@@ -165,14 +165,14 @@ func (b *batch) countGrant(e *override.Entry) error {
 // missing returns the error about removing e, which is not in force.
 func (b *batch) missing(e *override.Entry) error {
 	if e.IsGrant() {
-		return fmt.Errorf("%w: %s has no grant %q for %s; want one from the list", ErrNotFound, e.Limit, e.ID, callersText(e.Selector))
+		return fmt.Errorf("%w: %s has no grant %q for %s; see noria limits list", ErrNotFound, e.Limit, e.ID, callersText(e.Selector))
 	}
 	for stored := range b.view.Scan(e.Key()) {
 		if grant, ok := override.Decode(stored); ok && grant.IsGrant() && stored.InForce(b.now) {
-			return fmt.Errorf("%w: %s has no override for %s, but the grant %q; want its id (--id) to remove it", ErrNotFound, e.Limit, callersText(e.Selector), grant.ID)
+			return fmt.Errorf("%w: %s has no override for %s, but has the grant %q; pass its ID (--id) to remove it", ErrNotFound, e.Limit, callersText(e.Selector), grant.ID)
 		}
 	}
-	return fmt.Errorf("%w: %s has no override for %s; want one from the list", ErrNotFound, e.Limit, callersText(e.Selector))
+	return fmt.Errorf("%w: %s has no override for %s; see noria limits list", ErrNotFound, e.Limit, callersText(e.Selector))
 }
 
 // entryText describes e for a record.

@@ -32,20 +32,20 @@ func (p *planner) planGrant(ctx context.Context, c *Change, r rule, s *step) (er
 	ends := p.periodEnds(amounts)
 	switch {
 	case c.Until == "" && p.quotas[c.Limit]:
-		return refuse("an earlier change sets a quota of %s, which may have another period; want an end for the grant", r.name())
+		return refuse("an earlier change sets a quota for %s that may have a different period; give the grant an expiry", r.name())
 	case len(ends) > 0:
 	case c.Until == "" || !p.isBulk && !hasQuota(r): // an import may have grants whose quota is gone
-		return refuse("a grant adds to a quota, and %s has %s for %s; want an override with a larger amount", r.name(), s.before, callersText(e.Selector))
+		return refuse("a grant adds to a quota, but %s is %s for %s; set an override with a larger amount instead", r.name(), s.before, callersText(e.Selector))
 	case !p.quotas[c.Limit]:
-		s.warnings = append(s.warnings, fmt.Sprintf("the grant %q adds nothing while %s has %s for these callers", e.ID, r.name(), s.before))
+		s.warnings = append(s.warnings, fmt.Sprintf("the grant %q adds nothing while %s is %s for these callers", e.ID, r.name(), s.before))
 	}
 	if c.Until == "" {
 		if len(ends) > 1 {
-			return refuse("the quotas of %s have different periods (%s); want an end for the grant", r.name(), s.before)
+			return refuse("the quotas of %s have different periods (%s); give the grant an expiry", r.name(), s.before)
 		}
 		e.Until = ends[0]
 	} else if slices.ContainsFunc(ends, func(end time.Time) bool { return !end.IsZero() && (e.Until.IsZero() || e.Until.After(end)) }) {
-		s.warnings = append(s.warnings, fmt.Sprintf("the grant %q outlasts the present period of the quota, and adds %s to each period until it ends",
+		s.warnings = append(s.warnings, fmt.Sprintf("the grant %q outlasts the current quota period and adds %s to each period until it expires",
 			e.ID, numberText(r.unit(), e.Amount.Burst)))
 	}
 	for i := range amounts {
@@ -65,7 +65,7 @@ func parseGrant(u policy.Unit, text string) (bucket.Limit, error) {
 	}
 	l, err := parse("quota " + text)
 	if err != nil || l != (bucket.Limit{Burst: l.Burst}) {
-		return bucket.Limit{}, refuse("%q is no amount for a grant, want %s", strict.Clip(text), want)
+		return bucket.Limit{}, refuse("%q is not a valid grant amount, expected %s", strict.Clip(text), want)
 	}
 	return l, nil
 }

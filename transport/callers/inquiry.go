@@ -200,7 +200,7 @@ func (n *inquiry) rolesIn(buckets []selection) map[string]bool {
 	}
 	if _, ok := n.address(); ok {
 		if len(roles) == 0 && n.isGuess {
-			n.notef("no bucket and no override has this address; these are the limits that it would have")
+			n.notef("no bucket or override matches this address; showing the limits that would apply")
 		}
 		roles[addressPart] = true
 	}
@@ -223,7 +223,7 @@ func (n *inquiry) settleSubjects(roles map[string]bool, refusals []Refusal) bool
 		return false
 	}
 	if n.isGuess && len(roles) == 0 && !wasRefused {
-		n.notef("no member has seen this caller; these are the limits that it would have")
+		n.notef("no member has seen this caller; showing the limits that would apply")
 	}
 	roles[""], roles[idPartOf(first.who).Name] = true, true
 	return true
@@ -247,13 +247,13 @@ func (n *inquiry) noteGaps(rows []row, excluded map[string]bool) {
 		hidden = append(hidden[:maxListed], "others")
 	}
 	if len(hidden) > 0 {
-		n.notef("these limits may apply too, but count by something that is not known of this caller: %s", strings.Join(hidden, "; "))
+		n.notef("these limits may also apply, but use key parts that are unknown for this caller: %s", strings.Join(hidden, "; "))
 	}
 	if hasTiers && n.subjects[0].tierFrom == "" {
-		n.notef("the caller's tier is not known, so the amounts may be those of another tier; name the tier to be sure")
+		n.notef("the caller's tier is unknown, so the amounts may be for another tier; specify the tier to be sure")
 	}
 	if len(n.subjects) > 1 {
-		n.notef("an API key and a token have this ID, and they are different callers; the token's buckets have the part %s",
+		n.notef("an API key and a token share this ID but are different callers; the token's buckets have the key part %s",
 			keyparts.Join([]keyparts.Part{idPartOf(n.subjects[1].who)}))
 	}
 }

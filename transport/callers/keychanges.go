@@ -102,8 +102,8 @@ func (s *Service) doubtNamesake(ctx context.Context, id string) []string {
 	if seen, _ := v.lastSeen(ctx, []telemetry.Who{{ID: id}}); len(seen) == 0 { // after an error there is nothing to warn of
 		return nil
 	}
-	return []string{fmt.Sprintf("a caller with a token or a trusted header has the ID %q too, and gets new buckets as identity.namesake; the key takes "+
-		"over the spending and the overrides. If both are one caller, want identities.shared_ids in the policy", strict.Clip(id))}
+	return []string{fmt.Sprintf("a caller identified by a token or trusted header also has the ID %q and gets new buckets as identity.namesake; the key takes "+
+		"over its spend and overrides. If they are the same caller, set identities.shared_ids in the policy", strict.Clip(id))}
 }
 
 // RevokeKey revokes API keys of the ledger or of the key file for good, in the name of the admin who.
@@ -185,7 +185,7 @@ func (s *Service) announce(made NewKey, outcome Outcome, err error) (NewKey, err
 		made.Warnings = append(made.Warnings, doubt)
 	}
 	if i := slices.IndexFunc(p.Limits, func(l *policy.Limit) bool { return slices.Contains(l.KeyParts(), orgPart) }); i >= 0 && made.Key.Org == "" {
-		made.Warnings = append(made.Warnings, "the key has no organisation, so the limit "+p.Limits[i].Name+" counts its requests by their address")
+		made.Warnings = append(made.Warnings, "the key has no organization, so the limit "+p.Limits[i].Name+" counts its requests by client address")
 	}
 	return made, nil
 }
@@ -201,11 +201,11 @@ func selectActiveKey(all apikey.Set, name, id string, now time.Time) (apikey.Key
 	case len(active) == 1:
 		return active[0], nil
 	case len(active) > 1:
-		return apikey.Key{}, fmt.Errorf("%w: the caller %q has %d active keys, want the name of one, such as %s", ErrConflict, id, len(active), active[0].Ref().Name)
+		return apikey.Key{}, fmt.Errorf("%w: the caller %q has %d active keys; specify one by name, such as %s", ErrConflict, id, len(active), active[0].Ref().Name)
 	case id != "":
-		return apikey.Key{}, fmt.Errorf("%w: the caller %q has no active key; noria api-keys create makes one", ErrConflict, id)
+		return apikey.Key{}, fmt.Errorf("%w: the caller %q has no active key; run noria api-keys create", ErrConflict, id)
 	}
-	return apikey.Key{}, fmt.Errorf("%w: the key %s is %s, want an active one; noria api-keys create makes one", ErrConflict, first.Name, first.State)
+	return apikey.Key{}, fmt.Errorf("%w: the key %s is %s; specify an active key, or run noria api-keys create", ErrConflict, first.Name, first.State)
 }
 
 // keyRecord returns the record of a change to a key of the caller with the given ID.
@@ -216,7 +216,7 @@ func keyRecord(action, id, why, before, after string) ledger.Record {
 // checkAcceptsKeys returns an error if a new key would identify nobody under the policy in force.
 func (s *Service) checkAcceptsKeys() error {
 	if s.config.Rules.Current().Policy.Identities.Keys == nil {
-		return fmt.Errorf("%w: the policy of this node accepts no API keys; want identities: {keys: {}} in it", ErrConflict)
+		return fmt.Errorf("%w: this node's policy does not accept API keys; add identities: {keys: {}} to it", ErrConflict)
 	}
 	return nil
 }
@@ -224,23 +224,23 @@ func (s *Service) checkAcceptsKeys() error {
 // checkOwner returns an error if c cannot be the owner of a new key.
 func checkOwner(c *policy.Caller) error {
 	if c.ID == "" {
-		return fmt.Errorf("%w: id is missing, want the name of the key's owner", ErrRequest)
+		return fmt.Errorf("%w: id is missing, expected the name of the key's owner", ErrRequest)
 	}
 	if len(c.Attributes) > apikey.MaxAttributes {
-		return fmt.Errorf("%w: there are %d attributes, want at most %d", ErrRequest, len(c.Attributes), apikey.MaxAttributes)
+		return fmt.Errorf("%w: there are %d attributes, expected at most %d", ErrRequest, len(c.Attributes), apikey.MaxAttributes)
 	}
 	err := cmp.Or(checkOwnerText("id", c.ID), checkOwnerText("tier", c.Tier), checkOwnerText("org", c.Org))
 	size := 0
 	for _, name := range slices.Sorted(maps.Keys(c.Attributes)) {
 		what := fmt.Sprintf("the attribute %q", strict.Clip(name))
 		if name == "" || c.Attributes[name] == "" {
-			return fmt.Errorf("%w: %s lacks a name or a value, want both", ErrRequest, what)
+			return fmt.Errorf("%w: %s needs both a name and a value", ErrRequest, what)
 		}
 		err = cmp.Or(err, checkOwnerText("the name of "+what, name), checkOwnerText(what, c.Attributes[name]))
 		size += len(name) + len(c.Attributes[name])
 	}
 	if err == nil && size > apikey.MaxAttributeBytes {
-		return fmt.Errorf("%w: the attributes have %d bytes, want at most %d", ErrRequest, size, apikey.MaxAttributeBytes)
+		return fmt.Errorf("%w: the attributes total %d bytes, expected at most %d", ErrRequest, size, apikey.MaxAttributeBytes)
 	}
 	return err
 }
@@ -248,7 +248,7 @@ func checkOwner(c *policy.Caller) error {
 // checkOwnerText returns an error if text cannot be a field of a key's owner.
 func checkOwnerText(field, text string) error {
 	if len(text) > apikey.MaxText || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) || strings.TrimSpace(text) != text {
-		return fmt.Errorf("%w: %s is not usable, want at most %d bytes of text without control characters, and no space at its ends", ErrRequest, field, apikey.MaxText)
+		return fmt.Errorf("%w: %s is invalid, expected at most %d bytes of text without control characters or surrounding spaces", ErrRequest, field, apikey.MaxText)
 	}
 	return nil
 }
@@ -268,7 +268,7 @@ func parseGrace(now time.Time, text string) (time.Time, error) {
 	}
 	end, err := parseEnd(now, cmp.Or(text, "24h"))
 	if err != nil || end.IsZero() || end.Sub(now) > apikey.MaxGrace {
-		return time.Time{}, fmt.Errorf("%w: the grace is %q, want a duration from 0 to 90d, such as 24h", ErrRequest, strict.Clip(text))
+		return time.Time{}, fmt.Errorf("%w: invalid grace period %q, expected a duration from 0 to 90d, such as 24h", ErrRequest, strict.Clip(text))
 	}
 	return end, nil
 }
@@ -276,7 +276,7 @@ func parseGrace(now time.Time, text string) (time.Time, error) {
 // checkWhy returns an error if the history cannot take the reason why.
 func checkWhy(why string) error {
 	if len(why) > maxWhy || !utf8.ValidString(why) {
-		return fmt.Errorf("%w: the reason has %d bytes, want at most %d in UTF-8", ErrRequest, len(why), maxWhy)
+		return fmt.Errorf("%w: the reason is %d bytes, expected at most %d bytes of valid UTF-8", ErrRequest, len(why), maxWhy)
 	}
 	return nil
 }

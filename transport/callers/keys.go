@@ -87,25 +87,25 @@ func (s *Service) apiKeys(v ledger.View) apikey.Set {
 // least one.
 func selectKeys(all apikey.Set, name, id string) ([]apikey.Key, error) {
 	if (name == "") == (id == "") {
-		return nil, fmt.Errorf("%w: want either the name of a key or the id of a caller", ErrRequest)
+		return nil, fmt.Errorf("%w: specify either a key name or a caller ID", ErrRequest)
 	}
 	if k, ok := all.Get(sha256.Sum256([]byte(name + id))); ok && name+id != k.Owner.ID {
-		return nil, fmt.Errorf("%w: this is the API key itself, want its name, which is %s", ErrRequest, k.Ref().Name)
+		return nil, fmt.Errorf("%w: this is the API key itself; use its name, %s", ErrRequest, k.Ref().Name)
 	}
 	if id != "" {
 		if found := slices.Collect(all.Of(id)); len(found) > 0 {
 			return found, nil
 		}
-		return nil, fmt.Errorf("%w: no API key belongs to the caller%s; noria api-keys list shows all", ErrNotFound, showID(id))
+		return nil, fmt.Errorf("%w: no API key belongs to the caller%s; see noria api-keys list", ErrNotFound, showID(id))
 	}
 	n, ok := apikey.ParseName(name)
 	if !ok {
-		return nil, fmt.Errorf("%w: the name of a key has 16 hexadecimal digits; noria api-keys list shows all", ErrRequest)
+		return nil, fmt.Errorf("%w: a key name must be 16 hexadecimal digits; see noria api-keys list", ErrRequest)
 	}
 	if k, ok := all.Named(n); ok {
 		return []apikey.Key{k}, nil
 	}
-	return nil, fmt.Errorf("%w: no API key has the name %s; noria api-keys list shows all", ErrNotFound, n)
+	return nil, fmt.Errorf("%w: no API key is named %s; see noria api-keys list", ErrNotFound, n)
 }
 
 // showID returns a space and the quoted id, for an error. It returns "" if id is long enough to be a mistyped API key.

@@ -128,7 +128,7 @@ func TestCreatedKey(t *testing.T) {
 		if list, _ = d.Keys(callers.KeyFilter{}); list.Keys[0].State != "expired" {
 			t.Errorf("the list is %+v", list)
 		}
-		if odd := d.create(callers.KeyRequest{ID: "bob", Tier: "pr"}); !strings.Contains(fmt.Sprint(odd.Warnings), `no limit names the tier "pr"`) {
+		if odd := d.create(callers.KeyRequest{ID: "bob", Tier: "pr"}); !strings.Contains(fmt.Sprint(odd.Warnings), `no limit defines tier "pr"`) {
 			t.Errorf("the warnings of an unknown tier are %q", odd.Warnings)
 		}
 	})
@@ -171,23 +171,23 @@ func TestBadKeyRequests(t *testing.T) {
 			is      error
 			want    string
 		}{
-			{closed, callers.KeyRequest{ID: "ann"}, callers.ErrConflict, "want identities: {keys: {}}"},
-			{closed, callers.Rotation{ID: "ann"}, callers.ErrConflict, "accepts no API keys"},
+			{closed, callers.KeyRequest{ID: "ann"}, callers.ErrConflict, "add identities: {keys: {}}"},
+			{closed, callers.Rotation{ID: "ann"}, callers.ErrConflict, "does not accept API keys"},
 			{d, callers.KeyRequest{}, callers.ErrRequest, "id is missing"},
-			{d, callers.KeyRequest{ID: "a\x00b"}, callers.ErrRequest, "id is not usable"},
-			{d, callers.KeyRequest{ID: "a", Tier: "pro "}, callers.ErrRequest, "tier is not usable"},
-			{d, callers.KeyRequest{ID: "a", Org: strings.Repeat("o", 257)}, callers.ErrRequest, "org is not usable"},
-			{d, callers.KeyRequest{ID: "a", Attributes: attributes(1, 0)}, callers.ErrRequest, "lacks a name or a value"},
-			{d, callers.KeyRequest{ID: "a", Attributes: attributes(33, 1)}, callers.ErrRequest, "want at most 32"},
-			{d, callers.KeyRequest{ID: "a", Attributes: attributes(12, 256)}, callers.ErrRequest, "want at most 3000"},
+			{d, callers.KeyRequest{ID: "a\x00b"}, callers.ErrRequest, "id is invalid"},
+			{d, callers.KeyRequest{ID: "a", Tier: "pro "}, callers.ErrRequest, "tier is invalid"},
+			{d, callers.KeyRequest{ID: "a", Org: strings.Repeat("o", 257)}, callers.ErrRequest, "org is invalid"},
+			{d, callers.KeyRequest{ID: "a", Attributes: attributes(1, 0)}, callers.ErrRequest, "needs both a name and a value"},
+			{d, callers.KeyRequest{ID: "a", Attributes: attributes(33, 1)}, callers.ErrRequest, "expected at most 32"},
+			{d, callers.KeyRequest{ID: "a", Attributes: attributes(12, 256)}, callers.ErrRequest, "expected at most 3000"},
 			{d, callers.KeyRequest{ID: "a", Expires: "1999-01-01"}, callers.ErrRequest, "in the past"},
-			{d, callers.KeyRequest{ID: "a", Why: strings.Repeat("w", 501)}, callers.ErrRequest, "the reason has 501 bytes"},
-			{d, callers.Revocation{}, callers.ErrRequest, "want either"},
-			{d, callers.Revocation{Name: ann.Key.Name, ID: "ann"}, callers.ErrRequest, "want either"},
+			{d, callers.KeyRequest{ID: "a", Why: strings.Repeat("w", 501)}, callers.ErrRequest, "the reason is 501 bytes"},
+			{d, callers.Revocation{}, callers.ErrRequest, "specify either"},
+			{d, callers.Revocation{Name: ann.Key.Name, ID: "ann"}, callers.ErrRequest, "specify either"},
 			{d, callers.Revocation{Name: "ann"}, callers.ErrRequest, "16 hexadecimal digits"},
-			{d, callers.Revocation{Name: "0123456789abcdef"}, callers.ErrNotFound, "no API key has the name"},
+			{d, callers.Revocation{Name: "0123456789abcdef"}, callers.ErrNotFound, "no API key is named"},
 			{d, callers.Revocation{ID: "an"}, callers.ErrNotFound, `the caller "an"`},
-			{d, callers.Revocation{ID: ann.Secret}, callers.ErrRequest, "want its name, which is " + ann.Key.Name},
+			{d, callers.Revocation{ID: ann.Secret}, callers.ErrRequest, "use its name, " + ann.Key.Name},
 			{d, callers.Revocation{ID: ann.Secret + "x"}, callers.ErrNotFound, "no API key belongs"},
 			{d, callers.Rotation{ID: "two"}, callers.ErrConflict, "has 2 active keys"},
 			{d, callers.Rotation{ID: "gone"}, callers.ErrConflict, "has no active key"},
@@ -195,7 +195,7 @@ func TestBadKeyRequests(t *testing.T) {
 			{d, callers.Rotation{ID: "ann", Grace: "91d"}, callers.ErrRequest, "from 0 to 90d"},
 			{d, callers.Rotation{ID: "ann", Grace: "never"}, callers.ErrRequest, "from 0 to 90d"},
 			{d, callers.Rotation{ID: "ann", Grace: "-1h"}, callers.ErrRequest, "from 0 to 90d"},
-			{d, callers.Rotation{ID: "ann", Expires: "soon"}, callers.ErrRequest, `the end is "soon"`},
+			{d, callers.Rotation{ID: "ann", Expires: "soon"}, callers.ErrRequest, `invalid expiry "soon"`},
 			{d, callers.KeyFilter{After: "x"}, callers.ErrRequest, "after is"},
 			{d, callers.KeyFilter{Most: 1001}, callers.ErrRequest, "most is 1001"},
 		} {

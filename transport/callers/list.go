@@ -19,14 +19,14 @@ import (
 // size returns the size of f's page. Errors wrap ErrRequest.
 func (f *Filter) size() (int, error) {
 	if f.Most < 0 || f.Most > MaxPage {
-		return 0, fmt.Errorf("%w: most is %d, want 1 to %d", ErrRequest, f.Most, MaxPage)
+		return 0, fmt.Errorf("%w: most is %d, expected 1 to %d", ErrRequest, f.Most, MaxPage)
 	}
 	return cmp.Or(f.Most, MaxPage), nil
 }
 
 // badAfter returns the error about f.After.
 func (f *Filter) badAfter() error {
-	return fmt.Errorf("%w: after is %q, want the field next of the page before", ErrRequest, strict.Clip(f.After))
+	return fmt.Errorf("%w: after is %q, expected the next field of the previous page", ErrRequest, strict.Clip(f.After))
 }
 
 // forms returns the values under which selectors may have f.Name: itself, its hash, or the network of an address.
@@ -94,7 +94,7 @@ func whyIdle(rules []rule, e *override.Entry) string {
 		}
 	}
 	if u := rules[i].unit(); e.Amount.Burst > 0 && e.IsMoney != (u == policy.USD) || !e.IsGrant() && !u.Takes(e.Amount) {
-		return fmt.Sprintf("the amount does not fit the unit %s", u)
+		return fmt.Sprintf("the amount is not valid for the unit %s", u)
 	}
 	return ""
 }

@@ -59,7 +59,7 @@ func (v *survey) measure(ctx context.Context, rows []row, tier string) ([]LimitU
 		}
 	}
 	if lost := len(rows) - len(measured); lost > 0 {
-		v.notef("%d buckets are missing, because their holder has just changed or stopped answering; try again", lost)
+		v.notef("%d buckets are missing because their holder just changed or stopped responding; try again", lost)
 	}
 	return measured, nil
 }

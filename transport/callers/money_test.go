@@ -90,7 +90,7 @@ func TestMoneyIsInDollars(t *testing.T) {
 			t.Error(diff)
 		}
 		for _, amount := range []string{"0", "-1", "$5", "1e3", "0.0000000001", "100000000.01", "5 per day"} {
-			if _, err := c.Change(t.Context(), "bo", changeOf("grant|team|identity.org=acme|"+amount+"|t-2")); !errors.Is(err, callers.ErrRequest) || !strings.Contains(err.Error(), "want dollars") {
+			if _, err := c.Change(t.Context(), "bo", changeOf("grant|team|identity.org=acme|"+amount+"|t-2")); !errors.Is(err, callers.ErrRequest) || !strings.Contains(err.Error(), "expected dollars") {
 				t.Errorf("a grant of %s: %v, want a refusal that asks for dollars", amount, err)
 			}
 		}

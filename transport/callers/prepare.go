@@ -54,7 +54,7 @@ func (s *Service) prepare(ctx context.Context, now time.Time, who string, change
 		return nil, err
 	}
 	if len(changes) == 0 || len(changes) > MaxChanges {
-		return nil, fmt.Errorf("%w: %d changes, want 1 to %d", ErrRequest, len(changes), MaxChanges)
+		return nil, fmt.Errorf("%w: %d changes, expected 1 to %d", ErrRequest, len(changes), MaxChanges)
 	}
 	p := planner{service: s, rules: s.rules(), view: s.config.Node.Ledger().View(), now: now, quotas: map[string]bool{}, isBulk: len(changes) > 1}
 	steps := make([]step, len(changes))
@@ -78,23 +78,23 @@ func (c *Change) checkFields() error {
 	adds := c.Action == Set || c.Action == Grant
 	switch {
 	case !adds && c.Action != Reset && c.Action != Remove:
-		return refuse("the action is %q, want set, grant, reset or remove", strict.Clip(string(c.Action)))
+		return refuse("the action is %q, expected set, grant, reset or remove", strict.Clip(string(c.Action)))
 	case adds && c.Amount == "":
-		return refuse("%s has no amount, want one", c.Action)
+		return refuse("%s requires an amount", c.Action)
 	case !adds && (c.Amount != "" || c.Until != ""):
-		return refuse("%s has an amount or an end, want neither", c.Action)
+		return refuse("%s does not accept an amount or an expiry", c.Action)
 	case c.Action == Grant && c.ID == "":
-		return refuse("the grant has no id; want one, such as a ticket's number, so that a repeated grant counts once")
+		return refuse("a grant requires an id, such as a ticket number, so that a retried grant counts once")
 	case c.ID != "" && (c.Action == Set || c.Action == Reset):
-		return refuse("%s has an id, want none: only grants have one", c.Action)
+		return refuse("%s does not accept an id: only grants have one", c.Action)
 	case len(c.ID) > maxID || !utf8.ValidString(c.ID) || strings.ContainsFunc(c.ID, unicode.IsControl):
-		return refuse("the id is %q, want one line of at most %d bytes", strict.Clip(c.ID), maxID)
+		return refuse("the id is %q, expected one line of at most %d bytes", strict.Clip(c.ID), maxID)
 	case len(c.Why) > maxWhy || !utf8.ValidString(c.Why):
-		return refuse("the reason has %d bytes, want at most %d in UTF-8", len(c.Why), maxWhy)
+		return refuse("the reason is %d bytes, expected at most %d bytes of valid UTF-8", len(c.Why), maxWhy)
 	case len(c.Limit) > maxValue:
-		return refuse("the name of the limit has %d bytes, want at most %d", len(c.Limit), maxValue)
+		return refuse("the limit name is %d bytes, expected at most %d", len(c.Limit), maxValue)
 	case len(c.For) > maxSelector:
-		return refuse("the change is for %d parts, want at most %d", len(c.For), maxSelector)
+		return refuse("the change selects %d key parts, expected at most %d", len(c.For), maxSelector)
 	}
 	return nil
 }
@@ -121,11 +121,11 @@ func (p *planner) plan(ctx context.Context, c *Change, s *step) error {
 		if ids := &p.service.config.Rules.Current().Policy.Identities; !ids.NamesTier(tier) {
 			s.warnings = append(s.warnings, ids.DoubtTier(tier))
 		} else if tier == "default" && !slices.Contains(r.partNames(), keyparts.Tier) {
-			s.warnings = append(s.warnings, "this selects only callers whose tier has the name default, and not those of other tiers")
+			s.warnings = append(s.warnings, "this selects only callers in the tier named default, not callers in other tiers")
 		}
 	}
 	if r.isShadow() && c.Action == Set {
-		s.warnings = append(s.warnings, r.name()+" is a shadow limit, which refuses nothing")
+		s.warnings = append(s.warnings, r.name()+" is a shadow limit (dry run), so it rejects nothing")
 	}
 	if c.Action != Reset {
 		p.warnOfStrangers(ctx, c, r, s)
@@ -143,7 +143,7 @@ func (p *planner) plan(ctx context.Context, c *Change, s *step) error {
 // selectorOf returns the parts that the given values select in the keys of r, sorted by name. Errors wrap ErrRequest.
 func selectorOf(r rule, values map[string]string) ([]keyparts.Part, error) {
 	if names := r.partNames(); len(values) == 0 && len(names) > 0 {
-		return nil, refuse("the change is for no callers, want a part of the key or a tier, such as %s=VALUE", names[0])
+		return nil, refuse("the change selects no callers; specify a key part or a tier, such as %s=VALUE", names[0])
 	}
 	var all []keyparts.Part
 	for _, name := range slices.Sorted(maps.Keys(values)) {
@@ -152,11 +152,11 @@ func selectorOf(r rule, values map[string]string) ([]keyparts.Part, error) {
 		case err != nil:
 			return nil, refuse("%w", err)
 		case values[name] == "":
-			return nil, refuse("%s has no value, want one", strict.Clip(name))
+			return nil, refuse("%s requires a value", strict.Clip(name))
 		case len(part.Name) > maxValue || len(part.Value) > maxValue || !utf8.ValidString(part.Value):
-			return nil, refuse("%s has %d bytes, want at most %d in UTF-8", strict.Clip(name), len(part.Value), maxValue)
+			return nil, refuse("%s is %d bytes, expected at most %d bytes of valid UTF-8", strict.Clip(name), len(part.Value), maxValue)
 		case valueOf(all, part.Name) != "":
-			return nil, refuse("%s is named twice, want it once", part.Name)
+			return nil, refuse("%s is specified twice", part.Name)
 		}
 		all = append(all, part)
 	}
@@ -186,7 +186,7 @@ func checkTier(r rule, s *step) error {
 	if valueOf(s.entry.Selector, keyparts.Tier) == "" || slices.Contains(names, keyparts.Tier) || slices.Contains(names, idPart) {
 		return nil
 	}
-	return refuse("callers of all tiers share the buckets of %s; want a part of its key, or deny or unlimited for the tier", r.name())
+	return refuse("all tiers share the buckets of %s; select a key part, or set deny or unlimited for the tier", r.name())
 }
 
 // planSet completes the step of an override.
@@ -195,12 +195,12 @@ func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err 
 		if _, asQuota := r.unit().ParseAmount("quota " + c.Amount); asQuota == nil {
 			err = fmt.Errorf("did you mean %q?", "quota "+strings.TrimSpace(c.Amount))
 		} else if !strings.ContainsAny(c.Amount, "0123456789") {
-			err = errors.New(`want deny, unlimited, or a limit such as "100/m" or "quota 1000 per day"`)
+			err = errors.New(`expected deny, unlimited, or a limit such as "100/m" or "quota 1000 per day"`)
 		}
-		return refuse("%q is no amount for %s, which counts %s: %w", strict.Clip(c.Amount), r.name(), r.unit(), err)
+		return refuse("%q is not a valid amount for %s, which counts %s: %w", strict.Clip(c.Amount), r.name(), r.unit(), err)
 	}
 	if s.entry.Amount.Queue > 0 && !isOfPolicy(r) {
-		return refuse("%q has a queue, and Envoy lets no request wait for its turn; want an amount without one", strict.Clip(c.Amount))
+		return refuse("%q has a queue, but Envoy cannot queue requests; use an amount without a queue", strict.Clip(c.Amount))
 	}
 	if s.entry.Amount.Burst > 0 {
 		s.entry.IsMoney = r.unit() == policy.USD
@@ -210,8 +210,8 @@ func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err 
 	amounts := p.amounts(ctx, r, s)
 	s.before, s.after = amountsText(r.unit(), amounts), entryText(&s.entry)
 	if i := slices.IndexFunc(amounts, func(a tierAmount) bool { return leavesPeriod(a.amount, s.entry.Amount) }); i >= 0 && !p.isBulk {
-		s.warnings = append(s.warnings, fmt.Sprintf("the spending under %s is kept, but spending under this override may not add to it; "+
-			"an amount with the same period would count all", amountText(r.unit(), amounts[i].amount)))
+		s.warnings = append(s.warnings, fmt.Sprintf("spend under %s is kept, but spend under this override may be counted separately; "+
+			"use an amount with the same period to count both together", amountText(r.unit(), amounts[i].amount)))
 	}
 	return err
 }

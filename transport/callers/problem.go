@@ -25,11 +25,11 @@ func problemOf(err error) *problem.Problem {
 	case errors.Is(err, ErrRequest):
 		return problem.BadRequest(err.Error())
 	case errors.Is(err, ErrNotFound):
-		return problem.New("no-such-entry", http.StatusNotFound, "There is no such override, grant or API key", err.Error())
+		return problem.New("no-such-entry", http.StatusNotFound, "Override, grant or API key not found", err.Error())
 	case errors.Is(err, ErrConflict):
-		return problem.New("change-conflict", http.StatusConflict, "The change contradicts an earlier one", err.Error())
+		return problem.New("change-conflict", http.StatusConflict, "The change conflicts with an earlier one", err.Error())
 	case errors.Is(err, ledger.ErrFull):
-		return problem.New("ledger-full", http.StatusInsufficientStorage, "The fleet has no room for the change", err.Error())
+		return problem.New("ledger-full", http.StatusInsufficientStorage, "The cluster has no capacity for the change", err.Error())
 	case errors.Is(err, cluster.ErrNotSaved):
 		return problem.New("not-saved", http.StatusInsufficientStorage, "The node cannot save the change", err.Error())
 	}

@@ -23,10 +23,10 @@ const (
 func (p *planner) planReset(ctx context.Context, r rule, s *step) error {
 	selector := s.entry.Selector
 	if p.resets++; p.resets > maxResets {
-		return refuse("more than %d resets, want them in several requests", maxResets)
+		return refuse("more than %d resets; split them across requests", maxResets)
 	}
 	if valueOf(selector, keyparts.Tier) != "" && !slices.Contains(r.partNames(), keyparts.Tier) {
-		return refuse("the buckets of %s do not have the tier in their keys; want a reset for each caller", r.name())
+		return refuse("the buckets of %s are not keyed by tier; reset each caller separately", r.name())
 	}
 	v := p.service.newSurvey()
 	rows, err := v.allRows(ctx, selection{r, selector})
@@ -34,10 +34,10 @@ func (p *planner) planReset(ctx context.Context, r rule, s *step) error {
 		return err
 	}
 	if v.hasUnknown {
-		s.warnings = append(s.warnings, "the spending of some keys is unknown, and a reset does not cover it; repeat the reset if it returns")
+		s.warnings = append(s.warnings, "some keys have unknown spend, which a reset does not clear; repeat the reset if that spend is recovered")
 	}
 	if len(rows) == 0 {
-		s.warnings = append(s.warnings, fmt.Sprintf("nothing of %s is spent for %s, so nothing is reset", r.name(), callersText(selector)))
+		s.warnings = append(s.warnings, fmt.Sprintf("%s has no usage for %s, so nothing was reset", r.name(), callersText(selector)))
 		return nil
 	}
 	levels, err := v.measure(ctx, rows, "")
@@ -71,7 +71,7 @@ func (s *Service) resetKeys(ctx context.Context, keys []string) error {
 		})
 	}
 	if err := g.Wait(); err != nil {
-		return incompleteError(fmt.Sprintf("only %d of %d buckets were reset, so repeat the reset; other changes are made: %v", done.Load(), len(keys), err))
+		return incompleteError(fmt.Sprintf("only %d of %d buckets were reset, so repeat the reset; other changes were applied: %v", done.Load(), len(keys), err))
 	}
 	return nil
 }

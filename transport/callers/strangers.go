@@ -64,8 +64,8 @@ func (p *planner) warnOfStrangers(ctx context.Context, c *Change, r rule, s *ste
 		}
 		others, ok := v.findInKeys(name, c.For[name])
 		if !ok && !v.mayBeInUse(ctx, p.rules, name, c.For[name]) {
-			s.warnings = append(s.warnings, fmt.Sprintf("nothing is known of %s: no API key, bucket or refusal has it. "+
-				"The change waits for such a caller; check the spelling%s", keyparts.Join([]keyparts.Part{part}), strict.DidYouMean(c.For[name], others, "%s")))
+			s.warnings = append(s.warnings, fmt.Sprintf("no API key, bucket or rejection matches %s. "+
+				"The change applies once such a caller appears; check the spelling%s", keyparts.Join([]keyparts.Part{part}), strict.DidYouMean(c.For[name], others, "%s")))
 		}
 	}
 }

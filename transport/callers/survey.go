@@ -61,7 +61,7 @@ func (v *survey) look(ctx context.Context, ask func(ring.Member) *cluster.Lookup
 	return slices.DeleteFunc(all, func(f cluster.Findings) bool {
 		if f.Err != nil {
 			v.failed[f.Node] = true
-			v.notef("the buckets, callers and refusals of the member %s are missing: %v", f.Node, f.Err)
+			v.notef("buckets, callers and rejections from member %s are missing: %v", f.Node, f.Err)
 		}
 		return f.Err != nil
 	}), ctx.Err()
@@ -182,7 +182,7 @@ func (v *survey) checkCoverage(all []cluster.Findings) bool {
 	case partitions == 0:
 		v.notef("no member has searched its buckets, so limits may look unused; try again")
 	case missing > 0:
-		v.notef("%d of %d partitions had no holder that answered, so buckets may be missing and limits may look unused; try again", missing, partitions)
+		v.notef("%d of %d partitions had no responding holder, so buckets may be missing and limits may look unused; try again", missing, partitions)
 	}
 	return partitions > 0 && missing <= 0
 }
@@ -197,7 +197,7 @@ func (v *survey) allRows(ctx context.Context, s selection) ([]row, error) {
 	case !h.isComplete:
 		return nil, incompleteError(strings.Join(v.notes, "; "))
 	case len(h.cut) > 0:
-		return nil, fmt.Errorf("%w: %d buckets of %s match, which are too many to list; want more parts that select at most %d",
+		return nil, fmt.Errorf("%w: %d buckets of %s match, too many to list; add key parts to select at most %d",
 			ErrRequest, h.cut[s.rule.name()], s.rule.name(), maxReset)
 	}
 	return h.rows, nil

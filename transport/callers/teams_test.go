@@ -97,8 +97,8 @@ func TestChangeForUnknownTeamWarns(t *testing.T) {
 		c.useTeams(teamLimits)
 		c.charge("4:team3:ops")
 		for line, want := range map[string]string{
-			"grant|team|identity.org=serach|5|a":             "nothing is known of identity.org=serach: no API key, bucket or refusal has it. The change waits for such a caller; check the spelling, did you mean search?",
-			"set|team|identity.org=op|quota 50 per month":    "nothing is known of identity.org=op",
+			"grant|team|identity.org=serach|5|a":             "no API key, bucket or rejection matches identity.org=serach. The change applies once such a caller appears; check the spelling, did you mean search?",
+			"set|team|identity.org=op|quota 50 per month":    "no API key, bucket or rejection matches identity.org=op",
 			"grant|team|identity.org=search|5|a":             "",
 			"grant|credit|identity.org=ops|5|a":              "",
 			"set|team|identity.org=ops|quota 50 per month":   "",
@@ -152,7 +152,7 @@ func TestUsageMarksUnknownSpending(t *testing.T) {
 		for round := range int64(2) {
 			for i := range teams {
 				u, err := c.Usage(t.Context(), callers.UsageQuery{Name: fmt.Sprintf("t%02d", i)})
-				if err != nil || len(u.Limits) == 0 || !strings.Contains(u.Notes[0], "% of the keys is unknown") || strings.Contains(fmt.Sprint(u.Notes), "is not known") {
+				if err != nil || len(u.Limits) == 0 || !strings.Contains(u.Notes[0], "spend is unknown for") || strings.Contains(fmt.Sprint(u.Notes), "is unknown:") {
 					t.Fatalf("team %d has %s", i, summary(u, err))
 				}
 				text, _ := json.Marshal(u.Limits)

@@ -16,8 +16,8 @@ func (v *survey) checkUnknown(all []cluster.Findings) {
 		unknown, partitions = unknown+f.Unknown, max(partitions, f.Partitions)
 	}
 	if v.hasUnknown = unknown > 0; v.hasUnknown {
-		v.notef(`the spending of %.1f %% of the keys is unknown, so buckets may be missing, and those marked unknown show only what is known since the loss; `+
-			`start the nodes that have it, or give it up with "noria state begin-anew"`, min(100*float64(unknown)/float64(partitions), 100))
+		v.notef(`spend is unknown for %.1f%% of keys, so buckets may be missing, and those marked unknown show only usage known since the loss; `+
+			`start the nodes that have the data, or accept the loss with "noria state begin-anew"`, min(100*float64(unknown)/float64(partitions), 100))
 	}
 }
 

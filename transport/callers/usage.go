@@ -55,12 +55,12 @@ func (s *Service) Usage(ctx context.Context, q UsageQuery) (Usage, error) {
 		}
 	}
 	if ended := s.endedKeys(cmp.Or(q.For[idPart], q.Name)); ended != "" {
-		n.notef("no API key of this caller is valid, so requests with one get 401: %s", ended)
+		n.notef("this caller has no valid API key, so requests with its keys get 401: %s", ended)
 	} else if len(u.Limits) > 0 {
-		n.notef("nothing is known of %q since the loss; it may have spent of these limits before, or the name is misspelt", strict.Clip(u.Name))
+		n.notef("no record of %q since the data loss; it may have used these limits earlier, or the name is misspelled", strict.Clip(u.Name))
 	} else if !isKnown {
-		n.notef("%q is not known: no API key, bucket, override or refusal has it, and no member has seen such a caller; "+
-			"check the spelling, or name a tier to see the limits of a new caller", strict.Clip(u.Name))
+		n.notef("%q is unknown: no API key, bucket, override or rejection matches it, and no member has seen this caller; "+
+			"check the spelling, or specify a tier to see a new caller's limits", strict.Clip(u.Name))
 	}
 	if !isKnown {
 		u.Notes = n.notes
@@ -108,11 +108,11 @@ func (q *UsageQuery) label() string {
 func (q *UsageQuery) scope(rules []rule) ([]selection, error) {
 	switch size := len(q.label()) + len(q.Tier); {
 	case q.label() == "":
-		return nil, fmt.Errorf("%w: no caller is named, want a name, or a part such as identity.id=ann", ErrRequest)
+		return nil, fmt.Errorf("%w: no caller specified, expected a name or a key part such as identity.id=ann", ErrRequest)
 	case size > maxQuery:
-		return nil, fmt.Errorf("%w: the name has %d bytes, want at most %d", ErrRequest, size, maxQuery)
+		return nil, fmt.Errorf("%w: the name is %d bytes, expected at most %d", ErrRequest, size, maxQuery)
 	case len(rules) == 0:
-		return nil, fmt.Errorf("%w: this node has no limits; want a node that has the policy", ErrRequest)
+		return nil, fmt.Errorf("%w: this node has no limits; use a node that has the policy", ErrRequest)
 	case q.Limit != "":
 		r, err := ruleNamed(rules, q.Limit)
 		if err != nil {
@@ -188,10 +188,10 @@ func (v *survey) arrange(rows []row, cut map[string]int, rules []rule) []row {
 	}
 	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(order[a.rule.name()], order[b.rule.name()]) })
 	for _, name := range slices.Sorted(maps.Keys(cut)) {
-		v.notef("%d buckets of %s match, and only the emptiest are shown; name further parts to see others", cut[name], name)
+		v.notef("%d buckets of %s match, and only the emptiest are shown; add key parts to see others", cut[name], name)
 	}
 	if len(rows) > maxRows {
-		v.notef("only the first %d of %d buckets are shown; name a limit to see others", maxRows, len(rows))
+		v.notef("only the first %d of %d buckets are shown; specify a limit to see others", maxRows, len(rows))
 	}
 	return rows[:min(len(rows), maxRows)]
 }
@@ -236,7 +236,7 @@ func (s *Service) OwnUsage(ctx context.Context, c *policy.Caller, from netip.Add
 		u.Refusals[i].Node = ""
 	}
 	if len(v.notes) > 0 {
-		u.Notes = []string{"the answer may lack buckets or refusals"}
+		u.Notes = []string{"the response may be missing buckets or rejections"}
 	}
 	return u, nil
 }

@@ -178,7 +178,7 @@ func TestUsageOfCaller(t *testing.T) {
 			"tokens[identity.id=ann model=small] tier pro: 5+0, 995 of 1000 left")
 		f.want(callers.UsageQuery{Name: "acme"}, "org[identity.org=acme] policy: 4+0, 496 of 500 left", "all[] policy: 4+0, 896 of 900 left")
 		for _, name := range []string{"an", "tokens", "3:ann"} {
-			f.want(callers.UsageQuery{Name: name}, "(is not known)")
+			f.want(callers.UsageQuery{Name: name}, "(is unknown:)")
 		}
 	})
 }
@@ -213,7 +213,7 @@ func TestUsageOfOtherNames(t *testing.T) {
 		}
 		f.want(callers.UsageQuery{Name: "bob", Limit: "tokens"}, "pro by last seen", "tokens[identity.id=bob model=m] tier pro: 2+0, 998 of 1000 left")
 		f.want(callers.UsageQuery{Name: "bob", Limit: "tokens", Tier: "free"}, "free by given", "tokens[identity.id=bob model=m] tier default: 2+0, 98 of 100 left")
-		f.want(callers.UsageQuery{Name: "new", Limit: "tokens", Tier: "pro"}, "pro by given", "tokens[identity.id=new] tier pro: 0+0, 1000 of 1000 left", "(would have)")
+		f.want(callers.UsageQuery{Name: "new", Limit: "tokens", Tier: "pro"}, "pro by given", "tokens[identity.id=new] tier pro: 0+0, 1000 of 1000 left", "(would apply)")
 		f.want(callers.UsageQuery{Name: "ann", Limit: "tokens"}, "pro by api key", "tokens[identity.namesake=ann model=m] tier default: 3+0, 97 of 100 left",
 			"tokens[identity.id=ann] tier pro: 0+0, 1000 of 1000 left", "(different callers)")
 		f.want(callers.UsageQuery{Name: "2001:db8::99", Limit: "ip"}, "ip[client.ip=2001:db8::] policy: 1+0, 799 of 800 left")
@@ -269,10 +269,10 @@ func TestUsageNamesGaps(t *testing.T) {
 func TestUsageRefusesBadQueries(t *testing.T) {
 	withUsageFleet(t, func(t *testing.T, f *usageFleet) {
 		for want, q := range map[string]callers.UsageQuery{
-			"no caller is named": {Tier: "pro"},
-			"unknown limit":      {Name: "ann", Limit: "token"},
-			"has no part":        {For: map[string]string{"identity.name": "ann"}},
-			"want at most":       {Name: strings.Repeat("x", 10_000)},
+			"no caller specified": {Tier: "pro"},
+			"unknown limit":       {Name: "ann", Limit: "token"},
+			"has no part":         {For: map[string]string{"identity.name": "ann"}},
+			"expected at most":    {Name: strings.Repeat("x", 10_000)},
 		} {
 			if _, err := f.Usage(t.Context(), q); !errors.Is(err, callers.ErrRequest) || !strings.Contains(err.Error(), want) {
 				t.Errorf("the error is %v, want one with %q", err, want)
@@ -342,7 +342,7 @@ func TestOwnUsageByAddress(t *testing.T) {
 func TestUsageOfRevokedCaller(t *testing.T) {
 	withUsageFleet(t, func(t *testing.T, f *usageFleet) {
 		made, err := f.CreateKey(t.Context(), "root", callers.KeyRequest{ID: "kim"})
-		if err != nil || !strings.Contains(fmt.Sprint(made.Warnings), "the limit org counts its requests by their address") {
+		if err != nil || !strings.Contains(fmt.Sprint(made.Warnings), "the limit org counts its requests by client address") {
 			t.Fatalf("got %v, %v; want a warning", made.Warnings, err)
 		}
 		if _, err := f.RevokeKey(t.Context(), "root", callers.Revocation{ID: "kim"}); err != nil {

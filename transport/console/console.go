@@ -65,10 +65,10 @@ type Console struct {
 // New returns a Console. It does not poll the members until a client watches. Close ends it.
 func New(c Config) (*Console, error) {
 	if c.Node == nil {
-		return nil, errors.New("console: Node is nil, want a *cluster.Node")
+		return nil, errors.New("console: Node is nil, expected a *cluster.Node")
 	}
 	if c.Every < 0 || c.MaxListeners < 0 {
-		return nil, errors.New("console: Every or MaxListeners is negative, want more than 0")
+		return nil, errors.New("console: Every or MaxListeners is negative, expected more than 0")
 	}
 	c.Every = cmp.Or(c.Every, time.Second)
 	c.MaxListeners = cmp.Or(c.MaxListeners, 64)

@@ -248,7 +248,7 @@ func (h *hub) fillMembers(s *State, status cluster.Status, reports []cluster.Rep
 		m := Member{ID: of.ID, Role: of.Role, Self: of.Self, Targets: of.Partitions, Policy: of.Policy, Peer: of.Peer, Gossip: of.Gossip}
 		r := said[of.ID]
 		if r == nil { // it joined between two polls
-			r = &cluster.Report{Node: of.ID, Err: "it has just come, or gone", Silent: true}
+			r = &cluster.Report{Node: of.ID, Err: "just joined or left", Silent: true}
 		}
 		known := h.seen[of.ID]
 		if known == nil {
@@ -292,9 +292,9 @@ func (h *hub) fillMembers(s *State, status cluster.Status, reports []cluster.Rep
 
 // departed returns m as a member that has gone.
 func departed(m Member, kind cluster.EventKind) Member {
-	g := Member{ID: m.ID, Role: m.Role, Version: m.Version, Health: Dead, Why: "it is gone without a word", Policy: m.Policy, Peer: m.Peer, Gossip: m.Gossip}
+	g := Member{ID: m.ID, Role: m.Role, Version: m.Version, Health: Dead, Why: "disappeared without leaving", Policy: m.Policy, Peer: m.Peer, Gossip: m.Gossip}
 	if kind == cluster.EventLeft || kind == cluster.EventDraining {
-		g.Health, g.Why = Left, "it has left"
+		g.Health, g.Why = Left, "left the cluster"
 	}
 	return g
 }
@@ -303,17 +303,17 @@ func departed(m Member, kind cluster.EventKind) Member {
 func healthOf(of *cluster.MemberStatus, r *cluster.Report) (Health, string) {
 	switch {
 	case r.Err != "" && r.Silent:
-		return Silent, "it does not answer: " + r.Err
+		return Silent, "not responding: " + r.Err
 	case r.Err != "":
 		return Unknown, r.Err
 	case of.Draining:
-		return Draining, "it hands over what it holds, and leaves"
+		return Draining, "handing off its partitions before leaving"
 	case !r.Ready:
-		return Joining, "it is not ready yet"
+		return Joining, "not ready yet"
 	case of.Role == cluster.RoleHolder && !r.Deciding:
-		return Cut, "too few members hear it, so it does not decide"
+		return Cut, "lost quorum and stopped deciding"
 	case r.Wanted > 0:
-		return Moving, formatPartitions(r.Wanted) + " are on their way to it"
+		return Moving, formatPartitions(r.Wanted) + " incoming"
 	}
 	return Well, ""
 }

@@ -22,8 +22,8 @@ const (
 )
 
 var (
-	errBack = fmt.Errorf("back: want 0 to %d", eventsKept)
-	errKind = errors.New("want the Content-Type application/json")
+	errBack = fmt.Errorf("back: expected 0 to %d", eventsKept)
+	errKind = errors.New("expected Content-Type application/json")
 )
 
 // A keyRequest asks for the data about a key.
@@ -75,7 +75,7 @@ func (c *Console) adminsOnly(f func(http.ResponseWriter, *http.Request)) http.Ha
 			return
 		}
 		if !c.config.Admin(r) {
-			writeProblem(w, r, http.StatusForbidden, "keys are for admins: show an admin token")
+			writeProblem(w, r, http.StatusForbidden, "only admins can view keys: send an admin token")
 			return
 		}
 		if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
@@ -93,7 +93,7 @@ func readRequest(w http.ResponseWriter, r *http.Request, to any) bool {
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()
 	if err := d.Decode(to); err != nil {
-		writeProblem(w, r, http.StatusBadRequest, "the request is not JSON as it should be: "+err.Error())
+		writeProblem(w, r, http.StatusBadRequest, "invalid JSON request: "+err.Error())
 		return false
 	}
 	return true

@@ -39,7 +39,7 @@ func (c *Console) serveState(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-n.more:
 		case <-ctx.Done():
-			writeProblem(w, r, http.StatusServiceUnavailable, "the members did not answer in time")
+			writeProblem(w, r, http.StatusServiceUnavailable, "the members did not respond in time")
 			return
 		case <-c.closed:
 			writeProblem(w, r, http.StatusServiceUnavailable, "the node is stopping")
@@ -110,7 +110,7 @@ func (c *Console) streamUpdates(r *http.Request, s *stream, admin, only bool, ba
 	told, caught := c.hub.eventBefore(back), false
 	for {
 		if admin && !c.config.Admin(r) {
-			_ = s.send("bye", "the admin token is not known any more") // an error means that the client is gone
+			_ = s.send("bye", "the admin token was revoked") // an error means that the client is gone
 			return
 		}
 		n := c.hub.updateSince(serial, told)
@@ -164,7 +164,7 @@ func (c *Console) awaitState(ctx context.Context, serial uint64) bool {
 // refuseListener answers that too many clients are watching.
 func (c *Console) refuseListener(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Retry-After", "10")
-	writeProblem(w, r, http.StatusServiceUnavailable, "as many look at this node as may: "+strconv.Itoa(c.config.MaxListeners))
+	writeProblem(w, r, http.StatusServiceUnavailable, "too many console connections to this node; the maximum is "+strconv.Itoa(c.config.MaxListeners))
 }
 
 // A stream sends server-sent events to one client.

@@ -25,7 +25,7 @@ func TestKeyOfMoney(t *testing.T) {
 			{"check", check, `"remaining":"99999992.999999999"`},
 			{"key", "", `"burst":"100000000.00"`},
 			{"key", "", `"cost":"7.000000001"`},
-			{"check", `,"limit":"quota 5","cost":1e3`, "no amount of money"},
+			{"check", `,"limit":"quota 5","cost":1e3`, "not a valid dollar amount"},
 		} {
 			r, w := httptest.NewRequest(http.MethodPost, "/console/"+step.path, strings.NewReader(`{"key":"4$team4:acme"`+step.more+"}")), httptest.NewRecorder()
 			r.Header.Set("Content-Type", "application/json")

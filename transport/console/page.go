@@ -48,7 +48,7 @@ func newPages() (pages, error) {
 		}
 		kind, ok := kinds[path.Ext(e.Name())]
 		if !ok {
-			return nil, fmt.Errorf("console: %s is of no kind that is served", e.Name())
+			return nil, fmt.Errorf("console: %s has an unsupported file type", e.Name())
 		}
 		sum := sha256.Sum256(body)
 		all[e.Name()] = file{body, kind, `"` + hex.EncodeToString(sum[:12]) + `"`}

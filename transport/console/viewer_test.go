@@ -37,7 +37,7 @@ func TestChangesAreForAdmins(t *testing.T) {
 					t.Errorf("admin %v: the answers have %q: %v", admin, secret, got)
 				}
 			}
-			want := "an admin made a change at b (and 2 more)"
+			want := "an admin made a change on b (and 2 more)"
 			if admin {
 				want = `desk: grant tokens for identity.id=zoe, grant t-1 of 50, because "launch\nday" (and 2 more)`
 			}

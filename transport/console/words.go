@@ -23,40 +23,40 @@ func Sentence(ev cluster.Event) string {
 	case cluster.EventBack:
 		return who + " is back" + memberCount(ev.Members)
 	case cluster.EventDraining:
-		return who + " is leaving and hands over what it holds"
+		return who + " is leaving and handing off its partitions"
 	case cluster.EventLeft:
 		return who + " left" + memberCount(ev.Members)
 	case cluster.EventDead:
-		return who + " is gone without a word" + memberCount(ev.Members)
+		return who + " disappeared without leaving" + memberCount(ev.Members)
 	case cluster.EventPolicy:
 		if ev.Policy == "" {
-			return who + " has no policy any more"
+			return who + " stopped using a policy"
 		}
 		return who + " uses policy " + ev.Policy
 	case cluster.EventTakenIn:
-		return node + " took in " + parts + " from " + who
+		return node + " received " + parts + " from " + who
 	case cluster.EventHandedOver:
 		return node + " handed " + parts + " to " + who
 	case cluster.EventPromoted:
-		return node + " goes on with its replicas of " + parts + " whose holder is gone"
+		return node + " promoted its replicas of " + parts + " whose holder is gone"
 	case cluster.EventCold:
-		return node + " goes on with " + parts + " whose holder is gone, without a replica"
+		return node + " took over " + parts + " whose holder is gone, without a replica"
 	case cluster.EventFounded:
-		return node + " holds " + parts + " that nobody has held before"
+		return node + " initialized " + parts + " with no previous holder"
 	case cluster.EventGivenUp:
 		if ev.Member == "" {
-			return node + " gave up " + parts + " that another member has by a higher term"
+			return node + " gave up " + parts + " that another member holds with a higher term"
 		}
-		return node + " gave up " + parts + ": " + who + " has them by a higher term"
+		return node + " gave up " + parts + ": " + who + " holds them with a higher term"
 	case cluster.EventFenced:
-		return node + " stopped deciding on " + parts + ": too few members hear it"
+		return node + " stopped deciding on " + parts + ": quorum lost"
 	case cluster.EventSilenced:
-		return node + " does not decide: too few members hear it"
+		return node + " stopped deciding: quorum lost"
 	case cluster.EventHeard:
-		return node + " decides again"
+		return node + " resumed deciding"
 	case cluster.EventAmended:
 		if ev.Change == nil {
-			return "an admin made a change at " + node + moreChanges(ev.More)
+			return "an admin made a change on " + node + moreChanges(ev.More)
 		}
 		return describeChange(ev.Change) + moreChanges(ev.More)
 	case cluster.EventThreshold:
@@ -84,7 +84,7 @@ func describeThreshold(t *telemetry.Threshold) string {
 	}
 	text := fmt.Sprintf("%s for %s reached %d%%: %s of %s %s spent", t.Limit, cmp.Or(keyparts.Join(t.Key), "all callers"), t.Percent, t.Spent, t.Budget, t.Unit)
 	if t.Refused {
-		text += ", and the rest was too little for a request"
+		text += ", with too little left for a request"
 	}
 	return text
 }

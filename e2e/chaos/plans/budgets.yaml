@@ -1,5 +1,5 @@
-# Monthly budgets while all nodes die at once and disks are lost. New keys come all the time, so each fault meets budgets that
-# are spent, half spent, reserved and untouched. No spending may be forgotten, and nobody who has tokens may be refused.
+# Tests monthly budgets through full-cluster crashes and disk loss. New keys keep arriving, so each fault hits exhausted, half-
+# spent, reserved and unused budgets. No spend may be lost, and no caller with tokens may be rejected.
 nodes: 3
 rate: 300
 keys: 1500

@@ -1,5 +1,5 @@
-# Three times a node is killed a moment after another began to leave. Quotas that are replicated before they answer are spent by
-# then, and stay spent.
+# Kills a node just after another starts to leave, three times. Synchronously replicated quotas are exhausted by then and must
+# stay exhausted.
 nodes: 3
 rate: 400
 keys: 300

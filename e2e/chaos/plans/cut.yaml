@@ -1,4 +1,4 @@
-# Five nodes are cut into two and three for half a minute. Needs --netns.
+# A network partition splits five nodes into two and three for 30 seconds. Requires --netns.
 nodes: 5
 rate: 1000
 keys: 3000

@@ -1,4 +1,4 @@
-# Three nodes hold all keys, and six gateways hold none. Of both kinds some leave, are killed, come back and stand still.
+# Three nodes hold all keys, and six gateways hold none. Nodes of both roles leave, crash, rejoin and stall.
 nodes: 3
 gateways: 6
 rate: 1000

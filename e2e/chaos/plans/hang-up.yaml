@@ -1,5 +1,5 @@
-# Clients check several limits at once, hang up after some milliseconds, and ask another node again, while one leaves and comes
-# back.
+# Clients send multi-limit checks, disconnect after a few milliseconds and retry on another node, while one node leaves and
+# rejoins.
 nodes: 3
 rate: 100
 keys: 100

@@ -1,4 +1,4 @@
-# One host of five is gone from the network without a word. Needs --netns.
+# One of five hosts silently drops off the network. Requires --netns.
 nodes: 5
 rate: 1000
 keys: 3000

@@ -1,4 +1,4 @@
-# Nodes are killed under load and come back. What that may cost is up to the durability of each limit.
+# Kills and restarts nodes under load. Each limit's durability determines how much state may be lost.
 nodes: 3
 rate: 2000
 keys: 3000

@@ -1,5 +1,5 @@
-# A node joins, one leaves, and all are restarted one after the other: nobody may notice. Keys with 1000/h hardly refill,
-# so that a forgotten bucket shows.
+# A join, a leave and a rolling restart, none of which may affect clients. Keys limited to 1000/h barely refill, which exposes any
+# lost bucket.
 nodes: 3
 rate: 2000
 keys: 5000

@@ -1,5 +1,5 @@
-# Ordinary limits, three of them in one check, while a node is throttled and all nodes are deployed in waves. Most callers
-# stay within their limits, and none of these may be refused.
+# Tests typical limits, three of them in one check, while a node is throttled and all nodes are deployed in waves. Most callers
+# stay within their limits and must not be rejected.
 nodes: 4
 rate: 300
 keys: 3000

@@ -1,4 +1,4 @@
-# A node is frozen for six seconds, in which quotas are spent that it has old replicas of. When it goes on two others die.
+# Freezes a node for six seconds while quotas are spent, so its replicas go stale. When it resumes, two other nodes crash.
 nodes: 5
 rate: 400
 keys: 1000

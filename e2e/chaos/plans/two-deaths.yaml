@@ -1,5 +1,5 @@
-# Two nodes of five die at once, and with them both copies of some buckets. By cold_start: empty these have no tokens. There are many
-# keys, so that most are not asked for between their only token and the deaths: nodes remember a denial.
+# Two of five nodes crash together, losing both copies of some buckets, which cold_start: empty restarts without tokens. Nodes
+# cache denials, so the plan uses many keys: most get no request between spending their only token and the crash.
 nodes: 5
 rate: 400
 keys: 3000

@@ -96,7 +96,7 @@ func (a *App) Validate() error {
 		}
 	}
 	if n := len(a.Secret); n > 0 && n < minSecret {
-		return fmt.Errorf("the secret has %d bytes, want %d or more, such as \"openssl rand -base64 32\" prints", n, minSecret)
+		return fmt.Errorf("the secret is %d bytes, expected %d or more: generate one with \"openssl rand -base64 32\"", n, minSecret)
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func (a *App) Validate() error {
 // claim records the rule of a name. It returns an error if another handler has the name with a different rule.
 func (a *App) claim(name string, r rule) error {
 	if old, ok := a.rules[name]; ok && old != r {
-		return errors.New("another limit has this name, and differs in limit, key or on_lost: give each a name of its own")
+		return errors.New("another limit has this name but a different limit, key or on_lost: give each a unique name")
 	}
 	a.rules[name] = r
 	return nil

@@ -55,7 +55,7 @@ func (a *App) UnmarshalCaddyfile(d *caddyfile.Dispenser) error {
 func readBlock(d *caddyfile.Dispenser, texts map[string]*string, lists map[string]*[]string) error {
 	d.Next() // the directive itself
 	if d.NextArg() {
-		return d.Errf("%q is not understood here, want a block { ... }", d.Val())
+		return d.Errf("unexpected %q, expected a block { ... }", d.Val())
 	}
 	for d.NextBlock(0) {
 		option := d.Val()
@@ -70,7 +70,7 @@ func readBlock(d *caddyfile.Dispenser, texts map[string]*string, lists map[strin
 		case list != nil:
 			*list = append(*list, args...)
 		case *text != "":
-			return d.Errf("%s is there twice", option)
+			return d.Errf("%s is set twice", option)
 		default:
 			*text = strings.Join(args, " ") // a limit has several words
 		}

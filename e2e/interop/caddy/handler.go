@@ -90,7 +90,7 @@ func (h *Handler) Provision(ctx caddy.Context) error {
 // Validate implements caddy.Validator.
 func (h *Handler) Validate() error {
 	if h.limit.Window == bucket.Concurrency {
-		return h.wrong(errors.New("slots of concurrency are not for requests here, want a rate, a window or a quota, such as 100/s burst 200"))
+		return h.wrong(errors.New("concurrency limits are not supported here: use a rate, window or quota, such as 100/s burst 200"))
 	}
 	return nil
 }
@@ -108,7 +108,7 @@ func parseOnLost(text string) (bucket.OnLost, error) {
 	case "allow":
 		return bucket.Allow, nil
 	}
-	return 0, fmt.Errorf("on_lost is %q, want share, deny or allow", text)
+	return 0, fmt.Errorf("on_lost is %q, expected share, deny or allow", text)
 }
 
 // ServeHTTP implements caddyhttp.MiddlewareHandler.

@@ -36,7 +36,7 @@ const (
 )
 
 // errNobody means that the node is not ready only because it has not joined others.
-var errNobody = errors.New("it has not joined others yet")
+var errNobody = errors.New("the node has not joined a cluster yet")
 
 // A node is the node of this process. Caddy loads one configuration at a time, so adopt and Destruct never run concurrently.
 type node struct {
@@ -132,7 +132,7 @@ func (n *node) adopt(a *App) error {
 		}
 	}
 	if len(changed) > 0 {
-		return fmt.Errorf("a reload cannot change the node's %s, because the running node has this Caddy's buckets: restart Caddy", strings.Join(changed, ", "))
+		return fmt.Errorf("a reload cannot change the node's %s, because the running node holds this instance's buckets: restart Caddy", strings.Join(changed, ", "))
 	}
 	if old := n.join.Swap(&a.Join); slices.Equal(*old, a.Join) {
 		return nil
@@ -169,7 +169,7 @@ func (n *node) joinOthers(running *cluster.Node, join []string) {
 func (n *node) Destruct() error {
 	n.stopJoin()
 	if err := n.fleet.Load().Close(); err != nil && !errors.Is(err, cluster.ErrNotReady) {
-		return fmt.Errorf("leave the fleet: %w", err)
+		return fmt.Errorf("leave the cluster: %w", err)
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ import (
 const minSecret = 32
 
 // errStranger is the error for nodes with another secret.
-var errStranger = errors.New("the other node has another secret")
+var errStranger = errors.New("the peer has a different secret")
 
 // guard restricts c's node to nodes with the same secret. Gossip is encrypted with a key derived from the secret. Checks use
 // TLS, where both ends prove that they have the private key derived from it.

@@ -17,13 +17,13 @@ export const apiKeys = {
   async draw(query, rights) {
     const filter = { name: query.get("name") }, a = await get("api-keys", { id: filter.name, after: query.get("after"), most: pageSize });
     return [filterHeading("api-keys", "API keys", filter), card("keys", "Keys", rights.changes && button("Create a key", () => openCreate({ id: filter.name })),
-      keyTable(a.keys, rights, filter.name ? "This caller has no key." : "There are no keys."), pager("api-keys", filter, query, a.next))];
+      keyTable(a.keys, rights, filter.name ? "This caller has no API keys." : "There are no keys."), pager("api-keys", filter, query, a.next))];
   },
 };
 
 /** keyTable shows API keys, or the sentence none. */
 export function keyTable(keys, rights, none) {
-  return table(["Caller", "Name of the key", "State", "Created", "Expires", ...(rights.changes ? [""] : [])], (keys || []).map((k) => {
+  return table(["Caller", "Key name", "State", "Created", "Expires", ...(rights.changes ? [""] : [])], (keys || []).map((k) => {
     const [state, tone] = states[k.state] || [k.state, "quiet"];
     const facts = Object.entries({ tier: k.tier, org: k.org, ...k.attributes }).filter(([, value]) => value).map(([name, value]) => `${name} ${value}`);
     const act = (label, open) => button(label, () => open(k), { "data-kind": label.toLowerCase(), "aria-label": `${label} the key ${k.name}` });
@@ -44,7 +44,7 @@ export function openCreate(owner) {
     title: "Create an API key",
     fields: [
       field("Caller", { name: "id", value: owner.id, required: true }),
-      el("div", { class: "fields two" }, field("Tier", { name: "tier", value: owner.tier }), field("Organisation", { name: "org", value: owner.org })),
+      el("div", { class: "fields two" }, field("Tier", { name: "tier", value: owner.tier }), field("Organization", { name: "org", value: owner.org })),
       field("Attributes", { name: "attributes", pattern: "[^=,]+=[^,]+(,[^=,]+=[^,]+)*" }, "Such as team=search, region=eu"),
       field("Expires", { name: "expires", placeholder: "never" }, endHint), whyField(),
     ],
@@ -58,11 +58,11 @@ export function openCreate(owner) {
 
 function openRotate(k) {
   openForm({
-    title: `Rotate a key of ${visible(k.id)}`,
+    title: `Rotate API key for ${visible(k.id)}`,
     fields: [
       el("p", null, "A new key replaces ", el("code", null, k.name), "."),
-      el("div", { class: "fields two" }, field("Grace", { name: "grace", placeholder: "24h" }, "The old key works for this long."),
-        field("The new key expires", { name: "expires", placeholder: "as the old one" }, endHint)), whyField(),
+      el("div", { class: "fields two" }, field("Grace period", { name: "grace", placeholder: "24h" }, "How long the old key stays valid."),
+        field("New key expires", { name: "expires", placeholder: "same as the old key" }, endHint)), whyField(),
     ],
     verb: "Rotate",
     send: async (values) => secret(await ask("api-keys/rotate", { name: k.name, ...values })),
@@ -71,8 +71,8 @@ function openRotate(k) {
 
 function openRevoke(k) {
   openForm({
-    title: `Revoke a key of ${visible(k.id)}`,
-    fields: [el("p", null, "All nodes will refuse ", el("code", null, k.name), ". This cannot be undone."), whyField()],
+    title: `Revoke API key for ${visible(k.id)}`,
+    fields: [el("p", null, "All nodes will reject ", el("code", null, k.name), ". This cannot be undone."), whyField()],
     verb: "Revoke",
     async send({ why }) {
       const a = await ask("api-keys/revoke", { name: k.name, why });
@@ -85,7 +85,7 @@ function openRevoke(k) {
 function secret(a) {
   const copy = button("Copy", () => navigator.clipboard.writeText(a.secret).then(() => "Copied", () => "Not copied").then((word) => { copy.textContent = word; }));
   return [
-    done(a), el("p", null, `This is the key of ${visible(a.key.id)}. Copy it now: no node keeps it, so it cannot be shown again.`),
+    done(a), el("p", null, `This is the API key for ${visible(a.key.id)}. Copy it now: it is not stored and cannot be shown again.`),
     el("div", { class: "secret" }, el("code", null, a.secret), navigator.clipboard && copy), notes(a.warnings),
   ];
 }

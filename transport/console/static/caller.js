@@ -8,7 +8,7 @@ import { historyTable, overrideTable } from "./lists.js";
 import { button, callerLink, card, distance, failure, gaps, href, isQuota, level, moment, parts, partsOf, table, toneOf, unit } from "./pieces.js";
 
 const listed = 20; // entries of each list; a link leads to the others
-const tierSources = { given: "as you chose", "api key": "by the API key", "last seen": "as last seen" };
+const tierSources = { given: "as selected", "api key": "from the API key", "last seen": "as last seen" };
 
 /** @type {import("./desk.js").View} */
 export const caller = {
@@ -24,12 +24,12 @@ export const caller = {
       card("limits", "Limits", null, usage.limits?.length
         ? el("ul", { class: "usage" }, usage.limits.map((b) => limitRow(b, rights)))
         : el("p", { class: "empty" }, "No limit applies to this name. Names are case-sensitive."), gaps(usage.notes)),
-      card("refusals", "Last refusals", null, refusalTable(usage.refusals || [])),
+      card("refusals", "Recent rejections", null, refusalTable(usage.refusals || [])),
       name && card("overrides", "Overrides and grants", null,
-        content(overrides, (a) => overrideTable(a.overrides, rights, "None names this caller."), href("overrides", { name }))),
+        content(overrides, (a) => overrideTable(a.overrides, rights, "No overrides or grants for this caller."), href("overrides", { name }))),
       name && card("keys", "API keys", rights.changes && button("Create a key", () => openCreate({ id: name, tier: usage.tier, org: usage.org })),
-        content(keys, (a) => keyTable(a.keys, rights, "This caller has no key."), href("api-keys", { name }))),
-      name && card("history", "History", null, content(history, (a) => historyTable(a.changes, "Nothing was changed for this caller."), href("history", { name }))),
+        content(keys, (a) => keyTable(a.keys, rights, "This caller has no API keys."), href("api-keys", { name }))),
+      name && card("history", "History", null, content(history, (a) => historyTable(a.changes, "No changes recorded for this caller."), href("history", { name }))),
     ];
   },
 };
@@ -40,8 +40,8 @@ function heading(title, usage, asked) {
   const submit = (e) => { e.preventDefault(); location.hash = href("caller", { ...asked, tier: tier.value.trim() }); };
   return el("header", { class: "title" },
     el("div", null, el("h2", null, el("bdi", null, title)), el("p", null,
-      usage.tier ? ["Tier ", el("b", null, visible(usage.tier)), `, ${tierSources[usage.tier_from] || usage.tier_from}`] : "No tier is known",
-      usage.org && usage.org !== usage.name ? [" · Organisation ", callerLink(usage.org)] : null)),
+      usage.tier ? ["Tier ", el("b", null, visible(usage.tier)), `, ${tierSources[usage.tier_from] || usage.tier_from}`] : "Tier unknown",
+      usage.org && usage.org !== usage.name ? [" · Organization ", callerLink(usage.org)] : null)),
     el("form", { class: "filter", on: { submit } }, tier, el("button", null, "Show as tier")));
 }
 
@@ -53,7 +53,7 @@ function heading(title, usage, asked) {
 function limitRow(b, rights) {
   const change = (kind, label) => button(label, () => openChange([{ ...b, amounts: [b.amount], parts: b.parts || [] }], kind), { "data-kind": kind, "aria-label": `${label}: ${b.limit}` });
   return el("li", { "data-limit": b.limit },
-    el("div", null, el("h3", null, visible(b.limit), b.shadow && el("span", { class: "badge", title: "It counts, but refuses nothing" }, "shadow")), parts(b.parts)),
+    el("div", null, el("h3", null, visible(b.limit), b.shadow && el("span", { class: "badge", title: "Dry run: counts usage but rejects nothing" }, "shadow")), parts(b.parts)),
     el("div", { class: "amount" }, el("b", null, b.amount), sources(b)),
     figures(b),
     rights.changes && el("div", { class: "acts" }, isQuota(b.amount) && change("grant", "Grant"), change("set", "Change")));
@@ -76,12 +76,12 @@ function figures(b) {
   const figure = (name, value) => el("div", null, el("dt", null, name), el("dd", null, value));
   const amount = (name, n) => figure(name, el("span", { title: exact(n) }, brief(n)));
   return el("div", { class: "figures" },
-    el("p", { class: "left", "data-tone": toneOf(b) }, b.spending_unknown && "Spending unknown: at most ", el("strong", { title: exact(b.left) }, brief(b.left)), ` of ${brief(b.size)} ${b.unit === "usd" ? "" : `${unit(b.unit)} `}left`), level(b),
-    el("dl", null, amount(b.spending_unknown ? "Known to be spent" : "Spent", b.spent), amount("Reserved", b.reserved), b.resets && figure("Resets", distance(b.resets))));
+    el("p", { class: "left", "data-tone": toneOf(b) }, b.spending_unknown && "Spend unknown: at most ", el("strong", { title: exact(b.left) }, brief(b.left)), ` of ${brief(b.size)} ${b.unit === "usd" ? "" : `${unit(b.unit)} `}left`), level(b),
+    el("dl", null, amount(b.spending_unknown ? "Known spend" : "Spent", b.spent), amount("Reserved", b.reserved), b.resets && figure("Resets", distance(b.resets))));
 }
 
 function refusalTable(refusals) {
-  return table(["When", "Limit", "Reason", ">Needed", ">Left", ">Times", "At node"], refusals.map((r) => [
+  return table(["When", "Limit", "Reason", ">Requested", ">Remaining", ">Count", "Node"], refusals.map((r) => [
     distance(r.at), [el("b", null, visible(r.limit)), parts(r.parts)], sentence(r.reason), exact(r.needed), exact(r.left), num(r.count), visible(r.node),
-  ]), "No node remembers a refusal of this caller.");
+  ]), "No rejections recorded for this caller.");
 }

@@ -9,11 +9,11 @@ const tier = "identity.tier";
 
 /** The kinds of change. change has the fields that the kind fixes, and asks has those that the admin types. */
 const kinds = {
-  grant: { name: "Grant", asks: ["amount", "until", "id"], change: { action: "grant" }, does: "Adds to the quota. What was spent stays spent." },
-  set: { name: "Set", asks: ["amount", "until"], change: { action: "set" }, does: "Replaces the amount of the policy. What was spent stays spent." },
-  block: { name: "Block", asks: ["until"], change: { action: "set", amount: "deny" }, does: "Refuses every request to which this limit applies." },
-  lift: { name: "Lift", asks: ["until"], change: { action: "set", amount: "unlimited" }, does: "Turns this limit off. Nothing is counted meanwhile." },
-  reset: { name: "Reset", asks: [], change: { action: "reset" }, does: "Forgets what was spent. This cannot be undone." },
+  grant: { name: "Grant", asks: ["amount", "until", "id"], change: { action: "grant" }, does: "Adds to the quota. Existing usage still counts." },
+  set: { name: "Set", asks: ["amount", "until"], change: { action: "set" }, does: "Overrides the policy's amount. Existing usage still counts." },
+  block: { name: "Block", asks: ["until"], change: { action: "set", amount: "deny" }, does: "Rejects every request that this limit applies to." },
+  lift: { name: "Lift", asks: ["until"], change: { action: "set", amount: "unlimited" }, does: "Disables this limit. Usage is not counted while it is disabled." },
+  reset: { name: "Reset", asks: [], change: { action: "reset" }, does: "Resets usage to zero. This cannot be undone." },
 };
 
 /**
@@ -33,14 +33,14 @@ export function openChange(targets, kind) {
   let target = targets[0], selector = selectorFields(target);
   const grantID = newID(); // one for the form, so that the node counts a repeated request once
   const select = el("select", { name: "limit", on: { change: chooseLimit } }, targets.map((t) => el("option", null, t.limit)));
-  const choice = el("fieldset", { class: "choice", on: { change: (e) => { kind = e.target.value; showKind(); } } }, el("legend", { class: "unseen" }, "Kind of change"),
+  const choice = el("fieldset", { class: "choice", on: { change: (e) => { kind = e.target.value; showKind(); } } }, el("legend", { class: "unseen" }, "Change type"),
     Object.entries(kinds).map(([value, k]) => el("label", null, el("input", { type: "radio", name: "kind", value, checked: value === kind }), el("span", null, k.name))));
   const typed = el("div", { class: "fields" });
   const form = openForm({
     title: targets.length > 1 ? "Change a limit" : `Change the limit ${visible(target.limit)}`,
     fields: [targets.length > 1 && el("label", null, "Limit", select), choice, typed, selector.node, whyField()],
     verb: kinds[kind].name,
-    unanswered: "Send it again: a grant with the same ID counts once.",
+    unanswered: "It is safe to retry: a grant with the same ID counts once.",
     send(values) {
       const asked = Object.fromEntries(kinds[kind].asks.map((name) => [name, values[name].trim()]));
       if (kind === "grant") asked.id ||= grantID;
@@ -70,9 +70,9 @@ function typedFields(kind, target, grantID, until) {
   const example = target.amounts.find((a) => a !== "deny" && a !== "unlimited") || "100/m", isMoney = target.unit === "usd";
   return {
     amount: kind === "grant"
-      ? field(`More ${unit(target.unit)}`, { name: "amount", required: true, inputmode: isMoney ? "decimal" : "numeric" }, isMoney ? "Such as 20 or 0.25" : "A whole number")
+      ? field(`Additional ${unit(target.unit)}`, { name: "amount", required: true, inputmode: isMoney ? "decimal" : "numeric" }, isMoney ? "Such as 20 or 0.25" : "A whole number")
       : field("Amount", { name: "amount", required: true }, `Such as ${example}`),
-    id: field("ID", { name: "id", placeholder: grantID }, "Such as a ticket. Each ID counts once."),
+    id: field("ID", { name: "id", placeholder: grantID }, "Such as a ticket number. Each ID counts once."),
     until: field("Until", { name: "until", value: until, placeholder: kind === "grant" ? "end of this period" : "never" }, "7d, 12h, YYYY-MM-DD, or never"),
   };
 }
@@ -86,7 +86,7 @@ function selectorFields(target) {
     return value === visible(p.value) ? p.value : value;
   };
   const read = () => Object.fromEntries(all.map((p, i) => [p.name, valueOf(p, i)]).filter(([, value]) => value !== ""));
-  const tick = el("input", { type: "checkbox", required: true }), consent = el("label", { class: "tick" }, tick, "No field is filled: change it for all callers");
+  const tick = el("input", { type: "checkbox", required: true }), consent = el("label", { class: "tick" }, tick, "All fields are empty: apply to all callers");
   const askConsent = () => { consent.hidden = tick.disabled = Object.keys(read()).length > 0; }; // a forgotten name must not block everybody
   askConsent();
   return { node: el("fieldset", { on: { input: askConsent } }, el("legend", null, "For callers with"), el("div", { class: "fields two" }, labels), consent), read };

@@ -27,9 +27,9 @@ export class Chart {
   constructor(root, legend) {
     this.root = root;
     this.samples = [];
-    this.svg = svg("svg", { role: "img", "aria-label": "Decisions a second" });
+    this.svg = svg("svg", { role: "img", "aria-label": "Decisions per second" });
     this.tip = el("div", { class: "tip", hidden: true });
-    this.wait = el("p", { class: "wait" }, "Waiting for the first figures");
+    this.wait = el("p", { class: "wait" }, "Waiting for data");
     this.areas = kinds.map(([k]) => svg("path", { fill: `var(--${k})`, "fill-opacity": 0.2 }));
     this.edges = kinds.map(([k]) => svg("path", { fill: "none", stroke: `var(--${k})`, "stroke-width": 2, "stroke-linejoin": "round", "stroke-linecap": "round" }));
     this.grid = svg("g");
@@ -56,7 +56,7 @@ export class Chart {
     this.samples.push({ ...s, t });
     while (this.samples.length > 400) this.samples.shift();
     kinds.forEach(([k], i) => text(this.values[i], rate(s[k])));
-    this.svg.setAttribute("aria-label", `Decisions a second: ${kinds.map(([k, name]) => `${name.toLowerCase()} ${rate(s[k])}`).join(", ")}`);
+    this.svg.setAttribute("aria-label", `Decisions per second: ${kinds.map(([k, name]) => `${name.toLowerCase()} ${rate(s[k])}`).join(", ")}`);
     this.draw();
   }
 

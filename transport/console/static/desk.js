@@ -66,7 +66,7 @@ export class Desk {
   describe(rights) {
     if (!rights?.reads) return [];
     if (rights.changes) return ["Acting as ", el("b", null, visible(rights.name))];
-    return [`No changes: ${rights.why_not}. `, button("Enter a token", this.unlock, { class: "link" })];
+    return [`Editing disabled: ${rights.why_not}. `, button("Enter a token", this.unlock, { class: "link" })];
   }
 
   /** state takes the label of the fleet from a state. Without the right to list limits, a policy is the sign that the node has some. */
@@ -93,7 +93,7 @@ export class Desk {
     this.retitle();
     this.error.hidden = true;
     this.isFresh = true;
-    this.content.replaceChildren(this.rights?.reads ? el("p", { class: "empty" }, "Asking the fleet…") : this.locked());
+    this.content.replaceChildren(this.rights?.reads ? el("p", { class: "empty" }, "Loading…") : this.locked());
     this.refresh();
   }
 
@@ -104,8 +104,8 @@ export class Desk {
 
   locked() {
     return el("section", { class: "card" }, el("div", { class: "locked" },
-      el("p", null, "Callers, their limits and their keys are for admins. Unlock them with a token from the node's ", el("code", null, "--admin-token-file"), "."),
-      button("Unlock with a token", this.unlock), el("a", { href: "#fleet" }, "See the fleet without a token")));
+      el("p", null, "Only admins can view callers, their limits and their keys. Unlock them with a token from the node's ", el("code", null, "--admin-token-file"), "."),
+      button("Unlock with a token", this.unlock), el("a", { href: "#fleet" }, "View the cluster without a token")));
   }
 
   /** refresh draws the view again, now and then at intervals. After an error the last content stays, below the error. */

@@ -11,7 +11,7 @@ const tones = {
 export class Feed {
   constructor(root) { this.root = root; this.known = new Set(); this.empty(); }
 
-  empty() { this.root.replaceChildren(el("li", { class: "empty" }, "Nothing yet: members that join, leave or die, partitions that move, and changes of limits show up here.")); }
+  empty() { this.root.replaceChildren(el("li", { class: "empty" }, "No events yet. Membership changes, partition moves and limit changes appear here.")); }
 
   /** admin forgets all events when the right to see keys changes. The new stream sends them again, with or without names. */
   admin(may) {

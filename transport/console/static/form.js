@@ -11,7 +11,7 @@ export function field(label, attrs, hint) {
 }
 
 /** whyField returns the field for the reason, which the history keeps. */
-export function whyField() { return field("Why", { name: "why", spellcheck: "true" }, "The history keeps it, with the name of your token."); }
+export function whyField() { return field("Reason", { name: "why", spellcheck: "true" }, "Recorded in the history with your token's name."); }
 
 /**
  * openForm shows a form. It sends one request at a time. After a refusal the form stays as it was typed; after a success the
@@ -24,7 +24,7 @@ export function whyField() { return field("Why", { name: "why", spellcheck: "tru
  * @param {string} [spec.unanswered] advice for a request that got no answer
  * @returns {HTMLFormElement}
  */
-export function openForm({ title, fields, verb, send, unanswered = "The change may have been made: see the history before you send it again." }) {
+export function openForm({ title, fields, verb, send, unanswered = "The change may have been applied: check the history before you retry." }) {
   const head = el("h2", { id: "formhead" }, title), refusal = el("div"), submit = el("button", { class: "main" }, verb);
   const form = el("form", null, head, el("div", { class: "fields" }, fields), refusal, el("menu", null, button("Cancel", () => dialog.close()), submit));
   let isSending = false;

@@ -5,20 +5,20 @@ import { ask } from "./stream.js";
 import { callerLink } from "./pieces.js";
 
 const every = 1000, seenMost = 200;
-const sources = { holder: "holder", lease: "lease", denial: "remembered denial", degraded: "degraded" };
+const sources = { holder: "holder", lease: "lease", denial: "cached denial", degraded: "degraded" };
 
 export class Inspector {
   constructor(root) {
     this.root = root;
     this.input = el("input", { name: "key", placeholder: "user:42", maxlength: 512, required: true, autocomplete: "off", spellcheck: "false", "aria-label": "Key" });
-    this.form = el("form", { class: "ask", on: { submit: (e) => { e.preventDefault(); this.open(this.input.value); } } }, this.input, el("button", { class: "main" }, "Look"));
+    this.form = el("form", { class: "ask", on: { submit: (e) => { e.preventDefault(); this.open(this.input.value); } } }, this.input, el("button", { class: "main" }, "Inspect"));
     this.out = el("div", { "aria-live": "off" });
     this.try = this.trial();
     root.append(this.form, this.out);
     this.hint();
   }
 
-  hint() { this.out.replaceChildren(el("p", { class: "empty" }, "Type a key, or choose a hot one: who holds it, its level, leases, and each decision from then on.")); }
+  hint() { this.out.replaceChildren(el("p", { class: "empty" }, "Enter a key or select a hot key to see its holder (owner), heir (backup), level, leases and live decisions.")); }
 
   /** admin says whether keys may be looked at. */
   admin(may) {
@@ -26,7 +26,7 @@ export class Inspector {
     this.may = may;
     this.input.disabled = !may;
     this.form.querySelector("button").disabled = !may;
-    if (!may) { this.key = ""; this.input.value = ""; this.out.replaceChildren(el("p", { class: "empty" }, "Keys are for admins.")); } else if (!this.key) this.hint();
+    if (!may) { this.key = ""; this.input.value = ""; this.out.replaceChildren(el("p", { class: "empty" }, "Only admins can view keys.")); } else if (!this.key) this.hint();
   }
 
   /**
@@ -95,8 +95,8 @@ export class Inspector {
       svg("defs", null, svg("clipPath", { id: "potclip" }, svg("path", { d: "M12 14L78 14L66 80L24 80Z" }))),
       svg("rect", { class: "lvl", x: 8, width: 74, y: 80 - high, height: high, "clip-path": "url(#potclip)" }), svg("path", { class: "pot", d: "M12 12L78 12L66 80L24 80Z" }));
     const lines = b
-      ? [el("p", null, el("strong", null, `${brief(b.level)} of ${brief(b.burst)}`), typeof b.level === "string" ? " left" : " tokens"), el("p", null, b.limit + (b.full_ns >= 9e18 ? ", never refills" : b.full_ns ? `, full in ${span(b.full_ns)}` : "")), b.lent > 0 && el("p", null, `${brief(b.lent)} lent to others for ${span(b.lent_ns)}`)]
-      : [el("p", null, el("strong", null, holder ? "No bucket" : "Unknown")), el("p", null, holder ? "Nobody has asked for exactly this key, or its bucket is full again." : "No member holds it at the moment.")];
+      ? [el("p", null, el("strong", null, `${brief(b.level)} of ${brief(b.burst)}`), typeof b.level === "string" ? " left" : " tokens"), el("p", null, b.limit + (b.full_ns >= 9e18 ? ", never refills" : b.full_ns ? `, full in ${span(b.full_ns)}` : "")), b.lent > 0 && el("p", null, `${brief(b.lent)} leased to peers for ${span(b.lent_ns)}`)]
+      : [el("p", null, el("strong", null, holder ? "No bucket" : "Unknown")), el("p", null, holder ? "This exact key has had no requests, or its bucket has refilled." : "No member holds it at the moment.")];
     return el("div", { class: "bucket" }, pot, el("div", null, lines, el("p", null, `term ${num(place.term)}`)));
   }
 
@@ -105,17 +105,17 @@ export class Inspector {
     const isName = !a.names?.length;
     if (!this.hasCallers || (bucket && isName)) return null;
     const links = (isName ? [a.key] : a.names).map((name, i) => [i > 0 && " or ", callerLink(name)]);
-    return el("p", { class: "pointer" }, isName && "A caller's buckets have longer keys. ", "See all limits of ", links, ".");
+    return el("p", { class: "pointer" }, isName && "A caller's buckets have longer keys. ", "See all limits for ", links, ".");
   }
 
   facts(all, silent) {
     const lines = [];
     for (const [id, k] of all) {
-      if (k.lease) lines.push(el("li", null, el("b", null, id), ` has a lease: ${tokens(k.lease.left)} for ${span(k.lease.left_ns)}, ${num(k.lease.spends)} checks admitted by it`));
-      if (k.denial) lines.push(el("li", null, el("b", null, id), ` repeats a denial of ${k.denial.limit} for ${span(k.denial.left_ns)} more`));
+      if (k.lease) lines.push(el("li", null, el("b", null, id), ` has a lease: ${tokens(k.lease.left)} for ${span(k.lease.left_ns)}, ${num(k.lease.spends)} checks admitted`));
+      if (k.denial) lines.push(el("li", null, el("b", null, id), ` has a cached denial of ${k.denial.limit} for ${span(k.denial.left_ns)} more`));
       if (k.replica) lines.push(el("li", null, el("b", null, id), " keeps the replica"));
     }
-    for (const id of silent) lines.push(el("li", { class: "err" }, `${id} does not say`));
+    for (const id of silent) lines.push(el("li", { class: "err" }, `${id} did not respond`));
     return el("ul", { class: "facts" }, lines);
   }
 
@@ -124,13 +124,13 @@ export class Inspector {
     this.cost = el("input", { type: "number", min: 0, max: Number.MAX_SAFE_INTEGER, step: "any", value: 1, inputmode: "decimal" });
     this.result = el("p", { class: "out", role: "status" });
     return el("form", { class: "try", on: { submit: (e) => { e.preventDefault(); this.check(); } } },
-      el("label", null, "Limit", this.limitInput), el("label", null, "Cost", this.cost), el("button", { title: "Takes the tokens, as a client's check does" }, "Test check"), this.result);
+      el("label", null, "Limit", this.limitInput), el("label", null, "Cost", this.cost), el("button", { title: "Consumes tokens like a real client request" }, "Test check"), this.result);
   }
 
   async check() {
     try {
       const d = await ask("console/check", { key: this.key, limit: this.limitInput.value, cost: this.cost.value.replace(/^0*(?=\d)/, "").replace(/^(?=\.|$)/, "0") });
-      const more = d.allowed ? (d.degraded ? "level unknown" : `${exact(d.remaining)} left`) : d.retry_ns >= 9e18 ? "waiting does not help" : `again in ${span(d.retry_ns)}`;
+      const more = d.allowed ? (d.degraded ? "level unknown" : `${exact(d.remaining)} left`) : d.retry_ns >= 9e18 ? "retrying will not help" : `retry in ${span(d.retry_ns)}`;
       this.result.replaceChildren(verdict(d), ` ${more}. Decided by ${d.node} (${sources[d.source] || d.source}) in ${span(d.took_ns)}.`);
       this.wake?.();
     } catch (e) { this.result.replaceChildren(el("span", { class: "err" }, e.message)); }
@@ -140,9 +140,9 @@ export class Inspector {
     const rows = this.history.map((s) => el("tr", null, el("td", null, clock(s.t)), el("td", null, verdict({ ...s, degraded: s.source === "degraded" })),
       el("td", { class: "n" }, exact(s.cost)), el("td", { class: "n" }, exact(s.remaining)), el("td", null, sources[s.source] || s.source),
       el("td", null, el("span", { class: "who" }, color(el("span", { class: "dot" }), hue(s.node)), s.node))));
-    if (!rows.length) return el("p", { class: "empty" }, "No decision on ", el("span", { class: "mono" }, visible(this.key)), " since you began to watch it.");
-    return el("div", { class: "seen", tabindex: "0", role: "region", "aria-label": "Decisions since you began to watch" }, el("table", null,
-      el("thead", null, el("tr", null, ["Time", "Decision", "Cost", "Left", "By", "Asked at"].map((h, i) => el("th", { scope: "col", class: i === 2 || i === 3 ? "n" : null }, h)))), el("tbody", null, rows)));
+    if (!rows.length) return el("p", { class: "empty" }, "No decisions for ", el("span", { class: "mono" }, visible(this.key)), " since you started watching.");
+    return el("div", { class: "seen", tabindex: "0", role: "region", "aria-label": "Decisions since you started watching" }, el("table", null,
+      el("thead", null, el("tr", null, ["Time", "Decision", "Cost", "Left", "Source", "Node"].map((h, i) => el("th", { scope: "col", class: i === 2 || i === 3 ? "n" : null }, h)))), el("tbody", null, rows)));
   }
 }
 

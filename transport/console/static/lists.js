@@ -17,8 +17,8 @@ export const overrides = {
     const filter = filterOf(query), a = await get("limits/overrides", { ...filter, after: query.get("after"), most: pageSize });
     const tools = el("div", { class: "tools" },
       a.overrides?.length > 0 && button("Export", reporting(() => download(filter))), rights.changes && button("Change a limit", reporting(changeAny)));
-    return [filterHeading("overrides", "Overrides and grants", filter), card("overrides", "In force", tools,
-      overrideTable(a.overrides, rights, filter.name || filter.limit ? "None matches this filter." : "There are none: the policy decides for every caller."),
+    return [filterHeading("overrides", "Overrides and grants", filter), card("overrides", "Active", tools,
+      overrideTable(a.overrides, rights, filter.name || filter.limit ? "No overrides or grants match this filter." : "No overrides or grants. The policy applies to every caller."),
       pager("overrides", filter, query, a.next))];
   },
 };
@@ -29,8 +29,8 @@ export const history = {
   title: () => "History",
   async draw(query) {
     const filter = filterOf(query), a = await get("limits/history", { ...filter, after: query.get("after"), most: pageSize });
-    return [filterHeading("history", "History", filter), card("history", "Changes", el("p", { class: "note" }, "The newest first"),
-      historyTable(a.changes, filter.name || filter.limit ? "No change matches this filter." : "Nothing was changed yet."), pager("history", filter, query, a.next))];
+    return [filterHeading("history", "History", filter), card("history", "Changes", el("p", { class: "note" }, "Newest first"),
+      historyTable(a.changes, filter.name || filter.limit ? "No change matches this filter." : "No changes yet."), pager("history", filter, query, a.next))];
   },
 };
 
@@ -58,17 +58,17 @@ export function pager(view, filter, query, next) {
 
 /** overrideTable shows overrides and grants, or the sentence none. */
 export function overrideTable(list, rights, none) {
-  return table(["Limit", "For", "Amount", "Until", "Why", "By", ...(rights.changes ? [""] : [])], (list || []).map((o) => [
+  return table(["Limit", "For", "Amount", "Until", "Reason", "By", ...(rights.changes ? [""] : [])], (list || []).map((o) => [
     el("b", null, visible(o.limit)), parts(partsOf(o.for)),
-    [amountOf(o), o.id && el("small", null, `grant ${visible(o.id)}`), o.idle && el("small", { class: "idle" }, `Without effect. ${sentence(o.idle)}`)],
-    o.until ? moment(o.until) : "no end", visible(o.why || ""), [visible(o.who), el("small", null, moment(o.at))],
+    [amountOf(o), o.id && el("small", null, `grant ${visible(o.id)}`), o.idle && el("small", { class: "idle" }, `No effect. ${sentence(o.idle)}`)],
+    o.until ? moment(o.until) : "no expiry", visible(o.why || ""), [visible(o.who), el("small", null, moment(o.at))],
     ...(rights.changes ? [button("Remove", () => openRemove(o), { "data-kind": "remove" })] : []),
   ]), none);
 }
 
 /** historyTable shows records of changes, or the sentence none. */
 export function historyTable(list, none) {
-  return table(["When", "Change", "For", "Before and after", "Why", "By"], (list || []).map((r) => [
+  return table(["When", "Change", "For", "Before and after", "Reason", "By"], (list || []).map((r) => [
     moment(r.at), [el("b", null, r.action), " ", visible(r.limit || "")], visible(r.for) || "all callers", difference(r), visible(r.why || ""),
     [visible(r.who), el("small", null, `at ${visible(r.node)}`)],
   ]), none);
@@ -79,7 +79,7 @@ function reporting(f) { return (e) => { const head = e.target.closest("header");
 
 async function changeAny() {
   const { limits } = await get("limits");
-  if (!limits?.length) throw new Error("this node has no policy and no rules, so it has no limit to change");
+  if (!limits?.length) throw new Error("this node has no policy or rules, so it has no limits to change");
   openFor(limits);
 }
 

@@ -34,15 +34,15 @@ const stream = new Stream("console/live?back=60", {
   state: show,
   events(list) { feed.add(list); },
   refused,
-  bye(why) { lost(`Disconnected: ${why}. Trying again.`); },
-  down(why, wait) { desk.identify(); lost(`No connection to the node (${why}). Trying again${wait > 900 ? ` in ${Math.round(wait / 1000)} s` : ""}.`); },
+  bye(why) { lost(`Disconnected: ${why}. Retrying.`); },
+  down(why, wait) { desk.identify(); lost(`No connection to the node (${why}). Retrying${wait > 900 ? ` in ${Math.round(wait / 1000)} s` : ""}.`); },
 });
 
 function show(s) {
   lost("");
   desk.state(s);
   text($("label"), s.label);
-  text($("asked"), `as ${s.node} sees it`);
+  text($("asked"), `as seen by ${s.node}`);
   text($("ring"), s.ready ? `${s.ring} · epoch ${s.epoch} · ${num(s.partitions)} partitions` : "");
   pill($("status"), s);
   if (!s.ready) return;
@@ -94,7 +94,7 @@ $("tokenform").addEventListener("submit", async (e) => {
   e.preventDefault();
   const token = input.value.trim();
   if (!/^[\x21-\x7e]+$/.test(token)) {
-    wrong(token ? "A token has letters, digits and signs alone, and no spaces." : "Type the token.");
+    wrong(token ? "A token contains only letters, digits and symbols, and no spaces." : "Enter the token.");
     return;
   }
   send.disabled = true;
@@ -105,9 +105,9 @@ $("tokenform").addEventListener("submit", async (e) => {
       stream.again();
       return;
     }
-    wrong("The node does not know this token. Those it knows are in the file that its --admin-token-file names, each behind a name.");
+    wrong("Invalid token. Use one from the node's --admin-token-file, without the name that precedes it.");
   } catch (e) {
-    wrong(`The node does not say whether it knows this token (${e.message}). Try again.`);
+    wrong(`The token could not be verified (${e.message}). Try again.`);
   } finally { send.disabled = false; }
   input.select();
 });

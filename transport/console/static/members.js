@@ -3,8 +3,8 @@
 import { el, color, num, rate, span, hue, short, text } from "./format.js";
 
 const words = {
-  well: ["Well", "good"], moving: ["Moving in", "warn"], joining: ["Joining", "warn"], draining: ["Leaving", "warn"],
-  cut: ["Cut off", "bad"], silent: ["No answer", "bad"], unknown: ["Older version", "quiet"], left: ["Left", "quiet"], dead: ["Gone", "bad"],
+  well: ["Healthy", "good"], moving: ["Rebalancing", "warn"], joining: ["Joining", "warn"], draining: ["Leaving", "warn"],
+  cut: ["No quorum", "bad"], silent: ["No response", "bad"], unknown: ["Older version", "quiet"], left: ["Left", "quiet"], dead: ["Gone", "bad"],
 };
 const gone = (m) => m.health === "dead" || m.health === "left";
 
@@ -13,14 +13,14 @@ export function pill(node, state) {
   const here = state.members.filter((m) => !gone(m));
   const bad = here.filter((m) => words[m.health]?.[1] === "bad"), dead = state.members.filter((m) => m.health === "dead");
   const of = (list) => (list.length === 1 ? short(list[0].id, 20) : `${list.length} members`);
-  let tone = "good", say = here.length === 1 ? "One member, all well" : `${here.length} members, all well`;
+  let tone = "good", say = here.length === 1 ? "1 member, healthy" : `${here.length} members, all healthy`;
   if (!state.ready) [tone, say] = ["warn", "Not joined yet"];
-  else if (bad.length) [tone, say] = ["bad", bad[0].health === "cut" ? `${of(bad)} cut off` : `${of(bad)} does not answer`];
+  else if (bad.length) [tone, say] = ["bad", bad[0].health === "cut" ? `${of(bad)} without quorum` : `${of(bad)} not responding`];
   else if (state.unheld) [tone, say] = ["warn", `${num(state.unheld)} partitions without a holder`];
-  else if (state.unknown) [tone, say] = ["bad", `Spending unknown in ${num(state.unknown)} of ${num(state.partitions)} partitions`];
+  else if (state.unknown) [tone, say] = ["bad", `Spend unknown in ${num(state.unknown)} of ${num(state.partitions)} partitions`];
   else if (state.journal_fails) [tone, say] = ["bad", `${state.journal_fails} of ${here.length} members cannot write the journal`];
   else if (state.moving) [tone, say] = ["warn", `${num(state.moving)} partitions moving`];
-  else if (dead.length) [tone, say] = ["warn", `${of(dead)} gone, the others have its keys`];
+  else if (dead.length) [tone, say] = ["warn", `${of(dead)} gone, failover complete`];
   else if (state.policies > 1) [tone, say] = ["warn", `${state.policies} different policies`];
   node.dataset.tone = tone;
   text(node, say);
@@ -31,7 +31,7 @@ export function tiles(root, state) {
   const here = state.members.filter((m) => !gone(m)), held = state.partitions - state.unheld;
   const keys = here.reduce((n, m) => n + m.keys, 0), reserved = here.reduce((n, m) => n + m.reserved, 0);
   const total = state.rates.allowed + state.rates.denied + state.rates.degraded;
-  const share = total > 0 ? `${((100 * state.rates.denied) / total).toFixed(1)} % denied` : "nobody asks";
+  const share = total > 0 ? `${((100 * state.rates.denied) / total).toFixed(1)}% denied` : "no traffic";
   const versions = new Set(here.map((m) => m.version).filter(Boolean)).size;
   root.replaceChildren(
     tile("Members", num(here.length), versions > 1 ? `${versions} versions` : "one version", versions > 1),
@@ -49,7 +49,7 @@ export function members(body, note, state) {
   const counts = new Map();
   for (const m of state.members) if (!gone(m)) counts.set(m.policy, (counts.get(m.policy) || 0) + 1);
   const usual = [...counts].sort((a, b) => b[1] - a[1])[0]?.[0];
-  text(note, counts.size > 1 ? `They go by ${counts.size} different policies` : usual ? `All go by policy ${usual}` : "None has a policy: each check brings its limit");
+  text(note, counts.size > 1 ? `Members use ${counts.size} different policies` : usual ? `All members use policy ${usual}` : "No policy: each check specifies its own limit");
   const most = Math.max(1, ...state.members.map((m) => sum(m.rates))), part = Math.max(1, ...state.members.map((m) => Math.max(m.held, m.targets)));
   body.replaceChildren(...state.members.map((m) => row(m, { most, part, usual, one: counts.size <= 1 })));
 }
@@ -62,17 +62,17 @@ function row(m, of) {
   const label = loads.map(([k, n]) => `${rate(n)} ${k}`).join(", ");
   return el("tr", { class: gone(m) ? "gone" : null, "data-member": m.id },
     el("td", null, el("div", { class: "who" }, color(el("span", { class: "dot" }), gone(m) ? "var(--none)" : hue(m.id)), el("span", { class: "id" }, m.id),
-      m.self && el("span", { class: "badge" }, "asked"), m.role === "gateway" && el("span", { class: "badge" }, "gateway"))),
+      m.self && el("span", { class: "badge" }, "this node"), m.role === "gateway" && el("span", { class: "badge" }, "gateway"))),
     el("td", null, el("span", { class: "health", "data-tone": tone }, word), m.why && m.health !== "moving" && el("span", { class: "why" }, m.why)),
     el("td", { "data-h": "Partitions" }, m.role === "gateway" || gone(m) ? "–" : el("div", { class: "meter" }, el("span", { class: "val" }, num(m.held)),
-      el("span", { class: "track", role: "img", "aria-label": `${num(m.held)} held, ${num(m.targets)} to be held` }, bar(m.held / of.part, hue(m.id)), bar(Math.max(0, m.targets - m.held) / of.part, "var(--none)")))),
-    el("td", { "data-h": "Decisions a second" }, gone(m) ? "–" : el("div", { class: "meter", title: label }, el("span", { class: "val" }, rate(sum(m.rates))),
+      el("span", { class: "track", role: "img", "aria-label": `${num(m.held)} held, ${num(m.targets)} assigned` }, bar(m.held / of.part, hue(m.id)), bar(Math.max(0, m.targets - m.held) / of.part, "var(--none)")))),
+    el("td", { "data-h": "Decisions per second" }, gone(m) ? "–" : el("div", { class: "meter", title: label }, el("span", { class: "val" }, rate(sum(m.rates))),
       el("span", { class: "track", role: "img", "aria-label": label }, loads.map(([k, n]) => bar(n / of.most, `var(--${k})`))))),
-    el("td", { class: "n", "data-h": "For others, a second" }, gone(m) ? "–" : rate(m.peers)),
+    el("td", { class: "n", "data-h": "For peers, per second" }, gone(m) ? "–" : rate(m.peers)),
     el("td", { class: "n", "data-h": "Keys" }, gone(m) ? "–" : num(m.keys)),
     el("td", { "data-h": "Policy" }, el("span", { class: !of.one && m.policy !== of.usual && !gone(m) ? "hash odd" : "hash" }, m.policy ? m.policy.slice(0, 8) : "none")),
     el("td", { "data-h": "Version" }, el("span", { class: "ver", title: m.version }, short(m.version || "–", 24))),
-    el("td", { class: "n", "data-h": "Up" }, gone(m) || !m.uptime_ns ? "–" : span(m.uptime_ns)));
+    el("td", { class: "n", "data-h": "Uptime" }, gone(m) || !m.uptime_ns ? "–" : span(m.uptime_ns)));
 }
 
 function bar(share, c) {

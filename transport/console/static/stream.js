@@ -16,7 +16,7 @@ export async function admits(t) {
   const res = await fetch("console/state", { headers: { Authorization: "Bearer " + t }, cache: "no-store" });
   if (res.status === 401) return false;
   const body = await res.json().catch(() => ({}));
-  if (!res.ok) throw new Error(body.detail || `the node answered ${res.status}`);
+  if (!res.ok) throw new Error(body.detail || `the node returned ${res.status}`);
   return body.admin === true;
 }
 
@@ -48,9 +48,9 @@ export function queryOf(values) {
 
 /** send returns the JSON of an answer. The error has the answer's status, unless there was no answer. */
 async function send(path, options) {
-  const res = await fetch(path, { ...options, cache: "no-store", signal: AbortSignal.timeout(longestAnswer) }).catch(() => { throw new Error("the node did not answer"); });
+  const res = await fetch(path, { ...options, cache: "no-store", signal: AbortSignal.timeout(longestAnswer) }).catch(() => { throw new Error("the node did not respond"); });
   const body = await res.json().catch(() => null);
-  if (!res.ok || !body) throw Object.assign(new Error(body?.detail || `the node answered ${res.status}${res.ok ? " without JSON" : ""}`), { status: res.status });
+  if (!res.ok || !body) throw Object.assign(new Error(body?.detail || `the node returned ${res.status}${res.ok ? " without JSON" : ""}`), { status: res.status });
   return body;
 }
 
@@ -69,8 +69,8 @@ export class Stream {
 
   async run() {
     for (;;) {
-      let why = "the node has ended the stream";
-      try { await this.read(); } catch (e) { why = e.name === "AbortError" ? "the node is silent" : e.message; }
+      let why = "the node closed the stream";
+      try { await this.read(); } catch (e) { why = e.name === "AbortError" ? "the node stopped responding" : e.message; }
       if (this.anew) { this.anew = false; continue; } // nothing is wrong
       const wait = Math.min(longest, 400 * 2 ** this.tries++);
       this.on.down(why, wait);
@@ -84,7 +84,7 @@ export class Stream {
     if (!res.ok) {
       if (res.status === 401 && token) this.on.refused(); // it was good once
       const body = await res.json().catch(() => ({}));
-      throw new Error(body.detail || `the node answered ${res.status}`);
+      throw new Error(body.detail || `the node returned ${res.status}`);
     }
     const reader = res.body.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";

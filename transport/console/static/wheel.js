@@ -67,7 +67,7 @@ export class Wheel {
     this.moveGroup = svg("g");
     this.tagGroup = svg("g");
     this.count = svg("text", { class: "big", y: 8 }, "0");
-    this.under = svg("text", { class: "small", y: 34 }, "decisions a second");
+    this.under = svg("text", { class: "small", y: 34 }, "decisions/s");
     this.root.append(svg("defs", null, hatch), this.w2, this.spokes, svg("circle", { class: "rail", r: inner - 4 }),
       this.flowGroup, this.moveGroup, this.rim, this.potGroup, svg("circle", { class: "hubring", r: hub }), this.count, this.under, this.w1, this.tagGroup);
     this.waves(0);
@@ -100,7 +100,7 @@ export class Wheel {
 
   describe(state) {
     const parts = state.members.filter((m) => m.held > 0).map((m) => `${m.id} holds ${num(m.held)}`);
-    const more = state.moving > 0 ? `; ${num(state.moving)} are on their way` : "";
+    const more = state.moving > 0 ? `; ${num(state.moving)} moving` : "";
     text(this.title, `Of ${num(state.partitions)} partitions ${parts.join(", ") || "nobody holds any"}${more}.`);
   }
 

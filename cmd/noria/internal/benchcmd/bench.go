@@ -43,17 +43,17 @@ func New(p *cli.Process) *cobra.Command {
 	var b benchRun
 	cmd := &cobra.Command{
 		Use:   "bench [TARGET]...",
-		Short: "Measure how fast nodes answer",
-		Long: `Sends requests to nodes, as fast as they answer or at a steady rate, and reports the latency of answers.
+		Short: "Measure throughput and latency",
+		Long: `Sends requests to nodes, at full speed or a fixed rate, and reports latency.
 
-A target is HOST:PORT or grpc://HOST:PORT for the gRPC API, or http://HOST:PORT for the HTTP API. The default is
-127.0.0.1:8081. Several targets are asked in turn.
+A target is HOST:PORT or grpc://HOST:PORT for gRPC, or http://HOST:PORT for HTTP. The default is 127.0.0.1:8081.
+Multiple targets are used round-robin.
 
-Without --rate, each of --concurrency callers sends a new request as soon as the last one was answered (closed loop). With
---rate, requests start at fixed times, and the latency counts from that time, so it includes delays that are due to slow
-answers (open loop). Then --concurrency limits the number of requests in progress.
+Without --rate, each of --concurrency callers sends its next request as soon as it gets a response (closed loop). With
+--rate, requests follow a fixed schedule (open loop), and --concurrency caps the requests in flight. Latency is then
+measured from the scheduled time, so it includes delays caused by slow responses.
 
-A run ends after --duration, after --requests, or at SIGINT, and then always prints its report.`,
+A run ends after --duration or --requests, or on SIGINT, and always prints its report.`,
 		Example: `  noria bench
   noria bench --rate 5000 --keys 100000 --dist zipf --duration 30s
   noria bench 127.0.0.1:8081 127.0.0.1:8091 --stream --concurrency 64
@@ -84,21 +84,21 @@ const (
 
 // addFlags defines the flags of b.
 func (b *benchRun) addFlags(s cli.Section) {
-	s.Add("concurrency", "concurrency", "number of `CALLERS` that ask at the same time", cli.Of(&b.Concurrency, "number", "32", cli.Whole(1, maxCallers)))
-	s.Add("rate", "rate", "`REQUESTS` to send per second; with 0, each caller sends the next one when it has its answer", cli.Of(&b.Rate, "number", "0", cli.Whole(0, maxRate)))
-	s.Add("duration", "duration", "`TIME` for which requests are sent", cli.Of(&b.Duration, "duration", "10s", cli.Duration(time.Millisecond, maxDuration)))
-	s.Add("requests", "requests", "maximum number of `REQUESTS`; 0 for no maximum", cli.Of(&b.Requests, "number", "0", cli.Whole(0, math.MaxInt)))
-	s.Add("timeout", "timeout", "maximum `TIME` to wait for an answer", cli.Of(&b.Timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
+	s.Add("concurrency", "concurrency", "number of concurrent `CALLERS`", cli.Of(&b.Concurrency, "number", "32", cli.Whole(1, maxCallers)))
+	s.Add("rate", "rate", "`REQUESTS` per second; 0 means as fast as responses arrive", cli.Of(&b.Rate, "number", "0", cli.Whole(0, maxRate)))
+	s.Add("duration", "duration", "`TIME` to send requests for", cli.Of(&b.Duration, "duration", "10s", cli.Duration(time.Millisecond, maxDuration)))
+	s.Add("requests", "requests", "maximum number of `REQUESTS`; 0 means unlimited", cli.Of(&b.Requests, "number", "0", cli.Whole(0, math.MaxInt)))
+	s.Add("timeout", "timeout", "maximum `TIME` to wait for a response", cli.Of(&b.Timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
 	ctl.AddAccess(cli.Section{Flags: s.Flags, Name: "client"}, &b.access)
-	s.Add("limit", "limit", "`LIMIT` of every key", cli.Of(&b.limit, "limit", "100/s burst 200", bucket.ParseLimit))
-	s.Add("cost", "cost", "`TOKENS` that each check takes", cli.Of(&b.Cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
-	s.Add("keys", "keys", "`NUMBER` of different keys", cli.Of(&b.Keys, "number", "10000", cli.Whole(1, maxBenchKey)))
-	s.Add("dist", "dist", "how often each key is used: uniform, zipf (a few keys often) or hot (one key in nine of ten requests)", cli.Of(&b.Dist, "word", "uniform", cli.Choice("uniform", "zipf", "hot")))
-	s.Add("prefix", "prefix", "`TEXT` at the beginning of all keys; a number follows", cli.Of(&b.Prefix, "text", "bench:", cli.Text))
-	s.Add("seed", "seed", "`NUMBER` that determines the order of the keys", cli.Of(&b.Seed, "number", "1", cli.Whole(0, math.MaxInt)))
-	s.Add("batch", "batch", "`CHECKS` in each request, which are charged together or not at all", cli.Of(&b.Batch, "number", "1", cli.Whole(1, api.MaxChecks)))
-	s.Toggle("stream", "stream", "ask on one stream per target instead of a call for each request; gRPC only", &b.Stream)
-	s.Toggle("allow-remote", "allow_remote", "ask nodes on other machines, too", &b.allowRemote)
+	s.Add("limit", "limit", "`LIMIT` for every key", cli.Of(&b.limit, "limit", "100/s burst 200", bucket.ParseLimit))
+	s.Add("cost", "cost", "`TOKENS` per check", cli.Of(&b.Cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
+	s.Add("keys", "keys", "`NUMBER` of distinct keys", cli.Of(&b.Keys, "number", "10000", cli.Whole(1, maxBenchKey)))
+	s.Add("dist", "dist", "key distribution: uniform, zipf (a few popular keys) or hot (one key gets nine in ten requests)", cli.Of(&b.Dist, "word", "uniform", cli.Choice("uniform", "zipf", "hot")))
+	s.Add("prefix", "prefix", "key prefix `TEXT`, followed by a number", cli.Of(&b.Prefix, "text", "bench:", cli.Text))
+	s.Add("seed", "seed", "`NUMBER` that seeds the key order", cli.Of(&b.Seed, "number", "1", cli.Whole(0, math.MaxInt)))
+	s.Add("batch", "batch", "`CHECKS` per request, charged all or nothing", cli.Of(&b.Batch, "number", "1", cli.Whole(1, api.MaxChecks)))
+	s.Toggle("stream", "stream", "use one stream per target instead of unary calls; gRPC only", &b.Stream)
+	s.Toggle("allow-remote", "allow_remote", "allow targets on other machines", &b.allowRemote)
 }
 
 // parseTargets reads the targets on a command line.
@@ -112,7 +112,7 @@ func parseTargets(args []string) ([]target, error) {
 		addr = strings.TrimPrefix(addr, "grpc://")
 		addr, err := cli.Remote(addr)
 		if err != nil {
-			return nil, cli.Usagef("target %q: want HOST:PORT, grpc://HOST:PORT or http://HOST:PORT", strict.Shown(a))
+			return nil, cli.Usagef("target %q: expected HOST:PORT, grpc://HOST:PORT or http://HOST:PORT", strict.Shown(a))
 		}
 		targets[i] = target{addr: addr, http: isHTTP}
 	}
@@ -126,15 +126,15 @@ func (b *benchRun) check(cmd *cobra.Command) error {
 		b.Duration = maxDuration
 	}
 	if b.Batch > b.Keys {
-		return cli.Usagef("--batch is %d and --keys %d: want at least as many keys, because a request has each one once", b.Batch, b.Keys)
+		return cli.Usagef("--batch %d exceeds --keys %d: a request cannot repeat a key, so raise --keys", b.Batch, b.Keys)
 	}
 	for _, t := range b.targets {
 		if b.Stream && t.http {
-			return cli.Usagef("--stream goes with gRPC targets only, %s is HTTP", t.addr)
+			return cli.Usagef("--stream requires gRPC targets, but %s is HTTP", t.addr)
 		}
 		if !b.allowRemote && !settings.IsLoopback(t.addr) {
 			host, _, _ := net.SplitHostPort(t.addr)
-			return cli.Usagef("%s is not this machine: --allow-remote allows to load it", host)
+			return cli.Usagef("%s is not this machine: pass --allow-remote to send load to it", host)
 		}
 	}
 	return nil
@@ -163,7 +163,7 @@ func (b *benchRun) run(ctx context.Context, p *cli.Process) error {
 		return err
 	}
 	if r.Requests > 0 && r.Errors == r.Requests {
-		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("no request was answered: %s", r.kinds()[0])}
+		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("no request succeeded: %s", r.kinds()[0])}
 	}
 	return nil
 }

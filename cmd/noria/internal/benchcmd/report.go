@@ -47,8 +47,8 @@ func (r report) text(w io.Writer) {
 		cli.Row("  errors", cli.Count(r.Errors), of(r.Errors)))
 	r.errorsText(w)
 	if r.NotStarted > 0 {
-		fmt.Fprintf(w, "%s requests were due and never started, because every caller waited for an answer. The latencies\n"+
-			"leave them out: take a lower --rate or more --concurrency.\n", cli.Count(r.NotStarted))
+		fmt.Fprintf(w, "%s scheduled requests never started because all callers were waiting for responses. The latencies\n"+
+			"exclude them: lower --rate or raise --concurrency.\n", cli.Count(r.NotStarted))
 	}
 	l := r.Latency
 	if r.Allowed+r.Denied > 0 {

@@ -40,26 +40,26 @@ func New(p *cli.Process) *cobra.Command {
 	var c chaosRun
 	cmd := &cobra.Command{
 		Use:   "chaos",
-		Short: "Break a fleet under load and see that no promise was broken",
-		Long: `Starts a fleet of nodes on this machine and requests tokens of thousands of keys, while a plan of faults is carried out:
-nodes join, leave, are killed, restarted, frozen, throttled, deployed in waves and cut off, lose their disks, or die
-all at once. At the end, it prints the worst observed value for each promise, and a verdict on both halves of a limit:
+		Short: "Inject faults into a cluster under load and verify its guarantees",
+		Long: `Starts a local cluster and sends requests for thousands of keys while running a fault plan. Nodes join, leave, lose their
+disks or crash together, and are killed, restarted, frozen, throttled, deployed in waves or isolated. The report shows
+the worst observed value for each guarantee, and two verdicts:
 
-  never too much     It counts only tokens that were certainly admitted in a period of time.
-  never too little   It counts the refusals for which one ideal bucket had the tokens at every moment of the request,
-                     degraded ones too. Outside of the promise are nodes without a majority, callers whose deadline comes
-                     while a holder is silent, and state that a limit's durability allows to be lost.
+  never too much     No limit is exceeded. Counts only tokens that were provably admitted within a time window.
+  never too little   Counts rejections, including degraded ones, for which an ideal bucket had enough tokens throughout
+                     the request. Excludes nodes without quorum, deadlines that expire while a holder (the key's owner)
+                     is unresponsive, and state loss that the limit's durability allows.
 
-A plan is a YAML file, is built in, or is random with --random. --print-plan prints it, which is also a good example. The
-built-in plan "budgets" kills all nodes, takes disks away, and counts the spending that was forgotten or wrongly refused.
-Flags for sizes override the plan. Cuts between nodes, delay and loss need --netns, which gives every node a network
-namespace of its own. That needs Linux and root, and does not change the machine's own network.
+Use a YAML plan file, a built-in plan or --random. --print-plan prints the plan, which makes a good template. The built-in
+plan "budgets" kills all nodes, wipes disks, and counts lost or wrongly rejected spend. Size flags override the plan.
+Network partitions, delay and packet loss require --netns, which gives each node its own network namespace. It needs Linux
+and root, and leaves the host's network unchanged.
 
-With --history, it writes all calls to a file for "noria judge". That command does not know the faults, so it also reports
-tokens that a limit's durability allows a crash to cost, and refusals for tokens that a fault took.
+--history records all calls for "noria judge". That checker is unaware of the faults, so it also reports overshoot that a
+limit's durability allows after a crash, and rejections due to tokens lost in a fault.
 
-Exit status: 0 all promises kept, 1 one broken or stopped before the end, 2 wrong usage or plan, 3 the fleet did not
-start. In every case, all nodes are stopped and all namespaces are removed.`,
+Exit status: 0 all guarantees held, 1 violation or interrupted run, 2 invalid usage or plan, 3 the cluster did not
+start. All nodes and namespaces are always cleaned up.`,
 		Example: `  noria chaos --random --duration 60s
   noria chaos --random --seed 7 --print-plan > plan.yaml
   noria chaos --plan budgets --seed 3
@@ -90,29 +90,29 @@ start. In every case, all nodes are stopped and all namespaces are removed.`,
 
 // addFlags defines the flags of c.
 func (c *chaosRun) addFlags(s cli.Section) {
-	s.Add("plan", "plan", "YAML `FILE` with the plan, or the name of a built-in one, such as budgets", cli.Of(&c.file, "file", "", cli.Text))
-	s.Toggle("random", "random", "choose the faults at random", &c.random)
-	s.Add("seed", "seed", "`NUMBER` that determines all random choices; 0 takes another one each time", cli.Of(&c.seed, "number", "0", cli.Whole(0, math.MaxInt)))
-	s.Add("duration", "duration", "`TIME` for which requests are sent (default 30s or the plan's)", cli.Of(&c.sizes.duration, "duration", "", cli.Duration(time.Second, chaos.MaxDuration)))
-	s.Add("nodes", "nodes", "`NUMBER` of nodes at the start (default 3 or the plan's)", cli.Of(&c.sizes.nodes, "number", "", cli.Whole(1, chaos.MaxNodes)))
-	s.Add("gateways", "gateways", "`NUMBER` of additional nodes that hold no keys; clients ask them too (default 0 or the plan's)", cli.Of(&c.sizes.gateways, "number", "", cli.Whole(1, chaos.MaxNodes-1)))
-	s.Add("clients", "clients", "`NUMBER` of clients that ask (default 4 or the plan's)", cli.Of(&c.sizes.clients, "number", "", cli.Whole(1, chaos.MaxClients)))
-	s.Add("keys", "keys", "`NUMBER` of different keys (default 2000 or the plan's; with --random twice the rate if that is less)", cli.Of(&c.sizes.keys, "number", "", cli.Whole(1, chaos.MaxKeys)))
-	s.Add("rate", "rate", "`REQUESTS` to send per second (default 1000 or the plan's; with --random 250 for each processor if that is less)", cli.Of(&c.sizes.rate, "number", "", cli.Whole(1, chaos.MaxRate)))
-	s.Add("binary", "binary", "`PATH` of the noria binary to run (default: this one)", cli.Of(&c.binary, "path", "", cli.Text))
-	s.Toggle("netns", "netns", "give every node a network namespace of its own, so that nodes can be cut off; Linux, as root", &c.netns)
-	s.Toggle("print-plan", "print_plan", "print the plan as YAML and do nothing else", &c.printPlan)
-	s.Add("history", "history", "`FILE` for all calls, one per line, which noria judge can read", cli.Of(&c.history, "file", "", cli.Text))
-	s.Add("report", "report", "HTML `FILE` for a page with charts of the run", cli.Of(&c.report, "file", "", cli.Text))
+	s.Add("plan", "plan", "YAML plan `FILE`, or a built-in plan such as budgets", cli.Of(&c.file, "file", "", cli.Text))
+	s.Toggle("random", "random", "inject random faults", &c.random)
+	s.Add("seed", "seed", "`NUMBER` that seeds all random choices; 0 picks a new seed each run", cli.Of(&c.seed, "number", "0", cli.Whole(0, math.MaxInt)))
+	s.Add("duration", "duration", "`TIME` to send requests for (default 30s or the plan's)", cli.Of(&c.sizes.duration, "duration", "", cli.Duration(time.Second, chaos.MaxDuration)))
+	s.Add("nodes", "nodes", "initial `NUMBER` of nodes (default 3 or the plan's)", cli.Of(&c.sizes.nodes, "number", "", cli.Whole(1, chaos.MaxNodes)))
+	s.Add("gateways", "gateways", "`NUMBER` of additional nodes that serve clients but hold no keys (default 0 or the plan's)", cli.Of(&c.sizes.gateways, "number", "", cli.Whole(1, chaos.MaxNodes-1)))
+	s.Add("clients", "clients", "`NUMBER` of clients (default 4 or the plan's)", cli.Of(&c.sizes.clients, "number", "", cli.Whole(1, chaos.MaxClients)))
+	s.Add("keys", "keys", "`NUMBER` of distinct keys (default 2000 or the plan's; with --random, at most twice the rate)", cli.Of(&c.sizes.keys, "number", "", cli.Whole(1, chaos.MaxKeys)))
+	s.Add("rate", "rate", "`REQUESTS` per second (default 1000 or the plan's; with --random, at most 250 per CPU)", cli.Of(&c.sizes.rate, "number", "", cli.Whole(1, chaos.MaxRate)))
+	s.Add("binary", "binary", "`PATH` to the noria binary to test (default: this one)", cli.Of(&c.binary, "path", "", cli.Text))
+	s.Toggle("netns", "netns", "give each node its own network namespace, for network faults; requires Linux and root", &c.netns)
+	s.Toggle("print-plan", "print_plan", "print the plan as YAML and exit", &c.printPlan)
+	s.Add("history", "history", "write all calls to `FILE`, one per line, for noria judge", cli.Of(&c.history, "file", "", cli.Text))
+	s.Add("report", "report", "write an HTML report with charts to `FILE`", cli.Of(&c.report, "file", "", cli.Text))
 }
 
 // plan returns the plan that the flags ask for.
 func (c *chaosRun) plan(cmd *cobra.Command) (chaos.Plan, error) {
 	switch {
 	case c.file != "" && c.random:
-		return chaos.Plan{}, cli.Usagef("--plan and --random exclude each other: a plan has its faults\n%s", cli.SeeHelp(cmd))
+		return chaos.Plan{}, cli.Usagef("--plan and --random are mutually exclusive: a plan defines its own faults\n%s", cli.SeeHelp(cmd))
 	case c.file == "" && !c.random:
-		return chaos.Plan{}, cli.Usagef("which faults? Want --plan FILE or --random\n%s", cli.SeeHelp(cmd))
+		return chaos.Plan{}, cli.Usagef("no faults specified: pass --plan FILE or --random\n%s", cli.SeeHelp(cmd))
 	}
 	plan := chaos.New()
 	if c.file != "" {
@@ -138,7 +138,7 @@ func (c *chaosRun) plan(cmd *cobra.Command) (chaos.Plan, error) {
 		plan.Seed = uint64(c.seed)
 	}
 	if err := plan.Check(c.netns); err != nil {
-		return plan, cli.Usagef("plan with the flags' sizes:\n%w", err)
+		return plan, cli.Usagef("plan after applying the size flags:\n%w", err)
 	}
 	return plan, nil
 }
@@ -203,7 +203,7 @@ func (c *chaosRun) run(ctx context.Context, p *cli.Process, plan chaos.Plan) err
 	var start *chaos.StartError
 	switch {
 	case errors.As(err, &start) && ctx.Err() != nil:
-		return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("stopped before the fleet was ready")}
+		return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("stopped before the cluster was ready")}
 	case errors.As(err, &start):
 		return &cli.Exit{Status: cli.StatusUnreachable, Err: err}
 	case err != nil:
@@ -274,10 +274,10 @@ func (c *chaosRun) prepare(ctx context.Context, plan chaos.Plan, state string) (
 	binary := c.binary
 	if binary == "" {
 		if binary, err = os.Executable(); err != nil {
-			return nil, files, cli.Usagef("this binary's path is not known, say it with --binary: %w", err)
+			return nil, files, cli.Usagef("cannot locate this binary, pass its path with --binary: %w", err)
 		}
 	} else if info, err := os.Stat(binary); err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
-		return nil, files, cli.Usagef("--binary is %q, want the path of an executable file", binary)
+		return nil, files, cli.Usagef("--binary is %q, expected the path of an executable file", binary)
 	}
 	if files, err = c.open(); err != nil {
 		return nil, files, err

@@ -44,7 +44,7 @@ func watchChaos(p *cli.Process) func(chaos.Progress) {
 func chaosText(c cli.Paint, v chaos.Verdict) func(io.Writer) {
 	return func(w io.Writer) {
 		if v.Overloaded != "" {
-			fmt.Fprintf(w, "%s %s.\nThat may be the reason for long waits, failed requests and degraded answers.\n\n", c.Yellow("This machine was overloaded:"), v.Overloaded)
+			fmt.Fprintf(w, "%s %s.\nThis may explain high latency, failed requests and degraded responses.\n\n", c.Yellow("This machine was overloaded:"), v.Overloaded)
 		}
 		fmt.Fprintf(w, "%s requests in %.1f s over %s keys, seed %d: %s allowed, %s of them by leases, %s denied, %s degraded, %s failed\n\n", cli.Count(v.Requests.All), v.Seconds,
 			cli.Count(v.Plan.Keys), v.Plan.Seed, cli.Count(v.Requests.Allowed), cli.Count(v.Requests.Leased), cli.Count(v.Requests.Denied), cli.Count(v.Requests.Degraded), cli.Count(v.Requests.Failed))

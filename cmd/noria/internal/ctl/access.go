@@ -32,13 +32,13 @@ type Access struct {
 
 // AddAccess defines the flags of a.
 func AddAccess(s cli.Section, a *Access) {
-	s.Add("secure", "secure", "`DIR` that \"noria config init --tls\" made: its CA and its admin's token are used", cli.Of(&a.secure, "folder", "", cli.Text))
-	s.Toggle("tls", "tls", "speak TLS with a node whose certificate is signed by a CA that this machine trusts", &a.tls)
-	s.Path("tls-ca", "tls_ca", "`FILE` with the certificates of CAs that sign nodes' certificates, PEM; the connection then uses TLS", &a.ca)
-	s.Path("tls-cert", "tls_cert", "`FILE` with the certificate to show to nodes that want one, PEM", &a.cert)
-	s.Path("tls-key", "tls_key", "`FILE` with the private key of --tls-cert, PEM", &a.key)
-	s.Add("tls-name", "tls_name", "`NAME` in the node's certificate, if it differs from the address", cli.Of(&a.name, "name", "", cli.Text))
-	s.Path("token-file", "token_file", "`FILE` whose first token is sent; each line has a name and a token", &a.tokens)
+	s.Add("secure", "secure", "use the CA and admin token in `DIR`, from \"noria config init --tls\"", cli.Of(&a.secure, "folder", "", cli.Text))
+	s.Toggle("tls", "tls", "use TLS and verify the node against the system's trusted CAs", &a.tls)
+	s.Path("tls-ca", "tls_ca", "PEM `FILE` of CA certificates for verifying nodes; enables TLS", &a.ca)
+	s.Path("tls-cert", "tls_cert", "client certificate `FILE` for mTLS, in PEM format", &a.cert)
+	s.Path("tls-key", "tls_key", "private key `FILE` for --tls-cert, in PEM format", &a.key)
+	s.Add("tls-name", "tls_name", "`NAME` in the node's certificate, if different from its address", cli.Of(&a.name, "name", "", cli.Text))
+	s.Path("token-file", "token_file", "authenticate with the first token in `FILE` (one name and token per line)", &a.tokens)
 }
 
 // files returns a copy of a in which unset paths default to the files in the folder of --secure.
@@ -58,7 +58,7 @@ func (a Access) files() Access {
 // config returns the TLS configuration, or nil if a uses no TLS.
 func (a Access) config() (*tls.Config, error) {
 	if a.secure != "" && cli.MayBeSecret(a.secure, "") {
-		return nil, cli.Usagef("--secure names no folder, and is not shown, because it may be a secret: want the folder of \"noria config init --tls\"")
+		return nil, cli.Usagef("--secure is not a directory (value not shown because it may be a secret): pass the directory created by \"noria config init --tls\"")
 	}
 	a = a.files()
 	if err := settings.Both("--tls-cert", a.cert, "--tls-key", a.key); err != nil {
@@ -106,7 +106,7 @@ func (a Access) token() (string, error) {
 			return t.Secret, nil
 		}
 	}
-	return "", cli.Usagef("--token-file: %s has the SHA-256 of tokens alone, want a token", a.tokens)
+	return "", cli.Usagef("--token-file: %s contains only SHA-256 hashes, expected a plaintext token", a.tokens)
 }
 
 // dialOptions returns the gRPC options for a's TLS configuration and token.
@@ -173,7 +173,7 @@ func readSmall(path string) ([]byte, error) {
 	const most = 1 << 20
 	b, err := io.ReadAll(io.LimitReader(f, most+1))
 	if err == nil && len(b) > most {
-		err = fmt.Errorf("%s has more than %d bytes", path, most)
+		err = fmt.Errorf("%s is larger than %d bytes", path, most)
 	}
 	return b, err
 }

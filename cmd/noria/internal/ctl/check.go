@@ -32,10 +32,10 @@ func NewCheck(p *cli.Process) *cobra.Command {
 	var c checking
 	cmd := &cobra.Command{
 		Use:   "check [KEY LIMIT] [--all KEY=LIMIT]...",
-		Short: "Ask a node for tokens",
-		Long: `Asks a node for tokens of a key's bucket. Exit status 0 says that they were taken, 1 that they were denied.
+		Short: "Check a rate limit",
+		Long: `Requests tokens from a key's bucket. The exit status is 0 if allowed and 1 if denied.
 
-With --all, which may be repeated and used with or without KEY and LIMIT, tokens are taken of all buckets or of none.`,
+Repeat --all, with or without KEY and LIMIT, to charge several buckets, all or nothing.`,
 		Example: `  noria check user:42 "100/s burst 200"
   noria check user:42 100/s --cost 0
   noria check user:42 100/s --all tenant:7=1000/s --all "global=quota 1000000 per day"
@@ -44,12 +44,12 @@ With --all, which may be repeated and used with or without KEY and LIMIT, tokens
 		RunE: func(cmd *cobra.Command, args []string) error { return c.run(cmd.Context(), p, args) },
 	}
 	own := cli.Section{Flags: cmd.Flags(), Name: "check"}
-	own.Add("cost", "cost", "`TOKENS` to take; 0 only shows the level", cli.Of(&c.cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
-	own.Add("id", "id", "`ID` that makes the request idempotent: repeating it charges nothing", cli.Of(&c.id, "id", "", cli.Text))
-	own.Add("all", "all", "another `KEY=LIMIT` to take tokens from; all keys are charged or none; may be repeated", &repeated{to: &c.all})
-	own.Add("durability", "durability", "how the charge is replicated, which determines the loss if the holder dies: none, async or sync", cli.Of(&c.durability, "word", "async", cli.Choice("none", "async", "sync")))
-	own.Add("on-lost", "on_lost", "the answer while the holder is missing: share, deny or allow", cli.Of(&c.onLost, "word", "share", cli.Choice("share", "deny", "allow")))
-	own.Add("cold-start", "cold_start", "the level of a bucket whose former state is lost: full or empty", cli.Of(&c.coldStart, "word", "full", cli.Choice("full", "empty")))
+	own.Add("cost", "cost", "`TOKENS` to take; 0 only shows what remains", cli.Of(&c.cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
+	own.Add("id", "id", "idempotency `ID`: a repeated request is charged once", cli.Of(&c.id, "id", "", cli.Text))
+	own.Add("all", "all", "additional `KEY=LIMIT` to charge, all or nothing; may be repeated", &repeated{to: &c.all})
+	own.Add("durability", "durability", "replication mode, which determines what is lost if the holder (the key's owner) crashes: none, async or sync", cli.Of(&c.durability, "word", "async", cli.Choice("none", "async", "sync")))
+	own.Add("on-lost", "on_lost", "behavior while the holder is unavailable: share, deny (fail closed) or allow (fail open)", cli.Of(&c.onLost, "word", "share", cli.Choice("share", "deny", "allow")))
+	own.Add("cold-start", "cold_start", "initial bucket level after state loss: full or empty", cli.Of(&c.coldStart, "word", "full", cli.Choice("full", "empty")))
 	c.client.addNode(c.client.addCommon(cmd))
 	return cmd
 }
@@ -67,7 +67,7 @@ func (r *repeated) Type() string { return "KEY=LIMIT" }
 // Set implements pflag.Value.
 func (r *repeated) Set(s string) error {
 	if i := strings.LastIndexByte(s, '='); i <= 0 || i == len(s)-1 {
-		return errors.New("want KEY=LIMIT, such as user:42=100/s")
+		return errors.New("expected KEY=LIMIT, such as user:42=100/s")
 	}
 	*r.to = append(*r.to, s)
 	return nil
@@ -98,8 +98,8 @@ func (c *checking) checks(args []string) ([]*noriapb.CheckRequest, error) {
 			return nil, cli.Usagef("%q: %w", pair[1], err)
 		}
 		if l.Window == bucket.Concurrency && c.cost > 0 {
-			return nil, cli.Usagef("%q has slots, which are taken for some time and given back, and check does neither: "+
-				"want --cost 0, which tells how many are free, or POST /v1/acquire and /v1/release of the API", pair[1])
+			return nil, cli.Usagef("%q is a concurrency limit, and check cannot acquire or release slots: "+
+				"use --cost 0 to count free slots, or call POST /v1/acquire and /v1/release", pair[1])
 		}
 		cost := int64(c.cost)
 		checks[i] = &noriapb.CheckRequest{
@@ -149,7 +149,7 @@ func noteMissing(w io.Writer, checks []*noriapb.CheckRequest, a *noriapb.CheckAl
 		if l, err := bucket.ParseLimit(checks[i].GetLimit()); err != nil || one.GetRemaining() != l.Burst {
 			continue
 		}
-		fmt.Fprintf(w, "There is no bucket named %q from which anything is spent. If that is a caller of a policy, its buckets have other keys:\n"+
+		fmt.Fprintf(w, "No bucket named %q has any usage. If this is a caller under a policy, its buckets have different keys:\n"+
 			"see \"noria usage %s\" and \"noria limits reset\".\n", key, cli.Printable(key))
 	}
 }

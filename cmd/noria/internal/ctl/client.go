@@ -38,7 +38,7 @@ func (c *Client) addNode(s cli.Section) { c.addNodeFlag(s, DefaultGRPC, c.comple
 func (c *Client) AddAdmin(cmd *cobra.Command) cli.Section {
 	s := c.addCommon(cmd)
 	c.addNodeFlag(s, DefaultAdmin, c.completeAdmin)
-	f := s.Add("admin", "admin", "admin address `HOST:PORT` of the node to ask, instead of --node", cli.Of(&c.Admin, "address", "", cli.Remote))
+	f := s.Add("admin", "admin", "the node's admin `HOST:PORT`, instead of --node", cli.Of(&c.Admin, "address", "", cli.Remote))
 	f.Annotations[cli.InPlaceOf] = []string{"node"}
 	return s
 }
@@ -46,7 +46,7 @@ func (c *Client) AddAdmin(cmd *cobra.Command) cli.Section {
 // addCommon defines the flags of every client, and returns their section.
 func (c *Client) addCommon(cmd *cobra.Command) cli.Section {
 	s := cli.Section{Flags: cmd.Flags(), Name: "client"}
-	s.Add("timeout", "timeout", "maximum `TIME` to wait for the answer", cli.Of(&c.Timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
+	s.Add("timeout", "timeout", "maximum `TIME` to wait for a response", cli.Of(&c.Timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
 	AddAccess(s, &c.Access)
 	cli.AddOutput(s, &c.Out)
 	return s
@@ -146,7 +146,7 @@ func (c *Client) decode(res reply, to any) error {
 		return c.refused(res)
 	}
 	if err := json.Unmarshal(res.body, to); err != nil {
-		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %w", c.Admin, err)}
+		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("the service at %s is not a node's admin port: %w", c.Admin, err)}
 	}
 	return nil
 }
@@ -212,9 +212,9 @@ func (c *Client) refused(res reply) error {
 		Detail string `json:"detail"`
 	}
 	if res.code == http.StatusBadRequest && bytes.Contains(res.body, []byte("HTTPS")) && !json.Valid(res.body) {
-		return cli.Usagef("node at %s speaks TLS: want --tls-ca FILE, or --secure DIR", c.Admin)
+		return cli.Usagef("node at %s requires TLS: pass --tls-ca FILE or --secure DIR", c.Admin)
 	}
-	e := &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %s", c.Admin, res.status)}
+	e := &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("the service at %s is not a node's admin port: %s", c.Admin, res.status)}
 	if json.Unmarshal(res.body, &problem) != nil || problem.Detail == "" {
 		if res.code == http.StatusNotFound {
 			e.Err = fmt.Errorf("%w; or the node runs an earlier release, which lacks this command", e.Err)
@@ -224,7 +224,7 @@ func (c *Client) refused(res reply) error {
 	e.Err = fmt.Errorf("node at %s: %s", c.Admin, cli.Printable(problem.Detail))
 	switch res.code {
 	case http.StatusUnauthorized:
-		e.Status, e.Err = cli.StatusUsage, fmt.Errorf("%w; give it by --token-file FILE or --secure DIR", e.Err)
+		e.Status, e.Err = cli.StatusUsage, fmt.Errorf("%w; pass the token with --token-file FILE or --secure DIR", e.Err)
 	case http.StatusBadRequest, http.StatusForbidden, http.StatusRequestEntityTooLarge:
 		e.Status = cli.StatusUsage
 	case http.StatusNotFound, http.StatusConflict, http.StatusInsufficientStorage:

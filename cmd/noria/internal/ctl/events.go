@@ -26,9 +26,9 @@ func NewEvents(p *cli.Process) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "Follow who joins, leaves and dies, and which partitions move",
-		Long: `Prints one line for each change of the membership, as the asked node sees it, and for each partition that gets a new
-holder, until SIGINT. If the connection breaks, it is opened again, and no event is repeated.`,
+		Short: "Stream membership changes and partition moves",
+		Long: `Prints a line for each membership change that the node observes and each partition that gets a new holder (owner),
+until SIGINT. Reconnects automatically without repeating events.`,
 		Example: `  noria events
   noria events --back 100 --list --output json
   noria events --node 127.0.0.1:8092`,
@@ -49,8 +49,8 @@ holder, until SIGINT. If the connection breaks, it is opened again, and no event
 		},
 	}
 	own := cli.Section{Flags: cmd.Flags(), Name: "events"}
-	own.Add("back", "back", "`NUMBER` of earlier events to show first", cli.Of(&back, "number", "20", cli.Whole(0, 500)))
-	own.Toggle("list", "list", "print the earlier events and exit", &list)
+	own.Add("back", "back", "`NUMBER` of past events to show first", cli.Of(&back, "number", "20", cli.Whole(0, 500)))
+	own.Toggle("list", "list", "print past events and exit", &list)
 	c.AddAdmin(cmd)
 	return cmd
 }
@@ -98,7 +98,7 @@ func (f *follower) take(s said) error {
 	switch s.event {
 	case "lost":
 		if !f.json {
-			fmt.Fprintf(f.out, "%s\n", f.paint.Yellow(fmt.Sprintf("%d events came faster than they were read", s.lost)))
+			fmt.Fprintf(f.out, "%s\n", f.paint.Yellow(fmt.Sprintf("%d events were dropped because they arrived faster than they were read", s.lost)))
 		}
 	case "caught":
 		if f.list {

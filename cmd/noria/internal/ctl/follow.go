@@ -24,7 +24,7 @@ const (
 )
 
 // errSilent ends a stream that has sent nothing for too long.
-var errSilent = errors.New("it is silent")
+var errSilent = errors.New("stopped responding")
 
 // A said value is one event of a stream. The field event has its name, which determines the other field that is set.
 type said struct {
@@ -67,7 +67,7 @@ func (c *Client) follow(ctx context.Context, path string, take func(said) error)
 			s = said{event: string(data)}
 		case "data":
 			if err := s.read(data); err != nil {
-				return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %w", c.Admin, err)}
+				return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("the service at %s is not a node's admin port: %w", c.Admin, err)}
 			}
 			if err := take(s); err != nil {
 				return err
@@ -77,7 +77,7 @@ func (c *Client) follow(ctx context.Context, path string, take func(said) error)
 	if err := lines.Err(); err != nil {
 		return c.broken(ctx, err)
 	}
-	return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: it has ended the stream", c.Admin)}
+	return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("node at %s: stream closed by the node", c.Admin)}
 }
 
 // read parses the data of s.
@@ -147,7 +147,7 @@ func (c *Client) keepTelling(ctx context.Context, p *cli.Process, path string, t
 	var reached, lost bool
 	return c.keep(ctx, path, func(s said) error {
 		if lost {
-			fmt.Fprintln(p.Stderr, "noria: connected again")
+			fmt.Fprintln(p.Stderr, "noria: reconnected")
 		}
 		reached, lost = true, false
 		return take(s)
@@ -156,7 +156,7 @@ func (c *Client) keepTelling(ctx context.Context, p *cli.Process, path string, t
 			return err
 		}
 		lost = true
-		fmt.Fprintf(p.Stderr, "noria: %v; trying again in %v\n", err, wait)
+		fmt.Fprintf(p.Stderr, "noria: %v; retrying in %v\n", err, wait)
 		return nil
 	})
 }

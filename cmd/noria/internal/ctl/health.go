@@ -28,13 +28,13 @@ func NewHealth(p *cli.Process) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "health",
-		Short: "Ask whether a node is ready, for health checks",
-		Long: `Asks a node's admin port whether the node is ready. The exit status is 0 if it is, 1 if it is not, and 3 if there is no
-answer. It is for health checks without curl, as in a container image of Noria. It needs no token, and does not verify the
-certificate of the port, because it sends no secret and the port is usually on the same machine.
+		Short: "Check a node's readiness or liveness",
+		Long: `Checks readiness on a node's admin port. The exit status is 0 if ready, 1 if not ready, and 3 if there is no response.
+Use it for health checks without curl, as in Noria's container image. It needs no token and skips certificate
+verification, because it sends no secrets and the port is usually local.
 
-A node that is cut off from more than half of the holders is ready, and answers by the limits' on_lost rules. With
---strict, it counts as not ready.`,
+A node that has lost quorum (a majority of the nodes that hold keys) still responds according to each limit's on_lost
+rule. It counts as ready unless you pass --strict.`,
 		Example: `  noria health
   noria health --live --node 127.0.0.1:8092`,
 		Args: cli.Exactly(),
@@ -42,7 +42,7 @@ A node that is cut off from more than half of the holders is ready, and answers 
 			path := "/readyz"
 			switch {
 			case live && strict:
-				return cli.Usagef("--live and --strict: want one of them")
+				return cli.Usagef("--live and --strict are mutually exclusive")
 			case live:
 				path = "/healthz"
 			case strict:
@@ -62,8 +62,8 @@ A node that is cut off from more than half of the holders is ready, and answers 
 		},
 	}
 	shared := c.AddAdmin(cmd)
-	shared.Toggle("live", "live", "ask only whether the process answers, not whether it has joined the others", &live)
-	shared.Toggle("strict", "strict", "count a node as not ready if only the limits' on_lost rules answer there", &strict)
+	shared.Toggle("live", "live", "check only that the process responds, not that it has joined the cluster", &live)
+	shared.Toggle("strict", "strict", "report not ready if the node can only apply on_lost rules", &strict)
 	return cmd
 }
 
@@ -79,7 +79,7 @@ func (c *Client) health(ctx context.Context, path string) (healthAnswer, error) 
 	case err != nil:
 		return a, err
 	case status != http.StatusOK && status != http.StatusServiceUnavailable:
-		return a, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("what listens at %s is not a node's admin port: %d %s", c.Admin, status, http.StatusText(status))}
+		return a, &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("the service at %s is not a node's admin port: %d %s", c.Admin, status, http.StatusText(status))}
 	}
 	a.Healthy = status == http.StatusOK
 	return a, nil

@@ -24,23 +24,23 @@ import (
 func NewKeys(p *cli.Process) *cobra.Command {
 	cmd := p.Group(&cobra.Command{
 		Use:   "keys",
-		Short: "Look at and change the keys that encrypt a fleet's gossip",
-		Long: `Lists and changes the keys that encrypt gossip. It asks one node, which changes them at all members of the running fleet.
-Each member writes its keys to the file of its --gossip-keyring, so that it has them after a restart. The command requires
-the admin's token. Keys are shown only by their IDs, which do not reveal them.
+		Short: "Manage gossip encryption keys",
+		Long: `Lists and changes the gossip encryption keys of a running cluster. The node you contact applies each change to all
+members, which persist their keys in their --gossip-keyring files. Requires an admin token. The output shows only key IDs,
+which do not reveal the keys.
 
-If a step fails at some members, the output names them, and it is safe to run the command again. While members are
-missing, nothing is changed, because they could not join again with the old keys. --force changes the keys anyway.`,
+If a step fails on some members, the output names them, and you can safely rerun the command. Changes are rejected while
+members are missing, because they could not rejoin with the old keys. --force overrides this check.`,
 		Example: `  noria keys list --secure secure
   noria keys rotate --secure secure
   noria keys generate > gossip.keys`,
 	})
 	cmd.AddCommand(newKeysGenerate(p),
-		newKeysDo(p, "list", "Show which keys members have, and which they use", ""),
-		newKeysDo(p, "install", "Make all members accept a new key, or the one in --key-file", ""),
-		newKeysDo(p, "use", "Make all members encrypt with a key that they have installed", "ID"),
+		newKeysDo(p, "list", "List each member's installed and active keys", ""),
+		newKeysDo(p, "install", "Install a new key, or the one in --key-file, on all members", ""),
+		newKeysDo(p, "use", "Make all members encrypt with an installed key", "ID"),
 		newKeysDo(p, "remove", "Remove a key that no member encrypts with", "ID"),
-		newKeysDo(p, "rotate", "Replace all keys: install a new one, use it, remove the others", ""))
+		newKeysDo(p, "rotate", "Install a new key, switch to it and remove all others", ""))
 	return cmd
 }
 
@@ -49,7 +49,7 @@ func newKeysGenerate(p *cli.Process) *cobra.Command {
 	bytes := 0
 	cmd := &cobra.Command{
 		Use:     "generate",
-		Short:   "Print a new key, a line for the file of --gossip-keyring",
+		Short:   "Print a new key for a --gossip-keyring file",
 		Example: "  noria keys generate > gossip.keys",
 		Args:    unshown(),
 		RunE: func(*cobra.Command, []string) error {
@@ -59,10 +59,10 @@ func newKeysGenerate(p *cli.Process) *cobra.Command {
 			return err
 		},
 	}
-	cli.Section{Flags: cmd.Flags(), Name: "keys"}.Add("bytes", "bytes", "`BYTES` of the key: 16, 24 or 32", cli.Of(&bytes, "number", "32", func(s string) (int, error) {
+	cli.Section{Flags: cmd.Flags(), Name: "keys"}.Add("bytes", "bytes", "key size in `BYTES`: 16, 24 or 32", cli.Of(&bytes, "number", "32", func(s string) (int, error) {
 		n, err := cli.Whole(16, 32)(s)
 		if err != nil || n%8 != 0 {
-			return 0, errors.New("want 16, 24 or 32")
+			return 0, errors.New("expected 16, 24 or 32")
 		}
 		return n, nil
 	}))
@@ -86,7 +86,7 @@ func newKeysDo(p *cli.Process, action, short, argument string) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if len(args) == 1 {
 				if q.ID = args[0]; len(q.ID) > len(gossip.KeyID(nil)) { // it may be a key, which must not get into answers and logs
-					return cli.Usagef("want the ID of a key, 16 hexadecimal digits, as \"noria keys list\" shows it")
+					return cli.Usagef("expected a key ID of 16 hexadecimal digits, as shown by \"noria keys list\"")
 				}
 			}
 			if file != "" {
@@ -107,10 +107,10 @@ func newKeysDo(p *cli.Process, action, short, argument string) *cobra.Command {
 	c.AddAdmin(cmd)
 	own := cli.Section{Flags: cmd.Flags(), Name: "keys"}
 	if action == "install" {
-		own.Path("key-file", "key_file", "`FILE` with the key to install, the first in it; - for standard input (default: a new key)", &file)
+		own.Path("key-file", "key_file", "install the first key in `FILE`; - for standard input (default: a new key)", &file)
 	}
 	if action != "list" {
-		own.Toggle("force", "force", "change the keys although members are missing; these then need the new keys by hand", &q.Force)
+		own.Toggle("force", "force", "proceed even if members are missing; you must update their keys manually", &q.Force)
 	}
 	return cmd
 }
@@ -120,7 +120,7 @@ func newKeysDo(p *cli.Process, action, short, argument string) *cobra.Command {
 func unshown(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) > len(names) {
-			return cli.Usagef("one argument too many, which is not shown because it may be a key, want: %s\n%s", cmd.UseLine(), cli.SeeHelp(cmd))
+			return cli.Usagef("unexpected argument (not shown because it may be a key), usage: %s\n%s", cmd.UseLine(), cli.SeeHelp(cmd))
 		}
 		return cli.Exactly(names...)(cmd, args)
 	}

@@ -25,10 +25,9 @@ func NewMembers(p *cli.Process) *cobra.Command {
 	var c Client
 	cmd := p.Group(&cobra.Command{
 		Use:   "members",
-		Short: "List the members, and forget those that will not come back",
-		Long: `Lists the members of the fleet as the asked node knows them, including those that disappeared without leaving. A missing
-member still counts when a node checks whether it sees more than half of the members: until the member is back, is
-forgotten, or --forget-after has passed.`,
+		Short: "List members, or forget permanently lost ones",
+		Long: `Lists the cluster members known to the node, including those that disappeared without leaving. A missing member still
+counts toward the cluster size for quorum until it returns, is forgotten, or --forget-after elapses.`,
 		Example: `  noria members
   noria members --output json
   noria members forget web-2 web-3`,
@@ -76,15 +75,15 @@ func membersText(c cli.Paint, a adminapi.MembersAnswer) func(io.Writer) {
 		}
 		cli.Table(w, rows...)
 		if len(missing) > 0 {
-			fmt.Fprintf(w, "\n%s\nIf they will not come back: %s\n", c.Yellow(missingText(a.Members)),
+			fmt.Fprintf(w, "\n%s\nIf they are permanently lost, run: %s\n", c.Yellow(missingText(a.Members)),
 				cluster.ForgetCommand(missing))
 		}
 	}
 }
 
 // forgetCost explains the cost of forgetting members.
-const forgetCost = `The state that only these members had is lost: their keys start with full buckets, or as cold_start says. If one of them is
-alive on the other side of a network partition, both sides admit their full limits.`
+const forgetCost = `State held only by these members is lost: their keys restart with full buckets, or according to cold_start. If one is still
+running behind a network partition, both sides admit their full limits (split brain).`
 
 // newMembersForget returns the command members forget.
 func newMembersForget(p *cli.Process) *cobra.Command {
@@ -94,14 +93,14 @@ func newMembersForget(p *cli.Process) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "forget NAME...",
-		Short: "Make the fleet go on without members that will not come back",
-		Long: `Makes the fleet treat missing members as if they had left, so that the others decide again. It asks one node, which tells the
-others. Use it for members whose hosts are lost forever.
+		Short: "Remove permanently lost members from the cluster",
+		Long: `Treats missing members as having left, so that the others regain quorum. The node you contact informs the rest of the
+cluster. Use this only for permanently lost hosts.
 
 ` + forgetCost + `
 
-A member that answers is never forgotten. If no node can verify that a member is dead, the command asks for confirmation, unless
---yes is given. A forgotten member can join again. The command requires the admin's token, if there is one.`,
+A member that responds is never forgotten. If no node can verify that a member is dead, the command prompts for confirmation
+unless you pass --yes. A forgotten member can rejoin. Requires an admin token, if configured.`,
 		Example: `  noria members forget web-2
   noria members forget web-2 web-3 --yes`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -111,7 +110,7 @@ A member that answers is never forgotten. If no node can verify that a member is
 			return forgetMembers(cmd.Context(), p, &c, args, yes)
 		},
 	}
-	cli.Section{Flags: cmd.Flags(), Name: "members"}.Toggle("yes", "yes", "do not ask: the members are known to be gone", &yes)
+	cli.Section{Flags: cmd.Flags(), Name: "members"}.Toggle("yes", "yes", "confirm that the members are gone, without prompting", &yes)
 	c.AddAdmin(cmd)
 	return cmd
 }
@@ -182,9 +181,9 @@ func missingText(members []cluster.Presence) string {
 			missingHolders++
 		}
 	}
-	text := fmt.Sprintf("%d of %d members are missing and count.", missing, len(members))
+	text := fmt.Sprintf("%d of %d members are missing but still counted.", missing, len(members))
 	if holders < len(members) {
-		text += fmt.Sprintf(" That is %d of %d holders, of which more than half must be left.", missingHolders, holders)
+		text += fmt.Sprintf(" They include %d of %d holders, and quorum requires more than half of the holders.", missingHolders, holders)
 	}
 	return text
 }

@@ -50,7 +50,7 @@ func TestMissingHoldersAreCounted(t *testing.T) {
 	if got := missingText(members); !strings.Contains(got, "4 of 11 members") || !strings.Contains(got, "4 of 7 holders") {
 		t.Errorf("the text is %q", got)
 	}
-	if got, want := missingText(members[:7]), "4 of 7 members are missing and count."; got != want {
+	if got, want := missingText(members[:7]), "4 of 7 members are missing but still counted."; got != want {
 		t.Errorf("without gateways the text is %q, want %q", got, want)
 	}
 }

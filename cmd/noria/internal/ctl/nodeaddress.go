@@ -43,8 +43,8 @@ func (n nodeValue) Complete(ctx context.Context) error { return n.finish(ctx) }
 
 // addNodeFlag defines --node. The flag calls the function finish after all flags are set.
 func (c *Client) addNodeFlag(s cli.Section, byDefault string, finish func(context.Context) error) {
-	s.Add("node", "node", "`NODE` to ask: HOST:PORT of its gRPC or its admin port, or its name in the folder of --secure "+
-		"(default: the node of that folder that is on this machine, or else "+byDefault+")", nodeValue{cli.Of(&c.Node, "node", "", cli.Text), finish})
+	s.Add("node", "node", "`NODE` to contact: its gRPC or admin HOST:PORT, or its name in the --secure directory "+
+		"(default: that directory's local node, otherwise "+byDefault+")", nodeValue{cli.Of(&c.Node, "node", "", cli.Text), finish})
 }
 
 // completeNode completes the gRPC address of the node to ask.
@@ -96,11 +96,11 @@ func (c *Client) adminOf(ctx context.Context, addr string) (string, error) {
 	case code == codes.Unauthenticated, code == codes.DeadlineExceeded, code == codes.Canceled:
 		return "", cli.Unreachable(addr, err)
 	case code == codes.PermissionDenied:
-		return "", cli.Usagef("--node is %s, a gRPC port, which a token for reading only does not open: want --admin HOST:PORT", addr)
+		return "", cli.Usagef("--node %s is a gRPC port, which does not accept read-only tokens: pass --admin HOST:PORT", addr)
 	case err != nil:
 		return addr, nil // it is not a gRPC port, and the command will report other problems
 	case s.GetAdmin() == "":
-		return "", cli.Usagef("--node is %s, a gRPC port whose node does not tell its admin address: want --admin HOST:PORT", addr)
+		return "", cli.Usagef("--node %s is a gRPC port, and the node does not report its admin address: pass --admin HOST:PORT", addr)
 	}
 	return seenFrom(addr, s.GetAdmin(), "admin")
 }
@@ -132,7 +132,7 @@ func seenFrom(addr, own, kind string) (string, error) {
 	case settings.IsUnspecified(own):
 		host = asked
 	case settings.IsLoopback(own) && !settings.IsLoopback(addr):
-		return "", &cli.Exit{Status: cli.StatusUnreachable, Err: errors.New("node at " + addr + ": its " + kind + " port is open to its own machine alone, at " + own)}
+		return "", &cli.Exit{Status: cli.StatusUnreachable, Err: errors.New("node at " + addr + ": its " + kind + " port accepts only local connections, at " + own)}
 	}
 	return net.JoinHostPort(host, port), nil
 }
@@ -169,7 +169,7 @@ func (c *Client) home() (*home, error) {
 	addr, err := cli.Remote(c.Node)
 	if err != nil {
 		if len(names) > 0 {
-			return nil, cli.Usagef("--node is %q: %w, or a node of %s: %s", cli.Printable(c.Node), err, c.Access.secure, strings.Join(names, ", "))
+			return nil, cli.Usagef("--node is %q: %w, or a node name from %s: %s", cli.Printable(c.Node), err, c.Access.secure, strings.Join(names, ", "))
 		}
 		return nil, cli.Usagef("--node is %q: %w", cli.Printable(c.Node), err)
 	}

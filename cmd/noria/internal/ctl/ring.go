@@ -17,15 +17,14 @@ func NewRing(p *cli.Process) *cobra.Command {
 	var c Client
 	cmd := &cobra.Command{
 		Use:   "ring [KEY]...",
-		Short: "Show which node holds a key, or how the keys are shared out",
-		Long: `Shows the location of keys: the partition, the target (the node that should hold it), the holder (the node that does), the
-heir (the node with its replica) and the term, which counts the partition's holders. Without a key, it shows for each node
-the number of partitions of which it is the target.`,
+		Short: "Show which node holds a key, or the partition distribution",
+		Long: `Shows each key's partition, target (intended owner), holder (current owner), heir (backup with the replica) and term
+(how many holders the partition has had). Without a key, shows how many partitions have each node as their target.`,
 		Example: `  noria ring
   noria ring user:42 user:43 --node 127.0.0.1:8092`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > adminapi.MaxRingKeys {
-				return cli.Usagef("%d keys, want at most %d\n%s", len(args), adminapi.MaxRingKeys, cli.SeeHelp(cmd))
+				return cli.Usagef("%d keys, expected at most %d\n%s", len(args), adminapi.MaxRingKeys, cli.SeeHelp(cmd))
 			}
 			return nil
 		},

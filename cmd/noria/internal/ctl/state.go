@@ -14,14 +14,14 @@ import (
 )
 
 // anewCost explains the cost of beginning anew.
-const anewCost = `Keys whose spending is unknown go on from the known part, which is mostly nothing. They may spend their quotas again, also with
-cold_start empty. If the lost files return later, their spending is added.`
+const anewCost = `Keys with unknown spend resume from their known usage, usually zero. They can spend their quotas again, even with
+cold_start empty. If the lost files are recovered later, their spend is added.`
 
 // NewState returns the command state.
 func NewState(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "state",
-		Short:   "Give up spending that the fleet has lost",
+		Short:   "Manage persisted state",
 		Example: `  noria state begin-anew`,
 		Args:    cli.Exactly(),
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -38,19 +38,19 @@ func newBeginAnew(p *cli.Process) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "begin-anew",
-		Short: "Let the keys begin anew whose spending is lost for good",
-		Long: `If a holder and its heir are both lost, the spending of their keys is unknown until one of them returns with its --state.
-"noria status" shows the share of these keys. Use this command if neither will return.
+		Short: "Resume keys whose usage data is permanently lost",
+		Long: `If a key's holder (owner) and heir (backup) are both lost, its spend is unknown until one returns with its --state.
+"noria status" shows the share of affected keys. Use this command if neither will return.
 
 ` + anewCost + `
 
-The command asks for confirmation, unless --yes is given. It requires the admin's token, if there is one.`,
+Prompts for confirmation unless you pass --yes. Requires an admin token, if configured.`,
 		Example: `  noria state begin-anew
   noria state begin-anew --yes`,
 		Args: cli.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if !yes && !confirmed(p, anewCost+"\nBegin anew? Type yes: ") {
-				return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("nothing was changed; if the spending is lost for good, add --yes")}
+			if !yes && !confirmed(p, anewCost+"\nResume these keys? Type yes: ") {
+				return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("nothing was changed; if the usage data is permanently lost, add --yes")}
 			}
 			a, err := c.beginAnew(cmd.Context())
 			if err != nil {
@@ -58,14 +58,14 @@ The command asks for confirmation, unless --yes is given. It requires the admin'
 			}
 			return c.Out.Print(p.Stdout, a, func(w io.Writer) {
 				if a.Partitions == 0 {
-					fmt.Fprintln(w, "no spending is unknown, so nothing was changed")
+					fmt.Fprintln(w, "no keys have unknown spend, so nothing was changed")
 					return
 				}
 				fmt.Fprintf(w, "the keys of %s partitions begin anew\n", cli.Count(a.Partitions))
 			})
 		},
 	}
-	cli.Section{Flags: cmd.Flags(), Name: "state"}.Toggle("yes", "yes", "do not ask: the spending is lost for good", &yes)
+	cli.Section{Flags: cmd.Flags(), Name: "state"}.Toggle("yes", "yes", "confirm that the loss is permanent, without prompting", &yes)
 	c.AddAdmin(cmd)
 	return cmd
 }

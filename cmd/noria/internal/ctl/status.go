@@ -22,7 +22,7 @@ func NewStatus(p *cli.Process) *cobra.Command {
 	var c Client
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show the state of a node and of the cluster",
+		Short: "Show node and cluster status",
 		Example: `  noria status
   noria status --secure secure
   noria status --admin 127.0.0.1:8082
@@ -96,10 +96,10 @@ func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
 		fmt.Fprintf(w, "%s %s, one of %d in %q, up %s\n", c.Bold(string(s.Node)), ready, len(s.Members), s.Label, cli.Lasting(s.Uptime))
 		if trouble := s.Trouble(); trouble != "" {
 			fmt.Fprintln(w, c.Yellow("degraded: "+trouble))
-			fmt.Fprintln(w, `  "noria members" lists the missing ones; if they will not come back, "noria members forget NAME..." lets the others go on`)
+			fmt.Fprintln(w, `  "noria members" lists missing members; if they are permanently lost, run "noria members forget NAME..." to restore quorum`)
 		}
 		if s.QuotasDropped+s.QuotasRefused > 0 {
-			fmt.Fprintln(w, c.Yellow(fmt.Sprintf("no room for quotas: the spending of %s keys was dropped, and %s requests for new keys were refused; raise --max-keys",
+			fmt.Fprintln(w, c.Yellow(fmt.Sprintf("no room for quotas: spend was dropped for %s keys, and %s requests for new keys were rejected; raise --max-keys",
 				cli.Count(s.QuotasDropped), cli.Count(s.QuotasRefused))))
 		}
 		for _, line := range s.Problems {
@@ -148,17 +148,17 @@ func certificateText(c cli.Paint, next *cluster.CertificateStatus, now time.Time
 	day := next.Ends.UTC().Format(time.DateOnly)
 	switch {
 	case !now.Before(next.Ends):
-		return c.Yellow(fmt.Sprintf("that of %s has ended on %s: renew it", cli.Printable(name), day))
+		return c.Yellow(fmt.Sprintf("%s expired on %s: renew it", cli.Printable(name), day))
 	case next.Urgent:
-		return c.Yellow(fmt.Sprintf("that of %s ends in %s, on %s: renew it", cli.Printable(name), cli.Lasting(next.Ends.Sub(now).Round(time.Minute)), day))
+		return c.Yellow(fmt.Sprintf("%s expires in %s, on %s: renew it", cli.Printable(name), cli.Lasting(next.Ends.Sub(now).Round(time.Minute)), day))
 	}
-	return fmt.Sprintf("%s is the next to end, on %s", cli.Printable(name), day)
+	return fmt.Sprintf("%s expires next, on %s", cli.Printable(name), day)
 }
 
 // policyText returns the hash of the policy of s's node, and a warning if other members have different ones.
 func policyText(c cli.Paint, s cluster.Status) string {
 	if s.Policies > 1 {
-		return cmp.Or(s.Policy, "none") + ", " + c.Yellow(fmt.Sprintf("and the members go by %d different ones", s.Policies))
+		return cmp.Or(s.Policy, "none") + ", " + c.Yellow(fmt.Sprintf("but members use %d different policies", s.Policies))
 	}
 	return cmp.Or(s.Policy, "none")
 }
@@ -179,7 +179,7 @@ func (c *Client) addEitherPort(s cli.Section) {
 		return c.completeNode(ctx)
 	})
 	s.Flags.Lookup("node").Annotations[cli.InPlaceOf] = []string{"admin"}
-	s.Add("admin", "admin", "admin address `HOST:PORT` of the node to ask, instead of --node or with it; adds the members' versions, load and health", cli.Of(&c.Admin, "address", "", cli.Remote))
+	s.Add("admin", "admin", "the node's admin `HOST:PORT`, with or instead of --node; adds member versions, load and health", cli.Of(&c.Admin, "address", "", cli.Remote))
 }
 
 // fleet returns the state of all members, from the admin port of the node with the status s.
@@ -189,7 +189,7 @@ func (c *Client) fleet(ctx context.Context, s cluster.Status) (*console.State, e
 		return nil, err
 	}
 	if c.Node != "" && state.Node != s.Node {
-		return nil, cli.Usagef("--admin %s is of node %s, and --node %s of node %s: want addresses of one", c.Admin, state.Node, c.Node, s.Node)
+		return nil, cli.Usagef("--admin %s belongs to node %s, but --node %s to node %s: both must address the same node", c.Admin, state.Node, c.Node, s.Node)
 	}
 	state.Hot = nil // keys are shown only on request
 	return &state, nil

@@ -19,13 +19,13 @@ func NewTop(p *cli.Process) *cobra.Command {
 	var c Client
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "Watch a fleet live in the terminal",
-		Long: `Shows the members with their health and load, decisions per second, moving partitions, hot keys and recent events. The
-asked node collects the data from all members. Only admins see keys: callers on the node's machine, or, if the node
-requires a token, callers with that token.
+		Short: "Monitor a cluster live in the terminal",
+		Long: `Shows member health and load, decisions per second, moving partitions, hot keys and recent events. The node you contact
+collects the data from all members. Only admins see keys: callers with the token if the node requires one, otherwise
+callers on the node's machine.
 
-q, Esc and Ctrl-C end it. If the connection breaks, it is opened again. With --output json, it prints the state of the
-fleet every second as one line of JSON, until SIGINT.`,
+Press q, Esc or Ctrl-C to quit. The command reconnects automatically. With --output json, it prints the cluster state as
+one JSON line per second until SIGINT.`,
 		Example: `  noria top
   noria top --node 127.0.0.1:8092
   noria top --output json | jq .rates`,
@@ -35,7 +35,7 @@ fleet every second as one line of JSON, until SIGINT.`,
 				return c.states(cmd.Context(), p)
 			}
 			if !cli.IsTerminal(p.Stdout) {
-				return cli.Usagef("the output is no terminal: want --output json")
+				return cli.Usagef("standard output is not a terminal: use --output json")
 			}
 			return c.top(cmd.Context(), p)
 		},

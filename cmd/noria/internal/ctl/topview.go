@@ -26,12 +26,12 @@ func (s *screen) View() string {
 		if s.state == nil {
 			break
 		}
-		lines = append(lines, s.paint.Yellow("The data below is from before."))
+		lines = append(lines, s.paint.Yellow("The data below is stale."))
 		fallthrough
 	case s.state != nil:
 		lines = append(lines, s.body(s.height-len(lines))...)
 	default:
-		lines = append(lines, "Asking "+s.admin+" ...")
+		lines = append(lines, "Connecting to "+s.admin+" ...")
 	}
 	for i := range lines {
 		lines[i] = ansi.Truncate(lines[i], s.width, "…")
@@ -46,16 +46,16 @@ func (s *screen) retry() string {
 		clock = s.now
 	}
 	if left := s.down.next.Sub(clock()).Round(time.Second); left > 0 {
-		return fmt.Sprintf("Trying again in %v.", left)
+		return fmt.Sprintf("Retrying in %v.", left)
 	}
-	return "Trying again."
+	return "Retrying."
 }
 
 // title returns the first line.
 func (s *screen) title() string {
 	name, right := "noria top  "+s.admin, "q quits"
 	if s.state != nil {
-		name = fmt.Sprintf("noria top  %s, as %s sees it", s.state.Label, s.state.Node)
+		name = fmt.Sprintf("noria top  %s, as seen by %s", s.state.Label, s.state.Node)
 		right = summary(s.state) + "   " + right
 	}
 	if s.down != nil {
@@ -254,13 +254,13 @@ func (s *screen) health(m *console.Member) string {
 func (s *screen) hot() []string {
 	st := s.state
 	if !st.Admin {
-		return []string{s.paint.Bold("HOT KEYS"), "are for admins: give --token-file FILE, or --secure DIR"}
+		return []string{s.paint.Bold("HOT KEYS"), "admins only: pass --token-file FILE or --secure DIR"}
 	}
 	if len(st.Hot) == 0 {
-		return []string{s.paint.Bold("HOT KEYS"), "none is asked for often enough to be counted"}
+		return []string{s.paint.Bold("HOT KEYS"), "no key has enough traffic to be listed"}
 	}
 	long := max(s.width-44, 20)
-	lines := []string{s.paint.Bold(fmt.Sprintf("%s %9s  %s", pad("HOT KEYS", long), "A SECOND", "ANSWERED BY"))}
+	lines := []string{s.paint.Bold(fmt.Sprintf("%s %9s  %s", pad("HOT KEYS", long), "RATE/S", "DECIDED BY"))}
 	for _, k := range st.Hot {
 		lines = append(lines, fmt.Sprintf("%s %9s  %s", pad(keyText(k.Key), long), perSecond(k.Rate), answered(k)))
 	}
@@ -285,7 +285,7 @@ func answered(k cluster.HotKey) string {
 
 // events returns the last events, the newest first, with a header.
 func (s *screen) events() []string {
-	lines := []string{s.paint.Bold("WHAT HAPPENED")}
+	lines := []string{s.paint.Bold("EVENTS")}
 	for i := len(s.told) - 1; i >= 0; i-- {
 		lines = append(lines, s.told[i].At.In(s.zone).Format("15:04:05")+"  "+cli.Printable(s.told[i].Text))
 	}

@@ -23,7 +23,7 @@ func topState() console.State {
 		Members: []console.Member{
 			{ID: "ams-1", Role: cluster.RoleHolder, Version: "v1.4.0", Health: console.Well, Self: true, Targets: 8397, Held: 8397, Rates: console.Rates{Allowed: 4100, Denied: 500}, Peers: 2300, Keys: 102_331, Uptime: 26 * time.Hour},
 			{ID: "ams-2", Role: cluster.RoleHolder, Version: "v1.4.0", Health: console.Moving, Wanted: 2544, Targets: 7987, Held: 5323, Rates: console.Rates{Allowed: 4110, Denied: 534.4, Degraded: 12.3}, Peers: 2210, Keys: 98_120, Uptime: 3 * time.Minute},
-			{ID: "fra-1", Role: cluster.RoleHolder, Health: console.Dead, Why: "it is gone without a word"},
+			{ID: "fra-1", Role: cluster.RoleHolder, Health: console.Dead, Why: "disappeared without leaving"},
 		},
 		Hot: []cluster.HotKey{{Key: "tenant:42", Rate: 812.4, Leased: 400}, {Key: "ip:\x1b[2J198.51.100.7", Rate: 73.2, Denied: 60}, {Key: "日本語のキー", Rate: 9.6}},
 	}

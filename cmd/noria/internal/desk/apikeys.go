@@ -21,10 +21,10 @@ import (
 func NewAPIKeys(p *cli.Process) *cobra.Command {
 	cmd := p.Group(&cobra.Command{
 		Use:   "api-keys",
-		Short: "Create, list, revoke and rotate the API keys of callers",
-		Long: `Manages the API keys of callers while the fleet runs. It asks one node, and a change holds at all nodes within a second. The
-policy needs identities.keys, with or without a file. The fleet keeps only the SHA-256 of a key. The first 16 digits of
-that hash are the key's name, which is no secret.`,
+		Short: "Create, list, revoke and rotate API keys",
+		Long: `Manages callers' API keys at runtime. A change made on one node reaches all nodes within a second. The policy must set
+identities.keys, with or without a file. The cluster stores only each key's SHA-256 hash. Its first 16 digits are the
+key's name, which is not secret.`,
 		Example: `  noria api-keys create --id ann --tier pro --expires 90d > ann.key
   noria api-keys list
   noria api-keys rotate ann --grace 24h > ann.new.key
@@ -49,9 +49,9 @@ func newKeyCreate(p *cli.Process) *cobra.Command {
 	var q callers.KeyRequest
 	cmd := &cobra.Command{
 		Use:   "create",
-		Short: "Create an API key, and show it once",
-		Long: `Creates a random API key for a caller. The standard output gets the key and nothing else, and it cannot be shown again. Keys
-with the same --id share their buckets.`,
+		Short: "Create an API key and show it once",
+		Long: `Creates a random API key for a caller and prints only the key to standard output. It cannot be shown again. Keys with
+the same --id share buckets.`,
 		Example: `  noria api-keys create --id ann --tier pro --expires 90d > ann.key
   noria api-keys create --id build --org acme --attribute team=search --why "ticket 123"`,
 		Args: keyArguments(0),
@@ -60,12 +60,12 @@ with the same --id share their buckets.`,
 	addKeyText(cmd, "id", "`ID` of the key's owner (required)", &q.ID)
 	addKeyText(cmd, "tier", "`TIER` of the key's owner; limits may depend on it", &q.Tier)
 	addKeyText(cmd, "org", "`ORG` of the key's owner", &q.Org)
-	keyFlags(cmd).Add("attribute", "attribute", "`NAME=VALUE` of an attribute of the key's owner; may be repeated", (*attributes)(&q.Attributes))
-	addKeyText(cmd, "expires", "`END` of the key: a duration such as 90d, a date, or a time in RFC 3339 (default: never)", &q.Expires)
+	keyFlags(cmd).Add("attribute", "attribute", "`NAME=VALUE` attribute of the key's owner; may be repeated", (*attributes)(&q.Attributes))
+	addKeyText(cmd, "expires", "key `EXPIRY`: a duration such as 90d, a date, or an RFC 3339 time (default: never)", &q.Expires)
 	addWhy(cmd, &q.Why)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if q.ID == "" {
-			return cli.Usagef("--id is missing, want the name of the key's owner\n%s", cli.SeeHelp(cmd))
+			return cli.Usagef("--id is required: pass the name of the key's owner\n%s", cli.SeeHelp(cmd))
 		}
 		var made callers.NewKey
 		if err := c.post(cmd.Context(), adminapi.PathAPIKeys, q, &made); err != nil {
@@ -81,12 +81,12 @@ func newKeyList(p *cli.Process) *cobra.Command {
 	var id string
 	cmd := &cobra.Command{
 		Use:     "list",
-		Short:   "List the API keys of the fleet and of the node's key file",
+		Short:   "List API keys in the cluster and the node's key file",
 		Example: "  noria api-keys list\n  noria api-keys list --id ann --output json",
 		Args:    keyArguments(0),
 	}
 	c := newClient(p, cmd)
-	addKeyText(cmd, "id", "list only the keys of the caller with this `ID`", &id)
+	addKeyText(cmd, "id", "list only keys with this caller `ID`", &id)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		all := callers.Keys{Keys: []callers.Key{}}
 		err := eachPage(cmd.Context(), c, adminapi.PathAPIKeys, url.Values{"id": {id}}, func(page callers.Keys) string {
@@ -106,14 +106,14 @@ func newKeyRevoke(p *cli.Process) *cobra.Command {
 	var q callers.Revocation
 	cmd := &cobra.Command{
 		Use:   "revoke [NAME|ID]",
-		Short: "Revoke an API key, or all keys of a caller, for good",
-		Long: `Revokes the key with the given name, or all keys of the caller with the given ID. That includes keys of the key file. A
-revoked key never becomes valid again. It is safe to repeat the command.`,
+		Short: "Permanently revoke an API key, or all of a caller's keys",
+		Long: `Revokes the key NAME, or all keys of the caller ID, including keys from the key file. Revocation is permanent. The
+command is idempotent.`,
 		Example: "  noria api-keys revoke 2bd806c97f0e00af --why leaked\n  noria api-keys revoke ann",
 		Args:    keyArguments(1),
 	}
 	c := newClient(p, cmd)
-	addKeyText(cmd, "id", "`ID` of the caller, instead of the argument", &q.ID)
+	addKeyText(cmd, "id", "caller `ID`, instead of the argument", &q.ID)
 	addWhy(cmd, &q.Why)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if q.Name, q.ID, err = nameOrID(cmd, args, q.ID); err != nil {
@@ -141,16 +141,16 @@ func newKeyRotate(p *cli.Process) *cobra.Command {
 	var q callers.Rotation
 	cmd := &cobra.Command{
 		Use:   "rotate [NAME|ID]",
-		Short: "Replace an API key, and let the old one end after a grace",
-		Long: `Creates a key for the owner of the key with the given name, or for a caller that has one active key. The standard output
-gets the new key and nothing else. The old key ends after the grace, or at its own end if that is earlier.`,
+		Short: "Replace an API key, with a grace period for the old one",
+		Long: `Replaces the key NAME, or the only active key of the caller ID, and prints only the new key to standard output. The old
+key expires after the grace period, or at its original expiry if that is earlier.`,
 		Example: "  noria api-keys rotate ann --grace 24h > ann.new.key\n  noria api-keys rotate 2bd806c97f0e00af --grace 0 --expires 90d --why leaked",
 		Args:    keyArguments(1),
 	}
 	c := newClient(p, cmd)
-	addKeyText(cmd, "id", "`ID` of the caller, instead of the argument", &q.ID)
-	addKeyText(cmd, "grace", "`TIME` for which the old key stays valid, up to 90d; 0 revokes it (default: 24h)", &q.Grace)
-	addKeyText(cmd, "expires", "`END` of the new key: a duration, a date, a time in RFC 3339, or never (default: that of the old key)", &q.Expires)
+	addKeyText(cmd, "id", "caller `ID`, instead of the argument", &q.ID)
+	addKeyText(cmd, "grace", "`TIME` the old key stays valid, up to 90d; 0 revokes it (default: 24h)", &q.Grace)
+	addKeyText(cmd, "expires", "new key's `EXPIRY`: a duration, a date, an RFC 3339 time, or never (default: the old key's)", &q.Expires)
 	addWhy(cmd, &q.Why)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if q.Name, q.ID, err = nameOrID(cmd, args, q.ID); err != nil {
@@ -169,7 +169,7 @@ gets the new key and nothing else. The old key ends after the grace, or at its o
 func keyArguments(most int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) > most {
-			return cli.Usagef("one argument too many, which is not shown because it may be a key, want: %s\n%s", cmd.UseLine(), cli.SeeHelp(cmd))
+			return cli.Usagef("unexpected argument (not shown because it may be a key), usage: %s\n%s", cmd.UseLine(), cli.SeeHelp(cmd))
 		}
 		return nil
 	}
@@ -182,7 +182,7 @@ var keyName = regexp.MustCompile(`^[[:xdigit:]]{16}$`)
 func nameOrID(cmd *cobra.Command, args []string, flagID string) (name, id string, _ error) {
 	switch {
 	case (len(args) == 0) == (flagID == ""):
-		return "", "", cli.Usagef("want either the name of a key or the ID of a caller as the argument, or --id\n%s", cli.SeeHelp(cmd))
+		return "", "", cli.Usagef("pass either an argument (a key name or caller ID) or --id\n%s", cli.SeeHelp(cmd))
 	case flagID != "":
 		return "", flagID, nil
 	case keyName.MatchString(args[0]):
@@ -236,7 +236,7 @@ type attributes map[string]string
 func (a *attributes) Set(s string) error {
 	name, value, _ := strings.Cut(s, "=")
 	if _, twice := (*a)[name]; twice || name == "" || value == "" {
-		return errors.New("want NAME=VALUE, and each name once")
+		return errors.New("expected NAME=VALUE, without duplicate names")
 	}
 	if *a == nil {
 		*a = attributes{}

@@ -21,9 +21,9 @@ import (
 func newSet(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set LIMIT --for PART=VALUE AMOUNT",
-		Short: "Give some callers another amount of a limit",
-		Long: `Replaces the amount of a limit for the callers that --for selects. AMOUNT is a limit such as "quota 50000 per day", deny to
-block them, or unlimited to lift the limit. Their usage so far still counts. A limit of usd takes dollars.`,
+		Short: "Override a limit for selected callers",
+		Long: `Overrides a limit for the callers selected by --for. AMOUNT is a limit such as "quota 50000 per day", deny to block them,
+or unlimited to exempt them. Existing usage still counts. For usd limits, amounts are in dollars.`,
 		Example: `  noria limits set tokens --for identity.id=ann "quota 50000 per day" --until 7d --why launch
   noria limits set requests --for tier=free 30/m
   noria limits set requests --for client.ip=203.0.113.7 deny --until 12h`,
@@ -37,9 +37,9 @@ block them, or unlimited to lift the limit. Their usage so far still counts. A l
 func newGrant(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "grant LIMIT --for PART=VALUE AMOUNT --id ID",
-		Short: "Add to the quota of some callers, once for each id",
-		Long: `Adds AMOUNT to the quota of the callers that --for selects. AMOUNT is a whole number, or dollars for a limit of usd. A grant with
-the same --id counts once, so the command may be repeated.`,
+		Short: "Grant extra quota to selected callers, once per ID",
+		Long: `Adds AMOUNT to the quota of the callers selected by --for. AMOUNT is an integer, or dollars for a usd limit. Each --id
+counts once, so retrying is safe.`,
 		Example: `  noria limits grant tokens --for identity.id=ann 20000 --id ticket-123
   noria limits grant tokens --for identity.org=acme 500000 --id ticket-124 --until 7d
   noria limits grant credit --for identity.org=acme 49.50 --id invoice-17`,
@@ -47,7 +47,7 @@ the same --id counts once, so the command may be repeated.`,
 	}
 	c := newChanger(p, cmd, callers.Grant)
 	c.addID(cmd)
-	c.addUntil(cmd, "the end of the quota's present period")
+	c.addUntil(cmd, "end of the current quota period")
 	return cmd
 }
 
@@ -55,8 +55,8 @@ the same --id counts once, so the command may be repeated.`,
 func newReset(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "reset LIMIT --for PART=VALUE",
-		Short:   "Forget what some callers have spent",
-		Long:    `Refills all buckets of a limit that have the parts of --for, such as one for each model. Overrides and grants stay.`,
+		Short:   "Reset usage for selected callers",
+		Long:    `Refills all of a limit's buckets that match --for, such as a caller's per-model buckets. Overrides and grants remain.`,
 		Example: `  noria limits reset tokens --for identity.id=ann --why "our outage"`,
 		Args:    cli.Exactly("LIMIT"),
 	}
@@ -68,9 +68,9 @@ func newReset(p *cli.Process) *cobra.Command {
 func newRemove(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "remove LIMIT --for PART=VALUE",
-		Short: "Remove an override, or a grant",
-		Long: `Removes the override that has exactly the parts of --for. With --id it removes that grant instead, and --for may be left out if
-only one grant of the limit has the id.`,
+		Short: "Remove an override or grant",
+		Long: `Removes the override that exactly matches --for. With --id, removes that grant instead; --for is then optional if the ID
+is unique within the limit.`,
 		Example: `  noria limits remove tokens --for identity.id=ann
   noria limits remove tokens --id ticket-123`,
 		Args: cli.Exactly("LIMIT"),
@@ -87,12 +87,12 @@ type changer struct {
 
 // addWhy defines the flag --why.
 func addWhy(cmd *cobra.Command, to *string) {
-	deskFlags(cmd).Add("why", "why", "`REASON` for the change, which the history shows", cli.Of(to, "text", "", cli.Text))
+	deskFlags(cmd).Add("why", "why", "`REASON` to record in the change history", cli.Of(to, "text", "", cli.Text))
 }
 
 // newChanger makes cmd the command for an action, and defines the flags that all actions have.
 func newChanger(p *cli.Process, cmd *cobra.Command, action callers.Action) *changer {
-	parts := addFor(cmd, "that selects callers: a part of the limit's key such as identity.id=ann, or tier=NAME")
+	parts := addFor(cmd, "that selects callers: a key part such as identity.id=ann, or tier=NAME")
 	c := &changer{newClient(p, cmd), callers.Change{Action: action, For: parts}}
 	addWhy(cmd, &c.change.Why)
 	cmd.RunE = c.run
@@ -101,12 +101,12 @@ func newChanger(p *cli.Process, cmd *cobra.Command, action callers.Action) *chan
 
 // addID defines --id.
 func (c *changer) addID(cmd *cobra.Command) {
-	deskFlags(cmd).Add("id", "id", "`ID` of the grant, such as the number of a ticket", cli.Of(&c.change.ID, "id", "", cli.Text))
+	deskFlags(cmd).Add("id", "id", "grant `ID`, such as a ticket number", cli.Of(&c.change.ID, "id", "", cli.Text))
 }
 
 // addUntil defines --until. The node applies the default.
 func (c *changer) addUntil(cmd *cobra.Command, byDefault string) {
-	deskFlags(cmd).Add("until", "until", "`END`: a duration such as 12h or 7d, a date, which lasts to its end in UTC, a time in RFC 3339, or never "+
+	deskFlags(cmd).Add("until", "until", "`EXPIRY`: a duration such as 12h or 7d, a date (inclusive, UTC), an RFC 3339 time, or never "+
 		"(default: "+byDefault+")", cli.Of(&c.change.Until, "end", "", cli.Text))
 }
 
@@ -116,7 +116,7 @@ func (c *changer) run(cmd *cobra.Command, args []string) (err error) {
 	q.Limit, q.Amount = args[0], firstOf(args[1:])
 	switch {
 	case q.Action == callers.Grant && q.ID == "":
-		return cli.Usagef("--id is missing, want one such as the number of a ticket, so that a repeated grant counts once\n%s", cli.SeeHelp(cmd))
+		return cli.Usagef("--id is required so that a retried grant counts once: pass a unique ID, such as a ticket number\n%s", cli.SeeHelp(cmd))
 	case len(q.For) == 0 && q.Action == callers.Remove && q.ID != "":
 		if q.For, err = c.findGrant(cmd.Context(), q.Limit, q.ID); err != nil {
 			return err
@@ -141,9 +141,9 @@ func (c *client) findGrant(ctx context.Context, limit, id string) (map[string]st
 	case err != nil:
 		return nil, err
 	case len(all) == 0:
-		return nil, &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf(`%q has no grant %q; "noria limits list" shows those in force`, limit, id)}
+		return nil, &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf(`%q has no grant %q; "noria limits list" shows active grants`, limit, id)}
 	case len(all) > 1:
-		return nil, cli.Usagef("%d grants have the id %q, want --for with the callers of one, such as %s", len(all), id, cell(selector(all[0].For).String()))
+		return nil, cli.Usagef("%d grants have the ID %q: select one with --for, such as %s", len(all), id, cell(selector(all[0].For).String()))
 	}
 	return all[0].For, nil
 }
@@ -170,7 +170,7 @@ func (c *changer) writeEffect(ctx context.Context, w io.Writer) {
 	}
 	var u callers.Usage
 	if err := c.get(ctx, adminapi.PathUsage, url.Values{"for": parts.parameters(), "limit": {c.change.Limit}}, &u); err != nil {
-		c.warn("the usage after the change cannot be shown: " + err.Error())
+		c.warn("cannot show usage after the change: " + err.Error())
 		return
 	}
 	c.warn(u.Notes...)

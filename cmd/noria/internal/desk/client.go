@@ -50,7 +50,7 @@ func (c *client) post(ctx context.Context, path string, q, to any) error {
 	err := c.node.Post(ctx, path, q, to)
 	for _, lost := range []error{context.DeadlineExceeded, io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET} {
 		if e := (*cli.Exit)(nil); errors.Is(err, lost) && errors.As(err, &e) {
-			e.Err = fmt.Errorf(`%w; the change may have been made: "noria limits history" shows it then`, e.Err)
+			e.Err = fmt.Errorf(`%w; the change may have been applied: check "noria limits history"`, e.Err)
 			break
 		}
 	}
@@ -72,7 +72,7 @@ func eachPage[Page any](ctx context.Context, c *client, path string, query url.V
 			return nil
 		}
 		if next == own.Get("after") {
-			return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("node at %s answers with the same page again", c.node.Admin)}
+			return &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("node at %s returned the same page twice", c.node.Admin)}
 		}
 		own.Set("after", next)
 	}

@@ -19,11 +19,11 @@ import (
 func NewLimits(p *cli.Process) *cobra.Command {
 	cmd := p.Group(&cobra.Command{
 		Use:   "limits",
-		Short: "Show the limits, and change them for some callers while the fleet runs",
-		Long: `Changes limits for some callers, at all nodes and without a deployment. The history records each change. Without a command,
-it shows what "noria limits top" shows.
+		Short: "Show limits and override them for selected callers at runtime",
+		Long: `Changes limits for selected callers on all nodes, without a deployment. Every change is recorded in the history. The
+default subcommand is "noria limits top".
 
-A change needs an admin's token if the node has any. Otherwise only the node's own machine can make one.`,
+Changes require an admin token. If none is configured, they must come from the node's own machine.`,
 		Example: `  noria limits
   noria limits set tokens --for identity.id=ann "quota 50000 per day" --until 7d --why launch
   noria limits grant tokens --for identity.id=ann 20000 --id ticket-123
@@ -48,9 +48,9 @@ A change needs an admin's token if the node has any. Otherwise only the node's o
 func newTop(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "Show each limit with its traffic, and the callers nearest to it",
-		Long: `Shows each limit with the parts of its key, its amounts, and the requests and refusals of the last minute in the whole fleet.
-Below are the buckets with the smallest share left.`,
+		Short: "Show each limit's traffic and the callers closest to it",
+		Long: `Shows each limit's key parts and amounts, and its cluster-wide requests and rejections in the last minute. Then lists the
+buckets with the smallest share remaining.`,
 		Example: "  noria limits top",
 		Args:    cli.Exactly(),
 	}
@@ -71,7 +71,7 @@ func (c *client) showOverview(cmd *cobra.Command, _ []string) error {
 // writeOverview prints limits for people.
 func writeOverview(w io.Writer, limits []callers.LimitOverview, now time.Time) {
 	if len(limits) == 0 {
-		fmt.Fprintln(w, "This node has no limits with names. They come from the policy of --config, or from --rls-config.")
+		fmt.Fprintln(w, "This node has no named limits. Define them in a policy (--config) or with --rls-config.")
 		return
 	}
 	rows := []string{cli.Row("LIMIT", "UNIT", "KEY", "REQUESTS/MIN", "REFUSED/MIN", "OVERRIDES", "AMOUNT")}

@@ -20,7 +20,7 @@ import (
 func addFilter(cmd *cobra.Command) func(args []string) url.Values {
 	var name string
 	cmd.Args = atMostOne("LIMIT")
-	deskFlags(cmd).Add("name", "name", "`NAME` of the only caller to include: the value of any part, such as ann", cli.Of(&name, "name", "", cli.Text))
+	deskFlags(cmd).Add("name", "name", "filter by caller `NAME`: the value of any key part, such as ann", cli.Of(&name, "name", "", cli.Text))
 	return func(args []string) url.Values { return url.Values{"limit": {firstOf(args)}, "name": {name}} }
 }
 
@@ -28,7 +28,7 @@ func addFilter(cmd *cobra.Command) func(args []string) url.Values {
 func newList(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list [LIMIT]",
-		Short: "List the overrides and grants in force",
+		Short: "List active overrides and grants",
 		Example: `  noria limits list
   noria limits list tokens --name ann --output json`,
 	}
@@ -87,7 +87,7 @@ func entryName(limit string, parts selector, id string) string {
 // writeOverrides prints a table of overrides and grants.
 func writeOverrides(w io.Writer, all []callers.Override) {
 	if len(all) == 0 {
-		fmt.Fprintln(w, "There is no override and no grant.")
+		fmt.Fprintln(w, "No overrides or grants.")
 		return
 	}
 	rows := []string{cli.Row("LIMIT", "FOR", "AMOUNT", "GRANT", "UNTIL", "WHO", "WHY")}
@@ -107,7 +107,7 @@ func newHistory(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "history [LIMIT]",
 		Short: "Show who changed limits and API keys, when and why",
-		Long:  `Shows the changes of limits and API keys that the fleet remembers, the newest first, each with the state before and after.`,
+		Long:  `Shows the retained history of limit and API key changes, newest first, with the state before and after each.`,
 		Example: `  noria limits history
   noria limits history tokens --name ann --output json`,
 	}
@@ -129,7 +129,7 @@ func newHistory(p *cli.Process) *cobra.Command {
 // writeHistory prints a table of records.
 func writeHistory(w io.Writer, all []ledger.Record) {
 	if len(all) == 0 {
-		fmt.Fprintln(w, "No change is known.")
+		fmt.Fprintln(w, "No changes recorded.")
 		return
 	}
 	rows := []string{cli.Row("WHEN", "WHO", "ACTION", "LIMIT", "FOR", "BEFORE", "AFTER", "WHY")}

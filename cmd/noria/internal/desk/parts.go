@@ -43,9 +43,9 @@ func (s selector) Set(text string) error {
 	name, value, _ := strings.Cut(text, "=")
 	switch {
 	case name == "" || value == "":
-		return errors.New("want PART=VALUE, such as identity.id=ann")
+		return errors.New("expected PART=VALUE, such as identity.id=ann")
 	case s[name] != "":
-		return fmt.Errorf("want %s once, and a command for each of its values", cli.Printable(name))
+		return fmt.Errorf("%s is given more than once: run a separate command for each value", cli.Printable(name))
 	}
 	s[name] = value
 	return nil

@@ -24,9 +24,9 @@ import (
 func newExport(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export [LIMIT]",
-		Short: "Print the overrides and grants as JSON that import reads",
-		Long: `Prints the overrides and grants in force as the changes that make them, in the JSON of POST /limits/changes, whatever --output
-is. It has no API keys, no history, and no usage.`,
+		Short: "Export overrides and grants as JSON",
+		Long: `Prints active overrides and grants for "noria limits import", in the JSON format of POST /limits/changes, regardless of
+--output. API keys, history and usage are not exported.`,
 		Example: "  noria limits export > overrides.json",
 	}
 	c, filter := newClient(p, cmd), addFilter(cmd)
@@ -35,7 +35,7 @@ is. It has no API keys, no history, and no usage.`,
 		if err != nil {
 			return err
 		}
-		c.warnOfIdle(all, ", and an import at this node would refuse it")
+		c.warnOfIdle(all, ", and this node would reject it on import")
 		if err := writeChanges(p.Stdout, changesOf(all)); err != nil {
 			return &cli.Exit{Status: cli.StatusFailed, Err: err}
 		}
@@ -92,11 +92,11 @@ type importResult struct {
 func newImport(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "import FILE",
-		Short: "Make the overrides and grants of an export",
-		Long: fmt.Sprintf(`Makes the changes in FILE, which "noria limits export" has printed; - is the standard input. It skips entries that have ended, and
-removes nothing. A second import of the same export changes nothing.
+		Short: "Import overrides and grants from an export",
+		Long: fmt.Sprintf(`Applies the output of "noria limits export" from FILE, or - for standard input. Skips expired entries and removes
+nothing. Importing the same file again has no effect.
 
-It sends %s changes at a time, which are made together or not at all.`, cli.Count(callers.MaxChanges)),
+Changes are applied in atomic batches of %s.`, cli.Count(callers.MaxChanges)),
 		Example: `  noria limits import overrides.json
   noria limits export --admin 10.0.0.1:8082 | noria limits import -`,
 		Args: cli.Exactly("FILE"),
@@ -144,14 +144,14 @@ func readChanges(stdin io.Reader, path string) ([]callers.Change, error) {
 	err := in.Decode(&q)
 	switch _, after := in.Token(); {
 	case from.N == 0:
-		return nil, fmt.Errorf("more than %d bytes, want an export for each limit", maxImport)
+		return nil, fmt.Errorf("larger than %d bytes: export each limit separately", maxImport)
 	case errors.Is(err, io.EOF), err == nil && q.Changes == nil:
 		err = errors.New("no list of changes")
 	case err == nil && !errors.Is(after, io.EOF):
-		err = errors.New("there is more after the JSON object")
+		err = errors.New("unexpected data after the JSON object")
 	}
 	if err != nil {
-		return nil, fmt.Errorf(`%w; want what "noria limits export" prints`, err)
+		return nil, fmt.Errorf(`%w; expected the output of "noria limits export"`, err)
 	}
 	return q.Changes, nil
 }
@@ -169,7 +169,7 @@ func (c *client) checkDollars(ctx context.Context, changes []callers.Change) err
 	}
 	for i := range changes {
 		if q := &changes[i]; isMoney[q.Limit] && strings.ContainsAny(q.Amount, "0123456789") && !strings.Contains(q.Amount, ".") {
-			return cli.Usagef("%s has the amount %q, which may be of another unit than usd; want dollars with a point, such as 20.00",
+			return cli.Usagef("%s has the amount %q, which may not be in usd; write dollars with a decimal point, such as 20.00",
 				cli.Printable(entryName(q.Limit, q.For, q.ID)), q.Amount)
 		}
 	}
@@ -185,7 +185,7 @@ func (c *client) importChanges(ctx context.Context, changes []callers.Change) (r
 		batch = slices.DeleteFunc(batch, func(q callers.Change) bool {
 			isOver := hasEnded(q.Until, time.Now())
 			if isOver {
-				ended = append(ended, fmt.Sprintf("%s is skipped: it ended at %s", entryName(q.Limit, q.For, q.ID), q.Until))
+				ended = append(ended, fmt.Sprintf("%s was skipped: it expired at %s", entryName(q.Limit, q.For, q.ID), q.Until))
 			}
 			return isOver
 		})
@@ -195,7 +195,7 @@ func (c *client) importChanges(ctx context.Context, changes []callers.Change) (r
 		var made callers.ChangeResult
 		if err := c.post(ctx, adminapi.PathChanges, adminapi.ChangesRequest{Changes: batch}, &made); err != nil {
 			if e := (*cli.Exit)(nil); done > 0 && errors.As(err, &e) {
-				e.Err = fmt.Errorf("the first %s changes are imported, and the batch after them is not: %w", cli.Count(done), e.Err)
+				e.Err = fmt.Errorf("imported the first %s changes, but the next batch failed: %w", cli.Count(done), e.Err)
 			}
 			return r, err
 		}

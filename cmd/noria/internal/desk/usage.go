@@ -22,12 +22,12 @@ import (
 func NewUsage(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "usage [NAME]",
-		Short: "Show a caller's limits, what is left, and the last refusals",
-		Long: `Shows each limit that applies to a caller: its amount and the source of that, what is spent, reserved and left, and when it
-resets. Below are the caller's overrides and grants, and the last refusals with their reasons.
+		Short: "Show a caller's limits, usage and recent rejections",
+		Long: `Shows each limit that applies to a caller: its amount and source, how much is spent, reserved and remaining, and when it
+resets. Then lists the caller's overrides, grants and recent rejections with their reasons.
 
-NAME is the value of any part of a key: the id of a caller, an organisation, an address. A limit with further parts has a line for
-each bucket, such as one for each model. With --for, only buckets with those parts are shown, and NAME may be left out.`,
+NAME is the value of any key part, such as a caller ID, organization or address. A limit with additional key parts has one
+row per bucket, for example per model. --for filters buckets by key part and makes NAME optional.`,
 		Example: `  noria usage ann
   noria usage ann --limit tokens --for model=gpt-4o
   noria usage --for identity.org=acme --output json`,
@@ -35,9 +35,9 @@ each bucket, such as one for each model. With --for, only buckets with those par
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	var tier, limit string
-	c, parts := newClient(p, cmd), addFor(cmd, "that the buckets must have, such as model=gpt-4o")
-	deskFlags(cmd).Add("tier", "tier", "`TIER` of the caller (default: that of its API key, or the one last seen)", cli.Of(&tier, "tier", "", cli.Text))
-	deskFlags(cmd).Add("limit", "limit", "`NAME` of the only limit to show", cli.Of(&limit, "name", "", cli.Text))
+	c, parts := newClient(p, cmd), addFor(cmd, "to filter buckets by, such as model=gpt-4o")
+	deskFlags(cmd).Add("tier", "tier", "caller's `TIER` (default: from its API key, or as last seen)", cli.Of(&tier, "tier", "", cli.Text))
+	deskFlags(cmd).Add("limit", "limit", "show only the limit `NAME`", cli.Of(&limit, "name", "", cli.Text))
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 && len(parts) == 0 {
 			return cli.Exactly("NAME")(cmd, args)
@@ -57,7 +57,7 @@ each bucket, such as one for each model. With --for, only buckets with those par
 func writeUsage(w io.Writer, u *callers.Usage, now time.Time) {
 	fmt.Fprintf(w, "%s\n\n", callerText(u))
 	if len(u.Limits) == 0 {
-		fmt.Fprintln(w, `No limit was found for this name. "noria limits" shows the limits and the parts of their keys.`)
+		fmt.Fprintln(w, `No limit was found for this name. "noria limits" lists limits and their key parts.`)
 	} else {
 		writeBuckets(w, u.Limits, now)
 	}
@@ -66,10 +66,10 @@ func writeUsage(w io.Writer, u *callers.Usage, now time.Time) {
 		writeOverrides(w, all)
 	}
 	if len(u.Refusals) == 0 {
-		fmt.Fprintln(w, "\nNo refusal is known.")
+		fmt.Fprintln(w, "\nNo rejections recorded.")
 		return
 	}
-	fmt.Fprintln(w, "\nLast refusals:")
+	fmt.Fprintln(w, "\nRecent rejections:")
 	rows := []string{cli.Row("WHEN", "CALLER", "LIMIT", "FOR", "COUNT", "NEEDED", "LEFT", "REASON")}
 	for _, r := range u.Refusals {
 		rows = append(rows, cli.Row(moment(&r.At, ""), cell(r.Caller), cell(r.Limit), cell(keyparts.Join(r.Parts)),
@@ -85,7 +85,7 @@ func callerText(u *callers.Usage) string {
 		words = append(words, fmt.Sprintf("tier %s (%s)", cell(u.Tier), cell(u.TierFrom)))
 	}
 	if u.Org != "" {
-		words = append(words, "organisation "+cell(u.Org))
+		words = append(words, "organization "+cell(u.Org))
 	}
 	return strings.Join(words, ", ")
 }

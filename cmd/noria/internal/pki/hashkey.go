@@ -34,28 +34,27 @@ func NewConfigHashKey(p *cli.Process) *cobra.Command {
 	var h hashing
 	cmd := &cobra.Command{
 		Use:   "hash-key",
-		Short: "Make the entry of a key file for an API key",
-		Long: `Reads an API key from standard input, without showing it on a terminal, and prints its entry for a key file. Put the entry
-below "keys:" in the file that a policy names as identities.keys.file, or at the end of an empty file. It has the SHA-256
-of the key, and not the key itself.
+		Short: "Hash an API key into a key file entry",
+		Long: `Reads an API key from standard input, without terminal echo, and prints its key file entry. Add the entry under "keys:"
+in the policy's identities.keys.file, or append it to an empty file. It contains the key's SHA-256 hash, not the key.
 
-Use random keys, for example of 32 random bytes. Anybody who reads the file can find a short key by trying.`,
+Use random keys, such as 32 random bytes. Anyone who can read the file can brute-force a short key.`,
 		Example: `  noria config hash-key --id alice --tier pro --expires 90d
   openssl rand -hex 32 | tee alice.key | noria config hash-key --id alice >> keys.yaml`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 { // the argument may be the key, so the error does not show it
-				return cli.Usagef("an API key is no argument, because shells keep those: want it on standard input")
+				return cli.Usagef("pass the API key on standard input: arguments are saved in shell history")
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return h.run(cmd.Context(), p) },
 	}
 	own, shared := cli.Section{Flags: cmd.Flags(), Name: "key"}, cli.Section{Flags: cmd.Flags(), Name: "client"}
-	own.Add("id", "id", "`ID` of the key's owner (default: made from the hash)", cli.Of(&h.id, "id", "", called))
+	own.Add("id", "id", "`ID` of the key's owner (default: derived from the hash)", cli.Of(&h.id, "id", "", called))
 	own.Add("tier", "tier", "`TIER` of the key's owner; limits may depend on it", cli.Of(&h.tier, "tier", "", called))
 	own.Add("org", "org", "`ORG` of the key's owner", cli.Of(&h.org, "org", "", called))
-	own.Add("expires", "expires", "`END` of the key: a duration such as 90d, a date, or a time in RFC 3339 (default: never)", cli.Of(&h.expires, "end", "", keyEnd))
-	key := own.Add("key", "secret", "the API `KEY` itself; the shell's history then has it, and other users of this machine can see it while the command runs", cli.Of(&h.key, "key", "", apiKey))
+	own.Add("expires", "expires", "key `EXPIRY`: a duration such as 90d, a date, or an RFC 3339 time (default: never)", cli.Of(&h.expires, "end", "", keyEnd))
+	key := own.Add("key", "secret", "plaintext API `KEY`; visible in shell history, and to other local users while the command runs", cli.Of(&h.key, "key", "", apiKey))
 	key.Annotations[cli.IsSecret] = []string{"true"}
 	cli.AddOutput(shared, &h.out)
 	return cmd
@@ -65,7 +64,7 @@ Use random keys, for example of 32 random bytes. Anybody who reads the file can 
 func called(s string) (string, error) {
 	unseen := func(r rune) bool { return r < ' ' || r == 0x7f }
 	if s == "" || len(s) > 256 || strings.ContainsFunc(s, unseen) || strings.ToValidUTF8(s, "") != s {
-		return "", errors.New("want a text of 1 to 256 bytes")
+		return "", errors.New("expected a string of 1 to 256 bytes")
 	}
 	return s, nil
 }
@@ -90,7 +89,7 @@ func keyEnd(s string) (string, error) {
 		full += "T23:59:59Z"
 	}
 	if end, err := time.Parse(time.RFC3339, full); err != nil || !end.After(now) {
-		return "", errors.New("want an end in the future: a duration such as 90d, a date, a time in RFC 3339, or never")
+		return "", errors.New("expected an expiry in the future: a duration such as 90d, a date, an RFC 3339 time, or never")
 	}
 	return s, nil
 }
@@ -99,7 +98,7 @@ func keyEnd(s string) (string, error) {
 func apiKey(s string) (string, error) {
 	unseen := func(r rune) bool { return r <= ' ' || r > '~' }
 	if s == "" || len(s) > maxKey || strings.ContainsFunc(s, unseen) {
-		return "", fmt.Errorf("want 1 to %d letters, digits and signs without space", maxKey)
+		return "", fmt.Errorf("expected 1 to %d letters, digits or symbols, without spaces", maxKey)
 	}
 	return s, nil
 }
@@ -113,7 +112,7 @@ func (h *hashing) run(ctx context.Context, p *cli.Process) error {
 		}
 	}
 	if len(h.key) < shortKey {
-		fmt.Fprintf(p.Stderr, "%s anybody who reads the file can guess a key of %d bytes, want %d or more\n", p.Paint(p.Stderr).Yellow("noria:"), len(h.key), shortKey)
+		fmt.Fprintf(p.Stderr, "%s anyone who can read the file can brute-force a key of %d bytes; use %d or more\n", p.Paint(p.Stderr).Yellow("noria:"), len(h.key), shortKey)
 	}
 	e := KeyEntry{SHA256: identity.HashKey(h.key), ID: h.id, Tier: h.tier, Org: h.org, Expires: h.expires}
 	if e.ID == "" {

@@ -72,29 +72,29 @@ func NewConfigInit(p *cli.Process) *cobra.Command {
 	var i initial
 	cmd := &cobra.Command{
 		Use:   "init [NAME[=HOST]...]",
-		Short: "Make a configuration file to begin with, or all that a secure fleet needs",
-		Long: `Makes a configuration file with comments, noria.yaml.
+		Short: "Generate a starter configuration, or all files for a secure cluster",
+		Long: `Creates a commented configuration file, noria.yaml.
 
-With --tls, it makes everything for a fleet with protected ports: a CA for development and small fleets, a certificate for
-each node, which is valid for one year, a key that encrypts gossip, tokens for the API and for admins, and a configuration
-file for each node. With NAME=HOST, the node listens at that host: copy its configuration file there, with the files that
-it names. Without a host, all nodes are on this machine, and the ports of each are higher by 10.
+With --tls, generates everything a secure cluster needs: a CA for development and small clusters, a gossip encryption key,
+API and admin tokens, and a one-year certificate and configuration file for each node. With NAME=HOST, the node listens
+on that host: copy its configuration and the files it references there. Without hosts, all nodes run on this machine,
+with each node's ports offset by 10.
 
-Existing files are not overwritten. To add nodes, run the command again in the same folder with new names. "noria config
-renew" makes new certificates before the old ones expire, and so does --renew.`,
+Existing files are not overwritten. To add nodes, rerun the command in the same directory with new names. Renew
+certificates before they expire with "noria config renew" or --renew.`,
 		Example: `  noria config init
   noria config init --tls && noria fleet --secure secure
   noria config init --tls --dir secure a=10.0.0.1 b=10.0.0.2 c=10.0.0.3`,
 		RunE: func(_ *cobra.Command, args []string) error { return i.run(p, args) },
 	}
 	s := cli.Section{Flags: cmd.Flags(), Name: "init"}
-	s.Toggle("tls", "tls", "certificates, keys and tokens for a fleet", &i.tls)
-	s.Add("nodes", "nodes", "`NUMBER` of nodes if none are named; they are called node-1 and so on", cli.Of(&i.nodes, "number", "3", cli.Whole(1, 50)))
-	s.Add("dir", "dir", "`DIR` to write to (default: secure with --tls, otherwise the current one)", cli.Of(&i.dir, "folder", "", cli.Text))
-	s.Add("label", "label", "`LABEL` of the cluster, which the certificates contain", cli.Of(&i.label, "label", "noria", cli.Text))
-	s.Add("host", "host", "additional `HOST` for which the certificates are valid, such as that of a load balancer; several with commas or repeated", &cli.List{To: &i.hosts, Parse: cli.Text, Kind: "hosts"})
-	s.Add("days", "days", "`DAYS` for which the certificates of nodes are valid", cli.Of(&i.days, "number", "365", cli.Whole(1, 3650)))
-	s.Toggle("renew", "renew", "make new certificates for the named nodes, or for all nodes in the folder, signed with the folder's CA", &i.renew)
+	s.Toggle("tls", "tls", "generate certificates, keys and tokens for a cluster", &i.tls)
+	s.Add("nodes", "nodes", "`NUMBER` of nodes (node-1, node-2 and so on) if none are named", cli.Of(&i.nodes, "number", "3", cli.Whole(1, 50)))
+	s.Add("dir", "dir", "output `DIR` (default: secure with --tls, otherwise the current directory)", cli.Of(&i.dir, "folder", "", cli.Text))
+	s.Add("label", "label", "cluster `LABEL`, included in the certificates", cli.Of(&i.label, "label", "noria", cli.Text))
+	s.Add("host", "host", "additional `HOST` for the certificates, such as a load balancer; comma-separated or repeated", &cli.List{To: &i.hosts, Parse: cli.Text, Kind: "hosts"})
+	s.Add("days", "days", "node certificate lifetime in `DAYS`", cli.Of(&i.days, "number", "365", cli.Whole(1, 3650)))
+	s.Toggle("renew", "renew", "renew certificates for the named nodes, or all nodes, using the directory's CA", &i.renew)
 	s.Toggle("force", "force", "overwrite existing files, including the CA", &i.force)
 	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &i.out)
 	cmd.Flags().SortFlags = false
@@ -104,7 +104,7 @@ renew" makes new certificates before the old ones expire, and so does --renew.`,
 // run makes the files of the named nodes.
 func (i *initial) run(p *cli.Process, names []string) error {
 	if !i.tls && (i.renew || len(names) > 0) {
-		return cli.Usagef("nodes are named, and certificates renewed, with --tls")
+		return cli.Usagef("node names and --renew require --tls")
 	}
 	if i.dir == "" {
 		i.dir = "."
@@ -147,12 +147,12 @@ func (d Report) text(c cli.Paint) func(io.Writer) {
 			fmt.Fprintln(w, "kept ", filepath.Join(d.Dir, f))
 		}
 		if !d.Ends.IsZero() {
-			fmt.Fprintf(w, "\nCertificates are good until %s. Files of keys and tokens are for their owner's eyes alone.\n", d.Ends.UTC().Format(time.DateOnly))
+			fmt.Fprintf(w, "\nCertificates are valid until %s. Keep the key and token files private.\n", d.Ends.UTC().Format(time.DateOnly))
 		}
 		if !d.CAEnds.IsZero() {
-			fmt.Fprintf(w, "The CA is good until %s; \"noria config renew --ca\" makes the next one.\n", d.CAEnds.UTC().Format(time.DateOnly))
+			fmt.Fprintf(w, "The CA is valid until %s; renew it with \"noria config renew --ca\".\n", d.CAEnds.UTC().Format(time.DateOnly))
 		}
-		fmt.Fprint(w, "\nWhat to type next:\n\n")
+		fmt.Fprint(w, "\nNext steps:\n\n")
 		for _, line := range d.Next {
 			fmt.Fprintln(w, "  "+c.Bold(line))
 		}
@@ -163,7 +163,7 @@ func (d Report) text(c cli.Paint) func(io.Writer) {
 func (i *initial) plain(program string) error {
 	const name = "noria.yaml"
 	if !i.force && i.has(name) {
-		return cli.Usagef("%s exists already: write elsewhere with --dir, or overwrite it with --force", filepath.Join(i.dir, name))
+		return cli.Usagef("%s already exists: choose another directory with --dir, or overwrite it with --force", filepath.Join(i.dir, name))
 	}
 	i.made.Next = []string{program + " config check " + filepath.Join(i.dir, name), program + " serve --config " + filepath.Join(i.dir, name)}
 	return i.write(name, 0o644, commented())
@@ -189,8 +189,8 @@ func commented() []byte {
 		}
 		fields[in] = fmt.Appendf(fields[in], "\n  # %s\n  # %s\n", usage, strings.TrimSpace(field+": "+value))
 	})
-	b := []byte("# The configuration of noria serve. Each commented field shows its default, or none. \"noria config sample\"\n" +
-		"# prints a policy, which may stand here too.\n")
+	b := []byte("# Configuration for noria serve. Each commented field shows its default, if any. \"noria config sample\"\n" +
+		"# prints a policy that you can add to this file.\n")
 	for _, in := range sections {
 		b = append(fmt.Appendf(b, "\n%s:", in), fields[in]...)
 	}

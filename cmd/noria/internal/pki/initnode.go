@@ -56,22 +56,22 @@ func (i *initial) gossipKeys() ([]byte, error) {
 // config returns the configuration file of the node s, which joins the other nodes in all.
 func (i *initial) config(s seat, all []seat) []byte {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "# The node %s of a fleet whose ports are locked. Paths are relative to this file.\n", s.name)
-	fmt.Fprintf(&b, "node:\n  name: %q\n\ncluster:\n  label: %q # certificates name it\n", s.name, i.label)
+	fmt.Fprintf(&b, "# Node %s of a secure cluster. Paths are relative to this file.\n", s.name)
+	fmt.Fprintf(&b, "node:\n  name: %q\n\ncluster:\n  label: %q # must match the certificates\n", s.name, i.label)
 	if join := s.seeds(all); len(join) > 0 {
 		fmt.Fprintf(&b, "  join: [%s]\n", strings.Join(join, ", "))
 	}
 	s.writePorts(&b)
 	fmt.Fprintf(&b, `
-peer: # nodes show each other certificates
+peer: # mTLS between nodes
   ca: ca.crt
   cert: %[1]q
   key: %[2]q
 
-gossip: # is encrypted
+gossip: # encryption keys
   keyring: %[3]q
 
-api: # callers show a token
+api: # callers authenticate with a token
   tls_cert: %[1]q
   tls_key: %[2]q
   token_file: api.tokens
@@ -131,7 +131,7 @@ func (i *initial) next(program string, seats []seat) {
 	switch {
 	case first.host != "":
 		for _, s := range seats {
-			i.made.Next = append(i.made.Next, fmt.Sprintf("%s serve --config %s   # on %s, with %s, %s.*, %s and %s beside it",
+			i.made.Next = append(i.made.Next, fmt.Sprintf("%s serve --config %s   # on %s, with %s, %s.*, %s and %s in the same directory",
 				program, file(s.name+".yaml"), s.host, FileCA, s.name, FileAPITokens, FileAdminTokens))
 		}
 		i.made.Next = append(i.made.Next, program+" status --secure "+i.dir)

@@ -55,7 +55,7 @@ func (i *initial) secure(program string, names []string) error {
 // is written that could not be used.
 func (i *initial) rehearse(seats []seat) error {
 	if !printed(i.label) {
-		return cli.Usagef("--label is %q: want one without line breaks and other characters that are not printed", i.label)
+		return cli.Usagef("--label is %q: must not contain line breaks or other unprintable characters", i.label)
 	}
 	a, err := newCA()
 	if err != nil {
@@ -66,7 +66,7 @@ func (i *initial) rehearse(seats []seat) error {
 			return cli.Usagef("certificate of %s: %w", s.name, err)
 		}
 		if _, err := server.CheckFile(s.name+".yaml", i.config(s, seats), nil); err != nil {
-			return cli.Usagef("node %q would have a configuration file that is refused: %w", s.name, err)
+			return cli.Usagef("node %q would have an invalid configuration file: %w", s.name, err)
 		}
 	}
 	return nil
@@ -89,13 +89,13 @@ func (i *initial) seats(names []string) ([]seat, error) {
 		name, host, named := strings.Cut(text, "=")
 		s := seat{name: name, host: host, at: at}
 		if !printed(text) {
-			return nil, cli.Usagef("name %q: want one without line breaks and other characters that are not printed", text)
+			return nil, cli.Usagef("name %q: must not contain line breaks or other unprintable characters", text)
 		}
 		if err := ring.Member(name).Validate(); err != nil || !filepath.IsLocal(name) || filepath.Base(name) != name || name == "ca" {
-			return nil, cli.Usagef("name %q: want one that can be a file's, such as node-1", name)
+			return nil, cli.Usagef("name %q: must be a valid file name, such as node-1", name)
 		}
 		if named && (host == "" || strings.ContainsAny(host, "/: ") && net.ParseIP(host) == nil) {
-			return nil, cli.Usagef("%q: want NAME=HOST with an IP or a DNS name, without a port", text)
+			return nil, cli.Usagef("%q: expected NAME=HOST with an IP or a DNS name, without a port", text)
 		}
 		if seen[name] {
 			return nil, cli.Usagef("%s is named twice", name)
@@ -126,7 +126,7 @@ func (i *initial) check(seats []seat) error {
 		}
 	}
 	if len(there) > 0 {
-		return cli.Usagef("%s has %s already: name other nodes to add to them, renew certificates with --renew, or overwrite all with --force", i.dir, strings.Join(there, ", "))
+		return cli.Usagef("%s already contains %s: add nodes under new names, renew certificates with --renew, or overwrite everything with --force", i.dir, strings.Join(there, ", "))
 	}
 	return nil
 }
@@ -156,11 +156,11 @@ func (i *initial) authority() (*certs.Authority, error) {
 		}
 		key, err := i.folder.ReadFile(FileCAKey)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, cli.Usagef("%s has no %s, the private key of the CA, without which it signs nothing: "+
-				"put it there from where the folder was made, or make a new CA with \"noria config renew --ca --dir %[1]s\"", i.dir, FileCAKey)
+			return nil, cli.Usagef("%s has no %s, the CA private key required for signing: "+
+				"copy it from where the directory was created, or create a new CA with \"noria config renew --ca --dir %[1]s\"", i.dir, FileCAKey)
 		}
 		if err != nil {
-			return nil, cli.Usagef("the key of the CA: %w", err)
+			return nil, cli.Usagef("CA private key: %w", err)
 		}
 		a, err := certs.LoadAuthority(cert, key)
 		if err != nil {

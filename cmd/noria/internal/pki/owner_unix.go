@@ -36,7 +36,7 @@ func lostOwner(was, is *syscall.Stat_t, mode fs.FileMode) error {
 	case mode&0o004 != 0, was.Uid == is.Uid && mode&0o040 == 0:
 		return nil
 	case was.Uid != is.Uid:
-		return fmt.Errorf("the old one belongs to user %d and group %d, and a node that reads it as one of them could not read the new one: run this as root", was.Uid, was.Gid)
+		return fmt.Errorf("the existing file belongs to user %d and group %d, and a node running as either could not read its replacement: run this as root", was.Uid, was.Gid)
 	}
-	return fmt.Errorf("group %d can read the old one, and this user is not in it, so a node of that group could not read the new one: run this as root, or join the group", was.Gid)
+	return fmt.Errorf("group %d can read the existing file but could not read its replacement, because you are not a member: run this as root, or join the group", was.Gid)
 }

@@ -21,22 +21,22 @@ func NewConfigRenew(p *cli.Process) *cobra.Command {
 	i := initial{tls: true, renew: true}
 	cmd := &cobra.Command{
 		Use:   "renew [NAME...]",
-		Short: "Make new certificates in the folder of config init --tls",
-		Long: `Makes new certificates and private keys for the named nodes, or for all nodes in the folder, and signs them with the
-folder's CA. They have the same names as the old ones. Nodes that use the folder load them within seconds, without a
-restart. For other nodes, copy the .crt and .key files.
+		Short: "Renew certificates created by config init --tls",
+		Long: `Issues new certificates and private keys for the named nodes, or all nodes in the directory, signed by the directory's
+CA. Names stay the same. Nodes that use the directory hot reload them within seconds. Copy the .crt and .key files to
+any other nodes.
 
-With --ca, it makes a new CA and adds it to ca.crt, so that certificates of both CAs are valid. When all nodes have this
-ca.crt, run the command again without --ca, and later remove the old CA from the file.`,
+With --ca, creates a new CA and adds it to ca.crt, so that both CAs are trusted. Once all nodes have this ca.crt, rerun
+the command without --ca, and later remove the old CA from the file.`,
 		Example: `  noria config renew
   noria config renew --dir secure --days 90 node-1 node-2
   noria config renew --ca`,
 		RunE: func(_ *cobra.Command, args []string) error { return i.run(p, args) },
 	}
 	s := cli.Section{Flags: cmd.Flags(), Name: "renew"}
-	s.Add("dir", "dir", "`DIR` that config init --tls has made", cli.Of(&i.dir, "folder", "secure", cli.Text))
-	s.Add("days", "days", "`DAYS` for which the certificates are valid", cli.Of(&i.days, "number", "365", cli.Whole(1, 3650)))
-	s.Toggle("ca", "ca", "make a new CA, and no certificates of nodes yet", &i.newCA)
+	s.Add("dir", "dir", "`DIR` created by config init --tls", cli.Of(&i.dir, "folder", "secure", cli.Text))
+	s.Add("days", "days", "certificate lifetime in `DAYS`", cli.Of(&i.days, "number", "365", cli.Whole(1, 3650)))
+	s.Toggle("ca", "ca", "create a new CA without renewing node certificates", &i.newCA)
 	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &i.out)
 	cmd.Flags().SortFlags = false
 	return cmd
@@ -45,12 +45,12 @@ ca.crt, run the command again without --ca, and later remove the old CA from the
 // renewAll makes new certificates for the named nodes, or for all nodes of the folder, or a new CA.
 func (i *initial) renewAll(program string, names []string) error {
 	if i.newCA && len(names) > 0 {
-		return cli.Usagef("--ca makes a CA and no certificates of nodes: name none")
+		return cli.Usagef("--ca creates only a CA: omit the node names")
 	}
 	cas, err := i.folder.ReadFile(FileCA)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return cli.Usagef("%s has no %s: want a folder that \"noria config init --tls\" has made", i.dir, FileCA)
+		return cli.Usagef("%s has no %s: use a directory created by \"noria config init --tls\"", i.dir, FileCA)
 	case err != nil:
 		return cli.Usagef("the CA: %w", err)
 	}
@@ -62,7 +62,7 @@ func (i *initial) renewAll(program string, names []string) error {
 		return err
 	}
 	if now := time.Now(); !now.Before(authority.Ends()) {
-		return cli.Usagef("the CA in %s has ended on %s: make a new one with \"%s config renew --ca --dir %s\"", filepath.Join(i.dir, FileCA), authority.Ends().UTC().Format(time.DateOnly), program, i.dir)
+		return cli.Usagef("the CA in %s expired on %s: create a new one with \"%s config renew --ca --dir %s\"", filepath.Join(i.dir, FileCA), authority.Ends().UTC().Format(time.DateOnly), program, i.dir)
 	}
 	if len(names) == 0 {
 		if names, err = i.nodesWithCerts(); err != nil {
@@ -88,7 +88,7 @@ func (i *initial) nodesWithCerts() (names []string, err error) {
 		}
 	}
 	if len(names) == 0 {
-		return nil, cli.Usagef("%s has no certificates of nodes", i.dir)
+		return nil, cli.Usagef("%s has no node certificates", i.dir)
 	}
 	return names, nil
 }
@@ -116,7 +116,7 @@ func (i *initial) reissueAll(authority *certs.Authority, cas []byte, names []str
 func (i *initial) reissue(a *certs.Authority, cas []byte, name string) ([]*draft, error) {
 	cert := name + ".crt"
 	if cert == FileCA {
-		return nil, cli.Usagef("%s is the CA: --ca makes a new one", filepath.Join(i.dir, cert))
+		return nil, cli.Usagef("%s is the CA: renew it with --ca", filepath.Join(i.dir, cert))
 	}
 	old, err := i.folder.ReadFile(cert)
 	if errors.Is(err, fs.ErrNotExist) || !filepath.IsLocal(cert) {
@@ -126,7 +126,7 @@ func (i *initial) reissue(a *certs.Authority, cas []byte, name string) ([]*draft
 		return nil, cli.Usagef("%w", err)
 	}
 	if err := certs.SignedBy(old, cas); err != nil {
-		return nil, cli.Usagef("%s was not signed by the CA in %s: name the nodes to renew, or take it out of the folder: %w", filepath.Join(i.dir, cert), FileCA, err)
+		return nil, cli.Usagef("%s was not signed by the CA in %s: name the nodes to renew, or remove it from the directory: %w", filepath.Join(i.dir, cert), FileCA, err)
 	}
 	names, err := certs.NamesOf(old)
 	if err != nil {

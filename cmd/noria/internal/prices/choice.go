@@ -97,7 +97,7 @@ func (c *choice) convert(all map[string]entry, out, report io.Writer) error {
 			if text == lastText {
 				continue
 			}
-			err = fmt.Errorf("%s has the same name and other prices", cli.Printable(last.listed))
+			err = fmt.Errorf("%s has the same name but different prices", cli.Printable(last.listed))
 		}
 		if err != nil {
 			fmt.Fprintf(report, "skipped model %s: %v\n", cli.Printable(m.listed), err)
@@ -119,7 +119,7 @@ func (c *choice) convert(all map[string]entry, out, report io.Writer) error {
 	case c.autoTier != "" && !hasAuto:
 		return cli.Usagef("--auto-tier: no model has the service tier %q", c.autoTier)
 	case file.Len() > money.MaxFile-len(heading):
-		return cli.Usagef("the result has more than %d MiB: want fewer models, by --provider or --model", money.MaxFile>>20)
+		return cli.Usagef("the result exceeds %d MiB: select fewer models with --provider or --model", money.MaxFile>>20)
 	}
 	if _, err := io.WriteString(out, heading+file.String()); err != nil {
 		return err
@@ -129,4 +129,4 @@ func (c *choice) convert(all map[string]entry, out, report io.Writer) error {
 }
 
 // heading is the first line of the result.
-const heading = "# Dollars for a million tokens, and for one second, image or search.\n"
+const heading = "# Dollars per million tokens, or per second, image or search.\n"

@@ -22,7 +22,7 @@ const maxList = 64 << 20
 func New(p *cli.Process) *cobra.Command {
 	cmd := p.Group(&cobra.Command{
 		Use:     "prices",
-		Short:   "Make a file with the prices of models",
+		Short:   "Generate an LLM price file",
 		Example: "  noria prices import model_prices_and_context_window.json --provider openai,anthropic > prices.yaml",
 	})
 	cmd.AddCommand(newImport(p))
@@ -34,12 +34,12 @@ func newImport(p *cli.Process) *cobra.Command {
 	var c choice
 	cmd := &cobra.Command{
 		Use:   "import FILE",
-		Short: "Convert LiteLLM's list of prices",
-		Long: `Reads LiteLLM's model_prices_and_context_window.json, and prints a file for prices.file in a policy. It lists the models
-and the fields that it skipped on standard error. It downloads nothing. Compare the result with your provider's prices.
+		Short: "Convert LiteLLM's price list",
+		Long: `Converts LiteLLM's model_prices_and_context_window.json and prints a price file for a policy's prices.file. Skipped models
+and fields are listed on standard error. Nothing is downloaded. Verify the result against your provider's prices.
 
-With --provider, a name loses LiteLLM's prefix for the provider, as in gemini/gemini-2.5-pro, because the provider's own API
-has none. If two providers have a name, the first one counts.`,
+--provider strips LiteLLM's provider prefix from names such as gemini/gemini-2.5-pro, to match the provider's own API.
+If two providers share a model name, the first wins.`,
 		Example: `  noria prices import model_prices_and_context_window.json --provider openai,anthropic > prices.yaml
   noria prices import model_prices_and_context_window.json --model "gpt-5*" --auto-tier priority`,
 		Args: cli.Exactly("FILE"),
@@ -52,9 +52,9 @@ has none. If two providers have a name, the first one counts.`,
 		},
 	}
 	own := cli.Section{Flags: cmd.Flags(), Name: "import"}
-	own.Add("provider", "provider", "`PROVIDERS` to import, as litellm_provider names them (default: all)", &cli.List{To: &c.providers, Parse: cli.Text, Kind: "names"})
-	own.Add("model", "model", "`MODELS` to import; * at the end stands for any text (default: all)", &cli.List{To: &c.models, Parse: cli.Text, Kind: "names"})
-	own.Add("auto-tier", "auto_tier", "service `TIER` that your account gives to calls that name none, such as priority", cli.Of(&c.autoTier, "tier", "", cli.Text))
+	own.Add("provider", "provider", "`PROVIDERS` to import, by litellm_provider name (default: all)", &cli.List{To: &c.providers, Parse: cli.Text, Kind: "names"})
+	own.Add("model", "model", "`MODELS` to import; a trailing * matches any suffix (default: all)", &cli.List{To: &c.models, Parse: cli.Text, Kind: "names"})
+	own.Add("auto-tier", "auto_tier", "your account's default service `TIER`, such as priority", cli.Of(&c.autoTier, "tier", "", cli.Text))
 	return cmd
 }
 
@@ -87,11 +87,11 @@ func readList(path string) (map[string]entry, error) {
 		return nil, err
 	}
 	if len(text) > maxList {
-		return nil, fmt.Errorf("%s has more than %d MiB", path, maxList>>20)
+		return nil, fmt.Errorf("%s is larger than %d MiB", path, maxList>>20)
 	}
 	all, err := parseList(string(textfile.UTF8(text)))
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w; want LiteLLM's model_prices_and_context_window.json", path, err)
+		return nil, fmt.Errorf("%s: %w; expected LiteLLM's model_prices_and_context_window.json", path, err)
 	}
 	return all, nil
 }
@@ -109,7 +109,7 @@ func parseList(text string) (map[string]entry, error) {
 		return nil, fmt.Errorf("line %d is not valid JSON: %w", 1+strings.Count(text[:at], "\n"), err)
 	}
 	if d.More() {
-		return nil, errors.New("text follows the list")
+		return nil, errors.New("unexpected data after the list")
 	}
 	listed, _ := root.(map[string]any)
 	all := map[string]entry{}

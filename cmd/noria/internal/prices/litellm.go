@@ -73,10 +73,10 @@ func completeOwn(own prices, mode string, hasTokenPrices bool) error {
 	writesText := mode == "chat" || mode == "completion" || mode == "responses"
 	switch {
 	case hasTokenPrices && hasInput && hasOutput && writesText && min(own[usage.Input], own[usage.Output]) == 0:
-		return errors.New("its input or its output costs 0, which may mean unknown")
+		return errors.New("its input or output price is 0, which may mean unknown")
 	case hasTokenPrices && hasInput && (hasOutput || mode == "embedding" || mode == "rerank"):
 	case hasTokenPrices:
-		return errors.New("it has a price for only one of input and output")
+		return errors.New("it has an input or an output price, but not both")
 	case own[usage.Seconds]+own[usage.Images] > 0, mode == "moderation" && hasInput:
 	case hasInput:
 		return errors.New("its tokens cost 0, which may mean unknown")
@@ -155,7 +155,7 @@ func (c *conversion) readRanges(m *model) {
 		n, _ := bounds[0].(json.Number)
 		from, err := n.Float64()
 		if err != nil {
-			c.err = cmp.Or(c.err, errors.New("a range in "+field+" begins with no number"))
+			c.err = cmp.Or(c.err, errors.New("a range in "+field+" does not start with a number"))
 		}
 		for k, source := range sourcesOf(e) {
 			if e[source] != nil {
@@ -197,7 +197,7 @@ func (c *conversion) price(name string, v any) int64 {
 	n, _ := v.(json.Number)
 	dollars, err := n.Float64()
 	if err != nil || dollars < 0 || dollars > 1e6 {
-		c.err = cmp.Or(c.err, fmt.Errorf("%q is no price", name))
+		c.err = cmp.Or(c.err, fmt.Errorf("%q is not a valid price", name))
 		return 0
 	}
 	if dollars == 0 {

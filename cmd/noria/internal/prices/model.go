@@ -88,7 +88,7 @@ var plainName = regexp.MustCompile(`^[A-Za-z][\w./@]*-[\w./@-]*$`)
 // checkedText returns m's entry in a file of prices, or an error if package money would refuse that, doubt it, or read it as a pattern.
 func (m *model) checkedText(name, autoTier string) (string, error) {
 	if strings.Contains(name, "*") || strings.EqualFold(name, "default") {
-		return "", errors.New("its name would stand for other models")
+		return "", errors.New("its name would match other models")
 	}
 	if !plainName.MatchString(name) {
 		name = strconv.Quote(name)
@@ -100,7 +100,7 @@ func (m *model) checkedText(name, autoTier string) (string, error) {
 		return "", errors.New(cli.Printable(first))
 	}
 	if len(read.Doubts()) > 0 {
-		return "", errors.New("its tokens cost next to nothing, so the list may count something else")
+		return "", errors.New("its token prices are implausibly low, so the list may use another unit")
 	}
 	return text, nil
 }

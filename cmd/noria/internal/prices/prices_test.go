@@ -67,7 +67,7 @@ func TestBadChoices(t *testing.T) {
 
 func TestBadLists(t *testing.T) {
 	for text, want := range map[string]string{
-		"": "line 1 is not valid JSON", "{\n\"a\": 1,\n}": "line 3 is not valid JSON", "{} {}": "text follows", "[1]": "no entry has", `{"a": {}}`: "no entry has",
+		"": "line 1 is not valid JSON", "{\n\"a\": 1,\n}": "line 3 is not valid JSON", "{} {}": "unexpected data after", "[1]": "no entry has", `{"a": {}}`: "no entry has",
 	} {
 		if _, err := parseList(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q gives %v, want %q", text, err, want)
