@@ -77,52 +77,52 @@ const retrySoon = time.Second
 // row counts.
 func failureTable() []failureRow {
 	return []failureRow{
-		{bucket.ErrLimit, badInput("bad-limit", "The limit is not valid")},
-		{bucket.ErrKey, badInput("bad-key", "The key is not valid")},
-		{bucket.ErrCost, badInput("bad-cost", "The cost is not valid")},
-		{bucket.ErrID, badInput("bad-id", "The request id is not valid")},
-		{bucket.ErrReserve, badInput("bad-reservation", "The reservation is not valid")},
-		{bucket.ErrConflict, badInput("conflict", "Two checks contradict each other")},
-		{bucket.ErrMoved, unavailable("moved", "The bucket is moving to another node")},
-		{bucket.ErrFull, unavailable("full", "The node has no room for another bucket or reservation")},
+		{bucket.ErrLimit, badInput("bad-limit", "Invalid limit")},
+		{bucket.ErrKey, badInput("bad-key", "Invalid key")},
+		{bucket.ErrCost, badInput("bad-cost", "Invalid cost")},
+		{bucket.ErrID, badInput("bad-id", "Invalid request ID")},
+		{bucket.ErrReserve, badInput("bad-reservation", "Invalid reservation")},
+		{bucket.ErrConflict, badInput("conflict", "Conflicting checks")},
+		{bucket.ErrMoved, unavailable("moved", "Bucket is moving to another node")},
+		{bucket.ErrFull, unavailable("full", "Node is at its bucket or reservation capacity")},
 
-		{ErrTooLarge, newFailure(codes.ResourceExhausted, http.StatusRequestEntityTooLarge, "too-large", "The request is too large")},
-		{ErrSlow, newFailure(codes.DeadlineExceeded, http.StatusRequestTimeout, "slow-request", "The request takes too long")},
-		{ErrMediaType, newFailure(codes.InvalidArgument, http.StatusUnsupportedMediaType, "bad-media-type", "The body is not JSON")},
-		{ErrMethod, newFailure(codes.Unimplemented, http.StatusMethodNotAllowed, "bad-method", "The path does not know this method")},
-		{ErrNotFound, newFailure(codes.NotFound, http.StatusNotFound, "no-such-path", "There is nothing here")},
-		{ErrUnauthenticated, newFailure(codes.Unauthenticated, http.StatusUnauthorized, "unauthenticated", "The caller has not said who it is")},
-		{ErrForbidden, newFailure(codes.PermissionDenied, http.StatusForbidden, "not-allowed", "The caller may not do this")},
-		{ErrForeignPage, newFailure(codes.PermissionDenied, http.StatusForbidden, "foreign-page", "A page of another site asks")},
-		{ErrUnsupported, newFailure(codes.Unimplemented, http.StatusNotImplemented, "unsupported", "The node does not do this")},
+		{ErrTooLarge, newFailure(codes.ResourceExhausted, http.StatusRequestEntityTooLarge, "too-large", "Content too large")},
+		{ErrSlow, newFailure(codes.DeadlineExceeded, http.StatusRequestTimeout, "slow-request", "Request timeout")},
+		{ErrMediaType, newFailure(codes.InvalidArgument, http.StatusUnsupportedMediaType, "bad-media-type", "Unsupported media type")},
+		{ErrMethod, newFailure(codes.Unimplemented, http.StatusMethodNotAllowed, "bad-method", "Method not allowed")},
+		{ErrNotFound, newFailure(codes.NotFound, http.StatusNotFound, "no-such-path", "Not found")},
+		{ErrUnauthenticated, newFailure(codes.Unauthenticated, http.StatusUnauthorized, "unauthenticated", "Authentication required")},
+		{ErrForbidden, newFailure(codes.PermissionDenied, http.StatusForbidden, "not-allowed", "Permission denied")},
+		{ErrForeignPage, newFailure(codes.PermissionDenied, http.StatusForbidden, "foreign-page", "Cross-site request rejected")},
+		{ErrUnsupported, newFailure(codes.Unimplemented, http.StatusNotImplemented, "unsupported", "Operation not supported")},
 		{ErrOverloaded, overloaded()},
-		{ErrUndecided, unavailable("undecided", "The limit cannot be decided on")},
-		{ErrRequest, badInput("bad-request", "The request is not valid")},
+		{ErrUndecided, unavailable("undecided", "Rate limit check unavailable")},
+		{ErrRequest, badInput("bad-request", "Bad request")},
 
-		{cluster.ErrNotReady, unavailable("not-ready", "The node has not joined yet")},
-		{cluster.ErrPanicked, unavailable("closed", "The node is stopping")},
-		{cluster.ErrClosed, unavailable("closed", "The node is stopping")},
-		{cluster.ErrPeerLost, unavailable("peer-lost", "The holder of the key cannot be reached")},
-		{cluster.ErrPeerSilent, unavailable("peer-lost", "The holder of the key cannot be reached")},
-		{cluster.ErrPeerBusy, unavailable("peer-lost", "The holder of the key cannot be reached")},
-		{cluster.ErrPeerRefused, unavailable("peer-lost", "The holder of the key cannot be reached")},
-		{cluster.ErrPeerShutdown, unavailable("closed", "The node is stopping")},
-		{cluster.ErrNoSeed, unavailable("not-ready", "The node has not joined yet")},
-		{cluster.ErrNameTaken, newFailure(codes.AlreadyExists, http.StatusConflict, "name-taken", "The name is taken")},
-		{cluster.ErrMismatch, newFailure(codes.FailedPrecondition, http.StatusConflict, "mismatch", "The node does not fit this cluster")},
-		{cluster.ErrConfig, badInput("bad-configuration", "The configuration is not valid")},
-		{cluster.ErrNotLent, newFailure(codes.FailedPrecondition, http.StatusConflict, "not-lent", "The holder of the key does not lend")},
-		{cluster.ErrOld, unavailable("old-holder", "The holder of the key runs an older version")},
-		{cluster.ErrAskInvalid, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "The node has a fault")},
-		{cluster.ErrAlive, newFailure(codes.FailedPrecondition, http.StatusConflict, "member-alive", "The member is alive")},
-		{cluster.ErrNotMissing, newFailure(codes.NotFound, http.StatusNotFound, "not-missing", "No such member is missing")},
-		{cluster.ErrUnsure, newFailure(codes.FailedPrecondition, http.StatusConflict, "may-be-alive", "The member may be alive")},
-		{cluster.ErrOlderMembers, newFailure(codes.FailedPrecondition, http.StatusConflict, "older-members", "A member runs an earlier release")},
-		{cluster.ErrNotSaved, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "The node has a fault")},
+		{cluster.ErrNotReady, unavailable("not-ready", "Node not ready")},
+		{cluster.ErrPanicked, unavailable("closed", "Node is shutting down")},
+		{cluster.ErrClosed, unavailable("closed", "Node is shutting down")},
+		{cluster.ErrPeerLost, unavailable("peer-lost", "Key holder unreachable")},
+		{cluster.ErrPeerSilent, unavailable("peer-lost", "Key holder unreachable")},
+		{cluster.ErrPeerBusy, unavailable("peer-lost", "Key holder unreachable")},
+		{cluster.ErrPeerRefused, unavailable("peer-lost", "Key holder unreachable")},
+		{cluster.ErrPeerShutdown, unavailable("closed", "Node is shutting down")},
+		{cluster.ErrNoSeed, unavailable("not-ready", "Node not ready")},
+		{cluster.ErrNameTaken, newFailure(codes.AlreadyExists, http.StatusConflict, "name-taken", "Name already in use")},
+		{cluster.ErrMismatch, newFailure(codes.FailedPrecondition, http.StatusConflict, "mismatch", "Node is incompatible with this cluster")},
+		{cluster.ErrConfig, badInput("bad-configuration", "Invalid configuration")},
+		{cluster.ErrNotLent, newFailure(codes.FailedPrecondition, http.StatusConflict, "not-lent", "Lease not granted")},
+		{cluster.ErrOld, unavailable("old-holder", "Key holder runs an older version")},
+		{cluster.ErrAskInvalid, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
+		{cluster.ErrAlive, newFailure(codes.FailedPrecondition, http.StatusConflict, "member-alive", "Member is alive")},
+		{cluster.ErrNotMissing, newFailure(codes.NotFound, http.StatusNotFound, "not-missing", "Member is not missing")},
+		{cluster.ErrUnsure, newFailure(codes.FailedPrecondition, http.StatusConflict, "may-be-alive", "Member may be alive")},
+		{cluster.ErrOlderMembers, newFailure(codes.FailedPrecondition, http.StatusConflict, "older-members", "Member runs an older version")},
+		{cluster.ErrNotSaved, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
 
-		{cluster.ErrTooLate, newFailure(codes.DeadlineExceeded, http.StatusGatewayTimeout, "too-late", "The deadline is before the tokens are there")},
-		{context.DeadlineExceeded, newFailure(codes.DeadlineExceeded, http.StatusGatewayTimeout, "deadline", "The deadline passed")},
-		{context.Canceled, newFailure(codes.Canceled, statusClosedRequest, "canceled", "The caller went away")},
+		{cluster.ErrTooLate, newFailure(codes.DeadlineExceeded, http.StatusGatewayTimeout, "too-late", "Wait would exceed the deadline")},
+		{context.DeadlineExceeded, newFailure(codes.DeadlineExceeded, http.StatusGatewayTimeout, "deadline", "Deadline exceeded")},
+		{context.Canceled, newFailure(codes.Canceled, statusClosedRequest, "canceled", "Client closed the request")},
 	}
 }
 
@@ -152,7 +152,7 @@ func unavailable(kind, title string) Failure {
 // FailureOf returns the Failure of err, which is not nil. A Failure with Code Internal is this node's fault and worth
 // a log line.
 func FailureOf(err error) Failure {
-	told := newFailure(codes.Internal, http.StatusInternalServerError, "internal", "The node has a fault")
+	told := newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")
 	for _, r := range failureTable() {
 		if errors.Is(err, r.err) {
 			told = r.failure
@@ -160,7 +160,7 @@ func FailureOf(err error) Failure {
 		}
 	}
 	if told.Code == codes.Internal {
-		told.Detail = "the node's log says more"
+		told.Detail = "see the node's log for details"
 	} else {
 		told.Detail = err.Error()
 	}

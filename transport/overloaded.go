@@ -14,7 +14,7 @@ import (
 
 // overloaded is the Failure of ErrOverloaded.
 func overloaded() Failure {
-	f := newFailure(codes.ResourceExhausted, http.StatusServiceUnavailable, "overloaded", "The node has too much to do")
+	f := newFailure(codes.ResourceExhausted, http.StatusServiceUnavailable, "overloaded", "Node overloaded")
 	f.RetryAfter = retrySoon
 	return f
 }
@@ -40,7 +40,7 @@ var refusals = func() (all [8]error) { //nolint:gochecknoglobals // never change
 }()
 
 // overloadedDetail is the message of ErrOverloaded to callers.
-const overloadedDetail = "overloaded: the node has too much to do; nothing was taken, ask again a little later"
+const overloadedDetail = "overloaded: the node is shedding load; no tokens were consumed, retry shortly"
 
 // A refusal is a status that wraps ErrOverloaded.
 type refusal struct{ status *status.Status }

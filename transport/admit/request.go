@@ -177,8 +177,8 @@ func (q *Request) conclude() error {
 	case errors.Is(err, cluster.ErrNotReady):
 		q.Verdict.Unknown = problem.Unchecked(err)
 	case errors.Is(err, identity.ErrUnavailable):
-		q.Verdict.Unknown = problem.New("credentials-unknown", http.StatusServiceUnavailable, "The credentials cannot be checked",
-			"the keys to check them with are not there yet; try again soon").RetryAfter(time.Second)
+		q.Verdict.Unknown = problem.New("credentials-unknown", http.StatusServiceUnavailable, "Credential verification unavailable",
+			"The token verification keys have not been loaded yet").RetryIn(time.Second)
 	default:
 		q.Verdict.Unknown = problem.Unauthorized(err.Error())
 		q.Verdict.Unknown.Challenge = identity.Challenge(err)

@@ -48,9 +48,9 @@ func writeReadyz(w http.ResponseWriter, s cluster.Status, strict bool) {
 			why = strings.Join(s.Problems, "\n")
 		case len(s.Members) == 0: // the error already gives the reason
 		case s.Role == cluster.RoleGateway && !s.HasHolder():
-			why = "it is a gateway and knows no holder"
+			why = "this gateway has not discovered a holder"
 		default:
-			why = "it is leaving, or has not agreed with the others yet"
+			why = "the node is leaving, or has not converged with the cluster yet"
 		}
 		w.Header().Set(headerRetryAfter, "1")
 		writeLine(w, http.StatusServiceUnavailable, fmt.Sprintf("not ready: %s: %s", s.Node, why))

@@ -45,7 +45,7 @@ func TestAdmin(t *testing.T) {
 	f.mu.Lock()
 	f.status.Role, f.status.Members = cluster.RoleGateway, []cluster.MemberStatus{{ID: "a", Role: cluster.RoleGateway, Self: true}}
 	f.mu.Unlock()
-	check("/readyz", 503, "it is a gateway and knows no holder")
+	check("/readyz", 503, "this gateway has not discovered a holder")
 	f.mu.Lock()
 	f.status.Members = nil
 	f.mu.Unlock()

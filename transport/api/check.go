@@ -46,18 +46,18 @@ func (p place) fieldName(field string) string {
 
 // missingKey returns the error for a check without a key.
 func missingKey(at place) error {
-	return fmt.Errorf("%w: %s is missing; want 1 to %d bytes that say who is limited", bucket.ErrKey, at.fieldName("key"), bucket.MaxKey)
+	return fmt.Errorf("%w: %s is missing; expected 1 to %d bytes that identify the caller or resource", bucket.ErrKey, at.fieldName("key"), bucket.MaxKey)
 }
 
 // validKey returns an error if key is not a valid key.
 func validKey(at place, key string) error {
 	switch {
 	case key == "":
-		return fmt.Errorf("%w: %s is empty; want 1 to %d bytes that say who is limited", bucket.ErrKey, at.fieldName("key"), bucket.MaxKey)
+		return fmt.Errorf("%w: %s is empty; expected 1 to %d bytes that identify the caller or resource", bucket.ErrKey, at.fieldName("key"), bucket.MaxKey)
 	case len(key) > bucket.MaxKey:
-		return fmt.Errorf("%w: %s has %d bytes; want 1 to %d", bucket.ErrKey, at.fieldName("key"), len(key), bucket.MaxKey)
+		return fmt.Errorf("%w: %s has %d bytes; expected 1 to %d", bucket.ErrKey, at.fieldName("key"), len(key), bucket.MaxKey)
 	case !utf8.ValidString(key):
-		return fmt.Errorf("%w: %s is not valid UTF-8; encode other bytes, in base64 for example", bucket.ErrKey, at.fieldName("key"))
+		return fmt.Errorf("%w: %s is not valid UTF-8; encode binary data, for example as base64", bucket.ErrKey, at.fieldName("key"))
 	}
 	return nil
 }
@@ -65,7 +65,7 @@ func validKey(at place, key string) error {
 // validCost returns an error if cost is out of range.
 func validCost(at place, cost int64) error {
 	if cost < 0 || cost > bucket.MaxQuota {
-		return fmt.Errorf("%w: %s is %d; want a whole number from 0, which takes nothing, to %d", bucket.ErrCost, at.fieldName("cost"), cost, int64(bucket.MaxQuota))
+		return fmt.Errorf("%w: %s is %d; expected an integer from 0 (consumes nothing) to %d", bucket.ErrCost, at.fieldName("cost"), cost, int64(bucket.MaxQuota))
 	}
 	return nil
 }
@@ -73,7 +73,7 @@ func validCost(at place, cost int64) error {
 // validBurst returns an error if cost exceeds the burst of l.
 func validBurst(at place, cost int64, l limitText) error {
 	if cost > l.limit.Burst && l.limit.Window != bucket.DenyAll {
-		return fmt.Errorf("%w: %s is %d; want at most %d, the burst of limit %q", bucket.ErrCost, at.fieldName("cost"), cost, l.limit.Burst, l.text)
+		return fmt.Errorf("%w: %s is %d; expected at most %d, the burst of limit %q", bucket.ErrCost, at.fieldName("cost"), cost, l.limit.Burst, l.text)
 	}
 	return nil
 }
@@ -81,7 +81,7 @@ func validBurst(at place, cost int64, l limitText) error {
 // validID returns an error if id is too long for a request ID.
 func validID(at place, id string) error {
 	if len(id) > bucket.MaxID {
-		return fmt.Errorf("%w: %s has %d bytes; want at most %d", bucket.ErrID, at.fieldName("id"), len(id), bucket.MaxID)
+		return fmt.Errorf("%w: %s has %d bytes; expected at most %d", bucket.ErrID, at.fieldName("id"), len(id), bucket.MaxID)
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func validID(at place, id string) error {
 // validTTL returns an error if ms, the TTL of a reservation in milliseconds, is out of range.
 func validTTL(at place, ms int64) error {
 	if most := bucket.MaxReserve.Milliseconds(); ms < 1 || ms > most {
-		return fmt.Errorf("%w: %s is %d; want 1 to %d milliseconds", bucket.ErrReserve, at.fieldName("ttl_ms"), ms, most)
+		return fmt.Errorf("%w: %s is %d; expected 1 to %d milliseconds", bucket.ErrReserve, at.fieldName("ttl_ms"), ms, most)
 	}
 	return nil
 }
@@ -98,13 +98,13 @@ func validTTL(at place, ms int64) error {
 func validReserve(at place, r *bucket.Request, text string) error {
 	switch {
 	case r.Reserve < 0 || r.Reserve > bucket.MaxReserve:
-		return fmt.Errorf("%w: %s is %d; want 0 to %d", bucket.ErrReserve, at.fieldName("reserve_ns"), int64(r.Reserve), int64(bucket.MaxReserve))
+		return fmt.Errorf("%w: %s is %d; expected 0 to %d", bucket.ErrReserve, at.fieldName("reserve_ns"), int64(r.Reserve), int64(bucket.MaxReserve))
 	case r.Reserve == 0 && r.Cost > 0 && r.Limit.Window == bucket.Concurrency:
-		return fmt.Errorf("%w: %s is missing; limit %q wants to know how long its tokens are kept at most", bucket.ErrReserve, at.fieldName("ttl_ms")+" (reserve_ns in gRPC)", text)
+		return fmt.Errorf("%w: %s is missing; limit %q requires a maximum time to hold its slots", bucket.ErrReserve, at.fieldName("ttl_ms")+" (reserve_ns in gRPC)", text)
 	case r.Reserve > 0 && r.ID == "":
-		return fmt.Errorf("%w: %s is missing; want 1 to %d bytes by which the reservation is settled", bucket.ErrReserve, at.fieldName("id"), bucket.MaxID)
+		return fmt.Errorf("%w: %s is missing; expected 1 to %d bytes that identify the reservation", bucket.ErrReserve, at.fieldName("id"), bucket.MaxID)
 	case r.Reserve > 0 && r.Limit.Queue > 0:
-		return fmt.Errorf("%w: %s is %q; want a limit without a queue", bucket.ErrReserve, at.fieldName("limit"), text)
+		return fmt.Errorf("%w: %s is %q; expected a limit without a queue", bucket.ErrReserve, at.fieldName("limit"), text)
 	}
 	return nil
 }
@@ -112,7 +112,7 @@ func validReserve(at place, r *bucket.Request, text string) error {
 // validName returns an error if the name of a limit is too long.
 func validName(at place, name string) error {
 	if len(name) > MaxName {
-		return fmt.Errorf("%w: %s has %d bytes; want at most %d", transport.ErrRequest, at.fieldName("name"), len(name), MaxName)
+		return fmt.Errorf("%w: %s has %d bytes; expected at most %d", transport.ErrRequest, at.fieldName("name"), len(name), MaxName)
 	}
 	return nil
 }
@@ -121,7 +121,7 @@ func validName(at place, name string) error {
 func validCount(n int) error {
 	switch {
 	case n == 0:
-		return fmt.Errorf("%w: checks is empty; want 1 to %d checks", transport.ErrRequest, MaxChecks)
+		return fmt.Errorf("%w: checks is empty; expected 1 to %d checks", transport.ErrRequest, MaxChecks)
 	case n > MaxChecks:
 		return tooMany()
 	}
@@ -130,7 +130,7 @@ func validCount(n int) error {
 
 // tooMany returns the error for a request with more than MaxChecks checks.
 func tooMany() error {
-	return fmt.Errorf("%w: checks has more than %d entries; split what need not be all or nothing", transport.ErrRequest, MaxChecks)
+	return fmt.Errorf("%w: checks has more than %d entries; send checks that need not be atomic in separate requests", transport.ErrRequest, MaxChecks)
 }
 
 // unknownField returns the error for a field that the API does not have. It suggests the field that may have been
@@ -148,7 +148,7 @@ func unknownWord(at place, field, value string, known []string) error {
 // suggestWord returns the end of an error about an unknown word: the list of known words, and a suggestion if one of them is
 // similar.
 func suggestWord(word string, known []string) string {
-	want := "want " + strings.Join(known[:len(known)-1], ", ")
+	want := "expected " + strings.Join(known[:len(known)-1], ", ")
 	if len(known) > 1 {
 		want += " or "
 	}

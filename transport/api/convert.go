@@ -84,7 +84,7 @@ func (ls *limits) readLimit(at place, text string, spec *pb.LimitSpec) (limitTex
 	case spec == nil:
 		return ls.parse(at, text)
 	case text != "":
-		return limitText{}, fmt.Errorf("%w: both %s and %s are set; want one", transport.ErrRequest, at.fieldName("limit"), at.fieldName("limit_spec"))
+		return limitText{}, fmt.Errorf("%w: both %s and %s are set; set only one", transport.ErrRequest, at.fieldName("limit"), at.fieldName("limit_spec"))
 	}
 	window, err := windowOf(at, spec.GetWindow())
 	if err != nil {
@@ -144,7 +144,7 @@ func coldStartOf(at place, c pb.ColdStart) (bucket.ColdStart, error) {
 
 // unknownNumber returns the error for v, which is not one of the n values of an enumeration.
 func unknownNumber(at place, field string, v int32, n int) error {
-	return fmt.Errorf("%w: %s is %d; want 0 to %d", transport.ErrRequest, at.fieldName(field), v, n-1)
+	return fmt.Errorf("%w: %s is %d; expected 0 to %d", transport.ErrRequest, at.fieldName(field), v, n-1)
 }
 
 // checkResponse converts d to its message.

@@ -46,7 +46,7 @@ func checkFields() []string {
 func (d *decoder) decode() error {
 	d.in = single
 	if d.peek(); d.at == len(d.data) {
-		return d.fail(`the body is empty; want an object such as {"key":"user:42","limit":"100/s"}`)
+		return d.fail(`the body is empty; expected an object such as {"key":"user:42","limit":"100/s"}`)
 	}
 	one := check{req: bucket.Request{Cost: 1}}
 	if err := d.readObject("the body", func(name []byte) error { return d.bodyField(&one, name) }); err != nil {
@@ -60,7 +60,7 @@ func (d *decoder) decode() error {
 		d.many = true
 		return validCount(len(d.checks))
 	case d.seen&hasChecks != 0:
-		return fmt.Errorf("%w: the body has checks and fields of a single check; move those into an entry of checks", transport.ErrRequest)
+		return fmt.Errorf("%w: the body mixes checks with the fields of a single check; move those fields into an entry of checks", transport.ErrRequest)
 	}
 	d.checks = append(d.checks, one)
 	return d.complete(&d.checks[0])
@@ -115,7 +115,7 @@ func (d *decoder) complete(c *check) error {
 // markSeen records that an object has the field f. It returns an error if the field was there already.
 func (d *decoder) markSeen(f fields, name string) error {
 	if d.seen&f != 0 {
-		return d.fail("%s comes twice", d.in.fieldName(name))
+		return d.fail("%s appears twice", d.in.fieldName(name))
 	}
 	d.seen |= f
 	return nil

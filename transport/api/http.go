@@ -111,7 +111,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 			return h.servePost(w, r, at.post)
 		}
 	}
-	err := fmt.Errorf("%w: %s; want POST %s, POST %s or GET %s", transport.ErrNotFound, clipText(r.URL.Path), PathCheck, PathReset, PathStatus)
+	err := fmt.Errorf("%w: %s; expected POST %s, POST %s or GET %s", transport.ErrNotFound, clipText(r.URL.Path), PathCheck, PathReset, PathStatus)
 	if r.Method == http.MethodPost { // probably a check; browsers and probes send GET
 		return notJudged(h.limiter, err)
 	}
@@ -122,7 +122,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 func (h *handler) servePost(w http.ResponseWriter, r *http.Request, serve func(*handler, http.ResponseWriter, *http.Request, *buffers) error) error {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
-		return notJudged(h.limiter, fmt.Errorf("%w: %s %s; want POST", transport.ErrMethod, clipText(r.Method), r.URL.Path))
+		return notJudged(h.limiter, fmt.Errorf("%w: %s %s; expected POST", transport.ErrMethod, clipText(r.Method), r.URL.Path))
 	}
 	if err := isJSON(r.Header); err != nil {
 		return notJudged(h.limiter, err)
@@ -179,14 +179,14 @@ func BodyError(err error, read int) error {
 	case errors.As(err, &large):
 		return tooLarge()
 	case errors.As(err, &late) && late.Timeout():
-		return fmt.Errorf("%w: %d bytes of the body came in time; send it at once, or in several requests", transport.ErrSlow, read)
+		return fmt.Errorf("%w: timed out after reading %d bytes of the body; send it without pauses, or split the request", transport.ErrSlow, read)
 	}
-	return fmt.Errorf("%w: the body breaks off after %d bytes", transport.ErrRequest, read)
+	return fmt.Errorf("%w: the body is truncated after %d bytes", transport.ErrRequest, read)
 }
 
 // tooLarge returns the error for a body that is longer than MaxBody.
 func tooLarge() error {
-	return fmt.Errorf("%w: the body has more than %d bytes; split what need not be all or nothing", transport.ErrTooLarge, MaxBody)
+	return fmt.Errorf("%w: the body exceeds %d bytes; send checks that need not be atomic in separate requests", transport.ErrTooLarge, MaxBody)
 }
 
 // typeOfCurl is the Content-Type that curl -d sends, regardless of the body.
@@ -198,7 +198,7 @@ const typeOfCurl = "application/x-www-form-urlencoded"
 // browsers add an Origin header to every POST, so isJSON refuses that type if Origin is set.
 func isJSON(h http.Header) error {
 	if coding := h.Get("Content-Encoding"); coding != "" && coding != "identity" {
-		return fmt.Errorf("%w: Content-Encoding is %q; want a body that is not compressed", transport.ErrMediaType, clipText(coding))
+		return fmt.Errorf("%w: Content-Encoding is %q; send the body uncompressed", transport.ErrMediaType, clipText(coding))
 	}
 	switch said := h.Get("Content-Type"); said {
 	case "", "application/json":
@@ -207,13 +207,13 @@ func isJSON(h http.Header) error {
 		if h.Get("Origin") == "" && h.Get("Sec-Fetch-Site") == "" {
 			return nil
 		}
-		return fmt.Errorf("%w: Content-Type is %q; want application/json from a browser", transport.ErrMediaType, said)
+		return fmt.Errorf("%w: Content-Type is %q; browsers must send application/json", transport.ErrMediaType, said)
 	default:
 		kind, params, err := mime.ParseMediaType(said)
 		if charset := params["charset"]; err == nil && kind == "application/json" && (charset == "" || strings.EqualFold(charset, "utf-8")) {
 			return nil
 		}
-		return fmt.Errorf("%w: Content-Type is %q; want application/json", transport.ErrMediaType, clipText(said))
+		return fmt.Errorf("%w: Content-Type is %q; expected application/json", transport.ErrMediaType, clipText(said))
 	}
 }
 
@@ -278,7 +278,7 @@ func (h *handler) serveReset(w http.ResponseWriter, r *http.Request, k *buffers)
 func (h *handler) serveStatus(w http.ResponseWriter, r *http.Request) error {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
-		return fmt.Errorf("%w: %s %s; want GET", transport.ErrMethod, clipText(r.Method), r.URL.Path)
+		return fmt.Errorf("%w: %s %s; expected GET", transport.ErrMethod, clipText(r.Method), r.URL.Path)
 	}
 	b, err := json.Marshal(h.limiter.Status())
 	if err != nil {

@@ -34,7 +34,7 @@ func (c Config) lenderOf(l Limiter) Lender {
 // message. A client with thousands of keys renews thousands of leases every few seconds.
 func (s *service) lend(ctx context.Context, m *pb.LendRequest) (*pb.LendResponse, error) {
 	if s.lender == nil {
-		return nil, fmt.Errorf("%w: this node does not lend tokens to clients", transport.ErrUnsupported)
+		return nil, fmt.Errorf("%w: this node does not lease tokens to clients", transport.ErrUnsupported)
 	}
 	c, err := s.limits.readCheck(single, m.GetCheck())
 	if err != nil {

@@ -76,5 +76,5 @@ func cacheLimit[K comparable](mu *sync.RWMutex, m map[K]limitText, k K, v limitT
 
 // missingLimit returns the error for a check without a limit.
 func missingLimit(at place) error {
-	return fmt.Errorf(`%w: %s is missing; want one such as "100/s burst 200"`, transport.ErrRequest, at.fieldName("limit"))
+	return fmt.Errorf(`%w: %s is missing; expected a limit such as "100/s burst 200"`, transport.ErrRequest, at.fieldName("limit"))
 }

@@ -44,9 +44,9 @@ func (d *decoder) makeReservation(c *check) error {
 	r := &c.req
 	switch {
 	case r.Cost == 0:
-		return fmt.Errorf("%w: %s is 0; want the tokens to reserve", bucket.ErrCost, d.in.fieldName("cost"))
+		return fmt.Errorf("%w: %s is 0; expected the number of tokens to reserve", bucket.ErrCost, d.in.fieldName("cost"))
 	case d.slots && r.Limit.Window != bucket.Concurrency && r.Limit.Window != bucket.DenyAll:
-		return fmt.Errorf(`%w: %s is %q; want one such as "concurrency 20"`, bucket.ErrReserve, d.in.fieldName("limit"), c.text)
+		return fmt.Errorf(`%w: %s is %q; expected a limit such as "concurrency 20"`, bucket.ErrReserve, d.in.fieldName("limit"), c.text)
 	case r.Reserve == 0:
 		r.Reserve = d.reserve
 	}
@@ -76,7 +76,7 @@ func (h *handler) serveSettlement(w http.ResponseWriter, r *http.Request, k *buf
 		return err
 	}
 	if len(said) != 1 {
-		return fmt.Errorf("%d answers to one settlement", len(said))
+		return fmt.Errorf("got %d results for one settlement", len(said))
 	}
 	k.out = appendSettled(k.out[:0], &said[0])
 	writeJSON(w, http.StatusOK, k.out)
@@ -125,11 +125,11 @@ func (d *decoder) readSettlement(costs bool) (bucket.Settlement, error) {
 	case d.seen&hasKey == 0:
 		return s, missingKey(d.in)
 	case s.ID == "":
-		return s, fmt.Errorf("%w: id is missing; want the one with which it was reserved", bucket.ErrID)
+		return s, fmt.Errorf("%w: id is missing; expected the ID of the reservation", bucket.ErrID)
 	case costs && d.seen&(hasCost|hasTTL) == 0:
-		return s, fmt.Errorf("%w: cost is missing; want the tokens that it came to, or ttl_ms to keep it for so long", transport.ErrRequest)
+		return s, fmt.Errorf("%w: cost is missing; set it to the actual cost, or set ttl_ms to renew the reservation", transport.ErrRequest)
 	case d.seen&hasCost != 0 && d.seen&hasTTL != 0:
-		return s, fmt.Errorf("%w: the body has cost, which settles, and ttl_ms, which keeps; want one of them", transport.ErrRequest)
+		return s, fmt.Errorf("%w: both cost and ttl_ms are set; use cost to settle the reservation, or ttl_ms to renew it", transport.ErrRequest)
 	}
 	return s, nil
 }
@@ -137,7 +137,7 @@ func (d *decoder) readSettlement(costs bool) (bucket.Settlement, error) {
 // readSettlements converts ms to settlements and validates them.
 func readSettlements(ms []*pb.Settlement) ([]bucket.Settlement, error) {
 	if n := len(ms); n == 0 || n > MaxChecks {
-		return nil, fmt.Errorf("%w: %d settlements; want 1 to %d", transport.ErrRequest, n, MaxChecks)
+		return nil, fmt.Errorf("%w: %d settlements; expected 1 to %d", transport.ErrRequest, n, MaxChecks)
 	}
 	all := make([]bucket.Settlement, len(ms))
 	for i, m := range ms {

@@ -66,7 +66,7 @@ func (s *scanner) describeNext() string {
 // not retain the name.
 func (s *scanner) readObject(what string, field func(name []byte) error) error {
 	if s.peek() != '{' {
-		return s.fail("%s is %s; want an object such as {\"key\":\"user:42\",\"limit\":\"100/s\"}", s.in.fieldName(what), s.describeNext())
+		return s.fail("%s is %s; expected an object such as {\"key\":\"user:42\",\"limit\":\"100/s\"}", s.in.fieldName(what), s.describeNext())
 	}
 	s.at++
 	if s.peek() == '}' {
@@ -75,14 +75,14 @@ func (s *scanner) readObject(what string, field func(name []byte) error) error {
 	}
 	for {
 		if s.peek() != '"' {
-			return s.fail("found %s; want the name of a field in double quotes", s.describeNext())
+			return s.fail("found %s; expected a field name in double quotes", s.describeNext())
 		}
-		name, err := s.readString("the name of a field")
+		name, err := s.readString("a field name")
 		if err != nil {
 			return err
 		}
 		if s.peek() != ':' {
-			return s.fail("found %s; want a colon after the name of a field", s.describeNext())
+			return s.fail("found %s; expected a colon after the field name", s.describeNext())
 		}
 		s.at++
 		if err := field(name); err != nil {
@@ -97,7 +97,7 @@ func (s *scanner) readObject(what string, field func(name []byte) error) error {
 // readArray reads an array and calls the function item with each index. That function must read the value.
 func (s *scanner) readArray(what string, item func(i int) error) error {
 	if s.peek() != '[' {
-		return s.fail("%s is %s; want an array", s.in.fieldName(what), s.describeNext())
+		return s.fail("%s is %s; expected an array", s.in.fieldName(what), s.describeNext())
 	}
 	s.at++
 	if s.peek() == ']' {
@@ -124,7 +124,7 @@ func (s *scanner) readSeparator(closing byte) (more bool, err error) {
 		s.at++
 		return false, nil
 	}
-	return false, s.fail("found %s; want a comma or %q", s.describeNext(), closing)
+	return false, s.fail("found %s; expected a comma or %q", s.describeNext(), closing)
 }
 
 // checkEnd returns an error if anything but white space follows.
@@ -150,18 +150,18 @@ func (s *scanner) readInteger(what string) (int64, error) {
 	case s.at == digits && c == '-':
 		return 0, s.fail("%s has no digits after the minus sign", s.in.fieldName(what))
 	case s.at == digits:
-		return 0, s.fail("%s is %s; want a whole number", s.in.fieldName(what), s.describeNext())
+		return 0, s.fail("%s is %s; expected an integer", s.in.fieldName(what), s.describeNext())
 	case s.data[digits] == '0' && s.at > digits+1:
 		s.at = start
-		return 0, s.fail("%s starts with a zero; JSON has no such numbers", s.in.fieldName(what))
+		return 0, s.fail("%s has a leading zero, which JSON does not allow", s.in.fieldName(what))
 	case s.at < len(s.data) && bytes.IndexByte([]byte(".eE"), s.data[s.at]) >= 0:
 		s.at = start
-		return 0, s.fail("%s has a fraction or an exponent; want a whole number in plain digits", s.in.fieldName(what))
+		return 0, s.fail("%s has a fraction or an exponent; expected a plain integer", s.in.fieldName(what))
 	}
 	n, err := strconv.ParseInt(string(s.data[start:s.at]), 10, 64)
 	if err != nil {
 		s.at = start
-		return 0, s.fail("%s does not fit 64 bits; want a whole number of at most %d", s.in.fieldName(what), int64(bucket.MaxQuota))
+		return 0, s.fail("%s overflows 64 bits; expected an integer of at most %d", s.in.fieldName(what), int64(bucket.MaxQuota))
 	}
 	return n, nil
 }
@@ -170,7 +170,7 @@ func (s *scanner) readInteger(what string) (int64, error) {
 // string has no escapes.
 func (s *scanner) readString(what string) ([]byte, error) {
 	if s.peek() != '"' {
-		return nil, s.fail("%s is %s; want a string", s.in.fieldName(what), s.describeNext())
+		return nil, s.fail("%s is %s; expected a string", s.in.fieldName(what), s.describeNext())
 	}
 	s.at++
 	start := s.at
@@ -180,14 +180,14 @@ func (s *scanner) readString(what string) ([]byte, error) {
 			raw := s.data[start:s.at]
 			if !utf8.Valid(raw) {
 				s.at = start
-				return nil, s.fail("%s is not valid UTF-8; encode other bytes, in base64 for example", s.in.fieldName(what))
+				return nil, s.fail("%s is not valid UTF-8; encode binary data, for example as base64", s.in.fieldName(what))
 			}
 			s.at++
 			return raw, nil
 		case c == '\\':
 			return s.readEscaped(what, start)
 		case c < 0x20:
-			return nil, s.fail("%s has a control character; write it as an escape", s.in.fieldName(what))
+			return nil, s.fail("%s contains an unescaped control character", s.in.fieldName(what))
 		}
 	}
 	return nil, s.fail("%s has no closing quote", s.in.fieldName(what))
@@ -202,11 +202,11 @@ func (s *scanner) readEscaped(what string, start int) ([]byte, error) {
 		case c == '"':
 			s.at++
 			if !utf8.Valid(out) {
-				return nil, s.fail("%s is not valid UTF-8; encode other bytes, in base64 for example", s.in.fieldName(what))
+				return nil, s.fail("%s is not valid UTF-8; encode binary data, for example as base64", s.in.fieldName(what))
 			}
 			return out, nil
 		case c < 0x20:
-			return nil, s.fail("%s has a control character; write it as an escape", s.in.fieldName(what))
+			return nil, s.fail("%s contains an unescaped control character", s.in.fieldName(what))
 		case c != '\\':
 			out = append(out, c)
 			s.at++
@@ -232,7 +232,7 @@ func (s *scanner) readEscape(what string) (rune, error) {
 	}
 	r, ok := s.decodeHex(s.at)
 	if !ok {
-		return 0, s.fail("%s has a backslash that starts no escape of JSON", s.in.fieldName(what))
+		return 0, s.fail("%s contains an invalid JSON escape sequence", s.in.fieldName(what))
 	}
 	if !utf16.IsSurrogate(r) {
 		s.at += 6
@@ -240,7 +240,7 @@ func (s *scanner) readEscape(what string) (rune, error) {
 	}
 	low, _ := s.decodeHex(s.at + 6)
 	if r = utf16.DecodeRune(r, low); r == utf8.RuneError {
-		return 0, s.fail("%s has half of a surrogate pair; write both halves", s.in.fieldName(what))
+		return 0, s.fail("%s contains an incomplete surrogate pair", s.in.fieldName(what))
 	}
 	s.at += 12
 	return r, nil

@@ -74,7 +74,7 @@ func (st *stream) serve(ctx context.Context) (early bool, err error) {
 	select {
 	case err = <-read:
 	case <-st.stopping:
-		early, err = true, status.Error(codes.Unavailable, "the server is stopping; requests without an answer were not decided on")
+		early, err = true, status.Error(codes.Unavailable, "the server is shutting down; requests without a response were not processed")
 	case <-revoked.Done():
 		early, err = true, context.Cause(revoked)
 	}

@@ -72,8 +72,8 @@ func TestStreamErrors(t *testing.T) {
 			says   string
 		}{
 			{[]*pb.CheckRequest{ok}, codes.OK, ""},
-			{nil, codes.InvalidArgument, "bad request: checks is empty; want 1 to 1000 checks"},
-			{[]*pb.CheckRequest{ok, {Key: "x"}}, codes.InvalidArgument, `bad request: checks[1].limit is missing; want one such as "100/s burst 200"`},
+			{nil, codes.InvalidArgument, "bad request: checks is empty; expected 1 to 1000 checks"},
+			{[]*pb.CheckRequest{ok, {Key: "x"}}, codes.InvalidArgument, `bad request: checks[1].limit is missing; expected a limit such as "100/s burst 200"`},
 			{[]*pb.CheckRequest{{Key: "y", Limit: "1/h"}, ok}, codes.OK, "k"},
 		} {
 			if err := stream.Send(&pb.StreamChecksRequest{Sequence: uint64(i), Checks: c.checks}); err != nil {

@@ -38,7 +38,7 @@ func decideAll(ctx context.Context, l Limiter, checks []check) (verdict, error) 
 		return verdict{}, err
 	}
 	if len(ds) != len(rs) {
-		return verdict{}, fmt.Errorf("%d decisions on %d checks", len(ds), len(rs))
+		return verdict{}, fmt.Errorf("got %d decisions for %d checks", len(ds), len(rs))
 	}
 	return newVerdict(checks, ds), nil
 }

@@ -127,7 +127,7 @@ type Handler struct {
 // ErrConfig.
 func New(c Config) (_ *Handler, err error) {
 	if c.Limiter == nil {
-		return nil, fmt.Errorf("%w: Limiter is nil, want one such as *cluster.Node", ErrConfig)
+		return nil, fmt.Errorf("%w: Limiter is nil, expected a limiter such as *cluster.Node", ErrConfig)
 	}
 	if c.Rules == nil {
 		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy, Logger: c.Logger, FileLogger: c.FileLogger}.At(c.Limiter)); err != nil {
@@ -176,7 +176,7 @@ func (h *Handler) decide(answer http.Header, r *http.Request) *problem.Problem {
 	name, _ := strings.CutPrefix(r.URL.Path, Path)
 	site := rules.sites[name]
 	if site == nil {
-		return h.countMistake(transport.ErrNotFound, problem.NoRoute(cmp.Or(rules.unfit[name], "the policy has no route of that name; want "+Path+"ROUTE")))
+		return h.countMistake(transport.ErrNotFound, problem.NoRoute(cmp.Or(rules.unfit[name], "The policy has no route with that name; expected "+Path+"ROUTE")))
 	}
 	denied, err := deniedStatus(r)
 	if err != nil {
@@ -218,9 +218,9 @@ func deniedStatus(r *http.Request) (int, error) {
 	case deny == "403":
 		return http.StatusForbidden, nil
 	case err != nil, len(deny) > 3:
-		deny = "no number"
+		deny = "not a number"
 	}
-	return 0, fmt.Errorf("deny is %s; want 429 or 403", deny)
+	return 0, fmt.Errorf("the deny parameter is %s; expected 429 or 403", deny)
 }
 
 // countMistake counts a sub-request of a proxy that is set up wrongly, and returns its refusal. No limit has judged the request,

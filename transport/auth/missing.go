@@ -66,12 +66,12 @@ func (s *site) warnMissing(r *http.Request, trusted bool, logger *slog.Logger) {
 		if trusted && n.headerIn(r.Header) != "" || n.logged.Swap(true) {
 			continue
 		}
-		want := "the proxy to set " + strings.Join(n.headers, " or ")
+		want := "configure the proxy to set " + strings.Join(n.headers, " or ")
 		if !trusted {
-			want += ", and its address in trusted_proxies"
+			want += ", and add its address to trusted_proxies"
 		}
 		logger.Warn("a sub-request lacks a header that a limit needs", "route", s.route.Name, "peer", r.RemoteAddr,
-			"err", fmt.Sprintf("limit %s sees %s; want %s", n.limit, n.instead, want))
+			"err", fmt.Sprintf("limit %s sees %s; %s", n.limit, n.instead, want))
 	}
 }
 
@@ -80,8 +80,8 @@ func (rs *rules) warnUntrusted(r *http.Request, logger *slog.Logger) {
 	for _, n := range rs.needs {
 		if name := n.headerIn(r.Header); name != "" && !rs.warned.Swap(true) {
 			logger.Warn("a sub-request's headers about its origin are ignored", "peer", r.RemoteAddr,
-				"err", name+" came from an address that trusted_proxies does not have, so keys and conditions see that address as the client, "+
-					"the path / without a query, and the sub-request's own method and Host")
+				"err", name+" came from an address that is not in trusted_proxies, so keys and conditions see that address as the client, the "+
+					"path / without a query, and the sub-request's own method and Host")
 			return
 		}
 	}

@@ -15,7 +15,7 @@ import (
 func TestMissingHeaders(t *testing.T) {
 	const (
 		login  = `when: 'path == "/login" && method == "POST"'`
-		uri    = "limit l sees the path / without a query; want the proxy to set X-Forwarded-Uri or X-Original-Uri"
+		uri    = "limit l sees the path / without a query; expected configure the proxy to set X-Forwarded-Uri or X-Original-Uri"
 		method = "X-Forwarded-Method or X-Original-Method"
 		local  = "127.0.0.1"
 	)
@@ -29,7 +29,7 @@ func TestMissingHeaders(t *testing.T) {
 			{local, login, []string{"X-Original-URL: http://a.example/login", "X-Original-Method: POST"}, []string{uri}},
 			{local, login, []string{"X-Forwarded-Uri: /login"}, []string{method}},
 			{local, login, nil, []string{uri, method}},
-			{"192.0.2.1", login, []string{"X-Forwarded-Method: POST"}, []string{"keys and conditions see", uri + ", and its address in trusted_proxies", method}},
+			{"192.0.2.1", login, []string{"X-Forwarded-Method: POST"}, []string{"keys and conditions see", uri + ", and add its address to trusted_proxies", method}},
 			{local, "key: segment.2", nil, []string{uri}},
 			{local, "key: query.user", nil, []string{uri}},
 			{local, "key: host", nil, []string{"X-Forwarded-Host"}},

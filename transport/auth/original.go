@@ -94,9 +94,9 @@ func headerValue(h http.Header, other string, names ...string) (string, error) {
 		switch lines := h[name]; {
 		case len(lines) == 0:
 		case len(lines) > 1:
-			return "", fmt.Errorf("%w: %s is there %d times, want it once: the proxy has to replace the client's", errOriginal, name, len(lines))
+			return "", fmt.Errorf("%w: %s appears %d times; configure the proxy to replace the client's header", errOriginal, name, len(lines))
 		case from != "" && lines[0] != other:
-			return "", fmt.Errorf("%w: %s and %s differ, want one of them: the proxy has to remove the one that it does not set", errOriginal, from, name)
+			return "", fmt.Errorf("%w: %s and %s differ; configure the proxy to remove the header that it does not set", errOriginal, from, name)
 		default:
 			from, other = name, lines[0]
 		}
@@ -117,7 +117,7 @@ func cutTarget(target string) (path, query string, err error) {
 	}
 	u, err := url.ParseRequestURI(target)
 	if err != nil {
-		return "", "", fmt.Errorf("%w: the request's URI cannot be read, want a path such as /index.html", errOriginal)
+		return "", "", fmt.Errorf("%w: the request URI is invalid, expected a path such as /index.html", errOriginal)
 	}
 	return cmp.Or(u.Path, "/"), u.RawQuery, nil
 }

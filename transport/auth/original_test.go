@@ -43,7 +43,7 @@ func TestAsked(t *testing.T) {
 		{"twice", "127.0.0.1", "X-Original-URI=/a|X-Original-URI=/b", "", "X-Original-Uri is there 2 times"},
 		{"two real addresses", "127.0.0.1", "X-Real-IP=198.51.100.1|X-Real-IP=198.51.100.2", "", "X-Real-Ip is there 2 times"},
 		{"no address", "127.0.0.1", "X-Real-IP=nobody", "GET example.com / 127.0.0.1", ""},
-		{"no URI", "127.0.0.1", "X-Original-URI=a b", "", "want a path such as"},
+		{"no URI", "127.0.0.1", "X-Original-URI=a b", "", "expected a path such as"},
 		{"IPv6", "127.0.0.1", "X-Real-IP=2001:db8::1:2:3:4", "GET example.com / 2001:db8::", ""},
 		{"not believed", "198.51.100.7", "X-Forwarded-Method=PUT|X-Forwarded-Host=x|X-Forwarded-Uri=/a|X-Forwarded-For=198.51.100.1|X-Real-IP=198.51.100.2|X-Original-URI=/b", "GET example.com / 198.51.100.7", ""},
 	} {

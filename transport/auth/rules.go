@@ -45,7 +45,7 @@ func (h *Handler) prepareRules(v *admit.Version) (use func(), err error) {
 func Check(p *policy.Policy) error {
 	for _, route := range p.Routes {
 		if why := whyUnfit(route); why != "" && len(route.Upstreams) == 0 {
-			return fmt.Errorf("%w: %s; want upstreams, which make the route a gateway's, or a limit of requests", ErrConfig, why)
+			return fmt.Errorf("%w: %s; add upstreams to make it a gateway route, or use a limit that counts requests", ErrConfig, why)
 		}
 	}
 	return nil
@@ -55,7 +55,7 @@ func Check(p *policy.Policy) error {
 func whyUnfit(route *policy.Route) string {
 	for _, l := range route.Limits {
 		if l.Unit != policy.Requests {
-			return fmt.Sprintf("routes.%s has the limit %s of %s, which a sub-request cannot hold: it does not see the request's end", route.Name, l.Name, l.Unit)
+			return fmt.Sprintf("route %s has limit %s with unit %s, which a sub-request cannot enforce because it does not see the request finish", route.Name, l.Name, l.Unit)
 		}
 	}
 	return ""

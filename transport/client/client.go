@@ -132,18 +132,18 @@ type Client struct {
 // New returns a Client, which connects at its first call. An error wraps ErrConfig.
 func New(c Config) (*Client, error) {
 	if len(c.Targets) == 0 {
-		return nil, fmt.Errorf("%w: no targets; want the gRPC address, host:port, of one node or more", ErrConfig)
+		return nil, fmt.Errorf("%w: no targets; expected the gRPC address (host:port) of at least one node", ErrConfig)
 	}
 	c.MaxInFlight = cmp.Or(c.MaxInFlight, defaultInFlight)
 	if c.MaxInFlight < 0 {
-		return nil, fmt.Errorf("%w: %d calls in flight; want 1 or more, or 0 for %d", ErrConfig, c.MaxInFlight, defaultInFlight)
+		return nil, fmt.Errorf("%w: %d calls in flight; expected 1 or more, or 0 for %d", ErrConfig, c.MaxInFlight, defaultInFlight)
 	}
 	probes := false
 	switch {
 	case c.Timeout < 0:
-		return nil, fmt.Errorf("%w: Timeout is %v; want more than 0, or 0 for the default", ErrConfig, c.Timeout)
+		return nil, fmt.Errorf("%w: Timeout is %v; expected a positive duration, or 0 for the default", ErrConfig, c.Timeout)
 	case c.Clients < 0:
-		return nil, fmt.Errorf("%w: %d clients; want 1 or more, or 0 where it is not known", ErrConfig, c.Clients)
+		return nil, fmt.Errorf("%w: %d clients; expected 1 or more, or 0 if unknown", ErrConfig, c.Clients)
 	case c.Degrade && c.Timeout == 0:
 		c.Timeout, probes = degradeAfter, true
 	}
@@ -180,7 +180,7 @@ func New(c Config) (*Client, error) {
 
 func newNodeConn(addr string, opts []grpc.DialOption) (*nodeConn, error) {
 	if _, _, err := net.SplitHostPort(addr); err != nil {
-		return nil, fmt.Errorf("%w: target %q: %w; want host:port", ErrConfig, addr, err)
+		return nil, fmt.Errorf("%w: target %q: %w; expected host:port", ErrConfig, addr, err)
 	}
 	conn, err := grpc.NewClient("passthrough:///"+addr, opts...)
 	if err != nil {
@@ -247,7 +247,7 @@ func (c *Client) askAll(ctx context.Context, rs []bucket.Request) (bucket.Decisi
 		q.repeats = q.repeats && rs[i].ID != ""
 	}
 	if q.bytes > messageBytes && len(rs) > 1 {
-		return nil, status.Errorf(codes.InvalidArgument, "%d checks of %d bytes at once; want at most %d bytes", len(rs), q.bytes, messageBytes)
+		return nil, status.Errorf(codes.InvalidArgument, "%d checks total %d bytes; the maximum is %d bytes", len(rs), q.bytes, messageBytes)
 	}
 	if ds := bucket.Denial(rs); ds != nil {
 		return ds, nil
@@ -267,7 +267,7 @@ func (c *Client) askAll(ctx context.Context, rs []bucket.Request) (bucket.Decisi
 	}
 	checks := answer.GetDecision().GetChecks()
 	if len(checks) != len(rs) {
-		return nil, status.Errorf(codes.Internal, "%d decisions on %d checks", len(checks), len(rs))
+		return nil, status.Errorf(codes.Internal, "got %d decisions for %d checks", len(checks), len(rs))
 	}
 	all := make(bucket.Decisions, len(rs))
 	for i, m := range checks {
@@ -360,7 +360,7 @@ func (c *Client) Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.S
 // settledOf converts a SettleResponse. The argument want is the number of settlements that it must contain.
 func settledOf(answer *pb.SettleResponse, want int) ([]bucket.Settled, error) {
 	if len(answer.GetSettled()) != want {
-		return nil, status.Errorf(codes.Internal, "%d answers to %d settlements", len(answer.GetSettled()), want)
+		return nil, status.Errorf(codes.Internal, "got %d results for %d settlements", len(answer.GetSettled()), want)
 	}
 	said := make([]bucket.Settled, want)
 	for i, m := range answer.GetSettled() {

@@ -57,7 +57,7 @@ const (
 )
 
 // errNotLent is the error of Lend for nodes that do not lend to clients.
-var errNotLent = errors.New("the nodes do not lend")
+var errNotLent = errors.New("the nodes do not grant leases")
 
 func newLeases(c *Client) *leases {
 	l := &leases{client: c, name: rand.Text(), clock: clock.New(time.Now())}
@@ -248,7 +248,7 @@ func (l *leases) Lend(ctx context.Context, r borrow.Renewal) (borrow.Loan, error
 	}
 	loan := answer.GetLent()
 	if loan.GetHeld() < 0 || loan.GetHeld() > bucket.MaxCost || loan.GetLeaseNs() <= 0 {
-		return borrow.Loan{}, fmt.Errorf("%w: one answered with %d tokens for %d ns", errNotLent, loan.GetHeld(), loan.GetLeaseNs())
+		return borrow.Loan{}, fmt.Errorf("%w: a node responded with %d tokens for %d ns", errNotLent, loan.GetHeld(), loan.GetLeaseNs())
 	}
 	return borrow.Loan{
 		Holder: ring.Member(loan.GetNode()), Level: loan.GetRemaining(), Held: loan.GetHeld(), Next: loan.GetNext(),

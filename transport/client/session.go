@@ -20,7 +20,7 @@ import (
 )
 
 // errUndecided means that nothing was taken: the call was never sent, or its node reports that it did not decide.
-var errUndecided = errors.New("not decided on")
+var errUndecided = errors.New("request not processed")
 
 // errSilent means that a node sent nothing while a caller waited for it. The constant silence is the minimum length of
 // that wait.
@@ -110,7 +110,7 @@ type session struct {
 }
 
 // errMoved means that a call came too late for a stream whose connection is about to end.
-var errMoved = status.Error(codes.Unavailable, "the node wants a new connection")
+var errMoved = status.Error(codes.Unavailable, "the node requested a new connection")
 
 // isOver reports whether new calls need another stream.
 func (s *session) isOver() bool {
@@ -280,7 +280,7 @@ func (s *session) deliver(m *pb.StreamChecksResponse) {
 			q.err = wrapUndecided(q.err)
 		}
 	} else if q.answer = m; m.GetDecision() == nil && m.GetLent() == nil {
-		q.err = status.Error(codes.Internal, "an answer without a decision")
+		q.err = status.Error(codes.Internal, "the response has no decision")
 	}
 	close(q.done)
 }

@@ -98,7 +98,7 @@ func newBodies(c Config) *bodies {
 }
 
 // errNoRoom means that a body fits neither in memory nor in a file.
-var errNoRoom = errors.New("there is no room for another body")
+var errNoRoom = errors.New("no buffer space for another request body")
 
 // refuseBody returns errNoRoom for a body that is refused, and logs the reason why.
 func (b *bodies) refuseBody(why error) error {
@@ -127,10 +127,10 @@ func (b *bodies) startWork(ctx context.Context, size int64) (done func(), err er
 }
 
 // errFull is the reason if the limits of memory and files are reached.
-var errFull = errors.New("request bodies have reached their limit, or one caller's half of it: raise BodyMemory (--max-body-memory) or BodyFiles (--max-body-files)")
+var errFull = errors.New("request body buffers are full, or one caller has used its half of them: raise BodyMemory (--max-body-memory) or BodyFiles (--max-body-files)")
 
 // errBusy is the reason if a job has waited for memory for too long.
-var errBusy = fmt.Errorf("there was no memory to read a body for %v: raise BodyMemory (--max-body-memory)", maxWorkWait)
+var errBusy = fmt.Errorf("timed out after %v waiting for memory to read a body: raise BodyMemory (--max-body-memory)", maxWorkWait)
 
 // refuseFile returns errNoRoom for a body that is refused because its file returned err. It logs how to correct that.
 func (b *bodies) refuseFile(err error) error {

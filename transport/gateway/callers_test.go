@@ -94,7 +94,7 @@ routes: {all: {path: /, kind: openai, upstreams: ["http://up"], limits: [user]}}
 			r := newRig(t, fmt.Sprintf(policy, keys), hosts{"up": http.HandlerFunc(hello)})
 			const call = `{"model":"dear","messages":[]}`
 			res, body := r.do("POST", "/v1/chat/completions", call)
-			if res.StatusCode != http.StatusUnauthorized || res.Header.Get("WWW-Authenticate") != `Bearer realm="noria"` || !strings.Contains(body, "want an API key as Authorization: Bearer KEY") {
+			if res.StatusCode != http.StatusUnauthorized || res.Header.Get("WWW-Authenticate") != `Bearer realm="noria"` || !strings.Contains(body, "expected an API key as Authorization: Bearer KEY") {
 				t.Errorf("%s: an anonymous caller gets %d with %v: %s", name, res.StatusCode, res.Header, body)
 			}
 			if res, body := r.do("POST", "/v1/chat/completions", call, "Api-Key", "sk-ann"); res.StatusCode != http.StatusOK {

@@ -83,7 +83,7 @@ func (c *connections) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "h2c" {
 		res, err := c.plain.RoundTrip(r)
 		if err != nil && strings.Contains(err.Error(), `malformed HTTP response "\x00\x00`) { // a frame of HTTP/2
-			err = fmt.Errorf("%w: the upstream supports HTTP/2 only, want h2c:// in place of http://", err)
+			err = fmt.Errorf("%w: the upstream supports only HTTP/2; use h2c:// instead of http://", err)
 		}
 		return res, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/gateway/mcp"
+	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -283,12 +284,12 @@ func (x *exchange) badRequest(w http.ResponseWriter, err error) refusal {
 	switch wrong.Status {
 	case http.StatusRequestEntityTooLarge:
 		f = bodyTooLarge(x.site.route.MaxBody)
-		f.Detail = wrong.Reason
+		f.Detail = problem.Sentence(wrong.Reason)
 	case http.StatusUnsupportedMediaType:
-		f.Reword("encoding", wrong.Status, "The encoding is not known")
+		f.Reword("encoding", wrong.Status, "Unsupported content encoding")
 		w.Header().Set("Accept-Encoding", llm.AcceptEncoding)
 	case http.StatusForbidden:
-		f.Reword("unknown-path", wrong.Status, "The path is not allowed")
+		f.Reword("unknown-path", wrong.Status, "Path not allowed")
 	}
 	return f
 }

@@ -35,7 +35,7 @@ import (
 // ErrConfig is wrapped by errors about a Config.
 var ErrConfig = errors.New("bad gateway configuration")
 
-var errNoPolicy = fmt.Errorf("%w: Policy is nil, want one that policy.Parse returns", ErrConfig)
+var errNoPolicy = fmt.Errorf("%w: Policy is nil; create one with policy.Parse", ErrConfig)
 
 // A Limiter checks requests against limits, as *cluster.Node does. Its methods must be safe for concurrent use.
 type Limiter interface {
@@ -161,7 +161,7 @@ type Gateway struct {
 func New(c Config) (_ *Gateway, err error) {
 	c = c.withDefaults()
 	if c.Limiter == nil {
-		return nil, fmt.Errorf("%w: Limiter is nil, want one such as *cluster.Node", ErrConfig)
+		return nil, fmt.Errorf("%w: Limiter is nil, expected a limiter such as *cluster.Node", ErrConfig)
 	}
 	if c.Rules == nil {
 		if c.Policy == nil {
@@ -314,10 +314,10 @@ func unserved(h http.Header, route *policy.Route, r *http.Request) *problem.Prob
 	switch {
 	case r.Method == http.MethodTrace, r.Method == http.MethodConnect:
 		h.Set("Allow", "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS")
-		return problem.New("bad-method", http.StatusMethodNotAllowed, "The method is not forwarded",
-			r.Method+" would show the client what the gateway adds for the upstream, or lead around it")
+		return problem.New("bad-method", http.StatusMethodNotAllowed, "Method not allowed",
+			r.Method+" is not forwarded, because it could expose what the gateway adds to upstream requests, or bypass the gateway")
 	case route == nil:
-		return problem.NoRoute("no route takes this host, method and path")
+		return problem.NoRoute("No route matches this host, method and path")
 	}
 	return nil
 }

@@ -71,7 +71,7 @@ func (g *Gateway) writeNote(ctx context.Context, n note, value int64) bool {
 	if err == nil && d.Allowed {
 		return true
 	}
-	why := "the caller has too many open ones"
+	why := "the caller has too many open calls"
 	if err != nil {
 		why = err.Error()
 	} else if d.Degraded {

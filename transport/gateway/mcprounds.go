@@ -73,7 +73,7 @@ func (x *exchange) readPasses(ctx context.Context, state string) (passes []pass,
 func (x *exchange) issuePass(ctx context.Context, state string) {
 	_, free := x.readPasses(ctx, state)
 	if len(free) == 0 {
-		x.gateway.keeper.warn.log("state of an MCP call is not recorded", "the caller has too many equal calls", "kind", "pass")
+		x.gateway.keeper.warn.log("state of an MCP call is not recorded", "the caller has too many identical calls", "kind", "pass")
 		return
 	}
 	place := free[rand.N(len(free))] //nolint:gosec // the choice only keeps concurrent calls apart
@@ -108,8 +108,8 @@ func (x *exchange) usePass(w http.ResponseWriter, r *http.Request) bool {
 	if len(x.mcp.passes) == 0 {
 		return true
 	}
-	f := newRefusal("denied", http.StatusTooManyRequests, "The call was continued already",
-		"another request has sent the same requestState; if this one is sent again, it counts as a new call")
+	f := newRefusal("denied", http.StatusTooManyRequests, "Call already continued",
+		"Another request sent the same requestState. If you retry this request, it counts as a new call")
 	x.refuse(w, r, f)
 	return false
 }

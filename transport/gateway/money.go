@@ -123,12 +123,12 @@ func (x *exchange) refuseUnpriced(w http.ResponseWriter, r *http.Request) bool {
 
 // noPrice returns the refusal of a call whose model has no price, and to which the named limit of money applies.
 func noPrice(model, limit string) refusal {
-	detail := fmt.Sprintf("the limit %s counts dollars, and the gateway has no price for the model %q; "+
-		"use another model, or ask the gateway's operator to add it to the file of prices", limit, model)
+	detail := fmt.Sprintf("Budget %q requires a price for model %q, and the gateway has none. Use "+
+		"another model, or ask the gateway operator to add it to the price file", limit, model)
 	if model == "" {
-		detail = "the limit " + limit + " counts dollars, and the call names no model; name one, or ask the gateway's operator for a default price"
+		detail = fmt.Sprintf("Budget %q requires a model to price the request. Specify one, or ask the gateway operator to set a default price", limit)
 	}
-	f := newRefusal("no-price", http.StatusBadRequest, "The model has no price", detail)
+	f := newRefusal("no-price", http.StatusBadRequest, "Unknown model price", detail)
 	f.param = "model"
 	return f
 }

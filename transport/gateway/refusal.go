@@ -34,24 +34,24 @@ func newRefusal(kind string, status int, title, detail string) refusal {
 }
 
 func badUpstream() refusal {
-	return newRefusal("upstream", http.StatusBadGateway, "The upstream cannot be reached", "the gateway's log says more")
+	return newRefusal("upstream", http.StatusBadGateway, "Upstream unreachable", "See the gateway's log for details")
 }
 
 func slowUpstream() refusal {
-	return newRefusal("upstream-timeout", http.StatusGatewayTimeout, "The upstream does not answer in time", "the gateway's log says more")
+	return newRefusal("upstream-timeout", http.StatusGatewayTimeout, "Upstream timeout", "See the gateway's log for details")
 }
 
 func noWebSocket(path string) refusal {
-	return newRefusal("no-websocket", http.StatusUpgradeRequired, "No WebSockets here",
-		"a limit counts tokens, which are not counted in a WebSocket; send the call by POST to "+path)
+	return newRefusal("no-websocket", http.StatusUpgradeRequired, "WebSocket not supported",
+		"A token limit applies, and tokens cannot be counted over a WebSocket. Send the request by POST to "+path)
 }
 
 func headerTooLarge(most int64) refusal {
-	return newRefusal("header-too-large", http.StatusRequestHeaderFieldsTooLarge, "The header is too large", fmt.Sprintf("want at most %d bytes", most))
+	return newRefusal("header-too-large", http.StatusRequestHeaderFieldsTooLarge, "Request headers too large", fmt.Sprintf("The headers exceed %d bytes", most))
 }
 
 func bodyTooLarge(most int64) refusal {
-	return newRefusal("too-large", http.StatusRequestEntityTooLarge, "The request is too large", fmt.Sprintf("the body has more than %d bytes", most))
+	return newRefusal("too-large", http.StatusRequestEntityTooLarge, "Content too large", fmt.Sprintf("the body exceeds %d bytes", most))
 }
 
 func badCall(reason string) refusal { return refusal{Problem: problem.BadRequest(reason)} }
@@ -76,12 +76,12 @@ func badBody(err error) refusal {
 	case errors.As(err, &large):
 		return bodyTooLarge(large.Limit)
 	case errors.As(err, &wait) && wait.Timeout():
-		f := newRefusal("slow-request", http.StatusRequestTimeout, "The request takes too long",
-			"the body did not come in time; send it without long pauses, and faster than 100 bytes a second")
+		f := newRefusal("slow-request", http.StatusRequestTimeout, "Request timeout",
+			"Timed out reading the request body. Send it without long pauses, at more than 100 bytes per second")
 		f.late = true
 		return f
 	}
-	return badCall("the body is cut short or broken")
+	return badCall("The request body is truncated or malformed")
 }
 
 // newDenial returns the refusal of a request that the verdict does not allow. It adds what only a gateway knows: whether other

@@ -67,7 +67,7 @@ func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
 			return nil, fmt.Errorf("%w: route %s has no upstreams", ErrConfig, route.Name)
 		}
 		if route.MaxHeader > maxHeader {
-			return nil, fmt.Errorf("%w: route %s takes headers of %d bytes, want at most %d", ErrConfig, route.Name, route.MaxHeader, maxHeader)
+			return nil, fmt.Errorf("%w: route %s allows %d bytes of headers; the maximum is %d", ErrConfig, route.Name, route.MaxHeader, maxHeader)
 		}
 		if r.sites[route], err = newSite(g.config, route); err != nil {
 			return nil, err

@@ -157,7 +157,7 @@ func (s *slicer) recordRefusal(reason string) {
 }
 
 // errRestRefused is the result of headerError.
-var errRestRefused = errors.New("the rest of the answer is refused")
+var errRestRefused = errors.New("the rest of the response was rejected")
 
 // headerError returns errRestRefused if the answer must not be forwarded.
 func (s *slicer) headerError() error {

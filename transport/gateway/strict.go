@@ -106,7 +106,7 @@ func (x *exchange) warnIfCutOff(r *llm.Result) {
 	if most := x.bound.maximum; most > 0 && r.Exact && r.Usage().Output >= x.call.MaxOutput {
 		x.gateway.cutOffs.log("answer cut off at the maximum that the gateway added", "the call names no maximum",
 			"route", x.site.route.Name, "model", clipText(x.model()), "added_max_tokens", most,
-			"help", "want a maximum in the call, max_output in the model's price, or a higher llm.default_max_tokens")
+			"help", "set a maximum in the request, set max_output in the model's price, or raise llm.default_max_tokens")
 	}
 }
 

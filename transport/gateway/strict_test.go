@@ -144,7 +144,7 @@ func TestStrictLearnsTheNameOfTheMaximum(t *testing.T) {
 			case strings.Contains(body, "wrong"):
 				return http.StatusBadRequest, `{"error":{"message":"no such role"}}`
 			case strings.Contains(body, "max_tokens"):
-				return http.StatusBadRequest, `{"error":{"message":"want max_completion_tokens"}}`
+				return http.StatusBadRequest, `{"error":{"message":"expected max_completion_tokens"}}`
 			}
 			return http.StatusOK, chatUsage(1, 1)
 		}}

@@ -47,7 +47,7 @@ type tunnel struct {
 
 // errEnded is returned when the upstream has closed a WebSocket. With io.EOF the proxy would wait for the client to
 // close it too, and the request would keep its slot.
-var errEnded = errors.New("the upstream has ended the WebSocket")
+var errEnded = errors.New("the upstream closed the WebSocket")
 
 // Read implements io.Reader.
 func (t *tunnel) Read(p []byte) (int, error) {

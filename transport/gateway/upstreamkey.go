@@ -35,9 +35,9 @@ func (r *rules) openKey(from *policy.UpstreamKey) (*upstreamKey, error) {
 	k := &upstreamKey{}
 	if from.File == "" {
 		if from.Value() == "" {
-			return nil, fmt.Errorf("the variable %s is not set or empty; want the key in it", strict.Clip(from.Env))
+			return nil, fmt.Errorf("environment variable %s is unset or empty; set it to the key", strict.Clip(from.Env))
 		}
-		return k, k.use("the variable "+strict.Clip(from.Env), from.Value())
+		return k, k.use("environment variable "+strict.Clip(from.Env), from.Value())
 	}
 	k.file = watch.New(maxUpstreamKey, func(contents [][]byte) error { return k.use(from.File, string(contents[0])) }, from.File)
 	r.keyFiles[from.File] = k
@@ -51,11 +51,11 @@ var notBareKey = regexp.MustCompile(`^(export )?[A-Z]+_[A-Z0-9_]+=[^=]|^["']|\$[
 func (k *upstreamKey) use(source, text string) error {
 	switch text = strings.TrimSpace(text); {
 	case text == "":
-		return fmt.Errorf("%s is empty; want the key in it", source)
+		return fmt.Errorf("%s is empty; it must contain the key", source)
 	case strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }):
-		return fmt.Errorf("%s has several lines, or a character that is not printable ASCII; want only the key", source)
+		return fmt.Errorf("%s has multiple lines, or a character that is not printable ASCII; it must contain only the key", source)
 	case notBareKey.MatchString(text):
-		return fmt.Errorf("%s has quotes or the name of a variable; want only the key", source)
+		return fmt.Errorf("%s has quotes or a variable name; it must contain only the key", source)
 	}
 	k.text.Store(&text)
 	return nil

@@ -17,7 +17,7 @@ import (
 const usagePath = "/.well-known/noria/usage"
 
 var (
-	errNoCaller = errors.New("no credentials were sent; want the key or the token of the caller whose usage is asked for")
+	errNoCaller = errors.New("no credentials were sent; send your API key or token to read your usage")
 	errSuspect  = errors.New("this address sent invalid credentials")
 )
 
@@ -54,7 +54,7 @@ func (x *exchange) serveUsage(w http.ResponseWriter, r *http.Request) {
 func (x *exchange) writeUsage(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	if r.Method != http.MethodGet {
 		w.Header().Set("Allow", http.MethodGet)
-		return problem.New("bad-method", http.StatusMethodNotAllowed, "The method is not allowed", "want GET")
+		return problem.New("bad-method", http.StatusMethodNotAllowed, "Method not allowed", "Use GET")
 	}
 	c, refusal := x.identifyReader(w, r)
 	if refusal != nil {
@@ -66,7 +66,7 @@ func (x *exchange) writeUsage(w http.ResponseWriter, r *http.Request) *problem.P
 	usage, err := x.gateway.config.Callers.OwnUsage(r.Context(), c, x.request.Attributes.ClientIP)
 	if err != nil {
 		refusal := problem.Of(err)
-		refusal.Detail = "the usage cannot be read at the moment; try again soon"
+		refusal.Detail = "Usage data is temporarily unavailable. Retry shortly"
 		return refusal
 	}
 	w.Header().Set("Content-Type", "application/json")

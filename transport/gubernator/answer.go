@@ -50,7 +50,7 @@ func (s *Server) refuseEmpty(field string) *pb.RateLimitResp {
 }
 
 // errBadLimit is logged in the place of Gubernator's texts, which do not name the way out.
-var errBadLimit = fmt.Errorf("%w: want TOKEN_BUCKET or LEAKY_BUCKET, and as a calendar duration a minute, hour, day, month or year", bucket.ErrLimit)
+var errBadLimit = fmt.Errorf("%w: the algorithm must be TOKEN_BUCKET or LEAKY_BUCKET, and a calendar duration must be a minute, hour, day, month or year", bucket.ErrLimit)
 
 // An itemError is an error whose text is meant for the client.
 type itemError struct{ error }

@@ -150,7 +150,7 @@ func (s *Server) HealthCheck(context.Context, *pb.HealthCheckReq) (*pb.HealthChe
 		}
 	}
 	if !st.Ready {
-		out.Status, out.Message = "unhealthy", "the node has not joined yet, or is stopping"
+		out.Status, out.Message = "unhealthy", "the node has not joined the cluster yet, or is shutting down"
 	}
 	return out, nil
 }

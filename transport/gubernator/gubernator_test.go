@@ -414,7 +414,7 @@ func TestJSON(t *testing.T) {
 			},
 			{"POST", "/v1/GetRateLimits", `{}`, 200, `{"responses":[]}`},
 			{"POST", "/v1/GetRateLimits", `{"requests":[` + strings.Repeat("{},", 1000) + `{}]}`, 400, `{"code":11,"message":"Requests.RateLimits list too large; max size is '1000'","details":[]}`},
-			{"POST", "/v1/GetRateLimits", strings.Repeat(" ", api.MaxBody+1), 413, `{"code":8,"message":"the body has more than 1048576 bytes","details":[]}`},
+			{"POST", "/v1/GetRateLimits", strings.Repeat(" ", api.MaxBody+1), 413, `{"code":8,"message":"the body exceeds 1048576 bytes","details":[]}`},
 			{"GET", "/v1/GetRateLimits", ``, 405, `{"code":12,"message":"Method Not Allowed","details":[]}`},
 			{"GET", "/v1/LiveCheck", ``, 200, `{}`},
 		} {

@@ -63,14 +63,14 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	body, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(out)
 	if err != nil {
-		writeJSON(w, r, http.StatusInternalServerError, errorBody(codes.Internal, "the node has a fault"))
+		writeJSON(w, r, http.StatusInternalServerError, errorBody(codes.Internal, "internal error"))
 		return
 	}
 	writeJSON(w, r, http.StatusOK, body)
 }
 
 // errSlow is the error for a body that stalls. It is a variable because no gRPC code stands for the HTTP status 408.
-var errSlow = status.Error(codes.DeadlineExceeded, "the body did not come in time; send it at once, or in several requests")
+var errSlow = status.Error(codes.DeadlineExceeded, "timed out reading the body; send it without pauses, or split the request")
 
 // readAndDecide answers POST /v1/GetRateLimits.
 func (s *Server) readAndDecide(w http.ResponseWriter, r *http.Request) (*pb.GetRateLimitsResp, error) {
@@ -83,7 +83,7 @@ func (s *Server) readAndDecide(w http.ResponseWriter, r *http.Request) (*pb.GetR
 }
 
 // errBadBody is logged in the place of a decoder's error, which may quote a key.
-var errBadBody = fmt.Errorf("%w: the body of %s is too large, late or not valid; the answer has the details", transport.ErrRequest, PathGetRateLimits)
+var errBadBody = fmt.Errorf("%w: the body of %s is too large, too slow or invalid; see the response for details", transport.ErrRequest, PathGetRateLimits)
 
 // readRequests reads the body of POST /v1/GetRateLimits.
 func readRequests(w http.ResponseWriter, r *http.Request) (*pb.GetRateLimitsReq, error) {
@@ -91,11 +91,11 @@ func readRequests(w http.ResponseWriter, r *http.Request) (*pb.GetRateLimitsReq,
 	var large *http.MaxBytesError
 	switch {
 	case errors.As(err, &large):
-		return nil, status.Errorf(codes.ResourceExhausted, "the body has more than %d bytes", large.Limit)
+		return nil, status.Errorf(codes.ResourceExhausted, "the body exceeds %d bytes", large.Limit)
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil, errSlow
 	case err != nil:
-		return nil, status.Error(codes.InvalidArgument, "the body breaks off")
+		return nil, status.Error(codes.InvalidArgument, "the body is truncated")
 	}
 	var in pb.GetRateLimitsReq
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(body, &in); err != nil {

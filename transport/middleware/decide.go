@@ -64,14 +64,14 @@ func (g *guard) decide(ctx context.Context, v *verdict.Verdict) (*problem.Proble
 }
 
 // faultDetail is all that clients learn about a fault of the service.
-const faultDetail = "the service's log says more"
+const faultDetail = "See the service's log for details"
 
 // undecided returns the refusal of a request that could not be decided on because of err.
 func undecided(err error) *problem.Problem {
 	if isTemporary(err) {
-		return problem.Undecided("nobody can tell now whether this request may pass; try again soon")
+		return problem.Undecided("The request could not be checked against its rate limits. Retry shortly")
 	}
-	return problem.New("internal", http.StatusInternalServerError, "The service has a fault", faultDetail)
+	return problem.New("internal", http.StatusInternalServerError, "Internal error", faultDetail)
 }
 
 // isTemporary reports whether err means that the cluster cannot be reached or is busy, and not that it will never

@@ -115,13 +115,13 @@ type Refusal struct {
 func (c Config) withDefaults(isNil bool) (Config, error) {
 	switch {
 	case c.Checker == nil:
-		return c, fmt.Errorf("%w: no Checker; want a *cluster.Node or a *client.Client", ErrConfig)
+		return c, fmt.Errorf("%w: no Checker; expected a *cluster.Node or a *client.Client", ErrConfig)
 	case isNil:
-		return c, fmt.Errorf("%w: no limits; want a function that says which ones a request meets", ErrConfig)
+		return c, fmt.Errorf("%w: no limits; expected a function that returns the limits for a request", ErrConfig)
 	case c.MaxHold < 0 && c.MaxHold != api.NoHold:
-		return c, fmt.Errorf("%w: MaxHold is %v; want 0 or more, or api.NoHold", ErrConfig, c.MaxHold)
+		return c, fmt.Errorf("%w: MaxHold is %v; expected 0 or more, or api.NoHold", ErrConfig, c.MaxHold)
 	case c.MaxWaiting < 0:
-		return c, fmt.Errorf("%w: MaxWaiting is %d; want 1 or more, or 0 for %d", ErrConfig, c.MaxWaiting, maxWaiting)
+		return c, fmt.Errorf("%w: MaxWaiting is %d; expected 1 or more, or 0 for %d", ErrConfig, c.MaxWaiting, maxWaiting)
 	}
 	if c.MaxHold == 0 {
 		c.MaxHold = 30 * time.Second

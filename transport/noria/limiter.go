@@ -50,7 +50,7 @@ func (f *Fleet) Limiter(limit string) *Limiter {
 // namedConfig returns the configuration of a named limit. It panics if name is empty or limit is not valid.
 func namedConfig(name, limit string) limiter.Config {
 	if name == "" {
-		panic(fmt.Errorf("%w: the name of limit %q is empty, want one such as %q", limiter.ErrConfig, limit, "login"))
+		panic(fmt.Errorf("%w: limit %q has an empty name; use a name such as %q", limiter.ErrConfig, limit, "login"))
 	}
 	return limiter.Config{Name: name, Limit: bucket.MustParseLimit(limit)}
 }
@@ -73,7 +73,7 @@ func (f *Fleet) NewLimiter(c limiter.Config) (*Limiter, error) {
 		return nil, err
 	}
 	if c.Limit.Window == bucket.Concurrency {
-		return nil, fmt.Errorf("%w: %q has slots, which have to be given back: use Fleet.NamedSlots(name, %q).Run, or NewSlots", limiter.ErrConfig, c.Limit, c.Limit)
+		return nil, fmt.Errorf("%w: %q is a concurrency limit, whose slots must be released: use Fleet.NamedSlots(name, %q).Run, or NewSlots", limiter.ErrConfig, c.Limit, c.Limit)
 	}
 	var queued *limiter.Limiter
 	if c.Limit.Queue > 0 {

@@ -77,7 +77,7 @@ type Config struct {
 const defaultWait = 30 * time.Second
 
 // errSlow is the reason that Start reports when Config.StartWait passes before its context ends.
-var errSlow = errors.New("Config.StartWait has passed")
+var errSlow = errors.New("Config.StartWait has elapsed")
 
 // Start starts a node and returns when it is ready. The node leaves the fleet when ctx ends or Close is called.
 //
@@ -137,7 +137,7 @@ func (f *Fleet) start(ctx context.Context, c Config, log *warningLog) error {
 	}
 	why := log.last() // read it before the node logs that it ends
 	if why == "" && len(c.Node.Seeds) > 0 {
-		why = ": no answer yet from " + strings.Join(c.Node.Seeds, ", ")
+		why = ": no response yet from " + strings.Join(c.Node.Seeds, ", ")
 	}
 	r.leave(startLeaveWait) //nolint:contextcheck // ctx has ended
 	_ = r.end()

@@ -58,7 +58,7 @@ func (c Config) places() ([]place, error) {
 	}
 	var err error
 	if p.host, p.port, err = net.SplitHostPort(c.Listen); err != nil {
-		return nil, fmt.Errorf("%w: Listen is %q, want HOST:PORT, such as 127.0.0.1:7946", cluster.ErrConfig, c.Listen)
+		return nil, fmt.Errorf("%w: Listen is %q, expected HOST:PORT, such as 127.0.0.1:7946", cluster.ErrConfig, c.Listen)
 	}
 	return []place{p}, nil
 }

@@ -58,7 +58,7 @@ func (f *Fleet) NewSlots(c limiter.Config) (*Slots, error) {
 		return nil, err
 	}
 	if c.Limit.Window != bucket.Concurrency {
-		return nil, fmt.Errorf("%w: %q has no slots, want a limit such as %q", limiter.ErrConfig, c.Limit, "concurrency 20")
+		return nil, fmt.Errorf("%w: %q is not a concurrency limit, expected a limit such as %q", limiter.ErrConfig, c.Limit, "concurrency 20")
 	}
 	return &Slots{limiter: l, named: c.Name != "", keep: c.Keep}, nil
 }

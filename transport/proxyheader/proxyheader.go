@@ -112,11 +112,11 @@ func (w *warner) checkFirst(c net.Conn, b []byte, err error) {
 	var wrong string
 	switch {
 	case errors.Is(err, proxyproto.ErrNoProxyProtocol):
-		wrong = "it comes from a load balancer and has no header of the PROXY protocol"
+		wrong = "the connection is from a load balancer but has no PROXY protocol header"
 	case errors.Is(err, proxyproto.ErrSuperfluousProxyHeader), isHeader(b):
-		wrong = "it begins with a header of the PROXY protocol, and its sender is not among those that are believed"
+		wrong = "the connection has a PROXY protocol header, but its sender is not trusted"
 	case err != nil && !isPlain(err):
-		wrong = "its header of the PROXY protocol is not valid: " + err.Error()
+		wrong = "the PROXY protocol header is not valid: " + err.Error()
 	default:
 		return
 	}

@@ -52,7 +52,7 @@ func (s *Server) watchLimit(a *ask) {
 	}
 	if a.hasCustomDuration && !s.sawCustomDuration.Swap(true) {
 		s.Log.Warn("a customDuration of rate-limiter-flexible lasts only until the key's next command with another duration",
-			"help", "use a second limiter with that duration and its own keyPrefix, and ask both")
+			"help", "use a second limiter with that duration and its own keyPrefix, and check both")
 	}
 }
 

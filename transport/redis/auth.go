@@ -5,7 +5,7 @@ import "time"
 // Errors of clients without a valid token.
 var (
 	errNoAuth    = refusal{"NOAUTH", "Authentication required."}
-	errWrongPass = refusal{"WRONGPASS", "invalid username-password pair or user is disabled: the password is a token of the node, the user its name or default"}
+	errWrongPass = refusal{"WRONGPASS", "invalid username-password pair or user is disabled: use a node token as the password, and the token's name or default as the username"}
 )
 
 func onAuth(c *conn, words [][]byte) error {

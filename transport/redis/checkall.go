@@ -41,11 +41,11 @@ func (c *conn) readCheckAll(words [][]byte) ([]ask, error) {
 		return nil, err
 	}
 	if number < 1 || number > api.MaxChecks {
-		return nil, fmt.Errorf("%w: %d checks; want 1 to %d", transport.ErrRequest, number, api.MaxChecks)
+		return nil, fmt.Errorf("%w: %d checks; expected 1 to %d", transport.ErrRequest, number, api.MaxChecks)
 	}
 	rest := words[1:]
 	if options := int64(len(rest)) - 3*number; options < 0 || options%2 != 0 {
-		return nil, fmt.Errorf("%w: %d words follow the number %d; want a key, a limit and a cost for each check, and options with a value each", transport.ErrRequest, len(rest), number)
+		return nil, fmt.Errorf("%w: got %d arguments for %d checks; expected a key, a limit and a cost per check, and a value for each option", transport.ErrRequest, len(rest), number)
 	}
 	var common bucket.Request
 	for options := rest[3*number:]; len(options) > 0; options = options[2:] {

@@ -150,7 +150,7 @@ func onCommand(c *conn, words [][]byte) error {
 			c.writer.text(k.usage)
 		}
 	default:
-		return refusal{"ERR", "unknown subcommand of COMMAND; want COUNT, DOCS, INFO or LIST"}
+		return refusal{"ERR", "unknown subcommand of COMMAND; expected COUNT, DOCS, INFO or LIST"}
 	}
 	return nil
 }

@@ -206,7 +206,7 @@ func (c *conn) run(q *call) {
 	case !c.admitted && !q.command.open:
 		err = errNoAuth
 	case !q.command.takes(len(q.words)):
-		err = refusal{"ERR", "wrong number of arguments for '" + q.command.name + "' command; want " + q.command.usage}
+		err = refusal{"ERR", "wrong number of arguments for '" + q.command.name + "' command; expected " + q.command.usage}
 	case c.queue != nil && !q.command.atOnce:
 		c.enqueue(q.words)
 	default:

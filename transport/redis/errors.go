@@ -23,7 +23,7 @@ func (r refusal) Error() string { return r.code + " " + r.text }
 const codeUnsupported = "UNSUPPORTED"
 
 // errNoMajority replaces a degraded denial that the answer cannot express.
-var errNoMajority = refusal{"TRYAGAIN", "the node has no majority, and may not admit the request on its own"}
+var errNoMajority = refusal{"TRYAGAIN", "the node has no quorum and cannot admit the request on its own"}
 
 // A countedError is an error of a decision or a settlement, which the limiter has counted already.
 type countedError struct{ error }
@@ -65,15 +65,15 @@ func unjudgedBy(q *call, err error) (kind string, cause error) {
 	case r == errNoMajority:
 		return "undecided", fmt.Errorf("%w: %s", transport.ErrUndecided, r.text)
 	case r.code == codeUnsupported:
-		return "unknown-script", fmt.Errorf("%w: %s; docs/reference/redis.md has the libraries that work", transport.ErrUnsupported, r.text)
+		return "unknown-script", fmt.Errorf("%w: %s; see docs/reference/redis.md for supported libraries", transport.ErrUnsupported, r.text)
 	}
 	if told := transport.FailureOf(err); !isRefusal && told.Code != codes.InvalidArgument {
 		return told.Type[strings.LastIndexByte(told.Type, ':')+1:], err
 	}
 	if q.script != nil {
-		return "bad-script-arguments", fmt.Errorf("%w: wrong arguments for the script of %s; the client's error has the details", transport.ErrRequest, q.script.library)
+		return "bad-script-arguments", fmt.Errorf("%w: invalid arguments for the %s script; see the client's error for details", transport.ErrRequest, q.script.library)
 	}
-	return "bad-arguments", fmt.Errorf("%w: wrong arguments for %s; the client's error has the details", transport.ErrRequest, q.command.usage)
+	return "bad-arguments", fmt.Errorf("%w: invalid arguments for %s; see the client's error for details", transport.ErrRequest, q.command.usage)
 }
 
 // replyBroken answers input that cannot be read, and ends the connection.
@@ -93,7 +93,7 @@ func (c *conn) replyUnknown(words [][]byte) {
 	code := "ERR"
 	switch {
 	case isHTTP(words):
-		count("http", fmt.Errorf("%w: a client sent HTTP to the port for Redis; send it to the port of the API", transport.ErrRequest))
+		count("http", fmt.Errorf("%w: a client sent HTTP to the Redis port; use the API port", transport.ErrRequest))
 		c.quit = true
 		return
 	case isProbe(words):
@@ -107,7 +107,7 @@ func (c *conn) replyUnknown(words [][]byte) {
 		c.writer.problem(errNoAuth.code, errNoAuth.text)
 		return
 	}
-	c.writer.problem(code, fmt.Sprintf("unknown command '%s': this is Noria, which limits and is no database; COMMAND LIST has what it answers", name))
+	c.writer.problem(code, fmt.Sprintf("unknown command '%s': Noria is a rate limiter, not a database; COMMAND LIST shows the supported commands", name))
 }
 
 // isHTTP reports whether the words of an unknown command are a line of an HTTP request. Any web page can make a browser send
@@ -134,17 +134,17 @@ func isProbe(words [][]byte) bool {
 // unsupported returns the kind and the cause under which the unknown command with that name is counted. Each command with which
 // limiters keep their data has a kind of its own, so that the log shows each of them once.
 func unsupported(name string) (kind string, cause error) {
-	kind, help := "unknown-command", "docs/reference/redis.md has the libraries that work"
+	kind, help := "unknown-command", "see docs/reference/redis.md for supported libraries"
 	switch lower := strings.ToLower(name); lower {
 	case "get", "set":
-		help = "the option blockDuration and the methods get, set and block of rate-limiter-flexible need one; " + help
+		help = "rate-limiter-flexible needs one for its blockDuration option and its get, set and block methods; " + help
 		fallthrough
 	case "decr", "decrby", "exists", "expire", "expireat", "fcall", "hget", "hgetall", "hincrby", "hmget", "hmset", "hset", "incr",
 		"incrby", "incrbyfloat", "lpush", "mget", "mset", "pexpire", "pexpireat", "psetex", "pttl", "rpush", "setex", "setnx", "ttl",
 		"watch", "zadd", "zcard", "zcount", "zrange", "zremrangebyscore":
 		kind += "-" + lower
 	}
-	return kind, fmt.Errorf("%w: a client sent %s, but Noria is no database; %s", transport.ErrUnsupported, nameForLog(name), help)
+	return kind, fmt.Errorf("%w: a client sent %s, but Noria is not a database; %s", transport.ErrUnsupported, nameForLog(name), help)
 }
 
 // nameForError returns the name of an unknown command, which may have any length.

@@ -35,7 +35,7 @@ func readFlexible(a *ask, key []byte, args [][]byte) error {
 	}
 	points, seconds := min(max(numbers[0], -bucket.MaxQuota), bucket.MaxQuota), numbers[1]
 	if seconds < 1 {
-		return refusal{"ERR", fmt.Sprintf("the duration is %d, want 1 or more seconds", seconds)}
+		return refusal{"ERR", fmt.Sprintf("the duration is %d, expected 1 or more seconds", seconds)}
 	}
 	l := bucket.Limit{Window: bucket.Fixed, Per: time.Duration(min(seconds, longestPeriod)) * time.Second}
 	a.setRequest(key, l, points)

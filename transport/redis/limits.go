@@ -64,7 +64,7 @@ func readCheck(c *conn, q *call) error {
 	q.ask.setRequest(q.words[1], l, 1)
 	rest := q.words[3:]
 	if len(rest)%2 != 0 {
-		return refusal{"ERR", fmt.Sprintf("%.40q has no value behind it; want %s", rest[len(rest)-1], q.command.usage)}
+		return refusal{"ERR", fmt.Sprintf("%.40q requires a value; expected %s", rest[len(rest)-1], q.command.usage)}
 	}
 	r := &q.ask.Request
 	for ; len(rest) > 0; rest = rest[2:] {
@@ -94,7 +94,7 @@ func setOption(r *bucket.Request, name, text []byte, usage string) (err error) {
 	case "COLDSTART":
 		r.ColdStart, err = ruleOf(option, value, map[string]bucket.ColdStart{"full": bucket.Full, "empty": bucket.Empty})
 	default:
-		err = refusal{"ERR", fmt.Sprintf("%.40q is no option; want %s", name, usage)}
+		err = refusal{"ERR", fmt.Sprintf("unknown option %.40q; expected %s", name, usage)}
 	}
 	return err
 }
@@ -104,13 +104,13 @@ func refuseSlot(r *bucket.Request) error {
 	if r.Limit.Window != bucket.Concurrency || r.Cost == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: a check cannot give back a slot of %q; take it with NORIA.ACQUIRE, and give it back with NORIA.RELEASE", bucket.ErrReserve, r.Limit)
+	return fmt.Errorf("%w: a check cannot release a slot of %q; use NORIA.ACQUIRE and NORIA.RELEASE", bucket.ErrReserve, r.Limit)
 }
 
 // readCost reads the cost of r, which must not be negative.
 func readCost(r *bucket.Request, w []byte) (err error) {
 	if r.Cost, err = parseNumber(w); err == nil && r.Cost < 0 {
-		err = fmt.Errorf("%w: it is %d; want 0, which takes nothing, to %d", bucket.ErrCost, r.Cost, int64(bucket.MaxQuota))
+		err = fmt.Errorf("%w: got %d; expected 0 (consumes nothing) to %d", bucket.ErrCost, r.Cost, int64(bucket.MaxQuota))
 	}
 	return err
 }
@@ -119,7 +119,7 @@ func readCost(r *bucket.Request, w []byte) (err error) {
 func ruleOf[T any](option, text string, rules map[string]T) (T, error) {
 	rule, known := rules[strings.ToLower(text)]
 	if !known {
-		return rule, refusal{"ERR", fmt.Sprintf("%s is %.40q; want %s", option, text, joinNames(rules))}
+		return rule, refusal{"ERR", fmt.Sprintf("%s is %.40q; expected %s", option, text, joinNames(rules))}
 	}
 	return rule, nil
 }
@@ -154,7 +154,7 @@ func readAcquire(c *conn, q *call) error {
 		return err
 	}
 	if w := q.ask.Request.Limit.Window; w != bucket.Concurrency && w != bucket.DenyAll {
-		return fmt.Errorf(`%w: the limit is %.80q; want one such as "concurrency 20"`, bucket.ErrReserve, q.words[2])
+		return fmt.Errorf(`%w: the limit is %.80q; expected a limit such as "concurrency 20"`, bucket.ErrReserve, q.words[2])
 	}
 	q.ask.Request.Cost = 1
 	return q.reserve(q.words[3], q.words[4:], acquireFor)
@@ -168,14 +168,14 @@ func (q *call) reserve(id []byte, rest [][]byte, ttl time.Duration) error {
 		return nil
 	}
 	if len(rest) != 2 || !strings.EqualFold(string(rest[0]), "TTL") {
-		return refusal{"ERR", "syntax error; want " + q.command.usage}
+		return refusal{"ERR", "syntax error; expected " + q.command.usage}
 	}
 	ms, err := parseNumber(rest[1])
 	if err != nil {
 		return err
 	}
 	if most := bucket.MaxReserve.Milliseconds(); ms < 1 || ms > most {
-		return fmt.Errorf("%w: TTL is %d; want 1 to %d milliseconds", bucket.ErrReserve, ms, most)
+		return fmt.Errorf("%w: TTL is %d; expected 1 to %d milliseconds", bucket.ErrReserve, ms, most)
 	}
 	r.Reserve = time.Duration(ms) * time.Millisecond
 	return nil

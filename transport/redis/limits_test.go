@@ -66,7 +66,7 @@ func TestCommands(t *testing.T) {
 			{"NORIA.CHECK ann 10/x", "-ERR bad limit"},
 			{"NORIA.CHECK ann 10/s COST", "-ERR \"COST\" has no value"},
 			{"NORIA.CHECK ann 10/s COST -1", "-ERR bad cost"},
-			{"NORIA.CHECK ann 10/s ONLOST never", "-ERR ONLOST is \"never\"; want allow, deny or share"},
+			{"NORIA.CHECK ann 10/s ONLOST never", "-ERR ONLOST is \"never\"; expected allow, deny or share"},
 			{"NORIA.CHECK ann 10/s PRICE 3", "-ERR \"PRICE\" is no option"},
 			{"NORIA.ACQUIRE ann 10/s id", "-ERR bad reservation"},
 		} {
@@ -167,9 +167,9 @@ func TestCheckAllOptions(t *testing.T) {
 			t.Errorf("requests of NORIA.CHECKALL (-want +got):\n%s", diff)
 		}
 		for _, wrong := range [][2]string{
-			{"NORIA.CHECKALL 1 ann 10/s 1 DURABILITY", "-ERR bad request: 4 words follow the number 1"},
-			{"NORIA.CHECKALL 2 ann 10/s 1 ID one", "-ERR bad request: 5 words follow the number 2"},
-			{"NORIA.CHECKALL 1 ann 10/s 1 DURABILITY ever", "-ERR DURABILITY is \"ever\"; want async, none or sync"},
+			{"NORIA.CHECKALL 1 ann 10/s 1 DURABILITY", "-ERR bad request: 4 arguments for 1"},
+			{"NORIA.CHECKALL 2 ann 10/s 1 ID one", "-ERR bad request: 5 arguments for 2"},
+			{"NORIA.CHECKALL 1 ann 10/s 1 DURABILITY ever", "-ERR DURABILITY is \"ever\"; expected async, none or sync"},
 			{"NORIA.CHECKALL 1 ann 10/s 1 COST 3", "-ERR \"COST\" is no option"},
 		} {
 			if got, _ := c.do(wrong[0]).(string); !strings.HasPrefix(got, wrong[1]) {

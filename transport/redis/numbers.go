@@ -26,7 +26,7 @@ func parseNumber(w []byte) (int64, error) {
 	}
 	n, err := strconv.ParseInt(string(w), 10, 64)
 	if err != nil {
-		return 0, refusal{"ERR", fmt.Sprintf("%.40q is no whole number of 64 bits", w)}
+		return 0, refusal{"ERR", fmt.Sprintf("%.40q is not a 64-bit integer", w)}
 	}
 	return n, nil
 }

@@ -86,7 +86,7 @@ func execQueue(c *conn, _ [][]byte) error {
 	case q == nil:
 		return refusal{"ERR", "EXEC without MULTI"}
 	case q.unknown != "":
-		return refusal{"EXECABORT", "Transaction discarded because of previous errors: Noria does not know the command '" + q.unknown + "'."}
+		return refusal{"EXECABORT", "Transaction discarded because of previous errors: Noria does not support the command '" + q.unknown + "'."}
 	case q.isAborted:
 		return refusal{"EXECABORT", "Transaction discarded because of previous errors."}
 	}

@@ -62,7 +62,7 @@ func (r *reader) fill() error {
 	rest := r.end - r.begin
 	switch {
 	case rest >= maxCommand:
-		return fmt.Errorf("%w: a command has more than %d bytes", errProtocol, maxCommand)
+		return fmt.Errorf("%w: a command exceeds %d bytes", errProtocol, maxCommand)
 	case rest == 0 && len(r.buf) != smallBuffer:
 		r.buf = make([]byte, smallBuffer) // idle connections should need little memory
 		r.claim.resize(smallBuffer)
@@ -112,7 +112,7 @@ func splitArray(words [][]byte, b []byte) (_ [][]byte, used int, err error) {
 			return words, 0, nil
 		}
 		if b[used-2] != '\r' || b[used-1] != '\n' {
-			return words, 0, fmt.Errorf("%w: a string is longer than its length", errProtocol)
+			return words, 0, fmt.Errorf("%w: a string exceeds its declared length", errProtocol)
 		}
 		words = append(words, b[begin:begin+size:begin+size])
 	}
@@ -156,7 +156,7 @@ func readLength(b []byte, sign byte, kind string, most int) (n, used int, err er
 			case b[at+1] != '\n':
 				return 0, 0, fmt.Errorf("%w: invalid %s length", errProtocol, kind)
 			case n > most:
-				return 0, 0, fmt.Errorf("%w: invalid %s length; the most is %d", errProtocol, kind, most)
+				return 0, 0, fmt.Errorf("%w: invalid %s length; the maximum is %d", errProtocol, kind, most)
 			case negative:
 				n = -n
 			}
@@ -177,7 +177,7 @@ func splitLine(words [][]byte, b []byte) (_ [][]byte, used int, err error) {
 	line, _, whole := bytes.Cut(b, []byte{'\n'})
 	const longest = 64 << 10
 	if len(line) > longest {
-		return words, 0, fmt.Errorf("%w: too big inline request; the most is %d bytes", errProtocol, longest)
+		return words, 0, fmt.Errorf("%w: too big inline request; the maximum is %d bytes", errProtocol, longest)
 	}
 	if !whole {
 		return words, 0, nil
@@ -194,7 +194,7 @@ func splitLine(words [][]byte, b []byte) (_ [][]byte, used int, err error) {
 			return words, 0, err
 		}
 		if words = append(words, word); len(words) > maxWords {
-			return words, 0, fmt.Errorf("%w: too big inline request; the most is %d words", errProtocol, maxWords)
+			return words, 0, fmt.Errorf("%w: too big inline request; the maximum is %d words", errProtocol, maxWords)
 		}
 	}
 }

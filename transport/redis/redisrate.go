@@ -34,7 +34,7 @@ func readAllowN(a *ask, key []byte, args [][]byte) error {
 	burst, rate, cost := numbers[0], numbers[1], numbers[2]
 	seconds, err := strconv.ParseFloat(string(args[2]), 64)
 	if err != nil || math.IsNaN(seconds) {
-		return refusal{"ERR", fmt.Sprintf("the period is %.40q, want seconds", args[2])}
+		return refusal{"ERR", fmt.Sprintf("the period is %.40q, expected seconds", args[2])}
 	}
 	per := time.Duration(math.Round(min(max(seconds, 0), longestPeriod) * 1e9))
 	if per == 0 { // the script admits everything, as for the zero value of the library's Limit

@@ -49,7 +49,7 @@ func digestOf(text []byte) string {
 var errNoScript = refusal{"NOSCRIPT", "No matching script. Please use EVAL."}
 
 func errScript(digest string) error {
-	return refusal{codeUnsupported, "Noria runs no scripts. It answers in place of those of redis_rate, Spring Cloud Gateway and rate-limiter-flexible, and this one, " + digest + ", is none of them"}
+	return refusal{codeUnsupported, "Noria does not run scripts. It emulates those of redis_rate, Spring Cloud Gateway and rate-limiter-flexible, and this script, " + digest + ", is not one of them"}
 }
 
 // readScript reads EVAL and EVALSHA.
@@ -70,7 +70,7 @@ func readScript(c *conn, q *call) error {
 	}
 	rest := q.words[3:]
 	if keys != int64(q.script.keys) || len(rest) < q.script.keys+q.script.least {
-		return refusal{"ERR", fmt.Sprintf("the script of %s wants %d keys and %d arguments", q.script.library, q.script.keys, q.script.least)}
+		return refusal{"ERR", fmt.Sprintf("the %s script requires %d keys and %d arguments", q.script.library, q.script.keys, q.script.least)}
 	}
 	return q.script.read(&q.ask, rest[0], rest[keys:])
 }
@@ -108,7 +108,7 @@ func onScript(c *conn, words [][]byte) error {
 	case part == "flush":
 		return replyOK(c)
 	default:
-		return refusal{"ERR", "unknown subcommand or wrong number of arguments for 'script'; want LOAD, EXISTS or FLUSH"}
+		return refusal{"ERR", "unknown subcommand or wrong number of arguments for 'script'; expected LOAD, EXISTS or FLUSH"}
 	}
 	return nil
 }

@@ -102,8 +102,8 @@ func New(l Limiter, c Config) *Server {
 	s.together, _ = l.(togetherLimiter)
 	s.unjudged = unjudged.CounterOf(l)
 	s.turns = turns.New(c.Log)
-	s.turns.Help = "give each limit keys of its own at the port for Redis: in rate-limiter-flexible, give each limiter its own keyPrefix. " +
-		"The warning is harmless while a changed limit is being deployed"
+	s.turns.Help = "use separate keys for each limit on the Redis port: in rate-limiter-flexible, give each limiter its own keyPrefix. The " +
+		"warning is harmless while a limit change is rolling out"
 	s.stopWork = sync.OnceFunc(s.workers.stop)
 	return s
 }

@@ -36,7 +36,7 @@ func replyOK(c *conn) error { c.writer.simple("OK"); return nil }
 // onPing answers PING, with which load balancers ask whether they may send clients to this node.
 func onPing(c *conn, words [][]byte) error {
 	if !c.server.limiter.Status().Ready {
-		return refusal{"LOADING", "the node is not ready: it has not joined yet, or is stopping"}
+		return refusal{"LOADING", "the node is not ready: it has not joined the cluster yet, or is shutting down"}
 	}
 	if len(words) == 2 {
 		c.writer.text(string(words[1]))
@@ -96,7 +96,7 @@ func (c *conn) readHelloOptions(words [][]byte) (name string, err error) {
 			}
 			name, words = string(words[1]), words[2:]
 		default:
-			return "", refusal{"ERR", "Syntax error in HELLO; want [2 or 3] [AUTH name token] [SETNAME name]"}
+			return "", refusal{"ERR", "Syntax error in HELLO; expected [2 or 3] [AUTH name token] [SETNAME name]"}
 		}
 	}
 	return name, nil
@@ -135,7 +135,7 @@ func onReset(c *conn, _ [][]byte) error {
 func onSelect(c *conn, words [][]byte) error {
 	n, err := strconv.ParseUint(string(words[1]), 10, 31)
 	if err != nil {
-		return refusal{"ERR", fmt.Sprintf("DB index is out of range: want 0 to %d", math.MaxInt32)}
+		return refusal{"ERR", fmt.Sprintf("DB index is out of range: expected 0 to %d", math.MaxInt32)}
 	}
 	c.keys.database = n
 	return replyOK(c)

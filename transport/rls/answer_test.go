@@ -261,7 +261,7 @@ func TestTooMany(t *testing.T) {
 		for range rls.MaxDescriptors + 1 {
 			q.Descriptors = append(q.Descriptors, of("all=1"))
 		}
-		if got, want := r.ask(q), "InvalidArgument: bad request: rate limit descriptor list has 1001 entries; want at most 1000"; got != want {
+		if got, want := r.ask(q), "InvalidArgument: bad request: rate limit descriptor list has 1001 entries; expected at most 1000"; got != want {
 			t.Errorf("the answer is %q, want %q", got, want)
 		}
 		r.run([]step{{ask: ask(of("all=1")), want: "OK: OK 100/HOUR left 99"}})

@@ -148,7 +148,7 @@ func checkAll(ctx context.Context, l Limiter, rs []bucket.Request) (bucket.Decis
 	}
 	ds, err := l.CheckAll(ctx, rs)
 	if err == nil && len(ds) != len(rs) {
-		err = fmt.Errorf("%d decisions on %d checks", len(ds), len(rs))
+		err = fmt.Errorf("got %d decisions for %d checks", len(ds), len(rs))
 	}
 	return ds, err
 }

@@ -79,7 +79,7 @@ func newEvaluation(rules *descriptors.Rules, v ledger.View, m *ratelimitpb.RateL
 	case len(all) == 0:
 		return nil, fmt.Errorf("%w: rate limit descriptor list must not be empty", transport.ErrRequest)
 	case len(all) > MaxDescriptors:
-		return nil, fmt.Errorf("%w: rate limit descriptor list has %d entries; want at most %d", transport.ErrRequest, len(all), MaxDescriptors)
+		return nil, fmt.Errorf("%w: rate limit descriptor list has %d entries; expected at most %d", transport.ErrRequest, len(all), MaxDescriptors)
 	}
 	q := &evaluation{items: make([]item, len(all))}
 	domain := rules.Domain(m.GetDomain())

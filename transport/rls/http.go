@@ -29,7 +29,7 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Service) servePost(w http.ResponseWriter, r *http.Request) error {
 	if r.Method != http.MethodPost && r.ContentLength == 0 { // Envoy's ratelimit service reads the body of any method
 		w.Header().Set("Allow", http.MethodPost)
-		return s.countError("bad-method", fmt.Errorf("%w: want POST %s", transport.ErrMethod, Path))
+		return s.countError("bad-method", fmt.Errorf("%w: expected POST %s", transport.ErrMethod, Path))
 	}
 	m, err := s.readJSON(w, r)
 	if err != nil {
@@ -65,7 +65,7 @@ func (s *Service) readJSON(w http.ResponseWriter, r *http.Request) (*ratelimitpb
 	m := &ratelimitpb.RateLimitRequest{}
 	if err := protojson.Unmarshal(escapeBytes(body), m); err != nil {
 		s.unjudged.CountUnjudged("unreadable", errUnreadable)
-		return nil, fmt.Errorf("%w: want a RateLimitRequest in JSON: %w", transport.ErrRequest, err)
+		return nil, fmt.Errorf("%w: expected a RateLimitRequest in JSON: %w", transport.ErrRequest, err)
 	}
 	return m, nil
 }

@@ -52,7 +52,7 @@ func (s *Service) readRequest(receive func(any) error, m proto.Message) error {
 }
 
 // errUnreadable is the error for a request that cannot be decoded. It omits the reason, which may quote the request.
-var errUnreadable = fmt.Errorf("%w: want a RateLimitRequest of envoy.service.ratelimit.v3", transport.ErrRequest)
+var errUnreadable = fmt.Errorf("%w: expected an envoy.service.ratelimit.v3 RateLimitRequest", transport.ErrRequest)
 
 // escapeFields returns wire, a message of the given type, with escapeBytes applied to all its strings. Malformed parts stay as
 // they are.

@@ -98,7 +98,7 @@ func New(c Config) (*Service, error) {
 		return nil, fmt.Errorf("%w: Limiter is missing", ErrConfig)
 	}
 	if !slices.Contains([]string{"", "before", "after"}, c.Costs) {
-		return nil, fmt.Errorf("%w: Costs is %q; want before, after or nothing", ErrConfig, c.Costs)
+		return nil, fmt.Errorf("%w: Costs is %q; expected before, after or an empty string", ErrConfig, c.Costs)
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -147,7 +147,7 @@ func (s *Service) ShouldRateLimit(ctx context.Context, m *ratelimitpb.RateLimitR
 func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, costs string) (*evaluation, error) {
 	rules := s.rules.Load()
 	if rules == nil && s.awaited {
-		return nil, s.countError("no-rules", fmt.Errorf("%w: no rate limits have arrived yet; check that the node reaches its control plane", cluster.ErrNotReady))
+		return nil, s.countError("no-rules", fmt.Errorf("%w: no rate limits have been received yet; check that the node can reach its control plane", cluster.ErrNotReady))
 	}
 	isLoading := s.ledger.IsLoading()
 	q, err := newEvaluation(rules, s.ledger.View(), m)
@@ -165,10 +165,10 @@ func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, c
 		return &evaluation{items: make([]item, len(q.items))}, nil
 	}
 	if isLoading && q.known {
-		return nil, s.countError("not-ready", fmt.Errorf("%w: its overrides have not arrived; ask another node", cluster.ErrNotReady))
+		return nil, s.countError("not-ready", fmt.Errorf("%w: overrides have not been synchronized yet; try another node", cluster.ErrNotReady))
 	}
 	if !q.known { // Envoy's ratelimit service admits such a request too
-		s.unjudged.CountUnjudged("unknown-domain", fmt.Errorf("%w: the domain %.200q has no rules, so its requests are admitted; want one of %s",
+		s.unjudged.CountUnjudged("unknown-domain", fmt.Errorf("%w: the domain %.200q has no rules, so its requests are admitted; expected one of %s",
 			transport.ErrRequest, m.GetDomain(), *s.domains.Load()))
 	}
 	q.late, q.served = when == costGuessed || when == costAfter, when == costAfter

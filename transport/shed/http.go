@@ -24,11 +24,11 @@ func Handler(g *Gate, kind func(r *http.Request) Kind, h http.Handler) http.Hand
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		k := kind(r)
 		if !g.addCall(k.Entry, k.Priority) {
-			writeRefusal(w, r, "as many calls are under way as the node's --max-calls allows")
+			writeRefusal(w, r, "the node has reached its limit of in-flight requests (--max-calls)")
 			return
 		}
 		if !g.admit(r.Context(), k.Entry, k.Priority) {
-			writeRefusal(w, r, "the node has too much to do")
+			writeRefusal(w, r, "the node is shedding load")
 			return
 		}
 		defer g.Leave()
@@ -38,7 +38,7 @@ func Handler(g *Gate, kind func(r *http.Request) Kind, h http.Handler) http.Hand
 
 // writeRefusal answers that r is shed for the given reason. Retry-After varies, so that clients do not all come back at once.
 func writeRefusal(w http.ResponseWriter, r *http.Request, reason string) {
-	detail := "overloaded: " + reason + "; nothing was taken, ask again a little later"
-	problem.New("overloaded", http.StatusServiceUnavailable, "The node has too much to do", detail).
-		RetryAfter(time.Duration(1+rand.IntN(2))*time.Second).Write(w, r)
+	detail := "Overloaded: " + reason + ". No tokens were consumed"
+	problem.New("overloaded", http.StatusServiceUnavailable, "Node overloaded", detail).
+		RetryIn(time.Duration(1+rand.IntN(2))*time.Second).Write(w, r)
 }

@@ -112,10 +112,10 @@ func (l *Listener) enter(client netip.Addr) (why string) {
 	switch {
 	case l.in >= l.config.Max:
 		l.full.Add(1)
-		return "as many connections as there may be"
+		return "connection limit reached"
 	case client.IsValid() && l.from[client] >= l.config.PerClient:
 		l.crowded.Add(1)
-		return "as many connections of one client as there may be"
+		return "per-client connection limit reached"
 	}
 	l.in++
 	if client.IsValid() {

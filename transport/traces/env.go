@@ -57,7 +57,7 @@ func exporterOf(env map[string]string, signal, other string) (string, error) {
 		return other, nil
 	case "otlp":
 	default:
-		return "", fmt.Errorf("%w: %s is %q, want otlp, %s or none", ErrConfig, name, is, other)
+		return "", fmt.Errorf("%w: %s is %q, expected otlp, %s or none", ErrConfig, name, is, other)
 	}
 	name = "OTEL_EXPORTER_OTLP_" + signal + "_PROTOCOL"
 	if env[name] == "" {
@@ -69,7 +69,7 @@ func exporterOf(env map[string]string, signal, other string) (string, error) {
 	case "grpc":
 		return overGRPC, nil
 	default:
-		return "", fmt.Errorf("%w: %s is %q, want http/protobuf or grpc", ErrConfig, name, is)
+		return "", fmt.Errorf("%w: %s is %q, expected http/protobuf or grpc", ErrConfig, name, is)
 	}
 }
 

@@ -67,7 +67,7 @@ type handler struct{ config Config }
 // answer answers one call.
 func (h *handler) answer(w http.ResponseWriter, r *http.Request, s llm.Style) {
 	if h.config.Key != "" && keyOf(r) != h.config.Key {
-		llm.WriteRefusal(w, s, llm.Refusal{Status: http.StatusUnauthorized, Message: "this key is not that of the upstream"})
+		llm.WriteRefusal(w, s, llm.Refusal{Status: http.StatusUnauthorized, Message: "invalid upstream API key"})
 		return
 	}
 	body, err := llm.ReadBody(r.Body, mostBody)
@@ -96,7 +96,7 @@ func (h *handler) answer(w http.ResponseWriter, r *http.Request, s llm.Style) {
 // run answers r according to p.
 func (p plan) run(w http.ResponseWriter, r *http.Request, s llm.Style) {
 	if p.status != 0 {
-		llm.WriteRefusal(w, s, llm.Refusal{Status: p.status, Message: "this was asked to fail"})
+		llm.WriteRefusal(w, s, llm.Refusal{Status: p.status, Message: "simulated failure, as requested"})
 		return
 	}
 	to := &sender{plan: p, w: w, ctx: r.Context()}

@@ -164,7 +164,7 @@ func TestRefusals(t *testing.T) {
 		status int
 		words  string
 	}{
-		{"failure", demo.Config{}, `{"model":"m"}`, []string{"X-Demo-Status", "503"}, 503, "this was asked to fail"},
+		{"failure", demo.Config{}, `{"model":"m"}`, []string{"X-Demo-Status", "503"}, 503, "simulated failure, as requested"},
 		{"body", demo.Config{}, `{`, nil, 400, "the body is not valid JSON"},
 		{"no key", demo.Config{Key: "k"}, `{"model":"m"}`, nil, 401, "not that of the upstream"},
 		{"wrong key", demo.Config{Key: "k"}, `{"model":"m"}`, []string{"Authorization", "Bearer no"}, 401, "not that of the upstream"},

@@ -91,7 +91,7 @@ type headerReader struct {
 // fail records that the header called name is invalid.
 func (f *headerReader) fail(name, want string) {
 	if f.err == nil {
-		f.err = fmt.Errorf("%s is %q, want %s", name, f.header.Get(name), want)
+		f.err = fmt.Errorf("%s is %q, expected %s", name, f.header.Get(name), want)
 	}
 }
 
@@ -104,7 +104,7 @@ func (f *headerReader) number(name string, otherwise, most int64) int64 {
 	}
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || n < 0 || n > most {
-		f.fail(name, fmt.Sprintf("a whole number from 0 to %d", most))
+		f.fail(name, fmt.Sprintf("an integer from 0 to %d", most))
 		return otherwise
 	}
 	return n

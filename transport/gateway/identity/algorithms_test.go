@@ -142,9 +142,9 @@ func TestClaimLists(t *testing.T) {
 		"empty texts":      {[]string{""}, "", " "},
 		"a group too long": {[]string{long, "pro"}, nil, "pro "},
 		"other things":     {[]any{true, object{"a": 1}, "pro", 7}, nil, "pro "},
-		"no text at all":   {[]any{true}, nil, "the token's claim groups has a form that cannot be used"},
-		"an object":        {object{"pro": true}, nil, "the token's claim groups has a form that cannot be used"},
-		"bad org":          {"pro", false, "the token's claim org has a form that cannot be used"},
+		"no text at all":   {[]any{true}, nil, "the token's claim groups has an unsupported format"},
+		"an object":        {object{"pro": true}, nil, "the token's claim groups has an unsupported format"},
+		"bad org":          {"pro", false, "the token's claim org has an unsupported format"},
 	} {
 		got, err := f.Caller(bearer(s.token(with(with(good(), "groups", c.groups), "org", c.org), nil)))
 		if err != nil {

@@ -51,12 +51,12 @@ func firstName(all []string) string {
 
 // errNoClaim is the error for a token without the claim called name.
 func errNoClaim(name string) error {
-	return fmt.Errorf("%w: the token has no claim %s", ErrCredentials, clipText(name))
+	return fmt.Errorf("%w: the token is missing claim %s", ErrCredentials, clipText(name))
 }
 
 // errBadClaim is the error for a token whose claim called name has a form that cannot be used.
 func errBadClaim(name string) error {
-	return fmt.Errorf("%w: the token's claim %s has a form that cannot be used", ErrCredentials, clipText(name))
+	return fmt.Errorf("%w: the token's claim %s has an unsupported format", ErrCredentials, clipText(name))
 }
 
 // claimedNames returns the names in the claim at path, which is a single value or a list. It skips elements that are not

@@ -196,6 +196,6 @@ func (f *Finder) WarnUntrusted(r *http.Request) {
 	}
 	if a := peerAddr(r.RemoteAddr); (a.IsPrivate() || a.IsLoopback()) && !f.proxies.trusts(a) && !f.warnedUntrusted.Swap(true) {
 		f.logger.Warn("a request's header with its client's address is ignored", "peer", r.RemoteAddr,
-			"err", f.proxies.header+" came from an address that trusted_proxies does not have, so all its clients have that address as client.ip")
+			"err", f.proxies.header+" came from an address that is not in trusted_proxies, so all clients behind it share that address as client.ip")
 	}
 }

@@ -150,12 +150,12 @@ func TestMissing(t *testing.T) {
 		"keys": {policy.Identities{Keys: keys}, "an API key as Authorization: Bearer KEY, X-Api-Key: KEY, Api-Key: KEY, " +
 			"X-Goog-Api-Key: KEY or ?key=KEY"},
 		"both":   {policy.Identities{Keys: one, JWT: &policy.JWT{JWKSFile: set}}, "an API key as X-Own: KEY, or a JSON web token as Authorization: Bearer TOKEN"},
-		"header": {policy.Identities{Header: header}, "the proxy to name the caller in X-User"},
+		"header": {policy.Identities{Header: header}, "the proxy to identify the caller in X-User"},
 	} {
 		c.ids.DenyAnonymous = true
 		f := newFinder(t, identity.Config{Identities: c.ids, TrustedProxies: inside()})
 		got, err := f.Caller(request())
-		if got != nil || !errors.Is(err, identity.ErrCredentials) || err.Error() != "no credentials were sent; want "+c.want {
+		if got != nil || !errors.Is(err, identity.ErrCredentials) || err.Error() != "no credentials were sent; expected "+c.want {
 			t.Errorf("%s: caller is %+v, %v, want %s", name, got, err, c.want)
 		}
 		if got := identity.Challenge(err); got != `Bearer realm="noria"` {
@@ -167,7 +167,7 @@ func TestMissing(t *testing.T) {
 		t.Errorf("with a key it is %+v, %v", c, err)
 	}
 	got, err := f.Caller(request("Api-Key", "x"))
-	checkReason(t, "a bad key", got, err, "the API key is not known")
+	checkReason(t, "a bad key", got, err, "unknown API key")
 }
 
 // Admit asks for credentials if a limit denies all anonymous callers.

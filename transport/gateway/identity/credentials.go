@@ -10,15 +10,15 @@ import (
 
 // These errors are shown to the sender of the credentials.
 var (
-	errUnknownKey = fmt.Errorf("%w: the API key is not known", ErrCredentials)
+	errUnknownKey = fmt.Errorf("%w: unknown API key", ErrCredentials)
 	errExpiredKey = fmt.Errorf("%w: the API key has expired", ErrCredentials)
-	errRotatedKey = fmt.Errorf("%w: the API key has expired, and a new one replaces it", ErrCredentials)
+	errRotatedKey = fmt.Errorf("%w: the API key has expired and was replaced by a new key", ErrCredentials)
 	errRevokedKey = fmt.Errorf("%w: the API key was revoked", ErrCredentials)
-	errTwice      = fmt.Errorf("%w: they are there more than once", ErrCredentials)
-	errEmpty      = fmt.Errorf("%w: they are empty", ErrCredentials)
-	errLong       = fmt.Errorf("%w: they have more than %d bytes", ErrCredentials, maxSecret)
-	errScheme     = fmt.Errorf("%w: Authorization has to be Bearer and an API key or token", ErrCredentials)
-	errNamed      = fmt.Errorf("%w: the identity that the proxy sent is not usable", ErrCredentials)
+	errTwice      = fmt.Errorf("%w: credentials were sent more than once", ErrCredentials)
+	errEmpty      = fmt.Errorf("%w: the credentials are empty", ErrCredentials)
+	errLong       = fmt.Errorf("%w: the credentials exceed %d bytes", ErrCredentials, maxSecret)
+	errScheme     = fmt.Errorf("%w: the Authorization header must be Bearer followed by an API key or token", ErrCredentials)
+	errNamed      = fmt.Errorf("%w: the proxy sent an invalid identity", ErrCredentials)
 )
 
 // Challenge returns the WWW-Authenticate value for a 401 answer. err is the error that Caller returned.
@@ -37,7 +37,7 @@ func Challenge(err error) string {
 type missingError struct{ want string }
 
 // Error implements error.
-func (e *missingError) Error() string { return "no credentials were sent; want " + e.want }
+func (e *missingError) Error() string { return "no credentials were sent; expected " + e.want }
 
 // Unwrap returns ErrCredentials.
 func (*missingError) Unwrap() error { return ErrCredentials }
@@ -67,7 +67,7 @@ func newMissingError(sources []source, header *policy.TrustedHeader) error {
 		ways = append(ways, "a JSON web token as "+oneOf(tokens))
 	}
 	if len(ways) == 0 && header != nil {
-		return &missingError{"the proxy to name the caller in " + header.ID}
+		return &missingError{"the proxy to identify the caller in " + header.ID}
 	}
 	return &missingError{strings.Join(ways, ", or ")}
 }

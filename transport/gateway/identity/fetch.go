@@ -58,7 +58,7 @@ func newClient() *http.Client {
 		},
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {
 			if len(via) > 3 || via[0].URL.Scheme == "https" && r.URL.Scheme != "https" {
-				return errors.New("redirected too often, or away from https")
+				return errors.New("too many redirects, or a redirect away from https")
 			}
 			return nil
 		},
@@ -131,14 +131,14 @@ func (f *fetcher) download(ctx context.Context) ([]byte, error) {
 	}
 	defer res.Body.Close()
 	if res.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answers with status %d", req.URL.Redacted(), res.StatusCode)
+		return nil, fmt.Errorf("%s returned status %d", req.URL.Redacted(), res.StatusCode)
 	}
 	b, err := io.ReadAll(io.LimitReader(res.Body, maxSetBytes+1))
 	if err != nil {
 		return nil, err
 	}
 	if len(b) > maxSetBytes {
-		return nil, fmt.Errorf("%s answers with more than %d bytes", req.URL.Redacted(), maxSetBytes)
+		return nil, fmt.Errorf("%s returned more than %d bytes", req.URL.Redacted(), maxSetBytes)
 	}
 	return b, nil
 }

@@ -112,10 +112,10 @@ type Finder struct {
 func New(c Config) (*Finder, error) {
 	c = c.withDefaults()
 	if c.IPv6Bits < 1 || c.IPv6Bits > 128 {
-		return nil, fmt.Errorf("%w: IPv6Bits is %d, want 1 to 128", ErrConfig, c.IPv6Bits)
+		return nil, fmt.Errorf("%w: IPv6Bits is %d, expected 1 to 128", ErrConfig, c.IPv6Bits)
 	}
 	if !isToken(c.ClientHeader) {
-		return nil, fmt.Errorf("%w: ClientHeader is %q, want a header's name", ErrConfig, clipText(c.ClientHeader))
+		return nil, fmt.Errorf("%w: ClientHeader is %q, expected a header name", ErrConfig, clipText(c.ClientHeader))
 	}
 	f := &Finder{
 		anonymous: &policy.Caller{Tier: c.Identities.AnonymousTier, Anonymous: true},

@@ -43,7 +43,7 @@ func TestCaller(t *testing.T) {
 	both := policy.Identities{Keys: &policy.Keys{File: keyFile, Header: "Authorization"}}
 
 	const outside, proxy = "203.0.113.5:1", "10.0.0.1:1"
-	const unknown, scheme = "the API key is not known", "Authorization has to be Bearer and an API key or token"
+	const unknown, scheme = "unknown API key", "the Authorization header must be Bearer followed by an API key or token"
 	for name, c := range map[string]struct {
 		ids     policy.Identities
 		remote  string
@@ -59,11 +59,11 @@ func TestCaller(t *testing.T) {
 		"unknown bearer":     {all, outside, []string{"Authorization", "Bearer Secret"}, unknown},
 		"both keys":          {all, outside, []string{"X-Api-Key", "secret", "Authorization", "Bearer " + token}, "kim"},
 		"bad before good":    {all, outside, []string{"X-Api-Key", "x", "Authorization", "Bearer " + token}, "tom"},
-		"two lines":          {all, outside, []string{"X-Api-Key", "secret", "X-Api-Key", "secret"}, "they are there more than once"},
+		"two lines":          {all, outside, []string{"X-Api-Key", "secret", "X-Api-Key", "secret"}, "credentials were sent more than once"},
 		"empty":              {all, outside, []string{"X-Api-Key", ""}, "they are empty"},
 		"empty bearer":       {all, outside, []string{"Authorization", "Bearer "}, "they are empty"},
 		"only Bearer":        {all, outside, []string{"Authorization", "Bearer"}, "they are empty"},
-		"300,000 bytes":      {all, outside, []string{"X-Api-Key", strings.Repeat("k", 300_000)}, "they have more than 262144 bytes"},
+		"300,000 bytes":      {all, outside, []string{"X-Api-Key", strings.Repeat("k", 300_000)}, "the credentials exceed 262144 bytes"},
 		"no scheme":          {all, outside, []string{"Authorization", "secret"}, scheme},
 		"Basic":              {all, outside, []string{"Authorization", "Basic c2VjcmV0"}, scheme},
 		"Bearersecret":       {all, outside, []string{"Authorization", "Bearersecret"}, scheme},
@@ -87,9 +87,9 @@ func TestCaller(t *testing.T) {
 		"by forwarding":      {all, outside, []string{"X-User", "uma", "X-Forwarded-For", "10.0.0.1"}, "anonymous"},
 		"no address":         {header, "@", []string{"X-User", "uma"}, "anonymous"},
 		"nobody's word":      {header, proxy, []string{"X-User", "", "X-Tier", "pro"}, "anonymous"},
-		"two words":          {header, proxy, []string{"X-User", "uma", "X-User", "eve"}, "the identity that the proxy sent is not usable"},
-		"two tiers":          {header, proxy, []string{"X-User", "uma", "X-Tier", "free", "X-Tier", "pro"}, "the identity that the proxy sent is not usable"},
-		"long word":          {header, proxy, []string{"X-User", strings.Repeat("u", 257)}, "the identity that the proxy sent is not usable"},
+		"two words":          {header, proxy, []string{"X-User", "uma", "X-User", "eve"}, "the proxy sent an invalid identity"},
+		"two tiers":          {header, proxy, []string{"X-User", "uma", "X-Tier", "free", "X-Tier", "pro"}, "the proxy sent an invalid identity"},
+		"long word":          {header, proxy, []string{"X-User", strings.Repeat("u", 257)}, "the proxy sent an invalid identity"},
 		"not asked":          {header, proxy, []string{"Authorization", "Bearer x"}, "anonymous"},
 		"nobody":             {all, outside, nil, "anonymous"},
 		"Azure's key":        {all, outside, []string{"Api-Key", "secret"}, "kim"},
@@ -178,7 +178,7 @@ func TestChallenge(t *testing.T) {
 	f := newFinder(t, identity.Config{Identities: policy.Identities{Keys: &policy.Keys{File: file(t, "keys.yaml", []byte(keysOf("secret", "kim")))}}})
 	_, err := f.Caller(request("X-Api-Key", "x"))
 	for err, want := range map[error]string{
-		err: `Bearer realm="noria", error="invalid_token", error_description="the API key is not known"`,
+		err: `Bearer realm="noria", error="invalid_token", error_description="unknown API key"`,
 		errors.Join(identity.ErrCredentials, errors.New(`"`)): `Bearer realm="noria"`,
 		identity.ErrUnavailable:                               `Bearer realm="noria"`,
 	} {

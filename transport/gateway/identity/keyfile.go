@@ -139,7 +139,7 @@ func (f *keyFile) readEntries(l *keyList) {
 			entry = entry[:at]
 		}
 		if len(entry) > maxKeyEntry {
-			f.stopWith(fmt.Errorf("%s:%d: the entry that begins here has more than %d bytes, want the dashes of all entries in one column", f.path, line, maxKeyEntry))
+			f.stopWith(fmt.Errorf("%s:%d: the entry that starts here exceeds %d bytes; align the dashes of all entries in one column", f.path, line, maxKeyEntry))
 			return
 		}
 		f.parseTree(slices.Concat(l.name, entry), line-1-bytes.Count(l.name, []byte("\n")))

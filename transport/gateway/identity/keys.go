@@ -153,7 +153,7 @@ func newKeys(c Config, withIDs bool) (*keys, error) {
 		return nil
 	}, path)
 	if err := k.file.Read(); errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w; noria config hash-key prints what it has", err)
+		return nil, fmt.Errorf("%w; generate its entries with noria config hash-key", err)
 	} else if err != nil {
 		return nil, err
 	}

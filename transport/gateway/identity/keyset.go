@@ -55,7 +55,7 @@ func parseSet(b []byte) (*keySet, error) {
 		return nil, errors.New("not a JSON web key set") // err may show a part of a key
 	}
 	if len(text.Keys) > maxSetKeys {
-		return nil, fmt.Errorf("%d keys, want at most %d", len(text.Keys), maxSetKeys)
+		return nil, fmt.Errorf("%d keys, expected at most %d", len(text.Keys), maxSetKeys)
 	}
 	s := &keySet{digest: sha256.Sum256(b), byID: map[string][]verifier{}, tokens: new(tokenCache)}
 	for i, raw := range text.Keys {
@@ -91,7 +91,7 @@ type webKey struct {
 }
 
 // errOtherUse is the reason for dropping a key that its issuer has not meant for tokens. Many valid sets have such keys.
-var errOtherUse = errors.New("its use or key_ops is not for verifying tokens")
+var errOtherUse = errors.New("its use or key_ops does not permit token verification")
 
 // ed25519Name is the name that RFC 9864 gives to EdDSA with the only curve that is supported.
 const ed25519Name = "Ed25519"
@@ -100,7 +100,7 @@ const ed25519Name = "Ed25519"
 func parseKey(raw []byte) (id string, v verifier, err error) {
 	var w webKey
 	if err := json.Unmarshal(raw, &w); err != nil {
-		return w.ID, verifier{}, errors.New("want an object with a list in key_ops and texts in its other fields")
+		return w.ID, verifier{}, errors.New("expected an object with a list in key_ops and strings in its other fields")
 	}
 	signs := w.Use == "" || w.Use == "sig" || w.Use == "jwt-svid" // the last one is SPIFFE's
 	if !signs || len(w.Operations) > 0 && !slices.Contains(w.Operations, "verify") {
@@ -111,9 +111,9 @@ func parseKey(raw []byte) (id string, v verifier, err error) {
 	kind := clipText(strings.TrimSpace(string(w.Type) + " " + string(w.Curve)))
 	switch {
 	case errors.Is(err, jwkset.ErrUnsupportedKey):
-		return w.ID, verifier{}, fmt.Errorf("keys of the kind %q are not supported", kind)
+		return w.ID, verifier{}, fmt.Errorf("key type %q is not supported", kind)
 	case err != nil:
-		return w.ID, verifier{}, fmt.Errorf("it is no valid key of the kind %q: want n and e, x and y, or k, in base64url", kind)
+		return w.ID, verifier{}, fmt.Errorf("invalid key of type %q: expected n and e, x and y, or k, in base64url", kind)
 	}
 	v = verifier{algorithmsOf(k.Key()), k.Key()}
 	if w.Algorithm == ed25519Name {
@@ -121,10 +121,10 @@ func parseKey(raw []byte) (id string, v verifier, err error) {
 	}
 	switch {
 	case len(v.algorithms) == 0:
-		return w.ID, verifier{}, fmt.Errorf("this key of the kind %q cannot verify: want RSA of 2048 to 8192 bits, oct of 32 bytes or more, or a curve for signatures", kind)
+		return w.ID, verifier{}, fmt.Errorf("this key of type %q cannot verify signatures: expected RSA with 2048 to 8192 bits, oct with at least 32 bytes, or a signing curve", kind)
 	case w.Algorithm == "":
 	case !slices.Contains(v.algorithms, w.Algorithm):
-		return w.ID, verifier{}, fmt.Errorf("its alg is %q, want one of %q", clipText(w.Algorithm), v.algorithms)
+		return w.ID, verifier{}, fmt.Errorf("its alg is %q, expected one of %q", clipText(w.Algorithm), v.algorithms)
 	default:
 		v.algorithms = []string{w.Algorithm}
 	}

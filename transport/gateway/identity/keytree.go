@@ -59,17 +59,17 @@ func (f *keyFile) stopWith(err error) { f.errs, f.stopped = append(f.errs, err),
 // a multiple of the input's length. Its time grows with the square of a line's length, and with the square of the nesting depth.
 func (f *keyFile) checkSize(b []byte) error {
 	if len(b) > maxKeyTree {
-		return fmt.Errorf("%s has more than %d bytes, and is no list under keys: with a line for the dash of each entry", f.path, maxKeyTree)
+		return fmt.Errorf("%s exceeds %d bytes, so it must be a list under keys: with each entry's dash on a new line", f.path, maxKeyTree)
 	}
 	line, depth := f.skipped, 0
 	for text := range bytes.Lines(b) {
 		line++
 		depth = max(0, depth+bytes.Count(text, []byte("["))+bytes.Count(text, []byte("{"))-bytes.Count(text, []byte("]"))-bytes.Count(text, []byte("}")))
 		if len(text) > maxKeyLine {
-			return fmt.Errorf("%s:%d: line has more than %d bytes", f.path, line, maxKeyLine)
+			return fmt.Errorf("%s:%d: line exceeds %d bytes", f.path, line, maxKeyLine)
 		}
 		if depth > maxKeyDepth {
-			return fmt.Errorf("%s:%d: more than %d brackets in brackets", f.path, line, maxKeyDepth)
+			return fmt.Errorf("%s:%d: brackets are nested more than %d deep", f.path, line, maxKeyDepth)
 		}
 	}
 	return nil
@@ -78,13 +78,13 @@ func (f *keyFile) checkSize(b []byte) error {
 // syntaxError returns an error for err, which the parser returned. It has the position but not the parser's
 // message, which may quote a key.
 func (f *keyFile) syntaxError(err error) error {
-	what := "not YAML"
+	what := "invalid YAML"
 	var wrong yaml.Error
 	if !errors.As(err, &wrong) {
 		return fmt.Errorf("%s: %s", f.path, what)
 	}
 	if strings.Contains(wrong.GetMessage(), "already defined") {
-		what = "the same field twice"
+		what = "duplicate field"
 	}
 	return f.errorAt(wrong.GetToken(), errors.New(what))
 }
@@ -116,7 +116,7 @@ func (f *keyFile) readDocument(doc *ast.DocumentNode) {
 		case "keys":
 			f.readList(e.Value)
 		default:
-			f.addError(e.Key, "unknown field%s, want keys", showField(name))
+			f.addError(e.Key, "unknown field%s, expected keys", showField(name))
 		}
 	}
 }
@@ -129,7 +129,7 @@ func (f *keyFile) readList(n ast.Node) {
 	f.hasList = true
 	all, ok := n.(*ast.SequenceNode)
 	if !ok {
-		f.addError(n, "keys is not a list, want entries such as - {sha256: HEX, id: ID}")
+		f.addError(n, "keys is not a list, expected entries such as - {sha256: HEX, id: ID}")
 		return
 	}
 	for _, one := range all.Values {
@@ -165,9 +165,9 @@ func (f *keyFile) readEntry(n ast.Node) {
 	switch {
 	case len(f.errs) > before:
 	case digest == nil:
-		f.addError(n, "sha256 is missing, want the output of noria config hash-key")
+		f.addError(n, "sha256 is missing, expected the output of noria config hash-key")
 	case c.ID == "":
-		f.addError(n, "id is missing, want the name of the key's owner")
+		f.addError(n, "id is missing, expected the name of the key's owner")
 	default:
 		f.addKey(n, [sha256.Size]byte(digest), keyOwner{caller: c, expires: expires})
 	}
@@ -176,7 +176,7 @@ func (f *keyFile) readEntry(n ast.Node) {
 // addKey records that owner has the key with digest.
 func (f *keyFile) addKey(n ast.Node, digest [sha256.Size]byte, owner keyOwner) {
 	if twin, ok := f.ring[digest]; ok {
-		f.addError(n, "the key of line %d once more", twin.line)
+		f.addError(n, "duplicate of the key on line %d", twin.line)
 		return
 	}
 	owner.line = int32(f.skipped + n.GetToken().Position.Line)
@@ -186,7 +186,7 @@ func (f *keyFile) addKey(n ast.Node, digest [sha256.Size]byte, owner keyOwner) {
 // addUnknownField records an error for e, a field whose name is not known.
 func (f *keyFile) addUnknownField(e *ast.MappingValueNode, name string) {
 	if name == "key" || name == "secret" || name == "token" {
-		f.addError(e.Key, "unknown field %s: keys are not stored, want sha256: and the output of noria config hash-key", name)
+		f.addError(e.Key, "unknown field %s: plaintext keys are not stored; use sha256: with the output of noria config hash-key", name)
 		return
 	}
 	if slip := textfile.SlipOf(name); slip != "" {
@@ -194,7 +194,7 @@ func (f *keyFile) addUnknownField(e *ast.MappingValueNode, name string) {
 		return
 	}
 	if name == "" {
-		f.addError(e.Key, "a field has no name, written out")
+		f.addError(e.Key, "a field name must be a literal string")
 		return
 	}
 	hint := ""
@@ -224,7 +224,7 @@ func (f *keyFile) fieldsOf(n ast.Node, what string) []*ast.MappingValueNode {
 	case nil:
 		f.errs = append(f.errs, fmt.Errorf("%s: %s is empty", f.path, what))
 	default:
-		f.addError(n, "%s is no mapping, written out", what)
+		f.addError(n, "%s must be a literal mapping", what)
 	}
 	return nil
 }
@@ -245,7 +245,7 @@ func (f *keyFile) readExpiry(e *ast.MappingValueNode) expiry {
 	s, _ := scalarOf(e.Value)
 	expires, ok := parseExpiry(s)
 	if !ok {
-		f.addError(e.Key, "expires is no date or time, want one such as 2030-01-31 or 2030-01-31T18:00:00Z")
+		f.addError(e.Key, "expires must be a date or timestamp, such as 2030-01-31 or 2030-01-31T18:00:00Z")
 	}
 	return expires
 }
@@ -254,12 +254,12 @@ func (f *keyFile) readExpiry(e *ast.MappingValueNode) expiry {
 func (f *keyFile) readName(e *ast.MappingValueNode) string {
 	s, ok := scalarOf(e.Value)
 	if !ok || s == "" || !isName(s) {
-		f.addError(e.Key, "%s is no text of 1 to %d bytes", clipText(nameOf(e)), maxName)
+		f.addError(e.Key, "%s must be a string of 1 to %d bytes", clipText(nameOf(e)), maxName)
 	} else if e.Value.GetToken().Type == token.StringType { // a text without quotes
 		if slip := textfile.SlipOf(s); slip != "" {
 			f.addError(e.Value, "%s", slip)
 		} else if strings.Contains(s, ": ") { // the library would accept it as one text
-			f.addError(e.Value, "a comma is missing in this value, before the name of the next field, or quotes around the whole")
+			f.addError(e.Value, "a comma is missing before the next field name; add it, or quote the whole value")
 		}
 	}
 	return s

@@ -92,7 +92,7 @@ func TestKeysEnd(t *testing.T) {
 
 	var now time.Time
 	f := newFinder(t, identity.Config{Identities: policy.Identities{Keys: &policy.Keys{File: file(t, "keys.yaml", []byte(text))}}, Ledger: &m, Now: func() time.Time { return now }})
-	const expired, revoked, replaced = "the API key has expired", "the API key was revoked", "the API key has expired, and a new one replaces it"
+	const expired, revoked, replaced = "the API key has expired", "the API key was revoked", "the API key has expired and was replaced by a new key"
 	for id, c := range map[string]struct {
 		ends   time.Time // zero for never
 		reason string

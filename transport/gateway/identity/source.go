@@ -65,7 +65,7 @@ func newSource(name string) (source, error) {
 		return source{parameter: parameter}, nil
 	}
 	if !isToken(name) {
-		return source{}, fmt.Errorf("%q is not the name of a header", clipText(name))
+		return source{}, fmt.Errorf("%q is not a valid header name", clipText(name))
 	}
 	header := textproto.CanonicalMIMEHeaderKey(name)
 	return source{header: header, bearer: header == authorization || header == "Proxy-Authorization"}, nil
@@ -153,11 +153,11 @@ func isTokenShaped(s string) bool { return strings.Count(s, ".") == 2 }
 // canonicalHeaders returns h with canonical header names. It returns an error if one of them is not valid.
 func canonicalHeaders(h policy.TrustedHeader) (*policy.TrustedHeader, error) {
 	if !isToken(h.ID) {
-		return nil, fmt.Errorf("the trusted header of the id is %q, want a header's name", clipText(h.ID))
+		return nil, fmt.Errorf("the trusted ID header is %q, expected a header name", clipText(h.ID))
 	}
 	for _, name := range []*string{&h.ID, &h.Tier, &h.Org} {
 		if *name != "" && !isToken(*name) {
-			return nil, fmt.Errorf("%q is not the name of a header", clipText(*name))
+			return nil, fmt.Errorf("%q is not a valid header name", clipText(*name))
 		}
 		*name = textproto.CanonicalMIMEHeaderKey(*name)
 	}

@@ -30,7 +30,7 @@ func (f *Finder) Doubts() (all []string) {
 func (f *Finder) doubtKeyFile() (all []string) {
 	read := f.keys.read.Load()
 	if !read.ends.IsZero() {
-		return []string{f.keys.path + " has no entries, so every API key is refused; want the output of noria config hash-key"}
+		return []string{f.keys.path + " has no entries, so every API key is rejected; add the output of noria config hash-key"}
 	}
 	type use struct {
 		tier       string
@@ -56,7 +56,7 @@ func (f *Finder) doubtKeyFile() (all []string) {
 	slices.SortFunc(unknown, func(a, b *use) int { return a.line - b.line })
 	for i, u := range unknown {
 		if i == maxTiers {
-			return append(all, fmt.Sprintf("%s: and %d more tiers that no limit names", f.keys.path, len(unknown)-i))
+			return append(all, fmt.Sprintf("%s: and %d more tiers that no limit references", f.keys.path, len(unknown)-i))
 		}
 		all = append(all, fmt.Sprintf("%s:%d: %s (%d keys)", f.keys.path, u.line, f.identities.DoubtTier(u.tier), u.keys))
 	}
@@ -108,7 +108,7 @@ func (s *unknownTiers) logMissing(source, name string) {
 		ids := s.identities
 		if slices.ContainsFunc(slices.Concat(ids.Tiers, ids.TierWords), func(tier string) bool { return tier != "" && tier != ids.AnonymousTier }) {
 			s.logger.Warn("a caller has no tier", "from", source,
-				"what", name+` is missing or empty, so conditions see the tier "", and limits with tiers give their default or strictest amount`)
+				"what", name+` is missing or empty, so conditions see the tier "", and tiered limits apply their default or strictest amount`)
 		}
 	})
 }
@@ -124,7 +124,7 @@ func (t *tokens) chooseTier(all []string) string {
 	if hidden != "" {
 		s.hidden.Do(func() {
 			s.logger.Warn("a caller has several tiers, and conditions see only one", "from", "token",
-				"what", fmt.Sprintf("%q counts, and not %q; want both in the tiers of a limit, where the higher amount wins", clipText(tier), clipText(hidden)))
+				"what", fmt.Sprintf("%q is used and %q is ignored; list both in a limit's tiers, where the higher amount wins", clipText(tier), clipText(hidden)))
 		})
 	}
 	return tier

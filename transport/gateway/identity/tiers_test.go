@@ -33,7 +33,7 @@ func TestDoubts(t *testing.T) {
 			`keys.yaml:3: no limit names the tier "Pro", did you mean pro? Its callers get the limits of default (2 keys)`,
 			`keys.yaml:4: no limit names the tier "pr0", did you mean pro? Its callers get the limits of default (1 keys)`,
 		}},
-		{[]string{"1", "2", "3", "4", "5", "6", "7"}, []string{":2: ", ":3: ", ":4: ", ":5: ", ":6: ", "keys.yaml: and 2 more tiers that no limit names"}},
+		{[]string{"1", "2", "3", "4", "5", "6", "7"}, []string{":2: ", ":3: ", ":4: ", ":5: ", ":6: ", "keys.yaml: and 2 more tiers that no limit references"}},
 	} {
 		ids.Keys = &policy.Keys{File: file(t, "keys.yaml", []byte(tiered(c.tiers...)))}
 		got := newFinder(t, identity.Config{Identities: ids}).Doubts()

@@ -25,7 +25,7 @@ var (
 	errNotYet   = fmt.Errorf("%w: the token is not valid yet (claim nbf)", ErrCredentials)
 	errIssuer   = fmt.Errorf("%w: the token is from another issuer (claim iss)", ErrCredentials)
 	errAudience = fmt.Errorf("%w: the token is for another audience (claim aud)", ErrCredentials)
-	errNoKeys   = fmt.Errorf("%w: the keys of tokens are not there yet", ErrUnavailable)
+	errNoKeys   = fmt.Errorf("%w: the token verification keys have not been loaded yet", ErrUnavailable)
 )
 
 // errKey means that no known key verifies the token's signature, so that a fetch may help. It does not leave this
@@ -56,14 +56,14 @@ func newTokens(c Config) (*tokens, error) {
 	}
 	for _, a := range j.Algorithms {
 		if !slices.Contains(policy.Algorithms(), a) {
-			return nil, fmt.Errorf("algorithm %q, want some of %q", clipText(a), policy.Algorithms())
+			return nil, fmt.Errorf("unsupported algorithm %q, expected one of %q", clipText(a), policy.Algorithms())
 		}
 	}
 	if j.Leeway == 0 {
 		j.Leeway = 30 * time.Second
 	}
 	if j.Leeway < 0 || j.Refresh < 0 {
-		return nil, fmt.Errorf("leeway %v or refresh %v is less than 0", j.Leeway, j.Refresh)
+		return nil, fmt.Errorf("leeway %v and refresh %v must not be negative", j.Leeway, j.Refresh)
 	}
 	t := &tokens{claims: claimNamesOf(c.Identities), parser: newParser(j, c.Now), leeway: j.Leeway, now: c.Now, rules: j, logger: c.Logger}
 	return t, t.openKeySet(j, c)
@@ -87,7 +87,7 @@ func (t *tokens) openKeySet(j policy.JWT, c Config) error {
 	}
 	u, err := url.Parse(j.JWKSURL)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return errors.New("the URL of the key set is not valid, want https://HOST/PATH")
+		return errors.New("the key set URL is invalid, expected https://HOST/PATH")
 	}
 	t.fetcher = newFetcher(u.String(), j.Refresh, c, t.useKeySet)
 	if b := c.Before; b != nil && b.tokens != nil && b.tokens.fetcher != nil && b.tokens.fetcher.url == t.fetcher.url {
@@ -124,7 +124,7 @@ func (t *tokens) doubts() (all []string) {
 	if set := t.set.Load(); set != nil {
 		for _, why := range set.dropped {
 			if !errors.Is(why, errOtherUse) {
-				all = append(all, fmt.Sprintf("the key set has a key whose tokens are refused: %v", why))
+				all = append(all, fmt.Sprintf("the key set contains a key whose tokens will be rejected: %v", why))
 			}
 		}
 	}

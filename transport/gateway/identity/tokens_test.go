@@ -78,8 +78,8 @@ func TestBadTokens(t *testing.T) {
 	}
 	const (
 		invalid = "the token is not valid"
-		none    = "the token has no claim "
-		form    = " has a form that cannot be used"
+		none    = "the token is missing claim "
+		form    = " has an unsupported format"
 		claim   = "the token's claim "
 	)
 	fine := rs.token(claims(nil), nil)
@@ -141,7 +141,7 @@ func TestBadTokens(t *testing.T) {
 		"header is null":  {b64([]byte("null")) + "." + parts[1] + "." + parts[2], invalid},
 		"header is text":  {b64([]byte(`"a"`)) + "." + parts[1] + "." + parts[2], invalid},
 		"no token":        {"secret", invalid},
-		"long":            {fine + strings.Repeat("A", 300_000), "they have more than 262144 bytes"},
+		"long":            {fine + strings.Repeat("A", 300_000), "the credentials exceed 262144 bytes"},
 	} {
 		got, err := f.Caller(bearer(c.token))
 		checkReason(t, name, got, err, c.want)

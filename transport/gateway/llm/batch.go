@@ -142,7 +142,7 @@ func (r *reader) readFiles(param string) {
 var (
 	// errSeveralModels is returned for a batch with requests for several models. Such a batch is refused because its estimate
 	// would have the weights of one model.
-	errSeveralModels = errors.New("the requests are for several models, want a batch for each model")
+	errSeveralModels = errors.New("the requests use several models; send one batch per model")
 
 	errNoRequest = errors.New("the line is not a request")
 )

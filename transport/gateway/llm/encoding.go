@@ -31,7 +31,7 @@ func Encodings(h http.Header) (names []string, err error) {
 			continue
 		}
 		if decoderOf(name) == nil {
-			reason := fmt.Sprintf("the body's encoding %q is not known, want %s or none", name, AcceptEncoding)
+			reason := fmt.Sprintf("unsupported content encoding %q, expected %s or none", name, AcceptEncoding)
 			return nil, &RequestError{Reason: reason, Status: http.StatusUnsupportedMediaType}
 		}
 		names = append(names, name)
@@ -98,7 +98,7 @@ func (d *bodyDecoder) convertError(err error) error {
 
 // TooLarge returns the error for a body that is too large after decompression. The argument is the maximum size in bytes.
 func TooLarge(most int64) *RequestError {
-	return &RequestError{Reason: fmt.Sprintf("the body has more than %d bytes once it is decompressed", most), Status: http.StatusRequestEntityTooLarge}
+	return &RequestError{Reason: fmt.Sprintf("the decompressed body exceeds %d bytes", most), Status: http.StatusRequestEntityTooLarge}
 }
 
 // decompress undoes the encodings in the Content-Encoding of h, and deletes that header. The argument most is the maximum

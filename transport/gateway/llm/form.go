@@ -39,7 +39,7 @@ func readForm(contentType string, body []byte) (*formBody, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, &RequestError{Reason: "the body is not the form that its Content-Type names: " + err.Error()}
+		return nil, &RequestError{Reason: "the form body does not match its Content-Type: " + err.Error()}
 	}
 	return f, nil
 }

@@ -37,7 +37,7 @@ func (r *reader) readStreamOptions() {
 		r.usageEdit = Edit{At: begin, Over: r.at - begin, Text: `{"include_usage":true}`}
 	default:
 		r.readRaw()
-		r.setError(param, "%s is not an object", param)
+		r.setError(param, "field %s must be an object", param)
 	}
 }
 
@@ -52,7 +52,7 @@ func (r *reader) readIncludeUsage() {
 			return
 		}
 		if seen {
-			r.setError(param, "%s stands in the body twice", param)
+			r.setError(param, "field %s appears twice in the body", param)
 		}
 		seen = true
 		r.peekByte()
@@ -64,7 +64,7 @@ func (r *reader) readIncludeUsage() {
 		case bytes.Equal(value, []byte("false")), bytes.Equal(value, []byte("null")):
 			r.usageEdit = Edit{At: at, Over: len(value), Text: "true"}
 		default:
-			r.setError(param, "%s is neither true nor false", param)
+			r.setError(param, "field %s must be true or false", param)
 		}
 	})
 	switch {

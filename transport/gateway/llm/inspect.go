@@ -119,7 +119,7 @@ func inspectCall(s Style, path string, body []byte, o Options) (Request, error) 
 		switch o.UnknownPaths {
 		case CountUnknown:
 		case DenyUnknown:
-			return Request{}, &RequestError{Reason: "the cost of calls at this path is unknown, so they are not forwarded", Status: http.StatusForbidden}
+			return Request{}, &RequestError{Reason: "requests to this path are not forwarded because their cost is unknown", Status: http.StatusForbidden}
 		case AllowUnknown:
 			e = &unknownFreeEndpoint
 		}

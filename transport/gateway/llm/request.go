@@ -82,7 +82,7 @@ func (r *reader) readField(key string) {
 	if name != key || r.seen&(1<<i) != 0 {
 		// If a field occurs twice, upstreams differ in which one they use. They also differ in whether case matters.
 		// The gateway could therefore read a different value from the one that the upstream uses.
-		r.setError(name, "%q stands in the body twice, or in other letters than %q", key, name)
+		r.setError(name, "field %q appears twice in the body, or differs in case from %q", key, name)
 		r.readRaw()
 		return
 	}
@@ -192,7 +192,7 @@ func (r *reader) readModel(param string) {
 	}
 	if r.peekByte() != '"' {
 		if !bytes.Equal(r.readRaw(), []byte("null")) {
-			r.setError(param, "model is not a string")
+			r.setError(param, "field model must be a string")
 		}
 		return
 	}
@@ -233,7 +233,7 @@ func (r *reader) countAnswers() (all, unstated, output int64) {
 func (r *reader) finishCall() {
 	c := &r.call
 	if len(c.Model) > maxModel {
-		r.setError("model", "model is longer than %d bytes", maxModel)
+		r.setError("model", "field model exceeds %d bytes", maxModel)
 	}
 	if r.endpoint.cost == unknown || r.endpoint.cost == stored {
 		r.prompt.addBody(r.text)

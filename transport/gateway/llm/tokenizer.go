@@ -42,7 +42,7 @@ func ParseTokenizer(name string) (Tokenizer, error) {
 	case "cl100k":
 		return CL100k, nil
 	}
-	return 0, fmt.Errorf("tokenizer %q, want chars, o200k or cl100k", name)
+	return 0, fmt.Errorf("unknown tokenizer %q, expected chars, o200k or cl100k", name)
 }
 
 // These limits bound the work of a tokenizer for one request. Its time grows with the square of the longest word, which

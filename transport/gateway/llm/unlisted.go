@@ -148,7 +148,7 @@ func (r *reader) addModel(name string) {
 	switch {
 	case name == "" || slices.Contains(r.models, name):
 	case len(name) > maxModel:
-		r.setError("model", "model is longer than %d bytes", maxModel)
+		r.setError("model", "field model exceeds %d bytes", maxModel)
 	case len(r.models) == MaxModels-1:
 		r.setError("model", "the request names more than %d models", MaxModels)
 	default:

@@ -21,7 +21,7 @@ const (
 )
 
 // errUnpacked is returned for an answer of more than mostUnpacked bytes.
-var errUnpacked = errors.New("the answer is too large to unpack")
+var errUnpacked = errors.New("the response is too large to decompress")
 
 // decoderOf returns the decoder for a Content-Encoding, or nil if it is unknown.
 func decoderOf(encoding string) func(io.Reader) (io.Reader, error) {

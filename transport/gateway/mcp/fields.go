@@ -32,7 +32,7 @@ func roleOf(method string, asks bool) policy.Role {
 
 // toolOf returns the name of the tool in the params of tools/call.
 func toolOf(params []byte) (string, error) {
-	bad := &Error{Code: codeParams, Status: http.StatusBadRequest, Reason: "tools/call has no params with the name of a tool"}
+	bad := &Error{Code: codeParams, Status: http.StatusBadRequest, Reason: "a tools/call request requires a tool name in params"}
 	if len(params) == 0 || params[0] != '{' {
 		return "", bad
 	}
@@ -71,7 +71,7 @@ func readFields(object []byte, names ...string) (map[string]json.RawMessage, err
 			continue
 		}
 		if name := names[i]; name != key || found[name] != nil {
-			return nil, invalidMessage("%q stands in a message twice, or in other letters than %q", key, name)
+			return nil, invalidMessage("field %q appears twice in a message, or differs in case from %q", key, name)
 		}
 		found[key] = value
 	}

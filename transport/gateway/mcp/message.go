@@ -101,11 +101,11 @@ func Read(r *http.Request, body []byte) (Body, error) {
 // checkEncoding returns an error unless the body is plain UTF-8. The protocol allows nothing else.
 func checkEncoding(h http.Header) error {
 	if packed := h.Get("Content-Encoding"); packed != "" && !strings.EqualFold(packed, "identity") {
-		return &Error{Code: codeRequest, Status: http.StatusUnsupportedMediaType, Reason: "the body has a Content-Encoding, want it without"}
+		return &Error{Code: codeRequest, Status: http.StatusUnsupportedMediaType, Reason: "Content-Encoding is not supported; send the body uncompressed"}
 	}
 	_, params, err := mime.ParseMediaType(h.Get("Content-Type"))
 	if set := params["charset"]; err == nil && set != "" && !strings.EqualFold(set, "utf-8") && !strings.EqualFold(set, "utf8") {
-		return &Error{Code: codeRequest, Status: http.StatusUnsupportedMediaType, Reason: "the body has another charset than UTF-8"}
+		return &Error{Code: codeRequest, Status: http.StatusUnsupportedMediaType, Reason: "the body's charset must be UTF-8"}
 	}
 	return nil
 }
@@ -125,12 +125,12 @@ func (b *Body) addMessage(text []byte) error {
 	}
 	m := policy.Message{}
 	if m.Method, err = textOf(f["method"]); err != nil {
-		return invalidMessage("method is not a string")
+		return invalidMessage("field method must be a string")
 	}
 	id, asks := f["id"]
 	if asks {
 		if c := id[0]; c != '"' && c != '-' && (c < '0' || c > '9') {
-			return invalidMessage("id is neither a string nor a number")
+			return invalidMessage("field id must be a string or a number")
 		}
 		b.IDs = append(b.IDs, id)
 	}

@@ -37,33 +37,33 @@ type Problem struct {
 	Challenge string        `json:"-"` // value of WWW-Authenticate, or ""
 }
 
-// New returns a problem of the given kind, such as "no-route".
+// New returns a problem of the given kind, such as "no-route". Its title is a short phrase, and its detail is a Sentence.
 func New(kind string, status int, title, detail string) *Problem {
-	return &Problem{Type: prefix + kind, Title: title, Status: status, Detail: detail}
+	return &Problem{Type: prefix + kind, Title: title, Status: status, Detail: Sentence(detail)}
 }
 
 // BadRequest returns the problem of a request that is not valid.
 func BadRequest(detail string) *Problem {
-	return New("bad-request", http.StatusBadRequest, "The request is not valid", detail)
+	return New("bad-request", http.StatusBadRequest, "Bad request", detail)
 }
 
 // NoRoute returns the problem of a request for which the policy has no route.
 func NoRoute(detail string) *Problem {
-	return New("no-route", http.StatusNotFound, "There is nothing here", detail)
+	return New("no-route", http.StatusNotFound, "Not found", detail)
 }
 
 // Unauthorized returns the problem of a request whose credentials are wrong or missing.
 func Unauthorized(detail string) *Problem {
-	return New("unauthorized", http.StatusUnauthorized, "The credentials are not valid", detail)
+	return New("unauthorized", http.StatusUnauthorized, "Bad credentials", detail)
 }
 
 // Undecided returns the problem of a request that may be within its limits, but on which no node can decide.
 func Undecided(detail string) *Problem {
-	return New("undecided", http.StatusServiceUnavailable, "The limit cannot be decided on", detail).RetryAfter(time.Second)
+	return New("undecided", http.StatusServiceUnavailable, "Rate limit check unavailable", detail).RetryAfter(time.Second)
 }
 
 // Canceled returns the problem of a request whose client has disconnected.
-func Canceled() *Problem { return New("canceled", ClientGone, "The caller went away", "") }
+func Canceled() *Problem { return New("canceled", ClientGone, "Client closed the request", "") }
 
 // RetryAfter sets p.After, and returns p.
 func (p *Problem) RetryAfter(d time.Duration) *Problem {
@@ -119,13 +119,13 @@ func (p *Problem) write(w http.ResponseWriter, r *http.Request, sized bool) {
 // Of returns the problem that err stands for. Its Detail may have names and addresses of nodes.
 func Of(err error) *Problem {
 	f := transport.FailureOf(err)
-	return &Problem{Type: f.Type, Title: f.Title, Status: f.Status, Detail: f.Detail, After: f.RetryAfter}
+	return &Problem{Type: f.Type, Title: f.Title, Status: f.Status, Detail: Sentence(f.Detail), After: f.RetryAfter}
 }
 
 // Unchecked returns the problem of a request whose limiter returned err, without the details that the clients of a gateway must
 // not see. If its status is 500, the fault is the node's, and the caller should log err.
 func Unchecked(err error) *Problem {
 	p := Of(err)
-	p.Detail = "the request could not be decided on"
+	p.Detail = "The request could not be checked against its rate limits"
 	return p
 }

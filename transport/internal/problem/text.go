@@ -9,6 +9,15 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
+// Sentence capitalizes text, which may be that of a Go error. Every detail starts with a capital letter and has no final period, so
+// text should not start with a case-sensitive name.
+func Sentence(text string) string {
+	if text == "" || text[0] < 'a' || text[0] > 'z' {
+		return text
+	}
+	return strings.ToUpper(text[:1]) + text[1:]
+}
+
 // RetryHint returns the sentence that ends the detail of a temporary rejection, such as ". Retry in 1h 30m". Like Retry-After, it
 // rounds wait up to whole seconds, and is at least 1s. It returns "" for bucket.Never.
 func RetryHint(wait time.Duration) string {

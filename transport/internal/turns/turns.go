@@ -58,7 +58,7 @@ type change struct {
 
 // New returns a Detector that writes its warning to log.
 func New(log *slog.Logger) *Detector {
-	const help = "give each limit a name of its own: Fleet.NamedLimiter, Fleet.NamedSlots, limiter.Config.Name or middleware.One"
+	const help = "give each limit a unique name: Fleet.NamedLimiter, Fleet.NamedSlots, limiter.Config.Name or middleware.One"
 	return &Detector{Help: help, log: log, changes: map[use]change{}}
 }
 

@@ -32,7 +32,7 @@ type singleChecker interface {
 }
 
 // errAnswer is wrapped by the error about a Checker that has a fault.
-var errAnswer = errors.New("decisions are not as asked")
+var errAnswer = errors.New("wrong number of decisions")
 
 // A Unit is the thing that a limit counts, by its name in the header RateLimit-Policy.
 type Unit string
@@ -236,7 +236,7 @@ func call(ctx context.Context, c Checker, limits []Limit, maxDelay time.Duration
 	}
 	ds, err := c.CheckAll(ctx, requests)
 	if err == nil && len(ds) != len(limits) {
-		err = fmt.Errorf("%w: %d on %d requests", errAnswer, len(ds), len(limits))
+		err = fmt.Errorf("%w: %d for %d requests", errAnswer, len(ds), len(limits))
 	}
 	return ds, err
 }

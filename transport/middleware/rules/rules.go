@@ -46,11 +46,11 @@ func NewAt(node *cluster.Node, p *policy.Policy, log *slog.Logger) (*Rules, erro
 // check returns an error if middleware cannot serve p.
 func check(p *policy.Policy) error {
 	if p == nil {
-		return fmt.Errorf("%w: no policy; want one that policy.Parse returns", middleware.ErrConfig)
+		return fmt.Errorf("%w: no policy; create one with policy.Parse", middleware.ErrConfig)
 	}
 	for _, l := range p.Limits {
 		if l.Unit != policy.Requests {
-			return fmt.Errorf("%w: limit %s counts %v; want requests: only a gateway can count other units", middleware.ErrConfig, l.Name, l.Unit)
+			return fmt.Errorf("%w: limit %s counts %v; expected requests: only a gateway can count other units", middleware.ErrConfig, l.Name, l.Unit)
 		}
 	}
 	return nil

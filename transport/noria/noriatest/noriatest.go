@@ -44,7 +44,7 @@ func Start(t testing.TB) *noria.Fleet {
 func StartN(t testing.TB, n int) []*noria.Fleet {
 	t.Helper()
 	if n < 1 {
-		t.Fatalf("noriatest: %d nodes, want 1 or more", n)
+		t.Fatalf("noriatest: %d nodes, expected 1 or more", n)
 	}
 	if simulated.Clock() {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // a bubble must not end before the last probes of memberlist

@@ -48,9 +48,9 @@ func (d *decoder) readLevel(n *strict.Node, l *level, above []step) {
 		switch file := d.domain.files[before]; {
 		case before == nil:
 		case file != "" && file != d.file:
-			d.failf(one.key, "descriptor %s is in %s, too: want all that is below it in one file", strict.Clip(one.step.text()), file)
+			d.failf(one.key, "descriptor %s is also defined in %s: keep it and its nested descriptors in one file", strict.Clip(one.step.text()), file)
 		default:
-			d.failf(one.key, "descriptor %s stands here twice", strict.Clip(one.step.text()))
+			d.failf(one.key, "descriptor %s is defined twice", strict.Clip(one.step.text()))
 		}
 	}
 }
@@ -90,7 +90,7 @@ func (l *level) add(s step, n *node) (before *node) {
 func (d *decoder) readDescriptor(n *strict.Node) draft {
 	var one draft
 	if n.Kind == strict.Empty {
-		d.failf(n, "a descriptor is empty, want a mapping with a key")
+		d.failf(n, "a descriptor is empty, expected a mapping with a key")
 		return one
 	}
 	keep := func(to **strict.Node, then func(*strict.Node)) func(*strict.Node) {
@@ -115,7 +115,7 @@ func (d *decoder) readDescriptor(n *strict.Node) draft {
 		d.failf(n, "a descriptor has no key")
 	}
 	if one.shared && !isWild(one.step.value) {
-		d.failf(one.share, "share_threshold applies to values with *: want such a value beside it")
+		d.failf(one.share, "share_threshold requires a value with a * wildcard")
 		one.shared = false
 	}
 	return one

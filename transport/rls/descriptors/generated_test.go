@@ -130,7 +130,7 @@ func TestParseDocuments(t *testing.T) {
 	for text, want := range map[string]string{
 		one + "---\ndomain: d\nkey: b\n": "0.yaml:6:1: unknown field key in the file",
 		one + "---\ndomain: [\n":         "0.yaml:5:",
-		one + "---\n" + one:              "0.yaml:7:9: descriptor b stands here twice",
+		one + "---\n" + one:              "0.yaml:7:9: descriptor b is defined twice",
 		one + "---\nreplicas: 3\n":       "0.yaml:5:1: no configuration of rate limits",
 		strings.Repeat("--- {domain: a}\n", maxDocuments) + "---\ndomain: b\n---\ndomain: c\n": "a second document",
 	} {

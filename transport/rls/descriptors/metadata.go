@@ -12,7 +12,7 @@ func (d *decoder) metadata(n *strict.Node) map[string]any {
 		return nil
 	}
 	if n.Kind != strict.Mapping {
-		d.failf(n, "metadata is %s, want a mapping", n.Is())
+		d.failf(n, "metadata is %s, expected a mapping", n.Is())
 		return nil
 	}
 	made, _ := jsonValue(n).(map[string]any)

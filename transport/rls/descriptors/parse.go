@@ -142,9 +142,9 @@ func (d *decoder) parseRoot(text []byte, root *strict.Node) *strict.Node {
 	case err != nil:
 		d.addErrors(err)
 	case root.Kind == strict.List || root.Kind == strict.Scalar:
-		d.failf(root, "%w: the file is %s, want a mapping", ErrForeign, root.Is())
+		d.failf(root, "%w: the file is %s, expected a mapping", ErrForeign, root.Is())
 	case fieldOf(root, "domain") == nil && fieldOf(root, "descriptors") == nil:
-		d.failf(root, "%w: domain is missing, the name under which Envoy asks", ErrForeign)
+		d.failf(root, "%w: domain is missing: set it to the domain that Envoy sends", ErrForeign)
 	default:
 		return root
 	}
@@ -170,7 +170,7 @@ func (d *decoder) readDomain(root *strict.Node, rules *Rules) {
 		"descriptors": func(*strict.Node) {}, // Parse reads them once all fields of the domain are known
 	})
 	if nameAt == root {
-		d.failf(root, "domain is missing: want the name under which Envoy asks")
+		d.failf(root, "domain is missing: set it to the domain that Envoy sends")
 	}
 	if name == "" {
 		return // the errors of its descriptors are reported too
@@ -180,7 +180,7 @@ func (d *decoder) readDomain(root *strict.Node, rules *Rules) {
 	}
 	d.domain = rules.domains[name]
 	if before := d.domain.algorithm; word != "" && before != "" && before != word {
-		d.failf(at, "algorithm is %s, and another file of domain %q says %s", word, strict.Clip(name), before)
+		d.failf(at, "algorithm is %s, but another file for domain %q sets %s", word, strict.Clip(name), before)
 	}
 	if word != "" {
 		d.domain.algorithm = word
@@ -199,9 +199,9 @@ func newDomain(name string) *Domain {
 func whyNotText(text []byte) string {
 	switch {
 	case bytes.HasPrefix(text, []byte{0xff, 0xfe}), bytes.HasPrefix(text, []byte{0xfe, 0xff}):
-		return "it is in UTF-16, save it as UTF-8"
+		return "the file is UTF-16; save it as UTF-8"
 	case !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0:
-		return "it is not text"
+		return "the file is not text"
 	}
 	return ""
 }
@@ -223,7 +223,7 @@ func (d *decoder) addErrors(err error) {
 func (d *decoder) readFields(n *strict.Node, what string, readers map[string]func(*strict.Node)) {
 	if n.Kind != strict.Mapping {
 		if n.Kind != strict.Empty {
-			d.failf(n, "%s is %s, want a mapping", what, n.Is())
+			d.failf(n, "%s is %s, expected a mapping", what, n.Is())
 		}
 		return
 	}
@@ -250,7 +250,7 @@ func fieldOf(n *strict.Node, name string) *strict.Node {
 // readValue parses the scalar n, the value of the field called name, and stores the result in *to.
 func readValue[T any](d *decoder, n *strict.Node, name string, to *T, parse func(string) (T, error)) {
 	if n.Kind != strict.Scalar {
-		d.failf(n, "%s is %s, want one value", name, n.Is())
+		d.failf(n, "%s is %s, expected a single value", name, n.Is())
 		return
 	}
 	read, err := parse(n.Text)
@@ -271,7 +271,7 @@ func readOptional[T any](d *decoder, n *strict.Node, name string, to *T, parse f
 // itemsOf returns the entries of the list n of the field called name.
 func (d *decoder) itemsOf(n *strict.Node, name string) []*strict.Node {
 	if n.Kind != strict.List && n.Kind != strict.Empty {
-		d.failf(n, "%s is %s, want a list", name, n.Is())
+		d.failf(n, "%s is %s, expected a list", name, n.Is())
 	}
 	return n.Items
 }

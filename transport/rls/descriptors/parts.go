@@ -149,19 +149,19 @@ func (r *Rule) PartOf(name, value string) (keyparts.Part, error) {
 	names := r.PartNames()
 	i := slices.Index(names, name)
 	if i < 0 {
-		return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q, want %s%s", r.id, strict.Clip(name), strings.Join(names, " or "),
+		return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q, expected %s%s", r.id, strict.Clip(name), strings.Join(names, " or "),
 			strict.DidYouMean(name, names, "%s"))
 	}
 	var why string
 	switch s := &r.path[i]; {
 	case s.shared && value != s.value:
-		why = fmt.Sprintf("all values share one bucket, want %q", s.value)
+		why = fmt.Sprintf("all values share one bucket; use %q", s.value)
 	case s.shared || s.from.child(Entry{s.key, value}) == s.to:
 		return keyparts.Part{Name: name, Value: value}, nil
 	case s.value != "" && !matchesPattern(s.value, value):
-		why = fmt.Sprintf("want a value that matches %q", s.value)
+		why = fmt.Sprintf("expected a value that matches %q", s.value)
 	default:
-		why = "another descriptor matches that value first, want the limit of that one"
+		why = "another descriptor matches that value first; use that descriptor's limit"
 	}
 	return keyparts.Part{}, fmt.Errorf("%s has no bucket whose %s is %q: %s", r.id, name, strict.Clip(value), why)
 }

@@ -103,10 +103,10 @@ func TestPartOfRefuses(t *testing.T) {
 		rule              *Rule
 		name, value, want string
 	}{
-		{all[0], "usr", "ann", `has no part "usr", want user`},
+		{all[0], "usr", "ann", `has no part "usr", expected user`},
 		{all[0], "user", "vip", "another descriptor matches that value first"},
-		{all[3], "user", "ann", `want a value that matches "bot-*"`},
-		{all[4], "path", "/files/a", `all values share one bucket, want "/files/*"`},
+		{all[3], "user", "ann", `expected a value that matches "bot-*"`},
+		{all[4], "path", "/files/a", `all values share one bucket; use "/files/*"`},
 	} {
 		if _, err := c.rule.PartOf(c.name, c.value); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: PartOf(%s=%s) = %v, want %q", c.rule.ID(), c.name, c.value, err, c.want)

@@ -27,11 +27,11 @@ func (d *decoder) rateLimit(n *strict.Node, one *draft) {
 	switch {
 	case len(d.wrong) > before:
 	case r.Unlimited && r.Unit != NoUnit:
-		d.failf(fieldOf(n, "unit"), "unit says nothing beside unlimited: want one of them")
+		d.failf(fieldOf(n, "unit"), "unit and unlimited are mutually exclusive: set only one")
 	case !r.Unlimited && r.Unit == NoUnit:
-		d.failf(n, "rate_limit has no unit: want second, minute, hour, day, week, month or year, or unlimited: true")
+		d.failf(n, "rate_limit has no unit: expected second, minute, hour, day, week, month or year, or unlimited: true")
 	case !r.Unlimited && fieldOf(n, "requests_per_unit") == nil:
-		d.failf(n, "rate_limit has no requests_per_unit: want a whole number, 0 to let nothing through")
+		d.failf(n, "rate_limit has no requests_per_unit: expected an integer, or 0 to block all requests")
 	case r.Name != "" && slices.Contains(r.Replaces, r.Name):
 		d.failf(fieldOf(n, "replaces"), "%q replaces itself", strict.Clip(r.Name))
 	}
@@ -64,7 +64,7 @@ func (d *decoder) replaces(n *strict.Node, r *Rule) {
 			"name": func(n *strict.Node) { readValue(d, n, "name", &name, strict.Text) },
 		})
 		if fieldOf(item, "name") == nil && (item.Kind == strict.Mapping || item.Kind == strict.Empty) {
-			d.failf(item, "replaces has an entry without the name of a limit")
+			d.failf(item, "replaces has an entry without a limit name")
 		}
 		r.Replaces = append(r.Replaces, name)
 	}
@@ -84,7 +84,7 @@ func parseUnit(s string) (Unit, error) {
 func parseRequests(s string) (int64, error) {
 	n, err := strict.Whole[int64](0, maxLarge)(s)
 	if err != nil {
-		return 0, fmt.Errorf("%w; unlimited: true lets all through", err)
+		return 0, fmt.Errorf("%w; use unlimited: true to allow all requests", err)
 	}
 	return n, nil
 }

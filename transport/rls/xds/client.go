@@ -86,7 +86,7 @@ func New(c Config) (*Client, error) {
 	case c.Use == nil:
 		return nil, fmt.Errorf("%w: Use is missing", ErrConfig)
 	case c.MinWait < 0 || c.MaxWait < 0 || c.MaxMessage < 0:
-		return nil, fmt.Errorf("%w: MinWait, MaxWait or MaxMessage is below 0", ErrConfig)
+		return nil, fmt.Errorf("%w: MinWait, MaxWait and MaxMessage must not be negative", ErrConfig)
 	}
 	if c.Credentials == nil {
 		c.Credentials = func() (credentials.TransportCredentials, error) { return insecure.NewCredentials(), nil }

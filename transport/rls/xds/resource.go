@@ -43,12 +43,12 @@ func parseResources(resources []*anypb.Any) (*descriptors.Rules, error) {
 	for i, r := range resources {
 		m := &configpb.RateLimitConfig{}
 		if err := r.UnmarshalTo(m); err != nil {
-			return nil, fmt.Errorf("resource %d of %d is no RateLimitConfig: %w", i+1, len(resources), err)
+			return nil, fmt.Errorf("resource %d of %d is not a RateLimitConfig: %w", i+1, len(resources), err)
 		}
 		files[i] = descriptors.File{Name: m.GetName(), Root: t.config(m)}
 	}
 	if t.deep {
-		return nil, fmt.Errorf("more than %d descriptors in each other", maxDepth)
+		return nil, fmt.Errorf("descriptors are nested more than %d deep", maxDepth)
 	}
 	rules, err := descriptors.Parse(files...)
 	if err != nil {

@@ -115,7 +115,7 @@ func TestWrong(t *testing.T) {
 		{&configpb.RateLimitConfig{Name: "n", Domain: "d", Descriptors: []*configpb.RateLimitDescriptor{{}}}, []string{"n: key is"}},
 		{
 			&configpb.RateLimitConfig{Name: "n", Domain: "d", Descriptors: []*configpb.RateLimitDescriptor{{Key: "a", Value: "x", Descriptors: below}}},
-			[]string{`n: a=x > b: unit is "9": want second`, "n: a=x > c=1: descriptor c with the value 1 stands here twice"},
+			[]string{`n: a=x > b: unit is "9": expected second`, "n: a=x > c=1: descriptor c with the value 1 stands here twice"},
 		},
 		{&configpb.RateLimitConfig{Name: "n", Domain: "d", Descriptors: []*configpb.RateLimitDescriptor{deep}}, []string{"more than 64 descriptors"}},
 	} {

@@ -28,7 +28,7 @@ func Check(to *policy.Webhook) error {
 // readSecrets returns the secrets of to. There are several while the receiver changes from one to another.
 func readSecrets(to *policy.Webhook) (secrets [][]byte, err error) {
 	if to.SecretFile == "" {
-		return parseSecrets("the variable "+strict.Clip(to.SecretEnv), to.SecretValue())
+		return parseSecrets("environment variable "+strict.Clip(to.SecretEnv), to.SecretValue())
 	}
 	err = watch.New(maxSecretFile, func(contents [][]byte) (err error) {
 		secrets, err = parseSecrets(to.SecretFile, string(contents[0]))
@@ -39,17 +39,17 @@ func readSecrets(to *policy.Webhook) (secrets [][]byte, err error) {
 
 // parseSecrets parses secrets that white space separates. Errors name the source.
 func parseSecrets(source, text string) (secrets [][]byte, _ error) {
-	const want = "want whsec_ and then 24 to 64 random bytes in base64, as from: echo whsec_$(openssl rand -base64 32)"
+	const want = "expected whsec_ followed by 24 to 64 random bytes in base64; generate one with: echo whsec_$(openssl rand -base64 32)"
 	for word := range strings.FieldsSeq(text) {
 		encoded, hasPrefix := strings.CutPrefix(word, "whsec_")
 		secret, err := base64.StdEncoding.DecodeString(encoded)
 		if !hasPrefix || err != nil || len(secret) < minSecret || len(secret) > maxSecret {
-			return nil, fmt.Errorf("%s has a text that is no secret; %s", source, want)
+			return nil, fmt.Errorf("%s does not contain a valid secret; %s", source, want)
 		}
 		secrets = append(secrets, secret)
 	}
 	if len(secrets) == 0 {
-		return nil, fmt.Errorf("%s is not set or empty; %s", source, want)
+		return nil, fmt.Errorf("%s is unset or empty; %s", source, want)
 	}
 	return secrets, nil
 }

@@ -189,11 +189,11 @@ func (s *Sender) attempt(ctx context.Context, m message) (retryAfter time.Durati
 	case status/100 == 2:
 		return 0, nil
 	case status == http.StatusGone:
-		return 0, fmt.Errorf("%w: the receiver answers %d", errUnwanted, status)
+		return 0, fmt.Errorf("%w: the receiver returned %d", errUnwanted, status)
 	case status/100 == 3:
-		return 0, fmt.Errorf("the receiver answers %d, and redirects are not followed; want the final URL in webhook.url", status)
+		return 0, fmt.Errorf("the receiver returned %d, and redirects are not followed; set webhook.url to the final URL", status)
 	}
-	return parseRetryAfter(res.Header.Get("Retry-After")), fmt.Errorf("the receiver answers %d", res.StatusCode)
+	return parseRetryAfter(res.Header.Get("Retry-After")), fmt.Errorf("the receiver returned %d", res.StatusCode)
 }
 
 // newRequest returns the signed request for one attempt.

@@ -40,7 +40,7 @@ func Limits(checker middleware.Checker) (all, searches Middleware, err error) {
 func caller(r *http.Request) (string, error) {
 	key := r.Header.Get("X-Api-Key")
 	if key == "" {
-		return "", fmt.Errorf("%w: there is no X-Api-Key", middleware.ErrCaller) // answered with 401
+		return "", fmt.Errorf("%w: X-Api-Key is missing", middleware.ErrCaller) // answered with 401
 	}
 	return key, nil
 }
