@@ -1,8 +1,8 @@
 // Package cost estimates how many messages and bytes, and how much memory, each node of a fleet needs. Its functions are pure:
 // they depend only on the size of the fleet and its load.
 //
-// Only tests import this package. The tests generate the tables of docs/background/costs.md from it, and compare its figures with
-// measurements of the real parts.
+// Only tests import this package. The tests generate the tables of docs/background/costs.md and docs/tasks/sizing.md from it, and
+// compare its figures with measurements of the real parts.
 package cost
 
 import (

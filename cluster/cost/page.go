@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// A table is one table of docs/background/costs.md.
+// A table is one table of the manual.
 type table struct {
 	name string
 	head []string
@@ -49,7 +49,7 @@ func sizes() (all [][2]int) {
 	return append(all, [2]int{200, 0})
 }
 
-// Tables returns the tables of docs/background/costs.md by name.
+// Tables returns the tables of the manual by name.
 func Tables() map[string]string {
 	all := map[string]string{}
 	for _, t := range []table{checksTable(), quietTable(), loadTable(), movesTable(), memoryTable()} {
@@ -60,14 +60,11 @@ func Tables() map[string]string {
 
 // fleetName describes a fleet of s[0] holders and s[1] gateways.
 func fleetName(s [2]int) string {
-	if s[1] == 0 {
-		return fmt.Sprint(s[0], " nodes, all hold")
-	}
-	return fmt.Sprint(figure(float64(s[0]+s[1])), " nodes, ", s[0], " hold")
+	return fmt.Sprint(figure(float64(s[0]+s[1])), "/", s[0])
 }
 
 func checksTable() table {
-	t := table{name: "checks", head: []string{"fleet", "decided where it is asked", "forwarded", "streams", "of a holder", "of a gateway"}}
+	t := table{name: "checks", head: []string{"nodes/holders", "local", "forwarded", "streams", "streams per holder", "streams per gateway"}}
 	for _, s := range sizes() {
 		f := pageFleet(s[0], s[1], 1e6)
 		t.addRow(fleetName(s), percent(f.Local()), percent(1-f.Local()), figure(float64(f.Streams())), figure(float64(f.HolderStreams())), gatewayOnly(f, figure(float64(f.GatewayStreams()))))
@@ -77,7 +74,7 @@ func checksTable() table {
 
 func quietTable() table {
 	t := table{name: "quiet", head: []string{
-		"fleet", "beats sent and heard by a holder", "bytes of these", "beats of a gateway", "gossip packets", "bytes of these", "bytes to compare all", "bytes at each join, once",
+		"nodes/holders", "holder heartbeats, in and out", "heartbeat bytes", "gateway heartbeats", "gossip packets", "gossip bytes", "full sync bytes", "bytes per join",
 	}}
 	for _, s := range sizes() {
 		f := pageFleet(s[0], s[1], 1e6)
@@ -87,7 +84,7 @@ func quietTable() table {
 }
 
 func loadTable() table {
-	t := table{name: "load", head: []string{"fleet", "changed keys of a holder", "messages to heirs", "bytes of these", "heirs", "checks forwarded to a holder", "bytes of these"}}
+	t := table{name: "load", head: []string{"nodes/holders", "changed keys per holder", "replication messages", "replication bytes", "heirs", "forwarded checks per holder", "check bytes"}}
 	for _, s := range sizes() {
 		f := pageFleet(s[0], s[1], 1e8)
 		in := f.Forwarded() / float64(f.Holders)
@@ -97,7 +94,7 @@ func loadTable() table {
 }
 
 func movesTable() table {
-	t := table{name: "moves", head: []string{"fleet", "keys", "partitions a holder", "partitions that move at a join", "buckets that move", "bytes, with replicas", "moved within", "replicas whole within", "claims", "bytes of claims"}}
+	t := table{name: "moves", head: []string{"nodes/holders", "keys", "partitions per holder", "partitions moved", "buckets moved", "bytes, with replicas", "handoff time", "replication time", "claims", "claim bytes"}}
 	for _, s := range sizes() {
 		for _, keys := range []float64{1e6, 1e8} {
 			f := pageFleet(s[0], s[1], keys)
@@ -109,7 +106,7 @@ func movesTable() table {
 }
 
 func memoryTable() table {
-	t := table{name: "memory", head: []string{"fleet", "10^6 keys", "10^7 keys", "10^8 keys", "10^9 keys", "a gateway"}}
+	t := table{name: "memory", head: []string{"nodes/holders", "10^6 keys", "10^7 keys", "10^8 keys", "10^9 keys", "gateway node"}}
 	for _, s := range sizes() {
 		cells := []string{fleetName(s)}
 		for _, keys := range []float64{1e6, 1e7, 1e8, 1e9} {
@@ -129,7 +126,7 @@ func gatewayOnly(f Fleet, text string) string {
 	return text
 }
 
-func percent(x float64) string { return fmt.Sprintf("%.1f %%", 100*x) }
+func percent(x float64) string { return fmt.Sprintf("%.1f%%", 100*x) }
 
 // figure formats x with two significant digits. Whole numbers below 10,000 are exact.
 func figure(x float64) string {

@@ -9,30 +9,35 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-var update = flag.Bool("update", false, "rewrite the tables of docs/background/costs.md")
+var update = flag.Bool("update", false, "rewrite the generated tables in the manual")
 
-const page = "../../docs/background/costs.md"
-
-// The page contains exactly the tables that this package generates.
+// The pages contain exactly the tables that this package generates.
 func TestPage(t *testing.T) {
+	left := Tables()
+	checkPage(t, "../../docs/background/costs.md", left)
+	checkPage(t, "../../docs/tasks/sizing.md", left)
+	for name := range left {
+		t.Errorf("no page has the table %q", name)
+	}
+}
+
+// checkPage compares or updates the generated tables of page, and deletes them from left.
+func checkPage(t *testing.T, page string, left map[string]string) {
+	t.Helper()
 	b, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	left := Tables()
 	place := regexp.MustCompile(`(?s)<!-- table (\w+) -->\n.*?<!-- end -->`)
 	want := place.ReplaceAllStringFunc(string(b), func(old string) string {
 		name := place.FindStringSubmatch(old)[1]
 		made, ok := left[name]
 		if !ok {
-			t.Errorf("the page has a table %q, which is not there or twice", name)
+			t.Errorf("%s: table %q is unknown or duplicated", page, name)
 		}
 		delete(left, name)
 		return "<!-- table " + name + " -->\n" + made + "<!-- end -->"
 	})
-	for name := range left {
-		t.Errorf("the page has no table %q", name)
-	}
 	if *update {
 		if err := os.WriteFile(page, []byte(want), 0o600); err != nil {
 			t.Fatal(err)
@@ -40,6 +45,6 @@ func TestPage(t *testing.T) {
 		return
 	}
 	if diff := cmp.Diff(string(b), want); diff != "" {
-		t.Errorf("docs/background/costs.md is not what the model says; -update rewrites it (-page +model):\n%s", diff)
+		t.Errorf("%s differs from the model; -update rewrites it (-page +model):\n%s", page, diff)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// The model agrees with the processes of which docs/background/costs.md has the measured memory.
+// The model agrees with the processes of which docs/tasks/sizing.md has the measured memory.
 func TestMemoryOfMeasuredFleets(t *testing.T) {
 	for keys, measured := range map[float64]float64{1e6: 128e6, 1e7: 880e6} {
 		if err := Near(fmt.Sprintf("memory with %.0f keys", keys), measured, pageFleet(3, 0, keys).HolderMemory()); err != nil {
