@@ -3,27 +3,28 @@ info:
   title: Noria
   version: "1"
   description: >-
-    The HTTP API at --api, and the admin API at --admin. Every node of a fleet answers for every key. A request's body has at
-    most 1 MiB, and an unknown field is an error. Answers may get more fields. api.md has examples and the types of problems.
+    The HTTP API (--api) and the admin API (--admin). Any node accepts requests for any key. A key's holder is the node that owns it,
+    and its heir is the backup. Request bodies are limited to 1 MiB, and unknown fields are rejected. Responses may gain new fields.
+    See api.md for examples and error types.
 servers:
-  - {url: "http://127.0.0.1:8083", description: The address of --api}
+  - {url: "http://127.0.0.1:8083", description: API port (--api)}
 security: [{}, {bearer: []}, {token: []}]
 tags:
-  - {name: limits, description: Decisions on keys and limits that the caller names.}
-  - {name: proxies, description: Decisions by the policy.}
-  - {name: other limiters, description: The protocols of Envoy's ratelimit service and of Gubernator.}
-  - {name: admin, description: The health and the members of the fleet.}
-  - {name: callers, description: "The usage of callers, and changes of their limits and API keys."}
-  - {name: console, description: The console's page and its data.}
-  - {name: profiles, description: Profiles in the format of pprof.}
+  - {name: limits, description: Rate limit checks with caller-supplied keys and limits.}
+  - {name: proxies, description: Policy-based decisions for reverse proxies.}
+  - {name: other limiters, description: Compatibility with Envoy's ratelimit service and Gubernator.}
+  - {name: admin, description: Cluster health and membership.}
+  - {name: callers, description: "Per-caller usage, limit overrides and API keys."}
+  - {name: console, description: The web console and its data.}
+  - {name: profiles, description: Go pprof profiles.}
 
 paths:
   /v1/check:
     post:
       operationId: check
       tags: [limits]
-      summary: Take tokens
-      description: Several checks are all charged or none. If a limit has a queue, the answer may wait for its turn.
+      summary: Check a limit and consume tokens
+      description: Multiple checks are charged atomically. If a limit has a queue, the response may be delayed until the request's turn.
       requestBody:
         required: true
         content:
@@ -42,8 +43,8 @@ paths:
     post:
       operationId: reserve
       tags: [limits]
-      summary: Reserve the most that a request may cost
-      description: Each check needs an id. If it is not settled within ttl_ms, a minute by default, all its tokens stay spent.
+      summary: Reserve a request's maximum cost
+      description: Each check requires an id. A reservation that is not settled within ttl_ms (default one minute) stays fully charged.
       requestBody:
         required: true
         content:
@@ -60,7 +61,7 @@ paths:
     post:
       operationId: settle
       tags: [limits]
-      summary: Report the final cost of a reservation, or extend it
+      summary: Settle or extend a reservation
       requestBody:
         required: true
         content:
@@ -77,7 +78,7 @@ paths:
     post:
       operationId: cancel
       tags: [limits]
-      summary: Return all tokens of a reservation
+      summary: Cancel a reservation and refund its tokens
       requestBody:
         required: true
         content:
@@ -93,8 +94,8 @@ paths:
     post:
       operationId: acquire
       tags: [limits]
-      summary: Take a slot of a concurrency limit
-      description: Each check needs an id. The slot expires after ttl_ms, 10 seconds by default. The same call extends it.
+      summary: Acquire a concurrency slot
+      description: Each check requires an id. The slot expires after ttl_ms (default 10 seconds). Repeat the request to extend it.
       requestBody:
         required: true
         content:
@@ -127,7 +128,7 @@ paths:
     post:
       operationId: reset
       tags: [limits]
-      summary: Refill the bucket of a key
+      summary: Refill a key's bucket
       requestBody:
         required: true
         content:
@@ -136,14 +137,14 @@ paths:
             examples:
               one: {value: {key: "user:42"}}
       responses:
-        "200": {description: "The bucket is full, or there was none with that key.", content: {application/json: {schema: {$ref: "#/components/schemas/Reset"}}}}
+        "200": {description: "The bucket is full, or did not exist.", content: {application/json: {schema: {$ref: "#/components/schemas/Reset"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/status:
     get:
       operationId: status
       tags: [limits]
-      summary: Show the node and the members of its fleet
+      summary: Get node status and cluster members
       responses:
         "200": {$ref: "#/components/responses/Status"}
         default: {$ref: "#/components/responses/Problem"}
@@ -152,13 +153,13 @@ paths:
     get:
       operationId: auth
       tags: [proxies]
-      summary: Decide on a proxy's sub-request by the limits of a route
-      description: Any method is accepted, and the body is ignored. The proxy describes the original request in X-Forwarded-For, -Method, -Uri and -Host. Authorization belongs to the client, so the proxy sends its own token in X-Noria-Token.
+      summary: Check a proxy subrequest against a route's limits
+      description: Accepts any method and ignores the body. The proxy describes the original request in X-Forwarded-For, -Method, -Uri and -Host. Authorization carries the client's credentials, so the proxy sends its own token in X-Noria-Token.
       parameters:
         - {name: route, in: path, required: true, description: The name of a route in the policy., schema: {type: string}, example: web}
-        - {name: deny, in: query, description: "The status of a denial, for nginx.", schema: {type: integer, enum: [403, 429]}, example: 403}
+        - {name: deny, in: query, description: "The status code for rejections. Use 403 with nginx.", schema: {type: integer, enum: [403, 429]}, example: 403}
       responses:
-        "200": {description: The request may go ahead. The answer has the headers of an allowed check.}
+        "200": {description: The request is allowed. The response includes rate limit headers.}
         "429": {$ref: "#/components/responses/Problem"}
         default: {$ref: "#/components/responses/Problem"}
 
@@ -166,8 +167,8 @@ paths:
     post:
       operationId: envoyCheck
       tags: [other limiters]
-      summary: Decide as Envoy's ratelimit service does
-      description: Only with the rules of that service, as from --rls-config. The bodies are Envoy's RateLimitRequest and RateLimitResponse in JSON.
+      summary: Check limits (Envoy ratelimit API)
+      description: Requires Envoy ratelimit rules, for example from --rls-config. The bodies are Envoy's RateLimitRequest and RateLimitResponse as JSON.
       requestBody:
         required: true
         content:
@@ -184,8 +185,8 @@ paths:
     get:
       operationId: envoyHealth
       tags: [other limiters]
-      summary: Show whether the node is ready, as Envoy's ratelimit service does
-      description: Only with the rules of that service.
+      summary: Check readiness (Envoy ratelimit API)
+      description: Requires Envoy ratelimit rules.
       security: []
       responses:
         "200": {description: The node is ready., content: {text/plain: {}}}
@@ -195,8 +196,8 @@ paths:
     post:
       operationId: gubernatorCheck
       tags: [other limiters]
-      summary: Decide as Gubernator does
-      description: The bodies are the messages of transport/gubernatorpb/gubernator.proto in JSON.
+      summary: Check limits (Gubernator API)
+      description: The bodies are the messages in transport/gubernatorpb/gubernator.proto, as JSON.
       requestBody:
         required: true
         content:
@@ -205,102 +206,102 @@ paths:
             examples:
               one: {value: {requests: [{name: api, unique_key: ann, hits: 1, limit: 10, duration: 1000}]}}
       responses:
-        "200": {description: An answer for each request., content: {application/json: {schema: {type: object}}}}
+        "200": {description: One response per request., content: {application/json: {schema: {type: object}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/HealthCheck:
     get:
       operationId: gubernatorHealth
       tags: [other limiters]
-      summary: Show the members, as Gubernator does
+      summary: List members (Gubernator API)
       responses:
-        "200": {description: The health of the fleet., content: {application/json: {schema: {type: object}}}}
+        "200": {description: Cluster health., content: {application/json: {schema: {type: object}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/LiveCheck:
     get:
       operationId: gubernatorLive
       tags: [other limiters]
-      summary: Show whether the node is ready, as Gubernator does
+      summary: Check readiness (Gubernator API)
       security: []
       responses:
         "200": {description: The node is ready., content: {application/json: {schema: {type: object}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /healthz:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: live
       tags: [admin]
-      summary: Show whether the process answers
+      summary: Check liveness
       security: []
       responses:
-        "200": {description: It does., content: {text/plain: {}}}
+        "200": {description: The process is responsive., content: {text/plain: {}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /readyz:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: ready
       tags: [admin]
-      summary: Show whether the node has joined and serves
+      summary: Check readiness
       security: []
       parameters:
-        - {name: strict, in: query, description: Also answer 503 while only on_lost decides., schema: {type: string}, example: "1"}
+        - {name: strict, in: query, description: Also return 503 while all decisions fall back to on_lost., schema: {type: string}, example: "1"}
       responses:
-        "200": {description: It does., content: {text/plain: {}}}
-        "503": {description: It does not. The body says why., content: {text/plain: {}}}
+        "200": {description: The node has joined the cluster and is serving., content: {text/plain: {}}}
+        "503": {description: The node is not ready. The body gives the reason., content: {text/plain: {}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /status:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: adminStatus
       tags: [admin]
-      summary: Show the node and the members of its fleet
+      summary: Get node status and cluster members
       responses:
         "200": {$ref: "#/components/responses/Status"}
         default: {$ref: "#/components/responses/Problem"}
 
   /metrics:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: metrics
       tags: [admin]
-      summary: Show the metrics for Prometheus
+      summary: Get Prometheus metrics
       responses:
         "200": {description: The metrics., content: {text/plain: {}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /ring:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: ring
       tags: [admin]
-      summary: Show the partitions of each member, and the holders of keys
+      summary: Get partition assignments and look up key holders
       parameters:
         - {name: key, in: query, schema: {type: array, maxItems: 100, items: {type: string}}, example: ["user:42"]}
       responses:
-        "200": {description: The ring as this node knows it., content: {application/json: {schema: {$ref: "#/components/schemas/Ring"}}}}
+        "200": {description: This node's view of the ring., content: {application/json: {schema: {$ref: "#/components/schemas/Ring"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /members:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: members
       tags: [admin]
-      summary: List the members, including the missing ones
+      summary: List members, including missing ones
       responses:
         "200": {description: The members., content: {application/json: {schema: {$ref: "#/components/schemas/Members"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /members/forget:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     post:
       operationId: forget
       tags: [admin]
-      summary: Forget missing members that will not come back
-      description: The status is 404 if a member is not missing, 409 if it is alive or may be, and 503 if the node is not ready.
+      summary: Forget permanently lost members
+      description: Returns 404 if a member is not missing, 409 if it is or may be alive, and 503 if the node is not ready.
       requestBody:
         required: true
         content:
@@ -317,17 +318,17 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 
   /state/begin-anew:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     post:
       operationId: beginAnew
       tags: [admin]
-      summary: Give up spending that is lost for good
-      description: The status is 503 if the node is not ready, or if a holder does not answer.
+      summary: Resume keys whose usage data is permanently lost
+      description: Returns 503 if the node is not ready or a holder does not respond.
       requestBody:
         required: true
         content:
           application/json:
-            schema: {type: object, required: [sure], properties: {sure: {type: boolean, description: "It must be true."}}}
+            schema: {type: object, required: [sure], properties: {sure: {type: boolean, description: "Must be true."}}}
             examples:
               sure: {value: {sure: true}}
       responses:
@@ -337,12 +338,12 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 
   /keys:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     post:
       operationId: gossipKeys
       tags: [admin]
-      summary: List or change the keys that encrypt gossip
-      description: It always needs an admin's token. The status is 409 if members are missing or another change is under way, and 502 if a member has failed.
+      summary: List or change gossip encryption keys
+      description: Always requires an admin token. Returns 409 if members are missing or another change is in progress, and 502 if the operation fails on a member.
       requestBody:
         required: true
         content:
@@ -352,56 +353,56 @@ paths:
               list: {value: {action: list}}
       responses:
         "200": {$ref: "#/components/responses/GossipKeys"}
-        "400": {description: "The request is bad, or the fleet has no keys.", content: {application/json: {schema: {$ref: "#/components/schemas/GossipKeys"}}, text/plain: {}}}
+        "400": {description: "The request is invalid, or the cluster has no gossip keys.", content: {application/json: {schema: {$ref: "#/components/schemas/GossipKeys"}}, text/plain: {}}}
         "409": {$ref: "#/components/responses/GossipKeys"}
         "502": {$ref: "#/components/responses/GossipKeys"}
         default: {$ref: "#/components/responses/Problem"}
 
   /whoami:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: whoami
       tags: [callers]
-      summary: Show the rights of this request
+      summary: Get the client's permissions
       responses:
-        "200": {description: The rights., content: {application/json: {schema: {$ref: "#/components/schemas/Rights"}}}}
+        "200": {description: The permissions., content: {application/json: {schema: {$ref: "#/components/schemas/Rights"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /usage:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: usage
       tags: [callers]
-      summary: Show a caller's limits, their levels and the last refusals
-      description: It needs name or for. If the fleet knows nothing of the name, the answer has no limits, and a note.
+      summary: Get a caller's limits, usage and recent rejections
+      description: Requires `name` or `for`. For an unknown name, the response contains a note and no limits.
       parameters:
-        - {name: name, in: query, schema: {type: string}, example: ann, description: "The value of any part of a key: a caller's id, an organisation, an address."}
-        - {name: for, in: query, schema: {type: array, items: {type: string}}, example: [identity.id=ann], description: "PART=VALUE. A bucket must have all of these parts."}
-        - {name: tier, in: query, schema: {type: string}, example: pro, description: Replaces the tier that the fleet knows.}
-        - {name: limit, in: query, schema: {type: string}, example: user, description: The name of the only limit to show.}
+        - {name: name, in: query, schema: {type: string}, example: ann, description: "The value of any key part, such as a caller ID, organization or IP address."}
+        - {name: for, in: query, schema: {type: array, items: {type: string}}, example: [identity.id=ann], description: "PART=VALUE filters. A bucket must match all of them."}
+        - {name: tier, in: query, schema: {type: string}, example: pro, description: Overrides the caller's known tier.}
+        - {name: limit, in: query, schema: {type: string}, example: user, description: Filters by limit name.}
       responses:
         "200": {description: The usage., content: {application/json: {schema: {$ref: "#/components/schemas/Usage"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /limits:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: limits
       tags: [callers]
-      summary: Show each limit with its traffic and its emptiest buckets
+      summary: List limits with their traffic and most depleted buckets
       responses:
         "200": {description: The limits., content: {application/json: {schema: {$ref: "#/components/schemas/Overview"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /limits/changes:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     post:
       operationId: changeLimits
       tags: [callers]
-      summary: Set, grant, reset or remove for some callers
+      summary: Set or remove overrides, add grants, or reset usage
       description: >-
-        The changes are made in their order, and none is made if one is refused. A change that repeats what is in force does
-        nothing. The Content-Type must be application/json, and the body may have 8 MiB.
+        Changes are applied in order. If any is rejected, none is applied. A change that is already in effect is a no-op.
+        Content-Type must be application/json, and the body is limited to 8 MiB.
       requestBody:
         required: true
         content:
@@ -411,49 +412,49 @@ paths:
               override: {value: {changes: [{action: set, limit: user, for: {identity.id: ann}, amount: quota 50000 per day, until: 7d, why: launch}]}}
               grant: {value: {changes: [{action: grant, limit: user, for: {identity.id: ann}, amount: "20000", id: ticket-123}]}}
       responses:
-        "200": {description: The changes that were made., content: {application/json: {schema: {$ref: "#/components/schemas/ChangeResult"}}}}
+        "200": {description: The applied changes., content: {application/json: {schema: {$ref: "#/components/schemas/ChangeResult"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /limits/overrides:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: overrides
       tags: [callers]
-      summary: List the overrides and grants in force
+      summary: List active overrides and grants
       parameters:
-        - {name: limit, in: query, schema: {type: string}, example: user, description: The name of the only limit to include.}
-        - {name: name, in: query, schema: {type: string}, example: ann, description: The value of any part.}
-        - {name: after, in: query, schema: {type: string}, example: "", description: The field next of the page before.}
+        - {name: limit, in: query, schema: {type: string}, example: user, description: Filters by limit name.}
+        - {name: name, in: query, schema: {type: string}, example: ann, description: Filters by the value of any key part.}
+        - {name: after, in: query, schema: {type: string}, example: "", description: The `next` cursor from the previous page.}
         - {name: most, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}, example: 100}
       responses:
         "200": {description: One page., content: {application/json: {schema: {$ref: "#/components/schemas/Overrides"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /limits/history:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: history
       tags: [callers]
-      summary: List the changes of limits and API keys, the newest first
+      summary: List limit and API key changes, newest first
       parameters:
-        - {name: limit, in: query, schema: {type: string}, example: user, description: The name of the only limit to include.}
-        - {name: name, in: query, schema: {type: string}, example: ann, description: The value of any part.}
-        - {name: after, in: query, schema: {type: string}, example: "", description: The field next of the page before.}
+        - {name: limit, in: query, schema: {type: string}, example: user, description: Filters by limit name.}
+        - {name: name, in: query, schema: {type: string}, example: ann, description: Filters by the value of any key part.}
+        - {name: after, in: query, schema: {type: string}, example: "", description: The `next` cursor from the previous page.}
         - {name: most, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}, example: 100}
       responses:
         "200": {description: One page., content: {application/json: {schema: {$ref: "#/components/schemas/History"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /api-keys:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: listApiKeys
       tags: [callers]
-      summary: List the API keys of the fleet and of the node's key file
+      summary: List API keys from the cluster and this node's key file
       parameters:
-        - {name: id, in: query, schema: {type: string}, example: ann, description: "Only the keys of this caller."}
-        - {name: after, in: query, schema: {type: string}, example: "", description: "The field next of the page before."}
-        - {name: most, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}, example: 100, description: "The size of the page."}
+        - {name: id, in: query, schema: {type: string}, example: ann, description: "Filters by caller ID."}
+        - {name: after, in: query, schema: {type: string}, example: "", description: "The `next` cursor from the previous page."}
+        - {name: most, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}, example: 100, description: "The page size."}
       responses:
         "200": {description: One page of keys., content: {application/json: {schema: {$ref: "#/components/schemas/ApiKeys"}}}}
         default: {$ref: "#/components/responses/Problem"}
@@ -461,7 +462,7 @@ paths:
       operationId: createApiKey
       tags: [callers]
       summary: Create an API key
-      description: The status is 409 if the node's policy accepts no API keys.
+      description: Returns 409 if the node's policy does not accept API keys.
       requestBody:
         required: true
         content:
@@ -475,12 +476,12 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 
   /api-keys/revoke:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     post:
       operationId: revokeApiKey
       tags: [callers]
-      summary: Revoke an API key, or all keys of a caller
-      description: It is safe to repeat the request. The status is 404 if there is no such key.
+      summary: Revoke one API key or all of a caller's keys
+      description: Idempotent. Returns 404 if the key does not exist.
       requestBody:
         required: true
         content:
@@ -493,12 +494,12 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 
   /api-keys/rotate:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     post:
       operationId: rotateApiKey
       tags: [callers]
-      summary: Replace an API key
-      description: The status is 409 if the key is not active, or if the caller has several active keys.
+      summary: Rotate an API key
+      description: Returns 409 if the key is not active or the caller has multiple active keys.
       requestBody:
         required: true
         content:
@@ -511,27 +512,27 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 
   /:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: home
       tags: [console]
-      summary: Lead to the console
+      summary: Redirect to the console
       responses:
         "302": {description: A redirect.}
         default: {$ref: "#/components/responses/Problem"}
 
   /login:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: login
       tags: [console]
-      summary: Make a browser ask for an admin's token
+      summary: Prompt for an admin token in the browser
       responses:
         "303": {description: A redirect to the console.}
         default: {$ref: "#/components/responses/Problem"}
 
   /console:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: console
       tags: [console]
@@ -541,21 +542,21 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 
   /console/:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: consoleFolder
       tags: [console]
-      summary: Lead to the console
+      summary: Redirect to the console
       responses:
         "301": {description: A redirect.}
         default: {$ref: "#/components/responses/Problem"}
 
   /console/static/{name}:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: consoleFile
       tags: [console]
-      summary: Get a file of the console
+      summary: Get a static console asset
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, example: base.css}
       responses:
@@ -563,31 +564,31 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 
   /console/state:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: consoleState
       tags: [console]
-      summary: Get the data that the console shows
+      summary: Get console data
       responses:
-        "200": {description: The state of the fleet., content: {application/json: {schema: {type: object}}}}
+        "200": {description: The cluster state., content: {application/json: {schema: {type: object}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /console/live:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: consoleLive
       tags: [console]
-      summary: Follow the state and the events of the fleet
+      summary: Stream cluster state and events
       responses:
-        "200": {description: A stream without an end., content: {text/event-stream: {}}}
+        "200": {description: A continuous stream of server-sent events., content: {text/event-stream: {}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /console/key:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     post:
       operationId: consoleKey
       tags: [console]
-      summary: Ask all members about a key
+      summary: Look up a key on all members
       requestBody:
         required: true
         content:
@@ -596,11 +597,11 @@ paths:
             examples:
               one: {value: {key: "user:42"}}
       responses:
-        "200": {description: The place of the key and the report of each member., content: {application/json: {schema: {type: object}}}}
+        "200": {description: The key's placement and each member's report., content: {application/json: {schema: {type: object}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /console/check:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     post:
       operationId: consoleCheck
       tags: [console]
@@ -617,7 +618,7 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 
   /debug/pprof/:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: profiles
       tags: [profiles]
@@ -627,7 +628,7 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 
   /debug/pprof/cmdline:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: commandLine
       tags: [profiles]
@@ -637,11 +638,11 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 
   /debug/pprof/profile:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: profile
       tags: [profiles]
-      summary: Record a profile of the processor
+      summary: Record a CPU profile
       parameters:
         - {name: seconds, in: query, schema: {type: integer}, example: 1}
       responses:
@@ -649,21 +650,21 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 
   /debug/pprof/symbol:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: symbols
       tags: [profiles]
-      summary: Look up names of functions
+      summary: Look up function names
       responses:
         "200": {description: The names., content: {text/plain: {}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /debug/pprof/trace:
-    servers: [{url: "http://127.0.0.1:8082", description: The address of --admin}]
+    servers: [{url: "http://127.0.0.1:8082", description: Admin port (--admin)}]
     get:
       operationId: trace
       tags: [profiles]
-      summary: Record a trace of the runtime
+      summary: Record a runtime trace
       parameters:
         - {name: seconds, in: query, schema: {type: integer}, example: 1}
       responses:
@@ -675,21 +676,21 @@ components:
     bearer:
       type: http
       scheme: bearer
-      description: A token of --api-token-file or --admin-token-file, where one may be for reading only. security.md says when a route needs which.
-    token: {type: apiKey, in: header, name: X-Noria-Token, description: "The same token, if Authorization is in use."}
+      description: A token from --api-token-file or --admin-token-file. Admin tokens can be read-only. See security.md for the token that each route requires.
+    token: {type: apiKey, in: header, name: X-Noria-Token, description: "An alternative header for the same token, when Authorization is already in use."}
 
   headers:
-    RateLimit: {schema: {type: string}, description: "For each limit, the tokens left (r) and the seconds until it is full or, after a denial, until a retry (t)."}
-    RateLimit-Policy: {schema: {type: string}, description: "For each limit, its tokens (q) in a window of seconds (w)."}
-    X-RateLimit-Limit: {schema: {type: integer}, description: "The burst of the limit that denied, or of the one with the fewest tokens left."}
-    X-RateLimit-Remaining: {schema: {type: integer}, description: "Its whole tokens left. Absent if the answer is degraded."}
-    X-RateLimit-Reset: {schema: {type: integer}, description: "Seconds until it is full. Absent if it never is, or if the answer is degraded."}
-    X-RateLimit-Type: {schema: {type: string}, description: "The name of the limit that denied."}
-    Retry-After: {schema: {type: integer}, description: "Seconds until a retry. After a denial, a day if waiting does not help."}
+    RateLimit: {schema: {type: string}, description: "For each limit, the remaining tokens (r) and the seconds (t) until it is full or, after a rejection, until a retry."}
+    RateLimit-Policy: {schema: {type: string}, description: "For each limit, the quota (q) and the window in seconds (w)."}
+    X-RateLimit-Limit: {schema: {type: integer}, description: "The burst of the limit that rejected the request, or else of the limit with the fewest remaining tokens."}
+    X-RateLimit-Remaining: {schema: {type: integer}, description: "Whole tokens remaining in that limit. Omitted from degraded responses."}
+    X-RateLimit-Reset: {schema: {type: integer}, description: "Seconds until that limit is fully refilled. Omitted if it never refills or the response is degraded."}
+    X-RateLimit-Type: {schema: {type: string}, description: "The name of the limit that rejected the request."}
+    Retry-After: {schema: {type: integer}, description: "Seconds to wait before retrying. One day if waiting cannot resolve the rejection."}
 
   responses:
     Allowed:
-      description: The tokens were taken.
+      description: The request is allowed, and its tokens were consumed.
       headers:
         RateLimit: {$ref: "#/components/headers/RateLimit"}
         RateLimit-Policy: {$ref: "#/components/headers/RateLimit-Policy"}
@@ -698,7 +699,7 @@ components:
         X-RateLimit-Reset: {$ref: "#/components/headers/X-RateLimit-Reset"}
       content: {application/json: {schema: {$ref: "#/components/schemas/Decision"}}}
     Denied:
-      description: No tokens were taken.
+      description: The request is rejected. No tokens were consumed.
       headers:
         RateLimit: {$ref: "#/components/headers/RateLimit"}
         RateLimit-Policy: {$ref: "#/components/headers/RateLimit-Policy"}
@@ -709,10 +710,10 @@ components:
         Retry-After: {$ref: "#/components/headers/Retry-After"}
       content: {application/json: {schema: {$ref: "#/components/schemas/Decision"}}}
     Settled:
-      description: The state of the reservation. A repeated call gets the first answer.
+      description: The reservation's state. A repeated request returns the original response.
       content: {application/json: {schema: {$ref: "#/components/schemas/Settled"}}}
     Envoy:
-      description: The status is 429 if the request is over a limit.
+      description: The status is 429 if a limit is exceeded.
       headers:
         RateLimit: {$ref: "#/components/headers/RateLimit"}
         RateLimit-Policy: {$ref: "#/components/headers/RateLimit-Policy"}
@@ -723,19 +724,19 @@ components:
         Retry-After: {$ref: "#/components/headers/Retry-After"}
       content: {application/json: {schema: {$ref: "#/components/schemas/Envoy"}}}
     Status:
-      description: The node and its fleet.
+      description: Node and cluster status.
       content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}
     BegunAnew:
-      description: The number of partitions whose keys begin anew.
+      description: The number of partitions whose keys were resumed.
       content: {application/json: {schema: {type: object, required: [node, partitions], properties: {node: {type: string}, partitions: {type: integer}, error: {type: string}}}}}
     Forgotten:
-      description: The members that were forgotten, or the reason why none was.
+      description: The forgotten members, or an error.
       content: {application/json: {schema: {$ref: "#/components/schemas/Forgotten"}}}
     GossipKeys:
-      description: The keys of all members afterwards.
+      description: Each member's keys after the operation.
       content: {application/json: {schema: {$ref: "#/components/schemas/GossipKeys"}}}
     Problem:
-      description: An error, or a refusal by the policy.
+      description: An error or a policy rejection.
       headers:
         Retry-After: {$ref: "#/components/headers/Retry-After"}
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
@@ -746,15 +747,15 @@ components:
       required: [key, limit]
       additionalProperties: false
       properties:
-        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket, in up to 512 bytes."}
-        limit: {type: string, description: "The rule, such as 100/s burst 200 or quota 10000 per month from day 15. One key has one limit."}
-        cost: {type: integer, format: int64, minimum: 0, default: 1, description: "Tokens to take. With 0 a check only looks."}
-        id: {type: string, minLength: 1, maxLength: 64, description: "A request that is sent twice with one ID is charged once. A reservation needs one."}
-        name: {type: string, maxLength: 64, description: "The limit's name in headers and denied_by. The key by default."}
-        durability: {type: string, enum: [async, sync, none], default: async, description: "The loss if the holder dies: the latest requests, nothing, or the bucket."}
-        on_lost: {type: string, enum: [share, deny, allow], default: share, description: "The answer while the key has no holder."}
-        cold_start: {type: string, enum: [full, empty], default: full, description: "The state of a bucket whose former state is lost."}
-        ttl_ms: {type: integer, format: int64, minimum: 1, maximum: 3600000, description: "Makes the check a reservation, which is kept for this time."}
+        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket key, at most 512 bytes."}
+        limit: {type: string, description: "The limit, such as 100/s burst 200 or quota 10000 per month from day 15. Each key has one limit."}
+        cost: {type: integer, format: int64, minimum: 0, default: 1, description: "Tokens to consume. Use 0 to inspect the bucket without charging it."}
+        id: {type: string, minLength: 1, maxLength: 64, description: "An idempotency key: requests with the same ID are charged once. Required for reservations."}
+        name: {type: string, maxLength: 64, description: "The limit's name in headers and denied_by. Defaults to the key."}
+        durability: {type: string, enum: [async, sync, none], default: async, description: "The data lost if the holder crashes: the most recent requests (async), nothing (sync) or the whole bucket (none)."}
+        on_lost: {type: string, enum: [share, deny, allow], default: share, description: "The fallback while the key has no holder: use this node's share of the limit (share), fail closed (deny) or fail open (allow)."}
+        cold_start: {type: string, enum: [full, empty], default: full, description: "The initial level of a bucket whose state was lost."}
+        ttl_ms: {type: integer, format: int64, minimum: 1, maximum: 3600000, description: "Turns the check into a reservation that expires after this time."}
     SeveralChecks:
       type: object
       required: [checks]
@@ -769,38 +770,38 @@ components:
       properties:
         allowed: {type: boolean}
         limit: {type: string}
-        remaining: {type: integer, format: int64, description: "Whole tokens left. Meaningless if node is empty or source is degraded."}
-        retry_after_ms: {type: integer, format: int64, description: "The wait until the request would be allowed; -1 if waiting does not help."}
-        reset_after_ms: {type: integer, format: int64, description: "The wait until the bucket is full; -1 for never."}
-        node: {type: string, description: "The node that decided. Empty if the check was not decided, because another one was denied."}
+        remaining: {type: integer, format: int64, description: "Whole tokens remaining. Ignore it if node is empty or source is degraded."}
+        retry_after_ms: {type: integer, format: int64, description: "Time until the request would be allowed, or -1 for never."}
+        reset_after_ms: {type: integer, format: int64, description: "Time until the bucket is full, or -1 for never."}
+        node: {type: string, description: "The node that decided. Empty if this check was skipped because another was rejected."}
         source: {type: string, enum: [holder, lease, denial, degraded]}
-        denied_by: {type: string, description: "The name of the check that was denied, or empty."}
-        undecided: {type: boolean, description: "The holder did not answer in time, so the caller may be within its limit."}
-        delay_ms: {type: integer, format: int64, description: "The wait for its turn that the caller has to keep, because the node could not delay the answer."}
-        checks: {type: array, items: {$ref: "#/components/schemas/Decision"}, description: "A decision for each entry of checks. The other fields repeat the first denial, or else the decision with the fewest tokens left."}
+        denied_by: {type: string, description: "The name of the rejected check, or empty."}
+        undecided: {type: boolean, description: "The holder did not respond in time, so the caller may be within its limit."}
+        delay_ms: {type: integer, format: int64, description: "Time that the caller must wait before proceeding, because the node could not delay the response until its turn."}
+        checks: {type: array, items: {$ref: "#/components/schemas/Decision"}, description: "One decision per check. The top-level fields repeat the first rejection, or else the decision with the fewest remaining tokens."}
     OneKey:
       type: object
       required: [key]
       additionalProperties: false
       properties:
-        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket, in up to 512 bytes."}
+        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket key, at most 512 bytes."}
     Reservation:
       type: object
       required: [key, id]
       additionalProperties: false
       properties:
-        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket, in up to 512 bytes."}
-        id: {type: string, minLength: 1, maxLength: 64, description: "The ID with which it was made."}
+        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket key, at most 512 bytes."}
+        id: {type: string, minLength: 1, maxLength: 64, description: "The reservation ID."}
     Settlement:
       type: object
       required: [key, id]
       additionalProperties: false
       oneOf: [{required: [cost]}, {required: [ttl_ms]}]
       properties:
-        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket, in up to 512 bytes."}
-        id: {type: string, minLength: 1, maxLength: 64, description: "The ID of the reservation."}
-        cost: {type: integer, format: int64, minimum: 0, description: "The final cost. It may be more than was reserved."}
-        ttl_ms: {type: integer, format: int64, minimum: 1, maximum: 3600000, description: "Keeps the reservation for this time instead of settling it."}
+        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket key, at most 512 bytes."}
+        id: {type: string, minLength: 1, maxLength: 64, description: "The reservation ID."}
+        cost: {type: integer, format: int64, minimum: 0, description: "The final cost, which may exceed the reserved amount."}
+        ttl_ms: {type: integer, format: int64, minimum: 1, maximum: 3600000, description: "Renews the reservation for this duration instead of settling it."}
     Settled:
       type: object
       required: [known, reserved, charged]
@@ -808,27 +809,27 @@ components:
         known: {type: boolean, description: "False if the reservation has expired, was lost or was never made. The call then has no effect."}
         reserved: {type: integer, format: int64}
         charged: {type: integer, format: int64}
-    Envoy: {type: object, description: A RateLimitResponse of Envoy.}
+    Envoy: {type: object, description: An Envoy RateLimitResponse.}
     Reset:
       type: object
       required: [reset]
       properties:
-        reset: {type: boolean, description: "True also for a key that has no bucket."}
+        reset: {type: boolean, description: "True even if the key had no bucket."}
     Problem:
-      description: An error in the form of RFC 9457.
+      description: RFC 9457 problem details.
       type: object
       required: [title, status, detail]
       properties:
-        type: {type: string, description: "urn:noria:problem: and a name that api.md lists. The console's own errors have no type."}
+        type: {type: string, description: "urn:noria:problem: followed by an error name from api.md. Console errors have no type."}
         title: {type: string}
         status: {type: integer}
-        detail: {type: string, description: "The cause, and the right form of the input."}
-        instance: {type: string, description: "The path of the request."}
-        limit: {type: string, description: "Of a denial at the gateway or at /v1/auth."}
-        denied_by: {type: string, description: "Of such a denial: the name of the limit."}
-        retry_after_ms: {type: integer, format: int64, description: "Of such a denial; -1 if waiting does not help."}
-        needed: {type: integer, format: int64, description: "Of such a denial: the cost of the request under that limit."}
-        left: {type: integer, format: int64, description: "Of such a denial: the tokens that were left. Absent if the holder did not answer."}
+        detail: {type: string, description: "A human-readable explanation, including the expected format for invalid input."}
+        instance: {type: string, description: "The request path."}
+        limit: {type: string, description: "The exceeded limit. Set on policy rejections, at the gateway or /v1/auth."}
+        denied_by: {type: string, description: "On policy rejections, the limit's name."}
+        retry_after_ms: {type: integer, format: int64, description: "On policy rejections, the time until a retry can succeed, or -1 for never."}
+        needed: {type: integer, format: int64, description: "On policy rejections, the request's cost under that limit."}
+        left: {type: integer, format: int64, description: "On policy rejections, the remaining tokens. Omitted if the holder did not respond."}
     Status:
       type: object
       required: [node, role, ready, members]
@@ -836,36 +837,36 @@ components:
         node: {type: string}
         role: {type: string}
         ready: {type: boolean}
-        problems: {type: array, items: {type: string}, description: "Wrong addresses or certificates that keep the node from being ready."}
-        label: {type: string, description: "The name of the fleet."}
+        problems: {type: array, items: {type: string}, description: "Address or certificate errors that prevent readiness."}
+        label: {type: string, description: "The cluster name."}
         policy: {type: string, description: "The hash of the node's policy, or empty."}
-        policies: {type: integer, format: int64, description: "The number of different policies among the members."}
-        epoch: {type: string, description: "The hash of the ring."}
-        ring: {type: string, description: "The parameters of the ring."}
+        policies: {type: integer, format: int64, description: "The number of distinct policies across members."}
+        epoch: {type: string, description: "The ring hash."}
+        ring: {type: string, description: "The ring parameters."}
         members: {type: array, items: {$ref: "#/components/schemas/Member"}}
         partitions: {type: integer, format: int64, description: "Partitions that the node holds."}
-        wanted: {type: integer, format: int64, description: "Partitions that it should hold and does not have yet."}
-        deciding: {type: boolean, description: "More than half of the holders hear the node. Always false with the role gateway."}
-        outage_ns: {type: integer, format: int64, description: "The time for which it has been without a majority."}
-        holders: {type: integer, format: int64, description: "Holders that count for the majority, including missing ones."}
-        missing: {type: array, items: {type: string}, description: "Holders that disappeared without leaving and still count, if there are any."}
-        joining: {type: boolean, description: "The node waits until a majority admits it."}
+        wanted: {type: integer, format: int64, description: "Partitions assigned to the node but not yet received."}
+        deciding: {type: boolean, description: "The node reaches a quorum (more than half of the holders). Always false with the gateway role."}
+        outage_ns: {type: integer, format: int64, description: "Time since the node lost quorum."}
+        holders: {type: integer, format: int64, description: "Holders that count toward quorum, including missing ones."}
+        missing: {type: array, items: {type: string}, description: "Holders that disappeared without a graceful shutdown and still count toward quorum, if any."}
+        joining: {type: boolean, description: "The node is waiting for a quorum to admit it."}
         keys: {type: integer, format: int64, description: "Buckets in memory."}
         reservations: {type: integer, format: int64}
-        evicted: {type: integer, format: int64, description: "Buckets dropped for lack of room."}
-        quotas_dropped: {type: integer, format: int64, description: "Quotas with spending, or replicas of them, that were dropped for lack of room."}
-        quotas_refused: {type: integer, format: int64, description: "Requests for new keys that were refused so that no quota is dropped."}
-        shared: {type: integer, format: int64, description: "Checks decided by a bucket that several keys share, for lack of room."}
-        degraded: {type: integer, format: int64, description: "Checks answered without their holder."}
-        repeated: {type: integer, format: int64, description: "Checks denied by a cached denial."}
+        evicted: {type: integer, format: int64, description: "Buckets evicted at capacity."}
+        quotas_dropped: {type: integer, format: int64, description: "Used quotas, or their replicas, evicted at capacity."}
+        quotas_refused: {type: integer, format: int64, description: "Requests for new keys rejected to avoid evicting a quota."}
+        shared: {type: integer, format: int64, description: "Checks decided by a shared overflow bucket at capacity."}
+        degraded: {type: integer, format: int64, description: "Checks decided without their holder."}
+        repeated: {type: integer, format: int64, description: "Checks rejected by a cached denial."}
         leased: {type: integer, format: int64, description: "Checks allowed by a lease."}
         uptime_ns: {type: integer, format: int64}
-        state: {type: object, description: "The saves and the journal of --state."}
-        unknown_partitions: {type: integer, format: int64, description: "The partitions of the fleet whose spending is lost, if there are any."}
-        warnings: {type: array, items: {type: string}, description: "Problems with saved state."}
-        ledger: {type: object, description: "The number of entries and the digest of the node's ledger, unless it is empty."}
+        state: {type: object, description: "Snapshot and journal status, with --state."}
+        unknown_partitions: {type: integer, format: int64, description: "Partitions across the cluster whose spend is lost, if any."}
+        warnings: {type: array, items: {type: string}, description: "Persistence warnings."}
+        ledger: {type: object, description: "The entry count and digest of the node's ledger. Omitted if the ledger is empty."}
         certificate: {type: object, description: "The certificate that expires next."}
-        admin: {type: string, description: "The address of the admin port."}
+        admin: {type: string, description: "The admin address."}
     Member:
       type: object
       required: [id, role, peer, gossip, partitions]
@@ -874,11 +875,11 @@ components:
         role: {type: string}
         peer: {type: string}
         gossip: {type: string}
-        clients: {type: string, description: "Its address for gRPC."}
-        partitions: {type: integer, format: int64, description: "Partitions that the ring assigns to it."}
+        clients: {type: string, description: "The member's gRPC address."}
+        partitions: {type: integer, format: int64, description: "Partitions assigned to the member."}
         policy: {type: string}
-        refusal: {type: string, description: "The reason why the node and this member refuse each other."}
-        domain: {type: string, description: "Its failure domain."}
+        refusal: {type: string, description: "The reason that the node and this member reject each other."}
+        domain: {type: string, description: "The member's failure domain."}
         draining: {type: boolean}
         self: {type: boolean}
     Ring:
@@ -895,11 +896,11 @@ components:
       required: [key, partition, target, holder, heir, term]
       properties:
         key: {type: string}
-        shown: {type: string, description: "The key in its parts, for people. Absent if it has none."}
+        shown: {type: string, description: "The key's parts in human-readable form. Omitted if it has none."}
         partition: {type: integer, format: int64}
         target: {type: string, description: "The member that should hold the key."}
-        holder: {type: string, description: "The member that holds it, or empty."}
-        heir: {type: string, description: "The member that keeps the replica, or empty."}
+        holder: {type: string, description: "The member that owns the key, or empty."}
+        heir: {type: string, description: "The backup member that stores the replica, or empty."}
         term: {type: integer, format: int64}
     Members:
       type: object
@@ -931,21 +932,21 @@ components:
       type: object
       properties:
         forgotten: {type: array, items: {type: string}}
-        error: {type: string, description: "If it is there, no member was forgotten."}
-        unsure: {type: boolean, description: "The request needs sure."}
+        error: {type: string, description: "If present, no member was forgotten."}
+        unsure: {type: boolean, description: "The request requires `sure`."}
     Rights:
       type: object
       required: [name, reads, changes]
       properties:
-        name: {type: string, description: "The name under which the history records the sender's changes."}
-        reads: {type: boolean, description: "The sender may see callers, overrides and the history."}
-        changes: {type: boolean, description: "The sender may change limits and API keys."}
-        why_not: {type: string, description: "The reason why it may change nothing, with the way out."}
+        name: {type: string, description: "The name recorded in the history for this client's changes."}
+        reads: {type: boolean, description: "The client can view callers, overrides and the history."}
+        changes: {type: boolean, description: "The client can change limits and API keys."}
+        why_not: {type: string, description: "Why the client cannot make changes, and how to get access."}
     Part:
       type: object
       required: [name, value]
       properties:
-        name: {type: string, description: "Such as identity.id."}
+        name: {type: string, description: "For example, identity.id."}
         value: {type: string}
     Usage:
       type: object
@@ -953,64 +954,64 @@ components:
       properties:
         name: {type: string}
         tier: {type: string}
-        tier_from: {type: string, description: "given, api key or last seen."}
+        tier_from: {type: string, description: "The source of the tier: `given`, `api key` or `last seen`."}
         org: {type: string}
         limits: {type: array, items: {$ref: "#/components/schemas/LimitUsage"}}
         refusals: {type: array, items: {$ref: "#/components/schemas/Refusal"}}
-        notes: {type: array, items: {type: string}, description: "Sentences for people about gaps in the answer, such as a member that did not answer."}
+        notes: {type: array, items: {type: string}, description: "Human-readable notes about incomplete data, such as an unresponsive member."}
     LimitUsage:
       type: object
       required: [limit, unit, parts, amount, from, size, spent, reserved, left]
       properties:
         limit: {type: string}
         unit: {type: string}
-        shadow: {type: boolean, description: "The limit counts, and refuses nothing."}
+        shadow: {type: boolean, description: "Dry run: the limit counts usage but never rejects."}
         parts: {type: array, items: {$ref: "#/components/schemas/Part"}}
-        amount: {type: string, description: "The amount in force, including grants: a limit as text, or unlimited."}
+        amount: {type: string, description: "The effective amount, including grants: a limit string or unlimited."}
         from: {type: string, description: "The source of the amount before grants: policy, tier NAME or override."}
         override: {$ref: "#/components/schemas/Override"}
         grants: {type: array, items: {$ref: "#/components/schemas/Override"}}
-        size: {$ref: "#/components/schemas/Figure", description: "The most that can be left. 0 if the amount is deny or unlimited."}
+        size: {$ref: "#/components/schemas/Figure", description: "The bucket's capacity. 0 if the amount is deny or unlimited."}
         spent: {$ref: "#/components/schemas/Figure"}
         reserved: {$ref: "#/components/schemas/Figure"}
         left: {$ref: "#/components/schemas/Figure"}
-        resets: {type: string, format: date-time, description: "The time at which all is left again. Absent if that is never, or now."}
-        spending_unknown: {type: boolean, description: "Spending of this period may be lost. The figures count only what is known since the loss."}
+        resets: {type: string, format: date-time, description: "When the bucket will be full. Omitted if it is already full or never refills."}
+        spending_unknown: {type: boolean, description: "Spend in this period may be lost. The figures include only known spend since the loss."}
     Figure:
       type: [integer, string]
-      description: 'A whole number of 64 bits. For the unit usd it is a string of dollars with 2 to 9 digits after the point, such as "20.00".'
+      description: 'A 64-bit integer. For the usd unit, a dollar string with 2 to 9 decimal places, such as "20.00".'
     Refusal:
       type: object
       required: [at, limit, unit, parts, count, needed, left, reason]
       properties:
-        at: {type: string, format: date-time, description: "The time of the last one."}
+        at: {type: string, format: date-time, description: "The time of the latest rejection."}
         node: {type: string}
-        caller: {type: string, description: "The id of the caller who got it."}
+        caller: {type: string, description: "The rejected caller's ID."}
         limit: {type: string}
         unit: {type: string}
         parts: {type: array, items: {$ref: "#/components/schemas/Part"}}
-        count: {type: integer, format: int64, description: "The number of refusals that this one stands for."}
+        count: {type: integer, format: int64, description: "The number of rejections aggregated in this entry."}
         needed: {$ref: "#/components/schemas/Figure"}
         left: {$ref: "#/components/schemas/Figure"}
-        reason: {type: string, description: "A sentence for people."}
+        reason: {type: string, description: "A human-readable explanation."}
     Overview:
       type: object
       required: [limits]
       properties:
         limits: {type: array, items: {$ref: "#/components/schemas/LimitOverview"}}
-        notes: {type: array, items: {type: string}, description: "Sentences for people about gaps in the answer, such as a member that did not answer."}
+        notes: {type: array, items: {type: string}, description: "Human-readable notes about incomplete data, such as an unresponsive member."}
     LimitOverview:
       type: object
       required: [limit, unit, key, amounts, overrides, requests, refusals, nearest]
       properties:
         limit: {type: string}
         unit: {type: string}
-        shadow: {type: boolean, description: "The limit counts, and refuses nothing."}
-        key: {type: array, items: {type: string}, description: "The names of the parts."}
-        amounts: {type: object, additionalProperties: {type: string}, description: "By tier, or under an empty name if the limit has no tiers."}
+        shadow: {type: boolean, description: "Dry run: the limit counts usage but never rejects."}
+        key: {type: array, items: {type: string}, description: "The names of the key parts."}
+        amounts: {type: object, additionalProperties: {type: string}, description: "Amounts by tier. The tier name is empty if the limit has no tiers."}
         overrides: {type: integer}
-        requests: {type: integer, format: int64, description: "In the last minute, at all nodes."}
-        refusals: {type: integer, format: int64, description: "In the last minute, at all nodes."}
+        requests: {type: integer, format: int64, description: "The cluster-wide count for the last minute."}
+        refusals: {type: integer, format: int64, description: "The cluster-wide count for the last minute."}
         nearest: {type: array, items: {$ref: "#/components/schemas/LimitUsage"}}
     Override:
       type: object
@@ -1018,20 +1019,20 @@ components:
       properties:
         action: {type: string, enum: [set, grant]}
         limit: {type: string}
-        for: {type: object, additionalProperties: {type: string}, description: "Values of parts of the limit's key, or of identity.tier, by their names."}
+        for: {type: object, additionalProperties: {type: string}, description: "Maps key part names, or identity.tier, to the values to match."}
         amount: {type: string}
-        id: {type: string, description: "Of a grant."}
-        until: {type: string, format: date-time, description: "Absent if it has no end."}
+        id: {type: string, description: "The grant ID."}
+        until: {type: string, format: date-time, description: "The expiration time, if any."}
         why: {type: string}
         who: {type: string}
         at: {type: string, format: date-time}
-        idle: {type: string, description: "The reason why it has no effect at this node."}
+        idle: {type: string, description: "Why the entry has no effect on this node."}
     Overrides:
       type: object
       required: [overrides]
       properties:
         overrides: {type: array, items: {$ref: "#/components/schemas/Override"}}
-        next: {type: string, description: "The parameter after of the next page. Absent on the last one."}
+        next: {type: string, description: "The cursor to pass as `after` for the next page. Omitted on the last page."}
     Changes:
       type: object
       required: [changes]
@@ -1045,18 +1046,18 @@ components:
       properties:
         action: {type: string, enum: [set, grant, reset, remove]}
         limit: {type: string}
-        for: {type: object, additionalProperties: {type: string}, description: "Values of parts of the limit's key, or of identity.tier, by their names."}
-        amount: {type: string, description: "For set a limit as text, deny or unlimited. For grant a whole number, as a string. A limit of usd takes dollars, such as 0.25."}
-        id: {type: string, description: "Of a grant, which counts once for each id. With remove, it names the grant to remove."}
-        until: {type: string, description: "A time in RFC 3339, a date, a duration such as 7d, or never. By default an override never ends, and a grant ends with the quota's period."}
+        for: {type: object, additionalProperties: {type: string}, description: "Maps key part names, or identity.tier, to the values to match."}
+        amount: {type: string, description: "For set: a limit string, deny or unlimited. For grant: an integer as a string. usd limits take dollars, such as 0.25."}
+        id: {type: string, description: "The grant ID. Each ID is applied once. With remove, it selects the grant to remove."}
+        until: {type: string, description: "An RFC 3339 timestamp, a date, a duration such as 7d, or never. By default, overrides never expire, and grants expire at the end of the quota period."}
         why: {type: string}
     ChangeResult:
       type: object
       required: [members, saved, changes]
       properties:
-        members: {type: integer, description: "All members of the fleet."}
-        missing: {type: array, items: {type: string}, description: "Members that have not confirmed the changes. They get them later."}
-        saved: {type: boolean, description: "At least one member has them on its disk."}
+        members: {type: integer, description: "The number of cluster members."}
+        missing: {type: array, items: {type: string}, description: "Members that have not acknowledged the changes. They receive them later."}
+        saved: {type: boolean, description: "At least one member has persisted the changes."}
         warnings: {type: array, items: {type: string}}
         changes: {type: array, items: {$ref: "#/components/schemas/Record"}}
     Record:
@@ -1064,11 +1065,11 @@ components:
       required: [at, node, who, action, for]
       properties:
         at: {type: string, format: date-time}
-        node: {type: string, description: "The node at which the change was made."}
-        who: {type: string, description: "The name of the admin's token."}
+        node: {type: string, description: "The node that accepted the change."}
+        who: {type: string, description: "The admin token's name."}
         why: {type: string}
         action: {type: string}
-        limit: {type: string, description: "Absent for API keys."}
+        limit: {type: string, description: "Omitted for API key changes."}
         for: {type: string, description: "The callers, such as identity.id=ann."}
         before: {type: string}
         after: {type: string}
@@ -1077,18 +1078,18 @@ components:
       required: [changes]
       properties:
         changes: {type: array, items: {$ref: "#/components/schemas/Record"}}
-        next: {type: string, description: "The parameter after of the next page. Absent on the last one."}
+        next: {type: string, description: "The cursor to pass as `after` for the next page. Omitted on the last page."}
     ApiKey:
       type: object
       required: [name, id, state]
       properties:
-        name: {type: string, description: "The first 16 hexadecimal digits of the key's SHA-256. It is no secret."}
-        id: {type: string, description: "The caller."}
+        name: {type: string, description: "The first 16 hex digits of the key's SHA-256 hash. Not secret."}
+        id: {type: string, description: "The caller ID."}
         tier: {type: string}
         org: {type: string}
         attributes: {type: object, additionalProperties: {type: string}}
         state: {type: string, enum: [active, rotated, expired, revoked], description: "A rotated key is valid until it expires."}
-        in_file: {type: boolean, description: "The key file of this node lists the key."}
+        in_file: {type: boolean, description: "The key is listed in this node's key file."}
         created: {type: string, format: date-time}
         expires: {type: string, format: date-time}
     ApiKeys:
@@ -1096,55 +1097,55 @@ components:
       required: [keys]
       properties:
         keys: {type: array, items: {$ref: "#/components/schemas/ApiKey"}}
-        next: {type: string, description: "The parameter after for the next page. The last page has none."}
+        next: {type: string, description: "The cursor to pass as `after` for the next page. Omitted on the last page."}
     ApiKeyRequest:
       type: object
       required: [id]
       additionalProperties: false
       properties:
-        id: {type: string, minLength: 1, maxLength: 256, description: "The caller."}
+        id: {type: string, minLength: 1, maxLength: 256, description: "The caller ID."}
         tier: {type: string, maxLength: 256}
         org: {type: string, maxLength: 256}
         attributes: {type: object, maxProperties: 32, additionalProperties: {type: string, minLength: 1, maxLength: 256}}
-        expires: {type: string, default: never, description: "A duration such as 90d, a date, a time in RFC 3339, or never."}
-        why: {type: string, maxLength: 500, description: "The reason, for the history."}
+        expires: {type: string, default: never, description: "A duration such as 90d, a date, an RFC 3339 timestamp, or never."}
+        why: {type: string, maxLength: 500, description: "The reason, recorded in the history."}
     ApiKeyRevocation:
       type: object
-      description: It has either name or id.
+      description: Specify either name or id.
       additionalProperties: false
       properties:
-        name: {type: string, description: "One key."}
-        id: {type: string, description: "All keys of this caller."}
-        why: {type: string, maxLength: 500, description: "The reason, for the history."}
+        name: {type: string, description: "The key to revoke."}
+        id: {type: string, description: "Revokes all of this caller's keys."}
+        why: {type: string, maxLength: 500, description: "The reason, recorded in the history."}
     ApiKeyRotation:
       type: object
-      description: It has either name or id.
+      description: Specify either name or id.
       additionalProperties: false
       properties:
-        name: {type: string, description: "The key."}
-        id: {type: string, description: "A caller that has one active key."}
-        grace: {type: string, default: 24h, description: "The time for which the old key stays valid, up to 90d. With 0 it is revoked."}
-        expires: {type: string, description: "The end of the new key, as for a created one. By default it is the end that the old key had."}
-        why: {type: string, maxLength: 500, description: "The reason, for the history."}
+        name: {type: string, description: "The key to rotate."}
+        id: {type: string, description: "A caller with exactly one active key."}
+        grace: {type: string, default: 24h, description: "How long the old key stays valid, up to 90d. 0 revokes it immediately."}
+        expires: {type: string, description: "The new key's expiration, in the same format as on creation. Defaults to the old key's expiration."}
+        why: {type: string, maxLength: 500, description: "The reason, recorded in the history."}
     NewApiKey:
       type: object
       required: [secret, key, members, saved]
       properties:
-        secret: {type: string, description: "The API key itself. It cannot be shown again."}
+        secret: {type: string, description: "The API key. It is returned only once."}
         key: {$ref: "#/components/schemas/ApiKey"}
         replaced: {$ref: "#/components/schemas/ApiKey"}
-        members: {type: integer, description: "The members of the fleet."}
-        missing: {type: array, items: {type: string}, description: "Members that have not confirmed the change. They get it later."}
-        saved: {type: boolean, description: "A member has the change on its disk."}
+        members: {type: integer, description: "The number of cluster members."}
+        missing: {type: array, items: {type: string}, description: "Members that have not acknowledged the change. They receive it later."}
+        saved: {type: boolean, description: "At least one member has persisted the change."}
         warnings: {type: array, items: {type: string}}
     RevokedApiKeys:
       type: object
       required: [keys, members, saved]
       properties:
-        keys: {type: array, items: {$ref: "#/components/schemas/ApiKey"}, description: "It leaves out keys that were revoked before."}
-        members: {type: integer, description: "The members of the fleet."}
-        missing: {type: array, items: {type: string}, description: "Members that have not confirmed the change. They get it later."}
-        saved: {type: boolean, description: "A member has the change on its disk."}
+        keys: {type: array, items: {$ref: "#/components/schemas/ApiKey"}, description: "Excludes keys that were already revoked."}
+        members: {type: integer, description: "The number of cluster members."}
+        missing: {type: array, items: {type: string}, description: "Members that have not acknowledged the change. They receive it later."}
+        saved: {type: boolean, description: "At least one member has persisted the change."}
         warnings: {type: array, items: {type: string}}
     GossipKeyChange:
       type: object
@@ -1152,16 +1153,16 @@ components:
       additionalProperties: false
       properties:
         action: {type: string, enum: [list, install, use, remove, rotate]}
-        key: {type: string, description: "For install and rotate, in base64. A random key by default."}
-        id: {type: string, description: "For use and remove."}
-        force: {type: boolean, description: "Changes the keys although members are missing."}
+        key: {type: string, description: "The base64 key for install and rotate. Defaults to a random key."}
+        id: {type: string, description: "The key ID for use and remove."}
+        force: {type: boolean, description: "Applies the change even if members are missing."}
     GossipKeys:
       type: object
       required: [members, same]
       properties:
-        key: {type: string, description: "The ID of the key that the action was about."}
+        key: {type: string, description: "The affected key's ID."}
         steps: {type: array, items: {type: object}, description: "For each step, the number of members that confirmed it."}
-        members: {type: [array, "null"], items: {type: object}, description: "The IDs of each member's keys. The first is in use."}
+        members: {type: [array, "null"], items: {type: object}, description: "Each member's key IDs, with the active key first."}
         missing: {type: array, items: {type: string}}
         same: {type: boolean, description: "All members have the same keys."}
         error: {type: string}
