@@ -1,5 +1,5 @@
-# What a person wants to be woken for, and what can wait until the morning: severity critical and warning. Every alert says in
-# runbook what to do first. What each metric means is in docs/reference/metrics.md.
+# Page on severity critical; warnings can wait for working hours. Each alert's runbook annotation gives the first steps.
+# See docs/reference/metrics.md for the metrics.
 groups:
   - name: noria-nodes
     rules:
@@ -8,41 +8,41 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer on its admin port"
-          description: "Its partitions are promoted from replicas within 3 s; until then checks of its keys wait, unless their on_lost rules admit them."
-          runbook: "Look at the node's log and at its process. If it is gone, start it again under the same name; if the host is gone, start another one, which joins by itself. While NoriaPartitionsWithoutHolder is silent nothing else is lost."
+          summary: "{{ $labels.instance }} is not responding on its admin port"
+          description: "Its partitions fail over to their replicas within 3 s. Until then, checks on its keys wait unless on_lost admits them."
+          runbook: "Check the node's log and process. If the process exited, restart it under the same name. If the host is lost, start a replacement, which joins automatically. There is no further impact unless NoriaPartitionsWithoutHolder fires."
       - alert: NoriaNodeNotReady
         expr: noria_ready == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} runs and is not ready"
-          description: "It has not joined, or its claims are not settled, or it has been stopping for 2 minutes."
-          runbook: "Read its log for what it cannot join: a seed that does not answer, another label, another gossip key, no room between versions. noria status --admin ADDR tells what it knows."
+          summary: "{{ $labels.instance }} is running but not ready"
+          description: "It has not joined the cluster, is still claiming partitions, or has been shutting down for 2 minutes."
+          runbook: "Check its log for join errors: an unreachable seed, a mismatched label or gossip key, or incompatible versions. noria status --admin ADDR shows its view of the cluster."
       - alert: NoriaNotDeciding
         expr: noria_deciding == 0 and on (job, instance) noria_node_info{role="holder"} == 1 and on (job, instance) noria_ready == 1
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is not heard by more than half of the holders, so it decides on nothing"
-          description: "It is on the smaller side of a cut, or too few of the fleet live. What it is asked is answered by on_lost."
-          runbook: "Compare noria_members of all nodes to see who sees whom, and mend the network between them. If the others are gone for good and will not come back, wait for --forget-after (10m) or start holders until more than half are there again."
+          summary: "{{ $labels.instance }} has lost quorum and is not deciding checks"
+          description: "It is on the minority side of a network partition, or too few holders (nodes that own keys) are alive. Its requests fall back to on_lost."
+          runbook: "Compare noria_members across nodes to locate the network partition, and restore connectivity. If holders are permanently lost, replace them under the same names, run noria members forget, or wait for --forget-after (10m)."
       - alert: NoriaMembersDiffer
         expr: max by (job) (sum by (job, instance) (noria_members)) != min by (job) (sum by (job, instance) (noria_members))
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Nodes of {{ $labels.job }} see different members"
-          description: "A cut, one-way loss, or a node that others cannot reach by gossip (UDP and TCP)."
-          runbook: "noria status at a node of each side shows who is missing. Look for a firewall on the gossip port, a wrong --advertise-gossip, or a gossip key that was not rotated everywhere."
+          summary: "Nodes in {{ $labels.job }} disagree on cluster membership"
+          description: "Possible causes are a network partition, one-way packet loss, or a node whose gossip port (UDP and TCP) is unreachable."
+          runbook: "Run noria status on each side to find the missing members. Look for a firewall on the gossip port, a wrong --advertise-gossip, or an incomplete gossip key rotation."
       - alert: NoriaGossipUnwell
         expr: avg_over_time(noria_gossip_health_score[10m]) > 0.5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Gossip of {{ $labels.instance }} went badly for {{ $value | humanizePercentage }} of the last 10 minutes"
-          description: "It hears answers late: it is short of processors, or its network loses packets. It may be taken for dead by others."
-          runbook: "Look at its CPU and whether it is throttled, then at packet loss. Give it more CPU, or move the load."
+          summary: "Gossip on {{ $labels.instance }} was unhealthy for {{ $value | humanizePercentage }} of the last 10 minutes"
+          description: "Probe responses arrive late because of CPU starvation or packet loss. Peers may declare the node dead."
+          runbook: "Check CPU usage and throttling, then packet loss. Give the node more CPU or move load elsewhere."
 
   - name: noria-answers
     rules:
@@ -53,9 +53,9 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the answers of {{ $labels.job }} are given without a holder"
-          description: "Limits are answered by on_lost: share admits a part of the rate, deny refuses, allow admits everything."
-          runbook: "Find out which: NoriaNodeDown, NoriaNotDeciding, NoriaPeerUnreachable, NoriaPeerQueueFull or NoriaPartitionsWithoutHolder says why. If none of them does, look at noria_check_duration_seconds: a holder that is slower than --peer-wait looks like a lost one."
+          summary: "{{ $value | humanizePercentage }} of decisions in {{ $labels.job }} are degraded"
+          description: "The holders (nodes that own the keys) are unavailable, so on_lost applies: share admits a fraction of the rate, deny fails closed, and allow fails open."
+          runbook: "Check NoriaNodeDown, NoriaNotDeciding, NoriaPeerUnreachable, NoriaPeerQueueFull and NoriaPartitionsWithoutHolder for the cause. If none is firing, check noria_check_duration_seconds: a holder slower than --peer-wait is treated as unavailable."
       - alert: NoriaUndecidedAnswers
         expr: |
           sum by (job) (rate(noria_decisions_undecided_total[5m]))
@@ -63,9 +63,9 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} are refused because a holder did not answer in time"
-          description: "Their callers may be within their limits. They get a 503, an error, or a decision that is marked undecided."
-          runbook: "noria_decisions_undecided_total by way shows whose deadline is too short, such as Envoy's 20ms. noria_peer_round_trip_seconds by peer shows which holder is slow. In the access log, these requests have the reason undecided."
+          summary: "{{ $value | humanizePercentage }} of requests to {{ $labels.job }} are rejected because the key's owner timed out"
+          description: "These callers may be within their limits. They receive a 503, an error, or a decision marked undecided."
+          runbook: "Group noria_decisions_undecided_total by way to find short deadlines, such as Envoy's 20ms. Group noria_peer_round_trip_seconds by peer to find the slow node. The access log records these requests with the reason undecided."
       - alert: NoriaChecksFail
         expr: |
           sum by (job) (rate(noria_check_errors_total{code!="Canceled"}[5m]))
@@ -73,17 +73,17 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "More than 1 % of the checks of {{ $labels.job }} end with an error"
-          description: "Not denials: requests on which nothing was decided."
-          runbook: "Group noria_check_errors_total by code. Unavailable: a node that is not ready gets traffic, so look at the load balancer's health check. ResourceExhausted: it sheds load, or a store is full. InvalidArgument: a client sends what is no limit."
+          summary: "More than 1% of checks in {{ $labels.job }} are failing"
+          description: "These requests returned an error instead of a decision. Rate limit rejections are not included."
+          runbook: "Group noria_check_errors_total by code. Unavailable: an unready node is receiving traffic, so verify the load balancer's health check. ResourceExhausted: a node is shedding load or a store is full. InvalidArgument: a client is sending an invalid limit."
       - alert: NoriaRequestsNotJudged
         expr: sum by (job, way, code) (rate(noria_check_errors_total{code=~"InvalidArgument|Unimplemented|Unauthenticated|NotFound"}[10m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "A client of {{ $labels.job }} keeps getting the error {{ $labels.code }} at {{ $labels.way }}"
-          description: "A retry does not mend this error, and many clients admit their request after it. So a limit may be off, however few its requests are."
-          runbook: "Search the nodes' logs for: request not judged. Each node logs the first error of a kind, with the way out."
+          summary: "A client of {{ $labels.job }} keeps getting {{ $labels.code }} errors via {{ $labels.way }}"
+          description: "Retrying does not fix this error, and many clients fail open on it. A limit may be unenforced, even if the error rate is low."
+          runbook: "Search the node logs for 'request not judged'. Each node logs the first error of each kind, with a suggested fix."
       # A series starts at 1, which increase() does not count. So a series that is younger than an hour counts with its value.
       - alert: NoriaUsageNotReported
         expr: |
@@ -95,50 +95,50 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} calls to {{ $labels.path }} on the route {{ $labels.route }} were {{ $labels.reason }} in the last hour"
+          summary: "{{ $value }} calls to {{ $labels.path }} on route {{ $labels.route }} were {{ $labels.reason }} in the last hour"
           description: "The gateway did not see their usage, so limits and budgets may differ from the provider's bill."
-          runbook: "estimated, uncounted: call the path and look for usage in the answer. If it has none, let the upstream report it, or limit the path by requests. If it has some, report the answer's form to Noria's maintainers. unrecorded: the log line 'the usage of an object may be missed' has the cause."
+          runbook: "estimated, uncounted: call the path and look for usage in the response. If it is missing, enable usage reporting upstream or limit the path by request count. If it is present, report the response format to Noria's maintainers. unrecorded: the log line 'the usage of an object may be missed' gives the cause."
       - alert: NoriaChecksSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(noria_check_duration_seconds_bucket{path="forwarded"}[5m]))) > 0.025
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "1 % of the forwarded checks of {{ $labels.job }} take longer than {{ $value | humanizeDuration }}"
-          description: "That is half of the default --peer-wait, 50ms, after which on_lost may admit a check."
-          runbook: "noria_peer_round_trip_seconds by peer shows whether one holder is slow or the network is. A hot key that is not lent (a small limit, a queue) makes one holder busy: noria top shows it."
+          summary: "p99 latency of forwarded checks in {{ $labels.job }} is {{ $value | humanizeDuration }}"
+          description: "This exceeds half of the default --peer-wait (50ms), after which on_lost may admit a check."
+          runbook: "Group noria_peer_round_trip_seconds by peer to distinguish a slow node from a slow network. A hot key that cannot be leased (a small limit or a queue) can overload its owner: find it with noria top."
       - alert: NoriaPeerUnreachable
         expr: min by (job, instance, peer) (noria_peer_up) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot open a stream to {{ $labels.peer }}, which gossip says is alive"
-          description: "Checks of keys that {{ $labels.peer }} holds wait there, and are answered degraded or undecided."
-          runbook: "The log of {{ $labels.instance }} has the reason (peer cannot be reached): a firewall on the peer port, a wrong --advertise-peer, or a certificate that the other does not accept."
+          summary: "{{ $labels.instance }} cannot open a stream to {{ $labels.peer }}, although gossip reports it alive"
+          description: "On this node, checks on keys owned by {{ $labels.peer }} wait, then return degraded or undecided."
+          runbook: "Search the log on {{ $labels.instance }} for 'peer cannot be reached'. Likely causes are a firewall on the peer port, a wrong --advertise-peer, or a rejected certificate."
       - alert: NoriaPeerQueueFull
         expr: sum by (job, instance) (rate(noria_peer_asks_total{result="full"}[2m])) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has more checks for a peer than it can send"
-          description: "They wait, unless on_lost admits them. noria_peer_queue_length shows for whom."
-          runbook: "One peer: it stands still or has too little CPU. All peers: the fleet is at its limit, so add holders. One hot key: give it a limit that can be lent (a burst of 100 or more, no queue)."
+          summary: "A peer send queue on {{ $labels.instance }} is full"
+          description: "Checks wait unless on_lost admits them. noria_peer_queue_length identifies the peer."
+          runbook: "If one peer is affected, it is stalled or short of CPU. If all are, the cluster is at capacity: add holders. For a hot key, use a limit that allows leases (a burst of at least 100, no queue)."
 
       - alert: NoriaShedding
         expr: sum by (job, instance) (rate(noria_requests_shed_total[2m])) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests a second because it has too much to do"
-          description: "They are answered 503 or RESOURCE_EXHAUSTED with a time to come again; settlements and other nodes go first."
-          runbook: "Add nodes, or give this one more CPU: noria_decisions_total by way shows where the load comes from. If it is one client, limit its connections."
+          summary: "{{ $labels.instance }} is overloaded and shedding {{ $value | humanize }} requests per second"
+          description: "Clients receive 503 or RESOURCE_EXHAUSTED with a retry delay. Settlements and peer traffic take priority."
+          runbook: "Add nodes or CPU. Group noria_decisions_total by way to find the source of the load. If it is a single client, limit its connections."
       - alert: NoriaConnectionsRefused
         expr: sum by (job, instance, port, reason) (rate(noria_connections_refused_total[2m])) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} closes connections to --{{ $labels.port }} at once"
-          description: "Reason {{ $labels.reason }}: full is too many in all, client too many of one address."
-          runbook: "full: look who holds noria_connections open, or raise the bound of connections. client: one address, often a proxy in front, opens too many; let it keep fewer, or raise the bound of one client."
+          summary: "{{ $labels.instance }} is rejecting connections on --{{ $labels.port }}"
+          description: "Reason: {{ $labels.reason }}. full means that the total connection limit was reached, and client means the per-address limit."
+          runbook: "full: check noria_connections and find the clients that keep them open, or raise the connection limit. client: one address, often a proxy, opens too many connections. Shrink its pool or raise the per-client limit."
 
   - name: noria-partitions
     rules:
@@ -147,63 +147,63 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} have no holder"
-          description: "Checks of their keys wait, unless on_lost admits them. A move takes two round trips and a lost holder 3 s, so something holds this up."
-          runbook: "If nodes are down, see NoriaNodeDown: fewer than half of the holders start nothing again, by design. Else look at noria_partitions_wanted by instance: that node's log says what its claims wait for."
+          summary: "{{ $value }} partitions in {{ $labels.job }} have no holder (owner)"
+          description: "Checks on their keys wait unless on_lost admits them. A handoff takes two round trips and failover takes 3 s, so recovery is blocked."
+          runbook: "If nodes are down, see NoriaNodeDown: failover requires a quorum. Otherwise, group noria_partitions_wanted by instance, and check that node's log for blocked claims."
       - alert: NoriaPartitionsHeldTwice
         expr: sum by (job) (noria_partitions) - max by (job) (noria_ring_partitions) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} are held twice"
-          description: "Two sides that do not see each other both decide, so limits may admit twice. Two clusters under one job look the same."
-          runbook: "If two clusters share the job name, give each its own. Else mend the network: after it heals each partition has one holder within 5 s, and the larger debt stays."
+          summary: "{{ $value }} partitions in {{ $labels.job }} have two holders (owners)"
+          description: "Possible split brain: two disconnected sides are both deciding, so limits may admit twice as much. Two clusters under one Prometheus job also trigger this alert."
+          runbook: "If two clusters share a job name, give each its own. Otherwise, restore connectivity. Within 5 s, each partition has one holder again and keeps the higher usage."
       - alert: NoriaPartitionsWithoutReplica
         expr: sum by (job) (noria_partitions_without_replica) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} have no whole replica"
-          description: "If their holder dies now their buckets begin by their cold_start rules."
-          runbook: "After a join of a large node replicas take a while by --move-rate: wait, or raise it. Else an heir cannot be told: see NoriaPeerUnreachable and noria_replica_lag_seconds."
+          summary: "{{ $value }} partitions in {{ $labels.job }} have no complete replica"
+          description: "If their owner crashes, their buckets restart according to cold_start."
+          runbook: "After a large node joins, replication is throttled by --move-rate: wait, or raise it. Otherwise, an heir (backup node) is unreachable: see NoriaPeerUnreachable and noria_replica_lag_seconds."
       - alert: NoriaPartitionsStuck
         expr: sum by (job) (noria_partitions_wanted) > 0 and sum by (job) (changes(noria_partitions[10m])) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} should move and do not"
-          description: "They are answered where they are; the ring is not as it should be."
-          runbook: "Nodes do not agree on the members (NoriaMembersDiffer), or the node that has them cannot be reached by the one that wants them (NoriaPeerUnreachable)."
+          summary: "Rebalancing is stuck for {{ $value }} partitions in {{ $labels.job }}"
+          description: "Their current owners still serve them, but their placement does not match the ring."
+          runbook: "Either nodes disagree on membership (NoriaMembersDiffer), or the target node cannot reach the current owner (NoriaPeerUnreachable)."
       - alert: NoriaReplicaLag
         expr: noria_replica_lag_seconds > 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "An heir of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind"
-          description: "So much of what was admitted would be forgotten if {{ $labels.instance }} died now; limits with durability sync wait, and degrade."
-          runbook: "noria_peer_up and noria_peer_round_trip_seconds with stream=moves show which peer does not keep up. 20 ms are usual."
+          summary: "Replication from {{ $labels.instance }} is {{ $value | humanizeDuration }} behind"
+          description: "Usage from this interval would be lost if {{ $labels.instance }} crashed. Checks with durability sync wait, then degrade."
+          runbook: "Use noria_peer_up and noria_peer_round_trip_seconds with stream=moves to find the lagging peer. Normal lag is 20 ms."
       - alert: NoriaStartedWithoutReplica
         expr: increase(noria_promotions_total{from="nothing"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} started {{ $value | humanize }} partitions again without a replica"
-          description: "A holder and its heir were lost together, so the buckets begin by their cold_start rules: full ones admit up to a burst more."
-          runbook: "Nothing can be done for what was lost. Put holders on different hosts and zones, and use cold_start: empty where a second burst costs more than a refusal."
+          summary: "{{ $labels.instance }} took over {{ $value | humanize }} partitions without a replica"
+          description: "A holder (owner) and its heir (backup) were lost together, so their buckets restart according to cold_start. With full, each admits up to one extra burst."
+          runbook: "Without --state, the lost usage cannot be recovered. Spread holders across hosts and zones, and use cold_start: empty where an extra burst is worse than a rejection."
       - alert: NoriaSpendingUnknown
         expr: sum by (job) (noria_state_unknown_partitions) / sum by (job) (noria_partitions) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The spending of {{ $value | humanizePercentage }} of the keys is unknown"
-          description: "A holder and its heir are both missing. Quotas with cold_start full count only new spending, and those with empty refuse everything."
-          runbook: "Start one of the two with its --state. If both disks are lost, run: noria state begin-anew"
+          summary: "Spend is unknown for {{ $value | humanizePercentage }} of keys"
+          description: "A holder (owner) and its heir (backup) are both missing. Quotas with cold_start full count only new spend, and those with empty reject all requests."
+          runbook: "Start either node with its --state directory. If both disks are lost, run: noria state begin-anew"
       - alert: NoriaJournalFailing
         expr: noria_state_journal_failing > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot write its journal"
-          description: "Checks with durability sync follow on_lost, for the keys that it holds and for those whose heir it is."
-          runbook: "The log and noria status have the reason. Make room on the disk of --state, or stop the node, so that the others take over."
+          description: "Checks with durability sync fall back to on_lost for keys that this node owns or backs up."
+          runbook: "See the log or noria status for the cause. Free up space on the --state disk, or stop the node to trigger failover."
 
   - name: noria-memory
     rules:
@@ -212,54 +212,54 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} drops buckets because it has as many as it may"
-          description: "The fullest go first; noria_tokens_forgotten_total is what they owed, which may be admitted a second time."
-          runbook: "Raise --max-keys (some 150 bytes of memory each, with short keys), or add holders. If somebody makes keys up, bound the keys of that limit or key it by what callers cannot choose."
+          summary: "{{ $labels.instance }} is at its key limit and evicting buckets"
+          description: "The fullest buckets are evicted first. noria_tokens_forgotten_total counts their usage, which may be admitted again."
+          runbook: "Raise --max-keys (about 150 bytes of memory per short key), or add holders. If a client generates arbitrary keys, cap that limit's key count or use a key that callers cannot choose."
       - alert: NoriaNoRoomForQuotas
         expr: increase(noria_quotas_dropped_total[10m]) + increase(noria_quotas_refused_total[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has as many quotas as it may keep"
-          description: "It forgets the least spent ones, whose owners can spend that again, or it refuses new keys so that sync quotas stay."
-          runbook: "Raise --max-keys, or add holders. The node's log names a limit that was hit. If somebody makes keys up, set --max-keys-per-limit or key the limit by what callers cannot choose."
+          summary: "{{ $labels.instance }} has no capacity for more quotas"
+          description: "It evicts the least-used quotas, which can then be spent again, or rejects new keys to preserve sync quotas."
+          runbook: "Raise --max-keys, or add holders. The node's log names an affected limit. If a client generates arbitrary keys, set --max-keys-per-limit or use a key that callers cannot choose."
       - alert: NoriaKeysNearMost
         expr: noria_keys / noria_keys_max > 0.9
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the buckets that it may keep"
-          description: "At 100 % it evicts the fullest. Quotas have room up to 93 %."
-          runbook: "As for NoriaKeysEvicted, while there is still time."
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its key capacity"
+          description: "At 100%, it evicts the fullest buckets. Quotas can use up to 93%."
+          runbook: "Follow the NoriaKeysEvicted runbook before evictions begin."
       - alert: NoriaReservationsNearMost
         expr: noria_reservations / noria_reservations_max > 0.9
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps {{ $value | humanizePercentage }} of the reservations that it may"
-          description: "Those beyond are refused, so requests under limits of LLM tokens and concurrency fail."
-          runbook: "Clients that reserve and neither settle nor cancel: shorten their ttl_ms. Else more requests are under way than the fleet is made for: add holders."
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its reservation capacity"
+          description: "At capacity, new reservations are rejected, so requests under LLM token limits and concurrency limits fail."
+          runbook: "If clients abandon reservations without settling or canceling them, shorten their ttl_ms. Otherwise, the cluster has too many in-flight requests: add holders."
       - alert: NoriaSettlementsGivenUp
         expr: increase(noria_gateway_given_up_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The gateway of {{ $labels.instance }} gave up {{ $value | humanize }} settlements"
-          description: "What was reserved stays spent: callers are charged the estimate instead of what they used."
-          runbook: "Holders could not be reached for too long: see NoriaPeerUnreachable and NoriaNodeDown at the same time."
+          summary: "The gateway on {{ $labels.instance }} abandoned {{ $value | humanize }} settlements"
+          description: "The reserved amounts stay charged, so callers pay the estimate instead of their actual usage."
+          runbook: "The keys' owners were unreachable for too long. Check whether NoriaPeerUnreachable or NoriaNodeDown fired at the same time."
       - alert: NoriaWebhooksDropped
         expr: increase(noria_webhooks_total{result="dropped"}[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The gateway of {{ $labels.instance }} dropped {{ $value | humanize }} webhooks"
-          description: "Their receiver has not heard that budgets reached a threshold, and no gateway sends them again."
-          runbook: "The log line 'webhook dropped' has the ID of each, and 'threshold reached' with that ID has the key: pass these on. Check webhook.url, the secret and the receiver."
+          summary: "The gateway on {{ $labels.instance }} dropped {{ $value | humanize }} webhooks"
+          description: "The receiver missed budget threshold notifications, and they will not be resent."
+          runbook: "Find each ID in the 'webhook dropped' log lines, and its key in the matching 'threshold reached' line, then forward them manually. Check webhook.url, the secret and the receiver."
       - alert: NoriaOpenFiles
         expr: process_open_fds{job="noria"} / process_max_fds{job="noria"} > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the open files that it may"
-          description: "At 100 % it takes no more connections."
-          runbook: "Raise LimitNOFILE, or find who opens connections and does not close them."
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its file descriptors"
+          description: "At 100%, it cannot accept new connections."
+          runbook: "Raise LimitNOFILE, or find the client that is leaking connections."
 
   - name: noria-settings
     rules:
@@ -268,17 +268,17 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Members of {{ $labels.job }} go by {{ $value }} different policies"
-          description: "The same request meets different limits at different nodes."
-          runbook: "noria_policy_info by instance shows who has which. Look for NoriaReloadRefused there, or a roll-out that stopped half way."
+          summary: "Members of {{ $labels.job }} are running {{ $value }} different policies"
+          description: "The limits applied to a request depend on which node receives it."
+          runbook: "Group noria_policy_info by instance to see each node's policy. Look for NoriaReloadRefused or an incomplete rollout."
       - alert: NoriaReloadRefused
         expr: noria_config_stale == 1 or noria_rls_stale == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refused what its configuration says now, and goes by what it said before"
+          summary: "{{ $labels.instance }} rejected a configuration reload and is using its previous configuration"
           description: "A restart would fail."
-          runbook: "noria config check --config FILE says what is wrong, and so does the node's log (configuration refused). Put the file right; it is read again by itself."
+          runbook: "Run noria config check --config FILE, or search the node's log for 'configuration refused'. Fix the file, and the node reloads it automatically."
       - alert: NoriaCertificateEndsSoon
         expr: |
           noria_certificate_not_after_timestamp_seconds - time() < 30 * 24 * 3600
@@ -288,13 +288,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
-          description: "It is that of {{ $labels.setting }}, and less than a quarter of its life is left. Once it has ended new connections fail."
-          runbook: "noria config renew makes new ones of the CA that noria config init has made; nodes read them without a restart. For a CA (peer-ca, api-client-ca) add a new one to the file first, then renew with it. If something renews by itself, find out why it did not."
+          summary: "Certificate {{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "The {{ $labels.setting }} certificate has less than a quarter of its lifetime left. New connections will fail once it expires."
+          runbook: "Run noria config renew to issue certificates from the CA created by noria config init. Nodes reload them without a restart. To replace a CA (peer-ca, api-client-ca), add the new one to the file first, then renew with it. If renewal is automated, find out why it failed."
       - alert: NoriaCertificateEnded
         expr: noria_certificate_not_after_timestamp_seconds <= time()
         labels: {severity: critical}
         annotations:
-          summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} has ended"
-          description: "It is that of {{ $labels.setting }}. Whoever looks at it refuses new connections."
-          runbook: "As for NoriaCertificateEndsSoon, at once. A file that was renewed and is not read is in the node's log (refused)."
+          summary: "Certificate {{ $labels.file }} on {{ $labels.instance }} has expired"
+          description: "Clients and peers that verify the {{ $labels.setting }} certificate reject new connections."
+          runbook: "Follow the NoriaCertificateEndsSoon runbook immediately. If a renewed file was not loaded, search the node's log for 'refused'."

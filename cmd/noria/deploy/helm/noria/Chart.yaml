@@ -1,6 +1,6 @@
 apiVersion: v2
 name: noria
-description: A rate limiter that runs without a server beside it. Its nodes find each other and share out the keys.
+description: A distributed, peer-to-peer rate limiter and LLM gateway that needs no external datastore.
 type: application
 version: 0.1.0
 appVersion: "0.1.0"
