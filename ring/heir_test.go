@@ -122,7 +122,7 @@ func TestWithoutStrangers(t *testing.T) {
 		t.Error("Without of a second table answers for the first")
 	}
 	_, err = smallBuilder(xxhash.Sum64).Without(table, "b")
-	if err == nil || !strings.Contains(err.Error(), "expected \"v1 partitions=256") {
+	if err == nil || !strings.Contains(err.Error(), "its builder uses \"v1 partitions=256") {
 		t.Errorf("Without of a table with other parameters: error %v, want one that names both", err)
 	}
 }

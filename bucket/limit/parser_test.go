@@ -85,7 +85,7 @@ func TestParseLimitErrors(t *testing.T) {
 		{`Windows 100 per 1m`, `1: unknown word "Windows", did you mean "window"?`},
 
 		{`none`, `1: "none" is ambiguous: use "deny" to reject all requests, or omit the limit to allow them`},
-		{`deny 5`, `6: found "5", expected the end`},
+		{`deny 5`, `6: found "5", expected end of input`},
 		{`0/s`, `1: rate of 0 tokens, expected at least 1; use "deny" to reject all requests`},
 		{`-5/s`, `1: found "-5/s", expected an unsigned number`},
 		{`100/s burst +5`, `13: found "+5", expected an unsigned number`},
@@ -124,7 +124,7 @@ func TestParseLimitErrors(t *testing.T) {
 		{`100/s burst 0`, `13: burst of 0 tokens, expected 1 to 100000000000000000; use "deny" to reject all requests`},
 		{`100/s burst 100000000000000001`, `13: burst of 100000000000000001 tokens, expected 1 to 100000000000000000`},
 		{`100/s queue 1000000001`, `13: queue of 1000000001 tokens, expected 0 to 1000000000`},
-		{`100/s queue 1 QUEUE 2`, `15: "queue" is a duplicate; remove one`},
+		{`100/s queue 1 QUEUE 2`, `15: duplicate "queue"; specify it only once`},
 		{`100/s in Europe/Berlin`, `7: found "in", expected "burst", "queue" or end of input`},
 		{`100/s,burst 5`, `6: found ",burst", expected "burst", "queue" or end of input`},
 		{`100/s burst 200 or so`, `17: found "or", expected "burst", "queue" or end of input`},
@@ -160,7 +160,7 @@ func TestParseLimitErrors(t *testing.T) {
 		{`quota 100 per day in localtime`, `22: time zone "localtime" differs between nodes, ` + city},
 		{`quota 100 per day in ../../etc/passwd`, `22: "../../etc/passwd" is not a valid time zone name, ` + city},
 		{`quota 100 per day in posix/Asia/Tokyo`, `22: "posix/Asia/Tokyo" is not a valid time zone name, ` + city},
-		{`quota 100 per day in UTC now`, `26: found "now", expected the end`},
+		{`quota 100 per day in UTC now`, `26: found "now", expected end of input`},
 
 		{`window`, `7: found end of input, expected a whole number of tokens`},
 		{`window 0 per 1m`, `8: window of 0 tokens, expected 1 to 100000000000000000; use "deny" to reject all requests`},

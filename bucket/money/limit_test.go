@@ -36,7 +36,7 @@ func TestLimitErrors(t *testing.T) {
 		"quota -5":                   "without a sign",
 		"quota .5":                   "such as 20 or 0.25",
 		"quota 0.00":                 "more than 0 dollars",
-		"quota 0.0000000001":         "at most 9 digits",
+		"quota 0.0000000001":         "at most 9 decimal places",
 		"quota 100000000.01":         "at most 100000000 dollars",
 		"quota 99999999999999999999": "at most 100000000 dollars",
 		"20":                         `"quota 20.00 per month"`,

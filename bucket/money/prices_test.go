@@ -173,7 +173,7 @@ func mistakes() map[string]string {
 		"m: {input: 1000000.01}":          "at most 1000000 dollars",
 		m + "cashed: 1}":                  "1:26: unknown field m.cashed, did you mean cached?",
 		m + "max_output: 16k}":            "expected a whole number",
-		m + "}\nM: {input: 1, output: 2}": "2:1: M is in line 1 too",
+		m + "}\nM: {input: 1, output: 2}": "2:1: M is already defined on line 1",
 		"'*': {}":                         "use default",
 		"a*b: {input: 1, output: 2}":      "* is only allowed at the end",
 		"gpt\u20134: {}":                  "smart quotes",
@@ -200,9 +200,9 @@ func TestPricesForOneToken(t *testing.T) {
 	for text, want := range map[string]string{
 		"m: {input: 0.000003, output: 0.000015}": "prices.yaml:1:12: m.input is 0.000003, so budgets would be charged almost nothing; " +
 			"the price is per million tokens: if this is a per-token price, use 3; 2 prices are this low",
-		"m: {input: 150, output: 0.0006}":                                        "expected 600",
-		"m: {input: 15, output: 75, cached: 0.000002}":                           "expected 2",
-		"m: {input: 1, output: 2, above_9: {input: 0.000002, output: 4}}":        "expected 2",
+		"m: {input: 150, output: 0.0006}":                                        "use 600",
+		"m: {input: 15, output: 75, cached: 0.000002}":                           "use 2",
+		"m: {input: 1, output: 2, above_9: {input: 0.000002, output: 4}}":        "use 2",
 		"m: {input: 0.005, output: 0, cached: 0.0005, seconds: 0.0001}":          "",
 		"m: {input: 0, output: 0, images: 0.000000000001, searches: 0.00000001}": "",
 	} {

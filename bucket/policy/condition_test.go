@@ -57,7 +57,7 @@ func TestFailedConditions(t *testing.T) {
 		`query.twice != "1"`:                         "ambiguous parameter or cookie",
 		`!has(query.twice)`:                          "ambiguous parameter or cookie",
 		`query.twice in ["3", "4"]`:                  "ambiguous parameter or cookie",
-		`query.long.matches("^a+b$|^a+c$|^a+d$|^e")`: "more than 10000 steps",
+		`query.long.matches("^a+b$|^a+c$|^a+d$|^e")`: "exceeded 10000 steps",
 	} {
 		p := withLimit(t, "when", when)
 		a := requestOf(t, "GET /?twice=1&twice=2&s="+secret+"&long="+strings.Repeat("a", 30_000), "Cookie: s="+secret)

@@ -11,7 +11,7 @@ import (
 // A condition that cannot be true as it is meant draws one warning, which names the cause.
 func TestDoubtConditions(t *testing.T) {
 	for want, conditions := range map[string][]string{
-		`expected "POST"`: {
+		`use "POST"`: {
 			`"post" == method`, `method != "Post"`, `method in ["GET", "post"]`, `method in {"post": 1}`, `["post"].exists(m, method == m)`,
 			`path == "/" ? method == "post" : false`,
 		},
@@ -21,8 +21,8 @@ func TestDoubtConditions(t *testing.T) {
 		`use cidr("10.0.0.0/8")`:                     {`client.ip != "10.0.0.0/8"`, `client.ip.startsWith("10.0.0.1/8")`, `!(client.ip in ["::ffff:10.0.0.0/104"])`},
 		`use cidr("2001:db8::1/128")`:                {`client.ip == "2001:DB8:0::1"`, `client.ip.startsWith("2001:db8::1")`},
 		`use cidr("::1/128")`:                        {`client.ip in ["127.0.0.1", "::1"]`},
-		`expected "2001:db8::"`:                      {`client.ip == "2001:0db8:0:0::"`, `client.ip == "2001:DB8::"`},
-		`expected "192.0.2.7"`:                       {`client.ip == "::ffff:192.0.2.7"`},
+		`use "2001:db8::"`:                           {`client.ip == "2001:0db8:0:0::"`, `client.ip == "2001:DB8::"`},
+		`use "192.0.2.7"`:                            {`client.ip == "::ffff:192.0.2.7"`},
 		"client.ip is an address":                    {`client.ip == "localhost"`, `client.ip == "192.0.2.7:80"`, `client.ip == "10.*"`, `client.ip.startsWith("2001:DB8")`, `client.ip.startsWith("2001:0db8:")`},
 		"host is lowercase":                          {`host.endsWith(".Example.com")`, `host.endsWith(":8080")`, `host == "https://a.example"`, `host == "a.example."`, `host == "[::1]"`, `host.matches("^API")`},
 		"* is matched literally":                     {`host == "*.example.com"`, `path.startsWith("/v1/*")`, `mcp.tool == "delete_*"`, `identity.id.endsWith("*@a.example")`},

@@ -45,10 +45,10 @@ func TestDoubtAnonymous(t *testing.T) {
 			route += ", upstreams: 'http://up'"
 		}
 		for identities, want := range map[string]string{
-			"":                                  "expected identities with keys, jwt or header, and anonymous: deny",
-			"keys: {file: k}":                   "expected identities.anonymous: deny",
-			"jwt: {jwks_file: k}":               "expected identities.anonymous: deny",
-			"header: {id: X-User}":              "expected identities.anonymous: deny",
+			"":                                  "set identities with keys, jwt or header, and anonymous: deny",
+			"keys: {file: k}":                   "set identities.anonymous: deny",
+			"jwt: {jwks_file: k}":               "set identities.anonymous: deny",
+			"header: {id: X-User}":              "set identities.anonymous: deny",
 			"keys: {file: k}, anonymous: deny":  "",
 			"keys: {file: k}, anonymous: allow": "",
 			"anonymous: allow":                  "",
@@ -140,14 +140,15 @@ func TestPlaceholders(t *testing.T) {
 		if err == nil {
 			got = strings.Join(p.Doubts(), "\n")
 		}
-		if strings.Contains(got, "not expanded in values") != (want != "") || !strings.Contains(got, want) {
+		isReported := strings.Contains(got, "is used literally") || strings.Contains(got, "not expanded")
+		if isReported != (want != "") || !strings.Contains(got, want) {
 			t.Errorf("%s: %q, want %q", text, got, want)
 		}
 	}
-	if _, err := Parse("a.yaml", []byte("routes: {r: {upstream_key: {env: ${KEY}}}}"), nil); err == nil || !strings.Contains(err.Error(), "not expanded in values") {
+	if _, err := Parse("a.yaml", []byte("routes: {r: {upstream_key: {env: ${KEY}}}}"), nil); err == nil || !strings.Contains(err.Error(), "not expanded") {
 		t.Errorf("a variable without quotes in brackets gives %v", err)
 	}
-	if got := doubtsWith(t, "not expanded in values", header("${KEY}"), map[string]string{variable: "Bearer s3cret"}); got != "" {
+	if got := doubtsWith(t, "is used literally", header("${KEY}"), map[string]string{variable: "Bearer s3cret"}); got != "" {
 		t.Errorf("a placeholder that the field's variable overrides gets %q", got)
 	}
 }

@@ -140,7 +140,7 @@ func TestDoubtProxies(t *testing.T) {
 		want []string // parts of the warning; nil for no warning
 	}{
 		{"trusted_proxies: [10.0.0.0/8]", nil},
-		{"trusted_proxies: [0.0.0.0/0]", []string{"strangers", "client.ip", "X-Forwarded-For"}},
+		{"trusted_proxies: [0.0.0.0/0]", []string{"untrusted clients", "client.ip", "X-Forwarded-For"}},
 		{"trusted_proxies: [0.0.0.0/1, 128.0.0.0/1]\nclient_header: X-Real-IP", []string{"X-Real-Ip"}},
 		{"trusted_proxies: ['::/0']\nidentities: {header: {id: X-User}}", []string{"any caller", "X-User"}},
 	} {

@@ -50,11 +50,11 @@ func TestModelMistakes(t *testing.T) {
 		"models: {a: b, b: c}":   "already an alias of a;",
 		"models: {a*: b}":        "a model name cannot contain *",
 		"models: {a: 'b, c'}":    "or a list",
-		"models: {a: models/b*}": "expected b*",
+		"models: {a: models/b*}": "use b*",
 		"limits: {l: {limit: 1/s, weights: {default: {input: 2}}}}":                                 "weights require unit: llm_tokens",
 		"limits: {l: {unit: llm_tokens, limit: 1/s, weights: {a: {images: 10000000000}}}}":          "from 0 to 9999999999",
-		"models: {a: a-*}\nlimits: {l: {unit: llm_tokens, limit: 1/s, weights: {a-1: {input: 2}}}}": `another name; expected "a"`,
-		"models: {a: a-*}\nlimits: {l: {limit: 1/s, when: 'model == \"A\"'}}":                       `another name; expected "a"`,
+		"models: {a: a-*}\nlimits: {l: {unit: llm_tokens, limit: 1/s, weights: {a-1: {input: 2}}}}": `another name; use "a"`,
+		"models: {a: a-*}\nlimits: {l: {limit: 1/s, when: 'model == \"A\"'}}":                       `another name; use "a"`,
 	} {
 		var got string
 		if p, err := Parse("f", []byte(text), nil); err != nil {

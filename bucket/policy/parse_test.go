@@ -171,7 +171,7 @@ func TestBounds(t *testing.T) {
 		"name":    "limits: {" + strings.Repeat("x", 49) + ": {limit: 1/s}}",
 	} {
 		if _, err := Parse("f", []byte(text), nil); err == nil || !strings.Contains(err.Error(), "at most") &&
-			!strings.Contains(err.Error(), "more than") && !strings.Contains(err.Error(), "expected 1 to 48") {
+			!strings.Contains(err.Error(), "more than") && !strings.Contains(err.Error(), "longer than") && !strings.Contains(err.Error(), "expected 1 to 48") {
 			t.Errorf("%s: %v, want an error about its size", name, err)
 		}
 	}

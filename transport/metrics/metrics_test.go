@@ -178,7 +178,7 @@ Once a route has 400 combinations of model, tier and service tier, new ones use 
 In the ` + "`path`" + ` label of ` + "`noria_llm_unreported_total`" + `, ` + "`*`" + ` replaces anything that looks like an ID or model name, as in
 ` + "`/v1beta/models/*:predict`" + `. Paths beyond the first 50 per route, or longer than 128 bytes, are reported as ` + "`other`" + `.
 
-[LLM metering](gateway.md#what-a-call-costs) explains each ` + "`reason`" + ` and how these calls are charged.
+[LLM metering](llm-metering.md#charges) explains each ` + "`reason`" + ` and how these calls are charged.
 
 The ` + "`NoriaUsageNotReported`" + ` alert covers ` + "`estimated`" + `, ` + "`uncounted`" + ` and ` + "`unrecorded`" + `. It fires on three calls in an hour with the same route, path and reason, summed across all gateways.
 `

@@ -67,7 +67,7 @@ func TestParseSharedErrors(t *testing.T) {
 		bomb:                            "more than 100000 values",
 		deep:                            "more than 100000 values or 64 nesting levels",
 		"a: *x\n":                       `1:4 alias "x" refers to no earlier anchor`,
-		"a: &x [*x]\n":                  `alias of "x"`,
+		"a: &x [*x]\n":                  `alias "x" refers to no earlier anchor`,
 		"a: &x 5\nb: {<<: *x}\n":        `2:5 << has "5", expected an alias of a mapping`,
 		"a: &x {b: c, b: d}\n":          "already defined",
 		"a: {<<: {b: c}, b: d, b: e}\n": "already defined",
