@@ -2,12 +2,11 @@ package e2e
 
 import (
 	"context"
-	"errors"
-	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -16,28 +15,66 @@ import (
 	"github.com/noriahq/noria/e2e/transcript"
 )
 
-// The commands in the README print what it shows.
+// The requests of the README's quick start print what it shows, against the cluster of make run.
 func TestREADME(t *testing.T) {
 	root, err := harness.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile(filepath.Join(root, "README.md"))
-	if errors.Is(err, fs.ErrNotExist) {
-		t.Skip("there is no README.md yet")
+	commands, err := transcript.Parse(readmeSection(t, readmeQuickStart))
+	if err != nil || len(commands) == 0 {
+		t.Fatalf("the quick start has %d commands: %v", len(commands), err)
 	}
+	curl(t)
+	play(t, root, "README.md", append([]transcript.Command{{Text: "make run"}}, commands...))
+}
+
+// The README's gateway policy serves the request that it shows.
+func TestREADMEGateway(t *testing.T) {
+	curl(t)
+	follow(t, readmeSection(t, readmeGateway))
+}
+
+// The README's chaos test passes.
+func TestREADMEChaos(t *testing.T) {
+	commands, err := transcript.Parse(readmeSection(t, readmeChaos))
+	if err != nil || len(commands) == 0 {
+		t.Fatalf("the section has %d commands: %v", len(commands), err)
+	}
+	dir := t.TempDir()
+	addPrograms(t, dir)
+	term := openTerminal(t, dir, nil) // noria chaos picks its own ports
+	defer term.close()
+	for _, c := range commands {
+		expect(t, term, c, false)
+	}
+}
+
+// Headings of the README sections whose commands the tests run.
+const (
+	readmeQuickStart = "Quick start"
+	readmeGateway    = "Run an LLM gateway"
+	readmeChaos      = "Run a chaos test"
+)
+
+// readmeSection returns the README's text under a heading, or "" if there is none. It fails t if the README has a transcript
+// that no test runs.
+func readmeSection(t *testing.T, heading string) (text string) {
+	t.Helper()
+	page, err := os.ReadFile(filepath.Join("..", "README.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	commands, err := transcript.Parse(string(page))
-	if err != nil {
-		t.Fatalf("README.md: %v", err)
+	for section := range strings.SplitSeq(string(page), "\n## ") {
+		title, body, _ := strings.Cut(section, "\n")
+		if title == heading {
+			text = body
+		}
+		if strings.Contains(body, "```console") && !slices.Contains([]string{readmeQuickStart, readmeGateway, readmeChaos}, title) {
+			t.Errorf("README.md: no test runs the commands under %q", title)
+		}
 	}
-	if len(commands) == 0 {
-		t.Fatal("README.md has no ```console block: nothing that it says is checked")
-	}
-	curl(t)
-	play(t, root, "README.md", commands)
+	return text
 }
 
 // The commands in the manual print what its pages show.

@@ -67,7 +67,7 @@ func checkVerdicts(t *testing.T, rs *results) {
 		if v.Unit == " ms" && strings.Contains(v.Target, "the same without") {
 			continue // it is measured only where real-time threads are allowed
 		}
-		inside := strings.Contains(v.Target, "Store") || strings.Contains(v.Target, "held here") || strings.Contains(v.Target, "full node")
+		inside := strings.Contains(v.Target, "Store") || strings.Contains(v.Target, "local key") || strings.Contains(v.Target, "full node")
 		if got := v.Verdict != "not measured"; got != inside {
 			t.Errorf("target %q is %s", v.Target, v.Verdict)
 		}

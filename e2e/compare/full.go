@@ -43,9 +43,9 @@ type fullGC struct {
 
 // Loads of a full process.
 const (
-	askedFlat = "asked by two, flat out"
-	hashFlat  = "not asked: two hash, flat out"
-	askedCalm = "asked by one, half of the time"
+	askedFlat = "two callers, saturated"
+	hashFlat  = "baseline: two goroutines hashing"
+	askedCalm = "one caller, busy half the time"
 )
 
 // gaps are the times from one check to the next, in microseconds.

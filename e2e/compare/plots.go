@@ -40,15 +40,15 @@ func (rs *results) servicePlots() []plot {
 	random := fmt.Sprintf("Random keys out of %s, no leases, 64 callers, over loopback on one machine.", grouped(strconv.Itoa(rs.Keys)))
 	rate := func(r *remote) []samples { return []samples{r.PerSecond} }
 	return []plot{
-		rs.bars(plotRate, barChart{title: "Checks a second", note: random}, spread, rate),
-		rs.bars(plotLatency, barChart{title: "How long a check takes", note: random, unit: " µs", series: []string{"p50", "p99"}}, spread,
+		rs.bars(plotRate, barChart{title: "Checks per second", note: random}, spread, rate),
+		rs.bars(plotLatency, barChart{title: "Check latency", note: random, unit: " µs", series: []string{"p50", "p99"}}, spread,
 			func(r *remote) []samples { return []samples{r.P50, r.P99} }),
-		rs.bars(plotCPU, barChart{title: "Processor time of a check, all processes together", note: random, unit: " µs"}, spread,
+		rs.bars(plotCPU, barChart{title: "CPU time per check, across all processes", note: random, unit: " µs"}, spread,
 			func(r *remote) []samples { return []samples{r.CPU} }),
-		rs.bars(plotHot, barChart{title: "Checks a second of one hot key", note: "64 callers, nobody is denied, no tokens are lent."}, hot, rate),
+		rs.bars(plotHot, barChart{title: "Checks per second on one hot key", note: "64 callers, no leases or rejections."}, hot, rate),
 		rs.bars(plotOver, barChart{
-			title: "Admitted, beside the limit", unit: " %",
-			note: "One key far over its limit of 100 a second, 64 callers. More than 100 % is too much.",
+			title: "Admitted relative to the limit", unit: " %",
+			note: "One key far over its limit of 100 per second, 64 callers. Above 100%, the limit is exceeded.",
 		}, over, func(r *remote) []samples { return []samples{{100 * float64(r.Admitted) / r.Permits}} }),
 	}
 }
@@ -56,9 +56,9 @@ func (rs *results) servicePlots() []plot {
 // grownPlots returns the pictures about growing numbers of keys.
 func (rs *results) grownPlots() []plot {
 	return []plot{
-		rs.keyLines(plotKeysTime, lineChart{title: "A check as keys grow", note: "Inside the process, one goroutine, random keys that exist.", unit: " ns"},
+		rs.keyLines(plotKeysTime, lineChart{title: "Check time by key count", note: "In process, one goroutine, random existing keys.", unit: " ns"},
 			func(g *grownKeys) float64 { return g.NS.median() }),
-		rs.keyLines(plotKeysBytes, lineChart{title: "Memory of a key as keys grow", note: "Heap beyond the key's own 24 bytes.", unit: " B"},
+		rs.keyLines(plotKeysBytes, lineChart{title: "Memory per key by key count", note: "Heap usage, excluding the 24-byte key.", unit: " B"},
 			func(g *grownKeys) float64 { return g.Bytes }),
 	}
 }

@@ -6,17 +6,17 @@ import (
 
 // writeLocals adds the tables of checks within the process.
 func (rs *results) writeLocals(p *page) {
-	p.para("## One check inside the process, in ns")
-	p.para("On a key that exists, keys of %d bytes. Each candidate reads the clock itself. 2× is two goroutines on the same keys: "+
-		"the time from one check to the next of both together. Denied is the same with all tokens spent. B/key is the heap that "+
-		"a key takes beyond its own bytes, and allocs are per check, both at the largest number of keys.", keyBytes)
-	p.para("They do not all do the same. x/time/rate and tollbooth say yes or no; juju/ratelimit says how many tokens were taken; " +
-		"sethvargo/go-limiter and ulule/limiter count fixed windows and say what is left and when the window ends; throttled and Noria " +
-		"count steadily and say what is left, when to come again and when all is back. None of the others, as " +
-		"they are used here, bounds how many keys it keeps. Noria does, and sees which keys are asked for most; Node.Check finds out too " +
-		"who holds the key and whether this node may decide, and counts what it has decided.")
+	p.para("## In-process checks, in ns")
+	p.para("Each check uses an existing %d-byte key, and each candidate reads the clock itself. 2× is the time per check with two goroutines "+
+		"sharing the same keys. Denied is the time with an empty bucket. B/key is heap usage per key, excluding the key itself, and "+
+		"allocs is allocations per check. Both are measured at the largest key count.", keyBytes)
+	p.para("The libraries do different amounts of work. x/time/rate and tollbooth return only allow or deny, and juju/ratelimit returns the " +
+		"tokens taken. sethvargo/go-limiter and ulule/limiter use fixed windows and return the remaining tokens and reset time. throttled " +
+		"and Noria refill continuously and also return the retry delay. As configured here, only Noria bounds its key count. It also " +
+		"tracks hot keys. Node.Check additionally looks up the key's holder, verifies that this node may decide, and counts its " +
+		"decisions.")
 	cases := rs.columns()
-	head := []string{"who"}
+	head := []string{"candidate"}
 	for _, c := range cases {
 		head = append(head, c.title())
 	}
@@ -87,7 +87,7 @@ func (rs *results) writeLocal(p *page, who string, cases []localCase) {
 func (rs *results) writeWrong(p *page) {
 	for _, l := range rs.Locals {
 		if l.Wrong > 0 {
-			p.para("%s, %s: %.2f %% of the checks ended with an error or a wrong answer.", l.Who, l.title(), 100*float64(l.Wrong)/float64(l.Checks))
+			p.para("%s, %s: %.2f%% of checks returned an error or a wrong result.", l.Who, l.title(), 100*float64(l.Wrong)/float64(l.Checks))
 		}
 	}
 }

@@ -20,33 +20,31 @@ func workloads() []struct {
 	}{
 		{spread, manyCallers, "Random keys, 64 callers"},
 		{spread, 1, "Random keys, 1 caller"},
-		{hot, manyCallers, "One hot key that is never lent, 64 callers, nobody is denied"},
-		{over, manyCallers, "One key far over its limit of 100 a second, 64 callers"},
+		{hot, manyCallers, "One hot key, 64 callers, no leases or rejections"},
+		{over, manyCallers, "One key far over its limit of 100 per second, 64 callers"},
 	}
 }
 
 // writeServices adds the tables of whole services.
 func (rs *results) writeServices(p *page) {
-	p.para("## Whole services, over loopback")
-	p.para("Each caller asks for the next check when it has the answer to the one before; all callers are the same code. "+
-		"Random keys are out of %s. Each service runs in processes of its own on the same cores, is started for its part of each "+
-		"round, asked about every key once, measured and ended. Noria lends no tokens, and callers stay within "+
-		"the limit of each row, unless the heading says otherwise. "+
-		"Callers are spread over the nodes of a fleet. **Node.Check** is "+
-		"called in the processes of the nodes themselves, as in services that embed Noria; all others are asked "+
-		"by a load generator. It has three clients, or three **gateway nodes**, which hold no keys and whose Node.Check it calls. CPU is the processor time of a check in all processes together, the load generator's and Redis' "+
-		"included. Wrong are errors, answers without the holder, and denials within the limit.", grouped(strconv.Itoa(rs.Keys)))
+	p.para("## End-to-end benchmarks over loopback")
+	p.para("All callers run the same closed-loop code. Random keys are drawn from a set of %s. Each service runs in its own processes on the "+
+		"same cores. In each round it is started, warmed up with one check per key, measured and stopped. Noria uses no leases, and "+
+		"callers stay within each row's limit unless the heading says otherwise. Callers are spread across the cluster's nodes. "+
+		"**Node.Check** is called in process, as in services that embed Noria. A load generator drives the rest, through three clients or "+
+		"through Node.Check on three **gateway nodes**, which own no keys. CPU is the CPU time per check across all processes, including "+
+		"the load generator and Redis. The wrong column counts errors, degraded responses and false rejections.", grouped(strconv.Itoa(rs.Keys)))
 	for _, w := range workloads() {
 		rs.writeWorkload(p, w.title, w.load, w.callers)
 	}
-	p.para("The service in the shape of Envoy's ratelimit was written for this comparison. It speaks Envoy's protocol and uses Redis "+
-		"as envoyproxy/ratelimit does by default: fixed windows by INCRBY and EXPIRE in one pipeline. It is not that program. "+
-		"Gubernator %s has its default settings. %s", gubernatorVersion, gubernatorElsewhere)
+	p.para("The service modeled on Envoy's ratelimit was written for this comparison, and is not envoyproxy/ratelimit itself. It implements "+
+		"Envoy's protocol and uses Redis as the original does by default: fixed windows with pipelined INCRBY and EXPIRE. Gubernator %s "+
+		"runs with default settings. %s", gubernatorVersion, gubernatorElsewhere)
 }
 
 // gubernatorElsewhere has results of a newer version of Gubernator, which this tool cannot download.
-const gubernatorElsewhere = "Of v2.19, measured elsewhere, on another machine with 2 cores, and so not to be compared with the figures above: 3 nodes " +
-	"answered 8,000 checks/s of 64 callers at a p50 of 7.3 ms, and 6,700/s about one hot key (GLOBAL: 10,500/s, 3.0 times the limit admitted)."
+const gubernatorElsewhere = "Figures for v2.19 come from another machine with 2 cores and are not comparable with those above: 3 nodes served 8,000 checks/s " +
+	"to 64 callers at a p50 of 7.3 ms, and 6,700/s on one hot key (GLOBAL: 10,500/s, admitting 3.0 times the limit)."
 
 // writeWorkload adds the table of a workload, if it was measured.
 func (rs *results) writeWorkload(p *page, title, load string, callers int) {
@@ -61,9 +59,9 @@ func (rs *results) writeWorkload(p *page, title, load string, callers int) {
 	}
 	p.para("### %s", title)
 	rs.showWorkload(p, load, callers)
-	head := []string{"who", "limit", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong"}
+	head := []string{"candidate", "limit", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong"}
 	if load == over {
-		head = append(head, "admitted", "allowed", "admitted of allowed")
+		head = append(head, "admitted", "allowed", "admitted / allowed")
 	}
 	p.head(head...)
 	for _, r := range rows {
@@ -71,8 +69,8 @@ func (rs *results) writeWorkload(p *page, title, load string, callers int) {
 	}
 	p.gap()
 	if load == over {
-		p.para("Allowed is what a bucket of 100 tokens admits that gains 100 a second, from the first check to the last; a fixed window " +
-			"may admit another 100 at its edges. A service that admits more than that does not keep the limit.")
+		p.para("Allowed is the number of requests that a 100-token bucket refilling at 100 per second admits between the first and last check. A " +
+			"fixed window may admit another 100 at its boundaries. Anything more exceeds the limit.")
 	}
 }
 
@@ -110,11 +108,11 @@ func (r *remote) wrong() string {
 // writeFailures adds the first error of each way that had errors.
 func (rs *results) writeFailures(p *page) {
 	if slices.ContainsFunc(rs.Remotes, func(r *remote) bool { return r.Failed > 0 }) {
-		p.para("## Wrong answers")
+		p.para("## Incorrect responses")
 	}
 	for _, r := range rs.Remotes {
 		if r.Failed > 0 {
-			p.para("%s, %s with %d callers: %d of %d checks were not decided as they should be, the first: %s.", r.Who, r.Load, r.Callers,
+			p.para("%s, %s with %d callers: %d of %d checks failed. First failure: %s.", r.Who, r.Load, r.Callers,
 				r.Failed, r.Asked, strings.ReplaceAll(r.Failure, "\n", " "))
 		}
 	}

@@ -13,15 +13,15 @@ func (rs *results) writeRESP(p *page) {
 	if len(tables) == 0 {
 		return
 	}
-	p.para("## From any language, over Redis' protocol")
-	p.para("Random keys, as above. Each connection sends the next commands when it has all answers to those before, and the same small client "+
-		"asks all, so these figures are not those of a client library. Noria is asked by CL.THROTTLE at `--redis`, Redis by EVALSHA of the "+
-		"same script as above, and throttlecrab's server by THROTTLE. With %d commands at once, p50 and p99 are the time until all are answered. "+
-		"In a fleet of three, two of three checks go on to another node. "+
-		"throttlecrab sends each answer by itself and leaves Nagle's algorithm on, so its pipelines wait for delayed acknowledgements.", pipelined)
+	p.para("## Redis protocol")
+	p.para("Keys are random, as above. Each connection waits for all responses before sending more commands. One minimal client drives all "+
+		"servers, so these figures exclude client library overhead. It sends CL.THROTTLE to Noria's `--redis` port, EVALSHA with the same "+
+		"GCRA script to Redis, and THROTTLE to throttlecrab. With %d pipelined commands, p50 and p99 cover the whole pipeline. In a "+
+		"three-node cluster, two thirds of checks are forwarded. throttlecrab writes each response separately with Nagle's algorithm "+
+		"enabled, so its pipelines wait for delayed ACKs.", pipelined)
 	for _, t := range tables {
 		p.para("### %s", t.title)
-		p.head("who", "limit", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
+		p.head("candidate", "limit", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
 		for _, r := range t.rows {
 			p.row(r.cellsWithLimit()...)
 		}
@@ -42,8 +42,8 @@ func respTables() []respTable {
 	return []respTable{
 		{load: spread, callers: 1, title: "1 connection"},
 		{load: spread, callers: manyCallers, title: "64 connections"},
-		{load: piped, callers: 1, title: fmt.Sprintf("1 connection, %d commands at once", pipelined)},
-		{load: piped, callers: manyCallers, title: fmt.Sprintf("64 connections, %d commands at once", pipelined)},
+		{load: piped, callers: 1, title: fmt.Sprintf("1 connection, %d pipelined commands", pipelined)},
+		{load: piped, callers: manyCallers, title: fmt.Sprintf("64 connections, %d pipelined commands", pipelined)},
 	}
 }
 
@@ -68,7 +68,7 @@ func (rs *results) respTargets() []target {
 			}
 			noria, redis := rs.remote(remoteCase{respNoria(nodes), t.load, t.callers}), rs.remote(remoteCase{respRedis, t.load, t.callers})
 			all = append(all, target{
-				what:  fmt.Sprintf("Redis' protocol, %s, %s: throughput of Redis with a script", fleetOf(nodes), t.title),
+				what:  fmt.Sprintf("Redis protocol, %s, %s: throughput vs. Redis with a script", fleetOf(nodes), t.title),
 				bound: bound, unit: "×", measured: noria.PerSecond.over(redis.PerSecond),
 			})
 		}

@@ -46,20 +46,21 @@ func (rs *results) writeUsers(p *page) {
 	}
 	rules := userRules()
 	p.para("## %s users under ordinary limits", count(userCount))
-	p.Write(rs.headline())
-	p.para("Each node is a process that stands for an instance of a service. Its requests come from users who are picked at random and stay "+
-		"within their limits. One limit is `%s` for the user. Three add `%s` for the address and `%s` for one of 1,000 tenants. None of these is lent.",
+	p.Write(rs.usersSummary())
+	p.para("Each node is a process that represents one service instance. Requests come from random users who stay within their limits. The "+
+		"one-limit workload applies `%s` per user. The three-limit workload adds `%s` per IP address and `%s` for each of 1,000 tenants. "+
+		"None of these limits uses leases.",
 		rules[0].limit.bucket(), rules[1].limit.bucket(), rules[2].limit.bucket())
-	p.para("- **Embedded**, each process calls a node of its own, which `noria.Start` has started with the default settings.\n" +
-		"- With **Redis**, each process calls a GCRA script by go-redis, once for all limits of a request. Redis has one replica and saves nothing.\n" +
-		"- With the **gateway**, each process sends an HTTP request through a `noria serve` of its own to a small upstream.")
-	p.para("At the fixed rate, %s requests a second arrive at random times (Poisson), whether or not earlier ones are answered. p50 and p99 count "+
-		"from the time at which a request was due, so they include the time to wake a process. CPU is the processor time of callers and servers "+
-		"together, upkeep and replicas included, less that of the load generator alone. For the gateway it is less that of a route without limits "+
-		"in the same fleet, which includes the fleet's upkeep. At the highest rate, %d callers ask without a pause, and each makes the same number of requests. "+
-		"All processes share the cores of one machine, so more nodes add no capacity here.", count(userRate), userCallers)
-	p.para("Refused are requests that were not admitted, which is always wrong here. Degraded are those that were answered without a holder. " +
-		"Both are totals of all rounds: at the fixed rate, and at the highest.")
+	p.para("- **Embedded:** Each process calls its own node, started by `noria.Start` with default settings.\n" +
+		"- **Redis:** Each process runs a GCRA script through go-redis, once per request for all limits. Redis has one replica and no persistence.\n" +
+		"- **Gateway:** Each process sends HTTP requests through its own `noria serve` to a minimal upstream.")
+	p.para("CPU time and latency are measured under an open-loop load of %s requests per second with Poisson arrivals. p50 and p99 start at "+
+		"a request's scheduled time, so they include process wakeups. CPU time covers clients and servers, including background work and "+
+		"replication, minus the load generator's baseline. For the gateway, the baseline is a route without limits in the same cluster, "+
+		"which includes its background work. Throughput is measured with %d closed-loop clients that each send the same number of "+
+		"requests. All processes share one machine's cores, so more nodes add no capacity.", count(userRate), userCallers)
+	p.para("Every rejection is a false rejection in this workload. Degraded requests were decided without the key's holder. Both columns " +
+		"show two totals across all rounds: at the fixed rate, then at peak throughput.")
 	for _, n := range rs.usersSizes() {
 		rs.writeUsersOf(p, n)
 	}
@@ -68,7 +69,7 @@ func (rs *results) writeUsers(p *page) {
 // writeUsersOf adds the table of n instances.
 func (rs *results) writeUsersOf(p *page, n int) {
 	p.para("### %s", fleetOf(n))
-	p.head("who", "CPU, µs", "p50, µs", "p99, µs", "highest rate, 1/s", "refused", "degraded")
+	p.head("candidate", "CPU, µs", "p50, µs", "p99, µs", "throughput, requests/s", "rejected", "degraded")
 	names := map[string]string{unlimited: "the load generator alone", embedded: "Noria, embedded", scripted: "Redis with a replica", proxied: "Noria's gateway"}
 	for _, of := range [][2]string{
 		{unlimited, noLimit},
@@ -91,21 +92,39 @@ func (rs *results) writeUsersOf(p *page, n int) {
 	p.gap()
 }
 
-// headline returns the summary of the section, which the README shows too.
+// headline returns the README's table, with one row per cluster size. The smallest cluster has one limit and the others have
+// three, so the rows range from Noria's cheapest workload to its most expensive.
 func (rs *results) headline() []byte {
+	var p page
+	p.head("Noria / Redis", "Peak requests/s", "CPU per request, µs", "p99 latency, ms")
+	for i, n := range rs.usersSizes() {
+		load := threeLimits
+		if i == 0 {
+			load = oneLimit
+		}
+		noria, redis := rs.usersRow(embedded, n, load), rs.usersRow(scripted, n, load)
+		p.row(fleetOf(n)+", "+load, pair(noria.highest.PerSecond, redis.highest.PerSecond, 1), pair(noria.cpu, redis.cpu, 1),
+			pair(noria.fixed.P99, redis.fixed.P99, 1e-3))
+	}
+	p.gap()
+	return p.Bytes()
+}
+
+// usersSummary returns the summary of the section, with every cluster size and workload.
+func (rs *results) usersSummary() []byte {
 	var (
 		p      page
 		behind []string
 		wrong  remote
 	)
-	p.head("Noria / Redis", "processor time, µs", "p50, ms", "p99, ms", "highest rate, 1/s", "the gateway adds, µs")
+	p.head("Noria / Redis", "CPU time, µs", "p50, ms", "p99, ms", "throughput, requests/s", "gateway CPU overhead, µs")
 	for _, n := range rs.usersSizes() {
 		for _, load := range []string{oneLimit, threeLimits} {
 			noria, redis, gateway := rs.usersRow(embedded, n, load), rs.usersRow(scripted, n, load), rs.usersRow(proxied, n, load)
 			p.row(fleetOf(n)+", "+load, pair(noria.cpu, redis.cpu, 1), pair(noria.fixed.P50, redis.fixed.P50, 1e-3),
 				pair(noria.fixed.P99, redis.fixed.P99, 1e-3), pair(noria.highest.PerSecond, redis.highest.PerSecond, 1), rounded(gateway.cpu, 1))
 			if ratio := noria.cpu.median() / redis.cpu.median(); ratio >= 1.05 {
-				behind = append(behind, fmt.Sprintf("%.1f times as much at %s with %s", ratio, fleetOf(n), load))
+				behind = append(behind, fmt.Sprintf("%.1f× at %s with %s", ratio, fleetOf(n), load))
 			}
 			for _, r := range []*remote{noria.fixed, noria.highest, gateway.fixed, gateway.highest} {
 				wrong.Asked, wrong.Refused, wrong.Degraded = wrong.Asked+r.Asked, wrong.Refused+r.Refused, wrong.Degraded+r.Degraded
@@ -119,9 +138,9 @@ func (rs *results) headline() []byte {
 	}
 	p.gap()
 	if len(behind) > 0 {
-		p.para("Noria needs more processor time than Redis: %s.", strings.Join(behind, ", "))
+		p.para("Noria uses more CPU time than Redis: %s.", strings.Join(behind, ", "))
 	}
-	p.para("Of %s requests, Noria wrongly refused %s and answered %s without their holder.", count(wrong.Asked), count(wrong.Refused), count(wrong.Degraded))
+	p.para("Of %s requests, Noria falsely rejected %s and decided %s without the key's holder (the node that owns it).", count(wrong.Asked), count(wrong.Refused), count(wrong.Degraded))
 	return p.Bytes()
 }
 

@@ -55,11 +55,11 @@ func (rs *results) targets(many int) []target {
 		rs.faster(rateMap, many, 3),
 		rs.noAllocs(1), rs.noAllocs(fewKeys), rs.noAllocs(many),
 		{
-			what: "a bucket of a Store beside its key, " + countedKeys(many), bound: 64, most: true, unit: " B",
+			what: "Store memory per bucket, excluding the key, " + countedKeys(many), bound: 64, most: true, unit: " B",
 			measured: rs.weight(storeTake, many).Bytes,
 		},
 		{
-			what: fmt.Sprintf("Store.Take by two goroutines, %s: throughput of one", countedKeys(fewKeys)), bound: 1.7, unit: "×",
+			what: fmt.Sprintf("Store.Take by two goroutines, %s: throughput vs. one goroutine", countedKeys(fewKeys)), bound: 1.7, unit: "×",
 			measured: rs.ns(storeTake, fewKeys).over(rs.local(localCase{storeTake, fewKeys, 2, plenty().name}).NS),
 		},
 		rs.nodeCost(1), rs.nodeCost(fewKeys), rs.nodeCost(many),
@@ -77,7 +77,7 @@ func (rs *results) targets(many int) []target {
 // the machine withheld, and without that time.
 func (rs *results) pauseTargets() []target {
 	told := target{what: "a full node that is not saturated: pauses, p99.9", bound: 1, most: true, unit: " ms"}
-	left := target{what: "the same without what the machine withheld", bound: 1, most: true, unit: " ms"}
+	left := target{what: "the same without machine stalls", bound: 1, most: true, unit: " ms"}
 	if rs.Full != nil {
 		for _, g := range rs.Full.GC {
 			if g.Load != askedCalm {
@@ -99,7 +99,7 @@ const fewKeys = 10_000
 // faster returns the target that Store.Take is faster than the named candidate by at least the given factor.
 func (rs *results) faster(who string, keys int, times float64) target {
 	return target{
-		what: fmt.Sprintf("Store.Take, %s: speed of %s", countedKeys(keys), who), bound: times, unit: "×",
+		what: fmt.Sprintf("Store.Take, %s: speed vs. %s", countedKeys(keys), who), bound: times, unit: "×",
 		measured: rs.ns(who, keys).over(rs.ns(storeTake, keys)),
 	}
 }
@@ -115,7 +115,7 @@ func (rs *results) noAllocs(keys int) target {
 // nodeCost returns the target that a node costs little more than Store.Take.
 func (rs *results) nodeCost(keys int) target {
 	return target{
-		what: fmt.Sprintf("Node.Check of a key held here, %s: time of Store.Take", countedKeys(keys)), bound: 1.6, most: true, unit: "×",
+		what: fmt.Sprintf("Node.Check on a local key, %s: time vs. Store.Take", countedKeys(keys)), bound: 1.6, most: true, unit: "×",
 		measured: rs.ns(nodeCheck, keys).over(rs.ns(storeTake, keys)),
 	}
 }
@@ -134,7 +134,7 @@ func (rs *results) ahead(keys, goroutines int) target {
 		}
 	}
 	return target{
-		what:  fmt.Sprintf("Node.Check of a key held here, %s, %d at once: speed of the fastest other", countedKeys(keys), goroutines),
+		what:  fmt.Sprintf("Node.Check on a local key, %s, %d concurrent: speed vs. the fastest alternative", countedKeys(keys), goroutines),
 		bound: 1, unit: "×", measured: fastest.over(ns(nodeCheck)),
 	}
 }
@@ -187,19 +187,19 @@ func (rs *results) serviceTargets() []target {
 	public, other := rs.many(noriaPublic(3)), rs.many(gubernatorBatching(3))
 	at := "3 nodes, random keys, 64 callers: "
 	all := []target{
-		{what: "Node.Check, " + at + "throughput of redis_rate", bound: 5, unit: "×", measured: inside.PerSecond.over(redis.PerSecond)},
-		{what: "Node.Check, " + at + "p99 of redis_rate", bound: 1, most: true, unit: "×", measured: inside.P99.over(redis.P99)},
-		{what: "Node.Check, " + at + "processor time of redis_rate", bound: 0.1, most: true, unit: "×", measured: inside.CPU.over(redis.CPU)},
-		{what: "public gRPC, " + at + "throughput of Gubernator", bound: 2, unit: "×", measured: public.PerSecond.over(other.PerSecond)},
-		{what: "public gRPC, " + at + "processor time of Gubernator", bound: 0.5, most: true, unit: "×", measured: public.CPU.over(other.CPU)},
+		{what: "Node.Check, " + at + "throughput vs. redis_rate", bound: 5, unit: "×", measured: inside.PerSecond.over(redis.PerSecond)},
+		{what: "Node.Check, " + at + "p99 vs. redis_rate", bound: 1, most: true, unit: "×", measured: inside.P99.over(redis.P99)},
+		{what: "Node.Check, " + at + "CPU time vs. redis_rate", bound: 0.1, most: true, unit: "×", measured: inside.CPU.over(redis.CPU)},
+		{what: "public gRPC, " + at + "throughput vs. Gubernator", bound: 2, unit: "×", measured: public.PerSecond.over(other.PerSecond)},
+		{what: "public gRPC, " + at + "CPU time vs. Gubernator", bound: 0.5, most: true, unit: "×", measured: public.CPU.over(other.CPU)},
 		{
-			what:  "transport/client, " + at + "throughput of Node.Check in gateway nodes",
+			what:  "transport/client, " + at + "throughput vs. Node.Check in gateway nodes",
 			bound: 0.5, unit: "×", measured: rs.many(noriaClient(3)).PerSecond.over(rs.many(noriaGateways).PerSecond),
 		},
 	}
 	for _, who := range []string{noriaInside(1), noriaInside(3), noriaPublic(3)} {
 		all = append(all, target{
-			what:  fmt.Sprintf("%s, one key far over its limit: admitted, beside its limit", who),
+			what:  fmt.Sprintf("%s, one key far over its limit: admitted vs. limit", who),
 			bound: 1, most: true, unit: "×", measured: rs.remote(remoteCase{who, over, manyCallers}).Excess,
 		})
 	}

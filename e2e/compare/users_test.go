@@ -85,8 +85,9 @@ func TestQuickUsers(t *testing.T) {
 	if want := "above\n" + headlineBegin + string(rs.headline()) + headlineEnd + "below\n"; err != nil || string(page) != want {
 		t.Errorf("the page has %q, %v; want %q", page, err, want)
 	}
-	if missing := bytes.Count(page, []byte("–")); len(rs.Skipped) > 0 || missing != 1 {
-		t.Errorf("not measured: %q. Only Redis' figure for a leased key may be missing:\n%s", rs.Skipped, page)
+	summary := rs.usersSummary()
+	if missing := bytes.Count(summary, []byte("–")); len(rs.Skipped) > 0 || missing != 1 {
+		t.Errorf("not measured: %q. Only Redis' figure for a leased key may be missing:\n%s", rs.Skipped, summary)
 	}
 }
 
