@@ -73,7 +73,7 @@ func ports() map[string]port {
 		"CL.THROTTLE":             {openRedis("CL.THROTTLE USER 9 10 86400", 3), ":0 :10 :9", tryAgain, ":1 :10 :10"},
 		"redis_rate":              {openRedis("EVALSHA f52a5b566060d79fd321d695df55bc918339c4aa 1 USER 10 10 86400 1", 2), ":1 :9", tryAgain, ":0 :0"},
 		"redis_rate, at most":     {openRedis("EVALSHA 054143318f521948424aa25df61d7f7ba835a9d7 1 USER 10 10 86400 1", 2), ":1 :9", tryAgain, ":0 :0"},
-		"rate-limiter-flexible":   {openRedis(flexible, 1), ":1", tryAgain, "-TRYAGAIN the node has no majority, and may not admit the request on its own"},
+		"rate-limiter-flexible":   {openRedis(flexible, 1), ":1", tryAgain, "-TRYAGAIN the node has no quorum and cannot admit the request on its own"},
 	}
 }
 

@@ -36,7 +36,7 @@ func TestAdmin(t *testing.T) {
 	f.mu.Lock()
 	f.status.Outage, f.status.Holders = 90*time.Second, 2
 	f.mu.Unlock()
-	const trouble = "on_lost answers all checks, as for 1m30s no more than half of the holders (2) hear it"
+	const trouble = "on_lost decides all checks: no quorum for 1m30s, because at most half of the holders (2) hear from this node"
 	check("/readyz", 200, "ready: a, one of 1 in noria; degraded: "+trouble)
 	check("/readyz?strict", 503, "not ready: a: "+trouble)
 	f.setReady(false)

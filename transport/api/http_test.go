@@ -154,7 +154,7 @@ func TestHTTPBadInput(t *testing.T) {
 			t.Errorf("POST %q: %d %v %s, want 400 and a problem", clipText(body), w.Code, w.Header(), w.Body)
 		}
 		fmt.Fprintf(&b, "%s\n\t%s\n", strings.ToValidUTF8(clipText(body), "?"), ours(p.Detail))
-		if got := len(f.requests()) - before; got != 0 && !strings.Contains(p.Detail, bucket.ErrConflict.Error()) {
+		if got := len(f.requests()) - before; got != 0 && !strings.Contains(strings.ToLower(p.Detail), bucket.ErrConflict.Error()) {
 			t.Errorf("POST %q: limiter was asked %d times, want 0", clipText(body), got)
 		}
 	}

@@ -201,12 +201,12 @@ limits:
   slots: {unit: concurrency, limit: 5}
 `
 		_, err := auth.New(auth.Config{Limiter: c.Node("a"), Policy: parse(t, limits+"routes: {web: {limits: [slots]}}\n")})
-		if err == nil || !strings.Contains(err.Error(), "routes.web has the limit slots of concurrency") {
+		if err == nil || !strings.Contains(err.Error(), "route web has limit slots with unit concurrency") {
 			t.Errorf("New is %v, want an error about routes.web and slots", err)
 		}
 		h := newHandler(t, c.Node("a"), limits+"routes: {web: {upstreams: ['http://127.0.0.1:1'], limits: [slots]}}\n")
 		w := ask(t, h, "GET", "/v1/auth/web")
-		if got := brief(t, w); got != "404   no-route" || !strings.Contains(w.Body.String(), "slots of concurrency") {
+		if got := brief(t, w); got != "404   no-route" || !strings.Contains(w.Body.String(), "slots with unit concurrency") {
 			t.Errorf("a gateway's route with slots: %q, %s", got, w.Body)
 		}
 	})

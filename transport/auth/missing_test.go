@@ -15,7 +15,7 @@ import (
 func TestMissingHeaders(t *testing.T) {
 	const (
 		login  = `when: 'path == "/login" && method == "POST"'`
-		uri    = "limit l sees the path / without a query; expected configure the proxy to set X-Forwarded-Uri or X-Original-Uri"
+		uri    = "limit l sees the path / without a query; configure the proxy to set X-Forwarded-Uri or X-Original-Uri"
 		method = "X-Forwarded-Method or X-Original-Method"
 		local  = "127.0.0.1"
 	)

@@ -283,7 +283,7 @@ func TestEarlyRefusalArrives(t *testing.T) {
 			}()
 			const size = 900_000
 			_, err := fmt.Fprintf(conn, "POST /user/v1/chat/completions HTTP/1.1\r\nHost: gateway\r\nX-User: ann\r\nContent-Length: %d\r\n\r\n%s", size, bodyOf(size, ""))
-			if <-answer; err != nil || !strings.Contains(string(text), "limit user") {
+			if <-answer; err != nil || !strings.Contains(string(text), `limit \"user\"`) {
 				t.Fatalf("request %d: %v, answer %q, want all sent and a 429", i, err, text)
 			}
 		}
@@ -331,7 +331,7 @@ func TestLargeCallIsChargedOnce(t *testing.T) {
 		r := newRig(t, strings.ReplaceAll(large, "user: {key: [identity.id], limit: 1/h}", "user: {key: [identity.id], limit: 3/h}"), hosts{"up": http.HandlerFunc(hello)})
 		for i, want := range []int{200, 429, 429} { // the name of the model is in the body, so its limit decides after reading it
 			res, body := r.do("POST", "/both/v1/chat/completions", bodyOf(500_000, ""), "X-User", "ann")
-			if res.StatusCode != want || want == 429 && !strings.Contains(body, "limit model") {
+			if res.StatusCode != want || want == 429 && !strings.Contains(body, `limit \"model\"`) {
 				t.Errorf("call %d: %d %s, want %d", i, res.StatusCode, body, want)
 			}
 		}

@@ -70,7 +70,7 @@ func TestHTTP2Alone(t *testing.T) {
 	}
 	w := httptest.NewRecorder()
 	g.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil))
-	if w.Code != http.StatusBadGateway || !strings.Contains(log.String(), "expected h2c://") {
+	if w.Code != http.StatusBadGateway || !strings.Contains(log.String(), "use h2c://") {
 		t.Errorf("%d %s, logged %s", w.Code, w.Body, log)
 	}
 }
@@ -150,7 +150,7 @@ func TestUpstreamTLS(t *testing.T) {
 
 	for fields, want := range map[string]string{
 		"ca: DIR/none.pem":        "none.pem: no such file",
-		"ca: DIR/gateway-key.pem": "expected certificates alone",
+		"ca: DIR/gateway-key.pem": "expected only certificates",
 		"cert: DIR/gateway.pem, key: DIR/models.internal-key.pem": "private key does not match",
 	} {
 		_, err := gateway.New(gateway.Config{Limiter: noLimiter{}, Policy: parse(t, fmt.Sprintf(

@@ -74,7 +74,7 @@ func TestRefusedTool(t *testing.T) {
 			if json.Unmarshal([]byte(id), &sent) != nil || json.Unmarshal(got.ID, &back) != nil || sent != back {
 				t.Errorf("the id is %s, want %s", got.ID, id)
 			}
-			if e := got.Error; got.Version != "2.0" || e.Code != -32010 || e.Data.DeniedBy != "tool" || e.Data.RetryAfterMS != 1_800_000 || !strings.Contains(e.Message, "try again in 1800 s") {
+			if e := got.Error; got.Version != "2.0" || e.Code != -32010 || e.Data.DeniedBy != "tool" || e.Data.RetryAfterMS != 1_800_000 || !strings.Contains(e.Message, "Retry in 30m") {
 				t.Errorf("refused with %s", body)
 			}
 			if h := res.Header; res.StatusCode != http.StatusOK || h.Get("Content-Type") != "application/json" || h.Get("Retry-After") != "1800" || h.Get("RateLimit") == "" {
@@ -162,7 +162,7 @@ func TestBrokenMessages(t *testing.T) {
 		r := newRig(t, twoSearches, hosts{"up": http.HandlerFunc(sendBack)})
 		for body, want := range map[string]string{
 			`{"id":`: "-32700", "": "-32700", `[]`: "-32600", `{}`: "-32600", toolCall("1", `["search"]`): "-32602",
-			toolCall("1", `"`+strings.Repeat("x", 2000)+`"`): "more than 1024 bytes",
+			toolCall("1", `"`+strings.Repeat("x", 2000)+`"`): "exceeds 1024 bytes",
 		} {
 			res, got := r.post("ann", body)
 			if res.StatusCode < 400 || res.StatusCode >= 500 || !strings.Contains(got, want) || !strings.HasPrefix(got, `{"jsonrpc":"2.0","id":`) {

@@ -124,9 +124,9 @@ func TestModelWithoutPriceIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBudgeted(t, testPrices, "100")
 		for body, want := range map[string]string{
-			chatWith("new", ""):                       `no price for the model \"new\"`,
-			chatWith("small", `,"fallbacks":["new"]`): `no price for the model \"new\"`,
-			`{"messages":[]}`:                         "the call names no model",
+			chatWith("new", ""):                       `requires a price for model \"new\"`,
+			chatWith("small", `,"fallbacks":["new"]`): `requires a price for model \"new\"`,
+			`{"messages":[]}`:                         "requires a model",
 		} {
 			res, got := b.next([]string{chatUsage(1, 1)}).do("POST", "/v1/chat/completions", body, "X-User", "ann")
 			if res.StatusCode != http.StatusBadRequest || !strings.Contains(got, want) || !strings.Contains(got, `"param":"model"`) {

@@ -39,6 +39,6 @@ func TestPricesFollowTheirFile(t *testing.T) {
 		expect(write("m: {input: 0}"), "4.00", "1:1: m has no output")
 		expect(write(""), "6.00", "the file is empty")
 		expect(os.Remove(path), "8.00", "no such file")
-		expect(write("m: {input: 0, output: 0.00001}"), "8.00000001", "if this is for one token, expected 10")
+		expect(write("m: {input: 0, output: 0.00001}"), "8.00000001", "if this is a per-token price, use 10")
 	})
 }

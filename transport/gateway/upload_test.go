@@ -218,7 +218,7 @@ func TestBrokenUpload(t *testing.T) {
 		r := newRig(t, uploads, hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })})
 		for _, path := range []string{"/", "/two", "/v1/chat/completions"} {
 			res, body := r.raw("POST " + path + " HTTP/1.1\r\nTransfer-Encoding: chunked\r\nHost: gateway\r\n\r\nno length\r\n")
-			if res.StatusCode != http.StatusBadRequest || !strings.Contains(body, "cut short or broken") {
+			if res.StatusCode != http.StatusBadRequest || !strings.Contains(body, "truncated or malformed") {
 				t.Errorf("%s: %d %s, want 400", path, res.StatusCode, body)
 			}
 		}

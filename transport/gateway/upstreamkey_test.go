@@ -101,13 +101,13 @@ func TestUpstreamKeyRotation(t *testing.T) {
 // A missing or malformed key is an error that names its source, and does not show it.
 func TestBadUpstreamKey(t *testing.T) {
 	for _, c := range []struct{ source, key, want string }{
-		{"env: OTHER", "sk-1", "route r: upstream_key: the variable OTHER is not set"},
+		{"env: OTHER", "sk-1", "route r: upstream_key: environment variable OTHER is unset"},
 		{"file: gone.key", "", "gone.key: no such file"},
-		{"env: KEY", " \n", "the variable KEY is empty"},
+		{"env: KEY", " \n", "environment variable KEY is empty"},
 		{"env: KEY", "sk-1\u00a0x", "not printable ASCII"},
 		{"env: KEY", `"sk-1"`, "has quotes"},
-		{"env: KEY", "export OPENAI_API_KEY=sk-1", "the name of a variable"},
-		{"env: KEY", "$(OPENAI_API_KEY)", "the name of a variable"},
+		{"env: KEY", "export OPENAI_API_KEY=sk-1", "a variable name"},
+		{"env: KEY", "$(OPENAI_API_KEY)", "a variable name"},
 	} {
 		_, err := gateway.New(gateway.Config{Policy: keyPolicy(t, "upstream_key: {"+c.source+"}", c.key), Limiter: new(cluster.Node)})
 		if !errors.Is(err, gateway.ErrConfig) || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "sk-1") {

@@ -34,12 +34,12 @@ func TestListen(t *testing.T) {
 		{"v1", []string{"10.0.0.0/8", "127.0.0.0/8"}, v1, "200 198.51.100.7", ""},
 		{"v2", []string{"127.0.0.1"}, string(v2), "200 198.51.100.7", ""},
 		{"the balancer itself", []string{"127.0.0.1"}, "PROXY UNKNOWN\r\n", "200 127.0.0.1", ""},
-		{"no header of a balancer", []string{"127.0.0.1"}, "", "", "has no header of the PROXY protocol"},
+		{"no header of a balancer", []string{"127.0.0.1"}, "", "", "has no PROXY protocol header"},
 		{"broken", []string{"127.0.0.1"}, "PROXY TCP4 somewhere else 1 2\r\n", "", "is not valid"},
-		{"header of a stranger", []string{"10.0.0.0/8"}, v1, "", "not among those"},
+		{"header of a stranger", []string{"10.0.0.0/8"}, v1, "", "not trusted"},
 		{"stranger", []string{"10.0.0.0/8"}, "", "200 127.0.0.1", ""},
-		{"v1 without the setting", nil, v1, "400 ", "not among those"},
-		{"v2 without the setting", nil, string(v2), "400 ", "not among those"},
+		{"v1 without the setting", nil, v1, "400 ", "not trusted"},
+		{"v2 without the setting", nil, string(v2), "400 ", "not trusted"},
 		{"without all", nil, "", "200 127.0.0.1", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -64,10 +64,10 @@ func TestCommands(t *testing.T) {
 		}
 		for _, wrong := range [][2]string{
 			{"NORIA.CHECK ann 10/x", "-ERR bad limit"},
-			{"NORIA.CHECK ann 10/s COST", "-ERR \"COST\" has no value"},
+			{"NORIA.CHECK ann 10/s COST", "-ERR \"COST\" requires a value"},
 			{"NORIA.CHECK ann 10/s COST -1", "-ERR bad cost"},
 			{"NORIA.CHECK ann 10/s ONLOST never", "-ERR ONLOST is \"never\"; expected allow, deny or share"},
-			{"NORIA.CHECK ann 10/s PRICE 3", "-ERR \"PRICE\" is no option"},
+			{"NORIA.CHECK ann 10/s PRICE 3", "-ERR unknown option \"PRICE\""},
 			{"NORIA.ACQUIRE ann 10/s id", "-ERR bad reservation"},
 		} {
 			if got, is := c.do(wrong[0]).(string); !is || !strings.HasPrefix(got, wrong[1]) {
@@ -167,10 +167,10 @@ func TestCheckAllOptions(t *testing.T) {
 			t.Errorf("requests of NORIA.CHECKALL (-want +got):\n%s", diff)
 		}
 		for _, wrong := range [][2]string{
-			{"NORIA.CHECKALL 1 ann 10/s 1 DURABILITY", "-ERR bad request: 4 arguments for 1"},
-			{"NORIA.CHECKALL 2 ann 10/s 1 ID one", "-ERR bad request: 5 arguments for 2"},
+			{"NORIA.CHECKALL 1 ann 10/s 1 DURABILITY", "-ERR bad request: got 4 arguments for 1"},
+			{"NORIA.CHECKALL 2 ann 10/s 1 ID one", "-ERR bad request: got 5 arguments for 2"},
 			{"NORIA.CHECKALL 1 ann 10/s 1 DURABILITY ever", "-ERR DURABILITY is \"ever\"; expected async, none or sync"},
-			{"NORIA.CHECKALL 1 ann 10/s 1 COST 3", "-ERR \"COST\" is no option"},
+			{"NORIA.CHECKALL 1 ann 10/s 1 COST 3", "-ERR unknown option \"COST\""},
 		} {
 			if got, _ := c.do(wrong[0]).(string); !strings.HasPrefix(got, wrong[1]) {
 				t.Errorf("%s is answered %v, want %s", wrong[0], got, wrong[1])

@@ -40,7 +40,7 @@ func TestScripts(t *testing.T) {
 			{0, "DEL rate:ann", int64(1)},
 			{0, allowAtMost + "10 5 0.5 20", []any{int64(10), int64(0), "-1", "1"}},
 
-			{0, strings.TrimSuffix(spring, " ") + " 1 3", "-ERR the script of Spring Cloud Gateway wants 2 keys and 4 arguments"},
+			{0, strings.TrimSuffix(spring, " ") + " 1 3", "-ERR the Spring Cloud Gateway script requires 2 keys and 4 arguments"},
 
 			{0, flexible + "2 60 5 60", []any{int64(2), int64(59_350)}},
 			{0, flexible + "3 60 5 60", []any{int64(5), int64(59_350)}},
@@ -65,7 +65,7 @@ func TestScripts(t *testing.T) {
 			}
 		}
 		for _, command := range []string{"EVAL", "SCRIPT LOAD"} {
-			if got, is := c.do(command, append([]string{"return 1"}, strings.Fields("0 a")[:2*(5-len(command)/2)/3]...)...).(string); !is || !strings.HasPrefix(got, "-UNSUPPORTED Noria runs no scripts.") {
+			if got, is := c.do(command, append([]string{"return 1"}, strings.Fields("0 a")[:2*(5-len(command)/2)/3]...)...).(string); !is || !strings.HasPrefix(got, "-UNSUPPORTED Noria does not run scripts.") {
 				t.Errorf("%s is answered %v", command, got)
 			}
 		}

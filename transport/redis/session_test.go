@@ -148,7 +148,7 @@ func TestBrokenProtocol(t *testing.T) {
 		connect := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})
 		for text, want := range map[string]string{
 			"*1\r\n:4\r\n":                     "expected '$'",
-			"*1\r\n$4\r\nPINGPONG\r\n":         "a string is longer",
+			"*1\r\n$4\r\nPINGPONG\r\n":         "a string exceeds",
 			"*9999999\r\n":                     "invalid multibulk length",
 			"*x\r\n":                           "invalid multibulk length",
 			"*1\r\n$99999999999\r\n":           "invalid bulk length",

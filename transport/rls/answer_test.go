@@ -230,9 +230,9 @@ func TestJSON(t *testing.T) {
 		}{
 			{"POST", `{"domain":"d","hitsAddend":6,"descriptors":[{"entries":[{"key":"user","value":"1"}]}]}`, 200, `"overallCode":"OK","statuses":[{"code":"OK","currentLimit":{"name":"peruser","requestsPerUnit":6,"unit":"MINUTE"},"durationUntilReset":"60s"}]`},
 			{"POST", `{"domain":"d","hits_addend":1,"descriptors":[{"entries":[{"key":"user","value":"1"}]}]}`, 429, `"overallCode":"OVER_LIMIT","statuses":[{"code":"OVER_LIMIT"`},
-			{"POST", `{"domain":"","descriptors":[{}]}`, 400, `"detail":"badrequest:ratelimitdomainmustnotbeempty"`},
+			{"POST", `{"domain":"","descriptors":[{}]}`, 400, `"detail":"Badrequest:ratelimitdomainmustnotbeempty"`},
 			{"POST", `{"domain":"d","descriptor":[{}]}`, 400, `unknownfield`},
-			{"POST", `{`, 400, `wantaRateLimitRequestinJSON`},
+			{"POST", `{`, 400, `expectedaRateLimitRequestinJSON`},
 			{"POST", `{"domain":"d","hitsAddend":2,"descriptors":[{"isNegativeHits":true,"entries":[{"key":"user","value":"1"}]}]}`, 200, `"limitRemaining":2`},
 			{"POST", `{"domain":"` + strings.Repeat("x", 1<<20) + `"}`, 413, `urn:noria:problem:too-large`},
 			{"GET", ``, 405, `urn:noria:problem:bad-method`},

@@ -263,7 +263,7 @@ func limits() []userCase {
 		{"of no requests", one, []step{{ask: ask(over(0, typepb.RateLimitUnit_DAY, of("a=1"))), want: "OVER: OVER 0/DAY left 0"}}},
 		{"of no unit is an error", one, []step{{
 			ask:  ask(over(1, typepb.RateLimitUnit_UNKNOWN, of("a=1"))),
-			want: "InvalidArgument: descriptors[0].limit: bad limit: the unit of the rate limit is unknown; expected second, minute, hour, day, week, month or year",
+			want: "InvalidArgument: descriptors[0].limit: bad limit: unknown rate limit unit; expected second, minute, hour, day, week, month or year",
 		}}},
 		{"of more requests than a bucket holds has a full one", one, []step{{
 			ask:  ask(over(4e9, typepb.RateLimitUnit_DAY, of("a=1"))),

@@ -240,7 +240,7 @@ func TestCostsBefore(t *testing.T) {
 				t.Errorf("POST /json, %s: %d %s", when, w.Code, w.Body)
 			}
 		}
-		if _, err := r.client.ShouldRateLimit(as(t, "later"), ask(of("user=1"))); err == nil || !strings.Contains(err.Error(), "expected before, after, or what Envoy writes") {
+		if _, err := r.client.ShouldRateLimit(as(t, "later"), ask(of("user=1"))); err == nil || !strings.Contains(err.Error(), "expected before, after, or Envoy's value") {
 			t.Errorf("another word: %v", err)
 		}
 	})

@@ -166,8 +166,8 @@ func TestRefusals(t *testing.T) {
 	}{
 		{"failure", demo.Config{}, `{"model":"m"}`, []string{"X-Demo-Status", "503"}, 503, "simulated failure, as requested"},
 		{"body", demo.Config{}, `{`, nil, 400, "the body is not valid JSON"},
-		{"no key", demo.Config{Key: "k"}, `{"model":"m"}`, nil, 401, "not that of the upstream"},
-		{"wrong key", demo.Config{Key: "k"}, `{"model":"m"}`, []string{"Authorization", "Bearer no"}, 401, "not that of the upstream"},
+		{"no key", demo.Config{Key: "k"}, `{"model":"m"}`, nil, 401, "invalid upstream API key"},
+		{"wrong key", demo.Config{Key: "k"}, `{"model":"m"}`, []string{"Authorization", "Bearer no"}, 401, "invalid upstream API key"},
 		{"tokens", demo.Config{}, `{"model":"m"}`, []string{"X-Demo-Output-Tokens", "-1"}, 400, "X-Demo-Output-Tokens is"},
 		{"pace", demo.Config{}, `{"model":"m"}`, []string{"X-Demo-Pace", "2h"}, 400, "X-Demo-Pace is"},
 		{"status", demo.Config{}, `{"model":"m"}`, []string{"X-Demo-Status", "200"}, 400, "X-Demo-Status is"},

@@ -46,6 +46,6 @@ func ExampleNew() {
 	fmt.Println(identity.Challenge(err))
 	// Output:
 	// alice pro <nil> 2001:db8:1:2::
-	// bad credentials: the API key is not known
-	// Bearer realm="noria", error="invalid_token", error_description="the API key is not known"
+	// bad credentials: unknown API key
+	// Bearer realm="noria", error="invalid_token", error_description="unknown API key"
 }

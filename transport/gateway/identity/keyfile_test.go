@@ -51,10 +51,10 @@ func TestHashKey(t *testing.T) {
 func TestKeyFileSlips(t *testing.T) {
 	hash := HashKey("secret")
 	for text, want := range map[string]string{
-		"- {sha256: " + hash + ", id: u1  tier: gold}\n":                       "keys.yaml:1:82: a comma is missing in this value",
-		"- {sha256: " + hash + ", id: u1, tier: “gold”}\n":                     "is a quote of a word processor",
-		"- sha256: " + hash + "\n  id: u1\n  tier: “gold”\n":                   "is a quote of a word processor",
-		"- sha256: " + hash + "\n  id: ‘u1’\n":                                 "is a quote of a word processor",
+		"- {sha256: " + hash + ", id: u1  tier: gold}\n":                       "keys.yaml:1:82: a comma is missing before the next field name",
+		"- {sha256: " + hash + ", id: u1, tier: “gold”}\n":                     "is a smart quote",
+		"- sha256: " + hash + "\n  id: u1\n  tier: “gold”\n":                   "is a smart quote",
+		"- sha256: " + hash + "\n  id: ‘u1’\n":                                 "is a smart quote",
 		"- {sha256: " + hash + ", id: \"u1: a\", tier: \"“gold”\"}\n":          "",
 		"- sha256: " + hash + "\n  id: Zoë “Z” O’Neil\n  attributes: {é: ü}\n": "",
 	} {
@@ -70,7 +70,7 @@ func TestKeyFileSlips(t *testing.T) {
 
 // A key file that was copied from a web page or a chat gets the messages of a policy, with the line of the cause.
 func TestCopiedKeyFile(t *testing.T) {
-	const fence, space = "this line marks code in Markdown", "a no-break space"
+	const fence, space = "this line is a Markdown code fence", "a non-breaking space"
 	for text, want := range map[string]string{
 		"```yaml\nkeys:\n  - sha256: HASH\n    id: kim\n```\n": "1:1: " + fence,
 		"~~~\n- {sha256: HASH, id: kim}\n~~~\n":                "1:1: " + fence,

@@ -131,11 +131,11 @@ func TestKeysEnd(t *testing.T) {
 	}
 }
 
-// An end in a key file that is no date or time is an error with its line.
+// An end in a key file that must be a date or timestamp is an error with its line.
 func TestBadExpiry(t *testing.T) {
 	for _, end := range []string{"90d", "2030-02-30", "2030-01-31 18:00", "[]", ""} {
 		path := file(t, "keys.yaml", []byte("- sha256: "+identity.HashKey("secret")+"\n  id: kim\n  expires: "+end+"\n"))
-		if _, err := identity.New(identity.Config{Identities: policy.Identities{Keys: &policy.Keys{File: path}}}); !strings.Contains(fmt.Sprint(err), "keys.yaml:3:3: expires is no date or time") {
+		if _, err := identity.New(identity.Config{Identities: policy.Identities{Keys: &policy.Keys{File: path}}}); !strings.Contains(fmt.Sprint(err), "keys.yaml:3:3: expires must be a date or timestamp") {
 			t.Errorf("expires: %s: %v", end, err)
 		}
 	}

@@ -85,7 +85,7 @@ func TestEd25519(t *testing.T) {
 			"bad base64":     {fine + "=", "not valid"},
 			"an extension":   {s.token(claims, with(named, "crit", []string{"x"})), "not valid"},
 			"expired":        {s.token(with(claims, "exp", noon.Add(-time.Hour).Unix()), named), "has expired"},
-			"no end":         {s.token(object{"sub": "kim", "iss": "us"}, named), "no claim exp"},
+			"no end":         {s.token(object{"sub": "kim", "iss": "us"}, named), "missing claim exp"},
 			"another issuer": {s.token(with(claims, "iss", "them"), named), "another issuer"},
 		} {
 			if _, err := f.Caller(bearer(c.token)); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -112,7 +112,7 @@ func TestDroppedKeysAreLogged(t *testing.T) {
 		time.Sleep(time.Hour)
 		for _, want := range []string{
 			`key 2 with kid "enc": its use`, `key 3 with kid "curve": key type "OKP Ed448" is not supported`,
-			`"short": this key of type "oct" cannot verify`, `"alg": its alg is "ES256"`, `"broken": it is no valid key`, `"shape": expected an object`,
+			`"short": this key of type "oct" cannot verify`, `"alg": its alg is "ES256"`, `"broken": invalid key`, `"shape": expected an object`,
 		} {
 			if got := l.count(strings.ReplaceAll(want, `"`, `\"`)); got != 1 {
 				t.Errorf("%s is logged %d times, want once", want, got)

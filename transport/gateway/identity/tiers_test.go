@@ -30,8 +30,8 @@ func TestDoubts(t *testing.T) {
 	for _, c := range []struct{ tiers, want []string }{
 		{[]string{"pro", "free", "default", "pro"}, nil},
 		{[]string{"pro", "Pro", "pr0", "Pro"}, []string{
-			`keys.yaml:3: no limit names the tier "Pro", did you mean pro? Its callers get the limits of default (2 keys)`,
-			`keys.yaml:4: no limit names the tier "pr0", did you mean pro? Its callers get the limits of default (1 keys)`,
+			`keys.yaml:3: no limit defines tier "Pro", did you mean pro? Its callers get the limits of default (2 keys)`,
+			`keys.yaml:4: no limit defines tier "pr0", did you mean pro? Its callers get the limits of default (1 keys)`,
 		}},
 		{[]string{"1", "2", "3", "4", "5", "6", "7"}, []string{":2: ", ":3: ", ":4: ", ":5: ", ":6: ", "keys.yaml: and 2 more tiers that no limit references"}},
 	} {
@@ -119,7 +119,7 @@ func TestDoubtTestedTiers(t *testing.T) {
 		{keys, `identity.tier == "pro"`, ""},
 		{keys, `identity.tier.startsWith("pr")`, ""},
 		{keys, `identity.tier == "pro" || identity.tier != "staff"`, ""},
-		{keys, `identity.tier in ["pro", "gold"]`, `asks for the tier "gold", which no API key has`},
+		{keys, `identity.tier in ["pro", "gold"]`, `refers to tier "gold", which no API key or limit defines`},
 		{keys + ", jwt: {jwks_url: 'http://127.0.0.1/'}", `identity.tier in ["pro", "gold"]`, ""},
 	} {
 		ids := identitiesOf(c.sources, fmt.Sprintf("a: {limit: 1/s, when: %q}, b: {tiers: {free: 1/s, default: 2/s}}", c.when))

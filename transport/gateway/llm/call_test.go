@@ -144,12 +144,12 @@ func TestReadCallRefuses(t *testing.T) {
 		{`[]`, "", "the body is not a JSON object"},
 		{`{"model":7}`, "model", "field model must be a string"},
 		{`{"model":"` + strings.Repeat("m", 257) + `"}`, "model", "field model exceeds 256 bytes"},
-		{`{"model":"m","max_tokens":1,"max_tokens":1000000}`, "max_tokens", `"max_tokens" appears twice in the body, or differs in case from "max_tokens"`},
-		{`{"model":"m","max_tokens":1,"max_tok\u0065ns":1000000}`, "max_tokens", `"max_tokens" appears twice in the body, or differs in case from "max_tokens"`},
-		{`{"model":"m","MAX_TOKENS":1000000}`, "max_tokens", `"MAX_TOKENS" appears twice in the body, or differs in case from "max_tokens"`},
-		{`{"model":"m","stream_options":true}`, "stream_options", "stream_options must be an object"},
-		{`{"model":"m","stream_options":{"include_usage":1}}`, "stream_options.include_usage", "stream_options.include_usage must be true or false"},
-		{`{"model":"m","stream_options":{"include_usage":true,"include_usage":false}}`, "stream_options.include_usage", "stream_options.include_usage appears twice in the body"},
+		{`{"model":"m","max_tokens":1,"max_tokens":1000000}`, "max_tokens", `field "max_tokens" appears twice in the body, or differs in case from "max_tokens"`},
+		{`{"model":"m","max_tokens":1,"max_tok\u0065ns":1000000}`, "max_tokens", `field "max_tokens" appears twice in the body, or differs in case from "max_tokens"`},
+		{`{"model":"m","MAX_TOKENS":1000000}`, "max_tokens", `field "MAX_TOKENS" appears twice in the body, or differs in case from "max_tokens"`},
+		{`{"model":"m","stream_options":true}`, "stream_options", "field stream_options must be an object"},
+		{`{"model":"m","stream_options":{"include_usage":1}}`, "stream_options.include_usage", "field stream_options.include_usage must be true or false"},
+		{`{"model":"m","stream_options":{"include_usage":true,"include_usage":false}}`, "stream_options.include_usage", "field stream_options.include_usage appears twice in the body"},
 		{strings.Repeat(`[`, 20000), "", "the body is not valid JSON: invalid character '[' exceeded max depth, at byte 10001"},
 	}
 	for _, c := range cases {

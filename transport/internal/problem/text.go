@@ -9,10 +9,10 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Sentence capitalizes text, which may be that of a Go error. Every detail starts with a capital letter and has no final period, so
-// text should not start with a case-sensitive name.
+// Sentence capitalizes text, which may be that of a Go error. Details start with a capital letter and have no final period.
+// A leading field path, such as checks[1].limit, is case-sensitive and stays as it is.
 func Sentence(text string) string {
-	if text == "" || text[0] < 'a' || text[0] > 'z' {
+	if word, _, _ := strings.Cut(text, " "); word == "" || word[0] < 'a' || word[0] > 'z' || strings.ContainsAny(word, "[._/") {
 		return text
 	}
 	return strings.ToUpper(text[:1]) + text[1:]

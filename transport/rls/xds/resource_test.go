@@ -115,9 +115,9 @@ func TestWrong(t *testing.T) {
 		{&configpb.RateLimitConfig{Name: "n", Domain: "d", Descriptors: []*configpb.RateLimitDescriptor{{}}}, []string{"n: key is"}},
 		{
 			&configpb.RateLimitConfig{Name: "n", Domain: "d", Descriptors: []*configpb.RateLimitDescriptor{{Key: "a", Value: "x", Descriptors: below}}},
-			[]string{`n: a=x > b: unit is "9": expected second`, "n: a=x > c=1: descriptor c with the value 1 stands here twice"},
+			[]string{`n: a=x > b: unit is "9": expected second`, "n: a=x > c=1: descriptor c with the value 1 is defined twice"},
 		},
-		{&configpb.RateLimitConfig{Name: "n", Domain: "d", Descriptors: []*configpb.RateLimitDescriptor{deep}}, []string{"more than 64 descriptors"}},
+		{&configpb.RateLimitConfig{Name: "n", Domain: "d", Descriptors: []*configpb.RateLimitDescriptor{deep}}, []string{"nested more than 64 deep"}},
 	} {
 		rules, err := parseResources(pack(t, c.config))
 		if err == nil || rules != nil {
