@@ -30,7 +30,7 @@ func level(s string) (slog.Level, error) {
 	}
 	var l slog.Level
 	if err := l.UnmarshalText([]byte(strings.ToUpper(word))); err != nil {
-		return 0, errors.New("want debug, info, warn or error")
+		return 0, errors.New("expected debug, info, warn or error")
 	}
 	return l, nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrMisplaced is returned if a value that should be the path of a file may be a secret.
-var ErrMisplaced = errors.New("names no file, and is not shown, because it may be the secret itself: want the path of a file")
+var ErrMisplaced = errors.New("names no file, and is not shown, because it may be the secret itself: expected the path of a file")
 
 // MisplacedFlags returns an error for each flag that should name the file of a secret and may have the secret itself. dir is the
 // folder of the configuration file. Call it before the files are opened, because the errors from opening them show the paths.

@@ -153,7 +153,7 @@ func Remote(s string) (string, error) {
 		return "", err
 	}
 	if port == "0" {
-		return "", errors.New("want HOST:PORT with a port from 1 to 65535")
+		return "", errors.New("expected HOST:PORT with a port from 1 to 65535")
 	}
 	if host == "" {
 		host = "127.0.0.1"
@@ -170,7 +170,7 @@ func Advertised(s string) (string, error) {
 	}
 	host, port, err := hostPort(s)
 	if err != nil || host == "" {
-		return "", errors.New("want a HOST or HOST:PORT that other nodes can reach")
+		return "", errors.New("expected a HOST or HOST:PORT that other nodes can reach")
 	}
 	return net.JoinHostPort(host, port), nil
 }
@@ -179,13 +179,13 @@ func Advertised(s string) (string, error) {
 func hostPort(s string) (host, port string, err error) {
 	host, port, err = net.SplitHostPort(s)
 	if err != nil {
-		return "", "", errors.New("want HOST:PORT, as in 127.0.0.1:PORT")
+		return "", "", errors.New("expected HOST:PORT, as in 127.0.0.1:PORT")
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
-		return "", "", errors.New("want HOST:PORT with a port from 0 to 65535")
+		return "", "", errors.New("expected HOST:PORT with a port from 0 to 65535")
 	}
 	if strings.ContainsAny(host, " \t\r\n/") {
-		return "", "", errors.New("want HOST:PORT, as in 127.0.0.1:PORT")
+		return "", "", errors.New("expected HOST:PORT, as in 127.0.0.1:PORT")
 	}
 	return host, port, nil
 }

@@ -16,14 +16,14 @@ func TestChaosBadUsage(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ line, want string }{
-		{"", "which faults? Want --plan FILE or --random"},
-		{"--random|--plan|" + plan, "--plan and --random exclude each other"},
+		{"", "no faults specified: pass --plan FILE or --random"},
+		{"--random|--plan|" + plan, "--plan and --random are mutually exclusive"},
 		{"--plan|testdata/none.yaml", "testdata/none.yaml"},
 		{"--plan|" + plan, "line 5: unknown field \"nod\", did you mean node?"},
-		{"--random|--nodes|21", "want a whole number from 1 to 20"},
-		{"--random|--duration|25h", "want a duration from 1s to 24h"},
-		{"--random|--rate|50000|--duration|1h", "are 180000000 requests, want at most 10000000"},
-		{"--random|--binary|../../testdata", "want the path of an executable file"},
+		{"--random|--nodes|21", "expected a whole number from 1 to 20"},
+		{"--random|--duration|25h", "expected a duration from 1s to 24h"},
+		{"--random|--rate|50000|--duration|1h", "is 180000000 requests, expected at most 10000000"},
+		{"--random|--binary|../../testdata", "expected the path of an executable file"},
 		{"--random|--report|testdata/none/r.html", "--report"},
 		{"--random|--rat|5", "did you mean --rate?"},
 		{"--random|more", `unexpected argument "more"`},

@@ -50,11 +50,11 @@ func TestConfigFolder(t *testing.T) {
 		"a volume of Kubernetes": {map[string]string{
 			"..2026/a.yaml": "limits: {a: {limit: 1/s}}\n", "..data": "-> ..2026", "a.yaml": "-> ..data/a.yaml",
 		}, "is fine: 0 fields, and a policy of 1 limits and 0 routes"},
-		"a name twice":           {map[string]string{"a.yaml": "limits: {a: {limit: 1/s}}\n", "b.yaml": "\nlimits:\n  a: {limit: 2/s}\n"}, "DIR/b.yaml:3:3: limits.a is in DIR/a.yaml:1 too"},
-		"a setting twice":        {map[string]string{"a.yaml": "node: {name: a}\n", "b.yaml": "node: {name: b}\n"}, "DIR/b.yaml:1:8: node.name is in DIR/a.yaml:1 too"},
+		"a name twice":           {map[string]string{"a.yaml": "limits: {a: {limit: 1/s}}\n", "b.yaml": "\nlimits:\n  a: {limit: 2/s}\n"}, "DIR/b.yaml:3:3: limits.a is already defined at DIR/a.yaml:1"},
+		"a setting twice":        {map[string]string{"a.yaml": "node: {name: a}\n", "b.yaml": "node: {name: b}\n"}, "DIR/b.yaml:1:8: node.name is already defined at DIR/a.yaml:1"},
 		"an error":               {map[string]string{"a.yaml": "limits: {a: {limit: 1/s}}\n", "b.yaml": "\nlimits: {b: {limit: no}}\n"}, "DIR/b.yaml:2:21: limits.b.limit is"},
 		"a bad setting":          {map[string]string{"a.yaml": "node: {name: a}\n", "b.yaml": "\nnode: {role: b}\n"}, "DIR/b.yaml:2:14: node.role is"},
-		"no YAML":                {map[string]string{"a.yaml": "a: b\n", "b.yaml": "\nlimits:\n\ta: b\n"}, "DIR/b.yaml:3:1: a tab before the text"},
+		"no YAML":                {map[string]string{"a.yaml": "a: b\n", "b.yaml": "\nlimits:\n\ta: b\n"}, "DIR/b.yaml:3:1: tab in indentation"},
 		"API keys":               {map[string]string{"keys.yaml": keys, "a.yaml": "limits: {a: {limit: 1/s}}\n"}, "DIR/keys.yaml:1:1: keys is a list, so this looks like an API key file"},
 		"an empty folder":        {nil, "configuration file: directory DIR contains no *.yaml or *.yml files"},
 		"an empty file of rules": {map[string]string{"a.yaml": ""}, "domain is missing"},
@@ -94,7 +94,7 @@ func TestConfigFolderReload(t *testing.T) {
 func TestCheckNamedFiles(t *testing.T) {
 	for text, want := range map[string]string{
 		"api: {token_file: tokens}":                                       "--api-token-file: ",
-		"admin: {token_file: bad}":                                        "line 1: want a name and a token",
+		"admin: {token_file: bad}":                                        "line 1: expected a name and a token",
 		"peer: {ca: ca, cert: cert, key: key}":                            "--peer-ca, --peer-cert, --peer-key: ",
 		"gossip: {keyring: ring}":                                         "--gossip-keyring: ",
 		"api: {tls_cert: cert, tls_key: key}":                             "--api-tls-cert, --api-tls-key: ",
@@ -133,7 +133,7 @@ func TestFilesElsewhere(t *testing.T) {
 	} {
 		dir := plantFiles(t, c.files)
 		status, out, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml"))
-		for _, field := range []string{"cluster.join is keys.yaml", "rls.config is rules", "identities.keys.file is keys.yaml"} {
+		for _, field := range []string{"cluster.join resolves to keys.yaml", "rls.config resolves to rules", "identities.keys.file resolves to keys.yaml"} {
 			if said := strings.Contains(out, field+" in the working directory"); status != cli.StatusFine || said != c.want {
 				t.Errorf("%s: config check ends with %d and says\n%s%s", name, status, out, errs)
 			}

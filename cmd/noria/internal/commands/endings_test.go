@@ -121,7 +121,7 @@ func TestCertificatesEnd(t *testing.T) {
 		t.Error("/metrics does not say when the certificate ends")
 	}
 	cert, key = issue("operator", time.Now(), time.Hour)
-	if _, out, errs := once(t, nil, "status", "--node", ready.GRPC, "--tls-ca", filepath.Join(s.dir, pki.FileCA), "--tls-cert", cert, "--tls-key", key); !strings.Contains(out, "that of --api-tls-cert ends in ") {
+	if _, out, errs := once(t, nil, "status", "--node", ready.GRPC, "--tls-ca", filepath.Join(s.dir, pki.FileCA), "--tls-cert", cert, "--tls-key", key); !strings.Contains(out, "--api-tls-cert expires in ") {
 		t.Errorf("noria status does not say that the certificate ends: %s%s", out, errs)
 	}
 

@@ -29,7 +29,7 @@ func TestFollowThroughRestart(t *testing.T) {
 	}
 	for _, r := range []*running{events, states} {
 		r.line(r.err, "noria: node at "+first.Admin+": ")
-		if line := r.line(r.err, "connection refused"); !strings.Contains(line, "trying again in") {
+		if line := r.line(r.err, "connection refused"); !strings.Contains(line, "retrying in") {
 			t.Errorf("of a node that is gone it says %q", line)
 		}
 	}
@@ -37,7 +37,7 @@ func TestFollowThroughRestart(t *testing.T) {
 	again := start(t, nil, append([]string{"serve"}, free("--name", "a", "--join", at.Gossip, "--admin", first.Admin)...)...)
 	again.line(again.err, `"msg":"ready"`)
 	for _, r := range []*running{events, states} {
-		r.line(r.err, "noria: connected again")
+		r.line(r.err, "noria: reconnected")
 	}
 	waitFor(t, func() bool { return strings.Contains(states.out.String()[len(before):], `"members":[{"id":"a"`) })
 	b.stop()

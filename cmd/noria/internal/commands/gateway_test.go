@@ -97,8 +97,8 @@ func TestBadGateways(t *testing.T) {
 	for _, c := range []struct {
 		line, want string
 	}{
-		{"config|check|" + unfit, "routes.web has the limit slots of concurrency, which a sub-request cannot hold"},
-		{"serve|--config|" + unfit, "routes.web has the limit slots of concurrency, which a sub-request cannot hold"},
+		{"config|check|" + unfit, "route web has limit slots with unit concurrency, which a sub-request cannot enforce"},
+		{"serve|--config|" + unfit, "route web has limit slots with unit concurrency, which a sub-request cannot enforce"},
 		{"serve|--tls-cert|a.pem", "--tls-cert and --tls-key must be set together"},
 		{"serve|--upstream|http://127.0.0.1:1|--tls-cert|a.pem|--tls-key|b.pem", "a.pem"},
 		{"serve|--upstream|http://127.0.0.1:1|--config|" + file, "only one of them"},

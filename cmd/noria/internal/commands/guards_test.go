@@ -58,7 +58,7 @@ func TestConfigInit(t *testing.T) {
 		}
 	}
 	ca, cert := read(pki.FileCA), read("node-1.crt")
-	if _, errs := do(cli.StatusUsage, "--tls", "--nodes", "2"); !strings.Contains(errs, "node-1.crt, node-2.crt already") || !strings.Contains(errs, "--renew") {
+	if _, errs := do(cli.StatusUsage, "--tls", "--nodes", "2"); !strings.Contains(errs, "already contains node-1.crt, node-2.crt") || !strings.Contains(errs, "--renew") {
 		t.Errorf("a second time it says %s", errs)
 	}
 	if data, _ := do(cli.StatusFine, "--tls", "node-3", "gw=10.0.0.9"); !slices.Contains(data.Kept, pki.FileCA) || !bytes.Equal(read("node-3.gossip"), read("node-1.gossip")) {
@@ -134,7 +134,7 @@ func TestKeysGenerate(t *testing.T) {
 	if f, err := server.OpenKeyFile(path, nil); err != nil || len(f.Ring.IDs()) != 3 {
 		t.Errorf("openKeyFile: %v", err)
 	}
-	if status, _, errs := once(t, nil, "keys", "generate", "--bytes", "17"); status != cli.StatusUsage || !strings.Contains(errs, "want 16, 24 or 32") {
+	if status, _, errs := once(t, nil, "keys", "generate", "--bytes", "17"); status != cli.StatusUsage || !strings.Contains(errs, "expected 16, 24 or 32") {
 		t.Errorf("17 bytes: %d, %s", status, errs)
 	}
 }
@@ -210,7 +210,7 @@ func TestSecureFleet(t *testing.T) {
 		{nil, []string{"check", "k", "5/m", "--node", n.GRPC}, cli.StatusUnreachable, "--tls-ca"},
 		{nil, []string{"check", "k", "5/m", "--node", n.GRPC, "--tls-ca", filepath.Join(dir, pki.FileCA)}, cli.StatusUsage, "--token-file"},
 		{nil, []string{"check", "k", "5/m", "--node", n.GRPC, "--tls", "--tls-name", "nobody"}, cli.StatusUnreachable, "certificate"},
-		{nil, []string{"keys", "list", "--admin", n.Admin, "--tls-ca", filepath.Join(dir, pki.FileCA), "--token-file", filepath.Join(dir, pki.FileAPITokens)}, cli.StatusUsage, "not known here"},
+		{nil, []string{"keys", "list", "--admin", n.Admin, "--tls-ca", filepath.Join(dir, pki.FileCA), "--token-file", filepath.Join(dir, pki.FileAPITokens)}, cli.StatusUsage, "unknown token"},
 		{nil, []string{"ring", "--admin", n.Admin}, cli.StatusUsage, "--secure DIR"},
 	} {
 		status, out, errs := once(t, c.env, c.args...)

@@ -68,7 +68,7 @@ func TestHashKeyExpires(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"2020-01-01", "0d", "-1h", "d", "90", "99999999d", "Friday"} {
-		if status, out, errs := hashKey(drawn, nil, "--expires="+text); status != cli.StatusUsage || out != "" || !strings.Contains(errs, "want an end in the future") {
+		if status, out, errs := hashKey(drawn, nil, "--expires="+text); status != cli.StatusUsage || out != "" || !strings.Contains(errs, "expected an expiry in the future") {
 			t.Errorf("--expires %s ends with %d, %q, %q", text, status, out, errs)
 		}
 	}

@@ -105,8 +105,8 @@ func TestSupportCase(t *testing.T) {
 	t.Parallel()
 	d := newSupportDesk(t)
 	d.annGets(200, 200, 429)
-	d.shows("usage|ann", "ann, tier pro (api key), organisation acme", "calls|identity.id=ann|quota 2|tier pro|2|0|0|never",
-		"team|identity.org=acme|quota 100|policy|2|0|98", "Last refusals", "|ann|calls|identity.id=ann|1|1|0|")
+	d.shows("usage|ann", "ann, tier pro (api key), organization acme", "calls|identity.id=ann|quota 2|tier pro|2|0|0|never",
+		"team|identity.org=acme|quota 100|policy|2|0|98", "Recent rejections", "|ann|calls|identity.id=ann|1|1|0|")
 	d.shows("usage|--for|identity.org=acme|--limit|team", "team|identity.org=acme|quota 100")
 	d.shows("usage|newcomer|--tier|pro", "tier pro (given)", "calls|identity.id=newcomer|quota 2")
 	d.shows("limits", "calls|requests|identity.id|3|1|0|default: quota 1; pro: quota 2", "Nearest", "calls|identity.id=ann")
@@ -149,20 +149,20 @@ func TestRefusedChanges(t *testing.T) {
 	}{
 		{"limits|set|cals|--for|identity.id=ann|deny", cli.StatusUsage, "did you mean calls?"},
 		{"limits|set|calls|--for|model=x|deny", cli.StatusUsage, `no part "model"`},
-		{"limits|set|calls|deny", cli.StatusUsage, "for no callers"},
+		{"limits|set|calls|deny", cli.StatusUsage, "selects no callers"},
 		{"limits|set|calls|--for|identity.id=ann|deny|--until|2020-01-01", cli.StatusUsage, "in the past"},
-		{"limits|set|calls|--for|identity.id=ann|HTTPS", cli.StatusUsage, "no amount"},
+		{"limits|set|calls|--for|identity.id=ann|HTTPS", cli.StatusUsage, "not a valid amount"},
 		{"limits|remove|calls|--for|identity.id=ann", cli.StatusFailed, "no override"},
 		{"limits|remove|calls|--id|t", cli.StatusFailed, "no grant"},
 		{"limits|import|" + deskFile(t, `{"changes":[{"acton":"set"}]}`), cli.StatusUsage, `unknown field "acton"`},
 		{"limits|import|" + deskFile(t, `{"changes":[]} {}`), cli.StatusUsage, "unexpected data after"},
-		{"usage|ann|--admin|" + d.ready.API, cli.StatusUnreachable, "no such path"},
+		{"usage|ann|--admin|" + d.ready.API, cli.StatusUnreachable, "No such path"},
 	} {
 		if out, errs := d.run(c.status, c.line); out != "" || !strings.Contains(errs, c.want) {
 			t.Errorf("%q prints %q and %q, want only the error %q", c.line, out, errs, c.want)
 		}
 	}
-	d.shows("limits|history", "No change is known")
+	d.shows("limits|history", "No changes recorded")
 }
 
 // Names and reasons cannot move a terminal's cursor, or begin a line.
@@ -198,7 +198,7 @@ func TestExportImport(t *testing.T) {
 		changes = append(changes, fmt.Sprintf(`{"action":"set","limit":"calls","for":{"identity.id":"u%d"},"amount":"quota %d"}`, i, i+1))
 	}
 	file := func(changes ...string) string { return deskFile(t, `{"changes":[`+strings.Join(changes, ",")+"]}") }
-	if errs := from.shows("limits|import|"+file(changes...), "1,001 changed, 0 unchanged, 1 ended"); !strings.Contains(errs, "identity.id=gone is skipped") {
+	if errs := from.shows("limits|import|"+file(changes...), "1,001 changed, 0 unchanged, 1 ended"); !strings.Contains(errs, "identity.id=gone was skipped") {
 		t.Errorf("import warns %q, want the entry that has ended", errs)
 	}
 	exported, _ := from.run(cli.StatusFine, "limits|export")
@@ -214,7 +214,7 @@ func TestExportImport(t *testing.T) {
 		}
 	}
 	bad := slices.Concat(changes[2:], []string{`{"action":"set","limit":"nothing","for":{"a":"b"},"amount":"deny"}`})
-	if _, errs := to.run(cli.StatusUsage, "limits|import|"+file(bad...)); !strings.Contains(errs, "the first 1,000 changes are imported") {
+	if _, errs := to.run(cli.StatusUsage, "limits|import|"+file(bad...)); !strings.Contains(errs, "imported the first 1,000 changes") {
 		t.Errorf("an import whose second batch is refused ends with %q", errs)
 	}
 }
@@ -228,7 +228,7 @@ func TestRawKeys(t *testing.T) {
 	d.shows("ring|5:calls3:ann|user:42", "calls: ann|", "user:42|")
 	d.shows("ring|5:calls3:ann|--output|json", `"key":"5:calls3:ann","shown":"calls: ann"`)
 	check := "check|ann|quota 5|--node|" + d.ready.GRPC
-	if errs := d.shows(check+"|--cost|0", "allowed"); !strings.Contains(errs, `no bucket named "ann"`) || !strings.Contains(errs, "noria usage ann") {
+	if errs := d.shows(check+"|--cost|0", "allowed"); !strings.Contains(errs, `No bucket named "ann"`) || !strings.Contains(errs, "noria usage ann") {
 		t.Errorf("a peek without a bucket explains %q", errs)
 	}
 	for _, line := range []string{check, check + "|--cost|0"} {
@@ -254,7 +254,7 @@ routes: {r: {kind: openai, upstreams: ['http://127.0.0.1:1'], limits: [calls], l
 
 	requests.shows("limits|set|calls|--for|identity.id=ann|quota 50000")
 	exported, _ = requests.run(cli.StatusFine, "limits|export")
-	if _, errs := dollars.run(cli.StatusUsage, "limits|import|"+deskFile(t, exported)); !strings.Contains(errs, "want dollars with a point") {
+	if _, errs := dollars.run(cli.StatusUsage, "limits|import|"+deskFile(t, exported)); !strings.Contains(errs, "write dollars with a decimal point") {
 		t.Errorf("the import of requests as money ends with %q", errs)
 	}
 }

@@ -19,7 +19,7 @@ func TestWideTrust(t *testing.T) {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	const warning = "trusted_proxies include addresses of strangers"
+	const warning = "trusted_proxies includes addresses of untrusted clients"
 	if status, out, errs := once(t, nil, "config", "check", path); status != cli.StatusFine || !strings.Contains(out, warning) {
 		t.Errorf("config check ends with %d, %s%s; want %q", status, out, errs, warning)
 	}

@@ -55,7 +55,7 @@ func TestNodeForEveryCommand(t *testing.T) {
 		}
 	}
 	status, _, errs := once(t, nil, "status", "--secure", s.dir, "--node", "b")
-	if status != cli.StatusUsage || !strings.Contains(errs, "want HOST:PORT") || !strings.Contains(errs, "or a node of "+s.dir+": a") {
+	if status != cli.StatusUsage || !strings.Contains(errs, "expected HOST:PORT") || !strings.Contains(errs, "or a node name from "+s.dir+": a") {
 		t.Errorf("status of a node that the folder does not have ends with %d, %q", status, errs)
 	}
 }
@@ -97,7 +97,7 @@ func TestAdminAlone(t *testing.T) {
 	}{
 		"noria keys install":     {args: []string{"--key-file", key}},
 		"noria keys use":         {[]string{"0123"}, "a has no key"},
-		"noria keys remove":      {[]string{"0123"}, "nobody has a key"},
+		"noria keys remove":      {[]string{"0123"}, "no member has key"},
 		"noria members forget":   {[]string{"b", "--yes"}, "no such member"},
 		"noria state begin-anew": {args: []string{"--yes"}},
 		"noria events":           {args: []string{"--list"}},
@@ -110,8 +110,8 @@ func TestAdminAlone(t *testing.T) {
 		"noria limits remove":   {[]string{"calls", "--for", "identity.id=bob"}, "no override"},
 		"noria limits import":   {args: []string{deskFile(t, strings.Replace(blockAnn, "ann", "eve", 1))}},
 		"noria api-keys create": {args: []string{"--id", "bob"}},
-		"noria api-keys revoke": {[]string{"--id", "kim"}, "not found"},
-		"noria api-keys rotate": {[]string{"--id", "kim"}, "not found"},
+		"noria api-keys revoke": {[]string{"--id", "kim"}, "Not found"},
+		"noria api-keys rotate": {[]string{"--id", "kim"}, "Not found"},
 	}
 	var asked []string
 	for _, c := range all(newRoot(&cli.Process{})) {
@@ -150,7 +150,7 @@ func TestStatusByAdmin(t *testing.T) {
 			t.Errorf("status %q ends with %d, %q, %q", where, status, out, errs)
 		}
 	}
-	if status, _, errs := once(t, nil, "status", "--admin", a.Admin, "--node", b.GRPC); status != cli.StatusUsage || !strings.Contains(errs, "want addresses of one") {
+	if status, _, errs := once(t, nil, "status", "--admin", a.Admin, "--node", b.GRPC); status != cli.StatusUsage || !strings.Contains(errs, "both must address the same node") {
 		t.Errorf("status of two nodes ends with %d, %q", status, errs)
 	}
 }

@@ -141,7 +141,7 @@ func TestDrainFlags(t *testing.T) {
 		}
 	}
 	status, _, errs := once(t, nil, append([]string{"serve"}, free("--drain-delay", "30s")...)...)
-	if status != cli.StatusUsage || !strings.Contains(errs, "--drain-delay is 30s, want less than --drain-timeout, 25s") {
+	if status != cli.StatusUsage || !strings.Contains(errs, "--drain-delay is 30s, but must be less than --drain-timeout (25s)") {
 		t.Errorf("serve ends with %d and %q, want what is wrong with the delay", status, errs)
 	}
 }

@@ -115,6 +115,7 @@ routes: {all: {path: /, upstreams: ["http://127.0.0.1:1"], limits: [a], headers:
 		t.Fatal(err)
 	}
 	const warning = "secrets are world-readable"
+	const logged = "all users of this machine can read secrets"
 	want := "chmod o= " + file("node-1.gossip") + " " + file("node-1.key") + " " + file("open.yaml") + " '" + file("other tokens") + "'"
 	for _, mode := range []os.FileMode{0o640, 0o644} {
 		for _, name := range []string{"other tokens", "node-1.key", "node-1.gossip", "digests", "open.yaml"} {
@@ -129,11 +130,11 @@ routes: {all: {path: /, upstreams: ["http://127.0.0.1:1"], limits: [a], headers:
 		r := start(t, nil, append([]string{"serve", "--config", file("open.yaml")}, free()...)...)
 		r.line(r.err, `"msg":"ready"`)
 		var line struct{ Command string }
-		switch n := strings.Count(r.err.String(), warning); {
+		switch n := strings.Count(r.err.String(), logged); {
 		case n == 0 && mode == 0o640:
 		case n != 1 || mode != 0o644:
 			t.Errorf("%d warnings of files with mode %o:\n%s", n, mode, r.err)
-		case json.Unmarshal([]byte(r.line(r.err, warning)), &line) != nil || line.Command != want:
+		case json.Unmarshal([]byte(r.line(r.err, logged)), &line) != nil || line.Command != want:
 			t.Errorf("it says to type %s, want %s", line.Command, want)
 		}
 		r.stop()

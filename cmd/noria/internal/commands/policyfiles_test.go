@@ -69,7 +69,7 @@ routes: {r: {kind: openai, upstreams: [http://127.0.0.1:1], limits: [a], llm: {r
 	if err := os.WriteFile(prices, []byte("m: {input: 0.000003, output: 15}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if status, out, errs := once(t, nil, "config", "check", path); status != cli.StatusFine || !strings.Contains(out, "if this is for one token, want 3") {
+	if status, out, errs := once(t, nil, "config", "check", path); status != cli.StatusFine || !strings.Contains(out, "if this is a per-token price, use 3") {
 		t.Errorf("config check ends with %d, %q, %q, want a warning about the price", status, out, errs)
 	}
 }
@@ -102,7 +102,7 @@ func TestUnknownTierOfKeys(t *testing.T) {
 	})
 	config := filepath.Join(dir, "noria.yaml")
 	const want = "did you mean pro? Its callers get the limits of default (1 keys)"
-	if status, out, errs := once(t, nil, "config", "check", config); status != cli.StatusFine || !strings.Contains(out, filepath.Join(dir, "keys.yaml")+":1: no limit names") || !strings.Contains(out, want) {
+	if status, out, errs := once(t, nil, "config", "check", config); status != cli.StatusFine || !strings.Contains(out, filepath.Join(dir, "keys.yaml")+":1: no limit defines") || !strings.Contains(out, want) {
 		t.Errorf("config check ends with %d, %q, %q, want %q", status, out, errs, want)
 	}
 	r, _ := serveNode(t, "--config", config)

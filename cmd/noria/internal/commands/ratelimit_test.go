@@ -121,7 +121,7 @@ func TestRatelimitOverride(t *testing.T) {
 	}
 	ask(ratelimitpb.RateLimitResponse_OK, ratelimitpb.RateLimitResponse_OVER_LIMIT)
 	const rule = xdstest.Listener + ":" + xdstest.Route + "=,rule-0-match-0"
-	if _, out, errs := once(t, nil, "usage", "ann", "--admin", ready.Admin, "--timeout", "1m"); !strings.Contains(out, rule) || !strings.Contains(out, "the limit is reached") {
+	if _, out, errs := once(t, nil, "usage", "ann", "--admin", ready.Admin, "--timeout", "1m"); !strings.Contains(out, rule) || !strings.Contains(out, "Rate limit exceeded") {
 		t.Errorf("usage prints\n%s%s\nwant the rule %s and the refusal", out, errs, rule)
 	}
 	if status, _, errs := once(t, nil, "limits", "set", rule, "--for", "rule-0-match-0=ann", "2/h", "--admin", ready.Admin, "--timeout", "1m"); status != 0 {
@@ -251,17 +251,17 @@ func TestRatelimitBadVariables(t *testing.T) {
 		env  []string
 		want []string
 	}{
-		{[]string{"CONFIG_TYPE=XDS"}, []string{`CONFIG_TYPE is "XDS": want FILE or GRPC_XDS_SOTW`}},
-		{[]string{"PORT=http", "GRPC_PORT=99999"}, []string{`PORT is "http": want a port`, `GRPC_PORT is "99999": want a port`}},
-		{[]string{"GRPC_SERVER_USE_TLS=maybe"}, []string{`GRPC_SERVER_USE_TLS is "maybe": want true or false`}},
-		{[]string{"GRPC_SERVER_USE_TLS=true", "GRPC_SERVER_TLS_CERT=a"}, []string{"GRPC_SERVER_TLS_KEY is missing"}},
+		{[]string{"CONFIG_TYPE=XDS"}, []string{`CONFIG_TYPE is "XDS": expected FILE or GRPC_XDS_SOTW`}},
+		{[]string{"PORT=http", "GRPC_PORT=99999"}, []string{`PORT is "http": expected a port`, `GRPC_PORT is "99999": expected a port`}},
+		{[]string{"GRPC_SERVER_USE_TLS=maybe"}, []string{`GRPC_SERVER_USE_TLS is "maybe": expected true or false`}},
+		{[]string{"GRPC_SERVER_USE_TLS=true", "GRPC_SERVER_TLS_CERT=a"}, []string{"GRPC_SERVER_TLS_KEY is not set"}},
 		{[]string{"GRPC_MAX_CONNECTION_AGE=soon"}, []string{`GRPC_MAX_CONNECTION_AGE is "soon"`}},
 		{[]string{"SHADOW_MODE=true"}, []string{"SHADOW_MODE=true is not supported: set shadow_mode: true on each rule"}},
 		{[]string{"GRPC_CLIENT_TLS_SAN=a", "GRPC_UDS=/tmp/x"}, []string{"GRPC_CLIENT_TLS_SAN", "GRPC_UDS"}},
 		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "CONFIG_GRPC_XDS_SERVER_USE_TLS=1", "CONFIG_GRPC_XDS_SERVER_TLS_CACERT=/none"}, []string{"CONFIG_GRPC_XDS_SERVER_USE_TLS is true: open /none"}},
 		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "NORIA_RLS_CONFIG=/x"}, []string{"only one of them"}},
 		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "CONFIG_GRPC_XDS_CLIENT_ADDITIONAL_HEADERS=a"}, []string{"use comma-separated NAME:VALUE"}},
-		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "XDS_CLIENT_BACKOFF_MAX_INTERVAL=1", "XDS_CLIENT_MAX_MSG_SIZE_IN_BYTES=4MB"}, []string{"want a duration", "want a number of bytes"}},
+		{[]string{"CONFIG_TYPE=GRPC_XDS_SOTW", "XDS_CLIENT_BACKOFF_MAX_INTERVAL=1", "XDS_CLIENT_MAX_MSG_SIZE_IN_BYTES=4MB"}, []string{"expected a duration", "expected a number of bytes"}},
 	} {
 		status, out, errs := once(t, append(standInPorts(), c.env...), ratelimit)
 		if status != cli.StatusUsage || out != "" {

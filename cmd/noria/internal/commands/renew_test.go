@@ -152,13 +152,13 @@ func TestConfigRenewErrors(t *testing.T) {
 	}{
 		{func() error { return nil }, []string{"nobody"}, "there is no"},
 		{func() error { return nil }, []string{"../x"}, "there is no"},
-		{func() error { return nil }, []string{"a", "ca"}, "--ca makes a new one"},
+		{func() error { return nil }, []string{"a", "ca"}, "renew it with --ca"},
 		{func() error { return os.WriteFile(filepath.Join(s.dir, "b.crt"), stranger.read("c.crt"), 0o600) }, nil, "b.crt was not signed by the CA in ca.crt"},
 		{func() error {
 			return os.WriteFile(filepath.Join(s.dir, pki.FileCAKey), stranger.read(pki.FileCAKey), 0o600)
 		}, []string{"a"}, "private key does not match"},
-		{func() error { return os.Remove(filepath.Join(s.dir, pki.FileCAKey)) }, []string{"a"}, "has no ca.key, the private key of the CA"},
-		{func() error { return os.Remove(filepath.Join(s.dir, pki.FileCA)) }, nil, "want a folder that \"noria config init --tls\" has made"},
+		{func() error { return os.Remove(filepath.Join(s.dir, pki.FileCAKey)) }, []string{"a"}, "has no ca.key, the CA private key"},
+		{func() error { return os.Remove(filepath.Join(s.dir, pki.FileCA)) }, nil, "use a directory created by \"noria config init --tls\""},
 	} {
 		if err := c.spoil(); err != nil {
 			t.Fatal(err)

@@ -164,8 +164,8 @@ func TestDeskRefusesBadRequests(t *testing.T) {
 		status       int
 		want         string
 	}{
-		{"/usage?nam=ann", "", 400, "want name or for"},
-		{"/usage?name=ann&name=bob", "", 400, "repeated"},
+		{"/usage?nam=ann", "", 400, "expected name or for"},
+		{"/usage?name=ann&name=bob", "", 400, "may appear only once"},
 		{"/usage?name=%zz", "", 400, "escape"},
 		{"/usage?for=ann", "", 400, "PART=VALUE"},
 		{"/limits?limit=calls", "", 400, "takes no parameters"},
@@ -174,7 +174,7 @@ func TestDeskRefusesBadRequests(t *testing.T) {
 		{"/limits/changes?dry=1", blockAnn, 400, "takes no parameters"},
 		{"/limits/changes", blockAnn + blockAnn, 400, "after the JSON object"},
 		{"/limits/changes", "[]", 400, "JSON object"},
-		{"/limits/changes", `{"changes":[{"amount":5}]}`, 400, "amount is a JSON number, want a string"},
+		{"/limits/changes", `{"changes":[{"amount":5}]}`, 400, "amount is a JSON number, expected a string"},
 		{"/limits/changes", strings.Replace(blockAnn, "amount", "budget", 1), 400, `unknown field \"budget\"`},
 		{"/limits/changes", `{"changes":[{"action":"remove","limit":"calls","for":{"identity.id":"ann"}}]}`, 404, "no-such-entry"},
 	} {

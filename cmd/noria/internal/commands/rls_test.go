@@ -231,7 +231,7 @@ web               web      1
 	if status != cli.StatusFine || !strings.Contains(out, "left out: README.md, logo, teams/.one.conf\n") {
 		t.Errorf("config check without them ends with %d, %q, %q", status, out, errs)
 	}
-	if status, _, errs := once(t, nil, "config", "check", dir, "--rls-ignore", "[a"); status != cli.StatusUsage || !strings.Contains(errs, "want a name") {
+	if status, _, errs := once(t, nil, "config", "check", dir, "--rls-ignore", "[a"); status != cli.StatusUsage || !strings.Contains(errs, "expected a name") {
 		t.Errorf("config check with a bad pattern ends with %d, %q", status, errs)
 	}
 	r, ready := serveNode(t, "--rls-config", dir, "--rls-ignore", "logo")
@@ -275,10 +275,10 @@ func TestRLSHeaders(t *testing.T) {
 		"theirs turned off":    {"", map[string]string{"LIMIT_RESPONSE_HEADERS_ENABLED": "false"}, rls.Headers{Off: true}, ""},
 		"ours before theirs":   {"X-RateLimit-Limit, X-RateLimit-Remaining, X-RateLimit-Reset", theirs, old, ""},
 		"none":                 {"none", theirs, rls.Headers{Off: true}, ""},
-		"a bad name of ours":   {"A,B C,D", nil, rls.Headers{}, "want a header name"},
-		"two names":            {"A,B", nil, rls.Headers{}, "want three comma-separated names"},
-		"a bad name of theirs": {"", map[string]string{"LIMIT_RESET_HEADER": "a b"}, rls.Headers{}, `LIMIT_RESET_HEADER is "a b": want a header name`},
-		"no switch":            {"", map[string]string{"LIMIT_RESPONSE_HEADERS_ENABLED": "maybe"}, rls.Headers{}, "want true or false"},
+		"a bad name of ours":   {"A,B C,D", nil, rls.Headers{}, "expected a header name"},
+		"two names":            {"A,B", nil, rls.Headers{}, "expected three comma-separated names"},
+		"a bad name of theirs": {"", map[string]string{"LIMIT_RESET_HEADER": "a b"}, rls.Headers{}, `LIMIT_RESET_HEADER is "a b": expected a header name`},
+		"no switch":            {"", map[string]string{"LIMIT_RESPONSE_HEADERS_ENABLED": "maybe"}, rls.Headers{}, "expected true or false"},
 	} {
 		f, err := settings.RulesFolder{Dir: dir}, error(nil)
 		if c.flag != "" {

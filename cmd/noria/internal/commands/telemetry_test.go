@@ -278,9 +278,9 @@ func postTraced(t *testing.T, url, body string) {
 //test:tier process
 func TestOpenTelemetryVariables(t *testing.T) {
 	for _, c := range []struct{ env, wrong string }{
-		{"OTEL_TRACES_EXPORTER=jaeger", `OTEL_TRACES_EXPORTER is "jaeger", want otlp, console or none`},
-		{"OTEL_METRICS_EXPORTER=statsd", `OTEL_METRICS_EXPORTER is "statsd", want otlp, prometheus or none`},
-		{"OTEL_TRACES_EXPORTER=otlp|OTEL_EXPORTER_OTLP_PROTOCOL=http/json", `OTEL_EXPORTER_OTLP_PROTOCOL is "http/json", want http/protobuf or grpc`},
+		{"OTEL_TRACES_EXPORTER=jaeger", `OTEL_TRACES_EXPORTER is "jaeger", expected otlp, console or none`},
+		{"OTEL_METRICS_EXPORTER=statsd", `OTEL_METRICS_EXPORTER is "statsd", expected otlp, prometheus or none`},
+		{"OTEL_TRACES_EXPORTER=otlp|OTEL_EXPORTER_OTLP_PROTOCOL=http/json", `OTEL_EXPORTER_OTLP_PROTOCOL is "http/json", expected http/protobuf or grpc`},
 	} {
 		r := start(t, strings.Split(c.env, "|"), append([]string{"serve"}, free()...)...)
 		if status := r.wait(); status != cli.StatusUsage || !strings.Contains(r.err.String(), c.wrong) {

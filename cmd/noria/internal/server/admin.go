@@ -52,7 +52,7 @@ func (s *Server) serveRing(w http.ResponseWriter, r *http.Request) {
 // ring returns the distribution of partitions as l knows it, and the places of keys.
 func (l *limiter) ring(keys []string) (adminapi.RingAnswer, error) {
 	if len(keys) > adminapi.MaxRingKeys {
-		return adminapi.RingAnswer{}, fmt.Errorf("%w: %d keys, want at most %d", bucket.ErrKey, len(keys), adminapi.MaxRingKeys)
+		return adminapi.RingAnswer{}, fmt.Errorf("%w: %d keys, expected at most %d", bucket.ErrKey, len(keys), adminapi.MaxRingKeys)
 	}
 	s := l.Node.Status()
 	a := adminapi.RingAnswer{Node: s.Node, Epoch: s.Epoch, Ring: s.Ring}
@@ -61,7 +61,7 @@ func (l *limiter) ring(keys []string) (adminapi.RingAnswer, error) {
 	}
 	for _, k := range keys {
 		if k == "" || len(k) > bucket.MaxKey {
-			return adminapi.RingAnswer{}, fmt.Errorf("%w: key has %d bytes, want 1 to %d", bucket.ErrKey, len(k), bucket.MaxKey)
+			return adminapi.RingAnswer{}, fmt.Errorf("%w: key has %d bytes, expected 1 to %d", bucket.ErrKey, len(k), bucket.MaxKey)
 		}
 		at, err := l.Where(k)
 		if err != nil {

@@ -86,7 +86,7 @@ func readQuery(r *http.Request, known []string) (url.Values, error) {
 		case len(known) == 0:
 			return nil, fmt.Errorf("%w: unknown parameter %q: this endpoint takes no parameters", transport.ErrRequest, strict.Clip(name))
 		case !slices.Contains(known, name):
-			return nil, fmt.Errorf("%w: unknown parameter %q, want %s", transport.ErrRequest, strict.Clip(name), strings.Join(known, " or "))
+			return nil, fmt.Errorf("%w: unknown parameter %q, expected %s", transport.ErrRequest, strict.Clip(name), strings.Join(known, " or "))
 		case len(q[name]) > 1 && name != "for":
 			return nil, fmt.Errorf("%w: parameter %s may appear only once", transport.ErrRequest, name)
 		}
@@ -102,7 +102,7 @@ func pageSize(q url.Values) (int, error) {
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 || n > callers.MaxPage {
-		return 0, fmt.Errorf("%w: most is %q, want a whole number from 1 to %d", transport.ErrRequest, strict.Clip(text), callers.MaxPage)
+		return 0, fmt.Errorf("%w: most is %q, expected a whole number from 1 to %d", transport.ErrRequest, strict.Clip(text), callers.MaxPage)
 	}
 	return n, nil
 }
@@ -135,11 +135,11 @@ func bodyError(err error) error {
 	)
 	switch {
 	case errors.As(err, &large):
-		return fmt.Errorf("%w: want at most %d bytes", transport.ErrTooLarge, large.Limit)
+		return fmt.Errorf("%w: expected at most %d bytes", transport.ErrTooLarge, large.Limit)
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return transport.ErrSlow
 	case errors.As(err, &wrong) && wrong.Type.String() == "string":
-		return fmt.Errorf("%w: %s is a JSON %s, want a string", transport.ErrRequest, strict.Clip(wrong.Field), wrong.Value)
+		return fmt.Errorf("%w: %s is a JSON %s, expected a string", transport.ErrRequest, strict.Clip(wrong.Field), wrong.Value)
 	case errors.As(err, &wrong) && wrong.Field != "":
 		return fmt.Errorf("%w: %s cannot be a JSON %s", transport.ErrRequest, strict.Clip(wrong.Field), strict.Clip(wrong.Value))
 	case wrong != nil, errors.Is(err, io.EOF):

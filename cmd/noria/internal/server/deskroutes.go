@@ -25,7 +25,7 @@ func (s *Server) usage(r *http.Request, q url.Values) (callers.Usage, error) {
 	for _, pair := range q["for"] {
 		name, value, _ := strings.Cut(pair, "=")
 		if name == "" || value == "" || parts[name] != "" {
-			return callers.Usage{}, fmt.Errorf("%w: for is %q, want PART=VALUE with no repeated parts", callers.ErrRequest, strict.Clip(pair))
+			return callers.Usage{}, fmt.Errorf("%w: for is %q, expected PART=VALUE with no repeated parts", callers.ErrRequest, strict.Clip(pair))
 		}
 		parts[name] = value
 	}

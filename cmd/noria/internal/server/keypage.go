@@ -29,7 +29,7 @@ func (s *Server) guarded(p *peer.Config, c *cluster.Config) {
 
 // warnOfKeys logs a warning if strangers can change the keys of gossip, or read new ones.
 func (s *Server) warnOfKeys() {
-	const way = "set --peer-ca, --peer-cert and --peer-key"
+	const way = "want --peer-ca, --peer-cert and --peer-key"
 	switch g := &s.Settings.Guards; {
 	case g.Keyring == "" || g.Peer.CA != "":
 	case g.OpenKeys:
@@ -54,7 +54,7 @@ const maxKeyRequest = 4 << 10
 func (s *Server) serveKeys(w http.ResponseWriter, r *http.Request) {
 	var q keys.Request
 	if err := readRequest(w, r, maxKeyRequest, &q); err != nil { // the error may quote a key, so it is not shown
-		http.Error(w, "bad request: want a JSON object with action, key, id and force", http.StatusBadRequest)
+		http.Error(w, "bad request: expected a JSON object with action, key, id and force", http.StatusBadRequest)
 		return
 	}
 	result, err := s.keys.Do(context.WithoutCancel(r.Context()), q) // the change goes on even if the client disconnects

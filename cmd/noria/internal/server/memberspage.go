@@ -23,7 +23,7 @@ func (s *Server) serveMembers(w http.ResponseWriter, _ *http.Request) {
 func (s *Server) serveForget(w http.ResponseWriter, r *http.Request) {
 	var q adminapi.ForgetRequest
 	if err := readRequest(w, r, maxForgetAnswer, &q); err != nil || len(q.Names) == 0 || len(q.Names) > forgetMost {
-		writeAnswer(w, http.StatusBadRequest, adminapi.ForgetAnswer{Error: "want a JSON object with the fields names (1 to 1000 members) and sure"})
+		writeAnswer(w, http.StatusBadRequest, adminapi.ForgetAnswer{Error: "expected a JSON object with the fields names (1 to 1000 members) and sure"})
 		return
 	}
 	err := s.Node.Forget(r.Context(), q.Names, q.Sure)
@@ -45,7 +45,7 @@ func (s *Server) serveBeginAnew(w http.ResponseWriter, r *http.Request) {
 	a, status := adminapi.AnewAnswer{Node: s.Node.Status().Node}, http.StatusOK
 	err := readRequest(w, r, maxForgetAnswer, &q)
 	if err != nil || !q.Sure {
-		a.Error, status = `want the JSON object {"sure": true}`, http.StatusBadRequest
+		a.Error, status = `expected the JSON object {"sure": true}`, http.StatusBadRequest
 	} else if a.Partitions, err = s.Node.BeginAnew(r.Context()); err != nil {
 		a.Error, status = err.Error(), http.StatusServiceUnavailable
 	}

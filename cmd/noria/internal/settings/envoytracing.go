@@ -35,7 +35,7 @@ func (v *EnvoyVariables) exporters() map[string]string {
 	case "grpc":
 		env["OTEL_EXPORTER_OTLP_PROTOCOL"] = "grpc"
 	default:
-		v.failf("TRACING_EXPORTER_PROTOCOL is %q: want http or grpc", protocol)
+		v.failf("TRACING_EXPORTER_PROTOCOL is %q: expected http or grpc", protocol)
 	}
 	if enabled := v.Env["TRACING_ENABLED"]; enabled != "" {
 		env["OTEL_TRACES_EXPORTER"] = "none"
@@ -59,7 +59,7 @@ func (v *EnvoyVariables) sampler() sdk.Sampler {
 	}
 	rate, err := strconv.ParseFloat(v.Env[name], 64)
 	if err != nil {
-		v.failf("%s is %q: want a number from 0 to 1", name, v.Env[name])
+		v.failf("%s is %q: expected a number from 0 to 1", name, v.Env[name])
 	}
 	return sdk.ParentBased(sdk.TraceIDRatioBased(rate))
 }

@@ -54,7 +54,7 @@ func (v *EnvoyVariables) Apply(flags *pflag.FlagSet, s *Settings) error {
 		s.StandIn.Plane = v.plane()
 		values = append(values, flagValue{"label", "CONFIG_GRPC_XDS_NODE_ID", s.StandIn.Plane.Node}) // so that two gateways have separate fleets
 	default:
-		v.failf("CONFIG_TYPE is %q: want FILE or GRPC_XDS_SOTW", kind)
+		v.failf("CONFIG_TYPE is %q: expected FILE or GRPC_XDS_SOTW", kind)
 	}
 	if len(s.Join) > 0 {
 		values = append(values, v.reachable()...)
@@ -185,7 +185,7 @@ func (v *EnvoyVariables) needed(name, because string) string {
 func (v *EnvoyVariables) yes(name string) bool {
 	on, err := strconv.ParseBool(v.text(name, "false"))
 	if err != nil {
-		v.failf("%s is %q: want true or false", name, v.Env[name])
+		v.failf("%s is %q: expected true or false", name, v.Env[name])
 	}
 	return on
 }
@@ -194,7 +194,7 @@ func (v *EnvoyVariables) yes(name string) bool {
 func (v *EnvoyVariables) address(host, port, byDefault string) string {
 	number := v.text(port, byDefault)
 	if _, err := strconv.ParseUint(number, 10, 16); err != nil {
-		v.failf("%s is %q: want a port from 0 to 65535", port, number)
+		v.failf("%s is %q: expected a port from 0 to 65535", port, number)
 		return ""
 	}
 	return net.JoinHostPort(v.text(host, "0.0.0.0"), number)
@@ -204,7 +204,7 @@ func (v *EnvoyVariables) address(host, port, byDefault string) string {
 func (v *EnvoyVariables) duration(name string) time.Duration {
 	d, err := time.ParseDuration(v.text(name, "0"))
 	if err != nil || d < 0 {
-		v.failf("%s is %q: want a duration such as 10s", name, v.Env[name])
+		v.failf("%s is %q: expected a duration such as 10s", name, v.Env[name])
 	}
 	return max(0, d)
 }
@@ -213,7 +213,7 @@ func (v *EnvoyVariables) duration(name string) time.Duration {
 func (v *EnvoyVariables) size(name string) int {
 	n, err := strconv.ParseUint(v.text(name, "0"), 10, 31)
 	if err != nil {
-		v.failf("%s is %q: want a number of bytes", name, v.Env[name])
+		v.failf("%s is %q: expected a number of bytes", name, v.Env[name])
 	}
 	return int(n)
 }

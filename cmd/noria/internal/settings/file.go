@@ -125,7 +125,7 @@ func (s Setting) Set(f *pflag.Flag) error {
 	if l, ok := f.Value.(*cli.List); ok {
 		l.Clear()
 	} else if len(s.values) != 1 {
-		return fmt.Errorf("%s is a list, want one value", s.Field)
+		return fmt.Errorf("%s is a list, expected one value", s.Field)
 	}
 	for _, v := range s.values {
 		if err := f.Value.Set(v); err != nil {

@@ -46,14 +46,14 @@ func TestBadFile(t *testing.T) {
 	}{
 		{"field", "listen:\n  apy: 127.0.0.1:1\n", []string{"noria.yaml:2:8: unknown field listen.apy, did you mean listen.api?"}},
 		{"section", "lisen:\n  api: 127.0.0.1:1\n", []string{"noria.yaml:2:8: unknown field lisen.api, did you mean listen.api?"}},
-		{"value", "listen:\n  api: here\n", []string{`noria.yaml:2:8: listen.api is "here": want HOST:PORT`}},
+		{"value", "listen:\n  api: here\n", []string{`noria.yaml:2:8: listen.api is "here": expected HOST:PORT`}},
 		{"two", "listen:\n  api: here\n  grcp: :1\n", []string{"noria.yaml:2:8", "noria.yaml:3:9", "listen.grpc"}},
-		{"list", "listen:\n  api: [a:1, b:2]\n", []string{"noria.yaml:2:", "listen.api is a list, want one value"}},
-		{"mapping", "listen:\n  api:\n    port: 1\n", []string{"noria.yaml:3:", "listen.api is a mapping, want one value"}},
+		{"list", "listen:\n  api: [a:1, b:2]\n", []string{"noria.yaml:2:", "listen.api is a list, expected one value"}},
+		{"mapping", "listen:\n  api:\n    port: 1\n", []string{"noria.yaml:3:", "listen.api is a mapping, expected one value"}},
 		{"no value", "listen:\n  api:\n", []string{"noria.yaml:2:3: listen.api has no value"}},
-		{"top", "api: 127.0.0.1:1\n", []string{"noria.yaml:1:6: section api", "want a mapping"}},
-		{"no mapping", "- a\n", []string{"noria.yaml:1:1: the file is a list, want a mapping"}},
-		{"scalar", "hello\n", []string{`noria.yaml:1:1: the file is "hello", want a mapping`}},
+		{"top", "api: 127.0.0.1:1\n", []string{"noria.yaml:1:6: section api", "expected a mapping"}},
+		{"no mapping", "- a\n", []string{"noria.yaml:1:1: the file is a list, expected a mapping"}},
+		{"scalar", "hello\n", []string{`noria.yaml:1:1: the file is "hello", expected a mapping`}},
 		{"twice", "node:\n  name: a\n  name: b\n", []string{"noria.yaml:3:3", "name"}},
 		{"section twice", "node:\n  name: a\nnode:\n  max_keys: 1\n", []string{"noria.yaml:3:1", "node"}},
 		{"two documents", "node:\n  name: a\n---\nnode:\n  name: b\n", []string{"noria.yaml:4:", "a second document"}},
@@ -62,9 +62,9 @@ func TestBadFile(t *testing.T) {
 		{"tag", "node:\n  name: !!str a\n", []string{"noria.yaml:2:", "tag"}},
 		{"syntax", "node:\n  name: [a\n", []string{"noria.yaml:"}},
 		{"tab", "node:\n\tname: a\n", []string{"noria.yaml:2:"}},
-		{"deep", strings.Repeat("[\n", 1000), []string{"noria.yaml:101:1: more than 100 brackets"}},
-		{"wide", "node:\n  name: " + strings.Repeat("x", 5000) + "\n", []string{"noria.yaml:2:4097: line has more than 4096 bytes"}},
-		{"number for a name", "5:\n  name: a\n", []string{"noria.yaml:1:1", `"5" is no name`}},
+		{"deep", strings.Repeat("[\n", 1000), []string{"noria.yaml:101:1: brackets are nested more than 100 deep"}},
+		{"wide", "node:\n  name: " + strings.Repeat("x", 5000) + "\n", []string{"noria.yaml:2:4097: line is longer than 4096 bytes"}},
+		{"number for a name", "5:\n  name: a\n", []string{"noria.yaml:1:1", `"5" is not a valid name`}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := told(t, c.text, nil)

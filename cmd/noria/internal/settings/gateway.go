@@ -44,7 +44,7 @@ func network(s string) (string, error) {
 		return s, nil
 	}
 	if _, err := netip.ParsePrefix(s); err != nil {
-		return "", errors.New("want a network such as 10.0.0.0/8, or an address")
+		return "", errors.New("expected a network such as 10.0.0.0/8, or an address")
 	}
 	return s, nil
 }
@@ -55,11 +55,11 @@ func clientKey(s string) (string, error) {
 	switch {
 	case s == "client.ip":
 	case !ok:
-		return "", errors.New("want client.ip or header.NAME such as header.X-Api-Key")
+		return "", errors.New("expected client.ip or header.NAME such as header.X-Api-Key")
 	case !httpguts.ValidHeaderFieldName(name):
-		return "", errors.New("want a header name such as header.X-Api-Key")
+		return "", errors.New("expected a header name such as header.X-Api-Key")
 	case strings.EqualFold(name, "Host"):
-		return "", errors.New("want a header that identifies the client: Host identifies the server")
+		return "", errors.New("expected a header that identifies the client: Host identifies the server")
 	}
 	return s, nil
 }

@@ -43,7 +43,7 @@ func AddRLSIgnore(in cli.Section, f *RulesFolder) {
 // pattern reads a pattern of path.Match.
 func pattern(s string) (string, error) {
 	if _, err := path.Match(s, ""); err != nil {
-		return "", errors.New("want a name or a glob pattern using *, ? or [ab]")
+		return "", errors.New("expected a name or a glob pattern using *, ? or [ab]")
 	}
 	return s, nil
 }

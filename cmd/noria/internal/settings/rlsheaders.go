@@ -18,7 +18,7 @@ func ParseHeaders(s string) (h rls.Headers, err error) {
 	}
 	names := strings.Split(s, ",")
 	if len(names) != 3 {
-		return h, errors.New("want three comma-separated names, such as X-RateLimit-Limit,X-RateLimit-Remaining,X-RateLimit-Reset, or none")
+		return h, errors.New("expected three comma-separated names, such as X-RateLimit-Limit,X-RateLimit-Remaining,X-RateLimit-Reset, or none")
 	}
 	for i, to := range []*string{&h.Limit, &h.Remaining, &h.Reset} {
 		if *to, err = parseHeader(strings.TrimSpace(names[i])); err != nil {
@@ -31,7 +31,7 @@ func ParseHeaders(s string) (h rls.Headers, err error) {
 // parseHeader parses the name of a header.
 func parseHeader(s string) (string, error) {
 	if !httpguts.ValidHeaderFieldName(s) {
-		return "", errors.New("want a header name such as RateLimit-Limit")
+		return "", errors.New("expected a header name such as RateLimit-Limit")
 	}
 	return s, nil
 }
@@ -64,7 +64,7 @@ func (f *RulesFolder) ReadHeaders(env map[string]string) error {
 	if text := env[headersEnabled]; text != "" {
 		on, err := strconv.ParseBool(text)
 		if err != nil {
-			return cli.Usagef("%s is %q: want true or false", headersEnabled, text)
+			return cli.Usagef("%s is %q: expected true or false", headersEnabled, text)
 		}
 		f.Headers.Off = !on
 	}

@@ -62,7 +62,7 @@ func ParseConfig(c ConfigText) (p parsed, err error) {
 // commented out.
 func mapping(n *strict.Node, what string) ([]strict.Field, error) {
 	if n.Kind != strict.Mapping && n.Kind != strict.Empty {
-		return nil, n.Errorf("%s is %s, want a mapping such as\n  listen:\n    api: 127.0.0.1:8083", what, n.Is())
+		return nil, n.Errorf("%s is %s, expected a mapping such as\n  listen:\n    api: 127.0.0.1:8083", what, n.Is())
 	}
 	return n.Fields, nil
 }
@@ -119,7 +119,7 @@ func valuesOf(field string, f strict.Field) ([]string, error) {
 	values := make([]string, len(nodes))
 	for i, v := range nodes {
 		if v.Kind != strict.Scalar {
-			return nil, v.Errorf("%s is %s, want one value", strict.Clip(field), v.Is())
+			return nil, v.Errorf("%s is %s, expected one value", strict.Clip(field), v.Is())
 		}
 		values[i] = v.Text
 	}
