@@ -42,7 +42,7 @@ routes:
 		{"40 kB header", head + "X-Large: " + strings.Repeat("x", 40<<10) + "\r\n\r\n", 431, "32768"},
 		{"2 MiB body", head + "Content-Length: 2097152\r\n\r\n", 413, "1048576"},
 		{"chunked nonsense", head + "Transfer-Encoding: chunked\r\n\r\nnot a size\r\n", 400, ""},
-		{"slow sender", head + "Content-Length: 100\r\n\r\n{", 408, "in time"},
+		{"slow sender", head + "Content-Length: 100\r\n\r\n{", 408, "Timed out reading the request body"},
 		{"key of 0 bytes", strings.Replace(head, secret, "", 1) + "\r\n", 401, ""},
 		{"key of 10,000 bytes", strings.Replace(head, secret, strings.Repeat("k", 10_000), 1) + "\r\n", 401, "invalid_api_key"},
 		{"unknown key", strings.Replace(head, secret, "sk-other", 1) + "\r\n", 401, "invalid_api_key"},

@@ -170,7 +170,7 @@ func TestReplacedHosts(t *testing.T) {
 	newer := harness.Serve(t, "b", []string{f.seed}, f.env, "--label", f.label)
 	newer.WaitReady()
 	b.Resume()
-	if status := b.Wait(); status != 2 || !strings.Contains(b.Log.String(), "this older run ends") {
+	if status := b.Wait(); status != 2 || !strings.Contains(b.Log.String(), "this older instance is exiting") {
 		t.Errorf("the older b ended with %d, want 2 and the reason", status)
 	}
 	f.until(newer, 3)

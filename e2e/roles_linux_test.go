@@ -70,7 +70,7 @@ func TestBadRole(t *testing.T) {
 	if status := p.Wait(); status != 2 {
 		t.Errorf("serve --role boss: exit status %d, want 2", status)
 	}
-	p.FindLine(1, "want auto, holder or gateway")
+	p.FindLine(1, "expected auto, holder or gateway")
 }
 
 // remotePorts returns the remote ports of a process's open TCP connections.

@@ -99,8 +99,8 @@ func (f *locked) peers(t *testing.T) {
 		"no certificate":  {"", 0, "", "certificate required"},
 		"foreign CA":      {foreign, time.Hour, own, "unknown certificate authority"},
 		"ended":           {f.dir, -time.Second, own, "expired"},
-		"another cluster": {f.dir, time.Hour, other, "it is for " + other},
-		"no node":         {f.dir, time.Hour, "www.example.com", "it is for www.example.com"},
+		"another cluster": {f.dir, time.Hour, other, "issued for " + other},
+		"no node":         {f.dir, time.Hour, "www.example.com", "issued for www.example.com"},
 	} {
 		var cert, key []byte
 		if c.dir != "" {
@@ -125,7 +125,7 @@ func (f *locked) intruders(t *testing.T) {
 	f.noria("config", "init", "--tls", "--dir", foreign, "--label", "locked", "x")
 	config := filepath.Join(foreign, "x.yaml")
 	wait := map[string]*harness.Node{
-		"gossip is encrypted with a secret key, and this node has none": harness.Serve(t, "plain", []string{f.seed}, nil, "--label", "locked"),
+		"gossip is encrypted with a secret key, but this node has none": harness.Serve(t, "plain", []string{f.seed}, nil, "--label", "locked"),
 		"gossip is encrypted with another key":                          harness.Serve(t, "x", []string{f.seed}, nil, "--config", config),
 	}
 	for want, n := range wait {
@@ -145,8 +145,8 @@ func (f *locked) intruders(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, n := range map[string]*harness.Node{
-		"expired":                           harness.Serve(t, "x", nil, nil, "--config", config, "--peer-ca", filepath.Join(f.dir, "ca.crt")),
-		"want spiffe://noria/locked/node/y": harness.Serve(t, "y", nil, nil, "--config", filepath.Join(f.dir, "b.yaml")),
+		"expired":                               harness.Serve(t, "x", nil, nil, "--config", config, "--peer-ca", filepath.Join(f.dir, "ca.crt")),
+		"expected spiffe://noria/locked/node/y": harness.Serve(t, "y", nil, nil, "--config", filepath.Join(f.dir, "b.yaml")),
 	} {
 		if code := n.Wait(); code != 2 || !strings.Contains(n.Log.String(), want) {
 			t.Errorf("%s ends with %d, want 2 and %q:\n%s", n.Name, code, want, n.Log)

@@ -50,7 +50,7 @@ routes:
 	}
 	callers.Wait()
 
-	if status, body := fetch(t, "http://"+n.Addr.Admin+"/readyz"); status != 200 || !strings.Contains(body, "degraded: on_lost answers all checks") {
+	if status, body := fetch(t, "http://"+n.Addr.Admin+"/readyz"); status != 200 || !strings.Contains(body, "degraded: on_lost decides all checks") {
 		t.Errorf("/readyz of a node without a majority: %d %s, want 200 and that it is degraded", status, body)
 	}
 	if status, body := fetch(t, "http://"+n.Addr.Admin+"/readyz?strict"); status != 503 || !strings.Contains(body, "holders (2)") {

@@ -163,7 +163,7 @@ func TestStateIsOnes(t *testing.T) {
 	if status := n.Stop(); status != 0 {
 		t.Errorf("stop: exit status %d", status)
 	}
-	refused(`has what node "a" of cluster "noria" has saved, this is node "b"`, "--name", "b")
-	refused(`of cluster "noria" has saved, this is node "a" of "prod"`, "--name", "a", "--label", "prod")
-	refused("a gateway holds no keys", "--name", "a", "--role", "gateway")
+	refused(`contains the state of node "a" of cluster "noria", but this is node "b"`, "--name", "b")
+	refused(`of cluster "noria", but this is node "a" of "prod"`, "--name", "a", "--label", "prod")
+	refused("a node with --role gateway holds no keys", "--name", "a", "--role", "gateway")
 }

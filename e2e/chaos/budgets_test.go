@@ -174,7 +174,7 @@ func TestBudgetBugs(t *testing.T) {
 func TestBudgetPlanFlaws(t *testing.T) {
 	for text, want := range map[string]string{
 		"steps: [{at: 1s, do: kill-all}]":                                        "set state: true",
-		"limits: [{limit: quota 5, durability: sync, reserve: true}]":            "set state: true",
+		"limits: [{limit: quota 5, durability: sync, reserve: true}]":            "and state: true",
 		"state: true\nlimits: [{limit: 5/s, durability: sync, reserve: true}]":   "to be budgets",
 		"state: true\nsteps: [{at: 1s, do: kill-all, how: leave}]":               "expected together or in-order",
 		"state: true\nsteps: [{at: 1s, do: kill-all, every: 1s}]":                "needs how: in-order",

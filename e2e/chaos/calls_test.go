@@ -112,7 +112,7 @@ func TestParseCompany(t *testing.T) {
 		"{at: 1s, do: leave, node: b, kills: [e]}":                                 "kills: e is not running",
 		"{at: 1s, do: leave, node: b, kills: [c]}, {at: 9s, do: kill, node: c}":    "c is not running",
 		"{at: 1s, do: leave, node: b, kills: [B]}":                                 `includes "B", expected a node name`,
-		"{at: 1s, do: pause, node: b, for: 2s, kills: [any, any, any], after: 2s}": "takes 4 nodes",
+		"{at: 1s, do: pause, node: b, for: 2s, kills: [any, any, any], after: 2s}": "needs 4 nodes",
 	} {
 		_, err := Parse([]byte("steps: ["+plan+"]"), false)
 		if got := fmt.Sprint(err); want == "" && err != nil || want != "" && !bytes.Contains([]byte(got), []byte(want)) {

@@ -43,7 +43,7 @@ func TestBedrockRefusals(t *testing.T) {
 	var got [3]failure
 	decodeJSON(t, run(t, python, "bedrock.py", folder, url, dir+"/ca.crt", "ann", "amazon.denied", "amazon.nova", "amazon.nova"), &got)
 	for i, want := range []failure{
-		{Status: http.StatusForbidden, Class: "AccessDeniedException", Message: "The request is not allowed: "},
+		{Status: http.StatusForbidden, Class: "AccessDeniedException", Message: "blocks all requests"},
 		{Status: http.StatusOK},
 		{Status: http.StatusTooManyRequests, Class: "ThrottlingException", Message: "calls"},
 	} {

@@ -181,7 +181,7 @@ func testCaddyLimit(t *testing.T, all []*caddy) {
 	if r.status != 429 || r.header.Get("Retry-After") == "" || r.header.Get("X-RateLimit-Type") != "tenant" || !strings.HasPrefix(r.header.Get("RateLimit"), `"tenant";r=0`) {
 		t.Errorf("a request beyond the limit: %d %v, want 429 with Retry-After and RateLimit", r.status, r.header)
 	}
-	if want := "the limit tenant of 60/d is reached"; !strings.Contains(r.body, want) {
+	if want := `Rate limit "tenant" (60/d) exceeded`; !strings.Contains(r.body, want) {
 		t.Errorf("handle_errors writes %q, want %q in it", r.body, want)
 	}
 	if r := all[1].decide(t, "b", tenantLimit-1); r.status != 200 || r.body != "hello" {

@@ -71,7 +71,7 @@ func TestClients(t *testing.T) {
 // checkOutcome checks the output of a client.
 func checkOutcome(t *testing.T, name string, out []byte) {
 	t.Helper()
-	const text, reason = "The water climbs.", "The request is not allowed: "
+	const text, reason = "The water climbs.", "blocks all requests"
 	want := object{
 		"answer": text, "stream": text, "aborted": "The water ", "busy": text, "paced": []any{text, text},
 		"tool": object{"name": "water_level", "input": object{"wheel": "north"}},

@@ -33,9 +33,10 @@ type endedStream struct{ Text, Message string }
 // check fails the test unless the client has got whole pieces of text, and an error that names the budget.
 func (s endedStream) check(t *testing.T) {
 	t.Helper()
-	const cause = "the dollar budget named pocket (quota 0.20) has too little left"
+	const cause = `Budget "pocket" (quota 0.20) has too little remaining`
+	message := strings.ReplaceAll(s.Message, `\"`, `"`) // some libraries report the error as JSON
 	piece := pieces()[0]
-	if n := len(s.Text) / len(piece); n < 50 || n > 100 || s.Text != strings.Repeat(piece, n) || !strings.Contains(s.Message, cause) {
+	if n := len(s.Text) / len(piece); n < 50 || n > 100 || s.Text != strings.Repeat(piece, n) || !strings.Contains(message, cause) {
 		t.Errorf("the client has read %q and the error %q, want about 200 tokens and %q", s.Text, s.Message, cause)
 	}
 }

@@ -230,7 +230,7 @@ func TestConsoleSupportCase(t *testing.T) {
 		t.Errorf("without a token the events are %v", s.Events)
 	}
 	b.do(map[string]any{"do": "unlock", "token": readerToken}, nil)
-	if s := b.untilCard("limits", "with a grant of +5,000"); len(s.Buttons) > 0 || !strings.Contains(s.Rights, "for reading only") {
+	if s := b.untilCard("limits", "with a grant of +5,000"); len(s.Buttons) > 0 || !strings.Contains(s.Rights, "the token is read-only") {
 		t.Errorf("with a token for reading the page has the buttons %q, and the note %q", s.Buttons, s.Rights)
 	}
 	b.until("the reasons of earlier changes among the events", func(s *sight) bool { return s.has("amended", "launch") })

@@ -135,7 +135,7 @@ func TestBadChangesChangeNothing(t *testing.T) {
 		for line, want := range map[string]string{
 			"raise|tokens|identity.id=ann|1/s":                                   "expected set, grant, reset or remove",
 			"set|token|identity.id=ann|1/s":                                      `unknown limit "token"`,
-			"set|tokens|identity.org=acme|1/s":                                   "expected identity.id or model",
+			"set|tokens|identity.org=acme|1/s":                                   "use identity.id or model",
 			"set|tokens||1/s":                                                    "such as identity.id=VALUE",
 			"set|tokens|identity.id=|1/s":                                        "requires a value",
 			"set|tokens|tier=a identity.tier=b|1/s":                              "specified twice",
@@ -228,7 +228,7 @@ func TestWarningsOfChanges(t *testing.T) {
 			"set|tokens|model=x|100/s":            "spend under quota 1000 per day is kept, but",
 			"set|mixed|tier=por|1/s":              `no limit defines tier "por"`,
 			"grant|tokens|identity.id=ann|5|a|7d": "adds 5 to each period until it expires",
-			"grant|mixed|identity.id=bob|5|a|1h":  "adds nothing while mixed has deny",
+			"grant|mixed|identity.id=bob|5|a|1h":  "adds nothing while mixed is deny",
 			"grant|team|header.X-Team=blue|5|a":   "counts once",
 			"reset|tokens|identity.id=ann":        "tokens has no usage",
 		} {

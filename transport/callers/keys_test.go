@@ -233,7 +233,7 @@ func TestRotatedKey(t *testing.T) {
 		newest := d.rotate(callers.Rotation{ID: "ann"}) // the key in its grace does not make the ID ambiguous
 		time.Sleep(2 * time.Second)
 		for _, secret := range old {
-			d.expect(secret, "has expired, and a new one replaces it")
+			d.expect(secret, "has expired and was replaced by a new key")
 		}
 		for _, made := range []callers.NewKey{newAnn, newest, newKim, newBob, newEve} {
 			d.expect(made.Secret, made.Key.ID)
