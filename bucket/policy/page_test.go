@@ -118,7 +118,7 @@ func TestManualPolicy(t *testing.T) {
 // The manual has every kind of part, and each has the value that the manual shows.
 func TestManualParts(t *testing.T) {
 	seen := map[attribute]bool{}
-	for _, row := range rowsOf(t, "Parts of keys") {
+	for _, row := range rowsOf(t, "Key parts") {
 		p := withLimit(t, "key", row[0][0])
 		what := p.Limits[0].parts[0].what
 		seen[what] = true

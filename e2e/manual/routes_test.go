@@ -31,7 +31,7 @@ func apiSection(t *testing.T, heading string) string {
 // openapi.yaml and api.md have exactly the routes of both HTTP ports. TestOpenAPIExamples checks the methods, because the record
 // has POST for all routes of the API.
 func TestHTTPRoutes(t *testing.T) {
-	for port, heading := range map[string]string{"api": "Routes of the API", "admin": "Routes of the admin port"} {
+	for port, heading := range map[string]string{"api": "API routes", "admin": "Admin routes"} {
 		var paths, routes []string
 		for _, o := range readSpec(t).operations(t) {
 			if o.port == port {
@@ -46,7 +46,7 @@ func TestHTTPRoutes(t *testing.T) {
 // api.md has exactly the methods of gRPC.
 func TestGRPCMethods(t *testing.T) {
 	var shown []string
-	for _, row := range findAll("(?m)^\\| (`.*)", apiSection(t, "Methods of gRPC")) {
+	for _, row := range findAll("(?m)^\\| (`.*)", apiSection(t, "gRPC methods")) {
 		names := findAll("`([^`]+)`", row)
 		for _, method := range names[1:] {
 			shown = append(shown, "/"+names[0]+"/"+method)
@@ -78,11 +78,11 @@ func TestProblemTypes(t *testing.T) {
 		t.Fatal(err)
 	}
 	var shown []string
-	for _, cell := range findAll(`(?m)^\| ([^|]*)`, apiSection(t, "Problems")) {
+	for _, cell := range findAll(`(?m)^\| ([^|]*)`, apiSection(t, "Errors")) {
 		shown = append(shown, findAll("`([^`]+)`", cell)...)
 	}
 	// In the source, the name of a type stands before its title, with at most its status between them.
-	types := findAll(`"([a-z][a-z-]+)"\)?, (?:[\w.]*Status\w*, )?"(?:The|Too|Two|No|A|There) `, source.String())
+	types := findAll(`"([a-z][a-z-]+)"\)?, (?:[\w.]*Status\w*, )?"[A-Z][A-Za-z]*,? `, source.String())
 	for _, name := range shown {
 		if strings.Contains(source.String(), `"`+name+`"`) && !slices.Contains(types, name) {
 			types = append(types, name)

@@ -26,7 +26,7 @@ routes: {web: {path: /, upstreams: ['http://up'], limits: [user, all], queue: {w
 		"map[all:{5 1} user:{5 2}]",
 		`192.0.2.1 by all, 1 of 0: Rate limit "all" (quota 2) exceeded: requested 1, remaining 0. This limit does not refill`,
 		`bob by user, 1 of 0: Rate limit "user" blocks all requests`,
-		"ann by user, 1 of 0: Too many requests wait for their turn; try again when Retry-After has passed",
+		"ann by user, 1 of 0: The request queue is full, or the wait would be too long",
 	}
 	for _, a := range adapters() {
 		t.Run(a.name, func(t *testing.T) {

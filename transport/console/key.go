@@ -183,5 +183,5 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 // writeProblem answers r with an RFC 9457 problem.
 func writeProblem(w http.ResponseWriter, r *http.Request, status int, detail string) {
 	setSecurityHeaders(w.Header())
-	(&problem.Problem{Title: http.StatusText(status), Status: status, Detail: detail}).Write(w, r)
+	(&problem.Problem{Title: http.StatusText(status), Status: status, Detail: problem.Sentence(detail)}).Write(w, r)
 }

@@ -89,8 +89,6 @@ func (x *exchange) refuseMessages(w http.ResponseWriter, r *http.Request, f refu
 	}
 	f.SetHeaders(w.Header())
 	x.referToLogin(w.Header(), r)
-	// Models see only the message, and no headers.
-	f.Detail = strings.ReplaceAll(f.Detail, "when Retry-After has passed", "in "+f.Seconds()+" s")
 	mcp.WriteRefusal(w, r, x.carried, mcp.Refusal{
 		Status: f.Status, Code: f.code, Message: f.Message(), Data: f.Problem,
 		Limited: f.DeniedBy != "" || f.Status == http.StatusTooManyRequests || f.Status == http.StatusServiceUnavailable,

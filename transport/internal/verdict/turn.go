@@ -145,8 +145,8 @@ func (v *Verdict) wait(ctx context.Context, maxHold time.Duration) *problem.Prob
 // queueFull returns the refusal of a request that would have to wait for too long, or that finds the queue full.
 func queueFull(delay time.Duration) *problem.Problem {
 	p := problem.New("queue-full", http.StatusTooManyRequests, "Too many queued requests",
-		"The request queue is full, or the wait would be too long. Retry after the time in the Retry-After header.")
-	p.After, p.RetryAfterMS = delay, new(api.Milliseconds(delay))
+		"The request queue is full, or the wait would be too long").RetryIn(delay)
+	p.RetryAfterMS = new(api.Milliseconds(delay))
 	return p
 }
 

@@ -62,7 +62,7 @@ func TestTuningHasAll(t *testing.T) {
 
 // The first table of security.md has the lock of every port.
 func TestSecurityHasLocks(t *testing.T) {
-	_, table, _ := strings.Cut(page(t, "docs/reference/security.md"), "\n| port | lock | flags |")
+	_, table, _ := strings.Cut(page(t, "docs/reference/security.md"), "\n| port | protection | flags |")
 	table, _, _ = strings.Cut(table, "\n\n")
 	for _, p := range settings.PortTable() {
 		if !strings.Contains(table, "`--"+p.Name+"`") {
