@@ -15,7 +15,7 @@ import (
 const maxModels = 16
 
 // errModels is the error for a request with more models than maxModels, or with more buckets than one check takes.
-var errModels = errors.New("The request names too many models to check against its limits. Use fewer fallback models, or fewer tools that name a model")
+var errModels = errors.New("the request names too many models to check against its limits; use fewer fallback models, or fewer tools that name a model")
 
 // LimitNamed returns the limit of the request's route that has the given name, or nil. The route has each limit of q.Verdict.
 func (q *Request) LimitNamed(name string) *policy.Limit {

@@ -60,7 +60,7 @@ func TestRefuse(t *testing.T) {
 			{"k", 529, "hourly|2/h|30m0s|false|false", "1800"},
 			{"dear", 529, fmt.Sprintf("dear|2/h|%v|false|false", bucket.Never), "86400"},
 			{"queue", 200, "served", ""},
-			{"queue", 529, "||1h0m0s|false|false", "3600"},
+			{"queue", 529, "||59m59s|false|false", "3599"}, // then the rest of the wait is within MaxHold
 			{"forged", 501, "||0s|true|false", ""},
 			{"busy", 603, "||1s|false|false", "1"},
 			{"broken", 600, "||0s|false|true", ""},
