@@ -26,7 +26,7 @@ STRICT ?= true
 # Packages that are tested concurrently, and clusters on the real clock that run concurrently. Nothing else runs beside the latter:
 # starved nodes take each other for dead.
 P ?= $(shell getconf _NPROCESSORS_ONLN)
-SIDE_BY_SIDE ?= 2
+SIDE_BY_SIDE ?= 4
 SIMULATED = -p $(P) -- -timeout 20m
 REAL_TIME = -p 1 -- -count=1 -timeout 30m -parallel $(SIDE_BY_SIDE)
 .NOTPARALLEL:
@@ -107,8 +107,8 @@ test-all: ## Everything that the gate leaves out. Run it before a release. Each 
 	+@$(call run-parts,$(ALL_PARTS),$(STRICT))
 
 TEST_PARTS := test-packages test-smoke
-GATE_PARTS := test lint-all check-generated test-slow race test-processes e2e
-ALL_PARTS := sim fresh test-long race-slow fuzz-briefly bench-once interop modules
+GATE_PARTS := test lint-all check-generated test-slow race test-realtime test-processes e2e
+ALL_PARTS := sim fresh test-long race-long fuzz-briefly bench-once interop modules
 
 .PHONY: test-packages
 test-packages:
@@ -122,8 +122,12 @@ test-smoke:
 test-slow: tool-apidiff ## Tests that take seconds of CPU time or need other tools, such as the API comparison with the releases.
 	@export GOGC=$(TEST_GOGC); $(TIERS) -tier slow $(SIMULATED)
 
+.PHONY: test-realtime
+test-realtime: ## Nodes on the real clock inside the test's process, under the race detector.
+	@$(TIERS) -race on -tier realtime -p 2 -- -count=1 -timeout 30m -parallel 2
+
 .PHONY: test-processes
-test-processes: tool-grpcurl ## Clusters on the real clock, the manual's commands, and the rolling upgrade from the last release.
+test-processes: tool-grpcurl ## Real processes, the manual's commands, and the rolling upgrade from the last release.
 	@$(TIERS) -tier process $(REAL_TIME)
 
 .PHONY: test-long
@@ -132,11 +136,11 @@ test-long: ## Searches for planted bugs, large simulations, and upgrades from ol
 
 .PHONY: race
 race: ## The unit tests under the race detector.
-	@$(TIERS) -race -tier unit $(SIMULATED)
+	@export GOGC=$(TEST_GOGC) GORACE=atexit_sleep_ms=0; $(TIERS) -race on -tier unit,slow $(SIMULATED)
 
-.PHONY: race-slow
-race-slow: ## The slow tests under the race detector.
-	@$(TIERS) -race -tier slow $(SIMULATED)
+.PHONY: race-long
+race-long: ## The tests that take too long under the race detector for the gate.
+	@export GOGC=$(TEST_GOGC); $(TIERS) -race long -tier unit,slow $(SIMULATED)
 
 .PHONY: fresh
 fresh: ## Simulations and property tests with a new SEED.
@@ -167,8 +171,8 @@ sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their mess
 	GOGC=150 GOMEMLIMIT=12GiB $(GOTEST) -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 1000 -quarter 250ms -model-gossip
 
 .PHONY: e2e
-e2e: ## Clusters on the real clock, under the race detector.
-	@export E2E_RACE=1; $(TIERS) -race -tier process $(REAL_TIME)
+e2e: ## Real processes under the race detector.
+	@export E2E_RACE=1; $(TIERS) -race on -tier process $(REAL_TIME) -parallel 2
 
 .PHONY: interop
 interop: tool-grpcurl tool-ghz ## Tests with other software: SDKs, Envoy, nginx, clients of Redis and Gubernator, a browser.

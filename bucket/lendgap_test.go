@@ -88,6 +88,8 @@ func (p *gapTest) step(mayReset bool) {
 
 // The bucket never lacks more than the refill of one second, compared with an ideal bucket. That holds however many leases
 // are lost, also for a bucket that is never full, whose refill does not make up for a loss.
+//
+//test:race long
 func TestLendCostsOneSecondAtMost(t *testing.T) {
 	for name, left := range map[string]int64{"often full": 20_000, "never full": 10_000} {
 		spent := 0

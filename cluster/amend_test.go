@@ -227,6 +227,8 @@ func TestLedgerAfterKilledOrigin(t *testing.T) {
 
 // A node that is cut off for a week brings back nothing. After two months a revoked key still stays revoked, and the tombstone of
 // another entry is gone everywhere.
+//
+//test:race long
 func TestLedgerAfterLongCuts(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		const day = 24 * time.Hour
@@ -261,6 +263,8 @@ func TestLedgerAfterLongCuts(t *testing.T) {
 }
 
 // While a member speaks the protocol of an earlier release, changes are refused and nodes still start. Its arrival is logged.
+//
+//test:race long
 func TestAmendBesideOlderMember(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		var log logBuffer

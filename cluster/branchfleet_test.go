@@ -134,6 +134,8 @@ func (f *budgetFleet) foundAnother() {
 }
 
 // A node without saved state keeps the branches apart too. It is cut off while one of its heirs is dead, so both have a copy to add.
+//
+//test:race long
 func TestNodeWithoutStateAddsOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "c", "d", "e")

@@ -72,6 +72,7 @@ func (b *budgetCalls) run(d time.Duration, nodes ...string) {
 // A holder or heir that stands still, or is killed, delays the calls under a sync budget. It refuses none, and each is charged once.
 //
 //test:tier slow
+//test:race long
 func TestSlowHolderRefusesNoBudget(t *testing.T) {
 	stall := func(d time.Duration) func(*budgetCalls) {
 		return func(b *budgetCalls) {

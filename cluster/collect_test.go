@@ -151,6 +151,8 @@ func TestNextHolderTooEarly(t *testing.T) {
 }
 
 // A quota or a window admits exactly its tokens, even if its holder is cut off, dies or leaves and is replaced.
+//
+//test:race long
 func TestQuotasWhileHolderGoes(t *testing.T) {
 	for name, lose := range map[string]func(c *clustertest.Cluster){
 		"cut off": func(c *clustertest.Cluster) { c.Cut("a") },

@@ -80,6 +80,7 @@ func targetsAt(c *clustertest.Cluster, name string) (targets []ring.Member) {
 	return targets
 }
 
+//test:race long
 func TestFleetChoosesHolders(t *testing.T) {
 	for _, tc := range []struct{ nodes, fixed, want int }{{1, 0, 1}, {3, 0, 3}, {7, 0, 7}, {12, 0, 7}, {6, 3, 3}, {12, 9, 9}} {
 		t.Run(fmt.Sprintf("%d nodes, Holders %d", tc.nodes, tc.fixed), func(t *testing.T) {
@@ -97,6 +98,8 @@ func TestFleetChoosesHolders(t *testing.T) {
 }
 
 // Nodes that start at the same moment, none of them as the first, also end up with seven holders.
+//
+//test:race long
 func TestNodesThatStartTogetherChooseSeven(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var (
@@ -123,6 +126,8 @@ func TestNodesThatStartTogetherChooseSeven(t *testing.T) {
 }
 
 // All holders leave at once, after new nodes have started. Each hands all its partitions to one new node, and no quota is forgotten.
+//
+//test:race long
 func TestSuccessorsTakeSeats(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := autoFleet(t, numbered("old", 10), nil)
@@ -153,6 +158,8 @@ func TestSuccessorsTakeSeats(t *testing.T) {
 }
 
 // The nodes of a StatefulSet come back under their names, which their successors use as seats.
+//
+//test:race long
 func TestRestartsUnderSameNames(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		names := numbered("n", 9)
@@ -208,6 +215,7 @@ func TestLostHolderIsReplaced(t *testing.T) {
 // The side of a cut without a majority calls no holders, whether it has some holders or none, and also if nodes join it.
 //
 //test:tier slow
+//test:race long
 func TestSmallerSideCallsNoHolders(t *testing.T) {
 	for _, holders := range []int{0, 2} {
 		t.Run(fmt.Sprint(holders, " holders"), func(t *testing.T) {
@@ -286,6 +294,8 @@ func TestCandidatesReplaceEndedHolders(t *testing.T) {
 }
 
 // The first nodes are all on one host. More holders are called from other hosts, until the loss of that host leaves a majority.
+//
+//test:race long
 func TestLostHostLeavesMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		first := numbered("a", 5)
@@ -304,6 +314,7 @@ func TestLostHostLeavesMajority(t *testing.T) {
 	})
 }
 
+//test:race long
 func TestMoreHoldWhenRoomIsShort(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := autoFleet(t, numbered("n", 14), func(c *cluster.Config) { c.MaxKeys = 1000 })

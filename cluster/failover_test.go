@@ -48,6 +48,8 @@ func checkSteadily(t *testing.T, every time.Duration, nodes ...*cluster.Node) (s
 
 // A node is killed and started again at once, while answers are slow and buckets change all the time. The changes that are on
 // their way to the new run do not keep its partitions from it.
+//
+//test:race long
 func TestQuickRestartWithSlowAnswers(t *testing.T) {
 	for _, down := range []time.Duration{0, 300 * time.Millisecond, time.Second} {
 		t.Run(down.String(), func(t *testing.T) {
@@ -75,6 +77,8 @@ func TestQuickRestartWithSlowAnswers(t *testing.T) {
 }
 
 // A new node is not ready while its partitions keep coming, however long that takes.
+//
+//test:race long
 func TestReadyWaitsWhilePartitionsCome(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		slow := func(c *cluster.Config) { c.MoveRate, c.Ring.Partitions = 1<<20, 1<<15 } // 1,024 partitions a second

@@ -134,6 +134,8 @@ func closedPorts(addr string, count int) (addrs []string) {
 
 // With SkipRefusing, nodes become one cluster beside any number of addresses that refuse connections, and none of them is
 // ever ready by itself while another one runs.
+//
+//test:race long
 func TestSkipRefusing(t *testing.T) {
 	for _, others := range []int{1, 3, 200} {
 		for _, apart := range []time.Duration{0, time.Millisecond, 3500 * time.Millisecond, time.Minute} {

@@ -10,6 +10,8 @@ import (
 )
 
 // If a host of an idle fleet fails, the others take over its keys within 4 s.
+//
+//test:race long
 func TestIdleFleetNoticesFailedHost(t *testing.T) {
 	for phase := time.Duration(0); phase < 10*time.Second; phase += 1230 * time.Millisecond {
 		bubble.Test(t, func(t *testing.T) {

@@ -169,6 +169,8 @@ func (f *budgetFleet) changeJournal(name string, change func([]byte) []byte) {
 }
 
 // A kill of all nodes right after an answer loses nothing, even if one node's files are lost or damaged.
+//
+//test:race long
 func TestJournalOutlastsKillOfAll(t *testing.T) {
 	for name, harm := range map[string]func(f *budgetFleet, node string){
 		"intact":    func(*budgetFleet, string) {},
@@ -263,6 +265,8 @@ func TestOrderedStartWaitsForMajority(t *testing.T) {
 }
 
 // A node that has lost its disk does not make a majority at a start, because the missing node has the other copy of its keys.
+//
+//test:race long
 func TestEmptyNodeIsNoMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
@@ -370,6 +374,8 @@ func TestUnknownSpendingReturns(t *testing.T) {
 }
 
 // The spending on both sides of a cut is added, whichever two of five nodes are cut off.
+//
+//test:race long
 func TestSidesOfCutAreAdded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		names := []string{"a", "b", "c", "d", "e"}

@@ -181,6 +181,8 @@ func TestLeaseLoweredLimit(t *testing.T) {
 
 // Rolling restarts cost a key with leases the refill of one second together, however often it moves. They cost a key under a slow
 // limit nothing.
+//
+//test:race long
 func TestLeaseRollingRestarts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := newKeyCaller(t, "1000/s burst 1000000")

@@ -120,6 +120,8 @@ func checkBeside(t *testing.T, fleet *clustertest.Cluster, reqs []bucket.Request
 }
 
 // Tokens of a lease come back also if callers overlap, if they give up and ask again at another node, or if the borrower leaves.
+//
+//test:race long
 func TestLeasesReturnAllWhateverCallersDo(t *testing.T) {
 	for name, c := range map[string]struct {
 		callers  int

@@ -16,6 +16,7 @@ import (
 // and some want many tokens at once. If a share still kept promises from the first loss, up to 20 extra tokens would be admitted.
 //
 //test:tier slow
+//test:race long
 func TestHoldersLostInTurn(t *testing.T) {
 	for _, text := range []string{"20/s burst 30", "1/s burst 6"} {
 		for _, between := range []time.Duration{0, 200 * time.Millisecond, time.Second} {

@@ -10,6 +10,8 @@ import (
 
 // Gossip reports a member as dead that is still heard on its streams. The holders keep it, and no key moves. They drop it once it
 // falls silent, or when its gossip has not come back for half a minute.
+//
+//test:race long
 func TestHeardMemberOutlivesGossip(t *testing.T) {
 	for _, tc := range []struct {
 		name, member string

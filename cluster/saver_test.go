@@ -138,6 +138,8 @@ func TestBootRises(t *testing.T) {
 }
 
 // If a save fails, the files of the last save stay, and the journal goes on. The failure is counted.
+//
+//test:race long
 func TestCannotSave(t *testing.T) {
 	if os.Geteuid() == 0 {
 		t.Log("as root: a folder in the way instead of one that is not writable")

@@ -32,6 +32,8 @@ func library(t *Table) *consistent.Consistent {
 }
 
 // Tables equal those of buraksezer/consistent v1.0.0, which the first releases used. So nodes of all releases agree.
+//
+//test:race long
 func TestTablesOfConsistent(t *testing.T) {
 	for _, c := range []struct {
 		params  Params

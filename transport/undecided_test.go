@@ -121,6 +121,8 @@ func forEachPort(t *testing.T, fault func(*clustertest.Cluster), timeout time.Du
 func freezeHolder(c *clustertest.Cluster) { c.Freeze("c") }
 
 // A caller whose deadline passes while the holder is silent is not told that it has passed its limit.
+//
+//test:race long
 func TestUndecidedIsNotOverTheLimit(t *testing.T) {
 	for _, timeout := range []time.Duration{20 * time.Millisecond, 300 * time.Millisecond} {
 		t.Run(timeout.String(), func(t *testing.T) {
@@ -130,11 +132,15 @@ func TestUndecidedIsNotOverTheLimit(t *testing.T) {
 }
 
 // No port has a timeout of its own that ends the wait for the successor of a failed holder.
+//
+//test:race long
 func TestCallerWithoutDeadlineWaitsForSuccessor(t *testing.T) {
 	forEachPort(t, freezeHolder, 0, func(p port) []string { return []string{p.admitted} })
 }
 
 // Without a majority on_lost decides. The wait is a minute at most, and no port reports tokens as used.
+//
+//test:race long
 func TestWithoutMajorityOnLostDecides(t *testing.T) {
 	cutOff := func(c *clustertest.Cluster) {
 		c.Cut("a")
@@ -164,6 +170,8 @@ func TestShareReportsNoUse(t *testing.T) {
 }
 
 // Thousands of checks that wait for a silent holder do not keep the checks of other keys out of their stream.
+//
+//test:race long
 func TestWaitingChecksLeaveRoomInTheStream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")

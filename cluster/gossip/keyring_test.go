@@ -193,7 +193,7 @@ func (p *tap) recorded(text string) bool {
 // Over real sockets, traffic between nodes that share a key cannot be read, and a node without the key can neither join
 // nor get an answer to a packet. Without a key all of that is possible, which shows that the test can detect it.
 //
-//test:tier process
+//test:tier realtime
 func TestEncryptedSockets(t *testing.T) {
 	for _, encrypted := range []bool{true, false} {
 		t.Run(fmt.Sprintf("encrypted=%v", encrypted), func(t *testing.T) {

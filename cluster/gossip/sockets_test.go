@@ -55,7 +55,7 @@ func waitForSet(t *testing.T, g *gossip.Gossip, want ...string) {
 // Over UDP and TCP two nodes find each other. A refused connection and another cluster have distinct errors. A node
 // that leaves releases its port.
 //
-//test:tier process
+//test:tier realtime
 func TestSockets(t *testing.T) {
 	a, b := startOnSocket(t, "a"), startOnSocket(t, "b")
 	_, port, _ := net.SplitHostPort(a.Addr())
@@ -86,7 +86,7 @@ func TestSockets(t *testing.T) {
 
 // If a node's only seed is itself, by any of its addresses, Join joins no other node and returns no error.
 //
-//test:tier process
+//test:tier realtime
 func TestJoinSelf(t *testing.T) {
 	a := startOnSocket(t, "a", func(c *gossip.Config) { c.Bind, c.Advertise = ":0", "127.0.0.2:0" })
 	_, port, _ := net.SplitHostPort(a.Addr())
@@ -100,7 +100,7 @@ func TestJoinSelf(t *testing.T) {
 
 // Start returns an error if the address is in use. Others see the advertised address.
 //
-//test:tier process
+//test:tier realtime
 func TestBind(t *testing.T) {
 	a := startOnSocket(t, "a", func(c *gossip.Config) { c.Advertise, c.PeerAddr = "127.0.0.2:0", "[::]:7947" })
 	_, port, _ := net.SplitHostPort(a.Addr())

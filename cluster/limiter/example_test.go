@@ -52,7 +52,7 @@ func newExample(node *cluster.Node, limit string) *limiter.Limiter {
 
 // Two instances of a service share one limit.
 //
-//test:tier process
+//test:tier realtime
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -70,7 +70,7 @@ func Example() {
 
 // Workers wait for their turn, so that the upstream gets at most 100 requests a second.
 //
-//test:tier process
+//test:tier realtime
 func ExampleLimiter_Wait() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -102,7 +102,7 @@ func ExampleLimiter_Wait() {
 
 // If the tokens cannot be there before the deadline, Wait returns an error at once.
 //
-//test:tier process
+//test:tier realtime
 func ExampleLimiter_Wait_tooLate() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -121,7 +121,7 @@ func ExampleLimiter_Wait_tooLate() {
 // The cost of a call may be known only after its answer. The caller reserves an estimate first, and then settles the
 // actual cost.
 //
-//test:tier process
+//test:tier realtime
 func ExampleLimiter_Reserve() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -144,7 +144,7 @@ func ExampleLimiter_Reserve() {
 // its buyer's ID, so a buyer who got no answer can ask again and never gets two. If a buyer does not pay within Keep,
 // the shop calls Cancel, which returns the ticket.
 //
-//test:tier process
+//test:tier realtime
 func Example_flashSale() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()

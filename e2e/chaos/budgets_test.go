@@ -136,6 +136,8 @@ func (b *bank) Settle(_ context.Context, node string, checks []Check) error {
 }
 
 // The plan of budgets finds each planted bug, and nothing without one.
+//
+//test:race long
 func TestBudgetBugs(t *testing.T) {
 	text, err := BuiltIn("budgets")
 	if err != nil {

@@ -11,6 +11,8 @@ import (
 
 // The written history contains everything that Judge needs to judge the limits. From the history alone, a ledger finds the same
 // key, the same window and the same number of tokens as Judge, whether a limit is broken or not.
+//
+//test:race long
 func TestHistoryHasAll(t *testing.T) {
 	for _, b := range []bugs{{}, {twoHolders: true}, {oneMore: true}, {oneLess: true}} {
 		h, v := runFake(t, busy(), b)

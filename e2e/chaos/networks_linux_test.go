@@ -70,7 +70,7 @@ func (n *Networks) reaches(t *testing.T, from, to string) bool {
 // A node that is cut off reaches nobody and is reached by nobody. The others are not affected, and heal removes all
 // cuts.
 //
-//test:tier process
+//test:tier realtime
 func TestCutAndHeal(t *testing.T) {
 	n, addrs := networks(t, "a", "b", "c")
 	check := func(when string, cut bool) {
@@ -97,7 +97,7 @@ func TestCutAndHeal(t *testing.T) {
 
 // The process reaches nodes in their namespaces, and is in its own namespace again afterwards.
 //
-//test:tier process
+//test:tier realtime
 func TestDial(t *testing.T) {
 	n, addrs := networks(t, "a")
 	before, err := net.InterfaceAddrs()
@@ -117,7 +117,7 @@ func TestDial(t *testing.T) {
 
 // A run removes the namespaces of earlier runs that crashed. It does not remove those of running processes and of other programs.
 //
-//test:tier process
+//test:tier realtime
 func TestLeftovers(t *testing.T) {
 	n, _ := networks(t)
 	dead := exec.Command("true")

@@ -127,6 +127,8 @@ func TestOrder(t *testing.T) {
 }
 
 // A seed always gives the same plan, which can be carried out and survives writing and reading.
+//
+//test:race long
 func TestRandom(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := New()

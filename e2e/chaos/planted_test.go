@@ -13,6 +13,7 @@ const second = time.Second
 // whatever the faults.
 //
 //test:race off
+//test:tier slow
 func TestPlantedBugs(t *testing.T) {
 	everything := []Step{
 		{At: 5 * second, Do: Join},
@@ -110,6 +111,8 @@ func TestOldReplicaIsFound(t *testing.T) {
 }
 
 // A kill may lead to as many extra admissions as the limit's durability allows, and only for keys of the killed node.
+//
+//test:race long
 func TestKillByDurability(t *testing.T) {
 	step := []Step{{At: 30 * second, Do: Kill, Node: "b"}}
 	for durability, wantKept := range map[string]bool{"none": true, "async": false, "": false, "sync": false} {

@@ -103,6 +103,8 @@ func (h *smallHistory) refuses(chosen []int) bool {
 
 // A ledger complains of a refusal if and only if no order of the calls explains it. So a complaint is never false, and
 // no refusal that is certainly wrong is missed.
+//
+//test:race long
 func TestRefusalsAgainstEveryOrder(t *testing.T) {
 	const seeds = 20_000
 	complaints := map[bucket.Limit]int{}

@@ -145,6 +145,8 @@ func scenarios() []scenario {
 }
 
 // Gateway, sub-requests and middleware give the same answers under the same policy, to the last header and byte.
+//
+//test:race long
 func TestScenarios(t *testing.T) {
 	for _, s := range append(scenarios(), overrideScenarios()...) {
 		t.Run(s.name, func(t *testing.T) {

@@ -203,6 +203,8 @@ func TestLeaseReset(t *testing.T) {
 
 // Clients that vanish without Close cost the refill of a second together, however many they are. Under a slow limit they cost
 // nothing.
+//
+//test:race long
 func TestLeaseOfUnclosedClients(t *testing.T) {
 	for l, most := range map[string]int64{"1000/s burst 1000000": 1000, "100/m burst 100000": 0, "500/h burst 100000": 0} {
 		bubble.Test(t, func(t *testing.T) {
@@ -252,6 +254,8 @@ func TestLeaseRefused(t *testing.T) {
 }
 
 // A lease allows its part of an all-or-nothing check, and gets the tokens back if another limit denies.
+//
+//test:race long
 func TestLeaseInCheckAll(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newLender(t, "2000/s burst 1000000", "a", "b")

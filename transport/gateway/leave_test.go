@@ -27,6 +27,8 @@ func (r *rig) hangUp() {
 }
 
 // A strict call without a stream costs what it would have cost if its client had stayed.
+//
+//test:race long
 func TestStrictCallFinishesWithoutItsClient(t *testing.T) {
 	const takes = 20 * time.Second // of the bubble's clock
 	slowly := func(status int, text string) http.Handler {

@@ -173,6 +173,8 @@ func TestBrokenMessages(t *testing.T) {
 }
 
 // The server's stream may be silent for hours.
+//
+//test:race long
 func TestSilentStream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRig(t, twoSearches, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

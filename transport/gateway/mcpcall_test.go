@@ -110,6 +110,8 @@ func answerTo(question, answer string) string {
 
 // A call that asks its user counts once and stays at its upstream, even if its state equals that of other calls. A state
 // that is replayed, invented or another caller's is charged.
+//
+//test:race long
 func TestRoundsCountOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a, b := twoGateways(t, "limit: quota 3", asking)

@@ -166,6 +166,8 @@ func TestSlicesWaitForRefill(t *testing.T) {
 }
 
 // A stream outlives the holder of its budget under each rule for that.
+//
+//test:race long
 func TestSlicesOutliveTheHolder(t *testing.T) {
 	for _, rule := range []string{"share", "deny", "allow"} {
 		t.Run(rule, func(t *testing.T) {

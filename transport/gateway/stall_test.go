@@ -142,6 +142,8 @@ func TestStalledClient(t *testing.T) {
 }
 
 // A client that reads slowly is never cut off. An upstream may pause for longer than a client, and its client is not cut off either.
+//
+//test:race long
 func TestSlowClient(t *testing.T) {
 	pair := pairOf(t)
 	const size = 320 << 10
@@ -218,6 +220,8 @@ func TestTokensOfStalledClient(t *testing.T) {
 }
 
 // The client of a WebSocket is cut off if it reads nothing, but not if there is nothing to read.
+//
+//test:race long
 func TestStalledWebSocket(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		gone := make(chan time.Duration, 1)

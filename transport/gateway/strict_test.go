@@ -195,6 +195,7 @@ func TestStrictCallsAtOnceStayWithinTheBudget(t *testing.T) {
 	})
 }
 
+//test:race long
 func TestCallsWaitForReservationsOfOthers(t *testing.T) {
 	const budget = "unit: usd, limit: quota 10 per day" // for two calls at once
 	for name, c := range map[string]struct {

@@ -243,6 +243,8 @@ func TestThresholdsFollowGrantsAndPeriods(t *testing.T) {
 }
 
 // Ten gateways see the same level. The threshold fires once, also after its holder is killed, and after all nodes have restarted.
+//
+//test:race long
 func TestThresholdFiresOnceInAFleet(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b, dir, states := newBilling(t), t.TempDir(), map[string]*snapshot.Dir{}

@@ -14,7 +14,7 @@ import (
 
 // In a bubble Start does not hang. Its error names the package to use.
 //
-//test:tier process
+//test:tier realtime
 func TestStartRefusesBubble(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		_, err := noria.Start(t.Context(), noria.Config{Listen: "127.0.0.1:0"})

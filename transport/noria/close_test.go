@@ -12,7 +12,7 @@ import (
 
 // However a fleet ends, spent limits stay spent in its process. The same holds for keys that had no request before.
 //
-//test:tier process
+//test:tier realtime
 func TestSpentAfterAnyClose(t *testing.T) {
 	for name, end := range map[string]func(f *noria.Fleet, stop func()){
 		"closed twice": func(f *noria.Fleet, _ func()) {
@@ -51,7 +51,7 @@ func TestSpentAfterAnyClose(t *testing.T) {
 
 // A process whose fleet never started decides alone, and Close does not fill its buckets again.
 //
-//test:tier process
+//test:tier realtime
 func TestSpentAfterCloseWithoutNode(t *testing.T) {
 	f := alone(t)
 	l := f.Limiter("quota 2")
@@ -69,7 +69,7 @@ func TestSpentAfterCloseWithoutNode(t *testing.T) {
 // Two nodes that leave at the same time hand over to each other and to the third. The third node then knows all spent
 // tokens.
 //
-//test:tier process
+//test:tier realtime
 func TestSpentAfterTwoCloseAtOnce(t *testing.T) {
 	last := start(t, noria.Config{Name: "a"})
 	leaving := []*noria.Fleet{start(t, noria.Config{Name: "b", Join: []string{last.Addr()}}), start(t, noria.Config{Name: "c", Join: []string{last.Addr()}})}

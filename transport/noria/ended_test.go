@@ -16,7 +16,7 @@ import (
 // After a panic in its node a service goes on, and learns of the error. The node's ports are closed, and the other node
 // takes over.
 //
-//test:tier process
+//test:tier realtime
 func TestPanicDropsOut(t *testing.T) {
 	a, log := start(t, noria.Config{Name: "a"}), new(lines)
 	c := noria.Config{Name: "b", Listen: "127.0.0.1:0", Join: []string{a.Addr()}, Logger: slog.New(slog.NewTextHandler(log, nil))}
@@ -55,7 +55,7 @@ func TestPanicDropsOut(t *testing.T) {
 
 // If Start has failed, there is no node to wait for.
 //
-//test:tier process
+//test:tier realtime
 func TestDoneWithoutNode(t *testing.T) {
 	f, _ := noria.Start(t.Context(), noria.Config{Listen: "no port"})
 	if <-f.Done(); !errors.Is(f.Err(), cluster.ErrNotReady) {

@@ -30,7 +30,7 @@ func listen(t *testing.T) net.Listener {
 // A service shares its gRPC or HTTP server with its node, which then opens no port for peers. The service continues
 // to serve its own clients there.
 //
-//test:tier process
+//test:tier realtime
 func TestMount(t *testing.T) {
 	t.Parallel()
 	ctx, l := t.Context(), listen(t)

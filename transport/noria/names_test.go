@@ -74,7 +74,7 @@ func startWatched(t *testing.T) (*noria.Fleet, *turnWarnings) {
 
 // A limit with a name holds beside a faster one. Without names the two share a bucket, and the Fleet warns once.
 //
-//test:tier process
+//test:tier realtime
 func TestTwoLimitsOnOneKey(t *testing.T) {
 	for name, way := range map[string]wayToAsk{
 		"Limiter": byLimiter, "package limiter": byPackageLimiter, "middleware": byMiddleware(),
@@ -103,7 +103,7 @@ func TestTwoLimitsOnOneKey(t *testing.T) {
 
 // All ways to name a limit lead to the bucket that docs/start/embedding.md shows.
 //
-//test:tier process
+//test:tier realtime
 func TestOneNameOneBucket(t *testing.T) {
 	f, warnings := startWatched(t)
 	ways := []wayToAsk{byLimiter, byPackageLimiter, byMiddleware()}
@@ -121,7 +121,7 @@ func TestOneNameOneBucket(t *testing.T) {
 
 // A request without a cost does not change the limit of its bucket, so it causes no warning.
 //
-//test:tier process
+//test:tier realtime
 func TestPeekUnderAnotherLimit(t *testing.T) {
 	f, warnings := startWatched(t)
 	passed := 0
@@ -136,7 +136,7 @@ func TestPeekUnderAnotherLimit(t *testing.T) {
 
 // Each pair of a name and a key has a bucket of its own, whatever their bytes and lengths.
 //
-//test:tier process
+//test:tier realtime
 func TestNamesAndKeysDoNotCollide(t *testing.T) {
 	f, long := start(t, noria.Config{}), strings.Repeat("k", 10_000)
 	texts := []string{"a", "b", "ab", "a:", ":b", "a:b", "1:a", "1:a1:b", "\x00", "\xff", "\xfe", long, long + "k", long[:96], long[:97], limiter.Key(long)}
@@ -151,7 +151,7 @@ func TestNamesAndKeysDoNotCollide(t *testing.T) {
 
 // Slots with different names do not take each other's slots. Slots and a Limiter without names cause the warning.
 //
-//test:tier process
+//test:tier realtime
 func TestNamedSlots(t *testing.T) {
 	f, warnings := startWatched(t)
 	nothing, key := func(context.Context) error { return nil }, strings.Repeat("k", 1000)
@@ -175,7 +175,7 @@ func TestNamedSlots(t *testing.T) {
 
 // An empty name is refused, because the limit would share its buckets.
 //
-//test:tier process
+//test:tier realtime
 func TestEmptyName(t *testing.T) {
 	defer func() {
 		if err, _ := recover().(error); !errors.Is(err, limiter.ErrConfig) {

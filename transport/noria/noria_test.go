@@ -74,7 +74,7 @@ func allowed(t *testing.T, l *noria.Limiter, key string, n int) (yes int) {
 // Services that are started with the same Config share their limits. The first one takes the port in Join, and the
 // next ones take free ports.
 //
-//test:tier process
+//test:tier realtime
 func TestShare(t *testing.T) {
 	t.Parallel()
 	first := start(t, noria.Config{Name: "a"})
@@ -98,7 +98,7 @@ func TestShare(t *testing.T) {
 
 // A node is the first one if it finds only itself at the address in Join.
 //
-//test:tier process
+//test:tier realtime
 func TestJoinItself(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -138,7 +138,7 @@ func noNode(t *testing.T) string {
 
 // Start returns an error with the reason why a node does not get ready.
 //
-//test:tier process
+//test:tier realtime
 func TestStartFails(t *testing.T) {
 	first := start(t, noria.Config{Name: "a"})
 	nobody := noNode(t)
@@ -184,7 +184,7 @@ func TestStartFails(t *testing.T) {
 
 // A service that ends hands the state of its node over to the others, and its last requests are still limited by all.
 //
-//test:tier process
+//test:tier realtime
 func TestEnd(t *testing.T) {
 	t.Parallel()
 	first := start(t, noria.Config{Name: "a"})
@@ -221,7 +221,7 @@ func TestEnd(t *testing.T) {
 // Tokens that were spent before Close are not granted again after it. The process continues alone with the tokens
 // that the limit adds.
 //
-//test:tier process
+//test:tier realtime
 func TestAfterClose(t *testing.T) {
 	f := start(t, noria.Config{})
 	spent, fast := f.Limiter("5/h"), f.Limiter("1000/s")
@@ -253,7 +253,7 @@ func TestAfterClose(t *testing.T) {
 
 // NewLimiter returns an error if there is no limit.
 //
-//test:tier process
+//test:tier realtime
 func TestNoLimit(t *testing.T) {
 	if _, err := start(t, noria.Config{}).NewLimiter(limiter.Config{}); !errors.Is(err, limiter.ErrConfig) || !strings.Contains(err.Error(), "Limit is required") {
 		t.Errorf("NewLimiter without a limit: %v", err)
@@ -262,7 +262,7 @@ func TestNoLimit(t *testing.T) {
 
 // OnDecision calls its function with each decision that took tokens or denied them.
 //
-//test:tier process
+//test:tier realtime
 func TestOnDecision(t *testing.T) {
 	type seen struct {
 		key     string
@@ -301,7 +301,7 @@ func TestOnDecision(t *testing.T) {
 
 // Any text is a valid key. A limit that is not valid is an error of NewLimiter.
 //
-//test:tier process
+//test:tier realtime
 func TestLimiter(t *testing.T) {
 	f := start(t, noria.Config{})
 	l := f.Limiter("quota 1")
@@ -343,7 +343,7 @@ func TestLimiter(t *testing.T) {
 
 // If a limit has a queue, Allow returns when it is the caller's turn.
 //
-//test:tier process
+//test:tier realtime
 func TestQueue(t *testing.T) {
 	l := start(t, noria.Config{}).Limiter("100/s burst 1 queue 10")
 	began := time.Now()
@@ -357,7 +357,7 @@ func TestQueue(t *testing.T) {
 
 // Without a Logger, warnings and errors go to the default logger, and nothing else does.
 //
-//test:tier process
+//test:tier realtime
 func TestLogger(t *testing.T) {
 	before := slog.Default()
 	defer slog.SetDefault(before)

@@ -12,6 +12,7 @@ import (
 // Each program in the README compiles as it is.
 //
 //test:tier process
+//test:race off
 func TestREADMEPrograms(t *testing.T) {
 	page, err := os.ReadFile(filepath.Join("..", "..", "README.md"))
 	if err != nil {

@@ -27,7 +27,7 @@ func alone(t *testing.T) *noria.Fleet {
 // A function runs only while it holds a slot of the whole fleet. Its slot is free again when it returns, with or without
 // an error, and when it panics.
 //
-//test:tier process
+//test:tier realtime
 func TestSlots(t *testing.T) {
 	first := start(t, noria.Config{Name: "a"})
 	second := start(t, noria.Config{Name: "b", Join: []string{first.Addr()}})
@@ -59,7 +59,7 @@ func TestSlots(t *testing.T) {
 
 // A slot is kept for as long as its function runs, however short Keep is. A process without a node counts its own slots.
 //
-//test:tier process
+//test:tier realtime
 func TestSlotsAreKept(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		slots, err := alone(t).NewSlots(limiter.Config{Limit: bucket.MustParseLimit("concurrency 1"), Keep: time.Second})
@@ -85,7 +85,7 @@ func TestSlotsAreKept(t *testing.T) {
 
 // If a slot is lost, the context of its function ends, and Run reports that.
 //
-//test:tier process
+//test:tier realtime
 func TestSlotLost(t *testing.T) {
 	f := start(t, noria.Config{})
 	slots, err := f.NewSlots(limiter.Config{Limit: bucket.MustParseLimit("concurrency 1"), Keep: 100 * time.Millisecond})
@@ -106,7 +106,7 @@ func TestSlotLost(t *testing.T) {
 
 // Each kind of limit has its own type, and the error for another kind names it.
 //
-//test:tier process
+//test:tier realtime
 func TestSlotsAreNoTokens(t *testing.T) {
 	f := alone(t)
 	if _, err := f.NewSlots(limiter.Config{Limit: bucket.MustParseLimit("100/s")}); !errors.Is(err, limiter.ErrConfig) || !strings.Contains(err.Error(), `"concurrency 20"`) {

@@ -19,6 +19,8 @@ func addMembers(tr *Transport, members int) (peers []protocol.Peer) {
 
 // By default a node serves 4,096 streams with a connection each, or four for each member if that is more. A limit in Config
 // holds for any number of members.
+//
+//test:race long
 func TestCapacity(t *testing.T) {
 	for _, test := range []struct {
 		name                string

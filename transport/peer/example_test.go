@@ -16,7 +16,7 @@ import (
 
 // A service starts one node and asks it at every request.
 //
-//test:tier process
+//test:tier realtime
 func ExampleNew() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -42,7 +42,7 @@ func ExampleNew() {
 
 // Two nodes in one process limit one HTTP handler. A client may send three requests in total, whichever node answers.
 //
-//test:tier process
+//test:tier realtime
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup

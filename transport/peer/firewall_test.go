@@ -79,6 +79,8 @@ func sellTickets(t *testing.T, c *clustertest.Cluster, prefix string) (once, twi
 }
 
 // A member that responds to gossip keeps its vote while its peer port refuses connections, also if it stalls briefly.
+//
+//test:race long
 func TestRefusedIsNotDead(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var f firewall

@@ -52,6 +52,8 @@ func countConnections(m *mesh) clustertest.Setup {
 
 // Three holders and six gateways over real gossip and real gRPC. Limits are exact over all nine nodes. Streams lead to
 // holders only. The cluster recovers from the death of a holder. A gateway joins and leaves without moving a partition.
+//
+//test:race long
 func TestClusterGateways(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := &mesh{ways: map[[2]string]int{}}

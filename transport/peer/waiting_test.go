@@ -78,6 +78,8 @@ func decide(t *testing.T, n *cluster.Node, reqs []bucket.Request) bucket.Decisio
 }
 
 // A node that stands still for a part of each second delays checks, and refuses none.
+//
+//test:race long
 func TestThrottledHolder(t *testing.T) {
 	for _, pause := range []time.Duration{100 * time.Millisecond, 400 * time.Millisecond} {
 		t.Run(pause.String(), func(t *testing.T) {

@@ -15,6 +15,8 @@ import (
 
 // Clients that leave large commands unfinished take 64 MiB together, however many they are. Meanwhile small commands are answered,
 // and afterwards large ones too.
+//
+//test:race long
 func TestLargeCommandsShareMemory(t *testing.T) {
 	large := strings.Repeat("x", 1000<<10)
 	for name, tt := range map[string]struct {

@@ -97,6 +97,8 @@ func TestAnyPieces(t *testing.T) {
 }
 
 // A large file is parsed whatever its blocks are, and its errors have the right positions.
+//
+//test:race long
 func TestLargeFiles(t *testing.T) {
 	const n = 8000
 	var file strings.Builder

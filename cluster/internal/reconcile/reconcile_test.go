@@ -63,6 +63,8 @@ func TestPullEqualsMerge(t *testing.T) {
 }
 
 // A joiner gets each entry once. Equal copies cost nothing, and a small difference costs little.
+//
+//test:race long
 func TestPullCost(t *testing.T) {
 	t.Parallel()
 	entries := make([]ledger.Entry, 100_000)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -12,14 +13,14 @@ import (
 )
 
 // tierNames lists the tiers. The Makefile runs all but the last.
-const tierNames = "unit smoke slow process long interop manual"
+const tierNames = "unit smoke slow realtime process long interop manual"
 
 var testName = regexp.MustCompile(`^(Test|Fuzz|Example)(\P{Ll}|$)`)
 
 // A declaration has the directives that apply to one test.
 type declaration struct {
 	tier    string
-	race    bool
+	race    string // the race detector's run that has the test: on for the gate's, long for that of test-all, or off
 	maySkip bool
 }
 
@@ -46,20 +47,23 @@ func (d declaration) with(doc *ast.CommentGroup) (declaration, error) {
 				return d, err
 			}
 			d.tier = value
-		case name == "race" && (value == "on" || value == "off"):
-			d.race = value == "on"
+		case name == "race" && (value == "on" || value == "long" || value == "off"):
+			d.race = value
 		case name == "mayskip" && value != "":
 			d.maySkip = true
 		default:
-			return d, fmt.Errorf("invalid directive %q: want tier NAME, race on, race off or mayskip REASON", c.Text)
+			return d, fmt.Errorf("invalid directive %q: want tier NAME, race on|long|off, or mayskip REASON", c.Text)
 		}
+	}
+	if d.tier == "realtime" && d.race != "on" {
+		return d, errors.New("tier realtime runs only under the race detector: use tier process")
 	}
 	return d, nil
 }
 
 // readDeclarations returns the declaration of each test, fuzz target and example in the named files of dir.
 func readDeclarations(dir string, names []string) (map[string]declaration, error) {
-	defaults, positions := declaration{tier: "unit", race: true}, token.NewFileSet()
+	defaults, positions := declaration{tier: "unit", race: "on"}, token.NewFileSet()
 	var decls []ast.Decl
 	for _, name := range names {
 		file, err := parser.ParseFile(positions, filepath.Join(dir, name), nil, parser.ParseComments|parser.SkipObjectResolution)

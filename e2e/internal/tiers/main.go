@@ -1,7 +1,7 @@
 // Command tiers runs the tests of some tiers, and reports the slowest tests and the skips. The Makefile calls it:
 //
-//	tiers -tier unit,slow [-race] [-p N] [-log FILE] [-- GO TEST FLAGS]   # test the module in this directory
-//	tiers -report [-strict] -log FILE                                     # summarize those runs
+//	tiers -tier unit,slow [-race on] [-p N] [-log FILE] [-- GO TEST FLAGS]   # test the module in this directory
+//	tiers -report [-strict] -log FILE                                        # summarize those runs
 //
 // A test declares its tier with directives in its doc comment; .github/CONTRIBUTING.md lists them. Directives above the package
 // clause of a test file set the defaults of the whole directory. Plain "go test" ignores them.
@@ -26,7 +26,7 @@ func main() {
 		strict = flag.Bool("strict", false, "with -report, fail if a test was skipped without //test:mayskip")
 	)
 	flag.StringVar(&r.goCommand, "go", "go", "the go command")
-	flag.BoolVar(&r.race, "race", false, "use the race detector, and leave out tests with //test:race off")
+	flag.StringVar(&r.race, "race", "", "use the race detector, for the tests with this value of //test:race")
 	flag.IntVar(&r.jobs, "p", runtime.GOMAXPROCS(0), "packages to test concurrently")
 	flag.Parse()
 	r.tiers, r.flags = strings.Split(*tiers, ","), flag.Args()

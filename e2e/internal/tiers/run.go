@@ -22,7 +22,7 @@ type runner struct {
 	goCommand string
 	dir       string
 	tiers     []string
-	race      bool
+	race      string // the value of //test:race to select; "" selects all, and turns the race detector off
 	jobs      int
 	flags     []string // of go test
 	out       io.Writer
@@ -66,12 +66,12 @@ func (r *runner) run(ctx context.Context) ([]result, error) {
 		})
 	}
 	err = running.Wait()
-	fmt.Fprintf(r.out, "tier %s (race detector: %t) took %v\n", strings.Join(r.tiers, ", "), r.race, time.Since(began).Round(time.Second))
+	fmt.Fprintf(r.out, "tier %s (race detector: %t) took %v\n", strings.Join(r.tiers, ", "), r.race != "", time.Since(began).Round(time.Second))
 	return all, errors.Join(append(failed, err)...)
 }
 
 func (r *runner) command(ctx context.Context, verb string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, r.goCommand, append([]string{verb, fmt.Sprintf("-race=%t", r.race)}, args...)...)
+	cmd := exec.CommandContext(ctx, r.goCommand, append([]string{verb, fmt.Sprintf("-race=%t", r.race != "")}, args...)...)
 	cmd.Dir = r.dir
 	return cmd
 }
@@ -102,7 +102,9 @@ func (r *runner) selectSuites(ctx context.Context) ([]suite, error) {
 		if err != nil {
 			return nil, err
 		}
-		maps.DeleteFunc(tests, func(_ string, d declaration) bool { return !slices.Contains(r.tiers, d.tier) || r.race && !d.race })
+		maps.DeleteFunc(tests, func(_ string, d declaration) bool {
+			return !slices.Contains(r.tiers, d.tier) || r.race != "" && d.race != r.race
+		})
 		if len(tests) > 0 {
 			suites = append(suites, suite{p.ImportPath, tests})
 		}
@@ -134,7 +136,7 @@ func (r *runner) test(ctx context.Context, s suite) (results []result, text stri
 			continue
 		}
 		top, _, _ := strings.Cut(e.Test, "/")
-		res := result{Package: s.path, Test: e.Test, Outcome: e.Action, Seconds: e.Elapsed, Race: r.race, MaySkip: s.tests[top].maySkip}
+		res := result{Package: s.path, Test: e.Test, Outcome: e.Action, Seconds: e.Elapsed, Race: r.race != "", MaySkip: s.tests[top].maySkip}
 		if lines := printed[e.Test]; e.Action == "skip" && len(lines) > 0 {
 			res.Reason = strings.TrimSpace(strings.Join(lines[:len(lines)-1], "")) // the last line is "--- SKIP"
 		}
@@ -149,7 +151,7 @@ func (r *runner) test(ctx context.Context, s suite) (results []result, text stri
 	if err != nil {
 		err = fmt.Errorf("test %s: %w", s.path, err)
 		if !slices.ContainsFunc(results, func(r result) bool { return r.Outcome == "fail" }) { // it crashed, or did not compile
-			results = append(results, result{Package: s.path, Outcome: "fail", Race: r.race})
+			results = append(results, result{Package: s.path, Outcome: "fail", Race: r.race != ""})
 		}
 	}
 	return results, strings.Join(lines, ""), err

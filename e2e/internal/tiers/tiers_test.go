@@ -98,3 +98,16 @@ func TestBadSelection(t *testing.T) {
 		}
 	}
 }
+
+// The race detector's run leaves out the tests that opt out.
+//
+//test:tier slow
+//test:race off
+func TestRaceSelection(t *testing.T) {
+	r := sampleRunner(t, sample)
+	r.tiers, r.race = []string{"interop", "long"}, "on"
+	suites, err := r.selectSuites(t.Context())
+	if err != nil || len(suites[0].tests) != 1 || suites[0].tests["TestPassesNot"].tier != "long" {
+		t.Errorf("selected %+v, %v; want only TestPassesNot", suites, err)
+	}
+}

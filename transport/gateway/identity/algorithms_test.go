@@ -157,6 +157,8 @@ func TestClaimLists(t *testing.T) {
 
 // A token that fails with the known keys triggers a fetch, even if the new key has the same kid as the old one or none.
 // Made-up signatures trigger no more fetches than made-up kids do.
+//
+//test:race long
 func TestRotationWithoutNewName(t *testing.T) {
 	for _, kid := range []string{"same", ""} {
 		bubble.Test(t, func(t *testing.T) {

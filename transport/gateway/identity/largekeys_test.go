@@ -42,6 +42,8 @@ func TestLargeKeyFileErrors(t *testing.T) {
 }
 
 // A file that is not a list is read whole, up to a maximum size.
+//
+//test:race long
 func TestKeyFileWithoutList(t *testing.T) {
 	text := append([]byte(`{"keys": [`+"\n"), bytes.Repeat([]byte(" \n"), maxKeyTree/2)...)
 	if _, err := parseKeys("keys.yaml", append(text, "]}"...), nil); err == nil || !strings.Contains(err.Error(), "keys.yaml exceeds 16777216 bytes, so it must be a list under keys:") {

@@ -271,6 +271,8 @@ func TestMadeUpKeys(t *testing.T) {
 
 // If the issuer is down, slow or sends an invalid set, the old keys stay in use. The Finder retries more often than it
 // refreshes.
+//
+//test:race long
 func TestIssuerFails(t *testing.T) {
 	for name, answer := range map[string]http.HandlerFunc{
 		"down": func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },

@@ -13,6 +13,8 @@ import (
 )
 
 // A decoder stays within its memory, and returns ErrDecoderMemory if that is not enough.
+//
+//test:race long
 func TestDecoderMemory(t *testing.T) {
 	text := strings.Repeat("some words that stand there many times ", 500_000)
 	pack := func(open func(io.Writer) io.WriteCloser) []byte {

@@ -165,6 +165,8 @@ func (f *forever) Close() error { return nil }
 
 // A meter holds back a bounded number of bytes for any stream: lines without an end, events without data, events of
 // megabytes.
+//
+//test:race long
 func TestMeterIsBounded(t *testing.T) {
 	const most = 512 << 10
 	for name, begin := range map[string]string{

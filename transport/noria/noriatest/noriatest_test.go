@@ -10,7 +10,7 @@ import (
 
 // The nodes of one call share a limit exactly, by either clock, also after one of them has left. Another call has its own buckets.
 //
-//test:tier process
+//test:tier realtime
 func TestShare(t *testing.T) {
 	share := func(t *testing.T) {
 		fleets, allowed := noriatest.StartN(t, 3), 0

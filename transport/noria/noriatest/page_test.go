@@ -22,6 +22,7 @@ func docs(t *testing.T, name string) string {
 // The blocks of Go in the page on testing are one file, and all its tests pass.
 //
 //test:tier process
+//test:race off
 func TestTestingPage(t *testing.T) {
 	t.Parallel()
 	var code string

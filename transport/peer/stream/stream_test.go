@@ -80,6 +80,8 @@ func echo(c *Conn) {
 }
 
 // Messages of all sizes arrive unchanged, however the connection splits them.
+//
+//test:race long
 func TestRoundTrip(t *testing.T) {
 	for _, holds := range []int{3, 1 << 10, 1 << 18} {
 		bubble.Test(t, func(t *testing.T) {

@@ -195,7 +195,7 @@ func (v vocabulary) unknown(expr string) (wrong []string) {
 
 // Nodes export every series and every label in the alerts and the dashboard.
 //
-//test:tier process
+//test:tier realtime
 func TestNamesInExpressions(t *testing.T) {
 	t.Parallel()
 	v := exported(t)

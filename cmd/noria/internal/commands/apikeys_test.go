@@ -16,7 +16,7 @@ import (
 // The commands print a new key alone or in JSON, list more keys than a page has, keep the text of a key file from acting on a
 // terminal, and never repeat a key that was given in place of its name.
 //
-//test:tier process
+//test:tier realtime
 func TestAPIKeyCommands(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

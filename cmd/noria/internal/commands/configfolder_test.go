@@ -72,7 +72,7 @@ func TestConfigFolder(t *testing.T) {
 
 // A node rereads a changed folder as it does a file, even if Kubernetes replaces the target of its links.
 //
-//test:tier process
+//test:tier realtime
 func TestConfigFolderReload(t *testing.T) {
 	const policy = "limits: {a: {limit: LIMIT}}\nroutes: {r: {limits: a}}\n"
 	dir := plantFiles(t, map[string]string{

@@ -12,7 +12,7 @@ import (
 // If no admin's token is set, callers on this machine see raw keys and can make changes, unless the node requires a
 // token for that. Everybody can see the pages.
 //
-//test:tier process
+//test:tier realtime
 func TestAdminWithoutToken(t *testing.T) {
 	for _, c := range []struct {
 		flags       []string

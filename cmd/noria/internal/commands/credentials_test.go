@@ -56,7 +56,7 @@ func TestSamplesDenyAnonymous(t *testing.T) {
 // config check, the start and a reload warn that anonymous callers can use the upstream's key. The key reaches the
 // upstream, and no output.
 //
-//test:tier process
+//test:tier realtime
 func TestOpenCredential(t *testing.T) {
 	t.Parallel()
 	const warning = "can use the credential of route r (upstream_key)"

@@ -29,7 +29,7 @@ import (
 
 // After --max-conn-age, clients of all ports are asked to reconnect. None of their calls fails.
 //
-//test:tier process
+//test:tier realtime
 func TestMaxConnAge(t *testing.T) {
 	upstream := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer upstream.Close()

@@ -120,7 +120,7 @@ func standInFolder(t *testing.T) []string {
 
 // Envoy is asked to add headers only if a variable says so. The names of limits are in them only by Noria's own variable.
 //
-//test:tier process
+//test:tier realtime
 func TestRatelimitHeaders(t *testing.T) {
 	for env, want := range map[string]string{
 		"":                                     "",
@@ -148,7 +148,7 @@ func TestRatelimitHeaders(t *testing.T) {
 
 // TRACING_* select whether calls are traced, and name the service. The collector gets no metrics unless it asks for them.
 //
-//test:tier process
+//test:tier realtime
 func TestRatelimitTracing(t *testing.T) {
 	for env, want := range map[string]string{
 		"TRACING_ENABLED=true": "RateLimit",
@@ -187,7 +187,7 @@ func TestRatelimitTracing(t *testing.T) {
 
 // A request as large as Envoy's service accepts gets a decision. Requests that get an error are counted, and the first is logged.
 //
-//test:tier process
+//test:tier realtime
 func TestRatelimitUnjudged(t *testing.T) {
 	r, ready, _ := ratelimitNode(t, standInFolder(t)...)
 	if code, err := askEnvoys(t, ready.GRPC, insecure.NewCredentials(), strings.Repeat("x", 3<<20)); code != ratelimitpb.RateLimitResponse_OK {

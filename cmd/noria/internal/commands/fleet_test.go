@@ -33,7 +33,7 @@ func startFleet(t *testing.T, args ...string) (*running, fleet.Report) {
 
 // Three nodes share one bucket, at all of their APIs, and name the same holder.
 //
-//test:tier process
+//test:tier realtime
 func TestFleet(t *testing.T) {
 	r, d := startFleet(t, "--nodes", "3")
 	if len(d.Nodes) != 3 {
@@ -145,7 +145,7 @@ func TestFleetScreen(t *testing.T) {
 
 // Gateways come after the other nodes, hold no partitions, and answer checks like any node.
 //
-//test:tier process
+//test:tier realtime
 func TestFleetGateways(t *testing.T) {
 	_, d := startFleet(t, "--nodes", "1", "--gateways", "2")
 	if len(d.Nodes) != 3 {
@@ -170,7 +170,7 @@ func TestFleetGateways(t *testing.T) {
 
 // With --redis, clients of Redis are answered by every node.
 //
-//test:tier process
+//test:tier realtime
 func TestFleetRedis(t *testing.T) {
 	_, d := startFleet(t, "--nodes", "2", "--redis")
 	for _, n := range d.Nodes {

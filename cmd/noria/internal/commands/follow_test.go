@@ -14,7 +14,7 @@ import (
 // The commands events and top survive a restart of the node that they follow. They report when it is gone and when it
 // is back, and repeat no event. A command that never reached a node ends at once with an error.
 //
-//test:tier process
+//test:tier realtime
 func TestFollowThroughRestart(t *testing.T) {
 	t.Parallel()
 	b, at := serveNode(t, "--name", "b")

@@ -22,7 +22,7 @@ import (
 
 // With a certificate, the gateway speaks TLS and HTTP/2.
 //
-//test:tier process
+//test:tier realtime
 func TestServeTLS(t *testing.T) {
 	up := httptest.NewServer(demo.New(demo.Config{}))
 	defer up.Close()
@@ -41,7 +41,7 @@ func TestServeTLS(t *testing.T) {
 
 // Behind a load balancer that uses the PROXY protocol, each client has a bucket of its own.
 //
-//test:tier process
+//test:tier realtime
 func TestServeProxyProtocol(t *testing.T) {
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, r.Header.Get("X-Forwarded-For"))
@@ -118,7 +118,7 @@ func TestBadGateways(t *testing.T) {
 
 // Prometheus can parse the metrics, accepts their names, and finds the hash of the policy.
 //
-//test:tier process
+//test:tier realtime
 func TestMetrics(t *testing.T) {
 	_, d := startFleet(t, "--nodes", "1", "--demo")
 	res, err := http.Get("http://" + d.Nodes[0].Admin + "/metrics")

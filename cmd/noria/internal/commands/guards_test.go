@@ -185,7 +185,7 @@ func TestSecurityPage(t *testing.T) {
 
 // A fleet with --secure requires TLS and a token from all callers. The commands use both.
 //
-//test:tier process
+//test:tier realtime
 func TestSecureFleet(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "secure")
 	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", dir, "--nodes", "2"); status != cli.StatusFine {

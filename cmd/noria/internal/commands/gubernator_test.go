@@ -30,7 +30,7 @@ func migrated(t *testing.T) []string {
 
 // A node that is started as the page describes serves Gubernator's clients, which have neither TLS nor a token.
 //
-//test:tier process
+//test:tier realtime
 func TestMigratedFromGubernator(t *testing.T) {
 	args := migrated(t)
 	var s settings.Settings
@@ -73,7 +73,7 @@ func TestMigratedFromGubernator(t *testing.T) {
 
 // Each node gives Gubernator's clients the addresses of all nodes.
 //
-//test:tier process
+//test:tier realtime
 func TestGubernatorPeers(t *testing.T) {
 	t.Parallel()
 	first, a := serveNode(t, "--name", "a")

@@ -11,7 +11,7 @@ import (
 
 // The exit status of health distinguishes a node that is ready, one that is not, a missing one, and another program.
 //
-//test:tier process
+//test:tier realtime
 func TestHealth(t *testing.T) {
 	r, ready := serveNode(t, "--name", "a")
 	for _, c := range []struct {

@@ -51,7 +51,7 @@ func installed(t *testing.T, peer string) codes.Code {
 // Without TLS between nodes, strangers cannot change the keys of gossip, but the command keys can.
 // --gossip-keyring-open lets everybody change them, with a warning.
 //
-//test:tier process
+//test:tier realtime
 func TestKeysWithoutTLS(t *testing.T) {
 	t.Parallel()
 	flags, keyring := keyringFlags(t, "--name", "a")

@@ -100,7 +100,7 @@ func (d supportDesk) annGets(statuses ...int) {
 
 // Support finds a refused caller by name, sees why, and changes its limit. Each change shows its effect, and is in the history.
 //
-//test:tier process
+//test:tier realtime
 func TestSupportCase(t *testing.T) {
 	t.Parallel()
 	d := newSupportDesk(t)
@@ -138,7 +138,7 @@ func TestSupportCase(t *testing.T) {
 
 // A refused change has a status and a reason, and changes nothing.
 //
-//test:tier process
+//test:tier realtime
 func TestRefusedChanges(t *testing.T) {
 	t.Parallel()
 	d := newSupportDesk(t)
@@ -167,7 +167,7 @@ func TestRefusedChanges(t *testing.T) {
 
 // Names and reasons cannot move a terminal's cursor, or begin a line.
 //
-//test:tier process
+//test:tier realtime
 func TestDeskPrintsText(t *testing.T) {
 	t.Parallel()
 	d := newSupportDesk(t)
@@ -186,7 +186,7 @@ func TestDeskPrintsText(t *testing.T) {
 
 // An import makes the entries of an export, over several batches and pages. A second import changes nothing, and ended entries are skipped.
 //
-//test:tier process
+//test:tier realtime
 func TestExportImport(t *testing.T) {
 	t.Parallel()
 	from, to := newSupportDesk(t), newSupportDesk(t)
@@ -221,7 +221,7 @@ func TestExportImport(t *testing.T) {
 
 // Commands show a key in its parts, and a peek does not pass a caller's name off as a full bucket.
 //
-//test:tier process
+//test:tier realtime
 func TestRawKeys(t *testing.T) {
 	t.Parallel()
 	d := newSupportDesk(t)
@@ -240,7 +240,7 @@ func TestRawKeys(t *testing.T) {
 
 // The commands take and print dollars. An export of money can be imported, and an export of tokens is not taken for money.
 //
-//test:tier process
+//test:tier realtime
 func TestDeskInDollars(t *testing.T) {
 	t.Parallel()
 	_, ready := serveNode(t, "--members-dir", "off", "--http", "127.0.0.1:0", "--config", deskFile(t, "prices: {file: "+deskFile(t, "m: {input: 1, output: 2}")+`}

@@ -12,7 +12,7 @@ import (
 // A range of trusted proxies or load balancers that includes strangers causes a warning, in config check and when the
 // node starts.
 //
-//test:tier process
+//test:tier realtime
 func TestWideTrust(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "n.yaml")
 	text := "trusted_proxies: [0.0.0.0/0]\nlimits: {l: {key: client.ip, limit: 1/s}}\nroutes: {r: {path: /, limits: [l], upstreams: ['http://127.0.0.1:1']}}\n"

@@ -63,7 +63,7 @@ func TestNodeForEveryCommand(t *testing.T) {
 // --node on the command line overrides the admin address in the environment, and --admin overrides the node in the
 // environment.
 //
-//test:tier process
+//test:tier realtime
 func TestNodeBeforeEnvironment(t *testing.T) {
 	_, ready := serveNode(t, "--name", "a")
 	for _, c := range []struct{ env, flag, addr string }{
@@ -83,7 +83,7 @@ func TestNodeBeforeEnvironment(t *testing.T) {
 
 // Each command that asks a node by --admin needs no other address, and ignores a node in the environment.
 //
-//test:tier process
+//test:tier realtime
 func TestAdminAlone(t *testing.T) {
 	flags, _ := keyringFlags(t, "--name", "a")
 	_, ready := serveNode(t, append(flags, "--config", deskFile(t, deskPolicy(t)))...)
@@ -140,7 +140,7 @@ func TestAdminAlone(t *testing.T) {
 
 // status shows the same with --admin alone as with both addresses, and refuses the addresses of two nodes.
 //
-//test:tier process
+//test:tier realtime
 func TestStatusByAdmin(t *testing.T) {
 	_, a := serveNode(t, "--name", "a")
 	_, b := serveNode(t, "--name", "b")

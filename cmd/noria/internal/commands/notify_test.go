@@ -36,7 +36,7 @@ func listenNotify(t *testing.T) (socket string, heard func() string) {
 
 // The node tells systemd when it is ready, that it is alive, and that it stops.
 //
-//test:tier process
+//test:tier realtime
 func TestNotify(t *testing.T) {
 	socket, heard := listenNotify(t)
 	env := []string{"NOTIFY_SOCKET=" + socket, "WATCHDOG_USEC=20000"}
@@ -56,7 +56,7 @@ func TestNotify(t *testing.T) {
 
 // Without a socket, the notifier does nothing. It ignores a watchdog that is meant for another process.
 //
-//test:tier process
+//test:tier realtime
 func TestNotifyNobody(t *testing.T) {
 	for _, c := range []struct {
 		env   map[string]string
@@ -87,7 +87,7 @@ func TestNotifyNobody(t *testing.T) {
 // When a node stops, it first reports that it is not ready, and still answers for a while, so that load balancers
 // notice in time.
 //
-//test:tier process
+//test:tier realtime
 func TestDrainDelay(t *testing.T) {
 	r, ready := serveNode(t, "--drain-delay", "400ms", "--drain-timeout", "10s")
 	readyz := func() int {

@@ -90,7 +90,7 @@ func TestReaders(t *testing.T) {
 // If everybody can read a file with secrets, a node logs one warning when it starts, and config check prints one.
 // Both show a command that fixes it. Files without secrets are ignored.
 //
-//test:tier process
+//test:tier realtime
 func TestWarnOfReaders(t *testing.T) {
 	openFolders(t)
 	s := newSecured(t, "--nodes", "1")

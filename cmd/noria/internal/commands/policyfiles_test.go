@@ -94,7 +94,7 @@ func TestPagePolicy(t *testing.T) {
 
 // If the key file has a tier that no limit names, config check reports it, and serve logs it at its start.
 //
-//test:tier process
+//test:tier realtime
 func TestUnknownTierOfKeys(t *testing.T) {
 	dir := plantFiles(t, map[string]string{
 		"keys.yaml":  "keys: [{sha256: " + identity.HashKey("secret") + ", id: ann, tier: Pro}]\n",
@@ -112,7 +112,7 @@ func TestUnknownTierOfKeys(t *testing.T) {
 // A change of the key file is logged only once, although two parts of the node read it: the gateway, and the handler of
 // sub-requests from other gateways.
 //
-//test:tier process
+//test:tier realtime
 func TestKeyFileChangeLog(t *testing.T) {
 	t.Parallel()
 	keys := func(id string) string {

@@ -154,7 +154,7 @@ func TestSecondSignal(t *testing.T) {
 
 // SIGHUP makes a node read all its files again. It never ends a node, not even one without files.
 //
-//test:tier process
+//test:tier realtime
 func TestHangupServe(t *testing.T) {
 	r, ready := serveNode(t)
 	r.signals <- syscall.SIGHUP
@@ -188,7 +188,7 @@ func TestHangupServe(t *testing.T) {
 // Closing a terminal sends SIGHUP, often more than once. The nodes of noria fleet then leave in order, unless nohup
 // started them.
 //
-//test:tier process
+//test:tier realtime
 func TestHangupFleet(t *testing.T) {
 	r := start(t, nil, "fleet", "--free-ports")
 	r.line(r.out, "node-3")

@@ -105,7 +105,7 @@ func askEnvoys(t *testing.T, addr string, how credentials.TransportCredentials, 
 
 // The commands show and change one caller's limit under rules that come from a control plane.
 //
-//test:tier process
+//test:tier realtime
 func TestRatelimitOverride(t *testing.T) {
 	plane := xdstest.Start(t, "127.0.0.1:0")
 	_, ready, _ := ratelimitNode(t, "CONFIG_TYPE=GRPC_XDS_SOTW", "CONFIG_GRPC_XDS_SERVER_URL="+plane.Addr, "CONFIG_GRPC_XDS_NODE_ID="+xdstest.EnvoyGateway)
@@ -133,7 +133,7 @@ func TestRatelimitOverride(t *testing.T) {
 // With the variables that Envoy Gateway sets, and certificates on both sides, a node applies the limits of the
 // gateway.
 //
-//test:tier process
+//test:tier realtime
 func TestRatelimit(t *testing.T) {
 	ca, cert, key := certFiles(t)
 	pair, err := tls.LoadX509KeyPair(cert, key)
@@ -193,7 +193,7 @@ func TestRatelimit(t *testing.T) {
 // Without FORCE_START_WITHOUT_INITIAL_CONFIG, a node is healthy only after it has received its limits. The variables
 // are those of Envoy AI Gateway, which uses no TLS.
 //
-//test:tier process
+//test:tier realtime
 func TestRatelimitWaits(t *testing.T) {
 	plane := xdstest.Start(t, "127.0.0.1:0")
 	_, ready, plain := ratelimitNode(t, "CONFIG_TYPE=GRPC_XDS_SOTW", "CONFIG_GRPC_XDS_SERVER_URL="+plane.Addr, "CONFIG_GRPC_XDS_NODE_ID="+xdstest.AIGateway)
@@ -215,7 +215,7 @@ func TestRatelimitWaits(t *testing.T) {
 
 // With CONFIG_TYPE=FILE, the default, the node reads its limits from the folder that the variables name.
 //
-//test:tier process
+//test:tier realtime
 func TestRatelimitFolder(t *testing.T) {
 	root := t.TempDir()
 	dir := filepath.Join(root, "ratelimit", "config")

@@ -189,7 +189,7 @@ func TestDeskRefusesBadRequests(t *testing.T) {
 
 // Commands with a token for reading only see callers and change nothing. Without a token, no page shows a caller's name.
 //
-//test:tier process
+//test:tier realtime
 func TestCommandsOfReader(t *testing.T) {
 	t.Parallel()
 	_, ready := serveNode(t, "--config", deskFile(t, deskPolicy(t)), "--members-dir", "off", adminsFlag(t), "--api-token-file", deskFile(t, "app "+appsToken))

@@ -51,7 +51,7 @@ func askJSON(t *testing.T, api, user string) (status int, body string) {
 // A node answers Envoy according to the files of its ratelimit service, beside its other work. It reads a changed
 // file again. An invalid file is logged and changes nothing.
 //
-//test:tier process
+//test:tier realtime
 func TestRLS(t *testing.T) {
 	t.Parallel()
 	dir, file := rlsFolder(t, rlsRules)
@@ -126,7 +126,7 @@ func TestRLS(t *testing.T) {
 
 // A health check for Envoy's service over HTTP needs no token. It fails as soon as the node begins to stop.
 //
-//test:tier process
+//test:tier realtime
 func TestRLSHealth(t *testing.T) {
 	dir, _ := rlsFolder(t, rlsRules)
 	tokens := filepath.Join(t.TempDir(), "api.tokens")
@@ -150,7 +150,7 @@ func TestRLSHealth(t *testing.T) {
 
 // Without --rls-config, the node has neither /json nor the health check of Envoy's service.
 //
-//test:tier process
+//test:tier realtime
 func TestNoRLS(t *testing.T) {
 	_, ready := serveNode(t)
 	if status, body := fetch(t, "http://"+ready.API+"/healthcheck"); status != http.StatusNotFound {
@@ -190,7 +190,7 @@ func TestRLSCheck(t *testing.T) {
 // ignores files without rules, and logs their names. But a YAML file directly in the folder must have rules, and the
 // error says how to exclude it.
 //
-//test:tier process
+//test:tier realtime
 func TestRLSFolder(t *testing.T) {
 	t.Parallel()
 	dir, file := rlsFolder(t, rlsRules)
@@ -254,7 +254,7 @@ web               web      1
 // Envoy adds headers with the names of its own ratelimit service, or with those that a flag or that service's
 // variables set.
 //
-//test:tier process
+//test:tier realtime
 func TestRLSHeaders(t *testing.T) {
 	dir, _ := rlsFolder(t, rlsRules)
 	r, ready := serveNode(t, "--rls-config", dir, "--rls-costs", "before")

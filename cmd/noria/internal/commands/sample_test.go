@@ -11,7 +11,7 @@ import (
 // With the sample policy, six simultaneous requests of a free user are all answered. The same holds for a coding
 // agent, which sets the maximum length of answers to the most that its model allows.
 //
-//test:tier process
+//test:tier realtime
 func TestSampleAtOnce(t *testing.T) {
 	t.Parallel()
 	_, d := startFleet(t, "--nodes", "2", "--demo")

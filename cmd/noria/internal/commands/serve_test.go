@@ -55,7 +55,7 @@ func fetch(t *testing.T, url string) (status int, body string) {
 
 // When a node is ready, it logs its addresses in JSON, and all its ports answer. A signal ends it with status 0.
 //
-//test:tier process
+//test:tier realtime
 func TestServe(t *testing.T) {
 	r, ready := serveNode(t, "--name", "a")
 	if ready.Node != "a" || ready.Level != "INFO" || ready.HTTP != "" || ready.Peer == "" || ready.Gossip == "" {
@@ -91,7 +91,7 @@ func TestServe(t *testing.T) {
 
 // A node that stops reports that it is not ready, answers the requests in progress, and ends.
 //
-//test:tier process
+//test:tier realtime
 func TestGracefulStop(t *testing.T) {
 	reached, release := make(chan struct{}), make(chan struct{})
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -132,7 +132,7 @@ func TestGracefulStop(t *testing.T) {
 
 // An endless stream does not keep a node from leaving in time. A second signal ends the node at once.
 //
-//test:tier process
+//test:tier realtime
 func TestStopWait(t *testing.T) {
 	reached := make(chan struct{}, 1)
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -169,7 +169,7 @@ func TestStopWait(t *testing.T) {
 
 // If a node cannot save its buckets when it stops, it ends with an error.
 //
-//test:tier process
+//test:tier realtime
 func TestStopUnsaved(t *testing.T) {
 	dir := t.TempDir()
 	r, ready := serveNode(t, "--name", "a", "--state", dir)
@@ -217,7 +217,7 @@ func TestPortInUse(t *testing.T) {
 
 // The log warns about a port that other machines can reach without TLS, and about a misspelled variable.
 //
-//test:tier process
+//test:tier realtime
 func TestWarnings(t *testing.T) {
 	env := []string{"NORIA_LISTEN_APY=:1", "NORIA_SERVICE_HOST=10.0.0.1", "NORIA_PORT=tcp://10.0.0.1:80"}
 	r := start(t, env, append([]string{"serve"}, free("--api", "0.0.0.0:0", "--insecure")...)...)
@@ -233,7 +233,7 @@ func TestWarnings(t *testing.T) {
 
 // A node of "config init --tls" uses TLS on all ports, so there is no warning.
 //
-//test:tier process
+//test:tier realtime
 func TestNoWarningWithTLS(t *testing.T) {
 	s := newSecured(t, "a")
 	open := free("--config", filepath.Join(s.dir, "a.yaml"), "--api", "0.0.0.0:0", "--grpc", "0.0.0.0:0", "--admin", "0.0.0.0:0")
@@ -247,7 +247,7 @@ func TestNoWarningWithTLS(t *testing.T) {
 // If neither a label nor a key separates the cluster from others in its network, a warning at the start names the
 // flags.
 //
-//test:tier process
+//test:tier realtime
 func TestWarnOfStrangers(t *testing.T) {
 	for _, c := range []struct {
 		args []string
@@ -267,7 +267,7 @@ func TestWarnOfStrangers(t *testing.T) {
 
 // A node with another label cannot join. It ends with the status of a wrong configuration.
 //
-//test:tier process
+//test:tier realtime
 func TestOtherLabel(t *testing.T) {
 	_, first := serveNode(t, "--name", "a")
 	second := start(t, nil, append([]string{"serve", "--name", "b", "--label", "other", "--join", first.Gossip}, free()...)...)

@@ -165,7 +165,7 @@ const (
 // them. The same holds for a request that the gateway forwards, and the upstream receives the trace's ID. Metrics are
 // sent too. The test uses OpenTelemetry's variables, over HTTP and over gRPC.
 //
-//test:tier process
+//test:tier realtime
 func TestOpenTelemetry(t *testing.T) {
 	for _, protocol := range []string{"http/protobuf", "grpc"} {
 		t.Run(protocol, func(t *testing.T) {
@@ -275,7 +275,7 @@ func postTraced(t *testing.T, url, body string) {
 // A variable with an unsupported value is an error that names the supported ones. Variables can also turn
 // OpenTelemetry off, and without any of them nothing is sent.
 //
-//test:tier process
+//test:tier realtime
 func TestOpenTelemetryVariables(t *testing.T) {
 	for _, c := range []struct{ env, wrong string }{
 		{"OTEL_TRACES_EXPORTER=jaeger", `OTEL_TRACES_EXPORTER is "jaeger", expected otlp, console or none`},

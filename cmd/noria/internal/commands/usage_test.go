@@ -178,7 +178,7 @@ func TestUnreachable(t *testing.T) {
 
 // If a command uses the wrong port or certificate for a node, the error names the right one.
 //
-//test:tier process
+//test:tier realtime
 func TestWrongPort(t *testing.T) {
 	_, ready := serveNode(t, "--name", "a")
 	dir := filepath.Join(t.TempDir(), "secure")
