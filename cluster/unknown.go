@@ -109,7 +109,7 @@ func (d *driver) unknownInFleet() int {
 }
 
 // warnings returns a line for each problem with saved state that an operator has to know of.
-func (s *Status) warnings(partitions int) (lines []string) {
+func (s Status) warnings(partitions int) (lines []string) {
 	if s.UnknownPartitions > 0 {
 		lines = append(lines, fmt.Sprintf("spend is unknown for %.1f%% of keys: start the nodes that have it, "+
 			`or accept the loss with "noria state begin-anew"`, 100*float64(s.UnknownPartitions)/float64(partitions)))

@@ -31,6 +31,7 @@ func TestREADME(t *testing.T) {
 
 // The README's gateway policy serves the request that it shows.
 func TestREADMEGateway(t *testing.T) {
+	t.Parallel()
 	curl(t)
 	follow(t, readmeSection(t, readmeGateway))
 }
@@ -120,6 +121,7 @@ func TestPages(t *testing.T) {
 // fleet has others. play puts the fleet's ports into the commands, and the default ports back into the output.
 func play(t *testing.T, root, page string, commands []transcript.Command) {
 	t.Helper()
+	harness.AvoidMidnight()
 	dir := checkout(t, root)
 	var f *demoFleet
 	for _, c := range commands {

@@ -241,7 +241,7 @@ func TestOpenAPIRequestFields(t *testing.T) {
 		all := s.operations(t)
 		o := all[slices.IndexFunc(all, func(o operation) bool { return o.path == path })]
 		problem := s.checkAnswer(t, o, "default", o.send(t, node, adminToken, []byte(`{"zzzzz":1}`)))
-		known := findAll(`; want ([^"]*)`, string(problem))[0]
+		known := findAll(`; expected ([^"]*)`, string(problem))[0]
 		wantSame(t, "the body of "+path, shown, strings.Fields(strings.NewReplacer(",", "", " or ", " ").Replace(known)))
 	}
 }

@@ -33,7 +33,7 @@ type Denial struct {
 func Deny(met []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) Denial {
 	d := Denial{Main: mainApplied(met), After: longestRetry(met)}
 	a := &met[d.Main]
-	name, kind, amount := cmp.Or(a.Name, "default"), "Rate limit", a.Limit.String()
+	kind, name, amount := "Rate limit", cmp.Or(a.Name, "default"), a.Limit.String()
 	if a.Limit.Window == bucket.Concurrency {
 		kind, amount = "Concurrency limit", strconv.FormatInt(a.Limit.Burst, 10)
 	}

@@ -46,7 +46,7 @@ func (x *exchange) awaitReturns(r *http.Request) (allowed bool, err error) {
 	for pause := firstReturnPoll; err == nil && x.mayWait() && x.waited < longest; pause = min(2*pause, lastReturnPoll) {
 		sleepContext(ctx, min(pause/2+rand.N(pause/2), longest-x.waited)) //nolint:gosec // it only spreads the checks
 		if x.waited = time.Since(began); ctx.Err() != nil {
-			return false, nil
+			return false, nil //nolint:nilerr // the client is gone, so the denial stands
 		}
 		x.leaveLine(r)
 		x.reserve() // with the same ID, a holder could repeat its answer
