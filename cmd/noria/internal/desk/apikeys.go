@@ -199,7 +199,7 @@ func (c *client) printNewKey(made *callers.NewKey) error {
 		if k.Expires != nil {
 			life = "expires at " + moment(k.Expires, "")
 		}
-		fmt.Fprintf(c.p.Stderr, "created the key %s of %s, %s; it %s, and is shown only once\n", cell(k.Name), cell(k.ID), spread(made.Outcome), life)
+		fmt.Fprintf(c.p.Stderr, "created the key %s for %s, %s; it %s, and is shown only once\n", cell(k.Name), cell(k.ID), spread(made.Outcome), life)
 		switch old := made.Replaced; {
 		case old == nil:
 		case old.Expires == nil:
