@@ -146,8 +146,7 @@ race-long: ## The tests that take too long under the race detector for the gate.
 fresh: ## Simulations and property tests with a new SEED.
 	@echo 'to repeat this run: make fresh SEED=$(SEED)'
 	@$(MAKE) sim FROM=$(SEED) SEEDS=200
-	RAPID_SEED=$(SEED) $(GOTEST) -count=1 -timeout 20m \
-		$$($(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/pgregory.net\/rapid/ { print $$1 }')
+	@export GOGC=$(TEST_GOGC) RAPID_SEED=$(SEED); $(TIERS) -tier unit,slow $(SIMULATED) -count=1
 
 .PHONY: modules
 modules: deploy-check ## Test the other modules (comparison, examples, manifests) and the purego build tag.
