@@ -23,7 +23,7 @@ TIERS = mkdir -p $(BIN) && E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_GHZ="$$PWD/$
 # Whether a skip that the test has not declared fails `make gate` and `make test-all`.
 STRICT ?= true
 
-# Packages that are tested concurrently, and clusters on the real clock that run concurrently. Nothing else runs beside the latter:
+# Packages that are tested concurrently, and clusters on the real clock that run concurrently. No simulation runs beside the latter:
 # starved nodes take each other for dead.
 P ?= $(shell getconf _NPROCESSORS_ONLN)
 SIDE_BY_SIDE ?= 4

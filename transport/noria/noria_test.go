@@ -99,6 +99,7 @@ func TestShare(t *testing.T) {
 // A node is the first one if it finds only itself at the address in Join.
 //
 //test:tier realtime
+//test:mayskip another process can take the freed port
 func TestJoinItself(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
