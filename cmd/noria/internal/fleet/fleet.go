@@ -250,6 +250,11 @@ func disagreement(nodes []*server.Server) string {
 		case s.Epoch != first.Epoch:
 			return fmt.Sprintf("%s and %s have different rings", n.Settings.Name, nodes[0].Settings.Name)
 		}
+		for _, m := range s.Members {
+			if m.ID == s.Node && m.Partitions != s.Partitions {
+				return fmt.Sprintf("%s holds %d partitions instead of %d", n.Settings.Name, s.Partitions, m.Partitions)
+			}
+		}
 		held += s.Partitions
 	}
 	for _, m := range first.Members {
