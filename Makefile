@@ -26,7 +26,7 @@ STRICT ?= true
 # Packages that are tested concurrently, and clusters on the real clock that run concurrently. No simulation runs beside the latter:
 # starved nodes take each other for dead.
 P ?= $(shell getconf _NPROCESSORS_ONLN)
-SIDE_BY_SIDE ?= 4
+SIDE_BY_SIDE ?= 3
 SIMULATED = -p $(P) -- -timeout 20m
 REAL_TIME = -p 1 -- -count=1 -timeout 30m -parallel $(SIDE_BY_SIDE)
 .NOTPARALLEL:

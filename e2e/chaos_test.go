@@ -41,6 +41,9 @@ func TestChaosFaults(t *testing.T) {
 	t.Parallel()
 	plan := chaos.New()
 	plan.Keys, plan.Rate, plan.Duration = 500, 200, 5*time.Minute // the run ends with its steps, in 15 to 60 s
+	if os.Getenv(harness.RaceEnv) != "" {                         // see raceOptions
+		plan.PeerWait, plan.Timeout = time.Second, 30*time.Second
+	}
 	plan.Steps = []chaos.Step{
 		{At: 2 * time.Second, Do: chaos.Join},
 		{At: 5 * time.Second, Do: chaos.Leave, Node: "b"},

@@ -27,7 +27,7 @@ func keysOn(fleet *harness.Fleet, prefix, limit string) []string {
 //test:race on
 func TestCheckAllDeniedChargesNothing(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, harness.Options{})
+	fleet := harness.Start(t, 3, raceOptions())
 	clients := fleet.Clients()
 	for spent := range 3 {
 		whileAgreed(t, fleet, func(wrong *complaints) {
@@ -75,7 +75,7 @@ func denyAll(t *testing.T, wrong *complaints, c harness.Client, keys []string, s
 //test:race on
 func TestCheckAllAtOnce(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, harness.Options{})
+	fleet := harness.Start(t, 3, raceOptions())
 	clients := fleet.Clients()
 	for scarce := range 3 {
 		whileAgreed(t, fleet, func(wrong *complaints) {
@@ -127,7 +127,7 @@ func spendAll(t *testing.T, wrong *complaints, clients []harness.Client, keys []
 //test:race on
 func TestCheckAllInOppositeOrders(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, harness.Options{})
+	fleet := harness.Start(t, 3, raceOptions())
 	clients := fleet.Clients()
 	whileAgreed(t, fleet, func(wrong *complaints) {
 		keys := keysOn(fleet, "opposite", "quota 40")[:2]
@@ -174,7 +174,7 @@ func contend(t *testing.T, wrong *complaints, clients []harness.Client, keys []s
 //test:race on
 func TestCheckAllSentAgainElsewhere(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, harness.Options{})
+	fleet := harness.Start(t, 3, raceOptions())
 	clients := fleet.Clients()
 	const quota, limit = 60, "quota 60"
 	var keys []string
@@ -217,7 +217,7 @@ func TestCheckAllSentAgainElsewhere(t *testing.T) {
 //test:race on
 func TestCheckAllDeniedWhileANodeMoves(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 4, harness.Options{})
+	fleet := harness.Start(t, 4, raceOptions())
 	moves, clients := fleet.Alive()[3], fleet.Clients()[:6] // clients of the other nodes, over HTTP and gRPC
 	ctx := bounded(t)
 	const limit = "quota 1000000"

@@ -19,7 +19,7 @@ import (
 func TestClient(t *testing.T) {
 	t.Parallel()
 	const tokens = 12000
-	fleet := harness.Start(t, 3, harness.Options{})
+	fleet := harness.Start(t, 3, raceOptions())
 	limit, err := bucket.ParseLimit(fmt.Sprint("quota ", tokens))
 	if err != nil {
 		t.Fatal(err)

@@ -57,7 +57,8 @@ func startLocked(t *testing.T) *locked {
 // start starts the named node with its configuration from the folder.
 func (f *locked) start(name string) {
 	f.t.Helper()
-	args := []string{"--config", filepath.Join(f.dir, name+".yaml")}
+	// A certificate reload reopens all peer streams. On a busy machine that outlasts the default peer wait, and degrades checks.
+	args := []string{"--config", filepath.Join(f.dir, name+".yaml"), "--peer-wait", "30s"}
 	if name == "a" {
 		args = append(args, "--gossip", f.seed)
 	}

@@ -228,7 +228,7 @@ func TestRestart(t *testing.T) {
 //test:race on
 func TestJoinAndLeaveUnderLoad(t *testing.T) {
 	t.Parallel()
-	fleet := harness.Start(t, 3, harness.Options{})
+	fleet := harness.Start(t, 3, raceOptions())
 	clients := []harness.Client{fleet.Node("a").HTTP(), fleet.Node("b").GRPC(), fleet.Node("c").HTTP()}
 	ctx := bounded(t)
 	var stop atomic.Bool

@@ -22,6 +22,15 @@ var steadyFor = flag.Duration("steady", 10*time.Second, "how long steady limits 
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
+// raceOptions returns default settings, except for a binary with the race detector. That one is about ten times as slow, and
+// misses the default peer wait. The gate runs these tests with both binaries.
+func raceOptions() harness.Options {
+	if os.Getenv(harness.RaceEnv) == "" {
+		return harness.Options{}
+	}
+	return harness.Options{Args: []string{"--peer-wait", "30s"}}
+}
+
 // bounded returns the test's context with a deadline that only a hang reaches.
 func bounded(t testing.TB) context.Context {
 	t.Helper()

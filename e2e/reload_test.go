@@ -31,7 +31,7 @@ routes:
   web: {path: /, upstreams: [%q], limits: [all, few]}
 `, up.URL)
 	path := policyFile(t, text)
-	var o harness.Options
+	o := raceOptions()
 	o.Args = append(o.Args, "--config", path)
 	o.Env = append(o.Env, "NORIA_LIMITS_FEW_LIMIT=5/h")
 	fleet := harness.Start(t, 2, o)

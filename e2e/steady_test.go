@@ -29,7 +29,7 @@ type demand struct {
 //
 //test:race on
 func TestSteady(t *testing.T) {
-	fleet := harness.Start(t, 3, harness.Options{})
+	fleet := harness.Start(t, 3, raceOptions())
 	whileAgreed(t, fleet, func(wrong *complaints) {
 		name := func(s string) string { return fmt.Sprintf("steady/%s", s) }
 		demands := []*demand{

@@ -69,7 +69,7 @@ func TestRollingUpgradeOfTen(t *testing.T) {
 // folder, and all of them stop and start again once the first one is replaced.
 func upgrade(t *testing.T, old string, nodes int, state string) *harness.Fleet {
 	t.Helper()
-	var options harness.Options
+	options := raceOptions()
 	options.Binary, options.State = old, state
 	options.Args = append(options.Args, "--config", policyFile(t, "limits: {ip: {key: [client.ip], limit: 100/m}}\nroutes: {web: {limits: [ip]}}\n"))
 	fleet := harness.Start(t, nodes, options)

@@ -120,7 +120,7 @@ func checkName(name string) error {
 	}
 	for _, c := range []byte(name) {
 		if !letterOrDigit(c) && !strings.ContainsRune("-._@/:", rune(c)) {
-			return errors.New("the name may only contain the characters -._@/: and letters and digits")
+			return errors.New("the name may only contain letters, digits and -._@/: characters")
 		}
 	}
 	return nil
