@@ -302,6 +302,7 @@ func TestRefusalsSpeakInMoney(t *testing.T) {
 			"Retry-After-Ms", "1000", "X-Ratelimit-Limit-Usd", "10.00", "X-Ratelimit-Remaining-Usd", "2.9995",
 			"Ratelimit-Policy", `"budget";q=10000000;qu="micro-usd";w=86400`, "Ratelimit", `"budget";r=2999500;t=1`)
 		running.Wait()
+		time.Sleep(time.Second) // of the bubble's clock, so that the other gateway logs its call first
 		refuse("", "insufficient_quota", "X-Should-Retry", "false")
 		time.Sleep(time.Second) // of the bubble's clock, for the log
 		lines := s.logged()
