@@ -57,8 +57,7 @@ func startLocked(t *testing.T) *locked {
 // start starts the named node with its configuration from the folder.
 func (f *locked) start(name string) {
 	f.t.Helper()
-	// A certificate reload reopens all peer streams. On a busy machine that outlasts the default peer wait, and degrades checks.
-	args := []string{"--config", filepath.Join(f.dir, name+".yaml"), "--peer-wait", "30s"}
+	args := []string{"--config", filepath.Join(f.dir, name+".yaml")}
 	if name == "a" {
 		args = append(args, "--gossip", f.seed)
 	}

@@ -32,8 +32,9 @@ const (
 // pauses after a short-lived stream, but only from the second one in a row.
 func (l *link) run(ctx context.Context) {
 	var pause time.Duration
-	for ctx.Err() == nil {
-		lasted, err := l.runStream(ctx)
+	for open := opener(l.open); ctx.Err() == nil; {
+		lasted, next, err := l.runStream(ctx, open)
+		open = next
 		if ctx.Err() != nil {
 			return
 		}
@@ -68,22 +69,24 @@ func (l *link) waitToRetry(ctx context.Context, pause time.Duration) bool {
 	return false
 }
 
-// runStream opens a stream and uses it until it breaks. It returns how long the stream lasted, 0 if it did not open, and the
-// error for the asks that end with it.
-func (l *link) runStream(ctx context.Context) (lasted time.Duration, err error) {
+// runStream opens a stream and uses it until it breaks. It returns how long the stream lasted, 0 if it did not open, the
+// way to open the next one, and the error for the asks that end with it.
+func (l *link) runStream(ctx context.Context, open opener) (lasted time.Duration, next opener, err error) {
 	log := l.t.cfg.Logger.With("peer", l.id)
-	s, err := l.open(ctx)
+	s, err := open(ctx)
 	if err != nil {
 		if ctx.Err() == nil && l.reachable() {
 			log.Log(ctx, l.lossLevel(), "peer cannot be reached", "err", err)
 		}
-		return 0, err
+		return 0, l.open, err
 	}
 	defer s.leave()
 	began := l.t.now()
 	l.t.count.opened.Add(1)
 	l.onOpened()
 	log.Info("stream to peer opened")
+	successor := make(chan opener)
+	go func() { successor <- s.awaitRenewal(ctx) }()
 	err = l.askError(s.talk())
 	l.onBroken(err)
 	lasted = max(l.t.now()-began, 1)
@@ -93,7 +96,7 @@ func (l *link) runStream(ctx context.Context) (lasted time.Duration, err error) 
 	case ctx.Err() == nil:
 		log.Log(ctx, l.lossLevel(), "stream to peer broke", "err", err, "took", lasted)
 	}
-	return lasted, err
+	return lasted, <-successor, err
 }
 
 // lossLevel returns the level at which to log the loss of the peer. The loss is expected if the peer has announced that it
@@ -118,7 +121,7 @@ func (l *link) open(ctx context.Context) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.renewing.Store(false)
+	drain(l.renew)
 	conn, auth, err := l.dial(ctx)
 	if err != nil {
 		return nil, l.askError(err)

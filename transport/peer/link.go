@@ -59,11 +59,11 @@ type link struct {
 	addr  string
 	tells bool // carries asks with a Body, not checks
 
-	wake chan struct{} // has a value when the queue may have asks that the writer has not seen
-	back chan struct{} // has a value when a lost peer is known to be alive
+	wake  chan struct{} // has a value when the queue may have asks that the writer has not seen
+	back  chan struct{} // has a value when a lost peer is known to be alive
+	renew chan struct{} // has a value when the stream is to be replaced
 
 	leaving  atomic.Bool  // the peer has announced that it leaves
-	renewing atomic.Bool  // the stream is to be replaced
 	hasSent  atomic.Bool  // a batch may be unanswered; written under flightMu
 	pace     atomic.Int64 // how long the peer recently took to answer; rises at once and falls slowly
 	expected atomic.Int64 // number of asks that the next batch will probably have
@@ -97,7 +97,7 @@ type contact struct {
 func newLink(t *Transport, id ring.Member, addr string, tells bool, c *contact) *link {
 	l := &link{
 		t: t, id: id, addr: addr, tells: tells, contact: c, trips: newTrips(), batches: newBatches(),
-		wake: make(chan struct{}, 1), back: make(chan struct{}, 1),
+		wake: make(chan struct{}, 1), back: make(chan struct{}, 1), renew: make(chan struct{}, 1),
 	}
 	l.flight.next = 1
 	l.due.Store(int64(never))

@@ -1,52 +1,50 @@
 package peer
 
 import (
+	"context"
 	"errors"
 	"time"
-
-	"github.com/noriahq/noria/transport/peer/stream"
 )
 
-// renewWait is how long Renew lets a stream wait for its open answers.
+// renewWait is how long a stream that is being replaced stays in use while its successor opens, and then how long it waits for
+// its open answers.
 const renewWait = 250 * time.Millisecond
 
 var errRenewed = errors.New("the stream is replaced by a new one")
 
 // Renew replaces the streams to all peers, so that both ends check each other's certificates again. It is for callers whose
-// certificates or CAs have changed, and does not block. Each stream closes once its asks are answered, and new asks wait for
-// the next stream.
+// certificates or CAs have changed, and does not block. Each stream carries asks until its successor is open, so that no ask
+// waits for a TLS handshake, and closes once they are answered.
 //
-// Asks that a peer does not answer within 250ms end as if the stream had broken.
+// All old streams are closed within 500 ms. Asks that are still unanswered then end as if the stream had broken.
 func (t *Transport) Renew() {
-	var old []*stream.Conn
 	for _, l := range *t.links.Load() {
-		if conn := l.current(); conn != nil {
-			old = append(old, conn)
-		}
-		l.renewing.Store(true)
-		signal(l.wake)
+		signal(l.renew)
 	}
-	if len(old) == 0 {
-		return
-	}
-	t.start(func() {
-		timer := time.NewTimer(renewWait)
-		defer timer.Stop()
-		select {
-		case <-timer.C:
-		case <-t.done:
-		}
-		for _, conn := range old {
-			conn.Abort(errRenewed)
-		}
-	})
 }
 
-// current returns the open stream, or nil if there is none.
-func (l *link) current() *stream.Conn {
-	l.flightMu.Lock()
-	defer l.flightMu.Unlock()
-	return l.conn
+// An opener returns the next stream of a link.
+type opener func(context.Context) (*session, error)
+
+// awaitRenewal waits until s ends or has to be replaced. In the second case it opens the successor, and retires s.
+func (s *session) awaitRenewal(ctx context.Context) opener {
+	select {
+	case <-s.done:
+		return s.l.open
+	case <-s.l.renew:
+	}
+	retire := func() {
+		s.retiring.Store(true)
+		signal(s.l.wake)
+	}
+	slow := time.AfterFunc(renewWait, retire)
+	defer slow.Stop()
+	stuck := time.AfterFunc(2*renewWait, func() { s.conn.Abort(errRenewed) })
+	defer stuck.Stop()
+	next, err := s.l.open(ctx)
+	retire()
+	<-s.done
+	return func(context.Context) (*session, error) { return next, err }
 }
 
 // retire closes s once its asks are answered.

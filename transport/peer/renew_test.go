@@ -1,6 +1,8 @@
 package peer
 
 import (
+	"context"
+	"net"
 	"sync"
 	"testing"
 	"time"
@@ -52,8 +54,32 @@ func TestRenewWaitsNotForever(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 		began := time.Now()
 		f.a.Renew()
-		if err := <-asked; err == nil || time.Since(began) > renewWait+10*time.Millisecond {
-			t.Errorf("the ask ended after %v with %v, want an error after %v", time.Since(began), err, renewWait)
+		if err := <-asked; err == nil || time.Since(began) > 2*renewWait+10*time.Millisecond {
+			t.Errorf("the ask ended after %v with %v, want an error after %v", time.Since(began), err, 2*renewWait)
+		}
+	})
+}
+
+// No ask waits for the handshake of the next stream, which on a busy machine takes longer than the peer wait.
+func TestRenewDelaysNoAsk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newFleet(t, Config{}, everyone{})
+		f.a.cfg.Dialer = func(ctx context.Context, addr string) (net.Conn, error) {
+			time.Sleep(200 * time.Millisecond)
+			return f.net.dial(ctx, addr)
+		}
+		if _, err := f.ask(newAsk("k", time.Second)); err != nil {
+			t.Fatal(err)
+		}
+		f.a.Renew()
+		for range 100 {
+			time.Sleep(7 * time.Millisecond)
+			if _, err := f.ask(newAsk("k", 50*time.Millisecond)); err != nil {
+				t.Fatalf("an ask fails while the stream is replaced: %v", err)
+			}
+		}
+		if n := f.a.count.opened.Load(); n != 2 {
+			t.Errorf("%d streams were opened, want 2", n)
 		}
 	})
 }

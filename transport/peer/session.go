@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"sync/atomic"
 
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/peer/stream"
@@ -18,6 +19,8 @@ type session struct {
 	done  chan struct{} // closed when the reader has ended
 	slots chan struct{} // has a value for each unanswered batch, and one more if the peer is near
 	near  bool          // belongs to the reader
+
+	retiring atomic.Bool // the next batch goes to the successor
 }
 
 // talk sends asks and reads answers until the stream ends, and returns the reason.
@@ -48,7 +51,7 @@ func (s *session) write() {
 	l := s.l
 	var buf []byte
 	for s.ready() {
-		if l.renewing.Load() {
+		if s.retiring.Load() {
 			s.retire()
 			return
 		}
