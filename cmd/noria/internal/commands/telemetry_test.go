@@ -192,10 +192,13 @@ func TestOpenTelemetry(t *testing.T) {
 			}
 			var hop received
 			c.until(t, "span of a forwarded check", func() (ok bool) {
-				hop, ok = c.find(func(s received) bool { return s.GetName() == "forward check" && s.node == "node-1" })
+				// A holder that cannot decide at the moment has the check sent again, and each attempt has its own span.
+				hop, ok = c.find(func(s received) bool {
+					return s.GetName() == "forward check" && s.node == "node-1" && attributeOf(s.GetAttributes(), "noria.answer") == "decided"
+				})
 				return ok
 			})
-			for key, want := range map[string]string{"noria.node": "node-1", "noria.peer": "node-2", "noria.hop": "0", "noria.checks": "1", "noria.answer": "decided"} {
+			for key, want := range map[string]string{"noria.node": "node-1", "noria.peer": "node-2", "noria.hop": "0", "noria.checks": "1"} {
 				if got := attributeOf(hop.GetAttributes(), key); got != want && (key != "noria.checks" || got != "2") {
 					t.Errorf("the hop has %s %q, want %s: %v", key, got, want, hop.GetAttributes())
 				}
