@@ -78,6 +78,9 @@ type Config struct {
 	// nodes with its own Protocol.
 	Protocol, Newest uint32
 
+	// VoterSets is announced as Member.VoterSets.
+	VoterSets bool
+
 	// Transport carries packets and streams. If it has a method DialContext, like net.Dialer, joining uses that.
 	// Default: UDP and TCP. The Gossip owns it and shuts it down.
 	Transport memberlist.NodeAwareTransport
@@ -238,7 +241,7 @@ func (c Config) checkAddresses() error {
 // meta returns the metadata that the node sends about itself.
 func (c Config) meta(draining bool, policy uint64) meta {
 	return meta{
-		draining: draining, policy: policy, gateway: c.Gateway || c.Candidate, protocol: c.Protocol, newest: c.Newest, label: c.Label,
+		draining: draining, policy: policy, gateway: c.Gateway || c.Candidate, protocol: c.Protocol, newest: c.Newest, voterSets: c.VoterSets, label: c.Label,
 		ring: c.RingParams, peer: c.PeerAddr, clients: c.clientAddr(), standing: Standing{Candidate: c.Candidate}, domain: c.Domain,
 	}
 }

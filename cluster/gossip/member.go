@@ -42,6 +42,9 @@ type Member struct {
 	// Protocol is the newest protocol that the node speaks.
 	Protocol uint32
 
+	// VoterSets marks a node that agrees on numbered voter sets, steps down, and relays asks. Older releases do not.
+	VoterSets bool
+
 	// AllHeld reports that each partition of the fleet has had a holder.
 	AllHeld bool
 

@@ -32,6 +32,8 @@ type meta struct {
 	clients  string // address at which the node answers clients, or "" if it does not announce one
 	standing Standing
 	domain   string
+
+	voterSets bool
 }
 
 const (
@@ -44,6 +46,7 @@ const (
 	flagAllHeld  = 1 << 4
 	flagClients  = 1 << 5
 	flagStanding = 1 << 6
+	flagVoters   = 1 << 7
 )
 
 var (
@@ -64,6 +67,9 @@ func (m meta) encode() []byte {
 	}
 	if m.newest > m.protocol {
 		flags |= flagNewest
+	}
+	if m.voterSets {
+		flags |= flagVoters
 	}
 	if m.allHeld {
 		flags |= flagAllHeld
@@ -146,7 +152,7 @@ func parseMeta(b []byte) (meta, error) {
 		return meta{}, fmt.Errorf("metadata has format %d, but this node supports format %d", b[1], metaForm)
 	}
 	flags := b[2]
-	m := meta{draining: flags&flagDraining != 0, gateway: flags&flagGateway != 0, allHeld: flags&flagAllHeld != 0}
+	m := meta{draining: flags&flagDraining != 0, gateway: flags&flagGateway != 0, allHeld: flags&flagAllHeld != 0, voterSets: flags&flagVoters != 0}
 	protocol, k := binary.Uvarint(b[3:])
 	if k <= 0 || protocol > 1<<32-1 {
 		return meta{}, errShortMeta
