@@ -22,8 +22,18 @@ func accountOf(st *State) accountID {
 	return accountID(sum[:len(accountID{})])
 }
 
-// shareKeyLen is the length of the result of shareKey.
-const shareKeyLen = 1 + len(accountID{}) + 8 + 1
+// hasAccount reports whether st is the state of a quota or a window, whose spending in different branches is added.
+func hasAccount(st *State) bool {
+	return !IsBookkeeping(st.Key) && st.Limit.Tokens == 0 && st.Limit.Window != Concurrency
+}
+
+// These are the lengths of the result of shareKey, up to the branch and in all.
+const (
+	sharePrefixLen = 1 + len(accountID{})
+	shareKeyLen    = sharePrefixLen + 8 + 1
+)
+
+func isShare(key string) bool { return isInternal(key) && len(key) == shareKeyLen }
 
 // shareKey returns the key of one of the two records of a share. The share is the debt of the one with the sign '+', less that of the
 // one with '-'.
@@ -40,10 +50,13 @@ type account struct {
 
 // add counts st, a record of a share of a.
 func (a *account) add(st *State) {
+	if slices.ContainsFunc(a.records, func(r State) bool { return r.Key == st.Key }) {
+		return // a Lineage gives a parked debt and its owner the same records
+	}
 	if a.shares == nil {
 		a.shares = map[uint64]int64{}
 	}
-	branch, debt := binary.BigEndian.Uint64([]byte(st.Key[1+len(accountID{}):])), st.Debt
+	branch, debt := binary.BigEndian.Uint64([]byte(st.Key[sharePrefixLen:])), st.Debt
 	if st.Key[shareKeyLen-1] == '-' {
 		debt = -debt
 	}
@@ -96,9 +109,9 @@ func sortCopy(states []State) *copyOf {
 		switch st := &states[i]; {
 		case st.Key == branchKey:
 			c.branch = uint64(st.Debt)
-		case isInternal(st.Key) && len(st.Key) == shareKeyLen:
+		case isShare(st.Key):
 			c.account(accountID([]byte(st.Key[1:]))).add(st)
-		case IsBookkeeping(st.Key) || st.Limit.Tokens != 0 || st.Limit.Window == Concurrency || st.Debt <= 0:
+		case !hasAccount(st) || st.Debt <= 0:
 			c.others = append(c.others, *st)
 		default:
 			if a := c.account(accountOf(st)); st.Debt > a.debt.Debt { // a replica may have a debt both parked and not

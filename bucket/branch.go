@@ -15,7 +15,7 @@ import (
 // A merge takes the larger share of each branch. Only the shares of earlier branches have records: that of the present branch is the
 // rest of the debt, so requests need no code for it. A share is negative if its branch has returned tokens of an earlier one.
 //
-// The shares and the number of the branch are ordinary records, so replicas, handoffs and saved state need no code for them either.
+// The shares and the number of the branch are ordinary records, so whole copies need no code for them either.
 // Their keys are not UTF-8: no request can name them, and older releases skip them.
 
 const (
@@ -170,6 +170,8 @@ func (s *Store) addDebt(now Instant, part int, key string, number planNumber, de
 	}
 	s.refresh(now, part>>s.width, r)
 	r.bucket.Charge(now, s.plans.at(r.plan()), debt)
-	s.markChanged(part, r, 0)
+	if !isShare(key) { // a share must not reach a replica without its key: see Lineage
+		s.markChanged(part, r, 0)
+	}
 	return added
 }

@@ -276,6 +276,9 @@ func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 		} else {
 			n.recordCopy(now, p)
 		}
+		if n.Store.HasBranch(p) {
+			n.queueReplica(p) // the lineage may have changed
+		}
 		return
 	}
 	if whole {

@@ -31,6 +31,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 			q.holder = from
 			n.publishRoute(p)
 		}
+		isFirst := q.replicaTerm == 0 // the disk may have a dropped replica, of another branch
 		ordered := pl.Term >= q.replicaTerm && (pl.Term > q.replicaTerm || msg.Round > q.replicaSeq)
 		if ordered {
 			if pl.Term > q.replicaTerm {
@@ -47,7 +48,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 		}
 		switch {
 		case n.Journal == nil || q.hasOtherSaved(q.replicaTerm):
-		case q.replicaWhole != whole:
+		case q.replicaWhole != whole, isFirst:
 			n.recordCopy(now, p)
 		case len(pl.Changes) > 0:
 			records = append(records, q.replicaRecord(pl, ordered))

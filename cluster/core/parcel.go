@@ -15,7 +15,7 @@ func (n *Core) cutParcels(now bucket.Instant, p int, of *bucket.Store, first Par
 		pl.Chunk = len(parcels)
 		parcels = append(parcels, pl)
 	}
-	for states := range chunkBySize(of.Export(now, p), stateSize) {
+	for _, states := range chunkStates(now, p, of) {
 		pl := first
 		pl.States = states
 		add(pl)

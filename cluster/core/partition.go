@@ -68,6 +68,8 @@ type partition struct {
 	heirRound     uint64  // the number of the whole replica that the heir has
 	fillLeft      int32   // the number of parcels of the last whole replica that are not acknowledged
 
+	lineage *bucket.Lineage // cache of unreplicatedLineage
+
 	// These fields are for buckets that this node saved in an earlier run.
 	saved      savedCopy
 	savedLeft  int32   // the number of sent parcels that are not acknowledged

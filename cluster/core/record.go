@@ -111,8 +111,9 @@ func (q *partition) hasOtherSaved(term Term) bool {
 	return q.savedTerm > 0 && (q.savedTerm > term || q.savedTerm.era() != term.era())
 }
 
-// recordCopy records the whole copy of p.
+// recordCopy records the whole copy of p, which is new or has been merged with another one.
 func (n *Core) recordCopy(now bucket.Instant, p int) {
+	n.parts[p].lineage = nil
 	if n.Journal == nil {
 		return
 	}

@@ -139,8 +139,8 @@ func (n *Core) sendChanges(now bucket.Instant, m *member) {
 	k.room = n.scratch.parcels.take(len(m.changes))
 	for _, all := range m.changes {
 		p := all[0].Partition
-		for changes := range chunkBySize(all, changeSize) {
-			k.add(Parcel{Partition: ring.Partition(p), Term: n.parts[p].term, Changes: changes})
+		for changes, lineage := range n.parts[p].chunkChanges(now, n.Store, all) {
+			k.add(Parcel{Partition: ring.Partition(p), Term: n.parts[p].term, States: lineage, Changes: changes})
 		}
 	}
 	k.flush()
@@ -308,6 +308,7 @@ func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers
 			n.Store.Retell(&parcel.Changes[i]) // the next heir also needs the change
 		}
 	}
+	n.parts[p].attachLineage(now, n.Store, &parcel)
 	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Parts: []Parcel{parcel}}
 	n.countUnconfirmed(msg)
 	return Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, uncounted: true, formerOnly: formerOnly}, true

@@ -89,6 +89,13 @@ func bugs() map[string][]edit {
 		},
 		"replicas-stay": {{"release.go", "queueRelease(m *member, p int) {\n\tif n.canRelease(m, p)", "OLD && !BUG"}},
 
+		// Partial replicas.
+		"changes-lack-lineage": {{"replicate.go", "chunkChanges(now, n.Store, all) {", "OLD\nif BUG { lineage = nil }"}},
+		"parcels-lack-lineage": {{"parcel.go", "range chunkStates(now, p, of)", `range func() [][]bucket.State {
+		if BUG { return slices.Collect(chunkBySize(of.Export(now, p), stateSize)) }
+		return chunkStates(now, p, of)
+	}()`}},
+
 		// Claims and orphans.
 		"held-partitions-unchecked": {
 			{"claim.go", "!m.draining || !m.rechecked", "OLD || BUG"},

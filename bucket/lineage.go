@@ -1,0 +1,53 @@
+package bucket
+
+import (
+	"slices"
+	"strings"
+)
+
+// A Lineage finds the records that tell in which branches the keys of a partition have spent: see Store.Branch. Whoever copies only
+// some keys must copy these records with them, atomically. Otherwise the copy attributes the debts to the wrong branch, and Restore
+// counts them twice.
+//
+// A Lineage is valid until the partition begins a branch or is merged with another copy. It is safe for concurrent use.
+type Lineage struct {
+	store    *Store
+	part     int
+	branch   uint64
+	suffixes []string // of the keys of all shares, after the accountID
+}
+
+// Lineage returns the Lineage of partition part, or nil if it has no branch. It visits all keys of the partition.
+func (s *Store) Lineage(part int) *Lineage {
+	branch := s.branchOf(part)
+	if branch == 0 {
+		return nil
+	}
+	l, sh := &Lineage{store: s, part: part, branch: branch}, s.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for _, r := range sh.recordsOf(s.numberOf(part), s.width) {
+		if key := r.key(); isShare(key) && !slices.Contains(l.suffixes, key[sharePrefixLen:]) {
+			l.suffixes = append(l.suffixes, strings.Clone(key[sharePrefixLen:]))
+		}
+	}
+	slices.Sort(l.suffixes)
+	return l
+}
+
+// Branch returns the record of the present branch, which belongs to every key.
+func (l *Lineage) Branch() State { return numberState(branchKey, l.branch) }
+
+// Shares returns the records of what the key of st has spent in earlier branches. Most keys have none.
+func (l *Lineage) Shares(now Instant, st *State) (records []State) {
+	if len(l.suffixes) == 0 || !hasAccount(st) {
+		return nil
+	}
+	prefix := shareKey(accountOf(st), 0, '+')[:sharePrefixLen]
+	for _, suffix := range l.suffixes {
+		if record, ok := l.store.State(now, l.part, prefix+suffix); ok {
+			records = append(records, record)
+		}
+	}
+	return records
+}

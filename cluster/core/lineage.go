@@ -1,0 +1,88 @@
+package core
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// A crash may leave any subset of a partition's parcels at their receiver or in a journal, and an orphan may start from those. So a
+// parcel has the lineage of its own buckets, unless the receiver has a whole replica: see bucket.Lineage.
+
+// chunkWithLineage is chunkBySize for entries with buckets. With each piece it yields their records in l, which may be nil.
+func chunkWithLineage[T any](now bucket.Instant, l *bucket.Lineage, all []T, size func(*T) int, state func(*T) *bucket.State) iter.Seq2[[]T, []bucket.State] {
+	return func(yield func([]T, []bucket.State) bool) {
+		var records []bucket.State
+		sizeWithShares := func(entry *T) int {
+			bytes := size(entry)
+			if l != nil {
+				for _, share := range l.Shares(now, state(entry)) {
+					records, bytes = append(records, share), bytes+stateSize(&share)
+				}
+			}
+			return bytes
+		}
+		for piece := range chunkBySize(all, sizeWithShares) {
+			if l != nil {
+				records = append(records, l.Branch())
+			}
+			if !yield(piece, records) {
+				return
+			}
+			records = nil
+		}
+	}
+}
+
+// chunkStates cuts the buckets of p into the States of parcels.
+func chunkStates(now bucket.Instant, p int, of *bucket.Store) [][]bucket.State {
+	all := of.Export(now, p)
+	pieces := slices.Collect(chunkBySize(all, stateSize))
+	if len(pieces) <= 1 {
+		return pieces
+	}
+	l := of.Lineage(p)
+	if l == nil {
+		return pieces
+	}
+	isAttached := map[string]bool{l.Branch().Key: true}
+	for i := range all {
+		for _, share := range l.Shares(now, &all[i]) {
+			isAttached[share.Key] = true
+		}
+	}
+	all, pieces = slices.DeleteFunc(all, func(st bucket.State) bool { return isAttached[st.Key] }), nil
+	for states, records := range chunkWithLineage(now, l, all, stateSize, func(st *bucket.State) *bucket.State { return st }) {
+		pieces = append(pieces, append(records, states...))
+	}
+	return pieces
+}
+
+// chunkChanges cuts changes of q into the Changes and States of parcels for its heir.
+func (q *partition) chunkChanges(now bucket.Instant, of *bucket.Store, all []bucket.Change) iter.Seq2[[]bucket.Change, []bucket.State] {
+	return chunkWithLineage(now, q.unreplicatedLineage(of, all[0].Partition), all, changeSize, func(c *bucket.Change) *bucket.State { return &c.State })
+}
+
+// unreplicatedLineage returns the lineage of q, which is partition p. It returns nil if there is none, or if the heir has it.
+func (q *partition) unreplicatedLineage(of *bucket.Store, p int) *bucket.Lineage {
+	if q.heir != nil {
+		return nil
+	}
+	if q.lineage == nil {
+		q.lineage = of.Lineage(p)
+	}
+	return q.lineage
+}
+
+// attachLineage adds the lineage of its changes to pl, a parcel for the heir of q.
+func (q *partition) attachLineage(now bucket.Instant, of *bucket.Store, pl *Parcel) {
+	l := q.unreplicatedLineage(of, int(pl.Partition))
+	if l == nil {
+		return
+	}
+	pl.States = append(pl.States, l.Branch())
+	for i := range pl.Changes {
+		pl.States = append(pl.States, l.Shares(now, &pl.Changes[i].State)...)
+	}
+}

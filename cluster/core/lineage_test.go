@@ -1,0 +1,156 @@
+package core
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// A diskLab is a lab whose nodes have journals.
+type diskLab struct {
+	*lab
+	bug      string
+	journals map[ring.Member][][]byte
+	boots    uint64
+}
+
+// boot starts the given nodes from their journals.
+func (l *diskLab) boot(ids ...ring.Member) {
+	l.t.Helper()
+	isRunning := len(l.cores) > 0
+	l.boots++
+	for _, id := range ids {
+		c, err := New(Config{
+			Self: id, Boot: l.boots, Partitions: simPartitions, Store: simStore(), Replicas: simStore(), Saved: simStore(), NewSaved: simStore,
+			Epoch: time.Unix(eraZero+1000, 0), Journal: func(m *Message) { l.journals[id] = append(l.journals[id], m.Append(nil)) },
+		})
+		if err != nil {
+			l.t.Fatal(err)
+		}
+		for _, record := range l.journals[id] {
+			if err := loadRecord(c, l.now, l.now, record); err != nil {
+				l.t.Fatal(err)
+			}
+		}
+		if l.cores[id] = c; isRunning {
+			c.HearAllHeld()
+		}
+	}
+	l.plantBug(l.bug)
+	l.showLiving()
+	l.settle()
+}
+
+func loadRecord(c *Core, now, then bucket.Instant, record []byte) error {
+	msg, err := ReadMessage(record)
+	if err != nil {
+		return err
+	}
+	return c.Load(now, then, msg)
+}
+
+// crash ends the given nodes.
+func (l *diskLab) crash(ids ...ring.Member) {
+	for _, id := range ids {
+		delete(l.cores, id)
+	}
+	l.showLiving()
+	l.settle()
+}
+
+func (l *diskLab) showLiving() {
+	var members []Member
+	for _, id := range keysOf(l.cores) {
+		members = append(members, Member{ID: id, Boot: l.cores[id].Boot})
+	}
+	for _, m := range members {
+		l.sees[m.ID] = members
+		l.updateView(m.ID)
+	}
+}
+
+// holder returns the holder of partition 0.
+func (l *diskLab) holder() *Core { return l.cores[ring.Member(l.holders()[:1])] }
+
+// spend charges budgets of partition 0, which need several parcels. It returns the different totals that they have spent.
+func (l *diskLab) spend(cost int64, isSync bool) (totals []int64) {
+	l.t.Helper()
+	c := l.holder()
+	for i := range 2 * maxParcelEntries {
+		key := fmt.Sprint("team ", i)
+		d, err := c.Store.Take(l.now, 0, &bucket.Request{Key: key, Limit: bucket.Limit{Burst: 10_000}, Cost: cost})
+		if err != nil {
+			l.t.Fatal(err)
+		}
+		if totals = append(totals, 10_000-d.Remaining); isSync {
+			o, _ := c.Copy(l.now, 0, key, "", false)
+			l.deliver(c.Self, o)
+		}
+	}
+	l.advance(time.Second)
+	slices.Sort(totals)
+	return slices.Compact(totals)
+}
+
+// A partialReplica describes what the next heir gets between two crashes.
+type partialReplica struct {
+	parcel    int   // the only parcel of the whole replica that arrives; -1 for none
+	cost      int64 // of the changes
+	isSync    bool
+	losesDisk bool // the holder returns without its disk, so only the partial replica has the changes
+}
+
+// play lets the heir and then the holder among five nodes crash, and return. It does so twice, so that the budgets have spent in
+// several branches. It returns an error if their spend is wrong.
+func (r partialReplica) play(t *testing.T, bug string) error {
+	t.Helper()
+	l := &diskLab{lab: newLab(t), bug: bug, journals: map[ring.Member][][]byte{}}
+	l.boot("a", "b", "c", "d", "e")
+	l.settle()
+	for round := range int64(2) {
+		l.spend(400, false)
+		holder, heir := l.holder().Self, l.holder().parts[0].heir.id
+		l.drop = func(_, _ ring.Member, m *Message) bool {
+			if m.Kind == Replicate && m.HasCopies() {
+				m.Parts = slices.DeleteFunc(m.Parts, func(pl Parcel) bool { return pl.Partition == 0 && pl.Chunk != r.parcel })
+			}
+			return false
+		}
+		l.crash(heir)
+		l.spend(r.cost, r.isSync)
+		l.drop = nil
+		l.crash(holder)
+		if l.spend(20, false); r.losesDisk {
+			delete(l.journals, holder)
+		}
+		l.boot(holder, heir)
+		if got, expected := l.spend(0, false), (round+1)*(420+r.cost); !slices.Equal(got, []int64{expected}) {
+			return fmt.Errorf("the budgets have spent %v, expected %d", got, expected)
+		}
+	}
+	return nil
+}
+
+// Spend is neither doubled nor lost if an orphan starts from a partial replica, and the whole copies return later.
+func TestPartialReplicaCountsOnce(t *testing.T) {
+	for _, r := range []partialReplica{
+		{parcel: -1, cost: 1},
+		{parcel: -1, cost: 1, isSync: true},
+		{parcel: -1, cost: 1, isSync: true, losesDisk: true},
+		{parcel: 0},
+		{parcel: 1},
+	} {
+		if err := r.play(t, noBug); err != nil {
+			t.Errorf("%+v: %v", r, err)
+		}
+	}
+}
+
+func (r partialReplica) stage(t *testing.T, bug string) (shows bool) {
+	t.Helper()
+	return r.play(t, bug) != nil
+}
