@@ -31,12 +31,21 @@ func (j *journal) record(msg *core.Message) {
 	}
 }
 
-// commit returns when all records so far outlast the process, or with Config.StateSyncAlways the machine.
+// isFailing reports whether records are being lost, as on a full or hung disk. That lasts until the saver has written a complete
+// snapshot, which it tries every repairEvery, also on an idle node. It never waits for the disk, and the caller may hold coreMu.
+func (j *journal) isFailing() bool { return j.files != nil && j.files.Failing() }
+
+// commit returns when all records so far outlast the process, or with Config.StateSyncAlways the machine. If the disk hangs, it
+// fails after about two seconds, and from then on immediately.
 func (j *journal) commit() error {
-	switch {
-	case j.files == nil:
+	if j.files == nil {
 		return nil
-	case j.isAlways:
+	}
+	if err := j.files.Err(); err != nil { // Flush and Sync might wait for an attempt at repair
+		signal(j.hasRecords)
+		return err
+	}
+	if j.isAlways {
 		return j.files.Sync()
 	}
 	return j.files.Flush()

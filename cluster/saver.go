@@ -233,17 +233,18 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 	if s.took = time.Since(began); err != nil {
 		s.fresh = 0
 	}
-	s.statusMu.Lock()
-	defer s.statusMu.Unlock()
-	status := &s.status
 	switch {
 	case err == nil:
 		s.written, s.putOff = s.written+1, 0
-		status.Saved, status.Took, status.Partitions, status.Bytes = s.wallTime(), s.took, info.Partitions, info.Bytes
+		s.statusMu.Lock()
+		s.status.Saved, s.status.Took, s.status.Partitions, s.status.Bytes = s.wallTime(), s.took, info.Partitions, info.Bytes
+		s.statusMu.Unlock()
 		s.longJournal.Store(max(info.Bytes, minLongJournal))
-		s.log.Debug("saved", "partition_count", info.Partitions, "partition", info.Partitions, "took", status.Took)
+		s.log.Debug("saved", "partition_count", info.Partitions, "partition", info.Partitions, "took", s.took)
 	case ctx.Err() == nil:
-		status.Failures++
+		s.statusMu.Lock()
+		s.status.Failures++
+		s.statusMu.Unlock()
 		if isLast || time.Since(s.logged) >= failureLogEvery {
 			s.logged = time.Now()
 			s.log.Error("cannot save, the buckets that were saved before stay", "err", err)
@@ -295,7 +296,7 @@ func (s *saver) head(isLast bool) snapshot.Head {
 func (s *saver) writePartitions(ctx context.Context, w *snapshot.Writer, spread time.Duration) error {
 	count := s.core.Partitions
 	for p := range count {
-		if p%(count/savePauses+1) == 0 && !s.isLeaving.Load() {
+		if p%(count/savePauses+1) == 0 && !s.isLeaving.Load() && !s.journal.isFailing() {
 			if err := s.sleep(ctx, spread/savePauses); err != nil {
 				return err
 			}

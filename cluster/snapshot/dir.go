@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+
+	"github.com/noriahq/noria/cluster/internal/disk"
 )
 
 // Names of files in a directory.
@@ -27,6 +29,7 @@ type Dir struct {
 	skipped     []error
 	journals    []uint64 // the files of earlier runs that continue the snapshot
 	journal     Journal
+	guard       disk.Guard
 
 	mu      sync.Mutex
 	current string // the path of the current file, "" if there is none; guarded by mu
@@ -101,6 +104,9 @@ func (d *Dir) checkOwner(h *Head) error {
 // Path returns the path of the directory.
 func (d *Dir) Path() string { return d.path }
 
+// Guard returns what bounds the waits for the directory's disk. It is for use within this module.
+func (d *Dir) Guard() *disk.Guard { return &d.guard }
+
 // Skipped returns an error for each file that Open skipped. The errors wrap ErrTorn.
 func (d *Dir) Skipped() []error { return d.skipped }
 
@@ -143,5 +149,6 @@ func (d *Dir) Read(do func(p Part) error) error {
 	}
 }
 
-// Close releases the directory for other processes.
-func (d *Dir) Close() error { return errors.Join(d.journal.close(), d.lock.Close()) }
+// Close releases the directory for other processes. If the disk hangs, Close returns an error, and the directory stays locked until
+// the disk responds or the process exits.
+func (d *Dir) Close() error { return errors.Join(d.journal.close(), d.guard.Close(d.lock)) }

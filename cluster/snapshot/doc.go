@@ -7,6 +7,11 @@
 // and then renamed to buckets. So there is an intact snapshot after a crash at any moment. If the file buckets is corrupted
 // nevertheless, its checksums show that. Then it is renamed to buckets.bad, and buckets.old is used instead.
 //
+// # Hung disks
+//
+// An operation on the journal or a new snapshot fails if the disk does not respond for 2 s, plus 1 s for each 4 MiB of unsynced
+// data, up to 30 s. Until that operation returns, all others fail immediately.
+//
 // # The format, version 1
 //
 // A file is the text "noria\n", a byte with the version, and frames. A frame is the length of the body and its CRC-32C,

@@ -1,13 +1,15 @@
 package snapshot
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"os"
 	"sync"
 	"time"
+
+	"github.com/noriahq/noria/cluster/internal/disk"
 )
 
 // maxPending is how many bytes may wait to be written. Beyond that the disk is too slow, and the journal fails.
@@ -16,6 +18,12 @@ const maxPending = 256 << 20
 // errNoFile is the error of a Journal before its first file, and after Close.
 var errNoFile = errors.New("the journal is not open")
 
+// An ioLock is a mutex that is held during I/O. It is fair, and unlike with sync.Mutex, simulated time passes while it is awaited.
+type ioLock chan struct{}
+
+func (l ioLock) Lock()   { l <- struct{}{} }
+func (l ioLock) Unlock() { <-l }
+
 // A Journal records what changes between two snapshots. Its methods are safe for concurrent use.
 //
 // After an error it has a gap, so Flush and Sync keep failing. They work again after Rotate and a snapshot that names the new file.
@@ -23,11 +31,11 @@ type Journal struct {
 	dir   *Dir
 	table *crc32.Table
 
-	syncing sync.Mutex // held during a sync of file; comes before writing
-	synced  uint64     // the bytes that are on the disk; guarded by syncing
+	syncing ioLock // held during a sync of file; comes before writing
+	synced  uint64 // the bytes that are on the disk; guarded by syncing
 
-	writing sync.Mutex // held during a write; comes before mu
-	file    *os.File   // changed under both syncing and writing
+	writing ioLock     // held during a write; comes before mu
+	file    *disk.File // changed under both syncing and writing
 	spare   []byte     // guarded by writing
 
 	mu       sync.Mutex
@@ -71,14 +79,24 @@ func (j *Journal) Append(saved time.Time, appendMessage func([]byte) []byte) (is
 // Flush passes all messages to the operating system, so that they outlast the process. Calls at the same time share one write.
 func (j *Journal) Flush() error {
 	j.mu.Lock()
-	isDone, err := j.written == j.appended && !j.mustTear, j.err
+	end := j.appended
 	j.mu.Unlock()
-	if isDone {
+	if isDone, err := j.isFlushed(end); isDone {
 		return err
 	}
 	j.writing.Lock()
 	defer j.writing.Unlock()
+	if isDone, err := j.isFlushed(end); isDone {
+		return err
+	}
 	return j.write()
+}
+
+// isFlushed reports whether the bytes before end need no more I/O, and returns the cause of a gap.
+func (j *Journal) isFlushed(end uint64) (bool, error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.written >= end && !j.mustTear, j.err
 }
 
 // write is Flush for a caller that holds j.writing.
@@ -99,10 +117,11 @@ func (j *Journal) write() error {
 		j.failLocked(err)
 	}
 	mustTear, number, err := j.mustTear, j.number, j.err
-	j.mustTear = false
 	j.mu.Unlock()
-	if mustTear {
-		j.dir.tearJournal(number)
+	if mustTear && j.dir.tearJournal(number) {
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		j.mustTear = false
 	}
 	return err
 }
@@ -146,6 +165,22 @@ func (j *Journal) failLocked(err error) {
 	j.mustTear = !errors.Is(err, errNoFile)
 }
 
+// failIfHung records a gap if err shows a hung disk, so that an idle journal reports it too.
+func (j *Journal) failIfHung(err error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if errors.Is(err, disk.ErrHung) && !j.isFailed {
+		j.failLocked(err)
+	}
+}
+
+// Failing reports whether the journal has a gap. Unlike Err, it does not count the time before Begin and after Dir.Close. It never
+// waits for the disk.
+func (j *Journal) Failing() bool {
+	err := j.Err()
+	return err != nil && !errors.Is(err, errNoFile)
+}
+
 // Err returns the cause of a gap, or nil.
 func (j *Journal) Err() error {
 	j.mu.Lock()
@@ -164,11 +199,10 @@ func (j *Journal) Size() int64 {
 func (j *Journal) Begin(h Head) error {
 	_, err := j.Rotate(h)
 	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.awaits, j.isUnused, j.err = false, false, err; err != nil {
-		j.dir.tearJournal(j.number) // the last run's file is not the end of the records any more
-	}
-	return err
+	j.awaits, j.isUnused, j.err = false, false, err
+	j.mustTear = err != nil // the last run's file is not the end of the records any more
+	j.mu.Unlock()
+	return j.Flush()
 }
 
 // Rotate starts another file, and returns its number for the Head of the snapshot that follows. If the last snapshot has failed,
@@ -183,8 +217,13 @@ func (j *Journal) Rotate(h Head) (number uint64, err error) {
 	if goesOn {
 		return number, nil
 	}
+	_ = j.Flush() // it tears a failed file, which must happen before another one takes its name
+	if isDone, err := j.isFlushed(0); !isDone {
+		return 0, err
+	}
 	next, err := j.dir.createJournal(number+1, h)
 	if err != nil {
+		j.failIfHung(err)
 		return 0, err
 	}
 	j.syncing.Lock()
@@ -193,6 +232,11 @@ func (j *Journal) Rotate(h Head) (number uint64, err error) {
 	old := j.file
 	_ = j.write() // j keeps the error
 	j.mu.Lock()
+	if err := j.err; j.mustTear { // the old file would look complete
+		j.mu.Unlock()
+		j.writing.Unlock()
+		return 0, cmp.Or(err, next.Close())
+	}
 	j.file, j.number, j.begin, j.isFailed, j.awaits = next, number+1, j.written, false, true
 	j.isUnused = j.err != nil
 	j.mu.Unlock()
@@ -200,7 +244,7 @@ func (j *Journal) Rotate(h Head) (number uint64, err error) {
 	if old == nil {
 		return number + 1, nil
 	}
-	if err := errors.Join(old.Sync(), old.Close()); err != nil {
+	if err := cmp.Or(old.Sync(), old.Close()); err != nil {
 		j.mu.Lock()
 		defer j.mu.Unlock()
 		j.err = err // the snapshot closes this gap
@@ -224,8 +268,8 @@ func (j *Journal) close() error {
 	j.writing.Lock()
 	defer j.writing.Unlock()
 	j.mu.Lock()
-	defer j.mu.Unlock()
 	j.failLocked(errNoFile)
+	j.mu.Unlock()
 	file := j.file
 	if j.file = nil; file == nil {
 		return nil

@@ -156,3 +156,35 @@ func TestJournalOfOtherRuns(t *testing.T) {
 		t.Errorf("read %q, which is older than the snapshot", got)
 	}
 }
+
+// BenchmarkCommit measures the path on which a request with sync durability waits for its record.
+func BenchmarkCommit(b *testing.B) {
+	d, err := Open(b.TempDir(), "a", "noria")
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer d.Close()
+	j, now, message := d.Journal(), time.Now(), make([]byte, 100)
+	if err := j.Begin(Head{}); err != nil {
+		b.Fatal(err)
+	}
+	commitOne := func() {
+		j.Append(now, func(to []byte) []byte { return append(to, message...) })
+		if err := j.Flush(); err != nil {
+			b.Error(err)
+		}
+	}
+	b.Run("serial", func(b *testing.B) {
+		for b.Loop() {
+			commitOne()
+		}
+	})
+	b.Run("concurrent", func(b *testing.B) {
+		b.SetParallelism(16)
+		b.RunParallel(func(pb *testing.PB) {
+			for pb.Next() {
+				commitOne()
+			}
+		})
+	})
+}

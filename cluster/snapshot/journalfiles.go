@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -10,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/noriahq/noria/cluster/internal/disk"
 )
 
 const (
@@ -52,6 +55,7 @@ func (d *Dir) chooseJournals() error {
 	}
 	saved := d.info.Head
 	d.journal.dir, d.journal.table, d.journal.number = d, crcTable(), saved.Journal
+	d.journal.syncing, d.journal.writing = make(ioLock, 1), make(ioLock, 1)
 	d.journal.failLocked(errNoFile)
 	for _, n := range numbers {
 		d.journal.number = max(d.journal.number, n)
@@ -124,9 +128,9 @@ func readJournalFile(path string, do func(saved time.Time, message []byte) error
 }
 
 // createJournal makes the file with the given number, and puts its header on the disk.
-func (d *Dir) createJournal(number uint64, h Head) (*os.File, error) {
+func (d *Dir) createJournal(number uint64, h Head) (*disk.File, error) {
 	path := d.journalPath(number)
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY|os.O_APPEND, 0o600)
+	f, err := d.guard.Open(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY|os.O_APPEND)
 	if err != nil {
 		return nil, err
 	}
@@ -134,27 +138,42 @@ func (d *Dir) createJournal(number uint64, h Head) (*os.File, error) {
 	w := &Writer{to: bufio.NewWriter(f), table: crcTable()}
 	_, w.err = w.to.WriteString(magic + string(rune(journalVersion)))
 	w.writeFrame(h.append(nil))
-	if err := errors.Join(w.err, w.to.Flush(), f.Sync(), syncDir(d.path)); err != nil {
-		return nil, errors.Join(err, f.Close(), os.Remove(path))
+	if err := cmp.Or(w.err, w.to.Flush(), f.Sync(), d.syncEntries()); err != nil {
+		return nil, cmp.Or(err, f.Close(), d.guard.Remove(path))
 	}
 	return f, nil
 }
 
 // tearJournal gives a file a torn end, so that the next run sees that messages are missing. A write that fails may leave the file
 // intact. The added zeros are a hole, which needs no room on a full disk. If the disk refuses even that, nothing else would work.
-func (d *Dir) tearJournal(number uint64) {
+// It returns false if the disk hangs, so that the caller has to try again.
+func (d *Dir) tearJournal(number uint64) (isDone bool) {
 	const zeros = 64 // more than a frame ends in, so they cannot complete one
-	if info, err := os.Stat(d.journalPath(number)); err == nil {
-		_ = os.Truncate(d.journalPath(number), info.Size()+zeros)
-	}
+	path := d.journalPath(number)
+	err := d.guard.Do("truncate", path, func() error {
+		info, err := os.Stat(path)
+		if err != nil {
+			return err
+		}
+		return os.Truncate(path, info.Size()+zeros)
+	})
+	return !errors.Is(err, disk.ErrHung)
 }
 
 // removeJournals removes the files before the given number. If that fails, the next snapshot tries again.
 func (d *Dir) removeJournals(before uint64) {
-	numbers, _ := d.journalNumbers()
+	var numbers []uint64
+	err := d.guard.Do("readdir", d.path, func() (err error) {
+		numbers, err = d.journalNumbers()
+		return err
+	})
+	if err != nil {
+		d.journal.failIfHung(err)
+		return
+	}
 	for _, n := range numbers {
 		if n < before {
-			_ = os.Remove(d.journalPath(n))
+			d.journal.failIfHung(d.guard.Remove(d.journalPath(n)))
 		}
 	}
 }

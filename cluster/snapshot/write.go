@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -10,6 +11,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/noriahq/noria/cluster/internal/disk"
 )
 
 // A Writer writes one snapshot, in ascending order of partitions. Only the function that Write calls may use it, in the
@@ -32,20 +35,21 @@ type Writer struct {
 // Write writes a new snapshot. It calls the function save, which adds the parts to w. Write itself sets the node and the label in
 // h. The new snapshot replaces the previous one, which remains if Write fails. Write blocks until the data is on the disk. Only
 // one Write may run at a time.
-func (d *Dir) Write(h Head, save func(w *Writer) error) (Info, error) {
+func (d *Dir) Write(h Head, save func(w *Writer) error) (_ Info, err error) {
+	defer func() { d.journal.failIfHung(err) }()
 	d.mu.Lock()
 	from := d.current
 	d.mu.Unlock()
 	h.Node, h.Label = d.node, d.label
 	path := filepath.Join(d.path, nameNew)
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	f, err := d.guard.Open(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY)
 	if err != nil {
 		return Info{}, err
 	}
 	w := &Writer{to: bufio.NewWriterSize(f, 1<<17), table: crcTable(), last: -1, info: Info{Head: h}}
 	if from != "" {
-		before, err := os.Open(from)
-		if err == nil {
+		before, err := d.guard.Open(from, os.O_RDONLY)
+		if w.failIfHung(err); err == nil {
 			defer before.Close()
 			w.openOld(before)
 		}
@@ -53,14 +57,14 @@ func (d *Dir) Write(h Head, save func(w *Writer) error) (Info, error) {
 	if err = w.write(&h, save); err == nil {
 		err = f.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err == nil {
+	if err = cmp.Or(err, f.Close()); err == nil {
 		err = d.replaceCurrent(path)
 	}
 	if err != nil {
-		return Info{}, errors.Join(err, ignoreMissing(os.Remove(path)))
+		return Info{}, cmp.Or(err, ignoreMissing(d.guard.Remove(path)))
 	}
-	d.journal.onSnapshot(h.Journal)
 	d.removeJournals(d.Info().Journal) // the previous snapshot keeps its journal
+	d.journal.onSnapshot(h.Journal)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.current, d.info = filepath.Join(d.path, nameNow), w.info
@@ -77,13 +81,21 @@ func ignoreMissing(err error) error {
 // replaceCurrent makes the file at path the current snapshot.
 func (d *Dir) replaceCurrent(path string) error {
 	now := filepath.Join(d.path, nameNow)
-	if err := ignoreMissing(os.Rename(now, filepath.Join(d.path, nameOld))); err != nil {
+	err := d.guard.Do("rename", path, func() error {
+		if err := ignoreMissing(os.Rename(now, filepath.Join(d.path, nameOld))); err != nil {
+			return err
+		}
+		return os.Rename(path, now)
+	})
+	if err != nil {
 		return err
 	}
-	if err := os.Rename(path, now); err != nil {
-		return err
-	}
-	return syncDir(d.path)
+	return d.syncEntries()
+}
+
+// syncEntries puts the names of the directory's files on the disk.
+func (d *Dir) syncEntries() error {
+	return d.guard.Do("sync", d.path, func() error { return syncDir(d.path) })
 }
 
 func syncDir(path string) error {
@@ -150,7 +162,7 @@ func (w *Writer) Add(partition int, saved time.Time, message []byte) error {
 
 // openOld opens the previous snapshot for Keep.
 func (w *Writer) openOld(f io.Reader) {
-	r, err := newReader(f)
+	r, err := newReader(oldFile{f, w})
 	if err != nil {
 		return // another program must have changed the file since it was written or opened; Keep then copies nothing
 	}
@@ -161,6 +173,25 @@ func (w *Writer) openOld(f io.Reader) {
 func (w *Writer) nextOld() {
 	p, err := w.old.next()
 	w.next, w.hasNext = p, err == nil
+}
+
+// An oldFile reads the previous snapshot for w. It reports timeouts itself, because a reader takes every error for a torn file.
+type oldFile struct {
+	from io.Reader
+	w    *Writer
+}
+
+func (f oldFile) Read(p []byte) (int, error) {
+	n, err := f.from.Read(p)
+	f.w.failIfHung(err)
+	return n, err
+}
+
+// failIfHung fails the snapshot if reading the previous one has timed out. Otherwise Keep would drop intact partitions.
+func (w *Writer) failIfHung(err error) {
+	if errors.Is(err, disk.ErrHung) {
+		w.err = err
+	}
 }
 
 // Keep copies the saved parts of a partition from the previous snapshot, with their times, if there are any.
