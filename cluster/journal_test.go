@@ -22,7 +22,7 @@ func TestFailedJournalAnswersAtOnce(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(obstacle, "in the way"), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		f.journals["b"].Append(time.Now(), func(b []byte) []byte { return append(b, make([]byte, 2<<20)...) }) // too large to be written
+		f.states["b"].Journal().Append(time.Now(), func(b []byte) []byte { return append(b, make([]byte, 2<<20)...) }) // too large to be written
 		undecided := 0
 		for _, name := range f.Names() {
 			for key := range f.spent {

@@ -27,7 +27,7 @@ type budgetFleet struct {
 	keys  int // that spend uses
 	calls int
 
-	journals  map[string]*snapshot.Journal
+	states    map[string]*snapshot.Dir
 	stateless string // the name of a node that starts without saved state
 }
 
@@ -52,13 +52,13 @@ func startForgetful(t *testing.T, names ...string) *budgetFleet {
 func startBudgetsOn(t *testing.T, partitions int, forget time.Duration, names ...string) *budgetFleet {
 	t.Helper()
 	time.Sleep(time.Until(time.Date(2027, 1, 10, 0, 0, 0, 0, time.UTC))) // terms count from 2000, when a bubble starts, and grow in size
-	f := &budgetFleet{t: t, keys: budgetKeys, dirs: t.TempDir(), spent: map[string]int64{}, journals: map[string]*snapshot.Journal{}}
+	f := &budgetFleet{t: t, keys: budgetKeys, dirs: t.TempDir(), spent: map[string]int64{}, states: map[string]*snapshot.Dir{}}
 	setup := reopen(t, saving(t, f.dirs))
 	config := setup.Config
 	setup.Config = func(c *cluster.Config) {
 		if c.Ring.Partitions, c.ForgetAfter = partitions, forget; c.Name != f.stateless {
 			config(c)
-			c.StateSyncAlways, f.journals[c.Name] = c.Name == "c", c.State.Journal()
+			c.StateSyncAlways, f.states[c.Name] = c.Name == "c", c.State
 		}
 	}
 	f.Cluster = clustertest.StartWith(t, setup, names...)
@@ -223,7 +223,7 @@ func TestJournalFails(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(obstacle, "in the way"), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		f.journals["b"].Append(time.Now(), func(b []byte) []byte { return append(b, make([]byte, 2<<20)...) }) // too large to be written
+		f.states["b"].Journal().Append(time.Now(), func(b []byte) []byte { return append(b, make([]byte, 2<<20)...) }) // too large to be written
 		if refused := f.spend("a", bucket.Empty); refused < budgetKeys/2 || refused == budgetKeys {
 			t.Errorf("%d keys are refused, want the two thirds of which b is the holder or the heir", refused)
 		}

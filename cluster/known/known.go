@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/noriahq/noria/cluster/internal/disk"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -47,6 +48,7 @@ type File struct {
 	folderExists bool // the folder exists
 	path         string
 	node, label  string
+	guard        *disk.Guard // nil before the first Save
 }
 
 // New returns a File at path for the given node of the cluster with the given label. It opens nothing.
@@ -146,7 +148,7 @@ func splitLast(addr string) (host, port string, ok bool) {
 
 // Save replaces the file's content with the given members, but stores no more than Most of them. It creates the folder if that did
 // not exist when Load was called. If the folder has vanished since, Save returns an error, because its disk may have been removed.
-// After a crash the file has either the old content or the new one.
+// After a crash the file has either the old content or the new one. If the disk hangs, Save fails after two seconds.
 func (f *File) Save(members []Member) error {
 	c := content{Format: format, Node: f.node, Label: f.label, Members: members[:min(len(members), Most)]}
 	var b bytes.Buffer
@@ -155,6 +157,14 @@ func (f *File) Save(members []Member) error {
 	if err := out.Encode(c); err != nil {
 		return err
 	}
+	if f.guard == nil {
+		f.guard = new(disk.Guard)
+	}
+	return f.guard.Do("write", f.path, func() error { return f.replace(b.Bytes()) })
+}
+
+// replace atomically replaces the file's content.
+func (f *File) replace(data []byte) error {
 	dir := filepath.Dir(f.path)
 	if !f.folderExists {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -166,7 +176,7 @@ func (f *File) Save(members []Member) error {
 	if err != nil {
 		return err
 	}
-	_, err = made.Write(b.Bytes())
+	_, err = made.Write(data)
 	err = errors.Join(err, made.Sync(), made.Close())
 	if err == nil {
 		err = os.Rename(made.Name(), f.path)
