@@ -37,6 +37,7 @@ func taskPages() map[string]taskPage {
 		"models-and-teams.md": {program: "openssl"},
 		"api-keys.md":         {program: "cat", folder: "reference"},
 		"support.md":          {program: "grep"},
+		"chaos.md":            {program: "cat"},
 		"budgets.md":          {program: "grep"},
 		"flash-sale.md":       {program: "python3"},
 		"python.md":           {program: "python3", interop: true},

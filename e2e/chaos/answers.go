@@ -172,9 +172,9 @@ func (j *judge) unnoticedPromise(faults []FaultReport) (p Promise, ok bool) {
 
 // isOverlapped reports whether fault i overlaps with a fault that clients may notice, or with the time shortly after
 // one.
-func (j *judge) isOverlapped(i int) bool {
-	f := j.Faults[i]
-	for k, o := range j.Faults {
+func (h *History) isOverlapped(i int) bool {
+	f := h.Faults[i]
+	for k, o := range h.Faults {
 		if k == i || isGraceful(o.Kind) {
 			continue
 		}
@@ -198,23 +198,30 @@ func (j *judge) recoveryPromises(i int, r FaultReport) []Promise {
 		if f.Kind == KillAll || j.hasCompany(f) {
 			return nil // there is no promise for the case that other nodes are gone too
 		}
-		took := r.degradedUntil
-		p := Promise{Number: 3, Name: "answered in full again", Bound: "within " + brief(refusedWait), Kept: took <= refusedWait+f.Late, Seen: "not degraded", Window: after}
+		took, wait := r.degradedUntil, refusedWait
+		if j.crashLooksSilent(f.Began) {
+			if j.lacksMajority("", j.spanOf(f)) {
+				return nil
+			}
+			wait = either(j.Plan.Proxy, gossipWait, failoverWait)
+		}
+		p := Promise{Number: 3, Name: "answered in full again", Bound: "within " + brief(wait), Kept: took <= wait+f.Late, Seen: "not degraded", Window: after}
 		if r.Degraded > 0 {
 			p.Seen = fmt.Sprintf("%d degraded, the last %s after it", r.Degraded, brief(took))
 		}
 		if !j.isOverlapped(i) {
-			j.addWait(&p, f, refusedWait)
+			j.addWait(&p, f, wait)
 		}
 		return []Promise{p}
 	}
-	if f.Kind != Cut && f.Kind != Flap || f.Over >= j.Took {
+	if !f.isCut() || f.Over >= j.Took {
 		return nil // the cut was not healed before the end of the run
 	}
-	p := Promise{Number: 5, Name: "one holder each after heal", Bound: "within " + brief(healWait), Kept: f.Calm-f.Over <= healWait+f.Late, Seen: "agreed " + brief(f.Calm-f.Over) + " after it", Window: after}
+	wait := j.healWaitOf(f)
+	p := Promise{Number: 5, Name: "one holder each after heal", Bound: "within " + brief(wait), Kept: f.Calm-f.Over <= wait+f.Late, Seen: "agreed " + brief(f.Calm-f.Over) + " after it", Window: after}
 	if f.Calm == 0 {
 		left := j.Took - f.Over
-		p.Kept, p.Seen = left < healWait, fmt.Sprintf("not agreed %s after it, when the run ended", brief(left))
+		p.Kept, p.Seen = left < wait, fmt.Sprintf("not agreed %s after it, when the run ended", brief(left))
 	}
 	return []Promise{p}
 }

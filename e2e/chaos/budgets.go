@@ -16,14 +16,14 @@ import (
 
 // Spending is the judgement of budgets, in tokens. A budget is a quota with the durability sync in a plan with Plan.State.
 // At the end of a run, the holder of each budget is asked how much is left. A call without an answer may have been charged
-// or not, and so may a degraded answer from a time without a majority.
+// or not, and so may a degraded rejection from a time without a majority.
 type Spending struct {
 	Budgets int   `json:"budgets"` // keys that got requests
 	Unread  int   `json:"unread"`  // budgets whose holder did not answer at the end
 	Spent   int64 `json:"spent"`   // tokens that clients certainly spent
 
 	// Forgotten tokens were spent, and their holder does not count them or gave them out again. No fault allows any, except
-	// those that may take both holder and heir away for good, or make two nodes decide.
+	// those that may take both holder and heir away, or permit a SplitBrain.
 	Forgotten int64 `json:"forgotten"`
 
 	Overcharged    int64 `json:"overcharged"`     // tokens that holders count, and no client can have spent

@@ -90,7 +90,7 @@ func (b *bank) decide(checks []Check) Answer {
 	case alone && b.bug == "a node decides alone":
 		return Answer{Allowed: true, Source: "holder"}
 	case alone, b.bug == "a majority refuses for a second" && time.Since(b.started) < time.Second:
-		return Answer{Allowed: alone && checks[0].ColdStart == "", Degraded: true}
+		return Answer{Allowed: alone && b.bug == "a minority admits as degraded", Degraded: true}
 	}
 	for _, c := range checks {
 		if b.left(c) < c.Cost {
@@ -153,6 +153,7 @@ func TestBudgetBugs(t *testing.T) {
 		"a start forgets the last charge": func(s *Spending) bool { return s.Forgotten > 0 },
 		"no replica is saved":             func(s *Spending) bool { return s.Forgotten > 0 },
 		"a node decides alone":            func(s *Spending) bool { return s.Forgotten > 0 },
+		"a minority admits as degraded":   func(s *Spending) bool { return s.Forgotten > 0 },
 		"a start forgets reservations":    func(s *Spending) bool { return s.Overcharged > 0 && s.WronglyRefused > 0 },
 		"a start locks new keys out":      func(s *Spending) bool { return s.Overcharged > 0 && s.WronglyRefused > 0 },
 		"a majority refuses for a second": func(s *Spending) bool { return s.WronglyRefused > 0 && s.Forgotten == 0 },

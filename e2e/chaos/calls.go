@@ -92,7 +92,7 @@ func (h *History) callOf(q *request, key int32) oracle.Call {
 	switch q.outcome {
 	case Allowed:
 		c.Outcome, c.Cost = oracle.Admitted, q.cost-q.refund
-		c.Exempt = q.degraded && (h.anyLimit(key).OnLost == "allow" || h.isBeforeMajority(q.Span))
+		c.Exempt = q.degraded && h.anyLimit(key).OnLost == "allow"
 	case Denied:
 		c.Outcome, c.Exempt = oracle.Denied, h.mayBeCharged(q)
 	default:

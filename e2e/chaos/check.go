@@ -97,7 +97,7 @@ func (p Plan) flaws(cuts bool) []flaw {
 }
 
 // needsNetworks explains why a plan with cuts is rejected if the nodes have no networks of their own.
-const needsNetworks = "network faults are not possible on loopback: each node needs its own network namespace (--netns, as root)"
+const needsNetworks = "network faults are not possible on loopback: each node needs its own network namespace (--netns)"
 
 // either returns a if ok is true, or else b.
 func either[T any](ok bool, a, b T) T {
@@ -190,7 +190,7 @@ func (l Limit) flaws(run time.Duration) map[string]error {
 
 // deeds returns the valid values of Step.Do.
 func deeds() []string {
-	return []string{Join, Leave, Kill, Restart, Pause, Throttle, Cut, Heal, Flap, Rolling, Deploy, HangUp, KillAll, LoseDisk}
+	return []string{Join, Leave, Kill, Restart, Pause, Throttle, Cut, Heal, Flap, Rolling, Deploy, HangUp, KillAll, FillDisk, LoseDisk}
 }
 
 // nameForm matches valid names of nodes. They are short enough to be part of the name of a network namespace.
@@ -225,7 +225,7 @@ func (s Step) flaw(p Plan, cuts bool) (field string, err error) {
 
 // checkOptions validates the fields that only some kinds of steps have.
 func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
-	lasts := s.Do == Pause || s.Do == Throttle || s.Do == Flap || s.Do == HangUp
+	lasts := s.Do == Pause || s.Do == Throttle || s.Do == Flap || s.Do == HangUp || s.Do == FillDisk
 	switch {
 	case s.Do == HangUp && s.For > maxHangUp:
 		return "for", fmt.Errorf("is %v, expected at most %v, because every check in that period is recorded", s.For, maxHangUp)
@@ -237,7 +237,7 @@ func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
 		return "every", fmt.Errorf("is %v, expected a flap interval from 100ms to the step's duration (%v)", s.Every, s.For)
 	case s.Do != Flap && s.Do != Throttle && s.Do != KillAll && s.Every != 0:
 		return "every", fmt.Errorf("%s does not accept this field", s.Do)
-	case s.Do != Restart && s.Do != KillAll && s.How != "":
+	case s.Do != Restart && s.Do != KillAll && !cutting && s.How != "":
 		return "how", fmt.Errorf("%s does not accept this field", s.Do)
 	case s.Do == Restart && !slices.Contains([]string{"", Kill, Leave}, s.How):
 		return "how", fmt.Errorf("is %q, expected kill or leave", clip(s.How))
@@ -251,6 +251,9 @@ func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
 	if i := slices.IndexFunc(s.With, func(n string) bool { return slices.Contains(s.To, n) }); i >= 0 {
 		return "with", fmt.Errorf("includes %s, which is also in \"to\": a node cannot be on both sides of a network partition", clip(s.With[i]))
 	}
+	if field, err := s.checkRule(cutting); err != nil {
+		return field, err
+	}
 	if field, err := s.checkStall(); err != nil {
 		return field, err
 	}
@@ -260,17 +263,49 @@ func (s Step) checkOptions(p Plan, cutting bool) (field string, err error) {
 	return s.checkKills()
 }
 
-// checkDisks validates the fields of a kill-all and of a lose-disk.
+// checkRule validates s.Ports, and s.How of a cut or a flap.
+func (s Step) checkRule(cutting bool) (field string, err error) {
+	switch {
+	case !cutting && s.Ports != "":
+		return "ports", fmt.Errorf("%s does not accept this field, only cut and flap do", s.Do)
+	case !cutting:
+	case !slices.Contains([]string{"", Drop, Reject}, s.How):
+		return "how", fmt.Errorf("is %q, expected drop or reject", clip(s.How))
+	case !slices.Contains([]string{"", AllPorts, PeerPort}, s.Ports):
+		return "ports", fmt.Errorf("is %q, expected all or peer", clip(s.Ports))
+	case s.OneWay && s.rule() != Rule{}:
+		return "one_way", errors.New("cannot be combined with how: reject or ports: peer")
+	}
+	return "", nil
+}
+
+// checkFleet returns an error if p needs a capability that the fleet lacks.
+func (p Plan) checkFleet(fleet Fleet) error {
+	if _, ok := fleet.(Saver); p.State && !ok {
+		return errors.New("state: this cluster's nodes have no disks")
+	}
+	for i, s := range p.Steps {
+		if _, ok := fleet.(Firewall); !ok && s.rule() != (Rule{}) {
+			return fmt.Errorf("steps[%d]: this cluster has no firewall: remove how and ports", i)
+		}
+		if _, ok := fleet.(DiskFiller); !ok && s.Do == FillDisk {
+			return fmt.Errorf("steps[%d]: this cluster cannot fill its disks: remove the step, or run noria chaos on Linux", i)
+		}
+	}
+	return nil
+}
+
+// checkDisks validates the fields of a kill-all, a fill-disk and a lose-disk.
 func (s Step) checkDisks(p Plan) (field string, err error) {
 	switch {
 	case s.Do != KillAll && s.LoseDisk != "":
 		return "lose_disk", fmt.Errorf("%s does not accept this field, only kill-all does", s.Do)
-	case !isDiskFault(s.Do):
+	case !isDiskFault(s.Do) && s.Do != FillDisk:
 	case !p.State:
 		return "do", fmt.Errorf("%s needs nodes with disks: set state: true in the plan", s.Do)
 	case p.isGateway(s.Node), p.isGateway(s.LoseDisk):
 		return either(s.Do == KillAll, "lose_disk", "node"), errors.New("is a gateway, which has no disk")
-	case s.Do == LoseDisk:
+	case s.Do != KillAll:
 	case !slices.Contains([]string{"", Together, InOrder}, s.How):
 		return "how", fmt.Errorf("is %q, expected together or in-order", clip(s.How))
 	case s.Every != 0 && s.How != InOrder:

@@ -10,36 +10,48 @@ import (
 	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
-// startCut disconnects the given node and the nodes on its side from all others. It records a fault of the given kind.
-func (r *runner) startCut(ctx context.Context, kind, node string, s Step) error {
+// startCut disconnects the given node and the nodes on its side from all others.
+func (r *runner) startCut(ctx context.Context, node string, s Step) error {
 	side, others := r.cutSides(node, s)
-	fault := r.beginFault(kind, node)
-	r.updateFault(fault, func(f *Fault) { f.Apart = [2][]string{side, others} })
-	r.cuts = append(r.cuts, fault)
-	small, large := r.countHolders(side), r.countHolders(others)
-	if whole := len(side)+len(others) >= len(r.up); whole && !s.OneWay && large > small {
-		r.updateFault(fault, func(f *Fault) { f.Side = side })
+	var minority []string
+	var hit []bool
+	if a, b := r.plan.countHolders(side), r.plan.countHolders(others); a != b && !r.isPartial(side, others, s) {
+		minority = either(a < b, side, others)
 	}
-	err := r.sever(ctx, side, others, s.OneWay)
-	r.updateFault(fault, func(f *Fault) { f.Down = r.now() })
-	way := "and"
-	if s.OneWay {
-		way = "to"
+	if len(minority) > 0 {
+		hit, _ = r.heldKeys(ctx, minority...) // without it, the cut counts for all keys
 	}
+	fault := r.beginCut(node, side, others, s)
+	err := r.sever(ctx, side, others, s)
 	r.updateFault(fault, func(f *Fault) {
-		f.Note = fmt.Sprintf("%s %s %s", strings.Join(side, ", "), way, strings.Join(others, ", "))
+		f.Down, f.Hit = r.now(), hit
+		if len(minority) > 0 && !f.Rule.PeerOnly {
+			f.Side = minority
+		}
 	})
 	return err
 }
 
+// beginCut records the beginning of s, a cut or a flap, and returns the fault's index. r.act must be held.
+func (r *runner) beginCut(node string, side, others []string, s Step) int {
+	fault := r.beginFault(s.Do, node)
+	r.cuts = append(r.cuts, fault)
+	r.updateFault(fault, func(f *Fault) {
+		f.Apart, f.Rule, f.Partial = [2][]string{side, others}, s.rule(), r.isPartial(side, others, s)
+		f.Note = fmt.Sprintf("%s %s %s%s%s", strings.Join(side, ", "), either(s.OneWay, "to", "and"), strings.Join(others, ", "),
+			either(f.Rule.Reject, "; a firewall rejects the traffic", ""), either(f.Rule.PeerOnly, "; peer port only", ""))
+	})
+	return fault
+}
+
+// isPartial returns the value of Fault.Partial for s. r.act must be held.
+func (r *runner) isPartial(side, others []string, s Step) bool {
+	return s.OneWay || len(side)+len(others) < len(r.up)
+}
+
 // countHolders returns how many of the given nodes hold keys. After a cut, the side with more such nodes continues.
-func (r *runner) countHolders(nodes []string) (count int) {
-	for _, n := range nodes {
-		if !r.plan.isGateway(n) {
-			count++
-		}
-	}
-	return count
+func (p Plan) countHolders(nodes []string) int {
+	return len(slices.DeleteFunc(slices.Clone(nodes), p.isGateway))
 }
 
 // cutSides returns the nodes on node's side of a cut, and those on the other side.
@@ -52,18 +64,21 @@ func (r *runner) cutSides(node string, s Step) (side, others []string) {
 	return side, slices.DeleteFunc(slices.Clone(others), func(n string) bool { return slices.Contains(side, n) })
 }
 
-// sever blocks traffic from the first group of nodes to the second. Unless oneWay is set, it blocks the reverse direction too.
-func (r *runner) sever(ctx context.Context, side, others []string, oneWay bool) error {
-	c := r.fleet.(Cutter) // Plan.Check rejects cuts unless the fleet is a Cutter
+// sever blocks traffic from the first group of nodes to the second. Unless s.OneWay is set, it blocks the reverse direction too.
+func (r *runner) sever(ctx context.Context, side, others []string, s Step) error {
+	cut := r.fleet.(Cutter).Cut // Plan.Check rejects cuts unless the fleet is a Cutter
+	if rule := s.rule(); rule != (Rule{}) {
+		cut = func(ctx context.Context, from, to string) error { return r.fleet.(Firewall).Block(ctx, from, to, rule) }
+	}
 	for _, n := range side {
 		for _, o := range others {
-			if err := c.Cut(ctx, n, o); err != nil {
+			if err := cut(ctx, n, o); err != nil {
 				return err
 			}
-			if oneWay {
+			if s.OneWay {
 				continue
 			}
-			if err := c.Cut(ctx, o, n); err != nil {
+			if err := cut(ctx, o, n); err != nil {
 				return err
 			}
 		}
@@ -73,9 +88,10 @@ func (r *runner) sever(ctx context.Context, side, others []string, oneWay bool) 
 
 // healCuts removes all cuts.
 func (r *runner) healCuts(ctx context.Context) error {
+	healing := r.now()
 	err := r.fleet.(Cutter).Heal(ctx) // Plan.Check rejects cuts unless the fleet is a Cutter
 	for _, fault := range r.cuts {
-		r.updateFault(fault, func(f *Fault) { f.Over = r.now() })
+		r.updateFault(fault, func(f *Fault) { f.Healing, f.Over = healing, r.now() })
 	}
 	r.cuts = nil
 	return err
@@ -85,14 +101,12 @@ func (r *runner) healCuts(ctx context.Context) error {
 func (r *runner) flap(ctx context.Context, node string, s Step) {
 	r.act.Lock()
 	side, others := r.cutSides(node, s)
-	fault := r.beginFault(Flap, node)
-	r.updateFault(fault, func(f *Fault) { f.Apart = [2][]string{side, others} })
-	r.cuts = append(r.cuts, fault)
+	fault := r.beginCut(node, side, others, s)
 	r.act.Unlock()
 	var wrong error
 	for at := time.Duration(0); at < s.For && wrong == nil; at += s.Every {
 		began := time.Now()
-		wrong = r.withFleet(func() error { return r.sever(ctx, side, others, s.OneWay) })
+		wrong = r.withFleet(func() error { return r.sever(ctx, side, others, s) })
 		r.updateFault(fault, func(f *Fault) {
 			if f.Down == 0 {
 				f.Down = r.now()

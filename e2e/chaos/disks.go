@@ -47,6 +47,26 @@ func (r *runner) loseDisk(ctx context.Context, node string) error {
 	return err
 }
 
+// fillDisk makes a node's writes fail for s.For. r.act must be held.
+func (r *runner) fillDisk(ctx context.Context, node string, s Step, lasting *sync.WaitGroup) error {
+	disks := r.fleet.(DiskFiller) // see Plan.checkFleet
+	fault := r.beginFault(FillDisk, node)
+	if err := disks.SetDiskFull(ctx, node, true); err != nil {
+		r.finishFault(fault, err)
+		return err
+	}
+	r.updateFault(fault, func(f *Fault) { f.Down = r.now() })
+	lasting.Go(func() {
+		loadgen.Sleep(ctx, s.For)
+		err := r.withFleet(func() error { return disks.SetDiskFull(context.WithoutCancel(ctx), node, false) })
+		if err != nil {
+			r.addUndone(s, oneLine(err))
+		}
+		r.finishFault(fault, err)
+	})
+	return nil
+}
+
 // killAll kills all nodes at the same time, and starts them again. r.act must be held.
 func (r *runner) killAll(ctx context.Context, s Step) error {
 	nodes := slices.Sorted(slices.Values(r.up))

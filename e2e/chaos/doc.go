@@ -4,7 +4,7 @@
 // It is part of the product: the command noria chaos runs it, so it must not depend on test code.
 //
 // A Plan has the size of the fleet, the limits of the keys, the rate of requests, and the faults with their times:
-// nodes join, leave, are killed, restarted, frozen, throttled, deployed and cut off, lose their disks, or die all at
+// nodes join, leave, are killed, restarted, frozen, throttled, deployed and cut off, fill or lose their disks, or die all at
 // once. Run carries it out on a Fleet and records each request,
 // with the times of the call and of the answer. Judge then returns a Verdict. For each kind of fault, the verdict shows the
 // time window that comes nearest to breaking its limit. Faults in a window allow additional tokens (rules.go has the table).
@@ -19,7 +19,7 @@
 //
 // Serve returns a Fleet of noria serve processes. To test a service that embeds the limiter, implement Fleet for it:
 // six methods that start, end, freeze and ask one of its nodes, and Close. If possible, implement Cutter, AllChecker,
-// Locator, Settler and Saver too. The example shows how.
+// Locator, Settler, Saver, Firewall and DiskFiller too. The example shows how.
 //
 // Everything is bounded: the plan limits the rate and the number of requests, and every wait has a deadline. When a
 // Fleet's Close has returned, its processes and networks are gone.

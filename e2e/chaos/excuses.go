@@ -8,12 +8,13 @@ import (
 )
 
 // A refusal is wrong if the ideal bucket of each of its keys had the tokens and the tolerance. Degraded and undecided
-// refusals are judged like all others. Two kinds of degraded refusals are outside the promise:
+// refusals are judged like all others. Three kinds of degraded refusals are outside the promise:
 //
 //   - The asked node had no majority: it was frozen for longer than fenceWait, or faults kept it from half of the nodes
 //     that hold keys. After a kill-all, only nodes that have their disks count.
 //   - The caller's deadline came while a fault kept a holder or an heir silent. A node that a majority can replace counts
-//     as silent for Plan.Detection at most.
+//     as silent for Plan.Detection at most, and one that must step down for stepDownWait.
+//   - The request is sync, and a node with a full disk had not had stepDownWait to step down.
 //
 // Faults may also take tokens from a bucket. The judge charges these to the ideal bucket:
 //
@@ -34,6 +35,7 @@ const (
 const (
 	noMajority    = "no majority"
 	shortDeadline = "short deadline"
+	fullDisk      = "full disk"
 )
 
 // calmAt returns when the effects of f were over.
@@ -54,7 +56,7 @@ func (f Fault) isLoss() bool {
 	if f.Kind == Pause || f.Kind == Throttle {
 		return f.longestStall()+f.Late > fenceWait
 	}
-	return !isGraceful(f.Kind) && f.Kind != Slow
+	return !isGraceful(f.Kind) && f.Kind != Slow && f.Kind != FillDisk
 }
 
 // excuseOf returns the reason why the refusal of q is outside the promise, or "" if it is inside.
@@ -64,6 +66,8 @@ func (h *History) excuseOf(q *request) string {
 		return ""
 	case h.lacksMajority(h.Nodes[q.asked], q.Span), h.isBeforeMajority(q.Span):
 		return noMajority
+	case h.awaitsDisk(q):
+		return fullDisk
 	case h.ranOutOfTime(q):
 		return shortDeadline
 	}
@@ -72,8 +76,8 @@ func (h *History) excuseOf(q *request) string {
 
 // lacksMajority reports whether faults may have left a node without a majority at some moment of the span.
 func (h *History) lacksMajority(node string, s oracle.Span) bool {
-	holders, leaving := 0, 0
-	var lost []string
+	lost, voters := h.missingVoters(s)
+	holders, leaving := either(len(lost) > 0, voters, 0), 0
 	for _, f := range h.Faults {
 		if !h.isDuring(f, s) || f.Kind == KillAll {
 			continue
@@ -85,7 +89,7 @@ func (h *History) lacksMajority(node string, s oracle.Span) bool {
 		case isGraceful(f.Kind) && f.Kind != Join:
 			leaving += either(f.Kind == Deploy, f.Holders, 1)
 		case !f.isLoss():
-		case f.Kind == Cut || f.Kind == Flap:
+		case f.isCut():
 			lost = append(lost, f.cutOffFrom(node)...)
 		case f.Kind == Missed, f.Node == node && !isKill(f.Kind):
 			return true
@@ -111,26 +115,29 @@ func (f Fault) cutOffFrom(node string) []string {
 // ranOutOfTime reports whether q waited until its deadline, and a fault kept a node that it needed silent all that time.
 func (h *History) ranOutOfTime(q *request) bool {
 	waited := q.To - q.From
-	return slices.ContainsFunc(h.Faults, func(f Fault) bool {
-		deadline, silentUntil := h.Plan.Timeout, h.calmAt(f)
+	for i, f := range h.Faults {
+		deadline, silentUntil := h.Plan.Timeout, h.impairedUntil(i)
 		switch {
-		case isGraceful(f.Kind), f.Kind == Slow, !h.mayDelay(f, q):
-			return false
+		case isGraceful(f.Kind), f.Kind == Slow, f.Kind == FillDisk, !h.mayDelay(f, q):
+			continue
 		case f.Kind == Throttle && waited > f.longestStall()+overrun+f.Late:
-			return false
+			continue
 		case isKill(f.Kind) || f.Side != nil:
 			silentUntil = min(silentUntil, f.Down+h.Plan.Detection)
-		default: // no majority replaces the silent node, so the node's own wait ends too
+		default: // the node's own wait may end before a majority replaces the silent node
 			deadline = min(deadline, nodeWait)
 		}
 		slack := overrun + f.Late
-		return waited >= deadline*4/5 && q.From >= f.Began-slack && q.To <= silentUntil+slack // nodes answer a little early
-	})
+		if waited >= deadline*4/5 && q.From >= f.Began-slack && q.To <= silentUntil+slack { // nodes answer a little early
+			return true
+		}
+	}
+	return false
 }
 
 // mayDelay reports whether f may have affected the node that got q, a holder of its keys, or an heir that it waits for.
 func (h *History) mayDelay(f Fault, q *request) bool {
-	return f.Node == h.Nodes[q.asked] || slices.ContainsFunc(q.keys, func(key int32) bool {
+	return f.isCut() || f.Node == h.Nodes[q.asked] || slices.ContainsFunc(q.keys, func(key int32) bool {
 		return f.hits(h.plannedKey(key)) || h.anyLimit(key).Durability == "sync"
 	})
 }
@@ -166,7 +173,7 @@ func toleranceOf(l Limit) time.Duration {
 func (h *History) faultCharges(key int32) (all []oracle.Charge) {
 	l := h.anyLimit(key)
 	for i, f := range h.Faults {
-		if !f.isLoss() && !isGraceful(f.Kind) {
+		if !f.isLoss() && !isGraceful(f.Kind) && f.Kind != FillDisk {
 			continue // no bucket has moved
 		}
 		moves := either(f.Kind == Deploy, 2*f.Holders, 2)
@@ -204,11 +211,18 @@ func (h *History) mayLoseBucket(i int, key int32) bool {
 	if h.Plan.outlasts(h.anyLimit(key), f) {
 		return false
 	}
-	if f.Kind == KillAll || h.anyLimit(key).Durability == "none" && f.hits(h.plannedKey(key)) || f.Kind == Missed || min(len(f.Apart[0]), len(f.Apart[1])) > 1 {
+	planned := h.plannedKey(key)
+	return f.Kind == KillAll || h.anyLimit(key).Durability == "none" && f.hits(planned) || h.maySplitBrain(f) || h.mayLoseBothCopies(i, planned)
+}
+
+// mayLoseBothCopies reports whether a quorum may have reached neither a key's holder nor its heir during fault i, which is a loss.
+func (h *History) mayLoseBothCopies(i, key int) bool {
+	f := h.Faults[i]
+	if fewer, _ := h.holdersApart(f); f.Kind == Missed || fewer > 1 && !h.isEvenSplit(f) && f.hits(key) {
 		return true
 	}
 	for k, o := range h.Faults {
-		if k != i && o.isLoss() && o.Began <= h.calmAt(f) && f.Began <= h.calmAt(o)+afterglow {
+		if k != i && o.isLoss() && !h.keepsCopy(f, o) && o.Began <= h.calmAt(f) && f.Began <= h.calmAt(o)+afterglow {
 			return true
 		}
 	}

@@ -33,6 +33,7 @@ type bugs struct {
 	passTogether bool // for several limits, none ever denies
 	fullShares   bool // while a node is frozen, each other node answers from a full bucket, again and again
 
+	noFence       bool // a node that reaches no peer keeps deciding
 	oneLess       bool // a bucket has one token less than its burst
 	refuseEarly   bool // a check whose holder stands still is refused after 50 ms
 	replaceLate   bool // a frozen holder is replaced after 4.5 s
@@ -45,23 +46,24 @@ type bugs struct {
 type fake struct {
 	bugs bugs
 
-	mu      sync.Mutex
-	base    time.Time
-	up      map[string]bool
-	frozen  map[string]chan struct{}  // closed when the node resumes
-	buckets map[string]*bucket.Bucket // by key; with two sides, also by side
-	froze   time.Time                 // when the last node was frozen
-	emptied map[string]bool           // keys whose next check finds the bucket empty
-	cutOff  string                    // the first node of the cut
-	cut     bool
-	moving  time.Time // end of the time in which a move may be noticed
-	killed  time.Time
-	left    time.Time                // when the last node left
-	resumed time.Time                // when the last frozen node resumed
-	old     map[string]bucket.Bucket // the buckets at the time when it was frozen
-	ids     map[string]Answer        // answers to checks of several limits
-	asked   int
-	closed  bool
+	mu        sync.Mutex
+	base      time.Time
+	up        map[string]bool
+	frozen    map[string]chan struct{}  // closed when the node resumes
+	buckets   map[string]*bucket.Bucket // by key; with two sides, also by side
+	froze     time.Time                 // when the last node was frozen
+	emptied   map[string]bool           // keys whose next check finds the bucket empty
+	cutOff    string                    // the first node of the cut
+	cut       bool
+	unreached map[string]int // by node: the number of peers that a cut hides
+	moving    time.Time      // end of the time in which a move may be noticed
+	killed    time.Time
+	left      time.Time                // when the last node left
+	resumed   time.Time                // when the last frozen node resumed
+	old       map[string]bucket.Bucket // the buckets at the time when it was frozen
+	ids       map[string]Answer        // answers to checks of several limits
+	asked     int
+	closed    bool
 }
 
 func newFake(b bugs) *fake {
@@ -159,8 +161,9 @@ func (f *fake) Cut(_ context.Context, from, _ string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.cut {
-		f.cutOff = from
+		f.cutOff, f.unreached = from, map[string]int{}
 	}
+	f.unreached[from]++
 	f.cut = true
 	return nil
 }
@@ -169,6 +172,7 @@ func (f *fake) Heal(context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.cut = f.bugs.splitForGood
+	clear(f.unreached)
 	if f.cut {
 		f.forget("") // both sides start with full buckets
 	}
@@ -335,7 +339,8 @@ func (f *fake) decide(node string, checks []Check) (Answer, error) {
 	case f.bugs.hang && f.asked%300 == 0, f.bugs.failMoves && moving:
 		return Answer{}, fmt.Errorf("%w: planted", nodeapi.ErrUnreachable)
 	case f.bugs.degradeMoves && moving, f.bugs.degradeLong && time.Since(f.killed) < time.Second,
-		f.bugs.degradeSide && (f.cut || len(f.frozen) > 0), f.bugs.refuseWhenCut && f.cut && node == f.cutOff:
+		f.bugs.degradeSide && (f.cut || len(f.frozen) > 0), f.bugs.refuseWhenCut && f.cut && node == f.cutOff,
+		!f.bugs.noFence && f.cut && f.unreached[node] == len(f.up)-1:
 		return Answer{Degraded: true, Source: "degraded", Node: node}, nil
 	case len(checks) > 1:
 		return f.takeAll(checks), nil

@@ -30,7 +30,7 @@ func (r *runner) runStep(ctx context.Context, s Step, lasting *sync.WaitGroup) e
 	r.act.Lock()
 	defer r.act.Unlock()
 	r.mu.Lock()
-	r.holders = r.countHolders(r.up)
+	r.holders = r.plan.countHolders(r.up)
 	r.mu.Unlock()
 	switch s.Do {
 	case Deploy:
@@ -66,12 +66,14 @@ func (r *runner) runStep(ctx context.Context, s Step, lasting *sync.WaitGroup) e
 		return err
 	case LoseDisk:
 		return r.loseDisk(ctx, node)
+	case FillDisk:
+		return r.fillDisk(ctx, node, s, lasting)
 	case Pause:
 		return r.pauseNode(ctx, node, s.For, lasting, began)
 	case Throttle:
 		r.throttleNode(ctx, node, s, lasting)
 	case Cut:
-		return r.startCut(ctx, Cut, node, s)
+		return r.startCut(ctx, node, s)
 	case Flap:
 		lasting.Go(func() { r.flap(ctx, node, s) })
 	}

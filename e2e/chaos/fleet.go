@@ -41,6 +41,27 @@ type Cutter interface {
 	Heal(ctx context.Context) error
 }
 
+// A Firewall is a Cutter that can also reject traffic, or block only the peer port. For other fleets, plans with such cuts
+// are rejected.
+type Firewall interface {
+	Cutter
+
+	// Block applies the rule to traffic from one node to another, including open connections, until Heal is called.
+	Block(ctx context.Context, from, to string, rule Rule) error
+}
+
+// A Rule says how a cut blocks traffic. The zero value silently drops all of it.
+type Rule struct {
+	Reject   bool // respond like a closed port: with a TCP reset or an ICMP error
+	PeerOnly bool // block only the peer port, so that gossip still works
+}
+
+// A DiskFiller is a Fleet whose disks can fill up. For other fleets, plans with a fill-disk step are rejected.
+type DiskFiller interface {
+	// SetDiskFull makes a node's writes fail, or succeed again. It is no error if the node has ended.
+	SetDiskFull(ctx context.Context, node string, full bool) error
+}
+
 // An AllChecker is a Fleet with checks of several limits at once. For other fleets, steps in which clients hang up are
 // skipped, and Limit.Group has no effect. Many goroutines call both methods at the same time.
 type AllChecker interface {

@@ -68,7 +68,7 @@ func TestSidesByHolders(t *testing.T) {
 	r := newRunner(p, nil)
 	r.up = []string{"a", "b", "c", "d", "e", "f", "g", "h", "i"}
 	side, others := r.cutSides("a", Step{With: []string{"b"}})
-	if got, want := r.countHolders(side), 2; got != want || r.countHolders(others) != 1 || !slices.Contains(others, "i") {
-		t.Errorf("%v has %d holders and %v %d, want 2 and 1", side, got, others, r.countHolders(others))
+	if got, want := r.plan.countHolders(side), 2; got != want || r.plan.countHolders(others) != 1 || !slices.Contains(others, "i") {
+		t.Errorf("%v has %d holders and %v %d, want 2 and 1", side, got, others, r.plan.countHolders(others))
 	}
 }

@@ -28,6 +28,8 @@ type Verdict struct {
 	Undone   []Undone      `json:"undone,omitempty"`
 	Notes    []string      `json:"notes,omitempty"`
 	Plan     Plan          `json:"plan"`
+
+	SplitBrain *SplitBrain `json:"split_brain,omitempty"` // nil unless a fault permits one
 }
 
 // The names of the two halves of a limit.
@@ -84,6 +86,7 @@ func Judge(h *History) Verdict {
 	v.Promises = append(v.Promises, v.Refusals.promise())
 	v.Promises = append(v.Promises, j.limitPromises()...)
 	v.Promises = append(v.Promises, j.jointPromises()...)
+	v.Promises = slices.Concat(v.Promises, h.quorumPromises(), h.stepDownPromises(v.Refusals.withQuorum))
 	if v.Spending = j.judgeSpending(&v.Refusals); v.Spending != nil {
 		v.Promises = append(v.Promises, v.Spending.promises()...)
 	}
@@ -101,12 +104,18 @@ func Judge(h *History) Verdict {
 		v.Halves[1].Seen += fmt.Sprintf("; %s of budgets wrongly refused, %d charged and not spent", plural(int(s.WronglyRefused), "token"), s.Overcharged)
 		v.Halves[1].Kept = v.Halves[1].Kept && s.Overcharged == 0
 	}
+	if v.SplitBrain = j.countSplitBrain(); v.SplitBrain != nil {
+		v.Halves[0].Seen += "; " + v.SplitBrain.summary()
+	}
 	return v
 }
 
 // tooMuch summarizes the promises about admissions.
 func tooMuch(promises []Promise) Half {
 	for _, p := range promises {
+		if p.Name == onlyQuorum && !p.Kept {
+			return Half{Name: TooMuch, Seen: p.Seen}
+		}
 		if p.Half == TooMuch && !p.Kept {
 			return Half{Name: TooMuch, Seen: either(p.Name == notForgotten, "holders do not confirm what clients spent", fmt.Sprintf("%s got %s", p.Key, p.Seen))}
 		}

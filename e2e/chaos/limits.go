@@ -14,6 +14,7 @@ type judge struct {
 	*History
 	admitted [][]oracle.Admission // admissions by key, except for degraded ones under on_lost: allow
 	slack    [][]oracle.Slack     // by key
+	strict   [][]oracle.Slack     // the same without permitted split brains
 }
 
 // newJudge returns a judge of h.
@@ -23,9 +24,15 @@ func newJudge(h *History) *judge {
 	for i, l := range h.Plan.Limits {
 		renewals[i] = h.renewals(l)
 	}
+	j.strict = make([][]oracle.Slack, h.Plan.Keys)
+	outages, shared := h.outages(), h.sharedAdmissions()
 	for key, s := range h.admittedSeries()[:h.Plan.Keys] {
 		j.admitted[key] = s.Admissions()
-		j.slack[key] = append(h.slacks(h.limitOf(key), key, j.admitted[key]), renewals[h.Limits[key]]...)
+		j.strict[key] = append(h.lossSlacks(h.limitOf(key), key, j.admitted[key]), renewals[h.Limits[key]]...)
+		for _, o := range outages {
+			j.strict[key] = append(j.strict[key], j.shareSlacks(o, key, shared[key])...)
+		}
+		j.slack[key] = append(h.splitBrainSlacks(h.limitOf(key), j.admitted[key]), j.strict[key]...)
 	}
 	return j
 }
@@ -75,7 +82,7 @@ func (j *judge) places(number int) []place {
 		if promiseOf(f.Kind) != number {
 			continue
 		}
-		span := spanOf(f)
+		span := j.spanOf(f)
 		for _, gap := range gaps {
 			if gap.From <= span.To && gap.To >= span.From {
 				places = append(places, place{gap, &span})
@@ -93,7 +100,7 @@ func (j *judge) gaps(which func(Fault) bool) []oracle.Span {
 		if !which(f) {
 			continue
 		}
-		span := spanOf(f)
+		span := j.spanOf(f)
 		if span.From > from {
 			gaps = append(gaps, oracle.Span{From: from, To: span.From - 1})
 		}

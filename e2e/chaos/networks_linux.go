@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"regexp"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,7 +22,7 @@ import (
 // Networks creates a network namespace for each node, and connects them by a bridge in another namespace. So nodes can
 // be cut off from each other, also in one direction only, and packets can be delayed or lost. The namespace of this
 // process is not changed. Networks needs root and the command ip of iproute2; for delay and loss also tc and the
-// kernel's sch_netem.
+// kernel's sch_netem; for firewalls also nft. Root in a user namespace is enough.
 //
 // To cut traffic from one node to another, the sender gets a wrong hardware address of the receiver. Packets are sent
 // but reach nobody, as if a cable were unplugged further away. This needs no packet filter, and the sender sees no
@@ -31,10 +32,11 @@ type Networks struct {
 	delay  time.Duration
 	loss   float64 // percent
 
-	mu    sync.Mutex
-	nodes []string    // nodes with a namespace, by number; guarded by mu
-	cuts  [][2]string // guarded by mu
-	hub   *os.File    // the namespace of the bridge
+	mu        sync.Mutex
+	nodes     []string    // nodes with a namespace, by number; guarded by mu
+	cuts      [][2]string // guarded by mu
+	firewalls []string    // nodes with firewall rules; guarded by mu
+	hub       *os.File    // the namespace of the bridge
 }
 
 // netPrefix is the beginning of the names of all namespaces. The process ID follows.
@@ -43,7 +45,7 @@ const netPrefix = "noria-chaos-"
 // NewNetworks creates the namespace of the bridge. Before that it removes namespaces of earlier runs that crashed.
 // Close removes the namespaces of the bridge and of all nodes. The given delay and loss apply to every packet that a node
 // sends; the loss is in percent.
-func NewNetworks(ctx context.Context, delay time.Duration, loss float64) (n *Networks, err error) {
+func NewNetworks(ctx context.Context, delay time.Duration, loss float64) (_ *Networks, err error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("network namespaces need root: run as root, or remove cuts, delay and loss from the plan")
 	}
@@ -53,7 +55,7 @@ func NewNetworks(ctx context.Context, delay time.Duration, loss float64) (n *Net
 	if err := removeLeftovers(ctx); err != nil {
 		return nil, err
 	}
-	n = &Networks{prefix: fmt.Sprintf("%s%d-", netPrefix, os.Getpid()), delay: delay, loss: loss}
+	n := &Networks{prefix: fmt.Sprintf("%s%d-", netPrefix, os.Getpid()), delay: delay, loss: loss}
 	defer func() { //nolint:contextcheck // clean up even if ctx has ended
 		if err != nil {
 			err = errors.Join(err, n.Close())
@@ -147,7 +149,31 @@ func (n *Networks) cut(ctx context.Context, from, to string) error {
 	return runIP(ctx, "-n", n.prefix+from, "neigh", "replace", host, "lladdr", "02:00:00:00:00:01", "dev", "eth0", "nud", "permanent")
 }
 
-// heal removes all cuts.
+// block adds a rule to the firewall of the node to, whose peer port is given.
+func (n *Networks) block(ctx context.Context, from, to, peerPort string, rule Rule) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	source, ok := n.address(from)
+	if !ok {
+		return fmt.Errorf("%s has no network", from)
+	}
+	add := "; add rule ip chaos input ip saddr " + source
+	script := "add table ip chaos; add chain ip chaos input { type filter hook input priority 0; }" +
+		add + either(rule.PeerOnly, " tcp dport "+peerPort, " tcp flags & rst == 0") + // the other firewall's resets must arrive
+		either(rule.Reject, " reject with tcp reset", " drop")
+	if !rule.PeerOnly {
+		script += add + " ip protocol udp" + either(rule.Reject, " reject", " drop")
+	}
+	if err := runIP(ctx, "netns", "exec", n.prefix+to, "nft", script); err != nil {
+		return fmt.Errorf("firewalls need the nft command from nftables: %w", err)
+	}
+	if !slices.Contains(n.firewalls, to) {
+		n.firewalls = append(n.firewalls, to)
+	}
+	return nil
+}
+
+// heal removes all cuts and firewall rules.
 func (n *Networks) heal(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -159,29 +185,46 @@ func (n *Networks) heal(ctx context.Context) error {
 		}
 		done[c] = true
 	}
-	n.cuts = nil
+	for _, node := range n.firewalls {
+		wrong = append(wrong, runIP(ctx, "netns", "exec", n.prefix+node, "nft", "delete table ip chaos"))
+	}
+	n.cuts, n.firewalls = nil, nil
 	return errors.Join(wrong...)
 }
 
-// dial opens a connection from the namespace of the bridge, which can always reach all nodes. It enters the namespace
-// only for the dial: a socket stays in the namespace in which it was created.
+// dial opens a connection from the namespace of the bridge, which can always reach all nodes.
 func (n *Networks) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	var d net.Dialer
+	return openIn(n.hub, func() (net.Conn, error) { return d.DialContext(ctx, network, addr) }) // a numeric address is dialed in this goroutine
+}
+
+// listen opens a TCP port in a node's namespace.
+func (n *Networks) listen(node, addr string) (net.Listener, error) {
+	space, err := os.Open("/run/netns/" + n.prefix + node)
+	if err != nil {
+		return nil, err
+	}
+	defer space.Close()
+	return openIn(space, func() (net.Listener, error) { return net.Listen("tcp", addr) })
+}
+
+// openIn enters a network namespace only to call open: a socket stays in the namespace in which it was created.
+func openIn[T any](space *os.File, open func() (T, error)) (socket T, err error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	own, err := os.Open(fmt.Sprintf("/proc/self/task/%d/ns/net", unix.Gettid()))
 	if err != nil {
-		return nil, err
+		return socket, err
 	}
 	defer own.Close()
-	if err := unix.Setns(int(n.hub.Fd()), unix.CLONE_NEWNET); err != nil {
-		return nil, fmt.Errorf("enter the bridge's network namespace: %w", err)
+	if err := unix.Setns(int(space.Fd()), unix.CLONE_NEWNET); err != nil {
+		return socket, fmt.Errorf("enter a network namespace: %w", err)
 	}
-	var d net.Dialer
-	c, err := d.DialContext(ctx, network, addr) // a numeric address is dialled in this goroutine
+	socket, err = open()
 	if back := unix.Setns(int(own.Fd()), unix.CLONE_NEWNET); back != nil {
-		panic(fmt.Sprintf("leave the bridge's network namespace: %v", back)) // otherwise other goroutines would run on this thread in the wrong namespace
+		panic(fmt.Sprintf("leave a network namespace: %v", back)) // otherwise other goroutines would run on this thread in the wrong namespace
 	}
-	return c, err
+	return socket, err
 }
 
 // Close removes all namespaces. The processes in them must have ended. It may be called twice.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -138,5 +139,52 @@ func TestLeftovers(t *testing.T) {
 		if got := spaces(t, name); len(got) != want {
 			t.Errorf("%s: %d are there, want %d", name, len(got), want)
 		}
+	}
+}
+
+// A firewall refuses connections on the ports of its rule, only from the blocked node, and only until it is healed.
+//
+//test:tier realtime
+func TestFirewall(t *testing.T) {
+	if _, err := exec.LookPath("nft"); err != nil {
+		t.Skip("the nft command is missing")
+	}
+	n, addrs := networks(t, "a", "b", "c")
+	const peer, gossip = "7947", "7946" // inside b's namespace
+	for _, port := range []string{peer, gossip} {
+		l, err := n.listen("b", net.JoinHostPort(addrs["b"], port))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = l.Close() })
+	}
+	expect := func(from, port string, refused bool) {
+		t.Helper()
+		space, err := os.Open("/run/netns/" + n.prefix + from)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer space.Close()
+		c, err := openIn(space, func() (net.Conn, error) {
+			return net.DialTimeout("tcp", net.JoinHostPort(addrs["b"], port), time.Minute)
+		})
+		if err == nil {
+			defer c.Close()
+		}
+		if !errors.Is(err, either[error](refused, syscall.ECONNREFUSED, nil)) {
+			t.Errorf("%s dials port %s: %v, expected a refusal: %v", from, port, err, refused)
+		}
+	}
+	for _, rule := range []Rule{{Reject: true}, {Reject: true, PeerOnly: true}} {
+		if err := errors.Join(n.block(t.Context(), "a", "b", peer, rule), n.block(t.Context(), "b", "a", peer, rule)); err != nil {
+			t.Fatal(err)
+		}
+		expect("a", peer, true)
+		expect("a", gossip, !rule.PeerOnly)
+		expect("c", peer, false)
+		if err := n.heal(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		expect("a", peer, false)
 	}
 }

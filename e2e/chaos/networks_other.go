@@ -26,5 +26,9 @@ func (*Networks) heal(context.Context) error                  { return errNoNetw
 
 func (*Networks) dial(context.Context, string, string) (net.Conn, error) { return nil, errNoNetworks }
 
+func (*Networks) listen(string, string) (net.Listener, error) { return nil, errNoNetworks }
+
+func (*Networks) block(context.Context, string, string, string, Rule) error { return errNoNetworks }
+
 // Close does nothing.
 func (*Networks) Close() error { return nil }

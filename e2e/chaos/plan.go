@@ -32,6 +32,10 @@ type Plan struct {
 	// sync are then budgets: see Spending.
 	State bool `yaml:"state,omitempty" json:"state,omitempty"`
 
+	// Proxy puts each node's peer port behind a proxy that keeps accepting connections after the node is killed. The fleet
+	// must provide the proxies: see ServeConfig.Proxy.
+	Proxy bool `yaml:"proxy,omitempty" json:"proxy,omitempty"`
+
 	// Rate is the number of requests that start each second, over all clients; 1 to 50,000.
 	Rate int `yaml:"rate" json:"rate"`
 
@@ -101,7 +105,7 @@ type Step struct {
 	// At is the time at which it begins, relative to the first request.
 	At time.Duration `yaml:"at" json:"at_ns"`
 
-	// Do is join, leave, kill, restart, pause, throttle, cut, heal, flap, rolling-restart, deploy, hang-up, kill-all or
+	// Do is join, leave, kill, restart, pause, throttle, cut, heal, flap, rolling-restart, deploy, hang-up, kill-all, fill-disk or
 	// lose-disk. A kill-all kills all nodes at once, and starts them again. A lose-disk kills a node, and starts it with an empty disk. A deploy
 	// replaces all nodes that hold keys in waves, by nodes with the first free names. A hang-up is a fault of clients: for
 	// a time, some of them check several limits at once, hang up early, and send the check again with the same ID to
@@ -120,7 +124,7 @@ type Step struct {
 	Kills []string      `yaml:"kills,omitempty" json:"kills,omitempty"`
 	After time.Duration `yaml:"after,omitempty" json:"after_ns,omitempty"`
 
-	// For is the duration of a pause, a throttle, a flap or a hang-up.
+	// For is the duration of a pause, a throttle, a flap, a fill-disk or a hang-up.
 	For time.Duration `yaml:"for,omitempty" json:"for_ns,omitempty"`
 
 	// Every is the interval between the cuts of a flap. Each cut is healed after half of it. For a throttle, it is the
@@ -132,8 +136,12 @@ type Step struct {
 	Stall time.Duration `yaml:"stall,omitempty" json:"stall_ns,omitempty"`
 
 	// How is the way in which a restart ends the node: kill, the default, or leave. For a kill-all it is the way in which
-	// the nodes start: together, the default, or in-order, where each starts when the one before it is ready.
+	// the nodes start: together, the default, or in-order, where each starts when the one before it is ready. For a cut or a
+	// flap it is what happens to packets: drop, the default, or reject.
 	How string `yaml:"how,omitempty" json:"how,omitempty"`
+
+	// Ports is what a cut or a flap blocks: all, the default, or peer.
+	Ports string `yaml:"ports,omitempty" json:"ports,omitempty"`
 
 	// LoseDisk names a node, or is "any". After a kill-all that node starts with an empty disk. If it is the first in order, it
 	// cannot know of the others and decides alone, so "any" never stands for that one.
@@ -169,7 +177,20 @@ const (
 	Deploy   = "deploy"
 	KillAll  = "kill-all"
 	LoseDisk = "lose-disk"
+	FillDisk = "fill-disk"
 )
+
+// Values of Step.How and Step.Ports in a cut or a flap.
+const (
+	Drop   = "drop"
+	Reject = "reject"
+
+	AllPorts = "all"
+	PeerPort = "peer"
+)
+
+// rule returns how s, a cut or a flap, blocks traffic.
+func (s Step) rule() Rule { return Rule{Reject: s.How == Reject, PeerOnly: s.Ports == PeerPort} }
 
 // Values of Step.How in a kill-all.
 const (

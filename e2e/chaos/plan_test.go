@@ -170,7 +170,7 @@ func TestRandomKinds(t *testing.T) {
 			}
 		}
 		for _, deed := range deeds() {
-			want := !isDiskFault(deed) && (cuts || deed != Cut && deed != Heal && deed != Flap)
+			want := !isDiskFault(deed) && deed != FillDisk && (cuts || deed != Cut && deed != Heal && deed != Flap)
 			if seen[deed] != want {
 				t.Errorf("cuts %v: %s is made up: %v, want %v", cuts, deed, seen[deed], want)
 			}

@@ -57,6 +57,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"degraded everywhere beside a frozen node", bugs{degradeSide: true}, []Step{{At: 10 * second, Do: Pause, Node: "b", For: 8 * second}}, []string{"others answer in full"}},
 		{"requests hang", bugs{hang: true}, nil, []string{"every request is answered", "by its deadline"}},
 		{"two sides for good", bugs{splitForGood: true}, []Step{{At: 10 * second, Do: Cut, Node: "b"}, {At: 20 * second, Do: Heal}}, []string{"steady"}},
+		{"a minority decides", bugs{noFence: true}, []Step{{At: 10 * second, Do: Cut, Node: "b"}, {At: 20 * second, Do: Heal}}, []string{onlyQuorum}},
 		{"full shares", bugs{fullShares: true}, []Step{{At: 30 * second, Do: Pause, Node: "b", For: 3 * second}}, []string{"pause"}},
 		{"a kill beside a leave forgets", bugs{leaveKill: true}, crash(Step{Do: Leave, Kills: []string{"a"}, After: 50 * time.Millisecond}), []string{"all faults"}},
 		{"two deaths at once give a burst", bugs{twoDeaths: true}, crash(Step{Do: Kill, Kills: []string{"a"}}), []string{"kill"}},

@@ -15,6 +15,7 @@ type planState struct {
 	paused map[string]time.Duration // end of each pause
 	lost   int                      // number of ended nodes whose names are known only when the plan runs
 	flaps  time.Duration            // end of the last flap
+	full   time.Duration            // end of the last fill-disk
 	isCut  bool                     // a cut is not healed yet
 }
 
@@ -66,6 +67,8 @@ func (c *planState) apply(s Step) (field string, err error) {
 		c.paused[s.Node] = s.At + s.For
 	case Cut:
 		c.isCut = true
+	case FillDisk:
+		c.full = s.At + s.For
 	case Flap:
 		c.flaps = s.At + s.For
 	case Leave, Kill:
@@ -101,6 +104,8 @@ func (c *planState) checkFault(s Step) (field string, err error) {
 		return "do", fmt.Errorf("no node would be left to hold keys: %s", who)
 	case !gateway && (s.Do == Rolling || s.Do == Restart || s.Do == LoseDisk || s.LoseDisk != "" || s.Do == Cut || s.Do == Flap) && left < 2:
 		return "do", fmt.Errorf("%s needs two nodes that hold keys, for failover: %s", s.Do, who)
+	case s.At < c.full && (s.Do == FillDisk || isGraceful(s.Do) || s.How == Leave): // a node that cannot save exits with an error
+		return "do", fmt.Errorf("a disk is full until %v: schedule the %s after that", c.full, s.Do)
 	case (s.Do == Cut || s.Do == Flap) && (c.isCut || s.At < c.flaps):
 		return "do", fmt.Errorf("another network partition is active at %v: heal it first", s.At)
 	}

@@ -64,12 +64,16 @@ type Fault struct {
 	Calm  time.Duration // when the nodes agreed again; 0 if they did not before the end
 	Late  time.Duration // largest delay of this machine's timers around the fault
 	Side  []string      // nodes that were cut off from the larger side, or frozen; nil if there are none or they are not known
-	Hit   []bool        // for each key, whether the node was its holder; nil if that is not known
+	Hit   []bool        // for each key, whether the node, or the smaller side of a cut, held it; nil if that is not known
 	Note  string        // further details
 
 	Holders int             // number of nodes that held keys when the step began
 	Apart   [2][]string     // the two sides of a cut or a flap
 	Stalls  []time.Duration // each time for which a throttled node stood still
+
+	Rule    Rule          // how a cut or a flap blocked traffic
+	Partial bool          // a cut or a flap was one-way, or some node reached both sides
+	Healing time.Duration // when the removal of a cut began; 0 if that is not known
 
 	// Majority is the time after a kill-all at which more than half of the holders were ready with their disks; 0 if they never were.
 	Majority time.Duration

@@ -20,7 +20,8 @@ type Refusals struct {
 	Outside  map[string]int `json:"outside,omitempty"` // refusals that had their tokens but are outside the promise, by reason
 	First    []WrongRefusal `json:"first,omitempty"`   // the first wrong refusal of each key, for at most 10 keys
 
-	wrong []oracle.Span // all wrong refusals, sorted by their beginning
+	wrong      []oracle.Span // all wrong refusals, sorted by their beginning
+	withQuorum []oracle.Span // all refusals that had their tokens, at nodes with a quorum
 
 	ofBudgets int64 // cost of the wrong refusals that name a budget
 }
@@ -58,7 +59,11 @@ func (h *History) judgeRefusals() Refusals {
 		if f.spare < f.cost {
 			continue
 		}
-		if why := h.excuseOf(&f.request); why != "" {
+		why := h.excuseOf(&f.request)
+		if why != noMajority {
+			r.withQuorum = append(r.withQuorum, f.Span)
+		}
+		if why != "" {
 			r.Outside[why]++
 			continue
 		}
@@ -177,6 +182,9 @@ func (r *Refusals) summary() string {
 	}
 	if n := r.Outside[shortDeadline]; n > 0 {
 		text += fmt.Sprintf(", and %d more whose deadline came before the holder's answer", n)
+	}
+	if n := r.Outside[fullDisk]; n > 0 {
+		text += fmt.Sprintf(", and %d more before a node with a full disk had to step down", n)
 	}
 	return text
 }

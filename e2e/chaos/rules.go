@@ -27,10 +27,13 @@ import (
 //	pause <= quickPause   began to resumed + healWait        r * pause; 0 with on_lost deny                 4
 //	throttle              began to over + healWait           r * all stalls; 0 with on_lost deny            4
 //	slow                  the degraded answers' times        r * that time; 0 with on_lost deny             4
-//	longer pause, cut,    began to healed + healWait         B + r * detection                              4
-//	flap, missed
-//	  pause, of a quota                                      tokens left when it began, and the cost of a kill;
-//	                                                         0 if another node was the holder
+//	longer pause, cut,    began to healed + healWait         B         min(B, admitted until the    0       4
+//	flap                                                               holder is fenced)
+//	  of two holders,     began to healed + healWait         B         B                            B       4
+//	  or near another
+//	  loss; missed
+//	fill-disk             -                                  0         0                            0       4
+//	permitted split brain began to healed + mergeWait        min(B + r * that time, admitted in it)         4
 //
 // The reasons:
 //
@@ -46,10 +49,11 @@ import (
 //     others answer from their shares. These begin empty and together gain at most r; the node's own bucket gains the same r.
 //   - A holder that is too busy to answer its peers in time has the same effect as a frozen one: the others answer from
 //     their shares.
-//   - A node that is cut off, or frozen for longer, is replaced. It continues to decide until it notices, which allows a
-//     second burst and the refill until then. There may be two holders until healWait after the heal.
+//   - A node that is cut off, or frozen for longer, is replaced. It decides until it is fenced, and its heir lacks those
+//     admissions, unless they are sync. If the smaller side has two holders, they may be a key's holder and heir.
+//   - The tokens that shares admit during an outage are additional: see shareSlacks.
+//   - Both sides decide only in the cases that SplitBrain describes.
 //   - Answers that on_lost: allow gave without the holder are unlimited by definition. They are not counted.
-//   - Degraded answers between a kill-all and the return of a majority are not counted either.
 //   - A quota is a bucket with r = 0.
 const (
 	replicaEvery = 20 * time.Millisecond
@@ -81,7 +85,7 @@ func promiseOf(kind string) int {
 }
 
 // spanOf returns the time span of f. The fault applies to every window that overlaps with this span.
-func spanOf(f Fault) oracle.Span {
+func (h *History) spanOf(f Fault) oracle.Span {
 	switch promiseOf(f.Kind) {
 	case 3:
 		return oracle.Span{From: f.Began, To: either(f.Kind == KillAll, f.Over, f.Down)}
@@ -89,7 +93,7 @@ func spanOf(f Fault) oracle.Span {
 		if f.Kind == Slow {
 			return oracle.Span{From: f.Began, To: f.Over}
 		}
-		return oracle.Span{From: f.Began, To: f.Over + healWait}
+		return oracle.Span{From: f.Began, To: f.Over + h.healWaitOf(f)}
 	default:
 		return oracle.Span{From: f.Began, To: max(f.Over, f.Calm)}
 	}
@@ -98,23 +102,28 @@ func spanOf(f Fault) oracle.Span {
 // slacks returns the additional tokens that the faults allow for a key, given its limit and its admissions. If key is
 // negative, its holder is not known.
 func (h *History) slacks(limit Limit, key int, admissions []oracle.Admission) []oracle.Slack {
+	return append(h.lossSlacks(limit, key, admissions), h.splitBrainSlacks(limit, admissions)...)
+}
+
+// lossSlacks is like slacks, but permits no split brain.
+func (h *History) lossSlacks(limit Limit, key int, admissions []oracle.Admission) []oracle.Slack {
 	var all []oracle.Slack
 	for i, f := range h.Faults {
 		if h.Plan.outlasts(limit, f) {
 			continue
 		}
-		span := spanOf(f)
+		span := h.spanOf(f)
 		var tokens int64
 		switch promiseOf(f.Kind) {
 		case 3:
 			if f.hits(key) {
-				tokens = h.lostBy(f, limit, admissions)
+				tokens = h.lostBy(f, f.Down, limit, admissions)
 			}
 			if f.Kind == KillAll || h.isBereft(i) && limit.ColdStart != "empty" {
 				tokens = limit.parsed.Burst
 			}
 		case 4:
-			tokens = h.splitBy(f, limit, key, admissions)
+			tokens = h.splitBy(i, limit, key, admissions)
 		}
 		if tokens > 0 {
 			all = append(all, oracle.Slack{From: span.From, To: span.To, Tokens: tokens})
@@ -130,15 +139,21 @@ func (f Fault) hits(key int) bool { return f.Hit == nil || key < 0 || f.Hit[key]
 func (h *History) isBereft(i int) bool {
 	f := h.Faults[i]
 	return slices.ContainsFunc(h.Faults, func(o Fault) bool {
-		if o.Node == f.Node && o.Began == f.Began || o.Began > f.Down {
+		if o.Node == f.Node && o.Began == f.Began || o.Began > f.Down || h.keepsCopy(f, o) {
 			return false
 		}
 		return isKill(o.Kind) && f.Began-o.Down < doubleLoss || o.Kind == Pause && f.Began <= o.Over && f.Began-o.Began < doubleLoss
 	})
 }
 
-// lostBy returns the additional tokens that are allowed because f killed the holder.
-func (h *History) lostBy(f Fault, l Limit, admissions []oracle.Admission) int64 {
+// keepsCopy reports whether f and o are kills that came too close together for a failover, in a cluster that cannot decide
+// until one of the two nodes is back with its disk.
+func (h *History) keepsCopy(f, o Fault) bool {
+	return f.Kind == Kill && o.Kind == Kill && (f.Began-o.Began).Abs() < fenceWait && max(f.Holders, o.Holders) <= 4 && h.hasFixedQuorum(f.Began)
+}
+
+// lostBy returns the additional tokens that are allowed because f took away a holder, which decided until the given time.
+func (h *History) lostBy(f Fault, until time.Duration, l Limit, admissions []oracle.Admission) int64 {
 	switch l.Durability {
 	case "sync":
 		return 0
@@ -146,43 +161,41 @@ func (h *History) lostBy(f Fault, l Limit, admissions []oracle.Admission) int64 
 		return either(l.ColdStart == "empty", 0, l.parsed.Burst)
 	}
 	delta := replicaEvery + h.Plan.Delay + f.Late
-	var recent int64
-	for _, a := range admissions {
-		if a.Returned >= f.Began-delta && a.Called <= f.Down {
-			recent += a.Cost
-		}
-	}
-	return min(l.parsed.Burst, recent)
+	return min(l.parsed.Burst, admittedDuring(admissions, oracle.Span{From: f.Began - delta, To: until}))
 }
 
-// splitBy returns the additional tokens that are allowed because of f, which is a cut or a pause.
-func (h *History) splitBy(f Fault, l Limit, key int, admissions []oracle.Admission) int64 {
-	all := l.parsed.Burst + gained(l.parsed, h.Plan.Detection)
-	if f.Kind == Throttle && f.longestStall() <= quickPause {
-		return either(l.OnLost == "deny", 0, gained(l.parsed, f.stalled()+time.Duration(len(f.Stalls))*f.Late))
-	}
-	if long := f.Over - f.Began; f.Kind == Slow || f.Kind == Pause && long <= quickPause {
-		if l.OnLost == "deny" {
-			return 0
+// admittedDuring returns the cost of the admissions that may have been decided in the span.
+func admittedDuring(admissions []oracle.Admission, s oracle.Span) (cost int64) {
+	for _, a := range admissions {
+		if a.Returned >= s.From && a.Called <= s.To {
+			cost += a.Cost
 		}
-		return min(all, gained(l.parsed, long))
 	}
-	if f.Kind != Pause || l.parsed.Tokens > 0 {
-		return all
-	}
-	if !f.hits(key) {
+	return cost
+}
+
+// isShortStall reports whether f delayed a holder too briefly for a failover.
+func (f Fault) isShortStall() bool {
+	return f.Kind == Slow || (f.Kind == Throttle || f.Kind == Pause) && f.longestStall() <= quickPause
+}
+
+// splitBy returns the additional tokens that are allowed because of fault i, which ended no process.
+func (h *History) splitBy(i int, l Limit, key int, admissions []oracle.Admission) int64 {
+	f := h.Faults[i]
+	switch {
+	case f.Kind == FillDisk, f.isShortStall() && l.OnLost == "deny":
+		return 0
+	case f.isShortStall() && f.Kind == Throttle:
+		return gained(l.parsed, f.stalled()+time.Duration(len(f.Stalls))*f.Late)
+	case f.isShortStall():
+		return min(l.parsed.Burst+gained(l.parsed, h.Plan.Detection), gained(l.parsed, f.Over-f.Began))
+	case l.ColdStart != "empty" && h.mayLoseBothCopies(i, key):
+		return l.parsed.Burst
+	case !f.hits(key):
 		return 0
 	}
-	if len(h.renewals(l)) > 0 {
-		return all // the admissions before the pause may belong to another window
-	}
-	left := l.parsed.Burst
-	for _, a := range admissions {
-		if a.Returned < f.Began {
-			left -= a.Cost
-		}
-	}
-	return min(all, max(0, left)+h.lostBy(f, l, admissions))
+	silent := either(f.Kind == Pause || f.Kind == Cut && !f.Partial, f.Down, h.impairedUntil(i)) // the latest start of the holder's silence
+	return h.lostBy(f, silent+failoverWait+f.Late, l, admissions)
 }
 
 // gained returns the tokens that a bucket of l gains in d, rounded up.

@@ -3,7 +3,6 @@ package chaos
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -66,8 +65,8 @@ func Run(ctx context.Context, c Config) (h *History, err error) {
 	if err := c.Plan.Check(cuts); err != nil {
 		return nil, err
 	}
-	if _, saves := c.Fleet.(Saver); c.Plan.State && !saves {
-		return nil, errors.New("state: this cluster's nodes have no disks")
+	if err := c.Plan.checkFleet(c.Fleet); err != nil {
+		return nil, err
 	}
 	p := c.Plan.withDefaults()
 	r := newRunner(p, c.Fleet)

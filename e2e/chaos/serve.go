@@ -34,6 +34,9 @@ type ServeConfig struct {
 	// caller removes the folder. Default: nodes save nothing.
 	State string
 
+	// Proxy puts each peer port behind a proxy that outlives its node: see Plan.Proxy.
+	Proxy bool
+
 	// Args are further flags of noria serve.
 	Args []string
 
@@ -43,17 +46,17 @@ type ServeConfig struct {
 }
 
 // Serve returns a Fleet of noria serve processes on free ports of this machine. It also implements Locator, Settler and
-// Witness. With ServeConfig.Networks it implements Cutter too. Its processes end with Close and, on Linux, with this process.
+// Witness. With ServeConfig.Networks it implements Firewall too. Its processes end with Close and, on Linux, with this process.
 func Serve(c ServeConfig) Fleet {
 	f := &fleet{
 		config: c, label: fmt.Sprintf("chaos-%d-%d", os.Getpid(), time.Now().UnixNano()), nodes: map[string]*node{},
-		callers: map[caller]nodeapi.Client{},
+		callers: map[caller]nodeapi.Client{}, proxies: map[string]*proxy{},
 	}
 	switch {
 	case c.Networks != nil && c.State != "":
 		return struct {
 			*savingFleet
-			Cutter
+			Firewall
 		}{&savingFleet{f}, &cutFleet{f}}
 	case c.Networks != nil:
 		return &cutFleet{f}
@@ -73,6 +76,7 @@ type fleet struct {
 	fallen  []string                  // guarded by mu
 	past    int                       // number of changes reported by ended nodes; guarded by mu
 	callers map[caller]nodeapi.Client // guarded by mu
+	proxies map[string]*proxy         // by node; guarded by mu
 }
 
 // A node is one noria process.
@@ -94,6 +98,25 @@ type cutFleet struct{ *fleet }
 // Cut implements Cutter.
 func (f *cutFleet) Cut(ctx context.Context, from, to string) error {
 	return f.config.Networks.cut(ctx, from, to)
+}
+
+// Block implements Firewall.
+func (f *cutFleet) Block(ctx context.Context, from, to string, rule Rule) error {
+	n, err := f.node(to)
+	if err != nil {
+		return err
+	}
+	peer := n.Log.State().Peer
+	f.mu.Lock()
+	if p := f.proxies[to]; p != nil {
+		peer = p.listener.Addr().String()
+	}
+	f.mu.Unlock()
+	_, port, err := net.SplitHostPort(peer)
+	if err != nil {
+		return fmt.Errorf("peer port of %s: %w", to, err)
+	}
+	return f.config.Networks.block(ctx, from, to, port, rule)
 }
 
 // Heal implements Cutter.
@@ -133,6 +156,13 @@ func (f *fleet) start(ctx context.Context, name string, serve []string) error {
 		if f.config.State != "" {
 			args = append(args, "--state", filepath.Join(f.config.State, name))
 		}
+	}
+	if f.config.Proxy {
+		more, err := f.proxyArgs(ctx, name)
+		if err != nil {
+			return fmt.Errorf("start the proxy: %w", err)
+		}
+		args = append(args, more...)
 	}
 	if f.config.PeerWait != 0 {
 		args = append(args, "--peer-wait", f.config.PeerWait.String())
@@ -289,6 +319,9 @@ func (f *fleet) Close() error {
 		a.Close()
 	}
 	clear(f.callers)
+	for _, p := range f.proxies {
+		p.close()
+	}
 	if f.config.Networks != nil {
 		wrong = append(wrong, f.config.Networks.Close())
 	}

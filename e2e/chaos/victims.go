@@ -13,7 +13,7 @@ import (
 // resolveNode returns the node that s affects.
 func (r *runner) resolveNode(ctx context.Context, s Step) (string, error) {
 	awake := slices.DeleteFunc(slices.Clone(r.up), func(n string) bool { _, ok := r.frozen[n]; return ok })
-	if s.Do == LoseDisk {
+	if s.Do == LoseDisk || s.Do == FillDisk {
 		awake = slices.DeleteFunc(awake, r.plan.isGateway)
 	}
 	switch {
@@ -46,8 +46,8 @@ func (r *runner) resolveNode(ctx context.Context, s Step) (string, error) {
 // outdated before the kill.
 const maxAsked = 50_000
 
-// heldKeys reports for each key whether the node holds it. If that cannot be determined, it returns nil and the reason.
-func (r *runner) heldKeys(ctx context.Context, node string) (hit []bool, why string) {
+// heldKeys reports for each key whether one of the nodes holds it. If that cannot be determined, it returns nil and the reason.
+func (r *runner) heldKeys(ctx context.Context, nodes ...string) (hit []bool, why string) {
 	l, ok := r.fleet.(Locator)
 	if !ok || r.plan.Keys > maxAsked {
 		return nil, "the holders of the keys are not known, so it counts as the holder of all"
@@ -56,13 +56,13 @@ func (r *runner) heldKeys(ctx context.Context, node string) (hit []bool, why str
 	for i := range checks {
 		checks[i] = r.load.freeCheck(i)
 	}
-	holders, err := l.Holders(ctx, checks, node)
+	holders, err := l.Holders(ctx, checks, nodes[0])
 	if err != nil {
 		return nil, fmt.Sprintf("the holders of the keys are not known, so it counts as the holder of all: %v", err)
 	}
 	hit = make([]bool, len(checks))
 	for i, h := range holders {
-		hit[i] = h == node || h == ""
+		hit[i] = slices.Contains(nodes, h) || h == ""
 	}
 	return hit, ""
 }

@@ -52,8 +52,10 @@ the worst observed value for each guarantee, and two verdicts:
 
 Use a YAML plan file, a built-in plan or --random. --print-plan prints the plan, which makes a good template. The built-in
 plan "budgets" kills all nodes, wipes disks, and counts lost or wrongly rejected spend. Size flags override the plan.
-Network partitions, delay and packet loss require --netns, which gives each node its own network namespace. It needs Linux
-and root, and leaves the host's network unchanged.
+The plans "firewall", "firewall-peer", "broken-link", "proxy" and "full-disk" test partial failures.
+
+Network partitions, firewalls, delay and packet loss require --netns, which gives each node its own network namespace and
+leaves the host's network unchanged. It needs Linux, and either unprivileged user namespaces or root.
 
 --history records all calls for "noria judge". That checker is unaware of the faults, so it also reports overshoot that a
 limit's durability allows after a crash, and rejections due to tokens lost in a fault.
@@ -64,9 +66,12 @@ start. All nodes and namespaces are always cleaned up.`,
   noria chaos --random --seed 7 --print-plan > plan.yaml
   noria chaos --plan budgets --seed 3
   noria chaos --plan plan.yaml --report chaos.html --history calls.jsonl
-  sudo noria chaos --random --netns --duration 2m --output json`,
+  noria chaos --random --netns --duration 2m --output json`,
 		Args: cli.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if c.netns && !c.printPlan && os.Geteuid() != 0 {
+				return runRootless(cmd.Context(), p)
+			}
 			plan, err := c.plan(cmd)
 			if err != nil {
 				return err
@@ -100,7 +105,7 @@ func (c *chaosRun) addFlags(s cli.Section) {
 	s.Add("keys", "keys", "`NUMBER` of distinct keys (default 2000 or the plan's; with --random, at most twice the rate)", cli.Of(&c.sizes.keys, "number", "", cli.Whole(1, chaos.MaxKeys)))
 	s.Add("rate", "rate", "`REQUESTS` per second (default 1000 or the plan's; with --random, at most 250 per CPU)", cli.Of(&c.sizes.rate, "number", "", cli.Whole(1, chaos.MaxRate)))
 	s.Add("binary", "binary", "`PATH` to the noria binary to test (default: this one)", cli.Of(&c.binary, "path", "", cli.Text))
-	s.Toggle("netns", "netns", "give each node its own network namespace, for network faults; requires Linux and root", &c.netns)
+	s.Toggle("netns", "netns", "give each node its own network namespace, for network faults; requires Linux", &c.netns)
 	s.Toggle("print-plan", "print_plan", "print the plan as YAML and exit", &c.printPlan)
 	s.Add("history", "history", "write all calls to `FILE`, one per line, for noria judge", cli.Of(&c.history, "file", "", cli.Text))
 	s.Add("report", "report", "write an HTML report with charts to `FILE`", cli.Of(&c.report, "file", "", cli.Text))
@@ -282,7 +287,7 @@ func (c *chaosRun) prepare(ctx context.Context, plan chaos.Plan, state string) (
 	if files, err = c.open(); err != nil {
 		return nil, files, err
 	}
-	config := chaos.ServeConfig{Binary: binary, PeerWait: plan.PeerWait, Gateways: plan.GatewayNames(), State: state}
+	config := chaos.ServeConfig{Binary: binary, PeerWait: plan.PeerWait, Gateways: plan.GatewayNames(), State: state, Proxy: plan.Proxy}
 	if c.netns {
 		if config.Networks, err = chaos.NewNetworks(ctx, plan.Delay, plan.Loss); err != nil {
 			files.close()
