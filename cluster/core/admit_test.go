@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -210,9 +211,10 @@ func TestRestartBesideMissing(t *testing.T) {
 
 // A founder that was alone hears of a second one before gossip reports it. It keeps deciding for a fence, and no longer.
 func TestLoneFounderHearsOfAnother(t *testing.T) {
-	l := newLab(t, "a")
-	a := l.cores["a"]
-	a.learnMissed(l.now, Run{ID: "b", Boot: 1})
+	l := newLab(t)
+	a := l.start("a", false)
+	l.setMembers("a")
+	a.roster.Miss(l.now, []quorum.Run{{ID: "b", Boot: 1}}, true)
 	if l.advance(a.Fence - a.Config.Tick); a.counts.Fenced > 0 {
 		t.Error("a has stopped deciding before gossip could report b")
 	}

@@ -17,6 +17,16 @@ func (n *Core) sendBeats(now bucket.Instant, interval time.Duration) {
 	}
 }
 
+// sendBeat asks m whether it hears this node, and reports the missing voters. One beat in each Config.Call also reports the other
+// missing members.
+func (n *Core) sendBeat(now bucket.Instant, m *member) {
+	msg := n.reporter.newBeat(now, m)
+	if m.beatAt = now; now-m.gatewaysAt >= bucket.Instant(n.Call) {
+		m.gatewaysAt, msg.Gates = now, n.reporter.strays(now)
+	}
+	n.queueMessage(now, m, msg)
+}
+
 // beatDue returns when m gets its next beat at the given interval; 0 means at once. A member that has the same view and has not
 // answered its last beat is slow or lost, and gets no more beats than at rest. Nor does any member that knows this node, while this
 // node is short of processor time.
@@ -40,21 +50,14 @@ func (n *Core) nextBeat(now, latest bucket.Instant) bucket.Instant {
 // Any answer moves the fence. But only beats report missing members, so one is sent in each Config.Call, and all are sent while
 // there is news.
 func (n *Core) canSkipBeat(now bucket.Instant, m *member) bool {
-	return m.heardAt > m.beatAt && now.Sub(m.heardAt) < n.Fence/5 && now.Sub(m.beatAt) < n.Call && m.epoch == n.epoch && !n.hasNews(now)
+	return m.heardAt > m.beatAt && now.Sub(m.heardAt) < n.Fence/5 && now.Sub(m.beatAt) < n.Call && m.epoch == n.epoch &&
+		!n.hasNews(now) && n.agreement.IsSteady(m.id)
 }
 
 // hasNews reports whether a member is missing, or the members have changed within the last two fences.
 func (n *Core) hasNews(now bucket.Instant) bool {
 	recent := now - bucket.Instant(2*n.Fence)
-	if n.viewAt > recent || len(n.settled) > 0 {
-		return true
-	}
-	for _, a := range n.gone {
-		if a.since > recent {
-			return true
-		}
-	}
-	return false
+	return n.viewAt > recent || n.roster.HasNews(recent)
 }
 
 // togetherMost is the largest number of other members for which the nodes synchronize their beats. In a larger fleet, each node
@@ -64,7 +67,7 @@ const togetherMost = 16
 // beatInterval returns the interval at which this node sends beats. Load alone does not shorten it. Holders tell from the beats of
 // a leaving gateway whether it has left or is cut off.
 func (n *Core) beatInterval(now bucket.Instant) time.Duration {
-	if n.Gateway && !n.leaving {
+	if n.Gateway && !n.leaving && (n.Size() == 0 || n.voters.IsInView()) { // otherwise its voter set may be outdated
 		return n.Call
 	}
 	if n.Gateway || n.quiet || n.IsAdmitted() && n.seesOneView() && !n.hasNews(now) {
@@ -84,15 +87,13 @@ const maxInflight = 16
 func (n *Core) Hears(now bucket.Instant, id ring.Member) bool {
 	var at bucket.Instant
 	interval := n.Call
-	switch m, c := n.members[id], n.gateways.contacts[id]; {
+	switch m := n.members[id]; {
 	case m != nil && m.hasSpoken && n.Gateway:
 		at = m.heardAt
 	case m != nil && m.hasSpoken:
 		at, interval = max(m.heardAt, m.answeredAt), n.steadyBeat()
-	case c.hasSpoken:
-		at = c.heardAt
 	default:
-		return false
+		_, at, _ = n.roster.Gateway(id)
 	}
 	return now.Sub(at) < interval+n.Fence
 }

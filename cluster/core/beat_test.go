@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/cluster/cost"
 	"github.com/noriahq/noria/ring"
 )
@@ -30,7 +31,7 @@ func TestChangesCountAsBeats(t *testing.T) {
 	}
 	l.load = 200
 	for _, n := range l.nodes {
-		n.core.addAbsent(l.now, Run{ID: "ended", Boot: 1})
+		n.core.roster.Miss(l.now, []quorum.Run{{ID: "ended", Boot: 1}}, true)
 	}
 	l.nodes[0].core.Gone(l.now, Run{ID: "ended", Boot: 1})
 	if got := beatsIn(time.Second); got < 8 {

@@ -7,6 +7,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -25,18 +26,18 @@ type minority struct {
 // dies later has recorded the earlier deaths in its files, and so waits for this node at a restart.
 const minorityFences = 4
 
-// dropAbsent makes the missing holder id stop counting for the majority. If this node would lack a majority among all holders that it
+// onExcused records that the voter id has stopped counting without an agreement. If this node would lack a majority among all holders that it
 // has lately had, its partitions become orphans, and so begin branches.
-func (n *Core) dropAbsent(now bucket.Instant, id ring.Member) {
-	if delete(n.settled, id); n.Journal == nil {
+func (n *Core) onExcused(now bucket.Instant, id ring.Member) {
+	if n.Journal == nil {
 		return
 	}
 	m := &n.minority
 	maps.DeleteFunc(m.dropped, func(id ring.Member, _ bool) bool { return n.members[id] != nil })
-	if m.since = now; len(m.dropped) < maxAbsent {
+	if m.since = now; len(m.dropped) < quorum.MaxMissing {
 		m.dropped[id] = true
 	}
-	if seen, _ := n.tallies(); n.restart.isOn || seen.staying+seen.leaving <= len(n.settled)+len(m.dropped) {
+	if n.restart.isOn || 2*n.voters.Seen() <= n.Size()+len(m.dropped) {
 		if !m.isOn && n.held > 0 {
 			n.stopDeciding(now)
 		}
@@ -47,19 +48,14 @@ func (n *Core) dropAbsent(now bucket.Instant, id ring.Member) {
 // isMinority reports whether the orphans that this node starts now begin branches. That includes a restart which has waited long for a
 // missing holder: another member has then given up on that holder a moment before this node does.
 func (n *Core) isMinority(now bucket.Instant) bool {
-	if n.restart.isOn && len(n.settled) > 0 && now.Sub(n.viewAt) > 2*n.Found {
+	if n.restart.isOn && n.voters.Seen() < n.Size() && now.Sub(n.viewAt) > 2*n.Found {
 		n.minority.isOn, n.minority.since = true, now
 	}
 	return n.minority.isOn
 }
 
-// expireMissing drops the holders that have been missing for longer than Config.Forget, and ends a minority when its time is over.
-func (n *Core) expireMissing(now bucket.Instant) {
-	for id, a := range n.settled {
-		if now.Sub(a.since) > n.Forget {
-			n.dropAbsent(now, id)
-		}
-	}
+// expireMinority ends a minority when its time is over.
+func (n *Core) expireMinority(now bucket.Instant) {
 	switch m := &n.minority; {
 	case len(m.dropped) == 0 && !m.isOn:
 	case !n.IsDeciding(now) || n.Lacks():
@@ -80,7 +76,7 @@ func (n *Core) lacksEra(p int, term Term) bool {
 // ownEra returns the first era from the given one on that no other holder of the fleet chooses, also none that is missing. Both sides
 // of a cut forget each other at the same time, and in one era the buckets of one side would pass for outdated.
 func (n *Core) ownEra(era Term) Term {
-	holders := slices.Concat(keysOf(n.members), keysOf(n.settled), keysOf(n.minority.dropped), []ring.Member{n.Self})
+	holders := slices.Concat(keysOf(n.members), idsOf(n.voters.Runs()), keysOf(n.minority.dropped), []ring.Member{n.Self})
 	slices.Sort(holders)
 	holders = slices.Compact(holders)
 	count, rank := Term(len(holders)), Term(slices.Index(holders, n.Self))

@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
-// Config configures a Core. All fields but the durations, Gateway, Saved, Journal, NewSaved, Epoch, Encodes, Wake, Founder and Pace are required.
+// Config configures a Core. All fields but the durations, Gateway, Saved, Journal, NewSaved, SaveVoters, Voters, Epoch, Encodes, Wake, Founder and Pace are required.
 type Config struct {
 	// Self and Boot identify this node and its run. A newer run has a larger Boot.
 	Self ring.Member
@@ -34,6 +35,12 @@ type Config struct {
 	// or keep the message. It needs Saved, Epoch, and NewSaved, which returns another empty store like Saved.
 	Journal  func(*Message)
 	NewSaved func() *bucket.Store
+
+	// SaveVoters, where not nil, gets a record of the voter set and of this node's vote, which replaces all earlier ones. It must not
+	// block or call the Core. The owner calls VotersSaved once the record is on the disk, and passes the last one to the next run as
+	// Voters. A node with a Journal and without a valid record needs admission.
+	SaveVoters func(record []byte, seq uint64)
+	Voters     []byte
 
 	// Epoch is the wall time of Instant 0. All nodes that save their state need it. A partition that starts without a complete
 	// replica gets a term that depends on the wall time. From that term, nodes can tell that older saved state is outdated.
@@ -90,7 +97,8 @@ type Config struct {
 	// which hands over at most 16,384 partitions a second.
 	Pace int
 
-	// Forget is how long a dead member counts for the majority. Default: 10m.
+	// Forget is how long a dead member counts for the quorum. Default: 10m, but forever for a voter with a Journal once
+	// the cluster has had three voters.
 	Forget time.Duration
 }
 
@@ -102,7 +110,7 @@ func (c Config) withDefaults() Config {
 	c.Retry = cmp.Or(c.Retry, 50*time.Millisecond)
 	c.Found = cmp.Or(c.Found, 2*time.Second)
 	c.Pace = cmp.Or(c.Pace, 4<<20)
-	c.Forget = cmp.Or(c.Forget, 10*time.Minute)
+	c.Forget = cmp.Or(c.Forget, quorum.DefaultForget)
 	return c
 }
 

@@ -25,36 +25,24 @@
 //  7. If no replica is new enough, the partition is lost: its keys follow their cold start rule. It is also lost if no member
 //     knows a holder of it although every partition has had one. Members learn by gossip that every partition has had one.
 //  8. A node that leaves stays until another member has the replicas that it keeps.
-//  9. A node stops deciding [Config].Fence after the last moment at which a majority heard it. Unless it resumes by rule 17,
-//     its buckets are stale: a node that claims them merges them, but does not become the holder that way. A majority is more than half of the
-//     members that stay, or exactly half of them and more than half of those that leave. A member that disappears while it
-//     leaves may be behind a cut, so it still counts among those that leave. A node that saw it leave corrects the nodes
-//     that miss it.
-//  10. A member that disappears may decide until its fence ends. Until then the others start no orphan, unless the member's
-//     process has certainly ended.
+//  9. A node stops deciding [Config].Fence after the last moment at which a quorum heard it. Unless it resumes by rule 14, its
+//     buckets are stale: a node that claims them merges them, but does not become the holder that way. Package internal/quorum
+//     has the rules by which members vote. A node need not vote in order to hold partitions.
+//  10. A member that disappears may decide until its fence ends. Until then the others start no orphan, unless evidence of its
+//     exit makes it stop counting.
 //  11. Two copies of a bucket are merged by taking the larger debt, so messages may arrive late, twice and in any order.
 //     If two nodes gave out tokens at the same time, only the larger amount counts. A former holder whose heir had all its
 //     changes has nothing to add, and drops its copy.
 //  12. A gateway holds no partition, keeps no replica and does not count for the majority. It asks the holders which members
 //     are missing. If a holder is lost, several nodes answer in its place, and each must know how many do so.
-//  13. A node that joins votes only after a majority has admitted it. Once a majority hears it, it may decide, and it applies. A
-//     member counts it among all members from its application on, and names it in its replies to members that may not count it
-//     yet, also while it leaves. The node is admitted when a majority has answered the application. Until then its answers are abstentions: it counts
-//     neither for a member that it answers nor against it. So joins give no majority to a side that has none.
-//  14. The founders of a fleet need no admission: they have not heard that every partition has had a holder. Nor does a run that
-//     replaces one of the same name that still counts, here or for the missing members. Nor does a node of an older release. If
-//     no member that votes is left, the nodes that join admit each other, and all of them must agree.
-//  15. A gateway becomes a holder when its view names it as one. It then needs an admission, also in a new fleet. Answers that it
-//     gave or got as a gateway are no votes. It takes the fleet to be without voters only after the gateways have reported which
-//     members they miss. A holder never becomes a gateway in the same run: in a view that says so, it is missing.
-//  16. A missing holder still counts while a later run of its name is a gateway, because that run may become a holder and take its
-//     place by rule 14. It stops counting once that run has been heard as a gateway for four fences.
-//  17. The end of a fence is first only a lapse, in which the node neither decides nor sends buckets. It resumes with its partitions if
+//  13. A gateway becomes a holder when its view names it as one. Answers that it gave or got as a gateway are no votes. A holder
+//     never becomes a gateway in the same run: in a view that says so, it is missing.
+//  14. The end of a fence is first only a lapse, in which the node neither decides nor sends buckets. It resumes with its partitions if
 //     a majority answers that has had it in every view since before the lapse. No orphan can have been started then, because that
 //     takes a majority whose views lack the node. Otherwise, and beside nodes of an older release, its buckets become stale.
-//  18. A node with a journal records each copy of a partition that it gets, and each change. If it starts and the fleet does not run,
-//     the holders that its files name count as missing, and its copies count as replicas.
-//  19. At a node with a journal a lost partition is unknown. It begins a branch, as do a new partition, one from a torn journal, and
+//  15. A node with a journal records each copy of a partition that it gets, and each change. If it starts and the fleet does not run,
+//     its copies count as replicas.
+//  16. At a node with a journal a lost partition is unknown. It begins a branch, as do a new partition, one from a torn journal, and
 //     all partitions of a side that has a majority only because missing holders have stopped counting. The quotas of different
 //     branches are added, in place of rule 11.
 //
@@ -70,6 +58,7 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -93,22 +82,15 @@ type Core struct {
 	founded bool // this node has heard that some partition has had a holder
 	allHeld bool // see AllHeld
 
-	members  map[ring.Member]*member // the other live members
-	order    []*member               // the members, sorted by ID
-	settled  map[ring.Member]absence // members that are missing and still count for the majority
-	gone     map[ring.Member]absence // the last holders that left, or whose processes are known to have ended
-	leavers  leaverSet
-	gateways gatewaySet
-	parts    []partition
+	members map[ring.Member]*member // the other live members
+	order   []*member               // the members, sorted by ID
+	parts   []partition
 
-	goneQuietly map[ring.Member]absence // the other members that are gone, which beats leave out
-
-	admission admissionState
-	promotion promotion
-
-	// Members that have disappeared from the view and may still decide, because this node answered them a short time
-	// ago.
-	lingering  map[ring.Member]lingerer
+	roster     *quorum.Table
+	voters     *quorum.Electorate
+	agreement  *quorum.Agreement
+	reporter   reporter
+	isPromoted bool           // this node has been a gateway in this run
 	strangerAt bucket.Instant // the last time at which a node that is not in the view sent a message
 
 	unsaved   int  // the number of partitions with saved buckets that are not merged yet
@@ -150,7 +132,6 @@ type Core struct {
 	sorting    []uint64        // buffer of sortByPartition
 	prefetched uint64          // only keeps the compiler from dropping the loads of prefetchPart
 	oneState   [1]bucket.State // buffer of applyReplica
-	byHeard    []*member       // buffer of majorityUntil
 	fence      atomic.Int64    // the Instant at which this node stops deciding; see setFence
 	watches    atomic.Bool     // the owner rests, so Stir has to wake it
 	tickBy     atomic.Int64    // the deadline for the next Tick; a later Tick means that the process was paused
@@ -161,19 +142,6 @@ type Core struct {
 	quiet      bool            // beats are rare, because nothing happens: see Rest
 	moves      map[Move]int    // since the last call of Moves
 	takeovers  []Takeover      // since the last call of Takeovers
-}
-
-// A lingerer is a run of a member that may still decide, until a deadline.
-type lingerer struct {
-	boot      uint64
-	until     bucket.Instant
-	sawOthers bool // its view had other members than this node's view
-}
-
-// An absence is a run of a missing member, with the time at which it was first missed.
-type absence struct {
-	boot  uint64
-	since bucket.Instant
 }
 
 // Out is a message that the owner of a Core sends to a member.
@@ -187,8 +155,7 @@ type Out struct {
 	uncounted  bool // the message does not count in the member's inflight
 	formerOnly bool // the message goes to the former heir only; the next heir still needs these changes
 
-	isApplication bool   // this node was applying when it sent the message
-	askedRound    uint64 // the round of a claim that was sent as a question: see queueMessage
+	askedRound uint64 // the round of a claim that was sent as a question: see queueMessage
 }
 
 // New returns the core of a node without members. Before the first View it holds no partitions. The error names the field of c
@@ -198,14 +165,17 @@ func New(c Config) (*Core, error) {
 		return nil, err
 	}
 	n := &Core{
-		Config: c.withDefaults(), members: map[ring.Member]*member{}, settled: map[ring.Member]absence{},
-		gone: map[ring.Member]absence{}, goneQuietly: map[ring.Member]absence{}, lingering: map[ring.Member]lingerer{},
-		leavers: newLeaverSet(), gateways: newGatewaySet(), me: &member{id: c.Self, route: routeSelf, gone: true},
+		Config: c.withDefaults(), members: map[ring.Member]*member{}, me: &member{id: c.Self, route: routeSelf, gone: true},
 		parts: make([]partition, c.Partitions), returning: map[savedOf]*chunks{}, minority: minority{dropped: map[ring.Member]bool{}},
 	}
 	n.routes, n.routeNumbers = make([]atomic.Uint64, c.Partitions), map[ring.Member]int{c.Self: routeSelf}
 	n.routeNames.Store(&[]ring.Member{c.Self, c.Self, c.Self}) // for routeSelf, routeClosed and routeInDoubt
-	n.admission.strays, n.admission.former = map[ring.Member]absence{}, map[ring.Member]absence{}
+	n.roster = quorum.NewTable(quorum.Config{
+		Self: quorum.Peer{ID: c.Self, Boot: c.Boot, Gateway: c.Gateway}, Durable: c.Journal != nil, Save: c.SaveVoters,
+		Fence: n.Fence, Call: n.Call, Forget: c.Forget,
+	})
+	n.voters, n.agreement = n.roster.Electorate(), quorum.NewAgreement(n.roster)
+	n.reporter = reporter{self: c.Self, roster: n.roster, agreement: n.agreement}
 	n.tickBy.Store(math.MaxInt64)
 	n.setFence(math.MaxInt64)
 	if c.Gateway {
@@ -235,9 +205,15 @@ func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 		msg.Round = uint64(n.fleet)
 	}
 	m.inflight++
-	n.describeAdmission(m, msg)
-	o := Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, isApplication: n.admission.stage == Applying && msg.hasStage()}
-	if msg.Kind == Claim && !n.IsAdmitted() && n.stopped {
+	switch {
+	case m.isLegacy || !msg.hasStage():
+	case n.Gateway: // m may see this node as a holder already, and must not count it
+		msg.Stage = Joining
+	default:
+		msg.Stage, msg.Inherits = n.reporter.stage(), n.restart.hasFiles && !n.allHeld
+	}
+	o := Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now}
+	if msg.Kind == Claim && n.stopped && (!n.IsAdmitted() || n.counts.Fenced == 0) {
 		o.askedRound, msg.Round = msg.Round, 0
 	}
 	n.out = append(n.out, o)

@@ -1,7 +1,10 @@
 package core
 
 import (
+	"math"
+
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 )
 
 // awaitFence records that m may still decide although it has disappeared from the view, because the membership may be wrong. m
@@ -11,40 +14,48 @@ import (
 // first. m may not have reported its view yet. But new members send messages to all nodes. So if a node outside of the view has
 // sent a message recently, this node also assumes that m saw others.
 func (n *Core) awaitFence(now bucket.Instant, m *member) {
-	if n.Gateway || len(n.lingering) >= maxAbsent {
+	if n.Gateway {
 		return
 	}
 	drift := n.Fence / 32 // more than the difference of two clocks after that time
 	sawOthers := m.epoch != n.epoch && m.epoch != 0 || now-n.strangerAt < bucket.Instant(2*n.Beat)
-	l := lingerer{m.boot, m.answeredAt + bucket.Instant(n.Fence+drift), sawOthers}
-	if l.sawOthers {
-		l.until = max(l.until, now+bucket.Instant(n.Fence))
+	until := m.answeredAt + bucket.Instant(n.Fence+drift)
+	if sawOthers {
+		until = max(until, now+bucket.Instant(n.Fence))
 	}
-	n.lingering[m.id] = l
+	n.roster.Linger(m.id, until, sawOthers)
 }
 
-// othersMayDecide reports whether a member that has disappeared from the view may still decide.
-func (n *Core) othersMayDecide(now bucket.Instant) bool {
-	for id, l := range n.lingering {
-		if m := n.members[id]; now >= l.until || m != nil {
-			delete(n.lingering, id)
-		}
-	}
-	return len(n.lingering) > 0
-}
-
-// updateFence computes when this node must stop deciding, and stops it if that time has come.
+// updateFence advances the agreement on voters, computes when this node must stop deciding, and stops it if that time has come.
+//
+// A change of the voters does not shorten the fence, because the members that have granted it wait for its end.
 func (n *Core) updateFence(now bucket.Instant) {
-	n.counted.Store(int64(n.countAnswering()))
+	if n.table == nil {
+		return
+	}
+	n.checkFence(now)
+	n.agreement.Advance(now, quorum.Local{IsDrained: n.leaving && !n.Gateway && n.Drained(), IsSettled: n.founded && !n.restart.isOn && n.seesOneView()})
+	for _, id := range n.roster.TakeExcused() {
+		n.onExcused(now, id)
+	}
+	n.counted.Store(int64(n.roster.Answering()))
 	n.recordHolders()
 	if n.Gateway {
 		return // a gateway never decides
+	}
+	for _, m := range n.order {
+		if n.agreement.IsDue(m.id) && m.inflight < 2*maxInflight {
+			n.sendBeat(now, m)
+		}
 	}
 	if n.sealed {
 		n.stopDeciding(now)
 		return
 	}
-	until := max(n.majorityUntil(), int64(n.admission.graceUntil))
+	until := int64(math.MaxInt64)
+	if at := n.voters.ConfirmedAt(nil); at != quorum.Always {
+		until = max(int64(at)+int64(n.Fence), min(n.fence.Load(), int64(now)+int64(n.Fence)))
+	}
 	if until <= int64(now) {
 		n.endFence(now)
 		return
@@ -58,8 +69,8 @@ func (n *Core) updateFence(now bucket.Instant) {
 	if wasStopped { // partitions may be stale, and then no node decides on them
 		n.stall, n.claim.claimAt = stall{}, min(n.claim.claimAt, now)
 	}
-	if !n.IsAdmitted() {
-		n.advanceAdmission(now, wasStopped)
+	if wasStopped && (!n.IsAdmitted() || n.counts.Fenced == 0) {
+		n.claimAll(now) // its claims so far were only questions
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -115,7 +116,7 @@ func TestGateTakesAName(t *testing.T) {
 	for id, c := range l.cores {
 		c.View(l.now, View{Members: members, Table: table, Heirs: heirs[id]})
 	}
-	l.advance(promotionFences * l.cores["a"].Fence)
+	l.advance(4 * l.cores["a"].Fence)
 	l.settle()
 	for id, c := range l.cores {
 		if got, all := c.Size(), c.Counted(); got != 3 || all != 4 {
@@ -131,14 +132,14 @@ func TestGateTakesAName(t *testing.T) {
 func TestManyMissedGates(t *testing.T) {
 	l := newLab(t, "a", "b")
 	var many []Run
-	for i := range maxMissedGateways + 10 {
+	for i := range quorum.MaxMissing + 10 {
 		many = append(many, Run{ID: ring.Member(fmt.Sprintf("%0128d", i)), Boot: 1})
 	}
-	l.cores["a"].learnGateways(l.now, many)
-	l.advance(2 * maxMissedGateways / (maxGatewayBytes / (128 + runBytes)) * time.Second)
+	l.cores["a"].reporter.learnAbsent(l.now, nil, many, nil)
+	l.advance(2 * quorum.MaxMissing / (maxGatewayBytes / (128 + runBytes)) * time.Second)
 	for id, c := range l.cores {
-		if got := len(c.gateways.missed); got != maxMissedGateways {
-			t.Errorf("%s misses %d gateways, want %d", id, got, maxMissedGateways)
+		if got := len(c.Absent(l.now)); got != quorum.MaxMissing {
+			t.Errorf("%s misses %d gateways, want %d", id, got, quorum.MaxMissing)
 		}
 	}
 	if l.most > maxGatewayBytes+1000 {

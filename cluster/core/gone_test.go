@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -20,11 +21,11 @@ func manyRuns(count int) (runs []Run) {
 // However many members are gone, beats stay small, and a node still records an ended process and a forgotten member.
 func TestManyGone(t *testing.T) {
 	l := newLab(t, "a", "b", "c", "d", "e", "A")
-	for i, r := range manyRuns(maxGoneQuietly + 100) {
+	for i, r := range manyRuns(3*quorum.MaxMissing + 100) {
 		l.now += bucket.Instant(time.Microsecond)
 		for _, c := range l.cores {
 			if i%100 == 0 {
-				c.addAbsent(l.now, r) // a holder
+				c.roster.Miss(l.now, []quorum.Run{quorum.Run(r)}, true) // a holder
 			}
 			c.Gone(l.now, r)
 		}
@@ -55,8 +56,8 @@ func TestGoneReachesThoseThatMiss(t *testing.T) {
 		l := newLab(t, "a", "b", "A", "B")
 		runs := manyRuns(1000)
 		for _, c := range l.cores {
-			c.learnAbsent(l.now, runs[:100], nil)
-			c.learnGateways(l.now, runs[100:])
+			c.roster.Miss(l.now, convertRuns[quorum.Run](runs[:100]), true)
+			c.roster.Miss(l.now, convertRuns[quorum.Run](runs[100:]), false)
 		}
 		for _, r := range runs {
 			l.cores[witness].Gone(l.now, r)

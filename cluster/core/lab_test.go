@@ -70,7 +70,7 @@ func (l *lab) updateView(self ring.Member) {
 	v := View{Members: l.sees[self]}
 	var names, others []ring.Member
 	for _, m := range v.Members {
-		if m.Draining || m.Gateway {
+		if m.Draining || m.Gateway || m.ID == l.cores[self].SteppedDown() {
 			continue
 		}
 		names = append(names, m.ID)

@@ -1,20 +1,21 @@
 package core
 
 import (
-	"math"
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
 )
 
-// A lapse is a time after the end of its fence in which a node keeps its partitions, without deciding on them: see rule 17.
+// A lapse is a time after the end of its fence in which a node keeps its partitions, without deciding on them: see rule 14.
 //
 // In a fleet that is short of processor time, fences end although no member is lost. If all partitions became stale then, each
 // would be claimed, started and replicated again, and that work would end the next fences.
 type lapse struct {
 	isOn  bool
 	since bucket.Instant
-	size  int // the largest Size since then
+
+	departures uint64 // of the roster at that time
 }
 
 // maxLapse is the longest lapse, in units of Config.Fence.
@@ -24,7 +25,7 @@ const maxLapse = 4
 func (n *Core) endFence(now bucket.Instant) {
 	l := &n.lapse
 	if !n.stopped && n.held > 0 && !slices.ContainsFunc(n.order, func(m *member) bool { return m.isLegacy }) {
-		*l = lapse{isOn: true, since: min(now, bucket.Instant(n.fence.Load())), size: n.Size()}
+		*l = lapse{isOn: true, since: min(now, bucket.Instant(n.fence.Load())), departures: n.roster.Departures()}
 		n.stopped = true
 		n.counts.Fenced++
 		n.setFence(int64(l.since))
@@ -41,12 +42,7 @@ func (n *Core) endFence(now bucket.Instant) {
 // rest need not overlap with one that has replaced this node.
 func (n *Core) mayKeepLapse(now bucket.Instant) bool {
 	l := &n.lapse
-	if !l.isOn {
-		return false
-	}
-	size := n.Size()
-	l.size = max(l.size, size)
-	return size == l.size && now.Sub(l.since) < maxLapse*n.Fence && n.hasMajority()
+	return l.isOn && l.departures == n.roster.Departures() && now.Sub(l.since) < maxLapse*n.Fence && n.voters.IsInView()
 }
 
 // resumeFromLapse ends a lapse if a majority of witnesses hears this node, and reports whether there is no lapse any more.
@@ -58,12 +54,7 @@ func (n *Core) resumeFromLapse(now bucket.Instant) bool {
 		n.stopDeciding(now)
 		return true
 	}
-	heardAt := n.lastMajority(func(m *member) bucket.Instant {
-		if m.isWitness {
-			return m.heardAt
-		}
-		return math.MinInt64
-	})
+	heardAt := n.voters.ConfirmedAt(func(id ring.Member) bool { return n.members[id].isWitness })
 	if heardAt <= now-bucket.Instant(n.Fence) {
 		return false
 	}

@@ -32,13 +32,15 @@ type Message struct {
 	Wanted []ring.Partition // in a claim or a fetch: the partitions asked for; in a fetch the most urgent come first
 	Missed []Run            // in a beat: dead members that still count for the majority
 	Gone   []Run            // in a beat: members that have left, or whose processes have ended
-	Gates  []Run            // in a beat: gateways that disappeared without leaving
+	Gates  []Run            // in a beat: gateways and other members without a vote that disappeared without leaving
 	Parts  []Parcel         // the buckets; in a release, and in a merge that only offers buckets, the parcels have none
 
 	// Since protocol 7.
 	Stage       Stage // of the sender's admission
 	SeesJoining bool  // the sender's view has members that it does not count
 	Inherits    bool  // in a gateway's beat: the receiver replaces a run that counted, so it needs no admission; from a holder: it restarts the fleet from its files
+
+	Quorum string // in a beat: the sender's status in the agreement on voters; "" for a Member that is Unnumbered
 }
 
 // A Run is one run of a member that is missing or gone.
@@ -89,6 +91,8 @@ type Reply struct {
 	Seated   []Run  // members of the receiver's view that stay and count there, and perhaps not yet at the sender
 	Leaving  []Run  // the same for members that leave; for a sender that is not admitted, also those that fell silent meanwhile
 	Left     []Run  // after a beat: the runs of its list Missed that the receiver saw leave
+
+	Quorum string // as in a Message; after other messages than beats it only identifies the voter set
 }
 
 // A Place describes what a node knows about one partition.

@@ -55,7 +55,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 
 // mayStartOrphans reports whether this node decides, and no member that it does not see may do so.
 func (n *Core) mayStartOrphans(now bucket.Instant) bool {
-	return !n.othersMayDecide(now) && n.hasMajority() && n.IsDeciding(now)
+	return !n.roster.OthersMayDecide(now) && n.voters.IsInView() && n.IsDeciding(now)
 }
 
 // startOrphans starts as many orphans of the last round as one step may, first those for which requests wait. The others start in

@@ -15,7 +15,7 @@ import (
 //	Merge, parcels without Chunks  changes to that copy; Round is the number of the holder's last message with changes
 //	Merge, a Stale one of those    the copy at that term is dropped, because its holder has merged it
 //	Release                        versions that holders have announced
-//	Beat                           the other holders as Missed, and the fleet's identity as Round
+//	Beat                           the other holders as Missed, and the fleet's identity as Round; Epoch is withVoterSets
 //
 // The Round of a Merge itself numbers the records of a run. Snapshots have such numbers too, so Load can skip the records that a
 // snapshot includes. Copies in older snapshots have the number 0. Nothing is known about the changes that followed them.
@@ -30,11 +30,14 @@ type recorder struct {
 
 // A holdersBasis has values of which one changes whenever the list of holders does.
 type holdersBasis struct {
-	epoch, seats uint64
-	absent       int
-	holdsAll     bool
-	fleet        Term
+	revision uint64
+	holdsAll bool
+	fleet    Term
 }
+
+// withVoterSets marks the records of a release that also saves voter sets. After a downgrade and another upgrade, its absence shows
+// that the saved set is outdated. Older releases ignore the field Epoch of a record, and could not read a new one.
+const withVoterSets = 1
 
 // awaitedRound is the Round of a parcel with changes for which a request waits. Older releases ignore it.
 const awaitedRound = 1
@@ -160,7 +163,7 @@ func (n *Core) recordReleases(msg *Message) {
 // RecordFleet records everything besides buckets. The owner calls it at the beginning of each file of the journal, because
 // snapshots have only buckets.
 func (n *Core) RecordFleet() {
-	n.Journal(&Message{Kind: Beat, Round: uint64(n.recorder.fleet), Missed: n.recorder.holders})
+	n.Journal(&Message{Kind: Beat, Epoch: withVoterSets, Round: uint64(n.recorder.fleet), Missed: n.recorder.holders})
 	var named []Parcel
 	for p := range n.parts {
 		if v := cmp.Or(n.parts[p].namedVersion, n.restart.named[p]); v.term > 0 {
@@ -178,29 +181,21 @@ func (n *Core) RecordFleet() {
 // takes nobody off its list, unless it has all partitions.
 func (n *Core) recordHolders() {
 	r := &n.recorder
-	basis := holdersBasis{n.epoch, n.admission.lastSeat, len(n.settled), n.held == len(n.parts), n.fleet}
+	basis := holdersBasis{n.roster.Revision(), n.held == len(n.parts), n.fleet}
 	if n.Journal == nil || n.table == nil || n.sealed || n.restart.isOn || !n.IsAdmitted() || basis == r.basis {
 		return
 	}
-	holders := map[ring.Member]absence{}
+	runs := slices.DeleteFunc(convertRuns[Run](n.voters.Runs()), func(r Run) bool { return r.ID == n.Self })
 	if n.leaving && !basis.holdsAll {
 		for _, was := range r.holders {
-			holders[was.ID] = absence{boot: was.Boot}
+			if !slices.ContainsFunc(runs, func(r Run) bool { return r.ID == was.ID }) {
+				runs = append(runs, was)
+			}
 		}
 	}
-	for id, a := range n.settled {
-		holders[id] = absence{boot: a.boot}
-	}
-	for _, m := range n.order {
-		if m.counts() {
-			holders[m.id] = absence{boot: m.boot}
-		}
-	}
-	runs := absentRuns(0, holders)
-	runs = runs[:min(len(runs), maxAbsent)]
 	fleet := cmp.Or(n.fleet, r.fleet)
-	if r.basis = basis; fleet != r.fleet || !slices.Equal(runs, r.holders) {
-		r.holders, r.fleet = runs, fleet
-		n.Journal(&Message{Kind: Beat, Round: uint64(fleet), Missed: runs})
+	if r.basis = basis; fleet != r.fleet || n.restart.hasOlderFiles || !slices.Equal(runs, r.holders) {
+		r.holders, r.fleet, n.restart.hasOlderFiles = runs, fleet, false
+		n.Journal(&Message{Kind: Beat, Epoch: withVoterSets, Round: uint64(fleet), Missed: runs})
 	}
 }

@@ -49,7 +49,7 @@ func (n *Core) restFor(now bucket.Instant) time.Duration {
 //
 // Deprecated: Nodes probe at the same rate whether or not the fleet is quiet.
 func (n *Core) IsQuiet(now bucket.Instant) bool {
-	if !n.quiet || n.Gateway || len(n.order) == 0 || len(n.gateways.seen) > 0 {
+	if !n.quiet || n.Gateway || len(n.order) == 0 || n.roster.HasGateways() {
 		return false
 	}
 	since := now - bucket.Instant(n.steadyBeat()*3/2)
@@ -108,13 +108,5 @@ func (n *Core) endRest() {
 		n.resting, n.quiet = false, false
 		n.watches.Store(false)
 		n.Wake()
-	}
-}
-
-// endRestAfter calls endRest after a message of the kind k, if there may be new work. A beat brings new work only if the number
-// of members that count has changed.
-func (n *Core) endRestAfter(k Kind) {
-	if k != Beat || n.countAnswering() != n.Counted() {
-		n.endRest()
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -18,7 +19,9 @@ type restart struct {
 	hasFiles bool            // isOn was true
 	isOn     bool            // this node restarts the fleet, and holds nothing yet
 	named    map[int]version // by partition, until the first view
-	holders  []Run           // those that the files name
+	holders  []quorum.Run    // those that the journal names, unless the node has saved an agreed voter set
+
+	hasOlderFiles bool // a release without voter sets has written the last records
 }
 
 // A savedCopy describes the saved buckets of a partition.
@@ -48,6 +51,9 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 	}
 	if msg.Kind == Beat {
 		n.recorder.holders, n.recorder.fleet = slices.Clone(msg.Missed), Term(msg.Round)
+		n.restart.hasOlderFiles = msg.Epoch != withVoterSets
+	} else if n.Voters == nil && n.recorder.fleet == 0 && len(n.recorder.holders) == 0 {
+		n.restart.hasOlderFiles = true
 	}
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
@@ -142,12 +148,23 @@ func (n *Core) LoadDamage(isEnd bool) {
 // beginRestart applies what the files say of the fleet, unless the fleet runs. It runs before the first view.
 func (n *Core) beginRestart(now bucket.Instant) {
 	named := n.restart.named
+	n.agreement.Start(now, n.Voters, n.restart.hasOlderFiles || n.SaveVoters == nil && n.recorder.fleet > 0)
+	if n.allHeld {
+		n.roster.Join(now)
+	}
+	if n.allHeld || !n.roster.Set().IsOpen() || len(n.recorder.holders) > 0 { // only a founder decides before any answer
+		n.stopped = true
+		n.setFence(0)
+	}
 	if n.restart.named = nil; n.allHeld || n.Journal == nil {
 		return
 	}
-	for _, r := range n.recorder.holders {
-		// The saved run has certainly ended, and gateways may report that. The missing one is the run that follows it.
-		recordAbsent(n.settled, now, Run{ID: r.ID, Boot: r.Boot + 1}, maxAbsent)
+	if n.roster.Set().IsOpen() {
+		for _, r := range n.recorder.holders {
+			// The saved run has certainly ended, and gateways may report that. The missing one is the run that follows it.
+			n.restart.holders = append(n.restart.holders, quorum.Run{ID: r.ID, Boot: r.Boot + 1})
+		}
+		n.roster.Miss(now, n.restart.holders, true)
 	}
 	for p := range n.parts {
 		n.recordNamed(p, named[p], nil)
@@ -155,8 +172,7 @@ func (n *Core) beginRestart(now bucket.Instant) {
 			n.recordTerm(p, n.parts[p].savedTerm)
 		}
 	}
-	n.restart.holders = n.recorder.holders
-	n.restart.isOn, n.fleet = n.founded || len(n.settled) > 0, n.recorder.fleet
+	n.restart.isOn, n.fleet = n.founded || n.voters.Seen() < n.Size(), n.recorder.fleet
 	n.restart.hasFiles = n.restart.isOn
 }
 
@@ -166,17 +182,15 @@ func (n *Core) cancelRestart() {
 		return
 	}
 	n.restart.isOn, n.fleet = false, 0
-	for _, r := range n.restart.holders {
-		delete(n.settled, r.ID)
-	}
+	n.roster.Unmiss(n.restart.holders)
 }
 
 // Awaited returns the holders that this node's files name and that it has not met, while it waits for them to restart the fleet.
 func (n *Core) Awaited() []ring.Member {
-	if !n.restart.isOn || n.hasMajority() && !n.lacksNamed() {
+	if !n.restart.isOn || n.voters.IsInView() && !n.lacksNamed() {
 		return nil
 	}
-	return keysOf(n.settled)
+	return idsOf(n.voters.Absent(0))
 }
 
 // lacksNamed reports whether this node restarts the fleet, and at most half of the holders that its own files name are there with
@@ -187,13 +201,12 @@ func (n *Core) lacksNamed() bool {
 	}
 	present, empty, missing := 1, 0, 0
 	for _, r := range n.restart.holders {
-		_, counts := n.settled[r.ID]
 		switch m := n.members[r.ID]; {
 		case m != nil && m.hasFiles:
 			present++
 		case m != nil:
 			empty++
-		case counts:
+		case n.voters.Votes(r.ID):
 			missing++
 		}
 	}
@@ -203,7 +216,7 @@ func (n *Core) lacksNamed() bool {
 // awaitsLatecomers reports whether the fleet restarts, and the missing holders may be only a moment behind. They may have the only
 // copies of some partitions.
 func (n *Core) awaitsLatecomers(now bucket.Instant) bool {
-	return n.lacksNamed() || n.Journal != nil && !n.allHeld && len(n.settled) > 0 && now.Sub(n.viewAt) < n.Found
+	return n.lacksNamed() || n.Journal != nil && !n.allHeld && n.voters.Seen() < n.Size() && now.Sub(n.viewAt) < n.Found
 }
 
 // hasBetterSaved reports whether the saved buckets of q make it needless to fetch the given replica. Merging an heir's copy into

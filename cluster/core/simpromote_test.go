@@ -243,7 +243,7 @@ func (s *sim) awaitSuccessor(n *simNode) {
 	next := n.successor
 	switch m := n.core.members[next.id]; {
 	case !n.alive || !next.alive:
-	case m != nil && m.counts():
+	case m != nil && n.core.voters.Votes(m.id):
 		s.startLeaving(n, func() {})
 	default:
 		s.faultAfter(20*time.Millisecond, func() { s.awaitSuccessor(n) })

@@ -163,15 +163,18 @@ func (s *sim) seesAll(n *simNode, holders int) bool {
 			return false
 		}
 	}
-	for id, m := range n.core.gateways.seen {
-		if !lives(id, m.Boot, true) {
-			return false
+	gateways := 0
+	for id := range s.nodes {
+		if m, _, ok := n.core.roster.Gateway(id); ok {
+			if gateways++; !lives(id, m.Boot, true) {
+				return false
+			}
 		}
 	}
 	if !n.gateway {
 		holders--
 	}
-	return n.core.epoch != 0 && len(n.core.members) == holders && len(n.core.members)+len(n.core.gateways.seen)+1 == len(s.alive)
+	return n.core.epoch != 0 && len(n.core.members) == holders && len(n.core.members)+gateways+1 == len(s.alive)
 }
 
 // checkGateways checks that gateways have no partitions. It also checks Counted at each node: it must include all nodes that this
@@ -328,9 +331,9 @@ func (s *sim) describe(p ring.Partition) string {
 			continue
 		}
 		q := n.core.parts[p]
-		fmt.Fprintf(&b, "\n  %s/%d: state %d term %d mine %d holder %q expect %q to %q copy %d heir %q, target %q, members %v settled %v decides %v",
+		fmt.Fprintf(&b, "\n  %s/%d: state %d term %d mine %d holder %q expect %q to %q copy %d heir %q, target %q, members %v voters %v decides %v",
 			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.promisedBy.name(), q.receiver.name(), q.replicaTerm, q.heir.name(), n.core.table.Target(p), keysOf(n.core.members),
-			keysOf(n.core.settled), n.core.IsDeciding(s.clock(n)))
+			*n.core.roster.Set(), n.core.IsDeciding(s.clock(n)))
 	}
 	return b.String()
 }

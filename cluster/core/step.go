@@ -1,10 +1,7 @@
 package core
 
 import (
-	"maps"
-
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/ring"
 )
 
 // Tick does the periodic work. The owner calls it every Config.Tick, unless Rest allows for a longer pause.
@@ -13,13 +10,8 @@ func (n *Core) Tick(now bucket.Instant) {
 		return
 	}
 	n.checkFence(now)
-	n.expireMissing(now)
-	n.expireAbsent(now, n.gone)
-	n.expireAbsent(now, n.goneQuietly)
-	n.expireAbsent(now, n.leavers.answering)
-	n.expireAbsent(now, n.leavers.silent)
-	n.expireAbsent(now, n.gateways.missed)
-	n.expireAbsent(now, n.admission.strays)
+	n.roster.Expire(now)
+	n.expireMinority(now)
 	n.expireReturning(now)
 	n.updateFence(now)
 	n.updateDoubt(now)
@@ -51,13 +43,6 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.offerSaved(now)
 	each(n.sendReplicas)
 	each(n.sendReleases)
-}
-
-// expireAbsent removes members that have been absent for longer than Config.Forget.
-func (n *Core) expireAbsent(now bucket.Instant, absent map[ring.Member]absence) {
-	if len(absent) > 0 {
-		maps.DeleteFunc(absent, func(_ ring.Member, a absence) bool { return now.Sub(a.since) > n.Forget })
-	}
 }
 
 // sendQueued sends m as much of its queues as the limits allow.

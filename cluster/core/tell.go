@@ -9,6 +9,7 @@ import (
 func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	n.checkFence(now)
 	r := &Reply{Boot: n.Boot, Epoch: n.epoch, Founded: n.founded}
+	defer n.followQuorum(now)
 	m := n.members[from]
 	if m == nil || m.boot < msg.Boot {
 		if n.onGatewayBeat(now, from, msg, r); !r.Known {
@@ -22,25 +23,22 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	r.Known = true
 	m.answeredAt, m.epoch, m.hasSpoken = now, msg.Epoch, true
 	m.hasFiles = m.hasFiles || msg.Inherits
-	defer n.endRestAfter(msg.Kind)
 	if msg.Kind == Beat || msg.Kind == Handoff {
 		n.learnFleet(Term(msg.Round))
 	}
-	if msg.Kind == Beat {
-		n.learnAbsent(now, msg.Missed, msg.Gone)
+	if msg.Kind != Beat {
+		defer n.endRest()
 	}
-	n.answerAdmission(now, m, msg, r)
+	n.reporter.onMessage(now, m, msg, r)
 	switch msg.Kind {
 	case Beat:
-		n.learnGateways(now, msg.Gates)
-		r.Gone, r.Left = n.goneRuns(now, n.quietlyGoneAmong(msg.Missed, msg.Gates)), n.leftAmong(msg.Missed, m.isLegacy)
 		if len(n.order) <= togetherMost { // if there is no other work, all nodes then wake up at the same moments, and less often
 			n.sendBeats(now, n.beatInterval(now)/2)
 		}
 	case Claim:
 		r.Places, r.Over = n.onClaim(m, msg), n.reportReplicas(msg.Wanted)
 		r.fitReports()
-		if (n.othersMayDecide(now) || n.lacksNamed()) && len(msg.Wanted) > 0 {
+		if (n.roster.OthersMayDecide(now) || n.lacksNamed()) && len(msg.Wanted) > 0 {
 			r.Epoch = 0 // with the epoch 0 the claimer does not start orphans yet
 		}
 		n.sendQueued(now, m)
@@ -57,14 +55,29 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	case Merge:
 		n.onMerge(now, m, msg, r)
 	}
-	n.announceLeaving(r)
+	if n.leaving && m.isUnnumbered { // an older release takes this for the news that the node leaves
+		r.Gone = append(r.Gone, Run{ID: n.Self, Boot: n.Boot})
+	}
 	return r
+}
+
+// onGatewayBeat replies to a gateway's beat with the voters and the missing members. A gateway sends no other messages.
+func (n *Core) onGatewayBeat(now bucket.Instant, from ring.Member, msg *Message, r *Reply) {
+	g, _, ok := n.roster.Gateway(from)
+	if !ok || g.Boot != msg.Boot || n.Gateway || msg.Kind != Beat {
+		return
+	}
+	n.reporter.onBeat(now, from, g.Legacy, msg, r)
+	n.roster.HearGateway(now, from, msg.Epoch == n.epoch)
+	r.Known, r.Gates = true, n.reporter.strays(now)
 }
 
 // onStranger replies to a node that is not in this node's view, or not yet. That node gets no partitions. But it learns the
 // holders of the partitions that it claims, because other new nodes already send it requests for them.
 func (n *Core) onStranger(now bucket.Instant, from ring.Member, msg *Message, r *Reply) {
-	n.strangerAt = now
+	if n.strangerAt = now; msg.Quorum != "" && n.table != nil {
+		r.Quorum = n.agreement.Status("") // it may have to learn that it has stepped down
+	}
 	if msg.Kind == Claim && n.isValid(msg) && !n.Gateway {
 		r.Places = n.onClaim(&member{id: from}, msg)
 	}
@@ -102,7 +115,9 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	if m == nil || m.boot != o.Boot {
 		return
 	}
-	defer n.endRestAfter(o.Msg.Kind)
+	if o.Msg.Kind != Beat {
+		defer n.endRest()
+	}
 	if !o.uncounted {
 		m.inflight--
 		if isBulky(o.Msg.Kind) {
@@ -117,10 +132,12 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	}
 	if r != nil {
 		n.learnMeeting(now, m, r)
+		n.agreement.Observe(now, m.id, r.Quorum)
 	}
 	if r != nil && r.Known {
 		n.learnReply(now, m, o, r)
 	}
+	n.followQuorum(now)
 	known := r
 	if r != nil && !r.Known {
 		known = nil // the member ignored the message
@@ -149,21 +166,16 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 
 // learnReply records that m has answered o. It also records the members that the reply r reports.
 func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
-	wasAdmitted, seats := n.IsAdmitted(), n.admission.lastSeat
-	if n.mayAnswerGateway(o, r) {
-		n.askForVote(now, m)
+	n.reporter.onReply(now, m, r)
+	if n.isPromoted && o.Msg.Kind == Beat && r.Epoch != n.epoch && r.Meeting == 0 {
+		// m may take this node for a gateway, and then does not wait for its fence. Only a holder's claim gets a known reply.
+		n.queueMessage(now, m, &Message{Kind: Claim})
 	} else {
-		n.learnAdmission(now, m, o, r)
-		m.heardAt, m.saysLeaving = max(m.heardAt, o.Sent), r.isFromLeaving(m)
-		n.outlastLeaver(now, m)
+		m.heardAt = max(m.heardAt, o.Sent)
+		n.agreement.Confirm(m.id, o.Sent, r.Quorum)
 	}
 	m.epoch, m.hasSpoken = r.Epoch, true
-	n.learnAbsent(now, r.Missed, r.Gone)
-	n.learnLeft(now, r.Left)
-	n.learnGateways(now, r.Gates)
-	m.missesGone = n.quietlyGoneAmong(r.Missed, r.Gates)
-	n.founded = n.founded || r.Founded
-	if !wasAdmitted || seats != n.admission.lastSeat {
+	if n.founded = n.founded || r.Founded; !n.IsAdmitted() {
 		n.updateFence(now)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -68,7 +69,7 @@ func FuzzTell(f *testing.F) {
 
 // checkBounds returns an error if n keeps more than it should.
 func (n *Core) checkBounds() error {
-	if got := len(n.settled) + len(n.gone) + len(n.lingering); got > 2*maxAbsent+maxGoneInBeats || len(n.goneQuietly) > maxGoneQuietly {
+	if got := n.roster.Len(); got > 3*quorum.MaxMissing {
 		return fmt.Errorf("%d absent members are kept", got)
 	}
 	for id, m := range n.members {

@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -43,35 +44,31 @@ type Member struct {
 	Draining bool // it leaves as soon as it has no partitions
 	Gateway  bool // it holds no partitions; a later view may name the same run as a holder
 	Legacy   bool // it speaks a protocol before 7, which has no admission
+
+	Unnumbered bool // its release has no voter sets; Legacy implies that
 }
 
 // A member is the state that a Core keeps for another node that is not a gateway.
 type member struct {
-	id          ring.Member
-	boot        uint64
-	route       uint64 // its number in Core.routeNames
-	draining    bool
-	saysLeaving bool // its last reply said that it leaves, which gossip may not have told yet
-	hasSpoken   bool // it has sent this node a message, or answered one
-	gone        bool // it has disappeared from the view, or another run has replaced it
+	id        ring.Member
+	boot      uint64
+	route     uint64 // its number in Core.routeNames
+	draining  bool
+	hasSpoken bool // it has sent this node a message, or answered one
+	gone      bool // it has disappeared from the view, or another run has replaced it
 
-	isLegacy   bool   // see Member.Legacy
-	seat       uint64 // numbers the members in the order in which they began to count for the majority; 0 if it does not count
-	knownSeats uint64 // it counts the members up to this seat
-	votes      bool   // its answers are votes; otherwise they are abstentions
-	hasFiles   bool   // it restarts the fleet from its files
-	inherits   bool   // it has replaced a run that counted
-	countsMe   bool   // it has answered this node's application
+	isLegacy     bool // see Member.Legacy
+	isUnnumbered bool // see Member.Unnumbered
+	hasFiles     bool // it restarts the fleet from its files
 
-	missesGone []ring.Member // members that its last reply reported as missing, and that are gone
-	movedTo    []*member     // the arguments of assumeMoved for it in the present view
+	misses  []quorum.Run // members that it has reported as missing since the last beat to it
+	movedTo []*member    // the arguments of assumeMoved for it in the present view
 
 	ownMeeting uint64 // numbers this node's meetings with members; the member gets it in Reply.Meeting
 	meeting    uint64 // the last Reply.Meeting of the member
 	isWitness  bool   // the member had answered with a meeting when the lapse began
 
 	heardAt    bucket.Instant // the last time at which it certainly heard this node: the time at which its last answered message was sent
-	stayedAt   bucket.Instant // the last change of the view before which it was not leaving
 	answeredAt bucket.Instant // when this node last answered it
 	epoch      uint64         // the epoch of its view, as far as this node knows
 	beatAt     bucket.Instant // when the last beat was sent
@@ -110,83 +107,91 @@ func (m *member) name() ring.Member {
 // noIndex is the index of a node that is not in a table. It must differ from -1, which TargetIndex returns if there is no target.
 const noIndex = -2
 
-// View replaces this node's view of the membership by v. If a member is not in v any more, it has left if it was draining, and
-// counts only in a tie. Otherwise it is treated as dead, and still counts for the majority if it did before.
+// peers returns the members of v for the roster.
+func (v View) peers() []quorum.Peer {
+	peers := make([]quorum.Peer, len(v.Members))
+	for i, m := range v.Members {
+		m.Unnumbered = m.Unnumbered || m.Legacy
+		peers[i] = quorum.Peer(m)
+	}
+	return peers
+}
+
+// View replaces this node's view of the membership by v. A voter that is not in v still counts, until the others remove it.
 func (n *Core) View(now bucket.Instant, v View) {
 	n.endRest()
-	if n.isPromotedBy(v) {
-		n.promote(now, v)
-	}
 	if n.table == nil {
 		n.beginRestart(now)
-		n.beginAdmission()
+	}
+	if i := slices.IndexFunc(v.Members, func(m Member) bool { return m.ID == n.Self }); i >= 0 {
+		if n.leaving = v.Members[i].Draining; n.Gateway && !v.Members[i].Gateway {
+			n.promote(now)
+		}
 	}
 	n.checkFence(now)
-	var returned []ring.Member // members that disappeared while they were leaving, and are back
+	if !n.hasSameHolders(v) { // otherwise no partition moves, and handoffs under way stay valid
+		n.changeHolders(now, v)
+	} else {
+		n.roster.View(now, v.peers())
+	}
+	n.updateFence(now)
+}
+
+// promote turns this gateway into a holder. It keeps its record of the members, but not their answers, which were no votes.
+func (n *Core) promote(now bucket.Instant) {
+	n.Gateway, n.stopped, n.isPromoted = false, true, true
+	n.roster.Join(now)
+	for _, m := range n.order {
+		m.heardAt, m.answeredAt, m.beatAt = -bucket.Instant(n.Fence), now, math.MinInt64/2
+		m.epoch, m.rechecked = 0, false
+	}
+}
+
+// hasSameHolders reports whether v has the same members and rings as this node's view, apart from gateways.
+func (n *Core) hasSameHolders(v View) bool {
+	if n.table == nil || n.table.Epoch() != v.Table.Epoch() || n.epoch != v.epoch() {
+		return false
+	}
+	if (n.heirs == nil) != (v.Heirs == nil) || n.heirs != nil && n.heirs.Epoch() != v.Heirs.Epoch() {
+		return false
+	}
 	for _, m := range v.Members {
-		if n.leavers.has(Run{ID: m.ID, Boot: m.Boot}) {
-			returned = append(returned, m.ID)
-		}
-		n.leavers.remove(Run{ID: m.ID, Boot: m.Boot})
-		if m.ID == n.Self {
-			n.leaving = m.Draining
+		if was := n.members[m.ID]; !m.Gateway && m.ID != n.Self && was.draining != m.Draining {
+			return false
 		}
 	}
-	if n.updateGateways(now, v.Members); n.hasSameHolders(v) { // no partition moves, and handoffs under way stay valid
-		n.updateFence(now)
-		return
-	}
-	// A new member has not answered this node yet. Its heardAt gets a value that does not change the fence of this node.
-	met := min(now, bucket.Instant(n.fence.Load()-int64(n.Fence)))
-	if len(n.settled) == 0 {
-		clear(n.admission.former)
-	}
+	return true
+}
+
+// changeHolders applies a view with other holders or rings.
+func (n *Core) changeHolders(now bucket.Instant, v View) {
 	for id, m := range n.members {
-		if m.movedTo = nil; !m.draining {
-			m.stayedAt = now
-		}
+		m.movedTo = nil
 		i := slices.IndexFunc(v.Members, func(o Member) bool { return o.ID == id })
 		if i >= 0 && v.Members[i].Boot == m.boot && !v.Members[i].Gateway {
 			m.rechecked = m.rechecked && m.draining == v.Members[i].Draining
 			m.draining = v.Members[i].Draining
-			n.outlastLeaver(now, m)
 			continue
 		}
 		delete(n.members, id)
 		m.gone = true
 		n.awaitFence(now, m)
-		n.addFormer(m)
-		n.outlastLeaver(now, m)
-		isReplaced := i >= 0 && v.Members[i].Boot > m.boot
-		switch {
-		case isReplaced && (m.isLeaving() || !m.counts()): // the later run inherits nothing
-		case isReplaced && v.Members[i].Gateway: // the later run may be about to vote in its place: see rule 16
-			n.keepFence(now)
-			n.addAbsent(now, Run{ID: id, Boot: m.boot})
-		case !m.counts():
-			n.addStray(now, m)
-		case m.isLeaving():
-			n.addLeaver(now, m)
-		default:
-			n.addAbsent(now, Run{ID: id, Boot: m.boot})
-		}
 		n.dropMember(m)
 	}
 	var fresh []*member
 	for _, o := range v.Members {
 		if o.ID != n.Self && n.members[o.ID] == nil && !o.Gateway {
 			m := &member{
-				id: o.ID, boot: o.Boot, draining: o.Draining, heardAt: met, answeredAt: now, route: uint64(n.routeNumber(o.ID)), beatAt: math.MinInt64 / 2, gatewaysAt: math.MinInt64 / 2,
+				id: o.ID, boot: o.Boot, draining: o.Draining, heardAt: now - bucket.Instant(n.Fence), answeredAt: now, route: uint64(n.routeNumber(o.ID)),
+				beatAt: math.MinInt64 / 2, gatewaysAt: math.MinInt64 / 2,
 			}
 			n.members[o.ID], fresh = m, append(fresh, m)
 			n.meetings++
-			m.isLegacy, m.ownMeeting = o.Legacy, n.meetings
-			n.seatFresh(m, v, slices.Contains(returned, o.ID))
-			delete(n.settled, o.ID)
-			if n.lastGone(o.ID).boot >= o.Boot {
-				n.dropGone(o.ID)
-			}
+			m.isLegacy, m.isUnnumbered, m.ownMeeting = o.Legacy, o.Legacy || o.Unnumbered, n.meetings
 		}
+	}
+	if lostVoter := n.roster.View(now, v.peers()); lostVoter && !n.voters.IsInView() {
+		n.stopDeciding(now) // for the rest of its fence, its changes would reach no member of a quorum
 	}
 	n.order = n.order[:0]
 	for _, id := range keysOf(n.members) {
@@ -211,7 +216,6 @@ func (n *Core) View(now bucket.Instant, v View) {
 	for _, m := range fresh {
 		n.queueReleasesTo(m)
 	}
-	n.updateFence(now)
 }
 
 // assumeTargets assumes that each partition without a known holder is held by its target in the last view. That is usually right

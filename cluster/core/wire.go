@@ -42,10 +42,10 @@ func (m *Message) Append(b []byte) []byte {
 	for i := range m.Parts {
 		b = m.Parts[i].append(b, &limits)
 	}
-	if m.Stage != Admitted || m.SeesJoining || m.Inherits {
+	if m.Stage != Admitted || m.SeesJoining || m.Inherits || m.Quorum != "" {
 		b = appendBool(appendBool(append(b, byte(m.Stage)), m.SeesJoining), m.Inherits)
 	}
-	return b
+	return appendQuorum(b, m.Quorum)
 }
 
 // ReadMessage decodes a message that Append encoded. The message does not share memory with b. The error wraps
@@ -70,6 +70,9 @@ func (d *Decoder) ReadMessage(b []byte) (*Message, error) {
 	if r.left() > 0 {
 		m.Stage, m.SeesJoining, m.Inherits = r.stage(), r.bool(), r.bool()
 	}
+	if r.left() > 0 {
+		m.Quorum = r.text(r.left())
+	}
 	if m.Kind >= kinds {
 		r.fail("kind %d is unknown", m.Kind)
 	}
@@ -90,11 +93,19 @@ func (r *Reply) Append(b []byte) []byte {
 	b = appendPartitions(b, r.Taken)
 	b = appendPartitions(b, r.Partly)
 	b = appendPartitions(b, r.Never)
-	if r.Stage != Admitted || r.Inherits || r.Meeting != 0 || len(r.Seated)+len(r.Leaving)+len(r.Left) > 0 {
+	if r.Stage != Admitted || r.Inherits || r.Meeting != 0 || len(r.Seated)+len(r.Leaving)+len(r.Left)+len(r.Quorum) > 0 {
 		b = appendRuns(appendBool(append(b, byte(r.Stage)), r.Inherits), r.Seated)
 		b = appendRuns(appendRuns(binary.AppendUvarint(b, r.Meeting), r.Leaving), r.Left)
 	}
-	return b
+	return appendQuorum(b, r.Quorum)
+}
+
+// appendQuorum appends the last field, unless it is empty: older releases could not read it.
+func appendQuorum(b []byte, status string) []byte {
+	if status == "" {
+		return b
+	}
+	return appendText(b, status)
 }
 
 // ReadReply decodes a reply that Append encoded. The error wraps ErrMessage.
@@ -107,6 +118,9 @@ func ReadReply(b []byte) (*Reply, error) {
 	if r.left() > 0 {
 		m.Stage, m.Inherits, m.Seated, m.Meeting = r.stage(), r.bool(), r.runs(), r.uint()
 		m.Leaving, m.Left = r.runs(), r.runs()
+	}
+	if r.left() > 0 {
+		m.Quorum = r.text(r.left())
 	}
 	return m, r.finish()
 }

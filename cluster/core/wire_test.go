@@ -97,7 +97,7 @@ func drawMessage(t *rapid.T) *Message {
 		Kind: Kind(rapid.IntRange(0, int(kinds)-1).Draw(t, "kind")), Boot: rapid.Uint64().Draw(t, "boot"),
 		Epoch: rapid.Uint64().Draw(t, "epoch"), Round: rapid.Uint64().Draw(t, "round"), Wanted: drawPartitions(t, "wanted"),
 		Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"), Parts: rapid.SliceOfN(rapid.Custom(drawParcel), 0, 4).Draw(t, "parts"),
-		Stage: drawStage(t), SeesJoining: rapid.Bool().Draw(t, "sees joining"), Inherits: rapid.Bool().Draw(t, "inherits"),
+		Quorum: rapid.String().Draw(t, "quorum"), Stage: drawStage(t), SeesJoining: rapid.Bool().Draw(t, "sees joining"), Inherits: rapid.Bool().Draw(t, "inherits"),
 	}
 }
 
@@ -125,7 +125,8 @@ func TestReplyRoundTrip(t *testing.T) {
 			Epoch: rapid.Uint64().Draw(t, "epoch"), Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"),
 			Places: drawPlaces(t, "places"), Over: drawPlaces(t, "over"), Taken: drawPartitions(t, "taken"),
 			Partly: drawPartitions(t, "partly"), Never: drawPartitions(t, "never"),
-			Stage: drawStage(t), Inherits: rapid.Bool().Draw(t, "inherits"), Seated: drawRuns(t, "seated"), Meeting: rapid.Uint64().Draw(t, "meeting"),
+			Quorum: rapid.String().Draw(t, "quorum"),
+			Stage:  drawStage(t), Inherits: rapid.Bool().Draw(t, "inherits"), Seated: drawRuns(t, "seated"), Meeting: rapid.Uint64().Draw(t, "meeting"),
 			Leaving: drawRuns(t, "leaving"), Left: drawRuns(t, "left"),
 		}
 		got, err := ReadReply(want.Append(nil))

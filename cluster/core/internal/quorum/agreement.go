@@ -1,0 +1,255 @@
+package quorum
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// An Agreement exchanges this node's status with the other members, and keeps a Table's voter set current.
+type Agreement struct {
+	table    *Table
+	acceptor acceptor
+	proposer proposer
+	planner  planner
+
+	digest, lastDigest string // of the set and of its predecessor
+	adoptedAt          bucket.Instant
+	quorumSince        bucket.Instant // when a quorum began to hear this node
+	stoppingSince      bucket.Instant
+	revision           uint64 // of the table at the last Advance
+	isChanged          bool   // a status has changed since then
+}
+
+// Local is what an Agreement needs to know of the rest of the node.
+type Local struct {
+	IsDrained bool // it leaves, and has handed off all partitions
+	IsSettled bool // the cluster is founded, and all holders have the same view
+}
+
+// NewAgreement returns the Agreement for t.
+func NewAgreement(t *Table) *Agreement {
+	a := &Agreement{table: t, digest: t.set.digest(), acceptor: acceptor{table: t}, proposer: proposer{table: t}, planner: planner{table: t}}
+	t.self.status.digest = a.digest
+	return a
+}
+
+// Start loads the last record that Config.Save got, which may be nil, and saves this run's first one. Call it before the first
+// view. If an older release has used the disk last, the record is outdated, but the node keeps its vote.
+func (a *Agreement) Start(now bucket.Instant, record []byte, hasOlderFiles bool) {
+	t := a.table
+	if r, err := readRecord(record); hasOlderFiles {
+		t.self.status.diskSince = 0
+	} else if err == nil {
+		t.self.status.diskSince = r.diskSince
+		a.setVoters(now, r.set)
+		a.acceptor.vote = r.vote
+		for _, m := range t.voters {
+			if m != t.self {
+				m.Boot++ // gateways may report that the saved run has exited; the missing one is the run that follows it
+			}
+		}
+	}
+	a.acceptor.save()
+}
+
+// Saved records that the record with that sequence number is on the disk.
+func (a *Agreement) Saved(seq uint64) { a.acceptor.onSaved(seq) }
+
+// Digest returns the short status for responses to messages other than heartbeats.
+func (a *Agreement) Digest() string { return a.digest }
+
+// Status returns this node's status for a heartbeat to a member, or for the response to one.
+func (a *Agreement) Status(to ring.Member) string {
+	t := a.table
+	t.self.status.seq++
+	s, m := t.self.status, t.roster.all[to]
+	if m == nil || m.state != present {
+		m = &member{}
+	}
+	if m.status.digest != a.digest && (m.isDue || m.status.digest == "" || m.statusAt >= a.adoptedAt) {
+		s.set = t.set
+	}
+	if m.status.ballot != s.promised || m.status.proposal != nil {
+		s.value = nil
+	}
+	if !m.isHolder() {
+		s.ballot, s.proposal = ballot{}, nil
+	}
+	for _, v := range t.voters {
+		if v.state == left && !t.set.IsOpen() {
+			s.left = append(s.left, Run{ID: v.ID, Boot: v.Boot})
+		} else if v.state == forgotten {
+			s.forgotten = append(s.forgotten, Run{ID: v.ID, Boot: v.Boot})
+		}
+	}
+	m.isDue = false
+	return string(s.appendBody(binary.AppendUvarint(append(make([]byte, 0, 64), a.digest...), s.seq)))
+}
+
+// Observe records the status of a member of the view. It ignores one that is outdated or invalid, or only a digest.
+func (a *Agreement) Observe(now bucket.Instant, from ring.Member, encoded string) {
+	if len(encoded) <= digestBytes {
+		return
+	}
+	t, r := a.table, reader{rest: encoded[digestBytes:]}
+	m, digest, seq := t.roster.all[from], encoded[:digestBytes], r.uint()
+	if r.failed || r.rest == "" || seq <= m.status.seq {
+		return
+	}
+	if body := r.rest; body != m.body || digest != m.status.digest {
+		s := r.status()
+		if r.failed {
+			return
+		}
+		m.status, m.body, a.isChanged = s, body, true
+	}
+	s := &m.status
+	s.digest, s.seq, m.statusAt = digest, seq, now
+	if s.set != nil && digest != a.digest && s.set.supersedes(s.hasQuorum, t.set, t.self.status.hasQuorum) {
+		a.adopt(now, s.set)
+	}
+	if digest == a.digest {
+		t.end(now, left, s.left)
+		t.end(now, forgotten, s.forgotten)
+		a.acceptor.onRequest(m)
+	}
+}
+
+// Confirm records that a holder has responded to a message that was sent at the given Instant, with a status that Observe has got.
+func (a *Agreement) Confirm(from ring.Member, sent bucket.Instant, encoded string) {
+	t, digest := a.table, encoded[:min(len(encoded), digestBytes)]
+	m := t.roster.all[from]
+	m.heardAt = max(m.heardAt, sent)
+	isEarlier := digest == a.lastDigest || digest == m.status.digest && m.status.set != nil && m.status.set.Origin == t.set.Origin
+	if m.Unnumbered || m.status.seq > 0 && (digest == a.digest || isEarlier) {
+		m.confirmedAt = max(m.confirmedAt, sent)
+	}
+}
+
+func (a *Agreement) setVoters(now bucket.Instant, s *Set) {
+	t := a.table
+	if a.lastDigest, a.digest, a.adoptedAt = a.digest, s.digest(), now; s.Origin != t.set.Origin {
+		a.lastDigest = a.digest
+	}
+	a.planner.onAdopt(now, s)
+	t.setVoters(now, s)
+	t.self.status.digest = a.digest
+}
+
+// adopt replaces the set, and begins the choice of its successor anew.
+func (a *Agreement) adopt(now bucket.Instant, s *Set) {
+	a.setVoters(now, s)
+	a.proposer.reset(now)
+	a.acceptor.vote = vote{}
+	a.acceptor.save()
+}
+
+// NeedsAdvance reports whether anything but the time has changed since the last Advance.
+func (a *Agreement) NeedsAdvance() bool { return a.isChanged || a.revision != a.table.revision }
+
+// Advance takes all steps that are possible at now. Afterward the members for which IsDue is true need a heartbeat.
+func (a *Agreement) Advance(now bucket.Instant, local Local) {
+	t := a.table
+	hasOlder := slices.ContainsFunc(t.holders, func(m *member) bool { return m.Unnumbered })
+	if hasOlder && !t.set.IsOpen() {
+		a.adopt(now, &Set{Origin: t.set.Origin, Forced: t.set.Forced, Number: t.set.Number + 1, Grown: t.set.Grown})
+	}
+	for range maxVoters {
+		if t.self.Gateway {
+			break
+		}
+		a.updateStatus(now, local)
+		if a.planner.watchDown(now); hasOlder || a.planner.coordinator(now) != t.self {
+			a.proposer.reset(now)
+			break
+		}
+		chosen := a.proposer.advance(now, &a.acceptor, func() *Set { return a.planner.next(now, local.IsSettled) })
+		if chosen == nil {
+			break
+		}
+		a.adopt(now, chosen)
+		a.proposer.notifyAll()
+	}
+	a.isChanged, a.revision = false, t.revision
+}
+
+// stopTogether is how long a node waits for the others if all leave. If they stop within that time, the set stays as it is, and any
+// quorum of it can restart the cluster. Otherwise the node resigns, so that the last ones can finish their requests.
+const stopTogether = time.Second
+
+// updateStatus updates this node's requests to the coordinator. A holder applies only after a quorum has heard it, so one that
+// cannot be reached never counts. It first waits up to Config.Fence for the other holders, which could not hear its vote.
+func (a *Agreement) updateStatus(now bucket.Instant, local Local) {
+	t := a.table
+	s, since := &t.self.status, now-bucket.Instant(t.config.Fence)
+	if !s.hasQuorum {
+		a.quorumSince = now
+	}
+	s.hasQuorum = t.electorate.ConfirmedAt(nil) > since
+	applies := s.hasQuorum && (a.quorumSince <= since || !slices.ContainsFunc(t.holders, func(m *member) bool { return m.confirmedAt <= since }))
+	anyStays := slices.ContainsFunc(t.holders, func(m *member) bool { return !m.Draining })
+	resigns := anyStays && (local.IsDrained || s.isStopping) || s.isStopping && now.Sub(a.stoppingSince) >= stopTogether
+	if applies == s.applies && resigns == s.resigns {
+		return
+	}
+	if s.applies, s.resigns = applies, resigns; applies && t.set.IsOpen() && !t.self.presumed {
+		t.HearStage(t.self.ID, true)
+		a.proposer.notifyAll()
+	}
+	if m := a.planner.coordinator(now); m != nil {
+		m.isDue = true
+	}
+}
+
+// IsDue reports whether a holder of the view needs a heartbeat immediately.
+func (a *Agreement) IsDue(id ring.Member) bool { return a.table.roster.all[id].isDue }
+
+// IsSteady reports whether a holder of the view has the same set and no change is under way, so that heartbeats may be rare.
+func (a *Agreement) IsSteady(id ring.Member) bool {
+	m := a.table.roster.all[id]
+	return m.Unnumbered || m.status.digest == a.digest && a.table.self.status.ballot == ballot{}
+}
+
+// SetHealth sets this node's reasons for a step-down: its own disk, and the holders to which its direct link stays broken.
+func (a *Agreement) SetHealth(diskFailed bool, unreachable []ring.Member) {
+	s := &a.table.self.status
+	unreachable = slices.Sorted(slices.Values(unreachable))
+	if unreachable = unreachable[:min(len(unreachable), maxUnreachable)]; s.diskFailed != diskFailed || !slices.Equal(s.unreachable, unreachable) {
+		s.diskFailed, s.unreachable = diskFailed, unreachable
+		a.proposer.notifyAll()
+	}
+}
+
+// SteppedDown returns the holder that has stepped down, or "".
+func (a *Agreement) SteppedDown() ring.Member {
+	down := a.table.set.Down
+	if m := a.table.roster.all[down.ID]; m != nil && m.state == present && m.Boot != down.Boot {
+		return ""
+	}
+	return down.ID
+}
+
+// Resign records that this node is about to exit. It reports whether the node may do so: a quorum has saved its removal, or there
+// will be none.
+func (a *Agreement) Resign(now bucket.Instant) bool {
+	t := a.table
+	s := &t.self.status
+	if !s.isStopping {
+		s.isStopping, a.stoppingSince = true, now
+		a.proposer.notifyAll()
+	}
+	switch {
+	case !s.isSaved && !s.diskFailed:
+		return false
+	case t.set.IsOpen() || !s.hasQuorum || !slices.ContainsFunc(t.holders, func(m *member) bool { return !m.status.isStopping }):
+		return true
+	case t.self.counts:
+		isReplaceable := slices.ContainsFunc(t.holders, func(m *member) bool { return !m.counts && !m.Draining })
+		return !isReplaceable && !a.planner.isViable(now, t.set.without(t.self.ID))
+	}
+	return t.electorate.isQuorum(func(m *member) bool { return m.status.digest == a.digest && m.status.isSaved })
+}

@@ -1,0 +1,120 @@
+package quorum
+
+import (
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// An Electorate has the voters that are not excused, and counts their responses.
+type Electorate struct {
+	table   *Table
+	members []*member
+	times   []bucket.Instant // buffer of quorumAt
+}
+
+// Size returns the number of voters, including absent ones.
+func (e *Electorate) Size() int { return len(e.members) }
+
+// Seen returns how many voters are holders of the view.
+func (e *Electorate) Seen() int { return count(e.members, (*member).isHolder) }
+
+// Runs returns all voters, sorted by ID. The durations are zero.
+func (e *Electorate) Runs() (runs []Run) {
+	for _, m := range e.members {
+		runs = append(runs, Run{ID: m.ID, Boot: m.Boot})
+	}
+	return runs
+}
+
+// Absent returns the voters that are not in the view, sorted by ID.
+func (e *Electorate) Absent(now bucket.Instant) (runs []Run) {
+	for _, m := range e.members {
+		if m.state != present {
+			runs = append(runs, m.run(now))
+		}
+	}
+	return runs
+}
+
+// Votes reports whether id counts, and is not known to have lost its disk.
+func (e *Electorate) Votes(id ring.Member) bool {
+	m := e.table.roster.all[id]
+	return m != nil && e.votes(m)
+}
+
+func (e *Electorate) votes(m *member) bool {
+	hasLostDisk := m.voter.Durable && e.table.isGrown && m.status.diskSince > m.voter.Boot
+	return m.counts && !hasLostDisk
+}
+
+// IsInView reports whether the holders of the view are a quorum.
+func (e *Electorate) IsInView() bool { return e.isQuorum(func(*member) bool { return true }) }
+
+// IsHalved reports whether the view has exactly half of the voters, and the other half cannot have a later set.
+func (e *Electorate) IsHalved() bool {
+	return e.Size() > 0 && 2*e.Seen() == e.Size() && !slices.ContainsFunc(e.table.holders, (*member).hasAccepted)
+}
+
+// ConfirmedAt returns the last Instant at which a quorum certainly heard this node: Never if none has, and Always if this node is
+// a quorum by itself. If the filter is not nil, it selects the other members whose responses count.
+func (e *Electorate) ConfirmedAt(filter func(ring.Member) bool) bucket.Instant {
+	return e.quorumAt(func(m *member) bucket.Instant {
+		if filter != nil && m != e.table.self && !filter(m.ID) {
+			return Never
+		}
+		return m.confirmedAt
+	})
+}
+
+// isQuorum reports whether the selected holders of the view are a quorum.
+func (e *Electorate) isQuorum(match func(*member) bool) bool {
+	return e.quorumAt(func(m *member) bucket.Instant {
+		if match(m) {
+			return Always
+		}
+		return Never
+	}) == Always
+}
+
+// isRealQuorum is isQuorum without any exception for excused voters and lost disks.
+func (e *Electorate) isRealQuorum(match func(*member) bool) bool {
+	return 2*count(e.members, func(m *member) bool { return m.isHolder() && e.votes(m) && match(m) }) > len(e.table.voters)
+}
+
+// quorumAt returns the last Instant since which a quorum has responded, given the time of each holder's response.
+func (e *Electorate) quorumAt(respondedAt func(*member) bucket.Instant) bucket.Instant {
+	if len(e.members) == 0 {
+		return e.withoutVotersAt(respondedAt)
+	}
+	all := Always
+	e.times = e.times[:0]
+	for _, m := range e.members {
+		at := Never
+		if m.isHolder() {
+			at = respondedAt(m)
+		}
+		if all = min(all, at); !e.votes(m) {
+			at = Never
+		}
+		e.times = append(e.times, at)
+	}
+	slices.Sort(e.times)
+	return max(all, e.times[(len(e.times)-1)/2])
+}
+
+// withoutVotersAt is quorumAt if no voter is left. Then all holders must respond, also missing ones. A gateway may be the only node
+// that knows of voters, so each must have reported.
+func (e *Electorate) withoutVotersAt(respondedAt func(*member) bucket.Instant) bucket.Instant {
+	all := Always
+	for _, m := range e.table.roster.all {
+		switch {
+		case m.isHolder():
+			all = min(all, respondedAt(m))
+		case m.state == missing && !m.Gateway, m.state == present && !m.sawHolders:
+			return Never
+		}
+	}
+	return all
+}

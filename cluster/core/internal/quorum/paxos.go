@@ -1,0 +1,170 @@
+package quorum
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// A ballot is a Paxos proposal number. It names the proposer's run, so the proposer saves nothing.
+type ballot struct {
+	round uint64
+	id    ring.Member
+	boot  uint64
+}
+
+func (b ballot) compare(o ballot) int {
+	return cmp.Or(cmp.Compare(b.round, o.round), cmp.Compare(b.id, o.id), cmp.Compare(b.boot, o.boot))
+}
+
+// A vote is an acceptor's state in the choice of one set's successor.
+type vote struct {
+	promised, accepted ballot
+	value              *Set // that of accepted; a status has it only for the proposer that needs it
+}
+
+func (m *member) hasAccepted() bool { return m.status.accepted != ballot{} }
+
+// An acceptor responds to proposers. This node's status shows its vote only while that is saved.
+type acceptor struct {
+	table *Table
+	vote  vote
+	seq   uint64 // of the last record
+}
+
+// onRequest handles the prepare or accept request in the status of m, which has the same set.
+func (a *acceptor) onRequest(m *member) {
+	s, before := &m.status, a.vote
+	if s.ballot.compare(a.vote.promised) < 0 {
+		return
+	}
+	if a.vote.promised = s.ballot; s.proposal != nil && s.ballot != a.vote.accepted {
+		a.vote.accepted, a.vote.value = s.ballot, s.proposal
+	}
+	if a.vote != before {
+		a.save()
+	}
+}
+
+func (a *acceptor) save() {
+	t := a.table
+	s := &t.self.status
+	s.vote, s.isSaved = vote{}, false
+	t.isGrown = t.isGrown || a.vote.value != nil && a.vote.value.Grown
+	if a.seq++; t.config.Save == nil {
+		a.onSaved(a.seq)
+		return
+	}
+	t.config.Save(record{s.diskSince, t.set, a.vote}.append(nil), a.seq)
+}
+
+func (a *acceptor) onSaved(seq uint64) {
+	if seq != a.seq {
+		return
+	}
+	t := a.table
+	t.self.status.vote, t.self.status.isSaved = a.vote, true
+	if m := t.roster.all[a.vote.promised.id]; m != nil {
+		m.isDue = true
+	}
+}
+
+// outbidWait is how long a proposer gives way to a higher ballot, times its position among the holders.
+const outbidWait = 100 * time.Millisecond
+
+// A proposer has a successor chosen. Its request is part of this node's status, so each heartbeat repeats it.
+type proposer struct {
+	table   *Table
+	round   uint64 // the highest that it has used or seen
+	retryAt bucket.Instant
+}
+
+// reset withdraws the request, and makes no other before the given Instant.
+func (p *proposer) reset(retryAt bucket.Instant) {
+	s := &p.table.self.status
+	s.ballot, s.proposal, p.retryAt = ballot{}, nil, retryAt
+}
+
+func (p *proposer) notifyAll() {
+	for _, m := range p.table.holders {
+		m.isDue = true
+	}
+}
+
+// voteOf returns m's vote on the successor of this node's set.
+func (p *proposer) voteOf(m *member) vote {
+	if m.status.digest != p.table.self.status.digest {
+		return vote{}
+	}
+	return m.status.vote
+}
+
+// advance takes the next steps of both phases, and returns the chosen set or nil. The function plan returns the successor that this
+// node wants, or nil. An unfinished proposal of another node is completed in any case.
+func (p *proposer) advance(now bucket.Instant, own *acceptor, plan func() *Set) *Set {
+	t := p.table
+	s := &t.self.status
+	var highest ballot
+	isUnfinished := false
+	for _, m := range t.holders {
+		v := p.voteOf(m)
+		if v.promised.compare(highest) > 0 {
+			highest = v.promised
+		}
+		isUnfinished = isUnfinished || v.accepted != ballot{} && m.confirmedAt > now-bucket.Instant(t.config.Fence)
+	}
+	switch {
+	case s.ballot == ballot{}:
+		if now < p.retryAt || !isUnfinished && plan() == nil {
+			return nil
+		}
+		p.round = max(p.round, highest.round) + 1
+		s.ballot = ballot{p.round, t.self.ID, t.self.Boot}
+		p.notifyAll()
+		own.onRequest(t.self)
+	case highest.compare(s.ballot) > 0:
+		p.reset(now + bucket.Instant(outbidWait)*bucket.Instant(1+slices.Index(t.holders, t.self)%10))
+		return nil
+	}
+	if s.proposal == nil && t.electorate.isQuorum(p.hasPromised) {
+		if s.proposal = p.pickValue(plan); s.proposal == nil {
+			if !isUnfinished {
+				p.reset(now)
+			}
+			return nil
+		}
+		p.notifyAll()
+		own.onRequest(t.self)
+	}
+	if !t.electorate.isQuorum(func(m *member) bool { return p.voteOf(m).accepted == s.ballot }) {
+		return nil
+	}
+	return s.proposal
+}
+
+func (p *proposer) hasPromised(m *member) bool {
+	v := p.voteOf(m)
+	return v.promised == p.table.self.status.ballot && (v.accepted == ballot{} || v.value != nil)
+}
+
+// pickValue returns the value with the highest ballot among the promises, or else the planned one.
+func (p *proposer) pickValue(plan func() *Set) *Set {
+	t := p.table
+	var best vote
+	for _, m := range t.holders {
+		if v := p.voteOf(m); p.hasPromised(m) && v.accepted.compare(best.accepted) > 0 {
+			best = v
+		}
+	}
+	if best.value != nil {
+		return best.value
+	}
+	next := plan()
+	if next != nil && !t.electorate.isRealQuorum(p.hasPromised) {
+		next.Forced++
+	}
+	return next
+}

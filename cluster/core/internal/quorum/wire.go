@@ -1,0 +1,209 @@
+package quorum
+
+import (
+	"encoding/binary"
+	"errors"
+	"strings"
+
+	"github.com/noriahq/noria/ring"
+)
+
+const (
+	digestBytes    = 8
+	maxUnreachable = 16
+)
+
+// A status is what a node tells a member in each heartbeat and response. Its encoding is the digest, the sequence number and the
+// body. Numbers are varints, and texts and lists follow their length. Readers ignore further bytes, so later releases can add fields.
+type status struct {
+	digest    string // of the sender's set
+	seq       uint64 // orders the statuses of one run
+	diskSince uint64 // the first run that used the sender's disk
+
+	durable    bool
+	isSaved    bool // its set and vote are on its disk
+	hasQuorum  bool
+	applies    bool // it may be admitted
+	resigns    bool // it asks for its removal
+	isStopping bool // it waits only for that
+	diskFailed bool
+
+	set             *Set // nil if the receiver probably has it
+	unreachable     []ring.Member
+	left, forgotten []Run // absent voters
+
+	ballot   ballot // as a proposer; zero if it is none
+	proposal *Set   // nil in the prepare phase
+	vote
+}
+
+// flags returns the fields that are bits of the first number, the lowest first.
+func (s *status) flags() [7]*bool {
+	return [...]*bool{&s.durable, &s.isSaved, &s.hasQuorum, &s.applies, &s.resigns, &s.isStopping, &s.diskFailed}
+}
+
+func (s *status) appendBody(b []byte) []byte {
+	var bits uint64
+	for i, flag := range s.flags() {
+		bits |= bit(*flag) << i
+	}
+	b = appendSet(appendUints(b, bits, s.diskSince), s.set)
+	b = appendList(b, s.unreachable, appendID)
+	b = appendList(appendList(b, s.left, appendRun), s.forgotten, appendRun)
+	return appendVote(appendSet(appendBallot(b, s.ballot), s.proposal), s.vote)
+}
+
+func (r *reader) status() (s status) {
+	bits := r.uint()
+	for i, flag := range s.flags() {
+		*flag = bits>>i&1 == 1
+	}
+	s.diskSince, s.set, s.unreachable = r.uint(), r.set(), readList(r, r.id)
+	s.left, s.forgotten = readList(r, r.run), readList(r, r.run)
+	s.ballot, s.proposal, s.vote = r.ballot(), r.set(), r.vote()
+	return s
+}
+
+// A record is what a node saves.
+type record struct {
+	diskSince uint64
+	set       *Set
+	vote      vote
+}
+
+func (r record) append(b []byte) []byte {
+	return appendVote(appendSet(appendUints(b, r.diskSince), r.set), r.vote)
+}
+
+func readRecord(b []byte) (record, error) {
+	r := reader{rest: string(b)}
+	saved := record{r.uint(), r.set(), r.vote()}
+	if r.failed || saved.set == nil {
+		return record{}, errors.New("not a record of voters")
+	}
+	return saved, nil
+}
+
+func bit(is bool) uint64 {
+	if is {
+		return 1
+	}
+	return 0
+}
+
+func appendUints(b []byte, all ...uint64) []byte {
+	for _, v := range all {
+		b = binary.AppendUvarint(b, v)
+	}
+	return b
+}
+
+func appendList[T any](b []byte, list []T, appendOne func([]byte, T) []byte) []byte {
+	list = list[:min(len(list), maxVoters)]
+	b = appendUints(b, uint64(len(list)))
+	for _, v := range list {
+		b = appendOne(b, v)
+	}
+	return b
+}
+
+func appendID(b []byte, id ring.Member) []byte { return append(appendUints(b, uint64(len(id))), id...) }
+
+func appendRun(b []byte, r Run) []byte { return appendUints(appendID(b, r.ID), r.Boot) }
+
+func appendVoter(b []byte, v Voter) []byte {
+	return appendUints(appendID(b, v.ID), v.Boot, bit(v.Durable))
+}
+
+func appendSet(b []byte, s *Set) []byte {
+	if b = appendUints(b, bit(s != nil)); s == nil {
+		return b
+	}
+	b = appendUints(b, s.Origin, s.Forced, s.Number, uint64(s.Target), bit(s.Grown))
+	return appendList(appendVoter(b, s.Down), s.Voters, appendVoter)
+}
+
+func appendBallot(b []byte, v ballot) []byte {
+	if b = appendUints(b, v.round); v.round == 0 {
+		return b
+	}
+	return appendUints(appendID(b, v.id), v.boot)
+}
+
+func appendVote(b []byte, v vote) []byte {
+	return appendSet(appendBallot(appendBallot(b, v.promised), v.accepted), v.value)
+}
+
+// A reader decodes a status or a record. After a failure it returns zeros.
+type reader struct {
+	rest   string
+	failed bool
+}
+
+func (r *reader) fail() { r.rest, r.failed = "", true }
+
+func (r *reader) uint() uint64 {
+	v, size := binary.Uvarint([]byte(r.rest[:min(len(r.rest), binary.MaxVarintLen64)]))
+	if size <= 0 {
+		r.fail()
+		return 0
+	}
+	r.rest = r.rest[size:]
+	return v
+}
+
+func (r *reader) upTo(most int) int {
+	v := r.uint()
+	if v > uint64(most) {
+		r.fail()
+		return 0
+	}
+	return int(v)
+}
+
+func readList[T any](r *reader, readOne func() T) (list []T) {
+	for range r.upTo(min(maxVoters, len(r.rest))) {
+		list = append(list, readOne())
+	}
+	return list
+}
+
+func (r *reader) id() ring.Member {
+	size := r.upTo(ring.MaxMember)
+	if size > len(r.rest) {
+		r.fail()
+		return ""
+	}
+	id := strings.Clone(r.rest[:size])
+	r.rest = r.rest[size:]
+	return ring.Member(id)
+}
+
+func (r *reader) run() Run { return Run{ID: r.id(), Boot: r.uint()} }
+
+func (r *reader) voter() Voter { return Voter{r.id(), r.uint(), r.uint() == 1} }
+
+func (r *reader) set() *Set {
+	if r.uint() == 0 {
+		return nil
+	}
+	s := &Set{Origin: r.uint(), Forced: r.uint(), Number: r.uint(), Target: r.upTo(maxVoters), Grown: r.uint() == 1, Down: r.voter()}
+	s.Voters = readList(r, r.voter)
+	var last ring.Member
+	for _, v := range s.Voters {
+		if v.ID <= last {
+			r.fail()
+		}
+		last = v.ID
+	}
+	return s
+}
+
+func (r *reader) ballot() ballot {
+	if round := r.uint(); round > 0 {
+		return ballot{round, r.id(), r.uint()}
+	}
+	return ballot{}
+}
+
+func (r *reader) vote() vote { return vote{r.ballot(), r.ballot(), r.set()} }
