@@ -119,8 +119,8 @@ type Config struct {
 
 	// ForgetAfter is how long a node still counts as a member after it has disappeared without leaving. Until then it counts for
 	// the majority that the other nodes need in order to decide. It also counts as one of the nodes that may answer while a
-	// holder is missing. Default: 10m. With a smaller value the few nodes that are left of a cluster decide again sooner. But if
-	// the network is cut for longer than that, both sides decide.
+	// holder is missing. Default: 10m, but a voter with State counts forever once the cluster has had three voters. With a
+	// smaller value the last nodes of a cluster decide again sooner. But in a longer network partition, both sides decide.
 	ForgetAfter time.Duration
 
 	// MoveRate limits, in bytes a second, how fast this node sends whole replicas and hands partitions to nodes that join. It is

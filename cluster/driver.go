@@ -24,6 +24,8 @@ type driver struct {
 	events    *telemetry.Events
 	outage    outage
 	journal   journal
+	voterFile voterFile
+	stepDown  stepDown
 	unknown   atomic.Pointer[unknownCount]
 	waiters   waiters
 	fullStore fullStore
@@ -83,7 +85,7 @@ func (d *driver) openCore(partitions int, isSaving bool) error {
 	if d.replicas, err = newStore(2*min(maxKeys, math.MaxInt/2), 0); err != nil {
 		return err
 	}
-	d.woken = make(chan struct{}, 1)
+	d.woken, d.stepDown.changed = make(chan struct{}, 1), make(chan struct{}, 1)
 	config := core.Config{
 		Self: d.name, Boot: d.boot, Gateway: d.isGateway(), Store: d.store, Replicas: d.replicas, Partitions: partitions, Tick: coreTick,
 		Founder: !c.hasSeeds() || c.Alone, Fence: c.Fence, Forget: c.ForgetAfter, Pace: c.MoveRate,
@@ -91,6 +93,7 @@ func (d *driver) openCore(partitions int, isSaving bool) error {
 	}
 	if isSaving {
 		config.Epoch, config.Journal = d.base, d.journal.record
+		config.Voters, config.SaveVoters = d.voterFile.open(c.State, d.log), d.voterFile.save
 		config.NewSaved = func() *bucket.Store {
 			saved, _ := newStore(3*min(maxKeys, math.MaxInt/3), 0) // for buckets and replicas; the other stores have shown that it cannot fail
 			return saved

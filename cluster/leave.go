@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 )
 
@@ -26,8 +27,17 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, n.saver.saveLast(), n.ledger.store.flush()) }() //nolint:contextcheck // the rest is saved even if ctx has ended
 	_ = n.poll(ctx, n.refunds.areDone)                                                    // refunds end by themselves
+	resigning, cancel := context.WithTimeout(ctx, maxResignTime)
+	defer cancel()
+	_ = n.poll(resigning, func() (mayExit bool) { // after that time the others remove it without its vote
+		n.stepCore(func(c *core.Core, now bucket.Instant) { mayExit = c.Resign(now) })
+		return mayExit
+	})
 	return n.openGossip().Leave(ctx)
 }
+
+// maxResignTime is how long a node that leaves waits for its removal from the voters.
+const maxResignTime = 10 * time.Second
 
 // HandOver is the first and longest part of Leave: the node hands over its ledger and all that it holds, and stays. It refuses Amend
 // from then on. It still answers its callers by asking the other nodes, so that long calls can end in the meantime. If ctx ends

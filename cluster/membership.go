@@ -54,6 +54,7 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		case run := <-m.exits.revived:
 			delete(exited, run)
 		case <-m.election.due:
+		case <-m.stepDown.changed:
 		case <-m.reprieves.due:
 		case <-turn.come:
 			turn.hasCome = true
@@ -209,7 +210,7 @@ func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) e
 	})
 	m.hearAllHeld(members)
 	old := cmp.Or(m.view.Load(), &view{})
-	if slices.Equal(old.gossiped, members) {
+	if slices.Equal(old.gossiped, members) && old.down == m.stepDown.member() {
 		return nil
 	}
 	v, err := m.newView(old, members)
@@ -229,6 +230,7 @@ func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) e
 	})
 	m.followed.Store(v)
 	changes.closeUnused()
+	logStepDown(m.log, old.down, v.down)
 	if old == nil || !slices.Equal(old.holders(), v.holders()) { // a gateway helps no request that waits
 		m.waiters.wake()
 	}
@@ -253,12 +255,13 @@ func (m *membership) hearAllHeld(members []gossip.Member) {
 
 // newView returns a view of the given members, which are sorted by ID. Those that are also in the old view keep their connections.
 func (m *membership) newView(old *view, members []gossip.Member) (*view, error) {
-	seats := roles.Seats(members)
+	down := m.stepDown.member()
+	seats := withoutSeat(roles.Seats(members), down)
 	table, err := m.rings.table(seats)
 	if err != nil {
 		return nil, fmt.Errorf("ring of %d members: %w", len(seats), err)
 	}
-	v := &view{table: table, seats: seats, self: -1, since: m.now()}
+	v := &view{table: table, seats: seats, down: down, self: -1, since: m.now()}
 	v.members, v.gossiped = make([]*member, 0, len(members)), make([]gossip.Member, 0, len(members))
 	for was, is := range pairs.ByID(old.gossiped, members) {
 		switch {

@@ -32,8 +32,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/clock"
+	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -194,6 +196,9 @@ func (n *Node) Run(ctx context.Context) error {
 		n.charger.run,
 		n.refunds.run,
 		n.saver.run,
+		func(ctx context.Context) error {
+			return n.voterFile.run(ctx, func(seq uint64) { n.stepCore(func(c *core.Core, now bucket.Instant) { c.VotersSaved(now, seq) }) })
+		},
 		n.saver.writeJournal,
 		n.saver.syncJournal,
 		n.watchUnknown,

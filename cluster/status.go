@@ -44,6 +44,9 @@ type Status struct {
 	State         *StateStatus   `json:"state,omitempty"`
 	Ledger        LedgerStatus   `json:"ledger,omitzero"`
 
+	SteppedDown ring.Member `json:"stepped_down,omitempty"` // the holder that holds no keys because of its disk or a broken link
+	Impaired    string      `json:"impaired,omitempty"`     // why this node should get no traffic while others are healthy; "" if it is healthy
+
 	UnknownPartitions int      `json:"unknown_partitions,omitempty"` // partitions in the whole fleet whose spending is lost: see Node.BeginAnew
 	Warnings          []string `json:"warnings,omitempty"`           // one line for each problem with saved state
 
@@ -120,6 +123,8 @@ func (n *Node) Status() Status {
 	for _, run := range withCore(&n.driver, func(c *core.Core) []core.Run { return c.AbsentHolders(n.now()) }) {
 		s.Missing = append(s.Missing, run.ID)
 	}
+	s.SteppedDown = n.stepDown.member()
+	s.Impaired = impairment(withCore(&n.driver, func(*core.Core) core.Health { return n.stepDown.health }), s.SteppedDown == n.name)
 	s.Warnings = s.warnings(n.core.Partitions)
 	v := n.view.Load()
 	if v == nil {

@@ -114,6 +114,11 @@ func (s Status) warnings(partitions int) (lines []string) {
 		lines = append(lines, fmt.Sprintf("spend is unknown for %.1f%% of keys: start the nodes that have it, "+
 			`or accept the loss with "noria state begin-anew"`, 100*float64(s.UnknownPartitions)/float64(partitions)))
 	}
+	if s.SteppedDown == s.Node {
+		lines = append(lines, s.Impaired)
+	} else if s.SteppedDown != "" {
+		lines = append(lines, fmt.Sprintf("%s has stepped down, and the other holders serve its keys; its status gives the reason", s.SteppedDown))
+	}
 	if s.State == nil {
 		return lines
 	}

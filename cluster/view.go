@@ -18,6 +18,7 @@ import (
 type view struct {
 	table    *ring.Table                 // the ring of the holders that should have partitions
 	seats    map[ring.Member]ring.Member // the seat of each member of table
+	down     ring.Member                 // the holder that has stepped down, or ""
 	heirs    *ring.Table                 // the ring of this node's heirs; nil if it has none
 	members  []*member                   // all living members, in order of their ids
 	gossiped []gossip.Member             // the same as gossip describes them; comparing two of these lists follows no pointers
@@ -92,7 +93,7 @@ func (v *view) forCore() core.View {
 	w := core.View{Table: v.table, Heirs: v.heirs, Members: make([]core.Member, len(v.gossiped))}
 	for i := range v.gossiped {
 		m := &v.gossiped[i]
-		w.Members[i] = core.Member{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway, Legacy: m.Protocol < 7}
+		w.Members[i] = core.Member{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway, Legacy: m.Protocol < 7, Unnumbered: !m.VoterSets}
 	}
 	return w
 }

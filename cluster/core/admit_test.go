@@ -87,18 +87,18 @@ func TestUnadmittedTakeNoMajority(t *testing.T) {
 func TestAdmissionIsPassedOn(t *testing.T) {
 	l := newOldLab(t, "a", "b", "c")
 	l.startJoining("d", "e")
-	for _, id := range []ring.Member{"b", "c", "d", "e"} {
-		l.sees[id] = append(slices.Clone(l.sees["a"]), Member{ID: "d", Boot: 1}, Member{ID: "e", Boot: 1})
+	for _, id := range []ring.Member{"b", "a", "d", "e"} {
+		l.sees[id] = append(slices.Clone(l.sees["c"]), Member{ID: "d", Boot: 1}, Member{ID: "e", Boot: 1})
 		l.updateView(id)
 	}
 	l.settle()
-	if got := l.cores["a"].Size(); got != 5 {
-		t.Errorf("a counts %d members, want 5", got)
+	if got := l.cores["c"].Size(); got != 5 {
+		t.Errorf("c counts %d members, want 5", got)
 	}
-	l.cut([]ring.Member{"a", "b"}, []ring.Member{"c", "d", "e"})
-	l.setMembers("c", "d", "e")
+	l.cut([]ring.Member{"c", "b"}, []ring.Member{"a", "d", "e"})
+	l.setMembers("a", "d", "e")
 	l.settle()
-	l.wantAllHeldBy("c", "d", "e")
+	l.wantAllHeldBy("a", "d", "e")
 }
 
 // One of two nodes is lost. A new node does not give the other one a majority, but the next run of the lost one does.

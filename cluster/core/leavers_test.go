@@ -41,16 +41,16 @@ func (l *lab) deciders() (names string) {
 	return names
 }
 
-// The nodes that stay make the majority, and those that leave break a tie.
+// A leaver votes until its removal is chosen.
 func TestCutWhileLeaving(t *testing.T) {
 	for _, c := range []struct {
 		left, right []ring.Member
 		want        string
 	}{
 		{[]ring.Member{"-a", "c"}, []ring.Member{"-b", "d"}, ""},
-		{[]ring.Member{"a"}, []ring.Member{"-b", "-c"}, "a"},
-		{[]ring.Member{"a", "b"}, []ring.Member{"c", "-d", "-e"}, "ab"},
-		{[]ring.Member{"a", "b"}, []ring.Member{"c", "-d"}, "ab"},
+		{[]ring.Member{"a"}, []ring.Member{"-b", "-c"}, "bc"},
+		{[]ring.Member{"a", "b"}, []ring.Member{"c", "-d", "-e"}, "cde"},
+		{[]ring.Member{"a", "b"}, []ring.Member{"c", "-d"}, ""},
 		{[]ring.Member{"a"}, []ring.Member{"b", "-c"}, "bc"},
 		{[]ring.Member{"a", "-b"}, []ring.Member{"c", "-d", "-e"}, "cde"},
 	} {
@@ -59,7 +59,7 @@ func TestCutWhileLeaving(t *testing.T) {
 		if got := l.deciders(); got != c.want || l.hasTwoHolders() {
 			t.Errorf("%v | %v: %q decide and hold %s, want %q", c.left, c.right, got, l.countHeld(), c.want)
 		}
-		if c.want != "" && strings.Contains(l.holders(), "-") {
+		if c.want != "" && len(l.cores["c"].table.Members()) > 0 && strings.Contains(l.holders(), "-") { // the lab gives leavers no partitions
 			t.Errorf("%v | %v: the majority holds only %s", c.left, c.right, l.holders())
 		}
 		for id, core := range l.cores {
@@ -291,7 +291,7 @@ func TestLeaverIsNotMissed(t *testing.T) {
 			l.updateView("x")
 			l.updateView("G")
 			l.settle()
-			if got := l.cores["x"].Absent(l.now); (len(got) > 0) != (before[2] == "c") {
+			if got := l.cores["x"].AbsentHolders(l.now); (len(got) > 0) != (before[2] == "c") {
 				t.Errorf("x misses %v, want c only while c stays", got)
 			}
 			for _, id := range []ring.Member{"a", "b", "c"} {

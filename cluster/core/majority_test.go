@@ -140,16 +140,17 @@ func TestAbsentSpread(t *testing.T) {
 	l.start("f", false)
 	l.setMembers("a", "b", "f")
 	l.settle()
-	if got := l.cores["f"].Size(); got != 6 {
-		t.Errorf("the new node counts %d members, want 6, with three that are missing", got)
+	if got := l.cores["f"].Size(); got != 5 {
+		t.Errorf("the new node counts %d members, want 5, with three that are missing", got)
 	}
 	l.cores["b"].Gone(l.now, Run{ID: "c", Boot: 1})
+	l.cores["a"].Gone(l.now, Run{ID: "d", Boot: 1})
 	l.settle()
-	if got := l.cores["f"].Size(); got != 5 {
-		t.Errorf("once c is gone %d count, want 5", got)
+	if got := l.cores["f"].Size(); got != 3 {
+		t.Errorf("once c and d are gone and f has replaced e, %d count, want 3", got)
 	}
 	if got := l.countHeld(); got == "a:0 b:0 f:0" {
-		t.Error("three of five hold nothing")
+		t.Error("the three hold nothing")
 	}
 }
 

@@ -132,15 +132,14 @@ func stageGatewayAnswer(t *testing.T, bug string) (shows bool) {
 	return l.cores["c"].IsDeciding(l.now)
 }
 
-// stageEarlyHolder lets one of three holders, which is cut off, see three gateways as holders before these do. With the bug, their
-// answers are a majority.
+// stageEarlyHolder restarts a voter as a gateway, which another one sees as a holder too early. With the bug, its answers are votes.
 func stageEarlyHolder(t *testing.T, bug string) (shows bool) {
 	t.Helper()
 	l := newOldLab(t, "a", "b", "c")
-	l.showAll("a b c ?d ?e ?f", time.Second)
+	l.showAll("a ?b' c", time.Second)
 	l.plantBug(bug)
-	l.cut([]ring.Member{"a", "d", "e", "f"}, []ring.Member{"b", "c"})
-	l.show("a", "a b c d e f")
+	l.cut([]ring.Member{"a", "b"}, []ring.Member{"c"})
+	l.show("a", "a b' c")
 	l.settle()
 	return l.cores["a"].IsDeciding(l.now)
 }

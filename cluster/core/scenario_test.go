@@ -37,6 +37,15 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
+// stageScenario returns a scene for TestStaged.
+func stageScenario(name string) func(*testing.T, string) bool {
+	return func(t *testing.T, bug string) bool {
+		t.Helper()
+		want, got := playScenario(t, "testdata/scenarios/"+name+".txt", bug)
+		return want != got
+	}
+}
+
 // playScenario returns the text of a file, and that text with the actual states.
 func playScenario(t *testing.T, file, bug string) (want, got string) {
 	t.Helper()

@@ -46,7 +46,7 @@ func TestSimLeaves(t *testing.T) {
 	trySeeds(t, *leaveSeeds, newLeaveSim, func(*sim) {})
 }
 
-// If nodes that leave vote as others do, one of a few hundred fleets breaks a promise.
+// If nodes that leave stop counting when they disappear, one of a few hundred fleets breaks a promise.
 //
 //test:tier long
 func TestSimLeavesPlanted(t *testing.T) {

@@ -35,7 +35,7 @@ var savedBugs = []string{"saved-replaces", "saved-not-offered", "saved-ages-twic
 var pairBugs = []string{"leaves-with-last-replica", "newcomers-found-anew"}
 
 // leaveBug shows only when several nodes leave at once.
-const leaveBug = "leavers-vote"
+const leaveBug = "leavers-excused"
 
 // pinnedSeeds is the file that has, for each planted bug, a seed whose story shows the bug. A bug that few seeds show has a scene
 // in TestStaged instead.

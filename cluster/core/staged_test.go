@@ -35,6 +35,8 @@ func scenes() map[string]func(t *testing.T, bug string) (shows bool) {
 		"orphan-from-any-replica": stageTornReplica, "old-replica-trusted": stageOldReplica, "lost-is-never-held": stageBothLost,
 		"gateway-answer-is-vote": stageGatewayAnswer, "gateway-answers-beats": stageEarlyHolder, "gateways-found-anew": stageGatewaysAlone,
 		"stale-gateway-is-gone": stageStaleGateway, "restart-ends-at-once": stageRestartInCut,
+		"evidence-excuses-all": stageScenario("rejecting-firewall"), "lost-disk-votes": stageScenario("lost-disk"),
+		"losses-add-up": stageScenario("losses-do-not-add-up"),
 	}
 }
 

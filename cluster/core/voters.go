@@ -61,6 +61,7 @@ func (n *Core) VotersSaved(now bucket.Instant, seq uint64) {
 // Resign asks for the removal of this node, which leaves, from the voters. It reports whether the node may exit without costing the
 // others a vote. The owner calls it until then, for a few seconds at most.
 func (n *Core) Resign(now bucket.Instant) bool {
+	defer n.updateFence(now)
 	return n.table == nil || n.Gateway || n.agreement.Resign(now)
 }
 

@@ -78,7 +78,7 @@ func quietTable() table {
 	}}
 	for _, s := range sizes() {
 		f := pageFleet(s[0], s[1], 1e6)
-		t.addRow(fleetName(s), figure(f.RestingBeats()), size(f.RestingBeats()*(TellBytes+AnsweredBytes)), gatewayOnly(f, figure(f.Calls())), figure(f.Packets()), size(f.PacketBytes()), size(f.ExchangeBytes()), size(f.NewsBytes()))
+		t.addRow(fleetName(s), figure(f.RestingBeats()), size(f.RestingBeats()*(TellBytes+AnsweredBytes+2*statusBytes)), gatewayOnly(f, figure(f.Calls())), figure(f.Packets()), size(f.PacketBytes()), size(f.ExchangeBytes()), size(f.NewsBytes()))
 	}
 	return t
 }

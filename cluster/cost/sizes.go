@@ -8,6 +8,7 @@ const (
 	DecisionBytes = 26 // the answer to a check
 	TellBytes     = 52 // a message between cores, with its frame but without its content
 	AnsweredBytes = 47 // an answer without content
+	statusBytes   = 34 // the status of the voter agreement, in each beat and in its answer
 
 	ParcelBytes  = 15 // overhead of one partition in a message
 	StateBytes   = 11 // a bucket without its key
@@ -18,7 +19,9 @@ const (
 )
 
 // BeatBytes returns the bytes a second that a holder sends and receives for beats: its own and those of other nodes.
-func (f Fleet) BeatBytes() float64 { return (f.Beats() + f.Heard()) * (TellBytes + AnsweredBytes) }
+func (f Fleet) BeatBytes() float64 {
+	return (f.Beats() + f.Heard()) * (TellBytes + AnsweredBytes + 2*statusBytes)
+}
 
 // CheckBytes returns the bytes that one forwarded check takes on the wire, in both directions. The argument batch is the number of
 // checks in one message.

@@ -29,6 +29,8 @@ type Dir struct {
 	skipped     []error
 	journals    []uint64 // the files of earlier runs that continue the snapshot
 	journal     Journal
+	voters      []byte
+	votersErr   error
 	guard       disk.Guard
 
 	mu      sync.Mutex
@@ -60,6 +62,9 @@ func Open(path, node, label string) (*Dir, error) {
 	}
 	if err == nil {
 		err = d.chooseJournals()
+	}
+	if err == nil {
+		err = d.loadVoters()
 	}
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())

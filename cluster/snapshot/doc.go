@@ -50,4 +50,13 @@
 //
 // A reader skips damage as in the ledger. Libraries for such logs keep numbered entries for a consensus protocol, and most refuse a
 // file with a corrupted entry. The journal needs no index, and has to keep what follows the damage.
+//
+// # The format, version 4
+//
+// Version 4 adds the file named voters, which older releases ignore. It is the text "noria\n", the byte 4, a frame h of which only
+// node and label count, and one frame
+//
+//	v  the voter set and this node's vote on its successor: a record of package cluster/core/internal/quorum
+//
+// Each change is written to voters.new, synced and renamed.
 package snapshot

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -38,7 +39,7 @@ func NewAdmin(l Limiter) *http.ServeMux {
 // a load balancer would have no node left. A load balancer that falls back to all nodes when none is healthy should set the
 // query parameter "strict".
 func writeReadyz(w http.ResponseWriter, s cluster.Status, strict bool) {
-	trouble := s.Trouble()
+	trouble := cmp.Or(s.Trouble(), s.Impaired)
 	if !s.Ready || strict && trouble != "" {
 		why := cluster.ErrNotReady.Error()
 		switch {

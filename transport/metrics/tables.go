@@ -40,6 +40,7 @@ func nodeTable() []Metric {
 		gauge("noria_ready", "1 if the node has joined the cluster and is serving.", func(m *Moment) float64 { return truth(m.Node.Ready) }),
 		gauge("noria_outage_seconds", "Time since the node lost contact with a quorum of holders, leaving on_lost to decide all checks; 0 while it has contact.", func(m *Moment) float64 { return m.Node.Outage.Seconds() }),
 		gauge("noria_deciding", "1 while a quorum (more than half) of holders hears from the node; 0 on a gateway.", func(m *Moment) float64 { return truth(m.Node.Deciding) }),
+		gauge("noria_stepped_down", "1 while the node holds no keys because its disk or a link to another holder has failed.", func(m *Moment) float64 { return truth(m.Node.SteppedDown != "" && m.Node.SteppedDown == m.Node.Node) }),
 		counter("noria_checks_degraded_total", "Checks decided by on_lost, without their holder.", func(m *Moment) float64 { return float64(m.Node.Degraded) }),
 		counter("noria_checks_repeated_total", "Checks rejected by a cached denial from their holder.", func(m *Moment) float64 { return float64(m.Node.Repeated) }),
 		counter("noria_checks_leased_total", "Checks admitted using tokens leased from holders.", func(m *Moment) float64 { return float64(m.Node.Leased) }),

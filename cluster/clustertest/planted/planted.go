@@ -25,12 +25,14 @@ func setup() []edit {
 	return []edit{
 		{"core.go", "type Core struct {\n", `var plantedBug string
 
-func (n *Core) plant(bug string) { n.bug = bug }
+func (n *Core) plant(bug string) { n.bug, n.roster.Bug = bug, bug }
 
 OLD	bug  string
 	sent bucket.Instant // see handoff-by-sender-clock
 `},
 		{"core.go", "parts: make([]partition, c.Partitions),", "bug: plantedBug, OLD"},
+		{"core.go", "n.reporter = reporter{", "n.roster.Bug = plantedBug\nOLD"},
+		{quorumTable, "type Table struct {\n", "OLD Bug string\n"},
 	}
 }
 
@@ -107,30 +109,26 @@ func bugs() map[string][]edit {
 
 		// The majority.
 		"no-fence":             {{"fence.go", "if until <= int64(now)", "if BUG { until = 1<<63 - 1 }\nOLD"}},
-		"gossip-is-believed":   {{"fence.go", "if n.Gateway || len(n.lingering) >= maxAbsent", "OLD || BUG"}},
-		"gateways-vote":        {{"majority.go", "if all.staying > 0", "if BUG { all.staying += n.countGateways() }\nOLD"}},
-		"gateways-not-counted": {{"gate.go", "count := len(n.gateways.seen)", "if BUG { return 0 }\nOLD"}},
+		"gossip-is-believed":   {{"fence.go", "n.roster.Linger(m.id, until, sawOthers)", "if !BUG { OLD }"}},
+		"gateways-vote":        {{quorumTable, isPresumed, "OLD || BUG && m.Gateway"}},
+		"gateways-not-counted": {{quorumTable, "return t.roster.inState[present] +", "if BUG { return len(t.holders) + len(t.voters) - t.electorate.Seen() }\nOLD"}},
+		"evidence-excuses-all": {{quorumTable, "return t.isGrown", "OLD && !BUG"}},
+		"lost-disk-votes":      {{quorumDir + "electorate.go", "return m.counts && !hasLostDisk", "if t := e.table; BUG { return m.counts }\nOLD"}},
+		"losses-add-up":        {{quorumDir + "plan.go", "isSilent && hasReplacement", "OLD && !BUG"}},
 
 		// This bug shows only when several nodes leave at once.
-		"leavers-vote": {
-			{"majority.go", "if all.staying > 0", "if BUG { return tally{staying: all.staying} }\nOLD"},
-			{"majority.go", "seen.add(n.leaving", "OLD && !BUG"},
-			{"majority.go", "seen.add(m.isLeaving()", "OLD && !BUG"},
-			{"majority.go", "heard.add(n.leaving", "OLD && !BUG"},
-			{"majority.go", "heard.add(m.isLeaving()", "OLD && !BUG"},
-			{"majority.go", "voters.remove(m.isLeaving()", "OLD && !BUG"},
-		},
+		"leavers-excused": {{quorumTable, isForgotten, "OLD || BUG && m.state != present && m.Draining"}},
 
 		// These bugs show only when nodes join around a network cut.
-		"joiners-vote":  {{"admit.go", "if n.allHeld && !n.Gateway", "OLD && !BUG"}},
-		"joiners-count": {{"admit.go", "if isBack ||", "OLD BUG ||"}},
+		"joiners-vote":  {{quorumTable, isPresumed, "OLD || BUG && m.isHolder()"}},
+		"joiners-count": {{quorumTable, isPresumed, "OLD || BUG && !m.Gateway"}},
 
 		// These bugs show only when gateways become holders.
-		"gateway-answer-is-vote": {{"promote.go", "o.Msg.Kind == Beat", "OLD && !BUG"}},
+		"gateway-answer-is-vote": {{"tell.go", "n.isPromoted", "OLD && !BUG"}},
 		"gateway-answers-beats":  {{"tell.go", "!n.isValid(msg) || n.Gateway", "OLD && !BUG"}},
-		"gateways-found-anew":    {{"promote.go", "len(n.promotion.unheard) > 0", "OLD && !BUG"}},
-		"stale-gateway-is-gone":  {{"view.go", "isReplaced && (m.isLeaving() || !m.counts())", "OLD || BUG && i >= 0"}},
-		"restart-ends-at-once":   {{"promote.go", "ok && was.boot < m.Boot", "OLD && BUG || OLD"}},
+		"gateways-found-anew":    {{quorumDir + "agreement.go", "if s.set != nil", "OLD && !(BUG && m.Gateway)"}, {"tell.go", "n.reporter.onBeat(", "if BUG { msg.Missed = nil }\nOLD"}},
+		"stale-gateway-is-gone":  {{quorumTable, isForgotten, "OLD || BUG && m.Gateway"}},
+		"restart-ends-at-once":   {{quorumTable, "if m.counts && !m.isRetired", "OLD && BUG || m.counts && !m.isRetired"}},
 
 		// Saved state.
 		"saved-replaces": {
@@ -160,6 +158,11 @@ func bugs() map[string][]edit {
 }
 
 const (
+	quorumDir   = "internal/quorum/"
+	quorumTable = quorumDir + "table.go"
+	isPresumed  = "t.set.IsOpen() && m.presumed"
+	isForgotten = "case m.state == forgotten"
+
 	importStates   = "_ = n.Store.Import(now, p, pl.States)"
 	importReserved = "return !errors.Is(to.ImportReserved(now, p, all), bucket.ErrFull)"
 )
@@ -191,7 +194,7 @@ func Overlay(core, dir string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		replace[original] = filepath.Join(dir, name)
+		replace[original] = filepath.Join(dir, strings.ReplaceAll(name, "/", "-"))
 		if err := os.WriteFile(replace[original], []byte(source), 0o600); err != nil {
 			return "", err
 		}
@@ -217,7 +220,11 @@ func (e edit) apply(core string, sources map[string]string, bug string) error {
 	if n := strings.Count(source, e.old); n != 1 {
 		return fmt.Errorf("%s has %q %d times, want once", e.file, e.old, n)
 	}
-	text := strings.NewReplacer("OLD", e.old, "BUG", fmt.Sprintf("(n.bug == %q)", bug)).Replace(e.text)
+	active := "n.bug"
+	if strings.HasPrefix(e.file, quorumDir) {
+		active = "t.Bug"
+	}
+	text := strings.NewReplacer("OLD", e.old, "BUG", fmt.Sprintf("(%s == %q)", active, bug)).Replace(e.text)
 	sources[e.file] = strings.Replace(source, e.old, text, 1)
 	return nil
 }

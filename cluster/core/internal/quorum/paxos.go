@@ -163,7 +163,7 @@ func (p *proposer) pickValue(plan func() *Set) *Set {
 		return best.value
 	}
 	next := plan()
-	if next != nil && !t.electorate.isRealQuorum(p.hasPromised) {
+	if next != nil && !t.set.IsOpen() && !t.electorate.isRealQuorum(p.hasPromised) {
 		next.Forced++
 	}
 	return next

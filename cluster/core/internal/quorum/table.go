@@ -121,7 +121,7 @@ func (t *Table) disappear(now bucket.Instant, m *member, hearsHolder bool) {
 		wasHeard = m.Gateway && hearsHolder || !m.Gateway && now.Sub(m.heardAt) < t.config.Fence+t.config.Call
 	}
 	switch m.since = now; {
-	case !wasHeard || !m.Draining && !m.status.resigns:
+	case !m.status.isStopping && (!wasHeard || !m.Draining && !m.status.resigns):
 		t.roster.setState(m, missing)
 	case m.Gateway && !m.hasSpoken && !t.isVoter(m): // others may know better
 		t.roster.remove(m)

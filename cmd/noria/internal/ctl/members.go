@@ -27,7 +27,7 @@ func NewMembers(p *cli.Process) *cobra.Command {
 		Use:   "members",
 		Short: "List members, or forget permanently lost ones",
 		Long: `Lists the cluster members known to the node, including those that disappeared without leaving. A missing member still
-counts toward the cluster size for quorum until it returns, is forgotten, or --forget-after elapses.`,
+counts toward the cluster size for quorum until it returns, is replaced or forgotten, or --forget-after elapses.`,
 		Example: `  noria members
   noria members --output json
   noria members forget web-2 web-3`,

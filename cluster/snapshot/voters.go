@@ -1,0 +1,65 @@
+package snapshot
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+)
+
+const (
+	nameVoters    = "voters"
+	nameVotersNew = "voters.new"
+	votersVersion = 4
+	isVoters      = 'v'
+)
+
+// loadVoters reads the record of voters. It skips a damaged file.
+func (d *Dir) loadVoters() error {
+	path := filepath.Join(d.path, nameVoters)
+	f, err := os.Open(path)
+	if err != nil {
+		return ignoreMissing(err)
+	}
+	defer f.Close()
+	var record cursor
+	r, err := newReaderUpTo(f, votersVersion)
+	if err == nil {
+		_, record, err = r.readFrame()
+	}
+	switch {
+	case errors.Is(err, ErrTorn):
+		d.votersErr = fmt.Errorf("%s: %w", path, err)
+		return nil
+	case err != nil:
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	d.voters = record.rest
+	return d.checkOwner(&r.head)
+}
+
+// Voters returns the record of voters that Open has found, or nil. The error wraps ErrTorn if the file is damaged.
+func (d *Dir) Voters() ([]byte, error) { return d.voters, d.votersErr }
+
+// WriteVoters replaces the record of voters, and blocks until it is on the disk. Only one call may run at a time.
+func (d *Dir) WriteVoters(record []byte) error {
+	path := filepath.Join(d.path, nameVotersNew)
+	f, err := d.guard.Open(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY)
+	if err != nil {
+		return err
+	}
+	w := &Writer{to: bufio.NewWriter(f), table: crcTable()}
+	_, w.err = w.to.WriteString(magic + string(rune(votersVersion)))
+	w.writeFrame((&Head{Node: d.node, Label: d.label}).append(nil))
+	w.writeFrame(append([]byte{isVoters}, record...))
+	if err := errors.Join(w.err, w.to.Flush(), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return d.guard.Do("rename", path, func() error {
+		if err := os.Rename(path, filepath.Join(d.path, nameVoters)); err != nil {
+			return err
+		}
+		return syncDir(d.path)
+	})
+}
