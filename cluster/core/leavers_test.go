@@ -291,8 +291,8 @@ func TestLeaverIsNotMissed(t *testing.T) {
 			l.updateView("x")
 			l.updateView("G")
 			l.settle()
-			if got := l.cores["x"].AbsentHolders(l.now); (len(got) > 0) != (before[2] == "c") {
-				t.Errorf("x misses %v, want c only while c stays", got)
+			if got := l.cores["x"].AbsentHolders(l.now); len(got) != 1 {
+				t.Errorf("x misses %v, want c, which cannot hand off and so still votes", got)
 			}
 			for _, id := range []ring.Member{"a", "b", "c"} {
 				l.sees[id] = append(slices.Clone(l.sees["x"]), Member{ID: "c", Boot: 1, Draining: true})
