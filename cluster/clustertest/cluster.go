@@ -197,7 +197,22 @@ func (c *Cluster) Cut(names ...string) {
 	c.Net.Cut(side, rest)
 }
 
-// Heal removes all cuts.
+// BreakLink makes a firewall stop all traffic between two nodes. Both still reach the others.
+func (c *Cluster) BreakLink(a, b string, v Verdict) {
+	c.Net.Block(c.running(a).host, c.running(b).host, v)
+	c.Net.Block(c.running(b).host, c.running(a).host, v)
+}
+
+// BlockPeerPort makes a firewall stop the connections from the given nodes to the peer port of the named one. Gossip passes, and so
+// do the connections that the named node opens.
+func (c *Cluster) BlockPeerPort(name string, v Verdict, from ...string) {
+	_, addr := c.Node(name).Addrs()
+	for _, other := range from {
+		c.Net.Block(c.running(other).host, addr, v)
+	}
+}
+
+// Heal removes all cuts and firewall rules.
 func (c *Cluster) Heal() { c.Net.Heal() }
 
 // Freeze makes a node neither receive nor send, as under SIGSTOP. Thaw ends this.

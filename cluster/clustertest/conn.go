@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -15,6 +16,7 @@ type conn struct {
 	net           *Net
 	local, remote *net.TCPAddr
 	in, out       *pipe
+	discards      atomic.Bool // Close drops the bytes in transit
 }
 
 func (c *conn) LocalAddr() net.Addr  { return c.local }
@@ -36,7 +38,18 @@ func (c *conn) Write(b []byte) (int, error) {
 	return k, err
 }
 
+// SetLinger is that of net.TCPConn, but only distinguishes 0 from other values.
+func (c *conn) SetLinger(seconds int) error {
+	c.discards.Store(seconds == 0)
+	return nil
+}
+
 func (c *conn) Close() error {
+	if c.discards.Load() {
+		c.out.mu.Lock()
+		c.out.queue, c.out.size = nil, 0
+		c.out.mu.Unlock()
+	}
 	c.end(io.EOF)
 	return nil
 }

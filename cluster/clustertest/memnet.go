@@ -33,6 +33,7 @@ type Net struct {
 	sockets map[string]*socket     // by host:port
 	conns   map[*conn]struct{}     // both ends of each connection
 	cuts    map[[2]string]struct{} // pairs of hosts: nothing passes from the first to the second
+	rules   map[rule]Verdict       // of firewalls
 	frozen  map[string]struct{}    // hosts
 	dead    map[string]struct{}    // hosts that were killed and have not been used since
 	changed chan struct{}          // closed and replaced when cuts, frozen or dead change
@@ -56,7 +57,7 @@ func NewNet(seed uint64) *Net {
 	return &Net{
 		rng: rand.New(rand.NewPCG(seed, 0)), sockets: map[string]*socket{}, conns: map[*conn]struct{}{},
 		cuts: map[[2]string]struct{}{}, frozen: map[string]struct{}{}, dead: map[string]struct{}{},
-		changed: make(chan struct{}), port: 49151,
+		rules: map[rule]Verdict{}, changed: make(chan struct{}), port: 49151,
 	}
 }
 
@@ -92,8 +93,13 @@ func (n *Net) CutOneWay(from, to []string) {
 	})
 }
 
-// Heal removes all cuts. Bytes that waited in connections arrive.
-func (n *Net) Heal() { n.update(func() { clear(n.cuts) }) }
+// Heal removes all cuts and firewall rules. Bytes that waited in connections arrive.
+func (n *Net) Heal() {
+	n.update(func() {
+		clear(n.cuts)
+		clear(n.rules)
+	})
+}
 
 // Freeze makes a host unresponsive, like a process under SIGSTOP: others can connect to it, but get no answer. The
 // host's code still runs, but receives nothing. Up to 1,024 packets for the host are queued, and packets that it sends get lost.
@@ -181,6 +187,9 @@ func (n *Net) wake() {
 // updateRoute sets whether bytes pass through the pipes of c. n.mu is held.
 func (n *Net) updateRoute(c *conn) {
 	in, out := n.isBlocked(c.remote.IP.String(), c.local.IP.String()), n.isBlocked(c.local.IP.String(), c.remote.IP.String())
+	if n.connVerdict(c) == Drop {
+		in, out = true, true
+	}
 	c.in.setRoute(in, out, n.latency)
 	c.out.setRoute(out, in, n.latency)
 }
@@ -195,7 +204,7 @@ func (n *Net) isBlocked(from, to string) bool {
 // losesPackets reports whether packets from one host never reach another. n.mu is held.
 func (n *Net) losesPackets(from, to string) bool {
 	_, frozen := n.frozen[from]
-	return frozen || n.isCut(from, to)
+	return frozen || n.isCut(from, to) || n.verdict(from, to) != 0
 }
 
 func (n *Net) isCut(from, to string) bool {
@@ -298,11 +307,12 @@ func (n *Net) connect(from string, to *net.TCPAddr) (*conn, <-chan struct{}, err
 	if _, ok := n.dead[from]; ok {
 		return nil, nil, net.ErrClosed
 	}
-	if _, ok := n.frozen[from]; ok || n.isCut(from, host) || n.isCut(host, from) {
+	verdict := n.verdict(from, to.String())
+	if _, ok := n.frozen[from]; ok || verdict == Drop || n.isCut(from, host) || n.isCut(host, from) {
 		return nil, n.changed, nil
 	}
 	s := n.sockets[to.String()]
-	if s == nil || len(s.queue) == cap(s.queue) {
+	if s == nil || verdict == Reject || len(s.queue) == cap(s.queue) {
 		return nil, nil, syscall.ECONNREFUSED
 	}
 	n.port++

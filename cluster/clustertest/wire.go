@@ -3,14 +3,15 @@ package clustertest
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
-	"syscall"
 	"time"
 	"unsafe"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -29,7 +30,7 @@ func NewWires(n *Net) *Wires { return &Wires{net: n, at: make(map[string]*wire)}
 
 // Transport returns a transport for a node on host.
 func (ws *Wires) Transport(host string) cluster.Transport {
-	return &wire{wires: ws, host: host, done: make(chan struct{})}
+	return &wire{wires: ws, host: host, peers: map[*wirePeer]path{}, done: make(chan struct{})}
 }
 
 // find returns the wire that listens at addr, or nil.
@@ -59,6 +60,8 @@ type wire struct {
 	listener net.Listener    // guarded by mu
 	self     cluster.Hello   // guarded by mu
 	handler  cluster.Handler // nil before Serve; guarded by mu
+
+	peers map[*wirePeer]path // the open peers and their routes; guarded by mu
 }
 
 // Listen implements cluster.Transport.
@@ -102,7 +105,11 @@ func (w *wire) serving() (cluster.Hello, cluster.Handler) {
 
 // Peer implements cluster.Transport.
 func (w *wire) Peer(id ring.Member, addr string) cluster.Peer {
-	return &wirePeer{wire: w, to: id, addr: addr, done: make(chan struct{})}
+	e := &wirePeer{wire: w, to: id, addr: addr, done: make(chan struct{})}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.peers[e] = path{from: w, to: protocol.Endpoint{ID: id, Addr: addr}, replaced: make(chan struct{})}
+	return e
 }
 
 // Greet implements cluster.Transport.
@@ -155,12 +162,22 @@ func (e *wirePeer) Ask(a *cluster.Ask) { go e.exchange(a) }
 func (e *wirePeer) Back() {}
 
 // Close implements cluster.Peer.
-func (e *wirePeer) Close() { e.once.Do(func() { close(e.done) }) }
+func (e *wirePeer) Close() {
+	e.once.Do(func() { close(e.done) })
+	e.wire.mu.Lock()
+	defer e.wire.mu.Unlock()
+	delete(e.wire.peers, e)
+}
 
 // exchange delivers a to the other node's handler, and passes the answer or an error to a.Done.
 func (e *wirePeer) exchange(a *cluster.Ask) {
 	if err := checkBody(a); err != nil {
 		a.Done(err)
+		return
+	}
+	path, isOpen := e.path()
+	if !isOpen {
+		a.Done(cluster.ErrPeerLost)
 		return
 	}
 	answer := make(chan *cluster.Ask, 1)
@@ -170,13 +187,13 @@ func (e *wirePeer) exchange(a *cluster.Ask) {
 		waits = make(chan struct{})
 		defer close(waits)
 	}
-	go e.deliver(copyAsk(a), answer, lost, waits)
-	a.Done(e.await(a, answer, lost))
+	go e.deliver(path, copyAsk(a), answer, lost, waits)
+	a.Done(e.await(path, a, answer, lost))
 }
 
 // await waits for the answer to the ask a and stores it in that ask, or returns an error. If the host does not respond, it waits
 // for a.Wait. If the host is only slow, it waits for a.Most. After that it reports the ask as late, and waits for a.Patience.
-func (e *wirePeer) await(a *cluster.Ask, answer <-chan *cluster.Ask, lost <-chan error) error {
+func (e *wirePeer) await(path path, a *cluster.Ask, answer <-chan *cluster.Ask, lost <-chan error) error {
 	last, end := time.Now().Add(a.Most), time.Now().Add(a.Patience)
 	late := time.NewTimer(a.Wait)
 	defer late.Stop()
@@ -192,13 +209,17 @@ func (e *wirePeer) await(a *cluster.Ask, answer <-chan *cluster.Ask, lost <-chan
 			return err
 		case <-late.C:
 			switch left := time.Until(last); {
-			case left > 0 && e.wire.wires.net.responds(e.wire.host, e.addr):
+			case left > 0 && path.responds():
 				late.Reset(min(left, a.Wait))
 			case a.Patience > max(a.Wait, a.Most) && time.Until(end) > 0:
 				a.Late()
 				late.Reset(time.Until(end))
 			default:
 				return cluster.ErrPeerSilent
+			}
+		case <-path.replaced:
+			if path.replaced = nil; !path.responds() {
+				return cluster.ErrPeerLost
 			}
 		case <-e.done:
 			return cluster.ErrPeerLost
@@ -220,14 +241,12 @@ func checkBody(a *cluster.Ask) error {
 
 // deliver passes l to the other node's handler, and sends the answer back. If the network blocks the traffic, it waits as TCP
 // does, until the channel waits is closed. If that is nil, it sends nothing.
-func (e *wirePeer) deliver(l *askCopy, answer chan<- *cluster.Ask, lost chan<- error, waits <-chan struct{}) {
-	n := e.wire.wires.net
-	if !n.travel(e.wire.host, e.addr, waits) {
-		return
-	}
-	to := e.wire.wires.find(e.addr)
-	if to == nil || !n.listens(e.addr) {
-		lost <- fmt.Errorf("%w: %w", cluster.ErrPeerLost, syscall.ECONNREFUSED)
+func (e *wirePeer) deliver(path path, l *askCopy, answer chan<- *cluster.Ask, lost chan<- error, waits <-chan struct{}) {
+	to, err := path.travel(waits)
+	if err != nil {
+		if !errors.Is(err, errBlocked) {
+			lost <- err
+		}
 		return
 	}
 	hello, h := to.serving()
@@ -241,16 +260,16 @@ func (e *wirePeer) deliver(l *askCopy, answer chan<- *cluster.Ask, lost chan<- e
 	if size := len(said.Answer.Body); size > cluster.MaxBody {
 		said.Answer = cluster.Answer{Status: cluster.Invalid, Reason: fmt.Sprintf("the answer's body has %d bytes: want at most %d", size, cluster.MaxBody)}
 	}
-	if n.travel(e.addr, e.wire.host, waits) {
+	if path.travelBack(waits) {
 		answer <- said
 	}
 }
 
-// listens reports whether a socket is open at addr.
-func (n *Net) listens(addr string) bool {
+// accepts reports whether a socket is open at addr, and no firewall rejects connections to it from host.
+func (n *Net) accepts(host, addr string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.sockets[addr] != nil
+	return n.sockets[addr] != nil && n.verdict(host, addr) != Reject
 }
 
 // responds reports whether the node at addr would react to a packet from host: a socket is open at addr, and neither host is
@@ -259,12 +278,13 @@ func (n *Net) responds(host, addr string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	to := hostOf(addr)
-	return n.sockets[addr] != nil && !n.isBlocked(hostOf(host), to) && !n.isBlocked(to, hostOf(host))
+	return n.sockets[addr] != nil && n.verdict(host, addr) == 0 && !n.isBlocked(hostOf(host), to) && !n.isBlocked(to, hostOf(host))
 }
 
 // travel waits for the latency from one host to another, and reports whether a message arrives. A message that is blocked waits
 // until the channel waits is closed, unless that is nil.
 func (n *Net) travel(from, to string, waits <-chan struct{}) bool {
+	addr := to
 	from, to = hostOf(from), hostOf(to)
 	n.mu.Lock()
 	latency := n.latency
@@ -275,7 +295,7 @@ func (n *Net) travel(from, to string, waits <-chan struct{}) bool {
 	for {
 		n.mu.Lock()
 		_, isDead := n.dead[from]
-		isBlocked, changed := n.isBlocked(from, to), n.changed
+		isBlocked, changed := n.isBlocked(from, to) || n.verdict(from, addr) == Drop, n.changed
 		n.mu.Unlock()
 		if isDead || !isBlocked || waits == nil {
 			return !isDead && !isBlocked

@@ -72,7 +72,7 @@ type Config struct {
 	// Smaller messages cost more CPU under load, but an ask waits less for the others in its message.
 	MaxBatch int
 
-	// ConnectTimeout limits the opening of a connection, including the TLS handshake. Default: 2s.
+	// ConnectTimeout limits the opening of a connection, and then the TLS handshake. Default: 2s.
 	ConnectTimeout time.Duration
 
 	// MaxConns is the maximum number of connections that peers may have open to this node. Further ones are closed at once.
@@ -80,7 +80,7 @@ type Config struct {
 	MaxConns int
 
 	// MaxStreams is the maximum number of streams that this node serves at a time, over all connections. Further ones
-	// are refused. Default: four for each other member, and at least 4,096.
+	// are refused. A quarter of them may be relayed for other members. Default: four for each other member, and at least 4,096.
 	MaxStreams int
 
 	// Logger receives the events of streams: opened, broken, refused. Default: none.

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peer/stream"
 	"github.com/noriahq/noria/transport/peerpb"
 )
@@ -87,10 +89,12 @@ func (l *link) runStream(ctx context.Context, open opener) (lasted time.Duration
 	log.Info("stream to peer opened")
 	successor := make(chan opener)
 	go func() { successor <- s.awaitRenewal(ctx) }()
-	err = l.askError(s.talk())
+	err = askError(s.talk())
 	l.onBroken(err)
 	lasted = max(l.t.now()-began, 1)
 	switch {
+	case errors.Is(err, errRenewed) && s.via != l.route.relay():
+		log.Debug("stream to peer reopens on another route", "took", lasted)
 	case errors.Is(err, errRenewed):
 		log.Info("stream to peer reopens, because certificates have changed", "took", lasted)
 	case ctx.Err() == nil:
@@ -115,65 +119,67 @@ func (l *link) reachable() bool {
 	return l.state != lost
 }
 
-// open connects to the peer and exchanges hellos with it.
+// endpoint returns the peer of l.
+func (l *link) endpoint() protocol.Endpoint { return protocol.Endpoint{ID: l.id, Addr: l.addr} }
+
+// open connects to the peer on the link's route, and exchanges hellos with it.
 func (l *link) open(ctx context.Context) (*session, error) {
-	me, err := l.t.identity(ctx)
-	if err != nil {
+	if _, err := l.t.identity(ctx); err != nil {
 		return nil, err
 	}
 	drain(l.renew)
-	conn, auth, err := l.dial(ctx)
-	if err != nil {
-		return nil, l.askError(err)
+	attempt, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s := &session{l: l, via: l.route.begin(cancel), done: make(chan struct{}), slots: make(chan struct{}, inFlight)}
+	conn, err := l.t.dial(attempt, l.endpoint(), s.via)
+	if s.socket = conn; err == nil {
+		s.conn, _, err = l.t.openStream(attempt, conn, l.endpoint(), "")
 	}
-	s := &session{
-		l: l, conn: stream.Open(conn, l.addr, peerpb.Peer_Talk_FullMethodName, streamConfig()),
-		done: make(chan struct{}), slots: make(chan struct{}, inFlight),
+	if err != nil {
+		return nil, askError(cmp.Or(attempt.Err(), err))
 	}
 	s.leave = context.AfterFunc(ctx, func() { s.conn.Abort(context.Cause(ctx)) })
-	slow := time.AfterFunc(helloWait, func() { s.conn.Abort(errNoHello) })
-	defer slow.Stop()
-	if err := s.greet(me, auth); err != nil {
-		s.leave()
-		s.conn.Abort(err)
-		return nil, l.askError(err)
-	}
 	return s, nil
-}
-
-// dial opens a connection to the peer. It returns the connection and the credentials of the peer.
-func (l *link) dial(ctx context.Context) (net.Conn, credentials.AuthInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, l.t.cfg.ConnectTimeout)
-	defer cancel()
-	conn, err := l.t.cfg.Dialer(ctx, l.addr)
-	if err != nil {
-		return nil, nil, err
-	}
-	conn = direct(conn)
-	secured, auth, err := l.t.cfg.ClientCredentials.ClientHandshake(ctx, l.addr, conn)
-	if err != nil {
-		conn.Close()
-		return nil, nil, handshakeError(err)
-	}
-	return secured, auth, nil
 }
 
 var errNoHello = errors.New("peer did not send its hello in time")
 
-// greet exchanges hellos with the peer, and checks that it is the node that the link is for.
-func (s *session) greet(me *identity, auth credentials.AuthInfo) error {
-	sent := s.conn.Send(openingOf(me.self)) // if this fails, Receive may return the reason
-	hello, err := s.receiveHello()
+// openStream secures conn, opens a Talk on it and exchanges hellos. If relayTo is not empty, it requests a tunnel to that member.
+// ctx bounds only these steps. After an error conn is closed.
+func (t *Transport) openStream(ctx context.Context, conn net.Conn, to protocol.Endpoint, relayTo ring.Member) (*stream.Conn, protocol.Hello, error) {
+	me, err := t.identity(ctx)
 	if err != nil {
-		return err
+		conn.Close()
+		return nil, protocol.Hello{}, err
 	}
-	if sent != nil {
-		return sent
+	handshake, cancel := context.WithTimeout(ctx, t.cfg.ConnectTimeout)
+	defer cancel()
+	secured, auth, err := t.cfg.ClientCredentials.ClientHandshake(handshake, to.Addr, conn)
+	if err != nil {
+		conn.Close()
+		return nil, protocol.Hello{}, handshakeError(err)
 	}
-	if hello.ID != s.l.id {
-		return fmt.Errorf("%w: %s now belongs to %q", protocol.ErrPeerRefused, s.l.addr, hello.ID)
+	talk := stream.Open(secured, to.Addr, peerpb.Peer_Talk_FullMethodName, streamConfig())
+	defer context.AfterFunc(ctx, func() { talk.Abort(context.Cause(ctx)) })()
+	defer time.AfterFunc(helloWait, func() { talk.Abort(errNoHello) }).Stop()
+	sent := talk.Send(appendText(openingOf(me.self), 5, string(relayTo))) // if this fails, Receive may return the reason
+	hello, err := receiveHello(talk)
+	if err = cmp.Or(err, sent); err == nil {
+		err = t.checkPeer(me, to, hello, auth)
 	}
-	if err := s.l.t.identify(auth, hello.ID); err != nil {
+	if err != nil {
+		talk.Abort(err)
+		return nil, protocol.Hello{}, err
+	}
+	return talk, hello, nil
+}
+
+// checkPeer returns an error unless the sender of hello is the expected node, and this node accepts it.
+func (t *Transport) checkPeer(me *identity, expected protocol.Endpoint, hello protocol.Hello, auth credentials.AuthInfo) error {
+	if hello.ID != expected.ID {
+		return fmt.Errorf("%w: %s now belongs to %q", protocol.ErrPeerRefused, expected.Addr, hello.ID)
+	}
+	if err := t.identify(auth, hello.ID); err != nil {
 		return fmt.Errorf("%w, and we to it: %w", protocol.ErrPeerRefused, err)
 	}
 	if err := me.handler.Hello(hello); err != nil {
@@ -183,8 +189,8 @@ func (s *session) greet(me *identity, auth credentials.AuthInfo) error {
 }
 
 // receiveHello receives the peer's first frame.
-func (s *session) receiveHello() (protocol.Hello, error) {
-	b, err := s.conn.Receive()
+func receiveHello(talk *stream.Conn) (protocol.Hello, error) {
+	b, err := talk.Receive()
 	if err != nil {
 		return protocol.Hello{}, err
 	}
@@ -200,10 +206,12 @@ func (s *session) receiveHello() (protocol.Hello, error) {
 }
 
 // askError returns the error for asks that end because err ended a stream or prevented it from opening.
-func (l *link) askError(err error) error {
+func askError(err error) error {
 	switch {
 	case errors.Is(err, protocol.ErrPeerRefused):
 		return err
+	case errors.As(err, new(*relayError)):
+		return fmt.Errorf("%w: %w", protocol.ErrPeerLost, err)
 	case strings.Contains(err.Error(), "remote error: tls: "):
 		return fmt.Errorf("%w: %w", protocol.ErrPeerRefused, explain(err))
 	}

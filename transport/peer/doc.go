@@ -15,6 +15,8 @@
 // sent and has a longer Patience is only reported as late at that time, and still gets its answer. A peer that is gone, frozen or
 // overloaded delays asks only once. After that, they end at once, unsent, until the peer sends something again.
 //
+// While the direct link to a peer is broken, its streams can pass through a third node: see Transport.Route.
+//
 // Time in which this process was stalled does not count, because answers may have arrived meanwhile. For one ask this adds
 // at most 250ms of real time.
 package peer

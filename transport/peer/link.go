@@ -58,6 +58,7 @@ type link struct {
 	id    ring.Member
 	addr  string
 	tells bool // carries asks with a Body, not checks
+	route route
 
 	wake  chan struct{} // has a value when the queue may have asks that the writer has not seen
 	back  chan struct{} // has a value when a lost peer is known to be alive

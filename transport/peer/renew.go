@@ -33,6 +33,9 @@ func (s *session) awaitRenewal(ctx context.Context) opener {
 		return s.l.open
 	case <-s.l.renew:
 	}
+	if s.via != s.l.route.relay() {
+		discardOnClose(s.socket)
+	}
 	retire := func() {
 		s.retiring.Store(true)
 		signal(s.l.wake)
@@ -42,7 +45,9 @@ func (s *session) awaitRenewal(ctx context.Context) opener {
 	stuck := time.AfterFunc(2*renewWait, func() { s.conn.Abort(errRenewed) })
 	defer stuck.Stop()
 	next, err := s.l.open(ctx)
-	retire()
+	if retire(); err == nil && next.via != s.via && s.l.isSilent() {
+		s.conn.Abort(errRenewed) // the old route will bring no answers
+	}
 	<-s.done
 	return func(context.Context) (*session, error) { return next, err }
 }
@@ -59,6 +64,13 @@ func (s *session) retire() {
 		}
 	}
 	s.conn.Abort(errRenewed)
+}
+
+// isSilent reports whether the peer has stopped answering.
+func (l *link) isSilent() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.silent
 }
 
 // awaitsAnswers reports whether the peer owes an answer.

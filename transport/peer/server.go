@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
@@ -46,7 +47,10 @@ func (s *service) talk(who talker, p *peer.Peer) error {
 	if err != nil {
 		return s.t.refuse(p, err)
 	}
-	err = s.answerAll(who, hello)
+	if hello.relayTo != "" {
+		return s.t.relay(who, hello.relayTo)
+	}
+	err = s.answerAll(who, hello.Hello)
 	if _, says := status.FromError(err); !says {
 		return nil // the peer has gone
 	}
@@ -54,26 +58,32 @@ func (s *service) talk(who talker, p *peer.Peer) error {
 	return err
 }
 
+// A streamRequest is the first frame from a peer that opens a stream.
+type streamRequest struct {
+	protocol.Hello
+	relayTo ring.Member // the target of a tunnel; empty if the peer asks this node
+}
+
 // exchangeHello exchanges hellos with a peer, and returns an error if this node does not serve it.
-func (s *service) exchangeHello(who talker, p *peer.Peer) (protocol.Hello, error) {
-	hello, err := callWithin(helloWait, func() (protocol.Hello, error) { return firstHello(who) })
+func (s *service) exchangeHello(who talker, p *peer.Peer) (streamRequest, error) {
+	hello, err := callWithin(helloWait, func() (streamRequest, error) { return firstHello(who) })
 	if err != nil {
-		return protocol.Hello{}, err
+		return streamRequest{}, err
 	}
 	if err := s.t.admit(p, hello.ID); err != nil {
-		return protocol.Hello{}, err
+		return streamRequest{}, err
 	}
-	if err := s.me.handler.Hello(hello); err != nil {
-		return protocol.Hello{}, status.Error(codes.FailedPrecondition, err.Error())
+	if err := s.me.handler.Hello(hello.Hello); err != nil {
+		return streamRequest{}, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	return hello, who.Send(openingOf(s.me.self))
 }
 
 // callWithin returns the result of f, or errLate if f takes longer than the given duration. In that case f keeps running
 // until the stream that it reads ends.
-func callWithin(wait time.Duration, f func() (protocol.Hello, error)) (protocol.Hello, error) {
+func callWithin(wait time.Duration, f func() (streamRequest, error)) (streamRequest, error) {
 	type result struct {
-		hello protocol.Hello
+		hello streamRequest
 		err   error
 	}
 	done := make(chan result, 1)
@@ -87,24 +97,24 @@ func callWithin(wait time.Duration, f func() (protocol.Hello, error)) (protocol.
 	case r := <-done:
 		return r.hello, r.err
 	case <-timer.C:
-		return protocol.Hello{}, errLate
+		return streamRequest{}, errLate
 	}
 }
 
-func firstHello(who talker) (protocol.Hello, error) {
+func firstHello(who talker) (streamRequest, error) {
 	b, err := who.Receive()
 	if err != nil {
-		return protocol.Hello{}, err
+		return streamRequest{}, err
 	}
 	var f frame
 	if err := f.split(b); err != nil {
-		return protocol.Hello{}, badFrame(err)
+		return streamRequest{}, badFrame(err)
 	}
 	hello, err := f.opening()
 	if err != nil {
-		return protocol.Hello{}, badFrame(err)
+		return streamRequest{}, badFrame(err)
 	}
-	return hello, nil
+	return streamRequest{hello, ring.Member(f.relayTo)}, nil
 }
 
 // badFrame returns the status with which a stream ends after a frame that cannot be answered.

@@ -3,6 +3,7 @@ package peer
 import (
 	"errors"
 	"fmt"
+	"net"
 	"runtime"
 	"sync/atomic"
 
@@ -13,12 +14,14 @@ import (
 // session is one open stream to a peer. Its writer moves asks from the link's queue into batches and sends them. Its reader
 // assigns the answers to the asks.
 type session struct {
-	l     *link
-	conn  *stream.Conn
-	leave func() bool   // unregisters the callback that closes conn when the link closes
-	done  chan struct{} // closed when the reader has ended
-	slots chan struct{} // has a value for each unanswered batch, and one more if the peer is near
-	near  bool          // belongs to the reader
+	l      *link
+	conn   *stream.Conn
+	socket net.Conn          // carries conn
+	via    protocol.Endpoint // the relay; zero on the direct link
+	leave  func() bool       // unregisters the callback that closes conn when the link closes
+	done   chan struct{}     // closed when the reader has ended
+	slots  chan struct{}     // has a value for each unanswered batch, and one more if the peer is near
+	near   bool              // belongs to the reader
 
 	retiring atomic.Bool // the next batch goes to the successor
 }

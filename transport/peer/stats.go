@@ -76,7 +76,7 @@ func (l *link) stats() LinkStats {
 type counters struct {
 	batches, asks, failed, full, expired, late, opened atomic.Uint64
 
-	streams                                         atomic.Int64
+	streams, tunnels                                atomic.Int64
 	refused, batchesAnswered, asksAnswered, invalid atomic.Uint64
 }
 

@@ -173,6 +173,8 @@ type frame struct {
 	seq      uint64
 	asks     [][]byte
 	answers  [][]byte
+	relayTo  []byte
+	tunnel   []byte
 }
 
 // Errors of frames that end the stream.
@@ -195,6 +197,10 @@ func (f *frame) split(b []byte) error {
 			f.asks = append(f.asks, c.bytes())
 		case 4<<3 | asBytes:
 			f.answers = append(f.answers, c.bytes())
+		case 5<<3 | asBytes:
+			f.relayTo = c.bytes()
+		case 6<<3 | asBytes:
+			f.tunnel = c.bytes()
 		default:
 			c.skip(tag)
 		}

@@ -523,9 +523,21 @@ type Frame struct {
 	Hello *Hello `protobuf:"bytes,1,opt,name=hello,proto3" json:"hello,omitempty"`
 	// seq is the number of the first ask or answer in the frame; the next one has the next number, and so on. An asker
 	// numbers its asks from 1, without gaps. An answer has the number of its ask. Frames of answers come in any order.
-	Seq           uint64    `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
-	Asks          []*Ask    `protobuf:"bytes,3,rep,name=asks,proto3" json:"asks,omitempty"`
-	Answers       []*Answer `protobuf:"bytes,4,rep,name=answers,proto3" json:"answers,omitempty"`
+	Seq     uint64    `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
+	Asks    []*Ask    `protobuf:"bytes,3,rep,name=asks,proto3" json:"asks,omitempty"`
+	Answers []*Answer `protobuf:"bytes,4,rep,name=answers,proto3" json:"answers,omitempty"`
+	// relay_to, in the asker's first frame, is the id of a member of the peer. It makes the Talk a tunnel: after its hello, the peer
+	// connects to that member and copies bytes both ways. If it cannot, it ends the Talk with
+	//
+	//	NOT_FOUND    if it has no direct link to such a member
+	//	ABORTED      if the member's address refuses connections
+	//	UNAVAILABLE  if the connection fails otherwise
+	//
+	// Only nodes that announce voter sets in gossip get it.
+	RelayTo []byte `protobuf:"bytes,5,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"`
+	// tunnel has the next bytes of a tunnel. The peer sends a frame without bytes when it has connected, and another one when the
+	// member has closed the connection.
+	Tunnel        []byte `protobuf:"bytes,6,opt,name=tunnel,proto3" json:"tunnel,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -584,6 +596,20 @@ func (x *Frame) GetAsks() []*Ask {
 func (x *Frame) GetAnswers() []*Answer {
 	if x != nil {
 		return x.Answers
+	}
+	return nil
+}
+
+func (x *Frame) GetRelayTo() []byte {
+	if x != nil {
+		return x.RelayTo
+	}
+	return nil
+}
+
+func (x *Frame) GetTunnel() []byte {
+	if x != nil {
+		return x.Tunnel
 	}
 	return nil
 }
@@ -1617,12 +1643,14 @@ var File_peerpb_peer_proto protoreflect.FileDescriptor
 
 const file_peerpb_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x11peerpb/peer.proto\x12\rnoria.peer.v1\"\x9e\x01\n" +
+	"\x11peerpb/peer.proto\x12\rnoria.peer.v1\"\xd1\x01\n" +
 	"\x05Frame\x12*\n" +
 	"\x05hello\x18\x01 \x01(\v2\x14.noria.peer.v1.HelloR\x05hello\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12&\n" +
 	"\x04asks\x18\x03 \x03(\v2\x12.noria.peer.v1.AskR\x04asks\x12/\n" +
-	"\aanswers\x18\x04 \x03(\v2\x15.noria.peer.v1.AnswerR\aanswers\"\x89\x01\n" +
+	"\aanswers\x18\x04 \x03(\v2\x15.noria.peer.v1.AnswerR\aanswers\x12\x19\n" +
+	"\brelay_to\x18\x05 \x01(\fR\arelayTo\x12\x16\n" +
+	"\x06tunnel\x18\x06 \x01(\fR\x06tunnel\"\x89\x01\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x14\n" +
 	"\x05label\x18\x02 \x01(\tR\x05label\x12\x12\n" +

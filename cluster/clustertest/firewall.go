@@ -1,0 +1,46 @@
+package clustertest
+
+import "syscall"
+
+// A Verdict is how a firewall stops traffic.
+type Verdict uint8
+
+// The verdicts.
+const (
+	Drop   Verdict = iota + 1 // dials get no response, and bytes wait in their connections
+	Reject                    // dials fail with syscall.ECONNREFUSED, and connections are reset
+)
+
+// A rule selects the traffic from a host to another host, or to one host:port.
+type rule struct{ from, to string }
+
+// Block adds a firewall rule, until Heal. If to is "host:port", it stops the connections from the host from to that port. If to is
+// a host, it stops all connections between the two, and the packets from the first to the second.
+func (n *Net) Block(from, to string, v Verdict) {
+	var reset []*conn
+	n.update(func() {
+		n.rules[rule{hostOf(from), to}] = v
+		for c := range n.conns {
+			if n.connVerdict(c) == Reject {
+				reset = append(reset, c)
+			}
+		}
+	})
+	for _, c := range reset {
+		c.end(syscall.ECONNRESET)
+	}
+}
+
+// verdict returns what happens to traffic from a host to addr, or 0 if it passes. n.mu is held.
+func (n *Net) verdict(from, addr string) Verdict {
+	if len(n.rules) == 0 {
+		return 0
+	}
+	return max(n.rules[rule{hostOf(from), addr}], n.rules[rule{hostOf(from), hostOf(addr)}])
+}
+
+// connVerdict is verdict for either end of a connection. n.mu is held.
+func (n *Net) connVerdict(c *conn) Verdict {
+	local, remote := c.local.String(), c.remote.String()
+	return max(n.verdict(local, remote), n.verdict(remote, local))
+}

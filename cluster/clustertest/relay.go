@@ -1,0 +1,113 @@
+package clustertest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// errBlocked means that a message did not arrive, and that its sender got no notice.
+var errBlocked = errors.New("the network blocks the message")
+
+// Probe implements protocol.Relayer.
+func (w *wire) Probe(ctx context.Context, to, via protocol.Endpoint) (cluster.Hello, error) {
+	p := path{from: w, to: to, via: via}
+	target, err := p.travel(ctx.Done())
+	if err != nil {
+		return cluster.Hello{}, err
+	}
+	hello, h := target.serving()
+	if h == nil || hello.ID != to.ID || !p.travelBack(ctx.Done()) {
+		return cluster.Hello{}, cluster.ErrPeerLost
+	}
+	return hello, nil
+}
+
+// Route implements protocol.Relayer.
+func (w *wire) Route(id ring.Member, via protocol.Endpoint) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for e, p := range w.peers {
+		if e.to == id && p.via != via {
+			close(p.replaced)
+			w.peers[e] = path{w, p.to, via, make(chan struct{})}
+		}
+	}
+}
+
+// hasDirectPeer reports whether w can be a relay to the member id.
+func (w *wire) hasDirectPeer(id ring.Member) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for e, p := range w.peers {
+		if e.to == id && p.via.ID == "" {
+			return true
+		}
+	}
+	return false
+}
+
+// A path leads from a wire to a member: directly if via is zero, and otherwise through that relay.
+type path struct {
+	from     *wire
+	to, via  protocol.Endpoint
+	replaced chan struct{} // closed when later asks take another path
+}
+
+// path returns the path that the next ask takes.
+func (e *wirePeer) path() (p path, isOpen bool) {
+	e.wire.mu.Lock()
+	defer e.wire.mu.Unlock()
+	p, isOpen = e.wire.peers[e]
+	return p, isOpen
+}
+
+// travel is Net.travel along p. It returns the wire at which the message arrives.
+func (p path) travel(waits <-chan struct{}) (*wire, error) {
+	if p.via.ID == "" {
+		return p.from.hop(p.to.Addr, waits)
+	}
+	relay, err := p.from.hop(p.via.Addr, waits)
+	switch {
+	case errors.Is(err, errBlocked):
+		return nil, err
+	case err != nil || !relay.hasDirectPeer(p.to.ID):
+		return nil, cluster.ErrPeerLost
+	}
+	return relay.hop(p.to.Addr, waits)
+}
+
+// hop is Net.travel from w to addr. It returns the wire that listens there.
+func (w *wire) hop(addr string, waits <-chan struct{}) (*wire, error) {
+	if !w.wires.net.travel(w.host, addr, waits) {
+		return nil, errBlocked
+	}
+	to := w.wires.find(addr)
+	if to == nil || !w.wires.net.accepts(w.host, addr) {
+		return nil, fmt.Errorf("%w: %w", cluster.ErrPeerLost, syscall.ECONNREFUSED)
+	}
+	return to, nil
+}
+
+// travelBack is Net.travel for a response.
+func (p path) travelBack(waits <-chan struct{}) bool {
+	n := p.from.wires.net
+	if p.via.ID == "" {
+		return n.travel(p.to.Addr, p.from.host, waits)
+	}
+	return n.travel(p.to.Addr, hostOf(p.via.Addr), waits) && n.travel(p.via.Addr, p.from.host, waits)
+}
+
+// responds is Net.responds along p.
+func (p path) responds() bool {
+	n := p.from.wires.net
+	if p.via.ID == "" {
+		return n.responds(p.from.host, p.to.Addr)
+	}
+	return n.responds(p.from.host, p.via.Addr) && n.responds(p.via.Addr, p.to.Addr)
+}

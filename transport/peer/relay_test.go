@@ -1,0 +1,155 @@
+package peer
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/certs"
+)
+
+func endpoint(id string) protocol.Endpoint { return protocol.Endpoint{ID: ring.Member(id), Addr: id} }
+
+// newRelayed starts a, b and r with the given settings. a can dial only r, and its route to b leads through r. h answers for b.
+func newRelayed(t *testing.T, configs map[string]Config, h cluster.Handler) (f *fleet, relay *Transport) {
+	f = &fleet{t: t, net: newNetwork()}
+	start := func(id string, h cluster.Handler) *Transport {
+		c, host := configs[id], f.net.listen(id, 1<<16)
+		c.Listener, c.Dialer = host, func(ctx context.Context, addr string) (net.Conn, error) {
+			if id == "a" && addr != "r" {
+				return nil, syscall.EHOSTUNREACH
+			}
+			return f.net.dial(ctx, addr)
+		}
+		if c.Mount != nil {
+			server := grpc.NewServer()
+			c.Listener = nil
+			c.Mount.Register(server)
+			go server.Serve(host)
+			t.Cleanup(server.Stop)
+		}
+		tr := mustNew(t, c)
+		serve(t, tr, ring.Member(id), h)
+		t.Cleanup(func() { host.thaw(); tr.Close() })
+		f.host = host
+		return tr
+	}
+	f.a, relay, f.b = start("a", everyone{}), start("r", everyone{}), start("b", h)
+	time.Sleep(time.Millisecond) // until all serve
+	relay.Peer("b", "b")
+	f.peer = f.a.Peer("b", "b")
+	f.a.Route("b", endpoint("r"))
+	return f, relay
+}
+
+// secured returns settings with mutual TLS. The arguments are the names in the certificates of a, b and r.
+func secured(t *testing.T, a, b, r string) map[string]Config {
+	ca, err := certs.NewAuthority("test", time.Now(), time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	configs := map[string]Config{}
+	for id, name := range map[string]string{"a": a, "b": b, "r": r} {
+		configs[id], _ = withCertificate(t, ca, name)
+	}
+	return configs
+}
+
+// Checks and the largest bodies pass through a relay, and the receiver sees the original sender.
+func TestRelayCarriesAsks(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		mounted := func() Config { return Config{Mount: NewMount(), Listen: "host:1", TrustNetwork: true} }
+		for name, configs := range map[string]map[string]Config{"plain": nil, "TLS": secured(t, "a", "b", "r"), "mounts": {"b": mounted(), "r": mounted()}} {
+			f, relay := newRelayed(t, configs, handler{answer: func(from ring.Member, asks []cluster.Ask) {
+				if asks[0].Answer.Body = bytes.Clone(asks[0].Body); from != "a" {
+					t.Errorf("%s: the sender is %q, expected a", name, from)
+				}
+			}})
+			for range 3 {
+				check, tell := newAsk("k", time.Second), cluster.NewAsk()
+				tell.Op, tell.Wait, tell.Body = cluster.OpTell, time.Second, bytes.Repeat([]byte("abc"), cluster.MaxBody/3)
+				f.ask(check)
+				if f.ask(tell); !check.Checks[0].Decision.Allowed || !bytes.Equal(tell.Answer.Body, tell.Body) {
+					t.Fatalf("%s: wrong answers, with the errors %v and %v", name, check.Err, tell.Err)
+				}
+				time.Sleep(time.Minute)
+			}
+			f.peer.Close()
+			if time.Sleep(time.Second); f.a.Stats().Opened != 2 || relay.Stats().Streams+f.b.Stats().Streams != 0 {
+				t.Errorf("%s: a opened %d streams and the relay keeps %d, expected 2 and none", name, f.a.Stats().Opened, relay.Stats().Streams)
+			}
+		}
+	})
+}
+
+// A relay cannot vouch for a node that the other end refuses, and a refused relay is not a refusal by the target.
+func TestRelayKeepsRefusals(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		lax := secured(t, "x", "b", "r")
+		r := lax["r"]
+		r.Identify = nil
+		lax["r"] = r
+		for name, tc := range map[string]struct {
+			configs   map[string]Config
+			hello     error
+			isRefused bool
+		}{
+			"hello":                {nil, cluster.ErrMismatch, true},
+			"sender's certificate": {lax, nil, true},
+			"target's certificate": {secured(t, "a", "x", "r"), nil, true},
+			"relay's certificate":  {secured(t, "a", "b", "x"), nil, false},
+		} {
+			f, _ := newRelayed(t, tc.configs, handler{hello: func(cluster.Hello) error { return tc.hello }})
+			if _, err := f.ask(newAsk("k", time.Second)); err == nil || errors.Is(err, cluster.ErrPeerRefused) != tc.isRefused || f.b.Stats().AsksAnswered > 0 {
+				t.Errorf("%s: the error is %v, expected a refusal: %t", name, err, tc.isRefused)
+			}
+		}
+	})
+}
+
+// A relay connects only to its own direct peers, within a bound. Its errors tell a dead target from a dead relay.
+func TestRelayFailures(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, relay := newRelayed(t, map[string]Config{"r": {MaxStreams: tunnelShare}}, everyone{})
+		expect := func(to, text string, isExit bool) {
+			t.Helper()
+			time.Sleep(time.Millisecond)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			_, err := f.a.Probe(ctx, endpoint(to), endpoint("r"))
+			if err == nil || !strings.Contains(err.Error(), text) || errors.Is(err, syscall.ECONNREFUSED) != isExit {
+				t.Errorf("the error is %v, expected %q and a refused connection: %t", err, text, isExit)
+			}
+		}
+		expect("a", "no direct link", false)
+		relay.Route("b", endpoint("a"))
+		expect("b", "no direct link", false)
+		relay.Route("b", protocol.Endpoint{})
+
+		f.host.freeze()
+		expect("b", cluster.ErrPeerSilent.Error(), false)
+		time.Sleep(time.Millisecond)
+		f.peer.Ask(newAsk("k", time.Second))
+		expect("b", "too many relayed streams", false)
+		own := fleet{peer: f.a.Peer("r", "r")}
+		if took, err := own.ask(newAsk("k", time.Second)); err != nil || took > 0 {
+			t.Errorf("with a frozen target, an ask to the relay took %v: %v", took, err)
+		}
+		f.peer.Close()
+		f.kill()
+		expect("b", "refused", true)
+		relay.Close()
+		expect("b", "refused", false)
+	})
+}
