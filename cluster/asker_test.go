@@ -90,7 +90,7 @@ func scriptedNode(t *testing.T, answer func(to ring.Member, a *Ask) error) (*Nod
 // bareNode returns a node without a configuration, whose parts are only linked to each other.
 func bareNode() *Node {
 	n := &Node{}
-	n.joiner.asker, n.membership.joiner, n.readiness.asker = &n.asker, &n.joiner, &n.asker
+	n.membership.asker, n.readiness.asker = &n.asker, &n.asker
 	return n
 }
 

@@ -66,7 +66,11 @@ type Config struct {
 	// FindSeeds returns more gossip addresses, IP:port, for clusters without fixed addresses. Package discover has an
 	// implementation for DNS and files. The node calls it for each attempt to join, and every 10 s afterwards, to look for
 	// members that are missing. Each result replaces the one before, unless it has an error and no addresses. A node that finds
-	// no address but its own for 3 s is the first of a new cluster. Default: none, so the node uses only Seeds.
+	// no address but its own for 3 s is the first of a new cluster.
+	//
+	// The node also calls it every second, possibly concurrently, for a while after a holder has joined or disappeared. A missing
+	// member counts as exited if no probe reaches it, and results that once listed it have listed this node without it for 3 s.
+	// Default: none, so the node uses only Seeds.
 	FindSeeds func(ctx context.Context) ([]string, error)
 
 	// SkipRefusing makes an address from FindSeeds count as no member if it refuses connections. It is for lists that also have

@@ -1,16 +1,15 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -40,8 +39,8 @@ type driver struct {
 	spawned sync.WaitGroup // counts spawn's goroutines; spawn adds to it under coreMu, unless d.closing is set
 	closing bool           // Run is ending and waits for spawn's goroutines; guarded by coreMu
 
-	exits   exitDetector
-	silence atomic.Int64 // the last Instant at which a member did not answer
+	detector *members.Detector
+	silence  atomic.Int64 // the last Instant at which a member did not answer
 
 	importsUntil atomic.Int64 // the Instant until which partitions that came from other members may have holds
 
@@ -246,8 +245,8 @@ func (d *driver) onTell(from ring.Member, a *Ask) (isAwaited, isMoved bool) {
 // expectImports records that this node is about to decide on partitions that another member has held.
 func (d *driver) expectImports() { d.importsUntil.Store(int64(d.now()) + int64(bucket.HoldFor)) }
 
-// onPeerError records that m did not answer because of err. If m closed the connection or refuses it, d.exits finds out
-// whether its process has exited.
+// onPeerError records that m did not answer because of err. d.detector finds out whether its process has exited, or the link
+// is broken.
 func (d *driver) onPeerError(m *member, err error) {
 	now := d.now()
 	if v := d.view.Load(); v != nil && m.lost.Load() == 0 {
@@ -256,9 +255,7 @@ func (d *driver) onPeerError(m *member, err error) {
 	m.lost.CompareAndSwap(0, int64(now)+1)
 	d.silence.Store(int64(now))
 	d.core.Stir() // the next tick finds out whether this is an outage
-	if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, ErrPeerLost) {
-		d.exits.suspect(m)
-	}
+	d.detector.OnError(&m.Member, err)
 }
 
 // withCore calls the given function under coreMu, and returns its result.

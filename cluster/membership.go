@@ -4,33 +4,46 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/pairs"
 	"github.com/noriahq/noria/cluster/internal/roles"
+	"github.com/noriahq/noria/ring"
 )
 
 // A membership makes a view of the members that gossip reports, and connects to them.
 type membership struct {
-	*joiner
+	*asker
+	joiner    *members.Joiner
 	election  election
-	reprieves reprieves
 	rings     rings
 	heirRings rings
 	isAllHeld bool // the core knows that each partition has had a holder; only watchMembers uses it
-
-	hasNewView chan struct{} // wakes knockWhileGone when the view has changed
 }
 
 // greetWait is how long a node may take to answer Transport.Greet.
-const greetWait = time.Second
+const greetWait = members.GreetWait
+
+// newDetector returns the failure detector of the node that d drives.
+func newDetector(d *driver) *members.Detector {
+	return members.NewDetector(members.DetectorConfig{
+		Self: d.name, Transport: d.config.Transport, Core: coreReader{d}, Find: d.config.FindSeeds, Pulse: d.pulse.next, Log: d.log,
+	})
+}
+
+// A coreReader implements members.Core.
+type coreReader struct{ d *driver }
+
+func (r coreReader) Absent() []core.Run { return r.d.missingRuns() }
+
+func (r coreReader) Hears(id ring.Member) bool {
+	return withCore(r.d, func(c *core.Core) bool { return c.Hears(r.d.now(), id) })
+}
 
 // watchMembers makes a new view of each set of members on which gossip settles, until ctx ends.
 //
@@ -40,8 +53,7 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 	defer m.closePeers()
 	var members []gossip.Member
 	var turn turn
-	exited := exitedRuns{}
-	joined := m.joined
+	joined := m.joiner.Joined()
 	for {
 		select {
 		case <-ctx.Done():
@@ -49,13 +61,9 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		case <-joined:
 			joined = nil // from here on the node may have a view
 		case members = <-g.Updates():
-		case run := <-m.exits.exited:
-			exited.add(run)
-		case run := <-m.exits.revived:
-			delete(exited, run)
+		case <-m.detector.Changed():
 		case <-m.election.due:
 		case <-m.stepDown.changed:
-		case <-m.reprieves.due:
 		case <-turn.come:
 			turn.hasCome = true
 		case <-m.pulse.next(): // a node with the same name may have started, or may answer again
@@ -63,14 +71,13 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 				return err
 			}
 			m.election.review(g)
-			m.exits.recheck(members, exited)
 			continue
 		}
 		if err := m.contestName(ctx, g.View().Conflicts); err != nil {
 			return err
 		}
-		if joined != nil && m.isFound(ctx, g, members) {
-			m.setJoined()
+		if joined != nil && m.joiner.IsFound(ctx, g, members) {
+			m.joiner.SetJoined()
 			joined = nil
 		}
 		if joined != nil || len(members) == 0 {
@@ -81,56 +88,21 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 			m.election.begin(g, members)
 		}
 		m.election.withOwnStanding(g, members)
-		alive := m.withReprieved(members)
-		if !turn.await(m.turnAfter(alive, exited)) {
+		assessed := m.detector.Assess(members, cmp.Or(m.view.Load(), &view{}).gossiped, m.stepDown.member())
+		if !turn.await(m.turnAfter(assessed.Members, assessed.Excluded)) {
 			continue
 		}
 		turn.end()
-		if err := m.followMembers(alive, exited); err != nil {
+		if err := m.followMembers(assessed.Members, assessed.Excluded); err != nil {
 			return err
 		}
-		m.reportExits(exited)
+		m.reportExits(assessed.Exited)
 		m.election.review(g)
-		exited.keep(alive)
 	}
-}
-
-// isFound reports whether the given members show that a fleet has found this node. Gossip may have reported a gateway before
-// any holder, so this node first asks such a gateway for all its members.
-func (m *membership) isFound(ctx context.Context, g *gossip.Gossip, members []gossip.Member) bool {
-	others := slices.DeleteFunc(slices.Clone(members), func(o gossip.Member) bool { return o.ID == m.name })
-	if len(others) == 0 || slices.ContainsFunc(others, func(o gossip.Member) bool { return !o.Gateway }) {
-		return len(others) > 0
-	}
-	ctx, cancel := context.WithTimeout(ctx, greetWait)
-	defer cancel()
-	return g.Meet(ctx, others[0].Gossip) == nil
-}
-
-// exitedRuns has the runs whose processes have exited, but which gossip still reports as members.
-//
-// The exit of a run does not mean that older runs with the same name have exited. Another node may have taken a member's name for
-// a moment and exited, while the member is still alive.
-type exitedRuns map[core.Run]struct{}
-
-// add records that run has exited.
-func (e exitedRuns) add(run core.Run) { e[core.Run{ID: run.ID, Boot: run.Boot}] = struct{}{} }
-
-// has reports whether the process of m has exited.
-func (e exitedRuns) has(m gossip.Member) bool {
-	_, ok := e[core.Run{ID: m.ID, Boot: m.Boot}]
-	return ok
-}
-
-// keep drops the runs that are not among the given members, because gossip has noticed their end.
-func (e exitedRuns) keep(members []gossip.Member) {
-	maps.DeleteFunc(e, func(r core.Run, _ struct{}) bool {
-		return !slices.ContainsFunc(members, func(m gossip.Member) bool { return m.ID == r.ID && m.Boot == r.Boot })
-	})
 }
 
 // reportExits reports the exited runs to the core.
-func (m *membership) reportExits(exited exitedRuns) {
+func (m *membership) reportExits(exited members.Runs) {
 	if len(exited) == 0 {
 		return
 	}
@@ -140,31 +112,6 @@ func (m *membership) reportExits(exited exitedRuns) {
 		}
 	})
 }
-
-// knockWhileGone runs knockForGone as long as there are gone members that may come back. It ends with ctx.
-func (m *membership) knockWhileGone(ctx context.Context, g *gossip.Gossip) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-m.hasNewView:
-		}
-		if !m.hasGone() {
-			continue
-		}
-		var knocking sync.WaitGroup
-		some, stop := context.WithCancel(ctx)
-		crash.Go(ctx, &knocking, func() { _ = m.knockForGone(some, g) }) // its error only means that its context has ended
-		for ctx.Err() == nil && m.hasGone() {
-			_ = m.sleep(ctx, time.Second) // if ctx has ended, so does the loop
-		}
-		stop()
-		knocking.Wait()
-	}
-}
-
-// hasGone reports whether there is a gone member that knockForGone still tries to reach.
-func (m *membership) hasGone() bool { return m.known.seeksAny(time.Now()) }
 
 // contestName returns an error that wraps ErrNameTaken if another living node has this one's name and this node has to end.
 // Exactly one of the two keeps running. If the newer run has not served yet, it ends, because its name is not free. If the newer
@@ -202,11 +149,11 @@ func (m *membership) isReplacedBy(ctx context.Context, newer gossip.Member) bool
 	return r.Err == "" && r.Boot == newer.Boot && r.Served
 }
 
-// followMembers makes a view of the given members, without those whose processes have exited. This node then uses that view.
-func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) error {
+// followMembers makes a view of the given members, without the excluded ones. This node then uses that view.
+func (m *membership) followMembers(members []gossip.Member, excluded members.Runs) error {
 	began := time.Now()
 	members = slices.DeleteFunc(slices.Clone(members), func(other gossip.Member) bool {
-		return other.ID != m.name && exited.has(other)
+		return other.ID != m.name && excluded.Has(&other)
 	})
 	m.hearAllHeld(members)
 	old := cmp.Or(m.view.Load(), &view{})
@@ -221,8 +168,7 @@ func (m *membership) followMembers(members []gossip.Member, exited exitedRuns) e
 	if m.view.Store(v); m.panicked.Load() != nil { // onPanic may have cleared the view just before
 		m.view.Store(nil)
 	}
-	m.known.update(v, changes, time.Now())
-	signal(m.hasNewView)
+	m.joiner.OnView(old.gossiped, v.gossiped)
 	m.events.AddMembers(old.gossiped, v.gossiped)
 	m.stepCore(func(c *core.Core, now bucket.Instant) {
 		c.View(now, v.forCore())
@@ -297,6 +243,7 @@ func (m *membership) connectMember(was *member, is *gossip.Member) *member {
 		made.backFrom.Store(was.backFrom.Load())
 	} else if is.ID != m.name {
 		made.peer = m.config.Transport.Peer(is.ID, is.Peer)
+		m.detector.OnConnect(is)
 	}
 	return made
 }
@@ -321,11 +268,11 @@ const (
 )
 
 // turnAfter returns how long this node waits before it makes a view of the given members. It does not wait if a member has
-// changed or is gone, or if a process has exited, because partitions may then be without a holder.
-func (m *membership) turnAfter(members []gossip.Member, exited exitedRuns) time.Duration {
+// changed or is gone, or if one is excluded, because partitions may then be without a holder.
+func (m *membership) turnAfter(members []gossip.Member, excluded members.Runs) time.Duration {
 	v := m.view.Load()
 	switch {
-	case len(exited) > 0:
+	case len(excluded) > 0:
 		return 0
 	case v == nil && len(members) > 1:
 		return turns * turnTime

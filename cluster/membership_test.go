@@ -7,6 +7,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -25,7 +26,7 @@ func TestTurnAfter(t *testing.T) {
 		self  int // in known
 		known []gossip.Member
 		now   []gossip.Member
-		ended exitedRuns
+		ended members.Runs
 		want  time.Duration
 	}{
 		"first node":                    {now: of("a")},
@@ -37,8 +38,8 @@ func TestTurnAfter(t *testing.T) {
 		"gone":                          {self: 1, known: of("a", "b", "c"), now: of("a", "b")},
 		"gone while another joins":      {self: 1, known: of("a", "b", "c"), now: of("a", "b", "d")},
 		"begins to leave":               {self: 1, known: of("a", "b", "c"), now: leaving},
-		"ended, and gossip lags":        {self: 1, known: of("a", "b", "c"), now: of("a", "b", "c"), ended: exitedRuns{core.Run{ID: "c", Boot: 1}: {}}},
-		"newcomer, and one has ended":   {now: of("a", "b"), ended: exitedRuns{core.Run{ID: "a", Boot: 1}: {}}},
+		"ended, and gossip lags":        {self: 1, known: of("a", "b", "c"), now: of("a", "b", "c"), ended: members.Runs{core.Run{ID: "c", Boot: 1}: {}}},
+		"newcomer, and one has ended":   {now: of("a", "b"), ended: members.Runs{core.Run{ID: "a", Boot: 1}: {}}},
 		"same members, nothing pending": {self: 1, known: of("a", "b"), now: of("a", "b"), want: 15 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -87,20 +88,4 @@ func TestTurn(t *testing.T) {
 		default:
 		}
 	})
-}
-
-// Another node may take a member's name for a moment and exit. The member's own run does not count as exited then.
-func TestExitedRuns(t *testing.T) {
-	ended := exitedRuns{}
-	ended.add(core.Run{ID: "b", Boot: 2, For: time.Second})
-	newer, older := gossip.Member{ID: "b", Boot: 2}, gossip.Member{ID: "b", Boot: 1}
-	if !ended.has(newer) || ended.has(older) || ended.has(gossip.Member{ID: "c", Boot: 2}) {
-		t.Errorf("ended are %v, want b's run 2 alone", ended)
-	}
-	if ended.keep([]gossip.Member{newer}); len(ended) != 1 {
-		t.Error("what gossip takes for a member is forgotten")
-	}
-	if ended.keep([]gossip.Member{older}); len(ended) != 0 {
-		t.Error("what gossip has missed is remembered")
-	}
 }

@@ -17,6 +17,7 @@
 //	share      what a node admits while a holder is lost
 //	telemetry  events, hot keys and counts for people
 //	gossip, known, discover   how nodes find each other
+//	internal/members          joining, rejoining, and the detection of exits and broken links
 //	ledger     the map of overrides and API keys that all nodes have; amend.go and ledger*.go replicate it
 //	snapshot   the files in which a node saves its buckets and the ledger
 //
@@ -37,6 +38,7 @@ import (
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -48,8 +50,8 @@ var (
 	ErrNotReady  = errors.New("node has not joined yet")
 	ErrClosed    = errors.New("node is closed")
 	ErrNameTaken = gossip.ErrIDTaken
-	ErrMismatch  = errors.New("node does not fit this cluster") // it has another label, other ring parameters or another protocol
-	ErrNoSeed    = errors.New("no seed answers")
+	ErrMismatch  = members.ErrMismatch // it has another label, other ring parameters or another protocol
+	ErrNoSeed    = members.ErrNoSeed
 	ErrNotSaved  = errors.New("buckets could not be saved")              // the files of the last save stay
 	ErrTooLate   = errors.New("deadline is before the tokens are there") // Wait returns it
 )
@@ -59,7 +61,6 @@ type Node struct {
 	checker    // also gives access to the core, the members and the clock
 	charger    charger
 	saver      saver
-	joiner     joiner
 	membership membership
 	readiness  readiness
 	ledger     ledgerSync
@@ -99,7 +100,7 @@ func New(c Config) (*Node, error) {
 	n := &Node{hot: telemetry.NewHotKeys(), opened: make(chan struct{})}
 	n.config, n.name, n.boot, n.log = c, name, uint64(base.UnixNano()), c.Logger.With("node", c.Name)
 	n.base, n.clock, n.ready = base, clock.New(base), make(chan struct{})
-	n.exits, n.chargeNow = newExitDetector(), make(chan struct{}, 1)
+	n.detector, n.chargeNow = newDetector(&n.driver), make(chan struct{}, 1)
 	n.events, n.crashed = telemetry.NewEvents(name), make(chan struct{})
 	n.asks.New = func() any { return NewAsk() }
 
@@ -134,9 +135,7 @@ func (n *Node) connectParts(builder *ring.Builder) {
 	n.onTakeovers = n.charger.onTakeovers
 	n.refunds.holder, n.refunds.wake = &n.holder, make(chan struct{}, 1)
 	n.borrower = borrow.New(lender{&n.asker}, n.hot)
-	n.joiner.asker, n.joiner.joined = &n.asker, make(chan struct{})
-	n.joiner.known.init()
-	n.membership.joiner, n.membership.rings.builder, n.membership.hasNewView = &n.joiner, builder, make(chan struct{}, 1)
+	n.membership.asker, n.membership.joiner, n.membership.rings.builder = &n.asker, newJoiner(n), builder
 	n.membership.election.driver, n.membership.election.due = &n.driver, make(chan struct{}, 1)
 	n.readiness.asker, n.readiness.election, n.readiness.ledger = &n.asker, &n.membership.election, &n.ledger
 	n.ledger.init(&n.driver, n.readiness.problems)
@@ -145,6 +144,9 @@ func (n *Node) connectParts(builder *ring.Builder) {
 // gossipConfig returns the configuration of the node's gossip. The argument peer is the address of the node's transport.
 func (n *Node) gossipConfig(peer string) gossip.Config {
 	c := n.config
+	if c.FindSeeds != nil {
+		c.FindSeeds = n.detector.Find
+	}
 	return gossip.Config{
 		ID: n.name, Boot: n.boot, Gateway: c.Role == RoleGateway, Bind: c.Gossip, Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
 		RefuseTakenID: true, Candidate: c.Role == RoleAuto, Domain: c.domain(), VoterSets: true,
@@ -180,12 +182,10 @@ func (n *Node) Run(ctx context.Context) error {
 		g.Run,
 		func(ctx context.Context) error { return n.config.Transport.Serve(ctx, n.hello(), n) },
 		func(ctx context.Context) error { return n.membership.watchMembers(ctx, g) },
-		func(ctx context.Context) error { return n.joiner.seekMembers(ctx, g) },
-		func(ctx context.Context) error { return n.membership.knockWhileGone(ctx, g) },
-		n.joiner.saveKnown,
-		func(ctx context.Context) error {
-			return n.exits.run(ctx, portProbes{peer: n.config.Transport.Greet, gossip: g.Probe})
-		},
+		func(ctx context.Context) error { return n.membership.joiner.Join(ctx, g) },
+		func(ctx context.Context) error { return n.membership.joiner.Rejoin(ctx, g) },
+		n.membership.joiner.SaveKnown,
+		func(ctx context.Context) error { return n.detector.Run(ctx, g) },
 		n.readiness.run,
 		n.warnOfMinority,
 		n.logOutages,
@@ -228,7 +228,7 @@ func (n *Node) Run(ctx context.Context) error {
 func (n *Node) load(ctx context.Context) {
 	defer n.catch(nil)
 	n.saver.load(ctx)
-	n.joiner.loadKnown()
+	n.membership.joiner.LoadKnown()
 }
 
 // open opens the transport and gossip. It keeps the function stop, with which Close ends Run.

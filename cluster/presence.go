@@ -46,10 +46,10 @@ func (n *Node) Presences() []Presence {
 	if v == nil {
 		return nil
 	}
-	seen := n.joiner.knownByID()
+	seen := n.membership.joiner.Known()
 	var all []Presence
 	for i, m := range v.members {
-		p := Presence{ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, Domain: m.Domain, State: PresenceAlive, Since: seen[m.ID].since, Self: i == v.self}
+		p := Presence{ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, Domain: m.Domain, State: PresenceAlive, Since: seen[m.ID].Since, Self: i == v.self}
 		if p.Self {
 			p.Since = n.startTime()
 		}
@@ -60,11 +60,11 @@ func (n *Node) Presences() []Presence {
 	}
 	for _, run := range n.missingRuns() {
 		p := Presence{ID: run.ID, State: PresenceMissing, Since: time.Now().Add(-run.For)}
-		if m, ok := seen[run.ID]; ok && m.isGone {
+		if m, ok := seen[run.ID]; ok && m.IsGone {
 			p.Peer, p.Gossip = m.Peer, m.Gossip
-			if m.boot != 0 {
+			if m.Boot != 0 {
 				p.Role = RoleHolder
-				if m.isGateway {
+				if m.IsGateway {
 					p.Role = RoleGateway
 				}
 			}
@@ -114,70 +114,61 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 	missing := n.missingRuns()
 	for _, id := range ids {
 		switch {
-		case v.member(id) != nil:
+		case v.member(id) != nil, n.detector.IsIsolated(id):
 			return fmt.Errorf("%w: %s; stop it instead, and it will hand off its state and leave", ErrAlive, id)
 		case !slices.ContainsFunc(missing, func(r core.Run) bool { return r.ID == id }):
 			return fmt.Errorf("%w: %s", ErrNotMissing, id)
 		}
 	}
-	unsure, err := n.joiner.askMissing(ctx, ids)
+	unsure, err := n.membership.askMissing(ctx, ids)
 	if err != nil {
 		return err
 	}
 	if len(unsure) > 0 && !sure {
 		return fmt.Errorf("%w: %s", ErrUnsure, strings.Join(unsure, ", "))
 	}
-	n.joiner.forgetMembers(ids)
+	n.membership.forgetMembers(ids)
 	_, _ = n.Reports(ctx, func(ring.Member) Question { return Question{Forget: ids} }) // if this is lost, a member keeps looking
 	n.log.Warn("members are forgotten, buckets that only they had are lost", "peer", ids)
 	return nil
 }
 
 // forgetMembers makes this node stop counting and looking for the gone members among ids. It has no effect on living members.
-func (j *joiner) forgetMembers(ids []ring.Member) {
-	j.stepCore(func(c *core.Core, now bucket.Instant) {
+func (m *membership) forgetMembers(ids []ring.Member) {
+	m.stepCore(func(c *core.Core, now bucket.Instant) {
 		for _, id := range ids {
 			c.ForgetMember(now, id)
 		}
 	})
-	g := j.openGossip()
+	g := m.openGossip()
 	for _, id := range ids {
-		j.known.forget(id)
+		m.joiner.Forget(id)
 		if g != nil {
 			g.Forget(id)
 		}
 	}
 }
 
-// knownByID returns the members that this node has seen, by their ids.
-func (j *joiner) knownByID() map[ring.Member]knownMember {
-	byID := map[ring.Member]knownMember{}
-	for _, m := range j.known.all() {
-		byID[m.ID] = m
-	}
-	return byID
-}
-
 // askMissing asks the given members at their last addresses whether they are alive. It returns the members that may be alive, or
 // an error that wraps ErrAlive if one answers.
-func (j *joiner) askMissing(ctx context.Context, ids []ring.Member) (unsure []string, err error) {
-	seen := j.knownByID()
+func (m *membership) askMissing(ctx context.Context, ids []ring.Member) (unsure []string, err error) {
+	seen := m.joiner.Known()
 	ctx, cancel := context.WithTimeout(ctx, greetWait)
 	defer cancel()
 	errs := make([]error, len(ids))
 	var tasks sync.WaitGroup
 	for i, id := range ids {
-		m, ok := seen[id]
+		last, ok := seen[id]
 		if !ok {
 			errs[i] = ErrUnsure
 			continue
 		}
 		tasks.Go(func() {
-			defer j.catch(&errs[i])
-			h, err := j.config.Transport.Greet(ctx, m.Peer)
+			defer m.catch(&errs[i])
+			h, err := m.config.Transport.Greet(ctx, last.Peer)
 			switch {
-			case err == nil && h.ID == id && h.Label == j.config.Label:
-				errs[i] = fmt.Errorf("%w: %s is responding at %s; stop it first, or wait until it has rejoined", ErrAlive, id, m.Peer)
+			case err == nil && h.ID == id && h.Label == m.config.Label:
+				errs[i] = fmt.Errorf("%w: %s is responding at %s; stop it first, or wait until it has rejoined", ErrAlive, id, last.Peer)
 			case !errors.Is(err, syscall.ECONNREFUSED):
 				errs[i] = ErrUnsure
 			}

@@ -261,33 +261,3 @@ func TestHeirOfExitedHolder(t *testing.T) {
 		}
 	}
 }
-
-// living is a Transport whose peers are alive.
-type living struct {
-	*scripted
-	greeted int
-}
-
-func (l *living) Greet(context.Context, string) (Hello, error) {
-	l.greeted++
-	return Hello{}, nil
-}
-
-// If a living member closes its connection again and again, a node does not greet it each time.
-func TestGreetsAreSpaced(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		n, s, _ := scriptedNode(t, nil)
-		l := &living{scripted: s}
-		n.config.Transport = l
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		defer cancel()
-		ended := make(chan error)
-		go func() { ended <- n.exits.run(ctx, portProbes{peer: l.Greet}) }()
-		for m := n.view.Load().member("b"); ctx.Err() == nil; time.Sleep(time.Millisecond) {
-			n.onPeerError(m, ErrPeerLost)
-		}
-		if err := <-ended; !errors.Is(err, context.DeadlineExceeded) || l.greeted == 0 || l.greeted > 10 {
-			t.Errorf("%d greets in a second, %v; want 1 to 10", l.greeted, err)
-		}
-	})
-}

@@ -147,7 +147,7 @@ func (n *Node) Report(q Question) Report {
 		Reserved: s.Reservations, Evicted: s.Evicted, Leases: n.borrower.Count(), Decisions: n.Decisions(), Served: n.hasServed(),
 	}
 	if len(q.Forget) > 0 {
-		n.joiner.forgetMembers(q.Forget)
+		n.membership.forgetMembers(q.Forget)
 	}
 	if q.Unknown > 0 {
 		n.hearUnknown(q.Unknown)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -32,7 +33,7 @@ const (
 
 	// heirWait is how long a check waits for the heir of a holder that has closed its connection, before OnLost may admit it. It
 	// counts from the moment at which this node learns of that. The heir confirms the exit, and then takes over.
-	heirWait = exitProbeWait + 200*time.Millisecond
+	heirWait = members.ExitProbeWait + 200*time.Millisecond
 
 	// maxWaiting is the largest number of requests that wait for holders at one node. Further ones end at once.
 	maxWaiting = 1 << 15

@@ -35,7 +35,6 @@ type member struct {
 	abandoned atomic.Int64 // counts the takes that shares have admitted and that the member may still answer
 	backFrom  atomic.Int64 // the Instant at which the member's last silence began; set when it answers again
 	lost      atomic.Int64 // the Instant since which the member has not answered, plus 1; 0 while it answers
-	suspected atomic.Bool  // the exitDetector is finding out whether the member's process has exited
 
 	lostIn atomic.Pointer[ring.Table] // the ring at the time at which the member fell silent
 }
@@ -108,6 +107,7 @@ func (m *member) onAnswer() {
 	}
 	if since := m.lost.Swap(0); since != 0 {
 		m.backFrom.Store(since - 1)
+		m.driver.detector.OnAnswer(&m.Member)
 		signal(m.driver.chargeNow)
 		m.driver.waiters.wake()
 	}

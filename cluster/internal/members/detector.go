@@ -1,0 +1,218 @@
+// Package members finds the members of a cluster, and decides which of them a node can work with.
+//
+// A Joiner joins the seeds, and looks for members that have disappeared. A Detector corrects the member list of gossip with four
+// more signals:
+//
+//	exits.go     the peer port refuses connections, and no probe succeeds   the member has exited
+//	listings.go  DNS has stopped listing it, and no probe succeeds          the member has exited
+//	reprieve.go  gossip has dropped it, but its heartbeats arrive           it stays in the view
+//	links.go     it is alive, but the direct link is broken                 asks take a relay, and the link is reported
+//
+// Package core decides what these mean for the quorum.
+package members
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// A Greeter asks the node at a peer address for its name. protocol.Transport implements it.
+type Greeter interface {
+	Greet(ctx context.Context, addr string) (protocol.Hello, error)
+}
+
+// Core is what a Detector reads from the node's core. Its methods are safe for concurrent use.
+type Core interface {
+	Hears(id ring.Member) bool // see core.Core.Hears
+	Absent() []core.Run        // see core.Core.Absent
+}
+
+// A Prober probes the gossip port of a member. *gossip.Gossip implements it.
+type Prober interface {
+	Probe(ctx context.Context, m gossip.Member) bool
+}
+
+// DetectorConfig configures a Detector. Only Find is optional.
+type DetectorConfig struct {
+	Self      ring.Member
+	Transport Greeter // links are monitored if it is also a protocol.Relayer
+	Core      Core
+	Find      func(context.Context) ([]string, error) // returns the gossip addresses that DNS lists
+	Pulse     func() <-chan struct{}                  // returns a channel that is closed within about a second
+	Log       *slog.Logger
+}
+
+// A Detector combines the signals of member failures. Its methods are safe for concurrent use, and only Run and Find block.
+type Detector struct {
+	config    DetectorConfig
+	changed   chan struct{}
+	tasks     tasks
+	probes    probes
+	exits     exits
+	links     links
+	listings  listings
+	reprieves reprieves
+}
+
+// NewDetector returns a Detector, which probes nothing before Run.
+func NewDetector(c DetectorConfig) *Detector {
+	d := &Detector{config: c, changed: make(chan struct{}, 1)}
+	relayer, _ := c.Transport.(protocol.Relayer)
+	d.probes = probes{self: c.Self, greeter: c.Transport, relayer: relayer, isFailing: d.links.isFailing}
+	d.exits = exits{probes: &d.probes, tasks: &d.tasks, changed: d.changed, relayOf: d.links.relayOf, examined: Runs{}, exited: Runs{}}
+	d.links = links{probes: &d.probes, tasks: &d.tasks, changed: d.changed, onAlive: d.exits.withdraw, log: c.Log, byRun: map[core.Run]*link{}}
+	d.listings = listings{probes: &d.probes, byRun: map[core.Run]*listing{}}
+	d.reprieves = reprieves{core: c.Core, changed: d.changed}
+	return d
+}
+
+// Run examines members until ctx ends.
+func (d *Detector) Run(ctx context.Context, g Prober) error {
+	d.probes.gossip = g
+	defer d.tasks.open(ctx)()
+	if d.config.Find != nil {
+		d.tasks.start(func(ctx context.Context) {
+			for d.awaitPulse(ctx) {
+				d.reviewListings(ctx)
+			}
+		})
+	}
+	for d.awaitPulse(ctx) {
+		d.exits.recheck()
+	}
+	return ctx.Err()
+}
+
+// awaitPulse returns false if ctx ends before the next pulse.
+func (d *Detector) awaitPulse(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-d.config.Pulse():
+		return true
+	}
+}
+
+// Changed returns a channel that has a value when Assess or Unreachable may have a new result.
+func (d *Detector) Changed() <-chan struct{} { return d.changed }
+
+// OnError records that an ask to m has failed with err.
+func (d *Detector) OnError(m *gossip.Member, err error) {
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, protocol.ErrPeerLost):
+		d.exits.suspect(m)
+		d.links.suspect(m, true)
+	case errors.Is(err, protocol.ErrPeerRefused):
+		d.links.suspect(m, true)
+	case errors.Is(err, protocol.ErrPeerSilent):
+		d.links.suspect(m, false)
+	}
+}
+
+// OnAnswer records the first answer of m after an error.
+func (d *Detector) OnAnswer(m *gossip.Member) { d.links.onAnswer(m) }
+
+// OnConnect gives a new Peer of m the route that is known to work.
+func (d *Detector) OnConnect(m *gossip.Member) {
+	if via := d.links.relayOf(m); via.ID != "" {
+		d.probes.relayer.Route(m.ID, via)
+	}
+}
+
+// An Assessment is the basis of a view.
+type Assessment struct {
+	Members  []gossip.Member // those of gossip, and those that are still heard; sorted by ID
+	Excluded Runs            // to leave out of the view: Exited, and stepped-down members that no route reaches
+	Exited   Runs            // to pass to core.Core.Gone; one that is not among Members is returned only once
+}
+
+// Assess combines all signals with the members of gossip and those of the present view, both sorted by ID. steppedDown is the
+// member that has stepped down, or "". One goroutine at a time may call it.
+func (d *Detector) Assess(gossiped, inView []gossip.Member, steppedDown ring.Member) Assessment {
+	members := d.reprieves.extend(gossiped, inView, time.Now())
+	d.probes.members.Store(&members)
+	if d.config.Find != nil {
+		d.listings.track(members, time.Now())
+	}
+	a := Assessment{Members: members, Exited: d.exits.collect(), Excluded: d.links.exclude(steppedDown)}
+	maps.Copy(a.Excluded, a.Exited)
+	return a
+}
+
+// Unreachable returns the holders that are alive, but whose direct link has stayed broken for some seconds, sorted by ID.
+func (d *Detector) Unreachable() []ring.Member { return d.links.unreachable() }
+
+// IsIsolated reports whether the member id is alive, but left out of the view because no route reaches it.
+func (d *Detector) IsIsolated(id ring.Member) bool { return d.links.isExcluded(id) }
+
+// Runs is a set of runs of members. The exit of a run says nothing about other runs of that name: another node may have taken a
+// living member's name for a moment.
+type Runs map[core.Run]struct{}
+
+// Has reports whether r has this run of m.
+func (r Runs) Has(m *gossip.Member) bool {
+	_, ok := r[runOf(m)]
+	return ok
+}
+
+func runOf(m *gossip.Member) core.Run { return core.Run{ID: m.ID, Boot: m.Boot} }
+
+// tasks starts goroutines as children of Detector.Run.
+type tasks struct {
+	mu    sync.Mutex
+	spawn func(func(context.Context)) // nil outside of Run; guarded by mu
+}
+
+// open lets tasks start with ctx. The returned function cancels them, and waits for their end.
+func (t *tasks) open(ctx context.Context) (stop func()) {
+	var running sync.WaitGroup
+	ctx, cancel := context.WithCancel(ctx)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.spawn = func(f func(context.Context)) { crash.Go(ctx, &running, func() { f(ctx) }) }
+	return func() {
+		t.mu.Lock()
+		t.spawn = nil
+		t.mu.Unlock()
+		cancel()
+		running.Wait()
+	}
+}
+
+// start runs f in a goroutine. Outside of Run it returns false instead.
+func (t *tasks) start(f func(context.Context)) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.spawn != nil {
+		t.spawn(f)
+	}
+	return t.spawn != nil
+}
+
+// signal sends on the channel, unless a signal is already pending.
+func signal(to chan<- struct{}) {
+	select {
+	case to <- struct{}{}:
+	default:
+	}
+}
+
+// sleep waits for d. It returns false if ctx has ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

@@ -1,0 +1,309 @@
+package members
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// A port is how member b reacts to a probe.
+type port func(context.Context) error
+
+func open(context.Context) error     { return nil }
+func rejects(context.Context) error  { return syscall.ECONNREFUSED }
+func breaks(context.Context) error   { return protocol.ErrPeerLost }
+func distrust(context.Context) error { return protocol.ErrPeerRefused }
+func drops(ctx context.Context) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// stalls returns a port of a process that runs only at multiples of the given period.
+func stalls(period time.Duration) port {
+	return func(ctx context.Context) error {
+		if !sleep(ctx, time.Until(time.Now().Truncate(period).Add(period))) {
+			return protocol.ErrPeerSilent
+		}
+		return nil
+	}
+}
+
+type ports struct{ direct, relayed, gossip port }
+
+type worldState struct {
+	ports
+	route           protocol.Endpoint
+	probes, queries int
+	isHeard         bool
+	absent          []core.Run
+	listed          []string
+	dnsErr          error
+}
+
+// A world surrounds the Detector of member a, which examines b. c can relay; the gateway g and the older release o cannot.
+type world struct {
+	*Detector
+	members []gossip.Member
+	b       *gossip.Member
+
+	mu    sync.Mutex
+	state worldState // guarded by mu
+}
+
+func newWorld(t *testing.T, p ports) *world {
+	w := &world{state: worldState{ports: p}}
+	for _, id := range []string{"a", "b", "c", "g", "o"} {
+		w.members = append(w.members, gossip.Member{ID: ring.Member(id), Boot: 1, Peer: id, Gossip: id, Gateway: id == "g", VoterSets: id != "o"})
+	}
+	w.b = &w.members[1]
+	w.Detector = NewDetector(DetectorConfig{
+		Self: "a", Transport: w, Core: w, Log: slog.New(slog.DiscardHandler),
+		Find: func(context.Context) ([]string, error) {
+			s := w.with(func(s *worldState) { s.queries++ })
+			return s.listed, s.dnsErr
+		},
+		Pulse: func() <-chan struct{} {
+			fired := make(chan struct{})
+			time.AfterFunc(time.Second, func() { close(fired) })
+			return fired
+		},
+	})
+	w.Assess(w.members, nil, "")
+	go w.Run(t.Context(), gossipPort{w})
+	synctest.Wait()
+	return w
+}
+
+func (w *world) with(change func(*worldState)) worldState {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	change(&w.state)
+	return w.state
+}
+
+func (w *world) now() worldState           { return w.with(func(*worldState) {}) }
+func (w *world) set(p ports)               { w.with(func(s *worldState) { s.ports = p }) }
+func (w *world) Hears(ring.Member) bool    { return w.now().isHeard }
+func (w *world) Absent() []core.Run        { return w.now().absent }
+func (w *world) hasExited() bool           { return w.Assess(w.members, nil, "").Exited.Has(w.b) }
+func (w *world) withoutB() []gossip.Member { return slices.Delete(slices.Clone(w.members), 1, 2) }
+
+func (w *world) Route(_ ring.Member, via protocol.Endpoint) {
+	w.with(func(s *worldState) { s.route = via })
+}
+
+func (w *world) Greet(ctx context.Context, _ string) (protocol.Hello, error) {
+	return w.Probe(ctx, protocol.Endpoint{}, protocol.Endpoint{})
+}
+
+func (w *world) Probe(ctx context.Context, _, via protocol.Endpoint) (protocol.Hello, error) {
+	s := w.with(func(s *worldState) { s.probes++ })
+	return protocol.Hello{ID: "b", Boot: 1}, map[ring.Member]port{"": s.direct, "c": s.relayed}[via.ID](ctx)
+}
+
+type gossipPort struct{ w *world }
+
+func (g gossipPort) Probe(ctx context.Context, _ gossip.Member) bool {
+	ctx, cancel := context.WithTimeout(ctx, 140*time.Millisecond)
+	defer cancel()
+	return g.w.now().gossip(ctx) == nil
+}
+
+// failFor lets an ask to b fail every 10 ms.
+func (w *world) failFor(d time.Duration, err error) {
+	for range d / (10 * time.Millisecond) {
+		w.OnError(w.b, err)
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// Each fault gets its verdicts, and all of them end after the repair.
+func TestVerdicts(t *testing.T) {
+	type verdicts struct{ exited, relayed, unreachable, excluded bool }
+	for name, tc := range map[string]struct {
+		ports
+		err      error
+		expected verdicts
+	}{
+		"crash":                  {ports{rejects, rejects, drops}, syscall.ECONNREFUSED, verdicts{exited: true, excluded: true}},
+		"link rejects":           {ports{rejects, open, drops}, syscall.ECONNREFUSED, verdicts{relayed: true, unreachable: true}},
+		"link drops":             {ports{drops, open, drops}, protocol.ErrPeerSilent, verdicts{relayed: true, unreachable: true}},
+		"link ends at a proxy":   {ports{stalls(time.Hour), open, drops}, protocol.ErrPeerSilent, verdicts{relayed: true, unreachable: true}},
+		"peer port rejects":      {ports{rejects, rejects, open}, syscall.ECONNREFUSED, verdicts{unreachable: true, excluded: true}},
+		"peer port drops":        {ports{drops, drops, open}, protocol.ErrPeerSilent, verdicts{unreachable: true, excluded: true}},
+		"certificate is refused": {ports{distrust, distrust, open}, protocol.ErrPeerRefused, verdicts{unreachable: true, excluded: true}},
+		"host is lost":           {ports{drops, drops, drops}, protocol.ErrPeerSilent, verdicts{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, tc.ports)
+				read := func() verdicts {
+					a := w.Assess(w.members, nil, "b")
+					return verdicts{a.Exited.Has(w.b), w.now().route.ID == "c", len(w.Unreachable()) > 0, a.Excluded.Has(w.b)}
+				}
+				for range 30 {
+					if w.failFor(100*time.Millisecond, tc.err); len(w.Unreachable()) > 0 || w.hasExited() && !tc.expected.exited {
+						t.Fatalf("within 3 s the verdicts are %+v", read())
+					}
+				}
+				w.failFor(2*time.Second, tc.err)
+				if w.Assess(w.members, nil, "c").Excluded.Has(w.b) != tc.expected.exited {
+					t.Error("without a step-down, expected only an exit to exclude b")
+				}
+				if time.Sleep(time.Minute); read() != tc.expected {
+					t.Errorf("the verdicts are %+v, expected %+v", read(), tc.expected)
+				}
+				w.set(ports{open, open, open})
+				if time.Sleep(3 * time.Second); read() != (verdicts{}) {
+					t.Errorf("after the repair the verdicts are %+v, expected none", read())
+				}
+				before := w.now().probes
+				if time.Sleep(time.Minute); w.now().probes != before {
+					t.Error("a healthy link is probed")
+				}
+			})
+		})
+	}
+}
+
+// A member that is stalled or overloaded gets no relay, no report, and few probes.
+func TestOverloadIsNotABrokenLink(t *testing.T) {
+	for _, period := range []time.Duration{time.Millisecond, 350 * time.Millisecond, 900 * time.Millisecond, 3 * time.Second, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, ports{stalls(period), stalls(period), open})
+			for range 200 {
+				if w.failFor(100*time.Millisecond, protocol.ErrPeerSilent); w.now().route.ID != "" || len(w.Unreachable()) > 0 {
+					t.Fatalf("stalls of %v count as a broken link", period)
+				}
+			}
+			if got := w.now().probes; got > 50 {
+				t.Errorf("stalls of %v cause %d probes in 20 s, expected at most 50", period, got)
+			}
+		})
+	}
+}
+
+func TestSlowMemberIsNotProbed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, ports{open, open, open})
+		for range 50 {
+			w.failFor(200*time.Millisecond, protocol.ErrPeerSilent)
+			w.OnAnswer(w.b)
+		}
+		if got := w.now().probes; got > 0 {
+			t.Errorf("%d probes, expected none", got)
+		}
+	})
+}
+
+// If a living member closes its connection again and again, a node does not greet it each time.
+func TestGreetsAreSpaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, ports{open, open, open})
+		if w.failFor(time.Second, protocol.ErrPeerLost); w.now().probes == 0 || w.now().probes > 11 {
+			t.Errorf("%d probes in a second, expected up to 10 for an exit and 1 for the link", w.now().probes)
+		}
+	})
+}
+
+// The indirect probe delays the verdict only if the relay hangs. The verdict applies to one run, until gossip drops that.
+func TestExitVerdict(t *testing.T) {
+	for expected, relayed := range map[time.Duration]port{100 * time.Millisecond: rejects, 250 * time.Millisecond: drops} {
+		synctest.Test(t, func(t *testing.T) {
+			w, began := newWorld(t, ports{rejects, relayed, drops}), time.Now()
+			w.OnError(w.b, protocol.ErrPeerLost)
+			if <-w.Changed(); time.Since(began) != expected || !w.hasExited() {
+				t.Errorf("the verdict took %v, expected %v", time.Since(began), expected)
+			}
+			if a := w.Assess(w.withoutB(), nil, ""); !a.Exited.Has(w.b) || a.Exited.Has(&gossip.Member{ID: "b"}) || w.hasExited() {
+				t.Errorf("exited are %v, expected only this run of b, for the last time", a.Exited)
+			}
+		})
+	}
+}
+
+// Behind a rejecting link, the loss of the relay is not the member's exit. A refusal that the relay sees is.
+func TestExitBehindRelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, ports{rejects, open, drops})
+		w.failFor(time.Second, syscall.ECONNREFUSED)
+		w.set(ports{rejects, breaks, drops})
+		if w.failFor(5*time.Second, protocol.ErrPeerLost); w.hasExited() {
+			t.Error("b counts as exited because its relay has failed")
+		}
+		w.set(ports{rejects, rejects, drops})
+		if w.failFor(250*time.Millisecond, protocol.ErrPeerLost); !w.hasExited() {
+			t.Error("the exit of b is not noticed")
+		}
+		w.set(ports{rejects, open, drops})
+		if time.Sleep(3 * time.Second); w.hasExited() {
+			t.Error("b responds through the relay, and counts as exited")
+		}
+	})
+}
+
+func TestDNSEvidence(t *testing.T) {
+	lost, all, rest := ports{drops, drops, drops}, []string{"a", "b", "c", "o"}, []string{"a", "c", "o"}
+	for name, tc := range map[string]struct {
+		ports
+		before, after []string
+		err           error
+		isEvidence    bool
+	}{
+		"unlisted":                 {lost, all, rest, nil, true},
+		"still listed":             {lost, all, all, nil, false},
+		"never listed":             {lost, rest, rest, nil, false},
+		"this node is unlisted":    {lost, all, rest[1:], nil, false},
+		"one source fails":         {lost, all, rest, errors.New("timeout"), false},
+		"truncated":                {lost, all, slices.Repeat(rest, 334), nil, false},
+		"responds to gossip":       {ports{drops, drops, open}, all, rest, nil, false},
+		"responds directly":        {ports{open, drops, drops}, all, rest, nil, false},
+		"responds through a relay": {ports{drops, open, drops}, all, rest, nil, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, tc.ports)
+				w.with(func(s *worldState) { s.listed = tc.before })
+				if time.Sleep(time.Minute); w.now().queries > 10 {
+					t.Errorf("%d queries in a healthy cluster, expected at most 10", w.now().queries)
+				}
+				w.with(func(s *worldState) {
+					s.listed, s.dnsErr, s.absent = tc.after, tc.err, []core.Run{{ID: "b", Boot: 1, For: 1}}
+				})
+				for _, expected := range []bool{false, false, tc.isEvidence, false} {
+					if got := w.Assess(w.withoutB(), nil, "").Exited.Has(w.b); got != expected {
+						t.Fatalf("at %v the verdict is %t, expected %t", time.Now(), got, expected)
+					}
+					time.Sleep(3 * time.Second)
+				}
+			})
+		})
+	}
+}
+
+func TestReprieveIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, began := newWorld(t, ports{}), time.Now()
+		if got := w.Assess(w.withoutB(), w.members, "").Members; !slices.Equal(got, w.withoutB()) {
+			t.Errorf("the members are %v, expected them without the silent b", got)
+		}
+		w.with(func(s *worldState) { s.isHeard = true })
+		for slices.Equal(w.Assess(w.withoutB(), w.members, "").Members, w.members) {
+			<-w.Changed()
+		}
+		if got := time.Since(began); got != maxReprieve {
+			t.Errorf("b stayed for %v, expected %v", got, maxReprieve)
+		}
+	})
+}

@@ -1,0 +1,145 @@
+package members
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/protocol"
+)
+
+const (
+	// suspectPause is the shortest time between two examinations of a living member, however often its connection breaks.
+	suspectPause = 100 * time.Millisecond
+
+	// ExitProbeWait is the timeout of a gossip probe that confirms an exit. Each failover after a crash waits that long.
+	ExitProbeWait = 100 * time.Millisecond
+
+	// exitRelayWait is the timeout of the concurrent indirect probe. A failover waits that long only if a relay does not respond.
+	exitRelayWait = 250 * time.Millisecond
+
+	// firewalledProbes is how many probes in a row must fail for a member that has passed one while its peer port was closed.
+	// Such a member is probed continually, and a brief stall must not count as its exit.
+	firewalledProbes = 8
+)
+
+// exits finds members whose processes have exited, sooner than gossip does. These may stop counting for the quorum, so a wrong
+// verdict can cause a split brain. A closed peer port is not enough, because firewalls also refuse connections: a gossip probe and a
+// probe through another member must fail too. The verdict is withdrawn if the member responds again.
+type exits struct {
+	probes  *probes
+	tasks   *tasks
+	changed chan<- struct{}
+	relayOf func(*gossip.Member) protocol.Endpoint
+
+	mu       sync.Mutex
+	examined Runs // those with an examination under way; guarded by mu
+	exited   Runs // the verdicts, for as long as gossip reports these runs; guarded by mu
+}
+
+// suspect examines m, which has closed its connection or refuses connections.
+func (e *exits) suspect(m *gossip.Member) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.exited.Has(m) {
+		e.examine(m, func(ctx context.Context) {
+			if e.hasExited(ctx, m) {
+				e.add(m)
+			}
+		})
+	}
+}
+
+// recheck examines the members again that count as exited. The link monitor probes them through relays.
+func (e *exits) recheck() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for run := range e.exited {
+		if m := e.probes.byRun(run); m != nil {
+			e.examine(m, func(ctx context.Context) {
+				if e.probes.respondsDirectly(ctx, m) {
+					e.withdraw(m)
+				}
+			})
+		}
+	}
+}
+
+// examine starts f, unless an examination of m is under way. The caller holds mu.
+func (e *exits) examine(m *gossip.Member, f func(context.Context)) {
+	if !e.examined.Has(m) && e.tasks.start(func(ctx context.Context) {
+		f(ctx)
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		delete(e.examined, runOf(m))
+	}) {
+		e.examined[runOf(m)] = struct{}{}
+	}
+}
+
+// add records that m has exited.
+func (e *exits) add(m *gossip.Member) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.exited[runOf(m)] = struct{}{}
+	signal(e.changed)
+}
+
+// withdraw records that m is alive.
+func (e *exits) withdraw(m *gossip.Member) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.exited.Has(m) {
+		delete(e.exited, runOf(m))
+		signal(e.changed)
+	}
+}
+
+// collect returns all verdicts, and then drops those on runs whose end gossip has noticed.
+func (e *exits) collect() Runs {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	all := maps.Clone(e.exited)
+	maps.DeleteFunc(e.exited, func(run core.Run, _ struct{}) bool { return e.probes.byRun(run) == nil })
+	return all
+}
+
+// hasExited reports whether m's peer port is closed and no probe reaches it. It blocks for as long as only the former is true. If
+// the direct link is known to be broken, only the relay can find the port closed.
+func (e *exits) hasExited(ctx context.Context, m *gossip.Member) bool {
+	for left := 1; left > 0 && ctx.Err() == nil; {
+		switch responds, isClosed := e.probes.greet(ctx, m, e.relayOf(m)); {
+		case responds, !isClosed && e.relayOf(m).ID != "":
+			sleep(ctx, suspectPause)
+			return false
+		case !isClosed:
+			return false
+		case e.isAlive(ctx, m, left == 1 && !m.Draining):
+			left = firewalledProbes
+			sleep(ctx, suspectPause)
+		default:
+			left--
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// isAlive reports whether m responds to a gossip probe or, if useRelay is true, through a relay.
+func (e *exits) isAlive(ctx context.Context, m *gossip.Member, useRelay bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, exitRelayWait)
+	defer cancel()
+	var indirect sync.WaitGroup
+	isRelayed := false
+	if useRelay {
+		crash.Go(ctx, &indirect, func() { _, isRelayed = e.probes.findRelay(ctx, m) })
+	}
+	soon, stop := context.WithTimeout(ctx, ExitProbeWait)
+	defer stop()
+	gossips := e.probes.gossip.Probe(soon, *m)
+	indirect.Wait()
+	return gossips || isRelayed
+}

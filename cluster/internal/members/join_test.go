@@ -1,0 +1,67 @@
+package members
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// A loneNode finds only itself. A restarted b responds to its greetings.
+type loneNode struct{ meetings atomic.Int64 }
+
+func (*loneNode) Find(context.Context) ([]string, error)      { return []string{"a"}, nil }
+func (*loneNode) Join(context.Context, []string) (int, error) { return 0, nil }
+func (*loneNode) Members() []gossip.Member                    { return []gossip.Member{{ID: "a"}} }
+
+func (*loneNode) Greet(context.Context, string) (protocol.Hello, error) {
+	return protocol.Hello{ID: "b", Boot: 2}, nil
+}
+
+func (n *loneNode) Meet(context.Context, string) error {
+	n.meetings.Add(1)
+	return nil
+}
+
+func TestFirstNodeWaitsForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j, began := NewJoiner(JoinerConfig{Self: "a", CanFind: true, Log: slog.New(slog.DiscardHandler)}), time.Now()
+		go j.Join(t.Context(), new(loneNode))
+		if <-j.Joined(); time.Since(began) < aloneAfter || time.Since(began) > aloneAfter+time.Second {
+			t.Errorf("the node started a cluster after %v, expected about %v", time.Since(began), aloneAfter)
+		}
+	})
+}
+
+// A node looks for a gone member only while it may, and until that member is forgotten.
+func TestRejoin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var n loneNode
+		var may atomic.Bool
+		j := NewJoiner(JoinerConfig{Self: "a", Transport: &n, Log: slog.New(slog.DiscardHandler), MayRejoin: func(ring.Member) bool { return may.Load() }})
+		go j.Rejoin(t.Context(), &n)
+		both := []gossip.Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}}
+		j.OnView(nil, both)
+		j.OnView(both, both[:1])
+		meets := func() bool {
+			time.Sleep(time.Second)
+			synctest.Wait()
+			return n.meetings.Swap(0) > 0
+		}
+		if meets() {
+			t.Error("the node joins b although it may not")
+		}
+		if may.Store(true); !meets() {
+			t.Error("the node does not join the restarted b")
+		}
+		if j.Forget("b"); meets() {
+			t.Error("the node joins the forgotten b")
+		}
+	})
+}

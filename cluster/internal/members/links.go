@@ -1,0 +1,292 @@
+package members
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+const (
+	// linkDelay is the time from a failed ask to the first probe. A slow member answers within it, and a failover ends within it.
+	linkDelay = 300 * time.Millisecond
+
+	// A direct probe starts directLead before the other probes, and ends directGrace after them. It needs less work than they do, so
+	// if it still loses, the cause is not a stall or an overload at either end.
+	directLead  = 300 * time.Millisecond
+	directGrace = 100 * time.Millisecond
+
+	// The time between the starts of two probe rounds: while a link is in doubt, once it is broken, and if nothing responds.
+	doubtInterval  = 500 * time.Millisecond
+	brokenInterval = time.Second
+	silentInterval = 2 * time.Second
+
+	// A link is broken once all rounds have found it so for brokenAfter. No state follows from fewer than minRounds rounds.
+	brokenAfter = 3 * time.Second
+	minRounds   = 2
+
+	// maxLinks is the number of monitored links beyond which no link to a gateway is added.
+	maxLinks = 64
+)
+
+// A finding is the result of one round of probes.
+type finding uint8
+
+const (
+	foundDirect   finding = iota // the direct link works
+	foundRelay                   // it does not, but the member responds through a relay
+	foundIsolated                // connections fail on all routes, but the member responds to gossip
+	foundNothing                 // the member may be dead, stalled, overloaded or cut off
+)
+
+// A link is the state of the route to a member whose asks have failed.
+type link struct {
+	hasAnswered     bool // the member has answered since the first error
+	hasDisconnected bool // an error was not a timeout; an answer on another stream does not clear that
+
+	via        protocol.Endpoint // the relay in use; zero for none
+	last       finding
+	rounds     int       // how many rounds in a row have had the last finding
+	since      time.Time // since when all rounds have found the member alive; zero if the last one has not
+	isBroken   bool
+	isExcluded bool // the member is left out of the view
+}
+
+// record adds a round that lasted from began until now. via belongs to foundRelay.
+func (k *link) record(f finding, via protocol.Endpoint, began, now time.Time) {
+	if f != k.last {
+		k.last, k.rounds = f, 0
+	}
+	k.rounds++
+	switch f {
+	case foundDirect:
+		*k = link{}
+		return
+	case foundNothing:
+		k.since, k.isBroken = time.Time{}, k.isBroken && k.rounds < minRounds
+		return
+	case foundRelay:
+		k.via, k.isExcluded = via, false
+	case foundIsolated:
+		k.via = protocol.Endpoint{}
+	}
+	if k.since.IsZero() {
+		k.since = began
+	} else if now.Sub(k.since) >= brokenAfter {
+		k.isBroken = true
+	}
+}
+
+// isIsolated reports whether the member is alive, and no route reaches it.
+func (k *link) isIsolated() bool { return k.last == foundIsolated && k.rounds >= minRounds }
+
+// links monitors the links on which asks have failed, until they work again. Other links cost nothing.
+type links struct {
+	probes  *probes
+	tasks   *tasks
+	changed chan<- struct{}
+	onAlive func(*gossip.Member)
+	log     *slog.Logger
+
+	mu    sync.Mutex
+	byRun map[core.Run]*link // each has a goroutine in monitor; guarded by mu
+}
+
+// suspect monitors the link to m, on which an ask has failed.
+func (l *links) suspect(m *gossip.Member, hasDisconnected bool) {
+	run := runOf(m)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch k := l.byRun[run]; {
+	case k != nil:
+		k.hasDisconnected = k.hasDisconnected || hasDisconnected
+	case l.probes.relayer == nil, m.Gateway && len(l.byRun) >= maxLinks:
+	case l.tasks.start(func(ctx context.Context) { l.monitor(ctx, run) }):
+		l.byRun[run] = &link{hasDisconnected: hasDisconnected}
+	}
+}
+
+func (l *links) onAnswer(m *gossip.Member) {
+	l.update(runOf(m), func(k *link) { k.hasAnswered = true })
+}
+
+// update changes the link to run, if that is monitored, and returns its states before and afterwards.
+func (l *links) update(run core.Run, change func(*link)) (was, is link) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if k := l.byRun[run]; k != nil {
+		was = *k
+		change(k)
+		is = *k
+	}
+	return was, is
+}
+
+// state returns the link to run. It is zero if that is not monitored.
+func (l *links) state(run core.Run) link {
+	k, _ := l.update(run, func(*link) {})
+	return k
+}
+
+// relayOf returns the relay that asks to m take, or the zero value.
+func (l *links) relayOf(m *gossip.Member) protocol.Endpoint { return l.state(runOf(m)).via }
+
+// isFailing reports whether the last round has not reached m directly.
+func (l *links) isFailing(m *gossip.Member) bool { return l.state(runOf(m)).last != foundDirect }
+
+// monitor probes run until the direct link works, or run is not a member any more.
+func (l *links) monitor(ctx context.Context, run core.Run) {
+	defer l.remove(run)
+	sleep(ctx, linkDelay)
+	k := l.state(run)
+	if k.hasAnswered && !k.hasDisconnected {
+		return
+	}
+	for m := l.probes.byRun(run); m != nil && ctx.Err() == nil; m = l.probes.byRun(run) {
+		began := time.Now()
+		f, via, cause := l.probeRound(ctx, m, k.via)
+		if ctx.Err() != nil || l.probes.byRun(run) == nil {
+			return
+		}
+		var was link
+		was, k = l.update(run, func(k *link) { k.record(f, via, began, time.Now()) })
+		l.apply(m, was, k, cause)
+		if sleep(ctx, l.interval(m, k)-time.Since(began)); f == foundDirect {
+			return
+		}
+	}
+}
+
+// remove ends the monitoring of run.
+func (l *links) remove(run core.Run) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.byRun, run)
+}
+
+// interval returns the time from the start of the last round to the next one.
+func (l *links) interval(m *gossip.Member, k link) time.Duration {
+	interval := doubtInterval
+	switch {
+	case k.last == foundNothing && k.rounds >= minRounds:
+		interval = silentInterval
+	case k.last == foundNothing, k.isBroken:
+		interval = brokenInterval
+	}
+	if l.probes.isBetweenHolders(m) {
+		return interval
+	}
+	return l.probes.scale(interval)
+}
+
+// apply acts on a round that has changed the link to m. cause is the error of its direct probe.
+func (l *links) apply(m *gossip.Member, was, is link, cause error) {
+	l.probes.relayer.Route(m.ID, is.via)
+	if is.last == foundRelay {
+		l.onAlive(m)
+	}
+	if was.isBroken != is.isBroken || was.isIsolated() != is.isIsolated() || was.isExcluded != is.isExcluded {
+		signal(l.changed)
+	}
+	switch {
+	case is.via != was.via && is.via.ID != "":
+		l.log.Warn("direct link to peer is broken, using a relay", "peer", m.ID, "relay", is.via.ID, "err", cause)
+	case is.isIsolated() && !was.isIsolated():
+		l.log.Warn("peer is alive, but its peer port is unreachable on all routes", "peer", m.ID, "err", cause)
+	case is.last == foundDirect && (was.via.ID != "" || was.isBroken || was.isIsolated()):
+		l.log.Info("direct link to peer is restored", "peer", m.ID)
+	}
+}
+
+// probeRound probes m directly and, unless that succeeds promptly, in the other ways. It prefers the given relay, which may be zero.
+// It also returns the error of the direct probe.
+func (l *links) probeRound(ctx context.Context, m *gossip.Member, via protocol.Endpoint) (finding, protocol.Endpoint, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	pending, onResult := context.WithCancel(ctx)
+	defer onResult()
+	began := time.Now()
+	var direct sync.WaitGroup
+	var err error
+	crash.Go(ctx, &direct, func() {
+		defer onResult()
+		if _, err = l.probes.relayer.Probe(ctx, endpointOf(m), protocol.Endpoint{}); err == nil {
+			cancel()
+		}
+	})
+	f := foundNothing
+	if sleep(pending, directLead); ctx.Err() == nil {
+		f, via = l.probeIndirectly(ctx, m, via)
+	}
+	if f == foundRelay {
+		sleep(pending, directGrace)
+	} else {
+		sleep(pending, max(directGrace, GreetWait-time.Since(began)))
+	}
+	cancel()
+	switch direct.Wait(); {
+	case err == nil:
+		f = foundDirect
+	case f == foundIsolated && errors.Is(err, protocol.ErrPeerSilent): // an overloaded member may manage a ping, but no handshake
+		f = foundNothing
+	case errors.Is(err, context.Canceled):
+		err = protocol.ErrPeerSilent
+	}
+	return f, via, err
+}
+
+// probeIndirectly probes m through the given relay, then through others, and then at its gossip port.
+func (l *links) probeIndirectly(ctx context.Context, m *gossip.Member, via protocol.Endpoint) (finding, protocol.Endpoint) {
+	if relay := l.probes.byID(via.ID); relay != nil && !relay.Draining {
+		if responds, _ := l.probes.greet(ctx, m, via); responds {
+			return foundRelay, via
+		}
+	}
+	if other, ok := l.probes.findRelay(ctx, m); ok {
+		return foundRelay, other
+	}
+	if l.probes.gossip.Probe(ctx, *m) {
+		return foundIsolated, protocol.Endpoint{}
+	}
+	return foundNothing, protocol.Endpoint{}
+}
+
+// unreachable returns the holders whose links are broken, sorted by ID.
+func (l *links) unreachable() (ids []ring.Member) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for run, k := range l.byRun {
+		if m := l.probes.byRun(run); k.isBroken && m != nil && !m.Gateway {
+			ids = append(ids, run.ID)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// exclude returns the members that were isolated while they had stepped down, and that no route has reached since.
+func (l *links) exclude(steppedDown ring.Member) Runs {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	all := Runs{}
+	for run, k := range l.byRun {
+		if k.isExcluded = k.isExcluded || run.ID == steppedDown && k.isIsolated(); k.isExcluded {
+			all[run] = struct{}{}
+		}
+	}
+	return all
+}
+
+// isExcluded reports whether exclude returns the member id.
+func (l *links) isExcluded(id ring.Member) bool {
+	m := l.probes.byID(id)
+	return m != nil && l.state(runOf(m)).isExcluded
+}

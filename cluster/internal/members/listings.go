@@ -1,0 +1,176 @@
+package members
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/discover"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/crash"
+)
+
+const (
+	// unlistedFor is how long all DNS results must have lacked a member before that is evidence of its exit.
+	unlistedFor = 3 * time.Second
+
+	// Gossip queries DNS every 10 s. A holder also does so at each pulse: for watchJoined after another holder has joined, until it
+	// is listed, and for watchAbsent after it has disappeared.
+	watchJoined = 10 * time.Second
+	watchAbsent = time.Minute
+
+	// keepListing is how long the listing of a former member stays if the core does not miss it. The core learns of views later.
+	keepListing = 5 * time.Second
+
+	// maxUnlisted is how many unlisted members are probed at one pulse.
+	maxUnlisted = 16
+)
+
+// A listing is what DNS has reported about one run of a member.
+type listing struct {
+	member     gossip.Member
+	joined     time.Time
+	left       time.Time // zero while it is a member
+	wasListed  bool
+	unlisted   time.Time // the first of the latest results that all lack it; zero if there is none
+	isReported bool
+}
+
+// listings finds the members whose hosts have vanished, so that nothing refuses connections. It has the members, and those that the
+// core misses.
+type listings struct {
+	probes *probes
+
+	mu       sync.Mutex
+	byRun    map[core.Run]*listing // guarded by mu
+	resultAt time.Time             // the time of the last result; guarded by mu
+}
+
+// Find calls DetectorConfig.Find, which must be set, and records its result.
+func (d *Detector) Find(ctx context.Context) ([]string, error) {
+	addrs, err := d.config.Find(ctx)
+	d.listings.record(addrs, err, time.Now())
+	return addrs, err
+}
+
+// reviewListings reports the exits of absent members that DNS has stopped listing, and that no probe reaches.
+func (d *Detector) reviewListings(ctx context.Context) {
+	absent := Runs{}
+	for _, run := range d.config.Core.Absent() {
+		absent[core.Run{ID: run.ID, Boot: run.Boot}] = struct{}{}
+	}
+	if d.listings.prune(absent, time.Now()); !d.listings.needsResult(absent, time.Now()) {
+		return
+	}
+	_, _ = d.Find(ctx) // gossip logs errors
+	var probing sync.WaitGroup
+	defer probing.Wait()
+	for _, m := range d.listings.unlistedAmong(absent) {
+		crash.Go(ctx, &probing, func() {
+			var indirect sync.WaitGroup
+			isRelayed := false
+			crash.Go(ctx, &indirect, func() { _, isRelayed = d.probes.findRelay(ctx, &m) })
+			responds := d.probes.respondsDirectly(ctx, &m)
+			if indirect.Wait(); responds || isRelayed || ctx.Err() != nil || !d.listings.markReported(&m) {
+				return
+			}
+			d.config.Log.Info("missing member is not listed by discovery and does not respond", "peer", m.ID, "gossip", m.Gossip)
+			d.exits.add(&m)
+		})
+	}
+}
+
+// track records the present members.
+func (l *listings) track(members []gossip.Member, now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := range members {
+		run := runOf(&members[i])
+		e := l.byRun[run]
+		if e == nil {
+			e = &listing{joined: now}
+			l.byRun[run] = e
+		}
+		if e.isReported { // the evidence was wrong, so DNS has to list the member again before it counts
+			*e = listing{joined: now}
+		}
+		e.member, e.left = members[i], time.Time{}
+	}
+}
+
+// prune drops the runs that are neither members nor absent.
+func (l *listings) prune(absent Runs, now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.byRun, func(run core.Run, e *listing) bool {
+		if e.left.IsZero() && l.probes.byRun(run) == nil {
+			e.left = now
+		}
+		return !e.left.IsZero() && now.Sub(e.left) > keepListing && !absent.Has(&e.member)
+	})
+}
+
+// record adds a DNS result. One that has an error, may be truncated, or lacks this node voids the evidence so far.
+func (l *listings) record(addrs []string, err error, now time.Time) {
+	isListed := make(map[string]bool, len(addrs))
+	for _, addr := range addrs {
+		isListed[addr] = true
+	}
+	self := l.probes.byID(l.probes.self)
+	isEvidence := err == nil && len(addrs) < discover.Most && self != nil && isListed[self.Gossip]
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.resultAt = now
+	for _, e := range l.byRun {
+		switch {
+		case isListed[e.member.Gossip]:
+			e.wasListed, e.unlisted = true, time.Time{}
+		case !isEvidence:
+			e.unlisted = time.Time{}
+		case e.wasListed && e.unlisted.IsZero():
+			e.unlisted = now
+		}
+	}
+}
+
+// needsResult reports whether a DNS query at this pulse can lead to evidence.
+func (l *listings) needsResult(absent Runs, now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.byRun {
+		isMissed := e.isMissed(absent)
+		isWatched := isMissed && now.Sub(e.left) < watchAbsent || !e.wasListed && now.Sub(e.joined) < watchJoined
+		if isMissed && !e.unlisted.IsZero() || isWatched && e.member.ID != l.probes.self && l.probes.isBetweenHolders(&e.member) {
+			return true
+		}
+	}
+	return false
+}
+
+// isMissed reports whether DNS can still give evidence on e.
+func (e *listing) isMissed(absent Runs) bool {
+	return e.wasListed && !e.isReported && !e.left.IsZero() && absent.Has(&e.member)
+}
+
+// unlistedAmong returns some of the absent members that DNS has not listed for unlistedFor.
+func (l *listings) unlistedAmong(absent Runs) (members []gossip.Member) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.byRun {
+		if e.isMissed(absent) && !e.unlisted.IsZero() && l.resultAt.Sub(e.unlisted) >= unlistedFor && len(members) < maxUnlisted {
+			members = append(members, e.member)
+		}
+	}
+	return members
+}
+
+// markReported records the verdict on m. It returns false if m has returned meanwhile.
+func (l *listings) markReported(m *gossip.Member) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	e := l.byRun[runOf(m)]
+	e.isReported = !e.left.IsZero()
+	return e.isReported
+}

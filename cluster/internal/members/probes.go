@@ -1,0 +1,141 @@
+package members
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// GreetWait is how long a node may take to respond at its peer port.
+const GreetWait = time.Second
+
+// probes reach a member in three ways: at its gossip port, at its peer port, and at its peer port through a relay.
+type probes struct {
+	self      ring.Member
+	gossip    Prober
+	greeter   Greeter
+	relayer   protocol.Relayer // nil if the transport cannot relay
+	isFailing func(*gossip.Member) bool
+	members   atomic.Pointer[[]gossip.Member] // the last Assessment.Members
+}
+
+func endpointOf(m *gossip.Member) protocol.Endpoint { return protocol.Endpoint{ID: m.ID, Addr: m.Peer} }
+
+// all returns the members, sorted by ID. The caller must not change them.
+func (p *probes) all() []gossip.Member {
+	if all := p.members.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+// byID returns the member id, or nil.
+func (p *probes) byID(id ring.Member) *gossip.Member {
+	all := p.all()
+	if i, ok := slices.BinarySearchFunc(all, id, func(m gossip.Member, id ring.Member) int { return cmp.Compare(m.ID, id) }); ok {
+		return &all[i]
+	}
+	return nil
+}
+
+// byRun returns the member with the given run, or nil.
+func (p *probes) byRun(run core.Run) *gossip.Member {
+	if m := p.byID(run.ID); m != nil && m.Boot == run.Boot {
+		return m
+	}
+	return nil
+}
+
+// isBetweenHolders reports whether m and this node are both holders.
+func (p *probes) isBetweenHolders(m *gossip.Member) bool {
+	self := p.byID(p.self)
+	return !m.Gateway && self != nil && !self.Gateway
+}
+
+// scale stretches an interval with the size of the cluster, for work that all members may do at the same time.
+func (p *probes) scale(interval time.Duration) time.Duration {
+	return interval * time.Duration(1+len(p.all())/100)
+}
+
+// greet reports whether m responds at its peer port on the given route, and whether that port refuses connections or belongs to
+// another run. Neither is true after a timeout.
+func (p *probes) greet(ctx context.Context, m *gossip.Member, via protocol.Endpoint) (responds, isClosed bool) {
+	ctx, cancel := context.WithTimeout(ctx, GreetWait)
+	defer cancel()
+	var h protocol.Hello
+	var err error
+	if via.ID == "" {
+		h, err = p.greeter.Greet(ctx, m.Peer)
+	} else {
+		h, err = p.relayer.Probe(ctx, endpointOf(m), via)
+	}
+	if err != nil {
+		return false, errors.Is(err, syscall.ECONNREFUSED)
+	}
+	return h.Boot == m.Boot, h.Boot != m.Boot
+}
+
+// respondsDirectly reports whether m responds at either port.
+func (p *probes) respondsDirectly(ctx context.Context, m *gossip.Member) bool {
+	if p.gossip.Probe(ctx, *m) {
+		return true
+	}
+	responds, _ := p.greet(ctx, m, protocol.Endpoint{})
+	return responds
+}
+
+// findRelay probes m through some holders concurrently, and returns the first one through which m responds.
+func (p *probes) findRelay(ctx context.Context, m *gossip.Member) (via protocol.Endpoint, ok bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var probing sync.WaitGroup
+	var first sync.Once
+	for _, relay := range p.pickRelays(m) {
+		crash.Go(ctx, &probing, func() {
+			if responds, _ := p.greet(ctx, m, relay); responds {
+				first.Do(func() { via, ok = relay, true })
+				cancel()
+			}
+		})
+	}
+	probing.Wait()
+	return via, ok
+}
+
+// pickRelays returns random holders that may reach m: two between holders, and otherwise one, because gateways are many. Holders
+// that are leaving or failing are the last choice.
+func (p *probes) pickRelays(m *gossip.Member) []protocol.Endpoint {
+	if p.relayer == nil {
+		return nil
+	}
+	var good, poor []protocol.Endpoint
+	all := p.all()
+	for _, i := range rand.Perm(len(all)) {
+		switch relay := &all[i]; {
+		case relay.Gateway || !relay.VoterSets || relay.ID == p.self || relay.ID == m.ID:
+		case relay.Draining || p.isFailing(relay):
+			poor = append(poor, endpointOf(relay))
+		default:
+			good = append(good, endpointOf(relay))
+		}
+	}
+	if len(good) == 0 {
+		good = poor
+	}
+	if p.isBetweenHolders(m) {
+		return good[:min(len(good), 2)]
+	}
+	return good[:min(len(good), 1)]
+}
