@@ -126,3 +126,6 @@ func (s *conn) NetConn() net.Conn { return s.Conn }
 
 // CloseWrite closes the sending side. Reads still work.
 func (s *conn) CloseWrite() error { return s.Conn.(*net.TCPConn).CloseWrite() }
+
+// SetLinger is that of net.TCPConn.
+func (s *conn) SetLinger(seconds int) error { return s.Conn.(*net.TCPConn).SetLinger(seconds) }
