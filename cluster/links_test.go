@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peer"
 )
 
@@ -89,7 +91,27 @@ func (l *linkLoad) expectSpend(at string) {
 	}
 }
 
-// After one link breaks, all nodes soon serve again, and nothing spent is forgotten.
+// steppedDown lists the holders that report a step-down, or hold no partitions.
+func (l *linkLoad) steppedDown() string {
+	var down []string
+	for _, name := range l.Names() {
+		if s := l.Node(name).Status(); s.Impaired != "" || s.Partitions == 0 && name != "g" {
+			down = append(down, name)
+		}
+	}
+	return fmt.Sprint(down)
+}
+
+// expectReturn expects all nodes to be holders again.
+func (l *linkLoad) expectReturn() {
+	l.t.Helper()
+	if down := l.steppedDown(); down != "[]" {
+		l.t.Errorf("after the repair %s is still down", down)
+	}
+	l.Settle()
+}
+
+// After one link breaks, all nodes soon serve again, and nothing spent is forgotten. One end steps down until the repair.
 //
 //test:race long
 func TestOneBrokenLink(t *testing.T) {
@@ -115,9 +137,47 @@ func TestOneBrokenLink(t *testing.T) {
 				}
 				l.expectRecovery(3*time.Second, l.Names()...)
 				l.expectSpend("n00")
+				if down := l.steppedDown(); down != "[n01]" && (down != "[n00]" || tc.isOneWay) {
+					t.Errorf("%s stepped down, expected one end of the link", down)
+				}
 				l.Heal()
 				l.expectRecovery(0, l.Names()...)
 				l.expectSpend("n01")
+				l.expectReturn()
+			})
+		})
+	}
+}
+
+// If nobody reaches a node's peer port, the others take over its keys until the repair. It forwards its clients' requests.
+//
+//test:race long
+func TestUnreachablePeerPort(t *testing.T) {
+	for name, tc := range map[string]struct {
+		nodes    int
+		verdict  clustertest.Verdict
+		hasState bool
+	}{
+		"3 drop":   {3, clustertest.Drop, true},
+		"3 reject": {3, clustertest.Reject, false},
+		"10 drop":  {10, clustertest.Drop, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				l := startLinkLoad(t, tc.hasState, append(names(tc.nodes), "g")...)
+				l.BlockPeerPort("n00", tc.verdict, l.Names()[1:]...)
+				l.expectRecovery(10*time.Second, l.Names()...)
+				l.expectSpend("n01")
+				if down := l.steppedDown(); down != "[n00]" {
+					t.Errorf("%s stepped down, expected n00", down)
+				}
+				if err := l.Node("n01").Forget(t.Context(), []ring.Member{"n00"}, false); !errors.Is(err, cluster.ErrAlive) {
+					t.Errorf("Forget returns %v, expected ErrAlive", err)
+				}
+				l.Heal()
+				l.expectRecovery(0, l.Names()...)
+				l.expectSpend("n00")
+				l.expectReturn()
 			})
 		})
 	}

@@ -44,7 +44,7 @@ func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
 			n.denials.onPause(now)
 		}
 		c.Tick(now)
-		n.stepDown.update(c, now, core.Health{DiskFailed: n.journal.isFailing() || n.voterFile.isFailing.Load()})
+		n.stepDown.update(c, now, core.Health{DiskFailed: n.journal.isFailing() || n.voterFile.isFailing.Load(), Unreachable: n.detector.Unreachable()})
 		n.updateOutage(c, now)
 		isAllHeld = !n.isGateway() && c.AllHeld()
 		rest = c.Rest(now)
