@@ -27,7 +27,7 @@ func (n *Node) Ledger() *ledger.Map { return &n.ledger.store.entries }
 //
 // Amend returns when all members have the change, on their disks if they have Config.State, or after a second. Other errors wrap
 // ErrNotReady, ErrOlderMembers, ErrNotSaved or ledger.ErrFull, or are ctx's or those of ledger.View.Prepare. After an error nothing
-// is changed. With the first two, plan was not called.
+// is changed, except that a write to a hung disk may appear after a restart. With the first two, plan was not called.
 func (n *Node) Amend(ctx context.Context, plan func(now time.Time, v ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error) {
 	l := &n.ledger
 	entries, records, err := l.amendHere(ctx, plan)

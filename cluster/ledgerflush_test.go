@@ -18,7 +18,8 @@ func TestConfirmFollowsItsOwnFlush(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer dir.Close()
-		s, began := ledgerStore{dir: dir, wake: make(chan struct{}, 1)}, time.Now()
+		s, began := new(ledgerStore), time.Now()
+		s.init(dir, nil)
 		want := func(flush int, flags reconcile.Flags) int {
 			t.Helper()
 			answer := s.confirm(flush)

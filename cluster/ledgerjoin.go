@@ -23,6 +23,7 @@ const maxLedgerWait = 10 * time.Second
 //
 // If members stay silent for maxLedgerWait, the node goes on without them, unless one that has reported entries is still a member.
 // It waits that long even if gossip drops them earlier. It is then not complete until a later exchange makes it so.
+// A node that cannot trust its copy without absent nodes goes on after othersWait, so that an ordered start proceeds.
 func (l *ledgerSync) awaitLedger(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -37,10 +38,9 @@ func (l *ledgerSync) awaitLedger(ctx context.Context) error {
 			return false
 		}
 		outcomes, hasAll := l.fetch(ctx, v)
-		if missing.record(outcomes); hasAll && len(missing.hasEntries) == 0 {
-			l.isComplete.Store(true)
-		}
-		if l.isComplete.Load() {
+		missing.record(outcomes)
+		isOverdue := time.Since(silentSince) >= maxLedgerWait && !missing.hasOwnerIn(v)
+		if l.complete(outcomes, hasAll && len(missing.hasEntries) == 0 || isOverdue && !l.trust.isTrusted()); l.isComplete.Load() {
 			return true
 		}
 		if l.isGateway() && slices.ContainsFunc(outcomes, func(o outcome) bool { return o.answer.Has(reconcile.Loading) && !o.member.Gateway }) {
@@ -49,6 +49,8 @@ func (l *ledgerSync) awaitLedger(ctx context.Context) error {
 		switch waited := time.Since(began); {
 		case len(l.problems()) > 0, l.lacksHolder(v): // the node is not ready anyway, and logs why
 			began, logged, silentSince = time.Now(), time.Now(), time.Now()
+		case waited >= othersWait && len(missing.hasEntries) == 0 && l.trust.needsOthers(outcomes):
+			return true
 		case time.Since(silentSince) >= maxLedgerWait && !missing.hasOwnerIn(v):
 			l.log.Warn("not all members have answered about the ledger, serving in spite of that", "err", missing.why(), "waited", waited)
 			return true
@@ -58,6 +60,30 @@ func (l *ledgerSync) awaitLedger(ctx context.Context) error {
 		}
 		return false
 	})
+}
+
+// complete marks the node's copy as complete if it can be trusted after the given exchanges. Unless one of them has merged a
+// complete copy, hasAll must be true: the node waits for no other member.
+func (l *ledgerSync) complete(outcomes []outcome, hasAll bool) {
+	if l.isComplete.Load() || !hasAll && !anyMerged(outcomes, reconcile.Complete) {
+		return
+	}
+	l.completing.Lock()
+	wasReported := l.store.isDamaged.Load() || l.hasStarted() && !l.trust.isTrusted()
+	l.isComplete.Store(l.trust.verify(outcomes))
+	l.completing.Unlock()
+	if wasReported && l.isComplete.Load() {
+		l.log.Info("the ledger has synced, API keys are accepted")
+	}
+}
+
+// inherit applies a member's response to a probe to the node's trust, unless its copy is complete.
+func (l *ledgerSync) inherit(answer *reconcile.Message) {
+	l.completing.Lock()
+	defer l.completing.Unlock()
+	if !l.isComplete.Load() {
+		l.trust.inherit(answer)
+	}
 }
 
 // missingCopies are the copies that a node that starts has asked for and not got.
@@ -71,7 +97,7 @@ type missingCopies struct {
 func (c *missingCopies) record(outcomes []outcome) {
 	for _, o := range outcomes {
 		id := o.member.ID
-		has := c.hasEntries[id] || len(o.answer.Spans) == 1 && o.answer.Spans[0].Count > 0
+		has := c.hasEntries[id] || o.hasEntries()
 		if o.err == nil || o.member.Draining && !has {
 			delete(c.hasEntries, id)
 		} else {
@@ -103,7 +129,7 @@ func (l *ledgerSync) lacksHolder(v *view) bool {
 func (l *ledgerSync) fetch(ctx context.Context, v *view) (outcomes []outcome, hasAll bool) {
 	if m := l.partner(v); m != nil {
 		outcomes = l.exchange(ctx, []*member{m})
-		if l.isComplete.Load() {
+		if anyMerged(outcomes, reconcile.Complete) {
 			return outcomes, false
 		}
 		if l.isGateway() {
@@ -114,7 +140,7 @@ func (l *ledgerSync) fetch(ctx context.Context, v *view) (outcomes []outcome, ha
 		}
 	}
 	outcomes = l.exchange(ctx, slices.DeleteFunc(withLedger(v.members), func(m *member) bool { return m.Gateway }))
-	if l.isComplete.Load() { // so that a holder that joins opens no streams to gateways
+	if anyMerged(outcomes, reconcile.Complete) { // so that a holder that joins opens no streams to gateways
 		return outcomes, false
 	}
 	older := slices.DeleteFunc(withLedger(v.members), func(m *member) bool { return !m.Gateway || m.Boot >= l.boot })

@@ -9,18 +9,23 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/internal/disk"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
-// LedgerStatus describes a node's copy of the ledger. It is zero if the ledger is empty.
+// LedgerStatus describes a node's copy of the ledger. It is zero if the ledger is empty and trusted.
 type LedgerStatus struct {
 	Entries int    `json:"entries"`           // including those that are removed or have ended, and excluding the history
 	Digest  string `json:"digest"`            // a short hash, in hexadecimal; nodes with the same content have the same
 	Unsaved string `json:"unsaved,omitempty"` // why the node cannot write its copy to Config.State; empty if it can
+
+	// Untrusted is why the copy may lack revocations, so that the node accepts no API key. It is empty if the copy is trusted.
+	Untrusted string `json:"untrusted,omitempty"`
 }
 
 // A ledgerStore is the node's copy of the ledger, in memory and in Config.State.
@@ -33,9 +38,14 @@ type ledgerStore struct {
 	log     *slog.Logger
 	wake    chan struct{} // has a value when run has work
 
-	writing  sync.Mutex // held while the file is read or written; taken before mu
-	inFile   int        // entries in the file, including those that were replaced; guarded by writing
-	isLoaded bool       // guarded by writing
+	hadFile    bool        // load has found a file; constant afterwards
+	wasDamaged atomic.Bool // load has found damage
+	isDamaged  atomic.Bool // the entries come from a damaged file, here or at another node, and are not repaired yet
+
+	writing  chan struct{} // has a value while the file is written, which a hung disk delays by seconds; taken before mu
+	inFile   int           // entries in the file, including those that were replaced; guarded by writing
+	isTorn   bool          // the next write must replace the file: an append would turn a torn end into damage; guarded by writing
+	isMarked bool          // the directory may have the marker of a damaged ledger; guarded by writing
 
 	mu      sync.Mutex
 	backlog []ledger.Entry // in memory and not in the file; guarded by mu
@@ -60,13 +70,16 @@ type unsavedError struct{ cause error }
 func (e unsavedError) Error() string   { return "the ledger could not be saved: " + e.cause.Error() }
 func (e unsavedError) Unwrap() []error { return []error{ErrNotSaved, e.cause} }
 
-// load reads the saved ledger, once. It skips damaged parts. Any other error ends the node, which would else replace the file.
+func (s *ledgerStore) init(dir *snapshot.Dir, log *slog.Logger) {
+	s.dir, s.log, s.wake, s.writing = dir, log, make(chan struct{}, 1), make(chan struct{}, 1)
+}
+
+// load reads the saved ledger before any write. It skips damaged parts. Any other error ends the node, which would else replace the file.
 func (s *ledgerStore) load() error {
-	s.writing.Lock()
-	defer s.writing.Unlock()
-	if s.dir == nil || s.isLoaded {
+	if s.dir == nil {
 		return nil
 	}
+	s.hadFile = s.dir.HasLedger()
 	var read []ledger.Entry
 	err := s.dir.ReadLedger(func(batch []byte) error {
 		m, err := reconcile.Decode(batch)
@@ -79,21 +92,32 @@ func (s *ledgerStore) load() error {
 	})
 	s.entries.Merge(read...)
 	if errors.Is(err, snapshot.ErrTorn) {
-		s.log.Error("a part of the saved ledger cannot be read, it is skipped", "err", err)
+		s.isTorn, s.isMarked = true, errors.Is(err, snapshot.ErrLedgerDamaged)
+		s.wasDamaged.Store(s.isMarked)
+		s.isDamaged.Store(s.isMarked)
+		help := "only an unconfirmed write is incomplete, as after a power loss; no action is needed"
+		if s.isMarked {
+			help = errLedgerDamaged.Error()
+		}
+		s.log.Error("a part of the saved ledger cannot be read, it is skipped", "err", err, "help", help)
 		s.rewriteSoon()
 	} else if err != nil {
 		return fmt.Errorf("read the saved ledger: %w", err)
 	}
-	s.isLoaded = true
 	return nil
 }
 
 // commit saves the node's own change and then merges it. An error wraps ErrNotSaved.
 func (s *ledgerStore) commit(entries []ledger.Entry) error {
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writing <- struct{}{}
+	defer func() { <-s.writing }()
 	if s.dir != nil {
-		if err := s.append(entries); err != nil {
+		switch err := s.append(entries); {
+		case errors.Is(err, disk.ErrHung):
+			s.isTorn = true
+			s.rewriteSoon() // the abandoned write may still reach the file
+			return fmt.Errorf("%w; the change is not applied, but may appear if this node restarts before its disk recovers: use another node", unsavedError{err})
+		case err != nil:
 			return fmt.Errorf("%w; nothing was changed: free disk space, or make the change on another node", unsavedError{err})
 		}
 	}
@@ -179,8 +203,8 @@ func (s *ledgerStore) run(ctx context.Context) error {
 
 // flush writes all that is only in memory. An error wraps ErrNotSaved.
 func (s *ledgerStore) flush() (err error) {
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writing <- struct{}{}
+	defer func() { <-s.writing }()
 	s.mu.Lock()
 	if !s.isDirty {
 		s.mu.Unlock()
@@ -198,7 +222,7 @@ func (s *ledgerStore) flush() (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
-		s.failure, s.isStale = unsavedError{err}, true
+		s.failure, s.isStale, s.isTorn = unsavedError{err}, true, true
 		s.requestFlush()
 		return s.failure
 	}
@@ -208,6 +232,9 @@ func (s *ledgerStore) flush() (err error) {
 
 // append adds entries to the file. If most of the file is out of date, it has run write it whole. The caller holds writing.
 func (s *ledgerStore) append(entries []ledger.Entry) error {
+	if s.isTorn || s.isDamaged.Load() && !s.isMarked {
+		return s.rewrite(entries)
+	}
 	err := s.dir.AppendLedger(encodeBatches(slices.Values(entries)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return s.rewrite(entries)
@@ -222,8 +249,17 @@ func (s *ledgerStore) append(entries []ledger.Entry) error {
 }
 
 // rewrite replaces the file by one with the present content and the given entries. The caller holds writing.
+//
+// The new file has valid checksums. So the marker of a damaged ledger is set before it, and cleared only after a repaired one.
 func (s *ledgerStore) rewrite(more []ledger.Entry) error {
+	isDamaged := s.isDamaged.Load()
 	v := s.entries.View()
+	if isDamaged = isDamaged || s.isDamaged.Load(); isDamaged { // damage may begin or end while the view is taken
+		s.isMarked, s.isTorn = true, true
+		if err := s.dir.MarkLedgerDamaged(true); err != nil {
+			return err
+		}
+	}
 	err := s.dir.WriteLedger(encodeBatches(func(yield func(ledger.Entry) bool) {
 		for e := range v.From("") {
 			if !yield(e) {
@@ -232,10 +268,14 @@ func (s *ledgerStore) rewrite(more []ledger.Entry) error {
 		}
 		slices.Values(more)(yield)
 	}))
-	if err == nil {
-		s.inFile = v.Span("", "").Count + len(more)
+	if err != nil {
+		return err
 	}
-	return err
+	s.inFile, s.isTorn = v.Span("", "").Count+len(more), false
+	if s.isMarked && !isDamaged {
+		s.isMarked = s.dir.MarkLedgerDamaged(false) != nil // a marker that stays costs only another repair
+	}
+	return nil
 }
 
 // encodeBatches returns messages with the given entries.
@@ -256,5 +296,18 @@ func (s *ledgerStore) status() (status LedgerStatus) {
 	if err := s.lastFailure(); err != nil {
 		status.Unsaved = err.Error()
 	}
+	if err := s.entries.Distrust(); err != nil {
+		status.Untrusted = err.Error()
+	}
 	return status
+}
+
+// addProblems adds the ledger's problems to the status of its node.
+func (s *ledgerStore) addProblems(to *Status) {
+	if s.wasDamaged.Load() {
+		to.State.Skipped++
+	}
+	if to.Ledger.Untrusted != "" {
+		to.Warnings = append(to.Warnings, to.Ledger.Untrusted)
+	}
 }

@@ -87,6 +87,9 @@ func TestLedgerFile(t *testing.T) {
 		for range 2 { // the first start repairs the file
 			c.Add("a")
 			wantLedger(t, c, strings.Join(texts, " "))
+			if s := c.Node("a").Status(); s.Ledger.Untrusted != "" || s.State.Skipped > 0 {
+				t.Errorf("a torn end counts as damage: %+v, %+v", s.Ledger, s.State)
+			}
 			c.Kill("a")
 		}
 		if n := log.count("a part of the saved ledger cannot be read"); n != 1 {

@@ -25,11 +25,14 @@ import (
 type ledgerSync struct {
 	*driver
 	store    ledgerStore
+	trust    ledgerTrust
+	load     func() error    // reads the saved ledger, once
 	skew     atomic.Int64    // ns that wallTime adds to the clock; 0 except in tests
 	problems func() []string // returns what keeps the node from being ready
 
 	mayFetch   chan struct{} // closed when a node that starts knows the members
 	isComplete atomic.Bool   // the node has got the fleet's ledger since it started, so that a joiner may rely on its copy
+	completing sync.Mutex    // held while isComplete or the trust changes; taken before coreMu
 	misses     atomic.Uint64 // counts failed probes of a gateway's partner
 
 	amending chan struct{} // has a value while Amend makes a change
@@ -64,7 +67,9 @@ const (
 
 func (l *ledgerSync) init(d *driver, problems func() []string) {
 	l.driver, l.problems, l.mayFetch = d, problems, make(chan struct{})
-	l.store.dir, l.store.log, l.store.wake = d.config.State, d.log, make(chan struct{}, 1)
+	l.store.init(d.config.State, d.log)
+	l.trust = ledgerTrust{driver: d, store: &l.store, isRestored: d.config.State != nil && d.config.State.Info().Node != ""}
+	l.load = sync.OnceValue(l.trust.load)
 	l.amending, l.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	l.due, l.pulled = map[ring.Member]bool{}, map[ring.Member]ledger.Span{}
 	l.store.entries.SetLoading(true)
@@ -84,6 +89,9 @@ func (l *ledgerSync) run(ctx context.Context) error {
 		return err
 	}
 	l.store.entries.SetLoading(false)
+	if err := l.store.entries.Distrust(); err != nil {
+		l.log.Warn("the ledger is not trusted, requests with API keys get 503", "err", err)
+	}
 	var warned *view
 	for turn := 1; ; turn++ {
 		if err := l.awaitTurn(ctx); err != nil {
@@ -94,9 +102,8 @@ func (l *ledgerSync) run(ctx context.Context) error {
 			continue
 		}
 		if l.collect(); !l.isComplete.Load() {
-			if _, hasAll := l.fetch(ctx, v); hasAll {
-				l.isComplete.Store(true)
-			}
+			outcomes, hasAll := l.fetch(ctx, v)
+			l.complete(outcomes, hasAll || !l.trust.isTrusted()) // a silent member does not hold up a quorum
 		}
 		members, isEmpty := l.takeDue(v), l.store.entries.View().IsEmpty()
 		if !isEmpty && v != warned {
@@ -108,7 +115,9 @@ func (l *ledgerSync) run(ctx context.Context) error {
 				members = append(members, m)
 			}
 		}
-		for _, o := range failures(l.exchange(ctx, members)) {
+		outcomes := l.exchange(ctx, members)
+		l.complete(outcomes, false)
+		for _, o := range failures(outcomes) {
 			l.markDue(o.member.ID)
 		}
 	}
@@ -116,6 +125,9 @@ func (l *ledgerSync) run(ctx context.Context) error {
 
 // awaitTurn returns at the next pulse, or soon after a member has reported entries that this node may lack.
 func (l *ledgerSync) awaitTurn(ctx context.Context) error {
+	if !l.trust.isTrusted() { // callers are rejected meanwhile
+		return l.sleep(ctx, 2*probePause)
+	}
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
@@ -208,6 +220,9 @@ type outcome struct {
 	err    error             // of the probe or the pull
 }
 
+// hasEntries reports whether the member has reported a copy that is not empty.
+func (o *outcome) hasEntries() bool { return len(o.answer.Spans) == 1 && o.answer.Spans[0].Count > 0 }
+
 // exchange probes the given members at once, and then pulls from each that has entries which this node may lack.
 func (l *ledgerSync) exchange(ctx context.Context, members []*member) []outcome {
 	if len(members) == 0 {
@@ -225,12 +240,11 @@ func (l *ledgerSync) exchange(ctx context.Context, members []*member) []outcome 
 	for i := range outcomes {
 		o := &outcomes[i]
 		if o.err == nil {
+			l.inherit(&o.answer)
 			o.err = l.pull(ctx, o.member, o.answer.Spans)
 		}
 		if o.err != nil {
 			l.misses.Add(1)
-		} else if o.answer.Has(reconcile.Complete) {
-			l.isComplete.Store(true)
 		}
 	}
 	return outcomes
@@ -283,7 +297,10 @@ func (l *ledgerSync) onLedger(from ring.Member, a *Ask) {
 	var answer reconcile.Message
 	switch {
 	case m.Has(reconcile.Probe) && len(m.Spans) == 1:
-		answer = l.onProbe(from, m.Spans[0])
+		if answer, err = l.onProbe(from, m.Spans[0]); err != nil {
+			a.Answer.Status, a.Answer.Reason, a.Answer.Flaw = Invalid, err.Error(), FlawOther
+			return
+		}
 	case m.Has(reconcile.Confirm):
 		answer = l.store.confirm(m.Done)
 	default:
@@ -293,7 +310,7 @@ func (l *ledgerSync) onLedger(from ring.Member, a *Ask) {
 }
 
 // onProbe answers a probe of a member whose copy has the given span. If this node may lack a part of that, it has run pull it.
-func (l *ledgerSync) onProbe(from ring.Member, theirs ledger.Span) (answer reconcile.Message) {
+func (l *ledgerSync) onProbe(from ring.Member, theirs ledger.Span) (answer reconcile.Message, _ error) {
 	isLoading := !l.hasStarted() // before isComplete, so that a node that has just got the ledger reports one of the two
 	if l.isComplete.Load() {     // before the span is made, which has to be that of the complete copy
 		answer.Flags |= reconcile.Complete
@@ -310,6 +327,9 @@ func (l *ledgerSync) onProbe(from ring.Member, theirs ledger.Span) (answer recon
 		l.markDue(from)
 		signal(l.wake)
 	}
-	answer.Spans = []ledger.Span{l.whole()}
-	return answer
+	l.completing.Lock() // so that the flags describe the copy of the span
+	defer l.completing.Unlock()
+	flags, err := l.trust.flagsFor(from)
+	answer.Flags, answer.Spans = answer.Flags|flags, []ledger.Span{l.whole()}
+	return answer, err
 }

@@ -167,7 +167,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.load(ctx); n.panicked.Load() != nil {
 		return n.logPanic()
 	}
-	if err := n.ledger.store.load(); err != nil {
+	if err := n.ledger.load(); err != nil {
 		return err
 	}
 	g, err := n.open(cancel)

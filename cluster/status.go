@@ -126,6 +126,7 @@ func (n *Node) Status() Status {
 	s.SteppedDown = n.stepDown.member()
 	s.Impaired = impairment(withCore(&n.driver, func(*core.Core) core.Health { return n.stepDown.health }), s.SteppedDown == n.name)
 	s.Warnings = s.warnings(n.core.Partitions)
+	n.ledger.store.addProblems(&s)
 	v := n.view.Load()
 	if v == nil {
 		return s

@@ -58,6 +58,7 @@ const retention = 30 * 24 * time.Hour
 type Map struct {
 	content   atomic.Pointer[content]
 	isLoading atomic.Bool
+	distrust  atomic.Pointer[error]
 
 	mu      sync.Mutex // held during a change of content
 	horizon int64      // entries that were removed or have ended before it are collected; guarded by mu
@@ -140,3 +141,17 @@ func (m *Map) IsLoading() bool { return m != nil && m.isLoading.Load() }
 
 // SetLoading sets the result of IsLoading. Only m's node calls it.
 func (m *Map) SetLoading(is bool) { m.isLoading.Store(is) }
+
+// Distrust returns why m may lack revocations, or nil. A reader calls it before View, and accepts no API key after an error. The
+// text may be shown to callers. A nil Map is trusted.
+func (m *Map) Distrust() error {
+	if m != nil {
+		if why := m.distrust.Load(); why != nil {
+			return *why
+		}
+	}
+	return nil
+}
+
+// SetDistrust sets the result of Distrust. Only m's node calls it.
+func (m *Map) SetDistrust(why error) { m.distrust.Store(&why) }

@@ -9,8 +9,13 @@
 //
 // # Hung disks
 //
-// An operation on the journal or a new snapshot fails if the disk does not respond for 2 s, plus 1 s for each 4 MiB of unsynced
+// An operation on the journal, the ledger or a new snapshot fails if the disk does not respond for 2 s, plus 1 s for each 4 MiB of unsynced
 // data, up to 30 s. Until that operation returns, all others fail immediately.
+//
+// # Markers
+//
+// Two marker files have one line of text each, and older releases ignore them. The file ledger.damaged exists while the ledger may
+// lack confirmed changes. The file upgraded has the number of members in the last snapshot that was saved without a journal.
 //
 // # The format, version 1
 //

@@ -68,7 +68,7 @@ func TestLedgerTorn(t *testing.T) {
 	d, path, whole := savedLedger(t)
 	for lost := 1; lost < frameHead+len("lthree"); lost++ {
 		overwrite(t, path, whole[:len(whole)-lost])
-		if got, err := readLedger(d); got != "one two" || !errors.Is(err, ErrTorn) {
+		if got, err := readLedger(d); got != "one two" || !errors.Is(err, ErrTorn) || errors.Is(err, ErrLedgerDamaged) {
 			t.Errorf("without %d bytes, ReadLedger = %q, %v", lost, got, err)
 		}
 	}
@@ -86,7 +86,7 @@ func TestLedgerCorrupted(t *testing.T) {
 		damaged = bytes.Clone(whole)
 		damaged[i] ^= 0x10
 		overwrite(t, path, damaged)
-		if got, err := readLedger(d); len(strings.Fields(got)) < 2 || !errors.Is(err, ErrTorn) {
+		if got, err := readLedger(d); len(strings.Fields(got)) < 2 || !errors.Is(err, ErrTorn) || !errors.Is(err, ErrLedgerDamaged) {
 			t.Errorf("with a wrong byte at %d, ReadLedger = %q, %v", i, got, err)
 		}
 	}
@@ -120,5 +120,25 @@ func TestLedgerRefused(t *testing.T) {
 	overwrite(t, filepath.Join(dir, nameLedger), whole)
 	if _, err := Open(dir, "a", "noria"); !errors.Is(err, ErrVersion) {
 		t.Errorf("Open of format 3: %v", err)
+	}
+}
+
+// Zeros in place of an append are a torn end. A file without its header is damaged.
+func TestLedgerTornOrDamaged(t *testing.T) {
+	d, path, whole := savedLedger(t)
+	for name, c := range map[string]struct {
+		file      []byte
+		isDamaged bool
+	}{
+		"zeros after a frame":  {slices.Concat(whole, make([]byte, 100)), false},
+		"zeros within a frame": {slices.Concat(whole[:len(whole)-5], make([]byte, 5)), false},
+		"empty":                {nil, true},
+		"half a header":        {whole[:12], true},
+		"only zeros":           {make([]byte, len(whole)), true},
+	} {
+		overwrite(t, path, c.file)
+		if _, err := readLedger(d); !errors.Is(err, ErrTorn) || errors.Is(err, ErrLedgerDamaged) != c.isDamaged {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }

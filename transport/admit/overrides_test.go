@@ -32,6 +32,13 @@ func overrideScenarios() []scenario {
 			-> 503 not-ready
 			loading ends
 			key=bob -> 200 user=0/1`},
+		{name: "an untrusted ledger judges no key", identities: "keys: KEYS, anonymous: allow", route: "limits: [ip]", limits: "ip: {key: client.ip, limit: quota 5}", script: `
+			distrust begins
+			key=bob -> 503 credentials-unknown
+			key=unknown -> 503 credentials-unknown
+			-> 200 ip=4/5
+			distrust ends
+			key=bob -> 200 ip=3/5`},
 		{name: "a route without limits and keys needs no ledger", script: `
 			loading begins
 			-> 200`},

@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport/internal/apikey"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -177,8 +178,11 @@ func (q *Request) conclude() error {
 	case errors.Is(err, cluster.ErrNotReady):
 		q.Verdict.Unknown = problem.Unchecked(err)
 	case errors.Is(err, identity.ErrUnavailable):
-		q.Verdict.Unknown = problem.New("credentials-unknown", http.StatusServiceUnavailable, "Credential verification unavailable",
-			"The token verification keys have not been loaded yet").RetryIn(time.Second)
+		detail := "The token verification keys have not been loaded yet"
+		if errors.Is(err, apikey.ErrUntrusted) {
+			detail = err.Error()
+		}
+		q.Verdict.Unknown = problem.New("credentials-unknown", http.StatusServiceUnavailable, "Credential verification unavailable", detail).RetryIn(time.Second)
 	default:
 		q.Verdict.Unknown = problem.Unauthorized(err.Error())
 		q.Verdict.Unknown.Challenge = identity.Challenge(err)

@@ -2,6 +2,7 @@ package admit_test
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"sync"
@@ -205,6 +206,8 @@ func (s scenario) play(t *testing.T, a adapter) (answers []string) {
 				change(t, p, c.Node("a"), rest)
 			case "loading":
 				c.Node("a").Ledger().SetLoading(rest == "begins")
+			case "distrust":
+				c.Node("a").Ledger().SetDistrust(map[string]error{"begins": errors.New("no quorum")}[rest])
 			case "sleep":
 				d, _ := time.ParseDuration(rest)
 				time.Sleep(d)

@@ -16,7 +16,7 @@ import (
 //
 //	/healthz       200 while the process answers
 //	/readyz        200 once the node has joined and serves, else 503; the body says why, and mentions if only on_lost answers
-//	/readyz?strict the same, and 503 where only on_lost answers
+//	/readyz?strict the same, and 503 where only on_lost answers or API keys cannot be verified
 //	/status        cluster.Status as JSON
 //	/debug/pprof/  profiles
 //
@@ -39,7 +39,7 @@ func NewAdmin(l Limiter) *http.ServeMux {
 // a load balancer would have no node left. A load balancer that falls back to all nodes when none is healthy should set the
 // query parameter "strict".
 func writeReadyz(w http.ResponseWriter, s cluster.Status, strict bool) {
-	trouble := cmp.Or(s.Trouble(), s.Impaired)
+	trouble := cmp.Or(s.Trouble(), s.Impaired, s.Ledger.Untrusted)
 	if !s.Ready || strict && trouble != "" {
 		why := cluster.ErrNotReady.Error()
 		switch {

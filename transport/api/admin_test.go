@@ -34,6 +34,11 @@ func TestAdmin(t *testing.T) {
 	check("/readyz", 200, "ready: a, one of 1 in noria\n")
 	check("/readyz?strict", 200, "ready: a")
 	f.mu.Lock()
+	f.status.Ledger.Untrusted = "damaged"
+	f.mu.Unlock()
+	check("/readyz", 200, "degraded: damaged")
+	check("/readyz?strict", 503, "not ready: a: damaged")
+	f.mu.Lock()
 	f.status.Outage, f.status.Holders = 90*time.Second, 2
 	f.mu.Unlock()
 	const trouble = "on_lost decides all checks: no quorum for 1m30s, because at most half of the holders (2) hear from this node"

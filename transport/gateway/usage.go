@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/internal/apikey"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
@@ -85,7 +86,7 @@ func (x *exchange) identifyReader(w http.ResponseWriter, r *http.Request) (*poli
 	c, from, now := x.caller(), q.Attributes.ClientIP, time.Now()
 	unknown := wrong
 	switch {
-	case errors.Is(wrong, cluster.ErrNotReady): // the credentials may be right
+	case errors.Is(wrong, cluster.ErrNotReady), errors.Is(wrong, apikey.ErrUntrusted): // the credentials may be right
 	case wrong != nil:
 		readers.suspect(from, now.Add(minSuspicion))
 	case c.Anonymous:

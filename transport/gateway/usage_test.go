@@ -2,6 +2,7 @@ package gateway_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -143,6 +144,20 @@ func TestOwnUsageWithoutLedger(t *testing.T) {
 		r.node.Ledger().SetLoading(false)
 		if got := early + " " + r.statuses(1, usagePath, "X-Api-Key", "sk-ann"); got != "503 200" {
 			t.Errorf("without the ledger and then with it, a caller gets %s", got)
+		}
+	})
+}
+
+// With an untrusted ledger, known and unknown keys get 503, which is not held against their address.
+func TestOwnUsageWithUntrustedLedger(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r, _ := newUsageRig(t)
+		r.statuses(4, "/web", "X-Api-Key", "guess") // uses up the limit of the address
+		r.node.Ledger().SetDistrust(errors.New("no quorum"))
+		early := r.statuses(1, usagePath, "X-Api-Key", "sk-ann") + " " + r.statuses(1, usagePath, "X-Api-Key", "sk-new")
+		r.node.Ledger().SetDistrust(nil)
+		if got := early + " " + r.statuses(1, usagePath, "X-Api-Key", "sk-ann"); got != "503 503 200" {
+			t.Errorf("without trust and then with it, callers get %s", got)
 		}
 	})
 }

@@ -41,6 +41,9 @@ const (
 	Saving                            // it is still writing them
 	SaveFails                         // it cannot write them
 	Loading                           // the node starts, and still waits for the fleet's ledger
+	Untrusted                         // its copy comes from saved files, and has not synced with a quorum
+	Damaged                           // one of those files was damaged
+	Awaiting                          // its files name holders for which it still waits
 )
 
 // Has reports whether m has the flag.

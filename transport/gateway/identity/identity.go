@@ -18,6 +18,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/transport/internal/apikey"
 )
 
 var (
@@ -28,10 +29,16 @@ var (
 	// The text gives the reason, and may be shown to the sender.
 	ErrCredentials = errors.New("bad credentials")
 
-	// ErrUnavailable is wrapped by Caller's error if a token cannot be checked because the key set has not been fetched yet.
-	// Answer with status 503. The text may be shown to the sender.
+	// ErrUnavailable is wrapped by Caller's error if a token cannot be checked because the key set has not been fetched yet,
+	// or an API key because the ledger is not trusted. Answer with status 503. The text may be shown to the sender.
 	ErrUnavailable = errors.New("credentials cannot be checked now")
 )
+
+// An untrustedError is an ErrUnavailable with the result of ledger.Map.Distrust.
+type untrustedError struct{ why error }
+
+func (e untrustedError) Error() string { return e.why.Error() }
+func (untrustedError) Unwrap() []error { return []error{ErrUnavailable, apikey.ErrUntrusted} }
 
 // Config configures a Finder. With the zero value all callers are anonymous and no proxy is trusted.
 type Config struct {
@@ -204,9 +211,10 @@ func (f *Finder) logReload(what, path string, then func()) func(error) {
 // the form of a token, it is checked as a token.
 func (f *Finder) Caller(r *http.Request) (*policy.Caller, error) {
 	var (
-		bad    error // the error of the first bad credentials
-		token  string
-		digest [sha256.Size]byte // of token
+		bad        error // the error of the first bad credentials
+		unverified error // set if r may have an API key that an untrusted ledger lacks
+		token      string
+		digest     [sha256.Size]byte // of token
 	)
 	for i := range f.sources {
 		s := &f.sources[i]
@@ -217,7 +225,13 @@ func (f *Finder) Caller(r *http.Request) (*policy.Caller, error) {
 		}
 		sum := digestOf(secret)
 		if s.keys {
+			distrust := f.keys.ledger.Distrust()
 			c, err := f.keys.owner(&sum)
+			if distrust != nil && (c != nil || !s.tokens || !isTokenShaped(secret)) {
+				if unverified = (untrustedError{distrust}); c != nil {
+					return nil, unverified
+				}
+			}
 			if c != nil {
 				return c, nil
 			}
@@ -254,6 +268,8 @@ func (f *Finder) Caller(r *http.Request) (*policy.Caller, error) {
 		bad = cmp.Or(bad, err)
 	}
 	switch {
+	case unverified != nil:
+		return nil, unverified
 	case bad != nil:
 		return nil, bad
 	case f.anonymous == nil:

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"iter"
 	"slices"
 	"strings"
@@ -23,6 +24,9 @@ const (
 	// MaxAttributeBytes bounds all names and values of a key in the ledger together, so that they fit into an entry.
 	MaxAttributeBytes = 3000
 )
+
+// ErrUntrusted is wrapped by the error for a key that cannot be verified, because the ledger may lack revocations.
+var ErrUntrusted = errors.New("ledger is not trusted")
 
 // A Digest is the SHA-256 of an API key.
 type Digest = [sha256.Size]byte

@@ -1,0 +1,150 @@
+package cluster
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/ring"
+)
+
+// The reasons for which a node does not trust its ledger. Unauthenticated callers see them, so they name no path or member.
+var (
+	errLedgerStale = errors.New("API keys cannot be verified: the ledger has not synced with a quorum since a restart; " +
+		`start the missing nodes or, if they are permanently lost, run "noria members forget"`)
+	errLedgerDamaged = errors.New("API keys cannot be verified: the saved ledger is damaged and may lack revocations; start the other nodes or, " +
+		"if none has a copy, repeat the revocations, delete ledger.damaged in a holder's --state directory and restart that node")
+)
+
+// A ledgerTrust decides whether the node's ledger may lack revocations, and publishes that as ledger.Map.Distrust.
+//
+// A copy from an earlier run is untrusted, and so is that of a starting node which merges an untrusted one. A gateway trusts its
+// copy once it has merged a complete one. A holder must be part of a quorum, and have merged one of these:
+//
+//   - a complete copy;
+//   - intact copies of a quorum;
+//   - the copies of all voters, of which at least one is intact.
+//
+// Trust lasts until the run ends.
+type ledgerTrust struct {
+	driver     *driver
+	store      *ledgerStore
+	isRestored bool // an earlier run has used Config.State
+}
+
+func (t *ledgerTrust) isTrusted() bool { return t.store.entries.Distrust() == nil }
+
+// load reads the saved ledger, and distrusts it.
+func (t *ledgerTrust) load() error {
+	err := t.store.load()
+	if t.isRestored || t.store.hadFile || t.store.isDamaged.Load() {
+		t.distrust()
+	}
+	return err
+}
+
+func (t *ledgerTrust) distrust() {
+	if t.store.isDamaged.Load() {
+		t.store.entries.SetDistrust(errLedgerDamaged)
+	} else {
+		t.store.entries.SetDistrust(errLedgerStale)
+	}
+}
+
+// inherit is called before a node whose copy is not complete pulls from a member that has sent the given response to a probe.
+func (t *ledgerTrust) inherit(answer *reconcile.Message) {
+	if answer.Has(reconcile.Damaged) && !t.store.hadFile {
+		t.store.isDamaged.Store(true)
+	}
+	if answer.Has(reconcile.Untrusted) {
+		t.distrust()
+	}
+}
+
+// flagsFor returns the flags that describe this node's copy to a member. It fails if they matter, and the member's release is unknown.
+func (t *ledgerTrust) flagsFor(id ring.Member) (reconcile.Flags, error) {
+	if t.isTrusted() {
+		return 0, nil
+	}
+	v := t.driver.followed.Load()
+	if v == nil || v.member(id) == nil {
+		return 0, errors.New("the node is starting, and has not discovered the sender yet")
+	}
+	if !v.member(id).VoterSets {
+		return 0, nil
+	}
+	flags := reconcile.Untrusted
+	if t.store.isDamaged.Load() {
+		flags |= reconcile.Damaged
+	}
+	if t.awaitsHolders() {
+		flags |= reconcile.Awaiting
+	}
+	return flags, nil
+}
+
+func (t *ledgerTrust) awaitsHolders() bool { return len(withCore(t.driver, (*core.Core).Awaited)) > 0 }
+
+// needsOthers reports whether trust depends on nodes that may start only when this one is ready.
+func (t *ledgerTrust) needsOthers(outcomes []outcome) bool {
+	return !t.isTrusted() && (t.store.isDamaged.Load() || t.awaitsHolders() || anyMerged(outcomes, reconcile.Awaiting))
+}
+
+// verify trusts the node's copy if the given exchanges allow that, and reports whether it is trusted.
+func (t *ledgerTrust) verify(outcomes []outcome) bool {
+	if t.isTrusted() {
+		return true
+	}
+	if !withCore(t.driver, func(c *core.Core) bool { return t.areEnough(c, outcomes) }) {
+		return false
+	}
+	if t.store.isDamaged.Swap(false) && t.store.dir != nil {
+		t.store.rewriteSoon()
+	}
+	t.store.entries.SetDistrust(nil)
+	return true
+}
+
+// areEnough applies the rules in the comment of ledgerTrust.
+func (t *ledgerTrust) areEnough(c *core.Core, outcomes []outcome) bool {
+	switch hasComplete := anyMerged(outcomes, reconcile.Complete); {
+	case t.driver.isGateway():
+		return hasComplete
+	case len(c.Awaited()) > 0 || !c.IsDeciding(t.driver.now()):
+		return false
+	case hasComplete:
+		return true
+	case anyMerged(outcomes, reconcile.Awaiting): // that member's files may name a later voter set
+		return false
+	}
+	hasDamage := t.store.isDamaged.Load() || anyMerged(outcomes, reconcile.Damaged)
+	merged, intact := 0, 0
+	count := func(id ring.Member, isIntact bool) {
+		if c.IsJoining(id) {
+			return
+		}
+		if merged++; isIntact {
+			intact++
+		}
+	}
+	count(t.driver.name, !t.store.isDamaged.Load())
+	for _, o := range outcomes {
+		if o.err == nil && !o.member.Gateway {
+			count(o.member.ID, !o.answer.Has(reconcile.Damaged) && (o.hasEntries() || !hasDamage)) // an empty copy repairs nothing
+		}
+	}
+	if v := t.driver.view.Load(); v != nil {
+		for _, m := range v.holders() {
+			if !m.speaks(ledgerProtocol) { // it has no ledger, so there is nothing to merge
+				count(m.ID, !hasDamage)
+			}
+		}
+	}
+	return 2*intact > c.Size() || intact > 0 && merged >= c.Size()
+}
+
+// anyMerged reports whether one of the exchanges has merged a copy with the given flag.
+func anyMerged(outcomes []outcome, flag reconcile.Flags) bool {
+	return slices.ContainsFunc(outcomes, func(o outcome) bool { return o.err == nil && o.answer.Has(flag) })
+}
