@@ -11,7 +11,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// spendFor has all keys spend concurrently, four times per second, at each node in turn. It returns when the last rejection
+// spendFor has all keys spend concurrently, twice per second, at each node in turn. It returns when the last rejection
 // arrived, counted from its start, or 0.
 func (f *budgetFleet) spendFor(span time.Duration) (lastRejection time.Duration) {
 	var callers sync.WaitGroup
@@ -20,7 +20,7 @@ func (f *budgetFleet) spendFor(span time.Duration) (lastRejection time.Duration)
 	for k := range f.keys {
 		callers.Go(func() {
 			r := bucket.Request{Key: fmt.Sprint("team/", k), Limit: monthly(), Cost: 1, Durability: bucket.Sync, OnLost: bucket.Deny, ColdStart: bucket.Empty}
-			time.Sleep(time.Duration(k) * 6 * time.Millisecond)
+			time.Sleep(time.Duration(k) * 12 * time.Millisecond)
 			for turn := k; time.Since(began) < span; turn++ {
 				d, err := f.Node(names[turn%len(names)]).Check(context.Background(), r)
 				mu.Lock()
@@ -30,7 +30,7 @@ func (f *budgetFleet) spendFor(span time.Duration) (lastRejection time.Duration)
 					lastRejection = time.Since(began)
 				}
 				mu.Unlock()
-				time.Sleep(250 * time.Millisecond)
+				time.Sleep(500 * time.Millisecond)
 			}
 		})
 	}
@@ -119,6 +119,32 @@ func TestTwoBadDisksOfThree(t *testing.T) {
 		repairB()
 		repairC()
 		time.Sleep(2 * time.Second)
+		f.verify()
+	})
+}
+
+// A node stays down while its disk is bad. After a crash of all nodes, its stale files and those of one other node are enough.
+//
+//test:race long
+//test:tier slow
+func TestBadDiskRestartsFirst(t *testing.T) {
+	forEachDiskFault(t, func(t *testing.T, fault diskFault) {
+		f := startBudgets(t, "a", "b", "c")
+		f.spend("a", bucket.Empty)
+		repair := f.stepDownForDisk(fault)
+		for range 400 {
+			if time.Sleep(100 * time.Millisecond); f.Node("b").Status().Partitions > 0 {
+				t.Fatal("b has returned with a bad disk")
+			}
+		}
+		f.spend("b", bucket.Empty)
+		f.kill("a", "b", "c")
+		repair()
+		f.Launch("b")
+		<-f.Node("b").Ready()
+		f.Add("a")
+		f.verify()
+		f.Add("c")
 		f.verify()
 	})
 }
