@@ -42,7 +42,8 @@ func (n *Core) endFence(now bucket.Instant) {
 // rest need not overlap with one that has replaced this node.
 func (n *Core) mayKeepLapse(now bucket.Instant) bool {
 	l := &n.lapse
-	return l.isOn && l.departures == n.roster.Departures() && now.Sub(l.since) < maxLapse*n.Fence && n.voters.IsInView()
+	return l.isOn && l.departures == n.roster.Departures() && now.Sub(l.since) < maxLapse*n.Fence && n.voters.IsInView() &&
+		n.SteppedDown() != n.Self // its partitions move anyway, and its clients must reach their new holders
 }
 
 // resumeFromLapse ends a lapse if a majority of witnesses hears this node, and reports whether there is no lapse any more.

@@ -78,7 +78,8 @@ func sellTickets(t *testing.T, c *clustertest.Cluster, prefix string) (once, twi
 	return once, twice
 }
 
-// A member that responds to gossip keeps its vote while its peer port refuses connections, also if it stalls briefly.
+// A member that responds to gossip keeps its vote while its peer port refuses connections, also if it stalls briefly. The others
+// take over its keys only by a step-down.
 //
 //test:race long
 func TestRefusedIsNotDead(t *testing.T) {
@@ -96,8 +97,11 @@ func TestRefusedIsNotDead(t *testing.T) {
 			}
 		}
 		c.Heal()
-		if once, twice := sellTickets(t, c, "during"); twice > 0 || once == 30 {
-			t.Errorf("behind the firewall %d tickets are sold once and %d twice, want some unavailable and none twice", once, twice)
+		if _, twice := sellTickets(t, c, "during"); twice > 0 {
+			t.Errorf("behind the firewall %d tickets are sold twice, expected none", twice)
+		}
+		if once, twice := sellTickets(t, c, "stepped down"); once != 30 {
+			t.Errorf("after c's step-down %d tickets are sold once and %d twice, expected all once", once, twice)
 		}
 		f.set(false)
 		time.Sleep(5 * time.Second)
