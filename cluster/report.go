@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -37,6 +38,9 @@ type Question struct {
 
 	// Unknown, where not 0, announces the number of unknown partitions in the fleet.
 	Unknown int `json:"unknown,omitempty"`
+
+	// Upgraded asks for Report.Upgraded.
+	Upgraded bool `json:"upgraded,omitempty"`
 
 	// Key, where not empty, asks for a KeyReport, and makes the node keep the key's decisions for 15 s. Seen is the Seq of the
 	// last Sight that the asker has.
@@ -78,6 +82,10 @@ type Report struct {
 	BegunAnew int `json:"begun_anew,omitempty"` // the number of those that Question.BeginAnew has given up
 
 	JournalFails bool `json:"journal_fails,omitempty"` // it cannot write its journal
+
+	// Upgraded is the number of holders in the node's last snapshot from a release without a journal. It is 0 if there was none, and
+	// until the cluster has merged it.
+	Upgraded int `json:"upgraded,omitempty"`
 
 	Hot    []HotKey   `json:"hot,omitempty"`
 	Holds  []byte     `json:"holds,omitempty"` // one bit for each partition; the lowest bit of the first byte is partition 0
@@ -156,6 +164,9 @@ func (n *Node) Report(q Question) Report {
 		r.BegunAnew = n.beginAnew()
 	}
 	r.Unknown, r.JournalFails = len(n.store.UnknownPartitions()), s.State != nil && s.State.JournalErr != ""
+	if q.Upgraded {
+		r.Upgraded = withCore(&n.driver, func(c *core.Core) int { return core.UpgradeOf(c).Merged() })
+	}
 	if q.Hot > 0 {
 		r.Hot = n.hot.List(min(q.Hot, maxReportedHot))
 	}

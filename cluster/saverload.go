@@ -33,8 +33,15 @@ func (s *saver) load(ctx context.Context) {
 		skipped++
 		s.log.Error("some saved buckets cannot be read, they are skipped", "err", err)
 	}
+	upgraded, upgradeErr := s.dir.RecordUpgrade()
+	if upgradeErr != nil {
+		s.log.Error("cannot keep the member count of state from an earlier release", "err", upgradeErr)
+	}
 	beginErr := s.journal.files.Begin(s.head(false))
 	loaded := withCore(s.driver, func(c *core.Core) int {
+		if upgraded > 0 {
+			core.UpgradeOf(c).Begin(s.now(), upgraded)
+		}
 		if info.Members > 1 {
 			c.AwaitOthers()
 		}

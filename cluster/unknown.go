@@ -86,11 +86,20 @@ type unknownCount struct {
 	until      bucket.Instant
 }
 
-// announceUnknown passes the last total of unknown partitions to all members, and returns the present one.
+// announceUnknown passes the last total of unknown partitions to all members, and returns the present one. Their reports also
+// show when all state of an earlier release is back: see core.Upgrade.
 func (n *Node) announceUnknown(ctx context.Context, last int) (total int) {
-	reports, _ := n.Reports(ctx, func(ring.Member) Question { return Question{Unknown: last} }) // without a view there are none
+	v, upgraded := n.view.Load(), []int(nil)
+	reports, _ := n.Reports(ctx, func(id ring.Member) Question { // without a view there are none
+		return Question{Unknown: last, Upgraded: v != nil && v.member(id) != nil && v.member(id).VoterSets}
+	})
 	for i := range reports {
-		total += reports[i].Unknown
+		if total += reports[i].Unknown; reports[i].Upgraded > 0 {
+			upgraded = append(upgraded, reports[i].Upgraded)
+		}
+	}
+	if len(upgraded) > 0 {
+		n.stepCore(func(c *core.Core, now bucket.Instant) { core.UpgradeOf(c).Finish(now, upgraded) })
 	}
 	return total
 }

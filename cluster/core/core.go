@@ -97,6 +97,9 @@ type Core struct {
 	savedLost bool // the saved state could not be read
 	sealed    bool // this node has stopped deciding for good
 
+	upgradeHolders int    // see Upgrade.Begin
+	upgradeEpoch   uint64 // of the view in which Upgrade last marked a partition
+
 	returning map[savedOf]*chunks // saved buckets of other nodes that are arriving
 
 	recorder recorder

@@ -93,6 +93,8 @@ type Reply struct {
 	Left     []Run  // after a beat: the runs of its list Missed that the receiver saw leave
 
 	Quorum string // as in a Message; after other messages than beats it only identifies the voter set
+
+	UpgradeHolders int // after a claim of a Member that is not Unnumbered: the argument of Upgrade.Begin, or 0
 }
 
 // A Place describes what a node knows about one partition.

@@ -165,7 +165,10 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	}
 	q.lostTerm = 0 // if p is marked as cold already, another loss was the reason, and unmarkLost must not remove the mark
 	how, since, cold := Promoted, now, false
+	isPartial := false
 	switch ever := q.term > 0 || n.allHeld; {
+	case UpgradeOf(n).isPartial(q, ever):
+		how, isPartial = Founded, true
 	case q.savedTerm > 0 && (complete || !ever):
 		if !replica && !q.saved.isJournaled {
 			since, cold = n.Saved.Cold(p)
@@ -187,6 +190,9 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	}
 	if isBranch && (how == Cold || how == Founded && cold) {
 		n.markUnknown(now, p)
+	}
+	if isPartial {
+		UpgradeOf(n).markUnknown(now, p)
 	}
 	n.mergeSaved(now, p, had)
 	if cold {

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -126,5 +127,77 @@ func (n *Core) dropSaved(p int) {
 	q.savedTerm, q.savedFor, q.savedRound, q.savedLeft, q.saved = 0, nil, 0, 0, savedCopy{}
 	if n.unsaved--; n.unsaved == 0 {
 		n.Saved = nil
+	}
+}
+
+// An Upgrade handles snapshots of releases without a journal. They have the number of holders, but neither their names nor
+// replicas, and they leave out empty partitions. While a holder is missing, nothing shows which partitions it has newer spend of,
+// so all of them start as unknown. No single copy ends that: the Loss has the highest term, and the number of holders as its round.
+type Upgrade struct{ core *Core }
+
+// UpgradeOf returns the Upgrade of n. A call of one of its methods counts as a use of n.
+func UpgradeOf(n *Core) Upgrade { return Upgrade{n} }
+
+// Begin records that this node's state comes from such a snapshot, with the given number of holders. Call it after Load.
+func (u Upgrade) Begin(now bucket.Instant, holders int) {
+	n := u.core
+	n.upgradeHolders = holders
+	for p := range n.parts {
+		if q := &n.parts[p]; q.savedTerm > 0 && !q.saved.isJournaled {
+			_ = n.Saved.Branch(now, p, bucket.Trunk) // so that later spend is added; if the store is full, the larger debt counts
+		}
+	}
+}
+
+// count returns how many holders of the view have had such a snapshot, and the most holders in one of those. The snapshots differ
+// if the nodes stopped one by one. All members must have answered a claim. Those of older releases cannot tell, and count.
+func (u Upgrade) count() (present, expected int) {
+	present, expected = min(u.core.upgradeHolders, 1), u.core.upgradeHolders
+	for _, m := range u.core.order {
+		if expected = max(expected, m.upgradeHolders); m.upgradeHolders > 0 || m.isUnnumbered {
+			present++
+		}
+	}
+	return present, expected
+}
+
+// isPartial reports whether an orphan starts from such snapshots while one is missing. If the orphan has a term, that comes from
+// a snapshot, unless the cluster is running or restarts from journals.
+func (u Upgrade) isPartial(q *partition, hasTerm bool) bool {
+	n := u.core
+	isRunning := q.heldTerm > 0 || q.namedVersion.term > 0 || n.allHeld && n.upgradeEpoch != n.epoch // fetched terms may set allHeld early
+	if n.Journal == nil || hasTerm && (isRunning || n.restart.hasFiles || slices.ContainsFunc(n.order, func(m *member) bool { return m.hasFiles })) {
+		return false
+	}
+	present, expected := u.count()
+	return present < expected
+}
+
+func (u Upgrade) markUnknown(now bucket.Instant, p int) {
+	_, expected := u.count()
+	u.core.upgradeEpoch = u.core.epoch
+	_ = u.core.Store.SetUnknown(now, p, bucket.Loss{Term: maxTerm, Round: uint64(expected)}) // if the store is full, p is only cold
+}
+
+// Merged returns the argument of Begin once the present holders have merged all saved buckets of this node, and otherwise 0.
+func (u Upgrade) Merged() (holders int) {
+	if u.core.unsaved > 0 {
+		return 0
+	}
+	return u.core.upgradeHolders
+}
+
+// Finish takes the results of Merged that are not 0, one per member. If no holder is missing, this node's partitions become known.
+func (u Upgrade) Finish(now bucket.Instant, merged []int) {
+	if len(merged) == 0 || len(merged) < slices.Max(merged) {
+		return
+	}
+	n := u.core
+	for _, p := range n.Store.UnknownPartitions() {
+		if loss, _ := n.Store.Unknown(p); loss.Term == maxTerm && loss.Round <= uint64(len(merged)) {
+			n.endRest()
+			n.setKnown(p)
+			n.recordCopy(now, p)
+		}
 	}
 }

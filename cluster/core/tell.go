@@ -37,7 +37,9 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		}
 	case Claim:
 		r.Places, r.Over = n.onClaim(m, msg), n.reportReplicas(msg.Wanted)
-		r.fitReports()
+		if r.fitReports(); !m.isUnnumbered {
+			r.UpgradeHolders = n.upgradeHolders
+		}
 		if (n.roster.OthersMayDecide(now) || n.lacksNamed()) && len(msg.Wanted) > 0 {
 			r.Epoch = 0 // with the epoch 0 the claimer does not start orphans yet
 		}
@@ -175,6 +177,7 @@ func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 		n.agreement.Confirm(m.id, o.Sent, r.Quorum)
 	}
 	m.epoch, m.hasSpoken = r.Epoch, true
+	m.upgradeHolders = max(m.upgradeHolders, r.UpgradeHolders)
 	if n.founded = n.founded || r.Founded; !n.IsAdmitted() {
 		n.updateFence(now)
 	}

@@ -64,6 +64,8 @@ type member struct {
 	misses  []quorum.Run // members that it has reported as missing since the last beat to it
 	movedTo []*member    // the arguments of assumeMoved for it in the present view
 
+	upgradeHolders int // see Reply.UpgradeHolders
+
 	ownMeeting uint64 // numbers this node's meetings with members; the member gets it in Reply.Meeting
 	meeting    uint64 // the last Reply.Meeting of the member
 	isWitness  bool   // the member had answered with a meeting when the lapse began

@@ -93,9 +93,12 @@ func (r *Reply) Append(b []byte) []byte {
 	b = appendPartitions(b, r.Taken)
 	b = appendPartitions(b, r.Partly)
 	b = appendPartitions(b, r.Never)
-	if r.Stage != Admitted || r.Inherits || r.Meeting != 0 || len(r.Seated)+len(r.Leaving)+len(r.Left)+len(r.Quorum) > 0 {
+	if r.Stage != Admitted || r.Inherits || r.Meeting != 0 || len(r.Seated)+len(r.Leaving)+len(r.Left)+len(r.Quorum)+r.UpgradeHolders > 0 {
 		b = appendRuns(appendBool(append(b, byte(r.Stage)), r.Inherits), r.Seated)
 		b = appendRuns(appendRuns(binary.AppendUvarint(b, r.Meeting), r.Leaving), r.Left)
+	}
+	if r.UpgradeHolders > 0 {
+		return binary.AppendUvarint(appendText(b, r.Quorum), uint64(r.UpgradeHolders))
 	}
 	return appendQuorum(b, r.Quorum)
 }
@@ -121,6 +124,9 @@ func ReadReply(b []byte) (*Reply, error) {
 	}
 	if r.left() > 0 {
 		m.Quorum = r.text(r.left())
+	}
+	if r.left() > 0 {
+		m.UpgradeHolders = int(min(r.uint(), 1<<30))
 	}
 	return m, r.finish()
 }
