@@ -25,6 +25,14 @@ type sim struct {
 	net    network
 	cuts   map[[2]ring.Member]bool // broken links, by sender and receiver
 
+	broken   map[[2]ring.Member]*brokenLink
+	evidence falseEvidence
+
+	hasJournals bool
+	disks       map[ring.Member]*simDisk
+	budgets     []*simBudget
+	crashed     []*simNode // the runs that ended without leaving
+
 	nodes   map[ring.Member]*simNode // the last run of each node
 	alive   []*simNode               // sorted by name
 	keys    []*simKey

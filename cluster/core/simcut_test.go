@@ -35,13 +35,19 @@ func (s *sim) cutOneWay() {
 	for _, n := range s.alive {
 		deaf[n.id] = s.rng.IntN(2) == 0
 	}
-	s.beginDoubt(s.cutLinks(func(a, b ring.Member) bool { return a == mute.id && deaf[b] }))
+	s.cutLinks(func(a, b ring.Member) bool { return a == mute.id && deaf[b] })
 }
 
 // cutLinks breaks, for a while, the links for which the given function returns true. The nodes at both ends stop seeing each
-// other, even if only one direction is broken. It returns the duration of the cut.
+// other, even if only one direction is broken, unless a third node reaches both. It returns the duration of the cut.
 func (s *sim) cutLinks(are func(a, b ring.Member) bool) time.Duration {
 	d := 200*time.Millisecond + s.randomTime(8*time.Second)
+	s.cutLinksFor(d, are)
+	return d
+}
+
+// cutLinksFor is cutLinks for the time d.
+func (s *sim) cutLinksFor(d time.Duration, are func(a, b ring.Member) bool) {
 	var cut [][2]ring.Member
 	for _, a := range s.alive {
 		for _, b := range s.alive {
@@ -60,9 +66,6 @@ func (s *sim) cutLinks(are func(a, b ring.Member) bool) time.Duration {
 	s.updateFaults()
 	s.after(d, func() {
 		s.note("heal")
-		if s.hasPartialCut() {
-			s.refusals.doubt = s.now
-		}
 		s.openFaults--
 		s.refusals.lastEnd = s.now // a cut of gateways alone is in no node's faults
 		for _, way := range cut {
@@ -71,7 +74,6 @@ func (s *sim) cutLinks(are func(a, b ring.Member) bool) time.Duration {
 		s.updateFaults()
 		s.learnAll()
 	})
-	return d
 }
 
 // learnAll makes nodes that can reach each other see each other again.

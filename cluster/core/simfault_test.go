@@ -11,15 +11,19 @@ type scenario uint8
 
 // The scenarios.
 const (
-	moves      scenario = iota // nodes join and leave; no message is lost
-	roughMoves                 // the same, but messages are lost, late and repeated
-	kills                      // processes die, and their addresses refuse connections
-	deaths                     // hosts die, which only gossip detects
-	pauses                     // nodes stand still for a while
-	cutsBoth                   // the network falls into two parts
-	cutsOneWay                 // some nodes cannot be heard, but hear others
-	restarts                   // nodes come back under the same name
-	flaps                      // gossip reports live nodes as dead
+	moves        scenario = iota // nodes join and leave; no message is lost
+	roughMoves                   // the same, but messages are lost, late and repeated
+	kills                        // processes die, and their addresses refuse connections
+	deaths                       // hosts die, which only gossip detects
+	pauses                       // nodes stand still for a while
+	cutsBoth                     // the network falls into two parts
+	cutsOneWay                   // some nodes cannot be heard, but hear others
+	restarts                     // nodes come back under the same name
+	flaps                        // gossip reports live nodes as dead
+	rejections                   // firewalls refuse connections to live processes
+	halfBroken                   // one link breaks, or one disk hangs or is full
+	crashes                      // several nodes crash, and restart in any order
+	replacements                 // hosts are lost in turn, and replaced under new names
 	everything
 	scenarios
 
@@ -31,7 +35,7 @@ const (
 )
 
 func (k scenario) String() string {
-	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "everything", "blackouts", "pairs", "leaves in cuts", "joins in cuts", "promotions"}[k]
+	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "rejections", "half-broken", "crashes", "replacements", "everything", "blackouts", "pairs", "leaves in cuts", "joins in cuts", "promotions"}[k]
 }
 
 // onlyMoves reports whether nodes only join and leave.
@@ -51,14 +55,18 @@ func (s *sim) nextFault(until time.Duration) {
 		pauses:       {s.pause, s.pause, s.join},
 		cutsBoth:     {s.cut, s.cut, s.cutAndLeave},
 		cutsOneWay:   {s.cutOneWay},
-		restarts:     {s.restart, s.restart, s.leaveAndReturn},
+		restarts:     {s.restart, s.restart, s.leaveAndReturn, s.restartBehindProxy},
+		rejections:   {s.reject},
+		halfBroken:   s.whenQuiet(s.breakLink, s.failDisk, s.failDisk),
+		crashes:      s.whenQuiet(s.crashTwice, s.crashMajority),
+		replacements: s.whenQuiet(s.replaceHosts),
 		flaps:        {s.mistakeBySome, s.mistakeBySome, s.mistakeByAll},
 		blackouts:    {s.join, s.leave, s.blackout, s.blackout},
 		pairs:        {s.killBoth, s.joinAndKillBoth, s.tearAndKillBoth, s.killBothHosts, s.leaveAndKill, s.leaveAndKill, s.thawAndKillBoth, s.thawAndKillBoth, s.refillFleet},
 		leavesInCuts: {s.leaveTogetherAndCut},
 		joinsInCuts:  {s.joinAroundCut},
 		promotions:   s.promotionFaults(),
-		everything:   {s.join, s.leave, s.kill, s.killHost, s.pause, s.cut, s.cutOneWay, s.restart, s.mistakeBySome, s.mistakeByAll, s.cutAndLeave},
+		everything:   {s.join, s.leave, s.kill, s.killHost, s.pause, s.cut, s.cutOneWay, s.restart, s.mistakeBySome, s.mistakeByAll, s.cutAndLeave, s.reject, s.breakLink, s.failDisk, s.restartBehindProxy},
 	}[s.kind]
 	next := kinds[s.rng.IntN(len(kinds))]
 	if s.renewFirst {
@@ -179,6 +187,7 @@ func (s *sim) awaitDrained(n *simNode, then func()) {
 			if kept := n.core.Kept(); kept > 0 && enough && s.kind == moves {
 				s.fail("%s has left, and keeps %d replicas that their holders may have nowhere else, after %v", n.id, kept, s.now-n.drainingSince)
 			}
+			n.disk.commit()
 			s.endNode(n, true)
 			s.saves.left = s.now
 			for _, o := range s.alive {
@@ -201,6 +210,7 @@ func (s *sim) killNode(n *simNode) {
 		return
 	}
 	s.note("%s is killed", n.id)
+	s.crashed = append(s.crashed, n)
 	s.beginFault(n)
 	s.endNode(n, true)
 	for _, o := range s.alive {
@@ -237,6 +247,7 @@ func (s *sim) killHost() {
 // endHost ends n without a sign to the others.
 func (s *sim) endHost(n *simNode) {
 	s.note("%s dies with its host", n.id)
+	s.crashed = append(s.crashed, n)
 	s.beginFault(n)
 	s.endNode(n, false)
 	for _, o := range s.alive {
@@ -292,7 +303,9 @@ func (s *sim) restart() {
 	if n == nil {
 		return
 	}
-	s.killNode(n)
+	if s.killNode(n); s.rng.IntN(4) == 0 {
+		s.loseDisk(n)
+	}
 	s.openFaults++
 	s.after(s.randomTime(2*time.Second), func() {
 		s.openFaults--

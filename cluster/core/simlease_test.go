@@ -48,7 +48,7 @@ func (s *sim) spendLease(r *request) bool {
 	s.spent++
 	s.hashIn(uint64(s.now), uint64(n.id[0]), uint64(left))
 	if s.kind.onlyMoves() || l.lender.alive && s.owner[k.part] == l.lender && !s.wasLostLately(l.lender) {
-		if over := k.judge.admit(s.now, r.cost, l.lender); over > 0 {
+		if over := s.admit(k, r.cost, l.lender); over > 0 {
 			s.fail("%s: %.3f tokens too many of %s, partition %d, limit %v, from a lease of %s%s", n.id, over, k.name, k.part, k.limit,
 				l.lender.id, s.describe(k.part))
 		}

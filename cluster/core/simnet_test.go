@@ -12,6 +12,9 @@ func (s *sim) travel(from, to ring.Member) (time.Duration, bool) {
 	if s.rng.Float64() < s.net.spike {
 		d *= time.Duration(1 + s.rng.IntN(60))
 	}
+	if s.isRelayed(from, to) {
+		return d + s.net.delay, s.rng.Float64() >= s.net.loss
+	}
 	return d, s.rng.Float64() >= s.net.loss && !s.cuts[[2]ring.Member{from, to}]
 }
 
@@ -65,8 +68,9 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 			s.recordTransit(n, to, msg, s.now-sent)
 			s.recordLateHandoff(to, msg, s.now-sent)
 			r := to.core.Tell(s.clock(to), n.id, msg)
+			isRefused := (msg.IsAwaited() || msg.HasCopies()) && !to.disk.commit() && msg.IsAwaited()
 			s.sendOutbox(to)
-			if back, ok := s.travel(o.To, n.id); ok {
+			if back, ok := s.travel(o.To, n.id); ok && !isRefused {
 				s.after(back, func() { finish(s.reencodeReply(r)) })
 			}
 		})

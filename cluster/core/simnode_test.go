@@ -17,6 +17,7 @@ type simNode struct {
 	core          *Core
 	store         *bucket.Store
 	replicas      *bucket.Store
+	disk          *simDisk // nil without a journal
 	alive         bool
 	refuses       bool // the node is dead, and its address refuses connections
 	paused        time.Duration
@@ -62,13 +63,16 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 	}
 	n.store, n.replicas = simStore(), simStore()
 	saved, epoch := s.savedConfig(n)
-	c, err := New(Config{Saved: saved, Epoch: epoch, Founder: first, Gateway: gateway, Self: id, Boot: n.boot, Store: n.store, Replicas: n.replicas, Partitions: simPartitions, Pace: s.pace, Encodes: true, Wake: func() { s.tickWithin(n, simTick) }})
+	config := Config{Saved: saved, Epoch: epoch, Founder: first, Gateway: gateway, Self: id, Boot: n.boot, Store: n.store, Replicas: n.replicas, Partitions: simPartitions, Pace: s.pace, Encodes: true, Wake: func() { s.tickWithin(n, simTick) }}
+	s.mountDisk(n, &config)
+	c, err := New(config)
 	if err != nil {
 		panic(err)
 	}
 	plantIn(c, s.bug)
 	n.core = c
 	s.loadSaved(n)
+	s.loadDisk(n)
 	s.nodes[id] = n
 	s.alive = append(s.alive, n)
 	slices.SortFunc(s.alive, func(a, b *simNode) int { return strings.Compare(string(a.id), string(b.id)) })
@@ -166,7 +170,7 @@ func (s *sim) announce(n *simNode) {
 // learnLater makes o see n after the time d, unless o cannot reach n then.
 func (s *sim) learnLater(o, n *simNode, d time.Duration) {
 	s.after(d, func() {
-		if !o.alive || !n.alive || s.cuts[[2]ring.Member{n.id, o.id}] {
+		if !o.alive || !n.alive || !s.isProbed(n.id, o.id) {
 			return
 		}
 		if was, ok := o.sees[n.id]; ok && was.Boot > n.boot {
@@ -183,7 +187,7 @@ func (s *sim) learnLater(o, n *simNode, d time.Duration) {
 // forgetLater makes o stop seeing that run of n after the time d, if o cannot reach n then.
 func (s *sim) forgetLater(o, n *simNode, d time.Duration, gone bool) {
 	s.after(d, func() {
-		reached := n.alive && s.now >= n.paused && !s.cuts[[2]ring.Member{n.id, o.id}] && !s.cuts[[2]ring.Member{o.id, n.id}]
+		reached := n.alive && s.now >= n.paused && s.isProbed(n.id, o.id)
 		if was, ok := o.sees[n.id]; !o.alive || reached || !ok || was.Boot != n.boot {
 			return
 		}

@@ -156,13 +156,8 @@ func (s *sim) killBothHosts() {
 		return
 	}
 	for _, n := range []*simNode{a, b} {
-		s.note("%s dies with its host", n.id)
 		s.dead++
-		s.beginFault(n)
-		s.endNode(n, false)
-		for _, o := range s.alive {
-			s.forgetLater(o, n, s.detectionDelay(), false)
-		}
+		s.endHost(n)
 	}
 }
 

@@ -26,17 +26,9 @@ func newPromotionSim(seed uint64, bug string, tables *simTables) *sim {
 	return s
 }
 
-// promotionFaults returns the faults of the scenario promotions. Each begins only if the last one is over.
+// promotionFaults returns the faults of the scenario promotions.
 func (s *sim) promotionFaults() []func() {
-	faults := []func(){s.joinAroundCut, s.promoteAroundCut, s.cutOffGateways, s.promoteAndCrash, s.restartHosts, s.restartBesideCut, s.succeedHolders}
-	for i, fault := range faults {
-		faults[i] = func() {
-			if s.openFaults == 0 && s.agree && s.now > s.agreed+time.Second {
-				fault()
-			}
-		}
-	}
-	return faults
+	return s.whenQuiet(s.joinAroundCut, s.promoteAroundCut, s.cutOffGateways, s.promoteAndCrash, s.restartHosts, s.restartBesideCut, s.succeedHolders)
 }
 
 // startCandidate starts a node that is to hold partitions. In the scenario promotions it is a gateway at first.

@@ -22,7 +22,7 @@ type simRefusals struct {
 
 	lastEnd time.Duration // when a node or a cut last ended
 
-	doubts int           // gossip's mistakes and one-way cuts that are not over
+	doubts int           // gossip's mistakes that are not over
 	doubt  time.Duration // when the last of these ended
 }
 
@@ -70,7 +70,7 @@ func (s *sim) awaitHolder(r *request) {
 		s.refusals.outside++
 	case s.now < max(r.asked, s.lastFaultChange())+deadline+s.unreplicatedFor() && s.bug != "refuse-early":
 		s.after(50*time.Millisecond, func() { s.awaitHolder(r) })
-	case s.refusals.doubts > 0 || s.refusals.doubt > r.asked || s.hasPartialCut(): // only some nodes miss the holder, so no majority replaces it
+	case s.refusals.doubts > 0 || s.refusals.doubt > r.asked: // only some nodes miss the holder, so no majority replaces it
 		s.refusals.outside++
 	default:
 		s.fail("wrong refusal: %s has no holder for %s, partition %d, since %v%s", r.at.id, r.key.name, r.key.part, r.asked, s.describe(r.key.part))
@@ -96,23 +96,6 @@ func (s *sim) beginDoubt(d time.Duration) {
 	s.after(d, func() { s.refusals.doubts, s.refusals.doubt = s.refusals.doubts-1, s.now })
 }
 
-// hasPartialCut reports whether two holders cannot reach each other while a third one reaches both. Cuts that overlap leave such
-// a network behind when the first one heals.
-func (s *sim) hasPartialCut() bool {
-	isLinked := func(a, b *simNode) bool {
-		return !s.cuts[[2]ring.Member{a.id, b.id}] && !s.cuts[[2]ring.Member{b.id, a.id}]
-	}
-	voters := s.voters()
-	for _, a := range voters {
-		for _, b := range voters {
-			if !isLinked(a, b) && slices.ContainsFunc(voters, func(c *simNode) bool { return isLinked(a, c) && isLinked(c, b) }) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
 // reachesHolder reports whether a node decides on p, and n can ask it.
 func (s *sim) reachesHolder(n *simNode, p ring.Partition) bool {
 	return slices.ContainsFunc(s.holdersOf(p), func(id ring.Member) bool { return id == n.id || s.hears(s.nodes[id], n) })
@@ -128,7 +111,7 @@ func (s *sim) lackedMajority(n *simNode, since time.Duration) bool {
 		return len(n.faults) > 0 && n.faults[len(n.faults)-1].to >= since
 	}
 	return s.now < n.paused || n.paused >= since || !slices.ContainsFunc(s.voters(), func(o *simNode) bool {
-		return !s.cuts[[2]ring.Member{n.id, o.id}] && !s.lackedMajority(o, since)
+		return s.reaches(n.id, o.id) && !s.lackedMajority(o, since)
 	})
 }
 

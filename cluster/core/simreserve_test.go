@@ -193,11 +193,13 @@ func (s *sim) checkReservation(n *simNode, b *simBooking, d bucket.Decision) {
 		return // it was charged before
 	case b.hasSlots(s.now):
 		s.book.renewed++
-		b.at, b.by, b.forgiven = s.now, n, false
+		b.at, b.by, b.forgiven = s.now, n, s.maySplit()
 		return
 	}
 	b.admitted, b.settled, b.forgiven, b.at, b.by = true, false, false, s.now, n
-	if owed, _ := s.owed(k); owed > k.limit.Burst {
+	if s.maySplit() {
+		b.forgiven, b.lost = true, s.now
+	} else if owed, _ := s.owed(k); owed > k.limit.Burst {
 		s.fail("%s: %d of %s, partition %d, limit %v, are used or reserved%s", n.id, owed, k.name, k.part, k.limit, s.describe(k.part))
 	}
 }
@@ -217,6 +219,7 @@ func (s *sim) checkSettlement(n *simNode, b *simBooking, said bucket.Settled) {
 	case !b.settled:
 		s.book.settled++
 		b.settled, b.settlement, b.settledAt, b.settledBy = true, said, s.now, n
+		b.waived = s.maySplit() && said.Charged > b.cost
 	}
 }
 

@@ -143,7 +143,7 @@ func (s *sim) judgeDecision(n *simNode, r *request, d bucket.Decision) {
 	if r.name != "" {
 		s.charged[r.name] = d.Remaining
 	}
-	if over := k.judge.admit(s.now, r.cost, n); over > 0 {
+	if over := s.admit(k, r.cost, n); over > 0 {
 		s.fail("%s: %.3f tokens too many of %s, partition %d, limit %v%s", n.id, over, k.name, k.part, k.limit, s.describe(k.part))
 	}
 }
@@ -160,4 +160,13 @@ func (s *sim) answer(r *request, d bucket.Decision) {
 	if r.booking != nil {
 		s.onReservationReply(r, d)
 	}
+}
+
+// admit is judge.admit. While two sides may decide, the other one need not know of the admission.
+func (s *sim) admit(k *simKey, cost int64, by *simNode) (over float64) {
+	if over = k.judge.admit(s.now, cost, by); !s.maySplit() {
+		return over
+	}
+	k.judge.forgive(s.now, func(a *admission) bool { return a.at == s.now })
+	return 0
 }

@@ -4,7 +4,9 @@ package core
 import (
 	"flag"
 	"fmt"
+	"math/bits"
 	"math/rand/v2"
+	"regexp"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -28,7 +30,9 @@ var (
 	from  = flag.Uint64("from", 1, "the first seed that TestSim tries")
 	seed  = flag.Uint64("seed", 0, "the only seed that TestSim tries, with its story told")
 
-	faultsFor = flag.Duration("faults-for", 11*time.Second, "how long each simulated fleet has faults")
+	only        = flag.String("scenario", "", "a regular expression for the scenarios whose seeds TestSim tries")
+	maxFailures = flag.Int64("max-failures", 5, "after how many failed seeds a test stops")
+	faultsFor   = flag.Duration("faults-for", 11*time.Second, "how long each simulated fleet has faults")
 )
 
 // newSim returns the cluster of a seed. bug is the name of its planted bug, or noBug.
@@ -36,6 +40,8 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 	s := &sim{
 		rng: rand.New(rand.NewPCG(seed, 7)), kind: scenario(seed % uint64(scenarios)), bug: bug, tables: tables,
 		nodes: map[ring.Member]*simNode{}, cuts: map[[2]ring.Member]bool{}, charged: map[string]int64{},
+		broken: map[[2]ring.Member]*brokenLink{}, disks: map[ring.Member]*simDisk{},
+		hasJournals: bits.OnesCount64(seed)%2 == 1, // half of the seeds, regardless of their remainders
 	}
 	s.book.rng = rand.New(rand.NewPCG(seed, 8))
 	s.gifts.rng, s.gifts.given = rand.New(rand.NewPCG(seed, 9)), map[string]bool{}
@@ -49,6 +55,9 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 		s.net.loss = 0.05 * s.rng.Float64()
 		s.net.spike = 0.02 * s.rng.Float64()
 	}
+	if s.kind == crashes && s.rng.IntN(2) == 0 {
+s.net.filling = 150 * time.Millisecond
+}
 	for range hotKeys {
 		s.addKey()
 	}
@@ -59,7 +68,11 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 func (s *sim) runStory() error {
 	const faultsFrom = 3 * time.Second
 	faultsTo := faultsFrom + *faultsFor
-	for i := range 1 + s.rng.IntN(5) {
+	size := 1 + s.rng.IntN(5)
+	if s.kind >= halfBroken && s.kind <= replacements {
+		size = max(size, 3+2*s.rng.IntN(2))
+	}
+	for i := range size {
 		s.after(time.Duration(i)*s.randomTime(200*time.Millisecond), func() { s.start(s.spareName()) })
 	}
 	if s.mixed {
@@ -75,6 +88,7 @@ func (s *sim) runStory() error {
 		s.makeReservations()
 		s.giveOften()
 		s.sellOften()
+		s.startSpending()
 	})
 	s.after(faultsFrom, func() { s.nextFault(faultsTo) })
 	s.after(0, s.checkOften)
@@ -88,6 +102,7 @@ func (s *sim) runStory() error {
 	default:
 		s.checkSettled()
 		s.checkSpareReplicas()
+		s.checkBudgets()
 	}
 	return s.failure
 }
@@ -108,12 +123,19 @@ func TestSim(t *testing.T) {
 		return
 	}
 	var failed atomic.Int64
-	var all, spent, made, settled, renewed, crashed, unknown, judged, outside, waited atomic.Int64
+	wanted := regexp.MustCompile(*only)
+	var all, spent, made, settled, renewed, crashed, unknown, judged, outside, waited, splits atomic.Int64
 	eachSeed(*from, *seeds, func(i uint64) bool {
 		s := newSim(i, noBug, tables)
+		if !wanted.MatchString(s.kind.String()) {
+			return true
+		}
 		if err := s.runStory(); err != nil {
-			t.Errorf("seed %d (%v): %v", i, s.kind, err)
+			t.Errorf("seed %d (%v, journals: %v): %v", i, s.kind, s.hasJournals, err)
 			failed.Add(1)
+		}
+		if s.evidence.hasSplit {
+			splits.Add(1)
 		}
 		all.Add(int64(s.asked))
 		spent.Add(int64(s.spent))
@@ -125,9 +147,10 @@ func TestSim(t *testing.T) {
 		judged.Add(int64(s.refusals.judged))
 		outside.Add(int64(s.refusals.outside))
 		waited.Add(int64(s.refusals.waited))
-		return failed.Load() < 5
+		return failed.Load() < *maxFailures
 	})
 	t.Logf("%d refusals were judged, and %d were outside the promise; %d requests waited for a holder", judged.Load(), outside.Load(), waited.Load())
+	t.Logf("in %d clusters both sides decided after false evidence of an exit", splits.Load())
 	t.Logf("%d seeds, %d requests, %d of them answered from leases", *seeds, all.Load(), spent.Load())
 	t.Logf("%d reservations: %d were settled, %d times renewed, %d of clients that crashed, %d settlements unknown", made.Load(), settled.Load(),
 		renewed.Load(), crashed.Load(), unknown.Load())
@@ -154,7 +177,7 @@ func trySeeds(t *testing.T, count uint64, newFleet func(seed uint64, bug string,
 			failed.Add(1)
 		}
 		ended(s)
-		return failed.Load() < 5
+		return failed.Load() < *maxFailures
 	})
 }
 

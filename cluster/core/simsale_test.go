@@ -103,6 +103,9 @@ func (s *sim) sell(n *simNode, b *simBuyer, answer func(allowed bool)) {
 	}
 	s.hashIn(uint64(s.now), uint64(n.id[0]), uint64(after.Remaining))
 	charged := after.Remaining < before.Remaining
+	if s.maySplit() {
+		b.forgive()
+	}
 	if b.told && !b.lost && (charged || !d.Allowed) {
 		s.fail("%s: %s of %s, partition %d, was told that it has one, and is charged again (%v) or denied (%v)%s", n.id, b.id, k.name, k.part, charged,
 			!d.Allowed, s.describe(k.part))
@@ -116,19 +119,7 @@ func (s *sim) sell(n *simNode, b *simBuyer, answer func(allowed bool)) {
 	case !b.told && s.wasLostOrUnreplicated(b.by, b.at):
 		b.lost = true
 	}
-	out, ok := n.core.Copy(now, k.part, k.name, b.id, false)
-	switch {
-	case !ok:
-		answer(true)
-	case out.To == "":
-		n.core.Done(now, out, nil)
-	default:
-		s.deliverThen(n, out, func(r *Reply) {
-			if r != nil && r.Known && len(r.Over) == 0 {
-				answer(true)
-			}
-		})
-	}
+	s.replicateSync(n, k.part, k.name, b.id, func() { answer(true) })
 }
 
 // wasLostOrUnreplicated reports whether the given time falls within a fault of n, or so shortly before one that the heir may not
@@ -193,10 +184,16 @@ func (s *sim) forgiveSold(n *simNode, p int, all bool) {
 		if int(b.sale.part) != p || b.lost || !beyond && !(b.told && (all || s.mayBeUnsaved(p, b.at))) {
 			continue
 		}
-		if b.lost = true; b.told {
-			b.sale.sold--
-		}
+		b.forgive()
 	}
+}
+
+// forgive records that the nodes may have forgotten b's token.
+func (b *simBuyer) forgive() {
+	if b.told && !b.lost {
+		b.sale.sold--
+	}
+	b.lost = true
 }
 
 // wasLost reports whether n is alive, but the others could not reach it at that time.

@@ -197,7 +197,7 @@ func (s *sim) mayBeUnsaved(p int, at time.Duration) bool {
 // newSavedSim returns the fleet of a seed. The fleet has blackouts, and starts again from saved state.
 func newSavedSim(seed uint64, bug string, tables *simTables) *sim {
 	s := newSim(seed, bug, tables)
-	s.kind, s.mixed = blackouts, false
+	s.kind, s.mixed, s.hasJournals = blackouts, false, false
 	if s.saves.gentle = seed%2 == 0; s.saves.gentle {
 		s.net.loss, s.net.twice, s.net.spike = 0, 0, 0
 	}
@@ -243,7 +243,7 @@ func TestSimSaved(t *testing.T) {
 			failed.Add(1)
 		}
 		stops.Add(int64(s.saves.stops))
-		return failed.Load() < 5
+		return failed.Load() < *maxFailures
 	})
 	if stops.Load() < int64(*savedSeeds)/2 {
 		t.Errorf("only %d stops in %d seeds", stops.Load(), *savedSeeds)

@@ -122,7 +122,7 @@ func (s *sim) updateFaults() {
 		}
 	}
 	for _, n := range s.alive {
-		agree = agree && s.seesAll(n, len(holders)) && s.now >= n.paused && n.core.epoch == s.alive[0].core.epoch && !n.dirty
+		agree = agree && s.seesAll(n, len(holders)) && s.now >= n.paused && n.core.epoch == s.alive[0].core.epoch && !n.dirty && n.disk.works()
 	}
 	if agree != s.agree {
 		s.agree, s.agreed = agree, s.now
@@ -190,7 +190,7 @@ func (s *sim) checkGateways() {
 				live++
 			}
 		}
-		if got := n.core.Counted(); got < live {
+		if got := n.core.Counted(); got < live && !s.maySplit() {
 			s.fail("%s counts %d nodes that may answer while a holder is missing, and knows %d", n.id, got, live)
 		}
 		for p := range n.core.parts {
@@ -204,7 +204,7 @@ func (s *sim) checkGateways() {
 // hears reports whether o answers n.
 func (s *sim) hears(n, o *simNode) bool {
 	m := o.core.members[n.id]
-	return s.now >= o.paused && m != nil && m.boot == n.boot && !s.cuts[[2]ring.Member{n.id, o.id}] && !s.cuts[[2]ring.Member{o.id, n.id}]
+	return s.now >= o.paused && m != nil && m.boot == n.boot && s.reaches(n.id, o.id)
 }
 
 // checkHolds finds the partitions that n has gained or lost since the last call.
@@ -229,17 +229,18 @@ func (s *sim) checkHolds(n *simNode) {
 // holder, the admissions of lost nodes may be forgotten.
 func (s *sim) checkNewHolder(n *simNode, p int) {
 	s.hashIn(uint64(s.now), uint64(n.id[0]), uint64(p))
+	s.note("%s holds partition %d at term %d", n.id, p, n.core.parts[p].term)
 	given := false
 	for _, o := range s.alive {
 		q := &o.core.parts[p]
 		if o != n && n.core.IsDeciding(s.clock(n)) && q.state == holding && s.now >= o.paused && o.core.IsDeciding(s.clock(o)) {
-			s.fail("%s has begun to hold partition %d, and %s has not ceased%s", n.id, p, o.id, s.describe(ring.Partition(p)))
+			s.onTwoHolders(ring.Partition(p), o.id, n.id)
 		}
 		given = given || q.state == sending && q.receiver.name() == n.id && q.receiverTerm == n.core.parts[p].ownTerm
 	}
 	s.askForLent(p)
 	s.loseTokens(n, p, given)
-	all := s.wereBothLost(p)
+	all := s.wereBothLost(p) || s.maySplit()
 	_, cold := n.store.Cold(p)
 	if s.allLost[p] = s.allLost[p] || all; cold && !s.allLost[p] && s.kind != blackouts {
 		s.fail("%s takes partition %d for lost, although only one node was%s", n.id, p, s.describe(ring.Partition(p)))
@@ -267,15 +268,16 @@ func (s *sim) checkNewHolder(n *simNode, p int) {
 
 // checkOften checks the promises that have to hold again some time after all views have become the same.
 func (s *sim) checkOften() {
-	if s.agree && s.now >= s.agreed+healWait {
+	if s.agree && s.now >= s.agreed+healWait && !s.maySplit() {
 		if err := s.findStuck(); err != nil {
 			s.fail("all views are the same since %v, and %v", s.agreed, err)
 		}
 	}
+	s.watchLinks()
 	s.checkGateways()
 	for p := range ring.Partition(simPartitions) {
 		if ids := s.holdersOf(p); len(ids) > 1 {
-			s.fail("partition %d is held by %v:%s", p, ids, s.describe(p))
+			s.onTwoHolders(p, ids...)
 		}
 	}
 	s.after(100*time.Millisecond, s.checkOften)

@@ -1,0 +1,72 @@
+package core
+
+import "time"
+
+// whenQuiet returns the given faults, changed so that each begins only if the last one is over.
+func (s *sim) whenQuiet(faults ...func()) []func() {
+	for i, fault := range faults {
+		faults[i] = func() {
+			if s.isQuiet() {
+				fault()
+			}
+		}
+	}
+	return faults
+}
+
+func (s *sim) isQuiet() bool { return s.openFaults == 0 && s.agree && s.now > s.agreed+time.Second }
+
+// restartBehindProxy restarts a process whose proxy accepts connections meanwhile, and closes them. Messages fail immediately, but
+// nobody gets evidence of the exit.
+func (s *sim) restartBehindProxy() {
+	if n := s.pickVictim(); n != nil && !n.gateway && !n.draining {
+		s.crashAndReturn(n, true, s.randomTime(6*time.Second), func(*simNode) {})
+		s.note("a proxy accepts connections for %s", n.id)
+		n.refuses = true
+	}
+}
+
+// crashTwice kills a holder, and a second one while the replicas are being rebuilt. Clients go on in between. Both return.
+func (s *sim) crashTwice() {
+	holders := s.shuffledHolders()
+	if len(holders) < 3 {
+		return
+	}
+	gap := s.randomTime(pick(s, []time.Duration{400 * time.Millisecond, 2 * time.Second}))
+	s.crashAndReturn(holders[0], false, gap+s.randomTime(5*time.Second), func(*simNode) {})
+	s.faultAfter(gap, func() { s.crashAndReturn(holders[1], false, s.randomTime(5*time.Second), func(*simNode) {}) })
+}
+
+// crashMajority crashes more than half of the holders, or all. They restart from their disks in any order.
+func (s *sim) crashMajority() {
+	if !s.hasJournals {
+		s.crashTwice()
+		return
+	}
+	holders, within := s.shuffledHolders(), pick(s, []time.Duration{time.Millisecond, 2 * time.Second})
+	for _, n := range holders[s.rng.IntN((len(holders)+1)/2):] {
+		s.faultAfter(s.randomTime(within), func() {
+			s.crashAndReturn(n, s.rng.IntN(2) == 0, within+s.randomTime(5*time.Second), func(next *simNode) { next.joined = len(s.alive) == 1 })
+		})
+	}
+}
+
+// replaceEvery is enough time to detect the loss of a host, and to remove it from the voters.
+const replaceEvery = 11 * time.Second
+
+// replaceHosts loses up to three hosts in turn. A node with a new name replaces each, shortly before or after the loss. The losses
+// must not add up.
+func (s *sim) replaceHosts() {
+	holders := s.shuffledHolders()
+	if len(holders) < 3 {
+		return
+	}
+	for i, n := range holders[:2+s.rng.IntN(2)] {
+		at := time.Duration(i) * replaceEvery
+		s.faultAfter(at+time.Second, func() { s.endHost(n) })
+		s.faultAfter(at+s.randomTime(3*time.Second), func() {
+			s.note("%s replaces %s", s.spareName(), n.id)
+			s.start(s.spareName())
+		})
+	}
+}

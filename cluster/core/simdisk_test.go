@@ -1,0 +1,124 @@
+package core
+
+import (
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// A simDisk is the state directory of a node with a journal. It outlasts the node's runs.
+type simDisk struct {
+	written  []simRecord // the snapshot, and then the journal
+	buffered []simRecord // records that a crash loses
+	state    diskState
+	failedAt time.Duration
+}
+
+type simRecord struct {
+	at   time.Duration
+	wire []byte
+}
+
+type diskState string
+
+const (
+	diskWorks diskState = ""
+	diskHung  diskState = "hung" // writes complete when the fault ends
+	diskFull  diskState = "full" // writes fail, and the next snapshot closes the gap
+)
+
+// works reports whether writes succeed. A node without a disk has none that could fail.
+func (d *simDisk) works() bool { return d == nil || d.state == diskWorks }
+
+// commit writes the buffered records, and reports whether that succeeded.
+func (d *simDisk) commit() bool {
+	if d != nil && d.works() {
+		d.written, d.buffered = append(d.written, d.buffered...), d.buffered[:0]
+	}
+	return d.works()
+}
+
+// mountDisk gives n the disk of its name, and adds the journal to c.
+func (s *sim) mountDisk(n *simNode, c *Config) {
+	if !s.hasJournals || n.gateway && s.kind != promotions {
+		return
+	}
+	if s.disks[n.id] == nil {
+		s.disks[n.id] = &simDisk{}
+	}
+	d := s.disks[n.id]
+	n.disk, d.buffered = d, nil
+	c.Saved, c.NewSaved, c.Epoch = simStore(), simStore, time.Unix(eraZero+1000, 0).Add(n.born-time.Second)
+	c.Journal = func(msg *Message) {
+		if d.buffered = append(d.buffered, simRecord{s.now, msg.Append(nil)}); len(d.buffered) == 1 {
+			s.after(simTick, func() { s.runAt(n, func() { d.commit() }) })
+		}
+	}
+}
+
+// loadDisk restores n from its disk, and schedules a snapshot.
+func (s *sim) loadDisk(n *simNode) {
+	if n.disk == nil {
+		return
+	}
+	for _, r := range n.disk.written {
+		if err := loadRecord(n.core, s.clock(n), s.clock(n)-bucket.Instant(s.now-r.at), r.wire); err != nil {
+			s.fail("%s loads its journal: %v", n.id, err)
+		}
+	}
+	s.after(s.randomTime(20*time.Second), func() { s.runAt(n, func() { s.writeSnapshot(n) }) })
+}
+
+// writeSnapshot replaces n's journal by a snapshot.
+func (s *sim) writeSnapshot(n *simNode) {
+	d := n.disk
+	if !d.works() {
+		return
+	}
+	d.written, d.buffered = nil, nil
+	for p := range ring.Partition(simPartitions) {
+		for _, msg := range n.core.SaveMessages(s.clock(n), p) {
+			d.written = append(d.written, simRecord{s.now, msg.Append(nil)})
+		}
+	}
+	n.core.RecordFleet()
+	d.commit()
+}
+
+// failDisk makes a holder's disk hang or fill up for a while. In a cluster without disks it breaks a link.
+func (s *sim) failDisk() {
+	n := pick(s, s.voters())
+	d := n.disk
+	if d == nil || !d.works() {
+		s.breakLink()
+		return
+	}
+	lasts := s.halfBrokenFor()
+	d.state, d.failedAt = pick(s, []diskState{diskHung, diskFull}), s.now
+	s.note("the disk of %s is %s for %v", n.id, d.state, lasts)
+	s.expectService(lasts)
+	s.updateFaults()
+	s.faultAfter(lasts, func() {
+		s.note("the disk of %s works", n.id)
+		hasGap, n := d.state == diskFull, s.nodes[n.id]
+		if d.state = diskWorks; n.alive && n.disk == d && d.commit() && hasGap {
+			s.writeSnapshot(n)
+		}
+		s.updateFaults()
+	})
+}
+
+// loseDisk makes the next run of n start with an empty disk.
+func (s *sim) loseDisk(n *simNode) {
+	if n.disk != nil {
+		s.note("%s loses its disk", n.id)
+		delete(s.disks, n.id)
+	}
+}
+
+// isMounted reports whether a live node has d.
+func (s *sim) isMounted(d *simDisk) bool {
+	return slices.ContainsFunc(s.voters(), func(n *simNode) bool { return n.disk == d })
+}
