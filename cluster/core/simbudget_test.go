@@ -42,9 +42,7 @@ func (s *sim) startSpending() {
 func (s *sim) spendOften() {
 	b := pick(s, s.budgets)
 	for _, n := range s.alive {
-		if s.now >= n.paused && n.holds[b.part] && n.core.Decides(s.clock(n)) {
-			s.spend(n, b, 1+s.rng.Int64N(100))
-		}
+		s.spend(n, b, 1+s.rng.Int64N(100))
 	}
 	if !s.book.over {
 		s.after(s.randomTime(40*time.Millisecond), s.spendOften)
@@ -66,6 +64,9 @@ func (s *sim) charge(n *simNode, b *simBudget, cost int64) (spent int64, isAllow
 }
 
 func (s *sim) spend(n *simNode, b *simBudget, cost int64) {
+	if s.now < n.paused || !n.holds[b.part] || !n.core.Decides(s.clock(n)) {
+		return
+	}
 	spent, isAllowed := s.charge(n, b, cost)
 	if !isAllowed {
 		return

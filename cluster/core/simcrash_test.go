@@ -1,6 +1,9 @@
 package core
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // whenQuiet returns the given faults, changed so that each begins only if the last one is over.
 func (s *sim) whenQuiet(faults ...func()) []func() {
@@ -32,9 +35,23 @@ func (s *sim) crashTwice() {
 	if len(holders) < 3 {
 		return
 	}
-	gap := s.randomTime(pick(s, []time.Duration{400 * time.Millisecond, 2 * time.Second}))
+	gap := s.randomTime(time.Second)
 	s.crashAndReturn(holders[0], false, gap+s.randomTime(5*time.Second), func(*simNode) {})
-	s.faultAfter(gap, func() { s.crashAndReturn(holders[1], false, s.randomTime(5*time.Second), func(*simNode) {}) })
+	s.awaitRebuild(holders[1], s.now+gap, func() {
+		for _, b := range s.budgets {
+			s.spend(holders[1], b, 1)
+		}
+		s.faultAfter(s.randomTime(2*simTick), func() { s.crashAndReturn(holders[1], false, s.randomTime(5*time.Second), func(*simNode) {}) })
+	})
+}
+
+// awaitRebuild calls a function once n holds a partition without a whole replica, or at the given time.
+func (s *sim) awaitRebuild(n *simNode, until time.Duration, then func()) {
+	if s.now >= until || slices.ContainsFunc(n.core.parts, func(q partition) bool { return q.state == holding && q.heir == nil }) {
+		then()
+		return
+	}
+	s.faultAfter(s.randomTime(simTick), func() { s.awaitRebuild(n, until, then) })
 }
 
 // crashMajority crashes more than half of the holders, or all. They restart from their disks in any order.

@@ -56,8 +56,8 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 		s.net.spike = 0.02 * s.rng.Float64()
 	}
 	if s.kind == crashes && s.rng.IntN(2) == 0 {
-s.net.filling = 150 * time.Millisecond
-}
+		s.net.filling = 150 * time.Millisecond
+	}
 	for range hotKeys {
 		s.addKey()
 	}

@@ -229,7 +229,7 @@ func (s *sim) checkHolds(n *simNode) {
 // holder, the admissions of lost nodes may be forgotten.
 func (s *sim) checkNewHolder(n *simNode, p int) {
 	s.hashIn(uint64(s.now), uint64(n.id[0]), uint64(p))
-	s.note("%s holds partition %d at term %d", n.id, p, n.core.parts[p].term)
+	s.note("%s holds partition %d at term %x", n.id, p, n.core.parts[p].term)
 	given := false
 	for _, o := range s.alive {
 		q := &o.core.parts[p]
@@ -333,7 +333,7 @@ func (s *sim) describe(p ring.Partition) string {
 			continue
 		}
 		q := n.core.parts[p]
-		fmt.Fprintf(&b, "\n  %s/%d: state %d term %d mine %d holder %q expect %q to %q copy %d heir %q, target %q, members %v voters %v decides %v",
+		fmt.Fprintf(&b, "\n  %s/%d: state %d term %x mine %x holder %q expect %q to %q copy %x heir %q, target %q, members %v voters %v decides %v",
 			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.promisedBy.name(), q.receiver.name(), q.replicaTerm, q.heir.name(), n.core.table.Target(p), keysOf(n.core.members),
 			*n.core.roster.Set(), n.core.IsDeciding(s.clock(n)))
 	}
