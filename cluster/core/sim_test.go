@@ -28,6 +28,7 @@ type sim struct {
 	broken   map[[2]ring.Member]*brokenLink
 	evidence falseEvidence
 
+	sets        simVoters
 	hasJournals bool
 	disks       map[ring.Member]*simDisk
 	budgets     []*simBudget
@@ -54,7 +55,6 @@ type sim struct {
 	serial                                   uint64           // the Serial of the last lending
 	charged                                  map[string]int64 // the tokens left after each allowed request, by its ID
 
-	dead       int           // hosts that died
 	waiting    int           // nodes that waited for their admission until a cut healed
 	promoted   int           // gateways that became holders
 	faultsOver bool          // there will be no more faults

@@ -12,6 +12,8 @@ import (
 type simDisk struct {
 	written  []simRecord // the snapshot, and then the journal
 	buffered []simRecord // records that a crash loses
+	voters   []byte
+	since    uint64 // the first run that had it
 	state    diskState
 	failedAt time.Duration
 }
@@ -46,11 +48,12 @@ func (s *sim) mountDisk(n *simNode, c *Config) {
 		return
 	}
 	if s.disks[n.id] == nil {
-		s.disks[n.id] = &simDisk{}
+		s.disks[n.id] = &simDisk{since: n.boot}
 	}
 	d := s.disks[n.id]
 	n.disk, d.buffered = d, nil
 	c.Saved, c.NewSaved, c.Epoch = simStore(), simStore, time.Unix(eraZero+1000, 0).Add(n.born-time.Second)
+	c.Voters, c.SaveVoters = d.voters, func(record []byte, seq uint64) { s.saveVoters(n, record, seq) }
 	c.Journal = func(msg *Message) {
 		if d.buffered = append(d.buffered, simRecord{s.now, msg.Append(nil)}); len(d.buffered) == 1 {
 			s.after(simTick, func() { s.runAt(n, func() { d.commit() }) })

@@ -127,7 +127,7 @@ func (s *sim) pickVictim() *simNode {
 
 // canSpareHolder reports whether the cluster could lose one more holder. It must keep its majority, and more than one holder that
 // is not leaving.
-func (s *sim) canSpareHolder() bool { return s.countStaying() > 2 && len(s.voters())-1 > s.dead+1 }
+func (s *sim) canSpareHolder() bool { return s.countStaying() > 2 && s.canLose(1) }
 
 // countStaying returns how many holders are not leaving.
 func (s *sim) countStaying() (count int) {
@@ -178,12 +178,9 @@ func (s *sim) awaitDrained(n *simNode, then func()) {
 	// With only one other holder, no node could make n's replicas again, so n does not wait for that. It also does not wait for
 	// nodes that join later.
 	enough := n.core.countStaying() > 1
-	s.after(time.Second, func() { // for this time the node still redirects others to the new holders
+	exit := func() {
 		if n.alive {
 			s.note("%s has left", n.id)
-			if len(s.cuts) > 0 && !n.gateway {
-				s.dead++ // nodes behind a cut do not learn that it left
-			}
 			if kept := n.core.Kept(); kept > 0 && enough && s.kind == moves {
 				s.fail("%s has left, and keeps %d replicas that their holders may have nowhere else, after %v", n.id, kept, s.now-n.drainingSince)
 			}
@@ -195,7 +192,8 @@ func (s *sim) awaitDrained(n *simNode, then func()) {
 			}
 		}
 		then()
-	})
+	}
+	s.after(time.Second, func() { s.resign(n, s.now+maxResignTime, exit) }) // for this time the node still redirects others to the new holders
 }
 
 // kill ends a process, whose address then refuses connections.
@@ -230,16 +228,13 @@ func (s *sim) joinAndKill() {
 
 // killHost ends a host. Its address does not refuse connections, so others detect the end only by gossip.
 func (s *sim) killHost() {
-	few := s.countStaying()-1 <= s.dead+1 // nodes that are leaving do not count, because they will be gone soon
+	few := !s.canLose(1)
 	if few && !s.mixed {
 		return
 	}
 	n := pick(s, s.alive)
 	if few && !n.gateway {
 		return
-	}
-	if !n.gateway {
-		s.dead++
 	}
 	s.endHost(n)
 }

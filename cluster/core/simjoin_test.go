@@ -31,11 +31,11 @@ func newJoinSim(seed uint64, bug string, tables *simTables) *sim {
 
 // A split is a cut that also separates the nodes that start while it lasts.
 type split struct {
-	side    map[ring.Member]bool
-	late    []*simNode // the nodes that started during the cut
-	isOpen  bool
-	isKnown bool // all nodes were alive and admitted when the cut began, so the side with the majority is known
-	lead    int  // the lead of the side true over the other one, in nodes, when the cut began
+	side     map[ring.Member]bool
+	late     []*simNode // the nodes that started during the cut
+	isOpen   bool
+	isKnown  bool          // no admission was under way when the cut began, so the side with the majority is known
+	isQuorum map[bool]bool // by side, when the cut began
 }
 
 // joinAroundCut cuts the fleet, and starts up to four nodes from 0.8 s before the cut on. Most of them are on one side.
@@ -82,16 +82,17 @@ func (s *sim) joinSide(c *split, side bool) {
 
 func (s *sim) beginSplit(c *split) {
 	s.note("the network is cut: %v", c.side)
-	c.isOpen, c.isKnown = true, s.dead == 0
+	c.isOpen, c.isKnown = true, true
 	for _, n := range s.alive {
 		if s.separate(c, n); n.gateway {
 			c.isKnown = c.isKnown && !n.isCalled
 			continue
 		}
 		c.isKnown = c.isKnown && n.joined && !n.core.Gateway && n.core.IsAdmitted()
-		if c.lead--; c.side[n.id] {
-			c.lead += 2
-		}
+	}
+	c.isQuorum = map[bool]bool{}
+	for _, side := range []bool{false, true} {
+		c.isQuorum[side] = s.isQuorum(func(n *simNode) bool { return c.side[n.id] == side })
 	}
 	s.updateFaults()
 }
@@ -107,11 +108,11 @@ func (s *sim) separate(c *split, n *simNode) {
 	}
 }
 
-// hasMajority reports whether n is on the side of c that had more than half of the nodes when the cut began.
-func (c *split) hasMajority(n *simNode) bool { return c.lead != 0 && c.lead > 0 == c.side[n.id] }
+// hasMajority reports whether n is on the side of c that had more than half of the voters when the cut began.
+func (c *split) hasMajority(n *simNode) bool { return c.isQuorum[c.side[n.id]] }
 
-// killWaiting ends the hosts of the nodes that joined a side without a majority. They were never admitted, so they do not count
-// among s.dead: the fleet must go on without them, however many they are.
+// killWaiting ends the hosts of the nodes that joined a side without a majority. They were never admitted, so they do not count:
+// the fleet must go on without them, however many they are.
 func (s *sim) killWaiting(c *split) {
 	for _, n := range c.late {
 		if !c.isKnown || c.hasMajority(n) {

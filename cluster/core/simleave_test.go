@@ -25,7 +25,7 @@ func newLeaveSim(seed uint64, bug string, tables *simTables) *sim {
 func (s *sim) leaveTogetherAndCut() {
 	for range 2 + s.rng.IntN(2) {
 		s.faultAfter(s.randomTime(300*time.Millisecond), func() {
-			if s.countStaying()-1 > s.dead+1 {
+			if s.canLose(1) {
 				s.startLeaving(pick(s, s.alive), func() {})
 			}
 		})

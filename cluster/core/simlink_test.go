@@ -147,9 +147,6 @@ type falseEvidence struct {
 // maySplit reports whether two sides may be deciding because of false evidence.
 func (s *sim) maySplit() bool { return s.now < s.evidence.until }
 
-// trustsEvidence reports whether evidence of an exit may shrink the quorum.
-func (s *sim) trustsEvidence() bool { return !s.hasJournals || len(s.nodes) < 3 }
-
 // onTwoHolders fails, or counts a split that is allowed.
 func (s *sim) onTwoHolders(p ring.Partition, ids ...ring.Member) {
 	if s.evidence.hasSplit = true; !s.maySplit() {

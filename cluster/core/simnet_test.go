@@ -23,11 +23,7 @@ func (s *sim) sendOutbox(n *simNode) {
 	for _, o := range n.core.Outbox() {
 		s.deliver(n, o)
 	}
-	if stage := n.core.reporter.stage(); stage != n.stage && n.core.table != nil && !n.core.Gateway {
-		n.stage = stage
-		s.note("%s is at the stage %d of its admission", n.id, stage)
-		s.updateFaults()
-	}
+	s.checkVoters(n)
 	s.checkHolds(n)
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -30,10 +31,9 @@ type simNode struct {
 	born          time.Duration
 	drift         float64
 	sees          map[ring.Member]Member
-	dirty         bool  // the core has to get a new view
-	ready         bool  // the node has held all its partitions at some time
-	joined        bool  // the node has met others, or is the first
-	stage         Stage // of its admission; Joining before its first view
+	dirty         bool // the core has to get a new view
+	ready         bool // the node has held all its partitions at some time
+	joined        bool // the node has met others, or is the first
 	deferred      []func()
 	leases        map[*simKey]*simLease
 	tickAt        time.Duration // when the next tick is due
@@ -42,6 +42,12 @@ type simNode struct {
 	faults        []span
 	keptBy        [simPartitions]ring.Member // by partition: the member with the whole replica when the last fault began
 	met           map[ring.Member]uint64     // the last run of each node that this one has seen
+
+	hasExited bool // the others get evidence of its end
+	set       *quorum.Set
+	savedSeq  uint64 // of the last record of the voters whose write has begun
+	health    Health
+	down      ring.Member // the holder that has stepped down
 
 	lateBy [simPartitions]time.Duration // by partition: the longest time for which its copies of buckets were on their way
 	hadAt  [simPartitions]time.Duration // by partition: the last save at which the node still had it
@@ -54,7 +60,7 @@ func (s *sim) start(id ring.Member) *simNode { return s.startAs(id, false) }
 func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 	first := len(s.nodes) == 0
 	n := &simNode{
-		id: id, boot: 1, gateway: gateway, met: map[ring.Member]uint64{}, alive: true, joined: first, stage: Joining, born: s.now, unheardSince: open,
+		id: id, boot: 1, gateway: gateway, met: map[ring.Member]uint64{}, alive: true, joined: first, born: s.now, unheardSince: open,
 		drift: (2*s.rng.Float64() - 1) * maxDrift, sees: map[ring.Member]Member{},
 		leases: map[*simKey]*simLease{},
 	}
@@ -91,6 +97,7 @@ func (s *sim) tick(n *simNode) {
 	}
 	rest := simTick
 	if s.now >= n.paused { // a paused node does not tick
+		s.reportHealth(n)
 		n.core.Tick(s.clock(n))
 		rest = n.core.Rest(s.clock(n))
 		s.sendOutbox(n)
@@ -120,7 +127,7 @@ func (n *simNode) member() Member {
 
 // endNode ends n.
 func (s *sim) endNode(n *simNode, refuses bool) {
-	n.alive, n.refuses, s.refusals.lastEnd = false, refuses, s.now
+	n.alive, n.refuses, n.hasExited, s.refusals.lastEnd = false, refuses, refuses, s.now
 	s.alive = slices.DeleteFunc(s.alive, func(o *simNode) bool { return o == n })
 	s.updateFaults()
 }
@@ -233,6 +240,9 @@ func (s *sim) updateView(n *simNode) {
 			continue
 		}
 		names = append(names, id)
+	}
+	if len(names) > 1 {
+		names = slices.DeleteFunc(names, func(id ring.Member) bool { return id == n.down })
 	}
 	v.Table = s.seatedTable(names)
 	if others := heirsAmong(names, n.id); len(others) > 0 {

@@ -24,7 +24,7 @@ func newPairSim(seed uint64, bug string, tables *simTables) *sim {
 	if seed%2 == 0 {
 		s.net.filling = 150 * time.Millisecond
 	}
-	if s.renewFirst = seed%4 == 0; s.renewFirst {
+	if s.renewFirst = seed%4 == 0 && !s.hasJournals; s.renewFirst { // with journals, the old voters would be needed
 		return s
 	}
 	for i := range 4 {
@@ -35,7 +35,7 @@ func newPairSim(seed uint64, bug string, tables *simTables) *sim {
 
 // pickPair returns the holder and the heir of a partition. ok is false if the other nodes would not be a majority.
 func (s *sim) pickPair() (holder, heir *simNode, ok bool) {
-	if s.countStaying() < 5 || len(s.voters())-2 <= s.dead+2 {
+	if s.countStaying() < 5 || !s.canLose(2) {
 		return nil, nil, false
 	}
 	holder = pick(s, s.voters())
@@ -83,7 +83,7 @@ func (s *sim) tearAndKillBoth() {
 // killWhenTorn kills a holder and its heir as soon as the replica at the next heir is incomplete. The argument limits how often
 // it checks for that.
 func (s *sim) killWhenTorn(looks int) {
-	if looks == 0 || s.countStaying() < 5 || len(s.voters())-2 <= s.dead+2 {
+	if looks == 0 || s.countStaying() < 5 || !s.canLose(2) {
 		return
 	}
 	holder, heir := s.findTorn()
@@ -156,7 +156,6 @@ func (s *sim) killBothHosts() {
 		return
 	}
 	for _, n := range []*simNode{a, b} {
-		s.dead++
 		s.endHost(n)
 	}
 }
@@ -177,7 +176,7 @@ func (s *sim) leaveAndKill() {
 // thawAndKillBoth makes a node stand still until others have taken over its partitions. When it resumes, another holder and its
 // heir are killed.
 func (s *sim) thawAndKillBoth() {
-	if s.countStaying() < 6 || len(s.voters())-3 <= s.dead+2 {
+	if s.countStaying() < 6 || !s.canLose(2) {
 		return
 	}
 	n := pick(s, s.voters())

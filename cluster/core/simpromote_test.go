@@ -150,35 +150,21 @@ func (s *sim) mistakeForGateway(n *simNode) {
 // crashAndReturn ends n's process or its host, and starts its next run after the time d.
 func (s *sim) crashAndReturn(n *simNode, isHost bool, d time.Duration, started func(next *simNode)) {
 	if isHost {
-		s.dead++
 		s.endHost(n)
 	} else {
 		s.killNode(n)
 	}
 	s.faultAfter(d, func() {
 		s.note("%s comes back", n.id)
-		next := s.startCandidate(n.id)
-		if started(next); isHost {
-			s.awaitPlace(next)
-		}
+		started(s.startCandidate(n.id))
 	})
-}
-
-// awaitPlace counts the earlier run of n among the dead hosts until n has taken its place.
-func (s *sim) awaitPlace(n *simNode) {
-	if n.stage != Admitted {
-		s.after(10*time.Millisecond, func() { s.awaitPlace(n) })
-		return
-	}
-	s.dead--
-	s.updateFaults()
 }
 
 // restartHosts restarts up to all holders but one under their names. In half of the cases the fleet is cut while the next runs
 // turn from gateways into holders.
 func (s *sim) restartHosts() {
 	holders := s.voters()
-	if len(holders) < 2 || s.dead > 0 {
+	if len(holders) < 2 || len(holders) < len(s.sets.latest.Voters) {
 		return
 	}
 	s.rng.Shuffle(len(holders), func(i, j int) { holders[i], holders[j] = holders[j], holders[i] })
@@ -198,7 +184,7 @@ func (s *sim) restartHosts() {
 // next run must get its place back.
 func (s *sim) restartBesideCut() {
 	holders := s.voters()
-	if len(holders) < 3 || s.dead > 0 {
+	if len(holders) < 3 || len(holders) < len(s.sets.latest.Voters) {
 		return
 	}
 	s.rng.Shuffle(len(holders), func(i, j int) { holders[i], holders[j] = holders[j], holders[i] })

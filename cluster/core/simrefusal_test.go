@@ -104,9 +104,6 @@ func (s *sim) reachesHolder(n *simNode, p ring.Partition) bool {
 // lackedMajority reports whether n was without a majority at some moment from the given time on. A gateway has one if it reaches
 // a node that has one.
 func (s *sim) lackedMajority(n *simNode, since time.Duration) bool {
-	if len(s.cuts) > 0 && s.countStaying() < len(s.voters()) && !n.core.IsDeciding(s.clock(n)) {
-		return true // n may not have heard that nodes behind the cut are leaving, so it counts them
-	}
 	if !n.gateway {
 		return len(n.faults) > 0 && n.faults[len(n.faults)-1].to >= since
 	}

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -43,6 +44,7 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 		broken: map[[2]ring.Member]*brokenLink{}, disks: map[ring.Member]*simDisk{},
 		hasJournals: bits.OnesCount64(seed)%2 == 1, // half of the seeds, regardless of their remainders
 	}
+	s.sets = simVoters{agreed: map[[2]uint64]*quorum.Set{}, latest: &quorum.Set{}}
 	s.book.rng = rand.New(rand.NewPCG(seed, 8))
 	s.gifts.rng, s.gifts.given = rand.New(rand.NewPCG(seed, 9)), map[string]bool{}
 	s.fair.rng = rand.New(rand.NewPCG(seed, 10))

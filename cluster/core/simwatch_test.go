@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -99,46 +100,25 @@ func (s *sim) updateFaults() {
 	holders := s.voters()
 	agree := len(s.cuts) == 0 && len(holders) > 0
 	for _, n := range holders {
-		reach, lead, stayingLead := 0, -s.dead, -s.dead // a lead is that of the nodes that vote for n over those that count and do not
-		for _, o := range holders {
-			hears := o == n || s.hears(n, o)
-			if hears {
-				reach++
-			}
-			if lead += o.weight(hears); !o.draining {
-				stayingLead += o.weight(hears)
-			}
-		}
+		hears := func(o *simNode) bool { return o == n || s.hears(n, o) }
 		switch {
-		case reach == len(holders):
+		case !slices.ContainsFunc(holders, func(o *simNode) bool { return !hears(o) }):
 			n.unheardSince = open
 		case n.unheardSince == open:
 			n.unheardSince = s.now
 		}
-		if s.now < n.paused || lead <= 0 || stayingLead <= 0 && len(holders)-s.countStaying() > 1 {
+		if s.now < n.paused || !s.isQuorum(hears) {
 			s.beginFault(n)
 		} else {
 			s.endFault(n)
 		}
 	}
 	for _, n := range s.alive {
-		agree = agree && s.seesAll(n, len(holders)) && s.now >= n.paused && n.core.epoch == s.alive[0].core.epoch && !n.dirty && n.disk.works()
+		agree = agree && s.seesAll(n, len(holders)) && s.now >= n.paused && n.core.epoch == s.alive[0].core.epoch && !n.dirty && n.disk.works() && n.down == ""
 	}
 	if agree != s.agree {
 		s.agree, s.agreed = agree, s.now
 	}
-}
-
-// weight returns 1 if n votes for a node, -1 if it may count against that node, and otherwise 0. The argument is true if n hears
-// that node.
-func (n *simNode) weight(hears bool) int {
-	switch {
-	case n.stage == Joining, n.stage == Applying && hears:
-		return 0
-	case hears:
-		return 1
-	}
-	return -1
 }
 
 // voters returns the live nodes that are not gateways. They count for the majority once they have applied.
