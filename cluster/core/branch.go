@@ -98,6 +98,9 @@ func (n *Core) setAside(now bucket.Instant, p int, term Term) {
 	if n.Journal == nil {
 		return
 	}
+	if term >= q.term && term.era() < q.watermark.term.era() { // the watermark is from the files of another fleet
+		q.watermark = version{}
+	}
 	if q.state == holding && q.ownTerm.era() < term.era() { // on the other side of a cut; the new holder may not ask for p again
 		n.stopHolding(p, stale)
 		n.countMove(GivenUp, "")

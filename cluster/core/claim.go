@@ -164,7 +164,7 @@ func (n *Core) sendClaims(now bucket.Instant, ask func(m *member) bool) {
 	c.round, c.elsewhere, c.replicas = n.seq, make([]bool, len(c.wanted)), make([]replica, len(c.wanted))
 	wanted := make([]ring.Partition, len(c.wanted))
 	for i, p := range c.wanted {
-		wanted[i] = ring.Partition(p)
+		wanted[i], n.parts[p].newestCopy = ring.Partition(p), version{}
 	}
 	for _, m := range n.order {
 		if ask(m) {
@@ -272,16 +272,15 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own 
 	p := c.wanted[i]
 	q := &n.parts[p]
 	n.recordTerm(p, at.Term)
-	if at.Copy > q.mergedTerms[m.id] {
+	if at.Copy > 0 {
 		r, ok := own[at.Partition]
 		if !ok { // an older release reports only the term
 			r = replica{at: m, last: version{round: math.MaxUint64}, whole: anyWhole}
 		}
-		if r.last.term = at.Copy; r.last.compare(c.replicas[i].last) > 0 {
+		if r.last.term = at.Copy; at.Copy > q.mergedTerms[m.id] && r.last.compare(c.replicas[i].last) > 0 {
 			c.replicas[i] = r
 		}
-	}
-	if at.Copy > 0 {
+		q.newestCopy = q.newestCopy.later(r.last)
 		n.queueRelease(m, p)
 	}
 	switch at.Status {

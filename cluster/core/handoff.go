@@ -251,6 +251,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	q.lostTerm = 0
 	n.becomeHolder(now, p, term)
 	q.formerHeir, q.heirRound = from, firstWhole // the sender keeps its buckets as a replica until the heir has one
+	q.announcement = announcement{keeper: from, whole: firstWhole}
 	n.queueReleases(p)
 	n.countMove(TakenIn, from.id)
 	q.othersMayHave = false

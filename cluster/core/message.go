@@ -59,7 +59,7 @@ type Parcel struct {
 	Chunks    int           // the number of parcels for the partition; 0 if this one has only changes
 	Cold      bool          // the partition has lost buckets before
 	ColdFor   time.Duration // how long ago it lost them
-	Stale     bool          // in a handoff: another node may hold the partition, so this parcel does not make the receiver its holder; in the first parcel of a whole replica: the receiver drops its older replica; in an offer: the buckets are a replica
+	Stale     bool          // in a handoff: another node may hold the partition, so this parcel does not make the receiver its holder; in the first parcel of a whole replica: the receiver drops its older replica; in an offer: the buckets are a replica; in a release: it is only a watermark
 	States    []bucket.State
 	Changes   []bucket.Change
 	IDs       []bucket.Remembered // request IDs; on the wire the IDs of Changes are among them

@@ -150,6 +150,8 @@ func (n *Core) newestTerm(p int) Term {
 // startOrphan makes this node the holder of p, with the buckets that it has.
 func (n *Core) startOrphan(now bucket.Instant, p int) {
 	q := &n.parts[p]
+	isCurrent := q.reachesWatermark()
+	n.recordTerm(p, q.watermark.term)
 	replica := n.mergeReplica(now, p)
 	if replica {
 		n.dropReplica(p)
@@ -159,7 +161,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 		had = q.ownTerm
 	}
 	had = n.adoptSaved(now, p, had)
-	complete := q.completeTerm > 0 && q.completeTerm >= q.namedVersion.term
+	complete := isCurrent && q.completeTerm > 0 && q.completeTerm >= q.namedVersion.term
 	if complete && q.savedTerm == had && q.saved.isJournaled { // a replica that its holder had released
 		n.dropSaved(p)
 	}

@@ -68,7 +68,10 @@ type partition struct {
 	heirRound     uint64  // the number of the whole replica that the heir has
 	fillLeft      int32   // the number of parcels of the last whole replica that are not acknowledged
 
-	lineage *bucket.Lineage // cache of unreplicatedLineage
+	lineage      *bucket.Lineage // cache of unreplicatedLineage
+	announcement announcement    // of the replica's keeper, while this node holds the partition
+	watermark    version         // the newest one that a holder has announced
+	newestCopy   version         // the newest one that a member has reported in this node's last claim
 
 	// These fields are for buckets that this node saved in an earlier run.
 	saved      savedCopy
@@ -198,7 +201,7 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	q.state, q.term, q.ownTerm, q.holder, q.promisedBy = holding, term, term, n.me, nil
 	q.receiver, q.receiverRound, q.receiverTerm, q.parcelsOut, q.heir, q.formerHeir = nil, 0, 0, 0, nil, nil // there is no handoff of p any more
 	q.incoming, q.mergedTerms, q.completeTerm, q.heldTerm, q.heirRound, q.heirMissedSome = nil, nil, 0, 0, 0, false
-	q.unconfirmed, q.heirHadAll = 0, false
+	q.unconfirmed, q.heirHadAll, q.announcement, q.watermark = 0, false, announcement{}, version{}
 	if n.Journal != nil { // buckets of an older release have no branch
 		_ = n.Store.Branch(now, p, bucket.Trunk)
 	}

@@ -14,7 +14,7 @@ import (
 //	Merge, parcels with Chunks     a copy of a partition, which replaces the earlier one; Round is replica.whole
 //	Merge, parcels without Chunks  changes to that copy; Round is the number of the holder's last message with changes
 //	Merge, a Stale one of those    the copy at that term is dropped, because its holder has merged it
-//	Release                        versions that holders have announced
+//	Release                        versions that holders have announced; Stale ones are watermarks
 //	Beat                           the other holders as Missed, and the fleet's identity as Round; Epoch is withVoterSets
 //
 // The Round of a Merge itself numbers the records of a run. Snapshots have such numbers too, so Load can skip the records that a
@@ -168,6 +168,9 @@ func (n *Core) RecordFleet() {
 	for p := range n.parts {
 		if v := cmp.Or(n.parts[p].namedVersion, n.restart.named[p]); v.term > 0 {
 			named = append(named, Parcel{Partition: ring.Partition(p), Term: v.term, Round: v.round})
+		}
+		if q := &n.parts[p]; q.watermark.compare(cmp.Or(q.namedVersion, n.restart.named[p])) > 0 {
+			named = append(named, Parcel{Partition: ring.Partition(p), Term: q.watermark.term, Round: q.watermark.round, Stale: true})
 		}
 	}
 	for some := range slices.Chunk(named, maxReleases) {

@@ -15,6 +15,10 @@ func (n *Core) setHeir(m *member, p int) {
 		n.Store.RetellHolds(p)
 	}
 	q.heir, q.formerHeir, q.heirRound, q.heirMissedSome = m, nil, q.fillRound, false
+	if q.announcement.keeper != m {
+		q.announcement = announcement{keeper: m}
+	}
+	q.announcement.whole = q.heirRound
 	n.queueReleases(p)
 }
 
@@ -75,12 +79,20 @@ func (n *Core) sendReleases(now bucket.Instant, m *member) {
 	}
 }
 
-// requeueReleases queues the releases of msg again, because they may not have arrived. If m is leaving, it waits for the
-// releases.
-func (m *member) requeueReleases(msg *Message) {
+// onReleaseReply records whether the releases or watermarks of msg have arrived. It queues lost releases again: if m is leaving, it
+// waits for them.
+func (n *Core) onReleaseReply(now bucket.Instant, m *member, msg *Message, hasArrived bool) {
 	for i := range msg.Parts {
-		m.releases = append(m.releases, msg.Parts[i].Partition)
+		pl := &msg.Parts[i]
+		switch q := &n.parts[pl.Partition]; {
+		case hasArrived && pl.Term == q.ownTerm && n.Journal != nil:
+			q.announcement.onReleased(m, pl)
+		case !hasArrived && !pl.Stale:
+			m.releases = append(m.releases, pl.Partition)
+		}
+		m.watermarks.isBusy = m.watermarks.isBusy && !pl.Stale
 	}
+	n.sendWatermarks(now, m)
 }
 
 // onRelease drops the replicas that the sender, the holder of their partitions, does not need. But if a change at the sender's
@@ -92,6 +104,10 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
 		q := &n.parts[p]
+		if pl.Stale {
+			q.watermark = q.watermark.later(version{pl.Term, pl.Round})
+			continue
+		}
 		if q.releasedTerm < pl.Term || q.releasedTerm == pl.Term && q.releasedSeq < msg.Round {
 			q.releasedTerm, q.releasedSeq = pl.Term, msg.Round
 		}

@@ -280,7 +280,8 @@ func (n *Core) resendReplicas(msg *Message) {
 // Copy also adds the change to the journal, whether or not there is an heir. The next Tick repeats a plain charge only if the
 // message is lost.
 //
-// The caller must call Done for the message. It does not count against the limits on messages under way.
+// The caller must call Done for the message before it reads the reply, because Done may add to Reply.Over. The change is confirmed if
+// the reply is Known and Over is empty. The message does not count against the limits on messages under way.
 func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers bool) (o Out, ok bool) {
 	switch q := &n.parts[p]; {
 	case q.state == away:

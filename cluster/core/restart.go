@@ -61,6 +61,10 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 			n.loadParcel(now, then, version{Term(msg.Boot), msg.Round}, pl)
 			continue
 		}
+		q := &n.parts[pl.Partition] // also in a running fleet, this node may be the only one left that has heard of the version
+		if q.watermark = q.watermark.later(version{pl.Term, pl.Round}); pl.Stale {
+			continue
+		}
 		if n.restart.named == nil {
 			n.restart.named = map[int]version{}
 		}

@@ -113,6 +113,9 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	if o.Msg != nil && o.Msg.Kind == Replicate {
 		n.onChangesDone(o.Msg, r)
 	}
+	if o.uncounted && n.Journal != nil {
+		defer n.awaitWatermark(now, o, r)
+	}
 	m := n.members[o.To]
 	if m == nil || m.boot != o.Boot {
 		return
@@ -154,9 +157,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 		m.recordAck(now, o.Sent, known != nil)
 		n.onReplicateReply(now, m, o.Msg, known, o.formerOnly)
 	case Release:
-		if known == nil {
-			m.requeueReleases(o.Msg)
-		}
+		n.onReleaseReply(now, m, o.Msg, known != nil)
 	case Merge:
 		n.onMergeReply(now, m, o.Msg, known)
 	default: // beats and fetches need nothing more

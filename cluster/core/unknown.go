@@ -13,8 +13,8 @@ import (
 func (n *Core) markUnknown(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	loss := bucket.Loss{Term: uint64(max(q.term, q.namedVersion.term, 1))}
-	if loss.Term == uint64(q.namedVersion.term) {
-		loss.Round = q.namedVersion.round
+	if v := q.namedVersion.later(q.watermark); loss.Term == uint64(v.term) {
+		loss.Round = v.round
 	}
 	_ = n.Store.SetUnknown(now, p, loss) // if the store is full, p is only cold
 }

@@ -62,11 +62,15 @@ func (n *Core) recordNamed(p int, v version, by *member) {
 }
 
 // reportReplicas returns this node's knowledge of the replicas of wanted partitions, if their holders are gone. It returns up to
-// two Places for a partition, in which Term and Copy have special meanings. If Status is Nothing, they are the last version that
-// a holder has announced. If Status is Keeps, they are replicaSeq and replicaWhole of this node's own replica.
+// three Places for a partition, in which Term and Copy have special meanings. If Status is Nothing, they are the last version that
+// a holder has announced. If Status is Keeps, they are replicaSeq and replicaWhole of this node's own replica. If it is Sends,
+// they are the watermark, which older releases ignore.
 func (n *Core) reportReplicas(wanted []ring.Partition) (reports []Place) {
 	for _, part := range wanted {
 		q := &n.parts[part]
+		if q.watermark.compare(q.namedVersion) > 0 {
+			reports = append(reports, Place{Partition: part, Status: Sends, Term: q.watermark.term, Copy: Term(q.watermark.round)})
+		}
 		if q.state != away {
 			continue
 		}
@@ -114,6 +118,9 @@ func (n *Core) learnReplicas(m *member, reports []Place) map[ring.Partition]repl
 			n.recordNamed(int(r.Partition), version{r.Term, uint64(r.Copy)}, nil)
 		case r.Status == Keeps:
 			own[r.Partition] = replica{at: m, last: version{round: uint64(r.Term)}, whole: uint64(r.Copy)}
+		case r.Status == Sends:
+			q := &n.parts[r.Partition]
+			q.watermark = q.watermark.later(version{r.Term, uint64(r.Copy)})
 		default: // a newer release may report more
 		}
 	}

@@ -91,7 +91,8 @@ type member struct {
 	resumeAt bucket.Instant   // when the next handoff, whole replica or release may be sent to it
 	offerAt  bucket.Instant   // when the next offer may be made to it
 
-	backoff backoff
+	backoff    backoff
+	watermarks watermarkQueue
 
 	changes     [][]bucket.Change // changes to send to it, by partition
 	behindSince bucket.Instant    // when the oldest unacknowledged changes were sent, 0 if there are none
