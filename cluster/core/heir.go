@@ -22,7 +22,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 		if q.replicaTerm == 0 && pl.Term == q.releasedTerm && msg.Round < q.releasedSeq {
 			continue // the holder sent this message before it released the replica here
 		}
-		n.setAside(now, p, pl.Term)
+		n.onOtherHolder(now, from, pl)
 		if pl.Stale && q.replicaTerm > 0 && (version{pl.Term, pl.Round}).compare(version{q.replicaTerm, q.replicaSeq}) > 0 {
 			n.dropReplica(p) // the whole replica was made after everything here, whose larger debts would undo resets and refunds
 		}
@@ -58,6 +58,19 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 		n.record(records...)
 	}
 	return over
+}
+
+// onOtherHolder records that m, the sender of pl, holds that partition. If this node does so too, both sides of a network partition
+// have decided. The higher term stays, and of equal ones the target's.
+func (n *Core) onOtherHolder(now bucket.Instant, m *member, pl *Parcel) {
+	p := int(pl.Partition)
+	if q := &n.parts[p]; q.state == holding && (pl.Term > q.term || pl.Term == q.term && n.targetOf(p) == m && q.receiver != m) {
+		n.stopHolding(p, stale)
+		n.countMove(GivenUp, m.id)
+		q.holder = m
+		n.publishRoute(p)
+	}
+	n.setAside(now, p, pl.Term)
 }
 
 // applyReplica adds a parcel to the replica of p. The argument ordered is true if no later message has arrived before this one.

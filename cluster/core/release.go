@@ -111,7 +111,7 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 		if q.releasedTerm < pl.Term || q.releasedTerm == pl.Term && q.releasedSeq < msg.Round {
 			q.releasedTerm, q.releasedSeq = pl.Term, msg.Round
 		}
-		n.setAside(now, p, pl.Term)
+		n.onOtherHolder(now, from, pl)
 		n.recordNamed(p, version{pl.Term, pl.Round}, from)
 		if q.state == away && pl.Term >= q.term {
 			q.holder = from
