@@ -62,7 +62,7 @@ func TestDeployment(t *testing.T) {
 		ran := time.Since(began)
 		forSpenders(l.checkSpent)
 		l.judge(t, ran)
-		if missing := f.missing(); len(missing) > f.size/50 { // the gossip of a large deployment is full, and loses some news
+		if missing := f.missing(); len(missing) > 0 {
 			t.Errorf("%d nodes that have left count as missing: %v", len(missing), missing)
 		}
 		moved := float64(during.handedOver+f.count().handedOver) / float64(f.partitions)
