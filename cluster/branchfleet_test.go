@@ -100,10 +100,10 @@ func (f *budgetFleet) cutForLong(other string, side ...string) {
 	time.Sleep(40 * time.Second)
 }
 
-// outlive kills a majority, and the rest after it has spent. The majority starts again first, spends too, and warns of the rest.
+// outlive kills a majority, and the rest after it has forgotten them and spent. The majority starts again first, spends too, and warns of the rest.
 func (f *budgetFleet) outlive(majority []string, rest ...string) {
 	f.t.Helper()
-	f.kill(majority...)
+	f.killAndForget(majority...)
 	time.Sleep(4 * time.Second)
 	f.spendAll(rest[0])
 	f.kill(rest...)
@@ -176,7 +176,7 @@ func TestSecondLossIsAdded(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c", "d", "e", "f", "g")
 		for _, pair := range [][]string{{"f", "g"}, {"d", "e"}} {
 			f.spendAll("a")
-			f.kill(pair...)
+			f.killAndForget(pair...)
 			time.Sleep(10 * time.Second)
 		}
 		f.spendAll("a")

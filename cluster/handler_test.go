@@ -51,7 +51,7 @@ func TestUnknownIsRefused(t *testing.T) {
 	check := Check{Request: bucket.Request{Key: "quota", Limit: bucket.Limit{Burst: 100}, Cost: 1}}
 	asks := []Ask{
 		{Op: OpTell, Body: msg},
-		{Op: OpTell, Body: append((&core.Message{Kind: core.Beat}).Append(nil), 0, 0, 0, 1, 2, 3)},
+		{Op: OpTell, Body: append((&core.Message{Kind: core.Beat}).Append(nil), 0, 0, 0, 0, 1, 2, 3)},
 		{Op: 99, Checks: []Check{check}},
 	}
 	n.Answer("b", asks)

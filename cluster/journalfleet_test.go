@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -148,6 +149,21 @@ func (f *budgetFleet) kill(names ...string) {
 	}
 }
 
+// killAndForget kills nodes, and lets the others go on without them, as only an operator can.
+func (f *budgetFleet) killAndForget(names ...string) {
+	f.t.Helper()
+	f.kill(names...)
+	time.Sleep(2 * time.Second)
+	forgetMissing(f.t, f.Node(f.Names()[0]))
+}
+
+func forgetMissing(t *testing.T, at *cluster.Node) {
+	t.Helper()
+	if err := at.Forget(t.Context(), at.Status().Missing, true); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func (f *budgetFleet) loseDisk(name string) {
 	f.t.Helper()
 	if err := os.RemoveAll(filepath.Join(f.dirs, name)); err != nil {
@@ -285,31 +301,94 @@ func TestEmptyNodeIsNoMajority(t *testing.T) {
 	})
 }
 
-// Nodes that ended one after the other wait for the last one, whose files alone have all spending.
+// Nodes that left one after the other wait for the last one, whose files alone have all spending.
 //
 //test:race off
 //test:tier slow
 func TestRestartWaitsForLastSurvivor(t *testing.T) {
-	for name, end := range map[string]func(*clustertest.Cluster, string){"killed": (*clustertest.Cluster).Kill, "left": (*clustertest.Cluster).Leave} {
-		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
-				f := startBudgets(t, "a", "b", "c")
-				for _, node := range []string{"a", "b", "c"} {
-					time.Sleep(3 * time.Second)
-					f.spend("c", bucket.Empty)
-					end(f.Cluster, node)
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "b", "c")
+		for _, node := range []string{"a", "b", "c"} {
+			time.Sleep(3 * time.Second)
+			f.spendAll("c")
+			f.Leave(node)
+		}
+		f.Launch("a")
+		f.Launch("b")
+		time.Sleep(15 * time.Second)
+		if refused := f.spend("a", bucket.Full); refused != budgetKeys {
+			t.Errorf("without c, %d keys are admitted by old copies", budgetKeys-refused)
+		}
+		f.Add("c")
+		f.verify()
+	})
+}
+
+// The last of three nodes that are killed in turn decides nothing, so the two others have all spending.
+func TestLastSurvivorIsNoQuorum(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "b", "c")
+		for _, node := range []string{"a", "b"} {
+			f.spendAll("c")
+			f.kill(node)
+			time.Sleep(4 * time.Second)
+		}
+		if refused := f.spend("c", bucket.Full); refused != budgetKeys {
+			t.Errorf("alone, c admits %d keys", budgetKeys-refused)
+		}
+		f.kill("c")
+		f.Add("a", "b")
+		f.verify()
+	})
+}
+
+// A node whose voters file is damaged has forgotten its votes, and needs admission by the others.
+func TestDamagedVotersFile(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a", "b", "c")
+		f.spendAll("a")
+		f.kill("a", "b", "c")
+		if err := os.Truncate(filepath.Join(f.dirs, "b", "voters"), 40); err != nil {
+			t.Fatal(err)
+		}
+		f.Launch("a")
+		f.Launch("b")
+		time.Sleep(10 * time.Second)
+		if s := f.Node("b").Status(); s.Deciding || !s.Joining {
+			t.Errorf("b decides: %v, waits for admission: %v", s.Deciding, s.Joining)
+		}
+		f.Add("c")
+		f.verify()
+	})
+}
+
+// Eleven of twelve nodes leave concurrently, and the last one goes on with all spending.
+//
+//test:race off
+//test:tier slow
+func TestScaleDownToOne(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		names := strings.Fields("a b c d e f g h i j k l")
+		f := startBudgets(t, names...)
+		f.spendAll("a")
+		left := make(chan string)
+		for _, name := range names[1:] {
+			n := f.Node(name)
+			go func() {
+				if err := n.Leave(t.Context()); err != nil {
+					t.Error(err)
 				}
-				f.Launch("a")
-				f.Launch("b")
-				time.Sleep(15 * time.Second)
-				if refused := f.spend("a", bucket.Full); refused != budgetKeys {
-					t.Errorf("without c, %d keys are admitted by old copies", budgetKeys-refused)
-				}
-				f.Add("c")
-				f.verify()
-			})
-		})
-	}
+				left <- name
+			}()
+		}
+		for range names[1:] {
+			f.kill(<-left)
+		}
+		f.verify()
+		if a := f.Node("a"); a.Status().Holders != 1 || a.Stats().Partitions.Fenced > 0 {
+			t.Errorf("a counts %d voters, and lost its quorum %d times", a.Status().Holders, a.Stats().Partitions.Fenced)
+		}
+	})
 }
 
 // A long call gets its refund after a takeover and a restart, however many other calls of its key were settled meanwhile.
@@ -336,7 +415,7 @@ func TestSecondCopyKeepsSettlements(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		f.reserveAll()
-		f.kill("b", "c")
+		f.killAndForget("b", "c")
 		time.Sleep(3 * time.Second)
 		f.Add("b")
 		time.Sleep(time.Second)
@@ -348,17 +427,17 @@ func TestSecondCopyKeepsSettlements(t *testing.T) {
 
 // While a holder and its heir are missing, cold_start answers. Afterwards their spending counts, plus what was spent meanwhile.
 func TestUnknownSpendingReturns(t *testing.T) {
-	for name, c := range map[string]struct{ lose, regain func(f *budgetFleet) }{
-		"both return":      {func(f *budgetFleet) { f.kill("b", "c") }, func(f *budgetFleet) { f.Add("b", "c") }},
-		"one by one":       {func(f *budgetFleet) { f.kill("b", "c") }, func(f *budgetFleet) { f.Add("c"); f.verify(); f.Add("b") }},
-		"after a new node": {func(f *budgetFleet) { f.kill("b", "c") }, func(f *budgetFleet) { f.Add("d"); f.Add("b", "c") }},
-		"after a restart":  {func(f *budgetFleet) { f.kill("b", "c") }, func(f *budgetFleet) { f.kill("a"); f.Add("a"); f.Add("b", "c") }},
+	for name, regain := range map[string]func(f *budgetFleet){
+		"both return":      func(f *budgetFleet) { f.Add("b", "c") },
+		"one by one":       func(f *budgetFleet) { f.Add("c"); f.verify(); f.Add("b") },
+		"after a new node": func(f *budgetFleet) { f.Add("d"); f.Add("b", "c") },
+		"after a restart":  func(f *budgetFleet) { f.kill("a"); f.Add("a"); f.Add("b", "c") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				f := startBudgets(t, "a", "b", "c")
 				f.spend("a", bucket.Empty)
-				c.lose(f)
+				f.killAndForget("b", "c")
 				time.Sleep(3 * time.Second)
 				if refused := f.spend("a", bucket.Empty); refused == 0 || refused == budgetKeys || f.unknown() == 0 {
 					t.Fatalf("%d keys are refused and %d partitions unknown, want about a third", refused, f.unknown())
@@ -366,7 +445,7 @@ func TestUnknownSpendingReturns(t *testing.T) {
 				if refused := f.spend("a", bucket.Full); refused > 0 {
 					t.Fatalf("%d keys are refused with cold_start full", refused)
 				}
-				c.regain(f)
+				regain(f)
 				f.verify()
 			})
 		})
@@ -407,7 +486,11 @@ func TestOtherFleetIsAdded(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		f.Add("a")
 		f.spend("a", bucket.Full)
-		f.Add("b")
+		f.Launch("b")
+		time.Sleep(5 * time.Second)
+		if refused := f.spend("a", bucket.Full); refused != budgetKeys {
+			t.Errorf("b has told a of the old voters, and %d keys are admitted without c", budgetKeys-refused)
+		}
 		f.Add("c")
 		f.verify()
 	})

@@ -26,6 +26,7 @@ func TestMonthOutlastsRateAndHolders(t *testing.T) {
 		c.Kill(c.Holder("ann"))
 		c.Settle()
 		names = c.Names()
+		forgetMissing(t, c.Node(names[0]))
 		for _, name := range names {
 			c.Leave(name)
 		}

@@ -123,6 +123,7 @@ func (n *Node) Status() Status {
 	for _, run := range withCore(&n.driver, func(c *core.Core) []core.Run { return c.AbsentHolders(n.now()) }) {
 		s.Missing = append(s.Missing, run.ID)
 	}
+	s.Holders, s.Joining = int(n.outage.majority.Load()), n.outage.isJoining.Load()
 	s.SteppedDown = n.stepDown.member()
 	s.Impaired = impairment(withCore(&n.driver, func(*core.Core) core.Health { return n.stepDown.health }), s.SteppedDown == n.name)
 	s.Warnings = s.warnings(n.core.Partitions)
@@ -137,7 +138,6 @@ func (n *Node) Status() Status {
 	s.Partitions, s.Wanted = held[0], held[1]
 	now := n.now()
 	s.Deciding = n.core.IsDeciding(now)
-	s.Holders, s.Joining = int(n.outage.majority.Load()), n.outage.isJoining.Load()
 	if start, ok := n.outage.start(); ok {
 		s.Outage = max(now.Sub(start), 1)
 	}

@@ -131,13 +131,18 @@ func (s Status) warnings(partitions int) (lines []string) {
 	if s.State == nil {
 		return lines
 	}
+	if s.Holders == 2 {
+		lines = append(lines, "budgets need three nodes: with two, a failure can stop all decisions or cause a split brain")
+	}
 	if len(s.State.Awaited) > 0 {
 		lines = append(lines, fmt.Sprintf("this node's persisted state lists other holders, and it is waiting for a quorum: %v", s.State.Awaited))
 	} else if len(s.Missing) > 0 {
 		lines = append(lines, fmt.Sprintf("holders are missing: %v; any usage they recorded without this node counts only after they return; "+
 			`start them, or see "noria members"`, s.Missing[:min(len(s.Missing), maxNames)]))
 	}
-	if s.State.JournalErr != "" {
+	if s.State.JournalErr != "" && s.SteppedDown == s.Node {
+		lines = append(lines, "the journal cannot be written: "+s.State.JournalErr)
+	} else if s.State.JournalErr != "" {
 		lines = append(lines, "checks with sync durability follow on_lost, because the journal cannot be written: "+s.State.JournalErr)
 	}
 	return lines
