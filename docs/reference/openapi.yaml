@@ -806,7 +806,7 @@ components:
       type: object
       required: [known, reserved, charged]
       properties:
-        known: {type: boolean, description: "False if the reservation has expired, was lost or was never made. The call then has no effect."}
+        known: {type: boolean, description: "False if the reservation is too old, was lost or was never made. The call then has no effect."}
         reserved: {type: integer, format: int64}
         charged: {type: integer, format: int64}
     Envoy: {type: object, description: An Envoy RateLimitResponse.}
@@ -862,6 +862,8 @@ components:
         leased: {type: integer, format: int64, description: "Checks allowed by a lease."}
         uptime_ns: {type: integer, format: int64}
         state: {type: object, description: "Snapshot and journal status, with --state."}
+        stepped_down: {type: string, description: "The holder that has stepped down, if any."}
+        impaired: {type: string, description: "Why this node has stepped down or cannot use its disk, if so."}
         unknown_partitions: {type: integer, format: int64, description: "Partitions across the cluster whose spend is lost, if any."}
         warnings: {type: array, items: {type: string}, description: "Persistence warnings."}
         ledger: {type: object, description: "The entry count and digest of the node's ledger. Omitted if the ledger is empty."}

@@ -26,7 +26,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost quorum and is not deciding checks"
           description: "It is on the minority side of a network partition, or too few holders (nodes that own keys) are alive. Its requests fall back to on_lost."
-          runbook: "Compare noria_members across nodes to locate the network partition, and restore connectivity. If holders are permanently lost, replace them under the same names, run noria members forget, or wait for --forget-after (10m)."
+          runbook: "Compare noria_members across nodes to locate the network partition, and restore connectivity. If holders are permanently lost, run noria members forget."
+      - alert: NoriaSteppedDown
+        expr: noria_stepped_down > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has stepped down"
+          description: "Its disk or a link to another node has failed, so the others serve its keys. No second node can step down meanwhile."
+          runbook: "Run noria status on the node for the cause, and repair it. The node returns by itself."
       - alert: NoriaMembersDiffer
         expr: max by (job) (sum by (job, instance) (noria_members)) != min by (job) (sum by (job, instance) (noria_members))
         for: 2m
@@ -202,7 +210,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot write its journal"
-          description: "Checks with durability sync fall back to on_lost for keys that this node owns or backs up."
+          description: "Unless the node has stepped down, checks with durability sync fall back to on_lost for keys that it owns or backs up."
           runbook: "See the log or noria status for the cause. Free up space on the --state disk, or stop the node to trigger failover."
 
   - name: noria-memory
