@@ -23,8 +23,8 @@ type Change struct {
 	// IDs are the request IDs for which the key was charged or got a refund since its last Change: the last 64 at most.
 	IDs []Remembered
 
-	// Reserved has the present state of those reservations of the key that changed. It also repeats the ends of
-	// reservations until Store.Arrived confirms them, because Debt includes their refunds. It has 192 entries at most.
+	// Reserved has the present state of those reservations of the key that changed. It also repeats earlier changes to
+	// reservations until Store.Arrived confirms them, because Debt includes their tokens. It takes about 128 KiB at most.
 	Reserved []Reserved
 
 	// Asides is always 0.
@@ -151,7 +151,7 @@ func (s *Store) shardChanges(now Instant, i, most int, to []Change) []Change {
 	}
 	if s.reservations[i] != nil {
 		for c := before; c < len(to); c++ {
-			s.repeatEnds(now, i, &to[c])
+			s.repeatUnconfirmed(now, i, &to[c])
 		}
 	}
 	return to

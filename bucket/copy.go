@@ -5,14 +5,18 @@ import "slices"
 // A request with the Durability Sync waits until a replica has its change. Changes may have returned that change already, in a
 // message that is late or lost. So the message for the request must not depend on the queues that Changes empties.
 
-// copyMost is how many unconfirmed reservations a key lists. If there are more, the newest stay.
-const copyMost = 192
+// copyMost returns how many unconfirmed reservations a key lists, and how many a Change has: from 192 for the longest key to about
+// 700, so that they fit into one message. If there are more, the newest stay.
+func copyMost(key string) int {
+	const besidesKey = 128 + MaxID // bytes of an encoded reservation
+	return 192 * (MaxKey + besidesKey) / (len(key) + besidesKey)
+}
 
 // Change returns the bucket of key in partition part, for a request that waits until a replica has it. ok is false if
 // the Store has nothing that a replica could lack. The argument lowers means that tokens were returned to the bucket, so
 // the replica must replace its state. The partition may be frozen.
 //
-// The Change has those reservations and holds of the key whose last change Arrived has not confirmed, 192 at most.
+// The Change has those reservations and holds of the key whose last change Arrived has not confirmed, as far as they fit.
 // Changes returns them too. If id is not "", the Change also has the state of that ID, and its reservation. It also has
 // the changes to request IDs since the last call of Changes. The next such call repeats only those IDs whose charge got a
 // refund.
@@ -55,14 +59,14 @@ func (s *Store) copyChange(now Instant, part int, key, id string, lowers bool) (
 		c.IDs = s.ids.takeChanges(now, part, key, id, true)
 		c.Reserved = append(s.pendingHolds(now, i, reservedMost, r), s.holdsOfRequest(now, i, r, id)...)
 	}
-	for _, res := range s.reservationsToCopy(part, key, id, copyMost-len(c.Reserved)) {
+	for _, res := range s.reservationsToCopy(part, key, id, copyMost(key)-len(c.Reserved)) {
 		if c.Key == "" {
 			c.State = s.changeOf(now, i, res).State
 		}
 		c.Reserved, c.Version = append(c.Reserved, s.exportReservation(now, i, res)), s.reservations[i].version
 	}
 	if r != nil {
-		hasEnded := func(r Reserved) bool { return r.Settled || r.Undone } // its end may have returned tokens
+		hasEnded := func(r Reserved) bool { return r.Settled || r.Undone || mayHaveRefunded(r) } // its end may have returned tokens
 		c.Replaces = lowers || r.bits&lowered != 0 || slices.ContainsFunc(c.Reserved, hasEnded)
 	}
 	return c, c.Debt > 0 || c.Replaces || len(c.IDs)+len(c.Reserved) > 0
@@ -83,29 +87,40 @@ func (s *Store) reservationsToCopy(part int, key, id string, most int) []*reserv
 	return listed
 }
 
-// repeatEnds adds the unconfirmed ends of its key's reservations to c, a Change of shard i. If they do not all fit, it adds the
-// newest ones.
+// repeatUnconfirmed adds the unconfirmed reservations of its key to c, a Change of shard i. If they do not all fit, it prefers
+// those that have ended, and then the newest ones.
 //
-// The debt in c includes their refunds, and the message that first had them may be late or lost. A replica that got this debt
-// alone would keep the reservations open. As the next holder, it would refund them again when a caller repeats a settlement.
-func (s *Store) repeatEnds(now Instant, i int, c *Change) {
+// The debt in c includes their tokens and refunds, and the message that first had them may be late or lost. As the next holder, a
+// replica with this debt alone could not settle the new ones, and would refund the ended ones again on a retry.
+func (s *Store) repeatUnconfirmed(now Instant, i int, c *Change) {
 	all := s.reservations[i]
 	k := all.byKey[shardKey{s.numberOf(c.Partition), c.Key}]
 	if k == nil {
 		return
 	}
 	listed := c.Reserved
-	for _, res := range slices.Backward(k.unconfirmed) {
-		hasEnd := res.state != living || res.round > 1 // a later round stands for the end of the earlier one
-		if !hasEnd || s.plans.at(res.plan).HasSlots() || slices.ContainsFunc(listed, func(r Reserved) bool { return r.ID == res.id }) {
-			continue
+	for _, takesEnds := range [...]bool{true, false} {
+		for _, res := range slices.Backward(k.unconfirmed) {
+			hasEnd := res.hasEnded() || res.round > 1 // a later round stands for the end of the earlier one
+			if hasEnd != takesEnds || len(c.Reserved) >= copyMost(c.Key) || s.plans.at(res.plan).HasSlots() {
+				continue
+			}
+			if !slices.ContainsFunc(listed, func(r Reserved) bool { return r.ID == res.id }) {
+				c.Reserved, c.Version = append(c.Reserved, s.exportReservation(now, i, res)), all.version
+			}
 		}
-		if len(c.Reserved) >= copyMost {
-			break
-		}
-		c.Reserved, c.Version = append(c.Reserved, s.exportReservation(now, i, res)), all.version
 	}
-	slices.Reverse(c.Reserved[len(listed):])
+	if repeated := c.Reserved[len(listed):]; len(repeated) > 0 {
+		slices.Reverse(repeated)
+		c.Reserved = slices.Concat(repeated, listed) // a replica lists reservations in the order in which it learns of them
+	}
+	c.Replaces = c.Replaces || slices.ContainsFunc(c.Reserved, mayHaveRefunded)
+}
+
+// mayHaveRefunded reports whether r, or an earlier round of it, may have returned tokens. A replica that learns of r has to take
+// the lower debt too, because it would ignore a retry of that refund.
+func mayHaveRefunded(r Reserved) bool {
+	return r.Limit.Window != Concurrency && (r.Settled && r.Charged < r.Cost || r.Undone || r.Round > 1 && !r.isHold())
 }
 
 // addUnconfirmed records that no replica has the present state of res.
@@ -113,7 +128,7 @@ func (all *shardReservations) addUnconfirmed(res *reservation) {
 	all.version++
 	res.version = all.version
 	k := res.siblings
-	if k.dropUnconfirmed(res); len(k.unconfirmed) == copyMost {
+	if k.dropUnconfirmed(res); len(k.unconfirmed) == copyMost(k.key.key) {
 		k.unconfirmed = slices.Delete(k.unconfirmed, 0, 1)
 	}
 	k.unconfirmed = append(k.unconfirmed, res)

@@ -227,7 +227,7 @@ func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error)
 	return Level{Spent: missing - reserved, Reserved: reserved, Left: d.Remaining, Full: d.ResetAfter, Unknown: isUnknown}, nil
 }
 
-// returnableTokens returns the tokens of the reservations in k that refill has not replaced. k may be nil.
+// returnableTokens returns the tokens of the living reservations in k that refill has not replaced. k may be nil.
 func (s *Store) returnableTokens(k *keyReservations) (tokens int64) {
 	if k == nil {
 		return 0
@@ -235,7 +235,9 @@ func (s *Store) returnableTokens(k *keyReservations) (tokens int64) {
 	least := int64(limit.MaxDebt)
 	for _, res := range slices.Backward(k.returnable) {
 		least = min(least, res.least)
-		tokens = min(tokens+min(res.cost, int64(s.plans.at(res.plan).TokensUp(least))), MaxQuota)
+		if res.state == living {
+			tokens = min(tokens+min(res.cost, int64(s.plans.at(res.plan).TokensUp(least))), MaxQuota)
+		}
 	}
 	return tokens
 }

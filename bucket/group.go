@@ -202,6 +202,10 @@ func (g *group) recallDecision(i int) bool {
 		return false
 	}
 	d, ok := g.s.ids.recall(g.now, item.Partition, item.Request)
+	if ok && item.Request.Reserve > 0 && g.s.isUndone(g.now, item.Partition, item.Request) {
+		g.s.ids.forget(item.Partition, item.Request.ID, item.Request.Key) // a replica may have missed that the refund freed the ID
+		return false
+	}
 	if ok {
 		item.Decision = d
 	}

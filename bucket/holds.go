@@ -240,7 +240,11 @@ func (s *Store) importHold(now Instant, part int, number planNumber, r *Reserved
 	if k := s.findCharges(part, r.Key); k != nil {
 		c = k.named[name]
 	}
+	if round := r.Round - holdRound; c != nil && !c.final && round > c.round && c.round > 0 {
+		c.final, c.refunded = true, true // the ID is reserved anew, and the message with the refund is late or lost
+	}
 	switch {
+	case c != nil && !c.final && r.Round > holdRound && r.Round-holdRound < c.round: // a hold of an earlier round
 	case r.Settled:
 		if c != nil {
 			c.final = true

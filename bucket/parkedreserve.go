@@ -20,12 +20,15 @@ func (s *Store) copyReservations(now Instant, part int, owner string, p *record)
 		return
 	}
 	for at, least := range k.mostReturnedOfAll() {
-		if !s.counts.makeExtraRoom(p.key()) {
+		res := k.returnable[at]
+		if !s.counts.makeExtraRoom(p.key(), res.state) {
+			if res.state == expired {
+				continue
+			}
 			s.endReturnableFrom(i, k, at) // or they would count as made meanwhile, and be added to the parked debt again
 			return
 		}
-		res := k.returnable[at]
-		copied := &reservation{plan: p.plan(), round: 1, cost: res.cost, until: res.until, silent: res.silent, notSync: res.notSync}
+		copied := &reservation{plan: p.plan(), round: 1, cost: res.cost, state: res.state, until: res.until, silent: res.silent, notSync: res.notSync}
 		s.plans.retain(copied.plan)
 		s.putReservation(i, reservationKey{s.shardKey(p), res.id}, copied)
 		s.makeReturnable(now, i, p, copied, least)
@@ -43,18 +46,18 @@ func (k *keyReservations) mostReturnedOfAll() []int64 {
 	return most
 }
 
-// findLiving returns the living reservation of key in partition part with that ID, or nil.
-func (s *Store) findLiving(now Instant, part int, key, id string) *reservation {
-	if res := s.findReservation(now, part, key, id); res != nil && res.state == living {
+// findUnsettled returns the living or expired reservation of key in partition part with that ID, or nil.
+func (s *Store) findUnsettled(now Instant, part int, key, id string) *reservation {
+	if res := s.findReservation(now, part, key, id); res != nil && !res.hasEnded() {
 		return res
 	}
 	return nil
 }
 
-// copiesOf returns the living copies of the reservation of key in partition part with that ID.
+// copiesOf returns the unsettled copies of the reservation of key in partition part with that ID.
 func (s *Store) copiesOf(now Instant, part int, key, id string) (copies []*reservation) {
 	for _, p := range s.parkedOf(part, s.tagFor(part, key), key) {
-		if copied := s.findLiving(now, part, p.key(), id); copied != nil {
+		if copied := s.findUnsettled(now, part, p.key(), id); copied != nil {
 			copies = append(copies, copied)
 		}
 	}
@@ -66,7 +69,7 @@ func (s *Store) settleCopies(now Instant, part int, st *Settlement) {
 	for _, copied := range s.copiesOf(now, part, st.Key, st.ID) {
 		parked := *st
 		parked.Key = copied.siblings.key.key
-		s.settleLiving(now, part, copied, &parked) // it needs no room, because the parked record exists
+		s.applySettlement(now, part, copied, &parked) // it needs no room, because the parked record exists
 	}
 }
 
@@ -97,7 +100,7 @@ func (s *Store) reservedMeanwhile(now Instant, part int, key string, p *record) 
 		return nil
 	}
 	for _, res := range k.returnable {
-		if s.findLiving(now, part, p.key(), res.id) == nil {
+		if res.state == living && s.findUnsettled(now, part, p.key(), res.id) == nil {
 			later = append(later, res)
 		}
 	}
@@ -131,7 +134,7 @@ func (s *Store) resumeReservations(now Instant, part int, r, p *record) {
 	}
 	if copies := s.keyReservations(now, part, p.key()); copies != nil {
 		for at, least := range copies.mostReturnedOfAll() {
-			if res := s.findLiving(now, part, r.key(), copies.returnable[at].id); res != nil && !s.plans.at(res.plan).HasSlots() {
+			if res := s.findUnsettled(now, part, r.key(), copies.returnable[at].id); res != nil && !s.plans.at(res.plan).HasSlots() {
 				resume(res, least)
 			}
 		}

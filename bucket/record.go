@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"math/bits"
+	"slices"
 	"strings"
 
 	"github.com/noriahq/noria/bucket/limit"
@@ -14,7 +15,7 @@ type extras struct {
 	leases       []lease          // sorted by until
 	lent         int64            // tokens of all leases together
 	lost         int64            // tokens of ended leases that the bucket may still lack although nobody spent them
-	reservations *keyReservations // the living reservations that can return tokens, or nil
+	reservations *keyReservations // the reservations that can return tokens, or nil
 	waived       limit.Waiver     // of the bucket's debt
 }
 
@@ -95,10 +96,10 @@ func (s *Store) owed(now Instant, i int, r *record) int64 {
 	return r.bucket.Owed(now, s.plans.at(r.plan()))
 }
 
-// isInUse reports whether another node can still spend tokens of r, in shard i, or a reservation can return some.
+// isInUse reports whether another node can still spend tokens of r, in shard i, or a living reservation can return some.
 func (s *Store) isInUse(i int, r *record) bool {
 	x := s.extrasOf(i, r)
-	return x != nil && (len(x.leases) > 0 || x.reservations != nil)
+	return x != nil && (len(x.leases) > 0 || x.reservations != nil && slices.ContainsFunc(x.reservations.returnable, (*reservation).isLiving))
 }
 
 // findOrAddRecord returns the record of r's key in partition part. If there is none, it adds one under the plan with

@@ -3,6 +3,7 @@ package bucket
 import (
 	"cmp"
 	"container/heap"
+	"container/list"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -19,6 +20,7 @@ const (
 	living  reservationState = iota
 	settled                  // its cost is known
 	undone                   // it counts as never made, and its ID can be used again
+	expired                  // its tokens count as spent, but it can still be settled: see expired.go
 )
 
 // A reservation has tokens that are held back until a call is settled. After its end, it is kept for a while to
@@ -33,7 +35,7 @@ type reservation struct {
 	cost     int64      // reserved tokens
 	charged  int64      // tokens that were charged, after it is settled
 	state    reservationState
-	until    Instant // when it expires, or, after its end, when it is forgotten
+	until    Instant // when it expires, or, unless it is living, when it is forgotten
 	silent   bool    // it is not replicated
 	notSync  bool    // it was made in this store, with another durability than Sync
 	changed  bool    // whether it is in shardReservations.changed
@@ -48,16 +50,18 @@ type reservation struct {
 	// first, as if the bucket had not owed them when the limit was lowered.
 	waived int64
 
-	at int // index in shardReservations.due
+	at     int           // index in shardReservations.due
+	listed *list.Element // in shardReservations.expired, or nil
 }
 
 // keyReservations has the reservations of one key.
 type keyReservations struct {
 	key        shardKey // a copy that shares no memory with requests
 	count      int
+	expired    int            // how many of them are in the state expired
 	slots      int64          // tokens of the living reservations under Concurrency limits
 	last       Instant        // when the last slot expires
-	returnable []*reservation // the living reservations that can return tokens, the oldest first
+	returnable []*reservation // the living and expired reservations that can return tokens, the oldest first
 
 	unconfirmed []*reservation // those whose last change no replica has confirmed, the oldest change first; copyMost at most
 }
@@ -69,6 +73,7 @@ type shardReservations struct {
 	due     dueHeap
 	turn    uint64
 	ended   []*reservation // in the order in which they ended; some have been removed
+	expired list.List      // of *reservation, in the order in which they expired
 	changed []*reservation // for Changes
 	version uint64         // counts the changes that are to be replicated
 }
@@ -80,10 +85,11 @@ type reservationKey struct {
 
 // reservationCounts counts the reservations of a Store.
 type reservationCounts struct {
-	most   int64
-	living atomic.Int64 // without the copies
-	copies atomic.Int64 // the living reservations of parked records
-	ended  atomic.Int64
+	most    int64
+	living  atomic.Int64 // without the copies
+	copies  atomic.Int64 // the living reservations of parked records
+	ended   atomic.Int64
+	expired atomic.Int64
 }
 
 // importMore is the factor by which imports may exceed MaxReservations. Imports get this extra room because dropping a
@@ -94,9 +100,12 @@ const importMore = 4
 // and returns false.
 func (c *reservationCounts) makeRoom(n, most int64) bool { return addUpTo(&c.living, n, most) }
 
-// makeExtraRoom counts a living reservation of key that is imported or is a copy. It returns false if there is no room. Copies
+// makeExtraRoom counts a living or expired reservation of key that is imported or is a copy. It returns false if there is no room. Copies
 // have their own bound, which is enough for each reservation in each period that its key can park.
-func (c *reservationCounts) makeExtraRoom(key string) bool {
+func (c *reservationCounts) makeExtraRoom(key string, state reservationState) bool {
+	if state == expired {
+		return addUpTo(&c.expired, 1, c.most*importMore)
+	}
 	if isParked(key) {
 		return addUpTo(&c.copies, 1, c.most*parkedMost)
 	}
@@ -168,7 +177,7 @@ func (s *Store) openReservations(i int) *shardReservations {
 	return s.reservations[i]
 }
 
-// keyReservations returns the reservations of key in partition part that have not expired, or nil.
+// keyReservations returns the reservations of key in partition part, or nil.
 func (s *Store) keyReservations(now Instant, part int, key string) *keyReservations {
 	all := s.reservations[part>>s.width]
 	if all == nil {
@@ -178,8 +187,7 @@ func (s *Store) keyReservations(now Instant, part int, key string) *keyReservati
 	return all.byKey[shardKey{s.numberOf(part), key}]
 }
 
-// findReservation returns the reservation of key in partition part with that ID. It returns nil if there is none, or
-// if it has expired.
+// findReservation returns the reservation of key in partition part with that ID. It returns nil if there is none.
 func (s *Store) findReservation(now Instant, part int, key, id string) *reservation {
 	all := s.reservations[part>>s.width]
 	if all == nil {
@@ -204,7 +212,7 @@ func (s *Store) reservationsOf(part int) (all []*reservation) {
 }
 
 // putReservation adds res under key. The caller has made room for it. It replaces an older reservation that has
-// ended.
+// ended or expired.
 func (s *Store) putReservation(i int, key reservationKey, res *reservation) {
 	all := s.openReservations(i)
 	if old := all.byID[key]; old != nil {
@@ -221,11 +229,12 @@ func (s *Store) putReservation(i int, key reservationKey, res *reservation) {
 	res.siblings, res.id, res.turn = k, strings.Clone(key.id), all.turn
 	all.byID[reservationKey{k.key, res.id}] = res
 	heap.Push(&all.due, res)
-	if res.state != living {
+	switch {
+	case res.hasEnded():
 		s.countEnded(i, res)
-		return
-	}
-	if s.plans.at(res.plan).HasSlots() {
+	case res.state == expired:
+		all.listExpired(res)
+	case s.plans.at(res.plan).HasSlots():
 		k.slots += res.cost
 		k.last = max(k.last, res.until)
 	}
@@ -244,7 +253,7 @@ func (s *Store) renewReservation(i int, res *reservation, until Instant) {
 	s.queueReservation(i, res)
 }
 
-// endReservation ends the living reservation res, as settled or as undone. The argument charged is its final cost. The
+// endReservation ends the living or expired reservation res, as settled or as undone. The argument charged is its final cost. The
 // Store remembers res until the given time, and sends its end to replicas.
 func (s *Store) endReservation(until Instant, i int, res *reservation, state reservationState, charged int64) {
 	s.releaseReservation(i, res)
@@ -254,9 +263,14 @@ func (s *Store) endReservation(until Instant, i int, res *reservation, state res
 	s.queueReservation(i, res)
 }
 
-// releaseReservation stops counting res as living. Its slot is free again, or its tokens stay taken.
+// releaseReservation stops counting res as living or expired. Its slot is free again, or its tokens stay taken.
 func (s *Store) releaseReservation(i int, res *reservation) {
-	s.counts.release(res.siblings.key.key)
+	if res.state == expired {
+		s.counts.expired.Add(-1)
+		s.reservations[i].unlistExpired(res)
+	} else {
+		s.counts.release(res.siblings.key.key)
+	}
 	if s.plans.at(res.plan).HasSlots() {
 		res.siblings.slots -= res.cost
 		return
@@ -282,12 +296,19 @@ func (s *Store) countEnded(i int, res *reservation) {
 	}
 }
 
-// endOverdue ends the reservations of shard i that have expired, and removes those that ended long ago.
+// endOverdue lets the overdue reservations of shard i expire, and removes those that expired or ended long ago.
 func (s *Store) endOverdue(now Instant, i int) (over int) {
 	all := s.reservations[i]
 	for len(all.due) > 0 && all.due[0].until <= now {
-		s.removeReservation(i, all.due[0])
-		over++
+		res := all.due[0]
+		if res.state != expired {
+			over++
+		}
+		if res.state == living && !s.plans.at(res.plan).HasSlots() {
+			s.expireReservation(i, res)
+		} else {
+			s.removeReservation(i, res)
+		}
 	}
 	return over
 }
@@ -295,7 +316,7 @@ func (s *Store) endOverdue(now Instant, i int) (over int) {
 // removeReservation removes res. Its tokens stay taken.
 func (s *Store) removeReservation(i int, res *reservation) {
 	all := s.reservations[i]
-	if res.state == living {
+	if !res.hasEnded() {
 		s.releaseReservation(i, res)
 	} else {
 		s.counts.ended.Add(-1)
@@ -335,11 +356,11 @@ func (s *Store) clearReservationChanges(i int, number uint32) {
 	})
 }
 
-// Expire ends expired reservations and returns their number. Other methods ignore expired ones anyway. Call it every
+// Expire ends expired reservations and returns their number. Other methods notice an expiry anyway. Call it every
 // second or so, to keep memory small and Stats exact.
 func (s *Store) Expire(now Instant) (over int) {
 	s.expireCharges(now)
-	if s.counts.living.Load()+s.counts.copies.Load()+s.counts.ended.Load() == 0 {
+	if s.counts.living.Load()+s.counts.copies.Load()+s.counts.ended.Load()+s.counts.expired.Load() == 0 {
 		return 0
 	}
 	s.eachShard(func(i int, _ *shard) {

@@ -40,6 +40,12 @@ func (g *group) findRenewed(item *Item) bool {
 	return true
 }
 
+// isUndone reports whether the last reservation with the key and ID of r, in partition part, got a refund.
+func (s *Store) isUndone(now Instant, part int, r *Request) bool {
+	res := s.findReservation(now, part, r.Key, r.ID)
+	return res != nil && res.state == undone && !s.plans.at(res.plan).HasSlots()
+}
+
 // loadSlots adds an entry to g.work for a key under a Concurrency limit. The debt of its bucket is the number of the
 // key's slots in use.
 func (g *group) loadSlots(w work) {
@@ -116,6 +122,11 @@ func (g *group) reserve(item *Item) (round uint64) {
 func (s *Store) addReservation(now Instant, part int, number planNumber, r *Request) (round uint64) {
 	i := part >> s.width
 	s.plans.retain(number)
+	for _, copied := range s.copiesOf(now, part, r.Key, r.ID) {
+		if copied.state == expired { // it belongs to an earlier call with the same ID
+			s.endReservation(copied.until, i, copied, undone, 0)
+		}
+	}
 	res := &reservation{
 		plan: number, round: 1, cost: r.Cost, until: now + Instant(r.Reserve),
 		silent: r.Durability == Ephemeral, notSync: r.Durability != Sync,
@@ -136,6 +147,9 @@ func (s *Store) cancelReservation(now Instant, c *charge) bool {
 		return false
 	}
 	if at := slices.Index(res.siblings.returnable, res); at >= 0 && countsAlike(s.plans.at(res.plan), c.plan) {
+		if r := s.find(c.part, c.key.key); r != nil && c.imported && !c.inOneCopy && hasPeriod(c.plan) {
+			c.boundRefund(now, r, res.siblings.mostReturned(at)) // in a replica, each settlement of the key has counted against c
+		}
 		res.siblings.lowerFrom(at, c.receipt.Units())
 	}
 	s.endReservation(now+Instant(endedFor), c.part>>s.width, res, undone, 0)

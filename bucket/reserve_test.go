@@ -71,8 +71,8 @@ func TestReserveTwice(t *testing.T) {
 	}
 }
 
-// If a reservation is not settled in time, its tokens stay spent, even before a sweep. A later settlement does not
-// find it.
+// If a reservation is not settled in time, its tokens stay spent, even before a sweep. A settlement after
+// SettleGrace does not find it.
 func TestReservationExpires(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 1})
 	quota := Limit{Burst: 100}
@@ -81,8 +81,9 @@ func TestReservationExpires(t *testing.T) {
 	if want := (Settled{Known: true, Reserved: 40, Charged: 40}); err != nil || got != want {
 		t.Errorf("renewed: %+v, %v", got, err)
 	}
-	if got := settle(t, s, 2*second-1, "id", 0); got != (Settled{}) || level(t, s, 2*second, quota) != 60 {
-		t.Errorf("settled late: %+v, %d left", got, level(t, s, 2*second, quota))
+	late := 2*second - 1 + Instant(SettleGrace)
+	if got := settle(t, s, late, "id", 0); got != (Settled{}) || level(t, s, late, quota) != 60 {
+		t.Errorf("settled late: %+v, %d left", got, level(t, s, late, quota))
 	}
 	if got := settle(t, s, 0, "other", 0); got != (Settled{}) {
 		t.Errorf("never reserved: %+v", got)

@@ -19,7 +19,8 @@ type Reserved struct {
 	// Round counts the reservations with the same key and ID. A higher round replaces a lower one.
 	Round uint64
 
-	// Left is the time until the reservation expires. If it has ended, it is the time until it is forgotten.
+	// Left is the time until the reservation expires. It is 0 or negative during SettleGrace, and older releases ignore such a
+	// reservation. If the reservation has ended, Left is the time until it is forgotten.
 	Left time.Duration
 
 	// Least is the most that a settlement can still return, in the units of Limit. It is 0 under a Concurrency limit.
@@ -35,7 +36,7 @@ type Reserved struct {
 	Settled, Undone bool
 }
 
-// ExportReserved returns the reservations of partition part, the oldest first, including those that ended recently.
+// ExportReserved returns the reservations of partition part, the oldest first, including those that expired or ended recently.
 // The partition may be frozen.
 func (s *Store) ExportReserved(now Instant, part int) []Reserved {
 	if !s.hasPartition(part) {
@@ -56,10 +57,10 @@ func (s *Store) ExportReserved(now Instant, part int) []Reserved {
 }
 
 // exportReservation returns res, in shard i, in the form that other stores import. The caller of this and of the
-// methods below has locked the shard, except for ImportReserved and importReserved.
+// methods below has locked the shard, except for importReserved and its callers.
 func (s *Store) exportReservation(now Instant, i int, res *reservation) Reserved {
 	r := Reserved{
-		Key: res.siblings.key.key, ID: res.id, Limit: s.plans.at(res.plan).Limit(), Cost: res.cost, Round: res.round, Left: res.until.Sub(now),
+		Key: res.siblings.key.key, ID: res.id, Limit: s.plans.at(res.plan).Limit(), Cost: res.cost, Round: res.round, Left: res.expiry().Sub(now),
 		Charged: res.charged, Settled: res.state == settled, Undone: res.state == undone,
 	}
 	at, part := slices.Index(res.siblings.returnable, res), i<<s.width|int(res.siblings.key.number)
@@ -82,12 +83,27 @@ func (s *Store) exportReservation(now Instant, i int, res *reservation) Reserved
 // ErrKey, ErrID, ErrLimit or ErrReserve for a reservation that breaks a rule. It wraps ErrFull if the Store already has
 // several times MaxReservations. It is ErrMoved if there is no such partition. The partition may be frozen.
 func (s *Store) ImportReserved(now Instant, part int, all []Reserved) error {
+	return s.importAllReserved(now, part, all, false)
+}
+
+// FollowReserved is ImportReserved for the replica of a partition, whose buckets come from Follow and Replace.
+func (s *Store) FollowReserved(now Instant, part int, all []Reserved) error {
+	return s.importAllReserved(now, part, all, true)
+}
+
+// An arrival is a reservation that is being imported.
+type arrival struct {
+	*Reserved
+	isSameQuota bool // it is under a quota or a window, and the bucket here is a replica of its own
+}
+
+func (s *Store) importAllReserved(now Instant, part int, all []Reserved, isReplica bool) error {
 	if !s.hasPartition(part) {
 		return ErrMoved
 	}
 	var first error
 	for i := range all {
-		if err := s.importReserved(now, part, &all[i]); err != nil && first == nil {
+		if err := s.importReserved(now, part, &all[i], isReplica); err != nil && first == nil {
 			first = err
 		}
 	}
@@ -110,12 +126,20 @@ func (r *Reserved) check() error {
 	return (&Settlement{Key: r.Key, ID: r.ID}).Check()
 }
 
+// isOver reports whether the time for which a store keeps r has passed.
+func (r *Reserved) isOver() bool {
+	if r.Settled || r.Undone || r.isHold() || r.Limit.Window == Concurrency {
+		return r.Left <= 0
+	}
+	return r.Left <= -SettleGrace
+}
+
 // importReserved imports r, which is a reservation or a hold.
-func (s *Store) importReserved(now Instant, part int, r *Reserved) error {
+func (s *Store) importReserved(now Instant, part int, r *Reserved, isReplica bool) error {
 	if err := r.check(); err != nil {
 		return err
 	}
-	if r.Left <= 0 {
+	if r.isOver() {
 		return nil
 	}
 	plan, err := s.plans.hold(r.Limit)
@@ -138,30 +162,41 @@ func (s *Store) importReserved(now Instant, part int, r *Reserved) error {
 		res.state, res.charged = settled, r.Charged
 	case r.Undone:
 		res.state = undone
+	case r.Left <= 0:
+		res.state, res.until = expired, res.until+Instant(SettleGrace)
 	}
-	if old := s.findReservation(now, part, r.Key, r.ID); old != nil && old.round >= res.round {
-		s.uniteReservations(now, part, r, old, res)
+	came := arrival{r, isReplica && hasPeriod(s.plans.at(plan))}
+	switch old := s.findReservation(now, part, r.Key, r.ID); {
+	case old == nil || old.round < res.round:
+	case old.round == res.round && old.state == expired && res.state == living: // the other store got a renewal in time
+		s.removeReservation(i, old)
+	default:
+		s.uniteReservations(now, part, came, old, res)
 		return nil
 	}
-	return s.importNewReservation(now, part, r, res)
+	return s.importNewReservation(now, part, came, res)
 }
 
 // uniteReservations merges res, which was made from r, into the existing reservation old of partition part. Both have
 // the same key and ID, and old.round is at least res.round. If Import has replaced the bucket by another copy, r limits
 // how many tokens the existing reservation can return.
-func (s *Store) uniteReservations(now Instant, part int, r *Reserved, old, res *reservation) {
+func (s *Store) uniteReservations(now Instant, part int, r arrival, old, res *reservation) {
 	i := part >> s.width
 	switch {
-	case old.state != living || res.round < old.round:
+	case old.hasEnded() || res.round < old.round:
 		return
-	case res.state != living:
+	case res.hasEnded():
 		s.endReservation(res.until, i, old, res.state, res.charged)
 		return
+	case res.state == old.state:
+		s.renewReservation(i, old, res.until)
 	}
-	s.renewReservation(i, old, res.until)
 	at := slices.Index(old.siblings.returnable, old)
 	if at >= 0 && old.siblings.mostReturned(at) > 0 {
 		return
+	}
+	if rec := s.find(part, r.Key); rec != nil && r.isSameQuota && s.owed(now, i, rec) != r.Debt {
+		return // r belongs to another state of the bucket, perhaps from before a reset or from the last period
 	}
 	hasMoved := old.plan != res.plan && !s.plans.at(old.plan).HasSlots() && !s.plans.at(res.plan).HasSlots()
 	if s.endReturnable(i, old); hasMoved {
@@ -173,14 +208,17 @@ func (s *Store) uniteReservations(now Instant, part int, r *Reserved, old, res *
 }
 
 // importNewReservation adds res, which was made from r.
-func (s *Store) importNewReservation(now Instant, part int, r *Reserved, res *reservation) error {
+func (s *Store) importNewReservation(now Instant, part int, r arrival, res *reservation) error {
 	i := part >> s.width
-	if res.state == living && !s.counts.makeExtraRoom(r.Key) {
+	if !res.hasEnded() && !s.counts.makeExtraRoom(r.Key, res.state) {
+		if res.state == expired {
+			return nil // its tokens stay spent
+		}
 		return fmt.Errorf("%w: no room for a reservation from another node, MaxReservations is %d", ErrFull, s.counts.most)
 	}
 	s.plans.retain(res.plan)
 	s.putReservation(i, reservationKey{shardKey{s.numberOf(part), r.Key}, r.ID}, res)
-	if res.state == living && !s.plans.at(res.plan).HasSlots() {
+	if !res.hasEnded() && !s.plans.at(res.plan).HasSlots() {
 		s.importReturnable(now, part, r, res)
 	}
 	s.queueReservation(i, res)
@@ -188,10 +226,14 @@ func (s *Store) importNewReservation(now Instant, part int, r *Reserved, res *re
 }
 
 // importReturnable records how much of res, which was made from r, can be returned. If the bucket owes more than
-// r.Debt, its debt does not include res, and nothing can be returned.
-func (s *Store) importReturnable(now Instant, part int, r *Reserved, res *reservation) {
+// r.Debt, its debt does not include res, and nothing can be returned. The exception is a quota in a replica, whose debt may come
+// from a later message of the same holder.
+func (s *Store) importReturnable(now Instant, part int, r arrival, res *reservation) {
+	if res.state == expired && r.Least <= 0 {
+		return // at the end of the list, it would keep newer reservations from returning tokens
+	}
 	i, rec := part>>s.width, s.find(part, r.Key)
-	if rec != nil && s.owed(now, i, rec) <= r.Debt {
+	if rec != nil && (s.owed(now, i, rec) <= r.Debt || r.Least > 0 && r.isSameQuota) {
 		res.waived = s.plans.at(res.plan).Units(r.Charged)
 		s.makeReturnable(now, i, rec, res, max(r.Least, 0))
 	}

@@ -50,17 +50,21 @@ func (s *Store) trySettle(now Instant, part int, st *Settlement) (answer Settled
 	case res.state == settled:
 		return Settled{Known: true, Reserved: res.cost, Charged: res.charged}, true, nil
 	}
-	if answer, done = s.settleLiving(now, part, res, st); done {
+	if answer, done = s.applySettlement(now, part, res, st); done {
 		s.settleCopies(now, part, st)
 	}
 	return answer, done, nil
 }
 
-// settleLiving applies st to the living reservation res. done is false if there is no room for a new key. The caller has
+// applySettlement applies st to the living or expired reservation res. done is false if there is no room for a new key. The caller has
 // locked the shard.
-func (s *Store) settleLiving(now Instant, part int, res *reservation, st *Settlement) (answer Settled, done bool) {
+func (s *Store) applySettlement(now Instant, part int, res *reservation, st *Settlement) (answer Settled, done bool) {
 	i := part >> s.width
-	if st.Renew > 0 {
+	switch {
+	case st.Renew > 0 && res.state == expired: // the call still runs, so its settlement is yet to come
+		s.renewReservation(i, res, now+Instant(SettleGrace))
+		return answer, true
+	case st.Renew > 0:
 		s.renewReservation(i, res, now+Instant(st.Renew))
 		return Settled{Known: true, Reserved: res.cost, Charged: res.cost}, true
 	}
@@ -75,7 +79,7 @@ func (s *Store) settleLiving(now Instant, part int, res *reservation, st *Settle
 	case st.Cost < res.cost:
 		s.returnRest(now, part, res, st)
 	}
-	s.endReservation(now+Instant(endedFor), i, res, settled, charged)
+	s.endReservation(s.rememberUntil(now, res), i, res, settled, charged)
 	return Settled{Known: true, Reserved: res.cost, Charged: charged}, true
 }
 
@@ -132,7 +136,7 @@ func (s *Store) returnRest(now Instant, part int, res *reservation, st *Settleme
 // the lowest debt of the bucket since the reservation. If another reservation returns tokens meanwhile, they are
 // subtracted from the debts that were recorded since that reservation was made, as if it had asked for less too.
 //
-// Therefore a key has a list of its living reservations, the oldest first. Each one records the lowest debt of the
+// Therefore a key has a list of its unsettled reservations, the oldest first. Each one records the lowest debt of the
 // bucket until the next reservation was made. This makes the result exact, and costs nothing for keys without
 // reservations. Lent tokens do not count as debt.
 
@@ -294,7 +298,7 @@ func (g *group) mayReturn(item *Item) int64 {
 	for n := len(k.returnable) - 1; n >= max(0, len(k.returnable)-addedMost) && units+max(first, 0) < plan.Units(missing); n-- {
 		res := k.returnable[n]
 		least = min(least, res.least)
-		if res.plan == item.plan {
+		if res.plan == item.plan && res.state == living {
 			all := min(plan.Units(res.cost), least)
 			before := min(all, res.waived)
 			first += before

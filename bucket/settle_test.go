@@ -45,6 +45,9 @@ func TestSettledExactly(t *testing.T) {
 				end(rapid.IntRange(0, len(open)-1).Draw(t, "which"), 0)
 			case k < 3:
 				r := Request{Key: "k", Limit: l, Cost: rapid.Int64Range(1, 30).Draw(t, "cost"), ID: fmt.Sprint(len(all)), Reserve: time.Hour}
+				if l.Per > 0 && rapid.Bool().Draw(t, "expires") {
+					r.Reserve = 1
+				}
 				if d, err := s.Take(now, 0, &r); err != nil {
 					t.Fatal(err)
 				} else if d.Allowed {

@@ -55,8 +55,10 @@ type StoreConfig struct {
 	IDAge time.Duration
 
 	// MaxReservations is the maximum number of living reservations. Default: 100,000, some 300 bytes each. Further
-	// requests that reserve tokens get ErrFull. The same number of ended reservations is remembered, for at most two
-	// minutes. A reservation also has a copy for each quota or window that its key leaves meanwhile. The copies have a
+	// requests that reserve tokens get ErrFull. The same number of ended reservations is remembered, for two to twelve
+	// minutes, and so is the same number of expired ones: see SettleGrace.
+	//
+	// A reservation also has a copy for each quota or window that its key leaves meanwhile. The copies have a
 	// separate maximum of 16 times MaxReservations.
 	MaxReservations int
 

@@ -233,8 +233,11 @@ type Settlement struct {
 
 // Settled is the answer to a Settlement.
 type Settled struct {
-	// Known reports whether the reservation exists. If it has expired, was never made or was lost, the Settlement has
-	// no effect. For some minutes, a repeated Settlement gets the first answer, and has no effect.
+	// Known reports whether the reservation exists. If it was never made or was lost, the Settlement has no effect.
+	// For some minutes, a repeated Settlement gets the first answer, and has no effect.
+	//
+	// A reservation of tokens can be settled for ten minutes after it has expired. A renewal in that time is not Known, and only
+	// restarts the ten minutes. An expired slot is never Known.
 	Known bool
 
 	// Reserved is the number of reserved tokens, and Charged the final cost.

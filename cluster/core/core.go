@@ -111,6 +111,7 @@ type Core struct {
 	nothingToClaim bool // at the last call of beginRound no partition was missing or had to be rechecked, and nothing has changed since
 
 	goneIDs     goneIDs
+	replaced    replacements
 	claim       claim
 	stall       stall
 	backlog     backlog

@@ -38,6 +38,8 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 				q.replicaWhole, q.replicaComing = 0, nil
 			}
 			q.replicaTerm, q.replicaSeq, q.replicaFrom, q.maybeLastCopy = pl.Term, msg.Round, from, false
+		} else {
+			pl = n.replaced.withoutOvertaken(pl, msg.Round)
 		}
 		whole := q.replicaWhole
 		if pl.Term == q.replicaTerm {
@@ -45,12 +47,14 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 		}
 		if !n.applyReplica(now, p, pl, msg.Round, ordered) {
 			over = append(over, Place{Partition: pl.Partition})
+		} else if ordered {
+			n.replaced.record(pl, msg.Round)
 		}
 		switch {
 		case n.Journal == nil || q.hasOtherSaved(q.replicaTerm):
 		case q.replicaWhole != whole, isFirst:
 			n.recordCopy(now, p)
-		case len(pl.Changes) > 0:
+		case len(msg.Parts[i].Changes) > 0:
 			records = append(records, q.replicaRecord(pl, ordered))
 		}
 	}
@@ -110,7 +114,11 @@ func (n *Core) applyReplica(now bucket.Instant, p int, pl *Parcel, round uint64,
 // importReserved imports reservations of p, whose buckets must be imported before. If the store is full, or a reservation is
 // invalid, the others are still imported. It returns false if the store was full.
 func (n *Core) importReserved(now bucket.Instant, to *bucket.Store, p int, all []bucket.Reserved) (hadRoom bool) {
-	return !errors.Is(to.ImportReserved(now, p, all), bucket.ErrFull)
+	merge := to.ImportReserved
+	if to == n.Replicas {
+		merge = to.FollowReserved
+	}
+	return !errors.Is(merge(now, p, all), bucket.ErrFull)
 }
 
 // prefetchReplicas starts to load the partitions and buckets that the given parcels change.

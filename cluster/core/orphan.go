@@ -284,5 +284,6 @@ func (n *Core) dropReplica(p int) {
 		q.isDiscarded = true
 		n.backlog.discarded++
 	}
+	n.replaced.forget(ring.Partition(p))
 	q.replicaTerm, q.replicaSeq, q.replicaWhole, q.replicaComing, q.replicaFrom, q.maybeLastCopy = 0, 0, 0, nil, nil, false
 }

@@ -133,7 +133,7 @@ func (n *Core) importSaved(now, then bucket.Instant, pl *Parcel) {
 	}
 	_ = n.Saved.ImportIDs(now, p, pl.IDs)
 	if len(pl.Reserved) > 0 {
-		_ = n.Saved.ImportReserved(then, p, pl.Reserved)
+		_ = n.Saved.FollowReserved(then, p, pl.Reserved)
 	}
 }
 

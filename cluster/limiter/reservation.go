@@ -19,8 +19,8 @@ type Reservation struct {
 }
 
 // Reserve takes n tokens of key for Config.Keep. Within that time Settle reports the actual cost, or Cancel returns all
-// tokens. When a reservation expires, its tokens stay spent; a slot of a limit such as "concurrency 20" becomes free.
-// The limit must not have a queue.
+// tokens. When a reservation expires, its tokens count as spent, but Settle and Cancel still work for bucket.SettleGrace.
+// An expired slot of a limit such as "concurrency 20" becomes free. The limit must not have a queue.
 //
 // If the request is refused, the Reservation's Decision is not Allowed.
 func (l *Limiter) Reserve(ctx context.Context, key string, n int64) (*Reservation, error) {

@@ -58,7 +58,7 @@ func (x *exchange) reserve() {
 // Lifetimes of reservations without renewal. While a request is running, its reservations are renewed after a third of
 // the lifetime.
 const (
-	spendFor = 20 * time.Second // for tokens, money and bytes; they stay spent if the reservation expires
+	spendFor = 20 * time.Second // for tokens, money and bytes; after expiry they count as spent until they are settled
 	slotFor  = 8 * time.Second  // for slots; they become free if the reservation expires
 )
 

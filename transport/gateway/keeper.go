@@ -28,6 +28,7 @@ type keeper struct {
 type reservation struct {
 	key, id     string
 	lifetime    time.Duration // lifetime without renewal
+	grace       time.Duration // how long after its expiry it can be settled
 	mayComeLate bool          // the holder did not answer in time, so it may make the reservation after the settlement arrives
 	made        time.Time
 	renewed     time.Time // guarded by keeper.mu
@@ -43,8 +44,9 @@ type charge struct {
 // unsettled is the settlement of a reservation that its holder has not confirmed.
 type unsettled struct {
 	bucket.Settlement
-	until       time.Time // when the reservation expires
-	mayComeLate bool      // as in reservation
+	until       time.Time     // when the reservation expires
+	grace       time.Duration // as in reservation
+	mayComeLate bool          // as in reservation
 }
 
 const (
@@ -68,6 +70,9 @@ func newKeeper(l Limiter, logger *slog.Logger) *keeper {
 func (k *keeper) keepAlive(r bucket.Request, degraded bool) *reservation {
 	now := time.Now()
 	h := &reservation{key: r.Key, id: r.ID, lifetime: r.Reserve, mayComeLate: degraded, made: now, renewed: now}
+	if r.Limit.Window != bucket.Concurrency {
+		h.grace = bucket.SettleGrace
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.reservations[h] = struct{}{}
@@ -84,7 +89,7 @@ func (k *keeper) endRenewal(c charge) (u unsettled, isFirst bool) {
 		c.charged = c.cost
 		k.pending.Add(1)
 	}
-	return unsettled{bucket.Settlement{Key: c.key, ID: c.id, Cost: c.charged}, c.renewed.Add(c.lifetime), c.mayComeLate}, isFirst
+	return unsettled{bucket.Settlement{Key: c.key, ID: c.id, Cost: c.charged}, c.renewed.Add(c.lifetime), c.grace, c.mayComeLate}, isFirst
 }
 
 // settle queues the settlement of c, unless c was settled before. It returns the cost that counts, and does not block.
@@ -111,7 +116,7 @@ func (k *keeper) release(ctx context.Context, due []charge) {
 	if len(batch) == 0 {
 		return
 	}
-	err := k.callSettle(context.WithoutCancel(ctx), batch, wait)
+	_, err := k.callSettle(context.WithoutCancel(ctx), batch, wait)
 	for _, u := range batch {
 		if err != nil {
 			k.overdue.add(u.Settlement)
@@ -125,7 +130,7 @@ func (k *keeper) release(ctx context.Context, due []charge) {
 }
 
 // callSettle passes batch to the limiter, with the given timeout.
-func (k *keeper) callSettle(ctx context.Context, batch []unsettled, timeout time.Duration) error {
+func (k *keeper) callSettle(ctx context.Context, batch []unsettled, timeout time.Duration) ([]bucket.Settled, error) {
 	all := make([]bucket.Settlement, len(batch))
 	for i := range batch {
 		all[i] = batch[i].Settlement
@@ -141,13 +146,11 @@ type ownSettler interface {
 }
 
 // sendSettlements passes settlements or renewals to the limiter. The keeper repeats and logs those that fail.
-func (k *keeper) sendSettlements(ctx context.Context, all []bucket.Settlement) (err error) {
+func (k *keeper) sendSettlements(ctx context.Context, all []bucket.Settlement) ([]bucket.Settled, error) {
 	if l, ok := k.limiter.(ownSettler); ok {
-		_, err = l.SettleOwn(ctx, all...)
-	} else {
-		_, err = k.limiter.Settle(ctx, all...)
+		return l.SettleOwn(ctx, all...)
 	}
-	return err
+	return k.limiter.Settle(ctx, all...)
 }
 
 // settleLater queues u. If its holder may still make the reservation, it does so after lateWait.
@@ -224,26 +227,33 @@ func (k *keeper) settleQueued(ctx context.Context) {
 	}
 }
 
-// sendBatch settles batch. If that fails, it queues the settlements again until their reservations expire.
+// sendBatch settles batch. It queues the settlements that fail again, for as long as their holders would accept them.
 func (k *keeper) sendBatch(ctx context.Context, batch []unsettled) {
-	err := k.callSettle(ctx, batch, settleWait)
-	if err == nil {
-		for _, u := range batch {
-			k.overdue.remove(u.Settlement)
-		}
-		k.pending.Add(int64(-len(batch)))
-		return
+	answers, err := k.callSettle(ctx, batch, settleWait)
+	if err != nil {
+		k.warn.log("reservations are not settled yet", err.Error())
+		sleepContext(ctx, settlePause)
 	}
-	k.warn.log("reservations are not settled yet", err.Error())
-	sleepContext(ctx, settlePause)
 	now := time.Now()
-	for _, u := range batch {
-		if now.After(u.until) {
+	for i, u := range batch {
+		switch {
+		case err == nil, i < len(answers) && answers[i].Known && !u.mayComeLate:
+			k.overdue.remove(u.Settlement)
+			k.pending.Add(-1)
+		case now.After(k.retryUntil(u)):
 			k.dropSettlement(u, "they have expired")
-			continue
+		default:
+			k.queueSettlement(u) // settling twice has no effect
 		}
-		k.queueSettlement(u) // settling twice has no effect
 	}
+}
+
+// retryUntil returns when to give up on u. In a long outage, degraded requests must not fill the queue: most have no reservation.
+func (k *keeper) retryUntil(u unsettled) time.Time {
+	if u.mayComeLate && len(k.queue) > maxUnsettled/2 {
+		return u.until
+	}
+	return u.until.Add(u.grace)
 }
 
 // renewDue renews reservations after a third of their lifetime.
@@ -263,7 +273,7 @@ func (k *keeper) renewDue(ctx context.Context, now time.Time) {
 	for len(due) > 0 && ctx.Err() == nil {
 		n := min(len(due), batchMost)
 		call, cancel := context.WithTimeout(ctx, settleWait)
-		err := k.sendSettlements(call, due[:n])
+		_, err := k.sendSettlements(call, due[:n])
 		cancel()
 		if err != nil {
 			k.warn.log("reservations are not renewed yet", err.Error())

@@ -164,7 +164,7 @@ const (
 	isForgotten = "case m.state == forgotten"
 
 	importStates   = "_ = n.Store.Import(now, p, pl.States)"
-	importReserved = "return !errors.Is(to.ImportReserved(now, p, all), bucket.ErrFull)"
+	importReserved = "return !errors.Is(merge(now, p, all), bucket.ErrFull)"
 )
 
 // Names returns the names of all bugs, in order.
