@@ -260,10 +260,14 @@ func TestReserve(t *testing.T) {
 			}
 		}
 		time.Sleep(12 * time.Second)
-		if err := c.Cancel(ctx); !errors.Is(err, limiter.ErrGone) {
-			t.Errorf("Cancel too late = %v, want ErrGone", err)
+		if err := c.Renew(ctx); !errors.Is(err, limiter.ErrGone) {
+			t.Errorf("Renew after expiry = %v, expected ErrGone", err)
 		}
 		left(70)
+		if err := c.Cancel(ctx); err != nil {
+			t.Errorf("Cancel after expiry = %v", err)
+		}
+		left(75)
 	})
 }
 

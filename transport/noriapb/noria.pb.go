@@ -328,7 +328,7 @@ type CheckRequest struct {
 	// The name of the limit in denied_by: at most 64 bytes. If it is empty, denied_by is the key.
 	Name string `protobuf:"bytes,9,opt,name=name,proto3" json:"name,omitempty"`
 	// If more than 0, the cost is a reservation, identified by key and ID, for this long. Settle has to set its final
-	// cost within that time. Otherwise the cost stays spent. Under a limit such as "concurrency 20" it is given back
+	// cost up to ten minutes after that time. Otherwise the cost stays spent. Under a limit such as "concurrency 20" it is given back
 	// instead, and requests to such a limit have to reserve. A request with the ID of an open reservation takes nothing
 	// and renews it for this long. 0 to 3.6e12. A reservation needs an ID, and a limit without a queue.
 	ReserveNs int64 `protobuf:"varint,10,opt,name=reserve_ns,json=reserveNs,proto3" json:"reserve_ns,omitempty"`
@@ -614,7 +614,7 @@ func (x *SettleResponse) GetSettled() []*Settled {
 // Settled is the result of one settlement.
 type Settled struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whether the reservation exists. It may have expired, or never have been made.
+	// Whether the reservation exists. It may have expired (tokens can be settled for ten more minutes), or never have been made.
 	Known bool `protobuf:"varint,1,opt,name=known,proto3" json:"known,omitempty"`
 	// Number of tokens that were reserved.
 	Reserved int64 `protobuf:"varint,2,opt,name=reserved,proto3" json:"reserved,omitempty"`
