@@ -188,6 +188,7 @@ func (n *Node) Run(ctx context.Context) error {
 		func(ctx context.Context) error { return n.detector.Run(ctx, g) },
 		n.readiness.run,
 		n.warnOfMinority,
+		func(ctx context.Context) error { return n.voterFile.warnOfTwoVoters(ctx, &n.pulse, &n.outage.majority) },
 		n.logOutages,
 		n.fallback.logUndecided,
 		n.runCore,

@@ -132,7 +132,7 @@ func (s Status) warnings(partitions int) (lines []string) {
 		return lines
 	}
 	if s.Holders == 2 {
-		lines = append(lines, "budgets need three nodes: with two, a failure can stop all decisions or cause a split brain")
+		lines = append(lines, twoVotersWarning)
 	}
 	if len(s.State.Awaited) > 0 {
 		lines = append(lines, fmt.Sprintf("this node's persisted state lists other holders, and it is waiting for a quorum: %v", s.State.Awaited))

@@ -93,6 +93,7 @@ tests:
       - {series: 'noria_replica_lag_seconds{job="noria",instance="c"}', values: 4x80}
       - {series: 'noria_promotions_total{job="noria",instance="c",from="nothing"}', values: 0x50 5461x30}
       - {series: 'noria_state_unknown_partitions{job="noria",instance="c"}', values: 0x50 5461x30}
+      - {series: 'noria_stepped_down{job="noria",instance="c"}', values: 1x80}
       - {series: 'noria_state_journal_failing{job="noria",instance="c"}', values: 1x80}
       - {series: 'noria_keys_evicted_total{job="noria",instance="c"}', values: 0+100x80}
       - {series: 'noria_quotas_dropped_total{job="noria",instance="c"}', values: 0x80}
@@ -137,6 +138,7 @@ tests:
           - {labels: '{alertname="NoriaReplicaLag", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaStartedWithoutReplica", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaSpendingUnknown", severity="critical"}', value: 1}
+          - {labels: '{alertname="NoriaSteppedDown", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaJournalFailing", severity="critical"}', value: 1}
           - {labels: '{alertname="NoriaKeysEvicted", severity="warning"}', value: 1}
           - {labels: '{alertname="NoriaNoRoomForQuotas", severity="critical"}', value: 1}
