@@ -18,6 +18,15 @@ type diskLab struct {
 	boots    uint64
 }
 
+// newDiskLab starts five nodes.
+func newDiskLab(t *testing.T, bug string) *diskLab {
+	t.Helper()
+	l := &diskLab{lab: newLab(t), bug: bug, journals: map[ring.Member][][]byte{}}
+	l.boot("a", "b", "c", "d", "e")
+	l.settle()
+	return l
+}
+
 // boot starts the given nodes from their journals.
 func (l *diskLab) boot(ids ...ring.Member) {
 	l.t.Helper()
@@ -104,22 +113,23 @@ type partialReplica struct {
 	losesDisk bool // the holder returns without its disk, so only the partial replica has the changes
 }
 
+// filter removes the parcels that do not arrive. It is for lab.drop.
+func (r partialReplica) filter(_, _ ring.Member, m *Message) bool {
+	if m.Kind == Replicate && m.HasCopies() {
+		m.Parts = slices.DeleteFunc(m.Parts, func(pl Parcel) bool { return pl.Partition == 0 && pl.Chunk != r.parcel })
+	}
+	return false
+}
+
 // play lets the heir and then the holder among five nodes crash, and return. It does so twice, so that the budgets have spent in
 // several branches. It returns an error if their spend is wrong.
 func (r partialReplica) play(t *testing.T, bug string) error {
 	t.Helper()
-	l := &diskLab{lab: newLab(t), bug: bug, journals: map[ring.Member][][]byte{}}
-	l.boot("a", "b", "c", "d", "e")
-	l.settle()
+	l := newDiskLab(t, bug)
 	for round := range int64(2) {
 		l.spend(400, false)
 		holder, heir := l.holder().Self, l.holder().parts[0].heir.id
-		l.drop = func(_, _ ring.Member, m *Message) bool {
-			if m.Kind == Replicate && m.HasCopies() {
-				m.Parts = slices.DeleteFunc(m.Parts, func(pl Parcel) bool { return pl.Partition == 0 && pl.Chunk != r.parcel })
-			}
-			return false
-		}
+		l.drop = r.filter
 		l.crash(heir)
 		l.spend(r.cost, r.isSync)
 		l.drop = nil
@@ -153,4 +163,74 @@ func TestPartialReplicaCountsOnce(t *testing.T) {
 func (r partialReplica) stage(t *testing.T, bug string) (shows bool) {
 	t.Helper()
 	return r.play(t, bug) != nil
+}
+
+// stageHiddenHeir cuts a holder off together with a node that becomes its heir, before its fence ends. With the bug, it confirms a
+// sync change that the former heir lacks, and the others go on from that heir's replica.
+func stageHiddenHeir(t *testing.T, bug string) (shows bool) {
+	t.Helper()
+	l := newDiskLab(t, bug)
+	l.spend(400, false)
+	c := l.holder()
+	others := slices.DeleteFunc(keysOf(l.cores), func(id ring.Member) bool { return id == c.Self || id == c.parts[0].heir.id })
+	l.cut(nil, []ring.Member{c.Self, others[0]})
+	l.setMembers(c.Self, others[0])
+	for range 3 {
+		l.advance(100 * time.Millisecond)
+		o, _ := c.Copy(l.now, 0, "team 0", "", false)
+		r := l.cores[o.To].Tell(l.now, c.Self, o.Msg)
+		c.Done(l.now, o, r)
+		shows = shows || r.Known && len(r.Over) == 0
+	}
+	return shows
+}
+
+// loseHeir crashes the heir of partition 0 after the budgets have spent 400. The next heir gets a sync charge of 1, and no whole replica.
+func (l *diskLab) loseHeir() (holder, heir, next ring.Member) {
+	l.t.Helper()
+	l.spend(400, false)
+	holder, heir = l.holder().Self, l.holder().parts[0].heir.id
+	l.drop = partialReplica{parcel: -1}.filter
+	l.crash(heir)
+	l.spend(1, true)
+	return holder, heir, l.holder().heirOf(0).id
+}
+
+// The disk of a former heir does not pass for current while both nodes that recorded a later sync change are down.
+func TestFormerHeirIsBelowWatermark(t *testing.T) {
+	l := newDiskLab(t, noBug)
+	holder, heir, next := l.loseHeir()
+	l.drop = nil
+	l.crash(holder, next)
+	l.boot(heir)
+	if _, isUnknown := l.holder().Store.Unknown(0); !isUnknown {
+		t.Error("the spend is known, expected unknown")
+	}
+	l.spend(20, false)
+	l.boot(holder, next)
+	l.expectKnown(421)
+}
+
+// If the holder of an unknown partition crashes after it has merged the lost copy, and before its heir has, its disk brings that back.
+func TestReturnedSpendOutlastsCrash(t *testing.T) {
+	l := newDiskLab(t, noBug)
+	l.spend(400, false)
+	holder, heir := l.holder().Self, l.holder().parts[0].heir.id
+	l.crash(holder, heir)
+	l.spend(20, false)
+	l.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Replicate }
+	l.boot(holder, heir)
+	l.expectKnown(420)
+	holder, l.drop = l.holder().Self, nil
+	l.crash(holder)
+	l.boot(holder)
+	l.expectKnown(420)
+}
+
+func (l *diskLab) expectKnown(total int64) {
+	l.t.Helper()
+	_, isUnknown := l.holder().Store.Unknown(0)
+	if got := l.spend(0, false); isUnknown || !slices.Equal(got, []int64{total}) {
+		l.t.Errorf("the budgets have spent %v, unknown: %v; expected %d", got, isUnknown, total)
+	}
 }

@@ -182,7 +182,8 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 		n.markLost(now, p)
 	}
 	isExact := replica || complete && n.Journal != nil && !q.isInexact
-	isBranch := n.Journal != nil && (n.isMinority(now) || how != Promoted || complete && !isExact)
+	_, isUnknown := n.Store.Unknown(p) // the lost copy may have returned to the last holder, and be only on its disk
+	isBranch := n.Journal != nil && (isUnknown || n.isMinority(now) || how != Promoted || complete && !isExact)
 	term := n.orphanTerm(now, q, how, isExact && !isBranch && !n.lacksEra(p, had))
 	if isBranch {
 		n.beginBranch(now, p, term)

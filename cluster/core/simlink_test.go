@@ -124,6 +124,7 @@ func (s *sim) reject() {
 	side := map[ring.Member]bool{pick(s, s.alive).id: true, pick(s, s.alive).id: true}
 	s.note("a firewall rejects connections from and to %v", keysOf(side))
 	lasts := s.cutLinks(func(a, b ring.Member) bool { return side[a] != side[b] })
+	s.evidence.gatewaysUntil = max(s.evidence.gatewaysUntil, s.now+lasts+splitWait)
 	if s.trustsEvidence() {
 		s.evidence.until = max(s.evidence.until, s.now+lasts+splitWait)
 		s.faultAfter(lasts+splitWait, func() {})
@@ -140,12 +141,18 @@ func (s *sim) reject() {
 // falseEvidence is the only case in which two sides may decide. It needs a cluster without journals, or one that never had more than
 // two voters.
 type falseEvidence struct {
-	until    time.Duration // splitWait after the end of the last rejecting firewall
-	hasSplit bool          // two nodes did decide on one partition
+	until         time.Duration // splitWait after the end of the last rejecting firewall
+	gatewaysUntil time.Duration // the same in any cluster, because a gateway has no journal
+	hasSplit      bool          // two nodes did decide on one partition
 }
 
 // maySplit reports whether two sides may be deciding because of false evidence.
 func (s *sim) maySplit() bool { return s.now < s.evidence.until }
+
+// mayBeTakenForExited reports whether others may believe false evidence of n's exit.
+func (s *sim) mayBeTakenForExited(n *simNode) bool {
+	return s.maySplit() || n.gateway && s.now < s.evidence.gatewaysUntil
+}
 
 // onTwoHolders fails, or counts a split that is allowed.
 func (s *sim) onTwoHolders(p ring.Partition, ids ...ring.Member) {

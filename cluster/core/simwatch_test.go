@@ -166,11 +166,11 @@ func (s *sim) checkGateways() {
 		}
 		live := 1
 		for id, boot := range n.met {
-			if o := s.nodes[id]; o != n && o.alive && o.boot == boot && !o.draining {
+			if o := s.nodes[id]; o != n && o.alive && o.boot == boot && !o.draining && !s.mayBeTakenForExited(o) {
 				live++
 			}
 		}
-		if got := n.core.Counted(); got < live && !s.maySplit() {
+		if got := n.core.Counted(); got < live {
 			s.fail("%s counts %d nodes that may answer while a holder is missing, and knows %d", n.id, got, live)
 		}
 		for p := range n.core.parts {

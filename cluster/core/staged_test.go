@@ -29,6 +29,7 @@ func scenes() map[string]func(t *testing.T, bug string) (shows bool) {
 		"stale-handoff-counts": stageStale, "release-early": stageRelease, "accept-handoff-again": stageRepeat,
 		"former-heir-forgotten": stagePassOver, "joiners-count": stageUnadmitted,
 		"changes-lack-lineage": partialReplica{parcel: -1, cost: 1}.stage, "parcels-lack-lineage": partialReplica{parcel: 1}.stage,
+		"keeper-unannounced":     stageHiddenHeir,
 		"last-replica-forgotten": stageLastReplica,
 		"replicas-not-repeated":  stageLostChange, "replicas-stay": stageSpareReplicas, "handoff-loses-loans": stageLoan,
 		"accept-any-handoff": stageLateHandoff, "held-partitions-unchecked": stageTwoFleets,

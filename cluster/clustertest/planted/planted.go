@@ -89,7 +89,8 @@ func bugs() map[string][]edit {
 			{"replicate.go", "clear(n.changes)\n", "OLD if BUG { for i := range all { all[i].IDs = nil } }\n"},
 			{"replicate.go", "parcel.Changes = []bucket.Change{change}", "if BUG { change.IDs = nil }\nOLD"},
 		},
-		"replicas-stay": {{"release.go", "queueRelease(m *member, p int) {\n\tif n.canRelease(m, p)", "OLD && !BUG"}},
+		"keeper-unannounced": {{"tell.go", "o.uncounted && n.Journal != nil", "OLD && !BUG"}},
+		"replicas-stay":      {{"release.go", "queueRelease(m *member, p int) {\n\tif n.canRelease(m, p)", "OLD && !BUG"}},
 
 		// Partial replicas.
 		"changes-lack-lineage": {{"replicate.go", "chunkChanges(now, n.Store, all) {", "OLD\nif BUG { lineage = nil }"}},

@@ -118,9 +118,13 @@ func (p *planner) admit(now bucket.Instant) *Set {
 	return nil
 }
 
-// removeDeparted removes a leaver, or a silent voter that has a replacement.
+// removeDeparted removes a leaver, or a silent voter that has a replacement. It waits while a voter has just returned: that voter
+// must first hear which replicas are current, because a quorum of the smaller set may have nobody else who knows.
 func (p *planner) removeDeparted(now bucket.Instant) *Set {
 	t := p.table
+	if slices.ContainsFunc(t.holders, func(m *member) bool { return m.hasReturned && now.Sub(m.since) < t.config.Fence }) {
+		return nil
+	}
 	hasReplacement := len(t.voters) > max(t.set.Target, minVoters)
 	for _, m := range t.voters {
 		isAbsent := m.state != present && !t.self.status.isStopping

@@ -81,6 +81,7 @@ type contact struct {
 	isRetired   bool           // it was a voter, and has restarted as a gateway for good
 	hasJoined   bool           // it has said that it is admitted
 	inherits    bool           // it has replaced a run that counted
+	hasReturned bool           // it was an absent voter until it appeared
 	isDue       bool           // it needs this node's status immediately
 }
 

@@ -46,6 +46,7 @@ type Table struct {
 	announced  []*member
 	lingering  []*member
 
+	unproven   int // holders with a disk that do not vote, and whose exit is known only by evidence
 	revision   uint64
 	departures uint64
 	excused    []ring.Member // for TakeExcused
@@ -104,7 +105,7 @@ func (t *Table) appear(now bucket.Instant, p Peer) {
 	}
 	if m.state != present || m.Boot != p.Boot || m.Gateway != p.Gateway {
 		inherits := m.counts && (m.Boot < p.Boot || m.inherits)
-		m.contact = contact{statusAt: Never, confirmedAt: Never, heardAt: now, inherits: inherits}
+		m.contact = contact{statusAt: Never, confirmedAt: Never, heardAt: now, inherits: inherits, hasReturned: m.counts}
 		m.since, m.presumed, m.announced = now, m.counts || !p.Gateway, false
 		t.roster.setState(m, present)
 	}
@@ -180,14 +181,18 @@ func (t *Table) isExcused(m *member, anyStays bool) bool {
 // reindex rebuilds the indexes after a change of the roster.
 func (t *Table) reindex() {
 	t.holders, t.voters, t.strays, t.announced, t.lingering = nil, nil, nil, nil, nil
+	t.unproven = 0
 	for _, m := range t.roster.all {
 		if m.isHolder() {
 			t.holders = append(t.holders, m)
 		}
-		if t.isVoter(m) {
+		switch {
+		case t.isVoter(m):
 			t.voters = append(t.voters, m)
-		} else if m.state == missing {
+		case m.state == missing:
 			t.strays = append(t.strays, m)
+		case m.state == exited && t.isGrown && m.status.durable && !m.Gateway && !m.Draining:
+			t.unproven++
 		}
 		if m.announced {
 			t.announced = append(t.announced, m)
@@ -251,7 +256,7 @@ func (t *Table) TakeExcused() []ring.Member {
 
 // Answering returns how many nodes may admit their shares while a holder is missing.
 func (t *Table) Answering() int {
-	return t.roster.inState[present] + len(t.strays) + count(t.electorate.members, func(m *member) bool { return m.state != present })
+	return t.roster.inState[present] + len(t.strays) + t.unproven + count(t.electorate.members, func(m *member) bool { return m.state != present })
 }
 
 // Len returns the number of members on record.
