@@ -11,19 +11,19 @@ type scenario uint8
 
 // The scenarios.
 const (
-	moves        scenario = iota // nodes join and leave; no message is lost
-	roughMoves                   // the same, but messages are lost, late and repeated
-	kills                        // processes die, and their addresses refuse connections
-	deaths                       // hosts die, which only gossip detects
-	pauses                       // nodes stand still for a while
-	cutsBoth                     // the network falls into two parts
-	cutsOneWay                   // some nodes cannot be heard, but hear others
-	restarts                     // nodes come back under the same name
-	flaps                        // gossip reports live nodes as dead
-	rejections                   // firewalls refuse connections to live processes
-	halfBroken                   // one link breaks, or one disk hangs or is full
-	crashes                      // several nodes crash, and restart in any order
-	replacements                 // hosts are lost in turn, and replaced under new names
+	moves      scenario = iota // nodes join and leave; no message is lost
+	roughMoves                 // the same, but messages are lost, late and repeated
+	kills                      // processes die, and their addresses refuse connections
+	deaths                     // hosts die, which only gossip detects
+	pauses                     // nodes stand still for a while
+	cutsBoth                   // the network falls into two parts
+	cutsOneWay                 // some nodes cannot be heard, but hear others
+	restarts                   // nodes come back under the same name
+	flaps                      // gossip reports live nodes as dead
+	rejections                 // firewalls refuse connections to live processes
+	halfBroken                 // one link breaks, or one disk hangs or is full
+	crashes                    // several nodes crash, and restart in any order
+	lostHosts                  // hosts are lost in turn, and replaced under new names
 	everything
 	scenarios
 
@@ -35,7 +35,7 @@ const (
 )
 
 func (k scenario) String() string {
-	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "rejections", "half-broken", "crashes", "replacements", "everything", "blackouts", "pairs", "leaves in cuts", "joins in cuts", "promotions"}[k]
+	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "rejections", "half-broken", "crashes", "lost hosts", "everything", "blackouts", "pairs", "leaves in cuts", "joins in cuts", "promotions"}[k]
 }
 
 // onlyMoves reports whether nodes only join and leave.
@@ -59,7 +59,7 @@ func (s *sim) nextFault(until time.Duration) {
 		rejections:   {s.reject},
 		halfBroken:   s.whenQuiet(s.breakLink, s.failDisk, s.failDisk),
 		crashes:      s.whenQuiet(s.crashTwice, s.crashMajority),
-		replacements: s.whenQuiet(s.replaceHosts),
+		lostHosts:    s.whenQuiet(s.replaceHosts),
 		flaps:        {s.mistakeBySome, s.mistakeBySome, s.mistakeByAll},
 		blackouts:    {s.join, s.leave, s.blackout, s.blackout},
 		pairs:        {s.killBoth, s.joinAndKillBoth, s.tearAndKillBoth, s.killBothHosts, s.leaveAndKill, s.leaveAndKill, s.thawAndKillBoth, s.thawAndKillBoth, s.refillFleet},

@@ -71,7 +71,7 @@ func (s *sim) runStory() error {
 	const faultsFrom = 3 * time.Second
 	faultsTo := faultsFrom + *faultsFor
 	size := 1 + s.rng.IntN(5)
-	if s.kind >= halfBroken && s.kind <= replacements {
+	if s.kind >= halfBroken && s.kind <= lostHosts {
 		size = max(size, 3+2*s.rng.IntN(2))
 	}
 	for i := range size {
