@@ -187,6 +187,7 @@ func (s *sim) awaitDrained(n *simNode, then func()) {
 			n.disk.commit()
 			s.endNode(n, true)
 			s.saves.left = s.now
+			s.restartIfNeeded(n)
 			for _, o := range s.alive {
 				s.forgetLater(o, n, s.gossipDelay(), true)
 			}

@@ -96,7 +96,7 @@ func (s *sim) saveVoters(n *simNode, record []byte, seq uint64) {
 func (s *sim) reportHealth(n *simNode) {
 	h := Health{DiskFailed: !n.disk.works() && (n.disk.state == diskFull || s.now-n.disk.failedAt >= diskHungAfter)}
 	for _, m := range n.core.order {
-		if !n.gateway && len(s.cuts) > 0 && s.brokenFor(n.id, m.id) >= unreachableAfter {
+		if !n.gateway && len(s.cuts) > 0 && s.brokenFor(n.id, m.id) >= unreachableAfter && s.isProbed(n.id, m.id) {
 			h.Unreachable = append(h.Unreachable, m.id)
 		}
 	}
@@ -122,4 +122,17 @@ func (s *sim) resign(n *simNode, until time.Duration, exit func()) {
 		return
 	}
 	s.after(simTick, func() { s.resign(n, until, exit) })
+}
+
+// restartIfNeeded starts the leaver n again if a network partition has kept it from resigning, and the live voters are no quorum.
+// With journals nothing else restores the quorum, unless an operator forgets n.
+func (s *sim) restartIfNeeded(n *simNode) {
+	if len(s.cuts) == 0 || s.trustsEvidence() || s.isQuorum(func(*simNode) bool { return true }) {
+		return
+	}
+	s.faultAfter(time.Second, func() {
+		if s.nodes[n.id] == n {
+			s.comeBack(n)
+		}
+	})
 }
