@@ -189,6 +189,9 @@ func (h *History) faultCharges(key int32) (all []oracle.Charge) {
 			}
 		}
 		all = append(all, c)
+		if f.Kind == FillDisk || f.Partial || f.Rule.PeerOnly { // buckets move again when the step-down ends, after its backoff
+			all = append(all, oracle.Charge{From: f.Over, To: max(f.Over, h.Took), Refill: transitWait + h.Plan.Delay + h.Late})
+		}
 	}
 	return all
 }

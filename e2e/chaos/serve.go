@@ -89,6 +89,12 @@ type node struct {
 // isUp reports whether n is ready and has not ended.
 func (n *node) isUp() bool { return n.Log.State().Ready && n.Alive() }
 
+// changes returns how often n's members have changed. A node that steps down or returns stays a member.
+func (n *node) changes() int {
+	s := n.Log.State()
+	return s.Changes - s.Reassigned
+}
+
 // lastLines returns the end of n's log, for an error message.
 func (n *node) lastLines() string { return n.Log.Tail(5) }
 
@@ -249,7 +255,7 @@ func (f *fleet) endBySignal(ctx context.Context, name string, sig syscall.Signal
 	}
 	f.disconnect(n)
 	f.mu.Lock()
-	f.past += n.Log.State().Changes
+	f.past += n.changes()
 	f.mu.Unlock()
 	return n, status, nil
 }
@@ -297,7 +303,7 @@ func (f *fleet) Changes() int {
 	changes := f.past
 	for _, n := range f.nodes {
 		if n.Alive() {
-			changes += n.Log.State().Changes
+			changes += n.changes()
 		}
 	}
 	return changes

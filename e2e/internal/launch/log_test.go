@@ -100,3 +100,13 @@ func TestLogIsBounded(t *testing.T) {
 		t.Errorf("a line without an end leaves %d lines and %d more bytes, want 2 and 0", len(lines), len(l.rest))
 	}
 }
+
+// The end of a step-down is distinguished from the loss of a member.
+func TestReassigned(t *testing.T) {
+	var s State
+	s.observe(`{"msg":"members changed","members":3}`)
+	s.observe(`{"msg":"members changed","members":2,"lost":["b"]}`)
+	if s.Changes != 2 || s.Reassigned != 1 {
+		t.Errorf("%d changes, %d of them reassignments; expected 2 and 1", s.Changes, s.Reassigned)
+	}
+}

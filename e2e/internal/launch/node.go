@@ -52,16 +52,20 @@ type Addrs struct {
 // A State is what the whole log of a node shows, including the lines that are not kept.
 type State struct {
 	Addrs
-	Node      string `json:"node"`
-	Ready     bool   `json:"-"` // the node has logged "ready", with its name and addresses
-	Changes   int    `json:"-"` // number of changes of the member set
-	Breakdown string `json:"-"` // first line in which Go's runtime reports a panic, a fatal error or a data race
+	Node       string `json:"node"`
+	Ready      bool   `json:"-"` // the node has logged "ready", with its name and addresses
+	Changes    int    `json:"-"` // number of changes of the member set
+	Reassigned int    `json:"-"` // those of the changes that list no member, as when a step-down ends
+	Breakdown  string `json:"-"` // first line in which Go's runtime reports a panic, a fatal error or a data race
 }
 
 // observe updates s by a line of the log.
 func (s *State) observe(line string) {
 	switch {
 	case strings.Contains(line, `"msg":"members changed"`):
+		if !strings.Contains(line, `":[`) {
+			s.Reassigned++
+		}
 		s.Changes++
 	case !s.Ready && strings.Contains(line, `"msg":"ready"`):
 		s.Ready = json.Unmarshal([]byte(line), s) == nil
