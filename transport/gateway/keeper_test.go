@@ -5,10 +5,10 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A partitionedLimiter reaches only the holder of the key "near" until it heals.
@@ -34,7 +34,7 @@ func TestKeeperRetriesThroughGrace(t *testing.T) {
 		outage  time.Duration
 		givenUp uint64
 	}{{"quota 100", 10 * time.Minute, 0}, {"quota 100", 11 * time.Minute, 1}, {"concurrency 5", time.Minute, 1}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			k := newKeeper(partitionedLimiter{heals: time.Now().Add(tt.outage)}, slog.New(slog.DiscardHandler))
 			for _, key := range []string{"near", "far"} {
 				r := bucket.Request{Key: key, ID: "id", Limit: bucket.MustParseLimit(tt.limit), Reserve: spendFor}

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -146,7 +147,7 @@ func TestVerdicts(t *testing.T) {
 		"host is lost":           {ports{drops, drops, drops}, protocol.ErrPeerSilent, verdicts{}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, tc.ports)
 				read := func() verdicts {
 					a := w.Assess(w.members, nil, "b")
@@ -180,7 +181,7 @@ func TestVerdicts(t *testing.T) {
 // A member that is stalled or overloaded gets no relay, no report, and few probes.
 func TestOverloadIsNotABrokenLink(t *testing.T) {
 	for _, period := range []time.Duration{time.Millisecond, 350 * time.Millisecond, 900 * time.Millisecond, 3 * time.Second, time.Hour} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			w := newWorld(t, ports{stalls(period), stalls(period), open})
 			for range 200 {
 				if w.failFor(100*time.Millisecond, protocol.ErrPeerSilent); w.now().route.ID != "" || len(w.Unreachable()) > 0 {
@@ -195,7 +196,7 @@ func TestOverloadIsNotABrokenLink(t *testing.T) {
 }
 
 func TestSlowMemberIsNotProbed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, ports{open, open, open})
 		for range 50 {
 			w.failFor(200*time.Millisecond, protocol.ErrPeerSilent)
@@ -209,7 +210,7 @@ func TestSlowMemberIsNotProbed(t *testing.T) {
 
 // If a living member closes its connection again and again, a node does not greet it each time.
 func TestGreetsAreSpaced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, ports{open, open, open})
 		if w.failFor(time.Second, protocol.ErrPeerLost); w.now().probes == 0 || w.now().probes > 11 {
 			t.Errorf("%d probes in a second, expected up to 10 for an exit and 1 for the link", w.now().probes)
@@ -220,7 +221,7 @@ func TestGreetsAreSpaced(t *testing.T) {
 // The indirect probe delays the verdict only if the relay hangs. The verdict applies to one run, until gossip drops that.
 func TestExitVerdict(t *testing.T) {
 	for expected, relayed := range map[time.Duration]port{100 * time.Millisecond: rejects, 250 * time.Millisecond: drops} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			w, began := newWorld(t, ports{rejects, relayed, drops}), time.Now()
 			w.OnError(w.b, protocol.ErrPeerLost)
 			if <-w.Changed(); time.Since(began) != expected || !w.hasExited() {
@@ -235,7 +236,7 @@ func TestExitVerdict(t *testing.T) {
 
 // Behind a rejecting link, the loss of the relay is not the member's exit. A refusal that the relay sees is.
 func TestExitBehindRelay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, ports{rejects, open, drops})
 		w.failFor(time.Second, syscall.ECONNREFUSED)
 		w.set(ports{rejects, breaks, drops})
@@ -272,7 +273,7 @@ func TestDNSEvidence(t *testing.T) {
 		"responds through a relay": {ports{drops, open, drops}, all, rest, nil, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, tc.ports)
 				w.with(func(s *worldState) { s.listed = tc.before })
 				if time.Sleep(time.Minute); w.now().queries > 10 {
@@ -293,7 +294,7 @@ func TestDNSEvidence(t *testing.T) {
 }
 
 func TestReprieveIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, began := newWorld(t, ports{}), time.Now()
 		if got := w.Assess(w.withoutB(), w.members, "").Members; !slices.Equal(got, w.withoutB()) {
 			t.Errorf("the members are %v, expected them without the silent b", got)

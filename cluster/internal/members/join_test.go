@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -30,7 +31,7 @@ func (n *loneNode) Meet(context.Context, string) error {
 }
 
 func TestFirstNodeWaitsForOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		j, began := NewJoiner(JoinerConfig{Self: "a", CanFind: true, Log: slog.New(slog.DiscardHandler)}), time.Now()
 		go j.Join(t.Context(), new(loneNode))
 		if <-j.Joined(); time.Since(began) < aloneAfter || time.Since(began) > aloneAfter+time.Second {
@@ -41,7 +42,7 @@ func TestFirstNodeWaitsForOthers(t *testing.T) {
 
 // A node looks for a gone member only while it may, and until that member is forgotten.
 func TestRejoin(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var n loneNode
 		var may atomic.Bool
 		j := NewJoiner(JoinerConfig{Self: "a", Transport: &n, Log: slog.New(slog.DiscardHandler), MayRejoin: func(ring.Member) bool { return may.Load() }})
