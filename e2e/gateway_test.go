@@ -144,6 +144,7 @@ routes:
 	s.waitSettled(fleet)
 	for _, n := range fleet.Alive() {
 		unsettled += int64(metric(t, n, "noria_gateway_given_up_total"))
+		t.Logf("%v refunds were given up", metric(t, n, "noria_refunds_given_up_total"))
 	}
 	// The rest of the quota is left, except for reservations that were not settled, which stay spent.
 	left, wasted := s.left(fleet.Alive()[0]), unsettled*(most+10)
@@ -305,7 +306,7 @@ func (s *streams) read(body io.Reader) {
 	s.broken.Add(1)
 }
 
-// waitSettled waits until no node has outstanding reservations.
+// waitSettled waits until no node has outstanding reservations or settlements.
 func (s *streams) waitSettled(fleet *harness.Fleet) {
 	s.t.Helper()
 	for end := time.Now().Add(harness.Hang); ; time.Sleep(100 * time.Millisecond) {
@@ -315,7 +316,7 @@ func (s *streams) waitSettled(fleet *harness.Fleet) {
 			if err != nil {
 				s.t.Fatal(err)
 			}
-			left += now.Reservations
+			left += now.Reservations + int(metric(s.t, n, "noria_gateway_unsettled"))
 		}
 		if left == 0 {
 			return

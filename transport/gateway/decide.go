@@ -2,9 +2,11 @@ package gateway
 
 import (
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/verdict"
@@ -75,6 +77,9 @@ func (x *exchange) decide(r *http.Request) refusal {
 	if err == nil && x.mayWait() {
 		allowed, err = x.awaitReturns(r)
 	}
+	if err != nil && ctx.Err() != nil || err == nil && !allowed && slices.ContainsFunc(v.Applied, isDegraded) {
+		x.gateway.keeper.cancelUndecided(v.Limits)
+	}
 	switch {
 	case err != nil:
 		p := problem.Unchecked(err)
@@ -88,6 +93,8 @@ func (x *exchange) decide(r *http.Request) refusal {
 	x.keepReservations()
 	return refusal{Problem: v.AwaitTurn(ctx, limiter, bucket.Never)}
 }
+
+func isDegraded(a api.Applied) bool { return a.Decision.Degraded }
 
 // keepReservations begins to renew the reservations of an allowed request. That includes those whose holder did not answer in time,
 // because it may still have made them. If it did not, settling them has no effect.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
 // A keeper renews the reservations of running requests, and settles them when the requests end. It repeats
@@ -99,6 +100,16 @@ func (k *keeper) settle(c charge) (charged int64) {
 		k.settleLater(u)
 	}
 	return u.Cost
+}
+
+// cancelUndecided cancels the reservations of tokens that a slow holder may have made for a request that was not admitted. The
+// limiter refunds them too, but gives up after bucket.HoldFor. Most do not exist, so they get only a quarter of the queue.
+func (k *keeper) cancelUndecided(limits []verdict.Limit) {
+	for i := range limits {
+		if l := &limits[i]; l.Request.Reserve > 0 && l.Unit != verdict.Slots && k.pending.Load() < maxUnsettled/4 {
+			k.settle(charge{k.keepAlive(l.Request, true), 0})
+		}
+	}
 }
 
 // release settles those of due that were not settled before, and waits for at most releaseWait. If a holder does not

@@ -63,6 +63,36 @@ func TestUndecidedBudgetIsNotSpent(t *testing.T) {
 	})
 }
 
+// unrefunded is a limiter whose holders are so slow that both their responses and the refunds come too late.
+type unrefunded struct{ gateway.Limiter }
+
+// Check is CheckAll for one request.
+func (u unrefunded) Check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
+	ds, err := u.CheckAll(ctx, []bucket.Request{r})
+	return ds[0], err
+}
+
+// CheckAll implements gateway.Limiter.
+func (u unrefunded) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error) {
+	_, _ = u.Limiter.CheckAll(ctx, rs)
+	return undecided{}.CheckAll(ctx, rs)
+}
+
+// The gateway cancels what a holder has reserved for a call that was rejected as undecided.
+func TestUndecidedReservationIsCanceled(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b, n := newBilling(t), clustertest.Start(t, "a").Node("a")
+		b.wantUndecided(newRigAt(t, n, "{}", hosts{"billing.internal": b}, func(c *gateway.Config) {
+			c.Policy, c.Limiter, c.Node = b.policy, unrefunded{n}, n
+		}))
+		if n.Status().Reservations == 0 {
+			t.Fatal("the holder has reserved nothing")
+		}
+		time.Sleep(time.Minute) // of the bubble's clock
+		b.call(b.gatewayAt(n), 4000, 0, 200)
+	})
+}
+
 func TestBudgetWithoutJournalIsNotSpent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		path := t.TempDir()
