@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -33,7 +34,7 @@ func newRelayed(t *testing.T, configs map[string]Config, h cluster.Handler) (f *
 			return f.net.dial(ctx, addr)
 		}
 		if c.Mount != nil {
-			server := grpc.NewServer()
+			server := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepTime / 2}))
 			c.Listener = nil
 			c.Mount.Register(server)
 			go server.Serve(host)
