@@ -118,7 +118,9 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 			n.recordTerm(p, pl.Term)
 			n.publishRoute(p)
 		}
-		if q.state == away && q.isReleased() {
+		// After a split two holders may have used one term, and the numbers of their messages are not comparable.
+		isOfOther := q.replicaTerm == pl.Term && q.replicaFrom != nil && q.replicaFrom.id != from.id && n.targetOf(p) == from
+		if q.state == away && (q.isReleased() || isOfOther) {
 			n.dropReplica(p)
 		}
 	}

@@ -98,7 +98,7 @@ func (s *sim) runStory() error {
 	switch {
 	case s.failure != nil:
 	case !s.isCalm():
-		s.fail("all views are the same: %v, since %v; %d faults go on", s.agree, s.agreed, s.openFaults)
+		s.fail("a quorum lives and all views are the same: %v, since %v; %d faults go on", s.agree, s.agreed, s.openFaults)
 	case s.asked < 100:
 		s.fail("only %d requests", s.asked)
 	default:

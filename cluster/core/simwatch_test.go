@@ -98,7 +98,7 @@ func (s *sim) wereBothLost(p int) bool {
 // updateFaults updates the faults of all nodes, and records whether all views are the same.
 func (s *sim) updateFaults() {
 	holders := s.voters()
-	agree := len(s.cuts) == 0 && len(holders) > 0
+	agree := len(s.cuts) == 0 && len(holders) > 0 && s.isQuorum(func(*simNode) bool { return true })
 	for _, n := range holders {
 		hears := func(o *simNode) bool { return o == n || s.hears(n, o) }
 		switch {

@@ -108,8 +108,7 @@ func stagePassOver(t *testing.T, bug string) (shows bool) {
 		}
 		l.advance(40 * time.Millisecond)
 	}
-	delete(l.cores, "b")
-	l.setMembers("a", "0")
+	l.kill("b")
 	l.settle()
 	for p := range simPartitions {
 		shows = shows || l.takeTokens(p, "k", 2)
