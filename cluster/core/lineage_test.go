@@ -173,8 +173,9 @@ func stageHiddenHeir(t *testing.T, bug string) (shows bool) {
 	l.spend(400, false)
 	c := l.holder()
 	others := slices.DeleteFunc(keysOf(l.cores), func(id ring.Member) bool { return id == c.Self || id == c.parts[0].heir.id })
-	l.cut(nil, []ring.Member{c.Self, others[0]})
-	l.setMembers(c.Self, others[0])
+	l.sees[c.Self] = []Member{{ID: c.Self, Boot: 1}, {ID: others[0], Boot: 1}, {ID: others[1], Boot: 1}}
+	l.updateView(c.Self)
+	l.cut(nil, []ring.Member{c.Self, c.heirOf(0).id})
 	for range 3 {
 		l.advance(100 * time.Millisecond)
 		o, _ := c.Copy(l.now, 0, "team 0", "", false)
