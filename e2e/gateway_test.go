@@ -101,7 +101,7 @@ func TestTokensThroughChange(t *testing.T) {
 	t.Parallel()
 	const quota, most = 100_000, 300
 	up := newModel(t)
-	var o harness.Options
+	o := raceOptions()
 	o.Args = append(o.Args, "--config", policyFile(t, fmt.Sprintf(`
 identities:
   keys: {file: KEYS}
