@@ -44,8 +44,8 @@ func (f *budgetFleet) stepDownForDisk(fault diskFault) (repair func()) {
 	repair = f.breakDisk("b", fault)
 	last := f.spendFor(12 * time.Second)
 	f.t.Logf("rejections ended after %v", last)
-	if held := f.Node("b").Status().Partitions; last == 0 || last > 10*time.Second || held > 0 {
-		f.t.Fatalf("rejections ended after %v, and b holds %d partitions; expected at most 10s and none", last, held)
+	if held := f.Node("b").Status().Partitions; !f.isJournalFailing("b") || last > 10*time.Second || held > 0 {
+		f.t.Fatalf("rejections ended after %v, and b holds %d partitions; expected at most 10s, none, and a failing journal", last, held)
 	}
 	f.verify()
 	return repair
