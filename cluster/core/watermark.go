@@ -20,8 +20,17 @@ type announcement struct {
 	keeper    *member
 	whole     uint64 // the number of the keeper's whole replica, which releases name; 0 if it has none
 	watermark uint64 // 0 until a sync change needs one
+	after     uint64 // the number of a whole replica for the next heir, which the watermark must exceed
 	informed  []*member
 	hasQuorum bool
+}
+
+// onFill records that a whole replica with that number is on its way to m. If m is not the keeper, that replica may arrive without this
+// node's knowledge, and lack later changes. These need a new watermark.
+func (a *announcement) onFill(m, keeper *member, round uint64) {
+	if m != keeper {
+		*a = announcement{keeper: keeper, after: round}
+	}
 }
 
 // onReleased records that m has got pl, a release or a watermark.
@@ -57,7 +66,7 @@ func (n *Core) awaitWatermark(now bucket.Instant, o Out, r *Reply) {
 		a.hasQuorum, a.informed = true, nil
 		return
 	}
-	if r.Over = append(r.Over, Place{Partition: pl.Partition}); !isKeeper {
+	if r.Over = append(r.Over, Place{Partition: pl.Partition}); !isKeeper || o.Msg.Round < a.after {
 		return
 	}
 	a.watermark = cmp.Or(a.watermark, o.Msg.Round)
