@@ -21,7 +21,7 @@ func (n *Core) awaitFence(now bucket.Instant, m *member) {
 	sawOthers := m.epoch != n.epoch && m.epoch != 0 || now-n.strangerAt < bucket.Instant(2*n.Beat)
 	until := m.answeredAt + bucket.Instant(n.Fence+drift)
 	if sawOthers {
-		until = max(until, now+bucket.Instant(n.Fence))
+		until = max(until, min(now, until)+bucket.Instant(n.Fence)) // m has handed nothing over after its fence
 	}
 	n.roster.Linger(m.id, until, sawOthers)
 }
