@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// A Lineage finds the records that tell in which branches the keys of a partition have spent: see Store.Branch. Whoever copies only
+// A Lineage finds the records that tell in which branches the keys of a partition have spent: see Store.Branch. Code that copies only
 // some keys must copy these records with them, atomically. Otherwise the copy attributes the debts to the wrong branch, and Restore
 // counts them twice.
 //
@@ -38,7 +38,7 @@ func (s *Store) Lineage(part int) *Lineage {
 // Branch returns the record of the present branch, which belongs to every key.
 func (l *Lineage) Branch() State { return numberState(branchKey, l.branch) }
 
-// Shares returns the records of what the key of st has spent in earlier branches. Most keys have none.
+// Shares returns the records of the spend of the key of st in earlier branches. Most keys have none.
 func (l *Lineage) Shares(now Instant, st *State) (records []State) {
 	if len(l.suffixes) == 0 || !hasAccount(st) {
 		return nil

@@ -58,7 +58,7 @@ func (a *acceptor) save() {
 		a.onSaved(a.seq)
 		return
 	}
-	t.config.Save(record{s.diskSince, t.set, a.vote}.append(nil), a.seq)
+	t.config.Save(record{s.diskSince, t.set, a.vote}.encode(), a.seq)
 }
 
 func (a *acceptor) onSaved(seq uint64) {

@@ -47,7 +47,7 @@ func newStorm(seed uint64) *storm {
 		s.nodes, first = append(s.nodes, &node{Peer: Peer{ID: id}}), first.with(Voter{id, 2, true})
 	}
 	for _, n := range s.nodes {
-		n.saved = record{set: first}.append(nil)
+		n.saved = record{set: first}.encode()
 		n.start(s.now)
 	}
 	return s
@@ -175,8 +175,8 @@ func TestRecordFormat(t *testing.T) {
 	const saved = "\x05\x01\x07\x01\x09\x01\x01\x01b\x04\x00\x01\x01a\x06\x01\x02\x01a\x06\x00\x00"
 	want := record{5, &Set{7, 1, 9, []Voter{{"a", 6, true}}, 1, true, Voter{ID: "b", Boot: 4}}, vote{promised: ballot{2, "a", 6}}}
 	got, err := readRecord([]byte(saved))
-	if diff := cmp.Diff(want, got, cmp.AllowUnexported(record{}, vote{}, ballot{})); err != nil || diff != "" || string(want.append(nil)) != saved {
-		t.Errorf("%v, written as %q (-want +got):\n%s", err, want.append(nil), diff)
+	if diff := cmp.Diff(want, got, cmp.AllowUnexported(record{}, vote{}, ballot{})); err != nil || diff != "" || string(want.encode()) != saved {
+		t.Errorf("%v, written as %q (-want +got):\n%s", err, want.encode(), diff)
 	}
 	for size := range len(saved) {
 		if _, err := readRecord([]byte(saved[:size])); err == nil {

@@ -71,8 +71,8 @@ type record struct {
 	vote      vote
 }
 
-func (r record) append(b []byte) []byte {
-	return appendVote(appendSet(appendUints(b, r.diskSince), r.set), r.vote)
+func (r record) encode() []byte {
+	return appendVote(appendSet(appendUints(nil, r.diskSince), r.set), r.vote)
 }
 
 func readRecord(b []byte) (record, error) {
