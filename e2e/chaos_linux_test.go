@@ -1,0 +1,48 @@
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/noriahq/noria/e2e/chaos"
+	"github.com/noriahq/noria/e2e/harness"
+)
+
+// Real nodes keep every guarantee through the built-in plans with partial failures.
+//
+//test:tier long
+func TestChaosPartialFailures(t *testing.T) {
+	if _, err := exec.LookPath("nft"); err != nil || os.Geteuid() != 0 {
+		t.Skip("firewalls need root and the nft command")
+	}
+	for _, name := range []string{"firewall", "firewall-stateless", "firewall-peer", "broken-link", "full-disk", "proxy", "quorum-loss"} {
+		t.Run(name, func(t *testing.T) {
+			harness.AvoidMidnight()
+			text, err := chaos.BuiltIn(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			plan, err := chaos.Parse(text, true)
+			if err != nil {
+				t.Fatal(err)
+			}
+			config := chaos.ServeConfig{Binary: harness.Build(t), PeerWait: plan.PeerWait, Proxy: plan.Proxy}
+			if plan.State {
+				config.State = t.TempDir()
+			}
+			if config.Networks, err = chaos.NewNetworks(t.Context(), 0, 0); err != nil {
+				t.Skipf("this machine has no network namespaces: %v", err)
+			}
+			h, v := runPlan(t, plan, chaos.Serve(config))
+			for _, p := range v.Promises {
+				if !p.Kept {
+					t.Errorf("broken: %+v", p)
+				}
+			}
+			if len(h.Undone) > 0 || v.Requests.Denied == 0 {
+				t.Errorf("%+v did not happen, and requests are %+v; expected all steps, and exhausted quotas", h.Undone, v.Requests)
+			}
+		})
+	}
+}
