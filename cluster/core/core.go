@@ -45,6 +45,8 @@
 //  16. At a node with a journal a lost partition is unknown. It begins a branch, as do a new partition, one from a torn journal, and
 //     all partitions of a side that has a majority only because missing holders have stopped counting. The quotas of different
 //     branches are added, in place of rule 11.
+//  17. A node with a journal confirms a sync change only if a quorum can tell that the replicas of former heirs lack it: by rule 6,
+//     or by a watermark.
 //
 // # Simulator
 //

@@ -106,6 +106,7 @@ func (a *Agreement) Observe(now bucket.Instant, from ring.Member, encoded string
 			return
 		}
 		m.status, m.body, a.isChanged = s, body, true
+		m.hasDisk = s.durable
 	}
 	s := &m.status
 	s.digest, s.seq, m.statusAt = digest, seq, now

@@ -61,6 +61,7 @@ type member struct {
 	contact
 
 	voter     Voter // its entry in the set; zero if it has none
+	hasDisk   bool  // its last status said so, perhaps before it last appeared
 	presumed  bool  // it is a voter while the set is open
 	counts    bool  // it is a voter and not excused
 	announced bool  // heartbeats report its end

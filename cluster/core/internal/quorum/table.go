@@ -191,7 +191,7 @@ func (t *Table) reindex() {
 			t.voters = append(t.voters, m)
 		case m.state == missing:
 			t.strays = append(t.strays, m)
-		case m.state == exited && t.isGrown && m.status.durable && !m.Gateway && !m.Draining:
+		case m.state == exited && t.isGrown && m.hasDisk && !m.Gateway && !m.Draining:
 			t.unproven++
 		}
 		if m.announced {
