@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -56,6 +57,10 @@ func (n *Core) resumeFromLapse(now bucket.Instant) bool {
 		return true
 	}
 	heardAt := n.voters.ConfirmedAt(func(id ring.Member) bool { return n.members[id].isWitness })
+	if heardAt == quorum.Never { // the witnesses are no quorum, so waiting is of no use
+		n.stopDeciding(now)
+		return true
+	}
 	if heardAt <= now-bucket.Instant(n.Fence) {
 		return false
 	}
