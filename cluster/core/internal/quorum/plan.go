@@ -118,24 +118,29 @@ func (p *planner) admit(now bucket.Instant) *Set {
 	return nil
 }
 
-// removeDeparted removes a leaver, or a silent voter that has a replacement. It waits while a voter has just returned: that voter
-// must first hear which replicas are current, because a quorum of the smaller set may have nobody else who knows.
+// removeDeparted removes a leaver, or a silent voter that has a replacement.
 func (p *planner) removeDeparted(now bucket.Instant) *Set {
 	t := p.table
-	if slices.ContainsFunc(t.holders, func(m *member) bool { return m.hasReturned && now.Sub(m.since) < t.config.Fence }) {
-		return nil
-	}
 	hasReplacement := len(t.voters) > max(t.set.Target, minVoters)
 	for _, m := range t.voters {
 		isAbsent := m.state != present && !t.self.status.isStopping
 		isSilent := isAbsent && now.Sub(m.since) >= replaceFences*t.config.Fence
 		if m.status.resigns || m.isRetired || isAbsent && m.Draining || isSilent && hasReplacement {
-			if s := t.set.without(m.ID); p.isViable(now, s) {
+			if s := t.set.without(m.ID); p.isViable(now, s) && p.isInformed(now, s) {
 				return s
 			}
 		}
 	}
 	return nil
+}
+
+// isInformed reports whether a quorum of s is in the view without the voters that have just returned. After a network partition one
+// side must first hear which replicas are current, because it may become a quorum of a smaller set.
+func (p *planner) isInformed(now bucket.Instant, s *Set) bool {
+	t := p.table
+	return 2*count(t.holders, func(m *member) bool {
+		return s.voter(m.ID).ID != "" && (!m.hasReturned || now.Sub(m.since) >= t.config.Fence)
+	}) > len(s.Voters)
 }
 
 func (p *planner) raiseTarget(now bucket.Instant) *Set {

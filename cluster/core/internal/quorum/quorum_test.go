@@ -118,7 +118,7 @@ func (s *storm) step(isRough bool) *node {
 // Each set has one successor, which differs by at most one voter and is not forced. Once the faults end, all nodes vote.
 func TestOneSuccessor(t *testing.T) {
 	changes := 0
-	for seed := range uint64(20) {
+	for seed := range uint64(25) {
 		s, chosen := newStorm(seed), map[uint64]*Set{}
 		for i := range 30_000 {
 			set := s.step(i < 24_000).table.set
