@@ -103,11 +103,34 @@ func TestCrashOfOneInSeven(t *testing.T) {
 		}
 		stop := checkSteadily(t, time.Millisecond, living...)
 		time.Sleep(2 * time.Second)
+		key, l := c.KeyAt("n06", "key"), limit(t, "quota 10")
 		c.Kill("n06")
+		for _, n := range living { // a node notices the crash with its next message, which random keys would delay at random
+			go func() { _, _ = n.Peek(t.Context(), key, l) }()
+		}
 		time.Sleep(300 * time.Millisecond)
 		longest, degraded := stop()
 		if longest > 200*time.Millisecond || degraded > 0 {
 			t.Errorf("a check waited for %v, and %d were degraded; want at most 200ms, and none", longest, degraded)
 		}
 	})
+}
+
+// Idle holders notice a crash only with their next heartbeat. Failover still takes less than half a second.
+//
+//test:race long
+func TestCrashAmongIdleHolders(t *testing.T) {
+	for phase := range time.Duration(5) {
+		bubble.Test(t, func(t *testing.T) {
+			c := clustertest.Start(t, names(5)...)
+			c.Net.SetLatency(time.Millisecond)
+			r := bucket.Request{Key: c.KeyAt("n04", "key"), Limit: limit(t, "quota 10"), Cost: 1}
+			time.Sleep(5*time.Second + phase*50*time.Millisecond)
+			c.Kill("n04")
+			began := time.Now()
+			if d, err := c.Node("n00").Check(t.Context(), r); err != nil || !d.Allowed || d.Degraded || time.Since(began) >= 500*time.Millisecond {
+				t.Errorf("after %v: %+v, %v", time.Since(began), d, err)
+			}
+		})
+	}
 }
