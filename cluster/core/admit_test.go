@@ -54,8 +54,8 @@ func TestAdmissionStopsNobody(t *testing.T) {
 			l.setMembers(all[:size]...)
 			l.advance(20 * time.Millisecond)
 			for id, c := range l.cores {
-				if c.Size() != size || c.counts.Fenced > 0 {
-					t.Errorf("%d join %d: %s counts %d, and stopped %d times", size-old, old, id, c.Size(), c.counts.Fenced)
+				if c.Size() != size || c.tally.counts.Fenced > 0 {
+					t.Errorf("%d join %d: %s counts %d, and stopped %d times", size-old, old, id, c.Size(), c.tally.counts.Fenced)
 				}
 			}
 			l.settle()
@@ -215,7 +215,7 @@ func TestLoneFounderHearsOfAnother(t *testing.T) {
 	a := l.start("a", false)
 	l.setMembers("a")
 	a.roster.Miss(l.now, []quorum.Run{{ID: "b", Boot: 1}}, true)
-	if l.advance(a.Fence - a.Config.Tick); a.counts.Fenced > 0 {
+	if l.advance(a.Fence - a.Config.Tick); a.tally.counts.Fenced > 0 {
 		t.Error("a has stopped deciding before gossip could report b")
 	}
 	l.advance(2 * a.Config.Tick)
@@ -239,7 +239,7 @@ func TestJoiningOutlastsLeavingVoter(t *testing.T) {
 			l.updateView(m.ID)
 		}
 		l.advance(300 * time.Millisecond)
-		if f := l.cores["f"]; !f.IsDeciding(l.now) || f.counts.Fenced > 0 {
+		if f := l.cores["f"]; !f.IsDeciding(l.now) || f.tally.counts.Fenced > 0 {
 			t.Errorf("%s see that a leaves, and f has stopped deciding", told)
 		}
 	}

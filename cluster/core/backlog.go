@@ -24,8 +24,9 @@ const orphanSteps = 20
 
 // A backlog is the state of the work that is spread over several steps.
 type backlog struct {
+	parts []partition
+
 	touched   int          // buckets that were copied or removed in this step
-	discarded int          // the number of partitions with isDiscarded
 	hasMerges bool         // the last Tick has left saved buckets of held partitions for the next one
 	awaited   partitionSet // partitions for which requests have waited since the last view
 }
@@ -36,15 +37,52 @@ func (n *Core) Await(p ring.Partition) { n.backlog.awaited.add(int(p)) }
 
 // moveAwaitedFirst moves to the front of a queue those partitions for which requests wait, and on which this node does not decide.
 // If a node stops deciding while it leaves, all its partitions are like that, and their handoff may take many seconds.
-func (n *Core) moveAwaitedFirst(queue []int) {
+func (b *backlog) moveAwaitedFirst(queue []int) {
 	moved := 0
 	for i, p := range queue {
-		if n.backlog.awaited.has(p) && n.parts[p].state != holding {
+		if b.awaited.has(p) && b.parts[p].state != holding {
 			copy(queue[moved+1:], queue[moved:i])
 			queue[moved] = p
 			moved++
 		}
 	}
+}
+
+// listAwaited returns partitions that m is about to send, and for which requests wait here. It returns no more than fit into the
+// next message of m.
+func (b *backlog) listAwaited(m *member) (places []Place) {
+	for p := range b.awaited.below(len(b.parts)) {
+		if q := &b.parts[p]; q.promisedBy == m && q.state != holding {
+			if places = append(places, Place{Partition: ring.Partition(p)}); len(places) == maxMessageParcels {
+				break
+			}
+		}
+	}
+	return places
+}
+
+// learnAwaited records the result of another node's listAwaited.
+func (b *backlog) learnAwaited(places []Place) {
+	for i := range places {
+		if p := places[i].Partition; int(p) < len(b.parts) {
+			b.awaited.add(int(p))
+		}
+	}
+}
+
+// importCopy merges all of p in one store into another. If that is full, the other buckets are still imported.
+func (b *backlog) importCopy(now bucket.Instant, p int, from, to *bucket.Store) {
+	if since, cold := from.Cold(p); cold {
+		to.SetCold(p, since, true)
+	}
+	b.importBuckets(now, p, from, to)
+}
+
+// importBuckets is importCopy without the mark of a cold partition.
+func (b *backlog) importBuckets(now bucket.Instant, p int, from, to *bucket.Store) {
+	b.touched += from.Len(p)
+	_ = to.Restore(now, p, from.Export(now, p), from.ExportReserved(now, p))
+	_ = to.ImportIDs(now, p, from.ExportIDs(now, p))
 }
 
 // workOffBacklog does one step's share of the waiting work. Orphans come before the removal of dropped replicas.
@@ -55,17 +93,8 @@ func (n *Core) workOffBacklog(now bucket.Instant) {
 		return
 	}
 	b.touched = 0
-	for p := 0; b.discarded > 0 && b.touched < maxStepRemovals; p++ {
-		n.purgeReplica(p)
-	}
-}
-
-// purgeReplica removes the buckets that dropReplica has left in Replicas. It must precede every import into the replica of p.
-func (n *Core) purgeReplica(p int) {
-	if q := &n.parts[p]; q.isDiscarded {
-		q.isDiscarded = false
-		n.backlog.discarded--
-		n.backlog.touched += n.Replicas.Drop(p)
+	for p := 0; n.replicas.discarded > 0 && b.touched < maxStepRemovals; p++ {
+		n.replicas.purge(p)
 	}
 }
 

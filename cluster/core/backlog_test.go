@@ -135,7 +135,7 @@ func (l *crowdedLab) checkWhole() {
 			l.t.Fatalf("partition %d has %d buckets, want %d; cold: %v", p, c.Store.Len(p), want, cold)
 		}
 		for id, o := range l.cores {
-			if got, isHeir := o.Replicas.Len(p), c.heirOf(p).name() == id; isHeir && got != want || !isHeir && got != 0 {
+			if got, isHeir := o.Replicas.Len(p), c.rings.heirOf(p).name() == id; isHeir && got != want || !isHeir && got != 0 {
 				l.t.Fatalf("%s has %d replicas of the %d buckets of partition %d; it is the heir: %v", id, got, want, p, isHeir)
 			}
 		}
@@ -265,7 +265,7 @@ func TestQueuesAreSentInSteps(t *testing.T) {
 // A new replica has nothing of a dropped one whose buckets were not removed yet.
 func TestDroppedReplicaDoesNotReturn(t *testing.T) {
 	for name, fill := range map[string]func(l *lab, c *Core, p int){
-		"from the holder": func(l *lab, c *Core, p int) { c.applyReplica(l.now, p, &Parcel{}, 1, true) },
+		"from the holder": func(l *lab, c *Core, p int) { c.replicas.apply(l.now, p, &Parcel{}, 1, true) },
 		"after a handoff": func(l *lab, c *Core, p int) { c.keepAsReplica(l.now, p, nil, c.parts[p].term+1) },
 	} {
 		l := newLab(t, "a", "b")
@@ -274,7 +274,7 @@ func TestDroppedReplicaDoesNotReturn(t *testing.T) {
 		l.settle()
 		b := l.cores["b"]
 		b.Replicas.SetCold(p, l.now, true)
-		if b.dropReplica(p); b.Replicas.Len(p) != 1 {
+		if b.replicas.drop(p); b.Replicas.Len(p) != 1 {
 			t.Fatalf("%d buckets wait for their removal, want 1", b.Replicas.Len(p))
 		}
 		fill(l, b, p)
@@ -310,8 +310,8 @@ func TestSavedMergesInSteps(t *testing.T) {
 	l.step(func() { l.setMembers("a", "b") })
 	l.run()
 	for p, want := range l.keys {
-		if c := l.holderOf(p); c.Store.Len(p) != want || l.cores[c.heirOf(p).id].Replicas.Len(p) != want {
-			t.Fatalf("partition %d has %d buckets, and its replica %d; want %d", p, c.Store.Len(p), l.cores[c.heirOf(p).id].Replicas.Len(p), want)
+		if c := l.holderOf(p); c.Store.Len(p) != want || l.cores[c.rings.heirOf(p).id].Replicas.Len(p) != want {
+			t.Fatalf("partition %d has %d buckets, and its replica %d; want %d", p, c.Store.Len(p), l.cores[c.rings.heirOf(p).id].Replicas.Len(p), want)
 		}
 	}
 }

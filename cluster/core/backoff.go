@@ -21,17 +21,17 @@ type backoff struct {
 }
 
 // backOff records whether m has answered o, and sets the time at which m gets the next message from a queue.
-func (n *Core) backOff(now bucket.Instant, m *member, o Out, isAnswered bool) {
+func (m *member) backOff(now bucket.Instant, o Out, isAnswered bool, config *Config) {
 	b, kind := &m.backoff, o.Msg.Kind
 	switch {
 	case isAnswered:
-		if b.trip = min(now.Sub(o.Sent), n.Call); b.failures > 0 && o.Sent >= b.failedAt {
-			b.failures, m.resumeAt = 0, min(m.resumeAt, b.failedAt+bucket.Instant(n.Retry))
+		if b.trip = min(now.Sub(o.Sent), config.Call); b.failures > 0 && o.Sent >= b.failedAt {
+			b.failures, m.resumeAt = 0, min(m.resumeAt, b.failedAt+bucket.Instant(config.Retry))
 		}
 	case kind == Handoff, kind == Replicate, kind == Release:
 		if b.failures == 0 || o.Sent > b.failedAt && o.Sent >= m.resumeAt {
 			b.failures, b.failedAt = min(b.failures+1, maxDoublings+1), now
-			m.resumeAt = now + bucket.Instant(n.Retry<<(b.failures-1))
+			m.resumeAt = now + bucket.Instant(config.Retry<<(b.failures-1))
 		}
 	}
 }
@@ -49,7 +49,7 @@ const probeChanges = 64
 // changesToTake returns how many changes this Tick takes from the store. If they would all be put back, it takes only a few.
 func (n *Core) changesToTake() int {
 	mayConfirm := func(m *member) bool { return m == nil || !m.isBusy() && !m.isFailing() }
-	if len(n.heirMembers) == 0 || slices.ContainsFunc(n.heirMembers, mayConfirm) {
+	if len(n.rings.heirMembers) == 0 || slices.ContainsFunc(n.rings.heirMembers, mayConfirm) {
 		return maxChanges
 	}
 	for p := range n.parts {
@@ -69,12 +69,11 @@ type stall struct {
 
 // delayClaims puts off the next round, after one that could start no orphan. The pause is at least as long as that round took.
 // A takeover may have to wait for the views of others and for a fence, so the pause grows further only after two fences.
-func (n *Core) delayClaims(now bucket.Instant) {
-	s, c := &n.stall, &n.claim
+func (s *stall) delayClaims(now bucket.Instant, c *claim, config *Config) {
 	if !s.isOn {
 		s.isOn, s.since = true, now
 	}
-	pause := max(now.Sub(s.sentAt), (now.Sub(s.since)-2*n.Fence)/4)
-	next := now + bucket.Instant(min(pause, n.Retry<<(maxDoublings-1)))
+	pause := max(now.Sub(s.sentAt), (now.Sub(s.since)-2*config.Fence)/4)
+	next := now + bucket.Instant(min(pause, config.Retry<<(maxDoublings-1)))
 	c.claimAt, c.recheckAt = max(c.claimAt, next), max(c.recheckAt, next)
 }

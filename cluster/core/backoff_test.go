@@ -73,9 +73,9 @@ func TestClaimsBackOff(t *testing.T) {
 	l.sees["a"] = l.sees["a"][:2]
 	l.updateView("a")
 	roundsIn := func(d time.Duration) uint64 {
-		before := l.cores["a"].counts.Claims
+		before := l.cores["a"].tally.counts.Claims
 		l.advance(d)
-		return l.cores["a"].counts.Claims - before
+		return l.cores["a"].tally.counts.Claims - before
 	}
 	if got := roundsIn(2400 * time.Millisecond); got < 39 {
 		t.Errorf("%d rounds in the first 2.4 s, want one in each 60 ms", got)

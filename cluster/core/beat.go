@@ -70,7 +70,7 @@ func (n *Core) beatInterval(now bucket.Instant) time.Duration {
 	if n.Gateway && !n.leaving && (n.Size() == 0 || n.voters.IsInView()) { // otherwise its voter set may be outdated
 		return n.Call
 	}
-	if n.Gateway || n.quiet || n.IsAdmitted() && n.seesOneView() && !n.hasNews(now) {
+	if n.Gateway || n.fence.quiet || n.IsAdmitted() && n.seesOneView() && !n.hasNews(now) {
 		return n.steadyBeat()
 	}
 	return n.Beat

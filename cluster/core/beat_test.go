@@ -38,7 +38,7 @@ func TestChangesCountAsBeats(t *testing.T) {
 		t.Errorf("after the end of a member a node sends another %.1f beats a second, want 10", got)
 	}
 	for _, n := range l.nodes {
-		if n.core.counts.Fenced > 0 {
+		if n.core.tally.counts.Fenced > 0 {
 			t.Errorf("%s has stopped deciding", n.id)
 		}
 	}

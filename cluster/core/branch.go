@@ -103,14 +103,14 @@ func (n *Core) setAside(now bucket.Instant, p int, term Term) {
 	}
 	if q.state == holding && q.ownTerm.era() < term.era() { // on the other side of a cut; the new holder may not ask for p again
 		n.stopHolding(p, stale)
-		n.countMove(GivenUp, "")
+		n.tally.countMove(GivenUp, "")
 	}
 	if q.state == stale && q.ownTerm.era() < term.era() {
 		c := savedCopy{isJournaled: true}
 		if q.completeTerm >= q.ownTerm {
 			c.whole = lastWhole
 		}
-		n.addSaved(now, p, n.Store, q.ownTerm, c)
+		n.saved.add(now, p, n.Store, q.ownTerm, c)
 		n.stopHolding(p, away)
 		n.Store.Drop(p)
 		q.completeTerm, q.heldTerm, q.incoming = 0, 0, nil
@@ -119,39 +119,7 @@ func (n *Core) setAside(now bucket.Instant, p int, term Term) {
 		return
 	}
 	if q.maybeLastCopy {
-		n.addSaved(now, p, n.Replicas, q.replicaTerm, savedCopy{isJournaled: true, seq: q.replicaSeq, whole: q.replicaWhole})
+		n.saved.add(now, p, n.Replicas, q.replicaTerm, savedCopy{isJournaled: true, seq: q.replicaSeq, whole: q.replicaWhole})
 	}
-	n.dropReplica(p)
-}
-
-// addSaved merges a copy of p into the saved buckets.
-func (n *Core) addSaved(now bucket.Instant, p int, from *bucket.Store, term Term, c savedCopy) {
-	q := &n.parts[p]
-	if n.Saved == nil {
-		n.Saved = n.NewSaved()
-	}
-	if q.savedTerm == 0 {
-		n.unsaved++
-		n.Saved.Drop(p) // dropSaved has left earlier buckets there
-	}
-	n.importCopy(now, p, from, n.Saved)
-	if term >= q.savedTerm {
-		q.savedTerm, q.saved = term, c
-	}
-	q.savedFor = nil
-}
-
-// importCopy merges all of p in one store into another. If that is full, the other buckets are still imported.
-func (n *Core) importCopy(now bucket.Instant, p int, from, to *bucket.Store) {
-	if since, cold := from.Cold(p); cold {
-		to.SetCold(p, since, true)
-	}
-	n.importBuckets(now, p, from, to)
-}
-
-// importBuckets is importCopy without the mark of a cold partition.
-func (n *Core) importBuckets(now bucket.Instant, p int, from, to *bucket.Store) {
-	n.backlog.touched += from.Len(p)
-	_ = to.Restore(now, p, from.Export(now, p), from.ExportReserved(now, p))
-	_ = to.ImportIDs(now, p, from.ExportIDs(now, p))
+	n.replicas.drop(p)
 }

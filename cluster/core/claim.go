@@ -47,11 +47,10 @@ func (n *Core) claimAll(now bucket.Instant) {
 	n.beginRound(now)
 }
 
-// isPromised reports whether another member is about to hand p over.
-func (n *Core) isPromised(now bucket.Instant, p int) bool {
-	q := &n.parts[p]
+// isPromised reports whether another member is about to hand q over. retry is Config.Retry.
+func (q *partition) isPromised(now bucket.Instant, retry time.Duration) bool {
 	m := q.promisedBy
-	return m != nil && now < max(q.promisedUntil, m.handedAt+bucket.Instant(promiseRetries*n.Retry))+m.backoff.lateness()
+	return m != nil && now < max(q.promisedUntil, m.handedAt+bucket.Instant(promiseRetries*retry))+m.backoff.lateness()
 }
 
 // promiseRetries is how long this node waits for a promised handoff, in units of Config.Retry.
@@ -80,12 +79,12 @@ func (n *Core) beginRound(now bucket.Instant) {
 	for p := range n.parts {
 		q := &n.parts[p]
 		sure = sure && !q.othersMayHave
-		if q.state == holding && !q.othersMayHave || !n.isTarget(p) {
+		if q.state == holding && !q.othersMayHave || !n.rings.isTarget(p) {
 			continue
 		}
 		n.nothingToClaim = false
 		switch {
-		case n.isPromised(now, p):
+		case q.isPromised(now, n.Retry):
 		case q.state == holding:
 			doubted = append(doubted, p)
 		case may && len(c.wanted) < maxClaim:
@@ -159,7 +158,7 @@ func (n *Core) nextDoubted(now bucket.Instant, doubted []int) []int {
 // sendClaims claims the wanted partitions from the members for which the given function returns true.
 func (n *Core) sendClaims(now bucket.Instant, ask func(m *member) bool) {
 	c := &n.claim
-	n.counts.Claims++
+	n.tally.counts.Claims++
 	n.stall.sentAt = now
 	c.round, c.elsewhere, c.replicas = n.seq, make([]bool, len(c.wanted)), make([]replica, len(c.wanted))
 	wanted := make([]ring.Partition, len(c.wanted))
@@ -199,13 +198,13 @@ func (n *Core) onClaim(m *member, msg *Message) []Place {
 // statusFor returns this node's answer to m's claim of p.
 func (n *Core) statusFor(m *member, p int) Status {
 	q := &n.parts[p]
-	named := n.targetOf(p) == m
+	named := n.rings.targetOf(p) == m
 	switch {
 	case q.state == sending && q.receiver != m:
 		return Keeps // the partition may have arrived at the other member
 	case q.state != away && named:
 		return Sends
-	case q.state != away || n.isTarget(p):
+	case q.state != away || n.rings.isTarget(p):
 		return Keeps
 	}
 	return Nothing
@@ -302,7 +301,7 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own 
 		}
 		c.elsewhere[i] = true
 	}
-	n.publishRoute(p)
+	n.routes.publish(p)
 }
 
 // memberToAsk returns the member to which this node sends requests for a partition, after m has named its holder. That is the

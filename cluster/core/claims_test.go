@@ -119,8 +119,8 @@ func TestManyClaims(t *testing.T) {
 		n.parts[p].replicaSeq, n.parts[p].replicaWhole = lastWhole, lastWhole
 		msg.Wanted = append(msg.Wanted, ring.Partition(p))
 	}
-	n.self = noIndex
-	r := &Reply{Places: n.onClaim(m, msg), Over: n.reportReplicas(msg.Wanted)}
+	n.rings.self = noIndex
+	r := &Reply{Places: n.onClaim(m, msg), Over: n.replicas.report(msg.Wanted)}
 	r.fitReports()
 	if got := len(r.Append(nil)); got > 256<<10 {
 		t.Errorf("an answer to a claim has %d bytes, want at most %d", got, 256<<10)
@@ -187,7 +187,7 @@ func TestRefusedHandoff(t *testing.T) {
 	l.setMembers("a", "b", "-c")
 	l.settle()
 	for id, c := range l.cores {
-		if got := c.counts.Moved[GivenUp]; got > 0 {
+		if got := c.tally.counts.Moved[GivenUp]; got > 0 {
 			t.Errorf("%s gave up %d partitions that no other node has", id, got)
 		}
 		for p := range c.parts {

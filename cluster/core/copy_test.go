@@ -103,7 +103,7 @@ func TestTickAfterCopy(t *testing.T) {
 				l.deliver("a", o)
 			}
 			a.Tick(l.now)
-			if got := len(a.changes) > 0; got != c.isRepeated {
+			if got := len(a.feed.changes) > 0; got != c.isRepeated {
 				t.Errorf("the Tick has changes: %v, want %v", got, c.isRepeated)
 			}
 			l.advance(time.Second)

@@ -71,14 +71,10 @@ type Term uint64
 // methods must not go back.
 type Core struct {
 	Config
-	table        *ring.Table    // the ring, which names the target of each partition; nil before the first view
-	self         int            // this node's index in table, noIndex while it leaves
-	heirs        *ring.Table    // the ring that names the heir of each partition
-	me           *member        // this node, for fields that name a member; marked as gone, because it is not in n.members
-	tableMembers []*member      // the members of table; nil for one that this node does not see
-	heirMembers  []*member      // the same for the table n.heirs
-	epoch        uint64         // a hash of the view, with everything that nodes must agree on
-	viewAt       bucket.Instant // when the view came
+	rings  rings
+	me     *member        // this node, for fields that name a member; marked as gone, because it is not in n.members
+	epoch  uint64         // a hash of the view, with everything that nodes must agree on
+	viewAt bucket.Instant // when the view came
 
 	leaving bool // this node is draining in its own view
 	founded bool // this node has heard that some partition has had a holder
@@ -86,7 +82,7 @@ type Core struct {
 
 	members map[ring.Member]*member // the other live members
 	order   []*member               // the members, sorted by ID
-	parts   []partition
+	parts   []partition             // never reallocated, because components such as routes and replicas share it
 
 	roster     *quorum.Table
 	voters     *quorum.Electorate
@@ -95,14 +91,13 @@ type Core struct {
 	isPromoted bool           // this node has been a gateway in this run
 	strangerAt bucket.Instant // the last time at which a node that is not in the view sent a message
 
-	unsaved   int  // the number of partitions with saved buckets that are not merged yet
-	savedLost bool // the saved state could not be read
-	sealed    bool // this node has stopped deciding for good
+	saved  savedStore
+	sealed bool // this node has stopped deciding for good
 
 	upgradeHolders int    // see Upgrade.Begin
 	upgradeEpoch   uint64 // of the view in which Upgrade last marked a partition
 
-	returning map[savedOf]*chunks // saved buckets of other nodes that are arriving
+	returning returningCopies
 
 	recorder recorder
 	restart  restart
@@ -112,42 +107,26 @@ type Core struct {
 	held           int  // partitions that this node decides on
 	nothingToClaim bool // at the last call of beginRound no partition was missing or had to be rechecked, and nothing has changed since
 
-	goneIDs     goneIDs
-	replaced    replacements
-	claim       claim
-	stall       stall
-	backlog     backlog
-	doubt       doubt
-	lapse       lapse
-	meetings    uint64 // the last member.ownMeeting
-	counts      Counts
-	pace        pace
-	leavingPace pace   // limits the handoffs of this node while it leaves
-	keptFrom    int    // the partition at which the next call of Keeps begins
-	turn        int    // number of the Tick
-	seq         uint64 // the last number of a round or of a message about replicas
-	out         []Out
-	replicating int // the messages of the kind Replicate from Outbox that are not done, also those to former members
+	replicas replicaStore
+	claim    claim
+	stall    stall
+	backlog  backlog
+	doubt    doubt
+	lapse    lapse
+	meetings uint64 // the last member.ownMeeting
+	tally    tally
+	paces    paces
+	keptFrom int    // the partition at which the next call of Keeps begins
+	turn     int    // number of the Tick
+	seq      uint64 // the last number of a round or of a message about replicas
+	out      []Out
 
-	routes       []atomic.Uint64 // by partition, for Route
-	routeNames   atomic.Pointer[[]ring.Member]
-	routeNumbers map[ring.Member]int // by member: its number in routeNames, counted from 1
-
-	changes    []bucket.Change // buffer of replicateChanges
-	scratch    scratch         // memory of the messages with changes
-	sorting    []uint64        // buffer of sortByPartition
-	prefetched uint64          // only keeps the compiler from dropping the loads of prefetchPart
-	oneState   [1]bucket.State // buffer of applyReplica
-	fence      atomic.Int64    // the Instant at which this node stops deciding; see setFence
-	watches    atomic.Bool     // the owner rests, so Stir has to wake it
-	tickBy     atomic.Int64    // the deadline for the next Tick; a later Tick means that the process was paused
-	quickFence atomic.Int64    // min(fence, tickBy), or 0 while Stir has to wake the owner; most decisions read only this
-	stopped    bool            // this node has stopped deciding, because its fence ended
-	counted    atomic.Int64    // what Counted returns
-	resting    bool            // the owner rests: see Rest
-	quiet      bool            // beats are rare, because nothing happens: see Rest
-	moves      map[Move]int    // since the last call of Moves
-	takeovers  []Takeover      // since the last call of Takeovers
+	routes    routeTable
+	feed      changeFeed
+	fence     fence
+	stopped   bool         // this node has stopped deciding, because its fence ended
+	counted   atomic.Int64 // what Counted returns
+	takeovers []Takeover   // since the last call of Takeovers
 }
 
 // Out is a message that the owner of a Core sends to a member.
@@ -172,21 +151,26 @@ func New(c Config) (*Core, error) {
 	}
 	n := &Core{
 		Config: c.withDefaults(), members: map[ring.Member]*member{}, me: &member{id: c.Self, route: routeSelf, gone: true},
-		parts: make([]partition, c.Partitions), returning: map[savedOf]*chunks{}, minority: minority{dropped: map[ring.Member]bool{}},
+		parts: make([]partition, c.Partitions), returning: returningCopies{}, minority: minority{dropped: map[ring.Member]bool{}},
 	}
-	n.routes, n.routeNumbers = make([]atomic.Uint64, c.Partitions), map[ring.Member]int{c.Self: routeSelf}
-	n.routeNames.Store(&[]ring.Member{c.Self, c.Self, c.Self}) // for routeSelf, routeClosed and routeInDoubt
+	n.routes.init(n.parts, &n.rings, n.me)
+	n.fence.config, n.backlog.parts = &n.Config, n.parts
+	n.doubt = doubt{parts: n.parts, routes: &n.routes}
+	n.recorder = recorder{config: &n.Config, parts: n.parts}
+	n.feed = changeFeed{config: &n.Config, parts: n.parts}
+	n.replicas = replicaStore{config: &n.Config, parts: n.parts, backlog: &n.backlog}
+	n.saved = savedStore{config: &n.Config, parts: n.parts, backlog: &n.backlog}
 	n.roster = quorum.NewTable(quorum.Config{
 		Self: quorum.Peer{ID: c.Self, Boot: c.Boot, Gateway: c.Gateway}, Durable: c.Journal != nil, Save: c.SaveVoters,
 		Fence: n.Fence, Call: n.Call, Forget: c.Forget,
 	})
 	n.voters, n.agreement = n.roster.Electorate(), quorum.NewAgreement(n.roster)
 	n.reporter = reporter{self: c.Self, roster: n.roster, agreement: n.agreement}
-	n.tickBy.Store(math.MaxInt64)
-	n.setFence(math.MaxInt64)
+	n.fence.tickBy.Store(math.MaxInt64)
+	n.fence.set(math.MaxInt64)
 	if c.Gateway {
 		n.stopped = true // it has never decided, so it does not count as fenced
-		n.setFence(0)
+		n.fence.set(0)
 	}
 	for p := range n.parts {
 		n.Store.Freeze(p)
@@ -195,8 +179,8 @@ func New(c Config) (*Core, error) {
 			n.Saved.Freeze(p)
 		}
 	}
-	n.refillPaces(math.MaxInt64)
-	n.pace.last, n.leavingPace.last = 0, 0
+	n.paces.refill(math.MaxInt64, &n.Config)
+	n.paces.normal.last, n.paces.leaving.last = 0, 0
 	return n, nil
 }
 
@@ -219,7 +203,7 @@ func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 		msg.Stage, msg.Inherits = n.reporter.stage(), n.restart.hasFiles && !n.allHeld
 	}
 	o := Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now}
-	if msg.Kind == Claim && n.stopped && (!n.IsAdmitted() || n.counts.Fenced == 0) {
+	if msg.Kind == Claim && n.stopped && (!n.IsAdmitted() || n.tally.counts.Fenced == 0) {
 		o.askedRound, msg.Round = msg.Round, 0
 	}
 	n.out = append(n.out, o)
@@ -235,47 +219,25 @@ func (n *Core) Outbox() []Out {
 // Decides reports whether this node may decide at now on the partitions that it holds. The caller must call it before each change
 // of a bucket, because it also calls Stir. It is safe for concurrent use.
 func (n *Core) Decides(now bucket.Instant) bool {
-	return int64(now) < n.quickFence.Load() || n.decidesAndStirs(now)
-}
-
-func (n *Core) decidesAndStirs(now bucket.Instant) bool {
-	n.Stir()
-	return n.IsDeciding(now) && !n.IsLate(now)
+	return int64(now) < n.fence.quick.Load() || n.fence.decidesAndStirs(now)
 }
 
 // IsLate reports whether this node has probably stood still: see Config.Pause. It is safe for concurrent use.
-func (n *Core) IsLate(now bucket.Instant) bool { return int64(now) >= n.tickBy.Load() }
+func (n *Core) IsLate(now bucket.Instant) bool { return n.fence.isLate(now) }
 
 // IsDeciding is Decides for callers that do not change a bucket. It does not call Stir.
-func (n *Core) IsDeciding(now bucket.Instant) bool { return int64(now) < n.fence.Load() }
+func (n *Core) IsDeciding(now bucket.Instant) bool { return n.fence.isDeciding(now) }
 
 // Holder returns the member that this node believes to hold p, "" if it does not know, and the highest term that it has
 // heard of.
 func (n *Core) Holder(p ring.Partition) (ring.Member, Term) {
-	m, term := n.holderOf(int(p))
+	m, term := n.routes.holderOf(int(p))
 	return m.name(), term
-}
-
-// holderOf is Holder, with nil for "".
-func (n *Core) holderOf(p int) (*member, Term) {
-	q := &n.parts[p]
-	switch {
-	case q.state == holding:
-		return n.me, q.term
-	case q.state == sending:
-		return q.receiver, q.receiverTerm
-	case q.holder != nil:
-		return q.holder, q.term
-	}
-	if m := n.targetOf(p); m != n.me {
-		return m, q.term
-	}
-	return nil, q.term
 }
 
 // LostSaved records that the saved state of this node cannot be read. If it then starts a partition without buckets, the buckets
 // count as lost.
-func (n *Core) LostSaved() { n.savedLost = true }
+func (n *Core) LostSaved() { n.saved.isLost = true }
 
 // Learn records the answer of another node to a request for p. The arguments are the holder of p according to that node, or "" if
 // it knows none, and the highest term of p that it has heard of.
@@ -284,12 +246,12 @@ func (n *Core) Learn(p ring.Partition, holder ring.Member, term Term) {
 	if q.state != away || term < q.term || term > maxTerm {
 		return
 	}
-	if to := n.members[holder]; n.Gateway && q.holder != nil && q.holder != to && to != nil && to == n.targetOf(int(p)) {
-		n.assumeMoved(q.holder, to)
+	if to := n.members[holder]; n.Gateway && q.holder != nil && q.holder != to && to != nil && to == n.rings.targetOf(int(p)) {
+		n.routes.assumeMoved(q.holder, to)
 	}
 	q.holder = n.members[holder] // nil if that member has left; then Holder returns the target
 	n.recordTerm(int(p), term)
-	n.publishRoute(int(p))
+	n.routes.publish(int(p))
 }
 
 // Unlearn makes this node forget the holder of p. Holder and Route then return the target. It is used when two members name each
@@ -297,7 +259,7 @@ func (n *Core) Learn(p ring.Partition, holder ring.Member, term Term) {
 func (n *Core) Unlearn(p ring.Partition) {
 	if q := &n.parts[p]; q.state == away {
 		q.holder, q.maybeLastCopy = nil, q.maybeLastCopy || q.replicaTerm > 0 // the holder may be gone
-		n.publishRoute(int(p))
+		n.routes.publish(int(p))
 	}
 }
 
@@ -306,6 +268,6 @@ func (n *Core) Unlearn(p ring.Partition) {
 func (n *Core) Lost(p ring.Partition, holder ring.Member) {
 	if q := &n.parts[p]; q.holder.name() == holder {
 		q.holder, q.maybeLastCopy = nil, q.replicaTerm > 0
-		n.publishRoute(int(p))
+		n.routes.publish(int(p))
 	}
 }

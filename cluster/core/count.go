@@ -34,13 +34,13 @@ type Standing struct {
 
 // Standing counts this node's partitions by their state. It visits all partitions.
 func (n *Core) Standing(now bucket.Instant) Standing {
-	s := Standing{Counts: n.counts, Held: n.held}
+	s := Standing{Counts: n.tally.counts, Held: n.held}
 	for p := range n.parts {
 		q := &n.parts[p]
 		switch q.state {
 		case holding:
 			s.Term = max(s.Term, q.term)
-			if q.heir == nil && n.heirOf(p) != nil {
+			if q.heir == nil && n.rings.heirOf(p) != nil {
 				s.Exposed++
 			}
 		case sending:
@@ -108,18 +108,24 @@ type Move struct {
 	With ring.Member
 }
 
+// A tally counts events for Standing and Moves.
+type tally struct {
+	counts Counts
+	moves  map[Move]int // since the last call of Core.Moves
+}
+
 // countMove counts a partition that moved, for Standing and Moves.
-func (n *Core) countMove(how How, with ring.Member) {
-	if n.moves == nil {
-		n.moves = map[Move]int{}
+func (t *tally) countMove(how How, with ring.Member) {
+	if t.moves == nil {
+		t.moves = map[Move]int{}
 	}
-	n.moves[Move{how, with}]++
-	n.counts.Moved[how]++
+	t.moves[Move{how, with}]++
+	t.counts.Moved[how]++
 }
 
 // Moves returns the number of partitions that moved since the last call, for each Move. It returns nil if none moved.
 func (n *Core) Moves() map[Move]int {
-	moves := n.moves
-	n.moves = nil
+	moves := n.tally.moves
+	n.tally.moves = nil
 	return moves
 }

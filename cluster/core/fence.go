@@ -2,10 +2,65 @@ package core
 
 import (
 	"math"
+	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core/internal/quorum"
 )
+
+// A fence tells other goroutines whether this node may decide, and wakes a resting owner when they do.
+type fence struct {
+	config *Config
+
+	until   atomic.Int64 // the Instant at which this node stops deciding; see set
+	watches atomic.Bool  // the owner rests, so stir has to wake it
+	tickBy  atomic.Int64 // the deadline for the next Tick; a later Tick means that the process was paused
+	quick   atomic.Int64 // min(until, tickBy), or 0 while stir has to wake the owner; most decisions read only this
+	resting bool         // the owner rests: see Core.Rest
+	quiet   bool         // beats are rare, because nothing happens
+}
+
+func (f *fence) isDeciding(now bucket.Instant) bool { return int64(now) < f.until.Load() }
+
+func (f *fence) isLate(now bucket.Instant) bool { return int64(now) >= f.tickBy.Load() }
+
+// stir wakes the owner if it rests. It is safe for concurrent use.
+func (f *fence) stir() {
+	if f.watches.Load() {
+		f.wakeOwner()
+	}
+}
+
+// decidesAndStirs is the slow path of Core.Decides.
+func (f *fence) decidesAndStirs(now bucket.Instant) bool {
+	f.stir()
+	return f.isDeciding(now) && !f.isLate(now)
+}
+
+// set sets the Instant at which this node stops deciding.
+func (f *fence) set(until int64) {
+	f.until.Store(until)
+	if f.watches.Load() {
+		until = 0
+	}
+	f.quick.Store(min(until, f.tickBy.Load()))
+}
+
+// wakeOwner calls Config.Wake, but only once in each rest.
+func (f *fence) wakeOwner() {
+	if f.watches.Swap(false) {
+		f.config.Wake()
+	}
+}
+
+// endRest makes the owner call Tick soon if it rests.
+func (f *fence) endRest() {
+	if f.resting {
+		f.resting, f.quiet = false, false
+		f.watches.Store(false)
+		f.config.Wake()
+	}
+}
 
 // awaitFence records that m may still decide although it has disappeared from the view, because the membership may be wrong. m
 // stops deciding no later than Config.Fence after this node's last answer to it.
@@ -30,7 +85,7 @@ func (n *Core) awaitFence(now bucket.Instant, m *member) {
 //
 // A change of the voters does not shorten the fence, because the members that have granted it wait for its end.
 func (n *Core) updateFence(now bucket.Instant) {
-	if n.table == nil {
+	if n.rings.table == nil {
 		return
 	}
 	n.checkFence(now)
@@ -54,7 +109,7 @@ func (n *Core) updateFence(now bucket.Instant) {
 	}
 	until := int64(math.MaxInt64)
 	if at := n.voters.ConfirmedAt(nil); at != quorum.Always {
-		until = max(int64(at)+int64(n.Fence), min(n.fence.Load(), int64(now)+int64(n.Fence)))
+		until = max(int64(at)+int64(n.Fence), min(n.fence.until.Load(), int64(now)+int64(n.Fence)))
 	}
 	if until <= int64(now) {
 		n.endFence(now)
@@ -63,24 +118,15 @@ func (n *Core) updateFence(now bucket.Instant) {
 	if !n.resumeFromLapse(now) {
 		return
 	}
-	n.setFence(until)
+	n.fence.set(until)
 	wasStopped := n.stopped
 	n.stopped = false
 	if wasStopped { // partitions may be stale, and then no node decides on them
 		n.stall, n.claim.claimAt = stall{}, min(n.claim.claimAt, now)
 	}
-	if wasStopped && (!n.IsAdmitted() || n.counts.Fenced == 0) {
+	if wasStopped && (!n.IsAdmitted() || n.tally.counts.Fenced == 0) {
 		n.claimAll(now) // its claims so far were only questions
 	}
-}
-
-// setFence sets the Instant at which this node stops deciding.
-func (n *Core) setFence(until int64) {
-	n.fence.Store(until)
-	if n.watches.Load() {
-		until = 0
-	}
-	n.quickFence.Store(min(until, n.tickBy.Load()))
 }
 
 // checkFence makes this node stop deciding if its fence has ended. It must run before this node handles a message or a change of
@@ -93,20 +139,20 @@ func (n *Core) checkFence(now bucket.Instant) {
 
 // stopDeciding makes this node stop deciding. Other nodes may hold its partitions from then on.
 func (n *Core) stopDeciding(now bucket.Instant) {
-	n.setFence(min(int64(now), n.fence.Load()))
+	n.fence.set(min(int64(now), n.fence.until.Load()))
 	if n.held == 0 && n.stopped && !n.lapse.isOn {
 		return
 	}
 	n.lapse.isOn = false
 	if !n.stopped {
-		n.counts.Fenced++
+		n.tally.counts.Fenced++
 	}
 	n.stopped = true
 	for p := range n.parts {
 		switch q := &n.parts[p]; q.state {
 		case holding:
 			n.stopHolding(p, stale)
-			n.countMove(Fenced, "")
+			n.tally.countMove(Fenced, "")
 		case sending: // these buckets must not make a receiver the holder any more
 			n.makeStale(p)
 		case away, stale:

@@ -38,7 +38,7 @@ func (f *fetchQueue) expire(p int, round uint64) {
 
 // sendFetch asks m for its buckets of the given orphans, first for those for which requests wait.
 func (n *Core) sendFetch(now bucket.Instant, m *member, round uint64, orphans []int) {
-	n.moveAwaitedFirst(orphans)
+	n.backlog.moveAwaitedFirst(orphans)
 	wanted := make([]ring.Partition, len(orphans))
 	for i, p := range orphans {
 		wanted[i] = ring.Partition(p)
@@ -50,7 +50,7 @@ func (n *Core) sendFetch(now bucket.Instant, m *member, round uint64, orphans []
 func (n *Core) onFetch(m *member, msg *Message) {
 	for _, part := range msg.Wanted {
 		p := int(part)
-		if (n.parts[p].replicaTerm > 0 || n.parts[p].savedTerm > 0) && n.targetOf(p) == m {
+		if (n.parts[p].replicaTerm > 0 || n.parts[p].savedTerm > 0) && n.rings.targetOf(p) == m {
 			m.fetches.add(p, msg.Round)
 		}
 	}
@@ -62,7 +62,7 @@ func (n *Core) sendFetched(now bucket.Instant, m *member) {
 	if len(f.order) == 0 || !m.hasRoom() {
 		return
 	}
-	n.moveAwaitedFirst(f.order)
+	n.backlog.moveAwaitedFirst(f.order)
 	k := n.handoffPacker(now, m)
 	drainQueue(m, &f.order, k, func(p int) {
 		if round := f.rounds[p]; round > 0 {
@@ -95,28 +95,6 @@ func (n *Core) cutFetched(now bucket.Instant, p int, round uint64) (parcels []Pa
 		parcels[0].markCold(now, n.Saved)
 	}
 	return parcels
-}
-
-// listAwaited returns partitions that m is about to send, and for which requests wait here. It returns no more than fit into the
-// next message of m.
-func (n *Core) listAwaited(m *member) (places []Place) {
-	for p := range n.backlog.awaited.below(len(n.parts)) {
-		if q := &n.parts[p]; q.promisedBy == m && q.state != holding {
-			if places = append(places, Place{Partition: ring.Partition(p)}); len(places) == maxMessageParcels {
-				break
-			}
-		}
-	}
-	return places
-}
-
-// learnAwaited records the result of another node's listAwaited.
-func (n *Core) learnAwaited(places []Place) {
-	for i := range places {
-		if p := places[i].Partition; int(p) < len(n.parts) {
-			n.Await(p)
-		}
-	}
 }
 
 // recordArrival records that stale buckets of p have arrived. Another round has to find out whether p is an orphan.

@@ -13,7 +13,7 @@ func crashOneOfSeven(t *testing.T) *crowdedLab {
 	t.Helper()
 	l := newCrowdedLab(t, 6, "a", "b", "c", "d", "e", "f", "g")
 	g := l.cores["g"]
-	g.View(l.now, View{Members: l.sees["g"], Table: g.table, Heirs: l.tables.table([]ring.Member{"f"})})
+	g.View(l.now, View{Members: l.sees["g"], Table: g.rings.table, Heirs: l.tables.table([]ring.Member{"f"})})
 	l.settle()
 	delete(l.cores, "g")
 	return l

@@ -10,7 +10,7 @@ import (
 // hold all partitions, and record that buckets of the two gone nodes are lost.
 func TestForgetMember(t *testing.T) {
 	l := newLab(t, "a", "b", "c")
-	founded := l.cores["a"].counts.Moved[Founded]
+	founded := l.cores["a"].tally.counts.Moved[Founded]
 	delete(l.cores, "b")
 	delete(l.cores, "c")
 	l.setMembers("a")
@@ -42,7 +42,7 @@ func TestForgetMember(t *testing.T) {
 	if got := l.cores["a"].Held() + d.Held(); got != simPartitions {
 		t.Errorf("a and d hold %s, want all", l.countHeld())
 	}
-	moved := func(h How) uint64 { return l.cores["a"].counts.Moved[h] + d.counts.Moved[h] }
+	moved := func(h How) uint64 { return l.cores["a"].tally.counts.Moved[h] + d.tally.counts.Moved[h] }
 	if moved(Cold) == 0 || moved(Founded) != founded {
 		t.Errorf("%d partitions went on with nothing, %d were founded after %d at the start; want some, and no more", moved(Cold), moved(Founded), founded)
 	}

@@ -32,29 +32,6 @@ const (
 	maxGone = 1 << 16
 )
 
-// importReplicaIDs updates the request IDs in the replica of p with those of a message.
-func (n *Core) importReplicaIDs(now bucket.Instant, p int, from version, ids []bucket.Remembered) {
-	if len(ids) == 0 {
-		return
-	}
-	g, kept := &n.goneIDs, make([]bucket.Remembered, 0, len(ids))
-	for i := range ids {
-		r := &ids[i]
-		id := goneID{p, r.Key, r.ID}
-		was, known := g.at[id]
-		switch {
-		case known && from.compare(was.last) < 0:
-			continue // an older message that arrived late
-		case r.Gone:
-			g.add(now, id, from)
-		case known:
-			delete(g.at, id)
-		}
-		kept = append(kept, *r)
-	}
-	_ = n.Replicas.ImportIDs(now, p, kept)
-}
-
 // add records that a message removed id at now.
 func (g *goneIDs) add(now bucket.Instant, id goneID, from version) {
 	if g.at == nil {

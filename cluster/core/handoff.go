@@ -70,11 +70,11 @@ func (n *Core) sendHandoffs(now bucket.Instant, m *member) {
 	k := n.handoffPacker(now, m)
 	switch urgent := n.parts[m.handoffs[0]].state != holding; {
 	case urgent: // no pace, because no node decides on the partition and requests wait
-		n.moveAwaitedFirst(m.handoffs)
-	case n.self == noIndex:
-		k.pace, k.light = &n.leavingPace, true
+		n.backlog.moveAwaitedFirst(m.handoffs)
+	case n.rings.self == noIndex:
+		k.pace, k.light = &n.paces.leaving, true
 	default:
-		k.pace = &n.pace
+		k.pace = &n.paces.normal
 	}
 	drainQueue(m, &m.handoffs, k, func(p int) { n.packHandoff(now, m, p, k) })
 }
@@ -93,7 +93,7 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	if q.receiver != m || q.receiverRound == 0 || q.state == away || q.parcelsOut > 0 {
 		return
 	}
-	if q.state == holding && n.targetOf(p) != m { // the view has changed since the promise, and m is not the target any more
+	if q.state == holding && n.rings.targetOf(p) != m { // the view has changed since the promise, and m is not the target any more
 		q.receiver, q.receiverRound = nil, 0
 		return
 	}
@@ -106,19 +106,19 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	q.tries++
 	n.stopHolding(p, sending)
 	if q.sentStale {
-		n.mergeReplica(now, p) // the receiver will not also fetch this node's replica, and may rely on this node as its heir
+		n.replicas.merge(now, p) // the receiver will not also fetch this node's replica, and may rely on this node as its heir
 	}
 	first := Parcel{Partition: ring.Partition(p), Round: q.receiverRound, Stale: q.sentStale}
 	if first.Term = q.ownTerm; !q.sentStale {
 		first.Term = q.receiverTerm
 	}
-	n.publishRoute(p)
+	n.routes.publish(p)
 	parcels := n.cutParcels(now, p, n.Store, first)
 	parcels[0].markCold(now, n.Store)
 	if q.sentStale && q.completeTerm < q.ownTerm {
 		parcels[0].Cold, parcels[0].ColdFor = true, incomplete
 	}
-	if q.sentStale && n.hasAllOf(p, q.ownTerm) {
+	if q.sentStale && q.hasAllOf(q.ownTerm) {
 		parcels = markLastOfHolder(parcels, first)
 	}
 	parcels = padRepeated(parcels, first, int(q.parcelsSent))
@@ -173,7 +173,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 			r.Never = append(r.Never, pl.Partition)
 		}
 	}
-	r.Places = n.listAwaited(from)
+	r.Places = n.backlog.listAwaited(from)
 	n.claimEarly(now)
 }
 
@@ -187,7 +187,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	if pl.Round == q.acceptedRound && pl.Round != 0 && uint32(from.route) == q.acceptedFrom {
 		return true, true // the partition has arrived before
 	}
-	fresh := pl.Round == q.claimRound && pl.Round != 0 && n.isTarget(p)
+	fresh := pl.Round == q.claimRound && pl.Round != 0 && n.rings.isTarget(p)
 	if !fresh {
 		return false, false
 	}
@@ -225,7 +225,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	if q.incoming.isMerged {
 		_ = n.Store.Restore(now, p, q.incoming.states, q.incoming.reserved)
 	} else {
-		n.importReserved(now, n.Store, p, q.incoming.reserved)
+		_ = n.Store.ImportReserved(now, p, q.incoming.reserved)
 	}
 	q.incoming.states, q.incoming.reserved = nil, nil
 	if !pl.Stale { // after stale buckets, the holder's buckets may still arrive in answer to the same claim
@@ -238,7 +238,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		return true, true
 	}
 	if q.replicaTerm > 0 {
-		n.dropReplica(p) // the buckets that have arrived are newer
+		n.replicas.drop(p) // the buckets that have arrived are newer
 	}
 	n.recordTerm(p, pl.Term-1)
 	term := max(pl.Term, q.term.next())
@@ -253,7 +253,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	q.formerHeir, q.heirRound = from, firstWhole // the sender keeps its buckets as a replica until the heir has one
 	q.announcement = announcement{keeper: from, whole: firstWhole}
 	n.queueReleases(p)
-	n.countMove(TakenIn, from.id)
+	n.tally.countMove(TakenIn, from.id)
 	q.othersMayHave = false
 	return true, true
 }
@@ -295,13 +295,13 @@ func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 	q.state, q.ownTerm = stale, max(q.ownTerm, term)
 	n.recordTerm(p, term)
 	n.nothingToClaim = false
-	n.publishRoute(p)
+	n.routes.publish(p)
 }
 
 // onHandoffReply records m's reply to a handoff. r is nil if there was none.
 func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Reply) {
 	if r != nil {
-		n.learnAwaited(r.Places)
+		n.backlog.learnAwaited(r.Places)
 	}
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
@@ -321,7 +321,7 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 		case slices.Contains(r.Taken, pl.Partition):
 			if !q.sentStale {
 				q.wasHandedOver = true
-				n.countMove(HandedOver, m.id)
+				n.tally.countMove(HandedOver, m.id)
 			}
 			term := pl.Term
 			if i := slices.IndexFunc(r.Over, func(at Place) bool { return at.Partition == pl.Partition }); i >= 0 {

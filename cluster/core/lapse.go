@@ -26,10 +26,10 @@ const maxLapse = 4
 func (n *Core) endFence(now bucket.Instant) {
 	l := &n.lapse
 	if !n.stopped && n.held > 0 && !slices.ContainsFunc(n.order, func(m *member) bool { return m.isLegacy }) {
-		*l = lapse{isOn: true, since: min(now, bucket.Instant(n.fence.Load())), departures: n.roster.Departures()}
+		*l = lapse{isOn: true, since: min(now, bucket.Instant(n.fence.until.Load())), departures: n.roster.Departures()}
 		n.stopped = true
-		n.counts.Fenced++
-		n.setFence(int64(l.since))
+		n.tally.counts.Fenced++
+		n.fence.set(int64(l.since))
 		for _, m := range n.order {
 			m.isWitness = m.meeting != 0
 		}
@@ -66,7 +66,7 @@ func (n *Core) resumeFromLapse(now bucket.Instant) bool {
 	}
 	n.lapse.isOn = false
 	if n.Pause > 0 { // other nodes may have admitted requests by their shares
-		n.beginDoubt(now, n.lapse.since-bucket.Instant(n.Fence))
+		n.doubt.begin(now, n.lapse.since-bucket.Instant(n.Fence), n.held)
 	}
 	return true
 }

@@ -11,20 +11,20 @@ import (
 func (l *lab) silence() {
 	l.drop = func(from, to ring.Member, _ *Message) bool { return from == "a" || to == "a" }
 	l.advance(2 * time.Second)
-	if a := l.cores["a"]; a.Decides(l.now) || a.counts.Fenced != 1 {
-		l.t.Fatalf("a decides: %v, and has stopped %d times; want it to have stopped once", a.Decides(l.now), a.counts.Fenced)
+	if a := l.cores["a"]; a.Decides(l.now) || a.tally.counts.Fenced != 1 {
+		l.t.Fatalf("a decides: %v, and has stopped %d times; want it to have stopped once", a.Decides(l.now), a.tally.counts.Fenced)
 	}
 }
 
 // A node that was only slow resumes with its partitions, and nothing moves.
 func TestLapseMovesNothing(t *testing.T) {
 	l := newLab(t, "a", "b", "c")
-	before, moved := l.holders(), l.cores["a"].counts.Moved
+	before, moved := l.holders(), l.cores["a"].tally.counts.Moved
 	l.silence()
 	l.drop = nil
 	l.advance(300 * time.Millisecond)
-	if got := l.holders(); got != before || l.cores["a"].counts.Moved != moved {
-		t.Errorf("the holders are %s after the moves %v, want %s after %v", got, l.cores["a"].counts.Moved, before, moved)
+	if got := l.holders(); got != before || l.cores["a"].tally.counts.Moved != moved {
+		t.Errorf("the holders are %s after the moves %v, want %s after %v", got, l.cores["a"].tally.counts.Moved, before, moved)
 	}
 }
 

@@ -59,7 +59,7 @@ func TestCutWhileLeaving(t *testing.T) {
 		if got := l.deciders(); got != c.want || l.hasTwoHolders() {
 			t.Errorf("%v | %v: %q decide and hold %s, want %q", c.left, c.right, got, l.countHeld(), c.want)
 		}
-		if c.want != "" && len(l.cores["c"].table.Members()) > 0 && strings.Contains(l.holders(), "-") { // the lab gives leavers no partitions
+		if c.want != "" && len(l.cores["c"].rings.table.Members()) > 0 && strings.Contains(l.holders(), "-") { // the lab gives leavers no partitions
 			t.Errorf("%v | %v: the majority holds only %s", c.left, c.right, l.holders())
 		}
 		for id, core := range l.cores {

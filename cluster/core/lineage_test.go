@@ -175,7 +175,7 @@ func stageHiddenHeir(t *testing.T, bug string) (shows bool) {
 	others := slices.DeleteFunc(keysOf(l.cores), func(id ring.Member) bool { return id == c.Self || id == c.parts[0].heir.id })
 	l.sees[c.Self] = []Member{{ID: c.Self, Boot: 1}, {ID: others[0], Boot: 1}, {ID: others[1], Boot: 1}}
 	l.updateView(c.Self)
-	l.cut(nil, []ring.Member{c.Self, c.heirOf(0).id})
+	l.cut(nil, []ring.Member{c.Self, c.rings.heirOf(0).id})
 	for range 3 {
 		l.advance(100 * time.Millisecond)
 		o, _ := c.Copy(l.now, 0, "team 0", "", false)
@@ -194,7 +194,7 @@ func (l *diskLab) loseHeir() (holder, heir, next ring.Member) {
 	l.drop = partialReplica{parcel: -1}.filter
 	l.crash(heir)
 	l.spend(1, true)
-	return holder, heir, l.holder().heirOf(0).id
+	return holder, heir, l.holder().rings.heirOf(0).id
 }
 
 // The disk of a former heir does not pass for current while both nodes that recorded a later sync change are down.

@@ -82,7 +82,7 @@ type Reply struct {
 	Taken  []ring.Partition // after a handoff: partitions that have arrived; after a merge: partitions whose saved buckets are merged or outdated
 	Partly []ring.Partition // after a handoff: partitions that still lack parcels; after a merge: partitions whose saved buckets have to be sent
 	Never  []ring.Partition // after a handoff: partitions that the receiver refuses, and has never had at that term
-	Over   []Place          // after replicas: partitions with a holder at a higher term, or with the term 0 if there was no room; after a handoff: see onHandoff; after a merge: partitions not held here; after a claim: see reportReplicas
+	Over   []Place          // after replicas: partitions with a holder at a higher term, or with the term 0 if there was no room; after a handoff: see onHandoff; after a merge: partitions not held here; after a claim: see replicaStore.report
 
 	// Since protocol 7.
 	Stage    Stage  // of the receiver's admission

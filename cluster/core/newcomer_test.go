@@ -103,8 +103,8 @@ func TestNewcomersKnowWhatWasHeld(t *testing.T) {
 				t.Errorf("%s starts partition %d as if it had never had a holder", id, p)
 			}
 		}
-		if lost := c.counts.Moved[Cold]; lost == 0 || c.counts.Moved[Founded] > 0 {
-			t.Errorf("%s counts %d lost partitions and %d new ones", id, lost, c.counts.Moved[Founded])
+		if lost := c.tally.counts.Moved[Cold]; lost == 0 || c.tally.counts.Moved[Founded] > 0 {
+			t.Errorf("%s counts %d lost partitions and %d new ones", id, lost, c.tally.counts.Moved[Founded])
 		}
 	}
 	if held != simPartitions {

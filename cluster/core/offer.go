@@ -20,7 +20,7 @@ const offerRetries = 2
 // them, because many are outdated.
 func (n *Core) offerSaved(now bucket.Instant) {
 	n.backlog.hasMerges = false
-	if n.unsaved == 0 {
+	if n.saved.unmerged == 0 {
 		return
 	}
 	for p := range n.parts {
@@ -29,8 +29,8 @@ func (n *Core) offerSaved(now bucket.Instant) {
 		case q.savedTerm == 0 || q.savedFor != nil:
 		case q.state == holding:
 			n.mergeHeld(now, p)
-		case q.state == away && !n.isTarget(p):
-			m, _ := n.holderOf(p)
+		case q.state == away && !n.rings.isTarget(p):
+			m, _ := n.routes.holderOf(p)
 			if m != nil && !m.gone && now >= m.offerAt {
 				q.savedFor, q.savedRound = m, 0
 				m.offers = append(m.offers, p)
@@ -65,7 +65,7 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 	if len(m.saved) == 0 {
 		return
 	}
-	k := &packer{pace: &n.pace, send: func(parts []Parcel) { n.queueBulk(now, m, &Message{Kind: Merge, Parts: parts}) }}
+	k := &packer{pace: &n.paces.normal, send: func(parts []Parcel) { n.queueBulk(now, m, &Message{Kind: Merge, Parts: parts}) }}
 	drainQueue(m, &m.saved, k, func(p int) {
 		q := &n.parts[p]
 		if q.savedTerm == 0 || q.savedFor != m {
@@ -116,31 +116,45 @@ type savedOf struct {
 	partition int
 }
 
-// expireReturning drops the parcels of saved buckets whose rest has not arrived.
-func (n *Core) expireReturning(now bucket.Instant) {
-	maps.DeleteFunc(n.returning, func(_ savedOf, c *chunks) bool { return now.Sub(c.began) > returningFor })
-}
+// returningCopies collects the saved buckets of other nodes while they arrive.
+type returningCopies map[savedOf]*chunks
 
-// takeSavedParcel collects a parcel of another node's saved buckets of p, which this node holds. It merges them when all have
-// arrived. Unless the first parcel is Cold, its ColdFor is replica.whole, or incomplete, or 0 from an older release.
-func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parcel) {
-	key := savedOf{Run{ID: from.id, Boot: from.boot}, p}
-	c := n.returning[key]
+// add adds pl to its copy and returns that copy, or nil if pl is late or repeated. A complete copy is removed from r.
+func (r returningCopies) add(now bucket.Instant, from *member, pl *Parcel) *chunks {
+	key := savedOf{Run{ID: from.id, Boot: from.boot}, int(pl.Partition)}
+	c := r[key]
 	if c == nil || c.round < pl.Round {
 		c = newChunks(pl, from.id)
-		n.returning[key], c.began = c, now
+		r[key], c.began = c, now
 	}
 	if c.round != pl.Round || c.count != pl.Chunks || !c.add(pl.Chunk) {
-		return
+		return nil
 	}
 	if pl.Chunk == 0 && !pl.Cold && pl.ColdFor >= 0 {
 		c.whole = cmp.Or(uint64(pl.ColdFor), anyWhole)
 	}
 	c.states, c.reserved = append(c.states, pl.States...), append(c.reserved, pl.Reserved...)
+	if c.left == 0 {
+		delete(r, key)
+	}
+	return c
+}
+
+// expire drops the parcels of saved buckets whose rest has not arrived.
+func (r returningCopies) expire(now bucket.Instant) {
+	maps.DeleteFunc(r, func(_ savedOf, c *chunks) bool { return now.Sub(c.began) > returningFor })
+}
+
+// takeSavedParcel collects a parcel of another node's saved buckets of p, which this node holds. It merges them when all have
+// arrived. Unless the first parcel is Cold, its ColdFor is replica.whole, or incomplete, or 0 from an older release.
+func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parcel) {
+	c := n.returning.add(now, from, pl)
+	if c == nil {
+		return
+	}
 	if _ = n.Store.ImportIDs(now, p, pl.IDs); c.left > 0 {
 		return
 	}
-	delete(n.returning, key)
 	_ = n.Store.Restore(now, p, c.states, c.reserved)
 	n.onReturned(p, version{pl.Term, c.whole})
 	n.recordCopy(now, p) // the sender drops its copy after the reply
@@ -184,11 +198,11 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 // endOffer drops the saved buckets of p, because its holder has them. A replica here then takes their place on the disk.
 func (n *Core) endOffer(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	wasKept := q.hasOtherSaved(n.newestTerm(p))
+	wasKept := q.hasOtherSaved(q.newestTerm())
 	if wasKept && n.Journal != nil { // a later run could not tell from the terms that the holder has them
-		n.record(Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Stale: true})
+		n.recorder.record(Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Stale: true})
 	}
-	if n.dropSaved(p); wasKept {
+	if n.saved.drop(p); wasKept {
 		n.recordCopy(now, p)
 	}
 }

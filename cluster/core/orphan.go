@@ -24,7 +24,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		}
 	}
 	if c.inconclusive || !n.mayStartOrphans(now) || n.awaitsLatecomers(now) {
-		n.delayClaims(now)
+		n.stall.delayClaims(now, &n.claim, &n.Config)
 		return
 	}
 	n.stall = stall{}
@@ -86,10 +86,10 @@ func (n *Core) startOrphans(now bucket.Instant) {
 // changes, nextReplica drops it.
 func (n *Core) nextReplica(p int, best replica) *member {
 	q := &n.parts[p]
-	if own := n.ownReplica(p); q.replicaTerm > 0 && own.isOld(q.namedVersion) {
-		n.dropReplica(p)
+	if own := q.ownReplica(); q.replicaTerm > 0 && own.isOld(q.namedVersion) {
+		n.replicas.drop(p)
 	}
-	if best.at == nil || best.isOld(q.namedVersion) || best.last.term < n.newestTerm(p) || n.hasAllOf(p, best.last.term) {
+	if best.at == nil || best.isOld(q.namedVersion) || best.last.term < q.newestTerm() || q.hasAllOf(best.last.term) {
 		return nil
 	}
 	if q.hasBetterSaved(best) {
@@ -103,11 +103,10 @@ func (n *Core) nextReplica(p int, best replica) *member {
 	return best.at
 }
 
-// hasAllOf reports whether this node has the last buckets of a holder of p, at the given term or a later one. A replica of that
+// hasAllOf reports whether this node has the last buckets of a holder of q, at the given term or a later one. A replica of that
 // term must not be merged into them. It has nothing to add, and if it is older than a reset or a refund, its larger debt would
 // undo that.
-func (n *Core) hasAllOf(p int, term Term) bool {
-	q := &n.parts[p]
+func (q *partition) hasAllOf(term Term) bool {
 	return q.state != away && q.heldTerm >= term
 }
 
@@ -138,9 +137,8 @@ func (n *Core) HearAllHeld() {
 	n.cancelRestart()
 }
 
-// newestTerm returns the term of the newest buckets of p on this node, including its replica, or 0 if there are none.
-func (n *Core) newestTerm(p int) Term {
-	q := &n.parts[p]
+// newestTerm returns the term of the newest buckets of q on this node, including its replica, or 0 if there are none.
+func (q *partition) newestTerm() Term {
 	if q.state != away {
 		return max(q.replicaTerm, q.ownTerm)
 	}
@@ -152,9 +150,9 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	isCurrent := q.reachesWatermark()
 	n.recordTerm(p, q.watermark.term)
-	replica := n.mergeReplica(now, p)
+	replica := n.replicas.merge(now, p)
 	if replica {
-		n.dropReplica(p)
+		n.replicas.drop(p)
 	}
 	had := Term(0) // the term at which their last holder had these buckets, 0 if unknown
 	if replica || q.state != away {
@@ -163,7 +161,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	had = n.adoptSaved(now, p, had)
 	complete := isCurrent && q.completeTerm > 0 && q.completeTerm >= q.namedVersion.term
 	if complete && q.savedTerm == had && q.saved.isJournaled { // a replica that its holder had released
-		n.dropSaved(p)
+		n.saved.drop(p)
 	}
 	q.lostTerm = 0 // if p is marked as cold already, another loss was the reason, and unmarkLost must not remove the mark
 	how, since, cold := Promoted, now, false
@@ -176,7 +174,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 			since, cold = n.Saved.Cold(p)
 		}
 	case !ever:
-		how, cold = Founded, n.savedLost
+		how, cold = Founded, n.saved.isLost
 	case !complete:
 		how = Cold
 		n.markLost(now, p)
@@ -201,7 +199,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	if cold {
 		n.Store.SetCold(p, since, true)
 	}
-	n.countMove(how, "")
+	n.tally.countMove(how, "")
 	if n.AwaitCharges && how != Founded {
 		n.closePartition(p, term)
 	}
@@ -225,7 +223,7 @@ func (n *Core) orphanTerm(now bucket.Instant, q *partition, how How, isExact boo
 func (n *Core) closePartition(p int, term Term) {
 	n.parts[p].isClosed = true
 	n.takeovers = append(n.takeovers, Takeover{ring.Partition(p), term})
-	n.publishRoute(p)
+	n.routes.publish(p)
 }
 
 // A Takeover is a partition that this node holds at Term but does not decide on yet. Either it has taken the partition over from
@@ -252,39 +250,9 @@ func (n *Core) Open(all []Takeover) {
 		case q.term != t.Term:
 		case q.isClosed:
 			q.isClosed = false
-			n.publishRoute(int(t.Partition))
+			n.routes.publish(int(t.Partition))
 		case q.isInDoubt && n.IsDoubtReported():
-			n.endDoubt()
+			n.doubt.end()
 		}
 	}
-}
-
-// mergeReplica merges the replica of p into this node's buckets of p, and reports whether there was one. The replica
-// stays.
-func (n *Core) mergeReplica(now bucket.Instant, p int) bool {
-	q := &n.parts[p]
-	if q.replicaTerm == 0 {
-		return false
-	}
-	if n.hasAllOf(p, q.replicaTerm) {
-		return true
-	}
-	n.importCopy(now, p, n.Replicas, n.Store)
-	if own := n.ownReplica(p); own.isWhole(q.namedVersion) {
-		q.completeTerm = max(q.completeTerm, q.replicaTerm)
-	}
-	q.ownTerm = max(q.ownTerm, q.replicaTerm)
-	return true
-}
-
-// dropReplica drops the replica of p. Its buckets stay in Replicas until purgeReplica, because one step may drop thousands of
-// replicas. Nothing reads them meanwhile.
-func (n *Core) dropReplica(p int) {
-	q := &n.parts[p]
-	if !q.isDiscarded {
-		q.isDiscarded = true
-		n.backlog.discarded++
-	}
-	n.replaced.forget(ring.Partition(p))
-	q.replicaTerm, q.replicaSeq, q.replicaWhole, q.replicaComing, q.replicaFrom, q.maybeLastCopy = 0, 0, 0, nil, nil, false
 }

@@ -157,10 +157,16 @@ func (a *pace) refill(now bucket.Instant, rate int, tick time.Duration) {
 // at once, requests would wait for the work that this causes on all nodes.
 const maxLeavingRate = 16384
 
-// refillPaces refills all paces.
-func (n *Core) refillPaces(now bucket.Instant) {
-	n.pace.refill(now, n.Pace, n.Config.Tick)
-	n.leavingPace.refill(now, maxLeavingRate*parcelCost, n.Config.Tick)
+// paces limits how fast this node sends whole partitions.
+type paces struct {
+	normal  pace // see Config.Pace
+	leaving pace // limits the handoffs of this node while it leaves
+}
+
+// refill refills both paces.
+func (a *paces) refill(now bucket.Instant, config *Config) {
+	a.normal.refill(now, config.Pace, config.Tick)
+	a.leaving.refill(now, maxLeavingRate*parcelCost, config.Tick)
 }
 
 // allows reports whether more parcels may be packed. The argument is the cost of those that are packed already. A message may

@@ -19,7 +19,7 @@ type partition struct {
 	isInDoubt      bool    // this node has stood still while it held the partition: see DoubtsSince
 	maybeLastCopy  bool    // the replica here may be the only one, because its holder is gone
 	wasHandedOver  bool    // this node decided on the partition until its handoff, and the receiver has confirmed that
-	isDiscarded    bool    // Replicas still has the buckets of a replica that was dropped: see dropReplica
+	isDiscarded    bool    // Replicas still has the buckets of a replica that was dropped: see replicaStore.drop
 	term           Term    // the highest term of which this node has heard; its own term while it holds the partition
 	holder         *member // the member that this node believes to be the holder, nil if unknown
 	formerHeir     *member // while heir is nil: the last heir or last holder, if it still has a whole replica; otherwise nil
@@ -91,11 +91,20 @@ const (
 	sending              // the buckets are frozen and on their way to another node
 )
 
+// A prefetcher loads partitions into the processor's cache. In a short loop these loads overlap. Later they would be made one by
+// one, and take longer than the work on the partition.
+type prefetcher struct {
+	sum uint64 // only keeps the compiler from dropping the loads
+}
+
+// load loads the fields of q that replication needs.
+func (f *prefetcher) load(q *partition) { f.sum += uint64(q.state) + q.replicaSeq }
+
 // Held returns how many partitions this node decides on.
 func (n *Core) Held() int { return n.held }
 
 // Drained reports whether this node is leaving and has no buckets left.
-func (n *Core) Drained() bool { return n.self == noIndex && n.held == 0 && n.Has() == 0 }
+func (n *Core) Drained() bool { return n.rings.self == noIndex && n.held == 0 && n.Has() == 0 }
 
 // Has returns the number of partitions whose buckets are on this node.
 func (n *Core) Has() (count int) {
@@ -109,7 +118,7 @@ func (n *Core) Has() (count int) {
 
 // Kept returns how many replicas on this node may be the only ones. A leaving node should stay until Kept returns 0.
 func (n *Core) Kept() (count int) {
-	if n.countStaying() == 0 {
+	if n.rings.countStaying() == 0 {
 		return 0
 	}
 	for p := range n.parts {
@@ -123,7 +132,7 @@ func (n *Core) Kept() (count int) {
 // Keeps reports whether a leaving holder should stay. It should if Kept returns more than 0, or if other members have not confirmed
 // the same view yet. Keeps is cheap enough to poll, because it starts with the partition at which it last found a replica.
 func (n *Core) Keeps() bool {
-	others := n.countStaying()
+	others := n.rings.countStaying()
 	if others == 0 || n.Gateway {
 		return false
 	}
@@ -139,18 +148,6 @@ func (n *Core) Keeps() bool {
 	return false
 }
 
-// countStaying returns how many other members are not leaving.
-func (n *Core) countStaying() int {
-	if n.table == nil {
-		return 0
-	}
-	others := len(n.table.Members())
-	if n.self != noIndex {
-		others--
-	}
-	return others
-}
-
 // isReplicaNeeded reports whether other nodes still need this node's replica of p. While the holder lives, they need it until
 // another member has a replica, if there is such a member. If the holder is gone, they need it until the next holder has got the
 // replica.
@@ -162,13 +159,13 @@ func (n *Core) isReplicaNeeded(p int) bool {
 	if q.maybeLastCopy {
 		return true
 	}
-	return n.countStaying() >= 2 && q.holder != nil && !q.holder.gone
+	return n.rings.countStaying() >= 2 && q.holder != nil && !q.holder.gone
 }
 
 // Lacks reports whether Wants would return more than 0. It is cheap enough to poll, because it rarely has to check each
 // partition.
 func (n *Core) Lacks() bool {
-	return n.table != nil && n.self != noIndex && n.held < n.table.Count(n.self) || n.Wants() > 0
+	return n.rings.table != nil && n.rings.self != noIndex && n.held < n.rings.table.Count(n.rings.self) || n.Wants() > 0
 }
 
 // Wants returns the number of partitions that this node should hold and does not hold yet.
@@ -183,12 +180,7 @@ func (n *Core) Wants() (count int) {
 
 // wantsPartition reports whether this node is the target of p and does not hold it.
 func (n *Core) wantsPartition(p int) bool {
-	return n.parts[p].state != holding && n.isTarget(p)
-}
-
-// isTarget reports whether this node's view names it as the target of p.
-func (n *Core) isTarget(p int) bool {
-	return n.table != nil && n.table.TargetIndex(ring.Partition(p)) == n.self
+	return n.parts[p].state != holding && n.rings.isTarget(p)
 }
 
 // becomeHolder makes this node the holder of p at term.
@@ -208,7 +200,7 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	n.recordCopy(now, p) // before any request can change the buckets
 	n.Store.Hold(p)
 	n.queueReplica(p)
-	n.publishRoute(p)
+	n.routes.publish(p)
 }
 
 // stopHolding makes this node stop deciding on p. The buckets stay here. The last argument is the next state of p.
@@ -230,7 +222,7 @@ func (n *Core) stopHolding(p int, to state) {
 	if to == stale && q.holder == n.me {
 		q.holder = nil
 	}
-	n.publishRoute(p)
+	n.routes.publish(p)
 }
 
 // keepAsReplica turns the buckets of p into a replica. The given member has become the new holder at the given term. It will
@@ -239,11 +231,11 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 	q := &n.parts[p]
 	n.stopHolding(p, away)
 	if q.releasedTerm < term {
-		n.purgeReplica(p)
+		n.replicas.purge(p)
 		if q.replicaTerm > q.ownTerm && (q.replicaWhole > 0 || q.replicaComing != nil) { // the new holder has said whether p is still cold
-			n.importBuckets(now, p, n.Store, n.Replicas)
+			n.backlog.importBuckets(now, p, n.Store, n.Replicas)
 		} else {
-			n.importCopy(now, p, n.Store, n.Replicas)
+			n.backlog.importCopy(now, p, n.Store, n.Replicas)
 		}
 		if term > q.replicaTerm {
 			q.replicaTerm, q.replicaSeq, q.replicaWhole, q.replicaComing = term, firstWhole, 0, nil
@@ -256,12 +248,12 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 		}
 		q.replicaFrom, q.maybeLastCopy = holder, holder == nil || holder.gone
 	} else if q.isReleased() {
-		n.dropReplica(p)
+		n.replicas.drop(p)
 	}
 	n.Store.Drop(p)
 	q.holder, q.receiver, q.receiverRound, q.parcelsOut, q.heir, q.formerHeir, q.completeTerm, q.heldTerm, q.lostTerm = holder, nil, 0, 0, nil, nil, 0, 0, 0
 	n.recordTerm(p, term)
-	n.publishRoute(p)
+	n.routes.publish(p)
 	n.recordCopy(now, p)
 }
 

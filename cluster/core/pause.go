@@ -20,6 +20,9 @@ const DoubtFor = 400 * time.Millisecond
 
 // A doubt is the state of the partitions that are in doubt.
 type doubt struct {
+	parts  []partition
+	routes *routeTable
+
 	tickedAt   bucket.Instant // when the owner last announced its next Tick
 	until      bucket.Instant // when the doubt ends; 0 if there is none
 	hasParts   bool           // this node has held partitions during the doubt
@@ -31,50 +34,50 @@ type doubt struct {
 func (n *Core) expectTick(now bucket.Instant, rest time.Duration) {
 	if n.Pause > 0 {
 		n.doubt.tickedAt = now
-		n.tickBy.Store(int64(now) + int64(rest+n.Pause))
-		n.setFence(n.fence.Load())
+		n.fence.tickBy.Store(int64(now) + int64(rest+n.Pause))
+		n.fence.set(n.fence.until.Load())
 	}
 }
 
 // updateDoubt puts all partitions of this node in doubt if its process was paused, and ends a doubt that has lasted long enough.
 func (n *Core) updateDoubt(now bucket.Instant) {
 	if d := &n.doubt; n.IsLate(now) && len(n.order) > 0 {
-		n.beginDoubt(now, d.tickedAt)
+		d.begin(now, d.tickedAt, n.held)
 	} else if d.until != 0 && now >= d.until {
-		n.endDoubt()
+		d.end()
 	}
 }
 
-// beginDoubt puts all partitions of this node in doubt. Other nodes may have taken it for lost since the given Instant.
-func (n *Core) beginDoubt(now, since bucket.Instant) {
-	d := &n.doubt
+// begin puts all partitions of this node in doubt. Other nodes may have taken it for lost since the given Instant. held is
+// the number of these partitions.
+func (d *doubt) begin(now, since bucket.Instant, held int) {
 	if d.until == 0 || int64(since) < d.since.Load() {
 		d.since.Store(int64(since))
 	}
-	if d.until = now + bucket.Instant(DoubtFor); n.held == 0 {
+	if d.until = now + bucket.Instant(DoubtFor); held == 0 {
 		return
 	}
 	d.hasParts = true
-	for p := range n.parts {
-		if q := &n.parts[p]; q.state == holding && !q.isClosed && !q.isInDoubt {
+	for p := range d.parts {
+		if q := &d.parts[p]; q.state == holding && !q.isClosed && !q.isInDoubt {
 			q.isInDoubt = true
-			n.publishRoute(p)
+			d.routes.publish(p)
 		}
 	}
 }
 
-// endDoubt makes this node decide on all partitions that are in doubt.
-func (n *Core) endDoubt() {
-	n.doubt.until = 0
-	n.doubt.isReported.Store(false)
-	if !n.doubt.hasParts {
+// end makes this node decide on all partitions that are in doubt.
+func (d *doubt) end() {
+	d.until = 0
+	d.isReported.Store(false)
+	if !d.hasParts {
 		return
 	}
-	n.doubt.hasParts = false
-	for p := range n.parts {
-		if q := &n.parts[p]; q.isInDoubt {
+	d.hasParts = false
+	for p := range d.parts {
+		if q := &d.parts[p]; q.isInDoubt {
 			q.isInDoubt = false
-			n.publishRoute(p)
+			d.routes.publish(p)
 		}
 	}
 }
@@ -85,7 +88,7 @@ func (n *Core) WasLate() bool { return n.doubt.until != 0 }
 // DoubtsSince reports whether this node holds p, and p is in doubt after a pause. Holds then returns false. The owner may still
 // decide on a request if no share of its limit can have gained a token since the returned Instant. It is safe for concurrent use.
 func (n *Core) DoubtsSince(p ring.Partition) (bucket.Instant, bool) {
-	if n.routes[p].Load()&(1<<routeBits-1) != routeInDoubt {
+	if n.routes.words[p].Load()&(1<<routeBits-1) != routeInDoubt {
 		return 0, false
 	}
 	return bucket.Instant(n.doubt.since.Load()), true

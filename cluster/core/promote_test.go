@@ -54,7 +54,7 @@ func TestPromotedFoundFleet(t *testing.T) {
 	l.showAll("?a ?b ?c ?d", 100*time.Millisecond)
 	l.showAll("a b ?c ?d", 4*time.Second)
 	l.wantAllHeldBy("a", "b")
-	if cold := l.cores["a"].counts.Moved[Cold] + l.cores["b"].counts.Moved[Cold]; cold > 0 {
+	if cold := l.cores["a"].tally.counts.Moved[Cold] + l.cores["b"].tally.counts.Moved[Cold]; cold > 0 {
 		t.Errorf("%d partitions of a new fleet count as lost", cold)
 	}
 }
@@ -104,7 +104,7 @@ func TestQuickRestartStopsNobody(t *testing.T) {
 	l := newOldLab(t, "a", "b", "c")
 	l.showAll("a ?b' ?c'", 500*time.Millisecond)
 	l.showAll("a b' c'", 3*time.Second)
-	if l.wantAllHeldBy("a", "b", "c"); l.cores["a"].counts.Fenced > 0 {
+	if l.wantAllHeldBy("a", "b", "c"); l.cores["a"].tally.counts.Fenced > 0 {
 		t.Error("a has stopped deciding")
 	}
 }

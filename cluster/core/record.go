@@ -20,8 +20,11 @@ import (
 // The Round of a Merge itself numbers the records of a run. Snapshots have such numbers too, so Load can skip the records that a
 // snapshot includes. Copies in older snapshots have the number 0. Nothing is known about the changes that followed them.
 
-// recorder is the state of the journal.
+// A recorder numbers records and writes them to the journal.
 type recorder struct {
+	config *Config
+	parts  []partition
+
 	number  uint64 // of the last record
 	holders []Run  // the last recorded list
 	fleet   Term   // the last recorded identity
@@ -49,22 +52,22 @@ func (m *Message) IsAwaited() bool { return m.hasChanges() && m.Parts[0].Round =
 func (m *Message) HasCopies() bool { return len(m.Parts) > 0 && m.Parts[0].Chunks > 0 }
 
 // record adds parcels to the journal. They have the same number, also if they need several messages.
-func (n *Core) record(parcels ...Parcel) {
-	n.recorder.number++
+func (r *recorder) record(parcels ...Parcel) {
+	r.number++
 	if len(parcels) == 1 {
-		n.Journal(&Message{Kind: Merge, Boot: n.Boot, Round: n.recorder.number, Parts: parcels})
+		r.config.Journal(&Message{Kind: Merge, Boot: r.config.Boot, Round: r.number, Parts: parcels})
 		return
 	}
-	for _, msg := range n.numbered(parcels) {
-		n.Journal(msg)
+	for _, msg := range r.numbered(parcels) {
+		r.config.Journal(msg)
 	}
 }
 
 // numbered is Messages with the number of the last record.
-func (n *Core) numbered(parcels []Parcel) []*Message {
+func (r *recorder) numbered(parcels []Parcel) []*Message {
 	all := Messages(parcels)
 	for _, msg := range all {
-		msg.Boot, msg.Round = n.Boot, n.recorder.number
+		msg.Boot, msg.Round = r.config.Boot, r.number
 	}
 	return all
 }
@@ -77,7 +80,7 @@ func (n *Core) SaveMessages(now bucket.Instant, p ring.Partition) []*Message {
 		return Messages(parcels)
 	}
 	n.recorder.number++
-	return n.numbered(parcels)
+	return n.recorder.numbered(parcels)
 }
 
 // cutCopy returns the parcels of the copy of p that belongs on the disk. isJournaled is false for buckets from an older snapshot.
@@ -87,7 +90,7 @@ func (n *Core) cutCopy(now bucket.Instant, p int) (parcels []Parcel, isJournaled
 	switch {
 	case q.state == holding:
 		r.last.round, r.whole = n.seq, lastWhole
-	case q.hasOtherSaved(n.newestTerm(p)):
+	case q.hasOtherSaved(q.newestTerm()):
 		store, r, isJournaled = n.Saved, replica{last: version{q.savedTerm, q.saved.seq}, whole: q.saved.whole}, q.saved.isJournaled
 	case q.state != away && q.ownTerm >= q.replicaTerm:
 		if q.heldTerm >= q.ownTerm {
@@ -97,7 +100,7 @@ func (n *Core) cutCopy(now bucket.Instant, p int) (parcels []Parcel, isJournaled
 			r.whole = lastWhole
 		}
 	case q.replicaTerm > 0:
-		store, r = n.Replicas, n.ownReplica(p)
+		store, r = n.Replicas, q.ownReplica()
 	default:
 		return nil, false
 	}
@@ -121,27 +124,28 @@ func (n *Core) recordCopy(now bucket.Instant, p int) {
 		return
 	}
 	if parcels, isJournaled := n.cutCopy(now, p); isJournaled {
-		n.record(parcels...)
+		n.recorder.record(parcels...)
 	}
 }
 
 // recordChanges records changes that this node has made as a holder, after it has numbered the messages for the heirs. The changes
-// are sorted by partition.
-func (n *Core) recordChanges(all []bucket.Change) {
-	if n.Journal == nil || len(all) == 0 {
+// are sorted by partition, and seq is the number of the last message.
+func (r *recorder) recordChanges(all []bucket.Change, seq uint64) {
+	if r.config.Journal == nil || len(all) == 0 {
 		return
 	}
 	var parcels []Parcel
 	for some := range chunkBy(all, func(a, b bucket.Change) bool { return a.Partition == b.Partition }) {
 		p := some[0].Partition
 		for changes := range chunkBySize(some, changeSize) {
-			parcels = append(parcels, Parcel{Partition: ring.Partition(p), Term: n.parts[p].ownTerm, Round: n.seq, Changes: changes})
+			parcels = append(parcels, Parcel{Partition: ring.Partition(p), Term: r.parts[p].ownTerm, Round: seq, Changes: changes})
 		}
 	}
-	n.record(parcels...)
+	r.record(parcels...)
 }
 
-// replicaRecord returns the record of pl, changes that this node has applied to a replica. ordered is the argument of applyReplica.
+// replicaRecord returns the record of pl, changes that this node has applied to a replica. ordered is the argument of
+// replicaStore.apply.
 func (q *partition) replicaRecord(pl *Parcel, ordered bool) Parcel {
 	r := *pl
 	if r.Term, r.Round = q.replicaTerm, q.replicaSeq; !ordered {
@@ -154,9 +158,9 @@ func (q *partition) replicaRecord(pl *Parcel, ordered bool) Parcel {
 }
 
 // recordReleases records the versions that msg announces.
-func (n *Core) recordReleases(msg *Message) {
-	if n.Journal != nil {
-		n.Journal(&Message{Kind: Release, Parts: msg.Parts})
+func (r *recorder) recordReleases(msg *Message) {
+	if r.config.Journal != nil {
+		r.config.Journal(&Message{Kind: Release, Parts: msg.Parts})
 	}
 }
 
@@ -174,7 +178,7 @@ func (n *Core) RecordFleet() {
 		}
 	}
 	for some := range slices.Chunk(named, maxReleases) {
-		n.recordReleases(&Message{Parts: some})
+		n.recorder.recordReleases(&Message{Parts: some})
 	}
 }
 
@@ -185,7 +189,7 @@ func (n *Core) RecordFleet() {
 func (n *Core) recordHolders() {
 	r := &n.recorder
 	basis := holdersBasis{n.roster.Revision(), n.held == len(n.parts), n.fleet}
-	if n.Journal == nil || n.table == nil || n.sealed || n.restart.isOn || !n.IsAdmitted() || basis == r.basis {
+	if n.Journal == nil || n.rings.table == nil || n.sealed || n.restart.isOn || !n.IsAdmitted() || basis == r.basis {
 		return
 	}
 	runs := slices.DeleteFunc(convertRuns[Run](n.voters.Runs()), func(r Run) bool { return r.ID == n.Self })

@@ -41,7 +41,7 @@ func (n *Core) queueRelease(m *member, p int) {
 // canRelease reports whether this node holds p and m may drop its replica of p. m may drop it if another member has a replica and
 // m is not the next heir. m may also drop it if m is leaving and there is no heir.
 func (n *Core) canRelease(m *member, p int) bool {
-	q, heir := &n.parts[p], n.heirOf(p)
+	q, heir := &n.parts[p], n.rings.heirOf(p)
 	if q.state != holding || heir == m {
 		return false
 	}
@@ -99,7 +99,7 @@ func (n *Core) onReleaseReply(now bucket.Instant, m *member, msg *Message, hasAr
 // term has arrived since the release was sent, the replica stays. If this node is still handing a partition over to the sender,
 // it will not keep a replica of that partition.
 func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
-	n.recordReleases(msg)
+	n.recorder.recordReleases(msg)
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
@@ -112,16 +112,16 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 			q.releasedTerm, q.releasedSeq = pl.Term, msg.Round
 		}
 		n.onOtherHolder(now, from, pl)
-		n.recordNamed(p, version{pl.Term, pl.Round}, from)
+		q.recordNamed(version{pl.Term, pl.Round}, from)
 		if q.state == away && pl.Term >= q.term {
 			q.holder = from
 			n.recordTerm(p, pl.Term)
-			n.publishRoute(p)
+			n.routes.publish(p)
 		}
 		// After a split two holders may have used one term, and the numbers of their messages are not comparable.
-		isOfOther := q.replicaTerm == pl.Term && q.replicaFrom != nil && q.replicaFrom.id != from.id && n.targetOf(p) == from
+		isOfOther := q.replicaTerm == pl.Term && q.replicaFrom != nil && q.replicaFrom.id != from.id && n.rings.targetOf(p) == from
 		if q.state == away && (q.isReleased() || isOfOther) {
-			n.dropReplica(p)
+			n.replicas.drop(p)
 		}
 	}
 }

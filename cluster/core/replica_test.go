@@ -21,9 +21,9 @@ func TestReplicasOfLostHolder(t *testing.T) {
 			if q := &a.parts[i]; q.state != holding || q.heir == nil {
 				continue
 			}
-			left := slices.DeleteFunc([]ring.Member{"b", "c", "d", "e"}, func(id ring.Member) bool { return id == a.heirOf(i).name() })
+			left := slices.DeleteFunc([]ring.Member{"b", "c", "d", "e"}, func(id ring.Member) bool { return id == a.rings.heirOf(i).name() })
 			if l.tables.table(left).Target(ring.Partition(i)) == "e" {
-				p, leaver = i, a.heirOf(i).name()
+				p, leaver = i, a.rings.heirOf(i).name()
 			}
 		}
 		if p < 0 {
@@ -44,7 +44,7 @@ func TestReplicasOfLostHolder(t *testing.T) {
 		l.setMembers(ids(true)...)
 		l.takeTokens(p, "new", 3) // the next heir gets only this change, before it counts as failing
 		l.advance(200 * time.Millisecond)
-		next := a.heirOf(p).name()
+		next := a.rings.heirOf(p).name()
 		if next == leaver || l.cores[next].parts[p].replicaTerm == 0 || l.cores[leaver].parts[p].replicaTerm == 0 {
 			t.Fatalf("partition %d: the heirs %s and %s have replicas of terms %d and %d", p, leaver, next, l.cores[leaver].parts[p].replicaTerm, l.cores[next].parts[p].replicaTerm)
 		}
@@ -98,7 +98,7 @@ func nextHeirHearsOfHolds(t *testing.T, busy bool) {
 	a := l.cores["a"]
 	var tried []int
 	for p := range simPartitions {
-		if q := &a.parts[p]; q.state != holding || a.heirOf(p).name() != "c" || q.formerHeir.name() != "b" {
+		if q := &a.parts[p]; q.state != holding || a.rings.heirOf(p).name() != "c" || q.formerHeir.name() != "b" {
 			continue
 		}
 		tried = append(tried, p)

@@ -20,7 +20,7 @@ func (n *Core) queueReplica(p int) {
 		q.heir, q.formerHeir = nil, q.heir
 	}
 	q.fillRound = 0 // a replica that is on its way does not count any more: the heir may drop it, or it may be incomplete
-	switch m := n.heirOf(p); {
+	switch m := n.rings.heirOf(p); {
 	case m == nil:
 		n.queueReleases(p)
 	case q.fillFor != m:
@@ -34,7 +34,7 @@ func (n *Core) queueReplica(p int) {
 // gets the changes too. Two kinds of heir get another whole replica later instead of the changes: one that does not know this
 // node yet and would drop them, and one that has a backlog of unconfirmed or lost messages.
 func (n *Core) replicaKeeper(p int) *member {
-	q, m := &n.parts[p], n.heirOf(p)
+	q, m := &n.parts[p], n.rings.heirOf(p)
 	if m == nil || q.formerHeir == nil {
 		return m
 	}
@@ -46,26 +46,19 @@ func (n *Core) replicaKeeper(p int) *member {
 
 // replicateChanges sends the changes of all buckets to the members that keep their replicas.
 func (n *Core) replicateChanges(now bucket.Instant) {
-	n.renewScratch()
-	n.changes = n.Store.Changes(now, n.changesToTake(), n.changes[:0])
-	if len(n.changes) == 0 {
-		n.changes, n.sorting, n.scratch = nil, nil, scratch{} // an idle node keeps no buffers
+	all := n.feed.take(now, n.changesToTake())
+	if len(all) == 0 {
 		return
-	}
-	all := n.sortByPartition(n.changes)
-	clear(n.changes)
-	for i := range all {
-		n.prefetchPart(all[i].Partition)
 	}
 	same := func(a, b bucket.Change) bool { return a.Partition == b.Partition }
 	for changes := range chunkBy(all, same) {
-		m, heir := n.replicaKeeper(changes[0].Partition), n.heirOf(changes[0].Partition)
+		m, heir := n.replicaKeeper(changes[0].Partition), n.rings.heirOf(changes[0].Partition)
 		switch {
 		case m == nil:
-			n.confirmChanges(changes)
+			n.feed.confirm(changes)
 		case n.parts[changes[0].Partition].state != holding:
 		case m.isBusy(), m.isFailing() && len(m.changes) > 0: // one partition is enough to find out when m is back
-			n.retryChanges(changes)
+			n.feed.retry(changes)
 		default:
 			m.changes = append(m.changes, changes)
 			switch { // the heir may be another member, which is still getting the whole replica
@@ -80,29 +73,7 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 	for _, m := range n.order {
 		n.sendChanges(now, m)
 	}
-	n.recordChanges(all)
-}
-
-// prefetchPart loads the fields of p that replication needs into the processor's cache. In a short loop these loads overlap.
-// Later they would be made one by one, and take longer than the work on the partition.
-func (n *Core) prefetchPart(p int) {
-	q := &n.parts[p]
-	n.prefetched += uint64(q.state) + q.replicaSeq
-}
-
-// sortByPartition returns a sorted copy of changes, which messages may keep. The changes of one partition keep their order. It
-// sorts numbers instead of changes, because a Change is large and expensive to move.
-func (n *Core) sortByPartition(changes []bucket.Change) []bucket.Change {
-	n.sorting = n.sorting[:0]
-	for i := range changes {
-		n.sorting = append(n.sorting, uint64(changes[i].Partition)<<32|uint64(i))
-	}
-	slices.Sort(n.sorting)
-	sorted := n.scratch.changes.take(len(changes))
-	for i, from := range n.sorting {
-		sorted[i] = changes[uint32(from)]
-	}
-	return sorted
+	n.recorder.recordChanges(all, n.seq)
 }
 
 // isBusy reports whether m has so many unconfirmed messages that changes have to wait.
@@ -123,20 +94,13 @@ func chunkBy[T any](all []T, same func(a, b T) bool) iter.Seq[[]T] {
 	}
 }
 
-// retryChanges makes the store report the given changes again later.
-func (n *Core) retryChanges(changes []bucket.Change) {
-	for i := range changes {
-		n.Store.Retell(&changes[i])
-	}
-}
-
 // sendChanges sends m its queued changes, in messages of a bounded size.
 func (n *Core) sendChanges(now bucket.Instant, m *member) {
 	if len(m.changes) == 0 {
 		return
 	}
 	k := n.replicaPacker(now, m)
-	k.room = n.scratch.parcels.take(len(m.changes))
+	k.room = n.feed.scratch.parcels.take(len(m.changes))
 	for _, all := range m.changes {
 		p := all[0].Partition
 		for changes, lineage := range n.parts[p].chunkChanges(now, n.Store, all) {
@@ -162,14 +126,14 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		return
 	}
 	k := n.replicaPacker(now, m)
-	k.pace = &n.pace
+	k.pace = &n.paces.normal
 	drainQueue(m, &m.replicas, k, func(p int) {
 		q := &n.parts[p]
 		if q.fillFor != m {
 			return // p was queued twice, and its replica is sent already
 		}
 		q.fillFor = nil
-		if q.state != holding || n.heirOf(p) != m {
+		if q.state != holding || n.rings.heirOf(p) != m {
 			return
 		}
 		n.seq++
@@ -194,11 +158,11 @@ func (n *Core) queueNumbered(now bucket.Instant, m *member, msg *Message) {
 		n.queueMessage(now, m, msg)
 		return
 	}
-	n.replicating++
+	n.feed.replicating++
 	if m.behindSince == 0 {
 		m.behindSince = max(now, 1)
 	}
-	n.countUnconfirmed(msg)
+	n.feed.countUnconfirmed(msg)
 	n.queueBulk(now, m, msg)
 }
 
@@ -210,15 +174,15 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 		return
 	}
 	for i := range msg.Parts {
-		n.prefetchPart(int(msg.Parts[i].Partition))
+		n.feed.prefetcher.load(&n.parts[msg.Parts[i].Partition])
 	}
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		q := &n.parts[pl.Partition]
 		isKept := r.Known && len(r.Over) == 0 && (q.formerHeir == nil || q.formerHeir == m) // see replicaKeeper
 		// Until the heir itself has the changes, the store repeats their reservations.
-		if isKept && !formerOnly && !q.heirMissedSome && m == n.heirOf(int(pl.Partition)) {
-			n.confirmChanges(pl.Changes)
+		if isKept && !formerOnly && !q.heirMissedSome && m == n.rings.heirOf(int(pl.Partition)) {
+			n.feed.confirm(pl.Changes)
 		}
 		if q.state != holding || pl.Chunks == 0 || pl.Round != q.fillRound {
 			continue
@@ -235,19 +199,12 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 		p := int(r.Over[i].Partition)
 		if q := &n.parts[p]; q.state == holding && r.Over[i].Term > q.term {
 			n.stopHolding(p, stale)
-			n.countMove(GivenUp, r.Over[i].Holder)
+			n.tally.countMove(GivenUp, r.Over[i].Holder)
 			n.setAside(now, p, r.Over[i].Term)
 			n.recordTerm(p, r.Over[i].Term)
 			q.holder = n.members[r.Over[i].Holder]
-			n.publishRoute(p)
+			n.routes.publish(p)
 		}
-	}
-}
-
-// confirmChanges reports to the store that the changes are replicated, or that there is no heir.
-func (n *Core) confirmChanges(changes []bucket.Change) {
-	for i := range changes {
-		n.Store.Arrived(&changes[i])
 	}
 }
 
@@ -295,14 +252,14 @@ func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers
 		return Out{}, false
 	}
 	parcel := Parcel{Partition: p, Term: n.parts[p].ownTerm, Round: awaitedRound}
-	formerOnly := m != n.heirOf(int(p))
+	formerOnly := m != n.rings.heirOf(int(p))
 	if change, found := n.Store.TakeChange(now, int(p), key, id, lowers); found {
 		parcel.Changes = []bucket.Change{change}
 	}
 	parcel.Changes = append(parcel.Changes, n.Store.Parked(now, int(p), key)...)
 	n.seq++
-	if n.recordChanges(parcel.Changes); m == nil {
-		n.confirmChanges(parcel.Changes)
+	if n.recorder.recordChanges(parcel.Changes, n.seq); m == nil {
+		n.feed.confirm(parcel.Changes)
 		return Out{}, false
 	}
 	if formerOnly {
@@ -312,6 +269,6 @@ func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers
 	}
 	n.parts[p].attachLineage(now, n.Store, &parcel)
 	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Parts: []Parcel{parcel}}
-	n.countUnconfirmed(msg)
+	n.feed.countUnconfirmed(msg)
 	return Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, uncounted: true, formerOnly: formerOnly}, true
 }

@@ -23,23 +23,23 @@ func (n *Core) Rest(now bucket.Instant) time.Duration {
 
 // restFor computes the result of Rest.
 func (n *Core) restFor(now bucket.Instant) time.Duration {
-	n.quiet = false
+	n.fence.quiet = false
 	if n.Wake == nil || n.hasWork(now) {
-		n.resting = false
-		n.watches.Store(false)
-		n.setFence(n.fence.Load())
+		n.fence.resting = false
+		n.fence.watches.Store(false)
+		n.fence.set(n.fence.until.Load())
 		return n.Config.Tick
 	}
-	if n.resting = true; (len(n.order) > 0 || n.Journal != nil) && !n.watches.Swap(true) {
-		n.quickFence.Store(0)
-		// Another goroutine may have called Decides just before n.watches was set, and may still change a bucket. So there is one
+	if n.fence.resting = true; (len(n.order) > 0 || n.Journal != nil) && !n.fence.watches.Swap(true) {
+		n.fence.quick.Store(0)
+		// Another goroutine may have called Decides just before watches was set, and may still change a bucket. So there is one
 		// more normal Tick, which finds that change.
 		return n.Config.Tick
 	}
-	n.quiet = n.seesOneView()
+	n.fence.quiet = n.seesOneView()
 	next := now + bucket.Instant(n.Call)
 	if !n.Gateway {
-		next = min(next, bucket.Instant(n.fence.Load()))
+		next = min(next, bucket.Instant(n.fence.until.Load()))
 	}
 	return max(n.nextBeat(now, next).Sub(now), n.Config.Tick)
 }
@@ -49,7 +49,7 @@ func (n *Core) restFor(now bucket.Instant) time.Duration {
 //
 // Deprecated: Nodes probe at the same rate whether or not the fleet is quiet.
 func (n *Core) IsQuiet(now bucket.Instant) bool {
-	if !n.quiet || n.Gateway || len(n.order) == 0 || n.roster.HasGateways() {
+	if !n.fence.quiet || n.Gateway || len(n.order) == 0 || n.roster.HasGateways() {
 		return false
 	}
 	since := now - bucket.Instant(n.steadyBeat()*3/2)
@@ -65,13 +65,13 @@ func (n *Core) seesOneView() bool {
 // hasWork reports whether the next Tick may have work other than sending beats.
 func (n *Core) hasWork(now bucket.Instant) bool {
 	if n.Gateway {
-		return n.table == nil
+		return n.rings.table == nil
 	}
 	c := &n.claim
-	if n.table == nil || c.round != 0 || !n.nothingToClaim || len(n.changes) > 0 || n.unsaved > 0 || n.backlog.discarded > 0 || n.doubt.until != 0 {
+	if n.rings.table == nil || c.round != 0 || !n.nothingToClaim || len(n.feed.changes) > 0 || n.saved.unmerged > 0 || n.replicas.discarded > 0 || n.doubt.until != 0 {
 		return true
 	}
-	if n.self == noIndex || !n.IsDeciding(now) {
+	if n.rings.self == noIndex || !n.IsDeciding(now) {
 		return true
 	}
 	for _, m := range n.order {
@@ -89,24 +89,4 @@ func (m *member) isAwaitingMessages() bool {
 
 // Stir makes the owner call Tick soon if the Core rests. The caller is about to change a bucket, or has other work for ticks. It is
 // safe for concurrent use, and cheap.
-func (n *Core) Stir() {
-	if n.watches.Load() {
-		n.wakeOwner()
-	}
-}
-
-// wakeOwner calls Config.Wake, but only once in each rest.
-func (n *Core) wakeOwner() {
-	if n.watches.Swap(false) {
-		n.Wake()
-	}
-}
-
-// endRest makes the owner call Tick soon if it rests.
-func (n *Core) endRest() {
-	if n.resting {
-		n.resting, n.quiet = false, false
-		n.watches.Store(false)
-		n.Wake()
-	}
-}
+func (n *Core) Stir() { n.fence.stir() }

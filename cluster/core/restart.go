@@ -58,7 +58,7 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		if msg.Kind == Merge {
-			n.loadParcel(now, then, version{Term(msg.Boot), msg.Round}, pl)
+			n.saved.loadParcel(now, then, version{Term(msg.Boot), msg.Round}, pl)
 			continue
 		}
 		q := &n.parts[pl.Partition] // also in a running fleet, this node may be the only one left that has heard of the version
@@ -73,68 +73,6 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 		}
 	}
 	return nil
-}
-
-// loadParcel loads a parcel of the given record, unless the snapshot includes that record.
-func (n *Core) loadParcel(now, then bucket.Instant, record version, pl *Parcel) {
-	p := int(pl.Partition)
-	q := &n.parts[p]
-	c := &q.saved
-	if record.compare(c.loaded) < 0 {
-		return
-	}
-	if pl.Stale && pl.Chunks == 0 {
-		if q.savedTerm > 0 && q.savedTerm == pl.Term {
-			n.Saved.Drop(p)
-			n.unsaved, q.savedTerm, *c = n.unsaved-1, 0, savedCopy{loaded: record}
-		}
-		return
-	}
-	if q.savedTerm == 0 {
-		n.unsaved++
-	}
-	isJournaled := record.round > 0
-	switch {
-	case !isJournaled:
-	case pl.Chunks > 0 && pl.Chunk == 0:
-		n.Saved.Drop(p)
-		q.savedTerm, *c = 0, savedCopy{}
-	case pl.Term > q.savedTerm: // changes for a replica that has not arrived whole
-		*c = savedCopy{}
-	}
-	q.savedTerm, c.loaded = max(q.savedTerm, pl.Term, 1), record
-	if c.isJournaled = isJournaled; pl.Chunks == 0 {
-		c.seq = max(c.seq, pl.Round)
-	} else if pl.Chunk == c.nextChunk {
-		if c.nextChunk++; c.nextChunk == pl.Chunks {
-			c.whole = pl.Round
-		}
-	}
-	n.importSaved(now, then, pl)
-}
-
-// importSaved adds pl to the saved buckets. If the store is full, or a state is invalid, the other states are still imported.
-func (n *Core) importSaved(now, then bucket.Instant, pl *Parcel) {
-	p := int(pl.Partition)
-	if pl.Cold {
-		n.Saved.SetCold(p, then-bucket.Instant(max(pl.ColdFor, 0)), true)
-	}
-	_ = n.Saved.Follow(then, p, pl.States)
-	for i := range pl.Changes {
-		if n.oneState[0] = pl.Changes[i].State; pl.Changes[i].Replaces {
-			_ = n.Saved.Replace(then, p, n.oneState[:])
-		} else {
-			_ = n.Saved.Follow(then, p, n.oneState[:])
-		}
-	}
-	clear(n.oneState[:])
-	for k := range pl.IDs {
-		pl.IDs[k].Age += max(now.Sub(then), 0)
-	}
-	_ = n.Saved.ImportIDs(now, p, pl.IDs)
-	if len(pl.Reserved) > 0 {
-		_ = n.Saved.FollowReserved(then, p, pl.Reserved)
-	}
 }
 
 // LoadDamage records that the journal lacks messages after those that were loaded so far. If only the end of a file is torn, the
@@ -158,7 +96,7 @@ func (n *Core) beginRestart(now bucket.Instant) {
 	}
 	if n.allHeld || !n.roster.Set().IsOpen() || len(n.recorder.holders) > 0 { // only a founder decides before any answer
 		n.stopped = true
-		n.setFence(0)
+		n.fence.set(0)
 	}
 	if n.restart.named = nil; n.allHeld || n.Journal == nil {
 		return
@@ -171,7 +109,7 @@ func (n *Core) beginRestart(now bucket.Instant) {
 		n.roster.Miss(now, n.restart.holders, true)
 	}
 	for p := range n.parts {
-		n.recordNamed(p, named[p], nil)
+		n.parts[p].recordNamed(named[p], nil)
 		if n.recordTerm(p, named[p].term); n.parts[p].saved.isJournaled {
 			n.recordTerm(p, n.parts[p].savedTerm)
 		}
@@ -244,8 +182,8 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 		return had
 	}
 	isBehindHeir := own.whole == lastWhole && q.completeTerm >= q.savedTerm // otherwise the heir's copy would not have been fetched
-	if !isBehindHeir && !n.hasAllOf(p, q.savedTerm) {
-		n.importCopy(now, p, n.Saved, n.Store)
+	if !isBehindHeir && !q.hasAllOf(q.savedTerm) {
+		n.backlog.importCopy(now, p, n.Saved, n.Store)
 	}
 	if own.isWhole(q.namedVersion) {
 		q.completeTerm = max(q.completeTerm, q.savedTerm)
@@ -253,7 +191,7 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 	q.ownTerm, q.isInexact = max(q.ownTerm, q.savedTerm), q.isInexact || q.saved.isTorn && !isBehindHeir
 	had = q.savedTerm
 	n.recordTerm(p, had)
-	n.dropSaved(p)
+	n.saved.drop(p)
 	return had
 }
 

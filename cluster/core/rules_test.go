@@ -183,7 +183,7 @@ func TestCold(t *testing.T) {
 	delete(l.cores, ring.Member(holder))
 	var left []ring.Member
 	for _, id := range keysOf(l.cores) {
-		l.cores[id].dropReplica(0)
+		l.cores[id].replicas.drop(0)
 		left = append(left, id)
 	}
 	l.setMembers(left...)

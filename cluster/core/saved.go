@@ -78,7 +78,7 @@ func (n *Core) Seal(now bucket.Instant) {
 }
 
 // Unsaved returns the number of partitions with saved buckets that are not merged yet.
-func (n *Core) Unsaved() int { return n.unsaved }
+func (n *Core) Unsaved() int { return n.saved.unmerged }
 
 // IsUnsaved reports whether p has saved buckets that are not merged yet.
 func (n *Core) IsUnsaved(p ring.Partition) bool { return n.parts[p].savedTerm > 0 }
@@ -90,12 +90,12 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 		return
 	}
 	if !isOutdated(q.savedTerm, term) {
-		n.importBuckets(now, p, n.Saved, n.Store)
+		n.backlog.importBuckets(now, p, n.Saved, n.Store)
 		if _, cold := n.Saved.Cold(p); !cold {
 			n.onReturned(p, version{q.savedTerm, q.savedWhole()})
 		}
 	}
-	n.dropSaved(p)
+	n.saved.drop(p)
 }
 
 // savedWhole returns replica.whole of the saved buckets. Those of an older snapshot are all that is left of their holder.
@@ -118,16 +118,6 @@ func (n *Core) mergeHeld(now bucket.Instant, p int) {
 	}
 	n.mergeSaved(now, p, q.term)
 	n.recordCopy(now, p)
-}
-
-// dropSaved records that the saved buckets of p are not needed any more. Their memory is released with the whole store, when no
-// others are left.
-func (n *Core) dropSaved(p int) {
-	q := &n.parts[p]
-	q.savedTerm, q.savedFor, q.savedRound, q.savedLeft, q.saved = 0, nil, 0, 0, savedCopy{}
-	if n.unsaved--; n.unsaved == 0 {
-		n.Saved = nil
-	}
 }
 
 // An Upgrade handles snapshots of releases without a journal. They have the number of holders, but neither their names nor
@@ -181,7 +171,7 @@ func (u Upgrade) markUnknown(now bucket.Instant, p int) {
 
 // Merged returns the argument of Begin once the present holders have merged all saved buckets of this node, and otherwise 0.
 func (u Upgrade) Merged() (holders int) {
-	if u.core.unsaved > 0 {
+	if u.core.saved.unmerged > 0 {
 		return 0
 	}
 	return u.core.upgradeHolders
@@ -195,7 +185,7 @@ func (u Upgrade) Finish(now bucket.Instant, merged []int) {
 	n := u.core
 	for _, p := range n.Store.UnknownPartitions() {
 		if loss, _ := n.Store.Unknown(p); loss.Term == maxTerm && loss.Round <= uint64(len(merged)) {
-			n.endRest()
+			n.fence.endRest()
 			n.setKnown(p)
 			n.recordCopy(now, p)
 		}

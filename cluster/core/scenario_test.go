@@ -206,7 +206,7 @@ func (s *stage) serveHost(h *stageHost, c *Core) {
 		h.voters, h.unsaved = h.unsaved, nil
 		c.VotersSaved(s.now, h.unsavedVotersSeq)
 	}
-	if h.Draining && (c.countStaying() == 0 || c.Drained() && !c.Keeps()) && c.Resign(s.now) {
+	if h.Draining && (c.rings.countStaying() == 0 || c.Drained() && !c.Keeps()) && c.Resign(s.now) {
 		s.advance(simTick) // the time in which gossip announces it
 		delete(s.cores, h.ID)
 		s.gossip()

@@ -41,13 +41,3 @@ func (s *scratch) reset() {
 	s.parcels.reset()
 	s.changes.reset()
 }
-
-// renewScratch prepares n.scratch for the messages of a Tick. It reuses the memory of earlier messages if nothing can
-// refer to them.
-func (n *Core) renewScratch() {
-	if n.Encodes && n.replicating == 0 {
-		n.scratch.reset()
-		return
-	}
-	n.scratch = scratch{}
-}

@@ -27,7 +27,7 @@ func TestScratchKeepsMessages(t *testing.T) {
 		holder := l.cores["a"]
 		holder.Encodes = test.encodes
 		p := 0
-		for holder.parts[p].state != holding || holder.heirOf(p).id != "b" {
+		for holder.parts[p].state != holding || holder.rings.heirOf(p).id != "b" {
 			p++
 		}
 		keys := 0

@@ -97,7 +97,7 @@ func TestLostSettlementAtNextHeir(t *testing.T) {
 	k.take(10, "r")
 	l.settle()
 	former, next := ring.Member("b"), ring.Member("c")
-	if a.heirOf(k.part).id != former {
+	if a.rings.heirOf(k.part).id != former {
 		former, next = next, former
 	}
 	l.setMembers("a", "-"+former, next)

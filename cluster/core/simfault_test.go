@@ -177,7 +177,7 @@ func (s *sim) awaitDrained(n *simNode, then func()) {
 	}
 	// With only one other holder, no node could make n's replicas again, so n does not wait for that. It also does not wait for
 	// nodes that join later.
-	enough := n.core.countStaying() > 1
+	enough := n.core.rings.countStaying() > 1
 	exit := func() {
 		if n.alive {
 			s.note("%s has left", n.id)

@@ -125,7 +125,7 @@ func (s *sim) killWaiting(c *split) {
 // endSplit checks that only the side with the majority has admitted nodes, and heals the cut.
 func (s *sim) endSplit(c *split) {
 	for _, n := range c.late {
-		isAdmitted := n.core.table != nil && !n.core.Gateway && n.core.IsAdmitted()
+		isAdmitted := n.core.rings.table != nil && !n.core.Gateway && n.core.IsAdmitted()
 		switch {
 		case !c.isKnown:
 		case isAdmitted && !c.hasMajority(n):

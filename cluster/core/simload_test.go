@@ -123,7 +123,7 @@ func (s *sim) ask(k *simKey, n *simNode) {
 // sendRequest sends r. Clients do not ask a node that is not ready or is leaving.
 func (s *sim) sendRequest(r *request) {
 	n := r.at
-	n.ready = n.ready || n.core.table != nil && n.core.Wants() == 0 && n.core.Unsaved() == 0 && (!n.gateway || s.isServed(n))
+	n.ready = n.ready || n.core.rings.table != nil && n.core.Wants() == 0 && n.core.Unsaved() == 0 && (!n.gateway || s.isServed(n))
 	if !n.ready || n.draining || s.now < n.paused {
 		return
 	}
@@ -137,7 +137,7 @@ func (s *sim) sendRequest(r *request) {
 func (s *sim) isServed(n *simNode) bool {
 	for id := range n.core.members {
 		o := s.nodes[id].core
-		if o.table == nil || o.table.Epoch() != n.core.table.Epoch() || o.Wants() > 0 {
+		if o.rings.table == nil || o.rings.table.Epoch() != n.core.rings.table.Epoch() || o.Wants() > 0 {
 			return false
 		}
 	}

@@ -220,7 +220,7 @@ func TestSimPairs(t *testing.T) {
 	var lost atomic.Int64
 	trySeeds(t, *pairSeeds, newPairSim, func(s *sim) {
 		for _, n := range s.nodes {
-			lost.Add(int64(n.core.counts.Moved[Cold]))
+			lost.Add(int64(n.core.tally.counts.Moved[Cold]))
 		}
 	})
 	if *seed == 0 && lost.Load() < int64(*pairSeeds)/2 {

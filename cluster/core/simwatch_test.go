@@ -161,7 +161,7 @@ func (s *sim) seesAll(n *simNode, holders int) bool {
 // node has seen and that are still alive. All of them may answer while a holder is missing, each with its share.
 func (s *sim) checkGateways() {
 	for _, n := range s.alive {
-		if n.core.table == nil {
+		if n.core.rings.table == nil {
 			continue
 		}
 		live := 1
@@ -197,7 +197,7 @@ func (s *sim) checkHolds(n *simNode) {
 		case !holds && n.holds[p]:
 			n.holds[p] = false
 		}
-		if id, _ := n.core.Holder(ring.Partition(p)); n.core.table != nil {
+		if id, _ := n.core.Holder(ring.Partition(p)); n.core.rings.table != nil {
 			if got, _ := n.core.Route(ring.Partition(p)); got != id {
 				s.fail("%s routes partition %d to %q, and takes %q for the holder", n.id, p, got, id)
 			}
@@ -309,12 +309,12 @@ func (s *sim) checkSpareReplicas() {
 func (s *sim) describe(p ring.Partition) string {
 	var b strings.Builder
 	for _, n := range s.alive {
-		if n.core.table == nil {
+		if n.core.rings.table == nil {
 			continue
 		}
 		q := n.core.parts[p]
 		fmt.Fprintf(&b, "\n  %s/%d: state %d term %x mine %x holder %q expect %q to %q copy %x heir %q, target %q, members %v voters %v decides %v",
-			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.promisedBy.name(), q.receiver.name(), q.replicaTerm, q.heir.name(), n.core.table.Target(p), keysOf(n.core.members),
+			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.promisedBy.name(), q.receiver.name(), q.replicaTerm, q.heir.name(), n.core.rings.table.Target(p), keysOf(n.core.members),
 			*n.core.roster.Set(), n.core.IsDeciding(s.clock(n)))
 	}
 	return b.String()

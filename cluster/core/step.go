@@ -6,13 +6,13 @@ import (
 
 // Tick does the periodic work. The owner calls it every Config.Tick, unless Rest allows for a longer pause.
 func (n *Core) Tick(now bucket.Instant) {
-	if n.table == nil {
+	if n.rings.table == nil {
 		return
 	}
 	n.checkFence(now)
 	n.roster.Expire(now)
 	n.expireMinority(now)
-	n.expireReturning(now)
+	n.returning.expire(now)
 	n.updateFence(now)
 	n.updateDoubt(now)
 	if n.Gateway { // it has no partitions, and so no work but beats
@@ -30,7 +30,7 @@ func (n *Core) Tick(now bucket.Instant) {
 		return
 	}
 	n.replicateChanges(now)
-	n.refillPaces(now)
+	n.paces.refill(now, &n.Config)
 	n.sendBeats(now, n.beatInterval(now))
 	n.turn++
 	each := func(do func(now bucket.Instant, m *member)) {

@@ -27,7 +27,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		n.learnFleet(Term(msg.Round))
 	}
 	if msg.Kind != Beat {
-		defer n.endRest()
+		defer n.fence.endRest()
 	}
 	n.reporter.onMessage(now, m, msg, r)
 	switch msg.Kind {
@@ -36,7 +36,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 			n.sendBeats(now, n.beatInterval(now)/2)
 		}
 	case Claim:
-		r.Places, r.Over = n.onClaim(m, msg), n.reportReplicas(msg.Wanted)
+		r.Places, r.Over = n.onClaim(m, msg), n.replicas.report(msg.Wanted)
 		if r.fitReports(); !m.isUnnumbered {
 			r.UpgradeHolders = n.upgradeHolders
 		}
@@ -77,7 +77,7 @@ func (n *Core) onGatewayBeat(now bucket.Instant, from ring.Member, msg *Message,
 // onStranger replies to a node that is not in this node's view, or not yet. That node gets no partitions. But it learns the
 // holders of the partitions that it claims, because other new nodes already send it requests for them.
 func (n *Core) onStranger(now bucket.Instant, from ring.Member, msg *Message, r *Reply) {
-	if n.strangerAt = now; msg.Quorum != "" && n.table != nil {
+	if n.strangerAt = now; msg.Quorum != "" && n.rings.table != nil {
 		r.Quorum = n.agreement.Status("") // it may have to learn that it has stepped down
 	}
 	if msg.Kind == Claim && n.isValid(msg) && !n.Gateway {
@@ -108,10 +108,10 @@ func (n *Core) isValid(msg *Message) bool {
 func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	n.checkFence(now)
 	if o.Msg != nil && o.Msg.Kind == Replicate && !o.uncounted { // an Out from Copy may have no message
-		n.replicating--
+		n.feed.replicating--
 	}
 	if o.Msg != nil && o.Msg.Kind == Replicate {
-		n.onChangesDone(o.Msg, r)
+		n.feed.onDone(o.Msg, r)
 	}
 	if o.uncounted && n.Journal != nil {
 		defer n.awaitWatermark(now, o, r)
@@ -121,7 +121,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 		return
 	}
 	if o.Msg.Kind != Beat {
-		defer n.endRest()
+		defer n.fence.endRest()
 	}
 	if !o.uncounted {
 		m.inflight--
@@ -147,7 +147,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	if r != nil && !r.Known {
 		known = nil // the member ignored the message
 	}
-	n.backOff(now, m, o, known != nil)
+	m.backOff(now, o, known != nil, &n.Config)
 	switch o.Msg.Kind {
 	case Claim:
 		n.onClaimReply(now, m, &Message{Round: max(o.Msg.Round, o.askedRound), Wanted: o.Msg.Wanted}, r)

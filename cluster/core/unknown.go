@@ -42,7 +42,7 @@ func (n *Core) setKnown(p int) {
 // BeginAnew gives up the lost buckets of the unknown partitions that this node holds, and returns their number. Their keys go on
 // from the known spending.
 func (n *Core) BeginAnew(now bucket.Instant) int {
-	n.endRest()
+	n.fence.endRest()
 	parts := n.Store.UnknownPartitions()
 	for _, p := range parts {
 		n.setKnown(p)

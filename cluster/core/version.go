@@ -47,27 +47,26 @@ func (r *replica) isWhole(named version) bool {
 	return r.whole > 0 && version{r.last.term, r.whole}.compare(named) >= 0
 }
 
-// ownReplica describes this node's replica of p.
-func (n *Core) ownReplica(p int) replica {
-	q := &n.parts[p]
+// ownReplica describes this node's replica of q.
+func (q *partition) ownReplica() replica {
 	return replica{last: version{q.replicaTerm, q.replicaSeq}, whole: q.replicaWhole}
 }
 
-// recordNamed records v, the version of a whole replica of p that a holder has announced. The last argument is that holder, or
+// recordNamed records v, the version of a whole replica of q that a holder has announced. The last argument is that holder, or
 // nil if another member has relayed v.
-func (n *Core) recordNamed(p int, v version, by *member) {
-	if q := &n.parts[p]; v.compare(q.namedVersion) > 0 {
+func (q *partition) recordNamed(v version, by *member) {
+	if v.compare(q.namedVersion) > 0 {
 		q.namedVersion, q.namedBy = v, by
 	}
 }
 
-// reportReplicas returns this node's knowledge of the replicas of wanted partitions, if their holders are gone. It returns up to
+// report returns this node's knowledge of the replicas of wanted partitions, if their holders are gone. It returns up to
 // three Places for a partition, in which Term and Copy have special meanings. If Status is Nothing, they are the last version that
 // a holder has announced. If Status is Keeps, they are replicaSeq and replicaWhole of this node's own replica. If it is Sends,
 // they are the watermark, which older releases ignore.
-func (n *Core) reportReplicas(wanted []ring.Partition) (reports []Place) {
+func (s *replicaStore) report(wanted []ring.Partition) (reports []Place) {
 	for _, part := range wanted {
-		q := &n.parts[part]
+		q := &s.parts[part]
 		if q.watermark.compare(q.namedVersion) > 0 {
 			reports = append(reports, Place{Partition: part, Status: Sends, Term: q.watermark.term, Copy: Term(q.watermark.round)})
 		}
@@ -115,7 +114,7 @@ func (n *Core) learnReplicas(m *member, reports []Place) map[ring.Partition]repl
 		switch {
 		case int(r.Partition) >= len(n.parts):
 		case r.Status == Nothing:
-			n.recordNamed(int(r.Partition), version{r.Term, uint64(r.Copy)}, nil)
+			n.parts[r.Partition].recordNamed(version{r.Term, uint64(r.Copy)}, nil)
 		case r.Status == Keeps:
 			own[r.Partition] = replica{at: m, last: version{round: uint64(r.Term)}, whole: uint64(r.Copy)}
 		case r.Status == Sends:

@@ -52,7 +52,7 @@ type Member struct {
 type member struct {
 	id        ring.Member
 	boot      uint64
-	route     uint64 // its number in Core.routeNames
+	route     uint64 // its number in routeTable.names
 	draining  bool
 	hasSpoken bool // it has sent this node a message, or answered one
 	gone      bool // it has disappeared from the view, or another run has replaced it
@@ -107,9 +107,6 @@ func (m *member) name() ring.Member {
 	return m.id
 }
 
-// noIndex is the index of a node that is not in a table. It must differ from -1, which TargetIndex returns if there is no target.
-const noIndex = -2
-
 // peers returns the members of v for the roster.
 func (v View) peers() []quorum.Peer {
 	peers := make([]quorum.Peer, len(v.Members))
@@ -122,8 +119,8 @@ func (v View) peers() []quorum.Peer {
 
 // View replaces this node's view of the membership by v. A voter that is not in v still counts, until the others remove it.
 func (n *Core) View(now bucket.Instant, v View) {
-	n.endRest()
-	if n.table == nil {
+	n.fence.endRest()
+	if n.rings.table == nil {
 		n.beginRestart(now)
 	}
 	if i := slices.IndexFunc(v.Members, func(m Member) bool { return m.ID == n.Self }); i >= 0 {
@@ -152,10 +149,10 @@ func (n *Core) promote(now bucket.Instant) {
 
 // hasSameHolders reports whether v has the same members and rings as this node's view, apart from gateways.
 func (n *Core) hasSameHolders(v View) bool {
-	if n.table == nil || n.table.Epoch() != v.Table.Epoch() || n.epoch != v.epoch() {
+	if n.rings.table == nil || n.rings.table.Epoch() != v.Table.Epoch() || n.epoch != v.epoch() {
 		return false
 	}
-	if (n.heirs == nil) != (v.Heirs == nil) || n.heirs != nil && n.heirs.Epoch() != v.Heirs.Epoch() {
+	if (n.rings.heirs == nil) != (v.Heirs == nil) || n.rings.heirs != nil && n.rings.heirs.Epoch() != v.Heirs.Epoch() {
 		return false
 	}
 	for _, m := range v.Members {
@@ -185,7 +182,7 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 	for _, o := range v.Members {
 		if o.ID != n.Self && n.members[o.ID] == nil && !o.Gateway {
 			m := &member{
-				id: o.ID, boot: o.Boot, draining: o.Draining, heardAt: now - bucket.Instant(n.Fence), answeredAt: now, route: uint64(n.routeNumber(o.ID)),
+				id: o.ID, boot: o.Boot, draining: o.Draining, heardAt: now - bucket.Instant(n.Fence), answeredAt: now, route: uint64(n.routes.numberOf(o.ID)),
 				beatAt: math.MinInt64 / 2, gatewaysAt: math.MinInt64 / 2,
 			}
 			n.members[o.ID], fresh = m, append(fresh, m)
@@ -201,35 +198,17 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 		n.order = append(n.order, n.members[id])
 	}
 	n.Store.Track(len(n.order) > 0 || n.Journal != nil) // must precede the queuing of replicas
-	n.assumeTargets()
-	n.table, n.heirs, n.epoch, n.viewAt = v.Table, v.Heirs, v.epoch(), now
-	n.tableMembers, n.heirMembers = n.membersOf(n.table), n.membersOf(n.heirs)
-	if i, ok := n.table.Index(n.Self); ok {
-		n.self = i
-	} else {
-		n.self = noIndex
-	}
-	n.publishRoutes()
+	n.routes.assumeTargets()
+	n.rings, n.epoch, n.viewAt = newRings(v, n.me, n.members), v.epoch(), now
+	n.routes.publishAll()
 	n.claimAll(now)
 	for p := range n.parts {
-		if q := &n.parts[p]; q.state == holding && q.heir != n.heirOf(p) {
+		if q := &n.parts[p]; q.state == holding && q.heir != n.rings.heirOf(p) {
 			n.queueReplica(p)
 		}
 	}
 	for _, m := range fresh {
 		n.queueReleasesTo(m)
-	}
-}
-
-// assumeTargets assumes that each partition without a known holder is held by its target in the last view. That is usually right
-// until the targets of the new view have claimed their partitions.
-func (n *Core) assumeTargets() {
-	for p := range n.parts {
-		if q := &n.parts[p]; q.holder == nil && q.state == away {
-			if m := n.targetOf(p); m != nil && !m.gone {
-				q.holder = m
-			}
-		}
 	}
 }
 
@@ -277,37 +256,5 @@ func (n *Core) makeStale(p int) {
 	if !q.sentStale {
 		n.recordTerm(p, q.receiverTerm)
 	}
-	n.publishRoute(p)
-}
-
-// heirOf returns the member that should keep the replica of p, nil if there is none.
-func (n *Core) heirOf(p int) *member { return memberNamed(n.heirs, n.heirMembers, p) }
-
-// targetOf returns the target of p in this node's view: n.me if it is this node, nil if there is none.
-func (n *Core) targetOf(p int) *member { return memberNamed(n.table, n.tableMembers, p) }
-
-// memberNamed returns the member that t names as the target of p. The slice has the members of t, in the same order.
-func memberNamed(t *ring.Table, members []*member, p int) *member {
-	if t == nil {
-		return nil
-	}
-	if i := t.TargetIndex(ring.Partition(p)); i >= 0 {
-		return members[i]
-	}
-	return nil
-}
-
-// membersOf returns the members of t, in the same order. It has nil for a member that this node does not see.
-func (n *Core) membersOf(t *ring.Table) (members []*member) {
-	if t == nil {
-		return nil
-	}
-	for _, id := range t.Members() {
-		if id == n.Self {
-			members = append(members, n.me)
-			continue
-		}
-		members = append(members, n.members[id])
-	}
-	return members
+	n.routes.publish(p)
 }

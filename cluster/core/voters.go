@@ -8,7 +8,7 @@ import (
 
 // IsAdmitted reports whether this node votes. It is true before the first view, for a gateway, and for a node that leaves.
 func (n *Core) IsAdmitted() bool {
-	return n.table == nil || n.Gateway || n.leaving || n.voters.Votes(n.Self)
+	return n.rings.table == nil || n.Gateway || n.leaving || n.voters.Votes(n.Self)
 }
 
 // IsJoining reports whether id is this node or a holder of its view, and does not vote.
@@ -62,7 +62,7 @@ func (n *Core) VotersSaved(now bucket.Instant, seq uint64) {
 // others a vote. The owner calls it until then, for a few seconds at most.
 func (n *Core) Resign(now bucket.Instant) bool {
 	defer n.updateFence(now)
-	return n.table == nil || n.Gateway || n.agreement.Resign(now)
+	return n.rings.table == nil || n.Gateway || n.agreement.Resign(now)
 }
 
 // Health has a node's reasons for a step-down.
@@ -85,7 +85,7 @@ func (n *Core) followQuorum(now bucket.Instant) {
 	if n.agreement.NeedsAdvance() {
 		departures := n.roster.Departures()
 		if n.updateFence(now); n.stopped && !n.Gateway || n.minority.isOn || departures != n.roster.Departures() {
-			n.endRest()
+			n.fence.endRest()
 		}
 	}
 }

@@ -58,7 +58,7 @@ func (n *Core) awaitWatermark(now bucket.Instant, o Out, r *Reply) {
 	pl, m := &o.Msg.Parts[0], n.members[o.To]
 	q := &n.parts[pl.Partition]
 	a := &q.announcement
-	if a.keeper != m && m == cmp.Or(q.formerHeir, n.heirOf(int(pl.Partition))) {
+	if a.keeper != m && m == cmp.Or(q.formerHeir, n.rings.heirOf(int(pl.Partition))) {
 		*a = announcement{keeper: m}
 	}
 	isKeeper := m != nil && a.keeper == m && pl.Term == q.ownTerm

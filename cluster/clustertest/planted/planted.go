@@ -27,11 +27,10 @@ func setup() []edit {
 
 func (n *Core) plant(bug string) { n.bug, n.roster.Bug = bug, bug }
 
-OLD	bug  string
-	sent bucket.Instant // see handoff-by-sender-clock
+OLD	sent bucket.Instant // see handoff-by-sender-clock
 `},
-		{"core.go", "parts: make([]partition, c.Partitions),", "bug: plantedBug, OLD"},
-		{"core.go", "n.reporter = reporter{", "n.roster.Bug = plantedBug\nOLD"},
+		{"config.go", "type Config struct {\n", "OLD bug string\n"},
+		{"core.go", "n.reporter = reporter{", "n.plant(plantedBug)\nOLD"},
 		{quorumTable, "type Table struct {\n", "OLD Bug string\n"},
 	}
 }
@@ -69,24 +68,22 @@ func bugs() map[string][]edit {
 		"handoff-loses-reservations": {{"handoff.go", "q.incoming.reserved = append(q.incoming.reserved, pl.Reserved...)", "if !BUG { OLD }"}},
 
 		// Reservations elsewhere.
-		"settled-twice": {{"heir.go", importReserved, `if BUG {
+		"settled-twice": onImportReserved(`
 		for i := range all {
 			if r := &all[i]; r.Settled {
 				r.Settled, r.Least, r.Left = false, 1<<63-1, min(r.Left, 2e9)
 			}
-		}
-	}
-	OLD`}},
-		"slots-never-expire": {{"heir.go", importReserved, "if BUG { for i := range all { all[i].Left = bucket.MaxReserve } }\nOLD"}},
+		}`),
+		"slots-never-expire": onImportReserved("for i := range all { all[i].Left = bucket.MaxReserve }"),
 
 		// Replicas.
 		"no-replicas":           {{"replicate.go", "n.seq++\n\tmsg.Round = n.seq\n", "if BUG { return }\nOLD"}},
 		"replicas-not-repeated": {{"replicate.go", "n.Store.Retell(&pl.Changes[i])", "if !BUG { OLD }"}},
-		"late-change-replaces":  {{"heir.go", "c.Replaces && ordered", "OLD || BUG"}},
+		"late-change-replaces":  {{replicaStore, "c.Replaces && ordered", "OLD || BUG"}},
 		"release-early":         {{"replicate.go", "q.fillRound, q.fillLeft = n.seq, int32(len(parcels))\n", "OLD if BUG { n.setHeir(m, p) }\n"}},
 		"former-heir-forgotten": {{"replicate.go", "m == nil || q.formerHeir == nil", "OLD || BUG"}},
 		"changes-lose-request-ids": {
-			{"replicate.go", "clear(n.changes)\n", "OLD if BUG { for i := range all { all[i].IDs = nil } }\n"},
+			{"replicate.go", "n.feed.take(now, n.changesToTake())\n", "OLD if BUG { for i := range all { all[i].IDs = nil } }\n"},
 			{"replicate.go", "parcel.Changes = []bucket.Change{change}", "if BUG { change.IDs = nil }\nOLD"},
 		},
 		"keeper-unannounced": {{"tell.go", "o.uncounted && n.Journal != nil", "OLD && !BUG"}},
@@ -104,8 +101,11 @@ func bugs() map[string][]edit {
 			{"claim.go", "!m.draining || !m.rechecked", "OLD || BUG"},
 			{"view.go", "beatAt: math.MinInt64 / 2,", "OLD rechecked: BUG,"},
 		},
-		"orphan-without-all":      {{"orphan.go", "if c.inconclusive", "OLD && !BUG"}},
-		"replica-misses-refill":   {{"orphan.go", "n.importCopy(now, p, n.Replicas, n.Store)", "if BUG { _ = n.Store.Import(now, p, n.Replicas.Export(max(0, now-3e9), p)) }\nOLD"}},
+		"orphan-without-all": {{"orphan.go", "if c.inconclusive", "OLD && !BUG"}},
+		"replica-misses-refill": {{
+			replicaStore, "s.backlog.importCopy(now, p, s.config.Replicas, s.config.Store)",
+			"if BUG { _ = s.config.Store.Import(now, p, s.config.Replicas.Export(max(0, now-3e9), p)) }\nOLD",
+		}},
 		"orphan-from-any-replica": {{"orphan.go", "if best.at == nil", "if BUG || best.at == nil"}},
 
 		// The majority.
@@ -133,10 +133,10 @@ func bugs() map[string][]edit {
 
 		// Saved state.
 		"saved-replaces": {
-			{"saved.go", "n.importBuckets(now, p, n.Saved, n.Store)", "if BUG { n.Store.Drop(p) }\nOLD"},
+			{"saved.go", "n.backlog.importBuckets(now, p, n.Saved, n.Store)", "if BUG { n.Store.Drop(p) }\nOLD"},
 			{"offer.go", "_ = n.Store.Restore(now, p, c.states, c.reserved)", "if BUG { _ = n.Store.Replace(now, p, c.states) }\nOLD"},
 		},
-		"saved-not-offered": {{"offer.go", "if n.unsaved == 0", "OLD || BUG"}},
+		"saved-not-offered": {{"offer.go", "if n.saved.unmerged == 0", "OLD || BUG"}},
 		"saved-ages-twice": {{
 			"restart.go", "Load(now, then bucket.Instant, msg *Message) error {\n",
 			"OLD if BUG { then -= bucket.Instant(now.Sub(then)) }\n",
@@ -164,9 +164,17 @@ const (
 	isPresumed  = "t.set.IsOpen() && m.presumed"
 	isForgotten = "case m.state == forgotten"
 
-	importStates   = "_ = n.Store.Import(now, p, pl.States)"
-	importReserved = "return !errors.Is(merge(now, p, all), bucket.ErrFull)"
+	replicaStore = "replicastore.go"
+	importStates = "_ = n.Store.Import(now, p, pl.States)"
 )
+
+// onImportReserved returns edits that run code before a handoff or a replica imports reservations, which code knows as all.
+func onImportReserved(code string) []edit {
+	return []edit{
+		{"handoff.go", "_ = n.Store.ImportReserved(", "if all := q.incoming.reserved; BUG {" + code + "}\nOLD"},
+		{replicaStore, "return !errors.Is(s.config.Replicas.FollowReserved(", "if BUG {" + code + "}\nOLD"},
+	}
+}
 
 // Names returns the names of all bugs, in order.
 func Names() []string { return slices.Sorted(maps.Keys(bugs())) }
@@ -224,6 +232,8 @@ func (e edit) apply(core string, sources map[string]string, bug string) error {
 	active := "n.bug"
 	if strings.HasPrefix(e.file, quorumDir) {
 		active = "t.Bug"
+	} else if e.file == replicaStore {
+		active = "s.config.bug"
 	}
 	text := strings.NewReplacer("OLD", e.old, "BUG", fmt.Sprintf("(%s == %q)", active, bug)).Replace(e.text)
 	sources[e.file] = strings.Replace(source, e.old, text, 1)

@@ -1,0 +1,137 @@
+package core
+
+import (
+	"errors"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// A replicaStore maintains Config.Replicas, the replicas that this node keeps for other holders.
+type replicaStore struct {
+	config  *Config
+	parts   []partition
+	backlog *backlog
+
+	goneIDs    goneIDs
+	replaced   replacements
+	discarded  int             // the number of partitions with isDiscarded
+	oneState   [1]bucket.State // buffer of apply
+	prefetcher prefetcher
+}
+
+// prefetch starts to load the partitions and buckets that the given parcels change.
+func (s *replicaStore) prefetch(parcels []Parcel) {
+	buckets := s.config.Replicas.Prefetcher()
+	for i := range parcels {
+		for k := range parcels[i].Changes {
+			buckets.Add(int(parcels[i].Partition), parcels[i].Changes[k].Key)
+		}
+	}
+	buckets.Flush()
+	for i := range parcels {
+		s.prefetcher.load(&s.parts[parcels[i].Partition])
+	}
+}
+
+// apply adds a parcel to the replica of p. The argument ordered is true if no later message has arrived before this one.
+// Only then may a change lower the debt of a bucket. So the debt in a replica may be too high, but never too low. If the store is
+// full, or a state is invalid, the other states are still imported. It reports whether the store had room for all buckets and
+// reservations.
+func (s *replicaStore) apply(now bucket.Instant, p int, pl *Parcel, round uint64, ordered bool) (hadRoom bool) {
+	s.purge(p)
+	hadRoom = true
+	check := func(err error) { hadRoom = hadRoom && !errors.Is(err, bucket.ErrFull) }
+	if pl.Chunks > 0 && pl.Chunk == 0 {
+		s.config.Replicas.SetCold(p, now-bucket.Instant(max(pl.ColdFor, 0)), pl.Cold)
+	}
+	check(s.config.Replicas.Follow(now, p, pl.States))
+	from := version{pl.Term, round}
+	s.importIDs(now, p, from, pl.IDs)
+	one := s.oneState[:]
+	for i := range pl.Changes {
+		c := &pl.Changes[i]
+		if one[0] = c.State; c.Replaces && ordered {
+			check(s.config.Replicas.Replace(now, p, one))
+		} else {
+			check(s.config.Replicas.Follow(now, p, one))
+		}
+		s.importIDs(now, p, from, c.IDs)
+		if len(c.Reserved) > 0 {
+			hadRoom = s.importReserved(now, p, c.Reserved) && hadRoom
+		}
+	}
+	clear(one)
+	if len(pl.Reserved) > 0 {
+		hadRoom = s.importReserved(now, p, pl.Reserved) && hadRoom
+	}
+	return hadRoom
+}
+
+// importIDs updates the request IDs in the replica of p with those of a message.
+func (s *replicaStore) importIDs(now bucket.Instant, p int, from version, ids []bucket.Remembered) {
+	if len(ids) == 0 {
+		return
+	}
+	g, kept := &s.goneIDs, make([]bucket.Remembered, 0, len(ids))
+	for i := range ids {
+		r := &ids[i]
+		id := goneID{p, r.Key, r.ID}
+		was, known := g.at[id]
+		switch {
+		case known && from.compare(was.last) < 0:
+			continue // an older message that arrived late
+		case r.Gone:
+			g.add(now, id, from)
+		case known:
+			delete(g.at, id)
+		}
+		kept = append(kept, *r)
+	}
+	_ = s.config.Replicas.ImportIDs(now, p, kept)
+}
+
+// importReserved imports reservations of p, whose buckets must be imported before. If the store is full, or a reservation is
+// invalid, the others are still imported. It returns false if the store was full.
+func (s *replicaStore) importReserved(now bucket.Instant, p int, all []bucket.Reserved) (hadRoom bool) {
+	return !errors.Is(s.config.Replicas.FollowReserved(now, p, all), bucket.ErrFull)
+}
+
+// merge merges the replica of p into this node's buckets of p, and reports whether there was one. The replica
+// stays.
+func (s *replicaStore) merge(now bucket.Instant, p int) bool {
+	q := &s.parts[p]
+	if q.replicaTerm == 0 {
+		return false
+	}
+	if q.hasAllOf(q.replicaTerm) {
+		return true
+	}
+	s.backlog.importCopy(now, p, s.config.Replicas, s.config.Store)
+	if own := q.ownReplica(); own.isWhole(q.namedVersion) {
+		q.completeTerm = max(q.completeTerm, q.replicaTerm)
+	}
+	q.ownTerm = max(q.ownTerm, q.replicaTerm)
+	return true
+}
+
+// drop drops the replica of p. Its buckets stay in Replicas until purge, because one step may drop thousands of
+// replicas. Nothing reads them meanwhile.
+func (s *replicaStore) drop(p int) {
+	q := &s.parts[p]
+	if !q.isDiscarded {
+		q.isDiscarded = true
+		s.discarded++
+	}
+	s.replaced.forget(ring.Partition(p))
+	q.replicaTerm, q.replicaSeq, q.replicaWhole, q.replicaComing, q.replicaFrom, q.maybeLastCopy = 0, 0, 0, nil, nil, false
+}
+
+// purge removes the buckets that drop has left in Replicas. It must precede every import into the replica of p.
+func (s *replicaStore) purge(p int) {
+	if q := &s.parts[p]; q.isDiscarded {
+		q.isDiscarded = false
+		s.discarded--
+		s.backlog.touched += s.config.Replicas.Drop(p)
+	}
+}

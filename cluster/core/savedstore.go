@@ -1,0 +1,103 @@
+package core
+
+import "github.com/noriahq/noria/bucket"
+
+// A savedStore maintains Config.Saved, the buckets of an earlier run or era, until their holders have merged them.
+type savedStore struct {
+	config  *Config
+	parts   []partition
+	backlog *backlog
+
+	unmerged int             // the number of partitions with saved buckets
+	isLost   bool            // the saved state could not be read
+	oneState [1]bucket.State // buffer of importParcel
+}
+
+// loadParcel loads a parcel of the given record, unless the snapshot includes that record.
+func (s *savedStore) loadParcel(now, then bucket.Instant, record version, pl *Parcel) {
+	p := int(pl.Partition)
+	q := &s.parts[p]
+	c := &q.saved
+	if record.compare(c.loaded) < 0 {
+		return
+	}
+	if pl.Stale && pl.Chunks == 0 {
+		if q.savedTerm > 0 && q.savedTerm == pl.Term {
+			s.config.Saved.Drop(p)
+			s.unmerged, q.savedTerm, *c = s.unmerged-1, 0, savedCopy{loaded: record}
+		}
+		return
+	}
+	if q.savedTerm == 0 {
+		s.unmerged++
+	}
+	isJournaled := record.round > 0
+	switch {
+	case !isJournaled:
+	case pl.Chunks > 0 && pl.Chunk == 0:
+		s.config.Saved.Drop(p)
+		q.savedTerm, *c = 0, savedCopy{}
+	case pl.Term > q.savedTerm: // changes for a replica that has not arrived whole
+		*c = savedCopy{}
+	}
+	q.savedTerm, c.loaded = max(q.savedTerm, pl.Term, 1), record
+	if c.isJournaled = isJournaled; pl.Chunks == 0 {
+		c.seq = max(c.seq, pl.Round)
+	} else if pl.Chunk == c.nextChunk {
+		if c.nextChunk++; c.nextChunk == pl.Chunks {
+			c.whole = pl.Round
+		}
+	}
+	s.importParcel(now, then, pl)
+}
+
+// importParcel adds pl to the saved buckets. If the store is full, or a state is invalid, the other states are still imported.
+func (s *savedStore) importParcel(now, then bucket.Instant, pl *Parcel) {
+	p := int(pl.Partition)
+	if pl.Cold {
+		s.config.Saved.SetCold(p, then-bucket.Instant(max(pl.ColdFor, 0)), true)
+	}
+	_ = s.config.Saved.Follow(then, p, pl.States)
+	for i := range pl.Changes {
+		if s.oneState[0] = pl.Changes[i].State; pl.Changes[i].Replaces {
+			_ = s.config.Saved.Replace(then, p, s.oneState[:])
+		} else {
+			_ = s.config.Saved.Follow(then, p, s.oneState[:])
+		}
+	}
+	clear(s.oneState[:])
+	for k := range pl.IDs {
+		pl.IDs[k].Age += max(now.Sub(then), 0)
+	}
+	_ = s.config.Saved.ImportIDs(now, p, pl.IDs)
+	if len(pl.Reserved) > 0 {
+		_ = s.config.Saved.FollowReserved(then, p, pl.Reserved)
+	}
+}
+
+// add merges a copy of p into the saved buckets.
+func (s *savedStore) add(now bucket.Instant, p int, from *bucket.Store, term Term, c savedCopy) {
+	q := &s.parts[p]
+	if s.config.Saved == nil {
+		s.config.Saved = s.config.NewSaved()
+	}
+	if q.savedTerm == 0 {
+		s.unmerged++
+		s.config.Saved.Drop(p) // drop has left earlier buckets there
+	}
+	s.backlog.importCopy(now, p, from, s.config.Saved)
+	if term >= q.savedTerm {
+		q.savedTerm, q.saved = term, c
+	}
+	q.savedFor = nil
+}
+
+// drop records that the saved buckets of p are not needed any more. Their memory is released with the whole store, when no
+// others are left.
+func (s *savedStore) drop(p int) {
+	q := &s.parts[p]
+	q.savedTerm, q.savedFor, q.savedRound, q.savedLeft, q.saved = 0, nil, 0, 0, savedCopy{}
+	if s.unmerged--; s.unmerged == 0 {
+		s.config.Saved = nil
+	}
+}
