@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -113,8 +114,15 @@ func (f *budgetFleet) outlive(majority []string, rest ...string) {
 	time.Sleep(15 * time.Second)
 	f.spendAll(majority[0])
 	at := f.Node(majority[0])
-	if s := at.Status(); fmt.Sprint(s.Missing) != fmt.Sprint(rest) || !strings.Contains(fmt.Sprint(s.Warnings), fmt.Sprint("missing: ", rest)) {
-		f.t.Errorf("the majority misses %v and warns %q, want the names %v", s.Missing, s.Warnings, rest)
+	for _, name := range rest {
+		if !slices.ContainsFunc(at.Presences(), func(p cluster.Presence) bool { return string(p.ID) == name && p.State == cluster.PresenceMissing }) {
+			f.t.Errorf("the majority does not miss %s", name)
+		}
+	}
+	// A voter that joined within ten minutes may have replaced a missing one.
+	if s := at.Status(); s.Holders != len(majority)+len(s.Missing) || s.Holders < 3 ||
+		len(s.Missing) > 0 && !strings.Contains(fmt.Sprint(s.Warnings), fmt.Sprint("missing: ", s.Missing)) {
+		f.t.Errorf("the majority counts %d voters, misses %v and warns %q", s.Holders, s.Missing, s.Warnings)
 	}
 	f.Add(rest...)
 	if s := at.Status(); len(s.Missing) > 0 || strings.Contains(fmt.Sprint(s.Warnings), "missing") {

@@ -129,14 +129,14 @@ func (n *Core) Kept() (count int) {
 	return count
 }
 
-// Keeps reports whether a leaving holder should stay. It should if Kept returns more than 0, or if other members have not confirmed
-// the same view yet. Keeps is cheap enough to poll, because it starts with the partition at which it last found a replica.
+// Keeps reports whether a leaving holder should stay. It should if Kept or Unsaved returns more than 0, or if other members have not
+// confirmed the same view yet. Keeps is cheap enough to poll, because it starts with the partition at which it last found a replica.
 func (n *Core) Keeps() bool {
 	others := n.rings.countStaying()
 	if others == 0 || n.Gateway {
 		return false
 	}
-	if others > 1 && slices.ContainsFunc(n.order, func(m *member) bool { return m.epoch != n.epoch }) {
+	if n.Unsaved() > 0 || others > 1 && slices.ContainsFunc(n.order, func(m *member) bool { return m.epoch != n.epoch }) {
 		return true
 	}
 	for range n.parts {

@@ -57,7 +57,7 @@ func (t *Table) Leave(now bucket.Instant, runs []Run) { t.end(now, left, runs) }
 // Forget excuses an absent member for an operator. It returns false if id is neither an absent voter nor missing.
 func (t *Table) Forget(now bucket.Instant, id ring.Member) bool {
 	m := t.roster.all[id]
-	if m == nil || m.state == present || m.state != missing && !m.counts {
+	if m == nil || m.state == present || !t.isStray(m) && !m.counts {
 		return false
 	}
 	t.end(now, forgotten, []Run{{ID: id, Boot: m.Boot}})

@@ -46,7 +46,6 @@ type Table struct {
 	announced  []*member
 	lingering  []*member
 
-	unproven   int // holders with a disk that do not vote, and whose exit is known only by evidence
 	revision   uint64
 	departures uint64
 	excused    []ring.Member // for TakeExcused
@@ -161,6 +160,11 @@ func (t *Table) setVoters(now bucket.Instant, s *Set) {
 
 func (t *Table) isVoter(m *member) bool { return m.voter.ID != "" || t.set.IsOpen() && m.presumed }
 
+// isStray reports whether m, which does not vote, counts as missing. Evidence of an exit proves nothing of a holder with a disk.
+func (t *Table) isStray(m *member) bool {
+	return m.state == missing || m.state == exited && t.isGrown && m.status.durable && !m.Gateway && !m.Draining
+}
+
 // isProtected applies rule 4. A member without an entry in the set is assumed to be configured like this node.
 func (t *Table) isProtected(m *member) bool {
 	return t.isGrown && (m.voter.Durable || m.voter.ID == "" && t.config.Durable)
@@ -181,7 +185,6 @@ func (t *Table) isExcused(m *member, anyStays bool) bool {
 // reindex rebuilds the indexes after a change of the roster.
 func (t *Table) reindex() {
 	t.holders, t.voters, t.strays, t.announced, t.lingering = nil, nil, nil, nil, nil
-	t.unproven = 0
 	for _, m := range t.roster.all {
 		if m.isHolder() {
 			t.holders = append(t.holders, m)
@@ -189,10 +192,8 @@ func (t *Table) reindex() {
 		switch {
 		case t.isVoter(m):
 			t.voters = append(t.voters, m)
-		case m.state == missing:
+		case t.isStray(m):
 			t.strays = append(t.strays, m)
-		case m.state == exited && t.isGrown && m.hasDisk && !m.Gateway && !m.Draining:
-			t.unproven++
 		}
 		if m.announced {
 			t.announced = append(t.announced, m)
@@ -256,7 +257,7 @@ func (t *Table) TakeExcused() []ring.Member {
 
 // Answering returns how many nodes may admit their shares while a holder is missing.
 func (t *Table) Answering() int {
-	return t.roster.inState[present] + len(t.strays) + t.unproven + count(t.electorate.members, func(m *member) bool { return m.state != present })
+	return t.roster.inState[present] + len(t.strays) + count(t.electorate.members, func(m *member) bool { return m.state != present })
 }
 
 // Len returns the number of members on record.
