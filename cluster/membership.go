@@ -176,7 +176,7 @@ func (m *membership) followMembers(members []gossip.Member, excluded members.Run
 	})
 	m.followed.Store(v)
 	changes.closeUnused()
-	logStepDown(m.log, old.down, v.down)
+	logStepDown(m.log, old.steppedDown(), v.steppedDown())
 	if old == nil || !slices.Equal(old.holders(), v.holders()) { // a gateway helps no request that waits
 		m.waiters.wake()
 	}

@@ -109,12 +109,14 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 	defer n.catch(&err)
 	v := n.view.Load()
 	if v == nil {
-		return ErrNotReady
+		return fmt.Errorf("%w: if no seed will come back, restart it with --serve-alone first", ErrNotReady)
 	}
 	missing := n.missingRuns()
 	for _, id := range ids {
 		switch {
-		case v.member(id) != nil, n.detector.IsIsolated(id):
+		case n.detector.IsIsolated(id):
+			return fmt.Errorf("%w: %s responds to gossip, but its peer port is unreachable; repair that, or stop it first", ErrAlive, id)
+		case v.member(id) != nil:
 			return fmt.Errorf("%w: %s; stop it instead, and it will hand off its state and leave", ErrAlive, id)
 		case !slices.ContainsFunc(missing, func(r core.Run) bool { return r.ID == id }):
 			return fmt.Errorf("%w: %s", ErrNotMissing, id)

@@ -81,6 +81,7 @@ type Report struct {
 	Unknown   int `json:"unknown,omitempty"`    // the number of partitions that it holds and whose spending is lost
 	BegunAnew int `json:"begun_anew,omitempty"` // the number of those that Question.BeginAnew has given up
 
+	SteppedDown  bool `json:"stepped_down,omitempty"`  // it holds no keys because of its disk or a broken link
 	JournalFails bool `json:"journal_fails,omitempty"` // it cannot write its journal
 
 	// Upgraded is the number of holders in the node's last snapshot from a release without a journal. It is 0 if there was none, and
@@ -163,6 +164,7 @@ func (n *Node) Report(q Question) Report {
 	if q.BeginAnew {
 		r.BegunAnew = n.beginAnew()
 	}
+	r.SteppedDown = s.SteppedDown == s.Node
 	r.Unknown, r.JournalFails = len(n.store.UnknownPartitions()), s.State != nil && s.State.JournalErr != ""
 	if q.Upgraded {
 		r.Upgraded = withCore(&n.driver, func(c *core.Core) int { return core.UpgradeOf(c).Merged() })

@@ -144,7 +144,11 @@ func (s *saver) run(ctx context.Context) error {
 		if err := s.journal.files.Err(); err != nil {
 			if spread = 0; time.Since(logged) >= failureLogEvery {
 				logged = time.Now()
-				s.log.Error("cannot write the journal: checks with the durability sync follow on_lost until there is room on the disk", "err", err)
+				if v := s.view.Load(); v != nil && v.steppedDown() == s.name {
+					s.log.Error("cannot write the journal, so this node has stepped down until its disk works", "err", err)
+				} else {
+					s.log.Error("cannot write the journal: checks with the durability sync follow on_lost until there is room on the disk", "err", err)
+				}
 			}
 		} else if s.journal.files.Size() > s.longJournal.Load() {
 			spread = min(spread, time.Second)

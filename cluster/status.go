@@ -124,8 +124,10 @@ func (n *Node) Status() Status {
 		s.Missing = append(s.Missing, run.ID)
 	}
 	s.Holders, s.Joining = int(n.outage.majority.Load()), n.outage.isJoining.Load()
-	s.SteppedDown = n.stepDown.member()
-	s.Impaired = impairment(withCore(&n.driver, func(*core.Core) core.Health { return n.stepDown.health }), s.SteppedDown == n.name)
+	if v := n.view.Load(); v != nil {
+		s.SteppedDown = v.steppedDown()
+	}
+	s.Impaired = impairment(withCore(&n.driver, func(*core.Core) core.Health { return n.stepDown.health }), s.SteppedDown == n.name, n.core.IsDeciding(n.now()))
 	s.Warnings = s.warnings(n.core.Partitions)
 	n.ledger.store.addProblems(&s)
 	v := n.view.Load()
@@ -138,7 +140,7 @@ func (n *Node) Status() Status {
 	s.Partitions, s.Wanted = held[0], held[1]
 	now := n.now()
 	s.Deciding = n.core.IsDeciding(now)
-	if start, ok := n.outage.start(); ok {
+	if start, ok := n.outage.start(); ok && (s.SteppedDown != n.name || n.outage.isCertain.Load()) { // otherwise it forwards all checks
 		s.Outage = max(now.Sub(start), 1)
 	}
 	policies, refusals := map[uint64]bool{}, n.readiness.refusals()

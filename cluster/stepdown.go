@@ -38,13 +38,22 @@ func (s *stepDown) member() ring.Member {
 	return id
 }
 
-// withoutSeat returns the seats without that of id, unless no other holder is left to take its partitions.
+// withoutSeat returns the seats without that of id, unless a partition would then have no heir. That member's vote would
+// let the last holder confirm changes that a later quorum lacks.
 func withoutSeat(seats map[ring.Member]ring.Member, id ring.Member) map[ring.Member]ring.Member {
-	if _, ok := seats[id]; ok && len(seats) > 1 {
+	if _, ok := seats[id]; ok && len(seats) > 2 {
 		seats = maps.Clone(seats)
 		delete(seats, id)
 	}
 	return seats
+}
+
+// steppedDown returns the holder that is off the ring because it has stepped down, or "".
+func (v *view) steppedDown() ring.Member {
+	if _, isNeeded := v.seats[v.down]; isNeeded {
+		return ""
+	}
+	return v.down
 }
 
 // logStepDown logs the difference between two views, if there is one.
@@ -58,7 +67,7 @@ func logStepDown(log *slog.Logger, was, is ring.Member) {
 }
 
 // impairment returns Status.Impaired.
-func impairment(h core.Health, hasSteppedDown bool) string {
+func impairment(h core.Health, hasSteppedDown, isHeard bool) string {
 	switch {
 	case h.DiskFailed && hasSteppedDown:
 		return "the node has stepped down because its state directory cannot be written; check the disk"
@@ -66,6 +75,8 @@ func impairment(h core.Health, hasSteppedDown bool) string {
 		return "the state directory cannot be written; check the disk"
 	case hasSteppedDown && len(h.Unreachable) > 0:
 		return fmt.Sprintf("the node has stepped down because its link to %v is broken; check the network and firewalls", h.Unreachable)
+	case hasSteppedDown && !isHeard:
+		return "the node has stepped down because no other holder reaches its peer port; check firewalls, --advertise-peer and certificates"
 	case hasSteppedDown:
 		return "the node has stepped down, and returns by itself once its disk works and all holders have reached its peer port for a while"
 	}

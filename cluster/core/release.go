@@ -70,9 +70,14 @@ func (n *Core) sendReleases(now bucket.Instant, m *member) {
 	m.releases = slices.Clone(m.releases[len(next):])
 	msg := &Message{Kind: Release, Parts: make([]Parcel, 0, len(next))}
 	for _, p := range next {
-		if n.canRelease(m, int(p)) {
-			msg.Parts = append(msg.Parts, Parcel{Partition: p, Term: n.parts[p].term, Round: n.parts[p].heirRound})
+		if !n.canRelease(m, int(p)) {
+			continue
 		}
+		round := n.parts[p].heirRound
+		if n.Journal != nil && n.rings.heirOf(int(p)) == nil { // no replica gets further changes, so all on the disks are outdated
+			round = n.seq + 1
+		}
+		msg.Parts = append(msg.Parts, Parcel{Partition: p, Term: n.parts[p].term, Round: round})
 	}
 	if len(msg.Parts) > 0 {
 		n.queueNumbered(now, m, msg)

@@ -241,7 +241,7 @@ func (s *sim) updateView(n *simNode) {
 		}
 		names = append(names, id)
 	}
-	if len(names) > 1 {
+	if len(names) > 2 {
 		names = slices.DeleteFunc(names, func(id ring.Member) bool { return id == n.down })
 	}
 	v.Table = s.seatedTable(names)

@@ -77,7 +77,8 @@ func (n *Core) SetHealth(now bucket.Instant, h Health) {
 	n.updateFence(now)
 }
 
-// SteppedDown returns the holder to which a quorum has granted a step-down, or "". The owner leaves it out of the rings of its views.
+// SteppedDown returns the holder to which a quorum has granted a step-down, or "". The owner leaves it out of the rings of its views,
+// as long as these have two other holders.
 func (n *Core) SteppedDown() ring.Member { return n.agreement.SteppedDown() }
 
 // followQuorum applies any news about the members.

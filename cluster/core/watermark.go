@@ -62,7 +62,10 @@ func (n *Core) awaitWatermark(now bucket.Instant, o Out, r *Reply) {
 		*a = announcement{keeper: m}
 	}
 	isKeeper := m != nil && a.keeper == m && pl.Term == q.ownTerm
-	if isKeeper && (a.hasQuorum || n.voters.ConfirmedAt(func(id ring.Member) bool { return a.isInformed(n.members[id]) }) != quorum.Never) {
+	remembers := func(id ring.Member) bool {
+		return a.isInformed(n.members[id]) && (id == o.To || !n.agreement.HasFailedDisk(id))
+	}
+	if isKeeper && (a.hasQuorum || n.voters.ConfirmedAt(remembers) != quorum.Never) {
 		a.hasQuorum, a.informed = true, nil
 		return
 	}

@@ -86,6 +86,8 @@ const (
 	Unknown  Health = "unknown"  // its version sends no report
 	Left     Health = "left"     // it has left in an orderly way
 	Dead     Health = "dead"     // it has gone without leaving
+
+	SteppedDown Health = "stepped_down" // it holds no keys because of its disk or a broken link
 )
 
 // Gone reports whether a member with the health h has left the cluster.

@@ -225,6 +225,11 @@ func (a *Agreement) SetHealth(diskFailed bool, unreachable []ring.Member) {
 	}
 }
 
+// HasFailedDisk reports whether a holder of the view has said so.
+func (a *Agreement) HasFailedDisk(id ring.Member) bool {
+	return a.table.roster.all[id].status.diskFailed
+}
+
 // SteppedDown returns the holder that has stepped down, or "".
 func (a *Agreement) SteppedDown() ring.Member {
 	down := a.table.set.Down

@@ -79,7 +79,7 @@ func summary(st *console.State) string {
 		case h.Gone():
 			gone++
 			continue
-		case h == console.Silent || h == console.Cut:
+		case h == console.Silent || h == console.Cut || h == console.SteppedDown:
 			sick++
 		}
 		here++
@@ -223,6 +223,8 @@ func healthText(h console.Health) string {
 		return "moving in"
 	case console.Draining:
 		return "leaving"
+	case console.SteppedDown:
+		return "stepped down"
 	case console.Cut:
 		return "cut off"
 	case console.Silent:
@@ -245,7 +247,7 @@ func (s *screen) health(m *console.Member) string {
 		return s.paint.Red(text)
 	case console.Unknown, console.Left:
 		return text
-	case console.Moving, console.Joining, console.Draining:
+	case console.Moving, console.Joining, console.Draining, console.SteppedDown:
 	}
 	return s.paint.Yellow(text)
 }
