@@ -3,6 +3,8 @@ package core
 import (
 	"slices"
 	"time"
+
+	"github.com/noriahq/noria/ring"
 )
 
 // whenQuiet returns the given faults, changed so that each begins only if the last one is over.
@@ -66,6 +68,20 @@ func (s *sim) crashMajority() {
 			s.crashAndReturn(n, s.rng.IntN(2) == 0, within+s.randomTime(5*time.Second), func(next *simNode) { next.joined = len(s.alive) == 1 })
 		})
 	}
+}
+
+// stepDownAndCrash breaks a link until one end has stepped down. Then the other end crashes, and later a third holder. They return
+// in that order, so the first one brings outdated files.
+func (s *sim) stepDownAndCrash() {
+	holders := s.shuffledHolders()
+	if len(holders) < 3 || !s.hasJournals {
+		s.crashTwice()
+		return
+	}
+	x, y := min(holders[0].id, holders[1].id), max(holders[0].id, holders[1].id)
+	s.cutLinksFor(7*time.Second, func(a, b ring.Member) bool { return a == x && b == y || a == y && b == x })
+	s.faultAfter(5*time.Second, func() { s.crashAndReturn(s.nodes[x], false, 3*time.Second, func(*simNode) {}) })
+	s.faultAfter(7*time.Second+s.randomTime(time.Second), func() { s.crashAndReturn(holders[2], false, 4*time.Second, func(*simNode) {}) })
 }
 
 // replaceEvery is enough time to detect the loss of a host, and to remove it from the voters.

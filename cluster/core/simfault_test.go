@@ -58,7 +58,7 @@ func (s *sim) nextFault(until time.Duration) {
 		restarts:     {s.restart, s.restart, s.leaveAndReturn, s.restartBehindProxy},
 		rejections:   {s.reject},
 		halfBroken:   s.whenQuiet(s.breakLink, s.failDisk, s.failDisk),
-		crashes:      s.whenQuiet(s.crashTwice, s.crashMajority),
+		crashes:      s.whenQuiet(s.crashTwice, s.crashMajority, s.stepDownAndCrash),
 		lostHosts:    s.whenQuiet(s.replaceHosts),
 		flaps:        {s.mistakeBySome, s.mistakeBySome, s.mistakeByAll},
 		blackouts:    {s.join, s.leave, s.blackout, s.blackout},

@@ -45,12 +45,19 @@ func (s *sim) checkVoters(n *simNode) {
 // trustsEvidence reports whether evidence of an exit may shrink the quorum.
 func (s *sim) trustsEvidence() bool { return !s.hasJournals || !s.sets.latest.Grown }
 
-// isQuorum reports whether the selected live holders are a quorum of the latest voter set.
-func (s *sim) isQuorum(match func(*simNode) bool) bool { return s.lead(match) > 0 }
+// isQuorum reports whether the selected live holders are a quorum of the latest voter set. If a network partition has kept that set
+// from all of them, they must also be a quorum of its predecessor: no algorithm could tell them that it was chosen.
+func (s *sim) isQuorum(match func(*simNode) bool) bool {
+	latest := s.sets.latest
+	isKnown := len(s.cuts) == 0 || slices.ContainsFunc(s.alive, func(n *simNode) bool { return !n.gateway && match(n) && n.core.roster.Set().Number >= latest.Number })
+	before := s.sets.agreed[[2]uint64{latest.Origin, latest.Number - 1}]
+	return s.lead(match) > 0 && (isKnown || before == nil || s.leadAmong(before.Voters, match) > 0)
+}
 
 // lead returns by how many votes the selected live holders lead all other voters of the latest set.
-func (s *sim) lead(match func(*simNode) bool) (lead int) {
-	voters := s.sets.latest.Voters
+func (s *sim) lead(match func(*simNode) bool) int { return s.leadAmong(s.sets.latest.Voters, match) }
+
+func (s *sim) leadAmong(voters []quorum.Voter, match func(*simNode) bool) (lead int) {
 	if len(voters) == 0 {
 		for _, n := range s.voters() {
 			voters = append(voters, quorum.Voter{ID: n.id, Boot: n.boot})

@@ -162,7 +162,7 @@ func (t *Table) isVoter(m *member) bool { return m.voter.ID != "" || t.set.IsOpe
 
 // isStray reports whether m, which does not vote, counts as missing. Evidence of an exit proves nothing of a holder with a disk.
 func (t *Table) isStray(m *member) bool {
-	return m.state == missing || m.state == exited && t.isGrown && m.status.durable && !m.Gateway && !m.Draining
+	return m.state == missing || m.state == exited && t.isGrown && (m.status.durable || t.config.Durable) && !m.Gateway && !m.Draining
 }
 
 // isProtected applies rule 4. A member without an entry in the set is assumed to be configured like this node.
