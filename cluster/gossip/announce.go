@@ -15,13 +15,31 @@ import (
 // it.
 const directPeers = 3
 
+// A change of role is gossiped again roleRepeats times, rolePause apart. Roles change when holders have died, and memberlist spends
+// its retransmissions on dead members too. With seven of ten dead, one election in twenty would stall until the next push-pull.
+const (
+	roleRepeats = 4
+	rolePause   = time.Second
+)
+
 // announceChanges sends changes of this node's metadata to the others until ctx ends.
 func (g *Gossip) announceChanges(ctx context.Context, list memberList) {
+	announced, repeats := g.Standing(), 0
 	for {
+		var again <-chan time.Time
+		if repeats > 0 && !g.draining.Load() {
+			again = time.After(rolePause)
+		}
 		select {
 		case <-ctx.Done():
 			return
+		case <-again:
+			repeats--
+			_ = list.UpdateNode(time.Nanosecond) // queues the news, and does not wait until it is sent
 		case <-g.metaChanged:
+			if s := g.Standing(); s.Candidate != announced.Candidate || s.Stranded != announced.Stranded {
+				announced, repeats = s, roleRepeats
+			}
 			draining := g.draining.Load()
 			_ = g.broadcast(ctx, list.UpdateNode, drainIntervals) // if this fails, the next push-pull informs the others
 			if draining && g.drainSentAt.IsZero() {
