@@ -120,12 +120,12 @@ func TestCrashOfOneInSeven(t *testing.T) {
 //
 //test:race long
 func TestCrashAmongIdleHolders(t *testing.T) {
-	for phase := range time.Duration(5) {
+	for phase := time.Duration(0); phase < 250*time.Millisecond; phase += 50 * time.Millisecond {
 		bubble.Test(t, func(t *testing.T) {
 			c := clustertest.Start(t, names(5)...)
 			c.Net.SetLatency(time.Millisecond)
 			r := bucket.Request{Key: c.KeyAt("n04", "key"), Limit: limit(t, "quota 10"), Cost: 1}
-			time.Sleep(5*time.Second + phase*50*time.Millisecond)
+			time.Sleep(5*time.Second + phase)
 			c.Kill("n04")
 			began := time.Now()
 			if d, err := c.Node("n00").Check(t.Context(), r); err != nil || !d.Allowed || d.Degraded || time.Since(began) >= 500*time.Millisecond {

@@ -84,7 +84,7 @@ func TestBreakdown(t *testing.T) {
 // A log keeps its last lines, and its state includes the earlier ones. A search continues where the last one ended.
 func TestLogIsBounded(t *testing.T) {
 	l := newLog(2)
-	_, _ = l.Write([]byte(`{"msg":"ready","node":"a","api":"x:1"}` + "\n" + `{"msg":"members changed"}` + "\none\ntwo\n"))
+	_, _ = l.Write([]byte(`{"msg":"ready","node":"a","api":"x:1"}` + "\n" + `{"msg":"members changed","lost":["b"]}` + "\none\ntwo\n"))
 	if got, want := l.State(), (State{Addrs: Addrs{API: "x:1"}, Node: "a", Ready: true, Changes: 1}); got != want {
 		t.Errorf("state is %+v, want %+v", got, want)
 	}
