@@ -290,7 +290,7 @@ func (c Config) memberlist() *memberlist.Config {
 	m.SuspicionMult, m.TCPTimeout = c.SuspicionMult, c.StreamTimeout
 	m.EnableCompression, m.RetransmitMult, m.AwarenessMaxMultiplier, m.GossipNodes = false, 8, WorstScore+1, 5
 	m.GossipToTheDeadTime = 3 * time.Second
-	m.SecretKey = c.SecretKey
+	m.SecretKey, m.GossipVerifyOutgoing, m.GossipVerifyIncoming = c.SecretKey, c.encrypts(), c.requiresEncryption()
 	if c.Keyring != nil {
 		m.Keyring = c.Keyring.ring
 	}

@@ -117,8 +117,8 @@ func (c Config) sealIntroduction(i introduction, bound string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if keys := c.gossipKeys(); len(keys) > 0 {
-		box, err := newAEAD(keys[0])
+	if c.encrypts() {
+		box, err := newAEAD(c.gossipKeys()[0])
 		if err != nil {
 			return nil, err
 		}
@@ -143,10 +143,10 @@ func (c Config) unsealIntroduction(r io.Reader, bound string) (i introduction, e
 	if _, err := io.ReadFull(r, b); err != nil {
 		return i, err
 	}
-	if keys := c.gossipKeys(); len(keys) > 0 {
-		if b, err = decryptAny(keys, b, bound); err != nil {
-			return i, err
-		}
+	if decrypted, err := decryptAny(c.gossipKeys(), b, bound); err == nil {
+		b = decrypted
+	} else if c.requiresEncryption() {
+		return i, err
 	}
 	if err := json.Unmarshal(b, &i); err != nil {
 		return i, err

@@ -27,7 +27,7 @@ const (
 // and View contains all others. Join waits until Run has started.
 //
 // The error is nil if one seed succeeded, or if all seeds are this node itself. Otherwise it wraps ErrNoSeed and the reason for
-// each seed: ErrMismatch, ErrIDTaken, syscall.ECONNREFUSED, a net.Error whose Timeout is true, and so on. It is ErrClosed if Run has ended,
+// each seed: ErrMismatch, ErrIDTaken, ErrSecret, syscall.ECONNREFUSED, a net.Error whose Timeout is true, and so on. It is ErrClosed if Run has ended,
 // and ctx's error if ctx has ended. Config.SkipRefusing leaves some seeds out.
 //
 // After Join, the Conflicts of View show whether another node has the same ID.
@@ -183,7 +183,7 @@ func (g *Gossip) joinAddr(ctx context.Context, addr string) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		return g.explainJoin(addr, try.firstErr(), err)
+		return g.explainJoin(try, err)
 	}
 	for range 100 {
 		if !g.roster.metNobody() {
@@ -198,9 +198,8 @@ func (g *Gossip) joinAddr(ctx context.Context, addr string) error {
 	return errSelf // the address is another address of this node itself
 }
 
-// explainJoin returns the reason of a failed attempt in plain words. The argument lost is the network's error, or nil. err is
-// memberlist's error.
-func (g *Gossip) explainJoin(addr string, lost, err error) error {
+// explainJoin returns the reason of a failed attempt in plain words. err is memberlist's error.
+func (g *Gossip) explainJoin(try *attempt, err error) error {
 	var many interface{ WrappedErrors() []error } // it has one element
 	text := err.Error()
 	if errors.As(err, &many) {
@@ -211,15 +210,16 @@ func (g *Gossip) explainJoin(addr string, lost, err error) error {
 			return fmt.Errorf("%w: %s", refusal, after)
 		}
 	}
-	if lost != nil {
+	if lost := try.firstErr(); lost != nil {
 		return g.explainNetwork(lost)
 	}
-	for _, k := range joinTexts() {
-		if strings.Contains(text, k.part) {
-			return errors.New(k.means)
-		}
+	if try.prefix != "" && !isGossip(try.prefix) {
+		return errors.New("its response is not gossip; is it a gossip address?")
 	}
-	return errors.New(strings.TrimPrefix(text, "failed to join "+addr+": "))
+	if err := explainEncryption(text); err != nil {
+		return err
+	}
+	return errors.New(strings.TrimPrefix(text, "failed to join "+try.addr+": "))
 }
 
 func (g *Gossip) explainNetwork(err error) error {
@@ -236,14 +236,4 @@ func (g *Gossip) explainNetwork(err error) error {
 		return ErrClosed
 	}
 	return err
-}
-
-// joinTexts maps parts of memberlist's error texts to plain words, the most specific first.
-func joinTexts() [4]struct{ part, means string } {
-	return [...]struct{ part, means string }{
-		{"remote state is encrypted and encryption is not configured", "its gossip is encrypted with a secret key, but this node has none"},
-		{"encryption is configured but remote state is not encrypted", "its gossip is not encrypted, but this node has a secret key"},
-		{"no installed keys could decrypt", "its gossip is encrypted with another key"},
-		{"invalid msgType", "its response is not gossip; is it a gossip address?"},
-	}
 }

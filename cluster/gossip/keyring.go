@@ -25,8 +25,9 @@ var ErrKey = errors.New("bad gossip key")
 // with any of them. To change the key, first install the new one on all members, then use it on all, and then remove
 // the old one from all. A Keyring is safe for concurrent use, also by several Gossips.
 type Keyring struct {
-	save func(keys [][]byte) error
-	ring *memberlist.Keyring
+	save      func(keys [][]byte) error
+	ring      *memberlist.Keyring
+	plaintext Plaintext
 
 	mu   sync.Mutex // held while ring is changed
 	keys [][]byte   // the keys of ring, never changed in place; guarded by mu

@@ -162,11 +162,11 @@ func (g *Gossip) retryAddr(ctx context.Context, addr string) error {
 // mayRejoin reports whether this node may join the node at ip, an address of addr. It may always join through a seed,
 // because an operator chose it. The address of a missing member may have passed to a node of another cluster with the same label,
 // as happens with containers. So this node asks for an introduction, and joins in two cases: the other node has had this node as
-// a member, or it is the missing member and is alone, as after a restart. If gossip is encrypted, the keys decide which nodes
+// a member, or it is the missing member and is alone, as after a restart. If encryption is required, the keys decide which nodes
 // belong to the cluster, and this check is not necessary. If a node does not introduce itself, it is of an older version, and
 // this node joins it.
 func (g *Gossip) mayRejoin(ctx context.Context, addr, ip string) bool {
-	if slices.Contains(g.seeds.all(), addr) || len(g.config.gossipKeys()) > 0 {
+	if slices.Contains(g.seeds.all(), addr) || g.config.requiresEncryption() {
 		return true
 	}
 	w, err := g.openWire()

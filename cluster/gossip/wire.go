@@ -37,6 +37,8 @@ type attempt struct {
 	cancel context.CancelFunc
 	mu     sync.Mutex
 	err    error // the first error of the network; guarded by mu
+
+	prefix string // the first bytes of the response; only the joining goroutine uses it
 }
 
 // bindTries is the number of attempts to bind port 0. The free TCP port that the system chooses may be in use with UDP.
@@ -225,6 +227,7 @@ type joinConn struct {
 
 func (c *joinConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	c.attempt.prefix += string(b[:min(n, prefixLength-len(c.attempt.prefix))])
 	return n, c.attempt.recordErr(err)
 }
 

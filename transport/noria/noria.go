@@ -22,8 +22,8 @@
 // Without Join a node is the first of a fleet of its own, and others can join it at Fleet.Addr. Two processes without
 // Join share nothing.
 //
-// Gossip and checks are neither encrypted nor authenticated unless Config.Node and Config.Peers have the settings for
-// that. So run a fleet only in a network that others cannot reach.
+// Set Config.Secret to encrypt and authenticate the traffic between nodes. Without it, any process that reaches a node can
+// join the fleet and reset limits.
 package noria
 
 import (
@@ -57,6 +57,16 @@ type Config struct {
 	// 7946 if Join has none, or a free one if that port is in use. The default host is 127.0.0.1 if Join has no
 	// address of another machine, and else all addresses.
 	Listen string
+
+	// Secret encrypts gossip and enables mutual TLS between nodes. It is a random value of at least 32 characters, such as the
+	// output of "openssl rand -hex 32", and the same on all nodes. For rotation, separate up to 16 values by white space: the
+	// first is used, and all are accepted. Node.GossipKeyring and the credentials in Peers each replace it for their port.
+	// Default: none, and a node that other machines can reach logs a warning.
+	Secret string
+
+	// SecretMode adds a Secret to a running fleet in three rollouts: "accept" still sends plaintext, "use" encrypts but still
+	// accepts plaintext, and "require" rejects it. Setting it without a Secret is an error. Default: "require".
+	SecretMode string
 
 	// StartWait is the longest that Start waits for the node to be ready. Default: 30s.
 	StartWait time.Duration
@@ -96,6 +106,10 @@ func Start(ctx context.Context, c Config) (*Fleet, error) {
 	if err != nil {
 		return f, err
 	}
+	if c, err = c.withSecret(); err != nil {
+		return f, err
+	}
+	c.configAt(places[0], newLog(c.Logger)).warnIfOpen() // not in log, whose last warning explains a failed start
 	if c.Node.GossipTransport == nil && simulated.Clock() {
 		return f, fmt.Errorf("%w: real sockets stop the clock of a synctest bubble: use noriatest.Start", cluster.ErrConfig)
 	}

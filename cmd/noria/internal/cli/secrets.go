@@ -20,7 +20,7 @@ func MisplacedFlags(flags *pflag.FlagSet, dir string) error {
 	var wrong []error
 	flags.VisitAll(func(f *pflag.Flag) {
 		// TestSecretSlips finds flags that this misses.
-		secret := Annotation(f, IsPath) != "" && (strings.Contains(f.Name, "key") || strings.Contains(f.Name, "token"))
+		secret := Annotation(f, IsPath) != "" && (strings.Contains(f.Name, "key") || strings.Contains(f.Name, "token") || strings.Contains(f.Name, "secret"))
 		if secret && MayBeSecret(f.Value.String(), dir) {
 			names := "--" + f.Name + ", or " + Annotation(f, InEnv)
 			if field := Annotation(f, InFile); field != "" {
@@ -58,7 +58,7 @@ func MayBeSecret(path, dir string) bool {
 // only characters that are common in names. Base64 has slashes too, but no dash, dot or underscore with them.
 func looksLikePath(text string) bool {
 	switch filepath.Ext(text) {
-	case ".crt", ".gossip", ".json", ".jwks", ".key", ".keys", ".pem", ".token", ".tokens", ".txt", ".yaml", ".yml":
+	case ".crt", ".gossip", ".json", ".jwks", ".key", ".keys", ".pem", ".secret", ".token", ".tokens", ".txt", ".yaml", ".yml":
 		return true
 	}
 	unusual := func(r rune) bool {

@@ -173,6 +173,7 @@ func (w *secretWorld) secrets() []secret {
 		w.inFile("api-token-file", token),
 		w.inFile("admin-token-file", token),
 		w.inFile("gossip-keyring", key),
+		w.inFile("secret-file", key),
 		w.privateKey("--peer-key", serves("--peer-ca", w.lock(pki.FileCA), "--peer-cert", w.lock("a.crt"), "--peer-key")),
 		w.privateKey("--api-tls-key", serves("--api-tls-cert", w.lock("a.crt"), "--api-tls-key")),
 		w.privateKey("--admin-tls-key", serves("--admin-tls-cert", w.lock("a.crt"), "--admin-tls-key")),

@@ -28,8 +28,8 @@ a hot reload of the policy, tokens, keys and certificates, so closing the termin
 
 Flags override environment variables, which override the --config file. The "ready" log line lists all listen addresses.
 
-By default, all ports listen on loopback only. Exposing them to other machines requires mTLS between nodes (--peer-ca),
-gossip encryption (--gossip-keyring), TLS or tokens for callers (--api-tls-cert, --api-token-file), and an admin token
+By default, all ports listen on loopback only. Exposing them to other machines requires a cluster secret (--secret-file, or
+--peer-ca and --gossip-keyring), TLS or tokens for callers (--api-tls-cert, --api-token-file), and an admin token
 (--admin-token-file). Generate these with "noria config init --tls", or pass --insecure to start without them. The
 gateway (--http) is public and may be exposed without TLS, for example behind a load balancer that terminates TLS.`,
 		Example: `  noria serve

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 
 	"github.com/noriahq/noria/cluster"
@@ -14,7 +15,7 @@ import (
 )
 
 // guarded configures TLS between nodes and the encryption of gossip, and creates the service that changes keys.
-func (s *Server) guarded(p *peer.Config, c *cluster.Config) {
+func (s *Server) guarded(p *peer.Config, c *cluster.Config) error {
 	*p = s.Locks.peers(*p)
 	c.GossipKeyring = s.Locks.keyring()
 	s.keys = keys.New(keys.Config{
@@ -25,13 +26,17 @@ func (s *Server) guarded(p *peer.Config, c *cluster.Config) {
 		},
 	})
 	p.Keys = s.keys.Answer
+	if s.Locks.secret == nil {
+		return nil
+	}
+	return s.Locks.secret.Apply(c, p) // after keys.New, because "noria keys" must not change derived keys
 }
 
 // warnOfKeys logs a warning if strangers can change the keys of gossip, or read new ones.
 func (s *Server) warnOfKeys() {
 	const way = "want --peer-ca, --peer-cert and --peer-key"
 	switch g := &s.Settings.Guards; {
-	case g.Keyring == "" || g.Peer.CA != "":
+	case g.Keyring == "" || g.Peer.CA != "" || g.SecretFile != "" && !g.RollsOutSecret():
 	case g.OpenKeys:
 		s.log.Warn("everybody who reaches --peer can change the keys of gossip, and join: "+way, "peer", s.Settings.Listen[settings.PortPeer])
 	case s.Settings.Listen.Beyond()[settings.PortPeer] != "":
@@ -58,6 +63,9 @@ func (s *Server) serveKeys(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	result, err := s.keys.Do(context.WithoutCancel(r.Context()), q) // the change goes on even if the client disconnects
+	if errors.Is(err, keys.ErrNoKeys) && s.Locks.secret != nil {
+		err = fmt.Errorf("%w: gossip keys derive from --secret-file; rotate them by editing that file", keys.ErrRequest)
+	}
 	switch {
 	case err != nil:
 		s.log.Warn("gossip keys not changed at all members", "node", s.Settings.Name, "members", len(result.Members), "err", err)

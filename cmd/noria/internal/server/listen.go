@@ -62,7 +62,7 @@ func listenError(name, addr string, err error) error {
 // warnOfStrangers warns if nodes of other clusters in the same network could join, and if --proxy-protocol-from
 // includes addresses of clients.
 func (s *Server) warnOfStrangers() {
-	if at := s.Settings.Listen.Beyond()[settings.PortGossip]; at != "" && s.Settings.Guards.Keyring == "" && s.Settings.Label == settings.DefaultLabel {
+	if at := s.Settings.Listen.Beyond()[settings.PortGossip]; at != "" && s.Settings.Guards.Keyring == "" && s.Locks.secret == nil && s.Settings.Label == settings.DefaultLabel {
 		s.log.Warn("nodes of any cluster in this network can join this one: give each a --label of its own, or --gossip-keyring",
 			"gossip", at, "label", s.Settings.Label)
 	}

@@ -16,10 +16,12 @@ import (
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/peer"
+	"github.com/noriahq/noria/transport/secret"
 )
 
 // locks has the contents of the files that protect a node's ports. A nil field protects nothing.
 type locks struct {
+	secret             *secret.Keys
 	mesh               *certs.Mesh
 	keys               *keyFile
 	API, Admin, public door.Lock
@@ -49,6 +51,10 @@ func OpenLocks(s settings.Settings, log *slog.Logger) (*locks, error) {
 		}
 	}
 	var err error
+	if g.SecretFile != "" {
+		k.secret, err = readSecretFile(g.SecretFile, g.SecretMode)
+		try(err, "--secret-file")
+	}
 	if g.Peer.CA != "" {
 		k.mesh, err = certs.NewMesh(certs.MeshConfig{
 			CAFile: g.Peer.CA, CertFile: g.Peer.Cert, KeyFile: g.Peer.Key, Names: g.Peer.Names, Label: s.Label, Self: s.Name, Logger: log,

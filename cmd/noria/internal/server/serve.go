@@ -17,6 +17,7 @@ func (s *Server) Serve(ctx context.Context) error {
 	}
 	s.warnOfStrangers()
 	s.warnOfKeys()
+	warnIfOpen(&s.Settings, s.log)
 	s.warnOfReaders()
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx) }()

@@ -103,11 +103,11 @@ func New(s settings.Settings, log *slog.Logger) (*Server, error) {
 }
 
 // prepared adds the server's guards and its directory for state to the configuration of a node.
-func (s *Server) prepared(p *peer.Config, c *cluster.Config) {
-	s.guarded(p, c)
+func (s *Server) prepared(p *peer.Config, c *cluster.Config) error {
 	c.State, c.StateEvery, c.StateSyncAlways = s.state, s.Settings.Saves.Every, s.Settings.Saves.SyncsAlways()
 	c.Known = s.Settings.MembersFile()
 	c.Trace = s.traces.Hop()
+	return s.guarded(p, c)
 }
 
 func (s *Server) closeState() {
@@ -118,7 +118,7 @@ func (s *Server) closeState() {
 
 // newNode returns the node that s describes, and its transport to other nodes. The function guard, which may be nil, adds TLS and
 // encryption to the configurations of both.
-func newNode(s settings.Settings, guard func(*peer.Config, *cluster.Config), log *slog.Logger) (*cluster.Node, *peer.Transport, error) {
+func newNode(s settings.Settings, guard func(*peer.Config, *cluster.Config) error, log *slog.Logger) (*cluster.Node, *peer.Transport, error) {
 	seeds, find := s.Seeds()
 	own, config := peer.Config{Listen: s.Listen[settings.PortPeer], Advertise: s.Advertise.Peer, Logger: log.With("node", s.Name)}, cluster.Config{
 		Name:            s.Name,
@@ -143,7 +143,9 @@ func newNode(s settings.Settings, guard func(*peer.Config, *cluster.Config), log
 		Logger:          log,
 	}
 	if guard != nil {
-		guard(&own, &config)
+		if err := guard(&own, &config); err != nil {
+			return nil, nil, err
+		}
 	}
 	transport, err := peer.New(own)
 	if err != nil {

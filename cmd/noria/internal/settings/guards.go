@@ -7,12 +7,15 @@ import (
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/transport/secret"
 )
 
 // guards are the settings that protect a node's ports. They name files instead of secrets, because other users can
 // read the command line.
 type guards struct {
 	insecure   bool
+	SecretFile string // "" for none
+	SecretMode string // "" means secret.Require
 	Peer       meshFiles
 	Keyring    string // file of the keys of gossip, "" for none
 	OpenKeys   bool   // allow anybody who reaches the peer port to change these keys if peer.ca is not set
@@ -35,6 +38,11 @@ type portFiles struct {
 // addGuards defines the flags of g. Its first argument returns the section with a given name.
 func addGuards(in func(name string) cli.Section, g *guards) {
 	in("node").Toggle("insecure", "insecure", "allow non-loopback listeners without TLS, tokens or gossip encryption", &g.insecure)
+
+	cluster := in("cluster")
+	cluster.Path("secret-file", "secret_file", "`FILE` with the cluster secret, at least 32 random characters, which encrypts gossip and enables mutual TLS between nodes; with one per line, the first is used and all are accepted; read only at startup", &g.SecretFile)
+	cluster.Add("secret-mode", "secret_mode", "rollout `STEP` for adding --secret-file to a running cluster: accept (sends plaintext), use (encrypts, but accepts plaintext), then require (default: require)",
+		cli.Of(&g.SecretMode, "mode", "", cli.Choice(secret.Accept, secret.Use, secret.Require)))
 
 	peer := in("peer")
 	peer.Path("peer-ca", "ca", "PEM CA `FILE` for verifying node certificates; enables mutual TLS (mTLS) between nodes, using TLS 1.3", &g.Peer.CA)
@@ -68,10 +76,21 @@ func (g guards) check(p Ports) error {
 	if g.API.ClientCA != "" && g.API.Cert == "" {
 		wrong = append(wrong, cli.Usagef("--api-client-ca requires --api-tls-cert and --api-tls-key: client certificates work only over TLS"))
 	}
+	if g.SecretMode != "" && g.SecretFile == "" {
+		wrong = append(wrong, cli.Usagef("--secret-mode requires --secret-file"))
+	}
+	if g.SecretFile != "" && g.Peer.CA != "" && g.Keyring != "" {
+		wrong = append(wrong, cli.Usagef("--secret-file has no effect with both --peer-ca and --gossip-keyring: remove one of the three"))
+	}
 	if err := errors.Join(wrong...); err != nil || g.insecure {
 		return err
 	}
 	return g.exposed(p.Beyond())
+}
+
+// RollsOutSecret reports whether the node has a secret, but still accepts plaintext.
+func (g guards) RollsOutSecret() bool {
+	return g.SecretMode == secret.Accept || g.SecretMode == secret.Use
 }
 
 // Both returns an error if only one of two flags is set.
@@ -104,10 +123,10 @@ func (g guards) lacks(kind LockKind) string {
 		return "set --api-tls-cert and --api-tls-key, or --api-token-file, or both"
 	case kind == LockAdmin && g.Admin.Tokens == "":
 		return "set --admin-token-file; add --admin-tls-cert and --admin-tls-key to encrypt the token in transit"
-	case kind == lockPeer && g.Peer.CA == "":
-		return "set --peer-ca, --peer-cert and --peer-key, so that only this cluster's nodes can connect"
-	case kind == lockGossip && g.Keyring == "":
-		return "set --gossip-keyring, so that only nodes with the key can join or read gossip"
+	case kind == lockPeer && g.Peer.CA == "" && g.SecretFile == "":
+		return "set --secret-file, or set --peer-ca, --peer-cert and --peer-key, so that only this cluster's nodes can connect"
+	case kind == lockGossip && g.Keyring == "" && g.SecretFile == "":
+		return "set --secret-file, or set --gossip-keyring, so that only nodes with the key can join or read gossip"
 	}
 	return ""
 }
@@ -125,5 +144,5 @@ func (g guards) exposed(open Ports) error {
 		return nil
 	}
 	return cli.Usagef("unprotected ports would be reachable from other machines:\n%s\n"+
-		"Generate these files with \"noria config init --tls\", listen on 127.0.0.1, or pass --insecure to start anyway", strings.Join(lines, "\n"))
+		"Generate a secret with \"openssl rand -hex 32\" and the other files with \"noria config init --tls\", listen on 127.0.0.1, or pass --insecure to start anyway", strings.Join(lines, "\n"))
 }

@@ -30,7 +30,7 @@ const (
 // of its configuration file, or "". Files that have only hashes, such as those of API keys, are left out.
 func SecretFiles(s *Settings, config string) []string {
 	g := s.Guards
-	all := []string{g.Peer.Key, g.Keyring, g.API.Key, g.Admin.Key, s.TLS.Key}
+	all := []string{g.SecretFile, g.Peer.Key, g.Keyring, g.API.Key, g.Admin.Key, s.TLS.Key}
 	for _, path := range []string{g.API.Tokens, g.Admin.Tokens} {
 		if hasTokens(path) {
 			all = append(all, path)

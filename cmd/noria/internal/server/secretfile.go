@@ -1,0 +1,40 @@
+package server
+
+import (
+	"log/slog"
+
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/transport/secret"
+	"github.com/noriahq/noria/transport/watch"
+)
+
+// maxSecretFile is the maximum size of --secret-file, in bytes.
+const maxSecretFile = 64 << 10
+
+// readSecretFile derives keys from the file at path. The file is not reloaded, so that a mistake in it stops a rollout at the
+// first node instead of splitting a running cluster.
+func readSecretFile(path, mode string) (keys *secret.Keys, err error) {
+	err = watch.New(maxSecretFile, func(contents [][]byte) (err error) {
+		keys, err = secret.Derive(string(contents[0]), mode)
+		return err
+	}, path).Read()
+	return keys, err
+}
+
+// warnIfOpen logs a warning if a process without credentials can act as a node, either from another machine or in spite of admin
+// tokens.
+func warnIfOpen(s *settings.Settings, log *slog.Logger) {
+	const fix = "set --secret-file, or both --peer-ca and --gossip-keyring"
+	g, exposed := &s.Guards, s.Listen.Beyond()
+	openGossip, openPeer := g.Keyring == "", g.Peer.CA == ""
+	switch {
+	case g.RollsOutSecret():
+		log.Warn("processes without the secret of --secret-file can still join this cluster: continue the rollout until --secret-mode is require", "mode", g.SecretMode)
+	case g.SecretFile != "":
+	case openGossip && exposed[settings.PortGossip] != "", openPeer && exposed[settings.PortPeer] != "":
+		log.Warn("any machine that reaches this node can join its cluster or reset limits: "+fix,
+			"gossip", s.Listen[settings.PortGossip], "peer", s.Listen[settings.PortPeer])
+	case (openGossip || openPeer) && (g.Admin.Tokens != "" || g.NeedsAdmin):
+		log.Warn("any local process can act as a node of this cluster, which needs no admin token: " + fix)
+	}
+}
