@@ -41,6 +41,11 @@ type Config struct {
 	// Version is the program's version, which appears in reports. Default: none.
 	Version string
 
+	// Program names the program that runs the node. Members with different programs log a warning, because they may share buckets
+	// by accident. Default: "noria" under the default Label, and otherwise none, which fits every program. The default of
+	// noria.Start is the import path of the main package, without major versions.
+	Program string
+
 	// Label names the cluster, up to 64 bytes. Nodes with another label are refused. Default: "noria".
 	Label string
 
@@ -82,6 +87,12 @@ type Config struct {
 	// Alone makes a node ready even if none of its Seeds answers. If two halves of a cluster start apart, each admits the full
 	// limits until they meet.
 	Alone bool
+
+	// AloneAfter, if positive, is how long a node waits for the addresses from FindSeeds. Then it tries all of them once more, for
+	// up to 3 s, and serves alone while it keeps looking. When it merges with others, the larger debt of each key counts. Nodes with
+	// another Label count as foreign addresses. AloneAfter has no effect with State, if the node has ever met a peer, or if a peer
+	// has rejected its gossip key. Default: 0, which means never; noria.Start has the default 7s, and a negative value means never.
+	AloneAfter time.Duration
 
 	// Known, where not nil, is the file in which the node saves the members that it knows, and from which it reads them when it
 	// starts. A node without Seeds, or whose Seeds do not answer, joins these members, so that a restart does not make it the
@@ -176,6 +187,12 @@ type Config struct {
 // withDefaults returns c with its zero fields filled in.
 func (c Config) withDefaults() Config {
 	c.Label = cmp.Or(c.Label, "noria")
+	if c.Label == "noria" {
+		c.Program = cmp.Or(c.Program, "noria")
+	}
+	if c.State != nil || c.FindSeeds == nil {
+		c.AloneAfter = 0
+	}
 	if c.Role == "" || c.Role == RoleAuto && c.State != nil { // the files must be read
 		c.Role = RoleHolder
 	}

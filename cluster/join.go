@@ -21,11 +21,20 @@ func newJoiner(n *Node) *members.Joiner {
 	c := n.config
 	return members.NewJoiner(members.JoinerConfig{
 		Self: n.name, Label: c.Label, Seeds: c.Seeds, Alone: c.Alone, SkipRefusing: c.SkipRefusing, Known: c.Known, Transport: c.Transport,
-		Log: n.log, CanFind: c.FindSeeds != nil, HasFixedAddress: c.hasFixedAddress(),
+		Log: n.log, AloneAfter: c.AloneAfter, CanFind: c.FindSeeds != nil, HasFixedAddress: c.hasFixedAddress(),
 		MayRejoin: func(id ring.Member) bool {
 			return n.view.Load() != nil && !n.leaving.Load() && !n.detector.IsIsolated(id)
 		},
 	})
+}
+
+// JoinErr returns the error of Run's last attempt to join, if the node has no other member. It is nil before the first attempt has
+// ended, and after one has succeeded or the node has found that it is the first.
+func (n *Node) JoinErr() error {
+	if v := n.view.Load(); v != nil && len(v.members) > 1 {
+		return nil
+	}
+	return n.membership.joiner.Err()
 }
 
 // Join joins a cluster through the given seeds, which are gossip addresses. After a seed has answered, Join waits until all

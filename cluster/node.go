@@ -149,6 +149,7 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 	}
 	return gossip.Config{
 		ID: n.name, Boot: n.boot, Gateway: c.Role == RoleGateway, Bind: c.Gossip, Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
+		Program: c.Program, SkipOtherLabels: c.AloneAfter > 0,
 		RefuseTakenID: true, Candidate: c.Role == RoleAuto, Domain: c.domain(), VoterSets: true,
 		RingParams: n.hello().Ring, Protocol: OldestProtocol, Newest: Protocol, Transport: c.GossipTransport, Settle: c.Settle,
 		ClientAddr: n.clients, Near: c.Seeds, Find: c.FindSeeds, SkipRefusing: c.SkipRefusing, Keyring: c.GossipKeyring, Logger: n.log,
@@ -184,6 +185,7 @@ func (n *Node) Run(ctx context.Context) error {
 		func(ctx context.Context) error { return n.membership.watchMembers(ctx, g) },
 		func(ctx context.Context) error { return n.membership.joiner.Join(ctx, g) },
 		func(ctx context.Context) error { return n.membership.joiner.Rejoin(ctx, g) },
+		func(ctx context.Context) error { return n.membership.joiner.ServeAlone(ctx, g) },
 		n.membership.joiner.SaveKnown,
 		func(ctx context.Context) error { return n.detector.Run(ctx, g) },
 		n.readiness.run,

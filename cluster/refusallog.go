@@ -62,6 +62,9 @@ func (f *fallback) logUndecided(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// quietOutage is how long an outage stays out of the log if no member is silent or missing.
+const quietOutage = 10 * time.Second
+
 // logOutages runs until ctx ends. It logs once when this node becomes certain of an outage, and once when that outage has ended.
 func (d *driver) logOutages(ctx context.Context) error {
 	var (
@@ -76,9 +79,11 @@ func (d *driver) logOutages(ctx context.Context) error {
 			d.log.Info("this node has a majority again", "took", d.now().Sub(began))
 		}
 		if !isLogged && isOut && d.outage.isCertain.Load() && !d.leaving.Load() {
-			began, isLogged = start, true
-			d.log.Warn("this node has no majority: on_lost admits or refuses its requests",
-				"silent", d.silentHolders(), "missing", firstNames(d.missingRuns()))
+			// While nodes start together, there is briefly no quorum although all of them respond.
+			if silent, missing := d.silentHolders(), firstNames(d.missingRuns()); len(silent)+len(missing) > 0 || d.now().Sub(start) >= quietOutage {
+				began, isLogged = start, true
+				d.log.Warn("this node has no majority: on_lost admits or refuses its requests", "silent", silent, "missing", missing)
+			}
 		}
 		select {
 		case <-ctx.Done():

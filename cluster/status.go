@@ -129,6 +129,11 @@ func (n *Node) Status() Status {
 	}
 	s.Impaired = impairment(withCore(&n.driver, func(*core.Core) core.Health { return n.stepDown.health }), s.SteppedDown == n.name, n.core.IsDeciding(n.now()))
 	s.Warnings = s.warnings(n.core.Partitions)
+	if g := n.openGossip(); g != nil {
+		if other := g.OtherProgram(); other != "" {
+			s.Warnings = append(s.Warnings, fmt.Sprintf("the programs %q and %q share this cluster; give each its own label", n.config.Program, other))
+		}
+	}
 	n.ledger.store.addProblems(&s)
 	v := n.view.Load()
 	if v == nil {

@@ -97,6 +97,22 @@ func isLocalIP(ip netip.Addr) bool {
 	return false
 }
 
+// publicIP returns the first global address of an interface that is up, preferably IPv4, or nil.
+func publicIP() (first net.IP) {
+	interfaces, _ := net.Interfaces() // none after an error
+	for _, in := range interfaces {
+		addrs, _ := in.Addrs() // as above
+		for _, a := range addrs {
+			n, ok := a.(*net.IPNet)
+			isUsable := ok && in.Flags&(net.FlagUp|net.FlagLoopback) == net.FlagUp && n.IP.IsGlobalUnicast()
+			if isUsable && (first == nil || first.To4() == nil && n.IP.To4() != nil) {
+				first = n.IP
+			}
+		}
+	}
+	return first
+}
+
 // routeTo finds the first address in addrs (host:port) to which this machine has a route, and returns the source IP of that route.
 // It sends no packet: connecting a UDP socket only binds it to a local address.
 func routeTo(addrs []string) netip.Addr {

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -130,6 +131,12 @@ type Config struct {
 	// Default: false, so a node may be about to start at each address.
 	SkipRefusing bool
 
+	// SkipOtherLabels means that Find may return addresses of other clusters. A node with another Label there is no ErrMismatch.
+	SkipOtherLabels bool
+
+	// Program names the program that runs the node: see Gossip.OtherProgram. Default: none, which fits every program.
+	Program string
+
 	// SecretKey, 16, 24 or 32 bytes, encrypts all gossip with AES-GCM and keeps out nodes without the key. Default:
 	// none, so every host that reaches the port can take part.
 	SecretKey []byte
@@ -179,6 +186,7 @@ func (c Config) withDefaults() Config {
 	c.RejoinInterval = cmp.Or(c.RejoinInterval, 10*time.Second)
 	c.SuspicionMult = cmp.Or(c.SuspicionMult, 3)
 	c.Bind = cmp.Or(c.Bind, "127.0.0.1:7946")
+	c.Program, _, _ = strings.Cut(c.Program[:min(len(c.Program), maxProgram)], "\n")
 	if c.Boot == 0 {
 		c.Boot = uint64(time.Now().UnixNano())
 	}

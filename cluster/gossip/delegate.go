@@ -27,11 +27,9 @@ func (d delegate) NodeMeta(int) []byte {
 	return m.encode()
 }
 
-// NotifyMsg and the next three methods are for custom messages, which this package does not use.
+// NotifyMsg and GetBroadcasts are for custom messages, which this package does not use.
 func (d delegate) NotifyMsg([]byte)                {}
 func (d delegate) GetBroadcasts(int, int) [][]byte { return nil }
-func (d delegate) LocalState(bool) []byte          { return nil }
-func (d delegate) MergeRemoteState([]byte, bool)   {}
 
 // NotifyAlive returns an error if n may not be a member. memberlist calls it for each message that reports n as alive.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {

@@ -55,6 +55,8 @@ type Gossip struct {
 	drainSent   chan struct{} // closed when others have received this node's draining flag
 	drainSentAt time.Time     // when that was; valid once drainSent is closed
 
+	otherProgram atomic.Pointer[programOf] // the last member that reported another Config.Program
+
 	publishing sync.Mutex
 	published  View // the source of the last set for Updates; guarded by publishing
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
@@ -47,7 +48,7 @@ func (g *Gossip) Join(ctx context.Context, seeds []string) (n int, err error) {
 		})
 	}
 	tasks.Wait()
-	return g.summarizeJoin(seeds, errs)
+	return g.summarizeJoin(ctx, seeds, errs)
 }
 
 // Meet tries once to join the cluster through the node at addr, IP:port. Unlike a seed of Join, the address is not
@@ -75,8 +76,9 @@ func (g *Gossip) waitStarted(ctx context.Context) error {
 
 // summarizeJoin returns the number of seeds through which the node joined. If there is none, it returns an error with
 // the reason for each seed.
-func (g *Gossip) summarizeJoin(seeds []string, errs []error) (n int, err error) {
+func (g *Gossip) summarizeJoin(ctx context.Context, seeds []string, errs []error) (n int, err error) {
 	var failed seedErrors
+	var levels []slog.Level
 	// A list that lacks this node is out of date, and may lack others too.
 	listsSelf := slices.ContainsFunc(errs, func(err error) bool { return errors.Is(err, errSelf) })
 	for i, err := range errs {
@@ -86,16 +88,27 @@ func (g *Gossip) summarizeJoin(seeds []string, errs []error) (n int, err error) 
 		case listsSelf && g.isForeign(seeds[i], err):
 			g.config.Logger.Info("an address refuses connections, and counts as no member", "address", seeds[i])
 		case !errors.Is(err, errSelf):
+			levels = append(levels, g.seedLevel(seeds[i], err))
 			failed = append(failed, fmt.Errorf("seed %s: %w", seeds[i], err))
 		}
 	}
 	if n > 0 || len(failed) == 0 {
-		for _, err := range failed {
-			g.config.Logger.Warn("seed cannot be used", "err", err)
+		for i, err := range failed {
+			g.config.Logger.Log(ctx, levels[i], "seed cannot be used", "err", err)
 		}
 		return n, nil
 	}
 	return 0, fmt.Errorf("%w: %w", ErrNoSeed, failed)
+}
+
+// seedLevel returns the log level for a failed seed when another one has responded. Nodes that are starting or have just stopped are
+// part of every rollout.
+func (g *Gossip) seedLevel(seed string, err error) slog.Level {
+	isRejected := errors.Is(err, ErrMismatch) || errors.Is(err, ErrSecret)
+	if !isRejected && (g.seeds.wasFound(seed) || errors.Is(err, syscall.ECONNREFUSED)) {
+		return slog.LevelInfo
+	}
+	return slog.LevelWarn
 }
 
 // isForeign reports whether err, the result of an attempt to join through addr, shows that no node is at addr.
@@ -207,6 +220,9 @@ func (g *Gossip) explainJoin(try *attempt, err error) error {
 	}
 	for _, refusal := range []error{ErrMismatch, ErrIDTaken} {
 		if _, after, ok := strings.Cut(text, refusal.Error()+": "); ok {
+			if g.config.SkipOtherLabels && strings.HasPrefix(after, "label ") && g.seeds.wasFound(try.addr) {
+				return errors.New("it belongs to another cluster: " + after)
+			}
 			return fmt.Errorf("%w: %s", refusal, after)
 		}
 	}

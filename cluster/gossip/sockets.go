@@ -114,7 +114,7 @@ func (s *sockets) PacketCh() <-chan *memberlist.Packet { return s.packets }
 func (s *sockets) StreamCh() <-chan net.Conn { return s.streams }
 
 // FinalAdvertiseAddr returns the address at which others probably reach s. Even with an error, it returns the port. If s listens
-// on all addresses, the IP is a private one of the machine, on the interface of the default route.
+// on all addresses, the IP is a private one of the machine, on the interface of the default route, or else a public one.
 func (s *sockets) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	at := s.tcp.Addr().(*net.TCPAddr)
 	if !at.IP.IsUnspecified() {
@@ -126,7 +126,10 @@ func (s *sockets) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	}
 	ip := net.ParseIP(private)
 	if ip == nil {
-		return nil, at.Port, errors.New("this machine has no private IP")
+		ip = publicIP()
+	}
+	if ip == nil {
+		return nil, at.Port, errors.New("this machine has no private or public IP")
 	}
 	return ip, at.Port, nil
 }

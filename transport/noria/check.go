@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -34,10 +33,10 @@ func (f *Fleet) OnDecision(call func(key string, limit bucket.Limit, d bucket.De
 	}
 }
 
-// Check takes r's cost from its bucket, or denies r, as cluster.Node.Check does. If the node has ended, or was never
-// ready, this process decides alone by r's OnLost rule. For bucket.Share it uses buckets of its own. If the node was
-// never ready, these start full. If the node has ended, they start empty at that moment and refill at the limit's rate,
-// so tokens that were spent before are not granted again.
+// Check takes r's cost from its bucket, or denies r, as cluster.Node.Check does. Before the node is ready and after it has ended,
+// this process decides alone by r's OnLost rule. For bucket.Share it uses buckets of its own, which start full. When the node
+// becomes ready, the larger debt of each key counts. After Close or a failure of a node that was ready, they start empty and refill
+// at the limit's rate, so tokens that were spent before are not granted again.
 func (f *Fleet) Check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	f.turns.Observe(&r)
 	hooks := f.hooks.Load()
@@ -56,31 +55,63 @@ func (f *Fleet) Check(ctx context.Context, r bucket.Request) (bucket.Decision, e
 }
 
 func (f *Fleet) check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
-	live := f.run.Load()
-	if live == nil {
-		return f.fallback.check(&r)
+	if n := f.serving(); n != nil {
+		d, err := n.Check(ctx, r)
+		if err == nil && f.canceled.Load() == nil || f.stands([]bucket.Request{r}, bucket.Decisions{d}, err) {
+			return d, err
+		}
 	}
-	d, err := live.node.Check(ctx, r)
-	if errors.Is(err, cluster.ErrNotReady) {
-		f.fallback.emptyAt(live.endTime)
-		return f.fallback.check(&r)
-	}
-	return d, err
+	return f.local.check(r)
 }
 
-// CheckAll takes the costs of all of rs or of none, as cluster.Node.CheckAll does.
-func (f *Fleet) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error) {
-	n := f.Node()
-	if n == nil {
-		return nil, cluster.ErrNotReady
+func (f *Fleet) checkAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error) {
+	if n := f.serving(); n != nil {
+		if ds, err := n.CheckAll(ctx, rs); f.stands(rs, ds, err) {
+			return ds, err
+		}
 	}
+	return f.local.checkAll(rs)
+}
+
+// serving returns the node that gets requests, or nil if they go to the local buckets. The node may have ended.
+func (f *Fleet) serving() *cluster.Node {
+	if c := f.canceled.Load(); c != nil && !f.isClosed.Load() {
+		if c.logUse(); c.isCutOff.Load() {
+			return nil
+		}
+	}
+	if !f.wasReady.Load() {
+		return nil
+	}
+	return f.run.node
+}
+
+// stands reports whether the node's response to rs is final. Otherwise the local buckets decide.
+func (f *Fleet) stands(rs []bucket.Request, ds bucket.Decisions, err error) bool {
+	c := f.canceled.Load()
+	isCanceled := c != nil && !f.isClosed.Load()
+	if errors.Is(err, cluster.ErrNotReady) {
+		if !isCanceled {
+			f.local.emptyAt(f.run.endTime)
+		}
+		return false
+	}
+	if err != nil || !isCanceled {
+		return true
+	}
+	f.local.follow(rs, ds)
+	return c.accepts(ds)
+}
+
+// CheckAll takes the costs of all of rs or of none, as cluster.Node.CheckAll does. Without a node it decides as Check does.
+func (f *Fleet) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error) {
 	f.turns.ObserveAll(rs)
 	hooks := f.hooks.Load()
 	if hooks == nil {
-		return n.CheckAll(ctx, rs)
+		return f.checkAll(ctx, rs)
 	}
 	began := time.Now()
-	ds, err := n.CheckAll(ctx, rs)
+	ds, err := f.checkAll(ctx, rs)
 	took, refused := time.Since(began), ds.DeniedBy() >= 0
 	for i := range min(len(rs), len(ds)) {
 		if rs[i].Cost == 0 || refused && ds[i].Allowed {
@@ -93,87 +124,46 @@ func (f *Fleet) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decis
 	return ds, err
 }
 
-// Settle settles reservations, as cluster.Node.Settle does. If the node has ended, or was never ready, Settle settles
-// the reservations that this process has made alone since then. For any other reservation, the error wraps
-// cluster.ErrNotReady.
+// Settle settles reservations, as cluster.Node.Settle does, including those that this process has made alone. For any other
+// reservation, the error wraps cluster.ErrNotReady before the node is ready and after it has ended.
 func (f *Fleet) Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error) {
-	if n := f.Node(); n != nil {
-		if settled, err := n.Settle(ctx, s...); !errors.Is(err, cluster.ErrNotReady) {
+	if n := f.serving(); n != nil {
+		settled, err := n.Settle(ctx, s...)
+		if err == nil && f.local.isUsed.Load() {
+			_, err = f.local.settle(s, settled)
+		}
+		if !errors.Is(err, cluster.ErrNotReady) {
 			return settled, err
 		}
 	}
-	return f.fallback.settle(s)
+	settled := make([]bucket.Settled, len(s))
+	areKnown, err := f.local.settle(s, settled)
+	if err == nil && !areKnown {
+		err = cluster.ErrNotReady
+	}
+	return settled, err
 }
 
 // GiveBack returns r's cost to its bucket, as cluster.Node.GiveBack does. Middleware calls it for requests that it does not serve.
+// Without a node it works as Reset does.
 func (f *Fleet) GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
-	if n := f.Node(); n != nil {
+	if n := f.serving(); n != nil {
+		if f.local.isUsed.Load() {
+			_, _ = f.local.giveBack(r) // the node returns the same errors
+		}
 		return n.GiveBack(ctx, r)
 	}
-	return bucket.Decision{}, cluster.ErrNotReady
+	return f.local.giveBack(r)
 }
 
-// Reset makes the bucket named key full again.
+// Reset makes the bucket named key full again. While this process decides alone, that is its own bucket. After Close or a failure
+// of a node that was ready, the error wraps cluster.ErrNotReady.
 func (f *Fleet) Reset(ctx context.Context, key string) error {
-	if n := f.Node(); n != nil {
+	if n := f.serving(); n != nil {
+		if f.local.isUsed.Load() {
+			_ = f.local.reset(key) // the node returns the same errors
+		}
 		return n.Reset(ctx, key)
 	}
-	return cluster.ErrNotReady
-}
-
-// A fallback decides without a node.
-type fallback struct {
-	base  time.Time
-	store func() *bucket.Store // creates the store at its first call
-	empty sync.Once
-}
-
-// fallbackKeys is the maximum number of buckets in a process without a node.
-const fallbackKeys = 100_000
-
-func (a *fallback) init() {
-	a.base = time.Now()
-	a.store = sync.OnceValue(func() *bucket.Store {
-		s, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1, MaxKeys: fallbackKeys, Epoch: a.base})
-		if err != nil {
-			panic(err) // impossible: the configuration is a constant
-		}
-		return s
-	})
-}
-
-// emptyAt makes all buckets start empty at the time returned by the function end. Only the first call has an effect.
-func (a *fallback) emptyAt(end func() time.Time) {
-	a.empty.Do(func() { a.store().SetCold(0, bucket.Instant(end().Sub(a.base)), true) })
-}
-
-// check decides on r by its OnLost rule.
-func (a *fallback) check(r *bucket.Request) (d bucket.Decision, err error) {
-	switch r.OnLost {
-	case bucket.Allow:
-		d.Allowed = true
-	case bucket.Share:
-		r.ColdStart = bucket.Empty // this has an effect only after emptyAt
-		d, err = a.store().Take(bucket.Instant(time.Since(a.base)), 0, r)
-	default:
-		d.Allowed, d.RetryAfter = r.Cost == 0, time.Second
-	}
-	d.Degraded, d.Source = true, bucket.FromDegraded
-	return d, err
-}
-
-// settle settles the reservations that check has made.
-func (a *fallback) settle(all []bucket.Settlement) ([]bucket.Settled, error) {
-	settled := make([]bucket.Settled, len(all))
-	var missing error
-	for i := range all {
-		var err error
-		if settled[i], err = a.store().Settle(bucket.Instant(time.Since(a.base)), 0, &all[i]); err != nil {
-			return nil, err
-		}
-		if !settled[i].Known {
-			missing = cluster.ErrNotReady
-		}
-	}
-	return settled, missing
+	return f.local.reset(key)
 }

@@ -27,15 +27,20 @@ const (
 // A Fleet is a node in a service, connected to the nodes of the other instances. Start returns one. Its methods are
 // safe for concurrent use.
 type Fleet struct {
-	run      atomic.Pointer[run] // nil if Start has failed
-	fallback fallback
+	run      *run // nil if Start has failed for good; constant after Start
+	wasReady atomic.Bool
+	isClosed atomic.Bool
+	canceled atomic.Pointer[cancellation] // nil until the context of Start ends
+	startErr error                        // why run is nil
+	local    local
+	log      *slog.Logger
 	turns    *turns.Detector
 	hooks    atomic.Pointer[[]hook] // nil if there are none; replaced, never modified
 }
 
 func newFleet(log *slog.Logger) *Fleet {
-	f := &Fleet{turns: turns.New(log)}
-	f.fallback.init()
+	f := &Fleet{log: log, turns: turns.New(log)}
+	f.local.init()
 	return f
 }
 
@@ -68,7 +73,7 @@ func (r *run) serve(ctx context.Context, log *slog.Logger) {
 		select {
 		case <-r.node.Ready():
 			log.Error("the node has ended, limits are decided by this process alone", "err", r.err)
-		default: // Start returns the error
+		default: // Start or awaitJoin reports the error
 		}
 	}
 	close(r.ended)
@@ -97,14 +102,31 @@ func (r *run) end() error {
 	return errors.Join(r.left, r.err, err)
 }
 
+// awaitJoin switches from the local buckets to the node, if that becomes ready after Start has returned.
+func (f *Fleet) awaitJoin(ctx context.Context) {
+	select {
+	case <-f.run.node.Ready():
+		f.wasReady.Store(true)
+		if failed := f.local.mergeInto(ctx, f.run.node); failed > 0 {
+			f.log.Warn("some spend from before the join could not be charged to the cluster", "key_count", failed)
+		}
+	case <-f.run.ended:
+		if f.run.err != nil {
+			f.log.Error("the node has ended, limits are decided by this process alone", "err", f.run.err)
+		}
+	}
+}
+
 // linger makes the node leave, and then answer requests until Close, for up to lingerWait.
-func (f *Fleet) linger() {
-	r := f.run.Load()
+func (f *Fleet) linger(c *cancellation) {
+	f.canceled.Store(c)
+	r := f.run
 	r.leave(leaveWait)
 	timer := time.NewTimer(lingerWait)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
+		c.isCutOff.Store(true)
 		_ = r.node.Close()
 	case <-r.ended:
 	}
@@ -119,7 +141,8 @@ func (f *Fleet) linger() {
 //
 // Close returns the node's errors, even if the node had ended by itself.
 func (f *Fleet) Close() error {
-	r := f.run.Load()
+	f.isClosed.Store(true)
+	r := f.run
 	if r == nil {
 		return nil
 	}
@@ -127,9 +150,9 @@ func (f *Fleet) Close() error {
 	return r.end()
 }
 
-// Addr returns the host:port at which other nodes can join this one, or "" if Start has failed.
+// Addr returns the host:port at which other nodes can join this one, or "" if Node is nil.
 func (f *Fleet) Addr() string {
-	r := f.run.Load()
+	r := f.run
 	if r == nil {
 		return ""
 	}
@@ -137,10 +160,10 @@ func (f *Fleet) Addr() string {
 	return gossip
 }
 
-// Node returns the node, or nil if Start has failed. Its Status and Stats describe its state. OnDecision does not see
-// requests that are sent to the node directly.
+// Node returns the node, or nil if Start has failed and the Fleet does not keep joining. Its Status and Stats describe its state.
+// OnDecision does not see requests that are sent to the node directly.
 func (f *Fleet) Node() *cluster.Node {
-	if r := f.run.Load(); r != nil {
+	if r := f.run; r != nil {
 		return r.node
 	}
 	return nil
@@ -148,7 +171,7 @@ func (f *Fleet) Node() *cluster.Node {
 
 // PeerStats returns the counts of the node's connections to other nodes.
 func (f *Fleet) PeerStats() peer.Stats {
-	if r := f.run.Load(); r != nil {
+	if r := f.run; r != nil {
 		return r.peers.Stats()
 	}
 	return peer.Stats{}

@@ -1,5 +1,13 @@
 package noria
 
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/noriahq/noria/cluster"
+)
+
 // Health describes whether a Fleet shares its limits with the other instances. Checks are answered in every state, so use it for
 // alerts and status pages, not for liveness or readiness probes.
 type Health struct {
@@ -15,13 +23,40 @@ type Health struct {
 
 // Health returns the Fleet's current health. It does not use the network, but is too slow to call for each request.
 func (f *Fleet) Health() Health {
-	if err := f.Err(); err != nil {
-		return Health{Alone: true, Problems: []string{err.Error()}}
+	h := Health{Alone: true, Problems: []string{f.whyLocal()}}
+	if h.Problems[0] == "" {
+		s := f.run.node.Status()
+		h = Health{Alone: len(s.Members) <= 1, Members: len(s.Members), Problems: slices.Concat(s.Problems, s.Warnings)}
+		if trouble := s.Trouble(); trouble != "" {
+			h.Problems = append(h.Problems, trouble)
+		}
+		if err := f.run.node.JoinErr(); err != nil {
+			h.Problems = append(h.Problems, fmt.Sprintf("this node serves alone and keeps looking for peers: %v", err))
+		}
 	}
-	s := f.Node().Status()
-	h := Health{Alone: len(s.Members) <= 1, Members: len(s.Members), Problems: s.Problems}
-	if trouble := s.Trouble(); trouble != "" {
-		h.Problems = append(h.Problems, trouble)
+	for i, problem := range h.Problems {
+		h.Problems[i] = newAdviser().rewrite(problem)
 	}
 	return h
+}
+
+// whyLocal returns the reason why the node is no member of a cluster, or "" if it is one.
+func (f *Fleet) whyLocal() string {
+	switch {
+	case f.isClosed.Load():
+		return "the Fleet is closed"
+	case f.run == nil:
+		return fmt.Sprintf("the node could not start, so limits apply per process: %v", f.startErr)
+	case f.canceled.Load() != nil:
+		return canceledProblem + "; " + canceledAdvice
+	}
+	select {
+	case <-f.run.ended:
+		return fmt.Sprintf("the node has ended, so limits apply per process: %v", cmp.Or(f.run.err, cluster.ErrClosed))
+	default:
+	}
+	if !f.wasReady.Load() {
+		return fmt.Sprintf("limits apply per process while the node keeps joining: %v", cmp.Or(f.run.node.JoinErr(), cluster.ErrNotReady))
+	}
+	return ""
 }

@@ -1,7 +1,7 @@
 // Package noria embeds a node of a fleet into a service. The service then shares its rate limits with all other
 // instances:
 //
-//	fleet, err := noria.Start(ctx, noria.Config{Name: "orders-1", Join: []string{"dns://orders-gossip:7946"}})
+//	fleet, err := noria.Start(ctx, noria.Config{Join: []string{"dns://orders-gossip:7946"}, Node: cluster.Config{Label: "orders"}})
 //	limiter := fleet.NamedLimiter("orders", "100/s burst 200")
 //	if ok := limiter.Allow(ctx, "tenant:42"); !ok { ... }
 //
@@ -86,22 +86,30 @@ type Config struct {
 // defaultWait is the default of Config.StartWait.
 const defaultWait = 30 * time.Second
 
+// aloneAfter is the default of cluster.Config.AloneAfter. With the last attempt and the election, the node serves within 15 s.
+const aloneAfter = 7 * time.Second
+
 // errSlow is the reason that Start reports when Config.StartWait passes before its context ends.
 var errSlow = errors.New("Config.StartWait has elapsed")
 
-// Start starts a node and returns when it is ready. The node leaves the fleet when ctx ends or Close is called.
+// Start starts a node and returns when it is ready. If Join has a DNS name or a file that lists no running peer, as in a service's
+// first rollout, the node serves alone within 15 s and keeps looking: see cluster.Config.AloneAfter.
 //
-// Start returns an error if the node fails, or if ctx ends or Config.StartWait passes before it is ready. In the
-// latter cases the error contains the reason why the node is not ready. Errors wrap those of package cluster, such as
-// cluster.ErrNameTaken, and context.Cause(ctx). The Fleet is never nil. After an error its limiters decide in this
-// process alone, so a service may log the error and continue.
+// The node leaves the fleet when ctx ends or Close is called, so ctx is not a timeout: use Config.StartWait. A Fleet that is used
+// after ctx has ended logs an error, and soon decides alone. If signal.NotifyContext ended ctx, the first minute is not logged.
+//
+// Start returns an error if the node fails, or if ctx ends or Config.StartWait passes before it is ready. Errors contain the
+// reason, and wrap those of package cluster, such as cluster.ErrNameTaken, and context.Cause(ctx). The Fleet is never nil. After
+// an error it decides in this process alone, so a service may log the error and continue. If StartWait has passed because no
+// seed answers, the error wraps cluster.ErrNoSeed, and the node keeps joining in the background. So call Close after an error too.
 //
 // In a bubble of testing/synctest, real sockets would stop the clock. There Start returns an error that wraps
 // cluster.ErrConfig, unless Config.Node has a GossipTransport. Package noriatest starts fleets that work in a bubble.
-func Start(ctx context.Context, c Config) (*Fleet, error) {
+func Start(ctx context.Context, c Config) (_ *Fleet, err error) {
 	c.StartWait = cmp.Or(c.StartWait, defaultWait)
 	log := newLog(c.Logger)
 	f := newFleet(log.logger())
+	defer func() { f.startErr = err }()
 	places, err := c.places()
 	if err != nil {
 		return f, err
@@ -121,20 +129,28 @@ func Start(ctx context.Context, c Config) (*Fleet, error) {
 			break
 		}
 	}
-	if err != nil {
+	if f.run == nil {
+		if ctx.Err() != nil {
+			f.canceled.Store(newCancellation(ctx, f.log))
+		}
 		return f, err
 	}
-	context.AfterFunc(ctx, f.linger)
-	return f, nil
+	if err != nil {
+		go f.awaitJoin(ctx)
+	}
+	context.AfterFunc(ctx, func() { f.linger(newCancellation(ctx, f.log)) }) //nolint:contextcheck // ctx has ended
+	return f, err
 }
 
-// start starts a node with c. It returns nil when the node is ready, and else the reason why it is not.
+// start starts a node with c. It returns nil when the node is ready, and else the reason why it is not. It sets f.run
+// if the node keeps running.
 func (f *Fleet) start(ctx context.Context, c Config, log *warningLog) error {
 	transport, err := peer.New(c.Peers)
 	if err != nil {
 		return fmt.Errorf("%w: %w", cluster.ErrConfig, err)
 	}
 	c.Node.Transport, c.Node.Role = transport, cmp.Or(c.Node.Role, cluster.RoleAuto)
+	c.Node.AloneAfter, c.Node.Program = cmp.Or(c.Node.AloneAfter, aloneAfter), cmp.Or(c.Node.Program, ownProgram())
 	node, err := cluster.New(c.Node)
 	if err != nil {
 		return err
@@ -143,17 +159,28 @@ func (f *Fleet) start(ctx context.Context, c Config, log *warningLog) error {
 	go r.serve(context.WithoutCancel(ctx), c.Node.Logger)
 	select {
 	case <-node.Ready():
-		f.run.Store(r)
+		f.run = r
+		f.wasReady.Store(true)
 		return nil
 	case <-r.ended:
 		return r.err
 	case <-ctx.Done():
 	}
-	why := log.last() // read it before the node logs that it ends
-	if why == "" && len(c.Node.Seeds) > 0 {
-		why = ": no response yet from " + strings.Join(c.Node.Seeds, ", ")
+	status := node.Status()
+	err = fmt.Errorf("node %q is not ready: %w", c.Node.Name, context.Cause(ctx))
+	switch joinErr := node.JoinErr(); {
+	case len(status.Members)+len(status.Problems) > 0 || len(c.Join) == 0:
+		err = fmt.Errorf("%w%s", err, log.last())
+	case errors.Is(joinErr, cluster.ErrNoSeed):
+		err = fmt.Errorf("%w: %w", err, joinErr)
+	default:
+		err = fmt.Errorf("%w: %w: no response yet from %s", err, cluster.ErrNoSeed, strings.Join(c.Join, ", "))
+	}
+	if errors.Is(err, errSlow) && len(status.Problems) == 0 { // a member with a wrong address or certificate would disturb the others
+		f.run = r
+		return fmt.Errorf("%w; limits apply per process while it keeps joining", err)
 	}
 	r.leave(startLeaveWait) //nolint:contextcheck // ctx has ended
 	_ = r.end()
-	return fmt.Errorf("node %q is not ready: %w%s", c.Node.Name, context.Cause(ctx), why)
+	return err
 }

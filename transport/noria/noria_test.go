@@ -366,9 +366,9 @@ func TestLogger(t *testing.T) {
 	defer enough()
 	out := lines{written: enough}
 	slog.SetDefault(slog.New(slog.NewTextHandler(&out, nil)))
-	c := noria.Config{Name: "a", Listen: "127.0.0.1:0", Join: []string{noNode(t)}}
+	c := noria.Config{Name: "a", Listen: "127.0.0.1:0", Join: []string{start(t, noria.Config{Name: "b"}).Addr()}, Node: cluster.Config{Label: "other"}}
 	if _, err := noria.Start(ctx, c); err == nil {
-		t.Error("Start without anybody to join returns no error")
+		t.Error("Start with another label returns no error")
 	}
 	if text := out.String(); !strings.Contains(text, "level=WARN") || strings.Contains(text, "level=INFO") {
 		t.Errorf("logs\n%swant warnings alone", text)

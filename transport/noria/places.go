@@ -6,6 +6,9 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
+	"regexp"
+	"runtime/debug"
 	"strings"
 
 	"github.com/noriahq/noria/cluster"
@@ -103,4 +106,23 @@ func ownName(port string) string {
 		return fmt.Sprintf("%s-%d", host, os.Getpid())
 	}
 	return host
+}
+
+// ownProgram returns the default of cluster.Config.Program.
+func ownProgram() string {
+	path := ""
+	if info, ok := debug.ReadBuildInfo(); ok {
+		path = info.Path
+	}
+	executable, _ := os.Executable() // empty after an error
+	return programName(path, executable)
+}
+
+// programName returns a name that is the same for all versions of the program with the given main package. A program that was built
+// from a list of files has no import path, and is named after its executable.
+func programName(path, executable string) string {
+	if path == "" || path == "command-line-arguments" {
+		return regexp.MustCompile(`[-_.]v?\d.*`).ReplaceAllString(filepath.Base(executable), "")
+	}
+	return regexp.MustCompile(`/v\d+(/|$)`).ReplaceAllString(path, "$1")
 }

@@ -35,6 +35,7 @@ type JoinerConfig struct {
 	Label        string
 	Seeds        []string
 	Alone        bool
+	AloneAfter   time.Duration
 	SkipRefusing bool
 	Known        *known.File
 	Transport    Greeter
@@ -52,6 +53,7 @@ type Joiner struct {
 	config     JoinerConfig
 	log        *slog.Logger
 	known      knownMembers
+	search     search
 	hasNewView chan struct{} // wakes Rejoin
 	joined     chan struct{}
 	once       sync.Once // closes joined
@@ -104,14 +106,25 @@ func (j *Joiner) Join(ctx context.Context, g Gossip) error {
 		return nil
 	}
 	began := time.Now()
+	warned := began
 	for pause := minSeekPause; ; pause = min(2*pause, maxSeekPause) {
 		err := j.seekOnce(ctx, g, time.Since(began) >= aloneAfter)
-		if err == nil || errors.Is(err, gossip.ErrIDTaken) || errors.Is(err, ErrMismatch) {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		j.search.record(err)
+		servesAlone := j.search.servesAlone.Load()
+		if err == nil || errors.Is(err, gossip.ErrIDTaken) || errors.Is(err, ErrMismatch) && !servesAlone {
 			return err
 		}
-		if errors.Is(err, errNobodyElse) {
+		isExpected := time.Since(began) < quietStart && !errors.Is(err, gossip.ErrSecret) || len(g.Members()) > 1
+		switch {
+		case errors.Is(err, errNobodyElse):
 			j.log.Info("no other node is found yet, looking again", "pause", pause, "took", pause)
-		} else {
+		case isExpected || servesAlone && time.Since(warned) < aloneRepeat:
+			j.log.Info("no seed answers, trying again", "err", err, "pause", pause, "took", pause)
+		default:
+			warned = time.Now()
 			j.log.Warn("no seed answers, trying again", "err", err, "pause", pause, "took", pause)
 		}
 		if !sleep(ctx, pause) {

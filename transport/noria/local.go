@@ -1,0 +1,169 @@
+package noria
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/ring"
+)
+
+// A local decides in this process alone, while the node cannot.
+type local struct {
+	base   time.Time
+	store  func() *bucket.Store // creates the store at its first call
+	isUsed atomic.Bool          // the store exists
+	swept  atomic.Int64         // the second of the last sweep
+	empty  sync.Once
+}
+
+const (
+	localKeys       = 1_000_000
+	localPartitions = 64
+)
+
+func (l *local) init() {
+	l.base = time.Now()
+	l.store = sync.OnceValue(func() *bucket.Store {
+		l.isUsed.Store(true)
+		return must(bucket.NewStore(bucket.StoreConfig{Partitions: localPartitions, MaxKeys: localKeys, Epoch: l.base}))
+	})
+}
+
+func partitionOf(key string) int { return int(ring.Hash(key) % localPartitions) }
+
+// now returns the time. Once per second it also frees memory, because the store has no goroutine for that.
+func (l *local) now() bucket.Instant {
+	now := bucket.Instant(time.Since(l.base))
+	if second := int64(now) / int64(time.Second); l.swept.Swap(second) < second {
+		l.store().Sweep(now, 1)
+		l.store().Expire(now)
+	}
+	return now
+}
+
+// emptyAt makes all buckets start empty at the time returned by the function end. Only the first call has an effect.
+func (l *local) emptyAt(end func() time.Time) {
+	l.empty.Do(func() {
+		for p := range localPartitions {
+			l.store().SetCold(p, bucket.Instant(end().Sub(l.base)), true)
+		}
+	})
+}
+
+func (l *local) check(r bucket.Request) (bucket.Decision, error) {
+	ds, err := l.checkAll([]bucket.Request{r})
+	if err != nil {
+		return bucket.Decision{}, err
+	}
+	return ds[0], nil
+}
+
+// checkAll decides on each request by its OnLost rule, and takes all costs or none.
+func (l *local) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
+	if len(rs) > cluster.MaxChecks {
+		return nil, fmt.Errorf("%w: %d requests in one check, expected at most %d", bucket.ErrConflict, len(rs), cluster.MaxChecks)
+	}
+	ds := make(bucket.Decisions, len(rs))
+	var items []bucket.Item
+	for i, r := range rs {
+		if err := l.store().Check(&r); err != nil {
+			return nil, err
+		}
+		ds[i].Allowed = true
+		if r.OnLost == bucket.Share {
+			r.ColdStart = bucket.Empty // this has an effect only after emptyAt
+			items = append(items, bucket.Item{Partition: partitionOf(r.Key), Request: &r})
+		} else if r.OnLost != bucket.Allow && r.Cost > 0 {
+			ds[i] = bucket.Decision{RetryAfter: time.Second}
+		}
+	}
+	if denied := bucket.Denial(rs); denied != nil {
+		return denied, nil
+	}
+	takes := len(items) > 0 && ds.DeniedBy() < 0
+	if takes {
+		if _, err := l.store().TakeAll(l.now(), items, false); err != nil {
+			return nil, err
+		}
+	}
+	for i := range ds {
+		if takes && rs[i].OnLost == bucket.Share {
+			ds[i], items = items[0].Decision, items[1:]
+		}
+		ds[i].Degraded, ds[i].Source = true, bucket.FromDegraded
+	}
+	return ds, nil
+}
+
+// settle settles the reservations that checkAll has made, unless they are Known in settled already. It reports whether all are.
+func (l *local) settle(all []bucket.Settlement, settled []bucket.Settled) (areKnown bool, err error) {
+	areKnown = true
+	for i := range settled {
+		if !settled[i].Known {
+			if settled[i], err = l.store().Settle(l.now(), partitionOf(all[i].Key), &all[i]); err != nil {
+				return false, err
+			}
+		}
+		areKnown = areKnown && settled[i].Known
+	}
+	return areKnown, nil
+}
+
+func (l *local) giveBack(r bucket.Request) (bucket.Decision, error) {
+	_, d, err := l.store().Give(l.now(), partitionOf(r.Key), &r)
+	d.Degraded, d.Source = true, bucket.FromDegraded
+	return d, err
+}
+
+func (l *local) reset(key string) error {
+	if err := bucket.CheckKey(key); err != nil {
+		return err
+	}
+	return l.store().Reset(partitionOf(key), key)
+}
+
+// tokens returns the tokens in the bucket of key. It returns false for slots, which cannot be copied, and for internal keys.
+func (l *local) tokens(key string, limit bucket.Limit) (int64, bool) {
+	level, err := l.store().Level(l.now(), partitionOf(key), key, limit)
+	return level.Left, err == nil && limit.Window != bucket.Concurrency && bucket.CheckKey(key) == nil
+}
+
+// follow lowers the buckets of rs to the levels in the cluster's decisions, so that they stay spent when the node has ended.
+func (l *local) follow(rs []bucket.Request, ds bucket.Decisions) {
+	for i, d := range ds {
+		hasLevel := !d.Degraded && (!d.Allowed || ds.DeniedBy() < 0)
+		if left, ok := l.tokens(rs[i].Key, rs[i].Limit); ok && hasLevel && left > d.Remaining {
+			r := bucket.Request{Key: rs[i].Key, Limit: rs[i].Limit, Cost: left - d.Remaining}
+			_, _, _ = l.store().Drain(l.now(), partitionOf(r.Key), &r) // if the store is full, the key starts anew
+		}
+	}
+}
+
+// mergeInto lowers the cluster's buckets to the local levels, so that the larger debt counts. It returns how many it could not merge.
+func (l *local) mergeInto(ctx context.Context, n *cluster.Node) (failed int) {
+	for p := 0; p < localPartitions && l.isUsed.Load(); p++ {
+		for _, s := range l.store().Export(l.now(), p) {
+			left, ok := l.tokens(s.Key, s.Limit)
+			if !ok {
+				continue
+			}
+			d, err := n.Check(ctx, bucket.Request{Key: s.Key, Limit: s.Limit, OnLost: bucket.Deny})
+			if err == nil && !d.Degraded && d.Remaining > left {
+				_, err = n.Drain(ctx, bucket.Request{Key: s.Key, Limit: s.Limit, Cost: d.Remaining - left})
+			}
+			if errors.Is(err, cluster.ErrNotReady) || ctx.Err() != nil {
+				return failed
+			}
+			if err != nil || d.Degraded {
+				failed++
+			}
+		}
+	}
+	return failed
+}
