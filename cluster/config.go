@@ -180,6 +180,10 @@ type Config struct {
 	// goroutines call them at once. Default: nil, which costs nothing.
 	Trace func(ctx context.Context, h Hop) func(s AnswerStatus, err error)
 
+	// RejectedReload, where not nil, returns one short line that says why the process still uses an earlier version of its
+	// configuration, or "". The line appears in Status.Warnings and in reports. It is called concurrently, and must not block.
+	RejectedReload func() string
+
 	// Logger receives the node's log. Default: nothing is logged.
 	Logger *slog.Logger
 }

@@ -84,6 +84,8 @@ type Report struct {
 	SteppedDown  bool `json:"stepped_down,omitempty"`  // it holds no keys because of its disk or a broken link
 	JournalFails bool `json:"journal_fails,omitempty"` // it cannot write its journal
 
+	RejectedReload string `json:"rejected_reload,omitempty"` // see Config.RejectedReload
+
 	// Upgraded is the number of holders in the node's last snapshot from a release without a journal. It is 0 if there was none, and
 	// until the cluster has merged it.
 	Upgraded int `json:"upgraded,omitempty"`
@@ -164,7 +166,7 @@ func (n *Node) Report(q Question) Report {
 	if q.BeginAnew {
 		r.BegunAnew = n.beginAnew()
 	}
-	r.SteppedDown = s.SteppedDown == s.Node
+	r.SteppedDown, r.RejectedReload = s.SteppedDown == s.Node, s.RejectedReload
 	r.Unknown, r.JournalFails = len(n.store.UnknownPartitions()), s.State != nil && s.State.JournalErr != ""
 	if q.Upgraded {
 		r.Upgraded = withCore(&n.driver, func(c *core.Core) int { return core.UpgradeOf(c).Merged() })

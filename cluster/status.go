@@ -48,7 +48,9 @@ type Status struct {
 	Impaired    string      `json:"impaired,omitempty"`     // why this node should get no traffic while others are healthy; "" if it is healthy
 
 	UnknownPartitions int      `json:"unknown_partitions,omitempty"` // partitions in the whole fleet whose spending is lost: see Node.BeginAnew
-	Warnings          []string `json:"warnings,omitempty"`           // one line for each problem with saved state
+	Warnings          []string `json:"warnings,omitempty"`           // one line for each problem with saved state or configuration
+
+	RejectedReload string `json:"rejected_reload,omitempty"` // see Config.RejectedReload
 
 	Certificate *CertificateStatus `json:"certificate,omitempty"` // the certificate that expires next, or nil; Node.Status leaves it nil
 	Admin       string             `json:"admin,omitempty"`       // address of the admin port; empty without one; Node.Status leaves it empty
@@ -135,6 +137,11 @@ func (n *Node) Status() Status {
 		}
 	}
 	n.ledger.store.addProblems(&s)
+	if rejected := n.config.RejectedReload; rejected != nil {
+		if s.RejectedReload = rejected(); s.RejectedReload != "" {
+			s.Warnings = append(s.Warnings, s.RejectedReload)
+		}
+	}
 	v := n.view.Load()
 	if v == nil {
 		return s

@@ -68,6 +68,15 @@ routes:
 	if n := admitted(t, a, 3); n != 0 {
 		t.Errorf("%d of /few admitted after a bad file, want 0: the bucket owes what it owed", n)
 	}
+	for end := time.Now().Add(harness.Hang); ; time.Sleep(50 * time.Millisecond) {
+		s, err := a.Status(t.Context())
+		if err == nil && strings.Contains(fmt.Sprint(s.Warnings), "reload rejected, the previous version stays in use: "+path) {
+			break
+		}
+		if time.Now().After(end) {
+			t.Fatalf("a warns %q, %v, expected the rejected reload", s.Warnings, err)
+		}
+	}
 	close(stop)
 	asking.Wait()
 	if why := failed.Load(); why != nil {

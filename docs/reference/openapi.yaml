@@ -862,6 +862,7 @@ components:
         leased: {type: integer, format: int64, description: "Checks allowed by a lease."}
         uptime_ns: {type: integer, format: int64}
         state: {type: object, description: "Snapshot and journal status, with --state."}
+        rejected_reload: {type: string, description: "Why the node still uses an earlier version of a configuration file."}
         stepped_down: {type: string, description: "The holder that has stepped down, if any."}
         impaired: {type: string, description: "Why this node has stepped down or cannot use its disk, if so."}
         unknown_partitions: {type: integer, format: int64, description: "Partitions across the cluster whose spend is lost, if any."}

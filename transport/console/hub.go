@@ -314,6 +314,8 @@ func healthOf(of *cluster.MemberStatus, r *cluster.Report) (Health, string) {
 		return SteppedDown, "holds no keys because of its disk or a broken link"
 	case of.Role == cluster.RoleHolder && !r.Deciding:
 		return Cut, "lost quorum and stopped deciding"
+	case r.RejectedReload != "":
+		return ReloadRejected, r.RejectedReload
 	case r.Wanted > 0:
 		return Moving, formatPartitions(r.Wanted) + " incoming"
 	}

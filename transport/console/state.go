@@ -88,6 +88,8 @@ const (
 	Dead     Health = "dead"     // it has gone without leaving
 
 	SteppedDown Health = "stepped_down" // it holds no keys because of its disk or a broken link
+
+	ReloadRejected Health = "reload_rejected" // it serves with an earlier version of a file that is invalid
 )
 
 // Gone reports whether a member with the health h has left the cluster.

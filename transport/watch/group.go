@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // A Group can read all its Files again at once, for example at SIGHUP. Files belong to it while their Run method runs
@@ -18,6 +19,8 @@ type Group struct {
 type member struct {
 	ask  chan chan<- Outcome
 	left chan struct{} // closed when Run ends
+
+	rejected atomic.Pointer[string] // why the previous contents stay in use; nil or empty if the files are current
 }
 
 // An Outcome is the result of reading Files again.
@@ -61,12 +64,26 @@ func (g *Group) Read(ctx context.Context) []Outcome {
 	return all
 }
 
-// joinGroup adds a Run to the group of ctx. It returns a channel with the group's requests to read, and a function
+// Rejected returns the sorted errors of all Files in g whose previous contents stay in use. It reads no file.
+func (g *Group) Rejected() []string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	var all []string
+	for m := range g.members {
+		if why := m.rejected.Load(); why != nil && *why != "" {
+			all = append(all, *why)
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// joinGroup adds a Run to the group of ctx, if there is one. It returns the Run's member, and a function
 // that the Run has to call at its end.
-func joinGroup(ctx context.Context) (asked <-chan chan<- Outcome, leave func()) {
+func joinGroup(ctx context.Context) (_ *member, leave func()) {
 	g, ok := ctx.Value(groupKey{}).(*Group)
 	if !ok {
-		return nil, func() {}
+		return new(member), func() {}
 	}
 	m := &member{ask: make(chan chan<- Outcome), left: make(chan struct{})}
 	g.mu.Lock()
@@ -75,7 +92,7 @@ func joinGroup(ctx context.Context) (asked <-chan chan<- Outcome, leave func()) 
 		g.members = map[*member]struct{}{}
 	}
 	g.members[m] = struct{}{}
-	return m.ask, func() {
+	return m, func() {
 		close(m.left)
 		g.mu.Lock()
 		defer g.mu.Unlock()

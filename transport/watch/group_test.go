@@ -89,3 +89,33 @@ func TestGroup(t *testing.T) {
 		}
 	})
 }
+
+// A Group lists a rejected or missing file until it is valid again, or no longer watched.
+func TestRejected(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var group watch.Group
+		ctx, cancel := contextOf(t)
+		path := filepath.Join(t.TempDir(), "file")
+		f := watch.New(16, func(contents [][]byte) error {
+			if string(contents[0]) == "bad" {
+				return errors.New("invalid")
+			}
+			return nil
+		}, path)
+		go f.Run(group.Context(ctx), func(error) {})
+		expect := func(err error, rejected ...string) {
+			t.Helper()
+			time.Sleep(15 * watch.Every)
+			if got := group.Rejected(); err != nil || !cmp.Equal(got, rejected) {
+				t.Errorf("rejected %q, %v, expected %q", got, err, rejected)
+			}
+		}
+		_, missing := os.Stat(path)
+		expect(put(path, "good"))
+		expect(put(path, "bad"), "invalid")
+		expect(put(path, "good"))
+		expect(os.Remove(path), missing.Error())
+		cancel()
+		expect(nil)
+	})
+}

@@ -67,15 +67,16 @@ func (f *Files) Read() error {
 //
 // If ctx comes from Group.Context, that Group can make Run read the files at once.
 func (f *Files) Run(ctx context.Context, told func(error)) error {
-	asked, leave := joinGroup(ctx)
+	m, leave := joinGroup(ctx)
 	defer leave()
 	ticker := time.NewTicker(Every)
 	defer ticker.Stop()
 	for {
+		m.rejected.Store(new(f.failed))
 		select {
 		case <-ctx.Done():
 			return nil
-		case reply := <-asked:
+		case reply := <-m.ask:
 			reply <- f.readNow(told)
 		case <-ticker.C:
 			before := f.last.sum

@@ -4,7 +4,7 @@ import { el, color, num, rate, span, hue, short, text } from "./format.js";
 
 const words = {
   well: ["Healthy", "good"], moving: ["Rebalancing", "warn"], joining: ["Joining", "warn"], draining: ["Leaving", "warn"],
-  stepped_down: ["Stepped down", "warn"],
+  stepped_down: ["Stepped down", "warn"], reload_rejected: ["Reload rejected", "warn"],
   cut: ["No quorum", "bad"], silent: ["No response", "bad"], unknown: ["Older version", "quiet"], left: ["Left", "quiet"], dead: ["Gone", "bad"],
 };
 const gone = (m) => m.health === "dead" || m.health === "left";
@@ -13,7 +13,7 @@ const gone = (m) => m.health === "dead" || m.health === "left";
 export function pill(node, state) {
   const here = state.members.filter((m) => !gone(m));
   const bad = here.filter((m) => words[m.health]?.[1] === "bad"), dead = state.members.filter((m) => m.health === "dead");
-  const down = here.filter((m) => m.health === "stepped_down");
+  const down = here.filter((m) => m.health === "stepped_down"), stale = here.filter((m) => m.health === "reload_rejected");
   const of = (list) => (list.length === 1 ? short(list[0].id, 20) : `${list.length} members`);
   let tone = "good", say = here.length === 1 ? "1 member, healthy" : `${here.length} members, all healthy`;
   if (!state.ready) [tone, say] = ["warn", "Not joined yet"];
@@ -22,6 +22,7 @@ export function pill(node, state) {
   else if (state.unknown) [tone, say] = ["bad", `Spend unknown in ${num(state.unknown)} of ${num(state.partitions)} partitions`];
   else if (state.journal_fails) [tone, say] = ["bad", `${state.journal_fails} of ${here.length} members cannot write the journal`];
   else if (down.length) [tone, say] = ["warn", `${of(down)} stepped down`];
+  else if (stale.length) [tone, say] = ["warn", `${of(stale)} rejected a reload`];
   else if (state.moving) [tone, say] = ["warn", `${num(state.moving)} partitions moving`];
   else if (dead.length) [tone, say] = ["warn", `${of(dead)} gone, failover complete`];
   else if (state.policies > 1) [tone, say] = ["warn", `${state.policies} different policies`];

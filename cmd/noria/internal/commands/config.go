@@ -43,6 +43,7 @@ func newConfigCheck(p *cli.Process) *cobra.Command {
 		rules     settings.RulesFolder
 		skipFiles bool
 		noDoubts  bool
+		serve     string
 	)
 	cmd := &cobra.Command{
 		Use:   "check FILE",
@@ -69,7 +70,7 @@ Exit status: 0 valid, 1 warnings with --strict, 2 errors. Errors prevent serve f
 			if err != nil {
 				return err
 			}
-			s, in, err := server.CheckConfig(text, p.Env, skipFiles)
+			s, in, err := server.CheckConfig(text, p.Env, serveFlags(p, serve), skipFiles)
 			if err != nil {
 				return err
 			}
@@ -86,9 +87,33 @@ Exit status: 0 valid, 1 warnings with --strict, 2 errors. Errors prevent serve f
 	}
 	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("skip-files", "skip_files", "skip referenced files and secret environment variables", &skipFiles)
 	cli.Section{Flags: cmd.Flags(), Name: "config"}.Toggle("strict", "strict", "exit with status 1 on warnings", &noDoubts)
+	cli.Section{Flags: cmd.Flags(), Name: "config"}.Add("serve-flags", "serve_flags",
+		"validate together with these serve `FLAGS`, one argument per line, and serve's environment variables",
+		cli.Of(&serve, "flags", "", func(lines string) (string, error) { return lines, nil }))
 	settings.AddRLSIgnore(cli.Section{Flags: cmd.Flags(), Name: "rls"}, &rules)
 	cli.AddOutput(cli.Section{Flags: cmd.Flags(), Name: "client"}, &out)
 	return cmd
+}
+
+// serveFlags returns a function that sets serve's flags from the arguments in lines and from the environment. It returns nil
+// if lines is empty.
+func serveFlags(p *cli.Process, lines string) func(*pflag.FlagSet) error {
+	if lines == "" {
+		return nil
+	}
+	return func(flags *pflag.FlagSet) error {
+		serve := &cobra.Command{Use: "serve"}
+		(&cobra.Command{Use: "noria"}).AddCommand(serve) // errors refer to "noria serve --help"
+		serve.Flags().AddFlagSet(flags)
+		settings.AddConfig(serve, new(string))
+		if err := serve.ParseFlags(strings.Split(strings.TrimSpace(lines), "\n")); err != nil {
+			return cli.FlagError(serve, err)
+		}
+		if err := cli.Exactly()(serve, serve.Flags().Args()); err != nil {
+			return err
+		}
+		return p.FromEnv(serve)
+	}
 }
 
 // checked is the output of config check for a valid file.

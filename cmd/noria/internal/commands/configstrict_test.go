@@ -17,3 +17,21 @@ func TestCheckStrict(t *testing.T) {
 		}
 	}
 }
+
+// With --serve-flags, config check judges the file as a node with those flags and variables would.
+func TestCheckServeFlags(t *testing.T) {
+	path := written(t, "listen: {api: '0.0.0.0:8083'}\nroutes: {r: {upstreams: ['http://127.0.0.1:9']}}\n")
+	for _, c := range []struct{ flags, insecure, problem string }{
+		{"--name=a", "false", "unprotected ports"},
+		{"--name=a", "true", ""},
+		{"--api\n127.0.0.1:0\n--config=noria.yaml\n", "false", ""},
+		{"--upstream=http://127.0.0.1:9", "true", "the policy has routes"},
+		{"--nmae=a", "true", "noria serve --help"},
+		{"stray", "true", "stray"},
+	} {
+		status, _, errs := once(t, map[string]string{"NORIA_NODE_INSECURE": c.insecure}, "config", "check", "--serve-flags="+c.flags, path)
+		if (status == cli.StatusFine) != (c.problem == "") || !strings.Contains(errs, c.problem) {
+			t.Errorf("%+v: config check exits with %d: %s", c, status, errs)
+		}
+	}
+}

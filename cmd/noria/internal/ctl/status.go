@@ -205,7 +205,7 @@ func fleetText(st *console.State) func(io.Writer) {
 		for i := range st.Members {
 			m := &st.Members[i]
 			rows = append(rows, cli.Row(m.ID, healthText(m.Health), unlessGone(m, cli.Count(m.Held)), unlessGone(m, perSecond(m.Rates.Sum())), unlessGone(m, perSecond(m.Peers)),
-				unlessGone(m, cli.Count(m.Keys)), unlessGone(m, cli.Lasting(m.Uptime.Round(time.Second))), cmp.Or(m.Version, "-"), m.Why))
+				unlessGone(m, cli.Count(m.Keys)), unlessGone(m, cli.Lasting(m.Uptime.Round(time.Second))), cmp.Or(m.Version, "-"), cli.Printable(m.Why)))
 		}
 		cli.Table(w, rows...)
 	}

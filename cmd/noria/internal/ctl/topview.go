@@ -79,7 +79,7 @@ func summary(st *console.State) string {
 		case h.Gone():
 			gone++
 			continue
-		case h == console.Silent || h == console.Cut || h == console.SteppedDown:
+		case h == console.Silent || h == console.Cut || h == console.SteppedDown || h == console.ReloadRejected:
 			sick++
 		}
 		here++
@@ -225,6 +225,8 @@ func healthText(h console.Health) string {
 		return "leaving"
 	case console.SteppedDown:
 		return "stepped down"
+	case console.ReloadRejected:
+		return "reload failed"
 	case console.Cut:
 		return "cut off"
 	case console.Silent:
@@ -247,7 +249,7 @@ func (s *screen) health(m *console.Member) string {
 		return s.paint.Red(text)
 	case console.Unknown, console.Left:
 		return text
-	case console.Moving, console.Joining, console.Draining, console.SteppedDown:
+	case console.Moving, console.Joining, console.Draining, console.SteppedDown, console.ReloadRejected:
 	}
 	return s.paint.Yellow(text)
 }

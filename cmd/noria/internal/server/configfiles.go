@@ -24,8 +24,9 @@ import (
 
 // CheckConfig checks c as serve would, and returns its settings and its contents. If skipFiles is set, it reads nothing that c
 // names. If such files or variables are missing and the rest is valid, the error names the flag that skips them.
-func CheckConfig(c settings.ConfigText, env map[string]string, skipFiles bool) (s settings.Settings, in settings.Contents, err error) {
-	s, in, err = checkSettings(c, env, skipFiles)
+// The function override, which may be nil, sets the flags that take precedence over c.
+func CheckConfig(c settings.ConfigText, env map[string]string, override func(*pflag.FlagSet) error, skipFiles bool) (s settings.Settings, in settings.Contents, err error) {
+	s, in, err = checkSettings(c, env, override, skipFiles)
 	if skipFiles {
 		if err == nil {
 			bare := s
@@ -38,7 +39,7 @@ func CheckConfig(c settings.ConfigText, env map[string]string, skipFiles bool) (
 		err = checkNamed(&s, env)
 	}
 	if lacksSecrets(err, s.Policy) {
-		if _, _, other := CheckConfig(c, env, true); other == nil {
+		if _, _, other := CheckConfig(c, env, override, true); other == nil {
 			err = cli.Usagef("%w\nto check %s without the files and environment variables it references, add --skip-files", err, c.Path)
 		}
 	}
@@ -107,16 +108,21 @@ func CheckFile(path string, b []byte, env map[string]string) (settings.Contents,
 	if err != nil {
 		return settings.Contents{}, err
 	}
-	_, in, err := checkSettings(c, env, false)
+	_, in, err := checkSettings(c, env, nil, false)
 	return in, err
 }
 
 // checkSettings returns the settings of a node with the configuration c, and a summary of c. The error lists
 // everything that is wrong with c. Of the files that c names, checkSettings reads only those of the policy's identities
 // and prices, and none if skipFiles is set.
-func checkSettings(c settings.ConfigText, env map[string]string, skipFiles bool) (s settings.Settings, in settings.Contents, err error) {
+func checkSettings(c settings.ConfigText, env map[string]string, override func(*pflag.FlagSet) error, skipFiles bool) (s settings.Settings, in settings.Contents, err error) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	settings.Add(flags, &s)
+	if override != nil {
+		if err := override(flags); err != nil {
+			return s, in, err
+		}
+	}
 	in, err = settings.FromText(flags, c, env)
 	if err == nil && !skipFiles {
 		err = in.CheckPaths(flags, c.Path)

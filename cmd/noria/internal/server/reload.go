@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -78,6 +79,19 @@ func (r *reloader) use(s *Server, c settings.ConfigText) error {
 	in.Warn(r.log)
 	r.was, r.was.Text = in, settings.ConfigText{}
 	return nil
+}
+
+// rejectedReload summarizes the errors of rejected files in one line of bounded length. It returns "" if there are none.
+func rejectedReload(errs []string) string {
+	if len(errs) == 0 {
+		return ""
+	}
+	all := strings.Join(errs, "\n")
+	first, _, _ := strings.Cut(all, "\n")
+	if first = fmt.Sprintf("%.300s", first); first != all {
+		first += " (more in the log)"
+	}
+	return "reload rejected, the previous version stays in use: " + first
 }
 
 // onHangup reads the files in s.files again at each SIGHUP, until ctx ends. These files contain policies, rules, tokens, keys and

@@ -107,6 +107,7 @@ func (s *Server) prepared(p *peer.Config, c *cluster.Config) error {
 	c.State, c.StateEvery, c.StateSyncAlways = s.state, s.Settings.Saves.Every, s.Settings.Saves.SyncsAlways()
 	c.Known = s.Settings.MembersFile()
 	c.Trace = s.traces.Hop()
+	c.RejectedReload = func() string { return rejectedReload(s.files.Rejected()) }
 	return s.guarded(p, c)
 }
 
