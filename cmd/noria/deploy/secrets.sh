@@ -3,14 +3,15 @@
 # reach them. It needs openssl. What is in DIR already stays, so that it can be run again for more nodes.
 #
 #   DIR/ca.pem                   who signs the nodes' certificates
-#   DIR/NODE.pem, DIR/NODE.key   a certificate for each node, and its key
+#   DIR/NODE.pem, DIR/NODE.key   a certificate for each node, and its key. That of a pod NAME-0 also names the Service NAME
 #   DIR/gossip.keys              the key that encrypts gossip
 #   DIR/api.tokens, admin.tokens who may ask the API, and who looks after the fleet: lines of a name and a token.
 #                                In admin.tokens, read-only after a token keeps it from changing anything
 #   DIR/api.token, admin.token   the tokens alone
+#   DIR/metrics.token            a read-only admin token, for Prometheus
 #   DIR/private/ca.key           stays with you: whoever has it can make nodes
 #
-# For Kubernetes: secrets.sh secrets noria-0 noria-1 noria-2 && kubectl create secret generic noria --from-file=secrets
+# For the plain manifests: secrets.sh secrets noria-0 noria-1 noria-2 && kubectl create secret generic noria --from-file=secrets
 set -euo pipefail
 
 usage() {
@@ -47,16 +48,22 @@ fi
 for node in "$@"; do
 	[[ $node =~ ^[A-Za-z0-9._-]+$ ]] || { echo "node $node: want letters, digits, dots, dashes and underscores" >&2; exit 2; }
 	[[ ! -e $dir/$node.pem ]] || continue
+	hosts=$names
+	[[ ! $node =~ ^(.+)-[0-9]+$ ]] || hosts=$names,DNS:${BASH_REMATCH[1]}
 	new_key "$dir/$node.key"
 	openssl req -new -sha256 -key "$dir/$node.key" -subj "/CN=$node" |
 		openssl x509 -req -sha256 -days 825 -CA "$dir/ca.pem" -CAkey "$dir/private/ca.key" -CAcreateserial -CAserial "$dir/private/ca.srl" -out "$dir/$node.pem" \
-			-extfile <(printf 'subjectAltName=URI:spiffe://noria/%s/node/%s,DNS:%s,%s\nextendedKeyUsage=serverAuth,clientAuth\nkeyUsage=critical,digitalSignature\n' "$label" "$node" "$node" "$names") 2>/dev/null
+			-extfile <(printf 'subjectAltName=URI:spiffe://noria/%s/node/%s,DNS:%s,%s\nextendedKeyUsage=serverAuth,clientAuth\nkeyUsage=critical,digitalSignature\n' "$label" "$node" "$node" "$hosts") 2>/dev/null
 done
 [[ -e $dir/gossip.keys ]] || openssl rand -base64 32 >"$dir/gossip.keys"
 for port in api admin; do
 	[[ -e $dir/$port.token ]] || openssl rand -hex 24 | tr -d '\n' >"$dir/$port.token"
 	[[ -e $dir/$port.tokens ]] || printf 'fleet %s\n' "$(<"$dir/$port.token")" >"$dir/$port.tokens"
 done
+if [[ ! -e $dir/metrics.token ]]; then
+	openssl rand -hex 24 | tr -d '\n' >"$dir/metrics.token"
+	printf '\nmetrics-scraper %s read-only\n' "$(<"$dir/metrics.token")" >>"$dir/admin.tokens"
+fi
 chmod 0644 "$dir"/*.pem "$dir"/*.key "$dir"/*.keys "$dir"/*.token "$dir"/*.tokens
 chmod 0600 "$dir"/private/*
 echo "secrets of $* are in $dir; keep $dir/private to yourself"

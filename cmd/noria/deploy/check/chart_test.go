@@ -1,7 +1,6 @@
 package check
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -24,12 +23,7 @@ import (
 	"helm.sh/helm/v3/pkg/engine"
 	"helm.sh/helm/v3/pkg/lint"
 	"helm.sh/helm/v3/pkg/lint/support"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/client-go/dynamic"
 	"sigs.k8s.io/yaml"
 )
 
@@ -64,14 +58,17 @@ func renderIn(t *testing.T, values string, in running) (map[string]string, error
 		t.Fatal(err)
 	}
 	c := load(t)
-	all, err := chartutil.ToRenderValues(c, v, chartutil.ReleaseOptions{Name: "noria", Namespace: in.namespace, IsInstall: true, Revision: 1}, nil)
+	if in.defaults != nil {
+		c.Values = in.defaults
+	}
+	all, err := chartutil.ToRenderValues(c, v, chartutil.ReleaseOptions{Name: "noria" + in.suffix, Namespace: in.namespace, IsInstall: true, Revision: 1}, nil)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := (engine.Engine{Strict: true}).Render(c, all); err != nil {
-		return nil, err
+	out, err := engine.Engine{Strict: true}.Render(c, all)
+	if err == nil && !in.offline {
+		out, err = engine.RenderWithClientProvider(c, all, in)
 	}
-	out, err := engine.RenderWithClientProvider(c, all, in)
 	files := map[string]string{}
 	for name, text := range out {
 		if strings.HasSuffix(name, ".yaml") && strings.TrimSpace(text) != "" {
@@ -94,6 +91,17 @@ config: |
   node:
     max_keys: 1000
 `,
+		"files": `
+existingSecret: own
+files: {prices.yaml: "demo: {input: 1, output: 1}"}
+secretFiles: {openai.key: sk-example}
+extraVolumes: [{name: more, emptyDir: {}}]
+extraVolumeMounts: [{name: more, mountPath: /more}]
+extraArgs: [--access-log=/more/log]
+extraEnv: [{name: NORIA_NODE_ZONE, value: a}]
+drain: {streamTimeoutSeconds: 0}
+networkPolicy: {egress: {enabled: true, rules: [{ports: [{port: 443}]}]}}
+`,
 		"scaled": `{autoscaling: {enabled: true, minReplicas: 3, maxReplicas: 5}, podDisruptionBudget: {enabled: true, maxUnavailable: 34%}}`,
 		"all else": `
 image: {repository: registry.example/noria, tag: v1.2.3, pullPolicy: Always}
@@ -101,6 +109,7 @@ imagePullSecrets: [{name: pull}]
 replicas: 5
 label: prod
 secretName: other
+config: "node: {max_keys: 1000}"
 drain: {timeoutSeconds: 60}
 state: {enabled: true, size: 2Gi, storageClassName: fast}
 logLevel: debug
@@ -171,6 +180,9 @@ func TestLint(t *testing.T) {
 func TestBadValues(t *testing.T) {
 	for values, want := range map[string]string{
 		`replicas: 0`:                     "replicas",
+		`files: {noria.yaml: a}`:          "noria.yaml",
+		`secretFiles: {noria.yaml: a}`:    "noria.yaml",
+		`files: {a/b: c}`:                 "a/b",
 		`replica: 3`:                      "replica",
 		`drain: {timeoutSeconds: 25s}`:    "timeoutSeconds",
 		`gateway: {enable: true}`:         "enable",
@@ -231,7 +243,11 @@ func TestLabel(t *testing.T) {
 		{"label: prod", "shop", "noria", "prod"},
 		{"", long, "", long[:55] + "-" + labelHash(long+".noria")},
 	} {
-		files, err := renderIn(t, c.values, running{namespace: c.namespace, label: c.running})
+		in := running{namespace: c.namespace}
+		if c.running != "" {
+			in.stateful = release(t, "{insecure: true, label: "+c.running+"}", in).stateful
+		}
+		files, err := renderIn(t, c.values, in)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -247,41 +263,10 @@ func labelHash(label string) string {
 	return hex.EncodeToString(sum[:4])
 }
 
-// running is a fake cluster in which the chart's nodes run with the given label. If label is "", there are no nodes.
-type running struct {
-	dynamic.NamespaceableResourceInterface
-	namespace, label string
-}
-
-// GetClientFor implements engine.ClientProvider.
-func (r running) GetClientFor(string, string) (dynamic.NamespaceableResourceInterface, bool, error) {
-	return r, true, nil
-}
-
-// Namespace implements dynamic.NamespaceableResourceInterface.
-func (r running) Namespace(name string) dynamic.ResourceInterface {
-	if name != r.namespace {
-		r.label = ""
-	}
-	return r
-}
-
-// Get implements dynamic.ResourceInterface.
-func (r running) Get(_ context.Context, name string, _ metav1.GetOptions, _ ...string) (*unstructured.Unstructured, error) {
-	if r.label == "" || name != "noria" {
-		return nil, apierrors.NewNotFound(schema.GroupResource{Group: "apps", Resource: "statefulsets"}, name)
-	}
-	return &unstructured.Unstructured{Object: map[string]any{
-		"spec": map[string]any{"template": map[string]any{"spec": map[string]any{"containers": []any{
-			map[string]any{"name": "noria", "args": []any{"serve", "--label=" + r.label}},
-		}}}},
-	}}, nil
-}
-
 // The plain manifests equal the chart's output with default values. kustomization.yaml lists each file, and there are
 // no others.
 func TestPlain(t *testing.T) {
-	files, err := render(t, "label: noria") // a second apply must not change the label of a running fleet
+	files, err := renderIn(t, "label: noria", running{namespace: "default", offline: true}) // a second apply must not change the label of a running fleet
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -353,6 +338,8 @@ func TestPlanted(t *testing.T) {
 	for _, c := range []struct{ file, old, new, want string }{
 		{"statefulset.yaml", "--join=dns://", "--joyn=dns://", "--joyn"},
 		{"statefulset.yaml", "--drain-timeout=30s", "--drain-timeout=60s", "terminationGracePeriodSeconds"},
+		{"statefulset.yaml", "value: 600s", "value: 700s", "terminationGracePeriodSeconds"},
+		{"statefulset.yaml", "NORIA_NODE_ZONE", "NORIA_ZONE", "NORIA_ZONE"},
 		{"statefulset.yaml", "path: /readyz", "path: /ready", "/ready"},
 		{"statefulset.yaml", "name: admin, containerPort", "name: adm, containerPort", "admin"},
 		{"statefulset.yaml", "containerPort: 8083", "containerPort: 8093", "8083"},

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/types"
@@ -58,7 +59,7 @@ func TestCompose(t *testing.T) {
 			t.Errorf("%s is named %s", name, own)
 		}
 		names[own] = true
-		if s.StopGracePeriod == nil || s.StopGracePeriod.String() < "30s" || !s.ReadOnly || !slices.Contains(s.CapDrop, "ALL") {
+		if s.StopGracePeriod == nil || time.Duration(*s.StopGracePeriod) < 630*time.Second || !s.ReadOnly || !slices.Contains(s.CapDrop, "ALL") {
 			t.Errorf("%s stops within %v, read-only %v, without %v", name, s.StopGracePeriod, s.ReadOnly, s.CapDrop)
 		}
 		if aliases := s.Networks["fleet"].Aliases; *s.Environment["NORIA_CLUSTER_JOIN"] != "dns://"+aliases[0]+":7946" {
@@ -139,7 +140,7 @@ func TestComposeMonitoring(t *testing.T) {
 		}
 	}
 	secrets := p.Services["prometheus"].Secrets
-	if path := config.ScrapeConfigs[0].Authorization["credentials_file"]; len(secrets) != 1 || path != "/run/secrets/"+secrets[0].Source {
+	if path := config.ScrapeConfigs[0].Authorization["credentials_file"]; len(secrets) != 1 || secrets[0].Source != "metrics.token" || path != "/run/secrets/"+secrets[0].Source {
 		t.Errorf("Prometheus shows what is in %s, and has the secrets %+v", path, secrets)
 	}
 	rules := false

@@ -10,6 +10,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -25,6 +26,8 @@ type manifests struct {
 	services []*corev1.Service
 	accounts []*corev1.ServiceAccount
 	configs  []*corev1.ConfigMap
+	secrets  []*corev1.Secret
+	jobs     []*batchv1.Job
 	budgets  []*policyv1.PodDisruptionBudget
 	policies []*networkingv1.NetworkPolicy
 	scalers  []*autoscalingv2.HorizontalPodAutoscaler
@@ -93,6 +96,10 @@ func (m *manifests) add(meta metav1.TypeMeta, doc []byte) error {
 		return into(doc, &m.services)
 	case "v1 ServiceAccount":
 		return into(doc, &m.accounts)
+	case "v1 Secret":
+		return into(doc, &m.secrets)
+	case "batch/v1 Job":
+		return into(doc, &m.jobs)
 	case "v1 ConfigMap":
 		return into(doc, &m.configs)
 	case "policy/v1 PodDisruptionBudget":
@@ -180,8 +187,19 @@ func (m *manifests) checkArgs(noria string, say say) {
 			cmd.Env = append(cmd.Env, e.Name+"="+e.Value)
 		}
 	}
-	if out, err := cmd.CombinedOutput(); err != nil {
+	out, err := cmd.CombinedOutput()
+	if err != nil {
 		say("noria does not take its arguments: %v: %s", err, strings.TrimSpace(string(out)))
+	}
+	seen := map[string]bool{}
+	for _, e := range c.Env {
+		if seen[e.Name] {
+			say("env defines %s twice", e.Name)
+		}
+		seen[e.Name] = true
+		if strings.HasPrefix(e.Name, "NORIA_") && !strings.HasPrefix(e.Name, "NORIA_CLIENT_") && !strings.Contains(string(out), "[$"+e.Name+"]") {
+			say("serve does not read %s", e.Name)
+		}
 	}
 	for _, name := range []string{"POD_NAME", "POD_NAMESPACE", "POD_IP"} {
 		if !slices.ContainsFunc(c.Env, func(e corev1.EnvVar) bool { return e.Name == name && e.ValueFrom != nil && e.ValueFrom.FieldRef != nil }) {
@@ -215,8 +233,14 @@ func (m *manifests) checkPod(say say) {
 	if _, err := fmt.Sscanf(m.flag("drain-timeout"), "%ds", &seconds); err != nil || seconds < 1 {
 		say("--drain-timeout is %q", m.flag("drain-timeout"))
 	}
-	if grace := p.Spec.TerminationGracePeriodSeconds; grace == nil || *grace < seconds+5 {
-		say("terminationGracePeriodSeconds %v is not well beyond --drain-timeout %d", grace, seconds)
+	streams := int64(-1)
+	for _, e := range c.Env {
+		if e.Name == "NORIA_NODE_STREAM_DRAIN_TIMEOUT" {
+			fmt.Sscanf(e.Value, "%ds", &streams)
+		}
+	}
+	if grace := p.Spec.TerminationGracePeriodSeconds; grace == nil || streams < 0 || *grace < seconds+streams+5 {
+		say("terminationGracePeriodSeconds %v is not well beyond --drain-timeout %d plus %d for streams", grace, seconds, streams)
 	}
 	s, own := p.Spec.SecurityContext, c.SecurityContext
 	switch {
@@ -316,6 +340,11 @@ func (m *manifests) checkServices(say say) {
 	for _, s := range m.services {
 		if !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(p.Labels)) || len(s.Spec.Selector) == 0 {
 			say("service %s selects %v, the pods are %v", s.Name, s.Spec.Selector, p.Labels)
+		}
+		for _, job := range m.jobs {
+			if labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(job.Spec.Template.Labels)) {
+				say("service %s selects the pod of job %s", s.Name, job.Name)
+			}
 		}
 		for _, port := range s.Spec.Ports {
 			if at := containerPort(c, port.TargetPort); at == nil || at.Protocol != port.Protocol {

@@ -17,12 +17,10 @@ import (
 
 // The page on Kubernetes works as far as that shows without a cluster. The chart renders with the page's values, and has
 // the objects that its lines of kubectl and helm name. Three local nodes run with the chart's arguments and policy and
-// the page's secrets, and answer its lines of curl as it shows.
+// its generated Secret, and answer its lines of curl as it shows.
 func TestKubernetesPage(t *testing.T) {
-	for _, program := range []string{"openssl", "curl"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("%s is not installed", program)
-		}
+	if _, err := exec.LookPath("curl"); err != nil {
+		t.Skip("curl is not installed")
 	}
 	text, err := os.ReadFile("../../../../docs/tasks/kubernetes.md")
 	if err != nil {
@@ -43,16 +41,10 @@ func TestKubernetesPage(t *testing.T) {
 	checkNames(t, page, set)
 
 	dir := t.TempDir()
-	source, err := filepath.Abs("../../..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink(source, filepath.Join(dir, "cmd")); err != nil {
-		t.Fatal(err)
-	}
-	typeLine(t, dir, matches(t, page, `(?m)^\$ (\S+secrets\.sh .*)`)[0][1])
-	checkContainer(t, page, dir, set)
-	pod := startPods(t, dir, set)
+	token := matches(t, page, `get secret `+set.secrets[0].Name+` -o 'jsonpath=\{\.data\.(\S+)\}' \| base64 -d > (\S+)`)[0]
+	writeFile(t, filepath.Join(dir, token[2]), set.secrets[0].Data[strings.ReplaceAll(token[1], `\`, "")])
+	checkContainer(t, page, set)
+	pod := startPods(t, set)
 	forwarded := strings.NewReplacer("127.0.0.1:8080", pod.HTTP, "127.0.0.1:8083", pod.API)
 	for _, call := range matches(t, page, "(?m)^\\$ (curl .*)\n((?:[^$`].*\n)+)") {
 		want := strings.ReplaceAll(regexp.QuoteMeta(strings.TrimSpace(call[2])), `\.\.\.`, ".*")
@@ -87,10 +79,10 @@ func typeLine(t *testing.T, dir, command string) string {
 // checkNames checks that the page's commands name the image, the release and the objects of the manifests.
 func checkNames(t *testing.T, page string, set *manifests) {
 	t.Helper()
-	pod, container := set.pod()
+	_, container := set.pod()
 	for _, line := range []string{
 		"docker push " + container.Image,
-		"kubectl create secret generic " + pod.Spec.Volumes[0].Secret.SecretName + " --from-file=secrets",
+		"kubectl exec " + set.stateful.Name + "-0 -- noria status",
 		"helm install " + set.stateful.Labels["app.kubernetes.io/instance"] + " " + filepath.Join("cmd/noria/deploy/check", chartDir) + " --values values.yaml",
 		"kubectl rollout status statefulset/" + set.stateful.Name,
 	} {
@@ -118,8 +110,8 @@ func (m *manifests) behind(name, port string) string {
 	return ""
 }
 
-// checkContainer checks that the page's variables for a container lead to the API and to a token of the secret in dir.
-func checkContainer(t *testing.T, page, dir string, set *manifests) {
+// checkContainer checks that the page's variables for a container lead to the API and to a token of the generated Secret.
+func checkContainer(t *testing.T, page string, set *manifests) {
 	t.Helper()
 	var c corev1.Container
 	if err := yaml.UnmarshalStrict([]byte(matches(t, page, "(?s)# container.yaml\n(.*?)```")[0][1]), &c); err != nil || len(c.Env) != 2 {
@@ -131,38 +123,22 @@ func checkContainer(t *testing.T, page, dir string, set *manifests) {
 	}
 	pod, _ := set.pod()
 	token := c.Env[1].ValueFrom.SecretKeyRef
-	if _, err := os.Stat(filepath.Join(dir, "secrets", token.Key)); err != nil || token.Name != pod.Spec.Volumes[0].Secret.SecretName {
-		t.Errorf("the token is %s of the secret %s: %v", token.Key, token.Name, err)
+	if set.secrets[0].Data[token.Key] == nil || token.Name != pod.Spec.Volumes[0].Secret.SecretName {
+		t.Errorf("the token is %s of the secret %s", token.Key, token.Name)
 	}
 }
 
-// startPods starts a local node for each pod, with the secrets in dir and a server in place of the Service orders. It
+// startPods starts a local node for each pod, with a server in place of the Service orders. It
 // returns the last node.
-func startPods(t *testing.T, dir string, set *manifests) (last node) {
+func startPods(t *testing.T, set *manifests) (last node) {
 	t.Helper()
 	orders := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	t.Cleanup(orders.Close)
-	policy := set.configs[0].Data["noria.yaml"]
-	policy = strings.ReplaceAll(policy, matches(t, policy, `http://[^\]\s]+`)[0][0], orders.URL)
-	if err := os.WriteFile(filepath.Join(dir, "noria.yaml"), []byte(policy), 0o644); err != nil {
-		t.Fatal(err)
+	for _, c := range set.configs {
+		c.Data["noria.yaml"] = strings.ReplaceAll(c.Data["noria.yaml"], "http://orders:80", orders.URL)
 	}
 	for i := range *set.stateful.Spec.Replicas {
-		local := strings.NewReplacer("$(POD_NAME)", fmt.Sprint(set.stateful.Name, "-", i), "/etc/noria/config", dir, "/etc/noria", dir)
-		var args []string
-		for _, a := range set.args() {
-			name, value, _ := strings.Cut(a, "=")
-			switch {
-			case name == "--advertise-gossip", name == "--drain-delay", name == "--join" && i == 0:
-				continue
-			case name == "--join":
-				a = name + "=" + last.Gossip
-			case strings.HasPrefix(value, "0.0.0.0:"):
-				a = name + "=127.0.0.1:0"
-			}
-			args = append(args, local.Replace(a))
-		}
-		last = start(t, append(args, "--members-dir=off")...)
+		last = mount(t, set, set.stateful.Spec.Template.Spec, fmt.Sprint(set.stateful.Name, "-", i)).serve(last.Gossip)
 	}
 	return last
 }

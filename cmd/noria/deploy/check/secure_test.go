@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 )
 
 // secrets creates the secrets of nodes in a folder, as an operator does.
@@ -66,58 +68,51 @@ func TestSecrets(t *testing.T) {
 	}
 }
 
-// A node runs with the arguments of the chart, TLS on all ports, and secrets from secrets.sh. Without a token, it
-// answers only health checks.
+// A node runs as the chart's pod with TLS on all ports, with generated credentials and with those of secrets.sh. Its certificate
+// names the Service, noria status needs no flags, and the ServiceMonitor's token can only read.
 func TestManifestRuns(t *testing.T) {
-	dir := secrets(t, "noria-0")
-	files, err := render(t, `{apiTLS: true, adminTLS: true}`)
-	if err != nil {
-		t.Fatal(err)
-	}
-	set, err := decode(files)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var args []string
-	for _, a := range substituted(set.args()) {
-		name, value, _ := strings.Cut(a, "=")
-		switch {
-		case name == "--join", name == "--advertise-gossip":
-			continue
-		case strings.HasPrefix(value, "0.0.0.0:"):
-			a = name + "=127.0.0.1:0"
-		}
-		args = append(args, strings.ReplaceAll(a, "/etc/noria/secrets", dir))
-	}
-	n := start(t, args...)
-	if out, err := exec.Command(noria, "health", "--admin", n.Admin).CombinedOutput(); err != nil || !strings.Contains(string(out), "ready: noria-0") {
-		t.Errorf("noria health: %v: %s", err, out)
-	}
-	token, err := os.ReadFile(filepath.Join(dir, "api.token"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for bearer, want := range map[string]int{"": http.StatusUnauthorized, string(token): http.StatusOK} {
-		if got := get(t, dir, "https://"+n.API+"/v1/status", bearer); got != want {
-			t.Errorf("/v1/status with the token %q says %d, want %d", bearer, got, want)
-		}
+	for name, existing := range map[string][]*corev1.Secret{"generated": nil, "secrets.sh": {scriptSecret(t)}} {
+		t.Run(name, func(t *testing.T) {
+			set := release(t, `{apiTLS: true, adminTLS: true, serviceMonitor: {enabled: true}}`, running{namespace: "default", secrets: existing})
+			set.secrets = append(set.secrets, existing...)
+			pod := mount(t, set, set.stateful.Spec.Template.Spec, "noria-0")
+			n := pod.serve("")
+			for command, expected := range map[string]string{"health": "ready: noria-0", "status": "noria-0 ready"} {
+				if out, err := pod.exec(command); err != nil || !strings.Contains(out, expected) {
+					t.Errorf("noria %s: %v: %s", command, err, out)
+				}
+			}
+			data := set.secrets[0].Data
+			scraper := string(data[set.monitors[0].Spec.Endpoints[0].Authorization.Credentials.Key])
+			for _, c := range []struct {
+				method, url, token string
+				status             int
+			}{
+				{"GET", n.API + "/v1/status", "", http.StatusUnauthorized},
+				{"GET", n.API + "/v1/status", string(data["api.token"]), http.StatusOK},
+				{"GET", n.Admin + "/metrics", scraper, http.StatusOK},
+				{"POST", n.Admin + "/members/forget", scraper, http.StatusForbidden},
+				{"POST", n.Admin + "/members/forget", string(data["admin.token"]), http.StatusBadRequest},
+			} {
+				if got := call(t, data["ca.pem"], c.method, "https://"+c.url, c.token); got != c.status {
+					t.Errorf("%+v: the status is %d", c, got)
+				}
+			}
+		})
 	}
 }
 
-// get returns the status of a GET with a token. The server's certificate must be signed by the CA in dir.
-func get(t *testing.T, dir, url, bearer string) int {
+// call returns the status of a request with a token. The server's certificate must name the Service, and be signed by ca.
+func call(t *testing.T, ca []byte, method, url, bearer string) int {
 	t.Helper()
-	ca, err := os.ReadFile(filepath.Join(dir, "ca.pem"))
-	if err != nil {
-		t.Fatal(err)
-	}
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(ca)
-	client := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: pool}}}
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+	client := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: "noria"}}}
+	r, err := http.NewRequestWithContext(t.Context(), method, url, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+	r.Header.Set("Content-Type", "application/json")
 	if bearer != "" {
 		r.Header.Set("Authorization", "Bearer "+bearer)
 	}
@@ -153,11 +148,11 @@ func (l *lines) String() string {
 }
 
 // start starts noria, and returns when it is ready. The process ends with the test.
-func start(t *testing.T, args ...string) node {
+func start(t *testing.T, env []string, args ...string) node {
 	t.Helper()
 	var log lines
 	cmd := exec.Command(noria, args...)
-	cmd.Stdout, cmd.Stderr = io.Discard, &log
+	cmd.Env, cmd.Stdout, cmd.Stderr = env, io.Discard, &log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

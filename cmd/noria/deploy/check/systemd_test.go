@@ -29,8 +29,8 @@ func TestSystemd(t *testing.T) {
 	if out, err := exec.Command(noria, append(args[1:], "--help")...).CombinedOutput(); err != nil {
 		t.Errorf("noria does not take %q: %v: %s", args[1:], err, out)
 	}
-	if stop, err := time.ParseDuration(value("TimeoutStopSec") + "s"); err != nil || stop < 30*time.Second {
-		t.Errorf("TimeoutStopSec is %v, %v, want more than the 25 s of --drain-timeout", stop, err)
+	if stop, err := time.ParseDuration(value("TimeoutStopSec") + "s"); err != nil || stop < 630*time.Second {
+		t.Errorf("TimeoutStopSec is %v, %v, want more than --drain-timeout plus --stream-drain-timeout", stop, err)
 	}
 	if value("User") != "noria" || value("RestartPreventExitStatus") != "2" || value("ExecReload") != "/bin/kill -HUP $MAINPID" {
 		t.Error("the unit runs as another user, tries wrong configuration again, or does not reload")

@@ -12,7 +12,7 @@ name: noria
 x-node: &node
   image: noria:local
   restart: unless-stopped
-  stop_grace_period: 40s # more than --drain-timeout, which a node takes at most to hand over what it holds
+  stop_grace_period: 640s # more than --drain-timeout plus --stream-drain-timeout; an idle node exits early
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -104,7 +104,7 @@ services:
       - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ../prometheus:/etc/prometheus/rules:ro
       - prometheus:/prometheus
-    secrets: [admin.token]
+    secrets: [metrics.token]
     networks: [fleet]
     ports: ["127.0.0.1:9090:9090"]
 
@@ -142,7 +142,7 @@ secrets:
   gossip.keys: { file: ./secrets/gossip.keys }
   api.tokens: { file: ./secrets/api.tokens }
   admin.tokens: { file: ./secrets/admin.tokens }
-  admin.token: { file: ./secrets/admin.token }
+  metrics.token: { file: ./secrets/metrics.token }
   node-1.pem: { file: ./secrets/node-1.pem }
   node-1.key: { file: ./secrets/node-1.key }
   node-2.pem: { file: ./secrets/node-2.pem }

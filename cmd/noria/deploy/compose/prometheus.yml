@@ -1,4 +1,4 @@
-# Prometheus of the Compose file: asks each node's admin port with the token of those who look after the fleet.
+# Prometheus of the Compose file: scrapes each node's admin port with a read-only token.
 global:
   scrape_interval: 5s
   evaluation_interval: 5s
@@ -6,6 +6,6 @@ rule_files: [/etc/prometheus/rules/alerts.yml]
 scrape_configs:
   - job_name: noria
     authorization:
-      credentials_file: /run/secrets/admin.token
+      credentials_file: /run/secrets/metrics.token
     static_configs:
       - targets: ["node-1:8082", "node-2:8082", "node-3:8082"]

@@ -18,13 +18,13 @@ RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache
     CGO_ENABLED=0 GOOS=$TARGETOS GOARCH=$TARGETARCH go build -trimpath -buildvcs=false \
     -ldflags "-s -w -X main.stampVersion=$VERSION -X main.stampCommit=$COMMIT -X main.stampDate=$DATE" \
     -o /out/noria ./cmd/noria \
-    && mkdir /out/state /out/tmp /out/bin && ln -s /noria /out/bin/ratelimit
+    && mkdir /out/state /out/tmp /out/bin && ln -s /noria /out/bin/ratelimit && ln -s /noria /out/bin/noria
 
 FROM scratch
 # Those who sign the certificates of upstreams, key sets and collectors.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /out/noria /noria
-# The name by which Envoy Gateway and Envoy AI Gateway start their rate limit service.
+# noria on the PATH, for kubectl exec, and the name by which Envoy Gateway and Envoy AI Gateway start their rate limit service.
 COPY --from=build /out/bin/ /bin/
 COPY --from=build --chown=65532:65532 --chmod=0700 /out/state /var/lib/noria
 # For large bodies on their way through the gateway.

@@ -13,7 +13,7 @@ scrape_configs:
     # Prometheus 3.8 and newer read native histograms too, which are finer; the dashboard and the alerts read the buckets:
     # scrape_native_histograms: true
     # always_scrape_classic_histograms: true
-    # A node whose admin port is open to other machines wants the token that it was started with:
-    # authorization: {credentials_file: /etc/prometheus/noria-admin-token}
+    # A node whose admin port is open to other machines requires a token. Use a read-only one from --admin-token-file:
+    # authorization: {credentials_file: /etc/prometheus/noria-metrics-token}
     static_configs:
       - targets: ["127.0.0.1:8082", "127.0.0.1:8092", "127.0.0.1:8102"]

@@ -1,4 +1,5 @@
 {{- if .Values.networkPolicy.enabled }}
+{{- $egress := get .Values.networkPolicy "egress" | default dict }}
 # Gossip and the ports between nodes are for this fleet's pods alone; the others are for whoever has a token.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -9,7 +10,7 @@ metadata:
 spec:
   podSelector:
     matchLabels: {{- include "noria.selector" . | nindent 6 }}
-  policyTypes: [Ingress]
+  policyTypes: [Ingress{{ if get $egress "enabled" }}, Egress{{ end }}]
   ingress:
     - from:
         - podSelector:
@@ -25,4 +26,21 @@ spec:
         - {port: api, protocol: TCP}
         - {port: grpc, protocol: TCP}
         - {port: admin, protocol: TCP}
+  {{- if get $egress "enabled" }}
+  egress:
+    - to:
+        - podSelector:
+            matchLabels: {{- include "noria.selector" . | nindent 14 }}
+      ports:
+        - {port: 7946, protocol: TCP}
+        - {port: 7946, protocol: UDP}
+        - {port: 7947, protocol: TCP}
+    # DNS, at any address, because a node-local cache is not a pod.
+    - ports:
+        - {port: 53, protocol: UDP}
+        - {port: 53, protocol: TCP}
+    {{- with get $egress "rules" }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  {{- end }}
 {{- end }}

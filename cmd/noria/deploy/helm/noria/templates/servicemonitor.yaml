@@ -1,4 +1,5 @@
 {{- if .Values.serviceMonitor.enabled }}
+{{- $credentials := include "noria.credentials" . | fromYaml }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -26,11 +27,11 @@ spec:
       {{- if .Values.adminTLS }}
       scheme: https
       tlsConfig:
-        ca: {secret: {name: {{ .Values.secretName }}, key: ca.pem}}
+        ca: {secret: {name: {{ $credentials.name }}, key: ca.pem}}
         serverName: localhost
       {{- end }}
       authorization:
         type: Bearer
-        credentials: {name: {{ .Values.secretName }}, key: admin.token}
+        credentials: {name: {{ $credentials.name }}, key: {{ $credentials.metricsKey }}}
       {{- end }}
 {{- end }}

@@ -30,29 +30,9 @@ spec:
       {{- end }}
     spec:
       serviceAccountName: {{ $name }}
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      # SIGTERM hands over what the node holds, so there is no preStop; this is longer than --drain-timeout.
-      terminationGracePeriodSeconds: {{ add .Values.drain.timeoutSeconds 15 }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      # Covers the handoff and responses in progress. SIGTERM starts both, and an idle node exits early.
+      terminationGracePeriodSeconds: {{ add .Values.drain.timeoutSeconds (include "noria.streamSeconds" .) 15 }}
+      {{- include "noria.podSettings" . | nindent 6 }}
       {{- with .Values.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -67,72 +47,14 @@ spec:
         {{- end }}
       containers:
         - name: noria
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "noria.containerSettings" . | nindent 10 }}
           args:
             - serve
-            - --name=$(POD_NAME)
-            - --label={{ include "noria.label" . }}
-            - --join=dns://{{ $name }}-gossip.$(POD_NAMESPACE).svc:7946
-            - --advertise-gossip=$(POD_IP)
-            - --gossip=0.0.0.0:7946
-            - --peer=0.0.0.0:7947
-            - --api=0.0.0.0:8083
-            - --grpc=0.0.0.0:8081
-            - --admin=0.0.0.0:8082
-            {{- if .Values.gateway.enabled }}
-            - --http=0.0.0.0:8080
-            {{- end }}
-            - --drain-timeout={{ .Values.drain.timeoutSeconds }}s
-            - --drain-delay={{ .Values.drain.delaySeconds }}s
-            {{- if .Values.state.enabled }}
-            - --state=/var/lib/noria
-            {{- end }}
-            - --log-level={{ .Values.logLevel }}
-            {{- if .Values.insecure }}
-            # The chart was told insecure: true. secretName is the way out.
-            - --insecure
-            {{- else }}
-            - --peer-ca=/etc/noria/secrets/ca.pem
-            - --peer-cert=/etc/noria/secrets/$(POD_NAME).pem
-            - --peer-key=/etc/noria/secrets/$(POD_NAME).key
-            {{- if not .Values.label }}
-            # Without -l secrets.sh names nodes of a fleet "noria". Who signs them is this fleet's own.
-            - --peer-names=spiffe://noria/{label}/node/{name},spiffe://noria/noria/node/{name}
-            {{- end }}
-            - --gossip-keyring=/etc/noria/secrets/gossip.keys
-            - --api-token-file=/etc/noria/secrets/api.tokens
-            - --admin-token-file=/etc/noria/secrets/admin.tokens
-            {{- if .Values.apiTLS }}
-            - --api-tls-cert=/etc/noria/secrets/$(POD_NAME).pem
-            - --api-tls-key=/etc/noria/secrets/$(POD_NAME).key
-            {{- end }}
-            {{- if .Values.adminTLS }}
-            - --admin-tls-cert=/etc/noria/secrets/$(POD_NAME).pem
-            - --admin-tls-key=/etc/noria/secrets/$(POD_NAME).key
-            {{- end }}
-            {{- end }}
-            {{- if .Values.config }}
-            - --config=/etc/noria/config/noria.yaml
-            {{- end }}
-            {{- with .Values.extraArgs }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "noria.flags" . | nindent 12 }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: POD_NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            - name: POD_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            - name: NORIA_NODE_FAILURE_DOMAIN
-              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            - {name: TMPDIR, value: /tmp} # for large bodies
-            - name: GOMEMLIMIT
-              value: {{ .Values.goMemLimit | quote }}
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "noria.env" . | nindent 12 }}
           ports:
             {{- if .Values.gateway.enabled }}
             - {name: http, containerPort: 8080, protocol: TCP}
@@ -159,36 +81,12 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
           volumeMounts:
-            {{- if not .Values.insecure }}
-            - {name: secrets, mountPath: /etc/noria/secrets, readOnly: true}
-            {{- end }}
-            {{- if .Values.config }}
-            - {name: config, mountPath: /etc/noria/config, readOnly: true}
-            {{- end }}
+            {{- include "noria.mounts" . | trim | nindent 12 }}
             {{- if .Values.state.enabled }}
             - {name: state, mountPath: /var/lib/noria}
             {{- end }}
-            - {name: tmp, mountPath: /tmp}
-      volumes:
-        {{- if not .Values.insecure }}
-        - name: secrets
-          secret:
-            secretName: {{ .Values.secretName }}
-            defaultMode: 0440
-        {{- end }}
-        {{- if .Values.config }}
-        - name: config
-          configMap:
-            name: {{ $name }}
-        {{- end }}
-        - name: tmp
-          emptyDir: {sizeLimit: 11Gi} # more than --max-body-files
+      volumes: {{- include "noria.volumes" (list . $name) | trim | nindent 8 }}
   {{- if .Values.state.enabled }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
