@@ -31,12 +31,16 @@ type Config struct {
 
 	// Holders is how many holders the nodes with RoleAuto keep in the cluster. It should be the same on all of them. Default: 0,
 	// which means all of up to seven nodes, and the square root of a larger number but at least seven. More are then called if the
-	// holders run short of room for keys, or if one failure domain has half of them.
+	// holders run short of room for keys, or if one zone or failure domain has half of them.
 	Holders int
 
-	// FailureDomain names the nodes that fail together with this one, such as its host or its zone. Holders are chosen from
+	// FailureDomain names the nodes that fail together with this one, such as its host. Holders are chosen from
 	// different domains, and a holder's heirs are in another domain if there is one. Default: none, so the node fails alone.
 	FailureDomain string
+
+	// Zone is the node's availability zone. Holders are spread across zones. If they are in at least two, a holder's heirs are in
+	// another zone; otherwise FailureDomain applies. Default: none, which means unknown.
+	Zone string
 
 	// Version is the program's version, which appears in reports. Default: none.
 	Version string
@@ -272,12 +276,12 @@ func (r Role) check() error {
 	return nil
 }
 
-// domain returns FailureDomain as gossip carries it. A longer name ends in its hash, so that different names stay different.
-func (c Config) domain() string {
-	if len(c.FailureDomain) <= gossip.MaxDomain {
-		return c.FailureDomain
+// shortDomain returns a failure domain or zone as gossip carries it. A longer name ends in its hash, so that names stay different.
+func shortDomain(name string) string {
+	if len(name) <= gossip.MaxDomain {
+		return name
 	}
-	return fmt.Sprintf("%s~%016x", strings.ToValidUTF8(c.FailureDomain[:gossip.MaxDomain-17], ""), ring.Hash(c.FailureDomain))
+	return fmt.Sprintf("%s~%016x", strings.ToValidUTF8(name[:gossip.MaxDomain-17], ""), ring.Hash(name))
 }
 
 // roleOf returns the role of m.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/noriahq/noria/cluster/internal/heirs"
+	"github.com/noriahq/noria/cluster/internal/roles"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -13,14 +14,15 @@ func (r *rings) heirsOf(v *view, m *member) (*ring.Table, error) {
 	if m == nil || m.Gateway {
 		return nil, nil
 	}
+	useZones := roles.KnowZones(v.gossiped)
 	var others []heirs.Holder
 	for _, id := range v.table.Members() {
 		if id != m.ID {
-			others = append(others, v.asHolder(v.member(id)))
+			others = append(others, v.asHolder(v.member(id), useZones))
 		}
 	}
 	if m.speaks(7) { // a node of an older release replicates to all others
-		others = heirs.Of(v.asHolder(m), others)
+		others = heirs.Of(v.asHolder(m, useZones), others)
 	}
 	if len(others) == 0 {
 		return nil, nil
@@ -37,6 +39,10 @@ func (r *rings) heirsOf(v *view, m *member) (*ring.Table, error) {
 }
 
 // asHolder describes m for the choice of heirs.
-func (v *view) asHolder(m *member) heirs.Holder {
-	return heirs.Holder{ID: m.ID, Seat: cmp.Or(v.seats[m.ID], m.Seat, m.ID), Domain: m.Domain}
+func (v *view) asHolder(m *member, useZones bool) heirs.Holder {
+	h := heirs.Holder{ID: m.ID, Seat: cmp.Or(v.seats[m.ID], m.Seat, m.ID), Domain: m.Domain}
+	if useZones {
+		h.Zone = m.Zone
+	}
+	return h
 }

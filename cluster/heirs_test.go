@@ -35,3 +35,28 @@ func TestHeirOfTwoHolders(t *testing.T) {
 		}
 	})
 }
+
+// Six holders on six hosts lose one of three zones, and forget nothing.
+//
+//test:race long
+func TestLostZoneForgetsNothing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		setup := clustertest.Setup{Config: func(c *cluster.Config) { c.FailureDomain, c.Zone = c.Name, c.Name[:1] }}
+		c := clustertest.StartWith(t, setup, "a1", "a2", "b1", "b2", "c1", "c2")
+		spend := func() (allowed int) {
+			for i := range 100 {
+				allowed += c.Spend(fmt.Sprint("key ", i), limit(t, "quota 2"), 1)
+			}
+			return allowed
+		}
+		spend()
+		time.Sleep(time.Second)
+		c.Cut("c1", "c2")
+		c.Kill("c1")
+		c.Kill("c2")
+		time.Sleep(15 * time.Second)
+		if second, third := spend(), spend(); second != 100 || third != 0 {
+			t.Errorf("%d second and %d third requests are admitted, expected 100 and 0", second, third)
+		}
+	})
+}

@@ -23,6 +23,7 @@ type Presence struct {
 	Peer   string        `json:"peer,omitempty"`
 	Gossip string        `json:"gossip,omitempty"`
 	Domain string        `json:"domain,omitempty"` // its failure domain; "" for none, and for a missing member
+	Zone   string        `json:"zone,omitempty"`   // its availability zone; "" if unknown
 	State  PresenceState `json:"state"`
 	Since  time.Time     `json:"since,omitzero"` // when the node saw the member enter State
 	Self   bool          `json:"self,omitempty"`
@@ -49,7 +50,7 @@ func (n *Node) Presences() []Presence {
 	seen := n.membership.joiner.Known()
 	var all []Presence
 	for i, m := range v.members {
-		p := Presence{ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, Domain: m.Domain, State: PresenceAlive, Since: seen[m.ID].Since, Self: i == v.self}
+		p := Presence{ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, Domain: m.Domain, Zone: m.Zone, State: PresenceAlive, Since: seen[m.ID].Since, Self: i == v.self}
 		if p.Self {
 			p.Since = n.startTime()
 		}

@@ -74,6 +74,7 @@ type MemberStatus struct {
 	Policy     string      `json:"policy,omitempty"`   // hash of its policy, in hexadecimal; empty for none
 	Refusal    string      `json:"refusal,omitempty"`  // why this node cannot speak with the member, if one of the two refuses the other
 	Domain     string      `json:"domain,omitempty"`   // its failure domain; empty for none
+	Zone       string      `json:"zone,omitempty"`     // its availability zone; empty if unknown
 	Draining   bool        `json:"draining,omitempty"` // the member leaves as soon as it has handed over all that it holds
 	Self       bool        `json:"self,omitempty"`
 }
@@ -164,7 +165,7 @@ func (n *Node) Status() Status {
 		policies[m.Policy] = true
 		s.Members = append(s.Members, MemberStatus{
 			ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, Clients: m.Clients, Partitions: targets,
-			Policy: telemetry.PolicyHash(m.Policy), Refusal: refusals[m.ID].Why, Domain: m.Domain, Draining: m.Draining, Self: i == v.self,
+			Policy: telemetry.PolicyHash(m.Policy), Refusal: refusals[m.ID].Why, Domain: m.Domain, Zone: m.Zone, Draining: m.Draining, Self: i == v.self,
 		})
 	}
 	s.Policies = len(policies)

@@ -69,6 +69,9 @@ type Config struct {
 	// Domain names the nodes that fail together with this one, in at most MaxDomain bytes. Others read it in Member.Domain.
 	Domain string
 
+	// Zone is the availability zone, in at most MaxDomain bytes. Others read it in Member.Zone.
+	Zone string
+
 	// Label and RingParams must be the same on all nodes of a cluster. A node with other values is refused and gets the
 	// reason. Label separates clusters that could meet by mistake; it is no protection against intruders.
 	Label      string
@@ -161,6 +164,9 @@ func (c Config) validate() (Config, error) {
 	if err := c.checkAddresses(); err != nil {
 		return c, err
 	}
+	if len(c.Zone) > MaxDomain {
+		return c, fmt.Errorf("zone of %d bytes: expected at most %d", len(c.Zone), MaxDomain)
+	}
 	if len(c.Domain) > MaxDomain {
 		return c, fmt.Errorf("domain of %d bytes: expected at most %d", len(c.Domain), MaxDomain)
 	}
@@ -250,7 +256,7 @@ func (c Config) checkAddresses() error {
 func (c Config) meta(draining bool, policy uint64) meta {
 	return meta{
 		draining: draining, policy: policy, gateway: c.Gateway || c.Candidate, protocol: c.Protocol, newest: c.Newest, voterSets: c.VoterSets, label: c.Label,
-		ring: c.RingParams, peer: c.PeerAddr, clients: c.clientAddr(), standing: Standing{Candidate: c.Candidate}, domain: c.Domain,
+		ring: c.RingParams, peer: c.PeerAddr, clients: c.clientAddr(), standing: Standing{Candidate: c.Candidate}, domain: c.Domain, zone: c.Zone,
 	}
 }
 

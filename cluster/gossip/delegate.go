@@ -20,9 +20,10 @@ type delegate struct {
 func (d delegate) NodeMeta(int) []byte {
 	m := d.config.meta(d.draining.Load(), d.policy.Load())
 	m.allHeld, m.standing = d.allHeld.Load(), d.Standing()
+	m.finishing = m.draining && d.finishing.Load()
 	m.gateway = d.config.Gateway || m.standing.Candidate
 	if m.largestSize() > memberlist.MetaMaxSize { // only candidates reserve room for a standing
-		m.standing = Standing{}
+		m.standing, m.finishing = Standing{}, false
 	}
 	return m.encode()
 }
@@ -103,7 +104,7 @@ func (d delegate) member(n *memberlist.Node) (Member, error) {
 	}
 	return Member{
 		ID: id, Boot: boot, Peer: m.peer, Clients: m.clients, Gossip: at, Draining: m.draining, Gateway: m.gateway, Policy: m.policy,
-		AllHeld: m.allHeld, VoterSets: m.voterSets, Protocol: m.newestProtocol(), Domain: m.domain, Standing: m.standing,
+		AllHeld: m.allHeld, VoterSets: m.voterSets, Protocol: m.newestProtocol(), Domain: m.domain, Zone: m.zone, Finishing: m.finishing, Standing: m.standing,
 	}, nil
 }
 

@@ -41,6 +41,7 @@ type Gossip struct {
 	seeds       *seeds
 	updates     chan []Member
 	draining    atomic.Bool
+	finishing   atomic.Bool
 	allHeld     atomic.Bool
 	policy      atomic.Uint64
 	standing    atomic.Pointer[Standing]
@@ -122,7 +123,7 @@ func (g *Gossip) openWire() (*wire, error) {
 	}
 	g.roster.put(g.roster.self, Member{
 		ID: g.config.ID, Boot: g.config.Boot, Peer: g.config.PeerAddr, Clients: g.config.clientAddr(), Gossip: w.addr(), Draining: g.draining.Load(),
-		Gateway: g.config.Gateway || g.config.Candidate, Policy: g.policy.Load(), Domain: g.config.Domain, Standing: g.Standing(),
+		Gateway: g.config.Gateway || g.config.Candidate, Policy: g.policy.Load(), Domain: g.config.Domain, Zone: g.config.Zone, Standing: g.Standing(),
 	})
 	return w, nil
 }
@@ -232,6 +233,13 @@ func (g *Gossip) waitForEnd(ctx context.Context, list memberList) error {
 // intervals later.
 func (g *Gossip) SetDraining(draining bool) {
 	if g.draining.Swap(draining) != draining {
+		g.queueUpdate()
+	}
+}
+
+// SetFinishing sets Member.Finishing, which is announced only while the node is draining. It does not block.
+func (g *Gossip) SetFinishing(finishing bool) {
+	if g.finishing.Swap(finishing) != finishing && g.draining.Load() {
 		g.queueUpdate()
 	}
 }

@@ -37,6 +37,12 @@ type Member struct {
 	// Domain names the nodes that fail together with this one, or is "" if the node has none.
 	Domain string
 
+	// Zone is the availability zone, or "" if it is unknown. Releases without VoterSets neither send nor read it.
+	Zone string
+
+	// Finishing marks a draining node that still has requests in progress.
+	Finishing bool
+
 	Standing
 
 	// Protocol is the newest protocol that the node speaks.

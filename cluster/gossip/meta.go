@@ -32,7 +32,9 @@ type meta struct {
 	clients  string // address at which the node answers clients, or "" if it does not announce one
 	standing Standing
 	domain   string
+	zone     string
 
+	finishing bool
 	voterSets bool
 }
 
@@ -77,7 +79,7 @@ func (m meta) encode() []byte {
 	if m.clients != "" {
 		flags |= flagClients
 	}
-	if m.standing != (Standing{}) || m.domain != "" {
+	if m.standing != (Standing{}) || m.domain != "" || m.zone != "" || m.finishing {
 		flags |= flagStanding
 	}
 	b := []byte{metaMagic, metaForm, flags}
@@ -95,7 +97,7 @@ func (m meta) encode() []byte {
 		b = appendText(b, m.clients)
 	}
 	if flags&flagStanding != 0 {
-		b = appendStanding(b, m.standing, m.domain)
+		b = appendStanding(b, &m)
 	}
 	return b
 }
@@ -183,7 +185,7 @@ func parseMeta(b []byte) (meta, error) {
 	}
 	var err error
 	if flags&flagStanding != 0 {
-		m.standing, m.domain, err = parseStanding(b)
+		err = parseStanding(b, &m)
 	}
 	return m, err
 }

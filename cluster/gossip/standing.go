@@ -31,7 +31,7 @@ type Standing struct {
 	Needs uint16
 }
 
-// MaxDomain is the largest length of a failure domain, in bytes.
+// MaxDomain is the largest length of a failure domain or a zone, in bytes.
 const MaxDomain = 64
 
 // RunID returns a number other than 0 that identifies this run of the member.
@@ -53,12 +53,14 @@ const (
 	standingStranded  = 1 << 1
 	standingSuccessor = 1 << 2
 	standingRetiring  = 1 << 3
+	standingFinishing = 1 << 4
+	standingZone      = 1 << 5
 )
 
 // appendStanding appends a byte of flags, the needs as a varint, and eight bytes of the successor if its flag is set. Then follow
-// the seat and the domain, each after its length.
-func appendStanding(b []byte, s Standing, domain string) []byte {
-	var flags byte
+// the seat, the domain, and the zone if its flag is set, each after its length.
+func appendStanding(b []byte, m *meta) []byte {
+	s, flags := m.standing, byte(0)
 	if s.Candidate {
 		flags |= standingCandidate
 	}
@@ -71,37 +73,47 @@ func appendStanding(b []byte, s Standing, domain string) []byte {
 	if s.Retiring {
 		flags |= standingRetiring
 	}
+	if m.finishing {
+		flags |= standingFinishing
+	}
+	if m.zone != "" {
+		flags |= standingZone
+	}
 	b = binary.AppendUvarint(append(b, flags), uint64(s.Needs))
 	if s.Successor != 0 {
 		b = binary.BigEndian.AppendUint64(b, s.Successor)
 	}
-	return appendText(appendText(b, string(s.Seat)), domain)
+	if b = appendText(appendText(b, string(s.Seat)), m.domain); m.zone != "" {
+		b = appendText(b, m.zone)
+	}
+	return b
 }
 
-// parseStanding reads the bytes of appendStanding, and ignores any that follow.
-func parseStanding(b []byte) (s Standing, domain string, err error) {
+// parseStanding reads the bytes of appendStanding into m, and ignores any that follow.
+func parseStanding(b []byte, m *meta) error {
 	if len(b) == 0 {
-		return Standing{}, "", errShortMeta
+		return errShortMeta
 	}
 	flags := b[0]
 	needs, k := binary.Uvarint(b[1:])
 	if k <= 0 || needs > math.MaxUint16 {
-		return Standing{}, "", errShortMeta
+		return errShortMeta
 	}
 	b = b[1+k:]
-	s = Standing{
+	s := Standing{
 		Candidate: flags&standingCandidate != 0, Stranded: flags&standingStranded != 0, Retiring: flags&standingRetiring != 0, Needs: uint16(needs),
 	}
 	if flags&standingSuccessor != 0 {
 		if len(b) < 8 {
-			return Standing{}, "", errShortMeta
+			return errShortMeta
 		}
 		s.Successor, b = binary.BigEndian.Uint64(b), b[8:]
 	}
 	var seat string
-	if !cutText(&b, &seat) || !cutText(&b, &domain) || len(seat) > ring.MaxMember {
-		return Standing{}, "", errShortMeta
+	if !cutText(&b, &seat) || !cutText(&b, &m.domain) || len(seat) > ring.MaxMember || flags&standingZone != 0 && !cutText(&b, &m.zone) {
+		return errShortMeta
 	}
 	s.Seat = ring.Member(seat)
-	return s, domain, nil
+	m.standing, m.finishing = s, flags&standingFinishing != 0
+	return nil
 }

@@ -883,6 +883,7 @@ components:
         policy: {type: string}
         refusal: {type: string, description: "The reason that the node and this member reject each other."}
         domain: {type: string, description: "The member's failure domain."}
+        zone: {type: string, description: "The member's availability zone."}
         draining: {type: boolean}
         self: {type: boolean}
     Ring:

@@ -19,6 +19,7 @@ type Holder struct {
 	ID     ring.Member
 	Seat   ring.Member // its name on the ring, which a successor inherits
 	Domain string      // its failure domain; "" is a domain of its own
+	Zone   string      // "" if unknown
 }
 
 // smallFleet is the largest number of holders among which a holder has several heirs.
@@ -28,18 +29,20 @@ const smallFleet = 3
 // no other holder. The order of the argument does not matter.
 //
 // The heirs are in another domain than self if any holder is. Each holder keeps the replicas of one other, unless more than half
-// of the holders share a domain. Then the remaining holders divide the replicas of that domain evenly.
+// of the holders share a domain. Then the remaining holders divide the replicas of that domain evenly. If the holders
+// are in several zones, these replace the domains.
 //
 // If self is not on the ring, as when it leaves, it gets the heirs that it would have there in place of its successor. So it need
 // not copy the partitions that it is about to hand over.
 func Of(self Holder, onRing []Holder) []Holder {
 	all := slices.DeleteFunc(slices.Clone(onRing), func(h Holder) bool { return h.ID == self.ID })
-	if rest := slices.DeleteFunc(slices.Clone(all), func(h Holder) bool { return h.Seat == self.Seat }); hasChoice(self, rest, all) {
+	domains := domainsOf(append(all, self))
+	if rest := slices.DeleteFunc(slices.Clone(all), func(h Holder) bool { return h.Seat == self.Seat }); domains.hasChoice(self, rest, all) {
 		all = rest
 	}
 	all = append(all, self)
 	slices.SortFunc(all, func(a, b Holder) int { return cmp.Or(cmp.Compare(a.Seat, b.Seat), cmp.Compare(a.ID, b.ID)) })
-	c := circle{holders: all, hasDomains: slices.ContainsFunc(all, func(h Holder) bool { return h.Domain != self.Domain })}
+	c := circle{holders: all, domains: domains, hasDomains: slices.ContainsFunc(all, func(h Holder) bool { return domains[h.ID] != domains[self.ID] })}
 	at := slices.Index(all, self)
 	if len(all) > smallFleet {
 		return []Holder{all[c.match()[at]]}
@@ -53,23 +56,50 @@ func Of(self Holder, onRing []Holder) []Holder {
 	return heirs
 }
 
+// A domain is a zone or a host. The zero value is shared with nobody.
+type domain struct{ zone, host string }
+
+// A domainMap has the domain that each holder's replicas should leave.
+type domainMap map[ring.Member]domain
+
+// domainsOf returns the holders' zones if there are several, and otherwise their hosts. A holder without a zone is in that of
+// another holder on its host. If there is none, its host counts as a zone.
+func domainsOf(all []Holder) domainMap {
+	zones, zoneOfHost := map[string]bool{}, map[string]string{}
+	for _, h := range all {
+		if h.Zone != "" {
+			zones[h.Zone], zoneOfHost[h.Domain] = true, max(h.Zone, zoneOfHost[h.Domain])
+		}
+	}
+	delete(zoneOfHost, "")
+	d := make(domainMap, len(all))
+	for _, h := range all {
+		d[h.ID] = domain{host: h.Domain}
+		if zone := cmp.Or(h.Zone, zoneOfHost[h.Domain]); zone != "" && len(zones) > 1 {
+			d[h.ID] = domain{zone: zone}
+		}
+	}
+	return d
+}
+
 // hasChoice reports whether some of the other holders offer self as safe an heir as all of them do.
-func hasChoice(self Holder, some, all []Holder) bool {
-	isApart := func(h Holder) bool { return !sharesDomain(self, h) }
+func (d domainMap) hasChoice(self Holder, some, all []Holder) bool {
+	isApart := func(h Holder) bool { return !d.shared(self, h) }
 	return len(some) > 0 && slices.ContainsFunc(some, isApart) == slices.ContainsFunc(all, isApart)
 }
 
-func sharesDomain(a, b Holder) bool { return a.Domain != "" && a.Domain == b.Domain }
+func (d domainMap) shared(a, b Holder) bool { return d[a.ID] != domain{} && d[a.ID] == d[b.ID] }
 
 // A circle has holders in the order of their seats. Its methods name them by their indexes.
 type circle struct {
 	holders    []Holder
+	domains    domainMap
 	hasDomains bool // not all holders are in one domain
 }
 
 // mayKeep reports whether the first holder may be an heir of the second.
 func (c circle) mayKeep(heir, of int) bool {
-	return heir != of && (!c.hasDomains || !sharesDomain(c.holders[heir], c.holders[of]))
+	return heir != of && (!c.hasDomains || !c.domains.shared(c.holders[heir], c.holders[of]))
 }
 
 // match returns the heir of each holder. It matches near neighbors first, so that a join or a leave changes little elsewhere.

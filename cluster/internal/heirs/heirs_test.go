@@ -149,3 +149,26 @@ func TestFewHeirsChange(t *testing.T) {
 		}
 	}
 }
+
+func sharesDomain(a, b Holder) bool { return a.Domain != "" && a.Domain == b.Domain }
+
+// An heir is in another zone if two are known, and on another host whichever zones are known.
+func TestHeirsLeaveZoneAndHost(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		all, zones, count := drawFleet(t, 2), map[string]bool{}, rapid.IntRange(1, 3).Draw(t, "zones")
+		for i, h := range all {
+			if h.Domain != "" && rapid.Bool().Draw(t, "known") {
+				all[i].Zone = fmt.Sprint(int(h.Domain[0]) % count)
+				zones[all[i].Zone] = true
+			}
+		}
+		self := rapid.SampledFrom(all).Draw(t, "self")
+		hasOtherHost := slices.ContainsFunc(all, func(h Holder) bool { return h.Domain != self.Domain })
+		got := Of(self, all)
+		if len(got) == 0 || slices.ContainsFunc(got, func(h Holder) bool {
+			return hasOtherHost && sharesDomain(h, self) || len(zones) > 1 && h.Zone != "" && h.Zone == self.Zone
+		}) {
+			t.Fatalf("%v has the heirs %v", self, got)
+		}
+	})
+}

@@ -10,7 +10,8 @@
 //  2. A holder that leaves names its successor: the youngest candidate, because a deployment has just started that one. The
 //     successor takes the holder's seat on the ring, and so gets exactly its partitions.
 //  3. If holders are lacking, the oldest candidates are called. A node that joins then does not change who is called.
-//  4. Both choices prefer the failure domain with the fewest holders. If one domain has half of the holders, more are called.
+//  4. Both choices prefer the zone, and then the failure domain, with the fewest holders. If one has half of the holders, more
+//     are called.
 package roles
 
 import (
@@ -60,9 +61,9 @@ func Needs(keys, maxKeys int, share float64) uint16 {
 //
 // Holders of an older release do not count. They do not wait for a successor, so others must hold before the last of them leaves.
 func Called(members []gossip.Member, fixed int) []gossip.Member {
-	spread, lacking := domainCounts{}, Wanted(members, fixed)
+	spread, lacking := newSpread(members), Wanted(members, fixed)
 	for _, m := range staying(members) {
-		spread.add(m.Domain)
+		spread.add(m)
 		lacking--
 	}
 	if lacking <= 0 && (fixed > 0 || spread.survivesLoss()) {
@@ -77,14 +78,12 @@ func Called(members []gossip.Member, fixed int) []gossip.Member {
 	if fixed > 0 {
 		return called
 	}
-	enough := len(called)
-	for most := enough + spread.total + 1; !spread.survivesLoss() && len(pool) > 0 && len(called) < most; {
-		called = append(called, spread.pick(&pool))
+	more, ok := spread.complete(pool)
+	if !ok && spread.useZones { // with two zones, the cluster can still survive the loss of a host
+		spread.useZones = false
+		more, _ = spread.complete(pool)
 	}
-	if !spread.survivesLoss() { // with two domains no number of holders helps
-		return called[:enough]
-	}
-	return called
+	return append(called, more...)
 }
 
 // staying returns a member for each seat that will stay taken: the holders that do not leave or have named a successor.
@@ -119,41 +118,4 @@ func free(members []gossip.Member) (candidates []gossip.Member) {
 // byAge orders members from the oldest to the youngest.
 func byAge(a, b gossip.Member) int {
 	return cmp.Or(cmp.Compare(a.Boot, b.Boot), cmp.Compare(a.ID, b.ID))
-}
-
-// domainCounts counts holders by failure domain. A holder without a domain fails alone. The zero value has none.
-type domainCounts struct {
-	of             map[string]int
-	total, largest int
-}
-
-// add counts a holder in the domain.
-func (d *domainCounts) add(domain string) {
-	d.total++
-	d.largest = max(d.largest, 1)
-	if domain == "" {
-		return
-	}
-	if d.of == nil {
-		d.of = map[string]int{}
-	}
-	d.of[domain]++
-	d.largest = max(d.largest, d.of[domain])
-}
-
-// survivesLoss reports whether more than half of the holders are left after the loss of any one domain.
-func (d *domainCounts) survivesLoss() bool { return 2*d.largest < d.total }
-
-// pick removes the first of the members whose domain has the fewest holders from the pool, and counts it. The pool is not empty.
-func (d *domainCounts) pick(pool *[]gossip.Member) gossip.Member {
-	best := 0
-	for i := range *pool {
-		if d.of[(*pool)[i].Domain] < d.of[(*pool)[best].Domain] {
-			best = i
-		}
-	}
-	m := (*pool)[best]
-	*pool = slices.Delete(*pool, best, best+1)
-	d.add(m.Domain)
-	return m
 }

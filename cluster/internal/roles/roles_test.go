@@ -177,3 +177,31 @@ func TestNoSeatIsTakenTwice(t *testing.T) {
 		t.Errorf("the new seat is %q, want a spare one", seat)
 	}
 }
+
+// Holders keep a quorum without one zone of three, and otherwise without one host. An older member turns zones off.
+func TestZones(t *testing.T) {
+	for _, c := range []struct {
+		holders            int
+		zones, hosts, want string // want has the hosts of those that are called
+		hasOld             bool
+	}{
+		{0, "111122223333", "abcdefghijkl", "aeibfjc", false},
+		{0, "111122223333", "abcdefghijkl", "abcdefg", true},
+		{7, "1111223" + "1123", "abcdefg" + "hijk", "kj", false},
+		{7, "1111223" + "1123", "abcdefg" + "hijk", "", true},
+		{7, "1111222" + "1122", "abcdefg" + "hijk", "", false},
+		{7, "1111222" + "1122", "aaaaefg" + "aajk", "jk", false},
+		{7, "1111111" + "1111", "aaaaefg" + "aajk", "jk", false},
+	} {
+		members, got := fleet(c.holders, len(c.zones)-c.holders), ""
+		for i := range members {
+			members[i].Zone, members[i].Domain, members[i].VoterSets = c.zones[i:i+1], c.hosts[i:i+1], i > 0 || !c.hasOld
+		}
+		for _, m := range Called(members, 0) {
+			got += m.Domain
+		}
+		if got != c.want {
+			t.Errorf("%+v: %q are called", c, got)
+		}
+	}
+}

@@ -109,14 +109,14 @@ func Successor(members []gossip.Member, self gossip.Member, fixed int) (gossip.M
 	if !knowSeats(members) || self.Successor == 0 && slices.ContainsFunc(surplus, func(m gossip.Member) bool { return m.ID == self.ID }) {
 		return gossip.Member{}, false
 	}
-	spread, ahead := domainCounts{}, 0
+	spread, ahead := newSpread(members), 0
 	for _, m := range holders {
 		switch next, ok := successorOf(members, m); {
 		case m.ID == self.ID:
 		case ok:
-			spread.add(next.Domain)
+			spread.add(next)
 		case !m.Retiring:
-			spread.add(m.Domain)
+			spread.add(m)
 		case m.ID < self.ID: // it chooses too
 			ahead++
 		}

@@ -145,3 +145,24 @@ func TestDrainFlags(t *testing.T) {
 		t.Errorf("serve ends with %d and %q, want what is wrong with the delay", status, errs)
 	}
 }
+
+// An explicit drain timeout bounds the whole stop, unless the stream timeout is set too.
+func TestStreamDrainFlag(t *testing.T) {
+	for _, c := range []struct {
+		args, env, file string
+		want            time.Duration
+	}{
+		{want: 10 * time.Minute},
+		{args: "--drain-delay 3s", env: "NORIA_NODE_ZONE=", want: 10 * time.Minute},
+		{args: "--drain-timeout 25s"},
+		{args: "--stop-wait 7s"},
+		{args: "--stream-drain-timeout 0s"},
+		{env: "NORIA_NODE_DRAIN_TIMEOUT=7s"},
+		{file: "node: {drain_timeout: 7s}"},
+		{args: "--drain-timeout 7s", file: "node: {stream_drain_timeout: 10m}", want: 10 * time.Minute},
+	} {
+		if s, err := told(t, c.file, strings.Fields(c.env), strings.Fields(c.args)...); err != nil || s.Drain.ForStreams() != c.want {
+			t.Errorf("%+v: got %v, %v", c, s.Drain.ForStreams(), err)
+		}
+	}
+}

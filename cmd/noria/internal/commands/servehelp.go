@@ -19,7 +19,7 @@ type flagGroup struct {
 func serveFlagGroups() []flagGroup {
 	return []flagGroup{
 		{"General", "config help"},
-		{"Node", "name role failure-domain"},
+		{"Node", "name role failure-domain zone"},
 		{"Listener", "http api grpc admin redis peer gossip advertise-peer advertise-gossip"},
 		{"Cluster", "join dns label serve-alone members-dir holders move-rate"},
 		{"Failover", "peer-wait holder-wait fence forget-after"},
@@ -30,7 +30,7 @@ func serveFlagGroups() []flagGroup {
 		{"API and admin security", "api-tls-cert api-tls-key api-client-ca api-token-file admin-tls-cert admin-tls-key admin-token-file admin-needs-token"},
 		{"Connection", "max-conns max-conns-per-client max-conn-age max-conn-age-grace max-streams"},
 		{"Memory and load shedding", "max-keys max-keys-per-limit max-calls max-body-memory max-body-files shed-after"},
-		{"Shutdown", "drain-timeout drain-delay"},
+		{"Shutdown", "drain-timeout drain-delay stream-drain-timeout"},
 		{"Logging", "log-level log-format access-log"},
 	}
 }

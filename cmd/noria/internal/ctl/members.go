@@ -56,6 +56,10 @@ func membersText(c cli.Paint, a adminapi.MembersAnswer) func(io.Writer) {
 		if hasDomains {
 			head = cli.Row(head, "DOMAIN")
 		}
+		hasZones := slices.ContainsFunc(a.Members, func(m cluster.Presence) bool { return m.Zone != "" })
+		if hasZones {
+			head = cli.Row(head, "ZONE")
+		}
 		rows := []string{cli.Row(head, "")}
 		var missing []ring.Member
 		for _, m := range a.Members {
@@ -70,6 +74,9 @@ func membersText(c cli.Paint, a adminapi.MembersAnswer) func(io.Writer) {
 			cells := cli.Row(m.ID, cmp.Or(string(m.Role), "-"), cmp.Or(m.Peer, "-"), cmp.Or(m.Gossip, "-"), state, cli.Lasting(time.Since(m.Since).Round(time.Second)))
 			if hasDomains {
 				cells = cli.Row(cells, cmp.Or(cli.Printable(m.Domain), "-"))
+			}
+			if hasZones {
+				cells = cli.Row(cells, cmp.Or(cli.Printable(m.Zone), "-"))
 			}
 			rows = append(rows, cli.Row(cells, self))
 		}

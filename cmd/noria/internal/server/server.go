@@ -127,6 +127,7 @@ func newNode(s settings.Settings, guard func(*peer.Config, *cluster.Config) erro
 		Role:            s.Role,
 		Holders:         s.Holders,
 		FailureDomain:   s.Domain,
+		Zone:            s.Zone,
 		Label:           s.Label,
 		Gossip:          s.Listen[settings.PortGossip],
 		GossipAdvertise: s.Advertise.Gossip,

@@ -70,30 +70,44 @@ func UsualBounds() (b bounds) {
 type Drain struct {
 	Timeout time.Duration
 	Delay   time.Duration
+	Streams time.Duration
 	Old     time.Duration // the timeout, if it was set by the flag's old name; otherwise the constant unsaid
 }
 
-// Unsaid is the value of Drain.Old if its flag is not set. The other constant is the default of Drain.Timeout.
+// Unsaid is the value of a timeout in Drain whose flag is not set. The other constants are the defaults.
 const (
 	Unsaid       time.Duration = -1
 	usualTimeout               = 25 * time.Second
+	usualStreams               = 10 * time.Minute
 )
 
 // addDrain defines the flags of d.
 func addDrain(in cli.Section, d *Drain) {
-	in.Add("drain-timeout", "drain_timeout", "maximum `TIME` for a graceful shutdown", cli.Of(&d.Timeout, "duration", "25s", cli.Duration(0, time.Hour)))
+	in.Add("drain-timeout", "drain_timeout", "maximum `TIME` for a graceful shutdown, not counting --stream-drain-timeout", cli.Of(&d.Timeout, "duration", "25s", cli.Duration(0, time.Hour)))
 	in.Add("drain-delay", "drain_delay", "`TIME` to keep accepting requests at shutdown while reporting not ready, so load balancers can react; counts toward --drain-timeout", cli.Of(&d.Delay, "duration", "0s", cli.Duration(0, time.Hour)))
-	d.Old = Unsaid
+	in.Add("stream-drain-timeout", "stream_drain_timeout", "`TIME` a stopping gateway waits for LLM responses after its handoff; 0 leaves them to --drain-timeout, as does setting only that flag", cli.Of(&d.Streams, "duration", "10m", cli.Duration(0, 24*time.Hour)))
+	d.Timeout, d.Streams, d.Old = Unsaid, Unsaid, Unsaid
 	old := in.Add("stop-wait", "stop_wait", "deprecated alias for --drain-timeout", cli.Of(&d.Old, "duration", "", cli.Duration(0, time.Hour)))
 	old.Deprecated, old.Hidden = "use --drain-timeout", true
 }
 
-// Within returns how long a graceful stop may take.
+// Within returns how long a graceful stop may take, not counting ForStreams.
 func (d *Drain) Within() time.Duration {
-	if d.Old != Unsaid && d.Timeout == usualTimeout {
+	switch {
+	case d.Old != Unsaid && (d.Timeout == Unsaid || d.Timeout == usualTimeout):
 		return d.Old
+	case d.Timeout == Unsaid:
+		return usualTimeout
 	}
 	return d.Timeout
+}
+
+// ForStreams returns the additional time for LLM responses. A user who sets only the drain timeout has bounded the whole stop.
+func (d *Drain) ForStreams() time.Duration {
+	if d.Streams == Unsaid && d.Timeout == Unsaid && d.Old == Unsaid {
+		return usualStreams
+	}
+	return max(d.Streams, 0)
 }
 
 func (d *Drain) check() error {

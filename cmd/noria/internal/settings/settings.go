@@ -27,6 +27,7 @@ type Settings struct {
 	Role       cluster.Role
 	Holders    int
 	Domain     string
+	Zone       string
 	MaxKeys    int
 	PeerWait   time.Duration
 	HolderWait time.Duration
@@ -69,7 +70,8 @@ func Add(flags *pflag.FlagSet, s *Settings) {
 	name := node.Add("name", "name", "node `NAME`; must be stable across restarts (default: hostname)", cli.Of(&s.Name, "name", hostName(), cli.Text))
 	name.DefValue = "" // the default depends on the host, and the usage describes it
 	node.Add("role", "role", "node `ROLE`: holder (owns keys), gateway (owns none and forwards checks to holders) or auto (a holder if the cluster needs one or --state is set)", cli.Of(&s.Role, "role", "auto", cli.Role))
-	node.Add("failure-domain", "failure_domain", "`NAME` of this node's host or zone; holders and replicas are spread across failure domains (default: one domain per node)", cli.Of(&s.Domain, "name", "", cli.Text))
+	node.Add("failure-domain", "failure_domain", "`NAME` of this node's host; holders and replicas are spread across failure domains (default: one domain per node)", cli.Of(&s.Domain, "name", "", cli.Text))
+	node.Add("zone", "zone", "`NAME` of this node's availability zone; holders and replicas are spread across zones first (default: unknown)", cli.Of(&s.Zone, "name", "", func(name string) (string, error) { return name, nil }))
 	node.Add("max-keys", "max_keys", "maximum `KEYS` in memory; at the maximum, a new key evicts the fullest bucket, or is rejected if that bucket is a sync quota", cli.Of(&s.MaxKeys, "number", "10000000", cli.Whole(1, math.MaxInt)))
 	node.Add("peer-wait", "peer_wait", "`TIME` a check waits for an unresponsive peer, beyond measured round trips, before the limit's on_lost rule may admit it", cli.Of(&s.PeerWait, "duration", "50ms", cli.Duration(time.Millisecond, time.Minute)))
 	node.Add("holder-wait", "holder_wait", "maximum `TIME` a check waits for its holder or a failover before it is rejected as undecided", cli.Of(&s.HolderWait, "duration", "5s", cli.Duration(time.Millisecond, time.Minute)))

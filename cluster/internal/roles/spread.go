@@ -1,0 +1,83 @@
+package roles
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/noriahq/noria/cluster/gossip"
+)
+
+// KnowZones reports whether all members read zones. Until then zones are ignored, so that all choose the same holders and heirs.
+func KnowZones(members []gossip.Member) bool {
+	return !slices.ContainsFunc(members, func(m gossip.Member) bool { return !m.VoterSets })
+}
+
+// A holderSpread counts holders by zone and by failure domain. A holder without either fails alone.
+type holderSpread struct {
+	useZones       bool
+	zones, domains map[string]int // unknown zones count as one, so that pick does not favor them
+	total          int
+}
+
+// newSpread returns an empty spread for a choice among the members.
+func newSpread(members []gossip.Member) *holderSpread {
+	return &holderSpread{useZones: KnowZones(members), zones: map[string]int{}, domains: map[string]int{}}
+}
+
+// add counts m as a holder.
+func (s *holderSpread) add(m gossip.Member) {
+	s.total++
+	if s.zones[m.Zone]++; m.Domain != "" {
+		s.domains[m.Domain]++
+	}
+}
+
+// survivesLoss reports whether more than half of the holders are left after the loss of any one zone or domain.
+func (s *holderSpread) survivesLoss() bool {
+	return 2*largest(s.domains) < s.total && (!s.useZones || 2*largest(s.zones) < s.total)
+}
+
+// largest returns the highest count that has a name, and at least 1.
+func largest(counts map[string]int) int {
+	most := 1
+	for name, count := range counts {
+		if name != "" {
+			most = max(most, count)
+		}
+	}
+	return most
+}
+
+// pick removes the first member whose zone, and then domain, has the fewest holders from the pool, and counts it. The pool is not
+// empty.
+func (s *holderSpread) pick(pool *[]gossip.Member) gossip.Member {
+	best := 0
+	for i := range *pool {
+		a, b, byZone := &(*pool)[i], &(*pool)[best], 0
+		if s.useZones {
+			byZone = s.zones[a.Zone] - s.zones[b.Zone]
+		}
+		if cmp.Or(byZone, s.domains[a.Domain]-s.domains[b.Domain]) < 0 {
+			best = i
+		}
+	}
+	m := (*pool)[best]
+	*pool = slices.Delete(*pool, best, best+1)
+	s.add(m)
+	return m
+}
+
+// complete returns the members of the pool with which s survives a loss, and changes neither. It returns false if no number of
+// holders helps, as with two domains.
+func (s *holderSpread) complete(pool []gossip.Member) (more []gossip.Member, ok bool) {
+	trial, left := *s, slices.Clone(pool)
+	trial.zones, trial.domains = maps.Clone(s.zones), maps.Clone(s.domains)
+	for !trial.survivesLoss() {
+		if len(left) == 0 || len(more) > s.total {
+			return nil, false
+		}
+		more = append(more, trial.pick(&left))
+	}
+	return more, true
+}
