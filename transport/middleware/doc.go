@@ -2,7 +2,12 @@
 // for clients, and as gRPC interceptors for both sides. A Checker decides on the requests. It is a node in the same
 // process, or a client of a cluster. A function of the service lists the limits of each request.
 //
-// This service embeds a node. Each API key may send 2 requests an hour, and all keys together 1,000 a second:
+// One line limits each client address. See also ByHeader and KeyFunc:
+//
+//	handler = middleware.Limit(fleet, "address", "100/m", middleware.ByIP())(handler)
+//
+// HTTP applies several limits together. This service embeds a node. Each API key may send 2 requests an hour,
+// and all keys together 1,000 a second:
 //
 //	perKey, perAll := bucket.Limit{Tokens: 2, Per: time.Hour, Burst: 2}, bucket.Limit{Tokens: 1000, Per: time.Second, Burst: 1000}
 //	limit, err := middleware.HTTP(middleware.Config{Checker: node}, func(r *http.Request) ([]middleware.Met, error) {
@@ -42,6 +47,8 @@
 //
 // Put middleware for CORS around limit(mux): scripts in browsers can then read refusals, and preflights meet no
 // limit.
+//
+// This package links net/http/pprof, which registers /debug/pprof/ on http.DefaultServeMux. Serve a mux of your own.
 //
 // The folder transport/noria/examples shows the same in chi, gin and echo.
 //

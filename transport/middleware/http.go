@@ -17,6 +17,9 @@ type HTTPLimits func(r *http.Request) ([]Met, error)
 // HTTP returns middleware that applies limits. All answers have the headers of api.WriteHeaders. A denied request
 // gets 429 and an RFC 9457 problem that names the limit. A request that cannot be decided on gets 503. Config.Refuse
 // can write other answers. An error wraps ErrConfig.
+//
+// Middleware may be nested. RateLimit then lists the limits of all layers, and the X-RateLimit headers describe the tightest.
+// Layers charge separately: a request that an inner one rejects has counted in the outer ones.
 func HTTP(c Config, limits HTTPLimits) (func(http.Handler) http.Handler, error) {
 	c, err := c.withDefaults(limits == nil)
 	if err != nil {
@@ -75,7 +78,7 @@ func (g *guard) judge(answer http.Header, r *http.Request, limits HTTPLimits) (*
 		return undecided(unmet), unmet
 	}
 	refusal, err := g.decide(r.Context(), v)
-	v.WriteHeaders(answer)
+	writeHeaders(answer, v)
 	if refusal != v.Unknown {
 		unmet = nil
 	}

@@ -120,6 +120,12 @@ func (l *Limiter) Wait(ctx context.Context, key string) error {
 	return err
 }
 
+// Reset refills the bucket of key at all nodes, for example after a successful login. It takes the same key as Allow, whereas
+// Fleet.Reset takes the key of the bucket.
+func (l *Limiter) Reset(ctx context.Context, key string) error {
+	return l.limiter.Reset(ctx, keyOf(key, l.named))
+}
+
 // longestKey is the length in bytes up to which a key is not hashed. There is room for a prefix.
 const longestKey = 256
 

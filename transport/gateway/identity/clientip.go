@@ -3,199 +3,24 @@ package identity
 import (
 	"net/http"
 	"net/netip"
-	"net/textproto"
-	"strings"
+
+	"github.com/noriahq/noria/transport/internal/clientip"
 )
-
-// maxHops is the maximum number of entries that are read from a forwarding header.
-const maxHops = 32
-
-// These headers are lists to which each proxy adds an entry. Any other ClientHeader has a single address.
-const (
-	forwardedFor = "X-Forwarded-For"
-	forwarded    = "Forwarded" // RFC 7239
-)
-
-// proxies are the trusted proxies, and the header in which they send a client's address.
-type proxies struct {
-	networks []netip.Prefix
-	header   string // canonical
-	ipv6Bits int    // length of the prefix that counts as one client, for IPv6
-}
-
-// newProxies returns the trusted proxies in networks, which send a client's address in header.
-func newProxies(networks []netip.Prefix, header string, bits int) proxies {
-	p := proxies{header: textproto.CanonicalMIMEHeaderKey(header), ipv6Bits: bits}
-	for _, n := range networks {
-		if a := n.Addr(); a.Is4In6() && n.Bits() >= 96 { // addresses are compared in their IPv4 form
-			n = netip.PrefixFrom(a.Unmap(), n.Bits()-96)
-		}
-		p.networks = append(p.networks, n)
-	}
-	return p
-}
-
-// trusts reports whether a is the address of a trusted proxy.
-func (p proxies) trusts(a netip.Addr) bool {
-	for _, n := range p.networks {
-		if n.Contains(a) {
-			return true
-		}
-	}
-	return false
-}
-
-// clientAddr returns the client's address for a request with the headers h from peer.
-func (p proxies) clientAddr(peer netip.Addr, h http.Header) netip.Addr {
-	lines := h[p.header]
-	switch p.header {
-	case forwardedFor:
-		return p.walkHops(peer, lines, parseHop)
-	case forwarded:
-		return p.walkHops(peer, lines, forwardedHop)
-	}
-	if len(lines) == 1 && p.trusts(peer) { // if there are two lines, the client may have sent one
-		if a := parseHop(strings.Trim(lines[0], " \t")); a.IsValid() {
-			return a
-		}
-	}
-	return peer
-}
-
-// walkHops returns the first address that is not a trusted proxy's. It starts at peer, and then goes backwards through the
-// comma-separated entries in lines. The function read returns the address in an entry, or the zero Addr if the entry has
-// none.
-func (p proxies) walkHops(peer netip.Addr, lines []string, read func(entry string) netip.Addr) netip.Addr {
-	looked := 0
-	for i := len(lines) - 1; i >= 0; i-- {
-		for rest, more := lines[i], true; more; looked++ {
-			if looked == maxHops || !p.trusts(peer) {
-				return peer
-			}
-			var entry string
-			rest, entry, more = cutLast(rest, ',')
-			a := read(strings.Trim(entry, " \t"))
-			if !a.IsValid() {
-				return peer
-			}
-			peer = a
-		}
-	}
-	return peer
-}
-
-// forwardedHop returns the address in an entry of Forwarded, such as for=192.0.2.1;proto=https or
-// For="[2001:db8::1]:4711". It returns the zero Addr if the entry has no "for", if it has two, or if a name such as
-// unknown or _secret hides the address.
-func forwardedHop(entry string) (a netip.Addr) {
-	for rest, more := entry, true; more; {
-		var pair string
-		rest, pair, more = cutLast(rest, ';')
-		name, value, _ := strings.Cut(strings.Trim(pair, " \t"), "=")
-		if !strings.EqualFold(name, "for") {
-			continue
-		}
-		if a.IsValid() {
-			return netip.Addr{}
-		}
-		if len(value) > 1 && value[0] == '"' && value[len(value)-1] == '"' {
-			value = value[1 : len(value)-1]
-		}
-		if a = parseHop(value); !a.IsValid() {
-			return netip.Addr{}
-		}
-	}
-	return a
-}
-
-// cutLast cuts s at the last separator that is not quoted. It reads from the end, which a trusted proxy wrote, so a quote that
-// the client left open earlier in s has no effect. A separator in the client's Host has no effect either, because proxies
-// quote the Host.
-func cutLast(s string, separator byte) (before, after string, found bool) {
-	quoted := false
-	for i := len(s) - 1; i >= 0; i-- {
-		switch {
-		case s[i] == '"':
-			escapes := len(s[:i]) - len(strings.TrimRight(s[:i], `\`))
-			quoted = quoted != (escapes%2 == 0)
-		case s[i] == separator && !quoted:
-			return s[:i], s[i+1:], true
-		}
-	}
-	return "", s, false
-}
 
 // ClientIPs returns the result of ClientIP, and the same address without the cut to its network.
 func (f *Finder) ClientIPs(r *http.Request) (network, full netip.Addr) {
-	full = f.proxies.clientAddr(peerAddr(r.RemoteAddr), r.Header)
-	return f.proxies.clientNetwork(full), full
-}
-
-// clientNetwork truncates an address to the network that counts as one client.
-func (p proxies) clientNetwork(a netip.Addr) netip.Addr {
-	if !a.Is6() {
-		return a
-	}
-	n, err := a.Prefix(p.ipv6Bits)
-	if err != nil {
-		return a // cannot happen: p.bits is 1 to 128
-	}
-	return n.Addr()
-}
-
-// peerAddr returns the address in remote, a request's RemoteAddr. It returns the zero Addr if there is none, as with a Unix
-// socket.
-func peerAddr(remote string) netip.Addr {
-	return parseHop(remote)
-}
-
-// parseHop parses an address in the forms that proxies write: 192.0.2.1, 192.0.2.1:80, 2001:db8::1, [2001:db8::1] and
-// [2001:db8::1]:80. It returns the zero Addr for anything else. It drops the zone, which has a meaning on one host
-// only.
-func parseHop(s string) netip.Addr {
-	const most = 64 // longer than any address with a port
-	if len(s) > most {
-		return netip.Addr{}
-	}
-	host := s
-	if inner, ok := strings.CutPrefix(s, "["); ok {
-		var after string
-		if host, after, ok = strings.Cut(inner, "]"); !ok || !strings.Contains(host, ":") || after != "" && !isPort(after) {
-			return netip.Addr{}
-		}
-	} else if colon := strings.IndexByte(s, ':'); colon >= 0 && strings.IndexByte(s[colon+1:], ':') < 0 {
-		if host = s[:colon]; !isPort(s[colon:]) {
-			return netip.Addr{}
-		}
-	}
-	a, err := netip.ParseAddr(host)
-	if err != nil {
-		return netip.Addr{}
-	}
-	return a.WithZone("").Unmap()
-}
-
-// isPort reports whether s is a colon followed by a port.
-func isPort(s string) bool {
-	if len(s) < 2 || len(s) > 6 || s[0] != ':' {
-		return false
-	}
-	for _, c := range []byte(s[1:]) {
-		if c < '0' || c > '9' {
-			return false
-		}
-	}
-	return true
+	full = f.proxies.Addr(clientip.Peer(r.RemoteAddr), r.Header)
+	return f.proxies.Network(full), full
 }
 
 // WarnUntrusted logs, once, that r has Config.ClientHeader and comes from a private address that is not a trusted proxy. Such
 // a sender is probably a proxy. Call it if limits use the client's address.
 func (f *Finder) WarnUntrusted(r *http.Request) {
-	if len(r.Header[f.proxies.header]) == 0 || f.warnedUntrusted.Load() {
+	if len(r.Header[f.proxies.Header]) == 0 || f.warnedUntrusted.Load() {
 		return
 	}
-	if a := peerAddr(r.RemoteAddr); (a.IsPrivate() || a.IsLoopback()) && !f.proxies.trusts(a) && !f.warnedUntrusted.Swap(true) {
+	if f.proxies.IsUnlisted(clientip.Peer(r.RemoteAddr), r.Header) && !f.warnedUntrusted.Swap(true) {
 		f.logger.Warn("a request's header with its client's address is ignored", "peer", r.RemoteAddr,
-			"err", f.proxies.header+" came from an address that is not in trusted_proxies, so all clients behind it share that address as client.ip")
+			"err", f.proxies.Header+" came from an address that is not in trusted_proxies, so all clients behind it share that address as client.ip")
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"net/textproto"
 	"slices"
 	"strings"
+
+	"github.com/noriahq/noria/transport/internal/clientip"
 )
 
 // Conceal removes from h the headers that the service behind the gateway must not see. h belongs to the forwarded copy of the
@@ -30,8 +32,8 @@ func (f *Finder) Conceal(in *http.Request, h http.Header) {
 	if f.Trusts(in) {
 		return
 	}
-	if f.proxies.header != forwardedFor { // the proxy replaces X-Forwarded-For
-		delete(h, f.proxies.header)
+	if f.proxies.Header != clientip.ForwardedFor { // the proxy replaces X-Forwarded-For
+		delete(h, f.proxies.Header)
 	}
 	if f.header == nil {
 		return

@@ -19,6 +19,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/transport/internal/apikey"
+	"github.com/noriahq/noria/transport/internal/clientip"
 )
 
 var (
@@ -79,7 +80,7 @@ func (c Config) withDefaults() Config {
 		c.Identities.AnonymousTier = "anonymous"
 	}
 	if c.ClientHeader == "" {
-		c.ClientHeader = forwardedFor
+		c.ClientHeader = clientip.ForwardedFor
 	}
 	if c.IPv6Bits == 0 {
 		c.IPv6Bits = 64
@@ -102,7 +103,7 @@ type Finder struct {
 	header    *policy.TrustedHeader // nil for none
 	anonymous *policy.Caller        // nil if every caller needs an identity
 	missing   error                 // returned to callers that need an identity and sent none
-	proxies   proxies
+	proxies   clientip.Proxies
 	keys      *keys   // nil for none
 	sharedIDs bool    // see policy.Identities
 	tokens    *tokens // nil for none
@@ -126,7 +127,7 @@ func New(c Config) (*Finder, error) {
 	}
 	f := &Finder{
 		anonymous: &policy.Caller{Tier: c.Identities.AnonymousTier, Anonymous: true},
-		proxies:   newProxies(c.TrustedProxies, c.ClientHeader, c.IPv6Bits), logger: c.Logger, identities: c.Identities,
+		proxies:   clientip.New(c.TrustedProxies, c.ClientHeader, c.IPv6Bits), logger: c.Logger, identities: c.Identities,
 	}
 	f.unknownTiers.identities, f.unknownTiers.logger = &f.identities, c.Logger
 	if err := f.configure(c); err != nil {
@@ -256,7 +257,7 @@ func (f *Finder) Caller(r *http.Request) (*policy.Caller, error) {
 			bad = err
 		}
 	}
-	if f.header != nil && f.proxies.trusts(peerAddr(r.RemoteAddr)) {
+	if f.header != nil && f.proxies.Trusts(clientip.Peer(r.RemoteAddr)) {
 		c, err := callerFromHeader(f.header, r.Header)
 		if c != nil {
 			f.unknownTiers.logTier(c.Tier, "header")
@@ -308,12 +309,12 @@ func (f *Finder) Admit(c *policy.Caller, met *policy.Met) error {
 //
 // Any other header has a single address, the client's. If it is missing or has two lines, ClientIP returns the proxy.
 func (f *Finder) ClientIP(r *http.Request) netip.Addr {
-	return f.proxies.clientNetwork(f.proxies.clientAddr(peerAddr(r.RemoteAddr), r.Header))
+	return f.proxies.Network(f.proxies.Addr(clientip.Peer(r.RemoteAddr), r.Header))
 }
 
 // ClientHeader returns the canonical name of the header that ClientIP reads.
-func (f *Finder) ClientHeader() string { return f.proxies.header }
+func (f *Finder) ClientHeader() string { return f.proxies.Header }
 
 // Trusts reports whether r comes from a trusted proxy. If so, its headers about the origin of the request may be
 // forwarded.
-func (f *Finder) Trusts(r *http.Request) bool { return f.proxies.trusts(peerAddr(r.RemoteAddr)) }
+func (f *Finder) Trusts(r *http.Request) bool { return f.proxies.Trusts(clientip.Peer(r.RemoteAddr)) }

@@ -1,0 +1,189 @@
+// Package clientip finds the address of an HTTP client, also behind trusted proxies.
+package clientip
+
+import (
+	"net/http"
+	"net/netip"
+	"net/textproto"
+	"strings"
+)
+
+// maxHops is the maximum number of entries that are read from a forwarding header.
+const maxHops = 32
+
+// These headers are lists to which each proxy adds an entry. Any other header has a single address.
+const (
+	ForwardedFor = "X-Forwarded-For"
+	forwarded    = "Forwarded" // RFC 7239
+)
+
+// Proxies are the trusted proxies, and the header in which they send a client's address.
+type Proxies struct {
+	networks []netip.Prefix
+	Header   string // canonical
+	ipv6Bits int    // length of the prefix that counts as one client, for IPv6
+}
+
+// New returns the trusted proxies in networks, which send a client's address in header.
+func New(networks []netip.Prefix, header string, bits int) Proxies {
+	p := Proxies{Header: textproto.CanonicalMIMEHeaderKey(header), ipv6Bits: bits}
+	for _, n := range networks {
+		if a := n.Addr(); a.Is4In6() && n.Bits() >= 96 { // addresses are compared in their IPv4 form
+			n = netip.PrefixFrom(a.Unmap(), n.Bits()-96)
+		}
+		p.networks = append(p.networks, n)
+	}
+	return p
+}
+
+// Trusts reports whether a is the address of a trusted proxy.
+func (p Proxies) Trusts(a netip.Addr) bool {
+	for _, n := range p.networks {
+		if n.Contains(a) {
+			return true
+		}
+	}
+	return false
+}
+
+// Addr returns the client's address for a request with the headers h from peer.
+func (p Proxies) Addr(peer netip.Addr, h http.Header) netip.Addr {
+	lines := h[p.Header]
+	switch p.Header {
+	case ForwardedFor:
+		return p.walkHops(peer, lines, parseHop)
+	case forwarded:
+		return p.walkHops(peer, lines, forwardedHop)
+	}
+	if len(lines) == 1 && p.Trusts(peer) { // if there are two lines, the client may have sent one
+		if a := parseHop(strings.Trim(lines[0], " \t")); a.IsValid() {
+			return a
+		}
+	}
+	return peer
+}
+
+// walkHops returns the first address that is not a trusted proxy's. It starts at peer, and then goes backwards through the
+// comma-separated entries in lines. The function read returns the address in an entry, or the zero Addr if the entry has
+// none.
+func (p Proxies) walkHops(peer netip.Addr, lines []string, read func(entry string) netip.Addr) netip.Addr {
+	looked := 0
+	for i := len(lines) - 1; i >= 0; i-- {
+		for rest, more := lines[i], true; more; looked++ {
+			if looked == maxHops || !p.Trusts(peer) {
+				return peer
+			}
+			var entry string
+			rest, entry, more = cutLast(rest, ',')
+			a := read(strings.Trim(entry, " \t"))
+			if !a.IsValid() {
+				return peer
+			}
+			peer = a
+		}
+	}
+	return peer
+}
+
+// forwardedHop returns the address in an entry of Forwarded, such as for=192.0.2.1;proto=https or
+// For="[2001:db8::1]:4711". It returns the zero Addr if the entry has no "for", if it has two, or if a name such as
+// unknown or _secret hides the address.
+func forwardedHop(entry string) (a netip.Addr) {
+	for rest, more := entry, true; more; {
+		var pair string
+		rest, pair, more = cutLast(rest, ';')
+		name, value, _ := strings.Cut(strings.Trim(pair, " \t"), "=")
+		if !strings.EqualFold(name, "for") {
+			continue
+		}
+		if a.IsValid() {
+			return netip.Addr{}
+		}
+		if len(value) > 1 && value[0] == '"' && value[len(value)-1] == '"' {
+			value = value[1 : len(value)-1]
+		}
+		if a = parseHop(value); !a.IsValid() {
+			return netip.Addr{}
+		}
+	}
+	return a
+}
+
+// cutLast cuts s at the last separator that is not quoted. It reads from the end, which a trusted proxy wrote, so a quote that
+// the client left open earlier in s has no effect. A separator in the client's Host has no effect either, because proxies
+// quote the Host.
+func cutLast(s string, separator byte) (before, after string, found bool) {
+	quoted := false
+	for i := len(s) - 1; i >= 0; i-- {
+		switch {
+		case s[i] == '"':
+			escapes := len(s[:i]) - len(strings.TrimRight(s[:i], `\`))
+			quoted = quoted != (escapes%2 == 0)
+		case s[i] == separator && !quoted:
+			return s[:i], s[i+1:], true
+		}
+	}
+	return "", s, false
+}
+
+// Network truncates an address to the network that counts as one client.
+func (p Proxies) Network(a netip.Addr) netip.Addr {
+	if !a.Is6() {
+		return a
+	}
+	n, err := a.Prefix(p.ipv6Bits)
+	if err != nil {
+		return a // cannot happen: p.bits is 1 to 128
+	}
+	return n.Addr()
+}
+
+// Peer returns the address in remote, a request's RemoteAddr. It returns the zero Addr if there is none, as with a Unix
+// socket.
+func Peer(remote string) netip.Addr {
+	return parseHop(remote)
+}
+
+// parseHop parses an address in the forms that proxies write: 192.0.2.1, 192.0.2.1:80, 2001:db8::1, [2001:db8::1] and
+// [2001:db8::1]:80. It returns the zero Addr for anything else. It drops the zone, which has a meaning on one host
+// only.
+func parseHop(s string) netip.Addr {
+	const most = 64 // longer than any address with a port
+	if len(s) > most {
+		return netip.Addr{}
+	}
+	host := s
+	if inner, ok := strings.CutPrefix(s, "["); ok {
+		var after string
+		if host, after, ok = strings.Cut(inner, "]"); !ok || !strings.Contains(host, ":") || after != "" && !isPort(after) {
+			return netip.Addr{}
+		}
+	} else if colon := strings.IndexByte(s, ':'); colon >= 0 && strings.IndexByte(s[colon+1:], ':') < 0 {
+		if host = s[:colon]; !isPort(s[colon:]) {
+			return netip.Addr{}
+		}
+	}
+	a, err := netip.ParseAddr(host)
+	if err != nil {
+		return netip.Addr{}
+	}
+	return a.WithZone("").Unmap()
+}
+
+// isPort reports whether s is a colon followed by a port.
+func isPort(s string) bool {
+	if len(s) < 2 || len(s) > 6 || s[0] != ':' {
+		return false
+	}
+	for _, c := range []byte(s[1:]) {
+		if c < '0' || c > '9' {
+			return false
+		}
+	}
+	return true
+}
+
+// IsUnlisted reports whether a request with the headers h from peer probably passed a proxy that is missing from p.
+func (p Proxies) IsUnlisted(peer netip.Addr, h http.Header) bool {
+	return len(h[p.Header]) > 0 && (peer.IsPrivate() || peer.IsLoopback()) && !p.Trusts(peer)
+}

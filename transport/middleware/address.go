@@ -1,0 +1,87 @@
+package middleware
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync/atomic"
+
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/noriahq/noria/transport/internal/clientip"
+)
+
+// ByIP returns a KeyFunc whose key is the client's address, such as 192.0.2.1. An IPv6 /64 counts as one client, such as 2001:db8::.
+//
+// Behind proxies, pass their addresses or networks, such as "10.0.0.0/8". The client is then the last address in X-Forwarded-For
+// that is not among them. That header is ignored from anyone else, because clients can forge it.
+//
+// ByIP panics if an argument is not valid. IPConfig.KeyFunc returns an error instead.
+func ByIP(trustedProxies ...string) KeyFunc {
+	return must(IPConfig{TrustedProxies: trustedProxies}.KeyFunc())
+}
+
+// IPConfig has all settings of a key by client address. See ByIP.
+type IPConfig struct {
+	// TrustedProxies are the addresses and networks whose Header is believed. A peer on a Unix socket counts as 127.0.0.1.
+	// Default: none.
+	TrustedProxies []string
+
+	// Header has the client's address: X-Forwarded-For (the default), Forwarded, or a header with one address, such as
+	// CF-Connecting-IP. It requires TrustedProxies.
+	Header string
+
+	// IPv6Bits is the length of the IPv6 prefix that counts as one client, from 1 to 128. Default: 64.
+	IPv6Bits int
+
+	// Log receives one warning if a private address that is not trusted sends Header. Default: slog.Default().
+	Log *slog.Logger
+}
+
+// KeyFunc returns the KeyFunc that c describes. An error wraps ErrConfig.
+func (c IPConfig) KeyFunc() (KeyFunc, error) {
+	proxies, err := c.proxies()
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	log := cmp.Or(c.Log, slog.Default())
+	var warned atomic.Bool
+	return func(r *http.Request) (string, error) {
+		peer := clientip.Peer(r.RemoteAddr)
+		if !peer.IsValid() {
+			if _, isUnix := r.Context().Value(http.LocalAddrContextKey).(*net.UnixAddr); !isUnix {
+				return r.RemoteAddr, nil
+			}
+			peer = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+		}
+		if !warned.Load() && proxies.IsUnlisted(peer, r.Header) && !warned.Swap(true) {
+			log.WarnContext(r.Context(), "all clients behind an untrusted proxy share one rate limit: pass the proxy's network to middleware.ByIP",
+				"peer", peer.String(), "header", proxies.Header)
+		}
+		return proxies.Network(proxies.Addr(peer, r.Header)).String(), nil
+	}, nil
+}
+
+// proxies validates c, and applies its defaults.
+func (c IPConfig) proxies() (none clientip.Proxies, _ error) {
+	switch {
+	case c.IPv6Bits < 0 || c.IPv6Bits > 128:
+		return none, fmt.Errorf("IPv6Bits is %d; expected 1 to 128, or 0 for 64", c.IPv6Bits)
+	case c.Header != "" && !httpguts.ValidHeaderFieldName(c.Header):
+		return none, fmt.Errorf("header %q: expected a name such as X-Real-IP", c.Header)
+	case c.Header != "" && len(c.TrustedProxies) == 0:
+		return none, fmt.Errorf("header %s is read only from TrustedProxies, which is empty; add your proxies' networks", c.Header)
+	}
+	networks := make([]netip.Prefix, len(c.TrustedProxies))
+	for i, text := range c.TrustedProxies {
+		if a, err := netip.ParseAddr(text); err == nil {
+			networks[i] = netip.PrefixFrom(a, a.BitLen())
+		} else if networks[i], err = netip.ParsePrefix(text); err != nil {
+			return none, fmt.Errorf("trusted proxy %q: expected an address, or a network such as 10.0.0.0/8", text)
+		}
+	}
+	return clientip.New(networks, cmp.Or(c.Header, clientip.ForwardedFor), cmp.Or(c.IPv6Bits, 64)), nil
+}

@@ -1,0 +1,53 @@
+package middleware
+
+import (
+	"maps"
+	"math"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/noriahq/noria/transport/internal/verdict"
+)
+
+// maxListed is the number of limits that the headers list, as in api.WriteHeaders.
+const maxListed = 10
+
+// writeHeaders describes the limits of v in h, together with those that outer middleware has described there.
+//
+// Layers communicate through the headers, because a context value needs a copy of the request, which would hide
+// Request.Pattern from the service's outer handlers.
+func writeHeaders(h http.Header, v *verdict.Verdict) {
+	const policy, shadow = "Ratelimit-Policy", "X-Ratelimit-Shadow"
+	if h[policy] == nil && h[shadow] == nil {
+		v.WriteHeaders(h)
+		return
+	}
+	inner, lists := http.Header{}, http.Header{}
+	v.WriteHeaders(inner)
+	names := []string{shadow}
+	if strings.Count(h.Get(policy), ";q=")+len(v.Applied) <= maxListed { // otherwise, only the tighter layer is listed
+		names = append(names, policy, "Ratelimit")
+	}
+	for _, name := range names {
+		if list := strings.Trim(h.Get(name)+", "+inner.Get(name), ", "); list != "" {
+			lists.Set(name, list)
+		}
+	}
+	if h[policy] == nil || inner.Get("X-Ratelimit-Type") != "" || remaining(inner) < remaining(h) {
+		for _, name := range []string{"Ratelimit", "X-Ratelimit-Remaining", "X-Ratelimit-Reset"} { // inner may lack these
+			delete(h, name)
+		}
+		maps.Copy(h, inner)
+	}
+	maps.Copy(h, lists)
+}
+
+// remaining returns the tokens that h reports as left, or the largest number if it reports none.
+func remaining(h http.Header) int64 {
+	n, err := strconv.ParseInt(h.Get("X-Ratelimit-Remaining"), 10, 64)
+	if err != nil {
+		return math.MaxInt64
+	}
+	return n
+}
