@@ -91,7 +91,7 @@ func (b *benchRun) addFlags(s cli.Section) {
 	s.Add("timeout", "timeout", "maximum `TIME` to wait for a response", cli.Of(&b.Timeout, "duration", "5s", cli.Duration(time.Millisecond, time.Hour)))
 	ctl.AddAccess(cli.Section{Flags: s.Flags, Name: "client"}, &b.access)
 	s.Add("limit", "limit", "`LIMIT` for every key", cli.Of(&b.limit, "limit", "100/s burst 200", bucket.ParseLimit))
-	s.Add("cost", "cost", "`TOKENS` per check", cli.Of(&b.Cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
+	s.Add("cost", "cost", "`TOKENS` per check", cli.Of(&b.Cost, "number", "1", cli.Whole(0, min(bucket.MaxQuota, math.MaxInt))))
 	s.Add("keys", "keys", "`NUMBER` of distinct keys", cli.Of(&b.Keys, "number", "10000", cli.Whole(1, maxBenchKey)))
 	s.Add("dist", "dist", "key distribution: uniform, zipf (a few popular keys) or hot (one key gets nine in ten requests)", cli.Of(&b.Dist, "word", "uniform", cli.Choice("uniform", "zipf", "hot")))
 	s.Add("prefix", "prefix", "key prefix `TEXT`, followed by a number", cli.Of(&b.Prefix, "text", "bench:", cli.Text))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"strings"
 	"time"
 
@@ -44,7 +45,7 @@ Repeat --all, with or without KEY and LIMIT, to charge several buckets, all or n
 		RunE: func(cmd *cobra.Command, args []string) error { return c.run(cmd.Context(), p, args) },
 	}
 	own := cli.Section{Flags: cmd.Flags(), Name: "check"}
-	own.Add("cost", "cost", "`TOKENS` to take; 0 only shows what remains", cli.Of(&c.cost, "number", "1", cli.Whole(0, bucket.MaxQuota)))
+	own.Add("cost", "cost", "`TOKENS` to take; 0 only shows what remains", cli.Of(&c.cost, "number", "1", cli.Whole(0, min(bucket.MaxQuota, math.MaxInt))))
 	own.Add("id", "id", "idempotency `ID`: a repeated request is charged once", cli.Of(&c.id, "id", "", cli.Text))
 	own.Add("all", "all", "additional `KEY=LIMIT` to charge, all or nothing; may be repeated", &repeated{to: &c.all})
 	own.Add("durability", "durability", "replication mode, which determines what is lost if the holder (the key's owner) crashes: none, async or sync", cli.Of(&c.durability, "word", "async", cli.Choice("none", "async", "sync")))
