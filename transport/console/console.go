@@ -97,8 +97,9 @@ func New(c Config) (*Console, error) {
 //	POST /console/check   checks a key, for admins
 func (c *Console) route() {
 	c.mux.HandleFunc("GET /console", c.servePage)
-	c.mux.HandleFunc("GET /console/{$}", func(w http.ResponseWriter, r *http.Request) {
-		http.Redirect(w, r, "../console", http.StatusMovedPermanently)
+	c.mux.HandleFunc("GET /console/{$}", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Location", "../console") // http.Redirect would make it absolute, and lose a stripped prefix
+		w.WriteHeader(http.StatusMovedPermanently)
 	})
 	c.mux.HandleFunc("GET /console/static/{name}", c.serveStatic)
 	c.mux.HandleFunc("GET /console/state", c.serveState)

@@ -35,3 +35,19 @@ func TestLinksNoTesting(t *testing.T) {
 		t.Errorf("package noria depends on %v, want time and not testing", deps)
 	}
 }
+
+// Only a service that imports noriaadmin links the console, and that one does not link CEL or register profiles on the default mux.
+func TestLinksConsoleOnRequest(t *testing.T) {
+	t.Parallel()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Deps}}", "./noriaadmin", ".", "../middleware").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	admin, others, _ := strings.Cut(string(out), "\n")
+	if !strings.Contains(admin, "transport/console") || strings.Contains(admin, "cel-go") || strings.Contains(admin, "net/http/pprof") {
+		t.Errorf("noriaadmin depends on %s, want the console, but neither CEL nor pprof", admin)
+	}
+	if strings.Contains(others, "transport/console") {
+		t.Error("package noria or middleware links the console")
+	}
+}

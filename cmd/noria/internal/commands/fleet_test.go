@@ -13,11 +13,11 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/transport/clusteradmin"
 )
 
 // startFleet runs a fleet on free ports until all nodes agree.
@@ -84,10 +84,10 @@ func post(t *testing.T, addr, body string) int {
 // sameRing checks that all nodes report the same members, and the same places of keys.
 func sameRing(t *testing.T, nodes []fleet.Node) {
 	t.Helper()
-	var first adminapi.RingAnswer
+	var first clusteradmin.RingAnswer
 	for i, n := range nodes {
 		status, out, errs := once(t, nil, "ring", "user:42", "b", "--admin", n.Admin, "--output", "json")
-		var a adminapi.RingAnswer
+		var a clusteradmin.RingAnswer
 		if err := json.Unmarshal([]byte(out), &a); status != cli.StatusFine || err != nil {
 			t.Fatalf("ring ends with %d, %q, %q", status, out, errs)
 		}

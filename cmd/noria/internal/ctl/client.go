@@ -38,7 +38,7 @@ func (c *Client) addNode(s cli.Section) { c.addNodeFlag(s, DefaultGRPC, c.comple
 func (c *Client) AddAdmin(cmd *cobra.Command) cli.Section {
 	s := c.addCommon(cmd)
 	c.addNodeFlag(s, DefaultAdmin, c.completeAdmin)
-	f := s.Add("admin", "admin", "the node's admin `HOST:PORT`, instead of --node", cli.Of(&c.Admin, "address", "", cli.Remote))
+	f := s.Add("admin", "admin", "the node's admin `HOST:PORT[/PREFIX]`, instead of --node", cli.Of(&c.Admin, "address", "", parseAdmin))
 	f.Annotations[cli.InPlaceOf] = []string{"node"}
 	return s
 }

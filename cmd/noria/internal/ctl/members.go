@@ -18,6 +18,7 @@ import (
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/clusteradmin"
 )
 
 // NewMembers returns the command members.
@@ -37,7 +38,7 @@ counts toward the cluster size for quorum until it returns, is replaced or forgo
 		if len(args) > 0 {
 			return group(cmd, args)
 		}
-		var a adminapi.MembersAnswer
+		var a clusteradmin.MembersAnswer
 		if err := c.Get(cmd.Context(), adminapi.PathMembers, &a); err != nil {
 			return err
 		}
@@ -49,7 +50,7 @@ counts toward the cluster size for quorum until it returns, is replaced or forgo
 }
 
 // membersText returns a function that prints a for people.
-func membersText(c cli.Paint, a adminapi.MembersAnswer) func(io.Writer) {
+func membersText(c cli.Paint, a clusteradmin.MembersAnswer) func(io.Writer) {
 	return func(w io.Writer) {
 		head := cli.Row("MEMBER", "ROLE", "PEER", "GOSSIP", "STATE", "FOR")
 		hasDomains := slices.ContainsFunc(a.Members, func(m cluster.Presence) bool { return m.Domain != "" })
@@ -125,7 +126,7 @@ unless you pass --yes. A forgotten member can rejoin. Requires an admin token, i
 // forgetMembers makes the fleet forget the members with these names. If no node can verify that they are dead, it asks for
 // confirmation. The argument sure skips that question.
 func forgetMembers(ctx context.Context, p *cli.Process, c *Client, names []string, sure bool) error {
-	q := adminapi.ForgetRequest{Sure: sure}
+	q := clusteradmin.ForgetRequest{Sure: sure}
 	for _, name := range names {
 		q.Names = append(q.Names, ring.Member(name))
 	}
@@ -160,7 +161,7 @@ func confirmed(p *cli.Process, question string) bool {
 }
 
 // forget asks c's node to forget members. If err is nil, the answer may still have an Error.
-func (c *Client) forget(ctx context.Context, q adminapi.ForgetRequest) (a adminapi.ForgetAnswer, err error) {
+func (c *Client) forget(ctx context.Context, q clusteradmin.ForgetRequest) (a clusteradmin.ForgetAnswer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	res, err := c.post(ctx, adminapi.PathForget, q, func(err error) error { return cli.Unasked(c.Admin, err) })
@@ -168,7 +169,7 @@ func (c *Client) forget(ctx context.Context, q adminapi.ForgetRequest) (a admina
 		return a, err
 	}
 	if json.Unmarshal(res.body, &a) != nil || a.Error == "" && len(a.Forgotten) == 0 {
-		return adminapi.ForgetAnswer{}, c.refused(res)
+		return clusteradmin.ForgetAnswer{}, c.refused(res)
 	}
 	return a, nil
 }

@@ -7,15 +7,15 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/clusteradmin"
 )
 
 // The list shows the missing members, and the command that forgets them.
 func TestMembersText(t *testing.T) {
 	var b bytes.Buffer
 	now := time.Now()
-	membersText(cli.Paint(false), adminapi.MembersAnswer{Members: []cluster.Presence{
+	membersText(cli.Paint(false), clusteradmin.MembersAnswer{Members: []cluster.Presence{
 		{ID: "a", Role: cluster.RoleHolder, Peer: "10.0.0.1:7947", Gossip: "10.0.0.1:7946", State: cluster.PresenceAlive, Since: now, Self: true},
 		{ID: "b c", State: cluster.PresenceMissing, Since: now.Add(-time.Minute)},
 	}})(&b)

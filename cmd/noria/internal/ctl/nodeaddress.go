@@ -32,6 +32,19 @@ const (
 	DefaultAdmin = "127.0.0.1:8082"
 )
 
+// parseAdmin parses the value of --admin: HOST:PORT, and optionally the path at which a service has mounted the admin API.
+func parseAdmin(s string) (string, error) {
+	if strings.Contains(s, "://") || strings.ContainsAny(s, "?#") {
+		return "", errors.New("expected HOST:PORT or HOST:PORT/PREFIX, not a URL; for HTTPS, add --tls")
+	}
+	addr, prefix, _ := strings.Cut(s, "/")
+	addr, err := cli.Remote(addr)
+	if err != nil {
+		return "", err
+	}
+	return strings.TrimRight(addr+"/"+prefix, "/"), nil
+}
+
 // A nodeValue is the value of --node. It fills in the address to which the command connects.
 type nodeValue struct {
 	*cli.Value[string]

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
+	"github.com/noriahq/noria/transport/clusteradmin"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -57,10 +57,10 @@ func aStatus() cluster.Status {
 	}
 }
 
-func aRing(keys bool) adminapi.RingAnswer {
-	a := adminapi.RingAnswer{Node: "a", Epoch: "00ff", Ring: "v1", Members: []adminapi.Share{{ID: "a", Partitions: 8_000}, {ID: "b", Partitions: 8_384}}}
+func aRing(keys bool) clusteradmin.RingAnswer {
+	a := clusteradmin.RingAnswer{Node: "a", Epoch: "00ff", Ring: "v1", Members: []clusteradmin.Share{{ID: "a", Partitions: 8_000}, {ID: "b", Partitions: 8_384}}}
 	if keys {
-		a.Keys = []adminapi.Place{{Key: "user:42", Partition: 77, Target: "a", Holder: "b", Heir: "b", Term: 3}, {Key: "x", Partition: 16_383, Target: "b", Holder: "b", Heir: "", Term: 1}}
+		a.Keys = []clusteradmin.Place{{Key: "user:42", Partition: 77, Target: "a", Holder: "b", Heir: "b", Term: 3}, {Key: "x", Partition: 16_383, Target: "b", Holder: "b", Heir: "", Term: 1}}
 	}
 	return a
 }

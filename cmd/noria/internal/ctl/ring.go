@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/clusteradmin"
 )
 
 // NewRing returns the command ring.
@@ -23,8 +23,8 @@ func NewRing(p *cli.Process) *cobra.Command {
 		Example: `  noria ring
   noria ring user:42 user:43 --node 127.0.0.1:8092`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > adminapi.MaxRingKeys {
-				return cli.Usagef("%d keys, expected at most %d\n%s", len(args), adminapi.MaxRingKeys, cli.SeeHelp(cmd))
+			if len(args) > clusteradmin.MaxRingKeys {
+				return cli.Usagef("%d keys, expected at most %d\n%s", len(args), clusteradmin.MaxRingKeys, cli.SeeHelp(cmd))
 			}
 			return nil
 		},
@@ -33,7 +33,7 @@ func NewRing(p *cli.Process) *cobra.Command {
 			if len(args) > 0 {
 				path += "?" + url.Values{"key": args}.Encode()
 			}
-			var a adminapi.RingAnswer
+			var a clusteradmin.RingAnswer
 			if err := c.Get(cmd.Context(), path, &a); err != nil {
 				return err
 			}
@@ -45,7 +45,7 @@ func NewRing(p *cli.Process) *cobra.Command {
 }
 
 // ringText prints the places of a's keys for people, or the members if a has no keys.
-func ringText(a adminapi.RingAnswer, w io.Writer) {
+func ringText(a clusteradmin.RingAnswer, w io.Writer) {
 	if len(a.Keys) > 0 {
 		rows := []string{cli.Row("KEY", "PARTITION", "TARGET", "HOLDER", "HEIR", "TERM")}
 		for _, k := range a.Keys {

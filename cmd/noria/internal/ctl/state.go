@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/clusteradmin"
 )
 
 // anewCost explains the cost of beginning anew.
@@ -71,10 +72,10 @@ Prompts for confirmation unless you pass --yes. Requires an admin token, if conf
 }
 
 // beginAnew asks c's node to give up the unknown spending of the fleet.
-func (c *Client) beginAnew(ctx context.Context) (a adminapi.AnewAnswer, err error) {
+func (c *Client) beginAnew(ctx context.Context) (a clusteradmin.AnewAnswer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	res, err := c.post(ctx, adminapi.PathBeginAnew, adminapi.AnewRequest{Sure: true}, func(err error) error { return cli.Unasked(c.Admin, err) })
+	res, err := c.post(ctx, adminapi.PathBeginAnew, clusteradmin.AnewRequest{Sure: true}, func(err error) error { return cli.Unasked(c.Admin, err) })
 	switch {
 	case err != nil:
 		return a, err

@@ -179,7 +179,7 @@ func (c *Client) addEitherPort(s cli.Section) {
 		return c.completeNode(ctx)
 	})
 	s.Flags.Lookup("node").Annotations[cli.InPlaceOf] = []string{"admin"}
-	s.Add("admin", "admin", "the node's admin `HOST:PORT`, with or instead of --node; adds member versions, load and health", cli.Of(&c.Admin, "address", "", cli.Remote))
+	s.Add("admin", "admin", "the node's admin `HOST:PORT[/PREFIX]`, with or instead of --node; adds member versions, load and health", cli.Of(&c.Admin, "address", "", parseAdmin))
 }
 
 // fleet returns the state of all members, from the admin port of the node with the status s.

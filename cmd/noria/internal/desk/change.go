@@ -2,6 +2,7 @@ package desk
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -170,7 +171,9 @@ func (c *changer) writeEffect(ctx context.Context, w io.Writer) {
 	}
 	var u callers.Usage
 	if err := c.get(ctx, adminapi.PathUsage, url.Values{"for": parts.parameters(), "limit": {c.change.Limit}}, &u); err != nil {
-		c.warn("cannot show usage after the change: " + err.Error())
+		if e, ok := errors.AsType[*cli.Exit](err); !ok || e.Status != cli.StatusFailed { // an embedded node has no such route
+			c.warn("cannot show usage after the change: " + err.Error())
+		}
 		return
 	}
 	c.warn(u.Notes...)

@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/door"
 	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/clusteradmin"
 	"github.com/noriahq/noria/transport/metrics"
 )
 
@@ -20,16 +21,16 @@ func (s *Server) adminPort() (door.Protocol, error) {
 	route := func(method, path string, access door.Access, h http.HandlerFunc) door.Route {
 		return door.Route{Method: method, Path: path, Access: access, Priority: door.Exempt, Handler: h} // an overloaded node still answers admins
 	}
-	node, console := api.NewAdmin(s.limiter).ServeHTTP, s.console.ServeHTTP
+	node, members, console := api.NewAdmin(s.limiter).ServeHTTP, clusteradmin.New(s.Node).ServeHTTP, s.console.ServeHTTP
 	return door.HTTP{Server: s.PlainServer(profiling), Routes: []door.Route{
 		route(get, "/healthz", door.Anyone, node),
 		route(get, "/readyz", door.Anyone, node),
 		route(get, "/status", door.Viewer, node),
 		route(get, "/metrics", door.Viewer, metrics.Handler(s.Registry).ServeHTTP),
-		route(get, "/ring", door.Viewer, s.serveRing),
-		route(get, adminapi.PathMembers, door.Viewer, s.serveMembers),
-		route(post, adminapi.PathForget, door.Operator, s.serveForget),
-		route(post, adminapi.PathBeginAnew, door.Operator, s.serveBeginAnew),
+		route(get, "/ring", door.Viewer, members),
+		route(get, adminapi.PathMembers, door.Viewer, members),
+		route(post, adminapi.PathForget, door.Operator, members),
+		route(post, adminapi.PathBeginAnew, door.Operator, members),
 		route(post, adminapi.PathKeys, door.Admin, s.serveKeys),
 
 		route(get, adminapi.PathWhoami, door.Viewer, answerQuery(s, s.whoami)),

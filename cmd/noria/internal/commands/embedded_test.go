@@ -1,0 +1,64 @@
+package commands
+
+import (
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/noria/noriaadmin"
+	"github.com/noriahq/noria/transport/noria/noriatest"
+)
+
+// The commands work with a service that has mounted noriaadmin under a prefix.
+//
+//test:tier realtime
+func TestEmbeddedAdmin(t *testing.T) {
+	t.Parallel()
+	const token = "0123456789abcdef0123456789abcdef"
+	embedded, tokens := noriatest.Start(t), filepath.Join(t.TempDir(), "tokens")
+	if err := os.WriteFile(tokens, []byte("admin "+token), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	admin, err := noriaadmin.New(embedded, noriaadmin.Config{Token: token, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	service := httptest.NewServer(http.StripPrefix("/ops/noria", admin))
+	defer service.Close()
+	named, unnamed := embedded.NamedLimiter("login", "1/h"), embedded.Limiter("1/h")
+	named.Allow(t.Context(), "ann")
+	unnamed.Allow(t.Context(), "bob")
+	for _, c := range []struct {
+		command        string
+		status         int
+		stdout, stderr string
+	}{
+		{"health --strict", 0, "ready", ""},
+		{"status", 0, "node-1 ready", ""},
+		{"members", 0, "node-1", ""},
+		{"ring ann", 0, "node-1", ""},
+		{"members forget nobody --yes", 1, "", "nobody"},
+		{"limits reset login --for key=ann", 0, "0 of 1 left", ""},
+		{"limits reset bob", 0, "0 of 1 left", ""},
+		{"limits reset logon --for key=ann", 0, "full", "had no usage"},
+		{"limits reset login --for user=ann", 2, "", "--for key=KEY"},
+		{"limits set login --for key=ann 5/h", 2, "", "no other changes"},
+		{"usage ann", 1, "", "embedded node does not serve"},
+		{"status --admin " + service.URL, 2, "", "not a URL"},
+	} {
+		var stdout, stderr strings.Builder
+		p := &cli.Process{Stdout: &stdout, Stderr: &stderr, Program: "noria"}
+		status := p.Run(newRoot(p), append(strings.Fields(c.command), "--admin", service.Listener.Addr().String()+"/ops/noria/", "--token-file", tokens))
+		if status != c.status || !strings.Contains(stdout.String(), c.stdout) || !strings.Contains(stderr.String(), c.stderr) || c.stderr == "" && stderr.Len() > 0 {
+			t.Errorf("got status %d, %q and %q, want %+v", status, &stdout, &stderr, c)
+		}
+	}
+	if !named.Allow(t.Context(), "ann") || !unnamed.Allow(t.Context(), "bob") {
+		t.Error("a bucket is empty after its reset")
+	}
+}

@@ -1,0 +1,184 @@
+// Package noriaadmin serves the health, admin API and console of an embedded node on a service's own mux:
+//
+//	admin, err := noriaadmin.New(fleet, noriaadmin.Config{Token: token})
+//	mux.Handle("/noria/", http.StripPrefix("/noria", admin))
+//
+// Open /noria/ in a browser, with any user name and the token as the password. The noria command reads the token from a file
+// with the line "admin TOKEN":
+//
+//	noria status --admin orders:8080/noria --token-file tokens
+//	noria limits reset login --for key=ann --admin orders:8080/noria --token-file tokens
+//
+// The commands health, members, ring, state, top and events work too. Overrides, grants, usage and API keys are not served.
+//
+// It is a separate package so that other services do not link the console.
+package noriaadmin
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/clusteradmin"
+	"github.com/noriahq/noria/transport/console"
+	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/noria"
+)
+
+// ErrConfig is wrapped by the errors of New.
+var ErrConfig = errors.New("noriaadmin configuration")
+
+// Config configures New.
+type Config struct {
+	// Token grants access to all routes, as a bearer token or as the password of HTTP Basic. It is a random value of 16 to 512
+	// letters, digits and -._~+/= characters; surrounding white space is ignored. It is sent with each request, so use HTTPS or
+	// a private port, and never the cluster's secret. Default: none, and only /healthz and /readyz are served.
+	Token string
+
+	// Logger records resets and test checks. Default: slog.Default().
+	Logger *slog.Logger
+}
+
+// New returns a handler for the paths of a node's admin port. To mount it under a prefix, use http.StripPrefix. It works in every
+// state of fleet; routes that need the cluster respond with 503 until it has joined. Console streams end when their http.Server
+// shuts down.
+//
+//	GET /healthz, /readyz   200, because a Fleet always answers checks; no token
+//	GET /readyz?strict      503 while Fleet.Health has problems, for alerts; no token, and no details
+//	GET /health             Fleet.Health as JSON
+func New(fleet *noria.Fleet, c Config) (http.Handler, error) {
+	if fleet == nil {
+		return nil, fmt.Errorf("%w: the Fleet is nil; expected the result of noria.Start", ErrConfig)
+	}
+	token := strings.TrimSpace(c.Token)
+	if parsed, err := bearer.Parse([]byte("admin " + token)); token != "" && (err != nil || parsed[0].Secret != token) {
+		return nil, fmt.Errorf("%w: Token is not valid; expected %d to %d letters, digits and -._~+/= characters, as from \"openssl rand -hex 32\"",
+			ErrConfig, bearer.MinToken, bearer.MaxToken)
+	}
+	private, err := privateRoutes(fleet, cmp.Or(c.Logger, slog.Default()))
+	if err != nil {
+		return nil, err
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
+		writeReady(w, fleet.Health(), r.URL.Query().Has("strict"))
+	})
+	mux.Handle("/", requireToken(token, http.NewCrossOriginProtection().Handler(private))) // browsers add a Basic password to other sites' requests
+	return rooted(mux), nil
+}
+
+// privateRoutes returns the routes that require the token.
+func privateRoutes(fleet *noria.Fleet, log *slog.Logger) (http.Handler, error) {
+	mux, node := http.NewServeMux(), fleet.Node()
+	mux.HandleFunc("GET /health", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, fleet.Health()) })
+	if node == nil {
+		mux.HandleFunc("/", problem.Of(fmt.Errorf("%w: %s", cluster.ErrNotReady, strings.Join(fleet.Health().Problems, "; "))).Write)
+		return mux, nil
+	}
+	page, err := console.New(console.Config{Node: node, Admin: func(*http.Request) bool { return true }, Logger: log})
+	if err != nil {
+		return nil, err
+	}
+	members := clusteradmin.New(node)
+	for _, route := range []string{"/members", "/members/forget", "/state/begin-anew", "/ring"} {
+		mux.Handle(route, members)
+	}
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, statusOf(fleet)) })
+	mux.Handle("POST /limits/changes", resetter{fleet, log})
+	mux.Handle("/console", page)
+	mux.Handle("/console/", page)
+	mux.Handle("/console/live", untilShutdown(page))
+	mux.HandleFunc("GET /{$}", redirectToConsole)
+	mux.HandleFunc("/", notServed)
+	return mux, nil
+}
+
+// statusOf returns the status of fleet's node, with the problems of the Fleet.
+func statusOf(fleet *noria.Fleet) cluster.Status {
+	s, h := fleet.Node().Status(), fleet.Health()
+	if h.Members > 0 { // h has them, with advice for an embedding service
+		s.Problems, s.Warnings = nil, nil
+	}
+	s.Problems = append(slices.DeleteFunc(h.Problems, func(p string) bool { return p == s.Trouble() }), s.Problems...)
+	return s
+}
+
+// rooted restores the leading slash that http.StripPrefix removes if its prefix ends with one.
+func rooted(next http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		inner := r.Clone(r.Context())
+		inner.URL.Path, inner.URL.RawPath = "/"+strings.TrimPrefix(r.URL.Path, "/"), ""
+		next.ServeHTTP(w, inner)
+	}
+}
+
+// requireToken passes only requests with the token to next, and none if the token is empty.
+func requireToken(token string, next http.Handler) http.HandlerFunc {
+	expected := sha256.Sum256([]byte(token))
+	return func(w http.ResponseWriter, r *http.Request) {
+		switch sent := sha256.Sum256([]byte(tokenOf(r))); {
+		case token == "":
+			problem.Of(fmt.Errorf("%w: the admin API is disabled: set noriaadmin.Config.Token", transport.ErrForbidden)).Write(w, r)
+		case subtle.ConstantTimeCompare(sent[:], expected[:]) != 1:
+			w.Header().Add("WWW-Authenticate", `Bearer realm="noria"`)
+			w.Header().Add("WWW-Authenticate", `Basic realm="noria", charset="UTF-8"`)
+			problem.Of(fmt.Errorf("%w: the token is missing or wrong", transport.ErrUnauthenticated)).Write(w, r)
+		default:
+			next.ServeHTTP(w, r)
+		}
+	}
+}
+
+// tokenOf returns the token that r presents, or "".
+func tokenOf(r *http.Request) string {
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		_, token, _ = r.BasicAuth()
+	}
+	return cmp.Or(r.Header.Get(bearer.Header), strings.TrimSpace(token))
+}
+
+// writeReady summarizes h for anyone. It omits the problems, which name hosts.
+func writeReady(w http.ResponseWriter, h noria.Health, strict bool) {
+	const degraded = `degraded: run "noria status" for details`
+	w.Header().Set("Cache-Control", "no-store")
+	switch {
+	case len(h.Problems) == 0:
+		fmt.Fprintln(w, "ready")
+	case strict:
+		http.Error(w, "not ready; "+degraded, http.StatusServiceUnavailable)
+	default:
+		fmt.Fprintln(w, "ready; "+degraded)
+	}
+}
+
+// redirectToConsole sends a relative location, because the handler does not know its prefix.
+func redirectToConsole(w http.ResponseWriter, r *http.Request) {
+	sent, _, _ := strings.Cut(r.RequestURI, "?")
+	last := sent[strings.LastIndexByte(sent, '/')+1:] // some routers pass the prefix without its final slash
+	w.Header().Set("Location", "./"+path.Join(last, "console"))
+	w.WriteHeader(http.StatusFound)
+}
+
+func notServed(w http.ResponseWriter, r *http.Request) {
+	problem.NoRoute(fmt.Sprintf("An embedded node does not serve %s %.100q. If that path includes your prefix, mount the handler with http.StripPrefix",
+		r.Method, r.URL.Path)).Write(w, r)
+}
+
+func writeJSON(w http.ResponseWriter, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	_ = json.NewEncoder(w).Encode(v) // an error means that the client has disconnected
+}
