@@ -149,7 +149,8 @@ fresh: ## Simulations and property tests with a new SEED.
 	@export GOGC=$(TEST_GOGC) RAPID_SEED=$(SEED); $(TIERS) -tier unit,slow $(SIMULATED) -count=1
 
 .PHONY: modules
-modules: deploy-check ## Test the other modules (comparison, examples, manifests) and the purego build tag.
+modules: deploy-check ## Test the other modules (comparison, examples, manifests), the purego build tag, and the 32-bit build.
+	CGO_ENABLED=0 GOOS=linux GOARCH=arm $(GO) build -trimpath -buildvcs=false ./cmd/noria ./transport/...
 	$(GO) test -short -tags purego ./bucket ./cluster/clock ./cluster/gossip ./transport/socket ./transport/peer
 	cd e2e/compare && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) ./...
 	cd transport/noria/examples && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) ./...

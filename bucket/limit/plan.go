@@ -100,7 +100,7 @@ func (p *Plan) Is(l *Limit) bool {
 // Covers reports whether r is a valid request under p's limit, without an ID and without a reservation. The caller
 // knows that r's key is valid.
 func (p *Plan) Covers(r *Request) bool {
-	return len(r.ID)|int(r.Reserve) == 0 && p.Is(&r.Limit) && uint64(r.Cost) <= uint64(p.limit.Burst)
+	return int64(len(r.ID))|int64(r.Reserve) == 0 && p.Is(&r.Limit) && uint64(r.Cost) <= uint64(p.limit.Burst)
 }
 
 // Refill is Limit.Refill for p's limit. It takes 2 ns instead of 20.

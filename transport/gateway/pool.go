@@ -57,7 +57,7 @@ func (p *pool) pickUpstream(tried uint64) (at int) {
 	if tried == 0 { // if retries advanced the rotation too, one of two upstreams might get all first attempts
 		turn = p.turn.Add(1)
 	}
-	first, best, now := int(turn), -1, time.Now()
+	first, best, now := int(turn%uint32(len(p.all))), -1, time.Now()
 	var least int64
 	for i := range p.all {
 		k := (first + i) % len(p.all)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 )
 
 const (
@@ -148,7 +149,7 @@ func readLength(b []byte, sign byte, kind string, most int) (n, used int, err er
 	for ; at < len(b) && at < longest; at++ {
 		switch c := b[at]; {
 		case '0' <= c && c <= '9':
-			n = 10*n + int(c-'0')
+			n = int(min(10*int64(n)+int64(c-'0'), math.MaxInt))
 		case c == '\r' && at > 1 && b[at-1] != '-':
 			switch {
 			case at+1 == len(b):

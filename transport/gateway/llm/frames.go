@@ -49,11 +49,14 @@ func (f *frames) missingBytes() int {
 }
 
 // frameSize returns the length of the current frame, whose three numbers are in f.held.
-func (f *frames) frameSize() int { return int(binary.BigEndian.Uint32(f.held)) }
+func (f *frames) frameSize() int { return frameLength(f.held) }
+
+// frameLength reads a length, and caps it so that it fits a 32-bit int.
+func frameLength(b []byte) int { return int(min(binary.BigEndian.Uint32(b), mostFrame+1)) }
 
 // endPart checks the numbers of the current frame, and reads its payload if the frame is complete.
 func (f *frames) endPart(to *answer) {
-	size, headers := f.frameSize(), int(binary.BigEndian.Uint32(f.held[4:]))
+	size, headers := f.frameSize(), frameLength(f.held[4:])
 	switch {
 	case size > mostFrame || headers > size-preludeLen-sumLen:
 		f.lost = true
