@@ -46,6 +46,7 @@ func newSite(t *testing.T) *site {
 	var first string
 	for i := range workers {
 		c := noria.Config{Name: strconv.Itoa(i), Listen: "127.0.0.1:0"}
+		c.Node.Label = "jobs"
 		if first != "" {
 			c.Join = []string{first}
 		}

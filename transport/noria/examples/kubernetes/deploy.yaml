@@ -1,3 +1,6 @@
+# Create the secret before the first rollout. Without it, pods start with a warning, and anyone who can reach them can join.
+#   kubectl create secret generic orders-noria --from-literal secret="$(openssl rand -hex 32)"
+# To add it to pods that already run Noria, also set the key "mode" to accept, use and require, with one rollout each.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -20,14 +23,36 @@ spec:
         runAsNonRoot: true
         runAsUser: 65532
         seccompProfile: {type: RuntimeDefault}
+      # Losing one host or zone leaves a quorum.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: orders}
+          matchLabelKeys: [pod-template-hash] # ignores the pods that a rollout replaces
+        - topologyKey: topology.kubernetes.io/zone # remove this entry if your Nodes lack the label, or neither applies
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: orders}
+          matchLabelKeys: [pod-template-hash]
       containers:
         - name: orders
           image: registry.example.com/orders:1.0.0
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: HOST_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: ZONE # empty before Kubernetes 1.35, where buckets are only replicated across hosts
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - name: NORIA_SECRET
+              valueFrom: {secretKeyRef: {name: orders-noria, key: secret, optional: true}}
+            - name: NORIA_SECRET_MODE
+              valueFrom: {secretKeyRef: {name: orders-noria, key: mode, optional: true}}
             - {name: GOMEMLIMIT, value: 230MiB}
           ports:
             - {name: http, containerPort: 8080}
@@ -36,7 +61,7 @@ spec:
             - {name: peer, containerPort: 7947}
           lifecycle:
             preStop: {sleep: {seconds: 5}} # until no Service sends requests here
-          # The service answers when its node has joined, for which Start waits 30 s at most. Later the node's state is no reason to
+          # The service responds once Start returns, after at most 30 s. From then on, the node's state is no reason to
           # restart a pod or to send it no requests: without the others its limits go on by their on_lost rule.
           startupProbe:
             httpGet: {path: /healthz, port: http}
@@ -57,6 +82,15 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
 ---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: orders
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: orders}
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -66,7 +100,7 @@ spec:
   ports:
     - {name: http, port: 80, targetPort: http}
 ---
-# Its name has the addresses of all pods, also of those that are not ready: no pod is ready before it has found the others.
+# Resolves to all pods, including unready ones, so that starting pods find each other.
 apiVersion: v1
 kind: Service
 metadata:
@@ -76,11 +110,11 @@ spec:
   publishNotReadyAddresses: true
   selector: {app: orders}
   ports:
-    - {name: gossip, port: 7946, targetPort: gossip}
+    - {name: gossip, port: 7946, targetPort: gossip, appProtocol: tcp}
     - {name: gossip-udp, port: 7946, targetPort: gossip-udp, protocol: UDP}
-    - {name: peer, port: 7947, targetPort: peer}
+    - {name: peer, port: 7947, targetPort: peer, appProtocol: tcp}
 ---
-# Pods neither encrypt nor authenticate what they tell each other, so nobody else may reach these ports.
+# Only this service's pods may reach the gossip and peer ports.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

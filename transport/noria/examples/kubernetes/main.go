@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"net"
@@ -47,7 +48,19 @@ func config() noria.Config {
 		Name:  os.Getenv("POD_NAME"),
 		Join:  []string{"dns://orders-gossip:7946"},
 		Peers: peer.Config{Listen: ":7947"}, // a fixed port, for the NetworkPolicy
-		Node:  cluster.Config{FailureDomain: os.Getenv("HOST_NAME")},
+
+		Secret:     os.Getenv("NORIA_SECRET"),
+		SecretMode: os.Getenv("NORIA_SECRET_MODE"),
+		Node: cluster.Config{
+			// Pod addresses are reused, so give each service and namespace its own label, of at most 64 bytes.
+			Label:         fmt.Sprintf("%.64s", "orders."+os.Getenv("POD_NAMESPACE")),
+			FailureDomain: os.Getenv("HOST_NAME"),
+			Zone:          os.Getenv("ZONE"),
+
+			// A lost host's pods can stay in DNS, and count toward the quorum until they are forgotten. The trade-off is that
+			// both sides of a longer network partition decide.
+			ForgetAfter: 90 * time.Second,
+		},
 	}
 }
 
@@ -55,10 +68,13 @@ func config() noria.Config {
 // requests until Close.
 func run(ctx context.Context, door net.Listener, c noria.Config) error {
 	fleet, err := noria.Start(ctx, c)
-	if err != nil {
-		return err
-	}
 	defer fleet.Close() //nolint:contextcheck // ctx has ended by then
+	if errors.Is(err, cluster.ErrConfig) {
+		return err // stalls the rollout, while the old pods keep serving
+	}
+	if err != nil {
+		log.Printf("rate limits apply per pod until it joins the others: %v", err)
+	}
 	orders, err := handler(fleet)
 	if err != nil {
 		return err

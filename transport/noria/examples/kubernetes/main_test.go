@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -16,12 +17,14 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"sigs.k8s.io/yaml"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
 )
@@ -70,11 +73,43 @@ func TestRun(t *testing.T) {
 	}
 }
 
+// A pod serves although it cannot join. Only invalid settings stop it.
+func TestRunWithoutPeers(t *testing.T) {
+	foreign := httptest.NewServer(http.NotFoundHandler())
+	defer foreign.Close()
+	door, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, terminate := context.WithTimeout(t.Context(), time.Minute)
+	defer terminate()
+	if err := run(ctx, door, noria.Config{Listen: "127.0.0.1:0", Secret: "short"}); !errors.Is(err, cluster.ErrConfig) {
+		t.Fatalf("run with a short secret = %v, expected ErrConfig", err)
+	}
+	c := noria.Config{Listen: "127.0.0.1:0", Join: []string{foreign.Listener.Addr().String()}, StartWait: 100 * time.Millisecond}
+	ended := make(chan error, 1)
+	go func() { ended <- run(ctx, door, c) }()
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+door.Addr().String()+"/orders/7", http.NoBody)
+	if err != nil {
+		t.Fatal(err)
+	}
+	response, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	response.Body.Close()
+	terminate()
+	if err := <-ended; err != nil || response.StatusCode != http.StatusOK {
+		t.Errorf("status %d and run = %v, expected 200 and nil", response.StatusCode, err)
+	}
+}
+
 // A manifest has the objects in deploy.yaml.
 type manifest struct {
 	deployment appsv1.Deployment
 	services   map[string]*corev1.Service
 	policy     networkingv1.NetworkPolicy
+	budget     policyv1.PodDisruptionBudget
 }
 
 // read decodes deploy.yaml strictly: a field that Kubernetes does not know is an error.
@@ -99,6 +134,8 @@ func read(t *testing.T) *manifest {
 			into = service
 		case "NetworkPolicy":
 			into = &m.policy
+		case "PodDisruptionBudget":
+			into = &m.budget
 		default:
 			t.Fatalf("kind %q is one that nobody checks", kind.Kind)
 		}
@@ -112,21 +149,12 @@ func read(t *testing.T) *manifest {
 	return m
 }
 
-// The program and deploy.yaml agree on the name and the ports at which pods find each other. Each node has the name
-// of its pod.
+// The program and deploy.yaml agree on the name and the ports at which pods find each other.
 func TestManifestFinds(t *testing.T) {
 	m := read(t)
 	pod := m.deployment.Spec.Template
 	container := pod.Spec.Containers[0]
-	for _, e := range container.Env {
-		if e.ValueFrom != nil && e.ValueFrom.FieldRef.FieldPath == "metadata.name" {
-			t.Setenv(e.Name, "orders-5f7c")
-		}
-	}
 	c := config()
-	if c.Name != "orders-5f7c" {
-		t.Errorf("the node's name is %q, want the pod's", c.Name)
-	}
 	name, gossip, _ := strings.Cut(strings.TrimPrefix(c.Join[0], "dns://"), ":")
 	others := m.services[name]
 	if others == nil || others.Spec.ClusterIP != corev1.ClusterIPNone || !others.Spec.PublishNotReadyAddresses {
@@ -155,6 +183,47 @@ func TestManifestFinds(t *testing.T) {
 	}
 	if !labels.SelectorFromSet(m.deployment.Spec.Selector.MatchLabels).Matches(selects) {
 		t.Errorf("the Deployment selects %v, and its pods are %v", m.deployment.Spec.Selector.MatchLabels, pod.Labels)
+	}
+}
+
+// Each setting comes from the right field of the pod or key of the Secret, which is optional.
+func TestManifestEnvironment(t *testing.T) {
+	for _, e := range read(t).deployment.Spec.Template.Spec.Containers[0].Env {
+		switch from := e.ValueFrom; {
+		case from == nil:
+		case from.FieldRef != nil:
+			t.Setenv(e.Name, from.FieldRef.FieldPath)
+		case from.SecretKeyRef.Optional != nil && *from.SecretKeyRef.Optional:
+			t.Setenv(e.Name, "optional "+from.SecretKeyRef.Key)
+		}
+	}
+	c := config()
+	got := []string{c.Name, c.Node.Label, c.Node.FailureDomain, c.Node.Zone, c.Secret, c.SecretMode}
+	expected := []string{
+		"metadata.name", "orders.metadata.namespace", "spec.nodeName", "metadata.labels['" + corev1.LabelTopologyZone + "']",
+		"optional secret", "optional mode",
+	}
+	if !slices.Equal(got, expected) {
+		t.Errorf("settings come from %q, expected %q", got, expected)
+	}
+}
+
+// Neither a drain nor the loss of one host or zone breaks the quorum.
+func TestManifestQuorum(t *testing.T) {
+	m := read(t)
+	pod := m.deployment.Spec.Template
+	var spread []string
+	for _, c := range pod.Spec.TopologySpreadConstraints {
+		if c.MaxSkew == 1 && labels.Equals(c.LabelSelector.MatchLabels, pod.Labels) {
+			spread = append(spread, c.TopologyKey)
+		}
+	}
+	if !slices.Equal(spread, []string{corev1.LabelHostname, corev1.LabelTopologyZone}) {
+		t.Errorf("pods are spread by %q, expected host and zone", spread)
+	}
+	budget, replicas := m.budget.Spec, *m.deployment.Spec.Replicas
+	if 2*budget.MaxUnavailable.IntVal >= replicas || !labels.Equals(budget.Selector.MatchLabels, pod.Labels) {
+		t.Errorf("the disruption budget %v does not protect a quorum of %d pods", &budget, replicas)
 	}
 }
 

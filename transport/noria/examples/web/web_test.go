@@ -196,7 +196,9 @@ func TestChain(t *testing.T) {
 
 // A service starts its node and gives the Fleet to the limits.
 func Example() {
-	fleet, err := noria.Start(context.Background(), noria.Config{Listen: "127.0.0.1:0"}) // Join: see package noria
+	c := noria.Config{Listen: "127.0.0.1:0"} // Join and Secret: see package noria
+	c.Node.Label = "web"
+	fleet, err := noria.Start(context.Background(), c)
 	if err != nil {
 		fmt.Println(err)
 	}
