@@ -63,6 +63,9 @@ COMMIT ?= $(shell $(GIT) describe --always --abbrev=40 --match=none --dirty 2>/d
 DATE ?= $(shell TZ=UTC $(GIT) log -1 --format=%cd --date=format-local:%Y-%m-%dT%H:%M:%SZ 2>/dev/null)
 IMAGE ?= noria:local
 
+# What `make kube` runs: see e2e/kube/README.md.
+SCENARIOS ?= adopt chart state budgets rollouts rough-kill-native
+
 # The first port of `make run`, where the usual ones are taken.
 BASE_PORT ?=
 
@@ -177,6 +180,10 @@ e2e: ## Real processes under the race detector.
 .PHONY: interop
 interop: tool-grpcurl tool-ghz ## Tests with other software: SDKs, Envoy, nginx, clients of Redis and Gubernator, a browser.
 	@$(TIERS) -tier interop $(REAL_TIME)
+
+.PHONY: kube
+kube: ## SCENARIOS of the chart and the embedded example on a local Kubernetes control plane. Needs root; not part of test-all.
+	GO=$(GO) e2e/kube/run.sh $(SCENARIOS)
 
 .PHONY: fuzz-briefly
 fuzz-briefly: ## Every fuzz target with FUZZ_INPUTS inputs.
