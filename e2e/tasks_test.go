@@ -68,6 +68,20 @@ func TestTasks(t *testing.T) {
 	}
 }
 
+// A backup of three running nodes restores spend, grants and API keys after all disks are lost.
+//
+//test:tier long
+func TestBackupTask(t *testing.T) {
+	t.Parallel()
+	curl(t)
+	page, err := os.ReadFile("../docs/tasks/backup.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	harness.AvoidMidnight()
+	follow(t, string(page))
+}
+
 // The gateway of the page on OpenAI replaces the caller's key by the company's. The page's stand-in takes any key, so here
 // an upstream that wants the company's key takes its place.
 func TestTaskSendsCompanysKey(t *testing.T) {
