@@ -92,6 +92,7 @@ func (v *view) forCore() core.View {
 	w := core.View{Table: v.table, Heirs: v.heirs, Members: make([]core.Member, len(v.gossiped))}
 	for i := range v.gossiped {
 		m := &v.gossiped[i]
+		w.Finishing = w.Finishing || i == v.self && m.Finishing
 		w.Members[i] = core.Member{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway, Legacy: m.Protocol < 7, Unnumbered: !m.VoterSets}
 	}
 	return w

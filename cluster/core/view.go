@@ -19,6 +19,8 @@ type View struct {
 	Members []Member    // all live members, this node among them
 	Table   *ring.Table // the ring of the members that should hold partitions, which excludes gateways and leaving nodes
 	Heirs   *ring.Table // a ring of the members that should keep this node's replicas; nil if there is none
+
+	Finishing bool // this node is draining, and may stay for minutes to finish requests
 }
 
 // epoch returns a hash of the table and of all members and their runs, without gateways.
@@ -128,6 +130,7 @@ func (n *Core) View(now bucket.Instant, v View) {
 			n.promote(now)
 		}
 	}
+	n.agreement.SetFinishing(v.Finishing)
 	n.checkFence(now)
 	if !n.hasSameHolders(v) { // otherwise no partition moves, and handoffs under way stay valid
 		n.changeHolders(now, v)

@@ -113,7 +113,7 @@ func (x *exchange) conclude(ctx context.Context) {
 	if !o.metered {
 		return
 	}
-	if r := &o.result; len(r.Parts) > 0 && !r.Exact && !x.call.Stream && (o.broken || x.gateway.cut.Load()) {
+	if r := &o.result; len(r.Parts) > 0 && !r.Exact && !x.call.Stream && (o.broken || x.gateway.shutdown.isCut.Load()) {
 		perToken, output := max(x.site.options.CharsPerToken, 1), &r.Parts[0].Counts[usage.Output]
 		*output = min(*output, (o.bytes+perToken-1)/perToken)
 	}

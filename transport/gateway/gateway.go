@@ -146,13 +146,12 @@ type Gateway struct {
 	readers *readers
 	access  *accessLog // nil if there is none
 	rules   atomic.Pointer[rules]
-	cut     atomic.Bool // Cut was called
-	free    sync.Pool   // of *exchange
+	free    sync.Pool // of *exchange
 
 	endedStreams atomic.Uint64 // streams that got no further slice
 	abandoned    atomic.Int64  // calls that finish without their clients
-	onCut        chan struct{} // closed by Cut
-	cutOffs      *warner       // for answers that have reached a maximum of the gateway
+	shutdown     *shutdown
+	cutOffs      *warner // for answers that have reached a maximum of the gateway
 	cancellables cancellables
 	thresholds   *thresholds.Watcher
 }
@@ -172,7 +171,7 @@ func New(c Config) (_ *Gateway, err error) {
 		}
 	}
 	g := &Gateway{
-		config: c, prefix: rand.Text() + "-", onCut: make(chan struct{}), cutOffs: &warner{logger: c.Logger},
+		config: c, prefix: rand.Text() + "-", shutdown: newShutdown(), cutOffs: &warner{logger: c.Logger},
 		bodies: newBodies(c), keeper: newKeeper(c.Limiter, c.Logger), stalls: stalls{open: map[*pauses]struct{}{}, warn: &warner{logger: c.Logger}, crowded: c.Crowded},
 	}
 	g.objects = &objects.Book{Limiter: c.Limiter, Now: time.Now, NextID: g.nextID, MaxCells: maxObjectCells}
@@ -226,14 +225,6 @@ func (g *Gateway) Run(ctx context.Context) error {
 	return nil
 }
 
-// Cut announces that the server is about to close its connections at the end of a graceful stop. After Cut, incomplete
-// answers are charged only for the part that was received.
-func (g *Gateway) Cut() {
-	if !g.cut.Swap(true) {
-		close(g.onCut)
-	}
-}
-
 // Drain blocks until all reservations of completed requests are settled or ctx ends, and returns the number of those
 // that are left. Call it in a graceful stop, after the last request and before Run ends. It then spends up to two
 // seconds on thresholds and webhooks.
@@ -282,6 +273,10 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		removeReadable(w.Header())
 	}
 	x := g.newExchange(rules, rules.sites[route])
+	if isModelCall(x.site, r) {
+		g.shutdown.calls.Add(1)
+		defer g.shutdown.calls.Add(-1)
+	}
 	x.writer = w
 	ctx := r.Context()
 	defer func() {

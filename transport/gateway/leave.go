@@ -21,6 +21,7 @@ type link struct {
 	client      context.Context    //nolint:containedctx // ends when the client disconnects
 	cancel      context.CancelFunc // ends the request to the upstream
 	unwatch     func() bool
+	unwatchCut  func() bool
 	freeSlots   func()
 	gateway     *Gateway
 	ended       <-chan struct{} // closed when the request to the upstream has ended
@@ -48,6 +49,7 @@ func (x *exchange) loosen(r *http.Request) *http.Request {
 			l.leave()
 		}
 	})
+	l.unwatchCut = context.AfterFunc(x.gateway.shutdown.ended, l.cancel) //nolint:contextcheck // the gateway outlives the request
 	x.link = l
 	return r.WithContext(ctx)
 }
@@ -58,7 +60,7 @@ func (l *link) leave() {
 	l.once.Do(func() {
 		var wait time.Duration
 		m := l.meter.Load()
-		if m != nil && !l.gateway.cut.Load() {
+		if m != nil && !l.gateway.shutdown.isCut.Load() {
 			wait = m.Leave()
 		}
 		if l.isReadingOn = (m == nil || wait > 0) && l.letFinish(); l.isReadingOn {
@@ -89,7 +91,6 @@ func (l *link) letFinish() bool {
 		defer g.abandoned.Add(-1)
 		select {
 		case <-l.ended:
-		case <-g.onCut:
 		case <-time.After(l.finishWait):
 		}
 		l.cancel()
@@ -110,5 +111,6 @@ func (l *link) readOn() {
 // end ends the request to the upstream, and frees what l has.
 func (l *link) end() {
 	l.unwatch()
+	l.unwatchCut()
 	l.cancel()
 }

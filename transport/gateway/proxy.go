@@ -100,7 +100,7 @@ func (x *exchange) onAnswer(res *http.Response) {
 	d := &download{exchange: x, asked: res.Request.Context()}
 	if hasAnswer(res) && (x.link != nil || x.call.IsMetered() && x.site.countsTokens) {
 		d.meter = x.call.NewMeter(res.Header, res.Body, func(r llm.Result) { x.outcome.result, x.outcome.metered = r, x.link != nil })
-		res.Body, d.watches = x.slices.begin(res, d.meter), x.link == nil
+		res.Body, d.watches = x.gateway.shutdown.guard(x, x.slices.begin(res, d.meter)), x.link == nil
 		if x.call.Stream {
 			// The gateway may remove an event that it asked for itself, so the length may change.
 			res.Header.Del("Content-Length")
@@ -144,6 +144,10 @@ func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Reques
 			c := x.reservedUsage()
 			c[usage.Output] = min(c[usage.Output], x.call.Unanswered().Output)
 			x.outcome.result, x.outcome.metered = llm.Result{Parts: []llm.Part{{Counts: c}}, Basis: llm.Interrupted}, true
+		}
+		if x.link != nil && !x.link.hasLeft() && x.gateway.shutdown.isCut.Load() {
+			x.refuse(w, r, shuttingDown())
+			return
 		}
 		w.WriteHeader(problem.ClientGone)
 		return

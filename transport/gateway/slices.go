@@ -73,7 +73,7 @@ func (s *slicer) begin(res *http.Response, m *llm.Meter) io.ReadCloser {
 // Read implements io.Reader.
 func (s *slicer) Read(p []byte) (int, error) {
 	if progress, isOver := s.stream.Progress(); !isOver {
-		for progress >= s.next {
+		for progress >= s.next && !s.x.gateway.shutdown.isCut.Load() {
 			if !s.advance(progress) {
 				break
 			}

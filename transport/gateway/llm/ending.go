@@ -26,7 +26,9 @@ type EarlyEnder struct {
 	meter  *Meter
 	ending *streamEnding
 	place  place
-	last   byte // the last byte that Read has returned, or a line feed
+	tail   [3]byte // the last bytes that Read has returned, or line feeds
+
+	interrupt func() *Refusal // the argument of EndWhen
 
 	cause *Refusal      // nil before End
 	extra int           // bytes that were read since End
@@ -40,7 +42,7 @@ func (m *Meter) NewEarlyEnder() *EarlyEnder {
 	if f == nil || f.form != m.form || m.packed != nil {
 		return nil
 	}
-	return &EarlyEnder{meter: m, ending: f, last: '\n'}
+	return &EarlyEnder{meter: m, ending: f, tail: [3]byte{'\n', '\n', '\n'}, interrupt: func() *Refusal { return nil }}
 }
 
 // Progress returns an estimate of the output tokens in the text that was read. isOver is true if the upstream has marked the
@@ -63,8 +65,17 @@ func (e *EarlyEnder) HasPromptUsage() bool {
 // End makes Read complete the current event, close the meter, and return the error d as the last event.
 func (e *EarlyEnder) End(d Refusal) { e.cause = &d }
 
+// EndWhen makes Read poll cause, and call End with its first result other than nil, unless only the last events are left. From
+// then on, a read error between two events ends the stream in the same way, so the caller may cancel a silent upstream.
+func (e *EarlyEnder) EndWhen(cause func() *Refusal) { e.interrupt = cause }
+
 // Read implements io.Reader.
 func (e *EarlyEnder) Read(p []byte) (n int, err error) {
+	if d := e.interrupt(); d != nil && e.cause == nil {
+		if _, isOver := e.Progress(); !isOver {
+			e.cause = d
+		}
+	}
 	if e.cause == nil {
 		return e.readMeter(p)
 	}
@@ -95,12 +106,29 @@ func (e *EarlyEnder) Close() error { return e.meter.Close() }
 // readMeter reads the next piece of the stream.
 func (e *EarlyEnder) readMeter(p []byte) (int, error) {
 	n, err := e.meter.Read(p)
-	if n > 0 {
-		if e.last = p[n-1]; e.meter.request.Endpoint == Responses {
-			e.place.read(p[:n])
+	if err != nil && !errors.Is(err, io.EOF) {
+		if d := e.interrupt(); d != nil && e.canEndWithout(p[:n]) {
+			e.cause = d
+			e.closeMeter()
+			return 0, nil
 		}
 	}
+	for _, b := range p[max(0, n-len(e.tail)):n] {
+		e.tail = [3]byte{e.tail[1], e.tail[2], b}
+	}
+	if e.meter.request.Endpoint == Responses {
+		e.place.read(p[:n])
+	}
 	return n, err
+}
+
+// canEndWithout reports whether the bytes before piece, which the meter has returned with an error, are whole events.
+func (e *EarlyEnder) canEndWithout(piece []byte) bool {
+	if e.ending.form != formStream {
+		return len(piece) == 0 && e.isBetweenEvents()
+	}
+	tail := string(e.tail[:])
+	return tail[1:] == "\n\n" || tail[1:] == "\r\r" || tail == "\n\r\n"
 }
 
 // isBetweenEvents reports whether the bytes that Read has returned are whole events.
@@ -114,7 +142,7 @@ func (e *EarlyEnder) isBetweenEvents() bool {
 	case formFramed:
 		return len(m.frames.held) == 0 && m.frames.skip == 0 || m.frames.lost
 	default:
-		return e.last == '\n'
+		return e.tail[2] == '\n'
 	}
 }
 
@@ -122,7 +150,7 @@ func (e *EarlyEnder) isBetweenEvents() bool {
 func (e *EarlyEnder) closeMeter() {
 	_ = e.meter.Close() // nothing more is read in any case
 	var text []byte
-	if e.last == '\r' && e.ending.form == formStream {
+	if e.tail[2] == '\r' && e.ending.form == formStream {
 		text = append(text, '\n') // some clients know only CRLF and LF
 	}
 	e.rest = bytes.NewReader(e.ending.appendError(text, *e.cause, e.place))

@@ -19,6 +19,7 @@ type Agreement struct {
 	digest, lastDigest string // of the set and of its predecessor
 	adoptedAt          bucket.Instant
 	quorumSince        bucket.Instant // when a quorum began to hear this node
+	isFinishing        bool
 	stoppingSince      bucket.Instant
 	revision           uint64 // of the table at the last Advance
 	isChanged          bool   // a status has changed since then
@@ -193,7 +194,7 @@ func (a *Agreement) updateStatus(now bucket.Instant, local Local) {
 	s.hasQuorum = t.electorate.ConfirmedAt(nil) > since
 	applies := s.hasQuorum && (a.quorumSince <= since || !slices.ContainsFunc(t.holders, func(m *member) bool { return m.confirmedAt <= since }))
 	anyStays := slices.ContainsFunc(t.holders, func(m *member) bool { return !m.Draining })
-	resigns := anyStays && (local.IsDrained || s.isStopping) || s.isStopping && now.Sub(a.stoppingSince) >= stopTogether
+	resigns := anyStays && (local.IsDrained && !a.keepsVote() || s.isStopping) || s.isStopping && now.Sub(a.stoppingSince) >= stopTogether
 	if applies == s.applies && resigns == s.resigns {
 		return
 	}
@@ -204,6 +205,16 @@ func (a *Agreement) updateStatus(now bucket.Instant, local Local) {
 	if m := a.planner.coordinator(now); m != nil {
 		m.isDue = true
 	}
+}
+
+// SetFinishing records whether this node stays after its handoff to finish requests.
+func (a *Agreement) SetFinishing(is bool) { a.isFinishing = is }
+
+// keepsVote reports whether this drained node should vote while it finishes requests. An odd set tolerates one failure less without
+// it. Several leavers do not keep their votes, because their supervisor may kill them together.
+func (a *Agreement) keepsVote() bool {
+	t := a.table
+	return a.isFinishing && t.self.counts && len(t.voters)%2 == 1 && count(t.voters, func(m *member) bool { return m.Draining }) == 1
 }
 
 // IsDue reports whether a holder of the view needs a heartbeat immediately.
