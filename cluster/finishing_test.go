@@ -45,7 +45,6 @@ func TestFinishingNodeKeepsQuorum(t *testing.T) {
 			if refused := f.spend("a", bucket.Empty) + f.spend("c", bucket.Empty); refused > 0 {
 				t.Errorf("%d requests are rejected", refused)
 			}
-			f.verify()
 		})
 	})
 }

@@ -30,7 +30,7 @@ func TestCutEndsCallsWithError(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				r := newRig(t, models, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				r := newRig(t, strings.Replace(models, "1000/h", "quota 1000", 1), hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					_, _ = io.Copy(io.Discard, r.Body)
 					w.Header().Set("Content-Type", "text/event-stream")
 					for _, piece := range []string{c.before, c.after} {

@@ -167,6 +167,39 @@ func TestStopWait(t *testing.T) {
 	}
 }
 
+// An LLM call outlasts the drain timeout, also on a plain route. A second signal does not wait for it.
+//
+//test:tier realtime
+func TestStopWaitsForModel(t *testing.T) {
+	for _, isForced := range []bool{false, true} {
+		over := make(chan struct{})
+		upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_ = http.NewResponseController(w).Flush()
+			<-over
+			_, _ = io.WriteString(w, "done")
+		}))
+		t.Cleanup(upstream.Close)
+		r, ready := serveNode(t, "--upstream", upstream.URL, "--drain-timeout", "1s", "--stream-drain-timeout", "1h")
+		res, err := http.Post("http://"+ready.HTTP+"/v1/chat/completions", "", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.stop()
+		r.line(r.err, "waiting for LLM responses")
+		if isForced {
+			if r.stop(); r.wait() != cli.StatusFailed {
+				t.Error("the second signal did not abort the stop")
+			}
+			close(over)
+			continue
+		}
+		time.AfterFunc(500*time.Millisecond, func() { close(over) })
+		if body, _ := io.ReadAll(res.Body); string(body) != "done" || r.wait() != cli.StatusFine {
+			t.Errorf("the response is %q, expected all of it and a clean exit", body)
+		}
+	}
+}
+
 // If a node cannot save its buckets when it stops, it ends with an error.
 //
 //test:tier realtime
