@@ -117,13 +117,13 @@ func (p *localPod) exec(args ...string) (string, error) {
 const budgetValues = `
 gateway: {enabled: true}
 extraArgs: [--max-keys, "1000"]
-files: {prices.yaml: "demo: {input: 20, output: 100}"}
+files: {prices.yaml: "demo: {input: 20, output: 100, max_output: 4096}"}
 secretFiles: {openai.key: sk-example}
 config: |
   prices: {file: prices.yaml}
   limits: {all: {unit: usd, limit: quota 20 per day}}
   routes:
-    openai: {kind: openai, upstreams: ["http://127.0.0.1:9"], upstream_key: {file: openai.key}, limits: [all]}
+    openai: {kind: openai, upstreams: ["http://127.0.0.1:9"], upstream_key: {file: openai.key}, limits: [all], llm: {reserve: strict}}
 `
 
 // The hook fails for whatever would keep a node from starting, and reads only its own copy of the configuration.

@@ -19,8 +19,9 @@ spec:
   selector:
     app.kubernetes.io/name: noria
     app.kubernetes.io/instance: noria
+  # appProtocol tells a service mesh not to detect the protocol.
   ports:
-    - {name: gossip, port: 7946, targetPort: gossip, protocol: TCP}
+    - {name: gossip, port: 7946, targetPort: gossip, protocol: TCP, appProtocol: tcp}
     - {name: gossip-udp, port: 7946, targetPort: gossip-udp, protocol: UDP}
-    - {name: peer, port: 7947, targetPort: peer, protocol: TCP}
+    - {name: peer, port: 7947, targetPort: peer, protocol: TCP, appProtocol: tcp}
     - {name: admin, port: 8082, targetPort: admin, protocol: TCP}

@@ -31,10 +31,10 @@ spec:
         app.kubernetes.io/version: "0.1.0"
     spec:
       serviceAccountName: noria
+      # Covers the handoff and responses in progress. SIGTERM starts both, and an idle node exits early.
+      terminationGracePeriodSeconds: 645
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # SIGTERM hands over what the node holds, so there is no preStop; this is longer than --drain-timeout.
-      terminationGracePeriodSeconds: 45
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -62,6 +62,11 @@ spec:
         - name: noria
           image: "ghcr.io/noriahq/noria:0.1.0"
           imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
           args:
             - serve
             - --name=$(POD_NAME)
@@ -76,6 +81,7 @@ spec:
             - --drain-timeout=30s
             - --drain-delay=3s
             - --log-level=info
+            # Certificates from secrets.sh. The chart uses one cluster secret instead with existingSecret, or in a new "helm install".
             - --peer-ca=/etc/noria/secrets/ca.pem
             - --peer-cert=/etc/noria/secrets/$(POD_NAME).pem
             - --peer-key=/etc/noria/secrets/$(POD_NAME).key
@@ -86,14 +92,31 @@ spec:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
             - name: POD_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
             - name: NORIA_NODE_FAILURE_DOMAIN
-              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            - {name: TMPDIR, value: /tmp} # for large bodies
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+            - name: TMPDIR
+              value: /tmp
             - name: GOMEMLIMIT
-              value: "900MiB"
+              value: 900MiB
+            - name: NORIA_NODE_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            - name: NORIA_NODE_STREAM_DRAIN_TIMEOUT
+              value: 600s
+            - name: NORIA_CLIENT_ADMIN
+              value: 127.0.0.1:8082
+            - name: NORIA_CLIENT_TOKEN_FILE
+              value: /etc/noria/secrets/admin.tokens
           ports:
             - {name: api, containerPort: 8083, protocol: TCP}
             - {name: grpc, containerPort: 8081, protocol: TCP}
@@ -121,11 +144,6 @@ spec:
             requests:
               cpu: 500m
               memory: 256Mi
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
           volumeMounts:
             - {name: secrets, mountPath: /etc/noria/secrets, readOnly: true}
             - {name: tmp, mountPath: /tmp}

@@ -35,7 +35,7 @@ Offline rendering cannot tell a first install from an upgrade, so it never gener
     {{- end }}
   {{- end }}
   {{- if and $c.generate $runsSecret }}
-    {{- fail (printf "Secret %s is missing, and a new one would lock out the running pods: restore it, set existingSecret, or scale statefulset/%s to 0 to get new credentials" $c.name $release) }}
+    {{- fail (printf "Secret %s is missing, and a new one would lock out the running pods: restore it, set existingSecret, or uninstall and reinstall to get new credentials" $c.name) }}
   {{- end }}
 
   {{- if or $runsCertificates $runsSecret }}
