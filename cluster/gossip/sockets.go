@@ -16,7 +16,7 @@ import (
 // sockets is memberlist's transport over UDP and TCP, with one port for both. It copies packets out of one buffer.
 // memberlist.NetTransport allocates 64 KB for each packet, and so keeps the garbage collector of an idle node busy.
 type sockets struct {
-	net.Dialer
+	guard   *inputGuard
 	tcp     *net.TCPListener
 	udp     packetConn
 	packets chan *memberlist.Packet
@@ -40,7 +40,7 @@ const (
 )
 
 // openSockets listens on at. If the port is 0, the system chooses one, which may be in use with UDP.
-func openSockets(at netip.AddrPort) (*sockets, error) {
+func openSockets(at netip.AddrPort, guard *inputGuard) (*sockets, error) {
 	tcp, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
 	if err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func openSockets(at netip.AddrPort) (*sockets, error) {
 	for size := packetBacklog; size > packetMost && udp.SetReadBuffer(size) != nil; size /= 2 {
 	}
 	s := &sockets{
-		tcp: tcp, udp: direct(udp), packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), closed: make(chan struct{}),
+		guard: guard, tcp: tcp, udp: direct(udp), packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), closed: make(chan struct{}),
 	}
 	s.readers.Go(s.readPackets)
 	s.readers.Go(s.acceptStreams)
@@ -71,6 +71,7 @@ func (s *sockets) readPackets() {
 		case err != nil || n == 0: // an error reports that an earlier packet did not arrive, and an empty packet has no meaning
 			continue
 		}
+		s.guard.screenVersion(buf[:n])
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}
 		select {
 		case s.packets <- p:
@@ -99,7 +100,7 @@ func (s *sockets) acceptStreams() {
 			}
 		}
 		select {
-		case s.streams <- conn:
+		case s.streams <- s.guard.guardStream(conn):
 		case <-s.closed:
 			conn.Close()
 			return
@@ -151,7 +152,18 @@ func (s *sockets) WriteToAddress(b []byte, to memberlist.Address) (time.Time, er
 
 // DialTimeout is DialAddressTimeout without a name.
 func (s *sockets) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
-	return (&net.Dialer{Timeout: timeout}).DialContext(context.Background(), "tcp", addr)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	return s.DialContext(ctx, "tcp", addr)
+}
+
+// DialContext connects to a node.
+func (s *sockets) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return s.guard.guardStream(conn), nil
 }
 
 // DialAddressTimeout connects to a node.

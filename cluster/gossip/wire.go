@@ -51,7 +51,7 @@ func (c Config) newWire() (*wire, error) {
 		if err != nil {
 			return nil, err
 		}
-		if inner, err = listen(at); err != nil {
+		if inner, err = listen(at, c.newInputGuard()); err != nil {
 			return nil, fmt.Errorf("gossip at %s: %w", c.Bind, err)
 		}
 	}
@@ -65,9 +65,9 @@ func (c Config) newWire() (*wire, error) {
 	return w, nil
 }
 
-func listen(at netip.AddrPort) (*sockets, error) {
+func listen(at netip.AddrPort, guard *inputGuard) (*sockets, error) {
 	for try := 1; ; try++ {
-		inner, err := openSockets(at)
+		inner, err := openSockets(at, guard)
 		used := errors.Is(err, syscall.EADDRINUSE)
 		if used && at.Port() == 0 && try < bindTries {
 			continue
