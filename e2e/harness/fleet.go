@@ -75,6 +75,9 @@ func (f *Fleet) start(name string, more ...string) *Node {
 // Use sets the binary for the later starts of the node with the given name.
 func (f *Fleet) Use(name, binary string) { f.binaries[name] = binary }
 
+// SetEnv replaces Options.Env for the later starts of all nodes.
+func (f *Fleet) SetEnv(env ...string) { f.options.Env = env }
+
 // isGateway reports whether the node with the given name is a gateway, which holds no keys.
 func (f *Fleet) isGateway(name string) bool {
 	i := int(name[0]) - 'a' - f.holders

@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"io"
 	"math/big"
 	"net"
@@ -102,7 +103,11 @@ func (c *peerCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.
 			return insecure.NewCredentials().ServerHandshake(conn)
 		}
 	}
-	return c.TransportCredentials.ServerHandshake(conn)
+	secured, auth, err := c.TransportCredentials.ServerHandshake(conn)
+	if err != nil {
+		return nil, nil, fmt.Errorf("verify the cluster secret: %w", err)
+	}
+	return secured, auth, nil
 }
 
 // Clone implements credentials.TransportCredentials.

@@ -268,7 +268,7 @@ func TestSecretsUnderWay(t *testing.T) {
 		switch {
 		case slices.Contains(inConfig(), s.name):
 			path, text = n.path("config"), func(slip string) string { return n.policy(map[string]string{s.name: slip}) }
-		case !s.inFile || strings.Contains(s.name, " "):
+		case !s.inFile || strings.Contains(s.name, " ") || s.name == "--secret-file":
 			continue // nodes do not read this file again
 		}
 		was, err := os.ReadFile(path)

@@ -42,7 +42,7 @@ func addGuards(in func(name string) cli.Section, g *guards) {
 	cluster := in("cluster")
 	cluster.Path("secret-file", "secret_file", "`FILE` with the cluster secret, at least 32 random characters, which encrypts gossip and enables mutual TLS between nodes; with one per line, the first is used and all are accepted; read only at startup", &g.SecretFile)
 	cluster.Add("secret-mode", "secret_mode", "rollout `STEP` for adding --secret-file to a running cluster: accept (sends plaintext), use (encrypts, but accepts plaintext), then require (default: require)",
-		cli.Of(&g.SecretMode, "mode", "", cli.Choice(secret.Accept, secret.Use, secret.Require)))
+		cli.Of(&g.SecretMode, "word", "", cli.Choice(secret.Accept, secret.Use, secret.Require)))
 
 	peer := in("peer")
 	peer.Path("peer-ca", "ca", "PEM CA `FILE` for verifying node certificates; enables mutual TLS (mTLS) between nodes, using TLS 1.3", &g.Peer.CA)
