@@ -59,6 +59,8 @@ class Load:
             self.forgotten.add(caller)
         elif not strict and (min(pods, len(self.ready())) < self.args.quorum or elapsed < self.args.outage):
             self.outcomes.append("rejected without a quorum" if status else "unreachable")
+        elif not strict and not status and self.args.abrupt:
+            self.outcomes.append("unreachable")
         else:
             self.wrong.append(f"{sent} (+{elapsed:.1f} s) {caller}: {status} {description}")
 
@@ -97,6 +99,7 @@ def main() -> bool:
         parser.add_argument(name)
     parser.add_argument("--quorum", type=int, default=0, help="requests may fail while fewer pods are ready")
     parser.add_argument("--outage", type=int, default=0, help="the step destroys the quorum: requests may fail for this many seconds")
+    parser.add_argument("--abrupt", action="store_true", help="a pod stops while it is still an endpoint: connections may fail")
     parser.add_argument("--forgets", action="store_true", help="the step destroys both copies of some buckets")
     parser.add_argument("--unlimited", action="store_true", help="the service has no limits before the step")
     args = parser.parse_args()

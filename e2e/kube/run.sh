@@ -30,17 +30,17 @@ start_control_plane() {
 		users: [{name: rig, user: {token: "$(<token)"}}]
 		contexts: [{name: rig, context: {cluster: rig, user: rig}}]
 	EOF
-	etcd --data-dir etcd/data --log-level warn &>etcd.log &
-	kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 10.244.0.1 --cert-dir certs \
+	setsid etcd --data-dir etcd/data --log-level warn &>etcd.log &
+	setsid kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 10.244.0.1 --cert-dir certs \
 		--feature-gates WatchList=false,PodTopologyLabelsAdmission=true --enable-admission-plugins PodNodeSelector \
 		--token-auth-file tokens.csv --service-cluster-ip-range 10.96.0.0/16 --service-account-issuer https://kubernetes.default.svc \
 		--service-account-key-file accounts.key --service-account-signing-key-file accounts.key &>apiserver.log &
 	timeout 180 bash -c 'until kubectl get --raw /readyz &>/dev/null; do sleep 1; done' ||
 		{ echo "the API server did not start: see $RIG/apiserver.log" >&2; exit 1; }
-	kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 \
+	setsid kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 \
 		--service-account-private-key-file accounts.key --flex-volume-plugin-dir flex &>controllers.log &
-	kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 &>scheduler.log &
-	python3 -uB "$here/kubelet.py" &>kubelet.log &
+	setsid kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 &>scheduler.log &
+	setsid python3 -uB "$here/kubelet.py" &>kubelet.log &
 }
 
 # The script restarts itself as process 1 of new namespaces, so nothing has a route out, and everything exits with it.

@@ -62,7 +62,9 @@ class Sandbox:
         sh(f"ip link del {self.link}", f"ip netns del {self.link}")
 
     def start_sidecar(self) -> subprocess.Popen[bytes]:
-        sidecar = subprocess.Popen([*self.enter, sys.executable, Path(__file__).with_name("sidecar.py")], stdout=subprocess.PIPE)
+        sidecar = subprocess.Popen(
+            [*self.enter, sys.executable, Path(__file__).with_name("sidecar.py")], stdout=subprocess.PIPE, start_new_session=True
+        )
         if not sidecar.stdout or not sidecar.stdout.readline():
             raise RuntimeError("the sidecar did not start: is nft installed?")
         return sidecar
@@ -132,4 +134,5 @@ class Sandbox:
         launcher.write_text(shlex.join(["exec", *self.enter, "unshare", "--mount", "--uts", "sh", "-ec", script, program]) + ' "$@"')
         args = [expand(arg, env) for arg in self.container.get("command", [])[1:] + self.container.get("args", [])]
         with (self.directory / "log").open("a") as log:
-            return subprocess.Popen(["sh", launcher, *args], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            # Linux shares CPU time equally between sessions, which stand in for cgroups here.
+            return subprocess.Popen(["sh", launcher, *args], stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)

@@ -156,7 +156,7 @@ run_rollouts() {
 	step "12 to 1" 'scale 1'
 	step "rollout of 1, twice" 'roll; roll'
 	scale 2
-	step "force-delete 1 of 2" 'k delete pod --force "$(field metadata.name)" 2>&1; settle; sleep 5'
+	step "force-delete 1 of 2" 'k delete pod --force "$(field metadata.name)" 2>&1; settle; sleep 5' --abrupt
 	step "blue/green" 'scale 3; blue_green'
 	workload=deployment/orders-green
 	step "Recreate" 'strategy "{type: Recreate, rollingUpdate: null}"; roll' --quorum 2 --forgets
