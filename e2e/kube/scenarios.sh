@@ -12,6 +12,7 @@ k() { kubectl -n "$ns" "$@"; }
 step() { python3 -B "$here/load.py" "$ns" "$service" "$@" || failed=1; }
 # field PATH prints a field of the workload's first pod.
 field() { k get pods -l "$selector" -o "jsonpath={.items[0].$1}"; }
+two_hosts() { k get pods -l "$selector" -o 'jsonpath={.items[0:2].spec.nodeName}'; }
 noria() { sh noria-0/exec "$@"; }
 # settle waits for the rollout, and until surplus pods are gone.
 settle() {
@@ -88,8 +89,7 @@ install_chart() {
 }
 # drain_two drains two Nodes concurrently. The disruption budget makes them take turns.
 drain_two() {
-	k get pods noria-0 noria-1 --no-headers -o custom-columns=:spec.nodeName |
-		xargs -P 2 -n 1 kubectl drain --pod-selector "$selector" --delete-emptydir-data --timeout 180s 2>drain.log
+	two_hosts | xargs -P 2 -n 1 kubectl drain --pod-selector "$selector" --delete-emptydir-data --timeout 180s 2>drain.log
 	settle
 	kubectl uncordon -l "pool=$ns"
 }
@@ -171,10 +171,10 @@ run_rough() {
 	step "8 to 3" 'scale 3; sleep 25' --forgets --outage 25
 }
 
-# The lost pod stays in DNS, so only the example's ForgetAfter restores the quorum.
+# The lost pods stay in DNS, so only the example's ForgetAfter restores the quorum.
 run_lost() {
-	install_example 2
-	step "lose the host of 1 of 2" 'kubectl annotate node "$(field spec.nodeName)" rig/lost=true; sleep 110' --outage 100
+	install_example 3
+	step "lose 2 of 3 hosts" 'kubectl annotate node $(two_hosts) rig/lost=true; sleep 110' --outage 100 --forgets
 }
 
 run_shell() { bash -a; }
