@@ -98,3 +98,24 @@ func TestFinishingWhileAllStop(t *testing.T) {
 		})
 	}
 }
+
+// A node that joins while the last holder finishes its requests takes over the buckets and the reservations.
+//
+//test:race long
+func TestFinishingHandsOffToLateJoiner(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startBudgets(t, "a")
+		f.reserveAll()
+		stopAfter(t, f.Node("a"), func() {
+			time.Sleep(30 * time.Second)
+			f.Launch("b")
+			time.Sleep(20 * time.Second)
+			if s := f.Node("b").Status(); !s.Ready || s.Partitions != 128 {
+				t.Errorf("b has not taken over: %+v", s)
+			}
+			f.settleAll()
+		})
+		f.Kill("a")
+		f.verify()
+	})
+}
