@@ -161,7 +161,11 @@ func (d *driver) stepLocked(do func(c *core.Core, now bucket.Instant)) ([]core.O
 	if d.panicked.Load() != nil {
 		return nil, nil, nil
 	}
-	do(d.core, d.now())
+	now := d.now()
+	do(d.core, now)
+	if d.outage.isCertain.Load() && d.core.IsDeciding(now) { // otherwise checks would be rejected until the next tick
+		d.updateOutage(d.core, now)
+	}
 	return d.core.Outbox(), d.core.Moves(), d.core.Takeovers()
 }
 

@@ -238,3 +238,28 @@ func TestDNSRemovesLostHost(t *testing.T) {
 		l.expectSpend("b")
 	})
 }
+
+// A node whose peer connections were all rejected serves each request as soon as it reports a quorum again.
+//
+//test:tier long
+func TestServesOnceQuorumIsBack(t *testing.T) {
+	for phase := time.Duration(0); phase < time.Second; phase += 190 * time.Millisecond {
+		bubble.Test(t, func(t *testing.T) {
+			l := startLinkLoad(t, false, "a", "b", "c")
+			l.BlockPeerPort("b", clustertest.Reject, "a", "c")
+			l.BlockPeerPort("a", clustertest.Reject, "b")
+			l.BlockPeerPort("c", clustertest.Reject, "b")
+			l.run(16*time.Second, l.Names()...)
+			time.Sleep(phase)
+			l.Heal()
+			for healed := time.Now(); !l.Node("b").Status().Deciding; time.Sleep(time.Millisecond) {
+				if time.Since(healed) > 5*time.Second {
+					t.Fatal("b has no quorum 5s after the repair")
+				}
+			}
+			if last := l.run(time.Second, "b"); last > 0 && last < time.Second { // a request may wait longer for a reconnection
+				t.Errorf("b rejects a request %v after it has reported a quorum", last)
+			}
+		})
+	}
+}
