@@ -24,6 +24,10 @@ var (
 	ErrPeerShutdown = errors.New("transport has been shut down") // Close was called
 )
 
+// ErrPeerHungUp is an error of Greet: the connection was accepted and promptly closed without any data, as by a sidecar proxy
+// whose process has exited.
+var ErrPeerHungUp = errors.New("peer closed the connection without a response")
+
 // A Transport carries Asks between nodes. transport/peer implements it over gRPC. Its methods are safe for concurrent use.
 type Transport interface {
 	// Listen opens the address on which peers reach this node and returns it with the port that was chosen. It is called once,

@@ -199,11 +199,11 @@ func (j *judge) recoveryPromises(i int, r FaultReport) []Promise {
 			return nil // there is no promise for the case that other nodes are gone too
 		}
 		took, wait := r.degradedUntil, refusedWait
-		if j.crashLooksSilent(f.Began) {
+		if j.hasFixedQuorum(f.Began) {
 			if j.lacksMajority("", j.spanOf(f)) {
 				return nil
 			}
-			wait = either(j.Plan.Proxy, gossipWait, failoverWait)
+			wait = failoverWait
 		}
 		p := Promise{Number: 3, Name: "answered in full again", Bound: "within " + brief(wait), Kept: took <= wait+f.Late, Seen: "not degraded", Window: after}
 		if r.Degraded > 0 {

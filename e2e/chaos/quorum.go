@@ -30,12 +30,6 @@ func (h *History) hasFixedQuorum(at time.Duration) bool {
 	return h.Plan.State && (h.Plan.Nodes > 2 || slices.ContainsFunc(h.Faults, func(f Fault) bool { return f.Began <= at && f.Holders > 2 }))
 }
 
-// crashLooksSilent reports whether the cluster treats a crash at the given time like a host failure: failover waits for the
-// fence and requires a quorum.
-func (h *History) crashLooksSilent(at time.Duration) bool {
-	return h.Plan.Proxy || h.hasFixedQuorum(at)
-}
-
 // isCut reports whether f is a network fault.
 func (f Fault) isCut() bool { return f.Kind == Cut || f.Kind == Flap }
 
@@ -71,7 +65,7 @@ func (h *History) missingVoters(s oracle.Span) (missing []string, voters int) {
 	for _, f := range h.Faults {
 		switch {
 		case f.Began > s.To, h.Plan.isGateway(f.Node):
-		case f.Kind == Kill && h.crashLooksSilent(f.Began):
+		case f.Kind == Kill && h.hasFixedQuorum(f.Began):
 			missing = append(missing, f.Node)
 		case f.Kind == Kill, f.Kind == Leave:
 			voters--

@@ -15,7 +15,7 @@ type outage struct {
 // outages returns the outages that faults caused. They do not overlap. Short stalls have their own rule in splitBy.
 func (h *History) outages() (all []outage) {
 	for _, f := range h.Faults {
-		if isGraceful(f.Kind) || f.isShortStall() || isKill(f.Kind) && f.Kind != KillAll && !h.crashLooksSilent(f.Began) {
+		if isGraceful(f.Kind) || f.isShortStall() || isKill(f.Kind) && f.Kind != KillAll && !h.hasFixedQuorum(f.Began) {
 			continue
 		}
 		o := outage{Span: oracle.Span{From: f.Began - fenceWait, To: max(h.spanOf(f).To, h.calmAt(f)+afterglow)}}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -75,6 +76,7 @@ func (t *Transport) dialOptions(d *dialer) []grpc.DialOption {
 // dialer opens connections for gRPC and keeps the last error, because gRPC passes on only its text.
 type dialer struct {
 	dial func(ctx context.Context, addr string) (net.Conn, error)
+	last atomic.Pointer[hangUpConn]
 
 	mu  sync.Mutex
 	err error // guarded by mu
@@ -86,7 +88,9 @@ func (d *dialer) connect(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return direct(conn), nil
+	watched := &hangUpConn{Conn: direct(conn), opened: time.Now()}
+	d.last.Store(watched)
+	return watched, nil
 }
 
 // direct prepares a connection between peers. On Linux its system calls bypass Go's scheduler, and it fails when sent data

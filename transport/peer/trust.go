@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 
@@ -128,7 +129,7 @@ func (c *guestCredentials) Clone() credentials.TransportCredentials {
 // handshakeError returns the error for asks that end because a handshake failed with err. The peer counts as refused if one
 // end rejected the other, and as lost if the connection broke.
 func handshakeError(err error) error {
-	if _, ok := errors.AsType[net.Error](err); ok && !strings.Contains(err.Error(), "tls: ") {
+	if _, ok := errors.AsType[net.Error](err); ok && !strings.Contains(err.Error(), "tls: ") || errors.Is(err, io.EOF) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", protocol.ErrPeerRefused, explain(err))
@@ -199,7 +200,10 @@ func (t *Transport) withConn(ctx context.Context, addr string, f func(context.Co
 	defer conn.Close()
 	if err := f(ctx, peerpb.NewPeerClient(conn)); err != nil {
 		if dialed := d.lastErr(); dialed != nil {
-			return dialed
+			err = dialed
+		}
+		if d.last.Load().hasHungUp() {
+			return fmt.Errorf("%w: %w", protocol.ErrPeerHungUp, err)
 		}
 		return err
 	}

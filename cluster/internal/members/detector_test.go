@@ -23,6 +23,7 @@ type port func(context.Context) error
 
 func open(context.Context) error     { return nil }
 func rejects(context.Context) error  { return syscall.ECONNREFUSED }
+func hangsUp(context.Context) error  { return protocol.ErrPeerHungUp }
 func breaks(context.Context) error   { return protocol.ErrPeerLost }
 func distrust(context.Context) error { return protocol.ErrPeerRefused }
 func drops(ctx context.Context) error {
@@ -138,6 +139,8 @@ func TestVerdicts(t *testing.T) {
 		expected verdicts
 	}{
 		"crash":                  {ports{rejects, rejects, drops}, syscall.ECONNREFUSED, verdicts{exited: true, excluded: true}},
+		"crash behind a sidecar": {ports{hangsUp, breaks, drops}, protocol.ErrPeerLost, verdicts{exited: true, excluded: true}},
+		"sidecar denies access":  {ports{hangsUp, breaks, open}, protocol.ErrPeerLost, verdicts{unreachable: true, excluded: true}},
 		"link rejects":           {ports{rejects, open, drops}, syscall.ECONNREFUSED, verdicts{relayed: true, unreachable: true}},
 		"link drops":             {ports{drops, open, drops}, protocol.ErrPeerSilent, verdicts{relayed: true, unreachable: true}},
 		"link ends at a proxy":   {ports{stalls(time.Hour), open, drops}, protocol.ErrPeerSilent, verdicts{relayed: true, unreachable: true}},

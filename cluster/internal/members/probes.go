@@ -69,8 +69,8 @@ func (p *probes) scale(interval time.Duration) time.Duration {
 	return interval * time.Duration(1+len(p.all())/100)
 }
 
-// greet reports whether m responds at its peer port on the given route, and whether that port refuses connections or belongs to
-// another run. Neither is true after a timeout.
+// greet reports whether m responds at its peer port on the given route, and whether that port refuses connections, hangs up or
+// belongs to another run. Neither is true after a timeout.
 func (p *probes) greet(ctx context.Context, m *gossip.Member, via protocol.Endpoint) (responds, isClosed bool) {
 	ctx, cancel := context.WithTimeout(ctx, GreetWait)
 	defer cancel()
@@ -82,7 +82,7 @@ func (p *probes) greet(ctx context.Context, m *gossip.Member, via protocol.Endpo
 		h, err = p.relayer.Probe(ctx, endpointOf(m), via)
 	}
 	if err != nil {
-		return false, errors.Is(err, syscall.ECONNREFUSED)
+		return false, errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, protocol.ErrPeerHungUp)
 	}
 	return h.Boot == m.Boot, h.Boot != m.Boot
 }

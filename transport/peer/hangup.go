@@ -1,0 +1,47 @@
+package peer
+
+import (
+	"errors"
+	"io"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// hangUpWait is how soon a connection must be closed to count as a hang-up. A proxy that closes it later may have timed out on
+// a network partition.
+const hangUpWait = 500 * time.Millisecond
+
+// A hangUpConn notices if the other end closes a new connection without sending anything. A sidecar proxy does that where the
+// operating system would refuse the connection.
+type hangUpConn struct {
+	net.Conn
+	opened               time.Time
+	hasData, closedEarly atomic.Bool
+}
+
+func (c *hangUpConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 {
+		c.hasData.Store(true)
+	}
+	c.observe(err)
+	return n, err
+}
+
+func (c *hangUpConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	c.observe(err)
+	return n, err
+}
+
+func (c *hangUpConn) observe(err error) {
+	isClosed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	if isClosed && time.Since(c.opened) < hangUpWait {
+		c.closedEarly.Store(true)
+	}
+}
+
+// hasHungUp reports whether the other end has hung up. It is false for nil.
+func (c *hangUpConn) hasHungUp() bool { return c != nil && c.closedEarly.Load() && !c.hasData.Load() }
