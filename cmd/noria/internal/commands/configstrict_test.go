@@ -29,7 +29,7 @@ func TestCheckServeFlags(t *testing.T) {
 		{"--nmae=a", "true", "noria serve --help"},
 		{"stray", "true", "stray"},
 	} {
-		status, _, errs := once(t, map[string]string{"NORIA_NODE_INSECURE": c.insecure}, "config", "check", "--serve-flags="+c.flags, path)
+		status, _, errs := once(t, []string{"NORIA_NODE_INSECURE=" + c.insecure}, "config", "check", "--serve-flags="+c.flags, path)
 		if (status == cli.StatusFine) != (c.problem == "") || !strings.Contains(errs, c.problem) {
 			t.Errorf("%+v: config check exits with %d: %s", c, status, errs)
 		}
