@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -153,7 +154,6 @@ func startLoad(t *testing.T, fleet *harness.Fleet) *rollingLoad {
 	t.Helper()
 	l := &rollingLoad{over: make(chan struct{})}
 	l.use(fleet.Alive())
-	ctx := bounded(t)
 	for i := range rollingSenders {
 		l.asking.Go(func() {
 			for k := 0; ; k++ {
@@ -168,7 +168,9 @@ func startLoad(t *testing.T, fleet *harness.Fleet) *rollingLoad {
 					continue
 				}
 				c, sent := l.clients[(i+k)%len(l.clients)], &l.sent[i][k%rollingKeys]
+				ctx, cancel := context.WithTimeout(t.Context(), harness.Hang)
 				a, err := c.Check(ctx, rollingCheck(i, k%rollingKeys))
+				cancel()
 				l.mu.RUnlock()
 				switch {
 				case err != nil:
