@@ -109,8 +109,8 @@ func serveFlags(p *cli.Process, lines string) func(*pflag.FlagSet) error {
 		if err := serve.ParseFlags(strings.Split(strings.TrimSpace(lines), "\n")); err != nil {
 			return cli.FlagError(serve, err)
 		}
-		if err := cli.Exactly()(serve, serve.Flags().Args()); err != nil {
-			return err
+		if serve.Flags().NArg() > 0 { // not quoted, because it may be part of a password
+			return cli.Usagef("--serve-flags has a stray argument, expected a flag or its value on each line")
 		}
 		return p.FromEnv(serve)
 	}

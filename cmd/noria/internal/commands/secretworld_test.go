@@ -178,6 +178,9 @@ func (w *secretWorld) secrets() []secret {
 		w.privateKey("--api-tls-key", serves("--api-tls-cert", w.lock("a.crt"), "--api-tls-key")),
 		w.privateKey("--admin-tls-key", serves("--admin-tls-cert", w.lock("a.crt"), "--admin-tls-key")),
 		w.privateKey("--tls-key", serves("--upstream", "http://127.0.0.1:1", "--tls-cert", w.lock("a.crt"), "--tls-key")),
+		{name: "--serve-flags", good: up, mark: marked, refused: true, runs: func(text string) []secretRun {
+			return []secretRun{{args: []string{"config", "check", "--serve-flags=--upstream=" + text, written(w.t, "")}}}
+		}},
 		{name: "--upstream", good: up, mark: marked, refused: true, runs: func(text string) []secretRun {
 			runs := append(w.config("gateway:\n  upstream: "+text+"\n"), w.config("gateway: {upstream: "+text+"}\n")...)
 			return append(runs, w.serve(nil, "--upstream", text), w.serve([]string{"NORIA_GATEWAY_UPSTREAM=" + text}))
