@@ -209,7 +209,7 @@ func TestStopUnsaved(t *testing.T) {
 	if got, _, errs := once(t, nil, "check", "k", "quota 2", "--node", ready.GRPC); got != cli.StatusFine {
 		t.Fatalf("check ends with %d, %s", got, errs)
 	}
-	if err := os.RemoveAll(dir); err != nil {
+	if err := os.Rename(dir, t.TempDir()+"/moved"); err != nil { // atomic, because the node is still creating files
 		t.Fatal(err)
 	}
 	r.stop()
