@@ -53,7 +53,7 @@ func writeReadyz(w http.ResponseWriter, s cluster.Status, strict bool) {
 		default:
 			why = "the node is leaving, or has not converged with the cluster yet"
 		}
-		w.Header().Set(headerRetryAfter, "1")
+		w.Header().Set("Retry-After", "1")
 		writeLine(w, http.StatusServiceUnavailable, fmt.Sprintf("not ready: %s: %s", s.Node, why))
 		return
 	}

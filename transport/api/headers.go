@@ -1,14 +1,11 @@
 package api
 
 import (
-	"math/bits"
 	"net/http"
-	"slices"
-	"strconv"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/degraded"
+	"github.com/noriahq/noria/transport/internal/describe"
 )
 
 // Applied is a limit that applies to a request, together with its decision.
@@ -28,30 +25,13 @@ type Applied struct {
 	Unit string
 }
 
-// Bounds of the headers. They keep the headers within the 4 KiB that common proxies accept.
-const (
-	maxApplied    = 10                  // limits listed
-	maxHeaderName = 96                  // bytes of a name
-	maxInteger    = 999_999_999_999_999 // of a structured field, RFC 9651 section 3.3.1
-)
-
-// retryNever is the Retry-After of a request for which waiting does not help. The header cannot express "never". One retry a
-// day is cheap, and a day does not overflow clients' timers. The JSON body has -1 instead.
-const retryNever = 24 * time.Hour
-
-// maxFieldInteger is the largest integer of a structured field (RFC 9651, 3.3.1). A parser drops a field with a larger one.
-const maxFieldInteger = 999_999_999_999_999
-
-// The header names, as http.Header spells them.
-const (
-	headerPolicy     = "Ratelimit-Policy"
-	headerRateLimit  = "Ratelimit"
-	headerLimit      = "X-Ratelimit-Limit"
-	headerRemaining  = "X-Ratelimit-Remaining"
-	headerReset      = "X-Ratelimit-Reset"
-	headerType       = "X-Ratelimit-Type"
-	headerRetryAfter = "Retry-After"
-)
+func toInternal(met []Applied) []describe.Applied {
+	all := make([]describe.Applied, len(met))
+	for i := range met {
+		all[i] = describe.Applied(met[i])
+	}
+	return all
+}
 
 // WriteHeaders sets the headers that describe the limits in met, which apply to one request:
 //
@@ -73,206 +53,36 @@ const (
 // If one limit denied, another one may not have been asked. Its decision is allowed, and has no Node and no level. No header lists it.
 //
 // WriteHeaders sets nothing if met is empty. It does not keep met.
-func WriteHeaders(h http.Header, met []Applied) {
-	if len(met) == 0 {
-		return
-	}
-	main := mainApplied(met)
-	denied := !met[main].Decision.Allowed
-	if denied && slices.ContainsFunc(met, wasSkipped) {
-		met = slices.DeleteFunc(slices.Clone(met), wasSkipped)
-		main = mainApplied(met)
-	}
-	values := make([]string, 7) // one allocation for the values of all headers
-	set := func(name, value string) {
-		values[0] = value
-		h[name] = values[:1:1]
-		values = values[1:]
-	}
-	policy, state := formatItems(met, main)
-	set(headerPolicy, policy)
-	if state != "" {
-		set(headerRateLimit, state)
-	}
-	m := &met[main]
-	set(headerLimit, strconv.FormatInt(m.Limit.Burst, 10))
-	if !m.Decision.Degraded {
-		set(headerRemaining, strconv.FormatInt(max(0, m.Decision.Remaining), 10))
-		if m.Decision.ResetAfter != bucket.Never {
-			set(headerReset, strconv.FormatInt(seconds(m.Decision.ResetAfter), 10))
-		}
-	}
-	if denied {
-		set(headerType, string(appendName(nil, m.Name)))
-		if m.Limit.Window != bucket.DenyAll { // DenyAll never allows a request
-			set(headerRetryAfter, retryAfter(longestRetry(met)))
-		}
-	}
+func WriteHeaders(h http.Header, met []Applied) { describe.WriteHeaders(h, toInternal(met)) }
+
+// A Denial describes to a caller why a request was denied.
+type Denial struct {
+	// Main is the index of the first limit that denied. A denial by a bucket comes before one that is degraded.
+	Main int
+
+	// Lost reports whether the limit's holder did not answer, and nothing else decided in its place. That is so if the
+	// decision is Undecided, or if the limit's rule is to deny in that case. The caller may be within its limit.
+	Lost bool
+
+	// Detail gives the reason, for people. It may end with the wait, as in "Retry in 3s", so do not group denials by it.
+	Detail string
+
+	// After is the time until the request may be allowed: the longest wait of the limits that denied. It is bucket.Never if
+	// waiting does not help, and between 1s and 1m if Lost is set.
+	After time.Duration
 }
 
-func wasSkipped(a Applied) bool { return degraded.WasSkipped(&a.Decision) }
-
-// retryAfter returns the value of Retry-After for a wait of d.
-func retryAfter(d time.Duration) string {
-	if d == bucket.Never {
-		d = retryNever
+// Deny explains the denial of a request. The slice met lists the limits of the request, at least one of which denied it. The
+// function rule returns the on_lost rule and the request's cost for met[i]. If a limit's denial is degraded, Deny changes its
+// name in met to degraded-NAME.
+func Deny(met []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) Denial {
+	all := toInternal(met)
+	d := describe.Deny(all, rule)
+	for i := range all {
+		met[i].Name = all[i].Name
 	}
-	return strconv.FormatInt(max(1, seconds(d)), 10)
+	return Denial(d)
 }
 
-// mainApplied returns the index of the first limit that denied or, if none did, of the first one with the fewest
-// tokens left. It prefers limits whose decisions are not degraded.
-func mainApplied(met []Applied) (main int) {
-	for i := 1; i < len(met); i++ {
-		if degraded.Precedes(&met[i].Decision, &met[main].Decision) {
-			main = i
-		}
-	}
-	return main
-}
-
-// longestRetry returns the longest RetryAfter of the limits that denied.
-func longestRetry(met []Applied) time.Duration {
-	var d time.Duration
-	for i := range met {
-		if !met[i].Decision.Allowed {
-			d = max(d, met[i].Decision.RetryAfter)
-		}
-	}
-	return d
-}
-
-// formatItems returns the values of RateLimit-Policy and RateLimit. Both include met[main], but RateLimit leaves out
-// degraded decisions.
-func formatItems(met []Applied, main int) (policy, state string) {
-	p, s := make([]byte, 0, 128), make([]byte, 0, 128)
-	for i := range met {
-		if listed := i < maxApplied-1 || i == main || (i == maxApplied-1 && main < maxApplied); !listed {
-			continue
-		}
-		if i > 0 {
-			p = append(p, ", "...)
-		}
-		p = appendPolicy(p, &met[i])
-		if met[i].Decision.Degraded {
-			continue
-		}
-		if len(s) > 0 {
-			s = append(s, ", "...)
-		}
-		s = appendState(s, &met[i])
-	}
-	return string(p), string(s)
-}
-
-// appendPolicy appends a quota policy item.
-func appendPolicy(b []byte, a *Applied) []byte {
-	q, w := quota(a.Limit)
-	b = appendString(b, a.Name)
-	b = append(b, ";q="...)
-	b = strconv.AppendInt(b, min(q, maxFieldInteger), 10)
-	if a.Unit != "" {
-		b = appendString(append(b, ";qu="...), a.Unit)
-	}
-	if w > 0 {
-		b = append(b, ";w="...)
-		b = strconv.AppendInt(b, w, 10)
-	}
-	return b
-}
-
-// appendState appends a service limit item.
-func appendState(b []byte, a *Applied) []byte {
-	d := &a.Decision
-	b = appendString(b, a.Name)
-	b = append(b, ";r="...)
-	b = strconv.AppendInt(b, min(max(0, d.Remaining), maxFieldInteger), 10)
-	t := d.ResetAfter
-	if !d.Allowed {
-		t = d.RetryAfter
-	}
-	if t != bucket.Never {
-		b = append(b, ";t="...)
-		b = strconv.AppendInt(b, seconds(t), 10)
-	}
-	return b
-}
-
-// quota expresses l as a number of tokens per window, with the window in seconds. The window is 0 if l is never refilled. If
-// the period of l is not a whole number of seconds, the tokens are rounded down. A month counts as 31 days and a year as 366.
-func quota(l bucket.Limit) (tokens, window int64) {
-	supply, _, longest := l.Supply()
-	switch {
-	case longest <= 0:
-		return l.Burst, 0
-	case l.Window != bucket.None:
-		return supply, seconds(longest)
-	}
-	window = seconds(longest)
-	return scale(supply, window, longest), window
-}
-
-// scale converts the rate tokens/per to whole tokens per window, at most maxInteger. The window is the duration per, rounded
-// up to seconds.
-func scale(tokens, window int64, per time.Duration) int64 {
-	hi, lo := bits.Mul64(uint64(tokens), uint64(window)*uint64(time.Second))
-	if hi >= uint64(per) {
-		return maxInteger
-	}
-	n, _ := bits.Div64(hi, lo, uint64(per))
-	return int64(min(n, maxInteger))
-}
-
-// seconds returns d in whole seconds, rounded up and at most maxInteger.
-func seconds(d time.Duration) int64 {
-	s := int64(d / time.Second)
-	if d%time.Second > 0 {
-		s++
-	}
-	return s
-}
-
-// appendString appends s as a string of a structured field (RFC 9651).
-func appendString(b []byte, s string) []byte {
-	b = append(b, '"')
-	start := len(b)
-	b = appendName(b, s)
-	return append(escapeString(b, start), '"')
-}
-
-// escapeString puts a backslash before the quotes and backslashes of b[start:].
-func escapeString(b []byte, start int) []byte {
-	for i := start; i < len(b); i++ {
-		if b[i] == '"' || b[i] == '\\' {
-			b = append(b, 0)
-			copy(b[i+1:], b[i:])
-			b[i] = '\\'
-			i++
-		}
-	}
-	return b
-}
-
-// appendName appends s in a form that is safe in any header: percent signs and bytes that are not printable ASCII are
-// percent-encoded. It cuts s off at maxHeaderName bytes.
-func appendName(b []byte, s string) []byte {
-	const hex = "0123456789ABCDEF"
-	if s == "" {
-		s = "default"
-	}
-	most := len(b) + maxHeaderName
-	for i := range len(s) {
-		if c := s[i]; c < 0x20 || c > 0x7e || c == '%' {
-			if len(b)+3 > most {
-				break
-			}
-			b = append(b, '%', hex[c>>4], hex[c&15])
-		} else {
-			if len(b) == most {
-				break
-			}
-			b = append(b, c)
-		}
-	}
-	return b
-}
+// Milliseconds returns d in milliseconds, rounded up, or -1 for bucket.Never.
+func Milliseconds(d time.Duration) int64 { return describe.Milliseconds(d) }

@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/internal/describe"
 )
 
 // The paths of the HTTP API.
@@ -86,7 +87,7 @@ type handler struct {
 type buffers struct {
 	body    []byte
 	decoder decoder
-	applied []Applied
+	applied []describe.Applied
 	out     []byte
 }
 
@@ -240,7 +241,7 @@ func (h *handler) answerChecks(w http.ResponseWriter, r *http.Request, k *buffer
 	}
 	v.setDelayLeft(left)
 	k.fillApplied(&v)
-	WriteHeaders(w.Header(), k.applied)
+	describe.WriteHeaders(w.Header(), k.applied)
 	k.out = appendAnswer(k.out[:0], d.checks, &v, d.many)
 	status := http.StatusOK
 	if !v.allowed {
@@ -255,7 +256,7 @@ func (k *buffers) fillApplied(v *verdict) {
 	k.applied = k.applied[:0]
 	for i := range k.decoder.checks {
 		c := &k.decoder.checks[i]
-		k.applied = append(k.applied, Applied{Name: c.label(), Limit: c.req.Limit, Decision: v.decisions[i]})
+		k.applied = append(k.applied, describe.Applied{Name: c.label(), Limit: c.req.Limit, Decision: v.decisions[i]})
 	}
 }
 

@@ -146,7 +146,7 @@ func TestStreamDelay(t *testing.T) {
 		const n = 2 * MaxChecks
 		const limit = "1/s burst 5 queue 50"
 		for i := range n {
-			if _, err := f.Check(t.Context(), bucket.Request{Key: fmt.Sprint(i), Limit: limitOf(t, limit), Cost: 5}); err != nil {
+			if _, err := f.Check(t.Context(), bucket.Request{Key: fmt.Sprint(i), Limit: bucket.MustParseLimit(limit), Cost: 5}); err != nil {
 				t.Fatal(err)
 			}
 		}

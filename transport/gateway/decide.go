@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -94,7 +94,7 @@ func (x *exchange) decide(r *http.Request) refusal {
 	return refusal{Problem: v.AwaitTurn(ctx, limiter, bucket.Never)}
 }
 
-func isDegraded(a api.Applied) bool { return a.Decision.Degraded }
+func isDegraded(a describe.Applied) bool { return a.Decision.Degraded }
 
 // keepReservations begins to renew the reservations of an allowed request. That includes those whose holder did not answer in time,
 // because it may still have made them. If it did not, settling them has no effect.

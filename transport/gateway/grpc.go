@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/describe"
 )
 
 // grpcType is the beginning of the Content-Type of gRPC and gRPC-Web calls.
@@ -33,7 +33,7 @@ func writeGRPC(w http.ResponseWriter, r *http.Request, f refusal) {
 	case f.After > time.Minute:
 		h.Set("Grpc-Retry-Pushback-Ms", "-1")
 	case f.After > 0:
-		h.Set("Grpc-Retry-Pushback-Ms", strconv.FormatInt(api.Milliseconds(f.After), 10))
+		h.Set("Grpc-Retry-Pushback-Ms", strconv.FormatInt(describe.Milliseconds(f.After), 10))
 	}
 	w.WriteHeader(http.StatusOK)
 }

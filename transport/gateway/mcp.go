@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/mcp"
+	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -85,7 +85,7 @@ func (x *exchange) maxPause(r *http.Request) time.Duration {
 // refuseMessages answers r with f in the form that clients of the Model Context Protocol read.
 func (x *exchange) refuseMessages(w http.ResponseWriter, r *http.Request, f refusal) {
 	if f.RetryAfterMS == nil && f.After > 0 {
-		f.RetryAfterMS = new(api.Milliseconds(f.After))
+		f.RetryAfterMS = new(describe.Milliseconds(f.After))
 	}
 	f.SetHeaders(w.Header())
 	x.referToLogin(w.Header(), r)

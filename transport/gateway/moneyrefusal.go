@@ -13,8 +13,8 @@ import (
 	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/internal/degraded"
+	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -107,7 +107,7 @@ const (
 )
 
 // inMicros returns applied with its money in microUSD, rounded down.
-func inMicros(applied []api.Applied) []api.Applied {
+func inMicros(applied []describe.Applied) []describe.Applied {
 	applied = slices.Clone(applied)
 	for i := range applied {
 		if a := &applied[i]; a.Unit == string(verdict.Money) {
@@ -119,8 +119,8 @@ func inMicros(applied []api.Applied) []api.Applied {
 }
 
 // writeBudget sets the headers with the size and the rest of the budget that has the least left, in dollars.
-func writeBudget(h http.Header, applied []api.Applied) {
-	var least *api.Applied
+func writeBudget(h http.Header, applied []describe.Applied) {
+	var least *describe.Applied
 	for i := range applied {
 		a := &applied[i]
 		isKnown := a.Unit == string(verdict.Money) && !a.Decision.Degraded && !degraded.WasSkipped(&a.Decision)

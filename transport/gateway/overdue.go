@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -69,7 +69,7 @@ func (o *overdue) find(limits []verdict.Limit) (all []bucket.Settlement) {
 // did, in which case the request should be checked once more.
 func (x *exchange) settleOverdue(ctx context.Context, late []bucket.Settlement) bool {
 	applied := x.verdict().Applied
-	i := slices.IndexFunc(applied, func(a api.Applied) bool { return !a.Decision.Allowed })
+	i := slices.IndexFunc(applied, func(a describe.Applied) bool { return !a.Decision.Allowed })
 	if len(late) == 0 || i < 0 || applied[i].Decision.Degraded {
 		return false
 	}

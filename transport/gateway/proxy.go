@@ -17,8 +17,8 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/usage"
-	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
@@ -170,7 +170,7 @@ func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Reques
 func (x *exchange) writeHeaders(h http.Header) {
 	v := x.verdict()
 	if x.site.countsMoney {
-		api.WriteHeaders(h, inMicros(v.Applied))
+		describe.WriteHeaders(h, inMicros(v.Applied))
 		v.WriteShadowed(h)
 		defer writeBudget(h, v.Applied) // llm.WriteHeaders deletes such headers
 	} else {

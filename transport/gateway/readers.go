@@ -9,7 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
@@ -69,7 +69,7 @@ func (r *readers) admit(at time.Time, c *policy.Caller) *problem.Problem {
 
 func tooManyReads(bound string, wait time.Duration) *problem.Problem {
 	p := problem.New("denied", http.StatusTooManyRequests, "Too many requests", bound).RetryIn(wait)
-	p.RetryAfterMS = new(api.Milliseconds(wait))
+	p.RetryAfterMS = new(describe.Milliseconds(wait))
 	return p
 }
 

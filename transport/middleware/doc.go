@@ -48,8 +48,6 @@
 // Put middleware for CORS around limit(mux): scripts in browsers can then read refusals, and preflights meet no
 // limit.
 //
-// This package links net/http/pprof, which registers /debug/pprof/ on http.DefaultServeMux. Serve a mux of your own.
-//
 // The folder transport/noria/examples shows the same in chi, gin and echo.
 //
 // A request that one limit denies is not charged to the others. A service without an embedded node uses a

@@ -10,7 +10,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/limiter"
-	"github.com/noriahq/noria/transport/api"
 )
 
 // Errors of this package.
@@ -118,7 +117,7 @@ func (c Config) withDefaults(isNil bool) (Config, error) {
 		return c, fmt.Errorf("%w: no Checker; expected a *cluster.Node or a *client.Client", ErrConfig)
 	case isNil:
 		return c, fmt.Errorf("%w: no limits; expected a function that returns the limits for a request", ErrConfig)
-	case c.MaxHold < 0 && c.MaxHold != api.NoHold:
+	case c.MaxHold < 0 && c.MaxHold != -1: // api.NoHold
 		return c, fmt.Errorf("%w: MaxHold is %v; expected 0 or more, or api.NoHold", ErrConfig, c.MaxHold)
 	case c.MaxWaiting < 0:
 		return c, fmt.Errorf("%w: MaxWaiting is %d; expected 1 or more, or 0 for %d", ErrConfig, c.MaxWaiting, maxWaiting)

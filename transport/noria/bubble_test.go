@@ -47,7 +47,7 @@ func TestLinksConsoleOnRequest(t *testing.T) {
 	if !strings.Contains(admin, "transport/console") || strings.Contains(admin, "cel-go") || strings.Contains(admin, "net/http/pprof") {
 		t.Errorf("noriaadmin depends on %s, want the console, but neither CEL nor pprof", admin)
 	}
-	if strings.Contains(others, "transport/console") {
-		t.Error("package noria or middleware links the console")
+	if strings.Contains(others, "transport/console") || strings.Contains(others, "net/http/pprof") {
+		t.Error("package noria or middleware links the console or pprof")
 	}
 }

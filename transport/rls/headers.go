@@ -6,7 +6,7 @@ import (
 
 	corepb "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/describe"
 )
 
 // Headers are the names of the headers that Envoy adds to a response. They describe the limit that denied the
@@ -68,14 +68,14 @@ func (q *evaluation) headers(names *Headers) (all []*corepb.HeaderValue) {
 // the request, it leaves out quotas that are used up, because the client does not have to wait for them.
 func (q *evaluation) writeHeaders(h http.Header) {
 	var (
-		met    []api.Applied
+		met    []describe.Applied
 		denied = q.denied()
 	)
 	for i := range q.items {
 		it := &q.items[i]
 		if (it.kind == hard || it.kind == quota && (denied || !it.over)) && (it.answered || it.over) {
-			met = append(met, api.Applied{Name: it.label, Limit: it.bucket, Decision: it.decision})
+			met = append(met, describe.Applied{Name: it.label, Limit: it.bucket, Decision: it.decision})
 		}
 	}
-	api.WriteHeaders(h, met)
+	describe.WriteHeaders(h, met)
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/telemetry"
-	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
@@ -65,5 +65,5 @@ func (v *Verdict) Record(refusal *problem.Problem, by int) {
 
 // slowest returns the index of the limit whose queue delays the request longest.
 func (v *Verdict) slowest() int {
-	return slices.IndexFunc(v.Applied, func(a api.Applied) bool { return a.Decision.Delay == v.Delay })
+	return slices.IndexFunc(v.Applied, func(a describe.Applied) bool { return a.Decision.Delay == v.Delay })
 }

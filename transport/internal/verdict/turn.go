@@ -8,7 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
@@ -90,13 +90,13 @@ func (v *Verdict) IsQueueFull() bool {
 }
 
 // isOnlyLate reports whether the limit of a has room in its queue, but at a turn that the request cannot wait for.
-func (v *Verdict) isOnlyLate(a api.Applied) bool {
+func (v *Verdict) isOnlyLate(a describe.Applied) bool {
 	return a.Decision.TooLate && a.Decision.RetryAfter <= a.Limit.Refill(a.Limit.Queue)-v.maxDelay
 }
 
 // preferExceededLimits drops the denials of late turns if another limit is exceeded, so that the rejection names that limit.
 func (v *Verdict) preferExceededLimits() {
-	if !v.IsQueueFull() || !slices.ContainsFunc(v.Applied, func(a api.Applied) bool { return !a.Decision.Allowed && !v.isOnlyLate(a) }) {
+	if !v.IsQueueFull() || !slices.ContainsFunc(v.Applied, func(a describe.Applied) bool { return !a.Decision.Allowed && !v.isOnlyLate(a) }) {
 		return
 	}
 	for i := range v.Applied {
@@ -146,7 +146,7 @@ func (v *Verdict) wait(ctx context.Context, maxHold time.Duration) *problem.Prob
 func queueFull(delay time.Duration) *problem.Problem {
 	p := problem.New("queue-full", http.StatusTooManyRequests, "Too many queued requests",
 		"The request queue is full, or the wait would be too long").RetryIn(delay)
-	p.RetryAfterMS = new(api.Milliseconds(delay))
+	p.RetryAfterMS = new(describe.Milliseconds(delay))
 	return p
 }
 

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/internal/degraded"
+	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
@@ -83,11 +83,11 @@ type Verdict struct {
 	// if one of Limits denies it, and Unknown otherwise.
 	Unknown *problem.Problem
 
-	Applied  []api.Applied // the decisions on the enforced limits, in the order of Limits
-	Shadowed []string      // names of the shadow limits that would have denied
-	Ignored  error         // the last error of a check that could not change the answer, such as that of a shadow limit
-	Delay    time.Duration // time until the request's turn
-	Queued   time.Duration // time for which it has waited
+	Applied  []describe.Applied // the decisions on the enforced limits, in the order of Limits
+	Shadowed []string           // names of the shadow limits that would have denied
+	Ignored  error              // the last error of a check that could not change the answer, such as that of a shadow limit
+	Delay    time.Duration      // time until the request's turn
+	Queued   time.Duration      // time for which it has waited
 
 	maxDelay    time.Duration // the longest delay that the last check accepted
 	hasPlace    bool          // the request has entered Queue
@@ -141,7 +141,7 @@ func (v *Verdict) check(ctx context.Context, c Checker, maxDelay time.Duration) 
 	}
 	for i := range enforced {
 		l := &enforced[i]
-		v.Applied = append(v.Applied, api.Applied{Name: l.Name, Limit: l.Request.Limit, Decision: ds[i], Unit: string(l.Unit)})
+		v.Applied = append(v.Applied, describe.Applied{Name: l.Name, Limit: l.Request.Limit, Decision: ds[i], Unit: string(l.Unit)})
 	}
 	if !ds.Allowed() {
 		v.preferExceededLimits()
@@ -244,10 +244,10 @@ func call(ctx context.Context, c Checker, limits []Limit, maxDelay time.Duration
 // Refusal returns the answer to a request that Check did not allow, and the index of the limit that denied it, or -1. It renames
 // limits in v.Applied as api.Deny does.
 func (v *Verdict) Refusal() (refusal *problem.Problem, by int) {
-	if !slices.ContainsFunc(v.Applied, func(a api.Applied) bool { return !a.Decision.Allowed }) {
+	if !slices.ContainsFunc(v.Applied, func(a describe.Applied) bool { return !a.Decision.Allowed }) {
 		return v.Unknown, -1
 	}
-	d := api.Deny(v.Applied, func(i int) (bucket.OnLost, int64) { return v.Limits[i].Request.OnLost, v.Limits[i].Request.Cost })
+	d := describe.Deny(v.Applied, func(i int) (bucket.OnLost, int64) { return v.Limits[i].Request.OnLost, v.Limits[i].Request.Cost })
 	if v.IsQueueFull() {
 		return queueFull(d.After), d.Main
 	}
@@ -264,13 +264,13 @@ func (v *Verdict) Refusal() (refusal *problem.Problem, by int) {
 	if refusal.Needed = new(v.Limits[d.Main].Request.Cost); !a.Decision.Degraded {
 		refusal.Left = new(a.Decision.Remaining)
 	}
-	refusal.After, refusal.RetryAfterMS = d.After, new(api.Milliseconds(d.After))
+	refusal.After, refusal.RetryAfterMS = d.After, new(describe.Milliseconds(d.After))
 	return refusal, d.Main
 }
 
 // WriteHeaders sets the headers about the limits of the request.
 func (v *Verdict) WriteHeaders(h http.Header) {
-	api.WriteHeaders(h, v.Applied)
+	describe.WriteHeaders(h, v.Applied)
 	v.WriteShadowed(h)
 }
 

@@ -1,4 +1,4 @@
-package api
+package describe
 
 import (
 	"cmp"
@@ -10,26 +10,15 @@ import (
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
-// A Denial describes to a caller why a request was denied.
+// A Denial describes why a request was denied. See api.Denial.
 type Denial struct {
-	// Main is the index of the first limit that denied. A denial by a bucket comes before one that is degraded.
-	Main int
-
-	// Lost reports whether the limit's holder did not answer, and nothing else decided in its place. That is so if the
-	// decision is Undecided, or if the limit's rule is to deny in that case. The caller may be within its limit.
-	Lost bool
-
-	// Detail gives the reason, for people. It may end with the wait, as in "Retry in 3s", so do not group denials by it.
+	Main   int
+	Lost   bool
 	Detail string
-
-	// After is the time until the request may be allowed: the longest wait of the limits that denied. It is bucket.Never if
-	// waiting does not help, and between 1s and 1m if Lost is set.
-	After time.Duration
+	After  time.Duration
 }
 
-// Deny explains the denial of a request. The slice met lists the limits of the request, at least one of which denied it. The
-// function rule returns the on_lost rule and the request's cost for met[i]. If a limit's denial is degraded, Deny changes its
-// name in met to degraded-NAME.
+// Deny explains the denial of a request, and renames the limits in met whose denials are degraded. See api.Deny.
 func Deny(met []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) Denial {
 	d := Denial{Main: mainApplied(met), After: longestRetry(met)}
 	a := &met[d.Main]
