@@ -171,10 +171,10 @@ run_rough() {
 	step "8 to 3" 'scale 3; sleep 25' --forgets --outage 25
 }
 
-# The lost pods stay in DNS, so only the example's ForgetAfter restores the quorum.
+# The lost pods stay in DNS, so only the example's ForgetAfter restores the quorum: 90 s after gossip notices, which takes about 7 s.
 run_lost() {
 	install_example 3
-	step "lose 2 of 3 hosts" 'kubectl annotate node $(two_hosts) rig/lost=true; sleep 110' --outage 100 --forgets
+	step "lose 2 of 3 hosts" 'kubectl annotate node $(two_hosts) rig/lost=true; sleep 115' --outage 105 --forgets
 }
 
 run_shell() { bash -a; }
