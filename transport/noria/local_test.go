@@ -1,0 +1,74 @@
+package noria
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// Without a node, several limits are charged atomically, and tokens can be returned.
+func TestLocalChecks(t *testing.T) {
+	f, _ := Start(t.Context(), Config{Listen: "no port"})
+	user := bucket.Request{Key: "user", Limit: bucket.MustParseLimit("quota 1"), Cost: 1}
+	all := bucket.Request{Key: "all", Limit: bucket.MustParseLimit("quota 3"), Cost: 1}
+	open, closed := user, user
+	open.OnLost, closed.OnLost = bucket.Allow, bucket.Deny
+	expectDeniedBy := func(index int, rs ...bucket.Request) {
+		t.Helper()
+		if ds, err := f.CheckAll(t.Context(), rs); err != nil || ds.DeniedBy() != index || !ds[0].Degraded {
+			t.Fatalf("CheckAll = %+v, %v, expected a degraded decision with DeniedBy %d", ds, err, index)
+		}
+	}
+	expectDeniedBy(-1, all, user)
+	expectDeniedBy(1, all, user)
+	expectDeniedBy(1, all, closed)
+	if _, err := f.GiveBack(t.Context(), user); err != nil {
+		t.Fatal(err)
+	}
+	expectDeniedBy(-1, all, user)
+	expectDeniedBy(-1, open, all)
+	expectDeniedBy(1, open, all)
+	if err := f.Reset(t.Context(), "all"); err != nil {
+		t.Fatal(err)
+	}
+	expectDeniedBy(-1, all)
+}
+
+// The last requests after a termination signal are no error.
+func TestSignalIsQuiet(t *testing.T) {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	self, _ := os.FindProcess(os.Getpid())
+	if err := self.Signal(os.Interrupt); err != nil {
+		t.Fatal(err)
+	}
+	<-ctx.Done()
+	var log strings.Builder
+	c := newCancellation(ctx, slog.New(slog.NewTextHandler(&log, nil)))
+	if c.logUse(); log.Len() > 0 {
+		t.Errorf("the log has %s", &log)
+	}
+	c.at = c.at.Add(-lingerWait)
+	if c.logUse(); !strings.Contains(log.String(), "level=ERROR") {
+		t.Error("expected an error after a minute")
+	}
+}
+
+// All versions of a program have one name.
+func TestProgramName(t *testing.T) {
+	for _, test := range [][3]string{
+		{"example.com/shop/v2/cmd/orders", "/app", "example.com/shop/cmd/orders"},
+		{"example.com/orders/v3", "/app", "example.com/orders"},
+		{"example.com/v8engine", "/app", "example.com/v8engine"},
+		{"command-line-arguments", "/bin/orders-v1.2", "orders"},
+	} {
+		if got := programName(test[0], test[1]); got != test[2] {
+			t.Errorf("programName(%q, %q) = %q, expected %q", test[0], test[1], got, test[2])
+		}
+	}
+}
