@@ -26,6 +26,8 @@ type claim struct {
 	orphans      []int          // the indexes in wanted of the orphans that the ended round has found, and that wait for their start
 	arrived      []int          // partitions whose stale buckets have arrived since the round began
 	agreedEpoch  uint64         // the last view in which claimEarly began a round because all members had that view
+
+	hasDuplicates bool // two members have had the same partition since the last recheck with all members
 }
 
 // claimAll starts the claims again after a change of the view. The partitions that this node holds have to be rechecked if there
@@ -71,6 +73,7 @@ func (n *Core) beginRound(now bucket.Instant) {
 	c := &n.claim
 	*c = claim{
 		claimAt: c.claimAt, recheckAt: c.recheckAt, recheckFrom: c.recheckFrom, agreedEpoch: c.agreedEpoch, wanted: c.wanted[:0], doubted: c.doubted,
+		hasDuplicates: c.hasDuplicates,
 	}
 	may, more := now >= c.claimAt, false
 	doubted := c.doubted[:0]
@@ -123,11 +126,16 @@ func (n *Core) beginRound(now bucket.Instant) {
 // members leave within two seconds.
 const recheckLeavingAfter = 5 * time.Second
 
-// recheckLeaving schedules another recheck with members that have been leaving for a long time. Such a member still has buckets,
+// scheduleRechecks schedules another recheck with members that have been leaving for a long time. Such a member still has buckets,
 // because it does not know whether they arrived elsewhere. They did arrive, so no other node claims them.
-func (n *Core) recheckLeaving(now bucket.Instant) {
+//
+// After duplicates, as when two clusters merge, it rechecks with all members. The first copy that arrives ends a claim, and any
+// other copy would stay where it is.
+func (n *Core) scheduleRechecks(now bucket.Instant) {
+	withAll := n.claim.hasDuplicates && n.nothingToClaim
+	n.claim.hasDuplicates = n.claim.hasDuplicates && !withAll
 	for _, m := range n.order {
-		if !m.draining || !m.rechecked || now < m.recheckAt {
+		if !withAll && (!m.draining || !m.rechecked || now < m.recheckAt) {
 			continue
 		}
 		m.rechecked, n.nothingToClaim, n.claim.recheckAt, n.claim.recheckFrom = false, false, now, 0
@@ -282,6 +290,7 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own 
 		q.newestCopy = q.newestCopy.later(r.last)
 		n.queueRelease(m, p)
 	}
+	c.hasDuplicates = c.hasDuplicates || at.Status != Nothing && c.elsewhere[i] || at.Status == Sends && q.state == holding && q.othersMayHave
 	switch at.Status {
 	case Nothing:
 		if q.state == away && (q.holder == nil || q.holder == m) && at.Term > 0 && at.Term >= q.term {

@@ -19,7 +19,7 @@ func (n *Core) Tick(now bucket.Instant) {
 		n.sendBeats(now, n.beatInterval(now))
 		return
 	}
-	n.recheckLeaving(now)
+	n.scheduleRechecks(now)
 	n.workOffBacklog(now)
 	n.claimEarly(now)
 	if c := &n.claim; c.round == 0 && len(c.orphans) == 0 && now >= min(c.claimAt, c.recheckAt) && !n.nothingToClaim {

@@ -115,10 +115,10 @@ func (p *pods) expectProblem(f *noria.Fleet, text string) {
 	}
 }
 
-// spend makes n requests for each of 20 keys with a quota of 5, and checks how many of each are admitted.
+// spend makes n requests for each of 100 keys with a quota of 5, and checks how many of each are admitted.
 func (p *pods) spend(f *noria.Fleet, prefix string, n, expected int) {
 	p.Helper()
-	for i := range 20 {
+	for i := range 100 {
 		if got := allowed(p.T, f.Limiter("quota 5"), fmt.Sprint(prefix, i), n); got != expected {
 			p.Fatalf("%s%d: %d of %d admitted, expected %d\n%s", prefix, i, got, n, expected, &p.warnings)
 		}

@@ -48,35 +48,45 @@ func TestFirstRollout(t *testing.T) {
 //
 //test:race long
 func TestFoundersMerge(t *testing.T) {
-	for _, sizes := range [][2]int{{1, 1}, {3, 1}, {1, 3}, {3, 3}} {
-		for _, together := range []bool{false, true} {
-			t.Run(fmt.Sprint(sizes, together), func(t *testing.T) {
-				withPods(t, func(p *pods) {
-					hosts := p.add(sizes[0] + sizes[1])
-					p.net.Cut(hosts[:sizes[0]], hosts[sizes[0]:])
-					var all []*noria.Fleet
-					if together {
-						all = p.startAll(hosts, 0)
-					} else {
-						all = append(p.startAll(hosts[:sizes[0]], 0), p.startAll(hosts[sizes[0]:], 0)...)
-					}
-					a, b := all[0], all[sizes[0]]
-					p.spend(a, "a", 4, 4)
-					p.spend(b, "a", 2, 2)
-					p.spend(a, "b", 2, 2)
-					p.spend(b, "b", 4, 4)
-					p.net.Heal()
-					for i := 0; a.Health().Members < len(all) && i < 200 || i < 20; i++ {
-						time.Sleep(200 * time.Millisecond)
-						p.spend(all[i%len(all)], fmt.Sprint("new", i, "-"), 1, 1)
-					}
-					p.awaitHealthy(all...)
-					p.spend(b, "a", 2, 1)
-					p.spend(a, "b", 2, 1)
-				})
-			})
+	testMerge(t, 1, 1, 0, false)
+	testMerge(t, 3, 3, 0, false)
+}
+
+// The same holds for any sizes and numbers of earlier handoffs, and if a new node connects the clusters.
+//
+//test:tier long
+func TestFoundersMergeInAnyShape(t *testing.T) {
+	for _, sizes := range [][2]int{{1, 1}, {2, 2}, {3, 1}, {1, 3}, {3, 3}, {2, 4}, {4, 3}} {
+		for _, pause := range []time.Duration{0, 12 * time.Second} {
+			testMerge(t, sizes[0], sizes[1], pause, false)
+			testMerge(t, sizes[0], sizes[1], pause, true)
 		}
 	}
+}
+
+func testMerge(t *testing.T, left, right int, pause time.Duration, addsNode bool) {
+	t.Run(fmt.Sprint(left, right, pause, addsNode), func(t *testing.T) {
+		withPods(t, func(p *pods) {
+			hosts := p.add(left + right)
+			p.net.Cut(hosts[:left], hosts[left:])
+			all := append(p.startAll(hosts[:left], pause), p.startAll(hosts[left:], pause)...)
+			a, b := all[0], all[left]
+			p.spend(a, "a", 4, 4)
+			p.spend(b, "a", 2, 2)
+			p.spend(a, "b", 2, 2)
+			p.spend(b, "b", 4, 4)
+			if p.net.Heal(); addsNode {
+				all = append(all, p.start(p.add(1)[0]))
+			}
+			for i := 0; a.Health().Members < len(all) && i < 100 || i < 3; i++ {
+				time.Sleep(300 * time.Millisecond)
+				p.spend(all[i%len(all)], fmt.Sprint("new", i, "-"), 1, 1)
+			}
+			p.awaitHealthy(all...)
+			p.spend(b, "a", 2, 1)
+			p.spend(a, "b", 2, 1)
+		})
+	})
 }
 
 // A node with a state directory, or whose key a peer rejects, founds no cluster. Its limits still hold in its process.
