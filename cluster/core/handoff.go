@@ -160,7 +160,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 	n.backlog.touched = 0
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
-		n.dropSuperseded(msg.Parts[i:])
+		n.dropSuperseded(now, msg.Parts[i:])
 		switch accepted, whole := n.takeParcel(now, from, pl); {
 		case whole:
 			r.Taken = append(r.Taken, pl.Partition)

@@ -148,7 +148,7 @@ func (q *partition) recordWhole(pl *Parcel, from *member) {
 func (n *Core) markLost(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	// There were later holders, whose admissions are unknown here. With a journal, the buckets stay, and copies that return add only the rest.
-	if q.state != away && q.completeTerm < q.namedVersion.term && n.Journal == nil {
+	if q.state != away && q.completeTerm < q.namedVersion.term && n.Journal == nil && !n.agreement.IsMerging(now) {
 		n.backlog.touched += n.Store.Drop(p)
 	}
 	q.lostTerm = max(q.term, q.namedVersion.term, 1)

@@ -21,8 +21,9 @@ type Agreement struct {
 	quorumSince        bucket.Instant // when a quorum began to hear this node
 	isFinishing        bool
 	stoppingSince      bucket.Instant
-	revision           uint64 // of the table at the last Advance
-	isChanged          bool   // a status has changed since then
+	mergingUntil       bucket.Instant // see IsMerging
+	revision           uint64         // of the table at the last Advance
+	isChanged          bool           // a status has changed since then
 }
 
 // Local is what an Agreement needs to know of the rest of the node.
@@ -111,6 +112,9 @@ func (a *Agreement) Observe(now bucket.Instant, from ring.Member, encoded string
 	}
 	s := &m.status
 	s.digest, s.seq, m.statusAt = digest, seq, now
+	if s.set != nil && s.set.Origin != t.set.Origin && min(s.set.Origin, t.set.Origin) != 0 {
+		a.mergingUntil = now + bucket.Instant(mergeTime)
+	}
 	if s.set != nil && digest != a.digest && s.set.supersedes(s.hasQuorum, t.set, t.self.status.hasQuorum) {
 		a.adopt(now, s.set)
 	}
@@ -120,6 +124,12 @@ func (a *Agreement) Observe(now bucket.Instant, from ring.Member, encoded string
 		a.acceptor.onRequest(m)
 	}
 }
+
+// mergeTime is longer than two clusters take to merge their partitions.
+const mergeTime = time.Minute
+
+// IsMerging reports whether this node has recently met a separately founded cluster, whose terms are unrelated to its own.
+func (a *Agreement) IsMerging(now bucket.Instant) bool { return now < a.mergingUntil }
 
 // Confirm records that a holder has responded to a message that was sent at the given Instant, with a status that Observe has got.
 func (a *Agreement) Confirm(from ring.Member, sent bucket.Instant, encoded string) {
