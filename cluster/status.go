@@ -48,7 +48,7 @@ type Status struct {
 	Impaired    string      `json:"impaired,omitempty"`     // why this node should get no traffic while others are healthy; "" if it is healthy
 
 	UnknownPartitions int      `json:"unknown_partitions,omitempty"` // partitions in the whole fleet whose spending is lost: see Node.BeginAnew
-	Warnings          []string `json:"warnings,omitempty"`           // one line for each problem with saved state or configuration
+	Warnings          []string `json:"warnings,omitempty"`           // one line for each problem with saved state or other members or configuration
 
 	RejectedReload string `json:"rejected_reload,omitempty"` // see Config.RejectedReload
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
 )
@@ -20,12 +21,12 @@ import (
 //test:tier realtime
 func Example() {
 	ctx := context.Background()
-	first, err := noria.Start(ctx, noria.Config{Name: "orders-1", Listen: "127.0.0.1:0"})
+	first, err := noria.Start(ctx, noria.Config{Name: "orders-1", Listen: "127.0.0.1:0", Node: cluster.Config{Label: "orders"}})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer first.Close()
-	second, err := noria.Start(ctx, noria.Config{Name: "orders-2", Join: []string{first.Addr()}})
+	second, err := noria.Start(ctx, noria.Config{Name: "orders-2", Join: []string{first.Addr()}, Node: cluster.Config{Label: "orders"}})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -45,7 +46,7 @@ func Example() {
 //test:tier realtime
 func ExampleFleet_NamedLimiter() {
 	ctx := context.Background()
-	fleet, err := noria.Start(ctx, noria.Config{Listen: "127.0.0.1:0"})
+	fleet, err := noria.Start(ctx, noria.Config{Listen: "127.0.0.1:0", Node: cluster.Config{Label: "orders"}})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -64,7 +65,7 @@ func ExampleFleet_NamedLimiter() {
 //
 //test:tier realtime
 func Example_middleware() {
-	fleet, err := noria.Start(context.Background(), noria.Config{Listen: "127.0.0.1:0"})
+	fleet, err := noria.Start(context.Background(), noria.Config{Listen: "127.0.0.1:0", Node: cluster.Config{Label: "orders"}})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -93,7 +94,7 @@ func Example_middleware() {
 //test:tier realtime
 func ExampleSlots() {
 	ctx := context.Background()
-	fleet, err := noria.Start(ctx, noria.Config{Listen: "127.0.0.1:0"})
+	fleet, err := noria.Start(ctx, noria.Config{Listen: "127.0.0.1:0", Node: cluster.Config{Label: "orders"}})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -39,6 +39,28 @@ func TestSmallestProgram(t *testing.T) {
 	compile(t, string(program))
 }
 
+// The embedding guide begins with at most ten lines that compile.
+//
+//test:tier process
+//test:race off
+func TestGuideProgram(t *testing.T) {
+	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "start", "embedding.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	body := regexp.MustCompile("(?s)```go\n(.*?)```").FindStringSubmatch(string(page))[1]
+	if lines := strings.Count(body, "\n"); lines > 10 {
+		t.Errorf("the first example has %d lines, expected at most 10", lines)
+	}
+	compile(t, `package main
+import ("context"; "log"; "net/http"; "os")
+import "github.com/noriahq/noria/cluster"
+import "github.com/noriahq/noria/transport/middleware"
+import "github.com/noriahq/noria/transport/noria"
+var mux = http.NewServeMux()
+func main() {`+body+"}")
+}
+
 // compile fails t if program, a main.go, does not compile.
 func compile(t *testing.T, program string) {
 	t.Helper()

@@ -123,7 +123,7 @@ func TestNeverFounds(t *testing.T) {
 	}
 }
 
-// After Start has given up, the node joins a late peer. What it admitted and reserved meanwhile still counts.
+// After Start has given up, the node joins a late peer. Its spend until then still counts, and its slots stay valid.
 func TestLatePeer(t *testing.T) {
 	withPods(t, func(p *pods) {
 		hosts := p.add(2)
