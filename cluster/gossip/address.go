@@ -97,17 +97,22 @@ func isLocalIP(ip netip.Addr) bool {
 	return false
 }
 
-// publicIP returns the first global address of an interface that is up, preferably IPv4, or nil.
-func publicIP() (first net.IP) {
+// interfaceAddrs returns the addresses of the interfaces that are up, except loopback.
+func interfaceAddrs() (all []net.Addr) {
 	interfaces, _ := net.Interfaces() // none after an error
 	for _, in := range interfaces {
-		addrs, _ := in.Addrs() // as above
-		for _, a := range addrs {
-			n, ok := a.(*net.IPNet)
-			isUsable := ok && in.Flags&(net.FlagUp|net.FlagLoopback) == net.FlagUp && n.IP.IsGlobalUnicast()
-			if isUsable && (first == nil || first.To4() == nil && n.IP.To4() != nil) {
-				first = n.IP
-			}
+		if addrs, err := in.Addrs(); err == nil && in.Flags&(net.FlagUp|net.FlagLoopback) == net.FlagUp {
+			all = append(all, addrs...)
+		}
+	}
+	return all
+}
+
+// publicIP returns the first global address among addrs, preferably IPv4, or nil.
+func publicIP(addrs []net.Addr) (first net.IP) {
+	for _, a := range addrs {
+		if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() && (first == nil || first.To4() == nil && n.IP.To4() != nil) {
+			first = n.IP
 		}
 	}
 	return first

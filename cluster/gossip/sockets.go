@@ -127,7 +127,7 @@ func (s *sockets) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	}
 	ip := net.ParseIP(private)
 	if ip == nil {
-		ip = publicIP()
+		ip = publicIP(interfaceAddrs())
 	}
 	if ip == nil {
 		return nil, at.Port, errors.New("this machine has no private or public IP")

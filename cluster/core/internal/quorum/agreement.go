@@ -112,7 +112,7 @@ func (a *Agreement) Observe(now bucket.Instant, from ring.Member, encoded string
 	}
 	s := &m.status
 	s.digest, s.seq, m.statusAt = digest, seq, now
-	if s.set != nil && s.set.Origin != t.set.Origin && min(s.set.Origin, t.set.Origin) != 0 {
+	if other := s.set; other != nil && other.Origin != t.set.Origin && min(other.Origin, t.set.Origin) != 0 {
 		a.mergingUntil = now + bucket.Instant(mergeTime)
 	}
 	if s.set != nil && digest != a.digest && s.set.supersedes(s.hasQuorum, t.set, t.self.status.hasQuorum) {
