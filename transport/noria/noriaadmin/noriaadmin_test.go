@@ -108,7 +108,7 @@ func TestJoiningFleet(t *testing.T) {
 		}
 		seed := network.Host()
 		f, err := start(network.Host(), time.Second, seed+":7946")
-		defer f.Close()
+		defer func() { f.Close() }()
 		if err == nil {
 			t.Fatal("Start succeeded without its seed")
 		}
@@ -127,10 +127,10 @@ func TestJoiningFleet(t *testing.T) {
 		}
 
 		other, err := start(seed, 0)
-		defer other.Close()
 		if err != nil {
 			t.Fatal(err)
 		}
+		defer other.Close()
 		time.Sleep(time.Minute)
 		expect(t, h, "GET /readyz?strict", 200, "ready")
 		expect(t, h, "GET /console/state", 200, `"id":"`+seed, auth)
