@@ -88,7 +88,9 @@ func (c *hostCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.
 	secured, info, err := c.TransportCredentials.ServerHandshake(conn)
 	if err != nil && !errors.Is(err, credentials.ErrConnDispatched) {
 		c.t.count.refused.Add(1)
-		c.t.complain("connection of a peer refused", conn.RemoteAddr().String(), explain(err))
+		if !errors.Is(err, io.EOF) { // a canceled probe or a TCP health check
+			c.t.complain("connection of a peer refused", conn.RemoteAddr().String(), explain(err))
+		}
 	}
 	if err != nil {
 		return nil, nil, err
