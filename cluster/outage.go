@@ -23,7 +23,7 @@ type outage struct {
 }
 
 const (
-	// certainAfter is how long an outage lasts before a holder is certain of it. A fleet that is starved of processors for a
+	// certainAfter is how long an outage lasts before a node is certain of it. A fleet that is starved of processors for a
 	// moment gets its majority back within that time.
 	certainAfter = time.Second
 
@@ -47,7 +47,7 @@ func (d *driver) updateOutage(c *core.Core, now bucket.Instant) {
 		o.since.CompareAndSwap(0, int64(now)+1)
 	}
 	start, isOut := o.start()
-	isCertain := isOut && v != nil && (d.isGateway() || now.Sub(start) >= certainAfter) && v.lacksMajority(c, now)
+	isCertain := isOut && v != nil && now.Sub(start) >= certainAfter && v.lacksMajority(c, now)
 	if o.isCertain.Swap(isCertain) != isCertain {
 		d.waiters.wake()
 	}

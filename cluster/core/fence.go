@@ -62,6 +62,12 @@ func (f *fence) endRest() {
 	}
 }
 
+// A sharedView is the last view that this node has left while a member had it too.
+type sharedView struct {
+	epoch  uint64
+	leftAt bucket.Instant
+}
+
 // awaitFence records that m may still decide although it has disappeared from the view, because the membership may be wrong. m
 // stops deciding no later than Config.Fence after this node's last answer to it.
 //
@@ -73,7 +79,9 @@ func (n *Core) awaitFence(now bucket.Instant, m *member) {
 		return
 	}
 	drift := n.Fence / 32 // more than the difference of two clocks after that time
-	sawOthers := m.epoch != n.epoch && m.epoch != 0 || now-n.strangerAt < bucket.Instant(2*n.Beat)
+	// Members that crash together disappear one by one. The later ones have seen nobody that this node has not just seen.
+	isJustBehind := m.epoch == m.shared.epoch && now.Sub(m.shared.leftAt) < n.Fence/2
+	sawOthers := m.epoch != n.epoch && m.epoch != 0 && !isJustBehind || now-n.strangerAt < bucket.Instant(2*n.Beat)
 	until := m.answeredAt + bucket.Instant(n.Fence+drift)
 	if sawOthers {
 		until = max(until, min(now, until)+bucket.Instant(n.Fence)) // m has handed nothing over after its fence

@@ -75,6 +75,7 @@ type member struct {
 	heardAt    bucket.Instant // the last time at which it certainly heard this node: the time at which its last answered message was sent
 	answeredAt bucket.Instant // when this node last answered it
 	epoch      uint64         // the epoch of its view, as far as this node knows
+	shared     sharedView
 	beatAt     bucket.Instant // when the last beat was sent
 	gatewaysAt bucket.Instant // when the last beat with missing gateways was sent
 	rechecked  bool           // since it joined or began to leave, this node has asked it about all partitions that this node holds
@@ -174,6 +175,9 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 		if i >= 0 && v.Members[i].Boot == m.boot && !v.Members[i].Gateway {
 			m.rechecked = m.rechecked && m.draining == v.Members[i].Draining
 			m.draining = v.Members[i].Draining
+			if m.epoch == n.epoch {
+				m.shared = sharedView{m.epoch, now}
+			}
 			continue
 		}
 		delete(n.members, id)
