@@ -2,8 +2,11 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 
+	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/ring"
 )
@@ -35,6 +38,27 @@ func (n *Node) JoinErr() error {
 		return nil
 	}
 	return n.membership.joiner.Err()
+}
+
+// addJoinWarnings adds to s why n has not joined its cluster, or may be in the wrong one.
+func addJoinWarnings(s *Status, n *Node) {
+	g, v := n.openGossip(), n.view.Load()
+	if g == nil {
+		return
+	}
+	if err := n.JoinErr(); err != nil && v == nil {
+		s.JoinError = fmt.Sprintf("%v: %v", ErrNotReady, err)
+		if errors.Is(err, ErrNoSeed) && !errors.Is(err, gossip.ErrSecret) {
+			s.JoinError += "; start a seed or, if none will come back, restart this node with --serve-alone"
+		}
+		s.Warnings = append(s.Warnings, s.JoinError)
+	}
+	if err := g.SecretErr(); err != nil && v != nil && len(v.members) == 1 {
+		s.Warnings = append(s.Warnings, fmt.Sprintf("this node is alone, and rejected a possible peer within the last minute: %v", err))
+	}
+	if other := g.OtherProgram(); other != "" {
+		s.Warnings = append(s.Warnings, fmt.Sprintf("the programs %q and %q share this cluster; give each its own label", n.config.Program, other))
+	}
 }
 
 // Join joins a cluster through the given seeds, which are gossip addresses. After a seed has answered, Join waits until all

@@ -307,7 +307,7 @@ func (s *ledgerStore) addProblems(to *Status) {
 	if s.wasDamaged.Load() {
 		to.State.Skipped++
 	}
-	if to.Ledger.Untrusted != "" {
+	if to.Ledger.Untrusted != "" && to.JoinError == "" { // its advice works only after a join
 		to.Warnings = append(to.Warnings, to.Ledger.Untrusted)
 	}
 }

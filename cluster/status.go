@@ -51,6 +51,7 @@ type Status struct {
 	Warnings          []string `json:"warnings,omitempty"`           // one line for each problem with saved state or other members or configuration
 
 	RejectedReload string `json:"rejected_reload,omitempty"` // see Config.RejectedReload
+	JoinError      string `json:"join_error,omitempty"`      // why the node has not joined yet, with advice; also in Warnings
 
 	Certificate *CertificateStatus `json:"certificate,omitempty"` // the certificate that expires next, or nil; Node.Status leaves it nil
 	Admin       string             `json:"admin,omitempty"`       // address of the admin port; empty without one; Node.Status leaves it empty
@@ -132,11 +133,7 @@ func (n *Node) Status() Status {
 	}
 	s.Impaired = impairment(withCore(&n.driver, func(*core.Core) core.Health { return n.stepDown.health }), s.SteppedDown == n.name, n.core.IsDeciding(n.now()))
 	s.Warnings = s.warnings(n.core.Partitions)
-	if g := n.openGossip(); g != nil {
-		if other := g.OtherProgram(); other != "" {
-			s.Warnings = append(s.Warnings, fmt.Sprintf("the programs %q and %q share this cluster; give each its own label", n.config.Program, other))
-		}
-	}
+	addJoinWarnings(&s, n)
 	n.ledger.store.addProblems(&s)
 	if rejected := n.config.RejectedReload; rejected != nil {
 		if s.RejectedReload = rejected(); s.RejectedReload != "" {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 )
 
 // ErrSecret is wrapped by the error of a join if a node responds, but the two do not accept each other's encryption: their secrets
@@ -77,6 +78,21 @@ func explainEncryption(text string) error {
 		if strings.Contains(text, rule.part) {
 			return fmt.Errorf("%w: %s", ErrSecret, rule.means)
 		}
+	}
+	return nil
+}
+
+// A mismatch is gossip that was rejected because of its encryption.
+type mismatch struct {
+	err error
+	at  time.Time
+}
+
+// SecretErr returns an ErrSecret if gossip was rejected because of its encryption within the last minute, and otherwise nil. Any
+// process that reaches the port can cause that, so use it only for diagnostics.
+func (g *Gossip) SecretErr() error {
+	if m := g.journal.mismatch.Load(); m != nil && time.Since(m.at) < time.Minute {
+		return m.err
 	}
 	return nil
 }

@@ -22,6 +22,7 @@ type journal struct {
 	logger *slog.Logger
 	lines  chan slog.Record
 	troubles
+	mismatch atomic.Pointer[mismatch] // the latest one
 
 	mu   sync.Mutex
 	said map[string]time.Time // guarded by mu
@@ -87,6 +88,9 @@ func (j *journal) Write(line []byte) (int, error) {
 		text = after
 	}
 	j.countEvent(text)
+	if err := explainEncryption(text); err != nil {
+		j.mismatch.Store(&mismatch{err: err, at: time.Now()})
+	}
 	for _, w := range warningRules() {
 		if strings.Contains(text, w.part) {
 			j.warn(w.part, w.message, slog.String("err", text))

@@ -863,10 +863,11 @@ components:
         uptime_ns: {type: integer, format: int64}
         state: {type: object, description: "Snapshot and journal status, with --state."}
         rejected_reload: {type: string, description: "Why the node still uses an earlier version of a configuration file."}
+        join_error: {type: string, description: "Why the node has not joined yet."}
         stepped_down: {type: string, description: "The holder that has stepped down, if any."}
         impaired: {type: string, description: "Why this node has stepped down or cannot use its disk, if so."}
         unknown_partitions: {type: integer, format: int64, description: "Partitions across the cluster whose spend is lost, if any."}
-        warnings: {type: array, items: {type: string}, description: "Persistence warnings."}
+        warnings: {type: array, items: {type: string}, description: "Persistence, membership and configuration warnings."}
         ledger: {type: object, description: "The entry count and digest of the node's ledger. Omitted if the ledger is empty."}
         certificate: {type: object, description: "The certificate that expires next."}
         admin: {type: string, description: "The admin address."}

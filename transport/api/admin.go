@@ -47,7 +47,8 @@ func writeReadyz(w http.ResponseWriter, s cluster.Status, strict bool) {
 			why = trouble
 		case len(s.Problems) > 0:
 			why = strings.Join(s.Problems, "\n")
-		case len(s.Members) == 0: // the error already gives the reason
+		case len(s.Members) == 0:
+			why = cmp.Or(s.JoinError, why)
 		case s.Role == cluster.RoleGateway && !s.HasHolder():
 			why = "this gateway has not discovered a holder"
 		default:

@@ -55,6 +55,8 @@ func TestAdmin(t *testing.T) {
 	f.status.Members = nil
 	f.mu.Unlock()
 	check("/readyz", 503, cluster.ErrNotReady.Error())
+	f.status.JoinError = "secret mismatch"
+	check("/readyz", 503, "secret mismatch")
 	check("/debug/pprof/", 200, "goroutine")
 	check("/debug/pprof/cmdline", 200, "test")
 	check("/nothing", 404, "")

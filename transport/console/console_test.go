@@ -445,3 +445,12 @@ func TestSentence(t *testing.T) {
 		}
 	}
 }
+
+// A stopping member is said to hand off partitions only while it has some.
+func TestDrainingReason(t *testing.T) {
+	for held, expected := range []string{"finishing requests", "handing off"} {
+		if health, why := healthOf(&cluster.MemberStatus{Draining: true}, &cluster.Report{Partitions: held}); health != Draining || !strings.HasPrefix(why, expected) {
+			t.Errorf("with %d partitions: %v, %q, expected %q", held, health, why, expected)
+		}
+	}
+}

@@ -306,6 +306,8 @@ func healthOf(of *cluster.MemberStatus, r *cluster.Report) (Health, string) {
 		return Silent, "not responding: " + r.Err
 	case r.Err != "":
 		return Unknown, r.Err
+	case of.Draining && r.Partitions == 0:
+		return Draining, "finishing requests in progress before leaving"
 	case of.Draining:
 		return Draining, "handing off its partitions before leaving"
 	case !r.Ready:

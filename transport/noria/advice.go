@@ -20,6 +20,8 @@ func newAdviser() adviser {
 			"noria members", "fleet.Node().Status",
 			"noria state begin-anew", "fleet.Node().BeginAnew",
 			"--max-keys", "Config.Node.MaxKeys",
+			"Advertise (--advertise-gossip, or --advertise-peer for both ports)", "Config.Node.GossipAdvertise",
+			"--serve-alone", "Config.Node.Alone",
 			"--advertise-peer", "Config.Peers.Advertise",
 			"--advertise-gossip", "Config.Node.GossipAdvertise",
 			"--state", "Config.Node.State",
@@ -47,3 +49,10 @@ func (a adviser) rewriteRecord(old slog.Record) slog.Record {
 	}
 	return record
 }
+
+// An advisedError is an error whose advice is rewritten.
+type advisedError struct{ error }
+
+func (e advisedError) Error() string { return newAdviser().rewrite(e.error.Error()) }
+
+func (e advisedError) Unwrap() error { return e.error }

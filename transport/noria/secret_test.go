@@ -174,3 +174,64 @@ func TestOpenPortWarning(t *testing.T) {
 		}
 	}
 }
+
+// A lone node reports peers with another secret for a minute, and stays ready. A node that has peers ignores them.
+func TestLoneNodeReportsSecretMismatch(t *testing.T) {
+	for _, c := range []struct {
+		own, other string
+		nodes      int
+	}{{"", oldSecret, 1}, {newSecret, oldSecret, 1}, {oldSecret, "", 1}, {"", oldSecret, 2}} {
+		bubble.Test(t, func(t *testing.T) {
+			t.Cleanup(func() { time.Sleep(time.Minute) })
+			r := &secretRollout{t: t, network: clustertest.NewNet(1)}
+			for range c.nodes {
+				r.addNode(Config{Secret: c.own})
+			}
+			other, _ := r.startNode(Config{Secret: c.other, StartWait: 3 * time.Second})
+			if s := other.Node().Status(); !strings.Contains(s.JoinError, "cluster secret") || strings.Contains(s.JoinError, "--serve-alone") {
+				t.Errorf("%+v: the join error is %q", c, s.JoinError)
+			}
+			seed := r.nodes[0]
+			if h := seed.Health(); strings.Contains(fmt.Sprint(h.Problems), "cluster secret") != (c.nodes == 1) || !seed.Node().Status().Ready {
+				t.Errorf("%+v: %+v", c, h)
+			}
+			other.Close()
+			time.Sleep(70 * time.Second)
+			if h := seed.Health(); len(h.Problems) > 0 {
+				t.Errorf("%+v: a minute later: %+v", c, h)
+			}
+		})
+	}
+}
+
+// The status of a node whose seeds are down says how to go on without them.
+func TestStatusWithSeedsDown(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) })
+		r := &secretRollout{t: t, network: clustertest.NewNet(1)}
+		f, _ := r.startNode(Config{Join: []string{r.network.Host() + ":7946"}})
+		if s := f.Node().Status(); len(s.Problems) > 0 || !strings.Contains(fmt.Sprint(s.Warnings), "--serve-alone") {
+			t.Errorf("problems %q, warnings %q", s.Problems, s.Warnings)
+		}
+	})
+}
+
+// Errors of Start name fields instead of flags, and keep their cause.
+func TestStartErrorAdvice(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		cause := errors.New("set Advertise (--advertise-gossip, or --advertise-peer for both ports)")
+		ctx, cancel := context.WithCancelCause(t.Context())
+		cancel(cause)
+		network, c := clustertest.NewNet(1), Config{Logger: slog.New(slog.DiscardHandler)}
+		host := network.Host()
+		c.Listen, c.Join = host+":7946", []string{network.Host() + ":7946"}
+		c.Node.GossipTransport, _ = network.Transport(c.Listen)
+		c.Peers.Listener, _ = network.Listen(host + ":7947")
+		f, err := Start(ctx, c)
+		if !errors.Is(err, cause) || !strings.Contains(err.Error(), "set Config.Node.GossipAdvertise") {
+			t.Errorf("Start: %v", err)
+		}
+		f.Close()
+		time.Sleep(time.Minute)
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -43,8 +44,9 @@ type Keys struct {
 	peers  *peerCredentials
 }
 
-// Derive returns the keys for text, which has 1 to 16 random values of at least 32 characters, separated by white space. A node
-// uses the first value and accepts all. The mode is Accept, Use or Require; "" means Require. Errors quote neither argument.
+// Derive returns the keys for text, which has 1 to 16 random values of at least 32 characters, separated by white space. None may
+// start with #. A node uses the first value and accepts all. The mode is Accept, Use or Require; "" means Require.
+// Errors quote neither argument.
 func Derive(text, mode string) (*Keys, error) {
 	mode = cmp.Or(mode, Require)
 	plaintext, ok := map[string]gossip.Plaintext{Accept: gossip.SendPlaintext, Use: gossip.AcceptPlaintext, Require: gossip.RejectPlaintext}[mode]
@@ -77,6 +79,8 @@ func splitValues(text string) ([]string, error) {
 		return nil, errors.New("the secret is blank: " + generateHint)
 	case !utf8.ValidString(text):
 		return nil, errors.New("the secret is not text: " + generateHint)
+	case slices.ContainsFunc(values, func(v string) bool { return v[0] == '#' }):
+		return nil, errors.New("comments are not allowed in a secret, and no value may start with #: remove it, or " + generateHint)
 	case len(values) > gossip.MaxKeys:
 		return nil, fmt.Errorf("%d secrets: expected at most %d, separated by white space", len(values), gossip.MaxKeys)
 	}

@@ -51,6 +51,8 @@ func TestDerivedKeysStay(t *testing.T) {
 func TestInvalidSecrets(t *testing.T) {
 	for _, c := range []struct{ text, mode, expected string }{
 		{" \n", "", "blank"},
+		{"# rotated in May\n" + first, "", "comments are not allowed"},
+		{first + "\n#" + second, "", "comments are not allowed"},
 		{first[:31] + "\n", "", "31 characters, expected at least 32"},
 		{second + " " + first[:16], "", "secret 2 of 2 is too short"},
 		{first + "\xff", "", "not text"},

@@ -111,6 +111,8 @@ func statusOf(fleet *noria.Fleet) cluster.Status {
 	if h.Members > 0 { // h has them, with advice for an embedding service
 		s.Problems, s.Warnings = nil, nil
 	}
+	s.Warnings = slices.DeleteFunc(s.Warnings, func(w string) bool { return w == s.JoinError }) // h has it, without advice about flags
+	s.JoinError = ""
 	s.Problems = append(slices.DeleteFunc(h.Problems, func(p string) bool { return p == s.Trouble() }), s.Problems...)
 	return s
 }

@@ -3,6 +3,8 @@ package commands
 import (
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -78,5 +80,37 @@ func TestHealthTLS(t *testing.T) {
 	defer other.Close()
 	if status, _, errs := once(t, nil, "health", "--admin", other.Listener.Addr().String()); status != cli.StatusUnreachable || !strings.Contains(errs, "not a node's admin port") {
 		t.Errorf("health of something else ends with %d, %q, want %d", status, errs, cli.StatusUnreachable)
+	}
+}
+
+// Forgetting members warns about their spend, also without a prompt.
+func TestForgetWarnsAboutSpend(t *testing.T) {
+	admin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = w.Write([]byte(`{"forgotten":["b"]}`))
+	}))
+	defer admin.Close()
+	status, out, errs := once(t, nil, "members", "forget", "b", "--admin", admin.Listener.Addr().String())
+	if status != cli.StatusFine || out != "forgotten: b\n" || !strings.Contains(errs, "becomes unknown") {
+		t.Errorf("members forget ends with %d, %q, %q", status, out, errs)
+	}
+}
+
+// An unfinished secret rollout is a warning in the status, and leaves the node healthy.
+//
+//test:tier realtime
+func TestSecretModeWarning(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(file, []byte(strings.Repeat("ab", 16)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, mode := range []string{"accept", "use", "require"} {
+		_, ready := serveNode(t, "--secret-file", file, "--secret-mode", mode)
+		if status, out, _ := once(t, nil, "status", "--node", ready.GRPC); status != cli.StatusFine || strings.Contains(out, "--secret-mode") == (mode == "require") {
+			t.Errorf("%s: status ends with %d, %s", mode, status, out)
+		}
+		if status, out, _ := once(t, nil, "health", "--strict", "--admin", ready.Admin); status != cli.StatusFine {
+			t.Errorf("%s: health ends with %d, %s", mode, status, out)
+		}
 	}
 }

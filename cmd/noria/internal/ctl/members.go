@@ -93,6 +93,9 @@ func membersText(c cli.Paint, a clusteradmin.MembersAnswer) func(io.Writer) {
 const forgetCost = `State held only by these members is lost: their keys restart with full buckets, or according to cold_start. If one is still
 running behind a network partition, both sides admit their full limits (split brain).`
 
+// forgetSpend says what forgetting members does to persisted spend.
+const forgetSpend = `With --state, spend whose only copies were on these members becomes unknown; "noria status" shows how much.`
+
 // newMembersForget returns the command members forget.
 func newMembersForget(p *cli.Process) *cobra.Command {
 	var (
@@ -105,7 +108,7 @@ func newMembersForget(p *cli.Process) *cobra.Command {
 		Long: `Treats missing members as having left, so that the others regain quorum. The node you contact informs the rest of the
 cluster. Use this only for permanently lost hosts.
 
-` + forgetCost + `
+` + forgetCost + "\n" + forgetSpend + `
 
 A member that responds is never forgotten. If no node can verify that a member is dead, the command prompts for confirmation
 unless you pass --yes. A forgotten member can rejoin. Requires an admin token, if configured.`,
@@ -132,7 +135,7 @@ func forgetMembers(ctx context.Context, p *cli.Process, c *Client, names []strin
 	}
 	a, err := c.forget(ctx, q)
 	if err == nil && a.Unsure {
-		fmt.Fprintf(p.Stderr, "%s\n%s\n", a.Error, forgetCost)
+		fmt.Fprintf(p.Stderr, "%s\n%s\n%s\n", a.Error, forgetCost, forgetSpend)
 		if !confirmed(p, "Forget "+strings.Join(names, ", ")+"? Type yes: ") {
 			return &cli.Exit{Status: cli.StatusFailed, Err: errors.New("no member was forgotten; if you know that they are gone, add --yes")}
 		}
@@ -145,6 +148,7 @@ func forgetMembers(ctx context.Context, p *cli.Process, c *Client, names []strin
 	case a.Error != "":
 		return &cli.Exit{Status: cli.StatusFailed, Err: errors.New(a.Error)}
 	}
+	fmt.Fprintln(p.Stderr, forgetSpend)
 	return c.Out.Print(p.Stdout, a, func(w io.Writer) {
 		fmt.Fprintf(w, "forgotten: %s\n", strings.Join(names, ", "))
 	})

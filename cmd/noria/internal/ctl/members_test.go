@@ -54,3 +54,16 @@ func TestMissingHoldersAreCounted(t *testing.T) {
 		t.Errorf("without gateways the text is %q, want %q", got, want)
 	}
 }
+
+// Status explains why a node is no member, or why a member may not count.
+func TestStatusWithoutQuorum(t *testing.T) {
+	for expected, s := range map[string]cluster.Status{
+		`not ready, not a member of "noria"`: {Label: "noria"},
+		"returned without its disk":          {Outage: 1, State: &cluster.StateStatus{}, Members: make([]cluster.MemberStatus, 2)},
+	} {
+		var b strings.Builder
+		if statusText(false, s)(&b); !strings.Contains(b.String(), expected) {
+			t.Errorf("expected %q in %s", expected, &b)
+		}
+	}
+}

@@ -93,10 +93,17 @@ func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
 		if !s.Ready {
 			ready = c.Yellow("not ready")
 		}
-		fmt.Fprintf(w, "%s %s, one of %d in %q, up %s\n", c.Bold(string(s.Node)), ready, len(s.Members), s.Label, cli.Lasting(s.Uptime))
+		membership := "not a member of"
+		if len(s.Members) > 0 {
+			membership = fmt.Sprintf("one of %d in", len(s.Members))
+		}
+		fmt.Fprintf(w, "%s %s, %s %q, up %s\n", c.Bold(string(s.Node)), ready, membership, s.Label, cli.Lasting(s.Uptime))
 		if trouble := s.Trouble(); trouble != "" {
 			fmt.Fprintln(w, c.Yellow("degraded: "+trouble))
 			fmt.Fprintln(w, `  "noria members" lists missing members; if they are permanently lost, run "noria members forget NAME..." to restore quorum`)
+			if s.State != nil && len(s.Members) > 1 {
+				fmt.Fprintln(w, "  a holder that returned without its disk does not count toward quorum until the others admit it")
+			}
 		}
 		if s.QuotasDropped+s.QuotasRefused > 0 {
 			fmt.Fprintln(w, c.Yellow(fmt.Sprintf("no room for quotas: spend was dropped for %s keys, and %s requests for new keys were rejected; raise --max-keys",

@@ -161,6 +161,7 @@ func newNode(s settings.Settings, guard func(*peer.Config, *cluster.Config) erro
 // openDoors opens the ports for clients, and the admin port.
 func (s *Server) openDoors() error {
 	s.limiter = &limiter{Node: s.Node, stopping: s.stopping, nextEnd: s.nextEnd, admin: func() string { return s.open[settings.PortAdmin] }}
+	s.limiter.rollsOutSecret = s.Settings.Guards.RollsOutSecret()
 	s.intake.gate = s.newGate()
 	b := &s.Settings.Bounds
 	s.Host = door.Host{Gate: s.intake.gate, Requests: s.requests, Traces: s.traces, Asker: reconnect.New(b.ConnAge), Renews: b.ConnAge > 0, Streams: b.Streams}
