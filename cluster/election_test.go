@@ -342,24 +342,26 @@ func TestMoreHoldWhenRoomIsShort(t *testing.T) {
 //
 //test:tier long
 func TestHoldersKilledInQuickSuccession(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		c := autoFleet(t, numbered("a", 8), nil)
-		c.Add(numbered("b", 8)...)
-		settleRoles(c)
-		c.Net.SetLatency(time.Millisecond)
-		var added []*cluster.Node
-		for _, name := range numbered("b", 8) {
-			added = append(added, c.Node(name))
-		}
-		stop := checkSteadily(t, 25*time.Millisecond, added...)
-		for pair := range slices.Chunk(numbered("a", 8), 2) {
-			time.Sleep(900 * time.Millisecond)
-			c.Kill(pair[0])
-			c.Kill(pair[1])
-		}
-		time.Sleep(8 * time.Second)
-		if longest, degraded := stop(); degraded > 0 || longest > 3*time.Second {
-			t.Errorf("%d checks are degraded, and one waited %v; expected none, and at most 3s", degraded, longest)
-		}
-	})
+	for pause, bound := range map[time.Duration]time.Duration{600 * time.Millisecond: 5 * time.Second, 900 * time.Millisecond: 3 * time.Second} {
+		bubble.Test(t, func(t *testing.T) {
+			c := autoFleet(t, numbered("a", 8), nil)
+			c.Add(numbered("b", 8)...)
+			settleRoles(c)
+			c.Net.SetLatency(time.Millisecond)
+			var added []*cluster.Node
+			for _, name := range numbered("b", 8) {
+				added = append(added, c.Node(name))
+			}
+			stop := checkSteadily(t, 25*time.Millisecond, added...)
+			for pair := range slices.Chunk(numbered("a", 8), 2) {
+				time.Sleep(pause)
+				c.Kill(pair[0])
+				c.Kill(pair[1])
+			}
+			time.Sleep(8 * time.Second)
+			if longest, degraded := stop(); degraded > 0 || longest > bound {
+				t.Errorf("kills %v apart: %d checks are degraded, and one waited %v; expected none, and at most %v", pause, degraded, longest, bound)
+			}
+		})
+	}
 }

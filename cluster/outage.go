@@ -56,7 +56,9 @@ func (d *driver) updateOutage(c *core.Core, now bucket.Instant) {
 // lacksMajority reports whether at most half of the members that count are reachable.
 func (v *view) lacksMajority(c *core.Core, now bucket.Instant) bool {
 	if c.Size() == 0 && !c.IsAdmitted() { // no member has answered this node yet
-		return countReachable(v.holders(), now) <= 1
+		// Candidates count: if all holders have crashed, they are about to hold too.
+		mayHold := slices.DeleteFunc(slices.Clone(v.members), func(m *member) bool { return m.Gateway && !m.Candidate })
+		return countReachable(mayHold, now) <= 1
 	}
 	return 2*countReachable(v.voters(c), now) <= c.Size()
 }
