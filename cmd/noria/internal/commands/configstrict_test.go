@@ -26,7 +26,7 @@ func TestCheckServeFlags(t *testing.T) {
 		{"--name=a", "true", ""},
 		{"--api\n127.0.0.1:0\n--config=noria.yaml\n", "false", ""},
 		{"--upstream=http://127.0.0.1:9", "true", "the policy has routes"},
-		{"--nmae=a", "true", "noria serve --help"},
+		{"--no-such-flag=a", "true", "noria serve --help"},
 		{"stray", "true", "stray"},
 	} {
 		status, _, errs := once(t, []string{"NORIA_NODE_INSECURE=" + c.insecure}, "config", "check", "--serve-flags="+c.flags, path)
