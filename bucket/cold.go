@@ -61,6 +61,25 @@ func (s *Store) SetCold(part int, since Instant, cold bool) {
 // Import.
 func (s *Store) Cold(part int) (since Instant, cold bool) { return s.cold.get(part) }
 
+// DropRates removes the buckets of steady rates in partition part, and returns their number. Use it on an outdated copy of a
+// cold partition, so that these keys follow their ColdStart. Quotas, windows and slots stay. Replicas are not notified.
+func (s *Store) DropRates(part int) (dropped int) {
+	if !s.hasPartition(part) {
+		return 0
+	}
+	sh := s.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	s.markModified()
+	for _, r := range sh.recordsOf(s.numberOf(part), s.width) {
+		if p := s.plans.at(r.plan()); !hasPeriod(p) && !p.HasSlots() {
+			s.dropRecord(part>>s.width, r)
+			dropped++
+		}
+	}
+	return dropped
+}
+
 // newBucket returns the initial bucket of a key in partition part.
 func (s *Store) newBucket(now Instant, part int, p *limit.Plan, start ColdStart) limit.Bucket {
 	if start != Empty {

@@ -2,6 +2,7 @@ package core
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -88,5 +89,41 @@ func TestFormerHolderKeepsLaterReplicaKnown(t *testing.T) {
 	a.keepAsReplica(l.now, p, b, next)
 	if _, cold := a.Replicas.Cold(p); cold || a.parts[p].replicaTerm != next {
 		t.Errorf("the replica has the term %d, want %d; it is cold: %v", a.parts[p].replicaTerm, next, cold)
+	}
+}
+
+// A former holder returns after its successor and that one's heir are lost. Its outdated rate buckets must not grant the tokens that
+// the successor has spent. Its quota spend still counts.
+func TestOutdatedRatesStartCold(t *testing.T) {
+	rate := bucket.Request{Key: "rate", Limit: bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 2}, Cost: 1, ColdStart: bucket.Empty}
+	for fault, repair := range map[string]string{"isolate": "repair", "kill": "start"} {
+		t.Run(fault, func(t *testing.T) {
+			s := startFive(t, true)
+			p := strings.Index(s.holders(), "a")
+			takeRate := func(id ring.Member) bool {
+				d, err := s.cores[id].Store.Take(s.now, p, &rate)
+				if err != nil {
+					t.Fatal(err)
+				}
+				return d.Allowed
+			}
+			takeRate("a")
+			s.takeTokens(p, "quota", 6)
+			s.wait("1s")
+			s.do(fault, []string{"a"})
+			s.wait("3s")
+			next := ring.Member(s.holders()[p : p+1])
+			takeRate(next)
+			s.wait("200ms")
+			s.do("kill", []string{string(next), string(s.cores[next].parts[p].heir.id)})
+			s.do(repair, []string{"a"})
+			s.wait("6s")
+			if takeRate("a") {
+				t.Error("a burst of 2 admitted a third request")
+			}
+			if s.takeTokens(p, "quota", 5) || !s.takeTokens(p, "quota", 4) {
+				t.Error("expected the quota to have 4 tokens left")
+			}
+		})
 	}
 }

@@ -147,9 +147,17 @@ func (q *partition) recordWhole(pl *Parcel, from *member) {
 // markLost records that p has lost buckets. p starts again at now.
 func (n *Core) markLost(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	// There were later holders, whose admissions are unknown here. With a journal, the buckets stay, and copies that return add only the rest.
-	if q.state != away && q.completeTerm < q.namedVersion.term && n.Journal == nil && !n.agreement.IsMerging(now) {
-		n.backlog.touched += n.Store.Drop(p)
+	// Outdated buckets lack later admissions, and would exempt their keys from the cold start. With a journal, quotas and windows
+	// stay: they are marked as unknown, and copies that return add only the rest.
+	drop, isMerging := n.Store.Drop, n.agreement.IsMerging(now)
+	if n.Journal != nil {
+		drop = n.Store.DropRates
+	}
+	if q.state != away && q.completeTerm < q.namedVersion.term && !isMerging {
+		n.backlog.touched += drop(p)
+	}
+	if saved := q.savedReplica(); q.savedTerm > 0 && q.saved.isJournaled && saved.isOld(q.namedVersion) && !isMerging {
+		n.backlog.touched += n.Saved.DropRates(p)
 	}
 	q.lostTerm = max(q.term, q.namedVersion.term, 1)
 	n.Store.SetCold(p, now, true)
