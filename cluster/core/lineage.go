@@ -86,3 +86,13 @@ func (q *partition) attachLineage(now bucket.Instant, of *bucket.Store, pl *Parc
 		pl.States = append(pl.States, l.Shares(now, &pl.Changes[i].State)...)
 	}
 }
+
+// lacksLineage reports whether msg has changes without their lineage, for a replica that is not whole. If the sender has another view,
+// it may have meant them for an earlier run of this node, which had a whole replica. Such a message must be rejected.
+func (s *replicaStore) lacksLineage(msg *Message) bool {
+	return msg.Kind == Replicate && slices.ContainsFunc(msg.Parts, func(pl Parcel) bool {
+		q := &s.parts[pl.Partition]
+		isLate := pl.Term < q.term || (version{pl.Term, msg.Round}).compare(version{q.releasedTerm, q.releasedSeq}) < 0 // onReplicate handles these
+		return pl.Chunks == 0 && len(pl.States) == 0 && q.state == away && q.replicaWhole == 0 && !isLate
+	})
+}

@@ -228,6 +228,26 @@ func TestReturnedSpendOutlastsCrash(t *testing.T) {
 	l.expectKnown(420)
 }
 
+// Spend counts once if a restarted heir gets a change that was meant for its previous run, and the holder then crashes.
+func TestChangeForPreviousRunCountsOnce(t *testing.T) {
+	for _, losesDisk := range []bool{false, true} {
+		l := newDiskLab(t, noBug)
+		l.spend(400, false)
+		holder := l.holder().Self
+		late, _ := l.holder().Copy(l.now, 0, "team 0", "", false)
+		l.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Replicate || m.Kind == Merge }
+		if losesDisk {
+			delete(l.journals, late.To)
+		}
+		l.boot(late.To)
+		l.drop = nil
+		l.deliver(holder, late)
+		l.crash(holder)
+		l.boot(holder)
+		l.expectKnown(400)
+	}
+}
+
 func (l *diskLab) expectKnown(total int64) {
 	l.t.Helper()
 	_, isUnknown := l.holder().Store.Unknown(0)

@@ -20,6 +20,9 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	if m.boot != msg.Boot || !n.isValid(msg) || n.Gateway { // a gateway does not vote, even if m sees it as a holder already
 		return r
 	}
+	if n.Journal != nil && msg.Epoch != n.epoch && !m.isUnnumbered && n.replicas.lacksLineage(msg) {
+		return r
+	}
 	r.Known = true
 	m.answeredAt, m.epoch, m.hasSpoken = now, msg.Epoch, true
 	m.hasFiles = m.hasFiles || msg.Inherits
