@@ -60,6 +60,19 @@ func (s *Store) Unknown(part int) (loss Loss, is bool) {
 	return loss, loss.Term > 0
 }
 
+// LossIn returns the Loss in the exported states of an unknown partition. It returns the zero Loss if they have none.
+func LossIn(states []State) (loss Loss) {
+	for i := range states {
+		switch st := &states[i]; st.Key {
+		case lossTermKey:
+			loss.Term = uint64(st.Debt)
+		case lossRoundKey:
+			loss.Round = uint64(st.Debt)
+		}
+	}
+	return loss
+}
+
 // UnknownPartitions returns the unknown partitions that s decides on, in ascending order.
 func (s *Store) UnknownPartitions() []int {
 	s.cold.mu.Lock()

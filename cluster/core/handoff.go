@@ -26,6 +26,7 @@ type chunks struct {
 	got   []uint64 // one bit for each parcel
 
 	cold     bool              // the partition has lost buckets before
+	lacks    bucket.Loss       // that loss, if isMerged
 	partial  bool              // the sender does not have all buckets
 	last     bool              // the stale buckets are the last ones of their holder: see lastOfHolder
 	whole    uint64            // of saved buckets: see takeSavedParcel
@@ -227,6 +228,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	} else {
 		_ = n.Store.ImportReserved(now, p, q.incoming.reserved)
 	}
+	q.incoming.lacks = bucket.LossIn(q.incoming.states)
 	q.incoming.states, q.incoming.reserved = nil, nil
 	if !pl.Stale { // after stale buckets, the holder's buckets may still arrive in answer to the same claim
 		q.acceptedRound, q.acceptedFrom = pl.Round, uint32(from.route)
@@ -267,6 +269,9 @@ func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 	switch {
 	case q.incoming.cold:
 		q.lostTerm = 0 // an earlier holder had lost buckets too
+		if whole && q.state == holding {
+			n.onReturned(p, returnedCopy{version{term, anyWhole}, true, q.incoming.lacks})
+		}
 	case whole:
 		n.unmarkLost(p, term)
 	}

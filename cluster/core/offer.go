@@ -75,6 +75,8 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 		parcels := n.cutParcels(now, p, n.Saved, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Round: n.seq})
 		if parcels[0].markCold(now, n.Saved); !parcels[0].Cold {
 			parcels[0].ColdFor = cmp.Or(time.Duration(q.savedWhole()), incomplete) // see takeSavedParcel
+		} else if _, isUnknown := n.Saved.Unknown(p); isUnknown {
+			parcels = appendParcel(parcels, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Round: n.seq, ColdFor: time.Duration(q.savedWhole())})
 		}
 		q.savedRound, q.savedLeft = n.seq, int32(len(parcels))
 		k.add(parcels...)
@@ -132,7 +134,10 @@ func (r returningCopies) add(now bucket.Instant, from *member, pl *Parcel) *chun
 	}
 	if pl.Chunk == 0 && !pl.Cold && pl.ColdFor >= 0 {
 		c.whole = cmp.Or(uint64(pl.ColdFor), anyWhole)
+	} else if !pl.Cold && pl.ColdFor > 0 {
+		c.whole = uint64(pl.ColdFor)
 	}
+	c.cold = c.cold || pl.Cold
 	c.states, c.reserved = append(c.states, pl.States...), append(c.reserved, pl.Reserved...)
 	if c.left == 0 {
 		delete(r, key)
@@ -146,7 +151,8 @@ func (r returningCopies) expire(now bucket.Instant) {
 }
 
 // takeSavedParcel collects a parcel of another node's saved buckets of p, which this node holds. It merges them when all have
-// arrived. Unless the first parcel is Cold, its ColdFor is replica.whole, or incomplete, or 0 from an older release.
+// arrived. Unless the first parcel is Cold, its ColdFor is replica.whole, or incomplete, or 0 from an older release. An unknown
+// copy has replica.whole in the ColdFor of an extra parcel, which older releases ignore.
 func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parcel) {
 	c := n.returning.add(now, from, pl)
 	if c == nil {
@@ -156,7 +162,7 @@ func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parc
 		return
 	}
 	_ = n.Store.Restore(now, p, c.states, c.reserved)
-	n.onReturned(p, version{pl.Term, c.whole})
+	n.onReturned(p, returnedCopy{version{pl.Term, c.whole}, c.cold, bucket.LossIn(c.states)})
 	n.recordCopy(now, p) // the sender drops its copy after the reply
 	n.queueReplica(p)    // the heir gets imported request IDs only with a whole replica
 }

@@ -91,9 +91,9 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 	}
 	if !isOutdated(q.savedTerm, term) {
 		n.backlog.importBuckets(now, p, n.Saved, n.Store)
-		if _, cold := n.Saved.Cold(p); !cold {
-			n.onReturned(p, version{q.savedTerm, q.savedWhole()})
-		}
+		_, isCold := n.Saved.Cold(p)
+		lacks, _ := n.Saved.Unknown(p)
+		n.onReturned(p, returnedCopy{version{q.savedTerm, q.savedWhole()}, isCold, lacks})
 	}
 	n.saved.drop(p)
 }

@@ -2,6 +2,7 @@ package core
 
 import (
 	"math"
+	"slices"
 
 	"github.com/noriahq/noria/bucket"
 )
@@ -22,18 +23,44 @@ func (n *Core) markUnknown(now bucket.Instant, p int) {
 // anyWhole stands for the number of a whole replica that is not known.
 const anyWhole = math.MaxUint64
 
-// onReturned ends the unknown state of p if a copy that has been merged is the lost one. That copy is not cold itself. The argument
-// has its term, and its replica.whole. onReturned reports whether p was unknown.
-func (n *Core) onReturned(p int, whole version) (wasUnknown bool) {
+// A returnedCopy describes a copy that has been merged into an unknown partition.
+type returnedCopy struct {
+	whole  version // its term and its replica.whole
+	isCold bool
+	lacks  bucket.Loss // if it is cold: its own loss, or zero if it names none
+}
+
+// maxReturned is the number of returned copies that a partition remembers.
+const maxReturned = 16
+
+// isRecovered reports whether the returned copies make up for loss. The lost copy may have been unknown itself, and then its own,
+// earlier loss must be recovered too.
+func (q *partition) isRecovered(loss bucket.Loss) bool {
+	lost := version{Term(loss.Term), loss.Round}
+	return loss.Term > 0 && slices.ContainsFunc(q.returned, func(c returnedCopy) bool {
+		if c.whole.compare(lost) < 0 {
+			return false
+		}
+		return !c.isCold || c.whole.term.era() == lost.term.era() && c.lacks.Term < loss.Term && q.isRecovered(c.lacks)
+	})
+}
+
+// onReturned records that c has been merged, and ends the unknown state of p if nothing is missing. It reports whether p was unknown.
+func (n *Core) onReturned(p int, c returnedCopy) (wasUnknown bool) {
+	q := &n.parts[p]
 	loss, isUnknown := n.Store.Unknown(p)
-	if isUnknown && whole.round > 0 && whole.compare(version{Term(loss.Term), loss.Round}) >= 0 {
-		n.setKnown(p)
+	if isUnknown && c.whole.round > 0 {
+		q.returned = append(q.returned[max(len(q.returned)+1-maxReturned, 0):], c)
+		if q.isRecovered(loss) {
+			n.setKnown(p)
+		}
 	}
 	return isUnknown
 }
 
 func (n *Core) setKnown(p int) {
 	n.Store.SetKnown(p)
+	n.parts[p].returned = nil
 	if n.parts[p].lostTerm = 0; n.parts[p].state == holding {
 		n.queueReplica(p) // the heir's replica has the same mark
 	}

@@ -165,7 +165,7 @@ func (n *Core) markLost(now bucket.Instant, p int) {
 
 // unmarkLost undoes markLost, because the buckets of the former holder have arrived.
 func (n *Core) unmarkLost(p int, term Term) {
-	if n.onReturned(p, version{term, anyWhole}) {
+	if n.onReturned(p, returnedCopy{whole: version{term, anyWhole}}) {
 		return
 	}
 	if q := &n.parts[p]; q.state == holding && q.lostTerm > 0 && term >= q.lostTerm {
