@@ -91,7 +91,7 @@ func (s *sim) wereBothLost(p int) bool {
 			}
 		}
 	}
-	hasRestarted := keeper != nil && keeper.born > h.faults[len(h.faults)-1].from && keeper.boot > 1 && !h.alive
+	hasRestarted := keeper != nil && keeper.born > h.faults[len(h.faults)-1].from && keeper.boot > 1
 	return s.wasLostLately(keeper) || hasRestarted || h.alive && (keeper == nil || !keeper.alive)
 }
 
