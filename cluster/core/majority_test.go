@@ -146,8 +146,13 @@ func TestAbsentSpread(t *testing.T) {
 	l.cores["b"].Gone(l.now, Run{ID: "c", Boot: 1})
 	l.cores["a"].Gone(l.now, Run{ID: "d", Boot: 1})
 	l.settle()
+	if got := l.cores["f"].Size(); got != 3 || l.deciders() != "" { // e may have a later set: see exit-behind-partition.txt
+		t.Errorf("once c and d are gone, %d count and %q decide, want 3 and none", got, l.deciders())
+	}
+	l.cores["a"].Gone(l.now, Run{ID: "e", Boot: 1})
+	l.settle()
 	if got := l.cores["f"].Size(); got != 3 {
-		t.Errorf("once c and d are gone and f has replaced e, %d count, want 3", got)
+		t.Errorf("once e is gone too and f is admitted, %d count, want 3", got)
 	}
 	if got := l.countHeld(); got == "a:0 b:0 f:0" {
 		t.Error("the three hold nothing")

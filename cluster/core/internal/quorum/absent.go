@@ -79,6 +79,9 @@ func (t *Table) end(now bucket.Instant, to state, runs []Run) {
 		case m.state == present || m.Boot > r.Boot || m.Boot == r.Boot && m.state >= to:
 			continue
 		}
+		if to == exited {
+			m.exitedUnseen = t.wasOutOfContact(m, now-bucket.Instant(r.For))
+		}
 		if to == forgotten || !m.counts || !t.isProtected(m) {
 			m.since = now - bucket.Instant(r.For)
 		}
@@ -92,6 +95,14 @@ func (t *Table) end(now bucket.Instant, to state, runs []Run) {
 	if isChanged {
 		t.reindex()
 	}
+}
+
+// wasOutOfContact reports whether m had been silent at its end for longer than a heartbeat interval and the detection of a crash.
+func (t *Table) wasOutOfContact(m *member, endedAt bucket.Instant) bool {
+	if m.state == left {
+		endedAt = min(endedAt, m.since)
+	}
+	return endedAt.Sub(m.heardAt) >= t.config.Fence*3/4
 }
 
 // Expire gives up on members that have been absent for longer than Config.Forget.

@@ -101,7 +101,17 @@ func (e *Electorate) quorumAt(respondedAt func(*member) bucket.Instant) bucket.I
 		e.times = append(e.times, at)
 	}
 	slices.Sort(e.times)
-	return max(all, e.times[(len(e.times)-1)/2])
+	return max(all, e.times[e.maxSilent()])
+}
+
+// maxSilent returns how many voters a quorum may lack. By rule 9, they must be no quorum together with those that exited unseen.
+func (e *Electorate) maxSilent() int {
+	t, minority := e.table, (len(e.members)-1)/2
+	if len(e.members) == len(t.voters) || t.set.IsOpen() {
+		return minority
+	}
+	unseen := count(t.voters, func(m *member) bool { return !m.counts && m.state == exited && m.exitedUnseen })
+	return min(minority, max(0, len(t.voters)/2-unseen))
 }
 
 // withoutVotersAt is quorumAt if no voter is left. Then all holders must respond, also missing ones. A gateway may be the only node

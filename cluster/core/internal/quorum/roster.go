@@ -66,6 +66,7 @@ type member struct {
 	counts    bool  // it is a voter and not excused
 	announced bool  // heartbeats report its end
 
+	exitedUnseen bool           // it was out of contact before its exit, and may have voted behind a network partition
 	lingersUntil bucket.Instant // it may decide until then, although it has disappeared
 	mayHaveMoved bool           // it may have handed partitions to members that this node does not see yet
 }
