@@ -28,7 +28,7 @@ type EarlyEnder struct {
 	place  place
 	tail   [3]byte // the last bytes that Read has returned, or line feeds
 
-	interrupt func() *Refusal // the argument of EndWhen
+	interrupt *func() *Refusal // the argument of EndWhen; a pointer keeps the type comparable
 
 	cause *Refusal      // nil before End
 	extra int           // bytes that were read since End
@@ -42,7 +42,7 @@ func (m *Meter) NewEarlyEnder() *EarlyEnder {
 	if f == nil || f.form != m.form || m.packed != nil {
 		return nil
 	}
-	return &EarlyEnder{meter: m, ending: f, tail: [3]byte{'\n', '\n', '\n'}, interrupt: func() *Refusal { return nil }}
+	return &EarlyEnder{meter: m, ending: f, tail: [3]byte{'\n', '\n', '\n'}, interrupt: new(func() *Refusal { return nil })}
 }
 
 // Progress returns an estimate of the output tokens in the text that was read. isOver is true if the upstream has marked the
@@ -67,11 +67,11 @@ func (e *EarlyEnder) End(d Refusal) { e.cause = &d }
 
 // EndWhen makes Read poll cause, and call End with its first result other than nil, unless only the last events are left. From
 // then on, a read error between two events ends the stream in the same way, so the caller may cancel a silent upstream.
-func (e *EarlyEnder) EndWhen(cause func() *Refusal) { e.interrupt = cause }
+func (e *EarlyEnder) EndWhen(cause func() *Refusal) { e.interrupt = &cause }
 
 // Read implements io.Reader.
 func (e *EarlyEnder) Read(p []byte) (n int, err error) {
-	if d := e.interrupt(); d != nil && e.cause == nil {
+	if d := (*e.interrupt)(); d != nil && e.cause == nil {
 		if _, isOver := e.Progress(); !isOver {
 			e.cause = d
 		}
@@ -107,7 +107,7 @@ func (e *EarlyEnder) Close() error { return e.meter.Close() }
 func (e *EarlyEnder) readMeter(p []byte) (int, error) {
 	n, err := e.meter.Read(p)
 	if err != nil && !errors.Is(err, io.EOF) {
-		if d := e.interrupt(); d != nil && e.canEndWithout(p[:n]) {
+		if d := (*e.interrupt)(); d != nil && e.canEndWithout(p[:n]) {
 			e.cause = d
 			e.closeMeter()
 			return 0, nil
