@@ -95,8 +95,8 @@ func TestPages(t *testing.T) {
 		if name == "promises.md" {
 			continue // see TestPromisesCommands
 		}
-		if _, ok := taskPages()[name]; ok || name == "kubernetes.md" {
-			continue // see TestTasks, and TestKubernetesPage in cmd/noria/deploy/check
+		if _, ok := taskPages()[name]; ok || name == "backup.md" || name == "kubernetes.md" {
+			continue // see TestTasks, TestBackupTask, and TestKubernetesPage in cmd/noria/deploy/check
 		}
 		text, err := os.ReadFile(path)
 		if err != nil {
