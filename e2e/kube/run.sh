@@ -39,7 +39,8 @@ start_control_plane() {
 		{ echo "the API server did not start: see $RIG/apiserver.log" >&2; exit 1; }
 	setsid kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 \
 		--service-account-private-key-file accounts.key --flex-volume-plugin-dir flex &>controllers.log &
-	setsid kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 &>scheduler.log &
+	# A pod can miss the binding of its claim, and would then wait five minutes for the next attempt.
+	setsid kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 --pod-max-in-unschedulable-pods-duration 5s &>scheduler.log &
 	setsid python3 -uB "$here/kubelet.py" &>kubelet.log &
 }
 
