@@ -207,7 +207,7 @@ func (d *denials) newDenial(sent bucket.Instant, p ring.Partition, r *bucket.Req
 		return nil // the partition moves, and its next holder would not tell this node when tokens are given back
 	}
 	e := &denial{
-		key: strings.Clone(r.Key), limit: r.Limit, cost: r.Cost, part: p, holder: holder, from: v.member(holder), term: term, table: v.table, made: sent,
+		key: strings.Clone(r.Key), limit: r.Limit, cost: r.Cost, part: p, holder: holder, from: v.member(holder), term: a.Term, table: v.table, made: sent,
 		until: sent + bucket.Instant(wait), sure: d.now() + bucket.Instant(wait), decision: *dec, renewed: make(chan struct{}),
 		maxDelay: longestDelay(r),
 	}
@@ -231,7 +231,7 @@ func (d *denials) isCurrent(now bucket.Instant, e *denial) bool {
 	if d.plant == denyMoved {
 		return true
 	}
-	if holder != e.holder || term != e.term || v == nil || v.table != e.table {
+	if holder != e.holder || term > e.term || v == nil || v.table != e.table {
 		return false
 	}
 	return !d.core.IsLate(now) && int64(e.made) >= max(d.awake.Load(), e.from.backFrom.Load())
