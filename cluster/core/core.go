@@ -98,6 +98,7 @@ type Core struct {
 	upgradeEpoch   uint64 // of the view in which Upgrade last marked a partition
 
 	returning returningCopies
+	returned  map[int][]returnedCopy // by partition, while its spend is unknown
 
 	recorder recorder
 	restart  restart

@@ -69,7 +69,6 @@ type partition struct {
 	fillLeft      int32   // the number of parcels of the last whole replica that are not acknowledged
 
 	lineage      *bucket.Lineage // cache of unreplicatedLineage
-	returned     []returnedCopy  // merged into the buckets here while they are unknown
 	announcement announcement    // of the replica's keeper, while this node holds the partition
 	watermark    version         // the newest one that a holder has announced
 	newestCopy   version         // the newest one that a member has reported in this node's last claim
@@ -218,7 +217,7 @@ func (n *Core) stopHolding(p int, to state) {
 	}
 	q.state, q.isClosed, q.isInDoubt = to, false, false
 	if to == away {
-		q.returned = nil
+		delete(n.returned, p)
 	}
 	if to == away && q.othersMayHave {
 		q.othersMayHave, n.nothingToClaim = false, false

@@ -35,23 +35,25 @@ const maxReturned = 16
 
 // isRecovered reports whether the returned copies make up for loss. The lost copy may have been unknown itself, and then its own,
 // earlier loss must be recovered too.
-func (q *partition) isRecovered(loss bucket.Loss) bool {
+func isRecovered(returned []returnedCopy, loss bucket.Loss) bool {
 	lost := version{Term(loss.Term), loss.Round}
-	return loss.Term > 0 && slices.ContainsFunc(q.returned, func(c returnedCopy) bool {
+	return loss.Term > 0 && slices.ContainsFunc(returned, func(c returnedCopy) bool {
 		if c.whole.compare(lost) < 0 {
 			return false
 		}
-		return !c.isCold || c.whole.term.era() == lost.term.era() && c.lacks.Term < loss.Term && q.isRecovered(c.lacks)
+		return !c.isCold || c.whole.term.era() == lost.term.era() && c.lacks.Term < loss.Term && isRecovered(returned, c.lacks)
 	})
 }
 
 // onReturned records that c has been merged, and ends the unknown state of p if nothing is missing. It reports whether p was unknown.
 func (n *Core) onReturned(p int, c returnedCopy) (wasUnknown bool) {
-	q := &n.parts[p]
 	loss, isUnknown := n.Store.Unknown(p)
 	if isUnknown && c.whole.round > 0 {
-		q.returned = append(q.returned[max(len(q.returned)+1-maxReturned, 0):], c)
-		if q.isRecovered(loss) {
+		if n.returned == nil {
+			n.returned = map[int][]returnedCopy{}
+		}
+		n.returned[p] = append(n.returned[p][max(len(n.returned[p])+1-maxReturned, 0):], c)
+		if isRecovered(n.returned[p], loss) {
 			n.setKnown(p)
 		}
 	}
@@ -60,7 +62,7 @@ func (n *Core) onReturned(p int, c returnedCopy) (wasUnknown bool) {
 
 func (n *Core) setKnown(p int) {
 	n.Store.SetKnown(p)
-	n.parts[p].returned = nil
+	delete(n.returned, p)
 	if n.parts[p].lostTerm = 0; n.parts[p].state == holding {
 		n.queueReplica(p) // the heir's replica has the same mark
 	}

@@ -41,7 +41,7 @@ func TestUnknownCopyAloneRecoversNothing(t *testing.T) {
 		{[]returnedCopy{first, {whole: second.whole, isCold: true}}, false},
 		{[]returnedCopy{first, {version{3 << eraBits, 5}, true, loss(1)}}, false},
 	} {
-		if q := (partition{returned: c.returned}); q.isRecovered(loss(2)) != c.expected {
+		if isRecovered(c.returned, loss(2)) != c.expected {
 			t.Errorf("%+v: recovered is %v, expected %v", c.returned, !c.expected, c.expected)
 		}
 	}
