@@ -67,15 +67,25 @@ func (q *Queue[T]) Len() int {
 }
 
 // Contains reports whether an item that is waiting or being sent satisfies match, which is called with the queue's lock held.
-func (q *Queue[T]) Contains(match func(T) bool) bool {
+func (q *Queue[T]) Contains(match func(*T) bool) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for batch := range q.inFlight {
-		if slices.ContainsFunc(*batch, match) {
+		if contains(*batch, match) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(q.waiting, match)
+	return contains(q.waiting, match)
+}
+
+// contains is slices.ContainsFunc without a copy of each item.
+func contains[T any](items []T, match func(*T) bool) bool {
+	for i := range items {
+		if match(&items[i]) {
+			return true
+		}
+	}
+	return false
 }
 
 // Run passes batches to send until ctx ends, and returns ctx's error. Several goroutines may call it. The function send must not
